@@ -402,18 +402,33 @@ static int read_address(dkv_fields_file *file, const char *key, const yaml_node_
                                   text);
 }
 
-static int read_level(dkv_fields_file *file, const char *key, const yaml_node_t *value, void *to) {
+/* `others` are the further values that the key takes, for the error. */
+static int read_level_or(dkv_fields_file *file, const char *key, const yaml_node_t *value,
+                         dkv_level *to, const char *others) {
     static const char *const names[] = {
         [DKV_LEVEL_ONE] = "one", [DKV_LEVEL_QUORUM] = "quorum", [DKV_LEVEL_ALL] = "all"};
     const char *text = dkv_fields_text(file, key, value);
     if (!text) return DKV_ERR_INVALID;
     for (dkv_level level = DKV_LEVEL_ONE; level <= DKV_LEVEL_ALL; level++) {
         if (strcasecmp(text, names[level]) != 0) continue;
-        memcpy(to, &level, sizeof level);
+        *to = level;
         return DKV_OK;
     }
-    return dkv_fields_error(file, value, "%s: \"%.80s\" is not one of: one, quorum, all", key,
-                            text);
+    return dkv_fields_error(file, value, "%s: \"%.80s\" is not one of: one, quorum, all%s", key,
+                            text, others);
+}
+
+static int read_level(dkv_fields_file *file, const char *key, const yaml_node_t *value, void *to) {
+    return read_level_or(file, key, value, to, "");
+}
+
+static int read_write(dkv_fields_file *file, const char *key, const yaml_node_t *value, void *to) {
+    dkv_config *config = to;
+    const char *text = dkv_fields_text(file, key, value);
+    if (!text) return DKV_ERR_INVALID;
+    config->plain_sets_all = strcasecmp(text, "set_all") == 0;
+    if (config->plain_sets_all) return DKV_OK;
+    return read_level_or(file, key, value, &config->plain_level, ", set_all");
 }
 
 /* A flag with a word for each state. */
@@ -484,7 +499,7 @@ static int read_version(dkv_fields_file *file, const char *key, const yaml_node_
 static const dkv_field listen_fields[] = {
     {"grpc", DKV_OPTIONAL, read_address, offsetof(dkv_config, listen)},
     {"plain", DKV_OPTIONAL, read_address, offsetof(dkv_config, plain)},
-    {"plain_write", DKV_OPTIONAL, read_level, offsetof(dkv_config, plain_level)},
+    {"plain_write", DKV_OPTIONAL, read_write, 0},
     {"plain_read", DKV_OPTIONAL, read_level, offsetof(dkv_config, plain_read_level)},
     {"plain_query", DKV_OPTIONAL, read_query, offsetof(dkv_config, plain_queries_one)},
     {"plain_multi", DKV_OPTIONAL, read_multi, offsetof(dkv_config, plain_batches)},

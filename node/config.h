@@ -50,6 +50,7 @@ typedef struct dkv_config {
     char *listen; /* NULL: the node's address */
     char *plain;  /* to bind for the Redis protocol; NULL: the node's `plain` */
     dkv_level plain_level, plain_read_level;
+    bool plain_sets_all;                          /* plain_write: set_all */
     bool plain_queries_one;                       /* plain_query: one */
     bool plain_batches;                           /* plain_multi: batch */
     bool plain_standalone;                        /* plain_mode: standalone */

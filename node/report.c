@@ -113,7 +113,8 @@ void dkv_report_values(const dkv_config *config) {
     if (!config->join) print_cluster(config->map);
     print_text("listen.grpc", config->listen);
     print_text("listen.plain", config->plain);
-    print_text("listen.plain_write", levels[config->plain_level]);
+    print_text("listen.plain_write",
+               config->plain_sets_all ? "set_all" : levels[config->plain_level]);
     print_text("listen.plain_read", levels[config->plain_read_level]);
     if (config->plain_queries_one) print_text("listen.plain_query", "one");
     if (config->plain_batches) print_text("listen.plain_multi", "batch");

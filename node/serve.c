@@ -145,6 +145,7 @@ static dkv_host_options host_options_of(const dkv_serve_options *options, tls_pa
         .listen = config->listen,
         .plain = config->plain,
         .plain_level = config->plain_level,
+        .plain_sets_all = config->plain_sets_all,
         .plain_read_level = config->plain_read_level,
         .plain_queries_one = config->plain_queries_one,
         .plain_batches = config->plain_batches,

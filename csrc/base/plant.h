@@ -390,6 +390,9 @@
     X(PARK_BESIDE_WORK)     /* a worker parks at its first key while a later one has items */      \
     X(WRITE_CLOSED_BALLOT)  /* a slow round stores a record from the closed time */                \
     X(STOP_UNANNOUNCED)     /* a request that waits for a lock fails in a planned restart */       \
+    X(SET_AT_MAJORITY)      /* a plain SET does not wait for the other live replicas */            \
+    X(RELAY_CONFIRMS)       /* a relay confirms a write that a holder of leases may lack */        \
+    X(LIST_WHILE_BEHIND)    /* FLUSHDB trusts the keys of a node that has missed writes */         \
     X(RECLAIM_BLINDLY)      /* a full node deletes a key whose newer value it has missed */
 
 typedef enum dkv_plant {

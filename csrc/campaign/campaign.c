@@ -23,6 +23,8 @@
 #define WATCHERS_EACH 11u /* each eleventh one has watchers */
 #define HEAVY_EACH 13u    /* of so many campaigns with commands or transactions, ... */
 #define HEAVY_OF 4u       /* ... so many have heavy requests, and tiny limits for light ones */
+#define SETS_EACH 17u     /* of so many campaigns, ... */
+#define SETS_OF 3u        /* ... so many have plain SETs, which await all live replicas */
 #define FEW_EACH 5u /* each fifth one has two or three kinds of faults; coprime to the others */
 #define FEW_SALT 0xFE12
 #define CLOCK_SALT 0xC10C
@@ -242,6 +244,7 @@ static int make_world(campaign *c, uint64_t seed, bool keep_trace) {
         }
         if (only_restarts(c) || c->single.is_on) make_healthy(&options);
         options.relays = below(c, 2);
+        options.awaits_puts = c->has_sets = (c->seed + 5) % SETS_EACH < SETS_OF;
         options.is_crowded = options.relays && c->seed % 3 == 0;
         options.scatters_updates = has_updates(c) && c->seed / UPDATES_EACH % 2;
         options.scatters_updates |= has_commands(c) && c->seed / TYPED_EACH % 2;

@@ -184,6 +184,7 @@ typedef struct campaign {
     uint32_t segment_bytes;
     bool starts_empty;      /* the durability is MEMORY */
     size_t value_bytes;     /* length of all values; 0: random */
+    bool has_sets;          /* see dkv_world_options.awaits_puts */
     bool has_short_clients; /* each one performs a single operation, like the command line */
     int rival_via; /* the next operation is a write of rival_key via this node, if it is one */
     unsigned rival_key;

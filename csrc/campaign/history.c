@@ -100,7 +100,8 @@ static bool check_version(dkv_check *check, const dkv_world *world, const key_fa
                          dkv_check_content_of(op, key->hash.token), number, out);
 }
 
-static bool check_outcome(const dkv_world *world, uint64_t number, dkv_violation *out) {
+static bool check_outcome(const dkv_check *check, const dkv_world *world, uint64_t number,
+                          dkv_violation *out) {
     const dkv_sim_op *op = dkv_world_op(world, number);
     const dkv_sim_result *result = &op->result;
     bool applied = result->outcome == DKV_OUTCOME_APPLIED;
@@ -113,6 +114,10 @@ static bool check_outcome(const dkv_world *world, uint64_t number, dkv_violation
     if (applied && result->holding.n + dkv_world_most_lost(world) < needs(world, op)) {
         return dkv_check_fail(out, DKV_RULE_TOO_FEW_REPLICAS, number, NONE,
                               "%u of %u replicas hold it", result->holding.n, needs(world, op));
+    }
+    if (result->has_awaited && result->missing.n && check->options.is_calm) {
+        return dkv_check_fail(out, DKV_RULE_TOO_FEW_REPLICAS, number, NONE,
+                              "it has not waited for %u live replicas", result->missing.n);
     }
     return true;
 }
@@ -361,6 +366,20 @@ static bool check_given_up(const dkv_world *world, const key_facts *key, uint64_
                           VERSION_ARGS(version), VERSION_ARGS(second->result.version));
 }
 
+/* Whether a write that has awaited all live replicas binds a read at any level: because nothing
+ * fails, or because the read has its value from a replica that the write has not named as missing.
+ */
+static bool was_awaited(const dkv_check *check, const dkv_sim_op *write, const dkv_sim_op *read) {
+    const dkv_sim_nodes *missing = &write->result.missing, *holding = &read->result.holding;
+    if (!write->result.has_awaited) return false;
+    if (check->options.is_calm) return true;
+    if (read->result.err || holding->n != 1) return false;
+    for (unsigned i = 0; i < missing->n; i++) {
+        if (missing->nodes[i] == holding->nodes[0]) return false;
+    }
+    return true;
+}
+
 /* Checks operation `number` against all earlier writes of its key. */
 static bool check_after_writes(const dkv_check *check, const dkv_world *world, const key_facts *key,
                                uint64_t number, dkv_violation *out) {
@@ -377,7 +396,7 @@ static bool check_after_writes(const dkv_check *check, const dkv_world *world, c
         if (!confirmed || !is_before(write, op)) continue;
         if (is_write(op)) {
             if (!check_write_after(world, key, key->ops.at[i], number, out)) return false;
-        } else if (needs(world, write) + needs(world, op) > all) {
+        } else if (needs(world, write) + needs(world, op) > all || was_awaited(check, write, op)) {
             if (!check_read_after(check, world, key, key->ops.at[i], number, out)) return false;
         } else if (!check_miss_after(check, world, key, key->ops.at[i], number, out)) {
             return false;
@@ -397,8 +416,8 @@ static bool check_op(dkv_check *check, const dkv_world *world, key_facts *key, u
     }
     if (!check_false_alarm(world, number, out)) return false;
     if (key->has_updates) return true;
-    if (is_write(op) &&
-        (!check_outcome(world, number, out) || !check_version(check, world, key, number, out))) {
+    if (is_write(op) && (!check_outcome(check, world, number, out) ||
+                         !check_version(check, world, key, number, out))) {
         return false;
     }
     if (!is_write(op) && op->result.err == DKV_OK && !check_value(check, world, key, number, out)) {

@@ -36,6 +36,7 @@ static int submit(campaign *c, unsigned number, dkv_request request, int via, un
     if (request.op == DKV_OP_PUT) request.value = make_value(c);
     if (dkv_op_writes(request.op) && self->sends_last_seen) request.last_seen = self->seen;
     dkv_restarts_choose_edge(c, &request, via);
+    dkv_world_make_plain_set(c->world, via, &request);
     return dkv_world_submit(c->world, client_id(c, number), via, &request, out);
 }
 
@@ -108,6 +109,10 @@ static int submit_random(campaign *c, unsigned number) {
         if (request.op == DKV_OP_PUT) request.ttl_ms = choose_ttl(c);
     }
     int via = below(c, 4) ? DKV_SIM_ANY : (int)below(c, c->chaos.n_nodes);
+    if (c->has_sets && dkv_op_writes(request.op) && below(c, 2)) {
+        request.level = DKV_LEVEL_QUORUM;
+        via = (int)below(c, c->chaos.n_nodes);
+    }
     return submit(c, number, request, via, (unsigned)below(c, c->n_keys), &c->clients[number].op);
 }
 

@@ -100,6 +100,7 @@ static void answer(dkv_replica *replica, const dkv_moment *at, doubt *d, dkv_sli
     dkv_replica_tell_end(replica, at, reply.expires_ms, &reply);
     if (!is_transaction(d)) reply.holding = dkv_kept_names_get(&d->holding);
     if (d->kept.asked.awaits_all) reply.missing = dkv_kept_names_get(&d->missing);
+    reply.has_awaited = d->kept.asked.awaits_all && !reply.has_answers;
     replica->counts.traced++;
     end(replica, at, d, &reply);
 }

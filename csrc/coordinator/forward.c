@@ -71,7 +71,7 @@ static dkv_pace *pace_of(const dkv_replica *replica, const write_request *w, uns
 
 /* Whether a slow coordinator delays the write more than a slow replica does. */
 static bool depends_on_pace(const write_request *w) {
-    return !w->update && w->r.quotas[0].needs < w->r.quotas[0].n;
+    return !w->update && !w->asked.awaits_all && w->r.quotas[0].needs < w->r.quotas[0].n;
 }
 
 /* Whether this node tries other coordinators after a refusal. */

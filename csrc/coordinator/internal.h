@@ -105,6 +105,7 @@ typedef enum write_phase {
     WRITE_LINGERING,  /* the client has its answer, but some replicas have not confirmed yet */
     WRITE_IN_ROUND,   /* a majority decides, see update.c. Nothing was written */
     WRITE_VOTED,      /* the same, but some replicas may have the record */
+    WRITE_AWAITS,     /* it is applied, and the answer waits for other replicas: `awaits_all` */
 } write_phase;
 
 /* The phases of a read; read.c lists the transitions. The first two belong to level ONE, the others
@@ -243,6 +244,7 @@ typedef struct write_request {
     dkv_inquiry inquiry;
     dkv_forwarding forwarding;
     uint16_t declined; /* mask of places: still ASKED, but has declined the record (relay.h) */
+    bool was_relayed;  /* replicas have the record, and one of them has to confirm it (relay.h) */
 } write_request;
 
 typedef struct read_request {

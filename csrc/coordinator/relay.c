@@ -1,5 +1,7 @@
 #include "coordinator/relay.h"
 
+#include <string.h>
+
 #include "base/err.h"
 #include "coordinator/internal.h"
 
@@ -25,9 +27,10 @@ bool dkv_relay_is_crowded(const dkv_replica *replica) {
 
 bool dkv_relay_may(dkv_replica *replica, write_request *w) {
     const quota *q = w->r.quotas;
-    if (w->asked.resent || w->asked.copies || q->needs < q->n) return false;
+    if (w->asked.resent || w->asked.copies) return false;
     if (!dkv_version_is_none(w->asked.version))
-        return admits_origin(replica, w->asked.version.origin);
+        return q->needs == q->n && admits_origin(replica, w->asked.version.origin);
+    if (q->needs < q->n && !w->asked.awaits_all) return false;
     return w->r.in_bulk && q->n > 1 && w->asked.value.len <= ISSUED_MAX && !dkv_write_keep_value(w);
 }
 
@@ -64,4 +67,41 @@ bool dkv_relay_insists(write_request *w) {
     }
     w->declined = 0;
     return true;
+}
+
+bool dkv_relay_awaits(const write_request *w) {
+    bool is_sent = w->r.phase == WRITE_SENT || w->r.phase == WRITE_SENT_LATER;
+    return is_sent && w->r.own_place < 0 && w->r.quotas[0].needs < w->r.quotas[0].n &&
+           !DKV_PLANTED(RELAY_CONFIRMS);
+}
+
+void dkv_relay_stop_waiting(write_request *w) {
+    request without = w->r;
+    for (unsigned i = 0; i < without.n; i++) {
+        if (without.progress[i] == ASKED && !(w->declined >> i & 1)) without.progress[i] = FAILED;
+    }
+    if (dkv_replica_reaches(&without, CONFIRMED | DKV_SET(ASKED)))
+        memcpy(w->r.progress, without.progress, sizeof without.progress);
+}
+
+bool dkv_relay_hands_over(dkv_replica *replica, write_request *w) {
+    if (dkv_replica_task_renew(replica, &w->r.task)) return false;
+    for (unsigned i = 0; i < w->r.n; i++) {
+        if (w->r.progress[i] == FAILED) w->forwarding.missing |= (uint16_t)(1u << i);
+        w->r.progress[i] = NOT_ASKED;
+    }
+    w->asked.version = w->version;
+    w->asked.resent = w->was_relayed = true;
+    w->asked.awaits_all = false; /* it has waited already */
+    w->version = (dkv_version){0};
+    w->r.phase = WRITE_STARTING;
+    return true;
+}
+
+dkv_node_names dkv_relay_missing(const write_request *w) {
+    request seen = w->r;
+    for (unsigned i = 0; i < seen.n; i++) {
+        seen.progress[i] = w->forwarding.missing >> i & 1 ? FAILED : HAS;
+    }
+    return dkv_replica_names(&seen, DKV_SET(FAILED));
 }

@@ -2,7 +2,7 @@
  * writes to each replica in one message, so fewer messages and syncs are needed than if it
  * forwarded them.
  *
- * The level must be ALL, the write must not have been sent before, and all replicas must be able to
+ * The write must wait for all replicas and must not have been sent before, and all must be able to
  * take it now. The rules of write.c hold for a relay too. It has no record, so it cannot deliver
  * hints. Instead, every replica that has received a record from a relay soon compares the share
  * with the other replicas (see dkv_heal_note_sender).
@@ -18,6 +18,13 @@
  *    the write.
  * 3. If any replica gives another answer, the version may be stored. Then the write keeps it, and
  *    those that have declined get the record again, not as a tentative one.
+ *
+ * A write with `awaits_all` succeeds without some replicas. But these may hold leases, which only
+ * other replicas know and can revoke (leases.h). Therefore:
+ *
+ * 4. A relay confirms a write only if all replicas have it. If the level is reached, and the others
+ *    have failed or are silent for DKV_AWAITS_MS, it forwards the write with its version to a
+ *    replica that has confirmed it, like a client that has lost its coordinator.
  *
  * A relay needs a link to each member. Forwarded writes need one from each member to each other
  * one, and a link costs some milliseconds of CPU time. So a hundred nodes without links cannot take
@@ -50,5 +57,17 @@ bool dkv_relay_withdraws(struct write_request *w);
 
 /* Rule 3, after an answer. If it returns true, the replicas that are NOT_ASKED need the record. */
 bool dkv_relay_insists(struct write_request *w);
+
+/* Whether rule 4 applies to the write, whose record this node has sent. */
+bool dkv_relay_awaits(const struct write_request *w);
+
+/* Rule 4, when the time is up: the silent replicas count as failed if the others are enough. */
+void dkv_relay_stop_waiting(struct write_request *w);
+
+/* Rule 4, when no answer is due. If it returns true, the write must be attempted again. */
+bool dkv_relay_hands_over(dkv_replica *replica, struct write_request *w);
+
+/* The replicas that had not confirmed the write then. Borrows from the write's map. */
+dkv_node_names dkv_relay_missing(const struct write_request *w);
 
 #endif

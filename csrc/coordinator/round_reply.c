@@ -40,6 +40,7 @@ void dkv_round_answer(dkv_replica *replica, const dkv_moment *at, write_request 
         bool is_awaited = w->asked.awaits_all && u->has_changed;
         if (!err && dkv_round_only_syncs(round)) seen.progress[seen.own_place] = HAS;
         if (err || is_awaited) reply.missing = dkv_replica_names(&seen, DKV_SET_ALL & ~CONFIRMED);
+        reply.has_awaited = !err && is_awaited && !reply.has_answers;
     }
     if (w->asked.borrows) reply.lent = dkv_replica_lend(replica, at);
     reply.stale = w->stale;

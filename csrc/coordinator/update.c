@@ -717,7 +717,7 @@ static void give_up(dkv_replica *replica, const dkv_moment *at, dkv_round *round
 }
 
 /* Whether the update, which is applied, waits for the remaining votes. A replica whose disk hangs
- * delays it by ANSWER_MS. */
+ * delays it by DKV_AWAITS_MS. */
 static bool awaits_rest(dkv_replica *replica, const dkv_moment *at, const dkv_round *round,
                         write_request *w) {
     dkv_update *u = w->update;
@@ -729,7 +729,8 @@ static bool awaits_rest(dkv_replica *replica, const dkv_moment *at, const dkv_ro
                        : !dkv_peers_is_suspected(replica->options.peers, at, round->r.list[i]);
     }
     if (!is_owed) return false;
-    if (!u->is_decided) dkv_replica_set_timer(replica, &w->r, at->now_ns + dkv_ns_of_ms(ANSWER_MS));
+    if (!u->is_decided)
+        dkv_replica_set_timer(replica, &w->r, at->now_ns + dkv_ns_of_ms(DKV_AWAITS_MS));
     u->is_decided = true;
     return true;
 }

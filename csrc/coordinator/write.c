@@ -15,10 +15,15 @@
  *   SENT -> SENT_LATER       write_later: replicas have a newer version, see below
  *   SENT, SENT_LATER         ask_majority: it decides whether this is still the newest write
  *     -> STARTING
+ *   SENT, SENT_LATER         settle_as_relay: a replica has to confirm the write (relay.h)
+ *     -> STARTING
  *   SENT, SENT_LATER         settle, when no lease holds the write up (leases.h)
+ *     -> AWAITS                confirm: it is applied, but has `awaits_all`
  *     -> LINGERING             linger: the client gets APPLIED, some replicas have not confirmed
  *     -> end                   APPLIED, or UNKNOWN if too few confirmations can come
  *     -> end                 write_due: UNKNOWN
+ *   AWAITS                   confirm: the other live replicas have answered; write_due
+ *     -> LINGERING, end
  *   FORWARDED -> end         pass_on: the coordinator's reply; write_due: UNKNOWN
  *   LINGERING -> end         settle: all have confirmed or failed; write_due
  *
@@ -69,6 +74,10 @@
  * if somebody has seen it. So a later version is issued only if nobody can have seen the first one.
  * Otherwise a majority decides whether this write is still the newest one, and confirms it
  * (ask_majority).
+ *
+ * A plain SET of a Redis client has level QUORUM and `awaits_all`. It succeeds without one replica,
+ * but its answer waits up to DKV_AWAITS_MS for all live ones, so that a get at level ONE finds it.
+ * The answer names the others, and gets avoid these (read.c).
  *
  * A copy of an earlier write (from a backup) keeps the version of that write. It need not win, so
  * every confirmation counts, as after a second version.
@@ -292,6 +301,11 @@ static bool renew_copy(dkv_replica *replica, write_request *w) {
     return true;
 }
 
+static void await_answers(dkv_replica *replica, const dkv_moment *at, write_request *w) {
+    int64_t silent_ns = at->now_ns + dkv_ns_of_ms(DKV_AWAITS_MS);
+    dkv_replica_set_timer(replica, &w->r, dkv_relay_awaits(w) ? silent_ns : w->r.deadline_ns);
+}
+
 /* Issues a version, and gives the record to all replicas that can take it. */
 static void write_to_replicas(dkv_replica *replica, const dkv_moment *at, write_request *w) {
     assert(w->r.phase == WRITE_STARTING && dkv_version_is_none(w->version) && "invariant 2");
@@ -361,7 +375,7 @@ static void write_to_replicas(dkv_replica *replica, const dkv_moment *at, write_
     send_to_peers(replica, at, w, dkv_relay_is_tentative(replica, w));
     if (!is_chosen(w))
         w->value_lost = dkv_write_keep_value(w) != DKV_OK; /* a later version may need it */
-    dkv_replica_set_timer(replica, &w->r, w->r.deadline_ns);
+    await_answers(replica, at, w);
 }
 
 /* Gives the record to all replicas once more, with a version that is later than every version that
@@ -448,6 +462,27 @@ static unsigned needed_proof(const write_request *w) {
     return proof < q->needs ? proof : q->needs;
 }
 
+/* Whether a replica that is probably alive has not answered yet. */
+static bool expects_answer(const dkv_replica *replica, const dkv_moment *at,
+                           const write_request *w) {
+    for (unsigned i = 0; i < w->r.n; i++) {
+        if (w->r.progress[i] != ASKED) continue;
+        if (dkv_replica_is_own(&w->r, i)) return true;
+        if (!dkv_peers_is_suspected(replica->options.peers, at, w->r.list[i])) return true;
+    }
+    return false;
+}
+
+/* The write is applied. Tells the client, unless the answer has to wait. */
+static void confirm(dkv_replica *replica, const dkv_moment *at, write_request *w) {
+    if (!w->asked.awaits_all || !expects_answer(replica, at, w) || DKV_PLANTED(SET_AT_MAJORITY)) {
+        dkv_write_reply_and_end(replica, at, w, DKV_OK, DKV_OUTCOME_APPLIED, "");
+    } else if (w->r.phase != WRITE_AWAITS) {
+        w->r.phase = WRITE_AWAITS;
+        dkv_replica_set_timer(replica, &w->r, at->now_ns + dkv_ns_of_ms(DKV_AWAITS_MS));
+    }
+}
+
 /* The rules (a) to (c) at the top of this file. While the key moves, they hold for the replicas
  * that reads ask: all earlier writes have reached their level among these. */
 static void settle_first_version(dkv_replica *replica, const dkv_moment *at, write_request *w) {
@@ -466,7 +501,7 @@ static void settle_first_version(dkv_replica *replica, const dkv_moment *at, wri
         is_ordered = is_confirmed;
     }
     if (is_ordered) {
-        dkv_write_reply_and_end(replica, at, w, DKV_OK, DKV_OUTCOME_APPLIED, "");
+        confirm(replica, at, w);
     } else if (dkv_replica_count_in(&w->r, q, DKV_SET(HAS_NEWER)) >= quorum &&
                !may_be_seen(replica, w)) {
         write_later(replica, at, w);
@@ -482,7 +517,7 @@ static void end_confirmed(dkv_replica *replica, const dkv_moment *at, write_requ
     if (w->asked.copies) dkv_store_peek(replica->options.store, w->r.hash, &stored);
     if (dkv_version_cmp(w->newest, stored.version) > 0) stored.version = w->newest;
     w->has_newer = w->asked.copies && dkv_version_cmp(stored.version, w->version) > 0;
-    dkv_write_reply_and_end(replica, at, w, DKV_OK, DKV_OUTCOME_APPLIED, "");
+    confirm(replica, at, w);
 }
 
 /* After the second version, every confirmation counts, unless a conditional write came between. */
@@ -497,11 +532,29 @@ static bool is_held_up(dkv_replica *replica, const dkv_moment *at, write_request
     return dkv_replica_reaches(&w->r, CONFIRMED) && dkv_grants_hold_up(replica, at, w, &w->r);
 }
 
+/* Rule 4 of relay.h. Returns false if the usual rules decide: all replicas have confirmed the
+ * write, or too few can. */
+static bool settle_as_relay(dkv_replica *replica, const dkv_moment *at, write_request *w) {
+    if (!dkv_replica_reaches(&w->r, CONFIRMED | DKV_SET(ASKED))) return false;
+    if (dkv_relay_insists(w)) send_to_peers(replica, at, w, false);
+    if (dkv_replica_count(&w->r, DKV_SET(ASKED))) return true;
+    if (!dkv_replica_count(&w->r, DKV_SET(FAILED))) return false;
+    if (dkv_relay_hands_over(replica, w)) {
+        attempt(replica, at, w);
+    } else {
+        dkv_write_end_unknown(replica, at, w, DKV_ERR_NO_MEMORY);
+    }
+    return true;
+}
+
 /* Ends the write as soon as its outcome is certain. */
 static void settle(dkv_replica *replica, const dkv_moment *at, write_request *w) {
     if (w->r.phase == WRITE_LINGERING) {
         if (!dkv_replica_count(&w->r, DKV_SET(ASKED))) dkv_write_finish(replica, w);
-    } else if (is_held_up(replica, at, w)) {
+    } else if (w->r.phase == WRITE_AWAITS) {
+        confirm(replica, at, w);
+    } else if ((dkv_relay_awaits(w) && settle_as_relay(replica, at, w)) ||
+               is_held_up(replica, at, w)) {
         return;
     } else if (w->r.phase == WRITE_SENT) {
         settle_first_version(replica, at, w);
@@ -652,6 +705,10 @@ static void pass_on(dkv_replica *replica, const dkv_moment *at, write_request *w
     dkv_reply relayed = *reply;
     relayed.outcome = dkv_write_outcome(w, reply->outcome, &relayed.detail);
     relayed.is_decided = w->update != NULL;
+    relayed.has_awaited =
+        !reply->err && !reply->has_answers && (w->asked.awaits_all || w->was_relayed);
+    relayed.stale &= !w->was_relayed;
+    if (w->was_relayed && !reply->err) relayed.missing = dkv_relay_missing(w);
     if (w->asked.borrows) relayed.lent = dkv_replica_lend(replica, at);
     if (relayed.outcome == DKV_OUTCOME_UNKNOWN) relayed.reason = DKV_REASON_NONE;
     relayed.restarting &= relayed.outcome != DKV_OUTCOME_UNKNOWN;
@@ -725,14 +782,16 @@ static void write_due(dkv_replica *replica, const dkv_moment *at, task *t) {
     dkv_replica_set_timer(replica, &w->r, w->r.deadline_ns);
     bool is_sent = w->r.phase == WRITE_SENT || w->r.phase == WRITE_SENT_LATER;
     assert((!is_sent || dkv_replica_reaches(&w->r, CONFIRMED | DKV_SET(ASKED))) && "invariant 3");
-    if (is_sent && at->now_ns < w->r.deadline_ns) { /* it has waited for a lease */
+    if (is_sent && at->now_ns < w->r.deadline_ns) { /* it has waited for a lease, or as a relay */
+        if (dkv_relay_awaits(w)) dkv_relay_stop_waiting(w);
+        await_answers(replica, at, w);
         settle(replica, at, w);
         return;
     }
     switch ((write_phase)w->r.phase) {
     case WRITE_STARTING: attempt(replica, at, w); break;
     case WRITE_SENT:
-        if (is_confirmed_alone(w) && !w->held_ns) {
+        if (is_confirmed_alone(w) && !w->held_ns && !dkv_relay_awaits(w)) {
             dkv_write_reply_and_end(replica, at, w, DKV_OK, DKV_OUTCOME_APPLIED, "");
             break;
         }
@@ -740,6 +799,9 @@ static void write_due(dkv_replica *replica, const dkv_moment *at, task *t) {
         break;
     case WRITE_SENT_LATER:
     case WRITE_FORWARDED: dkv_write_end_unknown(replica, at, w, DKV_ERR_DEADLINE); break;
+    case WRITE_AWAITS:
+        dkv_write_reply_and_end(replica, at, w, DKV_OK, DKV_OUTCOME_APPLIED, "");
+        break;
     case WRITE_LINGERING: dkv_write_finish(replica, w); break;
     case WRITE_IN_ROUND:
     case WRITE_VOTED: dkv_update_timer(replica, at, w); break;

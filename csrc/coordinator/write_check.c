@@ -58,7 +58,8 @@ progress dkv_write_check_replica(dkv_replica *replica, const dkv_moment *at, wri
         dkv_reach reach = dkv_restart_want(replica, at, w->r.list[i]);
         if (reach == DKV_REACH_DOWN) return FAILED;
         bool is_suspected = dkv_peers_is_suspected(replica->options.peers, at, w->r.list[i]);
-        bool is_spared = w->update && w->r.level != DKV_LEVEL_ALL && is_suspected;
+        bool is_spared =
+            (w->update || w->asked.awaits_all) && w->r.level != DKV_LEVEL_ALL && is_suspected;
         if (reach != DKV_REACH_UP) return is_spared ? FAILED : CONNECTING;
     }
     int err = dkv_write_expected_err(replica, w, i);

@@ -42,7 +42,7 @@ bool dkv_write_let_decide(write_request *w) {
 
 dkv_outcome dkv_write_outcome(const write_request *w, dkv_outcome outcome, dkv_slice *detail) {
     if (!dkv_op_writes(w->r.op)) return DKV_OUTCOME_NONE; /* see dkv_read_let_decide */
-    bool was_sent = w->update && w->asked.condition == DKV_IF_WRITTEN;
+    bool was_sent = w->was_relayed || (w->update && w->asked.condition == DKV_IF_WRITTEN);
     if (!was_sent || outcome != DKV_OUTCOME_NOT_APPLIED) return outcome;
     *detail = dkv_slice_of(
         "the outcome of the write is unknown: replicas have got it, but a "

@@ -70,6 +70,7 @@ void dkv_write_reply_and_end(dkv_replica *replica, const dkv_moment *at, write_r
         .missing = dkv_replica_names(&w->r, DKV_SET_ALL & ~CONFIRMED),
         .detail = dkv_slice_of(detail),
         .stale = w->stale,
+        .has_awaited = !err && w->asked.awaits_all,
         .has_newer = w->has_newer,
     };
     if (w->asked.borrows) reply.lent = dkv_replica_lend(replica, at);

@@ -101,6 +101,12 @@ bool dkv_heal_was_away(const dkv_heal *heal, const dkv_moment *at, uint64_t toke
     return share >= 0 && heal->lags[share].is_behind;
 }
 
+bool dkv_heal_may_lack_writes(const dkv_heal *heal, const dkv_moment *at) {
+    const dkv_replica_options *options = &heal->replica->options;
+    if (DKV_PLANTED(LIST_WHILE_BEHIND)) return false;
+    return heal->n_behind || dkv_peers_lags(options->peers, at, options->placement->self);
+}
+
 /* While keys move, a member stays ready although it joins further shares. A new one does not. */
 bool dkv_heal_has_caught_up(const dkv_heal *heal) {
     const dkv_trust *trust = heal->replica->options.trust;

@@ -150,6 +150,9 @@ bool dkv_heal_is_behind(const dkv_heal *heal, const dkv_moment *at, uint64_t tok
 /* The same, but not merely because repairs bring some records. */
 bool dkv_heal_was_away(const dkv_heal *heal, const dkv_moment *at, uint64_t token);
 
+/* Whether it has reason to think that it has missed writes anywhere. */
+bool dkv_heal_may_lack_writes(const dkv_heal *heal, const dkv_moment *at);
+
 /* Whether it is in sync and not behind in the shares that it serves. */
 bool dkv_heal_has_caught_up(const dkv_heal *heal);
 

@@ -114,6 +114,7 @@ static void serve_listing(dkv_host *host, dkv_rpc_call *call, dkv_slice bytes, b
                                 .with_gaps = request->with_gaps,
                                 .with_sizes = request->with_sizes,
                                 .one_token = request->one_token,
+                                .if_current = request->if_current,
                                 .any_type = request->any_type,
                                 .any_size = request->any_size,
                                 .database = dkv_wire_read_database(request->database)});

@@ -40,7 +40,8 @@ typedef struct dkv_host_options {
                                    port; NULL = the member's address in the map */
     const char *plain;          /* the same for the client port; NULL = the member's `plain` in the
                                    map, which may be "": none */
-    dkv_level plain_level;      /* how many replicas confirm its writes; 0: all */
+    dkv_level plain_level;      /* how many replicas confirm its writes; 0: a majority */
+    bool plain_sets_all;        /* with level 0: a plain SET needs all replicas */
     dkv_level plain_read_level; /* how many replicas its gets ask; 0: one */
     bool plain_batches;         /* see dkv_redis.prefers_batches */
     bool plain_queries_one;     /* see dkv_redis.trusts_one */

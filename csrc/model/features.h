@@ -39,6 +39,7 @@
  *                     `parked_us`, Cancel.is_pop
  *                     keys above DKV_SHORT_KEY_MAX, in messages, records and key lists
  *                     long leaves and strings (value/long.h); publications in parts
+ *                     ordinary writes that await all replicas: Forward.awaits_all, Message.missing
  *
  * The level of a released version is closed: only the highest level can grow, until its release.
  *
@@ -89,6 +90,7 @@ typedef enum dkv_feature {
     DKV_FEATURE_PARKING = 4,
     DKV_FEATURE_LONG_KEYS = 4,
     DKV_FEATURE_LONG_VALUES = 4,
+    DKV_FEATURE_AWAITED_PUTS = 4,
 } dkv_feature;
 
 /* Whether a cluster, a store or a build with this level has the feature. */

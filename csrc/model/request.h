@@ -48,6 +48,9 @@ typedef enum dkv_outcome {
  * need less than a second. */
 #define DKV_LAGS_MS 10000u
 
+/* How long a write with `awaits_all` waits for a replica that is up and does not answer. */
+#define DKV_AWAITS_MS 1000u
+
 /* A field of a protobuf message that this build does not know. */
 typedef struct dkv_unknown_field {
     const char *message; /* the name of the type; static */
@@ -102,8 +105,9 @@ typedef struct dkv_request {
     uint8_t type;              /* PUT with `copies`: the dkv_type of the value */
     bool any_type;             /* GET: a collection is returned, too. Otherwise it is WRONGTYPE */
     bool any_size;             /* GET, WAIT, not between nodes: see coordinator/flat.h */
-    bool awaits_all; /* COMMAND: the reply waits for every replica that is up, so that a get at
-                        level ONE finds the result. Only `level` decides on success */
+    bool awaits_all; /* the reply waits for every replica that is up, so that a get at level ONE
+                        finds the result. Only `level` decides on success. Of a PUT or DELETE, it
+                        travels only between nodes, at feature level 4 */
     bool trusts_one; /* QUERY, not on the wire: level ONE is not raised to QUORUM at this node */
     bool in_bulk;    /* PUT, DELETE, not on the wire: this node has many such requests, so it
                         lets them share messages (coordinator/relay.h) */
@@ -177,6 +181,7 @@ typedef struct dkv_keys_request {
     bool one_token;  /* the page ends with the token of `from` */
     bool any_type;   /* the client knows types. Otherwise it is refused the value of a collection */
     bool any_size;   /* see coordinator/flat.h */
+    bool if_current; /* a node that may have missed writes refuses (dkv_heal_may_lack_writes) */
     uint8_t database;
 } dkv_keys_request;
 
@@ -242,6 +247,7 @@ typedef struct dkv_reply {
                          without that version or begin_by_ms */
     bool restarting;  /* nothing was written, only because a node restarts: the one that answers,
                          or those in `missing`. The client should try again (model/retry.h) */
+    bool has_awaited; /* a PUT or DELETE with `awaits_all` has succeeded: see `missing` */
     bool has_newer;   /* a copy changed nothing: the coordinator knows a newer version */
     bool is_decided;  /* a write: a majority has decided, so the next two fields count. With err
                          CONDITION, `version` is that of the key */

@@ -204,6 +204,12 @@ static void begin_new(dkv_replica *replica, const dkv_moment *at, reply_to to,
         sorted.is_group = sorted.may_park = false;
         asked = &sorted;
     }
+    if (asked->awaits_all && !dkv_op_has_answers(asked->op) &&
+        !dkv_has(replica->options.features->level, DKV_FEATURE_AWAITED_PUTS)) {
+        if (asked != &sorted) sorted = *asked;
+        sorted.awaits_all = false;
+        asked = &sorted;
+    }
     /* The requests that a node still has may wait for an UNLOCK. */
     bool is_taken = dkv_replica_leave_phase(replica) == DKV_LEAVE_STAYS ||
                     (dkv_replica_leave_phase(replica) == DKV_LEAVE_DRAINS &&

@@ -4,6 +4,9 @@
  * Pages of other nodes come through gRPC. All listings share these connections. They stay open for
  * LINGER_MS after the last one, for the next call of a SCAN loop.
  *
+ * A node that was away lacks keys until it has caught up, and FLUSHDB would leave these behind. So
+ * a listing first asks the live replicas with `if_current`, and only then takes any page.
+ *
  * A listing asks each node once for its gaps, and skips them.
  *
  * A node that meets the locks of a heavy request waits for two seconds, and then answers BUSY. The
@@ -31,6 +34,7 @@ typedef struct listing {
     dkv_plain_connection *c;
     dkv_redis_pages *pages;
     unsigned tried;             /* a bit for each replica that was asked for the next page */
+    bool takes_any;             /* no replica that is current has sent it */
     dkv_plain_source *source;   /* the other node that is being asked */
     uint16_t node;              /* the latest one that was asked */
     int64_t begun_ns, asked_ns; /* for the next page: first, and last */
@@ -157,6 +161,7 @@ static void turn_to(listing *l, uint16_t node) {
     l->asked_ns = l->c->plain->host->now_ns;
     if (!l->begun_ns) l->begun_ns = l->asked_ns;
     l->pages->request.with_gaps = !l->has_told[node];
+    l->pages->request.if_current = !l->takes_any;
 }
 
 /* ---- asking ---- */
@@ -179,6 +184,7 @@ static void note(listing *l, int err, dkv_slice why) {
         }
     } else {
         l->tried = 0;
+        l->takes_any = false;
         l->begun_ns = 0;
         l->pages->has_page = true;
     }
@@ -228,6 +234,7 @@ static int ask_other(listing *l, const char *address) {
     request.token = l->pages->request.from.token;
     request.any_type = l->pages->request.any_type;
     request.with_gaps = l->pages->request.with_gaps;
+    request.if_current = l->pages->request.if_current;
     request.tag = l->pages->request.from.tag;
     request.prefix = (ProtobufCBinaryData){l->pages->request.prefix.len,
                                            (uint8_t *)l->pages->request.prefix.data};
@@ -240,14 +247,17 @@ static int ask_other(listing *l, const char *address) {
     return err;
 }
 
-/* Lower is better: this node, then others, then those that probably do not answer. */
+/* Lower is better. */
+enum { IS_SELF, IS_OTHER, MAY_NOT_ANSWER };
+
 static unsigned rank(dkv_plain *plain, uint16_t node) {
     const dkv_host *host = plain->host;
     const dkv_placement *placement = dkv_node_placement(host->node);
-    if (node == placement->self) return 0;
+    if (node == placement->self) return IS_SELF;
     const dkv_plain_source *source = find_source(plain, placement->map->members[node].address);
     bool has_failed = source && host->now_ns < source->doubted_until_ns;
-    return has_failed || dkv_node_reach(host->node, node) == DKV_REACH_DOWN ? 2 : 1;
+    return has_failed || dkv_node_reach(host->node, node) == DKV_REACH_DOWN ? MAY_NOT_ANSWER
+                                                                            : IS_OTHER;
 }
 
 /* The next node to ask, of those that reads ask. Returns false if all were asked. */
@@ -261,7 +271,7 @@ static bool choose(listing *l, const dkv_placement *placement, uint16_t *node) {
         best = i;
         best_rank = its;
     }
-    if (best == n) return false;
+    if (best == n || (best_rank == MAY_NOT_ANSWER && !l->takes_any)) return false;
     l->tried |= 1u << best;
     *node = replicas.list[best];
     return true;
@@ -281,9 +291,13 @@ void dkv_plain_next_page(dkv_redis_session *s, dkv_redis_pages *pages) {
     }
     const dkv_placement *placement = dkv_node_placement(host->node);
     uint16_t node;
-    if (!choose(l, placement, &node)) {
-        l->pages->err = DKV_ERR_UNAVAILABLE;
-        return;
+    while (!choose(l, placement, &node)) {
+        if (l->takes_any) {
+            l->pages->err = DKV_ERR_UNAVAILABLE;
+            return;
+        }
+        l->takes_any = true;
+        l->tried = 0;
     }
     turn_to(l, node);
     l->pages->is_asking = true;

@@ -218,6 +218,7 @@ struct dkv_plain {
     dkv_redis redis; /* its work_bytes are those of this round */
     dkv_level write_level, read_level;
     char version[DKV_HOST_VERSION_MAX + 1]; /* of Redis to claim, as in "7.2.0"; "": the usual */
+    bool sets_need_all; /* `plain_write: set_all`; `write_level` is DEFAULT then */
     int sockets[DKV_ADDRESS_SOCKETS_MAX];
     size_t n_sockets;
     char address[DKV_ADDRESS_MAX + 1]; /* with the port that was bound */

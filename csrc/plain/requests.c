@@ -1,5 +1,6 @@
 /* Passes the requests of Redis clients to the node, with this listener's levels and time limits. */
 #include <stdio.h>
+#include <string.h>
 
 #include "base/err.h"
 #include "base/hash.h"
@@ -23,17 +24,26 @@ static bool writes_reach_all(const dkv_plain *plain) {
     return plain->write_level == DKV_LEVEL_DEFAULT || plain->write_level == DKV_LEVEL_ALL;
 }
 
+/* Whether a plain SET succeeds with a majority, and waits for the other live replicas. */
+static bool sets_await_all(const dkv_plain *plain) {
+    return plain->write_level == DKV_LEVEL_DEFAULT && !plain->sets_need_all &&
+           dkv_has(dkv_node_feature_level(plain->host->node), DKV_FEATURE_AWAITED_PUTS);
+}
+
 /* Passes the reply on. If a SET has failed because it needs all replicas, names the remedy. */
 static void pass_reply(dkv_plain_connection *c, uint64_t id, dkv_op op, const dkv_reply *reply) {
-    static const char advice[] =
-        "; to SET while a node is down, use `listen: {plain_write: quorum}`";
-    if (reply->err != DKV_ERR_UNAVAILABLE || op != DKV_OP_PUT || !writes_reach_all(c->plain) ||
-        !reply->detail.len || dkv_node_map(c->plain->host->node)->replication < 3) {
+    const dkv_plain *plain = c->plain;
+    if (reply->err != DKV_ERR_UNAVAILABLE || op != DKV_OP_PUT || !writes_reach_all(plain) ||
+        sets_await_all(plain) || !reply->detail.len ||
+        dkv_node_map(plain->host->node)->replication < 3) {
         dkv_redis_reply(&c->session, id, reply);
         return;
     }
+    const char *advice = plain->write_level || plain->sets_need_all
+                             ? "; to SET while a node is down, remove `listen.plain_write`"
+                             : "; to SET while a node is down, use `listen: {plain_write: quorum}`";
     char text[DKV_DETAIL_MAX];
-    size_t room = sizeof text - sizeof advice;
+    size_t room = sizeof text - 1 - strlen(advice);
     snprintf(text, sizeof text, "%.*s%s",
              (int)(reply->detail.len < room ? reply->detail.len : room),
              (const char *)reply->detail.data, advice);
@@ -155,6 +165,10 @@ bool dkv_plain_submit(dkv_redis_session *s, uint64_t id, const dkv_request *aske
     request.level = level_of(plain, asked);
     request.awaits_all = (request.op == DKV_OP_COMMAND || request.op == DKV_OP_TRANSACTION) &&
                          plain->write_level == DKV_LEVEL_DEFAULT;
+    if ((request.op == DKV_OP_PUT || request.op == DKV_OP_DELETE) && sets_await_all(plain)) {
+        request.level = DKV_LEVEL_QUORUM;
+        request.awaits_all = true;
+    }
     request.trusts_one = request.op == DKV_OP_QUERY && request.level == DKV_LEVEL_ONE;
     bool is_transaction = request.op == DKV_OP_TRANSACTION;
     /* Transactions with watches meet at one node, where they do not break each other's watches. */

@@ -5,7 +5,7 @@
  *    several keys, or such a MULTI. Between them, commands and MULTIs for one key are members too.
  *    All run in their order. Nobody waits for more to arrive.
  * 2. Whatever has a condition, blocks, or is the session's own business ends the group. So does a
- *    plain SET, which may need more replicas than a transaction.
+ *    plain SET, which may need more replicas than a transaction, and needs no lock.
  * 3. Each member gets its own answer. As in a MULTI, one that fails undoes nothing, and stops no
  *    later one.
  * 4. If the group ends unapplied, or a member meets a limit, the members run singly. So the node

@@ -202,6 +202,7 @@ static void add_answer(many *m, dkv_slice answers) {
 void dkv_redis_many_reply(session *s, uint64_t id, const dkv_reply *reply) {
     many *m = s->many;
     bool is_nil = reply->err == DKV_ERR_NOT_FOUND || reply->err == DKV_ERR_WRONGTYPE;
+    if (reply->has_awaited) dkv_redis_note_copies(s, reply);
     m->is_heavy |= m->kind == MGET && dkv_reply_needs_heavy(reply);
     if (reply->err && !is_nil) {
         note_failure(m, reply);

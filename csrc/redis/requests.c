@@ -293,6 +293,7 @@ static int put_value(session *s, const dkv_redis_slot *slot, const dkv_reply *re
 
 static int put_ok(session *s, const dkv_redis_slot *slot, const dkv_reply *reply, dkv_buf *to) {
     if (reply->err) return put_failure(s, slot, reply, to);
+    if (reply->has_awaited) dkv_redis_note_copies(s, reply);
     return dkv_buf_append(to, dkv_slice_of("+OK\r\n"));
 }
 

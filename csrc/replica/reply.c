@@ -100,7 +100,9 @@ void dkv_replica_reply(dkv_replica *replica, const dkv_moment *at, reply_to to, 
         for_long = dkv_long_reply(op);
         reply = &for_long;
     }
-    if (reply->has_answers) dkv_peers_note_missing(replica->options.peers, at, &reply->missing);
+    if (reply->has_answers || reply->has_awaited) {
+        dkv_peers_note_missing(replica->options.peers, at, &reply->missing);
+    }
     if (to.begun_ns && !to.callee && !reply->parked_us) note_wait(replica, at, to.begun_ns, op);
     if (to.callee) {
         to.callee->reply(replica, at, to.callee, reply);

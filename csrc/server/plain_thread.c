@@ -242,6 +242,7 @@ int dkv_plain_new(dkv_host *host, const char *address, const dkv_host_options *o
         snprintf(plain->version, sizeof plain->version, "%s",
                  options->plain_version ? options->plain_version : "");
         plain->write_level = options->plain_level;
+        plain->sets_need_all = options->plain_sets_all;
         plain->read_level = options->plain_read_level;
         plain->connections_max = connections_max();
         plain->last_arrived = &plain->arrived;

@@ -87,10 +87,12 @@ static bool has_field_of_level_4(const dkv_message *message) {
     case DKV_MSG_FETCH_REPLY: return message->fetch_reply.is_final && !message->fetch_reply.in_sync;
     case DKV_MSG_FORWARD:
         return message->forward.use || message->forward.paid || message->forward.weight ||
-               message->forward.is_group || message->forward.may_park;
+               message->forward.is_group || message->forward.may_park ||
+               (message->forward.awaits_all && !dkv_op_has_answers(message->forward.op));
     case DKV_MSG_CANCEL: return message->cancel.is_pop;
     case DKV_MSG_FORWARD_REPLY:
-        return message->forward_reply.hands_over || message->forward_reply.parked_us;
+        return message->forward_reply.hands_over || message->forward_reply.parked_us ||
+               message->forward_reply.has_awaited;
     case DKV_MSG_BROADCAST: return message->broadcast.total;
     default: return false;
     }

@@ -85,6 +85,7 @@ static dkv_sim_result copy_reply(dkv_world *world, const dkv_reply *reply) {
         .detail = reply->err ? copy_text(world, reply->detail) : NULL,
         .stale = reply->stale,
         .restarting = reply->restarting,
+        .has_awaited = reply->has_awaited,
         .lent = reply->lent,
     };
 }
@@ -280,6 +281,15 @@ static void choose_weight(const dkv_world *world, uint64_t number, int via, dkv_
     if (!world->options.has_heavy || via == DKV_SIM_ANY || number % 2 || request->weight) return;
     if (request->op != DKV_OP_TRANSACTION || request->transaction_id.len) return;
     request->weight = DKV_WEIGHT_HEAVY;
+    request->wait_ms = request->timeout_ms ? request->timeout_ms : DKV_TIMEOUT_DEFAULT_MS;
+}
+
+void dkv_world_make_plain_set(const dkv_world *world, int via, dkv_request *request) {
+    if (!world->options.awaits_puts || via == DKV_SIM_ANY) return;
+    bool is_ordinary = dkv_op_writes(request->op) && !dkv_request_is_decided(request);
+    if (!is_ordinary || request->copies || request->level != DKV_LEVEL_QUORUM) return;
+    request->awaits_all = true;
+    if (request->wait_ms) return;
     request->wait_ms = request->timeout_ms ? request->timeout_ms : DKV_TIMEOUT_DEFAULT_MS;
 }
 

@@ -95,6 +95,13 @@ typedef struct dkv_wire_reply {
     char detail[DKV_DETAIL_MAX];
 } dkv_wire_reply;
 
+/* Copies the names to `text`, lets `to` point there, and returns their number. */
+size_t dkv_wire_fill_names(const dkv_node_names *from, char **to,
+                           char text[DKV_REPLICAS_MAX][DKV_NAME_MAX + 1]);
+
+/* *out borrows from `from`. PROTOCOL if there are too many names, or one is invalid. */
+int dkv_wire_read_names(size_t n, char **from, dkv_node_names *out);
+
 void dkv_wire_fill_reply(uint64_t id, dkv_op op, const dkv_reply *from, dkv_wire_reply *to);
 
 /* PROTOCOL if the reply has no body or one of its fields is outside its limits. */

@@ -1,6 +1,6 @@
 /* A get at level ONE sees its client's write with `awaits_all`, although a replica has missed that
  * write and does not know it (replica/read.c, dkv_peers_lags). */
-#define FEATURE_LEVEL 3
+#define FEATURE_LEVEL 4
 #include "base/plant.h"
 #include "coordinator/meeting.h"
 #include "model/commands.h"
@@ -154,12 +154,115 @@ static void a_node_doubts_its_copies_after_a_pause(void) {
     teardown();
 }
 
+/* ---- a plain SET ---- */
+
+static const answer *begin_set(int via, bool in_bulk) {
+    const answer *a = ask(via, &(dkv_request){.op = DKV_OP_PUT,
+                                              .level = DKV_LEVEL_QUORUM,
+                                              .awaits_all = true,
+                                              .in_bulk = in_bulk,
+                                              .key = dkv_slice_of(KEY),
+                                              .value = dkv_slice_of("new")});
+    settle();
+    return a;
+}
+
+/* The client's node coordinates, forwards or relays. */
+static const struct {
+    const int *via;
+    bool in_bulk;
+} ways[] = {{&owner, false}, {&second, false}, {&outsider, false}, {&outsider, true}};
+
+#define N_WAYS (sizeof ways / sizeof *ways)
+
+/* A majority has the SET, but the answer waits for the slow replica. */
+static void a_set_waits_for_a_live_replica(void) {
+    for (size_t i = 0; i < N_WAYS; i++) {
+        begin();
+        park_all_to(third, DKV_MSG_APPLY, true);
+        const answer *a = begin_set(*ways[i].via, ways[i].in_bulk);
+        advance(DKV_AWAITS_MS / 2);
+        CHECK(!a->times);
+        park_all_to(third, DKV_MSG_APPLY, false);
+        release_parked();
+        settle();
+        CHECK(a->times == 1 && !a->err && !a->missing && finds(third, "new"));
+        teardown();
+    }
+}
+
+/* After a second the SET succeeds without a silent replica, which its client's node then doubts. */
+static void a_set_succeeds_without_a_silent_replica(void) {
+    for (int in_bulk = 0; in_bulk < 2; in_bulk++) {
+        begin();
+        let_second_miss(true);
+        const answer *a = begin_set(outsider, in_bulk);
+        advance(DKV_AWAITS_MS + 500);
+        CHECK(a->times == 1 && !a->err && a->missing == bit(second));
+        park(outsider, owner, DKV_MSG_FETCH, true); /* so it asks `second` */
+        CHECK(second_has_old_value() && finds(outsider, "new"));
+        teardown();
+    }
+}
+
+/* A replica dies before the SET, or while it is on its way. */
+static void a_set_succeeds_without_a_dead_replica(void) {
+    for (size_t i = 0; i < 2 * N_WAYS; i++) {
+        begin();
+        park_all_to(third, DKV_MSG_APPLY, true);
+        if (i % 2) kill(third);
+        const answer *a = begin_set(*ways[i / 2].via, ways[i / 2].in_bulk);
+        if (i % 2 == 0) kill(third);
+        ADVANCE_UNTIL(a->times);
+        CHECK(!a->err && a->missing == bit(third) && finds(*ways[i / 2].via, "new"));
+        teardown();
+    }
+}
+
+/* As at level ALL, a busy node sends the records itself. */
+static void a_set_is_relayed(void) {
+    begin();
+    put(outsider, KEY, "opens the links", DKV_LEVEL_ALL);
+    begin_set(outsider, true);
+    memset(delivered, 0, sizeof delivered);
+    const answer *a = begin_set(outsider, true);
+    CHECK(a->times && !a->err);
+    for (int i = 0; i < n_nodes; i++) CHECK(!delivered[i][DKV_MSG_FORWARD]);
+    teardown();
+}
+
+static int list_at(int via, bool if_current) {
+    dkv_keys_request request = {.from = dkv_hash_key(0, dkv_slice_of(KEY)),
+                                .if_current = if_current};
+    uint64_t handle = ++n_asked;
+    step(via, (dkv_event){.kind = DKV_EVENT_LIST, .list = {handle, &request}});
+    settle();
+    CHECK(answers[handle].times == 1);
+    return answers[handle].err;
+}
+
+/* FLUSHDB must find the key of a SET, so it first asks a replica that has missed nothing. */
+static void a_listing_can_avoid_a_replica_that_lags(void) {
+    begin();
+    let_second_miss(true);
+    step(second, (dkv_event){.kind = DKV_EVENT_TICK, .was_stopped = true});
+    advance(100);
+    CHECK(list_at(second, true) == DKV_ERR_UNAVAILABLE);
+    CHECK(!list_at(second, false) && !list_at(owner, true));
+    teardown();
+}
+
 static const check_test tests[] = {
     CHECK_TEST(a_replica_doubts_its_own_copy),
     CHECK_TEST(a_node_doubts_the_missing_replica),
     CHECK_TEST(other_gets_need_one_replica),
     CHECK_TEST(a_doubted_copy_counts_if_no_other_is_left),
     CHECK_TEST(a_node_doubts_its_copies_after_a_pause),
+    CHECK_TEST(a_set_waits_for_a_live_replica),
+    CHECK_TEST(a_set_succeeds_without_a_silent_replica),
+    CHECK_TEST(a_set_succeeds_without_a_dead_replica),
+    CHECK_TEST(a_set_is_relayed),
+    CHECK_TEST(a_listing_can_avoid_a_replica_that_lags),
 };
 
 CHECK_MAIN(tests)

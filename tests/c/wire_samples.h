@@ -111,6 +111,7 @@ static inline dkv_request any_forwarded(void) {
     request.weight = below(2) ? DKV_WEIGHT_LIGHT : DKV_WEIGHT_FIXED;
     request.is_group = below(2);
     request.may_park = below(2);
+    if (request.op == DKV_OP_PUT || request.op == DKV_OP_DELETE) request.awaits_all = below(2);
     return request;
 }
 
