@@ -6,7 +6,6 @@ collections in parts (_redis_parts.py). So it holds a bounded number of bytes.
 
 import contextlib
 import re
-from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any, NamedTuple
 
@@ -15,6 +14,7 @@ from dkv._addresses import DATABASES
 from dkv._encoding import NAMES, Type, encode
 from dkv._transfer import _redis_parts
 from dkv._transfer._exports import Record
+from dkv._transfer._left_out import LeftOut
 from dkv._transfer._parts import Parts, items_in
 from dkv._transfer._redis_connection import Command, Connection, connected
 from dkv._transfer._rows import (
@@ -30,7 +30,6 @@ from dkv._transfer._rows import (
 
 SCAN_KEYS = 1000
 FETCH_BYTES = 8 << 20
-EXAMPLES = 3
 
 PROBED_DATABASES = 4096
 """Without INFO, the import looks for keys in so many databases at most."""
@@ -68,7 +67,8 @@ _STRING = _KINDS[b"string"]
 _TOO_LARGE = f"with a value of more than {LONG_MAX:,} bytes"
 _FIELDS_EXPIRE = "with hash fields that expire, which dkv would keep for ever"
 
-_Found = tuple[bytes, _Kind]
+Found = tuple[bytes, _Kind]
+"""A key, and how to read it."""
 
 
 class _FieldsExpireError(Exception):
@@ -100,37 +100,41 @@ class Source:
     """Some databases of a Redis."""
 
     def __init__(self, server: Connection, reading: Reading, prefix: bytes) -> None:
-        self._server = server
+        self.server = server
+        self.left_out = LeftOut()
         self._ask = server.ask
         self._reading = reading
         self._key_max = KEY_MAX - len(prefix)
         self._sizes = _used_databases(server, reading)
         self._total = sum(self._sizes.values())
         self._fields_can_expire: bool | None = None
-        self._seen = 0
-        self._examples: dict[str, list[str]] = {}
-        self.refused: Counter[str] = Counter()
-        """The number of keys that dkv cannot take, for each reason."""
+        self._seen = self._database = 0
 
     @property
     def databases(self) -> list[int]:
         """The numbers of the databases that are read."""
         return list(self._sizes)
 
+    @property
+    def was_empty(self) -> bool:
+        """Whether no database had a key at the beginning, as far as this user can see."""
+        return not self._total and not databases_in(self.server.info)
+
     def share(self) -> float:
         """About which share of the keys was read."""
         return min(1.0, self._seen / max(1, self._total))
 
-    def refusals(self) -> Iterator[str]:
-        """A line for each reason, with some of its keys."""
-        for reason, count in self.refused.most_common():
-            more = ", ..." * (count > EXAMPLES)
-            yield f"{count:,} {reason}: {', '.join(self._examples[reason])}{more}"
+    def begin_again(self) -> None:
+        """Precedes another reading of all keys."""
+        self.left_out = LeftOut()
+        self._total, self._seen = max(self._total, self._seen), 0
+
+    def _select(self, database: int) -> None:
+        self.server.select(database)
+        self._database = database
 
     def _refuse(self, key: bytes, reason: str) -> None:
-        self.refused[reason] += 1
-        if self.refused[reason] <= EXAMPLES:
-            self._examples.setdefault(reason, []).append(shown(key))
+        self.left_out.add(self._database, key, reason)
 
     def _refuse_for(self, key: bytes, error: Exception) -> None:
         self._refuse(key, f"that Redis did not return ({type(error).__name__})")
@@ -140,13 +144,20 @@ class Source:
             "gone", f"keys such as {shown(key)} expired or were deleted during the import"
         )
 
-    def _typed(self, keys: list[bytes]) -> Iterator[_Found]:
-        """The keys whose names and types dkv can take."""
+    def typed(self, database: int, keys: list[bytes], *, any_database: bool) -> Iterator[Found]:
+        """The keys whose names and types dkv can take.
+
+        Refuses those in a database that dkv lacks, unless `any_database` is set.
+        """
+        self._select(database)
+        self.left_out.forget(database, keys)
         for key, name in zip(keys, self._ask(("TYPE", key) for key in keys), strict=True):
             if isinstance(name, Exception):
                 self._refuse_for(key, name)
             elif name == b"none":
                 self._note_gone(key)
+            elif database >= DATABASES and not any_database:
+                self._refuse(key, f"in database {database}, which dkv does not have")
             elif name not in _KINDS:
                 self._refuse(key, f"of the type {shown(name)}")
             elif not 0 < len(key) <= self._key_max:
@@ -155,9 +166,9 @@ class Source:
             else:
                 yield key, _KINDS[name]
 
-    def _sized(self, found: list[_Found], large: list[_Found]) -> Iterator[tuple[_Found, int]]:
+    def _sized(self, found: list[Found], large: list[Found]) -> Iterator[tuple[Found, int]]:
         """The keys to read at once, each with about its size. Adds the others to `large`."""
-        collections: list[_Found] = []
+        collections: list[Found] = []
         lengths = self._ask(_command(kind.length, key) for key, kind in found)
         for (key, kind), length in zip(found, lengths, strict=True):
             if isinstance(length, Exception):
@@ -179,11 +190,11 @@ class Source:
             else:
                 yield (key, kind), usage
 
-    def _groups(self, keys: list[bytes], large: list[_Found]) -> Iterator[list[_Found]]:
+    def _groups(self, keys: list[Found], large: list[Found]) -> Iterator[list[Found]]:
         """The keys to fetch, in groups with about FETCH_BYTES."""
-        group: list[_Found] = []
+        group: list[Found] = []
         total = 0
-        for found, size in self._sized(list(self._typed(keys)), large):
+        for found, size in self._sized(keys, large):
             group.append(found)
             total += size
             if total >= FETCH_BYTES:
@@ -204,7 +215,7 @@ class Source:
         )
         return dict(zip(hashes, answers, strict=True))
 
-    def _read(self, group: list[_Found]) -> Iterator[tuple[_Found, Any, int]]:
+    def _read(self, group: list[Found]) -> Iterator[tuple[Found, Any, int]]:
         """The answers to `kind.read` and to PTTL, for the keys in which no field expires."""
         answers = self._ask(
             _command(one, key) for key, kind in group for one in (kind.read, "PTTL")
@@ -229,7 +240,7 @@ class Source:
             else:
                 yield (key, kind), answer, left_ms
 
-    def _fetch(self, group: list[_Found], database: int) -> Iterator[Record]:
+    def _fetch(self, group: list[Found], database: int) -> Iterator[Record]:
         asked_ms = now_ms()
         for (key, kind), answer, left_ms in self._read(group):
             if (value := _value(kind, answer)) is None or left_ms == _GONE:
@@ -250,7 +261,7 @@ class Source:
             yield record._replace(expires_ms=0 if left_ms == _NO_END else asked_ms + left_ms)
 
     def _lasting_fields(self, key: bytes) -> Iterator[tuple[bytes, bytes]]:
-        for pairs in _redis_parts.scanned(self._server, "HSCAN", key):
+        for pairs in _redis_parts.scanned(self.server, "HSCAN", key):
             asked = {key: pairs[::2]} if pairs else {}
             if isinstance(ends := self._ends_of_fields(asked).get(key, []), Exception):
                 raise ends
@@ -268,7 +279,7 @@ class Source:
 
         try:
             parts = Parts.of(kind.type, items)
-            asked_ms, left_ms = now_ms(), self._server.one("PTTL", key)
+            asked_ms, left_ms = now_ms(), self.server.one("PTTL", key)
         except errors.Error:
             raise
         except redis.ResponseError as error:
@@ -292,7 +303,7 @@ class Source:
         items: Iterable[Any] = (
             self._lasting_fields(key)
             if kind.type == Type.HASH
-            else _redis_parts.items(self._server, kind.type, key)
+            else _redis_parts.items(self.server, kind.type, key)
         )
         records = list(self._in_parts(key, kind, items, database))
         if records and kind.type == Type.LIST and self._ask([(kind.length, key)]) != before:
@@ -303,32 +314,59 @@ class Source:
             )
         yield from records
 
+    def pages(
+        self, database: int, is_wanted: Callable[[bytes], bool] | None
+    ) -> Iterator[list[bytes]]:
+        """The names of all keys that exist from the beginning to the end. Some may come twice."""
+        cursor = None
+        while cursor != b"0":
+            self._select(database)
+            cursor, listed = self.server.one("SCAN", cursor or 0, "COUNT", SCAN_KEYS)
+            yield list(filter(is_wanted, listed)) if is_wanted else listed
+            self.server.check()
+            self._seen += len(listed)
+
+    def read(self, database: int, found: list[Found]) -> Iterator[Record]:
+        """The records of these keys, except those that are gone or refused."""
+        self._select(database)
+        large: list[Found] = []
+        for group in self._groups(found, large):
+            yield from self._fetch(group, database)
+        for key, kind in large:
+            yield from self._fetch_large(key, kind, database)
+
+    def lacks(self, database: int, keys: list[bytes]) -> list[bytes]:
+        """The keys that do not exist. A key that the user may not read is not among them."""
+        import redis
+
+        self._select(database)
+        answers = self._ask(("EXISTS", key) for key in keys)
+        for answer in answers:
+            if not isinstance(answer, int | redis.exceptions.NoPermissionError):
+                raise answer
+        return [key for key, answer in zip(keys, answers, strict=True) if answer == 0]
+
     def records(
         self, *, any_database: bool = False, is_wanted: Callable[[bytes], bool] | None = None
     ) -> Iterator[Record]:
-        """All keys that exist from the beginning to the end. Redis may list some of them twice.
+        """The records of `pages`, for all databases.
 
-        Refuses those in databases that dkv lacks, unless `any_database` is set. Neither reads nor
-        refuses a key for which `is_wanted` is false.
+        Neither reads nor refuses a key for which `is_wanted` is false.
         """
         for database in self._sizes:
-            self._server.select(database)
-            cursor = None
-            while cursor != b"0":
-                cursor, listed = self._server.one("SCAN", cursor or 0, "COUNT", SCAN_KEYS)
-                keys = list(filter(is_wanted, listed)) if is_wanted else listed
-                if database < DATABASES or any_database:
-                    large: list[_Found] = []
-                    for group in self._groups(keys, large):
-                        yield from self._fetch(group, database)
-                    for key, kind in large:
-                        yield from self._fetch_large(key, kind, database)
-                else:
-                    for key in keys:
-                        self._refuse(key, f"in database {database}, which dkv does not have")
-                self._server.check()
-                self._seen += len(listed)
-        _note_the_rest(self._server, self._reading, self._seen)
+            for keys in self.pages(database, is_wanted):
+                found = list(self.typed(database, keys, any_database=any_database))
+                yield from self.read(database, found)
+        self.note_the_rest()
+
+    def note_the_rest(self) -> None:
+        """Notes what the source may have besides the keys that it has listed."""
+        _note_the_rest(self.server, self._reading, self._seen)
+
+
+def databases_in(info: dict[str, str]) -> list[int]:
+    """The databases that have keys, according to INFO."""
+    return sorted(int(name[2:]) for name in info if re.fullmatch(r"db\d+", name))
 
 
 def _size_of(server: Connection, database: int) -> int:
@@ -360,7 +398,7 @@ def _used_databases(server: Connection, reading: Reading) -> dict[int, int]:
     named = server.named_database
     if named is None and not server.info:
         return _probed_databases(server, reading)
-    used = sorted(int(name[2:]) for name in server.info if re.fullmatch(r"db\d+", name))
+    used = databases_in(server.info)
     if named is None:
         return {number: _size_of(server, number) for number in used or [0]}
     if others := ", ".join(str(number) for number in used if number != named):
@@ -372,15 +410,22 @@ def _used_databases(server: Connection, reading: Reading) -> dict[int, int]:
     return {named: _size_of(server, named)}
 
 
-def _note_the_rest(server: Connection, reading: Reading, n_keys: int) -> None:
-    """Notes what the source may have besides the keys that it has listed."""
+def _hello(server: Connection) -> dict[bytes, Any]:
+    """What HELLO, which needs no right, tells a user without INFO."""
+    (answer,) = [None] if server.info else server.ask([("HELLO", 2)])
+    return dict(zip(answer[::2], answer[1::2], strict=True)) if type(answer) is list else {}
+
+
+def is_shard(server: Connection) -> bool:
+    """Whether this is a node of a Redis Cluster. Each of dkv's own nodes lists all keys."""
     info = server.info
-    hello = {}
-    if not info:  # HELLO needs no right
-        (answer,) = server.ask([("HELLO", 2)])
-        hello = dict(zip(answer[::2], answer[1::2], strict=True)) if type(answer) is list else {}
-    is_cluster = info.get("cluster_enabled") == "1" or hello.get(b"mode") == b"cluster"
-    if is_cluster and "dkv_node" not in info:  # dkv's nodes list all keys
+    is_cluster = info.get("cluster_enabled") == "1" or _hello(server).get(b"mode") == b"cluster"
+    return is_cluster and "dkv_node" not in info
+
+
+def _note_the_rest(server: Connection, reading: Reading, n_keys: int) -> None:
+    info, hello = server.info, _hello(server)
+    if is_shard(server):
         reading.note("cluster", "this is one node of a Redis Cluster: import each of its primaries")
     if info.get("master_link_status", "up") != "up":
         reading.note(

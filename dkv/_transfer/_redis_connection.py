@@ -10,6 +10,7 @@ the Redis behind it changes.
 import contextlib
 import os
 import re
+import socket
 from collections.abc import Iterable, Iterator
 from typing import Any, TypeAlias
 from urllib.parse import urlsplit
@@ -34,6 +35,7 @@ class Connection:
 
         self._redis = redis
         self._database = self.named_database or 0
+        self._options = options
         self._socket = kind(**options)
 
     def open(self) -> None:
@@ -44,6 +46,24 @@ class Connection:
     def close(self) -> None:
         """Closes the connection."""
         self._socket.disconnect()
+
+    @contextlib.contextmanager
+    def another(self) -> Iterator[socket.socket]:
+        """A second connection to the same process, after its login, for the caller's own use."""
+        other = Connection(self.name, self._options, type(self._socket))
+        other.info = self.info
+        try:
+            other.open()
+            yield other._socket._sock
+        finally:
+            other.close()
+
+    def reopen(self) -> None:
+        """Connects again. Raises an error if INFO shows another process."""
+        self._socket.disconnect()
+        self._socket.db = self._database
+        self._socket.connect()
+        self._read_info()
 
     def _exchange(self, commands: list[Command]) -> list[Any]:
         # The health check of redis-py would reconnect.
@@ -60,6 +80,8 @@ class Connection:
         self._take_info(*self._exchange([("INFO",)]))
 
     def _take_info(self, answer: Any) -> None:
+        if self.info and isinstance(answer, Exception):
+            raise answer
         text = answer.decode(errors="replace") if isinstance(answer, bytes) else ""
         info = dict(re.findall(r"^(\w+):(.*?)\r?$", text, re.MULTILINE))
         if any(info.get(name) != self.info[name] for name in self.info.keys() & ("run_id", "role")):
@@ -97,10 +119,7 @@ class Connection:
         except self._redis.ConnectionError as error:
             if "run_id" not in self.info:  # nothing could prove that the process is the same
                 raise self._incomplete(f"has closed the connection ({error})") from None
-        self._socket.disconnect()
-        self._socket.db = self._database
-        self._socket.connect()
-        self._read_info()
+        self.reopen()
         return self._exchange(listed)
 
     def one(self, *command: str | bytes | int) -> Any:

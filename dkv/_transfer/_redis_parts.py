@@ -78,18 +78,23 @@ def _by_id(
         count = _next_count(count, found)
 
 
+def pending(server: Connection, key: bytes, group: bytes) -> Iterator[list[Any]]:
+    """The id, the consumer, the idle time and the deliveries of each pending entry."""
+    return _by_id(server, ("XPENDING", key, group), _ID_MAX)
+
+
 def _group(server: Connection, key: bytes, info: dict[bytes, Any]) -> Iterator[Row]:
     """The copy of the group delivers again what the group in Redis delivers meanwhile."""
     name, last = info[b"name"], info[b"last-delivered-id"]
     group = {"group": text(name)}
     yield group | {"last_id": text(last), "entries_read": info.get(b"entries-read")}
     owners: dict[bytes, int] = {}
-    for entry, owner, idle_ms, deliveries in _by_id(server, ("XPENDING", key, name), _ID_MAX):
+    for entry, owner, idle_ms, deliveries in pending(server, key, name):
         owners[owner] = 0
         is_released = idle_ms < 0  # by XNACK: anybody may claim it at once
         delivered_ms = 0 if is_released else max(0, now_ms() - idle_ms)
-        pending = {"id": text(entry), "delivered_ms": delivered_ms}
-        yield group | {"consumer": text(owner)} | pending | {"deliveries": deliveries}
+        delivery = {"id": text(entry), "delivered_ms": delivered_ms}
+        yield group | {"consumer": text(owner)} | delivery | {"deliveries": deliveries}
     for consumer in map(_fields, server.one("XINFO", "CONSUMERS", key, name)):
         owners[consumer[b"name"]] = consumer[b"idle"]
     for owner, idle_ms in owners.items():

@@ -154,12 +154,17 @@ def _checksum(record: Record) -> int:
     return sum(map(hash, map(repr, enumerate(items)) if record.type == Type.LIST else items))
 
 
+def is_same_value(one: Record, other: Record) -> bool:
+    """Whether both have the same type and content."""
+    return (one.type, _checksum(one)) == (other.type, _checksum(other))
+
+
 def _has_value(client: "Client", record: Record) -> bool:
     try:
         found = _large.read(client, record.key)
     except _large.UnfinishedError:
         return False
-    return found is not None and (found.type, _checksum(found)) == (record.type, _checksum(record))
+    return found is not None and is_same_value(found, record)
 
 
 def _create_once(in_doubt: set[bytes], client: "Client", record: Record, write: Level) -> bool:

@@ -13,7 +13,7 @@ from array import array
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
-from typing import BinaryIO, TypeAlias
+from typing import Any, BinaryIO, TypeAlias
 
 import click
 
@@ -24,11 +24,12 @@ from dkv._commands import connection_options, database_option
 from dkv._encoding import NAMES
 from dkv._timeout import ttl_milliseconds
 from dkv._transfer import _exports, _from_redis, _imports, _storing
+from dkv._transfer._batches import BATCH_RECORDS, batches, repeating
 from dkv._transfer._exporting import Report
 from dkv._transfer._exports import RECEIPTS, Record
+from dkv._transfer._mirror import Mirror, mixing
 from dkv._transfer._rows import KEY_MAX, NEW, Reading, now_ms, shown
 from dkv.cli.common import (
-    EXIT_OTHER,
     FILE,
     LEVELS,
     Level,
@@ -36,14 +37,8 @@ from dkv.cli.common import (
     counted,
     progress,
 )
+from dkv.cli.follow import fail_for_left_out, follow_source
 from dkv.cli.keys import seconds_of
-
-BATCH_RECORDS = 5000
-BATCH_BYTES = 16 << 20
-
-ATTEMPTS = 20
-PAUSE_S = 0.5
-"""How often the import retries records that a node refused, and the pause between attempts."""
 
 RECENT_KEYS = 1 << 20
 """The import notices a repeated key among about this many, which bounds its memory."""
@@ -74,43 +69,6 @@ class Mode(enum.Enum):
     """All keys that exist stay. The other records are new writes."""
 
 
-def _batches(records: Iterable[Record]) -> Iterator[list[Record]]:
-    """Each batch has the records of one database."""
-    batches: dict[int, list[Record]] = {}
-    count = size = 0
-    for record in records:
-        batches.setdefault(record.database, []).append(record)
-        count += 1
-        size += len(record.key) + (record.parts.size if record.parts else len(record.value))
-        if count == BATCH_RECORDS or size >= BATCH_BYTES:
-            yield from batches.values()
-            batches, count, size = {}, 0, 0
-    yield from batches.values()
-
-
-def _repeating(
-    store: Callable[[list[Record]], list[bool | errors.Error]], batch: list[Record]
-) -> list[Record]:
-    """Stores the records, and returns those that were skipped.
-
-    Storing a record again does no harm, so this repeats what failed.
-    """
-    skipped: list[Record] = []
-    for left in reversed(range(ATTEMPTS)):
-        pairs = list(zip(batch, store(batch), strict=True))
-        skipped += (record for record, result in pairs if result is False)
-        failures = [result for _, result in pairs if isinstance(result, errors.Error)]
-        if not failures:
-            break
-        temporary = (errors.UnavailableError, errors.TimeoutError, errors.BusyError)
-        lasting = [failure for failure in failures if not isinstance(failure, temporary)]
-        if lasting or not left:
-            raise (lasting or failures)[0]
-        batch = [record for record, result in pairs if isinstance(result, errors.Error)]
-        time.sleep(PAUSE_S)
-    return skipped
-
-
 def _without_parts(ended: Record) -> Record:
     """The value of an expired key does not matter. Parts would make it a new write, which would
     outrank a later backup in which the key is alive."""
@@ -126,12 +84,13 @@ class _Import:
         """`log` gets the keys that were skipped."""
         self.store, self.mode, self.reading, self.log = store, mode, reading, log
         self.imported = self.skipped = self.expired = self.receipts = 0
+        self.deleted: int | None = None
         self.some_skipped: list[str] = []
 
     def run(self, records: Iterable[Record], share: Callable[[], float], report: Report) -> None:
         """Stores all records. Of several new writes of a key, the last one stays, or the first
         one if only missing keys are written."""
-        for batch in _batches(records):
+        for batch in batches(records):
             now = now_ms()
             if batch[0].database == RECEIPTS:
                 self._take_receipts([record for record in batch if record.expires_ms > now])
@@ -153,6 +112,18 @@ class _Import:
             if alive:
                 self._take_keys(list(alive.values()))
             report("importing", share(), self.imported)
+
+    def delete_surplus(self, mirror: Mirror, report: Report) -> None:
+        """Deletes the keys that the source lacks."""
+        self.deleted = 0
+        for database, keys in mirror.surplus():
+            mirror.source.server.check()
+            self._delete(mirror, database, keys)
+            self.deleted += len(keys)
+            report("deleting", 1.0, self.deleted)
+
+    def _delete(self, mirror: Mirror, database: int, keys: list[bytes]) -> None:
+        mirror.delete(database, keys)
 
     def _take_keys(self, records: list[Record]) -> list[Record]:
         """Returns those that were skipped."""
@@ -180,6 +151,8 @@ class _Import:
         text = f"{counted(self.imported, 'key', 'keys')}{more} {self.verb}imported"
         if self.skipped:
             text += f"; {counted(self.skipped, 'key', 'keys')} {self.verb}skipped"
+        if self.deleted is not None:
+            text += f"; {counted(self.deleted, 'key', 'keys')} {self.verb}deleted"
         if self.expired:
             text += f"; {counted(self.expired, 'key', 'keys')} had already expired"
         return text
@@ -209,6 +182,13 @@ class _DryRun(_Import):
     def __init__(self, store: Store, mode: Mode, reading: Reading, log: BinaryIO | None) -> None:
         super().__init__(store, mode, reading, log)
         self.examples: list[str] = []
+        self.doomed: list[str] = []
+
+    def _delete(self, mirror: Mirror, database: int, keys: list[bytes]) -> None:
+        for key in keys[: EXAMPLES - len(self.doomed)]:
+            number = mirror.target_of(database)
+            where = f", in database {number}" if number else ""
+            self.doomed.append(f"{shown(mirror.prefix + key)} would be deleted{where}")
 
     def _take_keys(self, records: list[Record]) -> list[Record]:
         skipped = super()._take_keys(records)
@@ -225,7 +205,9 @@ class _DryRun(_Import):
         return skipped
 
     def __str__(self) -> str:
-        return "\n  ".join([f"{super().__str__()}; nothing was written", *self.examples])
+        return "\n  ".join(
+            [f"{super().__str__()}; nothing was written", *self.examples, *self.doomed]
+        )
 
 
 def _looks_like_another(key: bytes) -> bool:
@@ -253,13 +235,6 @@ def _noting_keys(records: Iterable[Record], reading: Reading, mode: Mode) -> Ite
         yield record
 
 
-def _mixing(database: int) -> errors.Error:
-    return errors.InvalidArgumentError(
-        f"the source has several databases, which would be mixed in database {database}: import it "
-        "without naming a database, or one database at a time"
-    )
-
-
 def _into(database: int | None, records: Iterable[Record]) -> Iterator[Record]:
     """Moves the records of one database to another; with None, each stays in its own."""
     if database is None:
@@ -267,7 +242,7 @@ def _into(database: int | None, records: Iterable[Record]) -> Iterator[Record]:
         return
     for place, (_, some) in enumerate(itertools.groupby(records, lambda one: one.database)):
         if place:
-            raise _mixing(database)
+            raise mixing(database)
         yield from (record._replace(database=database) for record in some)
 
 
@@ -385,7 +360,7 @@ def _storer(
             return _storing.store_missing(client, batch, write, in_doubt=in_doubt)
         return _storing.store(client, batch, write, as_new=mode == Mode.RESTORE)
 
-    return lambda batch: _repeating(functools.partial(store, set()), batch)
+    return lambda batch: repeating(functools.partial(store, set()), batch)
 
 
 def _looker(client_of: Callable[[int], "dkv.Client"], mode: Mode) -> Store:
@@ -396,7 +371,7 @@ def _looker(client_of: Callable[[int], "dkv.Client"], mode: Mode) -> Store:
             return [True] * len(batch)
         return _storing.store_missing(client_of(batch[0].database), batch, "all", is_dry=True)
 
-    return functools.partial(_repeating, look)
+    return functools.partial(repeating, look)
 
 
 def _encoding(name: str) -> str:
@@ -405,6 +380,21 @@ def _encoding(name: str) -> str:
     except LookupError:
         raise ValueError(f"{name!r} is no encoding, such as cp1252 or shift_jis") from None
     return name
+
+
+def _check_options(file: str, reading: Reading, options: dict[str, Any]) -> None:
+    """Refuses options that do not fit the source, or each other."""
+    if not _from_redis.is_url(file):
+        if options["follow"] or options["delete"]:
+            raise click.UsageError("--follow and --delete are only for a running Redis")
+    elif reading != Reading():
+        raise click.UsageError("--key, --value, --encoding and --keep-spaces are only for files")
+    for name in ("dry_run", "missing", "skipped", "ttl"):
+        if options["follow"] and options[name]:
+            option = "--" + name.replace("_", "-")
+            raise click.UsageError(f"--follow makes dkv equal to Redis, so it excludes {option}")
+    if options["skipped"] and Path(options["skipped"]).resolve() == Path(file).resolve():
+        raise click.UsageError("--skipped would overwrite SOURCE")
 
 
 @click.command("import")
@@ -433,7 +423,19 @@ def _encoding(name: str) -> str:
     "--dry-run",
     is_flag=True,
     help="Read and check all of SOURCE, and show its first keys. Writes nothing, and needs no "
-    "cluster, except with --missing.",
+    "cluster, except with --missing or --delete.",
+)
+@click.option(
+    "--follow",
+    is_flag=True,
+    help="Keep copying the changes of a running Redis. At Ctrl-C or SIGTERM, copy the rest, and "
+    "succeed only if dkv equals Redis. Needs an empty target, or --delete.",
+)
+@click.option(
+    "--delete",
+    is_flag=True,
+    help="Delete the keys that a running Redis lacks, within the imported databases, --prefix and "
+    "--match. An address without /DATABASE imports all databases, also empty ones.",
 )
 @click.option(
     "--restore",
@@ -472,6 +474,8 @@ def import_command(
     prefix: str,
     ttl: float | None,
     dry_run: bool,
+    follow: bool,
+    delete: bool,
     restore: bool,
     missing: bool,
     skipped: str | None,
@@ -490,9 +494,10 @@ def import_command(
     dkv import orders.csv --key id --prefix order: --ttl 7d --dry-run
     dkv import prices.tsv.gz --key item --value price
     dkv import redis://host:6379        all its databases; with /1 only that one
+    dkv import redis://host --follow    and then its changes, until Ctrl-C
 
-    SOURCE "-" is the standard input. Keys that are not in SOURCE do not change. An import can be
-    repeated, for example after an error.
+    SOURCE "-" is the standard input. Keys that are not in SOURCE do not change, except with
+    --delete. An import can be repeated, for example after an error.
 
     With a backup, a key that was written or deleted after the export stays as it is, unless you use
     --restore. But nodes forget a deletion after some minutes: then the key comes back. All other
@@ -505,27 +510,31 @@ def import_command(
     fails over meanwhile, the import fails.
     """
     reading = Reading(key, value, encoding, keep_spaces)
-    redis = None
-    job: _Import | None = None
-    if _from_redis.is_url(file) and reading != Reading():
-        raise click.UsageError("--key, --value, --encoding and --keep-spaces are only for files")
+    _check_options(file, reading, click.get_current_context().params)
     database = _target(connect, database)
     ttl_ms = ttl_milliseconds(ttl, "--ttl")
     mode = Mode.MISSING if missing else Mode.RESTORE if restore else Mode.KEEP_NEWER
     matches = None if match is None else _patterns.compile(os.fsencode(match))[1]
     changes = _Changes(database, os.fsencode(prefix), ttl_ms, mode, reading, matches)
-    if skipped and Path(skipped).resolve() == Path(file).resolve():
-        raise click.UsageError("--skipped would overwrite SOURCE")
     if len(changes.prefix) >= KEY_MAX:
         raise click.UsageError(f"--prefix leaves no room: a key has at most {KEY_MAX:,} bytes")
+    redis = mirror = None
+    job: _Import | None = None
     try:
         with progress("keys") as report, contextlib.ExitStack() as stack:
+            client_of = clients(stack, connect, timeout)
             if _from_redis.is_url(file):
                 redis = stack.enter_context(
                     _from_redis.opened(file, timeout, reading, changes.prefix)
                 )
                 if database is not None and len(redis.databases) > 1:
-                    raise _mixing(database)
+                    raise mixing(database)
+                if follow or delete:
+                    mirror = Mirror(redis, client_of, write, database, changes.prefix, match)
+                    mirror.check(may_delete=delete)
+                if follow and mirror:
+                    follow_source(mirror, reading, report, is_empty=not delete)
+                    return
                 found = redis.records(any_database=database is not None, is_wanted=matches)
                 records = changes.apply(found)
                 share, has_receipts = redis.share, False
@@ -534,7 +543,6 @@ def import_command(
                     sys.stdin.buffer if file == "-" else stack.enter_context(Path(file).open("rb"))
                 )
                 records, share, has_receipts = _file_records(data, reading, changes, report)
-            client_of = clients(stack, connect, timeout)
             if missing or not dry_run:
                 client_of(database or 0)  # so that a missing cluster is an error for any source
             log = stack.enter_context(Path(skipped).open("wb")) if skipped else None
@@ -543,9 +551,13 @@ def import_command(
             else:
                 job = _Import(_storer(client_of, write, mode, has_receipts), mode, reading, log)
             job.run(records, share, report)
+            if mirror:
+                job.delete_surplus(mirror, report)
     except errors.Error as error:
         if job and not dry_run:
             error.message += f"; imported before: {counted(job.imported, 'key', 'keys')}"
+            if job.deleted:
+                error.message += f"; deleted: {counted(job.deleted, 'key', 'keys')}"
         raise
     _conclude(job, match, redis)
 
@@ -557,9 +569,5 @@ def _conclude(job: _Import, match: str | None, redis: _from_redis.Source | None)
         click.echo(f"dkv: {note}", err=True)
     if match is not None and not (job.imported or job.skipped or job.expired):
         click.echo("dkv: --match must match whole keys as SOURCE has them: 'user:*'", err=True)
-    if redis and redis.refused:
-        total = counted(redis.refused.total(), "key", "keys")
-        click.echo(
-            "\n  ".join([f"dkv: {total} could not be imported:", *redis.refusals()]), err=True
-        )
-        raise SystemExit(EXIT_OTHER)
+    if redis:
+        fail_for_left_out(redis)

@@ -12,7 +12,7 @@ from processes import PATIENCE_S
 import dkv
 from dkv import _encoding, cli
 from dkv._encoding import Type
-from dkv._transfer import _exports, _large, _storing
+from dkv._transfer import _batches, _exports, _large, _storing
 from dkv._transfer._exports import RECEIPTS, Record
 from dkv._transfer._rows import NEW
 
@@ -41,7 +41,7 @@ def client(cluster3):
 @pytest.fixture
 def run(cluster3, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr(cli.imports, "PAUSE_S", 0)
+    monkeypatch.setattr(_batches, "PAUSE_S", 0)
 
     def run(*words, status=0):
         words = [*words, "--connect", cluster3.address("n1"), "--timeout", str(PATIENCE_S)]

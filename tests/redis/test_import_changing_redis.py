@@ -126,7 +126,7 @@ def test_no_field_that_expires_becomes_permanent(code_ttl, fields, reason, serve
     with _from_redis.opened(server.url, 60, Reading()) as source:
         read = {one.key: sorted(decode(one.type, one.value)) for one in source.records()}
     assert read == fields
-    refusals = list(source.refusals())
+    refusals = list(source.left_out.lines())
     assert refusals[0].startswith(f"2 {reason}") if reason else not refusals
 
 

@@ -229,7 +229,7 @@ def test_large_values_are_fetched_in_parts(source, address, monkeypatch):
         records = opened.records()
         next(records)
         source.flushall()
-        assert len(list(records)) == 2 and not opened.refused
+        assert len(list(records)) == 2 and not opened.left_out
     assert "were deleted during the import" in reading.notes["gone"]
 
 

@@ -1,0 +1,283 @@
+"""Keeps a part of a cluster equal to a Redis that is being written: `dkv import --follow`.
+
+The tracking of changes begins before the first key is read. A key leaves the list of changed keys
+before it is read, so any later change puts it there again. One thread writes to dkv, so an older
+value never overtakes a newer one. Hence dkv equals the source whenever no key is waiting.
+
+    compare   copies all keys, and deletes those that the source lacks       _compare
+    follow    copies the changed keys, until the user asks for the end       _follow
+    finish    copies the rest, and checks that nobody writes any more        _finish
+
+If the names of changed keys are lost, with the connection or for lack of room, it begins again.
+"""
+
+import functools
+import time
+from collections.abc import Callable
+from typing import Protocol, TypeVar
+
+from dkv import errors
+from dkv._encoding import Type
+from dkv._transfer._batches import BATCH_RECORDS, TEMPORARY, batches
+from dkv._transfer._continuity import Continuity
+from dkv._transfer._from_redis import Found, databases_in
+from dkv._transfer._large_keys import LargeKeys, Place
+from dkv._transfer._mirror import Mirror, mixing
+from dkv._transfer._rows import now_ms, shown
+from dkv._transfer._stream_marks import StreamMarks
+from dkv._transfer._tracking import Tracker, tracking
+
+PAUSE_S = 0.05
+
+CAUGHT_UP_S = 2.0
+BEHIND_S = 10.0
+"""The import has caught up if it copies all waiting keys within the first time. It has fallen
+behind if that has not happened for the second."""
+
+QUIET_S = 1.0
+"""The end watches the source for so long, and for at least half of it after the last copy."""
+
+RECONNECT_S = 60.0
+
+Result = TypeVar("Result")
+
+
+class User(Protocol):
+    """The person who waits for the import."""
+
+    wants_end: bool
+
+    def show(self, phase: str, share: float, count: int) -> None:
+        """Shows the progress."""
+
+    def tell(self, text: str) -> None:
+        """Reports an event."""
+
+    def caught_up(self, costs: dict[Place, float]) -> None:
+        """Reports it, with the seconds that each waiting large key will add to the end."""
+
+
+def follow(mirror: Mirror, user: User, *, is_empty: bool) -> None:
+    """Returns when the user wants the end and dkv equals the source, but for keys left out."""
+    import redis
+
+    server = mirror.source.server
+    continuity = Continuity(server)
+    lost_at: float | None = None
+    has_begun = False
+    while True:
+        try:
+            if lost_at is not None:
+                server.reopen()
+            with tracking(server, mirror.start, mirror.matches) as tracker:
+                continuity.check(tracker, after_gap=lost_at is not None)
+                lost_at, was_empty, has_begun = None, is_empty and not has_begun, True
+                _Follower(mirror, user, tracker, continuity).run(is_empty=was_empty)
+                return
+        except redis.RedisError as error:
+            is_lost = isinstance(error, redis.ConnectionError | redis.TimeoutError)
+            is_busy = str(error).startswith("BUSY ")  # with a script
+            if isinstance(error, redis.AuthenticationError) or not (is_lost or is_busy):
+                raise
+            if lost_at is None:
+                lost_at = time.monotonic()
+                user.tell(f"lost the connection to {server.name}; all keys will be compared again")
+            elif user.wants_end or time.monotonic() > lost_at + RECONNECT_S:
+                raise
+            time.sleep(10 * PAUSE_S)
+
+
+class _Follower:
+    """Lives as long as one connection for tracking."""
+
+    def __init__(
+        self, mirror: Mirror, user: User, tracker: Tracker, continuity: Continuity
+    ) -> None:
+        self._mirror, self._user, self._tracker = mirror, user, tracker
+        self._source, self._server = mirror.source, mirror.source.server
+        self._continuity = continuity
+        self._large = LargeKeys(self._server)
+        self._streams = StreamMarks(self._server, continuity.calls)
+        self._databases = set(self._source.databases)
+        """Those in which the source or dkv may have keys."""
+
+        self._copied = 0
+
+    def run(self, *, is_empty: bool) -> None:
+        """`is_empty`: dkv has no keys that would have to be deleted."""
+        while True:
+            self._compare(is_empty=is_empty)
+            self._follow()
+            if not self._tracker.has_overflowed:
+                return self._finish()
+            self._user.tell("too many changed keys are waiting; all keys will be compared again")
+            self._tracker.has_overflowed = is_empty = False
+
+    # ---- copying ----
+
+    def _check(self) -> None:
+        self._continuity.check(self._tracker)
+        if self._server.named_database is None:
+            self._databases.update(databases_in(self._server.info))
+        if self._mirror.database is not None and len(self._databases) > 1:
+            raise mixing(self._mirror.database)
+
+    def _patiently(self, action: Callable[..., Result], *arguments: object) -> Result:
+        """Asks the cluster until it answers, or the user wants the end."""
+        is_told = False
+        while True:
+            try:
+                return action(*arguments)
+            except TEMPORARY as error:
+                if self._user.wants_end:
+                    raise
+                if not is_told:
+                    hint = " (--write quorum needs only a majority)" * (self._mirror.write == "all")
+                    self._user.tell(f"waiting for the cluster: {error}{hint}")
+                is_told = True
+                time.sleep(10 * PAUSE_S)
+
+    def _typed(self, database: int, keys: list[bytes]) -> list[Found]:
+        is_moved = self._mirror.database is not None
+        return list(self._source.typed(database, keys, any_database=is_moved))
+
+    def _copy(self, database: int, keys: list[bytes], *, also_large: bool = False) -> None:
+        """Makes these keys in dkv what they are in the source, or lets them wait if large."""
+        found = self._typed(database, keys)
+        rest = set(keys)
+        if not also_large:
+            found = self._large.hold_back(database, keys, found)
+            rest = {key for key in keys if (database, key) not in self._large.waiting}
+        self._streams.forget(database, keys)
+        self._streams.mark(database, [key for key, kind in found if kind.type == Type.STREAM])
+        ended: list[bytes] = []
+        for batch in batches(self._source.read(database, found)):
+            self._check()
+            now = now_ms()
+            rest.difference_update(record.key for record in batch)
+            ended += (record.key for record in batch if 0 < record.expires_ms <= now)
+            if alive := [record for record in batch if not 0 < record.expires_ms <= now]:
+                self._patiently(self._mirror.store, alive)
+                self._copied += len(alive)
+        present = self._patiently(self._mirror.present, database, list(rest))
+        self._delete(database, ended + self._source.lacks(database, present))
+
+    def _delete(self, database: int, keys: list[bytes]) -> None:
+        if keys:
+            self._check()
+            self._patiently(self._mirror.delete, database, keys)
+
+    def _copy_changed(self, keys: list[bytes]) -> None:
+        self._check()  # finds the databases that these keys are the first of
+        for database in sorted(self._databases) if keys else ():
+            self._copy(database, keys)
+
+    def _copy_large(self, place: Place) -> None:
+        began = time.monotonic()
+        self._copy(place[0], [place[1]], also_large=True)
+        self._large.copied(place, time.monotonic() - began)
+
+    def _copy_streams(self) -> None:
+        for database, keys in self._streams.changed(self._continuity.calls):
+            self._copy(database, keys)
+
+    # ---- the phases ----
+
+    def _keep_pace(self, phase: str) -> None:
+        if len(self._tracker) >= BATCH_RECORDS:
+            self._copy_changed(self._tracker.take(BATCH_RECORDS))
+        self._user.show(phase, self._source.share(), self._copied)
+
+    def _compare(self, *, is_empty: bool) -> None:
+        self._source.begin_again()
+        self._check()
+        for database in sorted(self._databases):
+            for keys in self._source.pages(database, self._mirror.matches):
+                self._copy(database, keys)
+                self._keep_pace("copying")
+        for database in () if is_empty else self._mirror.databases:
+            page = functools.partial(self._patiently, self._mirror.page, database)
+            keys = page(None)
+            while keys:
+                self._databases.add(database)
+                self._delete(database, self._source.lacks(database, keys))
+                self._keep_pace("deleting")
+                keys = page(keys[-1])
+
+    def _follow(self) -> None:
+        is_caught_up = False
+        streams_at = level_at = time.monotonic()
+        while not (self._user.wants_end or self._tracker.has_overflowed):
+            began = time.monotonic()
+            keys = self._tracker.take(BATCH_RECORDS)
+            if keys or began >= streams_at or not is_caught_up:
+                self._copy_changed(keys)
+            now = time.monotonic()
+            if len(keys) < BATCH_RECORDS and now <= began + CAUGHT_UP_S:
+                level_at = now
+                if not is_caught_up and self._is_level():
+                    is_caught_up = True
+                    self._user.caught_up(self._large.costs())
+            elif is_caught_up and now > level_at + BEHIND_S:
+                is_caught_up = False
+                self._user.tell("the import has fallen behind: keep the application running")
+            if now >= streams_at:
+                self._copy_streams()
+                streams_at = time.monotonic() + max(1.0, 10 * (time.monotonic() - now))
+            if not self._user.wants_end and (place := self._large.next_due()):
+                self._copy_large(place)
+            elif len(keys) < BATCH_RECORDS:
+                time.sleep(PAUSE_S)
+            self._user.show("following" if is_caught_up else "catching up", 1.0, self._copied)
+
+    def _is_level(self) -> bool:
+        is_short = len(self._tracker) < BATCH_RECORDS and not self._tracker.has_overflowed
+        return is_short and self._large.are_all_known
+
+    def _finish(self) -> None:
+        began = time.monotonic()
+        self._check()
+        writes = self._writes()
+        keys = self._tracker.take(len(self._tracker))
+        self._copy_streams()
+        for at in range(0, len(keys), BATCH_RECORDS):
+            self._copy_changed(keys[at : at + BATCH_RECORDS])
+            self._user.show("finishing", at / len(keys), self._copied)
+        for place in list(self._large.waiting):
+            self._copy_large(place)
+        time.sleep(max(QUIET_S / 2, began + QUIET_S - time.monotonic()))
+        self._check()
+        is_written = self._writes() > writes or self._tracker.has_overflowed
+        key = self._late_change()
+        if key is not None or is_written:
+            example = "" if key is None else f", for example the key {shown(key)}"
+            raise errors.PreconditionError(
+                f"{self._server.name} is still being written{example}, so dkv may differ from it: "
+                "import again with --follow --delete, and stop all writers before you end it"
+            )
+        self._source.note_the_rest()
+
+    def _writes(self) -> int:
+        """A number that rises with each write, even one that is undone at once, but not by expiry.
+
+        It is 0 where it would count more: keys that are not imported, or the expiry on a replica.
+        """
+        info = self._server.info
+        if self._mirror.matches or self._server.named_database is not None:
+            return 0
+        return int(info.get("rdb_changes_since_last_save", 0)) if info["role"] == "master" else 0
+
+    def _late_change(self) -> bytes | None:
+        """A key that differs. Others that Redis names have expired, or are in other databases."""
+        keys = self._tracker.take(len(self._tracker))
+        self._check()
+        for _, streams in self._streams.changed(self._continuity.calls):
+            return streams[0]
+        for database in sorted(self._databases):
+            for record in self._source.read(database, self._typed(database, keys)):
+                if not self._mirror.has(record):
+                    return record.key
+            for key in self._mirror.present(database, self._source.lacks(database, keys)):
+                if not self._mirror.is_ending(database, key):
+                    return key
+        return None

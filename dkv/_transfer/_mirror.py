@@ -1,0 +1,163 @@
+"""The part of a cluster that `dkv import --follow` or `--delete` makes equal to a Redis.
+
+It consists of the imported databases, and there of the keys that `--prefix` and `--match` can
+produce. The methods take databases and keys as the source has them.
+"""
+
+import functools
+import itertools
+import os
+from collections.abc import Callable, Iterator
+from typing import TYPE_CHECKING
+
+from dkv import _patterns, errors
+from dkv._addresses import DATABASES
+from dkv._calls import Level
+from dkv._transfer import _large, _storing
+from dkv._transfer._batches import BATCH_RECORDS, repeating
+from dkv._transfer._exports import Record
+from dkv._transfer._from_redis import Source, is_shard
+from dkv._transfer._rows import KEY_MAX, now_ms, shown
+
+if TYPE_CHECKING:
+    from dkv.client import Client
+
+SLACK_MS = 1000
+"""Two copies of a key get slightly different ends, because Redis tells the time that is left."""
+
+_SEES: dict[Level, Level] = {"all": "one", "quorum": "quorum", "one": "all"}
+"""The level of a read that sees the writes of each level."""
+
+
+def mixing(database: int) -> errors.Error:
+    """The error for a source with several databases, and a target with one."""
+    return errors.InvalidArgumentError(
+        f"the source has several databases, which would be mixed in database {database}: import it "
+        "without naming a database, or one database at a time"
+    )
+
+
+class Mirror:
+    """Lists, writes and deletes these keys."""
+
+    def __init__(
+        self,
+        source: Source,
+        client_of: Callable[[int], "Client"],
+        write: Level,
+        database: int | None,
+        prefix: bytes,
+        match: str | None,
+    ) -> None:
+        """`database` is the one for all keys. With None, each stays in its own."""
+        self.source, self.write, self.database, self.prefix = source, write, database, prefix
+        self._client_of = client_of
+        self.start, self.matches = (
+            (b"", None) if match is None else _patterns.compile(os.fsencode(match))
+        )
+        self.databases = self._imported()
+
+    def _imported(self) -> list[int]:
+        """Includes databases without keys, whose last key may have been deleted."""
+        import redis
+
+        if self.database is not None:
+            return self.source.databases
+        if self.source.server.named_database is not None:
+            return [number for number in self.source.databases if number < DATABASES]
+        numbers = []
+        for number in range(DATABASES):
+            try:
+                self.source.server.select(number)
+            except redis.ResponseError:  # it has no more, or the user may not see them
+                break
+            numbers.append(number)
+        return numbers
+
+    def target_of(self, database: int) -> int:
+        """The database in dkv."""
+        return database if self.database is None else self.database
+
+    def _client(self, database: int) -> "Client":
+        return self._client_of(self.target_of(database))
+
+    def check(self, *, may_delete: bool) -> None:
+        """Raises an error if making both equal could delete keys that the user wants to keep."""
+        name = self.source.server.name
+        if is_shard(self.source.server):
+            raise errors.PreconditionError(
+                f"{name} is one node of a Redis Cluster, so --delete and --follow would delete the "
+                "keys of the others: stop the writers, and import each primary without them"
+            )
+        if may_delete and not self.source.was_empty:
+            return
+        for database in self.databases:
+            for key in self.page(database, None, 1):
+                has = f"{shown(self.prefix + key)} in database {self.target_of(database)}"
+                raise errors.PreconditionError(
+                    f"{name} has no keys at all, so --delete would only empty dkv, which has {has}"
+                    "; if you want that, use `dkv del` or FLUSHDB"
+                    if may_delete
+                    else f"--follow needs an empty target, but dkv has keys such as {has}; add "
+                    "--delete to remove those that Redis lacks"
+                )
+
+    def page(self, database: int, after: bytes | None, count: int = BATCH_RECORDS) -> list[bytes]:
+        """The next keys that dkv has. Empty at the end."""
+        if len(self.prefix + self.start) > KEY_MAX:
+            return []
+        place = None if after is None else self.prefix + after
+        listed = self._client(database).keys(self.prefix + self.start, after=place)
+        keys = (key[len(self.prefix) :] for key in listed)
+        # No import writes the bare prefix, because it leaves out the empty key.
+        return list(itertools.islice(filter(self.matches, filter(None, keys)), count))
+
+    def surplus(self) -> Iterator[tuple[int, list[bytes]]]:
+        """The keys that dkv has and the source lacks, some at a time."""
+        for database in self.databases:
+            keys = self.page(database, None)
+            while keys:
+                yield database, self.source.lacks(database, keys)
+                keys = self.page(database, keys[-1])
+
+    def store(self, records: list[Record]) -> None:
+        """Replaces keys of one database."""
+        database = records[0].database
+        target = self.target_of(database)
+        moved = [one._replace(key=self.prefix + one.key, database=target) for one in records]
+        store = functools.partial(_storing.store, self._client(database), as_new=True)
+        repeating(lambda some: store(some, self.write), moved)
+
+    def present(self, database: int, keys: list[bytes]) -> list[bytes]:
+        """The keys that dkv may have. Looking is cheaper than deleting a missing key."""
+        keys = [key for key in keys if key and len(self.prefix + key) <= KEY_MAX]
+        if not keys or database not in self.databases:
+            return []
+        found = self._client(database).get_many(
+            [self.prefix + key for key in keys], read=_SEES[self.write], errors="return"
+        )
+        return [key for key, value in zip(keys, found, strict=True) if value is not None]
+
+    def delete(self, database: int, keys: list[bytes]) -> None:
+        """Deletes keys of any type."""
+
+        def delete(some: list[bytes]) -> list[bool | errors.Error]:
+            results = self._client(database).delete_many(some, write=self.write, errors="return")
+            return [result if isinstance(result, errors.Error) else True for result in results]
+
+        if keys:
+            repeating(delete, [self.prefix + key for key in keys])
+
+    def has(self, record: Record) -> bool:
+        """Whether dkv has the key with this value and this end."""
+        found = _large.read(self._client(record.database), self.prefix + record.key)
+        return (
+            found is not None
+            and abs(found.expires_ms - record.expires_ms) <= SLACK_MS
+            and _storing.is_same_value(found, record)
+        )
+
+    def is_ending(self, database: int, key: bytes) -> bool:
+        """Whether the key has expired in dkv, or is about to."""
+        end_ms: int = self._client(database).command("PEXPIRETIME", self.prefix + key)
+        return end_ms != -1 and end_ms <= now_ms() + SLACK_MS

@@ -1,0 +1,101 @@
+"""Finds the streams whose groups have changed, about which client tracking is silent.
+
+A *mark* is a hash of all that XINFO STREAM FULL says, except the entries and the times at which
+consumers were last seen: each poll changes those. The mark is taken before the stream is read, so a
+change in between causes another copy. The counts of commands in INFO say when to compare the marks.
+"""
+
+from collections.abc import Iterator
+from typing import Any, NamedTuple
+
+from dkv._transfer import _redis_parts
+from dkv._transfer._redis_connection import Connection
+
+PENDING_MAX = 1000
+"""XINFO sends as many entries as pending ones, so XPENDING lists the rest, without their times."""
+
+STREAMS_AT_ONCE = 100
+
+_IGNORED = (b"entries", b"seen-time", b"active-time")
+_NESTED = (b"groups", b"consumers")
+
+_FOR_ANY_STREAM = ("xgroup", "xsetid")
+_FOR_GROUPS = ("xreadgroup", "xack", "xclaim", "xautoclaim", "xnack")
+
+
+class _Mark(NamedTuple):
+    has_groups: bool
+    code: int
+
+
+def _fields(answer: list[Any]) -> dict[bytes, Any]:
+    return dict(zip(answer[::2], answer[1::2], strict=True))
+
+
+def _essence(answer: list[Any]) -> list[Any]:
+    return [
+        list(map(_essence, value)) if name in _NESTED else value
+        for name, value in _fields(answer).items()
+        if name not in _IGNORED
+    ]
+
+
+class StreamMarks:
+    """The marks of all streams, as they were copied."""
+
+    def __init__(self, server: Connection, calls: dict[str, int]) -> None:
+        """`calls` says how often Redis has run each command. It is empty if Redis does not tell."""
+        self._server, self._calls = server, calls
+        self._marks: dict[int, dict[bytes, _Mark]] = {}
+
+    def _read(self, database: int, keys: list[bytes]) -> Iterator[tuple[bytes, _Mark]]:
+        for at in range(0, len(keys), STREAMS_AT_ONCE):
+            some = keys[at : at + STREAMS_AT_ONCE]
+            self._server.select(database)
+            answers = self._server.ask(("XINFO", "GROUPS", key) for key in some)
+            # After an error, the key has vanished or is left out.
+            pending = {
+                key: {group[b"name"]: group[b"pending"] for group in map(_fields, groups)}
+                for key, groups in zip(some, answers, strict=True)
+                if type(groups) is list
+            }
+            answers = self._server.ask(
+                ("XINFO", "STREAM", key, "FULL", "COUNT", min(PENDING_MAX, max([1, *of.values()])))
+                for key, of in pending.items()
+            )
+            for (key, of), full in zip(pending.items(), answers, strict=True):
+                rest = [self._all_pending(key, name) for name in of if of[name] > PENDING_MAX]
+                essence = _essence(full) if type(full) is list else None
+                yield key, _Mark(bool(of), hash(repr((essence, rest))))
+
+    def _all_pending(self, key: bytes, group: bytes) -> int | None:
+        import redis
+
+        try:
+            found = _redis_parts.pending(self._server, key, group)
+            return sum(hash((entry, owner, deliveries)) for entry, owner, _, deliveries in found)
+        except redis.ResponseError:  # the group has vanished
+            return None
+
+    def forget(self, database: int, keys: list[bytes]) -> None:
+        """These keys have changed, and may be no streams any more."""
+        if marks := self._marks.get(database):
+            for key in keys:
+                marks.pop(key, None)
+
+    def mark(self, database: int, streams: list[bytes]) -> None:
+        """Precedes the reading of these streams."""
+        self._marks.setdefault(database, {}).update(self._read(database, streams))
+
+    def changed(self, calls: dict[str, int]) -> Iterator[tuple[int, list[bytes]]]:
+        """The streams of each database that may have changed. The caller must copy them."""
+        before, self._calls = self._calls, calls
+        was_reset = calls.get("info", 0) <= before.get("info", 0)
+        are_all, are_some = (
+            was_reset or any(calls.get(name) != before.get(name) for name in names)
+            for names in (_FOR_ANY_STREAM, _FOR_GROUPS)
+        )
+        for database, marks in list(self._marks.items()) if are_all or are_some else ():
+            found = self._read(database, [k for k in marks if are_all or marks[k].has_groups])
+            if keys := [key for key, mark in found if mark != marks[key]]:
+                yield database, keys
