@@ -46,27 +46,16 @@ bool dkv_redis_refuse_unknown(dkv_redis_session *s, dkv_args args) {
                           DKV_REDIS_QUOTED(args.at[0]), quoted);
 }
 
-static const char *const group_help[] = {"XGROUP CREATE key group id|$ [MKSTREAM] [ENTRIESREAD n]",
-                                         "XGROUP CREATECONSUMER key group consumer",
-                                         "XGROUP DELCONSUMER key group consumer",
-                                         "XGROUP DESTROY key group",
-                                         "XGROUP SETID key group id|$ [ENTRIESREAD n]",
-                                         NULL};
-static const char *const info_help[] = {"XINFO CONSUMERS key group", "XINFO GROUPS key",
-                                        "XINFO STREAM key [FULL [COUNT n]]", NULL};
-
-/* A row of value/table.c needs a key, so it has no subcommand HELP. */
+/* The table of values knows what is wrong with a subcommand, and needs no key to say it. */
 bool dkv_redis_refuse_count(dkv_redis_session *s, const char *name,
                             const dkv_redis_command *found) {
-    const dkv_command *row = found->row;
-    if (!row || !row->has_subcommands || row->type != DKV_TYPE_STREAM || s->queue.is_open ||
-        dkv_redis_only_listens(s) || !dkv_redis_has(found->args, 1, "HELP"))
-        return dkv_redis_fail_arity(s, name);
-    const char *const *lines = row->writes ? group_help : info_help;
-    size_t n = 0;
-    while (lines[n]) n++;
+    const dkv_command *row = dkv_command_find(found->args.at[0]);
+    if (!row || !row->has_subcommands) return dkv_redis_fail_arity(s, name);
+    dkv_answers answer = {0};
+    dkv_value_run(&(dkv_context){0}, found->args, &(dkv_value){0}, &answer);
+    s->queue.has_failed |= s->queue.is_open;
     dkv_redis_begin(s);
-    dkv_redis_array(s, n);
-    for (size_t i = 0; i < n; i++) dkv_redis_status(s, lines[i]);
+    dkv_redis_answer(s, &answer);
+    dkv_buf_free(&answer.encoded);
     return true;
 }

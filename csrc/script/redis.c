@@ -8,6 +8,7 @@
 #include "script/convert.h"
 #include "script/libraries.h"
 #include "value/pages.h"
+#include "value/subcommands.h"
 
 #define COMMAND_STEPS 10u /* besides the work that the command counts */
 #define PUBLISHED_MAX (2u << 20)
@@ -213,13 +214,24 @@ static const char *run_keyless(dkv_machine *machine, dkv_args args) {
     return command->run ? command->run(machine, args) : command->refusal;
 }
 
+static const char *refuse_unfit(dkv_machine *machine, const dkv_command *command, dkv_args args) {
+    if (!command->has_subcommands || args.n == 1) return WRONG_COUNT;
+    const dkv_subcommand *row = dkv_subcommand_find(command, args);
+    if (!row) return name_unknown(machine, args.at[1]);
+    if (!dkv_arity_allows(row->arity, args.n)) return WRONG_COUNT;
+    snprintf(machine->why, sizeof machine->why, "ERR '%s|%s' not supported: %s", row->command,
+             row->name, row->text);
+    return lack(machine, machine->why);
+}
+
 static const char *run_command(dkv_machine *machine, dkv_args args) {
     dkv_run *run = &machine->run;
     const dkv_command *command = dkv_command_find(args.at[0]);
     if (!command) return run_keyless(machine, args);
     if (command->is_script) return AS_IN_REDIS;
-    if (!dkv_command_fits(command, args)) return WRONG_COUNT;
-    if (command->writes && run->is_read_only) return READ_ONLY;
+    if (!dkv_command_fits(command, args)) return refuse_unfit(machine, command, args);
+    if (command->writes && run->is_read_only && !dkv_command_is_help(command, args))
+        return READ_ONLY;
     if (command->level > run->feature_level) return lack(machine, NEEDS_LEVEL);
     dkv_keyspace *keyspace = run->context->keyspace;
     keyspace->work = 0;

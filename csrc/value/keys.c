@@ -184,11 +184,7 @@ void dkv_run_type(dkv_call *call) {
 }
 
 /* MEMORY USAGE: the bytes of the key and of its value on one replica. */
-void dkv_run_memory(dkv_call *call) {
-    if (!dkv_call_has(call, 1, "usage")) {
-        dkv_fail(call, "ERR unknown subcommand '%.*s'. dkv has only MEMORY USAGE.",
-                 DKV_QUOTED(call->arg[1]));
-    }
+void dkv_run_memory_usage(dkv_call *call) {
     for (size_t i = 3; i < call->n; i += 2) {
         int64_t samples;
         if (!dkv_call_has(call, i, "samples") || i + 1 == call->n ||
@@ -230,13 +226,8 @@ static const char *encoding(dkv_call *call) {
 }
 
 /* OBJECT ENCODING: what Redis would choose for a new key with this value. */
-void dkv_run_object(dkv_call *call) {
-    if (!dkv_call_has(call, 1, "encoding")) {
-        dkv_fail(call, "ERR unknown subcommand '%.*s'. Here dkv has only OBJECT ENCODING.",
-                 DKV_QUOTED(call->arg[1]));
-    } else if (call->n > 3) {
-        dkv_fail(call, "ERR wrong number of arguments for 'object|encoding' command");
-    } else if (!call->value->is_present) {
+void dkv_run_object_encoding(dkv_call *call) {
+    if (!call->value->is_present) {
         dkv_say_nil(call);
     } else {
         dkv_say_bytes(call, dkv_slice_of(encoding(call)));

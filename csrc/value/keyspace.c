@@ -86,6 +86,7 @@ int dkv_command_keys(const dkv_command *command, uint8_t database, dkv_args args
               user,
               0};
     size_t first = command->key_at;
+    if (dkv_command_is_help(command, args)) return 0;
     if (command->keys == DKV_KEYS_COUNTED) {
         if (!visit_counted(&w, first) && !command->is_script) visit_one(&w, first);
         return w.result;

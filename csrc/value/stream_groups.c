@@ -1,38 +1,13 @@
-/* XGROUP and XINFO, whose first argument is a subcommand. */
+/* The subcommands of XGROUP and XINFO. Their rows are in subcommands.c. */
 #include "value/pages.h"
 #include "value/stream_rows.h"
 
 #define FULL_COUNT 10 /* items in each list of XINFO STREAM FULL, unless there is a COUNT */
 
-typedef struct subcommand {
-    const char *name;
-    int arity; /* see dkv_command */
-    void (*run)(dkv_call *call);
-} subcommand;
-
-static const char *name_of(const dkv_call *call) {
-    return call->command->writes ? "XGROUP" : "XINFO";
-}
-
-static void run_one_of(dkv_call *call, const subcommand *rows, size_t n) {
-    for (const subcommand *row = rows; row < rows + n; row++) {
-        if (!dkv_call_has(call, 1, row->name)) continue;
-        if (row->arity < 0 ? call->n >= (size_t)-row->arity : call->n == (size_t)row->arity) {
-            row->run(call);
-        } else {
-            dkv_fail(call, "ERR wrong number of arguments for '%s|%s' command", call->command->name,
-                     row->name);
-        }
-        return;
-    }
-    dkv_fail(call, "ERR unknown subcommand '%.*s'. Try %s HELP.", DKV_QUOTED(call->arg[1]),
-             name_of(call));
-}
-
 static bool fail_options(dkv_call *call) {
     return dkv_fail(call,
                     "ERR unknown subcommand or wrong number of arguments for '%.*s'. Try %s HELP.",
-                    DKV_QUOTED(call->arg[1]), name_of(call));
+                    DKV_QUOTED(call->arg[1]), call->command->writes ? "XGROUP" : "XINFO");
 }
 
 /* The one in argument 3. */
@@ -70,7 +45,7 @@ static bool read_group_options(dkv_call *call, uint64_t *n_read, bool *makes_str
     return !call->has_failed;
 }
 
-static void create(dkv_call *call) {
+void dkv_run_xgroup_create(dkv_call *call) {
     dkv_stream s;
     dkv_group group = {.name = call->arg[3]}, former;
     bool makes_stream = false;
@@ -87,7 +62,7 @@ static void create(dkv_call *call) {
     dkv_stream_store(&s);
 }
 
-static void set_id(dkv_call *call) {
+void dkv_run_xgroup_set_id(dkv_call *call) {
     dkv_stream s;
     dkv_group group;
     uint64_t n_read;
@@ -103,7 +78,7 @@ static void set_id(dkv_call *call) {
     dkv_stream_store(&s);
 }
 
-static void destroy(dkv_call *call) {
+void dkv_run_xgroup_destroy(dkv_call *call) {
     dkv_stream s;
     dkv_group group;
     if (!open_for_group(call, &s)) return;
@@ -123,7 +98,7 @@ static bool open_consumer(dkv_call *call, dkv_stream *s, bool *exists) {
     return true;
 }
 
-static void create_consumer(dkv_call *call) {
+void dkv_run_xgroup_create_consumer(dkv_call *call) {
     dkv_stream s;
     bool exists;
     if (!open_consumer(call, &s, &exists)) return;
@@ -133,21 +108,12 @@ static void create_consumer(dkv_call *call) {
     dkv_stream_store(&s);
 }
 
-static void delete_consumer(dkv_call *call) {
+void dkv_run_xgroup_delete_consumer(dkv_call *call) {
     dkv_stream s;
     bool exists;
     if (!open_consumer(call, &s, &exists)) return;
     dkv_say_size(call, exists ? dkv_consumer_remove(&s, call->arg[3], call->arg[4]) : 0);
     if (exists) dkv_stream_store(&s);
-}
-
-void dkv_run_xgroup(dkv_call *call) {
-    static const subcommand rows[] = {{"create", -5, create},
-                                      {"createconsumer", 5, create_consumer},
-                                      {"delconsumer", 5, delete_consumer},
-                                      {"destroy", 4, destroy},
-                                      {"setid", -5, set_id}};
-    run_one_of(call, rows, sizeof rows / sizeof *rows);
 }
 
 /* ---- XINFO ---- */
@@ -180,7 +146,7 @@ static void say_progress(dkv_stream *s, const dkv_group *group) {
     say_if_known(field(s->call, "lag"), has_lag, lag);
 }
 
-static void list_groups(dkv_call *call) {
+void dkv_run_xinfo_groups(dkv_call *call) {
     dkv_stream s;
     if (!open_for_info(call, &s)) return;
     dkv_span groups = dkv_groups(&s);
@@ -195,7 +161,7 @@ static void list_groups(dkv_call *call) {
     }
 }
 
-static void list_consumers(dkv_call *call) {
+void dkv_run_xinfo_consumers(dkv_call *call) {
     dkv_stream s;
     dkv_group group;
     if (!open_for_info(call, &s) || !need_group(&s, &group)) return;
@@ -262,7 +228,7 @@ static void say_end(dkv_stream *s, const char *name, size_t at) {
 }
 
 /* There is no radix tree. Its keys are about as many as the leaves. */
-static void describe(dkv_call *call) {
+void dkv_run_xinfo_stream(dkv_call *call) {
     dkv_stream s;
     int64_t count = FULL_COUNT;
     bool is_full = call->n > 3;
@@ -291,7 +257,7 @@ static void describe(dkv_call *call) {
 }
 
 /* See value/stream_reads.h. */
-static void count_unread(dkv_call *call) {
+void dkv_run_xinfo_unread(dkv_call *call) {
     const dkv_value *value = call->value;
     dkv_stream s;
     dkv_group group;
@@ -309,12 +275,4 @@ static void count_unread(dkv_call *call) {
     dkv_say_many(call, DKV_ANSWER_ARRAY, 2);
     dkv_say_id(call, id);
     dkv_say_integer(call, n);
-}
-
-void dkv_run_xinfo(dkv_call *call) {
-    static const subcommand rows[] = {{"consumers", 4, list_consumers},
-                                      {"groups", 3, list_groups},
-                                      {"stream", -3, describe},
-                                      {"unread", -4, count_unread}};
-    run_one_of(call, rows, sizeof rows / sizeof *rows);
 }

@@ -1,5 +1,6 @@
 /* All commands. A new one is a function dkv_run_NAME in the file of its type, and a row here. */
 #include "value/call.h"
+#include "value/subcommands.h"
 
 #define LEVEL(number) (number)
 
@@ -113,12 +114,12 @@ enum {
     X("lrem", lrem, LIST, 4, 1, ONE, RW | SHORT | REMOVES, 0, LEVEL(2))                            \
     X("lset", lset, LIST, 4, 1, ONE, RW | SHORT | ADDS, 0, LEVEL(2))                               \
     X("ltrim", ltrim, LIST, 4, 1, ONE, RW | SHORT | TRIMS, 0, LEVEL(2))                            \
-    X("memory", memory, ANY, -3, 2, ONE, R | HAS_SUBCOMMANDS, 0, LEVEL(1))                         \
+    X("memory", subcommand, ANY, -3, 2, ONE, R | HAS_SUBCOMMANDS, 0, LEVEL(1))                     \
     X("mget", mget, ANY, -2, 1, REST, R | ONE_REPLICA, 0, LEVEL(1))                                \
     X("move", move, ANY, 3, 1, MOVE, RW | SHORT, 0, LEVEL(2))                                      \
     X("mset", mset, ANY, -3, 1, PAIRS, W | ALWAYS | FILLS, 0, LEVEL(2))                            \
     X("msetnx", setnx, ANY, -3, 1, PAIRS, RW | SHORT | FILLS, 0, LEVEL(2))                         \
-    X("object", object, ANY, -3, 2, ONE, R | HAS_SUBCOMMANDS, 0, LEVEL(1))                         \
+    X("object", subcommand, ANY, -3, 2, ONE, R | HAS_SUBCOMMANDS, 0, LEVEL(1))                     \
     X("persist", persist, ANY, 2, 1, ONE, RW | SHORT | EXPIRES, 0, LEVEL(1))                       \
     X("pexpire", expire, ANY, -3, 1, ONE, RW | SHORT | EXPIRES, DKV_IN_MS, LEVEL(1))               \
     X("pexpireat", expire, ANY, -3, 1, ONE, RW | SHORT | EXPIRES, DKV_ABSOLUTE | DKV_IN_MS,        \
@@ -172,8 +173,9 @@ enum {
     X("xautoclaim", xautoclaim, STREAM, -6, 1, ONE, RW | TAKES, 0, LEVEL(3))                       \
     X("xclaim", xclaim, STREAM, -6, 1, ONE, RW | TAKES, 0, LEVEL(3))                               \
     X("xdel", xdel, STREAM, -3, 1, ONE, RW | SHORT | REMOVES, 0, LEVEL(3))                         \
-    X("xgroup", xgroup, STREAM, -3, 2, ONE, RW | SHORT | HAS_SUBCOMMANDS | REGISTERS, 0, LEVEL(3)) \
-    X("xinfo", xinfo, STREAM, -3, 2, ONE, R | HAS_SUBCOMMANDS, 0, LEVEL(3))                        \
+    X("xgroup", subcommand, STREAM, -3, 2, ONE, RW | SHORT | HAS_SUBCOMMANDS | REGISTERS, 0,       \
+      LEVEL(3))                                                                                    \
+    X("xinfo", subcommand, STREAM, -3, 2, ONE, R | HAS_SUBCOMMANDS, 0, LEVEL(3))                   \
     X("xlen", xlen, STREAM, 2, 1, ONE, R | SHORT, 0, LEVEL(3))                                     \
     X("xpending", xpending, STREAM, -3, 1, ONE, R, 0, LEVEL(3))                                    \
     X("xrange", xrange, STREAM, -4, 1, ONE, R, 0, LEVEL(3))                                        \
@@ -279,8 +281,9 @@ const dkv_command *dkv_command_find(dkv_slice name) {
 }
 
 bool dkv_command_fits(const dkv_command *command, dkv_args args) {
-    return command->arity < 0 ? args.n >= (size_t)-command->arity
-                              : args.n == (size_t)command->arity;
+    if (!command->has_subcommands) return dkv_arity_allows(command->arity, args.n);
+    const dkv_subcommand *row = dkv_subcommand_find(command, args);
+    return row && row->run && dkv_arity_allows(row->arity, args.n);
 }
 
 static dkv_effect effect_of(const dkv_command *command, dkv_args args) {
@@ -314,9 +317,10 @@ void dkv_value_run(const dkv_context *context, dkv_args args, dkv_value *value,
     if (!command) {
         dkv_fail(&call, "ERR unknown command '%.*s'", DKV_QUOTED(args.at[0]));
     } else if (!dkv_command_fits(command, args)) {
+        if (command->has_subcommands) dkv_subcommand_refuse(&call);
         dkv_fail_arity(&call);
     } else if (command->is_script || command->keys == DKV_KEYS_STREAMS ||
-               dkv_call_turn(&call, command->key_at)) {
+               dkv_command_is_help(command, args) || dkv_call_turn(&call, command->key_at)) {
         command->run(&call);
     }
     if (context->budget) dkv_budget_spend(context->budget, call.work - call.spent_work);

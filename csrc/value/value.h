@@ -174,7 +174,7 @@ typedef struct dkv_command {
     uint8_t effect;       /* a dkv_effect, which decides whether a full store allows it */
     bool blocks;          /* it has a timeout, and a Redis session waits; see redis/pops.h */
     bool trusts_one;      /* one replica may answer a Redis session, as it does a get */
-    bool has_subcommands; /* the first argument names one */
+    bool has_subcommands; /* the first argument names one, see value/subcommands.h */
     bool always_changes;  /* all its keys, unless it fails or has the option NX or XX */
     bool adds;            /* an item to a list, set or sorted set: perhaps the name of a key */
     bool fills;           /* it writes a string or a hash, for which such a name may stand */
@@ -191,8 +191,17 @@ extern const size_t dkv_commands_n;
 /* The case of the name does not matter. NULL if there is no such command. */
 const dkv_command *dkv_command_find(dkv_slice name);
 
-/* Whether the command can have so many arguments. If so, it has one at key_at, unless it is a
- * script without keys. */
+/* See dkv_command.arity. */
+static inline bool dkv_arity_allows(int arity, size_t n) {
+    return arity < 0 ? n >= (size_t)-arity : n == (size_t)arity;
+}
+
+static inline bool dkv_command_is_help(const dkv_command *command, dkv_args args) {
+    return command->has_subcommands && args.n == 2 && dkv_slice_is_word(args.at[1], "help");
+}
+
+/* Whether the command, or its subcommand, exists with so many arguments. If so, it has one at
+ * key_at, unless it is HELP or a script without keys. */
 bool dkv_command_fits(const dkv_command *command, dkv_args args);
 
 /* Finds the command, checks the number of its arguments, its key and the type, and runs it. Any

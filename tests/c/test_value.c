@@ -224,7 +224,7 @@ static void encodings_and_sizes_are_told(void) {
     }
     CHECK(run("MEMORY USAGE k SAMPLES 0").number == 1 + 4 + 4 + 65 + 8);
     check_fails("MEMORY USAGE k SAMPLES -1", "syntax error");
-    check_fails("OBJECT FREQ k", "unknown subcommand");
+    check_fails("OBJECT FREQ k", "only a Redis client");
     begin("DEL k");
     CHECK(run("MEMORY USAGE k").kind == DKV_ANSWER_NIL);
     CHECK(run("OBJECT ENCODING k").kind == DKV_ANSWER_NIL);
