@@ -37,6 +37,7 @@
  *                     HELD, their steps, locks and decisions (coordinator/steps.h)
  *                     Forward.is_group; parked pops (coordinator/parking.h): `may_park`,
  *                     `parked_us`, Cancel.is_pop
+ *                     patterns of SORT, WITHSCORE of ZRANK, and COUNT in all scans (csrc/value)
  *                     keys above DKV_SHORT_KEY_MAX, in messages, records and key lists
  *                     long leaves and strings (value/long.h); publications in parts
  *                     ordinary writes that await all replicas: Forward.awaits_all, Message.missing
@@ -88,6 +89,9 @@ typedef enum dkv_feature {
     DKV_FEATURE_HEAVY = 4,
     DKV_FEATURE_GROUPS = 4,
     DKV_FEATURE_PARKING = 4,
+    DKV_FEATURE_SORT_PATTERNS = 4,
+    DKV_FEATURE_RANK_SCORES = 4,
+    DKV_FEATURE_SHORT_SCANS = 4,
     DKV_FEATURE_LONG_KEYS = 4,
     DKV_FEATURE_LONG_VALUES = 4,
     DKV_FEATURE_AWAITED_PUTS = 4,

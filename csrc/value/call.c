@@ -140,6 +140,14 @@ bool dkv_fail_size(dkv_call *call) {
         call, "ERR the value would exceed the maximum allowed size of 67,108,864 bytes");
 }
 
+bool dkv_call_needs(dkv_call *call, dkv_feature feature, const char *option) {
+    return dkv_has(call->context->feature_level, feature) ||
+           dkv_fail_limit(
+               call,
+               "ERR %s needs feature level %d: upgrade all nodes, and run `dkv upgrade finish`",
+               option, (int)feature);
+}
+
 size_t dkv_short_bytes(const dkv_context *context) {
     _Static_assert(DKV_VALUE_MAX == 1024 * DKV_LEAF_BYTES, "only tests have a lower limit");
     size_t by_leaves = 1024 * dkv_pages_leaf_bytes(context->pages);

@@ -9,6 +9,7 @@
 #ifndef DKV_VALUE_CALL_H
 #define DKV_VALUE_CALL_H
 
+#include "model/features.h"
 #include "value/items.h"
 #include "value/value.h"
 
@@ -109,6 +110,9 @@ bool dkv_fail_size(dkv_call *call);
 bool dkv_fail_answer_size(dkv_call *call);
 bool dkv_fail_invalid(dkv_call *call);
 bool dkv_fail_item_size(dkv_call *call);
+
+/* For an option that is later than its command. Fails unless the cluster has the feature. */
+bool dkv_call_needs(dkv_call *call, dkv_feature feature, const char *option);
 
 /* A string or leaf with more bytes is long (value/long.h). Tiny pages make this limit tiny too. */
 size_t dkv_short_bytes(const dkv_context *context);

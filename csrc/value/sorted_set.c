@@ -132,16 +132,24 @@ void dkv_run_zmscore(dkv_call *call) {
     for (size_t i = 0; names && i < call->n - 2; i++) say_score(call, &names[i]);
 }
 
+/* WITHSCORE is as in Redis 7.2. */
 void dkv_run_zrank(dkv_call *call) {
-    size_t n;
-    const dkv_named *named = dkv_collection_look_up(call, 2, 1, &n);
-    if (named && named->is_present) {
-        dkv_span all = {0, dkv_call_count(call)};
-        size_t at = dkv_call_place(call, (dkv_item){.name = named->name, .score = named->score});
-        dkv_say_size(call, dkv_span_place(all, at, dkv_call_is(call, DKV_REVERSE)));
-    } else {
-        dkv_say_nil(call);
+    bool with_score = call->n > 3;
+    if (call->n > 4) dkv_fail_arity(call);
+    if (with_score && !dkv_call_has(call, 3, "withscore")) dkv_fail_syntax(call);
+    if (with_score) dkv_call_needs(call, DKV_FEATURE_RANK_SCORES, "WITHSCORE");
+    if (!dkv_call_open(call)) return;
+    dkv_named named = {.name = call->arg[2]};
+    dkv_call_find_all(call, &named, 1);
+    if (!named.is_present) {
+        dkv_say(call, (dkv_answer){.kind = with_score ? DKV_ANSWER_NIL_ARRAY : DKV_ANSWER_NIL});
+        return;
     }
+    dkv_span all = {0, dkv_call_count(call)};
+    size_t at = dkv_call_place(call, (dkv_item){.name = named.name, .score = named.score});
+    if (with_score) dkv_say_many(call, DKV_ANSWER_ARRAY, 2);
+    dkv_say_size(call, dkv_span_place(all, at, dkv_call_is(call, DKV_REVERSE)));
+    if (with_score) dkv_say_double(call, named.score);
 }
 
 void dkv_run_zpop(dkv_call *call) {

@@ -203,7 +203,7 @@ enum {
     X("zrangebylex", zrange, ZSET, -4, 1, ONE, R, DKV_BY_NAME, LEVEL(1))                           \
     X("zrangebyscore", zrange, ZSET, -4, 1, ONE, R, DKV_BY_SCORE, LEVEL(1))                        \
     X("zrangestore", zrange, ZSET, -5, 1, TWO, RW, DKV_STORES, LEVEL(2))                           \
-    X("zrank", zrank, ZSET, 3, 1, ONE, R, 0, LEVEL(1))                                             \
+    X("zrank", zrank, ZSET, -3, 1, ONE, R, 0, LEVEL(1))                                            \
     X("zrem", remove_names, ZSET, -3, 1, ONE, RW | SHORT | REMOVES, 0, LEVEL(2))                   \
     X("zremrangebylex", zremrange, ZSET, 4, 1, ONE, RW | SHORT | TRIMS, DKV_BY_NAME, LEVEL(2))     \
     X("zremrangebyrank", zremrange, ZSET, 4, 1, ONE, RW | SHORT | TRIMS, 0, LEVEL(2))              \
@@ -211,7 +211,7 @@ enum {
     X("zrevrange", zrange, ZSET, -4, 1, ONE, R, DKV_REVERSE, LEVEL(1))                             \
     X("zrevrangebylex", zrange, ZSET, -4, 1, ONE, R, DKV_BY_NAME | DKV_REVERSE, LEVEL(1))          \
     X("zrevrangebyscore", zrange, ZSET, -4, 1, ONE, R, DKV_BY_SCORE | DKV_REVERSE, LEVEL(1))       \
-    X("zrevrank", zrank, ZSET, 3, 1, ONE, R, DKV_REVERSE, LEVEL(1))                                \
+    X("zrevrank", zrank, ZSET, -3, 1, ONE, R, DKV_REVERSE, LEVEL(1))                               \
     X("zscan", scan, ZSET, -3, 1, ONE, R, 0, LEVEL(1))                                             \
     X("zscore", zscore, ZSET, 3, 1, ONE, R, 0, LEVEL(1))                                           \
     X("zunion", zunion, ANY, -3, 2, COUNTED, R, 0, LEVEL(1))                                       \
