@@ -258,11 +258,9 @@ bool dkv_call_list(dkv_call *call, dkv_item *to);
 /* Both, with memory from dkv_call_room. NULL after a failure. */
 dkv_item *dkv_call_all(dkv_call *call);
 
-/* The next *n items of a hash, set or sorted set, or NULL after a failure. Moves the cursor, which
- * begins and ends as 0. A collection of up to 1 MiB comes at once, as from dkv_call_all. A larger
- * one comes in the order of hashes, so no item that stays is missed: `count` items, but at least
- * 1,000, and at most 1 MiB. */
-dkv_item *dkv_call_scan(dkv_call *call, uint64_t *cursor, uint64_t count, size_t *n);
+/* Whether Redis would give the collection its compact encoding: it has few items, no name or value
+ * is longer than 64 bytes, and the members of a set are integers. */
+bool dkv_call_is_compact(dkv_call *call);
 
 /* The searches are those of value/items.h. */
 bool dkv_call_find(dkv_call *call, dkv_slice name, size_t *at);

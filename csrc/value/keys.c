@@ -200,19 +200,6 @@ void dkv_run_memory_usage(dkv_call *call) {
     }
 }
 
-/* Whether no name or value is longer than 64 bytes, and the names are integers if they must be. */
-static bool is_compact(dkv_call *call, size_t most) {
-    size_t n = dkv_call_count(call);
-    for (size_t i = 0; i < n && n <= most && !call->has_failed; i++) {
-        dkv_item item = dkv_call_item(call, i);
-        int64_t number;
-        if (item.name.len > 64 || item.value.len > 64) return false;
-        if (dkv_call_type(call) == DKV_TYPE_SET && !dkv_slice_is_number(item.name, &number))
-            return false;
-    }
-    return n <= most;
-}
-
 static const char *encoding(dkv_call *call) {
     dkv_slice bytes = call->value->bytes;
     int64_t number;
@@ -222,7 +209,7 @@ static const char *encoding(dkv_call *call) {
     const dkv_type_facts *type = &dkv_types[dkv_type_plain(call->value->type)];
     if (dkv_type_is_root(call->value->type) && !type->compact_max) return type->loose;
     dkv_call_open_as(call, dkv_type_plain(call->value->type));
-    return is_compact(call, type->compact_max) ? type->compact : type->loose;
+    return dkv_call_is_compact(call) ? type->compact : type->loose;
 }
 
 /* OBJECT ENCODING: what Redis would choose for a new key with this value. */

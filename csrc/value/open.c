@@ -1,14 +1,9 @@
 /* The part of value/call.h that opens a value and reads its items, be it flat or a tree. */
-#include "base/plant.h"
 #include "value/long.h"
 #include "value/paths.h"
 #include "value/tree.h"
 
-/* A cursor has the first bits of a hash. Lua and JavaScript keep numbers of this size exactly. */
-#define CURSOR_SHIFT 18u
-
-#define SCAN_ITEMS_MIN 1000u
-#define SCAN_ITEMS_MAX 20000u /* so the answer is not much longer than the items */
+#define COMPACT_BYTES 64u /* of a name or value */
 
 bool dkv_call_open_as(dkv_call *call, dkv_type type) {
     dkv_value *value = call->value;
@@ -89,6 +84,22 @@ dkv_item *dkv_call_all(dkv_call *call) {
     return items && dkv_call_list(call, items) ? items : NULL;
 }
 
+bool dkv_call_is_compact(dkv_call *call) {
+    size_t n = dkv_call_count(call);
+    if (n > dkv_types[dkv_call_type(call)].compact_max) return false;
+    if (dkv_call_size(call) > 4 + n * 2 * (4 + COMPACT_BYTES)) return false;
+    dkv_call_want(call, 0, n);
+    call->work += n * DKV_WORK_ITEM;
+    for (size_t i = 0; i < n && !call->has_failed; i++) {
+        dkv_item item = dkv_call_item(call, i);
+        int64_t number;
+        if (item.name.len > COMPACT_BYTES || item.value.len > COMPACT_BYTES) return false;
+        if (dkv_call_type(call) == DKV_TYPE_SET && !dkv_slice_is_number(item.name, &number))
+            return false;
+    }
+    return true;
+}
+
 /* ---- searches ---- */
 
 bool dkv_call_find(dkv_call *call, dkv_slice name, size_t *at) {
@@ -156,51 +167,4 @@ size_t dkv_call_count_below(dkv_call *call, dkv_limit limit) {
     size_t at;
     dkv_sequence_search(call, call->tree, key, &at);
     return at;
-}
-
-/* ---- scans ---- */
-
-static uint64_t cursor_of(const dkv_item *item) {
-    return dkv_sort_key_of(DKV_ORDER_HASH, item).number >> CURSOR_SHIFT;
-}
-
-/* The end of the items from `from` on that one answer has. Sets the next cursor. */
-static size_t end_of_part(dkv_call *call, size_t from, uint64_t count, uint64_t bytes_max,
-                          uint64_t *cursor) {
-    dkv_sequence *s = dkv_tree_names(call);
-    uint64_t bytes = 0, likely = bytes_max / (s->bytes / s->n + 1);
-    likely = 1 + (likely < count ? likely : count);
-    dkv_sequence_want(call, s, from, likely < s->n - from ? (size_t)likely : s->n - from);
-    for (size_t at = from; at < s->n && !call->has_failed; at++) {
-        dkv_item item = dkv_sequence_at(call, s, at);
-        uint64_t before = *cursor;
-        *cursor = cursor_of(&item);
-        bytes += 4 + dkv_item_bytes(dkv_call_type(call), &item);
-        if (at > from && *cursor > before && (at - from >= count || bytes > bytes_max)) return at;
-    }
-    *cursor = 0;
-    return s->n;
-}
-
-dkv_item *dkv_call_scan(dkv_call *call, uint64_t *cursor, uint64_t count, size_t *n) {
-    uint64_t bytes_max = (uint64_t)dkv_pages_leaf_bytes(call->context->pages) << 10;
-    if (!call->tree || dkv_call_size(call) <= bytes_max) {
-        *cursor = 0;
-        *n = dkv_call_count(call);
-        return dkv_call_all(call);
-    }
-    dkv_sequence *s = dkv_tree_names(call);
-    size_t from = s->n;
-    if (*cursor <= UINT64_MAX >> CURSOR_SHIFT)
-        dkv_sequence_search(call, s, (dkv_sort_key){.number = *cursor << CURSOR_SHIFT}, &from);
-    if (DKV_PLANTED(SCAN_BY_PLACE)) from = *cursor < s->n ? (size_t)*cursor : s->n;
-    if (call->has_failed) return NULL;
-    count = count < SCAN_ITEMS_MIN   ? SCAN_ITEMS_MIN
-            : count > SCAN_ITEMS_MAX ? SCAN_ITEMS_MAX
-                                     : count;
-    *n = end_of_part(call, from, count, bytes_max, cursor) - from;
-    if (DKV_PLANTED(SCAN_BY_PLACE) && *cursor) *cursor = from + *n;
-    dkv_item *items = call->has_failed ? NULL : dkv_call_room(call, *n, sizeof *items);
-    for (size_t i = 0; items && i < *n; i++) items[i] = dkv_sequence_at(call, s, from + i);
-    return call->has_failed ? NULL : items;
 }

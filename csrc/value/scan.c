@@ -1,13 +1,126 @@
-/* HSCAN, SSCAN and ZSCAN. A collection of up to 1 MiB comes in one answer, whatever the cursor and
- * COUNT are. Redis treats its small collections in the same way. */
+/* HSCAN, SSCAN and ZSCAN. As in Redis, a compact collection comes in one answer, whatever COUNT is.
+ * Any other one comes in *parts*, in the order of the hashes of its names. A cursor has the first
+ * bits of the next hash, in a flat collection as in a tree. So a scan misses no item that stays,
+ * however the collection changes.
+ *
+ * Below feature level 4, all nodes scan as release 0.3.0 does: up to 1 MiB come in one answer, and
+ * a part has at least 1,000 items. The cursors are the same. */
 #include <inttypes.h>
 #include <stdio.h>
 
 #include "base/glob.h"
-#include "value/call.h"
+#include "base/plant.h"
+#include "value/paths.h"
+#include "value/tree.h"
+
+#define CURSOR_SHIFT 18u /* Lua and JavaScript keep the remaining bits exactly */
+#define DEFAULT_COUNT 10
+#define FORMER_ITEMS_MIN 1000u
+#define ITEMS_MAX 20000u    /* so the answer is not much longer than the items */
+#define FLAT_PARTS_MAX 256u /* each call reads a flat collection whole */
 
 /* The limit of the bytes of the pattern times those of all names, and so of the time to match. */
 #define MATCH_STEPS_MAX (UINT64_C(128) * DKV_VALUE_MAX)
+
+/* ---- parts ---- */
+
+typedef struct part {
+    uint64_t cursor;           /* where it begins, and then where the next one does; 0: none */
+    uint64_t count, bytes_max; /* it ends at the next cursor after so much */
+    uint64_t bytes;
+    size_t n;
+} part;
+
+static uint64_t cursor_of(const dkv_item *item) {
+    return dkv_sort_key_of(DKV_ORDER_HASH, item).number >> CURSOR_SHIFT;
+}
+
+/* Counts the next item in the order of hashes. Returns false if it begins the next part. */
+static bool takes(const dkv_call *call, part *p, dkv_item item) {
+    uint64_t before = p->cursor;
+    p->cursor = cursor_of(&item);
+    p->bytes += 4 + dkv_item_bytes(dkv_call_type(call), &item);
+    if (p->n && p->cursor > before && (p->n >= p->count || p->bytes > p->bytes_max)) return false;
+    p->n++;
+    return true;
+}
+
+static dkv_item *part_of_tree(dkv_call *call, part *p) {
+    dkv_sequence *s = dkv_tree_names(call);
+    size_t from = s->n;
+    if (p->cursor <= UINT64_MAX >> CURSOR_SHIFT)
+        dkv_sequence_search(call, s, (dkv_sort_key){.number = p->cursor << CURSOR_SHIFT}, &from);
+    if (DKV_PLANTED(SCAN_BY_PLACE)) from = p->cursor < s->n ? (size_t)p->cursor : s->n;
+    if (call->has_failed) return NULL;
+    uint64_t likely = p->bytes_max / (s->bytes / s->n + 1);
+    likely = 1 + (likely < p->count ? likely : p->count);
+    dkv_sequence_want(call, s, from, likely < s->n - from ? (size_t)likely : s->n - from);
+    while (from + p->n < s->n && !call->has_failed) {
+        if (!takes(call, p, dkv_sequence_at(call, s, from + p->n))) break;
+    }
+    if (from + p->n == s->n) p->cursor = 0;
+    if (DKV_PLANTED(SCAN_BY_PLACE) && p->cursor) p->cursor = from + p->n;
+    dkv_item *items = call->has_failed ? NULL : dkv_call_room(call, p->n, sizeof *items);
+    for (size_t i = 0; items && i < p->n; i++) items[i] = dkv_sequence_at(call, s, from + i);
+    return call->has_failed ? NULL : items;
+}
+
+typedef struct hashed {
+    uint64_t hash;
+    size_t at;
+} hashed;
+
+/* The order of a tree's names. */
+static int by_hash(const void *left, const void *right) {
+    const hashed *a = left, *b = right;
+    if (a->hash != b->hash) return a->hash < b->hash ? -1 : 1;
+    return (a->at > b->at) - (a->at < b->at);
+}
+
+static dkv_item *part_of_flat(dkv_call *call, part *p) {
+    size_t count = dkv_call_count(call), n = 0;
+    hashed *rest = dkv_call_room(call, count, sizeof *rest);
+    if (!rest) return NULL;
+    for (size_t at = 0; at < count; at++) {
+        dkv_item item = {.name = dkv_call_name(call, at)};
+        rest[n] = (hashed){dkv_sort_key_of(DKV_ORDER_HASH, &item).number, at};
+        n += rest[n].hash >> CURSOR_SHIFT >= p->cursor;
+    }
+    dkv_call_sort(call, rest, n, sizeof *rest, by_hash);
+    call->work += count * DKV_WORK_EDIT + dkv_call_size(call) / DKV_BYTES_PER_WORK;
+    if (p->count < count / FLAT_PARTS_MAX) p->count = count / FLAT_PARTS_MAX;
+    while (p->n < n) {
+        if (!takes(call, p, dkv_call_item(call, rest[p->n].at))) break;
+    }
+    if (p->n == n) p->cursor = 0;
+    dkv_item *items = dkv_call_room(call, p->n, sizeof *items);
+    for (size_t i = 0; items && i < p->n; i++) items[i] = dkv_call_item(call, rest[i].at);
+    return items;
+}
+
+/* The p->n items of the answer, or NULL after a failure. A collection that has become compact
+ * during a scan repeats no items. */
+static dkv_item *next_part(dkv_call *call, part *p) {
+    p->bytes_max = (uint64_t)dkv_pages_leaf_bytes(call->context->pages) << 10;
+    bool is_whole = !dkv_call_is_large(call) || dkv_call_size(call) <= p->bytes_max;
+    if (!dkv_has(call->context->feature_level, DKV_FEATURE_SHORT_SCANS)) {
+        if (p->count < FORMER_ITEMS_MIN) p->count = FORMER_ITEMS_MIN;
+    } else if (dkv_call_is_compact(call)) {
+        is_whole = !p->cursor;
+        p->count = ITEMS_MAX;
+    } else {
+        is_whole &= !p->cursor && p->count >= dkv_call_count(call);
+    }
+    if (call->has_failed) return NULL;
+    if (is_whole) {
+        *p = (part){.n = dkv_call_count(call)};
+        return dkv_call_all(call);
+    }
+    if (p->count > ITEMS_MAX) p->count = ITEMS_MAX;
+    return dkv_call_is_large(call) ? part_of_tree(call, p) : part_of_flat(call, p);
+}
+
+/* ---- the commands ---- */
 
 static bool read_cursor(dkv_slice text, uint64_t *cursor) {
     bool has_sign = text.len > 1 && (text.data[0] == '-' || text.data[0] == '+');
@@ -60,20 +173,20 @@ static size_t say_item(dkv_call *call, dkv_item item) {
 void dkv_run_scan(dkv_call *call) {
     dkv_slice pattern = dkv_slice_of("*");
     uint64_t cursor = 0;
-    int64_t count = 1;
+    int64_t count = DEFAULT_COUNT;
     if (!read_cursor(call->arg[2], &cursor)) dkv_fail(call, "ERR invalid cursor");
     if (!dkv_call_open(call) || (dkv_call_count(call) && !read_options(call, &pattern, &count)))
         return;
-    size_t n, said = 0;
-    const dkv_item *items = dkv_call_scan(call, &cursor, (uint64_t)count, &n);
-    if (!items || !can_match(call, pattern, items, n)) return;
+    part p = {.cursor = cursor, .count = (uint64_t)count};
+    const dkv_item *items = next_part(call, &p);
+    if (!items || !can_match(call, pattern, items, p.n)) return;
     char next[24];
-    snprintf(next, sizeof next, "%" PRIu64, cursor);
+    snprintf(next, sizeof next, "%" PRIu64, p.cursor);
     dkv_say_many(call, DKV_ANSWER_ARRAY, 2);
     dkv_say_bytes(call, dkv_slice_of(next));
-    size_t part = dkv_say_many(call, DKV_ANSWER_ARRAY, 0);
-    for (size_t i = 0; i < n; i++) {
+    size_t place = dkv_say_many(call, DKV_ANSWER_ARRAY, 0), said = 0;
+    for (size_t i = 0; i < p.n; i++) {
         if (dkv_glob_matches(pattern, items[i].name)) said += say_item(call, items[i]);
     }
-    dkv_say_count(call, part, said);
+    dkv_say_count(call, place, said);
 }
