@@ -42,7 +42,7 @@ static int find_failed(void *user, const dkv_named_key *key) {
 }
 
 static bool names_its_keys(const dkv_redis_command *command) {
-    if (!command->row) return false;
+    if (!command->row || dkv_command_has_patterns(command->row, command->args)) return false;
     return !command->row->is_script || (command->has_one_key && command->habit == DKV_REDIS_STAYS);
 }
 

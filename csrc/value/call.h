@@ -21,7 +21,8 @@ enum {
     DKV_BY_SCORE = 8, /* ranges: not by place */
     DKV_BY_NAME = 16, /* ranges: not by place */
     DKV_ONLY_EXISTING = 32,
-    DKV_STORES = 64, /* the result replaces the value of the first key */
+    DKV_STORES = 64,        /* the result replaces the value of the first key */
+    DKV_HAS_PATTERNS = 128, /* its options BY and GET may name further keys */
 };
 
 /* The work of common steps. */

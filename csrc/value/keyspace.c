@@ -115,6 +115,16 @@ int dkv_command_keys(const dkv_command *command, uint8_t database, dkv_args args
     return w.result;
 }
 
+/* A value that looks like an option only makes the answer more cautious. */
+bool dkv_command_has_patterns(const dkv_command *command, dkv_args args) {
+    for (size_t at = 3; command->variant & DKV_HAS_PATTERNS && at < args.n; at++) {
+        dkv_slice option = args.at[at - 1], value = args.at[at];
+        bool is_pattern = dkv_slice_is_word(option, "by") || dkv_slice_is_word(option, "get");
+        if (is_pattern && value.len && memchr(value.data, '*', value.len)) return true;
+    }
+    return false;
+}
+
 static bool is_select(dkv_args args) {
     return args.n == 2 && dkv_slice_is_word(args.at[0], "select");
 }

@@ -23,13 +23,17 @@ typedef struct dkv_named_key {
 typedef int dkv_key_visit(void *user, const dkv_named_key *key);
 
 /* Visits each key that a valid list names, as often as it does. The list begins in `database`.
- * Scripts may touch further keys. Returns 0, NO_MEMORY, or the first other result of `visit`. */
+ * Scripts and SORT may touch further keys. Returns 0, NO_MEMORY, or the first other result of
+ * `visit`. */
 int dkv_commands_keys(uint8_t database, dkv_slice commands, dkv_key_visit *visit, void *user);
 
 /* The same for one command, which fits its row. Like dkv_commands_keys, it leaves out keys that
  * cannot exist: the command fails if it touches them. */
 int dkv_command_keys(const dkv_command *command, uint8_t database, dkv_args args,
                      dkv_key_visit *visit, void *user);
+
+/* Whether it is a SORT that reads further keys, which only its run can name. */
+bool dkv_command_has_patterns(const dkv_command *command, dkv_args args);
 
 static inline bool dkv_key_is_valid(dkv_slice key) {
     return key.len && key.len <= DKV_KEY_MAX;

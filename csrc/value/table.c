@@ -154,8 +154,8 @@ enum {
     X("smembers", smembers, SET, 2, 1, ONE, R, 0, LEVEL(1))                                        \
     X("smismember", smismember, SET, -3, 1, ONE, R, 0, LEVEL(1))                                   \
     X("smove", smove, SET, 4, 1, TWO, RW | TAKES, 0, LEVEL(2))                                     \
-    X("sort", sort, ANY, -2, 1, SORT, RW, 0, LEVEL(2))                                             \
-    X("sort_ro", sort, ANY, -2, 1, ONE, R, 0, LEVEL(1))                                            \
+    X("sort", sort, ANY, -2, 1, SORT, RW, DKV_HAS_PATTERNS, LEVEL(2))                              \
+    X("sort_ro", sort, ANY, -2, 1, ONE, R, DKV_HAS_PATTERNS, LEVEL(1))                             \
     X("spop", spop, SET, -2, 1, ONE, RW | TAKES, 0, LEVEL(2))                                      \
     X("srandmember", random, SET, -2, 1, ONE, R, 0, LEVEL(1))                                      \
     X("srem", remove_names, SET, -3, 1, ONE, RW | SHORT | REMOVES, 0, LEVEL(2))                    \

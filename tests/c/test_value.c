@@ -90,7 +90,7 @@ static void a_failed_command_changes_nothing(void) {
         {"SADD k a", "SDIFFSTORE k k j", "second key"},
         {"RPUSH k 1", "RPOPLPUSH k j", "second key"},
         {"RPUSH k 1", "LMPOP 2 j k LEFT", "second key"},
-        {"RPUSH k 1", "SORT k BY w_*", "other keys"},
+        {"RPUSH k 1", "SORT k BY w_*", "needs feature level 4"},
         {"RPUSH k 1", "SORT k STORE j", "second key"},
         {"ZADD k 1 a", "ZUNIONSTORE k 1 j", "second key"},
         {"ZADD k 1 a", "ZRANGESTORE k j 0 1", "second key"},

@@ -23,13 +23,13 @@ LIMITS = {
     "key": (["SET", "k" * 16385, "v"], "16,384 bytes"),
     "time to live": (["EXPIRE", "text", 10**10], "100 years"),
     "group": (["XGROUP", "CREATE", "log", "g" * 1025, "$", "MKSTREAM"], "1,024 bytes"),
-    "SORT": (["SORT", "set", "BY", "weight:*"], "does not sort by other keys"),
     "LCS": (["LCS", "text", "text"], "too long for LCS"),
 }
 LIMITS_AT_LEVEL_3 = {
     "long string": (["SETRANGE", "text", 1 << 20, "x"], "needs feature level 4"),
     "long item": (["RPUSH", "list", MIB], "needs feature level 4"),
     "long key": (["SET", "k" * 1025, "v"], "needs feature level 4"),
+    "SORT": (["SORT", "set", "BY", "weight:*"], "needs feature level 4"),
     "answer": (["LRANGE", "list", 0, -1], "maximum allowed size"),
     "random items": (BEYOND_POOL, "maximum allowed size"),
 }
