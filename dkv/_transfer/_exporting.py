@@ -4,6 +4,7 @@ If the snapshot fails halfway, and the export cannot begin again, it goes on wit
 after the last key. Both kinds of listing have the same order.
 """
 
+import contextlib
 import time
 from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, Any
@@ -107,6 +108,19 @@ class Export:
             self._databases = list(range(DATABASES))
 
     # ---- keys ----
+
+    def databases_with_keys(self, prefix: bytes) -> list[int]:
+        """Those in which `records` will find keys."""
+        found = []
+        for database in self._databases:
+            with contextlib.suppress(errors.PermissionDeniedError):
+                if self._snapshot:
+                    pages = self._snapshot._pages(database, prefix)
+                else:
+                    pages = self._client._pages(Form.RECORDS, prefix, None, database)
+                if next(iter(pages.items(START)), None):
+                    found.append(database)
+        return found
 
     def records(self, prefix: bytes, report: Report) -> Iterator[Record]:
         """Raises `PermissionDeniedError` only if the user may read none of the databases."""

@@ -3,6 +3,7 @@
 import contextlib
 import functools
 import os
+import re
 import stat
 import sys
 import tempfile
@@ -16,7 +17,7 @@ import click
 
 from dkv import errors
 from dkv._commands import connection_options, database_option
-from dkv._transfer import _exports, _tables
+from dkv._transfer import _exports, _redis_connection, _tables, _to_redis
 from dkv._transfer._exporting import BUSY_S, ClientOf, Export, Report
 from dkv._transfer._exports import Record
 from dkv._transfer._rows import shown
@@ -76,9 +77,20 @@ class _BeginAgainError(Exception):
     """The snapshot has failed, and the export takes another one."""
 
 
+def _go_on_without_snapshot(error: errors.Error, *, needs_snapshot: bool) -> None:
+    if needs_snapshot:
+        error.message = f"the export cannot be a snapshot: {error.message}"
+        raise error
+    click.echo(
+        "dkv: this export is no snapshot, so it may contain a part of a transaction "
+        f"(with --snapshot it would fail instead): {error}",
+        err=True,
+    )
+
+
 @dataclass
 class _Backup:
-    """What `dkv export` was asked for."""
+    """An export to a file."""
 
     file: str
     write: Callable[[Iterable[Record], _exports.Write], int]
@@ -95,14 +107,7 @@ class _Backup:
                 click.echo(f"dkv: the export begins again: {error}", err=True)
             time.sleep(PAUSE_S)
             raise _BeginAgainError
-        if self.needs_snapshot:
-            error.message = f"the export cannot be a snapshot: {error.message}"
-            raise error
-        click.echo(
-            "dkv: this export is no snapshot, so it may contain a part of a transaction "
-            f"(with --snapshot it would fail instead): {error}",
-            err=True,
-        )
+        _go_on_without_snapshot(error, needs_snapshot=self.needs_snapshot)
 
     def run(self, client_of: ClientOf, database: int | None, report: Report) -> tuple[Export, int]:
         """Writes the file. Also returns the number of its keys."""
@@ -119,6 +124,85 @@ class _Backup:
                     return job, self.write(records, out.write) - job.receipts
 
 
+@dataclass
+class _Copy:
+    """An export to a running Redis."""
+
+    url: str
+    timeout: float
+    prefix: bytes
+    needs_snapshot: bool
+    replaces: bool
+
+    def _check_keys(self, target: _to_redis.Target) -> None:
+        if not (count := target.count_keys()):
+            return
+        has = f"{target.name} has {counted(count, 'key', 'keys')}"
+        if not self.replaces:
+            raise errors.PreconditionError(
+                f"{has}: empty it first, or add --replace, which overwrites the keys with the same "
+                "names and keeps the others"
+            )
+        click.echo(f"dkv: {has}; those that the export lacks stay, also deleted ones", err=True)
+        if not target.reports_evictions:
+            click.echo("dkv: without INFO, the export may not notice evictions there", err=True)
+
+    def run(self, client_of: ClientOf, database: int | None, report: Report) -> tuple[Export, int]:
+        """Writes the keys. Also returns their number."""
+        failed = functools.partial(_go_on_without_snapshot, needs_snapshot=self.needs_snapshot)
+        job, target = Export(client_of, database, failed), None
+        try:
+            with (
+                contextlib.closing(job),
+                _redis_connection.connected(self.url, self.timeout) as server,
+            ):
+                target = _to_redis.Target(server)
+                job.begin(_say_waiting)
+                databases = job.databases_with_keys(self.prefix)
+                target.check(databases, client_of((databases or [database or 0])[0]), self.prefix)
+                self._check_keys(target)
+                return job, target.write(job.records(self.prefix, report))
+        except BaseException:
+            if target and target.has_begun:
+                click.echo(
+                    f"dkv: the copy in {target.name} is incomplete; empty it before you try again",
+                    err=True,
+                )
+            raise
+
+
+def _is_redis(file: str) -> bool:
+    """Refuses other addresses: an error about such a file would show their passwords."""
+    found = re.match(r"([A-Za-z][\w+.-]*)://", file)
+    if found and found[1] not in ("redis", "rediss"):
+        raise click.UsageError(f"an export goes to a file, redis:// or rediss://, not {found[0]}")
+    return bool(found)
+
+
+def _comment_on_name(file: str, *, as_table: bool) -> None:
+    if file.lower().endswith(".csv") and not as_table:
+        click.echo("dkv: this file is no table; add --csv for one", err=True)
+    if file.lower().endswith(".gz"):
+        click.echo(
+            "dkv: this file is not compressed; for that, export to - and add | gzip", err=True
+        )
+
+
+def _fail_if_keys_lack(job: Export) -> None:
+    if job.unfinished:
+        names = ", ".join(map(shown, job.unfinished))
+        click.echo(f"dkv: the export lacks keys whose import has not ended: {names}", err=True)
+    if job.denied:
+        numbers = ", ".join(map(str, job.denied))
+        click.echo(
+            f"dkv: the export lacks the keys of these databases, which this user may not read: "
+            f"{numbers}; give it the right, or choose one with --database",
+            err=True,
+        )
+    if job.denied or job.unfinished:
+        raise SystemExit(EXIT_OTHER)
+
+
 @click.command("export")
 @click.argument("file", type=FILE)
 @click.option(
@@ -132,6 +216,11 @@ class _Backup:
     is_flag=True,
     help="Add the receipts of transactions, so that their ids stay used. Implies --snapshot.",
 )
+@click.option(
+    "--replace",
+    is_flag=True,
+    help="Write into a Redis that has keys: overwrite those with the same names, keep the others.",
+)
 @database_option("Only this database. [default: all]")
 @connection_options
 def export_command(
@@ -144,12 +233,18 @@ def export_command(
     database: int | None,
     connect: str | None,
     timeout: float,
+    replace: bool = False,
 ) -> None:
-    """Back up all databases to FILE, which only you can read if it is new.
+    """Back up all databases to FILE, or copy them into a running Redis.
 
-    FILE "-" is the standard output. The cluster may be in use: the export is a snapshot of one
-    moment, with each transaction wholly or not at all. That needs a majority of the replicas of
-    each key. Otherwise the export warns, and each value is one that its key had meanwhile.
+    Only you can read a new FILE, and "-" is the standard output. The cluster may be in use: the
+    export is a snapshot of one moment, with each transaction wholly or not at all. That needs a
+    majority of the replicas of each key. Otherwise the export warns, and each value is one that its
+    key had meanwhile.
+
+    For a Redis or Valkey, FILE is redis://[USER@]HOST[:PORT][/DATABASE], or rediss:// for TLS, and
+    the variable REDISCLI_AUTH has its password. It must be empty, unless you add --replace. The
+    export fails if it refuses or evicts a key.
 
     If a database has keys that your user may not read, the others are exported, and the exit
     status is 5. The same holds for keys whose import has not ended.
@@ -163,34 +258,28 @@ def export_command(
         raise click.UsageError(
             "--receipts is for a backup of all keys: without --csv, --prefix and --database"
         )
+    is_redis = _is_redis(file)
+    if is_redis and (readable or as_table or receipts):
+        raise click.UsageError("--json, --csv and --receipts are for files, not for a Redis")
+    if replace and not is_redis:
+        raise click.UsageError("--replace is for a Redis, as in redis://10.0.0.5:6379")
     interrupt_on_signals()  # so that no incomplete file remains
     form = _exports.write_readable if readable else _exports.write_compact
     write: Callable[[Iterable[Record], _exports.Write], int] = _tables.write if as_table else form
     if receipts:
         write = functools.partial(form, lowest=_exports.RECEIPTS_FORMAT)
-    restarts = RESTARTS if _can_begin_again(file) else 0
-    backup = _Backup(file, write, os.fsencode(prefix), snapshot or receipts, receipts, restarts)
+    wanted: _Copy | _Backup
+    if is_redis:
+        wanted = _Copy(file, timeout, os.fsencode(prefix), snapshot, replace)
+    else:
+        restarts = RESTARTS if _can_begin_again(file) else 0
+        wanted = _Backup(file, write, os.fsencode(prefix), snapshot or receipts, receipts, restarts)
     with contextlib.ExitStack() as stack, progress("keys") as report:
-        job, count = backup.run(clients(stack, connect, timeout), database, report)
+        job, count = wanted.run(clients(stack, connect, timeout), database, report)
     more = f" and {counted(job.receipts, 'receipt', 'receipts')}" if receipts else ""
     click.echo(f"{counted(count, 'key', 'keys')}{more} exported", err=True)
     if not count and "*" in prefix:
         click.echo("dkv: --prefix takes the beginning of the keys, without *", err=True)
-    if file.lower().endswith(".csv") and not as_table:
-        click.echo("dkv: this file is no table; add --csv for one", err=True)
-    if file.lower().endswith(".gz"):
-        click.echo(
-            "dkv: this file is not compressed; for that, export to - and add | gzip", err=True
-        )
-    if job.unfinished:
-        names = ", ".join(map(shown, job.unfinished))
-        click.echo(f"dkv: the export lacks keys whose import has not ended: {names}", err=True)
-    if job.denied:
-        numbers = ", ".join(map(str, job.denied))
-        click.echo(
-            f"dkv: the export lacks the keys of these databases, which this user may not read: "
-            f"{numbers}; give it the right, or choose one with --database",
-            err=True,
-        )
-    if job.denied or job.unfinished:
-        raise SystemExit(EXIT_OTHER)
+    if not is_redis:
+        _comment_on_name(file, as_table=as_table)
+    _fail_if_keys_lack(job)

@@ -1,0 +1,187 @@
+"""Writes the records of an export into a running Redis, for `dkv export redis://host:port`.
+
+It checks the target before the first record, and deletes only the keys that it replaces.
+"""
+
+import array
+import contextlib
+import re
+import secrets
+from collections import defaultdict
+from collections.abc import Iterable
+from typing import TYPE_CHECKING
+
+from dkv import errors
+from dkv._transfer import _redis_commands
+from dkv._transfer._exports import Record
+from dkv._transfer._redis_commands import Step
+from dkv._transfer._redis_connection import Connection
+from dkv._transfer._rows import now_ms, shown
+
+if TYPE_CHECKING:
+    from dkv.client import Client
+
+BATCH_COMMANDS = 4000
+BATCH_BYTES = 1 << 20
+"""So much is sent before the answers are read. Redis counts it towards its memory."""
+
+PROBED_DATABASES = 4096
+"""Without INFO, the export looks for keys in so many databases at most."""
+
+PROBE_MS = 60_000
+CLOCKS_MS = 60_000
+"""How far the clock of the target may be ahead when the export counts the keys there."""
+
+
+class Target:
+    """A Redis, or the one of its databases that the address names."""
+
+    def __init__(self, server: Connection) -> None:
+        self._server = server
+        self.name = server.name
+        (hello,) = server.ask([("HELLO", 2)])  # unlike INFO, it needs no right
+        self._hello = dict(zip(hello[::2], hello[1::2], strict=True)) if type(hello) is list else {}
+        version = self._fact("redis_version", b"version")
+        self._version = tuple(map(int, re.findall(r"\d+", version)[:2])) or (7, 0)
+        self._evicted = server.info.get("evicted_keys")
+        self._batch: list[tuple[bytes, Step]] = []
+        self._batch_bytes = 0
+        self._ends: dict[int, array.array[int]] = defaultdict(lambda: array.array("Q"))
+        """Only without INFO: the ends of the written keys, for each database."""
+
+        self.has_begun = False
+        """Whether it may have some of the records."""
+
+    def _fact(self, in_info: str, in_hello: bytes) -> str:
+        return self._server.info.get(in_info) or str(self._hello.get(in_hello, b""), "latin-1")
+
+    @property
+    def reports_evictions(self) -> bool:
+        """If not, only the number of keys shows them, and only in a target that was empty."""
+        return self._evicted is not None
+
+    def _refusal(self, why: str) -> errors.Error:
+        return errors.PreconditionError(f"{self.name} {why}")
+
+    def _place(self, database: int) -> int:
+        named = self._server.named_database
+        return database if named is None else named
+
+    # ---- before the first record ----
+
+    def check(self, databases: list[int], source: "Client", prefix: bytes) -> None:
+        """Raises an error unless it can take the keys of these databases of the source.
+
+        `source` is a client of the first of them.
+        """
+        if self._server.named_database is not None and len(databases) > 1:
+            raise errors.InvalidArgumentError(
+                f"the address names one database, but these have keys: "
+                f"{', '.join(map(str, databases))}; remove /{self._server.named_database} from "
+                "it, or choose one with --database"
+            )
+        if "dkv_node" in self._server.info or self._hello.get(b"server") == b"dkv":
+            if self._is_cluster_of(source, prefix):
+                raise self._refusal("is the cluster that is being exported: name another target")
+        elif self._fact("redis_mode", b"mode") not in ("standalone", ""):
+            raise self._refusal("is a Sentinel or a node of a Redis Cluster: name a single server")
+        if self._fact("role", b"role") in ("slave", "replica"):
+            raise self._refusal("is a replica: name its primary")
+        if self._version < (6, 2):
+            raise self._refusal("is too old: an export needs Redis 6.2 or later")
+        for number in map(self._place, databases):
+            if error := self._select(number):
+                raise self._refusal(
+                    f"refuses database {number} ({error}); to move its keys, add --database "
+                    f"{number}, and end the address with another one, such as /0"
+                )
+
+    def _select(self, database: int) -> Exception | None:
+        import redis
+
+        try:
+            self._server.select(database)
+        except redis.ResponseError as error:
+            return error
+        return None
+
+    def _is_cluster_of(self, source: "Client", prefix: bytes) -> bool:
+        """Clusters share names, and proxies hide addresses. So a key that lives briefly tells."""
+        name, *_ = source._native.map()
+        if self._server.info.get("dkv_cluster", name) != name:
+            return False
+        key = prefix + b"dkv-export-probe-" + secrets.token_hex(16).encode()
+        self._server.select(source.database)
+        self._server.one("SET", key, "", "PX", PROBE_MS)
+        try:
+            with contextlib.suppress(errors.NotFoundError):
+                return source.get(key) is not None
+            return False
+        finally:
+            self._server.ask([("DEL", key)])
+
+    def count_keys(self) -> int:
+        """The keys in the database of the address, or else in all that the user may select."""
+        numbers: Iterable[int] = range(PROBED_DATABASES)
+        if self._server.named_database is not None:
+            numbers = [self._server.named_database]
+        elif self._server.info:
+            numbers = [int(name[2:]) for name in self._server.info if re.fullmatch(r"db\d+", name)]
+        count = 0
+        for number in numbers:
+            if self._select(number):
+                break
+            count += self._server.one("DBSIZE")
+        return count
+
+    # ---- writing ----
+
+    def write(self, records: Iterable[Record]) -> int:
+        """Returns the number of keys. Raises an error if the target refuses or evicts one."""
+        count, database, counts_entries = 0, None, self._version >= (7, 0)
+        for record in records:
+            if record.database != database:
+                self._send()
+                database = record.database
+                self._server.select(self._place(database))
+            for step in _redis_commands.steps(record, counts_entries=counts_entries):
+                self._batch.append((record.key, step))
+                self._batch_bytes += sum(len(one) for one in step.command if type(one) is bytes)
+                if len(self._batch) >= BATCH_COMMANDS or self._batch_bytes >= BATCH_BYTES:
+                    self._send()
+            if not self.reports_evictions:
+                self._ends[self._place(database)].append(record.expires_ms)
+            count += 1
+        self._send()
+        self._check_numbers()
+        return count
+
+    def _send(self) -> None:
+        """After a lost connection, `ask` repeats the commands. Where that harms, a step fails."""
+        batch, self._batch, self._batch_bytes = self._batch, [], 0
+        if not batch:
+            return
+        self.has_begun = True
+        answers = self._server.ask(step.command for _, step in batch)
+        self._server.check()
+        if self._server.info.get("evicted_keys", self._evicted) != self._evicted:
+            raise self._refusal("has evicted keys during the export: raise its maxmemory")
+        for (key, step), answer in zip(batch, answers, strict=True):
+            if isinstance(answer, Exception):
+                name = step.command[0]
+                raise self._refusal(f"refuses {name!s} for the key {shown(key)}: {answer!s:.200}")
+            if step.answer is not None and answer != step.answer:
+                raise self._refusal(
+                    f"has other items in the key {shown(key)} than it was given: it has evicted "
+                    "the key, another client has changed it, or the connection was lost"
+                )
+
+    def _check_numbers(self) -> None:
+        for database, ends in self._ends.items():
+            self._server.select(database)
+            found, soon_ms = self._server.one("DBSIZE"), now_ms() + CLOCKS_MS
+            if found < sum(not end or end > soon_ms for end in ends):
+                raise self._refusal(
+                    f"has kept only {found:,} of {len(ends):,} keys in database {database}: if it "
+                    "has evicted the others, raise its maxmemory"
+                )
