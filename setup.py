@@ -30,7 +30,8 @@ from setuptools.errors import SetupError
 ROOT = Path(__file__).resolve().parent
 PAGE = Path("build/page/dkv.html")  # of `make page`; everything else works without it
 WIDGET = ["words.js", "picture.js", "widget.js", "colours.css", "widget.css"]
-FILES = ["node/dkv-node.service", "node/dkv-node.8", "proto/*.proto"]  # for `dkv files`
+# For `dkv files`:
+FILES = ["node/dkv-node.service", "node/dkv-node.8", "node/haproxy.cfg", "proto/*.proto"]
 MAKE = ["make", "-s", "--no-print-directory", f"-j{len(os.sched_getaffinity(0))}", "-f"]
 
 # What the packages of csrc/apt-packages.txt provide; checked where there is no dpkg.

@@ -1,4 +1,4 @@
-"""`dkv files`: prints or installs the systemd unit, the manual page and the .proto files.
+"""`dkv files`: prints or installs the files for systemd, man, HAProxy and protoc.
 
 setup.py copies them into the package, from node/ and proto/.
 """
@@ -12,7 +12,12 @@ import dkv
 from dkv import errors, node_program
 
 FILES = Path(dkv.__file__).with_name("files")
-PLACES = {".service": "lib/systemd/system", ".8": "share/man/man8", ".proto": "share/dkv/proto"}
+PLACES = {
+    ".service": "lib/systemd/system",
+    ".8": "share/man/man8",
+    ".cfg": "share/dkv",
+    ".proto": "share/dkv/proto",
+}
 """Where each kind of file belongs below a prefix."""
 
 HIDDEN = ("/home", "/root", "/run/user", "/tmp", "/var/tmp")
@@ -67,7 +72,7 @@ def install(name: str, prefix: Path) -> Path:
     help="Write the files below this directory, such as /usr/local.",
 )
 def files_command(wanted: tuple[str, ...], prefix: Path | None) -> None:
-    """Print or install the systemd unit, the manual page and the .proto files.
+    """Print or install the files for systemd, man, HAProxy and protoc.
 
     Lists their names, or prints the file NAME. With --install, it writes the named files or all of
     them, and replaces earlier ones:
@@ -75,9 +80,11 @@ def files_command(wanted: tuple[str, ...], prefix: Path | None) -> None:
     \b
     PREFIX/lib/systemd/system/dkv-node.service
     PREFIX/share/man/man8/dkv-node.8
+    PREFIX/share/dkv/haproxy.cfg
     PREFIX/share/dkv/proto/*.proto
 
     The unit starts the dkv-node of this installation. Its first lines say what else it needs.
+    haproxy.cfg gives Redis clients one address for all nodes; write your nodes into a copy.
     """
     known = names()
     for name in wanted:

@@ -1,4 +1,4 @@
-"""`dkv files` prints and installs the systemd unit, the manual page and the .proto files."""
+"""`dkv files` prints and installs the files for systemd, man, HAProxy and protoc."""
 
 import re
 import shutil
@@ -12,6 +12,7 @@ from dkv import cli, node_program
 PLACES = {
     "node/dkv-node.8": "share/man/man8",
     "node/dkv-node.service": "lib/systemd/system",
+    "node/haproxy.cfg": "share/dkv",
     **{f"proto/{path.name}": "share/dkv/proto" for path in support.ROOT.glob("proto/*.proto")},
 }
 
