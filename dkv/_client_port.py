@@ -201,9 +201,18 @@ class Ports:
                 connection.close()
                 if name and getattr(error, "verify_code", None) in _OTHER_NAME:
                     return await self._connect(node, plain, "", deadline)
-                if found is last or not isinstance(error, OSError):
+                if found is last or not isinstance(error, OSError) or _has_no_tls(error):
                     raise
         return connection
+
+    async def _reach(self, member: Any, deadline: float) -> Connection:
+        """The gRPC port takes these connections too, if the client port has no TLS."""
+        try:
+            return await self._connect(member.id, member.plain, NODE_NAME, deadline)
+        except OSError as error:
+            if not _has_no_tls(error):
+                raise
+        return await self._connect(member.id, member.address, NODE_NAME, deadline)
 
     async def _greet(self, connection: Connection, deadline: float) -> None:
         user, password = self._client._login
@@ -238,7 +247,7 @@ class Ports:
                     min(deadline, time.monotonic() + GREETING_S * 2 ** min(rounds, 6)),
                 )
                 try:
-                    connection = await self._connect(member.id, member.plain, NODE_NAME, soon)
+                    connection = await self._reach(member, soon)
                     await self._greet(connection, soon)
                     await begin(connection)
                     return connection
@@ -252,6 +261,11 @@ class Ports:
             _end_search(failures, deadline)
             await self._driver.sleep(PAUSE_S)
         raise AssertionError
+
+
+def _has_no_tls(error: OSError) -> bool:
+    """Whether the answer to the handshake was no TLS. OpenSSL's word depends on its version."""
+    return getattr(error, "reason", None) in ("WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE")
 
 
 def _lets_go_on(error: BaseException) -> bool:

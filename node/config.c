@@ -24,6 +24,7 @@ typedef struct reading {
     const char *node_option;        /* replaces the file's `node`; may be NULL */
     const yaml_node_t *replication; /* for checks that need the whole file */
     const yaml_node_t *node;
+    const yaml_node_t *plain_tls;
     const yaml_node_t *ping_or_silence; /* whichever comes last in the file */
     bool replication_ok;                /* `replication` was read without errors */
     bool nodes_ok;
@@ -496,6 +497,24 @@ static int read_version(dkv_fields_file *file, const char *key, const yaml_node_
     return report(file, key, value, "expected two or three numbers up to 255, as in 7.2 or 7.2.4");
 }
 
+static int read_bool(dkv_fields_file *file, const char *key, const yaml_node_t *value, void *to) {
+    const char *text = dkv_fields_text(file, key, value);
+    if (!text) return DKV_ERR_INVALID;
+    bool yes = dkv_fields_truth(text) == 1;
+    memcpy(to, &yes, sizeof yes);
+    if (dkv_fields_truth(text) >= 0) return DKV_OK;
+    return dkv_fields_error(file, value, "%s: \"%.80s\" is not true or false", key, text);
+}
+
+static int read_plain_tls(dkv_fields_file *file, const char *key, const yaml_node_t *value,
+                          void *to) {
+    bool encrypts = true;
+    int err = read_bool(file, key, value, &encrypts);
+    *(bool *)to = !encrypts;
+    reading_of(file)->plain_tls = value;
+    return err;
+}
+
 static const dkv_field listen_fields[] = {
     {"grpc", DKV_OPTIONAL, read_address, offsetof(dkv_config, listen)},
     {"plain", DKV_OPTIONAL, read_address, offsetof(dkv_config, plain)},
@@ -506,6 +525,7 @@ static const dkv_field listen_fields[] = {
     {"plain_mode", DKV_OPTIONAL, read_mode, offsetof(dkv_config, plain_standalone)},
     {"plain_masters", DKV_OPTIONAL, read_masters, offsetof(dkv_config, plain_masters)},
     {"plain_version", DKV_OPTIONAL, read_version, offsetof(dkv_config, plain_version)},
+    {"plain_tls", DKV_OPTIONAL, read_plain_tls, offsetof(dkv_config, plain_unencrypted)},
 };
 
 static int read_listen(dkv_fields_file *file, const char *key, const yaml_node_t *value, void *to) {
@@ -636,15 +656,6 @@ static int read_databases(dkv_fields_file *file, const char *key, const yaml_nod
     if (databases) return DKV_OK;
     return dkv_fields_error(file, value, "%s: expected a list of numbers such as [0, 1], or all",
                             key);
-}
-
-static int read_bool(dkv_fields_file *file, const char *key, const yaml_node_t *value, void *to) {
-    const char *text = dkv_fields_text(file, key, value);
-    if (!text) return DKV_ERR_INVALID;
-    bool yes = dkv_fields_truth(text) == 1;
-    memcpy(to, &yes, sizeof yes);
-    if (dkv_fields_truth(text) >= 0) return DKV_OK;
-    return dkv_fields_error(file, value, "%s: \"%.80s\" is not true or false", key, text);
 }
 
 static int read_password(dkv_fields_file *file, const char *key, const yaml_node_t *value,
@@ -852,6 +863,15 @@ static int check_replication(dkv_fields_file *file, const dkv_config *config) {
     return dkv_fields_error(file, r->replication, "replication: %s", reason);
 }
 
+/* Only passwords log in without TLS. Call it for a file that has no other errors. */
+static int check_plain_tls(dkv_fields_file *file) {
+    const reading *r = reading_of(file);
+    if (!r->config->plain_unencrypted || r->config->users.n) return DKV_OK;
+    return dkv_fields_error(file, r->plain_tls,
+                            "plain_tls: false needs `users` with passwords: without TLS, no client "
+                            "can show a certificate");
+}
+
 /* The value of a key at the top of the file, or NULL. */
 static const yaml_node_t *find(dkv_fields_file *file, const yaml_node_t *root, const char *name) {
     if (root->type != YAML_MAPPING_NODE) return NULL;
@@ -871,6 +891,7 @@ static int read_joining(dkv_fields_file *file, const yaml_node_t *root) {
     int err =
         dkv_fields_mapping(file, root, "configuration", join_fields, COUNT(join_fields), config);
     if (err == DKV_ERR_NO_MEMORY) return err;
+    if (!err) err = check_plain_tls(file);
     int node_err = resolve_node(file, config);
     return err ? err : node_err;
 }
@@ -881,6 +902,7 @@ static int read_document(dkv_fields_file *file, const yaml_node_t *root) {
     int err =
         dkv_fields_mapping(file, root, "configuration", file_fields, COUNT(file_fields), config);
     if (root->type != YAML_MAPPING_NODE || err == DKV_ERR_NO_MEMORY) return err;
+    if (!err) err = check_plain_tls(file);
     int replication_err = check_replication(file, config);
     int node_err = resolve_node(file, config);
     if (!err) err = replication_err;
@@ -891,8 +913,9 @@ static int read_document(dkv_fields_file *file, const yaml_node_t *root) {
 
 static int read_settings(dkv_fields_file *file, const yaml_node_t *root) {
     dkv_config *config = reading_of(file)->config;
-    return dkv_fields_mapping(file, root, "settings", join_fields + FIRST_SETTING,
-                              COUNT(join_fields) - FIRST_SETTING, config);
+    int err = dkv_fields_mapping(file, root, "settings", join_fields + FIRST_SETTING,
+                                 COUNT(join_fields) - FIRST_SETTING, config);
+    return err ? err : check_plain_tls(file);
 }
 
 static int read_only_nodes(dkv_fields_file *file, const yaml_node_t *root) {

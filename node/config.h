@@ -56,6 +56,7 @@ typedef struct dkv_config {
     bool plain_standalone;                        /* plain_mode: standalone */
     char plain_masters[DKV_REDIS_LISTED_MAX + 1]; /* with a space between two names */
     char plain_version[DKV_HOST_VERSION_MAX + 1]; /* three numbers; "": not set */
+    bool plain_unencrypted;                       /* plain_tls: false */
     dkv_config_tls tls;
     dkv_users users; /* empty: every client may do everything */
     dkv_durability durability;

@@ -121,6 +121,7 @@ void dkv_report_values(const dkv_config *config) {
     if (config->plain_standalone) print_text("listen.plain_mode", "standalone");
     if (config->plain_masters[0]) print_text("listen.plain_masters", config->plain_masters);
     print_text("listen.plain_version", config->plain_version);
+    if (config->plain_unencrypted) print_text("listen.plain_tls", "false");
     if (config->durability == DKV_DURABILITY_INTERVAL) {
         print_number("durability.interval", config->interval_ms);
     } else {

@@ -48,6 +48,7 @@ typedef struct dkv_host_options {
     bool plain_standalone;      /* see dkv_redis.is_standalone */
     const char *plain_masters;  /* see dkv_redis_sentinel.listed; borrows; may be NULL */
     const char *plain_version;  /* see dkv_plain.version; borrows; may be NULL */
+    bool plain_unencrypted;     /* see dkv_plain.is_unencrypted; needs `users` */
     const char *data_dir;       /* created if missing (mode 0700) */
     dkv_tls_files tls;          /* all NULL: connections are not encrypted */
     const dkv_users *users;     /* borrows; needs `tls`. NULL or empty: every client may do

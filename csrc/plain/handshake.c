@@ -2,15 +2,22 @@
  *
  * A connection goes through these phases:
  *   handshake   it is in plain->arrived while something is to be done for it
- *   stranger    it is encrypted, but nobody knows whose it is: it may only log in
+ *   stranger    nobody knows whose it is: it may only log in
  *   known       its certificate or its password is right, so `caller` is set
  *
  * A client that does not speak TLS gets an error and leaves. The plain thread performs the
  * handshakes without the host's lock, a few in each round, so that a crowd delays others little.
  *
+ * The operator can turn TLS off on the client port. Then the first byte replaces the handshake, and
+ * only a password makes a stranger known. A client that begins with TLS learns the address of the
+ * gRPC port, which hands its connections over to this listener, and leaves.
+ *
  * Strangers can use little memory, and few of them have connections. The oldest one makes room for
  * a new one, but not within its first second: so a crowd is served in turn. */
+#include <errno.h>
+#include <stdio.h>
 #include <string.h>
+#include <sys/socket.h>
 
 #include "base/err.h"
 #include "plain/plain.h"
@@ -23,6 +30,13 @@ typedef dkv_plain_connection connection;
 
 /* ---- handshakes ---- */
 
+void dkv_plain_forgo_tls(dkv_plain *plain, int fd) {
+    connection *c = plain->connections;
+    if (!c || c->socket.fd != fd) return; /* there was no memory for it */
+    dkv_tls_socket_del(c->socket.tls);
+    c->socket.tls = NULL;
+}
+
 void dkv_plain_arrive(connection *c) {
     if (c->has_arrived) return;
     c->has_arrived = true;
@@ -32,13 +46,23 @@ void dkv_plain_arrive(connection *c) {
     c->plain->last_arrived = &c->next_arrived;
 }
 
+static dkv_tls_progress go_on(connection *c) {
+    uint8_t first;
+    if (c->socket.fd < 0) return DKV_TLS_FAILED;
+    if (c->socket.tls) return dkv_tls_socket_greet(c->socket.tls);
+    ssize_t n = recv(c->socket.fd, &first, 1, MSG_PEEK);
+    if (n < 0 && (errno == EAGAIN || errno == EINTR)) return DKV_TLS_WAITS;
+    c->wants_tls = n > 0 && first == DKV_TLS_FIRST_BYTE;
+    return n > 0 ? DKV_TLS_DONE : DKV_TLS_FAILED;
+}
+
 void dkv_plain_greet(dkv_plain *plain) {
     char why[DKV_DETAIL_MAX];
     connection *c = plain->arrived;
     for (unsigned n = 0; c && n < GREETED_AT_ONCE; n++, c = c->next_arrived) {
-        c->progress = c->socket.fd < 0 ? DKV_TLS_FAILED : dkv_tls_socket_greet(c->socket.tls);
+        c->progress = go_on(c);
         c->was_greeted = true;
-        if (c->progress != DKV_TLS_DONE) continue;
+        if (c->progress != DKV_TLS_DONE || !c->socket.tls) continue;
         bool has_shown_one;
         dkv_logins *logins = plain->host->logins;
         c->is_recognised =
@@ -47,12 +71,20 @@ void dkv_plain_greet(dkv_plain *plain) {
     }
 }
 
-static void refuse_unencrypted(connection *c) {
+/* Answers without TLS. */
+static void refuse(connection *c, const char *error) {
     dkv_tls_socket_del(c->socket.tls);
     c->socket.tls = NULL;
-    const char *error = "-ERR this port accepts only encrypted connections: connect with TLS\r\n";
     c->session.is_broken |= dkv_buf_append(&c->session.out, dkv_slice_of(error)) != DKV_OK;
     c->session.closes = true;
+}
+
+static void send_elsewhere(connection *c) {
+    const dkv_node *node = c->plain->host->node;
+    char error[sizeof DKV_NATIVE_ELSEWHERE + DKV_ADDRESS_MAX + 2];
+    snprintf(error, sizeof error, DKV_NATIVE_ELSEWHERE "%s\r\n",
+             dkv_node_map(node)->members[dkv_node_trust(node)->self].address);
+    refuse(c, error);
 }
 
 /* The handshake has ended. */
@@ -62,7 +94,9 @@ static void begin(connection *c) {
     if (c->progress == DKV_TLS_FAILED) {
         dkv_plain_end(c);
     } else if (c->progress == DKV_TLS_UNENCRYPTED) {
-        refuse_unencrypted(c);
+        refuse(c, "-ERR this port accepts only encrypted connections: connect with TLS\r\n");
+    } else if (c->wants_tls) {
+        send_elsewhere(c);
     } else if (c->is_recognised) {
         dkv_plain_set_known(c);
     }

@@ -2,7 +2,7 @@
  *
  *   GET /health    200 while the node serves requests and its disk answers: it is alive
  *   GET /ready     200 if it has also caught up, reaches another node, and others reach it
- *   GET /metrics   the metrics, for Prometheus; with TLS, only for users
+ *   GET /metrics   the metrics, for Prometheus; if the node has TLS, only for users
  *
  * HEAD gets the same answer without its content.
  *
@@ -127,7 +127,9 @@ static bool answer_request(connection *c, const dkv_http_request *request) {
             answer_metrics(c, request);
         } else {
             answer_text(c, "401 Unauthorized\r\nWWW-Authenticate: Basic realm=\"dkv\"",
-                        "show a certificate, or the name and the password of a user\n");
+                        c->socket.tls
+                            ? "show a certificate, or the name and the password of a user\n"
+                            : "show the name and the password of a user\n");
         }
     } else if (dkv_slice_eq(request->path, dkv_slice_of("/ready"))) {
         const char *why = dkv_host_why_unready(c->plain->host);

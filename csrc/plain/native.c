@@ -40,6 +40,7 @@ static void refuse(dkv_plain_connection *c, int err, const char *why) {
  * client is refused, or if the check of its password must be awaited. */
 static bool log_in(dkv_plain_connection *c, const dkv_native_hello *hello) {
     const char *error = c->refusal ? c->refusal : DKV_TLS_NO_CERTIFICATE;
+    if (!c->socket.tls) error = "this cluster has users: connect with `tls`";
     bool has_login = hello->name.data && c->plain->host->logins;
     if (!has_login && !c->session.is_stranger) return true;
     if (has_login) {

@@ -1,6 +1,6 @@
 /* The plain listener: a port without gRPC, for clients that speak the Redis protocol (wire/resp.h)
  * or dkv's own protocol (rpc/native.h). The first byte tells which. With TLS, the port is encrypted
- * like the other one and has the same users.
+ * like the other one, unless the operator has turned that off, and has the same users.
  *
  *   connection.c   passes bytes between a socket and its session (redis/redis.h)
  *   memory.c       keeps the buffers of all connections within a limit, and ends connections
@@ -158,6 +158,7 @@ typedef struct dkv_plain_connection {
     bool was_greeted; /* `progress` and is_recognised are set */
     dkv_tls_progress progress; /* of the handshake */
     bool is_recognised;        /* by its certificate */
+    bool wants_tls;            /* at a port without it */
     struct dkv_plain_connection *next_arrived;
     dkv_plain_login_state login_state;
     dkv_login login;
@@ -218,7 +219,8 @@ struct dkv_plain {
     dkv_redis redis; /* its work_bytes are those of this round */
     dkv_level write_level, read_level;
     char version[DKV_HOST_VERSION_MAX + 1]; /* of Redis to claim, as in "7.2.0"; "": the usual */
-    bool sets_need_all; /* `plain_write: set_all`; `write_level` is DEFAULT then */
+    bool sets_need_all;  /* `plain_write: set_all`; `write_level` is DEFAULT then */
+    bool is_unencrypted; /* its sockets have no TLS, although the node has; see handshake.c */
     int sockets[DKV_ADDRESS_SOCKETS_MAX];
     size_t n_sockets;
     char address[DKV_ADDRESS_MAX + 1]; /* with the port that was bound */
@@ -396,6 +398,9 @@ bool dkv_plain_groups_poll(dkv_plain *plain, unsigned looks);
 int64_t dkv_plain_groups_due_ns(const dkv_plain *plain);
 
 /* ---- handshake.c ---- */
+
+/* The newest connection, which has the socket `fd`, has come to a port without TLS. */
+void dkv_plain_forgo_tls(dkv_plain *plain, int fd);
 
 /* The handshake can go on. */
 void dkv_plain_arrive(dkv_plain_connection *c);

@@ -175,8 +175,8 @@ static beginning read_tls(const uint8_t *bytes, size_t len) {
     _Static_assert(sizeof name == 3 + 8 + 1, "the length of the name");
     size_t end = len < TLS_HEADER ? TLS_HEADER : TLS_HEADER + ((size_t)bytes[3] << 8 | bytes[4]);
     if (len < end && len < BEGINNING_MAX) return INCOMPLETE;
-    if (memmem(bytes, len, name, sizeof name - 1)) return OF_NODE;
-    return len < end || memmem(bytes, len, "\x02h2", 3) ? OF_CLIENT : FOREIGN;
+    if (len >= end && !memmem(bytes, len, "\x02h2", 3)) return FOREIGN;
+    return memmem(bytes, len, name, sizeof name - 1) ? OF_NODE : OF_CLIENT;
 }
 
 /* Tells a client that wants TLS, in a way that TLS libraries recognise, that there is none. */

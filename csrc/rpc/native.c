@@ -414,6 +414,7 @@ static bool secure(connection *c) {
     dkv_tls_progress progress = error ? DKV_TLS_FAILED : tls->greet(c->socket.tls);
     c->socket.is_readable = false;
     if (progress == DKV_TLS_WAITS) return false;
+    if (progress == DKV_TLS_UNENCRYPTED && c->move && c->move(c)) return false;
     if (progress != DKV_TLS_DONE) {
         fail_socket(c, error ? error : ECONNRESET);
         return false;

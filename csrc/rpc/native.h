@@ -21,6 +21,9 @@
  * 2. The node sends its welcome when it has accepted the hello. A client that receives anything
  *    else has not reached a node that speaks this protocol, and may try gRPC.
  * 3. A frame has at most DKV_RPC_MESSAGE_MAX bytes of content.
+ * 4. A client port whose TLS is turned off answers the beginning of TLS with DKV_NATIVE_ELSEWHERE,
+ *    the address of the node's gRPC port, and CR LF. The client goes there, but only once. It need
+ *    not trust that text: it checks the certificate there before it sends its hello.
  *
  * Threads: as in rpc.h. The caller of these functions holds the lock of their owner.
  *
@@ -36,6 +39,7 @@
 #include "rpc/socket.h"
 
 #define DKV_NATIVE_MAGIC 0xD4u
+#define DKV_NATIVE_ELSEWHERE "-ERR this port has no TLS: connect without it, or with it to "
 #define DKV_NATIVE_FOREIGN "it does not speak dkv's own protocol" /* detail, with PROTOCOL */
 
 typedef struct dkv_native_connection dkv_native_connection;

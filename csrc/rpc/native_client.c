@@ -195,6 +195,26 @@ static void forget_dial(connection *c) {
     c->dial = NULL;
 }
 
+/* Invariant 4. The text is short, and so arrives at once. */
+static bool move(connection *c) {
+    dkv_native_loop *loop = (dkv_native_loop *)(void *)c->native;
+    char text[sizeof DKV_NATIVE_ELSEWHERE + HOST_MAX + 8] = "";
+    const size_t len = sizeof DKV_NATIVE_ELSEWHERE - 1;
+    if (recv(c->socket.fd, text, sizeof text - 1, MSG_DONTWAIT) < (ssize_t)len) return false;
+    char *end = strstr(text + len, "\r\n");
+    if (!end || memcmp(text, DKV_NATIVE_ELSEWHERE, len) != 0) return false;
+    *end = 0;
+    if (!strchr(text + len, ':')) return false;
+    loop->native.tls->del(c->socket.tls);
+    dkv_socket_close(c->socket.fd, loop->native.epoll);
+    c->socket = (dkv_socket){.fd = -1}; /* it has no buffer yet */
+    c->move = NULL;
+    forget_dial(c);
+    int err = begin(loop, c, text + len);
+    if (err) dkv_native_end(c, err, dkv_err_sentence(err));
+    return true;
+}
+
 /* The thread has connected, or has failed to. */
 static void finish_dial(dkv_native_loop *loop, connection *c) {
     dial *d = c->dial;
@@ -266,6 +286,7 @@ static int open_connection(dkv_native_loop *loop, const char *address, const cha
     if (!c) return DKV_ERR_NO_MEMORY;
     c->is_client = true;
     c->greet = read_welcome;
+    c->move = move;
     c->leave = forget_dial;
     int err = say_hello(loop, c, method, timeout_ms);
     if (!err) err = begin(loop, c, address);

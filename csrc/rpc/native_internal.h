@@ -56,6 +56,9 @@ struct dkv_native_connection {
     /* Client: handles the welcome at the front of `bytes`. Returns its length. Returns 0 if the
      * connection has ended, or if bytes are missing; then socket.needed is set. */
     size_t (*greet)(dkv_native_connection *c, dkv_slice bytes);
+    /* Client: the server has answered without TLS. Returns whether it has named another address,
+     * to which the connection now goes instead. May be NULL. */
+    bool (*move)(dkv_native_connection *c);
     void (*leave)(dkv_native_connection *c); /* before the connection is freed; may be NULL */
 
     bool paused;

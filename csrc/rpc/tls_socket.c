@@ -14,7 +14,7 @@
 #include "model/request.h"
 #include "rpc/internal.h"
 
-#define HANDSHAKE 22 /* the first byte of TLS */
+#define ALERT 21 /* the first byte of a server that refuses the handshake */
 
 /* For the key exchange. Otherwise strangers could choose a group that costs many times as much. */
 #define GROUPS "X25519:P-256"
@@ -25,8 +25,9 @@ struct dkv_tls_socket {
     SSL *ssl;
     dkv_identity *identity;
     int fd;
-    char *host;     /* a client: to which it connects; NULL: this is a server */
-    bool has_begun; /* the client speaks TLS */
+    char *host;      /* a client: to which it connects; NULL: this is a server */
+    bool has_begun;  /* the other end speaks TLS */
+    bool is_foreign; /* a client: the server does not */
     bool is_over;
     bool has_failed; /* then is_over, too */
 };
@@ -45,9 +46,17 @@ static int write_bytes(BIO *bio, const char *bytes, int len) {
     return (int)n;
 }
 
+/* Leaves the answer of a server without TLS in the socket. */
 static int read_bytes(BIO *bio, char *to, int len) {
-    ssize_t n = recv(fd_of(bio), to, (size_t)len, 0);
+    dkv_tls_socket *s = BIO_get_data(bio);
+    ssize_t n = s->has_begun ? 1 : recv(s->fd, to, 1, MSG_PEEK);
     BIO_clear_retry_flags(bio);
+    if (n > 0) {
+        s->is_foreign = !s->has_begun && *to != DKV_TLS_FIRST_BYTE && *to != ALERT;
+        if (s->is_foreign) return -1;
+        s->has_begun = true;
+        n = recv(s->fd, to, (size_t)len, 0);
+    }
     if (n < 0 && (errno == EAGAIN || errno == EINTR)) BIO_set_retry_read(bio);
     if (n == 0) BIO_set_flags(bio, BIO_FLAGS_IN_EOF);
     return (int)n;
@@ -132,7 +141,6 @@ dkv_tls_socket *dkv_tls_socket_new(dkv_tls *tls, int fd) {
 dkv_tls_socket *dkv_tls_socket_connect(dkv_tls *tls, int fd, const char *host) {
     dkv_tls_socket *s = socket_new(tls, fd, true);
     if (!s) return NULL;
-    s->has_begun = true;
     s->host = strdup(host);
     if (s->host) return s;
     dkv_tls_socket_del(s);
@@ -158,16 +166,17 @@ static bool must_wait(const dkv_tls_socket *s, int result) {
 
 dkv_tls_progress dkv_tls_socket_greet(dkv_tls_socket *s) {
     uint8_t first;
-    if (!s->has_begun) {
+    if (!s->host && !s->has_begun) {
         ssize_t n = recv(s->fd, &first, 1, MSG_PEEK);
         if (n < 0 && (errno == EAGAIN || errno == EINTR)) return DKV_TLS_WAITS;
         if (n <= 0) return DKV_TLS_FAILED;
-        if (first != HANDSHAKE) return DKV_TLS_UNENCRYPTED;
+        if (first != DKV_TLS_FIRST_BYTE) return DKV_TLS_UNENCRYPTED;
         s->has_begun = true;
     }
     ERR_clear_error();
     int result = s->host ? SSL_connect(s->ssl) : SSL_accept(s->ssl);
     if (result == 1) return DKV_TLS_DONE;
+    if (s->is_foreign) return DKV_TLS_UNENCRYPTED;
     return must_wait(s, result) ? DKV_TLS_WAITS : DKV_TLS_FAILED;
 }
 

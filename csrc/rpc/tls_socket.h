@@ -9,6 +9,8 @@
 #include "rpc/login.h"
 #include "rpc/tls.h"
 
+#define DKV_TLS_FIRST_BYTE 22 /* of a handshake */
+
 typedef struct dkv_tls_socket dkv_tls_socket;
 
 /* The server's end: begins to encrypt the connection `fd` (borrows), with the latest files. NULL:
@@ -22,7 +24,7 @@ typedef enum dkv_tls_progress {
     DKV_TLS_WAITS,       /* more bytes must arrive, or leave */
     DKV_TLS_DONE,        /* the connection is encrypted */
     DKV_TLS_FAILED,      /* it cannot be used */
-    DKV_TLS_UNENCRYPTED, /* the client does not speak TLS; nothing was received */
+    DKV_TLS_UNENCRYPTED, /* the other end does not speak TLS; nothing was received */
 } dkv_tls_progress;
 
 /* Goes on with the handshake. This takes some tenths of a millisecond: the functions for one socket

@@ -27,7 +27,7 @@
 
 /* Closes a connection for which there is no room. A client without TLS learns the reason, in its
  * own protocol if it has said hello. What it has sent must be read, or the reason would be lost. */
-static void refuse(const dkv_plain *plain, int fd) {
+static void refuse(const dkv_plain *plain, int fd, bool forgoes_tls) {
     uint8_t received[DKV_REDIS_STRANGER_MAX];
     dkv_buf text = {0};
     ssize_t n = recv(fd, received, sizeof received, MSG_DONTWAIT);
@@ -38,7 +38,7 @@ static void refuse(const dkv_plain *plain, int fd) {
     if (dkv_host_serves(plain->host)) dkv_trouble_refused(plain->host, DKV_CAUSE_CONNECTIONS, why);
     int err = is_native ? dkv_native_put_refusal(&text, DKV_ERR_BUSY, why)
                         : dkv_buf_append(&text, dkv_slice_of(FULL_TEXT));
-    if (!err && !plain->host->tls) {
+    if (!err && (forgoes_tls || !plain->host->tls)) {
         ssize_t sent = send(fd, text.data, text.len, MSG_DONTWAIT | MSG_NOSIGNAL);
         (void)sent;
     }
@@ -76,13 +76,15 @@ static int accept_one(dkv_plain *plain, size_t i) {
     if (!has_room && !dkv_plain_make_room(plain)) return EBUSY;
     int fd = take_waiting(plain, i);
     if (fd < 0) return errno == ECONNABORTED || errno == EINTR ? 0 : errno;
+    bool forgoes_tls = plain->is_unencrypted && i < plain->n_sockets;
     if (getpeername(fd, (struct sockaddr *)&peer, &len)) { /* it has gone */
         close(fd);
     } else if (dkv_plain_is_full(plain)) {
-        refuse(plain, fd);
+        refuse(plain, fd, forgoes_tls);
     } else {
         dkv_address_write(&peer, text, sizeof text);
         dkv_plain_connection_new(plain, fd, text);
+        if (forgoes_tls) dkv_plain_forgo_tls(plain, fd);
     }
     return 0;
 }
@@ -99,7 +101,7 @@ void dkv_plain_take(void *user, int fd) {
         plain->taken[plain->n_taken++] = fd;
         dkv_plain_wake(plain);
     } else {
-        refuse(plain, fd);
+        refuse(plain, fd, false);
     }
     dkv_lock_release(&plain->host->lock);
 }
@@ -241,6 +243,7 @@ int dkv_plain_new(dkv_host *host, const char *address, const dkv_host_options *o
                  options->plain_masters ? options->plain_masters : "");
         snprintf(plain->version, sizeof plain->version, "%s",
                  options->plain_version ? options->plain_version : "");
+        plain->is_unencrypted = options->plain_unencrypted && host->tls;
         plain->write_level = options->plain_level;
         plain->sets_need_all = options->plain_sets_all;
         plain->read_level = options->plain_read_level;

@@ -501,6 +501,11 @@ int dkv_host_new(const dkv_host_options *options, dkv_host **out, char *why) {
     dkv_host_refresh_clock(host);
     host->started_ns = host->now_ns;
     log_listening(host, options, listen, &report);
+    if (host->plain && host->plain->is_unencrypted) {
+        dkv_host_log(host, DKV_LOG_WARN, "client_port_unencrypted",
+                     "listen.plain_tls is false: passwords and data cross the network unencrypted "
+                     "at the client port, so only trusted machines should reach that network");
+    }
     log_recovery(host, &report);
     *out = host;
     return DKV_OK;
