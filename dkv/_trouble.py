@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING
 
-from dkv import _display
+from dkv import _differences, _display
 
 if TYPE_CHECKING:
     from dkv.results import NodeStatus, Refusals
@@ -85,4 +85,5 @@ def sentences(answers: Mapping[str, "NodeStatus | None"]) -> Iterator[str]:
         )
     if hanging := [node for node, one in answering.items() if one.get("disk_hangs")]:
         yield f"disk hangs: {_display.listed(hanging)} cannot write. Check the disk."
+    yield from _differences.sentences(answering)
     yield from _refusals(answering)

@@ -17,7 +17,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
-from dkv import _core, _display, _svg
+from dkv import _core, _differences, _display, _svg
 from dkv._timeout import Seconds, wait_seconds
 from dkv._waits import STEPS, advice, lacks_majority, progress_bar
 from dkv.errors import (
@@ -119,6 +119,10 @@ class Plan(_display.Tabular):
     awaited: tuple[str, ...] = ()
     """The nodes that stay and do not answer. The change will wait for them."""
 
+    warnings: tuple[str, ...] = ()
+    """Sentences about the settings that Redis clients notice: those in which the nodes differ, and
+    those that new nodes need in their own files."""
+
     @property
     def balance(self) -> float:
         """How much the fullest node holds, relative to its fair share. 1 is perfect."""
@@ -171,7 +175,7 @@ class Plan(_display.Tabular):
             "remove or replace it in the same plan."
             for node in self.awaited
         ]
-        return replace(_display.change_table(self.effect), notes=tuple(notes))
+        return replace(_display.change_table(self.effect), notes=(*notes, *self.warnings))
 
 
 def _ids(nodes: str) -> tuple[str, ...]:
@@ -322,6 +326,8 @@ def make_plan(
     live_bytes = sum(answer.live_bytes for answer in answers) / held
     records = sum(answer.records for answer in answers) / held
     share = effect.moved * max(before.replication, ring.replication) / before.replication
+    staying = {node: answer for node, answer in status.items() if node in ring.nodes}
+    joining = [one.id for one in ring.members if one.plain and one.id not in before.nodes]
     return Plan(
         before=before,
         ring=ring,
@@ -336,6 +342,7 @@ def make_plan(
         ),
         client=client,
         awaited=tuple(node for node in silent if node in ring.nodes and node not in known.lost),
+        warnings=(*_differences.sentences(staying), *_differences.reminders(status, joining)),
     )
 
 

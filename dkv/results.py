@@ -157,6 +157,10 @@ class NodeStatus(_display.Tabular, Mapping[str, Any]):
     refusals: tuple[Refusals, ...]
     """One for each cause for which it has refused requests since its start."""
 
+    settings: Mapping[str, str]
+    """The keys below `listen` that Redis clients notice, such as "plain_write", with their values;
+    "" stands for the default. Empty without a client port, and before version 0.4.0."""
+
     if TYPE_CHECKING:  # the metrics of csrc/host/metrics.c, which also explains them
         epoch: int
         feature_level: int
@@ -265,6 +269,7 @@ class NodeStatus(_display.Tabular, Mapping[str, Any]):
         reply["databases"] = tuple(bit for bit in range(used.bit_length()) if used >> bit & 1)
         reply["peers"] = tuple(PeerStatus(**peer) for peer in reply["peers"])
         reply["refusals"] = tuple(Refusals(**one) for one in reply["refusals"])
+        reply["settings"] = {one["name"]: one["value"] for one in reply["settings"]}
         return cls(reply | {metric["name"]: _value_of(metric) for metric in metrics})
 
     if not TYPE_CHECKING:  # a type checker would accept any name

@@ -29,6 +29,7 @@
 #include "base/map.h"
 #include "host/disk.h"
 #include "host/host.h"
+#include "host/settings.h"
 #include "host/trouble.h"
 #include "rpc/rpc.h"
 #include "stats/stats.h"
@@ -305,6 +306,7 @@ struct dkv_host {
     size_t jobs_in_flight;
     dkv_disk_state disk_state;
     dkv_trouble trouble;
+    dkv_settings settings;
     int64_t helper_until_ns; /* until then, the owner thread does not sync for several writes */
     unsigned surplus_reads;  /* of peers, lately: their reads less their writes (links.c) */
 

@@ -151,6 +151,10 @@ static bool is_urgent(dkv_host *host, const dkv_message *message) {
     return false;
 }
 
+static bool is_handshake(const dkv_message *message) {
+    return message->kind == DKV_MSG_HELLO || message->kind == DKV_MSG_HELLO_REPLY;
+}
+
 static void each_message(void *user, const dkv_message *message) {
     peer_link *link = user;
     if (!link->id || link->is_refused) return;
@@ -163,6 +167,7 @@ static void each_message(void *user, const dkv_message *message) {
         dkv_slice id = message->hello.node_id;
         snprintf(link->name, sizeof link->name, "%.*s", (int)id.len, (const char *)id.data);
     }
+    if (is_handshake(message)) dkv_settings_compare(host, &message->hello);
     if (is_urgent(host, message)) dkv_host_use_helper(host, DKV_HOST_QUIET_NS);
     dkv_host_step(host, (dkv_event){.kind = DKV_EVENT_MESSAGE, .message = {link->id, message}});
 }
@@ -349,11 +354,15 @@ void dkv_host_send(void *user, dkv_link id, const dkv_message *message) {
     dkv_host *host = user;
     peer_link *link = dkv_map_get(&host->links, id);
     if (!link || host->failure) return;
-    dkv_message refusal;
+    dkv_message changed;
     if (must_refuse(link, message)) {
         if (message->kind == DKV_MSG_PAGES) return; /* the peer fetches them when it needs them */
-        refusal = refusal_of(message);
-        message = &refusal;
+        changed = refusal_of(message);
+        message = &changed;
+    } else if (is_handshake(message)) {
+        changed = *message;
+        changed.hello.settings = dkv_slice_of(host->settings.text);
+        message = &changed;
     }
     host->scratch.len = 0;
     if (dkv_wire_put_message(&host->scratch, message)) {

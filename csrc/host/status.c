@@ -16,6 +16,7 @@ typedef struct status_reply {
     Dkv__V1__DurationBucket buckets[DKV_ACTIVITY_LEVELS][DKV_DURATION_BUCKETS];
     Dkv__V1__DurationBucket *bucket_lists[DKV_ACTIVITY_LEVELS][DKV_DURATION_BUCKETS];
     Dkv__V1__Refusals refusals[DKV_CAUSES], *refusal_list[DKV_CAUSES];
+    Dkv__V1__Setting settings[DKV_SETTINGS_MAX], *setting_list[DKV_SETTINGS_MAX];
 } status_reply;
 
 static void fill_identity(const dkv_host *host, const dkv_node_status *status,
@@ -67,6 +68,18 @@ static void fill_refusals(const dkv_host *host, status_reply *r) {
         to->age_ms = (uint64_t)(host->now_ns - from->latest_ns) / 1000000;
         to->message = (char *)from->text;
         r->refusal_list[r->reply.n_refusals++] = to;
+    }
+}
+
+static void fill_settings(const dkv_settings *from, status_reply *r) {
+    r->reply.settings = r->setting_list;
+    r->reply.n_settings = from->n;
+    for (size_t i = 0; i < from->n; i++) {
+        const dkv_setting *one = &from->all[i];
+        Dkv__V1__Setting *to = r->setting_list[i] = &r->settings[i];
+        dkv__v1__setting__init(to);
+        to->name = (char *)one->name;
+        to->value = (char *)one->value;
     }
 }
 
@@ -133,6 +146,7 @@ static int put_status(const dkv_host *host, dkv_buf *out) {
     dkv__v1__status_reply__init(&r.reply);
     fill_identity(host, &facts.node, &r.reply);
     fill_refusals(host, &r);
+    fill_settings(&host->settings, &r);
     int err = fill_peers(host, &r);
     if (!err) err = fill_metrics(host, &facts, &r);
     if (!err) err = dkv_buf_reserve(out, dkv__v1__status_reply__get_packed_size(&r.reply));

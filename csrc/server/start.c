@@ -495,6 +495,7 @@ int dkv_host_new(const dkv_host_options *options, dkv_host **out, char *why) {
     if (plain[0]) {
         err = dkv_plain_new(host, plain, options, &host->plain, why);
         if (err) goto fail;
+        dkv_settings_init(&host->settings, options);
         dkv_plain_serve(host->plain, methods, sizeof methods / sizeof *methods);
         dkv_rpc_server_divert(host->server, DKV_NATIVE_MAGIC, dkv_plain_take, host->plain);
     }

@@ -9,7 +9,7 @@ from typing import Any
 import click
 
 import dkv
-from dkv import running
+from dkv import _differences, running
 from dkv._commands import connected, connection_options, leading_connection_options
 from dkv.cli.common import EXIT_NOT_DONE
 from dkv.cli.help import Listing
@@ -217,6 +217,8 @@ def apply_command(connect: str | None, timeout: float) -> None:
         plan_file().unlink(missing_ok=True)
         check_not_cancelled(client, _ring(kept["before"]), ring)
         echo_end("done", client)
+        for sentence in _differences.sentences(client.status()):
+            click.echo(sentence)
 
 
 def echo_end(result: str, client: "dkv.Client") -> None:

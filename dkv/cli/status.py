@@ -77,7 +77,8 @@ def status(as_json: bool, connect: str | None, timeout: float) -> None:
       scrubbed             when it had read and checked all records on its disk
 
     Below the tables, it warns of an index or a disk that is 80 % full. For each cause for which
-    nodes have refused requests in the last hour, it shows the latest error.
+    nodes have refused requests in the last hour, it shows the latest error. It names the settings
+    for Redis clients in which the nodes differ.
 
     \b
     --json prints {"nodes": {"n1": {...}, ...}, "change": ...}. `change` describes the change of the
@@ -93,6 +94,7 @@ def status(as_json: bool, connect: str | None, timeout: float) -> None:
       databases            those in which it holds keys
       peers                id, address, reach (up, down, connecting or unknown), declared_lost
       refusals             for each cause: cause, requests, and age_ms and message of the latest
+      settings             those that Redis clients notice; empty values are defaults
     """
     with connected(connect, timeout) as client:
         change, answers = client._observe(client._ms(timeout))
