@@ -182,12 +182,17 @@ static bool may_go_on(dkv_redis_session *s) {
     return !c->waits && !dkv_plain_delays(c);
 }
 
+static bool has_users(dkv_redis_session *s) {
+    return dkv_plain_of(s)->plain->host->logins != NULL;
+}
+
 const dkv_redis_port dkv_plain_port = {
     .submit = dkv_plain_submit,
     .now = dkv_plain_now,
     .may_go_on = may_go_on,
     .has_more = dkv_plain_has_arrived,
     .may = dkv_plain_may,
+    .has_users = has_users,
     .log_in = dkv_plain_log_in,
     .next_page = dkv_plain_next_page,
     .end_pages = dkv_plain_end_pages,

@@ -57,14 +57,24 @@ bool dkv_redis_reset(session *s, dkv_args args) {
 
 /* ---- logins ---- */
 
-/* Answers only if the client is refused. */
-static dkv_redis_login log_in(session *s, const dkv_slice *name, const dkv_slice *password) {
-    char error[DKV_REDIS_ERROR_MAX] = "ERR this cluster has no users: connect without a password";
+/* Whether the client needs no password, and none could change its rights. */
+static bool is_open(session *s) {
     const dkv_redis_port *port = s->redis->port;
-    dkv_redis_login login =
-        port->log_in ? port->log_in(s, name, password, error) : DKV_REDIS_REFUSED;
+    return !port->log_in || (!s->is_stranger && port->has_users && !port->has_users(s));
+}
+
+/* Answers only if the client is refused. Without users, `default` has every password. */
+static dkv_redis_login log_in(session *s, const dkv_slice *name, const dkv_slice *password) {
+    char error[DKV_REDIS_ERROR_MAX] =
+        "WRONGPASS invalid username-password pair or user is disabled.";
+    dkv_redis_login login = DKV_REDIS_REFUSED;
+    if (!is_open(s)) {
+        login = s->redis->port->log_in(s, name, password, error);
+        s->has_logged_in |= login == DKV_REDIS_ACCEPTED;
+    } else if (name && dkv_slice_eq(*name, dkv_slice_of("default"))) {
+        login = DKV_REDIS_ACCEPTED;
+    }
     if (login == DKV_REDIS_REFUSED) dkv_redis_fail(s, "%s", error);
-    s->has_logged_in |= login == DKV_REDIS_ACCEPTED;
     return login;
 }
 
@@ -76,6 +86,11 @@ bool dkv_redis_refuse_stranger(session *s) {
 /* AUTH [name] password. */
 bool dkv_redis_auth(session *s, dkv_args args) {
     if (args.n > 3) return dkv_redis_fail(s, DKV_REDIS_SYNTAX);
+    if (args.n == 2 && is_open(s)) { /* ioredis knows this text, and goes on */
+        return dkv_redis_fail(s,
+                              "ERR AUTH <password> called without any password configured for the "
+                              "default user. Are you sure your configuration is correct?");
+    }
     dkv_slice name = args.n == 3 ? args.at[1] : dkv_slice_of("default");
     dkv_redis_login login = log_in(s, &name, &args.at[args.n - 1]);
     if (login == DKV_REDIS_ACCEPTED) dkv_redis_say_ok(s);

@@ -123,6 +123,8 @@ typedef struct dkv_redis_port {
     /* `rights` are bits of dkv_redis_right; `why` has DKV_DETAIL_MAX bytes. The owner also checks
      * the requests that it gets. NULL: the client may do everything. */
     bool (*may)(dkv_redis_session *s, unsigned rights, dkv_slice start, char *why);
+    /* Whether passwords mean anything. NULL: they do if there is the next function. */
+    bool (*has_users)(dkv_redis_session *s);
     /* Checks a name and a password, and clears `is_stranger` if they are right. Without them (both
      * NULL), it refuses a stranger. `error` has DKV_REDIS_ERROR_MAX bytes. NULL: no users. */
     dkv_redis_login (*log_in)(dkv_redis_session *s, const dkv_slice *name,

@@ -433,7 +433,7 @@ def test_a_client_with_tls_is_refused_by_a_port_without(launch, ports, tmp_path)
     with pytest.raises((ssl.SSLError, ConnectionError)):
         Client(ports[1], ssl.create_default_context())
     assert good("ping") == "PONG"
-    assert "no users" in good("auth", "alice", "open sesame")
+    assert "WRONGPASS" in good("auth", "alice", "open sesame")
 
 
 def test_new_certificates_are_used_without_a_restart(secured):
