@@ -109,7 +109,9 @@ static void receive(dkv_plain_connection *c, size_t least) {
     if (c->session.is_stranger) least = DKV_REDIS_STRANGER_MAX;
     if (dkv_socket_receive(&c->socket, &dkv_tls_linked, least, &c->plain->spare)) dkv_plain_end(c);
     dkv_host_refresh_clock(c->plain->host); /* a lease may have ended before these bytes came */
-    if (c->socket.fd >= 0) dkv_plain_note_received(c, unread_len(c) - before);
+    if (c->socket.fd < 0) return;
+    c->plain->redis.received_bytes += unread_len(c) - before;
+    dkv_plain_note_received(c, unread_len(c) - before);
 }
 
 /* Whether the client sends more, although it does not take its answers. */
@@ -186,6 +188,10 @@ static bool has_users(dkv_redis_session *s) {
     return dkv_plain_of(s)->plain->host->logins != NULL;
 }
 
+static const char *claim_version(dkv_redis_session *s) {
+    return dkv_plain_of(s)->plain->version;
+}
+
 const dkv_redis_port dkv_plain_port = {
     .submit = dkv_plain_submit,
     .now = dkv_plain_now,
@@ -197,6 +203,7 @@ const dkv_redis_port dkv_plain_port = {
     .next_page = dkv_plain_next_page,
     .end_pages = dkv_plain_end_pages,
     .describe = dkv_plain_describe,
+    .claim_version = claim_version,
     .sample_expiring = dkv_plain_sample_expiring,
     .observe = dkv_plain_observe,
     .list_servers = dkv_plain_list_servers,
@@ -290,6 +297,7 @@ static void send_answers(dkv_plain_connection *c) {
                                   : send(c->socket.fd, bytes, len, MSG_NOSIGNAL);
         if (n >= 0) {
             c->out_at += (size_t)n;
+            c->plain->redis.sent_bytes += (size_t)n;
             c->moved_ns = c->plain->host->now_ns;
         } else if (errno == EAGAIN) {
             c->socket.is_blocked = true;
@@ -405,6 +413,7 @@ bool dkv_plain_flush(dkv_plain *plain) {
     uint64_t before = plain->requests;
     bool has_run = plain->native.active;
     plain->host->serves_plain = true;
+    dkv_redis_note_time(&plain->redis);
     dkv_native_run(&plain->native);
     unclog(plain);
     dkv_plain_ring_alarms(plain);

@@ -1,8 +1,12 @@
 /* What Redis sessions want to know about the node, the cluster and their client. */
 #include <fcntl.h>
+#include <stdio.h>
 #include <stdlib.h>
+#include <sys/resource.h>
 #include <sys/socket.h>
+#include <sys/utsname.h>
 
+#include "base/hash.h"
 #include "plain/plain.h"
 
 typedef dkv_plain_connection connection;
@@ -67,29 +71,57 @@ static void count_keys(const dkv_host *host, uint64_t keys[DKV_DATABASES]) {
     }
 }
 
-/* The memory of this process that is in RAM; 0 if that is not known. */
-static uint64_t resident_bytes(void) {
-    char text[128] = "";
-    int fd = open("/proc/self/statm", O_RDONLY | O_CLOEXEC);
-    if (fd < 0) return 0;
-    const char *second = read(fd, text, sizeof text - 1) > 0 ? strchr(text, ' ') : NULL;
-    close(fd);
-    return second ? strtoull(second, NULL, 10) * (uint64_t)sysconf(_SC_PAGESIZE) : 0;
+/* 0 if the status of the process lacks this line. */
+static uint64_t bytes_in(const char *status, const char *name) {
+    const char *line = strstr(status, name);
+    return line ? strtoull(line + strlen(name), NULL, 10) * 1024 : 0;
+}
+
+static uint64_t us_of(struct timeval time) {
+    return (uint64_t)time.tv_sec * 1000000 + (uint64_t)time.tv_usec;
+}
+
+/* The peak of getrusage would include that of the program that has started this one. */
+static void describe_process(dkv_redis_facts *facts) {
+    char status[4096] = "";
+    struct rusage usage = {0};
+    struct utsname system = {0};
+    int fd = open("/proc/self/status", O_RDONLY | O_CLOEXEC);
+    if (fd >= 0 && read(fd, status, sizeof status - 1) > 0) {
+        facts->memory_bytes = bytes_in(status, "\nVmRSS:");
+        facts->peak_bytes = bytes_in(status, "\nVmHWM:");
+    }
+    if (fd >= 0) close(fd);
+    facts->machine_bytes = (uint64_t)sysconf(_SC_PHYS_PAGES) * (uint64_t)sysconf(_SC_PAGESIZE);
+    getrusage(RUSAGE_SELF, &usage);
+    facts->user_us = us_of(usage.ru_utime);
+    facts->system_us = us_of(usage.ru_stime);
+    facts->process_id = (uint64_t)getpid();
+    uname(&system);
+    snprintf(facts->system, sizeof facts->system, "%s %s %s", system.sysname, system.release,
+             system.machine);
 }
 
 void dkv_plain_describe(dkv_redis_session *s, dkv_redis_facts *facts) {
     const connection *c = dkv_plain_of(s);
     const dkv_host *host = c->plain->host;
     const dkv_cluster_map *map = dkv_node_map(host->node);
+    dkv_durability durability = dkv_store_durability(dkv_node_store(host->node));
     dkv_node_status status;
     dkv_node_status_get(host->node, &status);
     *facts = (dkv_redis_facts){
         .cluster = map->cluster,
         .node = map->members[status.self].id,
         .uptime_s = (uint64_t)(host->now_ns - host->started_ns) / 1000000000,
-        .memory_bytes = resident_bytes(),
+        .port = atoi(strrchr(c->plain->address, ':') + 1),
+        .connections_max = c->plain->connections_max,
+        .refused_connections = host->trouble.refusals[DKV_CAUSE_CONNECTIONS].n,
+        .is_volatile = durability == DKV_DURABILITY_MEMORY,
+        .syncs_later = durability == DKV_DURABILITY_INTERVAL,
         .is_operator = dkv_host_is_operator(host, &c->caller),
     };
+    facts->run = dkv_checksum(dkv_slice_of(facts->node), (uint64_t)host->started_ns);
+    describe_process(facts);
     count_keys(host, facts->keys);
     dkv_plain_count_expiring(c->plain, facts);
 }

@@ -116,7 +116,7 @@ static bool greet(session *s) {
     dkv_redis_begin(s);
     dkv_redis_map(s, 7);
     dkv_redis_pair(s, "server", "dkv");
-    dkv_redis_pair(s, "version", DKV_REDIS_VERSION);
+    dkv_redis_pair(s, "version", dkv_redis_version(s));
     dkv_redis_text(s, "proto");
     dkv_redis_number(s, s->protocol);
     dkv_redis_text(s, "id");

@@ -89,6 +89,7 @@ static const dkv_redis_own owns[] = {
     {"unsubscribe", dkv_redis_unsubscribe, -1, 0, IMMEDIATE | SUBSCRIBERS, NO_RIGHT},
     {"unwatch", dkv_redis_unwatch, 1, 0, 0, NO_RIGHT},
     {"wait", dkv_redis_wait_for, 3, 0, 0, NO_RIGHT},
+    {"waitaof", dkv_redis_wait_for_disks, 4, 0, 0, NO_RIGHT},
     {"watch", dkv_redis_watch_key, -2, 1, IMMEDIATE | WATCHES, NO_RIGHT},
 };
 

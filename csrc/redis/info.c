@@ -1,10 +1,15 @@
-/* What clients and tools ask about the node: INFO, CONFIG, TIME and WAIT. */
+/* What clients and tools ask about the node: INFO, CONFIG, TIME, WAIT and WAITAOF.
+ *
+ * INFO leaves out the fields of Redis for which a node knows no true value. */
 #include <inttypes.h>
 #include <stdio.h>
 
 #include "base/glob.h"
+#include "base/units.h"
 #include "dkv_version.h"
 #include "redis/internal.h"
+
+#define TICK_MS 500u
 
 typedef dkv_redis_session session;
 
@@ -31,15 +36,93 @@ static bool begin_section(session *s, dkv_buf *text, dkv_args args, const char *
     return is_wanted;
 }
 
-static void print_stats(session *s, dkv_buf *text) {
-    const dkv_stats *stats = s->redis->stats;
-    dkv_redis_print(s, text, "total_connections_received:%" PRIu64 "\r\n", s->redis->n_begun);
-    if (!stats) return;
+static void print_number(session *s, dkv_buf *text, const char *name, uint64_t number) {
+    dkv_redis_print(s, text, "%s:%" PRIu64 "\r\n", name, number);
+}
+
+static void print_size(session *s, dkv_buf *text, const char *name, uint64_t bytes) {
+    static const char units[] = "BKMGTPE";
+    double size = (double)bytes;
+    size_t unit = 0;
+    for (; size >= 1024; unit++) size /= 1024;
+    print_number(s, text, name, bytes);
+    dkv_redis_print(s, text, "%s_human:%.*f%c\r\n", name, unit ? 2 : 0, size, units[unit]);
+}
+
+static void print_server(session *s, dkv_buf *text, const dkv_redis_facts *facts) {
+    dkv_rand digits = {facts->run};
     dkv_redis_print(s, text,
-                    "total_commands_processed:%" PRIu64
-                    "\r\nevicted_keys:0\r\n"
-                    "keyspace_hits:%" PRIu64 "\r\nkeyspace_misses:%" PRIu64 "\r\n",
-                    dkv_stats_total(stats).calls, stats->hits, stats->misses);
+                    "redis_version:%s\r\nredis_mode:%s\r\ndkv_version:%s\r\nos:%s\r\n"
+                    "multiplexing_api:epoll\r\nrun_id:",
+                    dkv_redis_version(s), dkv_redis_mode(s), DKV_VERSION, facts->system);
+    for (int i = 0; i < DKV_REDIS_ID_DIGITS; i += 8)
+        dkv_redis_print(s, text, "%08" PRIx32, (uint32_t)dkv_rand_next(&digits));
+    dkv_redis_print(s, text, "\r\n");
+    print_number(s, text, "arch_bits", 8 * sizeof(void *));
+    print_number(s, text, "process_id", facts->process_id);
+    print_number(s, text, "tcp_port", (uint64_t)facts->port);
+    print_number(s, text, "server_time_usec", dkv_redis_now_of(s).ms * 1000);
+    print_number(s, text, "uptime_in_seconds", facts->uptime_s);
+    print_number(s, text, "uptime_in_days", facts->uptime_s / 86400);
+}
+
+static void print_clients(session *s, dkv_buf *text, const dkv_redis_facts *facts) {
+    const dkv_redis *redis = s->redis;
+    print_number(s, text, "connected_clients",
+                 redis->n_sessions + (redis->stats ? redis->stats->n_clients : 0));
+    print_number(s, text, "maxclients", facts->connections_max);
+    print_number(s, text, "blocked_clients", redis->sleepers.n);
+    print_number(s, text, "tracking_clients", 0);
+}
+
+/* A node counts its resident memory as used, so the ratio of the two is always 1. */
+static void print_memory(session *s, dkv_buf *text, const dkv_redis_facts *facts) {
+    uint64_t used = facts->memory_bytes, peak = used > facts->peak_bytes ? used : facts->peak_bytes;
+    print_size(s, text, "used_memory", used);
+    print_size(s, text, "used_memory_rss", used);
+    print_size(s, text, "used_memory_peak", peak);
+    dkv_redis_print(s, text, "used_memory_peak_perc:%.2f%%\r\n",
+                    peak ? 100 * (double)used / (double)peak : 100);
+    print_size(s, text, "total_system_memory", facts->machine_bytes);
+    print_number(s, text, "number_of_cached_scripts", dkv_redis_scripts_count(s->redis));
+    print_size(s, text, "maxmemory", 0);
+    dkv_redis_print(s, text, "maxmemory_policy:noeviction\r\nmem_fragmentation_ratio:1.00\r\n");
+}
+
+/* The log of the store stands for Redis's append-only file. */
+static void print_persistence(session *s, dkv_buf *text, const dkv_redis_facts *facts) {
+    dkv_redis_print(s, text, "loading:0\r\nasync_loading:0\r\nrdb_bgsave_in_progress:0\r\n");
+    print_number(s, text, "aof_enabled", !facts->is_volatile);
+    print_number(s, text, "aof_rewrite_in_progress", 0);
+}
+
+void dkv_redis_note_time(dkv_redis *redis) {
+    int64_t now_ns = *redis->stats->options.now_ns;
+    if (now_ns - redis->ticks[1].ns < dkv_ns_of_ms(TICK_MS)) return;
+    dkv_redis_tick now = {now_ns, dkv_stats_total(redis->stats).calls};
+    redis->ticks[0] = redis->ticks[1].ns ? redis->ticks[1] : now;
+    redis->ticks[1] = now;
+}
+
+static void print_stats(session *s, dkv_buf *text, const dkv_redis_facts *facts) {
+    const dkv_redis *redis = s->redis;
+    const dkv_rosters *channels = redis->channels.tables;
+    print_number(s, text, "total_connections_received", redis->n_begun);
+    print_number(s, text, "rejected_connections", facts->refused_connections);
+    print_number(s, text, "total_net_input_bytes", redis->received_bytes);
+    print_number(s, text, "total_net_output_bytes", redis->sent_bytes);
+    print_number(s, text, "evicted_keys", 0);
+    print_number(s, text, "pubsub_channels", channels[DKV_CHANNEL].by_sum.len);
+    print_number(s, text, "pubsub_patterns", channels[DKV_CHANNEL_PATTERN].by_sum.len);
+    print_number(s, text, "pubsubshard_channels", channels[DKV_CHANNEL_SHARDED].by_sum.len);
+    if (!redis->stats) return;
+    uint64_t calls = dkv_stats_total(redis->stats).calls;
+    uint64_t ms = (uint64_t)((*redis->stats->options.now_ns - redis->ticks[0].ns) / DKV_NS_PER_MS);
+    print_number(s, text, "total_commands_processed", calls);
+    print_number(s, text, "instantaneous_ops_per_sec",
+                 (calls - redis->ticks[0].calls) * 1000 / (ms > TICK_MS ? ms : TICK_MS));
+    print_number(s, text, "keyspace_hits", redis->stats->hits);
+    print_number(s, text, "keyspace_misses", redis->stats->misses);
 }
 
 static void print_commands(session *s, dkv_buf *text) {
@@ -71,29 +154,19 @@ bool dkv_redis_info(session *s, dkv_args args) {
     if (sample && wants(args, "Keyspace", true) && !sample(s)) return false;
     dkv_redis_facts facts = dkv_redis_facts_of(s);
     dkv_buf text = {0};
-    if (begin_section(s, &text, args, "Server")) {
-        dkv_redis_print(s, &text,
-                        "redis_version:%s\r\nredis_mode:%s\r\ndkv_version:%s\r\n"
-                        "uptime_in_seconds:%" PRIu64 "\r\n",
-                        DKV_REDIS_VERSION, dkv_redis_mode(s), DKV_VERSION, facts.uptime_s);
-    }
-    if (begin_section(s, &text, args, "Clients")) {
-        dkv_redis_print(s, &text, "connected_clients:%u\r\nblocked_clients:%" PRIu64 "\r\n",
-                        s->redis->n_sessions + (stats ? stats->n_clients : 0),
-                        s->redis->sleepers.n);
-    }
-    if (begin_section(s, &text, args, "Memory")) {
-        dkv_redis_print(s, &text,
-                        "used_memory:%" PRIu64
-                        "\r\nused_memory_human:%.2fM\r\nmaxmemory:0\r\n"
-                        "maxmemory_policy:noeviction\r\n",
-                        facts.memory_bytes, (double)facts.memory_bytes / 0x1p20);
-    }
-    if (begin_section(s, &text, args, "Persistence")) dkv_redis_print(s, &text, "loading:0\r\n");
-    if (begin_section(s, &text, args, "Stats")) print_stats(s, &text);
+    if (begin_section(s, &text, args, "Server")) print_server(s, &text, &facts);
+    if (begin_section(s, &text, args, "Clients")) print_clients(s, &text, &facts);
+    if (begin_section(s, &text, args, "Memory")) print_memory(s, &text, &facts);
+    if (begin_section(s, &text, args, "Persistence")) print_persistence(s, &text, &facts);
+    if (begin_section(s, &text, args, "Stats")) print_stats(s, &text, &facts);
     if (begin_section(s, &text, args, "Replication")) {
         dkv_redis_print(s, &text, "role:master\r\nconnected_slaves:0\r\n");
     }
+    if (begin_section(s, &text, args, "CPU")) {
+        dkv_redis_print(s, &text, "used_cpu_sys:%.6f\r\nused_cpu_user:%.6f\r\n",
+                        (double)facts.system_us / 1e6, (double)facts.user_us / 1e6);
+    }
+    begin_section(s, &text, args, "Modules");
     if (stats && wants(args, "Commandstats", false)) print_commands(s, &text);
     if (begin_section(s, &text, args, "Cluster")) {
         dkv_redis_print(s, &text, "cluster_enabled:%d\r\ndkv_cluster:%s\r\ndkv_node:%s\r\n",
@@ -110,18 +183,9 @@ bool dkv_redis_info(session *s, dkv_args args) {
 
 #define SLOW_SETTING "slowlog-log-slower-than" /* the only one that can change */
 
-static const char *const settings[][2] = {{"save", ""},
-                                          {"appendonly", "yes"},
-                                          {"databases", "16"},
-                                          {"maxmemory", "0"},
-                                          {"maxmemory-policy", "noeviction"},
-                                          {"slowlog-max-len", "128"},
-                                          {SLOW_SETTING, NULL}};
-
 _Static_assert(DKV_SLOW_MAX == 128, "see slowlog-max-len");
 
 #define PATTERN_MAX 32u /* bytes: matching takes time */
-#define N_SETTINGS (sizeof settings / sizeof *settings)
 
 static bool is_asked_for(dkv_args args, const char *name) {
     for (size_t i = 2; i < args.n; i++) {
@@ -145,11 +209,35 @@ static bool set_slow(session *s, dkv_slice value) {
     return dkv_redis_say_ok(s);
 }
 
-bool dkv_redis_config(session *s, dkv_args args) {
+static bool get_settings(session *s, dkv_args args) {
     const dkv_stats *stats = s->redis->stats;
-    char slow_us[24];
-    bool is_wanted[N_SETTINGS];
+    dkv_redis_facts facts = dkv_redis_facts_of(s);
+    char slow_us[24], clients[24];
+    snprintf(slow_us, sizeof slow_us, "%" PRId64, stats ? stats->slow.least_us : -1);
+    snprintf(clients, sizeof clients, "%u", facts.connections_max);
+    const char *const all[][2] = {{"save", ""},
+                                  {"appendonly", facts.is_volatile ? "no" : "yes"},
+                                  {"databases", "16"},
+                                  {"maxclients", clients},
+                                  {"maxmemory", "0"},
+                                  {"maxmemory-policy", "noeviction"},
+                                  {"slowlog-max-len", "128"},
+                                  {SLOW_SETTING, slow_us}};
+    bool is_wanted[sizeof all / sizeof *all];
     size_t n = 0;
+    for (size_t i = 0; i < sizeof all / sizeof *all; i++) {
+        is_wanted[i] = is_asked_for(args, all[i][0]);
+        n += is_wanted[i];
+    }
+    dkv_redis_begin(s);
+    dkv_redis_map(s, n);
+    for (size_t i = 0; i < sizeof all / sizeof *all; i++) {
+        if (is_wanted[i]) dkv_redis_pair(s, all[i][0], all[i][1]);
+    }
+    return true;
+}
+
+bool dkv_redis_config(session *s, dkv_args args) {
     if (dkv_redis_has(args, 1, "SET") && dkv_redis_has(args, 2, "notify-keyspace-events")) {
         return dkv_redis_fail(
             s, "ERR dkv has no keyspace notifications: use PUBLISH, or a watch of dkv's client");
@@ -160,21 +248,10 @@ bool dkv_redis_config(session *s, dkv_args args) {
         return dkv_redis_fail(s, "ERR dkv is configured by its file, see dkv-node(8)");
     }
     if (args.n < 3) return dkv_redis_fail_arity(s, "config|get");
-    for (size_t i = 0; i < N_SETTINGS; i++) {
-        is_wanted[i] = is_asked_for(args, settings[i][0]);
-        n += is_wanted[i];
-    }
-    dkv_redis_begin(s);
-    dkv_redis_map(s, n);
-    snprintf(slow_us, sizeof slow_us, "%" PRId64, stats ? stats->slow.least_us : -1);
-    for (size_t i = 0; i < N_SETTINGS; i++) {
-        if (is_wanted[i])
-            dkv_redis_pair(s, settings[i][0], settings[i][1] ? settings[i][1] : slow_us);
-    }
-    return true;
+    return get_settings(s, args);
 }
 
-/* ---- TIME and WAIT ---- */
+/* ---- TIME, WAIT and WAITAOF ---- */
 
 bool dkv_redis_time(session *s, dkv_args args) {
     uint64_t time_us = dkv_redis_give_time_us(s);
@@ -188,20 +265,61 @@ bool dkv_redis_time(session *s, dkv_args args) {
     return true;
 }
 
+/* Answers with an error, and returns true, unless the argument is a timeout. */
+static bool refuse_timeout(session *s, dkv_slice text) {
+    int64_t ms;
+    if (!dkv_slice_is_number(text, &ms))
+        return dkv_redis_fail(s, "ERR timeout is not an integer or out of range");
+    return ms < 0 && dkv_redis_fail(s, "ERR timeout is negative");
+}
+
+static unsigned fewer(unsigned copies, unsigned other) {
+    return !copies || (other && other < copies) ? other : copies;
+}
+
+/* So many replicas have all writes of this connection since the previous command of this kind. No
+ * answer is due. */
+static unsigned tell_copies(session *s, bool on_disks) {
+    unsigned *untold = s->untold_copies;
+    unsigned copies = fewer(untold[on_disks], s->fewest_copies);
+    untold[!on_disks] = fewer(untold[!on_disks], s->fewest_copies);
+    untold[on_disks] = s->fewest_copies = 0;
+    return fewer(copies, dkv_redis_now_of(s).copies);
+}
+
 /* When all earlier writes of this connection are answered, this many replicas besides one have
  * them. */
 bool dkv_redis_wait_for(session *s, dkv_args args) {
     int64_t number;
     if (!dkv_slice_is_number(args.at[1], &number)) return dkv_redis_fail(s, DKV_REDIS_NO_INTEGER);
-    if (!dkv_slice_is_number(args.at[2], &number)) {
-        return dkv_redis_fail(s, "ERR timeout is not an integer or out of range");
-    }
-    if (number < 0) return dkv_redis_fail(s, "ERR timeout is negative");
+    if (refuse_timeout(s, args.at[2])) return true;
     if (dkv_redis_has_due(s)) return false;
-    unsigned copies = s->redis->port->now(s).copies;
-    if (s->fewest_copies && s->fewest_copies < copies) copies = s->fewest_copies;
-    s->fewest_copies = 0;
     dkv_redis_begin(s);
-    dkv_redis_number(s, (int64_t)copies - 1);
+    dkv_redis_number(s, (int64_t)tell_copies(s, false) - 1);
+    return true;
+}
+
+/* WAITAOF local replicas timeout. The same for synced copies, of which one counts as the local one.
+ * If replicas confirm a write without a sync, the node never learns of one. */
+bool dkv_redis_wait_for_disks(session *s, dkv_args args) {
+    int64_t local, others;
+    if (!dkv_slice_is_number(args.at[1], &local)) return dkv_redis_fail(s, DKV_REDIS_NO_INTEGER);
+    if (local < 0 || local > 1)
+        return dkv_redis_fail(s, "ERR value is out of range, value must between 0 and 1");
+    if (!dkv_slice_is_number(args.at[2], &others) || others < 0)
+        return dkv_redis_fail(s, "ERR value is out of range, must be positive");
+    if (refuse_timeout(s, args.at[3])) return true;
+    if (dkv_redis_has_due(s)) return false;
+    dkv_redis_facts facts = dkv_redis_facts_of(s);
+    if (local && facts.is_volatile) {
+        return dkv_redis_fail(s,
+                              "ERR WAITAOF cannot be used when numlocal is set but appendonly is "
+                              "disabled: this node has `durability: memory`");
+    }
+    unsigned copies = facts.is_volatile || facts.syncs_later ? 0 : tell_copies(s, true);
+    dkv_redis_begin(s);
+    dkv_redis_array(s, 2);
+    dkv_redis_number(s, copies > 0);
+    dkv_redis_number(s, copies ? copies - 1 : 0);
     return true;
 }

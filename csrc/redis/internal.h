@@ -38,7 +38,6 @@
 
 #define DKV_REDIS_MUCH_BYTES 8192u /* of commands in one request, see `shares_much` */
 
-#define DKV_REDIS_VERSION "7.0.0" /* whose protocol this is: some clients refuse old servers */
 #define DKV_REDIS_NO_INTEGER "ERR value is not an integer or out of range"
 #define DKV_REDIS_SYNTAX "ERR syntax error"
 #define DKV_REDIS_NO_STATS "ERR this node counts no requests"
@@ -457,6 +456,7 @@ void dkv_redis_encode(dkv_redis_session *s, const dkv_redis_command *command, dk
 /* Runs a script that declares no key, and answers. Returns false instead if it touches one. */
 bool dkv_redis_script_run(dkv_redis_session *s, const dkv_redis_command *command);
 
+size_t dkv_redis_scripts_count(const dkv_redis *redis);
 void dkv_redis_scripts_free(dkv_redis *redis);
 
 dkv_redis_begin_command dkv_redis_script, dkv_redis_no_script;
@@ -581,12 +581,19 @@ dkv_redis_begin_command dkv_redis_ping, dkv_redis_echo, dkv_redis_quit, dkv_redi
 /* Answers a command that needs a login. Returns true. */
 bool dkv_redis_refuse_stranger(dkv_redis_session *s);
 
-dkv_redis_begin_command dkv_redis_info, dkv_redis_config, dkv_redis_time, dkv_redis_wait_for;
+dkv_redis_begin_command dkv_redis_info, dkv_redis_config, dkv_redis_time, dkv_redis_wait_for,
+    dkv_redis_wait_for_disks;
 dkv_redis_begin_command dkv_redis_cluster;
 dkv_redis_begin_command dkv_redis_refuse_unknown;
 
 static inline const char *dkv_redis_mode(const dkv_redis_session *s) {
     return s->redis->is_standalone ? "standalone" : "cluster";
+}
+
+/* The release of Redis whose protocol this is: some clients refuse old servers. */
+static inline const char *dkv_redis_version(dkv_redis_session *s) {
+    const char *claimed = s->redis->port->claim_version ? s->redis->port->claim_version(s) : "";
+    return claimed[0] ? claimed : "7.0.0";
 }
 
 #define DKV_REDIS_ID_DIGITS 40

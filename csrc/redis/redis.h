@@ -76,7 +76,17 @@ typedef struct dkv_redis_facts {
     uint64_t keys[DKV_DATABASES];
     uint64_t expiring[DKV_DATABASES]; /* of these, by the latest sample */
     uint64_t mean_ttl_ms[DKV_DATABASES];
-    uint64_t memory_bytes;
+    uint64_t memory_bytes, peak_bytes; /* resident now, and at most since the start */
+    uint64_t machine_bytes;
+    uint64_t user_us, system_us; /* CPU time */
+    uint64_t run;                /* differs for each start of each node */
+    uint64_t process_id;
+    char system[200]; /* its name, release and processor */
+    int port;
+    unsigned connections_max;
+    uint64_t refused_connections;
+    bool is_volatile; /* the node keeps its data only in memory ... */
+    bool syncs_later; /* ... or confirms writes before their sync */
     bool is_operator; /* this client is */
 } dkv_redis_facts;
 
@@ -135,6 +145,8 @@ typedef struct dkv_redis_port {
     void (*end_pages)(dkv_redis_session *s, dkv_redis_pages *pages);
     /* Fills in what it knows. NULL: nothing. */
     void (*describe)(dkv_redis_session *s, dkv_redis_facts *facts);
+    /* The version of Redis that the operator claims. "", or NULL instead of the function: none. */
+    const char *(*claim_version)(dkv_redis_session *s);
     /* Brings the facts about keys that expire up to date. Returns false if INFO must wait; then the
      * owner runs the session again. NULL: there is nothing to do. */
     bool (*sample_expiring)(dkv_redis_session *s);
@@ -174,6 +186,12 @@ typedef struct dkv_redis_interpreter {
     void (*name)(dkv_slice source, char name[DKV_REDIS_SCRIPT_NAME_LEN + 1]);
 } dkv_redis_interpreter;
 
+/* The commands that the node had run at some time. */
+typedef struct dkv_redis_tick {
+    int64_t ns;
+    uint64_t calls;
+} dkv_redis_tick;
+
 /* What the sessions of one node share. The owner sets the first eight fields and zeroes the rest.
  */
 typedef struct dkv_redis {
@@ -189,8 +207,10 @@ typedef struct dkv_redis {
 
     dkv_redis_session *sessions; /* that have not ended, the newest first */
     unsigned n_sessions;
-    uint64_t n_begun; /* sessions since the start */
-    uint64_t last_id; /* of these sessions, and of dkv's own clients */
+    uint64_t n_begun;                    /* sessions since the start */
+    uint64_t last_id;                    /* of these sessions, and of dkv's own clients */
+    uint64_t received_bytes, sent_bytes; /* the owner adds to them */
+    dkv_redis_tick ticks[2];             /* see dkv_redis_note_time; the older one first */
     dkv_resp_reader reader;
     struct dkv_redis_scripts *scripts; /* may be NULL */
     dkv_redis_channels channels;
@@ -262,7 +282,8 @@ struct dkv_redis_session {
     uint8_t database;                       /* the selected one */
     bool has_logged_in;                     /* with a password */
     dkv_version last_seen;                  /* the newest version in a reply */
-    unsigned fewest_copies;                 /* of a command's write since WAIT; 0: there was none */
+    unsigned fewest_copies;    /* of a write since WAIT or WAITAOF; 0: there was none */
+    unsigned untold_copies[2]; /* likewise, of earlier writes since WAIT [0] and since WAITAOF */
 
     dkv_resp_rest rest;     /* of a command that is skipped */
     const char *rest_error; /* its answer */
@@ -354,6 +375,9 @@ void dkv_redis_session_end(dkv_redis_session *s);
 
 /* Ends the session and frees the rest. No request or page is unanswered. */
 void dkv_redis_session_free(dkv_redis_session *s);
+
+/* Call it before each round of commands, so that INFO knows their rate. Needs `stats`. */
+void dkv_redis_note_time(dkv_redis *redis);
 
 /* All sessions are freed. */
 void dkv_redis_free(dkv_redis *redis);

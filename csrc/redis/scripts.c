@@ -161,6 +161,10 @@ static void promote(scripts *known, const char *name, size_t len) {
     known->all[place_of(known, name)].kind = LOADED;
 }
 
+size_t dkv_redis_scripts_count(const dkv_redis *redis) {
+    return redis->scripts ? redis->scripts->n : 0;
+}
+
 void dkv_redis_scripts_free(dkv_redis *redis) {
     scripts *known = redis->scripts;
     for (size_t i = 0; known && i < known->n; i++) dkv_buf_free(&known->all[i].source);

@@ -463,6 +463,11 @@ bool dkv_store_next_event(dkv_store *store, dkv_store_event *out) {
     return true;
 }
 
+dkv_durability dkv_store_durability(const dkv_store *store) {
+    if (store->catalogs.in_memory) return DKV_DURABILITY_MEMORY;
+    return store->append.interval_ns ? DKV_DURABILITY_INTERVAL : DKV_DURABILITY_ALWAYS;
+}
+
 uint64_t dkv_store_values(const dkv_store *store, uint8_t database) {
     assert(database <= DKV_DATABASE_RESERVED);
     return store->index.values[database];

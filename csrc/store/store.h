@@ -413,6 +413,9 @@ typedef struct dkv_store_stats {
 
 void dkv_store_stats_get(const dkv_store *store, dkv_store_stats *out);
 
+/* That of its options. */
+dkv_durability dkv_store_durability(const dkv_store *store);
+
 /* The live records of a database without its tombstones, expired or not. Takes constant time. */
 uint64_t dkv_store_values(const dkv_store *store, uint8_t database);
 
