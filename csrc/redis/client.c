@@ -1,6 +1,4 @@
 /* Commands about the connection: who the client is, and how it wants its answers. */
-#include <stdio.h>
-
 #include "redis/internal.h"
 
 #define WRONG_NAME "ERR Client names cannot contain spaces, newlines or special characters."
@@ -45,7 +43,10 @@ bool dkv_redis_reset(session *s, dkv_args args) {
     (void)args;
     if (s->has_logged_in)
         return dkv_redis_fail(s, "ERR RESET cannot undo a login: open a new connection instead");
+    if (s->replies != DKV_REDIS_REPLIES_ON && dkv_redis_has_due(s)) return false;
+    s->replies = DKV_REDIS_REPLIES_ON;
     dkv_redis_multi_end(s);
+    dkv_redis_monitor_end(s);
     dkv_redis_channels_end(s);
     s->database = 0;
     s->protocol = 2;
@@ -95,6 +96,13 @@ bool dkv_redis_auth(session *s, dkv_args args) {
     dkv_redis_login login = log_in(s, &name, &args.at[args.n - 1]);
     if (login == DKV_REDIS_ACCEPTED) dkv_redis_say_ok(s);
     return login != DKV_REDIS_LOGIN_WAITS;
+}
+
+bool dkv_redis_who_am_i(session *s, dkv_args args) {
+    (void)args;
+    dkv_redis_begin(s);
+    dkv_redis_text(s, dkv_stats_user_of(s->caller));
+    return true;
 }
 
 /* ---- HELLO ---- */
@@ -158,13 +166,13 @@ bool dkv_redis_hello(session *s, dkv_args args) {
 
 /* ---- CLIENT ---- */
 
-static bool set_name(session *s, dkv_args args) {
+bool dkv_redis_client_set_name(session *s, dkv_args args) {
     if (!is_name(args.at[2])) return dkv_redis_fail(s, WRONG_NAME);
     set_text(s, &s->name, args.at[2]);
     return dkv_redis_say_ok(s);
 }
 
-static bool get_name(session *s, dkv_args args) {
+bool dkv_redis_client_get_name(session *s, dkv_args args) {
     (void)args;
     dkv_redis_begin(s);
     if (s->name.len) {
@@ -175,14 +183,14 @@ static bool get_name(session *s, dkv_args args) {
     return true;
 }
 
-static bool get_id(session *s, dkv_args args) {
+bool dkv_redis_client_id(session *s, dkv_args args) {
     (void)args;
     dkv_redis_begin(s);
     dkv_redis_number(s, (int64_t)s->number);
     return true;
 }
 
-static bool set_info(session *s, dkv_args args) {
+bool dkv_redis_client_set_info(session *s, dkv_args args) {
     bool is_library = dkv_redis_has(args, 2, "LIB-NAME");
     if (!is_library && !dkv_redis_has(args, 2, "LIB-VER")) {
         return dkv_redis_fail(s, "ERR Unrecognized option '%.*s'", DKV_REDIS_QUOTED(args.at[2]));
@@ -193,30 +201,18 @@ static bool set_info(session *s, dkv_args args) {
     return dkv_redis_say_ok(s);
 }
 
-bool dkv_redis_client(session *s, dkv_args args) {
-    static const struct {
-        const char *name;
-        dkv_redis_begin_command *begin;
-        size_t n_args; /* 0: any number */
-    } all[] = {{"setname", set_name, 3},
-               {"getname", get_name, 2},
-               {"id", get_id, 2},
-               {"setinfo", set_info, 4},
-               {"info", dkv_redis_client_info, 2},
-               {"list", dkv_redis_client_list, 0},
-               {"kill", dkv_redis_client_kill, 0}};
-    for (size_t i = 0; i < sizeof all / sizeof *all; i++) {
-        char name[32];
-        if (!dkv_redis_has(args, 1, all[i].name)) continue;
-        if (!all[i].n_args || args.n == all[i].n_args) return all[i].begin(s, args);
-        snprintf(name, sizeof name, "client|%s", all[i].name);
-        return dkv_redis_fail_arity(s, name);
+/* The session drops the answers, see session.c. */
+bool dkv_redis_client_reply(session *s, dkv_args args) {
+    bool is_on = dkv_redis_has(args, 2, "ON"), is_off = dkv_redis_has(args, 2, "OFF");
+    if (s->queue.is_open) return dkv_redis_fail(s, "ERR Command not allowed inside a transaction");
+    if (!is_on && !is_off && !dkv_redis_has(args, 2, "SKIP"))
+        return dkv_redis_fail(s, DKV_REDIS_SYNTAX);
+    if (dkv_redis_has_due(s)) return false;
+    if (is_on) {
+        s->replies = DKV_REDIS_REPLIES_ON;
+        return dkv_redis_say_ok(s);
     }
-    if (dkv_redis_has(args, 1, "TRACKING") || dkv_redis_has(args, 1, "CACHING") ||
-        dkv_redis_has(args, 1, "TRACKINGINFO") || dkv_redis_has(args, 1, "GETREDIR")) {
-        return dkv_redis_fail_subcommand(
-            s, args, "dkv has no client tracking: turn the cache of your client off.");
-    }
-    return dkv_redis_fail_subcommand(
-        s, args, "CLIENT has GETNAME, ID, INFO, KILL, LIST, SETINFO and SETNAME.");
+    bool stays_off = is_off || s->replies == DKV_REDIS_REPLIES_OFF;
+    s->replies = stays_off ? DKV_REDIS_REPLIES_OFF : DKV_REDIS_SKIPS_NEXT;
+    return true;
 }

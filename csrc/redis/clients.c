@@ -1,5 +1,5 @@
-/* CLIENT INFO, LIST and KILL. The last two concern the sessions of this node and dkv's own clients
- * (stats/stats.h). A user who is no operator sees and closes only its own connections. */
+/* CLIENT INFO, LIST, KILL and UNBLOCK. They concern the sessions of this node and dkv's own clients
+ * (stats/stats.h). A user who is no operator sees, closes and unblocks only its own connections. */
 #include <inttypes.h>
 #include <stdio.h>
 
@@ -60,6 +60,14 @@ static bool has_id(dkv_args ids, uint64_t id) {
     return !ids.n;
 }
 
+static bool is_type(dkv_slice word) {
+    static const char *const types[] = {"normal", "pubsub", "master", "replica", "slave"};
+    for (size_t i = 0; i < sizeof types / sizeof *types; i++) {
+        if (dkv_slice_is_word(word, types[i])) return true;
+    }
+    return false;
+}
+
 static bool matches(session *s, dkv_viewer viewer, const filter *f, client one) {
     const session *other = one.session;
     const char *user = dkv_stats_user_of(one.counts->caller);
@@ -76,6 +84,7 @@ static bool matches(session *s, dkv_viewer viewer, const filter *f, client one) 
 /* ---- INFO and LIST ---- */
 
 static const char *flag_of(const session *s) {
+    if (s->is_monitor) return "O";
     return s->queue.is_open ? "x" : s->sleeper ? "b" : s->subscriber.bytes ? "P" : "N";
 }
 
@@ -136,6 +145,13 @@ bool dkv_redis_client_list(session *s, dkv_args args) {
     } else if (args.n > 2) {
         return dkv_redis_fail(s, DKV_REDIS_SYNTAX);
     }
+    if (f.type && !is_type(*f.type))
+        return dkv_redis_fail(s, "ERR Unknown client type '%.*s'", DKV_REDIS_QUOTED(*f.type));
+    for (size_t i = 0; i < f.ids.n; i++) {
+        int64_t id;
+        if (!dkv_slice_is_number(f.ids.at[i], &id))
+            return dkv_redis_fail(s, "ERR Invalid client ID");
+    }
     dkv_viewer viewer = dkv_redis_viewer_of(s);
     for (client one = first_client(s); one.counts; one = next_client(s, one)) {
         if (matches(s, viewer, &f, one)) print_client(s, &text, one);
@@ -144,14 +160,6 @@ bool dkv_redis_client_list(session *s, dkv_args args) {
 }
 
 /* ---- KILL ---- */
-
-static bool is_type(dkv_slice word) {
-    static const char *const types[] = {"normal", "pubsub", "master", "replica", "slave"};
-    for (size_t i = 0; i < sizeof types / sizeof *types; i++) {
-        if (dkv_slice_is_word(word, types[i])) return true;
-    }
-    return false;
-}
 
 /* Reads the option at `i`, which has a value. Returns an error, or NULL. */
 static const char *read_option(dkv_args args, size_t i, filter *f) {
@@ -195,7 +203,6 @@ static void close_client(session *s, client one) {
 bool dkv_redis_client_kill(session *s, dkv_args args) {
     char why[DKV_DETAIL_MAX];
     bool has_options = args.n > 3;
-    if (args.n < 3) return dkv_redis_fail_arity(s, "client|kill");
     if (has_options && args.n % 2) return dkv_redis_fail(s, DKV_REDIS_SYNTAX);
     filter f = {.address = has_options ? NULL : &args.at[2], .skips_self = has_options};
     for (size_t i = 2; has_options && i < args.n; i += 2) {
@@ -215,5 +222,37 @@ bool dkv_redis_client_kill(session *s, dkv_args args) {
     if (!has_options) return n ? dkv_redis_say_ok(s) : dkv_redis_fail(s, "ERR No such client");
     dkv_redis_begin(s);
     dkv_redis_number(s, n);
+    return true;
+}
+
+/* ---- UNBLOCK ---- */
+
+/* Answers with an error, and returns true, if the client may not unblock this session. */
+static bool refuse_unblock(session *s, const session *other) {
+    char why[DKV_DETAIL_MAX];
+    dkv_viewer as_user = {s->caller, .is_operator = false};
+    return !dkv_viewer_sees_user(as_user, dkv_stats_user_of(other->caller)) &&
+           !dkv_redis_may(s, DKV_REDIS_CLOSES_CLIENTS, (dkv_slice){0}, why) &&
+           dkv_redis_fail(s, "NOPERM %s, or unblock those of other users", why);
+}
+
+/* CLIENT UNBLOCK id [TIMEOUT | ERROR] */
+bool dkv_redis_client_unblock(session *s, dkv_args args) {
+    int64_t id;
+    bool with_error = dkv_redis_has(args, 3, "ERROR");
+    if (args.n > 4) return dkv_redis_fail_arity(s, "client|unblock");
+    if (args.n == 4 && !with_error && !dkv_redis_has(args, 3, "TIMEOUT"))
+        return dkv_redis_fail(s, "ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR");
+    if (!dkv_slice_is_number(args.at[2], &id)) return dkv_redis_fail(s, DKV_REDIS_NO_INTEGER);
+    if (dkv_redis_has_due(s)) return false; /* the client that wakes up finds the earlier writes */
+    if (s->unblocking == DKV_REDIS_UNBLOCKS_NOBODY) {
+        session *other = dkv_redis_session_of(s->redis, (uint64_t)id);
+        if (other && refuse_unblock(s, other)) return true;
+        if (other) dkv_redis_pop_unblock(s, other, with_error);
+    }
+    if (s->unblocking == DKV_REDIS_UNBLOCK_WAITS) return false;
+    dkv_redis_begin(s);
+    dkv_redis_number(s, s->unblocking == DKV_REDIS_HAS_UNBLOCKED);
+    s->unblocking = DKV_REDIS_UNBLOCKS_NOBODY;
     return true;
 }

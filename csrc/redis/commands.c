@@ -31,6 +31,9 @@ enum {
     ENDS_QUEUE = DKV_REDIS_ENDS_QUEUE,
     WATCHES = DKV_REDIS_WATCHES,
     ANY_NUMBER = DKV_REDIS_TAKES_ANY_NUMBER,
+    ADMIN = DKV_REDIS_IS_ADMIN,
+    PASSWORD = DKV_REDIS_HAS_PASSWORD,
+    NAMES = DKV_REDIS_HAS_NAMES,
 };
 
 #define RIGHT(right, scope) DKV_REDIS_##right, DKV_REDIS_FOR_##scope
@@ -40,57 +43,63 @@ enum {
  * and in transactions. Their rights are there, like those of a SCRIPT. MULTI never queues an
  * IMMEDIATE command, so its function alone checks its rights. */
 static const dkv_redis_own owns[] = {
-    {"auth", dkv_redis_auth, -2, 0, STRANGERS | BARRIER, NO_RIGHT},
-    {"client", dkv_redis_client, -2, 0, HAS_SUBCOMMANDS, NO_RIGHT},
+    {"acl", NULL, -2, 0, HAS_SUBCOMMANDS, NO_RIGHT},
+    {"auth", dkv_redis_auth, -2, 0, STRANGERS | BARRIER | PASSWORD, NO_RIGHT},
+    {"client", NULL, -2, 0, HAS_SUBCOMMANDS, NO_RIGHT},
     {"cluster", dkv_redis_cluster, -2, 0, HAS_SUBCOMMANDS, NO_RIGHT},
-    {"command", command, -1, 0, HAS_SUBCOMMANDS, NO_RIGHT},
-    {"config", dkv_redis_config, -2, 0, HAS_SUBCOMMANDS, NO_RIGHT},
+    {"command", command, -1, 0, HAS_SUBCOMMANDS | NAMES, NO_RIGHT},
+    {"config", NULL, -2, 0, HAS_SUBCOMMANDS, NO_RIGHT},
     {"dbsize", dkv_redis_dbsize, 1, 0, BARRIER, RIGHT(LISTS, COUNT)},
     {"del", dkv_redis_del, -2, 1, WRITE | BARRIER | ANY_NUMBER, NO_RIGHT},
     {"discard", dkv_redis_discard, 1, 0, IMMEDIATE | ENDS_QUEUE, NO_RIGHT},
     {"echo", dkv_redis_echo, 2, 0, 0, NO_RIGHT},
-    {"evalsha", dkv_redis_no_script, -3, 0, WRITE | SCRIPT | BARRIER, NO_RIGHT},
-    {"evalsha_ro", dkv_redis_no_script, -3, 0, SCRIPT | BARRIER, NO_RIGHT},
+    {"evalsha", dkv_redis_no_script, -3, 0, WRITE | SCRIPT | BARRIER | NAMES, NO_RIGHT},
+    {"evalsha_ro", dkv_redis_no_script, -3, 0, SCRIPT | BARRIER | NAMES, NO_RIGHT},
     {"exec", dkv_redis_execute, 1, 0, IMMEDIATE | ENDS_QUEUE, NO_RIGHT},
     {"exists", dkv_redis_exists, -2, 1, BARRIER | ANY_NUMBER, NO_RIGHT},
     {"flushall", dkv_redis_flush_all, -1, 0, WRITE | BARRIER, RIGHT(CLEARS, ALL)},
     {"flushdb", dkv_redis_flush, -1, 0, WRITE | BARRIER, RIGHT(CLEARS, ALL)},
-    {"hello", dkv_redis_hello, -1, 0, STRANGERS | BARRIER, NO_RIGHT},
+    {"hello", dkv_redis_hello, -1, 0, STRANGERS | BARRIER | PASSWORD, NO_RIGHT},
     {"info", dkv_redis_info, -1, 0, 0, NO_RIGHT},
-    {"keys", dkv_redis_keys, 2, 0, BARRIER, RIGHT(LISTS, PATTERN)},
-    {"latency", dkv_redis_latency, -2, 0, HAS_SUBCOMMANDS, NO_RIGHT},
+    {"keys", dkv_redis_keys, 2, 0, BARRIER | NAMES, RIGHT(LISTS, PATTERN)},
+    {"latency", NULL, -2, 0, HAS_SUBCOMMANDS, NO_RIGHT},
     {"mget", dkv_redis_mget, -2, 1, FASTER | BARRIER | ANY_NUMBER, NO_RIGHT},
+    {"monitor", dkv_redis_monitor, 1, 0, ADMIN, NO_RIGHT},
     {"mset", dkv_redis_mset, -3, 2, WRITE | FASTER | BARRIER | ANY_NUMBER, NO_RIGHT},
     {"multi", dkv_redis_multi, 1, 0, IMMEDIATE | OPENS_QUEUE, NO_RIGHT},
-    {"object", dkv_redis_frequency, -3, 0, DKV_REDIS_HAS_FREQ | HAS_SUBCOMMANDS, NO_RIGHT},
+    {"object", dkv_redis_frequency, -3, 0, DKV_REDIS_HAS_FREQ | NAMES, NO_RIGHT},
     {"ping", dkv_redis_ping, -1, 0, SUBSCRIBERS, NO_RIGHT},
-    {"psubscribe", dkv_redis_subscribe, -2, 0, IMMEDIATE | SUBSCRIBERS | PATTERNS, NO_RIGHT},
-    {"publish", dkv_redis_publish, 3, 0, 0, RIGHT(PUBLISHES, NAME)},
-    {"pubsub", dkv_redis_pubsub, -2, 0, HAS_SUBCOMMANDS, NO_RIGHT},
-    {"punsubscribe", dkv_redis_unsubscribe, -1, 0, IMMEDIATE | SUBSCRIBERS | PATTERNS, NO_RIGHT},
+    {"psubscribe", dkv_redis_subscribe, -2, 0, IMMEDIATE | SUBSCRIBERS | PATTERNS | NAMES,
+     NO_RIGHT},
+    {"publish", dkv_redis_publish, 3, 0, NAMES, RIGHT(PUBLISHES, NAME)},
+    {"pubsub", dkv_redis_pubsub, -2, 0, HAS_SUBCOMMANDS | NAMES, NO_RIGHT},
+    {"punsubscribe", dkv_redis_unsubscribe, -1, 0, IMMEDIATE | SUBSCRIBERS | PATTERNS | NAMES,
+     NO_RIGHT},
     {"quit", dkv_redis_quit, -1, 0, IMMEDIATE | STRANGERS | SUBSCRIBERS, NO_RIGHT},
     {"randomkey", dkv_redis_random_key, 1, 0, BARRIER, RIGHT(LISTS, ALL)},
     {"readonly", accept, 1, 0, 0, NO_RIGHT},
     {"readwrite", accept, 1, 0, 0, NO_RIGHT},
     {"reset", dkv_redis_reset, 1, 0, IMMEDIATE | STRANGERS | SUBSCRIBERS, NO_RIGHT},
     {"role", dkv_redis_role, 1, 0, 0, NO_RIGHT},
-    {"scan", dkv_redis_scan, -2, 0, BARRIER, RIGHT(LISTS, MATCH)},
-    {"script", dkv_redis_script, -2, 0, BARRIER | HAS_SUBCOMMANDS, RIGHT(RUNS_SCRIPTS, ALL)},
+    {"scan", dkv_redis_scan, -2, 0, BARRIER | NAMES, RIGHT(LISTS, MATCH)},
+    {"script", dkv_redis_script, -2, 0, BARRIER | HAS_SUBCOMMANDS | NAMES,
+     RIGHT(RUNS_SCRIPTS, ALL)},
     {"select", dkv_redis_select, 2, 0, BARRIER | SELECTS, NO_RIGHT},
     {"sentinel", dkv_redis_sentinel_command, -2, 0, HAS_SUBCOMMANDS, NO_RIGHT},
     {"slowlog", dkv_redis_slow_log, -2, 0, HAS_SUBCOMMANDS, NO_RIGHT},
-    {"spublish", dkv_redis_publish, 3, 0, SHARDED, RIGHT(PUBLISHES, NAME)},
-    {"ssubscribe", dkv_redis_subscribe, -2, 0, IMMEDIATE | SUBSCRIBERS | SHARDED, NO_RIGHT},
-    {"subscribe", dkv_redis_subscribe, -2, 0, IMMEDIATE | SUBSCRIBERS, NO_RIGHT},
-    {"sunsubscribe", dkv_redis_unsubscribe, -1, 0, IMMEDIATE | SUBSCRIBERS | SHARDED, NO_RIGHT},
+    {"spublish", dkv_redis_publish, 3, 0, SHARDED | NAMES, RIGHT(PUBLISHES, NAME)},
+    {"ssubscribe", dkv_redis_subscribe, -2, 0, IMMEDIATE | SUBSCRIBERS | SHARDED | NAMES, NO_RIGHT},
+    {"subscribe", dkv_redis_subscribe, -2, 0, IMMEDIATE | SUBSCRIBERS | NAMES, NO_RIGHT},
+    {"sunsubscribe", dkv_redis_unsubscribe, -1, 0, IMMEDIATE | SUBSCRIBERS | SHARDED | NAMES,
+     NO_RIGHT},
     {"time", dkv_redis_time, 1, 0, 0, NO_RIGHT},
     {"touch", dkv_redis_exists, -2, 1, BARRIER | ANY_NUMBER, NO_RIGHT},
     {"unlink", dkv_redis_del, -2, 1, WRITE | BARRIER | ANY_NUMBER, NO_RIGHT},
-    {"unsubscribe", dkv_redis_unsubscribe, -1, 0, IMMEDIATE | SUBSCRIBERS, NO_RIGHT},
+    {"unsubscribe", dkv_redis_unsubscribe, -1, 0, IMMEDIATE | SUBSCRIBERS | NAMES, NO_RIGHT},
     {"unwatch", dkv_redis_unwatch, 1, 0, 0, NO_RIGHT},
     {"wait", dkv_redis_wait_for, 3, 0, 0, NO_RIGHT},
     {"waitaof", dkv_redis_wait_for_disks, 4, 0, 0, NO_RIGHT},
-    {"watch", dkv_redis_watch_key, -2, 1, IMMEDIATE | WATCHES, NO_RIGHT},
+    {"watch", dkv_redis_watch_key, -2, 1, IMMEDIATE | WATCHES | NAMES, NO_RIGHT},
 };
 
 #define N_OWNS (sizeof owns / sizeof *owns)
@@ -98,15 +107,7 @@ static const dkv_redis_own owns[] = {
 /* ---- finding ---- */
 
 const dkv_redis_own *dkv_redis_find_own(dkv_slice name) {
-    for (size_t i = 0; name.len && i < N_OWNS; i++) {
-        bool may_be = (name.data[0] | 32) == owns[i].name[0];
-        if (may_be && dkv_slice_is_word(name, owns[i].name)) return &owns[i];
-    }
-    return NULL;
-}
-
-static const dkv_command *row_of_script(const dkv_redis_own *own) {
-    return dkv_command_find(dkv_slice_of(own->flags & WRITE ? "eval" : "eval_ro"));
+    return dkv_redis_owns_find((dkv_redis_owns){owns, N_OWNS}, name);
 }
 
 /* Stops at the second key. */
@@ -121,8 +122,11 @@ static void find_keys(session *s, dkv_redis_command *found) {
     dkv_named_key first = {0};
     /* A read of streams that names no valid key fails on any other one, and says why. */
     size_t key_at = row->keys == DKV_KEYS_STREAMS ? 0 : row->key_at;
-    found->key = row->is_script ? first.key : found->args.at[key_at];
-    if (found->args.n > DKV_RESP_ARGS_USUAL) {
+    bool is_help = dkv_command_is_help(row, found->args);
+    found->key = row->is_script || is_help ? first.key : found->args.at[key_at];
+    if (is_help || dkv_command_has_patterns(row, found->args)) {
+        found->has_several_keys = true; /* a transaction takes none, or those that a run finds */
+    } else if (found->args.n > DKV_RESP_ARGS_USUAL) {
         found->has_several_keys = true; /* or too many repetitions of one for a request */
     } else if (row->keys != DKV_KEYS_ONE) {
         found->has_several_keys = dkv_command_keys(row, s->database, found->args, note_key, &first);
@@ -140,16 +144,21 @@ dkv_redis_command dkv_redis_find(session *s, dkv_args args) {
         .args = args, .own = dkv_redis_find_own(args.at[0]), .row = dkv_command_find(args.at[0])};
     if (!found.own && !found.row) return found;
     if (dkv_redis_is(&found, DKV_REDIS_HAS_FREQ)) {
-        if (dkv_redis_has(args, 1, "FREQ")) found.row = NULL;
+        if (args.n == 3 && dkv_redis_has(args, 1, "FREQ")) found.row = NULL;
         if (found.row) found.own = NULL;
     }
-    int arity = found.own ? found.own->arity : found.row->arity;
-    found.fits = arity < 0 ? args.n >= (size_t)-arity : args.n == (size_t)arity;
+    if (dkv_redis_is(&found, HAS_SUBCOMMANDS) && args.n > 1) {
+        found.sub = dkv_redis_subcommand_find(found.own, args.at[1]);
+        found.fits = found.sub && dkv_arity_allows(found.sub->arity, args.n);
+        return found;
+    }
+    found.fits =
+        found.own ? dkv_arity_allows(found.own->arity, args.n) : dkv_command_fits(found.row, args);
     if (!found.fits) return found;
     if (dkv_redis_is(&found, SCRIPT)) {
         found.source = dkv_redis_script_find(s, args.at[1]);
         if (!found.source.data) return found;
-        found.row = row_of_script(found.own);
+        found.row = dkv_redis_row_of_script(found.own);
         found.own = NULL;
     }
     if (found.row) find_keys(s, &found);
@@ -162,7 +171,7 @@ dkv_redis_command dkv_redis_find(session *s, dkv_args args) {
 static uint16_t number_of(dkv_stats *stats, const dkv_redis_command *found) {
     const dkv_redis_own *own = found->own;
     const dkv_command *row = found->row;
-    if (!row && own->flags & SCRIPT) row = row_of_script(own);
+    if (!row && own->flags & SCRIPT) row = dkv_redis_row_of_script(own);
     if (!row && own->flags & DKV_REDIS_HAS_FREQ) row = dkv_command_find(dkv_slice_of(own->name));
     if (row) return dkv_stats_number_of(row);
     if (own->begin == dkv_redis_execute) return DKV_STATS_EXEC;
@@ -172,7 +181,7 @@ static uint16_t number_of(dkv_stats *stats, const dkv_redis_command *found) {
     return (uint16_t)number;
 }
 
-void dkv_redis_count(session *s, const dkv_redis_command *found, bool is_refused) {
+void dkv_redis_tally(session *s, const dkv_redis_command *found, bool is_refused) {
     dkv_stats *stats = s->redis->stats;
     if (!stats || (!found->own && !found->row)) return;
     if (is_refused) {
@@ -182,11 +191,37 @@ void dkv_redis_count(session *s, const dkv_redis_command *found, bool is_refused
     }
 }
 
+/* ---- showing ---- */
+
+/* As in Redis, a SELECT appears in the database that it chooses. */
+static void show_in(session *s, uint8_t *database, const dkv_redis_command *found) {
+    if (dkv_redis_is(found, SELECTS)) dkv_database_read(found->args.at[1], database);
+    dkv_redis_monitors_show(s, *database, found);
+}
+
+/* Queued commands appear just before their EXEC. */
+void dkv_redis_show(session *s, const dkv_redis_command *found) {
+    uint8_t database = s->database;
+    if (s->queue.is_open && !dkv_redis_is(found, IMMEDIATE)) return;
+    if (found->own && found->own->begin == dkv_redis_execute && !s->queue.has_failed) {
+        dkv_buf room = {0};
+        dkv_args args;
+        dkv_slice left = dkv_buf_slice(&s->queue.commands);
+        while (left.len && !dkv_commands_next(&left, &room, &args)) {
+            dkv_redis_command queued = dkv_redis_find(s, args);
+            show_in(s, &database, &queued);
+        }
+        dkv_buf_free(&room);
+    }
+    show_in(s, &database, found);
+}
+
 /* ---- beginning ---- */
 
 static bool begin_own(session *s, const dkv_redis_command *found) {
     s->own = found->own;
-    if (!found->own->begin(s, found->args)) return false;
+    bool has_own = found->sub && found->sub->begin;
+    if (!(has_own ? found->sub->begin : found->own->begin)(s, found->args)) return false;
     if (s->many && s->redis->stats) {
         dkv_slice key = found->own->key_step ? found->args.at[1] : (dkv_slice){0};
         dkv_redis_time_many(s, number_of(s->redis->stats, found), key);
@@ -197,8 +232,8 @@ static bool begin_own(session *s, const dkv_redis_command *found) {
 static bool refuse_subscriber(session *s, const char *name, const dkv_redis_command *found) {
     char more[24] = "";
     dkv_args args = found->args;
-    if (args.n > 1 &&
-        (found->row ? found->row->has_subcommands : dkv_redis_is(found, HAS_SUBCOMMANDS)))
+    if (args.n > 1 && (found->row ? found->row->has_subcommands
+                                  : dkv_redis_is(found, HAS_SUBCOMMANDS | DKV_REDIS_HAS_FREQ)))
         snprintf(more, sizeof more, "|%.*s", DKV_REDIS_QUOTED(args.at[1]));
     for (char *at = more; *at; at++) *at = (char)tolower((unsigned char)*at);
     return dkv_redis_fail(
@@ -222,11 +257,22 @@ static bool is_too_long(const dkv_redis_command *found) {
     return longest_of(found->args) > (takes_long ? DKV_LONG_MAX : DKV_VALUE_MAX);
 }
 
+static bool refuse_unfit(session *s, const char *name, const dkv_redis_command *found) {
+    if (dkv_redis_is(found, HAS_SUBCOMMANDS) && found->args.n > 1)
+        return dkv_redis_refuse_subcommand(s, found);
+    if (!found->own || found->own->begin != dkv_redis_execute)
+        return dkv_redis_refuse_count(s, name, found);
+    dkv_redis_multi_end(s);
+    return dkv_redis_fail(s,
+                          "EXECABORT Transaction discarded because of: wrong number of arguments "
+                          "for 'exec' command");
+}
+
 bool dkv_redis_refuse(session *s, const dkv_redis_command *found) {
     if (s->is_stranger && !dkv_redis_is(found, STRANGERS)) return dkv_redis_refuse_stranger(s);
     if (!found->own && !found->row) return dkv_redis_refuse_unknown(s, found->args);
     const char *name = found->own ? found->own->name : found->row->name;
-    if (!found->fits) return dkv_redis_refuse_count(s, name, found);
+    if (!found->fits) return refuse_unfit(s, name, found);
     if (s->is_long && is_too_long(found)) return dkv_redis_fail(s, DKV_REDIS_TOO_LONG);
     if (found->args.n > DKV_RESP_ARGS_USUAL && !dkv_redis_is(found, ANY_NUMBER) &&
         !(found->row && dkv_redis_has_heavy(s))) {
@@ -271,7 +317,7 @@ static bool may_use_keys(session *s, const dkv_command *row, dkv_args args, char
 
 static bool may_run_own(session *s, const dkv_redis_command *found, char *why) {
     const dkv_redis_own *own = found->own;
-    if (own->flags & SCRIPT) return may_use_keys(s, row_of_script(own), found->args, why);
+    if (own->flags & SCRIPT) return may_use_keys(s, dkv_redis_row_of_script(own), found->args, why);
     if (own->scope == DKV_REDIS_FOR_COUNT && dkv_redis_may_count(s, s->database)) return true;
     return !own->right || dkv_redis_may(s, own->right, start_of(own->scope, found->args), why);
 }
@@ -316,142 +362,6 @@ bool dkv_redis_perform(session *s, const dkv_redis_command *found) {
     return dkv_redis_transact(s, found);
 }
 
-/* ---- COMMAND: cluster clients ask where the keys are in each command ---- */
-
-typedef struct description {
-    const char *name; /* NULL: there is no such command */
-    int arity;
-    bool writes;
-    bool has_movable_keys; /* its arguments say where they are */
-    int first_key, last_key, key_step;
-    const dkv_command *row; /* may be NULL */
-} description;
-
-static void describe_keys(description *known) {
-    dkv_key_places keys = known->row->keys;
-    known->has_movable_keys = keys == DKV_KEYS_COUNTED || keys == DKV_KEYS_TARGET ||
-                              keys == DKV_KEYS_SORT || keys == DKV_KEYS_STREAMS;
-    if (keys == DKV_KEYS_COUNTED || keys == DKV_KEYS_STREAMS) return;
-    known->first_key = known->last_key = known->row->key_at;
-    known->key_step = keys == DKV_KEYS_PAIRS ? 2 : 1;
-    if (keys == DKV_KEYS_TWO || keys == DKV_KEYS_COPY) known->last_key++;
-    if (keys == DKV_KEYS_REST || keys == DKV_KEYS_PAIRS) known->last_key = -1;
-    if (keys == DKV_KEYS_BUT_LAST) known->last_key = -2;
-}
-
-static description describe(dkv_slice name) {
-    const dkv_redis_own *own = dkv_redis_find_own(name);
-    const dkv_command *row =
-        own && own->flags & SCRIPT ? row_of_script(own) : dkv_command_find(name);
-    if (!row && !own) return (description){0};
-    if (!row && own->flags & SHARDED) {
-        return (description){own->name, own->arity, .first_key = 1, .key_step = 1,
-                             .last_key = own->arity < 0 ? -1 : 1};
-    }
-    if (!row) {
-        int many = own->key_step != 0;
-        return (description){own->name, own->arity, own->flags & WRITE, false,
-                             many,      -many,      own->key_step,      NULL};
-    }
-    description known = {own ? own->name : row->name, row->arity, row->writes, .row = row};
-    describe_keys(&known);
-    return known;
-}
-
-static void put_description(session *s, dkv_slice name) {
-    description known = describe(name);
-    if (!known.name) {
-        dkv_redis_null(s);
-        return;
-    }
-    dkv_redis_array(s, 10);
-    dkv_redis_text(s, known.name);
-    dkv_redis_number(s, known.arity);
-    dkv_redis_set(s, 1u + known.has_movable_keys);
-    dkv_redis_status(s, known.writes ? "write" : "readonly");
-    if (known.has_movable_keys) dkv_redis_status(s, "movablekeys");
-    dkv_redis_number(s, known.first_key);
-    dkv_redis_number(s, known.last_key);
-    dkv_redis_number(s, known.key_step);
-    dkv_redis_set(s, 1);
-    dkv_redis_status(s, known.writes ? "@write" : "@read");
-    for (int i = 0; i < 3; i++) dkv_redis_set(s, 0); /* tips, key specifications, subcommands */
-}
-
-/* Calls `put` for each command, unless it is NULL. Returns their number. */
-static size_t put_all(session *s, void (*put)(session *s, dkv_slice name)) {
-    size_t n = 0;
-    for (size_t i = 0; i < N_OWNS + dkv_commands_n; i++) {
-        dkv_slice name = dkv_slice_of(i < N_OWNS ? owns[i].name : dkv_commands[i - N_OWNS].name);
-        if (i >= N_OWNS && dkv_redis_find_own(name)) continue;
-        if (put) put(s, name);
-        n++;
-    }
-    return n;
-}
-
-static bool answer_all(session *s, void (*put)(session *s, dkv_slice name)) {
-    dkv_redis_begin(s);
-    dkv_redis_array(s, put_all(s, NULL));
-    put_all(s, put);
-    return true;
-}
-
-typedef struct key_list {
-    session *to; /* NULL: only counts */
-    size_t n;
-} key_list;
-
-static int put_key(void *user, const dkv_named_key *key) {
-    key_list *list = user;
-    if (list->to) dkv_redis_bytes(list->to, key->key);
-    list->n++;
-    return 0;
-}
-
-/* Without a row, all arguments are keys. */
-static size_t put_keys(session *to, const dkv_command *row, dkv_args args) {
-    key_list list = {.to = to};
-    dkv_command same = row ? *row : (dkv_command){.key_at = 1, .keys = DKV_KEYS_REST};
-    if (same.keys == DKV_KEYS_MOVE) same.keys = DKV_KEYS_ONE;
-    dkv_command_keys(&same, 0, args, put_key, &list);
-    return list.n;
-}
-
-static bool answer_keys(session *s, dkv_args args) {
-    if (args.n < 2) return dkv_redis_fail_arity(s, "command|getkeys");
-    description known = describe(args.at[0]);
-    if (!known.name) return dkv_redis_fail(s, "ERR Invalid command specified");
-    if (!known.first_key && !known.row) {
-        return dkv_redis_fail(s, "ERR The command has no key arguments");
-    }
-    if (!dkv_redis_find(s, args).fits) {
-        return dkv_redis_fail(s, "ERR Invalid number of arguments specified for command");
-    }
-    dkv_redis_begin(s);
-    dkv_redis_array(s, put_keys(NULL, known.row, args));
-    put_keys(s, known.row, args);
-    return true;
-}
-
 static bool command(session *s, dkv_args args) {
-    bool is_info = dkv_redis_has(args, 1, "INFO");
-    if (args.n == 1 || (is_info && args.n == 2)) return answer_all(s, put_description);
-    if (dkv_redis_has(args, 1, "LIST") && args.n == 2) return answer_all(s, dkv_redis_bytes);
-    if (dkv_redis_has(args, 1, "GETKEYS"))
-        return answer_keys(s, (dkv_args){args.at + 2, args.n - 2});
-    if (is_info) {
-        dkv_redis_begin(s);
-        dkv_redis_array(s, args.n - 2);
-        for (size_t i = 2; i < args.n; i++) put_description(s, args.at[i]);
-    } else if (dkv_redis_has(args, 1, "COUNT")) {
-        dkv_redis_begin(s);
-        dkv_redis_number(s, (int64_t)put_all(s, NULL));
-    } else if (dkv_redis_has(args, 1, "DOCS")) {
-        dkv_redis_begin(s);
-        dkv_redis_map(s, 0);
-    } else {
-        dkv_redis_fail_subcommand(s, args, "COMMAND has COUNT, DOCS, GETKEYS, INFO and LIST.");
-    }
-    return true;
+    return dkv_redis_descriptions(s, (dkv_redis_owns){owns, N_OWNS}, args);
 }

@@ -25,7 +25,8 @@ bool dkv_inbox_is_moving(const session *s) {
 }
 
 dkv_buf *dkv_inbox_target(session *s, bool is_long) {
-    return is_long || is_answering(s) || dkv_inbox_has_any(s) ? &s->subscriber.inbox : &s->out;
+    bool waits = is_long || is_answering(s) || dkv_inbox_has_any(s);
+    return waits || s->replies != DKV_REDIS_REPLIES_ON ? &s->subscriber.inbox : &s->out;
 }
 
 bool dkv_inbox_has_room(const session *s, const dkv_pooled *payload) {

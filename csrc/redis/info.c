@@ -209,7 +209,7 @@ static bool set_slow(session *s, dkv_slice value) {
     return dkv_redis_say_ok(s);
 }
 
-static bool get_settings(session *s, dkv_args args) {
+bool dkv_redis_config_get(session *s, dkv_args args) {
     const dkv_stats *stats = s->redis->stats;
     dkv_redis_facts facts = dkv_redis_facts_of(s);
     char slow_us[24], clients[24];
@@ -237,18 +237,17 @@ static bool get_settings(session *s, dkv_args args) {
     return true;
 }
 
-bool dkv_redis_config(session *s, dkv_args args) {
-    if (dkv_redis_has(args, 1, "SET") && dkv_redis_has(args, 2, "notify-keyspace-events")) {
-        return dkv_redis_fail(
-            s, "ERR dkv has no keyspace notifications: use PUBLISH, or a watch of dkv's client");
+bool dkv_redis_config_set(session *s, dkv_args args) {
+    if (args.n % 2) return dkv_redis_fail(s, DKV_REDIS_SYNTAX);
+    for (size_t i = 2; i < args.n; i += 2) {
+        if (dkv_redis_has(args, i, "notify-keyspace-events")) {
+            return dkv_redis_fail(
+                s,
+                "ERR dkv has no keyspace notifications: use PUBLISH, or a watch of dkv's client");
+        }
     }
-    if (args.n == 4 && dkv_redis_has(args, 1, "SET") && dkv_redis_has(args, 2, SLOW_SETTING))
-        return set_slow(s, args.at[3]);
-    if (!dkv_redis_has(args, 1, "GET")) {
-        return dkv_redis_fail(s, "ERR dkv is configured by its file, see dkv-node(8)");
-    }
-    if (args.n < 3) return dkv_redis_fail_arity(s, "config|get");
-    return get_settings(s, args);
+    if (args.n == 4 && dkv_redis_has(args, 2, SLOW_SETTING)) return set_slow(s, args.at[3]);
+    return dkv_redis_fail(s, "ERR dkv is configured by its file, see dkv-node(8)");
 }
 
 /* ---- TIME, WAIT and WAITAOF ---- */
@@ -273,18 +272,12 @@ static bool refuse_timeout(session *s, dkv_slice text) {
     return ms < 0 && dkv_redis_fail(s, "ERR timeout is negative");
 }
 
-static unsigned fewer(unsigned copies, unsigned other) {
-    return !copies || (other && other < copies) ? other : copies;
-}
-
-/* So many replicas have all writes of this connection since the previous command of this kind. No
- * answer is due. */
-static unsigned tell_copies(session *s, bool on_disks) {
-    unsigned *untold = s->untold_copies;
-    unsigned copies = fewer(untold[on_disks], s->fewest_copies);
-    untold[!on_disks] = fewer(untold[!on_disks], s->fewest_copies);
-    untold[on_disks] = s->fewest_copies = 0;
-    return fewer(copies, dkv_redis_now_of(s).copies);
+/* The copies that all writes have had since *fewest was last cleared. Clears it. */
+static unsigned take_copies(session *s, unsigned *fewest) {
+    unsigned copies = dkv_redis_now_of(s).copies;
+    if (*fewest && *fewest < copies) copies = *fewest;
+    *fewest = 0;
+    return copies;
 }
 
 /* When all earlier writes of this connection are answered, this many replicas besides one have
@@ -295,7 +288,7 @@ bool dkv_redis_wait_for(session *s, dkv_args args) {
     if (refuse_timeout(s, args.at[2])) return true;
     if (dkv_redis_has_due(s)) return false;
     dkv_redis_begin(s);
-    dkv_redis_number(s, (int64_t)tell_copies(s, false) - 1);
+    dkv_redis_number(s, (int64_t)take_copies(s, &s->fewest_copies) - 1);
     return true;
 }
 
@@ -316,7 +309,8 @@ bool dkv_redis_wait_for_disks(session *s, dkv_args args) {
                               "ERR WAITAOF cannot be used when numlocal is set but appendonly is "
                               "disabled: this node has `durability: memory`");
     }
-    unsigned copies = facts.is_volatile || facts.syncs_later ? 0 : tell_copies(s, true);
+    unsigned copies = take_copies(s, &s->fewest_confirmed);
+    if (facts.is_volatile || facts.syncs_later) copies = 0;
     dkv_redis_begin(s);
     dkv_redis_array(s, 2);
     dkv_redis_number(s, copies > 0);

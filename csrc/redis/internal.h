@@ -10,7 +10,7 @@
  *   requests.c   requests for one key, transactions, and their replies
  *   many.c       commands for many keys, such as MGET and SCAN
  *   multi.c      MULTI, WATCH and their relatives
- *   clients.c    CLIENT LIST, INFO and KILL
+ *   monitor.c    MONITOR
  *   client.c     commands about the connection
  *   info.c       commands about the node
  *   cluster.c    CLUSTER, and the ids of nodes
@@ -21,6 +21,9 @@
  *   load.c       SLOWLOG, LATENCY and OBJECT FREQ
  *   sleepers.c   commands that wait for keys
  *   pops.c       BLPOP and its relatives, XREAD and XREADGROUP
+ *   clients.c    CLIENT LIST, INFO, KILL and UNBLOCK
+ *   subcommands.c   the table of the subcommands above, and HELP
+ *   descriptions.c  COMMAND
  *   commands.c   the table of the commands above; all others are in value/table.c
  *   survey.c     decides how the commands after EXEC run
  *   exec.c       runs the commands after EXEC
@@ -71,13 +74,27 @@ typedef enum dkv_redis_scope {
 /* A command that the session performs itself; a row of the table in commands.c. */
 typedef struct dkv_redis_own {
     const char *name;
-    dkv_redis_begin_command *begin;
-    int8_t arity;     /* see dkv_command */
+    dkv_redis_begin_command *begin; /* NULL: each of its subcommands has a function */
+    int8_t arity;                   /* see dkv_command */
     uint8_t key_step; /* not 0: from the first argument on, so many belong to each key */
-    uint16_t flags;
+    uint32_t flags;
     uint8_t right; /* a dkv_redis_right, without which MULTI does not queue the command; or 0 */
     uint8_t scope; /* a dkv_redis_scope */
 } dkv_redis_own;
+
+typedef struct dkv_redis_owns {
+    const dkv_redis_own *at;
+    size_t n;
+} dkv_redis_owns;
+
+/* A row of the table in subcommands.c. */
+typedef struct dkv_redis_subcommand {
+    const char *command, *name;
+    dkv_redis_begin_command *begin; /* NULL: that of its command */
+    int8_t arity;
+    uint32_t flags;        /* besides those of its command */
+    const char *arguments; /* for HELP */
+} dkv_redis_subcommand;
 
 enum {
     DKV_REDIS_IS_WRITE = 1,
@@ -98,7 +115,24 @@ enum {
     DKV_REDIS_WATCHES = 8192,
     DKV_REDIS_HAS_FREQ = 16384, /* only this subcommand; the row in value/table.c has the others */
     DKV_REDIS_TAKES_ANY_NUMBER = 32768, /* of arguments, not only DKV_RESP_ARGS_USUAL */
+    DKV_REDIS_IS_ADMIN = 65536,         /* by Redis's categories; its function checks the rights */
+    DKV_REDIS_HAS_PASSWORD = 131072,
+    DKV_REDIS_HAS_NAMES = 262144, /* of keys or channels, although no row says where */
 };
+
+/* NULL if there is no row with this name. */
+static inline const dkv_redis_own *dkv_redis_owns_find(dkv_redis_owns owns, dkv_slice name) {
+    for (size_t i = 0; name.len && i < owns.n; i++) {
+        bool may_be = (name.data[0] | 32) == owns.at[i].name[0];
+        if (may_be && dkv_slice_is_word(name, owns.at[i].name)) return &owns.at[i];
+    }
+    return NULL;
+}
+
+/* The row of EVAL or EVAL_RO for a command that NAMES_SCRIPT. */
+static inline const dkv_command *dkv_redis_row_of_script(const dkv_redis_own *own) {
+    return dkv_command_find(dkv_slice_of(own->flags & DKV_REDIS_IS_WRITE ? "eval" : "eval_ro"));
+}
 
 /* What a node has seen of a script that declares at most one key. */
 typedef enum dkv_redis_habit {
@@ -111,8 +145,9 @@ typedef enum dkv_redis_habit {
 typedef struct dkv_redis_command {
     dkv_args args;
     const dkv_redis_own *own;
+    const dkv_redis_subcommand *sub; /* of `own`; may be NULL */
     const dkv_command *row;
-    bool fits;             /* the number of its arguments does */
+    bool fits;             /* its subcommand and the number of its arguments do */
     bool has_one_key;      /* so a request can carry it */
     bool has_several_keys; /* only a transaction makes it atomic */
     dkv_redis_habit habit;
@@ -122,7 +157,7 @@ typedef struct dkv_redis_command {
 
 /* Whether the session has a row of its own for the command, with one of these flags. */
 static inline bool dkv_redis_is(const dkv_redis_command *command, unsigned flags) {
-    return command->own && command->own->flags & flags;
+    return command->own && (command->own->flags | (command->sub ? command->sub->flags : 0)) & flags;
 }
 
 /* Writes that some later commands wait for, see order.c. */
@@ -306,6 +341,13 @@ static inline bool dkv_redis_may_go_on(dkv_redis_session *s) {
 
 static inline void dkv_redis_wake(dkv_redis_session *s) {
     if (s->redis->port->wake) s->redis->port->wake(s);
+}
+
+/* NULL if no session with this number is left. */
+static inline dkv_redis_session *dkv_redis_session_of(dkv_redis *redis, uint64_t number) {
+    dkv_redis_session *s = redis->sessions;
+    for (; s && s->number != number; s = s->next) redis->work_bytes += 64;
+    return s;
 }
 
 /* If an answer is missing, the client takes each later one for the answer to another command. */
@@ -568,21 +610,35 @@ void dkv_redis_watch_free(dkv_redis_watch *watch);
 /* Forgets the queue and the watch. */
 void dkv_redis_multi_end(dkv_redis_session *s);
 
+/* ---- monitor.c ---- */
+
+dkv_redis_begin_command dkv_redis_monitor;
+
+/* Passes a command of `s` that fits to all monitors. */
+void dkv_redis_monitors_show(dkv_redis_session *s, uint8_t database,
+                             const dkv_redis_command *command);
+
+/* Harmless if the session is no monitor. */
+void dkv_redis_monitor_end(dkv_redis_session *s);
+
 /* ---- clients.c, load.c ---- */
 
-dkv_redis_begin_command dkv_redis_client_info, dkv_redis_client_list, dkv_redis_client_kill;
+dkv_redis_begin_command dkv_redis_client_info, dkv_redis_client_list, dkv_redis_client_kill,
+    dkv_redis_client_unblock;
 dkv_redis_begin_command dkv_redis_slow_log, dkv_redis_latency, dkv_redis_frequency;
 
 /* ---- client.c, info.c, cluster.c, refused.c ---- */
 
 dkv_redis_begin_command dkv_redis_ping, dkv_redis_echo, dkv_redis_quit, dkv_redis_select,
-    dkv_redis_reset, dkv_redis_auth, dkv_redis_hello, dkv_redis_client;
+    dkv_redis_reset, dkv_redis_auth, dkv_redis_hello, dkv_redis_who_am_i, dkv_redis_client_id,
+    dkv_redis_client_get_name, dkv_redis_client_set_name, dkv_redis_client_set_info,
+    dkv_redis_client_reply;
 
 /* Answers a command that needs a login. Returns true. */
 bool dkv_redis_refuse_stranger(dkv_redis_session *s);
 
-dkv_redis_begin_command dkv_redis_info, dkv_redis_config, dkv_redis_time, dkv_redis_wait_for,
-    dkv_redis_wait_for_disks;
+dkv_redis_begin_command dkv_redis_info, dkv_redis_config_get, dkv_redis_config_set, dkv_redis_time,
+    dkv_redis_wait_for, dkv_redis_wait_for_disks;
 dkv_redis_begin_command dkv_redis_cluster;
 dkv_redis_begin_command dkv_redis_refuse_unknown;
 
@@ -718,6 +774,22 @@ bool dkv_redis_pop_continue(dkv_redis_session *s);
 void dkv_redis_pop_reply(dkv_redis_session *s, uint64_t id, const dkv_reply *reply);
 void dkv_redis_pop_end(dkv_redis_session *s);
 
+/* `s` wants to end the pop of `other`, if there is one. Sets s->unblocking. */
+void dkv_redis_pop_unblock(dkv_redis_session *s, dkv_redis_session *other, bool with_error);
+
+/* ---- subcommands.c, descriptions.c ---- */
+
+extern const dkv_redis_subcommand dkv_redis_subcommands[]; /* the last one has no name */
+
+/* Of a command that HAS_SUBCOMMANDS; NULL if it has none with this name. */
+const dkv_redis_subcommand *dkv_redis_subcommand_find(const dkv_redis_own *own, dkv_slice name);
+
+/* Answers such a command whose subcommand does not fit. Returns true. */
+bool dkv_redis_refuse_subcommand(dkv_redis_session *s, const dkv_redis_command *found);
+
+/* COMMAND, like a dkv_redis_begin_command. */
+bool dkv_redis_descriptions(dkv_redis_session *s, dkv_redis_owns owns, dkv_args args);
+
 /* ---- commands.c ---- */
 
 /* NULL if the session has no row for this name. */
@@ -725,8 +797,18 @@ const dkv_redis_own *dkv_redis_find_own(dkv_slice name);
 
 dkv_redis_command dkv_redis_find(dkv_redis_session *s, dkv_args args);
 
+/* Shows a command that is about to begin to the monitors, of which there are some. */
+void dkv_redis_show(dkv_redis_session *s, const dkv_redis_command *command);
+
 /* Counts a command that has begun or was queued, or one that dkv_redis_refuse has answered. */
-void dkv_redis_count(dkv_redis_session *s, const dkv_redis_command *command, bool is_refused);
+void dkv_redis_tally(dkv_redis_session *s, const dkv_redis_command *command, bool is_refused);
+
+/* Both, for a command that shares the request of another one. */
+static inline void dkv_redis_count(dkv_redis_session *s, const dkv_redis_command *command,
+                                   bool is_refused) {
+    if (s->redis->monitors && !is_refused) dkv_redis_show(s, command);
+    dkv_redis_tally(s, command, is_refused);
+}
 
 /* Answers with an error if the command cannot even be queued. Returns true if it did. */
 bool dkv_redis_refuse(dkv_redis_session *s, const dkv_redis_command *command);

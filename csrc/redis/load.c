@@ -79,14 +79,10 @@ static bool get_entries(session *s, dkv_args args) {
 
 bool dkv_redis_slow_log(session *s, dkv_args args) {
     char why[DKV_DETAIL_MAX];
-    bool resets = dkv_redis_has(args, 1, "RESET");
     if (!s->redis->stats) return dkv_redis_fail(s, DKV_REDIS_NO_STATS);
     if (dkv_redis_has_due(s)) return false; /* the log includes the earlier commands */
     if (dkv_redis_has(args, 1, "GET")) return get_entries(s, args);
-    if (!resets && !dkv_redis_has(args, 1, "LEN"))
-        return dkv_redis_fail_subcommand(s, args, "SLOWLOG has GET, LEN and RESET.");
-    if (args.n > 2) return dkv_redis_fail_arity(s, resets ? "slowlog|reset" : "slowlog|len");
-    if (!resets) {
+    if (dkv_redis_has(args, 1, "LEN")) {
         dkv_redis_begin(s);
         dkv_redis_number(s, (int64_t)put_entries(s, dkv_redis_viewer_of(s), DKV_SLOW_MAX, true));
         return true;
@@ -101,9 +97,7 @@ bool dkv_redis_slow_log(session *s, dkv_args args) {
 
 /* dkv has no latency monitor, so it answers like a Redis whose monitor is off. */
 bool dkv_redis_latency(session *s, dkv_args args) {
-    if (!dkv_redis_has(args, 1, "LATEST"))
-        return dkv_redis_fail_subcommand(s, args, "LATENCY has only LATEST: use `dkv top`.");
-    if (args.n > 2) return dkv_redis_fail_arity(s, "latency|latest");
+    (void)args;
     dkv_redis_begin(s);
     dkv_redis_array(s, 0);
     return true;
@@ -156,7 +150,6 @@ bool dkv_redis_frequency(session *s, dkv_args args) {
     dkv_redis *redis = s->redis;
     dkv_redis_subscriber *self = &s->subscriber;
     if (!redis->stats) return dkv_redis_fail(s, DKV_REDIS_NO_STATS);
-    if (args.n != 3) return dkv_redis_fail_arity(s, "object|freq");
     if (!self->is_asking && !self->has_answers &&
         *redis->stats->options.now_ns >= redis->hot_until_ns) {
         dkv_publication asked = {.payload = dkv_redis_question_for_hot_keys(),

@@ -2,7 +2,7 @@
  *
  *   READS -> SLEEPS      begin_sleep: no key has an item that this pop may take
  *   any -> ANSWERED      dkv_redis_pop_reply, dkv_redis_pop_continue: there is an item or an
- *                        error, or the time is up
+ *                        error, the time is up, or a client has unblocked the pop
  *
  * In both phases, `take` may ask for an item. If the key is empty by then, the phase goes on. A
  * sleeper reads the length of a stream again before that, because most changes bring no entry. */
@@ -45,6 +45,8 @@ typedef struct dkv_redis_pop {
     bool guesses_later; /* READS: by rule 10, after the lengths */
     bool has_had_error; /* rule 7: from taking, and the pop has not waited since */
     bool has_refusals;  /* rule 7: places with `asks_why` are yet to be read */
+    enum { BLOCKED, TIMES_OUT, FAILS } end; /* rule 11 */
+    uint64_t unblocker; /* the number of the session that waits for its reply; 0: none does */
     size_t key_at, n_keys;
     size_t n_asked; /* READS: keys for whose length it has asked */
     place places[]; /* by key */
@@ -93,9 +95,29 @@ static void begin_sleep(session *s) {
     fail(s, text);
 }
 
+/* Rule 11. */
+void dkv_redis_pop_unblock(session *s, session *other, bool with_error) {
+    pop *p = other->pop;
+    s->unblocking = DKV_REDIS_CAME_TOO_LATE;
+    if (!p || p->phase == ANSWERED || p->end != BLOCKED) return;
+    p->end = with_error ? FAILS : TIMES_OUT;
+    p->unblocker = p->is_taking ? s->number : 0;
+    s->unblocking = p->is_taking ? DKV_REDIS_UNBLOCK_WAITS : DKV_REDIS_HAS_UNBLOCKED;
+    dkv_redis_wake(other);
+}
+
+static void tell_unblocker(session *s, dkv_redis_unblocking result) {
+    session *other = s->pop->unblocker ? dkv_redis_session_of(s->redis, s->pop->unblocker) : NULL;
+    s->pop->unblocker = 0;
+    if (!other || other->unblocking != DKV_REDIS_UNBLOCK_WAITS) return;
+    other->unblocking = result;
+    dkv_redis_wake(other);
+}
+
 void dkv_redis_pop_end(session *s) {
     pop *p = s->pop;
     if (!p) return;
+    tell_unblocker(s, DKV_REDIS_CAME_TOO_LATE);
     dkv_redis_sleeper_end(s);
     for (size_t i = 0; i < p->n_keys; i++) free(p->places[i].error);
     s->redis->pops.n_taking -= p->is_taking && p->row->writes;
@@ -396,6 +418,8 @@ void dkv_redis_pop_reply(session *s, uint64_t id, const dkv_reply *reply) {
         s->is_broken = true;
     } else if (s->pop->is_taking) {
         note_item(s, at, reply);
+        bool is_answered = s->pop->phase == ANSWERED;
+        tell_unblocker(s, is_answered ? DKV_REDIS_CAME_TOO_LATE : DKV_REDIS_HAS_UNBLOCKED);
     } else {
         note_read(s, i, *reply);
     }
@@ -455,6 +479,9 @@ bool dkv_redis_pop_continue(session *s) {
     pop *p = s->pop;
     const dkv_redis_port *port = s->redis->port;
     if (p->n_unanswered) return false;
+    if (p->phase != ANSWERED && p->end == TIMES_OUT) answer_nil(s);
+    if (p->phase != ANSWERED && p->end == FAILS)
+        fail(s, "UNBLOCKED client unblocked via CLIENT UNBLOCK");
     if (p->phase == SLEEPS && s->sleeper->error) fail(s, s->sleeper->error);
     bool asks_owner = p->phase != ANSWERED && port->is_ending && !DKV_PLANTED(POP_FOR_GONE);
     bool is_ending = asks_owner && port->is_ending(s);

@@ -28,7 +28,10 @@
  *    excludes moves, streams, and timeouts below twice DKV_PARK_MS.
  * 10. Parking must not starve later keys. When a connection's pops have parked for DKV_PARK_MS in
  *    all, the next one reads the lengths before it tries its first key. After an item from a later
- *    key, the next seven pops do not park. */
+ *    key, the next seven pops do not park.
+ * 11. After CLIENT UNBLOCK, a pop sends no further request. If one for an item is unanswered, its
+ *    reply decides: the pop gets that item or error, and CLIENT UNBLOCK waits to tell the result.
+ */
 #ifndef DKV_REDIS_POPS_H
 #define DKV_REDIS_POPS_H
 

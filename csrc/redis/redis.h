@@ -52,8 +52,9 @@ typedef enum dkv_redis_right {
     DKV_REDIS_SUBSCRIBES = 32, /* only alone, like the next one; the key is a channel */
     DKV_REDIS_PUBLISHES = 64,
     DKV_REDIS_CLOSES_CLIENTS =
-        128, /* of other users; only alone and without a key, like the next */
+        128, /* of other users; only alone and without a key, like the rest */
     DKV_REDIS_SETS_SLOW_LOG = 256,
+    DKV_REDIS_MONITORS = 512,
 } dkv_redis_right;
 
 typedef enum dkv_redis_login {
@@ -206,6 +207,7 @@ typedef struct dkv_redis {
     size_t work_bytes;    /* sessions add to it; the owner may reset it */
 
     dkv_redis_session *sessions; /* that have not ended, the newest first */
+    dkv_redis_session *monitors; /* of these, see monitor.c */
     unsigned n_sessions;
     uint64_t n_begun;                    /* sessions since the start */
     uint64_t last_id;                    /* of these sessions, and of dkv's own clients */
@@ -257,6 +259,22 @@ typedef struct dkv_redis_queue {
     dkv_buf scripts;  /* copies of those that EVALSHA names, see scripts.c */
 } dkv_redis_queue;
 
+/* Which answers the client gets, see CLIENT REPLY. It changes only while no answer is due. */
+typedef enum dkv_redis_replies {
+    DKV_REDIS_REPLIES_ON,
+    DKV_REDIS_REPLIES_OFF,
+    DKV_REDIS_SKIPS_NEXT, /* that of the next command */
+    DKV_REDIS_SKIPS,      /* that of the latest command; no other begins until it is complete */
+} dkv_redis_replies;
+
+/* A CLIENT UNBLOCK that has met a pop with a request for an item, see rule 11 in pops.h. */
+typedef enum dkv_redis_unblocking {
+    DKV_REDIS_UNBLOCKS_NOBODY,
+    DKV_REDIS_UNBLOCK_WAITS,
+    DKV_REDIS_HAS_UNBLOCKED,
+    DKV_REDIS_CAME_TOO_LATE,
+} dkv_redis_unblocking;
+
 struct dkv_redis_session {
     /* The owner may change these. */
     dkv_buf out;      /* answers; the owner removes what it has sent */
@@ -282,8 +300,14 @@ struct dkv_redis_session {
     uint8_t database;                       /* the selected one */
     bool has_logged_in;                     /* with a password */
     dkv_version last_seen;                  /* the newest version in a reply */
-    unsigned fewest_copies;    /* of a write since WAIT or WAITAOF; 0: there was none */
-    unsigned untold_copies[2]; /* likewise, of earlier writes since WAIT [0] and since WAITAOF */
+    unsigned fewest_copies;                 /* of a command's write since WAIT; 0: there was none */
+    unsigned fewest_confirmed; /* likewise since WAITAOF, without copies that are only in memory */
+
+    dkv_redis_replies replies;
+    dkv_redis_unblocking unblocking;
+    bool is_monitor;
+    bool is_shown; /* monitors have got the next command, which had to wait afterwards */
+    dkv_redis_session *next_monitor;
 
     dkv_resp_rest rest;     /* of a command that is skipped */
     const char *rest_error; /* its answer */
@@ -337,7 +361,7 @@ void dkv_redis_session_init(dkv_redis_session *s, dkv_redis *redis, const dkv_ca
  * how many bytes it has used, and sets `waits`. Never call it during a step of the node. */
 size_t dkv_redis_run(dkv_redis_session *s, dkv_slice in);
 
-/* The reply to a request. Calls only `has_more` of the port, so a step of the node may call it. */
+/* The reply to a request. It submits nothing, so a step of the node may call it. */
 void dkv_redis_reply(dkv_redis_session *s, uint64_t id, const dkv_reply *reply);
 
 /* Adds a key to the page. NO_MEMORY. */

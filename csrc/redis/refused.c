@@ -12,7 +12,6 @@ static const struct {
     {" HEXPIRE HPEXPIRE HEXPIREAT HPEXPIREAT HPERSIST HTTL HPTTL HEXPIRETIME HPEXPIRETIME HGETEX "
      "HSETEX ",
      "dkv has no fields that expire: use a key for each of them"},
-    {" MONITOR ", "no node sees all commands: `dkv top` shows what the cluster does"},
     {" SWAPDB ", "dkv cannot change many keys at once: let the clients SELECT the other database"},
 };
 

@@ -306,7 +306,6 @@ bool dkv_redis_script_enqueue(session *s, const dkv_redis_command *command) {
 static bool script_load(session *s, dkv_args args) {
     char name[NAME_LEN + 1];
     dkv_answers error = {0};
-    if (args.n != 3) return dkv_redis_fail_arity(s, "script|load");
     dkv_redis_begin(s);
     if (load(s, args.at[2], LOADED, name, &error)) {
         dkv_redis_text(s, name);
@@ -318,7 +317,6 @@ static bool script_load(session *s, dkv_args args) {
 }
 
 static bool script_exists(session *s, dkv_args args) {
-    if (args.n < 3) return dkv_redis_fail_arity(s, "script|exists");
     dkv_redis_begin(s);
     dkv_redis_array(s, args.n - 2);
     for (size_t i = 2; i < args.n; i++) {
@@ -341,8 +339,5 @@ bool dkv_redis_script(session *s, dkv_args args) {
     if (dkv_redis_has(args, 1, "LOAD")) return script_load(s, args);
     if (dkv_redis_has(args, 1, "EXISTS")) return script_exists(s, args);
     if (dkv_redis_has(args, 1, "FLUSH")) return script_flush(s, args);
-    if (dkv_redis_has(args, 1, "KILL")) {
-        return dkv_redis_fail(s, "NOTBUSY No scripts in execution right now.");
-    }
-    return dkv_redis_fail_subcommand(s, args, "SCRIPT has LOAD, EXISTS, FLUSH and KILL.");
+    return dkv_redis_fail(s, "NOTBUSY No scripts in execution right now."); /* KILL */
 }

@@ -13,6 +13,7 @@
  *   n_holding > 0       a request may touch any key           waits for the reply
  *   exec                the queue is closed                   begins the commands after EXEC
  *   inbox has bytes     answers are due                       waits for them
+ *   replies is SKIPS    the latest command has no answer      waits until it has ended
  *   refuses             no command that is read will run      answers with errors
  *   is_skipping         a part of a command was used          skips the rest, then answers
  *   otherwise                                                 begins or queues the next command */
@@ -56,6 +57,7 @@ void dkv_redis_session_end(session *s) {
     if (s->many) dkv_redis_many_give_up(s);
     dkv_redis_pop_end(s);
     dkv_redis_group_end(s);
+    dkv_redis_monitor_end(s);
     dkv_redis_channels_end(s);
     dkv_buf_free(&s->out);
     s->held_bytes = s->many_bytes = 0;
@@ -84,12 +86,27 @@ bool dkv_redis_is_idle(const session *s) {
            !s->watch.n_asked && !dkv_inbox_has_any(s);
 }
 
+/* CLIENT REPLY: drops the answers that have come since `out` had this length. Publications are not
+ * among them, because they go through the inbox meanwhile. */
+static void mute(session *s, size_t len) {
+    if (s->replies != DKV_REDIS_REPLIES_ON && len < s->out.len) s->out.len = len;
+}
+
+/* For WAITAOF. A reply that names no replicas, like that of a transaction, stands for a majority.
+ */
+static void note_confirmed(session *s, const dkv_reply *reply) {
+    unsigned n = reply->holding.n ? reply->holding.n : dkv_redis_now_of(s).copies / 2 + 1;
+    if (!s->fewest_confirmed || n < s->fewest_confirmed) s->fewest_confirmed = n;
+}
+
 void dkv_redis_reply(session *s, uint64_t id, const dkv_reply *reply) {
+    size_t len = s->out.len;
     assert(s->in_flight);
     s->in_flight--;
     if (s->has_ended) return;
     s->redis->work_bytes += reply->value.len;
     if (dkv_version_cmp(reply->version, s->last_seen) > 0) s->last_seen = reply->version;
+    if (reply->outcome == DKV_OUTCOME_APPLIED) note_confirmed(s, reply);
     if (id & DKV_REDIS_LISTENS) {
         dkv_redis_listen_reply(s, id, reply);
     } else if (id & DKV_REDIS_POPS) {
@@ -102,6 +119,7 @@ void dkv_redis_reply(session *s, uint64_t id, const dkv_reply *reply) {
     } else {
         dkv_redis_slot_reply(s, id, reply);
     }
+    mute(s, len);
 }
 
 /* ---- commands ---- */
@@ -180,6 +198,14 @@ static bool begin_found(session *s, const dkv_redis_command *command, dkv_slice 
     return dkv_redis_perform(s, command);
 }
 
+/* A command is shown before it begins, because it may overwrite the reader then. */
+static void show_once(session *s, dkv_args args) {
+    if (s->is_shown) return;
+    dkv_redis_command command = dkv_redis_find(s, args);
+    dkv_redis_show(s, &command);
+    s->is_shown = true;
+}
+
 /* Returns false if the command must wait. `in` begins with it, and `rest` follows it. Afterwards,
  * `rest` is what the session has not used. */
 static bool begin_command(session *s, dkv_args args, dkv_slice in, dkv_slice *rest) {
@@ -188,20 +214,31 @@ static bool begin_command(session *s, dkv_args args, dkv_slice in, dkv_slice *re
     bool is_free = !s->is_stranger && !s->queue.is_open && !dkv_redis_only_listens(s);
     if (is_free && dkv_redis_is_plain(args, &request)) {
         dkv_stats *stats = s->redis->stats;
+        if (s->redis->monitors) show_once(s, args);
         if (!dkv_redis_send_plain(s, &request)) return false;
         if (stats) dkv_stats_count(stats, &s->client, stats->of_op[request.op]);
         return true;
     }
     dkv_redis_command command = dkv_redis_find(s, args);
-    if (is_free && rest->len && dkv_redis_group_may_begin(s, &command)) {
+    if (is_free && rest->len && !s->is_shown && dkv_redis_group_may_begin(s, &command)) {
         dkv_redis_group_begin(s, in);
         *rest = in;
         return true;
     }
     bool is_refused = dkv_redis_refuse(s, &command);
+    if (!is_refused && s->redis->monitors) show_once(s, args);
     if (!is_refused && !begin_found(s, &command, rest)) return false;
-    dkv_redis_count(s, &command, is_refused);
+    dkv_redis_tally(s, &command, is_refused);
     return true;
+}
+
+/* The same after CLIENT REPLY SKIP. No later command may share the request of this one. */
+static bool begin_unanswered(session *s, dkv_args args, dkv_slice in, const dkv_slice *rest) {
+    dkv_slice none = {rest->data, 0};
+    s->replies = DKV_REDIS_SKIPS;
+    if (begin_command(s, args, in, &none)) return true;
+    s->replies = DKV_REDIS_SKIPS_NEXT;
+    return false;
 }
 
 /* ---- commands that do not run ---- */
@@ -210,6 +247,7 @@ static bool begin_command(session *s, dkv_args args, dkv_slice in, dkv_slice *re
 static void count_refused(session *s, dkv_args args) {
     dkv_redis_command command = {.own = args.n ? dkv_redis_find_own(args.at[0]) : NULL};
     s->n_refused++;
+    s->unblocking = DKV_REDIS_UNBLOCKS_NOBODY;
     s->queue.is_open |= dkv_redis_is(&command, DKV_REDIS_OPENS_QUEUE);
     s->queue.has_failed = s->queue.is_open;
     if (dkv_redis_is(&command, DKV_REDIS_ENDS_QUEUE)) dkv_redis_multi_end(s);
@@ -218,6 +256,7 @@ static void count_refused(session *s, dkv_args args) {
 
 static void answer_refused(session *s) {
     s->refuses = --s->n_refused;
+    if (s->replies == DKV_REDIS_SKIPS_NEXT) s->replies = DKV_REDIS_SKIPS;
     dkv_redis_begin(s);
     dkv_redis_error(s,
                     "ERR the pipeline is too long: this command has not run, because the client "
@@ -248,6 +287,7 @@ static void answer_skipped(session *s) {
         "this node is receiving too many large values; nothing was changed; "
         "try again later";
     if (!s->rest_error) dkv_redis_count_busy(s, why);
+    if (s->replies == DKV_REDIS_SKIPS_NEXT) s->replies = DKV_REDIS_SKIPS;
     dkv_redis_describe(s, &(dkv_reply){.err = DKV_ERR_BUSY, .detail = dkv_slice_of(why)}, false,
                        text);
     dkv_redis_fail(s, "%s", s->rest_error ? s->rest_error : text);
@@ -295,10 +335,13 @@ static bool use_command(session *s, dkv_slice *in) {
     advance(&rest, reader->len);
     if (reader->n && s->refuses) {
         count_refused(s, args_of(reader));
-    } else if (reader->n && !begin_command(s, args_of(reader), *in, &rest)) {
+    } else if (reader->n && !(s->replies == DKV_REDIS_SKIPS_NEXT
+                                  ? begin_unanswered(s, args_of(reader), *in, &rest)
+                                  : begin_command(s, args_of(reader), *in, &rest))) {
         s->waits = DKV_REDIS_AWAITS_ANSWER;
         return false;
     }
+    s->is_shown = false;
     size_t used = in->len - rest.len;
     s->singly_bytes -= used < s->singly_bytes ? used : s->singly_bytes;
     *in = rest;
@@ -336,17 +379,8 @@ static bool read_next(session *s, dkv_slice *in) {
     return false;
 }
 
-/* Returns false if the session must wait, see `waits`. */
-static bool step(session *s, dkv_slice *in) {
-    s->waits = DKV_REDIS_AWAITS_ANSWER;
-    if (s->n_pooled && (dkv_inbox_is_moving(s) || dkv_redis_has_long(s))) {
-        if (!dkv_redis_may_go_on(s)) return false;
-        (dkv_inbox_is_moving(s) ? dkv_inbox_move : dkv_redis_move_long)(s);
-        return true;
-    }
-    if (!dkv_redis_resend(s)) return false;
-    if (dkv_inbox_has_any(s)) dkv_inbox_move(s);
-    if (s->n_pooled && (dkv_inbox_is_moving(s) || dkv_redis_has_long(s))) return true;
+/* Like `step`, from `pop` on in the table above. */
+static bool step_commands(session *s, dkv_slice *in) {
     if (s->pop) return dkv_redis_pop_continue(s);
     if (s->group) return dkv_redis_group_continue(s, in);
     if (s->many) return dkv_redis_many_continue(s);
@@ -355,11 +389,40 @@ static bool step(session *s, dkv_slice *in) {
     if (!dkv_redis_has_room(s) || !dkv_redis_may_go_on(s)) return false;
     if (s->exec) return dkv_redis_exec_step(s);
     if (dkv_inbox_has_any(s)) return false;
+    if (s->replies == DKV_REDIS_SKIPS) {
+        if (dkv_redis_has_due(s)) return false;
+        s->replies = DKV_REDIS_REPLIES_ON;
+    }
     if (!s->n_refused) return read_next(s, in);
     if (s->subscriber.is_asking) return false; /* for a command that was refused meanwhile */
     dkv_redis_forget_reply(s);
     answer_refused(s);
     return true;
+}
+
+/* Returns false if the session must wait, see `waits`. */
+static bool step(session *s, dkv_slice *in) {
+    size_t len = s->out.len;
+    s->waits = DKV_REDIS_AWAITS_ANSWER;
+    if (s->n_pooled && (dkv_inbox_is_moving(s) || dkv_redis_has_long(s))) {
+        if (!dkv_redis_may_go_on(s)) return false;
+        if (dkv_inbox_is_moving(s)) {
+            dkv_inbox_move(s);
+        } else {
+            dkv_redis_move_long(s);
+            mute(s, len);
+        }
+        return true;
+    }
+    bool goes_on = dkv_redis_resend(s);
+    mute(s, len);
+    if (!goes_on) return false;
+    if (dkv_inbox_has_any(s)) dkv_inbox_move(s);
+    if (s->n_pooled && (dkv_inbox_is_moving(s) || dkv_redis_has_long(s))) return true;
+    len = s->out.len;
+    goes_on = step_commands(s, in);
+    mute(s, len);
+    return goes_on;
 }
 
 size_t dkv_redis_run(session *s, dkv_slice in) {

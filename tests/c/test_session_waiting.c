@@ -620,7 +620,63 @@ static void a_sleeper_of_a_busy_key_outlasts_a_key_of_another_type(void) {
     end();
 }
 
+/* ---- CLIENT UNBLOCK ---- */
+
+/* The request of client 1 for an item is in flight when client 3 unblocks it. */
+static void begin_with_unblocked_pop(void) {
+    begin();
+    send_text(a, "BLPOP k 0\n");
+    a->defers = true;
+    send_text(b, "RPUSH k x\n");
+    send_text(c, "CLIENT UNBLOCK 1 ERROR\nPING\n");
+    send_text(d, "CLIENT UNBLOCK 1\n");
+    CHECK(a->redis.pops.n_taking == 1 && said(a, "") && said(c, "") && said(d, ":0\r\n"));
+}
+
+static void unblocking_loses_no_item_that_a_pop_takes(void) {
+    begin_with_unblocked_pop();
+    answer_all(a);
+    CHECK(said(a, ITEM("k", "x")) && said(c, ":0\r\n+PONG\r\n"));
+    end();
+}
+
+static void unblocking_ends_a_pop_whose_request_finds_nothing(void) {
+    begin_with_unblocked_pop();
+    send_text(d, "LPOP k\n");
+    answer_all(a);
+    CHECK(begins(a, "-UNBLOCKED", false) && said(c, ":1\r\n+PONG\r\n"));
+    end();
+}
+
+static void unblocking_outlasts_either_client(void) {
+    begin_with_unblocked_pop();
+    dkv_redis_session_end(&c->session);
+    answer_all(a);
+    CHECK(said(a, ITEM("k", "x")));
+    end();
+    begin_with_unblocked_pop();
+    dkv_redis_session_end(&a->session);
+    settle();
+    CHECK(said(c, ":0\r\n+PONG\r\n"));
+    end();
+}
+
+static void a_pop_that_is_unblocked_while_it_reads_takes_nothing(void) {
+    begin();
+    a->defers = true;
+    send_text(a, "BLPOP k 0\n");
+    send_text(c, "RPUSH k x\nCLIENT UNBLOCK 1\n");
+    answer_all(a);
+    send_text(c, "LLEN k\n");
+    CHECK(said(a, NIL) && said(c, ":1\r\n:1\r\n:1\r\n"));
+    end();
+}
+
 static const check_test tests[] = {
+    CHECK_TEST(unblocking_loses_no_item_that_a_pop_takes),
+    CHECK_TEST(unblocking_ends_a_pop_whose_request_finds_nothing),
+    CHECK_TEST(unblocking_outlasts_either_client),
+    CHECK_TEST(a_pop_that_is_unblocked_while_it_reads_takes_nothing),
     CHECK_TEST(an_entry_between_the_read_and_the_wait_is_found),
     CHECK_TEST(an_entry_wakes_all_readers_and_the_first_of_each_group),
     CHECK_TEST(a_consumer_that_loses_an_entry_sleeps_on),

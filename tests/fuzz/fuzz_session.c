@@ -7,9 +7,13 @@
 #include "../c/redis_owner.h"
 #include "fuzz.h"
 
-/* Answers about the session's memory may differ. */
+static bool has_said(const dkv_redis_session *s, const char *text) {
+    return s->out.len && memmem(s->out.data, s->out.len, text, strlen(text));
+}
+
+/* Answers about the session's memory may differ, and so may the places of a monitor's lines. */
 static bool is_comparable(const dkv_redis_session *s) {
-    return !s->is_broken && !(s->out.len && memmem(s->out.data, s->out.len, "tot-mem=", 8));
+    return !s->is_broken && !has_said(s, "tot-mem=") && !has_said(s, "] \"");
 }
 
 static void disturb(redis_owner *o, dkv_rand *rand) {
@@ -97,6 +101,10 @@ static void seeds(void) {
         "\11*2\r\n$3\r\nGET\r\n$1\r\nk\r\n*3\r\n$3\r\nSET\r\n$1048577\r\nab",
         "\13MGET a b\nEVAL 'return 1' 0\nSLOWLOG GET 5\nOBJECT FREQ a\nINFO all\nSLOWLOG RESET\n",
         "\13CONFIG SET slowlog-log-slower-than 1\nCLIENT KILL TYPE normal SKIPME no\nPING\n",
+        "\13MONITOR\nAUTH a b\nHELLO 3 AUTH a b\nMULTI\nSELECT 1\nINCR a\nEXEC\nGET a\nRESET\n",
+        "\201CLIENT REPLY SKIP\nINCR a\nINCR a\nCLIENT REPLY OFF\nMGET a b\nCLIENT REPLY ON\n",
+        "\13COMMAND DOCS client\nCOMMAND INFO xgroup|create\nCLIENT UNBLOCK 1\nWAITAOF 1 0 0\n",
+        "\13COMMAND LIST FILTERBY PATTERN z*\nCOMMAND GETKEYSANDFLAGS zunion 1 a\nACL HELP\n",
         "\12SCRIPT LOAD 'return 1'\nCONFIG GET *\nAUTH a b\nTIME\nSELECT 0\nPOST / HTTP/1.1\n",
         "\13SET a 1\nMOVE a 1\nWATCH a b\nMULTI\nSELECT 1\nCOPY a c\nBLPOP l m 0\nEXEC\n",
         "\14INCR a\nEVAL 'return redis.call(\"incr\", \"b\")' 1 a\nINCR a\nMSETNX b 1 c 2\n",

@@ -207,7 +207,6 @@ def test_a_large_value_and_one_that_is_too_large(client):
     ("command", "advice"),
     [
         (("FCALL", "f", 0), "use EVAL"),
-        (("AUTH", "secret"), "without a password"),
         (("SWAPDB", 0, 1), "SELECT the other"),
         (("GET",), "number of arguments"),
         (("NONSENSE",), "unknown command"),

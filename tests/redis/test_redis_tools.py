@@ -144,7 +144,7 @@ def test_the_slow_log_has_keys_and_scripts_but_no_values(alone, r):
     newest = r.slowlog_get(1)[0]
     assert newest["client_name"] == b"worker"
     assert newest["client_address"].decode() == r.client_info()["addr"]
-    with pytest.raises(redis.ResponseError):
+    with pytest.raises(redis.AuthenticationError, match="without any password"):
         r.auth("secret")
     r.pipeline().hset("h", "f", "secret").sadd("s", "secret").execute()
     with alone.client() as client:

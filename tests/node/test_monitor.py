@@ -1,0 +1,113 @@
+"""The rights for MONITOR and CLIENT UNBLOCK."""
+
+import signal
+
+import pytest
+import redis
+from processes import PATIENCE_S, wait_until
+
+from dkv import tls
+
+USERS = {
+    "root": '{read: [""], write: [""], databases: all, scripts: true, admin: true}',
+    "shop": '{read: ["app:"], write: ["app:"], admin: true}',
+    "web": '{read: ["app:"], write: ["app:"]}',
+}
+
+
+class Client(redis.SSLConnection):
+    """`client("get", "key")` returns the answer, or the text of the error."""
+
+    def __call__(self, *words):
+        self.send_command(*words)
+        return self.read()
+
+    def read(self):
+        try:
+            return self.read_response()
+        except redis.ResponseError as error:
+            return str(error)
+
+
+class Node:
+    def __init__(self, launch, ports, directory):
+        self.port, self.certificates = ports[1], directory / "certs"
+        tls.issue(self.certificates, {"n1": ["127.0.0.1"]}, list(USERS))
+        self.file = directory / "dkv.yaml"
+        self.head = "cluster: demo\nreplication: 1\nnode: n1\ndata: data\ntls: certs\nnodes:\n"
+        self.head += f"  n1: {{address: '127.0.0.1:{ports[0]}', plain: '127.0.0.1:{ports[1]}'}}\n"
+        self.write(USERS)
+        self.running = launch("--config", self.file)
+        self.running.await_log("node n1 of cluster demo")
+
+    def write(self, users):
+        lines = "".join(f"  {name}: {rights}\n" for name, rights in users.items())
+        self.file.write_text(f"{self.head}users:\n{lines}")
+
+    def connect(self, name):
+        files = {"ssl_ca_certs": "authority.pem", "ssl_certfile": f"{name}.pem"}
+        files |= {"ssl_keyfile": f"{name}.key"}
+        options = {option: str(self.certificates / file) for option, file in files.items()}
+        options |= {"protocol": 2, "decode_responses": True, "driver_info": None}
+        return Client(host="127.0.0.1", port=self.port, socket_timeout=PATIENCE_S, **options)
+
+
+@pytest.fixture
+def node(launch, ports, tmp_path):
+    return Node(launch, ports, tmp_path)
+
+
+def lines_until_ping(monitor):
+    """Without their time, address and quotes."""
+    lines = (line.partition("] ")[2].replace('"', "") for line in iter(monitor.read, None))
+    return list(iter(lines.__next__, "ping"))
+
+
+def test_a_monitor_gets_only_what_its_user_may_read(node):
+    root, shop, everything = node.connect("root"), node.connect("shop"), node.connect("root")
+    assert (shop("acl", "whoami"), shop("monitor"), everything("monitor")) == ("shop", "OK", "OK")
+    shown = ["set app:a 1", "mget app:a app:b", "publish app:c x", "keys app:*", "echo x"]
+    hidden = [
+        "set other 1",
+        "mset app:a 1 other 2",
+        "copy app:a app:b db 1",
+        "sort app:l by other*",
+        "eval return 1 app:a other",
+        "evalsha 0 1 app:a other",
+        "script load return",
+        "publish other x",
+        "pubsub numsub app:c other",
+        "scan 0 match other",
+        "command getkeys get other",
+        "watch app:a other",
+    ]
+    last = ["multi", "get app:a", "select 1", "get app:a", "exec"]
+    for command in *shown, *hidden, *last, "ping":
+        root(*command.split())
+    assert lines_until_ping(everything) == [*shown, *hidden, *last]
+    last[3] = "get (redacted)"
+    names = [f"{command.split()[0]} (redacted)" for command in hidden]
+    assert lines_until_ping(shop) == [*shown, *names, *last]
+
+
+def test_a_monitor_needs_an_admin_and_ends_with_that_right(node):
+    web, shop = node.connect("web"), node.connect("shop")
+    assert web("monitor").startswith("the user web may not monitor")
+    assert shop("monitor") == "OK"
+    node.write(USERS | {"shop": USERS["web"]})
+    node.running.process.send_signal(signal.SIGHUP)
+    node.running.await_log("the users were read again")
+    web("get", "app:a")
+    with pytest.raises(redis.ConnectionError):
+        shop.read()
+
+
+def test_only_an_admin_unblocks_the_clients_of_other_users(node):
+    web, shop = node.connect("web"), node.connect("shop")
+    for owner, refused, allowed in ("root", web, shop), ("web", None, web):
+        worker = node.connect(owner)
+        unblock = ("client", "unblock", str(worker("client", "id")), "error")
+        worker.send_command("blpop", "app:jobs", "0")
+        wait_until(lambda: "blocked_clients:1" in shop("info", "clients"), "the worker waits")
+        assert not refused or refused(*unblock).startswith("the user web may not")
+        assert allowed(*unblock) == 1 and worker.read().startswith("UNBLOCKED")
