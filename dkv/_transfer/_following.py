@@ -177,9 +177,13 @@ class _Follower:
         self._copy(place[0], [place[1]], also_large=True)
         self._large.copied(place, time.monotonic() - began)
 
-    def _copy_streams(self) -> None:
+    def _copy_streams(self, *, is_last: bool) -> None:
         for database, keys in self._streams.changed(self._continuity.calls):
             self._copy(database, keys)
+            if not is_last and self._user.wants_end:
+                return
+            if not is_last and len(self._tracker):
+                self._copy_changed(self._tracker.take(BATCH_RECORDS))
 
     # ---- the phases ----
 
@@ -222,7 +226,7 @@ class _Follower:
                 is_caught_up = False
                 self._user.tell("the import has fallen behind: keep the application running")
             if now >= streams_at:
-                self._copy_streams()
+                self._copy_streams(is_last=False)
                 streams_at = time.monotonic() + max(1.0, 10 * (time.monotonic() - now))
             if not self._user.wants_end and (place := self._large.next_due()):
                 self._copy_large(place)
@@ -239,7 +243,7 @@ class _Follower:
         self._check()
         writes = self._writes()
         keys = self._tracker.take(len(self._tracker))
-        self._copy_streams()
+        self._copy_streams(is_last=True)
         for at in range(0, len(keys), BATCH_RECORDS):
             self._copy_changed(keys[at : at + BATCH_RECORDS])
             self._user.show("finishing", at / len(keys), self._copied)
@@ -272,7 +276,8 @@ class _Follower:
         keys = self._tracker.take(len(self._tracker))
         self._check()
         for _, streams in self._streams.changed(self._continuity.calls):
-            return streams[0]
+            if streams:
+                return streams[0]
         for database in sorted(self._databases):
             for record in self._source.read(database, self._typed(database, keys)):
                 if not self._mirror.has(record):

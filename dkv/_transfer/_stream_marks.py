@@ -40,6 +40,10 @@ def _essence(answer: list[Any]) -> list[Any]:
     ]
 
 
+def _divided(keys: list[bytes]) -> Iterator[list[bytes]]:
+    return (keys[at : at + STREAMS_AT_ONCE] for at in range(0, len(keys), STREAMS_AT_ONCE))
+
+
 class StreamMarks:
     """The marks of all streams, as they were copied."""
 
@@ -48,25 +52,26 @@ class StreamMarks:
         self._server, self._calls = server, calls
         self._marks: dict[int, dict[bytes, _Mark]] = {}
 
+    def _full(self, counts: dict[bytes, int]) -> dict[bytes, list[Any]]:
+        """After an error, the key has vanished or is left out."""
+        answers = self._server.ask(
+            ("XINFO", "STREAM", key, "FULL", "COUNT", min(count, PENDING_MAX))
+            for key, count in counts.items()
+        )
+        return {key: one for key, one in zip(counts, answers, strict=True) if type(one) is list}
+
     def _read(self, database: int, keys: list[bytes]) -> Iterator[tuple[bytes, _Mark]]:
-        for at in range(0, len(keys), STREAMS_AT_ONCE):
-            some = keys[at : at + STREAMS_AT_ONCE]
-            self._server.select(database)
-            answers = self._server.ask(("XINFO", "GROUPS", key) for key in some)
-            # After an error, the key has vanished or is left out.
-            pending = {
-                key: {group[b"name"]: group[b"pending"] for group in map(_fields, groups)}
-                for key, groups in zip(some, answers, strict=True)
-                if type(groups) is list
-            }
-            answers = self._server.ask(
-                ("XINFO", "STREAM", key, "FULL", "COUNT", min(PENDING_MAX, max([1, *of.values()])))
-                for key, of in pending.items()
-            )
-            for (key, of), full in zip(pending.items(), answers, strict=True):
-                rest = [self._all_pending(key, name) for name in of if of[name] > PENDING_MAX]
-                essence = _essence(full) if type(full) is list else None
-                yield key, _Mark(bool(of), hash(repr((essence, rest))))
+        self._server.select(database)
+        found = self._full(dict.fromkeys(keys, 1))
+        pending = {
+            key: {one[b"name"]: one[b"pel-count"] for one in map(_fields, _fields(full)[b"groups"])}
+            for key, full in found.items()
+        }
+        most = {key: max(of.values(), default=0) for key, of in pending.items()}
+        found |= self._full({key: count for key, count in most.items() if count > 1})
+        for key, of in pending.items():
+            rest = [self._all_pending(key, name) for name in of if of[name] > PENDING_MAX]
+            yield key, _Mark(bool(of), hash(repr((_essence(found[key]), rest))))
 
     def _all_pending(self, key: bytes, group: bytes) -> int | None:
         import redis
@@ -85,17 +90,20 @@ class StreamMarks:
 
     def mark(self, database: int, streams: list[bytes]) -> None:
         """Precedes the reading of these streams."""
-        self._marks.setdefault(database, {}).update(self._read(database, streams))
+        for some in _divided(streams):
+            self._marks.setdefault(database, {}).update(self._read(database, some))
 
     def changed(self, calls: dict[str, int]) -> Iterator[tuple[int, list[bytes]]]:
-        """The streams of each database that may have changed. The caller must copy them."""
-        before, self._calls = self._calls, calls
+        """The changed ones among some streams at a time, for the caller to copy. It may pause or
+        give up in between."""
+        before = self._calls
         was_reset = calls.get("info", 0) <= before.get("info", 0)
         are_all, are_some = (
             was_reset or any(calls.get(name) != before.get(name) for name in names)
             for names in (_FOR_ANY_STREAM, _FOR_GROUPS)
         )
         for database, marks in list(self._marks.items()) if are_all or are_some else ():
-            found = self._read(database, [k for k in marks if are_all or marks[k].has_groups])
-            if keys := [key for key, mark in found if mark != marks[key]]:
-                yield database, keys
+            for some in _divided([key for key in marks if are_all or marks[key].has_groups]):
+                found = self._read(database, some)
+                yield database, [key for key, mark in found if mark != marks.get(key, mark)]
+        self._calls = calls

@@ -69,7 +69,7 @@ class Tracker:
         import redis
 
         with self._state:
-            # One PING may be under way. Redis may answer the next before it sends the news of the
+            # One PING may be in flight. Redis may answer the next before it sends the news of the
             # same turn of its loop.
             self._awaited = self._pongs + 3
             self._state.notify_all()

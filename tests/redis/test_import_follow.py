@@ -125,6 +125,12 @@ class Program:
     def wait_for(self, text, times=1):
         wait_until(lambda: self.log.read_text().count(text) >= times, self.log.read_text)
 
+    def gives_up(self):
+        """The program ignores a signal that follows the first one closely."""
+        self.process.terminate()
+        time.sleep(0.5)
+        return self.process.poll() is not None
+
     def end(self, number=signal.SIGTERM):
         if number:
             self.process.send_signal(number)
@@ -480,10 +486,32 @@ def test_an_early_signal_completes_the_copy_and_a_second_gives_up(
         program.wait_for("the copy is not complete")
         if gives_up:
             source("CLIENT PAUSE 3000")
-            wait_until(lambda: program.process.terminate() or program.process.poll(), "it gives up")  # noqa: B023
+            wait_until(program.gives_up, "it gives up")
         status, output = program.end(None)
         assert (status, "given up" in output) == ((130, True) if gives_up else (0, False))
         assert gives_up or target.keys() == source.keys()
+
+
+@pytest.mark.long
+def test_a_majority_is_enough_with_write_quorum(cluster, source, target, start):
+    source("MSET a 1 b 1", "RPUSH jobs a")
+    program = start(source.url, "--write", "quorum")
+    cluster.kill("n3")
+    try:
+        source("DEL a", "INCR b", "RPUSH jobs b", "XADD log * a 1")
+        assert program.end()[0] == 0 and target.content() == source.content()
+    finally:
+        cluster.start("n3")
+        cluster.wait_ready()
+
+
+@pytest.mark.long
+def test_a_full_cluster_stops_it(source, start, tmp_path):
+    with dkv.Cluster(1, directory=tmp_path / "nodes", limits={"index_memory": 1 << 20}) as small:
+        program = start(source.url, cluster=small)
+        source.clients[0].mset({f"key {i}": "" for i in range(60_000)})
+        status, output = program.end(None)
+    assert status == 5 and "index" in output, output
 
 
 def test_a_dead_node_fails_the_end(cluster, source, follow, monkeypatch):
