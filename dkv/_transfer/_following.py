@@ -108,6 +108,7 @@ class _Follower:
         while True:
             self._compare(is_empty=is_empty)
             self._follow()
+            self._check()
             if not self._tracker.has_overflowed:
                 return self._finish()
             self._user.tell("too many changed keys are waiting; all keys will be compared again")
@@ -239,9 +240,7 @@ class _Follower:
         return is_short and self._large.are_all_known
 
     def _finish(self) -> None:
-        began = time.monotonic()
-        self._check()
-        writes = self._writes()
+        began, writes = time.monotonic(), self._writes()
         keys = self._tracker.take(len(self._tracker))
         self._copy_streams(is_last=True)
         for at in range(0, len(keys), BATCH_RECORDS):
