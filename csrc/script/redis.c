@@ -156,25 +156,47 @@ typedef struct keyless {
 } keyless;
 
 static const keyless keyless_commands[] = {
-    {"auth", NULL, AS_IN_REDIS},       {"client", NULL, AS_IN_REDIS},
-    {"cluster", NULL, NOT_IN_DKV},     {"command", NULL, NOT_IN_DKV},
-    {"config", NULL, AS_IN_REDIS},     {"dbsize", NULL, NOT_IN_DKV},
-    {"discard", NULL, AS_IN_REDIS},    {"echo", echo, NULL},
-    {"evalsha", NULL, AS_IN_REDIS},    {"evalsha_ro", NULL, AS_IN_REDIS},
-    {"exec", NULL, AS_IN_REDIS},       {"flushall", NULL, NOT_IN_DKV},
-    {"flushdb", NULL, NOT_IN_DKV},     {"hello", NULL, AS_IN_REDIS},
-    {"info", NULL, NOT_IN_DKV},        {"keys", list_keys, NULL},
-    {"multi", NULL, AS_IN_REDIS},      {"ping", ping, NULL},
-    {"psubscribe", NULL, AS_IN_REDIS}, {"publish", publish, NULL},
-    {"pubsub", NULL, NOT_IN_DKV},      {"punsubscribe", NULL, AS_IN_REDIS},
-    {"quit", NULL, AS_IN_REDIS},       {"randomkey", NULL, NOT_IN_DKV},
-    {"readonly", NULL, NOT_IN_DKV},    {"readwrite", NULL, NOT_IN_DKV},
-    {"reset", NULL, AS_IN_REDIS},      {"scan", NULL, NOT_IN_DKV},
-    {"script", NULL, AS_IN_REDIS},     {"select", NULL, NOT_IN_DKV},
-    {"spublish", publish, NULL},       {"ssubscribe", NULL, AS_IN_REDIS},
-    {"subscribe", NULL, AS_IN_REDIS},  {"sunsubscribe", NULL, AS_IN_REDIS},
-    {"time", tell_time, NULL},         {"unsubscribe", NULL, AS_IN_REDIS},
-    {"unwatch", NULL, AS_IN_REDIS},    {"wait", NULL, AS_IN_REDIS},
+    {"acl", NULL, AS_IN_REDIS},
+    {"auth", NULL, AS_IN_REDIS},
+    {"client", NULL, AS_IN_REDIS},
+    {"cluster", NULL, NOT_IN_DKV},
+    {"command", NULL, NOT_IN_DKV},
+    {"config", NULL, AS_IN_REDIS},
+    {"dbsize", NULL, NOT_IN_DKV},
+    {"discard", NULL, AS_IN_REDIS},
+    {"echo", echo, NULL},
+    {"evalsha", NULL, AS_IN_REDIS},
+    {"evalsha_ro", NULL, AS_IN_REDIS},
+    {"exec", NULL, AS_IN_REDIS},
+    {"flushall", NULL, NOT_IN_DKV},
+    {"flushdb", NULL, NOT_IN_DKV},
+    {"hello", NULL, AS_IN_REDIS},
+    {"info", NULL, NOT_IN_DKV},
+    {"keys", list_keys, NULL},
+    {"monitor", NULL, AS_IN_REDIS},
+    {"multi", NULL, AS_IN_REDIS},
+    {"ping", ping, NULL},
+    {"psubscribe", NULL, AS_IN_REDIS},
+    {"publish", publish, NULL},
+    {"pubsub", NULL, NOT_IN_DKV},
+    {"punsubscribe", NULL, AS_IN_REDIS},
+    {"quit", NULL, AS_IN_REDIS},
+    {"randomkey", NULL, NOT_IN_DKV},
+    {"readonly", NULL, NOT_IN_DKV},
+    {"readwrite", NULL, NOT_IN_DKV},
+    {"reset", NULL, AS_IN_REDIS},
+    {"scan", NULL, NOT_IN_DKV},
+    {"script", NULL, AS_IN_REDIS},
+    {"select", NULL, NOT_IN_DKV},
+    {"spublish", publish, NULL},
+    {"ssubscribe", NULL, AS_IN_REDIS},
+    {"subscribe", NULL, AS_IN_REDIS},
+    {"sunsubscribe", NULL, AS_IN_REDIS},
+    {"time", tell_time, NULL},
+    {"unsubscribe", NULL, AS_IN_REDIS},
+    {"unwatch", NULL, AS_IN_REDIS},
+    {"wait", NULL, AS_IN_REDIS},
+    {"waitaof", NULL, AS_IN_REDIS},
     {"watch", NULL, AS_IN_REDIS},
 };
 
@@ -228,8 +250,8 @@ static const char *run_command(dkv_machine *machine, dkv_args args) {
     dkv_run *run = &machine->run;
     const dkv_command *command = dkv_command_find(args.at[0]);
     if (!command) return run_keyless(machine, args);
-    if (command->is_script) return AS_IN_REDIS;
     if (!dkv_command_fits(command, args)) return refuse_unfit(machine, command, args);
+    if (command->is_script) return AS_IN_REDIS;
     if (command->writes && run->is_read_only && !dkv_command_is_help(command, args))
         return READ_ONLY;
     if (command->level > run->feature_level) return lack(machine, NEEDS_LEVEL);
