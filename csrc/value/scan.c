@@ -15,6 +15,7 @@
 
 #define CURSOR_SHIFT 18u /* Lua and JavaScript keep the remaining bits exactly */
 #define DEFAULT_COUNT 10
+#define ITERATION_COUNT 4096u /* that of dkv/_collection.py */
 #define FORMER_ITEMS_MIN 1000u
 #define ITEMS_MAX 20000u    /* so the answer is not much longer than the items */
 #define FLAT_PARTS_MAX 256u /* each call reads a flat collection whole */
@@ -109,7 +110,9 @@ static dkv_item *next_part(dkv_call *call, part *p) {
         is_whole = !p->cursor;
         p->count = ITEMS_MAX;
     } else {
-        is_whole &= !p->cursor && p->count >= dkv_call_count(call);
+        /* Python's collections promise that an iteration sees up to 1 MiB at one moment. */
+        bool iterates = call->context->weight == DKV_WEIGHT_FIXED && p->count >= ITERATION_COUNT;
+        is_whole &= !p->cursor && (iterates || p->count >= dkv_call_count(call));
     }
     if (call->has_failed) return NULL;
     if (is_whole) {
