@@ -31,6 +31,7 @@ def project(tmp_path_factory):
         "bullmq-delayed",
         "bullmq-drain",
         "bullmq-history",
+        "bullmq-pages",
         "bullmq-result",
         "rate-limiter-flexible",
         "redlock-4",

@@ -191,6 +191,34 @@ async function bullmqResult() {
   await Promise.all([a.quit(), b.quit()]);
 }
 
+// BullMQ finds a page of a job's children with SSCAN, or with HSCAN once they have a result.
+async function bullmqPages() {
+  const { FlowProducer, Queue, Worker } = require('bullmq');
+  const [total, size] = [650, 130];
+  const flows = new FlowProducer({ connection: clients[0] });
+  const children = Array.from({ length: total }, () => ({ name: 'part', queueName: 'parts' }));
+  const { job } = await flows.add({ name: 'whole', queueName: 'wholes', children });
+  const queue = new Queue('wholes', { connection: clients[1] });
+  async function checkPages(type, field) {
+    const ids = new Set();
+    for (let start = 0; start < total; start += size) {
+      const page = await queue.getDependencies(job.id, type, start, start + size - 1);
+      assert.equal(page.items.length, size);
+      page.items.forEach((item) => ids.add(item.id));
+    }
+    assert.equal(ids.size, total);
+    const first = await job.getDependencies({ [field]: { count: 20 } });
+    assert.equal(Object.keys(first[field]).length, 20);
+  }
+  await checkPages('pending', 'unprocessed');
+  const connection = clients[2].duplicate({ maxRetriesPerRequest: null });
+  const worker = new Worker('parts', async () => 1, { connection, concurrency: 50 });
+  while ((await job.getDependenciesCount()).processed < total) await sleep(50);
+  await checkPages('processed', 'processed');
+  await Promise.all([worker.close(), queue.close(), flows.close()]);
+  await connection.quit();
+}
+
 // Bull's scripts publish its events. A producer gets the results that way.
 async function bull() {
   const Bull = require('bull');
@@ -219,6 +247,7 @@ const checks = {
   'bullmq-delayed': bullmqDelayed,
   'bullmq-drain': bullmqDrain,
   'bullmq-history': bullmqHistory,
+  'bullmq-pages': bullmqPages,
   'bullmq-result': bullmqResult,
   bullmq,
   'rate-limiter-flexible': rateLimiter,
