@@ -4,6 +4,7 @@ In a template, `a|b` is one of the two, and `a,b` are two words. A term that end
 optional, one with `*` occurs up to three times, and one with `+` at least once. Words in small
 letters are drawn from WORDS. Commands are sometimes damaged, unless their template begins with `!`.
 `any` is one of three keys, and `counted` is a number followed by so many of them.
+`stars` is a pattern for SORT, and `named` a key that it may name.
 `crowd` is up to 1,500 elements. The points and lengths of an episode have one region and scale.
 """
 
@@ -56,6 +57,8 @@ WORDS = {
     "idle": ([0, 0, 0, 1_000_000], [-1, "x", MOST]),
     "ago": ([0, 5_000_000], [-1, "x", MOST]),
     "place": (list("abcdefghijkl"), ["", "\xff\0", "STORE", "m" * 100]),
+    "weight": ([0, 1, 2, -1, "1.5", "-0.25"], ["inf", "nan", "", " 1", "1 ", "x", "0x10"]),
+    "digit": ([1, 2, 3, 4], ["", "x", "1->"]),
     "unit": (["km", "km", "KM", "mi"], ["m", "ft", "x", ""]),
     "text": (["ohmytext", "mynewtext", "abcabc", "cbacba"], ["", "\xff" * 20, 10]),
 }
@@ -69,6 +72,8 @@ AREA = "BYRADIUS,length,unit|BYBOX,length,length,unit"
 MIDDLE = "FROMMEMBER,place|FROMLONLAT,longitude,latitude"
 ORDER = "ASC|DESC|COUNT,index|COUNT,2|COUNT,3,ANY"
 DETAILS = f"WITHDIST|WITHHASH|WITHCOORD|{ORDER}"
+GETS = "GET,stars|GET,stars|GET,#"
+STARS = ["*", "*", "*->F", "*->F", "*->G", "*->", "*->F->G", "**", "->F*", "1", "*\0->F"]
 ODD_NUMBERS = {
     "longitude": [180, -180, 0, "180.1", "-inf", "nan", "x"],
     "latitude": ["85.05112878", "-85.05112878", 0, 86, "1e30", ""],
@@ -139,7 +144,8 @@ FAMILIES = {
         "ZADD key score,member+ score,member*",
         "ZADD key NX|XX|GT|LT|CH|INCR* score,member score,member?",
         "ZINCRBY key score member",
-        "ZSCORE|ZRANK|ZREVRANK key member",
+        "ZSCORE key member",
+        "!ZRANK|ZREVRANK key member",  # with more words, they are as in Redis 7.2
         "ZREM|ZMSCORE key member+",
         "ZPOPMIN|ZPOPMAX|ZCARD key index?",
         "!ZMPOP one key MIN|MAX|X COUNT,index?",
@@ -285,6 +291,15 @@ SEVERAL = {
         "!BLMOVE any any LEFT|RIGHT LEFT|RIGHT|X timeout",
         "!BLMPOP timeout counted LEFT|RIGHT|X COUNT,index?",
     ],
+    "patterns": [
+        *["!RPUSH any digit+ digit+"] * 2,
+        "!ZADD any bit,digit+",
+        *["!MSET named,weight+", "!SET named value", "!HSET named F,weight|G,value+"],
+        "!DEL,named|RPUSH,named,1",
+        # Without ALPHA, for which Redis has no order between equal weights.
+        *[f"!SORT|SORT|SORT_RO any BY,stars|BY,stars|BY,NOSORT|DESC|LIMIT,index,index|{GETS}+"] * 4,
+        f"!SORT any BY,stars? {GETS}+ STORE,any|STORE,named",
+    ],
     "streams": [
         *["!XADD any next member,value"] * 3,
         *["!XGROUP CREATE any g 0 MKSTREAM"] * 2,
@@ -363,6 +378,10 @@ class Episode:
             return f"{self.last_ms}-{'*' if word == 'next' else 5}"
         if word == "key":
             return self.key
+        if word == "named":
+            return f"{self.key}:{self.word('digit')}"
+        if word == "stars":
+            return f"{self.key}:{self.rng.choice(STARS)}"
         if word == "any":
             return self.rng.choice(self.keys)
         return word.lower() if self.rng.random() < 0.2 else word

@@ -187,6 +187,7 @@ static const char *const templates[] = {
     "SMEMBERS s",
     "SMOVE s s m",
     "SSCAN s 0",
+    "SSCAN s 20000000000000 COUNT 3",
     "SUNION s s",
     "SINTER s s",
     "SDIFF s s",
@@ -204,6 +205,7 @@ static const char *const templates[] = {
     "ZSCORE z m",
     "ZMSCORE z + m",
     "ZRANK z m",
+    "ZREVRANK z m WITHSCORE",
     "ZREVRANK z m",
     "ZCOUNT z b b",
     "ZRANGE z i i WITHSCORES",
@@ -300,6 +302,7 @@ static void commands_do_to_trees_what_they_do_to_flat_values(void) {
         dice = (dkv_rand){check_seed * 1000003 + episode};
         begin(sizes[episode % 4]);
         tree_world_begin(&flat, 0);
+        if (episode % 3 == 1) tree.level = flat.level = DKV_FEATURE_LEVEL_MAX;
         size_t names = (size_t)20 << below(5);
         for (size_t i = 0; i < 700; i++) {
             for (size_t n = below(4) ? 1 : 2 + below(9); n; n--) {

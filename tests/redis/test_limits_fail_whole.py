@@ -30,6 +30,7 @@ LIMITS_AT_LEVEL_3 = {
     "long item": (["RPUSH", "list", MIB], "needs feature level 4"),
     "long key": (["SET", "k" * 1025, "v"], "needs feature level 4"),
     "SORT": (["SORT", "set", "BY", "weight:*"], "needs feature level 4"),
+    "ZRANK": (["ZRANK", "none", "a", "WITHSCORE"], "needs feature level 4"),
     "answer": (["LRANGE", "list", 0, -1], "maximum allowed size"),
     "random items": (BEYOND_POOL, "maximum allowed size"),
 }
@@ -218,13 +219,14 @@ def test_in_a_batch_the_key_with_the_limit_stays_as_it_is(client, cause):
     [
         ("former", ["LRANGE", "list", 0, -1]),
         ("former", ["RPUSH", "list", MIB]),
-        ("current", ["SORT", "list", "BY", "weight:*", "STORE", "sorted"]),
+        ("current", ["BITOP", "AND", "list", "text", "k" * 16385]),
+        ("former", ["SORT", "list", "BY", "weight:*", "STORE", "sorted"]),
         ("current", ["MSET", "list", "new", "k" * 16385, "v"]),
         ("former", ["EVAL", "return redis.call('lrange', 'list', 0, -1)", 0]),
         ("current", ["EVAL", "return string.rep('x', 2^26)", 1, "list"]),
         ("current", ["EVAL", "return redis.call('keys', 'l*')", 0]),
     ],
-    ids=["read", "write", "two keys", "MSET", "script", "pool", "listing"],
+    ids=["read", "write", "two keys", "patterns", "MSET", "script", "pool", "listing"],
     indirect=["client"],
 )
 @pytest.mark.parametrize(

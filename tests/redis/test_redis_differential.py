@@ -12,7 +12,7 @@ import time
 import pytest
 import real_redis
 from processes import wait_until
-from random_commands import ANY_TYPE, BEGINNINGS, FAMILIES, SEVERAL, Episode
+from random_commands import ANY_TYPE, BEGINNINGS, BLOCKING, FAMILIES, SCRIPT, SEVERAL, Episode
 
 import support
 from dkv import Cluster
@@ -270,11 +270,91 @@ def test_so_are_those_for_damaged_hyperloglogs(cluster3, redis_port):
     assert errors == {"WRONGTYPE", "INVALIDOBJ"}
 
 
-def test_every_command_of_the_table_has_a_template():
+def names_in_the_table():
     table = (support.ROOT / "csrc/value/table.c").read_text()
-    names = {name.upper() for name in re.findall(r'X\("(\w+)"', table)}
+    return re.findall(r'X\("(\w+)"', table)
+
+
+def test_every_command_of_the_table_has_a_template():
+    names = {name.upper() for name in names_in_the_table()}
     words = set(re.findall(r"[A-Z_]+", str([FAMILIES, SEVERAL, ANY_TYPE])))
     assert names - words == {"EVAL", "EVAL_RO", "MEMORY", "OBJECT"}  # these have their own tests
+
+
+# ---- wrong numbers of arguments, and subcommands ----
+
+
+def calls_of_each_length(redis):
+    """Yields each command and subcommand with few arguments, and whether dkv lacks it."""
+    for _, row in redis.run([["COMMAND", "INFO", *names_in_the_table()]])[0][1]:
+        name, subcommands = row[0][1], [each[1][0][1] for each in row[9][1]]
+        for each in [name, *subcommands, *[f"{name}|nonsense"] * bool(subcommands)]:
+            for n in range(9):
+                yield [*each.split("|"), *["1"] * n], each in LACKING
+
+
+LACKING = {"memory|doctor", "memory|malloc-stats", "memory|purge", "memory|stats"}
+LACKING |= {"object|idletime", "object|refcount"}
+COUNT_OR_NAME = re.compile(r"wrong number of arg|unknown (subcommand|redis command)", re.IGNORECASE)
+
+
+@pytest.mark.parametrize("form", ["alone", "queued", "script"])
+def test_wrong_counts_and_subcommands_get_the_errors_of_redis(form, cluster3, redis_port):
+    port = int(cluster3.plain_address("n1").rpartition(":")[2])
+    differences, n_refused = [], 0
+    with Connection(port, 2) as dkv, Connection(redis_port, 2) as redis:
+        for words, is_lacking in calls_of_each_length(redis):
+            blocks = words[0].upper().startswith(BLOCKING)
+            if (blocks and form != "queued") or (words[0].endswith("rank") and len(words) > 3):
+                continue  # these would wait, or are as in Redis 7.2
+            commands = {
+                "alone": [["DEL", "1"], words],
+                "queued": [["MULTI"], words, ["DISCARD"]],
+                "script": [["DEL", "1"], ["EVAL", SCRIPT, "1", "1", *words]],
+            }[form]
+            ours, theirs = (server.run(commands)[1] for server in (dkv, redis))
+            if theirs[0] == "-" and COUNT_OR_NAME.search(theirs[1]):
+                n_refused += 1
+                is_right = ours == theirs or ours[1].startswith(f"{theirs[1]}: '")
+            elif is_lacking or words[1:2] == ["freq"]:
+                is_right = not COUNT_OR_NAME.search(str(ours))
+                is_right &= "not supported" in str(ours) or not is_lacking
+            else:
+                is_right = ours == theirs if "-" in (ours[0], theirs[0]) else ours[0] == theirs[0]
+            differences += [f"{words}: {ours} instead of {theirs}"] * (not is_right)
+        for server in dkv, redis:
+            server.run([["DEL", "1"]])
+    assert not differences, "\n".join(differences)
+    assert n_refused > 700
+
+
+@pytest.mark.parametrize("name", ["MEMORY", "OBJECT", "XGROUP", "XINFO"])
+def test_help_lists_the_subcommands_that_work(name, cluster3):
+    with Connection(int(cluster3.plain_address("n1").rpartition(":")[2]), 2) as dkv:
+        (alone,) = dkv.run([[name, "help"]])
+        assert dkv.run([["MULTI"], [name, "help"], ["EXEC"]])[-1] == ("*", [alone])
+        assert dkv.run([["EVAL_RO", SCRIPT, "0", name, "help"]]) == [alone]
+        assert alone[1][-1] == ("+", f"{name} HELP") and len(alone[1]) > 1
+        for _, line in alone[1][:-1]:
+            assert "wrong number of arguments" in dkv.run([line.split()[:2]])[0][1]
+
+
+@pytest.mark.parametrize("protocol", [2, 3])
+def test_a_rank_comes_with_its_score_as_in_redis_7_2(protocol, cluster3):
+    score, no_pair = ("$", ("*", "-1")) if protocol == 2 else (",", ("_", ""))
+    expected = {
+        "ZRANK ranks b WITHSCORE": ("*", [(":", "1"), (score, "2.5")]),
+        "ZREVRANK ranks c withscore": ("*", [(":", "0"), (score, "inf")]),
+        "ZRANK ranks x WITHSCORE": no_pair,
+        "ZREVRANK no-ranks a WITHSCORE": no_pair,
+        "ZRANK no-ranks a WITHSCORES": ("-", "ERR syntax error"),
+        "ZRANK ranks a WITHSCORE x": ("-", "ERR wrong number of arguments for 'zrank' command"),
+        "ZREVRANK ranks": ("-", "ERR wrong number of arguments for 'zrevrank' command"),
+    }
+    with Connection(int(cluster3.plain_address("n1").rpartition(":")[2]), protocol) as dkv:
+        for more in "", "".join(f" 9 {i:0100}" for i in range(200)):  # flat, and a tree
+            dkv.run([f"ZADD ranks 1 a 2.5 b inf c{more}".split()])
+            assert dkv.run([line.split() for line in expected]) == list(expected.values())
 
 
 # ---- tiny limits ----
