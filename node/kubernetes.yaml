@@ -14,6 +14,20 @@ spec:
     - {name: grpc, port: 7001}
     - {name: client, port: 8001}
 ---
+# One address for programs that know only one Redis: dkv-redis.NAMESPACE.svc:6379. It leads only to
+# nodes that are ready, and all connections of a client's pod go to the same one.
+apiVersion: v1
+kind: Service
+metadata:
+  name: dkv-redis
+spec:
+  selector: {app: dkv}
+  sessionAffinity: ClientIP
+  sessionAffinityConfig:
+    clientIP: {timeoutSeconds: 86400} # the most that Kubernetes allows
+  ports:
+    - {name: redis, port: 6379, targetPort: client}
+---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
@@ -76,6 +90,8 @@ spec:
                 dkv-0=dkv-0.dkv.$(NAMESPACE).svc:7001,
                 dkv-1=dkv-1.dkv.$(NAMESPACE).svc:7001,
                 dkv-2=dkv-2.dkv.$(NAMESPACE).svc:7001
+            # For programs that know only one Redis, and use the service dkv-redis:
+            # - {name: DKV_NODE_STANDALONE, value: "true"}
             - name: DKV_NODE_TLS
               value: /run/secrets/dkv
             - name: DKV_TLS # for the command dkv in the container

@@ -239,12 +239,11 @@ class Kubectl:
         self.start(pod)
 
     def _apply(self, text):
-        objects = {one["kind"]: one for one in yaml.safe_load_all(text)}
+        every = yaml.safe_load_all(text)
+        objects = {one["kind"]: one for one in every if one["metadata"]["name"] == "dkv"}
         service, self.spec = objects["Service"], objects["StatefulSet"]["spec"]
-        assert objects["StatefulSet"]["metadata"]["name"] == "dkv"
         labels = self.spec["template"]["metadata"]["labels"]
         budget = objects["PodDisruptionBudget"]
-        assert budget["metadata"]["name"] == "dkv"
         assert budget["spec"] == {"maxUnavailable": 1, "selector": {"matchLabels": labels}}
         assert self.spec["updateStrategy"] == {"type": "OnDelete"}
         # Only with these do all pods start at once, and have names before they are ready.

@@ -8,6 +8,7 @@ import time
 from pathlib import Path
 
 import pytest
+import yaml
 from containers import Docker, Kubectl, Network, RefusedError
 from processes import PATIENCE_S
 
@@ -187,3 +188,18 @@ def test_a_restart_waits_for_a_dead_pod_and_all_pods_return_from_the_dead(operat
         kubectl.start(pod)
     operator.run(restart.splitlines()[-1])
     operator.run("kubectl exec dkv-2 -- dkv get greeting")
+
+
+def test_a_service_keeps_each_redis_client_at_one_ready_node():
+    text = (support.ROOT / "node/kubernetes.yaml").read_text()
+    specs = {
+        (one["kind"], one["metadata"]["name"]): one["spec"] for one in yaml.safe_load_all(text)
+    }
+    service, pod = specs["Service", "dkv-redis"], specs["StatefulSet", "dkv"]["template"]
+    assert service["sessionAffinity"] == "ClientIP"
+    assert service["selector"] == pod["metadata"]["labels"]
+    assert not {"clusterIP", "publishNotReadyAddresses"} & service.keys()
+    (port,), (container,) = service["ports"], pod["spec"]["containers"]
+    assert {"name": port["targetPort"], "containerPort": 8001} in container["ports"]
+    page = (support.ROOT / "docs/containers.md").read_text()
+    assert f"rediss://dkv-redis.default.svc:{port['port']}" in page
