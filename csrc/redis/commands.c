@@ -124,10 +124,10 @@ static void find_keys(session *s, dkv_redis_command *found) {
     size_t key_at = row->keys == DKV_KEYS_STREAMS ? 0 : row->key_at;
     bool is_help = dkv_command_is_help(row, found->args);
     found->key = row->is_script || is_help ? first.key : found->args.at[key_at];
-    if (is_help || dkv_command_has_patterns(row, found->args)) {
-        found->has_several_keys = true; /* a transaction takes none, or those that a run finds */
-    } else if (found->args.n > DKV_RESP_ARGS_USUAL) {
-        found->has_several_keys = true; /* or too many repetitions of one for a request */
+    /* A transaction takes no key, those that a run finds, or too many repetitions of one. */
+    if (is_help || dkv_command_has_patterns(row, found->args) ||
+        found->args.n > DKV_RESP_ARGS_USUAL) {
+        found->has_several_keys = true;
     } else if (row->keys != DKV_KEYS_ONE) {
         found->has_several_keys = dkv_command_keys(row, s->database, found->args, note_key, &first);
         if (first.key.len) found->key = first.key;
