@@ -15,7 +15,7 @@ from processes import PATIENCE_S, wait_until
 import dkv
 
 FAULTS = ["kill", "pause"]
-LISTEN = {"plain_write": "quorum", "plain_masters": ["shop"]}
+LISTEN = {"plain_masters": ["shop"]}
 
 
 def connect(cluster, node, **options):

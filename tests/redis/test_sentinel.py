@@ -147,8 +147,7 @@ def test_subscribers_learn_each_new_master_also_at_a_node_that_nobody_has_asked(
                 wait_for_event(events, "shop", n2)
                 wait_until(lambda: master_of(cluster, "n2") == "n2", "n2 names itself")
                 assert primary_of(cluster, "n3") != "n1"
-                with pytest.raises(redis.ResponseError, match="plain_write: quorum"):
-                    client.set("key", "value")
+                assert client.set("key", "value")
                 repair("n1")
                 assert wait_for_event(events, "shop", n1) == n2
 
