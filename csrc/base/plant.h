@@ -393,6 +393,14 @@
     X(SET_AT_MAJORITY)      /* a plain SET does not wait for the other live replicas */            \
     X(RELAY_CONFIRMS)       /* a relay confirms a write that a holder of leases may lack */        \
     X(LIST_WHILE_BEHIND)    /* FLUSHDB trusts the keys of a node that has missed writes */         \
+    X(TAKE_ONE_HEIR)        /* a heavy request commits at once when its second client has gone */  \
+    X(COMMIT_PAST_UNREAD)   /* it commits for nobody while its repeat may wait at the port */      \
+    X(COMMIT_AT_DEADLINE)   /* it begins its commit too late to learn the outcome */               \
+    X(SKIP_PARTS)           /* a heavy request stages a root without sending all new pages */      \
+    X(HAND_PAST_FENCE)      /* a parked pop gets an item after the fence of its ticket */          \
+    X(HAND_IN_LOCK)         /* a parked pop runs on the lock of a transaction */                   \
+    X(ANSWER_AT_HAND_OVER)  /* a parked pop is answered before the replicas have voted */          \
+    X(SHORT_ROUNDS)         /* a long pipeline for one key is still read 16 KiB at a time */       \
     X(RECLAIM_BLINDLY)      /* a full node deletes a key whose newer value it has missed */
 
 typedef enum dkv_plant {

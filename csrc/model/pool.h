@@ -11,6 +11,7 @@ typedef struct dkv_pool {
     uint64_t max_bytes;
     uint64_t used_bytes; /* each user adds its own, and takes them away again */
     unsigned n_waiting;  /* requests that lack room */
+    unsigned n_unread;   /* long commands that the client port has no room for yet */
     unsigned refs;
 } dkv_pool;
 

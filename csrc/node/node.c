@@ -771,7 +771,7 @@ void dkv_node_status_get(const dkv_node *node, dkv_node_status *out) {
     dkv_horizon_status(node, out);
 }
 
-const dkv_pool *dkv_node_pool(const dkv_node *node) {
+dkv_pool *dkv_node_pool(dkv_node *node) {
     return node->pool;
 }
 

@@ -246,7 +246,7 @@ void dkv_node_status_get(const dkv_node *node, dkv_node_status *out);
 uint64_t dkv_node_misses_alone(const dkv_node *node);
 uint32_t dkv_node_heavy_requests(const dkv_node *node);
 uint32_t dkv_node_heavy_commits(const dkv_node *node); /* those that have sent their commit */
-const dkv_pool *dkv_node_pool(const dkv_node *node);
+dkv_pool *dkv_node_pool(dkv_node *node);
 
 /* This node's shares and which of them are in sync; borrows from the node. */
 const dkv_trust *dkv_node_trust(const dkv_node *node);

@@ -26,13 +26,19 @@ static void count(dkv_plain_connection *c, size_t memory) {
     c->long_memory = memory;
 }
 
+static void set_lacks_room(dkv_plain_connection *c, bool lacks_room) {
+    dkv_node_pool(c->plain->host->node)->n_unread += (unsigned)lacks_room - (unsigned)c->lacks_room;
+    c->lacks_room = lacks_room;
+}
+
 bool dkv_plain_count_long(dkv_plain_connection *c, size_t memory) {
     dkv_redis_session *s = &c->session;
     bool is_over = c->socket.fd < 0 || (memory < DKV_VALUE_MAX && s->needed < DKV_VALUE_MAX &&
                                         !c->lacks_room && !dkv_redis_is_publishing(s));
     count(c, is_over ? 0 : memory > c->long_memory ? memory : c->long_memory);
     if (!is_over) return true;
-    s->is_long = c->lacks_room = false;
+    s->is_long = false;
+    set_lacks_room(c, false);
     c->long_turn = 0;
     if (c->plain->unclogs_ns) c->plain->unclogs_ns = c->plain->host->now_ns;
     return false;
@@ -41,8 +47,8 @@ bool dkv_plain_count_long(dkv_plain_connection *c, size_t memory) {
 bool dkv_plain_may_receive_long(dkv_plain_connection *c) {
     size_t memory = 3 * c->session.needed + c->session.queue.commands.len;
     count(c, c->long_memory);
-    c->lacks_room = memory > c->long_memory && !is_oldest(c) &&
-                    c->plain->long_memory - c->long_memory + memory > room_of(c->plain);
+    set_lacks_room(c, memory > c->long_memory && !is_oldest(c) &&
+                          c->plain->long_memory - c->long_memory + memory > room_of(c->plain));
     if (!c->lacks_room && memory > c->long_memory) count(c, memory);
     return !c->lacks_room;
 }

@@ -32,7 +32,7 @@ static void heavy_del(dkv_replica *replica, task *self) {
 }
 
 static void time_out(dkv_replica *replica, const dkv_moment *at, dkv_heavy *h) {
-    const char *why = "the request has not ended within its time limit; nothing was changed";
+    const char *why = DKV_HEAVY_TOO_LATE;
     dkv_reply reply = {
         .err = DKV_ERR_DEADLINE, .outcome = DKV_OUTCOME_NOT_APPLIED, .detail = dkv_slice_of(why)};
     if (h->phase == DKV_HEAVY_COMMITS) {

@@ -29,7 +29,9 @@
  *    request with the same user and bytes *takes it over*. That client may have written since the
  *    checks, so they are made again. If nobody has come two seconds after the hang-up, the attempt
  *    commits only if its answer has nothing but numbers, nils and OK. With such an answer, it
- *    repeats its checks only once, or a client with a short timeout could keep it from ending.
+ *    repeats its checks only four times, or a client with a short timeout could keep it from
+ *    ending. A long request does not commit for nobody while long commands wait unread at the
+ *    client port, because its repeat may be among them.
  *
  * heavy.c takes requests and events. heavy_attempt.c is the fiber's function, heavy_steps.c lets it
  * send and wait, and heavy_pool.c has rule 8. */

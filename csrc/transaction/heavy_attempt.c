@@ -9,6 +9,8 @@
 #include "value/transaction.h"
 
 #define TRIES_MAX 8u
+#define COMMIT_MS 1000u
+#define HEIRS_MAX 4u   /* rule 9 */
 #define POLL_MS 20u    /* for room in the pool, and for a client that takes over */
 #define NAME_WORK 500u /* of hashing a key, and of making or freeing its slot */
 
@@ -136,7 +138,7 @@ static int send_part(dkv_parts *parts, dkv_slice scaffold, dkv_slice list) {
                      .watch.since = s->n++,
                      .state = dkv_state_of(&s->slot->edit),
                      .pages = list};
-    if (s->n <= s->slot->n_parts) {
+    if (s->n <= s->slot->n_parts || (DKV_PLANTED(SKIP_PARTS) && scaffold.len)) {
         return dkv_budget_spend(&s->h->budget, list.len) ? DKV_OK : DKV_ERR_CANCELLED;
     }
     s->slot->sends_part = scaffold.len;
@@ -208,6 +210,12 @@ static bool expects_heir(const dkv_heavy *h) {
     return !h->takes_no_heir && h->at.now_ns < h->gone_ns + dkv_ns_of_ms(ms);
 }
 
+/* Whether a repeat of the request may have reached the node, and wait for memory. */
+static bool may_be_unread(const dkv_heavy *h) {
+    return h->replica->pool->n_unread && h->t.len_bytes > DKV_VALUE_MAX &&
+           !DKV_PLANTED(COMMIT_PAST_UNREAD);
+}
+
 /* Whether a client loses nothing with these answers. */
 static bool are_trivial(dkv_slice answers) {
     dkv_publications_take(&answers);
@@ -227,12 +235,13 @@ static bool await_client(dkv_heavy *h) {
     dkv_slice answers = dkv_buf_slice(&h->t.long_answers);
     for (;;) {
         if (h->has_heir && !DKV_PLANTED(KEEP_OLD_CHECKS)) {
-            h->takes_no_heir = h->t.has_changed && are_trivial(answers);
+            bool is_last = ++h->n_heirs >= HEIRS_MAX || DKV_PLANTED(TAKE_ONE_HEIR);
+            h->takes_no_heir = is_last && h->t.has_changed && are_trivial(answers);
             if (!check(h)) return false;
         } else if (dkv_heavy_has_client(h)) {
             return true;
         } else if (!expects_heir(h)) {
-            bool is_harmless = !h->t.has_changed || are_trivial(answers);
+            bool is_harmless = !h->t.has_changed || (are_trivial(answers) && !may_be_unread(h));
             return is_harmless || DKV_PLANTED(COMMIT_FOR_NOBODY) || fail_without_client(h);
         } else if (!dkv_heavy_sleep(h, POLL_MS)) {
             return false;
@@ -242,8 +251,19 @@ static bool await_client(dkv_heavy *h) {
 
 /* ---- the end ---- */
 
+/* A commit that meets the deadline would leave the outcome unknown, so none begins in the last
+ * second, or in the last eighth of a short time limit. */
+static bool has_time_to_commit(dkv_heavy *h) {
+    const dkv_kept_request *kept = &h->t.kept;
+    int64_t needed_ns = (kept->deadline_ns - kept->to.begun_ns) / 8;
+    if (needed_ns > dkv_ns_of_ms(COMMIT_MS)) needed_ns = dkv_ns_of_ms(COMMIT_MS);
+    return h->at.now_ns + needed_ns < kept->deadline_ns || DKV_PLANTED(COMMIT_AT_DEADLINE) ||
+           fail(h, DKV_ERR_DEADLINE, DKV_HEAVY_TOO_LATE);
+}
+
 static void commit(dkv_heavy *h) {
     dkv_attempt *a = &h->attempt;
+    if (!has_time_to_commit(h)) return;
     h->phase = DKV_HEAVY_COMMITS;
     dkv_step_kind result = dkv_heavy_decide(h, DKV_STEP_COMMIT_STAGED);
     if (!result) result = dkv_heavy_decide(h, DKV_STEP_QUIT);
@@ -316,6 +336,7 @@ static void free_attempt(dkv_heavy *h) {
     dkv_replica_drop(h->replica, &h->t.answers);
     h->t.n_keys = h->t.names_len = h->budget.values_bytes = 0;
     h->has_decision = h->is_in_doubt = h->takes_no_heir = false;
+    h->n_heirs = 0;
     h->verdict = DKV_GOES_ON;
     h->renews_ns = 0;
     dkv_heavy_count(h);

@@ -10,6 +10,8 @@
 #include "base/fiber.h"
 #include "transaction/internal.h"
 
+#define DKV_HEAVY_TOO_LATE "the request has not ended within its time limit; nothing was changed"
+
 #define DKV_HEIR_MS 2000u        /* rule 9 */
 #define DKV_HEIR_MS_PER_MIB 250u /* long commands must be sent again, and may wait for room */
 #define DKV_COMMIT_UNKNOWN                                                                         \
@@ -75,6 +77,7 @@ typedef struct dkv_heavy {
     int64_t gone_ns;  /* since then its client is gone; 0: it is not */
     int64_t looks_ns; /* when it next asks for its client */
     bool has_heir;    /* since the checks began */
+    uint8_t n_heirs;  /* for which this attempt has repeated its checks */
     bool takes_no_heir;
 } dkv_heavy;
 

@@ -557,6 +557,21 @@ static void a_request_with_a_trivial_answer_commits_for_nobody(void) {
     end();
 }
 
+/* Its repeat may be one of the commands that the port has not read yet. */
+static void a_long_request_does_not_commit_while_others_are_unread(void) {
+    static char text[MIB + 100] = "RPUSH x d; EVAL return\t1 0 ";
+    memset(text + strlen(text), 'a', MIB);
+    for (unsigned n_unread = 0; n_unread < 2; n_unread++) {
+        begin_with_jobs();
+        dkv_node_pool(nodes[E].node)->n_unread = n_unread;
+        const answer *a = heavy(E, text);
+        hang_up(a);
+        CHECK(n_unread ? has_failed(a, DKV_ERR_CANCELLED) : number(a) == 4);
+        CHECK(length_at(B) == 4 - n_unread);
+        end();
+    }
+}
+
 /* The client repeats it as a light request first. */
 static void the_same_request_takes_over(void) {
     for (int is_ready = 0; is_ready < 2; is_ready++) {
@@ -839,6 +854,7 @@ static const check_test tests[] = {
     CHECK_TEST(commands_get_a_quarter_of_the_pool),
     CHECK_TEST(no_job_is_popped_for_nobody),
     CHECK_TEST(a_request_with_a_trivial_answer_commits_for_nobody),
+    CHECK_TEST(a_long_request_does_not_commit_while_others_are_unread),
     CHECK_TEST(the_same_request_takes_over),
     CHECK_TEST(no_other_request_takes_over),
     CHECK_TEST(a_client_that_takes_over_sees_its_own_writes),

@@ -205,7 +205,7 @@ static void a_set_succeeds_without_a_silent_replica(void) {
     }
 }
 
-/* A replica dies before the SET, or while it is on its way. */
+/* A replica dies before the SET, or before it has got the record. */
 static void a_set_succeeds_without_a_dead_replica(void) {
     for (size_t i = 0; i < 2 * N_WAYS; i++) {
         begin();
