@@ -266,6 +266,7 @@ static int make_world(campaign *c, uint64_t seed, bool keep_trace) {
         c->starts_empty = options.durability == DKV_DURABILITY_MEMORY;
         dkv_check_options assumed = {.clocks_known = !(c->faults & ~(1u << DKV_FAULT_SKEW)),
                                      .is_calm = is_calm(c, &options)};
+        c->is_calm = assumed.is_calm;
         err = dkv_check_new(&assumed, &c->check);
         if (!err) err = dkv_world_new(&options, &c->world);
     }

@@ -184,6 +184,7 @@ typedef struct campaign {
     uint32_t segment_bytes;
     bool starts_empty;      /* the durability is MEMORY */
     size_t value_bytes;     /* length of all values; 0: random */
+    bool is_calm;           /* see dkv_check_options */
     bool has_sets;          /* see dkv_world_options.awaits_puts */
     bool has_short_clients; /* each one performs a single operation, like the command line */
     int rival_via; /* the next operation is a write of rival_key via this node, if it is one */
@@ -261,6 +262,9 @@ unsigned dkv_campaign_next_key_of(const campaign *c, uint16_t node, unsigned num
  * receives the number of the operation. NO_MEMORY. */
 int dkv_campaign_perform(campaign *c, dkv_request request, unsigned key_number, uint64_t *out);
 
+/* Sometimes writes a key that is too long for the old release of an upgrade. NO_MEMORY. */
+int dkv_campaign_try_long_key(campaign *c);
+
 /* Lets time pass, and checks the running nodes meanwhile. `busy`: clients submit operations. */
 bool dkv_campaign_advance(campaign *c, int64_t ns, bool busy, int *err, dkv_violation *out);
 
@@ -312,6 +316,11 @@ bool dkv_queues_end(campaign *c, bool is_healed, int *err, dkv_violation *out);
 /* Checks that a node that has missed writes serves no old value, and catches up. Only for networks
  * in which a peer that runs is never taken for dead. */
 bool dkv_campaign_check_return(campaign *c, int *err, dkv_violation *out);
+
+/* ---- scenes.c ---- */
+
+/* Plays the scenes of scene.h. They write keys that no other check knows, so they come last. */
+bool dkv_campaign_play_scenes(campaign *c, int *err, dkv_violation *out);
 
 /* ---- lasting.c ---- */
 

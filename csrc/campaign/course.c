@@ -302,7 +302,8 @@ static bool end_with_little_room(campaign *c, int *err, dkv_violation *out) {
 }
 
 bool dkv_campaign_run(campaign *c, int *err, dkv_violation *out) {
-    if (!dkv_campaign_advance(c, c->length_ns, true, err, out)) return false;
+    *err = dkv_campaign_try_long_key(c);
+    if (*err || !dkv_campaign_advance(c, c->length_ns, true, err, out)) return false;
     dkv_chaos_end(&c->chaos);
     dkv_upgrades_end(&c->upgrades);
     if (!dkv_campaign_advance(c, QUIET_NS, false, err, out)) return false;
@@ -351,5 +352,5 @@ bool dkv_campaign_run(campaign *c, int *err, dkv_violation *out) {
     if (!check_listing(c, 0, err, out)) return false;
     if (c->database && !check_listing(c, c->database, err, out)) return false;
     if (!dkv_check_history(c->check, c->world, out) || !check_disks(c, out)) return false;
-    return !fills || end_with_little_room(c, err, out);
+    return fills ? end_with_little_room(c, err, out) : dkv_campaign_play_scenes(c, err, out);
 }

@@ -7,6 +7,7 @@
 #define OPS_MAX 1500u    /* limited because the check compares them pairwise */
 #define BUSY_MAX 10u     /* attempts, half a second apart */
 #define DAMAGED_MAX 150u /* the same if a disk has unreadable records: given up in a minute */
+#define LONG_KEY_EACH 16u
 
 static dkv_level choose_level(campaign *c) {
     return (dkv_level)PICK(c, DKV_LEVEL_DEFAULT, DKV_LEVEL_DEFAULT, DKV_LEVEL_ONE, DKV_LEVEL_QUORUM,
@@ -43,6 +44,18 @@ static int submit(campaign *c, unsigned number, dkv_request request, int via, un
 int dkv_campaign_perform(campaign *c, dkv_request request, unsigned key_number, uint64_t *out) {
     int err = submit(c, 0, request, DKV_SIM_ANY, key_number, out);
     return err ? err : dkv_world_run_until_done(c->world, *out);
+}
+
+int dkv_campaign_try_long_key(campaign *c) {
+    static const uint8_t key[DKV_SHORT_KEY_MAX + 1];
+    bool has_old = false;
+    if (c->seed % LONG_KEY_EACH) return DKV_OK;
+    DKV_EACH_MEMBER(m, dkv_world_map(c->world)) {
+        has_old |= !dkv_has(dkv_world_installed(c->world, m), DKV_FEATURE_LONG_KEYS);
+    }
+    if (!has_old) return DKV_OK;
+    dkv_request request = {.op = DKV_OP_PUT, .key = {key, sizeof key}, .value = make_value(c)};
+    return dkv_world_submit(c->world, 0, DKV_SIM_ANY, &request, &(uint64_t){0});
 }
 
 /* Sometimes lets another client write the key through a replica that has not confirmed this write,

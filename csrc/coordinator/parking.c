@@ -76,13 +76,15 @@ static bool is_awaited(const dkv_replica *replica, const dkv_moment *at, reply_t
 write_request *dkv_parked_take(dkv_replica *replica, const dkv_moment *at, const dkv_round *round,
                                const dkv_edit *now) {
     const dkv_value *value = &now->value;
-    if (!value->is_present || now->may_have_ended || dkv_type_is_lock(value->type)) return NULL;
+    bool is_locked = dkv_type_is_lock(value->type);
+    if (!value->is_present || now->may_have_ended || (is_locked && !DKV_PLANTED(HAND_IN_LOCK)))
+        return NULL;
     for (write_request *w; (w = dkv_map_get(&replica->coordinator->parked, round->r.hash.token));) {
         if (w->r.placement != round->r.placement || w->r.database != round->r.database ||
             !dkv_slice_eq(w->r.key, round->r.key))
             return NULL;
         bool is_wanted = is_awaited(replica, at, w->r.to) || DKV_PLANTED(HAND_TO_GONE);
-        if (is_wanted && dkv_type_plain(value->type) == awaited_type(&w->asked)) {
+        if (is_wanted && (is_locked || dkv_type_plain(value->type) == awaited_type(&w->asked))) {
             unpark(replica, at, w);
             return w;
         }

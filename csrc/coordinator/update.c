@@ -391,6 +391,11 @@ static void begin_writing(dkv_replica *replica, const dkv_moment *at, dkv_round 
     for (write_request *w = round->first; w; w = w->update->next) {
         if (w->update->has_changed) w->r.phase = WRITE_VOTED;
     }
+    write_request *last = round->last;
+    if (DKV_PLANTED(ANSWER_AT_HAND_OVER) && last && last->update->parked_ns) {
+        take_out(last);
+        dkv_round_answer_result(replica, at, last, NULL);
+    }
 }
 
 /* A WATCH also needs the version of a tombstone. */
@@ -585,7 +590,7 @@ static bool run_updates(dkv_replica *replica, const dkv_moment *at, dkv_round *r
         if (is_run && w->asked.ticket.hlc && receipts_len >= DKV_RECEIPTS_FULL) {
             u->is_blocked = true;
             u->blocker = (dkv_version){0};
-        } else if (is_run && !u->gives_tickets &&
+        } else if (is_run && !u->gives_tickets && !(DKV_PLANTED(HAND_PAST_FENCE) && u->parked_ns) &&
                    !dkv_ticket_allows(replica, w->asked.ticket, now->ballot)) {
             take_out(w);
             w->stale = true;

@@ -35,8 +35,8 @@ static bool submit_as_it_is(session *s, uint64_t id, dkv_request *request) {
     if ((!is_watching || DKV_PLANTED(LOCAL_AFTER_WATCH)) && is_like_get(s, request))
         request->level = DKV_LEVEL_ONE;
     request->last_seen = s->last_seen;
-    s->shares_much &=
-        dkv_op_has_answers(request->op) && request->commands.len >= DKV_REDIS_MUCH_BYTES;
+    s->shares_much &= !DKV_PLANTED(SHORT_ROUNDS) && dkv_op_has_answers(request->op) &&
+                      request->commands.len >= DKV_REDIS_MUCH_BYTES;
     s->in_flight++;
     s->redis->work_bytes += request->value.len + DKV_REDIS_COMMAND_BYTES;
     if (s->redis->port->submit(s, id, request)) return true;

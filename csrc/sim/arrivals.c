@@ -82,6 +82,7 @@ static bool has_field_of_level_3(const dkv_message *message) {
 
 static bool has_field_of_level_4(const dkv_message *message) {
     switch (message->kind) {
+    case DKV_MSG_APPLY: return message->apply.key.len > DKV_SHORT_KEY_MAX;
     case DKV_MSG_PONG: return message->pong.first_use;
     case DKV_MSG_APPLY_REPLY: return message->apply_reply.first_use;
     case DKV_MSG_FETCH_REPLY: return message->fetch_reply.is_final && !message->fetch_reply.in_sync;

@@ -410,7 +410,8 @@ void dkv_sim_client_reply(dkv_sim_node *sn, uint64_t handle, const dkv_reply *re
 bool dkv_sim_client_waits(const dkv_world *world, uint64_t attempt) {
     if (attempt < world->first_attempt) return false;
     uint64_t op = attempt_at(world, attempt)->op;
-    return op >= world->first_op && dkv_sim_op_at(world, op)->answered_ns < 0;
+    return op >= world->first_op && dkv_sim_op_at(world, op)->answered_ns < 0 &&
+           !dkv_sim_op_at(world, op)->has_hung_up;
 }
 
 void dkv_sim_clients_died(dkv_sim_node *sn) {

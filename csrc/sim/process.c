@@ -1,4 +1,5 @@
 /* Starts, stops, pauses and kills the processes of nodes, and gives them commands. */
+#include <assert.h>
 #include <inttypes.h>
 #include <stdio.h>
 
@@ -352,6 +353,16 @@ void dkv_world_resume(dkv_world *world, uint16_t node) {
     sn->busy_until = world->now + 1;
     for (size_t i = 0; i < sn->n_deferred; i++) sn->deferred[i].queued_ns = 0;
     dkv_sim_schedule_deferred(sn);
+}
+
+void dkv_world_hang_up(dkv_world *world, uint64_t op) {
+    dkv_sim_op *asked = dkv_sim_op_at(world, op);
+    assert(asked->via != DKV_SIM_ANY);
+    asked->has_hung_up = true;
+    dkv_sim_node *sn = &world->nodes[asked->via];
+    if (!sn->node || sn->paused || sn->own_disk) return;
+    dkv_sim_step(sn, &(dkv_event){.kind = DKV_EVENT_CLIENTS_LEFT});
+    dkv_sim_end_step(sn);
 }
 
 bool dkv_world_broadcast(dkv_world *world, uint16_t node, uint32_t id,

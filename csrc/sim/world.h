@@ -182,6 +182,7 @@ typedef struct dkv_sim_op {
     uint8_t n_targets;
     bool needs_all;        /* an ordinary write that all replicas must confirm */
     int displaced;         /* the last replica, if a relay has taken its place; otherwise −1 */
+    bool has_hung_up;      /* see dkv_world_hang_up */
     bool avoids_first;     /* the first replica is slow, so it is not the first target */
     uint8_t n_asked;       /* how many of them were asked */
     uint8_t n_waiting;     /* how many were asked and have not answered */
@@ -215,6 +216,10 @@ typedef struct dkv_sim_attempt {
  * NO_MEMORY. */
 int dkv_world_submit(dkv_world *world, uint32_t client, int via, const dkv_request *request,
                      uint64_t *op);
+
+/* The client of an operation for a chosen node closes its connection. The operation still gets the
+ * answer that nobody would read. */
+void dkv_world_hang_up(dkv_world *world, uint64_t op);
 
 /* With `awaits_puts`, makes an ordinary write at QUORUM for a chosen node what the client port
  * makes of a plain SET. Leaves other requests as they are. */

@@ -43,7 +43,13 @@ pytestmark = pytest.mark.release
         ("DROP_LOOSE_PAGES", "test_heavy", "parts_outlast_sweeps"),
         ("COMMIT_FOR_NOBODY", "test_heavy", "no_job_is_popped_for_nobody"),
         ("KEEP_OLD_CHECKS", "test_heavy", "a_client_that_takes_over_sees_its_own_writes"),
-        # Most of these cost only time or messages, which campaigns do not count.
+        (
+            "COMMIT_PAST_UNREAD",
+            "test_heavy",
+            "a_long_request_does_not_commit_while_others_are_unread",
+        ),
+        ("SHORT_ROUNDS", "test_session", "a_long_pipeline_for_one_key_asks_for_more_input"),
+        # Parked pops and groups. Some of these cost only time or messages.
         ("SKIP_EMPTY_ROUND", "test_parking", "a_push_and_a_parked_pop_share_one_round"),
         (
             "END_IN_ROUND",
@@ -108,7 +114,6 @@ pytestmark = pytest.mark.release
         ("PIN_ANY_MEMORY", "test_cuts", "a_cut_takes_at_most_an_eighth_of_the_index"),
         # No campaign publishes.
         ("DELIVER_WITH_GAP", "test_long_publications", "nothing_is_delivered_with_a_gap"),
-        # The keys of campaigns have at most 1,024 bytes.
         ("LONG_KEY_TOO_EARLY", "test_many_keys", "below_level_4_no_key_is_long"),
         # No campaign recovers a cluster.
         ("RECOVER_HALF", "test_change", "recoveries_work_at_any_moment_of_a_change"),

@@ -326,6 +326,23 @@ static void the_script_that_was_unused_for_longest_is_forgotten(void) {
     owner_del(o);
 }
 
+/* Then the port receives more at a time, so that the commands share more pages. */
+static void a_long_pipeline_for_one_key_asks_for_more_input(void) {
+    CHECK(dkv_plant_choose(getenv("DKV_PLANT")) == DKV_OK); /* see test_planted.py */
+    static char text[16000];
+    for (int n_keys = 1; n_keys <= 2; n_keys++) {
+        redis_owner *o = owner_new();
+        size_t len = 0;
+        for (int i = 0; i < 500; i++) {
+            len += (size_t)snprintf(text + len, sizeof text - len, "HSET h%d field%d value\n",
+                                    i % n_keys, i);
+        }
+        send_text(o, text);
+        CHECK(o->s.shares_much == (n_keys == 1));
+        owner_del(o);
+    }
+}
+
 static void a_setting_lets_queries_ask_one_replica_except_for_pops_and_after_watch(void) {
     CHECK(dkv_plant_choose(getenv("DKV_PLANT")) == DKV_OK); /* see test_planted.py */
     redis_owner *o = owner_new();
@@ -362,6 +379,7 @@ static const check_test tests[] = {
     CHECK_TEST(at_feature_level_1_each_command_is_a_request),
     CHECK_TEST(only_an_error_without_company_invites_a_repeat),
     CHECK_TEST(the_script_that_was_unused_for_longest_is_forgotten),
+    CHECK_TEST(a_long_pipeline_for_one_key_asks_for_more_input),
     CHECK_TEST(a_setting_lets_queries_ask_one_replica_except_for_pops_and_after_watch),
 };
 

@@ -1,0 +1,178 @@
+#include "campaign/scene.h"
+
+#include <assert.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include "base/err.h"
+
+#define FIRST_CLIENT 8000000u /* the other clients of a campaign have lower numbers */
+#define TIMEOUT_MS 60000u
+#define SETTLE_NS (3000 * MS) /* after a fault, until the nodes have met again */
+#define READS_MAX 40u         /* tries, half a second apart */
+#define WORDS_MAX 256u
+#define WORD_BYTES DKV_SCENE_KEY_BYTES
+
+static bool note(dkv_scene *s, int err) {
+    if (err) *s->err = err;
+    s->has_failed |= err != DKV_OK;
+    s->is_over |= s->has_failed;
+    return !s->is_over;
+}
+
+void dkv_scene_play(dkv_scene *s, dkv_scene_story *story) {
+    if (s->has_failed) return;
+    s->number++;
+    s->is_over = false;
+    story(s);
+    if (s->has_failed) return;
+    bool had_fault = false;
+    DKV_EACH_MEMBER(m, dkv_world_map(s->world)) {
+        had_fault |= !dkv_world_runs_well(s->world, m, SETTLE_NS);
+    }
+    dkv_world_heal(s->world);
+    if (had_fault) note(s, dkv_world_run_for(s->world, SETTLE_NS));
+}
+
+uint16_t dkv_scene_member(dkv_scene *s) {
+    for (;;) {
+        uint16_t node = (uint16_t)dkv_scene_roll(s, s->c->chaos.n_nodes);
+        if (dkv_world_is_member(s->world, node)) return node;
+    }
+}
+
+uint64_t dkv_scene_sum(const dkv_scene *s, size_t offset) {
+    uint64_t sum = 0, one;
+    DKV_EACH_MEMBER(m, dkv_world_map(s->world)) {
+        dkv_node_status status;
+        dkv_node_status_get(dkv_world_node(s->world, m), &status);
+        memcpy(&one, (const char *)&status + offset, sizeof one);
+        sum += one;
+    }
+    return sum;
+}
+
+/* ---- keys ---- */
+
+dkv_slice dkv_scene_key(const dkv_scene *s, const char *name, char text[DKV_SCENE_KEY_BYTES]) {
+    snprintf(text, DKV_SCENE_KEY_BYTES, "scene%u-%.*s", s->number, (int)strcspn(name, " ;"), name);
+    return dkv_slice_of(text);
+}
+
+const uint16_t *dkv_scene_replicas(const dkv_scene *s, const char *name) {
+    char text[DKV_SCENE_KEY_BYTES];
+    uint64_t token = dkv_hash_key(0, dkv_scene_key(s, name, text)).token;
+    return dkv_ring_replicas(dkv_world_ring(s->world), token);
+}
+
+int dkv_scene_outsider(const dkv_scene *s, const char *name) {
+    const uint16_t *list = dkv_scene_replicas(s, name);
+    DKV_EACH_MEMBER(m, dkv_world_map(s->world)) {
+        bool is_replica = false;
+        for (unsigned i = 0; i < dkv_ring_replication(dkv_world_ring(s->world)); i++) {
+            is_replica |= list[i] == m;
+        }
+        if (!is_replica) return m;
+    }
+    return DKV_SIM_ANY;
+}
+
+/* ---- requests ---- */
+
+/* Adds the first command of *text, and moves behind it. NO_MEMORY. */
+static int add_command(const dkv_scene *s, dkv_buf *list, const char **text) {
+    static const uint8_t filler[4096];
+    char room[WORDS_MAX][WORD_BYTES];
+    dkv_slice words[WORDS_MAX];
+    size_t n = 0;
+    const char *at = *text;
+    for (; *at && *at != ';'; at += strspn(at, " ")) {
+        size_t len = strcspn(at, " ;"), count = strtoul(at + 1, NULL, 10);
+        assert(n + (*at == '@' ? count : 1) <= WORDS_MAX && (*at != '*' || count <= sizeof filler));
+        for (size_t i = 0; *at == '@' && i < count; i++, n++) {
+            snprintf(room[n], WORD_BYTES, "item%zu", i);
+            words[n] = dkv_slice_of(room[n]);
+        }
+        if (*at == '$') {
+            words[n] = dkv_scene_key(s, at + 1, room[n]);
+        } else if (*at == '*' && count) {
+            words[n] = (dkv_slice){filler, count};
+        } else if (*at != '@') {
+            words[n] = (dkv_slice){(const uint8_t *)at, len};
+        }
+        n += *at != '@';
+        at += len;
+    }
+    *text = at + strspn(at, "; ");
+    return dkv_commands_add(list, (dkv_args){words, n});
+}
+
+uint64_t dkv_scene_send(dkv_scene *s, int via, dkv_request form, const char *text) {
+    char key[DKV_SCENE_KEY_BYTES];
+    dkv_buf list = {0};
+    uint64_t op = NO_OP;
+    form.key = dkv_scene_key(s, strchr(text, '$') + 1, key);
+    form.timeout_ms = form.wait_ms = TIMEOUT_MS;
+    while (*text && !s->is_over) note(s, add_command(s, &list, &text));
+    if (dkv_op_has_answers(form.op)) form.commands = dkv_buf_slice(&list);
+    uint32_t sender = FIRST_CLIENT + (uint32_t)dkv_world_ops(s->world);
+    if (!s->is_over) note(s, dkv_world_submit(s->world, sender, via, &form, &op));
+    dkv_buf_free(&list);
+    return op;
+}
+
+bool dkv_scene_run(dkv_scene *s, int64_t ns) {
+    return !s->is_over && note(s, dkv_world_run_for(s->world, ns));
+}
+
+bool dkv_scene_await(dkv_scene *s, uint64_t op) {
+    return !s->is_over && note(s, dkv_world_run_until_done(s->world, op));
+}
+
+bool dkv_scene_prepare(dkv_scene *s, uint64_t op) {
+    if (!dkv_scene_await(s, op)) return false;
+    const dkv_sim_result *result = &dkv_scene_op(s, op)->result;
+    DKV_SCENE_CHECK(s, !result->err || !s->c->is_calm, NEEDLESS_ERROR, op, "%s", result->detail);
+    s->is_over |= result->err != DKV_OK;
+    return !s->is_over;
+}
+
+bool dkv_scene_creep(dkv_scene *s, uint64_t op) {
+    return !s->is_over && dkv_world_run_some(s->world, INT64_MAX, op, 1);
+}
+
+uint64_t dkv_scene_read(dkv_scene *s, const char *text) {
+    dkv_request form = {.op = DKV_OP_TRANSACTION, .weight = DKV_WEIGHT_LIGHT};
+    for (unsigned left = READS_MAX;; left--) {
+        uint64_t op = dkv_scene_send(s, dkv_scene_member(s), form, text);
+        if (!dkv_scene_await(s, op) || !dkv_scene_op(s, op)->result.err) return op;
+        DKV_SCENE_CHECK(s, left, UNAVAILABLE, op, "%s", dkv_scene_op(s, op)->result.detail);
+        if (dkv_scene_op(s, op)->result.reason == DKV_REASON_TOO_LARGE)
+            form.weight = DKV_WEIGHT_FIXED;
+        dkv_scene_run(s, 500 * MS);
+    }
+}
+
+/* ---- answers ---- */
+
+const dkv_sim_op *dkv_scene_op(const dkv_scene *s, uint64_t op) {
+    static const dkv_sim_op none = {.result.err = DKV_ERR_CANCELLED};
+    return op == NO_OP ? &none : dkv_world_op(s->world, op);
+}
+
+dkv_answer dkv_scene_answer(const dkv_scene *s, uint64_t op, unsigned place) {
+    const dkv_sim_result *result = &dkv_scene_op(s, op)->result;
+    for (dkv_slice list = result->value; !result->err && list.len; place--) {
+        dkv_answer answer = dkv_answers_next(&list);
+        if (!place) return answer;
+    }
+    return (dkv_answer){.kind = DKV_ANSWER_NIL};
+}
+
+int64_t dkv_scene_number(const dkv_scene *s, uint64_t op, unsigned place) {
+    dkv_answer answer = dkv_scene_answer(s, op, place);
+    int64_t number = answer.kind == DKV_ANSWER_INTEGER ? answer.number : 0;
+    if (answer.kind == DKV_ANSWER_BYTES) dkv_slice_is_number(answer.bytes, &number);
+    return number;
+}
