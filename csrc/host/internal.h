@@ -142,6 +142,7 @@ typedef enum dkv_action {
     DKV_ACTION_CANCEL_UPGRADE,
     DKV_ACTION_CLOSE_CLIENTS,
     DKV_ACTION_SET_SLOW_LOG,
+    DKV_ACTION_MONITOR,
 } dkv_action;
 
 /* The action of commands that need these rights. */

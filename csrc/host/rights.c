@@ -48,6 +48,7 @@ static const struct {
     [DKV_ACTION_CANCEL_UPGRADE] = {ADMIN, "cancel an upgrade"},
     [DKV_ACTION_CLOSE_CLIENTS] = {ADMIN, "close the connections of clients"},
     [DKV_ACTION_SET_SLOW_LOG] = {ADMIN, "reset or configure the slow log"},
+    [DKV_ACTION_MONITOR] = {ADMIN, "monitor the commands of clients"},
 };
 
 dkv_action dkv_action_of(dkv_needs needs) {

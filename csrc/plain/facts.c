@@ -33,14 +33,8 @@ bool dkv_plain_may(dkv_redis_session *s, unsigned rights, dkv_slice start, char 
         dkv_action action = rights & DKV_REDIS_CLEARS ? DKV_ACTION_CLEAR : DKV_ACTION_LIST_KEYS;
         return dkv_host_may(host, caller, action, s->database, start, why);
     }
-    if (rights & DKV_REDIS_MONITORS) {
-        if (dkv_host_is_operator(host, caller) && !(caller->user && caller->user->is_removed))
-            return true;
-        snprintf(why, DKV_DETAIL_MAX, "the user %.64s may not monitor the commands of clients",
-                 caller->name);
-        dkv_host_refused(host, caller, why);
-        return false;
-    }
+    if (rights & DKV_REDIS_MONITORS)
+        return dkv_host_may(host, caller, DKV_ACTION_MONITOR, s->database, start, why);
     if (rights & (DKV_REDIS_CLOSES_CLIENTS | DKV_REDIS_SETS_SLOW_LOG)) {
         dkv_action action =
             rights & DKV_REDIS_CLOSES_CLIENTS ? DKV_ACTION_CLOSE_CLIENTS : DKV_ACTION_SET_SLOW_LOG;

@@ -212,12 +212,7 @@ static bool begin_subcommand(session *s, dkv_args args) {
         if (args.n > 3) return dkv_redis_fail(s, DKV_REDIS_SYNTAX);
         return list_channels(s, is_sharded ? DKV_CHANNEL_SHARDED : DKV_CHANNEL, args);
     }
-    if (!dkv_redis_has(args, 1, "NUMPAT")) {
-        return dkv_redis_fail_subcommand(
-            s, args, "PUBSUB has CHANNELS, NUMPAT, NUMSUB, SHARDCHANNELS and SHARDNUMSUB.");
-    }
-    if (args.n > 2) return dkv_redis_fail_arity(s, "pubsub|numpat");
-    return list_channels(s, DKV_CHANNEL_PATTERN, args);
+    return list_channels(s, DKV_CHANNEL_PATTERN, args); /* NUMPAT */
 }
 
 bool dkv_redis_pubsub(session *s, dkv_args args) {

@@ -1,4 +1,4 @@
-"""The connection to the Redis that `dkv import` reads.
+"""The connection to the Redis that `dkv import` reads, or `dkv export` writes.
 
 A cursor of SCAN means something only to the process that returned it: another one orders its keys
 differently, so a scan that goes on there skips keys without an error. A client with a pool would
@@ -23,7 +23,7 @@ Command: TypeAlias = tuple[str | bytes | int, ...]
 class Connection:
     """Talks to one process of Redis, or raises an error."""
 
-    def __init__(self, name: str, options: dict[str, Any], kind: type) -> None:
+    def __init__(self, name: str, options: dict[str, Any], kind: type, job: str) -> None:
         import redis
 
         self.name = name
@@ -33,7 +33,7 @@ class Connection:
         self.info: dict[str, str] = {}
         """The latest answer to INFO. Empty if the user lacks the right."""
 
-        self._redis = redis
+        self._redis, self._job = redis, job
         self._database = self.named_database or 0
         self._options = options
         self._socket = kind(**options)
@@ -50,7 +50,7 @@ class Connection:
     @contextlib.contextmanager
     def another(self) -> Iterator[socket.socket]:
         """A second connection to the same process, after its login, for the caller's own use."""
-        other = Connection(self.name, self._options, type(self._socket))
+        other = Connection(self.name, self._options, type(self._socket), self._job)
         other.info = self.info
         try:
             other.open()
@@ -86,7 +86,7 @@ class Connection:
         info = dict(re.findall(r"^(\w+):(.*?)\r?$", text, re.MULTILINE))
         if any(info.get(name) != self.info[name] for name in self.info.keys() & ("run_id", "role")):
             raise self._incomplete("has restarted or failed over")
-        if info.get("master_link_status", "up") != "up":
+        if self._job == "import" and info.get("master_link_status", "up") != "up":
             self._check_replica(info)
         self.info = info
 
@@ -106,8 +106,8 @@ class Connection:
 
     def _incomplete(self, event: str) -> errors.Error:
         return errors.UnavailableError(
-            f"{self.name} {event} during the import, so keys may be missing: check that it still "
-            "has all its keys, and import again"
+            f"{self.name} {event} during the {self._job}, so keys may be missing: check that it "
+            f"still has all its keys, and {self._job} again"
         )
 
     def ask(self, commands: Iterable[Command]) -> list[Any]:
@@ -141,7 +141,7 @@ class Connection:
             self._take_info(*self.ask([("INFO",)]))
 
 
-def _connection_to(url: str, timeout: float) -> Connection:
+def _connection_to(url: str, timeout: float, job: str) -> Connection:
     import redis
 
     try:
@@ -159,7 +159,7 @@ def _connection_to(url: str, timeout: float) -> Connection:
         )
         options = pool.connection_kwargs | {"decode_responses": False, "protocol": 2}
         name = f"Redis at {parts.netloc.rpartition('@')[2]}"
-        return Connection(name, options, pool.connection_class)
+        return Connection(name, options, pool.connection_class, job)
     except (ValueError, TypeError, redis.RedisError):
         raise errors.InvalidArgumentError(
             "write the address of Redis as redis://[USER:PASSWORD@]HOST[:PORT][/DATABASE], with "
@@ -168,15 +168,15 @@ def _connection_to(url: str, timeout: float) -> Connection:
 
 
 @contextlib.contextmanager
-def connected(url: str, timeout: float) -> Iterator[Connection]:
+def connected(url: str, timeout: float, job: str = "import") -> Iterator[Connection]:
     """Connects, and turns the errors of redis-py into those of dkv. No message has the password."""
     try:
         import redis
     except ImportError:
         raise errors.PreconditionError(
-            "importing from Redis needs redis-py, the extra `redis` of dkv: pip install redis"
+            f"this {job} needs redis-py, the extra `redis` of dkv: pip install redis"
         ) from None
-    connection = _connection_to(url, timeout)
+    connection = _connection_to(url, timeout, job)
     name = connection.name
     try:
         connection.open()

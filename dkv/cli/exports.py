@@ -154,7 +154,7 @@ class _Copy:
         try:
             with (
                 contextlib.closing(job),
-                _redis_connection.connected(self.url, self.timeout) as server,
+                _redis_connection.connected(self.url, self.timeout, "export") as server,
             ):
                 target = _to_redis.Target(server)
                 job.begin(_say_waiting)

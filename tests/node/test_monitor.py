@@ -94,6 +94,7 @@ def test_a_monitor_needs_an_admin_and_ends_with_that_right(node):
     web, shop = node.connect("web"), node.connect("shop")
     assert web("monitor").startswith("the user web may not monitor")
     assert shop("monitor") == "OK"
+    node.running.await_log("asks this node to monitor")
     node.write(USERS | {"shop": USERS["web"]})
     node.running.process.send_signal(signal.SIGHUP)
     node.running.await_log("the users were read again")

@@ -281,7 +281,7 @@ def test_it_shows_one_moment(source, target, address, export, monkeypatch, clust
     [
         (("--databases", "2"), "refuses database 3"),
         (("--cluster-enabled", "yes", "--cluster-port", "{port}"), "a node of a Redis Cluster"),
-        (("--replicaof", "127.0.0.1", "{port}"), "is a replica"),
+        (("--replicaof", "127.0.0.1", "{port}"), "is a replica: name its primary"),
     ],
 )
 def test_other_servers_are_refused_at_once(options, message, source, export, cluster3, tmp_path):
