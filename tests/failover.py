@@ -65,11 +65,12 @@ def wait_for_turns(cluster, node, log):
         wait_until(lambda: turns() > before + 3, log.read_text)
 
 
-def check(directory, fault, command, named_by=master_of, **options):
+def check(directory, fault, command, named_by=master_of, victim=None, **options):
     """`fault` is one of FAULTS. The address of its victim is the first one that the client gets."""
     log = directory / "client.log"
     with dkv.Cluster(3, directory=directory / "cluster", listen=LISTEN) as cluster:
-        victim = wait_for_agreement(cluster, named_by)
+        named = wait_for_agreement(cluster, named_by)
+        victim = victim or named
         others = [node for node in cluster.nodes if node != victim]
         addresses = map(cluster.plain_address, [victim, *others])
         with log.open("w") as output:

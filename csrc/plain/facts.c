@@ -156,11 +156,12 @@ server *dkv_plain_list_servers(dkv_redis_session *s, unsigned *n) {
     DKV_EACH_MEMBER(i, map) {
         const dkv_member *member = &map->members[i];
         dkv_presence presence = dkv_plain_presence(c->plain, i);
-        if (i != self && presence == DKV_PRESENCE_GONE) continue;
+        if (i != self && !member->plain[0]) continue;
         server *one = &all[(*n)++];
         *one = (server){.name = member->id,
                         .is_self = i == self,
                         .is_up = presence == DKV_PRESENCE_THERE || i == c->plain->master.member,
+                        .is_down = presence == DKV_PRESENCE_GONE,
                         .is_master = i == c->plain->master.member,
                         .has_tls = c->socket.tls != NULL};
         if (member->plain[0]) set_address(one, member->plain);

@@ -4,16 +4,18 @@
  * a vote. Every node serves every key, so two opinions do no harm while both have a majority.
  *
  * Rules:
- * 1. A node *observes* members only while it has subscribers of +switch-master, and for LINGER_MS
+ * 1. A node *observes* members only while it has subscribers of events, and for LINGER_MS
  *    after a client has asked for the nodes. Otherwise idle nodes stay without links.
  * 2. It observes the others in the order of the map, until it has found CANDIDATES that are not
- *    gone. For cluster clients, it observes all members of a small cluster.
+ *    gone. For cluster clients and readers, it observes all members of a small cluster.
  * 3. A member becomes the master only if it was heard lately, and stays that until it is gone.
  * 4. When a node begins to observe, its clients wait for the first signs of life, but at most
  *    PATIENCE_MS: a member may hang, and clients have short timeouts for Sentinels.
  * 5. A node that stops warns its observers before it closes its port.
  * 6. Clients obey the event of any Sentinel. So a node announces a new master only while it hears a
- *    majority of the members, and observes so many until then. */
+ *    majority of the members, and observes so many until then.
+ * 7. Readers keep their replicas until an event comes. So a node that knows of readers also
+ *    announces each member that goes or comes, under rule 6. */
 #include <stdio.h>
 
 #include "plain/plain.h"
@@ -21,6 +23,7 @@
 #define LINGER_MS 70000 /* some cluster clients ask once a minute */
 #define OBSERVE_MS 250
 #define PATIENCE_MS 250
+#define TELL_MS 1000 /* some readers ask for the replicas before each command */
 #define CANDIDATES 2u
 #define SMALL_CLUSTER 20u /* members */
 
@@ -104,6 +107,25 @@ static void announce_if_new(dkv_plain *plain, bool observes) {
     snprintf(master->announced, sizeof master->announced, "%s", address);
 }
 
+/* Rule 7. A new member counts as down until it is there. */
+static void announce_members(dkv_plain *plain) {
+    dkv_plain_master *master = &plain->master;
+    const dkv_cluster_map *map = dkv_node_map(plain->host->node);
+    char place[DKV_ADDRESS_MAX + 1], of_master[DKV_ADDRESS_MAX + 1];
+    if (!master->announced[0] || !hears_majority(plain, true)) return;
+    write_place(master->announced, of_master);
+    DKV_EACH_MEMBER(i, map) {
+        uint8_t *bits = &master->announced_down[i / 8], bit = (uint8_t)(1u << i % 8);
+        if (master->n_numbers && i >= master->n_numbers) *bits |= bit;
+        dkv_presence news = *bits & bit ? DKV_PRESENCE_THERE : DKV_PRESENCE_GONE;
+        if (!map->members[i].plain[0] || dkv_plain_presence(plain, i) != news) continue;
+        *bits ^= bit;
+        write_place(map->members[i].plain, place);
+        dkv_redis_announce_node(&plain->redis, map->members[i].id, place, of_master, *bits & bit);
+    }
+    master->n_numbers = map->n_numbers;
+}
+
 /* Rules 1 and 4. */
 static void keep_observing(dkv_plain *plain, bool wants_all) {
     dkv_plain_master *master = &plain->master;
@@ -131,9 +153,9 @@ static void end_waiting(dkv_plain *plain) {
 static void update(dkv_plain *plain) {
     dkv_plain_master *master = &plain->master;
     int64_t now_ns = plain->host->now_ns;
-    bool observes = false;
+    bool observes = false, has_readers = plain->redis.sentinel.has_readers;
     if (now_ns >= master->next_ns) {
-        if (dkv_redis_has_followers(&plain->redis)) keep_observing(plain, false);
+        if (dkv_redis_has_followers(&plain->redis)) keep_observing(plain, has_readers);
         master->next_ns = now_ns < master->until_ns ? now_ns + dkv_ns_of_ms(OBSERVE_MS) : 0;
         observes = master->next_ns && !plain->is_finishing;
         if (observes) go_through_observed(plain, true);
@@ -144,6 +166,7 @@ static void update(dkv_plain *plain) {
     }
     master->member = choose(plain);
     announce_if_new(plain, observes);
+    if (observes && has_readers) announce_members(plain);
 }
 
 bool dkv_plain_observe(dkv_redis_session *s, bool wants_all) {
@@ -166,8 +189,24 @@ static void on_names(dkv_host *host, const dkv_running *request, const dkv_reply
     if (!reply->err) dkv_redis_learn_names(&host->redis->sentinel, reply->value);
 }
 
+static void on_told(dkv_host *host, const dkv_running *request, const dkv_reply *reply) {
+    (void)host, (void)request, (void)reply;
+}
+
+/* Again and again, because a node forgets them when it restarts. */
+static void tell_of_readers(dkv_plain *plain) {
+    static const dkv_front_end front_end = {.reply = on_told};
+    plain->redis.sentinel.tells_of_readers = false;
+    if (plain->host->now_ns < plain->master.tells_ns) return;
+    plain->master.tells_ns = plain->host->now_ns + dkv_ns_of_ms(TELL_MS);
+    ask_members(plain, &front_end,
+                (dkv_publication){.payload = dkv_redis_question_for_readers(),
+                                  .kind = DKV_PUBLICATION_ASKS});
+}
+
 void dkv_plain_tend_master(dkv_plain *plain) {
     static const dkv_front_end front_end = {.reply = on_names};
+    if (plain->redis.sentinel.tells_of_readers) tell_of_readers(plain);
     if (plain->redis.sentinel.lacks_names && !plain->master.is_asking) {
         plain->redis.sentinel.lacks_names = false;
         plain->master.is_asking = true;
@@ -181,6 +220,7 @@ void dkv_plain_tend_master(dkv_plain *plain) {
 
 int64_t dkv_plain_master_due_ns(const dkv_plain *plain) {
     const dkv_plain_master *master = &plain->master;
+    if (plain->redis.sentinel.tells_of_readers) return plain->host->now_ns;
     if (plain->redis.sentinel.lacks_names && !master->is_asking) return plain->host->now_ns;
     if (!master->next_ns) return INT64_MAX;
     return master->waits_ns && master->waits_ns < master->next_ns ? master->waits_ns

@@ -35,17 +35,49 @@ static dkv_slice start_of(dkv_channel_kind kind, dkv_slice name) {
     return name;
 }
 
-/* Whether Sentinel clients expect events there. */
+/* Whether Sentinel clients expect events there. Only Lettuce has names without a sign. */
 static bool is_for_events(dkv_channel_kind kind, dkv_slice name) {
-    static const char *const names[] = {DKV_REDIS_SWITCH, "+slave",  "+slave-reconf-done",
-                                        "+sentinel",      "+reboot", "+sdown",
-                                        "-sdown",         "+odown",  "-odown"};
-    if (kind != DKV_CHANNEL || !name.len || (name.data[0] != '+' && name.data[0] != '-'))
-        return false;
+    static const char *const names[] = {DKV_REDIS_SWITCH,
+                                        "+slave",
+                                        "+slave-reconf-done",
+                                        "+sentinel",
+                                        "+reboot",
+                                        "+sdown",
+                                        "-sdown",
+                                        "+odown",
+                                        "-odown",
+                                        "+elected-leader",
+                                        "+reset-master",
+                                        "+convert-to-slave",
+                                        "+role-change",
+                                        "-role-change",
+                                        "+fix-slave-config",
+                                        "+failover-end",
+                                        "+failover-end-for-timeout",
+                                        "fix-slave-config",
+                                        "failover-end",
+                                        "failover-end-for-timeout"};
+    if (kind != DKV_CHANNEL || !name.len) return false;
+    if (name.data[0] != '+' && name.data[0] != '-' && name.data[0] != 'f') return false;
     for (size_t i = 0; i < sizeof names / sizeof *names; i++) {
         if (dkv_slice_eq(name, dkv_slice_of(names[i]))) return true;
     }
     return false;
+}
+
+static bool matches_events(dkv_slice pattern) {
+    return dkv_glob_matches(pattern, dkv_slice_of(DKV_REDIS_SWITCH)) ||
+           dkv_glob_matches(pattern, dkv_slice_of(DKV_REDIS_DOWN));
+}
+
+bool dkv_redis_has_followers(const dkv_redis *redis) {
+    const dkv_rosters *tables = redis->channels.tables;
+    const dkv_roster *one = NULL;
+    for (size_t at = 0; (one = dkv_rosters_next(&tables[DKV_CHANNEL_PATTERN], one, &at));) {
+        if (matches_events(one->name)) return true;
+    }
+    return dkv_rosters_find(&tables[DKV_CHANNEL], dkv_slice_of(DKV_REDIS_SWITCH)) ||
+           dkv_rosters_find(&tables[DKV_CHANNEL], dkv_slice_of(DKV_REDIS_DOWN));
 }
 
 static int put_head(const session *s, dkv_buf *to, int64_t n, const char *word) {
@@ -73,7 +105,8 @@ static void add(session *s, dkv_channel_kind kind, dkv_slice name) {
     s->subscriber.bytes += DKV_ROSTER_ENTRY_BYTES + name.len;
     s->redis->channels.bytes += DKV_ROSTER_ENTRY_BYTES + name.len;
     s->redis->channels.n_subscriptions++;
-    s->redis->sentinel.lacks_names |= is_for_events(kind, name);
+    s->redis->sentinel.lacks_names |=
+        kind == DKV_CHANNEL_PATTERN ? matches_events(name) : is_for_events(kind, name);
 }
 
 static void drop(session *s, dkv_channel_kind kind, dkv_roster_entry *entry) {

@@ -135,7 +135,8 @@ bool dkv_redis_with_servers(session *s, bool wants_all, dkv_redis_put_servers *p
     return true;
 }
 
-bool dkv_redis_cluster(session *s, dkv_args args) {
+/* NULL if there is no such subcommand. */
+static dkv_redis_put_servers *answer_to(dkv_args args) {
     static const struct {
         const char *name;
         dkv_redis_put_servers *put;
@@ -144,12 +145,25 @@ bool dkv_redis_cluster(session *s, dkv_args args) {
                    {"NODES", put_nodes},
                    {"INFO", put_state},
                    {"MYID", dkv_redis_put_own_id}};
+    for (size_t i = 0; i < sizeof answers / sizeof *answers; i++) {
+        if (dkv_redis_has(args, 1, answers[i].name)) return answers[i].put;
+    }
+    return NULL;
+}
+
+/* Cluster clients hear nothing of other nodes that are down. */
+static void put_answer(session *s, server *all, unsigned n, dkv_args args) {
+    unsigned n_kept = 0;
+    for (unsigned i = 0; i < n; i++) {
+        if (all[i].is_self || !all[i].is_down) all[n_kept++] = all[i];
+    }
+    answer_to(args)(s, all, n_kept, args);
+}
+
+bool dkv_redis_cluster(session *s, dkv_args args) {
     if (s->redis->is_standalone)
         return dkv_redis_fail(s, "ERR This instance has cluster support disabled");
-    for (size_t i = 0; i < sizeof answers / sizeof *answers; i++) {
-        if (dkv_redis_has(args, 1, answers[i].name))
-            return dkv_redis_with_servers(s, true, answers[i].put, args);
-    }
+    if (answer_to(args)) return dkv_redis_with_servers(s, true, put_answer, args);
     return dkv_redis_fail_subcommand(
         s, args, "CLUSTER has SLOTS, SHARDS, NODES, INFO and MYID; `dkv plan` changes a cluster.");
 }

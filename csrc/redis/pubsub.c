@@ -25,6 +25,7 @@ typedef enum topic {
     CHANNELS, /* a list of the names with subscribers that match the one pattern */
     MASTERS,  /* a list of the names of the master, see sentinel.h */
     HOT_KEYS, /* see load.c */
+    READERS,  /* tells the node that Sentinel has readers, see sentinel.h; the answer is empty */
 } topic;
 
 _Static_assert(DKV_DATABASES <= 16, "a question has a bit for each database");
@@ -76,6 +77,8 @@ int dkv_redis_answer_question(dkv_redis *redis, dkv_slice question, dkv_buf *to)
         }
     } else if (question.data[0] == HOT_KEYS && redis->stats) {
         err = add_hot_keys(redis->stats, to);
+    } else if (question.data[0] == READERS) {
+        redis->sentinel.has_readers = true;
     } else if (question.data[0] == MASTERS) {
         for (size_t i = DKV_REDIS_NAMES_MAX; !err && i--;) {
             name = dkv_buf_slice(&redis->sentinel.names[i]);
@@ -97,6 +100,11 @@ int dkv_redis_answer_question(dkv_redis *redis, dkv_slice question, dkv_buf *to)
 
 dkv_slice dkv_redis_question_for_names(void) {
     static const uint8_t question[HEAD] = {MASTERS};
+    return (dkv_slice){question, HEAD};
+}
+
+dkv_slice dkv_redis_question_for_readers(void) {
+    static const uint8_t question[HEAD] = {READERS};
     return (dkv_slice){question, HEAD};
 }
 

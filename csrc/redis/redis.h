@@ -97,7 +97,8 @@ typedef struct dkv_redis_server {
     char host[DKV_ADDRESS_MAX + 1];
     int port;
     bool is_self;
-    bool is_up;     /* for certain; otherwise nothing speaks against it */
+    bool is_up; /* for certain, like the next one; a node may be neither */
+    bool is_down;
     bool is_master; /* the one that SENTINEL names */
     bool has_tls;
 } dkv_redis_server;

@@ -1,9 +1,9 @@
-/* SENTINEL, ROLE and +switch-master, see sentinel.h. */
+/* SENTINEL, ROLE and the events of Sentinel, see sentinel.h. */
 #include <stdio.h>
 
 #include "redis/internal.h"
 
-#define PLACE_MAX (DKV_ADDRESS_MAX + 1u) /* bytes of a host and a port in an event */
+#define PART_MAX (2 * DKV_ADDRESS_MAX + 16u) /* bytes of an event before or after the name */
 
 typedef dkv_redis_session session;
 typedef dkv_redis_server server;
@@ -41,19 +41,36 @@ void dkv_redis_sentinel_free(dkv_redis_sentinel *sentinel) {
 
 /* ---- events ---- */
 
-bool dkv_redis_has_followers(const dkv_redis *redis) {
-    return dkv_rosters_find(&redis->channels.tables[DKV_CHANNEL], dkv_slice_of(DKV_REDIS_SWITCH));
+/* Sends one event for each name, which stands between the two texts. */
+static void push_events(dkv_redis *redis, const char *channel, const char *before,
+                        const char *after) {
+    char text[DKV_REDIS_NAME_MAX + 2 * PART_MAX];
+    for (size_t i = 0; i < DKV_REDIS_NAMES_MAX && redis->sentinel.names[i].len; i++) {
+        const dkv_buf *name = &redis->sentinel.names[i];
+        snprintf(text, sizeof text, "%s%.*s %s", before, (int)name->len, (const char *)name->data,
+                 after);
+        dkv_redis_push_event(redis, &(dkv_publication){.channel = dkv_slice_of(channel),
+                                                       .payload = dkv_slice_of(text)});
+    }
 }
 
 void dkv_redis_announce(dkv_redis *redis, const char *from, const char *to) {
-    char text[DKV_REDIS_NAME_MAX + 2 * PLACE_MAX + 1];
-    for (size_t i = 0; i < DKV_REDIS_NAMES_MAX && redis->sentinel.names[i].len; i++) {
-        const dkv_buf *name = &redis->sentinel.names[i];
-        snprintf(text, sizeof text, "%.*s %s %s", (int)name->len, (const char *)name->data, from,
-                 to);
-        dkv_redis_push_event(redis, &(dkv_publication){.channel = dkv_slice_of(DKV_REDIS_SWITCH),
-                                                       .payload = dkv_slice_of(text)});
-    }
+    char both[PART_MAX];
+    snprintf(both, sizeof both, "%s %s", from, to);
+    push_events(redis, DKV_REDIS_SWITCH, "", both);
+}
+
+/* The node is a Sentinel, and also a replica unless it is the master. */
+void dkv_redis_announce_node(dkv_redis *redis, const char *id, const char *place,
+                             const char *master, bool is_down) {
+    char text[PART_MAX], digits[DKV_REDIS_ID_DIGITS + 1];
+    const char *channel = is_down ? DKV_REDIS_DOWN : "-sdown", *space = strchr(place, ' ');
+    snprintf(text, sizeof text, "sentinel %s %s @ ", dkv_redis_id_of(&(server){.name = id}, digits),
+             place);
+    push_events(redis, channel, text, master);
+    snprintf(text, sizeof text, "slave %.*s:%s %s @ ", (int)(space - place), place, space + 1,
+             place);
+    if (strcmp(place, master) != 0) push_events(redis, channel, text, master);
 }
 
 /* ---- answers: a Sentinel writes all numbers as texts ---- */
@@ -71,7 +88,9 @@ static const server *master_of(const server *all, unsigned n) {
 
 /* Begins the description of a node, which has `more` further fields. */
 static void put_node(session *s, const server *one, dkv_slice name, const char *role, size_t more) {
-    char id[DKV_REDIS_ID_DIGITS + 1];
+    char id[DKV_REDIS_ID_DIGITS + 1], flags[32];
+    bool is_down = one->is_down && !one->is_master;
+    snprintf(flags, sizeof flags, is_down ? "s_down,%s,disconnected" : "%s", role);
     dkv_redis_map(s, 5 + more);
     dkv_redis_text(s, "name");
     dkv_redis_bytes(s, name);
@@ -79,7 +98,7 @@ static void put_node(session *s, const server *one, dkv_slice name, const char *
     dkv_redis_text(s, "port");
     put_digits(s, (unsigned)one->port);
     dkv_redis_pair(s, "runid", dkv_redis_id_of(one, id));
-    dkv_redis_pair(s, "flags", role);
+    dkv_redis_pair(s, "flags", flags);
 }
 
 static void put_named(session *s, const server *all, unsigned n, dkv_slice name) {
@@ -89,7 +108,8 @@ static void put_named(session *s, const server *all, unsigned n, dkv_slice name)
     dkv_redis_pair(s, "hint", "listen.plain_masters adds names to SENTINEL MASTERS");
     dkv_redis_pair(s, "role-reported", "master");
     dkv_redis_pair(s, "config-epoch", "0");
-    dkv_redis_pair(s, "num-slaves", "0");
+    dkv_redis_text(s, "num-slaves");
+    put_digits(s, n - 1);
     dkv_redis_pair(s, "quorum", "1");
     dkv_redis_text(s, "num-other-sentinels");
     put_digits(s, n - 1);
@@ -138,8 +158,24 @@ static void put_sentinels(session *s, server *all, unsigned n, dkv_args args) {
 }
 
 static void put_replicas(session *s, server *all, unsigned n, dkv_args args) {
-    (void)all, (void)n, (void)args;
-    dkv_redis_array(s, 0);
+    const server *master = master_of(all, n);
+    dkv_redis_sentinel *sentinel = &s->redis->sentinel;
+    char name[DKV_ADDRESS_MAX + 16];
+    remember(sentinel, args.at[2]);
+    sentinel->has_readers = sentinel->tells_of_readers = true;
+    dkv_redis_array(s, n - 1);
+    for (const server *one = all; one < all + n; one++) {
+        if (one == master) continue;
+        snprintf(name, sizeof name, "%s:%d", one->host, one->port);
+        put_node(s, one, dkv_slice_of(name), "slave", 6);
+        dkv_redis_pair(s, "role-reported", "slave");
+        dkv_redis_pair(s, "master-link-status", one->is_down ? "err" : "ok");
+        dkv_redis_pair(s, "master-host", master->host);
+        dkv_redis_text(s, "master-port");
+        put_digits(s, (unsigned)master->port);
+        dkv_redis_pair(s, "slave-priority", "100");
+        dkv_redis_pair(s, "slave-repl-offset", "0");
+    }
 }
 
 bool dkv_redis_sentinel_command(session *s, dkv_args args) {
@@ -161,7 +197,7 @@ bool dkv_redis_sentinel_command(session *s, dkv_args args) {
         if (args.n != answers[i].n_args) return dkv_redis_fail_arity(s, name);
         if (args.n == 3 && !is_valid_name(args.at[2]))
             return dkv_redis_fail(s, "ERR the name of a master is one word of at most 256 bytes");
-        return dkv_redis_with_servers(s, false, answers[i].put, args);
+        return dkv_redis_with_servers(s, answers[i].put == put_replicas, answers[i].put, args);
     }
     return dkv_redis_fail_subcommand(
         s, args,
@@ -169,13 +205,31 @@ bool dkv_redis_sentinel_command(session *s, dkv_args args) {
         "REPLICAS, SENTINELS and SLAVES; nodes fail over by themselves.");
 }
 
-/* Each node takes writes, so a client that another node has sent here may stay. */
-bool dkv_redis_role(session *s, dkv_args args) {
-    (void)args;
-    dkv_redis_begin(s);
+static void put_master_role(session *s) {
     dkv_redis_array(s, 3);
     dkv_redis_text(s, "master");
     dkv_redis_number(s, 0);
     dkv_redis_array(s, 0);
+}
+
+static void put_role(session *s, server *all, unsigned n, dkv_args args) {
+    const server *master = master_of(all, n);
+    (void)args;
+    if (master->is_self) {
+        put_master_role(s);
+        return;
+    }
+    dkv_redis_array(s, 5);
+    dkv_redis_text(s, "slave");
+    dkv_redis_text(s, master->host);
+    dkv_redis_number(s, master->port);
+    dkv_redis_text(s, "connected");
+    dkv_redis_number(s, 0);
+}
+
+bool dkv_redis_role(session *s, dkv_args args) {
+    if (s->redis->sentinel.has_readers) return dkv_redis_with_servers(s, false, put_role, args);
+    dkv_redis_begin(s);
+    put_master_role(s);
     return true;
 }

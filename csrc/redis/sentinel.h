@@ -4,14 +4,17 @@
  * name. So a node remembers the names for which clients have asked, and sends one event for each.
  * Some clients subscribe at nodes that they have never asked, so such a node asks the others.
  *
- * The master has no replicas: clients check that a replica calls itself one, and no node can know
- * what its client takes it for. Without replicas, they read from the master. */
+ * The other nodes are its replicas, although they take writes too. Some clients check that with
+ * ROLE, while programs with one address may expect a master there. So a node calls itself a replica
+ * only once it knows of *readers*: clients that have asked any node for the replicas. INFO and
+ * HELLO always show a master, because more of those programs look there. */
 #ifndef DKV_REDIS_SENTINEL_H
 #define DKV_REDIS_SENTINEL_H
 
 #include "base/bytes.h"
 
 #define DKV_REDIS_SWITCH "+switch-master"
+#define DKV_REDIS_DOWN "+sdown"
 #define DKV_REDIS_NAMES_MAX 64u   /* names that a node remembers ... */
 #define DKV_REDIS_NAME_MAX 256u   /* ... and the bytes of each */
 #define DKV_REDIS_LISTED_MAX 256u /* bytes of `listed` */
@@ -23,14 +26,23 @@ typedef struct dkv_redis_sentinel {
      * There is a space between two of them. The owner may set it. */
     char listed[DKV_REDIS_LISTED_MAX + 1];
     dkv_buf names[DKV_REDIS_NAMES_MAX]; /* the latest one first; empty: unused */
-    bool lacks_names; /* a client has subscribed to events; the owner clears it, and asks */
+    bool lacks_names;      /* a client has subscribed to events; the owner clears it, and asks */
+    bool has_readers;      /* since the start of this node */
+    bool tells_of_readers; /* one has just asked; the owner clears it, and tells the others */
 } dkv_redis_sentinel;
 
-/* Whether a client has subscribed to +switch-master. */
+/* Whether a client has subscribed to +switch-master or +sdown, also by a pattern. */
 bool dkv_redis_has_followers(const struct dkv_redis *redis);
 
 /* Publishes +switch-master at this node. `from` and `to` are a host, a space and a port. */
 void dkv_redis_announce(struct dkv_redis *redis, const char *from, const char *to);
+
+/* Publishes +sdown or -sdown at this node. `place` and `master` are as above. */
+void dkv_redis_announce_node(struct dkv_redis *redis, const char *id, const char *place,
+                             const char *master, bool is_down);
+
+/* The question that tells a node of readers. Its answer is empty. */
+dkv_slice dkv_redis_question_for_readers(void);
 
 /* Remembers the names in the answers to dkv_redis_question_for_names. */
 void dkv_redis_learn_names(dkv_redis_sentinel *sentinel, dkv_slice answers);

@@ -3,6 +3,7 @@
 test_node_js.py and tests/foreign/test_go.py check the same for ioredis, node-redis and go-redis.
 """
 
+import contextlib
 import os
 import re
 import shutil
@@ -64,9 +65,9 @@ def test_all_nodes_name_the_same_master_under_any_name(cluster3, protocol):
             "master",
         ]
         assert master["num-other-sentinels"] == "2" == str(len(ask(client, "SENTINELS", "any")))
-        assert ask(client, "REPLICAS", "any") == ask(client, "SLAVES", "any") == []
+        assert master["num-slaves"] == "2" == str(len(ask(client, "REPLICAS", "any")))
+        assert ask(client, "REPLICAS", "any") == ask(client, "SLAVES", "any")
         assert ask(client, "MYID") == client.execute_command("CLUSTER", "MYID")
-        assert client.role() == ["master", 0, []]
     for name in "mymaster", "local":
         with redis.sentinel.Sentinel(
             [(host, int(port))], sentinel_kwargs={"protocol": protocol}
@@ -150,6 +151,68 @@ def test_subscribers_learn_each_new_master_also_at_a_node_that_nobody_has_asked(
                 assert client.set("key", "value")
                 repair("n1")
                 assert wait_for_event(events, "shop", n1) == n2
+
+
+def wait_for_message(events, channel, text):
+    while True:
+        message = events.get_message(timeout=PATIENCE_S)
+        if (message["channel"], message["data"]) == (channel, text):
+            return
+
+
+def test_a_pattern_gets_the_new_master_at_a_node_that_nobody_has_asked():
+    with dkv.Cluster(3) as cluster, connect(cluster, "n3") as client, client.pubsub() as events:
+        with connect(cluster, "n1") as first:
+            ask(first, "MASTER", "shop")
+        events.psubscribe("*")
+        assert events.get_message(timeout=PATIENCE_S)["type"] == "psubscribe"
+
+        def knows_the_name():
+            with contextlib.suppress(redis.ResponseError):
+                client.publish("+reboot", "")
+                return False
+            return True
+
+        wait_until(knows_the_name, "n3 reserves the channels")
+        wait_until(lambda: primary_of(cluster, "n3"), "n3 has observed the others")
+        cluster.kill("n1")
+        switch = f"shop {place(cluster, 'n1')} {place(cluster, 'n2')}"
+        wait_for_message(events, "+switch-master", switch)
+
+
+def test_readers_find_replicas_and_hear_when_one_goes_or_comes():
+    with dkv.Cluster(3) as cluster, connect(cluster, "n2") as client, client.pubsub() as events:
+        assert wait_for_agreement(cluster) == "n1"
+        n1, n2, n3 = ((h, int(p)) for h, p in (place(cluster, n).split() for n in cluster.nodes))
+        assert client.role() == ["master", 0, []]  # for programs with one address
+        with redis.sentinel.Sentinel([n1], min_other_sentinels=2) as sentinel:
+            assert sentinel.discover_slaves("mymaster") == [n2, n3]
+            wait_until(lambda: client.role() == ["slave", *n1, "connected", 0], "n2 is a replica")
+            assert client.info()["role"] == "master" and client.set("key", "value")
+            with (
+                sentinel.master_for("mymaster") as writer,
+                sentinel.slave_for("mymaster") as reader,
+            ):
+                assert writer.role()[0] == b"master"
+                assert writer.set("key", "new") and reader.get("key") == b"new"
+            events.subscribe("+sdown", "-sdown")
+            assert [events.get_message(timeout=PATIENCE_S)["data"] for _ in range(2)] == [1, 2]
+            ask(client, "MASTER", "mymaster")
+
+            def about(node):
+                master = f"@ mymaster {place(cluster, 'n1')}"
+                return f"slave {cluster.plain_address(node)} {place(cluster, node)} {master}"
+
+            cluster.kill("n3")
+            wait_for_message(events, "+sdown", about("n3"))
+            wait_until(lambda: sentinel.discover_slaves("mymaster") == [n2], "n1 notices it")
+            assert sentinel.discover_master("mymaster") == n1
+            down = {one["port"]: one["is_sdown"] for one in client.sentinel_sentinels("mymaster")}
+            assert down == {n1[1]: False, n3[1]: True}
+            assert len(client.execute_command("CLUSTER", "SLOTS")[0][2:]) == 2
+            cluster.start("n3")
+            wait_for_message(events, "-sdown", about("n3"))
+            wait_for_message(events, "-sdown", about(cluster.add()))
 
 
 @pytest.mark.long
@@ -303,7 +366,7 @@ def test_celery_goes_on_without_asking_the_lost_master_for_the_next_one(tmp_path
 
 
 @pytest.fixture(scope="module")
-def jedis(tmp_path_factory):
+def java(tmp_path_factory):
     directory = tmp_path_factory.mktemp("java")
     shutil.copytree(Path(__file__).parent / "java", directory, dirs_exist_ok=True)
     goal = "org.apache.maven.plugins:maven-dependency-plugin:3.6.1:copy-dependencies"
@@ -314,6 +377,15 @@ def jedis(tmp_path_factory):
 @pytest.mark.release
 @pytest.mark.xdist_group("java")
 @pytest.mark.parametrize("fault", failover.FAULTS)
-def test_jedis_goes_on(tmp_path, jedis, fault):
+def test_jedis_goes_on(tmp_path, java, fault):
     command = ["java", "-XX:TieredStopAtLevel=1", "-cp", "lib/*", "Failover.java"]
-    failover.check(tmp_path, fault, command, cwd=jedis)
+    failover.check(tmp_path, fault, command, cwd=java)
+
+
+@pytest.mark.release
+@pytest.mark.xdist_group("java")
+@pytest.mark.parametrize("fault", failover.FAULTS)
+@pytest.mark.parametrize("victim", ["n1", "n2"], ids=["master", "replica"])
+def test_lettuce_goes_on_reading_from_replicas(tmp_path, java, victim, fault):
+    command = ["java", "-XX:TieredStopAtLevel=1", "-cp", "lib/*", "Readers.java"]
+    failover.check(tmp_path, fault, command, victim=victim, cwd=java)

@@ -1,4 +1,4 @@
-<!-- The Redis library for tests/redis/test_sentinel.py. -->
+<!-- The Redis libraries for tests/redis/test_sentinel.py. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>dkv.example</groupId>
@@ -9,6 +9,11 @@
       <groupId>redis.clients</groupId>
       <artifactId>jedis</artifactId>
       <version>5.2.0</version>
+    </dependency>
+    <dependency>
+      <groupId>io.lettuce</groupId>
+      <artifactId>lettuce-core</artifactId>
+      <version>7.9.0.RELEASE</version>
     </dependency>
   </dependencies>
 </project>
