@@ -25,7 +25,7 @@ static void read_streams(dkv_scene *s) {
 typedef struct audience {
     dkv_slice payload;
     bool is_torn, has_ended;
-    int ends_at; /* a node to which the last part is on its way; −1: none yet */
+    int ends_at; /* a node to which the last part was sent; −1: none yet */
 } audience;
 
 static uint32_t deliver(void *user, uint16_t node, const dkv_publication *publication) {

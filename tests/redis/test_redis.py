@@ -471,13 +471,17 @@ def test_a_write_that_cannot_reach_all_replicas_is_refused_with_noreplicas():
         except redis.ResponseError as error:  # the outcome of writes in between is unknown
             return str(error).startswith("NOREPLICAS")
 
-    with dkv.Cluster(3, 3) as cluster, redis.Redis(port=port_of(cluster)) as client:
+    with (
+        dkv.Cluster(3, 3, listen={"plain_write": "set_all"}) as cluster,
+        redis.Redis(port=port_of(cluster)) as client,
+    ):
         assert client.set("k", "old")
         cluster.kill("n3")
         wait_until(knows_that_n3_is_dead, lambda: cluster.logs("n1"))
         with pytest.raises(redis.ResponseError, match=r"^NOREPLICAS .*n3"):
             client.set("k", "new")
         assert client.get("k") == b"old"
+        assert client.incr("count") == 1
 
 
 def test_a_paused_node_does_not_begin_a_write_that_was_given_up():
