@@ -52,7 +52,7 @@ class Mirror:
         """`database` is the one for all keys. With None, each stays in its own."""
         self.source, self.write, self.database, self.prefix = source, write, database, prefix
         self._client_of = client_of
-        self.matches: Callable[[bytes], object] | None
+        self.matches: Callable[[bytes], bool] | None
         self.start, self.matches = (
             (b"", None) if match is None else _patterns.compile(os.fsencode(match))
         )
