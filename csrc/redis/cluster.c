@@ -135,20 +135,17 @@ bool dkv_redis_with_servers(session *s, bool wants_all, dkv_redis_put_servers *p
     return true;
 }
 
-/* NULL if there is no such subcommand. */
+/* The subcommand is one of those in subcommands.c. */
 static dkv_redis_put_servers *answer_to(dkv_args args) {
     static const struct {
         const char *name;
         dkv_redis_put_servers *put;
-    } answers[] = {{"SLOTS", put_slots},
-                   {"SHARDS", put_shards},
-                   {"NODES", put_nodes},
-                   {"INFO", put_state},
-                   {"MYID", dkv_redis_put_own_id}};
+    } answers[] = {
+        {"SLOTS", put_slots}, {"SHARDS", put_shards}, {"NODES", put_nodes}, {"INFO", put_state}};
     for (size_t i = 0; i < sizeof answers / sizeof *answers; i++) {
         if (dkv_redis_has(args, 1, answers[i].name)) return answers[i].put;
     }
-    return NULL;
+    return dkv_redis_put_own_id; /* MYID */
 }
 
 /* Cluster clients hear nothing of other nodes that are down. */
@@ -163,7 +160,5 @@ static void put_answer(session *s, server *all, unsigned n, dkv_args args) {
 bool dkv_redis_cluster(session *s, dkv_args args) {
     if (s->redis->is_standalone)
         return dkv_redis_fail(s, "ERR This instance has cluster support disabled");
-    if (answer_to(args)) return dkv_redis_with_servers(s, true, put_answer, args);
-    return dkv_redis_fail_subcommand(
-        s, args, "CLUSTER has SLOTS, SHARDS, NODES, INFO and MYID; `dkv plan` changes a cluster.");
+    return dkv_redis_with_servers(s, true, put_answer, args);
 }

@@ -1,9 +1,9 @@
 /* The subcommands of the commands that a session performs itself, their HELP, and the errors for
  * all others. Those of OBJECT and its like are in value/subcommands.h. */
-#include <ctype.h>
 #include <stdio.h>
 
 #include "redis/internal.h"
+#include "value/subcommands.h"
 
 typedef dkv_redis_session session;
 typedef dkv_redis_subcommand subcommand;
@@ -109,17 +109,6 @@ const subcommand *dkv_redis_subcommand_find(const dkv_redis_own *own, dkv_slice 
     }
 }
 
-typedef struct capitals {
-    char text[32];
-} capitals;
-
-static capitals in_capitals(const char *name) {
-    capitals made = {0};
-    for (size_t i = 0; name[i] && i + 1 < sizeof made.text; i++)
-        made.text[i] = (char)toupper((unsigned char)name[i]);
-    return made;
-}
-
 static bool help(session *s, dkv_args args) {
     const subcommand *first = first_of(s->own);
     size_t n = count_before_help(first) + 1;
@@ -128,8 +117,8 @@ static bool help(session *s, dkv_args args) {
     dkv_redis_array(s, n);
     for (const subcommand *row = first; row < first + n; row++) {
         char line[200];
-        snprintf(line, sizeof line, "%s %s%s%s", in_capitals(row->command).text,
-                 in_capitals(row->name).text, row->arguments[0] ? " " : "", row->arguments);
+        snprintf(line, sizeof line, "%s %s%s%s", dkv_in_capitals(row->command).text,
+                 dkv_in_capitals(row->name).text, row->arguments[0] ? " " : "", row->arguments);
         dkv_redis_status(s, line);
     }
     return true;
@@ -145,10 +134,10 @@ static bool is_about_tracking(const dkv_redis_own *own, dkv_args args) {
 static void print_known(session *s, dkv_buf *text, const dkv_redis_own *own, const char *more) {
     const subcommand *first = first_of(own);
     size_t n = count_before_help(first);
-    dkv_redis_print(s, text, "%s has%s", in_capitals(own->name).text, n == 1 ? " only" : "");
+    dkv_redis_print(s, text, "%s has%s", dkv_in_capitals(own->name).text, n == 1 ? " only" : "");
     for (size_t i = 0; i < n; i++) {
         const char *before = !i ? "" : i + 1 < n ? "," : " and";
-        dkv_redis_print(s, text, "%s %s", before, in_capitals(first[i].name).text);
+        dkv_redis_print(s, text, "%s %s", before, dkv_in_capitals(first[i].name).text);
     }
     dkv_redis_print(s, text, "%s.%c", more, 0);
 }
@@ -173,7 +162,7 @@ bool dkv_redis_refuse_subcommand(session *s, const dkv_redis_command *found) {
     if (more) {
         print_known(s, &text, own, more);
     } else {
-        dkv_redis_print(s, &text, "Try %s HELP.%c", in_capitals(own->name).text, 0);
+        dkv_redis_print(s, &text, "Try %s HELP.%c", dkv_in_capitals(own->name).text, 0);
     }
     if (!s->is_broken) dkv_redis_fail_subcommand(s, found->args, (const char *)text.data);
     dkv_buf_free(&text);

@@ -68,12 +68,8 @@ static void help(dkv_call *call) {
     dkv_say_count(call, place, n);
 }
 
-typedef struct capitals {
-    char text[16];
-} capitals;
-
-static capitals in_capitals(const char *name) {
-    capitals made = {0};
+dkv_capitals dkv_in_capitals(const char *name) {
+    dkv_capitals made = {0};
     for (size_t i = 0; name[i] && i + 1 < sizeof made.text; i++)
         made.text[i] = (char)toupper((unsigned char)name[i]);
     return made;
@@ -81,7 +77,7 @@ static capitals in_capitals(const char *name) {
 
 void dkv_subcommand_refuse(dkv_call *call) {
     const dkv_subcommand *row = dkv_subcommand_find(call->command, (dkv_args){call->arg, call->n});
-    capitals command = in_capitals(call->command->name);
+    dkv_capitals command = dkv_in_capitals(call->command->name);
     if (call->n == 1) {
         dkv_fail_arity(call);
     } else if (!row) {
@@ -91,7 +87,7 @@ void dkv_subcommand_refuse(dkv_call *call) {
         dkv_fail(call, "ERR wrong number of arguments for '%s|%s' command", row->command,
                  row->name);
     } else {
-        dkv_fail(call, "ERR %s %s not supported: %s", command.text, in_capitals(row->name).text,
+        dkv_fail(call, "ERR %s %s not supported: %s", command.text, dkv_in_capitals(row->name).text,
                  row->text);
     }
 }

@@ -19,6 +19,13 @@ extern const size_t dkv_subcommands_n;
 /* The one that argument 1 names, or NULL. */
 const dkv_subcommand *dkv_subcommand_find(const dkv_command *command, dkv_args args);
 
+typedef struct dkv_capitals {
+    char text[32];
+} dkv_capitals;
+
+/* The name of a command or subcommand, as errors and HELP write it. */
+dkv_capitals dkv_in_capitals(const char *name);
+
 /* Fails a command with subcommands whose arguments do not fit its row. */
 void dkv_subcommand_refuse(dkv_call *call);
 
