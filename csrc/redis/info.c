@@ -272,12 +272,10 @@ static bool refuse_timeout(session *s, dkv_slice text) {
     return ms < 0 && dkv_redis_fail(s, "ERR timeout is negative");
 }
 
-/* The copies that all writes have had since *fewest was last cleared. Clears it. */
-static unsigned take_copies(session *s, unsigned *fewest) {
+/* The node never learns of later copies, so a client that asks again gets the same number. */
+static unsigned copies_of(session *s, unsigned fewest) {
     unsigned copies = dkv_redis_now_of(s).copies;
-    if (*fewest && *fewest < copies) copies = *fewest;
-    *fewest = 0;
-    return copies;
+    return fewest && fewest < copies ? fewest : copies;
 }
 
 /* When all earlier writes of this connection are answered, this many replicas besides one have
@@ -287,8 +285,9 @@ bool dkv_redis_wait_for(session *s, dkv_args args) {
     if (!dkv_slice_is_number(args.at[1], &number)) return dkv_redis_fail(s, DKV_REDIS_NO_INTEGER);
     if (refuse_timeout(s, args.at[2])) return true;
     if (dkv_redis_has_due(s)) return false;
+    s->has_told_copies = true;
     dkv_redis_begin(s);
-    dkv_redis_number(s, (int64_t)take_copies(s, &s->fewest_copies) - 1);
+    dkv_redis_number(s, (int64_t)copies_of(s, s->fewest_copies) - 1);
     return true;
 }
 
@@ -309,7 +308,8 @@ bool dkv_redis_wait_for_disks(session *s, dkv_args args) {
                               "ERR WAITAOF cannot be used when numlocal is set but appendonly is "
                               "disabled: this node has `durability: memory`");
     }
-    unsigned copies = take_copies(s, &s->fewest_confirmed);
+    unsigned copies = copies_of(s, s->fewest_confirmed);
+    s->has_told_confirmed = true;
     if (facts.is_volatile || facts.syncs_later) copies = 0;
     dkv_redis_begin(s);
     dkv_redis_array(s, 2);

@@ -303,6 +303,7 @@ struct dkv_redis_session {
     dkv_version last_seen;                  /* the newest version in a reply */
     unsigned fewest_copies;                 /* of a command's write since WAIT; 0: there was none */
     unsigned fewest_confirmed; /* likewise since WAITAOF, without copies that are only in memory */
+    bool has_told_copies, has_told_confirmed; /* so the next write begins that count again */
 
     dkv_redis_replies replies;
     dkv_redis_unblocking unblocking;

@@ -256,11 +256,16 @@ def test_an_operator_can_claim_a_version(cluster3):
 
 def test_waitaof_counts_the_synced_copies():
     with dkv.Cluster(3) as cluster, connect(cluster, single_connection_client=True) as client:
-        assert client.set("k", 1) and client.waitaof(1, 2, 0) == [1, 2]
-        assert client.rename("k", "n") and client.waitaof(1, 1, 0) == [1, 1]
+        assert client.set("k", 1) and client.rename("k", "n")
+        assert client.waitaof(1, 1, 0) == [1, 1]
+        wait_until(lambda: client.set("a", 1) and client.waitaof(1, 2, 0) == [1, 2], "three syncs")
         cluster.kill("n3")
         assert client.set("k", 2)
-        assert (client.wait(2, 0), client.waitaof(1, 2, 0)) == (1, [1, 1])
+        for _ in range(2):  # asking again makes no copy
+            assert (client.wait(2, 0), client.waitaof(1, 2, 0)) == (1, [1, 1])
+            assert client.get("k") == "2" and client.hlen("other") == 0
+        cluster.start("n3")
+        wait_until(lambda: client.set("k", 3) and client.wait(2, 0) == 2, "n3 gets the writes")
         for words, error in ("2 0 0", "0 and 1"), ("0 -1 0", "positive"), ("0 0 -1", "negative"):
             with pytest.raises(redis.ResponseError, match=error):
                 client.execute_command("WAITAOF", *words.split())
