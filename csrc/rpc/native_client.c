@@ -24,7 +24,6 @@
 #define EVENTS_MAX 64
 #define CONNECT_MS 5000u /* until the welcome; a client may be one of thousands */
 #define IDLE_S 10        /* until a silent node is asked whether it is still there */
-#define HOST_MAX 256u
 
 typedef dkv_native_connection connection;
 
@@ -119,11 +118,11 @@ static int start_dial(const dkv_native_loop *loop, const char *address, dial **o
 static int watch(const dkv_native_loop *loop, connection *c, const char *address) {
     struct epoll_event event = {.events = EPOLLIN | EPOLLOUT | EPOLLRDHUP | EPOLLET,
                                 .data.u64 = dkv_native_tag(c)};
-    char host[HOST_MAX];
     dkv_address_set_options(c->socket.fd, IDLE_S);
     if (loop->tls) {
-        if (!dkv_address_host(address, host, sizeof host)) return DKV_ERR_INVALID;
-        c->socket.tls = loop->native.tls->connect(loop->tls, c->socket.fd, host);
+        if (!c->host[0] && !dkv_address_host(address, c->host, sizeof c->host))
+            return DKV_ERR_INVALID;
+        c->socket.tls = loop->native.tls->connect(loop->tls, c->socket.fd, c->host);
         if (!c->socket.tls) return DKV_ERR_NO_MEMORY;
         c->is_securing = true;
     }
@@ -157,7 +156,7 @@ static int connect_like_another(const dkv_native_loop *loop, const char *address
 
 /* As connect_to; −1: the address contains a host name. */
 static int connect_to_number(const char *address) {
-    char host[HOST_MAX];
+    char host[DKV_NATIVE_HOST_MAX];
     struct addrinfo *found;
     struct addrinfo hints = {.ai_socktype = SOCK_STREAM,
                              .ai_flags = AI_NUMERICHOST | AI_NUMERICSERV};
@@ -198,7 +197,7 @@ static void forget_dial(connection *c) {
 /* Invariant 4. The text is short, and so arrives at once. */
 static bool move(connection *c) {
     dkv_native_loop *loop = (dkv_native_loop *)(void *)c->native;
-    char text[sizeof DKV_NATIVE_ELSEWHERE + HOST_MAX + 8] = "";
+    char text[sizeof DKV_NATIVE_ELSEWHERE + DKV_NATIVE_HOST_MAX + 8] = "";
     const size_t len = sizeof DKV_NATIVE_ELSEWHERE - 1;
     if (recv(c->socket.fd, text, sizeof text - 1, MSG_DONTWAIT) < (ssize_t)len) return false;
     char *end = strstr(text + len, "\r\n");

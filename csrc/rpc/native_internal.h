@@ -10,6 +10,7 @@
 #define DKV_NATIVE_WELCOME 8u
 #define DKV_NATIVE_HEAD 4u /* bytes of a frame before its content */
 #define DKV_NATIVE_LOGIN_MAX (DKV_CALLER_MAX + 1 + DKV_PASSWORD_MAX)
+#define DKV_NATIVE_HOST_MAX 256u
 #define DKV_NATIVE_DETAIL_MAX DKV_DETAIL_MAX
 #define DKV_NATIVE_END_MAX (4u + DKV_NATIVE_DETAIL_MAX)
 
@@ -73,6 +74,9 @@ struct dkv_native_connection {
 
     int err; /* why the connection has ended; 0: gracefully */
     char detail[DKV_NATIVE_DETAIL_MAX];
+
+    /* Client with TLS: the name that the certificate must have. `move` does not change it. */
+    char host[DKV_NATIVE_HOST_MAX];
 
     bool is_client;
     bool is_dialing;              /* client: `dial` has not connected yet */

@@ -2,13 +2,16 @@
 
 import asyncio
 import base64
+import contextlib
 import http.client
 import os
 import shutil
 import socket
+import socketserver
 import ssl
 import subprocess
 import sys
+import threading
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -161,6 +164,50 @@ def test_own_clients_go_on_with_tls(mixed, tmp_path, seed, user):
             return await client.get("app:9")
 
     assert asyncio.run(read()) == seed.encode()
+
+
+@contextlib.contextmanager
+def serving(handle):
+    """Yields a port, and calls `handle` with each connection to it."""
+
+    def begin(connection, *_):
+        connection.settimeout(PATIENCE_S)
+        with contextlib.suppress(OSError):
+            handle(connection)
+
+    with socketserver.ThreadingTCPServer(("127.0.0.1", 0), begin) as server:
+        threading.Thread(target=server.serve_forever, args=(0.05,)).start()
+        try:
+            yield server.server_address[1]
+        finally:
+            server.shutdown()
+
+
+@pytest.mark.parametrize(("name", "is_trusted"), [("DNS:localhost", False), ("IP:127.0.0.1", True)])
+def test_the_text_without_tls_cannot_choose_who_gets_the_password(tmp_path, name, is_trusted):
+    """The CA of a company also signs for machines that are no nodes."""
+    tls.issue(tmp_path, {})
+    command = f"""openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes
+        -subj /CN=other -CA authority.pem -CAkey authority.key -keyout other.key -out other.pem
+        -addext basicConstraints=CA:false -addext subjectAltName={name}"""
+    subprocess.run(command.split(), cwd=tmp_path, check=True)
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(tmp_path / "other.pem", tmp_path / "other.key")
+    received = []
+
+    def listen(connection):
+        with context.wrap_socket(connection, server_side=True) as encrypted:
+            received.append(encrypted.recv(4096))
+
+    def send_on(connection):
+        connection.recv(4096)
+        text = f"-ERR this port has no TLS: connect without it, or with it to localhost:{other}\r\n"
+        connection.sendall(text.encode())
+
+    with serving(listen) as other, serving(send_on) as port, pytest.raises(dkv.Error) as failure:
+        dkv.connect(f"127.0.0.1:{port}", tls=tmp_path, user="web", password=PASSWORD, timeout=2)
+    assert any(PASSWORD.encode() in one for one in received) == is_trusted
+    assert is_trusted or "does not name 127.0.0.1" in str(failure.value)
 
 
 def test_commands_export_and_import_a_long_value(mixed, tmp_path):
