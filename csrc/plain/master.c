@@ -153,7 +153,7 @@ static void end_waiting(dkv_plain *plain) {
 static void update(dkv_plain *plain) {
     dkv_plain_master *master = &plain->master;
     int64_t now_ns = plain->host->now_ns;
-    bool observes = false, has_readers = plain->redis.sentinel.has_readers;
+    bool observes = false, has_readers = plain->redis.sentinel.n_readers > 0;
     if (now_ns >= master->next_ns) {
         if (dkv_redis_has_followers(&plain->redis)) keep_observing(plain, has_readers);
         master->next_ns = now_ns < master->until_ns ? now_ns + dkv_ns_of_ms(OBSERVE_MS) : 0;
@@ -196,12 +196,18 @@ static void on_told(dkv_host *host, const dkv_running *request, const dkv_reply 
 /* Again and again, because a node forgets them when it restarts. */
 static void tell_of_readers(dkv_plain *plain) {
     static const dkv_front_end front_end = {.reply = on_told};
-    plain->redis.sentinel.tells_of_readers = false;
-    if (plain->host->now_ns < plain->master.tells_ns) return;
+    dkv_redis_sentinel *sentinel = &plain->redis.sentinel;
+    bool is_due = sentinel->has_new_reader || plain->host->now_ns >= plain->master.tells_ns;
+    dkv_buf question = {0};
+    sentinel->tells_of_readers = sentinel->has_new_reader = false;
+    if (!is_due) return;
     plain->master.tells_ns = plain->host->now_ns + dkv_ns_of_ms(TELL_MS);
-    ask_members(plain, &front_end,
-                (dkv_publication){.payload = dkv_redis_question_for_readers(),
-                                  .kind = DKV_PUBLICATION_ASKS});
+    if (dkv_redis_question_for_readers(sentinel, &question) == DKV_OK) {
+        ask_members(
+            plain, &front_end,
+            (dkv_publication){.payload = dkv_buf_slice(&question), .kind = DKV_PUBLICATION_ASKS});
+    }
+    dkv_buf_free(&question);
 }
 
 void dkv_plain_tend_master(dkv_plain *plain) {

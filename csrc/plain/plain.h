@@ -106,7 +106,7 @@ typedef struct dkv_plain_master {
     char announced[DKV_ADDRESS_MAX + 1]; /* the address that subscribers know; "": none */
     uint8_t announced_down[DKV_NUMBERS_MAX / 8 + 1]; /* a bit for each member's number ... */
     uint16_t n_numbers; /* ... that the map had then; 0: nothing was announced */
-    int64_t tells_ns;   /* it does not tell the others of readers earlier */
+    int64_t tells_ns;   /* it does not tell the others of known readers earlier */
     bool is_asking;     /* the members for the names of the master */
     bool stops;         /* this node is no candidate any more */
     bool is_warning;    /* it is telling the others so */

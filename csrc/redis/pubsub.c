@@ -25,7 +25,7 @@ typedef enum topic {
     CHANNELS, /* a list of the names with subscribers that match the one pattern */
     MASTERS,  /* a list of the names of the master, see sentinel.h */
     HOT_KEYS, /* see load.c */
-    READERS,  /* tells the node that Sentinel has readers, see sentinel.h; the answer is empty */
+    READERS,  /* the names are readers of 8 bytes, see sentinel.h; the answer is empty */
 } topic;
 
 _Static_assert(DKV_DATABASES <= 16, "a question has a bit for each database");
@@ -78,7 +78,8 @@ int dkv_redis_answer_question(dkv_redis *redis, dkv_slice question, dkv_buf *to)
     } else if (question.data[0] == HOT_KEYS && redis->stats) {
         err = add_hot_keys(redis->stats, to);
     } else if (question.data[0] == READERS) {
-        redis->sentinel.has_readers = true;
+        while (dkv_redis_next_name(&names, &name) && name.len == 8)
+            dkv_redis_learn_reader(&redis->sentinel, dkv_le64(name.data));
     } else if (question.data[0] == MASTERS) {
         for (size_t i = DKV_REDIS_NAMES_MAX; !err && i--;) {
             name = dkv_buf_slice(&redis->sentinel.names[i]);
@@ -103,9 +104,16 @@ dkv_slice dkv_redis_question_for_names(void) {
     return (dkv_slice){question, HEAD};
 }
 
-dkv_slice dkv_redis_question_for_readers(void) {
-    static const uint8_t question[HEAD] = {READERS};
-    return (dkv_slice){question, HEAD};
+int dkv_redis_question_for_readers(const dkv_redis_sentinel *sentinel, dkv_buf *to) {
+    static const uint8_t head[HEAD] = {READERS};
+    size_t n = sentinel->n_readers;
+    int err = dkv_buf_append(to, (dkv_slice){head, HEAD});
+    for (size_t i = n < DKV_REDIS_READERS_TOLD ? n : DKV_REDIS_READERS_TOLD; !err && i--;) {
+        uint8_t reader[8];
+        dkv_put_le64(reader, sentinel->readers[i]);
+        err = add_name(to, (dkv_slice){reader, sizeof reader});
+    }
+    return err;
 }
 
 dkv_slice dkv_redis_question_for_hot_keys(void) {

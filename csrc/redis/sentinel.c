@@ -1,6 +1,7 @@
 /* SENTINEL, ROLE and the events of Sentinel, see sentinel.h. */
 #include <stdio.h>
 
+#include "base/hash.h"
 #include "redis/internal.h"
 
 #define PART_MAX (2 * DKV_ADDRESS_MAX + 16u) /* bytes of an event before or after the name */
@@ -37,6 +38,34 @@ void dkv_redis_learn_names(dkv_redis_sentinel *sentinel, dkv_slice answers) {
 
 void dkv_redis_sentinel_free(dkv_redis_sentinel *sentinel) {
     for (size_t i = 0; i < DKV_REDIS_NAMES_MAX; i++) dkv_buf_free(&sentinel->names[i]);
+}
+
+/* ---- readers ---- */
+
+static uint64_t machine_of(const session *s) {
+    const char *address = s->caller ? s->caller->address : "", *port = strrchr(address, ':');
+    size_t len = port ? (size_t)(port - address) : 0;
+    return dkv_checksum((dkv_slice){(const uint8_t *)address, len}, 0);
+}
+
+/* n_readers if it is none. */
+static size_t find_reader(const dkv_redis_sentinel *sentinel, uint64_t machine) {
+    size_t at = 0;
+    while (at < sentinel->n_readers && sentinel->readers[at] != machine) at++;
+    return at;
+}
+
+static bool is_reader(const session *s) {
+    const dkv_redis_sentinel *sentinel = &s->redis->sentinel;
+    return find_reader(sentinel, machine_of(s)) < sentinel->n_readers;
+}
+
+void dkv_redis_learn_reader(dkv_redis_sentinel *sentinel, uint64_t reader) {
+    size_t at = find_reader(sentinel, reader);
+    if (at == DKV_REDIS_READERS_MAX) at--;
+    if (at == sentinel->n_readers) sentinel->n_readers++;
+    memmove(sentinel->readers + 1, sentinel->readers, at * sizeof reader);
+    sentinel->readers[0] = reader;
 }
 
 /* ---- events ---- */
@@ -162,7 +191,9 @@ static void put_replicas(session *s, server *all, unsigned n, dkv_args args) {
     dkv_redis_sentinel *sentinel = &s->redis->sentinel;
     char name[DKV_ADDRESS_MAX + 16];
     remember(sentinel, args.at[2]);
-    sentinel->has_readers = sentinel->tells_of_readers = true;
+    sentinel->tells_of_readers = true;
+    sentinel->has_new_reader |= !is_reader(s);
+    dkv_redis_learn_reader(sentinel, machine_of(s));
     dkv_redis_array(s, n - 1);
     for (const server *one = all; one < all + n; one++) {
         if (one == master) continue;
@@ -228,7 +259,7 @@ static void put_role(session *s, server *all, unsigned n, dkv_args args) {
 }
 
 bool dkv_redis_role(session *s, dkv_args args) {
-    if (s->redis->sentinel.has_readers) return dkv_redis_with_servers(s, false, put_role, args);
+    if (is_reader(s)) return dkv_redis_with_servers(s, false, put_role, args);
     dkv_redis_begin(s);
     put_master_role(s);
     return true;

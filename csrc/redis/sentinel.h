@@ -6,7 +6,7 @@
  *
  * The other nodes are its replicas, although they take writes too. Some clients check that with
  * ROLE, while programs with one address may expect a master there. So a node calls itself a replica
- * only once it knows of *readers*: clients that have asked any node for the replicas. INFO and
+ * only to *readers*: machines from which a client has asked any node for the replicas. INFO and
  * HELLO always show a master, because more of those programs look there. */
 #ifndef DKV_REDIS_SENTINEL_H
 #define DKV_REDIS_SENTINEL_H
@@ -15,9 +15,11 @@
 
 #define DKV_REDIS_SWITCH "+switch-master"
 #define DKV_REDIS_DOWN "+sdown"
-#define DKV_REDIS_NAMES_MAX 64u   /* names that a node remembers ... */
-#define DKV_REDIS_NAME_MAX 256u   /* ... and the bytes of each */
-#define DKV_REDIS_LISTED_MAX 256u /* bytes of `listed` */
+#define DKV_REDIS_NAMES_MAX 64u    /* names that a node remembers ... */
+#define DKV_REDIS_NAME_MAX 256u    /* ... and the bytes of each */
+#define DKV_REDIS_LISTED_MAX 256u  /* bytes of `listed` */
+#define DKV_REDIS_READERS_MAX 256u /* readers that a node remembers ... */
+#define DKV_REDIS_READERS_TOLD 64u /* ... and the latest ones, which it tells the others */
 
 struct dkv_redis;
 
@@ -26,9 +28,11 @@ typedef struct dkv_redis_sentinel {
      * There is a space between two of them. The owner may set it. */
     char listed[DKV_REDIS_LISTED_MAX + 1];
     dkv_buf names[DKV_REDIS_NAMES_MAX]; /* the latest one first; empty: unused */
-    bool lacks_names;      /* a client has subscribed to events; the owner clears it, and asks */
-    bool has_readers;      /* since the start of this node */
-    bool tells_of_readers; /* one has just asked; the owner clears it, and tells the others */
+    bool lacks_names; /* a client has subscribed to events; the owner clears it, and asks */
+    uint64_t readers[DKV_REDIS_READERS_MAX]; /* checksums of their IP addresses, the latest first */
+    size_t n_readers;
+    bool tells_of_readers; /* one has just asked; the owner clears it, and tells the others ... */
+    bool has_new_reader;   /* ... at once, and clears this too */
 } dkv_redis_sentinel;
 
 /* Whether a client has subscribed to +switch-master or +sdown, also by a pattern. */
@@ -41,8 +45,11 @@ void dkv_redis_announce(struct dkv_redis *redis, const char *from, const char *t
 void dkv_redis_announce_node(struct dkv_redis *redis, const char *id, const char *place,
                              const char *master, bool is_down);
 
-/* The question that tells a node of readers. Its answer is empty. */
-dkv_slice dkv_redis_question_for_readers(void);
+/* Appends the question that tells a node of the latest readers. Its answer is empty. */
+int dkv_redis_question_for_readers(const dkv_redis_sentinel *sentinel, dkv_buf *to);
+
+/* Makes it the latest one. Without room, the last one is forgotten. */
+void dkv_redis_learn_reader(dkv_redis_sentinel *sentinel, uint64_t reader);
 
 /* Remembers the names in the answers to dkv_redis_question_for_names. */
 void dkv_redis_learn_names(dkv_redis_sentinel *sentinel, dkv_slice answers);

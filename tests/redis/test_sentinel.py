@@ -8,6 +8,7 @@ import os
 import re
 import shutil
 import signal
+import socket
 import subprocess
 import sys
 import time
@@ -213,6 +214,26 @@ def test_readers_find_replicas_and_hear_when_one_goes_or_comes():
             cluster.start("n3")
             wait_for_message(events, "-sdown", about("n3"))
             wait_for_message(events, "-sdown", about(cluster.add()))
+
+
+def test_role_changes_only_for_the_machines_of_readers():
+    def first_lines(machine, node, command):
+        host, port = place(cluster, node).split()
+        with socket.create_connection((host, int(port)), PATIENCE_S, (machine, 0)) as one:
+            one.sendall(command + b"\r\nQUIT\r\n")
+            with one.makefile("rb") as answers:
+                return answers.read().split()[:3]
+
+    def role_for(machine):
+        return first_lines(machine, "n2", b"ROLE")[2]
+
+    with dkv.Cluster(2) as cluster:
+        assert wait_for_agreement(cluster) == "n1"
+        for reader in "127.0.0.2", "127.0.0.3":
+            assert role_for(reader) == b"master"
+            assert first_lines(reader, "n1", b"SENTINEL REPLICAS any")[0] == b"*1"
+            wait_until(lambda reader=reader: role_for(reader) == b"slave", "n2 knows the reader")
+        assert role_for("127.0.0.2") == b"slave" and role_for("127.0.0.1") == b"master"
 
 
 @pytest.mark.long
