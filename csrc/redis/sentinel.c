@@ -209,31 +209,21 @@ static void put_replicas(session *s, server *all, unsigned n, dkv_args args) {
     }
 }
 
+/* subcommands.c has checked the subcommand and the number of arguments. */
+static dkv_redis_put_servers *answer_to(dkv_args args) {
+    if (dkv_redis_has(args, 1, "GET-MASTER-ADDR-BY-NAME")) return put_address;
+    if (dkv_redis_has(args, 1, "MASTER")) return put_master;
+    if (dkv_redis_has(args, 1, "MASTERS")) return put_masters;
+    if (dkv_redis_has(args, 1, "MYID")) return dkv_redis_put_own_id;
+    if (dkv_redis_has(args, 1, "SENTINELS")) return put_sentinels;
+    return put_replicas; /* REPLICAS or SLAVES */
+}
+
 bool dkv_redis_sentinel_command(session *s, dkv_args args) {
-    static const struct {
-        const char *name;
-        dkv_redis_put_servers *put;
-        size_t n_args;
-    } answers[] = {{"get-master-addr-by-name", put_address, 3},
-                   {"master", put_master, 3},
-                   {"masters", put_masters, 2},
-                   {"myid", dkv_redis_put_own_id, 2},
-                   {"replicas", put_replicas, 3},
-                   {"sentinels", put_sentinels, 3},
-                   {"slaves", put_replicas, 3}};
-    for (size_t i = 0; i < sizeof answers / sizeof *answers; i++) {
-        char name[40];
-        if (!dkv_redis_has(args, 1, answers[i].name)) continue;
-        snprintf(name, sizeof name, "sentinel|%s", answers[i].name);
-        if (args.n != answers[i].n_args) return dkv_redis_fail_arity(s, name);
-        if (args.n == 3 && !is_valid_name(args.at[2]))
-            return dkv_redis_fail(s, "ERR the name of a master is one word of at most 256 bytes");
-        return dkv_redis_with_servers(s, answers[i].put == put_replicas, answers[i].put, args);
-    }
-    return dkv_redis_fail_subcommand(
-        s, args,
-        "SENTINEL has GET-MASTER-ADDR-BY-NAME, MASTER, MASTERS, MYID, "
-        "REPLICAS, SENTINELS and SLAVES; nodes fail over by themselves.");
+    dkv_redis_put_servers *put = answer_to(args);
+    if (args.n == 3 && !is_valid_name(args.at[2]))
+        return dkv_redis_fail(s, "ERR the name of a master is one word of at most 256 bytes");
+    return dkv_redis_with_servers(s, put == put_replicas, put, args);
 }
 
 static void put_master_role(session *s) {
