@@ -194,7 +194,7 @@ $(OUT)/loads/%: $(OUT)/obj/tests/bench/%.o $(LIBNET) $(LIBCORE)
 	@mkdir -p $(@D)
 	@$(call link,,$(NET_LIBS))
 
-FUZZED := $(addprefix $(OUT)/obj/,node/config.o node/fields.o) \
+FUZZED := $(addprefix $(OUT)/obj/,node/config.o node/fields.o node/listen.o) \
     $(addprefix $(OUT)/obj/csrc/rpc/,address.o kinds.o native.o native_server.o socket.o)
 $(OUT)/fuzz/%: $(OUT)/obj/tests/fuzz/%.o $(FUZZED) $(LIBCORE)
 	@mkdir -p $(@D)

@@ -172,6 +172,15 @@ int dkv_fields_size(dkv_fields_file *file, const char *key, const yaml_node_t *v
     return DKV_OK;
 }
 
+int dkv_fields_bool(dkv_fields_file *file, const char *key, const yaml_node_t *value, void *to) {
+    const char *text = dkv_fields_text(file, key, value);
+    if (!text) return DKV_ERR_INVALID;
+    bool yes = dkv_fields_truth(text) == 1;
+    memcpy(to, &yes, sizeof yes);
+    if (dkv_fields_truth(text) >= 0) return DKV_OK;
+    return dkv_fields_error(file, value, "%s: \"%.80s\" is not true or false", key, text);
+}
+
 int dkv_fields_string(dkv_fields_file *file, const char *key, const yaml_node_t *value, void *to) {
     const char *text = dkv_fields_text(file, key, value);
     if (!text) return DKV_ERR_INVALID;

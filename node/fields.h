@@ -107,6 +107,9 @@ int dkv_fields_number(dkv_fields_file *file, const char *key, const yaml_node_t 
 int dkv_fields_size(dkv_fields_file *file, const char *key, const yaml_node_t *value, uint64_t min,
                     uint64_t max, uint64_t *out);
 
+/* Reads true or false. `to` points to a bool. Has the signature of dkv_field.read. */
+int dkv_fields_bool(dkv_fields_file *file, const char *key, const yaml_node_t *value, void *to);
+
 /* Reads a text that is not empty. `to` points to a char *, which the caller owns. Has the signature
  * of dkv_field.read. */
 int dkv_fields_string(dkv_fields_file *file, const char *key, const yaml_node_t *value, void *to);

@@ -12,7 +12,7 @@ import support
 from dkv import cli, new_config, node_program
 from dkv.cli import common
 
-# The tables of keys in node/config.c, and where their keys are in the file.
+# The tables of keys in node/config.c and listen.c, and where their keys are in the file.
 PLACES = {
     "file_fields": "",
     "join_fields": "",
@@ -65,7 +65,7 @@ def test_variables_of_the_node():
 
 
 def test_keys_of_the_configuration():
-    source = (support.ROOT / "node/config.c").read_text()
+    source = "".join((support.ROOT / "node" / c).read_text() for c in ("config.c", "listen.c"))
     tables = re.findall(r"dkv_field (\w+)\[\] = \{\n(.*?)\n *\};", source, re.DOTALL)
     keys = {PLACES[name] + key for name, table in tables for key in re.findall(r'\{"(\w+)"', table)}
     assert {*by_name("reference/configuration.md", "Key"), "limits", "timing"} == keys

@@ -51,7 +51,7 @@ def test_manual_and_help_describe_the_same_options_keys_and_statuses():
     options = set(re.findall(r"--[a-z-]+", shown))
     assert options == set(re.findall(r"--[a-z-]+", written))
     keys = set()
-    for name in ("config.c",):
+    for name in ("config.c", "listen.c"):
         tables = re.findall(r"_fields\[\] = \{\n(.*?)\n\};", (NODE / name).read_text(), re.DOTALL)
         keys |= {key for table in tables for key in re.findall(r'\{"([a-z_]+)"', table)}
     assert {"cluster", "durability", "write_memory", "idle_ms", "zone"} <= keys
