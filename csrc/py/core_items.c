@@ -2,6 +2,7 @@
 #include "base/err.h"
 #include "py/core_module.h"
 #include "value/items.h"
+#include "value/paths.h"
 
 static const dkv_py_errors *errors_of(PyObject *module) {
     const dkv_core_state *state = PyModule_GetState(module);
@@ -107,6 +108,13 @@ static PyObject *items_are_valid(PyObject *module, PyObject *args) {
     return PyBool_FromLong(is_collection(type) && dkv_items_are_valid((dkv_type)type, bytes));
 }
 
+static PyObject *name_hash(PyObject *module, PyObject *name) {
+    (void)module;
+    dkv_item item = {0};
+    if (slice_get(name, &item.name)) return NULL;
+    return PyLong_FromUnsignedLongLong(dkv_sort_key_of(DKV_ORDER_HASH, &item).number);
+}
+
 static PyMethodDef functions[] = {
     {"encode_items", encode_items, METH_VARARGS,
      "encode_items(type, items, /)\n--\n\nReturns the bytes of a collection."},
@@ -114,6 +122,8 @@ static PyMethodDef functions[] = {
      "decode_items(type, data, /)\n--\n\nReturns the items of a collection as a dict or a list."},
     {"items_are_valid", items_are_valid, METH_VARARGS,
      "items_are_valid(type, data, /)\n--\n\nWhether a node accepts the bytes as a collection."},
+    {"name_hash", name_hash, METH_O,
+     "name_hash(name, /)\n--\n\nThe number that orders the items of a large hash or set."},
     {0},
 };
 

@@ -15,7 +15,7 @@ from dkv._encoding import NAMES, Type, encode
 from dkv._transfer import _redis_parts
 from dkv._transfer._exports import Record
 from dkv._transfer._left_out import LeftOut
-from dkv._transfer._parts import Parts, items_in
+from dkv._transfer._parts import Parts, in_tree_order, items_in
 from dkv._transfer._redis_connection import Command, Connection, connected
 from dkv._transfer._rows import (
     EXPIRES_MAX_MS,
@@ -278,7 +278,7 @@ class Source:
         import redis
 
         try:
-            parts = Parts.of(kind.type, items)
+            parts = in_tree_order(Parts.of(kind.type, items))
             asked_ms, left_ms = now_ms(), self.server.one("PTTL", key)
         except errors.Error:
             raise

@@ -14,13 +14,16 @@ import weakref
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
-from dkv import _encoding
+from dkv import _core, _encoding
 from dkv._encoding import LONG_MAX, VALUE_MAX, Type
 from dkv._transfer import _streams
 
 PART_ITEMS = 2048
 PART_BYTES = 256 << 10
 """A part has at most so much, or one item; as in csrc/value/dump.c."""
+
+SORT_BYTES = 4 << 20
+"""Items of up to this size in all are sorted in memory."""
 
 
 def content_of(kind: int, part: bytes) -> _encoding.Content:
@@ -143,3 +146,33 @@ class Parts:
         self._file.seek(0)
         for _ in range(self.count):
             yield self._file.read(int.from_bytes(self._file.read(4), "little"))
+
+
+def in_tree_order(parts: Parts) -> Parts:
+    """The same items. Those of a hash or set get the order that they have in dkv's tree.
+
+    In another order, nearly every item would make the nodes write a leaf and its path again.
+    """
+    if parts.type not in (Type.HASH, Type.SET):
+        return parts
+    return Parts.of(parts.type, _by_hash(parts, 60))
+
+
+def _by_hash(parts: Parts, shift: int) -> Iterator[Any]:
+    """The hashes of the names differ only in the four bits from `shift` on, and below them."""
+    kind = parts.type
+    hash_of: Callable[[Any], int] = (
+        _core.name_hash if kind == Type.SET else lambda pair: _core.name_hash(pair[0])
+    )
+    if parts.size <= SORT_BYTES or parts.count == 1 or shift < 0:
+        yield from sorted((item for part in parts for item in items_in(kind, part)), key=hash_of)
+        return
+    piles = [Parts(kind) for _ in range(16)]
+    for part in parts:
+        shares: dict[int, list[Any]] = {}
+        for item in items_in(kind, part):
+            shares.setdefault(hash_of(item) >> shift & 15, []).append(item)
+        for number, some in shares.items():
+            piles[number].add(encode(kind, some))
+    while piles:  # each file is deleted as soon as it was read
+        yield from _by_hash(piles.pop(0), shift - 4)
