@@ -1,6 +1,6 @@
-"""Makes sure that the Redis which `dkv import --follow` reads has not lost its keys at a stroke.
+"""Makes sure that the source of `--follow` or `--delete` has not lost its keys at a stroke.
 
-Following such a loss would empty dkv. INFO shows a restart by its run_id, and a flush or SWAPDB by
+Copying such a loss would empty dkv. INFO shows a restart by its run_id, and a flush or SWAPDB by
 its counts of commands, even if the import was not connected then.
 """
 
@@ -43,7 +43,7 @@ class Continuity:
             "Redis has the right ones, import again with --delete"
         )
 
-    def check(self, tracker: Tracker, *, after_gap: bool = False) -> None:
+    def check(self, tracker: Tracker | None = None, *, after_gap: bool = False) -> None:
         """Raises an error unless all that was read so far may be copied.
 
         Afterwards, the tracker knows all keys that have changed before the call.
@@ -57,7 +57,8 @@ class Continuity:
         for name, event in _STROKES.items():
             if calls.get(name, 0) > before.get(name, 0):
                 raise self._stop(event)
-        tracker.settle()
-        if tracker.was_flushed:
-            raise self._stop(_FLUSHED)
+        if tracker is not None:
+            tracker.settle()
+            if tracker.was_flushed:
+                raise self._stop(_FLUSHED)
         self.calls = calls

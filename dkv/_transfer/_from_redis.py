@@ -120,6 +120,10 @@ class Source:
         """Whether no database had a key at the beginning, as far as this user can see."""
         return not self._total and not databases_in(self.server.info)
 
+    def was_emptied(self) -> bool:
+        """Whether a database that had keys at the beginning has none now."""
+        return any(size and not _size_of(self.server, one) for one, size in self._sizes.items())
+
     def share(self) -> float:
         """About which share of the keys was read."""
         return min(1.0, self._seen / max(1, self._total))

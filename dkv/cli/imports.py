@@ -25,6 +25,7 @@ from dkv._encoding import NAMES
 from dkv._timeout import ttl_milliseconds
 from dkv._transfer import _exports, _from_redis, _imports, _storing
 from dkv._transfer._batches import BATCH_RECORDS, batches, repeating
+from dkv._transfer._continuity import Continuity
 from dkv._transfer._exporting import Report
 from dkv._transfer._exports import RECEIPTS, Record
 from dkv._transfer._mirror import Mirror, mixing
@@ -113,11 +114,11 @@ class _Import:
                 self._take_keys(list(alive.values()))
             report("importing", share(), self.imported)
 
-    def delete_surplus(self, mirror: Mirror, report: Report) -> None:
-        """Deletes the keys that the source lacks."""
+    def delete_surplus(self, mirror: Mirror, check: Callable[[], None], report: Report) -> None:
+        """Deletes the keys that the source lacks, unless `check` raises an error."""
         self.deleted = 0
         for database, keys in mirror.surplus():
-            mirror.source.server.check()
+            check()
             self._delete(mirror, database, keys)
             self.deleted += len(keys)
             report("deleting", 1.0, self.deleted)
@@ -374,6 +375,22 @@ def _looker(client_of: Callable[[int], "dkv.Client"], mode: Mode) -> Store:
     return functools.partial(repeating, look)
 
 
+def _loss_check(source: _from_redis.Source) -> Callable[[], None]:
+    """A function that raises an error if the source was flushed after this call."""
+    if "run_id" in source.server.info:
+        return Continuity(source.server).check
+
+    def check() -> None:
+        source.server.check()
+        if source.was_emptied():
+            raise errors.PreconditionError(
+                f"a database of {source.server.name} has lost all its keys, so the import has "
+                "stopped, and dkv keeps its keys; if Redis has the right ones, import again"
+            )
+
+    return check
+
+
 def _encoding(name: str) -> str:
     try:
         io.TextIOWrapper(io.BytesIO(), name)
@@ -535,6 +552,7 @@ def import_command(
                 if follow and mirror:
                     follow_source(mirror, reading, report, is_empty=not delete)
                     return
+                check = _loss_check(redis) if delete else redis.server.check
                 found = redis.records(any_database=database is not None, is_wanted=matches)
                 records = changes.apply(found)
                 share, has_receipts = redis.share, False
@@ -552,7 +570,7 @@ def import_command(
                 job = _Import(_storer(client_of, write, mode, has_receipts), mode, reading, log)
             job.run(records, share, report)
             if mirror:
-                job.delete_surplus(mirror, report)
+                job.delete_surplus(mirror, check, report)
     except errors.Error as error:
         if job and not dry_run:
             error.message += f"; imported before: {counted(job.imported, 'key', 'keys')}"
