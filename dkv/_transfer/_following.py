@@ -250,9 +250,8 @@ class _Follower:
             self._copy_large(place)
         time.sleep(max(QUIET_S / 2, began + QUIET_S - time.monotonic()))
         self._check()
-        is_written = self._writes() > writes or self._tracker.has_overflowed
         key = self._late_change()
-        if key is not None or is_written:
+        if key is not None or self._writes() > writes or self._tracker.has_overflowed:
             example = "" if key is None else f", for example the key {shown(key)}"
             raise errors.PreconditionError(
                 f"{self._server.name} is still being written{example}, so dkv may differ from it: "

@@ -25,6 +25,9 @@ if TYPE_CHECKING:
 SLACK_MS = 1000
 """Two copies of a key get slightly different ends, because Redis tells the time that is left."""
 
+LOOKS = 200
+"""The keys to look for at once. Each answer brings a value of up to 1 MiB."""
+
 _SEES: dict[Level, Level] = {"all": "one", "quorum": "quorum", "one": "all"}
 """The level of a read that sees the writes of each level."""
 
@@ -134,8 +137,11 @@ class Mirror:
         keys = [key for key in keys if key and len(self.prefix + key) <= KEY_MAX]
         if not keys or database not in self.databases:
             return []
-        found = self._client(database).get_many(
-            [self.prefix + key for key in keys], read=_SEES[self.write], errors="return"
+        get_many, names = self._client(database).get_many, [self.prefix + key for key in keys]
+        found = (
+            value
+            for at in range(0, len(names), LOOKS)
+            for value in get_many(names[at : at + LOOKS], read=_SEES[self.write], errors="return")
         )
         return [key for key, value in zip(keys, found, strict=True) if value is not None]
 

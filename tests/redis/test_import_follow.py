@@ -16,7 +16,7 @@ from processes import PATIENCE_S, wait_until
 
 import dkv
 from dkv import cli, errors
-from dkv._transfer import _batches, _following, _from_redis, _large_keys, _tracking
+from dkv._transfer import _batches, _following, _from_redis, _large_keys, _mirror, _parts, _tracking
 from dkv._transfer._mirror import Mirror
 from dkv._transfer._rows import Reading
 
@@ -245,6 +245,23 @@ def test_delete_needs_a_complete_scan_of_a_source_with_keys(source, target, load
     assert load(source.url, "--delete")[0] == 5 and target.keys()[0] == [b"ours"]
 
 
+@pytest.mark.parametrize(
+    ("rights", "commands", "said"),
+    [
+        ("", ["FLUSHALL", "SET new 1"], "was flushed"),
+        ("", ["SWAPDB 0 1"], "has swapped databases"),
+        (" -info", ["FLUSHDB"], "has lost all its keys"),
+    ],
+    ids=str,
+)
+def test_delete_stops_after_a_flush(rights, commands, said, source, target, load, monkeypatch):
+    source("MSET a 1 b 1", HOSTED + rights)
+    surplus = Mirror.surplus
+    monkeypatch.setattr(Mirror, "surplus", lambda self: (source(*commands), surplus(self))[1])
+    status, output = load(source.url, "--delete")
+    assert status == 5 and said in output and target.keys()[0] == [b"a", b"b"]
+
+
 def test_a_node_of_a_redis_cluster_is_refused(target, load, stack, tmp_path):
     options = ("--cluster-enabled", "yes", "--cluster-port")
     with real_redis.free_ports(1) as (bus,):
@@ -362,6 +379,37 @@ def test_keys_are_left_out_only_while_dkv_cannot_take_them(source, target, follo
     opened = follow(User(step(source, "PERSIST cured", "DEL deleted", f"SET spoilt 2 PX {far}")))
     assert list(opened.left_out.lines()) == ['1 with an expiry after the year 10889: "spoilt"']
     assert target.content()[0] == {b"cured": (b"1", -1), b"spoilt": (b"1", -1)}
+
+
+def test_it_fetches_few_values_at_once_to_look_for_keys(source, target, follow, monkeypatch):
+    sizes, get_many = [], dkv.Client.get_many
+
+    def counting(client, keys, **options):
+        sizes.append(len(keys))
+        return get_many(client, keys, **options)
+
+    monkeypatch.setattr(dkv.Client, "get_many", counting)
+    monkeypatch.setattr(_mirror, "LOOKS", 2)
+    source("MSET a 1 b 1 c 1 d 1 e 1 f 1")
+    follow(User(step(source, "DEL a b c d e")))
+    assert max(sizes) == 2 and target.keys()[0] == [b"f"]
+
+
+@pytest.mark.parametrize(("add", "scan"), [("HSET", "HSCAN"), ("SADD", "SSCAN")])
+def test_large_keys_travel_in_the_order_of_the_tree(add, scan, source, target, load, monkeypatch):
+    """In another order, the nodes write most pages many times."""
+    monkeypatch.setattr(_parts, "SORT_BYTES", 20_000)
+    source.clients[0].execute_command(add, "large", *(b"%0300d" % i for i in range(4000)))
+    assert load(source.url)[0] == 0 and target.content() == source.content()
+    with _from_redis.opened(source.url, PATIENCE_S, Reading()) as opened:
+        (record,) = opened.records()
+    client = target.clients[0]
+    stored = client.hscan_iter if scan == "HSCAN" else client.sscan_iter
+    listed = iter(stored("large", count=1))
+    assert record.parts.count > 1
+    for part in record.parts:
+        items = _parts.items_in(record.type, part)
+        assert set(items) == {next(listed) for _ in items}
 
 
 CUT = "CLIENT KILL USER hosted"
