@@ -250,7 +250,9 @@ static const char *run_command(dkv_machine *machine, dkv_args args) {
     dkv_run *run = &machine->run;
     const dkv_command *command = dkv_command_find(args.at[0]);
     if (!command) return run_keyless(machine, args);
-    if (!dkv_command_fits(command, args)) return refuse_unfit(machine, command, args);
+    if (!dkv_command_fits(command, args) ||
+        (command->has_subcommands && !dkv_subcommand_find(command, args)->run))
+        return refuse_unfit(machine, command, args);
     if (command->is_script) return AS_IN_REDIS;
     if (command->writes && run->is_read_only && !dkv_command_is_help(command, args))
         return READ_ONLY;

@@ -93,5 +93,6 @@ void dkv_subcommand_refuse(dkv_call *call) {
 }
 
 void dkv_run_subcommand(dkv_call *call) {
-    dkv_subcommand_find(call->command, (dkv_args){call->arg, call->n})->run(call);
+    const dkv_subcommand *row = dkv_subcommand_find(call->command, (dkv_args){call->arg, call->n});
+    (row->run ? row->run : dkv_subcommand_refuse)(call);
 }

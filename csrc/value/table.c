@@ -283,7 +283,8 @@ const dkv_command *dkv_command_find(dkv_slice name) {
 bool dkv_command_fits(const dkv_command *command, dkv_args args) {
     if (!command->has_subcommands) return dkv_arity_allows(command->arity, args.n);
     const dkv_subcommand *row = dkv_subcommand_find(command, args);
-    return row && row->run && dkv_arity_allows(row->arity, args.n);
+    /* One with a key that dkv lacks fails when it runs, so that the rest of a MULTI still runs. */
+    return row && (row->run || args.n > 2) && dkv_arity_allows(row->arity, args.n);
 }
 
 static dkv_effect effect_of(const dkv_command *command, dkv_args args) {

@@ -318,7 +318,8 @@ def test_wrong_counts_and_subcommands_get_the_errors_of_redis(form, cluster3, re
                 is_right = ours == theirs or ours[1].startswith(f"{theirs[1]}: '")
             elif is_lacking or words[1:2] == ["freq"]:
                 is_right = not COUNT_OR_NAME.search(str(ours))
-                is_right &= "not supported" in str(ours) or not is_lacking
+                is_queued = ours == theirs == ("+", "QUEUED")  # it fails when it runs
+                is_right &= "not supported" in str(ours) or is_queued or not is_lacking
             else:
                 is_right = ours == theirs if "-" in (ours[0], theirs[0]) else ours[0] == theirs[0]
             differences += [f"{words}: {ours} instead of {theirs}"] * (not is_right)

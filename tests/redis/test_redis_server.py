@@ -407,3 +407,12 @@ def test_a_monitor_that_does_not_read_is_closed(cluster3):
             pytest.fail("the monitor is still there")
     with pytest.raises(redis.ConnectionError):
         list(iter(watcher.read_response, None))
+
+
+def test_a_subcommand_that_dkv_lacks_leaves_the_rest_of_a_multi_alone():
+    with dkv.Cluster(1) as cluster:
+        client = redis.Redis.from_url(f"redis://{cluster.plain_address('n1')}")
+        with client, client.pipeline() as multi:
+            multi.set("k", 1).object("idletime", "k").incr("k")
+            stored, idle, count = multi.execute(raise_on_error=False)
+    assert stored and "not supported" in str(idle) and count == 2
