@@ -83,7 +83,7 @@ bool dkv_inquiry_waits(dkv_replica *replica, const dkv_moment *at, write_request
         if (!is_useful(replica, at, w)) return false;
         begin(at, w);
         bool in_sync = dkv_trust_proves_absence(replica->options.trust, w->r.hash.token);
-        note_answer(replica, at, w, (unsigned)w->r.own_place, in_sync);
+        if (w->r.own_place >= 0) note_answer(replica, at, w, (unsigned)w->r.own_place, in_sync);
     }
     bool has_time = at->now_ns < inquiry->until_ns;
     inquiry->is_complete = are_enough(w, inquiry->sure);

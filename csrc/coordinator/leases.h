@@ -4,8 +4,8 @@
  *
  * A lease is the promise of a *grantor* to a *holder*: "for a while, I confirm no value of your
  * keys that you do not have". Only the replicas of a key coordinate writes that can be confirmed
- * without one of them, because a relay needs all. So the leases of the other replicas cover future
- * writes, and a comparison of digests covers earlier ones.
+ * without one of them, because a relay needs all (relay.h, rule 4). So the leases of the other
+ * replicas cover future writes, and a comparison of digests covers earlier ones.
  *
  * The holder:
  * 1. It asks a peer for a lease after some misses of keys that both hold, and only further misses

@@ -399,6 +399,7 @@ static void write_later(dkv_replica *replica, const dkv_moment *at, write_reques
     }
     w->r.phase = WRITE_SENT_LATER;
     w->met_ballot = false;
+    w->declined = 0;
     for (unsigned i = 0; i < w->r.n; i++) {
         bool is_up = dkv_peers_reach(replica->options.peers, w->r.list[i]) == DKV_REACH_UP;
         w->r.progress[i] = is_up ? NOT_ASKED : FAILED;
@@ -455,6 +456,13 @@ static bool may_be_seen(const dkv_replica *replica, const write_request *w) {
     return dkv_version_cmp(w->version, dkv_promises_find(promises, w->r.hash.token)) < 0;
 }
 
+/* Rule (b). */
+static bool needs_later(const dkv_replica *replica, const write_request *w) {
+    const quota *q = w->r.quotas;
+    return dkv_replica_count_in(&w->r, q, DKV_SET(HAS_NEWER)) >= dkv_quota_majority(q) &&
+           !may_be_seen(replica, w);
+}
+
 /* So many replicas must have voted for the write to prove that no other one precedes it. */
 static unsigned needed_proof(const write_request *w) {
     const quota *q = w->r.quotas;
@@ -487,7 +495,6 @@ static void confirm(dkv_replica *replica, const dkv_moment *at, write_request *w
  * that reads ask: all earlier writes have reached their level among these. */
 static void settle_first_version(dkv_replica *replica, const dkv_moment *at, write_request *w) {
     const quota *q = w->r.quotas;
-    unsigned quorum = dkv_quota_majority(q);
     bool is_confirmed = dkv_replica_reaches(&w->r, CONFIRMED);
     unsigned pending = dkv_replica_count(&w->r, DKV_SET(ASKED));
     bool is_after_weak = w->met_weak && q->needs == q->n;
@@ -502,8 +509,7 @@ static void settle_first_version(dkv_replica *replica, const dkv_moment *at, wri
     }
     if (is_ordered) {
         confirm(replica, at, w);
-    } else if (dkv_replica_count_in(&w->r, q, DKV_SET(HAS_NEWER)) >= quorum &&
-               !may_be_seen(replica, w)) {
+    } else if (needs_later(replica, w)) {
         write_later(replica, at, w);
     } else if (!dkv_replica_reaches(&w->r, CONFIRMED | DKV_SET(ASKED))) {
         dkv_write_end_unknown(replica, at, w, dkv_write_why_short(w));
@@ -536,6 +542,10 @@ static bool is_held_up(dkv_replica *replica, const dkv_moment *at, write_request
  * write, or too few can. */
 static bool settle_as_relay(dkv_replica *replica, const dkv_moment *at, write_request *w) {
     if (!dkv_replica_reaches(&w->r, CONFIRMED | DKV_SET(ASKED))) return false;
+    if (w->r.phase == WRITE_SENT && needs_later(replica, w)) {
+        write_later(replica, at, w);
+        return true;
+    }
     if (dkv_relay_insists(w)) send_to_peers(replica, at, w, false);
     if (dkv_replica_count(&w->r, DKV_SET(ASKED))) return true;
     if (!dkv_replica_count(&w->r, DKV_SET(FAILED))) return false;

@@ -12,7 +12,10 @@
  *    records, and while this node lags (dkv_peers_lags): it was paused, or a write was confirmed
  *    without it. And it holds for a token while a newer root waits for its pages (arrivals.h).
  * 4. If fewer than two other replicas of a share that is behind are in sync and not DOWN, repairs
- *    do not give way to clients: the keys have no complete copy to spare. */
+ *    do not give way to clients: the keys have no complete copy to spare.
+ * 5. A full store misses the writes that the others take, and no repair can help. With a full disk,
+ *    all shares count as behind for rule 3. A full index lacks only new keys, which gets notice. */
+#include "base/err.h"
 #include "base/plant.h"
 #include "heal/internal.h"
 #include "store/pages.h"
@@ -87,9 +90,16 @@ void dkv_heal_note_repaired(dkv_heal *heal, const dkv_moment *at, uint64_t token
     heal->repaired_until_ns = at->now_ns + dkv_ns_of_ms(DKV_HEAL_YIELD_MS);
 }
 
+/* Rule 5. Returns why the store refuses values that a majority may take without it, or 0. */
+static int misses_writes(const dkv_heal *heal) {
+    if (heal->map->replication < 3 || DKV_PLANTED(READ_WHILE_FULL)) return DKV_OK;
+    return dkv_replica_write_err(heal->replica);
+}
+
 bool dkv_heal_is_behind(const dkv_heal *heal, const dkv_moment *at, uint64_t token) {
     if (DKV_PLANTED(READ_WHILE_BEHIND)) return false;
-    return at->now_ns < heal->repaired_until_ns || dkv_heal_was_away(heal, at, token);
+    return at->now_ns < heal->repaired_until_ns || dkv_heal_was_away(heal, at, token) ||
+           misses_writes(heal) == DKV_ERR_NO_SPACE;
 }
 
 bool dkv_heal_was_away(const dkv_heal *heal, const dkv_moment *at, uint64_t token) {
@@ -104,7 +114,8 @@ bool dkv_heal_was_away(const dkv_heal *heal, const dkv_moment *at, uint64_t toke
 bool dkv_heal_may_lack_writes(const dkv_heal *heal, const dkv_moment *at) {
     const dkv_replica_options *options = &heal->replica->options;
     if (DKV_PLANTED(LIST_WHILE_BEHIND)) return false;
-    return heal->n_behind || dkv_peers_lags(options->peers, at, options->placement->self);
+    return heal->n_behind || dkv_peers_lags(options->peers, at, options->placement->self) ||
+           dkv_err_is_full(misses_writes(heal));
 }
 
 /* While keys move, a member stays ready although it joins further shares. A new one does not. */

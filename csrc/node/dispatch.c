@@ -204,7 +204,7 @@ static void begin_new(dkv_replica *replica, const dkv_moment *at, reply_to to,
         sorted.is_group = sorted.may_park = false;
         asked = &sorted;
     }
-    if (asked->awaits_all && !dkv_op_has_answers(asked->op) &&
+    if (asked->awaits_all && !dkv_op_has_answers(asked->op) && !to.link &&
         !dkv_has(replica->options.features->level, DKV_FEATURE_AWAITED_PUTS)) {
         if (asked != &sorted) sorted = *asked;
         sorted.awaits_all = false;

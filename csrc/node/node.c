@@ -795,6 +795,10 @@ dkv_reach dkv_node_reach(const dkv_node *node, uint16_t peer) {
     return dkv_peers_reach(node->peers, peer);
 }
 
+bool dkv_node_peer_lags(const dkv_node *node, int64_t now_ns, uint16_t peer) {
+    return dkv_peers_lags(node->peers, &(dkv_moment){.now_ns = now_ns}, peer);
+}
+
 dkv_presence dkv_node_presence(const dkv_node *node, int64_t now_ns, uint16_t peer) {
     const dkv_moment at = {.now_ns = now_ns};
     if (dkv_peers_reach(node->peers, peer) == DKV_REACH_DOWN ||

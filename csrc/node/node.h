@@ -254,6 +254,9 @@ const dkv_trust *dkv_node_trust(const dkv_node *node);
 /* How this node sees member `peer`; it sees itself as UP. */
 dkv_reach dkv_node_reach(const dkv_node *node, uint16_t peer);
 
+/* See dkv_peers_lags. */
+bool dkv_node_peer_lags(const dkv_node *node, int64_t now_ns, uint16_t peer);
+
 typedef enum dkv_presence {
     DKV_PRESENCE_UNSURE, /* nothing has come from it lately: DKV_EVENT_OBSERVE finds out */
     DKV_PRESENCE_THERE,

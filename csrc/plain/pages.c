@@ -248,16 +248,16 @@ static int ask_other(listing *l, const char *address) {
 }
 
 /* Lower is better. */
-enum { IS_SELF, IS_OTHER, MAY_NOT_ANSWER };
+enum { IS_SELF, IS_OTHER, HAS_FAILED, LAGS, IS_DOWN };
 
 static unsigned rank(dkv_plain *plain, uint16_t node) {
     const dkv_host *host = plain->host;
     const dkv_placement *placement = dkv_node_placement(host->node);
     if (node == placement->self) return IS_SELF;
     const dkv_plain_source *source = find_source(plain, placement->map->members[node].address);
-    bool has_failed = source && host->now_ns < source->doubted_until_ns;
-    return has_failed || dkv_node_reach(host->node, node) == DKV_REACH_DOWN ? MAY_NOT_ANSWER
-                                                                            : IS_OTHER;
+    if (dkv_node_reach(host->node, node) == DKV_REACH_DOWN) return IS_DOWN;
+    if (dkv_node_peer_lags(host->node, host->now_ns, node)) return LAGS;
+    return source && host->now_ns < source->doubted_until_ns ? HAS_FAILED : IS_OTHER;
 }
 
 /* The next node to ask, of those that reads ask. Returns false if all were asked. */
@@ -271,7 +271,7 @@ static bool choose(listing *l, const dkv_placement *placement, uint16_t *node) {
         best = i;
         best_rank = its;
     }
-    if (best == n || (best_rank == MAY_NOT_ANSWER && !l->takes_any)) return false;
+    if (best == n || (best_rank >= LAGS && !l->takes_any)) return false;
     l->tried |= 1u << best;
     *node = replicas.list[best];
     return true;

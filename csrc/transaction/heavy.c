@@ -125,6 +125,13 @@ static uint64_t age_of(const dkv_replica *replica, const dkv_moment *at, reply_t
     return DKV_AGE_HEAVY | arrived_ms << 16 | salt;
 }
 
+/* A commit that meets the deadline would leave the outcome unknown, so none begins in the last
+ * second, or in the last eighth of a short time limit. */
+static int64_t commits_until_ns(const dkv_kept_request *kept) {
+    int64_t share_ns = (kept->deadline_ns - kept->to.begun_ns) / 8, most_ns = dkv_ns_of_ms(1000);
+    return kept->deadline_ns - (share_ns < most_ns ? share_ns : most_ns);
+}
+
 /* NULL if there is no memory. */
 static dkv_heavy *heavy_new(dkv_replica *replica, const dkv_moment *at,
                             const dkv_kept_request *kept) {
@@ -133,6 +140,7 @@ static dkv_heavy *heavy_new(dkv_replica *replica, const dkv_moment *at,
     if (!h) return NULL;
     h->task.kind = &heavy_kind;
     h->replica = replica;
+    h->commits_until_ns = commits_until_ns(kept);
     h->budget = (dkv_budget){.pause = pause,
                              .slice_work = replica->options.is_cramped ? SLICE_CRAMPED : SLICE_WORK,
                              .max_bytes = replica->pool->max_bytes};

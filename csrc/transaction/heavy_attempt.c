@@ -9,7 +9,6 @@
 #include "value/transaction.h"
 
 #define TRIES_MAX 8u
-#define COMMIT_MS 1000u
 #define HEIRS_MAX 4u   /* rule 9 */
 #define POLL_MS 20u    /* for room in the pool, and for a client that takes over */
 #define NAME_WORK 500u /* of hashing a key, and of making or freeing its slot */
@@ -251,19 +250,12 @@ static bool await_client(dkv_heavy *h) {
 
 /* ---- the end ---- */
 
-/* A commit that meets the deadline would leave the outcome unknown, so none begins in the last
- * second, or in the last eighth of a short time limit. */
-static bool has_time_to_commit(dkv_heavy *h) {
-    const dkv_kept_request *kept = &h->t.kept;
-    int64_t needed_ns = (kept->deadline_ns - kept->to.begun_ns) / 8;
-    if (needed_ns > dkv_ns_of_ms(COMMIT_MS)) needed_ns = dkv_ns_of_ms(COMMIT_MS);
-    return h->at.now_ns + needed_ns < kept->deadline_ns || DKV_PLANTED(COMMIT_AT_DEADLINE) ||
-           fail(h, DKV_ERR_DEADLINE, DKV_HEAVY_TOO_LATE);
-}
-
 static void commit(dkv_heavy *h) {
     dkv_attempt *a = &h->attempt;
-    if (!has_time_to_commit(h)) return;
+    if (h->at.now_ns >= h->commits_until_ns && !DKV_PLANTED(COMMIT_AT_DEADLINE)) {
+        fail(h, DKV_ERR_DEADLINE, DKV_HEAVY_TOO_LATE);
+        return;
+    }
     h->phase = DKV_HEAVY_COMMITS;
     dkv_step_kind result = dkv_heavy_decide(h, DKV_STEP_COMMIT_STAGED);
     if (!result) result = dkv_heavy_decide(h, DKV_STEP_QUIT);

@@ -72,6 +72,7 @@ typedef struct dkv_heavy {
     /* Rule 8: */
     uint64_t counted_bytes; /* in the pool */
     uint64_t needed_bytes;  /* for its next attempt */
+    int64_t commits_until_ns;
 
     /* Rule 9: */
     int64_t gone_ns;  /* since then its client is gone; 0: it is not */

@@ -6,6 +6,7 @@
 #include "model/commands.h"
 #include "node/internal.h"
 #include "replica_world.h"
+#include "store/append.h"
 
 static int outsider; /* no replica of KEY */
 static dkv_version old;
@@ -231,6 +232,38 @@ static void a_set_is_relayed(void) {
     teardown();
 }
 
+/* The replicas have a version from a clock that is ahead, and one of them is silent. */
+static void a_relayed_set_gets_a_later_version(void) {
+    begin();
+    put(outsider, KEY, "opens the links", DKV_LEVEL_ALL);
+    for (int i = 0; i < n_nodes; i++) {
+        if (i != outsider) plant(i, KEY, "ahead", dkv_hlc_of_ms(wall_ms(i) + 300));
+    }
+    park_all_to(third, DKV_MSG_APPLY, true);
+    const answer *a = begin_set(outsider, true);
+    ADVANCE_UNTIL(a->times);
+    CHECK(!a->err && finds(outsider, "new"));
+    teardown();
+}
+
+/* No repair can bring the SET to a full disk, so that replica asks the others for all clients. */
+static void a_full_replica_serves_no_old_value(void) {
+    static char large[DKV_AHEAD_BYTES + 1]; /* more than the space that the file already has */
+    memset(large, 'v', sizeof large - 1);
+    begin();
+    dkv_sim_disk_limit(nodes[second].disk, dkv_sim_disk_bytes(nodes[second].disk));
+    for (int i = 0; !dkv_replica_write_err(nodes[second].node->replica); i++) {
+        CHECK(i < 20);
+        put(second, (char[]){(char)('a' + i), 0}, large, DKV_LEVEL_ALL);
+    }
+    const answer *a = begin_set(owner, false);
+    ADVANCE_UNTIL(a->times);
+    CHECK(!a->err && a->missing == bit(second));
+    advance(2 * DKV_LAGS_MS);
+    CHECK(second_has_old_value() && finds(second, "new"));
+    teardown();
+}
+
 static int list_at(int via, bool if_current) {
     dkv_keys_request request = {.from = dkv_hash_key(0, dkv_slice_of(KEY)),
                                 .if_current = if_current};
@@ -262,6 +295,8 @@ static const check_test tests[] = {
     CHECK_TEST(a_set_succeeds_without_a_silent_replica),
     CHECK_TEST(a_set_succeeds_without_a_dead_replica),
     CHECK_TEST(a_set_is_relayed),
+    CHECK_TEST(a_full_replica_serves_no_old_value),
+    CHECK_TEST(a_relayed_set_gets_a_later_version),
     CHECK_TEST(a_listing_can_avoid_a_replica_that_lags),
 };
 

@@ -145,6 +145,7 @@ pytestmark = pytest.mark.release
         ("READ_WHEN_WOKEN", "test_change", "a_lost_node_that_was_paused_answers_no_read"),
         ("TRUST_MISSING", "test_own_writes", "a_replica_doubts_its_own_copy"),
         ("TRUST_MISSING", "test_own_writes", "a_node_doubts_the_missing_replica"),
+        ("READ_WHILE_FULL", "test_own_writes", "a_full_replica_serves_no_old_value"),
         ("LIST_WHILE_BEHIND", "test_own_writes", "a_listing_can_avoid_a_replica_that_lags"),
         ("TRUST_WOKEN", "test_own_writes", "a_node_doubts_its_copies_after_a_pause"),
         ("END_BY_EARLIER", "test_expiry", "no_key_ends_early_by_one_of_two_clocks"),

@@ -338,7 +338,7 @@ static void a_long_pipeline_for_one_key_asks_for_more_input(void) {
                                     i % n_keys, i);
         }
         send_text(o, text);
-        CHECK(o->s.shares_much == (n_keys == 1));
+        CHECK(o->session.shares_much == (n_keys == 1));
         owner_del(o);
     }
 }
