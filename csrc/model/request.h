@@ -109,8 +109,8 @@ typedef struct dkv_request {
                         finds the result. Only `level` decides on success. Of a PUT or DELETE, it
                         travels only between nodes, at feature level 4 */
     bool trusts_one; /* QUERY, not on the wire: level ONE is not raised to QUORUM at this node */
-    bool in_bulk;    /* PUT, DELETE, not on the wire: this node has many such requests, so it
-                        lets them share messages (coordinator/relay.h) */
+    bool in_bulk;    /* PUT, DELETE, not on the wire: this node is its relay if it can be
+                        (coordinator/relay.h). Then many such requests share messages */
     bool stays;      /* TRANSACTION below feature level 3, not on the wire: this node coordinates
                         it, so the failure of another one cannot hide its outcome */
     bool may_stop;   /* COMMAND, QUERY: the commands need not be atomic as a whole. The node may

@@ -191,6 +191,9 @@ bool dkv_plain_submit(dkv_redis_session *s, uint64_t id, const dkv_request *aske
         awaited = &plain->fetchers;
     }
     request.in_bulk = dkv_plain_gather(c, writes, awaited) && writes;
+    /* A relayed SET outlasts any one replica. A forwarded one is unknown if its coordinator hangs.
+     */
+    request.in_bulk |= request.awaits_all && !dkv_request_is_decided(&request);
     unsigned earlier = c->requests++;
     plain->requests++;
     dkv_running running = {.front_end = &front_end, .client = c, .id = id, .op = request.op};

@@ -43,7 +43,7 @@ MEMORY_MAX = 32 << 20
 _GONE, _NO_END = -2, -1
 """Answers to PTTL and HTTL."""
 
-_UNKNOWN_COMMAND = re.compile(r"(unknown|unsupported) command", re.IGNORECASE)
+_UNKNOWN_COMMAND = re.compile(r"(unknown|unsupported) command|not supported", re.IGNORECASE)
 
 
 class _Kind(NamedTuple):

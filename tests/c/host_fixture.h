@@ -42,6 +42,7 @@ typedef struct cluster {
     char dir[32];
     dkv_durability durability;
     uint32_t interval_ms;
+    bool sets_need_all;
     dkv_rpc_loop *loop; /* the client's */
     dkv_rpc_channel *channels[NODES_MAX];
 } cluster;
@@ -76,6 +77,7 @@ static inline dkv_host_options options_of(cluster *c, unsigned i) {
         .map = c->map,
         .id = c->nodes[i].id,
         .plain = "127.0.0.1:0",
+        .plain_sets_all = c->sets_need_all,
         .data_dir = c->nodes[i].dir,
         .timing = {.silence_ms = 30000}, /* long, because sanitizers and busy machines are slow */
         .durability = c->durability,

@@ -57,12 +57,18 @@ static bool is_closed(int fd) {
 }
 
 /* Starts a cluster whose nodes can write. */
-static cluster *start_ready(void) {
+static cluster *start_ready_with(bool sets_need_all) {
     CHECK(dkv_plant_choose(getenv("DKV_PLANT")) == DKV_OK); /* see test_planted.py */
-    cluster *c = start_cluster();
+    cluster *c = new_cluster();
+    c->sets_need_all = sets_need_all;
+    for (unsigned i = 0; i < NODES_MAX; i++) start(c, i);
     dkv_request put = put_of("first", dkv_slice_of("x"));
     for (unsigned i = 0; i < NODES_MAX; i++) run_until_ok(c, i, &put);
     return c;
+}
+
+static cluster *start_ready(void) {
+    return start_ready_with(false);
 }
 
 static void put_large(cluster *c) {
@@ -521,7 +527,7 @@ static void a_stop_ends_a_busy_client_between_long_pipelines(void) {
 
 /* The second SET begins when the first one has failed. A push needs only a majority. */
 static void a_pipeline_waits_once_for_a_restart(void) {
-    cluster *c = start_ready();
+    cluster *c = start_ready_with(true);
     const char *refusal = "-ERR this pipeline has waited too long";
     int fd = connect_to(c, 0);
     for (char kind = 0; kind != ':'; skip_line(fd)) { /* until the feature level has risen */

@@ -46,7 +46,7 @@ def test_clients_notice_nothing_of_a_rolling_restart():
 
 def test_requests_wait_for_a_node_that_has_announced_its_return():
     with (
-        dkv.Cluster(3) as cluster,
+        dkv.Cluster(3, listen={"plain_write": "set_all"}) as cluster,
         cluster.client(timeout=30) as client,
         connect(cluster, "n1") as port,
         connect(cluster, "n1") as impatient,

@@ -115,6 +115,7 @@ ALL = {b"one": [b"code", b"name"], b"two": [b"code"]}
     [
         (-1, ALL, None),
         (redis.ResponseError("ERR unknown command 'HTTL'"), ALL, None),
+        (redis.ResponseError("not supported: dkv has no fields that expire"), ALL, None),
         (-2, {b"one": [b"name"]}, None),  # it has expired between two commands
         (0, {}, "with hash fields that expire"),
         (60, {}, "with hash fields that expire"),

@@ -51,6 +51,14 @@ def test_a_pipeline_through_a_node_without_the_keys_goes_on_too():
         assert client.mget(KEYS) == [b"new"] * len(KEYS)
 
 
+def test_no_set_fails_when_one_of_five_nodes_hangs():
+    with dkv.Cluster(5) as cluster, connect(cluster, "n1") as client:
+        assert client.mset(dict.fromkeys(KEYS, "old"))
+        cluster.pause("n4")
+        assert client.mset(dict.fromkeys(KEYS, "new"))
+        assert client.mget(KEYS) == [b"new"] * len(KEYS)
+
+
 def test_a_put_still_needs_all_replicas_and_a_set_needs_two():
     with dkv.Cluster(3) as cluster, cluster.client() as own, connect(cluster, "n1") as client:
         cluster.kill("n3")
