@@ -317,10 +317,10 @@ bool dkv_queues_end(campaign *c, bool is_healed, int *err, dkv_violation *out);
  * in which a peer that runs is never taken for dead. */
 bool dkv_campaign_check_return(campaign *c, int *err, dkv_violation *out);
 
-/* ---- scenes.c ---- */
+/* ---- drills.c ---- */
 
-/* Plays the scenes of scene.h. They write keys that no other check knows, so they come last. */
-bool dkv_campaign_play_scenes(campaign *c, int *err, dkv_violation *out);
+/* Plays the drills of drill.h. They write keys that no other check knows, so they come last. */
+bool dkv_campaign_play_drills(campaign *c, int *err, dkv_violation *out);
 
 /* ---- lasting.c ---- */
 

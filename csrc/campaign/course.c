@@ -352,5 +352,5 @@ bool dkv_campaign_run(campaign *c, int *err, dkv_violation *out) {
     if (!check_listing(c, 0, err, out)) return false;
     if (c->database && !check_listing(c, c->database, err, out)) return false;
     if (!dkv_check_history(c->check, c->world, out) || !check_disks(c, out)) return false;
-    return fills ? end_with_little_room(c, err, out) : dkv_campaign_play_scenes(c, err, out);
+    return fills ? end_with_little_room(c, err, out) : dkv_campaign_play_drills(c, err, out);
 }

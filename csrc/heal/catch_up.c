@@ -14,7 +14,8 @@
  * 4. If fewer than two other replicas of a share that is behind are in sync and not DOWN, repairs
  *    do not give way to clients: the keys have no complete copy to spare.
  * 5. A full store misses the writes that the others take, and no repair can help. With a full disk,
- *    all shares count as behind for rule 3. A full index lacks only new keys, which gets notice. */
+ *    all shares count as behind for rule 3, also for DKV_LAGS_MS afterwards. A full index lacks
+ *    only new keys, for which gets ask the others anyway. */
 #include "base/err.h"
 #include "base/plant.h"
 #include "heal/internal.h"
@@ -96,10 +97,15 @@ static int misses_writes(const dkv_heal *heal) {
     return dkv_replica_write_err(heal->replica);
 }
 
+void dkv_heal_note_room(dkv_heal *heal, const dkv_moment *at) {
+    if (misses_writes(heal) != DKV_ERR_NO_SPACE) return;
+    heal->full_until_ns = at->now_ns + dkv_ns_of_ms(DKV_LAGS_MS);
+}
+
 bool dkv_heal_is_behind(const dkv_heal *heal, const dkv_moment *at, uint64_t token) {
     if (DKV_PLANTED(READ_WHILE_BEHIND)) return false;
     return at->now_ns < heal->repaired_until_ns || dkv_heal_was_away(heal, at, token) ||
-           misses_writes(heal) == DKV_ERR_NO_SPACE;
+           at->now_ns < heal->full_until_ns || misses_writes(heal) == DKV_ERR_NO_SPACE;
 }
 
 bool dkv_heal_was_away(const dkv_heal *heal, const dkv_moment *at, uint64_t token) {
@@ -115,7 +121,7 @@ bool dkv_heal_may_lack_writes(const dkv_heal *heal, const dkv_moment *at) {
     const dkv_replica_options *options = &heal->replica->options;
     if (DKV_PLANTED(LIST_WHILE_BEHIND)) return false;
     return heal->n_behind || dkv_peers_lags(options->peers, at, options->placement->self) ||
-           dkv_err_is_full(misses_writes(heal));
+           at->now_ns < heal->full_until_ns || dkv_err_is_full(misses_writes(heal));
 }
 
 /* While keys move, a member stays ready although it joins further shares. A new one does not. */

@@ -378,6 +378,7 @@ void dkv_heal_tick(dkv_heal *heal, const dkv_moment *at) {
     check_doubts(heal);
     note_replaced(heal);
     check_space(heal, at);
+    dkv_heal_note_room(heal, at);
     if (at->now_ns < heal->next_ns || !is_active(heal)) return;
     heal->next_ns = INT64_MAX;
     check_relayed(heal, at);

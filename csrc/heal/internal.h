@@ -86,6 +86,7 @@ struct dkv_heal {
     dkv_lag *lags; /* by share */
     uint32_t n_behind;
     bool is_urgent;            /* a share that is behind has no complete copy to spare */
+    int64_t full_until_ns;     /* rule 5 of catch_up.c */
     int64_t repaired_until_ns; /* repairs count as bringing records until then */
     uint32_t hints_max;
     uint32_t n_hints, n_dirty, n_repairs;
@@ -128,6 +129,9 @@ bool dkv_heal_lags_behind(const dkv_heal *heal, uint16_t peer);
 
 /* Looks at the shares that are behind again, because peers have changed. */
 void dkv_heal_check_lags(dkv_heal *heal);
+
+/* Remembers that the disk is full, if it is. */
+void dkv_heal_note_room(dkv_heal *heal, const dkv_moment *at);
 
 /* ---- differences.c ---- */
 

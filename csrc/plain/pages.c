@@ -209,6 +209,7 @@ static void on_other_page(void *user, int err, const char *detail, dkv_slice byt
     int64_t now_ns = l->c->plain->host->now_ns;
     l->source->calls--;
     l->source->doubted_until_ns = err ? now_ns + dkv_ns_of_ms(DOUBT_MS) : 0;
+    l->source->has_timed_out = err == DKV_ERR_DEADLINE;
     if (!err) reply = dkv__v1__list_keys_reply__unpack(NULL, bytes.len, bytes.data);
     if (!err && !reply) err = DKV_ERR_PROTOCOL;
     for (size_t i = 0; !err && i < reply->n_keys; i++) {
@@ -248,7 +249,7 @@ static int ask_other(listing *l, const char *address) {
 }
 
 /* Lower is better. */
-enum { IS_SELF, IS_OTHER, HAS_FAILED, LAGS, IS_DOWN };
+enum { IS_SELF, IS_OTHER, HAS_FAILED, LAGS, MAY_HANG, IS_DOWN };
 
 static unsigned rank(dkv_plain *plain, uint16_t node) {
     const dkv_host *host = plain->host;
@@ -257,7 +258,8 @@ static unsigned rank(dkv_plain *plain, uint16_t node) {
     const dkv_plain_source *source = find_source(plain, placement->map->members[node].address);
     if (dkv_node_reach(host->node, node) == DKV_REACH_DOWN) return IS_DOWN;
     if (dkv_node_peer_lags(host->node, host->now_ns, node)) return LAGS;
-    return source && host->now_ns < source->doubted_until_ns ? HAS_FAILED : IS_OTHER;
+    if (!source || host->now_ns >= source->doubted_until_ns) return IS_OTHER;
+    return source->has_timed_out ? MAY_HANG : HAS_FAILED;
 }
 
 /* The next node to ask, of those that reads ask. Returns false if all were asked. */

@@ -208,6 +208,7 @@ typedef struct dkv_plain_source {
     dkv_rpc_channel *channel; /* may be NULL */
     unsigned calls;           /* that are running */
     int64_t doubted_until_ns; /* a call has failed: until then, other nodes are asked first */
+    bool has_timed_out;       /* that call */
     char address[DKV_ADDRESS_MAX + 1];
 } dkv_plain_source;
 

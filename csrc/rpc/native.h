@@ -23,7 +23,7 @@
  * 3. A frame has at most DKV_RPC_MESSAGE_MAX bytes of content.
  * 4. A client port whose TLS is turned off answers the beginning of TLS with DKV_NATIVE_ELSEWHERE,
  *    the address of the node's gRPC port, and CR LF. The client goes there, but only once. Anyone
- * on the network can forge that text. So before the client sends its hello, it checks the
+ *    on the network can forge that text. So before the client sends its hello, it checks the
  *    certificate there against the host that it wanted at first.
  *
  * Threads: as in rpc.h. The caller of these functions holds the lock of their owner.

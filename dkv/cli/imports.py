@@ -377,12 +377,11 @@ def _looker(client_of: Callable[[int], "dkv.Client"], mode: Mode) -> Store:
 
 def _loss_check(source: _from_redis.Source) -> Callable[[], None]:
     """A function that raises an error if the source was flushed after this call."""
-    if "run_id" in source.server.info:
-        return Continuity(source.server).check
+    continuity = Continuity(source.server) if "run_id" in source.server.info else None
 
     def check() -> None:
-        source.server.check()
-        if source.was_emptied():
+        (continuity or source.server).check()
+        if not (continuity and continuity.calls) and source.was_emptied():
             raise errors.PreconditionError(
                 f"a database of {source.server.name} has lost all its keys, so the import has "
                 "stopped, and dkv keeps its keys; if Redis has the right ones, import again"

@@ -261,6 +261,10 @@ static void a_full_replica_serves_no_old_value(void) {
     CHECK(!a->err && a->missing == bit(second));
     advance(2 * DKV_LAGS_MS);
     CHECK(second_has_old_value() && finds(second, "new"));
+    let_second_miss(true);
+    dkv_sim_disk_limit(nodes[second].disk, 0);
+    ADVANCE_UNTIL(!dkv_replica_write_err(nodes[second].node->replica));
+    CHECK(second_has_old_value() && finds(second, "new"));
     teardown();
 }
 

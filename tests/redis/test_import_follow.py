@@ -262,6 +262,15 @@ def test_delete_stops_after_a_flush(rights, commands, said, source, target, load
     assert status == 5 and said in output and target.keys()[0] == [b"a", b"b"]
 
 
+def test_delete_stops_after_a_flush_that_info_does_not_count(source, target, load, monkeypatch):
+    source("MSET a 1 b 1")
+    surplus = Mirror.surplus
+    monkeypatch.setattr("dkv._transfer._continuity.Continuity._read_calls", lambda self: {})
+    monkeypatch.setattr(Mirror, "surplus", lambda self: (source("FLUSHALL"), surplus(self))[1])
+    status, output = load(source.url, "--delete")
+    assert status == 5 and "has lost all its keys" in output and target.keys()[0] == [b"a", b"b"]
+
+
 def test_a_node_of_a_redis_cluster_is_refused(target, load, stack, tmp_path):
     options = ("--cluster-enabled", "yes", "--cluster-port")
     with real_redis.free_ports(1) as (bus,):

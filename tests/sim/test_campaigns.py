@@ -79,8 +79,8 @@ def test_operations_succeed_without_faults(seeds: range) -> None:
         run = sim.campaign(seed, faults=[])
         assert run.violation is None, failing(run, "--no-faults")
         for operation in run.world.history:
-            if operation.key.startswith(b"scene"):
-                continue  # scenes bring their own faults, and check their own outcomes
+            if operation.key.startswith(b"drill"):
+                continue  # drills bring their own faults, and check their own outcomes
             if operation.error == "INVALID" and "to run in one piece" in operation.detail:
                 assert operation.outcome != "unknown"  # its session repeats it as a heavy one
                 continue

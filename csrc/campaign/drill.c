@@ -1,4 +1,4 @@
-#include "campaign/scene.h"
+#include "campaign/drill.h"
 
 #include <assert.h>
 #include <stdio.h>
@@ -12,37 +12,41 @@
 #define SETTLE_NS (3000 * MS) /* after a fault, until the nodes have met again */
 #define READS_MAX 40u         /* tries, half a second apart */
 #define WORDS_MAX 256u
-#define WORD_BYTES DKV_SCENE_KEY_BYTES
+#define WORD_BYTES DKV_DRILL_KEY_BYTES
 
-static bool note(dkv_scene *s, int err) {
+static bool note(dkv_drill *s, int err) {
     if (err) *s->err = err;
     s->has_failed |= err != DKV_OK;
     s->is_over |= s->has_failed;
     return !s->is_over;
 }
 
-void dkv_scene_play(dkv_scene *s, dkv_scene_story *story) {
+void dkv_drill_play(dkv_drill *s, dkv_drill_steps *steps) {
     if (s->has_failed) return;
     s->number++;
     s->is_over = false;
-    story(s);
+    steps(s);
     if (s->has_failed) return;
     bool had_fault = false;
     DKV_EACH_MEMBER(m, dkv_world_map(s->world)) {
         had_fault |= !dkv_world_runs_well(s->world, m, SETTLE_NS);
+        DKV_EACH_MEMBER(to, dkv_world_map(s->world)) had_fault |= dkv_world_is_cut(s->world, m, to);
     }
+    const char *torn = dkv_world_torn_tree(s->world);
+    s->is_over = false;
+    DKV_DRILL_CHECK(s, !torn, TORN_TREE, NO_OP, "%s", torn);
     dkv_world_heal(s->world);
     if (had_fault) note(s, dkv_world_run_for(s->world, SETTLE_NS));
 }
 
-uint16_t dkv_scene_member(dkv_scene *s) {
+uint16_t dkv_drill_member(dkv_drill *s) {
     for (;;) {
-        uint16_t node = (uint16_t)dkv_scene_roll(s, s->c->chaos.n_nodes);
+        uint16_t node = (uint16_t)dkv_drill_roll(s, s->c->chaos.n_nodes);
         if (dkv_world_is_member(s->world, node)) return node;
     }
 }
 
-uint64_t dkv_scene_sum(const dkv_scene *s, size_t offset) {
+uint64_t dkv_drill_sum(const dkv_drill *s, size_t offset) {
     uint64_t sum = 0, one;
     DKV_EACH_MEMBER(m, dkv_world_map(s->world)) {
         dkv_node_status status;
@@ -55,19 +59,19 @@ uint64_t dkv_scene_sum(const dkv_scene *s, size_t offset) {
 
 /* ---- keys ---- */
 
-dkv_slice dkv_scene_key(const dkv_scene *s, const char *name, char text[DKV_SCENE_KEY_BYTES]) {
-    snprintf(text, DKV_SCENE_KEY_BYTES, "scene%u-%.*s", s->number, (int)strcspn(name, " ;"), name);
+dkv_slice dkv_drill_key(const dkv_drill *s, const char *name, char text[DKV_DRILL_KEY_BYTES]) {
+    snprintf(text, DKV_DRILL_KEY_BYTES, "drill%u-%.*s", s->number, (int)strcspn(name, " ;"), name);
     return dkv_slice_of(text);
 }
 
-const uint16_t *dkv_scene_replicas(const dkv_scene *s, const char *name) {
-    char text[DKV_SCENE_KEY_BYTES];
-    uint64_t token = dkv_hash_key(0, dkv_scene_key(s, name, text)).token;
+const uint16_t *dkv_drill_replicas(const dkv_drill *s, const char *name) {
+    char text[DKV_DRILL_KEY_BYTES];
+    uint64_t token = dkv_hash_key(0, dkv_drill_key(s, name, text)).token;
     return dkv_ring_replicas(dkv_world_ring(s->world), token);
 }
 
-int dkv_scene_outsider(const dkv_scene *s, const char *name) {
-    const uint16_t *list = dkv_scene_replicas(s, name);
+int dkv_drill_outsider(const dkv_drill *s, const char *name) {
+    const uint16_t *list = dkv_drill_replicas(s, name);
     DKV_EACH_MEMBER(m, dkv_world_map(s->world)) {
         bool is_replica = false;
         for (unsigned i = 0; i < dkv_ring_replication(dkv_world_ring(s->world)); i++) {
@@ -81,7 +85,7 @@ int dkv_scene_outsider(const dkv_scene *s, const char *name) {
 /* ---- requests ---- */
 
 /* Adds the first command of *text, and moves behind it. NO_MEMORY. */
-static int add_command(const dkv_scene *s, dkv_buf *list, const char **text) {
+static int add_command(const dkv_drill *s, dkv_buf *list, const char **text) {
     static const uint8_t filler[4096];
     char room[WORDS_MAX][WORD_BYTES];
     dkv_slice words[WORDS_MAX];
@@ -95,7 +99,7 @@ static int add_command(const dkv_scene *s, dkv_buf *list, const char **text) {
             words[n] = dkv_slice_of(room[n]);
         }
         if (*at == '$') {
-            words[n] = dkv_scene_key(s, at + 1, room[n]);
+            words[n] = dkv_drill_key(s, at + 1, room[n]);
         } else if (*at == '*' && count) {
             words[n] = (dkv_slice){filler, count};
         } else if (*at != '@') {
@@ -108,11 +112,11 @@ static int add_command(const dkv_scene *s, dkv_buf *list, const char **text) {
     return dkv_commands_add(list, (dkv_args){words, n});
 }
 
-uint64_t dkv_scene_send(dkv_scene *s, int via, dkv_request form, const char *text) {
-    char key[DKV_SCENE_KEY_BYTES];
+uint64_t dkv_drill_send(dkv_drill *s, int via, dkv_request form, const char *text) {
+    char key[DKV_DRILL_KEY_BYTES];
     dkv_buf list = {0};
     uint64_t op = NO_OP;
-    form.key = dkv_scene_key(s, strchr(text, '$') + 1, key);
+    form.key = dkv_drill_key(s, strchr(text, '$') + 1, key);
     form.timeout_ms = form.wait_ms = TIMEOUT_MS;
     while (*text && !s->is_over) note(s, add_command(s, &list, &text));
     if (dkv_op_has_answers(form.op)) form.commands = dkv_buf_slice(&list);
@@ -122,47 +126,47 @@ uint64_t dkv_scene_send(dkv_scene *s, int via, dkv_request form, const char *tex
     return op;
 }
 
-bool dkv_scene_run(dkv_scene *s, int64_t ns) {
+bool dkv_drill_run(dkv_drill *s, int64_t ns) {
     return !s->is_over && note(s, dkv_world_run_for(s->world, ns));
 }
 
-bool dkv_scene_await(dkv_scene *s, uint64_t op) {
+bool dkv_drill_await(dkv_drill *s, uint64_t op) {
     return !s->is_over && note(s, dkv_world_run_until_done(s->world, op));
 }
 
-bool dkv_scene_prepare(dkv_scene *s, uint64_t op) {
-    if (!dkv_scene_await(s, op)) return false;
-    const dkv_sim_result *result = &dkv_scene_op(s, op)->result;
-    DKV_SCENE_CHECK(s, !result->err || !s->c->is_calm, NEEDLESS_ERROR, op, "%s", result->detail);
+bool dkv_drill_prepare(dkv_drill *s, uint64_t op) {
+    if (!dkv_drill_await(s, op)) return false;
+    const dkv_sim_result *result = &dkv_drill_op(s, op)->result;
+    DKV_DRILL_CHECK(s, !result->err || !s->c->is_calm, NEEDLESS_ERROR, op, "%s", result->detail);
     s->is_over |= result->err != DKV_OK;
     return !s->is_over;
 }
 
-bool dkv_scene_creep(dkv_scene *s, uint64_t op) {
+bool dkv_drill_creep(dkv_drill *s, uint64_t op) {
     return !s->is_over && dkv_world_run_some(s->world, INT64_MAX, op, 1);
 }
 
-uint64_t dkv_scene_read(dkv_scene *s, const char *text) {
+uint64_t dkv_drill_read(dkv_drill *s, const char *text) {
     dkv_request form = {.op = DKV_OP_TRANSACTION, .weight = DKV_WEIGHT_LIGHT};
     for (unsigned left = READS_MAX;; left--) {
-        uint64_t op = dkv_scene_send(s, dkv_scene_member(s), form, text);
-        if (!dkv_scene_await(s, op) || !dkv_scene_op(s, op)->result.err) return op;
-        DKV_SCENE_CHECK(s, left, UNAVAILABLE, op, "%s", dkv_scene_op(s, op)->result.detail);
-        if (dkv_scene_op(s, op)->result.reason == DKV_REASON_TOO_LARGE)
+        uint64_t op = dkv_drill_send(s, dkv_drill_member(s), form, text);
+        if (!dkv_drill_await(s, op) || !dkv_drill_op(s, op)->result.err) return op;
+        DKV_DRILL_CHECK(s, left, UNAVAILABLE, op, "%s", dkv_drill_op(s, op)->result.detail);
+        if (dkv_drill_op(s, op)->result.reason == DKV_REASON_TOO_LARGE)
             form.weight = DKV_WEIGHT_FIXED;
-        dkv_scene_run(s, 500 * MS);
+        dkv_drill_run(s, 500 * MS);
     }
 }
 
 /* ---- answers ---- */
 
-const dkv_sim_op *dkv_scene_op(const dkv_scene *s, uint64_t op) {
+const dkv_sim_op *dkv_drill_op(const dkv_drill *s, uint64_t op) {
     static const dkv_sim_op none = {.result.err = DKV_ERR_CANCELLED};
     return op == NO_OP ? &none : dkv_world_op(s->world, op);
 }
 
-dkv_answer dkv_scene_answer(const dkv_scene *s, uint64_t op, unsigned place) {
-    const dkv_sim_result *result = &dkv_scene_op(s, op)->result;
+dkv_answer dkv_drill_answer(const dkv_drill *s, uint64_t op, unsigned place) {
+    const dkv_sim_result *result = &dkv_drill_op(s, op)->result;
     for (dkv_slice list = result->value; !result->err && list.len; place--) {
         dkv_answer answer = dkv_answers_next(&list);
         if (!place) return answer;
@@ -170,8 +174,8 @@ dkv_answer dkv_scene_answer(const dkv_scene *s, uint64_t op, unsigned place) {
     return (dkv_answer){.kind = DKV_ANSWER_NIL};
 }
 
-int64_t dkv_scene_number(const dkv_scene *s, uint64_t op, unsigned place) {
-    dkv_answer answer = dkv_scene_answer(s, op, place);
+int64_t dkv_drill_number(const dkv_drill *s, uint64_t op, unsigned place) {
+    dkv_answer answer = dkv_drill_answer(s, op, place);
     int64_t number = answer.kind == DKV_ANSWER_INTEGER ? answer.number : 0;
     if (answer.kind == DKV_ANSWER_BYTES) dkv_slice_is_number(answer.bytes, &number);
     return number;

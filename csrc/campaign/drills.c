@@ -1,19 +1,19 @@
-/* The last step of a campaign: chooses its scenes (scene.h). */
+/* The last step of a campaign: chooses its drills (drill.h). */
 #include "base/err.h"
-#include "campaign/scene.h"
+#include "campaign/drill.h"
 
 #define SALT 0x5CE2E
-#define SIZES_EACH 16u /* each sixteenth campaign has those scenes */
+#define SIZES_EACH 16u /* each sixteenth campaign has those drills */
 #define START_NS (5000 * MS)
 
 /* The check of the disks has switched all machines off. Returns whether the cluster has all
  * features afterwards. */
-static bool start(dkv_scene *s) {
+static bool start(dkv_drill *s) {
     DKV_EACH_MEMBER(m, dkv_world_machines(s->world)) {
         int err = dkv_world_is_member(s->world, m) ? dkv_world_start(s->world, m) : DKV_OK;
-        DKV_SCENE_CHECK(s, !err, FALSE_ALARM, NO_OP, "node %u does not start", m);
+        DKV_DRILL_CHECK(s, !err, FALSE_ALARM, NO_OP, "node %u does not start", m);
     }
-    if (!dkv_scene_run(s, START_NS)) return false;
+    if (!dkv_drill_run(s, START_NS)) return false;
     DKV_EACH_MEMBER(m, dkv_world_map(s->world)) {
         const dkv_node *node = dkv_world_node(s->world, m);
         if (!node || !dkv_has(dkv_node_feature_level(node), DKV_FEATURE_HEAVY)) return false;
@@ -21,15 +21,15 @@ static bool start(dkv_scene *s) {
     return true;
 }
 
-bool dkv_campaign_play_scenes(campaign *c, int *err, dkv_violation *out) {
-    dkv_scene s = {.c = c, .world = c->world, .rand = {c->seed ^ SALT}, .out = out};
+bool dkv_campaign_play_drills(campaign *c, int *err, dkv_violation *out) {
+    dkv_drill s = {.c = c, .world = c->world, .rand = {c->seed ^ SALT}, .out = out};
     s.err = err;
     bool has_sizes = c->seed % SIZES_EACH == 0, has_heavy = dkv_world_has_heavy(c->world);
     if (!has_sizes && !c->has_sets && !c->queues && !has_heavy) return true;
     if (dkv_campaign_any_damage(c) || c->starts_empty || !start(&s)) return !s.has_failed;
-    if (has_sizes) dkv_scenes_sizes(&s);
-    if (c->has_sets) dkv_scenes_sets(&s);
-    if (c->queues) dkv_scenes_parking(&s);
-    if (has_heavy) dkv_scenes_heavy(&s);
+    if (has_sizes) dkv_drills_sizes(&s);
+    if (c->has_sets) dkv_drills_sets(&s);
+    if (c->queues) dkv_drills_parking(&s);
+    if (has_heavy) dkv_drills_heavy(&s);
     return !s.has_failed;
 }
