@@ -69,8 +69,9 @@ static void publish(dkv_drill *s) {
         s->world,
         &(dkv_sim_observer){&a, .message = note_part, .deliver = deliver,
                             .has_subscribers = has_subscribers, .broadcast_ended = note_end});
-    a.has_ended = !dkv_world_broadcast(s->world, dkv_drill_member(s), 1,
-                                       &(dkv_publication){.payload = a.payload});
+    if (!dkv_world_broadcast(s->world, dkv_drill_member(s), 1,
+                             &(dkv_publication){.payload = a.payload}))
+        a.has_ended = true;
     int64_t end_ns = dkv_world_now(s->world) + 60000 * MS;
     while (!a.has_ended && a.ends_at < 0 && dkv_world_now(s->world) < end_ns) {
         if (!dkv_drill_creep(s, DKV_WORLD_NO_OP)) break;
