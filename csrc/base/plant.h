@@ -393,6 +393,7 @@
     X(SET_AT_MAJORITY)      /* a plain SET does not wait for the other live replicas */            \
     X(RELAY_CONFIRMS)       /* a relay confirms a write that a holder of leases may lack */        \
     X(READ_WHILE_FULL)      /* a replica with a full disk serves the values that it still has */   \
+    X(RENEW_PAST_WEAK)      /* a read renews an old record without waiting for a newer one */      \
     X(LIST_WHILE_BEHIND)    /* FLUSHDB trusts the keys of a node that has missed writes */         \
     X(TAKE_ONE_HEIR)        /* a heavy request commits at once when its second client has gone */  \
     X(COMMIT_PAST_UNREAD)   /* it commits for nobody while its repeat may wait at the port */      \

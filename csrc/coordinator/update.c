@@ -506,11 +506,23 @@ static void end_unchanged(dkv_replica *replica, const dkv_moment *at, dkv_round 
     round_free(replica, round);
 }
 
+/* Whether a replica that may have a newer write of level ONE is about to answer. The record that
+ * the round sends again would replace that write. Only level ALL waits for slow peers. */
+static bool expects_weak_write(const dkv_round *round) {
+    if (DKV_PLANTED(RENEW_PAST_WEAK)) return false;
+    bool needs_all = false;
+    for (const write_request *w = round->first; w; w = w->update->next) {
+        needs_all |= w->r.level == DKV_LEVEL_ALL;
+    }
+    return round->r.progress[round->r.own_place] == ASKED ||
+           (needs_all && dkv_replica_count(&round->r, PENDING));
+}
+
 /* Waits for more votes for the newest record (rule e): for replicas that have not answered, and for
  * a moment for those whose disks may be about to get it. Returns false if no wait can help. */
 static bool await_votes(dkv_replica *replica, const dkv_moment *at, dkv_round *round) {
     if (round->is_impatient) return false;
-    if (dkv_round_is_chosen(round, PENDING)) return true;
+    if (dkv_round_is_chosen(round, PENDING) || expects_weak_write(round)) return true;
     const write_request *w = round->first;
     bool is_early = at->now_ns < w->begun_ns + dkv_ns_of_ms(replica->options.timing.attempt_ms);
     if (!is_early || w->asked.condition == DKV_IF_WRITTEN) return false;

@@ -194,6 +194,7 @@ PLANTS = {
     "END_IN_ROUND": Plant("NEEDLESS_UNKNOWN", "", 230),
     "BELIEVE_NOTHING": Plant("NOT_WOKEN", "", 14),
     "STARVE_SLEEPER": Plant("NOT_WOKEN", "", 14),
+    "RENEW_PAST_WEAK": Plant("FALSE_NOT_FOUND", "capacity", 26),
     "LONG_KEY_TOO_EARLY": Plant("ABOVE_LEVEL", "upgrade", 48),
     "DELETE_UNSTAGED": Plant("DELIVERED_TWICE HALF_DONE", None, 14),
     "RESOLVER_FINISHES": Plant("HALF_DONE LOST_JOB", None, 182),
