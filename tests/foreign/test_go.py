@@ -117,7 +117,7 @@ def test_go_redis_repeats_no_increment_while_a_node_is_down(go_redis):
         except redis.ResponseError as error:
             return str(error).startswith("NOREPLICAS")
 
-    with dkv.Cluster(3) as cluster:
+    with dkv.Cluster(3, listen={"plain_write": "set_all"}) as cluster:
         address = cluster.plain_address("n1")
         with redis.Redis.from_url(f"redis://{address}") as client:
             cluster.kill("n3")
