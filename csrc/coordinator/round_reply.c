@@ -36,8 +36,9 @@ void dkv_round_answer(dkv_replica *replica, const dkv_moment *at, write_request 
         /* The votes are for another record than the write with this version. */
         if (u->err && w->asked.condition == DKV_IF_WRITTEN) reply.holding.n = 0;
         /* WAIT of Redis counts these copies, but only of writes. */
-        if (!err && w->asked.awaits_all && !u->has_changed) reply.holding.n = 0;
-        bool is_awaited = w->asked.awaits_all && u->has_changed;
+        bool writes = u->has_changed || w->r.op != DKV_OP_COMMAND;
+        if (!err && w->asked.awaits_all && !writes) reply.holding.n = 0;
+        bool is_awaited = w->asked.awaits_all && writes;
         if (!err && dkv_round_only_syncs(round)) seen.progress[seen.own_place] = HAS;
         if (err || is_awaited) reply.missing = dkv_replica_names(&seen, DKV_SET_ALL & ~CONFIRMED);
         reply.has_awaited = !err && is_awaited && !reply.has_answers;
