@@ -160,7 +160,7 @@ PLANTS = {
     "HIDE_UNKNOWN": Plant("FALSE_NOT_APPLIED", "kill break", 582, "of queue"),
     "REORDER_IN_GROUP": Plant("HALF_DONE NOT_SERIAL", None, 6),
     "LIMIT_FAILS_GROUP": Plant("UNAVAILABLE", None, 14, "too large"),
-    "SPLIT_AFTER_UNKNOWN": Plant("DELIVERED_TWICE", "kill break", 150),
+    "SPLIT_AFTER_UNKNOWN": Plant("DELIVERED_TWICE", "kill", 230),
     "WRITE_CLOSED_BALLOT": Plant("EARLY_HORIZON", None, 2956),
     "STOP_UNANNOUNCED": Plant("NOTICED_RESTART", None, 3043),
     "SPLIT_MULTI": Plant("HALF_DONE", "kill", 70, "body"),
