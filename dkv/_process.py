@@ -1,30 +1,21 @@
 """The processes of a cluster on this machine: starting and ending them, and their ports."""
 
 import contextlib
-import fcntl
 import os
+import shutil
 import signal
 import socket
 import subprocess
 import tempfile
 import time
-from collections.abc import Callable, Iterable
-from dataclasses import replace
+from collections.abc import Callable
 from pathlib import Path
-from typing import Literal
 
-from dkv import _interrupts
-from dkv.errors import TimeoutError, UnavailableError
-from dkv.ring import Member
+from dkv import _interrupts, node_program
+from dkv._runner import POLL_S, STOP_TIMEOUT_S, Runner, State
+from dkv.errors import UnavailableError
 
 HOST = "127.0.0.1"
-STOP_TIMEOUT_S = 20.0
-POLL_S = 0.01
-LISTEN_POLL_MAX_S = 0.05
-
-State = Literal["running", "paused", "ended"]
-"""The state of a node's process."""
-
 
 _pipes: set[int] = set()
 """The writing ends of the pipes: a node is killed when its pipe closes."""
@@ -37,11 +28,25 @@ def _close_pipes() -> None:
     _pipes.clear()
 
 
-os.register_at_fork(after_in_child=_close_pipes)
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_close_pipes)
 
 
-class Process:
-    """One node: its files, its ports, and its process if it is running.
+def open_pipe() -> tuple[int, int]:
+    """A pipe whose writing end, the second number, only this process holds."""
+    reader, writer = os.pipe()
+    _pipes.add(writer)
+    return reader, writer
+
+
+def close_pipe(writer: int) -> None:
+    if writer in _pipes:
+        _pipes.discard(writer)
+        os.close(writer)
+
+
+class Process(Runner):
+    """A node on this machine.
 
     Clients of the Redis protocol use the port of `reserved_plain`, if there is one.
     """
@@ -53,21 +58,16 @@ class Process:
         reserved_port: socket.socket,
         reserved_plain: socket.socket | None,
     ) -> None:
-        self.id = id
-        self.configuration = directory / f"{id}.yaml"
+        plain_port = reserved_plain.getsockname()[1] if reserved_plain else 0
+        super().__init__(id, directory, HOST, reserved_port.getsockname()[1], plain_port)
         self.log = directory / f"{id}.log"
         self.data = directory / id
+        self.data_name, self.tls_name = id, "tls"
+        self._faults = directory / f"{id}.faults"
+        self._program: Path | None = None
         self._reserved = [one for one in (reserved_port, reserved_plain) if one]
-        self.port: int = reserved_port.getsockname()[1]
-        self.address = f"{HOST}:{self.port}"
-        self.plain_port: int = reserved_plain.getsockname()[1] if reserved_plain else 0
-        self.plain = f"{HOST}:{self.plain_port}" if reserved_plain else ""
         self._process: subprocess.Popen[bytes] | None = None
         self._pipe = -1
-
-    def described(self, member: Member) -> Member:
-        """The member with the addresses of this process."""
-        return replace(member, address=self.address, plain=self.plain)
 
     @property
     def pid(self) -> int | None:
@@ -91,11 +91,34 @@ class Process:
 
     @property
     def should_answer(self) -> bool:
-        """Whether the node should answer: started, neither stopped nor paused, and still a member.
-
-        A node that leaves the cluster ends with exit status 0.
-        """
         return self._process is not None and self.exit_status != 0 and self.state != "paused"
+
+    def is_in_use(self) -> bool:
+        return self.pid is not None or is_locked(self.data / "lock")
+
+    def version(self) -> str:
+        program = self._program or node_program.path()
+        return subprocess.check_output([program, "--version"], text=True).split()[1]
+
+    def read_faults(self) -> str:
+        try:
+            return self._faults.read_text()
+        except FileNotFoundError:
+            return ""
+
+    def write_faults(self, text: str) -> None:
+        if not text:
+            self._faults.unlink(missing_ok=True)
+            return
+        unfinished = self._faults.with_suffix(".faults-new")
+        unfinished.write_text(text)
+        unfinished.replace(self._faults)
+
+    def has_data(self) -> bool:
+        return self.data.exists()
+
+    def remove_data(self) -> None:
+        shutil.rmtree(self.data, ignore_errors=True)
 
     def read_log(self) -> str:
         return self.log.read_text(errors="replace") if self.log.exists() else ""
@@ -124,12 +147,13 @@ class Process:
 
     def start(self, program: Path) -> None:
         self._forget()
-        reader, self._pipe = os.pipe()
-        _pipes.add(self._pipe)
+        self._program = program
+        reader, self._pipe = open_pipe()
         try:
             with self.log.open("ab") as log, _interrupts.deferring_signals():
                 self._process = subprocess.Popen(
                     [program, "--config", self.configuration],
+                    env=os.environ | {"DKV_NODE_FAULTS": str(self._faults)},
                     stdin=reader,
                     stdout=log,
                     stderr=log,
@@ -139,61 +163,19 @@ class Process:
         finally:
             os.close(reader)
 
-    def listens(self) -> bool:
-        """Whether the node listens on its port. Raises `UnavailableError` if it did not start."""
-        with contextlib.suppress(OSError):
-            socket.create_connection((HOST, self.port), timeout=1).close()
-            return True
-        if self.pid is None and self.exit_status != 0:  # 0: it has left the cluster
-            raise UnavailableError(
-                f"node {self.id} did not start; its log ends with:\n{self.log_end()}",
-                nodes=(self.id,),
-            )
-        return False
-
-    def await_plain_port(self) -> None:
-        """A node opens this port a moment after the other one, unless its file was edited."""
-        deadline = time.monotonic() + 1
-        while self.plain_port and self.pid is not None and time.monotonic() < deadline:
-            with contextlib.suppress(OSError):
-                socket.create_connection((HOST, self.plain_port), timeout=1).close()
-                return
-            time.sleep(POLL_S)
-
     def log_length(self) -> int:
         return self.log.stat().st_size if self.log.exists() else 0
-
-    def log_end(self) -> str:
-        return "\n".join(self.read_log().splitlines()[-5:]) or "(nothing)"
 
     def send(self, number: signal.Signals) -> None:
         if self._process is not None:
             self._process.send_signal(number)
 
     def pause(self) -> None:
-        """Returns when the process is paused or has ended."""
         self.send(signal.SIGSTOP)
         if self._process is not None:
             _wait_for_change(self._process.pid, os.WSTOPPED)
 
-    def end(self, number: signal.Signals) -> None:
-        """Sends a signal that ends the process, and waits until the process has ended.
-
-        Kills the process if this takes too long, and raises `TimeoutError`.
-        """
-        self.send_end(number)
-        if not self.wait_end():
-            raise TimeoutError(
-                f"node {self.id} did not stop within {STOP_TIMEOUT_S:.0f} s and was killed",
-                nodes=(self.id,),
-            )
-
-    def send_end(self, number: signal.Signals) -> None:
-        self.send(number)
-        self.send(signal.SIGCONT)  # a paused process handles no signal but SIGKILL
-
     def wait_end(self) -> bool:
-        """Waits until the process has ended. Returns False if it had to be killed."""
         in_time = True
         if self._process is not None:
             try:
@@ -222,10 +204,15 @@ class Process:
 
     def _forget(self) -> None:
         self._process = None
-        if self._pipe >= 0:
-            _pipes.discard(self._pipe)
-            os.close(self._pipe)
-            self._pipe = -1
+        close_pipe(self._pipe)
+        self._pipe = -1
+
+    def discard(self, *, keep: bool) -> None:
+        self.send_end(signal.SIGINT)
+        self.wait_end()
+        self.release_ports()
+        if not keep:
+            self.remove_data()
 
     def release_ports(self) -> None:
         for reserved in self._reserved:
@@ -239,8 +226,7 @@ class Remover:
     """
 
     def __init__(self, directory: Path) -> None:
-        reader, self._pipe = os.pipe()
-        _pipes.add(self._pipe)
+        reader, self._pipe = open_pipe()
         script = 'read -r _; for _ in 1 2 3 4 5; do rm -rf "$0" && break; sleep 0.2; done'
         self._process = subprocess.Popen(
             ["/bin/sh", "-c", script, directory],
@@ -254,8 +240,7 @@ class Remover:
     def dismiss(self) -> None:
         self._process.kill()
         self._process.wait()
-        _pipes.discard(self._pipe)
-        os.close(self._pipe)
+        close_pipe(self._pipe)
 
 
 def _wait_for_change(pid: int, options: int = 0) -> bool:
@@ -291,33 +276,23 @@ def reserve_port_or_any(port: int) -> socket.socket:
         return reserve_port(0)
 
 
-def wait_listening(processes: Iterable[Process], timeout: float) -> None:
-    """Waits for all nodes at once, so that a failed one is reported immediately.
+def is_locked(file: Path) -> bool:
+    import fcntl  # Windows lacks it
 
-    Gives up if a node does not listen and has logged nothing for `timeout` seconds.
-    """
-    pause = POLL_S
-    progress: dict[str, tuple[int, float]] = {}  # the length of each log, and when it was reached
-    while waiting := [one for one in processes if one.should_answer and not one.listens()]:
-        now = time.monotonic()
-        for process in waiting:
-            length = process.log_length()
-            if process.id not in progress or length > progress[process.id][0]:
-                progress[process.id] = (length, now)
-        stuck = [process for process in waiting if now - progress[process.id][1] > timeout]
-        if stuck:
-            raise TimeoutError(
-                f"node {stuck[0].id} is not listening on {stuck[0].address}; its log ends with:\n"
-                f"{stuck[0].log_end()}",
-                nodes=[process.id for process in stuck],
-            )
-        time.sleep(pause)
-        pause = min(2 * pause, LISTEN_POLL_MAX_S)
-        processes = waiting
+    try:
+        with file.open() as opened:
+            fcntl.flock(opened, fcntl.LOCK_SH | fcntl.LOCK_NB)
+    except BlockingIOError:
+        return True
+    except OSError:
+        return False
+    return False
 
 
 def _kill_when_pipe_closes(reader: int, pid: int) -> None:
     """Asks the kernel to send SIGKILL to `pid` when the other end of the pipe is closed."""
+    import fcntl  # Windows lacks it
+
     fcntl.fcntl(reader, fcntl.F_SETOWN, pid)
     fcntl.fcntl(reader, fcntl.F_SETSIG, signal.SIGKILL)
     fcntl.fcntl(reader, fcntl.F_SETFL, os.O_ASYNC)

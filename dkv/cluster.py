@@ -5,76 +5,45 @@
         cluster.kill("n2")
         assert client.get("greeting") == b"hello"
 
-Each node has its own process, port, data directory, configuration file and log. All files are below
-one directory:
-
-    n1.yaml  n1.log  n1/     and so on for every node
-    cluster.json             cluster id, nodes and replication: a directory belongs to one cluster
-    cluster.lock             locked while a cluster runs in this directory
-
-The kernel chooses the ports, unless the cluster can use those of its last run. To keep a port while
-its node is down, the cluster holds a socket that is bound to the port but does not listen. The node
-can still bind the port and listen, because both set SO_REUSEADDR.
-
-Nodes end with the process that started them, even if it is killed: the standard input of each node
-is the reading end of a pipe, and the kernel kills the node when the writing end closes. Signals
-that end the process first stop the nodes cleanly: see _interrupts.py.
+A `Site` (_site.py) keeps the files and knows where the nodes run. It has a `Runner` (_runner.py)
+for each node.
 """
 
 import atexit
 import contextlib
-import fcntl
 import itertools
-import json
 import os
-import shutil
 import signal
-import socket
 import sys
-import tempfile
 import time
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-from functools import partial
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TextIO
+from typing import TYPE_CHECKING, Any, cast
 
-from dkv import _display, _interrupts, _restart, node_program, settings
+from dkv import _display, _interrupts, _restart, _setup, node_program, settings
 from dkv._closing import Closing
-from dkv._process import (
-    HOST,
-    POLL_S,
-    STOP_TIMEOUT_S,
-    Process,
-    Remover,
-    State,
-    reserve_port,
-    reserve_port_or_any,
-    wait_listening,
-)
+from dkv._local_site import LocalSite
+from dkv._runner import POLL_S, Runner, State, wait_listening
+from dkv._site import SEEDS_MAX, Site
 from dkv._timeout import Seconds, wait_seconds
 from dkv.errors import (
     Error,
     InvalidArgumentError,
-    LockedError,
     PreconditionError,
     TimeoutError,
     UnavailableError,
 )
-from dkv.new_config import PLAIN_DISTANCE
 from dkv.plan import Change, Plan
-from dkv.ring import Member, Nodes, Ring, _members_of, _usual_replication
+from dkv.ring import Member, Nodes, Ring
 from dkv.settings import Durability, Limits
 
 if TYPE_CHECKING:
     from dkv.client import Client, Level
     from dkv.results import ClusterStatus, NodeStatus
 
-NODES = 5
 READY_TIMEOUT_S = 20.0
 READY_TIMEOUT_PER_NODE_S = 0.5
-SEEDS_MAX = 16  # addresses that a client or a new node gets
 POLL_MAX_S = 0.3
-OPTIONS = "# options"  # the line before the options in a configuration file
 STATUS_TIMEOUT_S = 2.0
 ENDED_S = 10.0  # after a new node has been down for this long, the cluster stops waiting for it
 
@@ -102,6 +71,9 @@ class Cluster(Closing, _display.Tabular):
       "etcd://10.0.0.9:2379". Default: the nodes vote on them.
     - `tls`: whether to encrypt all connections, with certificates in the subdirectory "tls", whose
       path is in the attribute `tls`. Other clients need it, see `dkv.connect`.
+    - `users`: who may do what, as in a node's file, but passwords may be plain text:
+      `{"web": {"password": "secret", "read": ["app:"], "write": ["app:"]}}`. This turns `tls` on.
+      `client()` has all rights, unless it gets a `user`.
     - `plain`: whether the nodes have a second address, for Redis clients, metrics and dkv's own
       protocol. Without it, all clients use gRPC.
     - `limits`: how much a node may use, see `dkv.Limits`.
@@ -132,134 +104,57 @@ class Cluster(Closing, _display.Tabular):
         durability: Durability = "always",
         interval: float = 0.1,
         registry: str | None = None,
-        tls: bool = False,
+        tls: bool | None = None,
         plain: bool = True,
         limits: Limits | None = None,
         timing: Mapping[str, int] | None = None,
         listen: Mapping[str, str | list[str]] | None = None,
         standalone: bool = False,
+        users: Mapping[str, Mapping[str, Any]] | None = None,
     ) -> None:
-        if standalone:
-            listen = {"plain_mode": "standalone", **(listen or {})}
-            if str(listen["plain_mode"]).lower() != "standalone":
-                raise InvalidArgumentError(
-                    f"standalone=True contradicts the plain_mode {listen['plain_mode']!r} in listen"
-                )
-        self._name = name
-        self._registry = registry
-        self._has_plain = plain
-        self._options = {
-            "durability": _durability_field(durability, interval),
-            "limits": settings.checked(limits),
-            "timing": dict(timing or {}),
-            **({"listen": dict(listen)} if listen else {}),
-        }
         self._program = node_program.path()
-        members, copies = _wanted_members(nodes, replication, directory)
-        self.ring = Ring(members, min(copies, len(members)))
+        if users is not None and tls is False:
+            raise InvalidArgumentError("users need TLS: leave tls=False out")
+        setup = _setup.Setup(
+            name=name,
+            registry=registry,
+            tls=bool(tls or users),
+            plain=plain,
+            durability=_setup.durability_field(durability, interval),
+            limits=settings.checked(limits),
+            timing=dict(timing or {}),
+            listen=_setup.listen_field(listen, standalone),
+            users=_setup.users_field(users, {}),
+        )
+        self._site: Site[Any] = LocalSite(setup, nodes, replication, directory, port)
+        self._processes = cast("dict[str, Runner]", self._site.processes)
         self._owner = os.getpid()
         self._closed = False
-        self._temporary = directory is None and not keep
-        self._processes: dict[str, Process] = {}
-        self._joining: set[str] = set()  # new nodes whose change may not be over
-        self._remover: Remover | None = None
         with _interrupts.deferring_signals():
-            has_handler = _interrupts.register(self._end_by_signal)
+            has_handler = _interrupts.register(self._site.end_by_signal)
             try:
-                self.directory, self._lock, is_new_lock = _locked_directory(directory)
+                self._site.lock(directory, keep)
             except BaseException:
-                _interrupts.unregister(self._end_by_signal)
+                _interrupts.unregister(self._site.end_by_signal)
                 raise
         atexit.register(self._end)
         try:
-            if self._temporary and not has_handler:
-                self._remover = Remover(self.directory)
-            self.tls = self.directory / "tls" if tls else None
-            try:
-                members, copies = self._read_directory(members, copies, port)
-                self._check_data()
-            except Error:
-                if is_new_lock:
-                    Path(self._lock.name).unlink()
-                raise
-            self._lock.truncate(0)  # the first change in the directory
-            print(os.getpid(), file=self._lock, flush=True)
-            self._describe(members, copies)
-            self._write_configurations()
-            for process in self._processes.values():
-                process.start(self._program)
-            self.wait_ready()
-            self._learn_ring()
+            self.directory = self._site.directory
+            self.tls = self._site.tls
+            self._start_all(self._site.open(self._program, has_handler))
         except BaseException:
             self.close()
             raise
 
-    def _read_directory(
-        self, members: Sequence[Member], replication: int, port: int
-    ) -> tuple[Sequence[Member], int]:
-        """Checks that the directory was used with the same nodes, and reserves the ports.
+    def _start_all(self, processes: Sequence[Runner]) -> None:
+        self._start(processes)
+        self.wait_ready()
+        self._learn_ring()
+        self._site.opened()
 
-        Returns the members and the replication that count, and writes nothing.
-
-        With other nodes or another replication, keys would belong to nodes that lack their data.
-        But a program that has changed the weights or the replication can start its cluster again
-        with the same arguments. `ring` then is right only when `_learn_ring` has asked the nodes.
-        """
-        file = self.directory / "cluster.json"
-        description: dict[str, Any] = {"replication": replication, "nodes": _described(members)}
-        try:
-            former = json.loads(file.read_text()) if file.exists() else dict(description)
-        except ValueError:
-            raise PreconditionError(
-                f"{file} does not describe a cluster: use another directory"
-            ) from None
-        ports = former.pop("ports", {})
-        plain_ports = former.pop("plain_ports", {})
-        # A cluster of the first release has no id, and its nodes may have been started without one.
-        self._cluster_id = (
-            former.pop("cluster_id", None) if file.exists() else settings.new_cluster_id()
-        )
-        self._was_changed = former.pop("was_changed", False)
-        self._joining = set(former.pop("joining", ()))
-        nodes = former.get("nodes", {})
-        if self._was_changed and nodes.keys() == description["nodes"].keys():
-            members, replication = _members_in(nodes), former["replication"]
-        elif former != description:
-            raise PreconditionError(
-                f"{self.directory} belongs to a cluster with other nodes or another replication "
-                f"({len(nodes)} nodes, replication {former.get('replication')}; see {file}): start "
-                "it with these again, or without naming any, or use another directory"
-            )
-        ids = [*(member.id for member in members), *sorted(self._joining)]
-        if self._has_running_node(ids):
-            raise LockedError(f"a node is already running in {self.directory}: stop it first")
-        for i, id in enumerate(ids):
-            former_port = ports.get(id, 0)
-            if self._was_changed:
-                advice = f"node {id} needs it, so stop the other program that uses it"
-                reserved = reserve_port(former_port, advice)
-            else:
-                reserved = reserve_port(port + i) if port else reserve_port_or_any(former_port)
-            plain_port = plain_ports.get(id, 0)
-            if port and not self._was_changed:
-                plain_port = port + i + PLAIN_DISTANCE
-            self._processes[id] = self._new_process(id, reserved, plain_port)
-        # After a change, some nodes may belong to other programs.
-        copies = min(replication, len(members)) if self._was_changed else replication
-        self.ring = Ring([self._processes[m.id].described(m) for m in members], copies)
-        return members, replication
-
-    def _check_data(self) -> None:
-        """Asks dkv-node whether each node would start on its data, before any file is written."""
-        for process in self._processes.values():
-            if process.data.exists():
-                has_certificate = self.tls and (self.tls / f"{process.id}.pem").exists()
-                tls = self.tls if has_certificate else None  # otherwise it is issued later
-                process.check(self._program, partial(self._configuration, process), tls)
-
-    def _new_process(self, id: str, reserved: socket.socket, plain_port: int = 0) -> Process:
-        plain = reserve_port_or_any(plain_port) if self._has_plain else None
-        return Process(id, self.directory, reserved, plain)
+    def _start(self, processes: Sequence[Runner]) -> None:
+        """Every start of a node goes through here."""
+        self._site.start(processes, self._program)
 
     def _learn_ring(self) -> None:
         """Asks the nodes for their ring, which other programs can change, too, and records it."""
@@ -267,86 +162,20 @@ class Cluster(Closing, _display.Tabular):
             known, _ = client._latest(client._ms(STATUS_TIMEOUT_S))
         self.ring = known.ring
         if known.epoch > 1 and not known.step:  # a running change needs the nodes that leave
-            self._was_changed = True
-            self._joining.difference_update(self.ring.nodes)
-            self._describe(self.ring.members, self.ring.replication)
-
-    def _describe(self, members: Sequence[Member], replication: int) -> None:
-        """Writes cluster.json. Nodes would refuse their data if the id was lost."""
-        description = {
-            "cluster_id": self._cluster_id,
-            "replication": replication,
-            "nodes": _described([one for one in members if one.id in self._processes]),
-            "ports": {id: process.port for id, process in self._processes.items()},
-            "plain_ports": {id: process.plain_port for id, process in self._processes.items()},
-            "was_changed": self._was_changed,
-            "joining": sorted(self._joining),
-        }
-        file = self.directory / "cluster.json"
-        unfinished = file.with_suffix(".new")
-        unfinished.write_text(json.dumps(description, indent=2) + "\n")
-        unfinished.replace(file)
-
-    def _has_running_node(self, ids: Iterable[str]) -> bool:
-        """Whether a node is running in this directory that another process has started."""
-        return any(_is_locked(self.directory / id / "lock") for id in ids)
-
-    def _write_configurations(self) -> None:
-        """Writes the files of all nodes."""
-        if self.tls:
-            self._issue_certificates(self.tls)
-        tls = Path(self.tls.name) if self.tls else None
-        for process in self._processes.values():
-            text = self._configuration(process, Path(process.data.name), tls)
-            process.configuration.write_text(text)
-
-    def _configuration(self, process: Process, data: Path, tls: Path | None) -> str:
-        """The text of a node's file, with these directories."""
-        own = [f"node: {_yaml(process.id)}", f"data: {_yaml(str(data))}"]
-        options = [f"{key}: {_yaml(value)}" for key, value in self._options.items()]
-        if tls:
-            options.append(f"tls: {_yaml(str(tls))}")
-        return "\n".join([*own, *self._cluster_lines(process), OPTIONS, *options, ""])
-
-    def _issue_certificates(self, directory: Path) -> None:
-        """Makes the certificates that are missing."""
-        from dkv import tls
-
-        def is_missing(name: str) -> bool:
-            return not (directory / f"{name}.pem").exists()
-
-        nodes = {id: [HOST] for id in self._processes if is_missing(id)}
-        tls.issue(directory, nodes, [tls.CLIENT] if is_missing(tls.CLIENT) else [])
-
-    def _cluster_lines(self, process: Process) -> list[str]:
-        """The lines that tell a node which cluster it belongs to.
-
-        After a change, new nodes get the cluster map from the others. A node with data keeps its
-        lines: if it has missed the change, it must start with the map that it knows.
-        """
-        if self._was_changed and process.data.exists() and process.configuration.exists():
-            before, found, _ = process.configuration.read_text().partition(f"{OPTIONS}\n")
-            if found:
-                return before.splitlines()[2:]
-        if self._was_changed or process.id in self._joining:
-            some = [self.address(node) for node in self.nodes[:SEEDS_MAX]]
-            return [f"join: {_yaml(','.join(some))}"]
-        lines = [
-            f"cluster: {_yaml(self._name)}",
-            *([f"cluster_id: {_yaml(self._cluster_id)}"] if self._cluster_id else []),
-            f"replication: {self.ring.replication}",
-            *([f"registry: {_yaml(self._registry)}"] if self._registry else []),
-            "nodes:",
-        ]
-        for member in self.ring.members:
-            addresses = {"address": member.address}
-            if member.plain:
-                addresses["plain"] = member.plain
-            fields = {**addresses, **_described([member])[member.id]}
-            lines.append(f"  {_yaml(member.id)}: {_yaml(fields)}")
-        return lines
+            self._site.was_changed = True
+            self._site.joining.difference_update(self.ring.nodes)
+            self._site.describe()
 
     # ---- nodes ----
+
+    @property
+    def ring(self) -> Ring:
+        """The nodes and their keys."""
+        return self._site.ring
+
+    @ring.setter
+    def ring(self, ring: Ring) -> None:
+        self._site.ring = ring
 
     @property
     def nodes(self) -> tuple[str, ...]:
@@ -421,13 +250,19 @@ class Cluster(Closing, _display.Tabular):
         """
         from dkv.client import connect
 
+        seeds, defaults = self._connection()
+        return connect(seeds, write=write, read=read, timeout=timeout, **(defaults | options))
+
+    def _connection(self) -> tuple[list[str], dict[str, Any]]:
+        """The addresses and the options with which `connect` reaches this cluster."""
         self._check_open()
-        running = [id for id in self.nodes if self.alive(id)]
+        states = {id: self.state(id) for id in self.nodes}
+        running = [id for id, state in states.items() if state in ("running", "paused")]
+        running += [id for id, state in states.items() if state == "unreachable"]
         if not running:
             raise UnavailableError("no node of the cluster is running", nodes=self.nodes)
         seeds = [self.address(id) for id in running[:SEEDS_MAX]]
-        options = {"tls": self.tls or "", "user": ""} | options  # not DKV_TLS and DKV_USER
-        return connect(seeds, write=write, read=read, timeout=timeout, **options)
+        return seeds, {"tls": self.tls or "", "user": ""}  # not DKV_TLS and DKV_USER
 
     def status(self) -> "ClusterStatus":
         """The status of each node. None for a node that does not answer."""
@@ -449,7 +284,7 @@ class Cluster(Closing, _display.Tabular):
         timeout = wait_seconds(timeout)
         self._check_open()
         started = {id for id, process in self._processes.items() if process.should_answer}
-        expected = started - self._joining
+        expected = started - self._site.joining
         wait_listening([self._processes[id] for id in expected], timeout)
         if len(expected) < 2:
             for id in expected:
@@ -514,14 +349,12 @@ class Cluster(Closing, _display.Tabular):
         """Starts new nodes and makes them members; returns their ids."""
         self._check_open()
         self._end_joining()
-        interrupted = self._joining.copy()  # their change may have begun
+        interrupted = self._site.joining.copy()  # their change may have begun
         members = self._new_members(nodes)
         ids = [member.id for member in members]
-        with_data = {id for id in ids if self._processes[id].data.exists()}
+        with_data = {id for id in ids if self._processes[id].has_data()}
         try:
-            for id in ids:
-                if not self.alive(id):
-                    self._processes[id].start(self._program)
+            self._start([self._processes[id] for id in ids if not self.alive(id)])
             if replaced is None:
                 self._change(add=members)
             else:
@@ -530,13 +363,13 @@ class Cluster(Closing, _display.Tabular):
             if error.outcome != "unknown":  # otherwise the change may begin later, or goes on
                 for id in set(ids) - interrupted:
                     self._discard(id, keep=id in with_data)
-                self._describe(self.ring.members, self.ring.replication)
+                self._site.describe()
             raise
         return ids
 
     def _end_joining(self) -> None:
         """Finds out which nodes have become members since their change was interrupted."""
-        if self._joining:
+        if self._site.joining:
             self._learn_ring()
 
     def _new_members(self, nodes: Sequence[str | Member | None]) -> list[Member]:
@@ -547,19 +380,16 @@ class Cluster(Closing, _display.Tabular):
         members = []
         for node in nodes:
             named = node if isinstance(node, Member) else Member(node or self._free_id())
-            if named.id not in self._processes:
-                process = self._new_process(named.id, reserve_port(0))
-                self._processes[named.id] = process
-                self._joining.add(named.id)
-            elif named.id not in self._joining:
-                raise PreconditionError(f"there is already a node {named.id} in this cluster")
-            elif not self.alive(named.id) and self._processes[named.id].data.exists():
-                raise PreconditionError(
-                    f"node {named.id} has ended before its change was over: if the change still "
-                    "waits for it, start it again; otherwise remove its data with `wipe`"
-                )
-            members.append(self._processes[named.id].described(named))
-        self._write_configurations()
+            if process := self._processes.get(named.id):
+                if named.id not in self._site.joining:
+                    raise PreconditionError(f"there is already a node {named.id} in this cluster")
+                if process.pid is None and process.has_data():
+                    raise PreconditionError(
+                        f"node {named.id} has ended before its change was over: if the change "
+                        "still waits for it, start it again; otherwise remove its data with `wipe`"
+                    )
+            members.append(self._site.add(named, None, None))
+        self._site.write_configurations()
         return members
 
     def _free_id(self) -> str:
@@ -574,16 +404,16 @@ class Cluster(Closing, _display.Tabular):
         self._check_open()
         with self.client() as client:
             plan = client.plan(**edits)
-            self._was_changed = True
+            self._site.was_changed = True
             # Before the change begins, because it may be interrupted.
-            self._describe(self.ring.members, self.ring.replication)
+            self._site.describe()
             self._apply(plan, set(plan.ring.nodes).difference(plan.before.nodes))
             self.ring = client.ring
-        self._joining.difference_update(self.ring.nodes)
+        self._site.joining.difference_update(self.ring.nodes)
         for id in set(plan.before.nodes).difference(self.ring.nodes):
             self._discard(id)  # but not those that were lost earlier: they may have the last copies
-        self._write_configurations()
-        self._describe(self.ring.members, self.ring.replication)
+        self._site.write_configurations()
+        self._site.describe()
 
     def _apply(self, plan: Plan, new: Collection[str]) -> None:
         """Carries out the plan. Gives up if a new node has ended, and nobody starts it again."""
@@ -607,13 +437,8 @@ class Cluster(Closing, _display.Tabular):
 
     def _discard(self, node: str, *, keep: bool = False) -> None:
         """Ends `node`, and removes its data unless `keep` is true."""
-        process = self._processes.pop(node)
-        self._joining.discard(node)
-        process.send_end(signal.SIGINT)
-        process.wait_end()
-        process.release_ports()
-        if not keep:
-            shutil.rmtree(process.data, ignore_errors=True)
+        self._site.joining.discard(node)
+        self._processes.pop(node).discard(keep=keep)
 
     # ---- faults ----
 
@@ -670,7 +495,7 @@ class Cluster(Closing, _display.Tabular):
         process = self._find(node)
         if process.pid is not None:
             raise PreconditionError(f"node {node} is already running")
-        process.start(self._program)
+        self._start([process])
         if wait:
             self.wait_ready()
 
@@ -689,11 +514,11 @@ class Cluster(Closing, _display.Tabular):
         """Removes all data of `node`. The node must not be running."""
         self._check_open()
         process = self._find(node)
-        if process.pid is not None or self._has_running_node([node]):
+        if process.is_in_use():
             raise PreconditionError(f"node {node} is running: kill or stop it first")
-        shutil.rmtree(process.data, ignore_errors=True)
-        if self._was_changed:  # it gets the latest map from the others
-            self._write_configurations()
+        process.remove_data()
+        if self._site.was_changed:  # it gets the latest map from the others
+            self._site.write_configurations()
 
     def close(self) -> None:
         """Stops all nodes cleanly and removes the directory if it is temporary.
@@ -701,10 +526,10 @@ class Cluster(Closing, _display.Tabular):
         If this is interrupted, the nodes are killed. The directory stays if another process has
         started a node in it.
         """
-        if self._lock.closed or os.getpid() != self._owner:
+        if self._site.is_closed or os.getpid() != self._owner:
             return  # after os.fork() the nodes are the parent's
         try:
-            if not self._temporary:
+            if not self._site.is_temporary:
                 with contextlib.suppress(Error, OSError):  # such as a full disk
                     self._learn_ring()
         finally:
@@ -713,21 +538,10 @@ class Cluster(Closing, _display.Tabular):
     def _stop_all(self) -> None:
         self._closed = True
         try:
-            for process in self._processes.values():
-                process.send_end(signal.SIGINT)
-            for process in self._processes.values():
-                process.wait_end()
+            self._site.close()
         finally:
-            for process in self._processes.values():
-                process.end_now()
-                process.release_ports()
-            self._remove_directory()
-            if self._remover:
-                self._remover.dismiss()
-            fcntl.flock(self._lock, fcntl.LOCK_UN)  # forked children share the lock
-            self._lock.close()
             atexit.unregister(self._end)
-            _interrupts.unregister(self._end_by_signal)
+            _interrupts.unregister(self._site.end_by_signal)
 
     def __repr__(self) -> str:
         states = {node: self.state(node) for node in self._processes}
@@ -748,20 +562,6 @@ class Cluster(Closing, _display.Tabular):
     def _table(self) -> _display.Table:
         return _display.cluster_table(self)
 
-    def _remove_directory(self) -> None:
-        if self._temporary and not self._has_running_node(self._processes):
-            shutil.rmtree(self.directory, ignore_errors=True)
-
-    def _end_by_signal(self) -> None:
-        """Does the same as `close`. It may interrupt any code, even `close`: see _interrupts.py."""
-        processes = list(self._processes.values())
-        for process in processes:
-            process.send_end(signal.SIGINT)
-        deadline = time.monotonic() + STOP_TIMEOUT_S
-        for process in processes:
-            process.wait_exit(deadline)
-        self._remove_directory()
-
     def _end(self) -> None:
         """Closes when the interpreter ends."""
         if "dkv._net" in sys.modules:
@@ -777,7 +577,7 @@ class Cluster(Closing, _display.Tabular):
         if self._closed:
             raise PreconditionError("this cluster is closed")
 
-    def _find(self, node: str) -> Process:
+    def _find(self, node: str) -> Runner:
         process = self._processes.get(node)
         if process is None:
             raise InvalidArgumentError(
@@ -785,51 +585,12 @@ class Cluster(Closing, _display.Tabular):
             )
         return process
 
-    def _running(self, node: str) -> Process:
+    def _running(self, node: str) -> Runner:
         self._check_open()
         process = self._find(node)
         if process.pid is None:
             raise PreconditionError(f"node {node} is not running: start it first")
         return process
-
-
-def _locked_directory(wanted: str | os.PathLike[str] | None) -> tuple[Path, TextIO, bool]:
-    """Creates the directory if it is missing and locks it. Closing the file releases the lock.
-
-    Also returns whether that file is new.
-    """
-    try:
-        directory = Path(tempfile.mkdtemp(prefix="dkv-") if wanted is None else wanted).resolve()
-        directory.mkdir(parents=True, exist_ok=True)
-        is_new = not (directory / "cluster.lock").exists()
-        lock = (directory / "cluster.lock").open("a+")
-    except OSError as error:
-        raise InvalidArgumentError(
-            f"the directory {wanted or tempfile.gettempdir()} cannot be used: {error.strerror}; "
-            "choose another one"
-        ) from error
-    try:
-        fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-    except BlockingIOError:
-        lock.seek(0)
-        owner = lock.read().strip()
-        lock.close()
-        raise LockedError(
-            f"a cluster is already running in {directory} (process {owner}): "
-            "stop it first, or use another directory"
-        ) from None
-    return directory, lock, is_new
-
-
-def _is_locked(file: Path) -> bool:
-    try:
-        with file.open() as opened:
-            fcntl.flock(opened, fcntl.LOCK_SH | fcntl.LOCK_NB)
-    except BlockingIOError:
-        return True
-    except OSError:
-        return False
-    return False
 
 
 def _unconnected(
@@ -847,55 +608,3 @@ def _unconnected(
         or (all_run and answer.get("founding"))
         or any(peer.id in expected and peer.reach not in ("up", "unknown") for peer in answer.peers)
     )
-
-
-def _wanted_members(
-    nodes: int | Nodes | None, replication: int | None, directory: str | os.PathLike[str] | None
-) -> tuple[Sequence[Member], int]:
-    """The nodes and the number of copies that the arguments of `Cluster` ask for."""
-    if nodes is None and directory and (former := _former_members(directory)):
-        return former[0], replication or former[1]
-    count = NODES if nodes is None else nodes
-    ids = [f"n{i + 1}" for i in range(count)] if isinstance(count, int) else count
-    members = _members_of(ids)
-    ring = Ring(members, _usual_replication(members) if replication is None else replication)
-    for member in ring.members:
-        if member.token_name != member.id or member.token_indices is not None:
-            raise InvalidArgumentError(
-                f"node {member.id}: token_name and token_indices cannot be set for dkv.Cluster"
-            )
-    return ring.members, ring.replication
-
-
-def _former_members(directory: str | os.PathLike[str]) -> tuple[Sequence[Member], int] | None:
-    """The nodes and the number of copies with which the directory was last used."""
-    try:
-        former = json.loads((Path(directory) / "cluster.json").read_text())
-        return _members_in(former["nodes"]), former["replication"]
-    except (OSError, ValueError, TypeError, LookupError):
-        return None  # a new directory, or one that is refused later
-
-
-def _members_in(nodes: Mapping[str, Mapping[str, Any]]) -> list[Member]:
-    """The opposite of `_described`."""
-    return [Member(id, **fields) for id, fields in nodes.items()]
-
-
-def _described(members: Sequence[Member]) -> dict[str, dict[str, Any]]:
-    """The fields that decide which nodes hold a key, as in a configuration file."""
-    nodes: dict[str, dict[str, Any]] = {}
-    for member in members:
-        nodes[member.id] = {"host": member.host, "weight": member.weight}
-        if member.zone:
-            nodes[member.id]["zone"] = member.zone
-    return nodes
-
-
-def _durability_field(durability: Durability, interval: float) -> str | dict[str, int]:
-    milliseconds = settings.interval_ms(durability, interval)
-    return {"interval": milliseconds} if durability == "interval" else durability
-
-
-def _yaml(value: Any) -> str:
-    """Writes `value` as YAML. All JSON is YAML."""
-    return json.dumps(value)

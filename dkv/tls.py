@@ -100,8 +100,16 @@ def stored_password(password: str) -> str:
     """
     if not re.fullmatch("[ -~]{1,256}", password):
         raise InvalidArgumentError("a password has 1 to 256 printable ASCII characters")
+    return _hash(password, secrets.token_bytes(16))
+
+
+def _is_hash_of(stored: str, password: str) -> bool:
+    salt = re.fullmatch("scrypt:[0-9:]+:([0-9a-f]{32}):[0-9a-f]+", stored)
+    return salt is not None and _hash(password, bytes.fromhex(salt[1])) == stored
+
+
+def _hash(password: str, salt: bytes) -> str:
     n, r, p = 32768, 8, 1
-    salt = secrets.token_bytes(16)
     key = hashlib.scrypt(password.encode(), salt=salt, n=n, r=r, p=p, maxmem=1 << 26, dklen=32)
     return f"scrypt:{n}:{r}:{p}:{salt.hex()}:{key.hex()}"
 

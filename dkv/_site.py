@@ -1,0 +1,252 @@
+"""Where the nodes of a `Cluster` run, and the directory that describes them.
+
+n1.yaml         the configuration, and so on for every node
+tls/            the certificates
+cluster.json    cluster id, nodes and replication: a directory belongs to one cluster
+cluster.lock    locked while a program uses this directory
+"""
+
+import json
+import os
+import tempfile
+from abc import ABC, abstractmethod
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Any, Generic, TextIO, TypeVar
+
+from dkv import settings, tls
+from dkv._runner import Runner
+from dkv._setup import Setup
+from dkv.errors import InvalidArgumentError, LockedError, PreconditionError
+from dkv.ring import Member, Nodes, Ring, _members_of, _usual_replication
+
+SEEDS_MAX = 16  # addresses that a client or a new node gets
+OPTIONS = "# options"  # the line before the options in a configuration file
+
+Directory = str | os.PathLike[str]
+_Runner = TypeVar("_Runner", bound=Runner)
+
+
+class Site(ABC, Generic[_Runner]):
+    """The nodes of a cluster and its files. `lock` comes first, then `open`, and `close` last."""
+
+    ring: Ring
+    directory: Path
+
+    def __init__(self, setup: Setup) -> None:
+        self.setup = setup
+        self.processes: dict[str, _Runner] = {}
+        self.joining: set[str] = set()  # new nodes whose change may not be over
+        self.was_changed = False
+        self.cluster_id: str | None = None
+        self.is_temporary = False
+
+    @abstractmethod
+    def open(self, program: Path, has_handler: bool) -> Sequence[_Runner]:
+        """Prepares the nodes and their files; returns the nodes to start.
+
+        `has_handler`: whether `end_by_signal` will be called.
+        """
+
+    def start(self, processes: Sequence[_Runner], program: Path) -> None:
+        """Starts these nodes."""
+        for process in processes:
+            process.start(program)
+
+    def opened(self) -> None:
+        """Called when all nodes are ready for the first time."""
+
+    @abstractmethod
+    def add(self, member: Member, machine: str | None, replaced: str | None) -> Member:
+        """Makes the process of a new node, without starting it. Returns the node as a member."""
+
+    @abstractmethod
+    def close(self) -> None:
+        """Ends what must not outlive the program, and unlocks the directory."""
+
+    @abstractmethod
+    def end_by_signal(self) -> None:
+        """Does the same as `close`. It may interrupt any code, even `close`: see _interrupts.py."""
+
+    # ---- the directory ----
+
+    def lock(self, directory: Directory | None, keep: bool) -> None:
+        """Creates the directory if it is missing, and locks it."""
+        self.directory, self._lock, self._is_new_lock = _locked_directory(directory)
+        self.is_temporary = directory is None and not keep
+
+    @property
+    def is_closed(self) -> bool:
+        return self._lock.closed
+
+    @property
+    def tls(self) -> Path | None:
+        return self.directory / "tls" if self.setup.tls else None
+
+    def _claim(self) -> None:
+        """The first change in the directory."""
+        self._lock.truncate(0)
+        print(os.getpid(), file=self._lock, flush=True)
+
+    def _leave_no_trace(self) -> None:
+        if self._is_new_lock:
+            Path(self._lock.name).unlink()
+
+    def _unlock(self) -> None:
+        import fcntl  # Windows lacks it
+
+        fcntl.flock(self._lock, fcntl.LOCK_UN)  # forked children share the lock
+        self._lock.close()
+
+    def _read(self) -> dict[str, Any] | None:
+        """Reads cluster.json, and returns its content; None in a new directory."""
+        file = self.directory / "cluster.json"
+        if not file.exists():
+            self.cluster_id = settings.new_cluster_id()
+            return None
+        former = description_in(self.directory)
+        if former is None:
+            raise PreconditionError(f"{file} does not describe a cluster: use another directory")
+        # A cluster of the first release has no id, and its nodes may have been started without one.
+        self.cluster_id = former.get("cluster_id")
+        self.was_changed = former.get("was_changed", False)
+        self.joining = set(former.get("joining", ()))
+        return former
+
+    def _description(self) -> dict[str, Any]:
+        return {
+            "cluster_id": self.cluster_id,
+            "replication": self.ring.replication,
+            "nodes": described([one for one in self.ring.members if one.id in self.processes]),
+            "ports": {id: process.port for id, process in self.processes.items()},
+            "plain_ports": {id: process.plain_port for id, process in self.processes.items()},
+            "was_changed": self.was_changed,
+            "joining": sorted(self.joining),
+        }
+
+    def describe(self, **instead: Any) -> None:
+        """Writes cluster.json. Nodes would refuse their data if the id was lost."""
+        file = self.directory / "cluster.json"
+        unfinished = file.with_suffix(".new")
+        unfinished.write_text(json.dumps(self._description() | instead, indent=2) + "\n")
+        unfinished.replace(file)
+
+    # ---- the files of the nodes ----
+
+    def write_configurations(self) -> None:
+        """Writes the files of all nodes, and the certificates that are missing."""
+        if directory := self.tls:
+            present = {file.stem for file in directory.glob("*.pem")}
+            nodes = {id: [one.host] for id, one in self.processes.items() if id not in present}
+            tls.issue(directory, nodes, {tls.CLIENT} - present)
+        for process in self.processes.values():
+            certificates = process.tls_name if self.tls else None
+            text = self._configuration(process, process.data_name, certificates)
+            process.configuration.touch(0o600 if self.setup.users else 0o666)
+            process.configuration.write_text(text)
+
+    def _configuration(self, process: Runner, data: Directory, tls: Directory | None) -> str:
+        """The text of a node's file, with these directories."""
+        own = [f"node: {_yaml(process.id)}", f"data: {_yaml(str(data))}"]
+        options = self.setup.options(process.listen) | ({"tls": str(tls)} if tls else {})
+        lines = [f"{key}: {_yaml(value)}" for key, value in options.items()]
+        return "\n".join([*own, *self._cluster_lines(process), OPTIONS, *lines, ""])
+
+    def _cluster_lines(self, process: Runner) -> list[str]:
+        """The lines that tell a node which cluster it belongs to.
+
+        After a change, new nodes get the cluster map from the others. A node with data keeps its
+        lines: if it has missed the change, it must start with the map that it knows.
+        """
+        if self.was_changed and process.configuration.exists() and process.has_data():
+            before, found, _ = process.configuration.read_text().partition(f"{OPTIONS}\n")
+            if found:
+                return before.splitlines()[2:]
+        if self.was_changed or process.id in self.joining:
+            some = [self.processes[id].address for id in self.ring.nodes if id in self.processes]
+            return [f"join: {_yaml(','.join(some[:SEEDS_MAX]))}"]
+        lines = [
+            f"cluster: {_yaml(self.setup.name)}",
+            *([f"cluster_id: {_yaml(self.cluster_id)}"] if self.cluster_id else []),
+            f"replication: {self.ring.replication}",
+            *([f"registry: {_yaml(self.setup.registry)}"] if self.setup.registry else []),
+            "nodes:",
+        ]
+        for member in self.ring.members:
+            addresses = {"address": member.address}
+            if member.plain:
+                addresses["plain"] = member.plain
+            fields = {**addresses, **described([member])[member.id]}
+            lines.append(f"  {_yaml(member.id)}: {_yaml(fields)}")
+        return lines
+
+
+def _locked_directory(wanted: Directory | None) -> tuple[Path, TextIO, bool]:
+    """Creates the directory if it is missing and locks it. Closing the file releases the lock.
+
+    Also returns whether that file is new.
+    """
+    import fcntl  # Windows lacks it
+
+    try:
+        directory = Path(tempfile.mkdtemp(prefix="dkv-") if wanted is None else wanted).resolve()
+        directory.mkdir(parents=True, exist_ok=True)
+        is_new = not (directory / "cluster.lock").exists()
+        lock = (directory / "cluster.lock").open("a+")
+    except OSError as error:
+        raise InvalidArgumentError(
+            f"the directory {wanted or tempfile.gettempdir()} cannot be used: {error.strerror}; "
+            "choose another one"
+        ) from error
+    try:
+        fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except BlockingIOError:
+        lock.seek(0)
+        owner = lock.read().strip()
+        lock.close()
+        raise LockedError(
+            f"a cluster is already running in {directory} (process {owner}): "
+            "stop it first, or use another directory"
+        ) from None
+    return directory, lock, is_new
+
+
+def description_in(directory: Directory | None) -> dict[str, Any] | None:
+    """The content of cluster.json. None for a new directory, or one that is refused later."""
+    try:
+        found = json.loads((Path(directory) / "cluster.json").read_text()) if directory else None
+    except (OSError, ValueError):
+        return None
+    return found if isinstance(found, dict) else None
+
+
+def wanted_ring(nodes: int | Nodes, replication: int | None) -> Ring:
+    """The nodes and the number of copies that the arguments of `Cluster` ask for."""
+    members = _members_of([f"n{i + 1}" for i in range(nodes)] if isinstance(nodes, int) else nodes)
+    ring = Ring(members, _usual_replication(members) if replication is None else replication)
+    for member in ring.members:
+        if member.token_name != member.id or member.token_indices is not None:
+            raise InvalidArgumentError(
+                f"node {member.id}: token_name and token_indices cannot be set for dkv.Cluster"
+            )
+    return ring
+
+
+def described(members: Sequence[Member]) -> dict[str, dict[str, Any]]:
+    """The fields that decide which nodes hold a key, as in a configuration file."""
+    nodes: dict[str, dict[str, Any]] = {}
+    for member in members:
+        nodes[member.id] = {"host": member.host, "weight": member.weight}
+        if member.zone:
+            nodes[member.id]["zone"] = member.zone
+    return nodes
+
+
+def members_in(nodes: Mapping[str, Mapping[str, Any]]) -> list[Member]:
+    """The opposite of `described`."""
+    return [Member(id, **fields) for id, fields in nodes.items()]
+
+
+def _yaml(value: Any) -> str:
+    """Writes `value` as YAML. All JSON is YAML."""
+    return json.dumps(value)
