@@ -334,6 +334,13 @@ dkv_client_stats dkv_client_stats_get(dkv_client *client) {
     return stats;
 }
 
+void dkv_client_keep_connections(dkv_client *client) {
+    if (is_forked(client)) return;
+    dkv_client_lock(client);
+    if (!client->closed) dkv_native_loop_keep_connections(client->transport.native);
+    dkv_client_unlock(client);
+}
+
 uint64_t dkv_client_epoch(dkv_client *client) {
     if (is_forked(client)) return 0;
     dkv_client_lock(client);

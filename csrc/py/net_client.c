@@ -383,6 +383,17 @@ static PyObject *client_stats(PyObject *object, PyObject *unused) {
 
 /* ---- calls to nodes ------------------------------------------------------------------------- */
 
+static PyObject *client_keep_connections(PyObject *object, PyObject *unused) {
+    (void)unused;
+    dkv_client *client = dkv_net_client_enter(object);
+    if (!client) return NULL;
+    Py_BEGIN_ALLOW_THREADS;
+    dkv_client_keep_connections(client);
+    Py_END_ALLOW_THREADS;
+    dkv_net_client_leave(object);
+    Py_RETURN_NONE;
+}
+
 #define SHARES_REQUEST_MAX 16u /* two tags, a fixed64 and a bool take 11 */
 
 /* Creates one call for each id in the tuple `nodes`; free them with questions_free. Returns NULL
@@ -770,6 +781,8 @@ static PyMethodDef client_methods[] = {
      "last_seen($self, /)\n--\n\nReturns the newest version that this client has seen."},
     {"stats", client_stats, METH_NOARGS,
      "stats($self, /)\n--\n\nReturns (reads, hedged, passed_over)."},
+    {"keep_connections", client_keep_connections, METH_NOARGS,
+     "keep_connections($self, /)\n--\n\nLets calls to nodes use their connections again."},
     {"snapshot", dkv_net_client_snapshot, METH_VARARGS,
      "snapshot($self, nodes, action, handle, database, key, token, tag, with_values, timeout_ms, "
      "/)\n--\n\nReturns a list of (keys, token, tag, last, handle) or Error."},

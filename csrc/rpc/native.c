@@ -312,6 +312,7 @@ static void handle_end(connection *c, dkv_slice content) {
         return;
     }
     int32_t err = (int32_t)dkv_le32(content.data);
+    if (!err && c->calls_again) return; /* only the call has ended */
     snprintf(detail, sizeof detail, "%.*s", (int)(content.len - 4), (const char *)content.data + 4);
     dkv_native_end(c, err > 0 ? DKV_ERR_PROTOCOL : err, detail);
 }

@@ -1,5 +1,5 @@
 /* dkv's own protocol, for clients that do not load gRPC. It transports the same messages as gRPC,
- * and has the same methods, but a connection serves only one stream or one unary call.
+ * and has the same methods, but a connection serves only one stream, or unary calls of one method.
  *
  *   client to node   hello, frames
  *   node to client   welcome, frames
@@ -8,10 +8,13 @@
  *             length of the login (2 bytes); the timeout of a unary call in ms (4 bytes; FFFFFFFF:
  *             none); the path of the method, such as "/dkv.v1.KV/Session"; the login, which may be
  *             empty: the name of a user, a zero, and the password
- *   welcome   D4 "dkv"; the version; three zeros
+ *   welcome   D4 "dkv"; the version; 1 if further calls may follow, else 0; two zeros
  *   frame     length of the content (3 bytes); kind (1 byte); content
  *               kind 0   a message
  *               kind 1   the end, only from the node: an error code (4 bytes), a sentence
+ *
+ * A unary call that succeeds is answered with a message and an end without an error. If the welcome
+ * allows it, the client may then call again: its message is the timeout (4 bytes) and the request.
  *
  * Numbers are little-endian. All of this may be encrypted with TLS.
  *
@@ -123,7 +126,10 @@ void dkv_native_loop_del(dkv_native_loop *loop);
 void dkv_native_loop_set_tls(dkv_native_loop *loop, const dkv_tls_functions *functions,
                              dkv_tls *tls, const char *user, const char *password);
 
-/* Whether there are streams or calls. */
+/* From now on, the connection of a successful call stays open for the next call of its method. */
+void dkv_native_loop_keep_connections(dkv_native_loop *loop);
+
+/* Whether there are streams, calls or connections that were kept. */
 bool dkv_native_loop_is_used(const dkv_native_loop *loop);
 
 /* A descriptor that becomes readable when dkv_native_loop_poll has something to do. */

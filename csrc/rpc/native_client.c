@@ -5,6 +5,7 @@
  * connection already. */
 #include <errno.h>
 #include <fcntl.h>
+#include <poll.h>
 #include <stdatomic.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -34,6 +35,7 @@ struct dkv_native_loop {
     atomic_bool waking;
     dkv_alarm alarm;
     bool is_abandoned;
+    bool keeps_connections;
     dkv_tls *tls;     /* NULL: connections are not encrypted */
     const char *user; /* may be NULL, like `password` */
     const char *password;
@@ -251,6 +253,7 @@ static size_t read_welcome(connection *c, dkv_slice bytes) {
     if (bytes.len < DKV_NATIVE_WELCOME) return 0;
     c->socket.needed = 0;
     c->phase = DKV_NATIVE_OPEN;
+    c->may_call_again = bytes.data[DKV_NATIVE_FURTHER] == 1;
     c->deadline_ns = c->answer_by_ns;
     if (c->events->opened) c->events->opened(c->user, (dkv_rpc_stream *)(void *)c);
     return DKV_NATIVE_WELCOME;
@@ -315,14 +318,20 @@ int dkv_native_open(dkv_native_loop *loop, const char *address, const char *meth
 typedef struct unary_call {
     dkv_rpc_unary_done done; /* NULL: it was called */
     void *user;
+    char place[]; /* the address and the method, each with its NUL */
 } unary_call;
 
 static void on_reply(void *user, dkv_rpc_stream *stream, dkv_slice bytes) {
     unary_call *call = user;
     dkv_rpc_unary_done done = call->done;
-    call->done = NULL;
+    connection *c = (connection *)(void *)stream;
+    bool stays = done && c->may_call_again &&
+                 ((const dkv_native_loop *)(const void *)c->native)->keeps_connections;
     if (done) done(call->user, DKV_OK, "", bytes);
-    dkv_rpc_stream_cancel(stream);
+    call->done = NULL; /* only now, so that `done` does not find this connection idle */
+    c->calls_again = stays;
+    c->deadline_ns = 0;
+    if (!stays) dkv_rpc_stream_cancel(stream);
 }
 
 static void on_call_closed(void *user, dkv_rpc_stream *stream, int err, const char *detail) {
@@ -335,13 +344,58 @@ static void on_call_closed(void *user, dkv_rpc_stream *stream, int err, const ch
 
 static const dkv_rpc_stream_events call_events = {.message = on_reply, .closed = on_call_closed};
 
+/* A connection that was kept and is idle, or NULL. Nobody may have polled since its last call, so
+ * this looks whether the node has closed it. */
+static connection *find_kept(dkv_native_loop *loop, const char *address, const char *method) {
+    for (connection *c = loop->native.connections; c; c = c->next) {
+        if (!c->calls_again || c->phase != DKV_NATIVE_OPEN) continue;
+        const unary_call *call = c->user;
+        if (call->done || strcmp(call->place, address) != 0) continue;
+        if (strcmp(call->place + strlen(address) + 1, method) != 0) continue;
+        if (poll(&(struct pollfd){.fd = c->socket.fd, .events = POLLRDHUP}, 1, 0) == 0) return c;
+        dkv_native_end(c, DKV_ERR_UNAVAILABLE, "connection closed");
+    }
+    return NULL;
+}
+
+static int call_again(dkv_native_loop *loop, connection *c, dkv_slice request, uint32_t timeout_ms,
+                      dkv_rpc_unary_done done, void *user) {
+    uint8_t timeout[4];
+    dkv_put_le32(timeout, timeout_ms);
+    dkv_buf message = {0};
+    int err = dkv_buf_append(&message, (dkv_slice){timeout, sizeof timeout});
+    if (!err) err = dkv_buf_append(&message, request);
+    if (!err)
+        err = dkv_native_queue(c, DKV_NATIVE_HEAD, DKV_NATIVE_MESSAGE, dkv_buf_slice(&message));
+    dkv_buf_free(&message);
+    if (err) {
+        dkv_native_end(c, err, dkv_err_sentence(err));
+        return err;
+    }
+    unary_call *call = c->user;
+    call->done = done;
+    call->user = user;
+    c->answer_by_ns = 0;
+    set_deadlines(loop, c, timeout_ms);
+    c->deadline_ns = c->answer_by_ns; /* the welcome has come */
+    dkv_native_activate(c);
+    dkv_native_loop_wake(loop);
+    return DKV_OK;
+}
+
 int dkv_native_call(dkv_native_loop *loop, const char *address, const char *method,
                     dkv_slice request, uint32_t timeout_ms, dkv_rpc_unary_done done, void *user) {
     if (request.len > DKV_RPC_MESSAGE_MAX) return DKV_ERR_INVALID;
-    unary_call *call = calloc(1, sizeof *call);
+    bool may_reuse = loop->keeps_connections && request.len + 4 <= DKV_RPC_MESSAGE_MAX;
+    connection *c = may_reuse ? find_kept(loop, address, method) : NULL;
+    if (c) return call_again(loop, c, request, timeout_ms, done, user);
+    size_t address_size = strlen(address) + 1, method_size = strlen(method) + 1;
+    unary_call *call = calloc(1, sizeof *call + address_size + method_size);
     if (!call) return DKV_ERR_NO_MEMORY;
-    *call = (unary_call){done, user};
-    connection *c;
+    call->done = done;
+    call->user = user;
+    memcpy(call->place, address, address_size);
+    memcpy(call->place + address_size, method, method_size);
     int err = open_connection(loop, address, method, timeout_ms, &call_events, call, &c);
     if (err) {
         free(call);
@@ -383,6 +437,10 @@ void dkv_native_loop_set_tls(dkv_native_loop *loop, const dkv_tls_functions *fun
     loop->tls = tls;
     loop->user = user;
     loop->password = password;
+}
+
+void dkv_native_loop_keep_connections(dkv_native_loop *loop) {
+    loop->keeps_connections = true;
 }
 
 void dkv_native_loop_wake(dkv_native_loop *loop) {

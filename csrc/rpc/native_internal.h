@@ -8,7 +8,8 @@
 #define DKV_NATIVE_VERSION 1u
 #define DKV_NATIVE_HELLO 12u /* bytes before the path */
 #define DKV_NATIVE_WELCOME 8u
-#define DKV_NATIVE_HEAD 4u /* bytes of a frame before its content */
+#define DKV_NATIVE_FURTHER 5u /* the byte of the welcome that allows further calls */
+#define DKV_NATIVE_HEAD 4u    /* bytes of a frame before its content */
 #define DKV_NATIVE_LOGIN_MAX (DKV_CALLER_MAX + 1 + DKV_PASSWORD_MAX)
 #define DKV_NATIVE_HOST_MAX 256u
 #define DKV_NATIVE_DETAIL_MAX DKV_DETAIL_MAX
@@ -79,6 +80,8 @@ struct dkv_native_connection {
     char host[DKV_NATIVE_HOST_MAX];
 
     bool is_client;
+    bool calls_again;             /* a call has succeeded, and the connection awaits further ones */
+    bool may_call_again;          /* client: the welcome allows that */
     bool is_dialing;              /* client: `dial` has not connected yet */
     int64_t deadline_ns;          /* client: 0: none */
     int64_t answer_by_ns;         /* client: the deadline after the welcome */

@@ -14,14 +14,26 @@ typedef struct dkv_native_call {
 
 /* ---- unary calls ---- */
 
+/* Ends a call that has succeeded, but not its connection. */
+static int end_call(dkv_native_connection *c, dkv_slice reply) {
+    uint8_t end[DKV_NATIVE_END_MAX];
+    size_t len = dkv_native_write_end(end, DKV_OK, "");
+    int err = dkv_native_queue(c, DKV_NATIVE_HEAD, DKV_NATIVE_MESSAGE, reply);
+    if (!err) err = dkv_native_queue(c, DKV_NATIVE_HEAD, DKV_NATIVE_END, (dkv_slice){end, len});
+    if (err) return err;
+    c->calls_again = true;
+    dkv_native_send(c);
+    return DKV_OK;
+}
+
 static void call_reply(dkv_rpc_call *call, int err, const char *detail, dkv_slice bytes) {
     native_call *self = (native_call *)(void *)call;
     dkv_native_connection *c = self->c;
     free(self);
     if (!c) return;
     c->call = NULL;
-    if (!err) err = dkv_native_queue(c, DKV_NATIVE_HEAD, DKV_NATIVE_MESSAGE, bytes);
-    dkv_native_finish(c, err, detail ? detail : "");
+    if (!err) err = end_call(c, bytes);
+    if (err) dkv_native_finish(c, err, detail ? detail : "");
 }
 
 static const dkv_caller *call_caller(const dkv_rpc_call *call) {
@@ -38,10 +50,16 @@ static const dkv_rpc_call_kind native_call_kind = {call_reply, call_caller, call
 static void on_request(void *user, dkv_rpc_stream *stream, dkv_slice bytes) {
     dkv_native_connection *c = user;
     (void)stream;
-    native_call *call = c->call ? NULL : calloc(1, sizeof *call);
+    bool is_early = c->call || c->backlog > DKV_NATIVE_HEAD + DKV_NATIVE_END_MAX;
+    bool is_short = c->calls_again && bytes.len < 4;
+    native_call *call = is_early || is_short ? NULL : calloc(1, sizeof *call);
     if (!call) {
         dkv_native_end(c, DKV_ERR_PROTOCOL, "a unary call has one request");
         return;
+    }
+    if (c->calls_again) {
+        c->timeout_ms = dkv_le32(bytes.data);
+        bytes = (dkv_slice){bytes.data + 4, bytes.len - 4};
     }
     call->kind = &native_call_kind;
     call->c = c;
@@ -62,8 +80,6 @@ static void on_call_closed(void *user, dkv_rpc_stream *stream, int err, const ch
 static const dkv_rpc_stream_events call_events = {.message = on_request, .closed = on_call_closed};
 
 /* ---- the hello ---- */
-
-static const uint8_t welcome[DKV_NATIVE_WELCOME] = {DKV_NATIVE_BEGIN};
 
 /* Returns false if the login is malformed. */
 static bool read_login(dkv_slice login, dkv_native_hello *out) {
@@ -105,6 +121,7 @@ static void begin(dkv_native_connection *c) {
 int dkv_native_accept(dkv_native *native, const dkv_native_client *client) {
     dkv_native_connection *c = dkv_native_connection_new(native, DKV_NATIVE_OPEN);
     if (!c) return DKV_ERR_NO_MEMORY;
+    const uint8_t welcome[DKV_NATIVE_WELCOME] = {DKV_NATIVE_BEGIN, client->method->unary != NULL};
     struct epoll_event event = {.events = EPOLLIN | EPOLLOUT | EPOLLRDHUP | EPOLLET,
                                 .data.u64 = dkv_native_tag(c)};
     if (dkv_native_queue(c, 0, 0, (dkv_slice){welcome, sizeof welcome}) ||

@@ -37,11 +37,13 @@ static void receive(int fd, void *to, size_t len) {
     }
 }
 
-static void receive_welcome(int fd) {
-    static const uint8_t expected[8] = {0xD4, 'd', 'k', 'v', 1};
+/* Returns whether further calls may follow. */
+static bool receive_welcome(int fd) {
     uint8_t welcome[8];
     receive(fd, welcome, sizeof welcome);
+    const uint8_t expected[8] = {0xD4, 'd', 'k', 'v', 1, welcome[5] == 1};
     CHECK(memcmp(welcome, expected, sizeof welcome) == 0);
+    return welcome[5];
 }
 
 /* Receives a frame and returns its kind. The caller frees the content. */
@@ -139,7 +141,7 @@ static void both_ports_serve_it(void) {
         fd = connect_client(ports[i]);
         put_hello(&bytes, "/dkv.v1.KV/Map", (dkv_slice){0});
         put_frame(&bytes, (dkv_slice){0});
-        put_frame(&bytes, (dkv_slice){0}); /* a second request is ignored */
+        put_frame(&bytes, (dkv_slice){0}); /* a second request without a timeout is not served */
         send_all(fd, &bytes);
         receive_welcome(fd);
         CHECK(receive_frame(fd, &content) == 0);
@@ -154,6 +156,35 @@ static void both_ports_serve_it(void) {
         dkv_buf_free(&content);
         close(fd);
     }
+    end_cluster(c);
+}
+
+/* A connection serves one call after the other. It ends if its client does not read the replies. */
+static void calls_share_a_connection(void) {
+    cluster *c = start_ready();
+    dkv_buf bytes = {0}, content = {0};
+    const dkv_slice timeout = {(const uint8_t[]){0, 0, 1, 0}, 4};
+    int fd = connect_client(dkv_host_plain(c->nodes[0].host));
+    put_hello(&bytes, "/dkv.v1.KV/Map", (dkv_slice){0});
+    put_frame(&bytes, (dkv_slice){0});
+    for (int i = 0; i < 3; i++) {
+        if (i) put_frame(&bytes, timeout);
+        send_all(fd, &bytes);
+        if (!i) CHECK(receive_welcome(fd));
+        dkv_cluster_map *map;
+        CHECK(receive_frame(fd, &content) == 0);
+        CHECK(dkv_wire_get_map(dkv_buf_slice(&content), &map) == DKV_OK);
+        dkv_cluster_map_del(map);
+        content.len = 0;
+        CHECK(receive_frame(fd, &content) == 1 && dkv_le32(content.data) == 0);
+    }
+    for (int i = 0; i < 1000; i++) put_frame(&bytes, timeout);
+    while (send(fd, bytes.data, bytes.len, MSG_NOSIGNAL) > 0) continue;
+    CHECK(errno == ECONNRESET || errno == EPIPE);
+    dkv_buf_free(&bytes);
+    dkv_buf_free(&content);
+    close(fd);
+    check_still_serves(c);
     end_cluster(c);
 }
 
@@ -469,6 +500,7 @@ static void connections_take_turns_in_order(void) {
 
 static const check_test tests[] = {
     CHECK_TEST(both_ports_serve_it),
+    CHECK_TEST(calls_share_a_connection),
     CHECK_TEST(another_cluster_is_refused),
     CHECK_TEST(garbage_ends_its_connection),
     CHECK_TEST(a_client_that_does_not_read_waits),
