@@ -340,9 +340,11 @@ class Admin(Keys):
         """
         return self._observe(self._ms(None))[0]
 
-    def _observe(self, timeout_ms: int) -> tuple[Change | None, ClusterStatus]:
-        """The change that is running, and the status of all nodes."""
-        known, status = self._latest(timeout_ms)
+    def _observe(
+        self, timeout_ms: int, silent: Collection[str] = ()
+    ) -> tuple[Change | None, ClusterStatus]:
+        """The change that is running, and the status of all nodes. `silent`: as for `_latest`."""
+        known, status = self._latest(timeout_ms, silent=silent)
         is_over = all(one is None or one.epoch == known.epoch for one in status.values())
         if not known.step and is_over:
             return None, status
@@ -383,16 +385,17 @@ class Admin(Keys):
         return make_recovery(*self._latest(self._ms(None)))
 
     def _latest(
-        self, timeout_ms: int, hung: Collection[str] = ()
+        self, timeout_ms: int, hung: Collection[str] = (), silent: Collection[str] = ()
     ) -> tuple[ClusterMap, ClusterStatus]:
         """The latest map that a node has, and the status of all nodes in it; None if lost.
 
         The nodes in `hung` have just used up a timeout. They are asked last, and only briefly.
+        Those in `silent` are not asked.
         """
 
         def ask(known: ClusterMap) -> dict[str, NodeStatus | None]:
             # A lost node that is silent would take the whole timeout.
-            others = tuple(node for node in known.nodes if node not in known.lost)
+            others = tuple(node for node in known.nodes if node not in (*known.lost, *silent))
             status = self._status(tuple(node for node in others if node not in hung), timeout_ms)
             if again := tuple(node for node in others if node in hung):
                 status |= self._status(again, min(timeout_ms, AGAIN_MS))

@@ -6,6 +6,8 @@ tokens, not keys. `aim` is not known, and neither is `done` if no node joins.
 
 from __future__ import annotations
 
+import contextlib
+import threading
 import time
 from collections import defaultdict
 from statistics import median
@@ -15,13 +17,13 @@ from dkv import _core, errors, running
 from dkv._encoding import LONG_STRING, NAMES
 from dkv._listing import ONE_KEY
 from dkv._report import from_printable, printable
-from dkv._timeout import milliseconds
 from dkv.certificate import certify
 from dkv.version import Version
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
+    from collections.abc import Collection, Mapping, Sequence
 
+    from dkv.certificate import Holding
     from dkv.client import Client, ClusterMap
     from dkv.plan import Change
     from dkv.results import NodeStatus
@@ -30,7 +32,12 @@ if TYPE_CHECKING:
 PARTS = 1440
 """The number of equal parts of the circle whose owners are listed."""
 
-TIMEOUT_S = 0.3
+MOMENT_S = 0.3
+"""How long a look waits for nodes that have used up the client's timeout before."""
+
+COMPARE_S = 0.075
+"""How long a look compares ranges again that differ."""
+
 SETTLED_S = 1.0
 """After this time, replicas that still differ are waiting for a repair, not for a write."""
 
@@ -80,10 +87,17 @@ class Watch:
     """Looks at a running cluster again and again. Each look tells what has happened since.
 
     Nodes may join and leave. Each of them keeps its index in `nodes`.
+
+    A node counts as silent only after the client's timeout. From then on a thread of its own asks
+    it, so that it does not delay each look.
     """
 
     def __init__(self, client: Client) -> None:
         self.client = client
+        client._native.keep_connections()  # with TLS, connecting costs more than all questions
+        self._timeout_ms = client._ms(None)
+        self._silent: dict[str, threading.Thread | None] = {}
+        self._back: set[str] = set()
         self.nodes: list[str] = []
         self._index: dict[str, int] = {}
         self._addresses: dict[str, str] = {}
@@ -119,11 +133,11 @@ class Watch:
         `name` is the selected key, as `printable` writes it.
         """
         key = from_printable(name)
-        change, status = self.client._observe(milliseconds(TIMEOUT_S))
+        change, status = self._observe()
         known = self._follow()
         activity = self._activity(key, status)
         grown = {node: self._grown(node, answer) for node, answer in activity.items() if answer}
-        self._compare(change is None)
+        self._compare(change is None, [node for node, answer in activity.items() if answer])
         ahead = self._clocks(activity)
         return {
             "us": self._us(time.time()),
@@ -144,6 +158,29 @@ class Watch:
             "notices": self._notices(activity),
             "messages": [one for node, counts in grown.items() for one in self._sent(node, counts)],
         }
+
+    def _observe(self) -> tuple[Change | None, Mapping[str, NodeStatus | None]]:
+        """Asks the nodes that have answered last time, and those that have come back."""
+        begun = [
+            node for node, asking in self._silent.items() if not (asking and asking.is_alive())
+        ]
+        threads = [threading.Thread(target=self._ask, args=(node,), daemon=True) for node in begun]
+        self._silent.update(zip(begun, threads, strict=True))
+        until = time.monotonic() + MOMENT_S
+        for thread in threads:
+            thread.start()
+        for thread in threads:
+            thread.join(max(0, until - time.monotonic()))
+        while self._back:
+            self._silent.pop(self._back.pop(), None)
+        change, status = self.client._observe(self._timeout_ms, self._silent)
+        self._silent = {node: self._silent.get(node) for node, one in status.items() if not one}
+        return change, status
+
+    def _ask(self, node: str) -> None:
+        with contextlib.suppress(errors.Error):  # the client may be closed
+            if self.client._status((node,), self._timeout_ms)[node]:
+                self._back.add(node)
 
     def _change(self, change: Change | None) -> dict[str, Any] | None:
         if change is None:
@@ -167,15 +204,15 @@ class Watch:
             if uptime < self._uptime[node]:  # it counts its notices from 1 again
                 self._last_notice[node] = 0
             self._uptime[node] = uptime
-        lasts = {node: self._last_notice[node] for node in status}
-        return self.client._activity(key, lasts, TIMEOUT_S)
+        lasts = {node: self._last_notice[node] for node, one in status.items() if one}
+        return self.client._activity(key, lasts, self._timeout_ms / 1000)
 
     # ---- nodes ----
 
     def _node(
         self, node: str, status: NodeStatus | None, clock_ms: int, is_member: bool
     ) -> dict[str, Any]:
-        listens = is_member and not status and running.listens(self._addresses[node], TIMEOUT_S)
+        listens = is_member and not status and running.listens(self._addresses[node], MOMENT_S)
         lacking, held = self._lacking[node], status.records if status else 0
         peers = status.peers if status else ()
         state = "running" if status else "paused" if listens else "ended"
@@ -197,7 +234,7 @@ class Watch:
             ],
         }
 
-    def _compare(self, is_stable: bool) -> None:
+    def _compare(self, is_stable: bool, answering: Collection[str]) -> None:
         """Notes how many keys each node lacks, and since when ranges of tokens differ.
 
         While the cluster changes, replicas cannot be compared.
@@ -206,10 +243,14 @@ class Watch:
         if not is_stable:
             self._differ_since = {}
             return
+
+        def ask(nodes: Collection[str], _: float, differ: bool) -> dict[str, Holding | None]:
+            asked = [node for node in nodes if node in answering]
+            timeout = self._timeout_ms / 1000
+            return dict.fromkeys(nodes) | self.client._holdings_of(asked, timeout, differ)
+
         ring = self._known.ring
-        found = certify(
-            self.client._holdings_of, ring.nodes, ring.replication, TIMEOUT_S / 4
-        ).differences
+        found = certify(ask, ring.nodes, ring.replication, COMPARE_S).differences
         now = time.monotonic()
         self._differ_since = {one.first: self._differ_since.get(one.first, now) for one in found}
         for one in found:
@@ -273,7 +314,7 @@ class Watch:
         """Lists the node's own copy. Unlike a get, this repairs nothing and counts as no read."""
         try:
             found, *_ = self.client._native.list_keys(
-                node, *_core.key_hash(key, 0), key, ONE_KEY, milliseconds(TIMEOUT_S), 0
+                node, *_core.key_hash(key, 0), key, ONE_KEY, self._timeout_ms, 0
             )
         except errors.Error:
             return

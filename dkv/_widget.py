@@ -30,6 +30,9 @@ SOFT, COPY, FAIL = "#566473", "#1f66c7", "#b3264a"
 LOOK_S = 0.4
 """The time between two looks at a running cluster."""
 
+TIMEOUT_S = 2
+"""After this time, the widget shows that a node does not answer."""
+
 _shown: weakref.WeakKeyDictionary[Cluster, Any] = weakref.WeakKeyDictionary()
 """The widgets of running clusters. A notebook can display each of them several times."""
 
@@ -62,7 +65,7 @@ def view_of(widget: Any) -> dict[str, Any]:
 
 
 def _joined(*names: str) -> str:
-    return "".join((FILES / name).read_text() for name in names)
+    return "".join((FILES / name).read_text(encoding="utf-8") for name in names)
 
 
 # ---- simulated clusters ----
@@ -149,7 +152,7 @@ def show_cluster(cluster: Cluster) -> dict[str, Any]:
 
 def _follow(widget: Any, cluster: Cluster) -> None:
     while not cluster._closed:
-        with contextlib.suppress(errors.Error), cluster.client(timeout=1) as client:
+        with contextlib.suppress(errors.Error), cluster.client(timeout=TIMEOUT_S) as client:
             watch, key = Watch(client), None
             while not cluster._closed:
                 key = key or next(client.keys(), None)

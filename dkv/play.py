@@ -11,6 +11,7 @@ import contextlib
 import json
 import os
 import secrets
+import sys
 import webbrowser
 from http import HTTPStatus
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -77,7 +78,7 @@ def serve(handler: type[Handler], port: int, rest: str) -> None:
     with ThreadingHTTPServer(("127.0.0.1", port), handler) as server:
         address = f"http://127.0.0.1:{server.server_port}/{rest}"
         click.echo(f"The cluster is at {address}\nCtrl-C ends this command.")
-        if os.environ.keys() & {"DISPLAY", "WAYLAND_DISPLAY", "BROWSER"}:
+        if sys.platform != "linux" or os.environ.keys() & {"DISPLAY", "WAYLAND_DISPLAY", "BROWSER"}:
             webbrowser.open(address)
         with contextlib.suppress(KeyboardInterrupt):
             server.serve_forever()
@@ -199,6 +200,8 @@ def watch_command(port: int, connect: str | None, timeout: float) -> None:
 
     The page can kill, pause, start, add and remove the nodes of clusters that `dkv up` runs on this
     machine, and write to them. It only shows other clusters.
+
+    A node "does not answer" when it has been silent for --timeout seconds.
     """
     token = secrets.token_urlsafe(16)
     with connected(connect, timeout) as client:

@@ -1,5 +1,9 @@
 """What `dkv watch` learns from the nodes of a running cluster."""
 
+import contextlib
+import threading
+from pathlib import Path
+
 import pytest
 from processes import PATIENCE_S, wait_until
 
@@ -122,3 +126,59 @@ def test_a_look_follows_nodes_that_join_and_leave(cluster):
         assert {one["node"]: one["value"] for one in look["key"]["replicas"]} == dict.fromkeys(
             (0, 2, 3), "value"
         )
+
+
+def states(watch):
+    return [node["state"] for node in watch.look("key")["nodes"]]
+
+
+def sockets():
+    """Those of this process."""
+    found = set()
+    for link in Path("/proc/self/fd").iterdir():
+        with contextlib.suppress(FileNotFoundError):
+            found.add(str(link.readlink()))
+    return {one for one in found if one.startswith("socket:")}
+
+
+@pytest.mark.parametrize("tls", [False, True])
+def test_looks_keep_their_connections_and_replace_those_of_a_restarted_node(tls):
+    with dkv.Cluster(3, tls=tls) as cluster, cluster.client(timeout=PATIENCE_S) as client:
+        client.put("key", "value")
+        before, watch = sockets(), Watch(client)
+        assert states(watch) == ["running"] * 3
+        kept = sockets()
+        assert len(kept - before) == 3 * 3 + 1  # status, activity, digests; the value of the key
+        for _ in range(3):
+            assert states(watch) == ["running"] * 3
+        assert sockets() == kept
+        cluster.kill("n2")
+        cluster.start("n2")
+        assert states(watch) == ["running"] * 3
+
+
+def test_a_slow_node_has_the_whole_timeout_to_answer(cluster):
+    with cluster.client(timeout=PATIENCE_S) as client:
+        watch = Watch(client)
+        cluster.pause("n2")
+        resuming = threading.Timer(1, cluster.resume, ["n2"])
+        resuming.start()
+        assert states(watch) == ["running"] * 3
+        resuming.join()
+
+
+def test_looks_do_not_wait_for_a_silent_node_again_but_notice_its_return(cluster, monkeypatch):
+    with cluster.client(timeout=2) as client:
+        watch, asked, status = Watch(client), [], client._status
+        cluster.pause("n2")
+        assert states(watch)[1] == "paused"
+
+        def noting(nodes, timeout_ms):
+            asked.append((threading.current_thread() is threading.main_thread(), nodes))
+            return status(nodes, timeout_ms)
+
+        monkeypatch.setattr(client, "_status", noting)
+        assert states(watch)[1] == "paused"
+        assert {is_waiting for is_waiting, nodes in asked if "n2" in nodes} == {False}
+        cluster.resume("n2")
+        wait_until(lambda: states(watch) == ["running"] * 3, "n2 is shown again")
