@@ -27,6 +27,9 @@ ROWS_MAX = 20
 LISTED_MAX = 5
 """The maximum number of nodes that a cell names."""
 
+NO_FORMULAS = "tex2jax_ignore mathjax_ignore"
+"""The classes of the elements that MathJax 2, and its later versions, leave alone."""
+
 Row: TypeAlias = Mapping[str, Any]
 """The values of one node by column name. All rows of a table have the same columns."""
 
@@ -105,14 +108,19 @@ class Table:
         """The table as HTML, for a notebook, which sets the colours."""
         columns, lines, left_out = self.shown()
         sides = ["left" if one.is_text else "right" for one in columns]
-        parts = [f"<div><p><strong>{escape(self.title)}</strong></p>"]
+        parts = [f"<p><strong>{escape(self.title)}</strong></p>"]
         if columns:
             parts += ["<table><thead>", _line("th", [one.title for one in columns], sides)]
             parts += ["</thead><tbody>", *(_line("td", line, sides) for line in lines)]
             parts.append("</tbody></table>")
         more = (self._more(left_out),) if left_out else ()
         parts += [f"<p>{escape(note)}</p>" for note in (*more, *self.notes)]
-        return "\n".join([*parts, "</div>"])
+        return verbatim("\n".join(parts))
+
+
+def verbatim(html: str) -> str:
+    """Keeps notebooks from typesetting the text between two dollar signs as a formula."""
+    return f'<div class="{NO_FORMULAS}">{html}</div>'
 
 
 def _line(tag: str, texts: list[str], sides: list[str]) -> str:
@@ -135,14 +143,17 @@ class Tabular:
         return self._table().to_html()
 
     def __array__(self, dtype: Any = None, copy: bool | None = None) -> "npt.NDArray[np.object_]":
-        """The rows as dataclasses, which `pandas.DataFrame` converts to a table."""
-        import numpy as np
+        return array_of(self._table().rows)
 
-        rows = self._table().rows
-        kind = make_dataclass("Row", rows[0]) if rows else None
-        array = np.empty(len(rows), dtype=object)
-        array[:] = [kind(**row) for row in rows] if kind else []
-        return array
+
+def array_of(rows: Sequence[Row]) -> "npt.NDArray[np.object_]":
+    """The rows as dataclasses, which `pandas.DataFrame` converts to a table."""
+    import numpy as np
+
+    kind = make_dataclass("Row", rows[0]) if rows else None
+    array = np.empty(len(rows), dtype=object)
+    array[:] = [kind(**row) for row in rows] if kind else []
+    return array
 
 
 # ---- texts ----
@@ -332,6 +343,8 @@ def certificate_table(certificate: "Certificate") -> Table:
 
 def change_table(change: "WhatIf") -> Table:
     """The table for `Ring.what_if`: the share of each node. The largest changes come first."""
+    from dkv._balance import sentences
+
     shares = [
         (after - before, node, before, after) for node, (before, after) in change.per_node.items()
     ]
@@ -349,6 +362,7 @@ def change_table(change: "WhatIf") -> Table:
             Column("after", "after", percent),
             Column("change", "change", lambda share: f"{100 * share:+.1f} %".replace("-", "−")),
         ),
+        notes=tuple(sentences(change.ring, "Afterwards the")),
     )
 
 
@@ -372,6 +386,15 @@ def _member_rows(ring: "Ring") -> list[dict[str, Any]]:
             "share": shares[member.id],
         }
         for member in ring.members
+    ]
+
+
+def ring_rows(ring: "Ring") -> list[Row]:
+    """The rows of a ring. As in the other tables, "share" counts copies."""
+    even, owned = ring.even_shares(), ring.shares()
+    return [
+        {**row, "even_share": even[row["node"]], "owned": owned[row["node"]]}
+        for row in _member_rows(ring)
     ]
 
 

@@ -9,7 +9,11 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from html import escape
 from math import ceil, cos, pi, sin
+from textwrap import wrap
 from typing import TYPE_CHECKING, NamedTuple
+
+from dkv import _balance
+from dkv._display import NO_FORMULAS
 
 if TYPE_CHECKING:
     from dkv.ring import Ring
@@ -91,26 +95,30 @@ class Picture:
 
 
 def ring_picture(ring: "Ring") -> Picture:
-    """The circle and a legend with each node's share.
+    """The circle, a legend with each node's shares, and how even they are.
 
-    The outer band shows which node owns each part of the circle, the inner band each node's total.
+    The outer band shows which node owns each part of the circle, the inner band each node's part of
+    all copies.
     """
-    shares = ring.shares()
     colour = dict(zip(ring.nodes, colours(len(ring.nodes)), strict=True))
-    rows, boxes, texts, width = _legend(shares, colour)
+    rows, boxes, texts, width = _legend(ring, colour)
     height = max(_SIZE, rows * _ROW + 50)
     centre, top = (_SIZE / 2, height / 2), (height - rows * _ROW) / 2
+    copies = {node: share / ring.replication for node, share in ring.replica_shares().items()}
+    letters = int((_SIZE + width - 20) / 6.4)
+    verdict = [line for one in _balance.sentences(ring) for line in wrap(one, letters)]
     return Picture(
         _SIZE + width,
-        height,
+        height + len(verdict) * _ROW + 6,
         centre,
         bands=[
             *_bands(_owned_slices(ring), colour, radius=122, width=34),
-            *_bands(_sums(shares), colour, radius=92, width=14),
+            *_bands(_sums(copies), colour, radius=92, width=14),
         ],
         boxes=[box._replace(x=_SIZE + box.x, y=top + box.y) for box in boxes],
         texts=[
             *_caption(ring, *centre),
+            *(Text(10, height + 12 + i * _ROW, line, "#222") for i, line in enumerate(verdict)),
             *(text._replace(x=_SIZE + text.x, y=top + text.y) for text in texts),
         ],
     )
@@ -155,28 +163,36 @@ def _caption(ring: "Ring", x: float, y: float) -> list[Text]:
     ]
 
 
-def _legend(
-    shares: dict[str, float], colour: dict[str, str]
-) -> tuple[int, list[Box], list[Text], int]:
-    """Returns the number of rows, the parts and the width. The longest bar is the largest share."""
+def _legend(ring: "Ring", colour: dict[str, str]) -> tuple[int, list[Box], list[Text], int]:
+    """Returns the number of rows, the parts and the width.
+
+    A bar is the share of all keys that a node holds, and the mark on it is its even share.
+    """
+    shares, even, owned = ring.replica_shares(), ring.even_shares(), ring.shares()
     nodes = list(shares)[:_SHOWN]
     lines = len(nodes) + (len(shares) > _SHOWN)
     columns = min(ceil(lines / _ROWS), _COLUMNS)
     rows = ceil(lines / columns)
     name_width = 30 + 7.2 * max(map(len, nodes))
-    column = name_width + 118
-    largest = max(shares.values())
-    decimals = 1 if largest >= 0.01 else 2
-    boxes, texts = [], []
-    for i in range(columns):
-        texts.append(Text(i * column + name_width + 98, -6, "keys owned", "#555", anchor="end"))
+    column = name_width + 172
+    scale = 50 / max(*shares.values(), *even.values())
+    decimals = 1 if max(owned.values()) >= 0.01 else 2
+    figures = (("holds", shares, 106, "#222"), ("owns", owned, 158, "#777"))
+    boxes = []
+    texts = [
+        Text(i * column + name_width + right, -6, title, ink, anchor="end")
+        for i in range(columns)
+        for title, _, right, ink in figures
+    ]
     for i, node in enumerate(nodes):
         x, y = i // rows * column, i % rows * _ROW
         boxes.append(Box(x + 4, y + 3, 11, 11, colour[node], corner=2))
-        boxes.append(Box(x + name_width, y + 5, 50 * shares[node] / largest, 7, colour[node]))
+        boxes.append(Box(x + name_width, y + 5, scale * shares[node], 7, colour[node]))
+        boxes.append(Box(x + name_width + scale * even[node] - 0.5, y + 2, 1, 13, "#222"))
         texts.append(Text(x + 21, y + 13, node))
-        share = f"{100 * shares[node]:.{decimals}f} %"
-        texts.append(Text(x + name_width + 98, y + 13, share, "#555", anchor="end"))
+        for _, values, right, ink in figures:
+            share = f"{100 * values[node]:.{decimals}f} %"
+            texts.append(Text(x + name_width + right, y + 13, share, ink, anchor="end"))
     if len(shares) > _SHOWN:
         x, y = (lines - 1) // rows * column, (lines - 1) % rows * _ROW
         texts.append(Text(x + 4, y + 13, f"and {len(shares) - _SHOWN} more", "#555"))
@@ -192,7 +208,8 @@ def to_svg(picture: Picture) -> str:
     return "\n".join(
         [
             f'<svg xmlns="http://www.w3.org/2000/svg" width="{width}" height="{height}" '
-            f'viewBox="0 0 {width} {height}" font-family="sans-serif" font-size="12">',
+            f'viewBox="0 0 {width} {height}" font-family="sans-serif" font-size="12" '
+            f'class="{NO_FORMULAS}">',
             '<rect width="100%" height="100%" fill="white"/>',
             f'<g transform="translate({picture.centre[0]:g} {picture.centre[1]:g})" fill="none">',
             *map(_band_svg, picture.bands),

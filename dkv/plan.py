@@ -102,7 +102,8 @@ class Plan(_display.Tabular):
     """What moves, and each node's share before and after."""
 
     fair: Mapping[str, float]
-    """The share that each node should have, according to weights and zones."""
+    """The best share that weights and zones allow each node. With unequal zones, it is far from
+    `Ring.even_shares`."""
 
     keys: int
     """About how many copies of keys are sent to other nodes ..."""
@@ -125,9 +126,8 @@ class Plan(_display.Tabular):
 
     @property
     def balance(self) -> float:
-        """How much the fullest node holds, relative to its fair share. 1 is perfect."""
-        shares = self.ring.replica_shares()
-        return max(share / self.fair[node] for node, share in shares.items())
+        """How much the fullest node holds, relative to its even share. 1 is perfect."""
+        return self.ring.balance
 
     def apply(self, *, progress: "Progress" = False, timeout: Seconds | None = None) -> None:
         """Begins the change, and waits until all keys are on their new nodes.
@@ -155,15 +155,17 @@ class Plan(_display.Tabular):
     def _repr_html_(self) -> str:
         """For notebooks: the rings before and after the change, and the table."""
         pictures = "".join(map(_svg.to_svg, map(_svg.ring_picture, (self.before, self.ring))))
-        return f'<div style="display: flex">{pictures}</div>{self._table().to_html()}'
+        return (
+            f'<div style="display: flex; flex-wrap: wrap">{pictures}</div>{self._table().to_html()}'
+        )
 
     def _table(self) -> _display.Table:
-        size = _display.size(self.bytes)
+        table, size = _display.change_table(self.effect), _display.size(self.bytes)
         time = _display.duration(self.seconds)
         notes = [
             f"About {self.keys:,} copies of keys ({size}) move to other nodes.",
             f"This takes about {time} if clients use the cluster all the time, otherwise less.",
-            f"Afterwards the fullest node holds {self.balance:.2f} times its fair share.",
+            *table.notes,
         ]
         notes += [
             f"{node} does not answer. Applying the plan declares its data lost: values "
@@ -175,7 +177,7 @@ class Plan(_display.Tabular):
             "remove or replace it in the same plan."
             for node in self.awaited
         ]
-        return replace(_display.change_table(self.effect), notes=(*notes, *self.warnings))
+        return replace(table, notes=(*notes, *self.warnings))
 
 
 def _ids(nodes: str) -> tuple[str, ...]:

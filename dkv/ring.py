@@ -5,22 +5,29 @@ its SHA-256, and the next N nodes clockwise hold the key. Clients and nodes comp
 so they need not ask any other node. This module needs no running cluster.
 """
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+import itertools
+import operator
+from collections import Counter
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from typing import TYPE_CHECKING, Any, SupportsIndex
 
-from dkv import _core, _display
+from dkv import _balance, _core, _display
 from dkv.errors import InvalidArgumentError
 
 if TYPE_CHECKING:
     import numpy as np
     import numpy.typing as npt
+    from typing_extensions import TypeIs
 
 Key = str | bytes | bytearray | memoryview
 """A key: 1 to 16,384 bytes. A str stands for its UTF-8."""
 
 CIRCLE = 2**64
 """The number of positions on the ring: 0 to CIRCLE − 1, and then 0 again."""
+
+_NODES_MAX = 1024  # DKV_MEMBERS_MAX
+_TOKENS = 256  # hashed tokens for each unit of weight
 
 
 @dataclass(frozen=True, slots=True)
@@ -92,7 +99,7 @@ class RingChange:
 
 @dataclass(frozen=True, slots=True, repr=False)
 class WhatIf(_display.Tabular):
-    """The effect of adding or removing nodes: the result of `Ring.what_if`.
+    """The effect of a change of the ring: the result of `Ring.what_if`.
 
     >>> Ring(["n1", "n2", "n3", "n4"], replication=2).what_if(add="n5")
     WhatIf: 20.1 % of all replicas move (the least possible: 20.1 %)
@@ -101,6 +108,7 @@ class WhatIf(_display.Tabular):
       n3  48.1 % -> 37.7 %
       n1  51.1 % -> 41.9 %
       n2  48.9 % -> 41.5 %
+    Afterwards the fullest node, n1, holds 41.9 % of all keys: 1.05 times an even share.
     """
 
     ring: "Ring"
@@ -125,7 +133,8 @@ class WhatIf(_display.Tabular):
             lines.append(f"  {node:{width}}  {before:5.1%} -> {after:5.1%}")
         if len(nodes) > 20:
             lines.append(f"  and {len(nodes) - 20} nodes whose shares change less")
-        return "\n".join(lines).replace("%", " %")
+        table = "\n".join(lines).replace("%", " %")
+        return "\n".join([table, *_balance.sentences(self.ring, "Afterwards the")])
 
     def __iter__(self) -> Iterator[str]:
         return iter(self.per_node)
@@ -137,6 +146,41 @@ class WhatIf(_display.Tabular):
 def _change_of_share(item: tuple[str, tuple[float, float]]) -> float:
     before, after = item[1]
     return abs(after - before)
+
+
+@dataclass(frozen=True, slots=True, repr=False)
+class Outage:
+    """What the failure of some nodes means for the keys: the result of `Ring.outage`.
+
+    Each fraction includes those below it.
+    """
+
+    nodes: tuple[str, ...]
+    """The nodes that fail."""
+
+    affected: float
+    """The fraction of all keys that lose a copy. The level "all" fails for them."""
+
+    without_majority: float
+    """The fraction that keeps half of its copies at most. The level "quorum" fails for them, and so
+    do commands and transactions."""
+
+    without_copy: float
+    """The fraction that loses every copy."""
+
+    def __repr__(self) -> str:
+        shares = {
+            "a copy": self.affected,
+            "their majority": self.without_majority,
+            "every copy": self.without_copy,
+        }
+        lines = (f"  {_rare(share):>8} of all keys lose {what}" for what, share in shares.items())
+        return "\n".join([f"Outage of {_display.listed(self.nodes) or 'no node'}", *lines])
+
+
+def _rare(share: float) -> str:
+    """A percentage that does not round a few keys to none."""
+    return f"{100 * share:.1g} %" if 0 < share < 0.001 else _display.percent(share)
 
 
 Nodes = Iterable[str | Member] | Mapping[str, str | Mapping[str, Any]]
@@ -153,6 +197,11 @@ class Ring:
     >>> ring.owner(b"some key")
     'n4'
 
+    A number stands for the nodes n1, n2 and so on:
+
+    >>> Ring(4) == ring
+    True
+
     To give nodes a zone, host, weight or token name, pass `Member` objects or a mapping:
 
     >>> Ring({"a": {"zone": "east"}, "b": {"zone": "east"}, "c": {"zone": "west"}}, replication=2)
@@ -161,6 +210,8 @@ class Ring:
     The next tokens clockwise from a key's position decide which nodes hold it. Replicas are spread
     over as many zones as possible, then over as many hosts as possible. Nodes without a zone are
     spread over hosts only.
+
+    Iterating yields the ids of the nodes. `pandas.DataFrame(ring)` has a row for each node.
 
     Raises `InvalidArgumentError` if `replication` is not 1 to 5 or exceeds the number of nodes, and
     for invalid members.
@@ -171,7 +222,9 @@ class Ring:
     _members: tuple[Member, ...]
     _native: _core.Ring
 
-    def __init__(self, nodes: Nodes, replication: int = 3) -> None:
+    def __init__(self, nodes: int | Nodes, replication: int = 3) -> None:
+        if _is_count(nodes):
+            nodes = _free_ids(nodes, ())
         members = sorted(_members_of(nodes), key=lambda member: member.id)
         self._members = tuple(members)
         self._native = _core.Ring(replication, [_fields_of(member) for member in members])
@@ -268,7 +321,9 @@ class Ring:
     # ---- balance ----
 
     def shares(self) -> dict[str, float]:
-        """The fraction of the circle that each node owns. The sum is 1.
+        """The fraction of the circle that each node owns, and so is asked first for. The sum is 1.
+
+        For how much each node stores, see `replica_shares`.
 
         >>> Ring(["n1"], replication=1).shares()
         {'n1': 1.0}
@@ -282,6 +337,49 @@ class Ring:
         {'n1': 1.0, 'n2': 1.0}
         """
         return dict(zip(self.nodes, self._native.shares(self.replication), strict=True))
+
+    def even_shares(self) -> dict[str, float]:
+        """The `replica_shares` of an even ring: in proportion to the weights, but 1 at most.
+
+        >>> Ring({"a": {}, "b": {}, "c": {"weight": 8}}, replication=2).even_shares()
+        {'a': 0.5, 'b': 0.5, 'c': 1.0}
+        """
+        return _balance.even_shares(self)
+
+    @property
+    def balance(self) -> float:
+        """How much the fullest node holds, relative to its even share. 1 is perfect.
+
+        With three copies in three zones, a node that is alone in its zone holds every key:
+
+        >>> zones = {"a1": "a", "a2": "a", "a3": "a", "b1": "b", "b2": "b", "c1": "c"}
+        >>> Ring(Member(node, zone=zone) for node, zone in zones.items()).balance
+        2.0
+        """
+        return _balance.fullest(self).times
+
+    # ---- failures ----
+
+    def outage(self, nodes: str | Iterable[str] = (), *, zones: str | Iterable[str] = ()) -> Outage:
+        """Which fraction of the keys loses copies if these nodes and zones fail together.
+
+        >>> Ring(5).outage(["n1", "n2"])
+        Outage of n1 n2
+            90.6 % of all keys lose a copy
+            31.6 % of all keys lose their majority
+             0.0 % of all keys lose every copy
+        """
+        down = self._chosen(nodes, zones, "zones")
+        ends = sorted({token for node in self.nodes for token in self.tokens(node)})
+        losing: Counter[int] = Counter()  # positions by the number of copies that they lose
+        for after, upto in zip([ends[-1] - CIRCLE, *ends], ends, strict=False):
+            losing[len(down.intersection(self.list_at(upto)))] += upto - after
+
+        def at_least(copies: int) -> float:
+            return sum(n for lost, n in losing.items() if lost >= copies) / CIRCLE
+
+        half = (self.replication + 1) // 2
+        return Outage(tuple(sorted(down)), at_least(1), at_least(half), at_least(self.replication))
 
     # ---- change ----
 
@@ -303,15 +401,31 @@ class Ring:
         >>> Ring(["n1", "n2"], replication=1).without_node("n2").nodes
         ('n1',)
         """
-        return Ring(self._members_without([node]), self.replication)
+        return Ring(self._members_without(self._chosen(node)), self.replication)
 
     def what_if(
-        self, *, add: str | Member | Nodes = (), remove: str | Iterable[str] = ()
+        self,
+        *,
+        add: int | str | Member | Nodes = (),
+        zone: str | None = None,
+        remove: str | Iterable[str] = (),
+        remove_zones: str | Iterable[str] = (),
+        weights: Mapping[str, int] | None = None,
+        replication: int | None = None,
     ) -> WhatIf:
-        """Shows which fraction of the data would move if these nodes were added and removed.
+        """Shows which fraction of the data would move, and how even the ring would be afterwards.
 
-        >>> ring = Ring([f"n{i}" for i in range(1, 6)], replication=3)
-        >>> round(ring.what_if(add="n6").moved, 3)  # about 1 of 6
+        - `add`: new nodes, or their number. A number gives them the next free ids, and puts each
+          into the zone that has the least weight, if there are zones.
+        - `zone`: the zone of the new nodes, which may be a new one.
+        - `remove`, `remove_zones`: nodes, and whole zones, that leave.
+        - `weights`: new weights, by node.
+        - `replication`: another number of copies.
+
+        The new tokens are hashed. `Client.plan` chooses them, and so gives a more even ring.
+
+        >>> ring = Ring(5)
+        >>> round(ring.what_if(add=1).moved, 3)  # about 1 of 6
         0.17
 
         A node that takes over the tokens of another takes over its keys, and no others move:
@@ -320,9 +434,40 @@ class Ring:
         >>> change.per_node["n6"][1] == ring.replica_shares()["n5"]
         True
         """
-        rest = self._members_without([remove] if isinstance(remove, str) else remove)
-        added = _members_of([add] if isinstance(add, str | Member) else add)
-        return self._change_to(Ring((*rest, *added), self.replication))
+        members = self._members_without(self._chosen(remove, remove_zones, "remove_zones"))
+        if _is_count(add):
+            added = self._newcomers(add, members, zone)
+        else:
+            added = _members_of([add] if isinstance(add, str | Member) else add)
+        if zone is not None and not added:
+            raise InvalidArgumentError(
+                "zone is the zone of the nodes in add, but there are none; remove_zones removes one"
+            )
+        members += (one if zone is None else _in_zone(one, zone) for one in added)
+        weights = weights or {}
+        for node in set(weights).difference(one.id for one in members):
+            raise InvalidArgumentError(f"there is no node {node!r} in the ring after the change")
+        members = [_weighted(one, weights[one.id]) if one.id in weights else one for one in members]
+        return self._change_to(
+            Ring(members, self.replication if replication is None else replication)
+        )
+
+    def _newcomers(self, count: int, staying: Sequence[Member], zone: str | None) -> list[Member]:
+        """Nodes of weight 1, with as many tokens as the others have for each unit of weight."""
+        tokens = sum(len(one.token_indices or range(_TOKENS * one.weight)) for one in self._members)
+        each = max(1, round(tokens / sum(one.weight for one in self._members)))
+        indices = None if each == _TOKENS else range(each)
+        zones: Counter[str] = Counter()
+        for one in staying:
+            if one.zone and zone is None:
+                zones[one.zone] += one.weight
+        taken = {name for one in self._members for name in (one.id, one.token_name, one.host)}
+        added = []
+        for node in _free_ids(count, taken, first=len(self._members) + 1):
+            lightest = min(zones, key=zones.__getitem__, default="")
+            zones[lightest] += 1
+            added.append(Member(node, zone=lightest, token_indices=indices))
+        return added
 
     def _change_to(self, ring: "Ring") -> WhatIf:
         moved, net_gain = 0, dict.fromkeys((*self.nodes, *ring.nodes), 0)
@@ -352,10 +497,23 @@ class Ring:
         """
         return [RingChange(*change) for change in self._native.diff(other._native)]
 
-    def _members_without(self, leaving: Iterable[str]) -> list[Member]:
-        leaving = set(leaving)
-        for node in leaving.difference(self.nodes):
-            raise InvalidArgumentError(f"there is no node {node!r} in this ring")
+    def _chosen(
+        self, nodes: str | Iterable[str], zones: str | Iterable[str] = (), argument: str = ""
+    ) -> set[str]:
+        """These nodes, and those of these zones. `argument` is the caller's name for `zones`."""
+        if not isinstance(nodes, Iterable) or not isinstance(zones, Iterable):
+            raise TypeError('name the nodes or zones, such as "n1" or ["n1", "n2"]')
+        nodes, zones = ({one} if isinstance(one, str) else set(one) for one in (nodes, zones))
+        known = {member.zone for member in self._members if member.zone}
+        for node in nodes.difference(self.nodes):
+            hint = f": for the zone, pass {argument}={node!r}" if argument and node in known else ""
+            raise InvalidArgumentError(f"there is no node {node!r} in this ring{hint}")
+        for zone in zones - known:
+            has = _display.listed(sorted(known)) or "none"
+            raise InvalidArgumentError(f"there is no zone {zone!r} in this ring: it has {has}")
+        return nodes | {member.id for member in self._members if member.zone in zones}
+
+    def _members_without(self, leaving: Collection[str]) -> list[Member]:
         return [member for member in self._members if member.id not in leaving]
 
     # ---- comparison and display ----
@@ -377,8 +535,15 @@ class Ring:
             f"intervals={self.intervals})"
         )
 
+    def __iter__(self) -> Iterator[str]:
+        return iter(self.nodes)
+
+    def __array__(self, dtype: Any = None, copy: bool | None = None) -> "npt.NDArray[np.object_]":
+        """A row for each node, for `pandas.DataFrame`."""
+        return _display.array_of(_display.ring_rows(self))
+
     def _repr_svg_(self) -> str:
-        """The picture for notebooks: the circle in the colours of its owners, and their shares."""
+        """The picture for notebooks: the circle, and what each node holds and owns."""
         from dkv._svg import ring_picture, to_svg
 
         return to_svg(ring_picture(self))
@@ -394,12 +559,48 @@ class Ring:
 def _members_of(nodes: Nodes) -> list[Member]:
     if isinstance(nodes, str | bytes):
         raise TypeError("nodes must be a sequence of ids or members, not a single text")
+    if isinstance(nodes, Ring):
+        return list(nodes.members)
     if isinstance(nodes, Mapping):
         return [
             Member(node, fields) if isinstance(fields, str) else Member(node, **fields)
             for node, fields in nodes.items()
         ]
     return [node if isinstance(node, Member) else Member(node) for node in nodes]
+
+
+def _is_count(nodes: object) -> "TypeIs[int]":
+    """NumPy's integers are numbers of nodes too, but its arrays are lists."""
+    return isinstance(nodes, SupportsIndex) and not isinstance(nodes, bool | Iterable)
+
+
+def _free_ids(count: SupportsIndex, taken: Collection[str], first: int = 1) -> list[str]:
+    count = operator.index(count)
+    if not 0 <= count <= _NODES_MAX:
+        raise InvalidArgumentError(
+            f"{count:,} is no number of nodes: a ring has 1 to {_NODES_MAX:,}"
+        )
+    ids = (f"n{number}" for number in itertools.count(first))
+    return list(itertools.islice((one for one in ids if one not in taken), count))
+
+
+def _in_zone(member: Member, zone: str) -> Member:
+    if member.zone not in ("", zone):
+        raise InvalidArgumentError(f"node {member.id} has the zone {member.zone!r}, not {zone!r}")
+    return replace(member, zone=zone)
+
+
+def _weighted(member: Member, weight: int) -> Member:
+    """A node whose tokens were chosen loses the last of them, or gets hashed ones."""
+    changed = replace(member, weight=weight)
+    if member.token_indices is None:
+        return changed
+    Ring([replace(changed, token_indices=None)], 1)  # checks the weight
+    own = dict.fromkeys(member.token_indices)
+    more = (index for index in itertools.count() if index not in own)
+    wanted = max(1, len(own) * weight // member.weight)
+    indices = itertools.islice(itertools.chain(own, more), wanted)
+    return replace(changed, token_indices=sorted(indices))
 
 
 def _usual_replication(members: Sequence[Member]) -> int:

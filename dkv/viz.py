@@ -27,37 +27,45 @@ def __dir__() -> list[str]:
 
 
 def plot_balance(ring: Ring, keys: Iterable[Key] | None = None, *, ax: Axes | None = None) -> Axes:
-    """Shows the share of each node as a bar, and its fair share by weight as a line.
+    """Shows the share of all keys that each node holds as a bar, and its even share as a line.
 
-    With `keys`, points show the fraction of these keys that each node owns.
+    If keys have several copies, the dark part of a bar is the share that the node owns. With
+    `keys`, points show the fraction of these keys that each node holds.
 
-    >>> ax = plot_balance(Ring(["n1", "n2", "n3"]), keys=["a", "b", "c"])
-    >>> len(ax.patches)
-    3
+    >>> plot_balance(Ring(5), keys=["a", "b", "c"]).get_title()
+    'the fullest node holds 1.03 times an even share'
     """
     if ax is None:
-        ax = _new_axes(width=max(6.0, 0.28 * len(ring.nodes)))
+        ax = _new_axes(width=min(max(6.0, 0.16 * len(ring.nodes)), 16.0), height=3.6)
     x = np.arange(len(ring.nodes))
-    ax.bar(x, list(ring.shares().values()), color=colours(len(x)))
-    tokens = np.array([len(ring.tokens(node)) for node in ring.nodes])
+    ax.bar(x, list(ring.replica_shares().values()), color=colours(len(x)))
+    bars = [Patch(color="0.7", label="holds")]
+    if ring.replication > 1:
+        ax.bar(x, list(ring.shares().values()), color="black", alpha=0.4)
+        bars.append(Patch(color="0.4", label="owns"))
+    even = list(ring.even_shares().values())
     ax.step(
         [-0.5, *(x + 0.5)],
-        [*(tokens / tokens.sum()), tokens[-1] / tokens.sum()],
+        [*even, even[-1]],
         where="post",
         color="black",
         linewidth=1,
         linestyle="--",
-        label="fair share",
+        label="even share",
     )
-    if keys is not None:
-        counts = np.bincount(ring.owners(keys), minlength=len(x))
-        label = f"share of {counts.sum():,} keys"
-        ax.plot(x, counts / counts.sum(), "o", color="black", markersize=4, label=label)
+    if keys is not None and len(table := ring.replica_table(keys)):
+        held = np.bincount(table.ravel(), minlength=len(x)) / len(table)
+        ax.plot(x, held, "o", color="black", markersize=4, label=f"of {len(table):,} keys")
     _name_nodes(ax, list(ring.nodes))
     ax.yaxis.set_major_formatter(PercentFormatter(1, symbol=" %"))
+    ax.set_ylabel("share of all keys")
+    ax.set_title(f"the fullest node holds {ring.balance:.2f} times an even share")
     ax.margins(y=0.25)  # room for the legend above the bars
-    bars = Patch(color="0.7", label="share of the circle")
-    ax.legend(handles=[bars, *ax.lines], loc="upper center", ncols=3, frameon=False)
+    if (top := ax.get_ylim()[1]) > 1:  # no node holds more than all keys
+        ax.set_yticks(np.linspace(0, 1, 5))
+        ax.set_ylim(0, top)
+    handles = [*bars, *ax.lines]
+    ax.legend(handles=handles, loc="upper center", ncols=4, frameon=False, columnspacing=1)
     return ax
 
 
@@ -95,7 +103,8 @@ def _plain(ax: Axes) -> Axes:
 
 
 def _name_nodes(ax: Axes, nodes: list[str]) -> None:
-    crowded = sum(map(len, nodes)) > 60
-    ax.set_xticks(range(len(nodes)), nodes, rotation=90 if crowded else 0)
+    crowded = len(nodes) * (max(map(len, nodes)) + 1) > 60
+    named = range(0, len(nodes), -(-len(nodes) // 100))  # more than 100 names would overlap
+    ax.set_xticks(named, nodes[:: named.step], rotation=90 if crowded else 0)
     ax.set_xlim(-0.6, len(nodes) - 0.4)
     _plain(ax)

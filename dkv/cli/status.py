@@ -13,7 +13,7 @@ from rich.filesize import decimal
 from rich.table import Table
 
 import dkv
-from dkv import _core, _trouble, upgrade
+from dkv import _balance, _core, _trouble, upgrade
 from dkv._commands import connected, connection_options, database_option
 from dkv._display import REGISTRY_TROUBLES, state_of
 from dkv.certificate import Certificate
@@ -213,7 +213,7 @@ def ring(
     With --nodes N, this needs no cluster: it computes the ring of the nodes n1 to nN.
     """
     if nodes:
-        shown = dkv.Ring([f"n{i + 1}" for i in range(nodes)], replication)
+        shown = dkv.Ring(nodes, replication)
     else:
         with connected(connect, timeout, database) as client:
             shown, database = client.ring, client.database
@@ -233,6 +233,7 @@ def ring(
     for node in shown.nodes:
         table.add_row(node, f"{owned[node]:.2%}", f"{held[node]:.2%}")
     console().print(table)
+    click.echo("\n" + "\n".join(_balance.sentences(shown)))
 
 
 def explanations(

@@ -30,6 +30,22 @@ def test_the_svg_names_every_node_with_its_share(n: int) -> None:
     assert shown[0] == ("1 node" if n == 1 else f"{n} nodes")
 
 
+def test_the_pictures_show_that_a_node_alone_in_its_zone_holds_every_key() -> None:
+    ring = Ring({node: {"zone": node[0]} for node in ("a1", "a2", "a3", "b1", "b2", "c1")})
+    shown, owned = texts(ring), ring.shares()["c1"]
+    assert shown[shown.index("c1") :] == ["c1", "100.0 %", f"{owned * 100:.1f} %"]
+    assert "c1, holds 100.0 % of all keys: 2.00 times an even share." in " ".join(shown)
+    inner = ET.fromstring(ring._repr_svg_()).findall(f".//{SVG}path")[-1]
+    assert length_of_arcs(inner.attrib["d"]) == pytest.approx(1 / 3, abs=0.002)
+
+    ax = viz.plot_balance(ring, ["one", "two"], ax=matplotlib.figure.Figure().subplots())
+    heights = [bar.get_height() for bar in ax.patches]
+    assert heights == [*ring.replica_shares().values(), *ring.shares().values()]
+    even, points = ax.lines
+    assert set(even.get_ydata()) == {0.5} and points.get_ydata()[-1] == 1
+    assert "2.00 times" in ax.get_title()
+
+
 def test_the_svg_of_many_nodes_is_small_and_says_how_many_are_left_out() -> None:
     ring = Ring([Member(f"n{i}", token_indices=range(32)) for i in range(300)])
     assert texts(ring)[-1] == "and 200 more"
@@ -91,7 +107,7 @@ def test_plot_balance_shows_shares_and_keys() -> None:
     assert fair.get_ydata()[:2] == pytest.approx([1 / 3, 2 / 3])
     assert points.get_ydata()[1] == (ring.owners(keys) == 1).mean()
     assert [text.get_text() for text in ax.get_legend().get_texts()] == [
-        *("share of the circle", "fair share", "share of 1,000 keys"),
+        *("holds", "even share", "of 1,000 keys"),
     ]
 
 

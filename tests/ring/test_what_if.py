@@ -4,6 +4,7 @@ import pickle
 from fractions import Fraction
 from typing import Any
 
+import numpy as np
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -98,6 +99,14 @@ def test_impossible_changes_are_refused() -> None:
         ({"remove": "x"}, "there is no node 'x'"),
         ({"add": "a"}, "node a occurs twice"),
         ({"remove": ["a", "b"]}, "replication 2 needs at least 2 nodes, not 1"),
+        ({"add": -1}, "-1 is no number of nodes"),
+        ({"add": 10**12}, "1 to 1,024"),
+        ({"zone": "east"}, "remove_zones removes one"),
+        ({"add": Member("d", zone="west"), "zone": "east"}, "d has the zone 'west'"),
+        ({"remove_zones": "east"}, "there is no zone 'east' in this ring: it has none"),
+        ({"remove": "a", "weights": {"a": 2}}, "there is no node 'a'"),
+        ({"weights": {"a": 17}}, "weight must be 1 to 16"),
+        ({"replication": 0}, "replication must be 1 to 5"),
     ]:
         with pytest.raises(dkv.errors.InvalidArgumentError, match=sentence):
             ring.what_if(**arguments)  # type: ignore[arg-type]
@@ -106,6 +115,62 @@ def test_impossible_changes_are_refused() -> None:
 def test_with_many_nodes_only_the_largest_changes_are_shown() -> None:
     ring = Ring([f"n{i}" for i in range(40)])
     lines = repr(ring.what_if(add="newcomer", remove="n7")).splitlines()
-    assert len(lines) == 22
+    assert len(lines) == 23
     assert {line.split()[0] for line in lines[1:3]} == {"newcomer", "n7"}
-    assert lines[-1] == "  and 21 nodes whose shares change less"
+    assert lines[-2] == "  and 21 nodes whose shares change less"
+
+
+def zoned(**sizes: int) -> Ring:
+    return Ring({f"{zone}{i}": {"zone": zone} for zone, n in sizes.items() for i in range(n)})
+
+
+def test_a_number_stands_for_nodes_with_the_next_free_ids() -> None:
+    ring = Ring(5)
+    assert ring == Ring(["n1", "n2", "n3", "n4", "n5"]) == Ring(np.int64(5))
+    assert ring.what_if(add=2) == ring.what_if(add=["n6", "n7"])
+    assert ring.what_if(add=0).ring == ring
+    assert Ring(["n1", "n3", "n4"]).what_if(add=1, remove="n4").ring.nodes == ("n1", "n3", "n5")
+    heir = Ring(["n1", Member("x", token_name="n3")], 1)
+    assert heir.what_if(add=1).ring.nodes == ("n1", "n4", "x")
+    for wrong in (True, 2.5):
+        with pytest.raises(TypeError):
+            Ring(wrong)
+    with pytest.raises(TypeError, match="name the nodes"):
+        ring.what_if(remove=2)
+
+
+def test_counted_nodes_fill_the_smallest_zones_and_get_as_many_tokens_as_the_others() -> None:
+    change = zoned(a=3, b=2, c=1).what_if(add=3)
+    assert sorted(one.zone for one in change.ring.members) == list("aaabbbccc")
+    assert change.ring.balance < 1.15
+    few_tokens = Ring([Member(f"n{i}", token_indices=range(64)) for i in range(1, 11)])
+    assert len(few_tokens.what_if(add=1).ring.tokens("n11")) == 64
+
+
+def test_a_whole_zone_joins_and_leaves() -> None:
+    ring = zoned(a=2, b=2, c=2)
+    grown = ring.what_if(add=2, zone="d")
+    assert grown == ring.what_if(add={"n7": {"zone": "d"}, "n8": {"zone": "d"}})
+    assert grown == ring.what_if(add=["n7", "n8"], zone="d")
+    assert grown.moved == pytest.approx(1 / 4, abs=0.03)
+    assert grown.ring.what_if(remove_zones="d").ring == ring
+    assert grown.ring.what_if(remove_zones=["a", "d"], remove="b0").ring.nodes == ("b1", "c0", "c1")
+    with pytest.raises(dkv.InvalidArgumentError, match="pass remove_zones='a'"):
+        ring.what_if(remove="a")
+
+
+@pytest.mark.parametrize("indices", [None, range(0, 512, 2)])
+def test_a_weight_moves_only_the_keys_of_its_node(indices: range | None) -> None:
+    ring = Ring([Member(f"n{i}", token_indices=indices) for i in range(4)], 1)
+    change = ring.what_if(weights={"n0": 2})
+    before, after = change.per_node["n0"]
+    assert after == pytest.approx(2 / 5, abs=0.04) and change.moved == pytest.approx(after - before)
+    assert len(change.ring.what_if(weights={"n0": 1}).ring.tokens("n0")) == 256
+    with pytest.raises(dkv.InvalidArgumentError, match="weight must be"):
+        ring.what_if(weights={"n0": 10**12})
+
+
+def test_another_copy_moves_and_a_dropped_one_does_not() -> None:
+    more, fewer = Ring(5).what_if(replication=4), Ring(5).what_if(replication=2)
+    assert (more.ring, more.moved) == (Ring(5, 4), 1 / 4)
+    assert (fewer.ring, fewer.moved) == (Ring(5, 2), 0)
