@@ -1,12 +1,18 @@
 """The ways to name a cluster: addresses, URLs, or a host and a port."""
 
 import re
+import sys
 from collections.abc import Iterable, Iterator
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import unquote
 
 from dkv import tls
 from dkv.errors import InvalidArgumentError
+
+if TYPE_CHECKING:
+    from typing_extensions import TypeIs
+
+    from dkv.cluster import Cluster
 
 PORTS = {"dkv": 7001, "redis": 6379, "rediss": 6379}
 """The schemes of URLs, each with the port that a URL means if it has none."""
@@ -29,6 +35,11 @@ class Target(NamedTuple):
     files: tls.Files
     login: Login
     database: int
+
+
+def is_cluster(seeds: object) -> "TypeIs[Cluster]":
+    """Whether it is a `dkv.Cluster`. Programs that have none need not import its module."""
+    return isinstance(seeds, getattr(sys.modules.get("dkv.cluster"), "Cluster", ()))
 
 
 def of_host(seeds: Seeds | None, host: str | None, port: int | None) -> Seeds | None:
@@ -109,6 +120,8 @@ def _parts(seeds: str) -> Iterator[tuple[str, re.Match[str] | None]]:
 
 
 def _joined(seeds: Seeds) -> str:
+    if is_cluster(seeds):  # it yields the ids of its nodes
+        raise TypeError("a Cluster is no list of addresses: dkv.connect(cluster) makes its client")
     listed = [seeds] if isinstance(seeds, str) else seeds
     if not isinstance(listed, Iterable) or isinstance(listed, bytes):
         raise TypeError(f'seeds must be "host:port,host:port" or a list of them, not {seeds!r}')

@@ -6,7 +6,7 @@ from enum import Enum
 from typing import Any, Literal, Protocol, TypeVar
 
 from dkv._timeout import Seconds, ttl_milliseconds
-from dkv._values import Bytes, Value, storable
+from dkv._values import Bytes, Value, storable, warn_if_number
 from dkv.errors import Error, InvalidArgumentError
 from dkv.ring import Key
 
@@ -186,6 +186,9 @@ def key_bytes(key: Key) -> bytes:
     """The bytes that `key` stands for."""
     if isinstance(key, str):
         return key.encode()
+    if type(key) is bytes:
+        return key
+    warn_if_number(key)
     try:
         return memoryview(key).tobytes()
     except TypeError:
@@ -198,12 +201,12 @@ def no_such_key(key: Key) -> str:
 
 
 def _hashable(key: Key) -> Key:
-    return key if isinstance(key, str | bytes) else bytes(key)
+    return key if isinstance(key, str | bytes) else memoryview(key).tobytes()
 
 
 def key_text(key: Key) -> str:
     """`key` for an error message: as text if it is UTF-8, and not too long."""
-    text: Key = key if isinstance(key, str) else bytes(key)
+    text: Key = key if isinstance(key, str) else memoryview(key).tobytes()
     if isinstance(text, bytes):
         with contextlib.suppress(UnicodeDecodeError):
             text = text.decode()

@@ -1,7 +1,9 @@
-"""Which objects can be values, and the bytes that stand for them."""
+"""Which objects can be values and keys, and the bytes that stand for them."""
 
 import numbers
 import re
+import sys
+import warnings
 from decimal import Decimal
 from typing import Any, cast
 
@@ -29,6 +31,21 @@ def storable(value: Value) -> Bytes:
     if getattr(dtype, "hasobject", False) or (not kind and _holds_objects(value)):
         raise TypeError(f"an array of objects holds only their memory addresses: {_ADVICE}")
     return cast(Bytes, value)
+
+
+def warn_if_number(key: object) -> None:
+    """Warns of a key that is a NumPy number. The extension modules call this, too."""
+    kind = getattr(getattr(key, "dtype", None), "kind", "")
+    if kind not in ("i", "u", "f", "b") or getattr(key, "ndim", None) != 0:
+        return
+    frame, level = sys._getframe(), 1
+    while frame.f_back and str(frame.f_globals.get("__name__")).startswith(("dkv.", "asyncio.")):
+        frame, level = frame.f_back, level + 1
+    warnings.warn(  # without the number, so that a loop gives one warning
+        f"a key of the type numpy.{type(key).__name__} stands for its raw bytes, not for its "
+        "digits: use str(key), or key.tobytes() if you mean the bytes",
+        stacklevel=level,
+    )
 
 
 def _wrong_type(value: object) -> TypeError:

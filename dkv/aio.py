@@ -89,6 +89,7 @@ from dkv.watches import AsyncWatch, _decoder
 
 if TYPE_CHECKING:
     from dkv import snapshots
+    from dkv.cluster import Cluster
 
 __all__ = ["Client", "Snapshot", "connect"]
 
@@ -147,7 +148,7 @@ class Connecting:
 
 
 def connect(
-    seeds: str | Iterable[str] | None = None,
+    seeds: "str | Iterable[str] | Cluster | None" = None,
     *,
     write: Level = "all",
     read: Level = "one",

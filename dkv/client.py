@@ -33,13 +33,14 @@ from dkv.errors import (
 from dkv.tls import Tls
 
 if TYPE_CHECKING:
+    from dkv.cluster import Cluster
     from dkv.snapshots import Snapshot
 
 atexit.register(_net.ending)
 
 
 def connect(
-    seeds: str | Iterable[str] | None = None,
+    seeds: "str | Iterable[str] | Cluster | None" = None,
     *,
     write: Level = "all",
     read: Level = "one",
@@ -57,7 +58,7 @@ def connect(
     client asks them in this order for the cluster map; one running node is enough. If the cluster
     uses etcd, "etcd://host:port,host:port/cluster" finds its nodes there. Without `seeds`,
     it connects to the cluster that the environment variable DKV_CONNECT names, or else to the one
-    that `dkv up` runs on this machine.
+    that `dkv up` runs on this machine. A `dkv.Cluster` brings its addresses and certificates.
 
     URLs work too: "dkv://user:password@host:port,host:port", "redis://host:port/0", and
     "rediss://...", which needs `tls`. Or pass `host` (default 127.0.0.1) and `port` (default 7001).
@@ -85,6 +86,10 @@ def connect(
     `UnavailableError` if no cluster is running or no seed answers in time.
     """
     seeds = _addresses.of_host(seeds, host, port)
+    if _addresses.is_cluster(seeds):
+        options = {"tls": tls, "user": user, "password": password, "database": database}
+        given = {name: value for name, value in options.items() if value is not None}
+        return seeds.client(write=write, read=read, timeout=timeout, **given)
     if seeds is None:
         seeds = running.addresses()
     return Client(

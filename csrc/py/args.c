@@ -18,6 +18,18 @@ static const char *utf8_of(const dkv_py_errors *errors, PyObject *text, const ch
     return utf8;
 }
 
+/* Ordinary keys get no further than the first line. */
+static int warn_if_number(PyObject *object, const char *what) {
+    if (PyBytes_Check(object) || PyByteArray_Check(object) || PyMemoryView_Check(object)) return 0;
+    if (strcmp(what, "a key") != 0) return 0;
+    PyObject *module = PyImport_ImportModule("dkv._values");
+    PyObject *none = module ? PyObject_CallMethod(module, "warn_if_number", "(O)", object) : NULL;
+    int failed = none ? 0 : -1;
+    Py_XDECREF(module);
+    Py_XDECREF(none);
+    return failed;
+}
+
 int dkv_py_bytes_get(const dkv_py_errors *errors, PyObject *object, const char *what,
                      dkv_py_bytes *out) {
     if (PyUnicode_Check(object)) {
@@ -30,7 +42,8 @@ int dkv_py_bytes_get(const dkv_py_errors *errors, PyObject *object, const char *
         PyErr_Format(PyExc_TypeError, "%s must be str or bytes-like, not %R", what,
                      (PyObject *)Py_TYPE(object));
         return -1;
-    } else if (PyObject_GetBuffer(object, &out->view, PyBUF_SIMPLE)) {
+    } else if (warn_if_number(object, what) ||
+               PyObject_GetBuffer(object, &out->view, PyBUF_SIMPLE)) {
         return -1;
     }
     out->slice = (dkv_slice){out->view.buf, (size_t)out->view.len};

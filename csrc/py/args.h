@@ -16,7 +16,8 @@ typedef struct dkv_py_bytes {
 } dkv_py_bytes;
 
 /* Accepts a str (as UTF-8) or any object with a contiguous buffer. `what` names the argument in
- * errors ("a value"). On success the caller must release `out`. */
+ * errors ("a value"). If it is "a key", a NumPy number gives a warning. On success the caller must
+ * release `out`. */
 int dkv_py_bytes_get(const dkv_py_errors *errors, PyObject *object, const char *what,
                      dkv_py_bytes *out);
 
