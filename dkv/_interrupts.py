@@ -20,7 +20,8 @@ from collections.abc import Callable, Iterator
 from types import FrameType
 from typing import NoReturn
 
-_SIGNALS = (signal.SIGTERM, signal.SIGHUP)
+SIGNALS = tuple(getattr(signal, name) for name in ("SIGTERM", "SIGHUP") if hasattr(signal, name))
+"""Windows lacks the second."""
 
 _callbacks: list[Callable[[], None]] = []
 _lock = threading.RLock()
@@ -75,7 +76,7 @@ def _holding_interrupts() -> Iterator[None]:
     held: list[int] = []
     handlers: dict[int, Callable[[int, FrameType | None], object]] = {}
     try:
-        for number in (signal.SIGINT, *_SIGNALS):
+        for number in (signal.SIGINT, *SIGNALS):
             handler = signal.getsignal(number)
             if callable(handler) and handler != _on_signal:
                 with contextlib.suppress(ValueError):  # only the main thread runs handlers
@@ -90,7 +91,7 @@ def _holding_interrupts() -> Iterator[None]:
 
 
 def _replace_handler(old: object, new: "signal._HANDLER") -> None:
-    for number in _SIGNALS:
+    for number in SIGNALS:
         if signal.getsignal(number) == old:
             with contextlib.suppress(ValueError):  # not the main thread
                 signal.signal(number, new)
@@ -106,7 +107,7 @@ def _on_signal(number: int, _frame: FrameType | None) -> None:
 
 def _end_program(number: int) -> NoReturn:
     _lock.acquire()  # never released: other threads start no more nodes
-    for each in (*_SIGNALS, signal.SIGINT):
+    for each in (*SIGNALS, signal.SIGINT):
         signal.signal(each, signal.SIG_IGN)
     if "dkv._net" in sys.modules:
         sys.modules["dkv._net"].ending()  # threads whose calls fail now print no traceback
@@ -126,7 +127,7 @@ _masks = threading.local()
 
 def _before_fork() -> None:
     """Blocks the signals, because a child would lose them until its Python is ready."""
-    _masks.before = signal.pthread_sigmask(signal.SIG_BLOCK, _SIGNALS if _callbacks else ())
+    _masks.before = signal.pthread_sigmask(signal.SIG_BLOCK, SIGNALS if _callbacks else ())
 
 
 def _unblock() -> None:
@@ -142,4 +143,5 @@ def _reset_child() -> None:
     _unblock()
 
 
-os.register_at_fork(before=_before_fork, after_in_parent=_unblock, after_in_child=_reset_child)
+if hasattr(os, "register_at_fork"):  # not on Windows
+    os.register_at_fork(before=_before_fork, after_in_parent=_unblock, after_in_child=_reset_child)

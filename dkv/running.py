@@ -5,7 +5,6 @@ up` and locked while this process lives. If a file is not locked, its process wa
 """
 
 import contextlib
-import fcntl
 import json
 import os
 import select
@@ -88,6 +87,8 @@ class Orders:
 @contextlib.contextmanager
 def announce(addresses: str, data: Path, tls: Path | None = None) -> Iterator[Orders]:
     """Lets other commands find the cluster until the block ends. Raises `OSError`."""
+    import fcntl  # Windows lacks it
+
     entry = Running(os.getpid(), addresses, str(data), None if tls is None else str(tls))
     directory().mkdir(parents=True, exist_ok=True)
     file = directory() / f"{entry.pid}.json"
@@ -113,7 +114,7 @@ def clusters() -> tuple[list[Running], list[Running]]:
     except RuntimeError:  # this user has no home directory, so there are none
         files = []
     for file in files:
-        with contextlib.suppress(OSError, ValueError, TypeError):
+        with contextlib.suppress(OSError, ValueError, TypeError, ImportError):
             (alive if _is_locked(file) else ended).append(Running._read(file))
     return alive, ended
 
@@ -185,6 +186,8 @@ def _age(file: Path) -> float:
 
 
 def _is_locked(file: Path) -> bool:
+    import fcntl  # Windows lacks it
+
     with file.open() as opened:
         try:
             fcntl.flock(opened, fcntl.LOCK_SH | fcntl.LOCK_NB)
