@@ -12,8 +12,8 @@ A read or a write of one key begins when you call it, not when you await it. `ex
 
 Methods take the place of operators: `get`, `put`, `delete` and `exists`.
 
-Reads and writes use no threads. Other calls, such as `keys` and `status`, get a thread of their
-own, because they wait for several nodes in turn.
+With the wheels for Linux, reads and writes use no threads. Other calls, such as `keys` and
+`status`, get a thread of their own, because they wait for several nodes in turn.
 """
 
 import asyncio
@@ -235,8 +235,8 @@ class Client(AsyncCollections):
         self._turns = _net.Turns(native, create_call, self._schedule, no_such_key)
         self._create_call = create_call
         kind._turns = self._turns
-        self._descriptors: tuple[int, ...] = self._turns.descriptors()
-        for reason, descriptor in zip((_ANSWER, _NOTICE), self._descriptors, strict=True):
+        self._descriptors: tuple[int, ...] = self._turns.descriptors()  # none without compiled code
+        for reason, descriptor in zip((_ANSWER, _NOTICE), self._descriptors, strict=False):
             self._loop.add_reader(descriptor, self._turns.turn, reason)
 
     def _schedule(self, seconds: float) -> None:
