@@ -208,3 +208,7 @@ int dkv_environment_load(const dkv_options *options, dkv_config *out, dkv_fields
     }
     return err;
 }
+
+const char *dkv_environment_faults(void) {
+    return variable("DKV_NODE_FAULTS");
+}

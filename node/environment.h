@@ -16,4 +16,7 @@
 /* Like dkv_config_load. An error names its variable. */
 int dkv_environment_load(const dkv_options *options, dkv_config *out, dkv_fields_errors *errors);
 
+/* The file of faults (host/faults.h), or NULL. Its variable also counts with --config. Borrows. */
+const char *dkv_environment_faults(void);
+
 #endif

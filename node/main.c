@@ -97,6 +97,7 @@ static int run(const dkv_config *config, const dkv_options *options) {
         .config = config,
         .id = config->node,
         .data = config->data,
+        .faults = dkv_environment_faults(),
         .insecure = options->insecure,
         .signals = signals,
         .log = &log,

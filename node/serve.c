@@ -154,6 +154,7 @@ static dkv_host_options host_options_of(const dkv_serve_options *options, tls_pa
         .plain_version = config->plain_version,
         .plain_unencrypted = config->plain_unencrypted,
         .data_dir = options->data,
+        .faults = options->faults,
         .tls = tls_files_of(options, paths),
         .users = &config->users,
         .insecure = options->insecure,

@@ -13,8 +13,9 @@
 
 typedef struct dkv_serve_options {
     const dkv_config *config;
-    const char *id;   /* which node of the configuration */
-    const char *data; /* its directory */
+    const char *id;     /* which node of the configuration */
+    const char *data;   /* its directory */
+    const char *faults; /* see dkv_host_options */
     bool insecure;
     sigset_t signals; /* blocked ones, any of which stops the node, except SIGHUP */
     bool supervised;  /* a second signal has no effect */

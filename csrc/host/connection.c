@@ -83,7 +83,7 @@ bool dkv_connection_lane_closed(dkv_connection *conn, dkv_rpc_stream *stream) {
 /* ---- sending ---- */
 
 size_t dkv_connection_backlog(const dkv_connection *conn) {
-    size_t backlog = 0;
+    size_t backlog = conn->delayed_bytes;
     if (conn->small) backlog += dkv_rpc_stream_backlog(conn->small);
     if (conn->large) backlog += dkv_rpc_stream_backlog(conn->large);
     return backlog;

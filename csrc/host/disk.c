@@ -48,6 +48,7 @@ struct dkv_disk {
     dkv_disk_fault fault;
     void *fault_user;
     atomic_int last_errno;
+    atomic_bool is_full;    /* see dkv_disk_set_full */
     dkv_disk_job *blocking; /* a SYNC that the owner thread will perform, or NULL */
 
     pthread_mutex_t lock; /* guards the fields below */
@@ -96,6 +97,12 @@ static int sync_file(int fd, dkv_disk_job *job) {
     return err;
 }
 
+static int report_space(dkv_disk *disk, dkv_disk_job *job) {
+    int err = record_error(disk, dkv_disk_files_space(&disk->files, job));
+    if (atomic_load(&disk->is_full)) job->offset = 0;
+    return err;
+}
+
 /* Jobs that may wait for the medium. `fd` is −1 for SYNC_DIR and SPACE. */
 static int perform_slow(dkv_disk *disk, int fd, dkv_disk_job *job) {
     int err = inject_fault(disk, job);
@@ -104,7 +111,7 @@ static int perform_slow(dkv_disk *disk, int fd, dkv_disk_job *job) {
     case DKV_DISK_READ: return record_error(disk, dkv_disk_read(fd, job));
     case DKV_DISK_SYNC: return record_error(disk, sync_file(fd, job));
     case DKV_DISK_SYNC_DIR: return record_error(disk, fsync(disk->files.dir) ? DKV_ERR_IO : DKV_OK);
-    case DKV_DISK_SPACE: return record_error(disk, dkv_disk_files_space(&disk->files, job));
+    case DKV_DISK_SPACE: return report_space(disk, job);
     default: return DKV_ERR_INVALID;
     }
 }
@@ -408,15 +415,26 @@ static bool submit_slow(dkv_disk *disk, pool *to, dkv_open_file *file, dkv_disk_
     return false;
 }
 
+static bool makes_file_longer(dkv_disk *disk, const dkv_disk_job *job) {
+    if (job->op != DKV_DISK_WRITE) return false;
+    const dkv_open_file *file = dkv_disk_files_get(&disk->files, job->file, false);
+    return file && job->offset + job->len_bytes > file->size_bytes;
+}
+
 bool dkv_disk_submit(dkv_disk *disk, dkv_disk_job *job) {
     job->done_bytes = 0;
     job->err = DKV_OK;
+    if (atomic_load(&disk->is_full) && makes_file_longer(disk, job)) {
+        errno = ENOSPC;
+        job->err = record_error(disk, DKV_ERR_NO_SPACE);
+        return true;
+    }
     if (!is_slow(job)) {
         job->err = perform_fast(disk, job);
         return true;
     }
     if (disk->files.in_memory && job->op == DKV_DISK_SPACE) {
-        job->err = dkv_disk_files_space(&disk->files, job);
+        job->err = report_space(disk, job);
         return true;
     }
     if (disk->files.in_memory && job->op != DKV_DISK_READ) { /* there is nothing to sync */
@@ -474,6 +492,10 @@ dkv_disk_job *dkv_disk_next_done(dkv_disk *disk) {
 
 int dkv_disk_last_errno(const dkv_disk *disk) {
     return atomic_load(&disk->last_errno);
+}
+
+void dkv_disk_set_full(dkv_disk *disk, bool is_full) {
+    atomic_store(&disk->is_full, is_full);
 }
 
 void dkv_disk_set_fault(dkv_disk *disk, dkv_disk_fault fault, void *user) {

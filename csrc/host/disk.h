@@ -62,6 +62,11 @@ dkv_disk_job *dkv_disk_next_done(dkv_disk *disk);
 /* The errno of the last job that failed, for messages. */
 int dkv_disk_last_errno(const dkv_disk *disk);
 
+/* For experiments: while `is_full`, the disk reports no free space, and a submitted job that would
+ * make a file longer fails with NO_SPACE. dkv_disk_run_now can still write, so that a store opens.
+ */
+void dkv_disk_set_full(dkv_disk *disk, bool is_full);
+
 /* Lets tests inject errors. The disk calls `fault` before each job, on the thread that performs it.
  * A result other than 0 becomes the job's err, and the job is not performed. NULL removes the
  * function. */

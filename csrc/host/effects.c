@@ -4,6 +4,7 @@
  * is kept in inline_done and returned to the node after the step, and so is a blocking sync. */
 #include "base/err.h"
 #include "base/grow.h"
+#include "host/faults.h"
 #include "host/internal.h"
 #include "redis/redis.h"
 #include "store/sync_choice.h"
@@ -84,16 +85,21 @@ static void return_job(dkv_host *host, dkv_disk_job *job) {
     dkv_host_step(host, (dkv_event){.kind = DKV_EVENT_DISK_DONE, .job = job});
 }
 
+static void finish_job(dkv_host *host, dkv_disk_job *job) {
+    if (!host->faults || !dkv_delays_keep_job(host, job)) return_job(host, job);
+}
+
 void dkv_host_finish_jobs(dkv_host *host) {
     /* These steps may complete further jobs inline; the next call returns those. */
     size_t n = host->n_inline_done;
-    for (size_t i = 0; i < n; i++) return_job(host, host->inline_done[i]);
+    for (size_t i = 0; i < n; i++) finish_job(host, host->inline_done[i]);
     host->n_inline_done -= n;
     for (size_t i = 0; i < host->n_inline_done; i++) {
         host->inline_done[i] = host->inline_done[n + i];
     }
     dkv_disk_job *job;
-    while ((job = dkv_disk_next_done(host->disk))) return_job(host, job);
+    while ((job = dkv_disk_next_done(host->disk))) finish_job(host, job);
+    while (host->faults && (job = dkv_delays_next_job(host))) return_job(host, job);
 }
 
 dkv_effects dkv_host_effects(dkv_host *host) {

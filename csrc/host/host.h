@@ -50,6 +50,7 @@ typedef struct dkv_host_options {
     const char *plain_version;  /* see dkv_plain.version; borrows; may be NULL */
     bool plain_unencrypted;     /* see dkv_plain.is_unencrypted; needs `users` */
     const char *data_dir;       /* created if missing (mode 0700) */
+    const char *faults;         /* for experiments: the file of host/faults.h; may be NULL */
     dkv_tls_files tls;          /* all NULL: connections are not encrypted */
     const dkv_users *users;     /* borrows; needs `tls`. NULL or empty: every client may do
                                    everything */

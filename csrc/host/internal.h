@@ -2,6 +2,7 @@
  *
  *   effects.c        performs the node's effects
  *   disk_state.c     notices that the disk hangs
+ *   faults.c         faults for experiments, see faults.h; delays.c: what they hold back
  *   trouble.c        reports refused requests, and a full index or disk
  *   connection.c     groups streams into connections
  *   flow_control.c   limits how fast connections are read
@@ -64,6 +65,7 @@ struct dkv_connection {
     bool paused;         /* in host->paused: `held` has bytes, and nothing more is read */
     dkv_buf held;        /* received, not yet handled from held_at on */
     size_t held_at;
+    size_t delayed_bytes; /* of items that a fault holds back, see faults.h */
     dkv_connection *next; /* in host->connections */
     dkv_connection *prev;
     dkv_connection *next_unflushed;
@@ -98,7 +100,7 @@ void dkv_connection_fail(dkv_connection *conn, int err, const char *detail);
  * ended before. The caller releases the lane's reference afterwards. */
 bool dkv_connection_lane_closed(dkv_connection *conn, dkv_rpc_stream *stream);
 
-/* The number of bytes queued on both lanes. */
+/* The number of bytes queued on both lanes, or delayed. */
 size_t dkv_connection_backlog(const dkv_connection *conn);
 
 /* Sends the queued items of all connections. */
@@ -306,6 +308,7 @@ struct dkv_host {
     size_t cap_inline_done;
     size_t jobs_in_flight;
     dkv_disk_state disk_state;
+    struct dkv_faults *faults; /* NULL: the node was not started for experiments */
     dkv_trouble trouble;
     dkv_settings settings;
     int64_t helper_until_ns; /* until then, the owner thread does not sync for several writes */

@@ -11,6 +11,7 @@
 #include <string.h>
 
 #include "base/err.h"
+#include "host/faults.h"
 #include "host/internal.h"
 
 #define EXCHANGE "/dkv.v1.Peer/Exchange"
@@ -33,6 +34,13 @@ static peer_link *link_of(dkv_connection *conn) {
     return (peer_link *)(void *)conn;
 }
 
+/* The id of the node at the other end; "" if it is not known. */
+static const char *peer_of(const peer_link *link) {
+    if (!link->is_outgoing) return link->name;
+    const char *id = dkv_node_map(link->conn.host->node)->members[link->peer].id;
+    return id ? id : "";
+}
+
 /* Ends the link: nothing is sent or handled any more. The lanes' `closed` callbacks follow. */
 static void end_link(peer_link *link) {
     dkv_host *host = link->conn.host;
@@ -41,6 +49,7 @@ static void end_link(peer_link *link) {
     if (link->conn.lane && !link->is_outgoing) dkv_map_remove(&host->link_lanes, link->conn.lane);
     link->conn.lane = 0;
     link->conn.ended = true;
+    if (host->faults) dkv_delays_drop(host->faults, &link->conn);
     dkv_connection_fail(&link->conn, DKV_ERR_CANCELLED, "the link was closed");
     dkv_rpc_channel_del(link->channel);
     link->channel = NULL;
@@ -177,13 +186,12 @@ static void each_message(void *user, const dkv_message *message) {
 static void log_unknown(const peer_link *link, dkv_slice batch) {
     dkv_host *host = link->conn.host;
     if (!dkv_host_may_warn(host, &host->unknown_ns)) return;
-    const char *id =
-        link->is_outgoing ? dkv_node_map(host->node)->members[link->peer].id : link->name;
+    const char *id = peer_of(link);
     char why[DKV_DETAIL_MAX], text[2 * DKV_DETAIL_MAX];
     dkv_wire_explain_messages(batch, why);
     snprintf(text, sizeof text,
              "closed the link with %s%s: %s; if it runs a later version, upgrade this node",
-             id && id[0] ? "node " : "another node", id ? id : "", why);
+             id[0] ? "node " : "another node", id, why);
     dkv_host_log(host, DKV_LOG_ERROR, "message_refused", text);
 }
 
@@ -370,12 +378,18 @@ void dkv_host_send(void *user, dkv_link id, const dkv_message *message) {
         return;
     }
     if (wants_large_lane(link, host->scratch.len)) open_large_lane(link);
-    dkv_connection_send(&link->conn, &host->scratch);
+    dkv_faulty_path *path = host->faults ? dkv_faults_path(host->faults, peer_of(link)) : NULL;
+    if (path) {
+        dkv_delays_send(path, &link->conn, &host->scratch);
+    } else {
+        dkv_connection_send(&link->conn, &host->scratch);
+    }
 }
 
 /* The node hears no more of its links, so incoming ones only lose their ids. */
 void dkv_links_end(dkv_host *host) {
     host->closing = true;
+    if (host->faults) dkv_delays_end(host);
     for (size_t at = 0; at < host->links.cap; at++) {
         peer_link *link = host->links.slots[at].value;
         if (!link) continue;

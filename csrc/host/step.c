@@ -6,6 +6,7 @@
 #include <time.h>
 
 #include "base/err.h"
+#include "host/faults.h"
 #include "host/internal.h"
 
 #define REPEAT_MS 10000 /* from one warning to the next of the same kind, at least */
@@ -25,6 +26,7 @@ void dkv_host_refresh_clock(dkv_host *host) {
 
 void dkv_host_step(dkv_host *host, dkv_event event) {
     if (host->halted || host->failure) return;
+    if (host->faults) dkv_faults_look(host);
     event.now_ns = host->now_ns;
     event.wall_ms = host->wall_ms;
     event.was_stopped = host->was_stopped;

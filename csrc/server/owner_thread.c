@@ -6,6 +6,7 @@
 
 #include "base/err.h"
 #include "base/plant.h"
+#include "host/faults.h"
 #include "server/internal.h"
 
 #define COMPLETIONS_MAX 16u  /* gRPC completions in one round: their answers wait for its end */
@@ -203,6 +204,7 @@ void dkv_host_del(dkv_host *host) {
     dkv_connections_flush(host); /* these two release the connections in their lists */
     dkv_connections_resume(host);
     dkv_node_del(host->node); /* after the disk: it owns the memory of disk jobs */
+    dkv_faults_close(host);
     dkv_map_free(&host->link_lanes);
     dkv_map_free(&host->session_lanes);
     dkv_buf_free(&host->scratch);

@@ -7,6 +7,7 @@
  * has arrived meanwhile before it returns the job, so that the store can count these requests. */
 #include <malloc.h>
 
+#include "host/faults.h"
 #include "server/internal.h"
 
 #define DISK_MAX_NS 2000000   /* in one round: merges and large reads must not delay other events */
@@ -58,6 +59,7 @@ bool dkv_host_end_round(dkv_host *host) {
     return_memory(host);
     dkv_watches_check(host);
     bool answered = host->plain && dkv_plain_flush(host->plain);
+    if (host->faults) dkv_delays_release(host);
     dkv_connections_flush(host);
     bool synced = dkv_host_sync(host);
     bool resumed = dkv_connections_resume(host);
@@ -68,6 +70,8 @@ bool dkv_host_end_round(dkv_host *host) {
 
 int64_t dkv_host_next_timer(const dkv_host *host) {
     int64_t node_ns = dkv_node_next_timer(host->node);
+    int64_t delay_ns = host->faults ? dkv_delays_next_timer(host->faults) : INT64_MAX;
+    if (delay_ns < node_ns) node_ns = delay_ns;
     if (!host->plain) return node_ns;
     int64_t alarm_ns = dkv_timers_next(&host->plain->alarms);
     int64_t master_ns = dkv_plain_master_due_ns(host->plain);

@@ -7,6 +7,7 @@
 
 #include "base/err.h"
 #include "host/counting.h"
+#include "host/faults.h"
 #include "node/facts.h"
 #include "node/inspection.h"
 #include "replica/replica.h"
@@ -440,6 +441,14 @@ static int open_tls(dkv_host *host, const dkv_host_options *options, char *why) 
     return err;
 }
 
+static int open_disk(dkv_host *host, const dkv_host_options *options, char *why) {
+    bool in_memory = options->durability == DKV_DURABILITY_MEMORY;
+    int err = dkv_disk_open(options->data_dir, in_memory, wake, host, &host->disk, why);
+    if (err || !options->faults) return err;
+    err = dkv_faults_open(host, options->faults);
+    return err ? refuse(why, err, "out of memory", options->id) : DKV_OK;
+}
+
 int dkv_host_new(const dkv_host_options *options, dkv_host **out, char *why) {
     dkv_host_addresses addresses;
     const char *listen = addresses.grpc, *plain = addresses.plain;
@@ -466,8 +475,7 @@ int dkv_host_new(const dkv_host_options *options, dkv_host **out, char *why) {
         goto fail;
     }
     dkv_rpc_loop_set_tls(host->loop, host->tls);
-    err = dkv_disk_open(options->data_dir, options->durability == DKV_DURABILITY_MEMORY, wake, host,
-                        &host->disk, why);
+    err = open_disk(host, options, why);
     if (err) goto fail;
     err = make_node(host, options, &report, why);
     if (err) goto fail;
