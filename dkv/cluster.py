@@ -22,6 +22,7 @@ from typing import TYPE_CHECKING, Any, cast
 
 from dkv import _display, _interrupts, _restart, _setup, node_program, settings
 from dkv._closing import Closing
+from dkv._faults import Faults
 from dkv._local_site import LocalSite
 from dkv._runner import POLL_S, Runner, State, wait_listening
 from dkv._site import SEEDS_MAX, Site
@@ -48,7 +49,7 @@ STATUS_TIMEOUT_S = 2.0
 ENDED_S = 10.0  # after a new node has been down for this long, the cluster stops waiting for it
 
 
-class Cluster(Closing, _display.Tabular):
+class Cluster(Faults, Closing, _display.Tabular):
     """Runs dkv-node processes and stops them at the end; a context manager.
 
     - `nodes`: the number of nodes (n1, n2, ...), or ids or members as `dkv.Ring` takes them, with
@@ -130,6 +131,7 @@ class Cluster(Closing, _display.Tabular):
         self._processes = cast("dict[str, Runner]", self._site.processes)
         self._owner = os.getpid()
         self._closed = False
+        self._begin_faults(True)
         with _interrupts.deferring_signals():
             has_handler = _interrupts.register(self._site.end_by_signal)
             try:
@@ -147,6 +149,8 @@ class Cluster(Closing, _display.Tabular):
             raise
 
     def _start_all(self, processes: Sequence[Runner]) -> None:
+        for process in processes:
+            process.write_faults("")  # those of an earlier cluster in this directory
         self._start(processes)
         self.wait_ready()
         self._learn_ring()
@@ -275,7 +279,8 @@ class Cluster(Closing, _display.Tabular):
         In a new cluster, every node connects to every other one. Later, a node connects to another
         only when it needs it. Paused nodes are left out. The default of `timeout` (seconds) grows
         with the number of nodes. A node with many records needs time to read them. It reports its
-        progress in its log, and then `timeout` starts again. Nodes that join are left out, too.
+        progress in its log, and then `timeout` starts again. Nodes that join are left out, too,
+        and so are links that are cut or slow.
 
         Raises `TimeoutError`, or `UnavailableError` with the end of its log if a node has ended.
         """
@@ -293,7 +298,10 @@ class Cluster(Closing, _display.Tabular):
         deadline = time.monotonic() + timeout
         with self.client(timeout=min(max(timeout, 0.001), 60.0)) as client:
             pause = POLL_S
-            while unconnected := _unconnected(client.status(timeout=STATUS_TIMEOUT_S), expected):
+            apart = self._disturbed()
+            while unconnected := _unconnected(
+                client.status(timeout=STATUS_TIMEOUT_S), expected, apart
+            ):
                 if time.monotonic() > deadline:
                     raise TimeoutError(
                         f"after {timeout:g} s, these nodes are not connected to all others: "
@@ -355,6 +363,8 @@ class Cluster(Closing, _display.Tabular):
         with_data = {id for id in ids if self._processes[id].has_data()}
         try:
             self._start([self._processes[id] for id in ids if not self.alive(id)])
+            for id in ids:
+                self._note("add", id)
             if replaced is None:
                 self._change(add=members)
             else:
@@ -437,6 +447,7 @@ class Cluster(Closing, _display.Tabular):
 
     def _discard(self, node: str, *, keep: bool = False) -> None:
         """Ends `node`, and removes its data unless `keep` is true."""
+        self._forget_faults(node)
         self._site.joining.discard(node)
         self._processes.pop(node).discard(keep=keep)
 
@@ -450,14 +461,14 @@ class Cluster(Closing, _display.Tabular):
         False
         >>> cluster.start("n1")
         """
-        self._running(node).end(signal.SIGKILL)
+        self._running(node, "kill").end(signal.SIGKILL)
 
     def stop(self, node: str) -> None:
         """Stops `node` cleanly (SIGINT) and waits until its process has ended.
 
         Requests that need it fail until it is started again. With `restart` they wait instead.
         """
-        self._running(node).end(signal.SIGINT)
+        self._running(node, "stop").end(signal.SIGINT)
 
     def restart(self, node: str, *, timeout: float = 300.0) -> None:
         """Restarts `node` (SIGTERM). Requests that need it wait meanwhile, and none fails.
@@ -467,7 +478,7 @@ class Cluster(Closing, _display.Tabular):
         >>> cluster.restart("n1")
         """
         timeout = wait_seconds(timeout)
-        self._running(node).end(signal.SIGTERM)
+        self._running(node, "restart").end(signal.SIGTERM)
         self.start(node)
         with self.client() as client:
             _restart.wait(client, timeout, node)
@@ -496,19 +507,20 @@ class Cluster(Closing, _display.Tabular):
         if process.pid is not None:
             raise PreconditionError(f"node {node} is already running")
         self._start([process])
+        self._note("start", node)
         if wait:
             self.wait_ready()
 
     def pause(self, node: str) -> None:
         """Pauses `node` (SIGSTOP): it still accepts connections but does not answer."""
-        self._running(node).pause()
+        self._running(node, "pause").pause()
 
     def resume(self, node: str) -> None:
         """Resumes a paused `node` (SIGCONT).
 
         The other nodes may need a moment to notice. `wait_ready` waits until they have.
         """
-        self._running(node).send(signal.SIGCONT)
+        self._running(node, "resume").send(signal.SIGCONT)
 
     def wipe(self, node: str) -> None:
         """Removes all data of `node`. The node must not be running."""
@@ -517,6 +529,7 @@ class Cluster(Closing, _display.Tabular):
         if process.is_in_use():
             raise PreconditionError(f"node {node} is running: kill or stop it first")
         process.remove_data()
+        self._note("wipe", node)
         if self._site.was_changed:  # it gets the latest map from the others
             self._site.write_configurations()
 
@@ -585,26 +598,34 @@ class Cluster(Closing, _display.Tabular):
             )
         return process
 
-    def _running(self, node: str) -> Runner:
+    def _running(self, node: str, action: str = "") -> Runner:
+        """The node, which must be running. Notes the `action` on it for timelines."""
         self._check_open()
         process = self._find(node)
         if process.pid is None:
             raise PreconditionError(f"node {node} is not running: start it first")
+        self._note(action, node)
         return process
 
 
 def _unconnected(
-    status: Mapping[str, "NodeStatus | None"], expected: Collection[str]
+    status: Mapping[str, "NodeStatus | None"],
+    expected: Collection[str],
+    apart: Collection[frozenset[str]] = (),
 ) -> tuple[str, ...]:
     """The `expected` nodes that do not answer or are not connected to all others.
 
     A node connects to another only when it needs it. Until then `reach` is "unknown".
     """
-    all_run = all(id in expected for id in status)
+    all_run = not apart and all(id in expected for id in status)
     return tuple(
         id
         for id in sorted(status.keys() & expected)  # the others have left
         if (answer := status[id]) is None
         or (all_run and answer.get("founding"))
-        or any(peer.id in expected and peer.reach not in ("up", "unknown") for peer in answer.peers)
+        or any(
+            peer.id in expected and peer.reach not in ("up", "unknown")
+            for peer in answer.peers
+            if frozenset((id, peer.id)) not in apart
+        )
     )

@@ -648,8 +648,10 @@ def _native_latency(latency: Latency) -> tuple[int, int, bool]:
 def _rate(bytes_per_second: float | None) -> int:
     if bytes_per_second is None:
         return 0
-    if bytes_per_second < 1:
-        raise InvalidArgumentError(f"bytes_per_second must be 1 or more, not {bytes_per_second!r}")
+    if not 1 <= bytes_per_second < 2**63:
+        raise InvalidArgumentError(
+            f"bytes_per_second must be 1 to 2**63 - 1, not {bytes_per_second!r}"
+        )
     return round(bytes_per_second)
 
 
