@@ -1,44 +1,48 @@
 """Measures a cluster: operations per second, latencies, and CPU time per operation.
 
     with dkv.Cluster(3) as cluster:
-        print(bench.run(cluster.addresses.values(), bench.Workload(read_share=0.5)).per_second)
+        print(bench.run(cluster, bench.Workload(read_share=0.5), write="quorum"))
 
 The load is generated in C. Each process has one client. It runs either one loop that keeps
 `outstanding` operations in flight, or several threads that share the client; each thread waits for
 one operation at a time, like the threads of a server. First all keys are written ("bench:00000000"
 and so on; they stay in the cluster), then the load warms up, then it is measured. Every reply is
 checked.
+
+The result has a timeline, in which the faults of a `Cluster` are marked. `observe` makes such a
+timeline for your own functions.
 """
 
-import contextlib
-import multiprocessing
-import resource
-import signal
-import socket
+import math
 import threading
 import time
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator, Sequence
-from concurrent.futures import ThreadPoolExecutor, wait
-from dataclasses import asdict, dataclass, field
-from multiprocessing.connection import Connection
-from multiprocessing.process import BaseProcess
-from pathlib import Path
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import asdict, dataclass, field, replace
 from typing import Any, Literal
 
-from dkv import _addresses, _former, _net
-from dkv.client import connect
+from dkv import _addresses, _former, _generators
+from dkv._calls import level_or
+from dkv._cpu_time import cpu_seconds, local_pids
+from dkv._timeline import Fault, Latencies, Record, Slice, Timeline, faults_of
+from dkv.client import Level, connect
+from dkv.cluster import Cluster
 from dkv.errors import Error, InvalidArgumentError
 
 __all__ = [
     "Distribution",
+    "Fault",
     "Latencies",
     "Progress",
     "Result",
+    "Slice",
+    "Timeline",
     "Workload",
     "cpu_seconds",
     "default_keys",
     "local_pids",
+    "observe",
     "run",
 ]
 
@@ -54,12 +58,9 @@ YCSB: dict[str, tuple[float, Distribution]] = {
 }
 """Share of reads and key distribution of YCSB's core workloads."""
 
-WRONG = "WRONG_VALUE"
+WRONG = _generators.WRONG
 """The name in `Result.errors` for reads that returned a wrong value."""
 
-SLICE_MS = 100
-FILL_OUTSTANDING = 256
-FILL_BYTES = 16 << 20
 THREADS_MAX = 64
 PROCESSES_MAX = 64
 
@@ -106,33 +107,9 @@ def default_keys(size: int) -> int:
 _former.bench(globals())
 
 
-class Latencies:
-    """Latencies of operations, exact to about 1 %."""
-
-    def __init__(self, counts: Counter[int]) -> None:
-        self._counts = counts
-        self.count = counts.total()
-
-    def quantile_us(self, share: float) -> float | None:
-        """The latency in microseconds that this share of the operations did not exceed."""
-        left = share * self.count
-        for nanoseconds in sorted(self._counts):
-            left -= self._counts[nanoseconds]
-            if left <= 0:
-                return nanoseconds / 1000
-        return None
-
-    def to_dict(self) -> dict[str, Any]:
-        """Number of operations, median, high percentiles and maximum, for JSON."""
-        shares = {"p50_us": 0.5, "p99_us": 0.99, "p999_us": 0.999, "max_us": 1.0}
-        return {"count": self.count} | {
-            name: self.quantile_us(share) if self.count else None for name, share in shares.items()
-        }
-
-
 @dataclass(frozen=True)
 class Result:
-    """The result of a measurement."""
+    """The result of a measurement. Notebooks show its numbers and its timeline as a picture."""
 
     workload: Workload
     seconds: float
@@ -145,7 +122,11 @@ class Result:
     client_cpu_s: float
     """CPU time of the processes that generated the load."""
     nodes_cpu_s: float | None
-    """CPU time of all nodes; None if they are not all on this machine."""
+    """CPU time of all nodes; None if they are not all on this machine, or if one has ended."""
+    timeline: Timeline = field(
+        default_factory=lambda: Timeline(Record(), (), (), 0, 0), compare=False
+    )
+    """The same operations over time, as "gets" and "puts"."""
 
     @property
     def operations(self) -> int:
@@ -184,51 +165,172 @@ class Result:
             },
         }
 
+    def _title(self) -> str:
+        failed = sum(self.errors.values())
+        cpu = "" if self.cpu_us is None else f", {self.cpu_us:,.1f} µs of CPU time for each"
+        speed = f"{self.per_second:,.0f} operations per second for {self.seconds:.1f} s"
+        return f"{speed}{cpu}; {failed:,} failed"
+
+    def __repr__(self) -> str:
+        return self.timeline._text(self._title())
+
+    def _repr_svg_(self) -> str:
+        return self.timeline._repr_svg_(self._title())
+
+    def _repr_png_(self) -> tuple[bytes, dict[str, int]] | None:
+        return self.timeline._repr_png_(self._title())
+
 
 def run(
-    addresses: str | Iterable[str],
-    workload: Workload,
+    addresses: Cluster | str | Iterable[str],
+    workload: Workload | None = None,
     *,
     seconds: float = 5.0,
     warmup: float = 1.0,
     fill: bool = True,
     progress: Progress | None = None,
+    write: Level | None = None,
+    read: Level | None = None,
+    during: Callable[[], object] | None = None,
 ) -> Result:
     """Puts `workload` on a running cluster and measures for `seconds`, after `warmup` seconds.
 
-    With `fill=False` the keys are not written first. Use it if an earlier run has written them.
+    `addresses` is a `Cluster`, or the addresses of some nodes. With addresses, the environment
+    variable DKV_TLS names the directory of the files for TLS.
 
-    For a cluster with TLS, the environment variable DKV_TLS names the directory of the files.
+    `write` and `read` are the levels of puts and gets. Default: "all" and "one". With `fill=False`
+    the keys are not written first. Use it if an earlier run has written them.
+
+    `during` is called when the measurement begins, for example to cause faults. The measurement
+    lasts at least until it returns; `progress` is not called meanwhile. The timeline marks what any
+    thread does to a `Cluster`.
 
     Raises `InvalidArgumentError` for a workload outside the limits, and the errors of `dkv.connect`
-    and `Client.put` while the keys are written. Errors of the load itself are counted.
+    and `Client.put` while the keys are written; for a `Cluster`, a majority is enough for that.
+    Errors of the load itself are counted. After one, its slot waits up to 0.1 s.
     """
-    seeds = addresses if isinstance(addresses, str) else ",".join(addresses)
+    workload = workload or Workload()
     _check(workload, seconds, warmup)
+    cluster = addresses if isinstance(addresses, Cluster) else None
+    job, nodes = _prepare(addresses, workload, level_or(write, 0), level_or(read, 0))
     report = progress or (lambda phase, share, done: None)
-    with connect(seeds, timeout=workload.timeout) as client:
-        nodes = [member.address for member in client.ring.members]
-    with _generating(seeds, workload) as generator:
+    with _generators.generating(job) as generator:
         if fill and not workload.if_absent:
-            _fill(seeds, workload, report)
+            _fill(job, report, may_lower=cluster is not None and write in (None, "all"))
         pids = local_pids(nodes)
         began = time.monotonic() + warmup
-        generator.begin(began, began + seconds)
+        generator.begin(began, math.inf if during else began + seconds)
         generator.watch(began, lambda share, done: report("warming up", share, done))
         before = cpu_seconds(pids)
+        if during:
+            during()
         generator.watch(began + seconds, lambda share, done: report("measuring", share, done))
         after = cpu_seconds(pids)
+        if during:
+            generator.stop()
         tally = generator.end()
-    nodes_cpu_s = None if before is None or after is None else after - before
+    counted = {name for name, _ in tally.record.counts}
+    shares = {_generators.GETS: workload.read_share, _generators.PUTS: 1 - workload.read_share}
+    names = [name for name, share in shares.items() if share or name in counted]
+    timeline = _timeline(tally.record, names, cluster, began, tally.seconds)
+    latencies, none = timeline.latencies, Latencies(Counter())
     return Result(
         workload,
         tally.seconds,
-        Latencies(tally.reads),
-        Latencies(tally.writes),
-        dict(tally.errors),
+        latencies.get(_generators.GETS, none),
+        latencies.get(_generators.PUTS, none),
+        dict(sum(map(Counter, timeline.errors.values()), Counter[str]())),
         tally.cpu_s,
-        nodes_cpu_s,
+        None if before is None or after is None else after - before,
+        timeline,
     )
+
+
+def observe(
+    cluster: Cluster,
+    functions: Mapping[str, Callable[[], object]],
+    *,
+    seconds: float = 5.0,
+    pause: float = 0.01,
+    during: Callable[[], object] | None = None,
+) -> Timeline:
+    """Calls each of your `functions` again and again, in its own thread, and times the calls.
+
+    `pause` is the time between two calls of a function. A `dkv.Error` counts as a failure. Any
+    other exception ends the calls, and is raised when `during` has returned. `seconds` and `during`
+    are those of `run`. Calls that have begun by the end are awaited, and count.
+
+        timeline = bench.observe(cluster, {"login": lambda: client.get("user:1")}, during=story)
+    """
+    if not isinstance(cluster, Cluster):
+        raise TypeError(f"observe needs a dkv.Cluster, not {type(cluster).__name__}")
+    if not (functions and 0 < seconds < math.inf and 0 <= pause < math.inf):
+        raise InvalidArgumentError(
+            "observe needs a function, seconds above 0, and a pause of 0 or more"
+        )
+    record, stop, began = Record(), threading.Event(), time.monotonic()
+
+    def repeat(name: str) -> None:
+        try:
+            while not stop.is_set():
+                latencies, errors = _timed(functions[name])
+                record.add(name, time.monotonic() - began, latencies, errors)
+                stop.wait(pause)
+        finally:
+            stop.set()
+
+    with ThreadPoolExecutor(len(functions)) as executor:
+        try:
+            threads = [executor.submit(repeat, name) for name in functions]
+            if during:
+                during()
+            stop.wait(began + seconds - time.monotonic())
+        finally:
+            stop.set()
+    for thread in threads:
+        thread.result()
+    return _timeline(record, list(functions), cluster, began, time.monotonic() - began)
+
+
+def _timed(function: Callable[[], object]) -> tuple[dict[int, int], dict[str, int]]:
+    """Calls it. Returns either its nanoseconds or its error code, with the count 1."""
+    began = time.perf_counter_ns()
+    try:
+        function()
+    except Error as error:
+        return {}, {getattr(error, "code", "INTERNAL"): 1}
+    took = time.perf_counter_ns() - began
+    return {round(took, 3 - len(str(took))): 1}, {}
+
+
+def _timeline(
+    record: Record, names: Sequence[str], cluster: Cluster | None, began: float, seconds: float
+) -> Timeline:
+    marks = [] if cluster is None else cluster._all_marks()
+    return Timeline(record, names, faults_of(marks, began, seconds), 0, seconds)
+
+
+def _prepare(
+    addresses: Cluster | str | Iterable[str], workload: Workload, write: int, read: int
+) -> tuple[_generators.Job, list[str]]:
+    """Checks that the cluster answers. Also returns the addresses of all its nodes."""
+    options: dict[str, Any] = {}
+    if isinstance(addresses, Cluster):
+        addresses, options = addresses._connection()
+    seeds = addresses if isinstance(addresses, str) else ",".join(addresses)
+    with connect(seeds, timeout=workload.timeout, **options) as client:
+        nodes = [member.address for member in client.ring.members]
+    target = _addresses.target(seeds, *map(options.get, ("tls", "user", "password")))
+    return _generators.Job(target, workload, write, read), nodes
+
+
+def _fill(job: _generators.Job, report: Progress, *, may_lower: bool) -> None:
+    try:
+        job.fill(report)
+    except Error:
+        if not may_lower:
+            raise
+        replace(job, write=level_or("quorum", 0)).fill(report)
 
 
 def _check(workload: Workload, seconds: float, warmup: float) -> None:
@@ -245,306 +347,3 @@ def _check(workload: Workload, seconds: float, warmup: float) -> None:
         )
     if not (seconds > 0 and warmup >= 0):  # also NaN
         raise InvalidArgumentError("seconds must be more than 0, and warmup 0 or more")
-
-
-def _open(seeds: str, workload: Workload) -> _net.Client:
-    joined, files, login, database = _addresses.target(seeds)
-    return _net.Client(joined, int(workload.timeout * 1000), 0, files, login, database)
-
-
-def _load(client: _net.Client, workload: Workload, outstanding: int, seed: int) -> _net.Load:
-    return _net.Load(
-        client,
-        workload.keys,
-        workload.size,
-        outstanding,
-        workload.threads > 1 and outstanding == 1,
-        workload.read_share,
-        workload.distribution == "zipfian",
-        workload.if_absent,
-        workload.missing,
-        workload.transfer,
-        seed,
-    )
-
-
-def _fill(seeds: str, workload: Workload, report: Progress) -> None:
-    """Writes every key once."""
-    outstanding = max(1, min(FILL_OUTSTANDING, FILL_BYTES // max(1, workload.size)))
-    load = _load(_open(seeds, workload), workload, outstanding, 0)
-    while not load.fill(SLICE_MS):
-        done = load.done()
-        report("writing the keys", min(1.0, done / workload.keys), done)
-
-
-# ---- load generators -------------------------------------------------------------------------
-
-
-@dataclass
-class _Tally:
-    """The counts of one thread, of one process, or of all processes."""
-
-    seconds: float = 0.0
-    cpu_s: float = 0.0
-    reads: Counter[int] = field(default_factory=Counter)
-    writes: Counter[int] = field(default_factory=Counter)
-    errors: Counter[str] = field(default_factory=Counter)
-
-    def add(self, other: "_Tally") -> None:
-        """Adds the counts of a thread or process that ran at the same time."""
-        self.seconds = max(self.seconds, other.seconds)
-        self.cpu_s += other.cpu_s
-        self.reads += other.reads
-        self.writes += other.writes
-        self.errors += other.errors
-
-
-class _Worker:
-    """The load threads of one process."""
-
-    def __init__(self, seeds: str, workload: Workload, number: int) -> None:
-        client = _open(seeds, workload)
-        first = number * workload.threads
-        self._loads = [
-            _load(client, workload, workload.outstanding, first + i + 1)
-            for i in range(workload.threads)
-        ]
-        self._warm = [0] * workload.threads
-        self._done = [0] * workload.threads
-        self._stop = threading.Event()
-
-    def stop(self) -> None:
-        """Tells all threads to end soon."""
-        self._stop.set()
-
-    def measure(self, began: float, until: float, report: Callable[[int], None]) -> _Tally:
-        """Runs the load until the time `until`. Counts operations from the time `began` on."""
-        total = _Tally()
-        with ThreadPoolExecutor(len(self._loads)) as executor, contextlib.ExitStack() as stack:
-            stack.callback(self.stop)
-            threads = [
-                executor.submit(self._drive, i, began, until) for i in range(len(self._loads))
-            ]
-            self._watch(began, report)
-            cpu_before = _own_cpu_seconds()
-            self._watch(until, report)
-            total.cpu_s = _own_cpu_seconds() - cpu_before
-            wait(threads)
-            for thread in threads:
-                total.add(thread.result())
-        return total
-
-    def _watch(self, until: float, report: Callable[[int], None]) -> None:
-        while (left := until - time.monotonic()) > 0:
-            report(sum(self._done))
-            if self._stop.wait(min(left, SLICE_MS / 1000)):
-                return
-
-    def _drive(self, number: int, began: float, until: float) -> _Tally:
-        load = self._loads[number]
-        self._run(number, began)
-        self._warm[number] = load.done()
-        load.reset()
-        started = time.monotonic()
-        self._run(number, until)
-        _, wrong, errors, reads, writes = load.result()
-        tally = _Tally(time.monotonic() - started, 0.0, Counter(reads), Counter(writes))
-        tally.errors = Counter(errors)
-        if wrong:
-            tally.errors[WRONG] = wrong
-        while not load.drain(SLICE_MS):
-            pass
-        return tally
-
-    def _run(self, number: int, until: float) -> None:
-        load = self._loads[number]
-        while (left := until - time.monotonic()) > 0 and not self._stop.is_set():
-            load.run(min(SLICE_MS, max(1, int(left * 1000))))
-            self._done[number] = self._warm[number] + load.done()
-
-
-class _Generator:
-    """Generates the load, in this process or in several others."""
-
-    def begin(self, began: float, until: float) -> None:
-        """Starts the load. Operations are counted between these two times."""
-        raise NotImplementedError
-
-    def done(self) -> int:
-        """The number of completed operations so far, as last reported."""
-        raise NotImplementedError
-
-    def end(self) -> _Tally:
-        """Waits until the load has ended and returns its counts."""
-        raise NotImplementedError
-
-    def close(self) -> None:
-        """Stops the load if it is still running."""
-        raise NotImplementedError
-
-    def watch(self, until: float, report: Callable[[float, int], None]) -> None:
-        """Waits until the time `until` and reports the progress."""
-        started = time.monotonic()
-        while (left := until - time.monotonic()) > 0:
-            report(1 - left / (until - started), self.done())
-            time.sleep(min(left, SLICE_MS / 1000))
-
-
-class _InProcess(_Generator):
-    def __init__(self, seeds: str, workload: Workload) -> None:
-        self._worker = _Worker(seeds, workload, 0)
-        self._executor = ThreadPoolExecutor(1)
-        self._count = 0
-
-    def begin(self, began: float, until: float) -> None:
-        self._measured = self._executor.submit(self._worker.measure, began, until, self._note)
-
-    def _note(self, count: int) -> None:
-        self._count = count
-
-    def done(self) -> int:
-        return self._count
-
-    def end(self) -> _Tally:
-        return self._measured.result()
-
-    def close(self) -> None:
-        self._worker.stop()
-        self._executor.shutdown(cancel_futures=True)
-
-
-class _MultiProcess(_Generator):
-    def __init__(self, seeds: str, workload: Workload) -> None:
-        context = multiprocessing.get_context("spawn")
-        self._members: list[tuple[BaseProcess, Connection]] = []
-        self._counts = [0] * workload.processes
-        try:
-            for number in range(workload.processes):
-                ours, theirs = context.Pipe()
-                arguments = (theirs, seeds, workload, number)
-                process = context.Process(target=_run_worker, args=arguments, daemon=True)
-                process.start()
-                theirs.close()
-                self._members.append((process, ours))
-            for _, connection in self._members:
-                _receive(connection)
-        except BaseException:
-            self.close()
-            raise
-
-    def begin(self, began: float, until: float) -> None:
-        for _, connection in self._members:
-            connection.send((began, until))
-
-    def done(self) -> int:
-        for i, (_, connection) in enumerate(self._members):
-            while connection.poll():
-                self._counts[i] = _receive(connection)
-        return sum(self._counts)
-
-    def end(self) -> _Tally:
-        total = _Tally()
-        for process, connection in self._members:
-            while not isinstance(answer := _receive(connection), _Tally):
-                pass
-            total.add(answer)
-            process.join()
-        return total
-
-    def close(self) -> None:
-        for process, connection in self._members:
-            process.kill()
-            process.join()
-            connection.close()
-
-
-def _receive(connection: Connection) -> Any:
-    try:
-        answer = connection.recv()
-    except EOFError:
-        raise Error("a load process ended unexpectedly") from None
-    if isinstance(answer, Exception):
-        raise answer
-    return answer
-
-
-def _run_worker(connection: Connection, seeds: str, workload: Workload, number: int) -> None:
-    """The main function of a load process.
-
-    It sends 0 when it is ready and receives the times of the measurement. Then it sends counts of
-    completed operations and finally its `_Tally`. If an error occurs, it sends the error instead.
-    """
-    signal.signal(signal.SIGINT, signal.SIG_IGN)  # the first process ends this one
-    with contextlib.suppress(EOFError, ConnectionError):  # the first process has ended
-        try:
-            worker = _Worker(seeds, workload, number)
-            connection.send(0)
-            began, until = connection.recv()
-            connection.send(worker.measure(began, until, connection.send))
-        except Error as error:
-            connection.send(Error(str(error)))
-
-
-@contextlib.contextmanager
-def _generating(seeds: str, workload: Workload) -> Iterator[_Generator]:
-    generator = (
-        _InProcess(seeds, workload) if workload.processes == 1 else _MultiProcess(seeds, workload)
-    )
-    try:
-        yield generator
-    finally:
-        generator.close()
-
-
-# ---- CPU time --------------------------------------------------------------------------------
-
-
-def _own_cpu_seconds() -> float:
-    used = resource.getrusage(resource.RUSAGE_SELF)
-    return used.ru_utime + used.ru_stime
-
-
-def cpu_seconds(pids: Sequence[int] | None) -> float | None:
-    """The CPU time that these processes have used; None if one has ended or `pids` is None."""
-    if pids is None:
-        return None
-    try:
-        # Linux's clock_getcpuclockid, which Python lacks. /proc has only hundredths of a second.
-        return sum(time.clock_gettime(~pid << 3 | 2) for pid in pids)
-    except OSError:
-        return None
-
-
-def local_pids(addresses: Iterable[str]) -> list[int] | None:
-    """The processes that listen on these addresses; None if not all are on this machine."""
-    ports = set()
-    for address in addresses:
-        host, _, port = address.rpartition(":")
-        if host not in ("127.0.0.1", "localhost", "[::1]", socket.gethostname()):
-            return None
-        ports.add(int(port))
-    found = _listeners(ports)
-    return sorted(set(found.values())) if set(found) == ports else None
-
-
-def _listeners(ports: set[int]) -> dict[int, int]:
-    """Maps ports to the processes that listen there, as far as this user may inspect them."""
-    listening = "0A"
-    port_of: dict[str, int] = {}
-    for table in (Path("/proc/net/tcp"), Path("/proc/net/tcp6")):
-        for line in table.read_text().splitlines()[1:] if table.exists() else ():
-            fields = line.split()
-            port = int(fields[1].rpartition(":")[2], 16)
-            if fields[3] == listening and port in ports:
-                port_of[f"socket:[{fields[9]}]"] = port
-    found = {}
-    for process in Path("/proc").glob("[0-9]*"):
-        links: list[Path] = []
-        with contextlib.suppress(OSError):  # the process may end meanwhile, or belong to others
-            links = list((process / "fd").iterdir())
-        for link in links:
-            with contextlib.suppress(OSError):
-                port = port_of.get(str(link.readlink()), 0)
-                if port:
-                    found[port] = int(process.name)
-    return found

@@ -76,6 +76,7 @@ static void prepare(slot *s, dkv_client_op *op, bool is_read) {
     dkv_request *request = &op->request;
     *request = (dkv_request){.database = b->options.database, .key = {s->key, DKV_BENCH_KEY_LEN}};
     request->op = is_read ? DKV_OP_GET : DKV_OP_PUT;
+    request->level = is_read ? b->options.read_level : b->options.write_level;
     if (!is_read) {
         size_t len = prefix_len(b);
         if (len) memcpy(s->value, s->key, len);
@@ -178,7 +179,9 @@ static void count(const slot *s, const dkv_client_op *op) {
     stats->done++;
     if (has_failed(s, op)) {
         unsigned index = (unsigned)-op->err;
-        stats->errors[index < DKV_BENCH_ERRORS_MAX ? index : 0]++;
+        if (index >= DKV_BENCH_ERRORS_MAX) index = 0;
+        stats->errors[index]++;
+        stats->read_errors[index] += is_read;
     } else if (is_read && !is_right(s, op)) {
         stats->wrong++;
     } else {

@@ -32,6 +32,7 @@ typedef struct dkv_bench_options {
     bool missing;      /* reads ask for keys that are never written, and NOT_FOUND is correct */
     bool transfer; /* a write reads two keys, and changes both in a transaction if they are still
                       the same. It counts when it has succeeded */
+    dkv_level write_level, read_level; /* of puts and gets, except in transfers; 0: the default */
     uint64_t seed;
     uint8_t database;
 } dkv_bench_options;
@@ -39,9 +40,10 @@ typedef struct dkv_bench_options {
 typedef struct dkv_bench_stats {
     dkv_histogram reads_ns; /* successful reads with correct values */
     dkv_histogram writes_ns;
-    uint64_t done;                         /* operations that have ended */
-    uint64_t wrong;                        /* reads that returned a wrong value */
-    uint64_t errors[DKV_BENCH_ERRORS_MAX]; /* by the absolute value of the dkv_err */
+    uint64_t done;                              /* operations that have ended */
+    uint64_t wrong;                             /* reads that returned a wrong value */
+    uint64_t errors[DKV_BENCH_ERRORS_MAX];      /* by the absolute value of the dkv_err */
+    uint64_t read_errors[DKV_BENCH_ERRORS_MAX]; /* those of `errors` that ended a read */
 } dkv_bench_stats;
 
 typedef struct dkv_bench dkv_bench;

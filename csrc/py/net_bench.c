@@ -15,19 +15,20 @@ typedef struct load_object {
 /* ---- lifecycle ------------------------------------------------------------------------------ */
 
 static PyObject *load_new(PyTypeObject *type, PyObject *args, PyObject *keywords) {
-    static char *names[] = {"client",   "keys",       "size",    "outstanding",
-                            "blocking", "read_share", "zipfian", "if_absent",
-                            "missing",  "transfer",   "seed",    NULL};
+    static char *names[] = {"client",     "keys",    "size",      "outstanding", "blocking",
+                            "read_share", "zipfian", "if_absent", "missing",     "transfer",
+                            "seed",       "write",   "read",      NULL};
     const dkv_net_state *state = PyType_GetModuleState(type);
     PyObject *client;
     unsigned long long keys, size, seed;
     unsigned outstanding;
+    unsigned char write = 0, read = 0;
     int blocking, zipfian, if_absent, missing, transfer;
     dkv_bench_options options = {0};
-    if (!PyArg_ParseTupleAndKeywords(args, keywords, "O!KKIpdppppK:Load", names, state->client_type,
-                                     &client, &keys, &size, &outstanding, &blocking,
-                                     &options.read_share, &zipfian, &if_absent, &missing, &transfer,
-                                     &seed)) {
+    if (!PyArg_ParseTupleAndKeywords(args, keywords, "O!KKIpdppppK|bb:Load", names,
+                                     state->client_type, &client, &keys, &size, &outstanding,
+                                     &blocking, &options.read_share, &zipfian, &if_absent, &missing,
+                                     &transfer, &seed, &write, &read)) {
         return NULL;
     }
     options.keys = keys;
@@ -38,6 +39,8 @@ static PyObject *load_new(PyTypeObject *type, PyObject *args, PyObject *keywords
     options.if_absent = if_absent != 0;
     options.missing = missing != 0;
     options.transfer = transfer != 0;
+    options.write_level = (dkv_level)write;
+    options.read_level = (dkv_level)read;
     options.seed = seed;
     options.database = ((dkv_net_client *)client)->database;
     dkv_client *entered = dkv_net_client_enter(client);
@@ -154,12 +157,12 @@ static PyObject *histogram_new(const dkv_histogram *histogram) {
     return dict;
 }
 
-static PyObject *errors_new(const dkv_bench_stats *stats) {
+static PyObject *errors_new(const uint64_t *errors) {
     PyObject *dict = PyDict_New();
     for (int i = 0; dict && i < (int)DKV_BENCH_ERRORS_MAX; i++) {
-        if (stats->errors[i] == 0) continue;
+        if (errors[i] == 0) continue;
         PyObject *name = PyUnicode_FromString(dkv_err_name(-i));
-        PyObject *count = PyLong_FromUnsignedLongLong(stats->errors[i]);
+        PyObject *count = PyLong_FromUnsignedLongLong(errors[i]);
         if (enter_item(dict, name, count)) Py_CLEAR(dict);
     }
     return dict;
@@ -170,9 +173,10 @@ static PyObject *load_result(PyObject *object, PyObject *unused) {
     load_object *self = (load_object *)object;
     if (enter(self)) return NULL;
     const dkv_bench_stats *stats = dkv_bench_result(self->bench);
-    PyObject *result = Py_BuildValue(
-        "(KKNNN)", (unsigned long long)stats->done, (unsigned long long)stats->wrong,
-        errors_new(stats), histogram_new(&stats->reads_ns), histogram_new(&stats->writes_ns));
+    PyObject *result =
+        Py_BuildValue("(KKNNNN)", (unsigned long long)stats->done, (unsigned long long)stats->wrong,
+                      errors_new(stats->errors), histogram_new(&stats->reads_ns),
+                      histogram_new(&stats->writes_ns), errors_new(stats->read_errors));
     self->busy = false;
     return result;
 }
@@ -201,15 +205,14 @@ static PyMethodDef load_methods[] = {
      "done($self, /)\n--\n\nReturns the number of operations that have ended."},
     {"result", load_result, METH_NOARGS,
      "result($self, /)\n--\n\nReturns (done, wrong, errors by name, reads by nanoseconds, writes "
-     "by "
-     "nanoseconds)."},
+     "by nanoseconds, errors of reads by name)."},
     {0},
 };
 
 static PyType_Slot load_slots[] = {
     {Py_tp_doc,
      "Load(client, keys, size, outstanding, blocking, read_share, zipfian, if_absent, "
-     "missing, transfer, seed)\n--\n"
+     "missing, transfer, seed, write=0, read=0)\n--\n"
      "\nSee dkv.bench."},
     {Py_tp_new, load_new},
     {Py_tp_dealloc, load_dealloc},

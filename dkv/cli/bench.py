@@ -19,8 +19,10 @@ from dkv.cluster import Cluster
 
 if TYPE_CHECKING:
     from dkv import bench as benchmark
+    from dkv.client import Level
 
 
+LEVELS = click.Choice(["one", "quorum", "all"])
 UNITS = {"": 1, "B": 1, "KB": 1000, "KIB": 1 << 10, "MB": 10**6, "MIB": 1 << 20}
 
 
@@ -96,6 +98,8 @@ def size_of(text: str) -> int:
     show_default=True,
     help="Seconds of load before the measurement.",
 )
+@click.option("--write", type=LEVELS, help="How many replicas confirm a put. [default: all]")
+@click.option("--read", type=LEVELS, help="How many replicas a get asks. [default: one]")
 @click.option("--grpc", is_flag=True, help="Measure a new cluster whose clients must use gRPC.")
 @click.option("--json", "as_json", is_flag=True, help="Print the result as JSON.")
 @connection_options
@@ -112,6 +116,8 @@ def bench(
     seconds: float,
     warmup: float,
     as_json: bool,
+    write: "Level | None",
+    read: "Level | None",
     connect: str | None,
     timeout: float,
     **options: int,
@@ -161,7 +167,15 @@ def bench(
             cluster = stack.enter_context(Cluster(nodes or 3, plain=not grpc))
             connect = ",".join(cluster.addresses.values())
         with progress("operations") as report:
-            result = benchmark.run(connect, load, seconds=seconds, warmup=warmup, progress=report)
+            result = benchmark.run(
+                connect,
+                load,
+                seconds=seconds,
+                warmup=warmup,
+                progress=report,
+                write=write,
+                read=read,
+            )
     if as_json:
         click.echo(json.dumps(result.to_dict(), indent=2))
     else:

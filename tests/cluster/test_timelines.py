@@ -1,0 +1,127 @@
+"""`bench.run` and `bench.observe` show latencies and errors over time, with a cluster's faults."""
+
+import dataclasses
+import pickle
+import threading
+from xml.etree import ElementTree
+
+import pytest
+from processes import wait_until
+
+import dkv
+from dkv import bench, errors
+from dkv._timeline import SLICES_MAX, Record
+
+LOAD = bench.Workload(size=10, keys=20, outstanding=2, read_share=0.5)
+
+
+def texts(shown):
+    picture = ElementTree.fromstring(shown._repr_svg_())
+    return ["".join(one.itertext()) for one in picture.iter("{http://www.w3.org/2000/svg}text")]
+
+
+def test_a_run_outlasts_a_node_that_is_dead_from_the_start(monkeypatch):
+    monkeypatch.setenv("DKV_USER", "of another cluster")
+    with dkv.Cluster(3, tls=True) as cluster:
+        cluster.kill("n1")
+        at_quorum = bench.run(cluster, LOAD, seconds=1, warmup=0, write="quorum")
+        at_all = bench.run(cluster, LOAD, seconds=1, warmup=0, read="all")
+    assert at_quorum.writes.count > 0 and at_quorum.reads.count > 0 and not at_quorum.errors
+    assert at_quorum.timeline.faults == [("n1 is dead", 0, at_quorum.seconds)]
+    assert at_all.operations == 0
+    by_kind = at_all.timeline.errors
+    assert (
+        by_kind["gets"]["UNAVAILABLE"] + by_kind["puts"]["UNAVAILABLE"]
+        == at_all.errors["UNAVAILABLE"]
+    )
+    assert "share of UNAVAILABLE" in texts(at_all)
+
+
+@pytest.mark.parametrize("processes", [1, pytest.param(2, marks=pytest.mark.long)])
+def test_a_run_lasts_as_long_as_its_story_and_marks_the_faults(processes):
+    with dkv.Cluster(3) as cluster, cluster.client() as client:
+
+        def story():
+            cluster.slow_link("n1", "n2", latency=0.001)
+            cluster.slow_link("n2", "n1", one_way=True)  # the other direction stays slow
+            cluster.partition({"n1"}, {"n2", "n3"})
+            cluster.heal()
+            cluster.pause("n2")
+            cluster.resume("n2")
+            cluster.kill("n3")
+            cluster.start("n3")
+            cluster.fill_disk("n1")
+            wait_until(lambda: any(one.refusals for one in client.status().values()), "puts fail")
+
+        cluster.slow_disk("n1", latency=0.001)
+        cluster.slow_disk("n1")  # before the run
+        load = dataclasses.replace(LOAD, processes=processes)
+        result = bench.run(cluster, load, seconds=0.1, warmup=0, during=story)
+    timeline = result.timeline
+    slow, cut, paused, dead, starts, full = timeline.faults
+    assert [one.name for one in timeline.faults] == [
+        "slow link n1 <-> n2",
+        "partition n1 | n2 n3",
+        "n2 is paused",
+        "n3 is dead",
+        "n3 starts",
+        "n1 has a full disk",
+    ]
+    assert cut.begin < slow.end <= paused.begin < paused.end <= dead.begin < dead.end
+    assert starts.begin == starts.end < full.begin < full.end == result.seconds
+    assert sum(one.operations for one in timeline.slices) == result.operations
+    assert (
+        sum(sum(one.errors.values()) for one in timeline.slices) == sum(result.errors.values()) > 0
+    )
+    for shown in (repr(result), "\n".join(texts(result))):
+        assert all(one.name in shown for one in timeline.faults)
+        assert "operations per second" in shown and "object at" not in shown
+    assert pickle.loads(pickle.dumps(result)).timeline.slices == timeline.slices
+
+
+def test_observe_times_functions_and_counts_their_errors(cluster3):
+    calls = []
+    with cluster3.client() as client:
+        functions = {"<b>$x$": lambda: calls.append(1), "misses": lambda: client.get("no such key")}
+        timeline = bench.observe(
+            cluster3, functions, seconds=0.1, during=lambda: wait_until(lambda: calls[9:], "calls")
+        )
+    assert timeline.latencies["<b>$x$"].count == len(calls) >= 10
+    assert timeline.latencies["misses"].count == 0 < timeline.errors["misses"]["NOT_FOUND"]
+    assert "<b>$x$" in texts(timeline)
+
+
+def test_other_exceptions_end_the_threads_and_are_raised(cluster3):
+    before = threading.active_count()
+    with pytest.raises(ZeroDivisionError):
+        bench.observe(cluster3, {"bug": lambda: 1 / 0, "idle": lambda: None}, seconds=3600)
+    with pytest.raises(ZeroDivisionError):
+        bench.observe(cluster3, {"idle": lambda: None}, seconds=3600, during=lambda: 1 / 0)
+    with pytest.raises(ZeroDivisionError):
+        bench.run(cluster3, LOAD, seconds=3600, warmup=0, during=lambda: 1 / 0)
+    assert threading.active_count() == before
+    with pytest.raises(errors.InvalidArgumentError, match="a level must be"):
+        bench.run(cluster3, LOAD, write="most")
+
+
+def test_a_long_record_gets_longer_slices_and_loses_no_count():
+    long, short = Record(), Record()
+    for second in range(3600):
+        long.add("puts", second, {1000: 1}, {"BUSY": 2})
+    short.add("puts", 0.25, {9000: 1}, {})
+    short.merge(long)
+    timeline = bench.Timeline(short, ["puts"], [], 0, 3600)
+    assert len(timeline.slices) <= SLICES_MAX and timeline.step == pytest.approx(6.4)
+    assert timeline.latencies["puts"].count == 3601 and timeline.errors == {"puts": {"BUSY": 7200}}
+    assert timeline.slices[0] == bench.Slice("puts", 0, 8, 1, 9, 9, {"BUSY": 14})
+
+
+def test_during_has_only_the_slices_within_a_fault():
+    record = Record()
+    for tenth in range(10):
+        record.add("gets", tenth / 10 + 0.05, {1000 * tenth + 1000: 1}, {})
+    timeline = bench.Timeline(record, ["gets"], [bench.Fault("cut", 0.25, 0.65)], 0, 1)
+    part = timeline.during("cut")
+    assert [one.p50_us for one in part.slices] == [4, 5, 6] and "cut" in texts(part)
+    with pytest.raises(errors.InvalidArgumentError, match="it has 'cut'"):
+        timeline.during("other")
