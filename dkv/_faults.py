@@ -222,13 +222,23 @@ class Faults:
         self._mark([(node, start) for start, rest in changes.items() if rest is None], None)
         self._mark([(node, start) for start, rest in changes.items() if rest is not None], mark)
 
-    def _disturbed(self) -> set[frozenset[str]]:
-        """The pairs of nodes that may be unable to connect, because of a cut or a slow link."""
+    def _disturbed(self, kind: str = "") -> set[frozenset[str]]:
+        """The pairs of nodes that may be unable to connect, because of a cut or a slow link.
+
+        Only lines that begin with `kind` count.
+        """
         pairs = set()
         for node in list(self._processes) if self._has_faults else ():
             with contextlib.suppress(Error):  # its machine is down
-                pairs |= {frozenset((node, one.split()[-1])) for one in _paths(self._lines(node))}
+                paths = [one for one in _paths(self._lines(node)) if one.startswith(kind)]
+                pairs |= {frozenset((node, one.split()[-1])) for one in paths}
         return pairs
+
+    def _may_stay_behind(self, node: str) -> bool:
+        """Whether a cut or a full disk may keep `node` from catching up."""
+        cuts = self._disturbed("cut ")
+        is_full = self._has_faults and "full" in self._lines(node)
+        return is_full or any(node in pair for pair in cuts)
 
     def _forget_faults(self, node: str) -> None:
         """For a node that leaves: a later one with its id begins without faults."""
