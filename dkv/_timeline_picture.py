@@ -79,7 +79,7 @@ def _fault_names(timeline: "Timeline", scales: _Scales, top: int) -> tuple[list[
         row = next((i for i, used in enumerate(taken) if used <= min(x, left)), len(taken))
         if row == _ROWS_MAX:
             continue
-        taken[row : row + 1] = [max(right, x + width) + 4]
+        taken[row : row + 1] = [max(right - 1, x + width + 4)]
         y = top + row * _ROW
         if end > begin:
             parts.append(Box(left, y + 15, max(1, right - left), 3, _GREY))
