@@ -1,0 +1,98 @@
+"""A real JupyterLab in Chromium shows keys with dollar signs as they are."""
+
+import json
+import os
+import secrets
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import browsers
+import nbformat
+import pytest
+from browsers import expect
+from kernels import execute
+from processes import PATIENCE_S, wait_until
+
+pytestmark = pytest.mark.release
+
+KEY = "cache:$user$:1"
+SETUP = f"""\
+import dkv, dkv.sim
+from IPython.display import HTML
+cluster, world = dkv.Cluster(3), dkv.sim.World(3, seed=1)
+client = cluster.client(timeout=60)
+client.put({KEY!r}, "value"), world.put({KEY!r}, "value");"""
+TOP = f"start = client.top(0)\nclient.get_many([{KEY!r}] * 5000)\nclient.top(0, since=start)"
+TABLES = ["client.usage()", TOP]
+PICTURES = ["HTML(world._repr_svg_())"]
+"""A notebook that is not trusted drops SVG. Widgets draw keys on a canvas, where they are safe."""
+
+CONTROL = "HTML('<p>the $user$ of other programs</p>')"
+END = "client.close(); cluster.close()"
+
+
+@pytest.fixture
+def lab(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
+    """The address of a JupyterLab that serves `tmp_path`, and asks no other server."""
+    for name in ("CONFIG_DIR", "DATA_DIR", "RUNTIME_DIR"):
+        monkeypatch.setenv(f"JUPYTER_{name}", str(tmp_path / "jupyter"))
+    monkeypatch.setenv("IPYTHONDIR", str(tmp_path / "jupyter"))
+    token, log = secrets.token_hex(), tmp_path / "lab.log"
+    options = ["--no-browser", "--ip=127.0.0.1", "--port=0", "--expose-app-in-browser"]
+    options += ["--LabApp.news_url=", "--LabApp.extension_manager=readonly"]
+    options += ["--LabApp.check_for_updates_class=jupyterlab.NeverCheckForUpdate"]
+    options += ["--KernelManager.transport=ipc", *["--allow-root"] * (os.geteuid() == 0)]
+
+    def url() -> str | None:
+        assert server.poll() is None, log.read_text()
+        if "is running at" not in log.read_text():
+            return None
+        return str(json.loads(next(tmp_path.glob("jupyter/jpserver-*.json")).read_text())["url"])
+
+    with (
+        log.open("w") as output,
+        subprocess.Popen(
+            [sys.executable, "-m", "jupyterlab", *options],
+            cwd=tmp_path,
+            env=os.environ | {"JUPYTER_TOKEN": token},
+            stderr=output,
+        ) as server,
+    ):
+        try:
+            wait_until(url, log.read_text)
+            yield f"{url()}lab/tree/book.ipynb?token={token}"
+        finally:
+            server.terminate()
+
+
+def check(page: Any, with_key: list[str]) -> None:
+    """Only the output that is not dkv's becomes a formula."""
+    outputs = page.locator(".jp-CodeCell .jp-OutputArea")
+    expect(outputs.last.locator("mjx-container")).to_have_count(1)
+    for number, _ in enumerate(with_key, 1):
+        expect(outputs.nth(number)).to_contain_text(KEY)
+    assert page.locator("mjx-container").count() == 1
+
+
+def test_dollar_signs_stay_text_in_stored_and_in_new_outputs(lab: str, tmp_path: Path) -> None:
+    cells = [nbformat.v4.new_code_cell(cell) for cell in (SETUP, *TABLES, *PICTURES, CONTROL, END)]
+    book = nbformat.v4.new_notebook(cells=cells)
+    execute(book)
+    book.cells.pop()  # so that the last output is CONTROL; the nodes end with the lab's kernel
+    book.metadata = {"kernelspec": {"name": "python3", "display_name": "Python 3"}}
+    nbformat.write(book, tmp_path / "book.ipynb")
+    with browsers.chromium() as browser:
+        page = browser.new_page(viewport={"width": 1300, "height": 5000})  # all cells are drawn
+        page.set_default_timeout(1000 * PATIENCE_S)
+        page.goto(lab)
+        check(page, TABLES)
+
+        page.evaluate("jupyterapp.shell.currentWidget.sessionContext.ready")
+        page.evaluate("jupyterapp.commands.execute('notebook:clear-all-cell-outputs')")
+        expect(page.locator("mjx-container")).to_have_count(0)
+        page.evaluate("jupyterapp.commands.execute('notebook:run-all-cells')")
+        check(page, TABLES + PICTURES)
+        page.screenshot(path=tmp_path / "lab.png")
