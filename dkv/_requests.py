@@ -135,7 +135,8 @@ async def _run_once(
     write: str | None,
     timeout: Seconds | None,
 ) -> Any:
-    declares_none = not places and row.is_script
+    is_help = row.key_at == 2 and len(command) == 2 and command[1].lower() == b"help"
+    declares_none = not places and (row.is_script or is_help)
     key = places[0][1] if places else b"" if declares_none else key_of(command)
     answers = None
     if len(set(places)) <= 1 and not declares_none:

@@ -301,9 +301,13 @@ def test_commands_take_and_return_python_objects(client3):
     assert client3.command("SET", "key", bytearray(b"x")) == "OK" and client3["key"] == b"x"
     assert client3.command("GET", "nothing") is None
     assert client3.command("MEMORY", "USAGE", "key") > 0
+    for name in ("OBJECT", "MEMORY", "XINFO", "XGROUP"):
+        assert f"{name} HELP" in client3.command(name, "help")
+    assert client3.command("HLEN", "help") == 0
     for words, said in (
         (("FLUSHALL",), "no command 'FLUSHALL' for keys"),
         (("HLEN",), "needs a key"),
+        (("OBJECT", "ENCODING"), "needs a key"),
         (("EVAL", "return nothing", 0, "argument"), "^user_script:1"),
         (("HGET", "user:42"), "wrong number of arguments"),
         (("INCR", "key"), "not an integer"),
