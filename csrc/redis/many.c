@@ -123,16 +123,21 @@ static void note_error(many *m, int err, const char *why) {
 
 static void answer_failure(session *s) {
     many *m = s->many;
-    char text[DKV_REDIS_ERROR_MAX];
+    char text[DKV_REDIS_ERROR_MAX], count[80] = "";
     m->error.detail = dkv_slice_of(m->detail);
     if (m->written) m->error.outcome = DKV_OUTCOME_UNKNOWN;
     dkv_redis_describe(s, &m->error, writes(m), text);
     if (m->kind == CLEAR) {
-        dkv_redis_fail(s, "%s (%zu keys were deleted)", text, m->written);
+        snprintf(count, sizeof count, " (%zu keys were deleted)", m->written);
     } else if (writes(m) && m->n_keys > 1) {
-        dkv_redis_fail(s, "%s (%zu of %zu keys were changed)", text, m->written, m->n_keys);
+        snprintf(count, sizeof count, " (%zu of %zu keys were changed)", m->written, m->n_keys);
+    }
+    if (m->written) { /* the detail may say that nothing was written */
+        int word_len = (int)strcspn(text, " ");
+        dkv_redis_fail(s, "%.*s the command has stopped halfway%s; for the part that has failed:%s",
+                       word_len, text, count, text + word_len);
     } else {
-        dkv_redis_fail(s, "%s", text);
+        dkv_redis_fail(s, "%s%s", text, count);
     }
     dkv_redis_failures_note_latest(s);
     dkv_redis_many_end(s);
