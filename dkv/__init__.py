@@ -78,7 +78,7 @@ if TYPE_CHECKING:
     from dkv.cluster import Cluster
     from dkv.node import Node
     from dkv.results import ClientStats, ClusterStatus, GetResult, NodeStatus, PeerStatus, PutResult
-    from dkv.ring import Member, Ring, RingChange, WhatIf
+    from dkv.ring import Member, Outage, Ring, RingChange, WhatIf
     from dkv.settings import Durability, Limits
     from dkv.snapshots import Snapshot
     from dkv.top import Top
@@ -113,6 +113,7 @@ __all__ = [
     "NodeStatus",
     "NotFoundError",
     "OutOfMemoryError",
+    "Outage",
     "PeerStatus",
     "PermissionDeniedError",
     "PreconditionError",
@@ -157,7 +158,7 @@ _LAZY = {
         "PeerStatus",
         "PutResult",
     ),
-    "ring": ("Member", "Ring", "RingChange", "WhatIf"),
+    "ring": ("Member", "Outage", "Ring", "RingChange", "WhatIf"),
     "settings": ("Durability", "Limits"),
     "snapshots": ("Snapshot",),
     "top": ("Top",),

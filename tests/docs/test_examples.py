@@ -26,7 +26,7 @@ LANGUAGES = {
     "docs/deploy.md": {"sh", "yaml"},
     "docs/events.md": {"python"},
     "docs/failed-writes.md": {"python"},
-    "docs/failures.md": {"sh", "python", "pycon"},
+    "docs/failures.md": {"sh", "python"},
     "docs/first-steps.md": {"sh"},
     "docs/import.md": {"sh"},
     "docs/install.md": {"sh"},
@@ -38,6 +38,7 @@ LANGUAGES = {
     "docs/recovery.md": {"sh", "text"},
     "docs/redis.md": {"sh", "python"},  # Python: tests/redis/test_redis.py
     "docs/replacing-redis.md": {"sh"},  # test_replacing_redis.py
+    "docs/ring.md": {"pycon"},
     "docs/security.md": {"sh", "python", "yaml"},
     "docs/transactions.md": {"python"},
     "docs/upgrades.md": {"sh", "text"},
@@ -80,10 +81,10 @@ def test_examples_with_their_own_cluster(page):
 
 
 def test_the_ring_gives_the_output_that_is_shown():
-    for example in blocks("docs/failures.md", "pycon"):
-        test = doctest.DocTestParser().get_doctest(example, {"dkv": dkv}, "failures.md", None, 0)
-        assert test.examples
-        assert doctest.DocTestRunner().run(test).failed == 0
+    examples = "\n".join(blocks("docs/ring.md", "pycon"))
+    test = doctest.DocTestParser().get_doctest(examples, {"dkv": dkv}, "ring.md", None, 0)
+    assert test.examples
+    assert doctest.DocTestRunner().run(test).failed == 0
 
 
 def test_the_page_for_python(monkeypatch):
