@@ -165,7 +165,7 @@ typedef struct dkv_client_stats {
 dkv_client_stats dkv_client_stats_get(dkv_client *client);
 
 /* Keeps the connections of dkv_client_call open, for a program that asks the nodes again and again.
- * Otherwise each call in dkv's own protocol connects anew. This does not outlast a fork. */
+ * Otherwise each call in dkv's own protocol connects again. This does not outlast a fork. */
 void dkv_client_keep_connections(dkv_client *client);
 
 /* The number of forks between the process that created its first client and this one. */
