@@ -4,7 +4,7 @@ The sockets never block, so the same code serves both clients (dkv/_drivers.py).
 times of `time.monotonic`.
 """
 
-import errno
+import contextlib
 import itertools
 import os
 import random
@@ -15,17 +15,13 @@ from typing import Any
 
 from dkv import errors
 from dkv._drivers import Driver
-
-NODE_NAME = "dkv-node"
-"""See DKV_TLS_NODE_NAME in csrc/rpc/identity.h."""
+from dkv._sockets import NODE_NAME, OTHER_NAME, check_connected, tls_context
 
 GREETING_S = 1.0
 """The time for a node to greet, before the next one is asked. It doubles with each round."""
 
 PAUSE_S = 0.1
 """Between two rounds."""
-
-_OTHER_NAME = (62, 64)  # OpenSSL's codes for a certificate that does not name the host
 
 _ERRORS: dict[bytes, type[errors.Error]] = {
     b"NOAUTH": errors.UnauthenticatedError,
@@ -104,11 +100,10 @@ class Connection:
 
     async def connect(self, address: Any, deadline: float) -> None:
         """Connects to an address of `getaddrinfo`."""
-        if (code := self._socket.connect_ex(address)) == errno.EINPROGRESS:
-            await self._await_ready(True, deadline)
-            code = self._socket.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
-        if code:
-            raise OSError(code, os.strerror(code))
+        with contextlib.suppress(BlockingIOError):
+            self._socket.connect(address)
+        await self._await_ready(True, deadline)
+        check_connected(self._socket)
 
     async def encrypt(self, context: Any, name: str, deadline: float) -> None:
         """Begins TLS. The node's certificate must have this name."""
@@ -175,17 +170,6 @@ class Ports:
         self._failed = connection.node
         connection.close()
 
-    def _context(self) -> Any:
-        """Reads the files for each connection, because they may have changed."""
-        import ssl
-
-        certificate, key, authority = self._client._files
-        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        context.load_verify_locations(authority)
-        if certificate:
-            context.load_cert_chain(certificate, key)
-        return context
-
     async def _connect(self, node: str, plain: str, name: str, deadline: float) -> Connection:
         host, _, port = plain.rpartition(":")
         host = host.strip("[]")
@@ -194,12 +178,14 @@ class Ports:
             connection = Connection(self._driver, node, found[0])
             try:
                 await connection.connect(found[4], deadline)
-                if self._client._files[2]:
-                    await connection.encrypt(self._context(), name or host, deadline)
+                if self._client._files[2]:  # they may have changed since the last connection
+                    await connection.encrypt(
+                        tls_context(self._client._files), name or host, deadline
+                    )
                 break
             except BaseException as error:
                 connection.close()
-                if name and getattr(error, "verify_code", None) in _OTHER_NAME:
+                if name and getattr(error, "verify_code", None) in OTHER_NAME:
                     return await self._connect(node, plain, "", deadline)
                 if found is last or not isinstance(error, OSError) or _has_no_tls(error):
                     raise

@@ -7,19 +7,25 @@ runs it without an event loop.
 
 import asyncio
 import contextlib
-import select
+import selectors
 import socket
 import threading
 import time
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
 from typing import Any, TypeVar
 
-from dkv import _gevent
+from dkv import _gevent, _sockets
 
 Result = TypeVar("Result")
 
 Step = Callable[[], Coroutine[Any, Any, float | None]]
 """Does some work, and returns the seconds until the next time. None ends the repetition."""
+
+CTRL_C_S = 0.5
+"""On Windows, Ctrl-C does not end a wait for a socket. So a wait has parts of this length."""
+
+LOOK_S = 0.01
+"""The event loop of Windows cannot watch a socket. So a task looks at it this often."""
 
 
 def complete(work: Coroutine[Any, Any, Result]) -> Result:
@@ -81,9 +87,13 @@ class Driver:
 
     async def ready(self, descriptor: int, writes: bool, seconds: float) -> bool:
         """Whether a socket can be read, or written, within `seconds`."""
-        poll = select.poll()
-        poll.register(descriptor, select.POLLOUT if writes else select.POLLIN)
-        return bool(poll.poll(seconds * 1000))
+        deadline = time.monotonic() + seconds
+        with _sockets.selector() as sockets:
+            sockets.register(descriptor, selectors.EVENT_WRITE if writes else selectors.EVENT_READ)
+            while not sockets.select(min(deadline - time.monotonic(), CTRL_C_S)):
+                if time.monotonic() >= deadline:
+                    return False
+        return True
 
     def repeat(self, step: Step, first_s: float) -> Callable[[], object]:
         """Repeats `step` in the background. Returns a function that stops it."""
@@ -148,7 +158,15 @@ class _AsyncDriver(Driver):
             times.append(True)
             signal.set()
 
-        (loop.add_writer if writes else loop.add_reader)(descriptor, note)
+        try:
+            (loop.add_writer if writes else loop.add_reader)(descriptor, note)
+        except NotImplementedError:
+            deadline = time.monotonic() + seconds
+            while not await super().ready(descriptor, writes, 0):
+                if time.monotonic() >= deadline:
+                    return False
+                await asyncio.sleep(LOOK_S)
+            return True
         try:
             await self.wait(signal, seconds)
         finally:

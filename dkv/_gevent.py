@@ -9,6 +9,7 @@ The wait for a thread is a part of the call's timeout: the extension module gets
 
 import functools
 import importlib
+import inspect
 import math
 import os
 import sys
@@ -70,7 +71,7 @@ class _Cooperative:
 
 def _cooperative(function: Any) -> Callable[..., Any]:
     """Exactly those functions of the extension module that wait for nodes have a timeout."""
-    names = function.__text_signature__.strip("()").removeprefix("$self, ").split(", ")
+    names = list(inspect.signature(function).parameters)
     if "timeout_ms" not in names:
         return cast(Callable[..., Any], function)
     timeout_at, has_many = names.index("timeout_ms"), names[0] in ("keys", "nodes")
