@@ -33,7 +33,8 @@
  *
  * The protocol exists because gRPC's messages cost most of the CPU time of small requests, and
  * because gRPC does not survive a fork. The port for gRPC hands such connections over (listener.c),
- * so a client can use either address of a node. */
+ * so a client can use either address of a node that has a client port. With TLS, that port tells
+ * the protocols apart by the handshake: a client of this one must not offer "h2" in ALPN. */
 #ifndef DKV_RPC_NATIVE_H
 #define DKV_RPC_NATIVE_H
 
