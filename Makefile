@@ -10,7 +10,8 @@
 #   make ctests   the C tests alone                     make test-asan, test-tsan: under a sanitizer
 #   make chaos    five nodes under load and faults for CHAOS_SECONDS=600
 #   make soak     campaigns of SEEDS=1000 seeds         make clean    removes what was built
-#   make wheels   dist/dkv-*.whl for x86-64 and ARM; make wheel: for this processor alone
+#   make wheels   dist/dkv-*.whl for all systems; make wheel: for Linux on this processor alone
+#   make wheel-portable  only the wheel without compiled code, for macOS, Windows and Alpine
 #   make test-wheels     tests the wheels on old systems, ARM and Python 3.10
 #   make record-release  records this commit, with which all later ones must stay compatible
 #   make test-grpc       builds and tests with the newest gRPC of conda-forge (needs micromamba)
@@ -238,16 +239,23 @@ bench-check: build
 	@$(MAKE) -s --no-print-directory -f csrc/build.mk build/release/loads/tcp_load
 	@$(PY) tests/bench/check.py --base $(BASE) $(BENCH_ARGS)
 
-.PHONY: wheel wheels test-wheels
+.PHONY: wheel wheels wheel-portable test-wheels
 WHEEL_TARGETS := $(addsuffix -linux-gnu.2.28,x86_64 aarch64)
 wheel: WHEEL_TARGETS := $(NATIVE)
+PORTABLE_WHEEL = $(MAKE) -s --no-print-directory -f csrc/release/portable.mk -j$$(nproc) portable \
+    PYTHON=$(CURDIR)/$(PY) DIST=$(DIST)
 wheel wheels: with-wheel
 	@rm -f $(DIST)/dkv-*.whl
 	@for target in $(WHEEL_TARGETS); do \
 	    $(MAKE) -s --no-print-directory -f csrc/release/wheels.mk -j$$(nproc) wheels \
 	        TARGET=$$target PYTHON=$(CURDIR)/$(PY) DIST=$(DIST) WITH=$(WITH) || exit; \
 	done
+	@test $@ = wheel || $(PORTABLE_WHEEL)
 	@ls -sh $(DIST)/dkv-*.whl
+
+wheel-portable: with-wheel
+	@$(PORTABLE_WHEEL)
+	@ls -sh $(DIST)/dkv-*-any.whl
 
 .PHONY: check-pins
 check-pins: build

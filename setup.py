@@ -11,10 +11,15 @@ Builds for distribution include the licences of the linked libraries, in dkv/lic
 
 `build_ext --built DIRECTORY` takes the results from there and does not call make. So
 csrc/release/wheels.mk packs its wheels.
+
+On other systems than Linux, or with DKV_PORTABLE=1, nothing is compiled: the package dkv/_portable
+takes the place of the two extension modules, and the page is included if it has been built.
 """
 
 import functools
+import json
 import os
+import runpy
 import shutil
 import subprocess
 import sys
@@ -25,6 +30,7 @@ from typing import ClassVar
 from setuptools import Extension, setup
 from setuptools.command.build import build
 from setuptools.command.build_ext import build_ext
+from setuptools.command.build_py import build_py
 from setuptools.errors import SetupError
 
 ROOT = Path(__file__).resolve().parent
@@ -32,7 +38,9 @@ PAGE = Path("build/page/dkv.html")  # of `make page`; everything else works with
 WIDGET = ["words.js", "picture.js", "widget.js", "colours.css", "widget.css"]
 # For `dkv files`:
 FILES = ["node/dkv-node.service", "node/dkv-node.8", "node/haproxy.cfg", "proto/*.proto"]
-MAKE = ["make", "-s", "--no-print-directory", f"-j{len(os.sched_getaffinity(0))}", "-f"]
+PORTABLE = sys.platform != "linux" or os.environ.get("DKV_PORTABLE") == "1"
+JOBS = 1 if PORTABLE else len(os.sched_getaffinity(0))
+MAKE = ["make", "-s", "--no-print-directory", f"-j{JOBS}", "-f"]
 
 # What the packages of csrc/apt-packages.txt provide; checked where there is no dpkg.
 PROGRAMS = ["make", "gcc", "g++", "pkg-config", "protoc-c"]
@@ -116,13 +124,7 @@ class BuildWithMake(build_ext):
             copy(PAGE, package / "page.html")
         elif not self.inplace:
             (package / "page.html").unlink(missing_ok=True)  # of an earlier build
-        for pattern in FILES:
-            for path in ROOT.glob(pattern):
-                copy(path, package / "files" / path.name)
-        for name in WIDGET:
-            copy(Path("csrc/page/web", name), package / "widget" / name)
-        for path in (ROOT / self.out).glob("licenses/*"):
-            copy(path, package / "licenses" / path.name)
+        copy_files(self.out, package)
 
     @property
     def out(self) -> Path:
@@ -156,6 +158,34 @@ class BuildWithMake(build_ext):
         copy(self.out / f"py/{name}.abi3.so", Path(self.get_ext_fullpath(ext.name)))
 
 
+class BuildPortable(build_py):
+    """Builds the package without compiled code."""
+
+    def run(self) -> None:
+        package = Path(self.build_lib) / "dkv"
+        shutil.rmtree(package, ignore_errors=True)  # of an earlier build
+        self.packages = [*self.packages, "dkv._portable"]
+        super().run()
+        for name in ("core", "net"):
+            (package / f"_{name}.py").write_text(f"from dkv._portable.{name} import *\n")
+        tables = runpy.run_path(str(ROOT / "dkv/_portable/tables.py"))["ALL"]
+        (package / "_portable/tables.json").write_text(json.dumps(tables))
+        if (ROOT / PAGE).exists():
+            copy(PAGE, package / "page.html")
+        copy_files(PAGE.parent, package)
+
+
+def copy_files(built: Path, package: Path) -> None:
+    """Copies the files that every package has, and the licences in `built`."""
+    for pattern in FILES:
+        for path in ROOT.glob(pattern):
+            copy(path, package / "files" / path.name)
+    for name in WIDGET:
+        copy(Path("csrc/page/web", name), package / "widget" / name)
+    for path in (ROOT / built).glob("licenses/*"):
+        copy(path, package / "licenses" / path.name)
+
+
 def copy(source: Path, target: Path) -> None:
     """Replaces `target` in one step: a process that runs it keeps the file that it has open."""
     target.parent.mkdir(parents=True, exist_ok=True)
@@ -167,11 +197,14 @@ def copy(source: Path, target: Path) -> None:
 # The stable ABI has buffers from 3.11 on.
 STABLE = sys.version_info >= (3, 11)
 
-setup(
-    ext_modules=[
-        Extension("dkv._core", sources=[], py_limited_api=STABLE),
-        Extension("dkv._net", sources=[], py_limited_api=STABLE),
-    ],
-    cmdclass={"build": BuildIfPossible, "build_ext": BuildWithMake},
-    options={"bdist_wheel": {"py_limited_api": "cp311"} if STABLE else {}},
-)
+if PORTABLE:
+    setup(cmdclass={"build_py": BuildPortable}, options={"build": {"build_base": "build/portable"}})
+else:
+    setup(
+        ext_modules=[
+            Extension("dkv._core", sources=[], py_limited_api=STABLE),
+            Extension("dkv._net", sources=[], py_limited_api=STABLE),
+        ],
+        cmdclass={"build": BuildIfPossible, "build_ext": BuildWithMake},
+        options={"bdist_wheel": {"py_limited_api": "cp311"} if STABLE else {}},
+    )

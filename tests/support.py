@@ -100,11 +100,11 @@ def make_page() -> Path:
     return ROOT / "build/page/dkv.html"
 
 
-def make_wheels(directory: Path) -> None:
-    """Makes the wheels for this processor. Raises `BuildError`."""
+def make_wheels(directory: Path, target: str = "wheel") -> None:
+    """Makes wheels, by default those for this processor. Raises `BuildError`."""
     make_page()  # under its own lock, so that the tests of the page need not wait for the wheels
     # A build or an installation would replace the extensions that other tests are loading.
-    _make_from_pins("wheels", "--old-file=with-wheel", "wheel", f"DIST={directory}")
+    _make_from_pins("wheels", "--old-file=with-wheel", target, f"DIST={directory}")
 
 
 def project_files(*patterns: str) -> list[Path]:

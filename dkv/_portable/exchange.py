@@ -1,0 +1,326 @@
+"""Runs many operations at once in one thread.
+
+An operation is a generator, a *flight*. It yields an `Ask`, and gets the node's reply or a `Lost`.
+Each blocking call has its own `Exchange`, which borrows connections from the client's `Pool`. So
+there are no locks, and the blocking client has no thread.
+"""
+
+import math
+import os
+import selectors
+import ssl
+import struct
+import time
+from collections import deque
+from collections.abc import Callable, Generator, Iterable
+from dataclasses import dataclass, field
+from typing import Any, NamedTuple
+
+from dkv import _sockets, errors
+from dkv._portable import proto
+from dkv._portable.link import SESSION, Link, failure
+
+SLICE_S = 0.1
+"""The longest sleep. So another thread can close the client, and Ctrl-C works on Windows."""
+
+HUNG_S = 1.0
+"""A connection that has owed an answer for so long is replaced when nobody waits for it."""
+
+BATCH_BYTES = 1 << 18
+
+
+class Lost(NamedTuple):
+    """There is no reply."""
+
+    error: errors.Error
+    was_sent: bool
+
+
+Flight = Generator["Ask", Any, Any]
+
+
+@dataclass(eq=False, slots=True)
+class Ask:
+    """A request in a Session, or a unary call. Without an address, it is a pause."""
+
+    deadline: float
+    address: str = ""
+    method: str = SESSION
+    body: bytes = b""
+    patience_s: float = math.inf
+    """Gives up if the node is silent for so long before the request is sent, or if `is_prompt`."""
+    is_prompt: bool = False
+    since: float = field(default_factory=time.monotonic)
+    was_sent: bool = False
+    line: "_Line | None" = None
+    id: int = 0
+
+
+class Job:
+    """Flights of which `window` run at once. `results` gets the result or error of each."""
+
+    def __init__(self, flights: Iterable[Flight], n: int, window: int) -> None:
+        self.waiting, self.left, self.window = enumerate(flights), n, window
+        self.results: list[Any] = [None] * n
+        self.asks: set[Ask] = set()
+        self.is_abandoned = False
+
+
+class Pool:
+    """What all calls of a client share: its credentials, and its idle connections."""
+
+    def __init__(self, files: Any, login: bytes) -> None:
+        self.is_closed = self.keeps_calls = False
+        self.cluster_id = self.latest_epoch = 0
+        self.idle: dict[tuple[str, str], list[Link]] = {}
+        self._files, self._login = files, login
+        self._stamps: list[Any] = []
+        self._context: Any = None
+        try:
+            self._tls()
+        except OSError as error:
+            named = error.filename or ", ".join(filter(None, files))
+            raise errors.InvalidArgumentError(f"tls: {named}: {error.strerror}") from None
+
+    def _tls(self) -> Any:
+        """Reads files that have changed. While they are incomplete, the former ones stay."""
+        try:
+            found = [os.stat(file) for file in self._files if file]  # noqa: PTH116
+            if (stamps := [(one.st_mtime_ns, one.st_size) for one in found]) != self._stamps:
+                self._context, self._stamps = _sockets.tls_context(self._files), stamps
+        except (OSError, ssl.SSLError):
+            if not self._context:
+                raise
+        return self._context
+
+    def borrow(self, ask: Ask) -> Link:
+        """An idle connection that still works, or a new one."""
+        idle = self.idle.get((ask.address, ask.method), [])
+        while True:
+            try:
+                link = idle.pop()
+            except IndexError:
+                timeout_ms = 2**32 - 1 if ask.method == SESSION else _left_ms(ask)
+                return Link(ask.address, ask.method, self._login, self._tls(), timeout_ms)
+            try:
+                while link.pid == os.getpid() and link.advance() is not None:
+                    pass  # replies for which nobody waits any more
+                if link.pid == os.getpid() and not _hangs(link):
+                    return link
+            except (OSError, ValueError, EOFError, errors.Error):
+                pass
+            link.close()
+
+    def give_back(self, link: Link) -> None:
+        """Keeps or closes a connection that no request waits for."""
+        keeps = link.method == SESSION or (self.keeps_calls and link.takes_more_calls)
+        if keeps and link.is_open and not link.has_output and not self.is_closed:
+            self.idle.setdefault((link.address, link.method), []).append(link)
+        else:
+            link.close()
+
+
+def _left_ms(ask: Ask) -> int:
+    return max(1, round((ask.deadline - time.monotonic()) * 1000))
+
+
+def _hangs(link: Link) -> bool:
+    return 0 < link.owes_since < time.monotonic() - HUNG_S
+
+
+class _Line:
+    """A connection with its requests."""
+
+    def __init__(self, link: Link) -> None:
+        self.link = link
+        self.asks: dict[int, Ask] = {}
+        self.unsent: deque[Ask] = deque()
+        self.cancelled: list[int] = []
+        self.reply = b""
+
+
+class Exchange:
+    """Only one thread at a time may use it. `on_end` gets each job that has ended."""
+
+    def __init__(self, pool: Pool, on_end: Callable[[Job], object] = id) -> None:
+        self._pool, self._on_end, self._pid = pool, on_end, os.getpid()
+        self._lines: dict[object, _Line] = {}  # a Session by its address, a call by its Ask
+        self._flights: dict[Ask, tuple[Job, int, Flight]] = {}
+        self._ready: deque[tuple[Job, int, Flight, Any]] = deque()
+        self._due = math.inf
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether all jobs have ended."""
+        return not self._flights and not self._ready
+
+    def start(self, job: Job) -> None:
+        """The job begins with the next turn."""
+        for _ in range(min(job.window, job.left)):
+            self._ready.append((job, *next(job.waiting), None))
+
+    def abandon(self, job: Job) -> None:
+        """Ends a job without results."""
+        job.is_abandoned = True
+        for ask in tuple(job.asks):
+            self._end(ask, None)
+
+    def close(self) -> None:
+        """Abandons all jobs, and returns the connections."""
+        for ask in tuple(self._flights):
+            self._end(ask, None)
+        self._ready.clear()
+        for name, line in tuple(self._lines.items()):
+            if self._pid == os.getpid():
+                self._guarded(name, line, self._send)
+        while self._lines:
+            self._pool.give_back(self._lines.popitem()[1].link)
+
+    def turn(self, seconds: float, alarm: Any = None) -> None:
+        """Sends, sleeps for `seconds` at most or until `alarm` can be read, and receives."""
+        if self._pool.is_closed or self._pid != os.getpid():
+            why = "the client was closed" if self._pool.is_closed else "the process has forked"
+            self._pid = os.getpid()
+            for name in tuple(self._lines):
+                self._break(name, errors.CancelledError(why))
+            for ask in tuple(self._flights):
+                self._end(ask, Lost(errors.CancelledError(why), False))
+        self._resume()
+        for name, line in tuple(self._lines.items()):
+            self._guarded(name, line, self._send)
+        if self._ready or (not self._flights and not alarm):
+            seconds = 0
+        for name in self._select(
+            max(0, min(seconds, SLICE_S, self._due - time.monotonic())), alarm
+        ):
+            self._guarded(name, self._lines[name], self._receive)
+        if time.monotonic() >= self._due:
+            self._expire()
+        self._resume()
+
+    # ---- flights ----
+
+    def _resume(self) -> None:
+        while self._ready:
+            job, index, flight, reply = self._ready.popleft()
+            if job.is_abandoned:
+                continue
+            try:
+                ask = flight.send(reply)
+            except (StopIteration, errors.Error) as end:
+                end.__traceback__ = None
+                job.results[index] = end.value if isinstance(end, StopIteration) else end
+                job.left -= 1
+                if following := next(job.waiting, None):
+                    self._ready.append((job, *following, None))
+                elif not job.left:
+                    self._on_end(job)
+            else:
+                self._flights[ask] = job, index, flight
+                job.asks.add(ask)
+                self._due = min(self._due, ask.deadline, ask.since + ask.patience_s)
+                if ask.address:
+                    self._enqueue(ask)
+
+    def _enqueue(self, ask: Ask) -> None:
+        name = ask.address if ask.method == SESSION else ask
+        line = self._lines.get(name)
+        if line and not line.asks and _hangs(line.link):
+            self._lines.pop(name).link.close()
+        try:
+            if name not in self._lines:
+                self._lines[name] = _Line(self._pool.borrow(ask))
+        except (OSError, ValueError) as error:
+            self._end(ask, Lost(failure(error), False))
+            return
+        line = ask.line = self._lines[name]
+        ask.id = line.link.last_id = line.link.last_id + 1
+        line.asks[ask.id] = ask
+        line.unsent.append(ask)
+
+    def _end(self, ask: Ask, reply: Any) -> None:
+        """Without a reply, the flight ends."""
+        job, index, flight = self._flights.pop(ask)
+        job.asks.discard(ask)
+        if line := ask.line:
+            if line.asks.pop(ask.id, None) and ask.was_sent and ask.method == SESSION:
+                line.cancelled.append(ask.id)  # this does nothing to a write
+            if ask in self._lines or not (line.asks or line.link.is_open):
+                self._lines.pop(ask if ask.method != SESSION else ask.address, None)
+                line.link.close()
+        ask.line, ask.body = None, b""
+        if reply is not None:
+            self._ready.append((job, index, flight, reply))
+
+    def _expire(self) -> None:
+        now, self._due = time.monotonic(), math.inf
+        for ask in tuple(self._flights):
+            due = ask.deadline
+            if ask.line and (ask.is_prompt or not ask.was_sent):
+                due = min(due, max(ask.since, ask.line.link.heard) + ask.patience_s)
+            if due > now:
+                self._due = min(self._due, max(due, now + 0.01))
+            else:
+                why = "no answer in time" if ask.was_sent else "could not connect in time"
+                self._end(ask, Lost(errors.TimeoutError(why), ask.was_sent))
+
+    # ---- connections ----
+
+    def _select(self, seconds: float, alarm: Any) -> list[object]:
+        if not self._lines and not alarm:  # Windows cannot select nothing
+            time.sleep(seconds)
+            return []
+        with _sockets.selector() as selector:
+            if alarm:
+                selector.register(alarm, selectors.EVENT_READ)
+            for name, line in self._lines.items():
+                writes = selectors.EVENT_WRITE if line.link.has_output else 0
+                selector.register(line.link.socket, selectors.EVENT_READ | writes, name)
+            return [key.data for key, _ in selector.select(seconds) if key.data]
+
+    def _guarded(self, name: object, line: _Line, work: Callable[[_Line], None]) -> None:
+        try:
+            work(line)
+        except (OSError, ValueError, EOFError, errors.Error) as error:
+            if isinstance(error, EOFError) and isinstance(name, Ask) and name.was_sent:
+                name.line = None
+                self._pool.give_back(self._lines.pop(name).link)
+                self._end(name, line.reply)
+            else:
+                self._break(name, failure(error))
+
+    def _break(self, name: object, error: errors.Error) -> None:
+        line = self._lines.pop(name)
+        line.link.close()
+        for ask in tuple(line.asks.values()):
+            self._end(ask, Lost(type(error)(error.message), ask.was_sent))
+
+    def _send(self, line: _Line) -> None:
+        """A request leaves only after the welcome, so it can avoid a node that hangs."""
+        link = line.link
+        while link.is_open and not link.has_output and (line.unsent or line.cancelled):
+            if link.method != SESSION:
+                ask = line.unsent.pop()
+                ask.was_sent = True
+                link.send(struct.pack("<I", _left_ms(ask)) * (ask.id > 1) + ask.body)
+                return
+            requests = [proto.encode("Request", {"id": id}) + b"\x52\0" for id in line.cancelled]
+            line.cancelled, size = [], 0
+            while line.unsent and (not size or size + len(line.unsent[0].body) < BATCH_BYTES):
+                if (ask := line.unsent.popleft()).line:
+                    requests.append(proto.encode("Request", {"id": ask.id}) + ask.body)
+                    ask.was_sent, size = True, size + len(requests[-1])
+            if requests:
+                batch = {"requests": requests, "cluster_id": self._pool.cluster_id}
+                link.send(proto.encode("RequestBatch", batch))
+
+    def _receive(self, line: _Line) -> None:
+        while (message := line.link.advance()) is not None:
+            if line.link.method != SESSION:
+                line.reply = message
+                continue
+            batch = proto.decode("ReplyBatch", message)
+            self._pool.latest_epoch = max(self._pool.latest_epoch, batch.get("epoch", 0))
+            for reply in batch.get("replies", ()):
+                if ask := line.asks.pop(reply.get("id", 0), None):
+                    self._end(ask, reply)

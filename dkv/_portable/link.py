@@ -1,0 +1,188 @@
+"""One connection in dkv's own protocol (csrc/rpc/native.h). It never waits for its socket."""
+
+import contextlib
+import os
+import socket
+import ssl
+import struct
+import time
+from typing import Any
+
+from dkv import _sockets, errors
+from dkv._portable.arguments import error_of, is_address
+from dkv._portable.tables import C
+
+SESSION = "KV/Session"
+NO_GRPC = "this wheel of dkv has no gRPC, so nodes need a client port (`plain`)"
+
+_BEGIN = b"\xd4dkv\1"
+_TLS_RECORDS = (b"\x15", b"\x16")
+_CHUNK = 1 << 18
+
+
+def failure(error: Exception) -> errors.Error:
+    """The error for something that a `Link` has raised."""
+    if isinstance(error, errors.Error):
+        return error
+    if isinstance(error, ssl.SSLCertVerificationError):
+        return errors.UnauthenticatedError(f"its certificate is refused: {error.verify_message}")
+    if isinstance(error, ValueError):
+        return errors.ProtocolError(str(error))
+    text = getattr(error, "strerror", None) or str(error)
+    return errors.UnavailableError(text[:1].lower() + text[1:])
+
+
+class Link:
+    """Its methods raise `OSError`, `ValueError` or `dkv.Error`; then it must be closed."""
+
+    def __init__(self, address: str, method: str, login: bytes, tls: Any, timeout_ms: int) -> None:
+        self.address, self.method, self.pid = address, method, os.getpid()
+        self.socket: Any = None
+        self.is_open = self.takes_more_calls = False
+        self.heard = 0.0
+        """When the node has last sent something."""
+        self.owes_since = 0.0
+        """When the first request after that has left; 0: none has."""
+        self.last_id = 0
+        path = f"/dkv.v1.{method}".encode()
+        self._hello = _BEGIN + struct.pack("<BHI", len(path), len(login), timeout_ms) + path + login
+        self._context, self._name, self._may_move = tls, _sockets.NODE_NAME, True
+        self._dial(address)
+
+    def close(self) -> None:
+        """In the child of a fork, the parent's connection stays."""
+        if self.socket:
+            self.socket.close()
+
+    __del__ = close
+
+    def _dial(self, address: str) -> None:
+        host, _, port = address.rpartition(":")
+        self._dialled = address
+        self._places = socket.getaddrinfo(host.strip("[]"), int(port), type=socket.SOCK_STREAM)
+        self._connect()
+
+    def _connect(self) -> None:
+        """Tries the next IP address of the host."""
+        self.close()
+        family, _, _, _, place = self._places.pop(0)
+        self._is_connected = self._is_secure = self._speaks_tls = False
+        self._in, self._out = bytearray(), bytearray()
+        try:
+            self.socket = socket.socket(family, socket.SOCK_STREAM)
+            self.socket.setblocking(False)
+            self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            self.socket.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+            with contextlib.suppress(BlockingIOError):
+                self.socket.connect(place)
+        except OSError:
+            if not self._places:
+                raise
+            self._connect()
+
+    @property
+    def has_output(self) -> bool:
+        """Whether it waits until the socket can be written."""
+        return bool(self._out) or not self._is_connected
+
+    def send(self, message: bytes) -> None:
+        """Sends a frame, as far as the socket takes it."""
+        self.owes_since = self.owes_since or time.monotonic()
+        self._write(struct.pack("<I", len(message)) + message)
+
+    def _write(self, data: bytes) -> None:
+        if self._context:
+            if data:
+                self._tls.write(data)
+            data = self._encrypted.read()
+        self._out += data
+        with contextlib.suppress(BlockingIOError):
+            while self._out:
+                del self._out[: self.socket.send(self._out[:_CHUNK])]
+
+    def advance(self) -> bytes | None:
+        """Goes on when the socket is ready, and returns the next message. None: there is none yet.
+
+        At the end of a successful call it raises `EOFError`.
+        """
+        if not self._is_connected:
+            self._greet()
+        while self._is_connected and (message := self._next_message()) is None:
+            try:
+                data = self.socket.recv(_CHUNK)
+            except BlockingIOError:
+                self._write(b"")
+                return None
+            if not data:
+                raise errors.UnavailableError("connection closed")
+            self.heard, self.owes_since = time.monotonic(), 0.0
+            self._in += self._decrypt(data) if self._context else data
+        return message if self._is_connected else None
+
+    def _greet(self) -> None:
+        try:
+            _sockets.check_connected(self.socket)
+        except OSError:
+            if not self._places:
+                raise
+            self._connect()
+            return
+        self._is_connected, self.heard = True, time.monotonic()
+        if self._context:
+            self._received, self._encrypted = ssl.MemoryBIO(), ssl.MemoryBIO()
+            self._tls = self._context.wrap_bio(self._received, self._encrypted, False, self._name)
+            self._decrypt(b"")
+        else:
+            self._write(self._hello)
+
+    def _decrypt(self, data: bytes) -> bytes:
+        if data and not self._speaks_tls and data[:1] not in _TLS_RECORDS:
+            self._move(data.decode("latin-1").rstrip())
+            return b""
+        self._speaks_tls |= bool(data)
+        self._received.write(data)
+        parts = []
+        try:
+            if not self._is_secure:
+                self._tls.do_handshake()
+                self._is_secure = True
+                self._tls.write(self._hello)
+            while part := self._tls.read(_CHUNK):
+                parts.append(part)
+        except (ssl.SSLWantReadError, ssl.SSLZeroReturnError):
+            pass
+        except ssl.SSLCertVerificationError as error:
+            host = self.address.rpartition(":")[0].strip("[]")
+            if error.verify_code not in _sockets.OTHER_NAME or self._name == host:
+                raise
+            self._name = host
+            self._dial(self._dialled)
+        return b"".join(parts)
+
+    def _move(self, text: str) -> None:
+        """Invariant 4 of native.h."""
+        elsewhere = text.removeprefix(C["NATIVE_ELSEWHERE"])
+        if not self._may_move or elsewhere == text or not is_address(elsewhere):
+            raise errors.UnauthenticatedError("it does not use TLS, but this client does")
+        self._may_move = False
+        self._dial(elsewhere)
+
+    def _next_message(self) -> bytes | None:
+        if not self.is_open:
+            if self._in.startswith(b"-ERR this port accepts only encrypted"):
+                raise errors.UnauthenticatedError(self._in[5:].decode("latin-1").rstrip())
+            if not _BEGIN.startswith(self._in[: len(_BEGIN)]):
+                raise errors.UnavailableError(f"{C['NATIVE_FOREIGN']}; {NO_GRPC}")
+            if len(self._in) < 8:
+                return None
+            self.is_open, self.takes_more_calls = True, self._in[5] == 1
+            del self._in[:8]
+        if len(self._in) < 4 or len(self._in) < (end := 4 + int.from_bytes(self._in[:3], "little")):
+            return None
+        is_end, content = self._in[3], bytes(self._in[4:end])
+        del self._in[:end]
+        if not is_end:
+            return content
+        if code := int.from_bytes(content[:4], "little", signed=True):
+            raise error_of(code, content[4:].decode(errors="replace"))
+        raise EOFError("connection closed")

@@ -1,0 +1,347 @@
+"""What a client knows of its cluster, and to which nodes it sends a request.
+
+It follows rules 1, 3 and 8 of csrc/model/tries.h, but has no lent versions and no tickets. So a
+write that has left is never sent again, unless a node has answered that it was not applied.
+"""
+
+import math
+import random
+import time
+from collections import deque
+from collections.abc import Callable, Iterable
+from typing import Any, NamedTuple
+
+from dkv import errors
+from dkv._portable import commands, proto
+from dkv._portable.arguments import Member, error_of
+from dkv._portable.exchange import Ask, Exchange, Flight, Job, Lost, Pool
+from dkv._portable.link import NO_GRPC, SESSION
+from dkv._portable.proto import Message
+from dkv._portable.ring import Ring, key_hash
+from dkv._portable.tables import ALL, C
+from dkv.version import Version
+
+PATIENCE_S = 0.25
+"""After so much silence the client asks the next replica. It doubles when all were silent."""
+
+AVOID_S = C["LAGS_MS"] / 1000
+"""For so long, a node that has failed, or lacks a write, is asked last."""
+
+WRITE_GRACE_S, WAIT_GRACE_S = 0.1, 1.0
+MAP_PAUSE_S, MAP_NODES = 1.0, 4
+RESTART_PAUSE_S = 0.03
+WINDOW = 256
+
+_OUTCOMES: tuple[errors.Outcome | None, ...] = (None, "applied", "not applied", "unknown")
+_OF_ONE_NODE = "UNAVAILABLE PRECONDITION DATA_LOSS NO_MEMORY IO CANCELLED PROTOCOL EPOCH INTERNAL"
+
+
+class Request(NamedTuple):
+    """An operation for a Session."""
+
+    kind: str
+    """Its field in the message Request."""
+    fields: Message
+    key: bytes
+    database: int
+    convert: Callable[[Message], Any]
+    """Makes the result from the body of the reply."""
+    writes: bool = False
+    copies: Version | None = None
+
+    @property
+    def has_outcome(self) -> bool:
+        """A transaction has one even if it only reads."""
+        return self.writes or self.kind == "transaction"
+
+
+def version_in(message: Message) -> Version:
+    """Its field `version`."""
+    found = message.get("version", {})
+    return Version(found.get("hlc", 0), found.get("origin", 0))
+
+
+def members_in(found: Message) -> list[Member]:
+    """Those members of a map that hold keys."""
+    return [member_in(one) for one in found["members"] if not one.get("leaves")]
+
+
+def member_in(one: Message) -> Member:
+    """The message Member as a tuple."""
+    texts = {name: one.get(name, "") for name in ("address", "host", "zone", "token_name", "plain")}
+    indices = tuple(one.get("token_indices", ())) or None
+    return Member(one["id"], weight=one.get("weight", 1), token_indices=indices, **texts)
+
+
+class View:
+    """A cluster map. It never changes."""
+
+    def __init__(self, found: Message) -> None:
+        self.map, self.former = found, found
+        if former := found.get("former"):
+            same = [
+                m for m in found["members"] if m.get("number", 0) in former.get("unchanged", ())
+            ]
+            both = sorted(former.get("members", []) + same, key=lambda m: m.get("number", 0))
+            self.former = former | {"members": both}
+        self.for_reads = self.former if found.get("move") in (1, 2) else found
+        self.ring = Ring(self.for_reads["replication"], members_in(self.for_reads))
+        self.addresses = {one["id"]: one.get("plain", "") for one in found["members"]}
+        self.clock_ahead_ms = found.get("now_ms", 0) - time.time() * 1000
+
+
+def _error_in(reply: Message) -> errors.Error:
+    found = reply["error"]
+    error = error_of(found.get("code", 0), found.get("message", ""))
+    if found.get("type"):
+        error = errors.WrongTypeError(error.message)
+    error.outcome = _OUTCOMES[min(found.get("outcome", 0), 3)]
+    error.nodes, error.holding = tuple(found.get("missing", ())), tuple(found.get("holding", ()))
+    error.version = version if any(version := version_in(found)) else None
+    if "reason" in found and (name := ALL["enums"]["Reason"].get(str(found["reason"]))):
+        error.reason = name.upper()
+    if "previous" in found:
+        vars(error)["_values"] = commands.answers(found["previous"], NotImplemented)
+    return error
+
+
+def _failure(request: Request, failures: dict[str, errors.Error], is_open: bool) -> errors.Error:
+    """One error for the failures of all nodes. `is_open`: the last one may have the write."""
+    listed = list(failures.values())
+    ends = is_open or isinstance(listed[-1], errors.CancelledError)
+    cause = listed[-1] if ends else max(listed, key=lambda error: error.outcome is not None)
+    why = "; ".join(f"{node}: {error}" if node else str(error) for node, error in failures.items())
+    verb = request.kind.removeprefix("typed_")
+    text = f"the {verb} failed: {why}"
+    if is_open:
+        text = f"the outcome of the {verb} is unknown: {why}; {C['ADVICE_UNKNOWN']}"
+    elif request.writes:
+        text = f"the {verb} was {'refused' if cause.outcome else 'not sent'}: {why}"
+        text += "; nothing was written"
+    error = type(cause)(text, nodes=[node for node in failures if node])
+    error.outcome = "unknown" if is_open else "not applied" if request.has_outcome else None
+    error.reason = cause.reason
+    return error
+
+
+class Session:
+    """Any number of threads may use it."""
+
+    view: View
+
+    def __init__(self, pool: Pool) -> None:
+        self.pool = pool
+        self.last_seen = Version(0, 0)
+        self.reads = self.passed_over = 0
+        self._avoided: dict[str, float] = {}
+        self._next_look = 0.0
+
+    def check_open(self) -> None:
+        """Raises an error after `close`."""
+        if self.pool.is_closed:
+            raise errors.PreconditionError("this client is closed")
+
+    def run_all(self, flights: Iterable[Flight], n: int, window: int = WINDOW) -> list[Any]:
+        """Waits for `n` flights, and returns the result or the error of each."""
+        self.check_open()
+        job, exchange = Job(flights, n, window), Exchange(self.pool)
+        exchange.start(job)
+        while job.left:  # after Ctrl-C, the connections are in an unknown state and are dropped
+            exchange.turn(math.inf)
+        exchange.close()
+        return job.results
+
+    def run(self, flight: Flight) -> Any:
+        """Waits for one flight."""
+        results = self.run_all([flight], 1)
+        if isinstance(results[0], errors.Error):
+            raise results.pop()
+        return results[0]
+
+    # ---- unary calls, and the map ----
+
+    def call_at(self, address: str, method: str, request: bytes, reply: str, ms: float) -> Flight:
+        """Returns the message of the type `reply`."""
+        body = request + proto.encode("MapRequest", {"cluster_id": self.pool.cluster_id})
+        answer = yield Ask(time.monotonic() + ms / 1000, address, method, body)
+        if isinstance(answer, Lost):
+            raise answer.error
+        try:
+            return proto.decode(reply, answer)
+        except ValueError as error:
+            raise errors.ProtocolError(str(error)) from None
+
+    def call(self, node: str, method: str, request: bytes, reply: str, ms: float) -> Flight:
+        """The same for a member."""
+        if node not in self.view.addresses:
+            raise errors.NotFoundError(f'the cluster has no node "{node}"')
+        if not self.view.addresses[node]:
+            raise errors.UnavailableError(f"{node}: {NO_GRPC}")
+        return (yield from self.call_at(self.view.addresses[node], method, request, reply, ms))
+
+    def update(self, node: str, ms: float) -> Flight:
+        """Uses the map of this node if it is later."""
+        found = yield from self.call(node, "KV/Map", b"", "ClusterMap", ms)
+        if found["epoch"] > self.view.map["epoch"]:
+            self.use(found)
+
+    def use(self, found: Message) -> None:
+        """Works with this map from now on."""
+        self.view = View(found)
+        self.pool.cluster_id = found.get("cluster_id", 0)
+        self.pool.latest_epoch = max(self.pool.latest_epoch, found["epoch"])
+        for name in tuple(self.pool.idle):
+            if name[0] not in self.view.addresses.values():
+                self.pool.idle.pop(name, None)
+
+    def look(self, first: str = "", deadline: float = math.inf) -> Flight:
+        """Asks some nodes for a later map, until one answers."""
+        self._next_look = time.monotonic() + MAP_PAUSE_S
+        nodes = sorted(self.view.addresses, key=lambda node: (node != first, random.random()))
+        for node in self._in_order(nodes)[:MAP_NODES]:
+            if (left := deadline - time.monotonic()) <= 0:
+                return
+            try:
+                yield from self.update(node, min(left, MAP_PAUSE_S) * 1000)
+            except errors.Error:
+                self._avoid([node])
+            else:
+                if self.view.map["epoch"] >= self.pool.latest_epoch:
+                    self._next_look = 0.0 if first else self._next_look
+                    return
+
+    # ---- requests ----
+
+    def _avoid(self, nodes: Iterable[str]) -> None:
+        self._avoided.update(dict.fromkeys(nodes, time.monotonic() + AVOID_S))
+
+    def _is_avoided(self, node: str) -> bool:
+        return self._avoided.get(node, 0) > time.monotonic()
+
+    def _in_order(self, nodes: Iterable[str]) -> list[str]:
+        return sorted(nodes, key=self._is_avoided)
+
+    def _encode(self, request: Request, end: float, is_owner: bool, may_be_late: bool) -> bytes:
+        fields = request.fields | {"timeout_ms": max(1, round((end - time.monotonic()) * 1000))}
+        outer: Message = {}
+        if request.kind == "get":
+            fields["failover"] = not is_owner
+        elif request.copies:
+            outer = {"copies": True, "version": request.copies._asdict()}
+        elif request.writes:
+            if request.kind in ("put", "delete", "command") and any(self.last_seen):
+                fields["last_seen"] = self.last_seen._asdict()
+            if not may_be_late:
+                now_ms = time.time() * 1000 + self.view.clock_ahead_ms
+                outer = {"begin_by_ms": round(now_ms) + 2 * C["DRIFT_MAX_MS"]}
+        body: Message = {request.kind: fields}
+        if request.database and request.kind != "transaction":
+            kind = request.kind.removeprefix("typed_")
+            body = {"in_database": {"database": request.database, kind: fields}}
+        return proto.encode("Request", body | outer)
+
+    def perform(self, request: Request, timeout_ms: int) -> Flight:
+        """Returns the converted reply. Begins again after a restart, and with a new map."""
+        end = time.monotonic() + timeout_ms / 1000
+        self.reads += not request.has_outcome and request.kind != "wait"
+        token = key_hash(request.key, request.database)[0]
+        while True:
+            view = self.view
+            try:
+                node, reply = yield from self._try_replicas(request, view, token, end)
+            except errors.Error as error:
+                if error.outcome == "unknown" or time.monotonic() + RESTART_PAUSE_S >= end:
+                    raise
+                if vars(error).pop("_restarting", False):
+                    yield Ask(time.monotonic() + RESTART_PAUSE_S)
+                    continue
+                is_unreachable = (
+                    isinstance(error, errors.UnavailableError) and not self.pool.is_closed
+                )
+                if is_unreachable and time.monotonic() >= self._next_look:
+                    yield from self.look(deadline=end)
+                if is_unreachable and self.view is not view:
+                    continue
+                raise
+            is_behind = self.pool.latest_epoch > self.view.map["epoch"]
+            if is_behind and time.monotonic() >= self._next_look:
+                yield from self.look(node, end)
+            body: Message = next(
+                (one for name, one in reply.items() if name not in ("id", "lent")), {}
+            )
+            self.last_seen = max(self.last_seen, version_in(body))
+            if "error" in reply:
+                raise _error_in(reply)
+            self._avoid(body.get("missing", ()))
+            return request.convert(body)
+
+    def _ask(self, request: Request, address: str, end: float, is_owner: bool, s: float) -> Flight:
+        """Asks one node, with `s` seconds of patience. Returns its reply, or `Lost`."""
+        if self.pool.is_closed:
+            return Lost(errors.CancelledError("the client was closed"), False)
+        if not address:
+            return Lost(errors.UnavailableError(NO_GRPC), False)
+        is_wait = request.kind == "wait"
+        deadline = end + (WAIT_GRACE_S if is_wait else WRITE_GRACE_S * request.has_outcome)
+        for may_be_late in (False, True):
+            body = self._encode(request, end, is_owner, may_be_late)
+            reply = yield Ask(deadline, address, SESSION, body, s, not (request.writes or is_wait))
+            found = {} if isinstance(reply, Lost) else reply.get("error", {})
+            if not found.get("stale") or _OUTCOMES.index("not applied") != found.get("outcome"):
+                break
+        return reply
+
+    def _try_replicas(self, request: Request, view: View, token: int, end: float) -> Flight:
+        """Returns a node and its final reply, which may be an error."""
+        replicas = view.ring.list_at(token)
+        turns = deque((node, PATIENCE_S) for node in self._in_order(replicas))
+        failures: dict[str, errors.Error] = {}
+        fallback, restarting = None, False
+        while turns and (not failures or time.monotonic() < end):
+            node, patience_s = turns.popleft()
+            if fallback and self._is_avoided(node):
+                continue
+            wait_s = (
+                min(patience_s, (end - time.monotonic()) / 2) if turns or fallback else math.inf
+            )
+            address, is_owner = view.addresses.get(node, ""), node == replicas[0]
+            reply = yield from self._ask(request, address, end, is_owner, wait_s)
+            if isinstance(reply, Lost):
+                error = failures[node] = reply.error
+                self._avoid([node])
+                if reply.was_sent and request.writes:
+                    error.message = f"it was sent, but not answered ({error})"
+                    raise _failure(request, failures, True)
+                if isinstance(error, errors.CancelledError):
+                    raise _failure(request, {"": error}, False)
+                if isinstance(error, errors.TimeoutError):
+                    self.passed_over += bool(turns) and not request.has_outcome
+                    turns.append((node, 2 * patience_s))
+                continue
+            self._avoided.pop(node, None)
+            if "error" not in reply:
+                return node, reply
+            error = failures[node] = _error_in(reply)
+            if reply["error"].get("restarting") and error.outcome != "unknown":
+                restarting = True
+                if error.nodes:
+                    break  # all would say the same
+            elif isinstance(error, errors.NotFoundError) and error.nodes:
+                fallback = node, reply  # one of these nodes may have the key
+                turns = deque(turn for turn in turns if turn[0] in error.nodes)
+            elif not _other_may_succeed(request, error):
+                return node, reply
+            elif error.nodes and error.outcome:
+                fallback = fallback or (node, reply)
+        if fallback and not restarting:
+            return fallback
+        error = _failure(request, failures, False)
+        vars(error)["_restarting"] = restarting
+        raise error
+
+
+def _other_may_succeed(request: Request, error: errors.Error) -> bool:
+    if request.has_outcome:
+        return error.outcome == "not applied" and error.code in ("UNAVAILABLE", "CLOCK")
+    is_late_wait = request.kind == "wait" and error.code in ("BUSY", "DEADLINE")
+    return is_late_wait or error.code in _OF_ONE_NODE.split()
