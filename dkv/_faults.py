@@ -23,6 +23,7 @@ if TYPE_CHECKING:
 LOOK_S = 0.025  # more than DKV_FAULTS_LOOK_MS: after this time, a node obeys a new file
 FIRST_VERSION = (0, 4)  # of a dkv-node that reads the file
 NOTICE_S = 10.0  # the longest wait until a store has noticed its free space
+PINGS_S = 0.6  # within two pings, the other nodes learn that a disk has room again
 MARKS_MAX = 10_000
 
 Lines = Mapping[str, str | None]
@@ -47,12 +48,14 @@ class Faults:
     """The part of `Cluster` that disturbs links and disks."""
 
     _processes: dict[str, "Runner"]
+    _closed: bool
 
     if TYPE_CHECKING:
 
         def _find(self, node: str) -> "Runner": ...
         def _check_open(self) -> None: ...
         def client(self) -> "Client": ...
+        def wait_ready(self) -> None: ...
 
     def partition(self, *groups: Collection[str], one_way: bool = False) -> None:
         """Cuts the network between nodes of different groups. Nodes in no group reach all others.
@@ -249,6 +252,22 @@ class Faults:
                     own = lines if other == node else lines.keys() & {f"cut {node}", f"link {node}"}
                     self._edit(other, dict.fromkeys(own))
             self._mark([(node, "process")], None)
+
+    def _end_faults(self, since: float) -> None:
+        """Ends the faults of links and disks that began after `since`, and waits for the nodes."""
+        with self._faults_lock:
+            lasting = [part for part, mark in self._lasting.items() if mark.begin >= since]
+            lines = [(node, start) for node, start in lasting if start != "process"]
+            if self._closed or not lines:
+                return
+            for node, start in lines:
+                self._edit(node, {start: None})
+        time.sleep(LOOK_S)
+        if full := [node for node, start in lines if start == "full"]:
+            for node in full:
+                self._await_space(node, is_full=False)
+            time.sleep(PINGS_S)
+        self.wait_ready()
 
     # ---- the record ----
 

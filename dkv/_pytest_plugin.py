@@ -4,6 +4,7 @@ pytest imports this module in every project that has dkv installed. So neither t
 dkv/__init__.py may load anything of weight before a test asks for a fixture.
 """
 
+import time
 from collections.abc import Iterator
 
 import pytest
@@ -23,6 +24,16 @@ def dkv_cluster(
         for name in _OF_OTHER_CLUSTERS:
             monkeypatch.delenv(name, raising=False)
         yield cluster
+
+
+@pytest.hookimpl(hookwrapper=True)
+def pytest_runtest_call(item: pytest.Item) -> Iterator[None]:
+    """Ends a test's faults of links and disks, because others may share its `dkv_cluster`."""
+    began = time.monotonic()
+    yield
+    cluster = getattr(item, "funcargs", {}).get("dkv_cluster")
+    if cluster is not None and isinstance(cluster, dkv.Cluster):
+        item.addfinalizer(lambda: cluster._end_faults(began))
 
 
 @pytest.fixture

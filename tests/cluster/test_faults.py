@@ -3,6 +3,7 @@
 Times are only compared with lower limits, which a busy machine cannot break.
 """
 
+import doctest
 import itertools
 import math
 import os
@@ -10,6 +11,7 @@ import select
 import shlex
 import socket
 import subprocess
+import sys
 import time
 from inspect import signature
 
@@ -17,7 +19,7 @@ import pytest
 from processes import PATIENCE_S, wait_for_success, wait_until
 
 import dkv
-from dkv import errors, node_program
+from dkv import _faults, errors, node_program
 from dkv.sim import LogNormal, World
 
 METHODS = ("partition", "slow_link", "heal", "slow_disk", "fill_disk", "free_disk")
@@ -275,4 +277,43 @@ def test_the_fixtures_have_faults(dkv_cluster, dkv_client):
     dkv_cluster.fill_disk("n1")
     with pytest.raises(errors.NoSpaceError):
         dkv_client.put(key_of(dkv_cluster, "n1"), b"value")
-    dkv_cluster.partition({"n1"}, {"n2"}, {"n3"})  # the fixture closes it like this
+    dkv_cluster.partition({"n1"}, {"n2"}, {"n3"})
+
+
+SHARING_TESTS = """
+import dkv, pytest
+
+@pytest.fixture(scope="module")
+def dkv_cluster():
+    with dkv.Cluster(3) as cluster:
+        cluster.slow_link("n1", "n3", latency=0.001)
+        yield cluster
+
+def test_that_leaves_faults(dkv_cluster):
+    dkv_cluster.partition({"n1"}, {"n2"})
+    dkv_cluster.fill_disk("n2")
+    dkv_cluster.slow_disk("n3", latency=60)
+    pytest.xfail()
+
+def test_that_finds_only_those_of_the_fixture(dkv_client, dkv_cluster):
+    dkv_client.put("key", "value", timeout=60)
+    files = {file.stem: file.read_text() for file in dkv_cluster.directory.glob("*.faults")}
+    assert files == {"n1": "link n3 1000 1000 0 0\\n", "n3": "link n1 1000 1000 0 0\\n"}
+"""
+
+
+def test_a_cluster_that_tests_share_is_healthy_for_the_next_one(tmp_path):
+    (tmp_path / "test_sharing.py").write_text(SHARING_TESTS)
+    done = subprocess.run(
+        [sys.executable, "-m", "pytest", "-q", "-p", "dkv._pytest_plugin"],
+        cwd=tmp_path,
+        env=os.environ | {"PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"},
+        capture_output=True,
+        text=True,
+    )
+    assert "1 passed, 1 xfailed in" in done.stdout, done.stdout + done.stderr
+
+
+def test_the_examples_in_the_docstrings_work(cluster):
+    failed, attempted = doctest.testmod(_faults, extraglobs={"cluster": cluster})
+    assert attempted > 0 == failed
