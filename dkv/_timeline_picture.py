@@ -71,6 +71,7 @@ def timeline_picture(timeline: "Timeline", title: str) -> Picture:
 def _fault_names(timeline: "Timeline", scales: _Scales, top: int) -> tuple[list[Part], int]:
     """A bar with a name for each fault, in the first row that has room; and the number of rows."""
     parts: list[Part] = []
+    unnamed = 0
     taken: list[float] = []  # up to where each row is in use
     for name, begin, end in timeline.faults:
         left, right, width = scales.x(begin), scales.x(end), _LETTER * len(name)
@@ -78,6 +79,7 @@ def _fault_names(timeline: "Timeline", scales: _Scales, top: int) -> tuple[list[
         x = min(left + indent, _WIDTH - width)
         row = next((i for i, used in enumerate(taken) if used <= min(x, left)), len(taken))
         if row == _ROWS_MAX:
+            unnamed += 1
             continue
         taken[row : row + 1] = [max(right - 1, x + width + 4)]
         y = top + row * _ROW
@@ -86,7 +88,9 @@ def _fault_names(timeline: "Timeline", scales: _Scales, top: int) -> tuple[list[
         else:
             parts.append(Box(left - 0.5, y + 2, 1.2, 16, _GREY))
         parts.append(Text(x, y + 12, name, "#222"))
-    return parts, len(taken)
+    if unnamed:
+        parts.append(Text(_LEFT, top + _ROWS_MAX * _ROW + 12, f"and {unnamed:,} more", _GREY))
+    return parts, len(taken) + bool(unnamed)
 
 
 def _background(timeline: "Timeline", scales: _Scales, top: int) -> Iterator[Part]:

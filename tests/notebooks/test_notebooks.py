@@ -88,9 +88,11 @@ def test_breaking_a_live_cluster(monkeypatch: Any, tmp_path: Path) -> None:
     """Users see the failures that the text describes. The limits allow for a slow machine."""
     numbers = {
         "users": "list(USERS)",
-        "faults": "[name for name, _, _ in faults]",
-        "outcomes": "[[[one[5] for one in operations if one[0] == user"
-        " and one[3] < end and one[4] > begin] for user in USERS] for _, begin, end in faults]",
+        "faults": "[fault.name for fault in timeline.faults if fault.end > fault.begin]",
+        "done": "[[part.latencies[user].count"
+        " / max(1, part.latencies[user].count + sum(part.errors[user].values())) for user in USERS]"
+        " for part in map(timeline.during,"
+        " ('n2 is dead', 'n3 is paused', 'n1 is dead', 'n3 is dead'))]",
         "converged": "certificate.converged",
         "confirmed": "len(confirmed)",
         "lost": "lost",
@@ -98,21 +100,38 @@ def test_breaking_a_live_cluster(monkeypatch: Any, tmp_path: Path) -> None:
     found = run("breaking_a_live_cluster.ipynb", numbers, monkeypatch, tmp_path)
     assert found["converged"] and found["confirmed"] == 100 and found["lost"] == []
     assert found["users"][::3] == ["reads at one", "writes at all"]
-    dead, hangs, wiped, two_dead = (
-        [outcomes.count("done") / len(outcomes) for outcomes in fault]
-        for fault in found["outcomes"]
-    )
+    assert found["faults"][2:] == ["n1 is dead", "n3 is dead", "n1 is dead"]
+    dead, hangs, wiped, two_dead = found["done"]
     assert min(dead[:3]) > 0.9 and dead[3] < 0.2
     assert min(hangs[:2]) > 0.9 and hangs[3] < 0.2
     assert min(wiped[:3]) > 0.9 and wiped[3] < 0.8
     assert two_dead[0] > 0.9 and max(two_dead[1:]) < 0.2
-    assert "unknown" in found["outcomes"][1][3]
+
+
+@pytest.mark.release
+def test_slow_links_and_full_disks(monkeypatch: Any, tmp_path: Path) -> None:
+    slow = "('slow link n2 <-> n3', 'n3 has a slow disk')"
+    numbers = {
+        "cut": "[run.timeline.during('partition n1 n2 | n3').latencies['puts'].count"
+        " for run in (at_all, at_quorum)]",
+        "slow": "[at_all.timeline.during(name).latencies['puts'].quantile_us(0.5)"
+        f" for name in {slow}]",
+        "full": "[run.timeline.during('n3 has a full disk').errors['puts']"
+        " for run in (at_all, at_quorum)]",
+        "reads": "[at_one.operations, at_one.errors]",
+        "converged": "certificate.converged",
+    }
+    found = run("slow_links_and_full_disks.ipynb", numbers, monkeypatch, tmp_path)
+    assert found["cut"][0] <= 4 < found["cut"][1]  # four were in flight
+    assert found["slow"][0] > 39_000 and found["slow"][1] > 20_000
+    assert found["full"][0]["NO_SPACE"] > 4 >= found["full"][1].get("NO_SPACE", 0)
+    assert found["reads"][0] > 0 and not found["reads"][1] and found["converged"]
 
 
 @pytest.mark.release
 def test_money_under_failures(monkeypatch: Any, tmp_path: Path) -> None:
     numbers = {
-        "sums": "{bank: sorted({one for _, one in audits[bank]}) for bank in BANKS}",
+        "sums": "{bank: sorted(set(audits[bank])) for bank in BANKS}",
         "accounts": "[expected, found]",
     }
     found = run("money_under_failures.ipynb", numbers, monkeypatch, tmp_path)
