@@ -43,6 +43,7 @@ LANGUAGES = {
     "docs/transactions.md": {"python"},
     "docs/upgrades.md": {"sh", "text"},
     "docs/reference/configuration.md": {"yaml"},
+    "docs/reference/faults.md": {"python"},
     "docs/reference/grpc.md": {"sh", "python"},  # tests/foreign/test_grpcio.py
     "docs/reference/python.md": {"python"},
     "docs/reference/redis.md": {"python"},  # tests/redis/test_redis.py
@@ -73,7 +74,14 @@ def test_no_example_is_left_out():
 
 
 @pytest.mark.parametrize(
-    "page", ["README.md", "docs/failed-writes.md", "docs/failures.md", "docs/reference/scripts.md"]
+    "page",
+    [
+        "README.md",
+        "docs/failed-writes.md",
+        "docs/failures.md",
+        "docs/reference/faults.md",
+        "docs/reference/scripts.md",
+    ],
 )
 def test_examples_with_their_own_cluster(page):
     for example in blocks(page, "python"):
