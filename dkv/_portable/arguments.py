@@ -18,7 +18,11 @@ _ERRORS = {code: (errors.TABLE[name], sentence) for name, code, sentence in ALL[
 def error_of(code: int, detail: str) -> errors.Error:
     """The exception for a code that a node has sent."""
     kind, sentence = _ERRORS.get(code, (errors.ProtocolError, f"unknown error {code}"))
-    return kind(detail or sentence)
+    error = kind(detail or sentence)
+    for start, name, reason in ALL["reasons"]:  # unary calls and old nodes name none
+        if error.code == name and detail.startswith(start):
+            error.reason = reason
+    return error
 
 
 def bytes_of(given: Any, what: str) -> bytes:

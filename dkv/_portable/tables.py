@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 _TEXT = r'(?:"(?:[^"\\]|\\.)*"\s*)+'
-_HEADERS = ("model/record.h", "model/request.h", "ring/cluster_map.h", "rpc/rpc.h", "rpc/native.h")
+_HEADERS = ("model/reason", "model/record", "model/request", "ring/cluster_map", "rpc/native")
 
 
 def _text(literals: str) -> str:
@@ -62,14 +62,20 @@ def read_source(root: Path) -> dict[str, Any]:
     def source(*names: str) -> str:
         return "".join((root / name).read_text("utf-8") for name in names).replace("\\\n", "")
 
-    headers = source(*(f"csrc/{name}" for name in _HEADERS))
+    headers = source(*(f"csrc/{name}.h" for name in _HEADERS))
     proto = re.sub("//.*", "", source("proto/dkv.proto", "proto/admin.proto"))
     metric = rf'\{{"(\w+)",\s*DKV_METRIC_(\w+),\s*({_TEXT}),\s*({_TEXT}),'
+    constants = {
+        name: _text(value) if value[0] == '"' else int(value)
+        for name, value in re.findall(rf"#define DKV_(\w+) +({_TEXT}|\d+(?=u))", headers)
+    }
+    reason = r"\{DKV_(\w+), DKV_ERR_(\w+), DKV_REASON_(\w+)\}"
     return {
-        "constants": {
-            name: _text(value) if value[0] == '"' else int(value)
-            for name, value in re.findall(r'#define DKV_(\w+) (".*?"|\d+(?=u))', headers)
-        },
+        "constants": constants,
+        "reasons": [
+            (constants[start], error, name)
+            for start, error, name in re.findall(reason, source("csrc/wire/reason.c"))
+        ],
         "errors": [
             (name, int(code), sentence)
             for name, code, sentence in re.findall(

@@ -92,10 +92,20 @@ class Turns:
     # ---- the thread ----
 
     def _serve(self, alarm: socket.socket, bell: socket.socket) -> None:
+        with alarm, bell:
+            try:
+                self._work(alarm)
+            except Exception as error:  # no memory, or a bug: no task may wait for ever
+                self._client.close()
+                with self._lock:
+                    self._thread = None
+                self._loop.call_soon_threadsafe(self._fail, error)
+
+    def _work(self, alarm: socket.socket) -> None:
         ended: list[Job] = []
         pool, busy_at = self._client.session.pool, time.monotonic()
         exchange = Exchange(pool, ended.append)
-        with alarm, bell, contextlib.closing(exchange):
+        with contextlib.closing(exchange):
             while True:
                 with self._lock:
                     with contextlib.suppress(BlockingIOError):
@@ -145,6 +155,12 @@ class Turns:
                 future.set_exception(job.results[0])
             else:
                 future.set_result(job.results if is_list else job.results[0])
+
+    def _fail(self, error: Exception) -> None:
+        futures, self._jobs, self._futures = self._jobs, {}, {}
+        for future in futures:
+            if not future.done():
+                future.set_exception(error)
 
     def _begin(self, job: Job, is_list: bool) -> Any:
         self._client.session.check_open()
