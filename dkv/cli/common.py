@@ -2,6 +2,7 @@
 
 import contextlib
 import functools
+import io
 import os
 import signal
 import sys
@@ -61,6 +62,13 @@ ALIASES = {"set": "put", "rm": "del", "delete": "del"}
 
 class Commands(Listing):
     """Prints errors without a traceback and ends with their exit status."""
+
+    def main(self, *args: Any, **options: Any) -> Any:
+        """On Windows, click would expand * and $NAME in keys and values, and a pipe lacks most
+        characters."""
+        if sys.platform == "win32" and isinstance(sys.stdout, io.TextIOWrapper):
+            sys.stdout.reconfigure(errors="backslashreplace")
+        return super().main(*args, windows_expand_args=False, **options)
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
         """Finds commands by their aliases, too."""
