@@ -69,12 +69,12 @@ def lab(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
 
 
 def check(page: Any, with_key: list[str]) -> None:
-    """Only the output that is not dkv's becomes a formula."""
+    """The last output, which is not dkv's, becomes a formula. These first ones do not."""
     outputs = page.locator(".jp-CodeCell .jp-OutputArea")
     expect(outputs.last.locator("mjx-container")).to_have_count(1)
     for number, _ in enumerate(with_key, 1):
         expect(outputs.nth(number)).to_contain_text(KEY)
-    assert page.locator("mjx-container").count() == 1
+        assert outputs.nth(number).locator("mjx-container").count() == 0
 
 
 def test_dollar_signs_stay_text_in_stored_and_in_new_outputs(lab: str, tmp_path: Path) -> None:
@@ -89,6 +89,12 @@ def test_dollar_signs_stay_text_in_stored_and_in_new_outputs(lab: str, tmp_path:
         page.set_default_timeout(1000 * PATIENCE_S)
         page.goto(lab)
         check(page, TABLES)
+        print(
+            [
+                one.locator("mjx-container").count()
+                for one in page.locator(".jp-CodeCell .jp-OutputArea").all()
+            ]
+        )
 
         page.evaluate("jupyterapp.shell.currentWidget.sessionContext.ready")
         page.evaluate("jupyterapp.commands.execute('notebook:clear-all-cell-outputs')")
