@@ -9,6 +9,7 @@
 #include <unistd.h>
 
 #include "base/err.h"
+#include "rpc/clock.h"
 
 #define FILE_MAX 1048576u /* bytes */
 #define READ_BYTES 4096u
@@ -99,10 +100,15 @@ static bool adopt_line(dkv_faults *faults, dkv_slice line) {
 
 /* ---- the file ---- */
 
+static void log_line(const dkv_host *host, dkv_log_level level, const char *event,
+                     const char *text) {
+    host->log(host->log_user, &(dkv_notice){.level = level, .event = event, .text = text});
+}
+
 static void log_unread(const dkv_host *host, const char *why) {
     char text[2 * DKV_DETAIL_MAX];
     snprintf(text, sizeof text, "%.200s: %s", host->faults->file, why);
-    dkv_host_log(host, DKV_LOG_ERROR, "faults_not_read", text);
+    log_line(host, DKV_LOG_ERROR, "faults_not_read", text);
 }
 
 /* Bytes that wait for a limited bandwidth go on waiting if the limit stays. */
@@ -135,7 +141,7 @@ static void adopt_text(dkv_host *host) {
     if (host->node && was_full != faults->is_full) dkv_store_retry(dkv_node_store(host->node));
     snprintf(text, sizeof text, "for an experiment, this node causes %u fault%s now", n_faults,
              n_faults == 1 ? "" : "s");
-    dkv_host_log(host, DKV_LOG_WARN, "faults_changed", text);
+    log_line(host, DKV_LOG_WARN, "faults_changed", text);
 }
 
 /* Returns 0 or an errno. A missing file is empty. */
@@ -164,7 +170,8 @@ void dkv_faults_look(dkv_host *host) {
     faults->looks_ns = host->now_ns + dkv_ns_of_ms(DKV_FAULTS_LOOK_MS);
     dkv_buf text = {0};
     int error = read_file(faults->file, &text);
-    if (error && dkv_host_may_warn(host, &faults->warned_ns)) log_unread(host, strerror(error));
+    if (error && error != faults->last_errno) log_unread(host, strerror(error));
+    faults->last_errno = error;
     if (error || dkv_slice_eq(dkv_buf_slice(&text), dkv_buf_slice(&faults->text))) {
         dkv_buf_free(&text);
         return;
@@ -181,9 +188,8 @@ int dkv_faults_open(dkv_host *host, const char *file) {
         free(faults);
         return DKV_ERR_NO_MEMORY;
     }
-    faults->rand.state = dkv_host_random();
+    faults->rand.state = (uint64_t)dkv_monotonic_ns();
     host->faults = faults;
-    dkv_host_refresh_clock(host);
     dkv_faults_look(host);
     return DKV_OK;
 }

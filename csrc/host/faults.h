@@ -60,7 +60,7 @@ typedef struct dkv_faults {
     char *file;
     dkv_buf text;     /* of the file, as it is in effect */
     int64_t looks_ns; /* from then on, the file must be read again */
-    int64_t warned_ns;
+    int last_errno;   /* of the latest reading, so that a failure is logged once */
     dkv_rand rand;
     dkv_faulty_path *paths;
     dkv_slowness disk;
