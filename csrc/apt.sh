@@ -40,6 +40,11 @@ install)
     fi
     echo "installing Debian packages: $names"
     export DEBIAN_FRONTEND=noninteractive
+    case " $names" in *" openssh-server "*)
+        echo "sshd will not run as a service until you remove /etc/ssh/sshd_not_to_be_run"
+        $as_root install -D -m 644 /dev/null /etc/ssh/sshd_not_to_be_run
+        ;;
+    esac
     $as_root apt-get update -q
     # If another installation is running, wait for it.
     $as_root apt-get install -y -q --no-install-recommends -o DPkg::Lock::Timeout=600 $names

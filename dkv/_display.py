@@ -406,6 +406,8 @@ def cluster_table(cluster: "Cluster") -> Table:
         if row["node"] in cluster.nodes  # other programs may have added some
     ]
     node, *others = _MEMBER_COLUMNS
+    is_remote = any(map(cluster.machine, cluster.nodes))
+    kept = "Description and certificates" if is_remote else "Data and logs"
     return Table(
         nodes_by(row["state"] for row in rows),
         rows,
@@ -416,7 +418,7 @@ def cluster_table(cluster: "Cluster") -> Table:
             *others,
         ),
         rank=lambda row: row["state"] == "running",
-        notes=(f"Data and logs: {cluster.directory}",) if cluster.directory.exists() else (),
+        notes=(f"{kept}: {cluster.directory}",) if cluster.directory.exists() else (),
     )
 
 

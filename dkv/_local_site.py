@@ -22,7 +22,7 @@ from collections.abc import Iterable, Sequence
 from functools import partial
 from pathlib import Path
 
-from dkv._process import HOST, Process, Remover, is_locked, reserve_port, reserve_port_or_any
+from dkv._process import HOST, Process, is_locked, reserve_port, reserve_port_or_any
 from dkv._runner import STOP_TIMEOUT_S
 from dkv._setup import Setup
 from dkv._site import Directory, Site, described, description_in, members_in, wanted_ring
@@ -48,11 +48,8 @@ class LocalSite(Site[Process]):
         self._members, self._replication = _wanted_members(nodes, replication, directory)
         self.ring = Ring(self._members, min(self._replication, len(self._members)))
         self._port = port
-        self._remover: Remover | None = None
 
-    def open(self, program: Path, has_handler: bool) -> Sequence[Process]:
-        if self.is_temporary and not has_handler:
-            self._remover = Remover(self.directory)
+    def open(self, program: Path) -> Sequence[Process]:
         given = self._members
         try:
             self._read_directory()
@@ -60,10 +57,12 @@ class LocalSite(Site[Process]):
         except Error:
             self._leave_no_trace()
             raise
-        self._warn_of_addresses(given, stacklevel=4)
+        self._warn_of_addresses(given, stacklevel=5)
         self._claim()
         self.describe(replication=self._replication)
         self.write_configurations()
+        for process in self.processes.values():
+            process.write_faults("")  # those of an earlier cluster in this directory
         return list(self.processes.values())
 
     def _read_directory(self) -> None:
@@ -164,9 +163,7 @@ class LocalSite(Site[Process]):
                 process.end_now()
                 process.release_ports()
             self._remove_directory()
-            if self._remover:
-                self._remover.dismiss()
-            self._unlock()
+            self._release()
 
     def end_by_signal(self) -> None:
         processes = list(self.processes.values())

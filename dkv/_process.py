@@ -13,7 +13,7 @@ from pathlib import Path
 
 from dkv import _interrupts, node_program
 from dkv._runner import POLL_S, STOP_TIMEOUT_S, Runner, State
-from dkv.errors import UnavailableError
+from dkv.errors import PreconditionError, UnavailableError
 
 HOST = "127.0.0.1"
 
@@ -99,6 +99,15 @@ class Process(Runner):
     def version(self) -> str:
         program = self._program or node_program.path()
         return subprocess.check_output([program, "--version"], text=True).split()[1]
+
+    def stage(self, program: Path) -> None:
+        try:
+            subprocess.run([program, "--version"], capture_output=True, check=True)
+        except (OSError, subprocess.CalledProcessError) as error:
+            raise PreconditionError(f"{program} cannot run on this machine: {error}") from None
+
+    def switch(self) -> None:
+        """`start` gets the program."""
 
     def read_faults(self) -> str:
         try:

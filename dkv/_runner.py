@@ -106,11 +106,19 @@ class Runner(ABC):
 
     @abstractmethod
     def is_in_use(self) -> bool:
-        """Whether a process runs on the node's data, whoever has started it."""
+        """Whether a process runs on the node's data, also one of another program."""
 
     @abstractmethod
     def start(self, program: Path) -> None:
         """Starts the process. A node on another machine keeps a program that it already has."""
+
+    @abstractmethod
+    def stage(self, program: Path) -> None:
+        """Prepares another program. Raises `PreconditionError` if it cannot run there."""
+
+    @abstractmethod
+    def switch(self) -> None:
+        """Makes the prepared program the one for the next start."""
 
     @abstractmethod
     def send(self, number: signal.Signals) -> None:

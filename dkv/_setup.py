@@ -1,15 +1,16 @@
-"""The arguments of `Cluster` that go into the configuration files of all nodes."""
+"""The arguments of `Cluster` that say how all nodes are set up."""
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass, field
 from typing import Any
 
 from dkv import settings, tls
-from dkv.errors import InvalidArgumentError
+from dkv.errors import InvalidArgumentError, PreconditionError
 from dkv.settings import Durability
 
 Users = Mapping[str, Mapping[str, Any]]
 
+_CHANGEABLE = {"durability", "limits", "timing", "listen", "users"}
 _ALL_RIGHTS = {"read": [""], "write": [""], "databases": "all", "admin": True, "scripts": True}
 
 
@@ -17,22 +18,38 @@ _ALL_RIGHTS = {"read": [""], "write": [""], "databases": "all", "admin": True, "
 class Setup:
     """Has only values that JSON can hold, and no password."""
 
-    name: str
-    registry: str | None
-    tls: bool
-    plain: bool
-    durability: str | dict[str, int]
-    limits: Mapping[str, Any]
-    timing: dict[str, int]
-    listen: dict[str, str | list[str]]
-    users: dict[str, dict[str, Any]]
+    name: str = "local"
+    registry: str | None = None
+    tls: bool | None = None
+    plain: bool = True
+    durability: str | dict[str, int] | None = None
+    limits: dict[str, int] = field(default_factory=dict)
+    timing: dict[str, int] = field(default_factory=dict)
+    listen: dict[str, str | list[str]] = field(default_factory=dict)
+    users: dict[str, dict[str, Any]] = field(default_factory=dict)
+    faults: bool = False
+    systemd: bool = False
+    remote_directory: str = ""
+
+    def update(self, given: "Setup") -> list[str]:
+        """Takes the values of `given` that are not defaults. Returns the names of the new ones."""
+        defaults, present = asdict(Setup()), asdict(self)
+        present["durability"] = self.durability or "always"
+        new = {k: v for k, v in asdict(given).items() if v not in (defaults[k], present[k])}
+        if name := min(new.keys() - _CHANGEABLE, default=None):
+            raise PreconditionError(
+                f"this cluster was started with {name}={present[name]!r}, which cannot change: "
+                "leave the argument out, or use another directory"
+            )
+        vars(self).update(new)
+        return list(new)
 
     def options(self, bound: str) -> dict[str, Any]:
         """The optional keys for a node that binds the IP address `bound`; "" for its own."""
         ports = ("grpc", "plain") if self.plain else ("grpc",)
         listen = {**dict.fromkeys(ports if bound else (), bound), **self.listen}
         return {
-            "durability": self.durability,
+            "durability": self.durability or "always",
             "limits": self.limits,
             "timing": self.timing,
             **({"listen": listen} if listen else {}),
@@ -40,20 +57,20 @@ class Setup:
         }
 
 
-def durability_field(durability: Durability, interval: float) -> str | dict[str, int]:
-    milliseconds = settings.interval_ms(durability, interval)
+def durability_field(durability: Durability | None, interval: float) -> str | dict[str, int] | None:
+    milliseconds = settings.interval_ms("always" if durability is None else durability, interval)
     return {"interval": milliseconds} if durability == "interval" else durability
 
 
 def listen_field(
     listen: Mapping[str, str | list[str]] | None, standalone: bool
 ) -> dict[str, str | list[str]]:
-    field = {**({"plain_mode": "standalone"} if standalone else {}), **(listen or {})}
-    if standalone and str(field["plain_mode"]).lower() != "standalone":
+    result = {**({"plain_mode": "standalone"} if standalone else {}), **(listen or {})}
+    if standalone and str(result["plain_mode"]).lower() != "standalone":
         raise InvalidArgumentError(
-            f"standalone=True contradicts the plain_mode {field['plain_mode']!r} in listen"
+            f"standalone=True contradicts the plain_mode {result['plain_mode']!r} in listen"
         )
-    return field
+    return result
 
 
 def users_field(users: Users | None, former: Users) -> dict[str, dict[str, Any]]:
@@ -70,14 +87,14 @@ def users_field(users: Users | None, former: Users) -> dict[str, dict[str, Any]]
         raise InvalidArgumentError(
             f"the user {tls.CLIENT!r} is the cluster's own, and has all rights: choose another name"
         )
-    field = {}
+    result = {}
     for name, user in users.items():
-        field[name] = {k: sorted(v) if isinstance(v, tuple | set) else v for k, v in user.items()}
+        result[name] = {k: sorted(v) if isinstance(v, tuple | set) else v for k, v in user.items()}
         password = user.get("password")
         if not isinstance(password, str | None):
             raise InvalidArgumentError(f"the password of the user {name!r} must be a str")
         if password is not None and not password.startswith("scrypt:"):
             stored = former.get(name, {}).get("password")
             fits = stored and tls._is_hash_of(stored, password)
-            field[name]["password"] = stored if fits else tls.stored_password(password)
-    return field
+            result[name]["password"] = stored if fits else tls.stored_password(password)
+    return result

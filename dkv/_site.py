@@ -10,15 +10,16 @@ import json
 import os
 import tempfile
 from abc import ABC, abstractmethod
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Generic, TextIO, TypeVar
 
 from dkv import settings, tls
+from dkv._process import Remover
 from dkv._runner import Runner
 from dkv._setup import Setup
 from dkv.errors import InvalidArgumentError, LockedError, PreconditionError
-from dkv.ring import Member, Nodes, Ring, _members_of, _usual_replication
+from dkv.ring import Member, Nodes, Ring, _is_count, _members_of, _usual_replication
 
 SEEDS_MAX = 16  # addresses that a client or a new node gets
 OPTIONS = "# options"  # the line before the options in a configuration file
@@ -42,16 +43,22 @@ class Site(ABC, Generic[_Runner]):
         self.is_temporary = False
 
     @abstractmethod
-    def open(self, program: Path, has_handler: bool) -> Sequence[_Runner]:
-        """Prepares the nodes and their files; returns the nodes to start.
-
-        `has_handler`: whether `end_by_signal` will be called.
-        """
+    def open(self, program: Path) -> Sequence[_Runner]:
+        """Prepares the nodes and their files; returns the nodes to start."""
 
     def start(self, processes: Sequence[_Runner], program: Path) -> None:
         """Starts these nodes."""
         for process in processes:
             process.start(program)
+
+    def each(self, action: Callable[[_Runner], None], processes: Iterable[_Runner]) -> None:
+        """Acts on these nodes, perhaps at the same time."""
+        for process in processes:
+            action(process)
+
+    def is_free(self, id: str) -> bool:
+        """Whether no node has this id, and no former node has left its data under it."""
+        return id not in self.processes and not (self.directory / id).exists()
 
     def opened(self) -> None:
         """Called when all nodes are ready for the first time."""
@@ -70,10 +77,11 @@ class Site(ABC, Generic[_Runner]):
 
     # ---- the directory ----
 
-    def lock(self, directory: Directory | None, keep: bool) -> None:
-        """Creates the directory if it is missing, and locks it."""
+    def lock(self, directory: Directory | None, *, keep: bool, has_handler: bool) -> None:
+        """Creates and locks the directory. `has_handler`: signals will call `end_by_signal`."""
         self.directory, self._lock, self._is_new_lock = _locked_directory(directory)
         self.is_temporary = directory is None and not keep
+        self._remover = Remover(self.directory) if self.is_temporary and not has_handler else None
 
     @property
     def is_closed(self) -> bool:
@@ -90,11 +98,13 @@ class Site(ABC, Generic[_Runner]):
 
     def _leave_no_trace(self) -> None:
         if self._is_new_lock:
-            Path(self._lock.name).unlink()
+            Path(self._lock.name).unlink(missing_ok=True)
 
-    def _unlock(self) -> None:
+    def _release(self) -> None:
         import fcntl  # Windows lacks it
 
+        if self._remover:
+            self._remover.dismiss()
         fcntl.flock(self._lock, fcntl.LOCK_UN)  # forked children share the lock
         self._lock.close()
 
@@ -128,6 +138,8 @@ class Site(ABC, Generic[_Runner]):
         """Writes cluster.json. Nodes would refuse their data if the id was lost."""
         file = self.directory / "cluster.json"
         unfinished = file.with_suffix(".new")
+        unfinished.unlink(missing_ok=True)
+        unfinished.touch(0o600 if self.setup.users else 0o666)  # it may have hashes of passwords
         unfinished.write_text(json.dumps(self._description() | instead, indent=2) + "\n")
         unfinished.replace(file)
 
@@ -142,7 +154,9 @@ class Site(ABC, Generic[_Runner]):
         for process in self.processes.values():
             certificates = process.tls_name if self.tls else None
             text = self._configuration(process, process.data_name, certificates)
-            process.configuration.touch(0o600 if self.setup.users else 0o666)
+            if self.setup.users:
+                process.configuration.touch()
+                process.configuration.chmod(0o600)
             process.configuration.write_text(text)
 
     def _configuration(self, process: Runner, data: Directory, tls: Directory | None) -> str:
@@ -220,9 +234,14 @@ def description_in(directory: Directory | None) -> dict[str, Any] | None:
     return found if isinstance(found, dict) else None
 
 
+def members_of(nodes: int | Nodes) -> list[Member]:
+    """In the order in which they are given."""
+    return _members_of([f"n{i + 1}" for i in range(nodes)] if _is_count(nodes) else nodes)
+
+
 def wanted_ring(nodes: int | Nodes, replication: int | None) -> Ring:
     """The nodes and the number of copies that the arguments of `Cluster` ask for."""
-    members = _members_of([f"n{i + 1}" for i in range(nodes)] if isinstance(nodes, int) else nodes)
+    members = members_of(nodes)
     ring = Ring(members, _usual_replication(members) if replication is None else replication)
     for member in ring.members:
         if member.token_name != member.id or member.token_indices is not None:

@@ -1,4 +1,4 @@
-"""Runs a cluster of real dkv-node processes on this machine, to try, break and measure.
+"""Runs a cluster of real dkv-node processes, on this machine or on others.
 
     with dkv.Cluster(nodes=5, replication=3) as cluster, cluster.client() as client:
         client.put("greeting", b"hello")
@@ -16,7 +16,7 @@ import os
 import signal
 import sys
 import time
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, cast
 
@@ -24,8 +24,10 @@ from dkv import _display, _interrupts, _restart, _setup, node_program, settings
 from dkv._closing import Closing
 from dkv._faults import Faults
 from dkv._local_site import LocalSite
+from dkv._machines import Machines, Wish
+from dkv._remote import Ending, Remote
 from dkv._runner import POLL_S, Runner, State, wait_listening
-from dkv._site import SEEDS_MAX, Site
+from dkv._site import SEEDS_MAX, Site, description_in
 from dkv._timeout import Seconds, wait_seconds
 from dkv.errors import (
     Error,
@@ -34,7 +36,8 @@ from dkv.errors import (
     TimeoutError,
     UnavailableError,
 )
-from dkv.plan import Change, Plan
+from dkv.plan import Change
+from dkv.plan import wait as wait_for_change
 from dkv.ring import Member, Nodes, Ring
 from dkv.settings import Durability, Limits
 
@@ -53,8 +56,8 @@ class Cluster(Faults, Closing, _display.Tabular):
     """Runs dkv-node processes and stops them at the end; a context manager.
 
     - `nodes`: the number of nodes (n1, n2, ...), or ids or members as `dkv.Ring` takes them, with
-      zones, hosts and weights. Addresses are filled in. Default: those that `directory` was last
-      used with, or 5.
+      zones, hosts and weights. Addresses count only with `machines`. Default: those that
+      `directory` was last used with, or one for each machine, or 5.
     - `replication`: the number of copies of each value. Default: 3, or the number of nodes if that
       is less.
     - `directory`: where data, configuration and logs are kept. If an earlier cluster of the same
@@ -65,13 +68,14 @@ class Cluster(Faults, Closing, _display.Tabular):
       clients are higher by 1,000, if those are free. Default: the ports that the nodes last had in
       this directory, if they are free, or else any free ports.
     - `name`: the name of the cluster, for example in logs.
-    - `durability`: when a node confirms a write. "always": it is on disk. "interval": the kernel
-      has it, and writes it to disk within `interval` seconds. "memory": it is in memory only, and
-      is lost when the node stops.
+    - `durability`: when a node confirms a write. "always" (default): it is on disk. "interval": the
+      kernel has it, and writes it to disk within `interval` seconds. "memory": it is only in memory
+      and is lost when the node stops.
     - `registry`: etcd servers that decide on changes of the cluster, for example
       "etcd://10.0.0.9:2379". Default: the nodes vote on them.
     - `tls`: whether to encrypt all connections, with certificates in the subdirectory "tls", whose
-      path is in the attribute `tls`. Other clients need it, see `dkv.connect`.
+      path is in the attribute `tls`. Other clients need it, see `dkv.connect`. Default: only with
+      `machines` or `users`.
     - `users`: who may do what, as in a node's file, but passwords may be plain text:
       `{"web": {"password": "secret", "read": ["app:"], "write": ["app:"]}}`. This turns `tls` on.
       `client()` has all rights, unless it gets a `user`.
@@ -83,6 +87,18 @@ class Cluster(Faults, Closing, _display.Tabular):
     - `listen`: settings for Redis clients, as in a node's file: `{"plain_write": "all"}`.
     - `standalone`: whether the cluster looks like one server to Redis clients, and not like a Redis
       Cluster. The same as `listen={"plain_mode": "standalone"}`.
+
+    With `machines`, the nodes run on other Linux machines, which `ssh` must reach without a
+    question. Without a `directory` they end with the program, and their files are removed. **With a
+    `directory` they keep running**, and `Cluster(directory=...)` attaches to them, until `destroy`.
+
+    - `machines`: such as `["db1", "admin@db2", "db3=10.0.0.3"]`. After "=" comes the address for
+      nodes and clients; default: the one that ssh reaches. The nodes go to the machines in turn.
+      `port` is that of the first node on each machine; default: 7001, or the next free one.
+    - `systemd`: whether to install each node as a service, as root or with sudo.
+    - `faults`: whether `partition`, `fill_disk` and the other faults of links and disks work.
+    - `remote_directory`: where the machines keep the nodes. Default: ~/.local/state/dkv/nodes.
+    - `ssh_config`: a file for `ssh -F`, instead of the user's configuration.
 
     While a cluster exists, SIGTERM and SIGHUP stop its nodes and remove its temporary directory
     before they end the program as usual, unless the program handles or ignores them.
@@ -102,7 +118,7 @@ class Cluster(Faults, Closing, _display.Tabular):
         keep: bool = False,
         port: int = 0,
         name: str = "local",
-        durability: Durability = "always",
+        durability: Durability | None = None,
         interval: float = 0.1,
         registry: str | None = None,
         tls: bool | None = None,
@@ -112,49 +128,70 @@ class Cluster(Faults, Closing, _display.Tabular):
         listen: Mapping[str, str | list[str]] | None = None,
         standalone: bool = False,
         users: Mapping[str, Mapping[str, Any]] | None = None,
+        machines: Sequence[str] | None = None,
+        systemd: bool = False,
+        faults: bool = False,
+        remote_directory: str | os.PathLike[str] | None = None,
+        ssh_config: str | os.PathLike[str] | None = None,
     ) -> None:
         self._program = node_program.path()
         if users is not None and tls is False:
             raise InvalidArgumentError("users need TLS: leave tls=False out")
+        recorded = (description_in(directory) or {}).get("machines")
         setup = _setup.Setup(
             name=name,
             registry=registry,
-            tls=bool(tls or users),
+            tls=True if users else None if tls is None else bool(tls),
             plain=plain,
             durability=_setup.durability_field(durability, interval),
             limits=settings.checked(limits),
             timing=dict(timing or {}),
             listen=_setup.listen_field(listen, standalone),
-            users=_setup.users_field(users, {}),
+            users=_setup.users_field(users, recorded["setup"]["users"] if recorded else {}),
+            faults=faults,
+            systemd=systemd,
+            remote_directory=os.fspath(remote_directory or ""),
         )
-        self._site: Site[Any] = LocalSite(setup, nodes, replication, directory, port)
+        self._site: Site[Any]
+        if machines is not None or recorded:
+            wish = Wish(machines, nodes, replication, port, ssh_config)
+            ending: Ending = "stay" if directory is not None else "stop" if keep else "remove"
+            self._site = Machines(setup, wish, ending)
+        elif systemd or remote_directory or ssh_config:
+            raise InvalidArgumentError("systemd, remote_directory and ssh_config need machines")
+        else:
+            self._site = LocalSite(setup, nodes, replication, directory, port)
+        self._open(directory, keep)
+
+    def _open(self, directory: str | os.PathLike[str] | None, keep: bool) -> None:
         self._processes = cast("dict[str, Runner]", self._site.processes)
         self._owner = os.getpid()
         self._closed = False
-        self._begin_faults(True)
         with _interrupts.deferring_signals():
             has_handler = _interrupts.register(self._site.end_by_signal)
             try:
-                self._site.lock(directory, keep)
+                self._site.lock(directory, keep=keep, has_handler=has_handler)
             except BaseException:
                 _interrupts.unregister(self._site.end_by_signal)
                 raise
         atexit.register(self._end)
         try:
             self.directory = self._site.directory
+            self.tls: Path | None = None
+            processes = self._site.open(self._program)
             self.tls = self._site.tls
-            self._start_all(self._site.open(self._program, has_handler))
+            self._begin_faults(isinstance(self._site, LocalSite) or self._site.setup.faults)
+            if processes:
+                self._start(processes)
+                self.wait_ready()
+                self._learn_ring()
+                self._site.opened()
+            else:  # a program must be able to attach to a cluster that is in trouble
+                with contextlib.suppress(Error):
+                    self._learn_ring()
         except BaseException:
             self.close()
             raise
-
-    def _start_all(self, processes: Sequence[Runner]) -> None:
-        for process in processes:
-            process.write_faults("")  # those of an earlier cluster in this directory
-        self._start(processes)
-        self.wait_ready()
-        self._learn_ring()
-        self._site.opened()
 
     def _start(self, processes: Sequence[Runner]) -> None:
         """Every start of a node goes through here."""
@@ -195,6 +232,11 @@ class Cluster(Faults, Closing, _display.Tabular):
         """The "host:port" of `node`."""
         return self._find(node).address
 
+    def machine(self, node: str) -> str | None:
+        """The machine of `node`, as ssh gets it; None on this machine."""
+        process = self._find(node)
+        return process.shell.destination if isinstance(process, Remote) else None
+
     def plain_address(self, node: str) -> str:
         """The "host:port" where `node` speaks the Redis protocol; "" if it does not.
 
@@ -215,6 +257,8 @@ class Cluster(Faults, Closing, _display.Tabular):
     def state(self, node: str) -> State:
         """Whether `node` is "running", "paused" (by `pause` or any SIGSTOP) or "ended".
 
+        On a machine that ssh does not reach, it is "unreachable".
+
         >>> cluster.pause("n1")
         >>> cluster.state("n1")
         'paused'
@@ -230,7 +274,10 @@ class Cluster(Faults, Closing, _display.Tabular):
         return self._find(node).exit_status
 
     def configuration(self, node: str) -> Path:
-        """The configuration file of `node`, with which `dkv-node --config` can start it, too."""
+        """The configuration file of `node`, with which `dkv-node --config` can start it, too.
+
+        With `machines` it is a copy, which goes to the machine at a start if it has changed.
+        """
         return self._find(node).configuration
 
     def logs(self, node: str) -> str:
@@ -313,17 +360,17 @@ class Cluster(Faults, Closing, _display.Tabular):
 
     # ---- growing and shrinking ----
 
-    def add(self, node: str | Member | None = None) -> str:
+    def add(self, node: str | Member | None = None, *, machine: str | None = None) -> str:
         """Adds a node while clients work, and returns its id when it has its share of the keys.
 
-        Default: the next free id, such as "n6". If this is interrupted, the change goes on, also
-        when the cluster is started again in its directory.
+        Default: the next free id, such as "n6", and the machine with the fewest nodes. If this is
+        interrupted, the change goes on, also when the cluster is started again in its directory.
 
         >>> cluster.add()
         'n4'
         >>> cluster.remove("n4")
         """
-        (id,) = self._grow([node])
+        (id,) = self._grow([node], machine=machine)
         return id
 
     def resize(self, nodes: int) -> None:
@@ -340,10 +387,15 @@ class Cluster(Faults, Closing, _display.Tabular):
         elif nodes < len(self.nodes):
             self._change(remove=self.nodes[nodes:])
 
-    def replace(self, node: str, new: str | Member | None = None) -> str:
-        """Replaces `node`, running or dead, by a new one that gets exactly its keys."""
+    def replace(
+        self, node: str, new: str | Member | None = None, *, machine: str | None = None
+    ) -> str:
+        """Replaces `node`, running or dead, by a new one that gets exactly its keys.
+
+        The new one runs on `machine`; default: that of `node`.
+        """
         self._find(node)
-        (id,) = self._grow([new], node)
+        (id,) = self._grow([new], node, machine)
         return id
 
     def remove(self, node: str) -> None:
@@ -352,13 +404,20 @@ class Cluster(Faults, Closing, _display.Tabular):
         self._change(remove=node)
 
     def _grow(
-        self, nodes: Sequence[str | Member | None], replaced: str | None = None
+        self,
+        nodes: Sequence[str | Member | None],
+        replaced: str | None = None,
+        machine: str | None = None,
     ) -> Sequence[str]:
         """Starts new nodes and makes them members; returns their ids."""
         self._check_open()
+        if machine is not None and nodes == [None]:
+            nodes = [self._unfinished_on(machine, replaced)]
+            if isinstance(nodes[0], str) and self._resume(nodes[0], replaced):
+                return [nodes[0]]
         self._end_joining()
         interrupted = self._site.joining.copy()  # their change may have begun
-        members = self._new_members(nodes)
+        members = self._new_members(nodes, replaced, machine)
         ids = [member.id for member in members]
         with_data = {id for id in ids if self._processes[id].has_data()}
         try:
@@ -377,12 +436,38 @@ class Cluster(Faults, Closing, _display.Tabular):
             raise
         return ids
 
+    def _unfinished_on(self, machine: str, replaced: str | None) -> str | None:
+        """The node that an interrupted call has left on `machine`: a repeat adds no other."""
+        there = self._site.nodes_on(machine) if isinstance(self._site, Machines) else []
+        for id in there:
+            if id in self._site.joining:
+                return id
+        if there and replaced not in there:
+            raise PreconditionError(
+                f"machine {machine} already has the node {there[0]}: to add another, give it an id"
+            )
+        return None
+
+    def _resume(self, node: str, replaced: str | None) -> bool:
+        """Goes on with the change that adds `node`. Returns False if it has not begun."""
+        self._site.write_configurations()
+        self._start([self._processes[node]])
+        with self.client() as client:
+            wait_for_change(client, progress=self._watcher([node]), timeout=None)
+        self._learn_ring()
+        if replaced is not None and replaced not in self.ring.nodes:
+            self._discard(replaced)
+            self._site.describe()
+        return node in self.ring.nodes
+
     def _end_joining(self) -> None:
         """Finds out which nodes have become members since their change was interrupted."""
         if self._site.joining:
             self._learn_ring()
 
-    def _new_members(self, nodes: Sequence[str | Member | None]) -> list[Member]:
+    def _new_members(
+        self, nodes: Sequence[str | Member | None], replaced: str | None, machine: str | None
+    ) -> list[Member]:
         """Describes new nodes, and prepares their processes. None: with the next free id.
 
         A node whose change was interrupted keeps its process.
@@ -398,16 +483,12 @@ class Cluster(Faults, Closing, _display.Tabular):
                         f"node {named.id} has ended before its change was over: if the change "
                         "still waits for it, start it again; otherwise remove its data with `wipe`"
                     )
-            members.append(self._site.add(named, None, None))
+            members.append(self._site.add(named, machine, replaced))
         self._site.write_configurations()
         return members
 
     def _free_id(self) -> str:
-        """An id that no node has, and under which no former node has left its data."""
-        ids = (f"n{i}" for i in itertools.count(1))
-        return next(
-            id for id in ids if id not in self._processes and not (self.directory / id).exists()
-        )
+        return next(filter(self._site.is_free, (f"n{i}" for i in itertools.count(1))))
 
     def _change(self, **edits: Any) -> None:
         """Carries out `edits`, which `Client.plan` takes, and ends the nodes that have left."""
@@ -417,7 +498,7 @@ class Cluster(Faults, Closing, _display.Tabular):
             self._site.was_changed = True
             # Before the change begins, because it may be interrupted.
             self._site.describe()
-            self._apply(plan, set(plan.ring.nodes).difference(plan.before.nodes))
+            plan.apply(progress=self._watcher(set(plan.ring.nodes).difference(plan.before.nodes)))
             self.ring = client.ring
         self._site.joining.difference_update(self.ring.nodes)
         for id in set(plan.before.nodes).difference(self.ring.nodes):
@@ -425,8 +506,8 @@ class Cluster(Faults, Closing, _display.Tabular):
         self._site.write_configurations()
         self._site.describe()
 
-    def _apply(self, plan: Plan, new: Collection[str]) -> None:
-        """Carries out the plan. Gives up if a new node has ended, and nobody starts it again."""
+    def _watcher(self, new: Collection[str]) -> Callable[[Change], None]:
+        """Follows a change. Gives up if a new node has ended, and nobody starts it again."""
         ended_at: dict[str, float] = {}
 
         def check_new_nodes(_: Change) -> None:
@@ -436,14 +517,14 @@ class Cluster(Faults, Closing, _display.Tabular):
             for id, since in ended_at.items():
                 if now > since + ENDED_S:
                     raise UnavailableError(
-                        f"node {id} has ended, and the change of the cluster waits for it: start "
-                        f"it again, or cancel the change; its log ends with:\n"
+                        f"{self._processes[id]} has ended, and the change of the cluster waits for "
+                        f"it: start it again, or cancel the change; its log ends with:\n"
                         f"{self._processes[id].log_end()}",
                         outcome="unknown",
                         nodes=(id,),
                     )
 
-        plan.apply(progress=check_new_nodes)
+        return check_new_nodes
 
     def _discard(self, node: str, *, keep: bool = False) -> None:
         """Ends `node`, and removes its data unless `keep` is true."""
@@ -473,13 +554,16 @@ class Cluster(Faults, Closing, _display.Tabular):
     def restart(self, node: str, *, timeout: float = 300.0) -> None:
         """Restarts `node` (SIGTERM). Requests that need it wait meanwhile, and none fails.
 
-        Returns when the node has caught up. Raises `TimeoutError` after `timeout` seconds.
+        Returns when the node has caught up, unless it is cut off or its disk is filled. Raises
+        `TimeoutError` after `timeout` seconds.
 
         >>> cluster.restart("n1")
         """
         timeout = wait_seconds(timeout)
         self._running(node, "restart").end(signal.SIGTERM)
         self.start(node)
+        if self._may_stay_behind(node):
+            return
         with self.client() as client:
             _restart.wait(client, timeout, node)
 
@@ -489,12 +573,54 @@ class Cluster(Faults, Closing, _display.Tabular):
         Raises `TimeoutError` if this takes more than `timeout` seconds for one node, and
         `PreconditionError` if a node is not running. Then it stops no further node.
         """
+        self._restart_each(self.nodes, wait_seconds(timeout))
+
+    def upgrade(
+        self,
+        program: str | os.PathLike[str] | None = None,
+        *,
+        finish: bool = False,
+        timeout: float = 300.0,
+    ) -> None:
+        """Restarts all nodes with another dkv-node, as `rolling_restart` does.
+
+        `program` is its path; default: that of this package. Nodes that have ended are started with
+        it first, so a call that has failed can be repeated, or undone with the former program.
+
+        `finish` then turns the new formats on, see `dkv.upgrade.finish`. After that, the nodes
+        cannot go back. Raises `PreconditionError`, before any restart, if the program cannot run on
+        a machine.
+        """
+        from dkv import upgrade
+
+        self._check_open()
         timeout = wait_seconds(timeout)
+        path = node_program.path() if program is None else Path(program).absolute()
+        if not path.is_file():
+            raise InvalidArgumentError(f"there is no program {path}")
+        nodes = self.nodes
+        self._site.each(lambda one: one.stage(path), [self._processes[id] for id in nodes])
+        self._program = path
+        ended = [id for id in nodes if not self.alive(id)]
+        for id in ended:
+            self._processes[id].switch()
+            self.start(id)
+        self._restart_each([id for id in nodes if id not in ended], timeout, switches=True)
+        if finish:
+            with self.client() as client:
+                upgrade.finish(client)
+            self._learn_ring()
+
+    def _restart_each(
+        self, nodes: Sequence[str], timeout: float, *, switches: bool = False
+    ) -> None:
         with self.client() as client:
-            for node in self.nodes:
+            for node in nodes:
                 for other in self.nodes:
                     self._running(other)
                 _restart.wait(client, timeout)
+                if switches:
+                    self._processes[node].switch()
                 self.restart(node, timeout=timeout)
 
     def start(self, node: str, *, wait: bool = True) -> None:
@@ -537,7 +663,7 @@ class Cluster(Faults, Closing, _display.Tabular):
         """Stops all nodes cleanly and removes the directory if it is temporary.
 
         If this is interrupted, the nodes are killed. The directory stays if another process has
-        started a node in it.
+        started a node in it. Nodes on `machines` keep running if the cluster has a `directory`.
         """
         if self._site.is_closed or os.getpid() != self._owner:
             return  # after os.fork() the nodes are the parent's
@@ -547,6 +673,20 @@ class Cluster(Faults, Closing, _display.Tabular):
                     self._learn_ring()
         finally:
             self._stop_all()
+
+    def destroy(self) -> None:
+        """Ends the nodes on `machines` for good: removes their data, files and certificates.
+
+        Closes the cluster. If a machine does not answer, the error names it, and a later call or
+        program can go on.
+        """
+        self._check_open()
+        if not isinstance(self._site, Machines):
+            raise PreconditionError(
+                f"this cluster has no machines: close it, and remove {self.directory}"
+            )
+        self._site.destroy()
+        self._stop_all()
 
     def _stop_all(self) -> None:
         self._closed = True
@@ -602,7 +742,10 @@ class Cluster(Faults, Closing, _display.Tabular):
         """The node, which must be running. Notes the `action` on it for timelines."""
         self._check_open()
         process = self._find(node)
-        if process.pid is None:
+        state = process.state
+        if state == "unreachable":
+            state = "running" if process.is_in_use() else "ended"  # or it says why ssh fails
+        if state == "ended":
             raise PreconditionError(f"node {node} is not running: start it first")
         self._note(action, node)
         return process

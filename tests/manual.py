@@ -100,6 +100,7 @@ class Shell:
         output = ""
         for line in self.here(block).splitlines():
             command = line.partition("  #")[0].strip().removeprefix("sudo ")
+            assert "--machines" not in command, "ssh may run only in the namespaces of machines.py"
             if command.startswith("export "):
                 for pair in command.split()[1:]:
                     self.patch.setenv(*pair.split("="))

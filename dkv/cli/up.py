@@ -1,14 +1,21 @@
-"""The commands that run a cluster on this machine: up and demo."""
+"""The commands that run a cluster: up, down and demo."""
 
 import contextlib
 import shlex
+import time
+import warnings
+from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
 
 import click
 from rich.table import Table
+from rich.text import Text
 
 from dkv import running
 from dkv._commands import CONNECT_EXAMPLE
+from dkv._machines import take_down
+from dkv._site import description_in
 from dkv.cli.attendant import Attendant, start_command
 from dkv.cli.common import (
     console,
@@ -23,13 +30,18 @@ standalone_option = click.option(
     help="Look like one Redis server, not like a Redis Cluster: for programs that were set up "
     "for a single Redis.",
 )
+ssh_config_option = click.option(
+    "--ssh-config",
+    type=click.Path(exists=True, dir_okay=False),
+    help="A file for `ssh -F`, instead of your configuration of ssh.",
+)
 
 
 @click.command()
 @click.option(
     "--nodes",
     type=click.IntRange(1, 100),
-    help="Number of nodes. [default: those in --directory, or 3]",
+    help="Number of nodes. [default: those in --directory, or one for each machine, or 3]",
 )
 @click.option(
     "--replication",
@@ -44,12 +56,34 @@ standalone_option = click.option(
     type=click.IntRange(0, 65000),
     default=0,
     help="Port of the first node; the others get the next ones. Ports for Redis clients are higher "
-    "by 1,000, if those are free. [default: any free ports]",
+    "by 1,000, if those are free. [default: any free ports; on --machines from 7001]",
 )
 @click.option(
     "--tls", is_flag=True, help="Encrypt all connections, and authenticate nodes and clients."
 )
 @standalone_option
+@click.option(
+    "--machines",
+    metavar="A,B,...",
+    help="Run the nodes on these machines, through ssh and with TLS. `db1=10.0.0.1` also names the "
+    "address for nodes and clients.",
+)
+@click.option(
+    "--systemd", is_flag=True, help="Install the nodes on --machines as services; needs sudo there."
+)
+@click.option("--name", default="local", help="Name of the cluster, for example in logs.")
+@click.option("--no-tls", is_flag=True, help="Let everybody who reaches --machines read and write.")
+@click.option(
+    "--remote-directory",
+    metavar="PATH",
+    help="Where --machines keep the nodes. [default: ~/.local/state/dkv/nodes]",
+)
+@ssh_config_option
+@click.option(
+    "--upgrade",
+    is_flag=True,
+    help="Restart the nodes on the machines of --directory with this version, one after the other.",
+)
 def up(
     nodes: int | None,
     replication: int | None,
@@ -57,23 +91,103 @@ def up(
     port: int,
     tls: bool,
     standalone: bool = False,
+    *,
+    machines: str | None = None,
+    no_tls: bool = False,
+    upgrade: bool = False,
+    **options: Any,
 ) -> None:
-    """Run a cluster on this machine until Ctrl-C or SIGTERM.
+    """Run a cluster, on this machine or on others.
 
-    By default the data is removed at the end. With --directory it is kept, and the next `dkv up`
-    with the same --directory continues with it. The nodes then also use the same ports, if they are
-    free.
+    By default it runs until Ctrl-C or SIGTERM, and then its data is removed. With --directory the
+    data is kept, and the next `dkv up` with the same --directory continues with it. The nodes then
+    also use the same ports, if they are free.
+
+    With --machines and --directory, the command ends when the nodes are ready, and they keep
+    running until `dkv down`. If it fails or is interrupted, repeat it.
     """
+    if tls and no_tls:
+        raise click.UsageError("--tls contradicts --no-tls.")
+    encrypts = tls if tls or no_tls else None
+    options |= {"directory": directory, "port": port, "tls": encrypts, "standalone": standalone}
+    is_attaching = "machines" in (description_in(directory) or ())
+    if upgrade and not is_attaching:
+        raise click.UsageError("--upgrade needs the --directory of a cluster on other machines.")
+    if machines is None and not is_attaching:
+        up_here(nodes, replication, options)
+        return
+    interrupt_on_signals()
+    named = None if machines is None else [one.strip() for one in machines.split(",")]
+    with (
+        warnings_as_messages(),
+        Cluster(nodes, replication, machines=named, **options) as cluster,
+    ):
+        if upgrade:
+            cluster.upgrade()
+        print_machines(cluster, stays=directory is not None, upgraded=upgrade)
+        if directory is None:
+            with contextlib.suppress(KeyboardInterrupt):
+                while True:
+                    time.sleep(1)
+
+
+@contextlib.contextmanager
+def warnings_as_messages() -> Iterator[None]:
+    """Prints warnings without a place in the source."""
+    with warnings.catch_warnings():
+        warnings.simplefilter("always", RuntimeWarning)
+        warnings.showwarning = lambda message, *_, **__: click.echo(f"dkv: {message}", err=True)
+        yield
+
+
+def print_machines(cluster: Cluster, *, stays: bool, upgraded: bool) -> None:
+    """Prints the nodes on other machines, and how to use them."""
+    table = Table(box=None, padding=(0, 2, 0, 0))
+    for title in ("node", "machine", "address", "client port", "state"):
+        table.add_column(title)
+    for node in cluster.nodes:
+        cells = cluster.machine(node), cluster.address(node), cluster.plain_address(node)
+        table.add_row(node, *(Text(str(cell)) for cell in cells), cluster.state(node))
+    console().print(table)
+    variables = {"DKV_CONNECT": ",".join(cluster.addresses.values()), "DKV_TLS": cluster.tls}
+    words = [f"{name}={shlex.quote(str(value))}" for name, value in variables.items() if value]
+    click.echo(f"\nTo use the cluster:  export {' '.join(words)}\n{'':21}dkv status\n")
+    if upgraded:
+        click.echo("When you trust the new version, run `dkv upgrade finish`.")
+    elif stays:
+        directory = shlex.quote(str(cluster.directory))
+        click.echo(f"The nodes keep running. To stop them: dkv down --directory {directory}")
+    else:
+        click.echo("Ctrl-C stops the cluster, and removes its data.")
+
+
+@click.command()
+@click.option(
+    "--directory",
+    type=click.Path(file_okay=False),
+    required=True,
+    help="The directory that `dkv up --machines` has got.",
+)
+@click.option("--delete", is_flag=True, help="Also remove all data, files and certificates.")
+@ssh_config_option
+def down(directory: str, delete: bool, ssh_config: str | None) -> None:
+    """Stop a cluster on other machines.
+
+    The data stays, and `dkv up --directory` starts the nodes again.
+    """
+    for node in take_down(directory, ssh_config, delete=delete):
+        click.echo(f"{node} is {'removed' if delete else 'stopped'}")
+
+
+def up_here(nodes: int | None, replication: int | None, options: dict[str, Any]) -> None:
+    """Runs a cluster on this machine, with these arguments of `Cluster`."""
+    directory = options["directory"]
     others = other_clusters()
     interrupt_on_signals()
     if nodes is None and not (directory and (Path(directory) / "cluster.json").exists()):
         nodes = 3
     with contextlib.ExitStack() as stack:
-        cluster = stack.enter_context(
-            Cluster(
-                nodes, replication, directory=directory, port=port, tls=tls, standalone=standalone
-            )
-        )
+        cluster = stack.enter_context(Cluster(nodes, replication, **options))
         addresses = ",".join(cluster.addresses.values())
         orders = None
         try:

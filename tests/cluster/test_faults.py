@@ -213,8 +213,7 @@ def test_faults_outlast_restarts_and_pauses_with_tls(tmp_path):
         with cluster.client(timeout=PATIENCE_S) as client:
             assert client.status()["n3"].full
             cluster.free_disk("n3")
-            cluster.stop("n1")
-            cluster.start("n1")  # does not wait for the other side
+            cluster.restart("n1", timeout=PATIENCE_S)  # does not wait for the other side
             key = key_of(cluster, "n2")
             put = result_of(lambda: client.put(key, b"value", write="quorum"))
             assert set(put.replicas) == {"n2", "n3"} and records(client)["n1"] == 0

@@ -23,7 +23,7 @@ LANGUAGES = {
     "docs/backups.md": {"sh"},
     "docs/caches.md": {"python"},
     "docs/containers.md": {"sh"},  # test_containers.py
-    "docs/deploy.md": {"sh", "yaml"},
+    "docs/deploy.md": {"sh", "yaml", "python"},  # through ssh: tests/cluster/test_machines.py
     "docs/events.md": {"python"},
     "docs/failed-writes.md": {"python"},
     "docs/failures.md": {"sh", "python"},
@@ -233,7 +233,7 @@ def test_prometheus_accepts_its_configuration(shell, tmp_path):
 
 def deploy(shell, more=""):
     """Starts three nodes as docs/deploy.md says; returns the examples that follow."""
-    prepare, start, *rest = blocks("docs/deploy.md", "sh")
+    _through_ssh, prepare, start, *rest = blocks("docs/deploy.md", "sh")
     shell.run(prepare)
     with (shell.directory / "dkv.yaml").open("a") as file:
         file.write(more)
@@ -257,7 +257,7 @@ def test_the_page_for_upgrades(shell):
     """tests/releases shows the same with the former release, and the text of `dkv status`."""
     for example in deploy(shell):
         shell.run(example)
-    for example in blocks("docs/upgrades.md", "sh"):
+    for example in blocks("docs/upgrades.md", "sh")[1:]:  # the first needs ssh
         shell.run(example.replace("sudo systemctl restart dkv-node\n", ""))
 
 
