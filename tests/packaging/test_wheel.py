@@ -18,9 +18,11 @@ from importlib.metadata import distribution
 from pathlib import Path
 
 import http2
+import machines
 import pytest
 from packaging.requirements import Requirement
 from processes import peak_mib
+from test_upgrade import tree_of
 
 import dkv
 import support
@@ -329,3 +331,11 @@ def test_the_wheel_runs_on_a_machine_with_nothing_but_python(
     mapped = {Path(line) for line in done.stderr.splitlines()}
     own = {path.name for path in mapped if environment in path.parents}
     assert own >= {"_core.abi3.so", "_net.abi3.so"}
+
+
+def test_a_user_replaces_and_upgrades_machines_with_the_wheel_alone(
+    environment: Path, tmp_path: Path
+) -> None:
+    former = tree_of("0.3.0") / "dkv/bin/dkv-node"
+    program = [environment / "bin/python", "-I", Path(__file__).with_name("machines_user.py")]
+    machines.run_in_network(machines.run_as_user, 4, tmp_path, *program, former)

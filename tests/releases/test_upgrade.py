@@ -2,6 +2,7 @@
 
 import concurrent.futures
 import contextlib
+import fcntl
 import functools
 import hashlib
 import itertools
@@ -52,7 +53,14 @@ since_0_2_0 = from_releases(*list(RELEASES)[1:])
 
 @functools.cache
 def tree_of(version):
-    """A built copy of a release."""
+    """A built copy of a release. Several processes may ask for it at once."""
+    (support.ROOT / "build").mkdir(exist_ok=True)
+    with (support.ROOT / "build/releases.lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        return build_release(version)
+
+
+def build_release(version):
     commit = RELEASES[version][0]
     tree = support.ROOT / "build" / "releases" / commit
     if not (tree / "setup.py").exists():
