@@ -67,7 +67,7 @@ class Commands(Listing):
         """On Windows, click would expand * and $NAME in keys and values, and a pipe lacks most
         characters."""
         if sys.platform == "win32" and isinstance(sys.stdout, io.TextIOWrapper):
-            sys.stdout.reconfigure(errors="backslashreplace")
+            sys.stdout.reconfigure(encoding="utf-8", errors="backslashreplace")
         return super().main(*args, windows_expand_args=False, **options)
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
