@@ -2,7 +2,7 @@
  * and sends the answers.
  *
  * Either thread can go on with a connection, because its socket remembers what epoll has reported
- * (rpc/socket.h). Each round usually reads RECEIVE_BYTES from a connection, so that the others have
+ * (rpc/socket.h). Each round reads only a portion from a connection, so that the others have
  * their turn. When a round is full, the remaining connections wait in a queue, so that none of them
  * starves. Their answers do not wait: that would need memory for all of them. Connections that get
  * long values from other nodes also wait in a queue, while many such values are due.
@@ -30,10 +30,8 @@
 #include "base/err.h"
 #include "plain/plain.h"
 
-#define RECEIVE_BYTES 16384u /* at once, unless a command needs more */
-#define SHARED_BYTES 262144u /* instead, while they share requests, and so pages and rounds */
-#define KEEP_BYTES 131072u   /* a larger buffer is freed as soon as it is empty */
-#define SHORT_BYTES 8192u    /* longer answers leave at once, while the processor has them cached */
+#define KEEP_BYTES 131072u /* a larger buffer is freed as soon as it is empty */
+#define SHORT_BYTES 8192u  /* longer answers leave at once, while the processor has them cached */
 #define CLOGGED_MS 1500
 
 /* The connection begins with a handshake of TLS. Returns false if there is no memory. */
@@ -322,15 +320,15 @@ static void run_commands(dkv_plain_connection *c) {
     c->is_delayed = false;
     c->is_clogged = false;
     if (c->is_shut && c->socket.is_readable && c->socket.fd >= 0) {
-        receive(c, RECEIVE_BYTES);
+        receive(c, DKV_REDIS_PORTION_BYTES);
         c->socket.in.len = 0;
         if (c->socket.is_finished) dkv_plain_end(c);
     } else if (c->socket.fd >= 0 && !c->is_shut) {
         run(c);
         if (c->socket.is_readable && !c->waits && !c->is_delayed && !c->session.closes &&
             c->socket.fd >= 0) {
-            bool reads_far = c->session.shares_much && !dkv_plain_is_scarce(c->plain);
-            receive(c, reads_far ? SHARED_BYTES : RECEIVE_BYTES);
+            bool is_scarce = dkv_plain_is_scarce(c->plain);
+            receive(c, is_scarce ? DKV_REDIS_PORTION_BYTES : dkv_redis_portion_bytes(&c->session));
             run(c);
         } else if (sends_ahead(c)) {
             c->is_clogged = !receive_ahead(c);

@@ -363,6 +363,16 @@ void dkv_redis_session_init(dkv_redis_session *s, dkv_redis *redis, const dkv_ca
  * how many bytes it has used, and sets `waits`. Never call it during a step of the node. */
 size_t dkv_redis_run(dkv_redis_session *s, dkv_slice in);
 
+/* How many bytes the owner should receive at once, unless a command needs more. They are few, so
+ * that other connections have their turn. Commands that share requests also share pages and rounds,
+ * so they get more. */
+#define DKV_REDIS_PORTION_BYTES 16384u
+#define DKV_REDIS_SHARED_BYTES 262144u
+
+static inline size_t dkv_redis_portion_bytes(const dkv_redis_session *s) {
+    return s->shares_much ? DKV_REDIS_SHARED_BYTES : DKV_REDIS_PORTION_BYTES;
+}
+
 /* The reply to a request. It submits nothing, so a step of the node may call it. */
 void dkv_redis_reply(dkv_redis_session *s, uint64_t id, const dkv_reply *reply);
 
