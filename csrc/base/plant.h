@@ -402,6 +402,7 @@
     X(HAND_PAST_FENCE)      /* a parked pop gets an item after the fence of its ticket */          \
     X(HAND_IN_LOCK)         /* a parked pop runs on the lock of a transaction */                   \
     X(ANSWER_AT_HAND_OVER)  /* a parked pop is answered before the replicas have voted */          \
+    X(BORROW_ACROSS_SLICE)  /* a heavy run keeps using a page in the store's cache */              \
     X(SHORT_ROUNDS)         /* a long pipeline for one key is still read 16 KiB at a time */       \
     X(RECLAIM_BLINDLY)      /* a full node deletes a key whose newer value it has missed */
 

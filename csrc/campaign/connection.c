@@ -21,11 +21,11 @@ struct dkv_connection {
     dkv_connection *next;
     uint32_t client;
     dkv_buf in;
-    size_t used;        /* of `in` */
-    size_t taken;       /* of `s.out` */
-    unsigned n_due;     /* answers that the client has not taken */
-    dkv_answers answer; /* the latest one that it has taken */
-    int64_t alarm_ns;   /* 0: none */
+    size_t received, used; /* of `in` */
+    size_t taken;          /* of `s.out` */
+    unsigned n_due;        /* answers that the client has not taken */
+    dkv_answers answer;    /* the latest one that it has taken */
+    int64_t alarm_ns;      /* 0: none */
     uint64_t last_op;
     bool must_run;
     bool has_failed; /* a request for the commands in `in` has */
@@ -79,6 +79,8 @@ static bool submit(dkv_redis_session *s, uint64_t id, const dkv_request *request
     dkv_request whole = *request;
     whole.timeout_ms = whole.wait_ms = TIMEOUT_MS;
     whole.awaits_all = true;
+    whole.trusts_one =
+        s->redis->trusts_one && whole.op == DKV_OP_QUERY && whole.level == DKV_LEVEL_ONE;
     if (request->op == DKV_OP_TRANSACTION) {
         whole.stays = !request->conditions.len;
         (void)dkv_transaction_keys(request, name_first_key, &whole);
@@ -182,6 +184,10 @@ bool dkv_entry_node_choose(dkv_entry_node *node, uint16_t via) {
     return node->feature_level >= 2;
 }
 
+void dkv_entry_node_trust_one(dkv_entry_node *node) {
+    node->redis.trusts_one = true;
+}
+
 static dkv_reply reply_of(const dkv_sim_op *op) {
     const dkv_sim_result *result = &op->result;
     dkv_reply reply = {.err = result->err,
@@ -199,9 +205,13 @@ static dkv_reply reply_of(const dkv_sim_op *op) {
 }
 
 static void run(dkv_connection *c) {
-    dkv_slice in = {c->used ? c->in.data + c->used : c->in.data, c->in.len - c->used};
+    size_t unread = c->in.len - c->received, portion = dkv_redis_portion_bytes(&c->s);
+    if (c->received == c->used || c->s.waits == DKV_REDIS_AWAITS_BYTES)
+        c->received += unread < portion ? unread : portion;
+    dkv_slice in = {c->used ? c->in.data + c->used : c->in.data, c->received - c->used};
     c->must_run = false;
     c->used += dkv_redis_run(&c->s, in);
+    c->must_run |= c->received < c->in.len && c->s.waits == DKV_REDIS_AWAITS_BYTES;
     if (c->s.is_broken) note(c->node, DKV_ERR_NO_MEMORY);
 }
 
@@ -253,7 +263,7 @@ void dkv_connection_close(dkv_connection *c) {
 
 void dkv_connection_send(dkv_connection *c, dkv_args args) {
     if (!c->n_due++) {
-        c->in.len = c->used = c->s.out.len = c->taken = 0;
+        c->in.len = c->received = c->used = c->s.out.len = c->taken = 0;
         c->has_failed = false;
     }
     note(c->node, dkv_resp_put_number(&c->in, '*', (int64_t)args.n));

@@ -31,6 +31,9 @@ void dkv_entry_node_del(dkv_entry_node *node);
 /* Lets the next requests go to this machine. Returns whether MULTI is atomic there. */
 bool dkv_entry_node_choose(dkv_entry_node *node, uint16_t via);
 
+/* Lets all queries of one key ask one replica, like the option `plain_query: one`. */
+void dkv_entry_node_trust_one(dkv_entry_node *node);
+
 /* Passes on the replies that have come, and runs the sessions. NO_MEMORY. */
 int dkv_entry_node_step(dkv_entry_node *node);
 
@@ -44,8 +47,8 @@ dkv_connection *dkv_connection_open(dkv_entry_node *node, uint32_t client, uint8
  * until its requests have ended. */
 void dkv_connection_close(dkv_connection *c);
 
-/* Adds a command to the bytes that the session gets in the next step. The first command after
- * answers begins a new pipeline. */
+/* Adds a command to the bytes that the session gets from the next step on, in portions as from a
+ * socket. The first command after answers begins a new pipeline. */
 void dkv_connection_send(dkv_connection *c, dkv_args args);
 
 /* The same for words that end with NULL. */

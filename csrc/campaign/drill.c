@@ -180,3 +180,26 @@ int64_t dkv_drill_number(const dkv_drill *s, uint64_t op, unsigned place) {
     if (answer.kind == DKV_ANSWER_BYTES) dkv_slice_is_number(answer.bytes, &number);
     return number;
 }
+
+/* ---- Redis clients ---- */
+
+dkv_drill_client dkv_drill_connect(dkv_drill *s, uint16_t via) {
+    dkv_drill_client who = {.node = dkv_entry_node_new(s->world)};
+    if (who.node) who.c = dkv_connection_open(who.node, 0, 0);
+    s->is_over |= !who.c || !dkv_entry_node_choose(who.node, via);
+    return who;
+}
+
+bool dkv_drill_is_answered(dkv_drill *s, dkv_drill_client who, int64_t ns, dkv_answer *last) {
+    for (int64_t end_ns = dkv_world_now(s->world) + ns; dkv_drill_run(s, MS);) {
+        s->is_over = dkv_entry_node_step(who.node) != 0;
+        dkv_slice list = {0};
+        while (dkv_connection_answers(who.c)) dkv_connection_take(who.c, &list);
+        if (list.len) {
+            if (last) *last = dkv_answers_next(&list);
+            return true;
+        }
+        if (dkv_world_now(s->world) >= end_ns) break;
+    }
+    return false;
+}

@@ -13,6 +13,7 @@
 #include <stddef.h>
 
 #include "campaign/campaign_state.h"
+#include "campaign/connection.h"
 #include "model/commands.h"
 
 #define DKV_DRILL_KEY_BYTES 32u
@@ -77,6 +78,18 @@ dkv_answer dkv_drill_answer(const dkv_drill *s, uint64_t op, unsigned place);
 /* The same as a number, also if it is a string. A nil is 0. */
 int64_t dkv_drill_number(const dkv_drill *s, uint64_t op, unsigned place);
 
+/* A Redis client with an entry node of its own. */
+typedef struct dkv_drill_client {
+    dkv_entry_node *node; /* the caller frees it */
+    dkv_connection *c;    /* use it only while the drill goes on */
+} dkv_drill_client;
+
+dkv_drill_client dkv_drill_connect(dkv_drill *s, uint16_t via);
+
+/* Lets up to `ns` pass. Returns whether the client has got its answers, and takes them. *last gets
+ * the last one, and borrows until the next call; it may be NULL. */
+bool dkv_drill_is_answered(dkv_drill *s, dkv_drill_client who, int64_t ns, dkv_answer *last);
+
 /* Fails the campaign unless the condition holds, or the drill is over. */
 #define DKV_DRILL_CHECK(s, holds, rule, op, ...)                                  \
     do {                                                                          \
@@ -86,8 +99,10 @@ int64_t dkv_drill_number(const dkv_drill *s, uint64_t op, unsigned place);
     } while (0)
 
 /* The drills, each in the file of its name. */
+void dkv_drills_costs(dkv_drill *s);
 void dkv_drills_heavy(dkv_drill *s);
 void dkv_drills_parking(dkv_drill *s);
+void dkv_drills_reads(dkv_drill *s);
 void dkv_drills_sets(dkv_drill *s);
 void dkv_drills_sizes(dkv_drill *s);
 

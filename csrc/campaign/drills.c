@@ -25,11 +25,15 @@ bool dkv_campaign_play_drills(campaign *c, int *err, dkv_violation *out) {
     dkv_drill s = {.c = c, .world = c->world, .rand = {c->seed ^ SALT}, .out = out};
     s.err = err;
     bool has_sizes = c->seed % SIZES_EACH == 0, has_heavy = dkv_world_has_heavy(c->world);
-    if (!has_sizes && !c->has_sets && !c->queues && !has_heavy) return true;
+    if (!has_sizes && !c->has_sets && !c->queues && !has_heavy && !c->is_calm) return true;
     if (dkv_campaign_any_damage(c) || c->starts_empty || !start(&s)) return !s.has_failed;
     if (has_sizes) dkv_drills_sizes(&s);
     if (c->has_sets) dkv_drills_sets(&s);
     if (c->queues) dkv_drills_parking(&s);
     if (has_heavy) dkv_drills_heavy(&s);
+    if (c->is_calm && !has_heavy) { /* tiny limits would split their requests */
+        dkv_drills_costs(&s);
+        dkv_drills_reads(&s);
+    }
     return !s.has_failed;
 }

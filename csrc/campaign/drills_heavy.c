@@ -9,6 +9,7 @@
 #define PUSH PUSH_OF(ITEMS)
 #define GET_5 "GET $big; GET $big; GET $big; GET $big; GET $big; "
 #define GET_20 GET_5 GET_5 GET_5 GET_5
+#define LARGE_8 " *4000 *4000 *4000 *4000 *4000 *4000 *4000 *4000"
 #define HEIR_NS (1900 * MS) /* a repeat that comes within this time takes over */
 #define REPEATS_MAX 3u
 
@@ -214,6 +215,20 @@ static void crowd(dkv_drill *s) {
     dkv_drill_await(s, younger);
 }
 
+/* A request reads an item, which is in the store's cache, and then more than that cache holds. */
+static void churn_cache(dkv_drill *s) {
+    uint16_t via = dkv_drill_replicas(s, "list")[0];
+    for (unsigned i = 0; i < 3; i++) prepare(s, via, "RPUSH $list" LARGE_8);
+    prepare(s, via, "LPUSH $list first");
+    dkv_drill_run(s, 1000 * MS);
+    prepare(s, via, "LINDEX $list 0");
+    uint64_t op = dkv_drill_send(s, via, heavy, "LINDEX $list 0; LPOS $list none");
+    if (!dkv_drill_prepare(s, op)) return;
+    bool is_right = dkv_slice_eq(dkv_drill_answer(s, op, 0).bytes, dkv_slice_of("first")) &&
+                    dkv_drill_answer(s, op, 1).kind == DKV_ANSWER_NIL;
+    DKV_DRILL_CHECK(s, is_right, INVENTED_VALUE, op, "a heavy request has read a wrong page");
+}
+
 void dkv_drills_heavy(dkv_drill *s) {
     if (s->c->is_calm) {
         dkv_drill_play(s, poll_list);
@@ -224,4 +239,5 @@ void dkv_drills_heavy(dkv_drill *s) {
     dkv_drill_play(s, repeat);
     dkv_drill_play(s, interrupt);
     dkv_drill_play(s, interrupt);
+    if (s->c->is_calm) dkv_drill_play(s, churn_cache);
 }

@@ -1,7 +1,6 @@
 /* Drills with a pop that is parked (coordinator/parking.h). */
 #include <inttypes.h>
 
-#include "campaign/connection.h"
 #include "campaign/drill.h"
 
 #define ROUNDS 6u
@@ -142,43 +141,21 @@ static void use_queue(dkv_drill *s) {
 
 /* ---- with a Redis session ---- */
 
-typedef struct worker {
-    dkv_entry_node *node;
-    dkv_connection *c;
-} worker;
-
-/* The caller frees `node`. */
-static worker open_worker(dkv_drill *s, uint16_t via) {
-    worker w = {.node = dkv_entry_node_new(s->world)};
-    if (w.node) w.c = dkv_connection_open(w.node, 0, 0);
-    s->is_over |= !w.c || !dkv_entry_node_choose(w.node, via);
-    return w;
-}
-
-static void begin_pop(dkv_drill *s, worker w, const char *seconds) {
+static void begin_pop(dkv_drill *s, dkv_drill_client w, const char *seconds) {
     char key[DKV_DRILL_KEY_BYTES];
     dkv_drill_key(s, "q", key);
     if (!s->is_over) DKV_SEND(w.c, "BLPOP", key, seconds);
 }
 
-/* Lets up to `ns` pass. Returns whether the worker has got its answer, and takes that. */
-static bool is_answered(dkv_drill *s, worker w, int64_t ns) {
-    for (int64_t end_ns = dkv_world_now(s->world) + ns; dkv_drill_run(s, MS);) {
-        s->is_over = dkv_entry_node_step(w.node) != 0;
-        if (dkv_connection_answers(w.c)) {
-            dkv_connection_take(w.c, &(dkv_slice){0});
-            return true;
-        }
-        if (dkv_world_now(s->world) >= end_ns) break;
-    }
-    return false;
+static bool is_answered(dkv_drill *s, dkv_drill_client w, int64_t ns) {
+    return dkv_drill_is_answered(s, w, ns, NULL);
 }
 
 /* A worker that has just got an item parks. If nothing comes, it still waits for its whole time. */
 static void wait_in_vain(dkv_drill *s) {
     uint16_t via = dkv_drill_member(s);
     dkv_drill_prepare(s, dkv_drill_send(s, via, command, "RPUSH $q 1"));
-    worker w = open_worker(s, via);
+    dkv_drill_client w = dkv_drill_connect(s, via);
     begin_pop(s, w, "1");
     if (is_answered(s, w, 1000 * MS)) {
         begin_pop(s, w, "1");
@@ -194,7 +171,7 @@ static void sleep_beside(dkv_drill *s) {
     make_busy(s, &q);
     dkv_world_observe(s->world, &q.former);
     if (8 * q.push_ns > PARK_NS) return;
-    worker w = open_worker(s, q.consumer);
+    dkv_drill_client w = dkv_drill_connect(s, q.consumer);
     begin_pop(s, w, "0");
     bool is_served = is_answered(s, w, PARK_NS);
     for (unsigned i = 0; i < MEETINGS && !is_served; i++) {

@@ -27,6 +27,7 @@ void dkv_workspace_begin_run(dkv_replica *replica, dkv_workspace *w) {
     pages->user = replica;
     pages->next_id = &replica->next_page_id;
     pages->leaf_bytes = replica->options.leaf_bytes;
+    if (DKV_PLANTED(BORROW_ACROSS_SLICE)) pages->borrows = w->is_pooled;
     w->reruns = dkv_pages_lack(pages) ? w->reruns + 1 : 0;
     dkv_pages_drop_new(pages);
     dkv_pages_begin_run(pages);

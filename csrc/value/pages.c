@@ -9,6 +9,7 @@ typedef struct page {
     uint64_t request; /* that has read it last, or made it */
     uint64_t era;     /* in which it was made */
     size_t len;
+    const uint8_t *borrowed; /* only with a planted bug */
     bool is_new;
     bool is_adopted; /* so it outlasts a run, although it is new */
     uint8_t bytes[];
@@ -165,6 +166,8 @@ int dkv_pages_get(dkv_pages *pages, dkv_wanted_page wanted, bool is_needed, dkv_
         if (bytes.len && dkv_pages_add(pages, (dkv_tree_page){wanted.id, bytes}))
             return DKV_ERR_NO_MEMORY;
         found = dkv_map_get(&pages->by_id, wanted.id);
+        if (DKV_PLANTED(BORROW_ACROSS_SLICE) && found && pages->borrows)
+            ((page *)found)->borrowed = bytes.data;
     }
     if (found == &wanted_mark) {
         pages->lacks++;
@@ -189,6 +192,7 @@ int dkv_pages_get(dkv_pages *pages, dkv_wanted_page wanted, bool is_needed, dkv_
         pages->read_bytes += memory_of(p->len);
     }
     *out = (dkv_slice){p->bytes, p->len};
+    if (DKV_PLANTED(BORROW_ACROSS_SLICE) && p->borrowed) out->data = p->borrowed;
     return DKV_OK;
 }
 

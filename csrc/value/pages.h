@@ -52,6 +52,7 @@ typedef struct dkv_pages {
     size_t repeats;                /* of lacks, since the run has found a further page to want */
     unsigned ahead;                /* how many runs have lacked a leaf by its place */
     bool lacks_by_place;
+    bool borrows; /* only with a planted bug */
 } dkv_pages;
 
 /* Frees all pages. The first four fields stay. */
