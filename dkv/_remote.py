@@ -74,16 +74,20 @@ launch() {
         trap '' HUP
         $(command -v setsid) "$program" --config "$d/dkv.yaml" $options >>log 2>&1 &
         probe $!
-        echo "$! ${born:-never}" >pid || kill -s KILL $!
+        echo "$! ${born:-never}" >"$d/pid" || kill -s KILL $!
         exec >/dev/null
         wait $!
-        echo "$! $?" >status
+        echo "$! $?" >"$d/status"
     ) 2>/dev/null &)"
 }
 keep_down() { :; }
 show_log() { [ ! -e "$d/log" ] || cat "$d/log"; }
 remove_data() { rm -rf "$data"; }
-remove() { rm -rf "$d"; rmdir "${d%/*}" 2>/dev/null || :; }
+remove() {
+    [ ! -e "$d" ] || mv "$d" "$d~"  # the waiting shell must not write into it meanwhile
+    rm -rf "$d~"
+    rmdir "${d%/*}" 2>/dev/null || :
+}
 """
 
 _PUT = """

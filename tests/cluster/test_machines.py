@@ -10,10 +10,10 @@ from pathlib import Path
 import pytest
 from machines import USER, in_network
 from manual import blocks
-from processes import PATIENCE_S, wait_for_success, wait_until
+from processes import PATIENCE_S, run_python, wait_for_success, wait_until
 
 import dkv
-from dkv import _machine, _remote, node_program
+from dkv import _machine, _remote, _ssh, node_program
 
 THREE = ["db1", "db2", "db3"]
 VALUES = {f"key {i}": b"value" for i in range(50)}
@@ -195,6 +195,51 @@ def test_a_call_that_fails_halfway_names_the_machine_and_goes_on(network):
         assert cluster.logs("n1").count("listening on 10.0.0.1:7001") == 1
         cluster.destroy()
     assert network.is_clean()
+
+
+@pytest.mark.release
+@in_network(3)
+def test_a_call_that_is_interrupted_at_any_step_goes_on(network):
+    code = """
+        import dkv, itertools, os, sys
+        from dkv._ssh import Shell
+
+        def run(*arguments, steps=itertools.count(1), real=Shell.run):
+            if next(steps) == int(sys.argv[1]):
+                os.kill(os.getpid(), int(sys.argv[2]))
+            return real(*arguments)
+
+        Shell.run = run
+        dkv.Cluster(machines=["db1", "db2", "db3"], directory=sys.argv[3] or None)
+    """
+
+    def interrupt(step, number, directory):
+        done = run_python(textwrap.dedent(code), str(step), str(number.value), directory)
+        assert done.returncode == -number, done.stderr
+
+    for step, number in ((5, signal.SIGINT), (12, signal.SIGKILL), (23, signal.SIGTERM)):
+        interrupt(step, number, "")
+        wait_until(network.is_clean, "the experiment is gone")
+    for step, number in ((8, signal.SIGINT), (14, signal.SIGKILL), (32, signal.SIGKILL)):
+        interrupt(step, number, "prod")
+    with dkv.Cluster(machines=THREE, directory="prod") as cluster:
+        store(cluster)
+        assert all(server.ports() == {7001, 8001} for server in network.servers.values())
+        cluster.destroy()
+    assert network.is_clean()
+
+
+@pytest.mark.release
+@in_network(4)
+def test_a_machine_that_falls_silent_is_replaced(network):
+    _ssh.OPTIONS = ("ServerAliveInterval=1", "ConnectTimeout=5", *_ssh.OPTIONS)
+    with dkv.Cluster(machines=THREE) as cluster:
+        store(cluster)
+        network.servers["db2"].shell("ip link set eth0 down")
+        with pytest.warns(RuntimeWarning, match="n2 on db2 may still be running"):
+            cluster.replace("n2", machine="db4")
+        assert cluster.add() == "n5"  # n2 may come back
+        check_values(cluster)
 
 
 @pytest.mark.release
