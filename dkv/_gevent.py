@@ -29,9 +29,17 @@ _WRITES = frozenset(
 
 def connect(*arguments: Any) -> _net.Client:
     """Like `_net.Client`."""
-    if "gevent" not in sys.modules:
+    if "gevent" not in sys.modules or _waits_in_gevent():
         return _net.Client(*arguments)
     return cast(_net.Client, _Cooperative(_cooperative(_net.Client)(*arguments)))
+
+
+def _waits_in_gevent() -> bool:
+    """The client in Python (dkv/_portable) needs no threads if gevent has patched its waits."""
+    monkey = sys.modules.get("gevent.monkey")
+    return bool(
+        inspect.isfunction(_net.Client.get) and monkey and monkey.is_module_patched("select")
+    )
 
 
 def unwrapped(client: _net.Client) -> _net.Client:

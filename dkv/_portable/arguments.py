@@ -82,6 +82,8 @@ class Member(NamedTuple):
 def _checked(given: Member) -> Member:
     names = {"a node id": given.id, "a host": given.host, "a zone": given.zone}
     for what, name in (names | {"a token name": given.token_name}).items():
+        if b"\0" in bytes_of(name, what):
+            raise InvalidArgumentError(f"{what} must not contain NUL: {name!r}")
         if not re.fullmatch(f"[A-Za-z0-9._-]{{{int(what == 'a node id')},{C['NAME_MAX']}}}", name):
             raise InvalidArgumentError(
                 f"{what} must be 1 to {C['NAME_MAX']} characters of A-Z a-z 0-9 . _ -"
@@ -93,6 +95,10 @@ def _checked(given: Member) -> Member:
         )
     number_of(given.weight, "weight", 1, C["WEIGHT_MAX"])
     if (indices := given.token_indices) is not None:
+        if len(indices) > TOKENS_MAX:
+            raise InvalidArgumentError(
+                f"a node can have at most {TOKENS_MAX} token indices, not {len(indices)}"
+            )
         what = f"node {given.id}: the number of token indices"
         number_of(len(indices), what, 1, TOKENS_MAX)
         indices = tuple(number_of(index, "a token index", 0, 2**32 - 1) for index in indices)

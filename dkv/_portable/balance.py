@@ -16,7 +16,7 @@ OWNERS = 0.25
 GOOD_ENOUGH = 1.045
 CANDIDATES = 256
 FAILURES_MAX = 16
-STEPS = 400_000
+STEPS = 100_000
 """The intervals that each of the three phases may look at. That takes some seconds."""
 
 Mark = tuple[int, int, int]

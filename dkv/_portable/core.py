@@ -48,13 +48,15 @@ def encode_items(type: int, items: tuple[Any, ...], /) -> bytes:
     """The bytes of a collection."""
     if not _HASH <= type <= _LIST:
         raise InvalidArgumentError(f"no collection has the type {type}")
+    if type in (_HASH, _SORTED_SET) and not all(isinstance(item, tuple) for item in items):
+        raise TypeError("an item of a hash or sorted set must be a pair")
     parts: list[bytes] = list(
         items if type == _LIST else sorted(set(items)) if type == _SET else ()
     )
     if type == _HASH:
         parts = [part for pair in sorted(dict(reversed(items)).items()) for part in pair]
     elif type == _SORTED_SET:
-        ranked = sorted({(float(score), name) for name, score in items})
+        ranked = sorted({(score * 1.0, name) for name, score in items})
         parts = [name + struct.pack("<d", score) for score, name in ranked]
     count, ends = len(parts) // (2 if type == _HASH else 1), itertools.accumulate(map(len, parts))
     try:

@@ -8,7 +8,6 @@ there are no locks, and the blocking client has no thread.
 import math
 import os
 import selectors
-import ssl
 import struct
 import time
 from collections import deque
@@ -79,8 +78,10 @@ class Pool:
         try:
             self._tls()
         except OSError as error:
-            named = error.filename or ", ".join(filter(None, files))
-            raise errors.InvalidArgumentError(f"tls: {named}: {error.strerror}") from None
+            why = f"{error.filename or ', '.join(filter(None, files))}: {error.strerror}"
+            if getattr(error, "reason", None) == "KEY_VALUES_MISMATCH":
+                why = f"{files[1]}: is not the private key of {files[0]}"
+            raise errors.InvalidArgumentError(why) from None
 
     def _tls(self) -> Any:
         """Reads files that have changed. While they are incomplete, the former ones stay."""
@@ -88,7 +89,7 @@ class Pool:
             found = [os.stat(file) for file in self._files if file]  # noqa: PTH116
             if (stamps := [(one.st_mtime_ns, one.st_size) for one in found]) != self._stamps:
                 self._context, self._stamps = _sockets.tls_context(self._files), stamps
-        except (OSError, ssl.SSLError):
+        except OSError:
             if not self._context:
                 raise
         return self._context

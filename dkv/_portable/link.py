@@ -17,6 +17,7 @@ NO_GRPC = "this wheel of dkv has no gRPC, so nodes need a client port (`plain`)"
 
 _BEGIN = b"\xd4dkv\1"
 _TLS_RECORDS = (b"\x15", b"\x16")
+_OTHER_AUTHORITY = (7, 18, 19, 20, 21)  # codes of OpenSSL
 _CHUNK = 1 << 18
 
 
@@ -25,7 +26,17 @@ def failure(error: Exception) -> errors.Error:
     if isinstance(error, errors.Error):
         return error
     if isinstance(error, ssl.SSLCertVerificationError):
-        return errors.UnauthenticatedError(f"its certificate is refused: {error.verify_message}")
+        is_foreign = error.verify_code in _OTHER_AUTHORITY
+        why = (
+            "was issued by another authority"
+            if is_foreign
+            else f"is refused: {error.verify_message}"
+        )
+        return errors.UnauthenticatedError(f"its certificate {why}")
+    if isinstance(error, socket.gaierror):
+        return errors.UnavailableError("the host name cannot be resolved")
+    if isinstance(error, ConnectionError) and not isinstance(error, ConnectionRefusedError):
+        return errors.UnavailableError("connection closed")
     if isinstance(error, ValueError):
         return errors.ProtocolError(str(error))
     text = getattr(error, "strerror", None) or str(error)
@@ -44,6 +55,7 @@ class Link:
         self.owes_since = 0.0
         """When the first request after that has left; 0: none has."""
         self.last_id = 0
+        self._is_seed = method == "KV/Map"
         path = f"/dkv.v1.{method}".encode()
         self._hello = _BEGIN + struct.pack("<BHI", len(path), len(login), timeout_ms) + path + login
         self._context, self._name, self._may_move = tls, _sockets.NODE_NAME, True
@@ -113,8 +125,11 @@ class Link:
             except BlockingIOError:
                 self._write(b"")
                 return None
-            if not data:
-                raise errors.UnavailableError("connection closed")
+            except ConnectionResetError:
+                data = b""
+            if not data:  # so does the gRPC port of a node without a client port
+                is_first = not self.is_open and self._is_seed
+                raise errors.UnavailableError("connection closed" + f"; {NO_GRPC}" * is_first)
             self.heard, self.owes_since = time.monotonic(), 0.0
             self._in += self._decrypt(data) if self._context else data
         return message if self._is_connected else None
@@ -153,8 +168,10 @@ class Link:
             pass
         except ssl.SSLCertVerificationError as error:
             host = self.address.rpartition(":")[0].strip("[]")
-            if error.verify_code not in _sockets.OTHER_NAME or self._name == host:
+            if error.verify_code not in _sockets.OTHER_NAME:
                 raise
+            if self._name == host:
+                raise errors.UnauthenticatedError(f"its certificate does not name {host}") from None
             self._name = host
             self._dial(self._dialled)
         return b"".join(parts)
@@ -163,14 +180,16 @@ class Link:
         """Invariant 4 of native.h."""
         elsewhere = text.removeprefix(C["NATIVE_ELSEWHERE"])
         if not self._may_move or elsewhere == text or not is_address(elsewhere):
-            raise errors.UnauthenticatedError("it does not use TLS, but this client does")
+            raise errors.UnauthenticatedError("it does not encrypt: connect without `tls`")
         self._may_move = False
         self._dial(elsewhere)
 
     def _next_message(self) -> bytes | None:
         if not self.is_open:
             if self._in.startswith(b"-ERR this port accepts only encrypted"):
-                raise errors.UnauthenticatedError(self._in[5:].decode("latin-1").rstrip())
+                raise errors.UnauthenticatedError(
+                    "it accepts only encrypted connections: pass `tls`, or set DKV_TLS"
+                )
             if not _BEGIN.startswith(self._in[: len(_BEGIN)]):
                 raise errors.UnavailableError(f"{C['NATIVE_FOREIGN']}; {NO_GRPC}")
             if len(self._in) < 8:

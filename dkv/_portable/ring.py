@@ -116,7 +116,7 @@ class Ring:
 
     def locate(self, keys: Sequence[Any], places: int, out: Any, /) -> None:
         """Writes the indices of the first nodes of each key to `out`."""
-        row = struct.Struct(f"{places}n")
+        row = struct.Struct(f"{number_of(places, 'places', 1, self.replication)}n")
         for i, key in enumerate(keys):
             try:
                 row.pack_into(out, i * row.size, *self._find(position(key))[:places])

@@ -32,6 +32,7 @@ MAP_PAUSE_S, MAP_NODES = 1.0, 4
 RESTART_PAUSE_S = 0.03
 WINDOW = 256
 
+_NO_ADDRESS = "it has no address in the cluster map"
 _OUTCOMES: tuple[errors.Outcome | None, ...] = (None, "applied", "not applied", "unknown")
 _OF_ONE_NODE = "UNAVAILABLE PRECONDITION DATA_LOSS NO_MEMORY IO CANCELLED PROTOCOL EPOCH INTERNAL"
 
@@ -86,8 +87,15 @@ class View:
             self.former = former | {"members": both}
         self.for_reads = self.former if found.get("move") in (1, 2) else found
         self.ring = Ring(self.for_reads["replication"], members_in(self.for_reads))
-        self.addresses = {one["id"]: one.get("plain", "") for one in found["members"]}
+        self.addresses = {m["id"]: m.get("plain") or m.get("address", "") for m in found["members"]}
+        self._lack_plain = {one["id"] for one in found["members"] if "plain" not in one}
         self.clock_ahead_ms = found.get("now_ms", 0) - time.time() * 1000
+
+    def explain(self, node: str, error: errors.Error) -> errors.Error:
+        """Without a client port, a node closes the connection at its gRPC port."""
+        if node in self._lack_plain and error.message == "connection closed":
+            error.message += f"; {NO_GRPC}"
+        return error
 
 
 def _error_in(reply: Message) -> errors.Error:
@@ -175,9 +183,12 @@ class Session:
         """The same for a member."""
         if node not in self.view.addresses:
             raise errors.NotFoundError(f'the cluster has no node "{node}"')
-        if not self.view.addresses[node]:
-            raise errors.UnavailableError(f"{node}: {NO_GRPC}")
-        return (yield from self.call_at(self.view.addresses[node], method, request, reply, ms))
+        if not (address := self.view.addresses[node]):
+            raise errors.UnavailableError(f"{node}: {_NO_ADDRESS}")
+        try:
+            return (yield from self.call_at(address, method, request, reply, ms))
+        except errors.UnavailableError as error:
+            raise self.view.explain(node, error) from None
 
     def update(self, node: str, ms: float) -> Flight:
         """Uses the map of this node if it is later."""
@@ -280,7 +291,7 @@ class Session:
         if self.pool.is_closed:
             return Lost(errors.CancelledError("the client was closed"), False)
         if not address:
-            return Lost(errors.UnavailableError(NO_GRPC), False)
+            return Lost(errors.UnavailableError(_NO_ADDRESS), False)
         is_wait = request.kind == "wait"
         deadline = end + (WAIT_GRACE_S if is_wait else WRITE_GRACE_S * request.has_outcome)
         for may_be_late in (False, True):
@@ -307,7 +318,7 @@ class Session:
             address, is_owner = view.addresses.get(node, ""), node == replicas[0]
             reply = yield from self._ask(request, address, end, is_owner, wait_s)
             if isinstance(reply, Lost):
-                error = failures[node] = reply.error
+                error = failures[node] = view.explain(node, reply.error)
                 self._avoid([node])
                 if reply.was_sent and request.writes:
                     error.message = f"it was sent, but not answered ({error})"
@@ -324,8 +335,9 @@ class Session:
             error = failures[node] = _error_in(reply)
             if reply["error"].get("restarting") and error.outcome != "unknown":
                 restarting = True
-                if error.nodes:
-                    break  # all would say the same
+                if error.nodes:  # all would say the same
+                    vars(error)["_restarting"] = True
+                    raise error
             elif isinstance(error, errors.NotFoundError) and error.nodes:
                 fallback = node, reply  # one of these nodes may have the key
                 turns = deque(turn for turn in turns if turn[0] in error.nodes)

@@ -7,7 +7,7 @@ import zipfile
 
 import portable_site
 import pytest
-from processes import PATIENCE_S, killing_after_request, wait_for_unread
+from processes import PATIENCE_S, free_ports, killing_after_request, wait_for_unread
 
 import dkv
 import support
@@ -109,7 +109,7 @@ def test_both_clients_work_with_tls_at_both_ports(portable):
             done = portable.run("-c", USE_BOTH_CLIENTS, address, DKV_TLS=certificates)
             assert done == (0, "b'7' b'hello'\n100 True True\n")
         status, output = portable.run("-m", "dkv", "get", "key 7", "--connect", address)
-        assert status == 5 and "connect with TLS" in output
+        assert status == 5 and "set DKV_TLS" in output
 
 
 @pytest.mark.parametrize(
@@ -136,6 +136,34 @@ def test_what_needs_linux_names_the_container(portable, arguments):
     status, output = portable.run(*arguments.split(" ", 1 if arguments[1] == "c" else -1))
     assert status != 0 and re.search(r"needs dkv's wheel for Linux.*container.*docker run", output)
     assert arguments[1] == "c" or "Traceback" not in output
+
+
+@pytest.mark.release
+def test_a_user_needs_the_password_and_the_right(portable):
+    users = {"web": {"password": "open sesame", "read": ["app:"], "write": ["app:"]}}
+    with dkv.Cluster(1, users=users) as cluster:
+        login = {
+            "DKV_CONNECT": cluster.address("n1"),
+            "DKV_TLS": str(cluster.tls),
+            "DKV_USER": "web",
+        }
+
+        def put(key, password):
+            return portable.run("-m", "dkv", "put", key, "1", DKV_PASSWORD=password, **login)
+
+        assert put("app:1", "open sesame") == (0, "")
+        status, output = put("other", "open sesame")
+        assert status == 5 and "may not" in output
+        status, output = put("app:1", "barley")
+        assert status == 5 and "password" in output and "barley" not in output
+
+
+def test_the_error_names_the_client_port_if_a_node_has_none(portable, tmp_path):
+    with free_ports(1) as (port,):
+        ring = dkv.Ring([dkv.Member("n1", address=f"127.0.0.1:{port}")], 1)
+        with dkv.Node("n1", ring, data=tmp_path) as node:
+            status, output = portable.run("-m", "dkv", "get", "key", "--connect", node.address)
+    assert status == 3 and "nodes need a client port (`plain`)" in output
 
 
 def test_a_write_whose_node_dies_is_unknown_and_is_not_repeated(portable):
