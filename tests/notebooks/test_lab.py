@@ -5,6 +5,7 @@ import os
 import secrets
 import subprocess
 import sys
+import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -54,8 +55,9 @@ def lab(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
 
     with (
         log.open("w") as output,
+        tempfile.TemporaryDirectory() as sockets,  # their paths must be short
         subprocess.Popen(
-            [sys.executable, "-m", "jupyterlab", *options],
+            [sys.executable, "-m", "jupyterlab", *options, f"--KernelManager.ip={sockets}/kernel"],
             cwd=tmp_path,
             env=os.environ | {"JUPYTER_TOKEN": token},
             stderr=output,
@@ -71,7 +73,8 @@ def lab(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
 def check(page: Any, with_key: list[str]) -> None:
     """The last output, which is not dkv's, becomes a formula. These first ones do not."""
     outputs = page.locator(".jp-CodeCell .jp-OutputArea")
-    expect(outputs.last.locator("mjx-container")).to_have_count(1)
+    control = outputs.nth(1 + len(TABLES + PICTURES))
+    expect(control.locator("mjx-container")).to_have_count(1)
     for number, _ in enumerate(with_key, 1):
         expect(outputs.nth(number)).to_contain_text(KEY)
         assert outputs.nth(number).locator("mjx-container").count() == 0
@@ -81,7 +84,7 @@ def test_dollar_signs_stay_text_in_stored_and_in_new_outputs(lab: str, tmp_path:
     cells = [nbformat.v4.new_code_cell(cell) for cell in (SETUP, *TABLES, *PICTURES, CONTROL, END)]
     book = nbformat.v4.new_notebook(cells=cells)
     execute(book)
-    book.cells.pop()  # so that the last output is CONTROL; the nodes end with the lab's kernel
+    book.cells.pop()  # its nodes end with the kernel of the lab
     book.metadata = {"kernelspec": {"name": "python3", "display_name": "Python 3"}}
     nbformat.write(book, tmp_path / "book.ipynb")
     with browsers.chromium() as browser:
@@ -89,16 +92,9 @@ def test_dollar_signs_stay_text_in_stored_and_in_new_outputs(lab: str, tmp_path:
         page.set_default_timeout(1000 * PATIENCE_S)
         page.goto(lab)
         check(page, TABLES)
-        print(
-            [
-                one.locator("mjx-container").count()
-                for one in page.locator(".jp-CodeCell .jp-OutputArea").all()
-            ]
-        )
 
-        page.evaluate("jupyterapp.shell.currentWidget.sessionContext.ready")
+        page.wait_for_function("() => jupyterapp.shell.currentWidget.sessionContext.isReady")
         page.evaluate("jupyterapp.commands.execute('notebook:clear-all-cell-outputs')")
         expect(page.locator("mjx-container")).to_have_count(0)
         page.evaluate("jupyterapp.commands.execute('notebook:run-all-cells')")
         check(page, TABLES + PICTURES)
-        page.screenshot(path=tmp_path / "lab.png")
