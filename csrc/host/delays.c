@@ -1,6 +1,5 @@
 /* Holds back the messages of cut and slow paths, and the jobs of a slow disk: see faults.h. The
- * times are drawn as in the simulator (sim/paths.c). What waits for a fault is due as soon as that
- * fault has ended. */
+ * times are drawn as in the simulator (sim/paths.c). */
 #include <math.h>
 #include <stdlib.h>
 
@@ -81,11 +80,10 @@ void dkv_delays_drop(dkv_faults *faults, const dkv_connection *conn) {
 void dkv_delays_release(dkv_host *host) {
     for (dkv_faulty_path **at = &host->faults->paths; *at;) {
         dkv_faulty_path *path = *at;
-        bool is_slow = dkv_slowness_is_set(&path->slowness);
-        while (path->first && !path->is_cut && (!is_slow || path->first->due_ns <= host->now_ns)) {
+        while (path->first && !path->is_cut && path->first->due_ns <= host->now_ns) {
             remove_parcel(&path->first, true);
         }
-        if (path->is_cut || is_slow) {
+        if (path->is_cut || path->first || dkv_slowness_is_set(&path->slowness)) {
             at = &path->next;
         } else {
             *at = path->next;
@@ -121,7 +119,7 @@ dkv_disk_job *dkv_delays_next_job(dkv_host *host) {
     dkv_faults *faults = host->faults;
     for (size_t i = 0; i < faults->n_jobs; i++) {
         dkv_late_job late = faults->jobs[i];
-        if (late.due_ns > host->now_ns && dkv_slowness_is_set(&faults->disk)) continue;
+        if (late.due_ns > host->now_ns) continue;
         faults->jobs[i] = faults->jobs[--faults->n_jobs];
         return late.job;
     }

@@ -72,16 +72,15 @@ static bool adopt_link(dkv_faults *faults, const dkv_slice *words) {
     dkv_faulty_path *path = is_valid ? path_to(faults, words[1]) : NULL;
     if (!path) return false;
     slow.has_tail = tail == 1;
-    slow.busy_until_ns = path->slowness.busy_until_ns;
-    path->slowness = slow;
+    path->listed = slow;
     return true;
 }
 
 static bool adopt_disk(dkv_faults *faults, const dkv_slice *words) {
-    dkv_slowness slow = {.busy_until_ns = faults->disk.busy_until_ns};
+    dkv_slowness slow = {0};
     bool is_valid = read_number(words[1], LATENCY_MAX_US, &slow.high_us) &&
                     read_number(words[2], INT64_MAX, &slow.bytes_per_s);
-    if (is_valid) faults->disk = slow;
+    if (is_valid) faults->listed_disk = slow;
     return is_valid;
 }
 
@@ -111,9 +110,22 @@ static void log_unread(const dkv_host *host, const char *why) {
     log_line(host, DKV_LOG_ERROR, "faults_not_read", text);
 }
 
-/* Bytes that wait for a limited bandwidth go on waiting if the limit stays. */
-static void clear_slowness(dkv_slowness *slow) {
-    *slow = (dkv_slowness){.busy_until_ns = slow->bytes_per_s ? slow->busy_until_ns : 0};
+/* Moves *listed to *slow, and returns whether they have differed. */
+static bool change_slowness(dkv_slowness *slow, dkv_slowness *listed) {
+    bool differs = slow->low_us != listed->low_us || slow->high_us != listed->high_us ||
+                   slow->has_tail != listed->has_tail || slow->bytes_per_s != listed->bytes_per_s;
+    if (differs) *slow = *listed;
+    *listed = (dkv_slowness){0};
+    return differs;
+}
+
+static void change_speeds(dkv_faults *faults) {
+    for (dkv_faulty_path *path = faults->paths; path; path = path->next) {
+        if (!change_slowness(&path->slowness, &path->listed)) continue;
+        for (dkv_parcel *parcel = path->first; parcel; parcel = parcel->next) parcel->due_ns = 0;
+    }
+    if (!change_slowness(&faults->disk, &faults->listed_disk)) return;
+    for (size_t i = 0; i < faults->n_jobs; i++) faults->jobs[i].due_ns = 0;
 }
 
 static void adopt_text(dkv_host *host) {
@@ -121,11 +133,7 @@ static void adopt_text(dkv_host *host) {
     char text[DKV_DETAIL_MAX];
     bool was_full = faults->is_full;
     faults->is_full = false;
-    clear_slowness(&faults->disk);
-    for (dkv_faulty_path *path = faults->paths; path; path = path->next) {
-        path->is_cut = false;
-        clear_slowness(&path->slowness);
-    }
+    for (dkv_faulty_path *path = faults->paths; path; path = path->next) path->is_cut = false;
     unsigned n_faults = 0, number = 0;
     for (dkv_slice rest = dkv_buf_slice(&faults->text); rest.len;) {
         dkv_slice line = take_until(&rest, '\n');
@@ -137,6 +145,7 @@ static void adopt_text(dkv_host *host) {
             log_unread(host, text);
         }
     }
+    change_speeds(faults);
     dkv_disk_set_full(host->disk, faults->is_full);
     if (host->node && was_full != faults->is_full) dkv_store_retry(dkv_node_store(host->node));
     snprintf(text, sizeof text, "for an experiment, this node causes %u fault%s now", n_faults,

@@ -14,7 +14,8 @@
  * 1. No step uses a reading of the file that is older than DKV_FAULTS_LOOK_MS. So a writer only has
  *    to wait that long, also for a node that is paused or idle, and needs no answer.
  * 2. The messages to one node keep their order. They are lost only if their link ends.
- * 3. Only the sender delays a message. Connections still open and close across a cut. */
+ * 3. Only the sender delays a message. Connections still open and close across a cut.
+ * 4. When a slowness changes or ends, what waits for it is due at once. */
 #ifndef DKV_HOST_FAULTS_H
 #define DKV_HOST_FAULTS_H
 
@@ -45,6 +46,7 @@ typedef struct dkv_faulty_path {
     char peer[DKV_NAME_MAX + 1];
     bool is_cut;
     dkv_slowness slowness;
+    dkv_slowness listed; /* in the file that is being read */
     int64_t drawn_at_ns; /* messages that are sent at the same time ... */
     int64_t drawn_ns;    /* ... share this latency */
     dkv_parcel *first, *last;
@@ -64,6 +66,7 @@ typedef struct dkv_faults {
     dkv_rand rand;
     dkv_faulty_path *paths;
     dkv_slowness disk;
+    dkv_slowness listed_disk; /* in the file that is being read */
     bool is_full;
     dkv_late_job *jobs;
     size_t n_jobs, cap_jobs;

@@ -13,6 +13,7 @@ import socket
 import subprocess
 import sys
 import time
+from functools import partial
 from inspect import signature
 
 import pytest
@@ -131,19 +132,14 @@ def test_a_slow_link_delays_writes(cluster, client, arguments, size, least):
     assert seconds_of(lambda: client.put(key_of(cluster, "n1"), bytes(size))) >= least
 
 
-def test_restoring_the_speed_releases_what_waits(cluster, client):
+@pytest.mark.parametrize("speed", [{}, {"bytes_per_second": 1e8}])
+def test_another_speed_releases_what_waits(cluster, client, speed):
     """Otherwise these writes would take days."""
-    for slow, restore in [
-        (
-            lambda: cluster.slow_link("n1", "n2", bytes_per_second=1),
-            lambda: cluster.slow_link("n1", "n2"),
-        ),
-        (lambda: cluster.slow_disk("n1", bytes_per_second=1), lambda: cluster.slow_disk("n1")),
-    ]:
-        slow()
+    for slow in (partial(cluster.slow_link, "n1", "n2"), partial(cluster.slow_disk, "n1")):
+        slow(bytes_per_second=1)
         with pytest.raises(errors.Error):
             client.put(key_of(cluster, "n1"), bytes(100_000), timeout=0.3)
-        restore()
+        slow(**speed)
         await_health(cluster)
 
 
