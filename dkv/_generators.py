@@ -126,12 +126,11 @@ class _Worker:
                 return
 
     def _drive(self, number: int, began: float, until: float) -> float:
-        """Runs one load, and returns for how long it has counted."""
+        """Runs one load, and returns when it has ended, in seconds since `began`."""
         load = self._loads[number]
         self._run(number, began, None)
-        started = time.monotonic()
         self._run(number, until, began)
-        seconds = time.monotonic() - started
+        seconds = time.monotonic() - began
         while not load.drain(SLICE_MS):
             pass
         return seconds

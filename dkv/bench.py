@@ -13,6 +13,7 @@ The result has a timeline, in which the faults of a `Cluster` are marked. `obser
 timeline for your own functions.
 """
 
+import contextlib
 import math
 import threading
 import time
@@ -63,6 +64,7 @@ WRONG = _generators.WRONG
 
 THREADS_MAX = 64
 PROCESSES_MAX = 64
+FILL_RETRIES = 3
 
 
 def __dir__() -> list[str]:
@@ -216,7 +218,7 @@ def run(
     report = progress or (lambda phase, share, done: None)
     with _generators.generating(job) as generator:
         if fill and not workload.if_absent:
-            _fill(job, report, may_lower=cluster is not None and write in (None, "all"))
+            _fill(job, report, retries=0 if cluster is None else FILL_RETRIES)
         pids = local_pids(nodes)
         began = time.monotonic() + warmup
         generator.begin(began, math.inf if during else began + seconds)
@@ -324,13 +326,13 @@ def _prepare(
     return _generators.Job(target, workload, write, read), nodes
 
 
-def _fill(job: _generators.Job, report: Progress, *, may_lower: bool) -> None:
-    try:
-        job.fill(report)
-    except Error:
-        if not may_lower:
-            raise
-        replace(job, write=level_or("quorum", 0)).fill(report)
+def _fill(job: _generators.Job, report: Progress, *, retries: int) -> None:
+    """Tries again with a majority. Even that fails until the nodes have noticed a new fault."""
+    for _ in range(retries):
+        with contextlib.suppress(Error):
+            return job.fill(report)
+        job = replace(job, write=level_or("quorum", 0))
+    return job.fill(report)
 
 
 def _check(workload: Workload, seconds: float, warmup: float) -> None:

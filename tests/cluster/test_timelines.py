@@ -3,13 +3,14 @@
 import dataclasses
 import pickle
 import threading
+import time
 from xml.etree import ElementTree
 
 import pytest
 from processes import wait_until
 
 import dkv
-from dkv import bench, errors
+from dkv import _generators, bench, errors
 from dkv._timeline import SLICES_MAX, Record
 
 LOAD = bench.Workload(size=10, keys=20, outstanding=2, read_share=0.5)
@@ -77,6 +78,41 @@ def test_a_run_lasts_as_long_as_its_story_and_marks_the_faults(processes):
         assert all(one.name in shown for one in timeline.faults)
         assert "operations per second" in shown and "object at" not in shown
     assert pickle.loads(pickle.dumps(result)).timeline.slices == timeline.slices
+
+
+@pytest.mark.parametrize("write", ["all", "quorum"])
+def test_the_keys_are_written_while_the_nodes_notice_a_fault(cluster3, monkeypatch, write):
+    fill, failures = _generators.Job.fill, [errors.UnavailableError("not yet noticed")] * 2
+
+    def disturbed(job, report):
+        if failures:
+            raise failures.pop()
+        fill(job, report)
+
+    monkeypatch.setattr(_generators.Job, "fill", disturbed)
+    bench.run(cluster3, LOAD, seconds=0.1, warmup=0, write=write)
+    with cluster3.client() as client:
+        assert client.get("bench:00000019", read="all") == b"bench:0000"
+
+
+def test_a_load_that_begins_late_loses_no_count_and_no_fault(cluster3, monkeypatch):
+    drive, done = _generators._Worker._drive, []
+
+    def late(worker, *arguments):
+        time.sleep(0.5)
+        seconds = drive(worker, *arguments)
+        done.extend(worker._done)
+        return seconds
+
+    def story():
+        time.sleep(0.7)
+        cluster3.slow_disk("n1", latency=0.001)
+        cluster3.slow_disk("n1")
+
+    monkeypatch.setattr(_generators._Worker, "_drive", late)
+    result = bench.run(cluster3, LOAD, seconds=0.1, warmup=0, during=story)
+    assert [result.operations + sum(result.errors.values())] == done
+    assert [one.name for one in result.timeline.faults] == ["n1 has a slow disk"]
 
 
 def test_observe_times_functions_and_counts_their_errors(cluster3):
