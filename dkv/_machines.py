@@ -17,10 +17,10 @@ import re
 import shutil
 import signal
 import subprocess
+import threading
 import warnings
-from collections import Counter
+from collections import Counter, deque
 from collections.abc import Callable, Iterable, Sequence
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path, PurePosixPath
 from typing import Any, TypeVar
 
@@ -398,16 +398,40 @@ def _warn(text: str) -> None:
 
 
 def _each(action: Callable[[_Item], _Result], items: Iterable[_Item]) -> list[_Result]:
-    """Acts on several machines at once. The error names all that have failed."""
-    with ThreadPoolExecutor(AT_ONCE) as pool:
-        futures = [pool.submit(action, item) for item in items]
-        try:
-            errors = [error for future in futures if (error := future.exception())]
-        except BaseException:
-            pool.shutdown(cancel_futures=True)
-            raise
-    if len(errors) > 1 and all(isinstance(error, Error) for error in errors):
-        known = [error for error in errors if isinstance(error, Error)]
+    """Acts on several machines at once. The error names all that have failed.
+
+    Python's pool of threads cannot even be imported after the main thread has ended.
+    """
+    waiting = deque(enumerate(items))
+    results: dict[int, _Result] = {}
+    failures: dict[int, Exception] = {}
+
+    def work(is_done: threading.Event) -> None:
+        with contextlib.suppress(IndexError):
+            while True:
+                i, item = waiting.popleft()
+                try:
+                    results[i] = action(item)
+                except Exception as error:
+                    failures[i] = error
+        is_done.set()
+
+    started = []  # events, because Ctrl-C in `Thread.join` makes a thread seem to have ended
+    try:
+        for is_done in [threading.Event() for _ in range(min(AT_ONCE, len(waiting)))]:
+            threading.Thread(target=work, args=[is_done], daemon=True).start()
+            started.append(is_done)
+        for is_done in started:
+            is_done.wait()
+    finally:
+        waiting.clear()  # after Ctrl-C, only the actions that have begun go on
+        for is_done in started:
+            is_done.wait()
+    errors = [failures[i] for i in sorted(failures)]
+    known = [error for error in errors if isinstance(error, Error)]
+    if len(known) == len(errors) > 1:
         message = "\n".join(dict.fromkeys(error.message for error in known))
         raise type(known[0])(message, nodes=[node for error in known for node in error.nodes])
-    return [future.result() for future in futures]
+    if errors:
+        raise errors[0]
+    return [results[i] for i in sorted(results)]

@@ -36,7 +36,7 @@ from dkv.errors import (
     TimeoutError,
     UnavailableError,
 )
-from dkv.plan import Change
+from dkv.plan import Change, Plan
 from dkv.plan import wait as wait_for_change
 from dkv.ring import Member, Nodes, Ring
 from dkv.settings import Durability, Limits
@@ -498,13 +498,16 @@ class Cluster(Faults, Closing, _display.Tabular):
             self._site.was_changed = True
             # Before the change begins, because it may be interrupted.
             self._site.describe()
-            plan.apply(progress=self._watcher(set(plan.ring.nodes).difference(plan.before.nodes)))
+            self._apply(plan, set(plan.ring.nodes).difference(plan.before.nodes))
             self.ring = client.ring
         self._site.joining.difference_update(self.ring.nodes)
         for id in set(plan.before.nodes).difference(self.ring.nodes):
             self._discard(id)  # but not those that were lost earlier: they may have the last copies
         self._site.write_configurations()
         self._site.describe()
+
+    def _apply(self, plan: Plan, new: Collection[str]) -> None:
+        plan.apply(progress=self._watcher(new))
 
     def _watcher(self, new: Collection[str]) -> Callable[[Change], None]:
         """Follows a change. Gives up if a new node has ended, and nobody starts it again."""

@@ -69,7 +69,7 @@ def test_completion_of_an_object_shows_only_documented_attributes(
     ring = dkv.Ring([dkv.Member("n1", address="127.0.0.1:1")], replication=1)
     with dkv.Node("n1", ring, data=tmp_path / "n1", listen="127.0.0.1:0") as node:
         for thing, own in (
-            (cluster3, {"directory", "ring", "tls"}),
+            (cluster3, {"directory", "tls"}),
             (client3, set()),
             (node, {"id"}),
             (ring, set()),
