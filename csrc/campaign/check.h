@@ -89,7 +89,7 @@
     X(STAYS_BEHIND, "after all faults have ended, a watcher soon has the latest state")            \
     X(NEEDLESS_UNKNOWN, "an update or a transaction is unknown only in the cases of the manual")   \
     X(NEEDLESS_ERROR, "with one fault at a time, no command of a healthy node's client fails")     \
-    X(NEEDLESS_WORK, "a healthy cluster spends no repair, forward or round in vain")               \
+    X(NEEDLESS_WORK, "a healthy cluster spends no needless repair, forward or round")              \
     X(WRONG_SNAPSHOT, "a snapshot has the state of one moment, for as long as it is renewed")      \
     X(KEEPS_SNAPSHOT, "a snapshot ends with a new map, and when nobody renews it")                 \
     X(KEEPS_DELETED, "after all faults have ended, all deletions are forgotten")
