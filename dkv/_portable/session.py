@@ -143,6 +143,7 @@ class Session:
         self.reads = self.passed_over = 0
         self._avoided: dict[str, float] = {}
         self._next_look = 0.0
+        self._look_ends = 0.0  # until then, a look is waiting for a node
 
     def check_open(self) -> None:
         """Raises an error after `close`."""
@@ -212,6 +213,7 @@ class Session:
         for node in self._in_order(nodes)[:MAP_NODES]:
             if (left := deadline - time.monotonic()) <= 0:
                 return
+            self._look_ends = time.monotonic() + MAP_PAUSE_S
             try:
                 yield from self.update(node, min(left, MAP_PAUSE_S) * 1000)
             except errors.Error:
@@ -220,6 +222,16 @@ class Session:
                 if self.view.map["epoch"] >= self.pool.latest_epoch:
                     self._next_look = 0.0 if first else self._next_look
                     return
+            finally:
+                self._look_ends = 0.0
+
+    def _finds_later(self, view: View, end: float) -> Flight:
+        """Whether there is a later map than `view`. Flights that fail together share one look."""
+        if self.view is view and time.monotonic() >= self._next_look:
+            yield from self.look(deadline=end)
+        while self.view is view and time.monotonic() < min(end, self._look_ends):
+            yield Ask(time.monotonic() + RESTART_PAUSE_S)
+        return self.view is not view
 
     # ---- requests ----
 
@@ -266,12 +278,8 @@ class Session:
                 if vars(error).pop("_restarting", False):
                     yield Ask(time.monotonic() + RESTART_PAUSE_S)
                     continue
-                is_unreachable = (
-                    isinstance(error, errors.UnavailableError) and not self.pool.is_closed
-                )
-                if is_unreachable and time.monotonic() >= self._next_look:
-                    yield from self.look(deadline=end)
-                if is_unreachable and self.view is not view:
+                is_unreachable = isinstance(error, errors.UnavailableError)
+                if is_unreachable and (yield from self._finds_later(view, end)):
                     continue
                 raise
             is_behind = self.pool.latest_epoch > self.view.map["epoch"]

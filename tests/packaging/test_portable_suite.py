@@ -51,7 +51,8 @@ FORKS = (
 )
 
 SUBJECTS = (
-    "backup changes du late_writes listing lost misses recover restarts snapshots tls watches"
+    "backup changes du late_writes listing lost misses recover restarts scene snapshots"
+SUBJECTS += " tls watches"
 )
 FILES = [
     f"{path.parent.name}/{path.name}"
