@@ -143,17 +143,15 @@ class Tabular:
         return self._table().to_html()
 
     def __array__(self, dtype: Any = None, copy: bool | None = None) -> "npt.NDArray[np.object_]":
-        return array_of(self._table().rows)
+        import numpy as np
+
+        return np.array(as_dataclasses(self._table().rows), dtype=object)
 
 
-def array_of(rows: Sequence[Row]) -> "npt.NDArray[np.object_]":
-    """The rows as dataclasses, which `pandas.DataFrame` converts to a table."""
-    import numpy as np
-
-    kind = make_dataclass("Row", rows[0]) if rows else None
-    array = np.empty(len(rows), dtype=object)
-    array[:] = [kind(**row) for row in rows] if kind else []
-    return array
+def as_dataclasses(rows: Sequence[Row]) -> list[Any]:
+    """The form of rows that `pandas.DataFrame` converts to a table."""
+    kind = make_dataclass("Row", rows[0] if rows else ())
+    return [kind(**row) for row in rows]
 
 
 # ---- texts ----

@@ -211,7 +211,7 @@ class Ring:
     over as many zones as possible, then over as many hosts as possible. Nodes without a zone are
     spread over hosts only.
 
-    Iterating yields the ids of the nodes. `pandas.DataFrame(ring)` has a row for each node.
+    Iterating yields a row for each node, so `pandas.DataFrame(ring)` works. `nodes` has their ids.
 
     Raises `InvalidArgumentError` if `replication` is not 1 to 5 or exceeds the number of nodes, and
     for invalid members.
@@ -535,12 +535,12 @@ class Ring:
             f"intervals={self.intervals})"
         )
 
-    def __iter__(self) -> Iterator[str]:
-        return iter(self.nodes)
+    def __contains__(self, node: object) -> bool:
+        return node in self.nodes
 
-    def __array__(self, dtype: Any = None, copy: bool | None = None) -> "npt.NDArray[np.object_]":
-        """A row for each node, for `pandas.DataFrame`."""
-        return _display.array_of(_display.ring_rows(self))
+    def __iter__(self) -> Iterator[Any]:
+        # For pandas. With `__array__` instead, NumPy would take the rings in a list apart.
+        return iter(_display.as_dataclasses(_display.ring_rows(self)))
 
     def _repr_svg_(self) -> str:
         """The picture for notebooks: the circle, and what each node holds and owns."""

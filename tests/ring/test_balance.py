@@ -33,7 +33,7 @@ def test_the_verdict_counts_copies_and_names_the_cause():
     assert sentences(UNEVEN) == [f"The {VERDICT}", CAUSE]
     change = UNEVEN.with_node("c2", zone="c").what_if(remove="c2")
     assert VERDICT in repr(change) and CAUSE in change._repr_html_()
-    hosts = Ring({node: {"host": node[0]} for node in UNEVEN})
+    hosts = Ring({node: {"host": node[0]} for node in UNEVEN.nodes})
     assert sentences(hosts)[1] == CAUSE.replace("zone", "host")
     assert len(sentences(UNEVEN.what_if(add=3).ring)) == len(sentences(Ring(100))) == 1
 
@@ -88,4 +88,12 @@ def test_pandas_gets_a_row_for_each_node():
     assert frame.owned.to_dict() == UNEVEN.shares()
     assert frame.even_share.to_dict() == UNEVEN.even_shares()
     assert frame.groupby("zone").weight.sum().to_dict() == {"a": 3, "b": 2, "c": 1}
-    assert tuple(UNEVEN) == UNEVEN.nodes and Ring(UNEVEN) == UNEVEN
+    assert tuple(row.node for row in UNEVEN) == UNEVEN.nodes and Ring(UNEVEN) == UNEVEN
+    assert "c1" in UNEVEN and "c" not in UNEVEN
+
+
+@pytest.mark.parametrize("sizes", [(3, 3), (3, 4)])
+def test_numpy_takes_a_ring_for_one_object(sizes):
+    rings = [Ring(size) for size in sizes]
+    assert np.array(rings).tolist() == rings
+    assert np.random.default_rng(1).choice(rings) in rings
