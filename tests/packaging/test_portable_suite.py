@@ -51,8 +51,7 @@ FORKS = (
 )
 
 SUBJECTS = (
-    "backup changes du late_writes listing lost misses recover restarts scene snapshots"
-SUBJECTS += " tls watches"
+    "backup changes du late_writes listing lost misses recover restarts scene snapshots tls watches"
 )
 FILES = [
     f"{path.parent.name}/{path.name}"
