@@ -440,16 +440,20 @@ def differences(old: Any, new: Any) -> Iterator[str]:
 
 
 def breaks_of(recorded: dict[str, Any], now: dict[str, Any]) -> Iterator[str]:
-    """A line for each name of a recording that has changed, or is accepted without need."""
+    """A line for each name of a recording that has changed, or is accepted without need.
+
+    A whole line can be accepted instead of its name. Then other changes of that name still count.
+    """
     changed = {
         name: found
         for name, old in recorded["surface"].items()
         if (found := "; ".join(differences(old, now.get(name))))
     }
     for name, found in changed.items():
-        if not recorded["accepted"].get(name):
+        if not recorded["accepted"].get(name) and not recorded["accepted"].get(f"{name}: {found}"):
             yield f"{name}: {found}"
-    for name in sorted(recorded["accepted"].keys() - changed.keys()):
+    lines = {f"{name}: {found}" for name, found in changed.items()}
+    for name in sorted(recorded["accepted"].keys() - changed.keys() - lines):
         yield f"{name}: is accepted, but has not changed"
 
 

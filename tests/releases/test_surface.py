@@ -37,6 +37,7 @@ CHANGED = {
     "access: web: put other:": ("ok", "was ok, is PERMISSION"),
     "log: event vanished": (True, "is gone"),
     "log: event listening": (True, "is accepted, but has not changed"),
+    "python: dkv.Ring.replicas: all is gone": (None, "is accepted, but has not changed"),
 }
 
 
@@ -44,8 +45,10 @@ CHANGED = {
 def reports(tmp_path_factory):
     """The lines that one run of the check prints about each recording, and about "made-up"."""
     made_up = tmp_path_factory.mktemp("surface") / "made-up"
-    surface = {name: old for name, (old, _) in CHANGED.items()} | {"log: event excused": True}
+    surface = {name: old for name, (old, _) in CHANGED.items() if old}
+    surface["log: event excused"] = True
     accepted = {"log: event excused": "a reason", "log: event listening": "a reason"}
+    accepted["python: dkv.Ring.replicas: all is gone"] = "a reason for only one of its changes"
     made_up.write_text(json.dumps({"accepted": accepted, "surface": surface}))
     command = [sys.executable, HERE / "surface.py", *RECORDINGS, made_up]
     done = subprocess.run(command, capture_output=True, text=True)
