@@ -41,8 +41,10 @@ install)
     echo "installing Debian packages: $names"
     export DEBIAN_FRONTEND=noninteractive
     case " $names" in *" openssh-server "*)
-        echo "sshd will not run as a service until you remove /etc/ssh/sshd_not_to_be_run"
-        $as_root install -D -m 644 /dev/null /etc/ssh/sshd_not_to_be_run
+        if [ ! -e /usr/sbin/sshd ]; then # a half-installed one may be the way into this machine
+            echo "sshd will not run as a service until you remove /etc/ssh/sshd_not_to_be_run"
+            $as_root install -D -m 644 /dev/null /etc/ssh/sshd_not_to_be_run
+        fi
         ;;
     esac
     $as_root apt-get update -q
