@@ -24,7 +24,7 @@ from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path, PurePosixPath
 from typing import Any, TypeVar
 
-from dkv import _machine, _service
+from dkv import _machine, _service, tls
 from dkv._machine import Survey
 from dkv._remote import Ending, Place, Remote
 from dkv._runner import Runner
@@ -145,7 +145,7 @@ class Machines(Site[Remote]):
 
     def _begin_again(self, former: dict[str, Any]) -> None:
         """Removes the files of a call that has started no node, from the machines that answer."""
-        setup, config = self.setup, self._ssh_config
+        given = self.setup, self._ssh_config, self.ring
         self.load(former)
         for process in self.processes.values():
             with contextlib.suppress(Error):
@@ -153,7 +153,7 @@ class Machines(Site[Remote]):
             self._forget_certificate(process.id)
         self._disconnect()
         self.processes.clear()
-        self.setup, self._ssh_config = setup, config
+        self.setup, self._ssh_config, self.ring = given
 
     def load(self, former: dict[str, Any]) -> None:
         """Takes the settings and the nodes from the content of cluster.json."""
@@ -164,13 +164,13 @@ class Machines(Site[Remote]):
         self._ssh_config = self._ssh_config or record["ssh_config"]
         for id, place in record["places"].items():
             self._add_process(id, Place(**place))
+        members = [Runner.described(self.processes[m.id], m) for m in members_in(former["nodes"])]
+        self.ring = Ring(members, min(former["replication"], len(members)))
 
     def _attach(self, former: dict[str, Any]) -> list[str]:
         """Returns the names of the settings that the arguments change."""
         given, wanted = self.setup, self.ring
         self.load(former)
-        members = [Runner.described(self.processes[m.id], m) for m in members_in(former["nodes"])]
-        self.ring = Ring(members, min(former["replication"], len(members)))
         now, wish = self._asked(), self._wish
         asked = {
             "machines": wish.machines and sorted(set(wish.machines)),
@@ -246,13 +246,15 @@ class Machines(Site[Remote]):
         return self._shells.setdefault(destination, new)
 
     def _base(self) -> str:
-        return self.setup.remote_directory.removeprefix("~/") or BASE
+        return re.sub("^~(/|$)", "./", self.setup.remote_directory) or BASE
 
     def _survey(self, machine: str) -> Survey:
         return _machine.survey(self._shell(machine), self._program, self._base())
 
     def _place(self, member: Member, machine: str, survey: Survey, port: int = 0) -> Member:
         """Makes the process of a new node. Returns the member with its addresses and its host."""
+        if member.id in (".", ".."):
+            raise InvalidArgumentError(f"{member.id!r} cannot name a directory: choose another id")
         named_host = member.address.rpartition(":")[0]
         host = named_host.strip("[]") or _machine.parse(machine)[1] or survey.address
         for other in self.processes.values():
@@ -321,6 +323,9 @@ class Machines(Site[Remote]):
         Ring([member], 1)  # checks the id, which becomes a part of paths
         if process := self.processes.get(member.id):
             return process.described(member)
+        certificate = self.directory / "tls" / f"{member.id}.pem"
+        if certificate.exists() and not tls.hosts(certificate.parent, member.id):
+            raise InvalidArgumentError(f"{certificate} is not that of a node: choose another id")
         if machine is None and member.address:
             raise InvalidArgumentError(f"name the machine that has {member.address}: machine=...")
         if machine is None and replaced is not None:
@@ -336,13 +341,27 @@ class Machines(Site[Remote]):
 
     # ---- the end ----
 
+    def end_all(self, end: Callable[[Remote], None]) -> None:
+        """Only members must answer: nobody could remove a node that has left, or never joined."""
+
+        def try_to_end(process: Remote) -> None:
+            try:
+                end(process)
+            except UnavailableError as error:
+                if process.id in self.ring.nodes:
+                    raise
+                _warn(f"{process} is no member, and stays in {process.place.directory}: {error}")
+
+        _each(try_to_end, self.processes.values())
+
     def destroy(self) -> None:
         """Removes all nodes with their data, and then the files of the cluster on this computer."""
-        _each(lambda process: process.remove(keep=False), self.processes.values())
+        self.end_all(lambda process: process.remove(keep=False))
         for id in self.processes:
             self.processes[id].configuration.unlink(missing_ok=True)
         self.processes.clear()
-        shutil.rmtree(self.directory / "tls", ignore_errors=True)
+        if self.tls:
+            shutil.rmtree(self.tls, ignore_errors=True)
         for name in ("cluster.json", "cluster.lock"):
             (self.directory / name).unlink(missing_ok=True)
 
@@ -376,11 +395,11 @@ def take_down(directory: Directory, ssh_config: Directory | None, *, delete: boo
     site.lock(directory, keep=True, has_handler=True)
     try:
         site.load(description_in(directory) or {})
-        names = [str(process) for process in site.processes.values()]
+        names = [str(site.processes[id]) for id in site.ring.nodes]
         if delete:
             site.destroy()
         else:
-            _each(lambda process: process.end(signal.SIGINT), site.processes.values())
+            site.end_all(lambda process: process.end(signal.SIGINT))
     finally:
         site.close()
     return names

@@ -24,8 +24,8 @@ is_mine() { [ "$(cat "$d/owner" 2>/dev/null)" = "$owner" ]; }
 check() {
     [ -d /run/systemd/system ] || { echo "it does not run systemd"; exit 1; }
     if is_mine; then return; fi
-    for path in "$d"/* "${data%/*}"/* "$unit" /etc/default/dkv-node; do
-        [ -e "$path" ] || continue
+    for path in "$d"/* "${data%/*}"/* "$unit" /etc/default/dkv-node "$program"; do
+        [ -e "$path" ] && [ "${path##*/}" != lost+found ] || continue
         echo "$path belongs to another node, and systemd runs one on each machine"
         exit 1
     done

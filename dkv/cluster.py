@@ -430,7 +430,7 @@ class Cluster(Faults, Closing, _display.Tabular):
                 self._change(replace={replaced: members[0]})
         except Error as error:
             if error.outcome != "unknown":  # otherwise the change may begin later, or goes on
-                for id in set(ids) - interrupted:
+                for id in self._site.joining.intersection(ids) - interrupted:  # never a member
                     self._discard(id, keep=id in with_data)
                 self._site.describe()
             raise
@@ -455,6 +455,11 @@ class Cluster(Faults, Closing, _display.Tabular):
         with self.client() as client:
             wait_for_change(client, progress=self._watcher([node]), timeout=None)
         self._learn_ring()
+        if node in self.ring.nodes and replaced in self.ring.nodes:
+            raise PreconditionError(
+                f"node {node} has joined, but has not replaced {replaced}: an earlier call began "
+                f"another change. Remove {replaced}, or replace it on another machine"
+            )
         if replaced is not None and replaced not in self.ring.nodes:
             self._discard(replaced)
             self._site.describe()

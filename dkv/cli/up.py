@@ -175,7 +175,9 @@ def down(directory: str, delete: bool, ssh_config: str | None) -> None:
 
     The data stays, and `dkv up --directory` starts the nodes again.
     """
-    for node in take_down(directory, ssh_config, delete=delete):
+    with warnings_as_messages():
+        nodes = take_down(directory, ssh_config, delete=delete)
+    for node in nodes:
         click.echo(f"{node} is {'removed' if delete else 'stopped'}")
 
 

@@ -265,6 +265,44 @@ def test_an_interrupted_addition_goes_on(network):
 
 @pytest.mark.release
 @in_network(1)
+def test_a_new_node_gets_no_name_that_would_cost_other_files(network):
+    with dkv.Cluster(machines=["db1"], remote_directory="~") as cluster:
+        dkv.tls.issue(cluster.tls, {}, ["web"])
+        before = {file: file.read_bytes() for file in cluster.tls.iterdir()}
+        for id in ("authority", "client", "web", ".", ".."):
+            with pytest.raises(dkv.InvalidArgumentError, match="choose another id"):
+                cluster.add(id)
+        assert {file: file.read_bytes() for file in cluster.tls.iterdir()} == before
+        assert list(cluster.addresses) == ["n1"]
+        assert list(network.servers["db1"].home.glob("dkv-*/n1/data"))
+
+
+@pytest.mark.release
+@in_network(3)
+def test_what_interrupted_changes_leave_is_not_mistaken(network):
+    def interrupt(*_, **__):
+        raise KeyboardInterrupt
+
+    Path("prod/tls").mkdir(parents=True)  # not the cluster's
+    with dkv.Cluster(machines=["db1"], directory="prod", tls=False) as cluster:
+        with pytest.MonkeyPatch.context() as patch, pytest.raises(KeyboardInterrupt):
+            patch.setattr(dkv.plan, "wait", interrupt)
+            cluster.add(machine="db2")
+        with pytest.raises(dkv.PreconditionError, match="n2 has joined, but has not replaced n1"):
+            cluster.replace("n1", machine="db2")
+        with pytest.MonkeyPatch.context() as patch, pytest.raises(KeyboardInterrupt):
+            patch.setattr(cluster, "_change", interrupt)
+            cluster.add(machine="db3")
+    network.servers["db3"].power_off()
+    said = command("down", "--directory", "prod", "--delete")
+    assert "dkv: node n3 on db3 is no member" in said and said.count("is removed") == 2
+    network.servers.pop("db3").close()
+    assert network.is_clean()
+    assert [file.name for file in Path("prod").iterdir()] == ["tls"]
+
+
+@pytest.mark.release
+@in_network(1)
 def test_clusters_on_the_same_machine_keep_apart(network):
     with dkv.Cluster(machines=["db1"], directory="first") as first:
         store(first)
@@ -396,6 +434,23 @@ def test_a_local_cluster_warns_of_addresses_that_it_ignores():
             cluster.add(machine="db1")
 
 
+def test_a_node_that_has_joined_keeps_its_data_after_a_late_error(monkeypatch):
+    def fail(*_, **__):
+        raise dkv.InputOutputError("no space")
+
+    with dkv.Cluster(1) as cluster:
+        store(cluster)
+        monkeypatch.setattr(cluster._processes["n1"], "discard", fail)
+        stopped = cluster._processes["n1"]
+        try:
+            with pytest.raises(dkv.InputOutputError):
+                cluster.replace("n1")
+        finally:
+            stopped.end_now()
+            stopped.release_ports()
+        check_values(cluster)
+
+
 def test_an_upgrade_that_has_failed_can_be_undone(tmp_path):
     broken = tmp_path / "broken"
     broken.write_text('#!/bin/sh\n[ "$1" = --version ]\n')
@@ -463,6 +518,11 @@ def test_the_manual_deploys_with_systemd(network):
     assert "machine db1: sudo: a password is required (systemd=True needs" in command(*up, status=3)
     (db1.bin / "sudo").write_text(sudo)
 
+    db1.shell("mkdir -p /var/lib/dkv/lost+found /usr/local/lib/dkv")  # a disk of its own
+    db1.shell("touch /usr/local/lib/dkv/dkv-node")
+    assert "/usr/local/lib/dkv/dkv-node belongs to another node" in command(*up, status=5)
+    db1.shell("rm /usr/local/lib/dkv/dkv-node")
+
     (export,) = (line for line in command(*up).splitlines() if "export" in line)
     assert "/usr/local/lib/dkv/dkv-node --config" in db1.shell("cat /etc/enabled")
     assert (db1.etc / "dkv/certs/n1.key").stat().st_mode & 0o777 == 0o600
@@ -482,6 +542,7 @@ def test_the_manual_deploys_with_systemd(network):
     assert not any(server.ports() for server in network.servers.values())
     command("up", "--directory", "prod")
     assert command("get", "greeting").strip() == "hello"
+    db1.shell("rmdir /var/lib/dkv/lost+found")
     command("down", "--directory", "prod", "--delete")
     for server in network.servers.values():
         left = server.shell("find /etc /var/lib /usr/local/lib -name '*dkv*'")
