@@ -29,6 +29,7 @@ CANNOT_APPLY = {
     "cluster/test_changes.py::test_a_cluster_survives_a_restart": "a node has no client port",
     "cluster/test_changes.py::test_a_join_is_balanced": SEARCH,
     "cluster/test_changes.py::test_balanced_copies_count_more": SEARCH,
+    "cluster/test_changes.py::test_a_node_of_another_cluster": IN_PROCESS,
     "cluster/test_tls.py::test_a_client_sees_that_its_own": "the node names the expiry instead",
     "python/test_channels.py::test_nodes_need_a_client_port": "it connects through gRPC",
     "python/test_client.py::test_a_buffer_cannot_be_resized": "this client copies buffers",
