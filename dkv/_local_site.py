@@ -25,7 +25,7 @@ from pathlib import Path
 from dkv._process import HOST, Process, is_locked, reserve_port, reserve_port_or_any
 from dkv._runner import STOP_TIMEOUT_S
 from dkv._setup import Setup
-from dkv._site import Directory, Site, described, description_in, members_in, wanted_ring
+from dkv._site import Directory, Site, check_id, described, description_in, members_in, wanted_ring
 from dkv.errors import Error, InvalidArgumentError, LockedError, PreconditionError
 from dkv.new_config import PLAIN_DISTANCE
 from dkv.ring import Member, Nodes, Ring
@@ -143,6 +143,7 @@ class LocalSite(Site[Process]):
                 "with machines="
             )
         if member.id not in self.processes:
+            check_id(member)
             self._add_process(member.id, reserve_port(0))
             self.joining.add(member.id)
         self._warn_of_addresses([member], stacklevel=6)

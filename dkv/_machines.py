@@ -30,7 +30,7 @@ from dkv._remote import Ending, Place, Remote
 from dkv._runner import Runner
 from dkv._service import Service
 from dkv._setup import Setup
-from dkv._site import Directory, Site, description_in, members_in, members_of, wanted_ring
+from dkv._site import Directory, Site, check_id, description_in, members_in, members_of, wanted_ring
 from dkv._ssh import Shell
 from dkv.errors import Error, InvalidArgumentError, PreconditionError, UnavailableError
 from dkv.new_config import PLAIN_DISTANCE
@@ -253,8 +253,6 @@ class Machines(Site[Remote]):
 
     def _place(self, member: Member, machine: str, survey: Survey, port: int = 0) -> Member:
         """Makes the process of a new node. Returns the member with its addresses and its host."""
-        if member.id in (".", ".."):
-            raise InvalidArgumentError(f"{member.id!r} cannot name a directory: choose another id")
         named_host = member.address.rpartition(":")[0]
         host = named_host.strip("[]") or _machine.parse(machine)[1] or survey.address
         for other in self.processes.values():
@@ -320,7 +318,7 @@ class Machines(Site[Remote]):
         return [id for id, process in self.processes.items() if process.shell is shell]
 
     def add(self, member: Member, machine: str | None, replaced: str | None) -> Member:
-        Ring([member], 1)  # checks the id, which becomes a part of paths
+        check_id(member)
         if process := self.processes.get(member.id):
             return process.described(member)
         certificate = self.directory / "tls" / f"{member.id}.pem"

@@ -239,11 +239,19 @@ def members_of(nodes: int | Nodes) -> list[Member]:
     return _members_of([f"n{i + 1}" for i in range(nodes)] if _is_count(nodes) else nodes)
 
 
+def check_id(member: Member) -> None:
+    """Refuses an id that cannot be the name of a node's own directory."""
+    Ring([member], 1)
+    if member.id in (".", ".."):
+        raise InvalidArgumentError(f"{member.id!r} cannot name a directory: choose another id")
+
+
 def wanted_ring(nodes: int | Nodes, replication: int | None) -> Ring:
     """The nodes and the number of copies that the arguments of `Cluster` ask for."""
     members = members_of(nodes)
     ring = Ring(members, _usual_replication(members) if replication is None else replication)
     for member in ring.members:
+        check_id(member)
         if member.token_name != member.id or member.token_indices is not None:
             raise InvalidArgumentError(
                 f"node {member.id}: token_name and token_indices cannot be set for dkv.Cluster"

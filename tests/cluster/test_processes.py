@@ -402,3 +402,11 @@ def test_dkv_node_in_the_environment_selects_the_program(monkeypatch, tmp_path):
     monkeypatch.setenv("DKV_NODE", str(tmp_path / "nowhere"))
     with pytest.raises(PreconditionError, match="build it with: make"):
         dkv.Cluster(1, 1)
+
+
+@pytest.mark.parametrize("id", [".", ".."])
+def test_no_node_gets_the_directory_of_others(id, tmp_path):
+    with pytest.raises(dkv.InvalidArgumentError, match="choose another id"):
+        dkv.Cluster([id], directory=tmp_path / "cluster")
+    with dkv.Cluster(1) as cluster, pytest.raises(dkv.InvalidArgumentError, match="another id"):
+        cluster.add(id)
