@@ -21,8 +21,12 @@ from dkv._portable.ring import Ring, key_hash
 from dkv._portable.tables import ALL, C
 from dkv.version import Version
 
-PATIENCE_S = 0.25
-"""After so much silence the client asks the next replica. It doubles when all were silent."""
+PATIENCE_S, PATIENCE_GROWS = 0.25, 8
+"""After so much silence the client asks the next replica. If all were silent, the request itself
+may be slow. Each try starts over, so the patience must grow fast."""
+
+SUSPECT_S = 0.05
+"""The patience with a node that has failed lately, and is the last hope for a missing key."""
 
 AVOID_S = C["LAGS_MS"] / 1000
 """For so long, a node that has failed, or lacks a write, is asked last."""
@@ -31,6 +35,7 @@ WRITE_GRACE_S, WAIT_GRACE_S = 0.1, 1.0
 MAP_PAUSE_S, MAP_NODES = 1.0, 4
 RESTART_PAUSE_S = 0.03
 WINDOW = 256
+_LEVEL_ALL = 3
 
 _NO_ADDRESS = "it has no address in the cluster map"
 _OUTCOMES: tuple[errors.Outcome | None, ...] = (None, "applied", "not applied", "unknown")
@@ -55,6 +60,12 @@ class Request(NamedTuple):
         """A transaction has one even if it only reads."""
         return self.writes or self.kind == "transaction"
 
+    @property
+    def needs_all(self) -> bool:
+        """Whether it is a write that every replica must confirm."""
+        is_plain = self.kind in ("put", "typed_put", "delete") and not self.fields.get("condition")
+        return is_plain and self.fields["level"] in (0, _LEVEL_ALL)
+
 
 def version_in(message: Message) -> Version:
     """Its field `version`."""
@@ -78,6 +89,7 @@ class View:
     """A cluster map. It never changes."""
 
     def __init__(self, found: Message) -> None:
+        self.clock_ahead_ms = found.get("now_ms", 0) - time.time() * 1000  # the ring takes time
         self.map, self.former = found, found
         if former := found.get("former"):
             same = [
@@ -89,7 +101,6 @@ class View:
         self.ring = Ring(self.for_reads["replication"], members_in(self.for_reads))
         self.addresses = {m["id"]: m.get("plain") or m.get("address", "") for m in found["members"]}
         self._lack_plain = {one["id"] for one in found["members"] if "plain" not in one}
-        self.clock_ahead_ms = found.get("now_ms", 0) - time.time() * 1000
 
     def explain(self, node: str, error: errors.Error) -> errors.Error:
         """Without a client port, a node closes the connection at its gRPC port."""
@@ -141,7 +152,8 @@ class Session:
         self.pool = pool
         self.last_seen = Version(0, 0)
         self.reads = self.passed_over = 0
-        self._avoided: dict[str, float] = {}
+        self._suspects: dict[str, float] = {}  # until then, or until the node answers
+        self._lagging: dict[str, float] = {}
         self._next_look = 0.0
         self._look_ends = 0.0  # until then, a look is waiting for a node
 
@@ -174,6 +186,8 @@ class Session:
         body = request + proto.encode("MapRequest", {"cluster_id": self.pool.cluster_id})
         answer = yield Ask(time.monotonic() + ms / 1000, address, method, body)
         if isinstance(answer, Lost):
+            if isinstance(answer.error, errors.TimeoutError) and not answer.was_sent:
+                raise errors.UnavailableError(answer.error.message)  # so callers ask another node
             raise answer.error
         try:
             return proto.decode(reply, answer)
@@ -217,7 +231,7 @@ class Session:
             try:
                 yield from self.update(node, min(left, MAP_PAUSE_S) * 1000)
             except errors.Error:
-                self._avoid([node])
+                self._suspect(node)
             else:
                 if self.view.map["epoch"] >= self.pool.latest_epoch:
                     self._next_look = 0.0 if first else self._next_look
@@ -235,14 +249,16 @@ class Session:
 
     # ---- requests ----
 
-    def _avoid(self, nodes: Iterable[str]) -> None:
-        self._avoided.update(dict.fromkeys(nodes, time.monotonic() + AVOID_S))
+    def _suspect(self, node: str) -> None:
+        if not self._is_suspect(node):  # otherwise it might never get the full patience again
+            self._suspects[node] = time.monotonic() + AVOID_S
 
-    def _is_avoided(self, node: str) -> bool:
-        return self._avoided.get(node, 0) > time.monotonic()
+    def _is_suspect(self, node: str) -> bool:
+        return self._suspects.get(node, 0) > time.monotonic()
 
     def _in_order(self, nodes: Iterable[str]) -> list[str]:
-        return sorted(nodes, key=self._is_avoided)
+        now = time.monotonic()
+        return sorted(nodes, key=lambda n: (self._is_suspect(n), self._lagging.get(n, 0) > now))
 
     def _encode(self, request: Request, end: float, is_owner: bool, may_be_late: bool) -> bytes:
         fields = request.fields | {"timeout_ms": max(1, round((end - time.monotonic()) * 1000))}
@@ -288,10 +304,13 @@ class Session:
             body: Message = next(
                 (one for name, one in reply.items() if name not in ("id", "lent")), {}
             )
-            self.last_seen = max(self.last_seen, version_in(body))
+            if (version := version_in(body)) > self.last_seen:
+                self.last_seen = version
             if "error" in reply:
+                if request.has_outcome:
+                    body.setdefault("outcome", _OUTCOMES.index("unknown"))
                 raise _error_in(reply)
-            self._avoid(body.get("missing", ()))
+            self._lagging.update(dict.fromkeys(body.get("missing", ()), time.monotonic() + AVOID_S))
             return request.convert(body)
 
     def _ask(self, request: Request, address: str, end: float, is_owner: bool, s: float) -> Flight:
@@ -318,8 +337,10 @@ class Session:
         fallback, restarting = None, False
         while turns and (not failures or time.monotonic() < end):
             node, patience_s = turns.popleft()
-            if fallback and self._is_avoided(node):
-                continue
+            if fallback and self._is_suspect(node):
+                if request.has_outcome or node in failures:
+                    continue  # its silence would make the outcome of a refused write unknown
+                patience_s = SUSPECT_S
             wait_s = (
                 min(patience_s, (end - time.monotonic()) / 2) if turns or fallback else math.inf
             )
@@ -327,7 +348,7 @@ class Session:
             reply = yield from self._ask(request, address, end, is_owner, wait_s)
             if isinstance(reply, Lost):
                 error = failures[node] = view.explain(node, reply.error)
-                self._avoid([node])
+                self._suspect(node)
                 if reply.was_sent and request.writes:
                     error.message = f"it was sent, but not answered ({error})"
                     raise _failure(request, failures, True)
@@ -335,9 +356,9 @@ class Session:
                     raise _failure(request, {"": error}, False)
                 if isinstance(error, errors.TimeoutError):
                     self.passed_over += bool(turns) and not request.has_outcome
-                    turns.append((node, 2 * patience_s))
+                    turns.append((node, PATIENCE_GROWS * patience_s))
                 continue
-            self._avoided.pop(node, None)
+            self._suspects.pop(node, None)
             if "error" not in reply:
                 return node, reply
             error = failures[node] = _error_in(reply)
@@ -353,6 +374,8 @@ class Session:
                 return node, reply
             elif error.nodes and error.outcome:
                 fallback = fallback or (node, reply)
+                if request.needs_all:  # a missing replica may hang, and cannot do better
+                    turns = deque(turn for turn in turns if turn[0] not in error.nodes)
         if fallback and not restarting:
             return fallback
         error = _failure(request, failures, False)

@@ -1,0 +1,113 @@
+"""Which nodes the client in Python asks, and what it concludes. Nodes and clock are mocks."""
+
+from types import SimpleNamespace
+
+import pytest
+
+from dkv import errors
+from dkv._portable import session, tables
+from dkv._portable.exchange import Lost, Pool
+from dkv._portable.operations import PUT, VALUE, Operations
+
+CODES = {name: code for name, code, _ in tables.ALL["errors"]}
+QUORUM, ALL = 2, 3
+NOT_APPLIED = 2
+FOUND = {"get": {"value": b"here"}}
+SILENT = Lost(errors.TimeoutError("no answer in time"), True)
+
+
+def error(name, **fields):
+    return {"error": {"code": CODES[name], **fields}}
+
+
+class Client:
+    """`a`, `b` and `c` are the replicas of its key, in their order."""
+
+    def __init__(self):
+        self.now, self.asked = 1.0, []
+        self.session = session.Session(Pool((None, None, None), b""))
+        members = [{"id": id, "plain": f"{id}:1"} for id in ("n1", "n2", "n3")]
+        self.session.use({"epoch": 1, "replication": 3, "members": members})
+        self.a, self.b, self.c = self.session.view.ring.replicas("key")
+        self.ops = Operations(self.session, 0)
+
+    def run(self, flight, replies, seconds=0.0):
+        """Nodes give their reply after `seconds`. Those without one hang."""
+        self.asked, reply = [], None
+        while True:
+            try:
+                ask = flight.send(reply)
+            except StopIteration as end:
+                return end.value
+            self.asked.append(node := ask.address.removesuffix(":1"))
+            waits = min(ask.deadline - self.now, ask.patience_s if ask.is_prompt else 1e9)
+            answers = node in replies and seconds <= waits
+            self.now += seconds if answers else waits
+            reply = replies[node] if answers else SILENT
+
+    def get(self, replies, seconds=0.0):
+        return self.run(self.ops.get("key", 1, 5000, VALUE), replies, seconds)
+
+    def put(self, replies, level=ALL):
+        return self.run(self.ops.plain(PUT, "key", b"", level, 5000), replies)
+
+
+@pytest.fixture
+def client(monkeypatch):
+    made = Client()
+    monkeypatch.setattr(
+        session, "time", SimpleNamespace(monotonic=lambda: made.now, time=lambda: 2e9)
+    )
+    return made
+
+
+def test_a_read_succeeds_although_it_is_slow_at_every_replica(client):
+    assert client.get(dict.fromkeys(("n1", "n2", "n3"), FOUND), seconds=1.7) == b"here"
+
+
+def test_a_miss_asks_a_replica_that_was_silent_earlier(client):
+    client.get({client.b: FOUND})
+    miss = error("NOT_FOUND", missing=[client.a])
+    assert client.get({client.a: FOUND, client.b: miss}) == b"here"
+
+
+def test_a_miss_asks_a_silent_replica_only_once(client):
+    with pytest.raises(errors.NotFoundError) as caught:
+        client.get({client.b: error("NOT_FOUND", missing=[client.a])})
+    assert caught.value.nodes == (client.a,) and client.asked == [client.a, client.b]
+
+
+def test_a_replica_that_lacks_a_write_stays_last_although_it_answers(client):
+    written = {"command": {"missing": [client.a]}}
+    client.run(client.ops.command("key", [[b"SADD", b"key", b"1"]], ALL, 5000), {client.a: written})
+    client.get({client.a: FOUND, client.b: error("NOT_FOUND", missing=[client.a])})
+    client.get({client.a: FOUND, client.b: FOUND})
+    assert client.asked == [client.b]
+
+
+def test_a_refused_write_does_not_go_to_the_replica_that_hangs(client):
+    refusal = error("UNAVAILABLE", outcome=NOT_APPLIED, missing=[client.b])
+    with pytest.raises(errors.UnavailableError) as caught:
+        client.put({client.a: refusal, client.c: refusal})
+    assert caught.value.outcome == "not applied" and client.asked == [client.a, client.c]
+
+
+def test_a_write_for_a_quorum_leaves_a_node_that_is_cut_off(client):
+    refusal = error("UNAVAILABLE", outcome=NOT_APPLIED, missing=[client.b, client.c])
+    client.put({client.a: refusal, client.b: {"put": {}}}, QUORUM)
+    assert client.asked == [client.a, client.b]
+
+
+@pytest.mark.parametrize("reply", [SILENT, error("INTERNAL"), error("UNAVAILABLE", outcome=3)])
+def test_a_write_without_a_refusal_is_unknown_and_is_not_repeated(client, reply):
+    with pytest.raises(errors.Error) as caught:
+        client.put({client.a: reply})
+    assert caught.value.outcome == "unknown" and client.asked == [client.a]
+
+
+@pytest.mark.parametrize(
+    ("was_sent", "kind"), [(False, errors.UnavailableError), (True, errors.TimeoutError)]
+)
+def test_a_call_times_out_only_if_its_node_may_have_it(client, was_sent, kind):
+    with pytest.raises(kind):
+        client.run(client.session.update("n1", 5000), {"n1": SILENT._replace(was_sent=was_sent)})
