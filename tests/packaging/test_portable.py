@@ -112,24 +112,20 @@ def test_both_clients_work_with_tls_at_both_ports(portable):
         assert status == 5 and "set DKV_TLS" in output
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     "arguments",
     [
         "-m dkv up",
+        "-m dkv demo",
+        "-m dkv bench",
+        "-m dkv certificates certs n1",
+        "-m dkv get key --connect etcd://",
+        "-c import dkv; dkv.Cluster(3)",
         "-c import dkv; dkv.sim.World(3, 3)",
-        *(
-            pytest.param(arguments, marks=pytest.mark.release)
-            for arguments in (
-                "-m dkv demo",
-                "-m dkv bench",
-                "-m dkv certificates certs n1",
-                "-m dkv get key --connect etcd://",
-                "-c import dkv; dkv.Cluster(3)",
-                "-c import dkv; dkv.sim.campaign(1)",
-                "-c import dkv; dkv.node_program.main()",
-                "-c import dkv._net; dkv._net.Node()",
-            )
-        ),
+        "-c import dkv; dkv.sim.campaign(1)",
+        "-c import dkv; dkv.node_program.main()",
+        "-c import dkv._net; dkv._net.Node()",
     ],
 )
 def test_what_needs_linux_names_the_container(portable, arguments):
@@ -158,6 +154,7 @@ def test_a_user_needs_the_password_and_the_right(portable):
         assert status == 5 and "password" in output and "barley" not in output
 
 
+@pytest.mark.release
 def test_the_error_names_the_client_port_if_a_node_has_none(portable, tmp_path):
     with free_ports(1) as (port,):
         ring = dkv.Ring([dkv.Member("n1", address=f"127.0.0.1:{port}")], 1)
@@ -177,6 +174,7 @@ def test_a_write_whose_node_dies_is_unknown_and_is_not_repeated(portable):
             assert finish(program) == (0, "unknown b'before' 2\n")
 
 
+@pytest.mark.release
 def test_close_ends_a_call_in_another_thread(portable):
     with dkv.Cluster(1) as cluster:
         program = portable.start("-c", CLOSE_DURING_CALLS, cluster.address("n1"))

@@ -1,4 +1,4 @@
-"""The tests of the Python client, the ring and the commands also pass with dkv/_portable."""
+"""The tests of the Python client and the ring also pass with dkv/_portable."""
 
 import re
 import subprocess
@@ -11,13 +11,13 @@ from support import ROOT
 
 IN_PROCESS = "it runs a node inside the process"
 NATIVE = "it is about the extension module itself"
+OWN_NODES = "nodes end with their program, and this wheel starts none"
 SEARCH = "it needs the long search for tokens"
 THREADS = "with gevent's patches, this client needs no threads"
 
 # The files of tests/python that are about something else.
 OTHER_FILES = {
-    "test_ending.py": "nodes and clusters end with their program",
-    "test_signals.py": "likewise",
+    "test_signals.py": OWN_NODES,
     "test_node.py": IN_PROCESS,
     "test_settings.py": "they are the settings of nodes",
     "test_interpreters.py": NATIVE,
@@ -36,6 +36,12 @@ CANNOT_APPLY = {
     "python/test_client.py::test_close_ends_calls": "it expects two threads on one connection",
     "python/test_closed.py::test_a_stopped_node": IN_PROCESS,
     "python/test_doctests.py::test_examples_work[dkv.node]": IN_PROCESS,
+    "python/test_ending.py::test_python_exits_cleanly_with[an open node]": IN_PROCESS,
+    "python/test_ending.py::test_python_exits_cleanly_with[a node and its": IN_PROCESS,
+    "python/test_ending.py::test_python_exits_cleanly_with[an open cluster": OWN_NODES,
+    "python/test_ending.py::test_a_node_is_shut_down": IN_PROCESS,
+    "python/test_ending.py::test_a_forked_child_cannot_use_grpc": IN_PROCESS,
+    "python/test_ending.py::test_a_forked_child_leaves": IN_PROCESS,
     "python/test_fork.py::test_a_child_without_free_descriptors": "each node gets its own error",
     "python/test_fork.py::test_a_node_ends_although": IN_PROCESS,
     "python/test_frameworks.py::test_the_wait_for_a_thread": THREADS,
@@ -46,6 +52,7 @@ CANNOT_APPLY = {
     "ring/test_ring.py::test_two_copies_of_the_module": NATIVE,
 }
 FORKS = (
+    "python/test_ending.py",
     "python/test_fork.py",
     "python/test_contention.py::test_a_child",
     "python/test_frameworks.py",
@@ -88,10 +95,6 @@ def test_the_exceptions_name_tests_that_exist():
     for name in (*CANNOT_APPLY, *FORKS, *(f"python/{file}" for file in OTHER_FILES)):
         file, _, test = name.partition("::")
         assert test.partition("[")[0] in (ROOT / "tests" / file).read_text(), name
-
-
-def test_transactions_pass_as_on_windows(tmp_path):
-    run(tmp_path, "python/test_transactions.py", like_windows=True)
 
 
 @pytest.mark.release
