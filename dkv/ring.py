@@ -153,6 +153,9 @@ class Outage:
     """What the failure of some nodes means for the keys: the result of `Ring.outage`.
 
     Each fraction includes those below it.
+
+    >>> Ring(5).outage(["n1", "n2"]).without_copy
+    0.0
     """
 
     nodes: tuple[str, ...]
