@@ -12,7 +12,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from dkv import _interrupts, node_program
-from dkv._runner import POLL_S, STOP_TIMEOUT_S, Runner, State
+from dkv._runner import POLL_S, STOP_TIMEOUT_S, Runner, State, check_is_node
 from dkv.errors import PreconditionError, UnavailableError
 
 HOST = "127.0.0.1"
@@ -102,9 +102,10 @@ class Process(Runner):
 
     def stage(self, program: Path) -> None:
         try:
-            subprocess.run([program, "--version"], capture_output=True, check=True)
+            done = subprocess.run([program, "--version"], capture_output=True, check=True)
         except (OSError, subprocess.CalledProcessError) as error:
             raise PreconditionError(f"{program} cannot run on this machine: {error}") from None
+        check_is_node(program, done.stdout.decode(errors="replace"))
 
     def switch(self) -> None:
         """`start` gets the program."""

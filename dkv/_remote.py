@@ -23,7 +23,7 @@ from pathlib import Path
 from typing import Literal, NamedTuple
 
 from dkv import _machine
-from dkv._runner import STOP_TIMEOUT_S, Runner, State
+from dkv._runner import STOP_TIMEOUT_S, Runner, State, check_is_node
 from dkv._setup import Setup
 from dkv._ssh import Shell, assignments
 from dkv.errors import Error, InputOutputError, PreconditionError, UnavailableError
@@ -107,10 +107,11 @@ chmod 755 "$program.new"
 
 _KILL = 'look; [ -z "$pid" ] || kill -s KILL "$pid"\n'
 
+_MISSING = "not found|No such file"
 _CAUSES = {
     "GLIBC_": "its C library is too old; the dkv-node of a wheel needs glibc 2.28",
     "shared libraries": "it lacks a library; the dkv-node of a wheel needs only glibc",
-    "not found|No such file": "it lacks glibc, as Alpine does; use dkv's container there",
+    _MISSING: "it lacks glibc, as Alpine does; use dkv's container there",
     "Permission denied": "programs may not run in that directory; choose another remote_directory",
 }
 
@@ -230,13 +231,15 @@ class Remote(Runner):
         self._run("prepare")
         self._run(_RECEIVE, content, size=len(content))
         try:
-            self._run('"$program.new" --version || { rm "$program.new"; exit 1; }')
+            said = self._run('"$program.new" --version || { rm "$program.new"; exit 1; }')
         except InputOutputError as error:
             said = error.message.removeprefix(f"machine {self.shell.destination}: ")
+            cause = _cause(said, is_script=content.startswith(b"#!"))
             raise PreconditionError(
-                f"{program} cannot run on machine {self.shell.destination}: {_cause(said)}",
+                f"{program} cannot run on machine {self.shell.destination}: {cause}",
                 nodes=(self.id,),
             ) from None
+        check_is_node(program, said)
 
     def switch(self) -> None:
         self._run('mv -f "$program.new" "$program"')
@@ -374,8 +377,10 @@ def _signal(*numbers: signal.Signals) -> str:
     return f"look\n{''.join(kills)}"
 
 
-def _cause(said: str) -> str:
+def _cause(said: str, *, is_script: bool) -> str:
     """Explains what the machine has said about a program that does not start."""
     said = said.splitlines()[0]
+    if is_script and "GLIBC_" not in said and re.search(_MISSING, said):  # like that of pip
+        return f"it is only a script; name dkv/bin/dkv-node in that installation ({said})"
     causes = (cause for pattern, cause in _CAUSES.items() if re.search(pattern, said))
     return next((f"{cause} ({said})" for cause in causes), said)

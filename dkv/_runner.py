@@ -10,7 +10,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Literal
 
-from dkv.errors import TimeoutError, UnavailableError
+from dkv.errors import PreconditionError, TimeoutError, UnavailableError
 from dkv.ring import Member
 
 STOP_TIMEOUT_S = 20.0
@@ -19,6 +19,12 @@ LISTEN_POLL_MAX_S = 0.05
 
 State = Literal["running", "paused", "ended", "unreachable"]
 """The state of a node's process. "unreachable": ssh does not reach its machine."""
+
+
+def check_is_node(program: Path, said: str) -> None:
+    """Judges `program` by what it has `said` to --version, before it takes the place of a node."""
+    if not any(line.startswith("dkv-node ") for line in said.splitlines()):
+        raise PreconditionError(f"{program} is no dkv-node: --version prints {said.strip()[:60]!r}")
 
 
 class Runner(ABC):

@@ -345,9 +345,13 @@ def test_errors_say_why_a_machine_cannot_run_a_node(network):
     musl = network.directory / "musl"  # its loader is missing
     musl.write_bytes(Path("/bin/true").read_bytes().replace(b"/ld-linux", b"/ld-linuz"))
     musl.chmod(0o755)
-    for file, pattern in ((old, "C library is too old"), (musl, "lacks glibc")):
+    of_pip = program(network, "of_pip", "")
+    of_pip.write_text("#!/no/such/python\n")
+    for file, pattern in ((old, "library is too old"), (musl, "lacks glibc"), (of_pip, "a script")):
         os.environ["DKV_NODE"] = str(file)
         refused(dkv.PreconditionError, f"cannot run on machine db1: .*{pattern}")
+    os.environ["DKV_NODE"] = "/bin/true"
+    refused(dkv.PreconditionError, "true is no dkv-node")
 
     (network.directory / "known_hosts").write_text("")
     refused(dkv.UnavailableError, "machine db1: .*Host key verification failed")
@@ -453,12 +457,14 @@ def test_a_node_that_has_joined_keeps_its_data_after_a_late_error(monkeypatch):
 
 def test_an_upgrade_that_has_failed_can_be_undone(tmp_path):
     broken = tmp_path / "broken"
-    broken.write_text('#!/bin/sh\n[ "$1" = --version ]\n')
+    broken.write_text('#!/bin/sh\n[ "$1" = --version ] && echo dkv-node 0.4.0\n')
     with dkv.Cluster(2) as cluster:
         store(cluster)
         pids = [cluster.pid(node) for node in cluster]
         with pytest.raises(dkv.PreconditionError, match="cannot run"):
             cluster.upgrade(broken)
+        with pytest.raises(dkv.PreconditionError, match="true is no dkv-node"):
+            cluster.upgrade("/bin/true")
         assert [cluster.pid(node) for node in cluster] == pids
         broken.chmod(0o755)
         with pytest.raises(dkv.UnavailableError, match="n1 did not start"):
