@@ -100,8 +100,12 @@ fi
 """
 
 _RECEIVE = """
-head -c "$size" >"$program.new"
-[ "$(wc -c <"$program.new")" -eq "$size" ]
+if ! head -c "$size" >"$program.new" || [ "$(wc -c <"$program.new")" -ne "$size" ]; then
+    rm -f "$program.new"  # a running node needs the space
+    echo "dkv-node needs $((size / 1024)) KiB in ${program%/*}; is the disk full?"
+    df -Pk "${program%/*}"
+    exit 1
+fi
 chmod 755 "$program.new"
 """
 

@@ -359,6 +359,18 @@ def test_errors_say_why_a_machine_cannot_run_a_node(network):
 
 @pytest.mark.release
 @in_network(1)
+def test_a_program_that_does_not_fit_gives_the_space_back(network):
+    db1 = network.servers["db1"]
+    db1.power_off()
+    db1.shell("mount --no-mtab -t tmpfs -o size=256k small home")
+    db1.power_on()
+    with pytest.raises(dkv.InputOutputError, match=r"(?s)machine db1: .*is the disk full"):
+        dkv.Cluster(machines=["db1"], directory="prod")
+    assert not db1.shell("find home -name 'dkv-node*'")
+
+
+@pytest.mark.release
+@in_network(1)
 def test_another_address_than_that_of_ssh(network):
     _remote.BLOCKED_S = 0.1
     network.servers["db1"].shell("ip addr add 10.0.1.1/24 dev eth0")
