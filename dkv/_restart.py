@@ -55,7 +55,7 @@ def obstacles(answers: Answers, node: str | None = None) -> dict[str, str]:
         if status is None:
             found[other] = "does not answer"
         elif not _has_caught_up(status):
-            found[other] = "has not caught up"
+            found[other] = "has not caught up" + ", and its disk is full" * bool(status.get("full"))
         elif missed := [
             peer.id
             for peer in status.peers

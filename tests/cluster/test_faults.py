@@ -168,6 +168,15 @@ def test_a_full_disk_refuses_the_next_write_and_no_file_grows(cluster, client):
     wait_until(lambda: client.verify().converged, "the replicas are identical")
 
 
+def test_a_restart_that_waits_for_a_full_node_names_the_cause():
+    with dkv.Cluster(3) as cluster, cluster.client(timeout=PATIENCE_S) as client:
+        cluster.fill_disk("n2")
+        client.put("missed", b"value", write="quorum")
+        cluster.restart("n2")
+        with pytest.raises(dkv.TimeoutError, match="n2 has not caught up, and its disk is full"):
+            cluster.rolling_restart(timeout=0.1)
+
+
 @pytest.mark.parametrize(
     ("call", "message"),
     [
