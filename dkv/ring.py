@@ -447,7 +447,7 @@ class Ring:
                 "zone is the zone of the nodes in add, but there are none; remove_zones removes one"
             )
         members += (one if zone is None else _in_zone(one, zone) for one in added)
-        weights = weights or {}
+        weights = {} if weights is None else dict(weights.items())  # also a Series of pandas
         for node in set(weights).difference(one.id for one in members):
             raise InvalidArgumentError(f"there is no node {node!r} in the ring after the change")
         members = [_weighted(one, weights[one.id]) if one.id in weights else one for one in members]

@@ -5,6 +5,7 @@ from fractions import Fraction
 from typing import Any
 
 import numpy as np
+import pandas as pd
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -157,6 +158,11 @@ def test_a_whole_zone_joins_and_leaves() -> None:
     assert grown.ring.what_if(remove_zones=["a", "d"], remove="b0").ring.nodes == ("b1", "c0", "c1")
     with pytest.raises(dkv.InvalidArgumentError, match="pass remove_zones='a'"):
         ring.what_if(remove="a")
+
+
+def test_weights_may_be_a_column_of_pandas() -> None:
+    weights = pd.DataFrame(Ring(3)).set_index("node")["weight"] + [0, 1, 2]
+    assert [one.weight for one in Ring(3).what_if(weights=weights).ring.members] == [1, 2, 3]
 
 
 @pytest.mark.parametrize("indices", [None, range(0, 512, 2)])
