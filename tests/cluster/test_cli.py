@@ -149,7 +149,7 @@ def test_no_command_reads_its_input_far_beyond_the_limit(words, tmp_path):
 
 def test_a_wrong_option_gives_a_hint_that_fits(run):
     assert run("put", "key", "-5").stderr.endswith(b'write "--" before it.\n')
-    assert run("up", "--node", "3").stderr.endswith(b"Did you mean '--nodes'?\n")
+    assert run("up", "--node", "3").stderr.endswith(b"mean one of: '--name', '--nodes'?)\n")
     assert run("status", "--what").stderr.endswith(b"No such option '--what'.\n")
 
 

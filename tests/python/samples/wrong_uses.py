@@ -36,7 +36,7 @@ client.get("key").encode()  # attr-defined
 client.fetch("key")  # attr-defined
 dkv.connect(5)  # arg-type
 dkv.connect("a:1", timeout=None)  # arg-type
-dkv.Ring(5)  # arg-type
+dkv.Ring(2.5)  # arg-type
 dkv.conect()  # attr-defined
 tx: dkv.Transfer  # name-defined
 dkv.transactions.Transactoin()  # attr-defined
