@@ -562,6 +562,8 @@ class Ring:
 def _members_of(nodes: Nodes) -> list[Member]:
     if isinstance(nodes, str | bytes):
         raise TypeError("nodes must be a sequence of ids or members, not a single text")
+    if isinstance(nodes, float):
+        raise TypeError(f"a number of nodes must be an integer, not {nodes!r}")
     if isinstance(nodes, Ring):
         return list(nodes.members)
     if isinstance(nodes, Mapping):

@@ -180,3 +180,8 @@ def test_another_copy_moves_and_a_dropped_one_does_not() -> None:
     more, fewer = Ring(5).what_if(replication=4), Ring(5).what_if(replication=2)
     assert (more.ring, more.moved) == (Ring(5, 4), 1 / 4)
     assert (fewer.ring, fewer.moved) == (Ring(5, 2), 0)
+
+
+def test_a_number_of_nodes_is_an_integer():
+    with pytest.raises(TypeError, match="must be an integer"):
+        Ring(5).what_if(add=2.0)
