@@ -20,7 +20,7 @@
 
 static int refuse(char *why, const char *path, const char *what) {
     ERR_clear_error();
-    snprintf(why, DKV_DETAIL_MAX, "%.120s: %.190s", path, what);
+    snprintf(why, DKV_DETAIL_MAX, "%.120s: %.190s", dkv_tls_path_end(path), what);
     return DKV_ERR_INVALID;
 }
 
@@ -253,7 +253,8 @@ static int check_own(const dkv_identity *identity, const dkv_tls_files *files, X
     if (!err) err = verify(identity->trusted, own, others, false, text, sizeof text);
     sk_X509_pop_free(others, X509_free);
     if (err) {
-        snprintf(why, DKV_DETAIL_MAX, "%.120s: this certificate %s", files->certificate, text);
+        snprintf(why, DKV_DETAIL_MAX, "%.120s: this certificate %s",
+                 dkv_tls_path_end(files->certificate), text);
         return DKV_ERR_INVALID;
     }
     if (!files->node || names(own, files->node, AS_ID)) return DKV_OK;

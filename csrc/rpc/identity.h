@@ -7,6 +7,7 @@
 #include <stdatomic.h>
 #include <stdbool.h>
 #include <stdint.h>
+#include <string.h>
 
 #include "model/user.h"
 
@@ -76,5 +77,12 @@ bool dkv_certificate_names(const char *certificate, const char *name);
 
 /* Whether the certificate may be used by a node, and not only by a client. */
 bool dkv_certificate_is_of_node(const char *certificate);
+
+/* The last 120 bytes of a path, which name the file in a message. Borrows. It is inline, because
+ * issue.c must link without libssl. */
+static inline const char *dkv_tls_path_end(const char *path) {
+    size_t len = strlen(path);
+    return len > 120 ? path + len - 120 : path;
+}
 
 #endif

@@ -37,7 +37,7 @@ static void pair_free(pair *p) {
 
 static int fail(char *why, int err, const char *path, const char *what) {
     ERR_clear_error();
-    snprintf(why, DKV_DETAIL_MAX, "%.120s: %.190s", path, what);
+    snprintf(why, DKV_DETAIL_MAX, "%.120s: %.190s", dkv_tls_path_end(path), what);
     return err;
 }
 

@@ -73,11 +73,11 @@ static void warn_if_expiring(dkv_tls *tls) {
     if (left_s > 0) {
         snprintf(text, sizeof text,
                  "%.120s: %s expires in %d days: make %s, or no new connection will succeed",
-                 tls->paths[0], what, (int)(left_s / 86400), remedy);
+                 dkv_tls_path_end(tls->paths[0]), what, (int)(left_s / 86400), remedy);
     } else {
         snprintf(text, sizeof text,
                  "%.120s: %s has expired: no new connection succeeds until you make %s",
-                 tls->paths[0], what, remedy);
+                 dkv_tls_path_end(tls->paths[0]), what, remedy);
     }
     write_log(tls, DKV_LOG_WARN, "certificate_expires", text);
 }

@@ -170,7 +170,8 @@ def test_commands_find_the_certificates_of_dkv_up(tmp_path):
 
 
 def test_dkv_certificates_makes_files_for_nodes_and_clients(cluster, tmp_path):
-    directory = tmp_path / "certs"
+    directory = tmp_path / ("long-" * 20) / "certs"  # a message names the end of such a path
+    directory.parent.mkdir()
     status, output = run_dkv(cluster, "certificates", str(directory), "n1=a", "n2=10.0.0.2,db2")
     assert (status, output.split()) == (0, [f"{directory}/{name}.pem" for name in MADE])
     assert {file.stem for file in directory.iterdir()} == {*MADE, "authority"}
