@@ -181,7 +181,7 @@ def test_a_call_that_fails_halfway_names_the_machine_and_goes_on(network):
     db3.power_on()
 
     db2.install("head", "busybox head -c 1000; echo 'No space left on device' >&2; exit 1")
-    with pytest.raises(dkv.InputOutputError, match=r"^machine db2: No space left on device$"):
+    with pytest.raises(dkv.InputOutputError, match=r"^machine db2: No space left on device\n"):
         up()
     db2.install("head", 'exec busybox head "$@"')
     assert not any(server.ports() for server in network.servers.values())
