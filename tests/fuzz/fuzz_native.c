@@ -91,8 +91,13 @@ static void check_output(const uint8_t *output, size_t len) {
     FUZZ_CHECK(len >= 8 && output[0] == DKV_NATIVE_MAGIC);
     while (at < len) {
         FUZZ_CHECK(at + 4 <= len && output[at + 3] <= 1);
-        FUZZ_CHECK(output[at + 3] == 0 || at + 4 + (dkv_le32(output + at) & 0xFFFFFF) == len);
-        at += 4 + (dkv_le32(output + at) & 0xFFFFFF);
+        size_t next = at + 4 + (dkv_le32(output + at) & 0xFFFFFF);
+        FUZZ_CHECK(next <= len);
+        /* Only the end of a unary call that has succeeded is not the last frame. */
+        bool is_end = output[at + 3] == 1, allows_further = output[5] == 1;
+        FUZZ_CHECK(!is_end || next == len ||
+                   (allows_further && next == at + 8 && dkv_le32(output + at + 4) == 0));
+        at = next;
     }
     FUZZ_CHECK(at == len);
 }
