@@ -182,6 +182,10 @@ class Running:
         self.await_that(lambda: all(text in self.log for text in texts), f"{texts} in the log")
         return self.log
 
+    def await_new_members(self, count):
+        """Waits until so many new nodes have met the others. Listening alone is not enough."""
+        self.await_that(lambda: self.log.count("it is in sync") >= count, "all nodes in sync")
+
     def await_that(self, condition, description):
         """Waits until `condition()` is true; if it never is, the error contains the log."""
         wait_until(condition, lambda: f"{description}\n{self.log}")

@@ -43,6 +43,7 @@ def start_all(launch, config, *more):
 
 def test_all_nodes_of_the_host_run_each_with_its_own_directory(launch, config, ports, tmp_path):
     running = start_all(launch, config)
+    running.await_new_members(len(NODES))
     assert set(children(running)) == set(NODES)
     assert {path.name for path in (tmp_path / "data").iterdir()} == set(NODES)
     with dkv.connect(",".join(f"127.0.0.1:{port}" for port in ports)) as client:

@@ -79,7 +79,7 @@ class Secured:
         config = directory / "dkv.yaml"
         config.write_text("\n".join(lines))
         self.log = launch("--config", config, "--members", "3")
-        self.log.await_log(*(f"node {id} of cluster demo" for id in NODES))
+        self.log.await_new_members(len(NODES))
 
     def connect(self, name=None, **options):
         """A client with the certificate of `name`."""

@@ -50,7 +50,7 @@ def secured(launch, ports, tmp_path):
         lines.append(f'  {id}: {{address: "127.0.0.1:{port}", host: m1}}')
     config.write_text("\n".join([*lines, ""]))
     running = launch("--config", config, "--members", "3")
-    running.await_log(*(f"node {id} of cluster demo" for id in NODES))
+    running.await_new_members(len(NODES))
     authority = {"authority": str(certificates / "authority.pem")}
     return Secured(f"127.0.0.1:{ports[0]}", str(certificates), authority, running)
 
