@@ -404,7 +404,7 @@ class Ring:
         >>> Ring(["n1", "n2"], replication=1).without_node("n2").nodes
         ('n1',)
         """
-        return Ring(self._members_without(self._chosen(node)), self.replication)
+        return Ring(self._members_without(self._chosen([node])), self.replication)
 
     def what_if(
         self,

@@ -185,3 +185,8 @@ def test_another_copy_moves_and_a_dropped_one_does_not() -> None:
 def test_a_number_of_nodes_is_an_integer():
     with pytest.raises(TypeError, match="must be an integer"):
         Ring(5).what_if(add=2.0)
+
+
+def test_a_number_is_an_unknown_node_as_in_release_0_3_0():
+    with pytest.raises(dkv.InvalidArgumentError, match="there is no node 5"):
+        Ring(5).without_node(5)
