@@ -240,8 +240,12 @@ def members_of(nodes: int | Nodes) -> list[Member]:
 
 
 def check_id(member: Member) -> None:
-    """Refuses an id that cannot be the name of a node's own directory."""
+    """Refuses an id that no ring takes, or that cannot be the name of a node's own directory."""
     Ring([member], 1)
+    _refuse_dots(member)
+
+
+def _refuse_dots(member: Member) -> None:
     if member.id in (".", ".."):
         raise InvalidArgumentError(f"{member.id!r} cannot name a directory: choose another id")
 
@@ -251,7 +255,7 @@ def wanted_ring(nodes: int | Nodes, replication: int | None) -> Ring:
     members = members_of(nodes)
     ring = Ring(members, _usual_replication(members) if replication is None else replication)
     for member in ring.members:
-        check_id(member)
+        _refuse_dots(member)
         if member.token_name != member.id or member.token_indices is not None:
             raise InvalidArgumentError(
                 f"node {member.id}: token_name and token_indices cannot be set for dkv.Cluster"
