@@ -12,6 +12,7 @@ static const uint8_t reserve_bytes[] = {[DKV_RESERVE_DECISION] = 33,
                                         [DKV_RESERVE_STARTED] = 30};
 #define STARTED_ENTRIES 32768u /* ... and these for writes in flight */
 #define REGISTER_PART 32u      /* workers that register may exceed the limit by this part */
+#define NEARLY_PART 16u        /* an index that lacks only this part stands for a full peer's */
 
 static uint64_t anchor_bytes(const dkv_store *store) {
     return store->anchors.by_token.len * DKV_ANCHOR_BYTES;
@@ -54,8 +55,10 @@ bool dkv_store_has_reserve(const dkv_store *store, dkv_reserve use) {
 bool dkv_store_index_admits_use(const dkv_store *store, dkv_use use) {
     if (use == DKV_USE_ADD || !dkv_store_has_reserve(store, dkv_reserve_of(use))) return false;
     if (use != DKV_USE_REGISTER) return true;
-    uint64_t most = store->index_max_bytes + store->index_max_bytes / REGISTER_PART;
-    return dkv_store_index_is_full(store) && dkv_store_index_used_bytes(store) < most;
+    /* Equal indexes do not get full with the same key. But one with much more room cannot tell how
+     * far a peer has exceeded its limit. */
+    uint64_t limit = store->index_max_bytes, used = dkv_store_index_used_bytes(store);
+    return used >= limit - limit / NEARLY_PART && used < limit + limit / REGISTER_PART;
 }
 
 bool dkv_store_admits_origin(const dkv_store *store, uint64_t origin, size_t most) {

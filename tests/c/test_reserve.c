@@ -2,6 +2,7 @@
 #define FEATURE_LEVEL 4
 #include "plain/allowance.h"
 #include "round_world.h"
+#include "store/store_impl.h"
 #include "value/keyspace.h"
 #include "value/request.h"
 
@@ -179,6 +180,25 @@ static void with_a_full_index_pops_stop_before_notes(void) {
     teardown();
 }
 
+/* B, which coordinates, has so much room. The indexes of the other two replicas are full. */
+static int register_beside_full_indexes(uint64_t room) {
+    begin_with_full_indexes();
+    for (int i = 0; i < 3; i++) {
+        uint64_t used = dkv_store_index_used_bytes(store_of(i));
+        dkv_store_limit_index(store_of(i), i == B ? used + room : used);
+    }
+    CHECK(!run("RPUSH ring job")); /* now B knows that */
+    int err = run_all("SADD workers one; ZADD times 1 one");
+    teardown();
+    return err;
+}
+
+/* Equal limits are not reached with the same key. */
+static void a_worker_registers_if_only_its_own_node_is_not_quite_full(void) {
+    CHECK(register_beside_full_indexes(INDEX / 50) == DKV_OK);
+    CHECK(register_beside_full_indexes(INDEX) == DKV_ERR_NO_MEMORY);
+}
+
 static void a_full_index_takes_the_pop_of_a_round_without_its_pushes(void) {
     begin_with_full_indexes();
     const answer *pushes[9], *pop = command(H, "LPOP q");
@@ -298,6 +318,7 @@ static const check_test tests[] = {
     CHECK_TEST(a_producer_does_not_fail_a_worker_of_the_same_attempt),
     CHECK_TEST(on_a_full_disk_pops_stop_before_notes),
     CHECK_TEST(with_a_full_index_pops_stop_before_notes),
+    CHECK_TEST(a_worker_registers_if_only_its_own_node_is_not_quite_full),
     CHECK_TEST(a_full_index_takes_the_pop_of_a_round_without_its_pushes),
     CHECK_TEST(the_commands_decide_on_the_use),
     CHECK_TEST(a_script_that_only_removes_and_returns_strings_hands_over),
