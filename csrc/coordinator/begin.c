@@ -125,6 +125,7 @@ void dkv_coordinator_delete_ended(dkv_replica *replica, const dkv_moment *at,
                                   const dkv_record *record, dkv_condition condition) {
     dkv_request asked = {.op = DKV_OP_DELETE,
                          .condition = condition,
+                         .announces = DKV_NOTIFY_EXPIRED,
                          .database = record->database,
                          .key = record->key};
     request *r =

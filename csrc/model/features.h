@@ -37,6 +37,8 @@
  *                     HELD, their steps, locks and decisions (coordinator/steps.h)
  *                     Forward.is_group; parked pops (coordinator/parking.h): `may_park`,
  *                     `parked_us`, Cancel.is_pop
+ *                     notifications (replica/notifier.h): `notifies`, `was_expired`, their answers,
+ *                     batches and gaps
  *                     patterns of SORT, WITHSCORE of ZRANK, and COUNT in all scans (csrc/value)
  *                     keys above DKV_SHORT_KEY_MAX, in messages, records and key lists
  *                     long leaves and strings (value/long.h); publications in parts
@@ -89,6 +91,7 @@ typedef enum dkv_feature {
     DKV_FEATURE_HEAVY = 4,
     DKV_FEATURE_GROUPS = 4,
     DKV_FEATURE_PARKING = 4,
+    DKV_FEATURE_NOTIFICATIONS = 4,
     DKV_FEATURE_SORT_PATTERNS = 4,
     DKV_FEATURE_RANK_SCORES = 4,
     DKV_FEATURE_SHORT_SCANS = 4,

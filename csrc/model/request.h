@@ -7,6 +7,7 @@
 #include <stdint.h>
 
 #include "base/hash.h"
+#include "model/notification.h"
 #include "model/op.h"
 #include "model/pool.h"
 #include "model/reason.h"
@@ -155,6 +156,13 @@ typedef struct dkv_request {
     /* Likewise. A COMMAND with one blocking pop may wait for an item (coordinator/parking.h). For a
      * WAIT, an absent key with a version after `last_seen` is a change. */
     bool may_park;
+    /* See replica/notifier.h. Only the first one travels, between nodes at feature level 4. */
+    dkv_classes notifies; /* the classes to collect; the entry node sets them */
+    bool is_quiet;        /* a client's write that announces nothing */
+    /* A conditional DELETE that this node begins itself, for NOBODY or a callee, sets
+     * DKV_NOTIFY_EXPIRED or DKV_NOTIFY_EVICTED. The node announces that if its class is on, and if
+     * the deletion has removed a value, live or expired. An unknown outcome is a gap. */
+    uint8_t announces;
 } dkv_request;
 
 #define DKV_PARK_MS 50u
@@ -252,6 +260,7 @@ typedef struct dkv_reply {
     bool is_decided;  /* a write: a majority has decided, so the next two fields count. With err
                          CONDITION, `version` is that of the key */
     bool was_present; /* the key had a value before; `value` contains it if the client wants it */
+    bool was_expired; /* not for clients: a write with `notifies` has replaced an expired value */
     int64_t number;   /* after INCREMENT: the value; after a put that appends: its length */
     dkv_version lent; /* the first of the versions that the client may choose; none: it did not
                          ask, or the node has lent too many */
