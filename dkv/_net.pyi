@@ -51,6 +51,9 @@ class Client:
     def command(
         self, key: Key, commands: _Commands, level: int, timeout_ms: int, options: _Options = ..., /
     ) -> Any: ...
+    def cluster_command(
+        self, key: Key, commands: _Commands, level: int, timeout_ms: int, /
+    ) -> Any: ...
     def ttl(self, key: Key, level: int, timeout_ms: int, /) -> float | None: ...
     def put(
         self, key: Key, value: Key, level: int, timeout_ms: int, ttl_ms: int, /

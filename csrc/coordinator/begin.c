@@ -103,7 +103,7 @@ void dkv_coordinator_begin(dkv_replica *replica, const dkv_moment *at, reply_to 
                            "too many forwarded bytes in flight in this node: try again later");
         return;
     }
-    replica->served_ns = at->now_ns;
+    if (!dkv_is_settings_key(asked->database, asked->key)) replica->served_ns = at->now_ns;
     dkv_key_hash hash = dkv_request_hash(asked);
     if (dkv_read_at_once(replica, at, to, asked, hash)) return;
     request *r = request_new(replica, at, to, asked, hash);

@@ -217,7 +217,7 @@ static int run_request(dkv_replica *replica, dkv_edit *edit, const dkv_request *
                            .database = edit->before.database,
                            .feature_level = replica->options.features->level,
                            .lack = &lack,
-                           .pages = pages,
+                           .pages = asked->database == DKV_DATABASE_RESERVED ? NULL : pages,
                            .stop = &rerun->stop,
                            .writes = &rerun->writes,
                            .weight = dkv_replica_weight(replica, asked)};

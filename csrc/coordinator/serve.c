@@ -289,7 +289,8 @@ static void serve_promise(dkv_replica *replica, const dkv_moment *at, dkv_link l
 void dkv_serve_fetch(dkv_replica *replica, const dkv_moment *at, dkv_link link,
                      const dkv_message *message) {
     bool named = message->fetch.key.len > 0; /* not for a repair */
-    if (named) replica->served_ns = at->now_ns;
+    if (named && !dkv_is_settings_key(message->fetch.database, message->fetch.key))
+        replica->served_ns = at->now_ns;
     dkv_key_hash hash =
         named ? dkv_hash_key(message->fetch.database, message->fetch.key) : message->fetch.hash;
     if (!dkv_version_is_none(message->fetch.ballot)) {

@@ -134,6 +134,9 @@ typedef enum dkv_action {
     DKV_ACTION_SNAPSHOT, /* without reading it */
     DKV_ACTION_EXPORT_RECEIPTS,
     DKV_ACTION_IMPORT_RECEIPTS,
+    DKV_ACTION_READ_SETTINGS,
+    DKV_ACTION_CHANGE_SETTINGS,
+    DKV_ACTION_CHANGE_LIBRARIES,
     DKV_ACTION_CLEAR,
     DKV_ACTION_MAP,
     DKV_ACTION_STATUS,
@@ -195,6 +198,7 @@ struct dkv_running {
     int64_t began_ns;
     bool is_spelled_out;    /* see dkv_request */
     bool is_in_database;    /* a call of KV.InDatabase, whose answer is a whole Reply */
+    bool is_uncounted;      /* by the metrics of requests */
     bool takes_snapshot;    /* with op 0 */
     dkv_stats_client *from; /* borrows until the answer; NULL: the request has no session */
     dkv_stats_run *run;     /* owned, see counting.h; may be NULL */

@@ -93,13 +93,13 @@ void dkv_host_reply(void *user, uint64_t handle, const dkv_reply *reply) {
     request.began_ns += reply->parked_us * INT64_C(1000); /* nor does a wait for an item */
     if (request.run) request.run->began_ns += reply->parked_us * INT64_C(1000);
     if (request.began_ns > host->now_ns) request.began_ns = host->now_ns;
-    dkv_activity_answered(host, &request, reply->err);
+    if (!request.is_uncounted) dkv_activity_answered(host, &request, reply->err);
     dkv_advised advised;
     if (reply->err && may_be_refusal(&request, reply)) {
         reply = dkv_trouble_add_cure(host, reply, &advised);
         dkv_trouble_answered(host, reply);
     }
-    dkv_counting_answered(host, handle, &request, reply);
+    if (!request.is_uncounted) dkv_counting_answered(host, handle, &request, reply);
     if (request.is_spelled_out && !reply->err) {
         reply_spelled_out(host, &request, *reply);
     } else {
@@ -253,6 +253,25 @@ static void request_transaction(dkv_host *host, dkv_running *running, const dkv_
     dkv_buf_free(&grant);
 }
 
+/* An admin may read the libraries for an export, even without the right to run scripts. */
+static dkv_action action_on_cluster(const dkv_caller *caller, dkv_slice key, bool writes) {
+    if (dkv_is_settings_key(DKV_DATABASE_RESERVED, key))
+        return writes ? DKV_ACTION_CHANGE_SETTINGS : DKV_ACTION_READ_SETTINGS;
+    if (writes) return DKV_ACTION_CHANGE_LIBRARIES;
+    return caller->user && caller->user->is_admin ? DKV_ACTION_READ_SETTINGS : DKV_ACTION_SCRIPT;
+}
+
+/* It counts for no command and no latency: sessions read these keys unasked, and a change waits. */
+static void request_cluster_key(dkv_host *host, dkv_running *running, const dkv_caller *caller,
+                                const dkv_request *request) {
+    dkv_action action = action_on_cluster(caller, request->key, dkv_op_writes(running->op));
+    running->is_uncounted = true;
+    uint64_t handle = admit(host, running, caller, action, 0, (dkv_slice){0});
+    if (!handle) return;
+    if (dkv_host_serves_grpc(host)) dkv_host_use_helper(host, DKV_HOST_QUIET_NS);
+    dkv_host_step(host, (dkv_event){.kind = DKV_EVENT_REQUEST, .request = {handle, request}});
+}
+
 void dkv_host_request(dkv_host *host, dkv_running running, const dkv_caller *caller,
                       const dkv_request *request) {
     running.op =
@@ -263,6 +282,10 @@ void dkv_host_request(dkv_host *host, dkv_running running, const dkv_caller *cal
     running.began_ns = host->now_ns;
     if (request->op == DKV_OP_TRANSACTION) {
         request_transaction(host, &running, caller, *request);
+        return;
+    }
+    if (dkv_is_cluster_key(request->database, request->key)) {
+        request_cluster_key(host, &running, caller, request);
         return;
     }
     uint64_t handle =

@@ -39,6 +39,7 @@
  *                     `parked_us`, Cancel.is_pop
  *                     notifications (replica/notifier.h): `notifies`, `was_expired`, their answers,
  *                     batches and gaps
+ *                     the cluster's keys (model/settings.h); functions (value/functions.h)
  *                     patterns of SORT, WITHSCORE of ZRANK, and COUNT in all scans (csrc/value)
  *                     keys above DKV_SHORT_KEY_MAX, in messages, records and key lists
  *                     long leaves and strings (value/long.h); publications in parts
@@ -90,6 +91,8 @@ typedef enum dkv_feature {
     DKV_FEATURE_ONLY_COPY = 4,
     DKV_FEATURE_HEAVY = 4,
     DKV_FEATURE_GROUPS = 4,
+    DKV_FEATURE_SETTINGS = 4,
+    DKV_FEATURE_FUNCTIONS = 4,
     DKV_FEATURE_PARKING = 4,
     DKV_FEATURE_NOTIFICATIONS = 4,
     DKV_FEATURE_SORT_PATTERNS = 4,

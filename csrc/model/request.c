@@ -7,6 +7,7 @@
 #include "base/err.h"
 #include "base/text.h"
 #include "model/commands.h"
+#include "model/settings.h"
 #include "model/transaction.h"
 
 static int refuse(char *why, const char *what, uint64_t is, uint64_t most, const char *unit) {
@@ -91,8 +92,11 @@ static int check_value(const dkv_request *request, char *why) {
     return DKV_ERR_INVALID;
 }
 
-/* An import may bring receipts. They expire, so that none stays for ever. */
+/* An import may bring receipts. They expire, so that none stays for ever. node/settings.c looks
+ * closer at clients' requests for the cluster's keys. */
 static bool may_use_reserved(const dkv_request *request) {
+    if (dkv_is_cluster_key(request->database, request->key))
+        return request->op == DKV_OP_GET || dkv_op_has_commands(request->op);
     return request->is_step || (request->copies && !request->type && request->expires_ms &&
                                 request->key.len && request->key.data[0] == DKV_RECEIPT_PREFIX[0]);
 }

@@ -16,6 +16,7 @@
 #include "heal/heal.h"
 #include "heal/sweeps.h"
 #include "node/broadcast.h"
+#include "node/settings.h"
 #include "replica/loads.h"
 #include "snapshot/snapshot.h"
 #include "transaction/heavy.h"
@@ -53,6 +54,7 @@ int dkv_replica_new(const dkv_replica_options *options, dkv_replica **out) {
     replica->pool = options->pool;
     int err = dkv_promises_restore(options->store, &replica->promises);
     if (!err) err = dkv_coordinator_new(replica);
+    if (!err) err = dkv_settings_new(replica);
     if (!err) err = dkv_transactions_new(replica);
     if (!err) err = dkv_sweeps_new(replica);
     if (!err) err = dkv_heal_new(replica, options->seed, options->hints_max, &replica->heal);
@@ -75,6 +77,7 @@ void dkv_replica_del(dkv_replica *replica) {
     dkv_transactions_del(replica);
     dkv_coordinator_del(replica);
     dkv_countdowns_free(&replica->countdowns);
+    free(replica->settings_reader);
     free(replica->promises);
     free(replica);
 }
@@ -132,6 +135,8 @@ static unsigned needed_level(const dkv_request *asked, unsigned level) {
     if (asked->op == DKV_OP_WAIT) needed = higher(needed, DKV_FEATURE_WAITS);
     if (asked->database) needed = higher(needed, DKV_FEATURE_DATABASES);
     if (names_long_key(asked, level)) needed = higher(needed, DKV_FEATURE_LONG_KEYS);
+    if (dkv_is_cluster_key(asked->database, asked->key))
+        needed = higher(needed, DKV_FEATURE_SETTINGS);
     if (is_receipt(asked)) needed = higher(needed, DKV_FEATURE_SNAPSHOTS);
     return higher(higher(needed, dkv_types[asked->type].level), asked->feature_level);
 }
@@ -226,7 +231,14 @@ static void begin_new(dkv_replica *replica, const dkv_moment *at, reply_to to,
 
 void dkv_replica_request(dkv_replica *replica, const dkv_moment *at, uint64_t handle,
                          const dkv_request *asked) {
-    begin_new(replica, at, (reply_to){.id = handle}, asked);
+    reply_to to = {.id = handle};
+    if (dkv_op_writes(asked->op)) dkv_settings_want(&replica->settings);
+    if (dkv_is_cluster_key(asked->database, asked->key)) {
+        dkv_request checked = *asked;
+        if (dkv_settings_admit(replica, at, &to, &checked)) begin_new(replica, at, to, &checked);
+    } else {
+        begin_new(replica, at, to, asked);
+    }
 }
 
 /* ---- events ---- */
@@ -240,6 +252,7 @@ static bool is_repair_request(const dkv_message *message) {
 void dkv_replica_message(dkv_replica *replica, const dkv_moment *at, dkv_link link, uint16_t peer,
                          const dkv_message *message) {
     if (is_repair_request(message)) dkv_heal_peer_asked(replica->heal, at, peer);
+    if (message->kind == DKV_MSG_FETCH) dkv_settings_note_fetch(replica, message);
     switch (message->kind) {
     case DKV_MSG_MISSED: dkv_heal_missed(replica->heal, peer, &message->missed); break;
     case DKV_MSG_PAGES: dkv_arrivals_take_pages(replica, &message->page_batch); break;
@@ -269,6 +282,7 @@ void dkv_replica_stored(dkv_replica *replica, const dkv_moment *at, const dkv_st
 
 void dkv_replica_peer_changed(dkv_replica *replica, const dkv_moment *at, uint16_t peer) {
     dkv_coordinator_peer_changed(replica, at, peer);
+    dkv_settings_peer_changed(replica, peer);
     dkv_transactions_peer_changed(replica, at, peer);
     dkv_waits_peer_changed(replica, peer);
     dkv_heal_peer_changed(replica->heal, at, peer);
@@ -332,6 +346,7 @@ static void tick_restart(dkv_replica *replica, const dkv_moment *at) {
 
 void dkv_replica_tick(dkv_replica *replica, const dkv_moment *at) {
     dkv_replica_tasks_tick(replica, at);
+    dkv_settings_tick(replica, at);
     dkv_sweeps_tick(replica, at);
     dkv_coordinator_end_countdowns(replica, at);
     dkv_waits_tick(replica, at);
@@ -345,6 +360,8 @@ int64_t dkv_replica_next_timer(const dkv_replica *replica) {
     int64_t heal_ns = dkv_heal_next_timer(replica->heal);
     int64_t countdown_ns = dkv_coordinator_countdowns_due(replica);
     if (countdown_ns < request_ns) request_ns = countdown_ns;
+    int64_t settings_ns = dkv_settings_next_timer(replica);
+    if (settings_ns < request_ns) request_ns = settings_ns;
     int64_t restart_ns = dkv_restart_next_timer(replica);
     if (restart_ns < request_ns) request_ns = restart_ns;
     int64_t waits_ns = dkv_waits_next_timer(replica);

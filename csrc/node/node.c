@@ -8,6 +8,7 @@
 #include "base/plant.h"
 #include "node/internal.h"
 #include "node/readiness.h"
+#include "node/settings.h"
 #include "replica/given_time.h"
 #include "ring/map_change.h"
 #include "snapshot/snapshot.h"
@@ -733,7 +734,7 @@ void dkv_node_status_get(const dkv_node *node, dkv_node_status *out) {
         .self = node->trust.self,
         .in_sync = dkv_trust_in_sync(&node->trust) && !node->trust.n_unconsulted,
         .clock_off = dkv_peers_clock_off(node->peers),
-        .requests = counts.requests,
+        .requests = counts.requests - dkv_settings_is_reading(node->replica),
         .waits = counts.waits,
         .waited_keys = counts.waited_keys,
         .subscriptions = counts.subscriptions,
@@ -769,6 +770,10 @@ void dkv_node_status_get(const dkv_node *node, dkv_node_status *out) {
     dkv_heal_status_get(node->replica->heal, &out->heal);
     out->caught_up = out->heal.has_caught_up && !out->is_cut_off;
     dkv_horizon_status(node, out);
+}
+
+const dkv_settings_copy *dkv_node_settings(const dkv_node *node) {
+    return &node->replica->settings;
 }
 
 dkv_pool *dkv_node_pool(dkv_node *node) {

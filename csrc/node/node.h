@@ -17,6 +17,7 @@
 #include "model/message.h"
 #include "model/request.h"
 #include "replica/replica.h"
+#include "replica/settings.h"
 #include "ring/rings.h"
 #include "store/store.h"
 #include "value/value.h"
@@ -163,6 +164,9 @@ const dkv_placement *dkv_node_placement(const dkv_node *node);
 /* The feature level of the cluster, as far as this node knows: it may produce data of this level.
  */
 uint8_t dkv_node_feature_level(const dkv_node *node);
+
+/* Its copy of the cluster's settings. Borrows. */
+const dkv_settings_copy *dkv_node_settings(const dkv_node *node);
 
 /* Whether its store has all votes that this node has given on the next map. */
 bool dkv_node_remembers_votes(const dkv_node *node);

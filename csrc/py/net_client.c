@@ -128,7 +128,7 @@ static PyObject *result_of(client_object *self, dkv_client_op *op, dkv_net_form 
     const dkv_net_state *state = dkv_net_state_of((PyObject *)self);
     if (!dkv_net_client_enter((PyObject *)self)) return NULL;
     PyObject *result = NULL;
-    op->request.database = self->database;
+    if (op->request.database != DKV_DATABASE_RESERVED) op->request.database = self->database;
     if (run_op(self, op) == 0) {
         if (!op->err) {
             result = dkv_net_result_new(state, op, form);
@@ -228,12 +228,12 @@ static PyObject *client_write(PyObject *object, PyObject *args) {
     return result;
 }
 
-static PyObject *client_command(PyObject *object, PyObject *args) {
+static PyObject *run_commands(PyObject *object, PyObject *args, uint8_t database) {
     const dkv_net_state *state = dkv_net_state_of(object);
     PyObject *key, *commands, *options = NULL;
     unsigned level, timeout_ms;
     dkv_py_bytes pin;
-    dkv_client_op op = {.request = {.op = DKV_OP_COMMAND}};
+    dkv_client_op op = {.request = {.op = DKV_OP_COMMAND, .database = database}};
     if (!PyArg_ParseTuple(args, "OOII|O:command", &key, &commands, &level, &timeout_ms, &options) ||
         dkv_net_command_options_get(options, &op.request) ||
         dkv_py_bytes_get(&state->errors, key, "a key", &pin)) {
@@ -252,6 +252,14 @@ static PyObject *client_command(PyObject *object, PyObject *args) {
     }
     dkv_py_bytes_release(&pin);
     return result;
+}
+
+static PyObject *client_command(PyObject *object, PyObject *args) {
+    return run_commands(object, args, ((client_object *)object)->database);
+}
+
+static PyObject *client_cluster_command(PyObject *object, PyObject *args) {
+    return run_commands(object, args, DKV_DATABASE_RESERVED);
 }
 
 static PyObject *client_transaction(PyObject *object, PyObject *args) {
@@ -747,6 +755,9 @@ static PyMethodDef client_methods[] = {
      "command($self, key, commands, level, timeout_ms, options=..., /)\n--\n\nRuns the commands "
      "atomically, and returns a list with their answers. That of a failed command is an Error. "
      "With options, a pair of awaits_all and a watch, it returns the answers and a watch."},
+    {"cluster_command", client_cluster_command, METH_VARARGS,
+     "cluster_command($self, key, commands, level, timeout_ms, /)\n--\n\nThe same for the "
+     "cluster's settings or libraries."},
     {"put", client_put, METH_VARARGS,
      "put($self, key, value, level, timeout_ms, ttl_ms, /)\n--\n\nReturns PutResult."},
     {"ttl", client_ttl, METH_VARARGS,

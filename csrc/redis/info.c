@@ -181,7 +181,7 @@ bool dkv_redis_info(session *s, dkv_args args) {
 
 /* ---- CONFIG: benchmarks and libraries ask how a server stores its data ---- */
 
-#define SLOW_SETTING "slowlog-log-slower-than" /* the only one that can change */
+#define SLOW_SETTING "slowlog-log-slower-than" /* of one node */
 
 _Static_assert(DKV_SLOW_MAX == 128, "see slowlog-max-len");
 
@@ -209,24 +209,39 @@ static bool set_slow(session *s, dkv_slice value) {
     return dkv_redis_say_ok(s);
 }
 
-bool dkv_redis_config_get(session *s, dkv_args args) {
+static bool set_events(session *s, dkv_slice letters) {
+    char text[DKV_CLASSES_TEXT];
+    dkv_classes classes;
+    const char *why = dkv_classes_parse(letters, &classes);
+    if (why)
+        return dkv_redis_fail(s, "ERR CONFIG SET failed for '" DKV_SETTING_EVENTS "': %s", why);
+    dkv_slice words[] = {dkv_slice_of("hmset"), dkv_slice_of(DKV_SETTINGS_KEY),
+                         dkv_slice_of(DKV_SETTING_EVENTS),
+                         dkv_slice_of(dkv_classes_text(classes, text))};
+    return dkv_redis_change_cluster(s, (dkv_args){words, 4});
+}
+
+/* `settings`: NULL if they were not read. */
+static void put_config(session *s, dkv_args args, const dkv_cluster_settings *settings) {
     const dkv_stats *stats = s->redis->stats;
     dkv_redis_facts facts = dkv_redis_facts_of(s);
-    char slow_us[24], clients[24];
+    char slow_us[24], clients[24], letters[DKV_CLASSES_TEXT];
     snprintf(slow_us, sizeof slow_us, "%" PRId64, stats ? stats->slow.least_us : -1);
     snprintf(clients, sizeof clients, "%u", facts.connections_max);
-    const char *const all[][2] = {{"save", ""},
-                                  {"appendonly", facts.is_volatile ? "no" : "yes"},
-                                  {"databases", "16"},
-                                  {"maxclients", clients},
-                                  {"maxmemory", "0"},
-                                  {"maxmemory-policy", "noeviction"},
-                                  {"slowlog-max-len", "128"},
-                                  {SLOW_SETTING, slow_us}};
+    const char *const all[][2] = {
+        {"save", ""},
+        {"appendonly", facts.is_volatile ? "no" : "yes"},
+        {"databases", "16"},
+        {"maxclients", clients},
+        {"maxmemory", "0"},
+        {"maxmemory-policy", "noeviction"},
+        {DKV_SETTING_EVENTS, settings ? dkv_classes_text(settings->classes, letters) : NULL},
+        {"slowlog-max-len", "128"},
+        {SLOW_SETTING, slow_us}};
     bool is_wanted[sizeof all / sizeof *all];
     size_t n = 0;
     for (size_t i = 0; i < sizeof all / sizeof *all; i++) {
-        is_wanted[i] = is_asked_for(args, all[i][0]);
+        is_wanted[i] = all[i][1] && is_asked_for(args, all[i][0]);
         n += is_wanted[i];
     }
     dkv_redis_begin(s);
@@ -234,17 +249,29 @@ bool dkv_redis_config_get(session *s, dkv_args args) {
     for (size_t i = 0; i < sizeof all / sizeof *all; i++) {
         if (is_wanted[i]) dkv_redis_pair(s, all[i][0], all[i][1]);
     }
+}
+
+/* Monitoring asks for all settings, also while the cluster's ones cannot be read. So only a client
+ * that names one of these gets the error. */
+bool dkv_redis_config_get(session *s, dkv_args args) {
+    dkv_cluster_settings settings;
+    bool is_named = false, reads = is_asked_for(args, DKV_SETTING_EVENTS) &&
+                                   dkv_has(dkv_redis_now_of(s).feature_level, DKV_FEATURE_SETTINGS);
+    if (s->subscriber.is_asking || (reads && !dkv_redis_read_settings(s, &settings))) return false;
+    for (size_t i = 2; i < args.n; i++) is_named |= dkv_redis_has(args, i, DKV_SETTING_EVENTS);
+    if (!is_named || !dkv_redis_pass_refusal(s))
+        put_config(s, args, reads && !s->subscriber.refusal.len ? &settings : NULL);
+    dkv_redis_forget_reply(s);
     return true;
 }
 
 bool dkv_redis_config_set(session *s, dkv_args args) {
     if (args.n % 2) return dkv_redis_fail(s, DKV_REDIS_SYNTAX);
     for (size_t i = 2; i < args.n; i += 2) {
-        if (dkv_redis_has(args, i, "notify-keyspace-events")) {
-            return dkv_redis_fail(
-                s,
-                "ERR dkv has no keyspace notifications: use PUBLISH, or a watch of dkv's client");
-        }
+        if (!dkv_redis_has(args, i, DKV_SETTING_EVENTS)) continue;
+        if (args.n == 4) return set_events(s, args.at[3]);
+        return dkv_redis_fail(
+            s, "ERR set " DKV_SETTING_EVENTS " alone: it holds for the whole cluster");
     }
     if (args.n == 4 && dkv_redis_has(args, 2, SLOW_SETTING)) return set_slow(s, args.at[3]);
     return dkv_redis_fail(s, "ERR dkv is configured by its file, see dkv-node(8)");

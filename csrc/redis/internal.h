@@ -8,6 +8,7 @@
  *   roster.c     sessions that wait for something with a name
  *   order.c      which earlier writes of other keys a batch waits for
  *   requests.c   requests for one key, transactions, and their replies
+ *   settings.c   requests for the cluster's settings and libraries
  *   many.c       commands for many keys, such as MGET and SCAN
  *   multi.c      MULTI, WATCH and their relatives
  *   monitor.c    MONITOR
@@ -35,6 +36,7 @@
 #include "base/err.h"
 #include "base/plant.h"
 #include "model/features.h"
+#include "model/settings.h"
 #include "redis/redis.h"
 #include "value/keyspace.h"
 #include "value/request.h"
@@ -575,6 +577,18 @@ void dkv_redis_note_copies(dkv_redis_session *s, const dkv_reply *reply);
 dkv_redis_watched *dkv_redis_watched_of(const dkv_redis_session *s, dkv_slice key);
 
 void dkv_redis_slot_reply(dkv_redis_session *s, uint64_t id, const dkv_reply *reply);
+
+/* ---- settings.c; each function returns false if its command must wait ---- */
+
+/* Runs a query on one of the cluster's keys, and fills subscriber.answers or subscriber.refusal.
+ * The command ends with dkv_redis_forget_reply. */
+bool dkv_redis_ask_cluster(dkv_redis_session *s, dkv_args args);
+
+/* The same for the settings. After a refusal, *settings has the defaults. */
+bool dkv_redis_read_settings(dkv_redis_session *s, dkv_cluster_settings *settings);
+
+/* Answers with the result of a command that changes such a key. Later commands wait for it. */
+bool dkv_redis_change_cluster(dkv_redis_session *s, dkv_args args);
 
 /* ---- many.c ---- */
 

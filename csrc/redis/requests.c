@@ -189,7 +189,8 @@ static void mark(session *s, dkv_redis_slot *slot) {
     const dkv_redis_batch *batch = slot->batch;
     slot->writes = batch->rights & DKV_REDIS_WRITES;
     slot->fills = batch->fills;
-    slot->holds = batch->is_transaction || batch->has_untried;
+    slot->holds =
+        batch->is_transaction || batch->has_untried || batch->database == DKV_DATABASE_RESERVED;
     s->n_holding += slot->holds;
     slot->key_sum = dkv_checksum(dkv_buf_slice(&batch->key), 0);
 }

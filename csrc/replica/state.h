@@ -12,6 +12,7 @@
 #include "replica/lender.h"
 #include "replica/promises.h"
 #include "replica/reply.h"
+#include "replica/settings.h"
 #include "replica/speed.h"
 #include "replica/task.h"
 
@@ -58,12 +59,14 @@ struct dkv_replica {
     int64_t served_ns;      /* when a client last asked this node, as far as it can tell */
     uint64_t next_page_id;  /* begins at a random number, so no id is used twice */
     dkv_speed speed;
+    dkv_settings_copy settings;
     uint32_t disk_writes;  /* jobs in flight that write or sync */
     int64_t disk_moved_ns; /* when the first of them began, or the latest one ended */
     /* The states of the parts: */
     struct dkv_heal *heal;
     struct dkv_arrivals *arrivals; /* NULL: no root has ever lacked pages */
     struct dkv_sweeps *sweeps;
+    struct dkv_settings_reader *settings_reader;
     struct dkv_coordinator *coordinator;
     struct dkv_transactions *transactions;
     struct dkv_waits *waits;     /* NULL: nobody waits for a key here */
@@ -143,6 +146,7 @@ int dkv_replica_apply(dkv_replica *replica, const dkv_moment *at, const dkv_reco
 
 /* Every dkv_store_apply that succeeds must be followed by this call (watch/waits.h, rule 5). */
 static inline void dkv_replica_note_stored(dkv_replica *replica, dkv_key_hash hash) {
+    dkv_settings_want(&replica->settings);
     if (replica->waits) replica->hooks.stored(replica, hash);
 }
 

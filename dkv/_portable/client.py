@@ -156,6 +156,10 @@ class Client:
     def command(self, key: Any, listed: Any, level: int, timeout_ms: int, *options: Any) -> Any:
         return self._run(self.ops.command(key, listed, level, timeout_ms, *options))
 
+    def cluster_command(self, key: Any, listed: Any, level: int, timeout_ms: int, /) -> Any:
+        ops = Operations(self.session, C["DATABASES"])
+        return self._run(ops.command(key, listed, level, timeout_ms))
+
     def transaction(self, proposal: Any, level: int, timeout_ms: int, awaits_all: bool, /) -> Any:
         return self._run(self.ops.transaction(proposal, level, timeout_ms, awaits_all))
 

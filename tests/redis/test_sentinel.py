@@ -85,7 +85,6 @@ def test_all_nodes_name_the_same_master_under_any_name(cluster3, protocol):
         ("SENTINEL MASTER", "wrong number of arguments for 'sentinel.master'"),
         ("SENTINEL MASTER " + "x" * 257, "at most 256 bytes"),
         ("FUNCTION LIST", "dkv stores no functions"),
-        ("CONFIG SET notify-keyspace-events Egx", "dkv has no keyspace notifications"),
         ("CLIENT TRACKING ON", "dkv has no client tracking"),
         ("HEXPIRE key 1 FIELDS 1 field", "dkv has no fields that expire"),
     ],

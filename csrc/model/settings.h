@@ -1,0 +1,51 @@
+/* The *cluster's keys*: its settings, and the libraries of its functions. Both are in the reserved
+ * database, so clients neither list, count nor flush them, and they cause no keyspace events. They
+ * are moved and repaired like any key. Their values are always flat. They need feature level 4.
+ *
+ * A client reaches them by a request with one command, whose database is DKV_DATABASE_RESERVED:
+ *
+ *     HGETALL settings                     for every user
+ *     HMSET settings field value ...       for admins
+ *
+ * Its node refuses everything else (node/settings.h). The fields of the settings are:
+ *
+ *     notify-keyspace-events      the letters of the classes of events that are on
+ *     cache-0 ... cache-15        the budget of the database in bytes; 0: it is no cache */
+#ifndef DKV_MODEL_SETTINGS_H
+#define DKV_MODEL_SETTINGS_H
+
+#include "model/notification.h"
+#include "model/record.h"
+
+/* The keys of decisions and receipts begin with other letters. */
+#define DKV_SETTINGS_KEY "settings"
+#define DKV_LIBRARIES_KEY "libraries"
+
+#define DKV_SETTING_EVENTS "notify-keyspace-events"
+#define DKV_SETTING_CACHE "cache-"
+
+/* A copy of such a key is *fresh* for so long from the start of its read. A change is confirmed
+ * when no earlier copy is fresh, even if the clocks run at somewhat different speeds. */
+#define DKV_FRESH_MS 1000u
+#define DKV_CONFIRM_MS 1100u
+
+/* All zero: the defaults. */
+typedef struct dkv_cluster_settings {
+    dkv_classes classes; /* of notifications */
+    uint64_t budget_bytes[DKV_DATABASES];
+} dkv_cluster_settings;
+
+static inline bool dkv_is_settings_key(uint8_t database, dkv_slice key) {
+    return database == DKV_DATABASE_RESERVED && dkv_slice_eq(key, dkv_slice_of(DKV_SETTINGS_KEY));
+}
+
+static inline bool dkv_is_cluster_key(uint8_t database, dkv_slice key) {
+    return database == DKV_DATABASE_RESERVED &&
+           (dkv_slice_eq(key, dkv_slice_of(DKV_SETTINGS_KEY)) ||
+            dkv_slice_eq(key, dkv_slice_of(DKV_LIBRARIES_KEY)));
+}
+
+/* Changes one field. Returns NULL, or why the field or its value is invalid. */
+const char *dkv_settings_set(dkv_cluster_settings *settings, dkv_slice field, dkv_slice value);
+
+#endif

@@ -1,0 +1,256 @@
+#include "node/settings.h"
+
+#include <stdlib.h>
+
+#include "base/err.h"
+#include "base/owner.h"
+#include "coordinator/coordinator.h"
+#include "value/items.h"
+#include "value/request.h"
+
+#define READ_TIMEOUT_MS 3000u
+#define TRIES_MAX 10u /* of a read for which nobody asks again */
+#define NUDGE_KEY "nudge"
+#define NUDGE_MS 50u /* between two looks at the members whose links are not open yet */
+
+/* ---- reading ---- */
+
+typedef struct dkv_settings_reader {
+    dkv_callee callee;
+    enum { RESTS, READS, HAS_READ } phase; /* a callee must begin no request, so a tick ends it */
+    int64_t begun_ns, next_ns;
+    dkv_cluster_settings found;
+    unsigned n_failures; /* in a row */
+    unsigned n_changes;  /* in flight */
+} reader;
+
+/* A read has ended, and replica->settings says how. The modules may begin requests. */
+static void tell_modules(dkv_replica *replica, const dkv_moment *at) {
+    (void)replica, (void)at;
+}
+
+static void got_settings(dkv_replica *replica, const dkv_moment *at, dkv_callee *callee,
+                         const dkv_reply *reply) {
+    (void)replica, (void)at;
+    reader *r = DKV_OWNER(callee, reader, callee);
+    bool is_hash = !reply->err && reply->type == DKV_TYPE_HASH &&
+                   dkv_items_are_readable(DKV_TYPE_HASH, reply->value);
+    dkv_items items = dkv_items_of(DKV_TYPE_HASH, is_hash ? reply->value : (dkv_slice){0});
+    r->phase = HAS_READ;
+    r->n_failures = is_hash || reply->err == DKV_ERR_NOT_FOUND ? 0 : r->n_failures + 1;
+    r->found = (dkv_cluster_settings){0};
+    for (size_t i = 0; i < items.n; i++) {
+        dkv_item item = dkv_items_at(&items, i);
+        dkv_settings_set(&r->found, item.name, item.value); /* later releases may add fields */
+    }
+}
+
+static void begin_read(dkv_replica *replica, const dkv_moment *at, reader *r) {
+    dkv_request asked = {.op = DKV_OP_GET,
+                         .level = DKV_LEVEL_QUORUM,
+                         .timeout_ms = READ_TIMEOUT_MS,
+                         .any_type = true,
+                         .database = DKV_DATABASE_RESERVED,
+                         .key = dkv_slice_of(DKV_SETTINGS_KEY)};
+    replica->settings.is_wanted = replica->settings.is_urgent = false;
+    replica->settings.n_begun++;
+    r->phase = READS;
+    r->begun_ns = at->now_ns;
+    r->next_ns = at->now_ns + dkv_ns_of_ms(DKV_FRESH_MS / 2);
+    dkv_coordinator_begin(replica, at, (reply_to){.callee = &r->callee}, &asked);
+}
+
+static void end_read(dkv_replica *replica, const dkv_moment *at, reader *r) {
+    dkv_settings_copy *copy = &replica->settings;
+    r->phase = RESTS;
+    copy->n_ended++;
+    copy->has_failed = r->n_failures;
+    if (!copy->has_failed) {
+        copy->values = r->found;
+        copy->is_known = true;
+        copy->begun_ns = r->begun_ns;
+    } else if (r->n_failures < TRIES_MAX) {
+        dkv_settings_want(copy);
+    }
+    tell_modules(replica, at);
+}
+
+int dkv_settings_new(dkv_replica *replica) {
+    replica->settings_reader = malloc(sizeof(reader));
+    if (!replica->settings_reader) return DKV_ERR_NO_MEMORY;
+    *replica->settings_reader = (reader){.callee.reply = got_settings};
+    for (uint8_t i = 0; i < DKV_DATABASES; i++) {
+        if (dkv_store_values(replica->options.store, i)) dkv_settings_want(&replica->settings);
+    }
+    return DKV_OK;
+}
+
+int64_t dkv_settings_next_timer(const dkv_replica *replica) {
+    const reader *r = replica->settings_reader;
+    if (r->phase == HAS_READ) return 0;
+    if (r->phase == READS || !replica->settings.is_wanted || replica->is_stopping ||
+        !replica->ready || !dkv_has(replica->options.features->level, DKV_FEATURE_SETTINGS))
+        return INT64_MAX;
+    return replica->settings.is_urgent && !r->n_failures ? 0 : r->next_ns;
+}
+
+void dkv_settings_tick(dkv_replica *replica, const dkv_moment *at) {
+    reader *r = replica->settings_reader;
+    if (r->phase == HAS_READ) end_read(replica, at, r);
+    if (at->now_ns >= dkv_settings_next_timer(replica)) begin_read(replica, at, r);
+}
+
+void dkv_settings_peer_changed(dkv_replica *replica, uint16_t peer) {
+    if (replica->settings.has_failed &&
+        dkv_peers_reach(replica->options.peers, peer) == DKV_REACH_UP)
+        dkv_settings_want(&replica->settings);
+}
+
+void dkv_settings_note_fetch(dkv_replica *replica, const dkv_message *message) {
+    if (message->fetch.database == DKV_DATABASE_RESERVED &&
+        dkv_slice_eq(message->fetch.key, dkv_slice_of(NUDGE_KEY)))
+        dkv_settings_want(&replica->settings);
+}
+
+bool dkv_settings_is_reading(const dkv_replica *replica) {
+    return replica->settings_reader->phase == READS;
+}
+
+/* ---- changing ---- */
+
+typedef struct change {
+    task task; /* first. It has only a timer */
+    dkv_callee callee;
+    reply_to to;
+    bool nudges;
+    dkv_map nudged; /* by the number of the member */
+    int64_t confirms_ns;
+    dkv_buf answers;
+} change;
+
+static void change_del(dkv_replica *replica, task *t) {
+    change *c = (change *)t;
+    replica->settings_reader->n_changes--;
+    replica->counts.requests--;
+    dkv_replica_task_remove(replica, t);
+    dkv_map_free(&c->nudged);
+    dkv_buf_free(&c->answers);
+    free(c);
+}
+
+/* Rule 5. */
+static void nudge(dkv_replica *replica, const dkv_moment *at, change *c) {
+    const dkv_placement *placement = replica->options.placement;
+    dkv_peers *peers = replica->options.peers;
+    dkv_message message = {
+        .kind = DKV_MSG_FETCH,
+        .id = ++replica->last_id,
+        .fetch = {.database = DKV_DATABASE_RESERVED, .key = dkv_slice_of(NUDGE_KEY)}};
+    DKV_EACH_MEMBER(m, placement->map) {
+        if (dkv_map_get(&c->nudged, m)) continue;
+        if (m == placement->self) {
+            dkv_settings_want(&replica->settings);
+        } else if (dkv_peers_want(peers, at, m) != DKV_REACH_UP ||
+                   !dkv_peers_send(peers, at, m, &message)) {
+            continue;
+        }
+        dkv_map_set(&c->nudged, m, c); /* without memory, it is nudged again */
+    }
+}
+
+static void change_due(dkv_replica *replica, const dkv_moment *at, task *t) {
+    change *c = (change *)t;
+    if (c->nudges) nudge(replica, at, c);
+    if (at->now_ns < c->confirms_ns) {
+        dkv_replica_task_wake(replica, t, at->now_ns + dkv_ns_of_ms(NUDGE_MS));
+        return;
+    }
+    dkv_reply reply = {
+        .outcome = DKV_OUTCOME_APPLIED, .has_answers = true, .answers = dkv_buf_slice(&c->answers)};
+    dkv_replica_reply(replica, at, c->to, DKV_OP_COMMAND, &reply);
+    change_del(replica, t);
+}
+
+static const dkv_task_kind change_kind = {.due = change_due, .del = change_del};
+
+/* Rule 4. */
+static void changed(dkv_replica *replica, const dkv_moment *at, dkv_callee *callee,
+                    const dkv_reply *reply) {
+    static const dkv_reply lost = {.err = DKV_ERR_NO_MEMORY, .outcome = DKV_OUTCOME_UNKNOWN};
+    change *c = DKV_OWNER(callee, change, callee);
+    bool has_failed =
+        reply->err || !reply->answers.len || reply->answers.data[0] == DKV_ANSWER_ERROR;
+    if (has_failed || dkv_buf_append(&c->answers, reply->answers)) {
+        dkv_replica_reply(replica, at, c->to, DKV_OP_COMMAND, has_failed ? reply : &lost);
+        change_del(replica, &c->task);
+        return;
+    }
+    c->confirms_ns = at->now_ns + dkv_ns_of_ms(DKV_PLANTED(CONFIRM_EARLY) ? 0 : DKV_CONFIRM_MS);
+    dkv_replica_task_wake(replica, &c->task, at->now_ns);
+}
+
+/* NULL if there is no room. */
+static change *change_new(dkv_replica *replica, reply_to to, bool nudges) {
+    change *c = replica->settings_reader->n_changes < DKV_CHANGES_MAX ? malloc(sizeof *c) : NULL;
+    if (!c) return NULL;
+    *c = (change){.task.kind = &change_kind,
+                  .callee = {changed, .stands_for_client = true},
+                  .to = to,
+                  .nudges = nudges};
+    replica->settings_reader->n_changes++;
+    replica->counts.requests++;
+    if (!dkv_replica_task_set_timer(replica, &c->task, INT64_MAX)) return c;
+    change_del(replica, &c->task);
+    return NULL;
+}
+
+static const char *why_no_command_of_settings(dkv_args args) {
+    dkv_cluster_settings trial = {0};
+    const char *why = NULL;
+    if (dkv_slice_is_word(args.at[0], "hgetall")) return NULL;
+    if (!dkv_slice_is_word(args.at[0], "hmset")) return DKV_NO_SUCH_DATABASE;
+    for (size_t i = 2; !why && i + 1 < args.n; i += 2)
+        why = dkv_settings_set(&trial, args.at[i], args.at[i + 1]);
+    return why;
+}
+
+static const char *why_refused(const dkv_request *asked) {
+    dkv_slice list = asked->commands;
+    dkv_buf room = {0};
+    dkv_args args;
+    const char *why = DKV_NO_SUCH_DATABASE;
+    if (!dkv_op_has_commands(asked->op) || asked->is_step || dkv_commands_check(list) != 1)
+        return why;
+    if (dkv_commands_next(&list, &room, &args)) {
+        why = "the node is out of memory";
+    } else if (dkv_is_settings_key(asked->database, asked->key)) {
+        why = why_no_command_of_settings(args);
+    }
+    dkv_buf_free(&room);
+    return why;
+}
+
+bool dkv_settings_admit(dkv_replica *replica, const dkv_moment *at, reply_to *to,
+                        dkv_request *asked) {
+    const char *why = DKV_PLANTED(CLIENT_WRITES_SETTINGS) ? NULL : why_refused(asked);
+    if (why) {
+        dkv_replica_refuse(replica, at, *to, asked->op, DKV_ERR_INVALID, why);
+        return false;
+    }
+    asked->level = DKV_LEVEL_QUORUM;
+    asked->weight = DKV_WEIGHT_FIXED;
+    asked->trusts_one = asked->awaits_all = false;
+    if (dkv_commands_op(asked->commands) != DKV_OP_COMMAND) return true;
+    asked->paid = DKV_PAID_ANY;
+    change *c = change_new(replica, *to, dkv_is_settings_key(asked->database, asked->key));
+    if (c) {
+        to->callee = &c->callee;
+        return true;
+    }
+    dkv_reply busy = {.err = DKV_ERR_BUSY,
+                      .outcome = asked->is_repeated ? DKV_OUTCOME_UNKNOWN : DKV_OUTCOME_NOT_APPLIED,
+                      .detail = dkv_slice_of("too many changes of settings and libraries are in "
+                                             "flight in this node: try again later")};
+    dkv_replica_reply(replica, at, *to, asked->op, &busy);
+    return false;
+}
