@@ -263,7 +263,15 @@
     X(BELIEVE_ABSENT)       /* a run counts although it has taken an unread key for absent */      \
     X(UNLOCK_TO_OLD)        /* an unlock ignores the state that was staged */                      \
     X(FINISH_UNNAMED)       /* a decision leaves out the keys whose states are staged */           \
-    X(PUBLISH_IN_RUN)       /* each run of a script sends what it publishes */                     \
+    X(TRUST_OLD_SETTINGS)   /* a copy of the settings decides on events at any age */              \
+    X(NOTIFY_IN_RUN)        /* each run of a transaction announces its events */                   \
+    X(NOTIFY_ONLY_AWAITED)  /* a write whose client has gone announces nothing */                  \
+    X(LEAK_KEY_NAME)        /* a subscriber gets events of keys that it may not read */            \
+    X(CLOSE_ALL_SUBSCRIBERS)  /* lost events count as lost publications */                         \
+    X(HIDE_GAP)               /* events that a request has lost close nobody */                    \
+    X(EVENTS_COST_ANSWER)     /* events push the answers out of a receipt */                       \
+    X(SWALLOW_EXPIRED)        /* an update replaces an expired value silently */                   \
+    X(PUBLISH_IN_RUN)         /* each run of a script sends what it publishes */                   \
     X(PUBLISH_AT_COORDINATOR) /* the coordinator sends that, not the node of the client */         \
     X(SWEEP_STAGED)           /* the pages that a STAGE names are swept while it is in flight */   \
     X(ABORT_LARGE)            /* a large attempt is resolved as early as any other */              \

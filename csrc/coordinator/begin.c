@@ -55,6 +55,9 @@ static request *request_new(dkv_replica *replica, const dkv_moment *at, reply_to
     own->key = r->key;
     own->level = r->level;
     own->is_spelled_out = false;
+    if (asked->announces)
+        own->notifies =
+            dkv_notifier_classes(replica, at) & dkv_notification_class(asked->announces);
     if (asked->op != DKV_OP_PUT && asked->op != DKV_OP_COMMAND) own->value = (dkv_slice){0};
     own->conditions = own->transaction_id = own->grant = (dkv_slice){0}; /* of transactions */
     dkv_replica_place_request(replica, r);

@@ -13,7 +13,8 @@
 #define STOP_ANSWERS_BYTES (256u << 10)
 
 dkv_edit dkv_edit_begin(const dkv_record *record, bool has_expired) {
-    dkv_edit edit = {.before = *record};
+    dkv_edit edit = {.before = *record,
+                     .has_expired = has_expired && record->kind == DKV_KIND_VALUE};
     if (has_expired && record->type && DKV_PLANTED(REVIVE_ITEMS)) {
         edit.value = (dkv_value){.is_present = true, .type = record->type, .bytes = record->value};
     }
@@ -202,8 +203,8 @@ uint64_t dkv_edit_reserve_times(dkv_replica *replica, const dkv_moment *at, dkv_
 /* The first run takes its random numbers and times from the node. It also takes the times of
  * scripts that only a later run may reach. */
 static int run_request(dkv_replica *replica, dkv_edit *edit, const dkv_request *asked,
-                       dkv_rerun *rerun, dkv_value *value, dkv_answers *made, const char **why,
-                       uint8_t *reason) {
+                       dkv_rerun *rerun, dkv_value *value, dkv_answers *made,
+                       dkv_notifications *noted, const char **why, uint8_t *reason) {
     dkv_lack lack;
     lack.kind = DKV_LACKS_NOTHING;
     dkv_pages *pages = &edit->workspace->pages;
@@ -220,6 +221,7 @@ static int run_request(dkv_replica *replica, dkv_edit *edit, const dkv_request *
                            .pages = asked->database == DKV_DATABASE_RESERVED ? NULL : pages,
                            .stop = &rerun->stop,
                            .writes = &rerun->writes,
+                           .notifications = noted->wanted ? noted : NULL,
                            .weight = dkv_replica_weight(replica, asked)};
     rerun->writes = (dkv_writes){0};
     size_t lacks = pages->lacks;
@@ -265,7 +267,13 @@ int dkv_edit_commands(dkv_replica *replica, const dkv_moment *at, dkv_edit *edit
     now = rerun->now;
     dkv_value value = dkv_edit_copy(edit, now);
     dkv_answers made = {0};
-    int err = run_request(replica, edit, asked, rerun, &value, &made, why, reason);
+    dkv_notifications noted = {.wanted = asked->notifies};
+    if (dkv_edit_hides_expired(edit))
+        dkv_notifications_add(
+            &noted, (dkv_notification){DKV_NOTIFY_EXPIRED, asked->database, .key = asked->key});
+    size_t expired_len = noted.list.len;
+    int err = run_request(replica, edit, asked, rerun, &value, &made, &noted, why, reason);
+    if (expired_len && !value.has_changed) noted.list.len = 0;
     edit->work += value.work;
     if (!value.has_changed) edit->value.checked = value.checked;
     if (!err && now.is_guess && value.has_new_end && value.expires_ms) {
@@ -278,6 +286,8 @@ int dkv_edit_commands(dkv_replica *replica, const dkv_moment *at, dkv_edit *edit
         err = DKV_ERR_BUSY;
         *why = TOO_MANY_VALUES;
     }
+    if (!err && noted.wanted) dkv_notifier_attach(replica, &noted, answers, true);
+    dkv_buf_free(&noted.list);
     dkv_buf_free(&made.encoded);
     if (!err && value.has_changed) {
         dkv_edit_adopt(edit, &value, now);
@@ -437,11 +447,13 @@ void dkv_edit_update(dkv_replica *replica, const dkv_moment *at, dkv_edit *edit,
     u->was_present = edit->value.is_present;
     u->type = u->was_present ? (uint8_t)edit->value.type : 0;
     u->expires_ms = edit->end;
+    u->was_expired = w->asked.notifies && dkv_edit_hides_expired(edit);
     if (w->r.op == DKV_OP_COMMAND) {
         run_commands(replica, at, edit, w);
     } else {
         run_fields(replica, edit, w);
     }
     u->has_changed = edit->changes > changes;
+    u->was_expired &= u->has_changed;
     u->change = edit->changes;
 }

@@ -22,6 +22,7 @@ typedef struct dkv_edit {
     bool seals;                 /* the round must write even without changes, see doubt.h */
     dkv_slice checks, receipts; /* of a COMMIT; they borrow from its update */
     bool may_have_ended; /* an UNLOCK has set the end, so only the next round can judge the value */
+    bool has_expired;    /* `before` has a value, and `value` began as absent because of its end */
 } dkv_edit;
 
 /* In the place of a version that is not known, or not issued yet. It fits no watch. */
@@ -32,6 +33,11 @@ typedef struct dkv_edit {
 
 dkv_edit dkv_edit_begin(const dkv_record *record, bool has_expired);
 void dkv_edit_free(dkv_edit *edit);
+
+/* Whether the next change replaces an expired value (replica/notifier.h, rule 6). */
+static inline bool dkv_edit_hides_expired(const dkv_edit *edit) {
+    return edit->has_expired && !edit->changes && !DKV_PLANTED(SWALLOW_EXPIRED);
+}
 
 /* The result, still with the former version. Without changes it is the record as it was, even if it
  * has expired. Borrows from the edit and from its updates. */

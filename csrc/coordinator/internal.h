@@ -196,6 +196,7 @@ typedef struct dkv_update {
     bool is_patient;  /* a COMMIT whose client has waited for all replicas anyway */
     bool is_decided;  /* its level is reached: it only waits because of `awaits_all` */
     bool was_present; /* see dkv_reply, like the others */
+    bool was_expired;
     uint8_t type;
     int64_t number;
     dkv_buf value; /* or the answers */

@@ -6,6 +6,7 @@
 
 #define RECEIPT_HEAD 20u
 #define RESULT_HEAD 34u
+#define WAS_EXPIRED 2u /* in the place of `was_present`, at feature level 4 */
 #define FIRST_BYTES (DKV_JOURNAL_BYTES / 2 / 256) /* of a half, which grows by doubling */
 
 /* Follows its receipts in the journal, which is read backwards. */
@@ -21,6 +22,13 @@ size_t dkv_receipt_len(size_t value_len) {
     return RECEIPT_HEAD + (value_len <= DKV_RECEIPT_VALUE_MAX ? RESULT_HEAD + value_len : 0);
 }
 
+dkv_slice dkv_receipt_value(const dkv_request *asked, const dkv_buf *result) {
+    dkv_slice value = dkv_buf_slice(result);
+    bool is_long = value.len > DKV_RECEIPT_VALUE_MAX && !DKV_PLANTED(EVENTS_COST_ANSWER);
+    if (is_long && dkv_op_has_answers(asked->op)) dkv_notifications_take(&value);
+    return value;
+}
+
 int dkv_receipt_add(dkv_buf *receipts, dkv_version ticket, const dkv_reply *reply) {
     size_t len = dkv_receipt_len(reply->value.len);
     int err = dkv_buf_reserve(receipts, len);
@@ -33,7 +41,7 @@ int dkv_receipt_add(dkv_buf *receipts, dkv_version ticket, const dkv_reply *repl
     dkv_put_version(result, reply->version);
     dkv_put_le64(result + 16, (uint64_t)reply->number);
     dkv_put_le64(result + 24, reply->expires_ms);
-    result[32] = reply->was_present;
+    result[32] = reply->was_expired ? WAS_EXPIRED : reply->was_present;
     result[33] = reply->type;
     if (reply->value.len) memcpy(result + RESULT_HEAD, reply->value.data, reply->value.len);
     return 0;
@@ -44,7 +52,8 @@ bool dkv_receipt_read(dkv_slice result, dkv_reply *reply) {
     reply->version = dkv_version_at(result.data);
     reply->number = (int64_t)dkv_le64(result.data + 16);
     reply->expires_ms = dkv_le64(result.data + 24);
-    reply->was_present = result.data[32] != 0;
+    reply->was_present = result.data[32] == 1;
+    reply->was_expired = result.data[32] == WAS_EXPIRED;
     reply->type = (uint8_t)dkv_type_plain(result.data[33]);
     reply->value = (dkv_slice){result.data + RESULT_HEAD, result.len - RESULT_HEAD};
     return true;

@@ -5,7 +5,8 @@
  *   receipt   ticket 16, length of the result 4, result
  *   result    version 16, number 8, end 8, was present 1, type 1, value or answers
  *
- * The result is empty if the value or the answers are longer than DKV_RECEIPT_VALUE_MAX. */
+ * "Was present" is 2 for dkv_reply.was_expired. The result is empty if the value or the answers are
+ * longer than DKV_RECEIPT_VALUE_MAX. */
 #ifndef DKV_COORDINATOR_JOURNAL_H
 #define DKV_COORDINATOR_JOURNAL_H
 
@@ -23,6 +24,9 @@ typedef struct dkv_journal {
 
 /* The length of the receipt for a value of this length. */
 size_t dkv_receipt_len(size_t value_len);
+
+/* The value or the answers of a request, for its receipt. Notifications give way to the answers. */
+dkv_slice dkv_receipt_value(const dkv_request *asked, const dkv_buf *result);
 
 /* Appends a receipt for the fields of a reply that a result has. NO_MEMORY. */
 int dkv_receipt_add(dkv_buf *receipts, dkv_version ticket, const dkv_reply *reply);

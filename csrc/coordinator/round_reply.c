@@ -18,6 +18,7 @@ void dkv_round_answer(dkv_replica *replica, const dkv_moment *at, write_request 
     if (has_run) {
         reply.version = u->version;
         reply.was_present = u->was_present;
+        reply.was_expired = u->was_expired;
         reply.value = dkv_buf_slice(&u->value);
         reply.number = u->number;
         reply.type = u->type;
@@ -83,8 +84,9 @@ static int make_receipts(dkv_round *round, const dkv_edit *edit) {
                                            .number = u->number,
                                            .expires_ms = u->expires_ms,
                                            .was_present = u->was_present,
+                                           .was_expired = u->was_expired,
                                            .type = u->type,
-                                           .value = dkv_buf_slice(&u->value)});
+                                           .value = dkv_receipt_value(&w->asked, &u->value)});
     }
     return err;
 }

@@ -230,8 +230,13 @@ static int stage(dkv_replica *replica, dkv_edit *edit, uint64_t token, const dkv
     bool is_valid = dkv_type_is_root(step->state.type)
                         ? dkv_root_read(step->state.bytes, &(dkv_root){0})
                         : !list.len && !step->state.is_staged;
+    dkv_state old = holder->state;
+    /* The attempt knows nothing of an expired value that run_read has kept, so that gives way. */
+    bool has_ended = old.end && dkv_end_ms(old.end) <= dkv_hlc_ms(edit->ballot.hlc) + DKV_BEGIN_MS;
+    if (has_ended && old.bytes.len + step->state.bytes.len > DKV_STAGED_BYTES_MAX)
+        old = (dkv_state){0};
     if (!is_valid || !dkv_page_list_is_valid(list) ||
-        holder->state.bytes.len + step->state.bytes.len > DKV_STAGED_BYTES_MAX) {
+        old.bytes.len + step->state.bytes.len > DKV_STAGED_BYTES_MAX) {
         return DKV_ERR_PROTOCOL;
     }
     if (!dkv_workspace_fits(replica, edit->workspace)) return DKV_ERR_BUSY;
@@ -242,7 +247,7 @@ static int stage(dkv_replica *replica, dkv_edit *edit, uint64_t token, const dkv
         if (page.bytes.len) err = dkv_pages_add(pages, page);
         if (!err) err = dkv_pages_adopt(pages, token, page.id);
     }
-    return err ? err : lock(edit, holder, holder->state, &step->state);
+    return err ? err : lock(edit, holder, old, &step->state);
 }
 
 /* How many parts of a heavy STAGE the lock of the key has; UINT64_MAX: all. */
@@ -440,6 +445,21 @@ static int run_stage(dkv_replica *replica, dkv_edit *edit, write_request *w, con
     return stage(replica, edit, w->r.hash.token, step, holder);
 }
 
+/* PEEK and LOCK of a key without a lock. If somebody may have to announce an expired value, the
+ * lock keeps it, because the attempt may change nothing (replica/notifier.h, rule 6). */
+static int run_read(dkv_replica *replica, const dkv_moment *at, dkv_edit *edit, write_request *w,
+                    const dkv_step *step) {
+    dkv_step result = found(replica, edit, w->r.hash.token);
+    dkv_state kept = result.state;
+    const dkv_record *stored = &edit->before;
+    if (dkv_edit_hides_expired(edit) && dkv_notifier_classes(replica, at) & DKV_CLASS_EXPIRED) {
+        kept = (dkv_state){true, stored->type, stored->expires_ms, .bytes = stored->value};
+        result.state.end = kept.end;
+    }
+    int err = keep_result(replica, w->update, &result);
+    return err || step->kind == DKV_STEP_PEEK ? err : lock(edit, step, kept, NULL);
+}
+
 static int run_step(dkv_replica *replica, const dkv_moment *at, dkv_edit *edit, write_request *w,
                     const dkv_step *holder) {
     dkv_update *u = w->update;
@@ -457,9 +477,7 @@ static int run_step(dkv_replica *replica, const dkv_moment *at, dkv_edit *edit, 
             block(at, u, holder);
             return DKV_OK;
         } else {
-            result = found(replica, edit, w->r.hash.token);
-            int err = keep_result(replica, u, &result);
-            return err || step.kind == DKV_STEP_PEEK ? err : lock(edit, &step, result.state, NULL);
+            return run_read(replica, at, edit, w, &step);
         }
         break;
     case DKV_STEP_CHECK:

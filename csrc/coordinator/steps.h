@@ -103,7 +103,7 @@ static inline bool dkv_step_only_tidies(unsigned kind) {
 typedef struct dkv_state {
     bool is_present;
     uint8_t type;
-    uint64_t end;
+    uint64_t end;    /* in FOUND of an absent key, at feature level 4: of its expired value */
     dkv_slice bytes; /* borrows */
     bool is_staged;  /* in a decision or an UNLOCK: the bytes are in the lock instead */
 } dkv_state;

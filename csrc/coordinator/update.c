@@ -613,7 +613,7 @@ static bool run_updates(dkv_replica *replica, const dkv_moment *at, dkv_round *r
         } else if (is_run) {
             dkv_edit_update(replica, at, now, w);
             if (w->asked.ticket.hlc && u->has_changed)
-                receipts_len += dkv_receipt_len(u->value.len);
+                receipts_len += dkv_receipt_len(dkv_receipt_value(&w->asked, &u->value).len);
         }
         if (!u->is_blocked && is_run && dkv_parking_wants(at, w)) {
             take_out(w);

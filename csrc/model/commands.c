@@ -87,11 +87,11 @@ static bool has_number(unsigned kind) {
 
 static bool has_bytes(unsigned kind) {
     return (kind >= DKV_ANSWER_BYTES && kind <= DKV_ANSWER_ERROR) ||
-           kind == DKV_ANSWER_PUBLICATIONS;
+           kind == DKV_ANSWER_PUBLICATIONS || kind == DKV_ANSWER_NOTIFICATIONS;
 }
 
 static bool has_items(unsigned kind) {
-    return kind >= DKV_ANSWER_ARRAY && kind != DKV_ANSWER_PUBLICATIONS;
+    return kind >= DKV_ANSWER_ARRAY && !has_bytes(kind);
 }
 
 void dkv_double_text(double real, bool is_in_point, char text[DKV_DOUBLE_TEXT]) {
@@ -118,6 +118,17 @@ void dkv_answers_add(dkv_answers *answers, dkv_answer answer) {
     if (answer.kind == DKV_ANSWER_DOUBLE) memcpy(&bits, &answer.real, sizeof bits);
     dkv_put_le64(buf->data + buf->len, bits);
     buf->len += 8;
+}
+
+int dkv_answers_put_first(dkv_buf *list, dkv_answer_kind kind, dkv_slice bytes) {
+    size_t added = DKV_ANSWER_HEAD + bytes.len, len = list->len + added;
+    if (len > list->cap && dkv_buf_enlarge(list, len)) return DKV_ERR_NO_MEMORY;
+    memmove(list->data + added, list->data, list->len);
+    list->data[0] = (uint8_t)kind;
+    list->len = 1;
+    put_bytes(list, bytes);
+    list->len = len;
+    return DKV_OK;
 }
 
 static bool begins_with_answer(dkv_slice list) {

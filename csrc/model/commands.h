@@ -11,7 +11,7 @@
  *
  *     NIL, NIL_ARRAY            nothing else
  *     INTEGER, DOUBLE           8 bytes
- *     BYTES, STATUS, ERROR      4 bytes length, the bytes; likewise PUBLICATIONS
+ *     BYTES, STATUS, ERROR      4 bytes length, the bytes; likewise PUBLICATIONS, NOTIFICATIONS
  *     ARRAY to BY_KEY, POINT    4 bytes number of answers, these answers
  *
  * Bytes from the network must pass dkv_commands_check or dkv_answers_check before they are read. */
@@ -60,8 +60,9 @@ typedef enum dkv_answer_kind {
     DKV_ANSWER_MAP = 9,     /* name, value, name, value, ... */
     DKV_ANSWER_PAIRS = 10,  /* the same; an array of pairs in RESP3, a flat array in RESP2 */
     DKV_ANSWER_BY_KEY = 11, /* the same; a map in RESP3, an array of pairs in RESP2. Level 3 */
-    DKV_ANSWER_PUBLICATIONS = 12, /* only between nodes, see model/publication.h. Level 3 */
-    DKV_ANSWER_POINT = 13,        /* an array of a longitude and a latitude. Level 3 */
+    DKV_ANSWER_PUBLICATIONS = 12,  /* only between nodes, see model/publication.h. Level 3 */
+    DKV_ANSWER_POINT = 13,         /* an array of a longitude and a latitude. Level 3 */
+    DKV_ANSWER_NOTIFICATIONS = 14, /* only between nodes, see model/notification.h. Level 4 */
 } dkv_answer_kind;
 
 #define DKV_DOUBLE_TEXT 32u
@@ -87,6 +88,11 @@ typedef struct dkv_answers {
 } dkv_answers;
 
 void dkv_answers_add(dkv_answers *answers, dkv_answer answer);
+
+#define DKV_ANSWER_HEAD 5u /* of an answer with bytes */
+
+/* Puts such an answer before a list, which may be very long. NO_MEMORY. */
+int dkv_answers_put_first(dkv_buf *list, dkv_answer_kind kind, dkv_slice bytes);
 
 /* The number of answers without their items, or PROTOCOL if the bytes are no list of answers. */
 int dkv_answers_check(dkv_slice list);

@@ -1,5 +1,6 @@
 #include "model/notification.h"
 
+#include "model/commands.h"
 #include "model/record.h"
 
 static const struct {
@@ -82,4 +83,9 @@ bool dkv_notifications_next(dkv_slice *list, dkv_notification *out) {
     *out = (dkv_notification){head[0], head[1], key, head[2]};
     *list = (dkv_slice){key.data + key.len, left - key.len};
     return true;
+}
+
+dkv_slice dkv_notifications_take(dkv_slice *answers) {
+    if (!answers->len || answers->data[0] != DKV_ANSWER_NOTIFICATIONS) return (dkv_slice){0};
+    return dkv_answers_next(answers).bytes;
 }

@@ -131,7 +131,7 @@ dkv_classes dkv_notification_class(dkv_notification_kind kind);
 /* ---- lists ---- */
 
 #define DKV_NOTIFICATION_HEAD 5u
-#define DKV_NOTIFICATIONS_BYTES_MAX 8388608u /* of one request, and of all that wait in a node */
+#define DKV_NOTIFICATIONS_BYTES_MAX 8388608u /* of one list */
 
 typedef struct dkv_notification {
     dkv_notification_kind kind;
@@ -152,5 +152,9 @@ void dkv_notifications_add(dkv_notifications *to, dkv_notification one);
 
 /* Takes the first notification from any bytes. False: there is none. */
 bool dkv_notifications_next(dkv_slice *list, dkv_notification *out);
+
+/* Takes the answer NOTIFICATIONS, which comes before all others, from valid answers. Returns its
+ * list, whose `data` is NULL if there is no such answer. */
+dkv_slice dkv_notifications_take(dkv_slice *answers);
 
 #endif

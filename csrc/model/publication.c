@@ -1,6 +1,7 @@
 #include "model/publication.h"
 
 #include "model/commands.h"
+#include "model/notification.h"
 #include "model/record.h"
 
 int dkv_publications_add(dkv_buf *list, const dkv_publication *publication) {
@@ -34,6 +35,7 @@ bool dkv_publications_next(dkv_slice *list, dkv_publication *out) {
 }
 
 dkv_slice dkv_publications_take(dkv_slice *answers) {
+    dkv_notifications_take(answers);
     if (!answers->len || answers->data[0] != DKV_ANSWER_PUBLICATIONS) return (dkv_slice){0};
     return dkv_answers_next(answers).bytes;
 }

@@ -10,11 +10,13 @@
 
 #define DKV_CHANNEL_MAX 1024u
 
-/* Only a publication of the first kind is delivered. The others need DKV_FEATURE_QUESTIONS. */
+/* ASKS and WARNS need DKV_FEATURE_QUESTIONS, and are not for dkv_effects.deliver. */
 typedef enum dkv_publication_kind {
     DKV_PUBLICATION_DELIVERS,
-    DKV_PUBLICATION_ASKS,  /* the payload is a question for dkv_effects.answer, or its answer */
-    DKV_PUBLICATION_WARNS, /* the sender is about to close its client port */
+    DKV_PUBLICATION_ASKS,     /* the payload is a question for dkv_effects.answer, or its answer */
+    DKV_PUBLICATION_WARNS,    /* the sender is about to close its client port */
+    DKV_PUBLICATION_NOTIFIES, /* the payload is a list of model/notification.h. Feature level 4 */
+    DKV_PUBLICATION_GAP,      /* never sent: subscribers of notifications may have missed some */
 } dkv_publication_kind;
 
 /* The slices borrow. */
@@ -40,7 +42,8 @@ int dkv_publications_add(dkv_buf *list, const dkv_publication *publication);
 /* Takes the first publication from any bytes. False: there is none. */
 bool dkv_publications_next(dkv_slice *list, dkv_publication *out);
 
-/* Takes the list from valid answers. It is empty if they have none. */
+/* Takes the list from valid answers. It is empty if they have none. Also drops the
+ * notifications before it, so that the answers of the commands remain. */
 dkv_slice dkv_publications_take(dkv_slice *answers);
 
 /* What one node tells another about the publications that it had for this one. */
@@ -49,6 +52,7 @@ typedef struct dkv_ledger {
     uint64_t former_run; /* the one before; 0: its store has had none */
     uint64_t losses;     /* publications of this run that the receiver has not confirmed */
     bool is_final;       /* this run has no publication in flight, and begins no further one */
+    uint64_t gaps;       /* like `losses`, for notifications. Feature level 4 */
 } dkv_ledger;
 
 /* The body of BROADCAST and of its reply. */

@@ -19,7 +19,7 @@
 #define LINGER_MS 60000u        /* a node listens for so long without subscribers */
 #define UNREACHED_PAUSE_MS 20u  /* rule 7: before a member is asked again */
 
-typedef enum purpose { PUBLISHES, ASKS, WARNS, LISTENS, POLLS, SAYS_FAREWELL } purpose;
+typedef enum purpose { PUBLISHES, NOTIFIES, ASKS, WARNS, LISTENS, POLLS, SAYS_FAREWELL } purpose;
 typedef enum progress { SETTLED, UNSENT, SENT } progress;
 
 /* See dkv_broadcast_series. */
@@ -53,6 +53,7 @@ typedef struct member {
     bool is_member;   /* of the map, and not lost */
     bool has_asked;   /* it may listen */
     uint64_t losses;  /* rule 2 */
+    uint64_t gaps;    /* likewise */
     uint64_t warned;  /* its latest run that has sent a warning */
     dkv_ledger heard; /* its latest one; all zero: none */
 } member;
@@ -65,6 +66,8 @@ struct dkv_broadcast {
     dkv_map flights; /* by id */
     uint64_t last_id;
     unsigned n_publishing, n_awaited; /* flights; the latter are all but polls */
+    bool has_batch;                   /* in flight */
+    bool expects_batches;
     bool listens;
     int64_t needed_ns; /* when this node last had subscribers, or was asked to listen */
     int64_t poll_ns;   /* while it listens: when to ask the members */
@@ -86,10 +89,22 @@ static uint32_t deliver(const dkv_moment *at, const dkv_publication *publication
     return at->effects->deliver ? at->effects->deliver(at->effects->user, publication) : 0;
 }
 
+static void report_gap(const dkv_moment *at) {
+    if (DKV_PLANTED(CLOSE_ALL_SUBSCRIBERS)) close_subscribers(at);
+    deliver(at, &(dkv_publication){.kind = DKV_PUBLICATION_GAP});
+}
+
+/* The level of a new cluster can fall again. */
+static bool has_notifications(const dkv_broadcast *b) {
+    return dkv_has(dkv_peers_feature_level(b->options.peers), DKV_FEATURE_NOTIFICATIONS);
+}
+
 static dkv_ledger ledger_for(const dkv_broadcast *b, uint16_t peer) {
-    bool has_ended = !b->n_publishing || DKV_PLANTED(FAREWELL_EARLY);
+    bool has_ended =
+        !(b->n_publishing || b->has_batch || b->expects_batches) || DKV_PLANTED(FAREWELL_EARLY);
     return (dkv_ledger){b->options.run, b->options.former_run, b->members[peer].losses,
-                        b->is_ending && has_ended};
+                        b->is_ending && has_ended,
+                        has_notifications(b) ? b->members[peer].gaps : 0};
 }
 
 /* Rules 5 and 6. */
@@ -107,7 +122,10 @@ static bool hear(dkv_broadcast *b, const dkv_moment *at, uint16_t peer, dkv_ledg
     bool has_missed =
         is_same_run ? told.losses > known->losses : !follows_without_loss(*known, told);
     told.is_final |= is_same_run && known->is_final;
+    uint64_t known_gaps = is_same_run ? known->gaps : 0;
+    if (told.gaps < known_gaps) told.gaps = known_gaps;
     *known = told;
+    if (told.gaps > known_gaps) report_gap(at);
     if (has_missed) close_subscribers(at);
     return true;
 }
@@ -132,8 +150,12 @@ static void collect(dkv_broadcast *b, flight *f, bool fits, dkv_slice answer) {
 
 /* ---- flights ---- */
 
+static bool is_for_subscribers(const flight *f) {
+    return f->purpose == PUBLISHES || f->purpose == NOTIFIES;
+}
+
 static bool carries_publication(const flight *f) {
-    return f->purpose == PUBLISHES || f->purpose == ASKS || f->purpose == WARNS;
+    return is_for_subscribers(f) || f->purpose == ASKS || f->purpose == WARNS;
 }
 
 static void reply(const dkv_moment *at, uint64_t handle, int err, const char *detail) {
@@ -149,6 +171,7 @@ static dkv_slice copy_to(uint8_t *to, dkv_slice from) {
 static void settle(dkv_broadcast *b, flight *f, uint16_t peer, bool has_answered) {
     f->progress[peer] = SETTLED;
     f->n_unsettled--;
+    b->members[peer].gaps += !has_answered && f->purpose == NOTIFIES;
     if (has_answered || f->purpose != PUBLISHES) return;
     b->members[peer].losses += !DKV_PLANTED(COUNT_NO_LOSS);
 }
@@ -198,6 +221,7 @@ static flight *flight_new(dkv_broadcast *b, const dkv_moment *at, purpose why, s
     f->parts = memset(f->progress + f->n_numbers, 0, f->n_numbers);
     put_last(b, at, f);
     b->n_publishing += why == PUBLISHES;
+    b->has_batch |= why == NOTIFIES;
     b->n_awaited += why != POLLS;
     for (uint16_t m = 0; m < b->n_numbers; m++) {
         const member *other = &b->members[m];
@@ -228,7 +252,8 @@ static flight *begin_publication(dkv_broadcast *b, const dkv_moment *at,
                                  const dkv_publication *asked) {
     static const purpose purposes[] = {[DKV_PUBLICATION_DELIVERS] = PUBLISHES,
                                        [DKV_PUBLICATION_ASKS] = ASKS,
-                                       [DKV_PUBLICATION_WARNS] = WARNS};
+                                       [DKV_PUBLICATION_WARNS] = WARNS,
+                                       [DKV_PUBLICATION_NOTIFIES] = NOTIFIES};
     bool is_long = asked->payload.len > DKV_VALUE_MAX;
     dkv_pooled *pooled = is_long ? copy_to_pool(b->options.pool, asked->payload) : NULL;
     size_t len = asked->channel.len + (is_long ? 0 : asked->payload.len);
@@ -243,9 +268,9 @@ static flight *begin_publication(dkv_broadcast *b, const dkv_moment *at,
     f->publication.payload = pooled ? dkv_buf_slice(&pooled->bytes)
                                     : copy_to(bytes + asked->channel.len, asked->payload);
     f->publication.pooled = pooled;
-    if (f->purpose == PUBLISHES) {
+    if (is_for_subscribers(f)) {
         f->receivers = deliver(at, &f->publication);
-        b->n_published++;
+        b->n_published += f->purpose == PUBLISHES;
     } else if (f->purpose == ASKS) {
         dkv_buf own = {0};
         bool fits = answer_question(at, asked->payload, &own);
@@ -265,6 +290,7 @@ static void unlist(dkv_broadcast *b, const flight *f) {
     take_out(b, f);
     dkv_map_remove(&b->flights, f->id);
     b->n_publishing -= f->purpose == PUBLISHES;
+    b->has_batch &= f->purpose != NOTIFIES;
     b->n_awaited -= f->purpose != POLLS;
     b->listens |= f->purpose == LISTENS;
 }
@@ -310,7 +336,7 @@ static void end_if_settled(dkv_broadcast *b, const dkv_moment *at, flight *f) {
     } else if (f->lacks_room) {
         reply(at, f->handle, DKV_ERR_INVALID,
               "the answer would have more than 1 MiB from one node, or 8 MiB from all");
-    } else if (carries_publication(f) || f->purpose == LISTENS) {
+    } else if ((carries_publication(f) && f->purpose != NOTIFIES) || f->purpose == LISTENS) {
         dkv_reply done = {.number = f->receivers, .value = dkv_buf_slice(&f->answers)};
         at->effects->reply(at->effects->user, f->handle, &done);
     }
@@ -404,7 +430,7 @@ bool dkv_broadcast_has_warned(const dkv_broadcast *b, uint16_t peer) {
 }
 
 bool dkv_broadcast_is_idle(const dkv_broadcast *b) {
-    return !b->n_awaited;
+    return !b->n_awaited && !b->expects_batches;
 }
 
 uint64_t dkv_broadcast_published(const dkv_broadcast *b) {
@@ -482,6 +508,33 @@ void dkv_broadcast_series(dkv_broadcast *b, const dkv_moment *at, dkv_slice list
     go_on_in_series(b, at, s);
 }
 
+bool dkv_broadcast_takes_batch(const dkv_broadcast *b) {
+    return !b->has_batch;
+}
+
+static void count_gap(dkv_broadcast *b, const dkv_moment *at) {
+    for (uint16_t m = 0; m < b->n_numbers; m++) b->members[m].gaps++;
+    report_gap(at);
+}
+
+void dkv_broadcast_batch(dkv_broadcast *b, const dkv_moment *at, dkv_slice list, bool has_gap) {
+    dkv_publication batch = {.payload = list, .kind = DKV_PUBLICATION_NOTIFIES};
+    if (has_gap) count_gap(b, at);
+    if (!list.len) return; /* those that listen ask for the ledger */
+    flight *f = has_notifications(b) ? begin_publication(b, at, &batch) : NULL;
+    if (f) {
+        go_on(b, at, f);
+    } else {
+        count_gap(b, at);
+    }
+}
+
+void dkv_broadcast_expect_batches(dkv_broadcast *b, const dkv_moment *at, bool expects) {
+    bool was_last = b->expects_batches && !expects;
+    b->expects_batches = expects;
+    if (was_last) say_farewell_if_due(b, at);
+}
+
 /* Rule 8. Returns the receivers for the reply. */
 static uint32_t take_part(dkv_broadcast *b, const dkv_moment *at, const dkv_message *message) {
     const dkv_effects *effects = at->effects;
@@ -504,6 +557,8 @@ static void on_request(dkv_broadcast *b, const dkv_moment *at, dkv_link link, ui
     dkv_message answer = {.kind = DKV_MSG_BROADCAST_REPLY, .id = message->id};
     dkv_buf own = {0};
     bool is_in_order = hear(b, at, peer, body->ledger);
+    if (body->publication.kind == DKV_PUBLICATION_NOTIFIES)
+        is_in_order &= body->ledger.gaps == b->members[peer].heard.gaps;
     if (body->publication.kind == DKV_PUBLICATION_ASKS) {
         answer.broadcast.has_publication = answer_question(at, body->publication.payload, &own);
         if (answer.broadcast.has_publication)
@@ -564,7 +619,7 @@ void dkv_broadcast_peer_changed(dkv_broadcast *b, const dkv_moment *at, uint16_t
     for (flight *f = b->first, *next; f; f = next) {
         next = f->next;
         if (f->id > last_id || peer >= f->n_numbers || f->progress[peer] == SETTLED) continue;
-        if (f->progress[peer] == SENT && f->purpose == PUBLISHES && !DKV_PLANTED(PUBLISH_AGAIN)) {
+        if (f->progress[peer] == SENT && is_for_subscribers(f) && !DKV_PLANTED(PUBLISH_AGAIN)) {
             settle(b, f, peer, false);
         } else {
             f->progress[peer] = UNSENT;

@@ -33,6 +33,10 @@
  * *question* collects the answers of all members that reply in time (redis/pubsub.c). A *warning*
  * tells the members with a link to this node to send no more clients here (plain/master.c).
  *
+ * Keyspace notifications (replica/notifier.h) travel in *batches*, from feature level 4 on. Only
+ * one is in flight, so they keep their order. Rules 1 to 7 hold for them with a second count, of
+ * *gaps*, which closes only the subscribers of notifications.
+ *
  * The alternative is to register each subscription with the replicas of the channel's name. A
  * publication then costs N messages in a cluster of any size, but takes two hops, each SUBSCRIBE
  * costs a round trip, nodes keep the subscriptions of others, and these must move with the keys.
@@ -72,6 +76,15 @@ void dkv_broadcast_request(dkv_broadcast *b, const dkv_moment *at, uint64_t hand
  * transaction has committed. Then it gives the client the reply of that, unless it is NULL. */
 void dkv_broadcast_series(dkv_broadcast *b, const dkv_moment *at, dkv_slice list, uint64_t handle,
                           const dkv_reply *reply);
+
+/* Whether no batch is in flight. */
+bool dkv_broadcast_takes_batch(const dkv_broadcast *b);
+
+/* Sends a list of notifications, which may be empty. `has_gap`: this node has lost others. */
+void dkv_broadcast_batch(dkv_broadcast *b, const dkv_moment *at, dkv_slice list, bool has_gap);
+
+/* Says whether further batches may come. The final ledgers wait for them. */
+void dkv_broadcast_expect_batches(dkv_broadcast *b, const dkv_moment *at, bool expects);
 
 /* BROADCAST, or the reply to it. */
 void dkv_broadcast_message(dkv_broadcast *b, const dkv_moment *at, dkv_link link, uint16_t peer,

@@ -78,6 +78,7 @@ void dkv_replica_del(dkv_replica *replica) {
     dkv_coordinator_del(replica);
     dkv_countdowns_free(&replica->countdowns);
     free(replica->settings_reader);
+    dkv_notifier_free(&replica->notifier);
     free(replica->promises);
     free(replica);
 }
@@ -213,6 +214,12 @@ static void begin_new(dkv_replica *replica, const dkv_moment *at, reply_to to,
         !dkv_has(replica->options.features->level, DKV_FEATURE_AWAITED_PUTS)) {
         if (asked != &sorted) sorted = *asked;
         sorted.awaits_all = false;
+        asked = &sorted;
+    }
+    dkv_classes notifies = to.link ? 0 : dkv_notifier_classes_for(replica, at, asked);
+    if (notifies) {
+        if (asked != &sorted) sorted = *asked;
+        sorted.notifies = notifies;
         asked = &sorted;
     }
     /* The requests that a node still has may wait for an UNLOCK. */

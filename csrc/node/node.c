@@ -519,6 +519,25 @@ static void retry_when_full(dkv_node *node, const dkv_moment *at) {
 
 /* ---- events ---- */
 
+static bool has_batch(const dkv_node *node) {
+    return dkv_notifier_is_ready(&node->replica->notifier) &&
+           dkv_broadcast_takes_batch(node->broadcast);
+}
+
+/* Passes keyspace notifications on, see replica/notifier.h. */
+static void notify(dkv_node *node, const dkv_moment *at) {
+    dkv_replica *replica = node->replica;
+    dkv_notifier_release(replica, at);
+    if (has_batch(node)) {
+        bool has_gap;
+        dkv_slice batch = dkv_notifier_next_batch(&replica->notifier, &has_gap);
+        dkv_broadcast_batch(node->broadcast, at, batch, has_gap);
+        dkv_notifier_drop_batch(&replica->notifier, batch);
+    }
+    if (replica->is_stopping)
+        dkv_broadcast_expect_batches(node->broadcast, at, dkv_notifier_is_busy(replica));
+}
+
 static void tick(dkv_node *node, const dkv_moment *at, bool is_behind) {
     dkv_peers_tick(node->peers, at, is_behind);
     dkv_broadcast_tick(node->broadcast, at);
@@ -532,6 +551,7 @@ static void tick(dkv_node *node, const dkv_moment *at, bool is_behind) {
     submit_facts(node, at);
     retry_when_full(node, at);
     take_store_events(node, at); /* a timer may have begun a round whose read has ended at once */
+    notify(node, at);
     dkv_store_tick(node->store, at->now_ns);
     submit_jobs(node, at);
 }
@@ -572,6 +592,7 @@ static void handle_message(dkv_node *node, const dkv_moment *at, dkv_link link,
 
 /* The others have closed their links to a node that is no longer a member. */
 static void stop(dkv_node *node, const dkv_moment *at, bool returns) {
+    dkv_broadcast_expect_batches(node->broadcast, at, dkv_notifier_is_busy(node->replica));
     dkv_broadcast_stop(node->broadcast, at);
     if (node->has_left) {
         dkv_replica_stop(node->replica, at);
@@ -637,6 +658,7 @@ void dkv_node_step(dkv_node *node, const dkv_event *event, const dkv_effects *ef
 
 int64_t dkv_node_next_timer(const dkv_node *node) {
     if (node->failed) return INT64_MAX;
+    if (has_batch(node)) return 0;
     int64_t next_ns = dkv_peers_next_timer(node->peers);
     int64_t store_ns = dkv_store_next_timer(node->store);
     if (store_ns < next_ns) next_ns = store_ns;

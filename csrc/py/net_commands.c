@@ -137,6 +137,7 @@ static PyObject *answer_new(const dkv_net_state *state, dkv_slice *list) {
     Py_ssize_t len = (Py_ssize_t)answer.bytes.len;
     switch (answer.kind) {
     case DKV_ANSWER_PUBLICATIONS:
+    case DKV_ANSWER_NOTIFICATIONS:
     case DKV_ANSWER_NIL:
     case DKV_ANSWER_NIL_ARRAY: break;
     case DKV_ANSWER_INTEGER: return PyLong_FromLongLong(answer.number);

@@ -1,13 +1,18 @@
 /* SUBSCRIBE, PUBLISH and their relatives, see channels.h. */
+#include <stdio.h>
 #include <stdlib.h>
 
 #include "base/glob.h"
+#include "base/plant.h"
 #include "redis/inbox.h"
 #include "redis/internal.h"
 
 #define LONG_NAME "ERR the name of a channel or a pattern has at most 1,024 bytes"
 #define NO_CHANNELS "ERR this port has no channels"
 #define PUSH_BYTES 96u /* of a publication for a client, without its three strings */
+#define FOR_KEYS "__key"
+#define KEYSPACE_CHANNEL "__keyspace@%u__:"
+#define CHANNEL_TEXT 48u /* the channel of a notification, without its key */
 
 typedef dkv_redis_session session;
 
@@ -33,6 +38,30 @@ static dkv_rosters *table_of(const session *s, dkv_channel_kind kind) {
 static dkv_slice start_of(dkv_channel_kind kind, dkv_slice name) {
     if (kind == DKV_CHANNEL_PATTERN) name.len = dkv_glob_prefix(name);
     return name;
+}
+
+/* Whether this subscription gets keyspace notifications. */
+static bool is_for_keys(dkv_channel_kind kind, dkv_slice name) {
+    const size_t len = sizeof FOR_KEYS - 1;
+    return kind != DKV_CHANNEL_SHARDED && name.len >= len && memcmp(name.data, FOR_KEYS, len) == 0;
+}
+
+/* The user of the session, if that may have the subscription without a right for its name. */
+static const dkv_user *reader_of(const session *s, dkv_channel_kind kind, dkv_slice name) {
+    const dkv_user *user = s->caller ? s->caller->user : NULL;
+    return user && !user->is_removed && user->read.n && is_for_keys(kind, name) ? user : NULL;
+}
+
+bool dkv_redis_may_see_channel(const session *s, dkv_slice name) {
+    const dkv_user *user = reader_of(s, DKV_CHANNEL, name);
+    for (uint8_t database = 0; user && database < DKV_DATABASES; database++) {
+        char start[CHANNEL_TEXT];
+        size_t len = (size_t)snprintf(start, sizeof start, KEYSPACE_CHANNEL, database);
+        if (name.len < len || memcmp(name.data, start, len) != 0) continue;
+        return dkv_user_has_database(user, database) &&
+               dkv_prefixes_cover(&user->read, (dkv_slice){name.data + len, name.len - len});
+    }
+    return true;
 }
 
 /* Whether Sentinel clients expect events there. Only Lettuce has names without a sign. */
@@ -105,6 +134,8 @@ static void add(session *s, dkv_channel_kind kind, dkv_slice name) {
     s->subscriber.bytes += DKV_ROSTER_ENTRY_BYTES + name.len;
     s->redis->channels.bytes += DKV_ROSTER_ENTRY_BYTES + name.len;
     s->redis->channels.n_subscriptions++;
+    s->redis->channels.n_for_keys += is_for_keys(kind, name);
+    s->subscriber.n_for_keys += is_for_keys(kind, name);
     s->redis->sentinel.lacks_names |=
         kind == DKV_CHANNEL_PATTERN ? matches_events(name) : is_for_events(kind, name);
 }
@@ -114,6 +145,8 @@ static void drop(session *s, dkv_channel_kind kind, dkv_roster_entry *entry) {
     s->subscriber.bytes -= DKV_ROSTER_ENTRY_BYTES + entry->roster->name.len;
     s->redis->channels.bytes -= DKV_ROSTER_ENTRY_BYTES + entry->roster->name.len;
     s->redis->channels.n_subscriptions--;
+    s->redis->channels.n_for_keys -= is_for_keys(kind, entry->roster->name);
+    s->subscriber.n_for_keys -= is_for_keys(kind, entry->roster->name);
     dkv_map_remove(entries, entry->roster->number);
     if (!entries->len) dkv_map_free(entries);
     dkv_rosters_remove(table_of(s, kind), entry);
@@ -159,7 +192,7 @@ static bool refuse(session *s, dkv_channel_kind kind, dkv_args args) {
     size_t bytes = 0, pattern_bytes = table_of(s, DKV_CHANNEL_PATTERN)->name_bytes;
     for (const dkv_slice *name = args.at + 1; name < args.at + args.n; name++) {
         if (name->len > DKV_CHANNEL_MAX) return dkv_redis_fail(s, LONG_NAME);
-        if (!is_for_events(kind, *name) &&
+        if (!is_for_events(kind, *name) && !reader_of(s, kind, *name) &&
             !dkv_redis_may(s, DKV_REDIS_SUBSCRIBES, start_of(kind, *name), why)) {
             return dkv_redis_fail(s, "NOPERM %s", why);
         }
@@ -301,15 +334,22 @@ bool dkv_redis_is_publishing(const session *s) {
 
 /* ---- delivering ---- */
 
-/* Returns false if the session does not get the publication. */
-static bool push(session *s, dkv_channel_kind kind, dkv_slice name, const dkv_publication *p) {
+/* Returns false if the session does not get the publication. `key`: that of a notification, or
+ * NULL; likewise below. */
+static bool push(session *s, dkv_channel_kind kind, dkv_slice name, const dkv_publication *p,
+                 const dkv_slice *key) {
     const dkv_redis_port *port = s->redis->port;
     char why[DKV_DETAIL_MAX];
     size_t len = PUSH_BYTES + name.len + p->channel.len + (p->pooled ? 0 : p->payload.len);
     bool is_event = is_like_event(s->redis, p); /* only the node itself gets so far with one */
     if (s->closes || s->is_broken) return false;
     if (!is_event && !dkv_redis_has_database(s, p->database)) return false;
-    if (!is_event && !dkv_redis_may(s, DKV_REDIS_SUBSCRIBES, start_of(kind, name), why)) {
+    const dkv_user *reader = reader_of(s, kind, name);
+    if (reader && !dkv_prefixes_cover(&reader->read, key ? *key : start_of(kind, name)) &&
+        !DKV_PLANTED(LEAK_KEY_NAME))
+        return false;
+    if (!is_event && !reader &&
+        !dkv_redis_may(s, DKV_REDIS_SUBSCRIBES, start_of(kind, name), why)) {
         if (is_for_events(kind, name)) return false; /* it has needed no right to subscribe */
         s->closes = true;
     } else if ((port->may_push && !port->may_push(s, len)) ||
@@ -331,37 +371,78 @@ static bool push(session *s, dkv_channel_kind kind, dkv_slice name, const dkv_pu
 }
 
 static uint32_t push_to_all(const dkv_roster *roster, dkv_channel_kind kind,
-                            const dkv_publication *publication) {
+                            const dkv_publication *publication, const dkv_slice *key) {
     uint32_t n = 0;
     for (const dkv_roster_entry *entry = roster ? roster->first : NULL; entry;
          entry = entry->next) {
-        n += push(entry->session, kind, roster->name, publication);
+        n += push(entry->session, kind, roster->name, publication, key);
     }
     return n;
 }
 
-static uint32_t deliver(dkv_redis *redis, const dkv_publication *publication) {
+static uint32_t deliver(dkv_redis *redis, const dkv_publication *publication,
+                        const dkv_slice *key) {
     const dkv_rosters *tables = redis->channels.tables, *patterns = &tables[DKV_CHANNEL_PATTERN];
     dkv_channel_kind kind = publication->is_sharded ? DKV_CHANNEL_SHARDED : DKV_CHANNEL;
     dkv_slice channel = publication->channel;
-    uint32_t n = push_to_all(dkv_rosters_find(&tables[kind], channel), kind, publication);
+    uint32_t n = push_to_all(dkv_rosters_find(&tables[kind], channel), kind, publication, key);
     const dkv_roster *one = NULL;
     for (size_t at = 0; kind == DKV_CHANNEL && (one = dkv_rosters_next(patterns, one, &at));) {
+        if (key && !is_for_keys(DKV_CHANNEL_PATTERN, one->name)) continue;
         redis->work_bytes += one->name.len * channel.len;
         if (dkv_glob_matches(one->name, channel)) {
-            n += push_to_all(one, DKV_CHANNEL_PATTERN, publication);
+            n += push_to_all(one, DKV_CHANNEL_PATTERN, publication, key);
         }
     }
     redis->channels.n_delivered += n;
     return n;
 }
 
+static void notify(dkv_redis *redis, const dkv_notification *one) {
+    char text[CHANNEL_TEXT + DKV_KEY_MAX];
+    const char *name = dkv_notification_name(one->kind);
+    dkv_publication p = {.database = one->database};
+    if (one->channels & DKV_CLASS_KEYSPACE) {
+        size_t len = (size_t)snprintf(text, CHANNEL_TEXT, KEYSPACE_CHANNEL, one->database);
+        memcpy(text + len, one->key.data, one->key.len);
+        p.channel = (dkv_slice){(const uint8_t *)text, len + one->key.len};
+        p.payload = dkv_slice_of(name);
+        deliver(redis, &p, &one->key);
+    }
+    if (one->channels & DKV_CLASS_KEYEVENT) {
+        snprintf(text, CHANNEL_TEXT, "__keyevent@%u__:%s", one->database, name);
+        p.channel = dkv_slice_of(text);
+        p.payload = one->key;
+        deliver(redis, &p, &one->key);
+    }
+}
+
+static void notify_all(dkv_redis *redis, dkv_slice list) {
+    dkv_notification one;
+    while (redis->channels.n_for_keys && dkv_notifications_next(&list, &one)) notify(redis, &one);
+}
+
+static void close_for_loss(session *s) {
+    s->closes = true;
+    s->redis->channels.n_missing++;
+    dkv_redis_wake(s);
+}
+
+static void close_for_gap(dkv_redis *redis) {
+    for (session *s = redis->sessions; s && redis->channels.n_for_keys; s = s->next) {
+        if (!s->closes && s->subscriber.n_for_keys) close_for_loss(s);
+    }
+}
+
 uint32_t dkv_redis_deliver(dkv_redis *redis, const dkv_publication *publication) {
-    return is_like_event(redis, publication) ? 0 : deliver(redis, publication);
+    if (publication->kind == DKV_PUBLICATION_NOTIFIES) notify_all(redis, publication->payload);
+    if (publication->kind == DKV_PUBLICATION_GAP) close_for_gap(redis);
+    if (publication->kind || is_like_event(redis, publication)) return 0;
+    return deliver(redis, publication, NULL);
 }
 
 void dkv_redis_push_event(dkv_redis *redis, const dkv_publication *event) {
-    deliver(redis, event);
+    deliver(redis, event, NULL);
 }
 
 /* Whether the session has a subscription for anything but events, which come from this node. */
@@ -378,9 +459,6 @@ static bool hears_other_nodes(const session *s) {
 
 void dkv_redis_miss(dkv_redis *redis) {
     for (session *s = redis->sessions; s && redis->channels.bytes; s = s->next) {
-        if (s->closes || !hears_other_nodes(s)) continue;
-        s->closes = true;
-        redis->channels.n_missing++;
-        dkv_redis_wake(s);
+        if (!s->closes && hears_other_nodes(s)) close_for_loss(s);
     }
 }

@@ -705,6 +705,9 @@ void dkv_redis_forget_reply(dkv_redis_session *s);
 /* Passes an event of a Sentinel to the subscribers of this node, whatever their rights are. */
 void dkv_redis_push_event(dkv_redis *redis, const dkv_publication *event);
 
+/* False for the channel of a key that the client may not read. */
+bool dkv_redis_may_see_channel(const dkv_redis_session *s, dkv_slice name);
+
 /* Ends all subscriptions. */
 void dkv_redis_channels_end(dkv_redis_session *s);
 

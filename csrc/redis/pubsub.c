@@ -170,6 +170,7 @@ static void put_names(session *s, bool only_counts) {
     for (size_t i = 0; i < n; i++) dkv_redis_next_name(&all, &names[i]);
     qsort(names, n, sizeof *names, compare_names);
     for (size_t i = 0; i < n; i++) {
+        if (!only_counts && !dkv_redis_may_see_channel(s, names[i])) continue;
         if (!n_different || !dkv_slice_eq(names[i], names[n_different - 1]))
             names[n_different++] = names[i];
     }

@@ -4,6 +4,7 @@
 #ifndef DKV_REPLICA_KEPT_H
 #define DKV_REPLICA_KEPT_H
 
+#include "replica/notifier.h"
 #include "replica/reply.h"
 
 typedef struct dkv_kept_request {
@@ -55,6 +56,7 @@ static inline void dkv_kept_renew(dkv_kept_request *kept, const dkv_moment *at, 
 /* Answers the request. Does not end it. */
 static inline void dkv_kept_reply(dkv_replica *replica, const dkv_moment *at,
                                   const dkv_kept_request *kept, const dkv_reply *reply) {
+    if (kept->asked.notifies) dkv_notifier_note_reply(replica, at, kept->to, &kept->asked, reply);
     dkv_replica_reply(replica, at, kept->to, kept->asked.op, reply);
 }
 

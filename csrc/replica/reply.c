@@ -72,12 +72,13 @@ static void send_to_peer(const dkv_replica *replica, const dkv_moment *at, reply
     at->effects->send(at->effects->user, to.link, &message);
 }
 
-/* A client gets neither publications nor the type of a root (coordinator/flat.h). */
+/* A client gets no publications, no notifications, and not the type of a root (coordinator/flat.h).
+ */
 static void answer_client(dkv_replica *replica, const dkv_moment *at, uint64_t handle,
                           const dkv_reply *reply) {
     dkv_slice answers = reply->answers;
     dkv_slice list = reply->has_answers ? dkv_publications_take(&answers) : (dkv_slice){0};
-    if (!list.data && !dkv_type_is_root(reply->type)) {
+    if (answers.len == reply->answers.len && !dkv_type_is_root(reply->type)) {
         at->effects->reply(at->effects->user, handle, reply);
         return;
     }

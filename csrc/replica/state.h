@@ -10,6 +10,7 @@
 #include "replica/countdown.h"
 #include "replica/expiry.h"
 #include "replica/lender.h"
+#include "replica/notifier.h"
 #include "replica/promises.h"
 #include "replica/reply.h"
 #include "replica/settings.h"
@@ -49,6 +50,7 @@ struct dkv_replica {
     dkv_pool *pool;    /* of heavy requests */
     dkv_clock clock;
     dkv_lender lender;
+    dkv_notifier notifier;
     dkv_hlc forgotten; /* the store has forgotten which versions up to this time it has replaced;
                           0: not known yet, see dkv_replica_apply */
     dkv_promises *promises; /* NULL: none was ever given */

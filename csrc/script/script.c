@@ -186,6 +186,7 @@ static void run_on(dkv_machine *machine, const dkv_context *context, dkv_args ar
     inner.keyspace = &drafts;
     size_t answer_at = answers->encoded.len;
     size_t published = context->publications ? context->publications->len : 0;
+    size_t notified = context->notifications ? context->notifications->list.len : 0;
     dkv_machine_refill(machine);
     machine->run.context = &inner;
     if (args.n > 3 + n_keys)
@@ -197,6 +198,7 @@ static void run_on(dkv_machine *machine, const dkv_context *context, dkv_args ar
     }
     if (!has_ended) answers->encoded.len = answer_at;
     if (!has_ended && context->publications) context->publications->len = published;
+    if (!has_ended && context->notifications) context->notifications->list.len = notified;
     if (machine->run.needs_listing) {
         dkv_script_ask_for_listing(machine, answers);
     } else if (!has_ended) {

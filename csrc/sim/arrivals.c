@@ -89,12 +89,16 @@ static bool has_field_of_level_4(const dkv_message *message) {
     case DKV_MSG_FORWARD:
         return message->forward.use || message->forward.paid || message->forward.weight ||
                message->forward.is_group || message->forward.may_park ||
+               message->forward.notifies ||
                (message->forward.awaits_all && !dkv_op_has_answers(message->forward.op));
     case DKV_MSG_CANCEL: return message->cancel.is_pop;
     case DKV_MSG_FORWARD_REPLY:
         return message->forward_reply.hands_over || message->forward_reply.parked_us ||
-               message->forward_reply.has_awaited;
-    case DKV_MSG_BROADCAST: return message->broadcast.total;
+               message->forward_reply.was_expired || message->forward_reply.has_awaited;
+    case DKV_MSG_BROADCAST:
+    case DKV_MSG_BROADCAST_REPLY:
+        return message->broadcast.total || message->broadcast.ledger.gaps ||
+               message->broadcast.publication.kind == DKV_PUBLICATION_NOTIFIES;
     default: return false;
     }
 }

@@ -453,8 +453,9 @@ static int make_parts(const dkv_attempt *a, parts *made) {
     for (const dkv_transaction *t = a->members.first; !err && t; t = t->next) {
         if (!t->has_changed || !dkv_transaction_needs_notice(t)) continue;
         assert((t->noticed.hlc || DKV_PLANTED(COMMIT_UNNOTICED)) && "rule 14");
-        err = dkv_receipt_add(&made->receipts, t->kept.asked.ticket,
-                              &(dkv_reply){.answers = dkv_buf_slice(&t->answers)});
+        err = dkv_receipt_add(
+            &made->receipts, t->kept.asked.ticket,
+            &(dkv_reply){.answers = dkv_receipt_value(&t->kept.asked, &t->answers)});
     }
     return err;
 }

@@ -32,9 +32,10 @@ typedef struct run {
     const dkv_moment *at;
     dkv_attempt *attempt;
     dkv_transaction *t;
-    dkv_buf room;         /* for the values and their copies */
-    dkv_value *values;    /* by key */
-    dkv_buf publications; /* of the member that runs */
+    dkv_buf room;            /* for the values and their copies */
+    dkv_value *values;       /* by key */
+    dkv_buf publications;    /* of the member that runs */
+    dkv_notifications noted; /* likewise */
     dkv_answers answers;
     dkv_writes writes;
     /* Of all members so far: */
@@ -54,6 +55,7 @@ static void reset(dkv_slot *slot) {
                          .expires_ms = state->end};
     dkv_edit_free(&slot->edit);
     slot->edit = dkv_edit_begin(&record, false);
+    slot->edit.has_expired = !state->is_present && state->end;
     slot->edit.workspace = &slot->attempt->workspace;
 }
 
@@ -245,18 +247,9 @@ static bool foresee(run *r) {
 }
 
 static void put_publications_first(run *r) {
-    dkv_answers all = {.lacks_memory = r->answers.lacks_memory};
     dkv_slice list = dkv_buf_slice(&r->publications);
-    dkv_answers_add(&all, (dkv_answer){.kind = DKV_ANSWER_PUBLICATIONS, .bytes = list});
-    dkv_buf *own = &r->answers.encoded; /* it may be very long, so it is not copied */
-    if (all.lacks_memory || dkv_buf_reserve(own, all.encoded.len)) {
+    if (dkv_answers_put_first(&r->answers.encoded, DKV_ANSWER_PUBLICATIONS, list))
         r->answers.lacks_memory = true;
-    } else {
-        memmove(own->data + all.encoded.len, own->data, own->len);
-        memcpy(own->data, all.encoded.data, all.encoded.len);
-        own->len += all.encoded.len;
-    }
-    dkv_buf_free(&all.encoded);
     if (DKV_PLANTED(PUBLISH_IN_RUN)) r->replica->hooks.publish(r->replica, r->at, list, 0, NULL);
 }
 
@@ -296,6 +289,7 @@ static fate run_commands(run *r) {
                            .grant = t->kept.asked.grant,
                            .stop = &t->stop,
                            .writes = &r->writes,
+                           .notifications = r->noted.wanted ? &r->noted : NULL,
                            .weight = dkv_replica_weight(replica, &t->kept.asked),
                            .budget = budget};
     const dkv_limits *limits = dkv_limits_of(&context);
@@ -422,6 +416,26 @@ static fate check_changes(run *r) {
     return HAS_RESULT;
 }
 
+/* The expired values that the member replaces come before the notifications of its commands. */
+static void attach_notifications(run *r) {
+    dkv_transaction *t = r->t;
+    dkv_notifications all = {r->noted.wanted, .lost = r->noted.lost};
+    for (size_t i = 0; i < t->n_keys; i++) {
+        const dkv_used_key *key = &t->keys[i];
+        if (r->values[i].has_changed && dkv_edit_hides_expired(&key->slot->edit))
+            dkv_notifications_add(
+                &all, (dkv_notification){DKV_NOTIFY_EXPIRED, key->database, .key = key->key});
+    }
+    if (dkv_buf_append(&all.list, dkv_buf_slice(&r->noted.list))) all.lost = all.wanted;
+    if (DKV_PLANTED(NOTIFY_IN_RUN)) {
+        dkv_notifier_announce(r->replica, r->at, dkv_buf_slice(&all.list));
+        all.list.len = 0;
+    }
+    bool is_kept = !r->attempt->budget;
+    dkv_notifier_attach(r->replica, &all, is_kept ? &t->answers : &r->answers.encoded, is_kept);
+    dkv_buf_free(&all.list);
+}
+
 /* The commands have run to their end. Keeps their answers, unless these fail the member. */
 static fate check_result(run *r) {
     dkv_transaction *t = r->t;
@@ -430,6 +444,7 @@ static fate check_result(run *r) {
     if (t->err) return HAS_RESULT;
     if (!r->attempt->budget && dkv_replica_keep(r->replica, &t->answers, answers))
         return lack_memory(t);
+    if (r->noted.wanted) attach_notifications(r);
     if (t->kept.asked.transaction_id.len && t->kept.asked.commands.len) {
         r->values[0] = receipt_of(t, r->attempt->now);
     }
@@ -444,8 +459,10 @@ static fate apply(run *r) {
         return lack_memory(t);
     }
     r->values = (dkv_value *)(void *)r->room.data;
+    r->noted = (dkv_notifications){.wanted = t->kept.asked.notifies};
     fate result = run_commands(r);
     if (result == HAS_RESULT && !t->err) result = check_result(r);
+    dkv_buf_free(&r->noted.list);
     for (size_t i = 0; i < n; i++) {
         dkv_budget_spend(r->attempt->budget, SLOT_WORK);
         if (result == HAS_RESULT && !t->err && r->values[i].has_changed) {
@@ -510,7 +527,8 @@ bool dkv_attempt_run(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a)
         bool has_room = r.work <= DKV_EDIT_TURN_WORK && r.receipts_len < DKV_RECEIPTS_FULL;
         fate result = has_room ? run_member(&r) : HAS_NO_ROOM;
         if (result == HAS_RESULT && r.t->has_changed && dkv_transaction_needs_notice(r.t)) {
-            r.receipts_len += dkv_receipt_len(r.t->answers.len);
+            r.receipts_len +=
+                dkv_receipt_len(dkv_receipt_value(&r.t->kept.asked, &r.t->answers).len);
         }
         is_final &= result != NEEDS_KEY && a->n_slots == n_slots;
         if (result == HAS_NO_ROOM) dkv_transaction_return(replica, r.t, a->line);

@@ -1,4 +1,5 @@
 /* Commands for the bits of strings. Bit 0 is the highest one of the first byte. */
+#include "value/notify.h"
 #include "value/numbers.h"
 
 #define OFFSET_MAX INT64_C(0xFFFFFFFF) /* as in Redis; DKV_LONG_MAX limits writes further */
@@ -192,19 +193,21 @@ static bool compute(const field *f, int64_t before, int64_t *after) {
     return f->overflow != FAIL;
 }
 
-static void run_field(dkv_call *call, const field *f, uint8_t *bytes) {
+/* Returns whether the field counts as changed. In a string that has grown, any write does. */
+static bool run_field(dkv_call *call, const field *f, uint8_t *bytes, bool has_grown) {
     uint64_t bits = 0;
     for (unsigned i = 0; i < f->width; i++)
         bits = bits << 1 | bit_at(call->value->bytes, f->at + i);
     int64_t before = wrap(f, bits), after = before;
     if (f->action != GET && !compute(f, before, &after)) {
         dkv_say_nil(call);
-        return;
+        return false;
     }
     dkv_say_integer(call, f->action == INCRBY ? after : before);
     for (unsigned i = 0; bytes && after != before && i < f->width; i++) {
         put_bit(bytes, f->at + i, (uint64_t)after >> (f->width - 1 - i) & 1);
     }
+    return after != before || (has_grown && f->action != GET);
 }
 
 void dkv_run_bitfield(dkv_call *call) {
@@ -221,9 +224,12 @@ void dkv_run_bitfield(dkv_call *call) {
     if (5 + 9 * (uint64_t)n > dkv_call_limits(call)->answer_bytes)
         dkv_fail_answer_size(call); /* before any change */
     if (!dkv_call_open(call)) return;
+    bool grows = len > call->value->bytes.len, has_changed = false;
     uint8_t *bytes = len ? dkv_call_widen(call, len) : NULL;
     dkv_say_many(call, DKV_ANSWER_ARRAY, n);
-    for (size_t i = 0; i < n && !call->has_failed; i++) run_field(call, &fields[i], bytes);
+    for (size_t i = 0; i < n && !call->has_failed; i++)
+        has_changed |= run_field(call, &fields[i], bytes, grows);
+    if (has_changed) dkv_notify(call, DKV_NOTIFY_SETBIT);
 }
 
 /* ---- BITOP ---- */

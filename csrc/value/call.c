@@ -353,7 +353,7 @@ uint64_t dkv_call_token(const dkv_call *call) {
 void dkv_call_changed(dkv_call *call, dkv_type type) {
     dkv_value *value = call->value;
     if (!value->is_present) value->expires_ms = value->ttl_ms = 0;
-    value->is_present = value->has_changed = call->has_changed = true;
+    value->is_present = value->has_changed = call->has_changed = call->has_written = true;
     value->type = type;
     value->bytes = dkv_buf_slice(&value->own);
     value->checked = type == DKV_TYPE_STRING ? (dkv_slice){0} : value->bytes;
@@ -421,6 +421,7 @@ void dkv_call_assign(dkv_call *call, const dkv_value *other) {
 void dkv_call_delete(dkv_call *call) {
     dkv_value *value = call->value;
     if (call->has_failed || !value->is_present) return;
+    call->has_written = true;
     *value = (dkv_value){.has_changed = true, .has_new_end = true, .own = value->own};
 }
 
@@ -428,5 +429,5 @@ void dkv_call_persist(dkv_call *call) {
     dkv_value *value = call->value;
     if (call->has_failed || !value->is_present) return;
     value->expires_ms = value->ttl_ms = 0;
-    value->has_changed = value->has_new_end = true;
+    value->has_changed = value->has_new_end = call->has_written = true;
 }

@@ -48,6 +48,8 @@ struct dkv_call {
     bool has_failed;
     bool lacks_page;        /* that is why it has failed, so it looks for further ones */
     bool has_changed;       /* the bytes of a value */
+    bool has_written;       /* anything of a key, also its end or its deletion */
+    bool has_notified;      /* see value/notify.h */
     uint64_t earlier_work;  /* the part of `work` that other commands have done */
     uint64_t work;          /* see dkv_value. Each loop over the value adds to it */
     uint64_t spent_work;    /* the part of `work` that the budget knows */

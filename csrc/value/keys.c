@@ -1,6 +1,7 @@
 /* Commands for keys of any type. */
 #include "value/ends.h"
 #include "value/keyspace.h"
+#include "value/notify.h"
 #include "value/tree.h"
 
 #define INVALID_TIME "ERR invalid expire time in '%s' command"
@@ -34,7 +35,7 @@ void dkv_end_set(dkv_call *call, dkv_end end) {
     dkv_value *value = call->value;
     value->expires_ms = (uint64_t)end.at_ms;
     value->ttl_ms = (uint64_t)end.ttl_ms;
-    value->has_changed = value->has_new_end = true;
+    value->has_changed = value->has_new_end = call->has_written = true;
 }
 
 typedef struct conditions {
@@ -96,6 +97,7 @@ void dkv_run_del(dkv_call *call) {
     dkv_arg_keys(call, 2, 1);
     for (size_t i = 1; i < call->n && dkv_call_turn(call, i); i++) {
         n += call->value->is_present;
+        if (call->value->is_present) dkv_notify(call, DKV_NOTIFY_DEL);
         dkv_call_delete(call);
     }
     dkv_say_size(call, n);
@@ -128,6 +130,9 @@ static bool copy_to(dkv_call *call, uint8_t database, dkv_slice key, bool replac
 static bool move_to(dkv_call *call, uint8_t database, dkv_slice key, bool replaces) {
     if (!copy_to(call, database, key, replaces) || !dkv_call_turn(call, 1)) return false;
     dkv_call_delete(call);
+    bool renames = database == call->database;
+    dkv_notify(call, renames ? DKV_NOTIFY_RENAME_FROM : DKV_NOTIFY_MOVE_FROM);
+    dkv_notify_key(call, renames ? DKV_NOTIFY_RENAME_TO : DKV_NOTIFY_MOVE_TO, database, key);
     return true;
 }
 

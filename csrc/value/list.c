@@ -2,6 +2,7 @@
 #include <stdlib.h>
 
 #include "value/collection.h"
+#include "value/notify.h"
 
 static void insert(dkv_call *call, size_t at, dkv_slice element) {
     dkv_items_edit_insert(call, at, (dkv_item){.name = element});
@@ -49,6 +50,7 @@ void dkv_run_lmpop(dkv_call *call) {
     dkv_say_span(call, DKV_ANSWER_ARRAY, span, is_right);
     dkv_items_edit_remove(call, span.at, span.n);
     dkv_items_edit_apply(call);
+    dkv_notify_removal(call, is_right ? DKV_NOTIFY_RPOP : DKV_NOTIFY_LPOP);
 }
 
 /* The target changes first, because it may be full. */
@@ -64,12 +66,14 @@ static void move(dkv_call *call, bool from_right, bool to_right) {
     dkv_say_bytes(call, element);
     if (!dkv_call_turn(call, 2) || !dkv_call_open(call)) return;
     insert(call, to_right ? dkv_call_count(call) : 0, element);
+    dkv_notify(call, to_right ? DKV_NOTIFY_RPUSH : DKV_NOTIFY_LPUSH);
     if (call->value != source) {
         dkv_items_edit_apply(call);
         if (!dkv_call_turn(call, 1) || !dkv_call_open(call)) return;
     }
     dkv_items_edit_remove(call, from, 1);
     dkv_items_edit_apply(call);
+    dkv_notify_removal(call, from_right ? DKV_NOTIFY_RPOP : DKV_NOTIFY_LPOP);
 }
 
 void dkv_run_lmove(dkv_call *call) {
@@ -131,6 +135,7 @@ void dkv_run_ltrim(dkv_call *call) {
     dkv_span kept;
     if (!open_span(call, &kept)) return;
     dkv_say_ok(call);
+    call->has_written = call->value->is_present; /* Redis also announces a trim of nothing */
     dkv_items_edit_remove(call, 0, kept.at);
     dkv_items_edit_remove(call, kept.at + kept.n, dkv_call_count(call) - kept.at - kept.n);
     dkv_items_edit_apply(call);

@@ -1,5 +1,6 @@
 /* Commands for sets. Those that combine sets are in combine.c. */
 #include "value/collection.h"
+#include "value/notify.h"
 
 void dkv_run_sadd(dkv_call *call) {
     dkv_say_size(call, dkv_collection_add(call));
@@ -29,12 +30,14 @@ void dkv_run_smove(dkv_call *call) {
     dkv_say_integer(call, is_member);
     if (!source->is_present || !dkv_call_turn(call, 2) || !dkv_call_open(call)) return;
     if (!is_member || call->value == source) return;
-    if (!dkv_call_find(call, call->arg[3], &to))
-        dkv_items_edit_insert(call, to, (dkv_item){.name = call->arg[3]});
+    bool is_new = !dkv_call_find(call, call->arg[3], &to);
+    if (is_new) dkv_items_edit_insert(call, to, (dkv_item){.name = call->arg[3]});
     dkv_items_edit_apply(call);
     if (!dkv_call_turn(call, 1) || !dkv_call_open(call)) return;
     dkv_items_edit_remove(call, from, 1);
     dkv_items_edit_apply(call);
+    dkv_notify_removal(call, DKV_NOTIFY_SREM);
+    if (is_new) dkv_notify_key(call, DKV_NOTIFY_SADD, call->database, call->arg[2]);
 }
 
 void dkv_run_spop(dkv_call *call) {

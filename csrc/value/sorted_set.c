@@ -3,6 +3,7 @@
 
 #include "value/collection.h"
 #include "value/earth.h"
+#include "value/notify.h"
 #include "value/numbers.h"
 
 typedef struct adding {
@@ -98,6 +99,7 @@ static void add(dkv_call *call, adding a) {
         dkv_items_edit_insert(call, dkv_call_place(call, items[i]), items[i]);
     if (!a.incr) dkv_say_size(call, a.added + (a.ch ? a.updated : 0));
     dkv_items_edit_apply(call);
+    if (a.added || a.updated) dkv_notify(call, a.incr ? DKV_NOTIFY_ZINCR : DKV_NOTIFY_ZADD);
 }
 
 void dkv_run_zadd(dkv_call *call) {
@@ -178,4 +180,5 @@ void dkv_run_zmpop(dkv_call *call) {
     }
     dkv_items_edit_remove(call, span.at, span.n);
     dkv_items_edit_apply(call);
+    dkv_notify_removal(call, is_max ? DKV_NOTIFY_ZPOPMAX : DKV_NOTIFY_ZPOPMIN);
 }

@@ -1,4 +1,5 @@
 /* Commands for the entries of a stream. */
+#include "value/notify.h"
 #include "value/stream.h"
 
 #define ROUGH_TRIM_MAX 10000 /* entries, unless there is a LIMIT; as in Redis */
@@ -124,7 +125,8 @@ void dkv_run_xadd(dkv_call *call) {
     } else if (choose_id(&s, is_free, is_open, &id)) {
         dkv_say_id(call, id);
         dkv_stream_append(&s, id, (dkv_args){call->arg + at + 1, call->n - at - 1});
-        apply_trim(&s, &t);
+        dkv_notify(call, DKV_NOTIFY_XADD);
+        if (apply_trim(&s, &t)) dkv_notify(call, DKV_NOTIFY_XTRIM);
         dkv_stream_store(&s);
     }
 }

@@ -1,4 +1,5 @@
 /* The subcommands of XGROUP and XINFO. Their rows are in subcommands.c. */
+#include "value/notify.h"
 #include "value/pages.h"
 #include "value/stream_rows.h"
 
@@ -60,6 +61,7 @@ void dkv_run_xgroup_create(dkv_call *call) {
     dkv_say_ok(call);
     dkv_group_put(&s, &group);
     dkv_stream_store(&s);
+    dkv_notify(call, DKV_NOTIFY_XGROUP_CREATE);
 }
 
 void dkv_run_xgroup_set_id(dkv_call *call) {
@@ -76,6 +78,7 @@ void dkv_run_xgroup_set_id(dkv_call *call) {
     dkv_say_ok(call);
     dkv_group_put(&s, &group);
     dkv_stream_store(&s);
+    dkv_notify(call, DKV_NOTIFY_XGROUP_SETID);
 }
 
 void dkv_run_xgroup_destroy(dkv_call *call) {
@@ -87,6 +90,7 @@ void dkv_run_xgroup_destroy(dkv_call *call) {
     if (!exists) return;
     dkv_group_remove(&s, group.name);
     dkv_stream_store(&s);
+    dkv_notify(call, DKV_NOTIFY_XGROUP_DESTROY);
 }
 
 /* Sets *exists for the consumer in argument 4. */
@@ -113,7 +117,7 @@ void dkv_run_xgroup_delete_consumer(dkv_call *call) {
     bool exists;
     if (!open_consumer(call, &s, &exists)) return;
     dkv_say_size(call, exists ? dkv_consumer_remove(&s, call->arg[3], call->arg[4]) : 0);
-    if (exists) dkv_stream_store(&s);
+    if (exists && dkv_stream_store(&s)) dkv_notify(call, DKV_NOTIFY_XGROUP_DELCONSUMER);
 }
 
 /* ---- XINFO ---- */

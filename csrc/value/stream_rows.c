@@ -1,5 +1,7 @@
 #include "value/stream_rows.h"
 
+#include "value/notify.h"
+
 #define GROUP_BYTES (DKV_ID_BYTES + 8)
 #define PENDING_HEAD 16u /* before the name of the consumer */
 
@@ -195,6 +197,8 @@ bool dkv_consumer_exists(dkv_stream *s, dkv_slice group, dkv_slice name) {
 void dkv_consumer_touch(dkv_stream *s, dkv_slice group, dkv_slice name) {
     text row;
     uint8_t value[8];
+    if (s->call->context->notifications && !dkv_consumer_exists(s, group, name))
+        dkv_notify(s->call, DKV_NOTIFY_XGROUP_CREATECONSUMER);
     dkv_put_le64(value, s->call->context->now_ms);
     dkv_stream_note(s, add(begin_in(&row, CONSUMER, group), name), &(dkv_slice){value, 8});
 }

@@ -1,6 +1,7 @@
 /* Commands for strings and counters. */
 #include "value/ends.h"
 #include "value/long.h"
+#include "value/notify.h"
 #include "value/numbers.h"
 
 #define REDIS_STRING_MAX (512u << 20) /* beyond it, dkv gives the same error as Redis */
@@ -45,6 +46,7 @@ static bool say_string(dkv_call *call) {
 
 static void replace(dkv_call *call, dkv_slice bytes) {
     if (dkv_call_put(call, bytes)) dkv_call_persist(call);
+    dkv_notify(call, DKV_NOTIFY_SET);
 }
 
 static void set(dkv_call *call, dkv_slice bytes, options o) {
@@ -59,6 +61,9 @@ static void set(dkv_call *call, dkv_slice bytes, options o) {
     if (!dkv_end_fits(call, end) || !dkv_call_put(call, bytes)) return;
     if (o.time_at) dkv_end_set(call, end);
     if (!o.end) dkv_call_persist(call);
+    dkv_notify(call, DKV_NOTIFY_SET);
+    if (o.time_at) dkv_notify(call, DKV_NOTIFY_EXPIRE);
+    if (!call->value->is_present) dkv_notify(call, DKV_NOTIFY_EXPIRED); /* the end has passed */
 }
 
 void dkv_run_set(dkv_call *call) {
@@ -147,6 +152,7 @@ void dkv_run_getex(dkv_call *call) {
         if (dkv_end_read(call, o.time_at, o.unit, 1, &end)) dkv_end_set(call, end);
     } else if (o.end && call->value->expires_ms) {
         dkv_call_persist(call);
+        dkv_notify(call, DKV_NOTIFY_PERSIST);
     }
 }
 

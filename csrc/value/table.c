@@ -1,8 +1,13 @@
 /* All commands. A new one is a function dkv_run_NAME in the file of its type, and a row here. */
 #include "value/call.h"
+#include "value/notify.h"
 #include "value/subcommands.h"
 
 #define LEVEL(number) (number)
+
+/* Among the flags: the notification of the command, see value/notify.h. */
+#define N_SHIFT 24
+#define N(kind) (DKV_NOTIFY_##kind << N_SHIFT)
 
 enum {
     R = 1,
@@ -38,184 +43,195 @@ enum {
 
 /* X(name, function, type, arity, key_at, keys, flags, variant, level), sorted by name. See
  * dkv_command. */
-#define COMMANDS(X)                                                                                \
-    X("append", append, STRING, 3, 1, ONE, RW | SHORT | ALWAYS, 0, LEVEL(1))                       \
-    X("bitcount", bitcount, STRING, -2, 1, ONE, R, 0, LEVEL(1))                                    \
-    X("bitfield", bitfield, STRING, -2, 1, ONE, RW, 0, LEVEL(2))                                   \
-    X("bitfield_ro", bitfield, STRING, -2, 1, ONE, R, 0, LEVEL(1))                                 \
-    X("bitop", bitop, STRING, -4, 2, REST, RW | SHORT, DKV_STORES, LEVEL(2))                       \
-    X("bitpos", bitpos, STRING, -3, 1, ONE, R, 0, LEVEL(1))                                        \
-    X("blmove", lmove, LIST, 6, 1, TWO, RW | BLOCKS | TAKES, 0, LEVEL(2))                          \
-    X("blmpop", lmpop, LIST, -5, 3, COUNTED, RW | BLOCKS | TAKES, 0, LEVEL(2))                     \
-    X("blpop", bpop, LIST, -3, 1, BUT_LAST, RW | BLOCKS | TAKES, 0, LEVEL(2))                      \
-    X("brpop", bpop, LIST, -3, 1, BUT_LAST, RW | BLOCKS | TAKES, DKV_REVERSE, LEVEL(2))            \
-    X("brpoplpush", rpoplpush, LIST, 4, 1, TWO, RW | BLOCKS | TAKES, 0, LEVEL(2))                  \
-    X("bzmpop", zmpop, ZSET, -5, 3, COUNTED, RW | BLOCKS | TAKES, 0, LEVEL(2))                     \
-    X("bzpopmax", bpop, ZSET, -3, 1, BUT_LAST, RW | BLOCKS | TAKES, DKV_REVERSE, LEVEL(2))         \
-    X("bzpopmin", bpop, ZSET, -3, 1, BUT_LAST, RW | BLOCKS | TAKES, 0, LEVEL(2))                   \
-    X("copy", copy, ANY, -3, 1, COPY, RW | SHORT, 0, LEVEL(2))                                     \
-    X("decr", incr, STRING, 2, 1, ONE, RW | SHORT | ALWAYS, DKV_REVERSE, LEVEL(1))                 \
-    X("decrby", incr, STRING, 3, 1, ONE, RW | SHORT | ALWAYS, DKV_REVERSE, LEVEL(1))               \
-    X("del", del, ANY, -2, 1, REST, RW | SHORT | DELETES, 0, LEVEL(1))                             \
-    X("dkv.dump", dump, ANY, -2, 1, ONE, R, 0, LEVEL(3))                                           \
-    X("dkv.load", load, ANY, -6, 1, ONE, RW | SHORT, 0, LEVEL(3))                                  \
-    X("eval", eval, ANY, -3, 3, COUNTED, RW | SCRIPT, 0, LEVEL(2))                                 \
-    X("eval_ro", eval, ANY, -3, 3, COUNTED, R | SCRIPT, 0, LEVEL(1))                               \
-    X("exists", exists, ANY, -2, 1, REST, R | SHORT | ONE_REPLICA, 0, LEVEL(1))                    \
-    X("expire", expire, ANY, -3, 1, ONE, RW | SHORT | EXPIRES, 0, LEVEL(1))                        \
-    X("expireat", expire, ANY, -3, 1, ONE, RW | SHORT | EXPIRES, DKV_ABSOLUTE, LEVEL(1))           \
-    X("expiretime", ttl, ANY, 2, 1, ONE, R | SHORT | ONE_REPLICA, DKV_ABSOLUTE, LEVEL(1))          \
-    X("geoadd", geoadd, ZSET, -5, 1, ONE, RW | SHORT | ADDS, 0, LEVEL(3))                          \
-    X("geodist", geodist, ZSET, -4, 1, ONE, R | SHORT, 0, LEVEL(3))                                \
-    X("geohash", geohash, ZSET, -2, 1, ONE, R, 0, LEVEL(3))                                        \
-    X("geopos", geopos, ZSET, -2, 1, ONE, R, 0, LEVEL(3))                                          \
-    X("georadius", georadius, ZSET, -6, 1, SORT, RW, 0, LEVEL(3))                                  \
-    X("georadius_ro", georadius, ZSET, -6, 1, ONE, R, 0, LEVEL(3))                                 \
-    X("georadiusbymember", georadius, ZSET, -5, 1, SORT, RW, DKV_BY_NAME, LEVEL(3))                \
-    X("georadiusbymember_ro", georadius, ZSET, -5, 1, ONE, R, DKV_BY_NAME, LEVEL(3))               \
-    X("geosearch", geosearch, ZSET, -7, 1, ONE, R, 0, LEVEL(3))                                    \
-    X("geosearchstore", geosearch, ZSET, -8, 1, TWO, RW | SHORT, DKV_STORES, LEVEL(3))             \
-    X("get", get, STRING, 2, 1, ONE, R | ONE_REPLICA, 0, LEVEL(1))                                 \
-    X("getbit", getbit, STRING, 3, 1, ONE, R, 0, LEVEL(1))                                         \
-    X("getdel", getdel, STRING, 2, 1, ONE, RW | DELETES, 0, LEVEL(1))                              \
-    X("getex", getex, STRING, -2, 1, ONE, RW | EXPIRES, 0, LEVEL(1))                               \
-    X("getrange", getrange, STRING, 4, 1, ONE, R, 0, LEVEL(1))                                     \
-    X("getset", getset, STRING, 3, 1, ONE, RW | ALWAYS, 0, LEVEL(1))                               \
-    X("hdel", remove_names, HASH, -3, 1, ONE, RW | SHORT | REMOVES, 0, LEVEL(2))                   \
-    X("hexists", has_name, HASH, 3, 1, ONE, R, 0, LEVEL(1))                                        \
-    X("hget", hget, HASH, 3, 1, ONE, R, 0, LEVEL(1))                                               \
-    X("hgetall", hgetall, HASH, 2, 1, ONE, R, 0, LEVEL(1))                                         \
-    X("hincrby", hincrby, HASH, 4, 1, ONE, RW | SHORT | ALWAYS | NOTES, 0, LEVEL(2))               \
-    X("hincrbyfloat", hincrbyfloat, HASH, 4, 1, ONE, RW | ALWAYS | NOTES, 0, LEVEL(2))             \
-    X("hkeys", hkeys, HASH, 2, 1, ONE, R, 0, LEVEL(1))                                             \
-    X("hlen", count, HASH, 2, 1, ONE, R, 0, LEVEL(1))                                              \
-    X("hmget", hmget, HASH, -3, 1, ONE, R, 0, LEVEL(1))                                            \
-    X("hmset", hmset, HASH, -4, 1, ONE, RW | SHORT | ALWAYS | NOTES, 0, LEVEL(2))                  \
-    X("hrandfield", random, HASH, -2, 1, ONE, R, 0, LEVEL(1))                                      \
-    X("hscan", scan, HASH, -3, 1, ONE, R, 0, LEVEL(1))                                             \
-    X("hset", hset, HASH, -4, 1, ONE, RW | SHORT | ALWAYS | NOTES, 0, LEVEL(2))                    \
-    X("hsetnx", hsetnx, HASH, 4, 1, ONE, RW | SHORT | NOTES, 0, LEVEL(2))                          \
-    X("hstrlen", hstrlen, HASH, 3, 1, ONE, R, 0, LEVEL(1))                                         \
-    X("hvals", hvals, HASH, 2, 1, ONE, R, 0, LEVEL(1))                                             \
-    X("incr", incr, STRING, 2, 1, ONE, RW | SHORT | ALWAYS, 0, LEVEL(1))                           \
-    X("incrby", incr, STRING, 3, 1, ONE, RW | SHORT | ALWAYS, 0, LEVEL(1))                         \
-    X("incrbyfloat", incrbyfloat, STRING, 3, 1, ONE, RW | ALWAYS, 0, LEVEL(2))                     \
-    X("lcs", lcs, STRING, -3, 1, TWO, R, 0, LEVEL(1))                                              \
-    X("lindex", lindex, LIST, 3, 1, ONE, R, 0, LEVEL(1))                                           \
-    X("linsert", linsert, LIST, 5, 1, ONE, RW | SHORT | ADDS | PUSHES, 0, LEVEL(2))                \
-    X("llen", count, LIST, 2, 1, ONE, R, 0, LEVEL(1))                                              \
-    X("lmove", lmove, LIST, 5, 1, TWO, RW | TAKES, 0, LEVEL(2))                                    \
-    X("lmpop", lmpop, LIST, -4, 2, COUNTED, RW | TAKES, 0, LEVEL(2))                               \
-    X("lpop", pop, LIST, -2, 1, ONE, RW | TAKES, 0, LEVEL(2))                                      \
-    X("lpos", lpos, LIST, -3, 1, ONE, R, 0, LEVEL(1))                                              \
-    X("lpush", push, LIST, -3, 1, ONE, RW | SHORT | ALWAYS | ADDS | PUSHES, 0, LEVEL(2))           \
-    X("lpushx", push, LIST, -3, 1, ONE, RW | SHORT | ADDS | PUSHES, DKV_ONLY_EXISTING, LEVEL(2))   \
-    X("lrange", lrange, LIST, 4, 1, ONE, R, 0, LEVEL(1))                                           \
-    X("lrem", lrem, LIST, 4, 1, ONE, RW | SHORT | REMOVES, 0, LEVEL(2))                            \
-    X("lset", lset, LIST, 4, 1, ONE, RW | SHORT | ADDS, 0, LEVEL(2))                               \
-    X("ltrim", ltrim, LIST, 4, 1, ONE, RW | SHORT | TRIMS, 0, LEVEL(2))                            \
-    X("memory", subcommand, ANY, -3, 2, ONE, R | HAS_SUBCOMMANDS, 0, LEVEL(1))                     \
-    X("mget", mget, ANY, -2, 1, REST, R | ONE_REPLICA, 0, LEVEL(1))                                \
-    X("move", move, ANY, 3, 1, MOVE, RW | SHORT, 0, LEVEL(2))                                      \
-    X("mset", mset, ANY, -3, 1, PAIRS, W | ALWAYS | FILLS, 0, LEVEL(2))                            \
-    X("msetnx", setnx, ANY, -3, 1, PAIRS, RW | SHORT | FILLS, 0, LEVEL(2))                         \
-    X("object", subcommand, ANY, -3, 2, ONE, R | HAS_SUBCOMMANDS, 0, LEVEL(1))                     \
-    X("persist", persist, ANY, 2, 1, ONE, RW | SHORT | EXPIRES, 0, LEVEL(1))                       \
-    X("pexpire", expire, ANY, -3, 1, ONE, RW | SHORT | EXPIRES, DKV_IN_MS, LEVEL(1))               \
-    X("pexpireat", expire, ANY, -3, 1, ONE, RW | SHORT | EXPIRES, DKV_ABSOLUTE | DKV_IN_MS,        \
-      LEVEL(1))                                                                                    \
-    X("pexpiretime", ttl, ANY, 2, 1, ONE, R | SHORT | ONE_REPLICA, DKV_ABSOLUTE | DKV_IN_MS,       \
-      LEVEL(1))                                                                                    \
-    X("pfadd", pfadd, STRING, -2, 1, ONE, RW | SHORT, 0, LEVEL(3))                                 \
-    X("pfcount", pfcount, STRING, -2, 1, REST, R | SHORT, 0, LEVEL(3))                             \
-    X("pfmerge", pfmerge, STRING, -2, 1, REST, RW | SHORT, DKV_STORES, LEVEL(3))                   \
-    X("psetex", setex, ANY, 4, 1, ONE, W | ALWAYS | FILLS | NOTES, DKV_IN_MS, LEVEL(1))            \
-    X("pttl", ttl, ANY, 2, 1, ONE, R | SHORT | ONE_REPLICA, DKV_IN_MS, LEVEL(1))                   \
-    X("rename", rename, ANY, 3, 1, TWO, RW | SHORT, 0, LEVEL(2))                                   \
-    X("renamenx", renamenx, ANY, 3, 1, TWO, RW | SHORT, 0, LEVEL(2))                               \
-    X("rpop", pop, LIST, -2, 1, ONE, RW | TAKES, DKV_REVERSE, LEVEL(2))                            \
-    X("rpoplpush", rpoplpush, LIST, 3, 1, TWO, RW | TAKES, 0, LEVEL(2))                            \
-    X("rpush", push, LIST, -3, 1, ONE, RW | SHORT | ALWAYS | ADDS | PUSHES, DKV_REVERSE, LEVEL(2)) \
-    X("rpushx", push, LIST, -3, 1, ONE, RW | SHORT | ADDS | PUSHES,                                \
-      DKV_REVERSE | DKV_ONLY_EXISTING, LEVEL(2))                                                   \
-    X("sadd", sadd, SET, -3, 1, ONE, RW | SHORT | ADDS | REGISTERS, 0, LEVEL(2))                   \
-    X("scard", count, SET, 2, 1, ONE, R, 0, LEVEL(1))                                              \
-    X("sdiff", sdiff, SET, -2, 1, REST, R, 0, LEVEL(1))                                            \
-    X("sdiffstore", sdiff, SET, -3, 1, REST, RW, DKV_STORES, LEVEL(2))                             \
-    X("set", set, ANY, -3, 1, ONE, RW | ALWAYS | FILLS | SETS, 0, LEVEL(1))                        \
-    X("setbit", setbit, STRING, 4, 1, ONE, RW | SHORT, 0, LEVEL(2))                                \
-    X("setex", setex, ANY, 4, 1, ONE, W | ALWAYS | FILLS | NOTES, 0, LEVEL(1))                     \
-    X("setnx", setnx, ANY, 3, 1, ONE, RW | SHORT | FILLS | REGISTERS, 0, LEVEL(1))                 \
-    X("setrange", setrange, STRING, 4, 1, ONE, RW | SHORT, 0, LEVEL(2))                            \
-    X("sinter", sinter, SET, -2, 1, REST, R, 0, LEVEL(1))                                          \
-    X("sintercard", sintercard, SET, -3, 2, COUNTED, R, 0, LEVEL(1))                               \
-    X("sinterstore", sinter, SET, -3, 1, REST, RW, DKV_STORES, LEVEL(2))                           \
-    X("sismember", has_name, SET, 3, 1, ONE, R, 0, LEVEL(1))                                       \
-    X("smembers", smembers, SET, 2, 1, ONE, R, 0, LEVEL(1))                                        \
-    X("smismember", smismember, SET, -3, 1, ONE, R, 0, LEVEL(1))                                   \
-    X("smove", smove, SET, 4, 1, TWO, RW | TAKES, 0, LEVEL(2))                                     \
-    X("sort", sort, ANY, -2, 1, SORT, RW, DKV_HAS_PATTERNS, LEVEL(2))                              \
-    X("sort_ro", sort, ANY, -2, 1, ONE, R, DKV_HAS_PATTERNS, LEVEL(1))                             \
-    X("spop", spop, SET, -2, 1, ONE, RW | TAKES, 0, LEVEL(2))                                      \
-    X("srandmember", random, SET, -2, 1, ONE, R, 0, LEVEL(1))                                      \
-    X("srem", remove_names, SET, -3, 1, ONE, RW | SHORT | REMOVES, 0, LEVEL(2))                    \
-    X("sscan", scan, SET, -3, 1, ONE, R, 0, LEVEL(1))                                              \
-    X("strlen", strlen, STRING, 2, 1, ONE, R | SHORT | ONE_REPLICA, 0, LEVEL(1))                   \
-    X("substr", getrange, STRING, 4, 1, ONE, R, 0, LEVEL(1))                                       \
-    X("sunion", sunion, SET, -2, 1, REST, R, 0, LEVEL(1))                                          \
-    X("sunionstore", sunion, SET, -3, 1, REST, RW, DKV_STORES, LEVEL(2))                           \
-    X("touch", exists, ANY, -2, 1, REST, R | SHORT | ONE_REPLICA, 0, LEVEL(1))                     \
-    X("ttl", ttl, ANY, 2, 1, ONE, R | SHORT | ONE_REPLICA, 0, LEVEL(1))                            \
-    X("type", type, ANY, 2, 1, ONE, R | SHORT | ONE_REPLICA, 0, LEVEL(1))                          \
-    X("unlink", del, ANY, -2, 1, REST, RW | SHORT | DELETES, 0, LEVEL(1))                          \
-    X("xack", xack, STREAM, -4, 1, ONE, RW | SHORT | REMOVES, 0, LEVEL(3))                         \
-    X("xadd", xadd, STREAM, -5, 1, ONE, RW | SHORT | ALWAYS | ADDS, 0, LEVEL(3))                   \
-    X("xautoclaim", xautoclaim, STREAM, -6, 1, ONE, RW | TAKES, 0, LEVEL(3))                       \
-    X("xclaim", xclaim, STREAM, -6, 1, ONE, RW | TAKES, 0, LEVEL(3))                               \
-    X("xdel", xdel, STREAM, -3, 1, ONE, RW | SHORT | REMOVES, 0, LEVEL(3))                         \
-    X("xgroup", subcommand, STREAM, -3, 2, ONE, RW | SHORT | HAS_SUBCOMMANDS | REGISTERS, 0,       \
-      LEVEL(3))                                                                                    \
-    X("xinfo", subcommand, STREAM, -3, 2, ONE, R | HAS_SUBCOMMANDS, 0, LEVEL(3))                   \
-    X("xlen", xlen, STREAM, 2, 1, ONE, R | SHORT, 0, LEVEL(3))                                     \
-    X("xpending", xpending, STREAM, -3, 1, ONE, R, 0, LEVEL(3))                                    \
-    X("xrange", xrange, STREAM, -4, 1, ONE, R, 0, LEVEL(3))                                        \
-    X("xread", xread, STREAM, -4, 2, STREAMS, R | BLOCKS, 0, LEVEL(3))                             \
-    X("xreadgroup", xread, STREAM, -7, 5, STREAMS, RW | BLOCKS | TAKES, 0, LEVEL(3))               \
-    X("xrevrange", xrange, STREAM, -4, 1, ONE, R, DKV_REVERSE, LEVEL(3))                           \
-    X("xsetid", xsetid, STREAM, -3, 1, ONE, RW | SHORT, 0, LEVEL(3))                               \
-    X("xtrim", xtrim, STREAM, -4, 1, ONE, RW | SHORT | TRIMS, 0, LEVEL(3))                         \
-    X("zadd", zadd, ZSET, -4, 1, ONE, RW | SHORT | ADDS | REGISTERS, 0, LEVEL(2))                  \
-    X("zcard", count, ZSET, 2, 1, ONE, R, 0, LEVEL(1))                                             \
-    X("zcount", zcount, ZSET, 4, 1, ONE, R, DKV_BY_SCORE, LEVEL(1))                                \
-    X("zdiff", zdiff, ANY, -3, 2, COUNTED, R, 0, LEVEL(1))                                         \
-    X("zdiffstore", zdiff, ANY, -4, 1, TARGET, RW, DKV_STORES, LEVEL(2))                           \
-    X("zincrby", zincrby, ZSET, 4, 1, ONE, RW | SHORT | ADDS | REGISTERS, 0, LEVEL(2))             \
-    X("zinter", zinter, ANY, -3, 2, COUNTED, R, 0, LEVEL(1))                                       \
-    X("zintercard", zintercard, ANY, -3, 2, COUNTED, R, 0, LEVEL(1))                               \
-    X("zinterstore", zinter, ANY, -4, 1, TARGET, RW, DKV_STORES, LEVEL(2))                         \
-    X("zlexcount", zcount, ZSET, 4, 1, ONE, R, DKV_BY_NAME, LEVEL(1))                              \
-    X("zmpop", zmpop, ZSET, -4, 2, COUNTED, RW | TAKES, 0, LEVEL(2))                               \
-    X("zmscore", zmscore, ZSET, -3, 1, ONE, R, 0, LEVEL(1))                                        \
-    X("zpopmax", zpop, ZSET, -2, 1, ONE, RW | TAKES, DKV_REVERSE, LEVEL(2))                        \
-    X("zpopmin", zpop, ZSET, -2, 1, ONE, RW | TAKES, 0, LEVEL(2))                                  \
-    X("zrandmember", random, ZSET, -2, 1, ONE, R, 0, LEVEL(1))                                     \
-    X("zrange", zrange, ZSET, -4, 1, ONE, R, 0, LEVEL(1))                                          \
-    X("zrangebylex", zrange, ZSET, -4, 1, ONE, R, DKV_BY_NAME, LEVEL(1))                           \
-    X("zrangebyscore", zrange, ZSET, -4, 1, ONE, R, DKV_BY_SCORE, LEVEL(1))                        \
-    X("zrangestore", zrange, ZSET, -5, 1, TWO, RW, DKV_STORES, LEVEL(2))                           \
-    X("zrank", zrank, ZSET, -3, 1, ONE, R, 0, LEVEL(1))                                            \
-    X("zrem", remove_names, ZSET, -3, 1, ONE, RW | SHORT | REMOVES, 0, LEVEL(2))                   \
-    X("zremrangebylex", zremrange, ZSET, 4, 1, ONE, RW | SHORT | TRIMS, DKV_BY_NAME, LEVEL(2))     \
-    X("zremrangebyrank", zremrange, ZSET, 4, 1, ONE, RW | SHORT | TRIMS, 0, LEVEL(2))              \
-    X("zremrangebyscore", zremrange, ZSET, 4, 1, ONE, RW | SHORT | TRIMS, DKV_BY_SCORE, LEVEL(2))  \
-    X("zrevrange", zrange, ZSET, -4, 1, ONE, R, DKV_REVERSE, LEVEL(1))                             \
-    X("zrevrangebylex", zrange, ZSET, -4, 1, ONE, R, DKV_BY_NAME | DKV_REVERSE, LEVEL(1))          \
-    X("zrevrangebyscore", zrange, ZSET, -4, 1, ONE, R, DKV_BY_SCORE | DKV_REVERSE, LEVEL(1))       \
-    X("zrevrank", zrank, ZSET, -3, 1, ONE, R, DKV_REVERSE, LEVEL(1))                               \
-    X("zscan", scan, ZSET, -3, 1, ONE, R, 0, LEVEL(1))                                             \
-    X("zscore", zscore, ZSET, 3, 1, ONE, R, 0, LEVEL(1))                                           \
-    X("zunion", zunion, ANY, -3, 2, COUNTED, R, 0, LEVEL(1))                                       \
-    X("zunionstore", zunion, ANY, -4, 1, TARGET, RW, DKV_STORES, LEVEL(2))
+#define COMMANDS(X)                                                                               \
+    X("append", append, STRING, 3, 1, ONE, RW | SHORT | ALWAYS | N(APPEND), 0, LEVEL(1))          \
+    X("bitcount", bitcount, STRING, -2, 1, ONE, R, 0, LEVEL(1))                                   \
+    X("bitfield", bitfield, STRING, -2, 1, ONE, RW, 0, LEVEL(2))                                  \
+    X("bitfield_ro", bitfield, STRING, -2, 1, ONE, R, 0, LEVEL(1))                                \
+    X("bitop", bitop, STRING, -4, 2, REST, RW | SHORT | N(SET), DKV_STORES, LEVEL(2))             \
+    X("bitpos", bitpos, STRING, -3, 1, ONE, R, 0, LEVEL(1))                                       \
+    X("blmove", lmove, LIST, 6, 1, TWO, RW | BLOCKS | TAKES, 0, LEVEL(2))                         \
+    X("blmpop", lmpop, LIST, -5, 3, COUNTED, RW | BLOCKS | TAKES, 0, LEVEL(2))                    \
+    X("blpop", bpop, LIST, -3, 1, BUT_LAST, RW | BLOCKS | TAKES | N(LPOP), 0, LEVEL(2))           \
+    X("brpop", bpop, LIST, -3, 1, BUT_LAST, RW | BLOCKS | TAKES | N(RPOP), DKV_REVERSE, LEVEL(2)) \
+    X("brpoplpush", rpoplpush, LIST, 4, 1, TWO, RW | BLOCKS | TAKES, 0, LEVEL(2))                 \
+    X("bzmpop", zmpop, ZSET, -5, 3, COUNTED, RW | BLOCKS | TAKES, 0, LEVEL(2))                    \
+    X("bzpopmax", bpop, ZSET, -3, 1, BUT_LAST, RW | BLOCKS | TAKES | N(ZPOPMAX), DKV_REVERSE,     \
+      LEVEL(2))                                                                                   \
+    X("bzpopmin", bpop, ZSET, -3, 1, BUT_LAST, RW | BLOCKS | TAKES | N(ZPOPMIN), 0, LEVEL(2))     \
+    X("copy", copy, ANY, -3, 1, COPY, RW | SHORT | N(COPY_TO), 0, LEVEL(2))                       \
+    X("decr", incr, STRING, 2, 1, ONE, RW | SHORT | ALWAYS | N(INCRBY), DKV_REVERSE, LEVEL(1))    \
+    X("decrby", incr, STRING, 3, 1, ONE, RW | SHORT | ALWAYS | N(INCRBY), DKV_REVERSE, LEVEL(1))  \
+    X("del", del, ANY, -2, 1, REST, RW | SHORT | DELETES | N(DEL), 0, LEVEL(1))                   \
+    X("dkv.dump", dump, ANY, -2, 1, ONE, R, 0, LEVEL(3))                                          \
+    X("dkv.load", load, ANY, -6, 1, ONE, RW | SHORT, 0, LEVEL(3))                                 \
+    X("eval", eval, ANY, -3, 3, COUNTED, RW | SCRIPT, 0, LEVEL(2))                                \
+    X("eval_ro", eval, ANY, -3, 3, COUNTED, R | SCRIPT, 0, LEVEL(1))                              \
+    X("exists", exists, ANY, -2, 1, REST, R | SHORT | ONE_REPLICA, 0, LEVEL(1))                   \
+    X("expire", expire, ANY, -3, 1, ONE, RW | SHORT | EXPIRES | N(EXPIRE), 0, LEVEL(1))           \
+    X("expireat", expire, ANY, -3, 1, ONE, RW | SHORT | EXPIRES | N(EXPIRE), DKV_ABSOLUTE,        \
+      LEVEL(1))                                                                                   \
+    X("expiretime", ttl, ANY, 2, 1, ONE, R | SHORT | ONE_REPLICA, DKV_ABSOLUTE, LEVEL(1))         \
+    X("geoadd", geoadd, ZSET, -5, 1, ONE, RW | SHORT | ADDS | N(ZADD), 0, LEVEL(3))               \
+    X("geodist", geodist, ZSET, -4, 1, ONE, R | SHORT, 0, LEVEL(3))                               \
+    X("geohash", geohash, ZSET, -2, 1, ONE, R, 0, LEVEL(3))                                       \
+    X("geopos", geopos, ZSET, -2, 1, ONE, R, 0, LEVEL(3))                                         \
+    X("georadius", georadius, ZSET, -6, 1, SORT, RW | N(GEORADIUSSTORE), 0, LEVEL(3))             \
+    X("georadius_ro", georadius, ZSET, -6, 1, ONE, R, 0, LEVEL(3))                                \
+    X("georadiusbymember", georadius, ZSET, -5, 1, SORT, RW | N(GEORADIUSSTORE), DKV_BY_NAME,     \
+      LEVEL(3))                                                                                   \
+    X("georadiusbymember_ro", georadius, ZSET, -5, 1, ONE, R, DKV_BY_NAME, LEVEL(3))              \
+    X("geosearch", geosearch, ZSET, -7, 1, ONE, R, 0, LEVEL(3))                                   \
+    X("geosearchstore", geosearch, ZSET, -8, 1, TWO, RW | SHORT | N(GEOSEARCHSTORE), DKV_STORES,  \
+      LEVEL(3))                                                                                   \
+    X("get", get, STRING, 2, 1, ONE, R | ONE_REPLICA, 0, LEVEL(1))                                \
+    X("getbit", getbit, STRING, 3, 1, ONE, R, 0, LEVEL(1))                                        \
+    X("getdel", getdel, STRING, 2, 1, ONE, RW | DELETES | N(DEL), 0, LEVEL(1))                    \
+    X("getex", getex, STRING, -2, 1, ONE, RW | EXPIRES | N(EXPIRE), 0, LEVEL(1))                  \
+    X("getrange", getrange, STRING, 4, 1, ONE, R, 0, LEVEL(1))                                    \
+    X("getset", getset, STRING, 3, 1, ONE, RW | ALWAYS | N(SET), 0, LEVEL(1))                     \
+    X("hdel", remove_names, HASH, -3, 1, ONE, RW | SHORT | REMOVES | N(HDEL), 0, LEVEL(2))        \
+    X("hexists", has_name, HASH, 3, 1, ONE, R, 0, LEVEL(1))                                       \
+    X("hget", hget, HASH, 3, 1, ONE, R, 0, LEVEL(1))                                              \
+    X("hgetall", hgetall, HASH, 2, 1, ONE, R, 0, LEVEL(1))                                        \
+    X("hincrby", hincrby, HASH, 4, 1, ONE, RW | SHORT | ALWAYS | NOTES | N(HINCRBY), 0, LEVEL(2)) \
+    X("hincrbyfloat", hincrbyfloat, HASH, 4, 1, ONE, RW | ALWAYS | NOTES | N(HINCRBYFLOAT), 0,    \
+      LEVEL(2))                                                                                   \
+    X("hkeys", hkeys, HASH, 2, 1, ONE, R, 0, LEVEL(1))                                            \
+    X("hlen", count, HASH, 2, 1, ONE, R, 0, LEVEL(1))                                             \
+    X("hmget", hmget, HASH, -3, 1, ONE, R, 0, LEVEL(1))                                           \
+    X("hmset", hmset, HASH, -4, 1, ONE, RW | SHORT | ALWAYS | NOTES | N(HSET), 0, LEVEL(2))       \
+    X("hrandfield", random, HASH, -2, 1, ONE, R, 0, LEVEL(1))                                     \
+    X("hscan", scan, HASH, -3, 1, ONE, R, 0, LEVEL(1))                                            \
+    X("hset", hset, HASH, -4, 1, ONE, RW | SHORT | ALWAYS | NOTES | N(HSET), 0, LEVEL(2))         \
+    X("hsetnx", hsetnx, HASH, 4, 1, ONE, RW | SHORT | NOTES | N(HSET), 0, LEVEL(2))               \
+    X("hstrlen", hstrlen, HASH, 3, 1, ONE, R, 0, LEVEL(1))                                        \
+    X("hvals", hvals, HASH, 2, 1, ONE, R, 0, LEVEL(1))                                            \
+    X("incr", incr, STRING, 2, 1, ONE, RW | SHORT | ALWAYS | N(INCRBY), 0, LEVEL(1))              \
+    X("incrby", incr, STRING, 3, 1, ONE, RW | SHORT | ALWAYS | N(INCRBY), 0, LEVEL(1))            \
+    X("incrbyfloat", incrbyfloat, STRING, 3, 1, ONE, RW | ALWAYS | N(INCRBYFLOAT), 0, LEVEL(2))   \
+    X("lcs", lcs, STRING, -3, 1, TWO, R, 0, LEVEL(1))                                             \
+    X("lindex", lindex, LIST, 3, 1, ONE, R, 0, LEVEL(1))                                          \
+    X("linsert", linsert, LIST, 5, 1, ONE, RW | SHORT | ADDS | PUSHES | N(LINSERT), 0, LEVEL(2))  \
+    X("llen", count, LIST, 2, 1, ONE, R, 0, LEVEL(1))                                             \
+    X("lmove", lmove, LIST, 5, 1, TWO, RW | TAKES, 0, LEVEL(2))                                   \
+    X("lmpop", lmpop, LIST, -4, 2, COUNTED, RW | TAKES, 0, LEVEL(2))                              \
+    X("lpop", pop, LIST, -2, 1, ONE, RW | TAKES | N(LPOP), 0, LEVEL(2))                           \
+    X("lpos", lpos, LIST, -3, 1, ONE, R, 0, LEVEL(1))                                             \
+    X("lpush", push, LIST, -3, 1, ONE, RW | SHORT | ALWAYS | ADDS | PUSHES | N(LPUSH), 0,         \
+      LEVEL(2))                                                                                   \
+    X("lpushx", push, LIST, -3, 1, ONE, RW | SHORT | ADDS | PUSHES | N(LPUSH), DKV_ONLY_EXISTING, \
+      LEVEL(2))                                                                                   \
+    X("lrange", lrange, LIST, 4, 1, ONE, R, 0, LEVEL(1))                                          \
+    X("lrem", lrem, LIST, 4, 1, ONE, RW | SHORT | REMOVES | N(LREM), 0, LEVEL(2))                 \
+    X("lset", lset, LIST, 4, 1, ONE, RW | SHORT | ADDS | N(LSET), 0, LEVEL(2))                    \
+    X("ltrim", ltrim, LIST, 4, 1, ONE, RW | SHORT | TRIMS | N(LTRIM), 0, LEVEL(2))                \
+    X("memory", subcommand, ANY, -3, 2, ONE, R | HAS_SUBCOMMANDS, 0, LEVEL(1))                    \
+    X("mget", mget, ANY, -2, 1, REST, R | ONE_REPLICA, 0, LEVEL(1))                               \
+    X("move", move, ANY, 3, 1, MOVE, RW | SHORT, 0, LEVEL(2))                                     \
+    X("mset", mset, ANY, -3, 1, PAIRS, W | ALWAYS | FILLS | N(SET), 0, LEVEL(2))                  \
+    X("msetnx", setnx, ANY, -3, 1, PAIRS, RW | SHORT | FILLS | N(SET), 0, LEVEL(2))               \
+    X("object", subcommand, ANY, -3, 2, ONE, R | HAS_SUBCOMMANDS, 0, LEVEL(1))                    \
+    X("persist", persist, ANY, 2, 1, ONE, RW | SHORT | EXPIRES | N(PERSIST), 0, LEVEL(1))         \
+    X("pexpire", expire, ANY, -3, 1, ONE, RW | SHORT | EXPIRES | N(EXPIRE), DKV_IN_MS, LEVEL(1))  \
+    X("pexpireat", expire, ANY, -3, 1, ONE, RW | SHORT | EXPIRES | N(EXPIRE),                     \
+      DKV_ABSOLUTE | DKV_IN_MS, LEVEL(1))                                                         \
+    X("pexpiretime", ttl, ANY, 2, 1, ONE, R | SHORT | ONE_REPLICA, DKV_ABSOLUTE | DKV_IN_MS,      \
+      LEVEL(1))                                                                                   \
+    X("pfadd", pfadd, STRING, -2, 1, ONE, RW | SHORT | N(PFADD), 0, LEVEL(3))                     \
+    X("pfcount", pfcount, STRING, -2, 1, REST, R | SHORT, 0, LEVEL(3))                            \
+    X("pfmerge", pfmerge, STRING, -2, 1, REST, RW | SHORT | N(PFADD), DKV_STORES, LEVEL(3))       \
+    X("psetex", setex, ANY, 4, 1, ONE, W | ALWAYS | FILLS | NOTES | N(SET), DKV_IN_MS, LEVEL(1))  \
+    X("pttl", ttl, ANY, 2, 1, ONE, R | SHORT | ONE_REPLICA, DKV_IN_MS, LEVEL(1))                  \
+    X("rename", rename, ANY, 3, 1, TWO, RW | SHORT, 0, LEVEL(2))                                  \
+    X("renamenx", renamenx, ANY, 3, 1, TWO, RW | SHORT, 0, LEVEL(2))                              \
+    X("rpop", pop, LIST, -2, 1, ONE, RW | TAKES | N(RPOP), DKV_REVERSE, LEVEL(2))                 \
+    X("rpoplpush", rpoplpush, LIST, 3, 1, TWO, RW | TAKES, 0, LEVEL(2))                           \
+    X("rpush", push, LIST, -3, 1, ONE, RW | SHORT | ALWAYS | ADDS | PUSHES | N(RPUSH),            \
+      DKV_REVERSE, LEVEL(2))                                                                      \
+    X("rpushx", push, LIST, -3, 1, ONE, RW | SHORT | ADDS | PUSHES | N(RPUSH),                    \
+      DKV_REVERSE | DKV_ONLY_EXISTING, LEVEL(2))                                                  \
+    X("sadd", sadd, SET, -3, 1, ONE, RW | SHORT | ADDS | REGISTERS | N(SADD), 0, LEVEL(2))        \
+    X("scard", count, SET, 2, 1, ONE, R, 0, LEVEL(1))                                             \
+    X("sdiff", sdiff, SET, -2, 1, REST, R, 0, LEVEL(1))                                           \
+    X("sdiffstore", sdiff, SET, -3, 1, REST, RW | N(SDIFFSTORE), DKV_STORES, LEVEL(2))            \
+    X("set", set, ANY, -3, 1, ONE, RW | ALWAYS | FILLS | SETS | N(SET), 0, LEVEL(1))              \
+    X("setbit", setbit, STRING, 4, 1, ONE, RW | SHORT | N(SETBIT), 0, LEVEL(2))                   \
+    X("setex", setex, ANY, 4, 1, ONE, W | ALWAYS | FILLS | NOTES | N(SET), 0, LEVEL(1))           \
+    X("setnx", setnx, ANY, 3, 1, ONE, RW | SHORT | FILLS | REGISTERS | N(SET), 0, LEVEL(1))       \
+    X("setrange", setrange, STRING, 4, 1, ONE, RW | SHORT | N(SETRANGE), 0, LEVEL(2))             \
+    X("sinter", sinter, SET, -2, 1, REST, R, 0, LEVEL(1))                                         \
+    X("sintercard", sintercard, SET, -3, 2, COUNTED, R, 0, LEVEL(1))                              \
+    X("sinterstore", sinter, SET, -3, 1, REST, RW | N(SINTERSTORE), DKV_STORES, LEVEL(2))         \
+    X("sismember", has_name, SET, 3, 1, ONE, R, 0, LEVEL(1))                                      \
+    X("smembers", smembers, SET, 2, 1, ONE, R, 0, LEVEL(1))                                       \
+    X("smismember", smismember, SET, -3, 1, ONE, R, 0, LEVEL(1))                                  \
+    X("smove", smove, SET, 4, 1, TWO, RW | TAKES, 0, LEVEL(2))                                    \
+    X("sort", sort, ANY, -2, 1, SORT, RW | N(SORTSTORE), DKV_HAS_PATTERNS, LEVEL(2))              \
+    X("sort_ro", sort, ANY, -2, 1, ONE, R, DKV_HAS_PATTERNS, LEVEL(1))                            \
+    X("spop", spop, SET, -2, 1, ONE, RW | TAKES | N(SPOP), 0, LEVEL(2))                           \
+    X("srandmember", random, SET, -2, 1, ONE, R, 0, LEVEL(1))                                     \
+    X("srem", remove_names, SET, -3, 1, ONE, RW | SHORT | REMOVES | N(SREM), 0, LEVEL(2))         \
+    X("sscan", scan, SET, -3, 1, ONE, R, 0, LEVEL(1))                                             \
+    X("strlen", strlen, STRING, 2, 1, ONE, R | SHORT | ONE_REPLICA, 0, LEVEL(1))                  \
+    X("substr", getrange, STRING, 4, 1, ONE, R, 0, LEVEL(1))                                      \
+    X("sunion", sunion, SET, -2, 1, REST, R, 0, LEVEL(1))                                         \
+    X("sunionstore", sunion, SET, -3, 1, REST, RW | N(SUNIONSTORE), DKV_STORES, LEVEL(2))         \
+    X("touch", exists, ANY, -2, 1, REST, R | SHORT | ONE_REPLICA, 0, LEVEL(1))                    \
+    X("ttl", ttl, ANY, 2, 1, ONE, R | SHORT | ONE_REPLICA, 0, LEVEL(1))                           \
+    X("type", type, ANY, 2, 1, ONE, R | SHORT | ONE_REPLICA, 0, LEVEL(1))                         \
+    X("unlink", del, ANY, -2, 1, REST, RW | SHORT | DELETES | N(DEL), 0, LEVEL(1))                \
+    X("xack", xack, STREAM, -4, 1, ONE, RW | SHORT | REMOVES, 0, LEVEL(3))                        \
+    X("xadd", xadd, STREAM, -5, 1, ONE, RW | SHORT | ALWAYS | ADDS | N(XADD), 0, LEVEL(3))        \
+    X("xautoclaim", xautoclaim, STREAM, -6, 1, ONE, RW | TAKES, 0, LEVEL(3))                      \
+    X("xclaim", xclaim, STREAM, -6, 1, ONE, RW | TAKES, 0, LEVEL(3))                              \
+    X("xdel", xdel, STREAM, -3, 1, ONE, RW | SHORT | REMOVES | N(XDEL), 0, LEVEL(3))              \
+    X("xgroup", subcommand, STREAM, -3, 2, ONE, RW | SHORT | HAS_SUBCOMMANDS | REGISTERS, 0,      \
+      LEVEL(3))                                                                                   \
+    X("xinfo", subcommand, STREAM, -3, 2, ONE, R | HAS_SUBCOMMANDS, 0, LEVEL(3))                  \
+    X("xlen", xlen, STREAM, 2, 1, ONE, R | SHORT, 0, LEVEL(3))                                    \
+    X("xpending", xpending, STREAM, -3, 1, ONE, R, 0, LEVEL(3))                                   \
+    X("xrange", xrange, STREAM, -4, 1, ONE, R, 0, LEVEL(3))                                       \
+    X("xread", xread, STREAM, -4, 2, STREAMS, R | BLOCKS, 0, LEVEL(3))                            \
+    X("xreadgroup", xread, STREAM, -7, 5, STREAMS, RW | BLOCKS | TAKES, 0, LEVEL(3))              \
+    X("xrevrange", xrange, STREAM, -4, 1, ONE, R, DKV_REVERSE, LEVEL(3))                          \
+    X("xsetid", xsetid, STREAM, -3, 1, ONE, RW | SHORT | N(XSETID), 0, LEVEL(3))                  \
+    X("xtrim", xtrim, STREAM, -4, 1, ONE, RW | SHORT | TRIMS | N(XTRIM), 0, LEVEL(3))             \
+    X("zadd", zadd, ZSET, -4, 1, ONE, RW | SHORT | ADDS | REGISTERS | N(ZADD), 0, LEVEL(2))       \
+    X("zcard", count, ZSET, 2, 1, ONE, R, 0, LEVEL(1))                                            \
+    X("zcount", zcount, ZSET, 4, 1, ONE, R, DKV_BY_SCORE, LEVEL(1))                               \
+    X("zdiff", zdiff, ANY, -3, 2, COUNTED, R, 0, LEVEL(1))                                        \
+    X("zdiffstore", zdiff, ANY, -4, 1, TARGET, RW | N(ZDIFFSTORE), DKV_STORES, LEVEL(2))          \
+    X("zincrby", zincrby, ZSET, 4, 1, ONE, RW | SHORT | ADDS | REGISTERS | N(ZINCR), 0, LEVEL(2)) \
+    X("zinter", zinter, ANY, -3, 2, COUNTED, R, 0, LEVEL(1))                                      \
+    X("zintercard", zintercard, ANY, -3, 2, COUNTED, R, 0, LEVEL(1))                              \
+    X("zinterstore", zinter, ANY, -4, 1, TARGET, RW | N(ZINTERSTORE), DKV_STORES, LEVEL(2))       \
+    X("zlexcount", zcount, ZSET, 4, 1, ONE, R, DKV_BY_NAME, LEVEL(1))                             \
+    X("zmpop", zmpop, ZSET, -4, 2, COUNTED, RW | TAKES, 0, LEVEL(2))                              \
+    X("zmscore", zmscore, ZSET, -3, 1, ONE, R, 0, LEVEL(1))                                       \
+    X("zpopmax", zpop, ZSET, -2, 1, ONE, RW | TAKES | N(ZPOPMAX), DKV_REVERSE, LEVEL(2))          \
+    X("zpopmin", zpop, ZSET, -2, 1, ONE, RW | TAKES | N(ZPOPMIN), 0, LEVEL(2))                    \
+    X("zrandmember", random, ZSET, -2, 1, ONE, R, 0, LEVEL(1))                                    \
+    X("zrange", zrange, ZSET, -4, 1, ONE, R, 0, LEVEL(1))                                         \
+    X("zrangebylex", zrange, ZSET, -4, 1, ONE, R, DKV_BY_NAME, LEVEL(1))                          \
+    X("zrangebyscore", zrange, ZSET, -4, 1, ONE, R, DKV_BY_SCORE, LEVEL(1))                       \
+    X("zrangestore", zrange, ZSET, -5, 1, TWO, RW | N(ZRANGESTORE), DKV_STORES, LEVEL(2))         \
+    X("zrank", zrank, ZSET, -3, 1, ONE, R, 0, LEVEL(1))                                           \
+    X("zrem", remove_names, ZSET, -3, 1, ONE, RW | SHORT | REMOVES | N(ZREM), 0, LEVEL(2))        \
+    X("zremrangebylex", zremrange, ZSET, 4, 1, ONE, RW | SHORT | TRIMS | N(ZREMRANGEBYLEX),       \
+      DKV_BY_NAME, LEVEL(2))                                                                      \
+    X("zremrangebyrank", zremrange, ZSET, 4, 1, ONE, RW | SHORT | TRIMS | N(ZREMRANGEBYRANK), 0,  \
+      LEVEL(2))                                                                                   \
+    X("zremrangebyscore", zremrange, ZSET, 4, 1, ONE, RW | SHORT | TRIMS | N(ZREMRANGEBYSCORE),   \
+      DKV_BY_SCORE, LEVEL(2))                                                                     \
+    X("zrevrange", zrange, ZSET, -4, 1, ONE, R, DKV_REVERSE, LEVEL(1))                            \
+    X("zrevrangebylex", zrange, ZSET, -4, 1, ONE, R, DKV_BY_NAME | DKV_REVERSE, LEVEL(1))         \
+    X("zrevrangebyscore", zrange, ZSET, -4, 1, ONE, R, DKV_BY_SCORE | DKV_REVERSE, LEVEL(1))      \
+    X("zrevrank", zrank, ZSET, -3, 1, ONE, R, DKV_REVERSE, LEVEL(1))                              \
+    X("zscan", scan, ZSET, -3, 1, ONE, R, 0, LEVEL(1))                                            \
+    X("zscore", zscore, ZSET, 3, 1, ONE, R, 0, LEVEL(1))                                          \
+    X("zunion", zunion, ANY, -3, 2, COUNTED, R, 0, LEVEL(1))                                      \
+    X("zunionstore", zunion, ANY, -4, 1, TARGET, RW | N(ZUNIONSTORE), DKV_STORES, LEVEL(2))
 
 #define DECLARE(name, function, ...) void dkv_run_##function(dkv_call *call);
 COMMANDS(DECLARE)
@@ -252,7 +268,8 @@ COMMANDS(DECLARE)
      ((flags)&HAS_SUBCOMMANDS) != 0,                                          \
      ((flags)&ALWAYS) != 0,                                                   \
      ((flags)&ADDS) != 0,                                                     \
-     ((flags)&FILLS) || ((flags)&W && ((type) == STRING || (type) == HASH))},
+     ((flags)&FILLS) || ((flags)&W && ((type) == STRING || (type) == HASH)),  \
+     (flags) >> N_SHIFT},
 const dkv_command dkv_commands[] = {COMMANDS(ROW)};
 const size_t dkv_commands_n = sizeof dkv_commands / sizeof *dkv_commands;
 
@@ -322,7 +339,7 @@ void dkv_value_run(const dkv_context *context, dkv_args args, dkv_value *value,
         dkv_fail_arity(&call);
     } else if (command->is_script || command->keys == DKV_KEYS_STREAMS ||
                dkv_command_is_help(command, args) || dkv_call_turn(&call, command->key_at)) {
-        command->run(&call);
+        (context->notifications ? dkv_notify_run : command->run)(&call);
     }
     if (context->budget) dkv_budget_spend(context->budget, call.work - call.spent_work);
     value->work += call.work;

@@ -12,6 +12,7 @@
 
 #include "base/rand.h"
 #include "model/commands.h"
+#include "model/notification.h"
 #include "model/record.h"
 #include "value/limits.h"
 #include "value/writes.h"
@@ -125,8 +126,9 @@ struct dkv_context {
     dkv_slice grant;       /* ... which has the rights of its user */
     dkv_stop *stop;        /* scripts read and write it; NULL: each run is the first one */
     dkv_writes *writes;    /* all commands add themselves; may be NULL */
-    uint8_t weight;        /* a dkv_weight */
-    dkv_budget *budget;    /* only for a heavy request */
+    dkv_notifications *notifications; /* commands add theirs; NULL: nobody wants them */
+    uint8_t weight;                   /* a dkv_weight */
+    dkv_budget *budget;               /* only for a heavy request */
 };
 
 static inline const dkv_limits *dkv_limits_of(const dkv_context *context) {
@@ -178,6 +180,7 @@ typedef struct dkv_command {
     bool always_changes;  /* all its keys, unless it fails or has the option NX or XX */
     bool adds;            /* an item to a list, set or sorted set: perhaps the name of a key */
     bool fills;           /* it writes a string or a hash, for which such a name may stand */
+    uint8_t notification; /* private: a dkv_notification_kind, see value/notify.h */
 } dkv_command;
 
 /* Whether it is a blocking pop that only takes items from one key (coordinator/parking.h). */

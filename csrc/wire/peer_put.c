@@ -180,6 +180,7 @@ static void fill_forward(const dkv_message *from, parts *to) {
     to->forward.is_light = from->forward.weight == DKV_WEIGHT_LIGHT;
     to->forward.is_group = from->forward.is_group;
     to->forward.may_park = from->forward.may_park;
+    to->forward.notifies = from->forward.notifies;
     to->forward.awaits_all = from->forward.awaits_all && !dkv_op_has_answers(from->forward.op);
     to->message.forward = &to->forward;
 }
@@ -221,6 +222,7 @@ static void fill_forward_reply(const dkv_message *from, parts *to) {
     dkv_wire_fill_reply(0, op, reply, &to->reply);
     to->message.forward_reply = &to->reply.reply;
     to->message.hands_over = reply->hands_over;
+    to->message.was_expired = reply->was_expired;
     to->message.parked_us = reply->parked_us;
     if (!reply->has_awaited) return;
     to->message.missing = to->reply.missing;
@@ -353,6 +355,7 @@ static void fill_broadcast(const dkv_broadcast_body *from, parts *to) {
     body->run = from->ledger.run;
     body->former_run = from->ledger.former_run;
     body->losses = from->ledger.losses;
+    body->gaps = from->ledger.gaps;
     body->is_final = from->ledger.is_final;
     body->has_publication = from->has_publication;
     body->channel = dkv_wire_fill_bytes(from->publication.channel);

@@ -265,6 +265,7 @@ static int put_one(dkv_buf *out, const dkv_answer *answer, bool is_in_point, uns
     case DKV_ANSWER_INTEGER: return dkv_resp_put_number(out, ':', answer->number);
     case DKV_ANSWER_DOUBLE: return put_double(out, answer->real, is_in_point, protocol);
     case DKV_ANSWER_PUBLICATIONS:
+    case DKV_ANSWER_NOTIFICATIONS:
     case DKV_ANSWER_BYTES: return dkv_resp_put_string(out, answer->bytes);
     case DKV_ANSWER_STATUS: return dkv_resp_put_line(out, '+', answer->bytes);
     case DKV_ANSWER_ERROR: return dkv_resp_put_line(out, '-', answer->bytes);

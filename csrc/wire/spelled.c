@@ -28,6 +28,7 @@ static const uint8_t keys[] = {
     [DKV_ANSWER_PAIRS] = 9 << 3 | DKV_WIRE_BYTES,
     [DKV_ANSWER_BY_KEY] = 8 << 3 | DKV_WIRE_BYTES,
     [DKV_ANSWER_PUBLICATIONS] = 3 << 3 | DKV_WIRE_BYTES,
+    [DKV_ANSWER_NOTIFICATIONS] = 3 << 3 | DKV_WIRE_BYTES,
     [DKV_ANSWER_POINT] = 6 << 3 | DKV_WIRE_BYTES,
 };
 
