@@ -75,6 +75,7 @@
     X(LOST_JOB, "a job reaches a consumer, unless a pop is unknown or its connection fails")       \
     X(HALF_DONE, "a MULTI or a script is atomic, so a job has its body until it is finished")      \
     X(NOT_WOKEN, "after all faults have ended, no consumer sleeps on next to a job")               \
+    X(WRONG_EVENTS, "a subscriber gets each event that is meant for it once, or is closed")        \
     X(TORN_TREE, "a replica has all pages of each root that it stores, and a read gets these")     \
     X(KEEPS_PAGES, "after all faults have ended, all dead pages are freed")                        \
     X(JOINS_EARLY,                                                                                 \
