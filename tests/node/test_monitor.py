@@ -1,4 +1,4 @@
-"""The rights for MONITOR and CLIENT UNBLOCK."""
+"""The rights for MONITOR, CLIENT UNBLOCK and keyspace notifications."""
 
 import signal
 
@@ -112,3 +112,39 @@ def test_only_an_admin_unblocks_the_clients_of_other_users(node):
         wait_until(lambda: "blocked_clients:1" in shop("info", "clients"), "the worker waits")
         assert not refused or refused(*unblock).startswith("the user web may not")
         assert allowed(*unblock) == 1 and worker.read().startswith("UNBLOCKED")
+
+
+def heard(subscriber):
+    """The channels and messages before the event of the key `app:end`."""
+    return list(iter(lambda: subscriber.read()[2:], ["__keyspace@0__:app:end", "set"]))
+
+
+def test_a_subscriber_gets_only_the_events_of_its_keys(launch, ports, tmp_path):
+    node = Node(launch, ports, tmp_path)
+    root, web, everything = node.connect("root"), node.connect("web"), node.connect("root")
+    assert root("config", "set", "notify-keyspace-events", "KEA") == "OK"
+    assert "may not" in web("psubscribe", "_*")
+    for subscriber in web, everything:
+        assert subscriber("psubscribe", "__key*") == ["psubscribe", "__key*", 1]
+    for line in "set secret 1", "rename secret app:a", "copy app:a app:b db 1":
+        root(*line.split())
+    assert root("publish", "__keyevent@0__:set", "secret") == 1
+    root("set", "app:end", "")
+    assert heard(web) == [
+        ["__keyspace@0__:app:a", "rename_to"],
+        ["__keyevent@0__:rename_to", "app:a"],
+    ]
+    assert web.read()[-1] == "app:end"
+    assert len(heard(everything)) == 9
+
+    # One user goes, and another one may now read all names, but only in database 0.
+    shop = node.connect("shop")
+    node.write({"root": USERS["root"], "shop": '{read: [""]}'})
+    node.running.process.send_signal(signal.SIGHUP)
+    wait_until(lambda: shop("get", "other") is None, "the users are reloaded")
+    root("set", "app:late", "")
+    with pytest.raises(redis.ConnectionError):
+        web.read()
+    for database in 0, 1:
+        root("subscribe", f"__keyspace@{database}__:secret")
+    assert shop("pubsub", "channels") == ["__keyspace@0__:secret"]

@@ -3,6 +3,7 @@
 DKV_DIFFERENTIAL_SEED and DKV_DIFFERENTIAL_EPISODES choose other commands, and more of them.
 """
 
+import contextlib
 import os
 import random
 import re
@@ -16,6 +17,7 @@ from random_commands import ANY_TYPE, BEGINNINGS, BLOCKING, FAMILIES, SCRIPT, SE
 
 import support
 from dkv import Cluster
+from dkv._portable import tables
 
 SEED = int(os.environ.get("DKV_DIFFERENTIAL_SEED", "1"))
 EPISODES = int(os.environ.get("DKV_DIFFERENTIAL_EPISODES", "12"))  # for each family and protocol
@@ -279,6 +281,106 @@ def test_every_command_of_the_table_has_a_template():
     names = {name.upper() for name in names_in_the_table()}
     words = set(re.findall(r"[A-Z_]+", str([FAMILIES, SEVERAL, ANY_TYPE])))
     assert names - words == {"EVAL", "EVAL_RO", "MEMORY", "OBJECT"}  # these have their own tests
+
+
+# ---- keyspace notifications ----
+
+CLASSES = "KEg$lshzt"  # without `expired`, whose moment differs
+NO_EVENTS = {"XACK"}  # in Redis, too
+
+
+def events_until_now(writer, listener):
+    """Pairs of a channel and a message. The events of one node keep their order."""
+    writer.run([["SET", "the end", ""]])
+    events = []
+    while events[-1:] != [("__keyevent@0__:set", "the end")]:
+        events.append(tuple(text for _, text in listener.read()[1][2:]))
+    return events[:-2]
+
+
+def events_of_redis(commands, redis, listener):
+    """Also returns the names of the commands that have caused some."""
+    redis.run([each for words in commands for each in (["PUBLISH", "__key", words[0]], words)])
+    events, causes, name = [], set(), None
+    for channel, text in events_until_now(redis, listener):
+        if channel == "__key":
+            name = text.upper()
+        else:
+            events.append((channel, text))
+            causes.add(name)
+    return events, causes
+
+
+def key_of_event(event):
+    kind, database, rest = re.match(r"__key(\w+)@(\d+)__:(.*)", event[0], re.S).groups()
+    return database, rest if kind == "space" else event[1]
+
+
+def in_steps(commands, is_ordered):
+    """Outside a MULTI, DEL and MSET write their keys in any order, and each of them once."""
+    is_queued = False
+    for words in commands:
+        is_queued = words == ["MULTI"] or (is_queued and words != ["EXEC"])
+        name, keys = words[0].upper(), words[1::2]
+        differs = is_ordered and name in ("DEL", "UNLINK", "MSET")
+        differs |= name == "MSET" and len(set(keys)) < len(keys)
+        yield [["MULTI"], words, ["EXEC"]] if differs and not is_queued else [words]
+
+
+def episodes_that_write(number, is_tiny):
+    for family, is_several in [*((f, False) for f in FAMILIES), *((f, True) for f in SEVERAL)]:
+        key = f"{SEED}/events {family}/{is_several}/{is_tiny}/{number}"
+        episode = Episode(random.Random(key), key)
+        first = [MANY[family](key)] if family in MANY and number % 2 else []
+        yield first + (episode.transactions if is_several else episode.commands)(family, LENGTH)
+
+
+@pytest.mark.parametrize("is_tiny", [False, pytest.param(True, marks=pytest.mark.long)])
+def test_so_are_the_events_of_every_command_that_writes(is_tiny, redis_port, tmp_path, monkeypatch):
+    """Goes on until each command of the table has caused an event, and each kind has come.
+
+    With tiny pages and limits, collections are trees, and many requests are heavy."""
+    print(f"repeat it: DKV_DIFFERENTIAL_SEED={SEED} DKV_DIFFERENTIAL_EPISODES={EPISODES} pytest")
+    rows = tables.read_source(support.ROOT)["commands"]
+    writers = {
+        name.upper() for name in names_in_the_table() if {"W", "RW"} & {*rows[name]["flags"]}
+    }
+    header = (support.ROOT / "csrc/model/notification.h").read_text()
+    kinds = set(re.findall(r'X\(\w+, "(.+)"', header)) - {"expired", "evicted"}
+    assert len(writers) > 80 and len(kinds) > 50
+    left = (writers - NO_EVENTS) | kinds
+    if is_tiny:
+        monkeypatch.setenv("DKV_TEST_LEAF_BYTES", "24")
+        monkeypatch.setenv("DKV_TEST_HALVE_LIMITS", "13")
+    with Cluster(2, 1, directory=tmp_path) as cluster, contextlib.ExitStack() as stack:
+        ports = [int(cluster.plain_address(node).rpartition(":")[2]) for node in cluster.nodes]
+        dkv, hears_dkv, redis, hears_redis = (
+            stack.enter_context(Connection(port, 2)) for port in [*ports, redis_port, redis_port]
+        )
+        stack.callback(redis.run, [["CONFIG", "SET", "notify-keyspace-events", ""]])
+        for server, listener in (dkv, hears_dkv), (redis, hears_redis):
+            assert server.run([["CONFIG", "SET", "notify-keyspace-events", CLASSES]]) == [
+                ("+", "OK")
+            ]
+            listener.run([["PSUBSCRIBE", "__key*"]])
+        for number in range(EPISODES + 500):
+            if number >= EPISODES and not left:
+                break
+            for commands in episodes_that_write(number, is_tiny):
+                theirs, causes = events_of_redis(commands, redis, hears_redis)
+                covered = causes | {text for channel, text in theirs if "keyspace" in channel}
+                if number >= EPISODES // 2 and not covered & left:
+                    continue
+                left -= covered
+                is_piped = number % 3 > 0
+                steps = in_steps(commands, not is_piped)
+                for batch in [[words for step in steps for words in step]] if is_piped else steps:
+                    dkv.run(batch)
+                ours = events_until_now(dkv, hears_dkv)
+                if is_piped:  # the commands for different keys run at the same time
+                    ours, theirs = (sorted(each, key=key_of_event) for each in (ours, theirs))
+                assert ours == theirs, "\n".join(map(str, commands))
+    assert not left
 
 
 # ---- wrong numbers of arguments, and subcommands ----
