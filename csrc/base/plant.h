@@ -279,7 +279,6 @@
     X(CONFIRM_EARLY)          /* a change is confirmed while earlier copies are fresh */           \
     X(LOSE_LIBRARY)           /* FUNCTION LOAD does not build on the present libraries */          \
     X(CALL_OLD_CODE)          /* FCALL uses a copy of the libraries that is not fresh */           \
-    X(FLUSH_LIBRARIES)        /* FLUSHALL also deletes the libraries */                            \
     X(POP_AGAIN)              /* a session repeats a pop whose outcome is unknown */               \
     X(POP_FOR_GONE)         /* a pop takes an item for a client that has closed its connection */  \
     X(REPEAT_TRANSACTION)   /* a session repeats a MULTI or a script whose outcome is unknown */   \

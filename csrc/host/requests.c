@@ -254,17 +254,22 @@ static void request_transaction(dkv_host *host, dkv_running *running, const dkv_
 }
 
 /* An admin may read the libraries for an export, even without the right to run scripts. */
-static dkv_action action_on_cluster(const dkv_caller *caller, dkv_slice key, bool writes) {
-    if (dkv_is_settings_key(DKV_DATABASE_RESERVED, key))
+static dkv_action action_on_cluster(const dkv_caller *caller, const dkv_request *request,
+                                    bool writes) {
+    if (dkv_is_settings_key(request->database, request->key))
         return writes ? DKV_ACTION_CHANGE_SETTINGS : DKV_ACTION_READ_SETTINGS;
     if (writes) return DKV_ACTION_CHANGE_LIBRARIES;
-    return caller->user && caller->user->is_admin ? DKV_ACTION_READ_SETTINGS : DKV_ACTION_SCRIPT;
+    dkv_slice list = request->commands;
+    bool only_measures =
+        dkv_commands_check(list) == 1 && dkv_slice_is_word(dkv_commands_skip(&list), "strlen");
+    return only_measures || (caller->user && caller->user->is_admin) ? DKV_ACTION_READ_SETTINGS
+                                                                     : DKV_ACTION_SCRIPT;
 }
 
 /* It counts for no command and no latency: sessions read these keys unasked, and a change waits. */
 static void request_cluster_key(dkv_host *host, dkv_running *running, const dkv_caller *caller,
                                 const dkv_request *request) {
-    dkv_action action = action_on_cluster(caller, request->key, dkv_op_writes(running->op));
+    dkv_action action = action_on_cluster(caller, request, dkv_op_writes(running->op));
     running->is_uncounted = true;
     uint64_t handle = admit(host, running, caller, action, 0, (dkv_slice){0});
     if (!handle) return;

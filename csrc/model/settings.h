@@ -6,6 +6,9 @@
  *
  *     HGETALL settings                     for every user
  *     HMSET settings field value ...       for admins
+ *     STRLEN libraries                     for every user, so that an export knows what it lacks
+ *     GET libraries                        for admins, and users who may run scripts
+ *     DKV.FUNCTION libraries ...           for admins; see value/functions.h
  *
  * Its node refuses everything else (node/settings.h). The fields of the settings are:
  *

@@ -5,6 +5,7 @@
 #include "base/err.h"
 #include "base/owner.h"
 #include "coordinator/coordinator.h"
+#include "value/functions.h"
 #include "value/items.h"
 #include "value/request.h"
 
@@ -225,6 +226,9 @@ static const char *why_refused(const dkv_request *asked) {
         why = "the node is out of memory";
     } else if (dkv_is_settings_key(asked->database, asked->key)) {
         why = why_no_command_of_settings(args);
+    } else if (dkv_slice_is_word(args.at[0], "get") || dkv_slice_is_word(args.at[0], "strlen") ||
+               dkv_slice_is_word(args.at[0], DKV_FUNCTION_COMMAND)) {
+        why = NULL;
     }
     dkv_buf_free(&room);
     return why;

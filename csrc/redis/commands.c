@@ -22,6 +22,7 @@ enum {
     BARRIER = DKV_REDIS_IS_BARRIER,
     FASTER = DKV_REDIS_IS_FASTER,
     SCRIPT = DKV_REDIS_NAMES_SCRIPT,
+    FUNCTION = DKV_REDIS_NAMES_FUNCTION,
     SUBSCRIBERS = DKV_REDIS_IS_FOR_SUBSCRIBERS,
     HAS_SUBCOMMANDS = DKV_REDIS_HAS_SUBCOMMANDS,
     SHARDED = DKV_REDIS_IS_SHARDED,
@@ -57,8 +58,11 @@ static const dkv_redis_own owns[] = {
     {"evalsha_ro", dkv_redis_no_script, -3, 0, SCRIPT | BARRIER | NAMES, NO_RIGHT},
     {"exec", dkv_redis_execute, 1, 0, IMMEDIATE | ENDS_QUEUE, NO_RIGHT},
     {"exists", dkv_redis_exists, -2, 1, BARRIER | ANY_NUMBER, NO_RIGHT},
+    {"fcall", dkv_redis_no_function, -3, 0, WRITE | SCRIPT | FUNCTION | BARRIER | NAMES, NO_RIGHT},
+    {"fcall_ro", dkv_redis_no_function, -3, 0, SCRIPT | FUNCTION | BARRIER | NAMES, NO_RIGHT},
     {"flushall", dkv_redis_flush_all, -1, 0, WRITE | BARRIER, RIGHT(CLEARS, ALL)},
     {"flushdb", dkv_redis_flush, -1, 0, WRITE | BARRIER, RIGHT(CLEARS, ALL)},
+    {"function", NULL, -2, 0, BARRIER | HAS_SUBCOMMANDS | NAMES, RIGHT(RUNS_SCRIPTS, ALL)},
     {"hello", dkv_redis_hello, -1, 0, STRANGERS | BARRIER | PASSWORD, NO_RIGHT},
     {"info", dkv_redis_info, -1, 0, 0, NO_RIGHT},
     {"keys", dkv_redis_keys, 2, 0, BARRIER | NAMES, RIGHT(LISTS, PATTERN)},
@@ -139,6 +143,25 @@ static void find_keys(session *s, dkv_redis_command *found) {
     found->has_one_key = !found->has_several_keys && (!row->is_script || found->key.len);
 }
 
+/* A function that does not write needs only the rights and the way of EVAL_RO. */
+static void take_function(session *s, dkv_redis_command *found, const dkv_function *function) {
+    if (!function) return;
+    found->function = function;
+    found->source = function->code;
+    found->row = function->flags & DKV_FUNCTION_NO_WRITES
+                     ? dkv_command_find(dkv_slice_of("eval_ro"))
+                     : dkv_redis_row_of_script(found->own);
+    found->own = NULL;
+    find_keys(s, found);
+}
+
+bool dkv_redis_find_function(session *s, dkv_redis_command *found) {
+    if (!dkv_redis_pin_libraries(s)) return false;
+    if (s->pin.copy)
+        take_function(s, found, dkv_functions_find(&s->pin.copy->index, found->args.at[1]));
+    return true;
+}
+
 dkv_redis_command dkv_redis_find(session *s, dkv_args args) {
     dkv_redis_command found = {
         .args = args, .own = dkv_redis_find_own(args.at[0]), .row = dkv_command_find(args.at[0])};
@@ -155,6 +178,10 @@ dkv_redis_command dkv_redis_find(session *s, dkv_args args) {
     found.fits =
         found.own ? dkv_arity_allows(found.own->arity, args.n) : dkv_command_fits(found.row, args);
     if (!found.fits) return found;
+    if (dkv_redis_is(&found, FUNCTION)) {
+        take_function(s, &found, dkv_redis_function_find(s, args.at[1]));
+        return found;
+    }
     if (dkv_redis_is(&found, SCRIPT)) {
         found.source = dkv_redis_script_find(s, args.at[1]);
         if (!found.source.data) return found;
@@ -167,7 +194,7 @@ dkv_redis_command dkv_redis_find(session *s, dkv_args args) {
 
 /* ---- counting ---- */
 
-/* A command with two rows has one number, and EVALSHA counts as EVAL. */
+/* A command with two rows has one number, and EVALSHA and FCALL count as EVAL. */
 static uint16_t number_of(dkv_stats *stats, const dkv_redis_command *found) {
     const dkv_redis_own *own = found->own;
     const dkv_command *row = found->row;

@@ -42,7 +42,7 @@ static const group groups[] = {
     {"hyperloglog", "hyperloglog", "estimates of distinct items", NO_TYPE, " pf* "},
     {"list", "list", "lists", DKV_TYPE_LIST, " "},
     {"pubsub", "pubsub", "channels", NO_TYPE, " *publish *subscribe pubsub "},
-    {"scripting", "scripting", "Lua scripts", NO_TYPE, " eval* script "},
+    {"scripting", "scripting", "Lua scripts", NO_TYPE, " eval* fcall* *function script "},
     {"sentinel", NULL, "the master for Sentinel clients", NO_TYPE, " sentinel "},
     {"server", "keyspace", "all keys", NO_TYPE, " dbsize flush* "},
     {"set", "set", "sets", DKV_TYPE_SET, " "},

@@ -268,6 +268,7 @@ static bool begin_next(session *s) {
 void dkv_redis_exec_end(session *s) {
     dkv_redis_exec *exec = s->exec;
     if (!exec) return;
+    if (s->pin.is_wanted) dkv_redis_unpin_libraries(s);
     s->batch_bytes -= exec->memory;
     dkv_buf_free(&exec->commands);
     dkv_buf_free(&exec->scripts);
@@ -281,6 +282,11 @@ void dkv_redis_exec_end(session *s) {
 
 bool dkv_redis_exec_step(session *s) {
     dkv_redis_exec *exec = s->exec;
+    if (exec->has_calls && !dkv_redis_pin_libraries(s)) return false;
+    if (s->pin.error && !exec->has_head) {
+        exec->has_head = exec->is_cancelled = true;
+        return dkv_redis_fail(s, "%s", s->pin.error);
+    }
     if (!exec->has_head) return begin_head(s);
     if (sends_first(exec) && dkv_redis_has_due(s)) return false;
     if (exec->left.len && !exec->is_cancelled) return begin_next(s);

@@ -9,6 +9,8 @@
  *   order.c      which earlier writes of other keys a batch waits for
  *   requests.c   requests for one key, transactions, and their replies
  *   settings.c   requests for the cluster's settings and libraries
+ *   libraries.c  the node's copy of the libraries
+ *   functions.c  FUNCTION
  *   many.c       commands for many keys, such as MGET and SCAN
  *   multi.c      MULTI, WATCH and their relatives
  *   monitor.c    MONITOR
@@ -53,6 +55,7 @@
 /* Bits in the ids of requests that have no slot. */
 #define DKV_REDIS_LISTENS (UINT64_C(1) << 56)
 #define DKV_REDIS_ASKS (DKV_REDIS_LISTENS | 1)
+#define DKV_REDIS_LIBRARIES (DKV_REDIS_LISTENS | 2)
 #define DKV_REDIS_POPS (UINT64_C(1) << 57)
 #define DKV_REDIS_GROUP (UINT64_C(1) << 58)
 
@@ -107,6 +110,7 @@ enum {
     DKV_REDIS_IS_BARRIER = 8,
     DKV_REDIS_IS_FASTER = 16, /* than its row in value/table.c, if it is alone */
     DKV_REDIS_NAMES_SCRIPT = 32,
+    DKV_REDIS_NAMES_FUNCTION = 1 << 24, /* together with the former */
     DKV_REDIS_HAS_SUBCOMMANDS = 64,
     DKV_REDIS_IS_FOR_SUBSCRIBERS = 128, /* also in RESP 2 */
     DKV_REDIS_IS_SHARDED = 256,         /* its channels are; cluster clients take them for keys */
@@ -155,6 +159,7 @@ typedef struct dkv_redis_command {
     dkv_redis_habit habit;
     dkv_slice key;
     dkv_slice source; /* EVALSHA: of its script, until the next one is remembered; `row` is EVAL */
+    const dkv_function *function; /* FCALL: likewise, and `source` is its code; or NULL */
 } dkv_redis_command;
 
 /* Whether the session has a row of its own for the command, with one of these flags. */
@@ -253,6 +258,7 @@ typedef struct dkv_redis_exec {
     dkv_redis_watch watch;
     dkv_redis_way way;
     dkv_slice key;             /* see dkv_redis_survey */
+    bool has_calls;            /* of functions */
     bool has_head;             /* EXEC's own answer has a slot */
     bool is_cancelled;         /* by the reply to the request that was sent first */
     dkv_redis_batch **plan;    /* for each of the next commands: its batch, or NULL */
@@ -578,9 +584,12 @@ dkv_redis_watched *dkv_redis_watched_of(const dkv_redis_session *s, dkv_slice ke
 
 void dkv_redis_slot_reply(dkv_redis_session *s, uint64_t id, const dkv_reply *reply);
 
-/* ---- settings.c; each function returns false if its command must wait ---- */
+/* ---- settings.c; a result is false if the command must wait ---- */
 
-/* Runs a query on one of the cluster's keys, and fills subscriber.answers or subscriber.refusal.
+/* Submits a query for one of the cluster's keys. */
+void dkv_redis_query_cluster(dkv_redis_session *s, uint64_t id, dkv_args args);
+
+/* Runs such a query, and fills subscriber.answers or subscriber.refusal.
  * The command ends with dkv_redis_forget_reply. */
 bool dkv_redis_ask_cluster(dkv_redis_session *s, dkv_args args);
 
@@ -589,6 +598,11 @@ bool dkv_redis_read_settings(dkv_redis_session *s, dkv_cluster_settings *setting
 
 /* Answers with the result of a command that changes such a key. Later commands wait for it. */
 bool dkv_redis_change_cluster(dkv_redis_session *s, dkv_args args);
+
+/* ---- functions.c ---- */
+
+dkv_redis_begin_command dkv_redis_no_function, dkv_redis_function_change, dkv_redis_function_list,
+    dkv_redis_function_stats;
 
 /* ---- many.c ---- */
 
@@ -813,6 +827,10 @@ bool dkv_redis_descriptions(dkv_redis_session *s, dkv_redis_owns owns, dkv_args 
 const dkv_redis_own *dkv_redis_find_own(dkv_slice name);
 
 dkv_redis_command dkv_redis_find(dkv_redis_session *s, dkv_args args);
+
+/* For an FCALL that dkv_redis_find has left without its function: looks into a pinned copy. Returns
+ * false if it must wait. */
+bool dkv_redis_find_function(dkv_redis_session *s, dkv_redis_command *found);
 
 /* Shows a command that is about to begin to the monitors, of which there are some. */
 void dkv_redis_show(dkv_redis_session *s, const dkv_redis_command *command);

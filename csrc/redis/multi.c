@@ -98,6 +98,7 @@ bool dkv_redis_execute(session *s, dkv_args args) {
                                 .commands = s->queue.commands,
                                 .left = dkv_buf_slice(&s->queue.commands),
                                 .n = s->queue.n,
+                                .has_calls = s->queue.has_calls,
                                 .watch = s->watch};
     s->queue = (dkv_redis_queue){0};
     s->watch = (dkv_redis_watch){0};

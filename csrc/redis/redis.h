@@ -20,6 +20,7 @@
 #include "model/request.h"
 #include "model/user.h"
 #include "redis/channels.h"
+#include "redis/libraries.h"
 #include "redis/pops.h"
 #include "redis/sentinel.h"
 #include "redis/sleepers.h"
@@ -216,6 +217,7 @@ typedef struct dkv_redis {
     dkv_redis_tick ticks[2];             /* see dkv_redis_note_time; the older one first */
     dkv_resp_reader reader;
     struct dkv_redis_scripts *scripts; /* may be NULL */
+    dkv_redis_libraries libraries;
     dkv_redis_channels channels;
     dkv_redis_pops pops;
     dkv_redis_sleepers sleepers;
@@ -254,6 +256,7 @@ typedef struct dkv_redis_watch {
 typedef struct dkv_redis_queue {
     bool is_open;
     bool has_failed;  /* one of them was refused */
+    bool has_calls;   /* of functions */
     uint8_t database; /* that will be selected after them */
     uint32_t n;
     dkv_buf commands; /* see model/commands.h */
@@ -348,6 +351,7 @@ struct dkv_redis_session {
     uint64_t parked_us;              /* since its pops last read lengths, for rule 10 */
     const struct dkv_redis_own *own; /* the row of the command whose function is being called */
 
+    dkv_redis_pin pin;
     dkv_redis_watch watch;
     dkv_redis_queue queue;
     struct dkv_redis_exec *exec; /* the commands after EXEC that have not begun, or NULL */

@@ -8,7 +8,6 @@ static const struct {
     const char *names; /* between spaces */
     const char *why;
 } refused[] = {
-    {" FCALL FCALL_RO FUNCTION ", "dkv stores no functions: use EVAL"},
     {" HEXPIRE HPEXPIRE HEXPIREAT HPEXPIREAT HPERSIST HTTL HPTTL HEXPIRETIME HPEXPIRETIME HGETEX "
      "HSETEX ",
      "dkv has no fields that expire: use a key for each of them"},

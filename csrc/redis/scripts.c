@@ -100,10 +100,20 @@ static script *find_source(dkv_redis *redis, dkv_slice source) {
 }
 
 dkv_redis_habit dkv_redis_script_habit(session *s, const dkv_redis_command *command) {
+    if (command->function) return command->function->habit;
     dkv_slice text = command->args.at[1];
     const script *found =
         command->source.data ? find(s->redis->scripts, text) : find_source(s->redis, text);
     return found ? found->habit : DKV_REDIS_UNTRIED;
+}
+
+/* The function that the source of an EVAL calls, if the node still has this code; or NULL. */
+static dkv_function *function_of(const dkv_redis *redis, dkv_slice source) {
+    const dkv_redis_copy *copy = redis->libraries.copy;
+    dkv_slice name, code;
+    if (!copy || !dkv_function_call_read(source, &name, &code)) return NULL;
+    dkv_function *found = dkv_functions_find(&copy->index, name);
+    return found && dkv_slice_eq(found->code, code) ? found : NULL;
 }
 
 void dkv_redis_scripts_learn(session *s, dkv_slice list, size_t n, dkv_redis_habit habit) {
@@ -111,7 +121,10 @@ void dkv_redis_scripts_learn(session *s, dkv_slice list, size_t n, dkv_redis_hab
     dkv_args args;
     for (; n && !dkv_commands_next(&list, &room, &args); n--) {
         const dkv_command *row = dkv_command_find(args.at[0]);
-        script *found = row && row->is_script ? find_source(s->redis, args.at[1]) : NULL;
+        if (!row || !row->is_script) continue;
+        dkv_function *function = function_of(s->redis, args.at[1]);
+        script *found = function ? NULL : find_source(s->redis, args.at[1]);
+        if (function && function->habit != DKV_REDIS_STRAYS) function->habit = (uint8_t)habit;
         if (found && found->habit != DKV_REDIS_STRAYS) found->habit = habit;
     }
     dkv_buf_free(&room);
@@ -199,7 +212,15 @@ static void note(session *s, dkv_slice source) {
     dkv_buf_free(&ignored.encoded);
 }
 
-/* ---- EVAL and EVALSHA ---- */
+/* ---- EVAL, EVALSHA and FCALL ---- */
+
+static dkv_slice source_of_call(session *s, const dkv_function *function, dkv_buf *room) {
+    dkv_slice parts[] = {dkv_slice_of(DKV_CALL_MARK), function->name, dkv_slice_of("\n"),
+                         function->code};
+    for (size_t i = 0; i < sizeof parts / sizeof *parts; i++)
+        dkv_redis_check(s, dkv_buf_append(room, parts[i]));
+    return dkv_buf_slice(room);
+}
 
 void dkv_redis_encode(session *s, const dkv_redis_command *command, dkv_buf *list) {
     dkv_args args = command->args;
@@ -213,8 +234,10 @@ void dkv_redis_encode(session *s, const dkv_redis_command *command, dkv_buf *lis
     if (!at) return;
     memcpy(at, args.at, args.n * sizeof *at);
     at[0] = dkv_slice_of(command->row->name);
-    at[1] = command->source;
+    dkv_buf room = {0};
+    at[1] = command->function ? source_of_call(s, command->function, &room) : command->source;
     dkv_redis_check(s, dkv_commands_add(list, (dkv_args){at, args.n}));
+    dkv_buf_free(&room);
     free(at);
 }
 
@@ -288,6 +311,10 @@ static bool keep(session *s, dkv_slice name, dkv_slice source) {
 
 bool dkv_redis_script_enqueue(session *s, const dkv_redis_command *command) {
     dkv_args args = command->args;
+    if (command->function || dkv_redis_is(command, DKV_REDIS_NAMES_FUNCTION)) {
+        s->queue.has_calls = true;
+        return !command->function && s->pin.error && dkv_redis_fail(s, "%s", s->pin.error);
+    }
     if (command->source.data) return keep(s, args.at[1], command->source);
     if (dkv_redis_is(command, DKV_REDIS_NAMES_SCRIPT)) {
         const scripts *known = s->redis->scripts;

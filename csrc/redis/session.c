@@ -53,6 +53,7 @@ void dkv_redis_session_end(session *s) {
     for (uint32_t i = 0; i < s->cap_slots; i++) dkv_buf_free(&s->slots[i].bytes);
     while (s->batches) dkv_redis_batch_del(s, s->batches);
     dkv_redis_exec_end(s);
+    dkv_redis_unpin_libraries(s);
     dkv_redis_multi_end(s);
     if (s->many) dkv_redis_many_give_up(s);
     dkv_redis_pop_end(s);
@@ -76,6 +77,7 @@ void dkv_redis_session_free(session *s) {
 void dkv_redis_free(dkv_redis *redis) {
     assert(!redis->sessions);
     dkv_redis_scripts_free(redis);
+    dkv_redis_libraries_free(redis);
     dkv_redis_sentinel_free(&redis->sentinel);
     dkv_buf_free(&redis->hot);
     free(redis->reader.args);
@@ -106,6 +108,10 @@ void dkv_redis_reply(session *s, uint64_t id, const dkv_reply *reply) {
     size_t len = s->out.len;
     assert(s->in_flight);
     s->in_flight--;
+    if (id == DKV_REDIS_LIBRARIES) {
+        dkv_redis_libraries_reply(s, reply);
+        return;
+    }
     if (s->has_ended) return;
     s->redis->work_bytes += reply->value.len;
     if (dkv_version_cmp(reply->version, s->last_seen) > 0) s->last_seen = reply->version;
@@ -223,6 +229,9 @@ static bool begin_command(session *s, dkv_args args, dkv_slice in, dkv_slice *re
         return true;
     }
     dkv_redis_command command = dkv_redis_find(s, args);
+    if (dkv_redis_is(&command, DKV_REDIS_NAMES_FUNCTION) && command.fits && !s->is_stranger &&
+        !dkv_redis_find_function(s, &command))
+        return false;
     if (is_free && rest->len && !s->is_shown && dkv_redis_group_may_begin(s, &command)) {
         dkv_redis_group_begin(s, in);
         *rest = in;
@@ -344,6 +353,7 @@ static bool use_command(session *s, dkv_slice *in) {
         s->waits = DKV_REDIS_AWAITS_ANSWER;
         return false;
     }
+    if (s->pin.is_wanted && !s->exec) dkv_redis_unpin_libraries(s);
     s->is_shown = false;
     size_t used = in->len - rest.len;
     s->singly_bytes -= used < s->singly_bytes ? used : s->singly_bytes;

@@ -3,18 +3,22 @@
 
 typedef dkv_redis_session session;
 
-bool dkv_redis_ask_cluster(session *s, dkv_args args) {
+void dkv_redis_query_cluster(session *s, uint64_t id, dkv_args args) {
     dkv_buf list = {0};
-    if (s->subscriber.has_answers) return true;
-    if (s->subscriber.is_asking) return false;
     dkv_redis_check(s, dkv_commands_add(&list, args));
     dkv_request request = {.op = DKV_OP_QUERY,
                            .database = DKV_DATABASE_RESERVED,
                            .key = args.at[1],
                            .commands = dkv_buf_slice(&list)};
-    s->subscriber.is_asking = true;
-    dkv_redis_submit(s, DKV_REDIS_ASKS, &request);
+    dkv_redis_submit(s, id, &request);
     dkv_buf_free(&list);
+}
+
+bool dkv_redis_ask_cluster(session *s, dkv_args args) {
+    if (s->subscriber.has_answers) return true;
+    if (s->subscriber.is_asking) return false;
+    s->subscriber.is_asking = true;
+    dkv_redis_query_cluster(s, DKV_REDIS_ASKS, args);
     return !s->subscriber.is_asking;
 }
 

@@ -31,6 +31,7 @@ typedef struct dkv_run {
     const dkv_context *context; /* its keyspace has drafts, which replace the values at the end */
     uint64_t time_us;           /* the answer to TIME */
     bool is_read_only;
+    bool is_registering;   /* the code of a library runs, see functions.h */
     uint8_t feature_level; /* the script may call the commands up to this one */
     bool has_resp3;        /* after redis.setresp(3) */
     bool is_seeded;

@@ -3,6 +3,7 @@
 #include <stdlib.h>
 
 #include "base/hash.h"
+#include "script/functions.h"
 #include "script/libraries.h"
 
 /* For all images together. Beyond it, all are forgotten: compiling takes only microseconds. */
@@ -131,6 +132,19 @@ static dkv_declared compile(dkv_machine *machine, dkv_slice source) {
     return declared;
 }
 
+/* value/functions.c reads its first line. */
+static dkv_declared compile_library(dkv_machine *machine, dkv_slice code) {
+    while (code.len && code.data[0] != '\n') code = (dkv_slice){code.data + 1, code.len - 1};
+    dkv_machine_refill(machine);
+    restore_libraries(machine);
+    if (lua_load(machine->lua, read_piece, &(reader){code, false}, "@user_function") != 0) {
+        dkv_machine_stop(machine, "ERR Error compiling function: %s",
+                         lua_tostring(machine->lua, -1));
+    }
+    dkv_lua_register_functions(machine->lua);
+    return DKV_DECLARES_NOTHING;
+}
+
 /* ---- images ---- */
 
 void dkv_programs_forget(dkv_machine *machine) {
@@ -156,11 +170,11 @@ static void keep(dkv_machine *machine, uint64_t hash, dkv_slice source, dkv_decl
     machine->programs_bytes += bytes;
 }
 
-dkv_declared dkv_program_load(dkv_machine *machine, dkv_slice source) {
+static dkv_declared load(dkv_machine *machine, dkv_slice source, bool is_library) {
     if (source.len > DKV_SCRIPT_SOURCE_MAX) {
         dkv_machine_stop_at_limit(machine, DKV_SCRIPT_SOURCE_MAX, "bytes of source");
     }
-    uint64_t hash = dkv_checksum(source, 0);
+    uint64_t hash = dkv_checksum(source, 0) ^ is_library;
     const program *known = dkv_map_get(&machine->programs, hash);
     dkv_declared declared;
     if (known &&
@@ -168,9 +182,17 @@ dkv_declared dkv_program_load(dkv_machine *machine, dkv_slice source) {
         dkv_machine_restore(machine, (dkv_slice){known->bytes, known->image_len});
         declared = known->declared;
     } else {
-        declared = compile(machine, source);
+        declared = is_library ? compile_library(machine, source) : compile(machine, source);
         if (!known) keep(machine, hash, source, declared);
     }
     dkv_machine_refill(machine);
     return declared;
+}
+
+dkv_declared dkv_program_load(dkv_machine *machine, dkv_slice source) {
+    return load(machine, source, false);
+}
+
+void dkv_program_load_library(dkv_machine *machine, dkv_slice code) {
+    load(machine, code, true);
 }

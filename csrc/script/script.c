@@ -5,6 +5,7 @@
 
 #include "base/hash.h"
 #include "script/convert.h"
+#include "script/functions.h"
 #include "script/libraries.h"
 #include "script/program.h"
 #include "value/listings.h"
@@ -83,25 +84,36 @@ static void describe_error(lua_State *lua, dkv_slice source) {
         text = lua_isnil(lua, -1) ? "nil" : "unknown error";
     }
     char name[DKV_SCRIPT_NAME_LEN + 1];
-    dkv_script_name(source, name);
-    lua_pushfstring(lua, "%s%s script: %s, on @user_script:%d.", code, text, name,
-                    dkv_machine_of(lua)->run.error_line);
+    dkv_slice function;
+    bool is_call = dkv_function_call_read(source, &function, &source);
+    if (!is_call) dkv_script_name(source, name);
+    dkv_lua_push_bytes(lua, is_call ? function : dkv_slice_of(name));
+    lua_pushfstring(lua, "%s%s script: %s, on @user_%s:%d.", code, text, lua_tostring(lua, -1),
+                    is_call ? "function" : "script", dkv_machine_of(lua)->run.error_line);
     dkv_lua_wrap(lua, "err");
 }
 
 /* ---- running ---- */
 
-static void set_array(lua_State *lua, const char *name, const dkv_slice *items, size_t n) {
+static void push_array(lua_State *lua, const dkv_slice *items, size_t n) {
     lua_createtable(lua, (int)n, 0);
     for (size_t i = 0; i < n; i++) {
         dkv_lua_push_bytes(lua, items[i]);
         lua_rawseti(lua, -2, (int)i + 1);
     }
-    lua_setglobal(lua, name);
+}
+
+static dkv_declared load_function(dkv_machine *machine, dkv_slice name, dkv_slice code) {
+    dkv_program_load_library(machine, code);
+    unsigned flags = dkv_lua_choose_function(machine->lua, name);
+    return flags & DKV_FUNCTION_NO_WRITES ? DKV_DECLARES_NO_WRITES : DKV_DECLARES_WRITES;
 }
 
 static void execute(dkv_machine *machine, dkv_args args, size_t n_keys, dkv_answers *answers) {
-    dkv_declared declared = dkv_program_load(machine, args.at[1]);
+    dkv_slice name, code;
+    bool is_call = dkv_function_call_read(args.at[1], &name, &code);
+    dkv_declared declared =
+        is_call ? load_function(machine, name, code) : dkv_program_load(machine, args.at[1]);
     const dkv_command *row = dkv_command_find(args.at[0]);
     /* The node that has admitted the script may know of a later level than this one does. */
     uint8_t level = machine->run.context->feature_level;
@@ -112,11 +124,15 @@ static void execute(dkv_machine *machine, dkv_args args, size_t n_keys, dkv_answ
     }
     machine->run.is_read_only = !row->writes || declared == DKV_DECLARES_NO_WRITES;
     lua_State *lua = machine->lua;
-    set_array(lua, "KEYS", args.at + 3, n_keys);
-    set_array(lua, "ARGV", args.at + 3 + n_keys, args.n - 3 - n_keys);
+    push_array(lua, args.at + 3, n_keys);
+    push_array(lua, args.at + 3 + n_keys, args.n - 3 - n_keys);
+    if (!is_call) {
+        lua_setglobal(lua, "ARGV");
+        lua_setglobal(lua, "KEYS");
+    }
     lua_pushcfunction(lua, note_line);
     lua_insert(lua, 1);
-    if (lua_pcall(lua, 0, 1, 1) != 0) {
+    if (lua_pcall(lua, is_call ? 2 : 0, 1, 1) != 0) {
         describe_error(lua, args.at[1]);
         /* A script may probe for a command. But if it fails for lack of one, its writes go too. */
         if (machine->run.lacks_command && dkv_lua_push_field(lua, "err", LUA_TSTRING))
@@ -137,6 +153,9 @@ static bool read_key_count(dkv_args args, size_t *n_keys, dkv_answers *answers) 
     int64_t n;
     if (args.n < 3) return fail(answers, "ERR wrong number of arguments for 'eval' command");
     if (!dkv_slice_is_number(args.at[2], &n)) {
+        dkv_slice name, code;
+        if (dkv_function_call_read(args.at[1], &name, &code))
+            return fail(answers, "ERR Bad number of keys provided");
         return fail(answers, "ERR value is not an integer or out of range");
     }
     if (n < 0) return fail(answers, "ERR Number of keys can't be negative");
@@ -262,10 +281,36 @@ static void run_unless_stopped(dkv_machine *machine, const dkv_context *context,
         note_stop(machine, context, args, context->keyspace->work - earlier_work);
 }
 
+/* ---- libraries ---- */
+
+/* False if the machine has stopped. */
+static bool try_to_list(dkv_machine *machine, dkv_slice code, dkv_answers *answers) {
+    if (setjmp(machine->stop)) return false;
+    dkv_program_load_library(machine, code);
+    dkv_lua_list_functions(machine->lua, answers);
+    return true;
+}
+
+static void list_functions(const dkv_context *context, dkv_slice code, dkv_answers *answers) {
+    size_t answer_at = answers->encoded.len;
+    dkv_machine *machine = take_machine(context, answers);
+    if (!machine) return;
+    machine->run = (dkv_run){0};
+    if (!try_to_list(machine, code, answers)) {
+        answers->encoded.len = answer_at;
+        fail(answers, machine->why);
+    }
+    return_machine(machine);
+}
+
 /* ---- the interface ---- */
 
 void dkv_script_run(const dkv_context *context, dkv_args args, dkv_value *value,
                     dkv_answers *answers) {
+    if (args.n == 2 && dkv_slice_is_word(args.at[0], DKV_FUNCTION_COMMAND)) {
+        list_functions(context, args.at[1], answers);
+        return;
+    }
     size_t n_keys = 0;
     dkv_machine *machine =
         read_key_count(args, &n_keys, answers) ? take_machine(context, answers) : NULL;

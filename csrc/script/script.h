@@ -21,7 +21,10 @@
  * number of keys, the keys, and further arguments. The script may touch the keys of
  * context->keyspace. Without one, it may touch context->key unless that is empty. Adds one answer.
  * A script that touches another key changes nothing. Nor does one that exceeds a limit, which is
- * noted in context->stop. After other errors, its earlier writes stay. */
+ * noted in context->stop. After other errors, its earlier writes stay.
+ *
+ * The source may be the call of a function (value/functions.h). With DKV_FUNCTION_COMMAND and the
+ * code of a library as arguments, it answers with the three parts of each function, or an error. */
 dkv_command_run dkv_script_run;
 
 /* Whether the source compiles, for SCRIPT LOAD. If not, it adds one answer, the error. */

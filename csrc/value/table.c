@@ -64,6 +64,7 @@ enum {
     X("decrby", incr, STRING, 3, 1, ONE, RW | SHORT | ALWAYS | N(INCRBY), DKV_REVERSE, LEVEL(1))  \
     X("del", del, ANY, -2, 1, REST, RW | SHORT | DELETES | N(DEL), 0, LEVEL(1))                   \
     X("dkv.dump", dump, ANY, -2, 1, ONE, R, 0, LEVEL(3))                                          \
+    X("dkv.function", function, STRING, -3, 1, ONE, RW | SHORT, 0, LEVEL(4))                      \
     X("dkv.load", load, ANY, -6, 1, ONE, RW | SHORT, 0, LEVEL(3))                                 \
     X("eval", eval, ANY, -3, 3, COUNTED, RW | SCRIPT, 0, LEVEL(2))                                \
     X("eval_ro", eval, ANY, -3, 3, COUNTED, R | SCRIPT, 0, LEVEL(1))                              \

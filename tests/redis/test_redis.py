@@ -185,8 +185,8 @@ def test_multi_and_exec_are_a_batch(client):
     pipe = client.pipeline(transaction=True)
     assert pipe.set("x", 1).get("x").mget("x", "y").execute() == [True, "1", ["1", None]]
     assert client.pipeline(transaction=True).get("x").execute() == ["1"]
-    pipe.set("x", 2).execute_command("FCALL", "f", 0)
-    with pytest.raises(redis.ResponseError, match="no functions"):
+    pipe.set("x", 2).execute_command("SWAPDB", 0, 1)
+    with pytest.raises(redis.ResponseError, match="not supported"):
         pipe.execute()
     assert client.get("x") == "1"
 
@@ -206,7 +206,7 @@ def test_a_large_value_and_one_that_is_too_large(client):
 @pytest.mark.parametrize(
     ("command", "advice"),
     [
-        (("FCALL", "f", 0), "use EVAL"),
+        (("FUNCTION", "DUMP"), "dkv export"),
         (("SWAPDB", 0, 1), "SELECT the other"),
         (("GET",), "number of arguments"),
         (("NONSENSE",), "unknown command"),

@@ -84,7 +84,7 @@ def test_all_nodes_name_the_same_master_under_any_name(cluster3, protocol):
         ("SENTINEL FAILOVER shop", "nodes fail over by themselves"),
         ("SENTINEL MASTER", "wrong number of arguments for 'sentinel.master'"),
         ("SENTINEL MASTER " + "x" * 257, "at most 256 bytes"),
-        ("FUNCTION LIST", "dkv stores no functions"),
+        ("FUNCTION DUMP", "`dkv import` copy libraries"),
         ("CLIENT TRACKING ON", "dkv has no client tracking"),
         ("HEXPIRE key 1 FIELDS 1 field", "dkv has no fields that expire"),
     ],

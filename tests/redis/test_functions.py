@@ -1,0 +1,132 @@
+"""FUNCTION and FCALL with real nodes, next to a real Redis."""
+
+import itertools
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+import real_redis
+import redis
+from functions_cases import COMMANDS, MISTAKES, SHOP, library
+from processes import PATIENCE_S, wait_until
+from redis_clients import connect
+
+import dkv
+
+
+@pytest.fixture(scope="module")
+def shop(tmp_path_factory):
+    with dkv.Cluster(4, 3, directory=tmp_path_factory.mktemp("shop")) as cluster:
+        assert connect(cluster, "n4").function_load(SHOP) == "shop"
+        yield cluster
+
+
+def plain(answer):
+    if isinstance(answer, list):
+        return list(map(plain, answer))
+    return f"error: {answer}" if isinstance(answer, Exception) else answer
+
+
+def answers(port, commands, protocol):
+    """Sends all commands at once."""
+    link = redis.Connection(
+        host="127.0.0.1", port=port, protocol=protocol, socket_timeout=PATIENCE_S
+    )
+    link.send_packed_command(link.pack_commands(commands))
+    for _ in commands:
+        try:
+            yield plain(link.read_response())
+        except redis.ResponseError as error:
+            yield plain(error)
+    link.disconnect()
+
+
+@real_redis.needed
+@pytest.mark.parametrize("protocol", [2, 3])
+def test_answers_and_errors_are_those_of_redis(shop, tmp_path, protocol):
+    commands = [["flushall"], *(["function", "load", code] for code in MISTAKES)]
+    commands += [text.split() for text in COMMANDS.split(";")]
+    commands += [["function", "list", "withcode", "libraryname", "SH*"]]
+    with real_redis.running(tmp_path) as port:
+        _, *expected = answers(port, [["function", "load", SHOP], *commands], protocol)
+    found = list(answers(int(shop.plain_address("n1").rsplit(":")[1]), commands, protocol))
+    for (listed,) in expected[-1], found[-1]:
+        listed[5 if protocol == 2 else b"functions"].sort(key=str)
+    assert [row for row in zip(commands, found, expected, strict=True) if row[1] != row[2]] == []
+
+
+def test_calls_work_in_pipelines_and_as_large_requests(shop):
+    client = connect(shop, "n2")
+    pipe = client.pipeline(transaction=False)
+    for _ in range(300):
+        pipe.fcall("move", 2, "from", "to", 1).fcall("add", 1, "to", 1)
+    assert pipe.execute() == list(range(1, 601))
+    long = "x" * (3 << 20)
+    assert connect(shop, "n3").fcall("stray", 1, "long", "set", "long", long) == "OK"
+    assert client.fcall_ro("peek", 1, "long") == long
+    pipe = client.pipeline().fcall("stray", 0, "append", "long", long).fcall("add", 1, "to", 1)
+    assert pipe.execute() == [6 << 20, 601]
+
+
+def test_libraries_have_limits(shop):
+    client = connect(shop)
+    for code, error in [
+        ("#!lua name=slow\nwhile true do end", "steps|CPU"),
+        (library("large", 1).ljust((1 << 20) - 100), "at most 1 MiB"),
+        (library("twice", 1) + " redis.register_function('TWICE', function() end)", "exists"),
+    ]:
+        with pytest.raises(redis.ResponseError, match=error):
+            client.function_load(code)
+    with pytest.raises(redis.ResponseError, match="use FUNCTION"):
+        client.execute_command("DKV.FUNCTION", "libraries", "FLUSH")
+    assert len(client.function_list()) == 1
+
+
+def test_a_multi_calls_what_it_has_loaded_and_variables_do_not_last(cluster3):
+    code = (
+        "#!lua name=n\nlocal n = 0 redis.register_function('n', function() n = n + 1 return n end)"
+    )
+    pipe = connect(cluster3).pipeline().fcall("n", 0).function_load(code)
+    pipe.fcall("n", 0).fcall("n", 0).function_delete("n").fcall("n", 0)
+    before, _, first, second, _, after = plain(pipe.execute(raise_on_error=False))
+    assert first == second == 1 and before == after == "error: Function not found"
+
+
+def result(client, name):
+    try:
+        return client.fcall(name, 0)
+    except redis.ResponseError as error:
+        return str(error)
+
+
+@pytest.mark.long
+def test_libraries_outlast_rivals_deaths_and_restarts(tmp_path):
+    with dkv.Cluster(3, directory=tmp_path) as cluster, ThreadPoolExecutor(9) as threads:
+        clients = first, second, _ = [connect(cluster, node) for node in cluster.nodes]
+        codes = [library(f"f{i}", i) for i in range(9)]
+        list(threads.map(redis.Redis.function_load, itertools.cycle(clients), codes))
+        cluster.kill("n3")
+        loading = threads.submit(first.function_load, library("f0", 10), replace=True)
+        while not loading.done():
+            assert second.fcall("f0", 1, "key") in (0, 10)
+        assert loading.result() == "f0" and second.fcall("f0", 1, "key") == 10
+
+        cluster.kill("n1")
+        pipe = second.pipeline().fcall("f0", 0)
+        wait_until(lambda: "NOREPLICAS" in str(result(second, "f0")), "the copy is too old")
+        with pytest.raises(redis.ResponseError, match="NOREPLICAS"):
+            pipe.execute()
+
+        cluster.kill("n2")
+        for node in cluster.nodes:
+            cluster.start(node, wait=False)
+        cluster.wait_ready()
+        third = connect(cluster, "n3")
+        assert [result(third, f"f{i}") for i in range(9)] == [10, *range(1, 9)]
+        connect(cluster).function_flush()
+        assert result(third, "f1") == "Function not found"
+
+
+def test_functions_need_feature_level_4(level_3):
+    for words in ("FCALL", "f", 0), ("FUNCTION", "LIST"), ("FUNCTION", "LOAD", SHOP):
+        with pytest.raises(redis.ResponseError, match="upgrade finish"):
+            connect(level_3).execute_command(*words)
