@@ -2,6 +2,7 @@
 
 #include <assert.h>
 
+#include "value/functions.h"
 #include "value/keyspace.h"
 #include "value/pages.h"
 
@@ -60,8 +61,24 @@ static void imitate_move(run *r) {
     CALL(r, "LMOVE", r->keys[0], r->argv[1], dkv_slice_of("RIGHT"), dkv_slice_of("LEFT"));
 }
 
+/* Returns false unless the command loads or calls DKV_LIBRARY. */
+static bool imitate_library(dkv_args args, dkv_answers *answers) {
+    dkv_slice name, code = args.at[1];
+    if (dkv_function_call_read(code, &name, &code)) {
+        int digit = code.data[code.len - sizeof " end)"] - '0';
+        dkv_answers_add(answers, (dkv_answer){.kind = DKV_ANSWER_INTEGER, .number = digit});
+        return true;
+    }
+    if (!dkv_slice_is_word(args.at[0], DKV_FUNCTION_COMMAND)) return false;
+    dkv_slice parts[] = {{code.data + strlen("#!lua name="), 1}, {0}, {&(uint8_t){0}, 1}};
+    for (size_t i = 0; i < sizeof parts / sizeof *parts; i++)
+        dkv_answers_add(answers, (dkv_answer){.kind = DKV_ANSWER_BYTES, .bytes = parts[i]});
+    return true;
+}
+
 void dkv_scripts_imitate(const dkv_context *context, dkv_args args, dkv_value *value,
                          dkv_answers *answers) {
+    if (imitate_library(args, answers)) return;
     int64_t n_keys = 0;
     dkv_slice_is_number(args.at[2], &n_keys);
     dkv_value draft = *value;

@@ -24,6 +24,9 @@
      "local body = redis.call('GET', ARGV[1] .. id) "                             \
      "redis.call('LMOVE', KEYS[1], ARGV[2], 'RIGHT', 'LEFT') return {id, body}")
 
+/* For drills_settings.c: a library with one function of the same name, which returns a digit. */
+#define DKV_LIBRARY "#!lua name=%c\nredis.register_function('%c', function() return %c end)"
+
 /* Does what EVAL does with one of these scripts. */
 dkv_command_run dkv_scripts_imitate;
 

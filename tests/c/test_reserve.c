@@ -116,6 +116,31 @@ static void a_backlog_that_has_filled_the_disks_is_worked_off(void) {
 }
 
 /* The other two go on without the smallest disk, which has no reserve left then. */
+static void change_settings(void) {
+    dkv_slice words[] = {dkv_slice_of("hmset"), dkv_slice_of(DKV_SETTINGS_KEY),
+                         dkv_slice_of("cache-1"), dkv_slice_of("1000")};
+    dkv_buf list = {0};
+    CHECK(!dkv_commands_add(&list, (dkv_args){words, 4}));
+    dkv_request asked = {.op = DKV_OP_COMMAND,
+                         .database = DKV_DATABASE_RESERVED,
+                         .key = words[1],
+                         .commands = dkv_buf_slice(&list)};
+    for (int i = 0; i < 3; i++) CHECK(!await(ask(i, &asked))->err);
+    dkv_buf_free(&list);
+}
+
+static void full_disks_take_a_change_of_the_settings(void) {
+    begin_with_full_disks();
+    change_settings();
+    teardown();
+}
+
+static void full_indexes_take_a_change_of_the_settings(void) {
+    begin_with_full_indexes();
+    change_settings();
+    teardown();
+}
+
 static void any_node_may_have_the_smallest_disk(void) {
     for (int smallest = 0; smallest < 3; smallest++) {
         prepare();
@@ -312,6 +337,8 @@ static void a_group_does_not_use_the_reserve(void) {
 
 static const check_test tests[] = {
     CHECK_TEST(a_backlog_that_has_filled_the_disks_is_worked_off),
+    CHECK_TEST(full_disks_take_a_change_of_the_settings),
+    CHECK_TEST(full_indexes_take_a_change_of_the_settings),
     CHECK_TEST(any_node_may_have_the_smallest_disk),
     CHECK_TEST(a_full_node_that_has_missed_a_write_reads_at_quorum),
     CHECK_TEST(a_script_is_judged_by_its_run),

@@ -154,6 +154,10 @@ PLANTS = {
     "KEEP_EMPTY": Plant("NOT_LINEAR", "", 4),
     "WATCH_ONLY_VALUES": Plant("NOT_LINEAR", "", 36),
     "WATCH_NO_TOMBSTONE": Plant("FALSE_CONFLICT", "", 148),
+    "CLIENT_WRITES_SETTINGS": Plant("INVENTED_VALUE", "", 1, "settings unchecked"),
+    "CONFIRM_EARLY": Plant("STALE_READ", "", 1, "former"),
+    "LOSE_LIBRARY": Plant("LOST_WRITE", "", 1, "library is missing"),
+    "CALL_OLD_CODE": Plant("STALE_READ", "", 1, "former code"),
     "POP_AGAIN": Plant("LOST_JOB", "kill break", 38),
     "POP_FOR_GONE": Plant("LOST_JOB", "", 6),
     "REPEAT_TRANSACTION": Plant("DELIVERED_TWICE", "kill break", 278),
@@ -210,6 +214,7 @@ PLANTS = {
 # With these rules and bugs, a violation may concern no key.
 RULES_WITHOUT_KEY = ("FALSE_DOWN", "ABOVE_LEVEL", "WRONG_LEVEL", "WRONG_SNAPSHOT", "KEEPS_SNAPSHOT")
 CONCERN_NO_KEY = {"DROP_WANTED", "IGNORE_ACCEPTED", "SKIP_BARRIER", "IGNORE_REGISTRY"}
+CONCERN_NO_KEY |= {"CONFIRM_EARLY", "LOSE_LIBRARY", "CALL_OLD_CODE"}
 CONCERN_NO_KEY |= {"FORGET_TOO_EARLY", "FORGET_VOTES", "AWAIT_LOST", "REPAIR_WITHOUT_TYPE"}
 CONCERN_NO_KEY |= {"REPAIR_IN_DATABASE_0", "DELIVER_WITH_GAP", "UNFIT_BY_REPAIR", "HINT_FRESH"}
 
