@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 from dkv import errors
 from dkv._addresses import DATABASES
+from dkv._cluster_keys import read_libraries
 from dkv._listing import START, Form, Place, place_after
 from dkv._transfer import _large
 from dkv._transfer._exports import RECEIPTS, Record
@@ -62,6 +63,13 @@ class Export:
 
         self.denied: list[int] = []
         """Databases with keys that the user may not read."""
+
+        self.libraries: dict[bytes, bytes] = {}
+        self.lost_libraries: list[str] = []
+        """Sentences about libraries that the export lacks."""
+
+        self.doubt: str | None = None
+        """Why it cannot tell whether there are any."""
 
     def begin(self, waits: Callable[[], None]) -> None:
         """Takes the snapshot. Calls `waits` once if the nodes are still busy after the timeout."""
@@ -189,6 +197,21 @@ class Export:
             numbers = ", ".join(map(str, self.denied))
             error.message += f"; these databases have keys: {numbers}; choose one with --database"
         return error
+
+    # ---- libraries ----
+
+    def read_libraries(self, prefix: bytes) -> None:
+        """Sets `libraries`, unless the export is only for some keys."""
+        if prefix or self._database is not None:
+            return
+        try:
+            self.libraries = read_libraries(self._client)
+        except errors.PermissionDeniedError as error:
+            self.lost_libraries.append(f"the export lacks the libraries of functions: {error}")
+        except _FAILURES as error:
+            if self._snapshot:
+                self._give_up(error)
+            self.doubt = f"if there are libraries of functions, the export lacks them: {error}"
 
     # ---- receipts ----
 

@@ -19,11 +19,14 @@ Format 5 adds the receipts of transactions, which come last. They are strings in
 export that was asked for them names this format in its first line, so earlier releases refuse it
 before any key. They would take a later line for damage: 0.2.0 expects none after "dkv export 3".
 
+Format 6 adds the libraries of functions, which come first for the same reason. Each is a string in
+database 16: its key is "library:" and its name, and its value is its code.
+
 The readable form has one JSON object per line: {"key": ..., "value": ..., "version": [..., ...]}.
 Keys that expire have "expires_ms", too, and those outside database 0 have "database". A collection
 has "type" and "items" instead of "value". Bytes that are not UTF-8 are in "key_base64",
 "value_base64" and "items_base64". Earlier releases would ignore "database", so the line
-{"format": 3} stops them before the first record that needs format 3, and likewise for 4 and 5. A
+{"format": 3} stops them before the first record that needs format 3, and likewise for 4 to 6. A
 part that is not the last one has "more": true. The last line has the number of records and the
 CRC-32 of their lines: {"records": 2, "crc32": 305419896}. _json_lines.py reads this form.
 
@@ -51,16 +54,19 @@ from dkv._version import __version__
 from dkv.errors import InvalidArgumentError
 from dkv.version import Version
 
-FORMAT = 5
+FORMAT = 6
 RECEIPTS = DATABASES
-"""The database of the receipts of transactions."""
+"""The database of the receipts of transactions, and of libraries."""
 
 RECEIPTS_FORMAT = 5
+LIBRARIES_FORMAT = 6
+LIBRARY_PREFIX = b"library:"
 
 MAGIC = b"dkv export 2\n"
 TYPED_MAGIC = b"dkv export 3\n"
 PARTS_MAGIC = b"dkv export 4\n"
 RECEIPTS_MAGIC = b"dkv export 5\n"
+LIBRARIES_MAGIC = b"dkv export 6\n"
 ANY_MAGIC = re.compile(rb"dkv export (\d+)\b")
 BLOCK_BYTES = 1 << 20
 BLOCK_MAX = 8 * LONG_MAX - (1 << 20)
@@ -74,6 +80,7 @@ _FORMS = {
     TYPED_MAGIC: _TYPED_RECORD,
     PARTS_MAGIC: _TYPED_RECORD,
     RECEIPTS_MAGIC: _TYPED_RECORD,
+    LIBRARIES_MAGIC: _TYPED_RECORD,
 }
 _MORE = 128
 _MAGIC_BYTES_MAX = 32
@@ -105,7 +112,7 @@ class Record(NamedTuple):
     def format(self) -> int:
         """The lowest format that can hold this record of a file."""
         if self.database == RECEIPTS:
-            return RECEIPTS_FORMAT
+            return LIBRARIES_FORMAT if self.is_library else RECEIPTS_FORMAT
         if self.has_more or self.type == Type.STREAM:
             return 4
         return 3 if self.type or self.database else 2
@@ -115,6 +122,11 @@ class Record(NamedTuple):
         """Whether this is a receipt as an export writes it."""
         is_string = not self.type and not self.has_more
         return self.database == RECEIPTS and is_string and self.key.startswith(b"r")
+
+    @property
+    def is_library(self) -> bool:
+        """Likewise for a library of functions."""
+        return self.database == RECEIPTS and not self.type and self.key.startswith(LIBRARY_PREFIX)
 
 
 Write: TypeAlias = Callable[[bytes], object]
@@ -264,6 +276,7 @@ def _records_of(block: bytes, magic: bytes) -> Iterator[Record]:
         is_stream = magic >= PARTS_MAGIC and found.type == Type.STREAM
         is_known = not found.type or is_stream or _encoding.is_valid(found.type, found.value)
         is_placed = found.database < DATABASES or (magic >= RECEIPTS_MAGIC and found.is_receipt)
+        is_placed = is_placed or (magic >= LIBRARIES_MAGIC and found.is_library)
         if at > len(block) or not is_known or not is_placed:
             raise DamagedError(_UNKNOWN_BLOCK)
         yield found

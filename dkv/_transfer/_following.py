@@ -22,6 +22,7 @@ from dkv._transfer._batches import BATCH_RECORDS, TEMPORARY, batches
 from dkv._transfer._continuity import Continuity
 from dkv._transfer._from_redis import Found, databases_in
 from dkv._transfer._large_keys import LargeKeys, Place
+from dkv._transfer._libraries import of_redis
 from dkv._transfer._mirror import Mirror, mixing
 from dkv._transfer._rows import now_ms, shown
 from dkv._transfer._stream_marks import StreamMarks
@@ -186,6 +187,15 @@ class _Follower:
             if not is_last and len(self._tracker):
                 self._copy_changed(self._tracker.take(BATCH_RECORDS))
 
+    def _copy_libraries(self) -> None:
+        """Tracking does not report their changes."""
+        if loader := self._mirror.loader:
+            self._patiently(loader.load, of_redis(self._server))
+
+    def _have_libraries_changed(self) -> bool:
+        loader = self._mirror.loader
+        return loader is not None and of_redis(self._server) != loader.codes
+
     # ---- the phases ----
 
     def _keep_pace(self, phase: str) -> None:
@@ -196,6 +206,7 @@ class _Follower:
     def _compare(self, *, is_empty: bool) -> None:
         self._source.begin_again()
         self._check()
+        self._copy_libraries()
         for database in sorted(self._databases):
             for keys in self._source.pages(database, self._mirror.matches):
                 self._copy(database, keys)
@@ -229,6 +240,7 @@ class _Follower:
             if now >= streams_at:
                 self._copy_streams(is_last=False)
                 streams_at = time.monotonic() + max(1.0, 10 * (time.monotonic() - now))
+                self._copy_libraries()
             if not self._user.wants_end and (place := self._large.next_due()):
                 self._copy_large(place)
             elif len(keys) < BATCH_RECORDS:
@@ -243,6 +255,7 @@ class _Follower:
         began, writes = time.monotonic(), self._writes()
         keys = self._tracker.take(len(self._tracker))
         self._copy_streams(is_last=True)
+        self._copy_libraries()
         for at in range(0, len(keys), BATCH_RECORDS):
             self._copy_changed(keys[at : at + BATCH_RECORDS])
             self._user.show("finishing", at / len(keys), self._copied)
@@ -251,7 +264,8 @@ class _Follower:
         time.sleep(max(QUIET_S / 2, began + QUIET_S - time.monotonic()))
         self._check()
         key = self._late_change()
-        if key is not None or self._writes() > writes or self._tracker.has_overflowed:
+        is_written = self._writes() > writes or self._have_libraries_changed()
+        if key is not None or is_written or self._tracker.has_overflowed:
             example = "" if key is None else f", for example the key {shown(key)}"
             raise errors.PreconditionError(
                 f"{self._server.name} is still being written{example}, so dkv may differ from it: "

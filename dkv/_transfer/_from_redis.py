@@ -15,6 +15,7 @@ from dkv._encoding import NAMES, Type, encode
 from dkv._transfer import _redis_parts
 from dkv._transfer._exports import Record
 from dkv._transfer._left_out import LeftOut
+from dkv._transfer._libraries import of_redis
 from dkv._transfer._parts import Parts, in_tree_order, items_in
 from dkv._transfer._redis_connection import Command, Connection, connected
 from dkv._transfer._rows import (
@@ -442,8 +443,10 @@ def _note_the_rest(server: Connection, reading: Reading, n_keys: int) -> None:
         if not n_keys:
             raise errors.PreconditionError(f"{server.name} is a replica without keys; {doubt}")
         reading.note("replica", f"this Redis is a replica; {doubt}")
-    if info.get("number_of_libraries", "0") != "0":
-        reading.note("functions", "the functions of this Redis (FUNCTION LIST) were left out")
+    if info.get("number_of_libraries", "0") != "0" and of_redis(server) is None:
+        reading.note(
+            "functions", "the functions were left out: this user may not use FUNCTION LIST"
+        )
 
 
 @contextlib.contextmanager

@@ -16,6 +16,7 @@ from typing import Any, NoReturn
 from dkv._transfer._exports import (
     FORMAT,
     RECEIPTS,
+    RECEIPTS_FORMAT,
     DamagedError,
     Record,
     joined,
@@ -255,7 +256,7 @@ class _Standard:
         if len(fields) == 1 and type(fields.get("format")) is int:
             if fields["format"] > FORMAT:
                 raise later_format(fields["format"])
-            self.has_receipts |= fields["format"] == FORMAT
+            self.has_receipts |= fields["format"] >= RECEIPTS_FORMAT
             return None
         if not fields.keys() <= _RECORD_FIELDS:
             fields = _without_repetition([(name.lower(), item) for name, item in fields.items()])

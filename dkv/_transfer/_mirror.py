@@ -17,6 +17,7 @@ from dkv._transfer import _large, _storing
 from dkv._transfer._batches import BATCH_RECORDS, repeating
 from dkv._transfer._exports import Record
 from dkv._transfer._from_redis import Source, is_shard
+from dkv._transfer._libraries import Loader
 from dkv._transfer._rows import KEY_MAX, now_ms, shown
 
 if TYPE_CHECKING:
@@ -60,6 +61,8 @@ class Mirror:
             (b"", None) if match is None else _patterns.compile(os.fsencode(match))
         )
         self.databases = self._imported()
+        self.loader: Loader | None = None
+        """For the libraries of functions, if the import has them."""
 
     def _imported(self) -> list[int]:
         """Includes databases without keys, whose last key may have been deleted."""

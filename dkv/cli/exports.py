@@ -2,6 +2,7 @@
 
 import contextlib
 import functools
+import itertools
 import os
 import re
 import stat
@@ -17,7 +18,7 @@ import click
 
 from dkv import errors
 from dkv._commands import connection_options, database_option
-from dkv._transfer import _exports, _redis_connection, _tables, _to_redis
+from dkv._transfer import _exports, _libraries, _redis_connection, _tables, _to_redis
 from dkv._transfer._exporting import BUSY_S, ClientOf, Export, Report
 from dkv._transfer._exports import Record
 from dkv._transfer._rows import shown
@@ -121,7 +122,10 @@ class _Backup:
                     records = job.records(self.prefix, report)
                     if self.with_receipts:
                         records = job.with_receipts(records)
-                    return job, self.write(records, out.write) - job.receipts
+                    if self.write is not _tables.write:
+                        job.read_libraries(self.prefix)
+                    records = itertools.chain(_libraries.records_of(job.libraries), records)
+                    return job, self.write(records, out.write) - job.receipts - len(job.libraries)
 
 
 @dataclass
@@ -161,6 +165,10 @@ class _Copy:
                 databases = job.databases_with_keys(self.prefix)
                 target.check(databases, client_of((databases or [database or 0])[0]), self.prefix)
                 self._check_keys(target)
+                job.read_libraries(self.prefix)
+                job.lost_libraries += _libraries.into_redis(
+                    server, job.libraries, replaces=self.replaces
+                )
                 return job, target.write(job.records(self.prefix, report))
         except BaseException:
             if target and target.has_begun:
@@ -199,7 +207,9 @@ def _fail_if_keys_lack(job: Export) -> None:
             f"{numbers}; give it the right, or choose one with --database",
             err=True,
         )
-    if job.denied or job.unfinished:
+    for sentence in filter(None, [*job.lost_libraries, job.doubt]):
+        click.echo(f"dkv: {sentence}", err=True)
+    if job.denied or job.unfinished or job.lost_libraries:
         raise SystemExit(EXIT_OTHER)
 
 
@@ -247,7 +257,8 @@ def export_command(
     export fails if it refuses or evicts a key.
 
     If a database has keys that your user may not read, the others are exported, and the exit
-    status is 5. The same holds for keys whose import has not ended.
+    status is 5. The same holds for keys whose import has not ended, and for libraries of functions.
+    An export has these unless you add --prefix, --database or --csv.
 
     A table is no backup: it has no versions, and an import cannot notice that rows are missing.
     Rows that a spreadsheet would run as formulas, or that are no text, are percent-encoded.
@@ -277,6 +288,8 @@ def export_command(
     with contextlib.ExitStack() as stack, progress("keys") as report:
         job, count = wanted.run(clients(stack, connect, timeout), database, report)
     more = f" and {counted(job.receipts, 'receipt', 'receipts')}" if receipts else ""
+    if (libraries := len(job.libraries) - len(job.lost_libraries)) > 0:
+        more += f" and {counted(libraries, 'library', 'libraries')}"
     click.echo(f"{counted(count, 'key', 'keys')}{more} exported", err=True)
     if not count and "*" in prefix:
         click.echo("dkv: --prefix takes the beginning of the keys, without *", err=True)

@@ -10,6 +10,7 @@ from dkv._transfer import _following
 from dkv._transfer._exporting import Report
 from dkv._transfer._from_redis import Source
 from dkv._transfer._large_keys import Place
+from dkv._transfer._libraries import Loader
 from dkv._transfer._mirror import Mirror
 from dkv._transfer._rows import Reading, shown
 from dkv.cli.common import EXIT_OTHER, counted
@@ -95,6 +96,16 @@ def fail_for_left_out(source: Source) -> None:
         raise SystemExit(EXIT_OTHER)
 
 
+def conclude(source: Source | None, loader: Loader | None) -> None:
+    """Names the keys and libraries that dkv could not take, and fails if there are any."""
+    for remark in loader.remarks() if loader else ():
+        _say(f"dkv: {remark}")
+    if source:
+        fail_for_left_out(source)
+    if loader and loader.refused:
+        raise SystemExit(EXIT_OTHER)
+
+
 def follow_source(mirror: Mirror, reading: Reading, report: Report, *, is_empty: bool) -> None:
     """Follows until a signal. Returns only if dkv equals the source then."""
     user = _User(mirror.source, report)
@@ -103,6 +114,6 @@ def follow_source(mirror: Mirror, reading: Reading, report: Report, *, is_empty:
     for topic, note in reading.notes.items():
         if topic not in ("gone", "changed"):  # these keys were copied again
             user.tell(note)
-    fail_for_left_out(mirror.source)
+    conclude(mirror.source, mirror.loader)
     took_s = time.monotonic() - user.asked_at
     _say(f"dkv equals {mirror.source.server.name}; the last step took {took_s:.1f} s")

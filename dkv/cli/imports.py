@@ -11,7 +11,7 @@ import time
 import unicodedata
 from array import array
 from collections.abc import Callable, Iterable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, BinaryIO, TypeAlias
 
@@ -23,7 +23,7 @@ from dkv._addresses import database_of
 from dkv._commands import connection_options, database_option
 from dkv._encoding import NAMES
 from dkv._timeout import ttl_milliseconds
-from dkv._transfer import _exports, _from_redis, _imports, _storing
+from dkv._transfer import _exports, _from_redis, _imports, _libraries, _storing
 from dkv._transfer._batches import BATCH_RECORDS, batches, repeating
 from dkv._transfer._continuity import Continuity
 from dkv._transfer._exporting import Report
@@ -38,7 +38,7 @@ from dkv.cli.common import (
     counted,
     progress,
 )
-from dkv.cli.follow import fail_for_left_out, follow_source
+from dkv.cli.follow import conclude, follow_source
 from dkv.cli.keys import seconds_of
 
 RECENT_KEYS = 1 << 20
@@ -84,7 +84,7 @@ class _Import:
     def __init__(self, store: Store, mode: Mode, reading: Reading, log: BinaryIO | None) -> None:
         """`log` gets the keys that were skipped."""
         self.store, self.mode, self.reading, self.log = store, mode, reading, log
-        self.imported = self.skipped = self.expired = self.receipts = 0
+        self.imported = self.skipped = self.expired = self.receipts = self.libraries = 0
         self.deleted: int | None = None
         self.some_skipped: list[str] = []
 
@@ -113,6 +113,11 @@ class _Import:
             if alive:
                 self._take_keys(list(alive.values()))
             report("importing", share(), self.imported)
+
+    def load(self, loader: _libraries.Loader, codes: _libraries.Codes | None) -> None:
+        """Stores the libraries of functions."""
+        loader.load(codes)
+        self.libraries = len((codes or {}).keys() - loader.kept - loader.refused.keys())
 
     def delete_surplus(self, mirror: Mirror, check: Callable[[], None], report: Report) -> None:
         """Deletes the keys that the source lacks, unless `check` raises an error."""
@@ -149,6 +154,8 @@ class _Import:
 
     def __str__(self) -> str:
         more = f" and {counted(self.receipts, 'receipt', 'receipts')}" if self.receipts else ""
+        if self.libraries:
+            more += f" and {counted(self.libraries, 'library', 'libraries')}"
         text = f"{counted(self.imported, 'key', 'keys')}{more} {self.verb}imported"
         if self.skipped:
             text += f"; {counted(self.skipped, 'key', 'keys')} {self.verb}skipped"
@@ -184,6 +191,11 @@ class _DryRun(_Import):
         super().__init__(store, mode, reading, log)
         self.examples: list[str] = []
         self.doomed: list[str] = []
+
+    def load(self, loader: _libraries.Loader, codes: _libraries.Codes | None) -> None:
+        """Only counts them."""
+        del loader
+        self.libraries = len(codes or ())
 
     def _delete(self, mirror: Mirror, database: int, keys: list[bytes]) -> None:
         for key in keys[: EXAMPLES - len(self.doomed)]:
@@ -259,8 +271,27 @@ class _Changes:
     matches: Callable[[bytes], bool] | None
     """Chooses keys by the names that they have in the source."""
 
+    libraries: _libraries.Codes = field(default_factory=dict)
+    """Those that `apply` has met."""
+
+    def loader(
+        self,
+        client_of: Callable[[int], "dkv.Client"],
+        redis: _from_redis.Source | None,
+        deletes: bool,
+    ) -> _libraries.Loader | None:
+        """None if the import is only for some keys, or renames them."""
+        if self.prefix or self.matches:
+            if self.libraries or (redis and _libraries.of_redis(redis.server)):
+                self.reading.note("functions", "--prefix and --match leave the functions out")
+            return None
+        replaces = self.mode != Mode.MISSING if redis else self.mode == Mode.RESTORE
+        is_whole = redis is not None and redis.server.named_database is self.database is None
+        return _libraries.Loader(client_of, replaces=replaces, deletes=deletes and is_whole)
+
     def apply(self, records: Iterable[Record]) -> Iterator[Record]:
         """The records as they are to be stored."""
+        records = _libraries.taken_out(records, self.libraries)
         if self.prefix or self.database is not None or self.matches:
             records = filter(self._is_chosen, records)
         moved = _into(self.database, records)
@@ -549,6 +580,7 @@ def import_command(
                     mirror = Mirror(redis, client_of, write, database, changes.prefix, match)
                     mirror.check(may_delete=delete)
                 if follow and mirror:
+                    mirror.loader = changes.loader(client_of, redis, delete)
                     follow_source(mirror, reading, report, is_empty=not delete)
                     return
                 check = _loss_check(redis) if delete else redis.server.check
@@ -570,21 +602,22 @@ def import_command(
             job.run(records, share, report)
             if mirror:
                 job.delete_surplus(mirror, check, report)
+            if loader := changes.loader(client_of, redis, delete):
+                job.load(loader, _libraries.of_redis(redis.server) if redis else changes.libraries)
     except errors.Error as error:
         if job and not dry_run:
             error.message += f"; imported before: {counted(job.imported, 'key', 'keys')}"
             if job.deleted:
                 error.message += f"; deleted: {counted(job.deleted, 'key', 'keys')}"
         raise
-    _conclude(job, match, redis)
+    _summarise(job, match)
+    conclude(redis, loader)
 
 
-def _conclude(job: _Import, match: str | None, redis: _from_redis.Source | None) -> None:
+def _summarise(job: _Import, match: str | None) -> None:
     """Says what the import has done."""
     click.echo(job, err=True)
     for note in (*job.remarks(), *job.reading.notes.values()):
         click.echo(f"dkv: {note}", err=True)
     if match is not None and not (job.imported or job.skipped or job.expired):
         click.echo("dkv: --match must match whole keys as SOURCE has them: 'user:*'", err=True)
-    if redis:
-        fail_for_left_out(redis)

@@ -216,8 +216,8 @@ def test_something_unknown_changes_nothing(cluster3, client3, run, tmp_path):
     with file.open("rb") as source:
         for done in (run(cluster3, "import", file), run(cluster3, "import", "-", source=source)):
             assert done.returncode == 2 and said in done.stderr
-    done = run(cluster3, "import", "-", stdin=compact(records).replace(b"2", b"6", 1))
-    assert done.returncode == 2 and b"this export has format 6" in done.stderr
+    done = run(cluster3, "import", "-", stdin=compact(records).replace(b"2", b"7", 1))
+    assert done.returncode == 2 and b"this export has format 7" in done.stderr
     assert not list(client3.keys("known"))
     done = run(cluster3, "import", "-", stdin=data)
     assert done.returncode == 2 and said in done.stderr and b"before: 5,000 keys" in done.stderr
@@ -297,8 +297,8 @@ def test_format_3_begins_where_it_is_needed(write):
         for cut in (data.index(mark), data.index(mark) + len(mark)):
             with pytest.raises(_exports.DamagedError, match="ends too early"):
                 read(data[:cut])
-        with pytest.raises(_exports.DamagedError, match="has format 6"):
-            read(data.replace(mark, mark.replace(b"3", b"6")))
+        with pytest.raises(_exports.DamagedError, match="has format 7"):
+            read(data.replace(mark, mark.replace(b"3", b"7")))
 
 
 def test_a_table_returns_collections_and_databases():
@@ -396,9 +396,9 @@ def test_a_nonsensical_number_of_records_is_refused(number):
         read(b'{"records": %s}\n' % number.encode())
 
 
-@pytest.mark.parametrize("number", [6, 10, 20])
+@pytest.mark.parametrize("number", [7, 10, 20])
 def test_a_later_format_is_refused_by_its_number(number):
-    with pytest.raises(_exports.DamagedError, match=f"has format {number}, .* up to 5; .* later"):
+    with pytest.raises(_exports.DamagedError, match=f"has format {number}, .* up to 6; .* later"):
         read(compact().replace(b"2", b"%d" % number, 1))
 
 

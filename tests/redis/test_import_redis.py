@@ -246,7 +246,8 @@ def test_prefix_ttl_and_dry_run(source, address, load, client3):
 def test_what_dkv_cannot_use_is_named(source, address, load, client3):
     source.pfadd("visitors", "ada")
     source.function_load("#!lua name=own\nredis.register_function('f', function() end)")
-    status, output = load(f"redis://{address}")
+    source.execute_command("ACL SETUSER limited reset on >word ~* +@all -function")
+    status, output = load(f"redis://limited:word@{address}")
     source.function_flush()
     assert status == 0 and "functions" in output and "visitors" not in output
     assert client3["visitors"] == source.get("visitors")
