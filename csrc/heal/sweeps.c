@@ -7,6 +7,7 @@
 #include "heal/internal.h"
 #include "heal/walk.h"
 #include "store/pages.h"
+#include "store/usage.h"
 
 #define MARKINGS_MAX 32u       /* at a time */
 #define STEP_COST 2048u        /* of one step, in pages that are looked at ... */
@@ -51,9 +52,11 @@ static int64_t usual_delay_ns(const dkv_replica *replica) {
 
 /* Rule 2. A busy key makes a hundred thousand dead pages in a second. */
 static int64_t delay_ns(const dkv_replica *replica) {
-    if (lacks_room(replica)) return usual_delay_ns(replica) / 100;
-    return usual_delay_ns(replica) /
-           (dkv_store_index_is_half_full(replica->options.store) ? 10 : 1);
+    const dkv_store *store = replica->options.store;
+    if (lacks_room(replica) || dkv_store_disk_for_caches(store, 0) >= DKV_CACHES_WAIT)
+        return usual_delay_ns(replica) / 100;
+    bool hurries = dkv_store_index_is_half_full(store) || dkv_store_has_caches(store);
+    return usual_delay_ns(replica) / (hurries ? 10 : 1);
 }
 
 static bool is_in_sync(const dkv_replica *replica, uint64_t token) {
@@ -260,8 +263,7 @@ static int add_root(dkv_replica *replica, const dkv_moment *at, marking *m,
     dkv_store_entry newest;
     if (!anchor->items && !dkv_store_peek(replica->options.store, read.hash, &newest) &&
         dkv_version_cmp(newest.version, read.version) == 0) { /* a start */
-        anchor->items = anchor->sweep.kept_items;
-        anchor->end_ms = end_ms;
+        dkv_anchors_measure(anchors_of(replica), anchor, record);
     }
     bool has_ended = end_ms && end_ms + expired_delay_ms(replica) <= at->wall_ms;
     if (has_ended && replica->ready && !DKV_PLANTED(KEEP_EXPIRED_PAGES)) {

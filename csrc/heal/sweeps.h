@@ -6,8 +6,8 @@
  *    (walk.h). Later records consist of these pages and of marked ones.
  * 2. DKV_SWEEP_MS later it removes the pages that are neither marked nor spared. The delay
  *    only saves work: a reader or another replica that needs such a page afterwards turns to a
- *    newer root. So it is a tenth of that if the index is half full, and a hundredth if the store
- *    lacks room.
+ *    newer root. So it is a tenth of that if the index is half full or the store has caches,
+ *    and a hundredth if the store lacks room.
  * 3. A sweep begins after a start, when the pages have grown by half, and when a quarter of the
  *    items is gone. After smaller changes it waits, the longer the more pages there are.
  * 4. While roots of the token wait for pages (arrivals.h), a sweep that is due first lets their

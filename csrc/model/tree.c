@@ -186,8 +186,10 @@ int dkv_roots_visit(uint32_t type, dkv_slice value, dkv_child_visit *visit, void
     return result;
 }
 
-static int add_items(void *sum, const dkv_child *child) {
-    *(uint64_t *)sum += child->n;
+static int add_items(void *user, const dkv_child *child) {
+    dkv_root_size *sum = user;
+    sum->items += child->n;
+    sum->paged_bytes += child->bytes;
     return 0;
 }
 
@@ -195,17 +197,22 @@ static uint32_t items_in_leaf(dkv_slice leaf) {
     return leaf.len < 4 ? 0 : dkv_le32(leaf.data);
 }
 
-uint64_t dkv_roots_items(uint32_t type, dkv_slice value) {
+dkv_root_size dkv_roots_size(uint32_t type, dkv_slice value) {
     dkv_root roots[2];
-    uint64_t most = 0;
+    dkv_root_size most = {0};
     for (int i = 0, n = read_roots(type, value, roots); i < n; i++) {
-        uint64_t sum = 0;
-        if (visit_root(&roots[i], add_items, &sum)) return 0;
+        dkv_root_size sum = {0};
+        if (visit_root(&roots[i], add_items, &sum)) return (dkv_root_size){0};
         for (size_t j = 0; j < roots[i].parts_n; j++) {
-            sum += items_in_leaf(roots[i].parts[j].front);
-            sum += items_in_leaf(roots[i].parts[j].back);
+            sum.items += items_in_leaf(roots[i].parts[j].front);
+            sum.items += items_in_leaf(roots[i].parts[j].back);
         }
-        if (sum > most) most = sum;
+        if (sum.items > most.items) most.items = sum.items;
+        if (sum.paged_bytes > most.paged_bytes) most.paged_bytes = sum.paged_bytes;
     }
     return most;
+}
+
+uint64_t dkv_roots_items(uint32_t type, dkv_slice value) {
+    return dkv_roots_size(type, value).items;
 }

@@ -83,6 +83,14 @@ int dkv_children_visit(uint8_t height, dkv_slice page, dkv_child_visit *visit, v
  * larger root. 0 for other records and malformed bytes. */
 uint64_t dkv_roots_items(uint32_t type, dkv_slice value);
 
+/* The same, together with the bytes of the items that are in pages. */
+typedef struct dkv_root_size {
+    uint64_t items;
+    uint64_t paged_bytes;
+} dkv_root_size;
+
+dkv_root_size dkv_roots_size(uint32_t type, dkv_slice value);
+
 /* ---- roots ---- */
 
 /* The part of a sequence that is in the root. The slices borrow. */

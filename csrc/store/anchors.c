@@ -5,6 +5,9 @@
 
 #include "base/plant.h"
 #include "model/tree.h"
+#include "store/index.h"
+
+#define PAGE_BYTES_LEAST 1024u /* on average; further pages of an anchor are probably dead */
 
 void dkv_anchors_free(dkv_anchors *anchors) {
     for (size_t i = 0; i < anchors->by_token.cap; i++) free(anchors->by_token.slots[i].value);
@@ -41,9 +44,31 @@ dkv_anchor *dkv_anchors_next_changed(dkv_anchors *anchors) {
     return anchor;
 }
 
+/* Counts the anchor in the sums (1), or no longer (-1). */
+static void count(dkv_anchors *anchors, const dkv_anchor *anchor, int change) {
+    uint64_t *sum = anchor->entries ? &anchors->bytes[anchor->database] : &anchors->orphaned_bytes;
+    *sum += (uint64_t)change * anchor->bytes;
+    anchors->entries[anchor->database] += (uint64_t)change * anchor->entries;
+}
+
+void dkv_anchors_measure(dkv_anchors *anchors, dkv_anchor *anchor, const dkv_record *record) {
+    count(anchors, anchor, -1);
+    anchor->items = anchor->end_ms = anchor->entries = 0;
+    if (record) {
+        dkv_root_size size = dkv_roots_size(record->type, record->value);
+        uint64_t pages = size.paged_bytes / PAGE_BYTES_LEAST + 1;
+        if (pages > anchor->n_pages) pages = anchor->n_pages;
+        anchor->items = size.items;
+        anchor->end_ms = size.items ? dkv_end_ms(record->expires_ms) : 0;
+        anchor->bytes = size.paged_bytes;
+        anchor->entries = (uint32_t)(pages + DKV_ANCHOR_BYTES / DKV_INDEX_ENTRY_BYTES_MAX);
+        anchor->database = record->database;
+    }
+    count(anchors, anchor, 1);
+}
+
 void dkv_anchors_note_record(dkv_anchors *anchors, dkv_anchor *anchor, const dkv_record *record) {
-    anchor->items = record ? dkv_roots_items(record->type, record->value) : 0;
-    anchor->end_ms = anchor->items ? dkv_end_ms(record->expires_ms) : 0;
+    dkv_anchors_measure(anchors, anchor, record);
     anchor->vouched = (dkv_version){0};
     if (anchor->items || !DKV_PLANTED(KEEP_ORPHANS)) dkv_anchors_touch(anchors, anchor);
 }
@@ -64,6 +89,7 @@ void dkv_anchors_set_hole(dkv_anchors *anchors, dkv_anchor *anchor, bool has_hol
 
 void dkv_anchors_remove(dkv_anchors *anchors, dkv_anchor *anchor) {
     assert(!anchor->is_listed && !anchor->has_hole && !anchor->sweep.timer.place);
+    count(anchors, anchor, -1);
     free(dkv_map_remove(&anchors->by_token, anchor->token));
     if (anchors->by_token.len == 0) dkv_map_free(&anchors->by_token);
 }

@@ -28,9 +28,12 @@ typedef struct dkv_anchor {
     uint64_t n_kept;     /* of these: marked or spared */
     uint64_t items;      /* dkv_roots_items of the latest record; 0 also if it is not known */
     uint64_t end_ms;     /* of that record; 0: none, or not known */
+    uint64_t bytes;      /* in the pages of that record, or of the last one that had any */
     dkv_version vouched; /* the record with this version would be whole, by rule 2 of pages.h */
     uint32_t walks;      /* that are fetching its pages */
     uint32_t stages;     /* in flight, for which another node fetches its pages */
+    uint32_t entries;    /* about so many in the index are alive, with the anchor; 0: no record */
+    uint8_t database;    /* of the record */
     bool has_hole;       /* a record may lack a page */
     bool is_listed;      /* in dkv_anchors.changed */
     struct dkv_anchor *next;
@@ -43,6 +46,9 @@ typedef struct dkv_anchors {
     dkv_map by_token;
     dkv_anchor *changed; /* a list of those whose pages or records have changed */
     uint64_t n_holes;
+    /* The sums of the anchors with a record by database, and of the others (usage.h): */
+    uint64_t bytes[DKV_DATABASE_RESERVED + 1], entries[DKV_DATABASE_RESERVED + 1];
+    uint64_t orphaned_bytes;
 } dkv_anchors;
 
 void dkv_anchors_free(dkv_anchors *anchors);
@@ -62,6 +68,9 @@ dkv_anchor *dkv_anchors_next_changed(dkv_anchors *anchors);
 
 /* A key of the token has got this record, or has lost its record (NULL). */
 void dkv_anchors_note_record(dkv_anchors *anchors, dkv_anchor *anchor, const dkv_record *record);
+
+/* Only sets what the anchor says about its record. After a start, it does not know that yet. */
+void dkv_anchors_measure(dkv_anchors *anchors, dkv_anchor *anchor, const dkv_record *record);
 
 /* Takes a new mark, so that no page counts as marked or spared. */
 void dkv_anchor_renew_mark(dkv_anchor *anchor);

@@ -49,7 +49,9 @@ static void count_value(dkv_index *index, const tree_path *path, int change) {
     dkv_index_entry entry = {.hash.tag = path->leaf->tag[path->row],
                              .location = path->leaf->location[path->row]};
     if (dkv_index_is_tombstone(&entry)) return;
-    index->values[dkv_index_database(&entry)] += (uint64_t)change;
+    uint8_t database = dkv_index_database(&entry);
+    index->values[database] += (uint64_t)change;
+    index->bytes[database] += (uint64_t)change * dkv_location_unpack(entry.location).len_bytes;
 }
 
 /* ---- lookup ---- */
@@ -106,6 +108,37 @@ size_t dkv_index_page(const dkv_index *index, dkv_key_hash from, dkv_index_entry
 size_t dkv_index_tombstones(const dkv_index *index, dkv_key_hash from, dkv_index_entry *out,
                             size_t max) {
     return page(index, (page_query){from, true}, out, max);
+}
+
+/* The lower bound of the next node that has values; zero if there is none. */
+static dkv_key_hash next_with_values(const dkv_index *index, const tree_path *path) {
+    for (unsigned level = index->height; level-- > 0;) {
+        const dkv_inner *inner = path->inner[level];
+        for (uint32_t i = path->at[level] + 1; i < inner->len; i++) {
+            const dkv_index_child *child = &inner->child[i];
+            if (child->sum.count > child->sum.tombstones) return child->low;
+        }
+    }
+    return (dkv_key_hash){0};
+}
+
+size_t dkv_index_values(const dkv_index *index, uint8_t database, dkv_key_hash *from,
+                        dkv_index_entry *out, size_t max) {
+    if (!index->root) return 0;
+    tree_path path;
+    descend(index, *from, &path);
+    const dkv_leaf *leaf = path.leaf;
+    size_t found = 0;
+    uint32_t i = path.row;
+    for (; i < leaf->len && found < max; i++) {
+        dkv_index_entry brief = {.hash.tag = leaf->tag[i], .location = leaf->location[i]};
+        if (dkv_index_is_tombstone(&brief)) continue;
+        if (dkv_index_database(&brief) != database && !DKV_PLANTED(EVICT_ANY_DATABASE)) continue;
+        dkv_row row = dkv_leaf_row(leaf, i);
+        out[found++] = dkv_row_entry(index, &row);
+    }
+    *from = i < leaf->len ? dkv_leaf_row(leaf, i).hash : next_with_values(index, &path);
+    return found;
 }
 
 /* The sum of the leaf's rows before `at`, computed from the nearer end. `whole` is the sum of all

@@ -27,6 +27,8 @@
 #include "store/location.h"
 #include "store/origins.h"
 
+#define DKV_INDEX_ENTRY_BYTES_MAX 48u /* invariant 4 */
+
 typedef struct dkv_index_entry {
     dkv_key_hash hash;
     dkv_version version;
@@ -44,8 +46,9 @@ typedef struct dkv_index {
     void *root;      /* NULL: empty */
     unsigned height; /* number of inner levels above the leaves */
     dkv_index_sum total;
-    /* The entries that are no tombstones, by database. */
+    /* The entries that are no tombstones, and the bytes of their records, by database. */
     uint64_t values[1u << DKV_HASH_DATABASE_BITS];
+    uint64_t bytes[1u << DKV_HASH_DATABASE_BITS];
     dkv_hlc newest;    /* of all entries so far, except those with DKV_HLC_FAR */
     size_t node_bytes; /* memory of all nodes */
     dkv_origins origins;
@@ -73,6 +76,11 @@ size_t dkv_index_page(const dkv_index *index, dkv_key_hash from, dkv_index_entry
 size_t dkv_index_tombstones(const dkv_index *index, dkv_key_hash from, dkv_index_entry *out,
                             size_t max);
 
+/* Copies at most `max` values of the database from one leaf, at or after *from, and returns their
+ * number. Moves *from to where the search goes on, and from the end back to the beginning. */
+size_t dkv_index_values(const dkv_index *index, uint8_t database, dkv_key_hash *from,
+                        dkv_index_entry *out, size_t max);
+
 /* The sum of the entries with tokens in [first, last]; zero if first > last. */
 dkv_index_sum dkv_index_range(const dkv_index *index, uint64_t first, uint64_t last);
 
@@ -96,6 +104,7 @@ typedef struct dkv_index_load {
     size_t cap;
     unsigned height;                               /* height of the children's nodes */
     uint64_t values[1u << DKV_HASH_DATABASE_BITS]; /* see dkv_index */
+    uint64_t bytes[1u << DKV_HASH_DATABASE_BITS];  /* likewise */
 } dkv_index_load;
 
 void dkv_index_load_init(dkv_index_load *load, dkv_index *index);

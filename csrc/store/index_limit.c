@@ -3,7 +3,6 @@
 #include "base/plant.h"
 #include "store/store_impl.h"
 
-#define ENTRY_BYTES_MAX 48u /* see index.h */
 /* With the reserve, an index has one entry for so many bytes of its limit ... */
 static const uint8_t reserve_bytes[] = {[DKV_RESERVE_DECISION] = 33,
                                         [DKV_RESERVE_TAKE] = 32,
@@ -24,12 +23,12 @@ uint64_t dkv_store_index_bytes(const dkv_store *store) {
 
 uint64_t dkv_store_index_entries(const dkv_store *store) {
     return store->index.total.count + store->pages.total.count +
-           anchor_bytes(store) / ENTRY_BYTES_MAX;
+           anchor_bytes(store) / DKV_INDEX_ENTRY_BYTES_MAX;
 }
 
 uint64_t dkv_store_index_used_bytes(const dkv_store *store) {
     uint64_t bytes = dkv_store_index_bytes(store);
-    uint64_t most = (dkv_store_index_entries(store) + 1) * ENTRY_BYTES_MAX +
+    uint64_t most = (dkv_store_index_entries(store) + 1) * DKV_INDEX_ENTRY_BYTES_MAX +
                     dkv_origins_bytes(&store->index.origins);
     return most < bytes && !DKV_PLANTED(SPARSE_IS_FULL) ? most : bytes;
 }

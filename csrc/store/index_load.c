@@ -46,7 +46,9 @@ int dkv_index_load_add(dkv_index_load *load, const dkv_index_entry *entry) {
     }
     dkv_leaf_set(leaf, leaf->len++, &row);
     dkv_sum_add(&load->children[load->len - 1].sum, dkv_sum_of(entry));
-    load->values[dkv_index_database(entry)] += !dkv_index_is_tombstone(entry);
+    if (dkv_index_is_tombstone(entry)) return DKV_OK;
+    load->values[dkv_index_database(entry)]++;
+    load->bytes[dkv_index_database(entry)] += dkv_location_unpack(entry->location).len_bytes;
     return DKV_OK;
 }
 
@@ -88,6 +90,7 @@ int dkv_index_load_finish(dkv_index_load *load) {
         load->index->height = load->height;
         load->index->total = load->children[0].sum;
         memcpy(load->index->values, load->values, sizeof load->values);
+        memcpy(load->index->bytes, load->bytes, sizeof load->bytes);
     }
     load->len = 0;
     return DKV_OK;

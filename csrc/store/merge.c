@@ -49,6 +49,21 @@ bool dkv_merge_holds_writes_up(const dkv_store *store, unsigned slack) {
     return readable_bytes(store) > log_limit(store) * slack + store->merge.excused_bytes;
 }
 
+bool dkv_merge_holds_caches_up(const dkv_store *store) {
+    return store->has_caches && readable_bytes(store) > log_limit(store) / 4 * 3;
+}
+
+static bool caches_lack_space(const dkv_store *store) {
+    return store->has_caches &&
+           dkv_space_is_low(&store->space, store->append.appended, DKV_SPACE_CACHE_KEPT);
+}
+
+/* Whether merge reads without a pause. */
+static bool is_pressed(const dkv_store *store) {
+    return is_behind(store) || dkv_store_space_is_low(store) || caches_lack_space(store) ||
+           dkv_merge_holds_caches_up(store);
+}
+
 /* True if the segment is sealed and durable. */
 static bool is_settled(const dkv_segment *segment) {
     return segment->sealed && segment->synced == segment->end;
@@ -99,6 +114,7 @@ static bool is_worth(const dkv_store *store, const dkv_segment *segment, uint64_
     bool is_small = kept < without(store->append.segment_bytes, own) / DKV_MERGE_SMALL_PART;
     if (segment->damaged || dead > kept) return true;
     if (is_small && dkv_segments_left(&store->segments) < DKV_SPACE_SLOTS_FEW) return true;
+    if (caches_lack_space(store) && dead > own + segment->end / DKV_MERGE_CACHES_PART) return true;
     return space_is_low && dead > own + segment->end / DKV_MERGE_LEAST_PART;
 }
 
@@ -134,7 +150,7 @@ static dkv_segment *choose_victim(const dkv_store *store, const dkv_guards *guar
     uint64_t room = dkv_space_for_merge(&store->space, store->append.appended);
     bool space_is_low = dkv_store_space_is_low(store);
     bool is_hurried = store->merge.at_once || store->merge.due_ns < INT64_MAX;
-    bool is_needed = is_behind(store) || space_is_low || segments->guard_bytes > 0;
+    bool is_needed = is_pressed(store) || segments->guard_bytes > 0;
     bool may_wait = !is_hurried && !is_needed;
     candidate best = {0};
     for (uint32_t i = 0; i < segments->slots; i++) {
@@ -148,6 +164,21 @@ static dkv_segment *choose_victim(const dkv_store *store, const dkv_guards *guar
         if (is_better(other, best)) best = other;
     }
     return best.segment;
+}
+
+uint64_t dkv_merge_expected_bytes(const dkv_store *store) {
+    const dkv_segments *segments = &store->segments;
+    dkv_guards guards = dkv_guards_survey(segments);
+    uint64_t sum = 0;
+    for (uint32_t i = 0; i < segments->slots; i++) {
+        const dkv_segment *segment = segments->by_slot[i];
+        if (!segment || !segment->sealed || segment->unreadable || segment->unremovable) continue;
+        if (dkv_cuts_spare(store, segment)) continue;
+        uint64_t kept = to_copy_of(store, &guards, segment).least;
+        if (!is_worth(store, segment, kept, false)) continue;
+        sum += without(segment->end, kept + segment->lent_bytes);
+    }
+    return sum;
 }
 
 /* Chooses the blocker (guards.h) if it holds back many guards. It takes turns with other segments:
@@ -193,7 +224,7 @@ static bool may_read(dkv_store *store) {
     const dkv_append *append = &store->append;
     if (append->full) return false;
     if (dkv_append_unconfirmed(append) > store->unsynced_max_bytes / 2) return false;
-    bool is_urgent = is_behind(store) || dkv_store_space_is_low(store);
+    bool is_urgent = is_pressed(store);
     if (merge->victim || append->appended >= merge->search_at)
         return is_urgent || merge->credit >= DKV_MERGE_PIECE_BYTES;
     /* Something may have changed since the last search, so the next one comes soon. */

@@ -48,6 +48,7 @@
 /* While space is low, merge takes a segment of which 1 / this is dead. Deletions can then free
  * space even if they are few and far between. */
 #define DKV_MERGE_LEAST_PART 256u
+#define DKV_MERGE_CACHES_PART 4u /* the same while only caches lack space (usage.h) */
 #define DKV_MERGE_EXPIRED_PART 8u
 /* Segments smaller than this part of a new one are united while there are almost too many. The new
  * ones are fuller than that, so merge does not copy them again. */
@@ -107,6 +108,12 @@ static inline void dkv_merge_hurry(dkv_merge *merge) {
 /* True while merge is so far behind that dead records could fill the disk. The limits are `slack`
  * times those above. The pages of one sweep do not count, because they die all at once. */
 bool dkv_merge_holds_writes_up(const struct dkv_store *store, unsigned slack);
+
+/* The same for caches, which wait earlier. Merge then reads without a pause. */
+bool dkv_merge_holds_caches_up(const struct dkv_store *store);
+
+/* About how many bytes merge will free if nothing else is deleted. Looks at all segments. */
+uint64_t dkv_merge_expected_bytes(const struct dkv_store *store);
 
 dkv_disk_job *dkv_merge_next_job(struct dkv_store *store);
 void dkv_merge_job_done(struct dkv_store *store, dkv_disk_job *job);

@@ -48,11 +48,12 @@ static uint64_t left(const dkv_space *space, uint64_t appended) {
     return space->free_bytes > since ? space->free_bytes - since : 0;
 }
 
-bool dkv_space_is_low(const dkv_space *space, uint64_t appended, dkv_space_need need) {
+uint64_t dkv_space_lacks(const dkv_space *space, uint64_t appended, dkv_space_need need) {
     uint64_t lent = space->lent_bytes < space->unit_bytes ? space->lent_bytes : space->unit_bytes;
     uint64_t free_bytes = left(space, appended);
     uint64_t kept = DKV_PLANTED(SHARE_LAST_SPACE) ? need - DKV_SPACE_STARTED_DELETION : need;
-    return free_bytes != UINT64_MAX && free_bytes + lent < space->unit_bytes / 8 * kept / 2;
+    uint64_t needed = space->unit_bytes / 8 * kept / 2;
+    return free_bytes != UINT64_MAX && free_bytes + lent < needed ? needed - free_bytes - lent : 0;
 }
 
 uint64_t dkv_space_limit(const dkv_space *space) {

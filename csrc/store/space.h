@@ -6,7 +6,8 @@
  * also has to copy old segments, so the longest one counts if it was written with a larger size.
  * While less than this is free, the store refuses:
  *
- *     4 units       new values
+ *     6 units       values of caches, which begin to give way at 8 (usage.h)
+ *     4             new values
  *     3 7/8         writes with which a worker registers (model/use.h)
  *     3 11/16       pops
  *     3 9/16        acknowledgements, removals and the notes of jobs
@@ -40,6 +41,9 @@
 
 /* What must be free, in sixteenths of a unit. */
 typedef enum dkv_space_need {
+    DKV_SPACE_CACHE_KEPT = 128,
+    DKV_SPACE_CACHE_AT_ONCE = 112,
+    DKV_SPACE_CACHE_VALUE = 96,
     DKV_SPACE_NEW_VALUE = 64,
     DKV_SPACE_REGISTER = 62,
     DKV_SPACE_TAKE = 59,
@@ -75,8 +79,13 @@ dkv_disk_job *dkv_space_next_job(dkv_space *space, uint64_t appended, uint64_t w
 /* The job was performed. The log can have `segments_left` more segments. */
 void dkv_space_job_done(dkv_space *space, uint32_t segments_left);
 
-/* True if there is too little space for `need` at log position `appended`. */
-bool dkv_space_is_low(const dkv_space *space, uint64_t appended, dkv_space_need need);
+/* The bytes that are missing for `need` at log position `appended`. */
+uint64_t dkv_space_lacks(const dkv_space *space, uint64_t appended, dkv_space_need need);
+
+static inline bool dkv_space_is_low(const dkv_space *space, uint64_t appended,
+                                    dkv_space_need need) {
+    return dkv_space_lacks(space, appended, need) > 0;
+}
 
 /* The `used_bytes` from which new values are refused; 0: unknown. */
 uint64_t dkv_space_limit(const dkv_space *space);

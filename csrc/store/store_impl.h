@@ -52,6 +52,7 @@ struct dkv_store {
     bool damage_unreported; /* a token could not be added to them for lack of memory */
     dkv_unknown unknown;    /* a record of a later version: the store hands out no more jobs */
     bool failure_reported;
+    bool has_caches;    /* see usage.h */
     dkv_buf unfinished; /* see dkv_store_take_unfinished */
 };
 

@@ -1,0 +1,95 @@
+#include "store/usage.h"
+
+#include "base/plant.h"
+#include "store/store_impl.h"
+
+#define SAMPLE_ENTRIES 16u /* are copied from the index at once */
+
+static uint64_t without(uint64_t from, uint64_t part) {
+    return from > part ? from - part : 0;
+}
+
+dkv_usage dkv_store_usage(const dkv_store *store, uint8_t database) {
+    dkv_usage usage = {store->index.bytes[database], store->index.values[database]};
+    if (DKV_PLANTED(COUNT_NO_PAGES)) return usage;
+    if (DKV_PLANTED(COUNT_DEAD_PAGES)) usage.bytes += store->anchors.orphaned_bytes;
+    usage.bytes += store->anchors.bytes[database];
+    usage.entries += store->anchors.entries[database];
+    return usage;
+}
+
+dkv_usage dkv_store_usage_of(const dkv_store *store, dkv_key_hash hash,
+                             const dkv_store_entry *entry) {
+    if (!entry->names_pages) return (dkv_usage){entry->len_bytes, 1};
+    const dkv_anchor *anchor = dkv_anchors_find(&store->anchors, hash.token);
+    return (dkv_usage){entry->len_bytes + anchor->bytes, 1 + (uint64_t)anchor->entries};
+}
+
+/* ---- room for caches ---- */
+
+void dkv_store_set_has_caches(dkv_store *store, bool has_caches) {
+    store->has_caches = has_caches;
+}
+
+bool dkv_store_has_caches(const dkv_store *store) {
+    return store->has_caches;
+}
+
+dkv_cache_room dkv_store_disk_for_caches(const dkv_store *store, uint64_t bytes) {
+    const dkv_space *space = &store->space;
+    uint64_t end = store->append.appended + bytes;
+    if (!store->has_caches) return DKV_CACHES_FIT;
+    if (dkv_space_is_low(space, end, DKV_SPACE_CACHE_VALUE)) return DKV_CACHES_FAIL;
+    if (dkv_space_is_low(space, end, DKV_SPACE_CACHE_AT_ONCE)) return DKV_CACHES_WAIT;
+    return dkv_space_is_low(space, end, DKV_SPACE_CACHE_KEPT) ? DKV_CACHES_SHRINK : DKV_CACHES_FIT;
+}
+
+/* The live entries beyond half of the index. */
+static uint64_t surplus_entries(const dkv_store *store) {
+    uint64_t half = store->index_max_bytes / 2 / DKV_INDEX_ENTRY_BYTES_MAX, live = 0;
+    if (!half || dkv_store_index_entries(store) <= half) return 0;
+    if (DKV_PLANTED(COUNT_TOMBSTONES)) live = store->index.total.tombstones;
+    for (uint8_t i = 0; i < DKV_DATABASES; i++) live += dkv_store_usage(store, i).entries;
+    return without(live, half);
+}
+
+dkv_cache_room dkv_store_index_for_caches(const dkv_store *store) {
+    if (!store->has_caches || !store->index_max_bytes) return DKV_CACHES_FIT;
+    if (dkv_store_index_used_bytes(store) >= store->index_max_bytes / 3 * 2) {
+        return store->anchors.orphaned_bytes ? DKV_CACHES_WAIT : DKV_CACHES_FAIL;
+    }
+    return surplus_entries(store) ? DKV_CACHES_SHRINK : DKV_CACHES_FIT;
+}
+
+dkv_usage dkv_store_shortage(const dkv_store *store, bool *is_freeing) {
+    uint64_t lacks = dkv_space_lacks(&store->space, store->append.appended, DKV_SPACE_CACHE_KEPT);
+    uint64_t comes = lacks ? dkv_merge_expected_bytes(store) + store->anchors.orphaned_bytes : 0;
+    *is_freeing = comes > 0;
+    return (dkv_usage){without(lacks, comes), surplus_entries(store)};
+}
+
+bool dkv_store_merge_lags(const dkv_store *store) {
+    return dkv_merge_holds_caches_up(store);
+}
+
+bool dkv_store_syncs_lag(const dkv_store *store) {
+    return dkv_append_unconfirmed(&store->append) > store->unsynced_max_bytes / 4;
+}
+
+/* ---- finding old values ---- */
+
+bool dkv_store_sample(const dkv_store *store, uint8_t database, unsigned size, unsigned *leaves,
+                      dkv_sample *sample) {
+    dkv_index_entry found[SAMPLE_ENTRIES];
+    for (; sample->n<size && * leaves> 0; --*leaves) {
+        size_t most = size - sample->n < SAMPLE_ENTRIES ? size - sample->n : SAMPLE_ENTRIES;
+        size_t n = dkv_index_values(&store->index, database, &sample->next, found, most);
+        for (size_t i = 0; i < n; i++) {
+            bool is_older = dkv_version_cmp(found[i].version, sample->version) < 0;
+            if (sample->n++ && is_older == DKV_PLANTED(EVICT_NEWEST)) continue;
+            sample->oldest = found[i].hash;
+            sample->version = found[i].version;
+        }
+    }
+    return sample->n >= size;
+}
