@@ -39,6 +39,7 @@ from dkv.version import Version
 if TYPE_CHECKING:
     from dkv import aio as aio
     from dkv import bench as bench
+    from dkv import caches as caches
     from dkv import certificate as certificate
     from dkv import channels as channels
     from dkv import cli as cli

@@ -2,6 +2,7 @@
 
 import functools
 import itertools
+import warnings
 from array import array
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
@@ -11,8 +12,10 @@ from dkv._calls import key_bytes
 from dkv._keys import Keys
 from dkv._listing import Form
 from dkv._losses import declare_lost
+from dkv._report import Rows
 from dkv._spans import Range, Span, span_of
 from dkv._timeout import Seconds, milliseconds
+from dkv.caches import Cache, _list, _set
 from dkv.certificate import Certificate, Holding, certify, join_replies
 from dkv.errors import (
     Error,
@@ -151,6 +154,28 @@ class Admin(Keys):
         nodes, lasts = tuple(last_notices), tuple(last_notices.values())
         answers = self._native.activity(nodes, lasts, key, milliseconds(timeout))
         return dict(zip(nodes, map(_answer_or_none, answers), strict=True))
+
+    def set_cache(
+        self,
+        database: int,
+        size: int | str | None,
+        *,
+        force: bool = False,
+        timeout: Seconds | None = None,
+    ) -> None:
+        """Makes a database a cache, from which the nodes evict the keys written longest ago.
+
+        `size` is its budget on the disk of each node: bytes, or a text such as "4GiB". None turns
+        eviction off. A database that has keys becomes a cache only with `force`. The call needs an
+        admin, and returns after about a second, when the change holds for all nodes. It gives a
+        RuntimeWarning if a disk lacks room for twice the budget.
+        """
+        if warning := _set(self, database, size, None if force else "force=True", timeout):
+            warnings.warn(warning, RuntimeWarning, stacklevel=2)
+
+    def caches(self, *, timeout: Seconds | None = None) -> Rows[Cache]:
+        """The databases that are caches, with their budgets, use and evictions."""
+        return _list(self, timeout)
 
     def usage(
         self,

@@ -20,8 +20,9 @@ _OVERLOADS = {"busy": "busy", "connections": "too many clients"}
 
 _REFUSED = {"index": "new keys", "disk": "new values"}
 _CURES = {
-    "index": "dkv never evicts keys. Raise limits.index_memory, add nodes, or delete keys. "
-    "Deleted keys leave the index only after some minutes. Workers can still empty queues.",
+    "index": "Raise limits.index_memory, add nodes, or delete keys. dkv evicts only from caches "
+    "(dkv cache). Deleted keys leave the index only after some minutes. Workers can still empty "
+    "queues.",
     "disk": "Delete keys, free space on the disk, or add nodes. Workers can still empty queues.",
 }
 

@@ -58,10 +58,12 @@ from dkv._drivers import ASYNC
 from dkv._encoding import is_about_long
 from dkv._listing import Form
 from dkv._memoize import AsyncDecorator, Memoizer
+from dkv._report import Rows
 from dkv._timeout import Seconds, milliseconds, ttl_milliseconds
 from dkv._typed import AsyncCollections
 from dkv._values import Bytes, Value, storable
 from dkv._waiting import AsyncWaits
+from dkv.caches import Cache
 from dkv.certificate import Certificate
 from dkv.channels import AsyncSubscription, _Channels
 from dkv.codecs import AnyCodec, Codec, Item, codec_of
@@ -707,6 +709,23 @@ class Client(AsyncCollections):
     async def status(self, *, timeout: Seconds | None = None) -> ClusterStatus:
         """The status of each node. None for a node that does not answer in time."""
         return await _in_thread(lambda: self._client.status(timeout=timeout))
+
+    async def set_cache(
+        self,
+        database: int,
+        size: int | str | None,
+        *,
+        force: bool = False,
+        timeout: Seconds | None = None,
+    ) -> None:
+        """Makes a database a cache, or turns eviction off; see `dkv.Client.set_cache`."""
+        await _in_thread(
+            lambda: self._client.set_cache(database, size, force=force, timeout=timeout)
+        )
+
+    async def caches(self, *, timeout: Seconds | None = None) -> Rows[Cache]:
+        """The databases that are caches, with their budgets, use and evictions."""
+        return await _in_thread(lambda: self._client.caches(timeout=timeout))
 
     async def usage(
         self,

@@ -5,6 +5,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from dkv import _display, _former
+from dkv.caches import Cache
 from dkv.version import Version
 
 
@@ -157,6 +158,9 @@ class NodeStatus(_display.Tabular, Mapping[str, Any]):
     refusals: tuple[Refusals, ...]
     """One for each cause for which it has refused requests since its start."""
 
+    caches: tuple[Cache, ...]
+    """The databases from which it evicts keys, with the figures of this node alone."""
+
     settings: Mapping[str, str]
     """The keys below `listen` that Redis clients notice, such as "plain_write", with their values;
     "" stands for the default. Empty without a client port, and before version 0.4.0."""
@@ -236,6 +240,11 @@ class NodeStatus(_display.Tabular, Mapping[str, Any]):
         index_limit_bytes: int
         disk_used_bytes: int
         disk_limit_bytes: int
+        cache_size_bytes: int
+        cache_used_bytes: int
+        evicted_keys: int
+        cache_waiting_writes: int
+        cache_refused_writes: int
         segments: int
         snapshots: int
         pages: int
@@ -269,6 +278,7 @@ class NodeStatus(_display.Tabular, Mapping[str, Any]):
         reply["databases"] = tuple(bit for bit in range(used.bit_length()) if used >> bit & 1)
         reply["peers"] = tuple(PeerStatus(**peer) for peer in reply["peers"])
         reply["refusals"] = tuple(Refusals(**one) for one in reply["refusals"])
+        reply["caches"] = tuple(Cache(**one) for one in reply["caches"])
         reply["settings"] = {one["name"]: one["value"] for one in reply["settings"]}
         return cls(reply | {metric["name"]: _value_of(metric) for metric in metrics})
 

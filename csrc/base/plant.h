@@ -275,6 +275,20 @@
     X(PUBLISH_AT_COORDINATOR) /* the coordinator sends that, not the node of the client */         \
     X(SWEEP_STAGED)           /* the pages that a STAGE names are swept while it is in flight */   \
     X(ABORT_LARGE)            /* a large attempt is resolved as early as any other */              \
+    X(COUNT_NO_PAGES)         /* the pages of a cache do not count for its budget */               \
+    X(COUNT_DEAD_PAGES)       /* they count until a sweep has removed them */                      \
+    X(COUNT_TOMBSTONES)       /* caches shrink because tombstones fill the index */                \
+    X(CACHE_BELOW_LEVEL)      /* a cluster below feature level 4 gets a cache */                   \
+    X(EVICT_ANY_DATABASE)     /* a node evicts keys of databases that are no caches */             \
+    X(EVICT_NEWEST)           /* a node evicts the newest value of its sample */                   \
+    X(EVICT_BY_OLD_SETTINGS)  /* a node does not read the settings after its choice */             \
+    X(EVICT_ANY_VERSION)      /* an eviction deletes a later value of its key */                   \
+    X(EVICT_LOCALLY)          /* a node evicts from its own store alone */                         \
+    X(EVICT_WHEN_BEHIND)      /* a node evicts although it has missed evictions */                 \
+    X(OUTRUN_EVICTION)        /* writes to a cache never wait */                                   \
+    X(CACHE_TAKES_RESERVE)    /* a cache fills a store as far as any database */                   \
+    X(FILL_BY_QUORUM)         /* a cache grows although another replica has no room */             \
+    X(POLICY_OF_ANY_DATABASE) /* a database that is no cache claims to evict */                    \
     X(CLIENT_WRITES_SETTINGS) /* any command may change the cluster's keys */                      \
     X(CONFIRM_EARLY)          /* a change is confirmed while earlier copies are fresh */           \
     X(LOSE_LIBRARY)           /* FUNCTION LOAD does not build on the present libraries */          \

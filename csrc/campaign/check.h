@@ -57,6 +57,8 @@
     X(HELD_UP, "one bad link, or one dead or slow replica, does not hold up the others' writes")   \
     X(FALSE_DOWN, "no node considers a peer dead that runs and can be reached")                    \
     X(STAYS_FULL, "deleting keys frees a full disk, and a node with a full disk can restart")      \
+    X(WRONG_EVICTION, "nodes evict only old keys of caches, and only when they need room")         \
+    X(OVERFULL, "a cache stays near its budget, and leaves room for other databases")              \
     X(REFUSES_HALFWAY,                                                                             \
       "a node with a full index refuses only new keys, and before anything is written")            \
     X(READ_ORDER, "a quorum read is not older than an earlier quorum read")                        \

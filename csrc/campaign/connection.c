@@ -100,6 +100,13 @@ static dkv_redis_now now(dkv_redis_session *s) {
     return (dkv_redis_now){dkv_sim_true_ms(dkv_world_now(node->world)), node->feature_level, 1};
 }
 
+static void describe(dkv_redis_session *s, dkv_redis_facts *facts) {
+    const dkv_entry_node *node = ((dkv_connection *)s)->node;
+    const dkv_node *running =
+        node->via < 0 ? NULL : dkv_world_node(node->world, (uint16_t)node->via);
+    if (running) facts->cache = dkv_node_cache(running, s->database);
+}
+
 static void wake(dkv_redis_session *s) {
     ((dkv_connection *)s)->must_run = true;
 }
@@ -115,6 +122,7 @@ static bool is_ending(dkv_redis_session *s) {
 
 static const dkv_redis_port port = {.submit = submit,
                                     .now = now,
+                                    .describe = describe,
                                     .wake = wake,
                                     .look_out = look_out,
                                     .set_alarm = set_alarm,

@@ -116,7 +116,7 @@ uint64_t dkv_drill_send(dkv_drill *s, int via, dkv_request form, const char *tex
     char key[DKV_DRILL_KEY_BYTES];
     dkv_buf list = {0};
     uint64_t op = NO_OP;
-    form.key = dkv_drill_key(s, strchr(text, '$') + 1, key);
+    if (!form.key.len) form.key = dkv_drill_key(s, strchr(text, '$') + 1, key);
     form.timeout_ms = form.wait_ms = TIMEOUT_MS;
     while (*text && !s->is_over) note(s, add_command(s, &list, &text));
     if (dkv_op_has_answers(form.op)) form.commands = dkv_buf_slice(&list);

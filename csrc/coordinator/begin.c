@@ -4,6 +4,7 @@
 #include <string.h>
 
 #include "base/err.h"
+#include "coordinator/caches.h"
 #include "coordinator/internal.h"
 #include "coordinator/relay.h"
 #include "coordinator/steps.h"
@@ -100,6 +101,7 @@ void dkv_coordinator_begin(dkv_replica *replica, const dkv_moment *at, reply_to 
                            "too many requests in flight in this node: try again later");
         return;
     }
+    if (replica->caches && asked->is_step && dkv_caches_refuse_step(replica, at, to, asked)) return;
     size_t forwarded_bytes = to.link ? asked->key.len + asked->value.len : 0;
     if (replica->coordinator->forwarded_bytes + forwarded_bytes > DKV_FORWARDED_BYTES_MAX) {
         dkv_replica_refuse(replica, at, to, asked->op, DKV_ERR_BUSY,

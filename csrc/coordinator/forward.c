@@ -19,6 +19,7 @@
 #include "coordinator/forward.h"
 
 #include "base/err.h"
+#include "coordinator/caches.h"
 #include "coordinator/internal.h"
 #include "coordinator/leases.h"
 #include "coordinator/relay.h"
@@ -119,6 +120,7 @@ static dkv_way way_to_replica(dkv_replica *replica, const dkv_moment *at, write_
 static bool can_relay(dkv_replica *replica, const dkv_moment *at, write_request *w) {
     bool is_crowded = dkv_relay_is_crowded(replica), waits = false;
     if (!dkv_relay_may(replica, w) || (!replica->ready && !is_crowded)) return false;
+    if (replica->caches && dkv_caches_need_replica(replica, at, w->r.database)) return false;
     if (is_crowded) dkv_peers_hurry(replica->options.peers, at);
     for (unsigned i = 0; i < w->r.n; i++) {
         progress state = dkv_write_check_replica(replica, at, w, i);

@@ -19,6 +19,7 @@
  * - query.c: commands that only read; level1.h: commands at feature level 1
  * - listing.c: one client's request for a list of keys
  * - reclaim.c: frees a disk that is full of expired values
+ * - caches.h: evicts keys, and holds the writes of caches back
  * - restart.h: planned restarts; retry.h: whether a request of any kind is tried again
  * - serve.c: peers' requests */
 #ifndef DKV_COORDINATOR_INTERNAL_H
@@ -73,6 +74,10 @@ typedef struct dkv_coordinator {
     int64_t unsure_ns;         /* until then, a replica may not be in sync; see inquiry.c */
     int64_t frees_until_ns;    /* pops have lately made room, see write_check.c */
     dkv_journal journal;
+    /* See caches.h. The first two are tasks, or NULL: */
+    struct dkv_evictor *evictor;
+    struct dkv_cache_line *cache_lines[DKV_DATABASES];
+    uint64_t cache_refusals[DKV_DATABASES];
     uint16_t replaces;         /* a home, as in dkv_request.avoids, for which this node stands in */
     int64_t replaces_until_ns; /* see meeting.h, rule 2 */
     /* Fetches that peers have cancelled. A later one may replace an earlier one, which is then

@@ -6,6 +6,7 @@
 
 #include "base/err.h"
 #include "base/plant.h"
+#include "coordinator/caches.h"
 #include "coordinator/internal.h"
 #include "coordinator/leases.h"
 #include "coordinator/offer.h"
@@ -57,6 +58,7 @@ static void reply_apply(dkv_replica *replica, const dkv_moment *at, dkv_link lin
         !err && !dkv_trust_proves_absence(replica->options.trust, applied->hash.token);
     reply.apply_reply.write_err = dkv_replica_write_err(replica);
     if (reply.apply_reply.write_err) reply.apply_reply.first_use = dkv_replica_stated_use(replica);
+    if (replica->caches) reply.apply_reply.pressure = dkv_evict_pressure(replica);
     reply_to_link(replica, at, link, &reply);
 }
 

@@ -177,6 +177,16 @@ const dkv_metric dkv_metrics[] = {
     {"disk_limit_bytes", DKV_METRIC_GAUGE, "bytes",
      "at this use of the disk, new values are refused; 0: not known",
      OF(node.store.disk_limit_bytes)},
+    {"cache_size_bytes", DKV_METRIC_GAUGE, "bytes", "the budgets of all databases that are caches",
+     OF(caches.budget_bytes)},
+    {"cache_used_bytes", DKV_METRIC_GAUGE, "bytes", "their keys and values on its disk",
+     OF(caches.used_bytes)},
+    {"evicted_keys", DKV_METRIC_COUNTER, "keys", "keys that it has evicted from caches",
+     OF(caches.evicted)},
+    {"cache_waiting_writes", DKV_METRIC_GAUGE, "requests", "writes that wait for room in a cache",
+     OF(node.cache_waiters)},
+    {"cache_refused_writes", DKV_METRIC_COUNTER, "requests", "writes for which a cache had no room",
+     OF(caches.refused)},
     {"pages", DKV_METRIC_GAUGE, "pages",
      "pages of large collections, also dead ones that have not been freed yet",
      OF(node.store.pages)},
@@ -240,6 +250,18 @@ static uint64_t cpu_ms(void) {
     return (uint64_t)used.tv_sec * 1000 + (uint64_t)used.tv_nsec / 1000000;
 }
 
+static dkv_cache_status sum_of_caches(const dkv_node *node) {
+    dkv_cache_status sum = {0};
+    for (uint8_t database = 0; database < DKV_DATABASES; database++) {
+        dkv_cache_status one = dkv_node_cache(node, database);
+        sum.budget_bytes += one.budget_bytes;
+        sum.used_bytes += one.used_bytes;
+        sum.evicted += one.evicted;
+        sum.refused += one.refused;
+    }
+    return sum;
+}
+
 void dkv_metrics_look(const dkv_host *host, dkv_metric_facts *out) {
     const dkv_cluster_map *map = dkv_node_map(host->node);
     dkv_tally total = dkv_stats_total(&host->stats);
@@ -265,6 +287,7 @@ void dkv_metrics_look(const dkv_host *host, dkv_metric_facts *out) {
     if (host->redis) out->channels = host->redis->channels;
     if (host->redis) out->sleepers = host->redis->sleepers;
     dkv_node_status_get(host->node, &out->node);
+    out->caches = sum_of_caches(host->node);
     out->round_age_ms = age_ms(host, out->node.heal.round_ns);
     DKV_EACH_MEMBER(i, map) out->unreachable += dkv_node_reach(host->node, i) == DKV_REACH_DOWN;
 }

@@ -19,6 +19,7 @@ typedef enum dkv_metric_type {
 /* Where the values come from. */
 typedef struct dkv_metric_facts {
     dkv_node_status node;
+    dkv_cache_status caches;
     uint64_t epoch;
     uint64_t uptime_ms;
     uint64_t opening_ms;

@@ -17,6 +17,7 @@ typedef struct status_reply {
     Dkv__V1__DurationBucket *bucket_lists[DKV_ACTIVITY_LEVELS][DKV_DURATION_BUCKETS];
     Dkv__V1__Refusals refusals[DKV_CAUSES], *refusal_list[DKV_CAUSES];
     Dkv__V1__Setting settings[DKV_SETTINGS_MAX], *setting_list[DKV_SETTINGS_MAX];
+    Dkv__V1__Cache caches[DKV_DATABASES], *cache_list[DKV_DATABASES];
 } status_reply;
 
 static void fill_identity(const dkv_host *host, const dkv_node_status *status,
@@ -83,6 +84,21 @@ static void fill_settings(const dkv_settings *from, status_reply *r) {
     }
 }
 
+static void fill_caches(const dkv_host *host, status_reply *r) {
+    r->reply.caches = r->cache_list;
+    for (uint8_t database = 0; database < DKV_DATABASES; database++) {
+        dkv_cache_status from = dkv_node_cache(host->node, database);
+        if (!from.budget_bytes) continue;
+        Dkv__V1__Cache *to = r->cache_list[r->reply.n_caches++] = &r->caches[database];
+        dkv__v1__cache__init(to);
+        to->database = database;
+        to->size = from.budget_bytes;
+        to->used = from.used_bytes;
+        to->evicted = from.evicted;
+        to->refused = from.refused;
+    }
+}
+
 /* ---- metrics ---- */
 
 /* Adds the durations for one operation and level to the histogram `to`. */
@@ -146,6 +162,7 @@ static int put_status(const dkv_host *host, dkv_buf *out) {
     dkv__v1__status_reply__init(&r.reply);
     fill_identity(host, &facts.node, &r.reply);
     fill_refusals(host, &r);
+    fill_caches(host, &r);
     fill_settings(&host->settings, &r);
     int err = fill_peers(host, &r);
     if (!err) err = fill_metrics(host, &facts, &r);

@@ -1,6 +1,7 @@
 /* How long peers have been silent in listening time (peers.h), and when they need attention. */
 #include "base/plant.h"
 #include "member/internal.h"
+#include "model/caches.h"
 
 #define CLOCK_SAMPLE_MS 1000u /* a link in use is pinged this often to compare clocks */
 
@@ -55,7 +56,8 @@ int64_t dkv_peers_ping_due(const dkv_peers *peers, const peer *p) {
     uint32_t ping_ms = peers->options.timing.ping_ms;
     if (p->pinged) return INT64_MAX;
     int64_t due = p->outstanding ? silent_for(peers, p, ping_ms) : INT64_MAX;
-    if (p->write_err) due = earlier(due, p->sampled_ns + dkv_ns_of_ms(ping_ms));
+    if (p->pressure & DKV_PRESSURE_WAITS) ping_ms = peers->options.timing.attempt_ms;
+    if (p->write_err || p->pressure) due = earlier(due, p->sampled_ns + dkv_ns_of_ms(ping_ms));
     if (p->wanted_ns > p->sampled_ns || dkv_peers_is_off(p)) {
         due = earlier(due, p->sampled_ns + dkv_ns_of_ms(CLOCK_SAMPLE_MS));
     }

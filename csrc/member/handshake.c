@@ -262,6 +262,7 @@ void dkv_peers_handle_hello_reply(dkv_peers *peers, const dkv_moment *at, uint16
     dkv_peers_sample_clock(peers, at, index, hello->time, p->opened_ns);
     p->write_err = hello->write_err;
     p->first_use = hello->first_use;
+    p->pressure = 0;
     p->highest_level = hello->features.highest;
     p->lacks_records = !hello->in_sync;
     p->run = hello->position.run;

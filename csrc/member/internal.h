@@ -59,6 +59,7 @@ typedef struct peer {
         *unlogged_reason;
     bool mismatch_logged;   /* a different cluster or map was logged since the peer was last UP */
     int write_err;          /* what it said that it would answer to a write */
+    uint32_t pressure;      /* see model/caches.h */
     uint8_t first_use;      /* see dkv_hello */
     bool lacks_records;     /* see dkv_peers_lacks_records */
     uint32_t highest_level; /* the feature level that its build supports, on this link */

@@ -148,6 +148,12 @@ int dkv_peers_write_err(const dkv_peers *peers, uint16_t index) {
     return peers->all[index].write_err;
 }
 
+uint32_t dkv_peers_pressure(const dkv_peers *peers, const dkv_moment *at, uint16_t index) {
+    const peer *p = &peers->all[index];
+    if (!p->pressure || p->reach != DKV_REACH_UP) return 0;
+    return dkv_peers_is_suspected(peers, at, index) ? 0 : p->pressure;
+}
+
 dkv_use dkv_peers_first_use(const dkv_peers *peers, uint16_t index) {
     const peer *p = &peers->all[index];
     if (p->write_err != DKV_ERR_NO_SPACE) return DKV_USE_ADD;
@@ -277,13 +283,15 @@ static int own_message(dkv_peers *peers, const dkv_moment *at, dkv_link link,
         p->pinged = false;
         p->write_err = message->pong.write_err;
         p->first_use = message->pong.first_use;
+        p->pressure = message->pong.pressure;
         dkv_peers_sample_clock(peers, at, index, message->pong.time, p->pinged_ns);
         dkv_peers_wake_at(peers, at, dkv_peers_due_up(peers, p));
         return -1;
     case DKV_MSG_APPLY_REPLY:
         p->write_err = message->apply_reply.write_err;
         p->first_use = message->apply_reply.first_use;
-        if (p->write_err) dkv_peers_wake_at(peers, at, dkv_peers_due_up(peers, p));
+        p->pressure = message->apply_reply.pressure;
+        if (p->write_err || p->pressure) dkv_peers_wake_at(peers, at, dkv_peers_due_up(peers, p));
         return index;
     case DKV_MSG_FETCH_REPLY:
     case DKV_MSG_FORWARD_REPLY:

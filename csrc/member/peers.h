@@ -70,6 +70,8 @@ typedef struct dkv_peers_options {
     int (*write_err)(void *user);
     /* As dkv_hello.first_use. */
     uint8_t (*first_use)(void *user);
+    /* See model/caches.h. May be NULL. */
+    uint32_t (*pressure)(void *user);
     /* How far the log of this node's store has come, and whether it has reached the position that
      * `peer` remembers. If not, the node has marked what it may lack as lost when this returns. */
     dkv_position (*position)(void *user);
@@ -122,6 +124,9 @@ int dkv_peers_write_err(const dkv_peers *peers, uint16_t peer);
 
 /* The first use that its disk admits. */
 dkv_use dkv_peers_first_use(const dkv_peers *peers, uint16_t peer);
+
+/* What the peer has said about its caches (model/caches.h); 0 unless it seems to be alive. */
+uint32_t dkv_peers_pressure(const dkv_peers *peers, const dkv_moment *at, uint16_t peer);
 
 /* The highest feature level that the build of a peer that is UP supports. */
 uint32_t dkv_peers_highest_level(const dkv_peers *peers, uint16_t peer);

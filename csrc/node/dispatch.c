@@ -4,6 +4,7 @@
 #include <stdlib.h>
 
 #include "base/err.h"
+#include "coordinator/caches.h"
 #include "coordinator/coordinator.h"
 #include "coordinator/doubt.h"
 #include "coordinator/flat.h"
@@ -136,7 +137,7 @@ static unsigned needed_level(const dkv_request *asked, unsigned level) {
     if (asked->op == DKV_OP_WAIT) needed = higher(needed, DKV_FEATURE_WAITS);
     if (asked->database) needed = higher(needed, DKV_FEATURE_DATABASES);
     if (names_long_key(asked, level)) needed = higher(needed, DKV_FEATURE_LONG_KEYS);
-    if (dkv_is_cluster_key(asked->database, asked->key))
+    if (dkv_is_cluster_key(asked->database, asked->key) && !DKV_PLANTED(CACHE_BELOW_LEVEL))
         needed = higher(needed, DKV_FEATURE_SETTINGS);
     if (is_receipt(asked)) needed = higher(needed, DKV_FEATURE_SNAPSHOTS);
     return higher(higher(needed, dkv_types[asked->type].level), asked->feature_level);
@@ -166,6 +167,8 @@ static void admit(dkv_replica *replica, const dkv_moment *at, reply_to to,
         dkv_replica_refuse(replica, at, to, asked->op, DKV_ERR_INVALID, "waits are not forwarded");
     } else if (asked->op == DKV_OP_WAIT) {
         dkv_waits_begin(replica, at, to.id, asked);
+    } else if (replica->caches && !asked->is_step && dkv_caches_hold(replica, at, to, asked)) {
+        return;
     } else if (asked->weight == DKV_WEIGHT_HEAVY) {
         dkv_heavy_begin(replica, at, to, asked);
     } else if (repeats_heavy(replica, at, to, asked)) {
@@ -355,6 +358,7 @@ void dkv_replica_tick(dkv_replica *replica, const dkv_moment *at) {
     dkv_replica_tasks_tick(replica, at);
     dkv_settings_tick(replica, at);
     dkv_sweeps_tick(replica, at);
+    if (replica->caches) dkv_evict_tick(replica, at);
     dkv_coordinator_end_countdowns(replica, at);
     dkv_waits_tick(replica, at);
     dkv_leftovers_tick(replica, at);

@@ -6,6 +6,7 @@
 
 #include "base/err.h"
 #include "base/plant.h"
+#include "coordinator/caches.h"
 #include "node/internal.h"
 #include "node/readiness.h"
 #include "node/settings.h"
@@ -45,6 +46,11 @@ static int own_write_err(void *user) {
     return dkv_replica_write_err(node->replica);
 }
 
+static uint32_t own_pressure(void *user) {
+    const dkv_node *node = user;
+    return dkv_evict_pressure(node->replica);
+}
+
 static uint8_t own_first_use(void *user) {
     const dkv_node *node = user;
     return dkv_replica_stated_use(node->replica);
@@ -82,6 +88,7 @@ static int make_peers(dkv_node *node, const dkv_node_options *options, dkv_timin
             .changed = peer_changed,
             .write_err = own_write_err,
             .first_use = own_first_use,
+            .pressure = own_pressure,
             .position = own_position,
             .check_position = check_position,
             .features = own_features,
@@ -774,6 +781,7 @@ void dkv_node_status_get(const dkv_node *node, dkv_node_status *out) {
         .lock_waits = counts.lock_waits,
         .heavy = counts.heavy,
         .held = counts.held,
+        .cache_waiters = counts.cache_waiters,
         .heavy_begun = counts.heavy_begun,
         .heavy_bytes = node->pool->used_bytes,
         .traced = counts.traced,
@@ -796,6 +804,10 @@ void dkv_node_status_get(const dkv_node *node, dkv_node_status *out) {
 
 const dkv_settings_copy *dkv_node_settings(const dkv_node *node) {
     return &node->replica->settings;
+}
+
+dkv_cache_status dkv_node_cache(const dkv_node *node, uint8_t database) {
+    return dkv_evict_status(node->replica, database);
 }
 
 dkv_pool *dkv_node_pool(dkv_node *node) {

@@ -12,6 +12,7 @@
 #include "heal/heal.h"
 #include "member/peers.h"
 #include "member/trust.h"
+#include "model/caches.h"
 #include "model/disk.h"
 #include "model/effects.h"
 #include "model/message.h"
@@ -168,6 +169,8 @@ uint8_t dkv_node_feature_level(const dkv_node *node);
 /* Its copy of the cluster's settings. Borrows. */
 const dkv_settings_copy *dkv_node_settings(const dkv_node *node);
 
+dkv_cache_status dkv_node_cache(const dkv_node *node, uint8_t database);
+
 /* Whether its store has all votes that this node has given on the next map. */
 bool dkv_node_remembers_votes(const dkv_node *node);
 
@@ -219,6 +222,7 @@ typedef struct dkv_node_status {
     uint32_t requests; /* client requests in flight */
     uint64_t transactions, conflicts, aborted_attempts, resolved_attempts, lock_waits;
     uint32_t heavy, held;                       /* see dkv_replica_counts */
+    uint32_t cache_waiters;                     /* likewise */
     uint64_t heavy_begun, heavy_bytes;          /* likewise; the used part of the pool */
     uint64_t traced, repeated;                  /* see dkv_replica_counts */
     uint32_t waits, waited_keys, subscriptions; /* see dkv_replica_counts */

@@ -4,6 +4,7 @@
 
 #include "base/err.h"
 #include "base/owner.h"
+#include "coordinator/caches.h"
 #include "coordinator/coordinator.h"
 #include "value/functions.h"
 #include "value/items.h"
@@ -27,7 +28,7 @@ typedef struct dkv_settings_reader {
 
 /* A read has ended, and replica->settings says how. The modules may begin requests. */
 static void tell_modules(dkv_replica *replica, const dkv_moment *at) {
-    (void)replica, (void)at;
+    dkv_evict_settings_read(replica, at);
 }
 
 static void got_settings(dkv_replica *replica, const dkv_moment *at, dkv_callee *callee,

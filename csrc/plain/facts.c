@@ -120,6 +120,7 @@ void dkv_plain_describe(dkv_redis_session *s, dkv_redis_facts *facts) {
         .refused_connections = host->trouble.refusals[DKV_CAUSE_CONNECTIONS].n,
         .is_volatile = durability == DKV_DURABILITY_MEMORY,
         .syncs_later = durability == DKV_DURABILITY_INTERVAL,
+        .cache = dkv_node_cache(host->node, s->database),
         .is_operator = dkv_host_is_operator(host, &c->caller),
     };
     facts->run = dkv_checksum(dkv_slice_of(facts->node), (uint64_t)host->started_ns);

@@ -5,6 +5,7 @@
 #include <stdio.h>
 
 #include "base/glob.h"
+#include "base/plant.h"
 #include "base/units.h"
 #include "dkv_version.h"
 #include "redis/internal.h"
@@ -75,18 +76,27 @@ static void print_clients(session *s, dkv_buf *text, const dkv_redis_facts *fact
     print_number(s, text, "tracking_clients", 0);
 }
 
-/* A node counts its resident memory as used, so the ratio of the two is always 1. */
+/* Task queues warn unless it is "noeviction". Redis 8.6 has this name for evicting the least
+ * recently modified key. */
+static const char *policy_of(const dkv_redis_facts *facts) {
+    bool evicts = facts->cache.budget_bytes || DKV_PLANTED(POLICY_OF_ANY_DATABASE);
+    return evicts ? "allkeys-lrm" : "noeviction";
+}
+
+/* A node counts its resident memory as used, so the ratio of the two is always 1. But in a cache,
+ * clients compare `used_memory` with the budget. */
 static void print_memory(session *s, dkv_buf *text, const dkv_redis_facts *facts) {
     uint64_t used = facts->memory_bytes, peak = used > facts->peak_bytes ? used : facts->peak_bytes;
-    print_size(s, text, "used_memory", used);
+    print_size(s, text, "used_memory", facts->cache.budget_bytes ? facts->cache.used_bytes : used);
     print_size(s, text, "used_memory_rss", used);
     print_size(s, text, "used_memory_peak", peak);
     dkv_redis_print(s, text, "used_memory_peak_perc:%.2f%%\r\n",
                     peak ? 100 * (double)used / (double)peak : 100);
     print_size(s, text, "total_system_memory", facts->machine_bytes);
     print_number(s, text, "number_of_cached_scripts", dkv_redis_scripts_count(s->redis));
-    print_size(s, text, "maxmemory", 0);
-    dkv_redis_print(s, text, "maxmemory_policy:noeviction\r\nmem_fragmentation_ratio:1.00\r\n");
+    print_size(s, text, "maxmemory", facts->cache.budget_bytes);
+    dkv_redis_print(s, text, "maxmemory_policy:%s\r\nmem_fragmentation_ratio:1.00\r\n",
+                    policy_of(facts));
 }
 
 /* The log of the store stands for Redis's append-only file. */
@@ -111,7 +121,7 @@ static void print_stats(session *s, dkv_buf *text, const dkv_redis_facts *facts)
     print_number(s, text, "rejected_connections", facts->refused_connections);
     print_number(s, text, "total_net_input_bytes", redis->received_bytes);
     print_number(s, text, "total_net_output_bytes", redis->sent_bytes);
-    print_number(s, text, "evicted_keys", 0);
+    print_number(s, text, "evicted_keys", facts->cache.evicted);
     print_number(s, text, "pubsub_channels", channels[DKV_CHANNEL].by_sum.len);
     print_number(s, text, "pubsub_patterns", channels[DKV_CHANNEL_PATTERN].by_sum.len);
     print_number(s, text, "pubsubshard_channels", channels[DKV_CHANNEL_SHARDED].by_sum.len);
@@ -225,16 +235,17 @@ static bool set_events(session *s, dkv_slice letters) {
 static void put_config(session *s, dkv_args args, const dkv_cluster_settings *settings) {
     const dkv_stats *stats = s->redis->stats;
     dkv_redis_facts facts = dkv_redis_facts_of(s);
-    char slow_us[24], clients[24], letters[DKV_CLASSES_TEXT];
+    char slow_us[24], clients[24], budget[24], letters[DKV_CLASSES_TEXT];
     snprintf(slow_us, sizeof slow_us, "%" PRId64, stats ? stats->slow.least_us : -1);
+    snprintf(budget, sizeof budget, "%" PRIu64, facts.cache.budget_bytes);
     snprintf(clients, sizeof clients, "%u", facts.connections_max);
     const char *const all[][2] = {
         {"save", ""},
         {"appendonly", facts.is_volatile ? "no" : "yes"},
         {"databases", "16"},
         {"maxclients", clients},
-        {"maxmemory", "0"},
-        {"maxmemory-policy", "noeviction"},
+        {"maxmemory", budget},
+        {"maxmemory-policy", policy_of(&facts)},
         {DKV_SETTING_EVENTS, settings ? dkv_classes_text(settings->classes, letters) : NULL},
         {"slowlog-max-len", "128"},
         {SLOW_SETTING, slow_us}};
@@ -268,6 +279,10 @@ bool dkv_redis_config_get(session *s, dkv_args args) {
 bool dkv_redis_config_set(session *s, dkv_args args) {
     if (args.n % 2) return dkv_redis_fail(s, DKV_REDIS_SYNTAX);
     for (size_t i = 2; i < args.n; i += 2) {
+        if (dkv_redis_has(args, i, "maxmemory") || dkv_redis_has(args, i, "maxmemory-policy")) {
+            return dkv_redis_fail(
+                s, "ERR dkv evicts only from databases that are caches: see `dkv cache --help`");
+        }
         if (!dkv_redis_has(args, i, DKV_SETTING_EVENTS)) continue;
         if (args.n == 4) return set_events(s, args.at[3]);
         return dkv_redis_fail(

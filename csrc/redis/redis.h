@@ -17,6 +17,7 @@
 #ifndef DKV_REDIS_REDIS_H
 #define DKV_REDIS_REDIS_H
 
+#include "model/caches.h"
 #include "model/request.h"
 #include "model/user.h"
 #include "redis/channels.h"
@@ -80,6 +81,7 @@ typedef struct dkv_redis_facts {
     uint64_t mean_ttl_ms[DKV_DATABASES];
     uint64_t memory_bytes, peak_bytes; /* resident now, and at most since the start */
     uint64_t machine_bytes;
+    dkv_cache_status cache;      /* of the selected database */
     uint64_t user_us, system_us; /* CPU time */
     uint64_t run;                /* differs for each start of each node */
     uint64_t process_id;

@@ -75,6 +75,7 @@ typedef struct dkv_replica_counts {
     /* See model/weight.h: */
     uint32_t heavy, held; /* heavy requests, and those that wait for one */
     uint64_t heavy_begun;
+    uint32_t cache_waiters; /* writes that wait for evictions (coordinator/caches.h) */
     /* Requests in doubt that were found to be applied, or were repeated (coordinator/doubt.h): */
     uint64_t traced, repeated;
 } dkv_replica_counts;

@@ -83,8 +83,9 @@ static bool has_field_of_level_3(const dkv_message *message) {
 static bool has_field_of_level_4(const dkv_message *message) {
     switch (message->kind) {
     case DKV_MSG_APPLY: return message->apply.key.len > DKV_SHORT_KEY_MAX;
-    case DKV_MSG_PONG: return message->pong.first_use;
-    case DKV_MSG_APPLY_REPLY: return message->apply_reply.first_use;
+    case DKV_MSG_PONG: return message->pong.first_use || message->pong.pressure;
+    case DKV_MSG_APPLY_REPLY:
+        return message->apply_reply.first_use || message->apply_reply.pressure;
     case DKV_MSG_FETCH_REPLY: return message->fetch_reply.is_final && !message->fetch_reply.in_sync;
     case DKV_MSG_FORWARD:
         return message->forward.use || message->forward.paid || message->forward.weight ||

@@ -380,6 +380,7 @@ bool dkv_direct_put_message(dkv_buf *out, const dkv_message *message) {
     if (message->kind != DKV_MSG_APPLY_REPLY) return false;
     bool is_usual =
         !message->apply_reply.err && !message->apply_reply.write_err &&
+        !message->apply_reply.pressure &&
         (message->apply_reply.held != DKV_HELD || dkv_version_is_none(message->apply_reply.newer));
     return is_usual && append(out, message_fields, message);
 }

@@ -138,6 +138,7 @@ static void fill_apply_reply(const dkv_message *from, parts *to) {
     to->apply_reply.err = from->apply_reply.err;
     to->apply_reply.write_err = from->apply_reply.write_err;
     to->apply_reply.first_use = from->apply_reply.first_use;
+    to->apply_reply.pressure = from->apply_reply.pressure;
     to->apply_reply.not_in_sync = from->apply_reply.not_in_sync;
     to->apply_reply.held = (Dkv__V1__Held)from->apply_reply.held;
     if (from->apply_reply.held != DKV_HELD) {
@@ -424,6 +425,7 @@ static void fill_ping(const dkv_message *from, parts *to) {
     to->pong.corrected_ms = from->pong.time.corrected_ms;
     to->pong.write_err = from->pong.write_err;
     to->pong.first_use = from->pong.first_use;
+    to->pong.pressure = from->pong.pressure;
     to->message.pong = &to->pong;
 }
 

@@ -13,6 +13,7 @@ import dkv
 from dkv._commands import leading_connection_options
 from dkv.cli import (
     bench,
+    cache,
     changes,
     credentials,
     du,
@@ -79,6 +80,7 @@ main.add_command(new_config.new_config)
 main.add_command(credentials.certificates_command)
 main.add_command(credentials.password_command)
 main.add_command(files.files_command)
+main.add_command(cache.cache_command)
 main.add_command(changes.plan_command)
 main.add_command(changes.apply_command)
 main.add_command(changes.cancel_command)

@@ -10,7 +10,7 @@ TASKS = {
     "Keys": ("put", "get", "del", "incr", "ttl", "ls", "du", "export", "import"),
     "Trying out": ("up", "demo", "play", "bench"),
     "Watching": ("status", "top", "verify", "watch", "ring", "dashboard", "alerts"),
-    "Setting up": ("down", "new-config", "certificates", "password", "files"),
+    "Setting up": ("down", "cache", "new-config", "certificates", "password", "files"),
     "Changing the cluster": (
         "plan",
         "apply",

@@ -13,7 +13,7 @@ from rich.filesize import decimal
 from rich.table import Table
 
 import dkv
-from dkv import _balance, _core, _trouble, upgrade
+from dkv import _balance, _core, _trouble, caches, upgrade
 from dkv._commands import connected, connection_options, database_option
 from dkv._display import REGISTRY_TROUBLES, state_of
 from dkv.certificate import Certificate
@@ -78,7 +78,7 @@ def status(as_json: bool, connect: str | None, timeout: float) -> None:
 
     Below the tables, it warns of an index or a disk that is 80 % full. For each cause for which
     nodes have refused requests in the last hour, it shows the latest error. It names the settings
-    for Redis clients in which the nodes differ.
+    for Redis clients in which the nodes differ, and shows how full each cache is.
 
     \b
     --json prints {"nodes": {"n1": {...}, ...}, "change": ...}. `change` describes the change of the
@@ -94,6 +94,7 @@ def status(as_json: bool, connect: str | None, timeout: float) -> None:
       databases            those in which it holds keys
       peers                id, address, reach (up, down, connecting or unknown), declared_lost
       refusals             for each cause: cause, requests, and age_ms and message of the latest
+      caches               for each cache: database, size, used, evicted, refused
       settings             those that Redis clients notice; empty values are defaults
     """
     with connected(connect, timeout) as client:
@@ -108,7 +109,7 @@ def status(as_json: bool, connect: str | None, timeout: float) -> None:
         console().print(status_table(answers))
         click.echo()
         console().print(healing_table(answers))
-        for sentence in _trouble.sentences(answers):
+        for sentence in (*caches._sentences(answers), *_trouble.sentences(answers)):
             click.echo("\n" + fill(sentence, 90))
         for number, line in enumerate(upgrade._describe(answers)):
             click.echo(fill(line, 90) if number else "\n" + fill(line, 90))

@@ -1,0 +1,65 @@
+/* A *cache* is a database with a budget (model/settings.h). Nodes *evict* its keys to make room. An
+ * eviction is a conditional deletion, so repairs, snapshots and watches need no rule for it.
+ *
+ * Evicting (evict.c):
+ * 1. A node evicts from a cache that is above its budget, and from its largest cache while its disk
+ *    or its index is short (store/usage.h). A node that may have missed writes ignores the budgets,
+ *    because it still counts values that the others have evicted.
+ * 2. A cursor goes around the index, from a random place. Of every DKV_EVICT_SAMPLE values of the
+ *    cache, the node chooses the one with the oldest version. That needs no memory for each key.
+ * 3. The node chooses first, and reads the settings afterwards. If they still name the cache, it
+ *    deletes each chosen key on the condition that the key still has its version, or has expired.
+ *    So even a paused node cannot evict what was written after the cache was turned off, whatever
+ *    the clocks do. It skips locks.
+ * 4. Every replica evicts, so nobody has to take over from a dead one. Each has only its part of
+ *    the excess in flight.
+ *
+ * Holding writes back (cache_writes.c):
+ * 5. A write that adds to a cache waits while any live node has a quarter more than the budget, or
+ *    is making room. It also waits before the own store would answer BUSY to all databases. It
+ * waits at its entry node, before it begins: later it would hold locks, delay the transactions that
+ *    share its attempt, and outlast its ticket. After three quarters of its timeout, it fails.
+ * 6. A cache gets no values if the disk of one live replica has no room for caches, because repairs
+ *    would bring them there. The same holds for the index, and writes that need entries. So caches
+ *    never reach the reserve from which queues drain (model/use.h). Deletions always pass. */
+#ifndef DKV_COORDINATOR_CACHES_H
+#define DKV_COORDINATOR_CACHES_H
+
+#include "model/caches.h"
+#include "replica/state.h"
+
+#define DKV_EVICT_SAMPLE 16u
+#define DKV_EVICT_CHOSEN_MAX 512u                     /* keys of one cache */
+#define DKV_EVICTIONS_MAX 256u                        /* in flight in one node ... */
+#define DKV_EVICTION_BYTES_MAX (4 * DKV_VALUE_MAX)    /* ... and their records, which are read */
+#define DKV_CACHE_WAITERS_MAX (DKV_REQUESTS_MAX / 2u) /* in one node; more are BUSY */
+
+/* ---- evict.c ---- */
+
+/* A read of the settings has ended. Sets replica->caches. */
+void dkv_evict_settings_read(dkv_replica *replica, const dkv_moment *at);
+
+/* Call it at each tick while there are caches. */
+void dkv_evict_tick(dkv_replica *replica, const dkv_moment *at);
+
+/* That of this node, see model/caches.h. */
+uint32_t dkv_evict_pressure(const dkv_replica *replica);
+
+dkv_cache_status dkv_evict_status(const dkv_replica *replica, uint8_t database);
+
+/* ---- cache_writes.c. Call these only while there are caches ---- */
+
+/* Applies rules 5 and 6 to a valid request that is no step. Returns true if it has refused the
+ * request, or has kept a copy, which it later gives to the hook `try_again`. */
+bool dkv_caches_hold(dkv_replica *replica, const dkv_moment *at, reply_to to,
+                     const dkv_request *asked);
+
+/* Applies rule 6 to a step: heavy transactions store much, and long after they have begun. Returns
+ * true if it has refused the step. */
+bool dkv_caches_refuse_step(dkv_replica *replica, const dkv_moment *at, reply_to to,
+                            const dkv_request *asked);
+
+/* Whether only a replica can apply rule 6 to a put, so that it must not have a relay. */
+bool dkv_caches_need_replica(const dkv_replica *replica, const dkv_moment *at, uint8_t database);
+
+#endif

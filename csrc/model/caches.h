@@ -1,0 +1,21 @@
+/* What a node tells others about its caches (coordinator/caches.h). */
+#ifndef DKV_MODEL_CACHES_H
+#define DKV_MODEL_CACHES_H
+
+#include <stdint.h>
+
+/* Peers get its *pressure* in each PONG and APPLY_REPLY. That is 0 without caches, and so below
+ * feature level 4. Nodes ignore bits that they do not know. */
+#define DKV_PRESSURE_WAITS 0xFFFFu  /* bit d: writes that add to database d should wait */
+#define DKV_PRESSURE_DISK 0x10000u  /* its disk has no room for caches */
+#define DKV_PRESSURE_INDEX 0x20000u /* its index has none */
+
+/* One database at one node, or the sum of all. */
+typedef struct dkv_cache_status {
+    uint64_t budget_bytes; /* 0: it is no cache */
+    uint64_t used_bytes;   /* 0 then, too */
+    uint64_t evicted;      /* keys, by this node since its start */
+    uint64_t refused;      /* writes, likewise */
+} dkv_cache_status;
+
+#endif
