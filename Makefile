@@ -171,7 +171,7 @@ test-grpc: test-packages with-test
 
 .PHONY: bench bench-check bench-cold bench-heal bench-micro bench-moves bench-open bench-stages \
     bench-backlog bench-large bench-queues bench-report bench-restarts bench-thousand bench-wear \
-    bench-worst-day
+    bench-features bench-worst-day
 # Measures what people install: the wheel, and clients that are linked with the same libraries.
 bench: with-bench
 	@csrc/apt.sh install bench
@@ -191,6 +191,9 @@ bench-queues: with-bench
 
 bench-worst-day: test-packages with-test
 	@$(PY) tests/bench/worst_day.py
+
+bench-features: with-test
+	@$(PY) tests/bench/features.py $(BENCH_ARGS)
 
 bench-backlog: long-packages with-bench
 	@$(PY) tests/bench/backlog.py $(BENCH_ARGS)

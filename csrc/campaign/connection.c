@@ -312,7 +312,10 @@ static dkv_answer take_one(dkv_connection *c) {
         return (dkv_answer){.kind = DKV_ANSWER_ARRAY, .n = (uint32_t)number};
     case '$':
         if (number < 0) return (dkv_answer){.kind = DKV_ANSWER_NIL};
-        return (dkv_answer){.kind = DKV_ANSWER_BYTES, .bytes = take_line(c)};
+        rest = (dkv_slice){c->s.out.data + c->taken, (size_t)number};
+        c->taken += rest.len + 2;
+        assert(c->taken <= c->s.out.len);
+        return (dkv_answer){.kind = DKV_ANSWER_BYTES, .bytes = rest};
     case ':': return (dkv_answer){.kind = DKV_ANSWER_INTEGER, .number = number};
     case '-': return (dkv_answer){.kind = DKV_ANSWER_ERROR, .bytes = rest};
     default: return (dkv_answer){.kind = DKV_ANSWER_STATUS, .bytes = rest};

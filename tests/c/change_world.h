@@ -19,6 +19,7 @@ static uint64_t repair_bytes_per_s;
 static uint32_t forget_ms; /* 0: the default */
 static bool relays;
 static uint32_t earlier_release; /* a bit for each machine that runs it */
+static uint8_t earlier_level;    /* its highest feature level; 0 = 1 */
 static const char *registry;     /* decides on the maps; NULL: the members vote */
 
 static inline void setup(uint16_t machines, uint16_t spares, uint8_t replication) {
@@ -37,6 +38,7 @@ static inline void setup(uint16_t machines, uint16_t spares, uint8_t replication
     options.timing.forget_ms = forget_ms;
     options.relays = relays;
     options.old_machines = earlier_release;
+    options.old_level = earlier_level;
     dice = (dkv_rand){check_seed};
     memset(written, 0, sizeof written);
     last_value = 0;

@@ -1,0 +1,191 @@
+"""A cache stays near its budget, and leaves room for the queue in another database."""
+
+import contextlib
+import itertools
+import threading
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+import redis
+import small_disks
+from processes import wait_until
+from redis_clients import connect
+
+import dkv
+
+MIB = 1 << 20
+VALUE = "v" * 2000
+SCRIPT = "for _, key in ipairs(KEYS) do redis.call('set', key, ARGV[1]) end"
+
+
+def strings(client, name, value=VALUE):
+    """Like the next functions, writes new keys, and returns their bytes."""
+    with client.pipeline(transaction=False) as pipeline:
+        for i in range(50):
+            pipeline.set(f"{name}:{i}", value)
+        pipeline.execute()
+    return 50 * len(value)
+
+
+def transactions(client, name):
+    client.mset({f"{name}:{i}": VALUE * 5 for i in range(5)})
+    client.eval(SCRIPT, 5, *(f"{name}:{i}" for i in range(5, 10)), VALUE * 5)
+    return 50 * len(VALUE)
+
+
+def hashes(client, name):
+    client.hset(name, mapping=dict.fromkeys(range(50), VALUE))
+    return 50 * len(VALUE)
+
+
+def long_values(client, name):
+    client.set(name, VALUE * 600)
+    return 600 * len(VALUE)
+
+
+def declare(cluster, budget):
+    with cluster.client() as client:
+        client.set_cache(1, budget)
+
+
+def burst(cluster, nodes, write, n_bytes):
+    """One client for each node writes its part. Returns the highest use that they have seen."""
+
+    def run(node):
+        written = peak = 0
+        with connect(cluster, node, db=1) as client:
+            while written < n_bytes / len(nodes):
+                written += write(client, f"{len(nodes)}:{node}:{written}")
+                memory = client.info("memory")
+                peak = max(peak, memory["maxmemory"] and memory["used_memory"])
+        return peak
+
+    with ThreadPoolExecutor() as pool:
+        return max(pool.map(run, nodes))
+
+
+@contextlib.contextmanager
+def queue_beside(cluster):
+    """Jobs with new keys pass through database 0 meanwhile. None may fail or get lost."""
+    ends = threading.Event()
+
+    def run():
+        with connect(cluster, "n1") as producer, connect(cluster, "n2") as worker:
+            for job in map(str, itertools.count()):
+                is_last = ends.wait(0.02)
+                producer.pipeline().set(job, VALUE).lpush("jobs", job).execute()
+                assert worker.brpop("jobs") == ("jobs", job)
+                assert worker.getdel(job) == VALUE
+                if is_last:
+                    return
+
+    with ThreadPoolExecutor() as pool:
+        running = pool.submit(run)
+        try:
+            yield
+        finally:
+            ends.set()
+        running.result()
+
+
+@pytest.mark.parametrize(
+    ("write", "budget", "nodes"),
+    [
+        (strings, 2 * MIB, 3),
+        pytest.param(hashes, 2 * MIB, 3, marks=pytest.mark.long),
+        pytest.param(long_values, 12 * MIB, 3, marks=pytest.mark.release),
+        pytest.param(transactions, 2 * MIB, 3, marks=pytest.mark.release),
+        pytest.param(strings, 2 * MIB, 6, marks=pytest.mark.release),
+    ],
+)
+def test_ten_times_the_budget_also_while_a_node_is_down(write, budget, nodes):
+    with dkv.Cluster(nodes, limits={"segment": 4 * MIB}) as cluster, connect(cluster) as other:
+
+        def is_near_budget():
+            answers = [one for one in cluster.status().values() if one]
+            fits = budget / 2 < max(one.cache_used_bytes for one in answers) <= budget
+            return fits and max(one.live_bytes for one in answers) < 2 * budget
+
+        strings(other, "oldest")
+        declare(cluster, budget)
+        assert burst(cluster, ["n1", "n2", "n3"], write, 10 * budget) < 2 * budget
+        wait_until(is_near_budget, cluster.status)
+        cluster.kill("n3")
+        assert burst(cluster, ["n1", "n2"], write, 10 * budget) < 2 * budget
+        wait_until(is_near_budget, cluster.status)
+        cluster.start("n3")
+        with cluster.client() as client:
+            wait_until(lambda: client.verify().converged, "the replicas differ")
+        wait_until(is_near_budget, cluster.status)
+        assert other.mget(f"oldest:{i}" for i in range(50)) == [VALUE] * 50
+
+
+def test_clients_see_the_selected_database():
+    with dkv.Cluster(1, 1) as cluster, connect(cluster, db=1) as cache, connect(cluster) as other:
+        declare(cluster, MIB)
+        burst(cluster, ["n1"], strings, 2 * MIB)
+        wait_until(lambda: cache.info()["used_memory"] <= MIB, "the cache does not shrink")
+        for client, size, policy in (cache, MIB, "allkeys-lrm"), (other, 0, "noeviction"):
+            info = client.info()
+            assert (info["maxmemory"], info["maxmemory_policy"]) == (size, policy)
+            assert bool(info["evicted_keys"]) == bool(size)
+            expected = {"maxmemory": str(size), "maxmemory-policy": policy}
+            assert client.config_get("maxmemory*") == expected
+        for name, value in expected.items():
+            with pytest.raises(redis.ResponseError, match="dkv cache"):
+                cache.config_set(name, value)
+        status = cluster.status()["n1"]
+        assert status.cache_size_bytes == MIB and status.evicted_keys > 400
+
+
+def test_no_cache_before_the_upgrade_is_finished(level_3):
+    with pytest.raises(dkv.PreconditionError, match="feature level 4"):
+        declare(level_3, MIB)
+
+
+@pytest.mark.long
+def test_a_queue_beside_a_burst_with_a_small_index():
+    """No tombstone is forgotten, so the cache gets no new keys in the end."""
+    settings = {"limits": {"index_memory": MIB}, "timing": {"forget_ms": 600_000}}
+    with dkv.Cluster(3, **settings) as cluster, connect(cluster, db=1) as cache:
+        declare(cluster, 16 * MIB)
+        cache.set("known", 1)
+        with queue_beside(cluster):
+            with pytest.raises(redis.OutOfMemoryError, match="last third of its index"):
+                burst(cluster, cluster.nodes, lambda *to: strings(*to, "v"), 100_000)
+            for write in strings, transactions, hashes, long_values:
+                with pytest.raises(redis.OutOfMemoryError, match="database 1 is a cache"):
+                    write(cache, "more")
+        assert cache.set("known", 2, get=True) in ("1", None)
+        cache.delete("known", "more")
+        answers = cluster.status().values()
+        assert all(one.cache_refused_writes and one.index_used_bytes < 0.8 * MIB for one in answers)
+        assert any(one.evicted_keys for one in answers)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    "write",
+    [strings, *(pytest.param(one, marks=pytest.mark.release) for one in (hashes, long_values))],
+)
+def test_a_queue_beside_a_burst_with_a_small_disk(write, tmp_path):
+    """One disk is far smaller than the budget. Afterwards, the cache yields to a backlog."""
+    with (
+        small_disks.mounted(tmp_path / "n3", 64),
+        dkv.Cluster(3, directory=tmp_path, limits={"segment": 4 * MIB}) as cluster,
+        connect(cluster) as producer,
+    ):
+        with pytest.warns(RuntimeWarning, match="n3 lacks room"):
+            declare(cluster, 100 * MIB)
+        with queue_beside(cluster):
+            assert burst(cluster, cluster.nodes, write, 100 * MIB) > 10 * MIB
+        for _ in range(340):
+            producer.lpush("backlog", *[VALUE] * 50)
+        wait_until(lambda: not cluster.status()["n3"].cache_used_bytes, "the cache does not yield")
+        assert "disk_full" not in cluster.logs("n3")
+        with pytest.raises(redis.OutOfMemoryError, match="database 1 is a cache"):
+            for turn in range(100):
+                producer.lpush("backlog", *[VALUE] * 50)
+                with connect(cluster, "n3", db=1) as cache:
+                    cache.set(turn, "value")
+        producer.lpush("backlog", VALUE)
