@@ -106,6 +106,7 @@ static void answer(dkv_replica *replica, const dkv_moment *at, doubt *d, dkv_sli
 }
 
 static bool is_awaited(const dkv_moment *at, reply_to to) {
+    if (to.callee && !to.callee->stands_for_client) return false; /* this node has asked */
     return to.link || at->effects->is_awaited(at->effects->user, to.id);
 }
 

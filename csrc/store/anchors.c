@@ -7,7 +7,7 @@
 #include "model/tree.h"
 #include "store/index.h"
 
-#define PAGE_BYTES_LEAST 1024u /* on average; further pages of an anchor are probably dead */
+#define PAGE_BYTES_LEAST 512u /* on average; further pages of an anchor are probably dead */
 
 void dkv_anchors_free(dkv_anchors *anchors) {
     for (size_t i = 0; i < anchors->by_token.cap; i++) free(anchors->by_token.slots[i].value);
