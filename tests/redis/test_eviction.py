@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 import redis
 import small_disks
-from processes import wait_until
+from processes import PATIENCE_S, wait_until
 from redis_clients import connect
 
 import dkv
@@ -136,6 +136,27 @@ def test_clients_see_the_selected_database():
                 cache.config_set(name, value)
         status = cluster.status()["n1"]
         assert status.cache_size_bytes == MIB and status.evicted_keys > 400
+
+
+@pytest.mark.long
+def test_each_eviction_is_announced_once():
+    with dkv.Cluster(3) as cluster, connect(cluster, db=1) as cache, cache.pubsub() as events:
+        cache.config_set("notify-keyspace-events", "Eeg")
+        events.psubscribe("__keyevent@1__:*")
+        assert events.get_message(timeout=PATIENCE_S)["type"] == "psubscribe"
+        burst(cluster, cluster.nodes, strings, 3 * MIB)
+        written, announced = set(cache.keys()), []
+        with cluster.client() as client:
+            client.set_cache(1, MIB, force=True)
+
+        def has_all():
+            while message := events.get_message(timeout=0.1):
+                assert message["channel"] == "__keyevent@1__:evicted"
+                announced.append(message["data"])
+            return len(announced) > 1000 and set(announced) == written - set(cache.keys())
+
+        wait_until(has_all, "the events are not those of the missing keys")
+        assert len(announced) == len(set(announced))
 
 
 def test_no_cache_before_the_upgrade_is_finished(level_3):
