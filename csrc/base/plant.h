@@ -91,6 +91,11 @@
     X(NO_COUNTDOWN)         /* a key lives until an end that may come from a fast clock */         \
     X(SHORT_COUNTDOWN)      /* a countdown ends after at most a second */                          \
     X(DELETE_ANY_END)       /* a countdown deletes a key that has got another end */               \
+    X(ONLY_OWNER_EXPIRES)   /* only the first home of a key announces `expired` */                 \
+    X(EXPIRE_RENEWED)       /* a timer deletes a key that has not expired */                       \
+    X(NO_TIMER_FOR_REPAIR)  /* a repaired record gets no timer for `expired` */                    \
+    X(FORGET_TIMERS)        /* nor do the records that a store has already */                      \
+    X(LOCK_DROPS_EXPIRED)   /* a lock does not keep the expired value */                           \
     X(END_BY_EARLIER)       /* the end of a key is computed from a clock that may be slow */       \
     X(RENEW_END)            /* a write that a client sends again lives longer */                   \
     X(CLOSE_IN_MINORITY)    /* nodes close a time although most members are away */                \

@@ -453,8 +453,9 @@ static int run_read(dkv_replica *replica, const dkv_moment *at, dkv_edit *edit, 
     dkv_state kept = result.state;
     const dkv_record *stored = &edit->before;
     if (dkv_edit_hides_expired(edit) && dkv_notifier_classes(replica, at) & DKV_CLASS_EXPIRED) {
-        kept = (dkv_state){true, stored->type, stored->expires_ms, .bytes = stored->value};
-        result.state.end = kept.end;
+        if (!DKV_PLANTED(LOCK_DROPS_EXPIRED))
+            kept = (dkv_state){true, stored->type, stored->expires_ms, .bytes = stored->value};
+        result.state.end = stored->expires_ms;
     }
     int err = keep_result(replica, w->update, &result);
     return err || step->kind == DKV_STEP_PEEK ? err : lock(edit, step, kept, NULL);

@@ -44,6 +44,8 @@ int dkv_horizon_apply(dkv_replica *replica, const dkv_record *record, dkv_late l
         record = &ahead;
     }
     int err = dkv_store_apply(replica->options.store, record, cookie, out);
+    if (!err && replica->expirer && !DKV_PLANTED(NO_TIMER_FOR_REPAIR))
+        replica->hooks.set_end_timer(replica, hash, record);
     if (!err && replica->promises) dkv_promises_check(replica->promises, record->version, out);
     if (!err && !DKV_PLANTED(SILENT_REPAIR)) dkv_replica_note_stored(replica, hash);
     if (!err && *verdict == DKV_TAKE_ALSO) {

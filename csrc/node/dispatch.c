@@ -7,6 +7,7 @@
 #include "coordinator/caches.h"
 #include "coordinator/coordinator.h"
 #include "coordinator/doubt.h"
+#include "coordinator/expirer.h"
 #include "coordinator/flat.h"
 #include "coordinator/level1.h"
 #include "coordinator/meeting.h"
@@ -50,6 +51,7 @@ int dkv_replica_new(const dkv_replica_options *options, dkv_replica **out) {
                                          .lock_is_stale = dkv_attempt_resolve,
                                          .awaits_transaction = dkv_transactions_await,
                                          .root_has_ended = root_has_ended,
+                                         .set_end_timer = dkv_expirer_note,
                                          .publish = publish,
                                          .try_again = try_again};
     replica->pool = options->pool;

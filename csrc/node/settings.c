@@ -6,6 +6,7 @@
 #include "base/owner.h"
 #include "coordinator/caches.h"
 #include "coordinator/coordinator.h"
+#include "coordinator/expirer.h"
 #include "value/functions.h"
 #include "value/items.h"
 #include "value/request.h"
@@ -29,6 +30,7 @@ typedef struct dkv_settings_reader {
 /* A read has ended, and replica->settings says how. The modules may begin requests. */
 static void tell_modules(dkv_replica *replica, const dkv_moment *at) {
     dkv_evict_settings_read(replica, at);
+    dkv_expirer_follow_settings(replica, at);
 }
 
 static void got_settings(dkv_replica *replica, const dkv_moment *at, dkv_callee *callee,

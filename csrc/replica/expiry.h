@@ -16,6 +16,7 @@
  * refuses them: a fast clock would end a key early, and a slow one would bring it back.
  *
  * If a node knows only two clocks and they differ, some keys need a countdown: see countdown.h.
+ * While the notification `expired` is on, a majority deletes each key: see coordinator/expirer.h.
  *
  * Stores do not delete values by their own clocks: they would disagree with each other, and one
  * fast clock would erase live data everywhere. */

@@ -85,6 +85,7 @@ int dkv_replica_apply(dkv_replica *replica, const dkv_moment *at, const dkv_reco
     bool was_before = record->version.hlc <= replica->forgotten;
     if (!err && out->held == DKV_NOT_HELD && was_before) out->held = DKV_NOT_HELD_SINCE_START;
     if (!err && replica->promises) dkv_promises_check(replica->promises, record->version, out);
+    if (!err && replica->expirer) replica->hooks.set_end_timer(replica, out->hash, record);
     if (!err) dkv_replica_note_end(replica, at, record);
     if (!err) dkv_replica_note_stored(replica, out->hash);
     return err;

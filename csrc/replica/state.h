@@ -31,6 +31,8 @@ typedef struct dkv_replica_hooks {
                       const dkv_request *next);
     /* A record that names pages has expired some time ago. */
     void (*root_has_ended)(dkv_replica *replica, const dkv_moment *at, const dkv_record *record);
+    /* The own store has got this record, and an expirer exists. */
+    void (*set_end_timer)(dkv_replica *replica, dkv_key_hash hash, const dkv_record *record);
     /* Publishes a list (model/publication.h), and then gives a client the reply, if any. */
     void (*publish)(dkv_replica *replica, const dkv_moment *at, dkv_slice list, uint64_t handle,
                     const dkv_reply *reply);
@@ -71,6 +73,7 @@ struct dkv_replica {
     struct dkv_sweeps *sweeps;
     struct dkv_settings_reader *settings_reader;
     struct dkv_coordinator *coordinator;
+    struct dkv_expirer *expirer; /* NULL: the notification `expired` has never been on */
     struct dkv_transactions *transactions;
     struct dkv_waits *waits;     /* NULL: nobody waits for a key here */
     struct dkv_witness *witness; /* NULL: this node has never held for a snapshot */
