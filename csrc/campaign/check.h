@@ -88,6 +88,7 @@
     X(WRONG_LEVEL, "only `finish` raises the feature level, and ends the chance to go back")       \
     X(NOTICED_RESTART, "with planned restarts as the only fault, no request fails")                \
     X(WRONG_END, "a key can be read until its end, not afterwards, and all copies have this end")  \
+    X(WRONG_EXPIRED, "`expired` comes once, soon after the end of a key, or there is a gap")       \
     X(GOES_BACK, "a watcher gets only states that are later than those that it has seen")          \
     X(STAYS_BEHIND, "after all faults have ended, a watcher soon has the latest state")            \
     X(NEEDLESS_UNKNOWN, "an update or a transaction is unknown only in the cases of the manual")   \

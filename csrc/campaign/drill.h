@@ -101,6 +101,7 @@ bool dkv_drill_is_answered(dkv_drill *s, dkv_drill_client who, int64_t ns, dkv_a
 /* The drills, each in the file of its name. */
 void dkv_drills_caches(dkv_drill *s);
 void dkv_drills_costs(dkv_drill *s);
+void dkv_drills_expired(dkv_drill *s);
 void dkv_drills_heavy(dkv_drill *s);
 void dkv_drills_notifications(dkv_drill *s);
 void dkv_drills_parking(dkv_drill *s);

@@ -27,10 +27,11 @@ bool dkv_campaign_play_drills(campaign *c, int *err, dkv_violation *out) {
     bool has_sizes = c->seed % SIZES_EACH == 0, has_heavy = dkv_world_has_heavy(c->world);
     bool has_notifications = c->seed % SIZES_EACH == 13;
     bool has_settings = c->seed % SIZES_EACH == 1;
-    bool has_caches = c->seed % SIZES_EACH == 5;
-    if (!has_sizes && !has_caches && !has_settings && !has_notifications && !c->has_sets &&
-        !c->queues && !has_heavy && !c->is_calm)
+    bool has_caches = c->seed % SIZES_EACH == 5, has_expired = c->seed % SIZES_EACH == 7;
+    if (!has_sizes && !has_caches && !has_expired && !has_settings && !has_notifications &&
+        !c->has_sets && !c->queues && !has_heavy && !c->is_calm)
         return true;
+    if (has_expired) dkv_world_forget_as_usual(c->world); /* or horizons would outrun the timers */
     if (dkv_campaign_any_damage(c) || c->starts_empty || !start(&s)) return !s.has_failed;
     if (has_sizes) dkv_drills_sizes(&s);
     if (c->has_sets) dkv_drills_sets(&s);
@@ -43,5 +44,6 @@ bool dkv_campaign_play_drills(campaign *c, int *err, dkv_violation *out) {
     if (has_settings) dkv_drills_settings(&s);
     if (has_caches) dkv_drills_caches(&s);
     if (has_notifications) dkv_drills_notifications(&s); /* it leaves them on */
+    if (has_expired) dkv_drills_expired(&s);             /* likewise */
     return !s.has_failed;
 }

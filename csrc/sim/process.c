@@ -214,6 +214,10 @@ int dkv_sim_start(dkv_sim_node *sn) {
     return DKV_OK;
 }
 
+void dkv_world_forget_as_usual(dkv_world *world) {
+    if (world->options.timing.forget_ms != DKV_FORGET_NEVER) world->options.timing.forget_ms = 0;
+}
+
 void dkv_world_limit_index(dkv_world *world, uint16_t node, uint64_t bytes) {
     dkv_sim_node *sn = &world->nodes[node];
     sn->index_max_bytes = bytes;

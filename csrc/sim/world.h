@@ -446,6 +446,9 @@ void dkv_world_capacity(dkv_world *world, uint16_t node, uint64_t bytes);
 /* Limits the memory of the node's index, also after it starts again; 0: no limit. */
 void dkv_world_limit_index(dkv_world *world, uint16_t node, uint64_t bytes);
 
+/* Processes that start from now on forget deletions after the default time, if at all. */
+void dkv_world_forget_as_usual(dkv_world *world);
+
 /* Whether the disk tells its node how much space is free. By default it gets full without a
  * warning, as if other programs had filled it. */
 void dkv_world_tell_space(dkv_world *world, uint16_t node, bool report);

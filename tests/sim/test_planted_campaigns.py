@@ -13,7 +13,7 @@ import pytest
 import support
 
 SEEDS_MAX = 5000  # the rarest bugs need about 400
-SNAPSHOTS_EACH = 16  # only every sixteenth seed takes snapshots, so a search skips the others
+SNAPSHOTS_EACH = 16  # only every sixteenth seed has snapshots or `expired`; a search skips others
 
 
 class Plant(NamedTuple):
@@ -86,6 +86,12 @@ PLANTS = {
     "EXPIRE_WHEN_WOKEN": Plant("FALSE_NOT_FOUND NOT_LINEAR", "skew pause", 1229),
     "ROUND_END_DOWN": Plant("WRONG_END", ""),
     "RENEW_OLD_COPY": Plant("STALE_READ", "", 154, "this write had replaced"),
+    "SWALLOW_EXPIRED": Plant("WRONG_EXPIRED", "", 23),
+    "LOCK_DROPS_EXPIRED": Plant("WRONG_EXPIRED", "", 23),
+    "ONLY_OWNER_EXPIRES": Plant("WRONG_EXPIRED", "", 87),
+    "EXPIRE_RENEWED": Plant("WRONG_EXPIRED", "", 23),
+    "NO_TIMER_FOR_REPAIR": Plant("WRONG_EXPIRED", "", 711),
+    "FORGET_TIMERS": Plant("WRONG_EXPIRED", "", 23),
     "AWAIT_HORIZON": Plant("STAYS_FULL", "capacity", 5),
     "RECLAIM_BLINDLY": Plant("FALSE_NOT_FOUND LOST_WRITE", "capacity", 31),
     "READ_WHILE_BEHIND": Plant("SERVES_OLD", "", 5, "had not compared"),
@@ -248,7 +254,7 @@ def search(package: Path, name: str) -> tuple[str, list[str]]:
     plant = PLANTS[name]
     options = [f"--plant={name}", *(f"--fault={fault}" for fault in (plant.faults or "").split())]
     options += ["--no-faults"] * (plant.faults == "")
-    step = SNAPSHOTS_EACH if "SNAPSHOT" in plant.rules else 1
+    step = SNAPSHOTS_EACH if re.search("SNAPSHOT|EXPIRED", plant.rules) else 1
     seed, end = plant.first, plant.first + SEEDS_MAX * step
     while seed + 1 < end:
         count = end - seed if step == 1 else 1
