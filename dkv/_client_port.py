@@ -211,7 +211,7 @@ class Ports:
         members = [member for member in self._client.ring.members if member.plain]
         if not members:
             raise errors.PreconditionError(
-                "publish, subscribe and the import of values above 1 MiB need nodes with "
+                "publish, subscribe, events and the import of values above 1 MiB need nodes with "
                 "a client port (`plain` in the configuration)"
             )
         random.SystemRandom().shuffle(members)

@@ -45,6 +45,7 @@ from dkv.errors import (
     UnavailableError,
     WrongTypeError,
 )
+from dkv.events import EventClass, Events, _disable, _enable
 from dkv.mappings import TypedMapping
 from dkv.results import GetResult, NodeStatus, PutResult
 from dkv.ring import Key, Ring
@@ -452,6 +453,35 @@ class Keys(Collections):
         subscription = Subscription(self._channels, channels, patterns, codec, timeout)
         complete(subscription._subscribe())
         return subscription
+
+    def enable_events(self, *classes: EventClass, timeout: Seconds | None = None) -> None:
+        """Turns classes of events on, for the whole cluster and for good; by default all of them.
+
+        Classes that are on already stay on. A change needs an admin, and takes about a second.
+        """
+        complete(_enable(self._channels, classes, self._ms(timeout)))
+
+    def disable_events(self, *classes: EventClass, timeout: Seconds | None = None) -> None:
+        """Turns classes of events off, also for Redis clients; by default all of them."""
+        complete(_disable(self._channels, classes, self._ms(timeout)))
+
+    def events(self, prefix: Key = b"", *, timeout: Seconds | None = None) -> Events:
+        """What happens to the keys that begin with `prefix`, from now on. A prefix is no pattern.
+
+        >>> client.enable_events("expired")
+        >>> with client.events("session:") as events:
+        ...     _ = client.put("session:7", "ada", ttl=0.1)
+        ...     next(events)
+        Event(name='expired', key=b'session:7')
+        >>> client.disable_events()
+
+        Raises `PreconditionError` if all events are off. If the subscription may have missed some,
+        it subscribes again, and then gives an event with the name "gap". `timeout` and `close`
+        work as for `subscribe`.
+        """
+        events = Events(self._channels, prefix, timeout)
+        complete(events._subscribe())
+        return events
 
     def _waits(self, keys: tuple[bytes, ...]) -> BlockingWaits:
         return BlockingWaits(self._native, keys)

@@ -68,6 +68,7 @@ from dkv.certificate import Certificate
 from dkv.channels import AsyncSubscription, _Channels
 from dkv.codecs import AnyCodec, Codec, Item, codec_of
 from dkv.errors import Error, WrongTypeError
+from dkv.events import AsyncEvents, EventClass, _disable, _enable
 from dkv.mappings import AsyncTypedMapping
 from dkv.results import ClientStats, ClusterStatus, GetResult, PutResult
 from dkv.ring import Key, Ring
@@ -486,6 +487,18 @@ class Client(AsyncCollections):
     ) -> AsyncSubscription:
         """The messages of channels, for `async with` and `async for`; see `Client.subscribe`."""
         return AsyncSubscription(self._channels, channels, patterns, codec, timeout)
+
+    def enable_events(self, *classes: EventClass, timeout: Seconds | None = None) -> "Call[None]":
+        """Turns classes of events on; see `dkv.Client.enable_events`."""
+        return self._begin(_enable(self._channels, classes, self._ms(timeout)))
+
+    def disable_events(self, *classes: EventClass, timeout: Seconds | None = None) -> "Call[None]":
+        """Turns classes of events off; see `dkv.Client.disable_events`."""
+        return self._begin(_disable(self._channels, classes, self._ms(timeout)))
+
+    def events(self, prefix: Key = b"", *, timeout: Seconds | None = None) -> AsyncEvents:
+        """The events of keys, for `async with` and `async for`; see `dkv.Client.events`."""
+        return AsyncEvents(self._channels, prefix, timeout)
 
     def _waits(self, keys: tuple[bytes, ...]) -> AsyncWaits:
         return AsyncWaits(self._turns, keys)

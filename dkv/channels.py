@@ -4,6 +4,7 @@ Nodes serve channels in the protocol of Redis. So each subscription has a connec
 the client port of one node, and the publications of a client share another one.
 """
 
+import functools
 import math
 import os
 import time
@@ -12,7 +13,7 @@ import weakref
 from collections import deque
 from collections.abc import Generator, Iterable, Sequence
 from types import TracebackType
-from typing import Any, NamedTuple
+from typing import Any, Generic, NamedTuple, TypeVar
 
 from dkv import errors
 from dkv._calls import key_bytes, key_text
@@ -26,6 +27,9 @@ from dkv.codecs import AnyCodec, codec_of, decoded
 from dkv.ring import Key
 
 __all__ = ["AsyncSubscription", "Message", "Subscription"]
+
+_Item = TypeVar("_Item")
+_Self = TypeVar("_Self", bound="_Shared[Any]")
 
 _NAME_MAX = 1024
 _LOOK_S = 0.2
@@ -63,6 +67,7 @@ class _Channels:
         """`client` is a blocking one. A circle of references would delay its end."""
         self.driver, self.ports = driver, Ports(weakref.proxy(client), driver)
         self.client = weakref.ref(client)
+        self.database: int = client.database
         self.timeout_s = client._ms(None) / 1000
         self._is_closed = False
         self._idle: list[Connection] = []
@@ -134,8 +139,8 @@ class _Channels:
         return counts[0]
 
 
-class _Shared:
-    """The code that both kinds of subscriptions share; see dkv._drivers."""
+class _Shared(Generic[_Item]):
+    """The code that all kinds of subscriptions share; see dkv._drivers."""
 
     gaps: int
     """How often it has lost its node, and with it perhaps some messages."""
@@ -180,20 +185,30 @@ class _Shared:
         if connection:
             connection.close()
 
+    async def _begin(self, connection: Connection, deadline: float) -> None:
+        for command, names in self._names.items():
+            if names:
+                await connection.send([command, *names], deadline)
+            for _ in names:
+                while (answer := await connection.receive(deadline))[0] != command.lower():
+                    self._early.append(answer)
+
+    def _tell_gap(self, why: str) -> None:
+        warnings.warn(
+            f"{self!r} may have missed messages: {why}",
+            RuntimeWarning,
+            stacklevel=6 if self._owner.driver is BLOCKING else 5,
+        )
+
+    def _item(self, answer: list[bytes]) -> _Item:
+        raise NotImplementedError
+
     async def _subscribe(self) -> None:
         self._owner.check_open()
         if self._connection or self._is_closed:
             return
         deadline = time.monotonic() + self._owner.timeout_s
-
-        async def begin(connection: Connection) -> None:
-            for command, names in self._names.items():
-                if names:
-                    await connection.send([command, *names], deadline)
-                for _ in names:
-                    while (answer := await connection.receive(deadline))[0] != command.lower():
-                        self._early.append(answer)
-
+        begin = functools.partial(self._begin, deadline=deadline)
         self._connection = await self._owner.ports.open(begin, deadline)
         self._silent_s, self._has_pinged = 0, False
 
@@ -228,11 +243,7 @@ class _Shared:
             except (OSError, errors.Error) as error:
                 self._owner.ports.avoid(connection)
                 self._connection, self.gaps = None, self.gaps + 1
-                warnings.warn(
-                    f"{self!r} may have missed messages: {connection.node}: {error}",
-                    RuntimeWarning,
-                    stacklevel=5 if self._owner.driver is BLOCKING else 4,
-                )
+                self._tell_gap(f"{connection.node}: {error}")
                 continue
             if answer and answer[0] in (b"message", b"pmessage"):
                 return answer
@@ -240,7 +251,7 @@ class _Shared:
                 raise errors.TimeoutError(f"no message has come for {self._timeout:g} s")
         return None
 
-    async def _next(self) -> Message | None:
+    async def _next(self) -> _Item | None:
         """None if the subscription is closed."""
         if self._is_waiting:
             raise errors.PreconditionError("another thread or task waits for this subscription")
@@ -251,35 +262,35 @@ class _Shared:
             self._is_waiting = False
             if self._is_closed or self._owner._is_closed:
                 self._disconnect()
-        if not answer:
-            return None
+        return self._item(answer) if answer else None
+
+
+class _Messages(_Shared[Message]):
+    def _item(self, answer: list[bytes]) -> Message:
         _, *pattern, channel, stored = answer
         value = decoded(self._codec, channel, stored)
         return Message(_text(channel), value, _text(pattern[0]) if pattern else None)
 
 
-class Subscription(_Shared, Closing):
-    """An iterator over the messages of some channels; `Client.subscribe` explains it."""
-
-    def __iter__(self) -> "Subscription":
+class _Blocking(_Shared[_Item], Closing):
+    def __iter__(self: _Self) -> _Self:
         return self
 
-    def __next__(self) -> Message:
+    def __next__(self) -> _Item:
         if message := complete(self._next()):
             return message
         raise StopIteration
 
 
-class AsyncSubscription(_Shared):
-    """A `Subscription` for `async for`. It begins with `await`, `async with`, or the loop."""
-
-    def __await__(self) -> Generator[Any, None, "AsyncSubscription"]:
-        return self.__aenter__().__await__()
-
-    def __aiter__(self) -> "AsyncSubscription":
+class _Async(_Shared[_Item]):
+    def __await__(self: _Self) -> Generator[Any, None, _Self]:
+        yield from self._subscribe().__await__()
         return self
 
-    async def __anext__(self) -> Message:
+    def __aiter__(self: _Self) -> _Self:
+        return self
+
+    async def __anext__(self) -> _Item:
         if message := await self._next():
             return message
         raise StopAsyncIteration
@@ -288,7 +299,7 @@ class AsyncSubscription(_Shared):
         """Like `close`, for `contextlib.aclosing`."""
         self.close()
 
-    async def __aenter__(self) -> "AsyncSubscription":
+    async def __aenter__(self: _Self) -> _Self:
         await self._subscribe()
         return self
 
@@ -299,3 +310,11 @@ class AsyncSubscription(_Shared):
         trace: TracebackType | None,
     ) -> None:
         self.close()
+
+
+class Subscription(_Messages, _Blocking[Message]):
+    """An iterator over the messages of some channels; `Client.subscribe` explains it."""
+
+
+class AsyncSubscription(_Messages, _Async[Message]):
+    """A `Subscription` for `async for`. It begins with `await`, `async with`, or the loop."""

@@ -40,6 +40,21 @@ with dkv.connect(sys.argv[1]) as client:
     print(len(keys), client.verify().converged, "<svg" in client.ring._repr_svg_())
 """
 
+HEAR_EVENTS = """
+import asyncio, sys, dkv
+
+async def main(client):
+    async with dkv.aio.connect(sys.argv[1], timeout=60) as db, db.events("a*") as events:
+        client.put("a*1", "value", ttl=0.05)
+        print(*await anext(events))
+
+with dkv.connect(sys.argv[1], timeout=60) as client:
+    client.enable_events("expired")
+    with client.events("a*") as events:
+        asyncio.run(main(client))
+        print(*next(events))
+"""
+
 CLOSE_DURING_CALLS = """
 import concurrent.futures, sys, dkv
 
@@ -100,6 +115,11 @@ def test_every_module_can_be_imported(portable):
     status, output = portable.run("-c", IMPORT_ALL)
     assert status == 0, output
     assert int(output.split()[0]) > 100 and output.split()[1] == "dkv._portable.client"
+
+
+@pytest.mark.long
+def test_both_clients_get_events(portable, dkv_cluster):
+    assert portable.run("-c", HEAR_EVENTS, dkv_cluster.address("n1")) == (0, "expired b'a*1'\n" * 2)
 
 
 def test_both_clients_work_with_tls_at_both_ports(portable):
