@@ -165,6 +165,21 @@ def test_the_write_that_replaces_an_expired_value_announces_that_once(form, clus
     }
 
 
+def test_a_transaction_replaces_expired_values_that_fill_their_locks(r, hears):
+    keys, value = ["tree", "big1", "big2", "big3"], "v" * 2**20
+    r.rpush("tree", *range(5000))
+    r.mset(dict.fromkeys(keys[1:], value))
+    hears.events()
+    for key in keys:
+        r.pexpire(key, 1)
+    while r.exists(*keys):
+        pass
+    r.eval("for _, k in ipairs(KEYS) do redis.call('append', k, ARGV[1]) end", 4, *keys, value)
+    assert r.mget(keys) == [value] * 4
+    expected = [f"{event} {key}" for key in keys for event in ("expire", "expired", "append")]
+    assert Counter(hears.events()) == Counter(expected)
+
+
 def test_a_death_and_a_gap_close_only_those_who_miss_events(tmp_path):
     with dkv.Cluster(4, 3, directory=tmp_path) as cluster, connect(cluster, "n1") as r:
         r.config_set("notify-keyspace-events", "K$")

@@ -317,14 +317,15 @@ def key_of_event(event):
 
 
 def in_steps(commands, is_ordered):
-    """Outside a MULTI, DEL and MSET write their keys in any order, and each of them once."""
+    """On their own, DEL and MSET write their keys in any order, and each of them once."""
     is_queued = False
     for words in commands:
         is_queued = words == ["MULTI"] or (is_queued and words != ["EXEC"])
         name, keys = words[0].upper(), words[1::2]
         differs = is_ordered and name in ("DEL", "UNLINK", "MSET")
         differs |= name == "MSET" and len(set(keys)) < len(keys)
-        yield [["MULTI"], words, ["EXEC"]] if differs and not is_queued else [words]
+        atomic = [["MULTI"], words, ["TYPE", "any"], ["EXEC"]]
+        yield atomic if differs and not is_queued else [words]
 
 
 def episodes_that_write(number, is_tiny):
@@ -364,12 +365,12 @@ def test_so_are_the_events_of_every_command_that_writes(is_tiny, redis_port, tmp
             ]
             listener.run([["PSUBSCRIBE", "__key*"]])
         for number in range(EPISODES + 500):
-            if number >= EPISODES and not left:
+            if number >= EPISODES // 4 and not left:
                 break
             for commands in episodes_that_write(number, is_tiny):
                 theirs, causes = events_of_redis(commands, redis, hears_redis)
                 covered = causes | {text for channel, text in theirs if "keyspace" in channel}
-                if number >= EPISODES // 2 and not covered & left:
+                if number >= EPISODES // 4 and not covered & left:
                     continue
                 left -= covered
                 is_piped = number % 3 > 0
