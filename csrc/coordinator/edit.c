@@ -270,7 +270,8 @@ int dkv_edit_commands(dkv_replica *replica, const dkv_moment *at, dkv_edit *edit
     dkv_notifications noted = {.wanted = asked->notifies};
     if (dkv_edit_hides_expired(edit))
         dkv_notifications_add(
-            &noted, (dkv_notification){DKV_NOTIFY_EXPIRED, asked->database, .key = asked->key});
+            &noted,
+            (dkv_notification){DKV_NOTIFY_EXPIRED, .database = asked->database, .key = asked->key});
     size_t expired_len = noted.list.len;
     int err = run_request(replica, edit, asked, rerun, &value, &made, &noted, why, reason);
     if (expired_len && !value.has_changed) noted.list.len = 0;

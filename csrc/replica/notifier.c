@@ -176,7 +176,8 @@ static void note_write(dkv_replica *replica, const dkv_moment *at, const dkv_req
                                      has_end(asked) ? DKV_NOTIFY_EXPIRE : DKV_NOTIFY_NOTHING};
     for (size_t i = 0; i < sizeof kinds / sizeof *kinds; i++) {
         if (dkv_notification_class(kinds[i]) & asked->notifies)
-            add(replica, at, (dkv_notification){kinds[i], asked->database, .key = asked->key});
+            add(replica, at,
+                (dkv_notification){kinds[i], .database = asked->database, .key = asked->key});
     }
 }
 

@@ -14,7 +14,7 @@
  * 3. They never fail a request. If they do not fit beside the answers, in a reply or a receipt,
  *    their answer is left out. Even an empty list has one, so the entry node sees the gap.
  * 4. For a put, increment or deletion, the entry node makes them from the request. An unknown
- *    outcome is a gap, unless the write has no condition: then it is announced, perhaps in vain.
+ *    outcome is a gap, unless the write has no condition: then it is announced all the same.
  * 5. The node announces them even if the client has gone. No reply waits for that.
  * 6. The first update that changes an expired key announces `expired` before its own notifications.
  *    A majority decides on updates, so only one can be the first. A lock keeps the expired value

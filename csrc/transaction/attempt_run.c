@@ -424,7 +424,8 @@ static void attach_notifications(run *r) {
         const dkv_used_key *key = &t->keys[i];
         if (r->values[i].has_changed && dkv_edit_hides_expired(&key->slot->edit))
             dkv_notifications_add(
-                &all, (dkv_notification){DKV_NOTIFY_EXPIRED, key->database, .key = key->key});
+                &all,
+                (dkv_notification){DKV_NOTIFY_EXPIRED, .database = key->database, .key = key->key});
     }
     if (dkv_buf_append(&all.list, dkv_buf_slice(&r->noted.list))) all.lost = all.wanted;
     if (DKV_PLANTED(NOTIFY_IN_RUN)) {

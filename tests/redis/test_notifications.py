@@ -125,6 +125,13 @@ def test_groups_and_batches_announce_each_command_once(cluster, hears):
     assert Counter(hears.events()) == {"incrby n": 204, "rpush l": 204}
 
 
+def test_a_function_announces_its_commands_and_its_library_nothing(r, hears):
+    body = "function(keys) return redis.call('sadd', keys[1], 1) end"
+    r.function_load(f"#!lua name=sets\nredis.register_function('add', {body})")
+    assert [r.fcall("add", 1, "s") for _ in range(2)] == [1, 0]
+    assert hears.events() == ["sadd s"]
+
+
 def test_blocking_pops_of_a_busy_queue_are_announced_once(cluster, r, hears):
     def consume(node):
         with connect(cluster, node) as consumer:

@@ -287,6 +287,15 @@ def test_every_command_of_the_table_has_a_template():
 
 CLASSES = "KEg$lshzt"  # without `expired`, whose moment differs
 NO_EVENTS = {"XACK"}  # in Redis, too
+RARE = (  # random commands seldom cause these events
+    "XADD a 1 f v; XGROUP CREATE a g 0; XREADGROUP GROUP g c STREAMS a >;"
+    "XCLAIM a g d 0 1; XAUTOCLAIM a g e 0 0; XGROUP DELCONSUMER a g c; XGROUP DESTROY a g; DEL a;"
+    "RPUSH a 1 2 3 4 5 6; LINSERT a AFTER 1 x; LREM a 0 x; BLPOP a 0; BRPOP a 0; BRPOPLPUSH a b 0;"
+    "BLMOVE a b LEFT RIGHT 0; BLMPOP 0 1 a LEFT COUNT 9; RENAMENX b a; DEL a;"
+    "ZADD a 0 a 0 b 0 c 0 d 0 e; ZDIFFSTORE b 1 a; BZPOPMIN a 0; BZPOPMAX a 0; BZMPOP 0 1 a MIN;"
+    "ZREMRANGEBYLEX a - +; GEOADD a 1 1 x; GEORADIUSBYMEMBER a x 1 km STORE b; DEL a b;"
+    "SADD a 1; SDIFFSTORE b a; SMOVE a b 1; MSETNX a 1; PEXPIRE a 900000; PERSIST a; DEL a b"
+)
 
 
 def events_until_now(writer, listener):
@@ -329,6 +338,8 @@ def in_steps(commands, is_ordered):
 
 
 def episodes_that_write(number, is_tiny):
+    if number == 0:
+        yield [["SELECT", "9"], *split(RARE), ["SELECT", "0"]]
     for family, is_several in [*((f, False) for f in FAMILIES), *((f, True) for f in SEVERAL)]:
         key = f"{SEED}/events {family}/{is_several}/{is_tiny}/{number}"
         episode = Episode(random.Random(key), key)
