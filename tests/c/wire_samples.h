@@ -259,7 +259,8 @@ static inline dkv_closing any_closing(void) {
 
 static inline dkv_broadcast_body any_broadcast(void) {
     dkv_broadcast_body body = {.has_publication = below(2), .is_unreached = below(2)};
-    body.ledger = (dkv_ledger){dkv_rand_next(&dice), dkv_rand_next(&dice), below(1000), below(2)};
+    body.ledger = (dkv_ledger){dkv_rand_next(&dice), dkv_rand_next(&dice), below(1000), below(2),
+                               below(1000)};
     body.publication =
         (dkv_publication){any_bytes(1, DKV_CHANNEL_MAX),  any_key(), (uint8_t)below(16), below(2),
                           (dkv_publication_kind)below(3), NULL};
