@@ -186,6 +186,10 @@ class NodeStatus(_display.Tabular, Mapping[str, Any]):
         sessions: int
         redis_batches: int
         blocked_clients: int
+        tracking_clients: int
+        tracked_keys: int
+        tracking_notices: int
+        tracking_resets: int
         channel_subscriptions: int
         published: int
         delivered: int

@@ -204,6 +204,18 @@
     X(SUBSCRIBE_ONCE)       /* a node does not subscribe again on a new link */                    \
     X(WAIT_PAST_END)        /* a waiting read does not notice that its key expires */              \
     X(REVIVE_FOR_WATCHER)   /* a slow clock shows a watcher a value that it saw expire */          \
+    X(REPORT_NO_REPAIR)     /* a feed lacks the records of repairs */                              \
+    X(RESUME_SILENTLY)      /* a new feed causes no reset */                                       \
+    X(NEVER_BLIND)          /* a follower relies on a minority of the replicas */                  \
+    X(DROP_REPEAT)          /* a follower passes on only the first report of a version */          \
+    X(TRACK_AT_ONE)         /* a tracked read asks one replica */                                  \
+    X(TRACK_AFTER_READ)     /* an entry hears no report before its answer */                       \
+    X(RAISE_ENTRY)          /* a second read gives an entry its version */                         \
+    X(OVERTAKE_READ)        /* a notice is not repeated behind an answer */                        \
+    X(OUTLIVE_END)          /* an entry does not notice that its key expires */                    \
+    X(NOTICE_OWN_RENEWAL)   /* a script's own write outdates its entry */                          \
+    X(TRUST_TRANSACTION)    /* the entries of a transaction last */                                \
+    X(DROP_ENTRY_SILENTLY)  /* an entry gives way without a notice */                              \
     X(SKIP_CHECK)           /* a transaction does not check that it still has its locks */         \
     X(CHECK_EARLY)          /* a transaction checks a key before it has locked all others */       \
     X(DECIDE_IN_KEY)        /* a write that replaces a lock also erases its decision */            \

@@ -451,6 +451,7 @@ void dkv_edit_update(dkv_replica *replica, const dkv_moment *at, dkv_edit *edit,
     u->was_expired = w->asked.notifies && dkv_edit_hides_expired(edit);
     if (w->r.op == DKV_OP_COMMAND) {
         run_commands(replica, at, edit, w);
+        if (w->asked.wants_end) u->expires_ms = edit->end;
     } else {
         run_fields(replica, edit, w);
     }

@@ -221,6 +221,8 @@ static void answer_query(dkv_replica *replica, const dkv_moment *at, dkv_query *
     if (!reply.err) reply.watch = dkv_watch_of(replica, version_of(got), !got->err);
     reply.answers = dkv_buf_slice(&answers);
     reply.has_answers = !reply.err;
+    reply.tells_end = !reply.err && q->kept.asked.wants_end;
+    if (reply.tells_end) reply.ttl_ms = got->ttl_ms;
     if (!dkv_workspace_lacks(edit->workspace)) {
         end(replica, at, q, &reply);
     } else if (!load_pages(replica, at, q, got, edit->workspace)) {

@@ -47,7 +47,9 @@ int dkv_horizon_apply(dkv_replica *replica, const dkv_record *record, dkv_late l
     if (!err && replica->expirer && !DKV_PLANTED(NO_TIMER_FOR_REPAIR))
         replica->hooks.set_end_timer(replica, hash, record);
     if (!err && replica->promises) dkv_promises_check(replica->promises, record->version, out);
-    if (!err && !DKV_PLANTED(SILENT_REPAIR)) dkv_replica_note_stored(replica, hash);
+    bool is_silent =
+        DKV_PLANTED(SILENT_REPAIR) || (DKV_PLANTED(REPORT_NO_REPAIR) && replica->feeds);
+    if (!err && !is_silent) dkv_replica_note_stored(replica, hash);
     if (!err && *verdict == DKV_TAKE_ALSO) {
         dkv_trust_mark_lost(replica->options.trust, hash.token);
         dkv_heal_doubt(replica->heal, hash.token);

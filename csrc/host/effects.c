@@ -37,6 +37,23 @@ static int on_question(void *user, dkv_slice question, dkv_buf *to) {
     return host->redis ? dkv_redis_answer_question(host->redis, question, to) : DKV_OK;
 }
 
+/* ---- tracking clients ---- */
+
+static void on_report(void *user, dkv_slice reports) {
+    const dkv_host *host = user;
+    if (host->redis) dkv_redis_tracking_report(host->redis, reports);
+}
+
+static void on_reset(void *user) {
+    const dkv_host *host = user;
+    if (host->redis) dkv_redis_tracking_reset(host->redis);
+}
+
+static bool has_trackers(void *user) {
+    const dkv_host *host = user;
+    return host->redis && host->redis->tracking.n_clients;
+}
+
 /* ---- disk jobs ---- */
 
 /* Keeps a job that is done until the next call of dkv_host_finish_jobs. */
@@ -115,6 +132,9 @@ dkv_effects dkv_host_effects(dkv_host *host) {
         .ask_registry = dkv_host_ask_registry,
         .log = on_log,
         .fatal = dkv_host_fatal,
+        .report = on_report,
+        .reset = on_reset,
+        .has_trackers = has_trackers,
         .deliver = on_deliver,
         .miss = on_miss,
         .has_subscribers = has_subscribers,

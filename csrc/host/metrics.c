@@ -56,6 +56,14 @@ const dkv_metric dkv_metrics[] = {
      "MULTIs of Redis clients that were not atomic", OF(redis_batches)},
     {"blocked_clients", DKV_METRIC_GAUGE, "connections",
      "Redis clients that wait in a blocking pop", OF(sleepers.n)},
+    {"tracking_clients", DKV_METRIC_GAUGE, "connections", "Redis clients with tracking",
+     OF(tracking.n_clients)},
+    {"tracked_keys", DKV_METRIC_GAUGE, "keys", "keys that it tracks, once for each connection",
+     OF(tracking.n_entries)},
+    {"tracking_notices", DKV_METRIC_COUNTER, "messages", "notices that a cached key is outdated",
+     OF(tracking.n_notices)},
+    {"tracking_resets", DKV_METRIC_COUNTER, "resets",
+     "times that it has declared all tracked keys outdated", OF(tracking.n_resets)},
     {"channel_subscriptions", DKV_METRIC_GAUGE, "subscriptions",
      "channels and patterns of its Redis clients", OF(channels.n_subscriptions)},
     {"published", DKV_METRIC_COUNTER, "messages", "messages that its clients have published",
@@ -286,6 +294,7 @@ void dkv_metrics_look(const dkv_host *host, dkv_metric_facts *out) {
     }
     if (host->redis) out->channels = host->redis->channels;
     if (host->redis) out->sleepers = host->redis->sleepers;
+    if (host->redis) out->tracking = host->redis->tracking;
     dkv_node_status_get(host->node, &out->node);
     out->caches = sum_of_caches(host->node);
     out->round_age_ms = age_ms(host, out->node.heal.round_ns);

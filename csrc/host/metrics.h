@@ -37,6 +37,7 @@ typedef struct dkv_metric_facts {
     uint32_t redis_clients;
     dkv_redis_channels channels;
     dkv_redis_sleepers sleepers;
+    dkv_redis_tracking tracking;
 } dkv_metric_facts;
 
 typedef struct dkv_metric {

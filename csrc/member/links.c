@@ -116,7 +116,8 @@ void dkv_peers_go_down(dkv_peers *peers, const dkv_moment *at, uint16_t index, c
 static void count(peer *p, dkv_message_kind kind) {
     bool compares = kind == DKV_MSG_SUMS || kind == DKV_MSG_LIST;
     p->sent_comparisons += compares;
-    p->sent_requests += !compares && dkv_message_is_request(kind) && kind != DKV_MSG_BROADCAST;
+    p->sent_requests += !compares && dkv_message_is_request(kind) && kind != DKV_MSG_BROADCAST &&
+                        kind != DKV_MSG_FOLLOW;
 }
 
 /* Whether a message states the horizon: those that compare and repair records. */
@@ -132,7 +133,7 @@ bool dkv_peers_send(dkv_peers *peers, const dkv_moment *at, uint16_t index,
     if (p->reach != DKV_REACH_UP) return false;
     bool is_answered = message->kind != DKV_MSG_CANCEL && message->kind != DKV_MSG_MAP &&
                        message->kind != DKV_MSG_WATCH && message->kind != DKV_MSG_PAGES &&
-                       message->kind != DKV_MSG_CONFIRM;
+                       message->kind != DKV_MSG_CONFIRM && message->kind != DKV_MSG_FOLLOW;
     if (is_answered && p->outstanding++ == 0) {
         p->silent_since_ns = dkv_peers_listened(peers, at);
         dkv_peers_wake_at(peers, at, at->now_ns + dkv_peers_tick_ns(peers));

@@ -274,7 +274,8 @@ static int own_message(dkv_peers *peers, const dkv_moment *at, dkv_link link,
         peers->company.is_sure = false;
     }
     if (message->kind == DKV_MSG_MISSED) return index; /* it answers nothing */
-    bool is_unasked = message->kind == DKV_MSG_CHANGED || message->kind == DKV_MSG_NOTICE;
+    bool is_unasked = message->kind == DKV_MSG_CHANGED || message->kind == DKV_MSG_NOTICE ||
+                      message->kind == DKV_MSG_REPORTS;
     if (is_unasked) return index; /* nobody has counted on it */
     if (p->outstanding) p->outstanding--;
     if (message->kind != DKV_MSG_PONG) dkv_peers_repeat_ping(peers, at, index);

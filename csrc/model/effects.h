@@ -62,6 +62,12 @@ typedef struct dkv_effects {
     /* The store can no longer keep its promises: log `text` and stop the process at once. With OK,
      * the node has left the cluster, and may answer the requests in flight first. */
     void (*fatal)(void *user, int err, const char *text);
+    /* Pass reports (model/report.h) to the tracking clients of this node. This function and the
+     * next two are required only after DKV_EVENT_FOLLOW. */
+    void (*report)(void *user, dkv_slice reports);
+    /* Reports may be missing: all that these clients have cached is outdated. */
+    void (*reset)(void *user);
+    bool (*has_trackers)(void *user);
     /* Pass a publication to the subscribers of this node, and return their number. */
     uint32_t (*deliver)(void *user, const dkv_publication *publication);
     /* They may have missed one: close the connections of all whose subscription is confirmed. */

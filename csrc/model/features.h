@@ -43,6 +43,7 @@
  *                     patterns of SORT, WITHSCORE of ZRANK, and COUNT in all scans (csrc/value)
  *                     keys above DKV_SHORT_KEY_MAX, in messages, records and key lists
  *                     long leaves and strings (value/long.h); publications in parts
+ *                     FOLLOW and REPORTS (watch/feed.h); Forward.wants_end, Message.told_end
  *                     ordinary writes that await all replicas: Forward.awaits_all, Message.missing
  *
  * The level of a released version is closed: only the highest level can grow, until its release.
@@ -99,6 +100,7 @@ typedef enum dkv_feature {
     DKV_FEATURE_RANK_SCORES = 4,
     DKV_FEATURE_SHORT_SCANS = 4,
     DKV_FEATURE_LONG_KEYS = 4,
+    DKV_FEATURE_TRACKING = 4,
     DKV_FEATURE_LONG_VALUES = 4,
     DKV_FEATURE_AWAITED_PUTS = 4,
 } dkv_feature;

@@ -153,6 +153,7 @@ typedef struct dkv_request {
     /* Only between nodes, at feature level 4. A TRANSACTION whose sender can also send its
      * commands one by one. It does not wait for a heavy one, and its use is ADD (model/use.h). */
     bool is_group;
+    bool wants_end; /* likewise. COMMAND, QUERY: see dkv_reply.tells_end */
     /* Likewise. A COMMAND with one blocking pop may wait for an item (coordinator/parking.h). For a
      * WAIT, an absent key with a version after `last_seen` is a change. */
     bool may_park;
@@ -237,6 +238,7 @@ typedef struct dkv_reply {
     bool is_repeated;    /* TRANSACTION, see model/transaction.h, like the next one */
     bool is_too_large;
     bool hands_over;    /* with `has_answers`, not for clients: see model/use.h */
+    bool tells_end;     /* likewise, after `wants_end`: `ttl_ms` is that of the key afterwards */
     uint32_t parked_us; /* with `has_answers`, not for clients: so long it has waited for an item */
     bool has_changed;   /* WAIT with err 0, see model/wait.h */
     union {

@@ -25,10 +25,17 @@
 #include "transaction/transaction.h"
 #include "value/request.h"
 #include "value/transaction.h"
+#include "watch/feed.h"
+#include "watch/follower.h"
 #include "watch/waits.h"
 
 static void try_again(dkv_replica *replica, const dkv_moment *at, reply_to to,
                       const dkv_request *next);
+
+static void stored(dkv_replica *replica, dkv_key_hash hash) {
+    if (replica->waits) dkv_waits_stored(replica, hash);
+    if (replica->feeds) dkv_feeds_stored(replica, hash);
+}
 
 static void root_has_ended(dkv_replica *replica, const dkv_moment *at, const dkv_record *record) {
     dkv_coordinator_delete_ended(replica, at, record, DKV_IF_ABSENT);
@@ -47,7 +54,7 @@ int dkv_replica_new(const dkv_replica_options *options, dkv_replica **out) {
     replica->commands_rand.state = dkv_checksum(dkv_slice_of("commands"), options->seed);
     replica->next_page_id =
         DKV_PLANTED(REUSE_IDS) ? 1 : dkv_checksum(dkv_slice_of("pages"), options->seed);
-    replica->hooks = (dkv_replica_hooks){.stored = dkv_waits_stored,
+    replica->hooks = (dkv_replica_hooks){.stored = stored,
                                          .lock_is_stale = dkv_attempt_resolve,
                                          .awaits_transaction = dkv_transactions_await,
                                          .root_has_ended = root_has_ended,
@@ -272,6 +279,8 @@ void dkv_replica_message(dkv_replica *replica, const dkv_moment *at, dkv_link li
     case DKV_MSG_CUT: dkv_witness_serve(replica, at, link, message); break;
     case DKV_MSG_WATCH:
     case DKV_MSG_CHANGED: dkv_waits_message(replica, at, link, peer, message); break;
+    case DKV_MSG_FOLLOW: dkv_feeds_ask(replica, at, link, peer, message); break;
+    case DKV_MSG_REPORTS: dkv_follower_message(replica, at, peer, message); break;
     case DKV_MSG_CONFIRM: dkv_transactions_confirmed(replica, at, link, message); break;
     case DKV_MSG_FORWARD:
         dkv_meeting_note(replica, at, &message->forward);
@@ -297,6 +306,7 @@ void dkv_replica_peer_changed(dkv_replica *replica, const dkv_moment *at, uint16
     dkv_settings_peer_changed(replica, peer);
     dkv_transactions_peer_changed(replica, at, peer);
     dkv_waits_peer_changed(replica, peer);
+    dkv_follower_peer_changed(replica, peer);
     dkv_heal_peer_changed(replica->heal, at, peer);
 }
 

@@ -14,6 +14,7 @@
 #include "ring/map_change.h"
 #include "snapshot/snapshot.h"
 #include "transaction/heavy.h"
+#include "watch/follower.h"
 #include "wire/wire.h"
 
 #define FACTS_RETRY_MS 250u
@@ -586,7 +587,8 @@ static void handle_message(dkv_node *node, const dkv_moment *at, dkv_link link,
     if (message->kind < DKV_MSG_VOTE || message->kind == DKV_MSG_MISSED ||
         dkv_message_is_about_lease(message->kind) || dkv_message_is_about_restart(message->kind) ||
         dkv_message_is_about_waits(message->kind) || dkv_message_is_about_pages(message->kind) ||
-        dkv_message_is_about_doubts(message->kind) || dkv_message_is_about_cuts(message->kind)) {
+        dkv_message_is_about_doubts(message->kind) || dkv_message_is_about_cuts(message->kind) ||
+        dkv_message_is_about_feeds(message->kind)) {
         dkv_replica_message(node->replica, at, link, (uint16_t)peer, message);
     } else if (message->kind >= DKV_MSG_UPGRADE) {
         dkv_upgrade_message(node, at, link, (uint16_t)peer, message);
@@ -656,6 +658,7 @@ void dkv_node_step(dkv_node *node, const dkv_event *event, const dkv_effects *ef
     case DKV_EVENT_CLIENTS_LEFT: dkv_coordinator_clients_left(node->replica, &at); break;
     case DKV_EVENT_PROBE: dkv_readiness_probe(node, &at); break;
     case DKV_EVENT_OBSERVE: dkv_peers_observe(node->peers, &at, event->observed); break;
+    case DKV_EVENT_FOLLOW: dkv_follower_begin(node->replica, &at); break;
     case DKV_EVENT_REGISTRY: dkv_registry_answered(node, &at, &event->registry); break;
     case DKV_EVENT_STOP: stop(node, &at, event->returns); break;
     }
@@ -828,6 +831,10 @@ uint64_t dkv_node_misses_alone(const dkv_node *node) {
 
 const dkv_trust *dkv_node_trust(const dkv_node *node) {
     return &node->trust;
+}
+
+int dkv_node_follows(const dkv_node *node) {
+    return dkv_follower_state(node->replica);
 }
 
 dkv_reach dkv_node_reach(const dkv_node *node, uint16_t peer) {

@@ -55,6 +55,7 @@ typedef enum dkv_event_kind {
     DKV_EVENT_REGISTRY, /* the answer to dkv_effects.ask_registry, or an error */
     DKV_EVENT_STOP,     /* the node is stopping: see dkv_node_leave_phase */
     DKV_EVENT_SNAPSHOT, /* a client takes or reads a snapshot; answered like LIST */
+    DKV_EVENT_FOLLOW,   /* a client turns tracking on: see dkv_node_follows */
 } dkv_event_kind;
 
 /* What the registry has answered. All slices borrow for the step. */
@@ -261,6 +262,10 @@ const dkv_trust *dkv_node_trust(const dkv_node *node);
 
 /* How this node sees member `peer`; it sees itself as UP. */
 dkv_reach dkv_node_reach(const dkv_node *node, uint16_t peer);
+
+/* After DKV_EVENT_FOLLOW: 0 if tracked reads may begin. BUSY: they may after the next
+ * dkv_effects.reset (watch/follower.h). NO_MEMORY. */
+int dkv_node_follows(const dkv_node *node);
 
 /* See dkv_peers_lags. */
 bool dkv_node_peer_lags(const dkv_node *node, int64_t now_ns, uint16_t peer);

@@ -490,6 +490,8 @@ void dkv_plain_wake_session(dkv_redis_session *s);
 void dkv_plain_look_out(dkv_redis_session *s, dkv_redis_lookout *lookout,
                         const dkv_request *request);
 void dkv_plain_set_alarm(dkv_redis_session *s, uint64_t ms);
+int dkv_plain_follow(dkv_redis_session *s);
+int64_t dkv_plain_clock_ns(dkv_redis_session *s);
 bool dkv_plain_is_ending(dkv_redis_session *s);
 
 /* Activates the connections whose pop has timed out, and notes when a pop last got an item. */

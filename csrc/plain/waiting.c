@@ -1,6 +1,5 @@
-/* Connections that wait for others: subscribers (redis/channels.h) and blocking pops
- * (redis/pops.h).
- */
+/* Connections that wait for others: subscribers (redis/channels.h), tracking clients
+ * (redis/tracking.h) and blocking pops (redis/pops.h). */
 #include "base/err.h"
 #include "plain/plain.h"
 
@@ -13,6 +12,19 @@
 void dkv_plain_wake_session(dkv_redis_session *s) {
     dkv_plain_count(dkv_plain_of(s));
     dkv_plain_activate(dkv_plain_of(s));
+}
+
+/* ---- tracking ---- */
+
+int dkv_plain_follow(dkv_redis_session *s) {
+    dkv_plain *plain = dkv_plain_of(s)->plain;
+    plain->requests++;
+    dkv_host_step(plain->host, (dkv_event){.kind = DKV_EVENT_FOLLOW});
+    return dkv_node_follows(plain->host->node);
+}
+
+int64_t dkv_plain_clock_ns(dkv_redis_session *s) {
+    return dkv_plain_of(s)->plain->host->now_ns;
 }
 
 /* ---- pops ---- */
@@ -54,6 +66,7 @@ void dkv_plain_set_alarm(dkv_redis_session *s, uint64_t ms) {
 
 void dkv_plain_ring_alarms(dkv_plain *plain) {
     int64_t now_ns = plain->host->now_ns;
+    dkv_redis_tracking_tick(&plain->redis, now_ns);
     for (dkv_timer *due; (due = dkv_timers_pop(&plain->alarms, now_ns));) {
         dkv_plain_connection *c = (void *)((char *)due - offsetof(dkv_plain_connection, alarm));
         dkv_redis_alarm(&c->session);

@@ -14,7 +14,8 @@ typedef dkv_redis_session session;
 size_t dkv_redis_memory(const session *s) {
     return s->out.cap + s->queue.commands.cap + s->queue.scripts.cap + s->watch.memory +
            s->held_bytes + s->batch_bytes + s->many_bytes + s->sleeper_bytes + s->subscriber.bytes +
-           s->subscriber.inbox.cap + s->subscriber.answers.cap;
+           s->subscriber.inbox.cap + s->subscriber.answers.cap + s->tracker.bytes +
+           s->tracker.entries.cap * sizeof(dkv_map_slot);
 }
 
 /* ---- batches ---- */
@@ -120,7 +121,10 @@ dkv_redis_slot *dkv_redis_slot_add(session *s, dkv_redis_slot_kind kind) {
         return NULL;
     }
     dkv_redis_slot *slot = dkv_redis_slot_at(s, s->next_slot++);
-    *slot = (dkv_redis_slot){.kind = kind, .protocol = s->protocol};
+    *slot = (dkv_redis_slot){.kind = kind,
+                             .protocol = s->protocol,
+                             .is_tracked = s->tracker.tracks_now,
+                             .is_in_array = s->exec && kind != DKV_REDIS_HEAD};
     return slot;
 }
 

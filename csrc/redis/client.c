@@ -46,6 +46,7 @@ bool dkv_redis_reset(session *s, dkv_args args) {
     if (s->replies != DKV_REDIS_REPLIES_ON && dkv_redis_has_due(s)) return false;
     s->replies = DKV_REDIS_REPLIES_ON;
     dkv_redis_multi_end(s);
+    dkv_redis_tracking_end(s);
     dkv_redis_monitor_end(s);
     dkv_redis_channels_end(s);
     s->database = 0;
@@ -120,10 +121,13 @@ static void set_text(session *s, dkv_buf *text, dkv_slice to) {
     dkv_redis_check(s, dkv_buf_append(text, to));
 }
 
+/* redis-py's cache demands the name as well as the version. */
 static bool greet(session *s) {
+    const dkv_redis_port *port = s->redis->port;
+    bool claims = port->claim_version && port->claim_version(s)[0];
     dkv_redis_begin(s);
     dkv_redis_map(s, 7);
-    dkv_redis_pair(s, "server", "dkv");
+    dkv_redis_pair(s, "server", claims ? "redis" : "dkv");
     dkv_redis_pair(s, "version", dkv_redis_version(s));
     dkv_redis_text(s, "proto");
     dkv_redis_number(s, s->protocol);

@@ -85,7 +85,8 @@ static bool matches(session *s, dkv_viewer viewer, const filter *f, client one) 
 
 static const char *flag_of(const session *s) {
     if (s->is_monitor) return "O";
-    return s->queue.is_open ? "x" : s->sleeper ? "b" : s->subscriber.bytes ? "P" : "N";
+    const char *usual = s->tracker.mode ? "t" : "N";
+    return s->queue.is_open ? "x" : s->sleeper ? "b" : s->subscriber.bytes ? "P" : usual;
 }
 
 #define WHOLE(buf) (int)(buf).len, (buf).len ? (const char *)(buf).data : ""

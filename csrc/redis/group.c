@@ -127,6 +127,7 @@ static unsigned gather(session *s, gathering *g) {
 
 bool dkv_redis_group_may_begin(session *s, const dkv_redis_command *first) {
     if (!first->fits || (!first->has_several_keys && !opens_multi(s, first))) return false;
+    if (s->tracker.mode) return false; /* its notices rely on slots */
     return !s->singly_bytes && !s->watch.n && !s->watch.refusal && !dkv_redis_has_due(s) &&
            dkv_has(dkv_redis_now_of(s).feature_level, DKV_FEATURE_GROUPS);
 }

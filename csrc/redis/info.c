@@ -73,7 +73,7 @@ static void print_clients(session *s, dkv_buf *text, const dkv_redis_facts *fact
                  redis->n_sessions + (redis->stats ? redis->stats->n_clients : 0));
     print_number(s, text, "maxclients", facts->connections_max);
     print_number(s, text, "blocked_clients", redis->sleepers.n);
-    print_number(s, text, "tracking_clients", 0);
+    print_number(s, text, "tracking_clients", redis->tracking.n_clients);
 }
 
 /* Task queues warn unless it is "noeviction". Redis 8.6 has this name for evicting the least
@@ -125,6 +125,9 @@ static void print_stats(session *s, dkv_buf *text, const dkv_redis_facts *facts)
     print_number(s, text, "pubsub_channels", channels[DKV_CHANNEL].by_sum.len);
     print_number(s, text, "pubsub_patterns", channels[DKV_CHANNEL_PATTERN].by_sum.len);
     print_number(s, text, "pubsubshard_channels", channels[DKV_CHANNEL_SHARDED].by_sum.len);
+    print_number(s, text, "tracking_total_keys", redis->tracking.by_token.len);
+    print_number(s, text, "tracking_total_items", redis->tracking.n_entries);
+    print_number(s, text, "tracking_total_prefixes", 0);
     if (!redis->stats) return;
     uint64_t calls = dkv_stats_total(redis->stats).calls;
     uint64_t ms = (uint64_t)((*redis->stats->options.now_ns - redis->ticks[0].ns) / DKV_NS_PER_MS);

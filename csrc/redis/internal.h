@@ -7,6 +7,8 @@
  *   listing.c    KEYS in a script
  *   roster.c     sessions that wait for something with a name
  *   order.c      which earlier writes of other keys a batch waits for
+ *   tracking.c   the keys that clients have cached
+ *   tracker.c    CLIENT TRACKING and its relatives; notices
  *   requests.c   requests for one key, transactions, and their replies
  *   settings.c   requests for the cluster's settings and libraries
  *   libraries.c  the node's copy of the libraries
@@ -231,6 +233,8 @@ typedef struct dkv_redis_slot {
     bool has_value; /* counted in values_due */
     bool holds;     /* counted in n_holding */
     bool done;
+    bool is_tracked;        /* see tracking.h */
+    bool is_in_array;       /* that of an EXEC */
     uint8_t fills;          /* see dkv_redis_batch */
     uint8_t database;       /* of a GET that waits; meanwhile, `bytes` has its key */
     uint64_t key_sum;       /* a checksum of the key */
@@ -537,6 +541,29 @@ bool dkv_redis_is_early(const dkv_redis_session *s, const dkv_redis_batch *batch
 /* The deferred batch that the command can join as far as the order is concerned, or NULL. */
 dkv_redis_batch *dkv_redis_deferred_for(const dkv_redis_session *s,
                                         const dkv_redis_command *command);
+
+/* ---- tracking.c, tracker.c ---- */
+
+/* For each request of a session that tracks, and its reply. The first one may change the level. */
+void dkv_redis_tracking_submit(dkv_redis_session *s, uint64_t id, dkv_request *request);
+void dkv_redis_tracking_reply(dkv_redis_session *s, uint64_t id, const dkv_reply *reply);
+
+/* The key of the next notice, or NULL. It borrows until the second function says that the notice
+ * has left, which must happen between two answers. */
+const dkv_slice *dkv_redis_tracking_next(dkv_redis_session *s);
+void dkv_redis_tracking_told(dkv_redis_session *s);
+
+/* Turns tracking off, if it is on. */
+void dkv_redis_tracking_end(dkv_redis_session *s);
+
+/* Sends those that are due, unless an answer is incomplete. Returns false if it must wait. */
+bool dkv_redis_send_notices(dkv_redis_session *s);
+
+/* Sets `tracks_now` for the next command. Returns whether that uses up a CLIENT CACHING. */
+bool dkv_redis_tracker_choose(dkv_redis_session *s, dkv_args args);
+
+dkv_redis_begin_command dkv_redis_client_tracking, dkv_redis_client_caching,
+    dkv_redis_client_get_redirection, dkv_redis_client_tracking_info;
 
 /* ---- requests.c ---- */
 

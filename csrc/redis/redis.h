@@ -25,6 +25,7 @@
 #include "redis/pops.h"
 #include "redis/sentinel.h"
 #include "redis/sleepers.h"
+#include "redis/tracking.h"
 #include "stats/stats.h"
 #include "value/value.h"
 #include "wire/resp.h"
@@ -180,6 +181,10 @@ typedef struct dkv_redis_port {
     void (*look_out)(dkv_redis_session *s, dkv_redis_lookout *lookout, const dkv_request *request);
     /* The owner calls dkv_redis_alarm after this time. 0: it does not. */
     void (*set_alarm)(dkv_redis_session *s, uint64_t ms);
+    /* Passes a DKV_EVENT_FOLLOW to the node, and returns dkv_node_follows. NULL, with the next
+     * one: there is no tracking. */
+    int (*follow)(dkv_redis_session *s);
+    int64_t (*clock_ns)(dkv_redis_session *s); /* monotonic */
     /* Whether the client has closed its side, or the node stops. NULL: no. */
     bool (*is_ending)(dkv_redis_session *s);
 } dkv_redis_port;
@@ -223,6 +228,7 @@ typedef struct dkv_redis {
     dkv_redis_channels channels;
     dkv_redis_pops pops;
     dkv_redis_sleepers sleepers;
+    dkv_redis_tracking tracking;
     dkv_redis_sentinel sentinel;
     dkv_buf hot;          /* the hot keys of all nodes, see load.c ... */
     int64_t hot_until_ns; /* ... which count until then */
@@ -344,6 +350,7 @@ struct dkv_redis_session {
     size_t many_bytes;               /* the memory of `many` */
 
     dkv_redis_subscriber subscriber;
+    dkv_redis_tracker tracker;
     struct dkv_redis_listing *listing; /* for the script in the first slot, or NULL */
     struct dkv_redis_pop *pop;         /* a blocking pop that runs, or NULL */
     struct dkv_redis_sleeper *sleeper; /* how a blocking command waits, or NULL */

@@ -34,6 +34,7 @@ static bool submit_as_it_is(session *s, uint64_t id, dkv_request *request) {
     if (is_watching && request->op == DKV_OP_GET) request->level = DKV_LEVEL_QUORUM;
     if ((!is_watching || DKV_PLANTED(LOCAL_AFTER_WATCH)) && is_like_get(s, request))
         request->level = DKV_LEVEL_ONE;
+    if (s->tracker.mode) dkv_redis_tracking_submit(s, id, request);
     request->last_seen = s->last_seen;
     s->shares_much &= !DKV_PLANTED(SHORT_ROUNDS) && dkv_op_has_answers(request->op) &&
                       request->commands.len >= DKV_REDIS_MUCH_BYTES;
@@ -41,6 +42,7 @@ static bool submit_as_it_is(session *s, uint64_t id, dkv_request *request) {
     s->redis->work_bytes += request->value.len + DKV_REDIS_COMMAND_BYTES;
     if (s->redis->port->submit(s, id, request)) return true;
     assert(request->op == DKV_OP_GET && !s->many);
+    dkv_redis_tracking_reply(s, id, &(dkv_reply){.err = DKV_ERR_CANCELLED});
     s->in_flight--;
     return false;
 }

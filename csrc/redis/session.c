@@ -3,6 +3,7 @@
  * A session does the first of these things that applies. Each holds up those below it:
  *
  *   state               what is true in it                    what it does
+ *   notices are due     the client tracks keys                sends them between two answers
  *   has_long            the next answer is a long one         moves a part of it to `out`
  *   n_deferred > 0      a batch waits for earlier writes      sends it then; holds up nothing
  *   n_stopped > 0       a batch has run only in part          sends the rest when its turn has come
@@ -58,6 +59,7 @@ void dkv_redis_session_end(session *s) {
     if (s->many) dkv_redis_many_give_up(s);
     dkv_redis_pop_end(s);
     dkv_redis_group_end(s);
+    dkv_redis_tracking_end(s);
     dkv_redis_monitor_end(s);
     dkv_redis_channels_end(s);
     dkv_buf_free(&s->out);
@@ -116,6 +118,7 @@ void dkv_redis_reply(session *s, uint64_t id, const dkv_reply *reply) {
     s->redis->work_bytes += reply->value.len;
     if (dkv_version_cmp(reply->version, s->last_seen) > 0) s->last_seen = reply->version;
     if (reply->outcome == DKV_OUTCOME_APPLIED) note_write(s, reply);
+    if (s->tracker.reads.len) dkv_redis_tracking_reply(s, id, reply);
     if (id & DKV_REDIS_LISTENS) {
         dkv_redis_listen_reply(s, id, reply);
     } else if (id & DKV_REDIS_POPS) {
@@ -146,7 +149,7 @@ static void advance(dkv_slice *in, size_t len) {
 static size_t gather(session *s, dkv_redis_batch *batch, const dkv_command *first, dkv_slice in) {
     dkv_resp_reader *reader = &s->redis->reader;
     dkv_slice left = in;
-    if (!in.len || !dkv_redis_has_batches(s)) return 0;
+    if (!in.len || s->tracker.marks_next || !dkv_redis_has_batches(s)) return 0;
     uint8_t level = dkv_redis_now_of(s).feature_level;
     if (first->level > level) return 0;
     while (batch->n_unrun < GATHERED_MAX && dkv_resp_read(reader, left) == DKV_RESP_COMMAND &&
@@ -180,7 +183,7 @@ static bool join_deferred(session *s, const dkv_redis_command *command) {
 }
 
 static bool begin_batch(session *s, const dkv_redis_command *command, dkv_slice *rest) {
-    if (join_deferred(s, command)) return true;
+    if (!s->tracker.mode && join_deferred(s, command)) return true;
     if (dkv_redis_must_wait(s, command->key, dkv_redis_rights_of(command->row))) return false;
     dkv_redis_batch *batch = dkv_redis_batch_new(s, command->key);
     if (!batch) return true;
@@ -311,6 +314,7 @@ static bool skip(session *s, dkv_slice *in) {
     s->is_broken |= skipped == SIZE_MAX;
     if (!s->is_broken) advance(in, skipped);
     if (dkv_redis_is_skipping(s)) return false;
+    s->tracker.marks_next = false;
     s->has_more = in->len;
     if (s->refuses) {
         count_refused(s, (dkv_args){0});
@@ -345,6 +349,7 @@ static bool use_command(session *s, dkv_slice *in) {
         return false;
     }
     advance(&rest, reader->len);
+    bool uses_mark = s->tracker.mode && reader->n && dkv_redis_tracker_choose(s, args_of(reader));
     if (reader->n && s->refuses) {
         count_refused(s, args_of(reader));
     } else if (reader->n && !(s->replies == DKV_REDIS_SKIPS_NEXT
@@ -355,6 +360,7 @@ static bool use_command(session *s, dkv_slice *in) {
     }
     if (s->pin.is_wanted && !s->exec) dkv_redis_unpin_libraries(s);
     s->is_shown = false;
+    if (uses_mark) s->tracker.marks_next = false;
     size_t used = in->len - rest.len;
     s->singly_bytes -= used < s->singly_bytes ? used : s->singly_bytes;
     *in = rest;
@@ -402,6 +408,7 @@ static bool step_commands(session *s, dkv_slice *in) {
     if (!dkv_redis_has_room(s) || !dkv_redis_may_go_on(s)) return false;
     if (s->exec) return dkv_redis_exec_step(s);
     if (dkv_inbox_has_any(s)) return false;
+    if (s->tracker.due.first) return !dkv_redis_has_due(s) && !s->n_pooled;
     if (s->replies == DKV_REDIS_SKIPS) {
         if (dkv_redis_has_due(s)) return false;
         s->replies = DKV_REDIS_REPLIES_ON;
@@ -415,6 +422,7 @@ static bool step_commands(session *s, dkv_slice *in) {
 
 /* Returns false if the session must wait, see `waits`. */
 static bool step(session *s, dkv_slice *in) {
+    if (s->tracker.bytes && !dkv_redis_send_notices(s)) return false;
     size_t len = s->out.len;
     s->waits = DKV_REDIS_AWAITS_ANSWER;
     if (s->n_pooled && (dkv_inbox_is_moving(s) || dkv_redis_has_long(s))) {
@@ -449,6 +457,7 @@ size_t dkv_redis_run(session *s, dkv_slice in) {
         goes_on = step(s, &left);
         dkv_redis_hold_last(s);
     }
+    if (s->tracker.bytes) dkv_redis_send_notices(s); /* the last step may have got a reply */
     dkv_resp_trim(&s->redis->reader);
     s->has_more = left.len || dkv_redis_is_skipping(s);
     if (!s->has_more && dkv_redis_is_idle(s)) s->n_writes = 0;

@@ -22,7 +22,9 @@ enum {
 const subcommand dkv_redis_subcommands[] = {
     {"acl", "whoami", dkv_redis_who_am_i, 2, 0, ""},
     HELP("acl"),
+    {"client", "caching", dkv_redis_client_caching, 3, IMMEDIATE, "YES|NO"},
     {"client", "getname", dkv_redis_client_get_name, 2, 0, ""},
+    {"client", "getredir", dkv_redis_client_get_redirection, 2, 0, ""},
     {"client", "id", dkv_redis_client_id, 2, 0, ""},
     {"client", "info", dkv_redis_client_info, 2, 0, ""},
     {"client", "kill", dkv_redis_client_kill, -3, ADMIN,
@@ -31,6 +33,9 @@ const subcommand dkv_redis_subcommands[] = {
     {"client", "reply", dkv_redis_client_reply, 3, IMMEDIATE, "ON|OFF|SKIP"},
     {"client", "setinfo", dkv_redis_client_set_info, 4, 0, "LIB-NAME|LIB-VER text"},
     {"client", "setname", dkv_redis_client_set_name, 3, 0, "name"},
+    {"client", "tracking", dkv_redis_client_tracking, -3, IMMEDIATE,
+     "ON|OFF [REDIRECT id] [OPTIN|OPTOUT] [NOLOOP]"},
+    {"client", "trackinginfo", dkv_redis_client_tracking_info, 2, 0, ""},
     {"client", "unblock", dkv_redis_client_unblock, -3, ADMIN, "id [TIMEOUT|ERROR]"},
     HELP("client"),
     {"cluster", "info", NULL, 2, 0, ""},
@@ -133,12 +138,6 @@ static bool help(session *s, dkv_args args) {
     return true;
 }
 
-static bool is_about_tracking(const dkv_redis_own *own, dkv_args args) {
-    return strcmp(own->name, "client") == 0 &&
-           (dkv_redis_has(args, 1, "TRACKING") || dkv_redis_has(args, 1, "CACHING") ||
-            dkv_redis_has(args, 1, "TRACKINGINFO") || dkv_redis_has(args, 1, "GETREDIR"));
-}
-
 /* "CLIENT has GETNAME, ID and INFO", the advice, and a NUL. */
 static void print_known(session *s, dkv_buf *text, const dkv_redis_own *own, const char *more) {
     const subcommand *first = first_of(own);
@@ -161,10 +160,6 @@ bool dkv_redis_refuse_subcommand(session *s, const dkv_redis_command *found) {
     }
     if (own->begin == dkv_redis_cluster && s->redis->is_standalone)
         return dkv_redis_cluster(s, found->args); /* clients probe with any subcommand */
-    if (is_about_tracking(own, found->args)) {
-        return dkv_redis_fail_subcommand(
-            s, found->args, "dkv has no client tracking: turn the cache of your client off.");
-    }
     for (size_t i = 0; i < sizeof advice / sizeof *advice; i++) {
         if (strcmp(advice[i][0], own->name) == 0) more = advice[i][1];
     }

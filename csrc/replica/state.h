@@ -19,7 +19,7 @@
 
 /* The calls that go to a higher layer. node/dispatch.c sets them. */
 typedef struct dkv_replica_hooks {
-    /* The own store has got a record of this key, and watches exist. */
+    /* The own store has got a record of this key, and watches or feeds exist. */
     void (*stored)(dkv_replica *replica, dkv_key_hash hash);
     /* An update has waited too long for the lock that the attempt `id` has on this key. */
     void (*lock_is_stale)(dkv_replica *replica, const dkv_moment *at, dkv_version id,
@@ -75,8 +75,10 @@ struct dkv_replica {
     struct dkv_coordinator *coordinator;
     struct dkv_expirer *expirer; /* NULL: the notification `expired` has never been on */
     struct dkv_transactions *transactions;
-    struct dkv_waits *waits;     /* NULL: nobody waits for a key here */
-    struct dkv_witness *witness; /* NULL: this node has never held for a snapshot */
+    struct dkv_waits *waits;       /* NULL: nobody waits for a key here */
+    struct dkv_feed *feeds;        /* a list; NULL: no node follows this one */
+    struct dkv_follower *follower; /* NULL: this node is none */
+    struct dkv_witness *witness;   /* NULL: this node has never held for a snapshot */
 };
 
 /* Until when a request waits for a node that is starting, or for the clocks of other nodes. */
@@ -153,7 +155,7 @@ int dkv_replica_apply(dkv_replica *replica, const dkv_moment *at, const dkv_reco
 /* Every dkv_store_apply that succeeds must be followed by this call (watch/waits.h, rule 5). */
 static inline void dkv_replica_note_stored(dkv_replica *replica, dkv_key_hash hash) {
     dkv_settings_want(&replica->settings);
-    if (replica->waits) replica->hooks.stored(replica, hash);
+    if (replica->waits || replica->feeds) replica->hooks.stored(replica, hash);
 }
 
 /* Whether a record with this version counts as this replica's vote, see promises.h. */

@@ -266,6 +266,8 @@ int dkv_plain_new(dkv_host *host, const char *address, const dkv_host_options *o
 }
 
 int dkv_plain_start(dkv_plain *plain) {
+    /* Each node has other client ids, so a REDIRECT to a client of another one fails. */
+    plain->redis.last_id += dkv_node_placement(plain->host->node)->self * UINT64_C(10000000000);
     plain->host->plain_runs = dkv_thread_start(&plain->host->plain_thread, run, plain);
     return plain->host->plain_runs ? DKV_OK : DKV_ERR_NO_MEMORY;
 }

@@ -74,6 +74,8 @@ int64_t dkv_host_next_timer(const dkv_host *host) {
     if (delay_ns < node_ns) node_ns = delay_ns;
     if (!host->plain) return node_ns;
     int64_t alarm_ns = dkv_timers_next(&host->plain->alarms);
+    int64_t notice_ns = dkv_timers_next(&host->plain->redis.tracking.timers);
+    if (notice_ns < alarm_ns) alarm_ns = notice_ns;
     int64_t master_ns = dkv_plain_master_due_ns(host->plain);
     if (master_ns < alarm_ns) alarm_ns = master_ns;
     return alarm_ns < node_ns ? alarm_ns : node_ns;

@@ -48,6 +48,8 @@ static const char *name_of(const dkv_message *message) {
         [DKV_MSG_MISSED] = "missed",
         [DKV_MSG_WATCH] = "watch",
         [DKV_MSG_CHANGED] = "changed",
+        [DKV_MSG_FOLLOW] = "follow",
+        [DKV_MSG_REPORTS] = "reports",
         [DKV_MSG_LEASE] = "lease",
         [DKV_MSG_LEASE_REPLY] = "lease_reply",
         [DKV_MSG_REVOKE] = "revoke",
@@ -90,7 +92,7 @@ static bool has_field_of_level_4(const dkv_message *message) {
     case DKV_MSG_FORWARD:
         return message->forward.use || message->forward.paid || message->forward.weight ||
                message->forward.is_group || message->forward.may_park ||
-               message->forward.notifies ||
+               message->forward.notifies || message->forward.wants_end ||
                (message->forward.awaits_all && !dkv_op_has_answers(message->forward.op));
     case DKV_MSG_CANCEL: return message->cancel.is_pop;
     case DKV_MSG_FORWARD_REPLY:

@@ -80,6 +80,8 @@ static dkv_sim_result copy_reply(dkv_world *world, const dkv_reply *reply) {
         .type = reply->type,
         .reason = reply->reason,
         .expires_ms = reply->expires_ms,
+        .ttl_ms = reply->ttl_ms,
+        .tells_end = reply->tells_end,
         .holding = copy_names(world, &reply->holding),
         .missing = copy_names(world, &reply->missing),
         .detail = reply->err ? copy_text(world, reply->detail) : NULL,

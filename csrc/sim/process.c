@@ -380,6 +380,18 @@ bool dkv_world_broadcast(dkv_world *world, uint16_t node, uint32_t id,
     return true;
 }
 
+void dkv_world_set_trackers(dkv_world *world, dkv_sim_trackers trackers) {
+    world->trackers = trackers;
+}
+
+int dkv_world_follow(dkv_world *world, uint16_t node) {
+    dkv_sim_node *sn = &world->nodes[node];
+    if (!sn->node || sn->paused || sn->own_disk) return DKV_ERR_UNAVAILABLE;
+    dkv_sim_step(sn, &(dkv_event){.kind = DKV_EVENT_FOLLOW});
+    dkv_sim_end_step(sn);
+    return sn->node ? dkv_node_follows(sn->node) : DKV_ERR_UNAVAILABLE;
+}
+
 bool dkv_world_snapshot(dkv_world *world, uint16_t node, uint32_t id,
                         const dkv_snapshot_request *request, dkv_sim_snapshot_answered *answered,
                         void *user) {

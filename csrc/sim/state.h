@@ -163,6 +163,7 @@ struct dkv_world {
     char *change_why; /* where the answer to dkv_world_change goes; NULL: none is due */
     dkv_sim_snapshot_answered *snapshot_answered;
     void *snapshot_user;
+    dkv_sim_trackers trackers;
     int change_err;
     dkv_sim_page *page;   /* where the answer to dkv_world_list_keys goes; NULL: none is due */
     dkv_ring *other_ring; /* of the other cluster, see dkv_world_start_foreign; may be NULL */

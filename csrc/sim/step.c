@@ -119,6 +119,21 @@ static void on_miss(void *user) {
     if (observer->miss) observer->miss(observer->user, sn->index);
 }
 
+static bool on_has_trackers(void *user) {
+    const dkv_sim_node *sn = user;
+    return sn->world->trackers.report && sn->world->trackers.node == sn->index;
+}
+
+static void on_report(void *user, dkv_slice reports) {
+    const dkv_sim_node *sn = user;
+    if (on_has_trackers(user)) sn->world->trackers.report(sn->world->trackers.user, reports);
+}
+
+static void on_reset(void *user) {
+    const dkv_sim_node *sn = user;
+    if (on_has_trackers(user)) sn->world->trackers.reset(sn->world->trackers.user);
+}
+
 static bool on_has_subscribers(void *user) {
     const dkv_sim_node *sn = user;
     const dkv_sim_observer *observer = &sn->world->observer;
@@ -195,6 +210,9 @@ void dkv_sim_step(dkv_sim_node *sn, dkv_event *event) {
                                  .disk = on_disk,
                                  .ask_registry = on_ask_registry,
                                  .log = on_log,
+                                 .report = on_report,
+                                 .reset = on_reset,
+                                 .has_trackers = on_has_trackers,
                                  .fatal = on_fatal,
                                  .deliver = on_deliver,
                                  .miss = on_miss,

@@ -161,8 +161,10 @@ typedef struct dkv_sim_result {
     dkv_sim_nodes holding;
     dkv_sim_nodes missing;
     uint64_t expires_ms; /* as in dkv_reply */
-    char *detail;        /* owned by the world; NULL if err is 0 */
-    bool stale;          /* as in dkv_reply, like the next three */
+    uint64_t ttl_ms;     /* likewise, with the next one */
+    bool tells_end;
+    char *detail; /* owned by the world; NULL if err is 0 */
+    bool stale;   /* as in dkv_reply, like the next three */
     bool restarting;
     bool takes_tickets;
     dkv_version lent;
@@ -307,6 +309,20 @@ bool dkv_world_snapshot(dkv_world *world, uint16_t node, uint32_t id,
  * at once. Returns false if the node does not run, or is paused. */
 bool dkv_world_broadcast(dkv_world *world, uint16_t node, uint32_t id,
                          const dkv_publication *publication);
+
+/* The tracking clients of one node, see dkv_effects. All zero: no node has any. */
+typedef struct dkv_sim_trackers {
+    uint16_t node;
+    void *user;
+    void (*report)(void *user, dkv_slice reports);
+    void (*reset)(void *user);
+} dkv_sim_trackers;
+
+void dkv_world_set_trackers(dkv_world *world, dkv_sim_trackers trackers);
+
+/* Gives `node` a DKV_EVENT_FOLLOW, and returns dkv_node_follows. UNAVAILABLE if the node does not
+ * run, or is paused. */
+int dkv_world_follow(dkv_world *world, uint16_t node);
 
 /* SIGSTOP and SIGCONT. A paused process does nothing, but its machine still receives messages. */
 void dkv_world_pause(dkv_world *world, uint16_t node);

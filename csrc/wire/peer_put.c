@@ -57,6 +57,7 @@ typedef struct parts {
             Dkv__V1__Subscription subscription;
             Dkv__V1__Version subscribed;
         };
+        Dkv__V1__Feed feed;
         Dkv__V1__Lease lease;
         Dkv__V1__Broadcast broadcast;
         Dkv__V1__Cancel cancel;
@@ -180,6 +181,7 @@ static void fill_forward(const dkv_message *from, parts *to) {
     to->forward.paid = from->forward.paid;
     to->forward.is_light = from->forward.weight == DKV_WEIGHT_LIGHT;
     to->forward.is_group = from->forward.is_group;
+    to->forward.wants_end = from->forward.wants_end;
     to->forward.may_park = from->forward.may_park;
     to->forward.notifies = from->forward.notifies;
     to->forward.awaits_all = from->forward.awaits_all && !dkv_op_has_answers(from->forward.op);
@@ -224,6 +226,7 @@ static void fill_forward_reply(const dkv_message *from, parts *to) {
     to->message.forward_reply = &to->reply.reply;
     to->message.hands_over = reply->hands_over;
     to->message.was_expired = reply->was_expired;
+    if (reply->tells_end) to->message.told_end = reply->ttl_ms + 1;
     to->message.parked_us = reply->parked_us;
     if (!reply->has_awaited) return;
     to->message.missing = to->reply.missing;
@@ -336,6 +339,13 @@ static void fill_subscription(const dkv_subscription *from, parts *to) {
     to->subscription.version = dkv_wire_fill_version(from->version, &to->subscribed);
     to->subscription.ends = from->ends;
     to->message.watch = &to->subscription;
+}
+
+static void fill_feed(const dkv_feed_body *from, parts *to) {
+    dkv__v1__feed__init(&to->feed);
+    to->feed.after = from->after;
+    to->feed.reports = dkv_wire_fill_bytes(from->reports);
+    to->message.follow = &to->feed;
 }
 
 static void fill_lease(const dkv_lease *from, parts *to) {
@@ -471,6 +481,8 @@ static void fill_message(const dkv_message *from, parts *to) {
     case DKV_MSG_LIST_REPLY: fill_list_reply(&from->list_reply, to); break;
     case DKV_MSG_WATCH:
     case DKV_MSG_CHANGED: fill_subscription(&from->subscription, to); break;
+    case DKV_MSG_FOLLOW:
+    case DKV_MSG_REPORTS: fill_feed(&from->feed, to); break;
     case DKV_MSG_PAGES:
     case DKV_MSG_FETCH_PAGES:
     case DKV_MSG_PAGES_REPLY: fill_page_batch(&from->page_batch, to); break;

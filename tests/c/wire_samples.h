@@ -338,6 +338,12 @@ static inline dkv_lease any_lease(void) {
                        dkv_rand_next(&dice), dkv_rand_next(&dice),       {below(9), below(9)}};
 }
 
+static inline dkv_feed_body any_feed(void) {
+    static const uint8_t reports[2 * DKV_REPORT_BYTES] = {1, 2, [40] = 3};
+    uint64_t after = any_version().origin;
+    return (dkv_feed_body){after, {reports, after % 3 * DKV_REPORT_BYTES}};
+}
+
 static inline dkv_subscription any_subscription(void) {
     dkv_subscription one = {.hash.token = dkv_rand_next(&dice)};
     one.hash.tag = dkv_rand_next(&dice);
@@ -424,6 +430,8 @@ static inline dkv_message any_message(dkv_message_kind kind) {
         break;
     case DKV_MSG_WATCH:
     case DKV_MSG_CHANGED: m.subscription = any_subscription(); break;
+    case DKV_MSG_FOLLOW:
+    case DKV_MSG_REPORTS: m.feed = any_feed(); break;
     case DKV_MSG_LEASE:
     case DKV_MSG_LEASE_REPLY: m.lease = any_lease(); break;
     case DKV_MSG_BROADCAST:
@@ -560,6 +568,10 @@ static inline bool same_lease(const dkv_lease *a, const dkv_lease *b) {
            a->digest.hi == b->digest.hi;
 }
 
+static inline bool same_feed(dkv_feed_body a, dkv_feed_body b) {
+    return a.after == b.after && dkv_slice_eq(a.reports, b.reports);
+}
+
 static inline bool same_subscription(const dkv_subscription *a, const dkv_subscription *b) {
     return dkv_key_hash_cmp(a->hash, b->hash) == 0 && same_version(a->version, b->version) &&
            a->ends == b->ends;
@@ -601,6 +613,15 @@ static inline bool same_cut(const dkv_cut_body *a, const dkv_cut_body *b) {
            same_record(&a->record, &b->record);
 }
 
+static inline bool same_apply_reply(const dkv_message *a, const dkv_message *b) {
+    return a->apply_reply.err == b->apply_reply.err &&
+           a->apply_reply.write_err == b->apply_reply.write_err &&
+           a->apply_reply.first_use == b->apply_reply.first_use &&
+           a->apply_reply.not_in_sync == b->apply_reply.not_in_sync &&
+           a->apply_reply.held == b->apply_reply.held &&
+           dkv_version_cmp(a->apply_reply.newer, b->apply_reply.newer) == 0;
+}
+
 static inline bool same_message(const dkv_message *a, const dkv_message *b) {
     if (!same_head(a, b)) return false;
     switch (a->kind) {
@@ -616,13 +637,7 @@ static inline bool same_message(const dkv_message *a, const dkv_message *b) {
     case DKV_MSG_CUT:
     case DKV_MSG_CUT_REPLY: return same_cut(&a->cut, &b->cut);
     case DKV_MSG_APPLY: return same_apply(a, b);
-    case DKV_MSG_APPLY_REPLY:
-        return a->apply_reply.err == b->apply_reply.err &&
-               a->apply_reply.write_err == b->apply_reply.write_err &&
-               a->apply_reply.first_use == b->apply_reply.first_use &&
-               a->apply_reply.not_in_sync == b->apply_reply.not_in_sync &&
-               a->apply_reply.held == b->apply_reply.held &&
-               dkv_version_cmp(a->apply_reply.newer, b->apply_reply.newer) == 0;
+    case DKV_MSG_APPLY_REPLY: return same_apply_reply(a, b);
     case DKV_MSG_FETCH: return same_fetch(a, b);
     case DKV_MSG_FETCH_REPLY: return same_fetched(&a->fetch_reply, &b->fetch_reply);
     case DKV_MSG_FORWARD: return same_request(&a->forward, &b->forward);
@@ -641,6 +656,8 @@ static inline bool same_message(const dkv_message *a, const dkv_message *b) {
     case DKV_MSG_LIST_REPLY: return same_list(&a->list_reply, &b->list_reply);
     case DKV_MSG_WATCH:
     case DKV_MSG_CHANGED: return same_subscription(&a->subscription, &b->subscription);
+    case DKV_MSG_FOLLOW:
+    case DKV_MSG_REPORTS: return same_feed(a->feed, b->feed);
     case DKV_MSG_BROADCAST:
     case DKV_MSG_BROADCAST_REPLY: return same_broadcast(&a->broadcast, &b->broadcast);
     case DKV_MSG_PAGES:

@@ -3,7 +3,8 @@
  * 1. at once, with a node that answers at once;
  * 2. in pieces, with a node that answers in any order and runs only parts of pipelines. The client
  *    must get the same bytes;
- * 3. like that, but requests fail, the session refuses the rest, or the client leaves. */
+ * 3. like that, but requests fail, the session refuses the rest, or the client leaves. Only this
+ *    session can track keys, because the places of notices differ. */
 #include "../c/redis_owner.h"
 #include "fuzz.h"
 
@@ -20,6 +21,7 @@ static void disturb(redis_owner *o, dkv_rand *rand) {
     static const int errors[] = {0, 0, DKV_ERR_BUSY, DKV_ERR_UNAVAILABLE, DKV_ERR_CONDITION};
     o->err = errors[dkv_rand_below(rand, sizeof errors / sizeof *errors)];
     if (!dkv_rand_below(rand, 16)) dkv_redis_refuse_rest(&o->session);
+    if (!dkv_rand_below(rand, 4)) dkv_redis_tracking_reset(&o->redis);
 }
 
 static void run_in_pieces(redis_owner *o, dkv_slice in, dkv_rand *rand, bool disturbs) {
@@ -43,6 +45,16 @@ static void run_in_pieces(redis_owner *o, dkv_slice in, dkv_rand *rand, bool dis
     FUZZ_CHECK(!o->redis.sleepers.bytes && !o->redis.pops.n_taking &&
                !o->redis.sleepers.rosters.name_bytes);
     FUZZ_CHECK(o->redis.channels.bytes == o->session.subscriber.bytes && !o->session.listing);
+    FUZZ_CHECK(!o->session.tracker.reads.len && !o->session.tracker.bytes);
+}
+
+static int follow(dkv_redis_session *s) {
+    (void)s;
+    return DKV_OK;
+}
+
+static int64_t session_clock_ns(dkv_redis_session *s) {
+    return (int64_t)s->next_slot;
 }
 
 static int64_t read_clock_ns(void) {
@@ -75,6 +87,10 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
     for (size_t i = 0; rand.state >= 128 && rand.state % 8 && i < 3; i++)
         all[i]->feature_level = 4; /* for groups */
     dkv_stats *stats = disturbed->redis.stats = stats_new();
+    dkv_redis_port tracking = *disturbed->redis.port;
+    tracking.follow = follow;
+    tracking.clock_ns = session_clock_ns;
+    disturbed->redis.port = &tracking;
     owner_send(whole, in);
     run_in_pieces(pieces, in, &rand, false);
     run_in_pieces(disturbed, in, &rand, true);
@@ -103,6 +119,8 @@ static void seeds(void) {
         "\13CONFIG SET slowlog-log-slower-than 1\nCLIENT KILL TYPE normal SKIPME no\nPING\n",
         "\13MONITOR\nAUTH a b\nHELLO 3 AUTH a b\nMULTI\nSELECT 1\nINCR a\nEXEC\nGET a\nRESET\n",
         "\201CLIENT REPLY SKIP\nINCR a\nINCR a\nCLIENT REPLY OFF\nMGET a b\nCLIENT REPLY ON\n",
+        "\201HELLO 3\nCLIENT TRACKING ON\nGET a\nMGET a b\nMULTI\nTTL a\nINCR b\nEXEC\nDEL a\n",
+        "\202CLIENT TRACKING ON OPTIN REDIRECT 1\nCLIENT CACHING YES\nEVAL 'return 1' 1 a\nRESET\n",
         "\13COMMAND DOCS client\nCOMMAND INFO xgroup|create\nCLIENT UNBLOCK 1\nWAITAOF 1 0 0\n",
         "\13COMMAND LIST FILTERBY PATTERN z*\nCOMMAND GETKEYSANDFLAGS zunion 1 a\nACL HELP\n",
         "\12SCRIPT LOAD 'return 1'\nCONFIG GET *\nAUTH a b\nTIME\nSELECT 0\nPOST / HTTP/1.1\n",

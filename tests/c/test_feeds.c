@@ -1,0 +1,111 @@
+/* Feeds and their follower: csrc/watch/feed.c and follower.c. Node 0 follows. */
+#define FEATURE_LEVEL 4
+
+#include "node/internal.h"
+#include "replica_world.h"
+#include "watch/feed.h"
+
+static size_t n_reports, n_resets;
+static bool is_tracking;
+
+static void on_report(void *user, dkv_slice reports) {
+    (void)user;
+    n_reports += reports.len / DKV_REPORT_BYTES;
+}
+
+static void on_reset(void *user) {
+    (void)user;
+    n_resets++;
+}
+
+static bool has_trackers(void *user) {
+    (void)user;
+    return is_tracking;
+}
+
+static void begin(void) {
+    setup(3, 3);
+    advance(600);
+    nodes[0].effects.report = on_report;
+    nodes[0].effects.reset = on_reset;
+    nodes[0].effects.has_trackers = has_trackers;
+    is_tracking = true;
+    n_reports = n_resets = 0;
+    step(0, (dkv_event){.kind = DKV_EVENT_FOLLOW});
+    CHECK(dkv_node_follows(nodes[0].node) == DKV_ERR_BUSY);
+    advance(50);
+    CHECK(dkv_node_follows(nodes[0].node) == DKV_OK && n_resets == 1);
+    n_resets = 0;
+}
+
+static void each_replica_reports_and_nothing_else_resets(void) {
+    begin();
+    advance(20000);
+    CHECK(!put(1, "key", "value", DKV_LEVEL_ALL)->err);
+    advance(20);
+    CHECK(n_reports == 3 && !n_resets);
+    teardown();
+}
+
+static void one_dead_node_costs_one_reset_and_two_cost_one_each_second(void) {
+    begin();
+    kill(1);
+    advance(10000);
+    CHECK(n_resets == 1);
+    kill(2);
+    advance(10000);
+    CHECK(n_resets >= 9 && n_resets <= 11);
+    start(1);
+    advance(3000);
+    n_resets = 0;
+    advance(10000);
+    CHECK(!n_resets);
+    teardown();
+}
+
+static void one_report_too_many_causes_a_reset(void) {
+    const size_t most = DKV_FEED_BYTES_MAX / DKV_REPORT_BYTES;
+    begin();
+    for (int i = 0; i < 2; i++) {
+        for (size_t n = most; n <= most + 1; n++) {
+            n_reports = n_resets = 0;
+            for (size_t k = 0; k < n; k++)
+                dkv_feeds_stored(nodes[i].node->replica, (dkv_key_hash){k, k});
+            advance(50);
+            CHECK(n == most ? n_reports == most && !n_resets : !n_reports && n_resets == 1);
+        }
+    }
+    teardown();
+}
+
+static void feed_goes_on_after_a_lost_answer(void) {
+    begin();
+    park(1, 0, DKV_MSG_REPORTS, true);
+    advance(DKV_FEED_HOLD_MS);
+    drop_parked();
+    park(1, 0, DKV_MSG_REPORTS, false);
+    advance(2500);
+    CHECK(n_resets && !put(1, "key", "value", DKV_LEVEL_ALL)->err);
+    advance(20);
+    CHECK(n_reports == 3);
+    teardown();
+}
+
+static void all_ends_after_the_last_client(void) {
+    begin();
+    is_tracking = false;
+    advance(70000);
+    CHECK(!nodes[0].node->replica->follower);
+    for (int i = 0; i < 3; i++) CHECK(!nodes[i].node->replica->feeds);
+    teardown();
+}
+
+static const check_test tests[] = {
+    CHECK_TEST(each_replica_reports_and_nothing_else_resets),
+    CHECK_TEST(one_dead_node_costs_one_reset_and_two_cost_one_each_second),
+    CHECK_TEST(one_report_too_many_causes_a_reset),
+    CHECK_TEST(feed_goes_on_after_a_lost_answer),
+    CHECK_TEST(all_ends_after_the_last_client),
+};
+
+CHECK_MAIN(tests)
