@@ -91,6 +91,7 @@
     X(WRONG_EXPIRED, "`expired` comes once, soon after the end of a key, or there is a gap")       \
     X(GOES_BACK, "a watcher gets only states that are later than those that it has seen")          \
     X(STAYS_BEHIND, "after all faults have ended, a watcher soon has the latest state")            \
+    X(STALE_CACHE, "a client that caches a key gets a notice soon after a change, and then rests") \
     X(NEEDLESS_UNKNOWN, "an update or a transaction is unknown only in the cases of the manual")   \
     X(NEEDLESS_ERROR, "with one fault at a time, no command of a healthy node's client fails")     \
     X(NEEDLESS_WORK, "a healthy cluster spends no needless repair, forward or round")              \

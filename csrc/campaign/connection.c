@@ -45,6 +45,7 @@ struct dkv_entry_node {
     dkv_world *world;
     int via;
     uint8_t feature_level;
+    bool holds_replies;
     int err;
     dkv_connection *connections;
     asked *asked;
@@ -116,6 +117,15 @@ static void set_alarm(dkv_redis_session *s, uint64_t ms) {
     c->alarm_ns = ms ? dkv_world_now(c->node->world) + dkv_ns_of_ms(ms) : 0;
 }
 
+static int follow(dkv_redis_session *s) {
+    const dkv_entry_node *node = ((dkv_connection *)s)->node;
+    return dkv_world_follow(node->world, (uint16_t)node->via);
+}
+
+static int64_t clock_ns(dkv_redis_session *s) {
+    return dkv_world_now(((dkv_connection *)s)->node->world);
+}
+
 static bool is_ending(dkv_redis_session *s) {
     return ((dkv_connection *)s)->is_closed;
 }
@@ -125,6 +135,8 @@ static const dkv_redis_port port = {.submit = submit,
                                     .describe = describe,
                                     .wake = wake,
                                     .look_out = look_out,
+                                    .follow = follow,
+                                    .clock_ns = clock_ns,
                                     .set_alarm = set_alarm,
                                     .is_ending = is_ending};
 
@@ -196,6 +208,10 @@ void dkv_entry_node_trust_one(dkv_entry_node *node) {
     node->redis.trusts_one = true;
 }
 
+void dkv_entry_node_hold_replies(dkv_entry_node *node, bool holds) {
+    node->holds_replies = holds;
+}
+
 static dkv_reply reply_of(const dkv_sim_op *op) {
     const dkv_sim_result *result = &op->result;
     dkv_reply reply = {.err = result->err,
@@ -204,6 +220,8 @@ static dkv_reply reply_of(const dkv_sim_op *op) {
                        .answers = result->value,
                        .has_answers = !result->err && dkv_op_has_answers(op->request.op),
                        .watch = result->watch,
+                       .ttl_ms = result->ttl_ms,
+                       .tells_end = result->tells_end,
                        .type = result->type,
                        .reason = result->reason,
                        .has_changed = result->has_changed,
@@ -224,9 +242,10 @@ static void run(dkv_connection *c) {
 }
 
 int dkv_entry_node_step(dkv_entry_node *node) {
+    dkv_redis_tracking_tick(&node->redis, dkv_world_now(node->world));
     for (size_t i = node->n_asked; !node->err && i-- > 0;) {
         const dkv_sim_op *op = dkv_world_op(node->world, node->asked[i].op);
-        if (op->answered_ns < 0) continue;
+        if (op->answered_ns < 0 || node->holds_replies) continue;
         dkv_reply reply = reply_of(op);
         pass_on(node, i, &reply);
     }
@@ -263,6 +282,10 @@ dkv_connection *dkv_connection_open(dkv_entry_node *node, uint32_t client, uint8
     dkv_redis_session_init(&c->s, &node->redis, NULL);
     c->s.database = database; /* as after SELECT */
     return c;
+}
+
+dkv_redis_session *dkv_connection_session(dkv_connection *c) {
+    return &c->s;
 }
 
 void dkv_connection_close(dkv_connection *c) {

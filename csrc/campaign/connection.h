@@ -34,6 +34,9 @@ bool dkv_entry_node_choose(dkv_entry_node *node, uint16_t via);
 /* Lets all queries of one key ask one replica, like the option `plain_query: one`. */
 void dkv_entry_node_trust_one(dkv_entry_node *node);
 
+/* While `holds` is set, the sessions get no replies. */
+void dkv_entry_node_hold_replies(dkv_entry_node *node, bool holds);
+
 /* Passes on the replies that have come, and runs the sessions. NO_MEMORY. */
 int dkv_entry_node_step(dkv_entry_node *node);
 
@@ -42,6 +45,9 @@ bool dkv_entry_node_is_quiet(const dkv_entry_node *node);
 
 /* The node owns the connection. NULL if there is no memory. */
 dkv_connection *dkv_connection_open(dkv_entry_node *node, uint32_t client, uint8_t database);
+
+/* For a client that reads `out` itself, and takes no answers. */
+struct dkv_redis_session *dkv_connection_session(dkv_connection *c);
 
 /* The client goes away, and must not use the connection again. The session notices that, and lives
  * until its requests have ended. */

@@ -109,5 +109,6 @@ void dkv_drills_reads(dkv_drill *s);
 void dkv_drills_sets(dkv_drill *s);
 void dkv_drills_settings(dkv_drill *s);
 void dkv_drills_sizes(dkv_drill *s);
+void dkv_drills_tracking(dkv_drill *s);
 
 #endif

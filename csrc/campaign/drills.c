@@ -25,11 +25,12 @@ bool dkv_campaign_play_drills(campaign *c, int *err, dkv_violation *out) {
     dkv_drill s = {.c = c, .world = c->world, .rand = {c->seed ^ SALT}, .out = out};
     s.err = err;
     bool has_sizes = c->seed % SIZES_EACH == 0, has_heavy = dkv_world_has_heavy(c->world);
+    bool has_tracking = c->seed % SIZES_EACH == 9;
     bool has_notifications = c->seed % SIZES_EACH == 13;
     bool has_settings = c->seed % SIZES_EACH == 1;
     bool has_caches = c->seed % SIZES_EACH == 5, has_expired = c->seed % SIZES_EACH == 7;
-    if (!has_sizes && !has_caches && !has_expired && !has_settings && !has_notifications &&
-        !c->has_sets && !c->queues && !has_heavy && !c->is_calm)
+    if (!has_sizes && !has_tracking && !has_caches && !has_expired && !has_settings &&
+        !has_notifications && !c->has_sets && !c->queues && !has_heavy && !c->is_calm)
         return true;
     if (has_expired) dkv_world_forget_as_usual(c->world); /* or horizons would outrun the timers */
     if (dkv_campaign_any_damage(c) || c->starts_empty || !start(&s)) return !s.has_failed;
@@ -45,5 +46,6 @@ bool dkv_campaign_play_drills(campaign *c, int *err, dkv_violation *out) {
     if (has_caches) dkv_drills_caches(&s);
     if (has_notifications) dkv_drills_notifications(&s); /* it leaves them on */
     if (has_expired) dkv_drills_expired(&s);             /* likewise */
+    if (has_tracking) dkv_drills_tracking(&s); /* last, because its nodes go on following */
     return !s.has_failed;
 }

@@ -25,7 +25,7 @@ class Plant(NamedTuple):
 
     first: int = 1
     """The search begins with this seed. One that finds the bug saves time, but any seed works.
-    For the rules of snapshots, it must be one that takes them."""
+    For the rules of snapshots and of tracking, it must be one that uses them."""
 
     says: str = ""
     """A part of the report."""
@@ -36,6 +36,18 @@ PLANTS = {
     "MARK_FIRST_PIECE": Plant("TORN_TREE UNAVAILABLE NOT_CONVERGED", None, 3),
     "LONG_AS_EMPTY": Plant("TORN_TREE", None, 52),
     "BELIEVE_OLDER": Plant("STALE_READ FALSE_NOT_FOUND READ_ORDER", None, 98),
+    "REPORT_NO_REPAIR": Plant("STALE_CACHE", "", 89),
+    "RESUME_SILENTLY": Plant("STALE_CACHE", "", 9),
+    "NEVER_BLIND": Plant("STALE_CACHE", "", 89),
+    "DROP_REPEAT": Plant("STALE_CACHE", "", 73),
+    "TRACK_AT_ONE": Plant("STALE_CACHE", "", 9),
+    "TRACK_AFTER_READ": Plant("STALE_CACHE", "", 9),
+    "RAISE_ENTRY": Plant("STALE_CACHE", "", 9),
+    "OVERTAKE_READ": Plant("STALE_CACHE", "", 9),
+    "OUTLIVE_END": Plant("STALE_CACHE", "", 9),
+    "NOTICE_OWN_RENEWAL": Plant("STALE_CACHE", "", 313),
+    "TRUST_TRANSACTION": Plant("STALE_CACHE", "", 41),
+    "DROP_ENTRY_SILENTLY": Plant("STALE_CACHE", "", 9),
     "FORGET_HINT": Plant("NOT_CONVERGED", None, 608),
     "BELIEVE_EMPTY": Plant("FALSE_IN_SYNC NOT_CONVERGED", None, 22),
     "SKIP_LAST_RANGE": Plant("NOT_CONVERGED FALSE_IN_SYNC"),
@@ -227,6 +239,7 @@ PLANTS = {
 # With these rules and bugs, a violation may concern no key.
 RULES_WITHOUT_KEY = ("FALSE_DOWN", "ABOVE_LEVEL", "WRONG_LEVEL", "WRONG_SNAPSHOT", "KEEPS_SNAPSHOT")
 CONCERN_NO_KEY = {"DROP_WANTED", "IGNORE_ACCEPTED", "SKIP_BARRIER", "IGNORE_REGISTRY"}
+CONCERN_NO_KEY |= {"NOTICE_OWN_RENEWAL"}
 CONCERN_NO_KEY |= {"CONFIRM_EARLY", "LOSE_LIBRARY", "CALL_OLD_CODE"}
 CONCERN_NO_KEY |= {"LEAK_KEY_NAME", "CLOSE_ALL_SUBSCRIBERS"}
 CONCERN_NO_KEY |= {"FORGET_TOO_EARLY", "FORGET_VOTES", "AWAIT_LOST", "REPAIR_WITHOUT_TYPE"}
@@ -262,7 +275,7 @@ def search(package: Path, name: str) -> tuple[str, list[str]]:
     plant = PLANTS[name]
     options = [f"--plant={name}", *(f"--fault={fault}" for fault in (plant.faults or "").split())]
     options += ["--no-faults"] * (plant.faults == "")
-    step = SNAPSHOTS_EACH if re.search("SNAPSHOT|EXPIRED", plant.rules) else 1
+    step = SNAPSHOTS_EACH if re.search("SNAPSHOT|EXPIRED|STALE_CACHE", plant.rules) else 1
     seed, end = plant.first, plant.first + SEEDS_MAX * step
     while seed + 1 < end:
         count = end - seed if step == 1 else 1
