@@ -1,5 +1,5 @@
 """Clients written in Go work with a real cluster: one made from proto/dkv.proto alone, and others
-that use go-redis and redsync.
+that use go-redis, redsync and rueidis.
 
 Their code is in tests/foreign/go. Stubs and programs are built in a temporary directory. The
 modules that go.mod pins come from Go's module cache or proxy.
@@ -13,14 +13,17 @@ import shutil
 import subprocess
 import sys
 import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+import client_caches
 import failover
 import pytest
 import redis
 import task_queues
-from processes import wait_until
+from processes import PATIENCE_S, wait_until
+from redis_clients import connect
 
 import dkv
 import support
@@ -209,3 +212,37 @@ def test_asynq_runs_1000_tasks_that_are_due_at_once(cluster3, tmp_path, monkeypa
         queue.start_worker(cluster3.plain_address("n3"))
         queue.wait_finished()
         assert set(queue.finished.values()) == {1} and "ERROR" not in queue.logs()
+
+
+@pytest.fixture(scope="module")
+def rueidis(go) -> Path:
+    directory, run = go
+    build = run("build", "-o", "bin/rueidis", "./rueidis")
+    assert build.returncode == 0, build.stdout
+    return directory / "bin/rueidis"
+
+
+@pytest.mark.parametrize("mode", ["cluster", "standalone"])
+def test_the_cache_of_rueidis_follows_writes_while_a_node_dies(rueidis, mode):
+    client_caches.check([rueidis, "cache"], {"plain_mode": mode})
+
+
+def test_the_lock_of_rueidis_rests_and_is_handed_over(rueidis):
+    def scripts():
+        counts = [connect(cluster, node).info("commandstats") for node in ("n1", "n2")]
+        return [each.get("cmdstat_eval", {"calls": 0})["calls"] for each in counts]
+
+    def rests():
+        before = scripts()
+        time.sleep(0.3)
+        return min(before) > 9 and scripts() == before  # both have seen renewals
+
+    with dkv.Cluster(3, standalone=True) as cluster:
+        command = [rueidis, "lock", cluster.plain_address("n1"), cluster.plain_address("n2")]
+        with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as program:
+            try:
+                wait_until(rests, "the clients rest between two renewals")
+                printed, _ = program.communicate(b"\n", PATIENCE_S)
+            finally:
+                program.kill()
+    assert printed.split() == [b"locked", b"releasing", b"locked"]

@@ -1,4 +1,4 @@
-"""The rights for MONITOR, CLIENT UNBLOCK and keyspace notifications."""
+"""The rights for MONITOR, CLIENT UNBLOCK, tracking and keyspace notifications."""
 
 import signal
 
@@ -148,3 +148,20 @@ def test_a_subscriber_gets_only_the_events_of_its_keys(launch, ports, tmp_path):
     for database in 0, 1:
         root("subscribe", f"__keyspace@{database}__:secret")
     assert shop("pubsub", "channels") == ["__keyspace@0__:secret"]
+
+
+def test_notices_go_only_to_connections_of_the_same_user(node):
+    root = node.connect("root")
+    on = ("client", "tracking", "on", "redirect")
+    web, same = node.connect("web"), node.connect("root")
+    assert "the same user" in root(*on, web("client", "id"))
+    assert root(*on, same("client", "id")) == "OK"
+
+
+def test_a_refused_read_is_not_tracked(node):
+    web = node.connect("web")
+    assert web("client", "tracking", "on") == "OK"
+    for command in "get", "mget", "hgetall":
+        assert "may not" in web(command, "secret")
+    assert web("get", "app:a") is None
+    assert "tracking_total_items:1\r" in web("info", "stats")

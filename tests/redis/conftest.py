@@ -1,4 +1,8 @@
-"""Clusters below the feature level of heavy requests, where all requests have fixed limits."""
+"""Clusters at feature level 3, where all requests have fixed limits, and the Java clients."""
+
+import shutil
+import subprocess
+from pathlib import Path
 
 import pytest
 from test_stored import edit_meta
@@ -31,3 +35,13 @@ def level_3(tmp_path_factory, lower_to_level_3):
     with dkv.Cluster(3, 3, directory=tmp_path_factory.mktemp("level_3")) as cluster:
         lower_to_level_3(cluster)
         yield cluster
+
+
+@pytest.fixture(scope="session")
+def java(tmp_path_factory):
+    """A directory with the Java programs, and their libraries in `lib`."""
+    directory = tmp_path_factory.mktemp("java")
+    shutil.copytree(Path(__file__).parent / "java", directory, dirs_exist_ok=True)
+    goal = "org.apache.maven.plugins:maven-dependency-plugin:3.6.1:copy-dependencies"
+    subprocess.run(["mvn", "-q", "-B", goal, "-DoutputDirectory=lib"], cwd=directory, check=True)
+    return directory

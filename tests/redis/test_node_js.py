@@ -6,6 +6,7 @@ temporary directory.
 
 import subprocess
 
+import client_caches
 import failover
 import pytest
 import task_queues
@@ -60,3 +61,7 @@ def test_socket_io_finds_the_servers_at_all_nodes(project, adapter):
 def test_a_client_goes_on_without_its_node(project, tmp_path, library, kind, fault):
     command = ["node", "failover.js", library, kind]
     failover.check(tmp_path, fault, command, failover.KINDS[kind], cwd=project)
+
+
+def test_the_cache_of_node_redis_follows_writes_while_a_node_dies(project):
+    client_caches.check(["node", "cache.js"], cwd=project)

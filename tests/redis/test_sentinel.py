@@ -6,10 +6,8 @@ test_node_js.py and tests/foreign/test_go.py check the same for ioredis, node-re
 import contextlib
 import os
 import re
-import shutil
 import signal
 import socket
-import subprocess
 import sys
 import time
 from pathlib import Path
@@ -85,7 +83,6 @@ def test_all_nodes_name_the_same_master_under_any_name(cluster3, protocol):
         ("SENTINEL MASTER", "wrong number of arguments for 'sentinel.master'"),
         ("SENTINEL MASTER " + "x" * 257, "at most 256 bytes"),
         ("FUNCTION DUMP", "`dkv import` copy libraries"),
-        ("CLIENT TRACKING ON", "dkv has no client tracking"),
         ("HEXPIRE key 1 FIELDS 1 field", "dkv has no fields that expire"),
     ],
     ids=lambda text: text[:24],
@@ -383,15 +380,6 @@ def test_celery_goes_on_without_asking_the_lost_master_for_the_next_one(tmp_path
     asked = set(re.findall(r"asks (n\d) first", (tmp_path / "client.log").read_text()))
     assert asked
     assert "n1" not in asked
-
-
-@pytest.fixture(scope="module")
-def java(tmp_path_factory):
-    directory = tmp_path_factory.mktemp("java")
-    shutil.copytree(Path(__file__).parent / "java", directory, dirs_exist_ok=True)
-    goal = "org.apache.maven.plugins:maven-dependency-plugin:3.6.1:copy-dependencies"
-    subprocess.run(["mvn", "-q", "-B", goal, "-DoutputDirectory=lib"], cwd=directory, check=True)
-    return directory
 
 
 @pytest.mark.release

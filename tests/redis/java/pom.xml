@@ -1,4 +1,4 @@
-<!-- The Redis libraries for tests/redis/test_sentinel.py. -->
+<!-- The Redis libraries for tests/redis/test_sentinel.py and test_tracking.py. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>dkv.example</groupId>
