@@ -10,6 +10,7 @@
 #include "value/request.h"
 #include "value/transaction.h"
 
+#define SLACK_PART 4u /* of the budget */
 #define POLL_MS 2u
 #define RELEASE_MAX 256u /* requests in one step ... */
 #define RELEASE_BYTES \
@@ -35,8 +36,30 @@ typedef struct dkv_cache_line {
 
 /* ---- the state of the nodes ---- */
 
+uint64_t dkv_caches_excess_bytes(const dkv_replica *replica, uint8_t database) {
+    uint64_t budget = replica->settings.values.budget_bytes[database];
+    uint64_t used = budget ? dkv_store_usage(replica->options.store, database).bytes : 0;
+    return used > budget ? used - budget : 0;
+}
+
+uint32_t dkv_caches_pressure(const dkv_replica *replica) {
+    if (!replica->caches) return 0;
+    dkv_cache_room disk = dkv_store_disk_for_caches(replica->options.store, 0);
+    dkv_cache_room index = dkv_store_index_for_caches(replica->options.store);
+    uint32_t pressure = (disk == DKV_CACHES_FAIL ? DKV_PRESSURE_DISK : 0) |
+                        (index == DKV_CACHES_FAIL ? DKV_PRESSURE_INDEX : 0);
+    if ((disk >= DKV_CACHES_WAIT && replica->coordinator->makes_room) || index == DKV_CACHES_WAIT) {
+        return pressure | replica->caches;
+    }
+    for (uint8_t i = 0; replica->caches >> i && !replica->coordinator->ignores_budgets; i++) {
+        uint64_t slack = replica->settings.values.budget_bytes[i] / SLACK_PART;
+        if (dkv_caches_excess_bytes(replica, i) > slack) pressure |= 1u << i;
+    }
+    return pressure;
+}
+
 static uint32_t pressure_of(const dkv_replica *replica, const dkv_moment *at, uint16_t member) {
-    if (member == replica->options.placement->self) return dkv_evict_pressure(replica);
+    if (member == replica->options.placement->self) return dkv_caches_pressure(replica);
     return DKV_PLANTED(FILL_BY_QUORUM) ? 0 : dkv_peers_pressure(replica->options.peers, at, member);
 }
 

@@ -42,12 +42,15 @@ void dkv_evict_settings_read(dkv_replica *replica, const dkv_moment *at);
 /* Call it at each tick while there are caches. */
 void dkv_evict_tick(dkv_replica *replica, const dkv_moment *at);
 
-/* That of this node, see model/caches.h. */
-uint32_t dkv_evict_pressure(const dkv_replica *replica);
-
 dkv_cache_status dkv_evict_status(const dkv_replica *replica, uint8_t database);
 
-/* ---- cache_writes.c. Call these only while there are caches ---- */
+/* ---- cache_writes.c ---- */
+
+/* By how much the database is above its budget in the own store; 0 if it is no cache. */
+uint64_t dkv_caches_excess_bytes(const dkv_replica *replica, uint8_t database);
+
+/* That of this node, see model/caches.h. */
+uint32_t dkv_caches_pressure(const dkv_replica *replica);
 
 /* Applies rules 5 and 6 to a valid request that is no step. Returns true if it has refused the
  * request, or has kept a copy, which it later gives to the hook `try_again`. */

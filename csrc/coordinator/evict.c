@@ -13,7 +13,6 @@
 #define REST_MS 1u        /* between two steps, so that evictions share messages and syncs */
 #define SETBACK_MS 20u    /* the same after an eviction has failed */
 #define LOOK_MS 250u      /* while room is short, and nothing happens */
-#define SLACK_PART 4u     /* of the budget, see rule 5 */
 
 typedef struct victim {
     dkv_key_hash hash;
@@ -34,8 +33,6 @@ typedef struct dkv_evictor {
     task task; /* first. It has only a timer, which causes a tick */
     int64_t rests_until_ns;
     int64_t asks_disk_ns;
-    bool is_behind;      /* rule 1 */
-    bool makes_room;     /* on the disk */
     dkv_map evictions;   /* in flight, by token */
     size_t record_bytes; /* of these */
     cache caches[DKV_DATABASES];
@@ -175,16 +172,10 @@ static void shrink(dkv_replica *replica, const dkv_moment *at, uint8_t database,
 
 /* ---- all caches ---- */
 
-static uint64_t excess_bytes(const dkv_replica *replica, uint8_t database) {
-    uint64_t budget = replica->settings.values.budget_bytes[database];
-    uint64_t used = budget ? dkv_store_usage(replica->options.store, database).bytes : 0;
-    return used > budget ? used - budget : 0;
-}
-
 /* Adds what the store lacks to the excess of its largest cache. */
 static void add_shortage(dkv_replica *replica, dkv_usage excess[DKV_DATABASES]) {
-    evictor *self = replica->coordinator->evictor;
-    dkv_usage lacks = dkv_store_shortage(replica->options.store, &self->makes_room), most = {0};
+    dkv_usage lacks = dkv_store_shortage(replica->options.store, &replica->coordinator->makes_room),
+              most = {0};
     uint8_t on_disk = 0, in_index = 0;
     for (uint8_t i = 0; i < DKV_DATABASES; i++) {
         if (!(replica->caches >> i & 1)) continue;
@@ -193,7 +184,7 @@ static void add_shortage(dkv_replica *replica, dkv_usage excess[DKV_DATABASES]) 
         if (used.entries > most.entries) most.entries = used.entries, in_index = i;
     }
     if (!most.entries) return;
-    self->makes_room = true;
+    replica->coordinator->makes_room = true;
     if (excess[on_disk].bytes < lacks.bytes) excess[on_disk].bytes = lacks.bytes;
     excess[in_index].entries = lacks.entries;
 }
@@ -201,7 +192,7 @@ static void add_shortage(dkv_replica *replica, dkv_usage excess[DKV_DATABASES]) 
 static bool has_work(const dkv_replica *replica) {
     const dkv_store *store = replica->options.store;
     for (uint8_t i = 0; replica->caches >> i; i++) {
-        if (excess_bytes(replica, i)) return true;
+        if (dkv_caches_excess_bytes(replica, i)) return true;
     }
     return dkv_store_disk_for_caches(store, 0) || dkv_store_index_for_caches(store);
 }
@@ -220,11 +211,11 @@ void dkv_evict_tick(dkv_replica *replica, const dkv_moment *at) {
         self->asks_disk_ns = at->now_ns + dkv_ns_of_ms(LOOK_MS);
         dkv_store_ask_space(store); /* other programs may have freed some */
     }
-    self->is_behind =
+    replica->coordinator->ignores_budgets =
         dkv_heal_may_lack_writes(replica->heal, at) && !DKV_PLANTED(EVICT_WHEN_BEHIND);
     dkv_usage excess[DKV_DATABASES] = {0};
-    for (uint8_t i = 0; i < DKV_DATABASES && !self->is_behind; i++) {
-        excess[i].bytes = excess_bytes(replica, i);
+    for (uint8_t i = 0; i < DKV_DATABASES && !replica->coordinator->ignores_budgets; i++) {
+        excess[i].bytes = dkv_caches_excess_bytes(replica, i);
     }
     add_shortage(replica, excess);
     if (dkv_store_merge_lags(store)) return; /* more dead records would hold all writes up */
@@ -233,23 +224,6 @@ void dkv_evict_tick(dkv_replica *replica, const dkv_moment *at) {
         uint8_t i = (uint8_t)((first + k) % DKV_DATABASES);
         if (excess[i].bytes || excess[i].entries) shrink(replica, at, i, excess[i]);
     }
-}
-
-uint32_t dkv_evict_pressure(const dkv_replica *replica) {
-    const evictor *self = replica->coordinator->evictor;
-    if (!replica->caches) return 0;
-    dkv_cache_room disk = dkv_store_disk_for_caches(replica->options.store, 0);
-    dkv_cache_room index = dkv_store_index_for_caches(replica->options.store);
-    uint32_t pressure = (disk == DKV_CACHES_FAIL ? DKV_PRESSURE_DISK : 0) |
-                        (index == DKV_CACHES_FAIL ? DKV_PRESSURE_INDEX : 0);
-    if ((disk >= DKV_CACHES_WAIT && self->makes_room) || index == DKV_CACHES_WAIT) {
-        return pressure | replica->caches;
-    }
-    for (uint8_t i = 0; replica->caches >> i && !self->is_behind; i++) {
-        uint64_t slack = replica->settings.values.budget_bytes[i] / SLACK_PART;
-        if (excess_bytes(replica, i) > slack) pressure |= 1u << i;
-    }
-    return pressure;
 }
 
 dkv_cache_status dkv_evict_status(const dkv_replica *replica, uint8_t database) {

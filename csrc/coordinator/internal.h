@@ -78,6 +78,8 @@ typedef struct dkv_coordinator {
     struct dkv_evictor *evictor;
     struct dkv_cache_line *cache_lines[DKV_DATABASES];
     uint64_t cache_refusals[DKV_DATABASES];
+    bool ignores_budgets;      /* this node may have missed evictions */
+    bool makes_room;           /* evictions, merge or sweeps will free a part of its disk */
     uint16_t replaces;         /* a home, as in dkv_request.avoids, for which this node stands in */
     int64_t replaces_until_ns; /* see meeting.h, rule 2 */
     /* Fetches that peers have cancelled. A later one may replace an earlier one, which is then

@@ -58,7 +58,7 @@ static void reply_apply(dkv_replica *replica, const dkv_moment *at, dkv_link lin
         !err && !dkv_trust_proves_absence(replica->options.trust, applied->hash.token);
     reply.apply_reply.write_err = dkv_replica_write_err(replica);
     if (reply.apply_reply.write_err) reply.apply_reply.first_use = dkv_replica_stated_use(replica);
-    if (replica->caches) reply.apply_reply.pressure = dkv_evict_pressure(replica);
+    if (replica->caches) reply.apply_reply.pressure = dkv_caches_pressure(replica);
     reply_to_link(replica, at, link, &reply);
 }
 

@@ -49,7 +49,7 @@ static int own_write_err(void *user) {
 
 static uint32_t own_pressure(void *user) {
     const dkv_node *node = user;
-    return dkv_evict_pressure(node->replica);
+    return dkv_caches_pressure(node->replica);
 }
 
 static uint8_t own_first_use(void *user) {
