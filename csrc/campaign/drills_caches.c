@@ -204,26 +204,48 @@ static void outrun(cache *c) {
     }
 }
 
-/* A node is paused while it evicts. Meanwhile the cache is turned off, and its keys are written
- * again. When the node wakes up, its index may be short, too. */
+static void creep(dkv_drill *s, unsigned most_events) {
+    for (uint64_t n = dkv_drill_roll(s, most_events); n; n--) dkv_drill_creep(s, DKV_WORLD_NO_OP);
+}
+
+/* Whether the write is confirmed. One that meets an eviction or a paused node need not be. */
+static bool succeeds(dkv_drill *s, uint64_t op) {
+    return dkv_drill_await(s, op) && !dkv_drill_op(s, op)->result.err;
+}
+
+/* A key gets a short value while it is being evicted. With that one, all keys fit. */
+static void rewrite(cache *c) {
+    dkv_drill *s = c->s;
+    set_budget(c, 3500);
+    for (unsigned i = 0; i < 8 && !s->is_over; i++) {
+        succeeds(s, send_value(c, entry_node(c), 1, 0));
+        if (!succeeds(s, send_value(c, entry_node(c), 0, 2000))) return;
+        uint64_t cause = send_value(c, entry_node(c), 1, 2000);
+        creep(s, 100);
+        bool is_short = succeeds(s, send_value(c, entry_node(c), 0, 1));
+        dkv_drill_await(s, cause);
+        if (settle(c, 2) && is_short) check_kept(c, 0, 1, 1, "after a later write");
+    }
+}
+
+/* A node is paused, perhaps while it evicts. Meanwhile the cache is turned off, and its keys are
+ * written again. The node wakes up with a short index, so it would evict although it is behind. */
 static void turn_off(cache *c) {
     dkv_drill *s = c->s;
-    const unsigned all = 48;
-    if (copies(s) < 3 || !set_budget(c, 8000) || !write_keys(c, 0, all, 200)) return;
-    dkv_drill_prepare(s, send_value(c, c->node, all, 4000));
-    for (uint64_t n = dkv_drill_roll(s, 100); n; n--) dkv_drill_creep(s, DKV_WORLD_NO_OP);
+    const unsigned all = 1 + (unsigned)dkv_drill_roll(s, BURST);
+    if (copies(s) < 3 || !set_budget(c, 3500)) return;
+    if (dkv_drill_roll(s, 2)) write_keys(c, 0, all, 1000);
+    creep(s, 100);
     dkv_world_pause(s->world, c->shuns = c->node);
-    set_budget(c, 0);
-    for (unsigned i = 0; i <= all; i++) {
-        uint64_t op = send_value(c, entry_node(c), i, 400);
-        s->is_over |= dkv_drill_await(s, op) && dkv_drill_op(s, op)->result.err; /* it may hang */
+    if (!succeeds(s, send_budget(c, 0))) s->is_over = true;
+    for (unsigned i = 0; i < all; i++) {
+        if (!succeeds(s, send_value(c, entry_node(c), i, 4000))) s->is_over = true;
     }
-    if (dkv_drill_roll(s, 2))
-        dkv_world_limit_index(s->world, c->node, DKV_INDEX_ENTRY_BYTES_MAX * 2u);
+    dkv_world_limit_index(s->world, c->node, UINT64_C(2) * DKV_INDEX_ENTRY_BYTES_MAX);
     dkv_world_resume(s->world, c->node);
     dkv_drill_run(s, SETTLE_NS);
     dkv_world_limit_index(s->world, c->node, 0);
-    if (settle(c, UINT64_MAX)) check_kept(c, 0, all + 1, all + 1, "after the cache was turned off");
+    if (settle(c, all)) check_kept(c, 0, all, all, "after the cache was turned off");
 }
 
 /* A node misses the deletion of most keys. Its store is above the budget, but the cache is not. */
@@ -279,8 +301,8 @@ static void fill_disk(cache *c) {
 }
 
 static void play_one(dkv_drill *s) {
-    static void (*const all[])(cache *) = {turn_over, turn_over, outrun,     turn_off, turn_off,
-                                           come_back, bury,      fill_index, fill_disk};
+    static void (*const all[])(cache *) = {turn_over, rewrite, outrun,     turn_off, turn_off,
+                                           come_back, bury,    fill_index, fill_disk};
     cache c = cache_of(s);
     all[dkv_drill_roll(s, sizeof all / sizeof *all)](&c);
     dkv_world_limit_index(s->world, c.node, 0);

@@ -17,8 +17,8 @@
  * Holding writes back (cache_writes.c):
  * 5. A write that adds to a cache waits while any live node has a quarter more than the budget, or
  *    is making room. It also waits before the own store would answer BUSY to all databases. It
- * waits at its entry node, before it begins: later it would hold locks, delay the transactions that
- *    share its attempt, and outlast its ticket. After three quarters of its timeout, it fails.
+ *    waits at its entry node, before it begins: later it would hold locks, delay the transactions
+ *    that share its attempt, and outlast its ticket. After three quarters of its timeout, it fails.
  * 6. A cache gets no values if the disk of one live replica has no room for caches, because repairs
  *    would bring them there. The same holds for the index, and writes that need entries. So caches
  *    never reach the reserve from which queues drain (model/use.h). Deletions always pass. */
