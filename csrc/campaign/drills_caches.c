@@ -7,6 +7,7 @@
 #include "base/glob.h"
 #include "campaign/drill.h"
 #include "store/index.h"
+#include "store/usage.h"
 
 #define BURST 8u         /* writes in flight */
 #define HEAD_BYTES 96u   /* of a record, with its key, at most */
@@ -21,6 +22,7 @@ typedef struct cache {
     uint8_t database;
     uint16_t node;   /* a replica of all keys, so it is the fullest one */
     uint16_t shuns;  /* clients do not ask this node */
+    dkv_level level; /* of writes */
     bool may_refuse; /* for lack of room */
 } cache;
 
@@ -31,7 +33,7 @@ static unsigned copies(const dkv_drill *s) {
 static cache cache_of(dkv_drill *s) {
     uint8_t database = (uint8_t)(1 + s->number % (DKV_DATABASES - 2));
     if (database == s->c->database) database = DKV_DATABASES - 1;
-    return (cache){s, database, dkv_drill_member(s), .shuns = NO_NODE};
+    return (cache){s, database, dkv_drill_member(s), .shuns = NO_NODE, .level = DKV_LEVEL_QUORUM};
 }
 
 static uint16_t entry_node(const cache *c) {
@@ -41,7 +43,7 @@ static uint16_t entry_node(const cache *c) {
     }
 }
 
-static const dkv_store *store_of(const cache *c) {
+static dkv_store *store_of(const cache *c) {
     return dkv_node_store(dkv_world_node(c->s->world, c->node));
 }
 
@@ -49,6 +51,12 @@ static dkv_node_status status_of(const cache *c) {
     dkv_node_status status;
     dkv_node_status_get(dkv_world_node(c->s->world, c->node), &status);
     return status;
+}
+
+/* Whether the node knows that it has missed no write, so that it heeds the budget. */
+static bool is_current(const cache *c) {
+    const dkv_node *node = dkv_world_node(c->s->world, c->node);
+    return !dkv_node_cache(node, c->database).is_ignored;
 }
 
 /* ---- requests ---- */
@@ -84,7 +92,7 @@ static uint64_t send_value(const cache *c, uint16_t via, unsigned i, size_t len)
     static const uint8_t filler[LIST_BYTES];
     char name[DKV_DRILL_KEY_BYTES], text[2 * DKV_DRILL_KEY_BYTES];
     name_key(c, i, name);
-    dkv_request form = {.op = DKV_OP_COMMAND, .level = DKV_LEVEL_QUORUM, .database = c->database};
+    dkv_request form = {.op = DKV_OP_COMMAND, .level = c->level, .database = c->database};
     snprintf(text, sizeof text, "RPUSH %s *1500 *1500 *1500 *1500", name);
     if (len == LIST_BYTES) return dkv_drill_send(c->s, via, form, text);
     form.op = len ? DKV_OP_PUT : DKV_OP_DELETE;
@@ -195,11 +203,13 @@ static void outrun(cache *c) {
     dkv_drill *s = c->s;
     const unsigned small = 160, len = 2000, fit = 4;
     if (!write_keys(c, 0, small, 1) || !set_budget(c, (uint64_t)fit * len)) return;
-    if (!settle(c, small - 1)) return;
+    dkv_drill_run(s, DKV_LAGS_MS * MS);
+    if (!settle(c, small - 1) || !is_current(c)) return;
     for (unsigned i = small; i < small + 4 * fit && !s->is_over; i++) {
         await_write(c, send_value(c, c->node, i, len));
+        if (!is_current(c)) return;
         unsigned has = count(c, small, i + 1);
-        DKV_DRILL_CHECK(s, has <= fit + fit / 4 + 1 || !s->c->is_calm, OVERFULL, NO_OP,
+        DKV_DRILL_CHECK(s, has <= fit + fit / 4 + 1, OVERFULL, NO_OP,
                         "a cache for %u values has %u", fit, has);
     }
 }
@@ -242,6 +252,11 @@ static void turn_off(cache *c) {
         if (!succeeds(s, send_value(c, entry_node(c), i, 4000))) s->is_over = true;
     }
     dkv_world_limit_index(s->world, c->node, UINT64_C(2) * DKV_INDEX_ENTRY_BYTES_MAX);
+    uint32_t slow_us = 1 + (uint32_t)dkv_drill_roll(s, 20000);
+    DKV_EACH_MEMBER(m, dkv_world_map(s->world)) {
+        dkv_path slow = {.latency = {slow_us, slow_us, false}};
+        if (m != c->node) dkv_world_slow_path(s->world, c->node, m, &slow);
+    }
     dkv_world_resume(s->world, c->node);
     dkv_drill_run(s, SETTLE_NS);
     dkv_world_limit_index(s->world, c->node, 0);
@@ -279,10 +294,11 @@ static void fill_index(cache *c) {
     uint64_t most = status_of(c).store.index_used_bytes + room;
     dkv_world_limit_index(c->s->world, c->shuns = c->node, most / 2 * 3);
     c->may_refuse = true;
-    for (unsigned i = 0; i < 480 && write_keys(c, i, i + BURST, 1); i += BURST) {
+    c->level = DKV_LEVEL_ALL; /* so each answer tells the coordinator of that index */
+    for (unsigned i = 0; i < 400 && write_keys(c, i, i + BURST, 1); i += BURST) {
         dkv_store_stats stats = status_of(c).store;
-        DKV_DRILL_CHECK(c->s, stats.index_used_bytes < most + slack || !c->s->c->is_calm, OVERFULL,
-                        NO_OP, "a cache has taken the last third of an index");
+        DKV_DRILL_CHECK(c->s, stats.index_used_bytes < most + slack, OVERFULL, NO_OP,
+                        "a cache has taken the last third of an index");
     }
 }
 
@@ -293,18 +309,26 @@ static void fill_disk(cache *c) {
     if (!segment || segment > 65536 || !set_budget(c, AMPLE_BYTES)) return;
     dkv_world_tell_space(s->world, c->node, true);
     dkv_world_capacity(s->world, c->node, dkv_world_disk_bytes(s->world, c->node) + 12 * segment);
+    dkv_store_ask_space(store_of(c));
+    dkv_drill_prepare(s, send_value(c, c->node, 0, 0));
+    dkv_drill_run(s, SETTLE_NS);
+    if (dkv_store_disk_for_caches(store_of(c), 0))
+        return; /* long records have made long segments */
+    c->level = DKV_LEVEL_ALL;
     c->may_refuse = !s->c->is_calm;
     for (unsigned i = 0; i < 16 * segment / len && write_keys(c, i, i + 2, len); i += 2) {
-        DKV_DRILL_CHECK(s, !status_of(c).store.full || !s->c->is_calm, OVERFULL, NO_OP,
-                        "a cache has filled a disk");
+        DKV_DRILL_CHECK(s, !status_of(c).store.full, OVERFULL, NO_OP, "a cache has filled a disk");
     }
 }
 
-static void play_one(dkv_drill *s) {
-    static void (*const all[])(cache *) = {turn_over, rewrite, outrun,     turn_off, turn_off,
-                                           come_back, bury,    fill_index, fill_disk};
+static void (*const drills[])(cache *) = {turn_over, rewrite, outrun,     turn_off, turn_off,
+                                          come_back, bury,    fill_index, fill_disk};
+
+#define DRILLS (sizeof drills / sizeof *drills)
+
+static void play_next(dkv_drill *s) {
     cache c = cache_of(s);
-    all[dkv_drill_roll(s, sizeof all / sizeof *all)](&c);
+    drills[s->number % DRILLS](&c);
     dkv_world_limit_index(s->world, c.node, 0);
     dkv_world_capacity(s->world, c.node, 0);
     s->is_over = s->has_failed;
@@ -312,5 +336,5 @@ static void play_one(dkv_drill *s) {
 }
 
 void dkv_drills_caches(dkv_drill *s) {
-    for (unsigned i = 0; i < 3; i++) dkv_drill_play(s, play_one);
+    for (size_t i = 0; i < DRILLS; i++) dkv_drill_play(s, play_next);
 }

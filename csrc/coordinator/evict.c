@@ -234,7 +234,8 @@ dkv_cache_status dkv_evict_status(const dkv_replica *replica, uint8_t database) 
         .budget_bytes = budget,
         .used_bytes = budget ? dkv_store_usage(replica->options.store, database).bytes : 0,
         .evicted = self->caches[database].evicted,
-        .refused = replica->coordinator->cache_refusals[database]};
+        .refused = replica->coordinator->cache_refusals[database],
+        .is_ignored = replica->coordinator->ignores_budgets};
 }
 
 /* ---- the settings ---- */

@@ -2,6 +2,7 @@
 #ifndef DKV_MODEL_CACHES_H
 #define DKV_MODEL_CACHES_H
 
+#include <stdbool.h>
 #include <stdint.h>
 
 /* Peers get its *pressure* in each PONG and APPLY_REPLY. That is 0 without caches, and so below
@@ -16,6 +17,7 @@ typedef struct dkv_cache_status {
     uint64_t used_bytes;   /* 0 then, too */
     uint64_t evicted;      /* keys, by this node since its start */
     uint64_t refused;      /* writes, likewise */
+    bool is_ignored;       /* the budget is, because the node may have missed evictions */
 } dkv_cache_status;
 
 #endif
