@@ -35,6 +35,19 @@ PLANTS = {
     "CONFIRM_BEFORE_SYNC": Plant("LOST_WRITE", None, 23),
     "MARK_FIRST_PIECE": Plant("TORN_TREE UNAVAILABLE NOT_CONVERGED", None, 3),
     "LONG_AS_EMPTY": Plant("TORN_TREE", None, 52),
+    "COUNT_NO_PAGES": Plant("OVERFULL", "", 5),
+    "OUTRUN_EVICTION": Plant("OVERFULL", "", 5),
+    "CACHE_TAKES_RESERVE": Plant("OVERFULL", "", 5),
+    "FILL_BY_QUORUM": Plant("OVERFULL", "", 5),
+    "EVICT_ANY_DATABASE": Plant("WRONG_EVICTION OVERFULL", "", 5),
+    "EVICT_LOCALLY": Plant("WRONG_EVICTION NOT_CONVERGED", "", 5),
+    "COUNT_DEAD_PAGES": Plant("WRONG_EVICTION", "", 5),
+    "COUNT_TOMBSTONES": Plant("WRONG_EVICTION", "", 5),
+    "EVICT_NEWEST": Plant("WRONG_EVICTION", "", 5),
+    "EVICT_BY_OLD_SETTINGS": Plant("WRONG_EVICTION", "", 5),
+    "EVICT_ANY_VERSION": Plant("WRONG_EVICTION", "", 5),
+    "EVICT_WHEN_BEHIND": Plant("WRONG_EVICTION", "", 5),
+    "POLICY_OF_ANY_DATABASE": Plant("WRONG_EVICTION", "", 5),
     "BELIEVE_OLDER": Plant("STALE_READ FALSE_NOT_FOUND READ_ORDER", None, 98),
     "REPORT_NO_REPAIR": Plant("STALE_CACHE", "", 89),
     "RESUME_SILENTLY": Plant("STALE_CACHE", "", 9),
@@ -238,9 +251,10 @@ PLANTS = {
 
 # With these rules and bugs, a violation may concern no key.
 RULES_WITHOUT_KEY = ("FALSE_DOWN", "ABOVE_LEVEL", "WRONG_LEVEL", "WRONG_SNAPSHOT", "KEEPS_SNAPSHOT")
+RULES_WITHOUT_KEY += ("WRONG_EVICTION", "OVERFULL")
 CONCERN_NO_KEY = {"DROP_WANTED", "IGNORE_ACCEPTED", "SKIP_BARRIER", "IGNORE_REGISTRY"}
 CONCERN_NO_KEY |= {"NOTICE_OWN_RENEWAL"}
-CONCERN_NO_KEY |= {"CONFIRM_EARLY", "LOSE_LIBRARY", "CALL_OLD_CODE"}
+CONCERN_NO_KEY |= {"CONFIRM_EARLY", "LOSE_LIBRARY", "CALL_OLD_CODE", "EVICT_LOCALLY"}
 CONCERN_NO_KEY |= {"LEAK_KEY_NAME", "CLOSE_ALL_SUBSCRIBERS"}
 CONCERN_NO_KEY |= {"FORGET_TOO_EARLY", "FORGET_VOTES", "AWAIT_LOST", "REPAIR_WITHOUT_TYPE"}
 CONCERN_NO_KEY |= {"REPAIR_IN_DATABASE_0", "DELIVER_WITH_GAP", "UNFIT_BY_REPAIR", "HINT_FRESH"}
@@ -275,7 +289,11 @@ def search(package: Path, name: str) -> tuple[str, list[str]]:
     plant = PLANTS[name]
     options = [f"--plant={name}", *(f"--fault={fault}" for fault in (plant.faults or "").split())]
     options += ["--no-faults"] * (plant.faults == "")
-    step = SNAPSHOTS_EACH if re.search("SNAPSHOT|EXPIRED|STALE_CACHE", plant.rules) else 1
+    step = (
+        SNAPSHOTS_EACH
+        if re.search("SNAPSHOT|EXPIRED|STALE_CACHE|EVICT|OVERFULL", plant.rules)
+        else 1
+    )
     seed, end = plant.first, plant.first + SEEDS_MAX * step
     while seed + 1 < end:
         count = end - seed if step == 1 else 1
