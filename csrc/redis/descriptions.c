@@ -124,6 +124,7 @@ static entry entry_of(const dkv_redis_own *own, const dkv_command *row) {
 static entry child_of(const entry *parent, const char *name, int arity, unsigned flags) {
     entry e = {.command = parent->command, .group = parent->group, .arity = arity, .flags = flags};
     snprintf(e.name, sizeof e.name, "%s|%s", parent->command, name);
+    e.writes = flags & DKV_REDIS_IS_WRITE;
     if (parent->shared && arity != 2) take_row(&e, parent->shared); /* HELP has no key */
     return e;
 }
@@ -247,13 +248,14 @@ static words flags_of(const entry *e) {
 
 static words categories_of(const entry *e) {
     words list = {0};
+    bool clears = e->writes && !e->key_at && !strchr(e->name, '|');
     if (has_only_children(e)) return list;
     add_if(&list, e->writes && !is_script(e), "write");
     add_if(&list, e->reads && !e->writes && !is_script(e), "read");
     add_if(&list, e->group->category && !is_help(e), e->group->category);
     add_if(&list, e->row && e->row->blocks, "blocking");
     add_if(&list, e->flags & DKV_REDIS_IS_ADMIN, "admin");
-    add_if(&list, e->flags & DKV_REDIS_IS_ADMIN || (e->writes && !e->key_at), "dangerous");
+    add_if(&list, e->flags & DKV_REDIS_IS_ADMIN || clears, "dangerous");
     return list;
 }
 
