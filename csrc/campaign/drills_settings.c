@@ -59,7 +59,7 @@ static void check_copies(dkv_drill *s, uint64_t op, uint64_t budget, bool only_f
         const dkv_node *node = dkv_world_node(s->world, m);
         if (!node) continue;
         const dkv_settings_copy *copy = dkv_node_settings(node);
-        if (only_fresh && !dkv_settings_are_fresh(copy, dkv_world_now(s->world))) continue;
+        if (only_fresh && !dkv_settings_are_fresh(copy, dkv_world_node_now(s->world, m))) continue;
         DKV_DRILL_CHECK(s, copy->values.budget_bytes[DATABASE] == budget, STALE_READ, op,
                         "node %u has a %s copy of former settings", m,
                         only_fresh ? "fresh" : "lasting");

@@ -83,6 +83,10 @@ uint64_t dkv_world_steps(const dkv_world *world, uint16_t node) {
     return world->nodes[node].steps;
 }
 
+int64_t dkv_world_node_now(const dkv_world *world, uint16_t node) {
+    return world->now + world->nodes[node].origin_ns;
+}
+
 uint64_t dkv_world_seed(const dkv_world *world) {
     return world->options.seed;
 }

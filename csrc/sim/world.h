@@ -119,6 +119,9 @@ dkv_sim_observer dkv_world_observe(dkv_world *world, const dkv_sim_observer *obs
 /* Virtual time in nanoseconds since the world began. */
 int64_t dkv_world_now(const dkv_world *world);
 
+/* The same moment by the monotonic clock of a running node. */
+int64_t dkv_world_node_now(const dkv_world *world, uint16_t node);
+
 /* Adds the horizons that running nodes know: deletions up to these times may be forgotten
  * (heal/horizon.h). NO_MEMORY. */
 int dkv_world_learn_horizons(const dkv_world *world, dkv_horizons *known);
