@@ -144,8 +144,12 @@ void dkv_heal_note_sender(dkv_heal *heal, const dkv_moment *at, uint16_t peer, u
     if (share < 0) return;
     bool is_marked = dkv_heal_mark_sender(heal, peer, (uint32_t)share);
     /* Without an own link, this node would not notice that the peer dies. */
-    if (is_marked && dkv_peers_reach(heal->replica->options.peers, peer) == DKV_REACH_UP) return;
-    dkv_heal_compare_later(heal, at, (uint32_t)share, DKV_HEAL_RELAYED_MS);
+    if (is_marked && dkv_peers_reach(heal->replica->options.peers, peer) == DKV_REACH_UP) {
+        heal->peers[peer].sender_due_ns = at->now_ns + dkv_ns_of_ms(DKV_HEAL_RELAYED_MS);
+        dkv_heal_wake_at(heal, heal->peers[peer].sender_due_ns);
+    } else {
+        dkv_heal_compare_later(heal, at, (uint32_t)share, DKV_HEAL_RELAYED_MS);
+    }
 }
 
 /* ---- the peer's own repair ---- */

@@ -351,6 +351,18 @@ static void note_replaced(dkv_heal *heal) {
     dkv_heal_all_lost(heal);
 }
 
+/* An idle link does not show that its peer has lost power. So a peer that has sent records counts
+ * as gone unless it still answers some time after the last one. */
+static void check_sender(dkv_heal *heal, const dkv_moment *at, uint16_t peer) {
+    int64_t *due_ns = &heal->peers[peer].sender_due_ns;
+    if (*due_ns > at->now_ns) {
+        dkv_heal_wake_at(heal, *due_ns);
+    } else if (*due_ns) {
+        *due_ns = 0;
+        if (!dkv_peers_is_heard(heal->replica->options.peers, at, peer)) peer_went_down(heal, peer);
+    }
+}
+
 /* Does what is due with one peer. */
 static void check_peer(dkv_heal *heal, const dkv_moment *at, uint16_t peer) {
     heal_peer *p = &heal->peers[peer];
@@ -382,6 +394,7 @@ void dkv_heal_tick(dkv_heal *heal, const dkv_moment *at) {
     if (at->now_ns < heal->next_ns || !is_active(heal)) return;
     heal->next_ns = INT64_MAX;
     check_relayed(heal, at);
+    DKV_EACH_MEMBER(i, heal->map) check_sender(heal, at, i);
     dkv_heal_check_lags(heal);
     heal->slots = (int)DKV_HEAL_REPAIRS_MAX - (int)heal->n_repairs;
     uint32_t n = heal->map->n_numbers;

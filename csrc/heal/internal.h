@@ -49,6 +49,7 @@ typedef struct heal_peer {
     unsigned failures;     /* failed repairs in a row */
     int64_t not_before_ns; /* earliest start of the next repair */
     int64_t round_due_ns;  /* start of the next round, which marks all shares as dirty */
+    int64_t sender_due_ns; /* see check_sender in heal.c; 0: never */
     int64_t asked_ns;      /* last request of the peer's own repair; 0: never */
     int64_t yield_upto_ns; /* how long this node yields to that repair at most */
     bool awaited;          /* a change of the cluster waits for this comparison */

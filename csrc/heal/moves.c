@@ -90,6 +90,7 @@ static void inherit_peer(dkv_heal *heal, const dkv_moment *at, uint16_t peer, co
     if (from->held && !p->held) dkv_peers_release(heal->replica->options.peers, at, peer);
     p->keeps_link = from->keeps_link && heal->map->move != DKV_MOVE_NONE;
     p->asked_ns = from->asked_ns;
+    p->sender_due_ns = from->sender_due_ns;
     p->yield_upto_ns = from->yield_upto_ns;
     p->round = from->round;
     p->round_ns = from->round_ns;

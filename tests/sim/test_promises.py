@@ -130,7 +130,7 @@ def test_a_write_that_reaches_its_coordinator_late_replaces_no_later_one() -> No
 
 
 def test_replicas_become_identical_after_their_coordinator_has_died() -> None:
-    """P3: one replica got the last write, and had no link of its own to the coordinator."""
+    """P3: one replica got the last write, and has at most an idle link to the coordinator."""
     world = World(3)
     coordinator, reached, missed = world.ring.replicas(KEY)
     world.put(KEY, b"old", via=coordinator)
