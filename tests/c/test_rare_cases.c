@@ -131,10 +131,11 @@ static void a_round_writes_a_value_with_an_end_again(void) {
     dkv_request put = {
         .op = DKV_OP_PUT, .level = DKV_LEVEL_QUORUM, .value = dkv_slice_of("lock"), .ttl_ms = 8000};
     CHECK(run_request(0, put)->err == DKV_OK);
-    dkv_world_kill(world, 0);
+    dkv_world_pause(world, 0); /* after its death, node 1 would repair node 2 at once */
     dkv_request get = {.op = DKV_OP_GET, .level = DKV_LEVEL_QUORUM, .condition = DKV_IF_ANY};
     const dkv_sim_result *found = run_request(1, get);
     CHECK(found->err == DKV_OK && dkv_version_is_ballot(found->version));
+    dkv_world_kill(world, 0);
     dkv_world_heal(world);
     CHECK(dkv_world_start(world, 0) == DKV_OK);
     advance(9000);
@@ -672,7 +673,9 @@ static void keep_busy(unsigned ms) {
  * `behind_ms`. Returns whether node 0 has taken node 1 for dead. The check must agree. */
 static bool blames_peer(unsigned behind_ms) {
     dkv_timing timing = dkv_timing_or_default((dkv_timing){0});
+    earlier_release = 1 | 2; /* both read no settings, whose answer would precede the PONG */
     begin(2, 0, 2);
+    earlier_release = 0;
     CHECK(run_op(DKV_OP_PUT, 0, 1, DKV_LEVEL_ALL)->err == DKV_OK);
     advance(5000);
     dkv_world_slow_disk(world, 1, 1, 10);

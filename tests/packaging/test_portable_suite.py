@@ -70,6 +70,7 @@ FILES = [
 CLUSTER_FILES = [
     *(f"cluster/test_{name}.py" for name in SUBJECTS.split()),
     "node/test_plain_without_tls.py",
+    "redis/test_cluster_settings.py",
 ]
 
 

@@ -326,10 +326,10 @@ def test_a_majority_works_without_the_minority() -> None:
     world.run(seconds=3)
     world.put(KEY, b"new", write="quorum", via="n2")
     assert world.get(KEY, read="quorum", via="n3") == b"new"
+    with pytest.raises(errors.Error):
+        world.get(KEY, read="quorum", via="n1")  # so n1 knows that its open links are dead
     with pytest.raises(errors.UnavailableError):
         world.put(KEY, b"other", write="quorum", via="n1")
-    with pytest.raises(errors.Error):
-        world.get(KEY, read="quorum", via="n1")
     assert world.get(KEY, via="n1") == b"old"  # at level one n1 returns its own value
     world.heal()
     world.run(seconds=3)
@@ -505,6 +505,7 @@ def test_writes_succeed_again_when_a_full_disk_is_freed() -> None:
 
 def test_a_slow_disk_delays_the_writes_that_need_it() -> None:
     world = World(3, seed=1)
+    world.put(KEY, b"v")  # the first handshakes need several syncs, and could time out
     world.slow_disk("n2", latency=0.5)
 
     def median(level: Level) -> float:
