@@ -43,6 +43,7 @@ typedef struct role {
     int64_t vacant_ns;    /* when it was last a lost member among the only replicas; 0: never */
     uint64_t steps;       /* dkv_world_steps when the check last looked into the node's store */
     dkv_store_entry held; /* what it found there */
+    int64_t outside_ns;   /* when the check last found that it is no replica */
 } role;
 
 /* Numbers of operations, in the order in which they began. */

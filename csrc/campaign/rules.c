@@ -127,6 +127,7 @@ static bool check_running_node(const dkv_check *check, const dkv_world *world, u
         bool fills = key->arrivals[node].fills;
         if (!is_replica(key, node, running, map)) {
             *p = (confirmation){0}; /* others have the key now */
+            key->roles[node].outside_ns = dkv_world_now(world);
             key->arrivals[node].fills = false;
             continue;
         }
@@ -135,6 +136,10 @@ static bool check_running_node(const dkv_check *check, const dkv_world *world, u
             if (!fills) begin_arrival(world, key, node);
             continue;
         }
+        /* Likewise if the change was cancelled before the node has begun to fill. */
+        if (is_moving && p->invoked_ns < key->roles[node].outside_ns &&
+            !dkv_node_has_share(running, key->hash.token))
+            *p = (confirmation){0};
         if (!fills && dkv_version_is_none(p->version)) continue;
         dkv_store_entry entry = held_by(world, key, node, steps);
         if (is_forgotten(check, key->hash.token, entry.kind, entry.version))
