@@ -95,6 +95,7 @@
     X(EXPIRE_RENEWED)       /* a timer deletes a key that has not expired */                       \
     X(NO_TIMER_FOR_REPAIR)  /* a repaired record gets no timer for `expired` */                    \
     X(FORGET_TIMERS)        /* nor do the records that a store has already */                      \
+    X(SEAL_DROPS_EXPIRED)   /* a round without a change deletes an expired root */                 \
     X(LOCK_DROPS_EXPIRED)   /* a lock does not keep the expired value */                           \
     X(END_BY_EARLIER)       /* the end of a key is computed from a clock that may be slow */       \
     X(RENEW_END)            /* a write that a client sends again lives longer */                   \

@@ -66,6 +66,10 @@ bool dkv_base_pages_fit(const dkv_replica *replica, const dkv_round *round,
 void dkv_base_add_pages(const dkv_round *round, const dkv_edit *edit, dkv_message *apply) {
     dkv_record *record = &apply->apply;
     if (!dkv_record_names_pages(record)) return;
+    if (edit->keeps_expired && !edit->changes && !DKV_PLANTED(SEAL_DROPS_EXPIRED)) {
+        *record = dkv_record_remains(record);
+        return;
+    }
     if (round->has_expired && !edit->changes) {
         *record = (dkv_record){.database = record->database,
                                .key = record->key,

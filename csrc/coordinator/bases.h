@@ -11,7 +11,8 @@
  * 4. A replica takes the offer of such a record (offer.h) only if it has exactly the base. An offer
  *    has all its new pages with it. The own store gets them together with the root.
  * 5. A round that would write an expired root again writes a tombstone: other replicas may have
- *    forgotten the key, and would never take that base.
+ *    forgotten the key, and would never take that base. If `expired` may have to be announced,
+ *    the round writes dkv_record_remains instead, and a lock keeps that too.
  * 6. A full index takes pages for further items only from pops and notes (model/use.h). Other
  *    changes use its reserve. */
 #ifndef DKV_COORDINATOR_BASES_H

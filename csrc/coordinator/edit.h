@@ -23,6 +23,7 @@ typedef struct dkv_edit {
     dkv_slice checks, receipts; /* of a COMMIT; they borrow from its update */
     bool may_have_ended; /* an UNLOCK has set the end, so only the next round can judge the value */
     bool has_expired;    /* `before` has a value, and `value` began as absent because of its end */
+    bool keeps_expired;  /* the notification `expired` may be on, so only a change removes it */
 } dkv_edit;
 
 /* In the place of a version that is not known, or not issued yet. It fits no watch. */
@@ -37,6 +38,16 @@ void dkv_edit_free(dkv_edit *edit);
 /* Whether the next change replaces an expired value (replica/notifier.h, rule 6). */
 static inline bool dkv_edit_hides_expired(const dkv_edit *edit) {
     return edit->has_expired && !edit->changes && !DKV_PLANTED(SWALLOW_EXPIRED);
+}
+
+/* What stays of an expired root until an update announces it: an empty string that has ended by any
+ * clock. The root itself cannot be written again (bases.h, rule 5). */
+static inline dkv_record dkv_record_remains(const dkv_record *root) {
+    return (dkv_record){.database = root->database,
+                        .key = root->key,
+                        .version = root->version,
+                        .kind = DKV_KIND_VALUE,
+                        .expires_ms = 1};
 }
 
 /* The result, still with the former version. Without changes it is the record as it was, even if it

@@ -447,15 +447,15 @@ static int run_stage(dkv_replica *replica, dkv_edit *edit, write_request *w, con
 
 /* PEEK and LOCK of a key without a lock. If somebody may have to announce an expired value, the
  * lock keeps it, because the attempt may change nothing (replica/notifier.h, rule 6). */
-static int run_read(dkv_replica *replica, const dkv_moment *at, dkv_edit *edit, write_request *w,
-                    const dkv_step *step) {
+static int run_read(dkv_replica *replica, dkv_edit *edit, write_request *w, const dkv_step *step) {
     dkv_step result = found(replica, edit, w->r.hash.token);
     dkv_state kept = result.state;
-    const dkv_record *stored = &edit->before;
-    if (dkv_edit_hides_expired(edit) && dkv_notifier_classes(replica, at) & DKV_CLASS_EXPIRED) {
+    if (dkv_edit_hides_expired(edit) && edit->keeps_expired) {
+        dkv_record stored = edit->before;
+        if (dkv_record_names_pages(&stored)) stored = dkv_record_remains(&stored);
         if (!DKV_PLANTED(LOCK_DROPS_EXPIRED))
-            kept = (dkv_state){true, stored->type, stored->expires_ms, .bytes = stored->value};
-        result.state.end = stored->expires_ms;
+            kept = (dkv_state){true, stored.type, stored.expires_ms, .bytes = stored.value};
+        result.state.end = stored.expires_ms;
     }
     int err = keep_result(replica, w->update, &result);
     return err || step->kind == DKV_STEP_PEEK ? err : lock(edit, step, kept, NULL);
@@ -478,7 +478,7 @@ static int run_step(dkv_replica *replica, const dkv_moment *at, dkv_edit *edit, 
             block(at, u, holder);
             return DKV_OK;
         } else {
-            return run_read(replica, at, edit, w, &step);
+            return run_read(replica, edit, w, &step);
         }
         break;
     case DKV_STEP_CHECK:

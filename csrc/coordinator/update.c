@@ -674,6 +674,7 @@ static void run(dkv_replica *replica, const dkv_moment *at, dkv_round *round, bo
     }
     round->has_expired = has_expired && !DKV_PLANTED(IGNORE_END);
     dkv_edit now = dkv_edit_begin(&record, round->has_expired);
+    now.keeps_expired = now.has_expired && dkv_notifier_classes(replica, at) & DKV_CLASS_EXPIRED;
     now.ballot = round->proposer.ballot;
     now.is_offer = round->offer == OFFER_PREPARED;
     now.workspace = &round->workspace;

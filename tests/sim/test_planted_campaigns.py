@@ -112,6 +112,7 @@ PLANTS = {
     "ROUND_END_DOWN": Plant("WRONG_END", ""),
     "RENEW_OLD_COPY": Plant("STALE_READ", "", 154, "this write had replaced"),
     "SWALLOW_EXPIRED": Plant("WRONG_EXPIRED", "", 23),
+    "SEAL_DROPS_EXPIRED": Plant("WRONG_EXPIRED", "", 1143),
     "LOCK_DROPS_EXPIRED": Plant("WRONG_EXPIRED", "", 23),
     "ONLY_OWNER_EXPIRES": Plant("WRONG_EXPIRED", "", 87),
     "EXPIRE_RENEWED": Plant("WRONG_EXPIRED", "", 23),
