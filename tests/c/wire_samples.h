@@ -275,9 +275,9 @@ static inline bool same_broadcast(const dkv_broadcast_body *a, const dkv_broadca
     const dkv_publication *one = &a->publication, *other = &b->publication;
     return a->ledger.run == b->ledger.run && a->ledger.former_run == b->ledger.former_run &&
            a->ledger.losses == b->ledger.losses && a->ledger.is_final == b->ledger.is_final &&
-           a->has_publication == b->has_publication && a->receivers == b->receivers &&
-           a->total == b->total && a->offset == b->offset && a->is_unreached == b->is_unreached &&
-           dkv_slice_eq(one->channel, other->channel) &&
+           a->ledger.gaps == b->ledger.gaps && a->has_publication == b->has_publication &&
+           a->receivers == b->receivers && a->total == b->total && a->offset == b->offset &&
+           a->is_unreached == b->is_unreached && dkv_slice_eq(one->channel, other->channel) &&
            dkv_slice_eq(one->payload, other->payload) && one->database == other->database &&
            one->is_sharded == other->is_sharded && one->kind == other->kind;
 }
