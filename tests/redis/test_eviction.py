@@ -91,8 +91,8 @@ def queue_beside(cluster):
 @pytest.mark.parametrize(
     ("write", "budget", "nodes"),
     [
-        (strings, 2 * MIB, 3),
-        pytest.param(hashes, 2 * MIB, 3, marks=pytest.mark.long),
+        pytest.param(strings, 2 * MIB, 3, marks=pytest.mark.long),
+        pytest.param(hashes, 2 * MIB, 3, marks=pytest.mark.release),
         pytest.param(long_values, 12 * MIB, 3, marks=pytest.mark.release),
         pytest.param(transactions, 2 * MIB, 3, marks=pytest.mark.release),
         pytest.param(strings, 2 * MIB, 6, marks=pytest.mark.release),
@@ -187,7 +187,7 @@ def test_a_queue_beside_a_burst_with_a_small_index():
 @pytest.mark.long
 @pytest.mark.parametrize(
     "write",
-    [strings, *(pytest.param(one, marks=pytest.mark.release) for one in (hashes, long_values))],
+    [long_values, *(pytest.param(one, marks=pytest.mark.release) for one in (strings, hashes))],
 )
 def test_a_queue_beside_a_burst_with_a_small_disk(write, tmp_path):
     """One disk is far smaller than the budget. Afterwards, the cache yields to a backlog."""
