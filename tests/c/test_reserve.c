@@ -115,7 +115,6 @@ static void a_backlog_that_has_filled_the_disks_is_worked_off(void) {
     teardown();
 }
 
-/* The other two go on without the smallest disk, which has no reserve left then. */
 static void change_settings(void) {
     dkv_slice words[] = {dkv_slice_of("hmset"), dkv_slice_of(DKV_SETTINGS_KEY),
                          dkv_slice_of("cache-1"), dkv_slice_of("1000")};
@@ -141,6 +140,7 @@ static void full_indexes_take_a_change_of_the_settings(void) {
     teardown();
 }
 
+/* The other two go on without the smallest disk, which has no reserve left then. */
 static void any_node_may_have_the_smallest_disk(void) {
     for (int smallest = 0; smallest < 3; smallest++) {
         prepare();
