@@ -81,6 +81,9 @@ def test_operations_succeed_without_faults(seeds: range) -> None:
         for operation in run.world.history:
             if operation.key.startswith(b"drill"):
                 continue  # drills bring their own faults, and check their own outcomes
+            if operation.key == b"settings" and b"hincrby" in operation.value:
+                assert operation.error == "INVALID"  # a drill tries this forbidden command
+                continue
             if operation.error == "INVALID" and "to run in one piece" in operation.detail:
                 assert operation.outcome != "unknown"  # its session repeats it as a heavy one
                 continue
