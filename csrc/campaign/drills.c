@@ -3,8 +3,14 @@
 #include "campaign/drill.h"
 
 #define SALT 0x5CE2E
-#define SIZES_EACH 16u /* each sixteenth campaign has those drills */
+#define EACH 16u /* each sixteenth campaign has the drills of sizes, or of one feature */
 #define START_NS (5000 * MS)
+
+/* These come last, because they leave their feature on. */
+static dkv_drill_steps *const features[EACH] = {
+    [1] = dkv_drills_settings, [5] = dkv_drills_caches,         [7] = dkv_drills_expired,
+    [9] = dkv_drills_tracking, [13] = dkv_drills_notifications,
+};
 
 /* The check of the disks has switched all machines off. Returns whether the cluster has all
  * features afterwards. */
@@ -24,15 +30,11 @@ static bool start(dkv_drill *s) {
 bool dkv_campaign_play_drills(campaign *c, int *err, dkv_violation *out) {
     dkv_drill s = {.c = c, .world = c->world, .rand = {c->seed ^ SALT}, .out = out};
     s.err = err;
-    bool has_sizes = c->seed % SIZES_EACH == 0, has_heavy = dkv_world_has_heavy(c->world);
-    bool has_tracking = c->seed % SIZES_EACH == 9;
-    bool has_notifications = c->seed % SIZES_EACH == 13;
-    bool has_settings = c->seed % SIZES_EACH == 1;
-    bool has_caches = c->seed % SIZES_EACH == 5, has_expired = c->seed % SIZES_EACH == 7;
-    if (!has_sizes && !has_tracking && !has_caches && !has_expired && !has_settings &&
-        !has_notifications && !c->has_sets && !c->queues && !has_heavy && !c->is_calm)
-        return true;
-    if (has_expired) dkv_world_forget_as_usual(c->world); /* or horizons would outrun the timers */
+    bool has_sizes = c->seed % EACH == 0, has_heavy = dkv_world_has_heavy(c->world);
+    dkv_drill_steps *last = features[c->seed % EACH];
+    if (!has_sizes && !last && !c->has_sets && !c->queues && !has_heavy && !c->is_calm) return true;
+    /* Otherwise horizons would outrun the timers. */
+    if (last == dkv_drills_expired) dkv_world_forget_as_usual(c->world);
     if (dkv_campaign_any_damage(c) || c->starts_empty || !start(&s)) return !s.has_failed;
     if (has_sizes) dkv_drills_sizes(&s);
     if (c->has_sets) dkv_drills_sets(&s);
@@ -42,10 +44,6 @@ bool dkv_campaign_play_drills(campaign *c, int *err, dkv_violation *out) {
         dkv_drills_costs(&s);
         dkv_drills_reads(&s);
     }
-    if (has_settings) dkv_drills_settings(&s);
-    if (has_caches) dkv_drills_caches(&s);
-    if (has_notifications) dkv_drills_notifications(&s); /* it leaves them on */
-    if (has_expired) dkv_drills_expired(&s);             /* likewise */
-    if (has_tracking) dkv_drills_tracking(&s); /* last, because its nodes go on following */
+    if (last) last(&s);
     return !s.has_failed;
 }

@@ -81,7 +81,7 @@ bool dkv_store_syncs_lag(const dkv_store *store) {
 bool dkv_store_sample(const dkv_store *store, uint8_t database, unsigned size, unsigned *leaves,
                       dkv_sample *sample) {
     dkv_index_entry found[SAMPLE_ENTRIES];
-    for (; sample->n<size && * leaves> 0; --*leaves) {
+    for (; *leaves && sample->n < size; --*leaves) {
         size_t most = size - sample->n < SAMPLE_ENTRIES ? size - sample->n : SAMPLE_ENTRIES;
         size_t n = dkv_index_values(&store->index, database, &sample->next, found, most);
         for (size_t i = 0; i < n; i++) {
