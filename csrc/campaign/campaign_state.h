@@ -262,8 +262,8 @@ unsigned dkv_campaign_next_key_of(const campaign *c, uint16_t node, unsigned num
  * receives the number of the operation. NO_MEMORY. */
 int dkv_campaign_perform(campaign *c, dkv_request request, unsigned key_number, uint64_t *out);
 
-/* Sometimes writes a key that is too long for the old release of an upgrade. NO_MEMORY. */
-int dkv_campaign_try_long_key(campaign *c);
+/* Sometimes writes a long key or a budget, which the old release of an upgrade lacks. NO_MEMORY. */
+int dkv_campaign_try_too_early(campaign *c);
 
 /* Lets time pass, and checks the running nodes meanwhile. `busy`: clients submit operations. */
 bool dkv_campaign_advance(campaign *c, int64_t ns, bool busy, int *err, dkv_violation *out);

@@ -302,7 +302,7 @@ static bool end_with_little_room(campaign *c, int *err, dkv_violation *out) {
 }
 
 bool dkv_campaign_run(campaign *c, int *err, dkv_violation *out) {
-    *err = dkv_campaign_try_long_key(c);
+    *err = dkv_campaign_try_too_early(c);
     if (*err || !dkv_campaign_advance(c, c->length_ns, true, err, out)) return false;
     dkv_chaos_end(&c->chaos);
     dkv_upgrades_end(&c->upgrades);

@@ -7,7 +7,7 @@
 #define OPS_MAX 1500u    /* limited because the check compares them pairwise */
 #define BUSY_MAX 10u     /* attempts, half a second apart */
 #define DAMAGED_MAX 150u /* the same if a disk has unreadable records: given up in a minute */
-#define LONG_KEY_EACH 16u
+#define TOO_EARLY_EACH 16u
 
 static dkv_level choose_level(campaign *c) {
     return (dkv_level)PICK(c, DKV_LEVEL_DEFAULT, DKV_LEVEL_DEFAULT, DKV_LEVEL_ONE, DKV_LEVEL_QUORUM,
@@ -46,14 +46,30 @@ int dkv_campaign_perform(campaign *c, dkv_request request, unsigned key_number, 
     return err ? err : dkv_world_run_until_done(c->world, *out);
 }
 
-int dkv_campaign_try_long_key(campaign *c) {
+static int try_cache(campaign *c) {
+    dkv_slice words[] = {dkv_slice_of("hmset"), dkv_slice_of(DKV_SETTINGS_KEY),
+                         dkv_slice_of(DKV_SETTING_CACHE "1"), dkv_slice_of("0")};
+    dkv_buf list = {0};
+    int err = dkv_commands_add(&list, (dkv_args){words, 4});
+    dkv_request request = {.op = DKV_OP_COMMAND,
+                           .database = DKV_DATABASE_RESERVED,
+                           .key = words[1],
+                           .commands = dkv_buf_slice(&list)};
+    if (!err) err = dkv_world_submit(c->world, 0, DKV_SIM_ANY, &request, &(uint64_t){0});
+    dkv_buf_free(&list);
+    return err;
+}
+
+int dkv_campaign_try_too_early(campaign *c) {
     static const uint8_t key[DKV_SHORT_KEY_MAX + 1];
     bool has_old = false;
-    if (c->seed % LONG_KEY_EACH) return DKV_OK;
+    bool is_cache = c->seed % TOO_EARLY_EACH == 5;
+    if (c->seed % TOO_EARLY_EACH && !is_cache) return DKV_OK;
     DKV_EACH_MEMBER(m, dkv_world_map(c->world)) {
         has_old |= !dkv_has(dkv_world_installed(c->world, m), DKV_FEATURE_LONG_KEYS);
     }
     if (!has_old) return DKV_OK;
+    if (is_cache) return try_cache(c);
     dkv_request request = {.op = DKV_OP_PUT, .key = {key, sizeof key}, .value = make_value(c)};
     return dkv_world_submit(c->world, 0, DKV_SIM_ANY, &request, &(uint64_t){0});
 }

@@ -84,7 +84,9 @@ static bool has_field_of_level_3(const dkv_message *message) {
 
 static bool has_field_of_level_4(const dkv_message *message) {
     switch (message->kind) {
-    case DKV_MSG_APPLY: return message->apply.key.len > DKV_SHORT_KEY_MAX;
+    case DKV_MSG_APPLY:
+        return message->apply.key.len > DKV_SHORT_KEY_MAX ||
+               dkv_is_cluster_key(message->apply.database, message->apply.key);
     case DKV_MSG_PONG: return message->pong.first_use || message->pong.pressure;
     case DKV_MSG_APPLY_REPLY:
         return message->apply_reply.first_use || message->apply_reply.pressure;

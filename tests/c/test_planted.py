@@ -24,7 +24,6 @@ pytestmark = pytest.mark.release
         ("EMPTY_IF_GONE", "test_tree_runs", "a_reader_begins_again_if_a_page_is_gone"),
         ("HIDE_STAGED", "test_tree_runs", "a_lock_keeps_the_pages_of_both_roots"),
         ("COMMIT_UNSTAGED", "test_tree_runs", "a_transaction_commits_only_after_its_stages"),
-        # Campaigns finish their upgrades before the drills.
         ("CACHE_BELOW_LEVEL", "test_caches", "no_cache_is_declared_below_level_4"),
         # Heavy requests.
         ("STARVE_LAST_STREAM", "test_streams", "a_light_or_heavy_read_has_all_streams"),

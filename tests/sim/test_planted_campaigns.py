@@ -37,6 +37,7 @@ PLANTS = {
     "LONG_AS_EMPTY": Plant("TORN_TREE", None, 52),
     "COUNT_NO_PAGES": Plant("OVERFULL", "", 85),
     "OUTRUN_EVICTION": Plant("OVERFULL", "", 5),
+    "CACHE_BELOW_LEVEL": Plant("ABOVE_LEVEL", "upgrade", 5),
     "CACHE_TAKES_RESERVE": Plant("OVERFULL", "", 149),
     "FILL_BY_QUORUM": Plant("OVERFULL", "", 149),
     "EVICT_ANY_DATABASE": Plant("WRONG_EVICTION OVERFULL", "", 5),
