@@ -110,7 +110,10 @@ class _OfPrefix(_Shared[Event]):
         await super()._subscribe()
         if self._is_off:
             self._disconnect()
-            raise errors.PreconditionError("events are off: call `enable_events` first")
+            raise errors.PreconditionError(
+                "events are off, or notify-keyspace-events lacks the letter K: "
+                "call `enable_events` first"
+            )
 
     def _tell_gap(self, why: str) -> None:
         """The program gets it after the next subscription, so it can then read what it missed."""
