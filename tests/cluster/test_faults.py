@@ -135,7 +135,12 @@ def test_a_slow_link_delays_writes(cluster, client, arguments, size, least):
 @pytest.mark.parametrize("speed", [{}, {"bytes_per_second": 1e8}])
 def test_another_speed_releases_what_waits(cluster, client, speed):
     """Otherwise these writes would take days."""
-    for slow in (partial(cluster.slow_link, "n1", "n2"), partial(cluster.slow_disk, "n1")):
+
+    def slow_links(**arguments):
+        for other in ("n2", "n3"):  # any node may coordinate
+            cluster.slow_link("n1", other, **arguments)
+
+    for slow in (slow_links, partial(cluster.slow_disk, "n1")):
         slow(bytes_per_second=1)
         with pytest.raises(errors.Error):
             client.put(key_of(cluster, "n1"), bytes(100_000), timeout=0.3)
