@@ -2,6 +2,7 @@
 #include <stdio.h>
 
 #include "member/internal.h"
+#include "model/settings.h"
 
 #define BACKOFF_MAX 4u           /* times retry_ms */
 #define BACKOFF_UNNEEDED_MAX 32u /* the same for a peer that only a new store needs */
@@ -113,11 +114,14 @@ void dkv_peers_go_down(dkv_peers *peers, const dkv_moment *at, uint16_t index, c
     peers->options.changed(peers->options.user, at, index);
 }
 
-static void count(peer *p, dkv_message_kind kind) {
+static void count(peer *p, const dkv_message *message) {
+    dkv_message_kind kind = message->kind;
+    if (kind == DKV_MSG_FETCH && dkv_is_settings_key(message->fetch.database, message->fetch.key))
+        return; /* no client has asked for that */
     bool compares = kind == DKV_MSG_SUMS || kind == DKV_MSG_LIST;
     p->sent_comparisons += compares;
     p->sent_requests += !compares && dkv_message_is_request(kind) && kind != DKV_MSG_BROADCAST &&
-                        kind != DKV_MSG_FOLLOW;
+                        kind != DKV_MSG_FOLLOW && kind != DKV_MSG_CANCEL;
 }
 
 /* Whether a message states the horizon: those that compare and repair records. */
@@ -138,7 +142,7 @@ bool dkv_peers_send(dkv_peers *peers, const dkv_moment *at, uint16_t index,
         p->silent_since_ns = dkv_peers_listened(peers, at);
         dkv_peers_wake_at(peers, at, at->now_ns + dkv_peers_tick_ns(peers));
     }
-    count(p, message->kind);
+    count(p, message);
     dkv_message stated = *message;
     stated.log_end = peers->options.position(peers->options.user).end;
     if (states_horizon(message)) stated.horizon = peers->options.trust->horizons.least;
