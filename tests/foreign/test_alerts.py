@@ -14,7 +14,9 @@ from dkv import _net, cli
 
 RULES = CliRunner().invoke(cli.main, ["alerts"]).output
 ALERTS = re.findall(r"- alert: (\w+)", RULES)
-CAUSES = [name.removeprefix("refused_") for name, *_ in _net.metrics() if "refused_" in name]
+CAUSES = [
+    name.removeprefix("refused_") for name, *_ in _net.metrics() if name.startswith("refused_")
+]
 MINUTES = 70
 
 # Each case: series that differ from those of a healthy node, one value for each minute; the alert;
