@@ -24,7 +24,7 @@ LANGUAGES = {
     "docs/caches.md": {"python"},
     "docs/containers.md": {"sh"},  # test_containers.py
     "docs/deploy.md": {"sh", "yaml", "python"},  # through ssh: tests/cluster/test_machines.py
-    "docs/events.md": {"python"},
+    "docs/events.md": {"python", "text"},
     "docs/failed-writes.md": {"python"},
     "docs/failures.md": {"sh", "python"},
     "docs/first-steps.md": {"sh"},
@@ -45,6 +45,7 @@ LANGUAGES = {
     "docs/reference/configuration.md": {"yaml"},
     "docs/reference/faults.md": {"python"},
     "docs/reference/grpc.md": {"sh", "python"},  # tests/foreign/test_grpcio.py
+    "docs/reference/notifications.md": {"text"},  # tests/redis/test_notifications.py
     "docs/reference/python.md": {"python"},
     "docs/reference/redis.md": {"python"},  # tests/redis/test_redis.py
     "docs/reference/scripts.md": {"python"},

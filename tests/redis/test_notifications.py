@@ -227,6 +227,18 @@ def test_a_death_and_a_gap_close_only_those_who_miss_events(tmp_path):
             assert bystander.read() == "more news"
 
 
+@pytest.mark.parametrize("page", ["events.md", "reference/notifications.md"])
+def test_the_commands_of_the_manual_bring_events(page):
+    (block,) = re.findall(r"(?s)```text\n(.*?)```", (support.ROOT / "docs" / page).read_text())
+    with dkv.Cluster(1) as cluster, connect(cluster, "n1") as r:
+        connection = r.connection_pool.get_connection()
+        for line in re.sub(r"redis-cli -p \d+ |'", "", block).splitlines():
+            connection.send_command(*line.split())
+            connection.read_response()
+        r.set("user:1", "", px=1)
+        assert "user:1" in " ".join(connection.read_response())
+
+
 def test_the_manual_lists_all_events():
     header = (support.ROOT / "csrc/model/notification.h").read_text()
     page = (support.ROOT / "docs/reference/notifications.md").read_text()
