@@ -207,7 +207,7 @@ def _fail_if_keys_lack(job: Export) -> None:
             f"{numbers}; give it the right, or choose one with --database",
             err=True,
         )
-    for sentence in filter(None, [*job.lost_libraries, job.doubt]):
+    for sentence in job.lost_libraries:
         click.echo(f"dkv: {sentence}", err=True)
     if job.denied or job.unfinished or job.lost_libraries:
         raise SystemExit(EXIT_OTHER)
@@ -287,6 +287,8 @@ def export_command(
         wanted = _Backup(file, write, os.fsencode(prefix), snapshot or receipts, receipts, restarts)
     with contextlib.ExitStack() as stack, progress("keys") as report:
         job, count = wanted.run(clients(stack, connect, timeout), database, report)
+    if job.doubt:
+        click.echo(f"dkv: {job.doubt}", err=True)
     more = f" and {counted(job.receipts, 'receipt', 'receipts')}" if receipts else ""
     if (libraries := len(job.libraries) - len(job.lost_libraries)) > 0:
         more += f" and {counted(libraries, 'library', 'libraries')}"
