@@ -58,7 +58,8 @@ def into_redis(server: Connection, codes: Codes, *, replaces: bool) -> Iterator[
         if present.get(name) != code:
             (answer,) = server.ask([("FUNCTION", "LOAD", *["REPLACE"] * replaces, code)])
             if isinstance(answer, Exception):
-                yield f"{server.name} refuses the library {shown(name)}: {answer!s:.200}"
+                cure = "; --replace replaces it" if name in present and not replaces else ""
+                yield f"{server.name} refuses the library {shown(name)}: {answer!s:.200}{cure}"
 
 
 class Loader:
