@@ -168,7 +168,9 @@ static bool add_entry(dkv_call *call, dkv_slice name, dkv_slice code, dkv_slice 
     for (size_t i = 2; i < n; i++) at[i] = dkv_answers_next(&found).bytes;
     if (dkv_commands_add(to, (dkv_args){at, n})) return dkv_fail_memory(call);
     return to->len <= DKV_VALUE_MAX ||
-           dkv_fail(call, "ERR all libraries together have at most 1 MiB: delete one first");
+           dkv_fail(
+               call,
+               "ERR all libraries together have at most 1 MiB, with a list of their functions");
 }
 
 static bool has_unique_names(dkv_call *call, dkv_slice all) {
