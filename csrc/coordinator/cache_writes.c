@@ -48,6 +48,9 @@ uint32_t dkv_caches_pressure(const dkv_replica *replica) {
     dkv_cache_room index = dkv_store_index_for_caches(replica->options.store);
     uint32_t pressure = (disk == DKV_CACHES_FAIL ? DKV_PRESSURE_DISK : 0) |
                         (index == DKV_CACHES_FAIL ? DKV_PRESSURE_INDEX : 0);
+    /* A disk that is full for all databases will not have room for caches soon. */
+    if (disk == DKV_CACHES_FAIL && dkv_replica_write_err(replica) == DKV_ERR_NO_SPACE)
+        return pressure;
     if ((disk >= DKV_CACHES_WAIT && replica->coordinator->makes_room) || index == DKV_CACHES_WAIT) {
         return pressure | replica->caches;
     }

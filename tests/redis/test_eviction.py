@@ -159,6 +159,16 @@ def test_each_eviction_is_announced_once():
         assert len(announced) == len(set(announced))
 
 
+def test_a_write_waits_for_no_disk_that_is_full():
+    with dkv.Cluster(3) as cluster, connect(cluster, db=1) as cache, connect(cluster) as other:
+        declare(cluster, MIB)
+        strings(cache, "old")
+        cluster.fill_disk("n3")
+        with pytest.raises(redis.OutOfMemoryError, match="rest of its disk"):
+            wait_until(lambda: not cache.set("new", 1), "n1 learns of the full disk")
+        assert other.lpush("jobs", 1)
+
+
 def test_no_cache_before_the_upgrade_is_finished(level_3):
     with pytest.raises(dkv.PreconditionError, match="feature level 4"):
         declare(level_3, MIB)
