@@ -266,11 +266,34 @@ static dkv_action action_on_cluster(const dkv_caller *caller, const dkv_request 
                                                                      : DKV_ACTION_SCRIPT;
 }
 
+/* A budget deletes keys, so it needs the rights of FLUSHDB. The node refuses invalid commands. */
+static bool may_set_budgets(dkv_host *host, const dkv_caller *caller, dkv_slice list, char *why) {
+    dkv_cluster_settings asked = {0};
+    dkv_buf room = {0};
+    dkv_args args = {0};
+    bool may = dkv_commands_check(list) != 1 || !dkv_commands_next(&list, &room, &args);
+    if (!may) snprintf(why, DKV_DETAIL_MAX, "the node has no memory to check the rights");
+    for (size_t i = 2; may && i + 1 < args.n; i += 2)
+        dkv_settings_set(&asked, args.at[i], args.at[i + 1]);
+    dkv_buf_free(&room);
+    for (uint8_t i = 0; may && i < DKV_DATABASES; i++) {
+        may = !asked.budget_bytes[i] ||
+              dkv_host_may(host, caller, DKV_ACTION_DECLARE_CACHE, i, (dkv_slice){0}, why);
+    }
+    return may;
+}
+
 /* It counts for no command and no latency: sessions read these keys unasked, and a change waits. */
 static void request_cluster_key(dkv_host *host, dkv_running *running, const dkv_caller *caller,
                                 const dkv_request *request) {
     dkv_action action = action_on_cluster(caller, request, dkv_op_writes(running->op));
+    char why[DKV_DETAIL_MAX];
     running->is_uncounted = true;
+    if (action == DKV_ACTION_CHANGE_SETTINGS &&
+        !may_set_budgets(host, caller, request->commands, why)) {
+        dkv_host_refuse(host, running, DKV_ERR_PERMISSION, why);
+        return;
+    }
     uint64_t handle = admit(host, running, caller, action, 0, (dkv_slice){0});
     if (!handle) return;
     if (dkv_host_serves_grpc(host)) dkv_host_use_helper(host, DKV_HOST_QUIET_NS);

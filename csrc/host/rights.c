@@ -41,6 +41,8 @@ static const struct {
     [DKV_ACTION_READ_SETTINGS] = {LOGIN, "read the cluster's settings"},
     [DKV_ACTION_CHANGE_SETTINGS] = {ADMIN, "change the cluster's settings"},
     [DKV_ACTION_CHANGE_LIBRARIES] = {ADMIN, "change the libraries of functions"},
+    [DKV_ACTION_DECLARE_CACHE] = {READ | WRITE | ADMIN | QUIET,
+                                  "declare a cache: that needs an admin who may delete all keys"},
     [DKV_ACTION_CLEAR] = {READ | WRITE | ADMIN, "delete all keys"},
     [DKV_ACTION_MAP] = {0, "read the cluster map"},
     [DKV_ACTION_STATUS] = {0, "read the status"},

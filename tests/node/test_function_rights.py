@@ -4,6 +4,7 @@ import pytest
 import redis
 from processes import free_ports
 
+import dkv
 from dkv import tls
 
 CODE = """#!lua name=own
@@ -15,11 +16,12 @@ redis.register_function{function_name='look', callback=run, flags={'no-writes'}}
 
 def test_rights_for_settings_and_functions(launch, ports, tmp_path):
     certificates = tmp_path / "certs"
-    tls.issue(certificates, {"n1": ["127.0.0.1"]}, ["boss", "app", "guest"])
+    tls.issue(certificates, {"n1": ["127.0.0.1"]}, ["boss", "app", "guest", "owner"])
     with free_ports(1) as (port,):
         lines = ["cluster: demo", "cluster_id: 6f1c2e07d3b9a845", "replication: 1", "node: n1"]
         lines += ["data: data", "tls: certs", "users:", "  boss: {admin: true}"]
         lines += ['  app: {read: ["app:", "news:"], write: ["app:"], scripts: true}']
+        lines += ['  owner: {admin: true, read: [""], write: [""], databases: [1]}']
         lines += ['  guest: {read: [""], write: [""]}', "nodes:"]
         lines += [f'  n1: {{address: "127.0.0.1:{ports[0]}", plain: "127.0.0.1:{port}"}}', ""]
         (tmp_path / "dkv.yaml").write_text("\n".join(lines))
@@ -47,3 +49,15 @@ def test_rights_for_settings_and_functions(launch, ports, tmp_path):
                     client.execute_command(*command.split())
         assert len(app.function_list()) == 1
         assert list(guest.config_get("notify*").values()) == ["gE"]
+
+    def declare(user, database):
+        names = {"authority": "authority.pem", "certificate": f"{user}.pem", "key": f"{user}.key"}
+        files = {part: str(certificates / name) for part, name in names.items()}
+        with dkv.connect(f"127.0.0.1:{port}", tls=files, database=1) as client:
+            client.set_cache(database, "1MiB", force=True)
+            return [one.database for one in client.caches()]
+
+    for user, database in ("guest", 1), ("boss", 1), ("owner", 0):
+        with pytest.raises(dkv.PermissionDeniedError, match=r"declare a cache|use database 0"):
+            declare(user, database)
+    assert declare("owner", 1) == [1]
