@@ -80,8 +80,8 @@ static int64_t timeout_ns_of(const dkv_sim_op *op) {
  * one of the request's `nodes`, or a link between them, recovers and fails again during the
  * request, they must do so twice. The locks of a heavy attempt outlast its node by longer. */
 static bool is_too_short(const dkv_outcomes *o, const dkv_sim_op *op, int64_t sent_ns,
-                         int64_t load_ns, uint32_t nodes) {
-    int64_t second_ns = dkv_ns_of_ms(DKV_BEGIN_MS), needed_ns = STEPS * o->step_ns + load_ns;
+                         const dkv_followed *one, uint32_t nodes) {
+    int64_t second_ns = dkv_ns_of_ms(DKV_BEGIN_MS), needed_ns = STEPS * o->step_ns + one->load_ns;
     int64_t failure_ns = second_ns + (o->silence_ns > second_ns ? o->silence_ns : second_ns);
     if (dkv_failures_count(&o->failures, UINT32_MAX, sent_ns - o->silence_ns))
         needed_ns += failure_ns;
@@ -89,6 +89,8 @@ static bool is_too_short(const dkv_outcomes *o, const dkv_sim_op *op, int64_t se
     int64_t held_ns = dkv_ns_of_ms(DKV_RUNNING_MS);
     const char *why = op->result.detail ? op->result.detail : "";
     bool has_waited = strstr(why, "had locked") || strstr(why, "others with the same keys");
+    /* A heavy request may get its locks just too late. */
+    has_waited |= one->was_held && strstr(why, "within its time limit");
     if (has_waited && o->cut_heavy_ns && o->cut_heavy_ns >= sent_ns - held_ns) needed_ns += held_ns;
     return op->invoked_ns + timeout_ns_of(op) - sent_ns < needed_ns;
 }
@@ -131,7 +133,7 @@ static verdict find_cause(const dkv_outcomes *o, const dkv_check *check, const d
     if (n_failures > (dkv_world_map(world)->replication >= 3 ? 1 : 0)) return LISTED;
     if (is_unknown && leaves_gap(check, world, op)) return LISTED;
     bool has_timed_out = op->answered_ns - op->invoked_ns >= timeout_ns_of(op) / 16 * HOPS_SHARE;
-    if (has_timed_out && is_too_short(o, op, last->sent_ns, one->load_ns, nodes)) return LISTED;
+    if (has_timed_out && is_too_short(o, op, last->sent_ns, one, nodes)) return LISTED;
     if (f->lossy_ns >= last->sent_ns) return EXCUSED;
     return has_timed_out && (f->slow_ns >= last->sent_ns || f->has_delays) ? EXCUSED : NEEDLESS;
 }
@@ -243,12 +245,26 @@ static void look_at_heavy(dkv_outcomes *o, const dkv_world *world) {
     }
 }
 
+static void look_at_held(dkv_outcomes *o, const dkv_world *world) {
+    if (!o->cut_heavy_ns || dkv_world_now(world) > o->cut_heavy_ns + dkv_ns_of_ms(DKV_RUNNING_MS))
+        return;
+    for (dkv_followed *one = o->open; one && one < o->open + o->n_open; one++) {
+        const dkv_sim_op *op = dkv_world_op(world, one->op);
+        if (one->was_held || op->request.weight != DKV_WEIGHT_HEAVY || !op->last_attempt) continue;
+        const dkv_node *node = dkv_world_node(world, last_visit(world, op)->node);
+        dkv_node_status status = {0};
+        if (node) dkv_node_status_get(node, &status);
+        one->was_held = status.held;
+    }
+}
+
 bool dkv_outcomes_check(dkv_outcomes *o, dkv_check *check, const dkv_world *world,
                         dkv_violation *out) {
     if (!o->is_on) return true;
     count_loads(o, world);
     dkv_failures_look(&o->failures, world);
     look_at_heavy(o, world);
+    look_at_held(o, world);
     DKV_EACH_MEMBER(m, dkv_world_machines(world)) {
         const dkv_node *node = dkv_world_node(world, m);
         if (!node) o->have_met &= ~(1u << m);
