@@ -58,10 +58,19 @@ static bool retry_later(dkv_replica *replica, const dkv_moment *at, const dkv_ke
     return true;
 }
 
+/* Rule 4. A write that is later than a handshake can explain has met a pause of a node. */
+static bool is_just_late(const dkv_replica *replica, const dkv_moment *at, const dkv_request *asked,
+                         const dkv_reply *reply) {
+    if (!reply->stale || reply->err != DKV_ERR_DEADLINE) return false;
+    if (dkv_request_is_decided(asked) && !asked->is_plain) return false;
+    return (asked->awaits_all || asked->waits_long) &&
+           at->wall_ms <= asked->begin_by_ms + replica->options.timing.silence_ms;
+}
+
 void dkv_retry_or_reply(dkv_replica *replica, const dkv_moment *at, const dkv_kept_request *kept,
                         dkv_ended_try ended) {
     if (dkv_held_keep(replica, at, kept, ended.reply)) return;
-    bool waits = ended.reply->restarting;
+    bool waits = ended.reply->restarting || is_just_late(replica, at, &kept->asked, ended.reply);
     if (ended.reply->outcome == DKV_OUTCOME_UNKNOWN) {
         waits = DKV_PLANTED(RETRY_UNKNOWN) && kept->asked.op != DKV_OP_TRANSACTION;
     }

@@ -7,7 +7,9 @@
  *    Redis, and of unary calls. Each try is a new request, with the current cluster map, and a new
  *    version and end. A request that waits counts as one in flight.
  * 3. If a heavy request has locked one of its keys, it waits for that one (held.h).
- * 4. Otherwise, or if time or memory is lacking, the client gets the reply. */
+ * 4. A Redis client's ordinary write waits for new links to all replicas. If one of these hangs,
+ *    that can use up its time to begin. Then it is tried again as by rule 2.
+ * 5. Otherwise, or if time or memory is lacking, the client gets the reply. */
 #ifndef DKV_COORDINATOR_RETRY_H
 #define DKV_COORDINATOR_RETRY_H
 

@@ -1,5 +1,7 @@
 """A plain SET, MSET or FLUSH needs a majority, and waits for the other live replicas."""
 
+import time
+
 import pytest
 import redis
 
@@ -55,6 +57,15 @@ def test_no_set_fails_when_one_of_five_nodes_hangs():
     with dkv.Cluster(5) as cluster, connect(cluster, "n1") as client:
         assert client.mset(dict.fromkeys(KEYS, "old"))
         cluster.pause("n4")
+        assert client.mset(dict.fromkeys(KEYS, "new"))
+        assert client.mget(KEYS) == [b"new"] * len(KEYS)
+
+
+def test_the_first_sets_outlast_the_handshake_with_a_node_that_hangs():
+    """That takes longer than a write has to begin."""
+    with dkv.Cluster(3, timing={"silence_ms": 1500}) as cluster, connect(cluster, "n1") as client:
+        time.sleep(2)  # the links of the start close; asking for the status would open them
+        cluster.pause("n3")
         assert client.mset(dict.fromkeys(KEYS, "new"))
         assert client.mget(KEYS) == [b"new"] * len(KEYS)
 
