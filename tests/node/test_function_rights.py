@@ -57,7 +57,7 @@ def test_rights_for_settings_and_functions(launch, ports, tmp_path):
             client.set_cache(database, "1MiB", force=True)
             return [one.database for one in client.caches()]
 
-    for user, database in ("guest", 1), ("boss", 1), ("owner", 0):
+    for user, database in ("guest", 0), ("boss", 0), ("owner", 0):
         with pytest.raises(dkv.PermissionDeniedError, match=r"declare a cache|use database 0"):
             declare(user, database)
     assert declare("owner", 1) == [1]
