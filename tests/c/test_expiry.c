@@ -3,6 +3,7 @@
 
 #include "base/plant.h"
 #include "replica/countdown.h"
+#define LINKS_MAX 512 /* nodes keep trying to reach three dead ones */
 #include "replica_world.h"
 
 enum { HOUR_MS = 3600000, TTL_MS = 60000 };
