@@ -71,6 +71,15 @@ static bool leaves_gap(const dkv_check *check, const dkv_world *world, const dkv
                dkv_sim_true_ms(op->invoked_ns);
 }
 
+/* The second part of cause 4. */
+static bool precedes_journals(const dkv_outcomes *o, const dkv_sim_op *op, uint32_t nodes) {
+    int64_t since_ns = op->invoked_ns - dkv_ns_of_ms(DKV_TICKET_EARLY_MS);
+    for (uint16_t m = 0; op->request.op != DKV_OP_TRANSACTION && m < DKV_FAILURES_NODES; m++) {
+        if (nodes >> m & 1 && o->below_ns[m] && o->below_ns[m] >= since_ns) return true;
+    }
+    return false;
+}
+
 static int64_t timeout_ns_of(const dkv_sim_op *op) {
     uint32_t timeout_ms = op->request.timeout_ms;
     return dkv_ns_of_ms(timeout_ms ? timeout_ms : DKV_TIMEOUT_DEFAULT_MS);
@@ -132,6 +141,7 @@ static verdict find_cause(const dkv_outcomes *o, const dkv_check *check, const d
     }
     if (n_failures > (dkv_world_map(world)->replication >= 3 ? 1 : 0)) return LISTED;
     if (is_unknown && leaves_gap(check, world, op)) return LISTED;
+    if (is_unknown && n_failures && precedes_journals(o, op, nodes)) return LISTED;
     bool has_timed_out = op->answered_ns - op->invoked_ns >= timeout_ns_of(op) / 16 * HOPS_SHARE;
     if (has_timed_out && is_too_short(o, op, last->sent_ns, one, nodes)) return LISTED;
     if (f->lossy_ns >= last->sent_ns) return EXCUSED;
@@ -269,9 +279,10 @@ bool dkv_outcomes_check(dkv_outcomes *o, dkv_check *check, const dkv_world *worl
         const dkv_node *node = dkv_world_node(world, m);
         if (!node) o->have_met &= ~(1u << m);
         if (node && !(o->have_met >> m & 1) && reaches_another(node, m)) o->have_met |= 1u << m;
-        bool is_alone = !(o->have_met >> m & 1);
-        if (node && (is_alone || !dkv_has(dkv_node_feature_level(node), DKV_FEATURE_TICKETS)))
-            o->former_ns[m] = dkv_world_now(world);
+        if (!node) continue;
+        bool is_below = !dkv_has(dkv_node_feature_level(node), DKV_FEATURE_TICKETS);
+        if (is_below) o->below_ns[m] = dkv_world_now(world);
+        if (is_below || !(o->have_met >> m & 1)) o->former_ns[m] = dkv_world_now(world);
     }
     while (o->ops_known < dkv_world_ops(world)) {
         if (!follow(o, world, o->ops_known++)) check->no_memory = true;

@@ -7,7 +7,8 @@
  *    update only the entry node, the key's replicas and the links between these count. For a
  *    transaction all members do, because any of them may keep its decision.
  * 3. An ordinary write of the update's key took place at the same time.
- * 4. The horizon has passed the update's ticket.
+ * 4. The horizon has passed the update's ticket. Or one of its nodes has reached level 3 so shortly
+ *    before that the trace meets rounds which no journal has.
  * 5. The request has lasted until its deadline, and that was too short. For a large collection,
  *    the time in which a replica reads its disk does not count: it loads pages, level by level.
  * 6. Its answer is longer than 64 KiB. No answer of a campaign is.
@@ -40,6 +41,7 @@ typedef struct dkv_outcomes {
     int64_t silence_ns;   /* then a silent peer counts as dead */
     dkv_failures failures;
     int64_t former_ns[DKV_FAILURES_NODES]; /* when the node was last below level 3, or alone */
+    int64_t below_ns[DKV_FAILURES_NODES];  /* only the first of these */
     int64_t read_ns[DKV_FAILURES_NODES];   /* dkv_world_read_ns at the last check */
     uint32_t have_met; /* nodes that have reached another one since their start */
     uint64_t ops_known;
