@@ -188,8 +188,8 @@ class Server(Machine):
         return {int(line.split()[3].rpartition(":")[2]) for line in lines} - {2222}
 
     def files(self):
-        """The files in the user's home directory."""
-        return [path for path in self.home.rglob("*") if not path.is_dir()]
+        """The files in the user's home directory. Unlike rglob, walk lets folders vanish."""
+        return [Path(top, name) for top, _, names in os.walk(self.home) for name in names]
 
 
 class Network:
