@@ -12,7 +12,9 @@
 #include "value/request.h"
 
 #define READ_TIMEOUT_MS 3000u
-#define TRIES_MAX 10u /* of a read for which nobody asks again */
+#define TRIES_MAX 10u        /* of a read for which nobody asks again */
+#define LARGE_MEMBERS 20u    /* rule 1: above so many, the pause is ... */
+#define LONG_PAUSE_MS 30000u /* ... one to two times this */
 #define NUDGE_KEY "nudge"
 #define NUDGE_MS 50u /* between two looks at the members whose links are not open yet */
 
@@ -22,6 +24,7 @@ typedef struct dkv_settings_reader {
     dkv_callee callee;
     enum { RESTS, READS, HAS_READ } phase; /* a callee must begin no request, so a tick ends it */
     int64_t begun_ns, next_ns;
+    int64_t pauses_until_ns; /* rule 1; 0: no pause has begun */
     dkv_cluster_settings found;
     unsigned n_failures; /* in a row */
     unsigned n_changes;  /* in flight */
@@ -57,6 +60,8 @@ static void begin_read(dkv_replica *replica, const dkv_moment *at, reader *r) {
                          .database = DKV_DATABASE_RESERVED,
                          .key = dkv_slice_of(DKV_SETTINGS_KEY)};
     replica->settings.is_wanted = replica->settings.is_urgent = false;
+    replica->settings.has_stored = false;
+    r->pauses_until_ns = 0;
     replica->settings.n_begun++;
     r->phase = READS;
     r->begun_ns = at->now_ns;
@@ -89,19 +94,33 @@ int dkv_settings_new(dkv_replica *replica) {
     return DKV_OK;
 }
 
+/* Rule 1. */
+static bool must_pause(const dkv_replica *replica) {
+    return !replica->settings.is_wanted &&
+           replica->options.placement->map->n_members > LARGE_MEMBERS;
+}
+
 int64_t dkv_settings_next_timer(const dkv_replica *replica) {
     const reader *r = replica->settings_reader;
     if (r->phase == HAS_READ) return 0;
-    if (r->phase == READS || !replica->settings.is_wanted || replica->is_stopping ||
-        !replica->ready || !dkv_has(replica->options.features->level, DKV_FEATURE_SETTINGS))
+    if (!replica->settings.is_wanted && !replica->settings.has_stored) return INT64_MAX;
+    if (r->phase == READS || replica->is_stopping || !replica->ready ||
+        !dkv_has(replica->options.features->level, DKV_FEATURE_SETTINGS))
         return INT64_MAX;
+    if (must_pause(replica)) return r->pauses_until_ns;
     return replica->settings.is_urgent && !r->n_failures ? 0 : r->next_ns;
 }
 
 void dkv_settings_tick(dkv_replica *replica, const dkv_moment *at) {
     reader *r = replica->settings_reader;
     if (r->phase == HAS_READ) end_read(replica, at, r);
-    if (at->now_ns >= dkv_settings_next_timer(replica)) begin_read(replica, at, r);
+    if (at->now_ns < dkv_settings_next_timer(replica)) return;
+    if (must_pause(replica) && !r->pauses_until_ns) {
+        uint64_t ms = LONG_PAUSE_MS + dkv_rand_below(&replica->rand, LONG_PAUSE_MS);
+        r->pauses_until_ns = at->now_ns + dkv_ns_of_ms(ms);
+    } else {
+        begin_read(replica, at, r);
+    }
 }
 
 void dkv_settings_peer_changed(dkv_replica *replica, uint16_t peer) {

@@ -3,6 +3,8 @@
  * 1. A node reads the settings at level QUORUM, twice a second while it takes writes of clients or
  *    stores records. Only writes depend on them, so a node that is idle or only serves reads stays
  *    quiet. It needs links only to the replicas of that key. No request waits for such a read.
+ *    In a large cluster, stored records cause a read only after a long, random pause: one burst
+ *    would let all members open these links at once.
  * 2. A node that starts with records reads once. A read that fails is repeated a few times, and
  *    again whenever a peer comes up.
  * 3. A change is a command on which a majority decides. It may use the reserve of a full store,
@@ -10,7 +12,7 @@
  * 4. Its answer waits for DKV_CONFIRM_MS, until no earlier copy is fresh.
  * 5. Meanwhile, the node *nudges* all members that it can reach, so that idle ones read the new
  *    settings too: they may have keys to evict, or keys that will expire. A nudge is a FETCH of a
- *    key that never exists. No promise depends on it. */
+ *    key that never exists. A member that misses it learns of the change by rule 1. */
 #ifndef DKV_NODE_SETTINGS_H
 #define DKV_NODE_SETTINGS_H
 

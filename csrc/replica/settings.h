@@ -16,6 +16,7 @@ typedef struct dkv_settings_copy {
     bool has_failed; /* read number `n_ended` has */
     bool is_wanted;  /* see the two functions below */
     bool is_urgent;
+    bool has_stored; /* a record, since the latest read has begun (node/settings.h, rule 1) */
 } dkv_settings_copy;
 
 /* Whether no change of the settings has been confirmed since the copy was read. */
@@ -24,7 +25,7 @@ static inline bool dkv_settings_are_fresh(const dkv_settings_copy *copy, int64_t
 }
 
 /* Asks for another read, half a second after the start of the latest one. Each write of a client
- * and each stored record does so. Below feature level 4, and in a node that stops, none begins. */
+ * does so. Below feature level 4, and in a node that stops, none begins. */
 static inline void dkv_settings_want(dkv_settings_copy *copy) {
     copy->is_wanted = true;
 }

@@ -154,7 +154,7 @@ int dkv_replica_apply(dkv_replica *replica, const dkv_moment *at, const dkv_reco
 
 /* Every dkv_store_apply that succeeds must be followed by this call (watch/waits.h, rule 5). */
 static inline void dkv_replica_note_stored(dkv_replica *replica, dkv_key_hash hash) {
-    dkv_settings_want(&replica->settings);
+    replica->settings.has_stored = true;
     if (replica->waits || replica->feeds) replica->hooks.stored(replica, hash);
 }
 
