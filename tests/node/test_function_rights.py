@@ -57,7 +57,7 @@ def test_rights_for_settings_and_functions(launch, ports, tmp_path):
             client.set_cache(database, "1MiB", force=True)
             return [one.database for one in client.caches()]
 
-    for user, database in ("guest", 0), ("boss", 0), ("owner", 0):
-        with pytest.raises(dkv.PermissionDeniedError, match=r"declare a cache|use database 0"):
-            declare(user, database)
+    for user, why in ("guest", "a cache"), ("boss", "a cache"), ("owner", "use database 0"):
+        with pytest.raises(dkv.PermissionDeniedError, match=why):
+            declare(user, 0)
     assert declare("owner", 1) == [1]
