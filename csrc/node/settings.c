@@ -94,10 +94,16 @@ int dkv_settings_new(dkv_replica *replica) {
     return DKV_OK;
 }
 
-/* Rule 1. */
-static bool must_pause(const dkv_replica *replica) {
-    return !replica->settings.is_wanted &&
-           replica->options.placement->map->n_members > LARGE_MEMBERS;
+/* Rule 1. A tick follows each stored record, so this needs no timer. */
+static void ignore_stored(dkv_replica *replica, const dkv_moment *at, reader *r) {
+    const dkv_cluster_map *map = replica->options.placement->map;
+    if (map->n_members <= LARGE_MEMBERS) return;
+    if (!replica->settings.is_known && map->move != DKV_MOVE_NONE) return; /* it may be joining */
+    if (!r->pauses_until_ns) {
+        uint64_t ms = LONG_PAUSE_MS + dkv_rand_below(&replica->rand, LONG_PAUSE_MS);
+        r->pauses_until_ns = at->now_ns + dkv_ns_of_ms(ms);
+    }
+    replica->settings.has_stored = at->now_ns >= r->pauses_until_ns;
 }
 
 int64_t dkv_settings_next_timer(const dkv_replica *replica) {
@@ -107,20 +113,14 @@ int64_t dkv_settings_next_timer(const dkv_replica *replica) {
     if (r->phase == READS || replica->is_stopping || !replica->ready ||
         !dkv_has(replica->options.features->level, DKV_FEATURE_SETTINGS))
         return INT64_MAX;
-    if (must_pause(replica)) return r->pauses_until_ns;
     return replica->settings.is_urgent && !r->n_failures ? 0 : r->next_ns;
 }
 
 void dkv_settings_tick(dkv_replica *replica, const dkv_moment *at) {
     reader *r = replica->settings_reader;
     if (r->phase == HAS_READ) end_read(replica, at, r);
-    if (at->now_ns < dkv_settings_next_timer(replica)) return;
-    if (must_pause(replica) && !r->pauses_until_ns) {
-        uint64_t ms = LONG_PAUSE_MS + dkv_rand_below(&replica->rand, LONG_PAUSE_MS);
-        r->pauses_until_ns = at->now_ns + dkv_ns_of_ms(ms);
-    } else {
-        begin_read(replica, at, r);
-    }
+    if (replica->settings.has_stored) ignore_stored(replica, at, r);
+    if (at->now_ns >= dkv_settings_next_timer(replica)) begin_read(replica, at, r);
 }
 
 void dkv_settings_peer_changed(dkv_replica *replica, uint16_t peer) {

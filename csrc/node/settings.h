@@ -3,7 +3,7 @@
  * 1. A node reads the settings at level QUORUM, twice a second while it takes writes of clients or
  *    stores records. Only writes depend on them, so a node that is idle or only serves reads stays
  *    quiet. It needs links only to the replicas of that key. No request waits for such a read.
- *    In a large cluster, stored records cause a read only after a long, random pause: one burst
+ *    In a large cluster, only records that come after a long, random pause cause a read: one burst
  *    would let all members open these links at once.
  * 2. A node that starts with records reads once. A read that fails is repeated a few times, and
  *    again whenever a peer comes up.
