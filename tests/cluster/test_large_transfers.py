@@ -6,9 +6,9 @@ import time
 import tracemalloc
 
 import pytest
-import redis
 from click.testing import CliRunner
 from processes import PATIENCE_S, wait_for_status
+from redis_clients import connect
 
 import dkv
 from dkv import _encoding, cli
@@ -174,7 +174,7 @@ def test_redis_clients_list_all_types(other, target):
     fill(target, "list", "list", 3000)
     fill(target, "sorted_set", "zset", 100)
     target.command("XADD", "stream", "*", "a", 1)
-    with redis.from_url(f"redis://{other.plain_address('n1')}", decode_responses=True) as client:
+    with connect(other, "n1") as client:
         assert sorted(client.keys()) == ["list", "stream", "zset"] and client.dbsize() == 3
         for name in ("list", "stream", "zset"):
             assert list(client.scan_iter(_type=name)) == [name] == [client.type(name)]

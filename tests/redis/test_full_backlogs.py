@@ -7,6 +7,7 @@ import redis
 import small_disks
 import task_queues
 from processes import wait_until
+from redis_clients import connect
 
 import dkv
 
@@ -90,7 +91,7 @@ def test_a_scheduler_can_push_the_jobs_that_its_script_has_taken(keys, tmp_path)
             dkv.Cluster(3, directory=tmp_path, limits={"segment": 4 << 20})
         )
         clients = [
-            stack.enter_context(redis.Redis.from_url(f"redis://{cluster.plain_address(node)}"))
+            stack.enter_context(connect(cluster, node, decode_responses=False))
             for node in ("n1", "n2", "n3")
         ]
         jobs = [b"%04d" % i * 500 for i in range(90)]

@@ -32,7 +32,9 @@ class Server:
     def __init__(self, stack, address):
         self.url = f"redis://hosted:word@{address}"
         self.clients = [
-            stack.enter_context(redis.from_url(f"redis://{address}/{number}", protocol=2))
+            stack.enter_context(
+                redis.from_url(f"redis://{address}/{number}", protocol=2, socket_timeout=PATIENCE_S)
+            )
             for number in DATABASES
         ]
 

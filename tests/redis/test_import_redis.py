@@ -8,6 +8,7 @@ import real_redis
 import redis
 from click.testing import CliRunner
 from processes import free_ports, wait_until
+from redis_clients import connect
 
 from dkv import cli, errors
 from dkv._transfer import _from_redis
@@ -119,7 +120,7 @@ def test_streams_are_copied_with_their_groups(source, address, load, cluster3):
     source.xgroup_create("empty", "g", mkstream=True)
     source.expire("events", 3600)
     assert load(f"redis://{address}") == (0, "2 keys imported\n")
-    with redis.from_url(f"redis://{cluster3.plain_address('n1')}") as copy:
+    with connect(cluster3, "n1", decode_responses=False) as copy:
         for key in ("events", "empty"):
             found, expected = (
                 one.execute_command("XINFO STREAM", key, "FULL", "COUNT", 0, full=True)
@@ -158,7 +159,7 @@ def test_long_strings_and_items_are_copied(source, address, load, cluster3):
     source.xadd("stream", {"field": long})
     assert load(f"redis://{address}") == (0, "6 keys imported\n")
     reads = "GET string", "LRANGE list 0 -1", "HGETALL hash", "SMEMBERS set", "ZRANGE zset 0 -1"
-    with redis.from_url(f"redis://{cluster3.plain_address('n2')}") as copy:
+    with connect(cluster3, "n2", decode_responses=False) as copy:
         for read in *reads, "XRANGE stream - +":
             is_same = copy.execute_command(*read.split()) == source.execute_command(*read.split())
             assert is_same, read

@@ -18,17 +18,22 @@ import kombu
 import pytest
 import redis
 from processes import PATIENCE_S, wait_until
+from redis_clients import connect
 
 import dkv
 import support
 
 
 class Application:
-    """The module `jobs` of a user, which gets the address of its node in URL."""
+    """The module `jobs` of a user, which gets the address of its node in URL.
+
+    PATIENT_URL is for large requests: on a busy machine, they outlast redis-py's default timeout.
+    """
 
     def __init__(self, cluster, directory, source, path=""):
         self.cluster, self.directory, self.path = cluster, directory, path
         prelude = "import os\nURL = os.environ['URL']\n"
+        prelude += f"PATIENT_URL = URL + '?socket_timeout={3 * PATIENCE_S}'\n"
         (directory / "jobs.py").write_text(prelude + textwrap.dedent(source))
 
     def options(self, node):
@@ -62,7 +67,7 @@ class Application:
 
 @pytest.fixture
 def client(cluster3):
-    with redis.Redis.from_url(f"redis://{cluster3.plain_address('n3')}") as client:
+    with connect(cluster3, "n3", decode_responses=False) as client:
         client.flushall()
         yield client
 
@@ -243,7 +248,7 @@ def test_huey_reads_12000_due_jobs_at_once(cluster3, client, tmp_path, has_large
         from datetime import datetime
         from huey import RedisHuey
 
-        huey = RedisHuey("jobs", url=URL)
+        huey = RedisHuey("jobs", url=PATIENT_URL)
 
         @huey.task()
         def note(number, padding):
@@ -281,7 +286,7 @@ def test_a_dramatiq_worker_fetches_all_delayed_jobs(
         import dramatiq
         from dramatiq.brokers.redis import RedisBroker
 
-        dramatiq.set_broker(RedisBroker(url=URL))
+        dramatiq.set_broker(RedisBroker(url=PATIENT_URL))
 
         @dramatiq.actor
         def note(number, padding):
@@ -317,7 +322,7 @@ def test_dramatiq_also_with_the_jobs_of_a_dead_worker(cluster3, client, tmp_path
         from dramatiq.results.backends import RedisBackend
 
         broker = RedisBroker(url=URL, heartbeat_timeout=3000, maintenance_chance=200_000)
-        broker.add_middleware(Results(backend=RedisBackend(url=f"{URL}?socket_timeout=150")))
+        broker.add_middleware(Results(backend=RedisBackend(url=PATIENT_URL)))
         dramatiq.set_broker(broker)
 
         @dramatiq.actor(store_results=True)
@@ -353,7 +358,7 @@ def test_rq_with_its_results_in_streams(cluster3, client, tmp_path):
         from datetime import timedelta
         import redis, rq
 
-        queue = rq.Queue(connection=redis.Redis.from_url(URL))
+        queue = rq.Queue(connection=redis.Redis.from_url(PATIENT_URL))
 
         def add(a, b):
             return a + b
@@ -383,7 +388,7 @@ def test_rq_empties_a_queue_of_6500_jobs(cluster3, client, tmp_path, has_large_r
     source = """
         import redis, rq
 
-        queue = rq.Queue(connection=redis.Redis.from_url(URL))
+        queue = rq.Queue(connection=redis.Redis.from_url(PATIENT_URL))
     """
     application = Application(cluster3, tmp_path, source)
     application.run(
