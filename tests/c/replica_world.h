@@ -89,7 +89,7 @@ typedef struct answer {
     bool is_repeated, is_too_large;
     uint8_t reason;
     unsigned holding, missing; /* bit i: node i */
-    bool stale;
+    bool stale, restarting;
 } answer;
 
 static dkv_command_run *run_script; /* of the nodes; NULL: they have no interpreter */
@@ -205,6 +205,7 @@ static inline void fx_reply(void *user, uint64_t handle, const dkv_reply *reply)
     a->holding = set_of(&reply->holding);
     a->missing = set_of(&reply->missing);
     a->stale = reply->stale;
+    a->restarting = reply->restarting;
     a->reason = reply->reason;
     a->len = reply->value.len;
     a->type = reply->type;

@@ -27,6 +27,22 @@ pytestmark = pytest.mark.release
         ("CACHE_BELOW_LEVEL", "test_caches", "no_cache_is_declared_below_level_4"),
         # Heavy requests.
         ("STARVE_LAST_STREAM", "test_streams", "a_light_or_heavy_read_has_all_streams"),
+        ("COMMIT_AT_DEADLINE", "test_late_requests", "no_commit_begins_in_the_last_second"),
+        (
+            "STOP_UNANNOUNCED",
+            "test_late_requests",
+            "a_write_that_waits_while_its_node_stops_may_be_repeated",
+        ),
+        (
+            "WRITE_CLOSED_BALLOT",
+            "test_late_requests",
+            "a_round_that_has_waited_stores_nothing_in_the_closed_time",
+        ),
+        (
+            "RENEW_PAST_WEAK",
+            "test_late_requests",
+            "a_read_at_all_renews_no_record_before_the_last_answer",
+        ),
         ("RUN_WHILE_HELD", "test_heavy", "waiting_requests_cost_nothing_and_keep_their_order"),
         ("LOAD_BEFORE_LOCK", "test_heavy", "keys_are_locked_before_a_page_is_loaded"),
         ("HEAVY_NEVER_YIELDS", "test_heavy", "the_younger_of_two_heavy_requests_gives_way"),
