@@ -11,7 +11,7 @@ static const struct {
     {" HEXPIRE HPEXPIRE HEXPIREAT HPEXPIREAT HPERSIST HTTL HPTTL HEXPIRETIME HPEXPIRETIME HGETEX "
      "HSETEX ",
      "dkv has no fields that expire: use a key for each of them"},
-    {" SWAPDB ", "dkv cannot change many keys at once: let the clients SELECT the other database"},
+    {" SWAPDB ", "dkv cannot swap databases: let the clients SELECT the other database"},
 };
 
 /* The name in upper case between spaces, as `refused` has it; "" if it is no name. */
