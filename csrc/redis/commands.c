@@ -276,11 +276,16 @@ static size_t longest_of(dkv_args args) {
     return len;
 }
 
+/* An unknown script or function has the limits of a known one: clients load it after its error. */
+static bool has_limits_of_row(const dkv_redis_command *found) {
+    return found->row || dkv_redis_is(found, SCRIPT);
+}
+
 /* Only values, items and publications may be long. A part of an import may have two of them. */
 static bool is_too_long(const dkv_redis_command *found) {
     if (found->row && found->row->is_script && found->args.at[1].len > DKV_VALUE_MAX) return true;
     if (dkv_slice_is_word(found->args.at[0], "dkv.load")) return false;
-    bool takes_long = found->row || found->own->begin == dkv_redis_publish;
+    bool takes_long = has_limits_of_row(found) || found->own->begin == dkv_redis_publish;
     return longest_of(found->args) > (takes_long ? DKV_LONG_MAX : DKV_VALUE_MAX);
 }
 
@@ -302,7 +307,7 @@ bool dkv_redis_refuse(session *s, const dkv_redis_command *found) {
     if (!found->fits) return refuse_unfit(s, name, found);
     if (s->is_long && is_too_long(found)) return dkv_redis_fail(s, DKV_REDIS_TOO_LONG);
     if (found->args.n > DKV_RESP_ARGS_USUAL && !dkv_redis_is(found, ANY_NUMBER) &&
-        !(found->row && dkv_redis_has_heavy(s))) {
+        !(has_limits_of_row(found) && dkv_redis_has_heavy(s))) {
         return dkv_redis_fail(s,
                               "ERR the command is too long: '%s' takes at most 65,536 arguments; "
                               "nothing was changed: send fewer items at once",

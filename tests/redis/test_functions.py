@@ -67,6 +67,18 @@ def test_calls_work_in_pipelines_and_as_large_requests(shop):
     assert pipe.execute() == [6 << 20, 601]
 
 
+@pytest.mark.parametrize(("count", "size"), [(1, 3 << 20), (70_000, 1)])
+def test_a_large_call_learns_that_its_function_or_script_is_missing(shop, count, size):
+    client, words = connect(shop), ["x" * size] * count
+    with pytest.raises(redis.ResponseError, match="Function not found"):
+        client.fcall("missing", 1, "k", *words)
+    pipe = client.pipeline().set("k", 1).fcall_ro("missing", 1, "k", *words).set("other", 1)
+    first, error, last = pipe.execute(raise_on_error=False)
+    assert first is last is True and "Function not found" in str(error)
+    script = client.register_script(f"return #ARGV[{count}]")  # is loaded after NOSCRIPT
+    assert script(["k"], words) == size
+
+
 def test_libraries_have_limits(shop):
     client = connect(shop)
     for code, error in [
