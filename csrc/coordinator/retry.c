@@ -8,9 +8,12 @@
 #include "coordinator/internal.h"
 #include "model/retry.h"
 
+#define GIVEN_UP(what) "the request was given up while it waited for " what "; nothing was written"
+
 typedef struct retry {
     task task;             /* first: a task is cast to its retry */
     dkv_kept_request kept; /* its slices are stored after the struct */
+    bool is_for_restart;   /* rule 2, and not rule 4 */
 } retry;
 
 /* Tells the host that the request waits, and returns whether its client does too. */
@@ -27,8 +30,8 @@ static void retry_due(dkv_replica *replica, const dkv_moment *at, task *t) {
     uint32_t left_ms = dkv_kept_ms_until(at, kept->waits_until_ns);
     if (!left_ms || !waits_with_client(at, kept->to)) {
         dkv_replica_refuse(replica, at, kept->to, next->op, DKV_ERR_DEADLINE,
-                           "the request was given up while it waited for the restart of a replica; "
-                           "nothing was written");
+                           ((retry *)t)->is_for_restart ? GIVEN_UP("the restart of a replica")
+                                                        : GIVEN_UP("a connection to a replica"));
     } else {
         dkv_kept_renew(kept, at, left_ms);
         replica->hooks.try_again(replica, at, kept->to, next);
@@ -38,15 +41,16 @@ static void retry_due(dkv_replica *replica, const dkv_moment *at, task *t) {
 
 static const dkv_task_kind retry_kind = {.due = retry_due};
 
-/* Rule 2. Returns false if the request cannot wait. */
-static bool retry_later(dkv_replica *replica, const dkv_moment *at, const dkv_kept_request *kept) {
+/* Rules 2 and 4. Returns false if the request cannot wait. */
+static bool retry_later(dkv_replica *replica, const dkv_moment *at, const dkv_kept_request *kept,
+                        bool is_for_restart) {
     int64_t until_ns = kept->waits_until_ns;
     if (!until_ns || replica->coordinator->restart.phase > DKV_LEAVE_DRAINS) return false;
     int64_t pause_ns = dkv_retry_pause_ns(until_ns - at->now_ns, dkv_rand_next(&replica->rand));
     if (!pause_ns || !waits_with_client(at, kept->to)) return false;
     retry *later = malloc(sizeof *later + dkv_request_bytes(&kept->asked));
     if (!later) return false;
-    *later = (retry){.kept = *kept};
+    *later = (retry){.kept = *kept, .is_for_restart = is_for_restart};
     dkv_request_move(&later->kept.asked, (uint8_t *)(later + 1));
     if (dkv_replica_task_set_timer(replica, &later->task, at->now_ns + pause_ns) ||
         dkv_replica_task_add(replica, &later->task, &retry_kind)) {
@@ -75,7 +79,7 @@ void dkv_retry_or_reply(dkv_replica *replica, const dkv_moment *at, const dkv_ke
         waits = DKV_PLANTED(RETRY_UNKNOWN) && kept->asked.op != DKV_OP_TRANSACTION;
     }
     bool is_taken =
-        waits ? retry_later(replica, at, kept)
+        waits ? retry_later(replica, at, kept, ended.reply->restarting)
               : ended.is_in_doubt && dkv_doubt_begin(replica, at, kept, ended.reply, ended.attempt);
     if (!is_taken) dkv_kept_reply(replica, at, kept, ended.reply);
 }
