@@ -8,8 +8,7 @@
 #define ORIGINS_MAX 1024u  /* that a relay lets pass although its own store does not know them */
 #define RECENT_MS 10000u   /* rule 1: far longer than a round, far shorter than tombstones last */
 #define ISSUED_MAX 16384u  /* bytes; longer values cost more than their messages */
-#define CROWD_MEMBERS 20u  /* a crowded node has more members in its map ... */
-#define CROWD_REQUESTS 32u /* ... and more requests in flight */
+#define CROWD_REQUESTS 32u /* a crowded node has more requests in flight */
 
 /* Whether a replica need not check the origin of the chosen version; see BROUGHT_MAX in write.c. */
 static bool admits_origin(dkv_replica *replica, uint64_t origin) {
@@ -21,7 +20,7 @@ static bool admits_origin(dkv_replica *replica, uint64_t origin) {
 
 bool dkv_relay_is_crowded(const dkv_replica *replica) {
     return replica->options.is_crowded ||
-           (replica->options.placement->map->n_members > CROWD_MEMBERS &&
+           (replica->options.placement->map->n_members > DKV_SMALL_CLUSTER_MAX &&
             replica->counts.requests > CROWD_REQUESTS);
 }
 

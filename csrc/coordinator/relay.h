@@ -39,6 +39,7 @@
 
 struct write_request;
 
+#define DKV_SMALL_CLUSTER_MAX 20u               /* members; a large cluster has more */
 #define DKV_RELAY_DECLINED DKV_ERR_PRECONDITION /* the error of an APPLY_REPLY by rule 1 */
 
 bool dkv_relay_is_crowded(const dkv_replica *replica);

@@ -7,14 +7,14 @@
 #include "coordinator/caches.h"
 #include "coordinator/coordinator.h"
 #include "coordinator/expirer.h"
+#include "coordinator/relay.h"
 #include "value/functions.h"
 #include "value/items.h"
 #include "value/request.h"
 
 #define READ_TIMEOUT_MS 3000u
 #define TRIES_MAX 10u        /* of a read for which nobody asks again */
-#define LARGE_MEMBERS 20u    /* rule 1: above so many, the pause is ... */
-#define LONG_PAUSE_MS 30000u /* ... one to two times this */
+#define LONG_PAUSE_MS 30000u /* rule 1: the pause is one to two times this */
 #define NUDGE_KEY "nudge"
 #define NUDGE_MS 50u /* between two looks at the members whose links are not open yet */
 
@@ -97,7 +97,7 @@ int dkv_settings_new(dkv_replica *replica) {
 /* Rule 1. A tick follows each stored record, so this needs no timer. */
 static void ignore_stored(dkv_replica *replica, const dkv_moment *at, reader *r) {
     const dkv_cluster_map *map = replica->options.placement->map;
-    if (map->n_members <= LARGE_MEMBERS) return;
+    if (map->n_members <= DKV_SMALL_CLUSTER_MAX) return;
     if (!replica->settings.is_known && map->move != DKV_MOVE_NONE) return; /* it may be joining */
     if (!r->pauses_until_ns) {
         uint64_t ms = LONG_PAUSE_MS + dkv_rand_below(&replica->rand, LONG_PAUSE_MS);
