@@ -100,9 +100,4 @@ static inline bool dkv_sequence_remove(dkv_call *call, dkv_sequence *s, size_t a
     return dkv_sequence_splice(call, s, &(dkv_splice){.at = at, .removes = n}, n ? 1 : 0);
 }
 
-static inline bool dkv_sequence_replace(dkv_call *call, dkv_sequence *s, size_t at, dkv_item item) {
-    dkv_splice splices[] = {{.at = at, .item = item}, {.at = at, .removes = 1}};
-    return dkv_sequence_splice(call, s, splices, 2);
-}
-
 #endif
