@@ -126,6 +126,22 @@ uint64_t dkv_drill_send(dkv_drill *s, int via, dkv_request form, const char *tex
     return op;
 }
 
+uint64_t dkv_drill_send_setting(dkv_drill *s, int via, dkv_drill_setting setting) {
+    dkv_slice words[] = {dkv_slice_of(setting.command), dkv_slice_of(DKV_SETTINGS_KEY),
+                         dkv_slice_of(setting.field), dkv_slice_of(setting.value)};
+    dkv_buf list = {0};
+    uint64_t op = NO_OP;
+    note(s, dkv_commands_add(&list, (dkv_args){words, 4}));
+    dkv_request asked = {.op = DKV_OP_COMMAND,
+                         .timeout_ms = setting.timeout_ms,
+                         .database = DKV_DATABASE_RESERVED,
+                         .key = words[1],
+                         .commands = dkv_buf_slice(&list)};
+    if (!s->has_failed) note(s, dkv_world_submit(s->world, setting.client, via, &asked, &op));
+    dkv_buf_free(&list);
+    return op;
+}
+
 bool dkv_drill_run(dkv_drill *s, int64_t ns) {
     return !s->is_over && note(s, dkv_world_run_for(s->world, ns));
 }

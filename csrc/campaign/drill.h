@@ -53,6 +53,16 @@ int dkv_drill_outsider(const dkv_drill *s, const char *name);
  * or delete, the text is its key. Returns the number of the operation, or NO_OP. */
 uint64_t dkv_drill_send(dkv_drill *s, int via, dkv_request form, const char *text);
 
+/* A client's command for one field of the cluster's settings. */
+typedef struct dkv_drill_setting {
+    const char *command, *field, *value;
+    uint32_t client;
+    uint32_t timeout_ms; /* 0: the default */
+} dkv_drill_setting;
+
+/* Submits it, even if the drill was dropped. Returns the number of the operation, or NO_OP. */
+uint64_t dkv_drill_send_setting(dkv_drill *s, int via, dkv_drill_setting setting);
+
 /* The sum of a uint64_t of dkv_node_status over all members, which must run. */
 uint64_t dkv_drill_sum(const dkv_drill *s, size_t offset);
 

@@ -75,17 +75,8 @@ static void subscribed(void *user, uint32_t id, const dkv_reply *reply) {
 }
 
 static void turn(dkv_drill *s, const char *letters) {
-    dkv_slice words[] = {dkv_slice_of("HMSET"), dkv_slice_of(DKV_SETTINGS_KEY),
-                         dkv_slice_of(DKV_SETTING_EVENTS), dkv_slice_of(letters)};
-    dkv_request asked = {.op = DKV_OP_COMMAND, .database = DKV_DATABASE_RESERVED, .key = words[1]};
-    dkv_buf list = {0};
-    uint64_t op = NO_OP;
-    s->is_over |= dkv_commands_add(&list, (dkv_args){words, 4}) != DKV_OK;
-    asked.commands = dkv_buf_slice(&list);
-    if (!s->is_over)
-        s->is_over = dkv_world_submit(s->world, CLIENT, dkv_drill_member(s), &asked, &op);
-    dkv_buf_free(&list);
-    dkv_drill_prepare(s, op);
+    dkv_drill_setting setting = {"HMSET", DKV_SETTING_EVENTS, letters, .client = CLIENT};
+    if (!s->is_over) dkv_drill_prepare(s, dkv_drill_send_setting(s, dkv_drill_member(s), setting));
 }
 
 /* As a client does after a gap. */

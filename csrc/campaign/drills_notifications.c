@@ -141,19 +141,9 @@ static uint16_t member_besides(dkv_drill *s, uint16_t node) {
 }
 
 static bool turn_on(dkv_drill *s, uint16_t via) {
-    dkv_slice words[] = {dkv_slice_of("HMSET"), dkv_slice_of(DKV_SETTINGS_KEY),
-                         dkv_slice_of(DKV_SETTING_EVENTS), dkv_slice_of("KA")};
-    dkv_buf list = {0};
-    uint64_t op = NO_OP;
-    int err = dkv_commands_add(&list, (dkv_args){words, 4});
-    dkv_request request = {.op = DKV_OP_COMMAND,
-                           .timeout_ms = DKV_TIMEOUT_MAX_MS,
-                           .database = DKV_DATABASE_RESERVED,
-                           .key = words[1],
-                           .commands = dkv_buf_slice(&list)};
-    s->is_over |= err || dkv_world_submit(s->world, ADMIN_CLIENT, via, &request, &op);
-    dkv_buf_free(&list);
-    return dkv_drill_prepare(s, op);
+    dkv_drill_setting setting = {"HMSET", DKV_SETTING_EVENTS, "KA", ADMIN_CLIENT,
+                                 DKV_TIMEOUT_MAX_MS};
+    return dkv_drill_prepare(s, dkv_drill_send_setting(s, via, setting));
 }
 
 /* A node sleeps while the notifications are turned on, and wakes up to a write. */

@@ -39,19 +39,8 @@ static void recover(dkv_drill *s) {
 static uint64_t send_command(dkv_drill *s, uint16_t via, const char *name, uint64_t number) {
     char text[24];
     snprintf(text, sizeof text, "%llu", (unsigned long long)number);
-    dkv_slice words[] = {dkv_slice_of(name), dkv_slice_of(DKV_SETTINGS_KEY), dkv_slice_of(FIELD),
-                         dkv_slice_of(text)};
-    dkv_buf list = {0};
-    uint64_t op = NO_OP;
-    s->is_over |= dkv_commands_add(&list, (dkv_args){words, 4}) != DKV_OK;
-    dkv_request asked = {.op = DKV_OP_COMMAND,
-                         .timeout_ms = 20000,
-                         .database = DKV_DATABASE_RESERVED,
-                         .key = words[1],
-                         .commands = dkv_buf_slice(&list)};
-    s->is_over = s->is_over || dkv_world_submit(s->world, CLIENT, via, &asked, &op);
-    dkv_buf_free(&list);
-    return op;
+    dkv_drill_setting setting = {name, FIELD, text, CLIENT, .timeout_ms = 20000};
+    return s->is_over ? NO_OP : dkv_drill_send_setting(s, via, setting);
 }
 
 static void check_copies(dkv_drill *s, uint64_t op, uint64_t budget, bool only_fresh) {
