@@ -1,6 +1,7 @@
 """Copies the libraries of functions between a cluster, a backup and a running Redis."""
 
 import functools
+import re
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING, TypeAlias
@@ -18,6 +19,8 @@ if TYPE_CHECKING:
 
 Codes: TypeAlias = dict[bytes, bytes]
 """The code of each library, by its name."""
+
+_NAME_IS_TAKEN = re.compile(r"Function \w+ already exists")
 
 THREADS = 16
 """Changes in flight. Each takes a second, in which the nodes only wait."""
@@ -98,6 +101,20 @@ class Loader:
         self.kept = [name for name in names if name in present and not self._replaces]
         names = [name for name in names if name not in self.kept]
         names += (one for one in present.keys() - codes if self._deletes or one in self._seen)
+        self._change_all(client, codes, names)
+        # Libraries that swap functions block each other. If nothing else is in their way, they
+        # can be deleted first.
+        if (
+            self._replaces
+            and all(map(_NAME_IS_TAKEN.search, self.refused.values()))
+            and present.keys() <= {*codes, *names}
+        ):
+            blocked = list(self.refused)
+            self._change_all(client, {}, [name for name in blocked if name in present])
+            self._change_all(client, codes, blocked)
+
+    def _change_all(self, client: "Client", codes: Codes, names: list[bytes]) -> None:
+        """Loads these libraries, and deletes those without code."""
         change = functools.partial(self._change, client, codes)
         # A function may have moved between libraries, so one change can make room for another.
         while names:

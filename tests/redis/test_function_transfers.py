@@ -71,6 +71,20 @@ def test_libraries_come_from_redis_and_go_back(cluster, url):
         assert status == 0 and "1 library exported" in output and real.fcall("f", 0) == 1
 
 
+def test_libraries_may_swap_their_functions(cluster, url):
+    with redis.from_url(url, socket_timeout=PATIENCE_S) as real, connect(cluster) as client:
+        real.set("key", 1)
+        real.function_load(library("a", 1, "f"))
+        client.function_load(library("a", 0, "g"))
+        client.function_load(library("b", 0, "f"))
+        assert run_dkv(cluster, "import", url, "--restore")[0] == 5
+        assert client.fcall("g", 0) == 0  # b stays in the way, so a is not deleted
+        real.function_load(library("b", 2, "g"))
+        status, output = run_dkv(cluster, "import", url, "--delete")
+        assert status == 0 and "2 libraries" in output
+        assert (client.fcall("f", 0), client.fcall("g", 0)) == (1, 2)
+
+
 def test_an_import_follows_the_libraries(cluster, url):
     words = [sys.executable, "-m", "dkv", "import", url, "--follow"]
     with redis.from_url(url) as real, cluster.client() as client:
