@@ -367,6 +367,7 @@ class Source:
     def note_the_rest(self) -> None:
         """Notes what the source may have besides the keys that it has listed."""
         _note_the_rest(self.server, self._reading, self._seen)
+        _note_settings(self.server, self._reading)
 
 
 def databases_in(info: dict[str, str]) -> list[int]:
@@ -447,6 +448,24 @@ def _note_the_rest(server: Connection, reading: Reading, n_keys: int) -> None:
         reading.note(
             "functions", "the functions were left out: this user may not use FUNCTION LIST"
         )
+
+
+def _note_settings(server: Connection, reading: Reading) -> None:
+    """Names those that programs may depend on, if this user may read them."""
+    policy = server.info.get("maxmemory_policy", "noeviction")
+    if policy != "noeviction" and server.info.get("maxmemory", "0") != "0":
+        reading.note(
+            "eviction",
+            f"this Redis evicts keys ({policy}), and the import copies no settings: give each "
+            "cache a budget with `dkv cache`",
+        )
+    match server.ask([("CONFIG", "GET", "notify-keyspace-events")]):
+        case [[_, bytes(letters)]] if letters:
+            reading.note(
+                "events",
+                f"this Redis has notify-keyspace-events {shown(letters)}, and the import copies no "
+                "settings: set the same letters in dkv with CONFIG SET",
+            )
 
 
 @contextlib.contextmanager

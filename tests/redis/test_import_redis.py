@@ -7,7 +7,7 @@ import pytest
 import real_redis
 import redis
 from click.testing import CliRunner
-from processes import free_ports, wait_until
+from processes import PATIENCE_S, free_ports, wait_until
 from redis_clients import connect
 
 from dkv import cli, errors
@@ -57,6 +57,25 @@ def test_strings_are_copied_with_their_times_to_live(source, address, load, clie
     assert dict(client3.scan()) == items and source.dbsize() == len(items)
     assert 3000 < client3.ttl("key 1") < 3601 and 6600 < client3.ttl("key 2") < 7201
     assert client3.ttl("key 3") is None
+
+
+def test_settings_that_are_not_copied_are_named(load, tmp_path):
+    with (
+        real_redis.running(tmp_path) as port,
+        redis.Redis("127.0.0.1", port, socket_timeout=PATIENCE_S) as real,
+    ):
+        url = f"redis://127.0.0.1:{port}"
+        real.set("key", 1)
+        for size, policy in (0, "allkeys-lru"), ("1gb", "noeviction"):
+            real.config_set("maxmemory", size, "maxmemory-policy", policy)
+            assert load(url) == (0, "1 key imported\n")
+        real.config_set("maxmemory-policy", "allkeys-lru", "notify-keyspace-events", "xE")
+        status, output = load(url)
+        assert status == 0 and "evicts keys (allkeys-lru)" in output
+        assert "notify-keyspace-events" in output and "xE" in output
+        real.execute_command("ACL SETUSER default -config")
+        status, output = load(url)
+        assert status == 0 and "evicts keys" in output and "notify" not in output
 
 
 @pytest.mark.parametrize("user", ["", "limited:word@"])
