@@ -1,5 +1,6 @@
 """Client tracking. Campaigns check its times and races (csrc/campaign/drills_tracking.c)."""
 
+import itertools
 import random
 import socket
 import sys
@@ -119,6 +120,24 @@ def test_each_kind_of_write_causes_a_notice_at_each_node(cluster, writer):
             write()
             for client in clients:
                 client.expect("k")
+
+
+def test_an_eviction_causes_a_notice_at_each_node():
+    with dkv.Cluster(4) as cluster, cluster.client(timeout=PATIENCE_S) as own:
+        own.set_cache(0, "1MiB")
+        own.put("k", b"v")
+        clients = everywhere(cluster)
+        for client in clients:
+            client.cache("GET k")
+        numbers = itertools.count()
+
+        def is_evicted():
+            own.put_many({f"later {next(numbers)}": bytes(10_000) for _ in range(20)})
+            return not own.exists("k")
+
+        wait_until(is_evicted, "the oldest key is evicted")
+        for client in clients:
+            client.expect("k")
 
 
 READS = [
