@@ -1,0 +1,73 @@
+/* How the members of a large cluster learn its settings (csrc/node/settings.h). */
+#include "change_world.h"
+#include "coordinator/relay.h"
+#include "model/commands.h"
+
+#define NODES (DKV_SMALL_CLUSTER_MAX + 1)
+#define BUDGET 4000000u
+
+static bool is_replica(uint16_t node, uint8_t database, const char *key) {
+    dkv_key_hash hash = dkv_hash_key(database, dkv_slice_of(key));
+    const uint16_t *list = dkv_ring_replicas(dkv_world_ring(world), hash.token);
+    return node == list[0] || node == list[1] || node == list[2];
+}
+
+static void run(uint16_t via, dkv_request request) {
+    uint64_t op;
+    CHECK(dkv_world_submit(world, 0, via, &request, &op) == DKV_OK);
+    CHECK(dkv_world_run_until_done(world, op) == DKV_OK);
+    CHECK(dkv_world_op(world, op)->result.err == DKV_OK);
+}
+
+static void set_budget(uint16_t via, unsigned bytes) {
+    char text[16];
+    snprintf(text, sizeof text, "%u", bytes);
+    dkv_slice words[] = {dkv_slice_of("hmset"), dkv_slice_of(DKV_SETTINGS_KEY),
+                         dkv_slice_of(DKV_SETTING_CACHE "1"), dkv_slice_of(text)};
+    dkv_buf list = {0};
+    CHECK(dkv_commands_add(&list, (dkv_args){words, 4}) == DKV_OK);
+    run(via, (dkv_request){.op = DKV_OP_COMMAND,
+                           .database = DKV_DATABASE_RESERVED,
+                           .key = words[1],
+                           .commands = dkv_buf_slice(&list)});
+    dkv_buf_free(&list);
+}
+
+static uint64_t budget_at(uint16_t node) {
+    return dkv_node_settings(dkv_world_node(world, node))->values.budget_bytes[1];
+}
+
+/* Rules 1 and 5. The member only stores records: no client asks it. */
+static void a_member_that_has_missed_a_change_learns_it_after_its_pause(void) {
+    setup(NODES, 0, 3);
+    CHECK(dkv_world_run_for(world, 10000 * MS) == DKV_OK);
+    const uint16_t *list =
+        dkv_ring_replicas(dkv_world_ring(world), dkv_hash_key(0, dkv_slice_of("other")).token);
+    uint16_t via = list[0], absent = list[2];
+    CHECK(!is_replica(absent, DKV_DATABASE_RESERVED, DKV_SETTINGS_KEY));
+    dkv_request put = {.op = DKV_OP_PUT, .key = dkv_slice_of("other")};
+
+    /* At first it has no copy, and then an outdated one. */
+    for (unsigned former = 0; former <= BUDGET; former += BUDGET) {
+        dkv_world_firewall(world, absent, true);
+        set_budget(via, former + BUDGET);
+        CHECK(dkv_world_run_for(world, 20000 * MS) == DKV_OK);
+        dkv_world_firewall(world, absent, false);
+        CHECK(dkv_world_run_for(world, 20000 * MS) == DKV_OK);
+        for (uint16_t m = 0; m < NODES; m++)
+            CHECK(budget_at(m) == (m == absent ? former : former + BUDGET));
+        run(via, put);
+        CHECK(dkv_world_run_for(world, 61000 * MS) == DKV_OK);
+        CHECK(budget_at(absent) == former);
+        run(via, put);
+        CHECK(dkv_world_run_for(world, 2000 * MS) == DKV_OK);
+        CHECK(budget_at(absent) == former + BUDGET);
+    }
+    dkv_world_del(world);
+}
+
+static const check_test tests[] = {
+    CHECK_TEST(a_member_that_has_missed_a_change_learns_it_after_its_pause),
+};
+
+CHECK_MAIN(tests)
