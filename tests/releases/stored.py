@@ -12,6 +12,8 @@ databases, collections and receipts (stored_types.py), and a third one was kille
 transactions (stored_crash.py). If it had snapshots, there are also backups with the receipts.
 If it had pages, there are large collections of each type, streams and HyperLogLogs
 (stored_streams.py), and a fourth cluster that was killed in transactions on large collections.
+If it had settings, the first cluster has long keys, and a cache, events, a library of functions and
+long values (stored_settings.py).
 Prints the number of failures last.
 
 The nodes need the ports in their stored files, so the check runs in a network namespace if it can.
@@ -34,11 +36,14 @@ from pathlib import Path
 from typing import Any
 
 import isolation
+import redis
 import stored_crash
 import stored_log
+import stored_settings
 import stored_streams
 import stored_types
 from isolation import PATIENCE_S, BrokenError
+from stored_settings import HAS_SETTINGS
 from stored_types import HAS_PAGES, MIB, TEN_YEARS_S
 
 import dkv
@@ -118,6 +123,8 @@ def write_all_kinds(writer: Writer, prefix: bytes) -> None:
         writer.put(b"%s back %d" % (prefix, i), b"written after its deletion")
     writer.put(prefix + bytes(range(256)), bytes(range(255, -1, -1)))
     writer.put(prefix.ljust(1024, b"\xff"), "the longest key: äöü €\r\n".encode())
+    if HAS_SETTINGS:
+        writer.put(prefix.ljust(16384, b"\xfe"), b"the longest key from 0.4.0 on")
     for i in range(32):  # fills a segment, which is too well used to be merged
         writer.put(b"%s filler %d" % (prefix, i), b"%016d" % i * 8192)
     for round in range(9 if prefix == b"late" else 1):  # fills one that is merged and removed
@@ -243,6 +250,7 @@ def make(archive: Path, home: Path) -> None:
             writer = Writer(client)
             write_all_kinds(writer, b"early")
             write_databases(cluster, b"early", databases)
+            settings = stored_settings.write(client) if HAS_SETTINGS else None
             if changes:
                 cluster.add("n4")
                 cluster.remove("n3")
@@ -269,6 +277,7 @@ def make(archive: Path, home: Path) -> None:
             "epoch": status["n1"].epoch,
             "keys": writer.keys,
             "databases": databases,
+            "settings": settings,
         }
     if tls:
         expected["secured"] = make_secured(top / "secured")
@@ -372,6 +381,11 @@ def check_cluster(
         stored_streams.compare_hyperloglogs(other, own.get("hyperloglogs", {}))
         if receipts:
             stored_types.compare_receipts(other, own["receipts"], "scratch")
+    if settings := expected.get("settings"):
+        stored_settings.compare_functions(client, settings)
+        stored_settings.compare_long_values(client)
+        if not is_new:  # a backup has no settings
+            stored_settings.compare_settings(client, settings)
     for node in () if is_new else expected["addresses"]:
         check_status(client, node, expected)
     if hasattr(client, "increment"):
@@ -547,7 +561,7 @@ def check(archive: Path, home: Path) -> int:
         try:
             step(top, expected)
             result = "whole"
-        except (BrokenError, dkv.Error) as error:
+        except (BrokenError, dkv.Error, redis.RedisError) as error:
             failures += 1
             result = "FAILED: " + " ".join(str(error).replace(f"{top}/", "").split())
         print(f"{archive.name} ({len(expected['keys'])} keys), {title}: {result}", flush=True)
