@@ -17,7 +17,6 @@ import shutil
 import signal
 import socket
 import time
-import warnings
 from collections.abc import Iterable, Sequence
 from functools import partial
 from pathlib import Path
@@ -26,6 +25,7 @@ from dkv._process import HOST, Process, is_locked, reserve_port, reserve_port_or
 from dkv._runner import STOP_TIMEOUT_S
 from dkv._setup import Setup
 from dkv._site import Directory, Site, check_id, described, description_in, members_in, wanted_ring
+from dkv._warn import warn
 from dkv.errors import Error, InvalidArgumentError, LockedError, PreconditionError
 from dkv.new_config import PLAIN_DISTANCE
 from dkv.ring import Member, Nodes, Ring
@@ -57,7 +57,7 @@ class LocalSite(Site[Process]):
         except Error:
             self._leave_no_trace()
             raise
-        self._warn_of_addresses(given, stacklevel=5)
+        self._warn_of_addresses(given)
         self._claim()
         self.describe(replication=self._replication)
         self.write_configurations()
@@ -117,7 +117,7 @@ class LocalSite(Site[Process]):
         lines = self._configuration(process, data, tls).splitlines(keepends=True)
         return "".join(line for line in lines if tls or not line.startswith("users:"))
 
-    def _warn_of_addresses(self, members: Iterable[Member], stacklevel: int) -> None:
+    def _warn_of_addresses(self, members: Iterable[Member]) -> None:
         ignored = [
             member.id
             for member in members
@@ -125,11 +125,9 @@ class LocalSite(Site[Process]):
             or member.plain not in ("", self.processes[member.id].plain)
         ]
         if ignored:
-            warnings.warn(
+            warn(
                 f"dkv.Cluster ignores the addresses of {', '.join(ignored)}: its nodes listen on "
-                f"{HOST}. Choose the ports with port=, or other machines with machines=",
-                RuntimeWarning,
-                stacklevel=stacklevel,
+                f"{HOST}. Choose the ports with port=, or other machines with machines="
             )
 
     def _add_process(self, id: str, reserved: socket.socket, plain_port: int = 0) -> None:
@@ -146,7 +144,7 @@ class LocalSite(Site[Process]):
             check_id(member)
             self._add_process(member.id, reserve_port(0))
             self.joining.add(member.id)
-        self._warn_of_addresses([member], stacklevel=6)
+        self._warn_of_addresses([member])
         return self.processes[member.id].described(member)
 
     def _has_running_node(self, ids: Iterable[str]) -> bool:

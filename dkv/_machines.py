@@ -18,7 +18,6 @@ import shutil
 import signal
 import subprocess
 import threading
-import warnings
 from collections import Counter, deque
 from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path, PurePosixPath
@@ -32,6 +31,7 @@ from dkv._service import Service
 from dkv._setup import Setup
 from dkv._site import Directory, Site, check_id, description_in, members_in, members_of, wanted_ring
 from dkv._ssh import Shell
+from dkv._warn import warn
 from dkv.errors import Error, InvalidArgumentError, PreconditionError, UnavailableError
 from dkv.new_config import PLAIN_DISTANCE
 from dkv.ring import Member, Nodes, Ring
@@ -105,7 +105,7 @@ class Machines(Site[Remote]):
         if self._phase != "ready":
             return list(self.processes.values())
         if changed:
-            _warn(f"the new {', '.join(changed)} will count after `rolling_restart`")
+            warn(f"the new {', '.join(changed)} will count after `rolling_restart`")
         return self._nodes_to_start()
 
     def _found(self) -> list[str]:
@@ -209,7 +209,7 @@ class Machines(Site[Remote]):
         ids = [*self.ring.nodes, *sorted(self.joining)]
         states = dict(zip(ids, _each(lambda id: self.processes[id].state, ids), strict=True))
         if silent := [str(self.processes[id]) for id in ids if states[id] == "unreachable"]:
-            _warn(f"ssh does not reach {', '.join(silent)}")
+            warn(f"ssh does not reach {', '.join(silent)}")
         is_down = not {"running", "paused"} & {*states.values()}
         wanted = self._wish.machines or is_down
         return [self.processes[id] for id in ids if wanted and states[id] == "ended"]
@@ -348,7 +348,7 @@ class Machines(Site[Remote]):
             except UnavailableError as error:
                 if process.id in self.ring.nodes:
                     raise
-                _warn(f"{process} is no member, and stays in {process.place.directory}: {error}")
+                warn(f"{process} is no member, and stays in {process.place.directory}: {error}")
 
         _each(try_to_end, self.processes.values())
 
@@ -408,10 +408,6 @@ def _port_of(address: str) -> int:
     if address and not (port.isdecimal() and ":" in address):
         raise InvalidArgumentError(f"{address!r} is no address: write host:port")
     return int(port or 0)
-
-
-def _warn(text: str) -> None:
-    warnings.warn(text, RuntimeWarning, stacklevel=2)
 
 
 def _each(action: Callable[[_Item], _Result], items: Iterable[_Item]) -> list[_Result]:

@@ -17,7 +17,6 @@ import hashlib
 import re
 import signal
 import time
-import warnings
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Literal, NamedTuple
@@ -26,6 +25,7 @@ from dkv import _machine
 from dkv._runner import STOP_TIMEOUT_S, Runner, State, check_is_node
 from dkv._setup import Setup
 from dkv._ssh import Shell, assignments
+from dkv._warn import warn
 from dkv.errors import Error, InputOutputError, PreconditionError, UnavailableError
 from dkv.ring import Member
 
@@ -361,12 +361,8 @@ class Remote(Runner):
         except Error as error:
             self.guard.hang_up()
             self.guard.close()
-            warnings.warn(
-                f"{self} may still be running, and its files stay in {self.place.directory}: "
-                f"{error}",
-                RuntimeWarning,
-                stacklevel=2,
-            )
+            where = self.place.directory
+            warn(f"{self} may still be running, and its files stay in {where}: {error}")
             return
         if not keep:
             with contextlib.suppress(FileNotFoundError):

@@ -2,11 +2,10 @@
 
 import numbers
 import re
-import sys
-import warnings
 from decimal import Decimal
 from typing import Any, cast
 
+from dkv._warn import warn
 from dkv.errors import InvalidArgumentError
 
 Bytes = str | bytes | bytearray | memoryview
@@ -38,13 +37,10 @@ def warn_if_number(key: object) -> None:
     kind = getattr(getattr(key, "dtype", None), "kind", "")
     if kind not in ("i", "u", "f", "b") or getattr(key, "ndim", None) != 0:
         return
-    frame, level = sys._getframe(), 1
-    while frame.f_back and str(frame.f_globals.get("__name__")).startswith(("dkv.", "asyncio.")):
-        frame, level = frame.f_back, level + 1
-    warnings.warn(  # without the number, so that a loop gives one warning
+    warn(  # without the number, so that a loop gives one warning
         f"a key of the type numpy.{type(key).__name__} stands for its raw bytes, not for its "
         "digits: use str(key), or key.tobytes() if you mean the bytes",
-        stacklevel=level,
+        UserWarning,
     )
 
 

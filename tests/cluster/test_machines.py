@@ -136,8 +136,9 @@ def test_a_later_program_attaches_and_replaces_a_dead_machine(network):
         dkv.Cluster(directory="prod", timing={"nonsense": 1})
 
     network.servers["db2"].power_off()
-    with pytest.warns(RuntimeWarning, match="does not reach node n2 on db2"):
+    with pytest.warns(RuntimeWarning, match="does not reach node n2 on db2") as heard:
         cluster = dkv.Cluster(directory="prod")
+    assert heard[0].filename == __file__
     with cluster:
         assert cluster.state("n2") == "unreachable"
         with pytest.raises(dkv.UnavailableError, match=r"machine db2: .*refused"):
