@@ -12,7 +12,7 @@ import tempfile
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
-from typing import Any, Generic, TextIO, TypeVar
+from typing import Any, Generic, NamedTuple, TextIO, TypeVar
 
 from dkv import settings, tls
 from dkv._process import Remover
@@ -28,6 +28,14 @@ Directory = str | os.PathLike[str]
 _Runner = TypeVar("_Runner", bound=Runner)
 
 
+class Call(NamedTuple):
+    """The arguments of `Cluster.add` or `Cluster.replace`, by which a repeat is recognised."""
+
+    id: str | None
+    replaced: str | None
+    machine: str | None
+
+
 class Site(ABC, Generic[_Runner]):
     """The nodes of a cluster and its files. `lock` comes first, then `open`, and `close` last."""
 
@@ -38,6 +46,7 @@ class Site(ABC, Generic[_Runner]):
         self.setup = setup
         self.processes: dict[str, _Runner] = {}
         self.joining: set[str] = set()  # new nodes whose change may not be over
+        self.unfinished: dict[str, Call] = {}  # calls that have not returned, by their new node
         self.was_changed = False
         self.cluster_id: str | None = None
         self.is_temporary = False
@@ -121,6 +130,7 @@ class Site(ABC, Generic[_Runner]):
         self.cluster_id = former.get("cluster_id")
         self.was_changed = former.get("was_changed", False)
         self.joining = set(former.get("joining", ()))
+        self.unfinished = {id: Call(*call) for id, call in former.get("unfinished", {}).items()}
         return former
 
     def _description(self) -> dict[str, Any]:
@@ -132,6 +142,7 @@ class Site(ABC, Generic[_Runner]):
             "plain_ports": {id: process.plain_port for id, process in self.processes.items()},
             "was_changed": self.was_changed,
             "joining": sorted(self.joining),
+            "unfinished": self.unfinished,
         }
 
     def describe(self, **instead: Any) -> None:

@@ -27,7 +27,7 @@ from dkv._local_site import LocalSite
 from dkv._machines import Machines, Wish
 from dkv._remote import Ending, Remote
 from dkv._runner import POLL_S, Runner, State, wait_listening
-from dkv._site import SEEDS_MAX, Site, description_in
+from dkv._site import SEEDS_MAX, Call, Site, description_in
 from dkv._timeout import Seconds, wait_seconds
 from dkv.errors import (
     Error,
@@ -310,6 +310,8 @@ class Cluster(Faults, Closing, _display.Tabular):
         states = {id: self.state(id) for id in self.nodes}
         running = [id for id, state in states.items() if state in ("running", "paused")]
         running += [id for id, state in states.items() if state == "unreachable"]
+        # A new node may have replaced the only one.
+        running = running or [id for id in sorted(self._site.joining) if self.alive(id)]
         if not running:
             raise UnavailableError("no node of the cluster is running", nodes=self.nodes)
         seeds = [self.address(id) for id in running[:SEEDS_MAX]]
@@ -365,13 +367,13 @@ class Cluster(Faults, Closing, _display.Tabular):
 
         Default: the next free id, such as "n6", and the machine with the fewest nodes. If this is
         interrupted, the change goes on, also when the cluster is started again in its directory.
+        The same call then waits for its end.
 
         >>> cluster.add()
         'n4'
         >>> cluster.remove("n4")
         """
-        (id,) = self._grow([node], machine=machine)
-        return id
+        return self._join(node, None, machine)
 
     def resize(self, nodes: int) -> None:
         """Adds or removes nodes, in one change, until there are `nodes`. The last ones leave.
@@ -392,33 +394,42 @@ class Cluster(Faults, Closing, _display.Tabular):
     ) -> str:
         """Replaces `node`, running or dead, by a new one that gets exactly its keys.
 
-        The new one runs on `machine`; default: that of `node`.
+        The new one runs on `machine`; default: that of `node`. Can be repeated like `add`.
         """
-        self._find(node)
-        (id,) = self._grow([new], node, machine)
-        return id
+        return self._join(new, node, machine)
 
     def remove(self, node: str) -> None:
         """Removes `node`, running or dead, when its keys are on other nodes. Its process ends."""
         self._find(node)
         self._change(remove=node)
 
+    def _join(self, node: str | Member | None, replaced: str | None, machine: str | None) -> str:
+        """Adds one node, or goes on with the same call if that has not returned."""
+        self._check_open()
+        call = Call(node.id if isinstance(node, Member) else node, replaced, machine)
+        id = self._left_by(call)
+        if id is None or not self._resume(id, replaced):
+            if replaced is not None:
+                self._find(replaced)
+            (id,) = self._grow([node or id], call)
+        self._site.unfinished.pop(id, None)
+        self._site.describe()
+        return id
+
     def _grow(
-        self,
-        nodes: Sequence[str | Member | None],
-        replaced: str | None = None,
-        machine: str | None = None,
+        self, nodes: Sequence[str | Member | None], call: Call | None = None
     ) -> Sequence[str]:
         """Starts new nodes and makes them members; returns their ids."""
         self._check_open()
-        if machine is not None and nodes == [None]:
-            nodes = [self._unfinished_on(machine, replaced)]
-            if isinstance(nodes[0], str) and self._resume(nodes[0], replaced):
-                return [nodes[0]]
+        _, replaced, machine = call or (None, None, None)
         self._end_joining()
         interrupted = self._site.joining.copy()  # their change may have begun
         members = self._new_members(nodes, replaced, machine)
         ids = [member.id for member in members]
+        calls = self._site.unfinished.items()  # a new node may have the id of a replaced one
+        self._site.unfinished = {id: one for id, one in calls if one.replaced not in ids}
+        if call:
+            self._site.unfinished[ids[0]] = call
         with_data = {id for id in ids if self._processes[id].has_data()}
         try:
             self._start([self._processes[id] for id in ids if not self.alive(id)])
@@ -436,6 +447,22 @@ class Cluster(Faults, Closing, _display.Tabular):
             raise
         return ids
 
+    def _left_by(self, call: Call) -> str | None:
+        """The new node of an earlier call that `call` repeats."""
+        for id, earlier in self._site.unfinished.items():
+            # Without arguments, `add` always makes `nodes` longer.
+            if (
+                earlier == call
+                and id in self._processes
+                and (any(call) or id in self._site.joining)
+            ):
+                return id
+        if call.replaced is not None:
+            self._find(call.replaced)
+        if call.machine is not None and call.id is None:
+            return self._unfinished_on(call.machine, call.replaced)
+        return None
+
     def _unfinished_on(self, machine: str, replaced: str | None) -> str | None:
         """The node that an interrupted call has left on `machine`: a repeat adds no other."""
         there = self._site.nodes_on(machine) if isinstance(self._site, Machines) else []
@@ -450,20 +477,29 @@ class Cluster(Faults, Closing, _display.Tabular):
 
     def _resume(self, node: str, replaced: str | None) -> bool:
         """Goes on with the change that adds `node`. Returns False if it has not begun."""
-        self._site.write_configurations()
-        self._start([self._processes[node]])
         with self.client() as client:
+            has_begun = node in client._latest(client._ms(STATUS_TIMEOUT_S))[0].nodes
+            # After a cancelled change, the node ends with status 0 and cannot use its data again.
+            if not self.alive(node) and (has_begun or self.exit_status(node) != 0):
+                self._site.write_configurations()
+                self._start([self._processes[node]])
+                self._note("start", node)
+            if not has_begun:
+                return False
             wait_for_change(client, progress=self._watcher([node]), timeout=None)
         self._learn_ring()
-        if node in self.ring.nodes and replaced in self.ring.nodes:
+        if node not in self.ring.nodes:
+            return False
+        if replaced in self.ring.nodes:
+            self._site.unfinished.pop(node, None)
             raise PreconditionError(
                 f"node {node} has joined, but has not replaced {replaced}: an earlier call began "
                 f"another change. Remove {replaced}, or replace it on another machine"
             )
-        if replaced is not None and replaced not in self.ring.nodes:
+        if replaced in self._processes:
             self._discard(replaced)
-            self._site.describe()
-        return node in self.ring.nodes
+        self._site.write_configurations()
+        return True
 
     def _end_joining(self) -> None:
         """Finds out which nodes have become members since their change was interrupted."""
@@ -538,6 +574,7 @@ class Cluster(Faults, Closing, _display.Tabular):
         """Ends `node`, and removes its data unless `keep` is true."""
         self._forget_faults(node)
         self._site.joining.discard(node)
+        self._site.unfinished.pop(node, None)
         self._processes.pop(node).discard(keep=keep)
 
     # ---- faults ----

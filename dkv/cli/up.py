@@ -149,7 +149,8 @@ def print_machines(cluster: Cluster, *, stays: bool, upgraded: bool) -> None:
         cells = cluster.machine(node), cluster.address(node), cluster.plain_address(node)
         table.add_row(node, *(Text(str(cell)) for cell in cells), cluster.state(node))
     console().print(table)
-    variables = {"DKV_CONNECT": ",".join(cluster.addresses.values()), "DKV_TLS": cluster.tls}
+    addresses = ",".join(map(cluster.address, cluster.nodes))
+    variables = {"DKV_CONNECT": addresses, "DKV_TLS": cluster.tls}
     words = [f"{name}={shlex.quote(str(value))}" for name, value in variables.items() if value]
     click.echo(f"\nTo use the cluster:  export {' '.join(words)}\n{'':21}dkv status\n")
     if upgraded:

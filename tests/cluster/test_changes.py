@@ -211,7 +211,34 @@ def add_and_interrupt(cluster: dkv.Cluster, node: str) -> None:
 
     with pytest.MonkeyPatch.context() as patch, pytest.raises(KeyboardInterrupt):
         patch.setattr(dkv.Cluster, "_apply", begin_only)
+        patch.setattr("dkv.cluster.wait_for_change", interrupt)  # in a repeated call
         cluster.add(node)
+
+
+def interrupt(*_: object, **__: object) -> None:
+    raise KeyboardInterrupt
+
+
+@pytest.mark.parametrize("step", ["Cluster._change", "plan.wait", "plan.check_not_cancelled"])
+def test_the_same_call_goes_on_after_an_interruption(step: str) -> None:
+    """Before the change, during it, and after its end."""
+    with dkv.Cluster(1) as cluster:
+        with cluster.client(timeout=PATIENCE_S) as client:
+            client.put("key", b"value")
+        for call, nodes in (
+            (lambda: cluster.replace("n1"), ["n2"]),
+            (lambda: cluster.add("n1"), ["n2", "n1"]),
+            (cluster.add, ["n2", "n1", "n3"]),
+        ):
+            with pytest.MonkeyPatch.context() as patch, pytest.raises(KeyboardInterrupt):
+                patch.setattr(f"dkv.{step}", interrupt)
+                call()
+            assert call() == nodes[-1]
+            assert set(cluster.nodes) == set(cluster.addresses) == set(nodes)
+        with pytest.raises(errors.PreconditionError, match="already a node n1"):
+            cluster.add("n1")
+        with cluster.client(timeout=PATIENCE_S) as client:
+            assert client.get("key") == b"value"
 
 
 def test_a_node_can_join_after_its_change_was_interrupted_and_cancelled(
