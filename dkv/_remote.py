@@ -109,6 +109,12 @@ fi
 chmod 755 "$program.new"
 """
 
+# On a full disk, a node cannot even log why it ends.
+_SCARCE_SPACE = """
+set -- $(df -Pk "${data%/*}" 2>/dev/null | tail -n 1)
+if [ "$4" -lt 4096 ] 2>/dev/null; then echo "Its disk is full: $4 KiB are free in ${data%/*}"; fi
+"""
+
 _KILL = 'look; [ -z "$pid" ] || kill -s KILL "$pid"\n'
 
 _MISSING = "not found|No such file"
@@ -207,7 +213,8 @@ class Remote(Runner):
 
     def log_end(self) -> str:
         try:
-            return self._run("show_log | tail -n 5").rstrip() or "(nothing)"
+            end = self._run("show_log | tail -n 5").rstrip() or "(nothing)"
+            return f"{end}\n{self._run(_SCARCE_SPACE)}".rstrip()
         except UnavailableError as error:
             return f"(unknown: {error})"
 

@@ -12,6 +12,7 @@ for each node.
 import atexit
 import contextlib
 import itertools
+import math
 import os
 import signal
 import sys
@@ -29,9 +30,11 @@ from dkv._remote import Ending, Remote
 from dkv._runner import POLL_S, Runner, State, wait_listening
 from dkv._site import SEEDS_MAX, Call, Site, description_in
 from dkv._timeout import Seconds, wait_seconds
+from dkv._warn import warn
 from dkv.errors import (
     Error,
     InvalidArgumentError,
+    NoSpaceError,
     PreconditionError,
     TimeoutError,
     UnavailableError,
@@ -50,6 +53,8 @@ READY_TIMEOUT_PER_NODE_S = 0.5
 POLL_MAX_S = 0.3
 STATUS_TIMEOUT_S = 2.0
 ENDED_S = 10.0  # after a new node has been down for this long, the cluster stops waiting for it
+FULL_S = 10.0  # the same for a full disk
+ROOM = "a node needs 4.5 segments of free space, by default 288 MiB"
 
 
 class Cluster(Faults, Closing, _display.Tabular):
@@ -186,6 +191,7 @@ class Cluster(Faults, Closing, _display.Tabular):
                 self.wait_ready()
                 self._learn_ring()
                 self._site.opened()
+                self._warn_of_full(processes)
             else:  # a program must be able to attach to a cluster that is in trouble
                 with contextlib.suppress(Error):
                     self._learn_ring()
@@ -196,6 +202,14 @@ class Cluster(Faults, Closing, _display.Tabular):
     def _start(self, processes: Sequence[Runner]) -> None:
         """Every start of a node goes through here."""
         self._site.start(processes, self._program)
+
+    def _warn_of_full(self, started: Sequence[Runner]) -> None:
+        """A node also starts on a machine that has no room for any value."""
+        if isinstance(self._site, Machines):
+            with contextlib.suppress(Error):
+                full = {id for id, one in self.status().items() if one and one.full}
+                if names := ", ".join(str(one) for one in started if one.id in full):
+                    warn(f"the disk of {names} is too full to store values: {ROOM}")
 
     def _learn_ring(self) -> None:
         """Asks the nodes for their ring, which other programs can change, too, and records it."""
@@ -367,7 +381,8 @@ class Cluster(Faults, Closing, _display.Tabular):
 
         Default: the next free id, such as "n6", and the machine with the fewest nodes. If this is
         interrupted, the change goes on, also when the cluster is started again in its directory.
-        The same call then waits for its end.
+        The same call then waits for its end. Raises `NoSpaceError` if the change waits for room on
+        the disk of the new node.
 
         >>> cluster.add()
         'n4'
@@ -414,6 +429,7 @@ class Cluster(Faults, Closing, _display.Tabular):
             (id,) = self._grow([node or id], call)
         self._site.unfinished.pop(id, None)
         self._site.describe()
+        self._warn_of_full([self._processes[id]])
         return id
 
     def _grow(
@@ -551,12 +567,24 @@ class Cluster(Faults, Closing, _display.Tabular):
         plan.apply(progress=self._watcher(new))
 
     def _watcher(self, new: Collection[str]) -> Callable[[Change], None]:
-        """Follows a change. Gives up if a new node has ended, and nobody starts it again."""
+        """Follows a change. Gives up if a new node stays down or full; warns of other full ones."""
         ended_at: dict[str, float] = {}
+        full_at: dict[str, float] = {}
 
-        def check_new_nodes(_: Change) -> None:
-            nonlocal ended_at
+        def check_nodes(change: Change) -> None:
+            nonlocal ended_at, full_at
             now = time.monotonic()
+            full_at = {id: full_at.get(id, now) for id in change.full}
+            for id in [id for id, since in full_at.items() if now > since + FULL_S]:
+                text = (
+                    f"the disk of {self._processes.get(id, id)} is full, and the change of the "
+                    f"cluster waits for it ({ROOM})"
+                )
+                if id in new:
+                    advice = "make room and repeat the call, or cancel the change"
+                    raise NoSpaceError(f"{text}: {advice}", outcome="unknown", nodes=(id,))
+                warn(text)  # this node may make room by itself
+                full_at[id] = math.inf
             ended_at = {id: ended_at.get(id, now) for id in new if not self.alive(id)}
             for id, since in ended_at.items():
                 if now > since + ENDED_S:
@@ -568,7 +596,7 @@ class Cluster(Faults, Closing, _display.Tabular):
                         nodes=(id,),
                     )
 
-        return check_new_nodes
+        return check_nodes
 
     def _discard(self, node: str, *, keep: bool = False) -> None:
         """Ends `node`, and removes its data unless `keep` is true."""

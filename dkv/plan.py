@@ -72,6 +72,9 @@ class Change:
     is_cancelled: bool = False
     """Whether the keys are returning to their former nodes."""
 
+    full: tuple[str, ...] = ()
+    """The nodes in `waits_for` whose disk is full."""
+
     def __str__(self) -> str:
         parts = [f"{', '.join(self.adds)} joining" if self.adds else ""]
         parts.append(f"{', '.join(self.removes)} leaving" if self.removes else "")
@@ -384,6 +387,7 @@ def make_change(known: "ClusterMap", status: Mapping[str, "NodeStatus | None"]) 
         done=_copied(known, status) if step == 2 else float(step > 2),
         advice=tuple(advice(known, status, waits_for)),
         is_cancelled=known.is_cancelled,
+        full=tuple(node for node in waits_for if (one := status[node]) and one.full),
     )
 
 

@@ -173,6 +173,21 @@ def test_a_full_disk_refuses_the_next_write_and_no_file_grows(cluster, client):
     wait_until(lambda: client.verify().converged, "the replicas are identical")
 
 
+def test_a_change_that_waits_for_a_full_member_warns_and_goes_on(monkeypatch):
+    def make_room(text):
+        heard.append(text)
+        cluster.free_disk("n1")
+
+    heard = []
+    monkeypatch.setattr("dkv.cluster.FULL_S", 0.1)
+    monkeypatch.setattr("dkv.cluster.warn", make_room)
+    with dkv.Cluster(2, 1) as cluster:
+        await_health(cluster)
+        cluster.fill_disk("n1")
+        cluster.remove("n2")
+    assert len(heard) == 1 and "the disk of node n1 is full" in heard[0]
+
+
 def test_a_restart_that_waits_for_a_full_node_names_the_cause():
     with dkv.Cluster(3) as cluster, cluster.client(timeout=PATIENCE_S) as client:
         cluster.fill_disk("n2")

@@ -362,12 +362,51 @@ def test_errors_say_why_a_machine_cannot_run_a_node(network):
 @in_network(1)
 def test_a_program_that_does_not_fit_gives_the_space_back(network):
     db1 = network.servers["db1"]
-    db1.power_off()
-    db1.shell("mount --no-mtab -t tmpfs -o size=256k small home")
-    db1.power_on()
+    give_disk(db1, "256k")
     with pytest.raises(dkv.InputOutputError, match=r"(?s)machine db1: .*is the disk full"):
         dkv.Cluster(machines=["db1"], directory="prod")
     assert not db1.shell("find home -name 'dkv-node*'")
+
+
+def give_disk(server, size):
+    server.power_off()
+    server.shell(f"mount --no-mtab -t tmpfs -o size={size} small home")
+    server.power_on()
+
+
+@pytest.mark.release
+@in_network(1)
+def test_a_disk_that_is_too_small_is_named(network):
+    db1 = network.servers["db1"]
+    give_disk(db1, "200m")
+    db1.install("setsid", 'cat /dev/zero >"$HOME/filler" 2>/dev/null; exec "$@"')
+    with pytest.raises(dkv.UnavailableError, match=r"(?s)db1 did not start.*disk is full: 0 KiB"):
+        dkv.Cluster(machines=["db1"], directory="prod")
+    db1.shell("rm home/filler bin/setsid")
+    said = command("up", "--machines", "db1", "--directory", "prod")
+    assert "the disk of node n1 on db1 is too full to store values" in said
+
+
+@pytest.mark.release
+@in_network(3)
+def test_a_replacement_names_a_full_disk_and_a_later_program_finishes_it(network):
+    dkv.cluster.FULL_S = 0.5
+    give_disk(network.servers["db3"], "200m")
+    with dkv.Cluster(machines=["db1", "db2"], directory="prod") as cluster:
+        store(cluster)
+        for _ in range(2):
+            with pytest.raises(dkv.NoSpaceError, match="disk of node n3 on db3 is full"):
+                cluster.replace("n2", machine="db3")
+        network.servers["db3"].shell(
+            "mount --no-mtab --options-mode ignore -o remount,size=1g home"
+        )
+        with cluster.client() as client:
+            wait_until(lambda: client.change() is None, "the change is over")
+    assert "10.0.0.2" not in command("up", "--directory", "prod")
+    with dkv.Cluster(directory="prod") as cluster:
+        assert cluster.replace("n2", machine="db3") == "n3"
+        assert list(cluster.addresses) == ["n1", "n3"] and not network.servers["db2"].files()
+        check_values(cluster)
 
 
 @pytest.mark.release
