@@ -65,6 +65,8 @@ class Process(Runner):
         self.data_name, self.tls_name = id, "tls"
         self._faults = directory / f"{id}.faults"
         self._program: Path | None = None
+        self._staged: Path | None = None
+        self._former: Path | None = None
         self._reserved = [one for one in (reserved_port, reserved_plain) if one]
         self._process: subprocess.Popen[bytes] | None = None
         self._pipe = -1
@@ -106,9 +108,16 @@ class Process(Runner):
         except (OSError, subprocess.CalledProcessError) as error:
             raise PreconditionError(f"{program} cannot run on this machine: {error}") from None
         check_is_node(program, done.stdout.decode(errors="replace"))
+        self._staged = program
 
     def switch(self) -> None:
-        """`start` gets the program."""
+        self._former, self._program = self._program, self._staged
+
+    def switch_back(self) -> None:
+        self._program = self._former
+
+    def drop_former(self) -> None:
+        self._former = None
 
     def read_faults(self) -> str:
         try:
@@ -157,7 +166,7 @@ class Process(Runner):
 
     def start(self, program: Path) -> None:
         self._forget()
-        self._program = program
+        program = self._program = self._program or program
         reader, self._pipe = open_pipe()
         try:
             with self.log.open("ab") as log, _interrupts.deferring_signals():

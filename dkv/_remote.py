@@ -109,6 +109,12 @@ fi
 chmod 755 "$program.new"
 """
 
+_SWITCH = """
+rm -f "$program.old"
+[ ! -e "$program" ] || ln "$program" "$program.old" || cp -p "$program" "$program.old"
+mv -f "$program.new" "$program"
+"""
+
 # On a full disk, a node cannot even log why it ends.
 _SCARCE_SPACE = """
 set -- $(df -Pk "${data%/*}" 2>/dev/null | tail -n 1)
@@ -253,7 +259,13 @@ class Remote(Runner):
         check_is_node(program, said)
 
     def switch(self) -> None:
-        self._run('mv -f "$program.new" "$program"')
+        self._run(_SWITCH)
+
+    def switch_back(self) -> None:
+        self._run('mv -f "$program.old" "$program"')
+
+    def drop_former(self) -> None:
+        self._run('rm -f "$program.old"')
 
     def version(self) -> str:
         return self._run('"$program" --version').split()[1]

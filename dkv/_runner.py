@@ -116,7 +116,7 @@ class Runner(ABC):
 
     @abstractmethod
     def start(self, program: Path) -> None:
-        """Starts the process. A node on another machine keeps a program that it already has."""
+        """Starts the process. A node keeps a program that it already has."""
 
     @abstractmethod
     def stage(self, program: Path) -> None:
@@ -125,6 +125,14 @@ class Runner(ABC):
     @abstractmethod
     def switch(self) -> None:
         """Makes the prepared program the one for the next start."""
+
+    @abstractmethod
+    def switch_back(self) -> None:
+        """Undoes `switch`."""
+
+    @abstractmethod
+    def drop_former(self) -> None:
+        """Gives up the program that `switch_back` would need."""
 
     @abstractmethod
     def send(self, number: signal.Signals) -> None:
@@ -167,6 +175,10 @@ class Runner(ABC):
                 f"{self} did not start; its log ends with:\n{self.log_end()}", nodes=(self.id,)
             )
         return False
+
+    def is_down(self) -> bool:
+        """Whether the process has ended, or hangs before it listens."""
+        return self.state == "ended" or not self._accepts(self.port)
 
     def await_plain_port(self) -> None:
         """A node opens this port a moment after the other one, unless its file was edited."""

@@ -70,7 +70,7 @@ remove_data() { check; rm -rf "$data"; }
 remove() {
     is_mine || return 0
     [ ! -e "$unit" ] || systemctl --quiet disable dkv-node
-    rm -rf "$unit" /etc/default/dkv-node "$data" "$program" "$program.new"
+    rm -rf "$unit" /etc/default/dkv-node "$data" "$program" "$program.new" "$program.old"
     rm -rf "$d/certs" "$d/sent" "$d/dkv.yaml" "$d/owner"
     rmdir "$d" "${data%/*}" "${program%/*}" 2>/dev/null || :
     systemctl daemon-reload

@@ -658,7 +658,8 @@ class Cluster(Faults, Closing, _display.Tabular):
         """Restarts all nodes with another dkv-node, as `rolling_restart` does.
 
         `program` is its path; default: that of this package. Nodes that have ended are started with
-        it first, so a call that has failed can be repeated, or undone with the former program.
+        it first, so a call that has failed can be repeated, or undone with the former program. A
+        node that does not start with it gets its former program back, and the call fails.
 
         `finish` then turns the new formats on, see `dkv.upgrade.finish`. After that, the nodes
         cannot go back. Raises `PreconditionError`, before any restart, if the program cannot run on
@@ -673,12 +674,12 @@ class Cluster(Faults, Closing, _display.Tabular):
             raise InvalidArgumentError(f"there is no program {path}")
         nodes = self.nodes
         self._site.each(lambda one: one.stage(path), [self._processes[id] for id in nodes])
-        self._program = path
         ended = [id for id in nodes if not self.alive(id)]
         for id in ended:
-            self._processes[id].switch()
-            self.start(id)
+            with self._switched(id):
+                self.start(id)
         self._restart_each([id for id in nodes if id not in ended], timeout, switches=True)
+        self._program = path
         if finish:
             with self.client() as client:
                 upgrade.finish(client)
@@ -692,9 +693,28 @@ class Cluster(Faults, Closing, _display.Tabular):
                 for other in self.nodes:
                     self._running(other)
                 _restart.wait(client, timeout)
-                if switches:
-                    self._processes[node].switch()
-                self.restart(node, timeout=timeout)
+                with self._switched(node) if switches else contextlib.nullcontext():
+                    self.restart(node, timeout=timeout)
+
+    @contextlib.contextmanager
+    def _switched(self, node: str) -> Iterator[None]:
+        """Gives `node` its staged program. Goes back if the block fails and leaves it down."""
+        process = self._processes[node]
+        process.switch()
+        try:
+            yield
+        except Error as error:
+            if not process.is_down():
+                raise
+            try:
+                process.switch_back()
+                process.end(signal.SIGKILL)
+                self.start(node)
+                error.message += f"\nThe upgrade has stopped: {process} runs its former program."
+            except Error as second:
+                error.message += f"\nGoing back to its former program has failed too: {second}"
+            raise
+        process.drop_former()
 
     def start(self, node: str, *, wait: bool = True) -> None:
         """Starts `node` again with its data, and waits until it is connected to the others.

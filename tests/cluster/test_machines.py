@@ -411,6 +411,23 @@ def test_a_replacement_names_a_full_disk_and_a_later_program_finishes_it(network
 
 @pytest.mark.release
 @in_network(1)
+def test_a_node_that_cannot_start_after_an_upgrade_gets_its_program_back(network):
+    db1 = network.servers["db1"]
+    imitate_systemd(db1)
+    broken = program(network, "broken", '[ "$1" = --version ] && echo dkv-node 0.4.0')
+    for systemd in (False, True):
+        with dkv.Cluster(machines=["db1"], directory="prod", systemd=systemd) as cluster:
+            store(cluster)
+            with pytest.raises(dkv.Error, match="n1 on db1 runs its former program"):
+                cluster.upgrade(broken)
+            check_values(cluster)
+            cluster.upgrade()
+            assert not db1.shell("find home lib -name 'dkv-node.*'")
+            cluster.destroy()
+
+
+@pytest.mark.release
+@in_network(1)
 def test_another_address_than_that_of_ssh(network):
     _remote.BLOCKED_S = 0.1
     network.servers["db1"].shell("ip addr add 10.0.1.1/24 dev eth0")
@@ -519,8 +536,10 @@ def test_an_upgrade_that_has_failed_can_be_undone(tmp_path):
             cluster.upgrade("/bin/true")
         assert [cluster.pid(node) for node in cluster] == pids
         broken.chmod(0o755)
-        with pytest.raises(dkv.UnavailableError, match="n1 did not start"):
+        with pytest.raises(dkv.UnavailableError, match=r"(?s)n1 did not start.*runs its former"):
             cluster.upgrade(broken)
+        check_values(cluster)
+        cluster.restart("n1")
         assert cluster.pid("n2") == pids[1]
         cluster.upgrade(node_program.path())
         check_values(cluster)

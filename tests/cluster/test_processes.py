@@ -89,7 +89,9 @@ def slow_node(tmp_path: Path, report: str) -> Path:
 def test_waits_for_a_node_that_reports_progress(tmp_path, monkeypatch):
     with dkv.Cluster(1, 1) as cluster:
         cluster.stop("n1")
-        monkeypatch.setattr(cluster, "_program", slow_node(tmp_path, "echo reading >&2"))
+        monkeypatch.setattr(
+            cluster._processes["n1"], "_program", slow_node(tmp_path, "echo reading >&2")
+        )
         cluster.start("n1", wait=False)
         cluster.wait_ready(timeout=3)
         assert cluster.logs("n1").count("reading") == 30
@@ -98,7 +100,7 @@ def test_waits_for_a_node_that_reports_progress(tmp_path, monkeypatch):
 def test_gives_up_a_node_without_progress(tmp_path, monkeypatch):
     with dkv.Cluster(1, 1) as cluster:
         cluster.stop("n1")
-        monkeypatch.setattr(cluster, "_program", slow_node(tmp_path, ":"))
+        monkeypatch.setattr(cluster._processes["n1"], "_program", slow_node(tmp_path, ":"))
         cluster.start("n1", wait=False)
         with pytest.raises(TimeoutError, match="n1 is not listening"):
             cluster.wait_ready(timeout=1)
