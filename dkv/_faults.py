@@ -1,7 +1,8 @@
 """The faults of a `Cluster`'s network and disks, and the record of all its faults for timelines.
 
 Each node causes its own faults, as a file tells it: csrc/host/faults.h has the format. These files
-are the only state, so a fault outlasts restarts, and a program that attaches can end it.
+are the state, so a fault outlasts restarts, and a program that attaches can end it. cluster.json
+only names the nodes whose files `heal` could not change.
 """
 
 import contextlib
@@ -11,12 +12,14 @@ import time
 from collections import defaultdict, deque
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
-from dkv.errors import Error, InvalidArgumentError, PreconditionError
+from dkv._warn import warn
+from dkv.errors import Error, InvalidArgumentError, PreconditionError, UnavailableError
 
 if TYPE_CHECKING:
     from dkv._runner import Runner
+    from dkv._site import Site
     from dkv.client import Client
     from dkv.sim import Latency
 
@@ -48,6 +51,7 @@ class Faults:
     """The part of `Cluster` that disturbs links and disks."""
 
     _processes: dict[str, "Runner"]
+    _site: "Site[Any]"
     _closed: bool
 
     if TYPE_CHECKING:
@@ -110,20 +114,43 @@ class Faults:
     def heal(self) -> None:
         """Ends all partitions and restores the speed of all links. Disks stay as they are.
 
-        The nodes need a moment to connect again. `wait_ready` waits until they have.
+        The nodes need a moment to connect again. `wait_ready` waits until they have. If a machine
+        is down, this warns, and its node is healed when it starts.
         """
         self._check_faults(())
-        failures = []
+        failures = {}
         with self._faults_lock:
             for node in list(self._processes):
                 try:
                     self._check_faults([node])
-                    self._edit(node, dict.fromkeys(_paths(self._lines(node))))
+                    self._heal(node)
                 except Error as error:  # a machine that is down must not keep the others apart
-                    failures.append(error)
+                    failures[node] = error
+            down = [node for node, error in failures.items() if isinstance(error, UnavailableError)]
+            if down:
+                self._site.unhealed.update(down)
+                self._site.describe()
+                parts = [
+                    (id, start) for id, start in self._lasting if id in down and _paths([start])
+                ]
+                self._mark(parts, None)
         time.sleep(LOOK_S)
-        if failures:
-            raise failures[0]
+        for node, failure in failures.items():
+            if node not in down:
+                raise failure
+            warn(f"node {node} will be healed when it starts, or by the next `heal`: {failure}")
+
+    def _heal(self, node: str) -> None:
+        self._edit(node, dict.fromkeys(_paths(self._lines(node))))
+        if node in self._site.unhealed:
+            self._site.unhealed.remove(node)
+            self._site.describe()
+
+    def _heal_late(self, nodes: Iterable[str]) -> None:
+        """Heals those of the nodes that have missed a `heal`."""
+        with self._faults_lock:
+            for node in self._site.unhealed.intersection(nodes):
+                self._heal(node)
 
     def slow_disk(
         self,
@@ -204,6 +231,7 @@ class Faults:
         """Changes the files of these nodes, and returns when they are in effect."""
         self._check_faults(changes)
         with self._faults_lock:
+            self._heal_late(changes)
             mark = Mark(name, time.monotonic())
             for node, lines in changes.items():
                 self._edit(node, lines, mark)
@@ -251,7 +279,8 @@ class Faults:
                     lines = self._lines(other)
                     own = lines if other == node else lines.keys() & {f"cut {node}", f"link {node}"}
                     self._edit(other, dict.fromkeys(own))
-            self._mark([(node, "process")], None)
+            self._site.unhealed.discard(node)
+            self._mark([part for part in self._lasting if part[0] == node], None)
 
     def _end_faults(self, since: float) -> None:
         """Ends the faults of links and disks that began after `since`, and waits for the nodes."""

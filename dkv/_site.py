@@ -47,6 +47,7 @@ class Site(ABC, Generic[_Runner]):
         self.processes: dict[str, _Runner] = {}
         self.joining: set[str] = set()  # new nodes whose change may not be over
         self.unfinished: dict[str, Call] = {}  # calls that have not returned, by their new node
+        self.unhealed: set[str] = set()  # nodes whose machines `heal` has not reached
         self.was_changed = False
         self.cluster_id: str | None = None
         self.is_temporary = False
@@ -131,6 +132,7 @@ class Site(ABC, Generic[_Runner]):
         self.was_changed = former.get("was_changed", False)
         self.joining = set(former.get("joining", ()))
         self.unfinished = {id: Call(*call) for id, call in former.get("unfinished", {}).items()}
+        self.unhealed = set(former.get("unhealed", ()))
         return former
 
     def _description(self) -> dict[str, Any]:
@@ -143,6 +145,7 @@ class Site(ABC, Generic[_Runner]):
             "was_changed": self.was_changed,
             "joining": sorted(self.joining),
             "unfinished": self.unfinished,
+            "unhealed": sorted(self.unhealed),
         }
 
     def describe(self, **instead: Any) -> None:

@@ -201,6 +201,7 @@ class Cluster(Faults, Closing, _display.Tabular):
 
     def _start(self, processes: Sequence[Runner]) -> None:
         """Every start of a node goes through here."""
+        self._heal_late(process.id for process in processes)
         self._site.start(processes, self._program)
 
     def _warn_of_full(self, started: Sequence[Runner]) -> None:

@@ -427,6 +427,24 @@ def test_a_node_that_cannot_start_after_an_upgrade_gets_its_program_back(network
 
 
 @pytest.mark.release
+@in_network(2)
+def test_a_machine_that_was_down_during_heal_comes_back_healed(network):
+    with dkv.Cluster(machines=["db1", "db2"], directory="lab", faults=True) as cluster:
+        cluster.partition({"n1"}, {"n2"})
+        network.servers["db2"].power_off()
+        with pytest.warns(RuntimeWarning, match="n2 will be healed when it starts"):
+            cluster.heal()
+        assert all(mark.end for mark in cluster._all_marks())
+    network.servers["db2"].power_on()
+    with dkv.Cluster(directory="lab") as cluster:
+        cluster.start("n2")
+        store(cluster)
+        cluster.partition({"n2"}, {"n1"}, one_way=True)
+        cluster.restart("n2")
+        assert cluster._disturbed()  # a later fault stays
+
+
+@pytest.mark.release
 @in_network(1)
 def test_another_address_than_that_of_ssh(network):
     _remote.BLOCKED_S = 0.1
