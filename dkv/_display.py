@@ -398,10 +398,11 @@ def ring_rows(ring: "Ring") -> list[Row]:
 
 def cluster_table(cluster: "Cluster") -> Table:
     """The table for a cluster: the processes of its nodes."""
+    seen = cluster._site.glance()
     rows = [
-        {**row, "state": cluster.state(row["node"]), "process": cluster.pid(row["node"])}
+        {**row, "state": seen[row["node"]][0], "process": seen[row["node"]][1]}
         for row in _member_rows(cluster.ring)
-        if row["node"] in cluster.nodes  # other programs may have added some
+        if row["node"] in seen  # other programs may have added some
     ]
     node, *others = _MEMBER_COLUMNS
     is_remote = any(map(cluster.machine, cluster.nodes))

@@ -18,6 +18,7 @@ import shutil
 import signal
 import subprocess
 import threading
+import time
 from collections import Counter, deque
 from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path, PurePosixPath
@@ -38,6 +39,7 @@ from dkv.ring import Member, Nodes, Ring
 
 FIRST_PORT = 7001
 BASE = ".local/state/dkv/nodes"  # below the home directory
+GLANCE_S = 2.0  # ssh needs almost a minute to give up on a silent machine
 AT_ONCE = 8  # sshd refuses some connections if ten are logging in
 
 _Item = TypeVar("_Item")
@@ -223,6 +225,11 @@ class Machines(Site[Remote]):
 
     def each(self, action: Callable[[Remote], None], processes: Iterable[Remote]) -> None:
         _each(action, processes)
+
+    def glance(self) -> dict[str, tuple[str, int | None]]:
+        deadline = time.monotonic() + GLANCE_S
+        glances = {id: one.glance() for id, one in list(self.processes.items())}
+        return {id: one.result(deadline) for id, one in glances.items()}
 
     def opened(self) -> None:
         self._phase = "ready"

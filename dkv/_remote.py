@@ -16,7 +16,9 @@ import contextlib
 import hashlib
 import re
 import signal
+import threading
 import time
+from collections.abc import Callable
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Literal, NamedTuple
@@ -150,6 +152,30 @@ class _Look(NamedTuple):
     status: str = ""
 
 
+class Glance:
+    """Looks at a node in another thread, so that the caller need not wait for its machine."""
+
+    def __init__(self, look: Callable[[], _Look]) -> None:
+        self.is_done = threading.Event()
+        self._seen: tuple[str, int | None] = ("unknown", None)
+        try:
+            threading.Thread(target=self._take, args=[look], daemon=True).start()
+        except RuntimeError:  # the interpreter is ending
+            self._take(look)
+
+    def _take(self, look: Callable[[], _Look]) -> None:
+        try:
+            with contextlib.suppress(Error):
+                self._seen = look()[:2]
+        finally:
+            self.is_done.set()
+
+    def result(self, deadline: float) -> tuple[str, int | None]:
+        """The state and the process id, as far as they are known at the `deadline`."""
+        self.is_done.wait(max(0, deadline - time.monotonic()))
+        return self._seen
+
+
 class Remote(Runner):
     """A node that a shell has started. `directory` is that of the cluster, on this computer."""
 
@@ -176,6 +202,7 @@ class Remote(Runner):
         self._is_guarded = ending != "stay"
         self._was_started = self._is_starting = self._was_ended = False  # by this program
         self._blocked_since: float | None = None
+        self._glance: Glance | None = None
 
     def described(self, member: Member) -> Member:
         """Nodes on the same machine have the same host, unless the user has named another."""
@@ -281,6 +308,12 @@ class Remote(Runner):
         if not state:
             return _Look("ended", None, status)
         return _Look("paused" if state in "Tt" else "running", int(pid))
+
+    def glance(self) -> Glance:
+        """Begins a look, unless the last one still waits for the machine."""
+        if self._glance is None or self._glance.is_done.is_set():
+            self._glance = Glance(self._look)
+        return self._glance
 
     @property
     def pid(self) -> int | None:

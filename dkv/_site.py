@@ -66,6 +66,10 @@ class Site(ABC, Generic[_Runner]):
         for process in processes:
             action(process)
 
+    def glance(self) -> dict[str, tuple[str, int | None]]:
+        """The state and the process id of each node. The state is "unknown" if it takes long."""
+        return {id: (one.state, one.pid) for id, one in list(self.processes.items())}
+
     def is_free(self, id: str) -> bool:
         """Whether no node has this id, and no former node has left its data under it."""
         return id not in self.processes and not (self.directory / id).exists()

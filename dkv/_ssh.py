@@ -80,9 +80,10 @@ class Shell:
 
     def ask(self, script: str) -> str:
         """Like `run`, but it does not wait again and again for a machine that is down."""
-        if time.monotonic() < self._pause_until:
-            raise UnavailableError(self._failure)
-        return self.run(script)
+        with self._lock:  # another thread may just be finding that out
+            if time.monotonic() < self._pause_until:
+                raise UnavailableError(self._failure)
+            return self.run(script)
 
     def run(self, script: str, data: bytes | None = None) -> str:
         """Runs `script` with `set -e`, and returns both of its outputs.

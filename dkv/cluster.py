@@ -322,9 +322,10 @@ class Cluster(Faults, Closing, _display.Tabular):
     def _connection(self) -> tuple[list[str], dict[str, Any]]:
         """The addresses and the options with which `connect` reaches this cluster."""
         self._check_open()
-        states = {id: self.state(id) for id in self.nodes}
+        seen = self._site.glance()
+        states = {id: seen[id][0] for id in self.nodes if id in seen}
         running = [id for id, state in states.items() if state in ("running", "paused")]
-        running += [id for id, state in states.items() if state == "unreachable"]
+        running += [id for id, state in states.items() if state in ("unreachable", "unknown")]
         # A new node may have replaced the only one.
         running = running or [id for id in sorted(self._site.joining) if self.alive(id)]
         if not running:
@@ -791,7 +792,7 @@ class Cluster(Faults, Closing, _display.Tabular):
             _interrupts.unregister(self._site.end_by_signal)
 
     def __repr__(self) -> str:
-        states = {node: self.state(node) for node in self._processes}
+        states = {node: state for node, (state, _) in self._site.glance().items()}
         if len(states) > _display.ROWS_MAX:
             return f"<dkv.Cluster in {self.directory}: {_display.nodes_by(states.values())}>"
         listed = ", ".join(f"{node} {state}" for node, state in states.items())

@@ -445,6 +445,21 @@ def test_a_machine_that_was_down_during_heal_comes_back_healed(network):
 
 
 @pytest.mark.release
+@in_network(2)
+def test_printing_and_clients_do_not_wait_for_a_machine_that_hangs(network):
+    db2 = network.servers["db2"]
+    db2.use_shell("dash")
+    db2.install("cat", 'while [ -e "$HOME/hangs" ]; do sleep 0.2; done; exec /bin/cat "$@"')
+    with dkv.Cluster(machines=["db1", "db2"]) as cluster:
+        (db2.home / "hangs").touch()
+        wait_until(lambda: "n1 running, n2 unknown" in repr(cluster), "only n1 answers")
+        assert "unknown" in cluster._repr_html_()
+        store(cluster)
+        (db2.home / "hangs").unlink()
+        wait_until(lambda: "n2 running" in repr(cluster), "n2 answers")
+
+
+@pytest.mark.release
 @in_network(1)
 def test_another_address_than_that_of_ssh(network):
     _remote.BLOCKED_S = 0.1
