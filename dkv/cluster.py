@@ -326,8 +326,8 @@ class Cluster(Faults, Closing, _display.Tabular):
         states = {id: seen[id][0] for id in self.nodes if id in seen}
         running = [id for id, state in states.items() if state in ("running", "paused")]
         running += [id for id, state in states.items() if state in ("unreachable", "unknown")]
-        # A new node may have replaced the only one.
-        running = running or [id for id in sorted(self._site.joining) if self.alive(id)]
+        if len(self.nodes) == 1:  # a new node may be replacing it
+            running += [id for id, (_, pid) in seen.items() if pid and id not in states]
         if not running:
             raise UnavailableError("no node of the cluster is running", nodes=self.nodes)
         seeds = [self.address(id) for id in running[:SEEDS_MAX]]
