@@ -73,6 +73,10 @@ class Faults:
         for group in groups:
             if isinstance(group, str):
                 raise InvalidArgumentError(f"a group is a set or a list of nodes: {{{group!r}}}")
+        if len(groups) < 2:
+            raise InvalidArgumentError(
+                "a partition needs two groups or more, because nodes in no group reach all others"
+            )
         listed = [sorted(self._find(node).id for node in group) for group in groups]
         pairs = (itertools.combinations if one_way else itertools.permutations)(listed, 2)
         changes: defaultdict[str, dict[str, str | None]] = defaultdict(dict)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, SupportsFloat
 
 from dkv import _core, _former
 from dkv._timeout import Seconds, in_seconds, milliseconds
@@ -631,7 +631,10 @@ def _millionths(chance: float) -> int:
     return round(chance * 1e6)
 
 
-def _microseconds(seconds: float) -> int:
+def _microseconds(latency: Seconds) -> int:
+    seconds = in_seconds(latency)
+    if not isinstance(seconds, SupportsFloat):
+        raise TypeError(f"a latency must be a number of seconds, not {latency!r}")
     if not 0 <= seconds <= 60:
         raise InvalidArgumentError(f"a latency must be 0 to 60 seconds, not {seconds!r}")
     return max(1, round(seconds * 1e6))
@@ -640,14 +643,17 @@ def _microseconds(seconds: float) -> int:
 def _native_latency(latency: Latency) -> tuple[int, int, bool]:
     """(low, high, heavy tail) in microseconds."""
     low, high = latency if isinstance(latency, tuple) else (latency, latency)
-    if low > high:
+    low_us, high_us = _microseconds(low), _microseconds(high)
+    if in_seconds(low) > in_seconds(high):
         raise InvalidArgumentError(f"a latency range must be (low, high), not ({low!r}, {high!r})")
-    return _microseconds(low), _microseconds(high), isinstance(latency, LogNormal)
+    return low_us, high_us, isinstance(latency, LogNormal)
 
 
 def _rate(bytes_per_second: float | None) -> int:
     if bytes_per_second is None:
         return 0
+    if not isinstance(bytes_per_second, SupportsFloat):
+        raise TypeError(f"bytes_per_second must be a number, not {bytes_per_second!r}")
     if not 1 <= bytes_per_second < 2**63:
         raise InvalidArgumentError(
             f"bytes_per_second must be 1 to 2**63 - 1, not {bytes_per_second!r}"

@@ -13,6 +13,7 @@ import socket
 import subprocess
 import sys
 import time
+from datetime import timedelta
 from functools import partial
 from inspect import signature
 
@@ -202,6 +203,8 @@ def test_a_restart_that_waits_for_a_full_node_names_the_cause():
     [
         (lambda c: c.partition({"n1"}, {"n2", "n9"}), "no node 'n9'"),
         (lambda c: c.partition("n1", "n2"), "a set or a list"),
+        (lambda c: c.partition(["n1"]), "two groups"),
+        (lambda c: c.slow_disk("n1", latency=timedelta(minutes=2)), "0 to 60 seconds"),
         (lambda c: c.slow_link("n1", "n9", latency=1), "no node 'n9'"),
         (lambda c: c.slow_link("n9", "n1", latency=1, one_way=True), "no node 'n9'"),
         (lambda c: c.slow_link("n1", "n2", latency=(2, 1)), "low, high"),
@@ -215,6 +218,15 @@ def test_a_wrong_argument_causes_no_fault(shared, call, message):
     with pytest.raises(errors.InvalidArgumentError, match=message):
         call(shared)
     assert not list(shared.directory.glob("*.faults"))
+
+
+@pytest.mark.parametrize(
+    "wrong", [{"latency": "50ms"}, {"latency": (0, "1")}, {"bytes_per_second": "1M"}]
+)
+def test_a_speed_of_the_wrong_type_is_named(shared, wrong):
+    for slow in (partial(shared.slow_link, "n1", "n2"), partial(shared.slow_disk, "n1")):
+        with pytest.raises(TypeError, match=f"{next(iter(wrong))} must be a number"):
+            slow(**wrong)
 
 
 def test_a_node_ignores_wrong_lines_and_says_so(cluster, client):
