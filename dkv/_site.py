@@ -236,6 +236,11 @@ def _locked_directory(wanted: Directory | None) -> tuple[Path, TextIO, bool]:
         lock.seek(0)
         owner = lock.read().strip()
         lock.close()
+        if "machines" in (description_in(directory) or ()):
+            raise LockedError(
+                f"another program is attached to the cluster in {directory} (process {owner}): "
+                "close its Cluster first; clients need only dkv.connect"
+            ) from None
         raise LockedError(
             f"a cluster is already running in {directory} (process {owner}): "
             "stop it first, or use another directory"

@@ -126,6 +126,8 @@ def test_a_later_program_attaches_and_replaces_a_dead_machine(network):
         pids = [cluster.pid(node) for node in cluster]
         with pytest.raises(dkv.PreconditionError, match="faults=True"):
             cluster.fill_disk("n1")
+        with pytest.raises(dkv.LockedError, match="another program is attached"):
+            dkv.Cluster(directory="prod")
     assert "sesame" not in Path("prod/cluster.json").read_text() + Path("prod/n1.yaml").read_text()
     with dkv.Cluster(machines=THREE, directory="prod", users=users) as cluster:
         assert [cluster.pid(node) for node in cluster] == pids
