@@ -145,10 +145,13 @@ def print_machines(cluster: Cluster, *, stays: bool, upgraded: bool) -> None:
     table = Table(box=None, padding=(0, 2, 0, 0))
     for title in ("node", "machine", "address", "client port", "state"):
         table.add_column(title)
+    states = {node: cluster.state(node) for node in cluster.nodes}
     for node in cluster.nodes:
         cells = cluster.machine(node), cluster.address(node), cluster.plain_address(node)
-        table.add_row(node, *(Text(str(cell)) for cell in cells), cluster.state(node))
+        table.add_row(node, *(Text(str(cell)) for cell in cells), states[node])
     console().print(table)
+    if stays and (ended := [node for node, state in states.items() if state == "ended"]):
+        click.echo(f"\nTo start {', '.join(ended)}, repeat this command with all --machines.")
     addresses = ",".join(map(cluster.address, cluster.nodes))
     variables = {"DKV_CONNECT": addresses, "DKV_TLS": cluster.tls}
     words = [f"{name}={shlex.quote(str(value))}" for name, value in variables.items() if value]

@@ -154,6 +154,7 @@ def test_a_later_program_attaches_and_replaces_a_dead_machine(network):
     users["web"]["read"] = [""]
     with dkv.Cluster(directory="prod") as cluster:
         assert cluster.state("n1") == "ended"  # attaching changes nothing
+    assert "To start n1, repeat" in command("up", "--directory", "prod")
     with pytest.warns(RuntimeWarning, match="new users"):
         cluster = dkv.Cluster(machines=THREE, directory="prod", users=users)
     with cluster:
