@@ -13,7 +13,10 @@ from dkv._portable.arguments import error_of, is_address
 from dkv._portable.tables import C
 
 SESSION = "KV/Session"
-NO_GRPC = "this wheel of dkv has no gRPC, so nodes need a client port (`plain`)"
+NO_GRPC = (
+    "this wheel of dkv has no gRPC, so nodes need a client port (`plain`); if they have one, "
+    "connect to that"
+)
 
 _BEGIN = b"\xd4dkv\1"
 _TLS_RECORDS = (b"\x15", b"\x16")
