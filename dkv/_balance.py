@@ -47,8 +47,9 @@ def fullest(ring: "Ring") -> Fullest:
 def sentences(ring: "Ring", begin: str = "The") -> list[str]:
     """How full the fullest node is, and the cause if that is its zone or host."""
     member, share, times = fullest(ring)
+    relative = " for its weight" * (share < max(ring.replica_shares().values()))
     found = [
-        f"{begin} fullest node, {member.id}, holds {percent(share)} of all keys: "
+        f"{begin} fullest node{relative}, {member.id}, holds {percent(share)} of all keys: "
         f"{times:.2f} times an even share."
     ]
     weights: Counter[tuple[str, str]] = Counter()

@@ -97,3 +97,7 @@ def test_numpy_takes_a_ring_for_one_object(sizes):
     rings = [Ring(size) for size in sizes]
     assert np.array(rings).tolist() == rings
     assert np.random.default_rng(1).choice(rings) in rings
+
+
+def test_the_verdict_mentions_weights_if_another_node_holds_more():
+    assert "fullest node for its weight, " in str(Ring(5).what_if(weights={"n1": 4}))
