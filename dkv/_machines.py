@@ -30,7 +30,16 @@ from dkv._remote import Ending, Place, Remote
 from dkv._runner import Runner
 from dkv._service import Service
 from dkv._setup import Setup
-from dkv._site import Directory, Site, check_id, description_in, members_in, members_of, wanted_ring
+from dkv._site import (
+    SEEDS_MAX,
+    Directory,
+    Site,
+    check_id,
+    description_in,
+    members_in,
+    members_of,
+    wanted_ring,
+)
 from dkv._ssh import Shell
 from dkv._warn import warn
 from dkv.errors import Error, InvalidArgumentError, PreconditionError, UnavailableError
@@ -231,6 +240,14 @@ class Machines(Site[Remote]):
         glances = {id: one.glance() for id, one in list(self.processes.items())}
         return {id: one.result(deadline) for id, one in glances.items()}
 
+    def warn_of_others(self, members: Iterable[str]) -> None:
+        """Names the members that were added by hand, or through a copy of the directory."""
+        if others := ", ".join(id for id in members if id not in self.processes):
+            warn(
+                f"the cluster also has {others}, which {self.directory} does not describe (is it "
+                "an old copy?): restarts, upgrades, stops and deletions leave such nodes out"
+            )
+
     def opened(self) -> None:
         self._phase = "ready"
         self.describe()
@@ -401,6 +418,7 @@ def take_down(directory: Directory, ssh_config: Directory | None, *, delete: boo
     try:
         site.load(description_in(directory) or {})
         names = [str(site.processes[id]) for id in site.ring.nodes]
+        site.warn_of_others(_members(site))
         if delete:
             site.destroy()
         else:
@@ -408,6 +426,18 @@ def take_down(directory: Directory, ssh_config: Directory | None, *, delete: boo
     finally:
         site.close()
     return names
+
+
+def _members(site: Machines) -> Sequence[str]:
+    """The nodes that the running cluster has; none if it does not answer soon."""
+    from dkv.client import connect
+
+    seeds = [one.address for one in site.processes.values()]
+    try:
+        with connect(seeds[:SEEDS_MAX], tls=site.tls or "", user="") as client:
+            return client.nodes
+    except (Error, OSError):
+        return ()
 
 
 def _port_of(address: str) -> int:

@@ -195,6 +195,8 @@ class Cluster(Faults, Closing, _display.Tabular):
             else:  # a program must be able to attach to a cluster that is in trouble
                 with contextlib.suppress(Error):
                     self._learn_ring()
+            if isinstance(self._site, Machines):
+                self._site.warn_of_others(self.ring.nodes)
         except BaseException:
             self.close()
             raise

@@ -1,6 +1,7 @@
 """Clusters on several machines, with real sshd in namespaces. Most machines have only BusyBox."""
 
 import os
+import shutil
 import signal
 import subprocess
 import sys
@@ -460,6 +461,16 @@ def test_printing_and_clients_do_not_wait_for_a_machine_that_hangs(network):
         store(cluster)
         (db2.home / "hangs").unlink()
         wait_until(lambda: "n2 running" in repr(cluster), "n2 answers")
+
+
+@pytest.mark.release
+@in_network(1)
+def test_an_old_copy_of_the_directory_names_the_nodes_that_it_lacks(network):
+    with dkv.Cluster(machines=["db1"], directory="prod") as cluster:
+        shutil.copytree("prod", "copy")
+        cluster.add()
+    for verb in ("up", "down"):
+        assert "the cluster also has n2" in command(verb, "--directory", "copy")
 
 
 @pytest.mark.release
