@@ -433,6 +433,7 @@
     X(STARVE_SLEEPER)       /* a sleeper does not notice that parked pops get all items */         \
     X(PARK_BESIDE_WORK)     /* a worker parks at its first key while a later one has items */      \
     X(WRITE_CLOSED_BALLOT)  /* a slow round stores a record from the closed time */                \
+    X(REFUSE_MOVED)         /* an update fails if its key leaves the node while it waits */        \
     X(STOP_UNANNOUNCED)     /* a request that waits for a lock fails in a planned restart */       \
     X(SET_AT_MAJORITY)      /* a plain SET does not wait for the other live replicas */            \
     X(RELAY_CONFIRMS)       /* a relay confirms a write that a holder of leases may lack */        \

@@ -88,6 +88,10 @@ void dkv_round_answer_result(dkv_replica *replica, const dkv_moment *at, write_r
 /* The same for an update that has met the lock of a heavy attempt (model/weight.h, rule 2). */
 void dkv_round_answer_held(dkv_replica *replica, const dkv_moment *at, write_request *w);
 
+/* The same for an update that has got no round. If its key has left this node while it waited, it
+ * is repeated as in a planned restart (retry.h, rule 2). A transaction repeats its steps itself. */
+void dkv_round_answer_unbegun(dkv_replica *replica, const dkv_moment *at, write_request *w);
+
 /* Makes the message with the round's record, which borrows from the edit and the round, and notes
  * it in the own journal. NO_MEMORY. */
 int dkv_round_make_apply(dkv_replica *replica, dkv_round *round, const dkv_edit *edit,

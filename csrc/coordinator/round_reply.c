@@ -47,6 +47,7 @@ void dkv_round_answer(dkv_replica *replica, const dkv_moment *at, write_request 
     }
     if (w->asked.borrows) reply.lent = dkv_replica_lend(replica, at);
     reply.stale = w->stale;
+    reply.restarting = w->restarting && reply.outcome != DKV_OUTCOME_UNKNOWN;
     dkv_write_reply(replica, at, w, &reply);
     dkv_replica_drop(replica, &w->update->value);
     dkv_replica_forget(replica, &w->r);
@@ -60,6 +61,20 @@ void dkv_round_answer_result(dkv_replica *replica, const dkv_moment *at, write_r
     dkv_round_answer(replica, at, w, round, err,
                      err ? DKV_OUTCOME_NOT_APPLIED : DKV_OUTCOME_APPLIED,
                      err ? w->update->why : "");
+}
+
+void dkv_round_answer_unbegun(dkv_replica *replica, const dkv_moment *at, write_request *w) {
+    const dkv_placement *placement = replica->options.placement;
+    dkv_replicas replicas;
+    dkv_placement_find(placement, w->r.hash.token, &replicas);
+    bool has_moved = true;
+    for (unsigned i = 0; i < replicas.n; i++) has_moved &= replicas.list[i] != placement->self;
+    w->restarting = has_moved && !w->update->step && !DKV_PLANTED(REFUSE_MOVED) &&
+                    replica->options.features->level >= dkv_message_feature_level(DKV_MSG_LEAVING);
+    dkv_round_answer(replica, at, w, NULL, w->restarting ? DKV_ERR_UNAVAILABLE : DKV_ERR_BUSY,
+                     DKV_OUTCOME_NOT_APPLIED,
+                     has_moved ? "the key has just moved to other nodes; try again"
+                               : "the node is short of memory; try again");
 }
 
 void dkv_round_answer_held(dkv_replica *replica, const dkv_moment *at, write_request *w) {

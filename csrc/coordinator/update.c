@@ -862,8 +862,7 @@ void dkv_update_begin(dkv_replica *replica, const dkv_moment *at, write_request 
     bool is_new = !round;
     if (is_new) round = round_new(replica, w);
     if (!round) {
-        dkv_round_answer(replica, at, w, NULL, DKV_ERR_BUSY, DKV_OUTCOME_NOT_APPLIED,
-                         "the key has just moved to other nodes, or memory is short; try again");
+        dkv_round_answer_unbegun(replica, at, w);
         return;
     }
     w->r.phase = WRITE_IN_ROUND;

@@ -17,7 +17,7 @@ static uint64_t written[KEYS]; /* the newest confirmed value of each key; 0: non
 static uint64_t last_value;
 static uint64_t repair_bytes_per_s;
 static uint32_t forget_ms; /* 0: the default */
-static bool relays;
+static bool relays, scatters_updates;
 static uint32_t earlier_release; /* a bit for each machine that runs it */
 static uint8_t earlier_level;    /* its highest feature level; 0 = 1 */
 static const char *registry;     /* decides on the maps; NULL: the members vote */
@@ -37,6 +37,7 @@ static inline void setup(uint16_t machines, uint16_t spares, uint8_t replication
     options.repair_bytes_per_s = repair_bytes_per_s;
     options.timing.forget_ms = forget_ms;
     options.relays = relays;
+    options.scatters_updates = scatters_updates;
     options.old_machines = earlier_release;
     options.old_level = earlier_level;
     dice = (dkv_rand){check_seed};

@@ -43,6 +43,7 @@ pytestmark = pytest.mark.release
             "test_late_requests",
             "a_read_at_all_renews_no_record_before_the_last_answer",
         ),
+        ("REFUSE_MOVED", "test_retry", "no_update_fails_when_its_key_leaves_the_coordinator"),
         ("RUN_WHILE_HELD", "test_heavy", "waiting_requests_cost_nothing_and_keep_their_order"),
         ("LOAD_BEFORE_LOCK", "test_heavy", "keys_are_locked_before_a_page_is_loaded"),
         ("HEAVY_NEVER_YIELDS", "test_heavy", "the_younger_of_two_heavy_requests_gives_way"),
