@@ -4,6 +4,7 @@ It consists of the imported databases, and there of the keys that `--prefix` and
 produce. The methods take databases and keys as the source has them.
 """
 
+import contextlib
 import functools
 import itertools
 import os
@@ -19,6 +20,7 @@ from dkv._transfer._exports import Record
 from dkv._transfer._from_redis import Source, is_shard
 from dkv._transfer._libraries import Loader
 from dkv._transfer._rows import KEY_MAX, now_ms, shown
+from dkv.caches import _budgets
 
 if TYPE_CHECKING:
     from dkv.client import Client
@@ -84,6 +86,13 @@ class Mirror:
     def target_of(self, database: int) -> int:
         """The database in dkv."""
         return database if self.database is None else self.database
+
+    def caches(self) -> list[int]:
+        """The databases of the target that evict keys; none if the cluster does not tell."""
+        with contextlib.suppress(errors.Error):
+            budgets = _budgets(self._client_of(0), None)
+            return sorted(budgets.keys() & map(self.target_of, self.databases))
+        return []
 
     def _client(self, database: int) -> "Client":
         return self._client_of(self.target_of(database))

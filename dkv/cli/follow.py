@@ -109,6 +109,7 @@ def conclude(source: Source | None, loader: Loader | None) -> None:
 def follow_source(mirror: Mirror, reading: Reading, report: Report, *, is_empty: bool) -> None:
     """Follows until a signal. Returns only if dkv equals the source then."""
     user = _User(mirror.source, report)
+    caches = ", ".join(map(str, mirror.caches()))
     with _taking_signals(user):
         _following.follow(mirror, user, is_empty=is_empty)
     for topic, note in reading.notes.items():
@@ -116,4 +117,5 @@ def follow_source(mirror: Mirror, reading: Reading, report: Report, *, is_empty:
             user.tell(note)
     conclude(mirror.source, mirror.loader)
     took_s = time.monotonic() - user.asked_at
-    _say(f"dkv equals {mirror.source.server.name}; the last step took {took_s:.1f} s")
+    but = f", except for the keys that it has evicted from database {caches}" if caches else ""
+    _say(f"dkv equals {mirror.source.server.name}{but}; the last step took {took_s:.1f} s")

@@ -325,6 +325,16 @@ def test_changes_of_all_kinds_arrive(source, target, start):
     assert target.content() == source.content()
 
 
+def test_a_cache_is_not_called_equal(source, start):
+    source("SET key 1")
+    with dkv.Cluster(1) as own, own.client(timeout=PATIENCE_S) as client:
+        client.set_cache(1, "1MiB")
+        status, output = start(source.url, cluster=own).end()
+        assert status == 0 and "except for the keys that it has evicted from database 1;" in output
+        status, output = start(f"{source.url}/0", "--delete", cluster=own).end()
+        assert status == 0 and "dkv equals Redis" in output and "except" not in output
+
+
 @pytest.mark.parametrize("pending", [3, 1100])
 def test_groups_of_streams_are_right_at_the_end(pending, source, target, follow):
     """Redis does not report these commands."""
