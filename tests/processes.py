@@ -26,7 +26,7 @@ def command_environment(cluster):
     }
 
 
-def run_dkv(cluster, *arguments):
+def run_dkv(cluster, *arguments, timeout=2 * PATIENCE_S):
     """Runs `dkv ...` as a client of `cluster`; returns its exit status and output."""
     done = subprocess.run(
         [sys.executable, "-m", "dkv", *arguments],
@@ -34,7 +34,7 @@ def run_dkv(cluster, *arguments):
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
         text=True,
-        timeout=2 * PATIENCE_S,
+        timeout=timeout,
     )
     return done.returncode, done.stdout
 

@@ -185,9 +185,10 @@ def content(client):
 @pytest.mark.parametrize("form", [[], ["--snapshot"], ["--json"]], ids=str)
 def test_export_and_import(cluster, clients, tmp_path, size, form):
     expected, file = fill(clients[0], size), str(tmp_path / "keys")
-    assert run_dkv(cluster, "export", file, *form) == (0, "6 keys exported\n")
+    limit_s = 10 * PATIENCE_S  # six of the longest values can cost minutes of CPU time
+    assert run_dkv(cluster, "export", file, *form, timeout=limit_s) == (0, "6 keys exported\n")
     with dkv.Cluster(1) as other, connect(other) as client:
-        status, output = run_dkv(other, "import", file)
+        status, output = run_dkv(other, "import", file, timeout=limit_s)
         assert status == 0, output
         assert same(content(client), expected)
 
