@@ -109,13 +109,14 @@ def conclude(source: Source | None, loader: Loader | None) -> None:
 def follow_source(mirror: Mirror, reading: Reading, report: Report, *, is_empty: bool) -> None:
     """Follows until a signal. Returns only if dkv equals the source then."""
     user = _User(mirror.source, report)
-    caches = ", ".join(map(str, mirror.caches()))
+    former_caches = mirror.caches()
     with _taking_signals(user):
         _following.follow(mirror, user, is_empty=is_empty)
     for topic, note in reading.notes.items():
         if topic not in ("gone", "changed"):  # these keys were copied again
             user.tell(note)
     conclude(mirror.source, mirror.loader)
+    caches = ", ".join(map(str, sorted({*former_caches, *mirror.caches()})))
     took_s = time.monotonic() - user.asked_at
-    but = f", except for the keys that it has evicted from database {caches}" if caches else ""
+    but = f", except for the keys that dkv has evicted from database {caches}" if caches else ""
     _say(f"dkv equals {mirror.source.server.name}{but}; the last step took {took_s:.1f} s")

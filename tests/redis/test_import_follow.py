@@ -330,7 +330,7 @@ def test_a_cache_is_not_called_equal(source, start):
     with dkv.Cluster(1) as own, own.client(timeout=PATIENCE_S) as client:
         client.set_cache(1, "1MiB")
         status, output = start(source.url, cluster=own).end()
-        assert status == 0 and "except for the keys that it has evicted from database 1;" in output
+        assert status == 0 and "the keys that dkv has evicted from database 1;" in output
         status, output = start(f"{source.url}/0", "--delete", cluster=own).end()
         assert status == 0 and "dkv equals Redis" in output and "except" not in output
 
