@@ -13,6 +13,7 @@ from collections.abc import Iterable
 from pathlib import Path
 
 import pytest
+import tomllib
 
 import support
 
@@ -25,10 +26,13 @@ TESTS = ["python", "ring", "sim", "node", "cluster", "foreign", "redis"]
 LEFT_OUT = ["python/test_types.py", "sim/test_campaigns.py", "node/test_installation.py"]
 LEFT_OUT += ["foreign/test_go.py", "python/test_leaks.py"]
 LEFT_OUT += ["python/test_errors.py::test_importing_source_that_is_not_compiled_says_what_to_do"]
+LEFT_OUT += ["redis/test_redis_differential.py::test_so_are_the_events_of_every_command"]
 DEPENDENCIES = ["click", "rich"]
-TEST_DEPENDENCIES = ["pytest", "hypothesis", "matplotlib", "numpy", "packaging", "pandas"]
-TEST_DEPENDENCIES += ["grpcio", "grpcio-health-checking", "grpcio-reflection", "grpcio-tools"]
-TEST_DEPENDENCIES += ["redis"]
+PROJECT = tomllib.loads((support.ROOT / "pyproject.toml").read_text())["project"]
+EXTRAS = PROJECT["optional-dependencies"]
+TEST_DEPENDENCIES = [
+    one for extra in ("bench", "test", "viz") for one in EXTRAS[extra] if not one.startswith("dkv")
+]
 
 # For a shell with its own mounts that gets a directory, a processor and a command.
 ENTER = """
@@ -102,7 +106,8 @@ class System:
         (pip,) = packages.glob("pip-*.whl")
         self.run(f"python{python}", "-m", "venv", "--clear", "--without-pip", "/venv")
         command = ["/venv/bin/python", f"/tmp/packages/{pip.name}/pip", "install", "--quiet"]
-        self.run(*command, "--no-index", "--find-links=/tmp/packages", "dkv", *requirements)
+        command += ["--no-compile", "--no-index", "--find-links=/tmp/packages"]
+        self.run(*command, "dkv", *requirements)
 
 
 def download(target: Path, python: str, machine: str, requirements: Iterable[str]) -> None:
@@ -166,10 +171,12 @@ def copy_tests(target: Path) -> None:
 
 
 def suite(project: Path) -> list[str]:
-    """Arguments of pytest."""
+    """Arguments of pytest for the tests of `make test` that need only the installed package."""
     tests = [f"{project}/tests/{name}" for name in TESTS]
     left_out = [f"--deselect=tests/{name}" for name in LEFT_OUT]
-    return ["-q", "-p", "no:cacheprovider", f"-c{project}/pyproject.toml", *left_out, *tests]
+    options = ["-q", "-p", "no:cacheprovider", "-m", "not long and not release", "--timeout=2400"]
+    options += [f"-n{os.cpu_count() + 2}", "--dist=loadfile"]
+    return [*options, f"-c{project}/pyproject.toml", *left_out, *tests]
 
 
 def is_running(python: Path) -> bool:
@@ -198,7 +205,7 @@ def test_the_test_suite_passes_on_python_3_10() -> None:
     home = SYSTEMS / "python-3.10"  # other users can read it, as one test needs
     run(python, "-m", "venv", "--clear", home / "venv")
     (wheel,) = WHEELS.glob(f"dkv-*-cp310-cp310-manylinux_*_{platform.machine()}.whl")
-    run(home / "venv/bin/pip", "install", "--quiet", wheel, *TEST_DEPENDENCIES)
+    run(home / "venv/bin/pip", "install", "--quiet", "--no-compile", wheel, *TEST_DEPENDENCIES)
     copy_tests(home / "project")
     run(home / "venv/bin/pytest", *suite(home / "project"), cwd=home)
 

@@ -121,7 +121,10 @@ def without_times(info):
     """The answer to XINFO STREAM FULL, without times and the sizes of Redis's tree."""
     for group in info["groups"]:
         group["pending"] = [[*one[:2], one[3]] for one in group["pending"]]
-        group["consumers"] = [(one["name"], one["pel-count"]) for one in group["consumers"]]
+        group["consumers"] = [  # redis-py 8.1 leaves the names as bytes
+            [one[name if name in one else name.encode()] for name in ("name", "pel-count")]
+            for one in group["consumers"]
+        ]
     return {name: value for name, value in info.items() if not name.startswith("radix")}
 
 

@@ -17,7 +17,6 @@ from random_commands import ANY_TYPE, BEGINNINGS, BLOCKING, FAMILIES, SCRIPT, SE
 
 import support
 from dkv import Cluster
-from dkv._portable import tables
 
 SEED = int(os.environ.get("DKV_DIFFERENTIAL_SEED", "1"))
 EPISODES = int(os.environ.get("DKV_DIFFERENTIAL_EPISODES", "12"))  # for each family and protocol
@@ -352,6 +351,8 @@ def test_so_are_the_events_of_every_command_that_writes(is_tiny, redis_port, tmp
     """Goes on until each command of the table has caused an event, and each kind has come.
 
     With tiny pages and limits, collections are trees, and many requests are heavy."""
+    from dkv._portable import tables  # the wheels for Linux lack it
+
     print(f"repeat it: DKV_DIFFERENTIAL_SEED={SEED} DKV_DIFFERENTIAL_EPISODES={EPISODES} pytest")
     rows = tables.read_source(support.ROOT)["commands"]
     writers = {

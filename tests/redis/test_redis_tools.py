@@ -255,6 +255,7 @@ def test_client_kill_closes_the_chosen_connections(alone, r):
 # ---- programs ----
 
 
+@pytest.mark.skipif(not shutil.which("redis-cli"), reason="needs redis-tools")
 def test_redis_cli_finds_a_key_that_is_hot_at_another_node():
     with dkv.Cluster(2) as cluster, connect(cluster, "n2") as other:
         wait_for_success(lambda: other.publish("news", "the nodes have met"))
