@@ -287,8 +287,11 @@ class Exchange:
                 name.line = None
                 self._pool.give_back(self._lines.pop(name).link)
                 self._end(name, line.reply)
-            else:
-                self._break(name, failure(error))
+                return
+            if isinstance(error, EOFError):  # the node stops, and has performed none of these
+                for ask in line.asks.values():
+                    ask.was_sent = False
+            self._break(name, failure(error))
 
     def _break(self, name: object, error: errors.Error) -> None:
         line = self._lines.pop(name)

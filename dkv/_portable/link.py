@@ -111,7 +111,8 @@ class Link:
                 self._tls.write(data)
             data = self._encrypted.read()
         self._out += data
-        with contextlib.suppress(BlockingIOError):
+        # If the node has closed the connection, `advance` finds that after its last frames.
+        with contextlib.suppress(BlockingIOError, BrokenPipeError, ConnectionResetError):
             while self._out:
                 del self._out[: self.socket.send(self._out[:_CHUNK])]
 

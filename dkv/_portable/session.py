@@ -1,7 +1,8 @@
 """What a client knows of its cluster, and to which nodes it sends a request.
 
 It follows rules 1, 3 and 8 of csrc/model/tries.h, but has no lent versions and no tickets. So a
-write that has left is never sent again, unless a node has answered that it was not applied.
+write that has left is never sent again, unless a node has answered that it was not applied, or has
+ended the session in good order without performing it.
 """
 
 import math

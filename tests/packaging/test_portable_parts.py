@@ -2,11 +2,15 @@
 
 import math
 import random
+import socket
+import time
 
 import pytest
+from processes import PATIENCE_S
 
 from dkv import _core, _net, errors
 from dkv._portable import core, net, proto, tables
+from dkv._portable.exchange import Ask, Exchange, Job, Pool
 
 SEEDS = [0, pytest.param(1, marks=pytest.mark.release), pytest.param(2, marks=pytest.mark.release)]
 
@@ -146,3 +150,35 @@ def test_damaged_messages_give_one_kind_of_error():
     for end in range(1, len(data)):
         with pytest.raises(ValueError, match="malformed"):
             proto.decode("ReplyBatch", data[:end])
+
+
+@pytest.mark.parametrize("code", [None, 0, -1], ids=["dies", "stops", "fails"])
+@pytest.mark.parametrize("more", [0, 1])
+def test_requests_count_as_unsent_only_after_the_orderly_end_of_their_session(code, more):
+    """With `more`, the client writes into the closed connection before it reads the end."""
+
+    def start():
+        def flight():
+            return (yield ask)
+
+        ask, job = Ask(time.monotonic() + PATIENCE_S, address), Job([flight()], 1, 1)
+        exchange.start(job)
+        exchange.turn(0)
+        return ask, job
+
+    exchange = Exchange(Pool((None, None, None), b""))
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        address = f"127.0.0.1:{server.getsockname()[1]}"
+        ask, job = start()
+        with server.accept()[0] as node:
+            node.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            node.sendall(b"\xd4dkv\1\0\0\0")
+            while job.left and not ask.was_sent:
+                exchange.turn(1)
+            assert ask.was_sent
+            if code is not None:
+                node.sendall(b"\4\0\0\1" + code.to_bytes(4, "little", signed=True))
+        jobs = [job, *(start()[1] for _ in range(more))]
+        while not exchange.is_idle:
+            exchange.turn(1)
+    assert {job.results[0].was_sent for job in jobs} == {code != 0}
