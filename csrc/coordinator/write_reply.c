@@ -135,10 +135,13 @@ const char *dkv_write_why_refused(int err) {
 }
 
 /* `at_quorum`: "would" or "may" if the write could succeed at that level, or NULL. */
-static void advise(int err, const char *at_quorum, char *text, size_t size) {
+static void advise(const write_request *w, const char *at_quorum, char *text, size_t size) {
+    int err = dkv_write_why_short(w);
+    bool deletes = dkv_write_record_kind(w) == DKV_KIND_TOMBSTONE;
     const char *cure = err == DKV_ERR_NO_MEMORY  ? DKV_CURE_INDEX
-                       : err == DKV_ERR_NO_SPACE ? DKV_CURE_DISK
-                                                 : "";
+                       : err != DKV_ERR_NO_SPACE ? ""
+                       : deletes                 ? "free space on the disk"
+                                                 : DKV_CURE_DISK;
     if (at_quorum) {
         snprintf(text, size, "%s%sat level quorum it %s succeed", cure, *cure ? "; " : "",
                  at_quorum);
@@ -154,12 +157,11 @@ void dkv_write_refuse_for_obstacles(dkv_replica *replica, const dkv_moment *at, 
     unsigned able = q->n - dkv_replica_count_in(&w->r, q, DKV_SET(FAILED));
     unsigned connecting = dkv_replica_count_in(&w->r, q, DKV_SET(CONNECTING));
     unsigned quorum = dkv_quota_majority(q);
-    int err = dkv_write_why_short(w);
     const char *at_quorum = NULL;
     if (q->needs > quorum && able >= quorum)
         at_quorum = able - connecting >= quorum ? "would" : "may";
     char advice[96], obstacles[OBSTACLES_TEXT], detail[2 * DKV_DETAIL_MAX];
-    advise(err, at_quorum, advice, sizeof advice);
+    advise(w, at_quorum, advice, sizeof advice);
     size_t room = DKV_DETAIL_MAX - OTHER_TEXT - strlen(advice);
     list_obstacles(replica, at, w, obstacles, room < sizeof obstacles ? room : sizeof obstacles);
     w->restarting = dkv_restart_prevents(replica, at, &w->r);
@@ -168,7 +170,7 @@ void dkv_write_refuse_for_obstacles(dkv_replica *replica, const dkv_moment *at, 
         "%s needs %u of %u replicas, %s %u can take it; unavailable: %s; nothing was written; %s",
         verb(w), q->needs, q->n, connecting ? "at most" : "only", able, obstacles, advice);
     detail[DKV_DETAIL_MAX - 1] = 0;
-    dkv_write_refuse(replica, at, w, err, detail);
+    dkv_write_refuse(replica, at, w, dkv_write_why_short(w), detail);
 }
 
 void dkv_write_end_unknown(dkv_replica *replica, const dkv_moment *at, write_request *w, int err) {
@@ -180,11 +182,14 @@ void dkv_write_end_unknown(dkv_replica *replica, const dkv_moment *at, write_req
                       : err == DKV_ERR_UNAVAILABLE ? "a node has failed or stopped answering"
                       : err == DKV_ERR_NO_MEMORY   ? "an index is full, see limits.index_memory"
                                                    : dkv_err_sentence(err);
-    dkv_replica_list(names, sizeof names, dkv_replica_names(&w->r, DKV_SET_ALL & ~CONFIRMED));
+    /* A full store refuses before the healthy ones have synced, so these are not named. */
+    bool is_refused = dkv_err_is_full(err) && dkv_replica_count(&w->r, DKV_SET(FAILED));
+    unsigned named = is_refused ? DKV_SET(FAILED) : DKV_SET_ALL & ~CONFIRMED;
+    dkv_replica_list(names, sizeof names, dkv_replica_names(&w->r, named));
     snprintf(detail, sizeof detail,
              "the outcome of the %s is unknown: %u of %u required replicas confirmed it (%s); "
-             "not confirmed by: %s; %s",
-             verb(w), dkv_replica_count_in(&w->r, q, CONFIRMED), q->needs, why, names,
-             DKV_ADVICE_UNKNOWN);
+             "%s: %s; %s",
+             verb(w), dkv_replica_count_in(&w->r, q, CONFIRMED), q->needs, why,
+             is_refused ? "failed on" : "not confirmed by", names, DKV_ADVICE_UNKNOWN);
     dkv_write_reply_and_end(replica, at, w, err, DKV_OUTCOME_UNKNOWN, detail);
 }

@@ -174,6 +174,17 @@ def test_a_full_disk_refuses_the_next_write_and_no_file_grows(cluster, client):
     wait_until(lambda: client.verify().converged, "the replicas are identical")
 
 
+def test_errors_name_only_the_full_node_and_no_cure_that_fails(cluster, client):
+    cluster.fill_disk("n2")
+    for owner in ("n2", "n1", "n3"):
+        key = key_of(cluster, owner)
+        for write in (partial(client.put, key, b"value"), partial(client.delete, key)):
+            with pytest.raises(errors.NoSpaceError) as caught:
+                write()
+            assert [node for node in cluster.nodes if node in str(caught.value)] == ["n2"]
+        assert "delete keys" not in str(caught.value)
+
+
 def test_a_change_that_waits_for_a_full_member_warns_and_goes_on(monkeypatch):
     def make_room(text):
         heard.append(text)
