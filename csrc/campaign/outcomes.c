@@ -262,9 +262,7 @@ static void look_at_held(dkv_outcomes *o, const dkv_world *world) {
         const dkv_sim_op *op = dkv_world_op(world, one->op);
         if (one->was_held || op->request.weight != DKV_WEIGHT_HEAVY || !op->last_attempt) continue;
         const dkv_node *node = dkv_world_node(world, last_visit(world, op)->node);
-        dkv_node_status status = {0};
-        if (node) dkv_node_status_get(node, &status);
-        one->was_held = status.held;
+        one->was_held = node && dkv_node_holds(node, op->last_attempt);
     }
 }
 

@@ -186,3 +186,14 @@ bool dkv_held_keep(dkv_replica *replica, const dkv_moment *at, const dkv_kept_re
     replica->counts.held++;
     return true;
 }
+
+bool dkv_held_has(const dkv_replica *replica, uint64_t handle) {
+    const dkv_map *all = &replica->coordinator->vigils;
+    for (size_t i = 0; i < all->cap; i++) {
+        const vigil *v = all->slots[i].value;
+        for (const waiter *w = v ? v->first : NULL; w; w = w->next) {
+            if (w->kept.to.id == handle) return true;
+        }
+    }
+    return false;
+}

@@ -21,4 +21,7 @@ dkv_reply dkv_held_reply(dkv_op op, dkv_version attempt);
 bool dkv_held_keep(dkv_replica *replica, const dkv_moment *at, const dkv_kept_request *kept,
                    const dkv_reply *reply);
 
+/* Whether the client's request with this handle waits. It looks at all that do. */
+bool dkv_held_has(const dkv_replica *replica, uint64_t handle);
+
 #endif

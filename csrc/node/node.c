@@ -7,6 +7,7 @@
 #include "base/err.h"
 #include "base/plant.h"
 #include "coordinator/caches.h"
+#include "coordinator/held.h"
 #include "node/internal.h"
 #include "node/readiness.h"
 #include "node/settings.h"
@@ -823,6 +824,10 @@ uint32_t dkv_node_heavy_requests(const dkv_node *node) {
 
 uint32_t dkv_node_heavy_commits(const dkv_node *node) {
     return dkv_heavy_committing(node->replica);
+}
+
+bool dkv_node_holds(const dkv_node *node, uint64_t handle) {
+    return dkv_held_has(node->replica, handle);
 }
 
 uint64_t dkv_node_misses_alone(const dkv_node *node) {

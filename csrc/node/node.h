@@ -257,6 +257,9 @@ uint32_t dkv_node_heavy_requests(const dkv_node *node);
 uint32_t dkv_node_heavy_commits(const dkv_node *node); /* those that have sent their commit */
 dkv_pool *dkv_node_pool(dkv_node *node);
 
+/* Whether the request with this handle waits for the locks of a heavy one. */
+bool dkv_node_holds(const dkv_node *node, uint64_t handle);
+
 /* This node's shares and which of them are in sync; borrows from the node. */
 const dkv_trust *dkv_node_trust(const dkv_node *node);
 
