@@ -38,7 +38,7 @@ int dkv_restart_grow(dkv_replica *replica) {
     return DKV_OK;
 }
 
-static bool may_send(const dkv_replica *replica) {
+bool dkv_restart_is_understood(const dkv_replica *replica) {
     return replica->options.features->level >= dkv_message_feature_level(DKV_MSG_LEAVING);
 }
 
@@ -79,7 +79,7 @@ void dkv_restart_invite(dkv_replica *replica, const dkv_moment *at, uint16_t pee
 bool dkv_restart_leave(dkv_replica *replica, const dkv_moment *at, bool returns) {
     dkv_restart *self = &replica->coordinator->restart;
     if (self->phase != DKV_LEAVE_STAYS) return true;
-    if (!may_send(replica)) return false;
+    if (!dkv_restart_is_understood(replica)) return false;
     self->phase = DKV_LEAVE_DRAINS;
     self->leaving = returns ? DKV_LEAVING_RESTARTS : DKV_LEAVING_STOPS;
     self->begun_ns = at->now_ns;
@@ -165,7 +165,7 @@ static bool comes_first(const dkv_replica *replica, const request *r, uint16_t m
 
 bool dkv_restart_defers(dkv_replica *replica, const dkv_moment *at, const request *r) {
     bool waits = false;
-    if (!may_send(replica) || DKV_PLANTED(DECIDE_AT_ONCE)) return false;
+    if (!dkv_restart_is_understood(replica) || DKV_PLANTED(DECIDE_AT_ONCE)) return false;
     for (unsigned i = 0; i < r->n; i++) {
         restart_peer *p = &replica->coordinator->restart.peers[r->list[i]];
         if (p->returned == SETTLED || r->progress[i] == FAILED) continue;

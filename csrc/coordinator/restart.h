@@ -44,6 +44,9 @@ struct request;
 /* Makes room for the members of the current placement. NO_MEMORY. */
 int dkv_restart_grow(dkv_replica *replica);
 
+/* Whether the feature level allows these messages, and dkv_reply.restarting between nodes. */
+bool dkv_restart_is_understood(const dkv_replica *replica);
+
 /* Like dkv_peers_want for a new write, for which a peer that is away counts as DOWN (rule 3). */
 static inline dkv_reach dkv_restart_want(dkv_replica *replica, const dkv_moment *at,
                                          uint16_t peer) {

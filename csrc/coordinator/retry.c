@@ -30,8 +30,9 @@ static void retry_due(dkv_replica *replica, const dkv_moment *at, task *t) {
     uint32_t left_ms = dkv_kept_ms_until(at, kept->waits_until_ns);
     if (!left_ms || !waits_with_client(at, kept->to)) {
         dkv_replica_refuse(replica, at, kept->to, next->op, DKV_ERR_DEADLINE,
-                           ((retry *)t)->is_for_restart ? GIVEN_UP("the restart of a replica")
-                                                        : GIVEN_UP("a connection to a replica"));
+                           ((retry *)t)->is_for_restart
+                               ? GIVEN_UP("a restart, or the move of its key")
+                               : GIVEN_UP("a connection to a replica"));
     } else {
         dkv_kept_renew(kept, at, left_ms);
         replica->hooks.try_again(replica, at, kept->to, next);

@@ -5,7 +5,8 @@
  * 2. If only a restart has prevented the try, the request waits in this node until the replica is
  *    back (restart.h, rule 5). That is for clients that do not try again by themselves: those of
  *    Redis, and of unary calls. Each try is a new request, with the current cluster map, and a new
- *    version and end. A request that waits counts as one in flight.
+ *    version and end. A request that waits counts as one in flight. An update whose key has just
+ *    left its coordinator is tried again in the same way.
  * 3. If a heavy request has locked one of its keys, it waits for that one (held.h).
  * 4. A Redis client's ordinary write waits for new links to all replicas. If one of these hangs,
  *    that can use up its time to begin. Then it is tried again as by rule 2.

@@ -90,7 +90,8 @@ void dkv_round_answer_held(dkv_replica *replica, const dkv_moment *at, write_req
 
 /* The same for an update that has got no round. If its key has left this node while it waited, it
  * is repeated as in a planned restart (retry.h, rule 2). A transaction repeats its steps itself. */
-void dkv_round_answer_unbegun(dkv_replica *replica, const dkv_moment *at, write_request *w);
+void dkv_round_answer_unbegun(dkv_replica *replica, const dkv_moment *at, write_request *w,
+                              bool has_moved);
 
 /* Makes the message with the round's record, which borrows from the edit and the round, and notes
  * it in the own journal. NO_MEMORY. */

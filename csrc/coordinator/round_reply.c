@@ -4,6 +4,7 @@
 
 #include "base/err.h"
 #include "coordinator/bases.h"
+#include "coordinator/restart.h"
 #include "coordinator/round.h"
 #include "heal/horizon.h"
 
@@ -63,14 +64,10 @@ void dkv_round_answer_result(dkv_replica *replica, const dkv_moment *at, write_r
                      err ? w->update->why : "");
 }
 
-void dkv_round_answer_unbegun(dkv_replica *replica, const dkv_moment *at, write_request *w) {
-    const dkv_placement *placement = replica->options.placement;
-    dkv_replicas replicas;
-    dkv_placement_find(placement, w->r.hash.token, &replicas);
-    bool has_moved = true;
-    for (unsigned i = 0; i < replicas.n; i++) has_moved &= replicas.list[i] != placement->self;
+void dkv_round_answer_unbegun(dkv_replica *replica, const dkv_moment *at, write_request *w,
+                              bool has_moved) {
     w->restarting = has_moved && !w->update->step && !DKV_PLANTED(REFUSE_MOVED) &&
-                    replica->options.features->level >= dkv_message_feature_level(DKV_MSG_LEAVING);
+                    dkv_restart_is_understood(replica);
     dkv_round_answer(replica, at, w, NULL, w->restarting ? DKV_ERR_UNAVAILABLE : DKV_ERR_BUSY,
                      DKV_OUTCOME_NOT_APPLIED,
                      has_moved ? "the key has just moved to other nodes; try again"

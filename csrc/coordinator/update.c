@@ -117,7 +117,7 @@ static void round_free(dkv_replica *replica, dkv_round *round) {
 }
 
 /* Returns NULL if there is no memory, or if the key has just moved to other nodes. */
-static dkv_round *round_new(dkv_replica *replica, const write_request *w) {
+static dkv_round *round_new(dkv_replica *replica, const write_request *w, bool *has_moved) {
     dkv_round *round = calloc(1, sizeof *round + w->r.key.len);
     if (!round) return NULL;
     request *r = &round->r;
@@ -135,7 +135,8 @@ static dkv_round *round_new(dkv_replica *replica, const write_request *w) {
     if (r->next) r->next->link = &r->next;
     replica->coordinator->rounds = r;
     replica->coordinator->n_rounds++;
-    if (r->own_place < 0 || dkv_replica_task_set_timer(replica, &r->task, INT64_MAX) ||
+    *has_moved = r->own_place < 0;
+    if (*has_moved || dkv_replica_task_set_timer(replica, &r->task, INT64_MAX) ||
         dkv_replica_task_add(replica, &r->task, &round_kind) ||
         dkv_map_set(&replica->coordinator->current_rounds, r->hash.token, round)) {
         round_free(replica, round);
@@ -859,10 +860,10 @@ void dkv_update_begin(dkv_replica *replica, const dkv_moment *at, write_request 
         return;
     }
     dkv_round *round = current_round(replica, w);
-    bool is_new = !round;
-    if (is_new) round = round_new(replica, w);
+    bool is_new = !round, has_moved = false;
+    if (is_new) round = round_new(replica, w, &has_moved);
     if (!round) {
-        dkv_round_answer_unbegun(replica, at, w);
+        dkv_round_answer_unbegun(replica, at, w, has_moved);
         return;
     }
     w->r.phase = WRITE_IN_ROUND;

@@ -256,7 +256,8 @@ typedef struct dkv_reply {
                          write came too late. The client should send it to the same node again,
                          without that version or begin_by_ms */
     bool restarting;  /* nothing was written, only because a node restarts: the one that answers,
-                         or those in `missing`. The client should try again (model/retry.h) */
+                         or those in `missing`. Or the key has just left its coordinator. The client
+                         should try again (model/retry.h) */
     bool has_awaited; /* a PUT or DELETE with `awaits_all` has succeeded: see `missing` */
     bool has_newer;   /* a copy changed nothing: the coordinator knows a newer version */
     bool is_decided;  /* a write: a majority has decided, so the next two fields count. With err
