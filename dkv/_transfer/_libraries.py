@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, TypeAlias
 
 from dkv import errors
 from dkv._cluster_keys import change_libraries, read_libraries
+from dkv._encoding import VALUE_MAX
 from dkv._transfer._batches import TEMPORARY
 from dkv._transfer._exports import LIBRARY_PREFIX, RECEIPTS, Record
 from dkv._transfer._redis_connection import Connection
@@ -94,6 +95,15 @@ class Loader:
         except errors.PermissionDeniedError as error:
             self.refused = dict.fromkeys(codes, str(error))
         self.codes = codes
+
+    def check_sizes(self, codes: Codes) -> None:
+        """Refuses the libraries whose code would not even fit into an empty cluster."""
+        room = VALUE_MAX
+        for name, code in codes.items():
+            if len(code) < room:
+                room -= len(code)
+            else:
+                self.refused[name] = "all libraries together have at most 1 MiB"
 
     def _load(self, client: "Client", codes: Codes) -> None:
         present = read_libraries(client)

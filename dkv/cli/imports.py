@@ -193,9 +193,9 @@ class _DryRun(_Import):
         self.doomed: list[str] = []
 
     def load(self, loader: _libraries.Loader, codes: _libraries.Codes | None) -> None:
-        """Only counts them."""
-        del loader
-        self.libraries = len(codes or ())
+        """Counts those that are small enough."""
+        loader.check_sizes(codes or {})
+        self.libraries = len(codes or ()) - len(loader.refused)
 
     def _delete(self, mirror: Mirror, database: int, keys: list[bytes]) -> None:
         for key in keys[: EXAMPLES - len(self.doomed)]:

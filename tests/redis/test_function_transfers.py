@@ -71,6 +71,17 @@ def test_libraries_come_from_redis_and_go_back(cluster, url):
         assert status == 0 and "1 library exported" in output and real.fcall("f", 0) == 1
 
 
+@pytest.mark.parametrize("sizes", [(1_100_000, 1), (600_000, 600_000)])
+def test_a_dry_run_names_libraries_that_do_not_fit(cluster, url, sizes):
+    with redis.from_url(url, socket_timeout=PATIENCE_S) as real:
+        real.set("key", 1)
+        for name, size in zip("ab", sizes, strict=True):
+            real.function_load(library(name, 1) + " " * size)
+    for options in (["--dry-run"], []):
+        status, output = run_dkv(cluster, "import", url, *options)
+        assert status == 5 and "1 key and 1 library" in output and "refuses" in output, output
+
+
 def test_libraries_may_swap_their_functions(cluster, url):
     with redis.from_url(url, socket_timeout=PATIENCE_S) as real, connect(cluster) as client:
         real.set("key", 1)
