@@ -50,15 +50,17 @@ include $(HERE)/libraries.mk $(HERE)/lua.mk
 
 INCLUDES := $(addprefix -I,$(OUT)/include $(SRC)/grpc/include $(SRC)/openssl/include \
     $(OUT)/openssl/include)
-LIBS := $(addprefix $(OUT)/,processor.o compare.o libraries.a lua.a openssl/libssl.a \
+# These replace functions that Zig would link.
+REPLACEMENTS := $(OUT)/compare.o $(OUT)/libm.o
+LIBS := $(REPLACEMENTS) $(addprefix $(OUT)/,processor.o libraries.a lua.a openssl/libssl.a \
     openssl/libcrypto.a) -lc++ -lpthread -lm
 
-$(OUT)/compare.o: $(HERE)/compare.c $(call pins)
+$(REPLACEMENTS): $(OUT)/%.o: $(HERE)/%.c $(call pins)
 	@mkdir -p $(@D)
 	@$(CC) $(LIBRARY_FLAGS) -fno-builtin -c -o $@ $<
 
 # csrc/build.mk does not depend on these files: when they change, dkv is built from scratch.
-$(OUT)/dkv: $(OUT)/libraries.a $(OUT)/processor.o $(OUT)/compare.o $(OUT)/include $(OUT)/lua.a
+$(OUT)/dkv: $(OUT)/libraries.a $(OUT)/processor.o $(REPLACEMENTS) $(OUT)/include $(OUT)/lua.a
 	@rm -rf $@; mkdir -p $@
 
 # Zig defines NDEBUG, but dkv keeps its assertions. -O2 leaves out a library of Zig's debug mode.
