@@ -66,6 +66,9 @@ def condition(
     if if_absent and if_version is not None:
         raise InvalidArgumentError("if_absent and if_version exclude each other")
     if if_version is not None:
+        if not hasattr(if_version, "hlc"):
+            kind = type(if_version).__name__
+            raise TypeError(f"if_version must be a Version, such as `result.version`, not {kind}")
         return _VERSION, if_version.hlc, if_version.origin, 0, ttl_milliseconds(ttl), False, False
     return (_ABSENT, 0, 0, 0, ttl_milliseconds(ttl), False, False) if if_absent else None
 

@@ -93,6 +93,11 @@ def test_conditions_exclude_each_other(client: dkv.Client) -> None:
         client.put("both", b"2", if_absent=True, if_version=version)
 
 
+def test_a_result_in_place_of_its_version_is_named(client):
+    with pytest.raises(TypeError, match=r"`result\.version`, not PutResult"):
+        client.delete("mistaken", if_version=client.put("mistaken", b"1"))
+
+
 def test_asyncio_has_the_same_calls(cluster: dkv.Cluster) -> None:
     async def work() -> None:
         async with dkv.aio.connect(list(cluster.addresses.values())) as db:
