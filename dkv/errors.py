@@ -70,7 +70,8 @@ class Error(Exception):
     """The version of the write, or None if it got none."""
 
     nodes: tuple[str, ...]
-    """The nodes that caused the error, as far as they are known."""
+    """The nodes that caused the error, as far as they are known. If the outcome of a write is
+    unknown: those that had not confirmed it yet."""
 
     holding: tuple[str, ...]
     """The nodes that confirmed the write before it failed."""

@@ -409,7 +409,7 @@ int64_t dkv_write_awaits_room(dkv_replica *replica, const dkv_moment *at, const 
 int dkv_write_why_short(const write_request *w);
 
 /* The cause and the cure of an error with which the own store has refused a record. */
-const char *dkv_write_why_refused(int err);
+const char *dkv_write_why_refused(const write_request *w, int err);
 
 /* These free a write whose client has its answer. dkv_write_finish first leaves hints, if this node
  * has sent the record. */

@@ -164,13 +164,15 @@ static void take_out(write_request *w) {
     w->update->next = NULL;
 }
 
-/* Answers all updates of a round that has written nothing, and frees it. */
+/* Answers all updates of a round that has written nothing, and frees it. Without `detail`, the own
+ * store has refused its record. */
 static void refuse_all(dkv_replica *replica, const dkv_moment *at, dkv_round *round, int err,
                        const char *detail) {
     while (round->first) {
         write_request *w = round->first;
         take_out(w);
-        dkv_round_answer(replica, at, w, round, err, DKV_OUTCOME_NOT_APPLIED, detail);
+        dkv_round_answer(replica, at, w, round, err, DKV_OUTCOME_NOT_APPLIED,
+                         detail ? detail : dkv_write_why_refused(w, err));
     }
     round_free(replica, round);
 }
@@ -441,7 +443,7 @@ static void write_record(dkv_replica *replica, const dkv_moment *at, dkv_round *
         return;
     }
     if (err) {
-        refuse_all(replica, at, round, err, dkv_write_why_refused(err));
+        refuse_all(replica, at, round, err, NULL);
         return;
     }
     dkv_store_entry own = {0};

@@ -366,7 +366,8 @@ static void write_to_replicas(dkv_replica *replica, const dkv_moment *at, write_
         if (w->r.progress[w->r.own_place] == FAILED &&
             !dkv_replica_reaches(&w->r, DKV_SET(NOT_ASKED))) {
             w->version = (dkv_version){0};
-            dkv_write_refuse(replica, at, w, w->replica_err, dkv_write_why_refused(w->replica_err));
+            dkv_write_refuse(replica, at, w, w->replica_err,
+                             dkv_write_why_refused(w, w->replica_err));
             return;
         }
     }

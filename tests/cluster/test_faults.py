@@ -174,7 +174,7 @@ def test_a_full_disk_refuses_the_next_write_and_no_file_grows(cluster, client):
     wait_until(lambda: client.verify().converged, "the replicas are identical")
 
 
-def test_errors_name_only_the_full_node_and_no_cure_that_fails(cluster, client):
+def test_errors_name_only_the_full_node(cluster, client):
     cluster.fill_disk("n2")
     for owner in ("n2", "n1", "n3"):
         key = key_of(cluster, owner)
@@ -182,7 +182,18 @@ def test_errors_name_only_the_full_node_and_no_cure_that_fails(cluster, client):
             with pytest.raises(errors.NoSpaceError) as caught:
                 write()
             assert [node for node in cluster.nodes if node in str(caught.value)] == ["n2"]
-        assert "delete keys" not in str(caught.value)
+
+
+@pytest.mark.parametrize("nodes", [1, 3])
+def test_a_refused_deletion_gets_no_advice_to_delete(nodes):
+    with dkv.Cluster(nodes, nodes) as cluster, cluster.client(timeout=PATIENCE_S) as client:
+        version = client.put("key", b"value").version
+        for node in cluster.nodes:
+            cluster.fill_disk(node)
+        for options in ({}, {"if_version": version}) * 2:
+            with pytest.raises(errors.NoSpaceError, match="free space on the disk") as caught:
+                client.delete("key", **options)
+            assert "delete keys" not in str(caught.value)
 
 
 def test_a_change_that_waits_for_a_full_member_warns_and_goes_on(monkeypatch):
