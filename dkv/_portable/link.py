@@ -119,7 +119,7 @@ class Link:
     def advance(self) -> bytes | None:
         """Goes on when the socket is ready, and returns the next message. None: there is none yet.
 
-        At the end of a successful call it raises `EOFError`.
+        At the orderly end of a call or session it raises `EOFError`.
         """
         if not self._is_connected:
             self._greet()
@@ -206,6 +206,8 @@ class Link:
         del self._in[:end]
         if not is_end:
             return content
+        if is_end != 1 or len(content) < 4:
+            raise ValueError("the node has sent a malformed frame")
         if code := int.from_bytes(content[:4], "little", signed=True):
             raise error_of(code, content[4:].decode(errors="replace"))
         raise EOFError("connection closed")

@@ -152,9 +152,18 @@ def test_damaged_messages_give_one_kind_of_error():
             proto.decode("ReplyBatch", data[:end])
 
 
-@pytest.mark.parametrize("code", [None, 0, -1], ids=["dies", "stops", "fails"])
+LAST_FRAMES = {
+    "dies": b"",
+    "stops": b"\4\0\0\1\0\0\0\0",
+    "fails": b"\4\0\0\1\xff\xff\xff\xff",
+    "no code": b"\0\0\0\1",
+    "unknown kind": b"\4\0\0\7\0\0\0\0",
+}
+
+
+@pytest.mark.parametrize("end", LAST_FRAMES)
 @pytest.mark.parametrize("more", [0, 1])
-def test_requests_count_as_unsent_only_after_the_orderly_end_of_their_session(code, more):
+def test_requests_count_as_unsent_only_after_the_orderly_end_of_their_session(end, more):
     """With `more`, the client writes into the closed connection before it reads the end."""
 
     def start():
@@ -176,9 +185,8 @@ def test_requests_count_as_unsent_only_after_the_orderly_end_of_their_session(co
             while job.left and not ask.was_sent:
                 exchange.turn(1)
             assert ask.was_sent
-            if code is not None:
-                node.sendall(b"\4\0\0\1" + code.to_bytes(4, "little", signed=True))
+            node.sendall(LAST_FRAMES[end])
         jobs = [job, *(start()[1] for _ in range(more))]
         while not exchange.is_idle:
             exchange.turn(1)
-    assert {job.results[0].was_sent for job in jobs} == {code != 0}
+    assert {job.results[0].was_sent for job in jobs} == {end != "stops"}
