@@ -139,8 +139,8 @@ def as_root() -> None:
 
 @pytest.fixture(scope="module")
 def debian_11() -> System:
-    """glibc 2.31, and CPython 3.11 compiled there. Nothing else is installed."""
-    libraries = "libffi7,libsqlite3-0,libssl1.1,zlib1g"
+    """glibc 2.31, and CPython 3.11 compiled there. Tests make certificates with `openssl`."""
+    libraries = "libffi7,libsqlite3-0,libssl1.1,openssl,zlib1g"
     root = debian("debian-11", "--variant=minbase", f"--include={libraries}", "bullseye")
     needed = "gcc,make,libc6-dev,libffi-dev,libsqlite3-dev,libssl-dev,zlib1g-dev"
     builder = debian("debian-11-gcc", "--variant=minbase", f"--include={needed}", "bullseye")
