@@ -3,6 +3,7 @@
 import shlex
 import subprocess
 
+import certificates
 import pytest
 from click.testing import CliRunner
 
@@ -107,15 +108,7 @@ def test_the_log_has_refused_clients_but_no_health_checks(run, launch, machine, 
 def configure_with_other_authority(directory, node, plain):
     """The certificate names n1 and *.db.test, but not dkv-node as those of dkv do."""
     tls.issue(directory / "certs", {})
-    subprocess.run(
-        "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=n1 "
-        "-CA certs/authority.pem -CAkey certs/authority.key -keyout own.key -out own.pem "
-        "-addext basicConstraints=CA:FALSE -addext 'subjectAltName=DNS:*.db.test'",
-        shell=True,
-        cwd=directory,
-        check=True,
-        capture_output=True,
-    )
+    certificates.sign(directory / "certs", directory / "own", "n1", "DNS:*.db.test")
     (directory / "dkv.yaml").write_text(
         f"cluster: demo\nreplication: 1\nnode: {node}\ndata: data\n"
         f"nodes: {{{node}: {{address: 'one.db.test:7001'{plain}}}}}\n"

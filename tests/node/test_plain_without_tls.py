@@ -15,6 +15,7 @@ import threading
 from dataclasses import dataclass
 from pathlib import Path
 
+import certificates
 import pytest
 import redis
 from processes import PATIENCE_S, Running, free_ports, wait_for_success
@@ -187,10 +188,7 @@ def serving(handle):
 def test_the_text_without_tls_cannot_choose_who_gets_the_password(tmp_path, name, is_trusted):
     """The CA of a company also signs for machines that are no nodes."""
     tls.issue(tmp_path, {})
-    command = f"""openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes
-        -subj /CN=other -CA authority.pem -CAkey authority.key -keyout other.key -out other.pem
-        -addext basicConstraints=CA:false -addext subjectAltName={name}"""
-    subprocess.run(command.split(), cwd=tmp_path, check=True)
+    certificates.sign(tmp_path, tmp_path / "other", "other", name)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(tmp_path / "other.pem", tmp_path / "other.key")
     received = []

@@ -150,6 +150,7 @@ def debian_11() -> System:
         shutil.copytree(PINNED / "python3.11", builder / "tmp/python", dirs_exist_ok=True)
         System(builder).run("sh", "-ec", COMPILE_PYTHON)
     run("cp", "-r", builder / "usr/local", root / "usr")
+    (root / "etc/hosts").write_text("127.0.0.1 localhost\n")
     return System(root)
 
 
@@ -193,7 +194,8 @@ def python_3_10() -> Path | None:
 
 
 def test_the_test_suite_passes_on_debian_11_with_nothing_but_python(debian_11: System) -> None:
-    debian_11.install("3.11", [*DEPENDENCIES, *TEST_DEPENDENCIES])
+    # redis-py needs async-timeout below Python 3.11.3, but pip downloads for its own version.
+    debian_11.install("3.11", [*DEPENDENCIES, *TEST_DEPENDENCIES, "async-timeout"])
     copy_tests(debian_11.root / "project")
     print(debian_11.run("/venv/bin/pytest", *suite(Path("/project"))))
 
