@@ -10,7 +10,7 @@ import itertools
 import threading
 import time
 from collections import defaultdict, deque
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
@@ -123,7 +123,7 @@ class Faults:
         """
         self._check_faults(())
         failures = {}
-        with self._faults_lock:
+        with self._changing():
             for node in list(self._processes):
                 try:
                     self._check_faults([node])
@@ -138,7 +138,6 @@ class Faults:
                     (id, start) for id, start in self._lasting if id in down and _paths([start])
                 ]
                 self._mark(parts, None)
-        time.sleep(LOOK_S)
         for node, failure in failures.items():
             if node not in down:
                 raise failure
@@ -234,11 +233,24 @@ class Faults:
     def _cause(self, name: str, changes: Mapping[str, Lines]) -> None:
         """Changes the files of these nodes, and returns when they are in effect."""
         self._check_faults(changes)
-        with self._faults_lock:
+        with self._changing():
             self._heal_late(changes)
             mark = Mark(name, time.monotonic())
             for node, lines in changes.items():
                 self._edit(node, lines, mark)
+            mark.begin = time.monotonic() + LOOK_S
+
+    @contextlib.contextmanager
+    def _changing(self) -> Iterator[None]:
+        """For edits of files, which are in effect afterwards.
+
+        Edits take time, above all through ssh. That time belongs to no mark that begins or ends.
+        """
+        with self._faults_lock:
+            began, lasting = time.monotonic(), set(self._lasting.values())
+            yield
+            for mark in lasting.difference(self._lasting.values()):
+                mark.end = max(mark.begin, began)
         time.sleep(LOOK_S)
 
     def _lines(self, node: str) -> dict[str, str]:

@@ -10,7 +10,7 @@ import pytest
 from processes import wait_until
 
 import dkv
-from dkv import _generators, bench, errors
+from dkv import _faults, _generators, bench, errors
 from dkv._timeline import SLICES_MAX, Record
 
 LOAD = bench.Workload(size=10, keys=20, outstanding=2, read_share=0.5)
@@ -36,6 +36,22 @@ def test_a_run_outlasts_a_node_that_is_dead_from_the_start(monkeypatch):
         == at_all.errors["UNAVAILABLE"]
     )
     assert "share of UNAVAILABLE" in texts(at_all)
+
+
+def test_a_fault_is_marked_only_while_all_nodes_obey_it(monkeypatch):
+    with dkv.Cluster(2, 1) as cluster:
+        runner, edits = type(cluster._find("n1")), []
+        write = runner.write_faults
+
+        def write_and_note(self, text):
+            edits.append(time.monotonic())
+            write(self, text)
+
+        monkeypatch.setattr(runner, "write_faults", write_and_note)
+        cluster.partition({"n1"}, {"n2"})
+        cluster.heal()
+        mark = cluster._all_marks()[-1]
+        assert edits[1] + _faults.LOOK_S <= mark.begin <= mark.end <= edits[2]
 
 
 @pytest.mark.parametrize("processes", [1, pytest.param(2, marks=pytest.mark.long)])
