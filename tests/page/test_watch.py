@@ -78,6 +78,25 @@ def test_a_click_kills_a_node_of_dkv_up(browser: Any, up: Any, tmp_path: Path) -
 
 
 @pytest.mark.usefixtures("page_file")
+def test_a_killed_node_stays_down_for_some_looks_but_not_if_it_survives(browser, up, tmp_path):
+    with watch(tmp_path) as command:
+        page = browser.new_page()
+        page.route("**/do?*", lambda route: route.fulfill(body="null"))
+        page.goto(address(command))
+        states = page.evaluate("""async () => {
+            const pause = () => new Promise((go) => setTimeout(go, 20));
+            while (!window.dkv?.cluster) await pause();
+            const before = dkv.cluster.state;
+            dkv.cluster.do('kill,2');
+            while (dkv.cluster.state === before) await pause();
+            return dkv.cluster.state.nodes.map((node) => node.state);
+        }""")
+        assert states == ["running", "ended", "running"]
+        page.wait_for_function("() => dkv.cluster.state.nodes[1].state === 'running'")
+        page.close()
+
+
+@pytest.mark.usefixtures("page_file")
 def test_nodes_join_and_leave_while_the_page_watches(browser: Any, up: Any, tmp_path: Path) -> None:
     up.run("put", "greeting", "hello")
     with watch(tmp_path) as command:

@@ -2,6 +2,7 @@
 // describes. Time cannot be stopped or turned back here.
 
 const PAUSE_MS = 250; // between two looks
+const KILL_LOOKS = 8; // if a node outlives so many looks, `dkv up` could not kill it
 
 const fetched = async (path, options) => {
   const reply = await fetch(path, options);
@@ -20,6 +21,7 @@ export class Live {
     live.page = `${Math.random()}`; // so that each page learns everything that has happened
     await live.readRing();
     Object.assign(live, { queue: [], notices: [], steps: [], answer: null, problem: null });
+    live.dying = new Map(); // for the index of each node that is being killed, the looks left
     live.about = `This page shows your running cluster, live.${live.actions.length ? ' Click a node to break it: that is not simulated.' : ''}`;
     live.times =
       'As the nodes count them: each try is a request, and times omit the way to the client.';
@@ -45,6 +47,7 @@ export class Live {
         this.queue.push({ message, due: now + Math.random() * PAUSE_MS * 2 });
       }
       this.state = state;
+      this.showKills();
       this.problem = null;
     } catch (error) {
       if (!this.state) throw error;
@@ -55,6 +58,19 @@ export class Live {
       };
     }
     setTimeout(() => this.follow(), PAUSE_MS);
+  }
+
+  /** Keeps a killed node dead on the page, although a look has come before its end. */
+  showKills() {
+    for (const [index, left] of this.dying) {
+      const node = this.state.nodes[index];
+      if (node.state === 'ended' || !left) {
+        this.dying.delete(index);
+      } else {
+        node.state = 'ended';
+        this.dying.set(index, left - 1);
+      }
+    }
   }
 
   get now() {
@@ -85,7 +101,12 @@ export class Live {
     const isOrder = this.actions.includes(verb);
     if (!isOrder) this.answer = null;
     // So that the next click finds another node, even before the next look.
-    if (verb === 'kill') this.state.nodes[node - 1].state = 'ended';
+    if (verb === 'kill') {
+      this.state.nodes[node - 1].state = 'ended';
+      this.dying.set(node - 1, KILL_LOOKS);
+    } else if (isOrder) {
+      this.dying.delete(node - 1);
+    }
     const answer = await fetched(`do?page=${this.page}`, { method: 'POST', body: text });
     this.steps.push(`${began},${text}`);
     if (!isOrder) this.answer = answer;
