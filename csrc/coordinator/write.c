@@ -642,6 +642,9 @@ static void attempt(dkv_replica *replica, const dkv_moment *at, write_request *w
         dkv_write_refuse(
             replica, at, w, DKV_ERR_DEADLINE,
             "the deadline passed while a transaction had locked the key; nothing was written");
+    } else if (at->now_ns >= w->r.deadline_ns && dkv_err_is_full(w->replica_err) &&
+               !dkv_replica_reaches(&w->r, DKV_SET_ALL & ~DKV_SET(FAILED))) {
+        dkv_write_refuse_for_obstacles(replica, at, w); /* it has waited for room */
     } else if (at->now_ns >= w->r.deadline_ns) {
         dkv_write_refuse(
             replica, at, w, DKV_ERR_DEADLINE,
