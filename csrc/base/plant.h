@@ -310,6 +310,8 @@
     X(CLIENT_WRITES_SETTINGS) /* any command may change the cluster's keys */                      \
     X(CONFIRM_EARLY)          /* a change is confirmed while earlier copies are fresh */           \
     X(LOSE_LIBRARY)           /* FUNCTION LOAD does not build on the present libraries */          \
+    X(KEEP_UPVALUES)          /* the variables of a library outlast a call */                      \
+    X(FLUSH_LIBRARIES)        /* FLUSHALL deletes the libraries */                                 \
     X(CALL_OLD_CODE)          /* FCALL uses a copy of the libraries that is not fresh */           \
     X(POP_AGAIN)              /* a session repeats a pop whose outcome is unknown */               \
     X(POP_FOR_GONE)         /* a pop takes an item for a client that has closed its connection */  \

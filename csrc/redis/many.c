@@ -19,6 +19,7 @@
 #include <stdlib.h>
 
 #include "base/glob.h"
+#include "base/plant.h"
 #include "redis/internal.h"
 
 #define IN_FLIGHT_MAX 256u
@@ -649,6 +650,10 @@ bool dkv_redis_flush(session *s, dkv_args args) {
 
 /* Prefixes are the same in all databases of a user, so the rights for the selected one decide. */
 bool dkv_redis_flush_all(session *s, dkv_args args) {
+    if (DKV_PLANTED(FLUSH_LIBRARIES)) {
+        dkv_slice words[] = {dkv_slice_of("FUNCTION"), dkv_slice_of("FLUSH")};
+        return dkv_redis_function_change(s, (dkv_args){words, 2});
+    }
     if (!dkv_redis_flush(s, args)) return false;
     many *m = s->many;
     if (!m || s->is_broken) return true;

@@ -3,6 +3,7 @@
 #include <stdlib.h>
 
 #include "base/hash.h"
+#include "base/plant.h"
 #include "script/functions.h"
 #include "script/libraries.h"
 
@@ -194,5 +195,15 @@ dkv_declared dkv_program_load(dkv_machine *machine, dkv_slice source) {
 }
 
 void dkv_program_load_library(dkv_machine *machine, dkv_slice code) {
+    if (DKV_PLANTED(KEEP_UPVALUES) && machine->libraries.len) {
+        dkv_machine_refill(machine);
+        lua_settop(machine->lua, 0);
+        lua_getfield(machine->lua, LUA_REGISTRYINDEX, "kept");
+        if (lua_istable(machine->lua, 1)) return;
+    }
     load(machine, code, true);
+    if (DKV_PLANTED(KEEP_UPVALUES)) {
+        lua_pushvalue(machine->lua, 1);
+        lua_setfield(machine->lua, LUA_REGISTRYINDEX, "kept");
+    }
 }

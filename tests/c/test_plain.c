@@ -549,7 +549,27 @@ static void a_pipeline_waits_once_for_a_restart(void) {
     end_cluster(c);
 }
 
+/* Campaigns cannot show this: they only imitate Lua, and their sessions list no keys. */
+static void a_library_outlasts_flushall_but_its_variables_no_call(void) {
+    cluster *c = start_ready();
+    int fd = connect_to(c, 0), other = connect_to(c, 1); /* which has no copy of the libraries */
+    send_text(fd,
+              "FUNCTION LOAD \"#!lua name=a\\nlocal n = 0 "
+              "redis.register_function('count', function() n = n + 1 return n end)\"\r\n");
+    CHECK(receives(fd, "$1\r\na\r\n"));
+    send_text(fd, "FLUSHALL\r\n");
+    CHECK(receives(fd, "+OK\r\n"));
+    for (int i = 0; i < 3; i++) {
+        send_text(other, "FCALL count 1 key\r\n");
+        CHECK(receives(other, ":1\r\n"));
+    }
+    close(fd);
+    close(other);
+    end_cluster(c);
+}
+
 static const check_test tests[] = {
+    CHECK_TEST(a_library_outlasts_flushall_but_its_variables_no_call),
     CHECK_TEST(both_protocols_share_the_keys),
     CHECK_TEST(pieces_are_joined),
     CHECK_TEST(writers_are_gathered_until_they_read),

@@ -411,6 +411,8 @@ pytestmark = pytest.mark.release
             "replicas_compare_what_a_coordinator_wrote_just_before_it_left",
         ),
         ("FORCE_RELAYED", "test_rare_cases", "a_relay_forwards_what_all_replicas_decline"),
+        ("KEEP_UPVALUES", "test_plain", "a_library_outlasts_flushall_but_its_variables_no_call"),
+        ("FLUSH_LIBRARIES", "test_plain", "a_library_outlasts_flushall_but_its_variables_no_call"),
         ("KEEP_DIGEST", "test_index", "agrees_with_a_sorted_array"),
         ("GIVE_UP_ALL", "test_trust", "only_the_lost_peer_is_given_up"),
         ("VOUCH_BLINDLY", "test_trust", "store_without_facts_does_not_vouch"),
