@@ -1,6 +1,7 @@
 /* Caches in cases that the drills of campaigns lack (csrc/coordinator/caches.h). */
 #include "base/plant.h"
 #include "change_world.h"
+#include "coordinator/caches.h"
 #include "model/commands.h"
 #include "store/usage.h"
 
@@ -101,7 +102,27 @@ static void expired_values_make_room_and_do_not_count_as_evicted(void) {
     dkv_world_del(world);
 }
 
+static void only_so_many_writes_wait_for_a_cache(void) {
+    setup(3, 0, 3);
+    CHECK(!declare("10000")->err);
+    pass(1000);
+    uint64_t first = 0, op = 0, busy = 0;
+    for (unsigned i = 0; i < DKV_CACHE_WAITERS_MAX + 2000; i++) {
+        dkv_request put = {.op = DKV_OP_PUT,
+                           .database = 1,
+                           .key = dkv_slice_of(name_of(i)),
+                           .value = dkv_slice_of(item(i))};
+        CHECK(dkv_world_submit(world, 0, 0, &put, i ? &op : &first) == DKV_OK);
+    }
+    CHECK(!RUN(0, "RPUSH", "queue", "job")->err);
+    pass(20);
+    for (; first <= op; first++) busy += dkv_world_op(world, first)->result.err == DKV_ERR_BUSY;
+    CHECK(busy > 0 && busy <= 2000);
+    dkv_world_del(world);
+}
+
 static const check_test tests[] = {
+    CHECK_TEST(only_so_many_writes_wait_for_a_cache),
     CHECK_TEST(no_cache_is_declared_below_level_4),
     CHECK_TEST(a_database_uses_the_same_bytes_after_a_start),
     CHECK_TEST(the_dead_pages_of_a_busy_hash_displace_nothing),
