@@ -1,8 +1,10 @@
 """dkv without compiled code, as on Windows, with real nodes."""
 
 import re
+import shutil
 import subprocess
 import sys
+import urllib.request
 import zipfile
 
 import portable_site
@@ -152,6 +154,28 @@ def test_what_needs_linux_names_the_container(portable, arguments):
     status, output = portable.run(*arguments.split(" ", 1 if arguments[1] == "c" else -1))
     assert status != 0 and re.search(r"needs dkv's wheel for Linux.*container.*docker run", output)
     assert arguments[1] == "c" or "Traceback" not in output
+
+
+@pytest.mark.release
+@pytest.mark.parametrize("command", ["status", "ls", "verify", "du", "cache", "ring"])
+def test_commands_talk_to_a_cluster(portable, cluster3, client3, command):
+    client3.put("key", b"value")
+    status, output = portable.run("-m", "dkv", command, "--connect", cluster3.address("n1"))
+    assert status == 0 and output, output
+
+
+@pytest.mark.release
+def test_dkv_play_serves_the_page(tmp_path):
+    page, portable = support.make_page(), Portable(tmp_path)
+    _, place = portable.run("-c", "import dkv.play; print(dkv.play.PAGE, end='')")
+    assert place.startswith(str(tmp_path))
+    shutil.copy(page, place)
+    with portable.start("-m", "dkv", "play", BROWSER="true") as play:
+        try:
+            with urllib.request.urlopen(play.stdout.readline().split()[-1]) as reply:
+                assert reply.read() == page.read_bytes()
+        finally:
+            play.kill()
 
 
 @pytest.mark.release
