@@ -2,7 +2,7 @@
 // describes. Time cannot be stopped or turned back here.
 
 const PAUSE_MS = 250; // between two looks
-const KILL_LOOKS = 8; // if a node outlives so many looks, `dkv up` could not kill it
+const KILL_LOOKS = 8; // if a node outlives so many looks, the kill has failed
 
 const fetched = async (path, options) => {
   const reply = await fetch(path, options);
