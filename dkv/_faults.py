@@ -300,13 +300,14 @@ class Faults:
 
     def _end_faults(self, since: float) -> None:
         """Ends the faults of links and disks that began after `since`, and waits for the nodes."""
-        with self._changing():
+        with self._faults_lock:
             lasting = [part for part, mark in self._lasting.items() if mark.begin >= since]
             lines = [(node, start) for node, start in lasting if start != "process"]
             if self._closed or not lines:
                 return
             for node, start in lines:
                 self._edit(node, {start: None})
+        time.sleep(LOOK_S)
         if full := [node for node, start in lines if start == "full"]:
             for node in full:
                 self._await_space(node, is_full=False)
