@@ -638,13 +638,14 @@ static void coordinate(dkv_replica *replica, const dkv_moment *at, write_request
 static void attempt(dkv_replica *replica, const dkv_moment *at, write_request *w) {
     if (dkv_parked_end(replica, at, w)) return;
     dkv_blocked_remove(replica, w);
-    if (at->now_ns >= w->r.deadline_ns && w->update && w->update->is_blocked) {
+    if (at->now_ns >= w->r.deadline_ns && dkv_err_is_full(w->replica_err) &&
+        !dkv_replica_reaches(&w->r, DKV_SET_ALL & ~DKV_SET(FAILED))) {
+        /* The last timer of its wait for room has come late. */
+        dkv_write_refuse(replica, at, w, w->replica_err, dkv_write_why_refused(w, w->replica_err));
+    } else if (at->now_ns >= w->r.deadline_ns && w->update && w->update->is_blocked) {
         dkv_write_refuse(
             replica, at, w, DKV_ERR_DEADLINE,
             "the deadline passed while a transaction had locked the key; nothing was written");
-    } else if (at->now_ns >= w->r.deadline_ns && dkv_err_is_full(w->replica_err) &&
-               !dkv_replica_reaches(&w->r, DKV_SET_ALL & ~DKV_SET(FAILED))) {
-        dkv_write_refuse_for_obstacles(replica, at, w); /* it has waited for room */
     } else if (at->now_ns >= w->r.deadline_ns) {
         dkv_write_refuse(
             replica, at, w, DKV_ERR_DEADLINE,

@@ -7,6 +7,7 @@
 #include "coordinator/internal.h"
 #include "coordinator/restart.h"
 
+#define CURE_DELETION "free space on the disk"
 #define OBSTACLES_TEXT 184u /* room for a list of replicas with reasons */
 #define OTHER_TEXT 104u     /* of the same error, without the advice */
 
@@ -125,16 +126,14 @@ static void list_obstacles(const dkv_replica *replica, const dkv_moment *at, con
     }
 }
 
-static bool frees_room(const write_request *w) {
-    return dkv_write_record_kind(w) == DKV_KIND_TOMBSTONE ||
-           (w->update && w->update->use >= DKV_USE_TAKE);
+static bool deletes(const write_request *w) {
+    return dkv_write_record_kind(w) == DKV_KIND_TOMBSTONE;
 }
 
 const char *dkv_write_why_refused(const write_request *w, int err) {
     switch (err) {
     case DKV_ERR_NO_SPACE:
-        return frees_room(w) ? "the disk is full: " DKV_CURE_RESERVE
-                             : "the disk is full: " DKV_CURE_DISK;
+        return deletes(w) ? "the disk is full: " CURE_DELETION : "the disk is full: " DKV_CURE_DISK;
     case DKV_ERR_NO_MEMORY: return "the index is full, or the memory: " DKV_CURE_INDEX;
     case DKV_ERR_BUSY: return "the disk is behind the writes: try again later";
     default: return dkv_err_sentence(err);
@@ -146,7 +145,7 @@ static void advise(const write_request *w, const char *at_quorum, char *text, si
     int err = dkv_write_why_short(w);
     const char *cure = err == DKV_ERR_NO_MEMORY  ? DKV_CURE_INDEX
                        : err != DKV_ERR_NO_SPACE ? ""
-                       : frees_room(w)           ? DKV_CURE_RESERVE
+                       : deletes(w)              ? CURE_DELETION
                                                  : DKV_CURE_DISK;
     if (at_quorum) {
         snprintf(text, size, "%s%sat level quorum it %s succeed", cure, *cure ? "; " : "",

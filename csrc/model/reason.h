@@ -40,6 +40,5 @@ static inline const char *dkv_reason_name(dkv_reason reason) {
 /* What an operator can do about a full index or disk, for errors and the log. */
 #define DKV_CURE_INDEX "raise limits.index_memory, add nodes, or delete keys"
 #define DKV_CURE_DISK "delete keys, free space on the disk, or add nodes"
-#define DKV_CURE_RESERVE "free space on the disk" /* if even a write that frees room is refused */
 
 #endif

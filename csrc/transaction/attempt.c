@@ -317,14 +317,6 @@ static void end_unknown(dkv_replica *replica, const dkv_moment *at, dkv_transact
     dkv_transaction_end(replica, at, t, &reply);
 }
 
-/* Steps wait for room longer than a forwarded transaction lasts. This node's disk stands for those
- * of their replicas. */
-static bool awaits_room(dkv_replica *replica, const dkv_attempt *a) {
-    dkv_use use = dkv_attempt_use(replica, a);
-    return a->phase == DKV_ATTEMPT_READS && use > DKV_USE_ADD &&
-           dkv_store_admits_use(replica->options.store, use, 0) == DKV_ERR_NO_SPACE;
-}
-
 void dkv_attempt_time_out(dkv_replica *replica, const dkv_moment *at, dkv_transaction *t) {
     dkv_attempt *a = t->attempt;
     dkv_replica_task_wake(replica, &a->task, at->now_ns);
@@ -333,17 +325,14 @@ void dkv_attempt_time_out(dkv_replica *replica, const dkv_moment *at, dkv_transa
     } else if (a->phase >= DKV_ATTEMPT_COMMITS) {
         a->has_lost_member = true;
         end_unknown(replica, at, t, DKV_ERR_DEADLINE);
-    } else if (awaits_room(replica, a)) {
-        dkv_transaction_refuse(
-            replica, at, t, DKV_ERR_NO_SPACE,
-            "the transaction has changed nothing: the disk is full; " DKV_CURE_RESERVE);
     } else {
         /* The results of the others may depend on this one. */
         if (a->phase == DKV_ATTEMPT_CHECKS)
             set_back(a, a->decision, DKV_STEP_YIELD, &(dkv_reply){0});
-        dkv_transaction_refuse(replica, at, t, DKV_ERR_DEADLINE,
-                               "the deadline passed before the keys of the transaction could be "
-                               "read and locked; nothing was changed");
+        dkv_transaction_refuse_late(
+            replica, at, t,
+            "the deadline passed before the keys of the transaction could be "
+            "read and locked; nothing was changed");
     }
 }
 

@@ -302,6 +302,11 @@ void dkv_transaction_refuse(dkv_replica *replica, const dkv_moment *at, dkv_tran
                             const char *why);
 void dkv_transaction_refuse_large(dkv_replica *replica, const dkv_moment *at, dkv_transaction *t);
 
+/* With DEADLINE and `why`, unless it is a worker's write for which this node has no room. Steps can
+ * wait for room beyond the deadline, and the own store stands for those of their replicas. */
+void dkv_transaction_refuse_late(dkv_replica *replica, const dkv_moment *at, dkv_transaction *t,
+                                 const char *why);
+
 void dkv_transaction_del(dkv_replica *replica, task *self);
 
 /* ---- attempt.c ---- */

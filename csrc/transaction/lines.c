@@ -149,6 +149,22 @@ void dkv_transaction_refuse(dkv_replica *replica, const dkv_moment *at, dkv_tran
     dkv_transaction_end(replica, at, t, &reply);
 }
 
+void dkv_transaction_refuse_late(dkv_replica *replica, const dkv_moment *at, dkv_transaction *t,
+                                 const char *why) {
+    const dkv_store *store = replica->options.store;
+    dkv_use use = dkv_replica_granted_use(replica, t->use);
+    bool awaits_room = use >= DKV_USE_TAKE && dkv_commands_needs(t->kept.asked.commands).writes;
+    int err = DKV_ERR_DEADLINE;
+    if (awaits_room && dkv_store_admits_use(store, use, 0) == DKV_ERR_NO_SPACE) {
+        err = DKV_ERR_NO_SPACE;
+        why = "the transaction has changed nothing: the disk is full; " DKV_CURE_DISK;
+    } else if (awaits_room && !dkv_store_index_admits_use(store, use)) {
+        err = DKV_ERR_NO_MEMORY;
+        why = "the transaction has changed nothing: the index is full; " DKV_CURE_INDEX;
+    }
+    dkv_transaction_refuse(replica, at, t, err, why);
+}
+
 void dkv_transaction_refuse_large(dkv_replica *replica, const dkv_moment *at, dkv_transaction *t) {
     dkv_reply reply = dkv_too_large_reply(DKV_OP_TRANSACTION);
     dkv_transaction_end(replica, at, t, &reply);

@@ -264,9 +264,10 @@ static void transaction_due(dkv_replica *replica, const dkv_moment *at, task *se
     } else if (t->attempt) {
         dkv_attempt_time_out(replica, at, t);
     } else {
-        dkv_transaction_refuse(replica, at, t, DKV_ERR_DEADLINE,
-                               "the deadline passed while the transaction waited for others with "
-                               "the same keys; nothing was changed");
+        dkv_transaction_refuse_late(
+            replica, at, t,
+            "the deadline passed while the transaction waited for others with "
+            "the same keys; nothing was changed");
     }
 }
 

@@ -335,7 +335,40 @@ static void a_group_does_not_use_the_reserve(void) {
     teardown();
 }
 
+/* The second transaction waits in line behind the first, and the pop misses its last timer. */
+static void wait_in_vain(int expected) {
+    dkv_request form = {.op = DKV_OP_TRANSACTION, .timeout_ms = 1000};
+    const answer *first = send_with(B, "LPOP q; LPOP ring", form);
+    advance(100);
+    const answer *next = send_with(B, "LPOP q; LPOP ring", form);
+    CHECK(await(first)->err == expected && await(next)->err == expected);
+    advance(10000);
+    const answer *pop =
+        send_with(H, "LPOP x", (dkv_request){.op = DKV_OP_COMMAND, .timeout_ms = 200});
+    advance(50);
+    CHECK(!pop->times);
+    now_ns += dkv_ns_of_ms(200);
+    CHECK(await(pop)->err == expected);
+    teardown();
+}
+
+static void a_deadline_in_the_wait_for_room_names_the_full_disk(void) {
+    begin_with_full_disks();
+    for (int i = 0; i < 3; i++) limit_disk(i, 1);
+    advance(3000);
+    wait_in_vain(DKV_ERR_NO_SPACE);
+}
+
+static void or_the_full_index(void) {
+    begin_with_full_indexes();
+    for (int i = 0; i < 3; i++) dkv_store_limit_index(store_of(i), INDEX / 16);
+    advance(3000);
+    wait_in_vain(DKV_ERR_NO_MEMORY);
+}
+
 static const check_test tests[] = {
+    CHECK_TEST(a_deadline_in_the_wait_for_room_names_the_full_disk),
+    CHECK_TEST(or_the_full_index),
     CHECK_TEST(a_backlog_that_has_filled_the_disks_is_worked_off),
     CHECK_TEST(full_disks_take_a_change_of_the_settings),
     CHECK_TEST(full_indexes_take_a_change_of_the_settings),

@@ -13,15 +13,12 @@ import socket
 import subprocess
 import sys
 import time
-from concurrent.futures import ThreadPoolExecutor
 from datetime import timedelta
 from functools import partial
 from inspect import signature
 
 import pytest
-import redis
 from processes import PATIENCE_S, wait_for_success, wait_until
-from redis_clients import connect
 
 import dkv
 from dkv import _faults, errors, node_program
@@ -185,27 +182,6 @@ def test_errors_name_only_the_full_node(cluster, client):
             with pytest.raises(errors.NoSpaceError) as caught:
                 write()
             assert [node for node in cluster.nodes if node in str(caught.value)] == ["n2"]
-        assert "delete keys" not in str(caught.value)
-
-
-def test_requests_that_wait_for_room_in_vain_name_the_full_disk():
-    def fails(node, request):
-        with connect(cluster, node) as port, pytest.raises(redis.OutOfMemoryError) as caught:
-            request(port, node)
-        assert str(caught.value).endswith("free space on the disk")
-
-    requests = [
-        lambda port, node: port.lpop(f"{node} jobs"),
-        lambda port, node: port.pipeline().delete(f"{node} a").delete(f"{node} b").execute(),
-    ]
-    with dkv.Cluster(3) as cluster, connect(cluster) as port, ThreadPoolExecutor(6) as threads:
-        for node in cluster.nodes:
-            port.rpush(f"{node} jobs", 1, 2)
-            port.mset({f"{node} a": 1, f"{node} b": 1})
-        for node in cluster.nodes:
-            cluster.fill_disk(node)
-        for one in [threads.submit(fails, node, how) for node in cluster.nodes for how in requests]:
-            one.result()
 
 
 @pytest.mark.parametrize("nodes", [1, 3])
