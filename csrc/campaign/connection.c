@@ -96,6 +96,22 @@ static void look_out(dkv_redis_session *s, dkv_redis_lookout *lookout, const dkv
     ask((dkv_connection *)s, (asked){.lookout = lookout}, &brief);
 }
 
+/* Asks only the owner, and lets the world run until that has answered. The world's pages have no
+ * types, which is enough for FLUSHALL. */
+static void next_page(dkv_redis_session *s, dkv_redis_pages *pages) {
+    dkv_entry_node *node = ((dkv_connection *)s)->node;
+    uint16_t owner = dkv_ring_replicas(dkv_world_ring(node->world), pages->request.from.token)[0];
+    dkv_sim_page page;
+    note(node, dkv_world_list_keys(node->world, owner, &pages->request, &page));
+    for (size_t i = 0; i < page.n; i++)
+        note(node, dkv_redis_pages_add(pages, page.keys[i], DKV_TYPE_STRING));
+    pages->err = page.err;
+    pages->has_page = !page.err;
+    pages->is_last = page.is_last;
+    pages->request.from = page.next;
+    dkv_sim_page_free(&page);
+}
+
 static dkv_redis_now now(dkv_redis_session *s) {
     const dkv_entry_node *node = ((dkv_connection *)s)->node;
     return (dkv_redis_now){dkv_sim_true_ms(dkv_world_now(node->world)), node->feature_level, 1};
@@ -132,6 +148,7 @@ static bool is_ending(dkv_redis_session *s) {
 
 static const dkv_redis_port port = {.submit = submit,
                                     .now = now,
+                                    .next_page = next_page,
                                     .describe = describe,
                                     .wake = wake,
                                     .look_out = look_out,

@@ -111,8 +111,9 @@ static dkv_answer answer_of(dkv_drill *s, dkv_drill_client who) {
     return answer;
 }
 
-/* `confirmed`: the result of the latest code that the cluster has confirmed; 0: there is none. */
-static void call(dkv_drill *s, dkv_drill_client who, char name, unsigned confirmed) {
+/* `confirmed`: the result of the latest code that the cluster has confirmed; 0: there is none.
+ * `sent`: that of the latest code at all. */
+static void call(dkv_drill *s, dkv_drill_client who, char name, unsigned confirmed, unsigned sent) {
     char key[DKV_DRILL_KEY_BYTES], function[] = {name, 0};
     if (s->is_over) return;
     dkv_drill_key(s, "x", key);
@@ -122,6 +123,8 @@ static void call(dkv_drill *s, dkv_drill_client who, char name, unsigned confirm
     DKV_DRILL_CHECK(s, !confirmed || !is_lost, LOST_WRITE, NO_OP, "a confirmed library is missing");
     DKV_DRILL_CHECK(s, got.kind != DKV_ANSWER_INTEGER || got.number >= confirmed, STALE_READ, NO_OP,
                     "a call runs former code after a confirmed load");
+    DKV_DRILL_CHECK(s, got.kind != DKV_ANSWER_INTEGER || got.number <= sent, WRONG_ANSWERS, NO_OP,
+                    "a variable of a library has outlasted a call");
 }
 
 /* Two nodes replace two libraries at once, and then each calls the other's new code. */
@@ -145,14 +148,46 @@ static void load_and_call(dkv_drill *s) {
         }
         DKV_DRILL_CHECK(s, are_known || round >= disturbed || !s->c->is_calm, NEEDLESS_ERROR, NO_OP,
                         "FUNCTION LOAD has failed");
-        for (unsigned i = 0; i < 2; i++) call(s, who[1 - i], "ab"[i], confirmed[i]);
+        for (unsigned i = 0; i < 2; i++) call(s, who[1 - i], "ab"[i], confirmed[i], round);
     }
     for (unsigned i = 0; i < 2; i++) dkv_entry_node_del(who[i].node);
     recover(s);
 }
 
+/* Awaits the answer. An error drops the drill, as in dkv_drill_prepare. */
+static bool succeeds(dkv_drill *s, dkv_drill_client who) {
+    dkv_answer got = answer_of(s, who);
+    bool has_failed = got.kind == DKV_ANSWER_ERROR;
+    DKV_DRILL_CHECK(s, !has_failed || !s->c->is_calm, NEEDLESS_ERROR, NO_OP, "%.*s",
+                    (int)got.bytes.len, (const char *)got.bytes.data);
+    s->is_over |= has_failed;
+    return !s->is_over;
+}
+
+/* FLUSHALL deletes a key, but no library and no setting. Each call begins anew. */
+static void flush_and_call(dkv_drill *s) {
+    const uint64_t budget = UINT64_C(1) << 50;
+    uint16_t via = dkv_drill_member(s);
+    dkv_drill_client who = dkv_drill_connect(s, via);
+    uint64_t change = send_command(s, via, "hmset", budget);
+    dkv_drill_prepare(s, change);
+    dkv_drill_prepare(
+        s, dkv_drill_send(s, via, (dkv_request){.op = DKV_OP_PUT, .level = DKV_LEVEL_ALL}, "$x"));
+    load(s, who, 'c', 1);
+    if (succeeds(s, who)) DKV_SEND(who.c, "FLUSHALL");
+    if (succeeds(s, who)) dkv_drill_run(s, 2000 * MS); /* no earlier copy is fresh then */
+    for (unsigned i = 0; i < 2; i++) call(s, who, 'c', 1, 1);
+    uint64_t read = dkv_drill_read(s, "EXISTS $x");
+    DKV_DRILL_CHECK(s, !dkv_drill_number(s, read, 0), STALE_READ, read, "FLUSHALL has left a key");
+    dkv_drill_prepare(s, dkv_drill_send(s, via, (dkv_request){.op = DKV_OP_DELETE}, "$x"));
+    dkv_drill_run(s, 600 * MS); /* the write lets the node read the settings */
+    check_copies(s, change, budget, true);
+    dkv_entry_node_del(who.node);
+}
+
 void dkv_drills_settings(dkv_drill *s) {
     dkv_drill_play(s, load_and_call);
+    dkv_drill_play(s, flush_and_call);
     dkv_drill_play(s, change_under_writes);
     dkv_drill_play(s, change_when_idle);
 }

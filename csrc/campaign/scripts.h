@@ -24,8 +24,11 @@
      "local body = redis.call('GET', ARGV[1] .. id) "                             \
      "redis.call('LMOVE', KEYS[1], ARGV[2], 'RIGHT', 'LEFT') return {id, body}")
 
-/* For drills_settings.c: a library with one function of the same name, which returns a digit. */
-#define DKV_LIBRARY "#!lua name=%c\nredis.register_function('%c', function() return %c end)"
+/* For drills_settings.c: a library with one function of the same name, which returns a digit.
+ * It would return a multiple if its variable outlasted a call. */
+#define DKV_LIBRARY                \
+    ("#!lua name=%c\nlocal n = 0 " \
+     "redis.register_function('%c', function() n = n + 1 return n * %c end)")
 
 /* Does what EVAL does with one of these scripts. */
 dkv_command_run dkv_scripts_imitate;

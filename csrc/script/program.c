@@ -198,12 +198,14 @@ void dkv_program_load_library(dkv_machine *machine, dkv_slice code) {
     if (DKV_PLANTED(KEEP_UPVALUES) && machine->libraries.len) {
         dkv_machine_refill(machine);
         lua_settop(machine->lua, 0);
-        lua_getfield(machine->lua, LUA_REGISTRYINDEX, "kept");
+        lua_pushlstring(machine->lua, (const char *)code.data, code.len);
+        lua_rawget(machine->lua, LUA_REGISTRYINDEX);
         if (lua_istable(machine->lua, 1)) return;
     }
     load(machine, code, true);
     if (DKV_PLANTED(KEEP_UPVALUES)) {
+        lua_pushlstring(machine->lua, (const char *)code.data, code.len);
         lua_pushvalue(machine->lua, 1);
-        lua_setfield(machine->lua, LUA_REGISTRYINDEX, "kept");
+        lua_rawset(machine->lua, LUA_REGISTRYINDEX);
     }
 }

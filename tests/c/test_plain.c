@@ -549,7 +549,6 @@ static void a_pipeline_waits_once_for_a_restart(void) {
     end_cluster(c);
 }
 
-/* Campaigns cannot show this: they only imitate Lua, and their sessions list no keys. */
 static void a_library_outlasts_flushall_but_its_variables_no_call(void) {
     cluster *c = start_ready();
     int fd = connect_to(c, 0), other = connect_to(c, 1); /* which has no copy of the libraries */
