@@ -174,8 +174,7 @@ static bool fits_index(dkv_heavy *h) {
         const dkv_slot *slot = a->slots[i];
         if (!slot->edit.changes || !slot->edit.value.is_present || slot->found.state.is_present)
             continue;
-        return fail(h, DKV_ERR_NO_MEMORY,
-                    "the transaction has changed nothing: the index is full; " DKV_CURE_INDEX);
+        return fail(h, DKV_ERR_NO_MEMORY, DKV_TRANSACTION_INDEX_FULL);
     }
     return true;
 }

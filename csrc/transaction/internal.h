@@ -302,8 +302,12 @@ void dkv_transaction_refuse(dkv_replica *replica, const dkv_moment *at, dkv_tran
                             const char *why);
 void dkv_transaction_refuse_large(dkv_replica *replica, const dkv_moment *at, dkv_transaction *t);
 
+#define DKV_TRANSACTION_INDEX_FULL \
+    ("the transaction has changed nothing: the index is full; " DKV_CURE_INDEX)
+
 /* With DEADLINE and `why`, unless it is a worker's write for which this node has no room. Steps can
- * wait for room beyond the deadline, and the own store stands for those of their replicas. */
+ * wait for room beyond the deadline, and the own store stands for those of their replicas. A
+ * limit that its run has reached comes before both. */
 void dkv_transaction_refuse_late(dkv_replica *replica, const dkv_moment *at, dkv_transaction *t,
                                  const char *why);
 

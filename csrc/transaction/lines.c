@@ -95,11 +95,15 @@ void dkv_transaction_del(dkv_replica *replica, task *self) {
     free(t);
 }
 
+/* Why a run has stopped at a limit; NULL: none has. */
+static const char *reached_limit(const dkv_transaction *t) {
+    return t->is_too_large ? t->why : dkv_stop_why(&t->stop);
+}
+
 void dkv_transaction_end(dkv_replica *replica, const dkv_moment *at, dkv_transaction *t,
                          const dkv_reply *reply) {
     dkv_reply blamed;
-    const char *limit = t->is_too_large ? t->why : dkv_stop_why(&t->stop);
-    if (dkv_edit_blame_limit(reply, limit, t->reason, &blamed)) {
+    if (dkv_edit_blame_limit(reply, reached_limit(t), t->reason, &blamed)) {
         blamed.is_too_large = t->is_too_large;
         reply = &blamed;
     }
@@ -153,14 +157,15 @@ void dkv_transaction_refuse_late(dkv_replica *replica, const dkv_moment *at, dkv
                                  const char *why) {
     const dkv_store *store = replica->options.store;
     dkv_use use = dkv_replica_granted_use(replica, t->use);
-    bool awaits_room = use >= DKV_USE_TAKE && dkv_commands_needs(t->kept.asked.commands).writes;
+    bool awaits_room = use >= DKV_USE_TAKE && dkv_commands_needs(t->kept.asked.commands).writes &&
+                       !reached_limit(t);
     int err = DKV_ERR_DEADLINE;
     if (awaits_room && dkv_store_admits_use(store, use, 0) == DKV_ERR_NO_SPACE) {
         err = DKV_ERR_NO_SPACE;
         why = "the transaction has changed nothing: the disk is full; " DKV_CURE_DISK;
     } else if (awaits_room && !dkv_store_index_admits_use(store, use)) {
         err = DKV_ERR_NO_MEMORY;
-        why = "the transaction has changed nothing: the index is full; " DKV_CURE_INDEX;
+        why = DKV_TRANSACTION_INDEX_FULL;
     }
     dkv_transaction_refuse(replica, at, t, err, why);
 }

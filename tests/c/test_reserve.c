@@ -1,5 +1,6 @@
 /* What a full disk and a full index still take (model/use.h). */
 #define FEATURE_LEVEL 4
+#include "model/transaction.h"
 #include "plain/allowance.h"
 #include "round_world.h"
 #include "store/store_impl.h"
@@ -366,9 +367,46 @@ static void or_the_full_index(void) {
     wait_in_vain(DKV_ERR_NO_MEMORY);
 }
 
+/* In parts, it could stop halfway. */
+static void a_long_transaction_without_room_is_not_called_too_large(void) {
+    char text[2048] = "DEL q";
+    for (unsigned i = 0; i < DKV_TRANSACTION_KEYS_FORMER; i++)
+        snprintf(text + strlen(text), sizeof text - strlen(text), "; DEL key%u", i);
+    begin_with_full_disks();
+    for (int i = 0; i < 3; i++) limit_disk(i, 1);
+    advance(3000);
+    const answer *late =
+        send_with(B, text, (dkv_request){.op = DKV_OP_TRANSACTION, .timeout_ms = 1000});
+    CHECK(await(late)->err == DKV_ERR_NO_SPACE && !late->is_too_large);
+    teardown();
+}
+
+static void stop_at_limit(const dkv_context *context, dkv_args args, dkv_value *value,
+                          dkv_answers *said) {
+    (void)args, (void)value;
+    context->keyspace->work += dkv_limits_by_weight[DKV_WEIGHT_FIXED].request_work + 1;
+    dkv_answers_add(said, (dkv_answer){.kind = DKV_ANSWER_NIL});
+    dkv_store_limit_index(store_of(H), 1);
+    now_ns += dkv_ns_of_ms(2000);
+}
+
+static void a_full_store_does_not_hide_the_limit_of_a_late_script(void) {
+    run_script = stop_at_limit;
+    begin();
+    CHECK(number(command(H, "INCR x")) == 1);
+    warm_up();
+    hold_all();
+    dkv_request form = {.op = DKV_OP_TRANSACTION, .timeout_ms = 1000};
+    CHECK(await(send_with(H, "EVAL s 2 x y; DEL x", form))->err == DKV_ERR_INVALID);
+    go_on();
+    teardown();
+}
+
 static const check_test tests[] = {
     CHECK_TEST(a_deadline_in_the_wait_for_room_names_the_full_disk),
     CHECK_TEST(or_the_full_index),
+    CHECK_TEST(a_full_store_does_not_hide_the_limit_of_a_late_script),
+    CHECK_TEST(a_long_transaction_without_room_is_not_called_too_large),
     CHECK_TEST(a_backlog_that_has_filled_the_disks_is_worked_off),
     CHECK_TEST(full_disks_take_a_change_of_the_settings),
     CHECK_TEST(full_indexes_take_a_change_of_the_settings),
