@@ -106,6 +106,7 @@ static void next_page(dkv_redis_session *s, dkv_redis_pages *pages) {
     for (size_t i = 0; i < page.n; i++)
         note(node, dkv_redis_pages_add(pages, page.keys[i], DKV_TYPE_STRING));
     pages->err = page.err;
+    if (page.err) snprintf(pages->why, sizeof pages->why, "%s", dkv_err_sentence(page.err));
     pages->has_page = !page.err;
     pages->is_last = page.is_last;
     pages->request.from = page.next;

@@ -112,10 +112,10 @@ static dkv_answer answer_of(dkv_drill *s, dkv_drill_client who) {
 }
 
 /* `confirmed`: the result of the latest code that the cluster has confirmed; 0: there is none.
- * `sent`: that of the latest code at all. */
-static void call(dkv_drill *s, dkv_drill_client who, char name, unsigned confirmed, unsigned sent) {
+ * `sent`: that of the latest code at all. Returns whether the call has a result. */
+static bool call(dkv_drill *s, dkv_drill_client who, char name, unsigned confirmed, unsigned sent) {
     char key[DKV_DRILL_KEY_BYTES], function[] = {name, 0};
-    if (s->is_over) return;
+    if (s->is_over) return false;
     dkv_drill_key(s, "x", key);
     DKV_SEND(who.c, "FCALL", function, "1", key);
     dkv_answer got = answer_of(s, who);
@@ -125,6 +125,7 @@ static void call(dkv_drill *s, dkv_drill_client who, char name, unsigned confirm
                     "a call runs former code after a confirmed load");
     DKV_DRILL_CHECK(s, got.kind != DKV_ANSWER_INTEGER || got.number <= sent, WRONG_ANSWERS, NO_OP,
                     "a variable of a library has outlasted a call");
+    return got.kind == DKV_ANSWER_INTEGER;
 }
 
 /* Two nodes replace two libraries at once, and then each calls the other's new code. */
@@ -176,12 +177,13 @@ static void flush_and_call(dkv_drill *s) {
     load(s, who, 'c', 1);
     if (succeeds(s, who)) DKV_SEND(who.c, "FLUSHALL");
     if (succeeds(s, who)) dkv_drill_run(s, 2000 * MS); /* no earlier copy is fresh then */
-    for (unsigned i = 0; i < 2; i++) call(s, who, 'c', 1, 1);
+    for (unsigned i = 0; i < 2; i++) {
+        bool has_result = call(s, who, 'c', 1, 1);
+        DKV_DRILL_CHECK(s, has_result || !s->c->is_calm, NEEDLESS_ERROR, NO_OP, "FCALL has failed");
+    }
     uint64_t read = dkv_drill_read(s, "EXISTS $x");
     DKV_DRILL_CHECK(s, !dkv_drill_number(s, read, 0), STALE_READ, read, "FLUSHALL has left a key");
-    dkv_drill_prepare(s, dkv_drill_send(s, via, (dkv_request){.op = DKV_OP_DELETE}, "$x"));
-    dkv_drill_run(s, 600 * MS); /* the write lets the node read the settings */
-    check_copies(s, change, budget, true);
+    check_copies(s, change, budget, !s->c->is_calm); /* the deletions have caused reads */
     dkv_entry_node_del(who.node);
 }
 
