@@ -6,7 +6,8 @@
  *    once a second while it gets calls, and never without calls.
  * 3. If the replicas do not answer, all commands that wait fail.
  * 4. The commands after EXEC are looked at several times, so they *pin* one copy. Only a FUNCTION
- *    command among them makes them take another one. */
+ *    command among them makes them take another one. So besides its own copy, a node has at most
+ *    one former copy for each EXEC that has outlasted a change. */
 #ifndef DKV_REDIS_LIBRARIES_H
 #define DKV_REDIS_LIBRARIES_H
 

@@ -5,6 +5,7 @@
 #include "base/err.h"
 #include "base/rand.h"
 #include "check.h"
+#include "model/commands.h"
 #include "ring/map_change.h"
 #include "sim/world.h"
 
@@ -46,6 +47,30 @@ static inline void setup(uint16_t machines, uint16_t spares, uint8_t replication
     CHECK(dkv_world_new(&options, &world) == DKV_OK);
     dkv_cluster_map_del(map);
     CHECK(dkv_world_run_for(world, 1000 * MS) == DKV_OK);
+}
+
+static inline uint64_t submit(uint16_t via, dkv_request request) {
+    uint64_t op;
+    CHECK(dkv_world_submit(world, 0, via, &request, &op) == DKV_OK);
+    return op;
+}
+
+static inline int await(uint64_t op) {
+    CHECK(dkv_world_run_until_done(world, op) == DKV_OK);
+    return dkv_world_op(world, op)->result.err;
+}
+
+static inline uint64_t send_setting(uint16_t via, const char *field, const char *value) {
+    dkv_slice words[] = {dkv_slice_of("HMSET"), dkv_slice_of(DKV_SETTINGS_KEY), dkv_slice_of(field),
+                         dkv_slice_of(value)};
+    dkv_buf list = {0};
+    CHECK(dkv_commands_add(&list, (dkv_args){words, 4}) == DKV_OK);
+    uint64_t op = submit(via, (dkv_request){.op = DKV_OP_COMMAND,
+                                            .database = DKV_DATABASE_RESERVED,
+                                            .key = words[1],
+                                            .commands = dkv_buf_slice(&list)});
+    dkv_buf_free(&list);
+    return op;
 }
 
 static inline const dkv_sim_result *run_op(dkv_op op, unsigned key, uint64_t value,

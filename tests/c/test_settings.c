@@ -1,7 +1,6 @@
 /* How the members of a large cluster learn its settings (csrc/node/settings.h). */
 #include "change_world.h"
 #include "coordinator/relay.h"
-#include "model/commands.h"
 
 #define NODES (DKV_SMALL_CLUSTER_MAX + 1)
 #define BUDGET 4000000u
@@ -13,24 +12,13 @@ static bool is_replica(uint16_t node, uint8_t database, const char *key) {
 }
 
 static void run(uint16_t via, dkv_request request) {
-    uint64_t op;
-    CHECK(dkv_world_submit(world, 0, via, &request, &op) == DKV_OK);
-    CHECK(dkv_world_run_until_done(world, op) == DKV_OK);
-    CHECK(dkv_world_op(world, op)->result.err == DKV_OK);
+    CHECK(!await(submit(via, request)));
 }
 
 static void set_budget(uint16_t via, unsigned bytes) {
     char text[16];
     snprintf(text, sizeof text, "%u", bytes);
-    dkv_slice words[] = {dkv_slice_of("hmset"), dkv_slice_of(DKV_SETTINGS_KEY),
-                         dkv_slice_of(DKV_SETTING_CACHE "1"), dkv_slice_of(text)};
-    dkv_buf list = {0};
-    CHECK(dkv_commands_add(&list, (dkv_args){words, 4}) == DKV_OK);
-    run(via, (dkv_request){.op = DKV_OP_COMMAND,
-                           .database = DKV_DATABASE_RESERVED,
-                           .key = words[1],
-                           .commands = dkv_buf_slice(&list)});
-    dkv_buf_free(&list);
+    CHECK(!await(send_setting(via, DKV_SETTING_CACHE "1", text)));
 }
 
 static uint64_t budget_at(uint16_t node) {

@@ -58,6 +58,17 @@ def test_a_long_key_comes_whole(client):
         assert {event.key for event in take(events, 3)} == {key}
 
 
+def test_a_subscriber_that_does_not_read_gets_a_gap():
+    with dkv.Cluster(1) as cluster, cluster.client(timeout=60) as client:
+        client.enable_events()
+        with client.events("k", timeout=60) as events:
+            client.put_many({f"k{i:016000}": "" for i in range(2500)})
+            while (event := next(events)).key != b"k":
+                pass
+            client.put("kept", "")
+            assert event == Event("gap", b"k") and Event("set", b"kept") in events
+
+
 def test_bad_input_is_refused(client):
     for wrong, words in [
         (lambda: client.enable_events("KEA"), "'KEA' is no class of events; these are: generic"),

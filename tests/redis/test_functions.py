@@ -81,7 +81,13 @@ def test_a_large_call_learns_that_its_function_or_script_is_missing(shop, count,
 
 def test_libraries_have_limits(shop):
     client = connect(shop)
+    wordy = """#!lua name=wordy
+        local text = 'x' for i = 1, 16 do text = text .. text end
+        for i = 1, 20 do
+            redis.register_function{function_name='f'..i, callback=function() end, description=text}
+        end"""
     for code, error in [
+        (wordy, "names and descriptions"),
         ("#!lua name=slow\nwhile true do end", "steps|CPU"),
         (library("large", 1).ljust((1 << 20) - 100), "at most 1 MiB"),
         (library("twice", 1) + " redis.register_function('TWICE', function() end)", "exists"),

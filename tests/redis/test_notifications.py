@@ -68,6 +68,13 @@ def hears(cluster):
         yield subscriber
 
 
+def test_events_that_do_not_fit_beside_the_answer_are_a_gap(r, hears):
+    script = "for i = 1, 200 do redis.call('incr', KEYS[1]) end return 1"
+    assert r.eval(script, 1, "g" * 16000) == 1
+    with pytest.raises(redis.ConnectionError):
+        hears.read()
+
+
 def test_the_writes_of_python_are_announced(cluster, hears):
     def transfer(tx):
         tx.put("p", 5)

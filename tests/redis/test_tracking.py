@@ -260,6 +260,29 @@ def test_the_oldest_keys_give_way_with_a_notice():
         assert items(client) == 0 and cluster.status()["n1"].tracking_resets
 
 
+def read_long_keys(client, n):
+    for i in range(n):
+        assert client(f"*2\r\n$3\r\nGET\r\n$16000\r\n{i:016000}") == [None]
+
+
+def test_a_target_that_does_not_read_its_notices_is_closed():
+    with dkv.Cluster(1) as cluster:
+        target = Client(cluster.plain_address("n1"), "CLIENT ID ; SUBSCRIBE __redis__:invalidate")
+        on = f"CLIENT TRACKING ON REDIRECT {target.first[0]}"
+        client = Client(cluster.plain_address("n1"), on)
+        read_long_keys(client, 4000)
+        assert client("CLIENT TRACKINGINFO")[0][1] == ["on", "broken_redirect"]
+
+
+def test_clients_that_do_not_read_their_notices_are_closed_when_memory_is_short():
+    with dkv.Cluster(1) as cluster:
+        clients = [Client(cluster.plain_address("n1")) for _ in range(16)]
+        for client in clients:  # each one displaces the entries of the others
+            read_long_keys(client, 1400)
+        assert 0 < cluster.status()["n1"].tracking_clients < len(clients)
+        assert Client(cluster.plain_address("n1"))("GET k") == [None]
+
+
 @pytest.mark.long
 def test_a_node_that_is_cut_off_outdates_all_keys():
     with dkv.Cluster(3) as cluster:
