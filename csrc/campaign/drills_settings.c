@@ -165,7 +165,7 @@ static bool succeeds(dkv_drill *s, dkv_drill_client who) {
     return !s->is_over;
 }
 
-/* FLUSHALL deletes a key, but no library and no setting. Each call begins anew. */
+/* FLUSHALL deletes a key, but no library and no setting. No call affects the next one. */
 static void flush_and_call(dkv_drill *s) {
     const uint64_t budget = UINT64_C(1) << 50;
     uint16_t via = dkv_drill_member(s);
