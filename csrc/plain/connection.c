@@ -15,6 +15,11 @@
  * connection still receives up to DKV_PLAIN_UNREAD_MAX. Beyond that it is *clogged*: if the client
  * does not read for CLOGGED_MS, both would wait for ever, so the session refuses the rest.
  *
+ * When the client reads again, the end of its pipeline may still be in flight. That must not run
+ * without the middle, so the refusal lasts until the client pauses. The errors wait till then,
+ * because the client may send its next pipeline as soon as it has them. A connection that many
+ * threads share may never pause, so it is served again after STRAGGLERS_MS.
+ *
  * A connection ends in three steps, so that the client gets the last answer: it sends everything
  * (`closes`), then the end of the stream (`is_shut`), and closes when the client does.
  *
@@ -33,6 +38,7 @@
 #define KEEP_BYTES 131072u /* a larger buffer is freed as soon as it is empty */
 #define SHORT_BYTES 8192u  /* longer answers leave at once, while the processor has them cached */
 #define CLOGGED_MS 1500
+#define STRAGGLERS_MS 2000
 
 /* The connection begins with a handshake of TLS. Returns false if there is no memory. */
 static bool encrypt(dkv_plain_connection *c) {
@@ -137,11 +143,16 @@ static void unclog(dkv_plain *plain) {
             plain->unclogs_ns = now_ns + dkv_ns_of_ms(CLOGGED_MS / 4);
             dkv_plain_evict_hoarder(c);
         }
+        if (c->resumes_ns) {
+            plain->unclogs_ns = now_ns + dkv_ns_of_ms(CLOGGED_MS / 4);
+            dkv_plain_activate(c);
+        }
         if (!c->is_clogged || !sends_ahead(c)) continue;
         if (now_ns - c->turn_ns < dkv_ns_of_ms(CLOGGED_MS)) {
             plain->unclogs_ns = now_ns + dkv_ns_of_ms(CLOGGED_MS / 4);
             continue;
         }
+        c->clog_bytes = c->session.out.len - c->out_at;
         dkv_redis_refuse_rest(&c->session);
         dkv_plain_activate(c);
     }
@@ -297,6 +308,7 @@ static void send_answers(dkv_plain_connection *c) {
                                   : send(c->socket.fd, bytes, len, MSG_NOSIGNAL);
         if (n >= 0) {
             c->out_at += (size_t)n;
+            c->clog_bytes -= (size_t)n < c->clog_bytes ? (size_t)n : c->clog_bytes;
             c->plain->redis.sent_bytes += (size_t)n;
             c->moved_ns = c->plain->host->now_ns;
         } else if (errno == EAGAIN) {
@@ -314,6 +326,25 @@ static void send_answers(dkv_plain_connection *c) {
         dkv_buf_free(&c->session.out);
     bool is_last = c->session.closes && dkv_redis_is_idle(&c->session);
     if (is_last && c->socket.fd >= 0) shut(c);
+}
+
+/* ---- the end of a refusal ---- */
+
+/* The time begins when the client has taken the clog. A subscriber's `out` may never be empty. */
+static void await_stragglers(dkv_plain_connection *c) {
+    if (c->resumes_ns || c->waits || c->clog_bytes) return;
+    c->resumes_ns = c->plain->host->now_ns + dkv_ns_of_ms(STRAGGLERS_MS);
+    if (!c->plain->unclogs_ns) c->plain->unclogs_ns = c->plain->host->now_ns;
+}
+
+static void resume_if_due(dkv_plain_connection *c) {
+    bool is_due =
+        c->resumes_ns && (c->plain->host->now_ns >= c->resumes_ns || dkv_plain_has_paused(c));
+    if (!is_due && !c->session.closes) return;
+    c->resumes_ns = 0;
+    dkv_redis_end_refusal(&c->session);
+    run(c);
+    if (c->session.is_broken) dkv_plain_end(c);
 }
 
 /* ---- rounds ---- */
@@ -342,6 +373,7 @@ static void run_commands(dkv_plain_connection *c) {
     if (c->session.is_broken) dkv_plain_end(c);
     if (c->socket.is_finished && !c->waits && !c->is_delayed) c->session.closes = true;
     if (c->plain->is_finishing && dkv_plain_may_close(c)) c->session.closes = true;
+    if (c->session.refuses) resume_if_due(c);
     dkv_socket_release(&c->socket, KEEP_BYTES, &c->plain->spare);
 }
 
@@ -356,6 +388,7 @@ static bool has_more(const dkv_plain_connection *c) {
 static void end_turn(dkv_plain_connection *c) {
     dkv_plain_note_idle(c);
     if (c->socket.fd >= 0 && !(c->plain->is_finishing && dkv_plain_withholds(c))) send_answers(c);
+    if (c->session.refuses) await_stragglers(c);
     dkv_plain_account(c);
     if (c->may_park && (c->socket.fd < 0 || c->socket.has_hung_up || c->socket.is_finished)) {
         c->may_park = false;
@@ -448,7 +481,8 @@ bool dkv_plain_is_closing(const dkv_plain *plain) {
 
 bool dkv_plain_is_flushed(const dkv_plain *plain) {
     for (const dkv_plain_connection *c = plain->connections; c; c = c->next) {
-        if (c->socket.fd >= 0 && c->out_at < c->session.out.len) return false;
+        if (c->socket.fd >= 0 && (c->out_at < c->session.out.len || c->session.n_refused))
+            return false;
     }
     return true;
 }

@@ -181,6 +181,8 @@ typedef struct dkv_plain_connection {
     size_t burst;          /* bytes received since it was last between commands */
     int64_t moved_ns;      /* when it last received or sent bytes */
     int64_t sends_till_ns; /* until then, more of a long pipeline may come */
+    size_t clog_bytes;     /* answers that waited when a refusal began, and have not left yet */
+    int64_t resumes_ns;    /* when the refusal ends at the latest; 0 until they have left */
     int64_t waited_ns;     /* when one of its writes last waited for a restart */
     int64_t gives_up_ns;   /* its deadline for restarts; 0: it has none */
 
@@ -255,7 +257,7 @@ struct dkv_plain {
     int64_t searches_ns; /* the earliest next search for stalled connections */
     size_t long_memory;  /* of the long ones instead, see long.c */
     uint64_t long_turns;
-    int64_t unclogs_ns;           /* when to look for clogged connections; 0: there are none */
+    int64_t unclogs_ns;           /* when to look at clogs and refusals; 0: there are none */
     dkv_plain_connection *active; /* with something to do at the end of the round */
     dkv_plain_queue postponed;    /* their commands did not fit into a round */
     dkv_plain_queue long_readers; /* they wait until long_due is small enough */
@@ -464,6 +466,9 @@ bool dkv_plain_http(dkv_plain_connection *c);
 
 /* Whether bytes wait in the socket. See dkv_redis_port.has_more. */
 bool dkv_plain_has_arrived(dkv_redis_session *s);
+
+/* Whether the session has used all bytes, and none have come or left for a moment. */
+bool dkv_plain_has_paused(dkv_plain_connection *c);
 
 void dkv_plain_note_received(dkv_plain_connection *c, size_t len);
 

@@ -44,6 +44,12 @@ bool dkv_plain_has_arrived(dkv_redis_session *s) {
     return socket->fd >= 0 && !ioctl(socket->fd, FIONREAD, &bytes) && bytes;
 }
 
+bool dkv_plain_has_paused(dkv_plain_connection *c) {
+    return is_between_commands(c) &&
+           c->plain->host->now_ns >= c->moved_ns + dkv_ns_of_ms(PAUSE_MS) &&
+           !dkv_plain_has_arrived(&c->session);
+}
+
 /* ---- this node stops ---- */
 
 void dkv_plain_note_received(dkv_plain_connection *c, size_t len) {
@@ -73,7 +79,7 @@ bool dkv_plain_may_close(dkv_plain_connection *c) {
 }
 
 bool dkv_plain_withholds(const dkv_plain_connection *c) {
-    if (c->session.closes || !is_between_commands(c)) return false;
+    if (c->session.closes || c->session.refuses || !is_between_commands(c)) return false;
     return dkv_redis_is_idle(&c->session) ||
            (is_eager(c->plain) && c->waits != DKV_PLAIN_AWAITS_CLIENT);
 }

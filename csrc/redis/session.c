@@ -15,7 +15,8 @@
  *   exec                the queue is closed                   begins the commands after EXEC
  *   inbox has bytes     answers are due                       waits for them
  *   replies is SKIPS    the latest command has no answer      waits until it has ended
- *   refuses             no command that is read will run      answers with errors
+ *   refuses             no command that is read will run      counts the commands
+ *   n_refused > 0       the refusal has ended                 answers them with errors
  *   is_skipping         a part of a command was used          skips the rest, then answers
  *   otherwise                                                 begins or queues the next command */
 #include <assert.h>
@@ -258,6 +259,10 @@ static bool begin_unanswered(session *s, dkv_args args, dkv_slice in, const dkv_
 
 /* ---- commands that do not run ---- */
 
+#define REFUSED                                                                   \
+    "ERR the pipeline is too long: this command has not run, because the client " \
+    "sent 16 MiB of commands without reading the answers"
+
 /* MULTI and EXEC still begin and end a queue, so that the client and the session agree later. */
 static void count_refused(session *s, dkv_args args) {
     dkv_redis_command command = {.own = args.n ? dkv_redis_find_own(args.at[0]) : NULL};
@@ -270,21 +275,23 @@ static void count_refused(session *s, dkv_args args) {
 }
 
 static void answer_refused(session *s) {
-    s->refuses = --s->n_refused;
+    s->n_refused--;
     if (s->replies == DKV_REDIS_SKIPS_NEXT) s->replies = DKV_REDIS_SKIPS;
     dkv_redis_begin(s);
-    dkv_redis_error(s,
-                    "ERR the pipeline is too long: this command has not run, because the client "
-                    "sent 16 MiB of commands without reading the answers");
+    dkv_redis_error(s, REFUSED);
 }
 
 void dkv_redis_refuse_rest(session *s) {
     s->refuses = true;
 }
 
+void dkv_redis_end_refusal(session *s) {
+    s->refuses = false;
+}
+
 static size_t begin_skip(session *s, const char *error) {
     s->rest = s->redis->reader.rest;
-    s->rest_error = error;
+    s->rest_error = s->refuses ? REFUSED : error;
     s->needed = 0;
     return s->redis->reader.rest_at;
 }
@@ -413,7 +420,7 @@ static bool step_commands(session *s, dkv_slice *in) {
         if (dkv_redis_has_due(s)) return false;
         s->replies = DKV_REDIS_REPLIES_ON;
     }
-    if (!s->n_refused) return read_next(s, in);
+    if (s->refuses || !s->n_refused) return read_next(s, in);
     if (s->subscriber.is_asking) return false; /* for a command that was refused meanwhile */
     dkv_redis_forget_reply(s);
     answer_refused(s);
