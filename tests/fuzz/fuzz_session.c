@@ -27,7 +27,7 @@ static void disturb(redis_owner *o, dkv_rand *rand) {
 
 static void run_in_pieces(redis_owner *o, dkv_slice in, dkv_rand *rand, bool disturbs) {
     o->runs = (unsigned)dkv_rand_below(rand, 3);
-    while ((in.len || o->n_waiting || o->session.n_refused) && !o->session.is_broken) {
+    while ((in.len || o->n_waiting || o->session.refuses) && !o->session.is_broken) {
         o->defers = dkv_rand_below(rand, 8);
         if (disturbs && !dkv_rand_below(rand, 40)) return;
         if (disturbs) disturb(o, rand);

@@ -317,7 +317,7 @@ def test_beyond_the_limit_a_node_that_stops_sends_every_error():
         raw.sendall(ECHO * ECHOES + b"PING\r\n" * 20_000)
         stop = pool.submit(cluster.stop, "n1")
         echoed, refused, others = count_answers(answers.read())
-        assert (echoed + refused, others) == (ECHOES + 20_000, [])
+        assert refused > 0 and (echoed + refused, others) == (ECHOES + 20_000, [])
         stop.result()
 
 
