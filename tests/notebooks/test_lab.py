@@ -51,7 +51,9 @@ def lab(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
         assert server.poll() is None, log.read_text()
         if "is running at" not in log.read_text():
             return None
-        return str(json.loads(next(tmp_path.glob("jupyter/jpserver-*.json")).read_text())["url"])
+        # The server writes this file after that line.
+        info = "".join(path.read_text() for path in tmp_path.glob("jupyter/jpserver-*.json"))
+        return str(json.loads(info)["url"]) if info else None
 
     with (
         log.open("w") as output,
