@@ -323,12 +323,23 @@ static Dkv__V1__ActivityReply *activity_of(cluster *c, unsigned i, const char *k
     return reply;
 }
 
+/* Just after the start, node 0 may not reach its first peer yet, and forwards to the other. */
+static void put_through_first_peer(cluster *c, const dkv_request *put) {
+    int64_t until_ns = now_ns() + WAIT_LIMIT_S * (int64_t)1000000000;
+    for (bool is_done = false; !is_done && now_ns() < until_ns;) {
+        run_until_ok(c, 0, put);
+        Dkv__V1__ActivityReply *reply = activity_of(c, 0, "key", 0);
+        is_done = reply->n_peers && reply->peers[0]->requests;
+        dkv__v1__activity_reply__free_unpacked(reply, NULL);
+    }
+}
+
 /* Activity returns the version of one key, the requests of clients by level, the messages to other
  * nodes, and only notices that are new to the caller. */
 static void activity_describes_what_a_node_does(void) {
     cluster *c = start_cluster();
     dkv_request put = put_of("key", dkv_slice_of("value"));
-    run_until_ok(c, 0, &put);
+    put_through_first_peer(c, &put);
     Dkv__V1__ActivityReply *one = activity_of(c, 0, "key", 0), *other = activity_of(c, 1, "key", 0);
     CHECK(one->held_hlc && !one->held_deleted);
     CHECK(one->held_hlc == other->held_hlc && one->held_origin == other->held_origin);
