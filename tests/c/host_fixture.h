@@ -12,6 +12,7 @@
 #include <time.h>
 #include <unistd.h>
 
+#include "admin.pb-c.h"
 #include "base/err.h"
 #include "check.h"
 #include "server/internal.h"
@@ -219,6 +220,23 @@ static inline answer call(cluster *c, unsigned i, const char *method, dkv_slice 
     CHECK(dkv_rpc_unary(c->channels[i], method, request, 10000, on_answer, &a) == DKV_OK);
     AWAIT(c, a.done);
     return a;
+}
+
+static inline Dkv__V1__ActivityReply *activity_of(cluster *c, unsigned i, const char *key,
+                                                  uint64_t last) {
+    uint8_t bytes[64];
+    Dkv__V1__ActivityRequest request;
+    dkv__v1__activity_request__init(&request);
+    request.key = (ProtobufCBinaryData){strlen(key), (uint8_t *)key};
+    request.last_notice = last;
+    answer a = call(c, i, "/dkv.v1.Admin/Activity",
+                    (dkv_slice){bytes, dkv__v1__activity_request__pack(&request, bytes)});
+    CHECK(a.err == DKV_OK);
+    Dkv__V1__ActivityReply *reply =
+        dkv__v1__activity_reply__unpack(NULL, a.bytes.len, a.bytes.data);
+    CHECK(reply);
+    dkv_buf_free(&a.bytes);
+    return reply;
 }
 
 /* ---- sessions ---- */

@@ -307,22 +307,6 @@ static uint64_t gets_of(cluster *c, unsigned i) {
     return gets;
 }
 
-static Dkv__V1__ActivityReply *activity_of(cluster *c, unsigned i, const char *key, uint64_t last) {
-    uint8_t bytes[64];
-    Dkv__V1__ActivityRequest request;
-    dkv__v1__activity_request__init(&request);
-    request.key = (ProtobufCBinaryData){strlen(key), (uint8_t *)key};
-    request.last_notice = last;
-    answer a = call(c, i, "/dkv.v1.Admin/Activity",
-                    (dkv_slice){bytes, dkv__v1__activity_request__pack(&request, bytes)});
-    CHECK(a.err == DKV_OK);
-    Dkv__V1__ActivityReply *reply =
-        dkv__v1__activity_reply__unpack(NULL, a.bytes.len, a.bytes.data);
-    CHECK(reply);
-    dkv_buf_free(&a.bytes);
-    return reply;
-}
-
 /* Just after the start, node 0 may not reach its first peer yet, and forwards to the other. */
 static void put_through_first_peer(cluster *c, const dkv_request *put) {
     int64_t until_ns = now_ns() + WAIT_LIMIT_S * (int64_t)1000000000;
