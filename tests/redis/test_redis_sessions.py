@@ -248,6 +248,7 @@ def count_answers(received):
     lines = received.replace(WORD, b"echo\r\n").split(b"\r\n")[:-1]
     echoed = len(list(takewhile(lambda line: line == b"echo", lines)))
     refused = len(list(takewhile(lambda line: line.startswith(REFUSED), lines[echoed:])))
+    assert all(line == lines[echoed] for line in lines[echoed : echoed + refused])
     return echoed, refused, lines[echoed + refused :]
 
 
