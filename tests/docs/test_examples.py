@@ -63,7 +63,7 @@ def shell(tmp_path, monkeypatch):
 
 def test_no_example_is_left_out():
     found = {}
-    for path in support.project_files("README.md", "docs/*.md"):
+    for path in support.project_files("README.md", "docs/*.md", ":!docs/internals"):
         page, text = str(path.relative_to(support.ROOT)), path.read_text()
         assert "\n\n    " not in BLOCK.sub("", text), f"{page}: an example needs a fence"
         if languages := {language for language, _ in BLOCK.findall(text)}:

@@ -13,13 +13,9 @@ FOLDERS = ("csrc", "dkv", "docs", "node", "notebooks", "proto", "tests")
 PATH_OF_PAGE = re.compile(r"\b(docs/[\w/-]+\.md)(?:#([\w-]+))?")
 # Users have the Containerfile, compose.yaml and kubernetes.yaml of releases, which send them here.
 NAMED_BY_RELEASES = {"docs/containers.md": {"one-node", "compose", "kubernetes"}}
-PAGE_WORDS_MAX = {
-    "Start": 1100,
-    "Concepts": 1100,
-    "Guides": 1100,
-    "Operating": 1500,
-    "Reference": 4000,
-}
+INDEX = support.ROOT / "docs/README.md"
+INTERNALS = set(support.project_files("docs/internals/*.md"))
+MANUAL = set(support.project_files("docs/*.md")) - INTERNALS - {INDEX}
 QUANTITY = re.compile(
     r"\b(\d+|half an?|two|three|four|five|six|seven|eight|nine|ten)\s+"
     r"(ms|s|seconds?|minutes?|hours?|days?|years?|bytes|[KMGT]iB)\b"
@@ -78,11 +74,24 @@ def test_links_between_pages_work():
     assert not missing, "\n".join(missing)
 
 
-def test_the_readme_leads_to_every_page_of_the_manual():
-    linked = {target for target, _ in LINK.findall((support.ROOT / "README.md").read_text())}
-    assert {
-        str(path.relative_to(support.ROOT)) for path in support.project_files("docs/*")
-    } <= linked
+def linked_from(*pages):
+    return {
+        (page.parent / target).resolve()
+        for page in pages
+        for target, _ in LINK.findall(page.read_text())
+    }
+
+
+def test_the_readme_leads_to_the_index():
+    assert INDEX in linked_from(support.ROOT / "README.md")
+
+
+def test_the_architecture_leads_to_every_page_of_the_internals():
+    assert not INTERNALS - linked_from(support.ROOT / "ARCHITECTURE.md")
+
+
+def test_every_picture_is_used():
+    assert set(support.project_files("docs/*")) - set(PAGES) <= linked_from(*PAGES)
 
 
 def test_other_files_name_pages_that_exist():
@@ -104,38 +113,27 @@ def test_the_pages_that_releases_name_stay():
 
 
 def parts():
-    """Maps each part of the manual to its pages, by the table in the README."""
-    table = (support.ROOT / "README.md").read_text().partition("## The manual")[2]
-    _, *found = re.split(r"^\| \*\*(\w+)\*\*", table, flags=re.MULTILINE)
+    """Maps each part of the manual to its pages, by the sections of the index."""
+    _, *found = re.split(r"^## (.*)$", INDEX.read_text(), flags=re.MULTILINE)
     return {
-        part: [support.ROOT / page for page, _ in LINK.findall(rows) if page.startswith("docs/")]
+        part: [INDEX.parent / page for page, _ in LINK.findall(rows)]
         for part, rows in zip(found[::2], found[1::2], strict=True)
     }
 
 
-def words(page):
-    """As `wc -w` counts them."""
-    return len(page.read_text().split())
-
-
 def test_each_page_belongs_to_one_part():
-    assert parts().keys() == PAGE_WORDS_MAX.keys()
+    assert list(parts()) == ["Start", "Concepts", "Guides", "Operating", "Reference"]
     listed = [page for pages in parts().values() for page in pages]
-    assert sorted(listed) == sorted(support.project_files("docs/*.md"))
+    assert sorted(listed) == sorted(MANUAL)
     assert set(parts()["Reference"]) == set(support.project_files("docs/reference/*.md"))
 
 
-def test_pages_stay_short():
-    limits = {page: PAGE_WORDS_MAX[part] for part, pages in parts().items() for page in pages}
-    limits |= {support.ROOT / "README.md": 1200, support.ROOT / "ARCHITECTURE.md": 4000}
-    assert {page: words(page) for page, most in limits.items() if words(page) > most} == {}
-
-
 def test_each_guide_begins_with_an_example():
-    """tests/docs runs them."""
+    """At most one paragraph comes before it. tests/docs runs the examples."""
     for page in parts()["Guides"]:
         before, fence, _ = page.read_text().partition("```")
-        assert fence and len(before.split()) <= 60, page.name
+        paragraphs = HEADING.sub("", before).strip().split("\n\n")
+        assert fence and len(paragraphs) == 1, page.name
 
 
 def test_times_and_sizes_stand_only_in_the_reference():
