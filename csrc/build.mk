@@ -42,7 +42,7 @@ LDFLAGS_ALL := $(if $(SAN),-fsanitize=$(SAN)) $(LDFLAGS)
 CORE_DIRS := base ring model value store wire member $(SCRIPT_DIR) stats replica heal coordinator \
     transaction watch snapshot node redis sim campaign page
 NET_DIRS := rpc host plain server client
-CORE_SRCS := $(foreach d,$(CORE_DIRS),$(wildcard csrc/$(d)/*.c))
+CORE_SRCS := $(foreach d,$(CORE_DIRS),$(wildcard csrc/$(d)/*.c csrc/$(d)/*/*.c))
 NET_SRCS := $(foreach d,$(NET_DIRS),$(wildcard csrc/$(d)/*.c))
 NODE_SRCS := $(wildcard node/*.c)
 PY_COMMON_SRCS := $(filter-out csrc/py/core_% csrc/py/net_% csrc/py/grpc_%,$(wildcard csrc/py/*.c))

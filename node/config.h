@@ -29,7 +29,7 @@
 #define DKV_NODE_CONFIG_H
 
 #include "fields.h"
-#include "redis/sentinel.h"
+#include "redis/commands/sentinel.h"
 #include "server/server.h"
 
 /* All NULL: connections are not encrypted. The paths are relative to the working directory, or

@@ -7,7 +7,7 @@
 #include "base/err.h"
 #include "base/plant.h"
 #include "campaign/campaign_state.h"
-#include "campaign/scripts.h"
+#include "campaign/workloads/scripts.h"
 #include "sim/operator.h"
 
 #define KEYS_MAX 12u

@@ -1,5 +1,5 @@
 /* A campaign runs a random cluster with a random durability, workload and faults, all from one
- * seed, and checks it with the rules of campaign/check.h:
+ * seed, and checks it with the rules of campaign/checks/check.h:
  *   1. Clients read and write a few keys. Meanwhile nodes are killed, lose power, pause and are
  *      partitioned; links are slow; clocks are wrong; disks are slow, full, failing or damaged; and
  *      an operator declares nodes lost whose disk is gone. All faults end, after one last round of
@@ -16,30 +16,30 @@
  * If the disks may be full (CAPACITY), one of them gets full for good after step 3. Most keys are
  * deleted or expire, its node is restarted, and afterwards it must accept values again. If the
  * campaign has large collections, a replica with little room must in the end recover from an empty
- * or damaged disk while one of them is busy (campaign/little_room.c).
+ * or damaged disk while one of them is busy (campaign/drills/little_room.c).
  *
- * In some campaigns, further clients of step 1 use conditional writes (campaign/updates.h), and in
- * others commands (campaign/typed.h), transactions (campaign/bank.h) or job queues
- * (campaign/queues.h). Watchers and sleeping consumers stay until step 2 is over. Half of the
- * campaigns with transactions take snapshots (campaign/ledgers.h). After step 3 they also make a
- * slow backup if no disk was damaged (campaign/backup.c), and try to keep a snapshot on a full
- * disk.
+ * In some campaigns, further clients of step 1 use conditional writes
+ * (campaign/workloads/updates.h), and in others commands (campaign/workloads/typed.h), transactions
+ * (campaign/workloads/bank.h) or job queues (campaign/workloads/queues.h). Watchers and sleeping
+ * consumers stay until step 2 is over. Half of the campaigns with transactions take snapshots
+ * (campaign/workloads/ledgers.h). After step 3 they also make a slow backup if no disk was damaged
+ * (campaign/drills/backup.c), and try to keep a snapshot on a full disk.
  *
  * If all kinds of faults are allowed, each fifth seed has only two or three of them. In a third of
- * the other campaigns with further clients, faults come one at a time (campaign/single.c). If
- * planned restarts are the only kind of fault, no request of step 1 may fail.
+ * the other campaigns with further clients, faults come one at a time (campaign/faults/single.c).
+ * If planned restarts are the only kind of fault, no request of step 1 may fail.
  *
  * If lost disks have stopped a change of the cluster, only the disks are checked after step 1. */
 #ifndef DKV_CAMPAIGN_CAMPAIGN_H
 #define DKV_CAMPAIGN_CAMPAIGN_H
 
-#include "campaign/check.h"
+#include "campaign/checks/check.h"
 
 /* X(NAME, "name"): the kinds of faults. From FLIP on, a disk loses data that its node confirmed,
  * except for these three: an operator changes the cluster; a registry decides on cluster maps,
- * and does not always answer; the nodes run different releases (campaign/upgrades.h). With DEATH,
- * members die for good while the cluster changes (campaign/deaths.h). With RESTART, an operator
- * restarts nodes (campaign/restarts.c). */
+ * and does not always answer; the nodes run different releases (campaign/faults/upgrades.h). With
+ * DEATH, members die for good while the cluster changes (campaign/faults/deaths.h). With RESTART,
+ * an operator restarts nodes (campaign/faults/restarts.c). */
 #define DKV_FAULT_MAP(X)            \
     X(KILL, "kill")                 \
     X(POWER_CUT, "power_cut")       \

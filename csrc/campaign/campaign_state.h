@@ -1,35 +1,19 @@
-/* The internals of a campaign, shared by:
- *
- * - campaign.c: chooses the cluster, the faults and the workload from the seed
- * - misses.c: clients that read missing keys
- * - large.c: clients of collections that are deep trees
- * - long.c: clients of long strings and items
- * - workload.c: the clients; keys.c: their keys
- * - restarts.c: planned restarts
- * - single.c: one fault at a time
- * - watchers.c: clients that watch keys; watchers_end.c: the step that ends their work
- * - queues_end.c: the step that ends the work on job queues
- * - course.c: the steps that campaign.h lists
- * - away.c: the step with a node that has missed writes
- * - lasting.c: the steps with one fault that lasts
- * - full.c: the steps with a full disk and a full index
- * - little_room.c: the step in which a replica with little room loses data
- * - holds.c: checks how snapshots are taken
- * - exporter.c: a client that keeps a snapshot; backup.c: the step with a slow backup
+/* The internals of a campaign. campaign.c chooses the cluster, the faults and the workloads from
+ * the seed, and course.c runs the steps that campaign.h lists.
  *
  * Functions with `err` and `out` return false if the campaign has to end. Then either *err is an
  * error of the simulator, or *out describes a violation. */
 #ifndef DKV_CAMPAIGN_CAMPAIGN_STATE_H
 #define DKV_CAMPAIGN_CAMPAIGN_STATE_H
 
-#include "campaign/bank.h"
-#include "campaign/chaos.h"
-#include "campaign/ledgers.h"
-#include "campaign/outcomes.h"
-#include "campaign/queues.h"
-#include "campaign/typed.h"
-#include "campaign/updates.h"
-#include "campaign/upgrades.h"
+#include "campaign/checks/outcomes.h"
+#include "campaign/faults/chaos.h"
+#include "campaign/faults/upgrades.h"
+#include "campaign/workloads/bank.h"
+#include "campaign/workloads/ledgers.h"
+#include "campaign/workloads/queues.h"
+#include "campaign/workloads/typed.h"
+#include "campaign/workloads/updates.h"
 
 #define MS 1000000LL
 #define CLIENTS_MAX 8u

@@ -4,10 +4,10 @@
 #include <string.h>
 
 #include "base/err.h"
-#include "coordinator/caches.h"
+#include "coordinator/edit/steps.h"
 #include "coordinator/internal.h"
-#include "coordinator/relay.h"
-#include "coordinator/steps.h"
+#include "coordinator/outcome/caches.h"
+#include "coordinator/request/relay.h"
 
 /* Countdowns delete at most DELETES_MAX keys every DELETES_MS milliseconds. */
 #define DELETES_MAX 32u

@@ -3,11 +3,11 @@
 #include <stdlib.h>
 
 #include "base/err.h"
-#include "coordinator/doubt.h"
 #include "coordinator/internal.h"
-#include "coordinator/leases.h"
-#include "coordinator/parking.h"
-#include "coordinator/restart.h"
+#include "coordinator/lease/leases.h"
+#include "coordinator/outcome/doubt.h"
+#include "coordinator/request/restart.h"
+#include "coordinator/round/parking.h"
 
 /* ---- life ---- */
 

@@ -4,8 +4,8 @@
 
 #include "base/err.h"
 #include "base/owner.h"
+#include "coordinator/edit/workspace.h"
 #include "coordinator/internal.h"
-#include "coordinator/workspace.h"
 #include "value/dump.h"
 #include "value/request.h"
 

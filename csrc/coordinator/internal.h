@@ -27,9 +27,9 @@
 
 #include "base/text.h"
 #include "coordinator/coordinator.h"
-#include "coordinator/journal.h"
-#include "coordinator/meeting.h"
-#include "coordinator/steps.h"
+#include "coordinator/edit/steps.h"
+#include "coordinator/outcome/journal.h"
+#include "coordinator/request/meeting.h"
 #include "replica/kept.h"
 #include "store/origins.h"
 

@@ -8,7 +8,7 @@
 #include "base/err.h"
 #include "base/owner.h"
 #include "coordinator/coordinator.h"
-#include "coordinator/restart.h"
+#include "coordinator/request/restart.h"
 #include "value/value.h"
 
 typedef enum way { UNKNOWN, READS, SETS, ADDS, APPENDS } way;

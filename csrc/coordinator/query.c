@@ -24,10 +24,10 @@
 
 #include "base/err.h"
 #include "base/owner.h"
-#include "coordinator/edit.h"
-#include "coordinator/forward.h"
-#include "coordinator/held.h"
+#include "coordinator/edit/edit.h"
 #include "coordinator/internal.h"
+#include "coordinator/outcome/held.h"
+#include "coordinator/write/forward.h"
 #include "heal/sweeps.h"
 
 #define SINGLE_GETS 8u /* so many overlapping queries of a key need not wait */

@@ -8,11 +8,11 @@
  *    fetches the pages. Then it is handled as if it had just come: a promise or the horizon may
  *    forbid it by now. It is dropped if its link has closed, like a message in flight.
  * 2. A token has one such walk at a time. The messages take turns in the order of their arrival.
- * 3. A round does not need a replica that lacks its base (coordinator/bases.h). So its message gets
- *    BUSY when the running walk has taken `attempt_ms`. Others get BUSY after DKV_HELD_MS, and a
- *    repair then fetches the latest root. The walk goes on, and turns to the newest root
- *    afterwards, or when a page is gone. The rounds since then have brought their pages, so it
- *    catches up with a busy key.
+ * 3. A round does not need a replica that lacks its base (coordinator/round/bases.h). So its
+ *    message gets BUSY when the running walk has taken `attempt_ms`. Others get BUSY after
+ *    DKV_HELD_MS, and a repair then fetches the latest root. The walk goes on, and turns to the
+ *    newest root afterwards, or when a page is gone. The rounds since then have brought their
+ *    pages, so it catches up with a busy key.
  * 4. Meanwhile the replica counts as behind for this token (catch_up.c), so it leaves the
  *    key's updates to another one.
  * 5. At most DKV_WALKS_MAX walks run for which no request waits.

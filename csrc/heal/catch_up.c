@@ -8,9 +8,10 @@
  * 2. It has caught up when it has been compared since then with every other replica that is not
  *    DOWN, and with at least one. Replicas that were declared lost do not count.
  * 3. A read at level ONE does not end with a value from a share that is behind, but asks the other
- *    replicas too (coordinator/read.c). The same holds for all shares while repairs are bringing
- *    records, and while this node lags (dkv_peers_lags): it was paused, or a write was confirmed
- *    without it. And it holds for a token while a newer root waits for its pages (arrivals.h).
+ *    replicas too (coordinator/read/read.c). The same holds for all shares while repairs are
+ *    bringing records, and while this node lags (dkv_peers_lags): it was paused, or a write was
+ *    confirmed without it. And it holds for a token while a newer root waits for its pages
+ *    (arrivals.h).
  * 4. If fewer than two other replicas of a share that is behind are in sync and not DOWN, repairs
  *    do not give way to clients: the keys have no complete copy to spare.
  * 5. A full store misses the writes that the others take, and no repair can help. With a full disk,

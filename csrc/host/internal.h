@@ -183,7 +183,7 @@ typedef struct dkv_front_end {
     void (*reply)(dkv_host *host, const dkv_running *request, const dkv_reply *reply);
     /* Whether the client still waits for the answer. NULL: always. */
     bool (*is_awaited)(const dkv_running *request);
-    /* The request waits for another try (coordinator/retry.h). May be NULL. */
+    /* The request waits for another try (coordinator/outcome/retry.h). May be NULL. */
     void (*note_waiting)(const dkv_running *request);
 } dkv_front_end;
 

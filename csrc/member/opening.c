@@ -2,8 +2,8 @@
  * connected to each other at once, most connections would take longer than the time limit. Needed
  * peers that were not tried yet come first, then needed peers that are DOWN, then members that a
  * new store must hear from, the nearest in the map first. Only a node that is resuming opens a few
- * more, because its reads wait for the first answer. So does a crowded relay (coordinator/relay.h),
- * which opens its links in place of all others.
+ * more, because its reads wait for the first answer. So does a crowded relay
+ * (coordinator/request/relay.h), which opens its links in place of all others.
  *
  * A gRPC connection costs about 2 ms of CPU time, so nodes open links only when they need them. */
 #include "member/internal.h"

@@ -1,4 +1,4 @@
-/* What a node tells others about its caches (coordinator/caches.h). */
+/* What a node tells others about its caches (coordinator/outcome/caches.h). */
 #ifndef DKV_MODEL_CACHES_H
 #define DKV_MODEL_CACHES_H
 

@@ -50,7 +50,8 @@ typedef struct dkv_effects {
     /* Whether the client still waits for the reply. If not, the node need not read the record for
      * a get, and replies CANCELLED. Nor does it try a request again (dkv_request.wait_ms). */
     bool (*is_awaited)(void *user, uint64_t handle);
-    /* The request begins or goes on to wait for another try (coordinator/retry.h). May be NULL. */
+    /* The request begins or goes on to wait for another try (coordinator/outcome/retry.h). May be
+     * NULL. */
     void (*note_waiting)(void *user, uint64_t handle);
     /* Perform `job`, whose memory belongs to the store, and return it with DKV_EVENT_DISK_DONE. */
     void (*disk)(void *user, dkv_disk_job *job);

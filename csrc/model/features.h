@@ -12,9 +12,9 @@
  *                     key lists in catalogs (store/key_list.h)
  *                     LEASE, REVOKE and their replies; Fetch.is_first; FetchReply.is_final
  *                     maps that declare a member lost while a change runs (dkv_map_lose)
- *                     LEAVING, RETURNED and their replies; Error.restarting (coordinator/restart.h)
- *                     records with a type; requests with commands (value/request.h)
- *                     records, requests and FETCH with a database other than 0
+ *                     LEAVING, RETURNED and their replies; Error.restarting
+ *                     (coordinator/request/restart.h) records with a type; requests with commands
+ *                     (value/request.h) records, requests and FETCH with a database other than 0
  *                     waiting reads (model/wait.h); the messages WATCH and CHANGED
  *                     BROADCAST and its reply (node/broadcast.h)
  *   3       0.3.0     META 5; answers with the publications of scripts
@@ -23,19 +23,20 @@
  *                     streams (value/stream.h); answers of the kind BY_KEY
  *                     the commands with level 3 in value/table.c
  *                     CommandReply.missing and Error.reason in replies to peers
- *                     homes (coordinator/meeting.h); tickets, Message.terms, TRACE, NOTICE and
- *                     their replies (coordinator/doubt.h); offers (coordinator/offer.h)
- *                     transactions with more keys (model/transaction.h); STAGE, and decisions
- *                     with staged states (coordinator/steps.h)
- *                     questions to all nodes: Broadcast.kind (model/publication.h)
- *                     CUT and its reply; copies of receipts (snapshot/snapshot.h)
+ *                     homes (coordinator/request/meeting.h); tickets, Message.terms, TRACE, NOTICE
+ *                     and their replies (coordinator/outcome/doubt.h); offers
+ *                     (coordinator/round/offer.h) transactions with more keys
+ *                     (model/transaction.h); STAGE, and decisions with staged states
+ *                     (coordinator/edit/steps.h) questions to all nodes: Broadcast.kind
+ *                     (model/publication.h) CUT and its reply; copies of receipts
+ *                     (snapshot/snapshot.h)
  *   4       0.4.0     META 6
  *                     a change keeps its voters when it turns around (dkv_map_is_voter)
  *                     full stores: `use`, `paid`, `hands_over`, `first_use` (model/use.h)
  *                     FetchReply.is_final from an only replica that has lost data
  *                     heavy requests (model/weight.h): Forward.is_light, the reasons TOO_LARGE and
- *                     HELD, their steps, locks and decisions (coordinator/steps.h)
- *                     Forward.is_group; parked pops (coordinator/parking.h): `may_park`,
+ *                     HELD, their steps, locks and decisions (coordinator/edit/steps.h)
+ *                     Forward.is_group; parked pops (coordinator/round/parking.h): `may_park`,
  *                     `parked_us`, Cancel.is_pop
  *                     notifications (replica/notifier.h): `notifies`, `was_expired`, their answers,
  *                     batches and gaps

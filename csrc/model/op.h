@@ -28,7 +28,7 @@ static inline bool dkv_op_has_answers(dkv_op op) {
 }
 
 /* What must be true before a write changes the key. Such writes are decided by a majority of the
- * replicas, see coordinator/update.c. */
+ * replicas, see coordinator/round/update.c. */
 typedef enum dkv_condition {
     DKV_IF_UNKNOWN = 0, /* the write does not depend on the key's value, and nobody looks at it */
     DKV_IF_ANY = 1,     /* always true. The answer can contain the value before the write */

@@ -1,6 +1,6 @@
 /* The rules of Paxos (Lamport, "Paxos made simple", 2001), by which a majority decides on a value
  * without a leader. dkv uses them for the next cluster map (node/register.h) and for conditional
- * writes of keys (coordinator/update.c). These two send the messages and store the values.
+ * writes of keys (coordinator/round/update.c). These two send the messages and store the values.
  *
  * A *proposer* makes an attempt with a *ballot*, a version that no other attempt has. First it asks
  * the *voters* for a promise, and then it asks them to accept a value:

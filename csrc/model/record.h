@@ -76,8 +76,8 @@ static inline dkv_version dkv_version_at(const uint8_t *from) {
 }
 
 /* Writes that a majority of the replicas decides on have a *ballot* as their version (see
- * coordinator/update.c). Its origin begins with these bits. Another origin can begin with them by
- * chance, which does no harm. */
+ * coordinator/round/update.c). Its origin begins with these bits. Another origin can begin with
+ * them by chance, which does no harm. */
 #define DKV_BALLOT_ORIGIN (UINT64_C(0xFFFF) << 48)
 
 static inline bool dkv_version_is_ballot(dkv_version v) {
@@ -92,7 +92,7 @@ typedef struct dkv_position {
 } dkv_position;
 
 /* Whether a replica has stored a version, which matters to the coordinator of the write
- * (coordinator/write.c). The numbers are those of proto/peer.proto. */
+ * (coordinator/write/write.c). The numbers are those of proto/peer.proto. */
 typedef enum dkv_held {
     DKV_HELD = 0,         /* it is stored, or was stored until a newer version replaced it */
     DKV_NOT_HELD = 1,     /* a newer version was there before it came */
@@ -141,8 +141,8 @@ static inline uint8_t dkv_type_without_value(uint32_t type) {
     return (uint8_t)(type == DKV_TYPE_LONG_STRING ? type : dkv_type_plain(type));
 }
 
-/* Records of transactions that have not ended (coordinator/steps.h). Clients never see them. Their
- * values may be longer than those of clients. */
+/* Records of transactions that have not ended (coordinator/edit/steps.h). Clients never see them.
+ * Their values may be longer than those of clients. */
 #define DKV_TYPE_ROOT_LOCK 125u /* a lock that contains a root */
 #define DKV_TYPE_LOCK 126u
 #define DKV_TYPE_COMMIT 127u

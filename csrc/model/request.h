@@ -95,7 +95,8 @@ typedef struct dkv_request {
     dkv_condition condition; /* PUT, DELETE; INCREMENT has none. With a GET between nodes,
                                 DKV_IF_ANY: a majority decides on the value */
     dkv_version if_version;  /* with DKV_IF_VERSION */
-    /* The next four, and `by`, are fields of gRPC. Only coordinator/edit.c knows what they mean. */
+    /* The next four, and `by`, are fields of gRPC. Only coordinator/edit/edit.c knows what they
+     * mean. */
     bool wants_previous;   /* with a condition: the answer contains the value before the write */
     bool keeps_value;      /* PUT with DKV_IF_PRESENT: only the end of the key changes */
     bool keeps_end;        /* PUT with a condition: only the value changes */
@@ -111,7 +112,7 @@ typedef struct dkv_request {
                         travels only between nodes, at feature level 4 */
     bool trusts_one; /* QUERY, not on the wire: level ONE is not raised to QUORUM at this node */
     bool in_bulk;    /* PUT, DELETE, not on the wire: this node is its relay if it can be
-                        (coordinator/relay.h). Then many such requests share messages */
+                        (coordinator/request/relay.h). Then many such requests share messages */
     bool stays;      /* TRANSACTION below feature level 3, not on the wire: this node coordinates
                         it, so the failure of another one cannot hide its outcome */
     bool may_stop;   /* COMMAND, QUERY: the commands need not be atomic as a whole. The node may
@@ -135,13 +136,14 @@ typedef struct dkv_request {
     dkv_slice grant; /* only between nodes; the host sets it */
     uint32_t conflicts;
     bool is_strict;
-    bool is_step; /* COMMAND, only between nodes: a step of a transaction (coordinator/steps.h) */
-    /* Requests on which a majority decides, at feature level 3. See coordinator/doubt.h: */
+    /* COMMAND, only between nodes: a step of a transaction (coordinator/edit/steps.h). */
+    bool is_step;
+    /* Requests on which a majority decides, at feature level 3. See coordinator/outcome/doubt.h: */
     dkv_version ticket; /* names this try; none: the node gives it one. A client may choose it,
                            except for a TRANSACTION */
     bool is_repeated;   /* nothing runs: the client only asks what has become of `ticket` */
     bool is_plain;      /* not on the wire: the client has sent it as an ordinary write */
-    /* Only between nodes, see coordinator/meeting.h: */
+    /* Only between nodes, see coordinator/request/meeting.h: */
     uint8_t passes;  /* how often it was passed on */
     uint16_t avoids; /* 1 + the number of a member that the sender cannot reach; 0: none */
     /* Only between nodes, at feature level 4. See model/use.h: */
@@ -154,8 +156,8 @@ typedef struct dkv_request {
      * commands one by one. It does not wait for a heavy one, and its use is ADD (model/use.h). */
     bool is_group;
     bool wants_end; /* likewise. COMMAND, QUERY: see dkv_reply.tells_end */
-    /* Likewise. A COMMAND with one blocking pop may wait for an item (coordinator/parking.h). For a
-     * WAIT, an absent key with a version after `last_seen` is a change. */
+    /* Likewise. A COMMAND with one blocking pop may wait for an item (coordinator/round/parking.h).
+     * For a WAIT, an absent key with a version after `last_seen` is a change. */
     bool may_park;
     /* See replica/notifier.h. Only the first one travels, between nodes at feature level 4. */
     dkv_classes notifies; /* the classes to collect; the entry node sets them */

@@ -27,7 +27,7 @@
  *     leaf         the format of value/items.h. It names no page
  *
  *     lock         DKV_TYPE_ROOT_LOCK: id 16, age 8, length of the first state 4, the state that
- *                  was locked, and perhaps a staged one (coordinator/steps.h)
+ *                  was locked, and perhaps a staged one (coordinator/edit/steps.h)
  *
  * 1. An id names the same bytes for ever, and belongs to one key. No id is 0.
  * 2. A page does not say whether it is a leaf. Its parent does.

@@ -13,10 +13,10 @@
  *    one. A write without a version must begin within DKV_BEGIN_MS. If it was too late, the same
  *    node gets it again, without that limit. Each of the two happens only once.
  * 4. At feature level 3, each try of a conditional write, an increment or a command has a new
- *    *ticket* (coordinator/doubt.h, rule 7). In doubt, the client keeps the ticket, and asks the
- *    other replicas what has become of it. The question runs nothing, so it can be asked any number
- *    of times. Only `stale` proves that the try was not applied and never will be. Then the same
- *    node gets the next try.
+ *    *ticket* (coordinator/outcome/doubt.h, rule 7). In doubt, the client keeps the ticket, and
+ *    asks the other replicas what has become of it. The question runs nothing, so it can be asked
+ *    any number of times. Only `stale` proves that the try was not applied and never will be. Then
+ *    the same node gets the next try.
  * 5. A ticket never becomes the version of a record, so it needs no loan: its origin is random, and
  *    its time is the client's estimate of the nodes' clocks. If that is wrong, all tickets are
  *    stale. So the try after DKV_STALE_MAX stale tickets has none.

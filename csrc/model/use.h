@@ -13,7 +13,8 @@
  *    A script *hands over* if it removes items, returns strings, and adds nothing. A scheduler
  *    takes its due jobs like that, and then pushes them. So such a script pays for any write.
  * 4. Merge and sweeps soon free what pops have left behind. So from TAKE on, a request waits for
- *    room before it is refused, and so does REGISTER while pops go on (coordinator/write_check.c).
+ *    room before it is refused, and so does REGISTER while pops go on
+ *    (coordinator/request/write_check.c).
  * 5. Nodes tell their peers which uses their disks still admit. Below feature level 4 they cannot,
  *    and only deletions use the reserve. */
 #ifndef DKV_MODEL_USE_H

@@ -9,7 +9,7 @@
  *    instead, unless this is its first one. Its limits are lower than the fixed ones.
  * 2. A light or heavy request that meets the lock of a heavy one ends unapplied with the reason
  *    HELD, and has the id of that attempt as its version. Its entry node keeps it until the attempt
- *    has ended, and then begins it again (coordinator/held.h).
+ *    has ended, and then begins it again (coordinator/outcome/held.h).
  * 3. Any other request has *fixed* limits, and waits at a lock until its deadline.
  * 4. A heavy request is a TRANSACTION, and is never forwarded. So its node knows the outcome.
  *

@@ -5,9 +5,9 @@
  * connection is closed: before it gets a later publication of this publisher, and at the latest
  * soon after the two nodes can talk again, or one of them has left the cluster.
  *
- * Only the node of a subscriber knows the subscription (redis/channels.c). So each publication goes
- * to all members, as in Redis Cluster. A node *listens* while it has subscribers, and for a while
- * after that.
+ * Only the node of a subscriber knows the subscription (redis/commands/channels.c). So each
+ * publication goes to all members, as in Redis Cluster. A node *listens* while it has subscribers,
+ * and for a while after that.
  *
  * Rules:
  * 1. A publication ends when each member has confirmed it, is DOWN, or has had its time. A client
@@ -30,8 +30,9 @@
  * missing, or if its pool has no room for the payload, it closes its subscribers.
  *
  * Two other things travel the same way, from feature level 3 on. Their loss is not counted. A
- * *question* collects the answers of all members that reply in time (redis/pubsub.c). A *warning*
- * tells the members with a link to this node to send no more clients here (plain/master.c).
+ * *question* collects the answers of all members that reply in time (redis/commands/pubsub.c). A
+ * *warning* tells the members with a link to this node to send no more clients here
+ * (plain/master.c).
  *
  * Keyspace notifications (replica/notifier.h) travel in *batches*, from feature level 4 on. Only
  * one is in flight, so they keep their order. Rules 1 to 7 hold for them with a second count, of

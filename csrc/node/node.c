@@ -6,8 +6,8 @@
 
 #include "base/err.h"
 #include "base/plant.h"
-#include "coordinator/caches.h"
-#include "coordinator/held.h"
+#include "coordinator/outcome/caches.h"
+#include "coordinator/outcome/held.h"
 #include "node/internal.h"
 #include "node/readiness.h"
 #include "node/settings.h"

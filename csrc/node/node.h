@@ -134,11 +134,11 @@ typedef struct dkv_node_options {
     bool takes_addresses;        /* those in `map` replace the ones in the store, for good */
     bool scatters_updates; /* for tests: conditional writes of a key do not meet at one coordinator,
                               so they disturb each other */
-    bool is_crowded;       /* for tests: always, also in a small cluster (coordinator/relay.h) */
-    bool is_cramped;       /* for tests: attempts have few steps in flight, and stage most values.
-                              Light requests have tiny limits, and heavy ones tiny slices */
-    uint32_t leaf_bytes;   /* for tests: tiny pages and small batches of them; 0: DKV_LEAF_BYTES */
-    uint32_t sweep_ms;     /* for tests; 0: DKV_SWEEP_MS (heal/sweeps.h) */
+    bool is_crowded; /* for tests: always, also in a small cluster (coordinator/request/relay.h) */
+    bool is_cramped; /* for tests: attempts have few steps in flight, and stage most values.
+                        Light requests have tiny limits, and heavy ones tiny slices */
+    uint32_t leaf_bytes; /* for tests: tiny pages and small batches of them; 0: DKV_LEAF_BYTES */
+    uint32_t sweep_ms;   /* for tests; 0: DKV_SWEEP_MS (heal/sweeps.h) */
     dkv_command_run *run_script; /* the interpreter, see dkv_context; NULL: scripts fail */
 } dkv_node_options;
 
@@ -199,8 +199,9 @@ bool dkv_node_knows_full_index(const dkv_node *node);
  * node, send it no more requests and step it until it is idle. */
 bool dkv_node_idle(const dkv_node *node);
 
-/* How far the node is with telling its peers that it stops (coordinator/restart.h). If it is still
- * DKV_LEAVE_STAYS after DKV_EVENT_STOP, it tells them nothing: close its links when it is idle. */
+/* How far the node is with telling its peers that it stops (coordinator/request/restart.h). If it
+ * is still DKV_LEAVE_STAYS after DKV_EVENT_STOP, it tells them nothing: close its links when it is
+ * idle. */
 dkv_leave_phase dkv_node_leave_phase(const dkv_node *node);
 
 /* Closes the store of a node without disk jobs in flight, see dkv_store_close_clean. The node

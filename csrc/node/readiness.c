@@ -1,6 +1,6 @@
 #include "node/readiness.h"
 
-#include "coordinator/restart.h"
+#include "coordinator/request/restart.h"
 #include "member/company.h"
 #include "node/internal.h"
 

@@ -4,10 +4,10 @@
 
 #include "base/err.h"
 #include "base/owner.h"
-#include "coordinator/caches.h"
+#include "coordinator/cleanup/expirer.h"
 #include "coordinator/coordinator.h"
-#include "coordinator/expirer.h"
-#include "coordinator/relay.h"
+#include "coordinator/outcome/caches.h"
+#include "coordinator/request/relay.h"
 #include "value/functions.h"
 #include "value/items.h"
 #include "value/request.h"

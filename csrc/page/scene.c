@@ -9,7 +9,7 @@
 #include "base/err.h"
 #include "base/grow.h"
 #include "base/map.h"
-#include "coordinator/steps.h"
+#include "coordinator/edit/steps.h"
 #include "ring/map_change.h"
 
 #define FIRST_CLIENT 1000u  /* clients are numbered from here */

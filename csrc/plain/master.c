@@ -1,4 +1,4 @@
-/* Which node Sentinel clients use (redis/sentinel.h), and which nodes cluster clients get.
+/* Which node Sentinel clients use (redis/commands/sentinel.h), and which nodes cluster clients get.
  *
  * The *master* is the first member of the map that is there. So all nodes name the same one without
  * a vote. Every node serves every key, so two opinions do no harm while both have a majority.

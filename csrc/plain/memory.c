@@ -15,7 +15,7 @@
  *
  * Long connections have rules of their own (long.c). */
 #include "plain/plain.h"
-#include "redis/inbox.h"
+#include "redis/answers/inbox.h"
 
 #define CROWDED_BYTES (DKV_PLAIN_MEMORY_MAX / 4 * 3)
 #define BEHIND_BYTES (DKV_PLAIN_MEMORY_MAX / 3 * 2) /* so that rule 3 spares the other clients */

@@ -1,5 +1,5 @@
-/* Connections that wait for others: subscribers (redis/channels.h), tracking clients
- * (redis/tracking.h) and blocking pops (redis/pops.h). */
+/* Connections that wait for others: subscribers (redis/commands/channels.h), tracking clients
+ * (redis/requests/tracking.h) and blocking pops (redis/blocking/pops.h). */
 #include "base/err.h"
 #include "plain/plain.h"
 

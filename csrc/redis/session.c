@@ -22,7 +22,7 @@
 #include <assert.h>
 #include <stdlib.h>
 
-#include "redis/inbox.h"
+#include "redis/answers/inbox.h"
 #include "redis/internal.h"
 
 #define GATHERED_MAX 1024u     /* commands of a pipeline in one batch ... */

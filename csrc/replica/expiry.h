@@ -9,14 +9,15 @@
  * A record may be replaced as soon as it was read, for example by one with a later end. So a node
  * that was slow must not compare it with the present time. Reads and listings judge by the time
  * when they began. A round asks again if the record has expired since it asked
- * (coordinator/update.c).
+ * (coordinator/round/update.c).
  *
  * A node that has no links does not know the other clocks. It then opens some, and requests that
  * concern such records wait for a moment. If it has reached no other node since its start, it
  * refuses them: a fast clock would end a key early, and a slow one would bring it back.
  *
  * If a node knows only two clocks and they differ, some keys need a countdown: see countdown.h.
- * While the notification `expired` is on, a majority deletes each key: see coordinator/expirer.h.
+ * While the notification `expired` is on, a majority deletes each key: see
+ * coordinator/cleanup/expirer.h.
  *
  * Stores do not delete values by their own clocks: they would disagree with each other, and one
  * fast clock would erase live data everywhere. */

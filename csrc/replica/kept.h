@@ -1,6 +1,6 @@
 /* A request that this node has taken, and not answered yet. Whatever may forward a request or try
- * it again keeps it in this form, so that one function does each (coordinator/forward.h,
- * coordinator/retry.h). The struct is no task: its owner is one. */
+ * it again keeps it in this form, so that one function does each (coordinator/write/forward.h,
+ * coordinator/outcome/retry.h). The struct is no task: its owner is one. */
 #ifndef DKV_REPLICA_KEPT_H
 #define DKV_REPLICA_KEPT_H
 
@@ -12,7 +12,7 @@ typedef struct dkv_kept_request {
     dkv_request asked; /* borrows from its owner */
     int64_t deadline_ns;
     int64_t waits_until_ns; /* see dkv_request.wait_ms; 0: it does not wait */
-    bool gives_tickets;     /* this node gives each try its ticket (coordinator/doubt.h) */
+    bool gives_tickets;     /* this node gives each try its ticket (coordinator/outcome/doubt.h) */
 } dkv_kept_request;
 
 /* The two times of a request that arrives now. */

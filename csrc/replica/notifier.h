@@ -18,7 +18,7 @@
  * 5. The node announces them even if the client has gone. No reply waits for that.
  * 6. The first update that changes an expired key announces `expired` before its own notifications.
  *    A majority decides on updates, so only one can be the first. A lock keeps the expired value
- *    for the transaction that changes the key, or for a later update (coordinator/steps.c). */
+ *    for the transaction that changes the key, or for a later update (coordinator/edit/steps.c). */
 #ifndef DKV_REPLICA_NOTIFIER_H
 #define DKV_REPLICA_NOTIFIER_H
 

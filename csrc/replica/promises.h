@@ -1,4 +1,4 @@
-/* The promises of a replica, which conditional writes need (coordinator/update.c).
+/* The promises of a replica, which conditional writes need (coordinator/round/update.c).
  *
  * Before a coordinator computes the new value of a key, it asks the replicas for a promise: to vote
  * only for versions that are at least as late as its ballot. A vote is the answer DKV_HELD to a

@@ -48,7 +48,7 @@ typedef struct dkv_replica_options {
 
 #define DKV_LEAVE_MS 2000u /* a node that stops waits so long for requests and for its peers */
 
-/* How far a node is with stopping in order; coordinator/restart.h lists the transitions. */
+/* How far a node is with stopping in order; coordinator/request/restart.h lists the transitions. */
 typedef enum dkv_leave_phase {
     DKV_LEAVE_STAYS,
     DKV_LEAVE_DRAINS,    /* it refuses new requests, and ends those that it has */
@@ -64,10 +64,10 @@ typedef struct dkv_replica_counts {
     uint32_t waits, waited_keys;  /* waiting reads, and their different keys (model/wait.h) */
     uint32_t subscriptions;       /* of peers, for their waiting reads */
     uint64_t listed_pages;        /* requests for a page of keys */
-    uint64_t
-        misses_alone; /* reads that ended with the miss of one replica (coordinator/leases.h) */
-    uint64_t revoked; /* leases that this node has revoked */
-    uint64_t fetched_pages; /* that walks have stored (heal/walk.h) */
+    uint64_t misses_alone;        /* reads that ended with the miss of one replica
+                                     (coordinator/lease/leases.h) */
+    uint64_t revoked;             /* leases that this node has revoked */
+    uint64_t fetched_pages;       /* that walks have stored (heal/walk.h) */
     /* See transaction/transaction.h: */
     uint64_t transactions, conflicts; /* of clients: applied, and answered with CONDITION */
     uint64_t aborted_attempts, resolved_attempts;
@@ -75,8 +75,9 @@ typedef struct dkv_replica_counts {
     /* See model/weight.h: */
     uint32_t heavy, held; /* heavy requests, and those that wait for one */
     uint64_t heavy_begun;
-    uint32_t cache_waiters; /* writes that wait for evictions (coordinator/caches.h) */
-    /* Requests in doubt that were found to be applied, or were repeated (coordinator/doubt.h): */
+    uint32_t cache_waiters; /* writes that wait for evictions (coordinator/outcome/caches.h) */
+    /* Requests in doubt that were found to be applied, or were repeated
+     * (coordinator/outcome/doubt.h): */
     uint64_t traced, repeated;
 } dkv_replica_counts;
 

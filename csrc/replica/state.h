@@ -45,7 +45,7 @@ struct dkv_replica {
     bool ready;        /* see dkv_replica_ready */
     bool is_stopping;  /* it begins no work of its own */
     bool is_given_up;  /* see dkv_replica_give_up */
-    uint16_t caches;   /* bit d: database d is one (coordinator/caches.h) */
+    uint16_t caches;   /* bit d: database d is one (coordinator/outcome/caches.h) */
     dkv_map tasks;     /* by id */
     dkv_timers timers; /* of tasks */
     uint64_t last_id;  /* of a task or another message */

@@ -25,7 +25,7 @@
 #define KEPT_BYTES (4u << 20) /* of the arena, between runs; a quarter of it for each buffer */
 #define GUARD_BYTES 65536u    /* after the arena; a multiple of every size of pages */
 /* A budget is not charged for the first work, so a short script pauses where its imitation does
- * (campaign/scripts.h). */
+ * (campaign/workloads/scripts.h). */
 #define FREE_WORK 200000u
 #define LARGE_BYTES 65536u /* before it allocates so many, a run asks its budget */
 

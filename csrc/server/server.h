@@ -49,7 +49,7 @@ int dkv_host_run(dkv_host *host);
 void dkv_host_stop(dkv_host *host);
 
 /* The same, but tells the other nodes that this one starts again at once. Requests that need it
- * then wait instead of failing (coordinator/restart.h). */
+ * then wait instead of failing (coordinator/request/restart.h). */
 void dkv_host_stop_to_restart(dkv_host *host);
 
 /* Accepts NULL. Call it after dkv_host_run has returned, or if it was never called. */

@@ -42,7 +42,7 @@ typedef struct dkv_sim_observer {
     /* A node sends a message to another one. Not called for a foreign process (see
      * dkv_world_start_foreign). */
     void (*message)(void *user, uint16_t from, uint16_t to, const dkv_message *message);
-    /* A node has taken an offer (coordinator/offer.h) or a tentative record (relay.h). */
+    /* A node has taken an offer (coordinator/round/offer.h) or a tentative record (relay.h). */
     void (*taken)(void *user, const dkv_record *record);
     /* All messages that `from` has sent to `to` on one link in this step leave now, or a link is
      * being opened or closed. `blocked`: the path is cut or the other machine is off, so that they
@@ -259,8 +259,8 @@ void dkv_world_power_cut(dkv_world *world, uint16_t node);
 int dkv_world_stop(dkv_world *world, uint16_t node);
 
 /* Begins to stop the process as a signal does, and returns at once. The node tells its peers
- * (coordinator/restart.h), and whether it `returns`. PRECONDITION if it does not run, is paused or
- * stops already. */
+ * (coordinator/request/restart.h), and whether it `returns`. PRECONDITION if it does not run, is
+ * paused or stops already. */
 int dkv_world_leave(dkv_world *world, uint16_t node, bool returns);
 
 /* Switches the machine on and starts the process with the data on its disk. 0 if it runs already.
@@ -624,12 +624,13 @@ uint64_t dkv_world_seed(const dkv_world *world);
 
 /* Counts since the world began. */
 typedef struct dkv_sim_counts {
-    uint64_t messages;     /* delivered to nodes */
-    uint64_t events;       /* processed */
-    uint64_t broken;       /* links that break_ppm broke */
-    uint64_t disturbed;    /* batches that were lost, duplicated or overtaken */
-    uint64_t misses_alone; /* reads that one replica answered with a miss (coordinator/leases.h) */
-    uint64_t cut_heavy;    /* heavy requests whose process ended during their commit */
+    uint64_t messages;  /* delivered to nodes */
+    uint64_t events;    /* processed */
+    uint64_t broken;    /* links that break_ppm broke */
+    uint64_t disturbed; /* batches that were lost, duplicated or overtaken */
+    /* Reads that one replica answered with a miss (coordinator/lease/leases.h). */
+    uint64_t misses_alone;
+    uint64_t cut_heavy; /* heavy requests whose process ended during their commit */
 } dkv_sim_counts;
 
 dkv_sim_counts dkv_world_counts(const dkv_world *world);

@@ -5,8 +5,8 @@
  * node at the earliest.
  *
  * But clients choose versions themselves, and could invent origins. So when the table has many,
- * further ones come only from nodes (coordinator/write.c), and a secret prevents that chosen ones
- * collide. */
+ * further ones come only from nodes (coordinator/write/write.c), and a secret prevents that chosen
+ * ones collide. */
 #ifndef DKV_STORE_ORIGINS_H
 #define DKV_STORE_ORIGINS_H
 

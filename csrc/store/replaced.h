@@ -1,9 +1,9 @@
 /* Versions that this store held until a newer one replaced them.
  *
  * When a coordinator's record arrives after a newer one, the coordinator must know whether the
- * store had its version before: see coordinator/write.c. This table remembers the last versions
- * that were replaced, whichever keys they belong to. So it answers for a key that many clients
- * write at the same time, too.
+ * store had its version before: see coordinator/write/write.c. This table remembers the last
+ * versions that were replaced, whichever keys they belong to. So it answers for a key that many
+ * clients write at the same time, too.
  *
  * The entries are a ring buffer. A key's hash selects a list, which links its entries from the
  * newest to the oldest. The versions of one key become older along the list, because a store

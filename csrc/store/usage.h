@@ -1,5 +1,5 @@
 /* How much of a store each database uses, and how much room is left for those that are caches
- * (coordinator/caches.h).
+ * (coordinator/outcome/caches.h).
  *
  * 1. A database uses the bytes of its values in the log, expired or not. Tombstones do not count,
  *    because evicting cannot free them.

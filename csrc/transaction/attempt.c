@@ -18,10 +18,10 @@
 #include <stdlib.h>
 
 #include "base/err.h"
-#include "coordinator/held.h"
-#include "coordinator/journal.h"
-#include "coordinator/meeting.h"
-#include "coordinator/offer.h"
+#include "coordinator/outcome/held.h"
+#include "coordinator/outcome/journal.h"
+#include "coordinator/request/meeting.h"
+#include "coordinator/round/offer.h"
 #include "transaction/internal.h"
 
 #define READS_BYTES (24 * DKV_VALUE_MAX) /* that the reads in flight may bring */

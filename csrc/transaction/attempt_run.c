@@ -3,7 +3,7 @@
 #include <stdlib.h>
 
 #include "base/err.h"
-#include "coordinator/journal.h"
+#include "coordinator/outcome/journal.h"
 #include "transaction/internal.h"
 #include "value/keyspace.h"
 #include "value/request.h"

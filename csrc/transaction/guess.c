@@ -1,6 +1,6 @@
 /* Guesses: the states of keys in the own store, without a round (transaction.h, rule 3). They only
  * say which keys to read and to lock. */
-#include "coordinator/meeting.h"
+#include "coordinator/request/meeting.h"
 #include "heal/horizon.h"
 #include "transaction/internal.h"
 

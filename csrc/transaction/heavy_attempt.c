@@ -1,7 +1,7 @@
 /* The life of a heavy request, from top to bottom (heavy.h). All of this runs in its fiber. */
 #include "base/err.h"
 #include "base/owner.h"
-#include "coordinator/retry.h"
+#include "coordinator/outcome/retry.h"
 #include "model/publication.h"
 #include "transaction/heavy_state.h"
 #include "transaction/scaffold.h"

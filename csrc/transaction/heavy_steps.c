@@ -4,7 +4,7 @@
 
 #include "base/err.h"
 #include "base/owner.h"
-#include "coordinator/held.h"
+#include "coordinator/outcome/held.h"
 #include "transaction/heavy_state.h"
 
 #define IN_FLIGHT_MAX 256u /* steps; other requests wait behind them, at all replicas */

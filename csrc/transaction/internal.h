@@ -15,7 +15,7 @@
 #define DKV_TRANSACTION_INTERNAL_H
 
 #include "coordinator/coordinator.h"
-#include "coordinator/steps.h"
+#include "coordinator/edit/steps.h"
 #include "model/transaction.h"
 #include "replica/kept.h"
 #include "transaction/transaction.h"

@@ -4,7 +4,7 @@
 
 #include "base/err.h"
 #include "base/grow.h"
-#include "coordinator/retry.h"
+#include "coordinator/outcome/retry.h"
 #include "transaction/internal.h"
 #include "value/request.h"
 

@@ -1,5 +1,5 @@
-/* Lets the entry node of a forwarded transaction find out its outcome (coordinator/doubt.h). Such a
- * transaction has a ticket. Rules:
+/* Lets the entry node of a forwarded transaction find out its outcome
+ * (coordinator/outcome/doubt.h). Such a transaction has a ticket. Rules:
  *
  * 1. An attempt commits it only after the entry node has confirmed a *notice* with the attempt's
  *    id. The notice travels beside the LOCKs, and goes back by the way that the transaction came.

@@ -5,8 +5,8 @@
  * pages, that reach all pages so far. It is staged in the lock like a new value, and the next part
  * builds on it. So rounds, repairs, moves and sweeps need know nothing of parts.
  *
- * A scaffold is no valid collection. Locks mark it, and no key ever gets it (coordinator/steps.h).
- */
+ * A scaffold is no valid collection. Locks mark it, and no key ever gets it
+ * (coordinator/edit/steps.h). */
 #ifndef DKV_TRANSACTION_SCAFFOLD_H
 #define DKV_TRANSACTION_SCAFFOLD_H
 

@@ -1,7 +1,7 @@
 /* Transactions over several keys (model/transaction.h). A node coordinates them in *attempts*. An
  * attempt locks the keys that it changes, computes, writes one decision, and unlocks. Each of these
- * steps is an ordinary update of one key (coordinator/steps.h), so crashes, lost disks and moves
- * need no further care.
+ * steps is an ordinary update of one key (coordinator/edit/steps.h), so crashes, lost disks and
+ * moves need no further care.
  *
  * Rules:
  * 1. Each attempt has a new version as its *id*. Its *fence* is DKV_FENCE_MS after the id.
@@ -15,7 +15,8 @@
  * 4. Check: after the last read, each key must still have its lock, or the record that was seen. So
  *    all keys had these states when the check began: the transactions take effect at that moment.
  *    The check is necessary because an ordinary write may replace a lock without knowing of it. If
- *    all keys have the replicas of the decision, its offer makes the check (coordinator/offer.h).
+ *    all keys have the replicas of the decision, its offer makes the check
+ *    (coordinator/round/offer.h).
  * 5. Commit: the *decision* is a record of its own, which is written only if there is none. A
  *    commit contains all changes, and needs a ballot before the fence. Then the clients get their
  *    answers. An attempt that changes nothing, or fails before, needs no decision.
@@ -25,7 +26,8 @@
  *    every ballot is past the fence. So safety needs no clock.
  * 8. Anybody may *resolve* an attempt at any time: write the decision "aborted" unless there is
  *    one, and go on with rule 6 as the stored decision says. Updates that have waited for a lock do
- *    so (coordinator/blocked.c), and replicas that keep a lock or a commit for long (leftovers.c).
+ *    so (coordinator/edit/blocked.c), and replicas that keep a lock or a commit for long
+ *    (leftovers.c).
  * 9. A coordinator that does not know whether its commit has succeeded applies rule 8. If the abort
  *    was written after the fence, a commit may have been forgotten: the outcome is unknown.
  * 10. An attempt that holds locks waits for younger ones, and yields to older ones. Then it tries
@@ -33,7 +35,8 @@
  *    One whose checks keep failing locks all its keys. Unlocking gives a key a new version, which
  *    would break a watch in the next attempt. So watched keys are locked last, and a transaction
  *    with a watch shares no attempt.
- * 11. Transactions meet at the home of their *meeting key* (coordinator/meeting.h): the lowest hot
+ * 11. Transactions meet at the home of their *meeting key* (coordinator/request/meeting.h): the
+ *     lowest hot
  *    key, or else the lowest key. One stays at its entry node if no other node uses its keys. With
  *    more nodes than copies, that cannot be seen, so one with a hot key always goes home. Then hot
  *    keys that transactions use together also get one meeting key, as far as the node sees them.
@@ -45,8 +48,8 @@
  * 13. The receipt of an id is one more key of the transaction, in the reserved database.
  * 14. An entry node finds out the outcome if the coordinator fails (notices.c).
  * 15. A run that lacks pages of a large collection finds no keys and locks none. The attempt loads
- *    the pages (coordinator/workspace.h). If one is gone, it begins again. If that takes long, the
- *    members with this key leave a line of a set, as in rule 12.
+ *    the pages (coordinator/edit/workspace.h). If one is gone, it begins again. If that takes long,
+ *    the members with this key leave a line of a set, as in rule 12.
  * 16. A decision has no pages. If a key has new ones, its check is a STAGE: it brings them, and
  *    puts the new root into the lock, beside the old one. So the replicas keep the pages of both
  *    until the UNLOCK, which takes the root from the lock. If they have lost the STAGE, the key

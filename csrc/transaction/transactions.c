@@ -4,8 +4,8 @@
 #include <stdlib.h>
 
 #include "base/err.h"
-#include "coordinator/forward.h"
-#include "coordinator/meeting.h"
+#include "coordinator/request/meeting.h"
+#include "coordinator/write/forward.h"
 #include "transaction/internal.h"
 #include "value/request.h"
 #include "value/transaction.h"

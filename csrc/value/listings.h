@@ -2,7 +2,7 @@
  *
  * A script is a pure function of its arguments and of some values, so it cannot list keys. Instead,
  * it stops without a change, and answers DKV_NEEDS_LISTING, a NUL and the pattern. The session
- * lists these keys (redis/listing.c), and sends the script again with one more argument:
+ * lists these keys (redis/requests/listing.c), and sends the script again with one more argument:
  * DKV_LISTINGS, and then a list of commands (model/commands.h). Each of them is a pattern, an error
  * or "", and the keys. In a MULTI, the session lists nothing, so that answer counts as a limit.
  *

@@ -23,8 +23,8 @@
  * Where a limit fails only its command, the error ends with DKV_AT_LIMIT. So the sender knows that
  * it must not send the commands that follow.
  *
- * A majority decides on a COMMAND (coordinator/update.c). A QUERY is a read at level QUORUM or ALL,
- * which a replica performs. Both are linearizable.
+ * A majority decides on a COMMAND (coordinator/round/update.c). A QUERY is a read at level QUORUM
+ * or ALL, which a replica performs. Both are linearizable.
  *
  * How a Redis session uses them:
  *

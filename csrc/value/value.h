@@ -168,14 +168,14 @@ typedef struct dkv_command {
     int8_t arity;                /* as in Redis: arguments with the name; -n: at least n */
     uint8_t key_at;              /* the place of the first key among the arguments */
     uint8_t keys;                /* a dkv_key_places */
-    uint8_t level;        /* the feature level that the cluster needs, see model/features.h */
-    bool reads;           /* the answer tells of the value, so the user needs the right to read */
-    bool writes;          /* the key may change */
-    bool is_script;       /* the user needs the right to run scripts */
-    bool is_short;        /* its answer always is, so many may be in flight */
-    uint8_t effect;       /* a dkv_effect, which decides whether a full store allows it */
-    bool blocks;          /* it has a timeout, and a Redis session waits; see redis/pops.h */
-    bool trusts_one;      /* one replica may answer a Redis session, as it does a get */
+    uint8_t level;   /* the feature level that the cluster needs, see model/features.h */
+    bool reads;      /* the answer tells of the value, so the user needs the right to read */
+    bool writes;     /* the key may change */
+    bool is_script;  /* the user needs the right to run scripts */
+    bool is_short;   /* its answer always is, so many may be in flight */
+    uint8_t effect;  /* a dkv_effect, which decides whether a full store allows it */
+    bool blocks;     /* it has a timeout, and a Redis session waits; see redis/blocking/pops.h */
+    bool trusts_one; /* one replica may answer a Redis session, as it does a get */
     bool has_subcommands; /* the first argument names one, see value/subcommands.h */
     bool always_changes;  /* all its keys, unless it fails or has the option NX or XX */
     bool adds;            /* an item to a list, set or sorted set: perhaps the name of a key */
@@ -183,7 +183,7 @@ typedef struct dkv_command {
     uint8_t notification; /* private: a dkv_notification_kind, see value/notify.h */
 } dkv_command;
 
-/* Whether it is a blocking pop that only takes items from one key (coordinator/parking.h). */
+/* Whether it is a blocking pop that only takes items from one key (coordinator/round/parking.h). */
 static inline bool dkv_command_may_park(const dkv_command *command) {
     return command->blocks && command->keys != DKV_KEYS_STREAMS && command->keys != DKV_KEYS_TWO;
 }

@@ -1,7 +1,7 @@
-/* A node with tracking clients (redis/tracking.h) is a *follower*: it fetches the feeds of all
- * members (feed.h), and passes their reports on. If some may be missing, it orders a *reset*, which
- * outdates all that its clients have cached. The replicas report, and not the coordinators, because
- * otherwise one dead node would stop all caching.
+/* A node with tracking clients (redis/requests/tracking.h) is a *follower*: it fetches the feeds of
+ * all members (feed.h), and passes their reports on. If some may be missing, it orders a *reset*,
+ * which outdates all that its clients have cached. The replicas report, and not the coordinators,
+ * because otherwise one dead node would stop all caching.
  *
  * 1. The follower sends the next FOLLOW as soon as it has an answer, or a new link.
  * 2. An answer covers all that the member had stored when the follower asked. A member is *silent*

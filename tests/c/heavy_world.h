@@ -197,7 +197,7 @@ static inline dkv_version holder_of(const char *key) {
     return dkv_unfinished_id(&record);
 }
 
-/* The letter of the decision (coordinator/steps.h), 'r' while it runs, or 0. */
+/* The letter of the decision (coordinator/edit/steps.h), 'r' while it runs, or 0. */
 static inline uint8_t decision_of(dkv_version attempt) {
     uint8_t key[DKV_DECISION_KEY_BYTES];
     dkv_decision_key(attempt, key);

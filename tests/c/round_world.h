@@ -8,8 +8,8 @@
 #endif
 #define VALUE_BYTES 128
 #include "base/plant.h"
-#include "coordinator/meeting.h"
-#include "coordinator/steps.h"
+#include "coordinator/edit/steps.h"
+#include "coordinator/request/meeting.h"
 #include "node/internal.h"
 #include "replica_world.h"
 

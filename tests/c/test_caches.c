@@ -1,7 +1,7 @@
-/* Caches in cases that the drills of campaigns lack (csrc/coordinator/caches.h). */
+/* Caches in cases that the drills of campaigns lack (csrc/coordinator/outcome/caches.h). */
 #include "base/plant.h"
 #include "change_world.h"
-#include "coordinator/caches.h"
+#include "coordinator/outcome/caches.h"
 #include "model/commands.h"
 #include "store/usage.h"
 

@@ -1,5 +1,5 @@
-/* Requests with commands: csrc/coordinator/edit.c, query.c and level1.c. The test controls every
- * message and every sync. tests/c/test_value*.c checks what the commands mean. */
+/* Requests with commands: csrc/coordinator/edit/edit.c, query.c and level1.c. The test controls
+ * every message and every sync. tests/c/test_value*.c checks what the commands mean. */
 #include <inttypes.h>
 
 static unsigned char feature_level;

@@ -1,5 +1,5 @@
-/* An entry node finds out what has become of an update (coordinator/doubt.h). */
-#include "coordinator/journal.h"
+/* An entry node finds out what has become of an update (coordinator/outcome/doubt.h). */
+#include "coordinator/outcome/journal.h"
 #include "heal/horizon.h"
 #include "round_world.h"
 

@@ -1,7 +1,7 @@
 /* The queues of settings, eviction and notifications reach their limits, keep them, and drain. */
 #include "change_world.h"
-#include "coordinator/caches.h"
-#include "coordinator/expirer.h"
+#include "coordinator/cleanup/expirer.h"
+#include "coordinator/outcome/caches.h"
 #include "node/settings.h"
 #include "store/usage.h"
 

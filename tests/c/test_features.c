@@ -2,7 +2,7 @@
 #include <stdlib.h>
 
 #include "base/plant.h"
-#include "campaign/upgrades.h"
+#include "campaign/faults/upgrades.h"
 #include "change_world.h"
 #include "node/internal.h"
 

@@ -1,9 +1,10 @@
-/* A replica answers misses alone, and still finds every confirmed key (coordinator/leases.h). */
+/* A replica answers misses alone, and still finds every confirmed key
+ * (coordinator/lease/leases.h). */
 static unsigned char feature_level = 2;
 #define FEATURE_LEVEL feature_level
 
 #include "base/plant.h"
-#include "coordinator/leases.h"
+#include "coordinator/lease/leases.h"
 #include "replica_world.h"
 
 static char absent[16]; /* a key that is never written, in the share of KEY */

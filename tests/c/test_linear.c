@@ -1,5 +1,6 @@
-/* The search of campaign/linear.h accepts right histories of a key, and refuses wrong ones. */
-#include "campaign/linear.h"
+/* The search of campaign/checks/linear.h accepts right histories of a key, and refuses wrong
+ * ones. */
+#include "campaign/checks/linear.h"
 #include "check.h"
 
 #define VERDICT(may_renew, ...)                      \

@@ -1,4 +1,5 @@
-/* Where updates and transactions meet (coordinator/meeting.h), and which replicas a read asks. */
+/* Where updates and transactions meet (coordinator/request/meeting.h), and which replicas a read
+ * asks. */
 #include "heal/heal.h"
 #include "round_world.h"
 
@@ -148,7 +149,7 @@ static void a_read_asks_the_third_replica_if_the_second_is_slow(void) {
     teardown();
 }
 
-/* Rule 6 of coordinator/restart.h. */
+/* Rule 6 of coordinator/request/restart.h. */
 static void a_home_that_returns_waits_for_the_next_one(void) {
     begin();
     kill(H);

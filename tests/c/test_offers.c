@@ -1,4 +1,4 @@
-/* Rounds of one round trip (coordinator/offer.h). Most tests check that each increment counts
+/* Rounds of one round trip (coordinator/round/offer.h). Most tests check that each increment counts
  * once. */
 #include "round_world.h"
 

@@ -1,5 +1,5 @@
-/* Reads through another node, after the only replica of a key has lost data (coordinator/read.c).
- */
+/* Reads through another node, after the only replica of a key has lost data
+ * (coordinator/read/read.c). */
 #define FEATURE_LEVEL 4
 #include "base/plant.h"
 #include "replica_world.h"

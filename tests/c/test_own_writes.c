@@ -2,7 +2,7 @@
  * write and does not know it (replica/read.c, dkv_peers_lags). */
 #define FEATURE_LEVEL 4
 #include "base/plant.h"
-#include "coordinator/meeting.h"
+#include "coordinator/request/meeting.h"
 #include "model/commands.h"
 #include "node/internal.h"
 #include "replica_world.h"

@@ -1,5 +1,6 @@
-/* The pages of large collections on three replicas, step by step: rounds (coordinator/bases.h),
- * roots without their pages (heal/arrivals.h), and sweeps (heal/sweeps.h). KEY is a hash. */
+/* The pages of large collections on three replicas, step by step: rounds
+ * (coordinator/round/bases.h), roots without their pages (heal/arrivals.h), and sweeps
+ * (heal/sweeps.h). KEY is a hash. */
 #define FEATURE_LEVEL 3
 #define VALUE_BYTES 64
 #include "base/plant.h"

@@ -1,4 +1,4 @@
-/* Pops that wait at their coordinator for the round of a push (coordinator/parking.h). */
+/* Pops that wait at their coordinator for the round of a push (coordinator/round/parking.h). */
 #define FEATURE_LEVEL 4
 #include "round_world.h"
 

@@ -1,9 +1,9 @@
 /* Cases that campaigns rarely meet. The nodes must get them right, and so must the check of
- * campaigns (csrc/campaign/check.h). */
+ * campaigns (csrc/campaign/checks/check.h). */
 #include "base/plant.h"
-#include "campaign/bank.h"
-#include "campaign/check_state.h"
-#include "campaign/outcomes.h"
+#include "campaign/checks/check_state.h"
+#include "campaign/checks/outcomes.h"
+#include "campaign/workloads/bank.h"
 #include "change_world.h"
 #include "heal/heal.h"
 
@@ -259,7 +259,7 @@ static void a_relayed_put_replaces_a_conditional_write_that_is_far_ahead(void) {
     dkv_world_del(world);
 }
 
-/* ---- relays that issue versions (csrc/coordinator/relay.h) ---- */
+/* ---- relays that issue versions (csrc/coordinator/request/relay.h) ---- */
 
 static uint16_t holders[3], relay; /* of the key of run_request, and a node that is none of them */
 
@@ -706,7 +706,7 @@ static void a_node_blames_a_peer_only_if_it_is_too_far_behind_for_the_pong(void)
     CHECK(blames_peer(2750));
 }
 
-/* ---- causes of unknown outcomes (csrc/campaign/outcomes.h) ---- */
+/* ---- causes of unknown outcomes (csrc/campaign/checks/outcomes.h) ---- */
 
 #define BUDGET_MS 5 /* of a request without failures and pages, with the options below */
 

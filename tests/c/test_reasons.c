@@ -1,7 +1,7 @@
 /* csrc/wire/reason.c: the reasons of errors, also from releases that send none. */
 #include "base/err.h"
 #include "check.h"
-#include "coordinator/held.h"
+#include "coordinator/outcome/held.h"
 #include "value/request.h"
 #include "wire/wire.h"
 

@@ -1,4 +1,4 @@
-/* Requests that their node tries again (csrc/coordinator/retry.h). */
+/* Requests that their node tries again (csrc/coordinator/outcome/retry.h). */
 #include "base/plant.h"
 #include "change_world.h"
 #include "model/retry.h"

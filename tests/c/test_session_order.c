@@ -1,4 +1,4 @@
-/* Tests of csrc/redis/order.c: an addition to a collection overtakes no earlier write. */
+/* Tests of csrc/redis/requests/order.c: an addition to a collection overtakes no earlier write. */
 #include "base/plant.h"
 #include "check.h"
 #include "redis_owner.h"

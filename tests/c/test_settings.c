@@ -1,6 +1,6 @@
 /* How the members of a large cluster learn its settings (csrc/node/settings.h). */
 #include "change_world.h"
-#include "coordinator/relay.h"
+#include "coordinator/request/relay.h"
 
 #define NODES (DKV_SMALL_CLUSTER_MAX + 1)
 #define BUDGET 4000000u

@@ -77,7 +77,7 @@ static void imitated_scripts_give_the_same_trace(void) {
     }
 }
 
-/* Random clusters with random workloads and faults break no rule of campaign/check.h. */
+/* Random clusters with random workloads and faults break no rule of campaign/checks/check.h. */
 static void campaigns_keep_all_promises(void) {
     uint64_t first = check_seed, runs = check_runs;
     dkv_campaign_options options = {.faults = DKV_FAULTS_ALL};

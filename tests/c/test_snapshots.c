@@ -406,7 +406,7 @@ static void store_everywhere(uint8_t database, dkv_slice key, uint8_t type, dkv_
     for (int i = 0; i < 3; i++) store_at(i, record, 7);
 }
 
-/* The lock has the state "1", and perhaps the staged state "3" (coordinator/steps.h). */
+/* The lock has the state "1", and perhaps the staged state "3" (coordinator/edit/steps.h). */
 static void lock_everywhere(const char *key, dkv_version id, bool stages) {
     uint8_t plain[35] = {[24] = 1, [34] = '1'};
     uint8_t staged[50] = {[24] = 11, [28] = 1, [38] = '1', [39] = 1, [49] = '3'};

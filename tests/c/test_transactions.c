@@ -4,7 +4,7 @@
 #define FEATURE_LEVEL 2
 #define VALUE_BYTES 128
 #include "base/plant.h"
-#include "coordinator/steps.h"
+#include "coordinator/edit/steps.h"
 #include "model/transaction.h"
 #include "replica_world.h"
 

@@ -1,12 +1,12 @@
-/* Rounds, queries and attempts that lack pages, step by step (coordinator/workspace.h), and the
- * STAGE of a transaction (transaction/transaction.h, rule 16).
+/* Rounds, queries and attempts that lack pages, step by step (coordinator/edit/workspace.h), and
+ * the STAGE of a transaction (transaction/transaction.h, rule 16).
  *
  * There are four nodes with tiny pages. The node `outsider` is no replica of the key. */
 #define FEATURE_LEVEL 3
 #define VALUE_BYTES 128
 #include "base/plant.h"
-#include "coordinator/meeting.h"
-#include "coordinator/steps.h"
+#include "coordinator/edit/steps.h"
+#include "coordinator/request/meeting.h"
 #include "node/internal.h"
 #include "replica_world.h"
 #include "script/script.h"

@@ -1,5 +1,5 @@
-/* Conditional writes: csrc/coordinator/update.c and replica/promises.c. The test controls every
- * message and every sync. Campaigns (tests/sim) check the same with random faults. */
+/* Conditional writes: csrc/coordinator/round/update.c and replica/promises.c. The test controls
+ * every message and every sync. Campaigns (tests/sim) check the same with random faults. */
 #include <stdlib.h>
 
 #include "base/plant.h"

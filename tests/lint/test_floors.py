@@ -3,6 +3,7 @@ what the core must not use."""
 
 import graphlib
 import re
+from pathlib import PurePosixPath
 
 import support
 
@@ -36,6 +37,12 @@ FLOORS = {
     "csrc/py": 13,
     "node": 13,
 }
+# The subfolders of a layer, lowest first. "." stands for the files of the layer's own folder.
+SUBFOLDERS = {
+    "csrc/coordinator": "request lease edit outcome round write read . cleanup",
+    "csrc/redis": "answers requests blocking commands exec .",
+    "csrc/campaign": "checks faults workloads drills .",
+}
 # Exceptions: (file, header) and the reason.
 EXCEPTIONS = {
     (
@@ -48,7 +55,10 @@ EXCEPTIONS = {
 }
 # Real circles: (file, the file that it calls) and the reason.
 CIRCLES = {
-    ("csrc/coordinator/read_steps.c", "csrc/coordinator/begin.c"): "a read can become an update",
+    (
+        "csrc/coordinator/read/read_steps.c",
+        "csrc/coordinator/begin.c",
+    ): "a read can become an update",
 }
 # These folders do no I/O of their own: callers pass in time, randomness, messages and disk results.
 NO_IO = [folder for folder, floor in FLOORS.items() if floor <= FLOORS["csrc/node"]]
@@ -120,10 +130,44 @@ def test_no_files_of_a_folder_depend_on_each_other_in_a_circle():
     assert circle_without(CIRCLES) is None
 
 
+def is_in_higher_subfolder(used, user):
+    layer = "/".join(user.split("/")[:2])
+    if not used.startswith(f"{layer}/"):
+        return False
+    order = SUBFOLDERS.get(layer, ".").split()
+    rank = [
+        order.index(str(PurePosixPath(name).parent.relative_to(layer))) for name in (used, user)
+    ]
+    return rank[0] > rank[1]
+
+
+def test_each_subfolder_has_a_place_in_the_order():
+    listed = {
+        PurePosixPath(layer, name)
+        for layer in FLOORS
+        for name in SUBFOLDERS.get(layer, ".").split()
+    }
+    assert {PurePosixPath(name).parent for name, _, _ in c_files()} == listed
+
+
+def test_files_call_no_higher_subfolder():
+    wrong = [
+        f"{name} calls {called}"
+        for name, uses in files_that_each_file_uses().items()
+        for called in uses
+        if is_in_higher_subfolder(called, name) and (name, called) not in CIRCLES
+    ]
+    assert not wrong, "\n".join(wrong)
+
+
 def test_the_parts_of_the_replica_keep_their_private_headers_to_themselves():
     """No other header includes one either, so the other parts compile without it."""
     private = {f"{part}/internal.h" for part in ("heal", "coordinator", "transaction")}
-    private |= {"coordinator/round.h", "coordinator/parking.h", "transaction/heavy_state.h"}
+    private |= {
+        "coordinator/round/round.h",
+        "coordinator/round/parking.h",
+        "transaction/heavy_state.h",
+    }
     wrong = [
         f"{name} includes {header}"
         for name, folder, text in c_files()

@@ -58,7 +58,7 @@ def is_staged(lock: Record) -> bool:
 
 
 def count_changes(commit: Record) -> int:
-    """The number of keys in a decision; see csrc/coordinator/steps.h."""
+    """The number of keys in a decision; see csrc/coordinator/edit/steps.h."""
     count = at = 0
     while at < len(commit.value):
         at += 7 + sum(struct.unpack_from("<HI", commit.value, at + 1))

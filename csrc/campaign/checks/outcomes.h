@@ -1,0 +1,63 @@
+/* The rules NEEDLESS_UNKNOWN and NEEDLESS_ERROR, for updates and transactions at level QUORUM and
+ * feature level 3. docs/reference/guarantees.md lists why such a request can end as unknown:
+ *
+ * 1. Its entry node has failed or was slow, or had reached no other node since its start. If the
+ *    client has asked another node for the outcome, this concerns only that node.
+ * 2. There was a second failure (campaign/checks/failures.h), or one that leaves no majority. For
+ *    an update only the entry node, the key's replicas and the links between these count. For a
+ *    transaction all members do, because any of them may keep its decision.
+ * 3. An ordinary write of the update's key took place at the same time.
+ * 4. The horizon has passed the update's ticket. Or one of its nodes has reached level 3 so shortly
+ *    before that the trace meets rounds which no journal has.
+ * 5. The request has lasted until its deadline, and that was too short. For a large collection,
+ *    the time in which a replica reads its disk does not count: it loads pages, level by level.
+ * 6. Its answer is longer than 64 KiB. No answer of a campaign is.
+ *
+ * If faults come one at a time, these requests and the queries must not even fail, except for the
+ * causes 1, 2 and 5. The check cannot tell how long a request needs with a slow node or link, or
+ * with lost messages. That is the excuse SLOW_OUTCOME. */
+#ifndef DKV_CAMPAIGN_OUTCOMES_H
+#define DKV_CAMPAIGN_OUTCOMES_H
+
+#include "campaign/checks/check.h"
+#include "campaign/checks/failures.h"
+
+/* A request in flight. */
+typedef struct dkv_followed {
+    uint64_t op;
+    uint32_t nodes;   /* a bit for each one whose failure counts */
+    uint32_t loaders; /* a bit for each one that has pages of its keys */
+    int64_t load_ns;  /* for so long these have read their disks, since it was last sent */
+    bool was_held; /* it has waited for the locks of a heavy attempt, just after one had failed */
+} dkv_followed;
+
+/* All zero: nothing is checked. */
+typedef struct dkv_outcomes {
+    bool is_on;
+    bool forbids_errors;
+    uint32_t have_heavy;  /* nodes with heavy requests at the last check */
+    int64_t cut_heavy_ns; /* when such a node had failed last; 0: never */
+    int64_t step_ns;      /* a round trip with a sync takes at most so long, without faults */
+    int64_t silence_ns;   /* then a silent peer counts as dead */
+    dkv_failures failures;
+    int64_t former_ns[DKV_FAILURES_NODES]; /* when the node was last below level 3, or alone */
+    int64_t below_ns[DKV_FAILURES_NODES];  /* only the first of these */
+    int64_t read_ns[DKV_FAILURES_NODES];   /* dkv_world_read_ns at the last check */
+    uint32_t have_met; /* nodes that have reached another one since their start */
+    uint64_t ops_known;
+    dkv_followed *open;
+    size_t n_open, open_cap;
+} dkv_outcomes;
+
+/* `options` must have all defaults of their timing filled in. */
+void dkv_outcomes_init(dkv_outcomes *outcomes, const dkv_world_options *options,
+                       bool forbids_errors);
+
+/* Judges the requests that have ended. Call it after each dkv_check_running. */
+bool dkv_outcomes_check(dkv_outcomes *outcomes, dkv_check *check, const dkv_world *world,
+                        dkv_violation *out);
+
+/* Ends the checking. */
+void dkv_outcomes_free(dkv_outcomes *outcomes);
+
+#endif

@@ -1,0 +1,309 @@
+/* Rules 5 and 6 of caches.h. */
+#include <stdio.h>
+#include <stdlib.h>
+
+#include "base/err.h"
+#include "coordinator/internal.h"
+#include "coordinator/outcome/caches.h"
+#include "model/caches.h"
+#include "store/usage.h"
+#include "value/request.h"
+#include "value/transaction.h"
+
+#define SLACK_PART 4u /* of the budget */
+#define POLL_MS 2u
+#define RELEASE_MAX 256u /* requests in one step ... */
+#define RELEASE_BYTES \
+    DKV_VALUE_MAX /* ... and their bytes: commands count only when they have run */
+#define RENEW_MS (DKV_BEGIN_MS / 8) /* after a longer wait, a write needs more time to begin */
+#define FEW_PAGES_BYTES 4096u       /* shorter commands add no pages worth mentioning */
+
+typedef struct waiter {
+    task task; /* first. It has only a timer, for the end of its patience */
+    struct waiter *next, **link;
+    struct dkv_cache_line *line;
+    int64_t since_ns;
+    dkv_kept_request kept; /* its slices are stored after the struct */
+} waiter;
+
+/* The writes that wait for one cache, in the order in which they came. */
+typedef struct dkv_cache_line {
+    task task; /* first. It has only a timer */
+    uint8_t database;
+    bool is_releasing;
+    waiter *first, **end;
+} line;
+
+/* ---- the state of the nodes ---- */
+
+uint64_t dkv_caches_excess_bytes(const dkv_replica *replica, uint8_t database) {
+    uint64_t budget = replica->settings.values.budget_bytes[database];
+    uint64_t used = budget ? dkv_store_usage(replica->options.store, database).bytes : 0;
+    return used > budget ? used - budget : 0;
+}
+
+uint32_t dkv_caches_pressure(const dkv_replica *replica) {
+    if (!replica->caches) return 0;
+    dkv_cache_room disk = dkv_store_disk_for_caches(replica->options.store, 0);
+    dkv_cache_room index = dkv_store_index_for_caches(replica->options.store);
+    uint32_t pressure = (disk == DKV_CACHES_FAIL ? DKV_PRESSURE_DISK : 0) |
+                        (index == DKV_CACHES_FAIL ? DKV_PRESSURE_INDEX : 0);
+    /* A disk that is full for all databases will not have room for caches soon. */
+    if (disk == DKV_CACHES_FAIL && dkv_replica_write_err(replica) == DKV_ERR_NO_SPACE)
+        return pressure;
+    if ((disk >= DKV_CACHES_WAIT && replica->coordinator->makes_room) || index == DKV_CACHES_WAIT) {
+        return pressure | replica->caches;
+    }
+    for (uint8_t i = 0; replica->caches >> i && !replica->coordinator->ignores_budgets; i++) {
+        uint64_t slack = replica->settings.values.budget_bytes[i] / SLACK_PART;
+        if (dkv_caches_excess_bytes(replica, i) > slack) pressure |= 1u << i;
+    }
+    return pressure;
+}
+
+static uint32_t pressure_of(const dkv_replica *replica, const dkv_moment *at, uint16_t member) {
+    if (member == replica->options.placement->self) return dkv_caches_pressure(replica);
+    return DKV_PLANTED(FILL_BY_QUORUM) ? 0 : dkv_peers_pressure(replica->options.peers, at, member);
+}
+
+static uint32_t pressure_of_all(const dkv_replica *replica, const dkv_moment *at) {
+    uint32_t all = 0;
+    DKV_EACH_MEMBER(m, replica->options.placement->map) all |= pressure_of(replica, at, m);
+    return all;
+}
+
+/* The caches whose writes wait. None is refused by settings that may be outdated. */
+static uint32_t waiting_caches(dkv_replica *replica, const dkv_moment *at, uint32_t pressure) {
+    const dkv_store *store = replica->options.store;
+    if (DKV_PLANTED(OUTRUN_EVICTION)) return 0;
+    if (pressure && !dkv_settings_are_fresh(&replica->settings, at->now_ns)) {
+        dkv_settings_want(&replica->settings);
+        return replica->caches;
+    }
+    bool lags = dkv_store_merge_lags(store) || dkv_store_syncs_lag(store);
+    if (lags && !dkv_replica_disk_hangs(replica, at)) return replica->caches;
+    return pressure & replica->caches;
+}
+
+/* ---- what a request does ---- */
+
+static int note_database(void *mask, const dkv_named_key *key) {
+    if (key->writes || key->is_script) *(uint32_t *)mask |= 1u << key->database;
+    return 0;
+}
+
+/* A bit for each database that the request may change. */
+static uint32_t databases_of(const dkv_request *asked) {
+    uint32_t mask = 0;
+    if (asked->op == DKV_OP_TRANSACTION) dkv_transaction_keys(asked, note_database, &mask);
+    return mask ? mask : 1u << asked->database;
+}
+
+/* Any script counts as one that adds. */
+static dkv_use use_of(const dkv_request *asked) {
+    if (asked->op == DKV_OP_DELETE) return DKV_USE_DELETE;
+    if (!dkv_op_has_answers(asked->op)) return asked->keeps_value ? DKV_USE_FINISH : DKV_USE_ADD;
+    dkv_writes writes = dkv_commands_needs(asked->commands).room;
+    return writes.has_script ? DKV_USE_ADD : dkv_writes_use(writes, DKV_PAID_NOTHING);
+}
+
+/* Whether a write that adds to one key needs a new entry in the own index. */
+static bool needs_entry(const dkv_replica *replica, const dkv_request *asked, dkv_key_hash hash) {
+    dkv_store_entry entry;
+    if (dkv_store_peek(replica->options.store, hash, &entry)) return true;
+    return asked->op == DKV_OP_COMMAND &&
+           (entry.names_pages || asked->commands.len >= FEW_PAGES_BYTES);
+}
+
+/* ---- refusing ---- */
+
+static void refuse(dkv_replica *replica, const dkv_moment *at, reply_to to, dkv_op op,
+                   uint8_t database, int err, const char *cause) {
+    char why[DKV_DETAIL_MAX];
+    snprintf(why, sizeof why, "database %u is a cache, and %s; nothing was written", database,
+             cause);
+    replica->coordinator->cache_refusals[database]++;
+    dkv_replica_refuse(replica, at, to, op, err, why);
+}
+
+/* The pressure that concerns a write of one key. A node that is no replica leaves the index to the
+ * coordinator. */
+static uint32_t pressure_on_key(const dkv_replica *replica, const dkv_moment *at,
+                                const dkv_request *asked) {
+    dkv_key_hash hash = dkv_request_hash(asked);
+    dkv_replicas replicas;
+    uint32_t pressure = 0;
+    bool is_replica = false;
+    dkv_placement_find(replica->options.placement, hash.token, &replicas);
+    for (unsigned i = 0; i < replicas.n; i++) {
+        pressure |= pressure_of(replica, at, replicas.list[i]);
+        is_replica |= replicas.list[i] == replica->options.placement->self;
+    }
+    bool grows = is_replica && needs_entry(replica, asked, hash);
+    return grows ? pressure : pressure & ~DKV_PRESSURE_INDEX;
+}
+
+/* Rule 6. Returns whether it has refused. A transaction leaves its decision at any node. */
+static bool refuse_if_full(dkv_replica *replica, const dkv_moment *at, reply_to to,
+                           const dkv_request *asked, uint8_t database, uint32_t pressure) {
+    bool has_one_key = asked->op != DKV_OP_TRANSACTION && asked->weight != DKV_WEIGHT_HEAVY;
+    pressure &= DKV_PRESSURE_DISK | DKV_PRESSURE_INDEX;
+    if (pressure && has_one_key) pressure &= pressure_on_key(replica, at, asked);
+    if (!pressure || DKV_PLANTED(CACHE_TAKES_RESERVE)) return false;
+    dkv_settings_want(&replica->settings);
+    if (pressure & DKV_PRESSURE_DISK) {
+        refuse(replica, at, to, asked->op, database, DKV_ERR_NO_SPACE,
+               "a node keeps the rest of its disk for other databases: " DKV_CURE_DISK);
+    } else {
+        refuse(replica, at, to, asked->op, database, DKV_ERR_NO_MEMORY,
+               "a node keeps the last third of its index for other databases: raise "
+               "limits.index_memory, or wait some minutes with all nodes up, until evicted keys "
+               "are forgotten");
+    }
+    return true;
+}
+
+bool dkv_caches_refuse_step(dkv_replica *replica, const dkv_moment *at, reply_to to,
+                            const dkv_request *asked) {
+    dkv_step step;
+    if (!(replica->caches >> asked->database & 1) || asked->use >= DKV_USE_FINISH) return false;
+    if (!dkv_step_of(asked, &step) || step.kind != DKV_STEP_STAGE || !step.has_state) return false;
+    return refuse_if_full(replica, at, to, asked, asked->database, pressure_of_all(replica, at));
+}
+
+bool dkv_caches_need_replica(const dkv_replica *replica, const dkv_moment *at, uint8_t database) {
+    return replica->caches >> database & 1 && pressure_of_all(replica, at) & DKV_PRESSURE_INDEX;
+}
+
+/* ---- waiting ---- */
+
+/* The caller frees it. */
+static void take_out(dkv_replica *replica, waiter *w) {
+    *w->link = w->next;
+    *(w->next ? &w->next->link : &w->line->end) = w->link;
+    dkv_replica_task_remove(replica, &w->task);
+    replica->counts.requests--;
+    replica->counts.cache_waiters--;
+}
+
+static void waiter_due(dkv_replica *replica, const dkv_moment *at, task *t) {
+    waiter *w = (waiter *)t;
+    take_out(replica, w);
+    refuse(replica, at, w->kept.to, w->kept.asked.op, w->line->database, DKV_ERR_NO_SPACE,
+           "the nodes have not made room in time: try again, and see `dkv status`");
+    free(w);
+}
+
+static const dkv_task_kind waiter_kind = {.due = waiter_due};
+
+/* A client without `wait_ms` sends a write again by itself if that has come too late. */
+static void release(dkv_replica *replica, const dkv_moment *at, waiter *w) {
+    dkv_kept_request *kept = &w->kept;
+    dkv_request *next = &kept->asked;
+    uint64_t waited_ms = (uint64_t)((at->now_ns - w->since_ns) / DKV_NS_PER_MS);
+    next->timeout_ms = dkv_kept_ms_until(at, kept->deadline_ns);
+    next->wait_ms = dkv_kept_ms_until(at, kept->waits_until_ns);
+    if (!next->timeout_ms) {
+        waiter_due(replica, at, &w->task);
+        return;
+    }
+    if (waited_ms > RENEW_MS && next->wait_ms && next->begin_by_ms &&
+        at->effects->is_awaited(at->effects->user, kept->to.id)) {
+        next->begin_by_ms += waited_ms;
+    }
+    take_out(replica, w);
+    w->line->is_releasing = true;
+    replica->hooks.try_again(replica, at, kept->to, next);
+    w->line->is_releasing = false;
+    free(w);
+}
+
+static void line_due(dkv_replica *replica, const dkv_moment *at, task *t) {
+    line *l = (line *)t;
+    size_t bytes = 0;
+    for (unsigned n = 0; l->first && n < RELEASE_MAX && bytes < RELEASE_BYTES; n++) {
+        bool waits = waiting_caches(replica, at, pressure_of_all(replica, at)) >> l->database & 1;
+        if (waits && !replica->is_stopping) break;
+        bytes += dkv_request_bytes(&l->first->kept.asked);
+        release(replica, at, l->first);
+    }
+    if (l->first) dkv_replica_task_wake(replica, t, at->now_ns + dkv_ns_of_ms(POLL_MS));
+}
+
+static const dkv_task_kind line_kind = {.due = line_due};
+
+/* Makes the line if it is missing. It then stays. NULL if there is no memory. */
+static line *line_of(dkv_replica *replica, uint8_t database) {
+    line *l = replica->coordinator->cache_lines[database];
+    if (l) return l;
+    l = malloc(sizeof *l);
+    if (!l) return NULL;
+    *l = (line){.task.kind = &line_kind, .database = database, .end = &l->first};
+    if (dkv_replica_task_set_timer(replica, &l->task, INT64_MAX)) {
+        free(l);
+        return NULL;
+    }
+    return replica->coordinator->cache_lines[database] = l;
+}
+
+/* Returns false if there is no room. */
+static bool line_up(dkv_replica *replica, const dkv_moment *at, reply_to to,
+                    const dkv_request *asked, uint8_t database) {
+    if (replica->counts.cache_waiters >= DKV_CACHE_WAITERS_MAX) return false;
+    line *l = line_of(replica, database);
+    waiter *w = l ? malloc(sizeof *w + dkv_request_bytes(asked)) : NULL;
+    if (!w) return false;
+    *w = (waiter){.task.kind = &waiter_kind,
+                  .link = l->end,
+                  .line = l,
+                  .since_ns = at->now_ns,
+                  .kept = dkv_kept_of(at, to, asked)};
+    int64_t patience_ns = (w->kept.deadline_ns - at->now_ns) / 4 * 3;
+    if (dkv_replica_task_set_timer(replica, &w->task, at->now_ns + patience_ns)) {
+        free(w);
+        return false;
+    }
+    dkv_request_move(&w->kept.asked, (uint8_t *)(w + 1));
+    if (!l->first) dkv_replica_task_wake(replica, &l->task, at->now_ns + dkv_ns_of_ms(POLL_MS));
+    *l->end = w;
+    l->end = &w->next;
+    replica->counts.requests++;
+    replica->counts.cache_waiters++;
+    return true;
+}
+
+/* Rule 5. Returns the cache for which a new write of these caches waits, or -1. */
+static int awaited_cache(dkv_replica *replica, const dkv_moment *at, uint32_t caches,
+                         uint32_t pressure) {
+    uint32_t waiting = waiting_caches(replica, at, pressure);
+    int awaited = -1;
+    for (int i = 0; caches >> i; i++) {
+        const line *l = replica->coordinator->cache_lines[i];
+        if (!(caches >> i & 1)) continue;
+        if (l && l->is_releasing) return -1;
+        if (waiting >> i & 1 || (l && l->first)) awaited = i;
+    }
+    return awaited;
+}
+
+bool dkv_caches_hold(dkv_replica *replica, const dkv_moment *at, reply_to to,
+                     const dkv_request *asked) {
+    bool has_begun = asked->resent || asked->condition == DKV_IF_WRITTEN;
+    if (!dkv_op_writes(asked->op) || has_begun) return false;
+    uint32_t caches = databases_of(asked) & replica->caches;
+    dkv_use use = caches ? use_of(asked) : DKV_USE_DELETE;
+    if (use == DKV_USE_DELETE) return false;
+    uint32_t pressure = pressure_of_all(replica, at);
+    bool adds = use < DKV_USE_TAKE;
+    if (!adds) pressure &= DKV_PRESSURE_DISK;
+    int awaited =
+        adds && !to.link && !to.callee ? awaited_cache(replica, at, caches, pressure) : -1;
+    if (awaited < 0) {
+        return refuse_if_full(replica, at, to, asked, (uint8_t)__builtin_ctz(caches), pressure);
+    }
+    if (!line_up(replica, at, to, asked, (uint8_t)awaited)) {
+        refuse(replica, at, to, asked->op, (uint8_t)awaited, DKV_ERR_BUSY,
+               "too many writes wait for evictions: try again later");
+    }
+    return true;
+}

@@ -1,0 +1,332 @@
+/* The phases of a doubt, and the functions that change them:
+ *
+ *   SEALS -> TRACES     sealed
+ *   SEALS -> SEALS      sealed: the seal has failed
+ *   SEALS -> REPEATS    sealed: the attempt is aborted
+ *   TRACES -> end       traced: there is a receipt
+ *   TRACES -> SEALS     traced: there is none yet, and the fence lies ahead
+ *   TRACES -> REPEATS   traced: there is none
+ *   REPEATS -> end      repeat
+ *   any -> end          remain: at the deadline, or by rule 6
+ *
+ * A doubt counts as a request. It ends only when its seal is not in flight. */
+#include "coordinator/outcome/doubt.h"
+
+#include <stdio.h>
+#include <stdlib.h>
+
+#include "base/err.h"
+#include "base/owner.h"
+#include "coordinator/internal.h"
+#include "model/commands.h"
+
+#define PAUSE_MS 20u  /* after a seal has failed, or all journals had a gap; it may be in flight */
+#define TRACE_MS 250u /* then the next replica is asked too */
+#define GAP_TURNS 4u  /* so often all replicas are asked for one round */
+#define REFUSALS_MAX 3u /* of seals; then too few replicas are left */
+
+typedef enum phase { SEALS, TRACES, REPEATS, REMAINS } phase;
+
+typedef struct doubt {
+    task task;             /* first: a task is cast to its doubt. Its timer is always set */
+    dkv_callee callee;     /* gets the reply to its seal */
+    dkv_kept_request kept; /* its slices are stored after the struct */
+    phase phase;           /* what it does next, or waits for */
+    dkv_version attempt, seal;
+    dkv_hlc fence;
+    dkv_trace_body trace;
+    unsigned refusals;
+    unsigned turn, gaps;             /* replicas that were asked: in all, and for this round */
+    dkv_kept_names holding, missing; /* of the seal, or of `reply` before that */
+    dkv_reply reply;                 /* if the doubt remains; without slices */
+    char detail[DKV_DETAIL_MAX];
+} doubt;
+
+/* ---- tickets ---- */
+
+static dkv_hlc start_of(dkv_version ticket) {
+    dkv_hlc early = dkv_hlc_of_ms(DKV_TICKET_EARLY_MS);
+    return ticket.hlc > early ? ticket.hlc - early : 0;
+}
+
+static dkv_hlc fence_of(dkv_version ticket) {
+    return ticket.hlc + dkv_hlc_of_ms(DKV_BEGIN_MS);
+}
+
+bool dkv_ticket_allows(const dkv_replica *replica, dkv_version ticket, dkv_version ballot) {
+    if (!ticket.hlc || DKV_PLANTED(RUN_PAST_FENCE)) return true;
+    if (!dkv_has(replica->options.features->level, DKV_FEATURE_TICKETS)) return false; /* not yet */
+    return ballot.hlc > start_of(ticket) && ballot.hlc <= fence_of(ticket);
+}
+
+/* ---- the end ---- */
+
+static bool is_transaction(const doubt *d) {
+    return d->kept.asked.op == DKV_OP_TRANSACTION;
+}
+
+static void doubt_del(dkv_replica *replica, task *t) {
+    dkv_replica_task_remove(replica, t);
+    replica->kept_bytes -= dkv_request_bytes(&((doubt *)t)->kept.asked);
+    replica->counts.requests--;
+    free(t);
+}
+
+static void end(dkv_replica *replica, const dkv_moment *at, doubt *d, dkv_reply *reply) {
+    reply->is_decided = !is_transaction(d);
+    if (d->kept.asked.borrows) reply->lent = dkv_replica_lend(replica, at);
+    dkv_kept_reply(replica, at, &d->kept, reply);
+    doubt_del(replica, &d->task);
+}
+
+static void remain(dkv_replica *replica, const dkv_moment *at, doubt *d) {
+    d->reply.detail = dkv_slice_of(d->detail);
+    d->reply.holding = dkv_kept_names_get(&d->holding);
+    d->reply.missing = dkv_kept_names_get(&d->missing);
+    end(replica, at, d, &d->reply);
+}
+
+static void answer(dkv_replica *replica, const dkv_moment *at, doubt *d, dkv_slice result) {
+    dkv_reply reply = {.outcome = DKV_OUTCOME_APPLIED,
+                       .has_answers = dkv_op_has_answers(d->kept.asked.op)};
+    if (!dkv_receipt_read(result, &reply) ||
+        (reply.has_answers && dkv_answers_check(reply.answers) < 0)) {
+        snprintf(d->detail, sizeof d->detail,
+                 "the write was applied, but its answer was lost in a failure: replicas keep only "
+                 "answers of up to 64 KiB");
+        remain(replica, at, d);
+        return;
+    }
+    dkv_replica_tell_end(replica, at, reply.expires_ms, &reply);
+    if (!is_transaction(d)) reply.holding = dkv_kept_names_get(&d->holding);
+    if (d->kept.asked.awaits_all) reply.missing = dkv_kept_names_get(&d->missing);
+    reply.has_awaited = d->kept.asked.awaits_all && !reply.has_answers;
+    replica->counts.traced++;
+    end(replica, at, d, &reply);
+}
+
+static bool is_awaited(const dkv_moment *at, reply_to to) {
+    if (to.callee && !to.callee->stands_for_client) return false; /* this node has asked */
+    return to.link || at->effects->is_awaited(at->effects->user, to.id);
+}
+
+/* The try was not applied, and never will be. */
+static void repeat(dkv_replica *replica, const dkv_moment *at, doubt *d, uint32_t left_ms) {
+    dkv_request next = d->kept.asked;
+    if (!d->kept.gives_tickets || !left_ms || !is_awaited(at, d->kept.to)) {
+        const char *why = "a failure has interrupted the request; nothing was written, try again";
+        end(replica, at, d,
+            &(dkv_reply){.err = d->kept.gives_tickets ? DKV_ERR_DEADLINE : DKV_ERR_UNAVAILABLE,
+                         .outcome = DKV_OUTCOME_NOT_APPLIED,
+                         .detail = dkv_slice_of(why),
+                         .stale = !d->kept.gives_tickets});
+        return;
+    }
+    next.ticket = (dkv_version){0};
+    next.timeout_ms = left_ms;
+    next.wait_ms = dkv_kept_ms_until(at, d->kept.waits_until_ns);
+    if (!d->kept.to.link && !next.is_plain) next.begin_by_ms = at->wall_ms + DKV_BEGIN_MS;
+    replica->counts.repeated++;
+    replica->hooks.try_again(replica, at, d->kept.to, &next);
+    doubt_del(replica, &d->task);
+}
+
+/* A nanosecond later, because replies to seals arrive in the middle of other work. */
+static void go_to(dkv_replica *replica, const dkv_moment *at, doubt *d, phase next, uint64_t ms) {
+    int64_t due_ns = at->now_ns + (ms ? dkv_ns_of_ms(ms) : 1);
+    d->phase = next;
+    dkv_replica_task_wake(replica, &d->task,
+                          due_ns < d->kept.deadline_ns ? due_ns : d->kept.deadline_ns);
+}
+
+/* ---- sealing ---- */
+
+static void sealed(dkv_replica *replica, const dkv_moment *at, dkv_callee *callee,
+                   const dkv_reply *reply) {
+    doubt *d = DKV_OWNER(callee, doubt, callee);
+    dkv_step result;
+    if (reply->err || !dkv_step_read_result(reply->answers, &result)) {
+        d->refusals += reply->outcome == DKV_OUTCOME_NOT_APPLIED && !reply->restarting;
+        go_to(replica, at, d, d->refusals < REFUSALS_MAX ? SEALS : REMAINS, PAUSE_MS);
+        return;
+    }
+    dkv_kept_names_set(&d->holding, &reply->holding);
+    dkv_kept_names_set(&d->missing, &reply->missing);
+    d->seal = d->trace.from = result.id;
+    d->gaps = 0;
+    bool is_aborted = result.kind == DKV_STEP_ABORTED;
+    go_to(replica, at, d,
+          is_aborted                     ? REPEATS
+          : result.kind == DKV_STEP_LATE ? REMAINS
+                                         : TRACES,
+          0);
+}
+
+static void seal(dkv_replica *replica, const dkv_moment *at, doubt *d, uint32_t left_ms) {
+    uint8_t decision[DKV_DECISION_KEY_BYTES];
+    dkv_buf commands = {0};
+    dkv_step step = {.kind = DKV_STEP_SEAL, .id = d->attempt};
+    dkv_request asked = {.op = DKV_OP_COMMAND,
+                         .is_step = true,
+                         .level = dkv_request_level(&d->kept.asked),
+                         .timeout_ms = left_ms,
+                         .awaits_all = d->kept.asked.awaits_all,
+                         .database = d->kept.asked.database,
+                         .key = d->kept.asked.key};
+    if (is_transaction(d)) {
+        dkv_decision_key(d->attempt, decision);
+        asked.database = DKV_DATABASE_RESERVED;
+        asked.key = (dkv_slice){decision, sizeof decision};
+    }
+    if (dkv_hlc_ms(d->fence) <= at->wall_ms) asked.last_seen.hlc = d->fence; /* for a slow clock */
+    if (dkv_step_write(&commands, &step)) {
+        go_to(replica, at, d, SEALS, PAUSE_MS);
+        return;
+    }
+    asked.commands = dkv_buf_slice(&commands);
+    d->trace.token = dkv_request_hash(&asked).token;
+    replica->hooks.try_again(replica, at, (reply_to){.callee = &d->callee}, &asked);
+    dkv_buf_free(&commands);
+}
+
+/* ---- tracing ---- */
+
+static void traced_absence(dkv_replica *replica, const dkv_moment *at, doubt *d) {
+    uint64_t after_ms = dkv_hlc_ms(d->fence) + 1;
+    bool is_past = DKV_PLANTED(SEAL_BY_READ) ? at->wall_ms >= after_ms : d->seal.hlc > d->fence;
+    if (is_transaction(d) && DKV_PLANTED(BELIEVE_ANY_COMMIT)) {
+        end(replica, at, d, &(dkv_reply){.outcome = DKV_OUTCOME_APPLIED, .has_answers = true});
+    } else if (is_past || DKV_PLANTED(SEAL_EARLY)) {
+        go_to(replica, at, d, REPEATS, 0);
+    } else {
+        go_to(replica, at, d, SEALS, after_ms > at->wall_ms ? after_ms - at->wall_ms : PAUSE_MS);
+    }
+}
+
+static void traced(dkv_replica *replica, const dkv_moment *at, doubt *d,
+                   const dkv_trace_body *found) {
+    bool may_be_forgotten = !is_transaction(d) && found->from.hlc > d->trace.start;
+    if (found->traced == DKV_TRACED_FOUND) {
+        answer(replica, at, d, found->receipt);
+    } else if (found->traced == DKV_TRACED_GAP) {
+        if (dkv_version_cmp(found->from, d->trace.from) < 0) {
+            d->trace.from = found->from;
+            d->gaps = 0;
+        }
+        go_to(replica, at, d, TRACES, d->gaps < DKV_REPLICAS_MAX ? 0 : PAUSE_MS);
+    } else if (may_be_forgotten && !DKV_PLANTED(GAP_IS_NO)) {
+        remain(replica, at, d);
+    } else {
+        traced_absence(replica, at, d);
+    }
+}
+
+static void trace(dkv_replica *replica, const dkv_moment *at, doubt *d) {
+    dkv_peers *peers = replica->options.peers;
+    dkv_replicas replicas;
+    dkv_placement_find(replica->options.placement, d->trace.token, &replicas);
+    uint16_t peer = replicas.list[d->turn++ % replicas.n];
+    bool is_over = d->gaps++ >= GAP_TURNS * replicas.n;
+    if (is_over && DKV_PLANTED(GAP_IS_NO)) {
+        traced_absence(replica, at, d);
+    } else if (is_over) {
+        remain(replica, at, d);
+    } else if (peer == replica->options.placement->self) {
+        dkv_trace_body found = dkv_journal_trace(&replica->coordinator->journal, &d->trace);
+        traced(replica, at, d, &found);
+    } else {
+        dkv_message ask = {.kind = DKV_MSG_TRACE, .id = d->task.id, .trace = d->trace};
+        dkv_reach reach = dkv_peers_want(peers, at, peer);
+        bool is_sent =
+            !dkv_peers_is_suspected(peers, at, peer) && dkv_peers_send(peers, at, peer, &ask);
+        bool is_opening = reach == DKV_REACH_CONNECTING;
+        go_to(replica, at, d, TRACES, is_sent ? TRACE_MS : is_opening ? PAUSE_MS : 0);
+    }
+}
+
+void dkv_doubt_serve(dkv_replica *replica, const dkv_moment *at, dkv_link link,
+                     const dkv_message *message) {
+    dkv_message reply = {.kind = DKV_MSG_TRACE_REPLY, .id = message->id};
+    reply.trace = dkv_journal_trace(&replica->coordinator->journal, &message->trace);
+    at->effects->send(at->effects->user, link, &reply);
+}
+
+/* ---- events ---- */
+
+static void doubt_answered(dkv_replica *replica, const dkv_moment *at, task *t, uint16_t peer,
+                           const dkv_message *message) {
+    (void)peer;
+    doubt *d = (doubt *)t;
+    if (d->phase == TRACES && message->kind == DKV_MSG_TRACE_REPLY) {
+        traced(replica, at, d, &message->trace);
+    }
+}
+
+static void doubt_due(dkv_replica *replica, const dkv_moment *at, task *t) {
+    doubt *d = (doubt *)t;
+    uint32_t left_ms = dkv_kept_ms_until(at, d->kept.deadline_ns);
+    if (d->phase == REPEATS) {
+        repeat(replica, at, d, left_ms);
+        return;
+    }
+    bool goes_on =
+        d->phase != REMAINS && left_ms && replica->coordinator->restart.phase <= DKV_LEAVE_DRAINS;
+    if (goes_on && d->phase == TRACES) {
+        trace(replica, at, d);
+    } else if (goes_on && !dkv_replica_task_renew(replica, t)) { /* so no earlier trace counts */
+        seal(replica, at, d, left_ms);
+    } else {
+        remain(replica, at, d);
+    }
+}
+
+static const dkv_task_kind doubt_kind = {
+    .answered = doubt_answered, .due = doubt_due, .del = doubt_del};
+
+bool dkv_doubt_begin(dkv_replica *replica, const dkv_moment *at, const dkv_kept_request *kept,
+                     const dkv_reply *reply, dkv_version attempt) {
+    size_t len = dkv_request_bytes(&kept->asked);
+    if (at->now_ns >= kept->deadline_ns || replica->kept_bytes + len > KEPT_BYTES_MAX) return false;
+    doubt *d = DKV_PLANTED(STAY_IN_DOUBT) ? NULL : malloc(sizeof *d + len);
+    if (!d) return false;
+    *d =
+        (doubt){.callee = {.reply = sealed},
+                .kept = *kept,
+                .attempt = attempt,
+                .trace.ticket = kept->asked.ticket,
+                .reply = {.err = reply->err, .outcome = reply->outcome, .version = reply->version}};
+    dkv_request_move(&d->kept.asked, (uint8_t *)(d + 1));
+    if (!is_transaction(d)) {
+        d->fence = reply->version.hlc ? reply->version.hlc : fence_of(d->kept.asked.ticket);
+        d->trace.start =
+            reply->version.hlc ? reply->version.hlc - 1 : start_of(d->kept.asked.ticket);
+    }
+    dkv_kept_names_set(&d->holding, &reply->holding);
+    dkv_kept_names_set(&d->missing, &reply->missing);
+    snprintf(d->detail, sizeof d->detail, "%.*s", (int)reply->detail.len,
+             reply->detail.len ? (const char *)reply->detail.data : "");
+    replica->kept_bytes += len;
+    replica->counts.requests++;
+    if (dkv_replica_task_add(replica, &d->task, &doubt_kind) ||
+        dkv_replica_task_set_timer(replica, &d->task, at->now_ns + 1)) {
+        doubt_del(replica, &d->task);
+        return false;
+    }
+    return true;
+}
+
+void dkv_doubt_ask(dkv_replica *replica, const dkv_moment *at, reply_to to,
+                   const dkv_request *asked) {
+    dkv_kept_request kept = dkv_kept_of(at, to, asked);
+    const char *why =
+        "the outcome of the write is unknown: its node has stopped answering, and the replicas "
+        "cannot tell what has become of it; " DKV_ADVICE_UNKNOWN;
+    dkv_reply reply = {
+        .err = DKV_ERR_UNAVAILABLE, .outcome = DKV_OUTCOME_UNKNOWN, .detail = dkv_slice_of(why)};
+    bool can = dkv_has(replica->options.features->level, DKV_FEATURE_TICKETS) &&
+               replica->counts.requests < DKV_REQUESTS_MAX && asked->ticket.hlc && !to.link &&
+               dkv_request_is_decided(asked) && asked->op != DKV_OP_TRANSACTION;
+    if (!can || !dkv_doubt_begin(replica, at, &kept, &reply, (dkv_version){0})) {
+        dkv_kept_reply(replica, at, &kept, &reply);
+    }
+}

@@ -1,0 +1,86 @@
+#include "coordinator/outcome/retry.h"
+
+#include <stdlib.h>
+
+#include "base/err.h"
+#include "coordinator/internal.h"
+#include "coordinator/outcome/doubt.h"
+#include "coordinator/outcome/held.h"
+#include "model/retry.h"
+
+#define GIVEN_UP(what) "the request was given up while it waited for " what "; nothing was written"
+
+typedef struct retry {
+    task task;             /* first: a task is cast to its retry */
+    dkv_kept_request kept; /* its slices are stored after the struct */
+    bool is_for_restart;   /* rule 2, and not rule 4 */
+} retry;
+
+/* Tells the host that the request waits, and returns whether its client does too. */
+static bool waits_with_client(const dkv_moment *at, reply_to to) {
+    if (at->effects->note_waiting) at->effects->note_waiting(at->effects->user, to.id);
+    return at->effects->is_awaited(at->effects->user, to.id) || DKV_PLANTED(RETRY_WHEN_GONE);
+}
+
+static void retry_due(dkv_replica *replica, const dkv_moment *at, task *t) {
+    dkv_kept_request *kept = &((retry *)t)->kept;
+    dkv_request *next = &kept->asked;
+    dkv_replica_task_remove(replica, t);
+    replica->counts.requests--;
+    uint32_t left_ms = dkv_kept_ms_until(at, kept->waits_until_ns);
+    if (!left_ms || !waits_with_client(at, kept->to)) {
+        dkv_replica_refuse(replica, at, kept->to, next->op, DKV_ERR_DEADLINE,
+                           ((retry *)t)->is_for_restart
+                               ? GIVEN_UP("a restart, or the move of its key")
+                               : GIVEN_UP("a connection to a replica"));
+    } else {
+        dkv_kept_renew(kept, at, left_ms);
+        replica->hooks.try_again(replica, at, kept->to, next);
+    }
+    free(t);
+}
+
+static const dkv_task_kind retry_kind = {.due = retry_due};
+
+/* Rules 2 and 4. Returns false if the request cannot wait. */
+static bool retry_later(dkv_replica *replica, const dkv_moment *at, const dkv_kept_request *kept,
+                        bool is_for_restart) {
+    int64_t until_ns = kept->waits_until_ns;
+    if (!until_ns || replica->coordinator->restart.phase > DKV_LEAVE_DRAINS) return false;
+    int64_t pause_ns = dkv_retry_pause_ns(until_ns - at->now_ns, dkv_rand_next(&replica->rand));
+    if (!pause_ns || !waits_with_client(at, kept->to)) return false;
+    retry *later = malloc(sizeof *later + dkv_request_bytes(&kept->asked));
+    if (!later) return false;
+    *later = (retry){.kept = *kept, .is_for_restart = is_for_restart};
+    dkv_request_move(&later->kept.asked, (uint8_t *)(later + 1));
+    if (dkv_replica_task_set_timer(replica, &later->task, at->now_ns + pause_ns) ||
+        dkv_replica_task_add(replica, &later->task, &retry_kind)) {
+        dkv_replica_task_remove(replica, &later->task);
+        free(later);
+        return false;
+    }
+    replica->counts.requests++;
+    return true;
+}
+
+/* Rule 4. A write that is later than a handshake can explain has met a pause of a node. */
+static bool is_just_late(const dkv_replica *replica, const dkv_moment *at, const dkv_request *asked,
+                         const dkv_reply *reply) {
+    if (!reply->stale || reply->err != DKV_ERR_DEADLINE) return false;
+    if (dkv_request_is_decided(asked) && !asked->is_plain) return false;
+    return (asked->awaits_all || asked->waits_long) &&
+           at->wall_ms <= asked->begin_by_ms + replica->options.timing.silence_ms;
+}
+
+void dkv_retry_or_reply(dkv_replica *replica, const dkv_moment *at, const dkv_kept_request *kept,
+                        dkv_ended_try ended) {
+    if (dkv_held_keep(replica, at, kept, ended.reply)) return;
+    bool waits = ended.reply->restarting || is_just_late(replica, at, &kept->asked, ended.reply);
+    if (ended.reply->outcome == DKV_OUTCOME_UNKNOWN) {
+        waits = DKV_PLANTED(RETRY_UNKNOWN) && kept->asked.op != DKV_OP_TRANSACTION;
+    }
+    bool is_taken =
+        waits ? retry_later(replica, at, kept, ended.reply->restarting)
+              : ended.is_in_doubt && dkv_doubt_begin(replica, at, kept, ended.reply, ended.attempt);
+    if (!is_taken) dkv_kept_reply(replica, at, kept, ended.reply);
+}

@@ -1,0 +1,56 @@
+/* The tries of a write at its entry node: how one begins, and whether its end leaves a doubt
+ * (doubt.h). retry.h decides what follows. */
+#include "coordinator/internal.h"
+#include "coordinator/outcome/retry.h"
+
+#define REFUSALS_MAX 3u /* doubt.h, rule 1 */
+
+void dkv_write_begin_try(dkv_replica *replica, const dkv_moment *at, write_request *w,
+                         bool is_forwarded) {
+    dkv_update *u = w->update;
+    if (!dkv_has(replica->options.features->level, DKV_FEATURE_TICKETS)) {
+        if (u->gives_tickets) w->asked.ticket = (dkv_version){0};
+        return;
+    }
+    if (u->is_on_time && at->effects->is_awaited(at->effects->user, w->r.to.id)) {
+        w->asked.begin_by_ms = at->wall_ms + DKV_BEGIN_MS;
+    }
+    if (!u->gives_tickets) return;
+    bool is_in_vain = is_forwarded && u->refusals >= REFUSALS_MAX;
+    w->asked.ticket = is_in_vain ? (dkv_version){0} : dkv_replica_issue_id(replica, at);
+}
+
+/* At level ALL, no seal can succeed without all replicas. It can wait for one that restarts. */
+static bool can_seal(const dkv_replica *replica, const dkv_moment *at, const write_request *w) {
+    const dkv_peers *peers = replica->options.peers;
+    for (unsigned i = 0; w->r.level == DKV_LEVEL_ALL && i < w->r.n; i++) {
+        bool is_down = dkv_peers_reach(peers, w->r.list[i]) == DKV_REACH_DOWN;
+        if (is_down && !dkv_peers_is_restarting(peers, at, w->r.list[i])) return false;
+    }
+    return true;
+}
+
+static bool is_in_doubt(const dkv_replica *replica, const dkv_moment *at, const write_request *w,
+                        const dkv_reply *reply) {
+    if (reply->outcome != DKV_OUTCOME_UNKNOWN || !w->update || w->value_lost) return false;
+    bool is_entry = w->update->gives_tickets || !w->r.to.link;
+    return w->asked.ticket.hlc && is_entry && can_seal(replica, at, w);
+}
+
+static bool blame_limit(const dkv_update *u, const dkv_reply *reply, dkv_reply *out) {
+    if (u->reason == DKV_REASON_TOO_MUCH_WORK)
+        return dkv_edit_blame_limit(reply, u->why, u->reason, out);
+    return dkv_edit_blame_limit(reply, dkv_stop_why(&u->rerun.stop), DKV_REASON_NONE, out);
+}
+
+void dkv_write_reply(dkv_replica *replica, const dkv_moment *at, write_request *w,
+                     const dkv_reply *reply) {
+    dkv_reply blamed;
+    if (w->update && blame_limit(w->update, reply, &blamed)) reply = &blamed;
+    dkv_kept_request kept = dkv_request_kept(&w->r, &w->asked);
+    kept.gives_tickets = w->update && w->update->gives_tickets;
+    kept.asked.passes = 0;
+    if (w->value_lost) kept.waits_until_ns = 0;
+    dkv_retry_or_reply(replica, at, &kept,
+                       (dkv_ended_try){reply, .is_in_doubt = is_in_doubt(replica, at, w, reply)});
+}

@@ -1,0 +1,93 @@
+/* Whether a replica can take a write, as far as this node knows before it sends the record. What a
+ * full one takes depends on the write's use (model/use.h). */
+#include "base/err.h"
+#include "coordinator/internal.h"
+#include "coordinator/request/restart.h"
+
+#define ROOM_WAIT_MS 3000u /* less than the usual timeouts, so that the client learns the cause */
+#define ROOM_POLL_MS 10u
+#define FREES_MS 1000u /* for so long after a pop, REGISTER expects that room will come */
+
+dkv_kind dkv_write_record_kind(const write_request *w) {
+    bool has_value = w->update ? w->update->needs_space : w->r.op == DKV_OP_PUT;
+    return has_value ? DKV_KIND_VALUE : DKV_KIND_TOMBSTONE;
+}
+
+static dkv_use use_of(const dkv_replica *replica, const write_request *w) {
+    if (dkv_write_record_kind(w) == DKV_KIND_TOMBSTONE) return DKV_USE_DELETE;
+    return w->update ? dkv_replica_granted_use(replica, w->update->use) : DKV_USE_ADD;
+}
+
+int dkv_write_expected_err(const dkv_replica *replica, const write_request *w, unsigned i) {
+    const dkv_store *store = replica->options.store;
+    dkv_use use = use_of(replica, w);
+    bool is_own = dkv_replica_is_own(&w->r, i);
+    int err = is_own ? dkv_store_admits_use(store, use, w->r.key.len + w->asked.value.len)
+                     : dkv_peers_write_err(replica->options.peers, w->r.list[i]);
+    if (!is_own && err == DKV_ERR_NO_SPACE &&
+        use >= dkv_peers_first_use(replica->options.peers, w->r.list[i])) {
+        err = DKV_OK;
+    }
+    /* A pop needs no new key, but the note of its job may. */
+    bool is_too_full = use == DKV_USE_TAKE && !dkv_store_has_reserve(store, DKV_RESERVE_TAKE) &&
+                       !DKV_PLANTED(POP_WITHOUT_ROOM);
+    if (is_too_full && (!err || err == DKV_ERR_NO_MEMORY)) return DKV_ERR_NO_MEMORY;
+    if (is_own) return err ? err : dkv_store_admits_key(store, w->r.hash);
+    /* A full index has the same keys as this store, and takes changes of them. */
+    dkv_store_entry known;
+    return err == DKV_ERR_NO_MEMORY && !dkv_store_peek(store, w->r.hash, &known) ? DKV_OK : err;
+}
+
+/* A full index must not keep a transaction from being aborted, nor refuse a command that deletes an
+ * absent key, which stores nothing. Decisions and receipts may use the reserve; this node's own one
+ * stands for those of the other replicas. */
+static bool passes_full_index(const dkv_replica *replica, const write_request *w) {
+    if (!w->update) return false;
+    if (!w->update->needs_space) return w->update->step || w->r.op == DKV_OP_COMMAND;
+    dkv_use use = use_of(replica, w);
+    if (w->r.database != DKV_DATABASE_RESERVED) {
+        return dkv_store_index_admits_use(replica->options.store, use);
+    }
+    return !DKV_PLANTED(REFUSE_DECISION) &&
+           dkv_store_has_reserve(replica->options.store, dkv_reserve_of(use));
+}
+
+progress dkv_write_check_replica(dkv_replica *replica, const dkv_moment *at, write_request *w,
+                                 unsigned i) {
+    if (!dkv_replica_is_own(&w->r, i)) {
+        dkv_reach reach = dkv_restart_want(replica, at, w->r.list[i]);
+        if (reach == DKV_REACH_DOWN) return FAILED;
+        bool is_suspected = dkv_peers_is_suspected(replica->options.peers, at, w->r.list[i]);
+        bool is_spared =
+            (w->update || w->asked.awaits_all) && w->r.level != DKV_LEVEL_ALL && is_suspected;
+        if (reach != DKV_REACH_UP) return is_spared ? FAILED : CONNECTING;
+    }
+    int err = dkv_write_expected_err(replica, w, i);
+    if (err == DKV_ERR_NO_MEMORY && passes_full_index(replica, w)) err = DKV_OK;
+    if (err) w->replica_err = err;
+    return err ? FAILED : NOT_ASKED;
+}
+
+bool dkv_write_meets_full_store(const dkv_replica *replica, const write_request *w) {
+    for (unsigned i = 0; i < w->r.n; i++) {
+        int err = dkv_replica_is_own(&w->r, i)
+                      ? dkv_replica_write_err(replica)
+                      : dkv_peers_write_err(replica->options.peers, w->r.list[i]);
+        if (err) return true; /* BUSY may hide a full index */
+    }
+    return false;
+}
+
+/* Rule 4 of model/use.h. A round needs the own store. */
+int64_t dkv_write_awaits_room(dkv_replica *replica, const dkv_moment *at, const write_request *w) {
+    dkv_use use = use_of(replica, w);
+    int64_t *frees_until_ns = &replica->coordinator->frees_until_ns;
+    if (use == DKV_USE_TAKE) *frees_until_ns = at->now_ns + dkv_ns_of_ms(FREES_MS);
+    if (!dkv_err_is_full(w->replica_err) || use == DKV_USE_ADD || use == DKV_USE_DELETE) return 0;
+    if (use == DKV_USE_REGISTER && at->now_ns >= *frees_until_ns) return 0;
+    bool is_own_full = w->r.own_place >= 0 && w->r.progress[w->r.own_place] == FAILED;
+    if (!is_own_full && dkv_replica_reaches(&w->r, DKV_SET(NOT_ASKED))) return 0;
+    int64_t next_ns = at->now_ns + dkv_ns_of_ms(ROOM_POLL_MS);
+    bool is_late = next_ns >= w->begun_ns + dkv_ns_of_ms(ROOM_WAIT_MS);
+    return is_late || next_ns >= w->r.deadline_ns ? 0 : next_ns;
+}

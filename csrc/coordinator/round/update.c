@@ -1,0 +1,996 @@
+/* Conditional writes ("updates"): the new value of a key depends on the one before. A majority of
+ * the key's replicas decides on each of them, so that none is lost and none counts twice, whatever
+ * fails (CASPaxos: Rystsov, "CASPaxos: Replicated state machines without logs", 2018). There is
+ * neither a leader nor a log, and nothing that a dead client could leave locked.
+ *
+ * A coordinator decides in *rounds*, by the same rules as cluster maps (model/paxos.h). The ballot
+ * of a round is later than all versions of the key that the coordinator knows:
+ *
+ * 1. It asks all replicas for their record, and for a promise to vote for no earlier version
+ *    (replica/promises.h).
+ * 2. When a majority has promised, it runs the updates on the newest of these records, and sends
+ *    the result as a record with the ballot as its version. An update is applied when a majority
+ *    has voted for the record, and as many replicas as its level asks for have it on disk.
+ *
+ * If any write was confirmed before, one of the majority has it. Later writes that the updates have
+ * not seen cannot be confirmed with an earlier version. So versions order all writes of the key,
+ * and each update has seen the one before it. This holds for ordinary writes too: they are votes
+ * without a promise, because they need not know the value before. They compete on equal terms, so a
+ * key needs no special state, and applications can mix both kinds.
+ *
+ * Rules:
+ * a. An update never runs again after its record was sent. If too few replicas vote for it, its
+ *    outcome is UNKNOWN: a later round may have adopted the record. doubt.h finds that out.
+ * b. The coordinator is a replica, and its own store gets the record before any vote counts. So a
+ *    replica that has lost its disk, which counts again when it was compared with all others, finds
+ *    every record for which its former store may have voted.
+ * c. Only replicas in sync count, because the others may have lost votes. But if all replicas have
+ *    answered, nobody can know more. A promise is void if the replica was started again since then:
+ *    it may have lost its disk.
+ * d. While the key moves, a round needs majorities of both lists of replicas. Replicas that reads
+ *    do not ask yet need not be in sync: the others have everything.
+ * e. Updates that change nothing, like a get or one whose condition does not hold, also need a
+ *    majority that has voted for the record on which they depend. The round waits for the other
+ *    replicas if the first answers do not show such a majority. If there is none, or a replica
+ *    stays silent, the round sends the same record again with its own ballot. So after a failure
+ *    the version of a key can change although its value does not, and then a write with
+ *    DKV_IF_VERSION fails.
+ *
+ * What an update does to the value is the matter of edit.c and steps.c. Replicas get only the
+ * result. An update that finds the lock of a transaction leaves its round, and waits (blocked.c).
+ * So may a pop that finds no item (parking.h).
+ * If commands lack pages, the round loads them, and runs all updates again (workspace.h).
+ *
+ * With three replicas, both steps usually take one round trip (offer.h).
+ *
+ * All updates of a key meet at one coordinator if possible (meeting.h), and those that wait
+ * there share the next round. Only the last change in a round has the ballot as its version. The
+ * ones before it, which nobody can read any more, get earlier versions of their own.
+ *
+ * The phases of a round, and the functions that change them:
+ *
+ *   new -> PAUSES     dkv_update_begin: it will make an offer, which other updates can still join
+ *   ASKS -> PAUSES    pause: a later promise is in the way, too few replicas can answer, votes
+ *                     may be in flight (rule e), or the record has just expired
+ *   PAUSES -> ASKS    round_due; it also asks again if replicas do not answer
+ *   ASKS -> end       end_unchanged: nothing changes
+ *   ASKS -> WRITES    run: the record was sent
+ *   WRITES -> ASKS    withdraw: both replicas have declined the offer
+ *   WRITES -> end     settle: all replicas have answered or failed, or round_due has given
+ *                     them up
+ *
+ * When a majority has voted, other updates of the key can begin the next round. */
+#include <assert.h>
+#include <limits.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include "base/err.h"
+#include "base/owner.h"
+#include "base/plant.h"
+#include "coordinator/lease/leases.h"
+#include "coordinator/outcome/doubt.h"
+#include "coordinator/request/restart.h"
+#include "coordinator/round/bases.h"
+#include "coordinator/round/offer.h"
+#include "coordinator/round/parking.h"
+#include "coordinator/round/round.h"
+#include "heal/heal.h"
+#include "heal/horizon.h"
+#include "store/pages.h"
+
+#define PAUSE_MAX_MS 64u /* before the next attempt */
+#define IDLE_MS 2u       /* a round for which nobody waits may wait so long for company */
+#define ANSWER_MS 1000u  /* how long a round waits for a replica that is up and does not answer */
+#define OPEN_RERUNS 4u   /* then further updates would keep a round that lacks pages from ending */
+
+static const dkv_task_kind round_kind;
+
+/* ---- life ---- */
+
+/* The round that an update can join. After a change of the cluster map, it begins a new one. */
+static dkv_round *current_round(const dkv_replica *replica, const write_request *w) {
+    dkv_round *round = dkv_map_get(&replica->coordinator->current_rounds, w->r.hash.token);
+    bool fits = round && round->r.placement == replica->options.placement &&
+                round->r.database == w->r.database;
+    return fits && dkv_slice_eq(round->r.key, w->r.key) ? round : NULL;
+}
+
+/* Other updates of the key cannot join this round any more. */
+static void leave_to_next(dkv_replica *replica, const dkv_round *round) {
+    if (dkv_map_get(&replica->coordinator->current_rounds, round->r.hash.token) != round) return;
+    dkv_map_remove(&replica->coordinator->current_rounds, round->r.hash.token);
+}
+
+static void round_free(dkv_replica *replica, dkv_round *round) {
+    leave_to_next(replica, round);
+    dkv_replica_task_remove(replica, &round->r.task);
+    *round->r.link = round->r.next;
+    if (round->r.next) round->r.next->link = round->r.link;
+    dkv_placement_release(round->r.placement);
+    dkv_replica_drop(replica, &round->value);
+    dkv_replica_drop(replica, &round->pages);
+    dkv_buf_free(&round->receipts);
+    dkv_workspace_clear(replica, &round->workspace);
+    replica->coordinator->n_rounds--;
+    free(round);
+}
+
+/* Returns NULL if there is no memory, or if the key has just moved to other nodes. */
+static dkv_round *round_new(dkv_replica *replica, const write_request *w, bool *has_moved) {
+    dkv_round *round = calloc(1, sizeof *round + w->r.key.len);
+    if (!round) return NULL;
+    request *r = &round->r;
+    uint8_t *key = (uint8_t *)(round + 1);
+    memcpy(key, w->r.key.data, w->r.key.len);
+    r->database = w->r.database;
+    r->key = (dkv_slice){key, w->r.key.len};
+    r->hash = w->r.hash;
+    r->op = DKV_OP_PUT;
+    r->level = DKV_LEVEL_QUORUM;
+    r->deadline_ns = INT64_MAX;
+    dkv_replica_place_request(replica, r);
+    r->next = replica->coordinator->rounds;
+    r->link = &replica->coordinator->rounds;
+    if (r->next) r->next->link = &r->next;
+    replica->coordinator->rounds = r;
+    replica->coordinator->n_rounds++;
+    *has_moved = r->own_place < 0;
+    if (*has_moved || dkv_replica_task_set_timer(replica, &r->task, INT64_MAX) ||
+        dkv_replica_task_add(replica, &r->task, &round_kind) ||
+        dkv_map_set(&replica->coordinator->current_rounds, r->hash.token, round)) {
+        round_free(replica, round);
+        return NULL;
+    }
+    return round;
+}
+
+/* ---- answers to clients ---- */
+
+/* Takes the update out of its round. */
+static void take_out(write_request *w) {
+    dkv_round *round = w->update->round;
+    write_request *before = NULL, *at = round->first;
+    write_request **first = &round->first, **last = &round->last;
+    while (at && at != w) before = at, at = at->update->next;
+    if (!at) {
+        first = &round->later;
+        last = &round->latest;
+        for (before = NULL, at = round->later; at != w; at = at->update->next) before = at;
+    }
+    *(before ? &before->update->next : first) = w->update->next;
+    if (*last == w) *last = before;
+    w->update->round = NULL;
+    w->update->next = NULL;
+}
+
+/* Answers all updates of a round that has written nothing, and frees it. Without `detail`, the own
+ * store has refused its record. */
+static void refuse_all(dkv_replica *replica, const dkv_moment *at, dkv_round *round, int err,
+                       const char *detail) {
+    while (round->first) {
+        write_request *w = round->first;
+        take_out(w);
+        dkv_round_answer(replica, at, w, round, err, DKV_OUTCOME_NOT_APPLIED,
+                         detail ? detail : dkv_write_why_refused(w, err));
+    }
+    round_free(replica, round);
+}
+
+/* ---- round 1: promises ---- */
+
+static bool issue_ballot(dkv_replica *replica, const dkv_moment *at, dkv_round *round) {
+    dkv_store_entry stored = {0};
+    dkv_store_peek(replica->options.store, round->r.hash, &stored);
+    dkv_hlc after = round->proposer.highest.hlc;
+    if (stored.version.hlc > after) after = stored.version.hlc;
+    dkv_hlc hlc = dkv_replica_issue(replica, at, after);
+    uint64_t run = dkv_store_position(replica->options.store).run;
+    dkv_proposer_begin(&round->proposer, (dkv_version){hlc, DKV_BALLOT_ORIGIN | run});
+    return hlc != 0;
+}
+
+static void ask_one(dkv_replica *replica, const dkv_moment *at, dkv_round *round, unsigned i) {
+    uint16_t peer = round->r.list[i];
+    dkv_message ask = {.kind = DKV_MSG_FETCH, .id = round->r.task.id};
+    ask.fetch.database = round->r.database;
+    ask.fetch.key = round->r.key;
+    ask.fetch.version_only = !round->fetches_all;
+    ask.fetch.ballot = round->proposer.ballot;
+    dkv_reach reach = dkv_peers_want(replica->options.peers, at, peer);
+    if (dkv_restart_spares(replica, at, peer, round->first->begun_ns)) reach = DKV_REACH_DOWN;
+    round->r.progress[i] = reach == DKV_REACH_DOWN ? FAILED : CONNECTING;
+    if (reach != DKV_REACH_UP) return;
+    round->runs[i] = dkv_peers_run(replica->options.peers, peer);
+    dkv_peers_send(replica->options.peers, at, peer, &ask);
+    round->r.progress[i] = ASKED;
+}
+
+static void forget_newest(dkv_round *round) {
+    dkv_proposer_forget_value(&round->proposer);
+    round->expires_ms = 0;
+    round->has_value = round->is_doubtful = false;
+    round->votes = round->holders = 0;
+}
+
+static void ask_others(dkv_replica *replica, const dkv_moment *at, dkv_round *round) {
+    round->offer = OFFER_NONE;
+    for (unsigned i = 0; i < round->r.n; i++) {
+        if (dkv_replica_is_own(&round->r, i)) continue;
+        ask_one(replica, at, round, i);
+        round->is_impatient |= dkv_peers_is_suspected(replica->options.peers, at, round->r.list[i]);
+    }
+}
+
+/* Begins round 1. May end the round. */
+static void ask_all(dkv_replica *replica, const dkv_moment *at, dkv_round *round) {
+    bool can_ask = issue_ballot(replica, at, round);
+    if (!can_ask || dkv_replica_task_renew(replica, &round->r.task)) {
+        refuse_all(replica, at, round, can_ask ? DKV_ERR_NO_MEMORY : DKV_ERR_CLOCK,
+                   "no later version of the key can be made; nothing was written");
+        return;
+    }
+    round->r.phase = ROUND_ASKS;
+    round->is_idle = false;
+    round->asked_ns = at->now_ns;
+    dkv_replica_set_timer(replica, &round->r, at->now_ns + dkv_ns_of_ms(ANSWER_MS));
+    forget_newest(round);
+    round->has_sure = false;
+    if (replica->promises && dkv_promises_cover(replica->promises, round->proposer.ballot) &&
+        dkv_offer_is_possible(replica, at, round)) {
+        round->offer = OFFER_PREPARED;
+        memset(round->r.progress, NOT_ASKED, sizeof round->r.progress);
+    } else {
+        ask_others(replica, at, round);
+    }
+    dkv_message own = {.kind = DKV_MSG_FETCH, .id = round->r.task.id};
+    own.fetch.database = round->r.database;
+    own.fetch.key = round->r.key;
+    if (!round->offer || !DKV_PLANTED(NO_OWN_PROMISE)) own.fetch.ballot = round->proposer.ballot;
+    round->r.progress[round->r.own_place] = ASKED;
+    dkv_serve_fetch(replica, at, 0, &own); /* last, because its answer may end the round */
+}
+
+/* Tries again later. Refuses updates that have waited for too long because too few replicas can
+ * vote. */
+static void pause(dkv_replica *replica, const dkv_moment *at, dkv_round *round, bool lacks_votes) {
+    for (write_request *w = round->first, *next; lacks_votes && w; w = next) {
+        next = w->update->next;
+        if (at->now_ns < dkv_replica_patient_until(replica, w->begun_ns)) continue;
+        take_out(w);
+        dkv_round_answer(replica, at, w, round, DKV_ERR_UNAVAILABLE, DKV_OUTCOME_NOT_APPLIED,
+                         "too few replicas that are in sync can be reached; nothing was written");
+    }
+    if (!round->first) {
+        round_free(replica, round);
+        return;
+    }
+    uint64_t most_ms = round->tries < 6 ? UINT64_C(1) << round->tries : PAUSE_MAX_MS;
+    round->tries++;
+    round->r.phase = ROUND_PAUSES;
+    int64_t pause_ns = (int64_t)dkv_rand_below(&replica->rand, (uint64_t)dkv_ns_of_ms(most_ms));
+    dkv_replica_set_timer(replica, &round->r, at->now_ns + pause_ns);
+}
+
+/* Notes the record in the promise of replica `i`. */
+static void note_record(dkv_replica *replica, dkv_round *round, unsigned i,
+                        const dkv_fetched *answer) {
+    const dkv_record *record = &answer->record;
+    bool doubts = dkv_horizon_is_doubtful(replica, round->r.hash.token, answer);
+    if (doubts && round->has_sure) return;
+    dkv_reported reported = dkv_proposer_note_promise(&round->proposer, record->version);
+    if (reported == DKV_REPORTED_EARLIER) return;
+    if (reported == DKV_REPORTED_LATER) {
+        round->is_doubtful = doubts;
+        round->kind = record->kind;
+        round->expires_ms = record->expires_ms;
+        round->has_value = record->kind == DKV_KIND_TOMBSTONE;
+        round->votes = round->holders = 0;
+    } else if (record->kind != round->kind) {
+        /* It is a value that has expired, and one of the stores has a tombstone instead. */
+        round->kind = DKV_KIND_TOMBSTONE;
+        round->expires_ms = 0;
+        round->has_value = true;
+    }
+    round->holders |= (uint16_t)(1u << i);
+    if (answer->durable) round->votes |= (uint16_t)(1u << i);
+    if (answer->version_only || round->has_value) return;
+    round->expires_ms = record->expires_ms;
+    round->type = record->type;
+    round->has_value = !dkv_replica_keep(replica, &round->value, record->value);
+    round->lacks_memory |= !round->has_value;
+}
+
+static bool has_record(const dkv_round *round) {
+    return !dkv_version_is_none(round->proposer.accepted);
+}
+
+/* Notes the answer of replica `i` in round 1. */
+static void note_promise(dkv_replica *replica, dkv_round *round, unsigned i,
+                         const dkv_fetched *answer) {
+    dkv_version stored = answer->err ? (dkv_version){0} : answer->record.version;
+    dkv_version obstacle = dkv_paxos_obstacle(answer->promised, stored, round->proposer.ballot);
+    dkv_proposer_note_obstacle(&round->proposer, obstacle);
+    if (!dkv_version_is_none(obstacle) || (answer->err && answer->err != DKV_ERR_NOT_FOUND)) {
+        round->r.progress[i] = FAILED;
+        return;
+    }
+    round->r.progress[i] = answer->in_sync ? HAS : NOT_IN_SYNC;
+    round->has_sure |= answer->in_sync;
+    if (round->has_sure && round->is_doubtful) forget_newest(round);
+    if (!answer->err) {
+        note_record(replica, round, i, answer);
+    } else if (!has_record(round)) {
+        round->votes |= (uint16_t)(1u << i);
+    }
+}
+
+/* A replica that was started again may have forgotten its promise (rule c). */
+static void drop_void_promises(const dkv_replica *replica, dkv_round *round) {
+    for (unsigned i = 0; i < round->r.n; i++) {
+        if (dkv_replica_is_own(&round->r, i) || round->r.progress[i] == FAILED) continue;
+        if (dkv_peers_run(replica->options.peers, round->r.list[i]) == round->runs[i]) continue;
+        if (DKV_PLANTED(FORGET_PROMISES) || round->r.progress[i] == CONNECTING) continue;
+        round->r.progress[i] = FAILED;
+    }
+}
+
+static void run(dkv_replica *replica, const dkv_moment *at, dkv_round *round, bool has_expired);
+
+/* Runs the updates as soon as it is known whether the newest record has expired. If it has expired
+ * since the replicas were asked, neither verdict is safe: it may have been renewed meanwhile, or
+ * else a client may have found it missing before its update joined the round. */
+static void consider_life(dkv_replica *replica, const dkv_moment *at, dkv_round *round) {
+    int64_t until_ns = dkv_replica_patient_until(replica, round->first->begun_ns);
+    life found = dkv_replica_life(replica, at, at->now_ns, until_ns, round->expires_ms);
+    bool has_just_expired =
+        found == EXPIRED &&
+        dkv_replica_life(replica, at, round->asked_ns, until_ns, round->expires_ms) == LIVES;
+    if (found == MAY_HAVE_EXPIRED && round->offer) {
+        ask_others(replica, at, round); /* they may have a newer record */
+    } else if (found == UNDECIDED || has_just_expired) {
+        pause(replica, at, round, false);
+    } else if (found == MAY_HAVE_EXPIRED) {
+        refuse_all(replica, at, round, DKV_ERR_UNAVAILABLE,
+                   TIME_IS_UNKNOWN "; nothing was written");
+    } else {
+        run(replica, at, round, found == EXPIRED);
+    }
+}
+
+static void consider_promises(dkv_replica *replica, const dkv_moment *at, dkv_round *round) {
+    if (round->lacks_memory) {
+        refuse_all(replica, at, round, DKV_ERR_BUSY, TOO_MANY_VALUES);
+        return;
+    }
+    progress own = round->r.progress[round->r.own_place];
+    bool is_sure = own == HAS || (own == NOT_IN_SYNC && DKV_PLANTED(OFFER_OUT_OF_SYNC));
+    if (round->offer && is_sure && (round->has_value || !has_record(round))) {
+        consider_life(replica, at, round);
+        return;
+    }
+    if (round->offer) ask_others(replica, at, round);
+    drop_void_promises(replica, round);
+    if (!dkv_round_has_majority(&round->r, DKV_SET(HAS))) {
+        if (dkv_round_has_majority(&round->r, DKV_SET(HAS) | PENDING)) return;
+        pause(replica, at, round, !dkv_proposer_is_refused(&round->proposer));
+    } else if (has_record(round) && !round->has_value) {
+        if (round->r.progress[round->r.own_place] == ASKED) return; /* it may have the value */
+        round->fetches_all = true; /* this node's own record is not the newest */
+        ask_all(replica, at, round);
+    } else {
+        consider_life(replica, at, round);
+    }
+}
+
+/* ---- the updates ---- */
+
+static void settle(dkv_replica *replica, const dkv_moment *at, dkv_round *round);
+
+static void begin_writing(dkv_replica *replica, const dkv_moment *at, dkv_round *round) {
+    round->r.phase = ROUND_WRITES;
+    dkv_workspace_clear(replica, &round->workspace);
+    dkv_replica_set_timer(replica, &round->r, at->now_ns + dkv_ns_of_ms(DKV_TIMEOUT_DEFAULT_MS));
+    for (write_request *w = round->first; w; w = w->update->next) {
+        if (w->update->has_changed) w->r.phase = WRITE_VOTED;
+    }
+    write_request *last = round->last;
+    if (DKV_PLANTED(ANSWER_AT_HAND_OVER) && last && last->update->parked_ns) {
+        take_out(last);
+        dkv_round_answer_result(replica, at, last, NULL);
+    }
+}
+
+/* A WATCH also needs the version of a tombstone. */
+static bool learns_version(const write_request *w) {
+    return w->update->was_present || w->r.op == DKV_OP_GET;
+}
+
+/* The index has no room for the pages of all updates. Pops and notes run again without the pushes.
+ */
+static void refuse_first_use(dkv_replica *replica, const dkv_moment *at, dkv_round *round, int err,
+                             const char *why) {
+    dkv_use first = dkv_round_first_use(replica, round);
+    for (write_request *w = round->first, *next; w; w = next) {
+        next = w->update->next;
+        if (dkv_replica_granted_use(replica, w->update->use) > first) continue;
+        take_out(w);
+        dkv_round_answer(replica, at, w, round, err, DKV_OUTCOME_NOT_APPLIED, why);
+    }
+    if (round->first) {
+        ask_all(replica, at, round);
+    } else {
+        round_free(replica, round);
+    }
+}
+
+/* Sends the new record, first to this node's own store, which can still refuse it. */
+static void write_record(dkv_replica *replica, const dkv_moment *at, dkv_round *round,
+                         const dkv_edit *now) {
+    dkv_message apply;
+    const char *why = NULL;
+    if (dkv_horizon_is_closed(replica, round->r.hash, round->proposer.ballot) &&
+        !DKV_PLANTED(WRITE_CLOSED_BALLOT)) { /* the round has waited long, for pages perhaps */
+        pause(replica, at, round, false);
+        return;
+    }
+    int err = dkv_base_list_pages(replica, round, now, &why);
+    if (!err) err = dkv_replica_task_renew(replica, &round->r.task);
+    if (!err) err = dkv_round_make_apply(replica, round, now, &apply);
+    if (!err) err = dkv_base_apply_here(replica, at, round, &apply);
+    if (err && why) {
+        refuse_first_use(replica, at, round, err, why);
+        return;
+    }
+    if (err) {
+        refuse_all(replica, at, round, err, NULL);
+        return;
+    }
+    dkv_store_entry own = {0};
+    dkv_store_peek(replica->options.store, round->r.hash, &own);
+    assert(round->r.own_place >= 0 && dkv_version_cmp(own.version, apply.apply.version) >= 0 &&
+           "rule b");
+    for (write_request *w = round->first; !now->changes && w; w = w->update->next) {
+        dkv_update *u = w->update;
+        bool is_replaced = u->err && w->asked.condition == DKV_IF_WRITTEN;
+        if (learns_version(w) && !is_replaced)
+            u->version = round->proposer.ballot; /* which the key has now */
+    }
+    begin_writing(replica, at, round);
+    for (unsigned i = 0; i < round->r.n; i++) {
+        bool is_sent = dkv_replica_is_own(&round->r, i) ||
+                       dkv_base_send_apply(replica, at, round, round->r.list[i], &apply);
+        round->r.progress[i] = is_sent ? ASKED : FAILED;
+    }
+    dkv_replica_drop(replica, &round->value);
+    dkv_replica_drop(replica, &round->pages);
+    settle(replica, at, round);
+}
+
+/* The update, which is in no list, waits for the end of this round. */
+static void leave_to_later(dkv_round *round, write_request *w) {
+    assert((w->r.phase != WRITE_VOTED || DKV_PLANTED(RUN_AGAIN)) && "rule a");
+    w->r.phase = WRITE_IN_ROUND;
+    w->update->round = round;
+    *(round->latest ? &round->latest->update->next : &round->later) = w;
+    round->latest = w;
+}
+
+/* Begins the next round with the updates that have waited for the end of this one. */
+static void begin_next(dkv_replica *replica, const dkv_moment *at, dkv_round *round) {
+    write_request *w = round->later;
+    round->later = round->latest = NULL;
+    leave_to_next(replica, round);
+    while (w) {
+        write_request *next = w->update->next;
+        w->update->next = NULL;
+        w->update->round = NULL;
+        dkv_update_begin(replica, at, w);
+        w = next;
+    }
+}
+
+/* Ends a round that changes nothing. An update that joined it after the replicas had been asked may
+ * have begun after a write that they have confirmed since they answered. So it runs again in the
+ * next round. (If a round writes, the votes for its record prove that there is no such write.) */
+static void end_unchanged(dkv_replica *replica, const dkv_moment *at, dkv_round *round) {
+    dkv_round_assert_majority(&round->r, round->votes); /* rule e */
+    while (round->first) {
+        write_request *w = round->first;
+        assert(!w->update->has_changed && "rule e");
+        take_out(w);
+        if (w->update->joined_ns > round->asked_ns) {
+            leave_to_later(round, w);
+        } else {
+            dkv_round_answer_result(replica, at, w, round);
+        }
+    }
+    begin_next(replica, at, round);
+    round_free(replica, round);
+}
+
+/* Whether a replica that may have a newer write of level ONE is about to answer. The record that
+ * the round sends again would replace that write. Only level ALL waits for slow peers. */
+static bool expects_weak_write(const dkv_round *round) {
+    if (DKV_PLANTED(RENEW_PAST_WEAK)) return false;
+    bool needs_all = false;
+    for (const write_request *w = round->first; w; w = w->update->next) {
+        needs_all |= w->r.level == DKV_LEVEL_ALL;
+    }
+    return round->r.progress[round->r.own_place] == ASKED ||
+           (needs_all && dkv_replica_count(&round->r, PENDING));
+}
+
+/* Waits for more votes for the newest record (rule e): for replicas that have not answered, and for
+ * a moment for those whose disks may be about to get it. Returns false if no wait can help. */
+static bool await_votes(dkv_replica *replica, const dkv_moment *at, dkv_round *round) {
+    if (round->is_impatient) return false;
+    if (dkv_round_is_chosen(round, PENDING) || expects_weak_write(round)) return true;
+    const write_request *w = round->first;
+    bool is_early = at->now_ns < w->begun_ns + dkv_ns_of_ms(replica->options.timing.attempt_ms);
+    if (!is_early || w->asked.condition == DKV_IF_WRITTEN) return false;
+    if (!dkv_round_is_chosen(round, PENDING | DKV_SET(HAS))) return false;
+    pause(replica, at, round, false);
+    return true;
+}
+
+/* Rule 3 of bases.h. Returns false if the round need not wait. */
+static bool await_base(dkv_replica *replica, const dkv_moment *at, dkv_round *round,
+                       const dkv_edit *now) {
+    if (!dkv_base_is_needed(round, now)) return false;
+    bool is_here = dkv_store_has_base(replica->options.store, round->r.hash, now->before.version);
+    if (is_here && (dkv_round_is_held_by_majority(round, 0) || DKV_PLANTED(SEND_TO_FEW)))
+        return false;
+    if (dkv_base_is_flat_here(replica, round)) round->fetches_all = false;
+    bool may_come = is_here && dkv_round_is_held_by_majority(round, PENDING);
+    if (!may_come || round->is_impatient) dkv_base_send(replica, at, round);
+    if (may_come) { /* those that have answered may catch up before the others answer */
+        uint64_t wait_ms = replica->options.timing.attempt_ms;
+        wait_ms <<= round->tries < 5 ? round->tries++ : 5;
+        dkv_replica_set_timer(replica, &round->r, at->now_ns + dkv_ns_of_ms(wait_ms));
+    } else {
+        pause(replica, at, round, false);
+    }
+    return true;
+}
+
+static unsigned count_declared_lost(const dkv_replica *replica) {
+    const dkv_trust *trust = replica->options.trust;
+    unsigned n = 0;
+    DKV_EACH_MEMBER(m, trust->map) n += trust->lost_ms[m] != 0;
+    return n;
+}
+
+/* Lets a parked pop follow `w` if there is an item for it. Returns the update that runs next. */
+static write_request *hand_over(dkv_replica *replica, const dkv_moment *at, dkv_round *round,
+                                const dkv_edit *now, write_request *w) {
+    write_request *next = w->update->next;
+    bool has_pop =
+        next && next->update->parked_ns && !next->update->is_withdrawn; /* of a former run */
+    write_request *pop = now->changes && !has_pop ? dkv_parked_take(replica, at, round, now) : NULL;
+    if (!pop) return next;
+    if (!DKV_PLANTED(END_IN_ROUND)) dkv_replica_set_timer(replica, &pop->r, pop->r.deadline_ns);
+    pop->r.phase = WRITE_IN_ROUND;
+    pop->update->round = round;
+    pop->update->joined_ns = at->now_ns;
+    pop->update->next = next;
+    w->update->next = pop;
+    if (round->last == w) round->last = pop;
+    return pop;
+}
+
+/* Runs the updates, and takes out those that must wait or have come too late. Returns false if one
+ * keeps finding a lock in the own record alone, which may be outdated. */
+static bool run_updates(dkv_replica *replica, const dkv_moment *at, dkv_round *round,
+                        dkv_edit *now) {
+    size_t receipts_len = 0;
+    bool have_run = true;
+    for (write_request *w = round->first, *next; w; w = next) {
+        dkv_update *u = w->update;
+        next = u->next;
+        assert(w->r.phase == WRITE_IN_ROUND && "rule a");
+        if (u->is_withdrawn) {
+            take_out(w);
+            dkv_round_answer(replica, at, w, NULL, DKV_ERR_CANCELLED, DKV_OUTCOME_NOT_APPLIED,
+                             "the client has gone; nothing was changed");
+            continue;
+        }
+        if (round->workspace.reruns > OPEN_RERUNS && u->joined_ns > round->closed_ns) {
+            take_out(w);
+            u->blocker = (dkv_version){0};
+            dkv_blocked_add(replica, at, w);
+            continue;
+        }
+        bool is_run = !dkv_steps_intercept(replica, at, now, w) && !u->is_blocked;
+        if (is_run && w->asked.ticket.hlc && receipts_len >= DKV_RECEIPTS_FULL) {
+            u->is_blocked = true;
+            u->blocker = (dkv_version){0};
+        } else if (is_run && !u->gives_tickets && !(DKV_PLANTED(HAND_PAST_FENCE) && u->parked_ns) &&
+                   !dkv_ticket_allows(replica, w->asked.ticket, now->ballot)) {
+            take_out(w);
+            w->stale = true;
+            u->err = DKV_OK;
+            dkv_round_answer(replica, at, w, NULL, DKV_ERR_DEADLINE, DKV_OUTCOME_NOT_APPLIED,
+                             "the write has waited too long for its turn; nothing was written");
+            continue;
+        } else if (is_run) {
+            dkv_edit_update(replica, at, now, w);
+            if (w->asked.ticket.hlc && u->has_changed)
+                receipts_len += dkv_receipt_len(dkv_receipt_value(&w->asked, &u->value).len);
+        }
+        if (!u->is_blocked && is_run && dkv_parking_wants(at, w)) {
+            take_out(w);
+            dkv_parked_add(replica, at, w);
+            continue;
+        }
+        if (!u->is_blocked) {
+            next = hand_over(replica, at, round, now, w);
+            continue;
+        }
+        if (now->is_offer && u->blocker.hlc &&
+            (u->blocked_ns < at->now_ns || dkv_blocked_is_held(w))) {
+            have_run = false;
+            continue;
+        }
+        take_out(w);
+        (dkv_blocked_is_held(w) ? dkv_round_answer_held : dkv_blocked_add)(replica, at, w);
+    }
+    return have_run;
+}
+
+/* If a page is gone, the other replicas have a newer record by now, or it is lost. */
+static void pages_loaded(dkv_replica *replica, const dkv_moment *at, dkv_workspace *workspace) {
+    dkv_round *round = DKV_OWNER(workspace, dkv_round, workspace);
+    if (workspace->err == DKV_ERR_BUSY) {
+        refuse_all(replica, at, round, DKV_ERR_BUSY, TOO_MANY_VALUES);
+    } else if (workspace->err) {
+        pause(replica, at, round, true);
+    } else if (round->r.phase == ROUND_ASKS) {
+        consider_promises(replica, at, round);
+    }
+}
+
+static void load_pages(dkv_replica *replica, const dkv_moment *at, dkv_round *round) {
+    dkv_workspace *workspace = &round->workspace;
+    if (workspace->reruns <= OPEN_RERUNS) round->closed_ns = at->now_ns;
+    workspace->err = dkv_workspace_load(replica, at, workspace, pages_loaded);
+    if (workspace->err) pages_loaded(replica, at, workspace);
+}
+
+/* Runs all updates of the round on the newest record. If rule (e) makes the round wait, they run
+ * again after the next answer. */
+static void run(dkv_replica *replica, const dkv_moment *at, dkv_round *round, bool has_expired) {
+    if (dkv_workspace_is_loading(&round->workspace)) return;
+    if (!round->offer) dkv_round_assert_majority(&round->r, UINT_MAX);
+    dkv_version newest = round->proposer.accepted;
+    dkv_record record = {.database = round->r.database,
+                         .key = round->r.key,
+                         .version = newest,
+                         .kind = DKV_KIND_TOMBSTONE};
+    bool is_lost =
+        DKV_PLANTED(COUNT_ANY_LOSS) && 2 * count_declared_lost(replica) > round->r.quotas[0].n;
+    if (has_record(round) && round->kind == DKV_KIND_VALUE && !is_lost) {
+        record.kind = DKV_KIND_VALUE;
+        record.value = dkv_buf_slice(&round->value);
+        record.type = round->type;
+        record.expires_ms = dkv_replica_end_to_keep(replica, at, newest, round->expires_ms);
+    }
+    round->has_expired = has_expired && !DKV_PLANTED(IGNORE_END);
+    dkv_edit now = dkv_edit_begin(&record, round->has_expired);
+    now.keeps_expired = now.has_expired && dkv_notifier_classes(replica, at) & DKV_CLASS_EXPIRED;
+    now.ballot = round->proposer.ballot;
+    now.is_offer = round->offer == OFFER_PREPARED;
+    now.workspace = &round->workspace;
+    dkv_workspace_begin_run(replica, now.workspace);
+    bool have_run = run_updates(replica, at, round, &now);
+    for (write_request *w = round->first; w; w = w->update->next) {
+        dkv_update *u = w->update;
+        u->version = learns_version(w) ? newest : (dkv_version){0};
+        if (w->asked.condition == DKV_IF_WRITTEN) u->version = w->asked.if_version;
+        if (!u->change || w->asked.condition == DKV_IF_WRITTEN) continue;
+        u->version = round->proposer.ballot;
+        u->version.origin -= now.changes - u->change;
+    }
+    if (DKV_PLANTED(SKIP_EMPTY_ROUND) && record.kind != DKV_KIND_VALUE && !now.value.is_present) {
+        for (write_request *w = round->first; w; w = w->update->next)
+            w->update->has_changed = false;
+        now.changes = 0;
+    }
+    bool must_write =
+        now.changes || now.seals || (DKV_PLANTED(ALWAYS_RENEW) && now.value.is_present);
+    if (!round->first) {
+        round_free(replica, round);
+    } else if (dkv_workspace_lacks(now.workspace)) {
+        load_pages(replica, at, round);
+    } else if (now.is_offer) {
+        if (have_run && now.changes && dkv_offer_send(replica, at, round, &now)) {
+            begin_writing(replica, at, round);
+            settle(replica, at, round);
+        } else {
+            ask_others(replica, at, round);
+            consider_promises(replica, at, round);
+        }
+    } else if (!must_write && dkv_round_is_chosen(round, 0)) {
+        end_unchanged(replica, at, round);
+    } else if (must_write || !await_votes(replica, at, round)) {
+        if (!await_base(replica, at, round, &now)) write_record(replica, at, round, &now);
+    }
+    dkv_edit_free(&now);
+}
+
+/* ---- round 2: votes ---- */
+
+/* Too few replicas can vote for the record. Updates that changed nothing may run again (rule a). */
+static void give_up(dkv_replica *replica, const dkv_moment *at, dkv_round *round) {
+    while (round->first) {
+        write_request *w = round->first;
+        take_out(w);
+        if (w->update->has_changed && !DKV_PLANTED(RUN_AGAIN)) {
+            dkv_round_answer(
+                replica, at, w, round, DKV_ERR_UNAVAILABLE, DKV_OUTCOME_UNKNOWN,
+                "the outcome of the write is unknown: too few replicas have voted for it, "
+                "because some failed, or another node has written the key at the same time; "
+                "read the key");
+            continue;
+        }
+        leave_to_later(round, w);
+    }
+}
+
+/* Whether the update, which is applied, waits for the remaining votes. A replica whose disk hangs
+ * delays it by DKV_AWAITS_MS. */
+static bool awaits_rest(dkv_replica *replica, const dkv_moment *at, const dkv_round *round,
+                        write_request *w) {
+    dkv_update *u = w->update;
+    bool is_owed = false;
+    for (unsigned i = 0; w->asked.awaits_all && i < round->r.n; i++) {
+        if (round->r.progress[i] != ASKED) continue;
+        is_owed |= dkv_replica_is_own(&round->r, i)
+                       ? !dkv_round_only_syncs(round)
+                       : !dkv_peers_is_suspected(replica->options.peers, at, round->r.list[i]);
+    }
+    if (!is_owed) return false;
+    if (!u->is_decided)
+        dkv_replica_set_timer(replica, &w->r, at->now_ns + dkv_ns_of_ms(DKV_AWAITS_MS));
+    u->is_decided = true;
+    return true;
+}
+
+/* Whether the update, which has reached its level, waits for a replica that holds a lease. */
+static bool is_held_up(dkv_replica *replica, const dkv_moment *at, const dkv_round *round,
+                       write_request *w) {
+    if (!w->update->has_changed || w->update->is_decided) return false;
+    if (w->update->step == DKV_STEP_SEAL && DKV_PLANTED(SEAL_IN_LEASE)) return false;
+    return !DKV_PLANTED(DECIDE_IN_LEASE) && dkv_grants_hold_up(replica, at, w, &round->r);
+}
+
+/* Nothing was written, so the updates run again, together with those that have come since. */
+static void withdraw(dkv_replica *replica, const dkv_moment *at, dkv_round *round) {
+    for (write_request *w = round->first; w; w = w->update->next) w->r.phase = WRITE_IN_ROUND;
+    if (round->later) {
+        *(round->last ? &round->last->update->next : &round->first) = round->later;
+        round->last = round->latest;
+        round->later = round->latest = NULL;
+    }
+    if (round->first) {
+        ask_all(replica, at, round);
+    } else {
+        round_free(replica, round);
+    }
+}
+
+/* Answers all updates whose outcome is certain. May end the round. */
+static void settle(dkv_replica *replica, const dkv_moment *at, dkv_round *round) {
+    if (round->offer == OFFER_OPEN) {
+        dkv_offer_fate fate = dkv_offer_settle(round);
+        if (fate == DKV_OFFER_WITHDRAWN) withdraw(replica, at, round);
+        if (fate != DKV_OFFER_FAILED) return;
+    }
+    bool is_decided = dkv_round_has_majority(&round->r, DKV_SET(HAS));
+    if (is_decided) dkv_round_assert_majority(&round->r, UINT_MAX);
+    bool is_pending = dkv_replica_count(&round->r, DKV_SET(ASKED)) > 0;
+    for (write_request *w = round->first, *next; is_decided && w; w = next) {
+        next = w->update->next;
+        bool may_reach = dkv_round_reaches_level(&round->r, w, CONFIRMED | DKV_SET(ASKED));
+        if (!dkv_round_reaches_level(&round->r, w, CONFIRMED) && may_reach) continue;
+        if (may_reach && is_held_up(replica, at, round, w)) continue;
+        if (may_reach && awaits_rest(replica, at, round, w)) continue;
+        take_out(w);
+        if (may_reach || w->update->err) {
+            dkv_round_answer_result(replica, at, w, round);
+        } else {
+            dkv_round_answer(
+                replica, at, w, round, DKV_ERR_UNAVAILABLE, DKV_OUTCOME_UNKNOWN,
+                "a majority of the replicas has applied the write, but not all of them");
+        }
+    }
+    if (!is_decided && !dkv_round_has_majority(&round->r, DKV_SET(HAS) | DKV_SET(ASKED))) {
+        give_up(replica, at, round);
+        is_decided = true;
+    }
+    if (is_decided) begin_next(replica, at, round);
+    bool only_syncs =
+        dkv_round_only_syncs(round) && dkv_replica_count(&round->r, DKV_SET(ASKED)) == 1;
+    if (only_syncs) dkv_replica_drop(replica, &round->value); /* no replica can decline it now */
+    bool is_needed = round->first || round->later;
+    if (round->first && round->first->held_ns) return;
+    if (is_pending && (is_needed || replica->coordinator->n_rounds <= DKV_REQUESTS_MAX)) return;
+    dkv_write_leave_hints(replica, &round->r);
+    round_free(replica, round);
+}
+
+/* Notes the answer of replica `i` in round 2. */
+static void note_vote(dkv_round *round, unsigned i, int err, dkv_held held, bool in_sync) {
+    progress voted = in_sync ? HAS : NOT_IN_SYNC;
+    round->r.progress[i] = (uint8_t)(err ? FAILED : held == DKV_HELD ? voted : MAY_HAVE);
+}
+
+/* ---- events ---- */
+
+/* The last steps of transactions leave with the next round of any key, and share its messages and
+ * syncs. A request that needs their key begins such a round. */
+static void wake_idle_rounds(dkv_replica *replica, const dkv_moment *at) {
+    if (!replica->coordinator->has_idle_rounds) return;
+    replica->coordinator->has_idle_rounds = false;
+    for (request *r = replica->coordinator->rounds; r; r = r->next) {
+        if (((dkv_round *)r)->is_idle) dkv_replica_set_timer(replica, r, at->now_ns);
+    }
+}
+
+/* An UNLOCK comes first, or the others would have to wait for it. Then come those that have waited.
+ * A busy coordinator sends its next LOCK together with the UNLOCK, and would starve them. */
+static bool goes_ahead(const dkv_update *u) {
+    return u->step == DKV_STEP_UNLOCK || (u->is_blocked && !DKV_PLANTED(STARVE_WAITER));
+}
+
+static void line_up(dkv_round *round, write_request *w) {
+    bool is_later = round->r.phase == ROUND_WRITES;
+    write_request **last = is_later ? &round->latest : &round->last;
+    write_request **place = is_later ? &round->later : &round->first;
+    if (!goes_ahead(w->update) && *last) place = &(*last)->update->next;
+    while (w->update->step != DKV_STEP_UNLOCK && *place && goes_ahead((*place)->update))
+        place = &(*place)->update->next;
+    w->update->next = *place;
+    *place = w;
+    if (!w->update->next) *last = w;
+}
+
+void dkv_update_begin(dkv_replica *replica, const dkv_moment *at, write_request *w) {
+    if (DKV_PLANTED(DOUBT_UPDATES) &&
+        (w->r.level != DKV_LEVEL_ALL || w->r.deadline_ns - at->now_ns < dkv_ns_of_ms(4000))) {
+        dkv_round_answer(replica, at, w, NULL, DKV_ERR_UNAVAILABLE, DKV_OUTCOME_UNKNOWN, "");
+        return;
+    }
+    dkv_round *round = current_round(replica, w);
+    bool is_new = !round, has_moved = false;
+    if (is_new) round = round_new(replica, w, &has_moved);
+    if (!round) {
+        dkv_round_answer_unbegun(replica, at, w, has_moved);
+        return;
+    }
+    w->r.phase = WRITE_IN_ROUND;
+    w->update->round = round;
+    w->update->joined_ns = at->now_ns;
+    if (w->update->step == DKV_STEP_UNLOCK) dkv_blocked_wake(replica, at, w->r.hash.token);
+    line_up(round, w);
+    dkv_clock_observe(&replica->clock, at->wall_ms, w->asked.ticket.hlc);
+    dkv_hlc seen = dkv_hlc_bounded(w->asked.last_seen.hlc, at->wall_ms); /* only a hint */
+    if (is_new) dkv_proposer_note_obstacle(&round->proposer, (dkv_version){.hlc = seen});
+    bool is_idle = dkv_step_only_tidies(w->update->step) && !w->asked.awaits_all &&
+                   !dkv_map_get(&replica->coordinator->blocked, w->r.hash.token) &&
+                   !dkv_map_get(&replica->coordinator->parked, w->r.hash.token);
+    if (!is_idle) wake_idle_rounds(replica, at);
+    if (is_new && dkv_offer_is_possible(replica, at, round)) { /* others of this moment can join */
+        round->r.phase = ROUND_PAUSES;
+        round->is_idle = is_idle;
+        replica->coordinator->has_idle_rounds |= is_idle;
+        dkv_replica_set_timer(replica, &round->r,
+                              at->now_ns + (is_idle ? dkv_ns_of_ms(IDLE_MS) : 0));
+    } else if (is_new) {
+        ask_all(replica, at, round);
+    }
+}
+
+void dkv_update_timer(dkv_replica *replica, const dkv_moment *at, write_request *w) {
+    dkv_round *round = w->update->round;
+    bool has_voted = w->r.phase == WRITE_VOTED, is_held = w->held_ns;
+    if (is_held && at->now_ns < w->r.deadline_ns) {
+        settle(replica, at, round);
+        return;
+    }
+    take_out(w);
+    if (w->update->is_decided) {
+        dkv_offers_pause(replica, at);
+        dkv_round_answer_result(replica, at, w, round);
+        return;
+    }
+    dkv_round_answer(
+        replica, at, w, round, DKV_ERR_DEADLINE,
+        has_voted ? DKV_OUTCOME_UNKNOWN : DKV_OUTCOME_NOT_APPLIED,
+        is_held     ? "the deadline passed while a replica without the write held a lease: its "
+                      "outcome is unknown; read the key"
+        : has_voted ? "the deadline passed before a majority of the replicas had voted for the "
+                      "write: its outcome is unknown; read the key"
+                    : "the deadline passed before a majority of the replicas could decide; nothing "
+                      "was written");
+    if (is_held) {
+        settle(replica, at, round);
+    } else if (!round->first && round->r.phase != ROUND_WRITES) {
+        round_free(replica, round);
+    }
+}
+
+static void round_answered(dkv_replica *replica, const dkv_moment *at, task *t, uint16_t peer,
+                           const dkv_message *message) {
+    dkv_round *round = (dkv_round *)t;
+    int i = dkv_replica_place(&round->r, peer);
+    if (i < 0 || round->r.progress[i] != ASKED) return;
+    if (message->kind == DKV_MSG_FETCH_REPLY && round->r.phase == ROUND_ASKS) {
+        note_promise(replica, round, (unsigned)i, &message->fetch_reply);
+        consider_promises(replica, at, round);
+    } else if (message->kind == DKV_MSG_APPLY_REPLY && round->r.phase == ROUND_WRITES) {
+        int err = message->apply_reply.err;
+        if (!round->offer || dkv_offer_answered(replica, at, round, (unsigned)i, err)) {
+            note_vote(round, (unsigned)i, err, message->apply_reply.held,
+                      !message->apply_reply.not_in_sync);
+        }
+        if (round->offer == OFFER_OPEN && round->declined) { /* the other's disk may hang */
+            dkv_replica_set_timer(replica, &round->r, at->now_ns + dkv_ns_of_ms(ANSWER_MS));
+        }
+        settle(replica, at, round);
+    }
+}
+
+static void round_stored(dkv_replica *replica, const dkv_moment *at, task *t,
+                         const dkv_store_event *event) {
+    dkv_round *round = (dkv_round *)t;
+    bool in_sync = dkv_trust_proves_absence(replica->options.trust, round->r.hash.token);
+    if (round->r.phase != ROUND_WRITES) return;
+    note_vote(round, (unsigned)round->r.own_place, event->err, round->own_applied.held, in_sync);
+    settle(replica, at, round);
+}
+
+static void round_due(dkv_replica *replica, const dkv_moment *at, task *t) {
+    dkv_round *round = (dkv_round *)t;
+    request *r = &round->r;
+    if (r->phase != ROUND_WRITES) {
+        round->is_impatient |= r->phase == ROUND_ASKS;
+        round->fetches_all |= r->phase == ROUND_ASKS && r->progress[r->own_place] == ASKED;
+        ask_all(replica, at, round);
+        return;
+    }
+    if (round->offer == OFFER_OPEN) dkv_offers_pause(replica, at);
+    for (unsigned i = 0; i < r->n; i++) {
+        if (r->progress[i] == ASKED) r->progress[i] = FAILED;
+    }
+    settle(replica, at, round);
+}
+
+static void round_del(dkv_replica *replica, task *t) {
+    round_free(replica, (dkv_round *)t);
+}
+
+static const dkv_task_kind round_kind = {
+    .answered = round_answered, .stored = round_stored, .due = round_due, .del = round_del};
+
+static void peer_changed(dkv_replica *replica, const dkv_moment *at, dkv_round *round, unsigned i) {
+    bool is_up = dkv_peers_reach(replica->options.peers, round->r.list[i]) == DKV_REACH_UP;
+    progress was = round->r.progress[i];
+    if (round->r.phase == ROUND_ASKS && !round->offer) {
+        if (is_up && was == CONNECTING) ask_one(replica, at, round, i);
+        if (!is_up && was == HAS && DKV_PLANTED(FORGET_PROMISES)) return;
+        if (!is_up) round->r.progress[i] = FAILED;
+        if (!is_up && was != FAILED) consider_promises(replica, at, round);
+    } else if (round->r.phase == ROUND_WRITES && !is_up && was == ASKED) {
+        round->r.progress[i] = FAILED;
+        settle(replica, at, round);
+    }
+}
+
+void dkv_rounds_peer_changed(dkv_replica *replica, const dkv_moment *at, uint16_t peer) {
+    for (request *r = replica->coordinator->rounds, *next; r; r = next) {
+        next = r->next; /* the call may end this round and begin others, but ends no other one */
+        int i = dkv_replica_place(r, peer);
+        if (i >= 0) peer_changed(replica, at, (dkv_round *)r, (unsigned)i);
+    }
+}

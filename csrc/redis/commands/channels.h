@@ -1,0 +1,69 @@
+/* Publish and subscribe for the sessions of one node. node/broadcast.h has the promise, and the
+ * part between nodes.
+ *
+ * Channels belong to no database. Their names count as keys for the rights: a client publishes
+ * where it may write, and subscribes where it may read. It hears only publishers in databases that
+ * it may use.
+ *
+ * Keyspace notifications reach only subscriptions whose name begins with "__key". So a program that
+ * subscribes to "*" gets none, and no gap closes it. Any user who may read some key can have such a
+ * subscription. It brings the notifications of the keys that the user may read, and what clients
+ * publish there only if the user has the right for the channel. */
+#ifndef DKV_REDIS_CHANNELS_H
+#define DKV_REDIS_CHANNELS_H
+
+#include "model/publication.h"
+#include "redis/answers/roster.h"
+
+/* Each subscription counts with its name and DKV_ROSTER_ENTRY_BYTES. */
+#define DKV_SUBSCRIBED_MAX 16777216u      /* bytes of one session ... */
+#define DKV_SUBSCRIBED_NODE_MAX 25165824u /* ... and of all */
+#define DKV_PATTERN_BYTES_MAX 65536u /* of all different patterns: each publication tries them */
+
+struct dkv_redis;
+
+typedef enum dkv_channel_kind {
+    DKV_CHANNEL,
+    DKV_CHANNEL_PATTERN,
+    DKV_CHANNEL_SHARDED,
+    DKV_CHANNEL_KINDS,
+} dkv_channel_kind;
+
+/* The subscriptions of all sessions. */
+typedef struct dkv_redis_channels {
+    dkv_rosters tables[DKV_CHANNEL_KINDS];
+    size_t bytes;
+    uint64_t n_subscriptions;
+    uint64_t n_for_keys;  /* those of them that get notifications */
+    uint64_t n_delivered; /* since the start, like the next two */
+    uint64_t n_slow;      /* subscribers that were closed because they did not read ... */
+    uint64_t n_missing;   /* ... or might have missed something */
+} dkv_redis_channels;
+
+/* Those of one session. */
+typedef struct dkv_redis_subscriber {
+    dkv_map entries[DKV_CHANNEL_KINDS]; /* by the number of their roster */
+    size_t bytes;                       /* 0: it has none */
+    size_t n_for_keys;                  /* see dkv_redis_channels */
+    dkv_buf inbox;                      /* see inbox.h, like the next one */
+    struct dkv_inbox_long *longs;
+    bool is_asking;   /* whether the node listens, or what all nodes answer */
+    dkv_buf refusal;  /* the node's error; empty: none */
+    bool has_answers; /* to a question of PUBSUB ... */
+    dkv_buf answers;  /* ... which these are */
+} dkv_redis_subscriber;
+
+/* See dkv_effects.deliver and dkv_effects.miss. A step of the node may call them. */
+uint32_t dkv_redis_deliver(struct dkv_redis *redis, const dkv_publication *publication);
+void dkv_redis_miss(struct dkv_redis *redis);
+
+/* See dkv_effects.answer, and pubsub.c for the format. */
+int dkv_redis_answer_question(struct dkv_redis *redis, dkv_slice question, dkv_buf *to);
+
+/* The question for the names of the master, whose answers dkv_redis_learn_names takes. */
+dkv_slice dkv_redis_question_for_names(void);
+
+/* The question for the hot keys, see load.c. */
+dkv_slice dkv_redis_question_for_hot_keys(void);
+
+#endif

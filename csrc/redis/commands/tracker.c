@@ -1,0 +1,211 @@
+/* What a client sees of tracking (tracking.h): CLIENT TRACKING, its relatives, and the notices. */
+#include "redis/answers/inbox.h"
+#include "redis/internal.h"
+
+#define CHANNEL "__redis__:invalidate"
+#define NOTICE_BYTES 64u     /* without its key */
+#define UNASKED_BYTES 65536u /* of `out`: up to here, notices need no leave of the owner */
+
+typedef dkv_redis_session session;
+
+/* NULL unless there is such a session with the same user: no other may learn the names of keys. */
+static session *find_target(session *s, uint64_t number) {
+    session *target = dkv_redis_session_of(s->redis, number);
+    if (!target || target->is_stranger || target->is_broken || target->closes) return NULL;
+    bool is_same = strcmp(dkv_stats_user_of(s->caller), dkv_stats_user_of(target->caller)) == 0;
+    return is_same ? target : NULL;
+}
+
+/* ---- notices ---- */
+
+static bool is_within_answer(const session *s) {
+    if (s->n_pooled) return true;
+    if (dkv_redis_has_due(s)) return dkv_redis_slot_at(s, s->first_slot)->is_in_array;
+    return s->exec && s->exec->has_head;
+}
+
+static void put_notice(session *s, dkv_buf *to, dkv_slice key) {
+    const char *head = s->protocol == 3 ? ">2\r\n$10\r\ninvalidate\r\n*1\r\n"
+                                        : "*3\r\n$7\r\nmessage\r\n$20\r\n" CHANNEL "\r\n*1\r\n";
+    s->is_broken |= dkv_buf_append(to, dkv_slice_of(head)) || dkv_resp_put_string(to, key);
+    s->redis->tracking.n_notices++;
+    s->redis->work_bytes += NOTICE_BYTES + key.len;
+}
+
+/* In RESP 2, only a subscriber can tell a notice from an answer. */
+static void redirect(session *target, dkv_slice key) {
+    const dkv_redis_port *port = target->redis->port;
+    if (target->is_broken || (target->protocol == 2 && !dkv_redis_only_listens(target))) return;
+    if (port->may_push && !port->may_push(target, NOTICE_BYTES + key.len)) {
+        target->redis->channels.n_slow++;
+        target->is_broken = true;
+    } else {
+        put_notice(target, dkv_inbox_target(target, false), key);
+    }
+    dkv_redis_wake(target);
+}
+
+static void lose_target(session *s) {
+    s->tracker.has_lost_target = true;
+    if (s->protocol == 2) return;
+    s->is_broken |=
+        dkv_buf_append(&s->out, dkv_slice_of(">2\r\n$21\r\ntracking-redir-broken\r\n")) ||
+        dkv_resp_put_number(&s->out, ':', (int64_t)s->tracker.target);
+}
+
+bool dkv_redis_send_notices(session *s) {
+    const dkv_slice *key = dkv_redis_tracking_next(s);
+    if (!key || is_within_answer(s)) return true;
+    session *target = s->tracker.target ? find_target(s, s->tracker.target) : NULL;
+    for (; key && !s->is_broken; key = dkv_redis_tracking_next(s)) {
+        if (s->out.len > UNASKED_BYTES && !dkv_redis_may_go_on(s)) return false;
+        if (target) {
+            redirect(target, *key);
+        } else if (s->tracker.target) {
+            lose_target(s);
+        } else if (s->protocol == 3) {
+            put_notice(s, &s->out, *key);
+        }
+        dkv_redis_tracking_told(s);
+    }
+    return true;
+}
+
+/* ---- CLIENT TRACKING ---- */
+
+typedef struct options {
+    dkv_tracking_mode mode;
+    int64_t target;
+    bool has_no_loop;
+} options;
+
+/* These return an error, or NULL. */
+static const char *read_target(session *s, dkv_slice id, options *out) {
+    if (out->target) return "ERR A client can only redirect to a single other client";
+    if (!dkv_slice_is_number(id, &out->target)) return DKV_REDIS_NO_INTEGER;
+    if (find_target(s, (uint64_t)out->target)) return NULL;
+    return "ERR The client ID you want redirect to does not exist: both connections need the same "
+           "node and the same user";
+}
+
+static const char *read_options(session *s, dkv_args args, options *out) {
+    const char *error = NULL;
+    for (size_t i = 3; i < args.n && !error; i++) {
+        bool is_in = dkv_redis_has(args, i, "OPTIN");
+        if (is_in || dkv_redis_has(args, i, "OPTOUT")) {
+            dkv_tracking_mode mode = is_in ? DKV_TRACKS_MARKED : DKV_TRACKS_UNMARKED;
+            if (out->mode != DKV_TRACKS_ALL && out->mode != mode)
+                error = "ERR OPTIN and OPTOUT exclude each other";
+            out->mode = mode;
+        } else if (dkv_redis_has(args, i, "REDIRECT") && i + 1 < args.n) {
+            error = read_target(s, args.at[++i], out);
+        } else if (dkv_redis_has(args, i, "NOLOOP")) {
+            out->has_no_loop = true;
+        } else if (dkv_redis_has(args, i, "BCAST") || dkv_redis_has(args, i, "PREFIX")) {
+            error =
+                "ERR BCAST and PREFIX are not supported: dkv tracks the keys that a client reads";
+        } else {
+            error = DKV_REDIS_SYNTAX;
+        }
+    }
+    return error;
+}
+
+static bool turn_on(session *s, options asked) {
+    dkv_redis_tracker *tracker = &s->tracker;
+    if (!s->redis->port->follow) return dkv_redis_fail(s, "ERR this port has no client tracking");
+    if (!dkv_has(dkv_redis_now_of(s).feature_level, DKV_FEATURE_TRACKING)) {
+        return dkv_redis_fail(s,
+                              "ERR CLIENT TRACKING needs feature level 4: start all nodes of a "
+                              "new cluster, or run `dkv upgrade finish`");
+    }
+    if (tracker->mode > DKV_TRACKS_ALL && asked.mode > DKV_TRACKS_ALL &&
+        asked.mode != tracker->mode)
+        return dkv_redis_fail(s,
+                              "ERR turn tracking off before you switch between OPTIN and OPTOUT");
+    int err = s->redis->port->follow(s);
+    tracker->awaits_follower = err == DKV_ERR_BUSY;
+    if (tracker->awaits_follower) return false;
+    if (err) return dkv_redis_fail(s, "ERR tracking cannot begin: %s", dkv_err_sentence(err));
+    s->redis->tracking.n_clients += tracker->mode == DKV_TRACKS_NOTHING;
+    tracker->marks_next &= tracker->mode == asked.mode;
+    tracker->mode = asked.mode;
+    tracker->target = (uint64_t)asked.target;
+    tracker->has_no_loop = asked.has_no_loop;
+    tracker->has_lost_target = false;
+    return dkv_redis_say_ok(s);
+}
+
+/* The reads of a MULTI run before its other commands, which would therefore come too late. */
+static bool refuse_in_queue(session *s) {
+    return s->queue.is_open &&
+           dkv_redis_fail(s, "ERR Command not allowed inside a transaction: send it before MULTI");
+}
+
+bool dkv_redis_client_tracking(session *s, dkv_args args) {
+    options asked = {.mode = DKV_TRACKS_ALL};
+    if (refuse_in_queue(s)) return true;
+    if (dkv_redis_has_due(s)) return false;
+    const char *error = read_options(s, args, &asked);
+    if (error) return dkv_redis_fail(s, "%s", error);
+    if (dkv_redis_has(args, 2, "ON")) return turn_on(s, asked);
+    if (!dkv_redis_has(args, 2, "OFF")) return dkv_redis_fail(s, DKV_REDIS_SYNTAX);
+    dkv_redis_tracking_end(s);
+    return dkv_redis_say_ok(s);
+}
+
+/* ---- CLIENT CACHING ---- */
+
+bool dkv_redis_client_caching(session *s, dkv_args args) {
+    bool is_yes = dkv_redis_has(args, 2, "YES");
+    if (refuse_in_queue(s)) return true;
+    if (!is_yes && !dkv_redis_has(args, 2, "NO")) return dkv_redis_fail(s, DKV_REDIS_SYNTAX);
+    if (s->tracker.mode != (is_yes ? DKV_TRACKS_MARKED : DKV_TRACKS_UNMARKED)) {
+        return dkv_redis_fail(s, "ERR CLIENT CACHING %s needs CLIENT TRACKING ON %s",
+                              is_yes ? "YES" : "NO", is_yes ? "OPTIN" : "OPTOUT");
+    }
+    s->tracker.marks_next = true;
+    return dkv_redis_say_ok(s);
+}
+
+bool dkv_redis_tracker_choose(session *s, dkv_args args) {
+    dkv_redis_tracker *tracker = &s->tracker;
+    if (!s->queue.is_open)
+        tracker->tracks_now = tracker->marks_next == (tracker->mode == DKV_TRACKS_MARKED);
+    return tracker->marks_next && !dkv_redis_has(args, 0, "CLIENT");
+}
+
+/* ---- CLIENT GETREDIR and TRACKINGINFO ---- */
+
+static void put_target(session *s) {
+    dkv_redis_number(s, s->tracker.mode ? (int64_t)s->tracker.target : -1);
+}
+
+bool dkv_redis_client_get_redirection(session *s, dkv_args args) {
+    (void)args;
+    dkv_redis_begin(s);
+    put_target(s);
+    return true;
+}
+
+bool dkv_redis_client_tracking_info(session *s, dkv_args args) {
+    const dkv_redis_tracker *tracker = &s->tracker;
+    bool is_in = tracker->mode == DKV_TRACKS_MARKED;
+    const char *flags[5] = {tracker->mode ? "on" : "off"};
+    size_t n = 1;
+    (void)args;
+    if (tracker->mode > DKV_TRACKS_ALL) flags[n++] = is_in ? "optin" : "optout";
+    if (tracker->marks_next) flags[n++] = is_in ? "caching-yes" : "caching-no";
+    if (tracker->has_no_loop) flags[n++] = "noloop";
+    if (tracker->has_lost_target) flags[n++] = "broken_redirect";
+    dkv_redis_begin(s);
+    dkv_redis_map(s, 3);
+    dkv_redis_text(s, "flags");
+    dkv_redis_set(s, n);
+    for (size_t i = 0; i < n; i++) dkv_redis_text(s, flags[i]);
+    dkv_redis_text(s, "redirect");
+    put_target(s);
+    dkv_redis_text(s, "prefixes");
+    dkv_redis_array(s, 0);
+    return true;
+}
