@@ -47,7 +47,8 @@ LANGUAGES = {
     "docs/reference/grpc.md": {"sh", "python"},  # tests/foreign/test_grpcio.py
     "docs/reference/notifications.md": {"text"},  # tests/redis/test_notifications.py
     "docs/reference/python.md": {"python"},
-    "docs/reference/redis.md": {"python"},  # tests/redis/test_redis.py
+    "docs/reference/redis-queues.md": {"python"},  # tests/redis/test_redis.py
+    "docs/reference/redis-transactions.md": {"python"},  # tests/redis/test_redis.py
     "docs/reference/scripts.md": {"python"},
 }
 

@@ -352,7 +352,7 @@ def test_asyncio(cluster3):
 
 
 def test_the_examples_in_the_manual_work(cluster3, client3):
-    page = "".join(path.read_text() for path in sorted(support.ROOT.glob("docs/**/*redis.md")))
+    page = "".join(path.read_text() for path in sorted(support.ROOT.glob("docs/**/*redis*.md")))
     for example in re.findall(r"```python\n(.*?)```", page, re.DOTALL):
         exec(re.sub("800([123])", lambda port: str(port_of(cluster3, f"n{port[1]}")), example), {})
     assert client3.get("greeting") == b"hello"
