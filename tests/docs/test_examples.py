@@ -282,6 +282,7 @@ def test_a_cluster_goes_through_all_operations(shell):
         "Changing an address": None,
         "Restarting": move_n3,
         "Backups": None,
+        "Restoring": None,
         "Declaring a node lost": lambda: kill("n3"),
         "Recovering a cluster": lambda: kill("n4"),
     }
