@@ -9,7 +9,7 @@ from click.core import ParameterSource
 
 import dkv
 from dkv import errors, running
-from dkv._addresses import DATABASES, without_database
+from dkv._client.addresses import DATABASES, without_database
 
 Command = TypeVar("Command", bound=Callable[..., Any])
 

@@ -3,7 +3,7 @@ from collections.abc import Callable, Sequence
 from types import EllipsisType
 from typing import Any, final
 
-from dkv._requests import Proposal
+from dkv._client.requests import Proposal
 from dkv.errors import Error
 from dkv.results import GetResult, PutResult
 from dkv.ring import Key

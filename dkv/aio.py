@@ -33,9 +33,11 @@ from concurrent.futures import ThreadPoolExecutor
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Literal, TypeVar, overload
 
-from dkv import _gevent, _net, _requests, transactions
+from dkv import _net, transactions
 from dkv import client as blocking
-from dkv._calls import (
+from dkv._client import gevent as _gevent
+from dkv._client import requests as _requests
+from dkv._client.calls import (
     DELETE_NAME,
     GET_NAME,
     PUT_NAME,
@@ -54,15 +56,15 @@ from dkv._calls import (
     raise_failures,
     ttls_milliseconds,
 )
-from dkv._drivers import ASYNC
-from dkv._encoding import is_about_long
-from dkv._listing import Form
-from dkv._memoize import AsyncDecorator, Memoizer
-from dkv._report import Rows
+from dkv._client.drivers import ASYNC
+from dkv._client.encoding import is_about_long
+from dkv._client.listing import Form
+from dkv._client.memoize import AsyncDecorator, Memoizer
+from dkv._client.typed import AsyncCollections
+from dkv._client.values import Bytes, Value, storable
+from dkv._client.waiting import AsyncWaits
 from dkv._timeout import Seconds, milliseconds, ttl_milliseconds
-from dkv._typed import AsyncCollections
-from dkv._values import Bytes, Value, storable
-from dkv._waiting import AsyncWaits
+from dkv._views.report import Rows
 from dkv.caches import Cache
 from dkv.certificate import Certificate
 from dkv.channels import AsyncSubscription, _Channels

@@ -23,10 +23,12 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import asdict, dataclass, field, replace
 from typing import Any, Literal
 
-from dkv import _addresses, _former, _generators
-from dkv._calls import level_or
-from dkv._cpu_time import cpu_seconds, local_pids
-from dkv._timeline import Fault, Latencies, Record, Slice, Timeline, faults_of
+from dkv import _former
+from dkv._bench import generators
+from dkv._bench.cpu_time import cpu_seconds, local_pids
+from dkv._bench.timeline import Fault, Latencies, Record, Slice, Timeline, faults_of
+from dkv._client import addresses as _addresses
+from dkv._client.calls import level_or
 from dkv.client import Level, connect
 from dkv.cluster import Cluster
 from dkv.errors import Error, InvalidArgumentError
@@ -59,7 +61,7 @@ YCSB: dict[str, tuple[float, Distribution]] = {
 }
 """Share of reads and key distribution of YCSB's core workloads."""
 
-WRONG = _generators.WRONG
+WRONG = generators.WRONG
 """The name in `Result.errors` for reads that returned a wrong value."""
 
 THREADS_MAX = 64
@@ -216,7 +218,7 @@ def run(
     cluster = addresses if isinstance(addresses, Cluster) else None
     job, nodes = _prepare(addresses, workload, level_or(write, 0), level_or(read, 0))
     report = progress or (lambda phase, share, done: None)
-    with _generators.generating(job) as generator:
+    with generators.generating(job) as generator:
         if fill and not workload.if_absent:
             _fill(job, report, retries=0 if cluster is None else FILL_RETRIES)
         pids = local_pids(nodes)
@@ -232,15 +234,15 @@ def run(
             generator.stop()
         tally = generator.end()
     counted = {name for name, _ in tally.record.counts}
-    shares = {_generators.GETS: workload.read_share, _generators.PUTS: 1 - workload.read_share}
+    shares = {generators.GETS: workload.read_share, generators.PUTS: 1 - workload.read_share}
     names = [name for name, share in shares.items() if share or name in counted]
     timeline = _timeline(tally.record, names, cluster, began, tally.seconds)
     latencies, none = timeline.latencies, Latencies(Counter())
     return Result(
         workload,
         tally.seconds,
-        latencies.get(_generators.GETS, none),
-        latencies.get(_generators.PUTS, none),
+        latencies.get(generators.GETS, none),
+        latencies.get(generators.PUTS, none),
         dict(sum(map(Counter, timeline.errors.values()), Counter[str]())),
         tally.cpu_s,
         None if before is None or after is None else after - before,
@@ -314,7 +316,7 @@ def _timeline(
 
 def _prepare(
     addresses: Cluster | str | Iterable[str], workload: Workload, write: int, read: int
-) -> tuple[_generators.Job, list[str]]:
+) -> tuple[generators.Job, list[str]]:
     """Checks that the cluster answers. Also returns the addresses of all its nodes."""
     options: dict[str, Any] = {}
     if isinstance(addresses, Cluster):
@@ -323,10 +325,10 @@ def _prepare(
     with connect(seeds, timeout=workload.timeout, **options) as client:
         nodes = [member.address for member in client.ring.members]
     target = _addresses.target(seeds, *map(options.get, ("tls", "user", "password")))
-    return _generators.Job(target, workload, write, read), nodes
+    return generators.Job(target, workload, write, read), nodes
 
 
-def _fill(job: _generators.Job, report: Progress, *, retries: int) -> None:
+def _fill(job: generators.Job, report: Progress, *, retries: int) -> None:
     """Tries again with a majority. Even that fails until the nodes have noticed a new fault."""
     for _ in range(retries):
         with contextlib.suppress(Error):

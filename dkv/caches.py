@@ -7,15 +7,15 @@ from dataclasses import dataclass
 from fractions import Fraction
 from typing import TYPE_CHECKING
 
-from dkv import _display
-from dkv._cluster_keys import change_settings, read_settings
-from dkv._display import Column
-from dkv._report import Rows
+from dkv._admin.cluster_keys import change_settings, read_settings
 from dkv._timeout import Seconds
+from dkv._views import display
+from dkv._views.display import Column
+from dkv._views.report import Rows
 from dkv.errors import InvalidArgumentError, PreconditionError
 
 if TYPE_CHECKING:
-    from dkv._admin import Admin
+    from dkv._admin.admin import Admin
     from dkv.results import NodeStatus
 
     _Answers = Mapping[str, NodeStatus | None]
@@ -89,11 +89,11 @@ def _summed(answers: "_Answers", budgets: Mapping[int, int]) -> Iterator[Cache]:
 def _list(client: "Admin", timeout: Seconds | None) -> Rows[Cache]:
     budgets = _budgets(client, timeout)
     columns = (
-        Column("database", "database", _display.number),
+        Column("database", "database", display.number),
         Column("size", "size", _size_text),
         Column("used", "used", _size_text),
-        Column("evicted keys", "evicted", _display.number),
-        Column("refused writes", "refused", _display.number),
+        Column("evicted keys", "evicted", display.number),
+        Column("refused writes", "refused", display.number),
     )
     answers = client.status(timeout=timeout) if budgets else {}
     return Rows("caches", _summed(answers, budgets), columns, "caches")
@@ -118,7 +118,7 @@ def _check_empty(answers: "_Answers", database: int, copies: int, consent: str) 
     if any(database in answer.databases for answer in answers.values() if answer):
         state = "has keys"
     elif 2 * len(silent) > copies:
-        state = f"may have keys at nodes that do not answer ({_display.listed(silent)})"
+        state = f"may have keys at nodes that do not answer ({display.listed(silent)})"
     else:
         return
     raise PreconditionError(
@@ -139,7 +139,7 @@ def _warning(answers: "_Answers", all_budgets: int) -> str | None:
     if not short:
         return None
     return (
-        f"the disk of {_display.listed(short)} lacks room for twice the budget, so keys may be "
+        f"the disk of {display.listed(short)} lacks room for twice the budget, so keys may be "
         "evicted before the cache is full"
     )
 

@@ -3,8 +3,8 @@
 For each token range that a node replicates, the node reports how many records it holds and a digest
 of their keys, versions and kinds. While clients write to the cluster, replicas differ for short
 moments, and the nodes do not answer at the same instant. So ranges that differ are compared again
-until they have been equal once or the time is up. With hot keys that may never happen, so _spans.py
-also looks into them.
+until they have been equal once or the time is up. With hot keys that may never happen, so
+_admin/spans.py also looks into them.
 """
 
 import time
@@ -13,8 +13,8 @@ from dataclasses import asdict, dataclass, field
 from datetime import datetime, timezone
 from typing import Any, NamedTuple, TypeAlias
 
-from dkv import _display
-from dkv._spans import Look, Range, Search
+from dkv._admin.spans import Look, Range, Search
+from dkv._views import display
 from dkv.errors import PreconditionError
 
 REQUEST_TIMEOUT_S = 2.0
@@ -45,7 +45,7 @@ class Difference:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, repr=False)
-class Certificate(_display.Tabular):
+class Certificate(display.Tabular):
     """The result of `Client.verify`: whether all replicas are identical.
 
     >>> certificate = client.verify()
@@ -101,10 +101,10 @@ class Certificate(_display.Tabular):
         return iter(self.held)
 
     def __repr__(self) -> str:
-        return f"<Certificate: {_display.verdict(self)}>"
+        return f"<Certificate: {display.verdict(self)}>"
 
-    def _table(self) -> _display.Table:
-        return _display.certificate_table(self)
+    def _table(self) -> display.Table:
+        return display.certificate_table(self)
 
 
 class Held(NamedTuple):

@@ -16,12 +16,12 @@ from types import TracebackType
 from typing import Any, Generic, NamedTuple, TypeVar
 
 from dkv import errors
-from dkv._calls import key_bytes, key_text
-from dkv._client_port import Connection, Ports
+from dkv._client.calls import key_bytes, key_text
+from dkv._client.client_port import Connection, Ports
+from dkv._client.drivers import BLOCKING, Driver, complete
+from dkv._client.encoding import LONG_MAX
+from dkv._client.requests import argument
 from dkv._closing import Closing
-from dkv._drivers import BLOCKING, Driver, complete
-from dkv._encoding import LONG_MAX
-from dkv._requests import argument
 from dkv._timeout import Seconds, wait_seconds
 from dkv.codecs import AnyCodec, codec_of, decoded
 from dkv.ring import Key
@@ -140,7 +140,7 @@ class _Channels:
 
 
 class _Shared(Generic[_Item]):
-    """The code that all kinds of subscriptions share; see dkv._drivers."""
+    """The code that all kinds of subscriptions share; see dkv._client.drivers."""
 
     gaps: int
     """How often it has lost its node, and with it perhaps some messages."""

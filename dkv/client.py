@@ -14,18 +14,21 @@ import warnings
 from collections.abc import Iterable, Iterator
 from typing import TYPE_CHECKING
 
-from dkv import _addresses, _display, _gevent, _net, running
-from dkv._admin import Admin
-from dkv._admin import ClusterMap as ClusterMap
-from dkv._calls import KEY_TEXT_MAX as KEY_TEXT_MAX
-from dkv._calls import Default as Default
-from dkv._calls import Items as Items
-from dkv._calls import Level as Level
-from dkv._calls import level_number
+from dkv import _net, running
+from dkv._admin.admin import Admin
+from dkv._admin.admin import ClusterMap as ClusterMap
+from dkv._client import addresses
+from dkv._client import gevent as _gevent
+from dkv._client.calls import KEY_TEXT_MAX as KEY_TEXT_MAX
+from dkv._client.calls import Default as Default
+from dkv._client.calls import Items as Items
+from dkv._client.calls import Level as Level
+from dkv._client.calls import level_number
+from dkv._client.drivers import BLOCKING
+from dkv._client.values import Value as Value
 from dkv._closing import Closing
-from dkv._drivers import BLOCKING
 from dkv._timeout import Seconds, milliseconds
-from dkv._values import Value as Value
+from dkv._views import display
 from dkv.channels import _Channels
 from dkv.errors import (
     PreconditionError,
@@ -85,8 +88,8 @@ def connect(
     not accept each other's certificates, or if the name or the password is wrong;
     `UnavailableError` if no cluster is running or no seed answers in time.
     """
-    seeds = _addresses.of_host(seeds, host, port)
-    if _addresses.is_cluster(seeds):
+    seeds = addresses.of_host(seeds, host, port)
+    if addresses.is_cluster(seeds):
         options = {"tls": tls, "user": user, "password": password, "database": database}
         given = {name: value for name, value in options.items() if value is not None}
         return seeds.client(write=write, read=read, timeout=timeout, **given)
@@ -104,7 +107,7 @@ def connect(
     )
 
 
-class Client(Admin, Closing, _display.Tabular):
+class Client(Admin, Closing, display.Tabular):
     """A connection to a cluster, made by `dkv.connect`. Any number of threads may share it.
 
     Keys have 1 to 16,384 bytes, values 0 to 1,048,576; a str stands for its UTF-8. Timeouts are in
@@ -148,7 +151,7 @@ class Client(Admin, Closing, _display.Tabular):
     ) -> None:
         self._write = level_number(write)
         self._read = level_number(read)
-        joined, files, login, self._database = _addresses.target(
+        joined, files, login, self._database = addresses.target(
             seeds, tls, user, password, database
         )
         self._native = _gevent.connect(
@@ -201,8 +204,8 @@ class Client(Admin, Closing, _display.Tabular):
         )
         return iter(self.nodes)
 
-    def _table(self) -> _display.Table:
+    def _table(self) -> display.Table:
         try:
-            return _display.client_table(self._native.map()[0], self.ring, self.stats())
+            return display.client_table(self._native.map()[0], self.ring, self.stats())
         except PreconditionError as error:
-            return _display.Table(str(error), [], ())
+            return display.Table(str(error), [], ())

@@ -5,8 +5,8 @@
         cluster.kill("n2")
         assert client.get("greeting") == b"hello"
 
-A `Site` (_site.py) keeps the files and knows where the nodes run. It has a `Runner` (_runner.py)
-for each node.
+A `Site` (_cluster/site.py) keeps the files and knows where the nodes run. It has a `Runner`
+(_cluster/runner.py) for each node.
 """
 
 import atexit
@@ -21,15 +21,19 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, cast
 
-from dkv import _display, _interrupts, _restart, _setup, node_program, settings
+from dkv import node_program, settings
+from dkv._admin import restart as _restart
 from dkv._closing import Closing
-from dkv._faults import Faults
-from dkv._local_site import LocalSite
-from dkv._machines import Machines, Wish
-from dkv._remote import Ending, Remote
-from dkv._runner import POLL_S, Runner, State, wait_listening
-from dkv._site import SEEDS_MAX, Call, Site, description_in
+from dkv._cluster import interrupts
+from dkv._cluster import setup as _setup
+from dkv._cluster.faults import Faults
+from dkv._cluster.local_site import LocalSite
+from dkv._cluster.machines import Machines, Wish
+from dkv._cluster.remote import Ending, Remote
+from dkv._cluster.runner import POLL_S, Runner, State, wait_listening
+from dkv._cluster.site import SEEDS_MAX, Call, Site, description_in
 from dkv._timeout import Seconds, wait_seconds
+from dkv._views import display
 from dkv._warn import warn
 from dkv.errors import (
     Error,
@@ -57,7 +61,7 @@ FULL_S = 10.0  # the same for a full disk
 ROOM = "a node needs 4.5 segments of free space, by default 288 MiB"
 
 
-class Cluster(Faults, Closing, _display.Tabular):
+class Cluster(Faults, Closing, display.Tabular):
     """Runs dkv-node processes and stops them at the end; a context manager.
 
     - `nodes`: the number of nodes (n1, n2, ...), or ids or members as `dkv.Ring` takes them, with
@@ -172,12 +176,12 @@ class Cluster(Faults, Closing, _display.Tabular):
         self._processes = cast("dict[str, Runner]", self._site.processes)
         self._owner = os.getpid()
         self._closed = False
-        with _interrupts.deferring_signals():
-            has_handler = _interrupts.register(self._site.end_by_signal)
+        with interrupts.deferring_signals():
+            has_handler = interrupts.register(self._site.end_by_signal)
             try:
                 self._site.lock(directory, keep=keep, has_handler=has_handler)
             except BaseException:
-                _interrupts.unregister(self._site.end_by_signal)
+                interrupts.unregister(self._site.end_by_signal)
                 raise
         atexit.register(self._end)
         try:
@@ -791,12 +795,12 @@ class Cluster(Faults, Closing, _display.Tabular):
             self._site.close()
         finally:
             atexit.unregister(self._end)
-            _interrupts.unregister(self._site.end_by_signal)
+            interrupts.unregister(self._site.end_by_signal)
 
     def __repr__(self) -> str:
         states = {node: state for node, (state, _) in self._site.glance().items()}
-        if len(states) > _display.ROWS_MAX:
-            return f"<dkv.Cluster in {self.directory}: {_display.nodes_by(states.values())}>"
+        if len(states) > display.ROWS_MAX:
+            return f"<dkv.Cluster in {self.directory}: {display.nodes_by(states.values())}>"
         listed = ", ".join(f"{node} {state}" for node, state in states.items())
         return f"<dkv.Cluster in {self.directory}: {listed}>"
 
@@ -805,12 +809,12 @@ class Cluster(Faults, Closing, _display.Tabular):
 
     def _repr_mimebundle_(self, **_: Any) -> dict[str, Any]:
         """A live picture for notebooks with anywidget. Others show the table."""
-        from dkv._widget import show_cluster
+        from dkv._views.widget import show_cluster
 
         return show_cluster(self)
 
-    def _table(self) -> _display.Table:
-        return _display.cluster_table(self)
+    def _table(self) -> display.Table:
+        return display.cluster_table(self)
 
     def _end(self) -> None:
         """Closes when the interpreter ends."""

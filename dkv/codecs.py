@@ -13,8 +13,8 @@ import json
 from collections.abc import Callable
 from typing import Any, Literal, NamedTuple, Protocol, TypeVar
 
-from dkv._calls import key_text
-from dkv._values import Bytes, storable
+from dkv._client.calls import key_text
+from dkv._client.values import Bytes, storable
 from dkv.errors import InvalidArgumentError
 from dkv.ring import Key
 

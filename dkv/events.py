@@ -11,8 +11,8 @@ from collections.abc import Callable, Sequence
 from typing import Literal, NamedTuple, get_args
 
 from dkv import errors
-from dkv._calls import key_bytes, key_text
-from dkv._client_port import Connection
+from dkv._client.calls import key_bytes, key_text
+from dkv._client.client_port import Connection
 from dkv._timeout import Seconds
 from dkv.channels import _NAME_MAX, _Async, _Blocking, _Channels, _Shared, _text
 from dkv.ring import Key

@@ -3,8 +3,8 @@
 from collections.abc import AsyncIterator, ItemsView, Iterator, Mapping, MutableMapping, ValuesView
 from typing import Any, TypeVar, cast, overload
 
-from dkv._calls import Default, Missing, as_pairs
-from dkv._collection import (
+from dkv._client.calls import Default, Missing, as_pairs
+from dkv._client.collection import (
     AsyncCollection,
     Collection,
     Items,
@@ -13,7 +13,7 @@ from dkv._collection import (
     has_same_pairs,
     one_by_one,
 )
-from dkv._drivers import complete
+from dkv._client.drivers import complete
 from dkv.errors import NotFoundError
 
 Item = TypeVar("Item")

@@ -4,8 +4,8 @@ import itertools
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator, MutableSequence
 from typing import Any, TypeVar, overload
 
-from dkv._calls import as_list, key_text
-from dkv._collection import (
+from dkv._client.calls import as_list, key_text
+from dkv._client.collection import (
     AsyncCollection,
     Collection,
     Portions,
@@ -13,7 +13,7 @@ from dkv._collection import (
     one_by_one,
     position,
 )
-from dkv._drivers import complete
+from dkv._client.drivers import complete
 from dkv._timeout import Seconds
 from dkv.errors import InvalidArgumentError
 

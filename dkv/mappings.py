@@ -14,13 +14,21 @@ from collections.abc import (
 )
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, overload
 
-from dkv import _contention
-from dkv._calls import Default, Missing, as_list, as_pairs, key_bytes, like_a_put, no_such_key
-from dkv._drivers import ASYNC, BLOCKING, Driver, complete
-from dkv._encoding import is_about_long
-from dkv._listing import Form
+from dkv._client import contention
+from dkv._client.calls import (
+    Default,
+    Missing,
+    as_list,
+    as_pairs,
+    key_bytes,
+    like_a_put,
+    no_such_key,
+)
+from dkv._client.drivers import ASYNC, BLOCKING, Driver, complete
+from dkv._client.encoding import is_about_long
+from dkv._client.listing import Form
+from dkv._client.values import Bytes
 from dkv._timeout import Seconds, ttl_milliseconds
-from dkv._values import Bytes
 from dkv.codecs import AnyCodec, codec_of, decoded
 from dkv.errors import ConditionError, InvalidArgumentError, NotFoundError, WrongTypeError
 from dkv.ring import Key
@@ -30,7 +38,7 @@ from dkv.watches import AsyncWatch, Watch, _decoder
 
 if TYPE_CHECKING:
     from dkv import aio
-    from dkv._keys import Keys
+    from dkv._client.keys import Keys
 
 Item = TypeVar("Item")
 
@@ -72,7 +80,7 @@ class _Coded(Generic[Item]):
 
 
 class _Shared(_Coded[Item]):
-    """The code that both kinds of mappings share; see dkv._drivers."""
+    """The code that both kinds of mappings share; see dkv._client.drivers."""
 
     _driver: Driver
 
@@ -154,7 +162,7 @@ class _Shared(_Coded[Item]):
             item = change(former)
             return await self._replaces(key, self._codec.dumps(item), version), item
 
-        return await _contention.repeat(self._client, self._driver, key, attempt)
+        return await contention.repeat(self._client, self._driver, key, attempt)
 
     async def _setdefault(self, name: str, default: Item) -> Item:
         key = self._key(name)

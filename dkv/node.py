@@ -12,8 +12,9 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-from dkv import _interrupts, _net, _node_config, settings
+from dkv import _net, settings
 from dkv._closing import Closing
+from dkv._cluster import interrupts, node_config
 from dkv.errors import InvalidArgumentError
 from dkv.ring import Ring, _fields_of
 from dkv.settings import Durability, Limits
@@ -98,8 +99,8 @@ class Node(Closing):
             tuple(checked.get(name, 0) for name in settings.RANGES),
         )
         _nodes.add(self)
-        _interrupts.register(_stop_nodes)
-        self._release = weakref.finalize(self, _interrupts.unregister, _stop_nodes)
+        interrupts.register(_stop_nodes)
+        self._release = weakref.finalize(self, interrupts.unregister, _stop_nodes)
         self._release.atexit = False
 
     @classmethod
@@ -120,7 +121,7 @@ class Node(Closing):
         Only dkv-node supports `tls`, `users`, `timing`, `join`, `registry`, and the options of
         `listen` for clients of Redis: these reach the node at the address `plain` of its member.
         """
-        return cls(**_node_config.read(config, Path(directory), node), insecure=insecure)
+        return cls(**node_config.read(config, Path(directory), node), insecure=insecure)
 
     @property
     def address(self) -> str:

@@ -17,9 +17,10 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
-from dkv import _core, _differences, _display, _svg
+from dkv import _core
+from dkv._admin.waits import STEPS, advice, lacks_majority, progress_bar
 from dkv._timeout import Seconds, wait_seconds
-from dkv._waits import STEPS, advice, lacks_majority, progress_bar
+from dkv._views import differences, display, svg
 from dkv.errors import (
     BusyError,
     Error,
@@ -31,7 +32,7 @@ from dkv.errors import (
 from dkv.ring import Member, Nodes, Ring, WhatIf, _fields_of, _members_of
 
 if TYPE_CHECKING:
-    from dkv._admin import Admin, ClusterMap
+    from dkv._admin.admin import Admin, ClusterMap
     from dkv.results import NodeStatus
 
 FIRST_PAUSE_S = 0.005
@@ -87,7 +88,7 @@ class Change:
 
 
 @dataclass(frozen=True, slots=True, repr=False)
-class Plan(_display.Tabular):
+class Plan(display.Tabular):
     """A change that can be applied: the result of `Client.plan`. Printing it shows its effects."""
 
     before: Ring
@@ -157,14 +158,14 @@ class Plan(_display.Tabular):
 
     def _repr_html_(self) -> str:
         """For notebooks: the rings before and after the change, and the table."""
-        pictures = "".join(map(_svg.to_svg, map(_svg.ring_picture, (self.before, self.ring))))
+        pictures = "".join(map(svg.to_svg, map(svg.ring_picture, (self.before, self.ring))))
         return (
             f'<div style="display: flex; flex-wrap: wrap">{pictures}</div>{self._table().to_html()}'
         )
 
-    def _table(self) -> _display.Table:
-        table, size = _display.change_table(self.effect), _display.size(self.bytes)
-        time = _display.duration(self.seconds)
+    def _table(self) -> display.Table:
+        table, size = display.change_table(self.effect), display.size(self.bytes)
+        time = display.duration(self.seconds)
         notes = [
             f"About {self.keys:,} copies of keys ({size}) move to other nodes.",
             f"This takes about {time} if clients use the cluster all the time, otherwise less.",
@@ -347,7 +348,7 @@ def make_plan(
         ),
         client=client,
         awaited=tuple(node for node in silent if node in ring.nodes and node not in known.lost),
-        warnings=(*_differences.sentences(staying), *_differences.reminders(status, joining)),
+        warnings=(*differences.sentences(staying), *differences.reminders(status, joining)),
     )
 
 

@@ -1,8 +1,8 @@
 """`dkv play` and `dkv watch`: show a cluster in the browser, a simulated or a running one.
 
-`dkv watch` passes the scenes of a running cluster (_scene.py) to the page, and the page's actions
-to `dkv up` through a named pipe (running.py). Every address contains a random token, so that other
-web pages can neither look nor act.
+`dkv watch` passes the scenes of a running cluster (_views/scene.py) to the page, and the page's
+actions to `dkv up` through a named pipe (running.py). Every address contains a random token, so
+that other web pages can neither look nor act.
 """
 
 from __future__ import annotations
@@ -24,8 +24,8 @@ import click
 
 from dkv import errors, running
 from dkv._commands import connected, connection_options
-from dkv._report import printable
-from dkv._scene import Watch
+from dkv._views.report import printable
+from dkv._views.scene import Watch
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -12,14 +12,14 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from dkv._display import percent
 from dkv._timeout import Seconds
+from dkv._views.display import percent
 from dkv.errors import BusyError, UnavailableError
 from dkv.plan import wait
 from dkv.ring import Ring
 
 if TYPE_CHECKING:
-    from dkv._admin import Admin, ClusterMap
+    from dkv._admin.admin import Admin, ClusterMap
     from dkv.results import NodeStatus
 
 DECISION_S = 20.0

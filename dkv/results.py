@@ -4,7 +4,8 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from dkv import _display, _former
+from dkv import _former
+from dkv._views import display
 from dkv.caches import Cache
 from dkv.version import Version
 
@@ -114,7 +115,7 @@ class Durations:
 
 
 @_former.node_status
-class NodeStatus(_display.Tabular, Mapping[str, Any]):
+class NodeStatus(display.Tabular, Mapping[str, Any]):
     """The status of one node: a mapping whose values are attributes, too.
 
     It contains the fields below and all metrics of the node. `dkv status --help` explains them.
@@ -306,10 +307,10 @@ class NodeStatus(_display.Tabular, Mapping[str, Any]):
         return len(self._fields)
 
     def __repr__(self) -> str:
-        return f"<NodeStatus {self.node_id}: {_display.summary(self)}>"
+        return f"<NodeStatus {self.node_id}: {display.summary(self)}>"
 
-    def _table(self) -> _display.Table:
-        return _display.status_table({self.node_id: self}, f"node {self.node_id}")
+    def _table(self) -> display.Table:
+        return display.status_table({self.node_id: self}, f"node {self.node_id}")
 
 
 def _value_of(metric: dict[str, Any]) -> Any:
@@ -319,7 +320,7 @@ def _value_of(metric: dict[str, Any]) -> Any:
 
 
 @_former.cluster_status
-class ClusterStatus(_display.Tabular, Mapping[str, NodeStatus | None]):
+class ClusterStatus(display.Tabular, Mapping[str, NodeStatus | None]):
     """Maps node ids to `NodeStatus`, or to None for a node that did not answer.
 
     `pandas.DataFrame(client.status())` has a row for each node.
@@ -346,5 +347,5 @@ class ClusterStatus(_display.Tabular, Mapping[str, NodeStatus | None]):
     def __repr__(self) -> str:
         return self._table().to_text()
 
-    def _table(self) -> _display.Table:
-        return _display.status_table(self._answers)
+    def _table(self) -> display.Table:
+        return display.status_table(self._answers)

@@ -12,7 +12,9 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any, SupportsIndex
 
-from dkv import _balance, _core, _display
+from dkv import _core
+from dkv._views import balance as _balance
+from dkv._views import display
 from dkv.errors import InvalidArgumentError
 
 if TYPE_CHECKING:
@@ -98,7 +100,7 @@ class RingChange:
 
 
 @dataclass(frozen=True, slots=True, repr=False)
-class WhatIf(_display.Tabular):
+class WhatIf(display.Tabular):
     """The effect of a change of the ring: the result of `Ring.what_if`.
 
     >>> Ring(["n1", "n2", "n3", "n4"], replication=2).what_if(add="n5")
@@ -139,8 +141,8 @@ class WhatIf(_display.Tabular):
     def __iter__(self) -> Iterator[str]:
         return iter(self.per_node)
 
-    def _table(self) -> _display.Table:
-        return _display.change_table(self)
+    def _table(self) -> display.Table:
+        return display.change_table(self)
 
 
 def _change_of_share(item: tuple[str, tuple[float, float]]) -> float:
@@ -178,12 +180,12 @@ class Outage:
             "every copy": self.without_copy,
         }
         lines = (f"  {_rare(share):>8} of all keys lose {what}" for what, share in shares.items())
-        return "\n".join([f"Outage of {_display.listed(self.nodes) or 'no node'}", *lines])
+        return "\n".join([f"Outage of {display.listed(self.nodes) or 'no node'}", *lines])
 
 
 def _rare(share: float) -> str:
     """A percentage that does not round a few keys to none."""
-    return f"{100 * share:.1g} %" if 0 < share < 0.001 else _display.percent(share)
+    return f"{100 * share:.1g} %" if 0 < share < 0.001 else display.percent(share)
 
 
 Nodes = Iterable[str | Member] | Mapping[str, str | Mapping[str, Any]]
@@ -512,7 +514,7 @@ class Ring:
             hint = f": for the zone, pass {argument}={node!r}" if argument and node in known else ""
             raise InvalidArgumentError(f"there is no node {node!r} in this ring{hint}")
         for zone in zones - known:
-            has = _display.listed(sorted(known)) or "none"
+            has = display.listed(sorted(known)) or "none"
             raise InvalidArgumentError(f"there is no zone {zone!r} in this ring: it has {has}")
         return nodes | {member.id for member in self._members if member.zone in zones}
 
@@ -543,18 +545,18 @@ class Ring:
 
     def __iter__(self) -> Iterator[Any]:
         # For pandas. With `__array__` instead, NumPy would take the rings in a list apart.
-        return iter(_display.as_dataclasses(_display.ring_rows(self)))
+        return iter(display.as_dataclasses(display.ring_rows(self)))
 
     def _repr_svg_(self) -> str:
         """The picture for notebooks: the circle, and what each node holds and owns."""
-        from dkv._svg import ring_picture, to_svg
+        from dkv._views.svg import ring_picture, to_svg
 
         return to_svg(ring_picture(self))
 
     def _repr_png_(self) -> tuple[bytes, dict[str, int]] | None:
         """The same picture for untrusted notebooks. Needs matplotlib."""
-        from dkv._png import to_png
-        from dkv._svg import ring_picture
+        from dkv._views.png import to_png
+        from dkv._views.svg import ring_picture
 
         return to_png(ring_picture(self))
 

@@ -6,9 +6,9 @@ from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mutable
 from collections.abc import Set as AbstractSet
 from typing import Any, TypeVar, cast
 
-from dkv._calls import as_list
-from dkv._collection import AsyncCollection, Collection, Portions, one_by_one
-from dkv._drivers import complete
+from dkv._client.calls import as_list
+from dkv._client.collection import AsyncCollection, Collection, Portions, one_by_one
+from dkv._client.drivers import complete
 from dkv.errors import NotFoundError
 
 Item = TypeVar("Item")

@@ -15,12 +15,13 @@ from collections.abc import Callable, Iterable, Iterator
 from enum import IntEnum
 from typing import TYPE_CHECKING, Any, overload
 
-from dkv import _core, _encoding, _net, _patterns, errors
-from dkv._addresses import DATABASES
-from dkv._calls import Default, Missing, as_list, key_bytes, key_text, no_such_key
+from dkv import _core, _net, errors
+from dkv._client import encoding, patterns
+from dkv._client.addresses import DATABASES
+from dkv._client.calls import Default, Missing, as_list, key_bytes, key_text, no_such_key
+from dkv._client.encoding import Type
+from dkv._client.listing import START, Page, Pages, Place
 from dkv._closing import Closing
-from dkv._encoding import Type
-from dkv._listing import START, Page, Pages, Place
 from dkv._timeout import Seconds
 from dkv._transfer import _large, _parts, _streams
 from dkv._transfer._exports import Record
@@ -182,11 +183,11 @@ class Snapshot(Closing):
         """The value of `key`, or `default` if it did not exist. See `read` for collections."""
         if not (item := self._item(key, with_values=True)):
             return self._missing(key, default)
-        if item[4] == _encoding.LONG_STRING:
+        if item[4] == encoding.LONG_STRING:
             return self._record(self._client, item).value
         if item[4]:
             raise errors.WrongTypeError(
-                f"the key {key_text(key)} holds a {_encoding.NAMES[item[4]]}: use `read`"
+                f"the key {key_text(key)} holds a {encoding.NAMES[item[4]]}: use `read`"
             )
         return item[1]
 
@@ -250,14 +251,14 @@ class Snapshot(Closing):
         return (
             (item[0], self._record(self._client, item).value if item[4] else item[1])
             for item in items
-            if item[4] in (0, _encoding.LONG_STRING)
+            if item[4] in (0, encoding.LONG_STRING)
         )
 
     def _chosen(self, prefix: Key, match: Key | None, *, with_values: bool) -> Iterator[Any]:
         given = key_bytes(prefix)
         if match is None:
             return self._pages(self._client.database, given, with_values).items(START)
-        implied, matches = _patterns.compile(key_bytes(match))
+        implied, matches = patterns.compile(key_bytes(match))
         longer = implied if implied.startswith(given) else given
         items = self._chosen(longer, None, with_values=with_values)
         return (item for item in items if matches(item[0]))

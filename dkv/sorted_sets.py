@@ -4,8 +4,8 @@ import math
 from collections.abc import AsyncIterator, ItemsView, Iterator, Mapping, MutableMapping, ValuesView
 from typing import Any, Literal, TypeVar, cast, overload
 
-from dkv._calls import Default, Missing, as_pairs
-from dkv._collection import (
+from dkv._client.calls import Default, Missing, as_pairs
+from dkv._client.collection import (
     AsyncCollection,
     Collection,
     Items,
@@ -16,7 +16,7 @@ from dkv._collection import (
     one_by_one,
     position,
 )
-from dkv._drivers import complete
+from dkv._client.drivers import complete
 from dkv._timeout import Seconds
 from dkv.errors import InvalidArgumentError, NotFoundError
 

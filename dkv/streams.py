@@ -5,11 +5,11 @@ from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Iterat
 from dataclasses import dataclass
 from typing import Any, Generic, TypeVar
 
-from dkv import _blocking
-from dkv._calls import as_list
-from dkv._collection import AsyncCollection, Collection
-from dkv._drivers import complete, iterated
-from dkv._requests import Command, checked
+from dkv._client import blocking
+from dkv._client.calls import as_list
+from dkv._client.collection import AsyncCollection, Collection
+from dkv._client.drivers import complete, iterated
+from dkv._client.requests import Command, checked
 from dkv._timeout import Seconds, wait_seconds
 from dkv.errors import Error, InvalidArgumentError
 
@@ -174,7 +174,7 @@ class AsyncStream(AsyncCollection[Item]):
     ) -> Any:
         seconds = math.inf if timeout is None else wait_seconds(timeout)
         keys = [self._key]
-        return await _blocking.until(
+        return await blocking.until(
             self._client, self._driver, keys, attempt, seconds, on_change=True
         )
 

@@ -11,10 +11,10 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from dkv import _display
-from dkv._display import Column
-from dkv._report import Report, Rows, json_fields, printable
-from dkv._svg import Box, Picture, Text, colours
+from dkv._views import display
+from dkv._views.display import Column
+from dkv._views.report import Report, Rows, json_fields, printable
+from dkv._views.svg import Box, Picture, Text, colours
 from dkv.errors import (
     Error,
     InvalidArgumentError,
@@ -24,7 +24,7 @@ from dkv.errors import (
 from dkv.results import NodeStatus
 
 if TYPE_CHECKING:
-    from dkv._admin import Admin
+    from dkv._admin.admin import Admin
 
 __all__ = ["CommandLoad", "Connection", "HotKey", "NodeLoad", "SlowRequest", "Top"]
 
@@ -335,7 +335,7 @@ def _quantile(durations: Counter[float], share: float) -> float | None:
 
 def _notes(periods: Iterable[_Period]) -> Iterator[str]:
     if old := [one.node for one in periods if one.status and "commands" not in one.status]:
-        yield f"No keys, commands or clients from {_display.listed(old)}: that needs dkv 0.3.0."
+        yield f"No keys, commands or clients from {display.listed(old)}: that needs dkv 0.3.0."
 
 
 def _hot_keys(periods: Iterable[_Period], total: float) -> list[HotKey]:
@@ -407,7 +407,7 @@ def _ms(value: float) -> str:
 
 
 def _age(seconds: float) -> str:
-    return _display.duration(seconds) if seconds >= 1 else "0 s"
+    return display.duration(seconds) if seconds >= 1 else "0 s"
 
 
 def _word(text: str) -> str:
@@ -429,17 +429,17 @@ _NODES = (
     Column("failed/s", "failed_per_s", _unless_zero),
     Column("p50 ms", "p50_ms", _ms),
     Column("p99 ms", "p99_ms", _ms),
-    Column("hits", "hit_ratio", _display.percent),
+    Column("hits", "hit_ratio", display.percent),
     Column("CPU", "cpu", lambda cores: f"{100 * cores:.0f} %"),
-    Column("clients", "clients", _display.number),
+    Column("clients", "clients", display.number),
 )
 _KEYS = (
     _KEY,
     _DATABASE,
     Column("requests/s", "requests_per_s", _rate),
     Column("writes/s", "writes_per_s", _rate),
-    Column("share", "share", _display.percent),
-    Column("sent to", "nodes", _display.listed, is_text=True),
+    Column("share", "share", display.percent),
+    Column("sent to", "nodes", display.listed, is_text=True),
 )
 _SLOW = (
     Column("ms", "duration_ms", _ms),

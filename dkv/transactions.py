@@ -7,7 +7,7 @@ conflict, and neither is another transaction that has only read the key.
 
 A refusal contains the present values. The next run reads these, and needs no request if it writes
 nothing. So a function that only reads usually ends after two runs, however busy its keys are.
-Functions that change what they have read take turns after a conflict (dkv/_contention.py).
+Functions that change what they have read take turns after a conflict (dkv/_client/contention.py).
 """
 
 import contextlib
@@ -19,14 +19,15 @@ import time
 from collections.abc import Callable, Iterable
 from typing import Any, Literal, NoReturn, TypeAlias, overload
 
-from dkv import _net, _requests
-from dkv._calls import Default, Level, Missing, as_list, key_bytes, key_text, no_such_key
-from dkv._contention import Turn
-from dkv._drivers import BLOCKING, Driver, complete
-from dkv._encoding import is_about_long
-from dkv._requests import NO_WATCH, Conditions, Proposal, Watch, argument, checked
+from dkv import _net
+from dkv._client import requests as _requests
+from dkv._client.calls import Default, Level, Missing, as_list, key_bytes, key_text, no_such_key
+from dkv._client.contention import Turn
+from dkv._client.drivers import BLOCKING, Driver, complete
+from dkv._client.encoding import is_about_long
+from dkv._client.requests import NO_WATCH, Conditions, Proposal, Watch, argument, checked
+from dkv._client.values import Value
 from dkv._timeout import Seconds, ttl_milliseconds, wait_seconds
-from dkv._values import Value
 from dkv.codecs import AnyCodec, Codec
 from dkv.errors import (
     ConditionError,

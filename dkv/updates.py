@@ -11,10 +11,10 @@ from dataclasses import dataclass
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from dkv._calls import Level, key_bytes, key_text
-from dkv._claims import PATIENCE_S, Waiter
-from dkv._drivers import ASYNC, BLOCKING, Driver, complete
-from dkv._lookout import Lookout
+from dkv._client.calls import Level, key_bytes, key_text
+from dkv._client.claims import PATIENCE_S, Waiter
+from dkv._client.drivers import ASYNC, BLOCKING, Driver, complete
+from dkv._client.lookout import Lookout
 from dkv._timeout import Seconds, ttl_milliseconds, wait_seconds
 from dkv.errors import ConditionError, Error, InvalidArgumentError, NotFoundError, WrongTypeError
 from dkv.errors import TimeoutError as DkvTimeoutError
@@ -22,7 +22,7 @@ from dkv.version import Version
 
 if TYPE_CHECKING:
     from dkv import aio
-    from dkv._keys import Keys
+    from dkv._client.keys import Keys
     from dkv.results import GetResult
     from dkv.ring import Key
 
@@ -197,7 +197,7 @@ class _Lease:
 
 
 class _Owned:
-    """The code that both kinds of locks share; see dkv._drivers."""
+    """The code that both kinds of locks share; see dkv._client.drivers."""
 
     _driver: Driver
 

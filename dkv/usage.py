@@ -12,14 +12,15 @@ from dataclasses import dataclass
 from math import ceil
 from typing import TYPE_CHECKING, Any, TypeAlias
 
-from dkv import _core, _display
-from dkv._display import Column, number, percent
-from dkv._encoding import NAMES
-from dkv._report import Report, Rows, printable
+from dkv import _core
+from dkv._client.encoding import NAMES
+from dkv._views import display
+from dkv._views.display import Column, number, percent
+from dkv._views.report import Report, Rows, printable
 from dkv.errors import InvalidArgumentError
 
 if TYPE_CHECKING:
-    from dkv._svg import Picture
+    from dkv._views.svg import Picture
     from dkv.ring import Ring
 
 PREFIXES_MAX = 10_000
@@ -137,7 +138,7 @@ class Usage(Report):
         return self.prefixes, self.types, self.nodes, self.largest
 
     def _picture(self) -> "Picture | None":
-        from dkv._usage_picture import usage_picture
+        from dkv._views.usage_picture import usage_picture
 
         return usage_picture(self) if self.keys else None
 
@@ -226,7 +227,7 @@ def _measure(
 
 # ---- tables ----
 
-_SUMS = (Column("keys", "keys", number), Column("size", "size", _display.size))
+_SUMS = (Column("keys", "keys", number), Column("size", "size", display.size))
 _SHARE = Column("share", "share", percent)
 _EXPIRING = Column("with a time to live", "expiring", number)
 
@@ -248,7 +249,7 @@ def _prefix_rows(
     )
     note = f"There are over {PREFIXES_MAX:,} prefixes, so these figures may be too low."
     return Rows(
-        f"{n:,} key{'s' * (n != 1)}, {_display.size(size)}",
+        f"{n:,} key{'s' * (n != 1)}, {display.size(size)}",
         sorted(rows, key=_by_size),
         (Column("prefix", "prefix", _prefix_text, is_text=True), *_SUMS, _SHARE, _EXPIRING),
         "prefixes",
@@ -283,9 +284,9 @@ def _key_rows(keys: Iterable[_Listed]) -> Rows[KeySize]:
     columns = (
         Column("key", "key", lambda key: printable(key, _WIDTH), is_text=True),
         Column("type", "type", is_text=True),
-        Column("size", "size", _display.size),
+        Column("size", "size", display.size),
         Column("items", "items", number),
-        Column("expires in", "ttl", lambda ttl: _display.duration(ceil(ttl))),
+        Column("expires in", "ttl", lambda ttl: display.duration(ceil(ttl))),
     )
     return Rows("The largest keys", map(KeySize._of, keys), columns, "keys")
 

@@ -6,7 +6,7 @@ Nodes have the same colours as in the picture of their ring.
 
 from collections.abc import Iterable
 
-from dkv._svg import colours
+from dkv._views.svg import colours
 from dkv.ring import Key, Ring, WhatIf
 
 try:

@@ -9,12 +9,12 @@ from collections.abc import Callable, Sequence
 from types import TracebackType
 from typing import Any, NamedTuple
 
-from dkv import _encoding
-from dkv._calls import key_bytes, key_text
+from dkv._client import encoding
+from dkv._client.calls import key_bytes, key_text
+from dkv._client.drivers import complete
+from dkv._client.waiting import NOTHING_SEEN, News, Waits
 from dkv._closing import Closing
-from dkv._drivers import complete
 from dkv._timeout import Seconds, wait_seconds
-from dkv._waiting import NOTHING_SEEN, News, Waits
 from dkv.codecs import Codec, decoded
 from dkv.errors import (
     BusyError,
@@ -62,15 +62,15 @@ class Change(NamedTuple):
 def _content(codec: Codec[Any], key: bytes, stored: bytes, kind: int) -> Any:
     """A value of any type, with its items as the classes of the collections return them."""
     item = functools.partial(decoded, codec, key)
-    if kind == _encoding.Type.STRING:
+    if kind == encoding.Type.STRING:
         return item(stored)
     if not stored:
         return None
-    content = _encoding.decode(kind, stored)
+    content = encoding.decode(kind, stored)
     try:
         if not isinstance(content, dict):
-            return (set if kind == _encoding.Type.SET else list)(map(item, content))
-        if kind == _encoding.Type.ZSET:
+            return (set if kind == encoding.Type.SET else list)(map(item, content))
+        if kind == encoding.Type.ZSET:
             return {item(member): score for member, score in content.items()}
     except TypeError as error:
         raise InvalidArgumentError(
@@ -105,7 +105,7 @@ def _warn_of_patterns(named: dict[bytes, Any]) -> None:
 
 
 class _Shared:
-    """The code that both kinds of watches share; see dkv._drivers.
+    """The code that both kinds of watches share; see dkv._client.drivers.
 
     Each key is in `_due`, has a wait, or is in `_ready`. Its next wait begins only when the caller
     has taken the change before. So a slow caller skips states, and nothing piles up.

@@ -15,7 +15,7 @@ typedef struct dkv_options {
     unsigned members;   /* how many processes to supervise; 0: run one node in this process */
     bool check;         /* check the configuration and the data directory, start nothing */
     bool print_nodes;   /* of `config`, and start nothing */
-    bool print_config;  /* likewise, for dkv/_node_config.py */
+    bool print_config;  /* likewise, for dkv/_cluster/node_config.py */
     bool insecure;
     bool new_addresses;      /* see addresses.h */
     bool json;               /* log in JSON instead of text */

@@ -1,7 +1,7 @@
 /* Faults for experiments: a node that was started with a file of faults cuts and slows its own
  * links, and slows or fills its own disk. All of this happens outside the state machine.
  *
- * The file has one fault in each line. A missing file has none. dkv/_faults.py writes it.
+ * The file has one fault in each line. A missing file has none. dkv/_cluster/faults.py writes it.
  *
  *     cut ID                    messages to this node wait until the line is gone, as in TCP
  *     link ID LOW HIGH TAIL B   they take LOW to HIGH microseconds; with TAIL 1, these are the

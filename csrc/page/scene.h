@@ -1,8 +1,8 @@
-/* The picture of a simulated cluster as JSON. dkv/_scene.py describes real clusters in the same
- * format, for the same web page. Nothing here changes the course of events.
+/* The picture of a simulated cluster as JSON. dkv/_views/scene.py describes real clusters in the
+ * same format, for the same web page. Nothing here changes the course of events.
  *
  * The page keeps no state of its own about the cluster. It sends steps (play.h) and draws scenes,
- * which come from a simulated cluster in the page or in a notebook (dkv/_widget.py), from a
+ * which come from a simulated cluster in the page or in a notebook (dkv/_views/widget.py), from a
  * campaign (film.h), or from a running cluster. To go back in time, it repeats the run up to that
  * moment.
  *

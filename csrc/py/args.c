@@ -22,7 +22,7 @@ static const char *utf8_of(const dkv_py_errors *errors, PyObject *text, const ch
 static int warn_if_number(PyObject *object, const char *what) {
     if (PyBytes_Check(object) || PyByteArray_Check(object) || PyMemoryView_Check(object)) return 0;
     if (strcmp(what, "a key") != 0) return 0;
-    PyObject *module = PyImport_ImportModule("dkv._values");
+    PyObject *module = PyImport_ImportModule("dkv._client.values");
     PyObject *none = module ? PyObject_CallMethod(module, "warn_if_number", "(O)", object) : NULL;
     int failed = none ? 0 : -1;
     Py_XDECREF(module);

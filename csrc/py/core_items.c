@@ -1,4 +1,4 @@
-/* The bytes of collections (value/items.h), for dkv/_encoding.py. */
+/* The bytes of collections (value/items.h), for dkv/_client/encoding.py. */
 #include "base/err.h"
 #include "py/core_module.h"
 #include "value/items.h"

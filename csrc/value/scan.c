@@ -15,7 +15,7 @@
 
 #define CURSOR_SHIFT 18u /* Lua and JavaScript keep the remaining bits exactly */
 #define DEFAULT_COUNT 10
-#define ITERATION_COUNT 4096u /* that of dkv/_collection.py */
+#define ITERATION_COUNT 4096u /* that of dkv/_client/collection.py */
 #define FORMER_ITEMS_MIN 1000u
 #define ITEMS_MAX 20000u    /* so the answer is not much longer than the items */
 #define FLAT_PARTS_MAX 256u /* each call reads a flat collection whole */

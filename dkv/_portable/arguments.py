@@ -6,7 +6,8 @@ import re
 from collections.abc import Sequence
 from typing import Any, NamedTuple
 
-from dkv import _values, errors
+from dkv import errors
+from dkv._client import values
 from dkv._portable.tables import ALL, C
 from dkv.errors import InvalidArgumentError
 
@@ -39,7 +40,7 @@ def bytes_of(given: Any, what: str) -> bytes:
     except TypeError:
         raise TypeError(f"{what} must be str or bytes-like, not {type(given)!r}") from None
     if what == "a key":
-        _values.warn_if_number(given)
+        values.warn_if_number(given)
     return copy.getvalue()
 
 

@@ -104,7 +104,7 @@ def _page(reply: Message, names: Sequence[str]) -> tuple[list[Any], int, int, bo
 
 
 class Client:
-    """dkv/_gevent.py looks for the parameters `timeout_ms`, `keys` and `nodes`."""
+    """dkv/_client/gevent.py looks for the parameters `timeout_ms`, `keys` and `nodes`."""
 
     def __init__(
         self, seeds: str, timeout_ms: int, hedge_ms: int, tls: Any, login: Any, database: int = 0

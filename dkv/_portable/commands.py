@@ -33,7 +33,7 @@ def _database(word: bytes, otherwise: int) -> int:
 
 
 def command_row(name: bytes, /) -> tuple[int, bool, bool, int, bool] | None:
-    """See dkv._requests.Row."""
+    """See dkv._client.requests.Row."""
     if not (row := _ROWS.get(name.lower())):
         return None
     pops = "BLOCKS" in row["flags"] and row["type"] in ("LIST", "ZSET")

@@ -15,7 +15,8 @@ from collections.abc import Callable, Generator, Iterable
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
-from dkv import _sockets, errors
+from dkv import errors
+from dkv._client import sockets
 from dkv._portable import proto
 from dkv._portable.link import SESSION, Link, failure
 
@@ -88,7 +89,7 @@ class Pool:
         try:
             found = [os.stat(file) for file in self._files if file]  # noqa: PTH116
             if (stamps := [(one.st_mtime_ns, one.st_size) for one in found]) != self._stamps:
-                self._context, self._stamps = _sockets.tls_context(self._files), stamps
+                self._context, self._stamps = sockets.tls_context(self._files), stamps
         except OSError:
             if not self._context:
                 raise
@@ -271,7 +272,7 @@ class Exchange:
         if not self._lines and not alarm:  # Windows cannot select nothing
             time.sleep(seconds)
             return []
-        with _sockets.selector() as selector:
+        with sockets.selector() as selector:
             if alarm:
                 selector.register(alarm, selectors.EVENT_READ)
             for name, line in self._lines.items():

@@ -8,7 +8,8 @@ import struct
 import time
 from typing import Any
 
-from dkv import _sockets, errors
+from dkv import errors
+from dkv._client import sockets
 from dkv._portable.arguments import error_of, is_address
 from dkv._portable.tables import C
 
@@ -61,7 +62,7 @@ class Link:
         self._is_seed = method == "KV/Map"
         path = f"/dkv.v1.{method}".encode()
         self._hello = _BEGIN + struct.pack("<BHI", len(path), len(login), timeout_ms) + path + login
-        self._context, self._name, self._may_move = tls, _sockets.NODE_NAME, True
+        self._context, self._name, self._may_move = tls, sockets.NODE_NAME, True
         self._dial(address)
 
     def close(self) -> None:
@@ -140,7 +141,7 @@ class Link:
 
     def _greet(self) -> None:
         try:
-            _sockets.check_connected(self.socket)
+            sockets.check_connected(self.socket)
         except OSError:
             if not self._places:
                 raise
@@ -172,7 +173,7 @@ class Link:
             pass
         except ssl.SSLCertVerificationError as error:
             host = self.address.rpartition(":")[0].strip("[]")
-            if error.verify_code not in _sockets.OTHER_NAME:
+            if error.verify_code not in sockets.OTHER_NAME:
                 raise
             if self._name == host:
                 raise errors.UnauthenticatedError(f"its certificate does not name {host}") from None

@@ -170,7 +170,7 @@ class Operations:
         return self._flight(self._of_key("command", key, fields, convert, writes), ms)
 
     def transaction(self, proposal: Any, level: int, ms: int, awaits_all: bool) -> Flight:
-        """`proposal` is a dkv._requests.Proposal."""
+        """`proposal` is a dkv._client.requests.Proposal."""
         parts: list[bytes] = []
         keys = commands.command_keys(proposal.commands, self.database)[0]
         for kind, key, value, watch in proposal.conditions:
@@ -198,7 +198,7 @@ class Operations:
         return self._flight(Request("transaction", fields, key, database, convert, writes), ms)
 
     def wait(self, key: bytes, options: Any) -> Flight:
-        """A waiting read; see dkv._waiting.Options."""
+        """A waiting read; see dkv._client.waiting.Options."""
         (hlc, origin, digest, is_known), omits_value, ms = options
         known = {"version": _version(hlc, origin), "digest": digest} if is_known else None
         fields = {"known": known, "omits_value": omits_value, "any_size": True}

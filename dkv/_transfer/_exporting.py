@@ -10,9 +10,9 @@ from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, Any
 
 from dkv import errors
-from dkv._addresses import DATABASES
-from dkv._cluster_keys import read_libraries
-from dkv._listing import START, Form, Place, place_after
+from dkv._admin.cluster_keys import read_libraries
+from dkv._client.addresses import DATABASES
+from dkv._client.listing import START, Form, Place, place_after
 from dkv._transfer import _large
 from dkv._transfer._exports import RECEIPTS, Record
 from dkv.ring import CIRCLE

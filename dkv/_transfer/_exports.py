@@ -7,9 +7,9 @@ empty block ends the file. All numbers are little-endian. In files that begin wi
 records have no end.
 
 Format 3 adds the type and the database behind the end, a byte each. The value of a collection is
-that of dkv/_encoding.py. An export uses format 2 as long as it can, so that earlier releases read
-it. The line "dkv export 3" stands before the first block that needs more: at the beginning of the
-file, or between two blocks. Earlier releases stop there.
+that of dkv/_client/encoding.py. An export uses format 2 as long as it can, so that earlier releases
+read it. The line "dkv export 3" stands before the first block that needs more: at the beginning of
+the file, or between two blocks. Earlier releases stop there.
 
 Format 4 adds streams, and collections of more than 1 MiB. Each of their parts (_parts.py) is a
 record with the same key, version and end. In all but the last one, the type is higher by 128. Its
@@ -43,14 +43,15 @@ import zlib
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any, BinaryIO, NamedTuple, TypeAlias
 
-from dkv import _encoding, errors
-from dkv._addresses import DATABASES
-from dkv._calls import key_text
-from dkv._encoding import LONG_MAX, VALUE_MAX, Type
-from dkv._report import text_fields
+from dkv import errors
+from dkv._client import encoding
+from dkv._client.addresses import DATABASES
+from dkv._client.calls import key_text
+from dkv._client.encoding import LONG_MAX, VALUE_MAX, Type
 from dkv._transfer import _streams
 from dkv._transfer._parts import Parts, content_of
 from dkv._version import __version__
+from dkv._views.report import text_fields
 from dkv.errors import InvalidArgumentError
 from dkv.version import Version
 
@@ -100,7 +101,7 @@ class Record(NamedTuple):
     expires_ms: int = 0
     """When the key expires, in milliseconds since 1970; 0: never."""
 
-    type: int = _encoding.Type.STRING
+    type: int = encoding.Type.STRING
     database: int = 0
     parts: Parts | None = None
     """In place of `value`, for a stream or a collection of more than 1 MiB."""
@@ -176,7 +177,7 @@ def joined(records: Iterator[Record]) -> Iterator[Record]:
         except (errors.Error, UnicodeError):
             raise
         except ValueError as error:
-            name = f"{_encoding.NAMES[record.type]} {key_text(record.key)}"
+            name = f"{encoding.NAMES[record.type]} {key_text(record.key)}"
             raise DamagedError(f"the {name} has {error}") from None
         yield whole
 
@@ -274,7 +275,7 @@ def _records_of(block: bytes, magic: bytes) -> Iterator[Record]:
         if magic >= PARTS_MAGIC and found.type > _MORE:
             found = found._replace(type=found.type - _MORE, has_more=True)
         is_stream = magic >= PARTS_MAGIC and found.type == Type.STREAM
-        is_known = not found.type or is_stream or _encoding.is_valid(found.type, found.value)
+        is_known = not found.type or is_stream or encoding.is_valid(found.type, found.value)
         is_placed = found.database < DATABASES or (magic >= RECEIPTS_MAGIC and found.is_receipt)
         is_placed = is_placed or (magic >= LIBRARIES_MAGIC and found.is_library)
         if at > len(block) or not is_known or not is_placed:
@@ -311,7 +312,7 @@ def items_of(record: Record, text: Callable[[bytes], str]) -> Any:
     content = content_of(record.type, record.value)
     if isinstance(content, list):
         return list(map(text, content))
-    if record.type == _encoding.Type.HASH:
+    if record.type == encoding.Type.HASH:
         return {text(name): text(value) for name, value in content.items()}
     return {text(name): str(one) if math.isinf(one) else one for name, one in content.items()}
 
@@ -320,7 +321,7 @@ def value_fields(record: Record) -> dict[str, Any]:
     """The fields of JSON for a value of any type."""
     if not record.type:
         return text_fields("value", record.value)
-    fields = {"type": _encoding.NAMES[record.type]}
+    fields = {"type": encoding.NAMES[record.type]}
     more = {"more": True} if record.has_more else {}
     try:
         return fields | {"items": items_of(record, bytes.decode)} | more

@@ -17,7 +17,7 @@ from collections.abc import Callable
 from typing import Protocol, TypeVar
 
 from dkv import errors
-from dkv._encoding import Type
+from dkv._client.encoding import Type
 from dkv._transfer._batches import BATCH_RECORDS, TEMPORARY, batches
 from dkv._transfer._continuity import Continuity
 from dkv._transfer._from_redis import Found, databases_in

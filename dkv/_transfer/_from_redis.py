@@ -10,8 +10,8 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import Any, NamedTuple
 
 from dkv import errors
-from dkv._addresses import DATABASES
-from dkv._encoding import NAMES, Type, encode
+from dkv._client.addresses import DATABASES
+from dkv._client.encoding import NAMES, Type, encode
 from dkv._transfer import _redis_parts
 from dkv._transfer._exports import Record
 from dkv._transfer._left_out import LeftOut

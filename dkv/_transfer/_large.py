@@ -6,12 +6,12 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any
 
 from dkv import errors
-from dkv._blocking import is_unfinished
-from dkv._calls import Level, key_text
-from dkv._client_port import Connection, Ports
-from dkv._drivers import BLOCKING, complete
-from dkv._encoding import LONG_STRING, VALUE_MAX, Type, is_about_long
-from dkv._requests import NO_WATCH, Watch, checked
+from dkv._client.blocking import is_unfinished
+from dkv._client.calls import Level, key_text
+from dkv._client.client_port import Connection, Ports
+from dkv._client.drivers import BLOCKING, complete
+from dkv._client.encoding import LONG_STRING, VALUE_MAX, Type, is_about_long
+from dkv._client.requests import NO_WATCH, Watch, checked
 from dkv._transfer import _parts, _streams
 from dkv._transfer._exports import Record
 from dkv._transfer._parts import Parts

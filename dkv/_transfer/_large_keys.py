@@ -8,7 +8,7 @@ changing: the end would have to copy it again anyway.
 import time
 from dataclasses import dataclass
 
-from dkv._encoding import Type
+from dkv._client.encoding import Type
 from dkv._transfer._from_redis import Found
 from dkv._transfer._redis_connection import Connection
 

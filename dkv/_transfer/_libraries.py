@@ -7,8 +7,8 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING, TypeAlias
 
 from dkv import errors
-from dkv._cluster_keys import change_libraries, read_libraries
-from dkv._encoding import VALUE_MAX
+from dkv._admin.cluster_keys import change_libraries, read_libraries
+from dkv._client.encoding import VALUE_MAX
 from dkv._transfer._batches import TEMPORARY
 from dkv._transfer._exports import LIBRARY_PREFIX, RECEIPTS, Record
 from dkv._transfer._redis_connection import Connection

@@ -11,9 +11,10 @@ import os
 from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING
 
-from dkv import _patterns, errors
-from dkv._addresses import DATABASES
-from dkv._calls import Level
+from dkv import errors
+from dkv._client import patterns
+from dkv._client.addresses import DATABASES
+from dkv._client.calls import Level
 from dkv._transfer import _large, _storing
 from dkv._transfer._batches import BATCH_RECORDS, repeating
 from dkv._transfer._exports import Record
@@ -60,7 +61,7 @@ class Mirror:
         self._client_of = client_of
         self.matches: Callable[[bytes], bool] | None
         self.start, self.matches = (
-            (b"", None) if match is None else _patterns.compile(os.fsencode(match))
+            (b"", None) if match is None else patterns.compile(os.fsencode(match))
         )
         self.databases = self._imported()
         self.loader: Loader | None = None

@@ -1,9 +1,9 @@
 """Holds a stream, or a collection of more than 1 MiB, between its source and its target.
 
 Such a value is a series of *parts*. Each is a small collection of the same type
-(dkv/_encoding.py), or some rows of a stream (_streams.py). All parts of a key wait in a temporary
-file. So memory is bounded, no target gets a key that the source could not deliver to its end, and
-reading or writing a key can begin again.
+(dkv/_client/encoding.py), or some rows of a stream (_streams.py). All parts of a key wait in a
+temporary file. So memory is bounded, no target gets a key that the source could not deliver to its
+end, and reading or writing a key can begin again.
 """
 
 import contextlib
@@ -14,8 +14,9 @@ import weakref
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
-from dkv import _core, _encoding
-from dkv._encoding import LONG_MAX, VALUE_MAX, Type
+from dkv import _core
+from dkv._client import encoding
+from dkv._client.encoding import LONG_MAX, VALUE_MAX, Type
 from dkv._transfer import _streams
 
 PART_ITEMS = 2048
@@ -26,10 +27,10 @@ SORT_BYTES = 4 << 20
 """Items of up to this size in all are sorted in memory."""
 
 
-def content_of(kind: int, part: bytes) -> _encoding.Content:
-    """Like `_encoding.decode`, also for the result of `encode` if it is above 1 MiB."""
+def content_of(kind: int, part: bytes) -> encoding.Content:
+    """Like `encoding.decode`, also for the result of `encode` if it is above 1 MiB."""
     if len(part) <= VALUE_MAX:
-        return _encoding.decode(kind, part)
+        return encoding.decode(kind, part)
     count = int.from_bytes(part[:4], "little") * (2 if kind == Type.HASH else 1)
     first = 4 + 4 * count
     ends = itertools.pairwise((0, *struct.unpack_from(f"<{count}I", part, 4)))
@@ -49,7 +50,7 @@ def items_in(kind: int, part: bytes) -> list[Any]:
 
 def encode(kind: int, items: list[Any]) -> bytes:
     """The opposite of `items_in`."""
-    return _streams.encode(items) if kind == Type.STREAM else _encoding.encode(kind, items)
+    return _streams.encode(items) if kind == Type.STREAM else encoding.encode(kind, items)
 
 
 _SIZES: dict[int, Callable[[Any], int]] = {

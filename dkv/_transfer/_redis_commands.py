@@ -9,7 +9,7 @@ import itertools
 from collections.abc import Iterable, Iterator
 from typing import Any, NamedTuple
 
-from dkv._encoding import Type
+from dkv._client.encoding import Type
 from dkv._transfer import _parts
 from dkv._transfer._exports import Record
 from dkv._transfer._redis_connection import Command

@@ -6,7 +6,7 @@ The errors of Redis are raised.
 from collections.abc import Iterator
 from typing import Any
 
-from dkv._encoding import Type
+from dkv._client.encoding import Type
 from dkv._transfer._redis_connection import Connection
 from dkv._transfer._rows import now_ms
 from dkv._transfer._streams import Row, text

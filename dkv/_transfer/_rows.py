@@ -9,10 +9,10 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any
 
-from dkv import _encoding
-from dkv._addresses import DATABASES
-from dkv._encoding import LONG_MAX as LONG_MAX
-from dkv._encoding import VALUE_MAX as VALUE_MAX
+from dkv._client import encoding as _encoding
+from dkv._client.addresses import DATABASES
+from dkv._client.encoding import LONG_MAX as LONG_MAX
+from dkv._client.encoding import VALUE_MAX as VALUE_MAX
 from dkv._timeout import TTL_MAX_S
 from dkv._transfer import _parts, _streams
 from dkv._transfer._exports import Record

@@ -7,10 +7,10 @@ from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING
 
-from dkv import _encoding
-from dkv._calls import Level, key_text, level_number
-from dkv._encoding import Type
-from dkv._requests import NO_WATCH, Watch, checked
+from dkv._client import encoding
+from dkv._client.calls import Level, key_text, level_number
+from dkv._client.encoding import Type
+from dkv._client.requests import NO_WATCH, Watch, checked
 from dkv._transfer import _large
 from dkv._transfer._exports import RECEIPTS, Record
 from dkv._transfer._parts import Parts, items_in
@@ -86,7 +86,7 @@ def store_missing(
 
 def _parts(record: Record) -> Iterator[list[bytes]]:
     """The arguments that add all items. Only scores, which become text, can need two parts."""
-    content = _encoding.decode(record.type, record.value)
+    content = encoding.decode(record.type, record.value)
     if isinstance(content, list):
         yield content
     elif record.type == Type.HASH:

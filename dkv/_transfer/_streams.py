@@ -19,7 +19,7 @@ import struct
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any, TypeAlias
 
-from dkv._encoding import LONG_MAX
+from dkv._client.encoding import LONG_MAX
 
 Row: TypeAlias = dict[str, Any]
 

@@ -16,7 +16,7 @@ import click
 from dkv import errors, node_program, running
 
 if TYPE_CHECKING:
-    from dkv._runner import State
+    from dkv._cluster.runner import State
     from dkv.cluster import Cluster
 
 PAUSE_S = 0.5

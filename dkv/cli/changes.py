@@ -9,8 +9,9 @@ from typing import Any
 import click
 
 import dkv
-from dkv import _differences, running
+from dkv import running
 from dkv._commands import connected, connection_options, leading_connection_options
+from dkv._views import differences
 from dkv.cli.common import EXIT_NOT_DONE
 from dkv.cli.help import Listing
 from dkv.errors import PreconditionError
@@ -217,7 +218,7 @@ def apply_command(connect: str | None, timeout: float) -> None:
         plan_file().unlink(missing_ok=True)
         check_not_cancelled(client, _ring(kept["before"]), ring)
         echo_end("done", client)
-        for sentence in _differences.sentences(client.status()):
+        for sentence in differences.sentences(client.status()):
             click.echo(sentence)
 
 

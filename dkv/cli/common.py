@@ -15,7 +15,8 @@ from rich.progress import BarColumn, TextColumn
 from rich.progress import Progress as Bar
 
 import dkv
-from dkv import _interrupts, errors
+from dkv import errors
+from dkv._cluster import interrupts
 from dkv._commands import add_hint, connected
 from dkv.cli.help import Listing
 
@@ -161,6 +162,6 @@ def progress(things: str) -> Iterator[Callable[[str, float, int], None]]:
 
 def interrupt_on_signals() -> None:
     """Lets SIGTERM and SIGHUP do the same as Ctrl-C, except signals that are ignored (nohup)."""
-    for number in _interrupts.SIGNALS:
+    for number in interrupts.SIGNALS:
         if signal.getsignal(number) is signal.SIG_DFL:
             signal.signal(number, signal.default_int_handler)

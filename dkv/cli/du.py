@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 import click
 
 from dkv._commands import connected, connection_options, database_option
-from dkv._report import json_fields
+from dkv._views.report import json_fields
 from dkv.usage import LARGEST_MAX, Usage
 
 

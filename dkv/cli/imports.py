@@ -18,10 +18,11 @@ from typing import Any, BinaryIO, TypeAlias
 import click
 
 import dkv
-from dkv import _patterns, errors
-from dkv._addresses import database_of
+from dkv import errors
+from dkv._client import patterns
+from dkv._client.addresses import database_of
+from dkv._client.encoding import NAMES
 from dkv._commands import connection_options, database_option
-from dkv._encoding import NAMES
 from dkv._timeout import ttl_milliseconds
 from dkv._transfer import _exports, _from_redis, _imports, _libraries, _storing
 from dkv._transfer._batches import BATCH_RECORDS, batches, repeating
@@ -561,7 +562,7 @@ def import_command(
     database = _target(connect, database)
     ttl_ms = ttl_milliseconds(ttl, "--ttl")
     mode = Mode.MISSING if missing else Mode.RESTORE if restore else Mode.KEEP_NEWER
-    matches = None if match is None else _patterns.compile(os.fsencode(match))[1]
+    matches = None if match is None else patterns.compile(os.fsencode(match))[1]
     changes = _Changes(database, os.fsencode(prefix), ttl_ms, mode, reading, matches)
     if len(changes.prefix) >= KEY_MAX:
         raise click.UsageError(f"--prefix leaves no room: a key has at most {KEY_MAX:,} bytes")

@@ -10,9 +10,9 @@ import sys
 import click
 
 from dkv import errors
-from dkv._calls import level_number, no_such_key
+from dkv._client.calls import level_number, no_such_key
+from dkv._client.encoding import NAMES, VALUE_MAX
 from dkv._commands import connected, connection_options, database_option
-from dkv._encoding import NAMES, VALUE_MAX
 from dkv._transfer import _large
 from dkv._transfer._exports import Record, split, value_fields
 from dkv.cli.common import EXIT_OTHER, EXIT_UNKNOWN, LEVELS, Level, exit_status, writing

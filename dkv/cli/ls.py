@@ -8,10 +8,10 @@ import sys
 
 import click
 
+from dkv._client.encoding import NAMES
+from dkv._client.listing import Form
 from dkv._commands import connected, connection_options, database_option
-from dkv._encoding import NAMES
-from dkv._listing import Form
-from dkv._report import json_fields, printable, text_fields
+from dkv._views.report import json_fields, printable, text_fields
 from dkv.usage import KeySize
 
 

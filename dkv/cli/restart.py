@@ -2,7 +2,7 @@
 
 import click
 
-from dkv import _restart
+from dkv._admin import restart
 from dkv._commands import connected, connection_options
 from dkv.errors import InvalidArgumentError, UnavailableError
 
@@ -24,14 +24,14 @@ def restart_command(check: bool, node: str, connect: str | None, timeout: float)
             "then restart the node there"
         )
     with connected(connect, timeout) as client:
-        answers = _restart.survey(client)
+        answers = restart.survey(client)
         replication = client.ring.replication
     if node not in answers:
         raise InvalidArgumentError(f"there is no node {node!r}: `dkv ring` lists the nodes")
-    if found := _restart.obstacles(answers, node):
+    if found := restart.obstacles(answers, node):
         raise UnavailableError(
-            f"do not stop {node} now: {_restart.describe(found)}", nodes=tuple(found)
+            f"do not stop {node} now: {restart.describe(found)}", nodes=tuple(found)
         )
     click.echo(f"{node} may be restarted now.")
-    for line in _restart.remarks(answers[node], replication):
+    for line in restart.remarks(answers[node], replication):
         click.echo(line)

@@ -13,9 +13,10 @@ from rich.filesize import decimal
 from rich.table import Table
 
 import dkv
-from dkv import _balance, _core, _trouble, caches, upgrade
+from dkv import _core, caches, upgrade
 from dkv._commands import connected, connection_options, database_option
-from dkv._display import REGISTRY_TROUBLES, state_of
+from dkv._views import balance, trouble
+from dkv._views.display import REGISTRY_TROUBLES, state_of
 from dkv.certificate import Certificate
 from dkv.cli.common import EXIT_DIFFERENT, EXIT_NOT_DONE, console, counted
 from dkv.results import NodeStatus, PeerStatus
@@ -109,7 +110,7 @@ def status(as_json: bool, connect: str | None, timeout: float) -> None:
         console().print(status_table(answers))
         click.echo()
         console().print(healing_table(answers))
-        for sentence in (*caches._sentences(answers), *_trouble.sentences(answers)):
+        for sentence in (*caches._sentences(answers), *trouble.sentences(answers)):
             click.echo("\n" + fill(sentence, 90))
         for number, line in enumerate(upgrade._describe(answers)):
             click.echo(fill(line, 90) if number else "\n" + fill(line, 90))
@@ -234,7 +235,7 @@ def ring(
     for node in shown.nodes:
         table.add_row(node, f"{owned[node]:.2%}", f"{held[node]:.2%}")
     console().print(table)
-    click.echo("\n" + "\n".join(_balance.sentences(shown)))
+    click.echo("\n" + "\n".join(balance.sentences(shown)))
 
 
 def explanations(

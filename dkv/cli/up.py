@@ -13,9 +13,9 @@ from rich.table import Table
 from rich.text import Text
 
 from dkv import running
+from dkv._cluster.machines import take_down
+from dkv._cluster.site import description_in
 from dkv._commands import CONNECT_EXAMPLE
-from dkv._machines import take_down
-from dkv._site import description_in
 from dkv.cli.attendant import Attendant, start_command
 from dkv.cli.common import (
     console,

@@ -6,8 +6,8 @@ from collections.abc import Collection, Sequence
 from typing import TYPE_CHECKING, Any, SupportsFloat
 
 from dkv import _core, _former
+from dkv._client.values import Value, storable
 from dkv._timeout import Seconds, in_seconds, milliseconds
-from dkv._values import Value, storable
 from dkv.errors import TABLE, Error, InvalidArgumentError, PreconditionError
 from dkv.results import GetResult, PutResult
 from dkv.ring import Key, Member, Nodes, Ring, _fields_of, _members_of, _usual_replication
@@ -543,21 +543,21 @@ unavailable: n2 (not reachable); nothing was written; at level quorum it may suc
 
     def _repr_mimebundle_(self, **_: Any) -> dict[str, Any]:
         """The picture for notebooks. With anywidget, it shows the state after each cell."""
-        from dkv._widget import show_world
+        from dkv._views.widget import show_world
 
         return show_world(self)
 
     def _repr_svg_(self) -> str:
         """The state now, where there are no widgets."""
-        from dkv._svg import to_svg
-        from dkv._widget import world_picture
+        from dkv._views.svg import to_svg
+        from dkv._views.widget import world_picture
 
         return to_svg(world_picture(self))
 
     def _repr_png_(self) -> tuple[bytes, dict[str, int]] | None:
         """The same picture for untrusted notebooks. Needs matplotlib."""
-        from dkv._png import to_png
-        from dkv._widget import world_picture
+        from dkv._views.png import to_png
+        from dkv._views.widget import world_picture
 
         return to_png(world_picture(self))
 

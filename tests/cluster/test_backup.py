@@ -14,8 +14,9 @@ import pytest
 from click.testing import CliRunner
 
 import dkv
-from dkv import _encoding, cli
-from dkv._encoding import Type
+from dkv import cli
+from dkv._client import encoding
+from dkv._client.encoding import Type
 from dkv._transfer import _exports, _imports, _storing, _tables
 from dkv._transfer._exports import Record
 from dkv._transfer._rows import NEW, Reading
@@ -41,7 +42,7 @@ COLLECTIONS = {
     b"list": (Type.LIST, [b"b", b"a", b"b", b""]),
 }
 TYPED = [
-    Record(key, _encoding.encode(kind, content), dkv.Version(5, 1), 0, kind, i % 3)
+    Record(key, encoding.encode(kind, content), dkv.Version(5, 1), 0, kind, i % 3)
     for i, (key, (kind, content)) in enumerate(COLLECTIONS.items())
 ]
 
@@ -117,7 +118,7 @@ def test_collections_are_restored_whole(form, dkv_cluster, dkv_client, run, tmp_
 
 def test_a_full_sorted_set_is_restored_although_its_command_is_too_long(client3):
     scores = {i.to_bytes(3, "big"): -(i + 1) / 7e300 for i in range(69_000)}
-    record = Record(b"full", _encoding.encode(Type.ZSET, scores), NEW, 0, Type.ZSET)
+    record = Record(b"full", encoding.encode(Type.ZSET, scores), NEW, 0, Type.ZSET)
     assert len(list(_storing._parts(record))) == 2
     assert _storing.store(client3, [record], "all", as_new=True) == [True]
     assert client3.sorted_set("full") == scores

@@ -21,7 +21,8 @@ import pytest
 from processes import PATIENCE_S, wait_for_success, wait_until
 
 import dkv
-from dkv import _faults, errors, node_program
+from dkv import errors, node_program
+from dkv._cluster import faults
 from dkv.sim import LogNormal, World
 
 METHODS = ("partition", "slow_link", "heal", "slow_disk", "fill_disk", "free_disk")
@@ -373,5 +374,5 @@ def test_a_cluster_that_tests_share_is_healthy_for_the_next_one(tmp_path):
 
 
 def test_the_examples_in_the_docstrings_work(cluster):
-    failed, attempted = doctest.testmod(_faults, extraglobs={"cluster": cluster})
+    failed, attempted = doctest.testmod(faults, extraglobs={"cluster": cluster})
     assert attempted > 0 == failed

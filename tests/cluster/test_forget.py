@@ -10,7 +10,7 @@ import pytest
 from processes import run_dkv, wait_for_status, wait_until
 
 import dkv
-from dkv._spans import Search
+from dkv._admin.spans import Search
 
 FORGET_MS = 1500
 KEYS = [f"key {i}" for i in range(2000)]

@@ -17,7 +17,7 @@ from hypothesis import strategies as st
 from processes import run_dkv
 
 from dkv import cli
-from dkv._encoding import Type, decode
+from dkv._client.encoding import Type, decode
 from dkv._transfer import _imports, _tables
 from dkv._transfer._exports import DamagedError, Record
 from dkv._transfer._rows import LINE_MAX, NEW, Reading

@@ -11,9 +11,10 @@ from processes import PATIENCE_S, wait_for_status
 from redis_clients import connect
 
 import dkv
-from dkv import _encoding, cli
-from dkv._encoding import VALUE_MAX, Type
-from dkv._listing import START, Form
+from dkv import cli
+from dkv._client import encoding
+from dkv._client.encoding import VALUE_MAX, Type
+from dkv._client.listing import START, Form
 from dkv._transfer import _exports, _imports, _large, _parts, _streams
 from dkv._transfer._exports import Record
 from dkv._transfer._parts import Parts
@@ -118,12 +119,12 @@ def source(cluster3):
 def test_up_to_a_mib_clients_get_the_flat_value(target):
     n = (VALUE_MAX - 4) // (len(item(0)) + 4)
     items = fill(target, "list", "full", n)
-    items.append(bytes(VALUE_MAX - _encoding.size(items) - 4))
+    items.append(bytes(VALUE_MAX - encoding.size(items) - 4))
     target.list("full").append(items[-1])
-    flat = {b"full": _encoding.encode(Type.LIST, items)}
+    flat = {b"full": encoding.encode(Type.LIST, items)}
     for i in range(30):  # several on a page, and more than fit
         members = fill(target, "set", f"set {i}", 300)
-        flat[b"set %d" % i] = _encoding.encode(Type.SET, list(members))
+        flat[b"set %d" % i] = encoding.encode(Type.SET, list(members))
     pages = list(target._pages(Form.RECORDS).pages(START))
     assert sorted(one[:2] for page in pages for one in page.items) == sorted(flat.items())
     assert max(sum(len(one[1]) for one in page.items) for page in pages) == VALUE_MAX
@@ -252,7 +253,7 @@ def interfere(monkeypatch, after, action):
 
 
 def exported(record):
-    return [one for part in record.parts for one in _encoding.decode(Type.LIST, part)]
+    return [one for part in record.parts for one in encoding.decode(Type.LIST, part)]
 
 
 def test_an_export_shows_one_moment_of_a_key(target, monkeypatch):
@@ -280,7 +281,7 @@ def test_pages_stay_as_long_as_an_export_reads_them(other, target):
     target.delete("jobs")
     for place in range(0, 3000, 200):  # longer than a sweep waits
         part = target.command("DKV.DUMP", "jobs", handle, 0, place)
-        assert _encoding.decode(Type.LIST, part)[0] == item(place)
+        assert encoding.decode(Type.LIST, part)[0] == item(place)
         time.sleep(1)
     for node in other.nodes:
         wait_for_status(target, node, lambda status: not status.pages)
@@ -314,7 +315,7 @@ def test_the_steps_of_an_import_are_checked(target):
     def load(given, *words, name=ID):
         return target.command("DKV.LOAD", "key", name, given, *words)
 
-    first = _encoding.encode(Type.ZSET, {b"a": 1, b"b": 2})
+    first = encoding.encode(Type.ZSET, {b"a": 1, b"b": 2})
     load(0, "BEGIN", int(Type.ZSET))
     for words, said in (
         ((0, "END", "", 0), "make no sorted set"),
@@ -329,7 +330,7 @@ def test_the_steps_of_an_import_are_checked(target):
     load(0, "ADD", 0, first)  # a repeat
     with pytest.raises(dkv.InvalidArgumentError, match="another client"):
         load(2, "ADD", 0, first, name=b"87654321")
-    load(2, "ADD", 0, _encoding.encode(Type.ZSET, {b"a": 3, b"b": 2, b"c": 0}))
+    load(2, "ADD", 0, encoding.encode(Type.ZSET, {b"a": 3, b"b": 2, b"c": 0}))
     with pytest.raises(dkv.InvalidArgumentError, match="left out a part"):
         load(2, "END", "", 0)
     load(5, "END", "", 0)
@@ -345,7 +346,7 @@ def test_items_that_touch_too_many_pages_are_sent_in_halves(target):
     small = [(b"%d" % i, b"") for i in range(2000)]
     parts = Parts(Type.HASH)
     for some in (*([pair] for pair in large), small):
-        parts.add(_encoding.encode(Type.HASH, some))
+        parts.add(encoding.encode(Type.HASH, some))
     assert _large.store(target, Record(b"key", b"", NEW, 0, Type.HASH), parts, "all")
     assert len(target.hash("key")) == 2150
 
@@ -395,7 +396,7 @@ def test_bad_parts_are_refused(data, said, monkeypatch):
 
 
 def test_a_compact_file_needs_each_part_and_only_rows_in_a_stream():
-    first = Record(b"k", _encoding.encode(Type.SET, [b"a"]), NEW, 0, Type.SET, has_more=True)
+    first = Record(b"k", encoding.encode(Type.SET, [b"a"]), NEW, 0, Type.SET, has_more=True)
     for record, said in (
         (first, "lacks the last part"),
         (first._replace(type=Type.STREAM), "the stream 'k' has a part that is no JSON"),

@@ -12,7 +12,7 @@ import pytest
 import redis
 
 import dkv
-from dkv._listing import START, Form
+from dkv._client.listing import START, Form
 
 
 def numbered(count: int, value: bytes = b"value") -> dict[bytes, bytes]:

@@ -14,7 +14,8 @@ import redis
 from click.testing import CliRunner
 from processes import PATIENCE_S, command_environment
 
-from dkv import _patterns, cli
+from dkv import cli
+from dkv._client import patterns
 
 ODD = [
     b"odd\x1b[2J",
@@ -95,12 +96,12 @@ def test_patterns_match_the_same_keys_as_in_a_node(cluster3, client3):
     with redis.from_url(f"redis://{cluster3.plain_address('n1')}") as node:
         for _ in range(300):
             pattern = bytes(chance.choices(b"aab***?[[]]^-\\\n", k=chance.randint(1, 7)))
-            prefix, matches = _patterns.compile(pattern)
+            prefix, matches = patterns.compile(pattern)
             found = set(filter(matches, keys))
             assert found == set(node.keys(pattern)), pattern
             assert all(key.startswith(prefix) for key in found)
 
 
 def test_the_prefix_of_a_pattern_and_many_stars():
-    assert _patterns.compile(rb"a\*b?c")[0] == b"a*b"
-    assert not _patterns.compile(b"*a" * 200 + b"*b")[1](b"a" * 1024)
+    assert patterns.compile(rb"a\*b?c")[0] == b"a*b"
+    assert not patterns.compile(b"*a" * 200 + b"*b")[1](b"a" * 1024)

@@ -14,7 +14,9 @@ from manual import blocks
 from processes import PATIENCE_S, run_python, wait_for_success, wait_until
 
 import dkv
-from dkv import _machine, _remote, _ssh, node_program
+from dkv import node_program
+from dkv._cluster import machine as _machine
+from dkv._cluster import remote, ssh
 
 THREE = ["db1", "db2", "db3"]
 VALUES = {f"key {i}": b"value" for i in range(50)}
@@ -207,7 +209,7 @@ def test_a_call_that_fails_halfway_names_the_machine_and_goes_on(network):
 def test_a_call_that_is_interrupted_at_any_step_goes_on(network):
     code = """
         import dkv, itertools, os, sys
-        from dkv._ssh import Shell
+        from dkv._cluster.ssh import Shell
 
         def run(*arguments, steps=itertools.count(1), real=Shell.run):
             if next(steps) == int(sys.argv[1]):
@@ -237,7 +239,7 @@ def test_a_call_that_is_interrupted_at_any_step_goes_on(network):
 @pytest.mark.release
 @in_network(4)
 def test_a_machine_that_falls_silent_is_replaced(network):
-    _ssh.OPTIONS = ("ServerAliveInterval=1", "ConnectTimeout=5", *_ssh.OPTIONS)
+    ssh.OPTIONS = ("ServerAliveInterval=1", "ConnectTimeout=5", *ssh.OPTIONS)
     with dkv.Cluster(machines=THREE) as cluster:
         store(cluster)
         network.servers["db2"].shell("ip link set eth0 down")
@@ -476,7 +478,7 @@ def test_an_old_copy_of_the_directory_names_the_nodes_that_it_lacks(network):
 @pytest.mark.release
 @in_network(1)
 def test_another_address_than_that_of_ssh(network):
-    _remote.BLOCKED_S = 0.1
+    remote.BLOCKED_S = 0.1
     network.servers["db1"].shell("ip addr add 10.0.1.1/24 dev eth0")
     with pytest.raises(dkv.UnavailableError, match=r"cannot reach 10\.0\.1\.1:7001: open the"):
         dkv.Cluster(machines=["db1=10.0.1.1"])

@@ -13,7 +13,7 @@ from processes import is_running, run_python, wait_until
 
 import dkv
 from dkv import node_program
-from dkv._process import Process
+from dkv._cluster.process import Process
 from dkv.errors import (
     InvalidArgumentError,
     LockedError,

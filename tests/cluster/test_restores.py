@@ -10,8 +10,9 @@ from click.testing import CliRunner
 from processes import PATIENCE_S
 
 import dkv
-from dkv import _encoding, cli
-from dkv._encoding import Type
+from dkv import cli
+from dkv._client import encoding
+from dkv._client.encoding import Type
 from dkv._transfer import _batches, _exports, _large, _storing
 from dkv._transfer._exports import RECEIPTS, Record
 from dkv._transfer._rows import NEW
@@ -200,7 +201,7 @@ def test_after_a_timeout_the_value_shows_who_has_written(writer, client, run, mo
 
 def test_a_sorted_set_that_needs_two_commands_is_created_whole(client, monkeypatch):
     scores = {b"%d" % i: i / 3 for i in range(100)}
-    record = Record(b"scores", _encoding.encode(Type.ZSET, scores), NEW, 0, Type.ZSET)
+    record = Record(b"scores", encoding.encode(Type.ZSET, scores), NEW, 0, Type.ZSET)
     monkeypatch.setattr(_storing, "REQUEST_BYTES", 1000)
     assert _storing.store_missing(client, [record], "all") == [True]
     assert dict(client.sorted_set("scores").items()) == scores

@@ -8,7 +8,7 @@ import pytest
 from processes import PATIENCE_S, wait_until
 
 import dkv
-from dkv._scene import COPY, Watch
+from dkv._views.scene import COPY, Watch
 from dkv.play import Live
 
 

@@ -10,8 +10,10 @@ import pytest
 from processes import wait_until
 
 import dkv
-from dkv import _faults, _generators, bench, errors
-from dkv._timeline import SLICES_MAX, Record
+from dkv import bench, errors
+from dkv._bench import generators
+from dkv._bench.timeline import SLICES_MAX, Record
+from dkv._cluster import faults
 
 LOAD = bench.Workload(size=10, keys=20, outstanding=2, read_share=0.5)
 
@@ -51,7 +53,7 @@ def test_a_fault_is_marked_only_while_all_nodes_obey_it(monkeypatch):
         cluster.partition({"n1"}, {"n2"})
         cluster.heal()
         mark = cluster._all_marks()[-1]
-        assert edits[1] + _faults.LOOK_S <= mark.begin <= mark.end <= edits[2]
+        assert edits[1] + faults.LOOK_S <= mark.begin <= mark.end <= edits[2]
 
 
 @pytest.mark.parametrize("processes", [1, pytest.param(2, marks=pytest.mark.long)])
@@ -98,21 +100,21 @@ def test_a_run_lasts_as_long_as_its_story_and_marks_the_faults(processes):
 
 @pytest.mark.parametrize("write", ["all", "quorum"])
 def test_the_keys_are_written_while_the_nodes_notice_a_fault(cluster3, monkeypatch, write):
-    fill, failures = _generators.Job.fill, [errors.UnavailableError("not yet noticed")] * 2
+    fill, failures = generators.Job.fill, [errors.UnavailableError("not yet noticed")] * 2
 
     def disturbed(job, report):
         if failures:
             raise failures.pop()
         fill(job, report)
 
-    monkeypatch.setattr(_generators.Job, "fill", disturbed)
+    monkeypatch.setattr(generators.Job, "fill", disturbed)
     bench.run(cluster3, LOAD, seconds=0.1, warmup=0, write=write)
     with cluster3.client() as client:
         assert client.get("bench:00000019", read="all") == b"bench:0000"
 
 
 def test_a_load_that_begins_late_loses_no_count_and_no_fault(cluster3, monkeypatch):
-    drive, done = _generators._Worker._drive, []
+    drive, done = generators._Worker._drive, []
 
     def late(worker, *arguments):
         time.sleep(0.5)
@@ -125,7 +127,7 @@ def test_a_load_that_begins_late_loses_no_count_and_no_fault(cluster3, monkeypat
         cluster3.slow_disk("n1", latency=0.001)
         cluster3.slow_disk("n1")
 
-    monkeypatch.setattr(_generators._Worker, "_drive", late)
+    monkeypatch.setattr(generators._Worker, "_drive", late)
     result = bench.run(cluster3, LOAD, seconds=0.1, warmup=0, during=story)
     assert [result.operations + sum(result.errors.values())] == done
     assert [one.name for one in result.timeline.faults] == ["n1 has a slow disk"]

@@ -19,7 +19,8 @@ from click.testing import CliRunner
 from processes import PATIENCE_S, command_environment, wait_until
 
 import dkv
-from dkv import _svg, cli
+from dkv import cli
+from dkv._views import svg as _svg
 from dkv.cli.top import picture
 
 HOSTILE = b"\x1b]0;title\x07[red]<img src=x>\xff"

@@ -3,7 +3,7 @@
 import grpc
 import pytest
 
-from dkv import _encoding
+from dkv._client import encoding
 
 ITEMS = [b"%01000d" % i for i in range(1000)]
 
@@ -22,7 +22,7 @@ def test_a_tree_of_up_to_a_mib_is_flat(kv, stubs, client3):
     client3.list("small").extend(ITEMS)
     for read in reads(kv, stubs.dkv, b"small"):
         reply = read()
-        assert (reply.type, reply.value) == (stubs.dkv.TYPE_LIST, _encoding.encode(4, ITEMS))
+        assert (reply.type, reply.value) == (stubs.dkv.TYPE_LIST, encoding.encode(4, ITEMS))
 
 
 @pytest.mark.parametrize("key", [b"large", b"stream"])

@@ -12,7 +12,7 @@ from processes import PATIENCE_S, wait_for_success
 
 import dkv
 from dkv import errors, node_program, tls
-from dkv._listing import START
+from dkv._client.listing import START
 from dkv._transfer import _storing
 from dkv._transfer._exports import RECEIPTS, Record
 

@@ -7,7 +7,7 @@ import pytest
 from click.testing import CliRunner
 
 from dkv import cli
-from dkv._spans import Span
+from dkv._admin.spans import Span
 from dkv.certificate import Certificate, Difference, Held, Holding, certify
 from dkv.errors import PreconditionError
 

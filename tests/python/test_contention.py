@@ -1,4 +1,4 @@
-"""Callers of one process that change the same keys take turns (dkv/_contention.py)."""
+"""Callers of one process that change the same keys take turns (dkv/_client/contention.py)."""
 
 import asyncio
 import os
@@ -10,8 +10,8 @@ import pytest
 from processes import wait_until
 
 import dkv
-from dkv import _contention
-from dkv._drivers import BLOCKING, complete
+from dkv._client import contention
+from dkv._client.drivers import BLOCKING, complete
 
 RUNS_PER_CALLER = 3
 """Each needs two. Without turns, 40 callers need about twenty each."""
@@ -20,15 +20,15 @@ RUNS_PER_CALLER = 3
 @pytest.fixture(autouse=True)
 def long_turns(monkeypatch):
     """On a busy machine, turns would end early. So no test relies on their end by accident."""
-    monkeypatch.setattr(_contention, "TURN_S", 600)
-    monkeypatch.setattr(_contention, "_FAR_BACK_S", 600)
+    monkeypatch.setattr(contention, "TURN_S", 600)
+    monkeypatch.setattr(contention, "_FAR_BACK_S", 600)
     yield
-    assert not _contention._lines
+    assert not contention._lines
 
 
 def holding(client, key):
     """A turn that no later call of this thread counts as its outer one."""
-    turn = _contention.Turn(client, BLOCKING)
+    turn = contention.Turn(client, BLOCKING)
     with ThreadPoolExecutor(1) as pool:
         pool.submit(lambda: complete(turn.take([key], 0))).result()
     return turn
@@ -154,7 +154,7 @@ def test_a_nested_call_does_not_wait_for_its_outer_one(client3):
 
 
 def test_a_turn_ends_if_its_function_waits_for_a_caller_in_the_line(client3, monkeypatch):
-    monkeypatch.setattr(_contention, "TURN_S", 0.05)
+    monkeypatch.setattr(contention, "TURN_S", 0.05)
     client3.put("stock", 10)
     with holding(client3, b"stock"):
         client3.transaction(decrement)
@@ -179,7 +179,7 @@ def test_cancelled_tasks_leave_the_line(cluster3):
             while len(runs) < 2:
                 await asyncio.sleep(0.01)
             second, third = db.transaction(buy), db.transaction(buy)
-            while max(map(len, _contention._lines.values())) < 3:
+            while max(map(len, contention._lines.values())) < 3:
                 await asyncio.sleep(0.01)
             second.cancel()
             first.cancel()
@@ -194,7 +194,7 @@ def test_the_line_ends_if_the_cluster_does_not_answer(client3):
     with ThreadPoolExecutor(3) as pool, holding(client3, b"stock") as second:
         with pytest.raises(dkv.TimeoutError), holding(client3, b"stock"):
             calls = [pool.submit(client3.transaction, decrement) for _ in range(3)]
-            wait_until(lambda: max(map(len, _contention._lines.values())) == 5, "all wait")
+            wait_until(lambda: max(map(len, contention._lines.values())) == 5, "all wait")
             raise dkv.TimeoutError("no answer")
         for call in calls:
             call.result()

@@ -9,7 +9,7 @@ import pytest
 from processes import Recorder
 
 import dkv
-from dkv import _display
+from dkv._views import display
 from dkv.results import PeerStatus
 
 TABLES: dict[str, Callable[[dkv.Cluster, dkv.Client], object]] = {
@@ -129,9 +129,9 @@ def hundred(client3: dkv.Client) -> dkv.ClusterStatus:
 def test_a_long_table_shows_nodes_with_problems_first(hundred: dkv.ClusterStatus) -> None:
     title, _, first, *others = texts(hundred)
     assert title == ["100 nodes: 99 good, 1 no answer"]
-    assert first[:2] == ["n77", "no answer"] and len(others) == _display.ROWS_MAX - 1
+    assert first[:2] == ["n77", "no answer"] and len(others) == display.ROWS_MAX - 1
     assert "and 80 more nodes" in hundred._repr_html_()
-    assert len(repr(hundred).splitlines()) == _display.ROWS_MAX + 3
+    assert len(repr(hundred).splitlines()) == display.ROWS_MAX + 3
     assert len(pd.DataFrame(hundred)) == 100
 
 
@@ -157,17 +157,17 @@ def test_a_certificate_with_differences_counts_them_for_each_node() -> None:
 
 def test_texts_are_escaped() -> None:
     row = {"node": "<b>"}
-    table = _display.Table("a < b", [row], (_display.Column("&", "node", is_text=True),))
+    table = display.Table("a < b", [row], (display.Column("&", "node", is_text=True),))
     shown = "".join(ET.fromstring(table.to_html()).itertext())
     assert shown.split() == ["a", "<", "b", "&", "<b>"]
 
 
 def test_the_doctests_of_the_module_work() -> None:
-    assert doctest.testmod(_display) == (0, 3)
+    assert doctest.testmod(display) == (0, 3)
 
 
 def test_wide_characters_keep_the_columns_straight():
-    columns = (_display.Column("key", "key", is_text=True), _display.Column("n", "n"))
+    columns = (display.Column("key", "key", is_text=True), display.Column("n", "n"))
     rows = [{"key": key, "n": 1} for key in ("日本語", "ab", "left out")]
-    lines = _display.Table("keys", rows, columns, rows_max=2).to_text().splitlines()
+    lines = display.Table("keys", rows, columns, rows_max=2).to_text().splitlines()
     assert lines[2:] == ["  日本語  1", "  ab      1", "  and 1 more"]

@@ -10,11 +10,12 @@ import pytest
 
 import dkv
 
-BASES = ("dkv._keys", "dkv._admin")
+# Its examples disturb the cluster, so tests/cluster/test_faults.py runs them on one of its own.
+FAULTS = "dkv._cluster.faults"
 MODULES = [
     module.name
     for module in pkgutil.walk_packages(dkv.__path__, "dkv.")
-    if not module.name.rpartition(".")[2].startswith("_") or module.name in BASES
+    if not module.name.rpartition(".")[2].startswith("_") and module.name != FAULTS
 ]
 
 

@@ -6,7 +6,7 @@ import struct
 import pytest
 
 import dkv
-from dkv._encoding import VALUE_MAX, Type, decode, encode, is_valid, size
+from dkv._client.encoding import VALUE_MAX, Type, decode, encode, is_valid, size
 
 
 def numbers(*values):

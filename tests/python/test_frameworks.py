@@ -80,7 +80,7 @@ from gevent import monkey
 held = monkey.get_original("_thread", "allocate_lock")()
 monkey.patch_all()
 import gevent, dkv
-from dkv import _gevent
+from dkv._client import gevent as _gevent
 
 _gevent.THREADS = 1
 client = gevent.spawn(dkv.connect, sys.argv[1], timeout=20).get()

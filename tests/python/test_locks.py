@@ -10,13 +10,14 @@ import pytest
 from processes import PATIENCE_S, wait_until
 
 import dkv
-from dkv import _claims, updates
+from dkv import updates
+from dkv._client import claims
 
 
 @pytest.fixture
 def lasting_claims(monkeypatch):
     """A claim does not expire while a busy machine keeps its waiter from running."""
-    monkeypatch.setattr(_claims, "CLAIM_S", 30.0)
+    monkeypatch.setattr(claims, "CLAIM_S", 30.0)
 
 
 @pytest.fixture
@@ -46,7 +47,7 @@ def test_a_worker_cannot_take_the_lock_again_before_a_long_waiter(client3, lasti
     with ThreadPoolExecutor(1) as pool:
         with client3.lock(name, ttl=60):
             waiter = pool.submit(work, "waiter")
-            wait_until(lambda: _claims._key_for(name) in client3, "the waiter has a claim")
+            wait_until(lambda: claims._key_for(name) in client3, "the waiter has a claim")
         work("worker")
         waiter.result()
     assert order == ["waiter", "worker"]
@@ -54,7 +55,7 @@ def test_a_worker_cannot_take_the_lock_again_before_a_long_waiter(client3, lasti
 
 def test_the_longest_waiter_gets_the_turn(client3, lasting_claims):
     def waiter(seconds):
-        one = _claims.Waiter(client3, updates.BLOCKING, "turn")
+        one = claims.Waiter(client3, updates.BLOCKING, "turn")
         one._began -= seconds
         return lambda: updates.complete(one.has_turn())
 
@@ -63,7 +64,7 @@ def test_the_longest_waiter_gets_the_turn(client3, lasting_claims):
 
 
 def test_the_claim_of_a_dead_waiter_expires(client3):
-    dead = _claims.Waiter(client3, updates.BLOCKING, "left")
+    dead = claims.Waiter(client3, updates.BLOCKING, "left")
     dead._began -= 1000
     assert updates.complete(dead.has_turn())
     with client3.lock("left", timeout=PATIENCE_S):

@@ -10,7 +10,8 @@ import yaml
 from processes import free_ports
 
 import dkv
-from dkv import _node_config, errors
+from dkv import errors
+from dkv._cluster import node_config
 
 
 def test_a_node_serves_and_keeps_its_data(ring: dkv.Ring, tmp_path: Path) -> None:
@@ -110,7 +111,7 @@ def test_a_configuration_is_read_as_dkv_node_reads_it(ring, tmp_path, monkeypatc
     """
     (tmp_path / "dkv.yaml").write_text(text)
     for config in (tmp_path / "dkv.yaml", "dkv.yaml", yaml.safe_load(text)):
-        read = _node_config.read(config, tmp_path, "n1")
+        read = node_config.read(config, tmp_path, "n1")
         assert read["limits"] == {"segment": 4 << 20, "cache_memory": 1 << 30, "requests": 100}
         assert (read["data"], read["ring"], read["interval"]) == (tmp_path / "place", ring, 0.05)
     with dkv.Node.from_config(tmp_path / "dkv.yaml", node="n1") as node:
@@ -129,7 +130,7 @@ def test_a_mapping_may_have_paths_and_the_members_of_a_ring(tmp_path, monkeypatc
     member = dkv.Member("n1", "127.0.0.1:1", token_name="former")
     config = {"node": "n1", "data": Path("zoë\n1"), "cluster": "test", "replication": 1}
     for nodes in ([member], {"n1": {"address": member.address, "token_name": "former"}}):
-        read = _node_config.read(config | {"nodes": nodes}, Path("below"), None)
+        read = node_config.read(config | {"nodes": nodes}, Path("below"), None)
         assert read["ring"].members == (member,) and read["data"] == Path("below/zoë\n1")
 
 

@@ -17,7 +17,7 @@ import pandas as pd
 import pytest
 
 import dkv
-from dkv import _addresses
+from dkv._client import addresses
 
 
 class Awaiting:
@@ -304,11 +304,11 @@ def test_urls_and_host_and_port_name_a_cluster(cluster3):
 def test_the_parts_of_a_url(url, seeds, login, monkeypatch):
     for name in ("DKV_USER", "DKV_PASSWORD"):
         monkeypatch.delenv(name, raising=False)
-    assert _addresses.target(url, "") == (seeds, (None, None, None), login, 0)
+    assert addresses.target(url, "") == (seeds, (None, None, None), login, 0)
 
 
 def test_host_and_port_have_defaults():
-    assert _addresses.of_host(None, "::1", None) == "[::1]:7001"
+    assert addresses.of_host(None, "::1", None) == "[::1]:7001"
 
 
 @pytest.mark.parametrize(

@@ -9,7 +9,7 @@ import pytest
 from processes import wait_until
 
 import dkv
-from dkv import _blocking
+from dkv._client import blocking
 
 POPS = [
     (("BLPOP", "q", 0), [b"q", b"a"]),
@@ -26,9 +26,9 @@ POPS = [
 @pytest.fixture
 def waits(client3, monkeypatch):
     """Gets an item each time that a pop begins to wait."""
-    begun, has_news = [], _blocking._has_news
+    begun, has_news = [], blocking._has_news
     client3.delete_many(["q", "z"])
-    monkeypatch.setattr(_blocking, "_has_news", lambda *given: begun.append(1) or has_news(*given))
+    monkeypatch.setattr(blocking, "_has_news", lambda *given: begun.append(1) or has_news(*given))
     return begun
 
 

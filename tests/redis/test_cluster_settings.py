@@ -6,7 +6,7 @@ from processes import wait_for_success
 from redis_clients import connect
 
 import dkv
-from dkv._cluster_keys import change_settings, read_settings
+from dkv._admin.cluster_keys import change_settings, read_settings
 
 EVENTS = "notify-keyspace-events"
 

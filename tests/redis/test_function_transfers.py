@@ -12,7 +12,7 @@ from processes import PATIENCE_S, command_environment, run_dkv, wait_until
 from redis_clients import connect
 
 import dkv
-from dkv._cluster_keys import read_libraries
+from dkv._admin.cluster_keys import read_libraries
 
 pytestmark = [pytest.mark.long, real_redis.needed]
 

@@ -8,7 +8,7 @@ import pytest
 import redis
 
 from dkv import errors
-from dkv._encoding import decode
+from dkv._client.encoding import decode
 from dkv._transfer import _from_redis, _storing
 from dkv._transfer._rows import Reading
 

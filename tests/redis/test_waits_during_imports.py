@@ -9,8 +9,8 @@ import redis
 from processes import PATIENCE_S, wait_until
 
 import dkv
-from dkv import _encoding
-from dkv._encoding import Type
+from dkv._client import encoding
+from dkv._client.encoding import Type
 from dkv._transfer import _streams
 
 ID = b"12345678"
@@ -43,9 +43,9 @@ def importing(client, kind):
             check.add(row)
         head = check.head()
         pairs = ([_streams.stored(row)[0] for row in rows] for rows in (ENTRIES, [GROUP]))
-        parts = [(_encoding.encode(Type.HASH, some), len(some)) for some in pairs]
+        parts = [(encoding.encode(Type.HASH, some), len(some)) for some in pairs]
     else:
-        parts = [(_encoding.encode(kind, [b"job"] if kind == Type.LIST else {b"job": 1.0}), 1)]
+        parts = [(encoding.encode(kind, [b"job"] if kind == Type.LIST else {b"job": 1.0}), 1)]
     given = 0
     for number, (part, count) in enumerate(parts):
         client.command("DKV.LOAD", "key", ID, given, "ADD", number, part)

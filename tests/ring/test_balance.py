@@ -7,7 +7,7 @@ from click.testing import CliRunner
 
 import dkv
 from dkv import Ring, cli
-from dkv._balance import sentences
+from dkv._views.balance import sentences
 
 UNEVEN = Ring({node: {"zone": node[0]} for node in ("a1", "a2", "a3", "b1", "b2", "c1")})
 VERDICT = "fullest node, c1, holds 100.0 % of all keys: 2.00 times an even share."

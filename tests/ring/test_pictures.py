@@ -12,7 +12,8 @@ matplotlib.use("agg")
 import numpy as np
 import pytest
 
-from dkv import Member, Ring, _svg, viz
+from dkv import Member, Ring, viz
+from dkv._views import svg as _svg
 
 SVG = "{http://www.w3.org/2000/svg}"
 

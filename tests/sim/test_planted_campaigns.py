@@ -267,7 +267,8 @@ def planted(tmp_path_factory):
     directory = tmp_path_factory.mktemp("planted")
     package = directory / "dkv"
     package.mkdir()
-    for file in (*(support.ROOT / "dkv").glob("*.py"), support.ROOT / "dkv/sim", module):
+    subpackages = [file.parent for file in support.ROOT.glob("dkv/*/__init__.py")]
+    for file in (*support.ROOT.glob("dkv/*.py"), *subpackages, module):
         (package / file.name).symlink_to(file)
     return directory
 

@@ -1,5 +1,5 @@
-// The picture in a notebook. dkv/_widget.py appends this to words.js and picture.js, and anywidget
-// loads the whole as one module.
+// The picture in a notebook. dkv/_views/widget.py appends this to words.js and picture.js, and
+// anywidget loads the whole as one module.
 /* global Picture, verdict */
 
 const make = (tag, parent, properties = {}) =>

@@ -1,0 +1,1 @@
+"""The parts of `dkv.Client` that inspect and change a cluster."""

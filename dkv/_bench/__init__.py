@@ -1,0 +1,1 @@
+"""The parts of `dkv.bench`: load generators and their measurements."""

@@ -1,0 +1,269 @@
+"""Connections to the client ports of a cluster in the protocol of Redis, for dkv/channels.py.
+
+The sockets never block, so the same code serves both clients (dkv/_client/drivers.py). All
+deadlines are times of `time.monotonic`.
+"""
+
+import contextlib
+import itertools
+import os
+import random
+import socket
+import time
+from collections.abc import Callable, Sequence
+from typing import Any
+
+from dkv import errors
+from dkv._client.drivers import Driver
+from dkv._client.sockets import NODE_NAME, OTHER_NAME, check_connected, tls_context
+
+GREETING_S = 1.0
+"""The time for a node to greet, before the next one is asked. It doubles with each round."""
+
+PAUSE_S = 0.1
+"""Between two rounds."""
+
+_ERRORS: dict[bytes, type[errors.Error]] = {
+    b"NOAUTH": errors.UnauthenticatedError,
+    b"WRONGPASS": errors.UnauthenticatedError,
+    b"NOPERM": errors.PermissionDeniedError,
+    b"OOM": errors.BusyError,
+    b"TRYAGAIN": errors.BusyError,
+    b"NOREPLICAS": errors.UnavailableError,
+}
+_LASTING = (errors.UnauthenticatedError, errors.PermissionDeniedError)
+
+
+def _parse(data: bytearray, at: int) -> tuple[Any, int]:
+    """The answer that begins at `at`, and its end. Raises `EOFError` if it is not complete."""
+    if (end := data.find(b"\r\n", at)) < 0:
+        raise EOFError
+    kind, line, at = bytes(data[at : at + 1]), bytes(data[at + 1 : end]), end + 2
+    if kind == b"+":
+        return line, at
+    if kind == b"-":
+        error = _ERRORS.get(line.partition(b" ")[0], errors.PreconditionError)
+        return error(line.partition(b" ")[2].decode(errors="replace")), at
+    if kind not in (b":", b"$", b"*") or not line.removeprefix(b"-").isdigit():
+        raise ConnectionError("it does not speak the protocol of Redis")
+    if (number := int(line)) < 0 or kind == b":":
+        return number, at
+    if kind == b"$":
+        if len(data) < at + number + 2:
+            raise EOFError
+        return bytes(data[at : at + number]), at + number + 2
+    items = []
+    for _ in range(number):
+        item, at = _parse(data, at)
+        items.append(item)
+    return items, at
+
+
+class Connection:
+    """One connection. Its failures are an `OSError`, after which it must be closed."""
+
+    def __init__(self, driver: Driver, node: str, family: int) -> None:
+        self.node, self._driver = node, driver
+        self._socket: Any = socket.socket(family, socket.SOCK_STREAM)
+        self._socket.setblocking(False)
+        self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        self._blocked: tuple[type[OSError], ...] = (BlockingIOError,)
+        self._received = bytearray()
+        self._pid = os.getpid()
+
+    def close(self) -> None:
+        """Closes it. In the child of a fork, the parent's connection stays."""
+        self._socket.close()
+
+    def __del__(self) -> None:
+        if hasattr(self, "_socket"):
+            self.close()
+
+    @property
+    def is_inherited(self) -> bool:
+        """Whether it belongs to the parent of this process."""
+        return self._pid != os.getpid()
+
+    async def _do(self, call: Callable[[], Any], writes: bool, deadline: float) -> Any:
+        while True:
+            try:
+                return call()
+            except self._blocked as blocked:
+                if not isinstance(blocked, BlockingIOError):  # TLS may need the other direction
+                    writes = isinstance(blocked, self._blocked[-1])
+            await self._await_ready(writes, deadline)
+
+    async def _await_ready(self, writes: bool, deadline: float) -> None:
+        left = deadline - time.monotonic()
+        if left <= 0 or not await self._driver.ready(self._socket.fileno(), writes, left):
+            raise TimeoutError("no answer in time")
+
+    async def connect(self, address: Any, deadline: float) -> None:
+        """Connects to an address of `getaddrinfo`."""
+        with contextlib.suppress(BlockingIOError):
+            self._socket.connect(address)
+        await self._await_ready(True, deadline)
+        check_connected(self._socket)
+
+    async def encrypt(self, context: Any, name: str, deadline: float) -> None:
+        """Begins TLS. The node's certificate must have this name."""
+        import ssl
+
+        self._blocked = (BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError)
+        self._socket = context.wrap_socket(
+            self._socket, server_hostname=name, do_handshake_on_connect=False
+        )
+        await self._do(self._socket.do_handshake, False, deadline)
+
+    async def send(self, command: Sequence[bytes], deadline: float) -> None:
+        """Sends one command."""
+        words = b"".join(b"$%d\r\n%s\r\n" % (len(word), word) for word in command)
+        rest = memoryview(b"*%d\r\n%s" % (len(command), words))
+
+        def send_some() -> Any:
+            return self._socket.send(rest)
+
+        while rest:
+            rest = rest[await self._do(send_some, True, deadline) :]
+
+    async def receive(self, deadline: float) -> Any:
+        """The next answer. Raises one that is an error. After `TimeoutError` it can go on."""
+        while True:
+            try:
+                answer, end = _parse(self._received, 0)
+                break
+            except EOFError:
+                pass
+            if not (more := await self._do(lambda: self._socket.recv(1 << 16), False, deadline)):
+                raise ConnectionError("it has closed the connection")
+            self._received += more
+        del self._received[:end]
+        if isinstance(answer, errors.Error):
+            answer.nodes = (self.node,)
+            raise answer
+        return answer
+
+    async def ask(self, command: Sequence[bytes], deadline: float) -> Any:
+        """Sends a command, and receives its answer."""
+        await self.send(command, deadline)
+        return await self.receive(deadline)
+
+    async def is_idle(self) -> bool:
+        """Whether it is open and its own, and nothing has arrived."""
+        try:
+            if not self.is_inherited:
+                await self.receive(0)
+        except (OSError, errors.Error) as error:
+            return isinstance(error, TimeoutError) and not self._received
+        return False
+
+
+class Ports:
+    """Opens connections with the certificates, the login and the database of a blocking client."""
+
+    def __init__(self, client: Any, driver: Driver) -> None:
+        self._client, self._driver = client, driver
+        self._failed = ""
+
+    def avoid(self, connection: Connection) -> None:
+        """Closes a connection that has failed. Its node comes last from now on."""
+        self._failed = connection.node
+        connection.close()
+
+    async def _connect(self, node: str, plain: str, name: str, deadline: float) -> Connection:
+        host, _, port = plain.rpartition(":")
+        host = host.strip("[]")
+        *others, last = await self._driver.resolve(host, int(port))
+        for found in (*others, last):
+            connection = Connection(self._driver, node, found[0])
+            try:
+                await connection.connect(found[4], deadline)
+                if self._client._files[2]:  # they may have changed since the last connection
+                    await connection.encrypt(
+                        tls_context(self._client._files), name or host, deadline
+                    )
+                break
+            except BaseException as error:
+                connection.close()
+                if name and getattr(error, "verify_code", None) in OTHER_NAME:
+                    return await self._connect(node, plain, "", deadline)
+                if found is last or not isinstance(error, OSError) or _has_no_tls(error):
+                    raise
+        return connection
+
+    async def _reach(self, member: Any, deadline: float) -> Connection:
+        """The gRPC port takes these connections too, if the client port has no TLS."""
+        try:
+            return await self._connect(member.id, member.plain, NODE_NAME, deadline)
+        except OSError as error:
+            if not _has_no_tls(error):
+                raise
+        return await self._connect(member.id, member.address, NODE_NAME, deadline)
+
+    async def _greet(self, connection: Connection, deadline: float) -> None:
+        user, password = self._client._login
+        if user:
+            await connection.ask([b"AUTH", user.encode(), password.encode()], deadline)
+        database = self._client.database
+        await connection.ask([b"SELECT", b"%d" % database] if database else [b"PING"], deadline)
+
+    def _members(self) -> list[Any]:
+        members = [member for member in self._client.ring.members if member.plain]
+        if not members:
+            raise errors.PreconditionError(
+                "publish, subscribe, events and the import of values above 1 MiB need nodes with "
+                "a client port (`plain` in the configuration)"
+            )
+        random.SystemRandom().shuffle(members)
+        return sorted(members, key=lambda member: member.id == self._failed)
+
+    async def open(self, begin: Callable[[Connection], Any], deadline: float) -> Connection:
+        """A connection to any node, for which the coroutine `begin` has succeeded.
+
+        After an `OSError` or a refusal it asks the next node. A missing right, or an error
+        with an unknown outcome, ends the search.
+        """
+        for rounds in itertools.count():
+            failures: dict[str, Exception] = {}
+            for member in self._members():
+                if failures and time.monotonic() >= deadline:
+                    break
+                connection, soon = (
+                    None,
+                    min(deadline, time.monotonic() + GREETING_S * 2 ** min(rounds, 6)),
+                )
+                try:
+                    connection = await self._reach(member, soon)
+                    await self._greet(connection, soon)
+                    await begin(connection)
+                    return connection
+                except BaseException as error:
+                    self._failed = member.id
+                    if connection:
+                        connection.close()
+                    if not _lets_go_on(error):
+                        raise
+                    failures[member.id] = error  # type: ignore[assignment]
+            _end_search(failures, deadline)
+            await self._driver.sleep(PAUSE_S)
+        raise AssertionError
+
+
+def _has_no_tls(error: OSError) -> bool:
+    """Whether the answer to the handshake was no TLS. OpenSSL's word depends on its version."""
+    return getattr(error, "reason", None) in ("WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE")
+
+
+def _lets_go_on(error: BaseException) -> bool:
+    if isinstance(error, errors.Error):
+        return not isinstance(error, _LASTING) and error.outcome != "unknown"
+    return isinstance(error, OSError)
+
+
+def _end_search(failures: dict[str, Exception], deadline: float) -> None:
+    """Raises an error, unless another round makes sense."""
+    if all(isinstance(error, errors.PreconditionError) for error in failures.values()):
+        raise next(iter(failures.values()))
+    if time.monotonic() + PAUSE_S >= deadline:
+        reasons = "; ".join(f"{node}: {error}" for node, error in failures.items())
+        raise errors.UnavailableError(f"no node can be reached: {reasons}", nodes=list(failures))

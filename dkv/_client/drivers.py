@@ -1,0 +1,188 @@
+"""Lets one coroutine serve both the blocking client and that for asyncio.
+
+Work of several steps is written once, as a coroutine that waits only through a driver. With the
+blocking client, each call has ended when it returns. So the coroutine never waits, and `complete`
+runs it without an event loop.
+"""
+
+import asyncio
+import contextlib
+import selectors
+import socket
+import threading
+import time
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
+from typing import Any, TypeVar
+
+from dkv._client import gevent as _gevent
+from dkv._client import sockets as _sockets
+
+Result = TypeVar("Result")
+
+Step = Callable[[], Coroutine[Any, Any, float | None]]
+"""Does some work, and returns the seconds until the next time. None ends the repetition."""
+
+CTRL_C_S = 0.5
+"""On Windows, Ctrl-C does not end a wait for a socket. So a wait has parts of this length."""
+
+LOOK_S = 0.01
+"""The event loop of Windows cannot watch a socket. So a task looks at it this often."""
+
+
+def complete(work: Coroutine[Any, Any, Result]) -> Result:
+    """The result of a coroutine that never waits."""
+    try:
+        work.send(None)
+    except StopIteration as end:
+        result: Result = end.value
+        return result
+    raise RuntimeError("the coroutine has waited")
+
+
+def iterated(items: AsyncIterator[Result]) -> Iterator[Result]:
+    """The items of an asynchronous iterator that never waits."""
+
+    async def step() -> list[Result]:
+        async for item in items:
+            return [item]
+        return []
+
+    while found := complete(step()):
+        yield found[0]
+
+
+class Driver:
+    """The driver for the blocking client."""
+
+    async def result(self, call: Any) -> Any:
+        """The result of a call of the client."""
+        return call
+
+    async def finished(self, call: Any) -> Any:
+        """Like `result`. If the task is cancelled, this still waits for the end of the call."""
+        return call
+
+    async def sleep(self, seconds: float) -> None:
+        """Waits."""
+        time.sleep(seconds)
+
+    def signal(self) -> Any:
+        """An event for `wait`, with the methods `set` and `clear`."""
+        return _gevent.event() if _gevent.is_in_greenlet() else threading.Event()
+
+    async def wait(self, signal: Any, seconds: float) -> None:
+        """Waits until the signal is set, for `seconds` at most."""
+        signal.wait(seconds)
+
+    def lock(self) -> Any:
+        """A lock for `acquire`, with the method `release`."""
+        return threading.Lock()
+
+    async def acquire(self, lock: Any, seconds: float) -> bool:
+        """Takes the lock, if it gets free within `seconds`."""
+        return bool(lock.acquire(timeout=seconds))
+
+    async def resolve(self, host: str, port: int) -> list[Any]:
+        """The results of `getaddrinfo` for TCP."""
+        return socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
+
+    async def ready(self, descriptor: int, writes: bool, seconds: float) -> bool:
+        """Whether a socket can be read, or written, within `seconds`."""
+        deadline = time.monotonic() + seconds
+        with _sockets.selector() as sockets:
+            sockets.register(descriptor, selectors.EVENT_WRITE if writes else selectors.EVENT_READ)
+            while not sockets.select(min(deadline - time.monotonic(), CTRL_C_S)):
+                if time.monotonic() >= deadline:
+                    return False
+        return True
+
+    def repeat(self, step: Step, first_s: float) -> Callable[[], object]:
+        """Repeats `step` in the background. Returns a function that stops it."""
+        stopped = threading.Event()
+
+        def run() -> None:
+            pause: float | None = first_s
+            while pause is not None and not stopped.wait(pause):
+                pause = complete(step())
+
+        threading.Thread(target=run, name="dkv", daemon=True).start()
+        return stopped.set
+
+
+class _AsyncDriver(Driver):
+    async def result(self, call: Any) -> Any:
+        return await call
+
+    async def finished(self, call: Any) -> Any:
+        running = asyncio.ensure_future(call)
+        try:
+            return await asyncio.shield(running)
+        except asyncio.CancelledError:
+            with contextlib.suppress(Exception):
+                await asyncio.shield(running)
+            raise
+
+    async def sleep(self, seconds: float) -> None:
+        await asyncio.sleep(seconds)
+
+    def signal(self) -> Any:
+        return asyncio.Event()
+
+    async def wait(self, signal: Any, seconds: float) -> None:
+        timer = asyncio.get_running_loop().call_later(seconds, signal.set)
+        try:
+            await signal.wait()
+        finally:
+            timer.cancel()
+
+    def lock(self) -> Any:
+        return asyncio.Lock()
+
+    async def acquire(self, lock: Any, seconds: float) -> bool:
+        if not lock.locked():
+            return bool(await lock.acquire())
+        try:
+            return bool(await asyncio.wait_for(lock.acquire(), seconds))
+        except asyncio.TimeoutError:
+            return False
+
+    async def resolve(self, host: str, port: int) -> list[Any]:
+        with contextlib.suppress(socket.gaierror):  # a number needs no thread
+            flags = socket.AI_NUMERICHOST
+            return socket.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=flags)
+        return await asyncio.get_running_loop().getaddrinfo(host, port, type=socket.SOCK_STREAM)
+
+    async def ready(self, descriptor: int, writes: bool, seconds: float) -> bool:
+        loop, signal, times = asyncio.get_running_loop(), asyncio.Event(), []
+
+        def note() -> None:
+            times.append(True)
+            signal.set()
+
+        try:
+            (loop.add_writer if writes else loop.add_reader)(descriptor, note)
+        except NotImplementedError:
+            deadline = time.monotonic() + seconds
+            while not await super().ready(descriptor, writes, 0):
+                if time.monotonic() >= deadline:
+                    return False
+                await asyncio.sleep(LOOK_S)
+            return True
+        try:
+            await self.wait(signal, seconds)
+        finally:
+            (loop.remove_writer if writes else loop.remove_reader)(descriptor)
+        return bool(times)
+
+    def repeat(self, step: Step, first_s: float) -> Callable[[], object]:
+        async def run() -> None:
+            pause: float | None = first_s
+            while pause is not None:
+                await asyncio.sleep(pause)
+                pause = await step()
+
+        return asyncio.create_task(run()).cancel
+
+
+BLOCKING = Driver()
+ASYNC: Driver = _AsyncDriver()

@@ -1,0 +1,1 @@
+"""The parts of `dkv.Cluster` and `dkv.Node`: processes, machines, configurations and faults."""

@@ -1,0 +1,104 @@
+"""A node on another machine that systemd runs, with the unit and the paths of the manual.
+
+These paths are the same for every cluster. So /etc/dkv/owner names the cluster and the node, and
+the scripts touch nothing on a machine where it names another one, or is missing.
+"""
+
+import re
+from pathlib import Path
+
+from dkv._cluster.remote import Place, Remote
+from dkv._cluster.setup import Setup
+from dkv._cluster.ssh import Shell, assignments
+from dkv.errors import InputOutputError, PreconditionError
+
+DIRECTORY = "/etc/dkv"
+PROGRAM = "/usr/local/lib/dkv/dkv-node"
+DATA = "/var/lib/dkv/data"
+UNIT = Path(__file__).parent.with_name("files") / "dkv-node.service"
+
+# They replace those of remote.py.
+_FUNCTIONS = """
+unit=/etc/systemd/system/dkv-node.service
+is_mine() { [ "$(cat "$d/owner" 2>/dev/null)" = "$owner" ]; }
+check() {
+    [ -d /run/systemd/system ] || { echo "it does not run systemd"; exit 1; }
+    if is_mine; then return; fi
+    for path in "$d"/* "${data%/*}"/* "$unit" /etc/default/dkv-node "$program"; do
+        [ -e "$path" ] && [ "${path##*/}" != lost+found ] || continue
+        echo "$path belongs to another node, and systemd runs one on each machine"
+        exit 1
+    done
+}
+shown() { systemctl show --property "$1" --value dkv-node; }
+look() {
+    pid= state= status=
+    is_mine || return 0
+    pid=$(shown MainPID)
+    probe "$pid"
+    [ -z "$state" ] || return 0
+    pid=
+    case $(shown ExecMainCode) in
+    1) status=$(shown ExecMainStatus) ;;
+    2 | 3) status=-$(shown ExecMainStatus) ;;
+    esac
+}
+prepare() {
+    check
+    umask 022
+    mkdir -p "$d"
+    is_mine || (set -C; echo "$owner" >"$d/owner")
+    mkdir -p "$d/certs" "$d/sent" "${program%/*}"
+    id dkv >/dev/null 2>&1 ||
+        useradd --system --user-group --no-create-home --shell /usr/sbin/nologin dkv
+    umask 077
+}
+hand_over() { chown dkv "$1"; }
+launch() {
+    umask 022
+    mkdir -p /etc/default
+    [ -s /etc/default/dkv-node ] || echo "DKV_OPTIONS=$options" >/etc/default/dkv-node
+    [ -s "$unit" ] || { printf %s "$text" >"$unit.new"; mv "$unit.new" "$unit"; }
+    systemctl daemon-reload
+    systemctl --quiet enable dkv-node
+    systemctl reset-failed dkv-node 2>/dev/null || :
+    systemctl start dkv-node || { show_log | tail -n 9; exit 1; }
+}
+keep_down() { if is_mine && [ -e "$unit" ]; then systemctl --no-block stop dkv-node; fi; }
+show_log() { journalctl --quiet --no-pager --output cat --unit dkv-node; }
+remove_data() { check; rm -rf "$data"; }
+remove() {
+    is_mine || return 0
+    [ ! -e "$unit" ] || systemctl --quiet disable dkv-node
+    rm -rf "$unit" /etc/default/dkv-node "$data" "$program" "$program.new" "$program.old"
+    rm -rf "$d/certs" "$d/sent" "$d/dkv.yaml" "$d/owner"
+    rmdir "$d" "${data%/*}" "${program%/*}" 2>/dev/null || :
+    systemctl daemon-reload
+}
+"""
+
+
+class Service(Remote):
+    """`owner` is the id of the cluster."""
+
+    data_name = DATA
+
+    def __init__(
+        self, id: str, directory: Path, place: Place, shell: Shell, setup: Setup, owner: str
+    ) -> None:
+        super().__init__(id, directory, place, shell, setup, "stay")
+        self._head += assignments(data=DATA, program=PROGRAM, owner=f"{owner} {id}") + _FUNCTIONS
+
+    def check(self) -> None:
+        """Raises `PreconditionError` if the machine has no systemd, or another node."""
+        try:
+            self._run("check")
+        except InputOutputError as error:
+            raise PreconditionError(error.message, nodes=(self.id,)) from None
+
+    def launch(self) -> None:
+        unit = UNIT.read_text(encoding="utf-8")
+        unit = re.sub(
+            r"(?m)^(Exec\w+=)\S+/dkv-node\b", rf"\1{PROGRAM}", unit[unit.index("[Unit]") :]
+        )
+        self._launch(text=unit)

@@ -1,0 +1,306 @@
+"""Where the nodes of a `Cluster` run, and the directory that describes them.
+
+n1.yaml         the configuration, and so on for every node
+tls/            the certificates
+cluster.json    cluster id, nodes and replication: a directory belongs to one cluster
+cluster.lock    locked while a program uses this directory
+"""
+
+import json
+import os
+import tempfile
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from pathlib import Path
+from typing import Any, Generic, NamedTuple, TextIO, TypeVar
+
+from dkv import settings, tls
+from dkv._cluster.process import Remover
+from dkv._cluster.runner import Runner
+from dkv._cluster.setup import Setup
+from dkv.errors import InvalidArgumentError, LockedError, PreconditionError
+from dkv.ring import Member, Nodes, Ring, _is_count, _members_of, _usual_replication
+
+SEEDS_MAX = 16  # addresses that a client or a new node gets
+OPTIONS = "# options"  # the line before the options in a configuration file
+
+Directory = str | os.PathLike[str]
+_Runner = TypeVar("_Runner", bound=Runner)
+
+
+class Call(NamedTuple):
+    """The arguments of `Cluster.add` or `Cluster.replace`, by which a repeat is recognised."""
+
+    id: str | None
+    replaced: str | None
+    machine: str | None
+
+
+class Site(ABC, Generic[_Runner]):
+    """The nodes of a cluster and its files. `lock` comes first, then `open`, and `close` last."""
+
+    ring: Ring
+    directory: Path
+
+    def __init__(self, setup: Setup) -> None:
+        self.setup = setup
+        self.processes: dict[str, _Runner] = {}
+        self.joining: set[str] = set()  # new nodes whose change may not be over
+        self.unfinished: dict[str, Call] = {}  # calls that have not returned, by their new node
+        self.unhealed: set[str] = set()  # nodes whose machines `heal` has not reached
+        self.was_changed = False
+        self.cluster_id: str | None = None
+        self.is_temporary = False
+
+    @abstractmethod
+    def open(self, program: Path) -> Sequence[_Runner]:
+        """Prepares the nodes and their files; returns the nodes to start."""
+
+    def start(self, processes: Sequence[_Runner], program: Path) -> None:
+        """Starts these nodes."""
+        for process in processes:
+            process.start(program)
+
+    def each(self, action: Callable[[_Runner], None], processes: Iterable[_Runner]) -> None:
+        """Acts on these nodes, perhaps at the same time."""
+        for process in processes:
+            action(process)
+
+    def glance(self) -> dict[str, tuple[str, int | None]]:
+        """The state and the process id of each node. The state is "unknown" if it takes long."""
+        return {id: (one.state, one.pid) for id, one in list(self.processes.items())}
+
+    def is_free(self, id: str) -> bool:
+        """Whether no node has this id, and no former node has left its data under it."""
+        return id not in self.processes and not (self.directory / id).exists()
+
+    def opened(self) -> None:
+        """Called when all nodes are ready for the first time."""
+
+    @abstractmethod
+    def add(self, member: Member, machine: str | None, replaced: str | None) -> Member:
+        """Makes the process of a new node, without starting it. Returns the node as a member."""
+
+    @abstractmethod
+    def close(self) -> None:
+        """Ends what must not outlive the program, and unlocks the directory."""
+
+    @abstractmethod
+    def end_by_signal(self) -> None:
+        """Does the same as `close`. It may interrupt any code, even `close`: see interrupts.py."""
+
+    # ---- the directory ----
+
+    def lock(self, directory: Directory | None, *, keep: bool, has_handler: bool) -> None:
+        """Creates and locks the directory. `has_handler`: signals will call `end_by_signal`."""
+        self.directory, self._lock, self._is_new_lock = _locked_directory(directory)
+        self.is_temporary = directory is None and not keep
+        self._remover = Remover(self.directory) if self.is_temporary and not has_handler else None
+
+    @property
+    def is_closed(self) -> bool:
+        return self._lock.closed
+
+    @property
+    def tls(self) -> Path | None:
+        return self.directory / "tls" if self.setup.tls else None
+
+    def _claim(self) -> None:
+        """The first change in the directory."""
+        self._lock.truncate(0)
+        print(os.getpid(), file=self._lock, flush=True)
+
+    def _leave_no_trace(self) -> None:
+        if self._is_new_lock:
+            Path(self._lock.name).unlink(missing_ok=True)
+
+    def _release(self) -> None:
+        import fcntl  # Windows lacks it
+
+        if self._remover:
+            self._remover.dismiss()
+        fcntl.flock(self._lock, fcntl.LOCK_UN)  # forked children share the lock
+        self._lock.close()
+
+    def _read(self) -> dict[str, Any] | None:
+        """Reads cluster.json, and returns its content; None in a new directory."""
+        file = self.directory / "cluster.json"
+        if not file.exists():
+            self.cluster_id = settings.new_cluster_id()
+            return None
+        former = description_in(self.directory)
+        if former is None:
+            raise PreconditionError(f"{file} does not describe a cluster: use another directory")
+        # A cluster of the first release has no id, and its nodes may have been started without one.
+        self.cluster_id = former.get("cluster_id")
+        self.was_changed = former.get("was_changed", False)
+        self.joining = set(former.get("joining", ()))
+        self.unfinished = {id: Call(*call) for id, call in former.get("unfinished", {}).items()}
+        self.unhealed = set(former.get("unhealed", ()))
+        return former
+
+    def _description(self) -> dict[str, Any]:
+        return {
+            "cluster_id": self.cluster_id,
+            "replication": self.ring.replication,
+            "nodes": described([one for one in self.ring.members if one.id in self.processes]),
+            "ports": {id: process.port for id, process in self.processes.items()},
+            "plain_ports": {id: process.plain_port for id, process in self.processes.items()},
+            "was_changed": self.was_changed,
+            "joining": sorted(self.joining),
+            "unfinished": self.unfinished,
+            "unhealed": sorted(self.unhealed),
+        }
+
+    def describe(self, **instead: Any) -> None:
+        """Writes cluster.json. Nodes would refuse their data if the id was lost."""
+        file = self.directory / "cluster.json"
+        unfinished = file.with_suffix(".new")
+        unfinished.unlink(missing_ok=True)
+        unfinished.touch(0o600 if self.setup.users else 0o666)  # it may have hashes of passwords
+        unfinished.write_text(json.dumps(self._description() | instead, indent=2) + "\n")
+        unfinished.replace(file)
+
+    # ---- the files of the nodes ----
+
+    def write_configurations(self) -> None:
+        """Writes the files of all nodes, and the certificates that are missing."""
+        if directory := self.tls:
+            present = {file.stem for file in directory.glob("*.pem")}
+            nodes = {id: [one.host] for id, one in self.processes.items() if id not in present}
+            tls.issue(directory, nodes, {tls.CLIENT} - present)
+        for process in self.processes.values():
+            certificates = process.tls_name if self.tls else None
+            text = self._configuration(process, process.data_name, certificates)
+            if self.setup.users:
+                process.configuration.touch()
+                process.configuration.chmod(0o600)
+            process.configuration.write_text(text)
+
+    def _configuration(self, process: Runner, data: Directory, tls: Directory | None) -> str:
+        """The text of a node's file, with these directories."""
+        own = [f"node: {_yaml(process.id)}", f"data: {_yaml(str(data))}"]
+        options = self.setup.options(process.listen) | ({"tls": str(tls)} if tls else {})
+        lines = [f"{key}: {_yaml(value)}" for key, value in options.items()]
+        return "\n".join([*own, *self._cluster_lines(process), OPTIONS, *lines, ""])
+
+    def _cluster_lines(self, process: Runner) -> list[str]:
+        """The lines that tell a node which cluster it belongs to.
+
+        After a change, new nodes get the cluster map from the others. A node with data keeps its
+        lines: if it has missed the change, it must start with the map that it knows.
+        """
+        if self.was_changed and process.configuration.exists() and process.has_data():
+            before, found, _ = process.configuration.read_text().partition(f"{OPTIONS}\n")
+            if found:
+                return before.splitlines()[2:]
+        if self.was_changed or process.id in self.joining:
+            some = [self.processes[id].address for id in self.ring.nodes if id in self.processes]
+            return [f"join: {_yaml(','.join(some[:SEEDS_MAX]))}"]
+        lines = [
+            f"cluster: {_yaml(self.setup.name)}",
+            *([f"cluster_id: {_yaml(self.cluster_id)}"] if self.cluster_id else []),
+            f"replication: {self.ring.replication}",
+            *([f"registry: {_yaml(self.setup.registry)}"] if self.setup.registry else []),
+            "nodes:",
+        ]
+        for member in self.ring.members:
+            addresses = {"address": member.address}
+            if member.plain:
+                addresses["plain"] = member.plain
+            fields = {**addresses, **described([member])[member.id]}
+            lines.append(f"  {_yaml(member.id)}: {_yaml(fields)}")
+        return lines
+
+
+def _locked_directory(wanted: Directory | None) -> tuple[Path, TextIO, bool]:
+    """Creates the directory if it is missing and locks it. Closing the file releases the lock.
+
+    Also returns whether that file is new.
+    """
+    import fcntl  # Windows lacks it
+
+    try:
+        directory = Path(tempfile.mkdtemp(prefix="dkv-") if wanted is None else wanted).resolve()
+        directory.mkdir(parents=True, exist_ok=True)
+        is_new = not (directory / "cluster.lock").exists()
+        lock = (directory / "cluster.lock").open("a+")
+    except OSError as error:
+        raise InvalidArgumentError(
+            f"the directory {wanted or tempfile.gettempdir()} cannot be used: {error.strerror}; "
+            "choose another one"
+        ) from error
+    try:
+        fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except BlockingIOError:
+        lock.seek(0)
+        owner = lock.read().strip()
+        lock.close()
+        if "machines" in (description_in(directory) or ()):
+            raise LockedError(
+                f"another program is attached to the cluster in {directory} (process {owner}): "
+                "close its Cluster first; clients need only dkv.connect"
+            ) from None
+        raise LockedError(
+            f"a cluster is already running in {directory} (process {owner}): "
+            "stop it first, or use another directory"
+        ) from None
+    return directory, lock, is_new
+
+
+def description_in(directory: Directory | None) -> dict[str, Any] | None:
+    """The content of cluster.json. None for a new directory, or one that is refused later."""
+    try:
+        found = json.loads((Path(directory) / "cluster.json").read_text()) if directory else None
+    except (OSError, ValueError):
+        return None
+    return found if isinstance(found, dict) else None
+
+
+def members_of(nodes: int | Nodes) -> list[Member]:
+    """In the order in which they are given."""
+    return _members_of([f"n{i + 1}" for i in range(nodes)] if _is_count(nodes) else nodes)
+
+
+def check_id(member: Member) -> None:
+    """Refuses an id that no ring takes, or that cannot be the name of a node's own directory."""
+    Ring([member], 1)
+    _refuse_dots(member)
+
+
+def _refuse_dots(member: Member) -> None:
+    if member.id in (".", ".."):
+        raise InvalidArgumentError(f"{member.id!r} cannot name a directory: choose another id")
+
+
+def wanted_ring(nodes: int | Nodes, replication: int | None) -> Ring:
+    """The nodes and the number of copies that the arguments of `Cluster` ask for."""
+    members = members_of(nodes)
+    ring = Ring(members, _usual_replication(members) if replication is None else replication)
+    for member in ring.members:
+        _refuse_dots(member)
+        if member.token_name != member.id or member.token_indices is not None:
+            raise InvalidArgumentError(
+                f"node {member.id}: token_name and token_indices cannot be set for dkv.Cluster"
+            )
+    return ring
+
+
+def described(members: Sequence[Member]) -> dict[str, dict[str, Any]]:
+    """The fields that decide which nodes hold a key, as in a configuration file."""
+    nodes: dict[str, dict[str, Any]] = {}
+    for member in members:
+        nodes[member.id] = {"host": member.host, "weight": member.weight}
+        if member.zone:
+            nodes[member.id]["zone"] = member.zone
+    return nodes
+
+
+def members_in(nodes: Mapping[str, Mapping[str, Any]]) -> list[Member]:
+    """The opposite of `described`."""
+    return [Member(id, **fields) for id, fields in nodes.items()]
+
+
+def _yaml(value: Any) -> str:
+    """Writes `value` as YAML. All JSON is YAML."""
+    return json.dumps(value)

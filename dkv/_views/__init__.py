@@ -1,0 +1,1 @@
+"""Tables, sentences and pictures for terminals, notebooks and the page of `dkv watch`."""

@@ -1,0 +1,90 @@
+"""Says in words why nodes refuse requests, or soon will. csrc/host/trouble.h has the rules."""
+
+from collections.abc import Iterator, Mapping
+from typing import TYPE_CHECKING
+
+from dkv._views import differences, display
+
+if TYPE_CHECKING:
+    from dkv.results import NodeStatus, Refusals
+
+WARNING_PERCENT = 80
+
+RECENT_MS = 60_000
+"""So long after a refusal, the state of a node still says that it is overloaded."""
+
+SHOWN_MS = 3_600_000
+"""Older refusals appear only in the fields of the status."""
+
+_OVERLOADS = {"busy": "busy", "connections": "too many clients"}
+
+_REFUSED = {"index": "new keys", "disk": "new values"}
+_CURES = {
+    "index": "Raise limits.index_memory, add nodes, or delete keys. dkv evicts only from caches "
+    "(dkv cache). Deleted keys leave the index only after some minutes. Workers can still empty "
+    "queues.",
+    "disk": "Delete keys, free space on the disk, or add nodes. Workers can still empty queues.",
+}
+
+
+def overloads(answer: "NodeStatus") -> list[str]:
+    """The words for the state of a node that has lately refused clients because of their load."""
+    recent = {one.cause for one in answer.get("refusals", ()) if one.age_ms < RECENT_MS}
+    return [text for cause, text in _OVERLOADS.items() if cause in recent]
+
+
+def _percent(answer: "NodeStatus", part: str) -> int:
+    """How full the index or the disk is; 0 if the node does not say it."""
+    limit = answer.get(f"{part}_limit_bytes")
+    return int(100 * answer[f"{part}_used_bytes"] // limit) if limit else 0
+
+
+def _room(answers: Mapping[str, "NodeStatus"], part: str, metric: str) -> Iterator[str]:
+    full = [node for node, one in answers.items() if one.get(metric)]
+    if full:
+        nodes, ending = display.listed(full), "s" * (len(full) == 1)
+        yield f"{part} full: {nodes} refuse{ending} {_REFUSED[part]}. {_CURES[part]}"
+    percents = {node: _percent(one, part) for node, one in answers.items() if node not in full}
+    high = [node for node in percents if percents[node] >= WARNING_PERCENT]
+    high.sort(key=lambda node: -percents[node])
+    if high:
+        nodes = display.listed([f"{node} ({percents[node]} %)" for node in high])
+        yield (
+            f"warning: the {part} is filling at {nodes}. At 100 %, a node refuses "
+            f"{_REFUSED[part]}. {_CURES[part]}"
+        )
+
+
+def _refusals(answers: Mapping[str, "NodeStatus"]) -> Iterator[str]:
+    by_cause: dict[str, dict[str, Refusals]] = {}
+    for node, answer in answers.items():
+        for one in answer.get("refusals", ()):
+            if one.age_ms < SHOWN_MS:
+                by_cause.setdefault(one.cause, {})[node] = one
+    for cause, by_node in by_cause.items():
+        latest = min(by_node.values(), key=lambda one: one.age_ms)
+        n = sum(one.requests for one in by_node.values())
+        yield (
+            f"refused ({cause}): {n:,} at {display.listed(list(by_node))} since the start; the "
+            f"latest {display.duration(latest.age_ms / 1000)} ago: {latest.message}"
+        )
+
+
+def sentences(answers: Mapping[str, "NodeStatus | None"]) -> Iterator[str]:
+    """One for each trouble, however many nodes have it."""
+    answering = {node: answer for node, answer in answers.items() if answer}
+    yield from _room(answering, "index", "index_full")
+    yield from _room(answering, "disk", "full")
+    if waiting := max(
+        (one.tombstones for one in answering.values() if one.get("index_full")), default=0
+    ):
+        yield f"deleted keys that are still in a full index: up to {waiting:,} at a node"
+    if keeping := {node: n for node, one in answering.items() if (n := one.get("snapshots"))}:
+        yield (
+            f"open snapshots or exports: {max(keeping.values())} at "
+            f"{display.listed(list(keeping))}. They keep disk space until they end."
+        )
+    if hanging := [node for node, one in answering.items() if one.get("disk_hangs")]:
+        yield f"disk hangs: {display.listed(hanging)} cannot write. Check the disk."
+    yield from differences.sentences(answering)
+    yield from _refusals(answering)
