@@ -16,11 +16,12 @@ import pytest
 import support
 
 TIMEOUT_S = 2400  # other tests share the cores
-THREADED = {"test_bench", "test_client", "test_host", "test_lock", "test_rpc", "test_rpc_peers"}
-THREADED |= {"test_client_threads", "test_plain", "test_plain_tls", "test_native"}
-THREADED |= {"test_client_coordinators", "test_client_hangs"}
 # These run a second time with dkv's own protocol instead of gRPC, see fake_nodes.h.
-TWICE = {"test_client", "test_client_threads"}
+TWICE = {"test_client", "test_client_reads", "test_client_writes"}
+TWICE |= {"test_client_concurrency", "test_client_threads"}
+THREADED = TWICE | {"test_client_coordinators", "test_client_hangs", "test_bench", "test_lock"}
+THREADED |= {"test_native", "test_plain", "test_plain_tls", "test_rpc", "test_rpc_peers"}
+THREADED |= {"test_host"}
 # A child may wait for ever for a lock of the sanitizer that another thread of its parent held.
 NOT_WITH_ASAN = {"a_child_is_forked_while_threads_work"}
 # tests/sim/test_campaigns.py runs the same seeds with the build of gcc.

@@ -1,5 +1,5 @@
 /* Tests of dkv's own protocol (csrc/rpc/native.h) with three real nodes: well-behaved clients, and
- * others. tests/c/test_client.c tests the client's end. */
+ * others. The files test_client*.c test the client's end. */
 #include <errno.h>
 #include <sys/resource.h>
 
