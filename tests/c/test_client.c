@@ -68,7 +68,9 @@ static void invalid_requests_are_refused(void) {
     CHECK(dkv_client_wait(client, ops, 3, 0));
     for (int i = 0; i < 3; i++) CHECK(ops[i].err == DKV_ERR_INVALID && strlen(ops[i].detail) > 10);
     CHECK(ops[1].outcome == DKV_OUTCOME_NOT_APPLIED);
-    CHECK(strstr(ops[1].detail, "1,048,577 bytes; at most 1,048,576; a Redis client can SET up"));
+    CHECK(strcmp(ops[1].detail,
+                 "the value has 1,048,577 bytes; at most 1,048,576; a Redis client can SET up to "
+                 "64 MiB") == 0);
     CHECK(requests() == 0);
     end();
 }
