@@ -21,7 +21,7 @@ TWICE = {"test_client", "test_client_reads", "test_client_writes"}
 TWICE |= {"test_client_concurrency", "test_client_threads"}
 THREADED = TWICE | {"test_client_coordinators", "test_client_hangs", "test_bench", "test_lock"}
 THREADED |= {"test_native", "test_plain", "test_plain_tls", "test_rpc", "test_rpc_peers"}
-THREADED |= {"test_host"}
+THREADED |= {"test_host", "test_host_lanes", "test_host_lifecycle", "test_host_sessions"}
 # A child may wait for ever for a lock of the sanitizer that another thread of its parent held.
 NOT_WITH_ASAN = {"a_child_is_forked_while_threads_work"}
 # tests/sim/test_campaigns.py runs the same seeds with the build of gcc.
