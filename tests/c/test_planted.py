@@ -134,7 +134,7 @@ pytestmark = pytest.mark.release
         ("DELIVER_WITH_GAP", "test_long_publications", "nothing_is_delivered_with_a_gap"),
         ("LONG_KEY_TOO_EARLY", "test_many_keys", "below_level_4_no_key_is_long"),
         # No campaign recovers a cluster.
-        ("RECOVER_HALF", "test_change", "recoveries_work_at_any_moment_of_a_change"),
+        ("RECOVER_HALF", "test_change_recovery", "recoveries_work_at_any_moment_of_a_change"),
         # In campaigns, only dead nodes are declared lost.
         ("SKIP_FENCE", "test_moving_writes", "a_member_that_was_declared_lost_cannot_write"),
         # Campaigns check the ends of keys by wrong clocks only while no node fails.
