@@ -6,18 +6,16 @@
         assert client.get("greeting") == b"hello"
 
 A `Site` (_cluster/site.py) keeps the files and knows where the nodes run. It has a `Runner`
-(_cluster/runner.py) for each node.
+(_cluster/runner.py) for each node. `Membership` (_cluster/membership.py) adds and removes nodes.
 """
 
 import atexit
 import contextlib
-import itertools
-import math
 import os
 import signal
 import sys
 import time
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, cast
 
@@ -29,22 +27,20 @@ from dkv._cluster import setup as _setup
 from dkv._cluster.faults import Faults
 from dkv._cluster.local_site import LocalSite
 from dkv._cluster.machines import Machines, Wish
+from dkv._cluster.membership import ROOM, STATUS_TIMEOUT_S, Membership
 from dkv._cluster.remote import Ending, Remote
 from dkv._cluster.runner import POLL_S, Runner, State, wait_listening
-from dkv._cluster.site import SEEDS_MAX, Call, Site, description_in
+from dkv._cluster.site import SEEDS_MAX, Site, description_in
 from dkv._timeout import Seconds, wait_seconds
 from dkv._views import display
 from dkv._warn import warn
 from dkv.errors import (
     Error,
     InvalidArgumentError,
-    NoSpaceError,
     PreconditionError,
     TimeoutError,
     UnavailableError,
 )
-from dkv.plan import Change, Plan
-from dkv.plan import wait as wait_for_change
 from dkv.ring import Member, Nodes, Ring
 from dkv.settings import Durability, Limits
 
@@ -55,10 +51,6 @@ if TYPE_CHECKING:
 READY_TIMEOUT_S = 20.0
 READY_TIMEOUT_PER_NODE_S = 0.5
 POLL_MAX_S = 0.3
-STATUS_TIMEOUT_S = 2.0
-ENDED_S = 10.0  # after a new node has been down for this long, the cluster stops waiting for it
-FULL_S = 10.0  # the same for a full disk
-ROOM = "a node needs 4.5 segments of free space, by default 288 MiB"
 
 
 class Cluster(Faults, Closing, display.Tabular):
@@ -174,6 +166,13 @@ class Cluster(Faults, Closing, display.Tabular):
 
     def _open(self, directory: str | os.PathLike[str] | None, keep: bool) -> None:
         self._processes = cast("dict[str, Runner]", self._site.processes)
+        self._membership = Membership(
+            self._site,
+            connect=self.client,
+            start=self._start,
+            note=self._note,
+            forget=self._forget_faults,
+        )
         self._owner = os.getpid()
         self._closed = False
         with interrupts.deferring_signals():
@@ -193,12 +192,12 @@ class Cluster(Faults, Closing, display.Tabular):
             if processes:
                 self._start(processes)
                 self.wait_ready()
-                self._learn_ring()
+                self._membership.learn_ring()
                 self._site.opened()
                 self._warn_of_full(processes)
             else:  # a program must be able to attach to a cluster that is in trouble
                 with contextlib.suppress(Error):
-                    self._learn_ring()
+                    self._membership.learn_ring()
             if isinstance(self._site, Machines):
                 self._site.warn_of_others(self.ring.nodes)
         except BaseException:
@@ -217,16 +216,6 @@ class Cluster(Faults, Closing, display.Tabular):
                 full = {id for id, one in self.status().items() if one and one.full}
                 if names := ", ".join(str(one) for one in started if one.id in full):
                     warn(f"the disk of {names} is too full to store values: {ROOM}")
-
-    def _learn_ring(self) -> None:
-        """Asks the nodes for their ring, which other programs can change, too, and records it."""
-        with self.client() as client:
-            known, _ = client._latest(client._ms(STATUS_TIMEOUT_S))
-        self.ring = known.ring
-        if known.epoch > 1 and not known.step:  # a running change needs the nodes that leave
-            self._site.was_changed = True
-            self._site.joining.difference_update(self.ring.nodes)
-            self._site.describe()
 
     # ---- nodes ----
 
@@ -406,11 +395,12 @@ class Cluster(Faults, Closing, display.Tabular):
         ('n1', 'n2', 'n3', 'n4', 'n5')
         >>> cluster.resize(3)
         """
-        self._end_joining()
+        self._membership.end_joining()
         if nodes > len(self.nodes):
-            self._grow([None] * (nodes - len(self.nodes)))
+            self._check_open()
+            self._membership.grow([None] * (nodes - len(self.nodes)))
         elif nodes < len(self.nodes):
-            self._change(remove=self.nodes[nodes:])
+            self._membership.change(remove=self.nodes[nodes:])
 
     def replace(
         self, node: str, new: str | Member | None = None, *, machine: str | None = None
@@ -424,194 +414,13 @@ class Cluster(Faults, Closing, display.Tabular):
     def remove(self, node: str) -> None:
         """Removes `node`, running or dead, when its keys are on other nodes. Its process ends."""
         self._find(node)
-        self._change(remove=node)
+        self._membership.change(remove=node)
 
     def _join(self, node: str | Member | None, replaced: str | None, machine: str | None) -> str:
-        """Adds one node, or goes on with the same call if that has not returned."""
         self._check_open()
-        call = Call(node.id if isinstance(node, Member) else node, replaced, machine)
-        id = self._left_by(call)
-        if id is None or not self._resume(id, replaced):
-            if replaced is not None:
-                self._find(replaced)
-            (id,) = self._grow([node or id], call)
-        self._site.unfinished.pop(id, None)
-        self._site.describe()
+        id = self._membership.join(node, replaced, machine)
         self._warn_of_full([self._processes[id]])
         return id
-
-    def _grow(
-        self, nodes: Sequence[str | Member | None], call: Call | None = None
-    ) -> Sequence[str]:
-        """Starts new nodes and makes them members; returns their ids."""
-        self._check_open()
-        _, replaced, machine = call or (None, None, None)
-        self._end_joining()
-        interrupted = self._site.joining.copy()  # their change may have begun
-        members = self._new_members(nodes, replaced, machine)
-        ids = [member.id for member in members]
-        calls = self._site.unfinished.items()  # a new node may have the id of a replaced one
-        self._site.unfinished = {id: one for id, one in calls if one.replaced not in ids}
-        if call:
-            self._site.unfinished[ids[0]] = call
-        with_data = {id for id in ids if self._processes[id].has_data()}
-        try:
-            self._start([self._processes[id] for id in ids if not self.alive(id)])
-            for id in ids:
-                self._note("add", id)
-            if replaced is None:
-                self._change(add=members)
-            else:
-                self._change(replace={replaced: members[0]})
-        except Error as error:
-            if error.outcome != "unknown":  # otherwise the change may begin later, or goes on
-                for id in self._site.joining.intersection(ids) - interrupted:  # never a member
-                    self._discard(id, keep=id in with_data)
-                self._site.describe()
-            raise
-        return ids
-
-    def _left_by(self, call: Call) -> str | None:
-        """The new node of an earlier call that `call` repeats."""
-        for id, earlier in self._site.unfinished.items():
-            # Without arguments, `add` always makes `nodes` longer.
-            if (
-                earlier == call
-                and id in self._processes
-                and (any(call) or id in self._site.joining)
-            ):
-                return id
-        if call.replaced is not None:
-            self._find(call.replaced)
-        if call.machine is not None and call.id is None:
-            return self._unfinished_on(call.machine, call.replaced)
-        return None
-
-    def _unfinished_on(self, machine: str, replaced: str | None) -> str | None:
-        """The node that an interrupted call has left on `machine`: a repeat adds no other."""
-        there = self._site.nodes_on(machine) if isinstance(self._site, Machines) else []
-        for id in there:
-            if id in self._site.joining:
-                return id
-        if there and replaced not in there:
-            raise PreconditionError(
-                f"machine {machine} already has the node {there[0]}: to add another, give it an id"
-            )
-        return None
-
-    def _resume(self, node: str, replaced: str | None) -> bool:
-        """Goes on with the change that adds `node`. Returns False if it has not begun."""
-        with self.client() as client:
-            has_begun = node in client._latest(client._ms(STATUS_TIMEOUT_S))[0].nodes
-            # After a cancelled change, the node ends with status 0 and cannot use its data again.
-            if not self.alive(node) and (has_begun or self.exit_status(node) != 0):
-                self._site.write_configurations()
-                self._start([self._processes[node]])
-                self._note("start", node)
-            if not has_begun:
-                return False
-            wait_for_change(client, progress=self._watcher([node]), timeout=None)
-        self._learn_ring()
-        if node not in self.ring.nodes:
-            return False
-        if replaced in self.ring.nodes:
-            self._site.unfinished.pop(node, None)
-            raise PreconditionError(
-                f"node {node} has joined, but has not replaced {replaced}: an earlier call began "
-                f"another change. Remove {replaced}, or replace it on another machine"
-            )
-        if replaced in self._processes:
-            self._discard(replaced)
-        self._site.write_configurations()
-        return True
-
-    def _end_joining(self) -> None:
-        """Finds out which nodes have become members since their change was interrupted."""
-        if self._site.joining:
-            self._learn_ring()
-
-    def _new_members(
-        self, nodes: Sequence[str | Member | None], replaced: str | None, machine: str | None
-    ) -> list[Member]:
-        """Describes new nodes, and prepares their processes. None: with the next free id.
-
-        A node whose change was interrupted keeps its process.
-        """
-        members = []
-        for node in nodes:
-            named = node if isinstance(node, Member) else Member(node or self._free_id())
-            if process := self._processes.get(named.id):
-                if named.id not in self._site.joining:
-                    raise PreconditionError(f"there is already a node {named.id} in this cluster")
-                if process.pid is None and process.has_data():
-                    raise PreconditionError(
-                        f"node {named.id} has ended before its change was over: if the change "
-                        "still waits for it, start it again; otherwise remove its data with `wipe`"
-                    )
-            members.append(self._site.add(named, machine, replaced))
-        self._site.write_configurations()
-        return members
-
-    def _free_id(self) -> str:
-        return next(filter(self._site.is_free, (f"n{i}" for i in itertools.count(1))))
-
-    def _change(self, **edits: Any) -> None:
-        """Carries out `edits`, which `Client.plan` takes, and ends the nodes that have left."""
-        self._check_open()
-        with self.client() as client:
-            plan = client.plan(**edits)
-            self._site.was_changed = True
-            # Before the change begins, because it may be interrupted.
-            self._site.describe()
-            self._apply(plan, set(plan.ring.nodes).difference(plan.before.nodes))
-            self.ring = client.ring
-        self._site.joining.difference_update(self.ring.nodes)
-        for id in set(plan.before.nodes).difference(self.ring.nodes):
-            self._discard(id)  # but not those that were lost earlier: they may have the last copies
-        self._site.write_configurations()
-        self._site.describe()
-
-    def _apply(self, plan: Plan, new: Collection[str]) -> None:
-        plan.apply(progress=self._watcher(new))
-
-    def _watcher(self, new: Collection[str]) -> Callable[[Change], None]:
-        """Follows a change. Gives up if a new node stays down or full; warns of other full ones."""
-        ended_at: dict[str, float] = {}
-        full_at: dict[str, float] = {}
-
-        def check_nodes(change: Change) -> None:
-            nonlocal ended_at, full_at
-            now = time.monotonic()
-            full_at = {id: full_at.get(id, now) for id in change.full}
-            for id in [id for id, since in full_at.items() if now > since + FULL_S]:
-                text = (
-                    f"the disk of {self._processes.get(id, id)} is full, and the change of the "
-                    f"cluster waits for it ({ROOM})"
-                )
-                if id in new:
-                    advice = "make room and repeat the call, or cancel the change"
-                    raise NoSpaceError(f"{text}: {advice}", outcome="unknown", nodes=(id,))
-                warn(text)  # this node may make room by itself
-                full_at[id] = math.inf
-            ended_at = {id: ended_at.get(id, now) for id in new if not self.alive(id)}
-            for id, since in ended_at.items():
-                if now > since + ENDED_S:
-                    raise UnavailableError(
-                        f"{self._processes[id]} has ended, and the change of the cluster waits for "
-                        f"it: start it again, or cancel the change; its log ends with:\n"
-                        f"{self._processes[id].log_end()}",
-                        outcome="unknown",
-                        nodes=(id,),
-                    )
-
-        return check_nodes
-
-    def _discard(self, node: str, *, keep: bool = False) -> None:
-        """Ends `node`, and removes its data unless `keep` is true."""
-        self._forget_faults(node)
-        self._site.joining.discard(node)
-        self._site.unfinished.pop(node, None)
-        self._processes.pop(node).discard(keep=keep)
 
     # ---- faults ----
 
@@ -691,7 +500,7 @@ class Cluster(Faults, Closing, display.Tabular):
         if finish:
             with self.client() as client:
                 upgrade.finish(client)
-            self._learn_ring()
+            self._membership.learn_ring()
 
     def _restart_each(
         self, nodes: Sequence[str], timeout: float, *, switches: bool = False
@@ -771,7 +580,7 @@ class Cluster(Faults, Closing, display.Tabular):
         try:
             if not self._site.is_temporary:
                 with contextlib.suppress(Error, OSError):  # such as a full disk
-                    self._learn_ring()
+                    self._membership.learn_ring()
         finally:
             self._stop_all()
 
@@ -832,12 +641,7 @@ class Cluster(Faults, Closing, display.Tabular):
             raise PreconditionError("this cluster is closed")
 
     def _find(self, node: str) -> Runner:
-        process = self._processes.get(node)
-        if process is None:
-            raise InvalidArgumentError(
-                f"there is no node {node!r} in this cluster, only {', '.join(self._processes)}"
-            )
-        return process
+        return self._site.find(node)
 
     def _running(self, node: str, action: str = "") -> Runner:
         """The node, which must be running. Notes the `action` on it for timelines."""

@@ -70,6 +70,15 @@ class Site(ABC, Generic[_Runner]):
         """The state and the process id of each node. The state is "unknown" if it takes long."""
         return {id: (one.state, one.pid) for id, one in list(self.processes.items())}
 
+    def find(self, node: str) -> _Runner:
+        """The node with this id. Raises `InvalidArgumentError` if there is none."""
+        process = self.processes.get(node)
+        if process is None:
+            raise InvalidArgumentError(
+                f"there is no node {node!r} in this cluster, only {', '.join(self.processes)}"
+            )
+        return process
+
     def is_free(self, id: str) -> bool:
         """Whether no node has this id, and no former node has left its data under it."""
         return id not in self.processes and not (self.directory / id).exists()

@@ -204,14 +204,14 @@ def test_a_cluster_survives_a_restart_with_fewer_nodes_than_copies(
 def add_and_interrupt(cluster: dkv.Cluster, node: str) -> None:
     """Does the same as Ctrl-C during `Cluster.add`."""
 
-    def begin_only(_: dkv.Cluster, plan: Plan, _new: set[str]) -> None:
+    def begin_only(_: object, plan: Plan, _new: set[str]) -> None:
         with contextlib.suppress(errors.TimeoutError):
             plan.apply(timeout=0)
         raise KeyboardInterrupt
 
     with pytest.MonkeyPatch.context() as patch, pytest.raises(KeyboardInterrupt):
-        patch.setattr(dkv.Cluster, "_apply", begin_only)
-        patch.setattr("dkv.cluster.wait_for_change", interrupt)  # in a repeated call
+        patch.setattr("dkv._cluster.membership.Membership._apply", begin_only)
+        patch.setattr("dkv._cluster.membership.wait_for_change", interrupt)  # in a repeated call
         cluster.add(node)
 
 
@@ -219,7 +219,9 @@ def interrupt(*_: object, **__: object) -> None:
     raise KeyboardInterrupt
 
 
-@pytest.mark.parametrize("step", ["Cluster._change", "plan.wait", "plan.check_not_cancelled"])
+@pytest.mark.parametrize(
+    "step", ["_cluster.membership.Membership.change", "plan.wait", "plan.check_not_cancelled"]
+)
 def test_the_same_call_goes_on_after_an_interruption(step: str) -> None:
     """Before the change, during it, and after its end."""
     with dkv.Cluster(1) as cluster:
@@ -681,7 +683,7 @@ def test_keys_are_listed_while_they_move(cluster: dkv.Cluster) -> None:
 def test_a_change_gives_up_if_its_new_node_has_ended(
     cluster: dkv.Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("dkv.cluster.ENDED_S", 1.0)
+    monkeypatch.setattr("dkv._cluster.membership.ENDED_S", 1.0)
     cluster.pause("n3")  # so that the change does not end before the new node does
     with ThreadPoolExecutor() as pool:
         added = pool.submit(cluster.add)

@@ -203,8 +203,8 @@ def test_a_change_that_waits_for_a_full_member_warns_and_goes_on(monkeypatch):
         cluster.free_disk("n1")
 
     heard = []
-    monkeypatch.setattr("dkv.cluster.FULL_S", 0.1)
-    monkeypatch.setattr("dkv.cluster.warn", make_room)
+    monkeypatch.setattr("dkv._cluster.membership.FULL_S", 0.1)
+    monkeypatch.setattr("dkv._cluster.membership.warn", make_room)
     with dkv.Cluster(2, 1) as cluster:
         await_health(cluster)
         cluster.fill_disk("n1")

@@ -16,7 +16,7 @@ from processes import PATIENCE_S, run_python, wait_for_success, wait_until
 import dkv
 from dkv import node_program
 from dkv._cluster import machine as _machine
-from dkv._cluster import remote, ssh
+from dkv._cluster import membership, remote, ssh
 
 THREE = ["db1", "db2", "db3"]
 VALUES = {f"key {i}": b"value" for i in range(50)}
@@ -257,10 +257,10 @@ def test_an_interrupted_addition_goes_on(network):
 
     with dkv.Cluster(machines=["db1", "db2"], directory="prod") as cluster:
         store(cluster)
-        for name in ("_change", "_watcher"):  # before the change, and when it has begun
+        for name in ("change", "_watcher"):  # before the change, and when it has begun
             with pytest.MonkeyPatch.context() as patch, pytest.raises(KeyboardInterrupt):
-                if name == "_change":
-                    patch.setattr(cluster, "_change", interrupt)
+                if name == "change":
+                    patch.setattr(cluster._membership, "change", interrupt)
                 else:
                     patch.setattr(dkv.plan, "wait", interrupt)
                 cluster.add(machine="db3")
@@ -298,7 +298,7 @@ def test_what_interrupted_changes_leave_is_not_mistaken(network):
         with pytest.raises(dkv.PreconditionError, match="n2 has joined, but has not replaced n1"):
             cluster.replace("n1", machine="db2")
         with pytest.MonkeyPatch.context() as patch, pytest.raises(KeyboardInterrupt):
-            patch.setattr(cluster, "_change", interrupt)
+            patch.setattr(cluster._membership, "change", interrupt)
             cluster.add(machine="db3")
     network.servers["db3"].power_off()
     said = command("down", "--directory", "prod", "--delete")
@@ -396,7 +396,7 @@ def test_a_disk_that_is_too_small_is_named(network):
 @pytest.mark.release
 @in_network(3)
 def test_a_replacement_names_a_full_disk_and_a_later_program_finishes_it(network):
-    dkv.cluster.FULL_S = 0.5
+    membership.FULL_S = 0.5
     give_disk(network.servers["db3"], "200m")
     with dkv.Cluster(machines=["db1", "db2"], directory="prod") as cluster:
         store(cluster)

@@ -1,0 +1,247 @@
+"""Adds and removes the nodes of a `Cluster`: their processes, and the change of the cluster map.
+
+A call can be interrupted at any point, while the nodes go on with the change. The `Site` therefore
+records new nodes and unfinished calls before a change begins. With that record, the same call
+resumes the change, even in another program.
+"""
+
+import itertools
+import math
+import time
+from collections.abc import Callable, Collection, Sequence
+from typing import TYPE_CHECKING, Any
+
+from dkv._cluster.machines import Machines
+from dkv._cluster.runner import Runner
+from dkv._cluster.site import Call, Site
+from dkv._warn import warn
+from dkv.errors import Error, NoSpaceError, PreconditionError, UnavailableError
+from dkv.plan import Change, Plan
+from dkv.plan import wait as wait_for_change
+from dkv.ring import Member
+
+if TYPE_CHECKING:
+    from dkv.client import Client
+
+STATUS_TIMEOUT_S = 2.0
+ENDED_S = 10.0  # after a new node has been down for this long, the cluster stops waiting for it
+FULL_S = 10.0  # the same for a full disk
+ROOM = "a node needs 4.5 segments of free space, by default 288 MiB"
+
+
+class Membership:
+    """Keeps the processes and files of `site` in step with the members of the cluster.
+
+    `connect` returns a new client, and `start` starts processes. `note(action, node)` records an
+    event for timelines, and `forget(node)` drops the faults of a node that has left.
+    """
+
+    def __init__(
+        self,
+        site: Site[Any],
+        *,
+        connect: Callable[[], "Client"],
+        start: Callable[[Sequence[Runner]], None],
+        note: Callable[[str, str], None],
+        forget: Callable[[str], None],
+    ) -> None:
+        self._site = site
+        self._processes: dict[str, Runner] = site.processes
+        self._connect = connect
+        self._start = start
+        self._note = note
+        self._forget = forget
+
+    def learn_ring(self) -> None:
+        """Asks the nodes for their ring, which other programs can change, too, and records it."""
+        with self._connect() as client:
+            known, _ = client._latest(client._ms(STATUS_TIMEOUT_S))
+        self._site.ring = known.ring
+        if known.epoch > 1 and not known.step:  # a running change needs the nodes that leave
+            self._site.was_changed = True
+            self._site.joining.difference_update(self._site.ring.nodes)
+            self._site.describe()
+
+    def join(self, node: str | Member | None, replaced: str | None, machine: str | None) -> str:
+        """Adds one node, or goes on with the same call if that has not returned."""
+        call = Call(node.id if isinstance(node, Member) else node, replaced, machine)
+        id = self._left_by(call)
+        if id is None or not self._resume(id, replaced):
+            if replaced is not None:
+                self._site.find(replaced)
+            (id,) = self.grow([node or id], call)
+        self._site.unfinished.pop(id, None)
+        self._site.describe()
+        return id
+
+    def grow(self, nodes: Sequence[str | Member | None], call: Call | None = None) -> Sequence[str]:
+        """Starts new nodes and makes them members; returns their ids."""
+        _, replaced, machine = call or (None, None, None)
+        self.end_joining()
+        interrupted = self._site.joining.copy()  # their change may have begun
+        members = self._new_members(nodes, replaced, machine)
+        ids = [member.id for member in members]
+        calls = self._site.unfinished.items()  # a new node may have the id of a replaced one
+        self._site.unfinished = {id: one for id, one in calls if one.replaced not in ids}
+        if call:
+            self._site.unfinished[ids[0]] = call
+        with_data = {id for id in ids if self._processes[id].has_data()}
+        try:
+            self._start([self._processes[id] for id in ids if self._is_down(id)])
+            for id in ids:
+                self._note("add", id)
+            if replaced is None:
+                self.change(add=members)
+            else:
+                self.change(replace={replaced: members[0]})
+        except Error as error:
+            if error.outcome != "unknown":  # otherwise the change may begin later, or goes on
+                for id in self._site.joining.intersection(ids) - interrupted:  # never a member
+                    self._discard(id, keep=id in with_data)
+                self._site.describe()
+            raise
+        return ids
+
+    def end_joining(self) -> None:
+        """Finds out which nodes have become members since their change was interrupted."""
+        if self._site.joining:
+            self.learn_ring()
+
+    def change(self, **edits: Any) -> None:
+        """Carries out `edits`, which `Client.plan` takes, and ends the nodes that have left."""
+        with self._connect() as client:
+            plan = client.plan(**edits)
+            self._site.was_changed = True
+            # Before the change begins, because it may be interrupted.
+            self._site.describe()
+            self._apply(plan, set(plan.ring.nodes).difference(plan.before.nodes))
+            self._site.ring = client.ring
+        self._site.joining.difference_update(self._site.ring.nodes)
+        for id in set(plan.before.nodes).difference(self._site.ring.nodes):
+            self._discard(id)  # but not those that were lost earlier: they may have the last copies
+        self._site.write_configurations()
+        self._site.describe()
+
+    def _left_by(self, call: Call) -> str | None:
+        """The new node of an earlier call that `call` repeats."""
+        for id, earlier in self._site.unfinished.items():
+            # Without arguments, `add` always makes `nodes` longer.
+            if (
+                earlier == call
+                and id in self._processes
+                and (any(call) or id in self._site.joining)
+            ):
+                return id
+        if call.replaced is not None:
+            self._site.find(call.replaced)
+        if call.machine is not None and call.id is None:
+            return self._unfinished_on(call.machine, call.replaced)
+        return None
+
+    def _unfinished_on(self, machine: str, replaced: str | None) -> str | None:
+        """The node that an interrupted call has left on `machine`: a repeat adds no other."""
+        there = self._site.nodes_on(machine) if isinstance(self._site, Machines) else []
+        for id in there:
+            if id in self._site.joining:
+                return id
+        if there and replaced not in there:
+            raise PreconditionError(
+                f"machine {machine} already has the node {there[0]}: to add another, give it an id"
+            )
+        return None
+
+    def _resume(self, node: str, replaced: str | None) -> bool:
+        """Goes on with the change that adds `node`. Returns False if it has not begun."""
+        with self._connect() as client:
+            has_begun = node in client._latest(client._ms(STATUS_TIMEOUT_S))[0].nodes
+            # After a cancelled change, the node ends with status 0 and cannot use its data again.
+            if self._is_down(node) and (has_begun or self._site.find(node).exit_status != 0):
+                self._site.write_configurations()
+                self._start([self._processes[node]])
+                self._note("start", node)
+            if not has_begun:
+                return False
+            wait_for_change(client, progress=self._watcher([node]), timeout=None)
+        self.learn_ring()
+        if node not in self._site.ring.nodes:
+            return False
+        if replaced in self._site.ring.nodes:
+            self._site.unfinished.pop(node, None)
+            raise PreconditionError(
+                f"node {node} has joined, but has not replaced {replaced}: an earlier call began "
+                f"another change. Remove {replaced}, or replace it on another machine"
+            )
+        if replaced in self._processes:
+            self._discard(replaced)
+        self._site.write_configurations()
+        return True
+
+    def _new_members(
+        self, nodes: Sequence[str | Member | None], replaced: str | None, machine: str | None
+    ) -> list[Member]:
+        """Describes new nodes, and prepares their processes. None: with the next free id.
+
+        A node whose change was interrupted keeps its process.
+        """
+        members = []
+        for node in nodes:
+            named = node if isinstance(node, Member) else Member(node or self._free_id())
+            if process := self._processes.get(named.id):
+                if named.id not in self._site.joining:
+                    raise PreconditionError(f"there is already a node {named.id} in this cluster")
+                if process.pid is None and process.has_data():
+                    raise PreconditionError(
+                        f"node {named.id} has ended before its change was over: if the change "
+                        "still waits for it, start it again; otherwise remove its data with `wipe`"
+                    )
+            members.append(self._site.add(named, machine, replaced))
+        self._site.write_configurations()
+        return members
+
+    def _free_id(self) -> str:
+        return next(filter(self._site.is_free, (f"n{i}" for i in itertools.count(1))))
+
+    def _apply(self, plan: Plan, new: Collection[str]) -> None:
+        plan.apply(progress=self._watcher(new))
+
+    def _watcher(self, new: Collection[str]) -> Callable[[Change], None]:
+        """Follows a change. Gives up if a new node stays down or full; warns of other full ones."""
+        ended_at: dict[str, float] = {}
+        full_at: dict[str, float] = {}
+
+        def check_nodes(change: Change) -> None:
+            nonlocal ended_at, full_at
+            now = time.monotonic()
+            full_at = {id: full_at.get(id, now) for id in change.full}
+            for id in [id for id, since in full_at.items() if now > since + FULL_S]:
+                text = (
+                    f"the disk of {self._processes.get(id, id)} is full, and the change of the "
+                    f"cluster waits for it ({ROOM})"
+                )
+                if id in new:
+                    advice = "make room and repeat the call, or cancel the change"
+                    raise NoSpaceError(f"{text}: {advice}", outcome="unknown", nodes=(id,))
+                warn(text)  # this node may make room by itself
+                full_at[id] = math.inf
+            ended_at = {id: ended_at.get(id, now) for id in new if self._is_down(id)}
+            for id, since in ended_at.items():
+                if now > since + ENDED_S:
+                    raise UnavailableError(
+                        f"{self._processes[id]} has ended, and the change of the cluster waits for "
+                        f"it: start it again, or cancel the change; its log ends with:\n"
+                        f"{self._processes[id].log_end()}",
+                        outcome="unknown",
+                        nodes=(id,),
+                    )
+
+        return check_nodes
+
+    def _discard(self, node: str, *, keep: bool = False) -> None:
+        """Ends `node`, and removes its data unless `keep` is true."""
+        self._forget(node)
+        self._site.joining.discard(node)
+        self._site.unfinished.pop(node, None)
+        self._processes.pop(node).discard(keep=keep)
+
+    def _is_down(self, node: str) -> bool:
+        return self._site.find(node).pid is None
