@@ -407,7 +407,7 @@ pytestmark = pytest.mark.release
         ("COUNT_DECLINED", "test_rare_cases", "a_relay_keeps_a_version_that_one_replica_has_taken"),
         (
             "TRUST_RELAY",
-            "test_rare_cases",
+            "test_rare_losses",
             "replicas_compare_what_a_coordinator_wrote_just_before_it_left",
         ),
         ("FORCE_RELAYED", "test_rare_cases", "a_relay_forwards_what_all_replicas_decline"),

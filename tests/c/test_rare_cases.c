@@ -1,10 +1,6 @@
 /* Cases that campaigns rarely meet. The nodes must get them right, and so must the check of
  * campaigns (csrc/campaign/checks/check.h). */
-#include "base/plant.h"
-#include "campaign/checks/check_state.h"
-#include "campaign/checks/outcomes.h"
-#include "campaign/workloads/bank.h"
-#include "change_world.h"
+#include "checked_world.h"
 #include "heal/heal.h"
 
 #define NODES 6
@@ -12,67 +8,12 @@
 #define HOUR_MS 3600000
 #define TTL_MS 600000u /* longer than any test */
 
-static dkv_check *judge;
-static bool is_calm; /* for the next judge */
-
-static void begin(uint16_t machines, uint16_t spares, uint8_t replication) {
-    CHECK(dkv_plant_choose(getenv("DKV_PLANT")) == DKV_OK); /* see test_planted.py */
-    forget_ms = 200;
-    setup(machines, spares, replication);
-    CHECK(dkv_check_new(&(dkv_check_options){.is_calm = is_calm}, &judge) == DKV_OK);
-    is_calm = false;
-    dkv_world_observe(
-        world, &(dkv_sim_observer){
-                   .user = judge, .message = dkv_check_on_message, .taken = dkv_check_on_record});
-}
-
-static void expect(bool is_kept, const dkv_violation *violation) {
-    if (!is_kept) printf("%s: %s\n", dkv_rule_name(violation->rule), violation->text);
-    CHECK(is_kept);
-}
-
-static void advance(unsigned ms) {
-    dkv_violation violation;
-    for (unsigned passed = 0; passed < ms; passed += 50) {
-        CHECK(dkv_world_run_for(world, 50 * MS) == DKV_OK);
-        expect(dkv_check_running(judge, world, &violation), &violation);
-    }
-}
-
-static void discard(void) {
-    dkv_world_del(world);
-    dkv_check_del(judge);
-}
-
-static void end(void) {
-    dkv_violation violation;
-    advance(5000);
-    expect(dkv_check_converged(judge, world, &violation), &violation);
-    expect(dkv_check_whole(judge, world, &violation), &violation);
-    expect(dkv_check_history(judge, world, &violation), &violation);
-    discard();
-}
-
-/* Checks the history, and returns the number of cases that have this excuse. */
-static uint32_t count_excuses(dkv_excuse kind) {
-    dkv_violation violation;
-    expect(dkv_check_history(judge, world, &violation), &violation);
-    return dkv_check_excuses(judge).excused[kind];
-}
-
 /* Runs a request for the key of run_op(op, 0, ...), by a client that has written nothing yet. */
 static const dkv_sim_result *run_request(int via, dkv_request request) {
     uint64_t number;
     request.key = dkv_slice_of("key0");
     uint32_t client = 1 + (uint32_t)dkv_world_ops(world);
     CHECK(dkv_world_submit(world, client, via, &request, &number) == DKV_OK);
-    CHECK(dkv_world_run_until_done(world, number) == DKV_OK);
-    return &dkv_world_op(world, number)->result;
-}
-
-static const dkv_sim_result *run_for_client_0(dkv_request request) {
-    uint64_t number;
-    CHECK(dkv_world_submit(world, 0, DKV_SIM_ANY, &request, &number) == DKV_OK);
     CHECK(dkv_world_run_until_done(world, number) == DKV_OK);
     return &dkv_world_op(world, number)->result;
 }
@@ -297,8 +238,6 @@ static void a_relay_writes_again_if_its_clock_is_behind(void) {
     end();
 }
 
-static const dkv_request increment_by_one = {.op = DKV_OP_INCREMENT, .by = 1};
-
 static void a_relay_forwards_what_all_replicas_decline(void) {
     uint64_t origin = begin_with_relay();
     CHECK(run_request(holders[0], increment_by_one)->err == DKV_OK);
@@ -373,135 +312,7 @@ static void a_new_replica_confirms_no_write_behind_a_lease(void) {
     end();
 }
 
-/* ---- keys that move to lost members ---- */
-
-static void await_step(dkv_move step) {
-    for (int64_t since = dkv_world_now(world); dkv_world_map(world)->move != step;) {
-        CHECK(dkv_world_now(world) < since + 30000 * MS);
-        dkv_world_run_some(world, INT64_MAX, DKV_WORLD_NO_OP, 1);
-        dkv_violation violation;
-        expect(dkv_check_running(judge, world, &violation), &violation);
-    }
-}
-
-static void die(uint16_t node) {
-    dkv_world_power_cut(world, node);
-    CHECK(dkv_world_wipe(world, node) == DKV_OK);
-}
-
-/* Declares the member lost, unless the running change ends without that. */
-static void give_up(uint16_t via, uint16_t dead) {
-    for (unsigned tries = 0; dkv_world_map(world)->move != DKV_MOVE_NONE; tries++) {
-        if (dkv_world_map(world)->members[dead].lost) return;
-        CHECK(tries < 200);
-        dkv_world_ask_loss(world, via, dead);
-        advance(100);
-    }
-}
-
-/* Begins a change in which this member leaves; -1: in which all lost ones do. */
-static void remove_member(uint16_t via, int leaver) {
-    dkv_cluster_map *map = copy_map();
-    DKV_EACH_MEMBER(m, map)
-        map->members[m].leaves = leaver < 0 ? map->members[m].lost : m == leaver;
-    change(via, map);
-    dkv_cluster_map_del(map);
-}
-
-/* Node 1 hands some keys over to node 3. Its hints for node 2 end with these shares, and it has had
- * no time to tell the others. */
-static void replicas_compare_what_a_coordinator_wrote_just_before_it_left(void) {
-    begin(4, 1, 3);
-    for (unsigned key = 0; key < KEYS; key++) run_op(DKV_OP_PUT, key, key + 1, DKV_LEVEL_ALL);
-    advance(2 * DKV_HEAL_RELAYED_MS);
-    dkv_cluster_map *map = copy_map();
-    add(map, 3);
-    change(0, map);
-    dkv_cluster_map_del(map);
-    CHECK(dkv_world_start(world, 3) == DKV_OK);
-    await_step(DKV_MOVE_LEAVES);
-    dkv_world_cut(world, 1, 2);
-    for (unsigned key = 0; key < KEYS; key++) {
-        char name[16];
-        uint64_t number;
-        snprintf(name, sizeof name, "key%u", key);
-        dkv_request put = {.op = DKV_OP_PUT, .level = DKV_LEVEL_QUORUM, .key = dkv_slice_of(name)};
-        put.value = put.key;
-        CHECK(dkv_world_submit(world, 1 + key, 1, &put, &number) == DKV_OK);
-    }
-    await_step(DKV_MOVE_NONE);
-    dkv_world_uncut(world, 1, 2);
-    advance(DKV_HEAL_RELAYED_MS);
-    end();
-}
-
-/* The key's first replica leaves, and its heir is a member that was lost before the put. So two
- * copies remain. `n_deaths` of their nodes die in the last step. Returns whether the check has
- * excused the loss of the key. */
-static bool move_to_a_lost_member(unsigned n_deaths) {
-    uint16_t list[4], others[4], n_others = 0;
-    begin(8, 0, 3);
-    dkv_cluster_map *map = copy_map();
-    dkv_ring *wider;
-    map->replication = 4;
-    CHECK(dkv_ring_new(map, &wider) == DKV_OK);
-    memcpy(list, dkv_ring_replicas(wider, dkv_hash_key(0, dkv_slice_of("key0")).token),
-           sizeof list);
-    dkv_ring_del(wider);
-    dkv_cluster_map_del(map);
-    for (uint16_t i = 0; i < 8; i++) {
-        if (i != list[0] && i != list[1] && i != list[2] && i != list[3]) others[n_others++] = i;
-    }
-    uint16_t via = others[0], heir = list[3];
-
-    remove_member(via, others[1]); /* a member that dies late in a change stays in the map */
-    await_step(DKV_MOVE_LEAVES);
-    die(heir);
-    give_up(via, heir);
-    await_step(DKV_MOVE_NONE);
-    CHECK(dkv_world_map(world)->members[heir].lost);
-    advance(1000);
-    const dkv_sim_result *put = run_op(DKV_OP_PUT, 0, 1, DKV_LEVEL_ALL);
-    CHECK(put->err == DKV_OK && put->holding.n == 3);
-
-    remove_member(via, list[0]);
-    await_step(DKV_MOVE_ENDS);
-    for (unsigned i = 1; i <= n_deaths; i++) die(list[i]);
-    for (unsigned i = 1; i <= n_deaths; i++) give_up(via, list[i]);
-    await_step(DKV_MOVE_NONE);
-    advance(1000);
-    remove_member(via, -1);
-    advance(10000);
-    CHECK(dkv_world_map(world)->move == DKV_MOVE_NONE);
-    int err = run_op(DKV_OP_GET, 0, 0, DKV_LEVEL_ALL)->err;
-    CHECK(err == (n_deaths == 2 ? DKV_ERR_NOT_FOUND : DKV_OK));
-    bool is_excused = count_excuses(DKV_EXCUSE_LOST_COPIES) > 0;
-    end();
-    return is_excused;
-}
-
-static void a_member_that_was_lost_before_a_write_is_a_lost_copy_of_the_key_that_it_gets(void) {
-    CHECK(move_to_a_lost_member(2));
-    CHECK(!move_to_a_lost_member(1));
-}
-
 /* ---- keys with commands ---- */
-
-#define ACCOUNT DKV_BANK_PREFIX "1a"
-
-/* Adds one command for ACCOUNT to the request, and runs it. */
-static const dkv_sim_result *run_command(const char *name, dkv_request request) {
-    dkv_buf list = {0};
-    request.key = dkv_slice_of(ACCOUNT);
-    dkv_slice args[] = {dkv_slice_of(name), request.key};
-    CHECK(dkv_commands_add(&list, (dkv_args){args, 2}) == DKV_OK);
-    request.commands = dkv_buf_slice(&list);
-    const dkv_sim_result *result = run_for_client_0(request);
-    dkv_buf_free(&list);
-    return result;
-}
-
-static const dkv_request command = {.op = DKV_OP_COMMAND, .level = DKV_LEVEL_ALL};
 
 static void put_account(const char *value) {
     dkv_request put = {
@@ -706,207 +517,6 @@ static void a_node_blames_a_peer_only_if_it_is_too_far_behind_for_the_pong(void)
     CHECK(blames_peer(2750));
 }
 
-/* ---- causes of unknown outcomes (csrc/campaign/checks/outcomes.h) ---- */
-
-#define BUDGET_MS 5 /* of a request without failures and pages, with the options below */
-
-static dkv_outcomes outcomes;
-static dkv_sim_op *followed; /* to the check, it seems to be in flight */
-
-static void look_for(int64_t ns, int64_t slice_ns) {
-    for (; ns > 0; ns -= slice_ns) {
-        dkv_violation violation;
-        CHECK(dkv_world_run_for(world, slice_ns) == DKV_OK);
-        if (followed) followed->answered_ns = -1;
-        expect(dkv_check_running(judge, world, &violation), &violation);
-        expect(dkv_outcomes_check(&outcomes, judge, world, &violation), &violation);
-    }
-}
-
-/* Lets the check follow this request to node `via`, until that has answered. */
-static void follow(uint16_t via, dkv_request request) {
-    dkv_world_options options = {.disk_max_us = 100};
-    options.timing = dkv_timing_or_default(options.timing);
-    dkv_outcomes_init(&outcomes, &options, false);
-    followed = NULL;
-    look_for(2000 * MS, 50 * MS); /* earlier failures count no more */
-    uint64_t number;
-    CHECK(dkv_world_submit(world, 1, via, &request, &number) == DKV_OK);
-    followed = (dkv_sim_op *)dkv_world_op(world, number);
-    while (!followed->result_attempt) look_for(1, MS / 10);
-    CHECK(followed->result.err == DKV_OK);
-}
-
-/* Changes the recorded answer, as if the request had met its deadline now. Returns whether the
- * check accepts that. */
-static bool may_end_unknown(void) {
-    followed->answered_ns = dkv_world_now(world);
-    followed->request.timeout_ms = (uint32_t)((followed->answered_ns - followed->invoked_ns) / MS);
-    CHECK(followed->request.timeout_ms > BUDGET_MS);
-    followed->result.outcome = DKV_OUTCOME_UNKNOWN;
-    dkv_violation violation;
-    bool may = dkv_outcomes_check(&outcomes, judge, world, &violation);
-    CHECK(may || violation.rule == DKV_RULE_NEEDLESS_UNKNOWN);
-    CHECK(!dkv_check_excuses(judge).excused[DKV_EXCUSE_SLOW_OUTCOME]);
-    dkv_outcomes_free(&outcomes);
-    discard();
-    return may;
-}
-
-/* Makes ACCOUNT a list of some hundred pages, which are in no cache. */
-static void store_long_list(void) {
-    static const uint8_t item[300];
-    static dkv_slice args[1000];
-    dkv_buf list = {0};
-    args[0] = dkv_slice_of("RPUSH");
-    args[1] = dkv_slice_of(ACCOUNT);
-    for (size_t i = 2; i < 1000; i++) args[i] = (dkv_slice){item, sizeof item};
-    CHECK(dkv_commands_add(&list, (dkv_args){args, 1000}) == DKV_OK);
-    dkv_request request = {.op = DKV_OP_COMMAND, .key = args[1], .commands = dkv_buf_slice(&list)};
-    CHECK(run_for_client_0(request)->err == DKV_OK);
-    dkv_buf_free(&list);
-    CHECK(dkv_world_stop(world, 0) == DKV_OK && dkv_world_start(world, 0) == DKV_OK);
-    advance(5000);
-}
-
-/* A transaction searches the whole list, and waits `idle_ms` more. */
-static bool may_time_out_with_pages(unsigned idle_ms) {
-    begin(1, 0, 1);
-    store_long_list();
-    dkv_buf list = {0};
-    dkv_slice args[] = {dkv_slice_of("LPOS"), dkv_slice_of(ACCOUNT), dkv_slice_of("x")};
-    CHECK(dkv_commands_add(&list, (dkv_args){args, 3}) == DKV_OK);
-    follow(0, (dkv_request){
-                  .op = DKV_OP_TRANSACTION, .key = args[1], .commands = dkv_buf_slice(&list)});
-    dkv_buf_free(&list);
-    look_for(idle_ms * MS, MS);
-    return may_end_unknown();
-}
-
-static void a_request_has_the_time_to_load_its_pages_and_no_more(void) {
-    CHECK(may_time_out_with_pages(0));
-    CHECK(!may_time_out_with_pages(2 * BUDGET_MS));
-}
-
-/* An increment takes four seconds, which is too long for one failure. Meanwhile the link between
- * two nodes fails twice, or one node if they are the same. Places 0 to 2 are those of the key's
- * replicas, and 3 and 4 those of other nodes. */
-static bool may_time_out_after_relapse(unsigned first, unsigned second) {
-    begin(5, 0, 3);
-    dkv_request request = increment_by_one;
-    request.key = dkv_slice_of(DKV_UPDATES_PREFIX "0");
-    uint16_t nodes[5], n = 3;
-    uint64_t token = dkv_request_hash(&request).token;
-    memcpy(nodes, dkv_ring_replicas(dkv_world_ring(world), token), n * sizeof *nodes);
-    for (uint16_t i = 0; i < 5; i++) {
-        if (i != nodes[0] && i != nodes[1] && i != nodes[2]) nodes[n++] = i;
-    }
-    CHECK(run_for_client_0(request)->err == DKV_OK);
-    follow(nodes[0], request);
-    uint16_t a = nodes[first], b = nodes[second];
-    for (unsigned i = 0; i < 2; i++) {
-        if (a == b) dkv_world_pause(world, a);
-        if (a != b) dkv_world_cut(world, a, b);
-        look_for(100 * MS, 50 * MS);
-        dkv_world_resume(world, a);
-        dkv_world_heal(world);
-        look_for(1900 * MS, 50 * MS);
-    }
-    return may_end_unknown();
-}
-
-static void only_a_request_that_needs_a_node_or_link_has_time_for_its_relapse(void) {
-    CHECK(may_time_out_after_relapse(1, 1));
-    CHECK(may_time_out_after_relapse(0, 2));
-    CHECK(!may_time_out_after_relapse(3, 3));
-    CHECK(!may_time_out_after_relapse(0, 4));
-}
-
-/* ---- tombstones of refused deletes ---- */
-
-/* The check sees the tombstone of a conditional delete on node 0, and on `n_others` more. Then the
- * recorded answer is changed to `err`, as if a later round had won. `is_late`: it comes after the
- * check has seen the tombstone. Returns whether the check accepts the tombstone. */
-static bool may_be_refused(unsigned n_others, int err, bool is_late) {
-    begin(3, 0, 3);
-    dkv_request request = {.op = DKV_OP_PUT, .key = dkv_slice_of(DKV_UPDATES_PREFIX "0")};
-    request.value = dkv_slice_of("1");
-    dkv_version version = run_for_client_0(request)->version;
-    request = (dkv_request){.op = DKV_OP_DELETE,
-                            .key = request.key,
-                            .condition = DKV_IF_VERSION,
-                            .if_version = version};
-    dkv_sim_result *result = (dkv_sim_result *)run_for_client_0(request);
-    CHECK(result->err == DKV_OK);
-    version = result->version;
-    CHECK(dkv_world_run_for(world, 100 * MS) == DKV_OK);
-    for (uint16_t node = 2; node > n_others; node--) dkv_world_kill(world, node);
-    advance(50);
-    result->err = err;
-    result->outcome = DKV_OUTCOME_NOT_APPLIED;
-    result->version.hlc += dkv_hlc_of_ms(1);
-    key_facts *key = dkv_map_get(&judge->keys, dkv_request_hash(&request).token);
-    dkv_sim_op *op = (dkv_sim_op *)dkv_world_op(world, key->ops.at[key->ops.n - 1]);
-    if (is_late) op->answered_ns = dkv_world_now(world);
-    dkv_violation violation;
-    bool may = dkv_check_tombstone(judge, world, key, dkv_check_seen(judge, version), &violation);
-    CHECK(may || violation.rule == DKV_RULE_FALSE_DELETION);
-    discard();
-    return may;
-}
-
-static void a_refused_delete_explains_only_a_tombstone_that_no_majority_had(void) {
-    CHECK(may_be_refused(0, DKV_ERR_CONDITION, false));
-    CHECK(!may_be_refused(1, DKV_ERR_CONDITION, false));
-    CHECK(may_be_refused(0, DKV_ERR_UNAVAILABLE, true));
-    CHECK(!may_be_refused(0, DKV_ERR_UNAVAILABLE, false));
-    CHECK(!may_be_refused(1, DKV_ERR_UNAVAILABLE, true));
-}
-
-/* ---- keys whose replicas are lost members ---- */
-
-/* `n_lost` replicas of an account die late in a change, so they stay members. Then the account is
- * written, and one more replica dies. Returns whether the check still expects the account. */
-static bool outlives_lost_members(unsigned n_lost) {
-    uint16_t list[3], others[5], n_others = 0;
-    begin(8, 0, 3);
-    uint64_t token = dkv_hash_key(0, dkv_slice_of(ACCOUNT)).token;
-    memcpy(list, dkv_ring_replicas(dkv_world_ring(world), token), sizeof list);
-    for (uint16_t i = 0; i < 8; i++) {
-        if (i != list[0] && i != list[1] && i != list[2]) others[n_others++] = i;
-    }
-    uint16_t via = others[0];
-    remove_member(via, others[1]);
-    await_step(DKV_MOVE_ENDS);
-    for (unsigned i = 1; i <= n_lost; i++) die(list[i]);
-    for (unsigned i = 1; i <= n_lost; i++) give_up(via, list[i]);
-    await_step(DKV_MOVE_NONE);
-    advance(1000);
-    const dkv_sim_result *result = run_command("INCR", command);
-    CHECK(result->err == DKV_OK && result->holding.n == 3 - n_lost);
-    advance(100);
-    CHECK(dkv_check_kept_until(judge, world, 0, ACCOUNT) == INT64_MAX);
-    die(list[0]);
-    advance(5000);
-    bool is_kept = dkv_check_kept_until(judge, world, 0, ACCOUNT) == INT64_MAX;
-
-    dkv_cluster_map *map = copy_map();
-    map->members[list[0]].lost = true;
-    DKV_EACH_MEMBER(m, map) map->members[m].leaves = map->members[m].lost;
-    change(via, map);
-    dkv_cluster_map_del(map);
-    advance(10000);
-    dkv_request get = {.op = DKV_OP_GET, .level = DKV_LEVEL_ALL, .key = dkv_slice_of(ACCOUNT)};
-    CHECK(run_for_client_0(get)->err == (is_kept ? DKV_OK : DKV_ERR_NOT_FOUND));
-    discard();
-    return is_kept;
-}
-
-static void an_account_is_lost_with_its_last_replica_that_is_no_lost_member(void) {
-    CHECK(outlives_lost_members(1));
-    CHECK(!outlives_lost_members(2));
-}
-
 static const check_test tests[] = {
     CHECK_TEST(the_only_member_ends_a_key_by_its_fast_clock),
     CHECK_TEST(the_only_member_writes_by_a_slow_clock_before_another_one_joins),
@@ -919,8 +529,6 @@ static const check_test tests[] = {
     CHECK_TEST(a_relay_forwards_what_all_replicas_decline),
     CHECK_TEST(a_relay_keeps_a_version_that_one_replica_has_taken),
     CHECK_TEST(the_check_believes_no_tombstone_without_a_cause),
-    CHECK_TEST(replicas_compare_what_a_coordinator_wrote_just_before_it_left),
-    CHECK_TEST(a_member_that_was_lost_before_a_write_is_a_lost_copy_of_the_key_that_it_gets),
     CHECK_TEST(a_replica_may_forget_a_key_with_commands_only_after_a_deletion),
     CHECK_TEST(the_check_counts_a_key_with_commands_that_the_only_replica_forgets),
     CHECK_TEST(the_check_counts_a_tombstone_that_only_a_command_explains),
@@ -929,10 +537,6 @@ static const check_test tests[] = {
     CHECK_TEST(a_node_names_no_gap_where_it_may_have_lost_a_key),
     CHECK_TEST(a_node_may_hold_a_key_that_only_a_transaction_has_named),
     CHECK_TEST(a_node_blames_a_peer_only_if_it_is_too_far_behind_for_the_pong),
-    CHECK_TEST(a_request_has_the_time_to_load_its_pages_and_no_more),
-    CHECK_TEST(only_a_request_that_needs_a_node_or_link_has_time_for_its_relapse),
-    CHECK_TEST(a_refused_delete_explains_only_a_tombstone_that_no_majority_had),
-    CHECK_TEST(an_account_is_lost_with_its_last_replica_that_is_no_lost_member),
 };
 
 CHECK_MAIN(tests)

@@ -1,0 +1,162 @@
+/* Rare cases in which members leave or are lost, and which keys the check of campaigns then
+ * excuses. */
+#include "checked_world.h"
+
+/* ---- keys that move to lost members ---- */
+
+static void await_step(dkv_move step) {
+    for (int64_t since = dkv_world_now(world); dkv_world_map(world)->move != step;) {
+        CHECK(dkv_world_now(world) < since + 30000 * MS);
+        dkv_world_run_some(world, INT64_MAX, DKV_WORLD_NO_OP, 1);
+        dkv_violation violation;
+        expect(dkv_check_running(judge, world, &violation), &violation);
+    }
+}
+
+/* Declares the member lost, unless the running change ends without that. */
+static void give_up(uint16_t via, uint16_t dead) {
+    for (unsigned tries = 0; dkv_world_map(world)->move != DKV_MOVE_NONE; tries++) {
+        if (dkv_world_map(world)->members[dead].lost) return;
+        CHECK(tries < 200);
+        dkv_world_ask_loss(world, via, dead);
+        advance(100);
+    }
+}
+
+/* Begins a change in which this member leaves; -1: in which all lost ones do. */
+static void remove_member(uint16_t via, int leaver) {
+    dkv_cluster_map *map = copy_map();
+    DKV_EACH_MEMBER(m, map)
+        map->members[m].leaves = leaver < 0 ? map->members[m].lost : m == leaver;
+    change(via, map);
+    dkv_cluster_map_del(map);
+}
+
+/* Node 1 hands some keys over to node 3. Its hints for node 2 end with these shares, and it has had
+ * no time to tell the others. */
+static void replicas_compare_what_a_coordinator_wrote_just_before_it_left(void) {
+    begin(4, 1, 3);
+    for (unsigned key = 0; key < KEYS; key++) run_op(DKV_OP_PUT, key, key + 1, DKV_LEVEL_ALL);
+    advance(2 * DKV_HEAL_RELAYED_MS);
+    dkv_cluster_map *map = copy_map();
+    add(map, 3);
+    change(0, map);
+    dkv_cluster_map_del(map);
+    CHECK(dkv_world_start(world, 3) == DKV_OK);
+    await_step(DKV_MOVE_LEAVES);
+    dkv_world_cut(world, 1, 2);
+    for (unsigned key = 0; key < KEYS; key++) {
+        char name[16];
+        uint64_t number;
+        snprintf(name, sizeof name, "key%u", key);
+        dkv_request put = {.op = DKV_OP_PUT, .level = DKV_LEVEL_QUORUM, .key = dkv_slice_of(name)};
+        put.value = put.key;
+        CHECK(dkv_world_submit(world, 1 + key, 1, &put, &number) == DKV_OK);
+    }
+    await_step(DKV_MOVE_NONE);
+    dkv_world_uncut(world, 1, 2);
+    advance(DKV_HEAL_RELAYED_MS);
+    end();
+}
+
+/* The key's first replica leaves, and its heir is a member that was lost before the put. So two
+ * copies remain. `n_deaths` of their nodes die in the last step. Returns whether the check has
+ * excused the loss of the key. */
+static bool move_to_a_lost_member(unsigned n_deaths) {
+    uint16_t list[4], others[4], n_others = 0;
+    begin(8, 0, 3);
+    dkv_cluster_map *map = copy_map();
+    dkv_ring *wider;
+    map->replication = 4;
+    CHECK(dkv_ring_new(map, &wider) == DKV_OK);
+    memcpy(list, dkv_ring_replicas(wider, dkv_hash_key(0, dkv_slice_of("key0")).token),
+           sizeof list);
+    dkv_ring_del(wider);
+    dkv_cluster_map_del(map);
+    for (uint16_t i = 0; i < 8; i++) {
+        if (i != list[0] && i != list[1] && i != list[2] && i != list[3]) others[n_others++] = i;
+    }
+    uint16_t via = others[0], heir = list[3];
+
+    remove_member(via, others[1]); /* a member that dies late in a change stays in the map */
+    await_step(DKV_MOVE_LEAVES);
+    die(heir);
+    give_up(via, heir);
+    await_step(DKV_MOVE_NONE);
+    CHECK(dkv_world_map(world)->members[heir].lost);
+    advance(1000);
+    const dkv_sim_result *put = run_op(DKV_OP_PUT, 0, 1, DKV_LEVEL_ALL);
+    CHECK(put->err == DKV_OK && put->holding.n == 3);
+
+    remove_member(via, list[0]);
+    await_step(DKV_MOVE_ENDS);
+    for (unsigned i = 1; i <= n_deaths; i++) die(list[i]);
+    for (unsigned i = 1; i <= n_deaths; i++) give_up(via, list[i]);
+    await_step(DKV_MOVE_NONE);
+    advance(1000);
+    remove_member(via, -1);
+    advance(10000);
+    CHECK(dkv_world_map(world)->move == DKV_MOVE_NONE);
+    int err = run_op(DKV_OP_GET, 0, 0, DKV_LEVEL_ALL)->err;
+    CHECK(err == (n_deaths == 2 ? DKV_ERR_NOT_FOUND : DKV_OK));
+    bool is_excused = count_excuses(DKV_EXCUSE_LOST_COPIES) > 0;
+    end();
+    return is_excused;
+}
+
+static void a_member_that_was_lost_before_a_write_is_a_lost_copy_of_the_key_that_it_gets(void) {
+    CHECK(move_to_a_lost_member(2));
+    CHECK(!move_to_a_lost_member(1));
+}
+
+/* ---- keys whose replicas are lost members ---- */
+
+/* `n_lost` replicas of an account die late in a change, so they stay members. Then the account is
+ * written, and one more replica dies. Returns whether the check still expects the account. */
+static bool outlives_lost_members(unsigned n_lost) {
+    uint16_t list[3], others[5], n_others = 0;
+    begin(8, 0, 3);
+    uint64_t token = dkv_hash_key(0, dkv_slice_of(ACCOUNT)).token;
+    memcpy(list, dkv_ring_replicas(dkv_world_ring(world), token), sizeof list);
+    for (uint16_t i = 0; i < 8; i++) {
+        if (i != list[0] && i != list[1] && i != list[2]) others[n_others++] = i;
+    }
+    uint16_t via = others[0];
+    remove_member(via, others[1]);
+    await_step(DKV_MOVE_ENDS);
+    for (unsigned i = 1; i <= n_lost; i++) die(list[i]);
+    for (unsigned i = 1; i <= n_lost; i++) give_up(via, list[i]);
+    await_step(DKV_MOVE_NONE);
+    advance(1000);
+    const dkv_sim_result *result = run_command("INCR", command);
+    CHECK(result->err == DKV_OK && result->holding.n == 3 - n_lost);
+    advance(100);
+    CHECK(dkv_check_kept_until(judge, world, 0, ACCOUNT) == INT64_MAX);
+    die(list[0]);
+    advance(5000);
+    bool is_kept = dkv_check_kept_until(judge, world, 0, ACCOUNT) == INT64_MAX;
+
+    dkv_cluster_map *map = copy_map();
+    map->members[list[0]].lost = true;
+    DKV_EACH_MEMBER(m, map) map->members[m].leaves = map->members[m].lost;
+    change(via, map);
+    dkv_cluster_map_del(map);
+    advance(10000);
+    dkv_request get = {.op = DKV_OP_GET, .level = DKV_LEVEL_ALL, .key = dkv_slice_of(ACCOUNT)};
+    CHECK(run_for_client_0(get)->err == (is_kept ? DKV_OK : DKV_ERR_NOT_FOUND));
+    discard();
+    return is_kept;
+}
+
+static void an_account_is_lost_with_its_last_replica_that_is_no_lost_member(void) {
+    CHECK(outlives_lost_members(1));
+    CHECK(!outlives_lost_members(2));
+}
+
+static const check_test tests[] = {
+    CHECK_TEST(replicas_compare_what_a_coordinator_wrote_just_before_it_left),
+    CHECK_TEST(a_member_that_was_lost_before_a_write_is_a_lost_copy_of_the_key_that_it_gets),
+    CHECK_TEST(an_account_is_lost_with_its_last_replica_that_is_no_lost_member),
+};
+
+CHECK_MAIN(tests)

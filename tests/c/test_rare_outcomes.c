@@ -1,0 +1,169 @@
+/* Which unknown outcomes and refusals the check of campaigns accepts, in cases that campaigns
+ * rarely meet. */
+#include "campaign/checks/outcomes.h"
+#include "checked_world.h"
+
+/* ---- causes of unknown outcomes (csrc/campaign/checks/outcomes.h) ---- */
+
+#define BUDGET_MS 5 /* of a request without failures and pages, with the options below */
+
+static dkv_outcomes outcomes;
+static dkv_sim_op *followed; /* to the check, it seems to be in flight */
+
+static void look_for(int64_t ns, int64_t slice_ns) {
+    for (; ns > 0; ns -= slice_ns) {
+        dkv_violation violation;
+        CHECK(dkv_world_run_for(world, slice_ns) == DKV_OK);
+        if (followed) followed->answered_ns = -1;
+        expect(dkv_check_running(judge, world, &violation), &violation);
+        expect(dkv_outcomes_check(&outcomes, judge, world, &violation), &violation);
+    }
+}
+
+/* Lets the check follow this request to node `via`, until that has answered. */
+static void follow(uint16_t via, dkv_request request) {
+    dkv_world_options options = {.disk_max_us = 100};
+    options.timing = dkv_timing_or_default(options.timing);
+    dkv_outcomes_init(&outcomes, &options, false);
+    followed = NULL;
+    look_for(2000 * MS, 50 * MS); /* earlier failures count no more */
+    uint64_t number;
+    CHECK(dkv_world_submit(world, 1, via, &request, &number) == DKV_OK);
+    followed = (dkv_sim_op *)dkv_world_op(world, number);
+    while (!followed->result_attempt) look_for(1, MS / 10);
+    CHECK(followed->result.err == DKV_OK);
+}
+
+/* Changes the recorded answer, as if the request had met its deadline now. Returns whether the
+ * check accepts that. */
+static bool may_end_unknown(void) {
+    followed->answered_ns = dkv_world_now(world);
+    followed->request.timeout_ms = (uint32_t)((followed->answered_ns - followed->invoked_ns) / MS);
+    CHECK(followed->request.timeout_ms > BUDGET_MS);
+    followed->result.outcome = DKV_OUTCOME_UNKNOWN;
+    dkv_violation violation;
+    bool may = dkv_outcomes_check(&outcomes, judge, world, &violation);
+    CHECK(may || violation.rule == DKV_RULE_NEEDLESS_UNKNOWN);
+    CHECK(!dkv_check_excuses(judge).excused[DKV_EXCUSE_SLOW_OUTCOME]);
+    dkv_outcomes_free(&outcomes);
+    discard();
+    return may;
+}
+
+/* Makes ACCOUNT a list of some hundred pages, which are in no cache. */
+static void store_long_list(void) {
+    static const uint8_t item[300];
+    static dkv_slice args[1000];
+    dkv_buf list = {0};
+    args[0] = dkv_slice_of("RPUSH");
+    args[1] = dkv_slice_of(ACCOUNT);
+    for (size_t i = 2; i < 1000; i++) args[i] = (dkv_slice){item, sizeof item};
+    CHECK(dkv_commands_add(&list, (dkv_args){args, 1000}) == DKV_OK);
+    dkv_request request = {.op = DKV_OP_COMMAND, .key = args[1], .commands = dkv_buf_slice(&list)};
+    CHECK(run_for_client_0(request)->err == DKV_OK);
+    dkv_buf_free(&list);
+    CHECK(dkv_world_stop(world, 0) == DKV_OK && dkv_world_start(world, 0) == DKV_OK);
+    advance(5000);
+}
+
+/* A transaction searches the whole list, and waits `idle_ms` more. */
+static bool may_time_out_with_pages(unsigned idle_ms) {
+    begin(1, 0, 1);
+    store_long_list();
+    dkv_buf list = {0};
+    dkv_slice args[] = {dkv_slice_of("LPOS"), dkv_slice_of(ACCOUNT), dkv_slice_of("x")};
+    CHECK(dkv_commands_add(&list, (dkv_args){args, 3}) == DKV_OK);
+    follow(0, (dkv_request){
+                  .op = DKV_OP_TRANSACTION, .key = args[1], .commands = dkv_buf_slice(&list)});
+    dkv_buf_free(&list);
+    look_for(idle_ms * MS, MS);
+    return may_end_unknown();
+}
+
+static void a_request_has_the_time_to_load_its_pages_and_no_more(void) {
+    CHECK(may_time_out_with_pages(0));
+    CHECK(!may_time_out_with_pages(2 * BUDGET_MS));
+}
+
+/* An increment takes four seconds, which is too long for one failure. Meanwhile the link between
+ * two nodes fails twice, or one node if they are the same. Places 0 to 2 are those of the key's
+ * replicas, and 3 and 4 those of other nodes. */
+static bool may_time_out_after_relapse(unsigned first, unsigned second) {
+    begin(5, 0, 3);
+    dkv_request request = increment_by_one;
+    request.key = dkv_slice_of(DKV_UPDATES_PREFIX "0");
+    uint16_t nodes[5], n = 3;
+    uint64_t token = dkv_request_hash(&request).token;
+    memcpy(nodes, dkv_ring_replicas(dkv_world_ring(world), token), n * sizeof *nodes);
+    for (uint16_t i = 0; i < 5; i++) {
+        if (i != nodes[0] && i != nodes[1] && i != nodes[2]) nodes[n++] = i;
+    }
+    CHECK(run_for_client_0(request)->err == DKV_OK);
+    follow(nodes[0], request);
+    uint16_t a = nodes[first], b = nodes[second];
+    for (unsigned i = 0; i < 2; i++) {
+        if (a == b) dkv_world_pause(world, a);
+        if (a != b) dkv_world_cut(world, a, b);
+        look_for(100 * MS, 50 * MS);
+        dkv_world_resume(world, a);
+        dkv_world_heal(world);
+        look_for(1900 * MS, 50 * MS);
+    }
+    return may_end_unknown();
+}
+
+static void only_a_request_that_needs_a_node_or_link_has_time_for_its_relapse(void) {
+    CHECK(may_time_out_after_relapse(1, 1));
+    CHECK(may_time_out_after_relapse(0, 2));
+    CHECK(!may_time_out_after_relapse(3, 3));
+    CHECK(!may_time_out_after_relapse(0, 4));
+}
+
+/* ---- tombstones of refused deletes ---- */
+
+/* The check sees the tombstone of a conditional delete on node 0, and on `n_others` more. Then the
+ * recorded answer is changed to `err`, as if a later round had won. `is_late`: it comes after the
+ * check has seen the tombstone. Returns whether the check accepts the tombstone. */
+static bool may_be_refused(unsigned n_others, int err, bool is_late) {
+    begin(3, 0, 3);
+    dkv_request request = {.op = DKV_OP_PUT, .key = dkv_slice_of(DKV_UPDATES_PREFIX "0")};
+    request.value = dkv_slice_of("1");
+    dkv_version version = run_for_client_0(request)->version;
+    request = (dkv_request){.op = DKV_OP_DELETE,
+                            .key = request.key,
+                            .condition = DKV_IF_VERSION,
+                            .if_version = version};
+    dkv_sim_result *result = (dkv_sim_result *)run_for_client_0(request);
+    CHECK(result->err == DKV_OK);
+    version = result->version;
+    CHECK(dkv_world_run_for(world, 100 * MS) == DKV_OK);
+    for (uint16_t node = 2; node > n_others; node--) dkv_world_kill(world, node);
+    advance(50);
+    result->err = err;
+    result->outcome = DKV_OUTCOME_NOT_APPLIED;
+    result->version.hlc += dkv_hlc_of_ms(1);
+    key_facts *key = dkv_map_get(&judge->keys, dkv_request_hash(&request).token);
+    dkv_sim_op *op = (dkv_sim_op *)dkv_world_op(world, key->ops.at[key->ops.n - 1]);
+    if (is_late) op->answered_ns = dkv_world_now(world);
+    dkv_violation violation;
+    bool may = dkv_check_tombstone(judge, world, key, dkv_check_seen(judge, version), &violation);
+    CHECK(may || violation.rule == DKV_RULE_FALSE_DELETION);
+    discard();
+    return may;
+}
+
+static void a_refused_delete_explains_only_a_tombstone_that_no_majority_had(void) {
+    CHECK(may_be_refused(0, DKV_ERR_CONDITION, false));
+    CHECK(!may_be_refused(1, DKV_ERR_CONDITION, false));
+    CHECK(may_be_refused(0, DKV_ERR_UNAVAILABLE, true));
+    CHECK(!may_be_refused(0, DKV_ERR_UNAVAILABLE, false));
+    CHECK(!may_be_refused(1, DKV_ERR_UNAVAILABLE, true));
+}
+
+static const check_test tests[] = {
+    CHECK_TEST(a_request_has_the_time_to_load_its_pages_and_no_more),
+    CHECK_TEST(only_a_request_that_needs_a_node_or_link_has_time_for_its_relapse),
+    CHECK_TEST(a_refused_delete_explains_only_a_tombstone_that_no_majority_had),
+};
+
+CHECK_MAIN(tests)
