@@ -641,7 +641,7 @@ class Cluster(Faults, Closing, display.Tabular):
             raise PreconditionError("this cluster is closed")
 
     def _find(self, node: str) -> Runner:
-        return self._site.find(node)
+        return cast(Runner, self._site.find(node))
 
     def _running(self, node: str, action: str = "") -> Runner:
         """The node, which must be running. Notes the `action` on it for timelines."""
