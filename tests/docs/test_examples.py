@@ -97,6 +97,11 @@ def test_the_ring_gives_the_output_that_is_shown():
     assert doctest.DocTestRunner().run(test).failed == 0
 
 
+def test_the_readme_shows_the_picture_that_a_notebook_draws():
+    ring = eval(blocks("README.md", "python")[1].splitlines()[-1])
+    assert (support.ROOT / "docs/ring.svg").read_text() == ring._repr_svg_() + "\n"
+
+
 def test_the_page_for_python(monkeypatch):
     names = {}
     with dkv.Cluster(3) as cluster:
@@ -128,12 +133,21 @@ def test_the_python_of_a_page(page, monkeypatch):
 # ---- the shell ----
 
 
-@pytest.mark.parametrize(
-    "page", ["README.md", "docs/install.md", "docs/failures.md", "docs/monitoring.md"]
-)
+@pytest.mark.parametrize("page", ["docs/install.md", "docs/failures.md", "docs/monitoring.md"])
 def test_commands_that_need_no_cluster(page, shell):
     for example in blocks(page, "sh"):
         shell.run(example)
+
+
+@pytest.mark.skipif(not shutil.which("redis-cli"), reason="needs redis-tools")
+def test_the_commands_of_the_readme(shell, tmp_path):
+    """tests/cluster/test_machines.py runs the command that needs ssh."""
+    install, start, use, through_ssh = blocks("README.md", "sh")
+    assert through_ssh == blocks("docs/deploy.md", "sh")[0]
+    shell.run(install)
+    with Up(tmp_path, *start.partition("#")[0].replace("7001", "0").split()[2:]) as up:
+        port = re.search(r"redis-cli -p (\d+)", up.text)[1]
+        assert shell.run(use.replace("8001", port)).split() == ["OK", "hello"]
 
 
 def test_the_first_steps(shell, tmp_path):
