@@ -31,6 +31,7 @@ from typing import Any, BinaryIO
 
 import access
 import isolation
+import redis
 from isolation import PATIENCE_S
 
 import dkv
@@ -39,9 +40,17 @@ from dkv import node_program
 Entries = Iterator[tuple[str, Any]]
 
 MODULES = ["dkv", "dkv.aio", "dkv.bench", "dkv.errors", "dkv.sim", "dkv.viz"]
-MODULES += ["dkv.transactions", "dkv.upgrade"]
+MODULES += ["dkv.caches", "dkv.events", "dkv.transactions", "dkv.upgrade"]
 PROTOCOLS = ["aenter", "aiter", "await", "bool", "contains", "enter", "getitem", "iter", "len"]
 REQUIRED = "(required)"
+LISTEN_VALUES = {
+    "plain_write": ("one", "quorum", "all", "set_all"),
+    "plain_read": ("one", "quorum", "all"),
+    "plain_query": ("one", "quorum"),
+    "plain_multi": ("atomic", "batch"),
+    "plain_mode": ("cluster", "standalone"),
+    "plain_version": ("7.2", "7.2.4"),
+}
 EVENTS = re.compile(r'DKV_LOG_[A-Z]+\b[^;"=]*[,?]\s*"([a-z_]+)"(?:\s*:\s*"([a-z_]+)")?')
 
 # ---- Python ----
@@ -206,8 +215,15 @@ def output_surface(address: str) -> Entries:
             yield from json_surface(f"{command} --json", printed)
 
 
+def files_surface() -> Entries:
+    """The files that `dkv files` prints or installs."""
+    words = [sys.executable, "-m", "dkv", "files"]
+    done = subprocess.run(words, capture_output=True, text=True, cwd=Path.home())
+    yield from ((name, True) for name in done.stdout.split())
+
+
 def node_surface(cluster: dkv.Cluster) -> Entries:
-    """The options of dkv-node, and the keys that it allows in each part of a configuration."""
+    """The options and variables of dkv-node, and what it allows in a configuration."""
 
     def run(*words: Any) -> str:
         done = subprocess.run([node_program.path(), *words], capture_output=True, text=True)
@@ -217,6 +233,7 @@ def node_surface(cluster: dkv.Cluster) -> Entries:
         said = run(option)
         if "unrecognized option" not in said:
             yield f"option {option} takes", 1 if "requires an argument" in said else "flag"
+    yield from ((f"variable {name}", True) for name in re.findall(r"DKV_\w+", run("--help")))
     file = Path.home() / "probe.yaml"
     parts = {name: f"{name}: {{PROBE: 1}}" for name in ("limits", "timing", "listen", "durability")}
     parts |= {name: f"{name}: {{any: {{PROBE: 1}}}}" for name in ("nodes", "users")}
@@ -228,6 +245,13 @@ def node_surface(cluster: dkv.Cluster) -> Entries:
         keys = allowed[1].split(", ") if allowed else []
         if "join" in keys or "join" not in part:
             yield from ((f"key {key} in {part}", True) for key in keys)
+    for key, values in LISTEN_VALUES.items():
+        for value in values:
+            text = cluster.configuration("n1").read_text()
+            file.write_text(f"{text}listen: {{{key}: {value}}}\n")
+            command = [node_program.path(), "--config", file, "--print-config"]
+            if subprocess.run(command, capture_output=True).returncode == 0:
+                yield f"listen.{key} takes {value}", True
     file.write_text("{}")
     said = run("--config", file, "--check")
     yield "required keys", {"at most": sorted(set(re.findall(r"key (\w+) is missing", said)))}
@@ -358,6 +382,9 @@ def serve_requests(cluster: dkv.Cluster) -> None:
     with cluster.client(timeout=PATIENCE_S) as client:
         isolation.wait_until_met(client)
         client.put("key", b"value")
+        if hasattr(client, "set_cache"):
+            client.set_cache(1, "1MiB")
+            isolation.wait_for_nodes(client, lambda status: status.caches, "know of the cache")
     for node in cluster.nodes if hasattr(cluster, "plain_address") else ():
         with isolation.connect(cluster.plain_address(node)) as link, link.makefile("rb") as answers:
             link.sendall(b"*2\r\n$3\r\nGET\r\n$3\r\nkey\r\n")
@@ -373,11 +400,16 @@ def http_get(address: str, path: str, host: str) -> str:
 
 
 def plain_surface(address: str) -> Entries:
-    """The Redis commands, and the metrics for Prometheus with their labels."""
+    """The Redis commands, fields and settings, and the metrics for Prometheus with their labels."""
     with isolation.connect(address) as link, link.makefile("rb") as answers:
         link.sendall(b"*1\r\n$7\r\nCOMMAND\r\n")
-        for name, *_ in redis_reply(answers):
-            yield f"redis {name.upper()}", True
+        for command in redis_reply(answers):
+            subcommands = command[9] if len(command) > 9 else []
+            for name, *_ in (command, *subcommands):
+                yield f"redis {name.upper()}", True
+    with redis.Redis.from_url(f"redis://{address}", protocol=2, socket_timeout=PATIENCE_S) as port:
+        yield from ((f"redis INFO has {name}", True) for name in port.info() if name != "db0")
+        yield from ((f"redis CONFIG GET has {name}", True) for name in port.config_get())
     for path in ("/health", "/metrics"):  # a web page could use a name, so it gets no metrics
         yield f"GET {path}", http_get(address, path, "n1").split()[1]
     text = http_get(address, "/metrics", address)
@@ -402,6 +434,7 @@ def surface() -> dict[str, Any]:
             "cli": command_surface("dkv", importlib.import_module("dkv.cli").main),
             "sim": command_surface("dkv.sim", importlib.import_module("dkv.sim.__main__").main),
             "output": output_surface(address),
+            "files": files_surface(),
             "dkv-node": node_surface(cluster),
             "grpc": grpc_surface(address),
         }
