@@ -13,7 +13,8 @@ transactions (stored_crash.py). If it had snapshots, there are also backups with
 If it had pages, there are large collections of each type, streams and HyperLogLogs
 (stored_streams.py), and a fourth cluster that was killed in transactions on large collections.
 If it had settings, the first cluster has long keys, and a cache, events, a library of functions and
-long values (stored_settings.py).
+long values (stored_settings.py); a fifth one was killed during large requests (stored_requests.py),
+and a sixth one ran on machines (stored_machines.py).
 Prints the number of failures last.
 
 The nodes need the ports in their stored files, so the check runs in a network namespace if it can.
@@ -39,6 +40,8 @@ import isolation
 import redis
 import stored_crash
 import stored_log
+import stored_machines
+import stored_requests
 import stored_settings
 import stored_streams
 import stored_types
@@ -285,6 +288,9 @@ def make(archive: Path, home: Path) -> None:
         expected["crashed"] = stored_crash.make(top / "crashed", large=False)
     if HAS_PAGES:
         expected["crashed large"] = stored_crash.make(top / "crashed large", large=True)
+    if HAS_SETTINGS:
+        expected["requests"] = stored_requests.make(top / "requests")
+        expected["machines"] = stored_machines.make(top / "machines")
     (top / "expected.json").write_text(json.dumps(expected, indent=0))
     with tarfile.open(archive, "w:xz", preset=9) as tar:
         for path in sorted(top.rglob("*")):
@@ -383,7 +389,8 @@ def check_cluster(
             stored_types.compare_receipts(other, own["receipts"], "scratch")
     if settings := expected.get("settings"):
         stored_settings.compare_functions(client, settings)
-        stored_settings.compare_long_values(client)
+        stored_settings.compare_long_values(client, settings)
+        stored_settings.compare_cache(client, settings)
         if not is_new:  # a backup has no settings
             stored_settings.compare_settings(client, settings)
     for node in () if is_new else expected["addresses"]:
@@ -468,6 +475,20 @@ def crashed(name: str, top: Path, expected: dict[str, Any]) -> None:
         stored_crash.check(partial(connect, list(addresses.values())), expected[name])
 
 
+def crashed_in_requests(top: Path, expected: dict[str, Any]) -> None:
+    """The cluster that was killed during large requests."""
+    if not stored_requests.is_halfway(top / "requests"):
+        raise BrokenError("the files have no interrupted requests")
+    addresses = expected["requests"]["addresses"]
+    with started(top / "requests", addresses), connect(list(addresses.values())) as client:
+        stored_requests.check(client)
+
+
+def on_machines(top: Path, expected: dict[str, Any]) -> None:
+    """The cluster on machines."""
+    stored_machines.check(top / "machines", expected["machines"])
+
+
 def format_of(backup: Path) -> int:
     """The highest format that a backup names."""
     lines = re.findall(rb'(?:dkv export |\{"format": )(\d+)\}?\n', backup.read_bytes())
@@ -480,7 +501,8 @@ def has_large_data(top: Path, expected: dict[str, Any]) -> None:
         if lacking := {*stored_log.ROOTS.values()} - stored_log.deep_types(top / "cluster" / node):
             raise BrokenError(f"{node} has no tree with inner pages of the types {lacking}")
     for name, words in EXPORTS.items():
-        if (number := format_of(top / name)) < (5 if "--receipts" in words else 4):
+        lowest = 6 if expected.get("settings") else 5 if "--receipts" in words else 4
+        if (number := format_of(top / name)) < lowest:
             raise BrokenError(f"{name} has only format {number}")
     left_over = stored_crash.left_over(top / "crashed large", [])["left over"]
     if not all(left_over[stage] for stage in stored_crash.LARGE_STAGES):
@@ -536,7 +558,7 @@ def check(archive: Path, home: Path) -> int:
         files = {one.name: tar.extractfile(one).read() for one in tar if one.isfile()}
     expected = json.loads(files["expected.json"])
     addresses = [*expected["addresses"].values()]
-    for name in ("secured", *CRASHED):
+    for name in ("secured", *CRASHED, "requests", "machines"):
         addresses += expected.get(name, {}).get("addresses", {}).values()
     for address in addresses:  # never talk to another program's port
         isolation.reserve(int(address.rpartition(":")[2])).close()
@@ -551,6 +573,8 @@ def check(archive: Path, home: Path) -> int:
         steps |= {"TLS and users, with new certificates": secured_anew}
     for name, work in CRASHED.items():
         steps |= {f"killed during {work}": partial(crashed, name)} if name in expected else {}
+    steps |= {"killed during large requests": crashed_in_requests} if "requests" in expected else {}
+    steps |= {"on machines": on_machines} if "machines" in expected else {}
     steps |= {"large data in the files": has_large_data} if "crashed large" in expected else {}
     failures = 0
     for i, (title, step) in enumerate(steps.items()):

@@ -6,6 +6,8 @@ from typing import NamedTuple
 
 ROOT, ROOT_LOCK, LOCK, COMMIT = 64, 125, 126, 127  # see csrc/model/record.h
 ROOTS = {ROOT + 1: "hash", ROOT + 2: "set", ROOT + 3: "zset", ROOT + 4: "list", ROOT + 5: "stream"}
+RESERVED_DATABASE = 16
+RUNNING, ALL_STAGED = b"\xff", b"c"  # decisions of large requests; see csrc/coordinator/steps.h
 
 
 class Record(NamedTuple):
@@ -55,6 +57,16 @@ def is_staged(lock: Record) -> bool:
     """Whether a lock has the new state of its key, too; see csrc/model/tree.h."""
     first = int.from_bytes(lock.value[24:28], "little")
     return lock.type == ROOT_LOCK and len(lock.value) > 28 + first
+
+
+def has_scaffold(lock: Record) -> bool:
+    """Whether only a part of the staged state has arrived; see csrc/transaction/scaffold.h."""
+    return lock.value[28 + int.from_bytes(lock.value[24:28], "little")] == 2
+
+
+def is_decision(record: Record) -> bool:
+    """Whether a record says how a transaction ends."""
+    return record.database == RESERVED_DATABASE and record.key.startswith(b"d")
 
 
 def count_changes(commit: Record) -> int:
