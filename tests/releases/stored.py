@@ -2,6 +2,7 @@
 
     python stored.py                   checks every stored-*.tar.xz beside this script
     python stored.py ARCHIVE...        checks these
+    python stored.py --only quick      runs only the steps of `make test`; `others` runs the rest
     python stored.py --make ARCHIVE    stores data with the installed dkv
 
 An archive has the directory of a cluster, its backups, and expected.json. Each is checked with
@@ -31,10 +32,10 @@ import subprocess
 import sys
 import tarfile
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 import isolation
 import redis
@@ -552,8 +553,41 @@ def secured_anew(top: Path, expected: dict[str, Any]) -> None:
     secured(top, expected)
 
 
-def check(archive: Path, home: Path) -> int:
-    """Runs all checks of one archive, and returns how many have failed."""
+class Step(NamedTuple):
+    """One check of an archive."""
+
+    title: str
+    run: Callable[[Path, dict[str, Any]], None]
+    needs: Collection[str]  # the directories and files at the top of the archive
+    is_quick: bool = False  # `make test` has time for only a few
+
+
+def steps_of(expected: dict[str, Any], names: Collection[str]) -> Iterator[Step]:
+    """The checks for an archive whose files have these names."""
+    for node in expected["addresses"]:
+        yield Step(f"{node} alone", partial(alone, node), ["cluster"])
+    yield Step("all nodes", together, ["cluster"], is_quick=True)
+    yield Step("dkv.Cluster", from_python, ["cluster"])
+    for name in (name for name in EXPORTS if name in names):
+        yield Step(f"import {name}", partial(imported, name), [name])
+    if "secured" in expected:
+        first, last = expected["secured"]["certificates valid"]
+        if first < time.time() < last:
+            yield Step("TLS and users", secured, ["secured"])
+        yield Step("TLS and users, with new certificates", secured_anew, ["secured"])
+    for name, work in CRASHED.items():
+        if name in expected:
+            yield Step(f"killed during {work}", partial(crashed, name), [name])
+    if "requests" in expected:
+        yield Step("killed during large requests", crashed_in_requests, ["requests"], is_quick=True)
+        yield Step("on machines", on_machines, ["machines"], is_quick=True)
+    if "crashed large" in expected:
+        needs = ["cluster", "crashed large", *EXPORTS]
+        yield Step("large data in the files", has_large_data, needs)
+
+
+def check(archive: Path, home: Path, only: str | None) -> int:
+    """Runs the checks of one archive, and returns how many have failed."""
     with tarfile.open(archive) as tar:
         files = {one.name: tar.extractfile(one).read() for one in tar if one.isfile()}
     expected = json.loads(files["expected.json"])
@@ -562,33 +596,21 @@ def check(archive: Path, home: Path) -> int:
         addresses += expected.get(name, {}).get("addresses", {}).values()
     for address in addresses:  # never talk to another program's port
         isolation.reserve(int(address.rpartition(":")[2])).close()
-    steps: dict[str, Callable[[Path, dict[str, Any]], None]]
-    steps = {f"{node} alone": partial(alone, node) for node in expected["addresses"]}
-    steps |= {"all nodes": together, "dkv.Cluster": from_python}
-    steps |= {f"import {name}": partial(imported, name) for name in EXPORTS if name in files}
-    if "secured" in expected:
-        first, last = expected["secured"]["certificates valid"]
-        is_valid = first < time.time() < last
-        steps |= {"TLS and users": secured} if is_valid else {}
-        steps |= {"TLS and users, with new certificates": secured_anew}
-    for name, work in CRASHED.items():
-        steps |= {f"killed during {work}": partial(crashed, name)} if name in expected else {}
-    steps |= {"killed during large requests": crashed_in_requests} if "requests" in expected else {}
-    steps |= {"on machines": on_machines} if "machines" in expected else {}
-    steps |= {"large data in the files": has_large_data} if "crashed large" in expected else {}
-    failures = 0
-    for i, (title, step) in enumerate(steps.items()):
-        top = home / f"{archive.name}-{i}"
-        for name, content in files.items():
+    failures, top = 0, home / "unpacked"
+    for title, run, needs, is_quick in steps_of(expected, files):
+        if only and is_quick != (only == "quick"):
+            continue
+        for name in (name for name in files if name.partition("/")[0] in needs):
             (top / name).parent.mkdir(parents=True, exist_ok=True)
-            (top / name).write_bytes(content)
+            (top / name).write_bytes(files[name])
         try:
-            step(top, expected)
+            run(top, expected)
             result = "whole"
         except (BrokenError, dkv.Error, redis.RedisError) as error:
             failures += 1
             result = "FAILED: " + " ".join(str(error).replace(f"{top}/", "").split())
         print(f"{archive.name} ({len(expected['keys'])} keys), {title}: {result}", flush=True)
+        shutil.rmtree(top)
     return failures
 
 
@@ -597,6 +619,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("archives", nargs="*", type=Path)
     parser.add_argument("--make", type=Path, metavar="ARCHIVE")
+    parser.add_argument("--only", choices=["quick", "others"])
     arguments = parser.parse_args()
     archives = arguments.archives or sorted(Path(__file__).parent.glob("stored-*.tar.xz"))
     if not archives and not arguments.make:
@@ -606,7 +629,7 @@ def main() -> int:
         if arguments.make:
             make(arguments.make, home)
             return 0
-        failures = sum(check(archive, home) for archive in archives)
+        failures = sum(check(archive, home, arguments.only) for archive in archives)
     print(f"failures: {failures}")
     return 1 if failures else 0
 
