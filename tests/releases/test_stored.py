@@ -27,16 +27,20 @@ NODES = ("n1", "n2", "n3")
 STRIDE = 135168  # from one slot of META to the other
 
 # The first release needs a migration. The latest one has the most kinds of data.
-QUICK = ("stored-b36a165.tar.xz", "stored-906b2a3.tar.xz")
-ARCHIVES = [
-    pytest.param(path.name, marks=[] if path.name in QUICK else [pytest.mark.long])
-    for path in sorted(HERE.glob("stored-*.tar.xz"))
-]
+QUICK = ("stored-b36a165.tar.xz", "stored-303f35c.tar.xz")
 
 
-@pytest.mark.parametrize("archive", ARCHIVES)
-def test_stored_data_opens(archive):
-    command = [sys.executable, HERE / "stored.py", HERE / archive]
+def checks():
+    for path in sorted(HERE.glob("stored-*.tar.xz")):
+        if path.name in QUICK:
+            yield pytest.param([path, "--only", "quick"], id=f"{path.name}-quick")
+        options = ["--only", "others"] if path.name in QUICK else []
+        yield pytest.param([path, *options], id=path.name, marks=pytest.mark.long)
+
+
+@pytest.mark.parametrize("arguments", list(checks()))
+def test_stored_data_opens(arguments):
+    command = [sys.executable, HERE / "stored.py", *arguments]
     done = subprocess.run(command, capture_output=True, text=True, timeout=10 * PATIENCE_S)
     assert done.returncode == 0 and done.stdout.endswith("failures: 0\n"), done.stdout + done.stderr
 

@@ -62,9 +62,10 @@ def test_nothing_of_a_release_is_missing(reports, file):
     assert reports[file.name] == []
 
 
-def test_a_recording_has_the_metrics_and_the_same_status_of_each_node():
+@pytest.mark.parametrize("commit", ["906b2a3", "303f35c"])
+def test_a_recording_has_the_metrics_and_the_same_status_of_each_node(commit):
     """Otherwise it depends on which node has served a request."""
-    names = json.loads((HERE / "surface-906b2a3.json").read_text())["surface"]
+    names = json.loads((HERE / f"surface-{commit}.json").read_text())["surface"]
     starts = [f"output: status --json.nodes.{node}." for node in ("n1", "n2", "n3")]
     paths = [{name.removeprefix(one) for name in names if name.startswith(one)} for one in starts]
     assert paths[0] == paths[1] == paths[2]
