@@ -4,10 +4,14 @@
 #include <string.h>
 
 #include "base/err.h"
+#include "coordinator/edit/internal.h"
 #include "coordinator/edit/steps.h"
-#include "coordinator/internal.h"
 #include "coordinator/outcome/caches.h"
+#include "coordinator/outcome/internal.h"
+#include "coordinator/read/internal.h"
+#include "coordinator/request/internal.h"
 #include "coordinator/request/relay.h"
+#include "coordinator/write/internal.h"
 
 /* Countdowns delete at most DELETES_MAX keys every DELETES_MS milliseconds. */
 #define DELETES_MAX 32u

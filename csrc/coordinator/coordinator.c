@@ -3,11 +3,14 @@
 #include <stdlib.h>
 
 #include "base/err.h"
-#include "coordinator/internal.h"
 #include "coordinator/lease/leases.h"
 #include "coordinator/outcome/doubt.h"
+#include "coordinator/read/internal.h"
+#include "coordinator/request/internal.h"
 #include "coordinator/request/restart.h"
+#include "coordinator/round/internal.h"
 #include "coordinator/round/parking.h"
+#include "coordinator/write/internal.h"
 
 /* ---- life ---- */
 

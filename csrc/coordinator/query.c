@@ -25,9 +25,9 @@
 #include "base/err.h"
 #include "base/owner.h"
 #include "coordinator/edit/edit.h"
-#include "coordinator/internal.h"
 #include "coordinator/outcome/held.h"
 #include "coordinator/write/forward.h"
+#include "coordinator/write/internal.h"
 #include "heal/sweeps.h"
 
 #define SINGLE_GETS 8u /* so many overlapping queries of a key need not wait */

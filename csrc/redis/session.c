@@ -23,7 +23,11 @@
 #include <stdlib.h>
 
 #include "redis/answers/inbox.h"
-#include "redis/internal.h"
+#include "redis/answers/internal.h"
+#include "redis/blocking/internal.h"
+#include "redis/commands/internal.h"
+#include "redis/exec/internal.h"
+#include "redis/requests/internal.h"
 
 #define GATHERED_MAX 1024u     /* commands of a pipeline in one batch ... */
 #define GATHERED_BYTES 262144u /* ... and their bytes */

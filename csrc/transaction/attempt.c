@@ -18,6 +18,7 @@
 #include <stdlib.h>
 
 #include "base/err.h"
+#include "coordinator/edit/offer_checks.h"
 #include "coordinator/outcome/held.h"
 #include "coordinator/outcome/journal.h"
 #include "coordinator/request/meeting.h"

@@ -160,9 +160,23 @@ def test_files_call_no_higher_subfolder():
     assert not wrong, "\n".join(wrong)
 
 
+def test_files_include_no_private_header_of_a_higher_subfolder():
+    """So the order also holds for the macros and inline functions of these headers."""
+    wrong = [
+        f"{name} includes {header}"
+        for name, _, text in c_files()
+        for _, header in INCLUDE.findall(text)
+        if re.fullmatch(r"\w+/\w+/internal.h", header)
+        if is_in_higher_subfolder(f"csrc/{header}", name)
+    ]
+    assert not wrong, "\n".join(wrong)
+
+
 def test_the_parts_of_the_replica_keep_their_private_headers_to_themselves():
     """No other header includes one either, so the other parts compile without it."""
-    private = {f"{part}/internal.h" for part in ("heal", "coordinator", "transaction")}
+    parts = ("heal", "coordinator", "transaction", "redis")
+    headers = support.project_files(*(f"csrc/{part}/*internal.h" for part in parts))
+    private = {str(path.relative_to(support.ROOT / "csrc")) for path in headers}
     private |= {
         "coordinator/round/round.h",
         "coordinator/round/parking.h",

@@ -4,7 +4,8 @@
  *
  * A write that waits is in the phase STARTING again. */
 
-#include "coordinator/internal.h"
+#include "coordinator/edit/internal.h"
+#include "coordinator/request/internal.h"
 
 #define POLL_MAX_MS 100u
 #define PATIENCE_MS 1000u /* with one lock; then its attempt is resolved ... */

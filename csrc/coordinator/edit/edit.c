@@ -4,7 +4,8 @@
 #include <stdio.h>
 
 #include "base/err.h"
-#include "coordinator/internal.h"
+#include "coordinator/edit/internal.h"
+#include "coordinator/request/internal.h"
 #include "heal/horizon.h"
 #include "replica/given_time.h"
 #include "value/request.h"

@@ -1,6 +1,6 @@
-/* The checks in the offer of a commit (offer.h, rule 8). */
+#include "coordinator/edit/offer_checks.h"
+
 #include "coordinator/request/meeting.h"
-#include "coordinator/round/offer.h"
 #include "heal/horizon.h"
 
 #define CHECK_BYTES 40u

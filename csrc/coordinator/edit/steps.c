@@ -3,8 +3,8 @@
 #include <assert.h>
 
 #include "base/err.h"
-#include "coordinator/internal.h"
-#include "coordinator/round/offer.h"
+#include "coordinator/edit/internal.h"
+#include "coordinator/edit/offer_checks.h"
 #include "heal/horizon.h"
 #include "model/page_list.h"
 

@@ -4,8 +4,8 @@
 #include <string.h>
 
 #include "base/err.h"
-#include "coordinator/internal.h"
 #include "coordinator/lease/leases.h"
+#include "coordinator/request/internal.h"
 
 #define PAUSE_MS 1000u /* rule 11 */
 #define DOUBLINGS_MAX 4u

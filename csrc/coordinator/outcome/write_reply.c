@@ -4,7 +4,9 @@
 #include <string.h>
 
 #include "base/err.h"
-#include "coordinator/internal.h"
+#include "coordinator/edit/internal.h"
+#include "coordinator/outcome/internal.h"
+#include "coordinator/request/internal.h"
 #include "coordinator/request/restart.h"
 
 #define CURE_DELETION "free space on the disk"

@@ -1,6 +1,6 @@
 /* The tries of a write at its entry node: how one begins, and whether its end leaves a doubt
  * (doubt.h). retry.h decides what follows. */
-#include "coordinator/internal.h"
+#include "coordinator/outcome/internal.h"
 #include "coordinator/outcome/retry.h"
 
 #define REFUSALS_MAX 3u /* doubt.h, rule 1 */

@@ -34,8 +34,9 @@
  * ever find a newer one. */
 #include "base/err.h"
 #include "base/plant.h"
-#include "coordinator/internal.h"
 #include "coordinator/lease/leases.h"
+#include "coordinator/read/internal.h"
+#include "coordinator/request/internal.h"
 #include "coordinator/request/meeting.h"
 #include "coordinator/request/restart.h"
 #include "heal/heal.h"

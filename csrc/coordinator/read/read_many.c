@@ -18,7 +18,9 @@
 #include <stdio.h>
 
 #include "base/err.h"
-#include "coordinator/internal.h"
+#include "coordinator/read/internal.h"
+#include "coordinator/request/internal.h"
+#include "coordinator/round/internal.h"
 #include "heal/arrivals.h"
 #include "heal/horizon.h"
 #include "store/pages.h"

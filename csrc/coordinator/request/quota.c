@@ -4,7 +4,7 @@
 #include <string.h>
 
 #include "base/text.h"
-#include "coordinator/internal.h"
+#include "coordinator/request/internal.h"
 
 void dkv_replica_forget(dkv_replica *replica, request *r) {
     dkv_replica_task_remove(replica, &r->task);

@@ -3,7 +3,7 @@
 #include <string.h>
 
 #include "base/err.h"
-#include "coordinator/internal.h"
+#include "coordinator/request/internal.h"
 
 #define ORIGINS_MAX 1024u  /* that a relay lets pass although its own store does not know them */
 #define RECENT_MS 10000u   /* rule 1: far longer than a round, far shorter than tombstones last */

@@ -4,7 +4,7 @@
 #include <string.h>
 
 #include "base/err.h"
-#include "coordinator/internal.h"
+#include "coordinator/request/internal.h"
 #include "coordinator/request/meeting.h"
 
 #define TELL_ALL_MAX 128u /* members; rule 2 */

@@ -1,7 +1,7 @@
 /* Whether a replica can take a write, as far as this node knows before it sends the record. What a
  * full one takes depends on the write's use (model/use.h). */
 #include "base/err.h"
-#include "coordinator/internal.h"
+#include "coordinator/request/internal.h"
 #include "coordinator/request/restart.h"
 
 #define ROOM_WAIT_MS 3000u /* less than the usual timeouts, so that the client learns the cause */

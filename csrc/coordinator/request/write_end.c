@@ -3,7 +3,7 @@
 #include <stdlib.h>
 
 #include "base/err.h"
-#include "coordinator/internal.h"
+#include "coordinator/request/internal.h"
 #include "heal/heal.h"
 #include "value/request.h"
 

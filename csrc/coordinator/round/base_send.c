@@ -1,5 +1,7 @@
 /* Sends the base of a round to the replicas that lack it, see rule 3 of bases.h. */
+#include "coordinator/request/internal.h"
 #include "coordinator/round/bases.h"
+#include "coordinator/round/internal.h"
 #include "coordinator/round/round.h"
 
 #define SEND_AGAIN_MS 250u /* a base; a replica holds each copy for much longer */

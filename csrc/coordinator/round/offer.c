@@ -1,6 +1,8 @@
 #include "coordinator/round/offer.h"
 
 #include "base/err.h"
+#include "coordinator/edit/offer_checks.h"
+#include "coordinator/request/internal.h"
 #include "coordinator/request/restart.h"
 #include "coordinator/round/bases.h"
 #include "coordinator/round/round.h"

@@ -35,14 +35,6 @@
 
 struct dkv_round;
 
-/* ---- offer_checks.c ---- */
-
-/* NO_MEMORY. */
-int dkv_checks_add(dkv_buf *checks, dkv_key_hash hash, dkv_version version, dkv_hlc since);
-
-/* Whether they hold at this replica, for the record at `token`. */
-bool dkv_checks_hold(const dkv_replica *replica, uint64_t token, dkv_slice checks);
-
 /* ---- the receiver ---- */
 
 /* Rule 2. If it returns true, the promise is given, and the caller stores the record. */

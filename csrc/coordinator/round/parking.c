@@ -1,5 +1,7 @@
 #include "coordinator/round/parking.h"
 
+#include "coordinator/edit/internal.h"
+#include "coordinator/request/internal.h"
 #include "coordinator/round/round.h"
 #include "value/request.h"
 

@@ -1,6 +1,7 @@
 /* Counts the answers in a round, by the rules (c) to (e) of update.c. */
 #include <assert.h>
 
+#include "coordinator/request/internal.h"
 #include "coordinator/round/round.h"
 
 /* Whether a majority of these replicas has a progress in `set`. Those that are not in sync count

@@ -3,6 +3,8 @@
 #include <assert.h>
 
 #include "base/err.h"
+#include "coordinator/outcome/internal.h"
+#include "coordinator/request/internal.h"
 #include "coordinator/request/restart.h"
 #include "coordinator/round/bases.h"
 #include "coordinator/round/round.h"

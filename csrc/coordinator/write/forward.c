@@ -19,11 +19,13 @@
 #include "coordinator/write/forward.h"
 
 #include "base/err.h"
-#include "coordinator/internal.h"
 #include "coordinator/lease/leases.h"
 #include "coordinator/outcome/caches.h"
+#include "coordinator/outcome/internal.h"
+#include "coordinator/request/internal.h"
 #include "coordinator/request/relay.h"
 #include "coordinator/request/restart.h"
+#include "coordinator/write/internal.h"
 
 void dkv_forward_kept(dkv_replica *replica, const dkv_moment *at, const dkv_kept_request *kept,
                       uint64_t id, const dkv_way *way) {

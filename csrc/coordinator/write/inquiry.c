@@ -19,7 +19,8 @@
  * d. A replica that has a newer record must also tell whether a conditional write came between
  *    (dkv_promises_check). Builds for feature level 1 do not, so they are not asked. */
 #include "base/err.h"
-#include "coordinator/internal.h"
+#include "coordinator/request/internal.h"
+#include "coordinator/write/internal.h"
 
 #define WAIT_MS (DKV_BEGIN_MS / 4) /* rule c */
 #define UNSURE_MS 1000u            /* writes inquire for so long after an answer "not in sync" */

@@ -100,11 +100,15 @@
 
 #include "base/err.h"
 #include "base/plant.h"
-#include "coordinator/internal.h"
+#include "coordinator/edit/internal.h"
 #include "coordinator/lease/leases.h"
+#include "coordinator/outcome/internal.h"
+#include "coordinator/request/internal.h"
 #include "coordinator/request/relay.h"
 #include "coordinator/request/restart.h"
+#include "coordinator/round/internal.h"
 #include "coordinator/round/parking.h"
+#include "coordinator/write/internal.h"
 #include "heal/heal.h"
 #include "heal/horizon.h"
 

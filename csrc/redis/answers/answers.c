@@ -4,7 +4,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-#include "redis/internal.h"
+#include "redis/answers/internal.h"
 
 #define SLOTS_FIRST 8u
 #define PORTION_BYTES 262144u /* of long answers */

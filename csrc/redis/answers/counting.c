@@ -2,7 +2,7 @@
  * stats/stats.h. */
 #include <stdlib.h>
 
-#include "redis/internal.h"
+#include "redis/answers/internal.h"
 
 typedef dkv_redis_session session;
 

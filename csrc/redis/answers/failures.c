@@ -8,7 +8,7 @@
  *    all keys. But listings run in any case. */
 #include "base/hash.h"
 #include "model/transaction.h"
-#include "redis/internal.h"
+#include "redis/answers/internal.h"
 
 #define FAILED_MAX DKV_TRANSACTION_KEYS_MAX /* keys; then all count as failed */
 

@@ -9,7 +9,9 @@
 #include <assert.h>
 #include <stdlib.h>
 
-#include "redis/internal.h"
+#include "redis/answers/internal.h"
+#include "redis/blocking/internal.h"
+#include "redis/requests/internal.h"
 #include "value/keyspace.h"
 #include "value/numbers.h"
 #include "value/stream_reads.h"

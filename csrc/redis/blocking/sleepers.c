@@ -1,7 +1,8 @@
 /* Commands that wait for keys, see sleepers.h. */
 #include <stdlib.h>
 
-#include "redis/internal.h"
+#include "redis/answers/internal.h"
+#include "redis/blocking/internal.h"
 #include "value/stream_reads.h"
 
 #define LOOKOUT_MS 60000u /* the timeout of each wait */

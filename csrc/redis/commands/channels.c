@@ -5,7 +5,8 @@
 #include "base/glob.h"
 #include "base/plant.h"
 #include "redis/answers/inbox.h"
-#include "redis/internal.h"
+#include "redis/answers/internal.h"
+#include "redis/commands/internal.h"
 
 #define LONG_NAME "ERR the name of a channel or a pattern has at most 1,024 bytes"
 #define NO_CHANNELS "ERR this port has no channels"

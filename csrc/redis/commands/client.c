@@ -1,5 +1,7 @@
 /* Commands about the connection: who the client is, and how it wants its answers. */
-#include "redis/internal.h"
+#include "redis/answers/internal.h"
+#include "redis/commands/internal.h"
+#include "redis/requests/internal.h"
 
 #define WRONG_NAME "ERR Client names cannot contain spaces, newlines or special characters."
 

@@ -3,7 +3,9 @@
 #include <inttypes.h>
 #include <stdio.h>
 
-#include "redis/internal.h"
+#include "redis/answers/internal.h"
+#include "redis/blocking/internal.h"
+#include "redis/commands/internal.h"
 
 #define IDS_MAX 1024u /* after LIST ID */
 

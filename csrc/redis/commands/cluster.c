@@ -13,7 +13,8 @@
 #include <stdlib.h>
 
 #include "base/hash.h"
-#include "redis/internal.h"
+#include "redis/answers/internal.h"
+#include "redis/commands/internal.h"
 
 #define SLOTS 16384u
 

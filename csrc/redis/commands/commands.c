@@ -4,7 +4,9 @@
 #include <stdio.h>
 
 #include "base/glob.h"
-#include "redis/internal.h"
+#include "redis/answers/internal.h"
+#include "redis/commands/internal.h"
+#include "redis/requests/internal.h"
 
 typedef dkv_redis_session session;
 

@@ -6,7 +6,8 @@
 #include <stdio.h>
 
 #include "base/glob.h"
-#include "redis/internal.h"
+#include "redis/answers/internal.h"
+#include "redis/commands/internal.h"
 #include "value/stream_reads.h"
 #include "value/subcommands.h"
 

@@ -4,7 +4,9 @@
 #include <stdlib.h>
 
 #include "base/glob.h"
-#include "redis/internal.h"
+#include "redis/answers/internal.h"
+#include "redis/commands/internal.h"
+#include "redis/requests/internal.h"
 
 #define PATTERN_MAX 256u /* bytes: matching takes time */
 

@@ -8,7 +8,9 @@
 #include "base/plant.h"
 #include "base/units.h"
 #include "dkv_version.h"
-#include "redis/internal.h"
+#include "redis/answers/internal.h"
+#include "redis/commands/internal.h"
+#include "redis/requests/internal.h"
 
 #define TICK_MS 500u
 

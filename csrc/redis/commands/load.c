@@ -9,7 +9,8 @@
 #include <stdlib.h>
 
 #include "base/units.h"
-#include "redis/internal.h"
+#include "redis/answers/internal.h"
+#include "redis/commands/internal.h"
 
 #define HOT_BYTES 16u
 #define HOT_MS 1000u

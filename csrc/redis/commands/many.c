@@ -20,7 +20,9 @@
 
 #include "base/glob.h"
 #include "base/plant.h"
-#include "redis/internal.h"
+#include "redis/answers/internal.h"
+#include "redis/commands/internal.h"
+#include "redis/requests/internal.h"
 
 #define IN_FLIGHT_MAX 256u
 #define PORTION_ARGS 65536u  /* an even number */

@@ -11,7 +11,8 @@
 #include <inttypes.h>
 #include <stdio.h>
 
-#include "redis/internal.h"
+#include "redis/answers/internal.h"
+#include "redis/commands/internal.h"
 
 #define SHOWN_MAX 65536u /* bytes of the arguments in one line, before they are quoted */
 #define REDACTED " \"(redacted)\""

@@ -6,7 +6,9 @@
 
 #include "base/grow.h"
 #include "model/transaction.h"
-#include "redis/internal.h"
+#include "redis/answers/internal.h"
+#include "redis/commands/internal.h"
+#include "redis/requests/internal.h"
 
 #define WATCHED_MAX 1024u /* keys */
 

@@ -12,7 +12,8 @@
 #include <stdlib.h>
 
 #include "base/glob.h"
-#include "redis/internal.h"
+#include "redis/answers/internal.h"
+#include "redis/commands/internal.h"
 #include "value/items.h"
 
 #define HEAD 4u

@@ -2,7 +2,8 @@
  * first, so a new command need not be removed here to work. */
 #include <stdio.h>
 
-#include "redis/internal.h"
+#include "redis/answers/internal.h"
+#include "redis/commands/internal.h"
 
 static const struct {
     const char *names; /* between spaces */

@@ -2,7 +2,8 @@
 #include <stdio.h>
 
 #include "base/hash.h"
-#include "redis/internal.h"
+#include "redis/answers/internal.h"
+#include "redis/commands/internal.h"
 
 #define PART_MAX (2 * DKV_ADDRESS_MAX + 16u) /* bytes of an event before or after the name */
 

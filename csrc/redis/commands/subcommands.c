@@ -2,7 +2,9 @@
  * all others. Those of OBJECT and its like are in value/subcommands.h. */
 #include <stdio.h>
 
-#include "redis/internal.h"
+#include "redis/answers/internal.h"
+#include "redis/commands/internal.h"
+#include "redis/requests/internal.h"
 #include "value/subcommands.h"
 
 typedef dkv_redis_session session;

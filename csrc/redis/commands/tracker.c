@@ -1,6 +1,8 @@
 /* What a client sees of tracking (tracking.h): CLIENT TRACKING, its relatives, and the notices. */
 #include "redis/answers/inbox.h"
-#include "redis/internal.h"
+#include "redis/answers/internal.h"
+#include "redis/commands/internal.h"
+#include "redis/requests/internal.h"
 
 #define CHANNEL "__redis__:invalidate"
 #define NOTICE_BYTES 64u     /* without its key */

@@ -27,7 +27,10 @@
 #include "base/hash.h"
 #include "base/map.h"
 #include "model/transaction.h"
-#include "redis/internal.h"
+#include "redis/answers/internal.h"
+#include "redis/commands/internal.h"
+#include "redis/exec/internal.h"
+#include "redis/requests/internal.h"
 
 typedef dkv_redis_session session;
 

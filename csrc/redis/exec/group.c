@@ -17,7 +17,11 @@
 #include <stdlib.h>
 
 #include "base/hash.h"
-#include "redis/internal.h"
+#include "redis/answers/internal.h"
+#include "redis/blocking/internal.h"
+#include "redis/commands/internal.h"
+#include "redis/exec/internal.h"
+#include "redis/requests/internal.h"
 
 #define MEMBERS_MAX 128u
 #define COMMANDS_MAX 1024u

@@ -2,7 +2,9 @@
 #include "base/hash.h"
 #include "base/map.h"
 #include "model/transaction.h"
-#include "redis/internal.h"
+#include "redis/commands/internal.h"
+#include "redis/exec/internal.h"
+#include "redis/requests/internal.h"
 
 #define CONDITION_BYTES 64u /* at most, besides the key */
 

@@ -3,7 +3,8 @@
 #include <stdlib.h>
 
 #include "base/units.h"
-#include "redis/internal.h"
+#include "redis/answers/internal.h"
+#include "redis/requests/internal.h"
 
 typedef dkv_redis_session session;
 

@@ -4,7 +4,8 @@
 #include <stdlib.h>
 
 #include "base/glob.h"
-#include "redis/internal.h"
+#include "redis/answers/internal.h"
+#include "redis/requests/internal.h"
 #include "value/listings.h"
 
 typedef dkv_redis_session session;

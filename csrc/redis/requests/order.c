@@ -11,7 +11,7 @@
  *
  * The full order of Redis would let each write wait for a sync. */
 #include "base/hash.h"
-#include "redis/internal.h"
+#include "redis/requests/internal.h"
 
 uint8_t dkv_redis_fills_of(const dkv_command *row) {
     if (row->is_script && row->writes) return DKV_REDIS_BY_SCRIPT;

@@ -12,7 +12,8 @@
 #include <stdlib.h>
 
 #include "base/hash.h"
-#include "redis/internal.h"
+#include "redis/answers/internal.h"
+#include "redis/requests/internal.h"
 
 typedef dkv_redis_session session;
 

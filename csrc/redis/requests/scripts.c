@@ -15,7 +15,8 @@
 #include <strings.h>
 
 #include "model/features.h"
-#include "redis/internal.h"
+#include "redis/answers/internal.h"
+#include "redis/requests/internal.h"
 
 #define SCRIPTS_MAX 1000u   /* of each kind, and in one MULTI */
 #define BYTES_MAX 16777216u /* likewise */

@@ -1,5 +1,6 @@
 /* A session's requests for the cluster's keys (model/settings.h). */
-#include "redis/internal.h"
+#include "redis/answers/internal.h"
+#include "redis/requests/internal.h"
 
 typedef dkv_redis_session session;
 

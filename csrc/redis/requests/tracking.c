@@ -12,7 +12,7 @@
 #include "base/grow.h"
 #include "base/units.h"
 #include "model/report.h"
-#include "redis/internal.h"
+#include "redis/requests/internal.h"
 
 #define SCRIPT_MS 500u               /* rule 5 */
 #define UNSURE_MS 1000u              /* rule 6 */
