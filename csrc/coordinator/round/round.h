@@ -1,9 +1,11 @@
-/* A round, as update.c, offer.c, bases.c and round_*.c share it. update.c has the rules. */
+/* A round, as the files of this folder share it. update.c has the rules. */
 #ifndef DKV_COORDINATOR_ROUND_H
 #define DKV_COORDINATOR_ROUND_H
 
 #include "coordinator/internal.h"
 #include "model/paxos.h"
+
+#define OPEN_RERUNS 4u /* then further updates would keep a round that lacks pages from ending */
 
 typedef enum round_phase { ROUND_ASKS, ROUND_PAUSES, ROUND_WRITES } round_phase;
 
@@ -54,7 +56,43 @@ static inline bool dkv_round_only_syncs(const dkv_round *round) {
     return round->offer == OFFER_TAKEN && round->r.progress[round->r.own_place] == ASKED;
 }
 
+/* Whether any replica has reported a record. */
+static inline bool dkv_round_has_record(const dkv_round *round) {
+    return !dkv_version_is_none(round->proposer.accepted);
+}
+
+/* ---- members.c ---- */
+
+/* Adds the update to those that take part, or to the later ones if the record was already sent. */
+void dkv_round_line_up(dkv_round *round, write_request *w);
+
+/* Takes the update out of its round. */
+void dkv_round_take_out(write_request *w);
+
+/* The update, which is in no list, waits for the end of this round. */
+void dkv_round_leave_to_later(dkv_round *round, write_request *w);
+
+/* ---- run.c ---- */
+
+/* Runs the updates, and takes out those that must wait or have come too late. Returns false if one
+ * keeps finding a lock in the own record alone, which may be outdated. */
+bool dkv_round_run_updates(dkv_replica *replica, const dkv_moment *at, dkv_round *round,
+                           dkv_edit *now);
+
 /* ---- round_count.c; `r` is that of a round ---- */
+
+/* Forgets the newest record, and which replicas have it. */
+void dkv_round_forget_newest(dkv_round *round);
+
+/* Notes the answer of replica `i` to the request for a promise. */
+void dkv_round_note_promise(dkv_replica *replica, dkv_round *round, unsigned i,
+                            const dkv_fetched *answer);
+
+/* A replica that was started again may have forgotten its promise (rule c). */
+void dkv_round_drop_void_promises(const dkv_replica *replica, dkv_round *round);
+
+/* Notes the answer of replica `i` to the new record. */
+void dkv_round_note_vote(dkv_round *round, unsigned i, int err, dkv_held held, bool in_sync);
 
 /* Whether a majority has a progress in `set`. */
 bool dkv_round_has_majority(const request *r, unsigned set);

@@ -1,8 +1,83 @@
-/* Counts the answers in a round, by the rules (c) to (e) of update.c. */
+/* Notes and counts the answers in a round, by the rules (c) to (e) of update.c. */
 #include <assert.h>
 
+#include "base/err.h"
 #include "coordinator/request/internal.h"
 #include "coordinator/round/round.h"
+#include "heal/horizon.h"
+
+/* ---- noting ---- */
+
+void dkv_round_forget_newest(dkv_round *round) {
+    dkv_proposer_forget_value(&round->proposer);
+    round->expires_ms = 0;
+    round->has_value = round->is_doubtful = false;
+    round->votes = round->holders = 0;
+}
+
+/* Notes the record in the promise of replica `i`. */
+static void note_record(dkv_replica *replica, dkv_round *round, unsigned i,
+                        const dkv_fetched *answer) {
+    const dkv_record *record = &answer->record;
+    bool doubts = dkv_horizon_is_doubtful(replica, round->r.hash.token, answer);
+    if (doubts && round->has_sure) return;
+    dkv_reported reported = dkv_proposer_note_promise(&round->proposer, record->version);
+    if (reported == DKV_REPORTED_EARLIER) return;
+    if (reported == DKV_REPORTED_LATER) {
+        round->is_doubtful = doubts;
+        round->kind = record->kind;
+        round->expires_ms = record->expires_ms;
+        round->has_value = record->kind == DKV_KIND_TOMBSTONE;
+        round->votes = round->holders = 0;
+    } else if (record->kind != round->kind) {
+        /* It is a value that has expired, and one of the stores has a tombstone instead. */
+        round->kind = DKV_KIND_TOMBSTONE;
+        round->expires_ms = 0;
+        round->has_value = true;
+    }
+    round->holders |= (uint16_t)(1u << i);
+    if (answer->durable) round->votes |= (uint16_t)(1u << i);
+    if (answer->version_only || round->has_value) return;
+    round->expires_ms = record->expires_ms;
+    round->type = record->type;
+    round->has_value = !dkv_replica_keep(replica, &round->value, record->value);
+    round->lacks_memory |= !round->has_value;
+}
+
+void dkv_round_note_promise(dkv_replica *replica, dkv_round *round, unsigned i,
+                            const dkv_fetched *answer) {
+    dkv_version stored = answer->err ? (dkv_version){0} : answer->record.version;
+    dkv_version obstacle = dkv_paxos_obstacle(answer->promised, stored, round->proposer.ballot);
+    dkv_proposer_note_obstacle(&round->proposer, obstacle);
+    if (!dkv_version_is_none(obstacle) || (answer->err && answer->err != DKV_ERR_NOT_FOUND)) {
+        round->r.progress[i] = FAILED;
+        return;
+    }
+    round->r.progress[i] = answer->in_sync ? HAS : NOT_IN_SYNC;
+    round->has_sure |= answer->in_sync;
+    if (round->has_sure && round->is_doubtful) dkv_round_forget_newest(round);
+    if (!answer->err) {
+        note_record(replica, round, i, answer);
+    } else if (!dkv_round_has_record(round)) {
+        round->votes |= (uint16_t)(1u << i);
+    }
+}
+
+void dkv_round_drop_void_promises(const dkv_replica *replica, dkv_round *round) {
+    for (unsigned i = 0; i < round->r.n; i++) {
+        if (dkv_replica_is_own(&round->r, i) || round->r.progress[i] == FAILED) continue;
+        if (dkv_peers_run(replica->options.peers, round->r.list[i]) == round->runs[i]) continue;
+        if (DKV_PLANTED(FORGET_PROMISES) || round->r.progress[i] == CONNECTING) continue;
+        round->r.progress[i] = FAILED;
+    }
+}
+
+void dkv_round_note_vote(dkv_round *round, unsigned i, int err, dkv_held held, bool in_sync) {
+    progress voted = in_sync ? HAS : NOT_IN_SYNC;
+    round->r.progress[i] = (uint8_t)(err ? FAILED : held == DKV_HELD ? voted : MAY_HAVE);
+}
+
+/* ---- counting ---- */
 
 /* Whether a majority of these replicas has a progress in `set`. Those that are not in sync count
  * only if nobody else could know more: all others have answered, or have the key too (c, d). */

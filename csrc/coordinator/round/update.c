@@ -70,14 +70,12 @@
 #include "base/plant.h"
 #include "coordinator/edit/internal.h"
 #include "coordinator/lease/leases.h"
-#include "coordinator/outcome/doubt.h"
 #include "coordinator/outcome/internal.h"
 #include "coordinator/request/internal.h"
 #include "coordinator/request/restart.h"
 #include "coordinator/round/bases.h"
 #include "coordinator/round/internal.h"
 #include "coordinator/round/offer.h"
-#include "coordinator/round/parking.h"
 #include "coordinator/round/round.h"
 #include "heal/heal.h"
 #include "heal/horizon.h"
@@ -86,7 +84,6 @@
 #define PAUSE_MAX_MS 64u /* before the next attempt */
 #define IDLE_MS 2u       /* a round for which nobody waits may wait so long for company */
 #define ANSWER_MS 1000u  /* how long a round waits for a replica that is up and does not answer */
-#define OPEN_RERUNS 4u   /* then further updates would keep a round that lacks pages from ending */
 
 static const dkv_task_kind round_kind;
 
@@ -151,30 +148,13 @@ static dkv_round *round_new(dkv_replica *replica, const write_request *w, bool *
 
 /* ---- answers to clients ---- */
 
-/* Takes the update out of its round. */
-static void take_out(write_request *w) {
-    dkv_round *round = w->update->round;
-    write_request *before = NULL, *at = round->first;
-    write_request **first = &round->first, **last = &round->last;
-    while (at && at != w) before = at, at = at->update->next;
-    if (!at) {
-        first = &round->later;
-        last = &round->latest;
-        for (before = NULL, at = round->later; at != w; at = at->update->next) before = at;
-    }
-    *(before ? &before->update->next : first) = w->update->next;
-    if (*last == w) *last = before;
-    w->update->round = NULL;
-    w->update->next = NULL;
-}
-
 /* Answers all updates of a round that has written nothing, and frees it. Without `detail`, the own
  * store has refused its record. */
 static void refuse_all(dkv_replica *replica, const dkv_moment *at, dkv_round *round, int err,
                        const char *detail) {
     while (round->first) {
         write_request *w = round->first;
-        take_out(w);
+        dkv_round_take_out(w);
         dkv_round_answer(replica, at, w, round, err, DKV_OUTCOME_NOT_APPLIED,
                          detail ? detail : dkv_write_why_refused(w, err));
     }
@@ -210,13 +190,6 @@ static void ask_one(dkv_replica *replica, const dkv_moment *at, dkv_round *round
     round->r.progress[i] = ASKED;
 }
 
-static void forget_newest(dkv_round *round) {
-    dkv_proposer_forget_value(&round->proposer);
-    round->expires_ms = 0;
-    round->has_value = round->is_doubtful = false;
-    round->votes = round->holders = 0;
-}
-
 static void ask_others(dkv_replica *replica, const dkv_moment *at, dkv_round *round) {
     round->offer = OFFER_NONE;
     for (unsigned i = 0; i < round->r.n; i++) {
@@ -238,7 +211,7 @@ static void ask_all(dkv_replica *replica, const dkv_moment *at, dkv_round *round
     round->is_idle = false;
     round->asked_ns = at->now_ns;
     dkv_replica_set_timer(replica, &round->r, at->now_ns + dkv_ns_of_ms(ANSWER_MS));
-    forget_newest(round);
+    dkv_round_forget_newest(round);
     round->has_sure = false;
     if (replica->promises && dkv_promises_cover(replica->promises, round->proposer.ballot) &&
         dkv_offer_is_possible(replica, at, round)) {
@@ -261,7 +234,7 @@ static void pause(dkv_replica *replica, const dkv_moment *at, dkv_round *round, 
     for (write_request *w = round->first, *next; lacks_votes && w; w = next) {
         next = w->update->next;
         if (at->now_ns < dkv_replica_patient_until(replica, w->begun_ns)) continue;
-        take_out(w);
+        dkv_round_take_out(w);
         dkv_round_answer(replica, at, w, round, DKV_ERR_UNAVAILABLE, DKV_OUTCOME_NOT_APPLIED,
                          "too few replicas that are in sync can be reached; nothing was written");
     }
@@ -274,69 +247,6 @@ static void pause(dkv_replica *replica, const dkv_moment *at, dkv_round *round, 
     round->r.phase = ROUND_PAUSES;
     int64_t pause_ns = (int64_t)dkv_rand_below(&replica->rand, (uint64_t)dkv_ns_of_ms(most_ms));
     dkv_replica_set_timer(replica, &round->r, at->now_ns + pause_ns);
-}
-
-/* Notes the record in the promise of replica `i`. */
-static void note_record(dkv_replica *replica, dkv_round *round, unsigned i,
-                        const dkv_fetched *answer) {
-    const dkv_record *record = &answer->record;
-    bool doubts = dkv_horizon_is_doubtful(replica, round->r.hash.token, answer);
-    if (doubts && round->has_sure) return;
-    dkv_reported reported = dkv_proposer_note_promise(&round->proposer, record->version);
-    if (reported == DKV_REPORTED_EARLIER) return;
-    if (reported == DKV_REPORTED_LATER) {
-        round->is_doubtful = doubts;
-        round->kind = record->kind;
-        round->expires_ms = record->expires_ms;
-        round->has_value = record->kind == DKV_KIND_TOMBSTONE;
-        round->votes = round->holders = 0;
-    } else if (record->kind != round->kind) {
-        /* It is a value that has expired, and one of the stores has a tombstone instead. */
-        round->kind = DKV_KIND_TOMBSTONE;
-        round->expires_ms = 0;
-        round->has_value = true;
-    }
-    round->holders |= (uint16_t)(1u << i);
-    if (answer->durable) round->votes |= (uint16_t)(1u << i);
-    if (answer->version_only || round->has_value) return;
-    round->expires_ms = record->expires_ms;
-    round->type = record->type;
-    round->has_value = !dkv_replica_keep(replica, &round->value, record->value);
-    round->lacks_memory |= !round->has_value;
-}
-
-static bool has_record(const dkv_round *round) {
-    return !dkv_version_is_none(round->proposer.accepted);
-}
-
-/* Notes the answer of replica `i` in round 1. */
-static void note_promise(dkv_replica *replica, dkv_round *round, unsigned i,
-                         const dkv_fetched *answer) {
-    dkv_version stored = answer->err ? (dkv_version){0} : answer->record.version;
-    dkv_version obstacle = dkv_paxos_obstacle(answer->promised, stored, round->proposer.ballot);
-    dkv_proposer_note_obstacle(&round->proposer, obstacle);
-    if (!dkv_version_is_none(obstacle) || (answer->err && answer->err != DKV_ERR_NOT_FOUND)) {
-        round->r.progress[i] = FAILED;
-        return;
-    }
-    round->r.progress[i] = answer->in_sync ? HAS : NOT_IN_SYNC;
-    round->has_sure |= answer->in_sync;
-    if (round->has_sure && round->is_doubtful) forget_newest(round);
-    if (!answer->err) {
-        note_record(replica, round, i, answer);
-    } else if (!has_record(round)) {
-        round->votes |= (uint16_t)(1u << i);
-    }
-}
-
-/* A replica that was started again may have forgotten its promise (rule c). */
-static void drop_void_promises(const dkv_replica *replica, dkv_round *round) {
-    for (unsigned i = 0; i < round->r.n; i++) {
-        if (dkv_replica_is_own(&round->r, i) || round->r.progress[i] == FAILED) continue;
-        if (dkv_peers_run(replica->options.peers, round->r.list[i]) == round->runs[i]) continue;
-        if (DKV_PLANTED(FORGET_PROMISES) || round->r.progress[i] == CONNECTING) continue;
-        round->r.progress[i] = FAILED;
-    }
 }
 
 static void run(dkv_replica *replica, const dkv_moment *at, dkv_round *round, bool has_expired);
@@ -369,16 +279,16 @@ static void consider_promises(dkv_replica *replica, const dkv_moment *at, dkv_ro
     }
     progress own = round->r.progress[round->r.own_place];
     bool is_sure = own == HAS || (own == NOT_IN_SYNC && DKV_PLANTED(OFFER_OUT_OF_SYNC));
-    if (round->offer && is_sure && (round->has_value || !has_record(round))) {
+    if (round->offer && is_sure && (round->has_value || !dkv_round_has_record(round))) {
         consider_life(replica, at, round);
         return;
     }
     if (round->offer) ask_others(replica, at, round);
-    drop_void_promises(replica, round);
+    dkv_round_drop_void_promises(replica, round);
     if (!dkv_round_has_majority(&round->r, DKV_SET(HAS))) {
         if (dkv_round_has_majority(&round->r, DKV_SET(HAS) | PENDING)) return;
         pause(replica, at, round, !dkv_proposer_is_refused(&round->proposer));
-    } else if (has_record(round) && !round->has_value) {
+    } else if (dkv_round_has_record(round) && !round->has_value) {
         if (round->r.progress[round->r.own_place] == ASKED) return; /* it may have the value */
         round->fetches_all = true; /* this node's own record is not the newest */
         ask_all(replica, at, round);
@@ -400,7 +310,7 @@ static void begin_writing(dkv_replica *replica, const dkv_moment *at, dkv_round 
     }
     write_request *last = round->last;
     if (DKV_PLANTED(ANSWER_AT_HAND_OVER) && last && last->update->parked_ns) {
-        take_out(last);
+        dkv_round_take_out(last);
         dkv_round_answer_result(replica, at, last, NULL);
     }
 }
@@ -418,7 +328,7 @@ static void refuse_first_use(dkv_replica *replica, const dkv_moment *at, dkv_rou
     for (write_request *w = round->first, *next; w; w = next) {
         next = w->update->next;
         if (dkv_replica_granted_use(replica, w->update->use) > first) continue;
-        take_out(w);
+        dkv_round_take_out(w);
         dkv_round_answer(replica, at, w, round, err, DKV_OUTCOME_NOT_APPLIED, why);
     }
     if (round->first) {
@@ -471,15 +381,6 @@ static void write_record(dkv_replica *replica, const dkv_moment *at, dkv_round *
     settle(replica, at, round);
 }
 
-/* The update, which is in no list, waits for the end of this round. */
-static void leave_to_later(dkv_round *round, write_request *w) {
-    assert((w->r.phase != WRITE_VOTED || DKV_PLANTED(RUN_AGAIN)) && "rule a");
-    w->r.phase = WRITE_IN_ROUND;
-    w->update->round = round;
-    *(round->latest ? &round->latest->update->next : &round->later) = w;
-    round->latest = w;
-}
-
 /* Begins the next round with the updates that have waited for the end of this one. */
 static void begin_next(dkv_replica *replica, const dkv_moment *at, dkv_round *round) {
     write_request *w = round->later;
@@ -502,9 +403,9 @@ static void end_unchanged(dkv_replica *replica, const dkv_moment *at, dkv_round 
     while (round->first) {
         write_request *w = round->first;
         assert(!w->update->has_changed && "rule e");
-        take_out(w);
+        dkv_round_take_out(w);
         if (w->update->joined_ns > round->asked_ns) {
-            leave_to_later(round, w);
+            dkv_round_leave_to_later(round, w);
         } else {
             dkv_round_answer_result(replica, at, w, round);
         }
@@ -565,83 +466,6 @@ static unsigned count_declared_lost(const dkv_replica *replica) {
     return n;
 }
 
-/* Lets a parked pop follow `w` if there is an item for it. Returns the update that runs next. */
-static write_request *hand_over(dkv_replica *replica, const dkv_moment *at, dkv_round *round,
-                                const dkv_edit *now, write_request *w) {
-    write_request *next = w->update->next;
-    bool has_pop =
-        next && next->update->parked_ns && !next->update->is_withdrawn; /* of a former run */
-    write_request *pop = now->changes && !has_pop ? dkv_parked_take(replica, at, round, now) : NULL;
-    if (!pop) return next;
-    if (!DKV_PLANTED(END_IN_ROUND)) dkv_replica_set_timer(replica, &pop->r, pop->r.deadline_ns);
-    pop->r.phase = WRITE_IN_ROUND;
-    pop->update->round = round;
-    pop->update->joined_ns = at->now_ns;
-    pop->update->next = next;
-    w->update->next = pop;
-    if (round->last == w) round->last = pop;
-    return pop;
-}
-
-/* Runs the updates, and takes out those that must wait or have come too late. Returns false if one
- * keeps finding a lock in the own record alone, which may be outdated. */
-static bool run_updates(dkv_replica *replica, const dkv_moment *at, dkv_round *round,
-                        dkv_edit *now) {
-    size_t receipts_len = 0;
-    bool have_run = true;
-    for (write_request *w = round->first, *next; w; w = next) {
-        dkv_update *u = w->update;
-        next = u->next;
-        assert(w->r.phase == WRITE_IN_ROUND && "rule a");
-        if (u->is_withdrawn) {
-            take_out(w);
-            dkv_round_answer(replica, at, w, NULL, DKV_ERR_CANCELLED, DKV_OUTCOME_NOT_APPLIED,
-                             "the client has gone; nothing was changed");
-            continue;
-        }
-        if (round->workspace.reruns > OPEN_RERUNS && u->joined_ns > round->closed_ns) {
-            take_out(w);
-            u->blocker = (dkv_version){0};
-            dkv_blocked_add(replica, at, w);
-            continue;
-        }
-        bool is_run = !dkv_steps_intercept(replica, at, now, w) && !u->is_blocked;
-        if (is_run && w->asked.ticket.hlc && receipts_len >= DKV_RECEIPTS_FULL) {
-            u->is_blocked = true;
-            u->blocker = (dkv_version){0};
-        } else if (is_run && !u->gives_tickets && !(DKV_PLANTED(HAND_PAST_FENCE) && u->parked_ns) &&
-                   !dkv_ticket_allows(replica, w->asked.ticket, now->ballot)) {
-            take_out(w);
-            w->stale = true;
-            u->err = DKV_OK;
-            dkv_round_answer(replica, at, w, NULL, DKV_ERR_DEADLINE, DKV_OUTCOME_NOT_APPLIED,
-                             "the write has waited too long for its turn; nothing was written");
-            continue;
-        } else if (is_run) {
-            dkv_edit_update(replica, at, now, w);
-            if (w->asked.ticket.hlc && u->has_changed)
-                receipts_len += dkv_receipt_len(dkv_receipt_value(&w->asked, &u->value).len);
-        }
-        if (!u->is_blocked && is_run && dkv_parking_wants(at, w)) {
-            take_out(w);
-            dkv_parked_add(replica, at, w);
-            continue;
-        }
-        if (!u->is_blocked) {
-            next = hand_over(replica, at, round, now, w);
-            continue;
-        }
-        if (now->is_offer && u->blocker.hlc &&
-            (u->blocked_ns < at->now_ns || dkv_blocked_is_held(w))) {
-            have_run = false;
-            continue;
-        }
-        take_out(w);
-        (dkv_blocked_is_held(w) ? dkv_round_answer_held : dkv_blocked_add)(replica, at, w);
-    }
-    return have_run;
-}
-
 /* If a page is gone, the other replicas have a newer record by now, or it is lost. */
 static void pages_loaded(dkv_replica *replica, const dkv_moment *at, dkv_workspace *workspace) {
     dkv_round *round = DKV_OWNER(workspace, dkv_round, workspace);
@@ -673,7 +497,7 @@ static void run(dkv_replica *replica, const dkv_moment *at, dkv_round *round, bo
                          .kind = DKV_KIND_TOMBSTONE};
     bool is_lost =
         DKV_PLANTED(COUNT_ANY_LOSS) && 2 * count_declared_lost(replica) > round->r.quotas[0].n;
-    if (has_record(round) && round->kind == DKV_KIND_VALUE && !is_lost) {
+    if (dkv_round_has_record(round) && round->kind == DKV_KIND_VALUE && !is_lost) {
         record.kind = DKV_KIND_VALUE;
         record.value = dkv_buf_slice(&round->value);
         record.type = round->type;
@@ -686,7 +510,7 @@ static void run(dkv_replica *replica, const dkv_moment *at, dkv_round *round, bo
     now.is_offer = round->offer == OFFER_PREPARED;
     now.workspace = &round->workspace;
     dkv_workspace_begin_run(replica, now.workspace);
-    bool have_run = run_updates(replica, at, round, &now);
+    bool have_run = dkv_round_run_updates(replica, at, round, &now);
     for (write_request *w = round->first; w; w = w->update->next) {
         dkv_update *u = w->update;
         u->version = learns_version(w) ? newest : (dkv_version){0};
@@ -728,7 +552,7 @@ static void run(dkv_replica *replica, const dkv_moment *at, dkv_round *round, bo
 static void give_up(dkv_replica *replica, const dkv_moment *at, dkv_round *round) {
     while (round->first) {
         write_request *w = round->first;
-        take_out(w);
+        dkv_round_take_out(w);
         if (w->update->has_changed && !DKV_PLANTED(RUN_AGAIN)) {
             dkv_round_answer(
                 replica, at, w, round, DKV_ERR_UNAVAILABLE, DKV_OUTCOME_UNKNOWN,
@@ -737,7 +561,7 @@ static void give_up(dkv_replica *replica, const dkv_moment *at, dkv_round *round
                 "read the key");
             continue;
         }
-        leave_to_later(round, w);
+        dkv_round_leave_to_later(round, w);
     }
 }
 
@@ -799,7 +623,7 @@ static void settle(dkv_replica *replica, const dkv_moment *at, dkv_round *round)
         if (!dkv_round_reaches_level(&round->r, w, CONFIRMED) && may_reach) continue;
         if (may_reach && is_held_up(replica, at, round, w)) continue;
         if (may_reach && awaits_rest(replica, at, round, w)) continue;
-        take_out(w);
+        dkv_round_take_out(w);
         if (may_reach || w->update->err) {
             dkv_round_answer_result(replica, at, w, round);
         } else {
@@ -823,12 +647,6 @@ static void settle(dkv_replica *replica, const dkv_moment *at, dkv_round *round)
     round_free(replica, round);
 }
 
-/* Notes the answer of replica `i` in round 2. */
-static void note_vote(dkv_round *round, unsigned i, int err, dkv_held held, bool in_sync) {
-    progress voted = in_sync ? HAS : NOT_IN_SYNC;
-    round->r.progress[i] = (uint8_t)(err ? FAILED : held == DKV_HELD ? voted : MAY_HAVE);
-}
-
 /* ---- events ---- */
 
 /* The last steps of transactions leave with the next round of any key, and share its messages and
@@ -839,24 +657,6 @@ static void wake_idle_rounds(dkv_replica *replica, const dkv_moment *at) {
     for (request *r = replica->coordinator->rounds; r; r = r->next) {
         if (((dkv_round *)r)->is_idle) dkv_replica_set_timer(replica, r, at->now_ns);
     }
-}
-
-/* An UNLOCK comes first, or the others would have to wait for it. Then come those that have waited.
- * A busy coordinator sends its next LOCK together with the UNLOCK, and would starve them. */
-static bool goes_ahead(const dkv_update *u) {
-    return u->step == DKV_STEP_UNLOCK || (u->is_blocked && !DKV_PLANTED(STARVE_WAITER));
-}
-
-static void line_up(dkv_round *round, write_request *w) {
-    bool is_later = round->r.phase == ROUND_WRITES;
-    write_request **last = is_later ? &round->latest : &round->last;
-    write_request **place = is_later ? &round->later : &round->first;
-    if (!goes_ahead(w->update) && *last) place = &(*last)->update->next;
-    while (w->update->step != DKV_STEP_UNLOCK && *place && goes_ahead((*place)->update))
-        place = &(*place)->update->next;
-    w->update->next = *place;
-    *place = w;
-    if (!w->update->next) *last = w;
 }
 
 void dkv_update_begin(dkv_replica *replica, const dkv_moment *at, write_request *w) {
@@ -876,7 +676,7 @@ void dkv_update_begin(dkv_replica *replica, const dkv_moment *at, write_request 
     w->update->round = round;
     w->update->joined_ns = at->now_ns;
     if (w->update->step == DKV_STEP_UNLOCK) dkv_blocked_wake(replica, at, w->r.hash.token);
-    line_up(round, w);
+    dkv_round_line_up(round, w);
     dkv_clock_observe(&replica->clock, at->wall_ms, w->asked.ticket.hlc);
     dkv_hlc seen = dkv_hlc_bounded(w->asked.last_seen.hlc, at->wall_ms); /* only a hint */
     if (is_new) dkv_proposer_note_obstacle(&round->proposer, (dkv_version){.hlc = seen});
@@ -902,7 +702,7 @@ void dkv_update_timer(dkv_replica *replica, const dkv_moment *at, write_request 
         settle(replica, at, round);
         return;
     }
-    take_out(w);
+    dkv_round_take_out(w);
     if (w->update->is_decided) {
         dkv_offers_pause(replica, at);
         dkv_round_answer_result(replica, at, w, round);
@@ -930,13 +730,13 @@ static void round_answered(dkv_replica *replica, const dkv_moment *at, task *t, 
     int i = dkv_replica_place(&round->r, peer);
     if (i < 0 || round->r.progress[i] != ASKED) return;
     if (message->kind == DKV_MSG_FETCH_REPLY && round->r.phase == ROUND_ASKS) {
-        note_promise(replica, round, (unsigned)i, &message->fetch_reply);
+        dkv_round_note_promise(replica, round, (unsigned)i, &message->fetch_reply);
         consider_promises(replica, at, round);
     } else if (message->kind == DKV_MSG_APPLY_REPLY && round->r.phase == ROUND_WRITES) {
         int err = message->apply_reply.err;
         if (!round->offer || dkv_offer_answered(replica, at, round, (unsigned)i, err)) {
-            note_vote(round, (unsigned)i, err, message->apply_reply.held,
-                      !message->apply_reply.not_in_sync);
+            dkv_round_note_vote(round, (unsigned)i, err, message->apply_reply.held,
+                                !message->apply_reply.not_in_sync);
         }
         if (round->offer == OFFER_OPEN && round->declined) { /* the other's disk may hang */
             dkv_replica_set_timer(replica, &round->r, at->now_ns + dkv_ns_of_ms(ANSWER_MS));
@@ -950,7 +750,8 @@ static void round_stored(dkv_replica *replica, const dkv_moment *at, task *t,
     dkv_round *round = (dkv_round *)t;
     bool in_sync = dkv_trust_proves_absence(replica->options.trust, round->r.hash.token);
     if (round->r.phase != ROUND_WRITES) return;
-    note_vote(round, (unsigned)round->r.own_place, event->err, round->own_applied.held, in_sync);
+    dkv_round_note_vote(round, (unsigned)round->r.own_place, event->err, round->own_applied.held,
+                        in_sync);
     settle(replica, at, round);
 }
 
