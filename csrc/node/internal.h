@@ -1,6 +1,7 @@
 /* Shared by the files of csrc/node:
  *
  * - node.c: creation and events
+ * - status.c: what hosts ask between two steps
  * - readiness.c: answers whether the node is ready
  * - upgrade.c: raises the feature level when an operator asks for it
  * - change.c: changes of the cluster map that operators and other members ask for
