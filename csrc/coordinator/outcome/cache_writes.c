@@ -3,8 +3,10 @@
 #include <stdlib.h>
 
 #include "base/err.h"
+#include "base/owner.h"
 #include "coordinator/internal.h"
 #include "coordinator/outcome/caches.h"
+#include "coordinator/outcome/waiter.h"
 #include "model/caches.h"
 #include "store/usage.h"
 #include "value/request.h"
@@ -14,24 +16,15 @@
 #define POLL_MS 2u
 #define RELEASE_MAX 256u /* requests in one step ... */
 #define RELEASE_BYTES \
-    DKV_VALUE_MAX /* ... and their bytes: commands count only when they have run */
-#define RENEW_MS (DKV_BEGIN_MS / 8) /* after a longer wait, a write needs more time to begin */
-#define FEW_PAGES_BYTES 4096u       /* shorter commands add no pages worth mentioning */
-
-typedef struct waiter {
-    task task; /* first. It has only a timer, for the end of its patience */
-    struct waiter *next, **link;
-    struct dkv_cache_line *line;
-    int64_t since_ns;
-    dkv_kept_request kept; /* its slices are stored after the struct */
-} waiter;
+    DKV_VALUE_MAX             /* ... and their bytes: commands count only when they have run */
+#define FEW_PAGES_BYTES 4096u /* shorter commands add no pages worth mentioning */
 
 /* The writes that wait for one cache, in the order in which they came. */
 typedef struct dkv_cache_line {
     task task; /* first. It has only a timer */
     uint8_t database;
     bool is_releasing;
-    waiter *first, **end;
+    dkv_waiters waiters; /* each has a timer, for the end of its patience */
 } line;
 
 /* ---- the state of the nodes ---- */
@@ -177,57 +170,37 @@ bool dkv_caches_need_replica(const dkv_replica *replica, const dkv_moment *at, u
 
 /* ---- waiting ---- */
 
-/* The caller frees it. */
-static void take_out(dkv_replica *replica, waiter *w) {
-    *w->link = w->next;
-    *(w->next ? &w->next->link : &w->line->end) = w->link;
-    dkv_replica_task_remove(replica, &w->task);
-    replica->counts.requests--;
-    replica->counts.cache_waiters--;
-}
-
 static void waiter_due(dkv_replica *replica, const dkv_moment *at, task *t) {
-    waiter *w = (waiter *)t;
-    take_out(replica, w);
-    refuse(replica, at, w->kept.to, w->kept.asked.op, w->line->database, DKV_ERR_NO_SPACE,
+    dkv_waiter *w = (dkv_waiter *)t;
+    const line *l = DKV_OWNER(w->queue, line, waiters);
+    refuse(replica, at, w->kept.to, w->kept.asked.op, l->database, DKV_ERR_NO_SPACE,
            "the nodes have not made room in time: try again, and see `dkv status`");
-    free(w);
+    dkv_waiter_del(replica, w);
 }
 
 static const dkv_task_kind waiter_kind = {.due = waiter_due};
 
-/* A client without `wait_ms` sends a write again by itself if that has come too late. */
-static void release(dkv_replica *replica, const dkv_moment *at, waiter *w) {
-    dkv_kept_request *kept = &w->kept;
-    dkv_request *next = &kept->asked;
-    uint64_t waited_ms = (uint64_t)((at->now_ns - w->since_ns) / DKV_NS_PER_MS);
-    next->timeout_ms = dkv_kept_ms_until(at, kept->deadline_ns);
-    next->wait_ms = dkv_kept_ms_until(at, kept->waits_until_ns);
-    if (!next->timeout_ms) {
+static void release_first(dkv_replica *replica, const dkv_moment *at, line *l) {
+    dkv_waiter *w = l->waiters.first;
+    if (!dkv_waiter_has_time(at, w)) {
         waiter_due(replica, at, &w->task);
         return;
     }
-    if (waited_ms > RENEW_MS && next->wait_ms && next->begin_by_ms &&
-        at->effects->is_awaited(at->effects->user, kept->to.id)) {
-        next->begin_by_ms += waited_ms;
-    }
-    take_out(replica, w);
-    w->line->is_releasing = true;
-    replica->hooks.try_again(replica, at, kept->to, next);
-    w->line->is_releasing = false;
-    free(w);
+    l->is_releasing = true;
+    dkv_waiter_resume(replica, at, w);
+    l->is_releasing = false;
 }
 
 static void line_due(dkv_replica *replica, const dkv_moment *at, task *t) {
     line *l = (line *)t;
     size_t bytes = 0;
-    for (unsigned n = 0; l->first && n < RELEASE_MAX && bytes < RELEASE_BYTES; n++) {
+    for (unsigned n = 0; l->waiters.first && n < RELEASE_MAX && bytes < RELEASE_BYTES; n++) {
         bool waits = waiting_caches(replica, at, pressure_of_all(replica, at)) >> l->database & 1;
         if (waits && !replica->is_stopping) break;
-        bytes += dkv_request_bytes(&l->first->kept.asked);
-        release(replica, at, l->first);
+        bytes += dkv_request_bytes(&l->waiters.first->kept.asked);
+        release_first(replica, at, l);
     }
-    if (l->first) dkv_replica_task_wake(replica, t, at->now_ns + dkv_ns_of_ms(POLL_MS));
+    if (l->waiters.first) dkv_replica_task_wake(replica, t, at->now_ns + dkv_ns_of_ms(POLL_MS));
 }
 
 static const dkv_task_kind line_kind = {.due = line_due};
@@ -238,7 +211,7 @@ static line *line_of(dkv_replica *replica, uint8_t database) {
     if (l) return l;
     l = malloc(sizeof *l);
     if (!l) return NULL;
-    *l = (line){.task.kind = &line_kind, .database = database, .end = &l->first};
+    *l = (line){.task.kind = &line_kind, .database = database};
     if (dkv_replica_task_set_timer(replica, &l->task, INT64_MAX)) {
         free(l);
         return NULL;
@@ -251,24 +224,18 @@ static bool line_up(dkv_replica *replica, const dkv_moment *at, reply_to to,
                     const dkv_request *asked, uint8_t database) {
     if (replica->counts.cache_waiters >= DKV_CACHE_WAITERS_MAX) return false;
     line *l = line_of(replica, database);
-    waiter *w = l ? malloc(sizeof *w + dkv_request_bytes(asked)) : NULL;
+    dkv_kept_request kept = dkv_kept_of(at, to, asked);
+    dkv_waiter *w = l ? dkv_waiter_new(replica, at, &kept, DKV_WAITS_FOR_EVICTION) : NULL;
     if (!w) return false;
-    *w = (waiter){.task.kind = &waiter_kind,
-                  .link = l->end,
-                  .line = l,
-                  .since_ns = at->now_ns,
-                  .kept = dkv_kept_of(at, to, asked)};
+    w->task.kind = &waiter_kind;
     int64_t patience_ns = (w->kept.deadline_ns - at->now_ns) / 4 * 3;
     if (dkv_replica_task_set_timer(replica, &w->task, at->now_ns + patience_ns)) {
-        free(w);
+        dkv_waiter_del(replica, w);
         return false;
     }
-    dkv_request_move(&w->kept.asked, (uint8_t *)(w + 1));
-    if (!l->first) dkv_replica_task_wake(replica, &l->task, at->now_ns + dkv_ns_of_ms(POLL_MS));
-    *l->end = w;
-    l->end = &w->next;
-    replica->counts.requests++;
-    replica->counts.cache_waiters++;
+    if (!l->waiters.first)
+        dkv_replica_task_wake(replica, &l->task, at->now_ns + dkv_ns_of_ms(POLL_MS));
+    dkv_waiters_add(&l->waiters, w);
     return true;
 }
 
@@ -281,7 +248,7 @@ static int awaited_cache(dkv_replica *replica, const dkv_moment *at, uint32_t ca
         const line *l = replica->coordinator->cache_lines[i];
         if (!(caches >> i & 1)) continue;
         if (l && l->is_releasing) return -1;
-        if (waiting >> i & 1 || (l && l->first)) awaited = i;
+        if (waiting >> i & 1 || (l && l->waiters.first)) awaited = i;
     }
     return awaited;
 }

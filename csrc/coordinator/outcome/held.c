@@ -5,22 +5,18 @@
 #include "base/err.h"
 #include "base/owner.h"
 #include "coordinator/internal.h"
+#include "coordinator/outcome/waiter.h"
 
 #define RELEASE_MS 2u    /* after the decision, for the UNLOCK */
 #define RELEASE_MAX 64u  /* requests; then the node does other work first */
 #define CLIENTS_MS 1000u /* between two looks at all clients, which cost system calls */
-
-typedef struct waiter {
-    struct waiter *next;
-    dkv_kept_request kept; /* its slices are stored after the struct */
-} waiter;
 
 /* The requests that wait for one attempt. */
 typedef struct vigil {
     task task; /* first. It has only a timer */
     dkv_callee callee;
     dkv_version attempt;
-    waiter *first, **end;
+    dkv_waiters waiters;
     bool is_asking, has_ended;
     int64_t looks_ns; /* at the clients */
 } vigil;
@@ -37,16 +33,6 @@ dkv_reply dkv_held_reply(dkv_op op, dkv_version attempt) {
                        .detail = dkv_slice_of(DKV_HELD_TEXT)};
 }
 
-/* The caller frees it. */
-static waiter *take(dkv_replica *replica, vigil *v, waiter **link) {
-    waiter *w = *link;
-    *link = w->next;
-    if (!w->next) v->end = link;
-    replica->counts.requests--;
-    replica->counts.held--;
-    return w;
-}
-
 /* Lets later requests for the attempt begin another vigil. */
 static void unlist(dkv_replica *replica, const vigil *v) {
     dkv_map *all = &replica->coordinator->vigils;
@@ -55,32 +41,26 @@ static void unlist(dkv_replica *replica, const vigil *v) {
 
 static void vigil_del(dkv_replica *replica, task *t) {
     vigil *v = (vigil *)t;
-    while (v->first) free(take(replica, v, &v->first));
+    while (v->waiters.first) dkv_waiter_del(replica, v->waiters.first);
     unlist(replica, v);
     dkv_replica_task_remove(replica, t);
     free(v);
 }
 
-static bool is_awaited(const dkv_moment *at, const waiter *w) {
-    return at->effects->is_awaited(at->effects->user, w->kept.to.id);
-}
-
-static void refuse(dkv_replica *replica, const dkv_moment *at, const waiter *w) {
-    dkv_replica_refuse(replica, at, w->kept.to, w->kept.asked.op, DKV_ERR_DEADLINE,
-                       "the request was given up while a large one had locked its key; nothing "
-                       "was changed");
+static void refuse(dkv_replica *replica, const dkv_moment *at, dkv_waiter *w) {
+    dkv_waiter_refuse(replica, at, w, DKV_ERR_DEADLINE,
+                      "the request was given up while a large one had locked its key; nothing "
+                      "was changed");
 }
 
 /* Rules 3 and 4. */
-static void begin_again(dkv_replica *replica, const dkv_moment *at, waiter *w) {
-    dkv_request *next = &w->kept.asked;
-    uint32_t left_ms = dkv_kept_ms_until(at, w->kept.deadline_ns);
-    if (!left_ms || !(is_awaited(at, w) || DKV_PLANTED(RETRY_WHEN_GONE))) {
+static void begin_again(dkv_replica *replica, const dkv_moment *at, dkv_waiter *w) {
+    if (dkv_waiter_has_time(at, w) &&
+        (dkv_waiter_is_awaited(at, w) || DKV_PLANTED(RETRY_WHEN_GONE))) {
+        dkv_waiter_resume(replica, at, w);
+    } else {
         refuse(replica, at, w);
-        return;
     }
-    dkv_kept_renew(&w->kept, at, next->waits_long ? DKV_TIMEOUT_DEFAULT_MS : left_ms);
-    replica->hooks.try_again(replica, at, w->kept.to, next);
 }
 
 /* Returns the earliest deadline of the others. */
@@ -88,14 +68,13 @@ static int64_t drop_hopeless(dkv_replica *replica, const dkv_moment *at, vigil *
     bool looks = at->now_ns >= v->looks_ns;
     int64_t earliest_ns = INT64_MAX;
     if (looks) v->looks_ns = at->now_ns + dkv_ns_of_ms(CLIENTS_MS);
-    for (waiter **link = &v->first, *w; (w = *link);) {
-        if (at->now_ns < w->kept.deadline_ns && (!looks || is_awaited(at, w))) {
-            if (w->kept.deadline_ns < earliest_ns) earliest_ns = w->kept.deadline_ns;
-            link = &w->next;
-            continue;
+    for (dkv_waiter *w = v->waiters.first, *next; w; w = next) {
+        next = w->next;
+        if (at->now_ns >= w->kept.deadline_ns || (looks && !dkv_waiter_is_awaited(at, w))) {
+            refuse(replica, at, w);
+        } else if (w->kept.deadline_ns < earliest_ns) {
+            earliest_ns = w->kept.deadline_ns;
         }
-        refuse(replica, at, take(replica, v, link));
-        free(w);
     }
     return earliest_ns;
 }
@@ -133,13 +112,12 @@ static void vigil_due(dkv_replica *replica, const dkv_moment *at, task *t) {
     vigil *v = (vigil *)t;
     v->has_ended |= replica->is_stopping && replica->coordinator->restart.phase != DKV_LEAVE_DRAINS;
     if (v->has_ended) unlist(replica, v);
-    for (unsigned i = 0; v->has_ended && v->first && i < RELEASE_MAX; i++) {
-        waiter *w = take(replica, v, &v->first);
-        begin_again(replica, at, w);
-        free(w);
+    for (unsigned i = 0; v->has_ended && v->waiters.first && i < RELEASE_MAX; i++) {
+        begin_again(replica, at, v->waiters.first);
     }
-    int64_t due_ns = v->has_ended && v->first ? at->now_ns + 1 : drop_hopeless(replica, at, v);
-    if (!v->first && !v->is_asking) {
+    int64_t due_ns =
+        v->has_ended && v->waiters.first ? at->now_ns + 1 : drop_hopeless(replica, at, v);
+    if (!v->waiters.first && !v->is_asking) {
         vigil_del(replica, t);
         return;
     }
@@ -159,7 +137,6 @@ static vigil *vigil_of(dkv_replica *replica, const dkv_moment *at, dkv_version a
     *v = (vigil){.task.kind = &vigil_kind,
                  .callee.reply = got_decision,
                  .attempt = attempt,
-                 .end = &v->first,
                  .looks_ns = at->now_ns + dkv_ns_of_ms(CLIENTS_MS)};
     if (!dkv_replica_task_set_timer(replica, &v->task, at->now_ns) &&
         !dkv_map_set(&replica->coordinator->vigils, key_of(attempt), v)) {
@@ -175,15 +152,10 @@ bool dkv_held_keep(dkv_replica *replica, const dkv_moment *at, const dkv_kept_re
     if (kept->to.link || kept->to.callee || !kept->waits_until_ns || kept->asked.is_group)
         return false;
     vigil *v = vigil_of(replica, at, reply->version);
-    waiter *w = v ? malloc(sizeof *w + dkv_request_bytes(&kept->asked)) : NULL;
+    dkv_waiter *w = v ? dkv_waiter_new(replica, at, kept, DKV_WAITS_FOR_LOCK) : NULL;
     if (!w) return false;
-    *w = (waiter){.kept = *kept};
-    dkv_request_move(&w->kept.asked, (uint8_t *)(w + 1));
     if (kept->asked.waits_long) w->kept.deadline_ns = dkv_kept_long_deadline_ns(kept);
-    *v->end = w;
-    v->end = &w->next;
-    replica->counts.requests++;
-    replica->counts.held++;
+    dkv_waiters_add(&v->waiters, w);
     return true;
 }
 
@@ -191,7 +163,7 @@ bool dkv_held_has(const dkv_replica *replica, uint64_t handle) {
     const dkv_map *all = &replica->coordinator->vigils;
     for (size_t i = 0; i < all->cap; i++) {
         const vigil *v = all->slots[i].value;
-        for (const waiter *w = v ? v->first : NULL; w; w = w->next) {
+        for (const dkv_waiter *w = v ? v->waiters.first : NULL; w; w = w->next) {
             if (w->kept.to.id == handle) return true;
         }
     }

@@ -1,20 +1,13 @@
 #include "coordinator/outcome/retry.h"
 
-#include <stdlib.h>
-
 #include "base/err.h"
 #include "coordinator/internal.h"
 #include "coordinator/outcome/doubt.h"
 #include "coordinator/outcome/held.h"
+#include "coordinator/outcome/waiter.h"
 #include "model/retry.h"
 
 #define GIVEN_UP(what) "the request was given up while it waited for " what "; nothing was written"
-
-typedef struct retry {
-    task task;             /* first: a task is cast to its retry */
-    dkv_kept_request kept; /* its slices are stored after the struct */
-    bool is_for_restart;   /* rule 2, and not rule 4 */
-} retry;
 
 /* Tells the host that the request waits, and returns whether its client does too. */
 static bool waits_with_client(const dkv_moment *at, reply_to to) {
@@ -23,21 +16,15 @@ static bool waits_with_client(const dkv_moment *at, reply_to to) {
 }
 
 static void retry_due(dkv_replica *replica, const dkv_moment *at, task *t) {
-    dkv_kept_request *kept = &((retry *)t)->kept;
-    dkv_request *next = &kept->asked;
-    dkv_replica_task_remove(replica, t);
-    replica->counts.requests--;
-    uint32_t left_ms = dkv_kept_ms_until(at, kept->waits_until_ns);
-    if (!left_ms || !waits_with_client(at, kept->to)) {
-        dkv_replica_refuse(replica, at, kept->to, next->op, DKV_ERR_DEADLINE,
-                           ((retry *)t)->is_for_restart
-                               ? GIVEN_UP("a restart, or the move of its key")
-                               : GIVEN_UP("a connection to a replica"));
-    } else {
-        dkv_kept_renew(kept, at, left_ms);
-        replica->hooks.try_again(replica, at, kept->to, next);
+    dkv_waiter *w = (dkv_waiter *)t;
+    if (dkv_waiter_has_time(at, w) && waits_with_client(at, w->kept.to)) {
+        dkv_waiter_resume(replica, at, w);
+        return;
     }
-    free(t);
+    dkv_waiter_refuse(replica, at, w, DKV_ERR_DEADLINE,
+                      w->cause == DKV_WAITS_FOR_RESTART
+                          ? GIVEN_UP("a restart, or the move of its key")
+                          : GIVEN_UP("a connection to a replica"));
 }
 
 static const dkv_task_kind retry_kind = {.due = retry_due};
@@ -49,17 +36,14 @@ static bool retry_later(dkv_replica *replica, const dkv_moment *at, const dkv_ke
     if (!until_ns || replica->coordinator->restart.phase > DKV_LEAVE_DRAINS) return false;
     int64_t pause_ns = dkv_retry_pause_ns(until_ns - at->now_ns, dkv_rand_next(&replica->rand));
     if (!pause_ns || !waits_with_client(at, kept->to)) return false;
-    retry *later = malloc(sizeof *later + dkv_request_bytes(&kept->asked));
-    if (!later) return false;
-    *later = (retry){.kept = *kept, .is_for_restart = is_for_restart};
-    dkv_request_move(&later->kept.asked, (uint8_t *)(later + 1));
-    if (dkv_replica_task_set_timer(replica, &later->task, at->now_ns + pause_ns) ||
-        dkv_replica_task_add(replica, &later->task, &retry_kind)) {
-        dkv_replica_task_remove(replica, &later->task);
-        free(later);
+    dkv_waiter *w = dkv_waiter_new(replica, at, kept,
+                                   is_for_restart ? DKV_WAITS_FOR_RESTART : DKV_WAITS_FOR_LINK);
+    if (!w) return false;
+    if (dkv_replica_task_set_timer(replica, &w->task, at->now_ns + pause_ns) ||
+        dkv_replica_task_add(replica, &w->task, &retry_kind)) {
+        dkv_waiter_del(replica, w);
         return false;
     }
-    replica->counts.requests++;
     return true;
 }
 

@@ -1,0 +1,111 @@
+#include "coordinator/outcome/waiter.h"
+
+#include <assert.h>
+#include <stdlib.h>
+
+#define RENEW_MS (DKV_BEGIN_MS / 8) /* after a longer wait, a write needs more time to begin */
+
+/* ---- time limits ---- */
+
+/* Sets the time limits of the next try. The wait could have lasted `left_ms` longer. */
+typedef void renewal(const dkv_moment *at, dkv_waiter *w, uint32_t left_ms);
+
+static void renew_for_retry(const dkv_moment *at, dkv_waiter *w, uint32_t left_ms) {
+    dkv_kept_renew(&w->kept, at, left_ms);
+}
+
+/* The long deadline is only for the wait (held.h, rule 3). */
+static void renew_after_lock(const dkv_moment *at, dkv_waiter *w, uint32_t left_ms) {
+    dkv_kept_renew(&w->kept, at, w->kept.asked.waits_long ? DKV_TIMEOUT_DEFAULT_MS : left_ms);
+}
+
+/* The request has not begun yet, so it keeps its deadlines. Only its time to begin may grow. A
+ * client without `wait_ms` sends a write again by itself if that has come too late. */
+static void renew_for_first_try(const dkv_moment *at, dkv_waiter *w, uint32_t left_ms) {
+    dkv_request *next = &w->kept.asked;
+    uint64_t waited_ms = (uint64_t)((at->now_ns - w->since_ns) / DKV_NS_PER_MS);
+    next->timeout_ms = left_ms;
+    next->wait_ms = dkv_kept_ms_until(at, w->kept.waits_until_ns);
+    if (waited_ms > RENEW_MS && next->wait_ms && next->begin_by_ms &&
+        dkv_waiter_is_awaited(at, w)) {
+        next->begin_by_ms += waited_ms;
+    }
+}
+
+static const struct {
+    enum { DEADLINE, END_OF_WAIT } until; /* `deadline_ns` or `waits_until_ns` of the request */
+    renewal *renew;
+} causes[] = {
+    [DKV_WAITS_FOR_RESTART] = {END_OF_WAIT, renew_for_retry},
+    [DKV_WAITS_FOR_LINK] = {END_OF_WAIT, renew_for_retry},
+    [DKV_WAITS_FOR_LOCK] = {DEADLINE, renew_after_lock},
+    [DKV_WAITS_FOR_EVICTION] = {DEADLINE, renew_for_first_try},
+};
+
+static uint32_t time_left_ms(const dkv_moment *at, const dkv_waiter *w) {
+    bool ends_at_deadline = causes[w->cause].until == DEADLINE;
+    return dkv_kept_ms_until(at, ends_at_deadline ? w->kept.deadline_ns : w->kept.waits_until_ns);
+}
+
+bool dkv_waiter_has_time(const dkv_moment *at, const dkv_waiter *w) {
+    return time_left_ms(at, w) > 0;
+}
+
+bool dkv_waiter_is_awaited(const dkv_moment *at, const dkv_waiter *w) {
+    return at->effects->is_awaited(at->effects->user, w->kept.to.id);
+}
+
+/* ---- life ---- */
+
+dkv_waiter *dkv_waiter_new(dkv_replica *replica, const dkv_moment *at, const dkv_kept_request *kept,
+                           dkv_wait_cause cause) {
+    dkv_waiter *w = malloc(sizeof *w + dkv_request_bytes(&kept->asked));
+    if (!w) return NULL;
+    *w = (dkv_waiter){.cause = cause, .since_ns = at->now_ns, .kept = *kept};
+    dkv_request_move(&w->kept.asked, (uint8_t *)(w + 1));
+    replica->counts.requests++;
+    replica->counts.held += cause == DKV_WAITS_FOR_LOCK;
+    replica->counts.cache_waiters += cause == DKV_WAITS_FOR_EVICTION;
+    return w;
+}
+
+void dkv_waiters_add(dkv_waiters *queue, dkv_waiter *w) {
+    assert(!w->queue);
+    w->queue = queue;
+    w->previous = queue->last;
+    *(queue->last ? &queue->last->next : &queue->first) = w;
+    queue->last = w;
+}
+
+/* The node forgets the waiter. The caller frees it. */
+static void forget(dkv_replica *replica, dkv_waiter *w) {
+    if (w->queue) {
+        *(w->previous ? &w->previous->next : &w->queue->first) = w->next;
+        *(w->next ? &w->next->previous : &w->queue->last) = w->previous;
+    }
+    dkv_replica_task_remove(replica, &w->task);
+    replica->counts.requests--;
+    replica->counts.held -= w->cause == DKV_WAITS_FOR_LOCK;
+    replica->counts.cache_waiters -= w->cause == DKV_WAITS_FOR_EVICTION;
+}
+
+void dkv_waiter_resume(dkv_replica *replica, const dkv_moment *at, dkv_waiter *w) {
+    uint32_t left_ms = time_left_ms(at, w);
+    assert(left_ms && "a timeout of 0 would mean the default");
+    causes[w->cause].renew(at, w, left_ms);
+    forget(replica, w);
+    replica->hooks.try_again(replica, at, w->kept.to, &w->kept.asked);
+    free(w);
+}
+
+void dkv_waiter_refuse(dkv_replica *replica, const dkv_moment *at, dkv_waiter *w, int err,
+                       const char *why) {
+    forget(replica, w);
+    dkv_replica_refuse(replica, at, w->kept.to, w->kept.asked.op, err, why);
+    free(w);
+}
+
+void dkv_waiter_del(dkv_replica *replica, dkv_waiter *w) {
+    forget(replica, w);
+    free(w);
+}
