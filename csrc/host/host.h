@@ -44,7 +44,7 @@ typedef struct dkv_host_options {
     bool plain_sets_all;        /* with level 0: a plain SET needs all replicas */
     dkv_level plain_read_level; /* how many replicas its gets ask; 0: one */
     bool plain_batches;         /* see dkv_redis.prefers_batches */
-    bool plain_queries_one;     /* see dkv_redis.trusts_one */
+    bool plain_queries_one;     /* see dkv_redis_policy.trusts_one */
     bool plain_standalone;      /* see dkv_redis.is_standalone */
     const char *plain_masters;  /* see dkv_redis_sentinel.listed; borrows; may be NULL */
     const char *plain_version;  /* see dkv_plain.version; borrows; may be NULL */

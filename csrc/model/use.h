@@ -9,9 +9,10 @@
  * 2. The commands of a request decide on its use (value/writes.h). That of a script is known only
  *    after its run. The steps of a transaction have the use of its members.
  * 3. A note looks like any other write of a hash or set. It counts as FINISH only if a pop has paid
- *    for it (plain/allowance.h). REGISTER has a little room without that, for a new worker.
- *    A script *hands over* if it removes items, returns strings, and adds nothing. A scheduler
- *    takes its due jobs like that, and then pushes them. So such a script pays for any write.
+ *    for it (redis/requests/allowance.h). REGISTER has a little room without that, for a new
+ *    worker. A script *hands over* if it removes items, returns strings, and adds nothing. A
+ *    scheduler takes its due jobs like that, and then pushes them. So such a script pays for any
+ *    write.
  * 4. Merge and sweeps soon free what pops have left behind. So from TAKE on, a request waits for
  *    room before it is refused, and so does REGISTER while pops go on
  *    (coordinator/request/write_check.c).

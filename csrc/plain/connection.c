@@ -64,7 +64,7 @@ void dkv_plain_connection_new(dkv_plain *plain, int fd, const char *peer) {
     dkv_redis_session_init(&c->session, &plain->redis, &c->caller);
     c->expected_len = DKV_VALUE_MAX;
     snprintf(c->caller.address, sizeof c->caller.address, "%s", peer);
-    c->allowance = &plain->allowances[dkv_allowance_place(peer)];
+    c->account.allowance = &plain->allowances[dkv_allowance_place(peer)];
     c->next = plain->connections;
     if (c->next) c->next->prev = c;
     plain->connections = c;

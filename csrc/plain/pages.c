@@ -243,7 +243,7 @@ static int ask_other(listing *l, const char *address) {
     if (err) return err;
     size_t len = dkv__v1__list_keys_request__pack(&request, bytes);
     err = dkv_rpc_unary(l->source->channel, dkv_wire_list_method(l->pages->request.database),
-                        (dkv_slice){bytes, len}, DKV_PLAIN_TIMEOUT_MS, on_other_page, l);
+                        (dkv_slice){bytes, len}, DKV_REDIS_TIMEOUT_MS, on_other_page, l);
     if (!err) l->source->calls++;
     return err;
 }

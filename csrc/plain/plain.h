@@ -31,7 +31,6 @@
 
 #include "base/timers.h"
 #include "host/internal.h"
-#include "plain/allowance.h"
 #include "redis/redis.h"
 #include "rpc/address.h"
 #include "rpc/native.h"
@@ -42,13 +41,8 @@
 #define DKV_PLAIN_UNSENT_MAX 4194304u  /* bytes of answers on one connection ... */
 #define DKV_PLAIN_UNREAD_MAX 16777216u /* ... and of the commands that wait meanwhile */
 #define DKV_PLAIN_PUSHED_MAX 8388608u  /* unsent bytes with which a subscriber is closed */
-#define DKV_PLAIN_DECIDED 1024u        /* see dkv_plain_decided */
-#define DKV_PLAIN_DECIDED_MS 10000u    /* far longer than healthy replicas need to become equal */
-#define DKV_PLAIN_TIMEOUT_MS \
-    2800u                       /* outlasts a hung peer; some clients repeat a command after 3 s */
-#define DKV_PLAIN_WAIT_MS 4000u /* instead, for a request that waits for a restart */
-#define DKV_PLAIN_LATE_MS 1000u /* a client may have given up a command that is so old */
-#define DKV_PLAIN_LISTINGS_MAX 64u /* commands such as SCAN that run at once in a node */
+#define DKV_PLAIN_LATE_MS 1000u        /* a client may have given up a command that is so old */
+#define DKV_PLAIN_LISTINGS_MAX 64u     /* commands such as SCAN that run at once in a node */
 
 /* Bytes of long values on other nodes that all connections wait for. More bytes would fill the
  * links to these nodes, delay writes, and make every read so slow that it asks further replicas. */
@@ -74,14 +68,6 @@ typedef enum dkv_plain_login_state {
     DKV_PLAIN_CHECKING, /* another thread checks the password */
     DKV_PLAIN_CHECKED,  /* the result is in `login` */
 } dkv_plain_login_state;
-
-/* With `plain_write: quorum`, or at feature level 1, a conditional write may not wait for all
- * replicas that are up. So this node, which answers gets from its own copy, may not have it yet.
- * For some time, it asks a majority for these keys. */
-typedef struct dkv_plain_decided {
-    uint64_t key_sum; /* a checksum of the key */
-    int64_t until_ns;
-} dkv_plain_decided;
 
 /* Connections whose requests wait for each other, see gather.c. */
 typedef struct dkv_plain_group {
@@ -191,8 +177,7 @@ typedef struct dkv_plain_connection {
     size_t expected_len;  /* upper estimate of the next answer's size, from recent ones */
     size_t recent_len;    /* the same, but 0 before the first answer */
 
-    dkv_allowance *allowance; /* of its address */
-    dkv_spent spent;          /* of that */
+    dkv_redis_account account;
 
     size_t out_at;   /* session.out is sent up to here */
     bool may_park;   /* its request may, and the node takes the client for present */
@@ -222,10 +207,8 @@ typedef struct dkv_plain_queue {
 
 struct dkv_plain {
     dkv_host *host;
-    dkv_redis redis; /* its work_bytes are those of this round */
-    dkv_level write_level, read_level;
+    dkv_redis redis;                        /* its work_bytes are those of this round */
     char version[DKV_HOST_VERSION_MAX + 1]; /* of Redis to claim, as in "7.2.0"; "": the usual */
-    bool sets_need_all;  /* `plain_write: set_all`; `write_level` is DEFAULT then */
     bool is_unencrypted; /* its sockets have no TLS, although the node has; see handshake.c */
     int sockets[DKV_ADDRESS_SOCKETS_MAX];
     size_t n_sockets;
@@ -249,11 +232,9 @@ struct dkv_plain {
     int64_t hangs_up_ns;           /* when to close the sources; 0: never */
     dkv_plain_connection *arrived; /* handshakes that can go on; only for the plain thread */
     dkv_plain_connection **last_arrived;
-    uint64_t requests;                            /* passed to the node since the start */
-    int64_t decided_until_ns;                     /* the latest of those in `decided` */
-    dkv_plain_decided decided[DKV_PLAIN_DECIDED]; /* [key_sum % DKV_PLAIN_DECIDED] */
-    size_t memory;                                /* bytes of all connections */
-    size_t expected;                              /* bytes that their unanswered requests may add */
+    uint64_t requests;   /* passed to the node since the start */
+    size_t memory;       /* bytes of all connections */
+    size_t expected;     /* bytes that their unanswered requests may add */
     int64_t searches_ns; /* the earliest next search for stalled connections */
     size_t long_memory;  /* of the long ones instead, see long.c */
     uint64_t long_turns;

@@ -1,17 +1,15 @@
-/* Passes the requests of Redis clients to the node, with this listener's levels and time limits. */
+/* Passes the requests of Redis clients to the node, and its replies to their sessions. */
 #include <stdio.h>
 #include <string.h>
 
 #include "base/err.h"
-#include "base/hash.h"
 #include "plain/plain.h"
-#include "value/keyspace.h"
 
 /* The id of a running request is the session's, and these bits. */
 #define IS_GATHERED (UINT64_C(1) << 63) /* counted in writers.unanswered */
 #define FETCHES (UINT64_C(1) << 62)     /* counted in fetches_due */
 #define IS_REMOTE (UINT64_C(1) << 61)   /* counted in fetchers.unanswered */
-#define PAYS (UINT64_C(1) << 60)        /* it is a pop, see allowance.h */
+#define PAYS (UINT64_C(1) << 60)        /* it is a pop, see redis/requests/policy.h */
 
 static void note_len(dkv_plain_connection *c, size_t len) {
     c->expected_len -= c->expected_len / 8;
@@ -20,26 +18,17 @@ static void note_len(dkv_plain_connection *c, size_t len) {
     if (c->recent_len < len) c->recent_len = len;
 }
 
-static bool writes_reach_all(const dkv_plain *plain) {
-    return plain->write_level == DKV_LEVEL_DEFAULT || plain->write_level == DKV_LEVEL_ALL;
-}
-
-/* Whether a plain SET succeeds with a majority, and waits for the other live replicas. */
-static bool sets_await_all(const dkv_plain *plain) {
-    return plain->write_level == DKV_LEVEL_DEFAULT && !plain->sets_need_all &&
-           dkv_has(dkv_node_feature_level(plain->host->node), DKV_FEATURE_AWAITED_PUTS);
-}
-
 /* Passes the reply on. If a SET has failed because it needs all replicas, names the remedy. */
 static void pass_reply(dkv_plain_connection *c, uint64_t id, dkv_op op, const dkv_reply *reply) {
-    const dkv_plain *plain = c->plain;
-    if (reply->err != DKV_ERR_UNAVAILABLE || op != DKV_OP_PUT || !writes_reach_all(plain) ||
-        sets_await_all(plain) || !reply->detail.len ||
-        dkv_node_map(plain->host->node)->replication < 3) {
+    const dkv_redis_policy *policy = &c->plain->redis.policy;
+    const dkv_node *node = c->plain->host->node;
+    if (reply->err != DKV_ERR_UNAVAILABLE || op != DKV_OP_PUT || !reply->detail.len ||
+        !dkv_redis_policy_sets_need_all(policy, dkv_node_feature_level(node)) ||
+        dkv_node_map(node)->replication < 3) {
         dkv_redis_reply(&c->session, id, reply);
         return;
     }
-    const char *advice = plain->write_level || plain->sets_need_all
+    const char *advice = policy->write_level || policy->sets_need_all
                              ? "; to SET while a node is down, remove `listen.plain_write`"
                              : "; to SET while a node is down, use `listen: {plain_write: quorum}`";
     char text[DKV_DETAIL_MAX];
@@ -56,10 +45,7 @@ static void on_reply(dkv_host *host, const dkv_running *request, const dkv_reply
     dkv_plain_connection *c = request->client;
     c->requests--;
     c->may_park = false; /* a pop is the only request of its connection */
-    bool has_popped = request->id & PAYS && !reply->err && reply->answers.len > 1; /* no nil */
-    if (has_popped || reply->hands_over) {
-        dkv_allowance_pay(c->allowance, host->now_ns, reply->answers.len, reply->hands_over);
-    }
+    dkv_redis_policy_note_reply(&c->account, host->now_ns, request->id & PAYS, reply);
     if (request->id & IS_GATHERED) dkv_plain_group_answered(&c->plain->writers, request->began_ns);
     if (request->id & IS_REMOTE) dkv_plain_group_answered(&c->plain->fetchers, request->began_ns);
     c->fetches_due -= (request->id & FETCHES) != 0;
@@ -78,35 +64,6 @@ static void note_waiting(const dkv_running *request) {
 static bool is_awaited(const dkv_running *request) {
     dkv_plain_connection *c = request->client;
     return c->socket.fd >= 0 && !(dkv_op_writes(request->op) && dkv_socket_has_hung_up(&c->socket));
-}
-
-static int note_decided(void *user, const dkv_named_key *key) {
-    dkv_plain *plain = user;
-    uint64_t sum = dkv_checksum(key->key, 0);
-    plain->decided_until_ns = plain->host->now_ns + dkv_ns_of_ms(DKV_PLAIN_DECIDED_MS);
-    plain->decided[sum % DKV_PLAIN_DECIDED] = (dkv_plain_decided){sum, plain->decided_until_ns};
-    return 0;
-}
-
-/* See dkv_plain_decided. */
-static dkv_level level_of(dkv_plain *plain, const dkv_request *request) {
-    int64_t now_ns = plain->host->now_ns;
-    if (dkv_request_is_decided(request) &&
-        (!writes_reach_all(plain) ||
-         !dkv_has(dkv_node_feature_level(plain->host->node), DKV_FEATURE_COMMANDS))) {
-        if (request->op == DKV_OP_TRANSACTION) {
-            dkv_commands_keys(request->database, request->commands, note_decided, plain);
-        } else {
-            note_decided(plain,
-                         &(dkv_named_key){.database = request->database, .key = request->key});
-        }
-    }
-    if (dkv_op_writes(request->op)) return plain->write_level;
-    if (plain->read_level > DKV_LEVEL_ONE) return plain->read_level;
-    if (request->level > DKV_LEVEL_ONE || now_ns >= plain->decided_until_ns) return request->level;
-    uint64_t sum = dkv_checksum(request->key, 0);
-    const dkv_plain_decided *found = &plain->decided[sum % DKV_PLAIN_DECIDED];
-    return found->key_sum == sum && now_ns < found->until_ns ? DKV_LEVEL_QUORUM : request->level;
 }
 
 /* Whether the client has probably given the next request up: it has closed the connection while
@@ -146,14 +103,6 @@ static bool joins_long_readers(dkv_plain_connection *c) {
     return true;
 }
 
-/* Marks a request that is paid for. Returns whether it is a pop. */
-static bool use_allowance(dkv_plain_connection *c, dkv_request *request) {
-    const dkv_host *host = c->plain->host;
-    if (request->op != DKV_OP_COMMAND && request->op != DKV_OP_TRANSACTION) return false;
-    if (!dkv_has(dkv_node_feature_level(host->node), DKV_FEATURE_USES)) return false;
-    return dkv_allowance_spend(c->allowance, host->now_ns, &c->spent, request);
-}
-
 bool dkv_plain_submit(dkv_redis_session *s, uint64_t id, const dkv_request *asked) {
     static const dkv_front_end front_end = {on_reply, is_awaited, note_waiting};
     dkv_plain_connection *c = dkv_plain_of(s);
@@ -162,23 +111,12 @@ bool dkv_plain_submit(dkv_redis_session *s, uint64_t id, const dkv_request *aske
     bool fetches = is_remote && c->recent_len > DKV_SOCKET_LARGE;
     if (fetches && joins_long_readers(c)) return false;
     dkv_request request = *asked;
-    request.level = level_of(plain, asked);
-    request.awaits_all = (request.op == DKV_OP_COMMAND || request.op == DKV_OP_TRANSACTION) &&
-                         plain->write_level == DKV_LEVEL_DEFAULT;
-    if ((request.op == DKV_OP_PUT || request.op == DKV_OP_DELETE) && sets_await_all(plain)) {
-        request.level = DKV_LEVEL_QUORUM;
-        request.awaits_all = true;
-    }
-    request.trusts_one = request.op == DKV_OP_QUERY && request.level == DKV_LEVEL_ONE;
-    bool is_transaction = request.op == DKV_OP_TRANSACTION;
-    /* Transactions with watches meet at one node, where they do not break each other's watches. */
-    request.stays = is_transaction && !request.conditions.len;
-    request.timeout_ms = DKV_PLAIN_TIMEOUT_MS;
-    request.waits_long = true;
+    uint8_t feature_level = dkv_node_feature_level(plain->host->node);
+    bool is_pop = dkv_redis_policy_apply(&plain->redis.policy, &c->account, feature_level,
+                                         plain->host->now_ns, &request);
     const char *refusal = dkv_plain_limit_wait(c, &request);
     if (writes) request.begin_by_ms = begin_by_ms(plain->host);
-    request.failover = !writes; /* this node's own copy is the nearest one */
-    if (use_allowance(c, &request)) id |= PAYS;
+    if (is_pop) id |= PAYS;
     if (fetches) id |= FETCHES;
     c->fetches_due += fetches;
     dkv_plain_group *awaited = NULL;
@@ -190,10 +128,7 @@ bool dkv_plain_submit(dkv_redis_session *s, uint64_t id, const dkv_request *aske
         id |= IS_REMOTE;
         awaited = &plain->fetchers;
     }
-    request.in_bulk = dkv_plain_gather(c, writes, awaited) && writes;
-    /* A relayed SET outlasts any one replica. A forwarded one is unknown if its coordinator hangs.
-     */
-    request.in_bulk |= request.awaits_all && !dkv_request_is_decided(&request);
+    request.in_bulk |= dkv_plain_gather(c, writes, awaited) && writes;
     unsigned earlier = c->requests++;
     plain->requests++;
     dkv_running running = {.front_end = &front_end, .client = c, .id = id, .op = request.op};

@@ -12,7 +12,7 @@
  *    client that neither sends nor reads, because its other clients cannot connect meanwhile.
  *
  * While another node is away:
- * 5. A connection has one deadline, DKV_PLAIN_WAIT_MS after its first write began to wait. From
+ * 5. A connection has one deadline, DKV_REDIS_WAIT_MS after its first write began to wait. From
  *    then on, or when a request has given up, all its writes fail until it is idle. That
  *    includes those that need no absent node: a push must not announce a job whose SET has failed.
  * 6. The deadline ends if no write has waited for CALM_MS. Otherwise the shortest restart would
@@ -94,7 +94,7 @@ static void forget_if_calm(dkv_plain_connection *c) {
 
 void dkv_plain_note_waiting(dkv_plain_connection *c) {
     c->waited_ns = c->plain->host->now_ns;
-    if (!c->gives_up_ns) c->gives_up_ns = c->waited_ns + dkv_ns_of_ms(DKV_PLAIN_WAIT_MS);
+    if (!c->gives_up_ns) c->gives_up_ns = c->waited_ns + dkv_ns_of_ms(DKV_REDIS_WAIT_MS);
 }
 
 void dkv_plain_give_up(dkv_plain_connection *c) {
@@ -110,7 +110,6 @@ void dkv_plain_note_idle(dkv_plain_connection *c) {
 
 const char *dkv_plain_limit_wait(dkv_plain_connection *c, dkv_request *request) {
     if (c->plain->refuses) return DKV_REDIS_STOPS;
-    request->wait_ms = DKV_PLAIN_WAIT_MS;
     forget_if_calm(c);
     if (!c->gives_up_ns || DKV_PLANTED(WAIT_PER_COMMAND)) return NULL;
     int64_t left_ms = (c->gives_up_ns - c->plain->host->now_ns) / DKV_NS_PER_MS;

@@ -25,6 +25,7 @@
 #include "redis/commands/channels.h"
 #include "redis/commands/sentinel.h"
 #include "redis/requests/libraries.h"
+#include "redis/requests/policy.h"
 #include "redis/requests/tracking.h"
 #include "stats/stats.h"
 #include "value/value.h"
@@ -125,10 +126,9 @@ typedef struct dkv_redis_pages {
 
 /* All that sessions need from their owner. Only the first two functions are required. */
 typedef struct dkv_redis_port {
-    /* Passes a request to the node; the slices borrow until it returns. The owner sets the times,
-     * and the level if that is DEFAULT. A QUERY at level ONE may be read like a GET. The owner
-     * calls dkv_redis_reply once, perhaps at once. Only for a GET outside of `many` it may return
-     * false instead: the session submits it again later. */
+    /* Passes a request to the node; the slices borrow until it returns. The owner completes it with
+     * dkv_redis_policy_apply, and calls dkv_redis_reply once, perhaps at once. Only for a GET
+     * outside of `many` it may return false instead: the session submits it again later. */
     bool (*submit)(dkv_redis_session *s, uint64_t id, const dkv_request *request);
     dkv_redis_now (*now)(dkv_redis_session *s);
 
@@ -209,9 +209,9 @@ typedef struct dkv_redis {
     const dkv_redis_interpreter *interpreter; /* NULL: scripts fail */
     dkv_stats *stats;                         /* borrows; NULL: nothing is counted */
     dkv_rand rand;                            /* for scripts without a key */
+    dkv_redis_policy policy;
     bool prefers_batches; /* a MULTI for several keys is atomic only after WATCH */
     bool is_standalone;   /* the cluster looks like one server without cluster support */
-    bool trusts_one;      /* for all commands that read one key, as for GET */
     bool has_heavy;       /* requests may be light or heavy (model/weight.h) */
     size_t work_bytes;    /* sessions add to it; the owner may reset it */
 

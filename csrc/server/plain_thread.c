@@ -237,16 +237,16 @@ int dkv_plain_new(dkv_host *host, const char *address, const dkv_host_options *o
         plain->redis.stats = &host->stats;
         plain->redis.has_heavy = true;
         plain->redis.prefers_batches = options->plain_batches;
-        plain->redis.trusts_one = options->plain_queries_one;
+        plain->redis.policy.trusts_one = options->plain_queries_one;
         plain->redis.is_standalone = options->plain_standalone;
         snprintf(plain->redis.sentinel.listed, sizeof plain->redis.sentinel.listed, "%s",
                  options->plain_masters ? options->plain_masters : "");
         snprintf(plain->version, sizeof plain->version, "%s",
                  options->plain_version ? options->plain_version : "");
         plain->is_unencrypted = options->plain_unencrypted && host->tls;
-        plain->write_level = options->plain_level;
-        plain->sets_need_all = options->plain_sets_all;
-        plain->read_level = options->plain_read_level;
+        plain->redis.policy.write_level = options->plain_level;
+        plain->redis.policy.sets_need_all = options->plain_sets_all;
+        plain->redis.policy.read_level = options->plain_read_level;
         plain->connections_max = connections_max();
         plain->last_arrived = &plain->arrived;
         plain->epoll = plain->wakes = plain->writers.epoll = plain->fetchers.epoll = -1;

@@ -1,7 +1,7 @@
 /* What a full disk and a full index still take (model/use.h). */
 #define FEATURE_LEVEL 4
 #include "model/transaction.h"
-#include "plain/allowance.h"
+#include "redis/requests/allowance.h"
 #include "round_world.h"
 #include "store/store_impl.h"
 #include "value/keyspace.h"

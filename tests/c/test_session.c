@@ -348,7 +348,7 @@ static void a_setting_lets_queries_ask_one_replica_except_for_pops_and_after_wat
     redis_owner *o = owner_new();
     send_text(o, "HGET h f\n");
     CHECK(o->latest.level == DKV_LEVEL_DEFAULT);
-    o->redis.trusts_one = true;
+    o->redis.policy.trusts_one = true;
     send_text(o, "HGET h f\n");
     CHECK(o->latest.level == DKV_LEVEL_ONE);
     const char *others[] = {"BLPOP l 1\n", "WATCH h\n", "HGET h f\n", "MULTI\nHGET h f\nEXEC\n"};

@@ -81,7 +81,7 @@ static bool submit(dkv_redis_session *s, uint64_t id, const dkv_request *request
     whole.timeout_ms = whole.wait_ms = TIMEOUT_MS;
     whole.awaits_all = true;
     whole.trusts_one =
-        s->redis->trusts_one && whole.op == DKV_OP_QUERY && whole.level == DKV_LEVEL_ONE;
+        s->redis->policy.trusts_one && whole.op == DKV_OP_QUERY && whole.level == DKV_LEVEL_ONE;
     if (request->op == DKV_OP_TRANSACTION) {
         whole.stays = !request->conditions.len;
         (void)dkv_transaction_keys(request, name_first_key, &whole);
@@ -223,7 +223,7 @@ bool dkv_entry_node_choose(dkv_entry_node *node, uint16_t via) {
 }
 
 void dkv_entry_node_trust_one(dkv_entry_node *node) {
-    node->redis.trusts_one = true;
+    node->redis.policy.trusts_one = true;
 }
 
 void dkv_entry_node_hold_replies(dkv_entry_node *node, bool holds) {

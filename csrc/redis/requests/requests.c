@@ -21,7 +21,7 @@ typedef dkv_redis_session session;
  * written for release 0.1.0 rely on that while two of three replicas are down. */
 static bool is_like_get(const session *s, const dkv_request *request) {
     bool is_like = request->op == DKV_OP_QUERY && request->commands.len && !request->watch.since;
-    if (s->redis->trusts_one && !s->pop) return is_like;
+    if (s->redis->policy.trusts_one && !s->pop) return is_like;
     for (dkv_slice left = request->commands; is_like && left.len;) {
         const dkv_command *row = dkv_command_find(dkv_commands_skip(&left));
         is_like = row && row->trusts_one;

@@ -1,4 +1,4 @@
-#include "plain/allowance.h"
+#include "redis/requests/allowance.h"
 
 #include <string.h>
 

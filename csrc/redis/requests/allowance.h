@@ -5,8 +5,8 @@
  * that hands over pays likewise for any writes, but only 256 bytes and twice its answer. Each
  * connection may spend all of that. If they shared it, a producer on the worker's machine would
  * take it away, and the job would be lost. */
-#ifndef DKV_PLAIN_ALLOWANCE_H
-#define DKV_PLAIN_ALLOWANCE_H
+#ifndef DKV_REDIS_ALLOWANCE_H
+#define DKV_REDIS_ALLOWANCE_H
 
 #include <stdbool.h>
 #include <stddef.h>
