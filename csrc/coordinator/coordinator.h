@@ -22,9 +22,10 @@
  * A new version must be later than the stored one, which only a replica knows. So a relay needs the
  * answers of all replicas (relay.h). Any node can coordinate a read.
  *
- * A full index refuses new keys at the coordinator only. A replica takes every write that its
- * coordinator has accepted, because otherwise the write would fail halfway. So the writes in flight
- * can exceed the limit of the index. */
+ * The coordinator refuses a new key if it knows that the index of a replica which the write needs
+ * is full. A write that has begun should not fail halfway, so a replica with a full index still
+ * takes its key, but only as far as the reserve goes (DKV_RESERVE_STARTED in store/store.h). Beyond
+ * that, it refuses every new key except the abort of a transaction (round/serve.c). */
 #ifndef DKV_COORDINATOR_COORDINATOR_H
 #define DKV_COORDINATOR_COORDINATOR_H
 
