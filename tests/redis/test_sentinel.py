@@ -315,7 +315,8 @@ while True:
     time.sleep(0.05)
 """
 
-# The worker has a thread that sends jobs. It counts only those that were sent a moment ago.
+# The worker has a thread that sends jobs. A job counts only if it was sent after the previous turn,
+# so both must go on. The backlog is bounded, because a busy machine might never work it off.
 MANUAL = (support.ROOT / "docs/queues.md").read_text()
 SETTINGS = re.search(r"^broker_url = .*?^}\n", MANUAL, re.DOTALL | re.MULTILINE)[0]
 WORKER = """
@@ -324,16 +325,20 @@ import sys, threading, time, celery, redis.sentinel
 app = celery.Celery(broker=broker_url)
 app.conf.broker_transport_options = broker_transport_options
 counter = redis.Redis.from_url(f"redis://{sys.argv[-1]}")
+counted = 0
 
 @app.task(name="count")
 def count(sent):
-    if time.time() - sent < 1:
+    global counted
+    if sent > counted:
         counter.incr("turns")
+        counted = time.time()
 
 def produce():
     while True:
         try:
-            count.delay(time.time())
+            if counter.llen("celery") < 10:
+                count.delay(time.time())
         except Exception as error:
             print(repr(error), file=sys.stderr)
         time.sleep(0.1)
