@@ -46,6 +46,7 @@
  *                     long leaves and strings (value/long.h); publications in parts
  *                     FOLLOW and REPORTS (watch/feed.h); Forward.wants_end, Message.told_end
  *                     ordinary writes that await all replicas: Forward.awaits_all, Message.missing
+ *   5       0.5.0     META 7
  *
  * The level of a released version is closed: only the highest level can grow, until its release.
  *
@@ -61,7 +62,7 @@
 #include <stdbool.h>
 #include <stdint.h>
 
-#define DKV_FEATURE_LEVEL_MAX 4u /* the highest one of this build */
+#define DKV_FEATURE_LEVEL_MAX 5u /* the highest one of this build */
 
 /* What the levels add. The value of each is its level. */
 typedef enum dkv_feature {

@@ -29,8 +29,13 @@ from dkv import cli, node_program, upgrade
 pytestmark = [pytest.mark.long, pytest.mark.xdist_group("upgrade")]
 
 # The commit and the feature level of each release whose nodes can talk to later ones.
-RELEASES = {"0.1.0": ("c8ab2c3", 1), "0.2.0": ("97e031d", 2), "0.3.0": ("906b2a3", 3)}
-LEVEL = 4
+RELEASES = {
+    "0.1.0": ("c8ab2c3", 1),
+    "0.2.0": ("97e031d", 2),
+    "0.3.0": ("906b2a3", 3),
+    "0.4.0": ("303f35c", 4),
+}
+LEVEL = 5
 
 
 def as_parameters(versions):
@@ -47,8 +52,8 @@ def from_releases(*versions):
 
 from_0_1_0 = from_releases("0.1.0")
 from_0_2_0 = from_releases("0.2.0")
-from_0_3_0 = from_releases("0.3.0")
 since_0_2_0 = from_releases(*list(RELEASES)[1:])
+since_0_3_0 = from_releases(*list(RELEASES)[2:])
 
 
 @functools.cache
@@ -381,13 +386,13 @@ def use_what_0_3_0_adds(machines, title):
         assert machines.client.increment("many 0") and moment.get("many 0") == count
 
 
-@from_0_3_0
-def test_all_that_0_3_0_added_works_until_the_upgrade_is_finished(machines):
+@since_0_3_0
+def test_all_that_0_3_0_added_works_until_the_upgrade_is_finished(machines, old_level):
     for build, nodes in (("new", ["n1"]), ("new", ["n2", "n3"]), ("old", ["n1", "n2"])):
         machines.start(build, *nodes)
         machines.write()
         use_what_0_3_0_adds(machines, f"{build} {nodes[-1]}")
-    assert upgrade.feature_level(machines.client) == 3
+    assert upgrade.feature_level(machines.client) == old_level
 
 
 @since_0_2_0
