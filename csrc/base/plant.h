@@ -101,6 +101,7 @@
     X(RENEW_END)            /* a write that a client sends again lives longer */                   \
     X(CLOSE_IN_MINORITY)    /* nodes close a time although most members are away */                \
     X(PRODUCER_IN_RESERVE)  /* a script that adds may use the reserve of a full store */           \
+    X(UNPAID_NOTE)          /* a pop does not pay for the note of its job */                       \
     X(POP_WITHOUT_ROOM)     /* pops go as far into the reserve as the notes of their jobs */       \
     X(FORGET_ALONE)         /* nodes forget deletions that a node which is away does not know */   \
     X(TAKE_FORGOTTEN)       /* a node takes a late record of a key whose deletion it forgot */     \

@@ -244,7 +244,7 @@ static int make_world(campaign *c, uint64_t seed, bool keep_trace) {
         }
         if (only_restarts(c) || c->single.is_on) make_healthy(&options);
         options.relays = below(c, 2);
-        options.awaits_puts = c->has_sets = (c->seed + 5) % SETS_EACH < SETS_OF;
+        c->has_sets = (c->seed + 5) % SETS_EACH < SETS_OF;
         options.is_crowded = options.relays && c->seed % 3 == 0;
         options.scatters_updates = has_updates(c) && c->seed / UPDATES_EACH % 2;
         options.scatters_updates |= has_commands(c) && c->seed / TYPED_EACH % 2;
@@ -304,6 +304,7 @@ static void choose_work(campaign *c) {
     bool is_first_level = has_fault(c, DKV_FAULT_UPGRADE) && dkv_upgrades_old_level(c->seed) == 1;
     bool has_databases = c->seed % DATABASES_EACH == 6 && !is_first_level;
     if (has_databases) c->database = (uint8_t)(1 + c->seed % (DKV_DATABASES - 1));
+    dkv_policies_draw(c->seed, &c->policy);
     c->rival_via = DKV_SIM_ANY;
     c->has_short_clients = below(c, 4) == 0;
     c->length_ns = (int64_t)(2 + below(c, 10)) * 1000 * MS;
@@ -381,6 +382,7 @@ int dkv_sim_campaign(uint64_t seed, const dkv_campaign_options *options,
     if (!err && has_updates(c)) {
         dkv_updates_init(&c->updates, c->world, seed, c->length_ns, c->uses_ttl);
         c->updates.database = c->database;
+        if (c->has_sets) c->updates.policy = &c->policy;
     }
     if (!err && has_commands(c)) {
         c->typed = dkv_typed_new(c->world, seed, c->length_ns, c->uses_ttl, c->database);

@@ -166,11 +166,12 @@ typedef struct campaign {
                             silent because of the network or a disk */
     uint32_t forget_ms;  /* the nodes forget deletions that are older; DKV_FORGET_NEVER: never */
     uint32_t segment_bytes;
-    bool starts_empty;      /* the durability is MEMORY */
-    size_t value_bytes;     /* length of all values; 0: random */
-    bool is_calm;           /* see dkv_check_options */
-    bool has_sets;          /* see dkv_world_options.awaits_puts */
-    bool has_short_clients; /* each one performs a single operation, like the command line */
+    bool starts_empty;       /* the durability is MEMORY */
+    size_t value_bytes;      /* length of all values; 0: random */
+    bool is_calm;            /* see dkv_check_options */
+    bool has_sets;           /* some ordinary writes are plain SETs ... */
+    dkv_redis_policy policy; /* ... with this policy */
+    bool has_short_clients;  /* each one performs a single operation, like the command line */
     int rival_via; /* the next operation is a write of rival_key via this node, if it is one */
     unsigned rival_key;
     uint8_t value[DKV_VALUE_MAX];

@@ -88,6 +88,7 @@ static dkv_sim_result copy_reply(dkv_world *world, const dkv_reply *reply) {
         .stale = reply->stale,
         .restarting = reply->restarting,
         .has_awaited = reply->has_awaited,
+        .hands_over = reply->hands_over,
         .lent = reply->lent,
     };
 }
@@ -202,7 +203,7 @@ static dkv_request prepare(dkv_world *world, dkv_sim_op *op) {
     int64_t left_ms = (deadline_of(op) - world->now) / DKV_NS_PER_MS;
     request.timeout_ms = left_ms > 1 ? (uint32_t)left_ms : 1;
     request.failover |= op->last_attempt || op->avoids_first;
-    request.in_bulk = world->options.relays && op->via != DKV_SIM_ANY;
+    request.in_bulk |= world->options.relays && op->via != DKV_SIM_ANY;
     client_state *self = dkv_op_writes(request.op) ? client_of(world, op->client) : NULL;
     if (self && !world->options.sends_last_seen) self->writer.last_seen = (dkv_version){0};
     if (self && is_like_redis(op)) {
@@ -286,15 +287,6 @@ static void choose_weight(const dkv_world *world, uint64_t number, int via, dkv_
     request->wait_ms = request->timeout_ms ? request->timeout_ms : DKV_TIMEOUT_DEFAULT_MS;
 }
 
-void dkv_world_make_plain_set(const dkv_world *world, int via, dkv_request *request) {
-    if (!world->options.awaits_puts || via == DKV_SIM_ANY) return;
-    bool is_ordinary = dkv_op_writes(request->op) && !dkv_request_is_decided(request);
-    if (!is_ordinary || request->copies || request->level != DKV_LEVEL_QUORUM) return;
-    request->awaits_all = true;
-    if (request->wait_ms) return;
-    request->wait_ms = request->timeout_ms ? request->timeout_ms : DKV_TIMEOUT_DEFAULT_MS;
-}
-
 int dkv_world_submit(dkv_world *world, uint32_t client, int via, const dkv_request *request,
                      uint64_t *out) {
     assert(via >= DKV_SIM_ANY && via < world->n_nodes);
@@ -345,6 +337,7 @@ int dkv_world_submit(dkv_world *world, uint32_t client, int via, const dkv_reque
     }
     note_op(world, number, DKV_TRACE_NOBODY, DKV_TRACE_INVOKE);
     uint32_t timeout_ms = request->timeout_ms ? request->timeout_ms : DKV_TIMEOUT_DEFAULT_MS;
+    if (request->waits_long && request->wait_ms > timeout_ms) timeout_ms = request->wait_ms;
     schedule_client(world, DKV_SIM_GIVE_UP, number,
                     dkv_ns_of_ms((uint64_t)timeout_ms + DKV_SIM_GRACE_MS));
     ask_next(world, number);
@@ -592,8 +585,19 @@ void dkv_sim_client_hedge(dkv_world *world, uint64_t number) {
     if (op->answered_ns < 0 && op->n_asked < op->n_targets) ask_next(world, number);
 }
 
+/* The node gives a Redis client's request more time if it is heavy, or waits for a heavy one. */
+static bool may_take_longer(const dkv_world *world, const dkv_sim_op *op) {
+    const dkv_sim_attempt *last = attempt_at(world, op->last_attempt);
+    return op->request.waits_long && world->options.has_heavy && last->arrived_ns >= 0 &&
+           !last->cut_off && world->now < op->invoked_ns + dkv_ns_of_ms(DKV_HEAVY_MS);
+}
+
 void dkv_sim_client_give_up(dkv_world *world, uint64_t number) {
     if (number < world->first_op || dkv_sim_op_at(world, number)->answered_ns >= 0) return;
+    if (may_take_longer(world, dkv_sim_op_at(world, number))) {
+        schedule_client(world, DKV_SIM_GIVE_UP, number, dkv_ns_of_ms(DKV_SIM_GRACE_MS));
+        return;
+    }
     finish_without_answer(world, number, DKV_ERR_DEADLINE, "no node answered before the deadline");
 }
 

@@ -97,7 +97,6 @@ typedef struct dkv_world_options {
     bool sends_last_seen; /* writes carry the newest version that their client has seen, like those
                              of csrc/client. Otherwise only what the caller passes */
     bool relays;          /* clients write through relays, as if they had many writes in flight */
-    bool awaits_puts;     /* see dkv_world_make_plain_set */
     bool keep_trace;      /* keep the entries of the trace, not only its hash */
 } dkv_world_options;
 
@@ -160,7 +159,7 @@ typedef struct dkv_sim_result {
     dkv_seen seen;   /* likewise, with the next one */
     bool has_changed;
     uint8_t type, reason; /* likewise */
-    bool is_repeated, has_awaited;
+    bool is_repeated, has_awaited, hands_over;
     dkv_sim_nodes holding;
     dkv_sim_nodes missing;
     uint64_t expires_ms; /* as in dkv_reply */
@@ -225,10 +224,6 @@ int dkv_world_submit(dkv_world *world, uint32_t client, int via, const dkv_reque
 /* The client of an operation for a chosen node closes its connection. The operation still gets the
  * answer that nobody would read. */
 void dkv_world_hang_up(dkv_world *world, uint64_t op);
-
-/* With `awaits_puts`, makes an ordinary write at QUORUM for a chosen node what the client port
- * makes of a plain SET. Leaves other requests as they are. */
-void dkv_world_make_plain_set(const dkv_world *world, int via, dkv_request *request);
 
 /* Frees the memory of the oldest operations: of all before the first one that has not ended, or has
  * an answer in flight. Their numbers and those of their attempts become invalid; all others stay

@@ -35,6 +35,7 @@ PLANTS = {
     "CONFIRM_BEFORE_SYNC": Plant("LOST_WRITE", None, 23),
     "MARK_FIRST_PIECE": Plant("TORN_TREE UNAVAILABLE NOT_CONVERGED", None, 3),
     "LONG_AS_EMPTY": Plant("TORN_TREE", None, 52),
+    "UNPAID_NOTE": Plant("STAYS_FULL", "", 6),
     "COUNT_NO_PAGES": Plant("OVERFULL", "", 85),
     "OUTRUN_EVICTION": Plant("OVERFULL", "", 5),
     "CACHE_BELOW_LEVEL": Plant("ABOVE_LEVEL", "upgrade", 5),

@@ -116,6 +116,7 @@ void dkv_drills_heavy(dkv_drill *s);
 void dkv_drills_notifications(dkv_drill *s);
 void dkv_drills_parking(dkv_drill *s);
 void dkv_drills_reads(dkv_drill *s);
+void dkv_drills_reserve(dkv_drill *s);
 void dkv_drills_sets(dkv_drill *s);
 void dkv_drills_settings(dkv_drill *s);
 void dkv_drills_sizes(dkv_drill *s);

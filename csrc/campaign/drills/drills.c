@@ -44,6 +44,7 @@ bool dkv_campaign_play_drills(campaign *c, int *err, dkv_violation *out) {
         dkv_drills_costs(&s);
         dkv_drills_reads(&s);
     }
+    if (c->queues) dkv_drills_reserve(&s);
     if (last) last(&s);
     return !s.has_failed;
 }

@@ -16,7 +16,7 @@ static void read_after_watch(dkv_drill *s) {
     dkv_drill_key(s, "x", key);
     dkv_drill_prepare(s, put(s, writer, DKV_LEVEL_ALL, "1"));
     dkv_drill_client who = dkv_drill_connect(s, reader);
-    if (!s->is_over) dkv_entry_node_trust_one(who.node);
+    if (!s->is_over) dkv_entry_node_policy(who.node)->trusts_one = true;
     if (!s->is_over) DKV_SEND(who.c, "WATCH", watched);
     s->is_over |= !dkv_drill_is_answered(s, who, 5000 * MS, NULL);
     dkv_world_cut(s->world, writer, reader);

@@ -11,7 +11,6 @@
 #include "redis/redis.h"
 #include "value/transaction.h"
 
-#define TIMEOUT_MS 2800u
 #define WAIT_MS 5000u /* the world cannot cancel the wait of a lookout, so it ends after this */
 #define WORDS_MAX 12u
 
@@ -20,6 +19,7 @@ struct dkv_connection {
     dkv_entry_node *node;
     dkv_connection *next;
     uint32_t client;
+    dkv_redis_account account;
     dkv_buf in;
     size_t received, used; /* of `in` */
     size_t taken;          /* of `s.out` */
@@ -37,11 +37,13 @@ typedef struct asked {
     uint64_t op;
     dkv_connection *c;
     uint64_t id;
+    bool is_pop;
     dkv_redis_lookout *lookout;
 } asked;
 
 struct dkv_entry_node {
     dkv_redis redis;
+    dkv_allowance allowance; /* all its clients have the same address */
     dkv_world *world;
     int via;
     uint8_t feature_level;
@@ -74,19 +76,15 @@ static int name_first_key(void *user, const dkv_named_key *key) {
     return 1;
 }
 
-/* Completes the request as csrc/plain does. The checks file a transaction under its `key`. */
+/* The checks file a transaction under its `key`. */
 static bool submit(dkv_redis_session *s, uint64_t id, const dkv_request *request) {
     dkv_connection *c = (dkv_connection *)s;
     dkv_request whole = *request;
-    whole.timeout_ms = whole.wait_ms = TIMEOUT_MS;
-    whole.awaits_all = true;
-    whole.trusts_one =
-        s->redis->policy.trusts_one && whole.op == DKV_OP_QUERY && whole.level == DKV_LEVEL_ONE;
-    if (request->op == DKV_OP_TRANSACTION) {
-        whole.stays = !request->conditions.len;
+    bool is_pop = dkv_redis_policy_apply(&s->redis->policy, &c->account, c->node->feature_level,
+                                         dkv_world_now(c->node->world), &whole);
+    if (request->op == DKV_OP_TRANSACTION)
         (void)dkv_transaction_keys(request, name_first_key, &whole);
-    }
-    ask(c, (asked){.c = c, .id = id}, &whole);
+    ask(c, (asked){.c = c, .id = id, .is_pop = is_pop}, &whole);
     return true;
 }
 
@@ -191,6 +189,7 @@ static void pass_on(dkv_entry_node *node, size_t i, const dkv_reply *reply) {
     if (one.lookout) {
         dkv_redis_lookout_reply(&node->redis, one.lookout, reply);
     } else {
+        dkv_redis_policy_note_reply(&one.c->account, dkv_world_now(node->world), one.is_pop, reply);
         dkv_redis_reply(&one.c->s, one.id, reply);
         one.c->must_run = true;
     }
@@ -222,8 +221,8 @@ bool dkv_entry_node_choose(dkv_entry_node *node, uint16_t via) {
     return node->feature_level >= 2;
 }
 
-void dkv_entry_node_trust_one(dkv_entry_node *node) {
-    node->redis.policy.trusts_one = true;
+dkv_redis_policy *dkv_entry_node_policy(dkv_entry_node *node) {
+    return &node->redis.policy;
 }
 
 void dkv_entry_node_hold_replies(dkv_entry_node *node, bool holds) {
@@ -240,6 +239,7 @@ static dkv_reply reply_of(const dkv_sim_op *op) {
                        .watch = result->watch,
                        .ttl_ms = result->ttl_ms,
                        .tells_end = result->tells_end,
+                       .hands_over = result->hands_over,
                        .type = result->type,
                        .reason = result->reason,
                        .has_changed = result->has_changed,
@@ -296,6 +296,7 @@ dkv_connection *dkv_connection_open(dkv_entry_node *node, uint32_t client, uint8
     dkv_connection *c = malloc(sizeof *c);
     if (!c) return NULL;
     *c = (dkv_connection){.node = node, .next = node->connections, .client = client};
+    c->account.allowance = &node->allowance;
     node->connections = c;
     dkv_redis_session_init(&c->s, &node->redis, NULL);
     c->s.database = database; /* as after SELECT */

@@ -10,6 +10,7 @@
 #define DKV_CAMPAIGN_CONNECTION_H
 
 #include "model/commands.h"
+#include "redis/requests/policy.h"
 #include "sim/world.h"
 
 typedef struct dkv_entry_node dkv_entry_node;
@@ -31,8 +32,8 @@ void dkv_entry_node_del(dkv_entry_node *node);
 /* Lets the next requests go to this machine. Returns whether MULTI is atomic there. */
 bool dkv_entry_node_choose(dkv_entry_node *node, uint16_t via);
 
-/* Lets all queries of one key ask one replica, like the option `plain_query: one`. */
-void dkv_entry_node_trust_one(dkv_entry_node *node);
+/* The caller may change its settings, which are the defaults at first. */
+dkv_redis_policy *dkv_entry_node_policy(dkv_entry_node *node);
 
 /* While `holds` is set, the sessions get no replies. */
 void dkv_entry_node_hold_replies(dkv_entry_node *node, bool holds);

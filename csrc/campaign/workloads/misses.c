@@ -46,7 +46,7 @@ static int submit(campaign *c, unsigned number, dkv_request request, uint64_t *o
     request.key = dkv_slice_of(m->key);
     if (!only_restarts(c)) request.timeout_ms = request.op == DKV_OP_GET ? 200 : 2000;
     m->n_ops++;
-    dkv_world_make_plain_set(c->world, via, &request);
+    if (c->has_sets) dkv_policies_apply_to_set(&c->policy, c->world, via, &request);
     return dkv_world_submit(c->world, FIRST_CLIENT + number, via, &request, out);
 }
 

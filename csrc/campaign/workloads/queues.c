@@ -31,6 +31,7 @@ dkv_queues *dkv_queues_new(dkv_world *world, uint64_t seed, int64_t length_ns, u
     for (uint16_t i = 0; has_all && i < qs->n_nodes; i++) {
         qs->nodes[i] = dkv_entry_node_new(world);
         has_all = qs->nodes[i];
+        if (has_all) dkv_policies_draw(seed, dkv_entry_node_policy(qs->nodes[i]));
     }
     if (has_all) return qs;
     dkv_queues_del(qs);

@@ -28,6 +28,12 @@ static typed_key *key_new(dkv_typed *t) {
     return key;
 }
 
+/* The histories include TYPE, which is linearizable only with `plain_read: quorum`. */
+static void choose_policy(uint64_t seed, dkv_redis_policy *policy) {
+    dkv_policies_draw(seed, policy);
+    policy->read_level = DKV_LEVEL_QUORUM;
+}
+
 dkv_typed *dkv_typed_new(dkv_world *world, uint64_t seed, int64_t length_ns, bool uses_ttl,
                          uint8_t database) {
     dkv_typed *t = calloc(1, sizeof *t);
@@ -43,6 +49,7 @@ dkv_typed *dkv_typed_new(dkv_world *world, uint64_t seed, int64_t length_ns, boo
         c->number = i;
         if (i % 2) continue;
         c->node = dkv_entry_node_new(world);
+        if (c->node) choose_policy(seed, dkv_entry_node_policy(c->node));
         if (c->node) c->connection = dkv_connection_open(c->node, TYPED_FIRST_CLIENT + i, database);
         if (c->connection) continue;
         dkv_typed_del(t);

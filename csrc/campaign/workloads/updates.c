@@ -106,7 +106,7 @@ static int submit_via(dkv_updates *u, unsigned client, unsigned key, int via, dk
     request.key = dkv_slice_of(name);
     bool has_value = request.op == DKV_OP_PUT && !request.appends && !request.keeps_value;
     if (has_value) request.value = dkv_slice_of(value);
-    dkv_world_make_plain_set(u->world, via, &request);
+    dkv_policies_apply_to_set(u->policy, u->world, via, &request);
     return dkv_world_submit(u->world, FIRST_CLIENT + client, via, &request, out);
 }
 

@@ -8,13 +8,15 @@
 
 #include "base/rand.h"
 #include "campaign/checks/check.h"
+#include "campaign/workloads/policies.h"
 
 #define DKV_UPDATE_KEYS 3u
 #define DKV_UPDATE_CLIENTS 4u
 #define DKV_UPDATES_PREFIX "sum" /* of the keys */
 
 typedef struct dkv_updates {
-    dkv_world *world; /* NULL: the campaign has none */
+    dkv_world *world;         /* NULL: the campaign has none */
+    dkv_redis_policy *policy; /* of plain SETs; borrows. NULL: there are none */
     dkv_rand rand;
     bool uses_ttl;    /* some puts have a time to live */
     uint8_t database; /* of all keys */

@@ -1,6 +1,7 @@
 #include "redis/requests/policy.h"
 
 #include "base/hash.h"
+#include "base/plant.h"
 #include "base/units.h"
 #include "model/features.h"
 #include "value/keyspace.h"
@@ -88,7 +89,7 @@ bool dkv_redis_policy_apply(dkv_redis_policy *policy, dkv_redis_account *account
 void dkv_redis_policy_note_reply(dkv_redis_account *account, int64_t now_ns, bool is_pop,
                                  const dkv_reply *reply) {
     bool has_popped = is_pop && !reply->err && reply->answers.len > 1; /* no nil */
-    if (has_popped || reply->hands_over) {
+    if ((has_popped && !DKV_PLANTED(UNPAID_NOTE)) || reply->hands_over) {
         dkv_allowance_pay(account->allowance, now_ns, reply->answers.len, reply->hands_over);
     }
 }

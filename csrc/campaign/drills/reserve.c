@@ -1,0 +1,52 @@
+/* A drill with a worker whose nodes are full (model/use.h, redis/requests/allowance.h). */
+#include "base/err.h"
+#include "campaign/drills/drill.h"
+
+#define ANSWER_NS (5000 * MS)
+#define ENTRY_BYTES 35u  /* less than an entry takes, and more than the reserve counts for it */
+#define SPARE_ENTRIES 2u /* so that even a tiny index has a reserve */
+
+static void fill_indexes(dkv_drill *s) {
+    DKV_EACH_MEMBER(m, dkv_world_map(s->world)) {
+        uint64_t entries = dkv_store_index_entries(dkv_node_store(dkv_world_node(s->world, m)));
+        dkv_world_limit_index(s->world, m, (entries + SPARE_ENTRIES) * ENTRY_BYTES);
+    }
+}
+
+static bool pops_job(dkv_drill *s, dkv_drill_client worker) {
+    char key[DKV_DRILL_KEY_BYTES];
+    dkv_answer job;
+    dkv_drill_key(s, "queue", key);
+    DKV_SEND(worker.c, "LPOP", key);
+    return dkv_drill_is_answered(s, worker, ANSWER_NS, &job) && job.kind == DKV_ANSWER_BYTES;
+}
+
+/* Writes to a new hash. Returns whether there was no room for it. */
+static bool is_note_refused(dkv_drill *s, dkv_drill_client worker) {
+    char key[DKV_DRILL_KEY_BYTES];
+    dkv_drill_key(s, "taken", key);
+    DKV_SEND(worker.c, "HSET", key, "a", "1");
+    return dkv_drill_is_answered(s, worker, ANSWER_NS, NULL) &&
+           dkv_drill_op(s, dkv_connection_last_op(worker.c))->result.err == DKV_ERR_NO_MEMORY;
+}
+
+/* Full indexes refuse a new hash, unless the worker has just popped the job that it notes there. */
+static void note_after_pop(dkv_drill *s) {
+    uint16_t via = dkv_drill_member(s);
+    dkv_request push = {.op = DKV_OP_COMMAND, .level = DKV_LEVEL_ALL};
+    if (!dkv_drill_prepare(s, dkv_drill_send(s, via, push, "RPUSH $queue a"))) return;
+    fill_indexes(s);
+    dkv_drill_client worker = dkv_drill_connect(s, via);
+    s->is_over = s->is_over || !is_note_refused(s, worker) || !pops_job(s, worker);
+    DKV_DRILL_CHECK(s, !is_note_refused(s, worker), STAYS_FULL, dkv_connection_last_op(worker.c),
+                    "a worker has popped a job, and cannot note it");
+    dkv_entry_node_del(worker.node);
+    DKV_EACH_MEMBER(m, dkv_world_map(s->world)) dkv_world_limit_index(s->world, m, 0);
+    if (!s->has_failed)
+        *s->err = dkv_world_run_for(s->world, QUIET_NS); /* peers learn of the room */
+    s->has_failed |= *s->err != DKV_OK;
+}
+
+void dkv_drills_reserve(dkv_drill *s) {
+    dkv_drill_play(s, note_after_pop);
+}
