@@ -13,19 +13,7 @@
 #define KEYS_MAX 12u
 #define FORGOTTEN_KEYS 60u /* if deletions are soon forgotten */
 #define NODES_MAX 12u
-#define UPDATES_EACH 4u   /* each fourth campaign has conditional writes */
-#define TYPED_EACH 8u     /* each eighth one has commands */
-#define BANK_EACH 8u      /* each eighth one has transactions */
-#define LEDGERS_EACH 16u  /* every second one of these takes snapshots */
-#define QUEUES_EACH 8u    /* each eighth one has job queues */
-#define DATABASES_EACH 7u /* each seventh one has two databases */
-#define MISSES_EACH 3u    /* each third one has clients that read missing keys */
-#define WATCHERS_EACH 11u /* each eleventh one has watchers */
-#define HEAVY_EACH 13u    /* of so many campaigns with commands or transactions, ... */
-#define HEAVY_OF 4u       /* ... so many have heavy requests, and tiny limits for light ones */
-#define SETS_EACH 17u     /* of so many campaigns, ... */
-#define SETS_OF 3u        /* ... so many have plain SETs, which await all live replicas */
-#define FEW_EACH 5u /* each fifth one has two or three kinds of faults; coprime to the others */
+#define FEW_EACH 5u /* each fifth campaign has two or three kinds of faults */
 #define FEW_SALT 0xFE12
 #define CLOCK_SALT 0xC10C
 #define TTL_SALT 0x5EED
@@ -40,37 +28,9 @@ const char *dkv_fault_name(dkv_fault fault) {
     return names[fault];
 }
 
-static bool has_updates(const campaign *c) {
-    return c->seed % UPDATES_EACH == 1 && !only_restarts(c); /* those have their own */
-}
-
-static bool has_commands(const campaign *c) {
-    return c->seed % TYPED_EACH == 4 && !only_restarts(c);
-}
-
-static bool has_bank(const campaign *c) {
-    return c->seed % BANK_EACH == 3;
-}
-
-static bool has_ledgers(const campaign *c) {
-    return c->seed % LEDGERS_EACH == 11;
-}
-
-static bool has_queues(const campaign *c) {
-    return c->seed % QUEUES_EACH == 6 && !only_restarts(c);
-}
-
-static bool has_heavy(const campaign *c) {
-    return (has_commands(c) || has_bank(c) || has_queues(c)) && c->seed % HEAVY_EACH < HEAVY_OF;
-}
-
-bool dkv_campaign_has_heavy(uint64_t seed, uint32_t faults) {
-    return has_heavy(&(campaign){.seed = seed, .faults = faults});
-}
-
 /* Whether clients send requests on which a majority decides. */
 static bool has_rounds(const campaign *c) {
-    return has_updates(c) || has_commands(c) || has_bank(c) || has_queues(c);
+    return c->parts & (DKV_PART(UPDATES) | DKV_PART(CACHE) | DKV_PARTS_WITH_PAGES);
 }
 
 /* ---- the world ---- */
@@ -207,6 +167,35 @@ static void on_record(void *user, const dkv_record *record) {
     dkv_check_on_record(((campaign *)user)->check, record);
 }
 
+static uint32_t on_deliver(void *user, uint16_t node, const dkv_publication *publication) {
+    return dkv_subscriber_deliver(&((campaign *)user)->subscriber, node, publication);
+}
+
+static void on_miss(void *user, uint16_t node) {
+    dkv_subscriber_close(&((campaign *)user)->subscriber, node);
+}
+
+static bool has_subscribers(void *user, uint16_t node) {
+    return dkv_subscriber_is_at(&((campaign *)user)->subscriber, node);
+}
+
+static void on_subscribed(void *user, uint32_t id, const dkv_reply *reply) {
+    dkv_subscriber_confirm(&((campaign *)user)->subscriber, id, reply);
+}
+
+/* Options that drive the workloads into rare paths. */
+static void choose_variants(campaign *c, dkv_world_options *options) {
+    bool has_single_keys = c->parts & (DKV_PART(UPDATES) | DKV_PART(COMMANDS));
+    bool has_transactions = c->parts & (DKV_PART(TRANSACTIONS) | DKV_PART(QUEUES));
+    options->is_crowded = options->relays && below(c, 3) == 0;
+    options->scatters_updates =
+        has_rounds(c) && !only_restarts(c) && below(c, has_single_keys ? 2 : 4) == 0;
+    options->has_heavy = has_part(c, DKV_PART_HEAVY);
+    options->is_cramped = options->has_heavy || (has_transactions && below(c, 3) == 0);
+    if (c->parts & DKV_PARTS_WITH_PAGES) dkv_large_init(c, options);
+    dkv_longs_init(c, options);
+}
+
 static int make_world(campaign *c, uint64_t seed, bool keep_trace) {
     dkv_cluster_map *map = NULL;
     int err = make_map(c, &map);
@@ -244,18 +233,8 @@ static int make_world(campaign *c, uint64_t seed, bool keep_trace) {
         }
         if (only_restarts(c) || c->single.is_on) make_healthy(&options);
         options.relays = below(c, 2);
-        c->has_sets = (c->seed + 5) % SETS_EACH < SETS_OF;
-        options.is_crowded = options.relays && c->seed % 3 == 0;
-        options.scatters_updates = has_updates(c) && c->seed / UPDATES_EACH % 2;
-        options.scatters_updates |= has_commands(c) && c->seed / TYPED_EACH % 2;
-        options.scatters_updates |=
-            has_bank(c) && !only_restarts(c) && c->seed / BANK_EACH % 4 == 3;
-        options.scatters_updates |= has_queues(c) && c->seed / QUEUES_EACH % 4 == 3;
-        if (has_commands(c) || has_bank(c) || has_queues(c)) dkv_large_init(c, &options);
-        options.is_cramped = (has_bank(c) || has_queues(c)) && c->seed % 3 == 1;
-        options.has_heavy = has_heavy(c);
-        options.is_cramped |= options.has_heavy;
-        dkv_longs_init(c, &options);
+        c->has_sets = has_part(c, DKV_PART_SETS);
+        choose_variants(c, &options);
         options.run_script = c->options->run_script ? c->options->run_script : dkv_scripts_imitate;
         c->forget_ms = options.timing.forget_ms = choose_forget_ms(seed);
         if (c->forget_ms != DKV_FORGET_NEVER) choose_deletions(c);
@@ -270,7 +249,13 @@ static int make_world(campaign *c, uint64_t seed, bool keep_trace) {
         err = dkv_check_new(&assumed, &c->check);
         if (!err) err = dkv_world_new(&options, &c->world);
     }
-    const dkv_sim_observer observer = {.user = c, .message = on_message, .taken = on_record};
+    const dkv_sim_observer observer = {.user = c,
+                                       .message = on_message,
+                                       .taken = on_record,
+                                       .deliver = on_deliver,
+                                       .miss = on_miss,
+                                       .has_subscribers = has_subscribers,
+                                       .broadcast_ended = on_subscribed};
     if (!err) dkv_world_observe(c->world, &observer);
     dkv_cluster_map_del(map);
     return err;
@@ -287,14 +272,24 @@ static void choose_wrong_clock(campaign *c) {
 }
 
 /* Faults come at the same rate, however many kinds there are. So only few kinds meet often. */
-static void choose_faults(campaign *c) {
-    c->faults = dkv_chaos_choose(&c->rand, c->options->faults);
-    if (c->options->faults == DKV_FAULTS_ALL && c->seed % FEW_EACH == 0) {
-        dkv_rand other = {c->seed ^ FEW_SALT}; /* the rest is as if the caller had chosen them */
-        c->faults = dkv_chaos_choose_few(&other);
-    } else if (has_rounds(c)) {
-        dkv_single_choose(c);
-    }
+static bool has_few_faults(uint64_t seed, uint32_t allowed) {
+    return allowed == DKV_FAULTS_ALL && seed % FEW_EACH == 0;
+}
+
+static uint32_t choose_faults(dkv_rand *rand, uint64_t seed, uint32_t allowed) {
+    uint32_t faults = dkv_chaos_choose(rand, allowed);
+    dkv_rand other = {seed ^ FEW_SALT}; /* the rest is as if the caller had chosen them */
+    return has_few_faults(seed, allowed) ? dkv_chaos_choose_few(&other) : faults;
+}
+
+uint32_t dkv_campaign_parts(uint64_t seed, uint32_t faults) {
+    bool only_restart = choose_faults(&(dkv_rand){seed}, seed, faults) == 1u << DKV_FAULT_RESTART;
+    return dkv_parts_draw(seed, only_restart);
+}
+
+bool dkv_campaign_has_heavy(uint64_t seed, uint32_t faults) {
+    return dkv_campaign_parts(seed, faults) &
+           (DKV_PART(HEAVY) | DKV_PART(NOTIFICATION_DRILLS) | DKV_PART(EXPIRY_DRILLS));
 }
 
 static void choose_work(campaign *c) {
@@ -302,15 +297,15 @@ static void choose_work(campaign *c) {
     c->n_keys = 1 + (unsigned)below(c, below(c, 4) ? KEYS_MAX : MANY_KEYS_MAX);
     c->think_ns = (int64_t)PICK(c, 1, 10, 50, 200) * MS;
     bool is_first_level = has_fault(c, DKV_FAULT_UPGRADE) && dkv_upgrades_old_level(c->seed) == 1;
-    bool has_databases = c->seed % DATABASES_EACH == 6 && !is_first_level;
-    if (has_databases) c->database = (uint8_t)(1 + c->seed % (DKV_DATABASES - 1));
+    bool has_databases = has_part(c, DKV_PART_DATABASES) && !is_first_level;
+    if (has_databases) c->database = (uint8_t)(1 + below(c, DKV_DATABASES - 1));
     dkv_policies_draw(c->seed, &c->policy);
     c->rival_via = DKV_SIM_ANY;
     c->has_short_clients = below(c, 4) == 0;
     c->length_ns = (int64_t)(2 + below(c, 10)) * 1000 * MS;
     if (c->think_ns < 5 * MS) c->length_ns = 2000 * MS;
-    c->uses_ttl =
-        dkv_rand_below(&c->ttl_rand, has_updates(c) || has_commands(c) || has_bank(c) ? 2 : 3) == 0;
+    bool tests_ends = c->parts & (DKV_PART(UPDATES) | DKV_PART(COMMANDS) | DKV_PART(TRANSACTIONS));
+    c->uses_ttl = dkv_rand_below(&c->ttl_rand, tests_ends ? 2 : 3) == 0;
     c->delete_percent = PICK(c, 0, 5, 20);
     c->write_percent = PICK(c, 30, 50, 80);
     for (unsigned i = 0; i < c->n_clients; i++) {
@@ -322,6 +317,7 @@ static void report_world(const campaign *c, dkv_campaign_report *report) {
     dkv_world *world = c->world;
     report->faults = c->faults;
     report->excuses = dkv_check_excuses(c->check);
+    dkv_excuses_merge(&report->excuses, &c->of_drills);
     report->n_nodes = c->chaos.n_nodes;
     report->replication = (uint8_t)dkv_ring_replication(dkv_world_ring(world));
     report->ops = dkv_world_ops(world);
@@ -341,6 +337,9 @@ static void report_world(const campaign *c, dkv_campaign_report *report) {
     report->misses_alone = counts.misses_alone;
     report->events = counts.events;
     report->snapshots = dkv_ledgers_checked(c->ledgers);
+    report->evictions = c->evictions;
+    report->notices = dkv_tracker_notices(c->tracker);
+    report->notifications = c->notifications;
     report->trace_hash = dkv_world_trace(world)->hash;
     report->ns = dkv_world_now(world);
 }
@@ -353,12 +352,42 @@ static int open_bank(campaign *c) {
                                 .uses_ttl = c->uses_ttl,
                                 .kills = kills,
                                 .is_safe = only_restarts(c)};
-    if (has_ledgers(c)) {
+    if (has_part(c, DKV_PART_SNAPSHOTS)) {
         c->ledgers = dkv_ledgers_new(c->world, &options);
         if (!c->ledgers || dkv_holds_begin(c)) return DKV_ERR_NO_MEMORY;
     }
     c->bank = dkv_bank_new(c->world, &options);
     return c->bank ? DKV_OK : DKV_ERR_NO_MEMORY;
+}
+
+static int open_workloads(campaign *c) {
+    /* The database after that of the other workloads belongs to drills/backup.c. */
+    c->admin =
+        (dkv_admin){c->world, .database = (uint8_t)(1 + (c->database + 1u) % (DKV_DATABASES - 1))};
+    if (has_part(c, DKV_PART_CACHE))
+        dkv_cache_clients_init(&c->cache, &c->admin, c->seed, c->length_ns, only_restarts(c));
+    if (has_part(c, DKV_PART_NOTIFICATIONS))
+        dkv_subscriber_init(&c->subscriber, &c->admin, c->seed, only_restarts(c));
+    if (has_part(c, DKV_PART_MISSES)) dkv_misses_begin(c);
+    if (has_part(c, DKV_PART_WATCHERS)) dkv_watchers_init(c);
+    if (has_part(c, DKV_PART_UPDATES)) {
+        dkv_updates_init(&c->updates, c->world, c->seed, c->length_ns, c->uses_ttl);
+        c->updates.database = c->database;
+        if (c->has_sets) c->updates.policy = &c->policy;
+    }
+    if (has_part(c, DKV_PART_COMMANDS)) {
+        c->typed = dkv_typed_new(c->world, c->seed, c->length_ns, c->uses_ttl, c->database);
+        if (!c->typed) return DKV_ERR_NO_MEMORY;
+    }
+    if (has_part(c, DKV_PART_QUEUES)) {
+        c->queues = dkv_queues_new(c->world, c->seed, c->length_ns, c->database);
+        if (!c->queues) return DKV_ERR_NO_MEMORY;
+    }
+    if (has_part(c, DKV_PART_TRACKING)) {
+        c->tracker = dkv_tracker_new(c->world, c->seed, c->length_ns);
+        if (!c->tracker) return DKV_ERR_NO_MEMORY;
+    }
+    return has_part(c, DKV_PART_TRANSACTIONS) ? open_bank(c) : DKV_OK;
 }
 
 int dkv_sim_campaign(uint64_t seed, const dkv_campaign_options *options,
@@ -369,7 +398,9 @@ int dkv_sim_campaign(uint64_t seed, const dkv_campaign_options *options,
     c->rand.state = c->seed = seed;
     c->ttl_rand.state = seed ^ TTL_SALT;
     c->restarts.rand.state = seed ^ RESTART_SALT;
-    choose_faults(c);
+    c->faults = choose_faults(&c->rand, seed, options->faults);
+    c->parts = dkv_campaign_parts(seed, options->faults);
+    if (has_rounds(c) && !has_few_faults(seed, options->faults)) dkv_single_choose(c);
     choose_work(c);
     choose_wrong_clock(c);
     dkv_campaign_report result = {0};
@@ -379,25 +410,10 @@ int dkv_sim_campaign(uint64_t seed, const dkv_campaign_options *options,
     if (!err)
         err = dkv_chaos_init(&c->chaos, c->world, injected, c->length_ns, dkv_rand_next(&c->rand));
     if (!err && c->wrong_ms) dkv_chaos_skew_first(&c->chaos, c->wrong_ms, c->length_ns);
-    if (!err && has_updates(c)) {
-        dkv_updates_init(&c->updates, c->world, seed, c->length_ns, c->uses_ttl);
-        c->updates.database = c->database;
-        if (c->has_sets) c->updates.policy = &c->policy;
-    }
-    if (!err && has_commands(c)) {
-        c->typed = dkv_typed_new(c->world, seed, c->length_ns, c->uses_ttl, c->database);
-        if (!c->typed) err = DKV_ERR_NO_MEMORY;
-    }
-    if (!err && has_bank(c)) err = open_bank(c);
-    if (!err && has_queues(c)) {
-        c->queues = dkv_queues_new(c->world, seed, c->length_ns, c->database);
-        if (!c->queues) err = DKV_ERR_NO_MEMORY;
-    }
+    if (!err) err = open_workloads(c);
     if (!err && has_fault(c, DKV_FAULT_UPGRADE)) {
         dkv_upgrades_init(&c->upgrades, c->world, seed, has_fault(c, DKV_FAULT_WIPE));
     }
-    if (!err && seed % MISSES_EACH == 2) dkv_misses_begin(c);
-    if (seed % WATCHERS_EACH == 5) dkv_watchers_init(c);
     c->chaos.has_one_clock = c->uses_ttl;
     if (!err) {
         result.ok = dkv_campaign_run(c, &err, &result.violation);
@@ -411,6 +427,8 @@ int dkv_sim_campaign(uint64_t seed, const dkv_campaign_options *options,
             c->world = NULL;
         }
     }
+    dkv_tracker_del(c->tracker);
+    dkv_subscriber_free(&c->subscriber);
     dkv_typed_del(c->typed);
     dkv_bank_del(c->bank);
     dkv_ledgers_del(c->ledgers);

@@ -18,22 +18,22 @@
  * campaign has large collections, a replica with little room must in the end recover from an empty
  * or damaged disk while one of them is busy (campaign/drills/little_room.c).
  *
- * In some campaigns, further clients of step 1 use conditional writes
- * (campaign/workloads/updates.h), and in others commands (campaign/workloads/typed.h), transactions
- * (campaign/workloads/bank.h) or job queues (campaign/workloads/queues.h). Watchers and sleeping
- * consumers stay until step 2 is over. Half of the campaigns with transactions take snapshots
- * (campaign/workloads/ledgers.h). After step 3 they also make a slow backup if no disk was damaged
- * (campaign/drills/backup.c), and try to keep a snapshot on a full disk.
+ * The seed draws further workloads for step 1, which all run at the same time (campaign/parts.h).
+ * Watchers, subscribers and sleeping consumers stay until step 2 is over. After step 3, campaigns
+ * with snapshots also make a slow backup if no disk was damaged (campaign/drills/backup.c), and try
+ * to keep a snapshot on a full disk. The drills come last (campaign/drills/drill.h).
  *
  * If all kinds of faults are allowed, each fifth seed has only two or three of them. In a third of
- * the other campaigns with further clients, faults come one at a time (campaign/faults/single.c).
- * If planned restarts are the only kind of fault, no request of step 1 may fail.
+ * the other campaigns with majority decisions, faults come one at a time
+ * (campaign/faults/single.c). If planned restarts are the only kind of fault, no request of step 1
+ * may fail.
  *
  * If lost disks have stopped a change of the cluster, only the disks are checked after step 1. */
 #ifndef DKV_CAMPAIGN_CAMPAIGN_H
 #define DKV_CAMPAIGN_CAMPAIGN_H
 
 #include "campaign/checks/check.h"
+#include "campaign/parts.h"
 
 /* X(NAME, "name"): the kinds of faults. From FLIP on, a disk loses data that its node confirmed,
  * except for these three: an operator changes the cluster; a registry decides on cluster maps,
@@ -100,10 +100,13 @@ typedef struct dkv_campaign_report {
     uint16_t n_nodes;
     uint8_t replication;
     uint64_t ops;
-    uint64_t applied;      /* successful writes */
-    uint64_t found;        /* reads that returned a value */
-    uint64_t misses_alone; /* see dkv_sim_counts */
-    uint64_t snapshots;    /* that were read and checked */
+    uint64_t applied;       /* successful writes */
+    uint64_t found;         /* reads that returned a value */
+    uint64_t misses_alone;  /* see dkv_sim_counts */
+    uint64_t snapshots;     /* that were read and checked */
+    uint64_t evictions;     /* during step 1, by the nodes that run at its end */
+    uint64_t notices;       /* see dkv_tracker_notices */
+    uint64_t notifications; /* that a subscriber had to get */
     uint64_t messages;
     uint64_t events;
     uint64_t trace_hash;
@@ -114,6 +117,9 @@ typedef struct dkv_campaign_report {
  * `world_out` is not NULL it receives the final state of the world, owned by the caller. */
 int dkv_sim_campaign(uint64_t seed, const dkv_campaign_options *options,
                      dkv_campaign_report *report, dkv_world **world_out);
+
+/* The parts of the campaign with these dkv_campaign_options.faults, without running it. */
+uint32_t dkv_campaign_parts(uint64_t seed, uint32_t faults);
 
 /* Whether it has heavy requests. These need fibers, so WebAssembly cannot repeat it. */
 bool dkv_campaign_has_heavy(uint64_t seed, uint32_t faults);

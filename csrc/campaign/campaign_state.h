@@ -10,8 +10,11 @@
 #include "campaign/faults/chaos.h"
 #include "campaign/faults/upgrades.h"
 #include "campaign/workloads/bank.h"
+#include "campaign/workloads/cache.h"
 #include "campaign/workloads/ledgers.h"
 #include "campaign/workloads/queues.h"
+#include "campaign/workloads/subscriber.h"
+#include "campaign/workloads/tracker.h"
 #include "campaign/workloads/typed.h"
 #include "campaign/workloads/updates.h"
 
@@ -138,6 +141,10 @@ typedef struct campaign {
     dkv_bank *bank;       /* likewise */
     dkv_ledgers *ledgers; /* likewise */
     dkv_queues *queues;   /* likewise */
+    dkv_tracker *tracker; /* likewise */
+    dkv_admin admin;
+    dkv_cache_clients cache;
+    dkv_subscriber subscriber;
     dkv_upgrades upgrades;
     restarts restarts;
     single single;
@@ -150,6 +157,9 @@ typedef struct campaign {
     exporter exporter;
     const dkv_campaign_options *options;
     uint32_t faults;
+    uint32_t parts; /* see campaign/parts.h */
+    dkv_excuses of_drills;
+    uint64_t evictions, notifications; /* see dkv_campaign_report */
     client clients[CLIENTS_MAX];
     unsigned n_clients;
     unsigned n_keys;
@@ -191,6 +201,10 @@ static inline uint32_t pick(campaign *c, const uint32_t *of, size_t n) {
 
 static inline bool has_fault(const campaign *c, dkv_fault fault) {
     return c->faults >> fault & 1;
+}
+
+static inline bool has_part(const campaign *c, dkv_part part) {
+    return c->parts >> part & 1;
 }
 
 static inline bool only_restarts(const campaign *c) {
@@ -247,7 +261,7 @@ unsigned dkv_campaign_next_key_of(const campaign *c, uint16_t node, unsigned num
  * receives the number of the operation. NO_MEMORY. */
 int dkv_campaign_perform(campaign *c, dkv_request request, unsigned key_number, uint64_t *out);
 
-/* Sometimes writes a long key or a budget, which the old release of an upgrade lacks. NO_MEMORY. */
+/* Sometimes writes a long key, which the old release of an upgrade lacks. NO_MEMORY. */
 int dkv_campaign_try_too_early(campaign *c);
 
 /* Lets time pass, and checks the running nodes meanwhile. `busy`: clients submit operations. */
@@ -306,6 +320,9 @@ bool dkv_campaign_check_return(campaign *c, int *err, dkv_violation *out);
 
 /* Plays the drills of drill.h. They write keys that no other check knows, so they come last. */
 bool dkv_campaign_play_drills(campaign *c, int *err, dkv_violation *out);
+
+/* Counts the drills as skipped, if the campaign has any. */
+void dkv_campaign_skip_drills(campaign *c);
 
 /* ---- lasting.c ---- */
 

@@ -292,7 +292,33 @@ static void keep_to_level(campaign *c) {
     }
 }
 
-/* This step comes last, because it loses data on purpose. */
+static void count_evictions(campaign *c) {
+    DKV_EACH_MEMBER(m, dkv_world_map(c->world)) {
+        const dkv_node *node = dkv_world_node(c->world, m);
+        if (node) c->evictions += dkv_node_cache(node, c->admin.database).evicted;
+    }
+}
+
+/* Waits until the cache is within its budget, for HEAL_NS at most. */
+static bool wait_for_evictions(campaign *c, int *err, dkv_violation *out) {
+    int64_t end = dkv_world_now(c->world) + HEAL_NS;
+    while (is_healed(c) && !dkv_cache_clients_fit(&c->cache, c->check, out)) {
+        if (dkv_world_now(c->world) >= end) return false;
+        if (!dkv_campaign_advance(c, 1000 * MS, false, err, out)) return false;
+    }
+    return true;
+}
+
+/* Waits for the last notifications, or the news of their loss. Then checks them. */
+static bool unsubscribe(campaign *c, int *err, dkv_violation *out) {
+    if (!has_part(c, DKV_PART_NOTIFICATIONS)) return true;
+    bool good = dkv_campaign_advance(c, 3000 * MS, false, err, out) &&
+                dkv_subscriber_check(&c->subscriber, c->check, &c->notifications, out);
+    dkv_subscriber_free(&c->subscriber);
+    return good;
+}
+
+/* This step follows the last check of the history, because it loses data on purpose. */
 static bool end_with_little_room(campaign *c, int *err, dkv_violation *out) {
     if (!c->large.is_on || dkv_ring_replication(dkv_world_ring(c->world)) < 3) return true;
     for (uint16_t i = 0; i < c->chaos.n_nodes; i++) dkv_world_limit_index(c->world, i, 0);
@@ -301,9 +327,11 @@ static bool end_with_little_room(campaign *c, int *err, dkv_violation *out) {
            dkv_large_end(c, true, err, out);
 }
 
-bool dkv_campaign_run(campaign *c, int *err, dkv_violation *out) {
+/* Step 1. */
+static bool run_with_faults(campaign *c, int *err, dkv_violation *out) {
     *err = dkv_campaign_try_too_early(c);
     if (*err || !dkv_campaign_advance(c, c->length_ns, true, err, out)) return false;
+    count_evictions(c);
     dkv_chaos_end(&c->chaos);
     dkv_upgrades_end(&c->upgrades);
     if (!dkv_campaign_advance(c, QUIET_NS, false, err, out)) return false;
@@ -315,12 +343,20 @@ bool dkv_campaign_run(campaign *c, int *err, dkv_violation *out) {
     if (!dkv_bank_check(c->bank, c->check, out)) return false;
     if (!dkv_ledgers_check(c->ledgers, c->check, out)) return false;
     if (!dkv_queues_check(c->queues, c->check, out)) return false;
-    if (!dkv_restarts_check(c, out)) return false;
+    return dkv_cache_clients_check(&c->cache, c->check, out) && dkv_restarts_check(c, out);
+}
+
+bool dkv_campaign_run(campaign *c, int *err, dkv_violation *out) {
+    if (!run_with_faults(c, err, out)) return false;
     bool must_upgrade = has_fault(c, DKV_FAULT_UPGRADE);
-    if (dkv_check_is_change_stuck(c->check, c->world, must_upgrade)) return check_disks(c, out);
+    if (dkv_check_is_change_stuck(c->check, c->world, must_upgrade)) {
+        dkv_campaign_skip_drills(c);
+        return check_disks(c, out);
+    }
     if (!wait_for_change(c, err, out) || !finish_upgrade(c, err, out)) return false;
     if (!wait_for_scrub(c, err, out) || !close_bank(c, err, out)) return false;
     if (!dkv_queues_end(c, is_healed(c), err, out)) return false;
+    if (!wait_for_evictions(c, err, out) || !unsubscribe(c, err, out)) return false;
     if (!check_converged(c, err, out)) return false;
     if (!dkv_watchers_end(c, err, out) || !dkv_large_end(c, is_healed(c), err, out)) return false;
     if (is_healed(c) && !dkv_longs_end(c, err, out)) return false;
@@ -352,5 +388,6 @@ bool dkv_campaign_run(campaign *c, int *err, dkv_violation *out) {
     if (!check_listing(c, 0, err, out)) return false;
     if (c->database && !check_listing(c, c->database, err, out)) return false;
     if (!dkv_check_history(c->check, c->world, out) || !check_disks(c, out)) return false;
-    return fills ? end_with_little_room(c, err, out) : dkv_campaign_play_drills(c, err, out);
+    if (fills && !end_with_little_room(c, err, out)) return false;
+    return dkv_campaign_play_drills(c, err, out);
 }

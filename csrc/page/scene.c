@@ -578,6 +578,32 @@ static void say_key(dkv_scene *s) {
 
 /* ---- the functions of the header ---- */
 
+/* The next five only keep the former observer informed, which may be a campaign. */
+static void pass_record(void *user, const dkv_record *record) {
+    const dkv_sim_observer *to = &((dkv_scene *)user)->former;
+    if (to->taken) to->taken(to->user, record);
+}
+
+static uint32_t pass_publication(void *user, uint16_t node, const dkv_publication *publication) {
+    const dkv_sim_observer *to = &((dkv_scene *)user)->former;
+    return to->deliver ? to->deliver(to->user, node, publication) : 0;
+}
+
+static void pass_miss(void *user, uint16_t node) {
+    const dkv_sim_observer *to = &((dkv_scene *)user)->former;
+    if (to->miss) to->miss(to->user, node);
+}
+
+static bool has_subscribers(void *user, uint16_t node) {
+    const dkv_sim_observer *to = &((dkv_scene *)user)->former;
+    return to->has_subscribers && to->has_subscribers(to->user, node);
+}
+
+static void pass_reply(void *user, uint32_t id, const dkv_reply *reply) {
+    const dkv_sim_observer *to = &((dkv_scene *)user)->former;
+    if (to->broadcast_ended) to->broadcast_ended(to->user, id, reply);
+}
+
 int dkv_scene_new(dkv_world *world, int64_t start_ns, dkv_scene **out) {
     dkv_scene *s = calloc(1, sizeof *s);
     if (!s) return DKV_ERR_NO_MEMORY;
@@ -593,7 +619,12 @@ int dkv_scene_new(dkv_world *world, int64_t start_ns, dkv_scene **out) {
                                        .asked = on_asked,
                                        .answered = on_answered,
                                        .finished = on_finished,
-                                       .noticed = on_notice};
+                                       .noticed = on_notice,
+                                       .taken = pass_record,
+                                       .deliver = pass_publication,
+                                       .miss = pass_miss,
+                                       .has_subscribers = has_subscribers,
+                                       .broadcast_ended = pass_reply};
     s->former = dkv_world_observe(s->world, &observer);
     *out = s;
     return DKV_OK;

@@ -598,7 +598,7 @@ static PyObject *excuses_new(const dkv_excuses *counts) {
 
 static PyObject *report_new(const dkv_campaign_report *report) {
     return Py_BuildValue(
-        "{s:N,s:I,s:N,s:i,s:i,s:K,s:K,s:K,s:K,s:K,s:K,s:K,s:K,s:L,s:N}", "violation",
+        "{s:N,s:I,s:N,s:i,s:i,s:K,s:K,s:K,s:K,s:K,s:K,s:K,s:K,s:L,s:N,s:K,s:K,s:K}", "violation",
         report->ok ? Py_NewRef(Py_None) : violation_new(&report->violation), "faults",
         (unsigned)report->faults, "n_faults", fault_counts_new(report), "n_nodes",
         (int)report->n_nodes, "replication", (int)report->replication, "ops",
@@ -607,7 +607,9 @@ static PyObject *report_new(const dkv_campaign_report *report) {
         "snapshots", (unsigned long long)report->snapshots, "messages",
         (unsigned long long)report->messages, "events", (unsigned long long)report->events,
         "trace_hash", (unsigned long long)report->trace_hash, "ns", (long long)report->ns,
-        "excuses", excuses_new(&report->excuses));
+        "excuses", excuses_new(&report->excuses), "evictions",
+        (unsigned long long)report->evictions, "notices", (unsigned long long)report->notices,
+        "notifications", (unsigned long long)report->notifications);
 }
 
 static PyObject *world_campaign(PyObject *class, PyObject *args) {
@@ -690,6 +692,20 @@ static PyObject *fault_names(PyObject *module, PyObject *unused) {
         if (!name || PyTuple_SetItem(tuple, i, name)) Py_CLEAR(tuple);
     }
     return tuple;
+}
+
+static PyObject *campaign_parts(PyObject *module, PyObject *args) {
+    (void)module;
+    unsigned long long seed;
+    unsigned faults;
+    if (!PyArg_ParseTuple(args, "KI:campaign_parts", &seed, &faults)) return NULL;
+    uint32_t parts = dkv_campaign_parts(seed, faults);
+    PyObject *all = PyDict_New();
+    for (int i = 0; all && i < DKV_PARTS; i++) {
+        PyObject *is_drawn = parts >> i & 1 ? Py_True : Py_False;
+        if (PyDict_SetItemString(all, dkv_part_name((dkv_part)i), is_drawn)) Py_CLEAR(all);
+    }
+    return all;
 }
 
 static PyObject *plant(PyObject *module, PyObject *name_object) {
@@ -806,6 +822,8 @@ static PyMethodDef sim_functions[] = {
     {"fault_names", fault_names, METH_NOARGS,
      "fault_names()\n--\n\nReturns the kinds of faults in a campaign; bit i of `faults` stands for "
      "element i."},
+    {"campaign_parts", campaign_parts, METH_VARARGS,
+     "campaign_parts(seed, faults, /)\n--\n\nReturns for each part whether the campaign has it."},
     {"plant", plant, METH_O,
      "plant(name, /)\n--\n\nActivates a planted bug, in a build with PLANT=1; None: no bug."},
     {0},

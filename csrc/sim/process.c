@@ -38,6 +38,10 @@ dkv_node *dkv_world_node(const dkv_world *world, uint16_t node) {
     return world->nodes[node].own_disk ? NULL : world->nodes[node].node;
 }
 
+uint32_t dkv_world_starts(const dkv_world *world, uint16_t node) {
+    return world->nodes[node].incarnation;
+}
+
 void dkv_world_kill(dkv_world *world, uint16_t node) {
     dkv_sim_node *sn = &world->nodes[node];
     if (!sn->node) return;
@@ -216,6 +220,10 @@ int dkv_sim_start(dkv_sim_node *sn) {
 
 void dkv_world_forget_as_usual(dkv_world *world) {
     if (world->options.timing.forget_ms != DKV_FORGET_NEVER) world->options.timing.forget_ms = 0;
+}
+
+void dkv_world_set_durability(dkv_world *world, dkv_durability durability) {
+    world->options.durability = durability;
 }
 
 void dkv_world_limit_index(dkv_world *world, uint16_t node, uint64_t bytes) {

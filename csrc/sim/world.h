@@ -463,6 +463,9 @@ void dkv_world_limit_index(dkv_world *world, uint16_t node, uint64_t bytes);
 /* Processes that start from now on forget deletions after the default time, if at all. */
 void dkv_world_forget_as_usual(dkv_world *world);
 
+/* For the processes that start from now on. No member may run. */
+void dkv_world_set_durability(dkv_world *world, dkv_durability durability);
+
 /* Whether the disk tells its node how much space is free. By default it gets full without a
  * warning, as if other programs had filled it. */
 void dkv_world_tell_space(dkv_world *world, uint16_t node, bool report);
@@ -507,6 +510,9 @@ uint32_t dkv_world_fatals(const dkv_world *world, uint16_t node);
 
 /* The running node, or NULL. Borrows. */
 dkv_node *dkv_world_node(const dkv_world *world, uint16_t node);
+
+/* Counts the processes that the machine has started. */
+uint32_t dkv_world_starts(const dkv_world *world, uint16_t node);
 
 /* Counts the starts and steps of the node. Nothing else changes its state. */
 uint64_t dkv_world_steps(const dkv_world *world, uint16_t node);

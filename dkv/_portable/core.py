@@ -30,7 +30,7 @@ def _simulate(*_: object, **__: object) -> NoReturn:
     raise needs_linux("the simulator")
 
 
-plant = _simulate
+plant = campaign_parts = _simulate
 
 
 class World:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import os
 import shlex
 import sys
@@ -12,7 +13,7 @@ import click
 from dkv import _core, _former
 from dkv.errors import InvalidArgumentError
 from dkv.sim import bench
-from dkv.sim.campaign import FAULTS, Tally, campaign, describe, run_many
+from dkv.sim.campaign import FAULTS, Tally, campaign, describe, run_many, seeds_with
 from dkv.sim.replay import link_to
 from dkv.sim.world import SEED_MAX
 
@@ -55,6 +56,13 @@ def check_excuses(total: Tally, *, has_limits: bool) -> bool:
     help="Only this kind of fault; may be repeated.",
 )
 @click.option("--no-faults", is_flag=True, help="Run without faults.")
+@click.option(
+    "--with",
+    "parts",
+    metavar="PART",
+    multiple=True,
+    help="Skip the seeds that lack this workload or drill, such as queues; may be repeated.",
+)
 @click.option("--jobs", type=click.IntRange(1), help="Parallel campaigns [default: one per core].")
 @click.option("--trace", is_flag=True, help="Print all events.")
 @click.option("--plant", metavar="NAME", help="Activate this planted bug (builds with PLANT=1).")
@@ -64,6 +72,7 @@ def main(
     seeds: int,
     faults: Sequence[str],
     no_faults: bool,
+    parts: Sequence[str],
     jobs: int | None,
     trace: bool,
     plant: str | None,
@@ -79,12 +88,14 @@ def main(
         for speed in bench.measure():
             click.echo(speed)
         return
-    try:
-        _core.plant(plant)
-    except InvalidArgumentError as error:
-        raise click.UsageError(str(error)) from error
     faults = _former.kinds(faults)
     chosen: Sequence[str] = () if no_faults else faults or FAULTS
+    try:
+        _core.plant(plant)
+        selected = list(itertools.islice(seeds_with(*parts, faults=chosen, first=seed), seeds))
+    except InvalidArgumentError as error:
+        raise click.UsageError(str(error)) from error
+    seed = selected[0]
     options = [f"--fault={fault}" for fault in faults]
     options += ["--no-faults"] * no_faults
     options += [f"--plant={plant}"] if plant else []
@@ -92,7 +103,7 @@ def main(
         kept = run_one(seed, chosen, trace)
     else:
         jobs = jobs or len(os.sched_getaffinity(0))
-        total = run_many(range(seed, seed + seeds), chosen, jobs)
+        total = run_many(selected, chosen, jobs)
         click.echo(total)
         kept = total.violated is None
         if total.violated is not None:

@@ -3,6 +3,7 @@ check whether dkv kept its promises."""
 
 from __future__ import annotations
 
+import itertools
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -17,6 +18,7 @@ FAULTS: tuple[str, ...] = _core.fault_names()
 """The kinds of faults in a campaign."""
 
 LIMITS_HOLD_FROM = 1000
+_SEARCHED_MAX = 1_000_000
 
 
 @dataclass(frozen=True, slots=True)
@@ -95,6 +97,46 @@ class Campaign:
     snapshots: int = 0
     """Snapshots that were read and checked."""
 
+    parts: tuple[str, ...] = ()
+    """The optional workloads and drills that the seed drew."""
+
+    evictions: int = 0
+    """Keys that were evicted beside the other workloads, since the last start of each node."""
+
+    notices: int = 0
+    """Cached keys that a tracking client dropped because of a notice."""
+
+    notifications: int = 0
+    """Keyspace notifications that a subscriber had to get."""
+
+
+def _mask_of(faults: Collection[str]) -> int:
+    unknown = sorted(set(faults) - set(FAULTS))
+    if unknown:
+        raise InvalidArgumentError(f"there is no fault {unknown[0]!r}")
+    return sum(1 << FAULTS.index(fault) for fault in set(faults))
+
+
+def parts_of(seed: int, faults: Collection[str] = FAULTS) -> tuple[str, ...]:
+    """The optional workloads and drills of a campaign, without running it."""
+    drawn = _core.campaign_parts(checked_seed(seed), _mask_of(faults))
+    return tuple(part for part in drawn if drawn[part])
+
+
+def seeds_with(*parts: str, faults: Collection[str] = FAULTS, first: int = 1) -> Iterator[int]:
+    """The seeds from `first` on whose campaigns have all these parts."""
+    known = _core.campaign_parts(0, 0)
+    for part in parts:
+        if part not in known:
+            raise InvalidArgumentError(f"there is no part {part!r}; choose from {', '.join(known)}")
+    latest = first
+    for seed in itertools.count(first):
+        if set(parts).issubset(parts_of(seed, faults)):
+            yield seed
+            latest = seed
+        elif seed - latest > _SEARCHED_MAX:
+            raise InvalidArgumentError(f"{_SEARCHED_MAX:,} seeds in a row lack one of these parts")
+
 
 def campaign(seed: int, *, faults: Collection[str] = FAULTS, trace: bool = False) -> Campaign:
     """Runs the campaign of `seed`. The seed chooses some of the kinds in `faults`, and at least
@@ -106,11 +148,7 @@ def campaign(seed: int, *, faults: Collection[str] = FAULTS, trace: bool = False
     True
     """
     faults = _former.kinds(faults)
-    unknown = sorted(set(faults) - set(FAULTS))
-    if unknown:
-        raise InvalidArgumentError(f"there is no fault {unknown[0]!r}")
-    mask = sum(1 << FAULTS.index(fault) for fault in set(faults))
-    report, native = _core.World.campaign(checked_seed(seed), mask, trace)
+    report, native = _core.World.campaign(checked_seed(seed), _mask_of(faults), trace)
     found = report["violation"]
     return Campaign(
         seed=seed,
@@ -127,6 +165,10 @@ def campaign(seed: int, *, faults: Collection[str] = FAULTS, trace: bool = False
         found=report["found"],
         misses_alone=report["misses_alone"],
         snapshots=report["snapshots"],
+        parts=parts_of(seed, faults),
+        evictions=report["evictions"],
+        notices=report["notices"],
+        notifications=report["notifications"],
         messages=report["messages"],
         events=report["events"],
         trace_hash=report["trace_hash"],
@@ -230,6 +272,7 @@ def describe(run: Campaign) -> Iterator[str]:
         f"{run.operations} operations ({run.applied} applied, {run.found} found, "
         f"{run.misses_alone} missed alone), "
         f"{run.messages} messages, {run.snapshots} snapshots checked, faults: {faults or 'none'}; "
+        f"with: {', '.join(run.parts) or 'nothing else'}; "
         f"{run.seconds:.1f} s; trace {run.trace_hash:016x}"
     )
     if run.violation is None:

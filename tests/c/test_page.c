@@ -128,7 +128,9 @@ static void blocked_messages_go_on(void) {
 
 /* A film has the same events as its campaign, and an end. */
 static void a_film_shows_a_campaign(void) {
-    for (uint64_t seed = 1; seed <= 3; seed++) {
+    const uint32_t parts[] = {DKV_PART(CACHE), DKV_PART(TRACKING), DKV_PART(NOTIFICATIONS)};
+    for (uint64_t i = 0, seed = 1; i < 3; i++, seed++) {
+        while (!(dkv_campaign_parts(seed, DKV_FAULTS_ALL) & parts[i])) seed++;
         dkv_campaign_report report;
         const dkv_campaign_options options = {.faults = DKV_FAULTS_ALL};
         CHECK(dkv_sim_campaign(seed, &options, &report, NULL) == DKV_OK);

@@ -60,12 +60,12 @@ static unsigned count_scripts(const dkv_world *world) {
 static void imitated_scripts_give_the_same_trace(void) {
     const dkv_campaign_options real = {.faults = DKV_FAULTS_ALL, .run_script = dkv_script_run};
     const dkv_campaign_options imitated = {.faults = DKV_FAULTS_ALL};
-    /* The seeds of functions, of commands, and of job queues. */
-    static const uint64_t kinds[] = {1, 4, 6}, steps[] = {16, 8, 8};
+    static const uint32_t kinds[] = {DKV_PART(SETTINGS_DRILLS), DKV_PART(COMMANDS),
+                                     DKV_PART(QUEUES)};
     for (size_t k = 0; k < sizeof kinds / sizeof *kinds; k++) {
         unsigned n_scripts = 0;
-        for (uint64_t seed = steps[k] * check_seed + kinds[k], i = 0; n_scripts < 10;
-             seed += steps[k], i++) {
+        for (uint64_t seed = check_seed, i = 0; n_scripts < 10; seed++, i++) {
+            while (!(dkv_campaign_parts(seed, DKV_FAULTS_ALL) & kinds[k])) seed++;
             dkv_campaign_report first, second;
             dkv_world *world;
             CHECK(i < 100 && dkv_sim_campaign(seed, &real, &first, &world) == DKV_OK);

@@ -7,6 +7,7 @@ import pytest
 from browsers import expect
 
 from dkv.sim import FAULTS, World, campaign, replay
+from dkv.sim.campaign import parts_of, seeds_with
 from dkv.sim.replay import link_to
 
 pytestmark = [pytest.mark.release, pytest.mark.xdist_group("page")]
@@ -204,7 +205,8 @@ def test_a_long_value_is_readable_in_the_log(open_page) -> None:
 
 
 def test_a_film_follows_the_cluster_map(open_page) -> None:
-    seed = next(seed for seed in range(20, 100) if was_changed(campaign(seed, trace=True).world))
+    seeds = (seed for seed in range(20, 100) if fits_the_page(seed))
+    seed = next(seed for seed in seeds if was_changed(campaign(seed, trace=True).world))
     page = open_page(link_to(seed, FAULTS))
     left = page.evaluate("dkv.cluster.steps.filter(({verb}) => verb === 'left')")
     assert left
@@ -223,9 +225,18 @@ def was_changed(world: World) -> bool:
     return bool(world.trace.filter("log", text="all keys are where they belong"))
 
 
-@pytest.mark.parametrize("seed", [12, 22], ids=["commands", "queues"])
-def test_a_film_has_the_trace_of_a_campaign_with_scripts(open_page, seed) -> None:
+def fits_the_page(seed: int) -> bool:
+    return {"heavy", "notification_drills", "expiry_drills"}.isdisjoint(parts_of(seed))
+
+
+def seed_for_the_page(*parts: str) -> int:
+    return next(seed for seed in seeds_with(*parts) if fits_the_page(seed))
+
+
+@pytest.mark.parametrize("parts", ["commands", "queues", "queues cache tracking notifications"])
+def test_a_film_has_the_trace_of_a_campaign_with_scripts(open_page, parts) -> None:
     """The page imitates the scripts that Lua runs here."""
+    seed = seed_for_the_page(*parts.split())
     run = campaign(seed)
     assert any(b"redis.call" in operation.value for operation in run.world.history)
     page = open_page(link_to(seed, FAULTS))
@@ -234,14 +245,15 @@ def test_a_film_has_the_trace_of_a_campaign_with_scripts(open_page, seed) -> Non
 
 def test_a_campaign_with_large_requests_is_refused(open_page) -> None:
     """It would have another trace."""
-    page = open_page(link_to(14, FAULTS))
+    page = open_page(link_to(next(seeds_with("heavy")), FAULTS))
     assert "cannot run its large requests" in page.inner_text("#answer")
 
 
 def test_a_link_shows_a_campaign(open_page) -> None:
     """The link that `make soak` prints. The broken promise is pretended: dkv keeps them all."""
-    link = link_to(5, FAULTS)
-    assert replay(link).trace_hash == campaign(5).trace_hash
+    seed = seed_for_the_page()
+    link = link_to(seed, FAULTS)
+    assert replay(link).trace_hash == campaign(seed).trace_hash
     page = open_page(link)
     assert page.evaluate("dkv.cluster.violation") == ""
     page.wait_for_function("dkv.cluster.now > 100000")

@@ -1,16 +1,17 @@
 """Campaigns: random clusters, workloads and faults break no promise."""
 
 import dataclasses
+import itertools
 import subprocess
 import sys
 
 import pytest
 from click.testing import CliRunner
 
-from dkv import errors, sim
+from dkv import _core, errors, sim
 from dkv.sim import __main__ as program
 from dkv.sim import bench
-from dkv.sim.campaign import LIMITS_HOLD_FROM, Tally, run_many
+from dkv.sim.campaign import LIMITS_HOLD_FROM, Tally, parts_of, run_many, seeds_with
 
 QUICK_SEEDS = 100
 SEEDS = 1200
@@ -114,8 +115,7 @@ def test_campaigns_keep_all_promises_and_cover_all_faults_sizes_and_outcomes() -
     assert sum(run.applied for run in runs) > 5000
     assert sum(run.found for run in runs) > 5000
     assert sum(run.misses_alone > 20 for run in runs if run.replication > 1) >= 5
-    assert {run.seed % 16 for run in runs if run.snapshots} == {11}
-    runs += [sim.campaign(seed) for seed in (107, 123)]  # the six so far may take few, by chance
+    assert all("snapshots" in run.parts for run in runs if run.snapshots)
     assert sum(run.snapshots for run in runs) > 20
     outcomes = {operation.outcome for run in runs for operation in run.world.history}
     assert outcomes == {None, "applied", "not applied", "unknown"}
@@ -123,7 +123,8 @@ def test_campaigns_keep_all_promises_and_cover_all_faults_sizes_and_outcomes() -
 
 def test_campaigns_run_job_queues_through_sessions() -> None:
     """Each way to add and to pop a job succeeds, consumers sleep, and audits find the jobs."""
-    runs = [sim.campaign(seed, faults=["kill"]) for seed in (6, 14, 30)]
+    seeds = itertools.islice(seeds_with("queues", faults=["kill"]), 3)
+    runs = [sim.campaign(seed, faults=["kill"]) for seed in seeds]
     for run in runs:
         assert run.violation is None, failing(run, "--fault=kill")
     done = [op for run in runs for op in run.world.history if not op.error]
@@ -162,7 +163,53 @@ def test_the_benchmark_counts_operations_and_messages() -> None:
     assert "messages/s" in str(speed)
 
 
+# ---- combinations ----
+
+
+def test_every_pair_of_parts_meets_within_the_tested_seeds() -> None:
+    parts = _core.campaign_parts(0, 0)
+    drawn = [parts_of(seed) for seed in range(1, 1 + SEEDS)]
+    met = {pair for some in drawn for pair in itertools.combinations(some, 2)}
+    assert set(itertools.combinations(parts, 2)) - met == set()
+
+
+@pytest.mark.parametrize(
+    ("part", "count"),
+    [
+        ("cache", "evictions"),
+        ("tracking", "notices"),
+        ("notifications", "notifications"),
+        ("snapshots", "snapshots"),
+    ],
+)
+def test_a_feature_is_at_work_beside_job_queues(part: str, count: str) -> None:
+    """These counts cover only the time in which the workloads run, and no drills."""
+    for seed in itertools.islice(seeds_with("queues", part), 10):
+        run = sim.campaign(seed)
+        assert run.violation is None, failing(run)
+        jobs = next(excuse.cases for excuse in run.excuses if excuse.name == "UNKNOWN_POP")
+        if jobs >= 10 and getattr(run, count) >= 5:
+            return
+    pytest.fail(f"no campaign had both jobs and {count}")
+
+
+def test_an_unknown_part_is_refused() -> None:
+    done = CliRunner().invoke(program.main, ["--with=queue"])
+    assert done.exit_code == 2 and "queues" in done.output
+
+
 # ---- excuses ----
+
+
+@pytest.mark.parametrize("fault", ["wipe", "capacity"])
+def test_drills_follow_lost_and_full_disks_and_are_counted(fault: str) -> None:
+    runs = (sim.campaign(seed, faults=[fault]) for seed in seeds_with("sets", faults=[fault]))
+    run = next(run for run in runs if run.replication >= 3)
+    assert run.violation is None, failing(run, f"--fault={fault}")
+    excuses = {excuse.name: excuse for excuse in run.excuses}
+    assert (excuses["SKIPPED_DRILLS"].excused, excuses["SKIPPED_DRILLS"].cases) == (0, 1)
+    assert excuses["DROPPED_DRILL"].cases > 0
+    assert any(operation.key.startswith(b"drill") for operation in run.world.history)
 
 
 def test_a_stuck_change_is_counted_and_its_history_is_checked() -> None:
@@ -180,7 +227,8 @@ def test_a_stuck_change_is_counted_and_its_history_is_checked() -> None:
 
 def test_the_keys_of_all_steps_are_counted_once() -> None:
     """The step with a full disk writes keys of its own, after the random faults."""
-    run = sim.campaign(2, faults=["capacity"])
+    seed = next(seed for seed in itertools.count(1) if not parts_of(seed, ["capacity"]))
+    run = sim.campaign(seed, faults=["capacity"])
     assert run.violation is None, failing(run, "--fault=capacity")
     cases = {excuse.name: excuse.cases for excuse in run.excuses}
     keys = {operation.key for operation in run.world.history}
@@ -221,9 +269,10 @@ def test_a_normal_build_has_no_planted_bugs() -> None:
 
 
 def test_the_program_counts_the_checked_snapshots() -> None:
-    checked = sim.campaign(11, faults=[]).snapshots
+    seed = next(seeds_with("snapshots", faults=[]))
+    checked = sim.campaign(seed, faults=[]).snapshots
     assert checked > 0
-    for options in (["--seed=11"], ["--seed=11", "--seeds=2"]):
+    for options in (["--with=snapshots"], [f"--seed={seed}", "--seeds=2"]):
         done = CliRunner().invoke(program.main, ["--no-faults", *options])
         assert done.exit_code == 0 and f" {checked} snapshots checked" in done.output, done.output
 

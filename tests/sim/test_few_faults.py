@@ -3,14 +3,19 @@
 import pytest
 
 from dkv import sim
+from dkv.sim.campaign import seeds_with
 
 EACH = 5
+MAY_HAVE_SINGLE_FAULTS = {"updates", "commands", "transactions", "queues", "cache"}
 
 
 @pytest.fixture(scope="module")
 def runs():
-    """One campaign for each remainder of 16, and so for each kind of workload."""
-    return [sim.campaign(seed) for seed in range(EACH, 17 * EACH, EACH)]
+    """The first ones, and one for each of the main workloads."""
+    seeds = set(range(EACH, 14 * EACH, EACH))
+    for part in ("transactions", "commands", "queues"):
+        seeds.add(next(seed for seed in seeds_with(part) if seed % EACH == 0))
+    return [sim.campaign(seed) for seed in sorted(seeds)]
 
 
 def test_each_fifth_seed_has_two_or_three_kinds_with_any_workload(runs):
@@ -26,7 +31,7 @@ def test_these_kinds_are_as_intense_as_chosen_ones(runs):
     """The campaigns are the same, unless the seed takes only some of the chosen kinds, or lets
     faults come one at a time."""
     same = 0
-    for run in (run for run in runs if run.seed % 8 in (0, 2, 7)):  # never one at a time
+    for run in (run for run in runs if MAY_HAVE_SINGLE_FAULTS.isdisjoint(run.parts)):
         chosen = sim.campaign(run.seed, faults=run.faults)
         if chosen.faults.keys() == run.faults.keys():
             assert chosen.trace_hash == run.trace_hash

@@ -13,7 +13,7 @@ import pytest
 import support
 
 SEEDS_MAX = 5000  # the rarest bugs need about 400
-SNAPSHOTS_EACH = 16  # only every sixteenth seed has snapshots or `expired`; a search skips others
+OTHER_REPORTS_MAX = 500  # in which the bug shows in another way than expected
 
 
 class Plant(NamedTuple):
@@ -24,45 +24,47 @@ class Plant(NamedTuple):
     """The kinds of faults; None: all."""
 
     first: int = 1
-    """The search begins with this seed. One that finds the bug saves time, but any seed works.
-    For the rules of snapshots and of tracking, it must be one that uses them."""
+    """The search begins with this seed. One that finds the bug saves time, but any seed works."""
 
     says: str = ""
     """A part of the report."""
 
+    part: str = ""
+    """The search skips the seeds that lack this workload or drill (csrc/campaign/parts.h)."""
+
 
 PLANTS = {
     "CONFIRM_BEFORE_SYNC": Plant("LOST_WRITE", None, 23),
-    "MARK_FIRST_PIECE": Plant("TORN_TREE UNAVAILABLE NOT_CONVERGED", None, 3),
-    "LONG_AS_EMPTY": Plant("TORN_TREE", None, 52),
-    "UNPAID_NOTE": Plant("STAYS_FULL", "", 6),
-    "COUNT_NO_PAGES": Plant("OVERFULL", "", 85),
-    "OUTRUN_EVICTION": Plant("OVERFULL", "", 5),
-    "CACHE_BELOW_LEVEL": Plant("ABOVE_LEVEL", "upgrade", 5),
-    "CACHE_TAKES_RESERVE": Plant("OVERFULL", "", 149),
-    "FILL_BY_QUORUM": Plant("OVERFULL", "", 197),
-    "EVICT_ANY_DATABASE": Plant("WRONG_EVICTION OVERFULL", "", 5),
-    "EVICT_LOCALLY": Plant("WRONG_EVICTION NOT_CONVERGED", "", 5),
-    "COUNT_DEAD_PAGES": Plant("WRONG_EVICTION", "", 85),
-    "COUNT_TOMBSTONES": Plant("WRONG_EVICTION", "", 5),
-    "EVICT_NEWEST": Plant("WRONG_EVICTION", "", 5),
-    "EVICT_BY_OLD_SETTINGS": Plant("WRONG_EVICTION", "", 5),
-    "EVICT_ANY_VERSION": Plant("WRONG_EVICTION", "", 5),
-    "EVICT_WHEN_BEHIND": Plant("WRONG_EVICTION", "", 5),
-    "POLICY_OF_ANY_DATABASE": Plant("WRONG_EVICTION", "", 5),
+    "MARK_FIRST_PIECE": Plant("TORN_TREE UNAVAILABLE NOT_CONVERGED", None, 3, part="heavy"),
+    "LONG_AS_EMPTY": Plant("TORN_TREE", None, 52, part="heavy"),
+    "UNPAID_NOTE": Plant("STAYS_FULL", "", 6, part="queues"),
+    "COUNT_NO_PAGES": Plant("OVERFULL", "", 85, part="cache_drills"),
+    "OUTRUN_EVICTION": Plant("OVERFULL", "", 5, part="cache_drills"),
+    "CACHE_BELOW_LEVEL": Plant("ABOVE_LEVEL", "upgrade", 5, part="cache"),
+    "CACHE_TAKES_RESERVE": Plant("OVERFULL", "", 149, part="cache_drills"),
+    "FILL_BY_QUORUM": Plant("OVERFULL", "", 197, part="cache_drills"),
+    "EVICT_ANY_DATABASE": Plant("WRONG_EVICTION OVERFULL", "", 5, part="cache_drills"),
+    "EVICT_LOCALLY": Plant("WRONG_EVICTION NOT_CONVERGED", "", 5, part="cache_drills"),
+    "COUNT_DEAD_PAGES": Plant("WRONG_EVICTION", "", 85, part="cache_drills"),
+    "COUNT_TOMBSTONES": Plant("WRONG_EVICTION", "", 5, part="cache_drills"),
+    "EVICT_NEWEST": Plant("WRONG_EVICTION", "", 5, part="cache_drills"),
+    "EVICT_BY_OLD_SETTINGS": Plant("WRONG_EVICTION", "", 5, part="cache_drills"),
+    "EVICT_ANY_VERSION": Plant("WRONG_EVICTION", "", 5, part="cache_drills"),
+    "EVICT_WHEN_BEHIND": Plant("WRONG_EVICTION", "", 5, part="cache_drills"),
+    "POLICY_OF_ANY_DATABASE": Plant("WRONG_EVICTION", "", 5, part="cache_drills"),
     "BELIEVE_OLDER": Plant("STALE_READ FALSE_NOT_FOUND READ_ORDER", None, 98),
-    "REPORT_NO_REPAIR": Plant("STALE_CACHE", "", 89),
-    "RESUME_SILENTLY": Plant("STALE_CACHE", "", 9),
-    "NEVER_BLIND": Plant("STALE_CACHE", "", 89),
-    "DROP_REPEAT": Plant("STALE_CACHE", "", 73),
-    "TRACK_AT_ONE": Plant("STALE_CACHE", "", 9),
-    "TRACK_AFTER_READ": Plant("STALE_CACHE", "", 9),
-    "RAISE_ENTRY": Plant("STALE_CACHE", "", 9),
-    "OVERTAKE_READ": Plant("STALE_CACHE", "", 9),
-    "OUTLIVE_END": Plant("STALE_CACHE", "", 9),
-    "NOTICE_OWN_RENEWAL": Plant("STALE_CACHE", "", 313),
-    "TRUST_TRANSACTION": Plant("STALE_CACHE", "", 41),
-    "DROP_ENTRY_SILENTLY": Plant("STALE_CACHE", "", 9),
+    "REPORT_NO_REPAIR": Plant("STALE_CACHE", "", 89, part="tracking_drills"),
+    "RESUME_SILENTLY": Plant("STALE_CACHE", "", 9, part="tracking_drills"),
+    "NEVER_BLIND": Plant("STALE_CACHE", "", 89, part="tracking_drills"),
+    "DROP_REPEAT": Plant("STALE_CACHE", "", 73, part="tracking_drills"),
+    "TRACK_AT_ONE": Plant("STALE_CACHE", "", 9, part="tracking_drills"),
+    "TRACK_AFTER_READ": Plant("STALE_CACHE", "", 9, part="tracking_drills"),
+    "RAISE_ENTRY": Plant("STALE_CACHE", "", 9, part="tracking_drills"),
+    "OVERTAKE_READ": Plant("STALE_CACHE", "", 9, part="tracking_drills"),
+    "OUTLIVE_END": Plant("STALE_CACHE", "", 9, part="tracking_drills"),
+    "NOTICE_OWN_RENEWAL": Plant("STALE_CACHE", "", 313, part="tracking_drills"),
+    "TRUST_TRANSACTION": Plant("STALE_CACHE", "", 41, part="tracking_drills"),
+    "DROP_ENTRY_SILENTLY": Plant("STALE_CACHE", "", 9, part="tracking_drills"),
     "FORGET_HINT": Plant("NOT_CONVERGED", None, 1120),
     "BELIEVE_EMPTY": Plant("FALSE_IN_SYNC NOT_CONVERGED", None, 22),
     "SKIP_LAST_RANGE": Plant("NOT_CONVERGED FALSE_IN_SYNC"),
@@ -95,31 +97,31 @@ PLANTS = {
     "FORGET_TOO_EARLY": Plant("UNAVAILABLE WRONG_LIST", "change", 205),
     "JOIN_TOO_EARLY": Plant("JOINS_EARLY", "change one_way", 2182),
     "KEEP_SURPLUS": Plant("NOT_CONVERGED", "change power_cut", 8),
-    "VOTE_TOO_EARLY": Plant("NOT_LINEAR", "wipe", 93),
+    "VOTE_TOO_EARLY": Plant("NOT_LINEAR", "wipe", 93, part="updates"),
     "FORGET_ALONE": Plant("EARLY_HORIZON", "partition kill pause", 77),
     "TAKE_FORGOTTEN": Plant("LOST_WRITE FALSE_IN_SYNC STALE_READ", "roll_back", 87),
     "COUNT_FORGOTTEN": Plant("UNAVAILABLE", "roll_back", 24),
     "IGNORE_REGISTRY": Plant("TWO_MAPS", "change registry", 9),
-    "RUN_AGAIN": Plant("NOT_LINEAR", None, 67),
-    "BREAK_PROMISE": Plant("NOT_LINEAR", "", 49),
+    "RUN_AGAIN": Plant("NOT_LINEAR", None, 67, part="updates"),
+    "BREAK_PROMISE": Plant("NOT_LINEAR", "", 49, part="updates"),
     "FORGET_VOTES": Plant("NOT_CONVERGED", "change blackout", 6, "does not end"),
-    "COUNT_ANY_LOSS": Plant("NOT_LINEAR", "declare_lost", 13),
-    "DOUBT_UPDATES": Plant("NOT_LINEAR", "", 1, "has given up"),
-    "IGNORE_END": Plant("NOT_LINEAR", ""),
-    "KEEP_FORMER_END": Plant("NOT_LINEAR", "", 149),
-    "RETURN_NEW_VALUE": Plant("NOT_LINEAR", ""),
-    "REFUSE_VERSION": Plant("NOT_LINEAR", "", 273),
-    "ALWAYS_RENEW": Plant("NOT_LINEAR", "", 9),
+    "COUNT_ANY_LOSS": Plant("NOT_LINEAR", "declare_lost", 13, part="updates"),
+    "DOUBT_UPDATES": Plant("NOT_LINEAR", "", 1, "has given up", part="updates"),
+    "IGNORE_END": Plant("NOT_LINEAR", "", part="updates"),
+    "KEEP_FORMER_END": Plant("NOT_LINEAR", "", 149, part="updates"),
+    "RETURN_NEW_VALUE": Plant("NOT_LINEAR", "", part="updates"),
+    "REFUSE_VERSION": Plant("NOT_LINEAR", "", 273, part="updates"),
+    "ALWAYS_RENEW": Plant("NOT_LINEAR", "", 9, part="updates"),
     "EXPIRE_WHEN_WOKEN": Plant("FALSE_NOT_FOUND NOT_LINEAR", "skew pause", 1229),
     "ROUND_END_DOWN": Plant("WRONG_END", ""),
     "RENEW_OLD_COPY": Plant("STALE_READ", "", 154, "this write had replaced"),
-    "SWALLOW_EXPIRED": Plant("WRONG_EXPIRED", "", 23),
-    "SEAL_DROPS_EXPIRED": Plant("WRONG_EXPIRED", "", 1143),
-    "LOCK_DROPS_EXPIRED": Plant("WRONG_EXPIRED", "", 87),
-    "ONLY_OWNER_EXPIRES": Plant("WRONG_EXPIRED", "", 87),
-    "EXPIRE_RENEWED": Plant("WRONG_EXPIRED", "", 23),
-    "NO_TIMER_FOR_REPAIR": Plant("WRONG_EXPIRED", "", 711),
-    "FORGET_TIMERS": Plant("WRONG_EXPIRED", "", 23),
+    "SWALLOW_EXPIRED": Plant("WRONG_EXPIRED", "", 23, part="expiry_drills"),
+    "SEAL_DROPS_EXPIRED": Plant("WRONG_EXPIRED", "", 1143, part="expiry_drills"),
+    "LOCK_DROPS_EXPIRED": Plant("WRONG_EXPIRED", "", 87, part="expiry_drills"),
+    "ONLY_OWNER_EXPIRES": Plant("WRONG_EXPIRED", "", 87, part="expiry_drills"),
+    "EXPIRE_RENEWED": Plant("WRONG_EXPIRED", "", 23, part="expiry_drills"),
+    "NO_TIMER_FOR_REPAIR": Plant("WRONG_EXPIRED", "", 711, part="expiry_drills"),
+    "FORGET_TIMERS": Plant("WRONG_EXPIRED", "", 23, part="expiry_drills"),
     "AWAIT_HORIZON": Plant("STAYS_FULL", "capacity", 5),
     "RECLAIM_BLINDLY": Plant("FALSE_NOT_FOUND LOST_WRITE", "capacity", 47),
     "READ_WHILE_BEHIND": Plant("SERVES_OLD", "", 29, "had not compared"),
@@ -132,7 +134,9 @@ PLANTS = {
     "FORWARD_UNKNOWN": Plant("NOT_LINEAR REPEATED_WRITE", "kill break", 140),
     "KEEP_SLOW": Plant("HELD_UP", "pause", 1, "waited for the slow node"),
     "TELL_NO_OTHERS": Plant("NOT_CONVERGED", "one_way", 1, "although a link to it exists"),
-    "CONFIRM_IN_LEASE": Plant("FALSE_NOT_FOUND", "partition", 221, "no replica as unreachable"),
+    "CONFIRM_IN_LEASE": Plant(
+        "FALSE_NOT_FOUND", "partition", 221, "no replica as unreachable", part="misses"
+    ),
     "IGNORE_OWN_MISSED": Plant("NOT_CONVERGED", "one_way", 1, "although a link to it exists"),
     "TELL_ANY_BUILD": Plant("ABOVE_LEVEL", "upgrade one_way", 13, "missed"),
     "LEAVE_AT_ONCE": Plant("NOTICED_RESTART", "restart", 3),
@@ -149,105 +153,117 @@ PLANTS = {
     "SKIP_TOMBSTONE": Plant("NOT_CONVERGED", None, 76, "holds tombstone"),
     "RENEW_LIVE_COPY": Plant("REPEATED_WRITE", "pause", 18),
     "DELETE_AHEAD": Plant("FALSE_DELETION", "partition kill", 1351),
-    "READ_THROUGH": Plant("NOT_SERIAL", "", 75),
-    "IGNORE_RECEIPT": Plant("REPEATED_WRITE NOT_SERIAL", "", 3),
-    "CHECK_ONLY_LOCKS": Plant("NOT_SERIAL", "", 3),
-    "NEVER_YIELD": Plant("HELD_UP", "", 211),
-    "NO_HOLD": Plant("WRONG_SNAPSHOT", None, 43, "between its cut"),
-    "CONFIRM_IN_HOLD": Plant("WRONG_SNAPSHOT", None, 155, "between its cut"),
-    "COUNT_LATE_CUT": Plant("WRONG_SNAPSHOT", None, 43, "after the moment"),
-    "KEEP_LAPSED_CUT": Plant("WRONG_SNAPSHOT", "pause", 747, "between its cut"),
-    "DATABASES_NOW": Plant("WRONG_SNAPSHOT", None, 43, "does not name"),
-    "SHOW_NEW_KEY": Plant("WRONG_SNAPSHOT", None, 27, "the snapshot of"),
-    "LOSE_EXPIRED": Plant("WRONG_SNAPSHOT", None, 107, "lacks this value"),
-    "SWEEP_CUT": Plant("WRONG_SNAPSHOT", None, 107, "lacks this value"),
-    "REMOVE_PINNED": Plant("WRONG_SNAPSHOT", None, 27, "the slow backup"),
-    "BUSY_WHEN_PINNED": Plant("UNAVAILABLE", "", 187, "BUSY"),
-    "SEARCH_LIVE_ONLY": Plant("WRONG_SNAPSHOT", None, 43, "lacks this value"),
-    "SWEEP_PINNED_PAGE": Plant("WRONG_SNAPSHOT", None, 27, "the slow backup"),
-    "PIN_FOR_EVER": Plant("KEEPS_SNAPSHOT", None, 27, "still has a cut"),
-    "PIN_WHEN_FULL": Plant("STAYS_FULL", "capacity", 59),
-    "KEEP_OVER_MAP": Plant("KEEPS_SNAPSHOT", None, 43, "with a new map"),
-    "WITNESS_OUT_OF_SYNC": Plant("WRONG_SNAPSHOT", "wipe", 2507, "the snapshot of"),
-    "READ_ONE_WITNESS": Plant("WRONG_SNAPSHOT", None, 171, "the snapshot of"),
-    "IGNORE_LONE_COMMIT": Plant("WRONG_SNAPSHOT", "one_way slow_disk", 3899, "the snapshot of"),
-    "GUESS_DECISION": Plant("WRONG_SNAPSHOT", "", 1339, "the snapshot of"),
-    "LIVE_DECISION": Plant("WRONG_SNAPSHOT", None, 43, "the snapshot of"),
-    "PREFER_COMMIT": Plant("WRONG_SNAPSHOT", "", 2011, "the snapshot of"),
-    "REPLAY_COMMIT": Plant("WRONG_SNAPSHOT", "", 139, "the snapshot of"),
-    "SKIP_LACKING_KEY": Plant("WRONG_SNAPSHOT", None, 27, "the snapshot of"),
-    "EXPIRE_BY_NOW": Plant("WRONG_SNAPSHOT", None, 27),
+    "READ_THROUGH": Plant("NOT_SERIAL", "", 75, part="transactions"),
+    "IGNORE_RECEIPT": Plant("REPEATED_WRITE NOT_SERIAL", "", 3, part="transactions"),
+    "CHECK_ONLY_LOCKS": Plant("NOT_SERIAL", "", 3, part="transactions"),
+    "NEVER_YIELD": Plant("HELD_UP", "", 211, part="transactions"),
+    "NO_HOLD": Plant("WRONG_SNAPSHOT", None, 43, "between its cut", part="snapshots"),
+    "CONFIRM_IN_HOLD": Plant("WRONG_SNAPSHOT", None, 155, "between its cut", part="snapshots"),
+    "COUNT_LATE_CUT": Plant("WRONG_SNAPSHOT", None, 43, "after the moment", part="snapshots"),
+    "KEEP_LAPSED_CUT": Plant("WRONG_SNAPSHOT", "pause", 747, "between its cut", part="snapshots"),
+    "DATABASES_NOW": Plant("WRONG_SNAPSHOT", None, 43, "does not name", part="snapshots"),
+    "SHOW_NEW_KEY": Plant("WRONG_SNAPSHOT", None, 27, "the snapshot of", part="snapshots"),
+    "LOSE_EXPIRED": Plant("WRONG_SNAPSHOT", None, 107, "lacks this value", part="snapshots"),
+    "SWEEP_CUT": Plant("WRONG_SNAPSHOT", None, 107, "lacks this value", part="snapshots"),
+    "REMOVE_PINNED": Plant("WRONG_SNAPSHOT", None, 27, "the slow backup", part="snapshots"),
+    "BUSY_WHEN_PINNED": Plant("UNAVAILABLE", "", 187, "BUSY", part="snapshots"),
+    "SEARCH_LIVE_ONLY": Plant("WRONG_SNAPSHOT", None, 43, "lacks this value", part="snapshots"),
+    "SWEEP_PINNED_PAGE": Plant("WRONG_SNAPSHOT", None, 27, "the slow backup", part="snapshots"),
+    "PIN_FOR_EVER": Plant("KEEPS_SNAPSHOT", None, 27, "still has a cut", part="snapshots"),
+    "PIN_WHEN_FULL": Plant("STAYS_FULL", "capacity", 59, part="snapshots"),
+    "KEEP_OVER_MAP": Plant("KEEPS_SNAPSHOT", None, 43, "with a new map", part="snapshots"),
+    "WITNESS_OUT_OF_SYNC": Plant(
+        "WRONG_SNAPSHOT", "wipe", 2507, "the snapshot of", part="snapshots"
+    ),
+    "READ_ONE_WITNESS": Plant("WRONG_SNAPSHOT", None, 171, "the snapshot of", part="snapshots"),
+    "IGNORE_LONE_COMMIT": Plant(
+        "WRONG_SNAPSHOT", "one_way slow_disk", 3899, "the snapshot of", part="snapshots"
+    ),
+    "GUESS_DECISION": Plant("WRONG_SNAPSHOT", "", 1339, "the snapshot of", part="snapshots"),
+    "LIVE_DECISION": Plant("WRONG_SNAPSHOT", None, 43, "the snapshot of", part="snapshots"),
+    "PREFER_COMMIT": Plant("WRONG_SNAPSHOT", "", 2011, "the snapshot of", part="snapshots"),
+    "REPLAY_COMMIT": Plant("WRONG_SNAPSHOT", "", 139, "the snapshot of", part="snapshots"),
+    "SKIP_LACKING_KEY": Plant("WRONG_SNAPSHOT", None, 27, "the snapshot of", part="snapshots"),
+    "EXPIRE_BY_NOW": Plant("WRONG_SNAPSHOT", None, 27, part="snapshots"),
     "STARVE_FULL_INDEX": Plant("NOT_CONVERGED", "capacity", 12, "holds nothing"),
-    "REPAIR_WITHOUT_TYPE": Plant("REUSED_VERSION NOT_LINEAR", "partition", 22),
-    "REPAIR_IN_DATABASE_0": Plant("REUSED_VERSION INVENTED_VALUE", "partition", 13),
-    "RENEW_WITHOUT_TYPE": Plant("NOT_LINEAR", "partition", 516),
-    "QUERY_ONE_REPLICA": Plant("NOT_LINEAR", "partition", 204),
-    "COMMIT_PAST_LIMIT": Plant("NOT_LINEAR", "", 12),
-    "KEEP_HALF_CHANGE": Plant("NOT_LINEAR", "", 116),
-    "REVIVE_ITEMS": Plant("NOT_LINEAR", "", 12),
-    "KEEP_EMPTY": Plant("NOT_LINEAR", "", 4),
-    "WATCH_ONLY_VALUES": Plant("NOT_LINEAR", "", 44),
-    "WATCH_NO_TOMBSTONE": Plant("FALSE_CONFLICT", "", 148),
-    "CLIENT_WRITES_SETTINGS": Plant("INVENTED_VALUE", "", 1, "settings unchecked"),
-    "CONFIRM_EARLY": Plant("STALE_READ", "", 1, "former"),
-    "LOSE_LIBRARY": Plant("LOST_WRITE", "", 1, "library is missing"),
-    "CALL_OLD_CODE": Plant("STALE_READ", "", 1, "former code"),
-    "KEEP_UPVALUES": Plant("WRONG_ANSWERS", "", 1, "outlasted a call"),
-    "FLUSH_LIBRARIES": Plant("LOST_WRITE", "", 1, "library is missing"),
-    "POP_AGAIN": Plant("LOST_JOB", "kill break", 38),
-    "POP_FOR_GONE": Plant("LOST_JOB", "", 6),
-    "REPEAT_TRANSACTION": Plant("DELIVERED_TWICE", "kill break", 278),
-    "HIDE_UNKNOWN": Plant("FALSE_NOT_APPLIED", "kill break", 582, "of queue"),
-    "REORDER_IN_GROUP": Plant("HALF_DONE NOT_SERIAL", None, 6),
-    "LIMIT_FAILS_GROUP": Plant("UNAVAILABLE", None, 14, "too large"),
-    "SPLIT_AFTER_UNKNOWN": Plant("DELIVERED_TWICE", "kill", 518),
-    "SPLIT_MULTI": Plant("HALF_DONE", "kill", 126, "body"),
-    "WAKE_NO_NEXT": Plant("NOT_WOKEN", "", 78),
-    "LOOK_ONCE": Plant("NOT_WOKEN", "", 6),
+    "REPAIR_WITHOUT_TYPE": Plant("REUSED_VERSION NOT_LINEAR", "partition", 22, part="commands"),
+    "REPAIR_IN_DATABASE_0": Plant(
+        "REUSED_VERSION INVENTED_VALUE", "partition", 13, part="databases"
+    ),
+    "RENEW_WITHOUT_TYPE": Plant("NOT_LINEAR", "partition", 516, part="commands"),
+    "QUERY_ONE_REPLICA": Plant("NOT_LINEAR", "partition", 204, part="commands"),
+    "COMMIT_PAST_LIMIT": Plant("NOT_LINEAR", "", 12, part="commands"),
+    "KEEP_HALF_CHANGE": Plant("NOT_LINEAR", "", 116, part="commands"),
+    "REVIVE_ITEMS": Plant("NOT_LINEAR", "", 12, part="commands"),
+    "KEEP_EMPTY": Plant("NOT_LINEAR", "", 4, part="commands"),
+    "WATCH_ONLY_VALUES": Plant("NOT_LINEAR", "", 44, part="commands"),
+    "WATCH_NO_TOMBSTONE": Plant("FALSE_CONFLICT", "", 148, part="commands"),
+    "CLIENT_WRITES_SETTINGS": Plant(
+        "INVENTED_VALUE", "", 1, "settings unchecked", part="settings_drills"
+    ),
+    "CONFIRM_EARLY": Plant("STALE_READ", "", 1, "former", part="settings_drills"),
+    "LOSE_LIBRARY": Plant("LOST_WRITE", "", 1, "library is missing", part="settings_drills"),
+    "CALL_OLD_CODE": Plant("STALE_READ", "", 1, "former code", part="settings_drills"),
+    "KEEP_UPVALUES": Plant("WRONG_ANSWERS", "", 1, "outlasted a call", part="settings_drills"),
+    "FLUSH_LIBRARIES": Plant("LOST_WRITE", "", 1, "library is missing", part="settings_drills"),
+    "POP_AGAIN": Plant("LOST_JOB", "kill break", 38, part="queues"),
+    "POP_FOR_GONE": Plant("LOST_JOB", "", 6, part="queues"),
+    "REPEAT_TRANSACTION": Plant("DELIVERED_TWICE", "kill break", 278, part="queues"),
+    "HIDE_UNKNOWN": Plant("FALSE_NOT_APPLIED", "kill break", 582, "of queue", part="queues"),
+    "REORDER_IN_GROUP": Plant("HALF_DONE NOT_SERIAL", None, 6, part="queues"),
+    "LIMIT_FAILS_GROUP": Plant("UNAVAILABLE", None, 14, "too large", part="queues"),
+    "SPLIT_AFTER_UNKNOWN": Plant("DELIVERED_TWICE", "kill", 518, part="queues"),
+    "SPLIT_MULTI": Plant("HALF_DONE", "kill", 126, "body", part="queues"),
+    "WAKE_NO_NEXT": Plant("NOT_WOKEN", "", 78, part="queues"),
+    "LOOK_ONCE": Plant("NOT_WOKEN", "", 6, part="queues"),
     "STAY_IN_DOUBT": Plant("NEEDLESS_UNKNOWN", "kill pause", 6),
     "NEW_TICKET_IN_DOUBT": Plant("NOT_LINEAR", "kill", 6),
-    "REPEAT_BLINDLY": Plant("REPEATED_WRITE NOT_LINEAR NOT_SERIAL", "kill", 81),
-    "BELIEVE_REFUSAL": Plant("FALSE_NOT_APPLIED", "kill", 25),
-    "WAIT_AT_LEVEL_ONE": Plant("GOES_BACK", "partition", 192),
-    "MISS_FORGOTTEN": Plant("STAYS_BEHIND", "", 346),
-    "SET_AT_MAJORITY": Plant("TOO_FEW_REPLICAS STALE_READ", "", 31),
-    "RELAY_CONFIRMS": Plant("FALSE_NOT_FOUND", "", 30),
-    "WAIT_WITH_LOCKS": Plant("HELD_UP", "", 14),
-    "LOAD_BEFORE_LOCK": Plant("HELD_UP", "", 14),
-    "RUN_WHILE_HELD": Plant("HELD_UP", "", 14),
-    "RENEW_CREATES": Plant("HALF_DONE LOST_WRITE", "", 94),
-    "HEAVY_AFTER_UNKNOWN": Plant("REPEATED_WRITE", "", 158),
-    "COMMIT_FOR_NOBODY": Plant("LOST_JOB", "", 3),
-    "KEEP_OLD_CHECKS": Plant("STALE_READ", "", 3),
-    "TAKE_ONE_HEIR": Plant("REPEATED_WRITE", "", 14),
-    "SKIP_PARTS": Plant("NEEDLESS_ERROR", "", 14),
-    "STARVE_LAST_STREAM": Plant("NOT_WOKEN", "", 16),
-    "TRUST_OLD_SETTINGS": Plant("WRONG_EVENTS", "", 13, "is lost"),
-    "NOTIFY_IN_RUN": Plant("WRONG_EVENTS", "", 13, "has come"),
-    "NOTIFY_ONLY_AWAITED": Plant("WRONG_EVENTS", "", 29, "is lost"),
-    "LEAK_KEY_NAME": Plant("WRONG_EVENTS", "", 13, "not meant"),
-    "CLOSE_ALL_SUBSCRIBERS": Plant("WRONG_EVENTS", "", 29, "wants no events"),
-    "HIDE_GAP": Plant("WRONG_EVENTS", "", 13, "is lost"),
-    "EVENTS_COST_ANSWER": Plant("NEEDLESS_UNKNOWN", "", 13, "answer was lost"),
-    "DELIVER_WITH_GAP": Plant("INVENTED_VALUE", "", 80),
-    "HAND_PAST_FENCE": Plant("LATE_WRITE", "", 14),
-    "HAND_IN_LOCK": Plant("NEEDLESS_ERROR", "", 14),
-    "ANSWER_AT_HAND_OVER": Plant("DELIVERED_TWICE", "", 94),
-    "SKIP_EMPTY_ROUND": Plant("LOST_JOB DELIVERED_TWICE", "", 14),
-    "HAND_TO_GONE": Plant("LOST_JOB", "", 54),
-    "END_IN_ROUND": Plant("NEEDLESS_UNKNOWN", "", 54),
-    "BELIEVE_NOTHING": Plant("NOT_WOKEN", "", 14),
-    "STARVE_SLEEPER": Plant("NOT_WOKEN", "", 14),
+    "REPEAT_BLINDLY": Plant("REPEATED_WRITE NOT_LINEAR NOT_SERIAL", "kill", 81, part="updates"),
+    "BELIEVE_REFUSAL": Plant("FALSE_NOT_APPLIED", "kill", 25, part="updates"),
+    "WAIT_AT_LEVEL_ONE": Plant("GOES_BACK", "partition", 192, part="watchers"),
+    "MISS_FORGOTTEN": Plant("STAYS_BEHIND", "", 346, part="watchers"),
+    "SET_AT_MAJORITY": Plant("TOO_FEW_REPLICAS STALE_READ", "", 31, part="sets"),
+    "RELAY_CONFIRMS": Plant("FALSE_NOT_FOUND", "", 30, part="sets"),
+    "WAIT_WITH_LOCKS": Plant("HELD_UP", "", 14, part="heavy"),
+    "LOAD_BEFORE_LOCK": Plant("HELD_UP", "", 14, part="heavy"),
+    "RUN_WHILE_HELD": Plant("HELD_UP", "", 14, part="heavy"),
+    "RENEW_CREATES": Plant("HALF_DONE LOST_WRITE", "", 94, part="heavy"),
+    "HEAVY_AFTER_UNKNOWN": Plant("REPEATED_WRITE", "", 158, part="heavy"),
+    "COMMIT_FOR_NOBODY": Plant("LOST_JOB", "", 3, part="heavy"),
+    "KEEP_OLD_CHECKS": Plant("STALE_READ", "", 3, part="heavy"),
+    "TAKE_ONE_HEIR": Plant("REPEATED_WRITE", "", 14, part="heavy"),
+    "SKIP_PARTS": Plant("NEEDLESS_ERROR", "", 14, part="heavy"),
+    "STARVE_LAST_STREAM": Plant("NOT_WOKEN", "", 16, part="size_drills"),
+    "TRUST_OLD_SETTINGS": Plant("WRONG_EVENTS", "", 13, "is lost", part="notification_drills"),
+    "NOTIFY_IN_RUN": Plant("WRONG_EVENTS", "", 13, "has come", part="notification_drills"),
+    "NOTIFY_ONLY_AWAITED": Plant("WRONG_EVENTS", "", 29, "is lost", part="notification_drills"),
+    "LEAK_KEY_NAME": Plant("WRONG_EVENTS", "", 13, "not meant", part="notification_drills"),
+    "CLOSE_ALL_SUBSCRIBERS": Plant(
+        "WRONG_EVENTS", "", 29, "wants no events", part="notification_drills"
+    ),
+    "HIDE_GAP": Plant("WRONG_EVENTS", "", 13, "is lost", part="notification_drills"),
+    "EVENTS_COST_ANSWER": Plant(
+        "NEEDLESS_UNKNOWN", "", 13, "answer was lost", part="notification_drills"
+    ),
+    "DELIVER_WITH_GAP": Plant("INVENTED_VALUE", "", 80, part="size_drills"),
+    "HAND_PAST_FENCE": Plant("LATE_WRITE", "", 14, part="queues"),
+    "HAND_IN_LOCK": Plant("NEEDLESS_ERROR", "", 14, part="queues"),
+    "ANSWER_AT_HAND_OVER": Plant("DELIVERED_TWICE", "", 94, part="queues"),
+    "SKIP_EMPTY_ROUND": Plant("LOST_JOB DELIVERED_TWICE", "", 14, part="queues"),
+    "HAND_TO_GONE": Plant("LOST_JOB", "", 54, part="queues"),
+    "END_IN_ROUND": Plant("NEEDLESS_UNKNOWN", "", 54, part="queues"),
+    "BELIEVE_NOTHING": Plant("NOT_WOKEN", "", 14, part="queues"),
+    "STARVE_SLEEPER": Plant("NOT_WOKEN", "", 14, part="queues"),
     "PARK_BESIDE_WORK": Plant("NOT_WOKEN", "", 4, "next to a backlog"),
     "UNFIT_BY_REPAIR": Plant("NEEDLESS_WORK", "", 9, "have passed"),
     "HINT_FRESH": Plant("NEEDLESS_WORK", "", 58, "comparisons"),
     "NEVER_COMPARE_FRESH": Plant("NOT_CONVERGED", "", 8, "still lacks"),
     "LOCAL_AFTER_WATCH": Plant("STALE_READ", "", 8, "after WATCH"),
     "SHORT_ROUNDS": Plant("NEEDLESS_WORK", "", 4, "a pipeline"),
-    "BORROW_ACROSS_SLICE": Plant("INVENTED_VALUE", "", 14, "a wrong page"),
+    "BORROW_ACROSS_SLICE": Plant("INVENTED_VALUE", "", 14, "a wrong page", part="heavy"),
     "LONG_KEY_TOO_EARLY": Plant("ABOVE_LEVEL", "upgrade", 48),
-    "DELETE_UNSTAGED": Plant("DELIVERED_TWICE HALF_DONE", None, 14),
-    "RESOLVER_FINISHES": Plant("HALF_DONE LOST_JOB", None, 262),
+    "DELETE_UNSTAGED": Plant("DELIVERED_TWICE HALF_DONE", None, 14, part="heavy"),
+    "RESOLVER_FINISHES": Plant("HALF_DONE LOST_JOB", None, 262, part="heavy"),
 }
 
 # With these rules and bugs, a violation may concern no key.
@@ -291,18 +307,10 @@ def search(package: Path, name: str) -> tuple[str, list[str]]:
     plant = PLANTS[name]
     options = [f"--plant={name}", *(f"--fault={fault}" for fault in (plant.faults or "").split())]
     options += ["--no-faults"] * (plant.faults == "")
-    step = (
-        SNAPSHOTS_EACH
-        if re.search("SNAPSHOT|EXPIRED|STALE_CACHE|EVICT|OVERFULL", plant.rules)
-        else 1
-    )
-    seed, end = plant.first, plant.first + SEEDS_MAX * step
-    while seed + 1 < end:
-        count = end - seed if step == 1 else 1
-        done = simulate(package, f"--seed={seed}", f"--seeds={count}", *options)
-        if step > 1 and done.returncode == 0:
-            seed += step
-            continue
+    options += [f"--with={part}" for part in plant.part.split()]
+    seed = plant.first
+    for _ in range(OTHER_REPORTS_MAX):
+        done = simulate(package, f"--seed={seed}", f"--seeds={SEEDS_MAX}", *options)
         found = re.search(r"^seed (\d+): .*\nVIOLATION (\w+)", done.stdout, re.MULTILINE)
         assert done.returncode == 1 and found, done.stdout
         needs_key = found[2] not in RULES_WITHOUT_KEY and name not in CONCERN_NO_KEY
@@ -311,8 +319,8 @@ def search(package: Path, name: str) -> tuple[str, list[str]]:
             print(f"{name}: found by seed {found[1]}, searched from {plant.first}")
             replay = done.stdout.rstrip().rsplit("replay: python -m dkv.sim ", 1)[1]
             return done.stdout, shlex.split(replay)
-        seed = int(found[1]) + step
-    pytest.fail(f"{SEEDS_MAX} seeds have not found {name}")
+        seed = int(found[1]) + 1
+    pytest.fail(f"{name} has only caused other violations")
 
 
 @pytest.mark.release

@@ -9,6 +9,7 @@
 #include "base/grow.h"
 #include "campaign/checks/check_state.h"
 #include "campaign/workloads/bank.h"
+#include "campaign/workloads/cache.h"
 #include "campaign/workloads/queues.h"
 #include "campaign/workloads/typed.h"
 
@@ -73,12 +74,9 @@ void dkv_check_del(dkv_check *check) {
 
 dkv_excuses dkv_check_excuses(const dkv_check *check) {
     dkv_excuses all = check->of_bank;
-    for (unsigned kind = 0; kind < DKV_EXCUSES; kind++) {
-        all.cases[kind] += check->of_watches.cases[kind] + check->of_queues.cases[kind];
-        all.excused[kind] += check->of_watches.excused[kind] + check->of_queues.excused[kind];
-        all.cases[kind] += check->of_outcomes.cases[kind];
-        all.excused[kind] += check->of_outcomes.excused[kind];
-    }
+    dkv_excuses_merge(&all, &check->of_watches);
+    dkv_excuses_merge(&all, &check->of_queues);
+    dkv_excuses_merge(&all, &check->of_outcomes);
     dkv_excuses_add(&all, check->excused);
     for (const key_facts *key = check->first_key; key; key = key->next) {
         dkv_excuses_add(&all, key->excused);
@@ -304,9 +302,11 @@ static key_facts *key_of(dkv_check *check, const dkv_world *world, const dkv_req
     facts->hash = hash;
     facts->database = request->database;
     facts->key = request->key;
-    facts->has_updates = dkv_updates_own_key(request->key);
+    facts->is_cached = dkv_cache_owns_key(request->key);
     facts->has_commands = dkv_typed_own_key(request->key) || dkv_bank_own_key(request->key) ||
-                          dkv_queues_own_key(request->key);
+                          dkv_queues_own_key(request->key) || facts->is_cached ||
+                          dkv_is_cluster_key(request->database, request->key);
+    facts->has_updates = facts->has_commands || dkv_updates_own_key(request->key);
     if (check->last_key) {
         check->last_key->next = facts;
     } else {

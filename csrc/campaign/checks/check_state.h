@@ -60,6 +60,7 @@ typedef struct key_facts {
     bool has_updates;  /* the nodes compute its values, see campaign/workloads/updates.h */
     bool has_commands; /* ... and campaign/workloads/typed.h or campaign/workloads/bank.h checks its
                           history */
+    bool is_cached;    /* ... and nodes may evict it, see campaign/workloads/cache.h */
     confirmation *confirmed; /* [node] */
     arrival *arrivals;       /* [node] */
     role *roles;             /* [node] */

@@ -234,7 +234,7 @@ bool dkv_check_tombstone(const dkv_check *check, const dkv_world *world, key_fac
                               " of a value that has not expired",
                               VERSION_ARGS(seen->version));
     }
-    if (seen->kind == DKV_KIND_VALUE) return true;
+    if (seen->kind == DKV_KIND_VALUE || key->is_cached) return true;
     uint64_t number = find_replaced(world, key, seen->version);
     if (number == NONE) return true;
     const dkv_sim_op *put = dkv_world_op(world, number);

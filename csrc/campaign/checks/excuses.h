@@ -8,41 +8,47 @@
 
 /* X(NAME, limit, "the cases", "what is excused"). The limit is the largest share of the cases, in
  * thousandths, for many campaigns with all kinds of faults. */
-#define DKV_EXCUSE_MAP(X)                                                                     \
-    X(STUCK_CHANGE, 20, "campaigns",                                                          \
-      "lost disks have stopped or undone a change of the cluster, so healing is not checked") \
-    X(LOST_COPIES, 300, "keys", "all copies of a write may be lost, so reads may miss it")    \
-    X(UNPROVEN_HORIZON, 200, "keys behind the horizon",                                       \
-      "a replica has lost data, so it may lack a record that the horizon has passed")         \
-    X(RENEWED_COPY, 5, "keys with copies",                                                    \
-      "a replica has lost the value, and a copy of it has become a new write")                \
-    X(LOST_MAJORITY, 80, "keys with conditional writes",                                      \
-      "most replicas have lost data, or one unnoticed; later answers are not checked")        \
-    X(LOST_ACCOUNTS, 360, "branches with transactions",                                       \
-      "most replicas of an account or a decision may have lost data; later answers are not "  \
-      "checked")                                                                              \
-    X(LOST_QUEUE, 350, "job queues",                                                          \
-      "most replicas of a key or a decision may have lost data, so the queue has no audit")   \
-    X(UNKNOWN_POP, 3, "jobs", "a pop has got UNKNOWN, and its job is lost")                   \
-    X(FAILED_CONNECTION, 15, "jobs", "a connection has failed in a pop, and its job is lost") \
-    X(NEW_VERSION, 30, "keys with conditional writes",                                        \
-      "the version has changed without a write, so if_version may fail")                      \
-    X(FAILED_WATCH, 30, "requests after WATCH",                                               \
-      "the request has failed although no other one has written or locked the key")           \
-    X(DELETED_BY_COMMAND, 10, "keys with a deleted put",                                      \
-      "only a command can have made the tombstone, so only the answers are checked")          \
-    X(FORGOTTEN_UNSEEN, 40, "keys with commands",                                             \
-      "the only replica may have forgotten a deletion that no message has shown")             \
-    X(WATCHED_LOSS, 60, "watched keys",                                                       \
-      "a watcher went back after most replicas had lost data, or a clock had been wrong")     \
-    X(UNREAD_WATCH, 150, "campaigns with watchers",                                           \
-      "the cluster stayed at feature level 1, or a watched key cannot be read any more")      \
-    X(EARLY_EXPIRY, 50, "keys with a time to live",                                           \
-      "a node could not find out that its clock is wrong, so the key may expire early")       \
-    X(LATE_EXPIRY, 350, "keys with a time to live",                                           \
-      "nodes may have had too few clocks to tell the wrong one, so the key may expire late")  \
-    X(SLOW_OUTCOME, 1, "updates, queries and transactions",                                   \
-      "the outcome is unknown after lost messages, or something slow has used up the time")
+#define DKV_EXCUSE_MAP(X)                                                                       \
+    X(STUCK_CHANGE, 20, "campaigns",                                                            \
+      "lost disks have stopped or undone a change of the cluster, so healing is not checked")   \
+    X(LOST_COPIES, 300, "keys", "all copies of a write may be lost, so reads may miss it")      \
+    X(UNPROVEN_HORIZON, 200, "keys behind the horizon",                                         \
+      "a replica has lost data, so it may lack a record that the horizon has passed")           \
+    X(RENEWED_COPY, 5, "keys with copies",                                                      \
+      "a replica has lost the value, and a copy of it has become a new write")                  \
+    X(LOST_MAJORITY, 80, "keys with conditional writes",                                        \
+      "most replicas have lost data, or one unnoticed; later answers are not checked")          \
+    X(LOST_ACCOUNTS, 360, "branches with transactions",                                         \
+      "most replicas of an account or a decision may have lost data; later answers are not "    \
+      "checked")                                                                                \
+    X(LOST_QUEUE, 350, "job queues",                                                            \
+      "most replicas of a key or a decision may have lost data, so the queue has no audit")     \
+    X(UNKNOWN_POP, 3, "jobs", "a pop has got UNKNOWN, and its job is lost")                     \
+    X(FAILED_CONNECTION, 15, "jobs", "a connection has failed in a pop, and its job is lost")   \
+    X(NEW_VERSION, 30, "keys with conditional writes",                                          \
+      "the version has changed without a write, so if_version may fail")                        \
+    X(FAILED_WATCH, 30, "requests after WATCH",                                                 \
+      "the request has failed although no other one has written or locked the key")             \
+    X(DELETED_BY_COMMAND, 10, "keys with a deleted put",                                        \
+      "only a command can have made the tombstone, so only the answers are checked")            \
+    X(FORGOTTEN_UNSEEN, 40, "keys with commands",                                               \
+      "the only replica may have forgotten a deletion that no message has shown")               \
+    X(WATCHED_LOSS, 60, "watched keys",                                                         \
+      "a watcher went back after most replicas had lost data, or a clock had been wrong")       \
+    X(UNREAD_WATCH, 150, "campaigns with watchers",                                             \
+      "the cluster stayed at feature level 1, or a watched key cannot be read any more")        \
+    X(EARLY_EXPIRY, 50, "keys with a time to live",                                             \
+      "a node could not find out that its clock is wrong, so the key may expire early")         \
+    X(LATE_EXPIRY, 350, "keys with a time to live",                                             \
+      "nodes may have had too few clocks to tell the wrong one, so the key may expire late")    \
+    X(SLOW_OUTCOME, 1, "updates, queries and transactions",                                     \
+      "the outcome is unknown after lost messages, or something slow has used up the time")     \
+    X(SKIPPED_DRILLS, 120, "campaigns with drills",                                             \
+      "the cluster has lost data for good, or is stuck in a change or at an old feature level") \
+    X(UNFIT_DRILL, 90, "drills",                                                                \
+      "the drill needs another cluster, such as one with three replicas")                       \
+    X(DROPPED_DRILL, 80, "drills that fit",                                                     \
+      "a request that prepares the drill has failed, or the drill has missed its moment")
 
 typedef enum dkv_excuse {
 #define DKV_EXCUSE_ENUM(name, limit, cases, sentence) DKV_EXCUSE_##name,
@@ -73,6 +79,13 @@ static inline void dkv_excuses_add(dkv_excuses *all, dkv_excused one) {
     for (unsigned kind = 0; kind < DKV_EXCUSES; kind++) {
         all->cases[kind] += one.cases >> kind & 1;
         all->excused[kind] += one.excused >> kind & 1;
+    }
+}
+
+static inline void dkv_excuses_merge(dkv_excuses *all, const dkv_excuses *more) {
+    for (unsigned kind = 0; kind < DKV_EXCUSES; kind++) {
+        all->cases[kind] += more->cases[kind];
+        all->excused[kind] += more->excused[kind];
     }
 }
 

@@ -99,7 +99,7 @@ static bool is_too_short(const dkv_outcomes *o, const dkv_sim_op *op, int64_t se
     const char *why = op->result.detail ? op->result.detail : "";
     bool has_waited = strstr(why, "had locked") || strstr(why, "others with the same keys");
     /* A heavy request may get its locks just too late. */
-    has_waited |= one->was_held && strstr(why, "within its time limit");
+    if (strstr(why, "within its time limit")) needed_ns += one->held_ns;
     if (has_waited && o->cut_heavy_ns && o->cut_heavy_ns >= sent_ns - held_ns) needed_ns += held_ns;
     return op->invoked_ns + timeout_ns_of(op) - sent_ns < needed_ns;
 }
@@ -187,7 +187,7 @@ static void count_loads(dkv_outcomes *o, const dkv_world *world) {
             if (ns > most_ns) most_ns = ns;
         }
         if (last && dkv_world_attempt(world, last)->sent_ns >= o->failures.looked_ns)
-            one->load_ns = 0;
+            one->load_ns = one->held_ns = 0;
         one->load_ns += most_ns;
     }
     DKV_EACH_MEMBER(m, dkv_world_machines(world)) o->read_ns[m] = dkv_world_read_ns(world, m);
@@ -255,14 +255,16 @@ static void look_at_heavy(dkv_outcomes *o, const dkv_world *world) {
     }
 }
 
-static void look_at_held(dkv_outcomes *o, const dkv_world *world) {
-    if (!o->cut_heavy_ns || dkv_world_now(world) > o->cut_heavy_ns + dkv_ns_of_ms(DKV_RUNNING_MS))
-        return;
+/* Adds the time since the last check to the heavy requests that wait for a failed one's locks. */
+static void count_holds(dkv_outcomes *o, const dkv_world *world) {
+    int64_t now_ns = dkv_world_now(world);
+    if (!o->cut_heavy_ns || now_ns > o->cut_heavy_ns + dkv_ns_of_ms(DKV_RUNNING_MS)) return;
     for (dkv_followed *one = o->open; one && one < o->open + o->n_open; one++) {
         const dkv_sim_op *op = dkv_world_op(world, one->op);
-        if (one->was_held || op->request.weight != DKV_WEIGHT_HEAVY || !op->last_attempt) continue;
+        if (op->request.weight != DKV_WEIGHT_HEAVY || !op->last_attempt) continue;
         const dkv_node *node = dkv_world_node(world, last_visit(world, op)->node);
-        one->was_held = node && dkv_node_holds(node, op->last_attempt);
+        if (node && dkv_node_holds(node, op->last_attempt))
+            one->held_ns += now_ns - o->failures.looked_ns;
     }
 }
 
@@ -270,9 +272,9 @@ bool dkv_outcomes_check(dkv_outcomes *o, dkv_check *check, const dkv_world *worl
                         dkv_violation *out) {
     if (!o->is_on) return true;
     count_loads(o, world);
+    count_holds(o, world);
     dkv_failures_look(&o->failures, world);
     look_at_heavy(o, world);
-    look_at_held(o, world);
     DKV_EACH_MEMBER(m, dkv_world_machines(world)) {
         const dkv_node *node = dkv_world_node(world, m);
         if (!node) o->have_met &= ~(1u << m);

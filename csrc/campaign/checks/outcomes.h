@@ -28,7 +28,8 @@ typedef struct dkv_followed {
     uint32_t nodes;   /* a bit for each one whose failure counts */
     uint32_t loaders; /* a bit for each one that has pages of its keys */
     int64_t load_ns;  /* for so long these have read their disks, since it was last sent */
-    bool was_held; /* it has waited for the locks of a heavy attempt, just after one had failed */
+    int64_t
+        held_ns; /* for so long it has waited for the locks of a heavy attempt that had failed */
 } dkv_followed;
 
 /* All zero: nothing is checked. */

@@ -5,6 +5,7 @@
 
 #include "base/err.h"
 #include "base/glob.h"
+#include "campaign/checks/check_state.h"
 #include "campaign/drills/drill.h"
 #include "store/index.h"
 #include "store/usage.h"
@@ -31,8 +32,11 @@ static unsigned copies(const dkv_drill *s) {
 }
 
 static cache cache_of(dkv_drill *s) {
-    uint8_t database = (uint8_t)(1 + s->number % (DKV_DATABASES - 2));
-    if (database == s->c->database) database = DKV_DATABASES - 1;
+    uint8_t database = 0;
+    for (unsigned left = 1 + s->number % (DKV_DATABASES - 3); left;) {
+        database++;
+        left -= database != s->c->database && database != s->c->admin.database;
+    }
     return (cache){s, database, dkv_drill_member(s), .shuns = NO_NODE, .level = DKV_LEVEL_QUORUM};
 }
 
@@ -137,10 +141,13 @@ static unsigned count(const cache *c, unsigned first, unsigned end) {
 static bool settle(const cache *c, uint64_t most) {
     dkv_drill *s = c->s;
     for (unsigned left = SETTLES_MAX; dkv_drill_run(s, SETTLE_NS); left--) {
-        uint64_t differences = 0, has = dkv_store_values(store_of(c), c->database);
-        s->is_over = dkv_world_differences(s->world, NULL, NULL, &differences) != DKV_OK;
-        if (!differences && has <= most) break;
-        DKV_DRILL_CHECK(s, left || !differences, NOT_CONVERGED, NO_OP, "a cache's replicas differ");
+        uint64_t has = dkv_store_values(store_of(c), c->database);
+        dkv_violation difference;
+        s->is_over = dkv_world_learn_horizons(s->world, &s->c->check->horizons) != DKV_OK;
+        bool are_equal = dkv_check_converged(s->c->check, s->world, &difference);
+        if (are_equal && has <= most) break;
+        DKV_DRILL_CHECK(s, left || are_equal, NOT_CONVERGED, NO_OP, "beside a cache, %s",
+                        difference.text);
         DKV_DRILL_CHECK(s, left, OVERFULL, NO_OP, "%" PRIu64 " keys stay, and %" PRIu64 " fit", has,
                         most);
     }
@@ -204,10 +211,10 @@ static void outrun(cache *c) {
     const unsigned small = 160, len = 2000, fit = 4;
     if (!write_keys(c, 0, small, 1) || !set_budget(c, (uint64_t)fit * len)) return;
     dkv_drill_run(s, DKV_LAGS_MS * MS);
-    if (!settle(c, small - 1) || !is_current(c)) return;
+    if (!settle(c, small - 1) || !dkv_drill_goes_on_if(s, is_current(c))) return;
     for (unsigned i = small; i < small + 4 * fit && !s->is_over; i++) {
         await_write(c, send_value(c, c->node, i, len));
-        if (!is_current(c)) return;
+        if (!dkv_drill_goes_on_if(s, is_current(c))) return;
         unsigned has = count(c, small, i + 1);
         DKV_DRILL_CHECK(s, has <= fit + fit / 4 + 1, OVERFULL, NO_OP,
                         "a cache for %u values has %u", fit, has);
@@ -229,7 +236,7 @@ static void rewrite(cache *c) {
     set_budget(c, 3500);
     for (unsigned i = 0; i < 8 && !s->is_over; i++) {
         succeeds(s, send_value(c, entry_node(c), 1, 0));
-        if (!succeeds(s, send_value(c, entry_node(c), 0, 2000))) return;
+        if (!dkv_drill_goes_on_if(s, succeeds(s, send_value(c, entry_node(c), 0, 2000)))) return;
         uint64_t cause = send_value(c, entry_node(c), 1, 2000);
         creep(s, 100);
         bool is_short = succeeds(s, send_value(c, entry_node(c), 0, 1));
@@ -243,7 +250,7 @@ static void rewrite(cache *c) {
 static void turn_off(cache *c) {
     dkv_drill *s = c->s;
     const unsigned all = 1 + (unsigned)dkv_drill_roll(s, BURST);
-    if (copies(s) < 3 || !set_budget(c, 3500)) return;
+    if (!dkv_drill_needs_three(s) || !set_budget(c, 3500)) return;
     if (dkv_drill_roll(s, 2)) write_keys(c, 0, all, 1000);
     creep(s, 100);
     dkv_world_pause(s->world, c->shuns = c->node);
@@ -267,7 +274,7 @@ static void turn_off(cache *c) {
 static void come_back(cache *c) {
     dkv_drill *s = c->s;
     const unsigned all = 96, kept = 16, len = 100;
-    if (copies(s) < 3 || !write_keys(c, 0, all, len) || !settle(c, all)) return;
+    if (!dkv_drill_needs_three(s) || !write_keys(c, 0, all, len) || !settle(c, all)) return;
     dkv_world_kill(s->world, c->shuns = c->node);
     dkv_drill_run(s, SETTLE_NS);
     write_keys(c, kept, all, 0);
@@ -306,13 +313,13 @@ static void fill_index(cache *c) {
 static void fill_disk(cache *c) {
     dkv_drill *s = c->s;
     const uint64_t segment = s->c->segment_bytes, len = 4000;
-    if (!segment || segment > 65536 || !set_budget(c, AMPLE_BYTES)) return;
+    if (!dkv_drill_needs(s, segment && segment <= 65536) || !set_budget(c, AMPLE_BYTES)) return;
     dkv_world_tell_space(s->world, c->node, true);
     dkv_world_capacity(s->world, c->node, dkv_world_disk_bytes(s->world, c->node) + 12 * segment);
     dkv_store_ask_space(store_of(c));
     dkv_drill_prepare(s, send_value(c, c->node, 0, 0));
     dkv_drill_run(s, SETTLE_NS);
-    if (dkv_store_disk_for_caches(store_of(c), 0))
+    if (!dkv_drill_needs(s, !dkv_store_disk_for_caches(store_of(c), 0)))
         return; /* long records have made long segments */
     c->level = DKV_LEVEL_ALL;
     c->may_refuse = !s->c->is_calm;
@@ -331,8 +338,10 @@ static void play_next(dkv_drill *s) {
     drills[s->number % DRILLS](&c);
     dkv_world_limit_index(s->world, c.node, 0);
     dkv_world_capacity(s->world, c.node, 0);
+    bool was_dropped = s->is_over;
     s->is_over = s->has_failed;
     dkv_drill_await(s, send_budget(&c, 0));
+    s->is_over |= was_dropped;
 }
 
 void dkv_drills_caches(dkv_drill *s) {

@@ -21,12 +21,20 @@ static bool note(dkv_drill *s, int err) {
     return !s->is_over;
 }
 
+static void count_excuses(const dkv_drill *s) {
+    dkv_excused one = {0};
+    if (!dkv_excused_note(&one, DKV_EXCUSE_UNFIT_DRILL, s->is_unfit))
+        dkv_excused_note(&one, DKV_EXCUSE_DROPPED_DRILL, s->is_over);
+    dkv_excuses_add(&s->c->of_drills, one);
+}
+
 void dkv_drill_play(dkv_drill *s, dkv_drill_steps *steps) {
     if (s->has_failed) return;
     s->number++;
-    s->is_over = false;
+    s->is_over = s->is_unfit = false;
     steps(s);
     if (s->has_failed) return;
+    count_excuses(s);
     bool had_fault = false;
     DKV_EACH_MEMBER(m, dkv_world_map(s->world)) {
         had_fault |= !dkv_world_runs_well(s->world, m, SETTLE_NS);

@@ -3,7 +3,7 @@
  * cluster and its disks are those of the campaign. Its faults have ended, also in the network.
  *
  * A request that only prepares a drill must succeed in a calm campaign. In others, its failure
- * drops the drill.
+ * drops the drill. Drills that are dropped, or do not fit the cluster, count as excuses.
  *
  * Commands are written as text, with ';' between commands and ' ' between words. "$x" is the
  * drill's key x, "*9" is a word of nine bytes, and "@9" stands for nine short words. */
@@ -24,6 +24,7 @@ typedef struct dkv_drill {
     dkv_rand rand;
     unsigned number; /* is part of its keys */
     bool is_over;    /* it was dropped, or has failed: the functions below do nothing */
+    bool is_unfit;   /* it is over because of dkv_drill_needs */
     bool has_failed; /* *out or *err say why */
     int *err;
     dkv_violation *out;
@@ -33,6 +34,23 @@ typedef void dkv_drill_steps(dkv_drill *s);
 
 /* Runs the steps with new keys, and ends its faults. Does nothing after a failure. */
 void dkv_drill_play(dkv_drill *s, dkv_drill_steps *steps);
+
+/* Drops the drill unless the condition holds. Returns whether it goes on. */
+static inline bool dkv_drill_goes_on_if(dkv_drill *s, bool condition) {
+    s->is_over |= !condition;
+    return !s->is_over;
+}
+
+/* The same for a property of the cluster. */
+static inline bool dkv_drill_needs(dkv_drill *s, bool condition) {
+    s->is_unfit |= !condition;
+    return dkv_drill_goes_on_if(s, condition);
+}
+
+/* The same for three replicas, so that one may fail. */
+static inline bool dkv_drill_needs_three(dkv_drill *s) {
+    return dkv_drill_needs(s, dkv_ring_replication(dkv_world_ring(s->world)) >= 3);
+}
 
 static inline uint64_t dkv_drill_roll(dkv_drill *s, uint64_t bound) {
     return dkv_rand_below(&s->rand, bound ? bound : 1);

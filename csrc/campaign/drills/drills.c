@@ -3,48 +3,91 @@
 #include "campaign/drills/drill.h"
 
 #define SALT 0x5CE2E
-#define EACH 16u /* each sixteenth campaign has the drills of sizes, or of one feature */
 #define START_NS (5000 * MS)
+#define STARTS_MAX 24u /* times START_NS, for repairs */
 
-/* These come last, because they leave their feature on. */
-static dkv_drill_steps *const features[EACH] = {
-    [1] = dkv_drills_settings, [5] = dkv_drills_caches,         [7] = dkv_drills_expired,
-    [9] = dkv_drills_tracking, [13] = dkv_drills_notifications,
+/* In the order in which they are played. The later ones leave settings or libraries behind. */
+static const struct {
+    dkv_part part;
+    dkv_drill_steps *play;
+} rows[] = {
+    {DKV_PART_SIZE_DRILLS, dkv_drills_sizes},
+    {DKV_PART_SETS, dkv_drills_sets},
+    {DKV_PART_QUEUES, dkv_drills_parking},
+    {DKV_PART_HEAVY, dkv_drills_heavy},
+    {DKV_PART_QUEUES, dkv_drills_reserve},
+    {DKV_PART_NOTIFICATION_DRILLS, dkv_drills_notifications},
+    {DKV_PART_EXPIRY_DRILLS, dkv_drills_expired},
+    {DKV_PART_TRACKING_DRILLS, dkv_drills_tracking},
+    {DKV_PART_CACHE_DRILLS, dkv_drills_caches},
+    {DKV_PART_SETTINGS_DRILLS, dkv_drills_settings},
 };
 
-/* The check of the disks has switched all machines off. Returns whether the cluster has all
- * features afterwards. */
+#define ROWS (sizeof rows / sizeof *rows)
+
+static bool has_drills(const campaign *c) {
+    for (size_t i = 0; i < ROWS; i++) {
+        if (has_part(c, rows[i].part)) return true;
+    }
+    return c->is_calm;
+}
+
+static void count(campaign *c, bool are_skipped) {
+    dkv_excused one = {0};
+    dkv_excused_note(&one, DKV_EXCUSE_SKIPPED_DRILLS, are_skipped);
+    dkv_excuses_add(&c->of_drills, one);
+}
+
+void dkv_campaign_skip_drills(campaign *c) {
+    if (has_drills(c)) count(c, true);
+}
+
+/* Whether all nodes are in sync, and have all features. */
+static bool is_ready(const dkv_world *world) {
+    DKV_EACH_MEMBER(m, dkv_world_map(world)) {
+        const dkv_node *node = dkv_world_node(world, m);
+        dkv_node_status status = {0};
+        if (node) dkv_node_status_get(node, &status);
+        if (!status.in_sync || !dkv_has(dkv_node_feature_level(node), DKV_FEATURE_HEAVY))
+            return false;
+    }
+    return true;
+}
+
+/* Restarts the cluster with ample room, and with stores that survive the kills of drills. Returns
+ * whether it gets ready. */
 static bool start(dkv_drill *s) {
+    DKV_EACH_MEMBER(m, dkv_world_map(s->world)) {
+        dkv_world_kill(s->world, m);
+        dkv_world_limit_index(s->world, m, 0);
+        dkv_world_capacity(s->world, m, 0);
+    }
+    if (s->c->starts_empty) dkv_world_set_durability(s->world, DKV_DURABILITY_ALWAYS);
+    /* Otherwise horizons would outrun the timers. */
+    if (has_part(s->c, DKV_PART_EXPIRY_DRILLS)) dkv_world_forget_as_usual(s->world);
     DKV_EACH_MEMBER(m, dkv_world_machines(s->world)) {
         int err = dkv_world_is_member(s->world, m) ? dkv_world_start(s->world, m) : DKV_OK;
         DKV_DRILL_CHECK(s, !err, FALSE_ALARM, NO_OP, "node %u does not start", m);
     }
-    if (!dkv_drill_run(s, START_NS)) return false;
-    DKV_EACH_MEMBER(m, dkv_world_map(s->world)) {
-        const dkv_node *node = dkv_world_node(s->world, m);
-        if (!node || !dkv_has(dkv_node_feature_level(node), DKV_FEATURE_HEAVY)) return false;
+    for (unsigned i = 0; i < STARTS_MAX && dkv_drill_run(s, START_NS); i++) {
+        if (is_ready(s->world)) return true;
     }
-    return true;
+    return false;
 }
 
 bool dkv_campaign_play_drills(campaign *c, int *err, dkv_violation *out) {
     dkv_drill s = {.c = c, .world = c->world, .rand = {c->seed ^ SALT}, .out = out};
     s.err = err;
-    bool has_sizes = c->seed % EACH == 0, has_heavy = dkv_world_has_heavy(c->world);
-    dkv_drill_steps *last = features[c->seed % EACH];
-    if (!has_sizes && !last && !c->has_sets && !c->queues && !has_heavy && !c->is_calm) return true;
-    /* Otherwise horizons would outrun the timers. */
-    if (last == dkv_drills_expired) dkv_world_forget_as_usual(c->world);
-    if (dkv_campaign_any_damage(c) || c->starts_empty || !start(&s)) return !s.has_failed;
-    if (has_sizes) dkv_drills_sizes(&s);
-    if (c->has_sets) dkv_drills_sets(&s);
-    if (c->queues) dkv_drills_parking(&s);
-    if (has_heavy) dkv_drills_heavy(&s);
-    if (c->is_calm && !has_heavy) { /* tiny limits would split their requests */
+    if (!has_drills(c)) return true;
+    bool has_started = start(&s);
+    count(c, !has_started);
+    if (!has_started) return !s.has_failed;
+    if (c->is_calm && !has_part(c, DKV_PART_HEAVY)) { /* tiny limits would split their requests */
         dkv_drills_costs(&s);
         dkv_drills_reads(&s);
     }
-    if (c->queues) dkv_drills_reserve(&s);
-    if (last) last(&s);
+    for (size_t i = 0; i < ROWS; i++) {
+        if (has_part(c, rows[i].part)) rows[i].play(&s);
+    }
     return !s.has_failed;
 }

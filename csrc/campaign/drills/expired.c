@@ -147,7 +147,7 @@ static void write_keys(listener *l, uint64_t end_ms, uint64_t spread_ms) {
 /* Another node than the subscriber's. Drops the drill if the cluster cannot do without one. */
 static uint16_t choose_victim(listener *l) {
     uint16_t victim = l->node;
-    l->s->is_over |= dkv_ring_replication(dkv_world_ring(l->s->world)) < 3;
+    dkv_drill_needs_three(l->s);
     while (victim == l->node && !l->s->is_over) victim = dkv_drill_member(l->s);
     return victim;
 }
@@ -279,7 +279,7 @@ static void find_in_store(dkv_drill *s) {
         start(s, m);
     }
     subscribe(&l);
-    s->is_over |= dkv_campaign_any_damage(s->c) || now_ms(s) >= end_ms;
+    s->is_over |= now_ms(s) >= end_ms;
     check(&l, !is_small);
     DKV_EACH_MEMBER(m, dkv_world_map(s->world)) dkv_world_limit_index(s->world, m, 0);
 }

@@ -130,6 +130,7 @@ static void repeat(dkv_drill *s) {
         while (!has_arrived(s, op) && dkv_drill_creep(s, op)) continue;
         if (dkv_world_now(s->world) < left_ns + HEIR_NS) continue;
         dkv_drill_await(s, op);
+        s->is_over = true;
         return;
     }
     if (!dkv_drill_prepare(s, op)) return;
@@ -157,7 +158,7 @@ static void note_loading(void *user, uint16_t from, uint16_t to, const dkv_messa
 /* A push that begins when the request loads its first page comes after that request. */
 static void poll_list(dkv_drill *s) {
     int via = dkv_drill_outsider(s, "list");
-    if (via == DKV_SIM_ANY) return;
+    if (!dkv_drill_needs(s, via != DKV_SIM_ANY)) return;
     prepare(s, dkv_drill_member(s), PUSH);
     dkv_drill_run(s, 1000 * MS);
     loading l = {.via = (uint16_t)via};
@@ -166,7 +167,9 @@ static void poll_list(dkv_drill *s) {
     while (!l.has_begun && dkv_drill_creep(s, op)) continue;
     dkv_world_observe(s->world, &l.former);
     uint64_t push = dkv_drill_send(s, dkv_drill_replicas(s, "list")[0], light, "RPUSH $list a");
-    if (!dkv_drill_prepare(s, push) || !dkv_drill_prepare(s, op) || !l.has_begun) return;
+    if (!dkv_drill_prepare(s, push) || !dkv_drill_prepare(s, op) ||
+        !dkv_drill_goes_on_if(s, l.has_begun))
+        return;
     DKV_DRILL_CHECK(s, dkv_drill_number(s, op, 0) == ITEMS, HELD_UP, op,
                     "a poller has changed the input of a heavy request");
 }
@@ -174,7 +177,7 @@ static void poll_list(dkv_drill *s) {
 /* A request without a client keeps its locks and its memory for two seconds. Returns false if it
  * needs so long to get ready that little of them is left. */
 static bool abandon(dkv_drill *s, uint16_t via, int64_t took_ns, const char *text, uint64_t *op) {
-    if (took_ns > 100 * MS) return false;
+    if (!dkv_drill_needs(s, took_ns <= 100 * MS)) return false;
     *op = dkv_drill_send(s, via, heavy, text);
     return hang_up(s, via, *op, 0) && dkv_drill_run(s, 300 * MS);
 }

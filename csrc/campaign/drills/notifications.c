@@ -129,10 +129,6 @@ static void check_once(dkv_drill *s, const audience *a, uint64_t op, const char 
 
 /* ---- the drills ---- */
 
-static bool has_three_copies(const dkv_drill *s) {
-    return dkv_ring_replication(dkv_world_ring(s->world)) >= 3;
-}
-
 /* The same member only if there is no other one. */
 static uint16_t member_besides(dkv_drill *s, uint16_t node) {
     uint16_t other = node;
@@ -150,7 +146,7 @@ static bool turn_on(dkv_drill *s, uint16_t via) {
 static void oversleep(dkv_drill *s) {
     static const dkv_request command = {.op = DKV_OP_COMMAND};
     audience a;
-    if (!has_three_copies(s)) return;
+    if (!dkv_drill_needs_three(s)) return;
     subscribe(s, &a);
     dkv_drill_prepare(s, dkv_drill_send(s, a.node, command, "INCR $a"));
     dkv_drill_run(s, 2000 * MS);
@@ -240,7 +236,8 @@ static void write_all(dkv_drill *s) {
 static void lose_coordinator(dkv_drill *s) {
     int via = dkv_drill_outsider(s, "a");
     size_t len = dkv_drill_roll(s, 2) ? DKV_RECEIPT_VALUE_MAX - DKV_ANSWER_HEAD : 1;
-    uint8_t *bytes = via != DKV_SIM_ANY && has_three_copies(s) ? calloc(1, len) : NULL;
+    if (!dkv_drill_needs(s, via != DKV_SIM_ANY) || !dkv_drill_needs_three(s)) return;
+    uint8_t *bytes = calloc(1, len);
     if (!bytes) return;
     dkv_drill_prepare(
         s, dkv_drill_send(s, via, (dkv_request){.op = DKV_OP_PUT, .value = {bytes, len}}, "$a"));
@@ -262,10 +259,14 @@ static void lose_coordinator(dkv_drill *s) {
     if (victim >= 0) restart(s, (uint16_t)victim);
 }
 
+static void drop(dkv_drill *s) {
+    s->is_over = true;
+}
+
 void dkv_drills_notifications(dkv_drill *s) {
     dkv_drill_play(s, oversleep);
     s->is_over = s->has_failed;
-    if (s->has_failed || !turn_on(s, dkv_drill_member(s))) return;
-    for (unsigned i = 0; i < N_MISHAPS; i++) dkv_drill_play(s, write_all);
-    dkv_drill_play(s, lose_coordinator);
+    bool is_on = !s->has_failed && turn_on(s, dkv_drill_member(s));
+    for (unsigned i = 0; i < N_MISHAPS; i++) dkv_drill_play(s, is_on ? write_all : drop);
+    dkv_drill_play(s, is_on ? lose_coordinator : drop);
 }

@@ -105,7 +105,7 @@ static void lose_home(dkv_drill *s, queue *q) {
 
 /* The consumer leaves, and there is time for a message before the push comes. */
 static void leave(dkv_drill *s, queue *q) {
-    if (!s->c->is_calm || 4 * q->push_ns > PARK_NS) return;
+    if (!dkv_drill_needs(s, 4 * q->push_ns <= PARK_NS)) return;
     uint64_t pop = dkv_drill_send(s, q->consumer, parks, "BLPOP $q 0");
     if (!dkv_drill_run(s, PARK_NS / 4)) return;
     dkv_world_hang_up(s->world, pop);
@@ -119,7 +119,7 @@ static void leave(dkv_drill *s, queue *q) {
  * nobody would look for the pop's receipt (coordinator/outcome/doubt.h). */
 static void delay(dkv_drill *s, queue *q) {
     uint16_t home = q->home;
-    if (s->is_over || !s->c->is_calm || home == q->consumer) return;
+    if (!dkv_drill_goes_on_if(s, home != q->consumer)) return;
     dkv_world_pause(s->world, home);
     uint64_t pop = dkv_drill_send(s, q->consumer, parks, "BLPOP $q 0");
     dkv_drill_run(s, dkv_ns_of_ms(DKV_BEGIN_MS) - PARK_NS / 4);
@@ -131,11 +131,12 @@ static void delay(dkv_drill *s, queue *q) {
     DKV_DRILL_CHECK(s, !has_item(s, pop) || !is_late, LATE_WRITE, pop, "it has passed its fence");
 }
 
+/* The last two parts need a calm campaign. */
 static void use_queue(dkv_drill *s) {
-    static void (*const parts[])(dkv_drill *, queue *) = {meet_often, leave, delay, lose_home};
+    static void (*const parts[])(dkv_drill *, queue *) = {meet_often, lose_home, leave, delay};
     queue q;
     make_busy(s, &q);
-    parts[dkv_drill_roll(s, sizeof parts / sizeof *parts)](s, &q);
+    parts[dkv_drill_roll(s, s->c->is_calm ? 4 : 2)](s, &q);
     dkv_world_observe(s->world, &q.former);
 }
 
@@ -170,7 +171,7 @@ static void sleep_beside(dkv_drill *s) {
     queue q;
     make_busy(s, &q);
     dkv_world_observe(s->world, &q.former);
-    if (8 * q.push_ns > PARK_NS) return;
+    if (!dkv_drill_needs(s, 8 * q.push_ns <= PARK_NS)) return;
     dkv_drill_client w = dkv_drill_connect(s, q.consumer);
     begin_pop(s, w, "0");
     bool is_served = is_answered(s, w, PARK_NS);
@@ -186,7 +187,8 @@ static void sleep_beside(dkv_drill *s) {
 }
 
 void dkv_drills_parking(dkv_drill *s) {
-    for (unsigned i = 0; i < ROUNDS; i++) dkv_drill_play(s, use_queue);
+    for (unsigned i = 0; i < (s->c->is_calm ? ROUNDS : ROUNDS / 2); i++)
+        dkv_drill_play(s, use_queue);
     if (!s->c->is_calm) return;
     dkv_drill_play(s, wait_in_vain);
     dkv_drill_play(s, sleep_beside);

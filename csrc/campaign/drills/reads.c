@@ -10,6 +10,7 @@ static uint64_t put(dkv_drill *s, uint16_t via, dkv_level level, const char *val
 
 /* Although queries may ask one replica, those after WATCH see the write. */
 static void read_after_watch(dkv_drill *s) {
+    if (!dkv_drill_needs_three(s)) return;
     uint16_t writer = dkv_drill_replicas(s, "x")[0], reader = dkv_drill_replicas(s, "x")[1];
     char watched[DKV_DRILL_KEY_BYTES], key[DKV_DRILL_KEY_BYTES];
     dkv_drill_key(s, "watched", watched);
@@ -39,6 +40,7 @@ static void note_record(void *user, size_t key, int err, const dkv_record *recor
 /* The writer hangs with its hint. A read finds the difference while the record is fresh, so the
  * two other replicas mend it after their rest (heal.h, invariant 6). */
 static void lose_hint(dkv_drill *s) {
+    if (!dkv_drill_needs_three(s)) return;
     char text[DKV_DRILL_KEY_BYTES];
     dkv_key_hash hash = dkv_hash_key(0, dkv_drill_key(s, "x", text));
     uint16_t reader = dkv_drill_replicas(s, "x")[0], writer = dkv_drill_replicas(s, "x")[2];
@@ -61,7 +63,6 @@ static void lose_hint(dkv_drill *s) {
 }
 
 void dkv_drills_reads(dkv_drill *s) {
-    if (dkv_ring_replication(dkv_world_ring(s->world)) < 3) return;
     dkv_drill_play(s, lose_hint);
     dkv_drill_play(s, read_after_watch);
 }

@@ -14,8 +14,7 @@ static uint64_t get(dkv_drill *s, uint16_t via) {
 /* A replica has answered so many misses that it holds leases. Then the client's node cannot reach
  * it any more. The SET succeeds all the same, and the replica does not deny it. */
 static void cut_off(dkv_drill *s) {
-    unsigned n = dkv_ring_replication(dkv_world_ring(s->world));
-    if (n < 3) return;
+    if (!dkv_drill_needs_three(s)) return;
     uint16_t reader = dkv_drill_replicas(s, "x")[0], second = dkv_drill_replicas(s, "x")[1];
     int via = dkv_drill_outsider(s, "x");
     if (via == DKV_SIM_ANY || dkv_drill_roll(s, 4) == 0) via = second;
@@ -40,7 +39,7 @@ static void cut_off(dkv_drill *s) {
     bool stays = via == second || dkv_world_attempt(s->world, done->last_attempt)->request.in_bulk;
     DKV_DRILL_CHECK(s, !done->result.err || !stays || !s->c->is_calm, HELD_UP, op, "%s",
                     done->result.detail);
-    if (done->result.err) return;
+    if (!dkv_drill_goes_on_if(s, !done->result.err)) return;
     uint64_t read = get(s, reader);
     const dkv_sim_result *found = &dkv_drill_op(s, read)->result;
     DKV_DRILL_CHECK(s, found->err != DKV_ERR_NOT_FOUND || found->missing.n, FALSE_NOT_FOUND, read,

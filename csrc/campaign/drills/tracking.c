@@ -197,13 +197,15 @@ static void race(cache *c) {
         await_answers(c);
         if (c->lags) read_key(c, any_way(c));
         c->lags = false;
-        if (!is_written) return;
+        if (!dkv_drill_goes_on_if(c->s, is_written)) return;
         expect(c, c->n_writes, "a race");
     }
 }
 
 static void expire(cache *c) {
-    if (!write_key(c, c->via, (dkv_request){.op = DKV_OP_PUT, .ttl_ms = 600})) return;
+    if (!dkv_drill_goes_on_if(c->s,
+                              write_key(c, c->via, (dkv_request){.op = DKV_OP_PUT, .ttl_ms = 600})))
+        return;
     dkv_entry_node_hold_replies(c->who.node, true); /* until a transaction has unlocked the key */
     begin_read(c, any_way(c));
     pass(c, 300 * MS);
@@ -240,7 +242,8 @@ static void lose_node(cache *c) {
     dkv_world *world = c->s->world;
     uint16_t victim = dkv_drill_member(c->s), writer = dkv_drill_member(c->s);
     uint64_t fault = victim == c->via ? 0 : dkv_drill_roll(c->s, 4);
-    if (victim == writer) return;
+    if (!dkv_drill_needs(c->s, dkv_world_map(world)->n_members > 1)) return;
+    while (writer == victim) writer = dkv_drill_member(c->s);
     read_key(c, any_way(c));
     pass_up_to(c, 500 * MS);
     DKV_EACH_MEMBER(m, dkv_world_map(world)) {
@@ -275,9 +278,9 @@ static void break_links(cache *c) {
 
 /* The client's node is the owner, and misses a write. */
 static void miss_write(cache *c) {
-    if (!put(c, c->via, DKV_LEVEL_ALL)) return;
+    if (!dkv_drill_goes_on_if(c->s, put(c, c->via, DKV_LEVEL_ALL))) return;
     cut(c, c->via, replica_at(c, 1));
-    if (!put(c, replica_at(c, 1), DKV_LEVEL_QUORUM)) return;
+    if (!dkv_drill_goes_on_if(c->s, put(c, replica_at(c, 1), DKV_LEVEL_QUORUM))) return;
     pass_up_to(c, 100 * MS);
     read_key(c, BY_GET);
     DKV_DRILL_CHECK(c->s, c->values[BY_GET] == NOT_CACHED || c->values[BY_GET] == c->n_writes,
@@ -297,7 +300,7 @@ static void hear_minority(cache *c) {
 static void repair_late(cache *c) {
     dkv_world *world = c->s->world;
     uint16_t lone = replica_at(c, 0), other = replica_at(c, 1);
-    if (!put(c, lone, DKV_LEVEL_ALL)) return;
+    if (!dkv_drill_goes_on_if(c->s, put(c, lone, DKV_LEVEL_ALL))) return;
     for (unsigned i = 1; i < 3; i++) cut(c, lone, replica_at(c, i));
     put(c, lone, DKV_LEVEL_ALL); /* so it finds that it is alone */
     bool is_written = put(c, lone, DKV_LEVEL_ONE);

@@ -5,6 +5,7 @@
 #include "campaign/checks/failures.h"
 #include "campaign/workloads/bank_state.h"
 #include "coordinator/edit/steps.h"
+#include "model/settings.h"
 
 #define PROMPT_NS (900 * 1000000LL) /* less than it takes until an attempt is resolved */
 
@@ -175,6 +176,7 @@ static void look_at(void *user, uint16_t node, dkv_key_hash hash, const dkv_stor
                     int err, const dkv_record *record) {
     leftover *l = user;
     if (err || l->is_found || entry->kind != DKV_KIND_VALUE) return;
+    if (dkv_is_cluster_key(record->database, record->key)) return;
     bool stays = record->database == DKV_DATABASE_RESERVED && !record->expires_ms;
     if (!stays && !dkv_type_is_unfinished(record->type)) return;
     if (!dkv_world_is_member(l->world, node)) return;

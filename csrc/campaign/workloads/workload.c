@@ -7,7 +7,7 @@
 #define OPS_MAX 1500u    /* limited because the check compares them pairwise */
 #define BUSY_MAX 10u     /* attempts, half a second apart */
 #define DAMAGED_MAX 150u /* the same if a disk has unreadable records: given up in a minute */
-#define TOO_EARLY_EACH 16u
+#define TOO_EARLY_ONE_IN 8u
 
 static dkv_level choose_level(campaign *c) {
     return (dkv_level)PICK(c, DKV_LEVEL_DEFAULT, DKV_LEVEL_DEFAULT, DKV_LEVEL_ONE, DKV_LEVEL_QUORUM,
@@ -46,30 +46,14 @@ int dkv_campaign_perform(campaign *c, dkv_request request, unsigned key_number, 
     return err ? err : dkv_world_run_until_done(c->world, *out);
 }
 
-static int try_cache(campaign *c) {
-    dkv_slice words[] = {dkv_slice_of("hmset"), dkv_slice_of(DKV_SETTINGS_KEY),
-                         dkv_slice_of(DKV_SETTING_CACHE "1"), dkv_slice_of("0")};
-    dkv_buf list = {0};
-    int err = dkv_commands_add(&list, (dkv_args){words, 4});
-    dkv_request request = {.op = DKV_OP_COMMAND,
-                           .database = DKV_DATABASE_RESERVED,
-                           .key = words[1],
-                           .commands = dkv_buf_slice(&list)};
-    if (!err) err = dkv_world_submit(c->world, 0, DKV_SIM_ANY, &request, &(uint64_t){0});
-    dkv_buf_free(&list);
-    return err;
-}
-
 int dkv_campaign_try_too_early(campaign *c) {
     static const uint8_t key[DKV_SHORT_KEY_MAX + 1];
     bool has_old = false;
-    bool is_cache = c->seed % TOO_EARLY_EACH == 5;
-    if (c->seed % TOO_EARLY_EACH && !is_cache) return DKV_OK;
+    if (below(c, TOO_EARLY_ONE_IN)) return DKV_OK;
     DKV_EACH_MEMBER(m, dkv_world_map(c->world)) {
         has_old |= !dkv_has(dkv_world_installed(c->world, m), DKV_FEATURE_LONG_KEYS);
     }
     if (!has_old) return DKV_OK;
-    if (is_cache) return try_cache(c);
     dkv_request request = {.op = DKV_OP_PUT, .key = {key, sizeof key}, .value = make_value(c)};
     return dkv_world_submit(c->world, 0, DKV_SIM_ANY, &request, &(uint64_t){0});
 }
@@ -170,6 +154,23 @@ static int step_client(campaign *c, unsigned number) {
     return now >= self->next_ns ? submit_random(c, number) : DKV_OK;
 }
 
+static bool step_workloads(campaign *c, bool busy, int *err, dkv_violation *out) {
+    for (unsigned i = 0; busy && !*err && i < c->n_clients; i++) *err = step_client(c, i);
+    if (busy && !*err) *err = dkv_updates_step(&c->updates);
+    if (busy && !*err) *err = dkv_misses_step(c);
+    if (busy && !*err) *err = dkv_cache_clients_step(&c->cache);
+    if (!*err) *err = dkv_admin_step(&c->admin, busy);
+    if (!*err) *err = dkv_typed_step(c->typed, busy);
+    if (!*err) *err = dkv_bank_step(c->bank, busy);
+    if (!*err) *err = dkv_ledgers_step(c->ledgers, busy);
+    if (!*err) *err = dkv_queues_step(c->queues, busy);
+    if (!*err) *err = dkv_tracker_step(c->tracker, c->check, busy);
+    dkv_subscriber_step(&c->subscriber);
+    dkv_exporter_step(c);
+    return !*err && dkv_tracker_check(c->tracker, out) && dkv_large_step(c, busy, err, out) &&
+           dkv_longs_step(c, busy, err, out) && dkv_watchers_step(c, busy, err, out);
+}
+
 bool dkv_campaign_advance(campaign *c, int64_t ns, bool busy, int *err, dkv_violation *out) {
     int64_t end = dkv_world_now(c->world) + ns;
     while (dkv_world_now(c->world) < end) {
@@ -177,19 +178,9 @@ bool dkv_campaign_advance(campaign *c, int64_t ns, bool busy, int *err, dkv_viol
         if (busy) *err = dkv_restarts_act(c);
         if (*err || !dkv_chaos_act(&c->chaos, out) || !dkv_upgrades_act(&c->upgrades, out))
             return false;
-        for (unsigned i = 0; busy && !*err && i < c->n_clients; i++) *err = step_client(c, i);
-        if (busy && !*err) *err = dkv_updates_step(&c->updates);
-        if (busy && !*err) *err = dkv_misses_step(c);
-        if (!*err) *err = dkv_typed_step(c->typed, busy);
-        if (!*err) *err = dkv_bank_step(c->bank, busy);
-        if (!*err) *err = dkv_ledgers_step(c->ledgers, busy);
-        if (!*err) *err = dkv_queues_step(c->queues, busy);
-        if (*err || !dkv_large_step(c, busy, err, out)) return false;
-        if (!dkv_longs_step(c, busy, err, out)) return false;
-        if (!dkv_watchers_step(c, busy, err, out)) return false;
-        dkv_exporter_step(c);
+        if (!step_workloads(c, busy, err, out)) return false;
         uint64_t slice_us = busy ? 2000 : 50000;
-        if (!*err) *err = dkv_world_run_for(c->world, (int64_t)(1 + below(c, slice_us)) * 1000);
+        *err = dkv_world_run_for(c->world, (int64_t)(1 + below(c, slice_us)) * 1000);
         if (*err || !dkv_check_running(c->check, c->world, out)) return false;
         if (!dkv_outcomes_check(&c->outcomes, c->check, c->world, out)) return false;
         if (!dkv_check_maps(c->check, c->world, out) || !dkv_holds_check(c, err, out)) return false;
