@@ -13,7 +13,7 @@ from dkv.sim import __main__ as program
 from dkv.sim import bench
 from dkv.sim.campaign import LIMITS_HOLD_FROM, Tally, parts_of, run_many, seeds_with
 
-QUICK_SEEDS = 100
+FIRST_SEEDS = 100
 SEEDS = 1200
 
 
@@ -25,10 +25,10 @@ def failing(run: sim.Campaign, *options: str) -> str:
 @pytest.mark.long
 def test_all_promises_are_kept() -> None:
     """With all kinds of faults, and with few excuses."""
-    tally = run_many(range(1 + QUICK_SEEDS, 1 + SEEDS), sim.FAULTS, 1)
+    tally = run_many(range(1 + FIRST_SEEDS, 1 + SEEDS), sim.FAULTS, 1)
     if tally.violated is not None:
         pytest.fail(failing(sim.campaign(tally.violated)))
-    assert tally.campaigns == SEEDS - QUICK_SEEDS >= LIMITS_HOLD_FROM
+    assert tally.campaigns == SEEDS - FIRST_SEEDS >= LIMITS_HOLD_FROM
     assert tally.snapshots > 500
     assert not [str(excuse) for excuse in tally.too_often()]
 
@@ -69,8 +69,12 @@ def test_wrong_clocks_with_dead_and_unreachable_nodes() -> None:
 
 @pytest.mark.parametrize(
     "seeds",
-    [range(1, 21), pytest.param(range(21, 101), marks=pytest.mark.long)],
-    ids=["few", "more"],
+    [
+        range(1, 4),
+        pytest.param(range(4, 41), marks=pytest.mark.long),
+        pytest.param(range(41, 101), marks=pytest.mark.release),
+    ],
+    ids=["few", "more", "many"],
 )
 def test_operations_succeed_without_faults(seeds: range) -> None:
     """Only operations with too short a timeout may fail."""
@@ -104,9 +108,10 @@ def test_operations_succeed_without_faults(seeds: range) -> None:
     assert done > 0.98 * operations
 
 
+@pytest.mark.long
 def test_campaigns_keep_all_promises_and_cover_all_faults_sizes_and_outcomes() -> None:
     """They also apply many writes and read many values."""
-    runs = [sim.campaign(seed) for seed in range(1, 1 + QUICK_SEEDS)]
+    runs = [sim.campaign(seed) for seed in range(1, 1 + FIRST_SEEDS)]
     for run in runs:
         assert run.violation is None, failing(run)
     assert {run.nodes for run in runs} == set(range(1, 17))
@@ -121,6 +126,7 @@ def test_campaigns_keep_all_promises_and_cover_all_faults_sizes_and_outcomes() -
     assert outcomes == {None, "applied", "not applied", "unknown"}
 
 
+@pytest.mark.long
 def test_campaigns_run_job_queues_through_sessions() -> None:
     """Each way to add and to pop a job succeeds, consumers sleep, and audits find the jobs."""
     seeds = itertools.islice(seeds_with("queues", faults=["kill"]), 3)
@@ -148,7 +154,8 @@ def test_an_unknown_fault_is_refused() -> None:
         sim.campaign(1, faults=["no such fault"])
 
 
-@pytest.mark.parametrize("count", [6, pytest.param(20, marks=pytest.mark.long)])
+@pytest.mark.long
+@pytest.mark.parametrize("count", [6, pytest.param(20, marks=pytest.mark.release)])
 def test_parallel_campaigns_give_the_same_totals(count: int) -> None:
     one, two = (run_many(range(1, count + 1), sim.FAULTS, jobs) for jobs in (1, 2))
     assert one == two
@@ -166,6 +173,16 @@ def test_the_benchmark_counts_operations_and_messages() -> None:
 # ---- combinations ----
 
 
+def test_one_campaign_with_each_part_keeps_all_promises() -> None:
+    untested = set(_core.campaign_parts(0, 0))
+    while untested:
+        seed = max(range(1, 1 + FIRST_SEEDS), key=lambda seed: len(untested & set(parts_of(seed))))
+        run = sim.campaign(seed)
+        assert run.violation is None, failing(run)
+        assert untested & set(run.parts)
+        untested -= set(run.parts)
+
+
 def test_every_pair_of_parts_meets_within_the_tested_seeds() -> None:
     parts = _core.campaign_parts(0, 0)
     drawn = [parts_of(seed) for seed in range(1, 1 + SEEDS)]
@@ -173,6 +190,7 @@ def test_every_pair_of_parts_meets_within_the_tested_seeds() -> None:
     assert set(itertools.combinations(parts, 2)) - met == set()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("part", "count"),
     [
@@ -201,6 +219,7 @@ def test_an_unknown_part_is_refused() -> None:
 # ---- excuses ----
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("fault", ["wipe", "capacity"])
 def test_drills_follow_lost_and_full_disks_and_are_counted(fault: str) -> None:
     runs = (sim.campaign(seed, faults=[fault]) for seed in seeds_with("sets", faults=[fault]))
@@ -212,6 +231,7 @@ def test_drills_follow_lost_and_full_disks_and_are_counted(fault: str) -> None:
     assert any(operation.key.startswith(b"drill") for operation in run.world.history)
 
 
+@pytest.mark.long
 def test_a_stuck_change_is_counted_and_its_history_is_checked() -> None:
     for seed in range(1, 1000):
         run = sim.campaign(seed, faults=["change", "wipe", "declare_lost"])
@@ -268,6 +288,7 @@ def test_a_normal_build_has_no_planted_bugs() -> None:
     assert done.returncode == 2 and "planted" in done.stdout
 
 
+@pytest.mark.long
 def test_the_program_counts_the_checked_snapshots() -> None:
     seed = next(seeds_with("snapshots", faults=[]))
     checked = sim.campaign(seed, faults=[]).snapshots

@@ -5,6 +5,8 @@ import pytest
 from dkv import sim
 from dkv.sim.campaign import seeds_with
 
+pytestmark = pytest.mark.long
+
 EACH = 5
 MAY_HAVE_SINGLE_FAULTS = {"updates", "commands", "transactions", "queues", "cache"}
 
