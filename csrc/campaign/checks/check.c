@@ -69,6 +69,7 @@ void dkv_check_del(dkv_check *check) {
     dkv_horizons_free(&check->horizons);
     free(check->down);
     free(check->epochs);
+    free(check->sights);
     free(check);
 }
 
@@ -364,6 +365,7 @@ static void learn_answers(dkv_check *check, const dkv_world *world) {
         const dkv_sim_attempt *attempt = dkv_world_attempt(world, check->open[i]);
         if (attempt->replies) {
             learn_confirmed(check, world, attempt);
+            check->n_confirmed++;
         } else if (!attempt->cut_off && !attempt->refused) {
             check->open[kept++] = check->open[i];
         }
@@ -405,12 +407,14 @@ static void learn_clocks(dkv_check *check, const dkv_world *world) {
 
 /* Notes whether a majority of the replicas of this key still has all its data. */
 static void learn_losses(const dkv_world *world, key_facts *key, int64_t damaged_ns) {
-    uint64_t replicas = 0;
-    DKV_EACH_MEMBER(m, dkv_world_machines(world))
-        replicas |= (uint64_t)key->roles[m].was_replica << m;
     int64_t first_ns = dkv_world_op(world, key->ops.at[0])->invoked_ns;
-    key->is_lost = key->is_lost || dkv_check_has_lost_most(world, key->hash.token, replicas,
-                                                           lost_members(world), first_ns);
+    if (!key->is_lost && damaged_ns >= first_ns) {
+        uint64_t replicas = 0;
+        DKV_EACH_MEMBER(m, dkv_world_machines(world))
+            replicas |= (uint64_t)key->roles[m].was_replica << m;
+        key->is_lost = dkv_check_has_lost_most(world, key->hash.token, replicas,
+                                               lost_members(world), first_ns);
+    }
     if (!key->is_lost) key->kept_ns = dkv_world_now(world);
     key->has_seen_damage |= damaged_ns >= first_ns;
     if (!key->has_seen_damage) key->intact_ns = dkv_world_now(world);
@@ -457,7 +461,8 @@ bool dkv_check_learn(dkv_check *check, dkv_world *world, dkv_violation *out) {
     check->n_nodes = dkv_world_machines(world)->n_numbers;
     if (dkv_world_learn_horizons(world, &check->horizons)) check->no_memory = true;
     if (!check->epochs) check->epochs = calloc(check->n_nodes, sizeof *check->epochs);
-    if (!check->epochs) check->no_memory = true;
+    if (!check->sights) check->sights = calloc(check->n_nodes, sizeof *check->sights);
+    if (!check->epochs || !check->sights) check->no_memory = true;
     learn_clocks(check, world);
     while (check->ops_known < dkv_world_ops(world)) learn_op(check, world, check->ops_known++);
     dkv_check_learn_reserved(check, world);

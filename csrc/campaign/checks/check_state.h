@@ -41,7 +41,7 @@ typedef struct role {
     bool is_replica;      /* by this map */
     bool was_replica;     /* by any map that a node has had since the key was first used */
     int64_t vacant_ns;    /* when it was last a lost member among the only replicas; 0: never */
-    uint64_t steps;       /* dkv_world_steps when the check last looked into the node's store */
+    uint64_t state;       /* that of the node's `sight` when the check last looked into its store */
     dkv_store_entry held; /* what it found there */
     int64_t outside_ns;   /* when the check last found that it is no replica */
 } role;
@@ -96,6 +96,16 @@ typedef struct seen_version {
     uint64_t op;     /* the operation whose result has the version; DKV_CHECK_NO_OP: none */
 } seen_version;
 
+/* What dkv_check_running has last seen of a node. Most steps change no record, and checking all
+ * keys again after them would take a third of a campaign's time. */
+typedef struct sight {
+    uint64_t steps; /* dkv_world_steps when the next two were found */
+    uint64_t state; /* a hash of its process, map and records, and of `in_sync` */
+    bool in_sync;
+    uint64_t checked; /* a hash of `state` and the check's facts when its keys were checked */
+    int64_t looked_ns;
+} sight;
+
 struct dkv_check {
     dkv_check_options options;
     dkv_excused excused; /* of the whole campaign */
@@ -116,6 +126,8 @@ struct dkv_check {
     int64_t learnt_ns; /* of the last look at the world */
     int64_t misled_ns; /* since then a node may have worked with a wrong clock; INT64_MAX: never */
     uint64_t *epochs;  /* [node]: of the latest cluster map that it has ever had */
+    sight *sights;     /* [node] */
+    uint64_t n_confirmed; /* rises with each reply to a write, and each dkv_check_whole */
     seen_version *seen_versions;
     uint64_t ops_known;      /* operations already in `keys` and `contents` */
     uint64_t attempts_known; /* attempts already considered for `open` */
@@ -147,13 +159,13 @@ static inline bool has_lost(const dkv_world *world, uint16_t node) {
     return dkv_world_damaged_at(world, node) >= 0 || dkv_world_wiped_at(world, node) >= 0;
 }
 
-/* The entry of the key in the store of a running node; it has no version if there is none. `steps`
- * is dkv_world_steps. Most nodes take no step between two checks. */
-static inline dkv_store_entry held_by(const dkv_world *world, key_facts *key, uint16_t node,
-                                      uint64_t steps) {
+/* The entry of the key in the store of a running node; it has no version if there is none. For
+ * use within dkv_check_running. */
+static inline dkv_store_entry held_by(const dkv_check *check, const dkv_world *world,
+                                      key_facts *key, uint16_t node) {
     role *own = &key->roles[node];
-    if (own->steps == steps) return own->held;
-    own->steps = steps;
+    if (own->state == check->sights[node].state) return own->held;
+    own->state = check->sights[node].state;
     if (dkv_store_peek(dkv_node_store(dkv_world_node(world, node)), key->hash, &own->held))
         own->held = (dkv_store_entry){0};
     return own->held;

@@ -163,13 +163,13 @@ bool dkv_check_is_gone(const dkv_check *check, const dkv_world *world, const key
 
 /* Whether the node runs and is a replica by the latest map, and no keys move. If so, *held receives
  * its entry, which has no version if there is none. */
-static bool peek_replica(const dkv_world *world, uint64_t epoch, key_facts *key, uint16_t node,
-                         dkv_store_entry *held) {
+static bool peek_replica(const dkv_check *check, const dkv_world *world, uint64_t epoch,
+                         key_facts *key, uint16_t node, dkv_store_entry *held) {
     dkv_node *running = key->roles[node].is_replica ? dkv_world_node(world, node) : NULL;
     if (!running) return false;
     const dkv_cluster_map *map = dkv_node_map(running);
     if (map->epoch != epoch || map->move != DKV_MOVE_NONE) return false;
-    *held = held_by(world, key, node, dkv_world_steps(world, node));
+    *held = held_by(check, world, key, node);
     return true;
 }
 
@@ -180,7 +180,7 @@ void dkv_check_learn_majority(dkv_check *check, const dkv_world *world, uint64_t
     unsigned n = 0;
     for (uint16_t node = 0; node < check->n_nodes && !seen->had_majority; node++) {
         dkv_store_entry held;
-        n += peek_replica(world, epoch, key, node, &held) && held.durable &&
+        n += peek_replica(check, world, epoch, key, node, &held) && held.durable &&
              !dkv_version_cmp(held.version, seen->version);
         seen->had_majority = 2 * n > dkv_world_map(world)->replication;
     }
@@ -305,7 +305,8 @@ bool dkv_check_settled(dkv_check *check, dkv_world *world, uint64_t epoch, key_f
     if (!horizon) return true;
     for (uint16_t node = 0; node < check->n_nodes; node++) {
         dkv_store_entry held;
-        if (!peek_replica(world, epoch, key, node, &held) || held.version.hlc > horizon) continue;
+        if (!peek_replica(check, world, epoch, key, node, &held) || held.version.hlc > horizon)
+            continue;
         int newer = dkv_version_cmp(held.version, key->settled);
         /* The only replica may still lose an unconfirmed write: then it is on none (P4). */
         if (newer > 0 && !held.durable && dkv_ring_replication(dkv_world_ring(world)) == 1)

@@ -117,17 +117,16 @@ static bool is_replica(key_facts *key, uint16_t node, const dkv_node *running,
 static bool check_running_node(const dkv_check *check, const dkv_world *world, uint16_t node,
                                dkv_violation *out) {
     dkv_node *running = dkv_world_node(world, node);
-    dkv_node_status status;
-    dkv_node_status_get(running, &status);
+    const sight *seen = &check->sights[node];
     const dkv_cluster_map *map = dkv_node_map(running);
     bool is_moving = map->move != DKV_MOVE_NONE;
-    uint64_t steps = dkv_world_steps(world, node);
     for (key_facts *key = check->first_key; key; key = key->next) {
         confirmation *p = &key->confirmed[node];
         bool fills = key->arrivals[node].fills;
+        role *own = &key->roles[node];
+        if (own->epoch && !own->is_replica) own->outside_ns = seen->looked_ns;
         if (!is_replica(key, node, running, map)) {
             *p = (confirmation){0}; /* others have the key now */
-            key->roles[node].outside_ns = dkv_world_now(world);
             key->arrivals[node].fills = false;
             continue;
         }
@@ -137,31 +136,72 @@ static bool check_running_node(const dkv_check *check, const dkv_world *world, u
             continue;
         }
         /* Likewise if the change was cancelled before the node has begun to fill. */
-        if (is_moving && p->invoked_ns < key->roles[node].outside_ns &&
+        if (is_moving && p->invoked_ns < own->outside_ns &&
             !dkv_node_has_share(running, key->hash.token))
             *p = (confirmation){0};
         if (!fills && dkv_version_is_none(p->version)) continue;
-        dkv_store_entry entry = held_by(world, key, node, steps);
+        dkv_store_entry entry = held_by(check, world, key, node);
         if (is_forgotten(check, key->hash.token, entry.kind, entry.version))
             entry.version = (dkv_version){0};
         if (fills && dkv_node_has_share(running, key->hash.token) &&
             !end_arrival(check, world, key, node, entry.version, out)) {
             return false;
         }
-        if (!check_confirmed(check, world, key, node, entry.version, status.in_sync, out))
+        if (!check_confirmed(check, world, key, node, entry.version, seen->in_sync, out))
             return false;
         p->had_newer |= dkv_version_cmp(entry.version, p->version) > 0;
-        p->was_in_sync |= status.in_sync && dkv_version_cmp(entry.version, p->version) >= 0;
+        p->was_in_sync |= seen->in_sync && dkv_version_cmp(entry.version, p->version) >= 0;
     }
     return true;
 }
 
+static uint64_t hash_words(const uint64_t *words, size_t bytes, uint64_t seed) {
+    return dkv_checksum((dkv_slice){(const uint8_t *)words, bytes}, seed);
+}
+
+static void look_at(sight *seen, const dkv_world *world, uint16_t node) {
+    if (seen->steps == dkv_world_steps(world, node)) return;
+    dkv_node *running = dkv_world_node(world, node);
+    dkv_node_status status;
+    dkv_node_status_get(running, &status);
+    dkv_digest digest = dkv_store_digest(dkv_node_store(running), 0, UINT64_MAX).digest;
+    const uint64_t words[] = {
+        dkv_world_starts(world, node), dkv_node_map(running)->epoch,   status.in_sync,
+        status.shares_in_sync,         status.store.records,           status.store.tombstones,
+        status.store.log_bytes,        status.store.unconfirmed_bytes, status.store.syncs};
+    seen->steps = dkv_world_steps(world, node);
+    seen->state = dkv_checksum((dkv_slice){(const uint8_t *)&digest, sizeof digest},
+                               hash_words(words, sizeof words, 0));
+    seen->in_sync = status.in_sync;
+}
+
+/* Of the facts with which the nodes' records are compared. */
+static uint64_t hash_facts(const dkv_check *check) {
+    const dkv_horizons *horizons = &check->horizons;
+    const uint64_t words[] = {check->n_keys, check->n_confirmed, horizons->least};
+    uint64_t parts =
+        horizons->n ? hash_words(horizons->times, horizons->n * sizeof(dkv_hlc), 0) : 0;
+    return hash_words(words, sizeof words, parts);
+}
+
 bool dkv_check_running(dkv_check *check, dkv_world *world, dkv_violation *out) {
     if (!dkv_check_learn(check, world, out)) return false;
+    uint64_t facts = hash_facts(check);
+    bool has_changed = false;
     for (uint16_t node = 0; node < check->n_nodes; node++) {
-        if (!dkv_world_is_running(world, node)) continue;
-        if (!check_running_node(check, world, node, out)) return false;
+        const dkv_node *running = dkv_world_node(world, node);
+        sight *seen = &check->sights[node];
+        if (!running) continue;
+        look_at(seen, world, node);
+        if (seen->checked != (seen->state ^ facts) ||
+            dkv_node_map(running)->move != DKV_MOVE_NONE) {
+            if (!check_running_node(check, world, node, out)) return false;
+            seen->checked = seen->state ^ facts;
+            has_changed = true;
+        }
+        seen->looked_ns = dkv_world_now(world);
     }
+    if (!has_changed) return true;
     uint64_t epoch = dkv_world_map(world)->epoch;
     for (key_facts *key = check->first_key; key; key = key->next) {
         dkv_check_learn_majority(check, world, epoch, key);
@@ -376,6 +416,7 @@ static void check_held(void *user, uint16_t node, dkv_key_hash hash, const dkv_s
 bool dkv_check_whole(dkv_check *check, dkv_world *world, dkv_violation *out) {
     if (!dkv_check_learn(check, world, out)) return false;
     record_check d = {check, world, 0, NULL, out, true};
+    check->n_confirmed++;
     int err = dkv_world_read_all(world, check_held, &d);
     if (err && d.ok) {
         d.ok = dkv_check_fail(out, DKV_RULE_FALSE_ALARM, NONE, NONE, "%s", dkv_err_name(err));
