@@ -409,6 +409,16 @@ bool dkv_sim_client_waits(const dkv_world *world, uint64_t attempt) {
            !dkv_sim_op_at(world, op)->has_hung_up;
 }
 
+void dkv_sim_clients_note_long(dkv_sim_node *sn) {
+    const dkv_world *world = sn->world;
+    for (size_t i = 0; i < world->n_unanswered; i++) {
+        dkv_sim_attempt *attempt = attempt_at(world, world->unanswered[i]);
+        if (attempt->node != sn->index || !attempt->request.waits_long) continue;
+        attempt->has_long_limit |= attempt->request.weight == DKV_WEIGHT_HEAVY ||
+                                   dkv_node_holds(sn->node, world->unanswered[i]);
+    }
+}
+
 void dkv_sim_clients_died(dkv_sim_node *sn) {
     dkv_world *world = sn->world;
     for (size_t i = 0; i < world->n_unanswered;) {
@@ -588,8 +598,8 @@ void dkv_sim_client_hedge(dkv_world *world, uint64_t number) {
 /* The node gives a Redis client's request more time if it is heavy, or waits for a heavy one. */
 static bool may_take_longer(const dkv_world *world, const dkv_sim_op *op) {
     const dkv_sim_attempt *last = attempt_at(world, op->last_attempt);
-    return op->request.waits_long && world->options.has_heavy && last->arrived_ns >= 0 &&
-           !last->cut_off && world->now < op->invoked_ns + dkv_ns_of_ms(DKV_HEAVY_MS);
+    return last->has_long_limit && !last->cut_off &&
+           world->now < op->invoked_ns + dkv_ns_of_ms(DKV_HEAVY_MS);
 }
 
 void dkv_sim_client_give_up(dkv_world *world, uint64_t number) {

@@ -321,6 +321,9 @@ void dkv_sim_client_reply(dkv_sim_node *sn, uint64_t handle, const dkv_reply *re
 /* Whether the client still waits for an answer to this attempt. */
 bool dkv_sim_client_waits(const dkv_world *world, uint64_t attempt);
 
+/* After a step of `sn`: sets `has_long_limit` of its attempts. */
+void dkv_sim_clients_note_long(dkv_sim_node *sn);
+
 /* After the process of `sn` died: clients learn of it if its machine is on. */
 void dkv_sim_clients_died(dkv_sim_node *sn);
 

@@ -224,6 +224,7 @@ void dkv_sim_step(dkv_sim_node *sn, dkv_event *event) {
     sn->steps++;
     dkv_node_step(sn->node, event, &effects);
     if (sn->world->options.leaf_bytes) dkv_sim_check_trees(sn);
+    if (sn->world->options.has_heavy) dkv_sim_clients_note_long(sn);
 }
 
 void dkv_sim_end_step(dkv_sim_node *sn) {

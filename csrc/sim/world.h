@@ -211,6 +211,7 @@ typedef struct dkv_sim_attempt {
     bool cut_off;         /* the process died before replying */
     bool refused;         /* no process accepted it, so nothing was executed */
     bool settled;         /* the client has the answer */
+    bool has_long_limit;  /* it has `waits_long`, and is heavy or has waited for a heavy request */
     bool is_left;         /* the node hung, so the client ignores its answer */
     dkv_sim_result result;
 } dkv_sim_attempt;

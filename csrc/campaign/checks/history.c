@@ -25,7 +25,7 @@ static bool check_attempt(const dkv_world *world, const dkv_sim_attempt *attempt
     uint32_t timeout_ms = op->request.timeout_ms;
     if (!timeout_ms) timeout_ms = DKV_TIMEOUT_DEFAULT_MS;
     if (op->request.wait_ms > timeout_ms) timeout_ms = op->request.wait_ms;
-    if (op->request.waits_long && dkv_world_has_heavy(world)) timeout_ms = DKV_HEAVY_MS;
+    if (attempt->has_long_limit) timeout_ms = DKV_HEAVY_MS;
     int64_t most_ns = dkv_ns_of_ms(timeout_ms) + ANSWER_SLACK_NS;
     if (attempt->arrived_ns < 0) return true;
     if (attempt->replies > 1) {

@@ -21,13 +21,25 @@ static bool pops_job(dkv_drill *s, dkv_drill_client worker) {
     return dkv_drill_is_answered(s, worker, ANSWER_NS, &job) && job.kind == DKV_ANSWER_BYTES;
 }
 
-/* Writes to a new hash. Returns whether there was no room for it. */
-static bool is_note_refused(dkv_drill *s, dkv_drill_client worker) {
+/* Writes to a new hash. Returns the error of that request. */
+static int note_job(dkv_drill *s, dkv_drill_client worker) {
     char key[DKV_DRILL_KEY_BYTES];
     dkv_drill_key(s, "taken", key);
     DKV_SEND(worker.c, "HSET", key, "a", "1");
-    return dkv_drill_is_answered(s, worker, ANSWER_NS, NULL) &&
-           dkv_drill_op(s, dkv_connection_last_op(worker.c))->result.err == DKV_ERR_NO_MEMORY;
+    if (!dkv_drill_is_answered(s, worker, ANSWER_NS, NULL)) return DKV_ERR_DEADLINE;
+    return dkv_drill_op(s, dkv_connection_last_op(worker.c))->result.err;
+}
+
+static void work(dkv_drill *s, dkv_drill_client worker) {
+    if (!dkv_drill_goes_on_if(s, note_job(s, worker) == DKV_ERR_NO_MEMORY)) return;
+    bool has_job = pops_job(s, worker);
+    DKV_DRILL_CHECK(s, has_job || !s->c->is_calm, STAYS_FULL, dkv_connection_last_op(worker.c),
+                    "a worker cannot pop a job, although the indexes have their reserve");
+    if (!dkv_drill_goes_on_if(s, has_job)) return;
+    int err = note_job(s, worker);
+    DKV_DRILL_CHECK(s, !err || (err != DKV_ERR_NO_MEMORY && !s->c->is_calm), STAYS_FULL,
+                    dkv_connection_last_op(worker.c),
+                    "a worker has popped a job, and cannot note it: %s", dkv_err_name(err));
 }
 
 /* Full indexes refuse a new hash, unless the worker has just popped the job that it notes there. */
@@ -37,9 +49,7 @@ static void note_after_pop(dkv_drill *s) {
     if (!dkv_drill_prepare(s, dkv_drill_send(s, via, push, "RPUSH $queue a"))) return;
     fill_indexes(s);
     dkv_drill_client worker = dkv_drill_connect(s, via);
-    s->is_over = s->is_over || !is_note_refused(s, worker) || !pops_job(s, worker);
-    DKV_DRILL_CHECK(s, !is_note_refused(s, worker), STAYS_FULL, dkv_connection_last_op(worker.c),
-                    "a worker has popped a job, and cannot note it");
+    if (!s->is_over) work(s, worker);
     dkv_entry_node_del(worker.node);
     DKV_EACH_MEMBER(m, dkv_world_map(s->world)) dkv_world_limit_index(s->world, m, 0);
     if (!s->has_failed)

@@ -18,7 +18,8 @@ static void cut_off(dkv_drill *s) {
     uint16_t reader = dkv_drill_replicas(s, "x")[0], second = dkv_drill_replicas(s, "x")[1];
     int via = dkv_drill_outsider(s, "x");
     if (via == DKV_SIM_ANY || dkv_drill_roll(s, 4) == 0) via = second;
-    dkv_request set = {.op = DKV_OP_DELETE, .level = DKV_LEVEL_QUORUM, .awaits_all = true};
+    dkv_request set = {.op = DKV_OP_DELETE, .level = DKV_LEVEL_QUORUM};
+    dkv_policies_apply_to_set(&(dkv_redis_policy){0}, s->world, via, &set);
     for (unsigned i = 0; i < 2; i++) { /* these open the links */
         dkv_drill_prepare(s, dkv_drill_send(s, via, set, "$x"));
         dkv_drill_run(s, 200 * MS);
@@ -34,11 +35,8 @@ static void cut_off(dkv_drill *s) {
     uint64_t op = dkv_drill_send(s, via, set, "$x");
     while (dkv_drill_op(s, op)->answered_ns < 0 && dkv_drill_run(s, MISS_NS)) get(s, reader);
     if (s->is_over) return;
-    /* A write that was forwarded to the replica is unknown, as if that had died. */
     const dkv_sim_op *done = dkv_drill_op(s, op);
-    bool stays = via == second || dkv_world_attempt(s->world, done->last_attempt)->request.in_bulk;
-    DKV_DRILL_CHECK(s, !done->result.err || !stays || !s->c->is_calm, HELD_UP, op, "%s",
-                    done->result.detail);
+    DKV_DRILL_CHECK(s, !done->result.err || !s->c->is_calm, HELD_UP, op, "%s", done->result.detail);
     if (!dkv_drill_goes_on_if(s, !done->result.err)) return;
     uint64_t read = get(s, reader);
     const dkv_sim_result *found = &dkv_drill_op(s, read)->result;
