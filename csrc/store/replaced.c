@@ -2,6 +2,12 @@
 
 #include <stdlib.h>
 
+/* The same name can have the same tag in two databases (base/hash.h), so the token counts too. The
+ * bits that select the list stay, as dkv_replaced_prefetch expects. */
+static uint64_t tag_of(dkv_key_hash hash) {
+    return hash.tag ^ hash.token * DKV_REPLACED_LISTS;
+}
+
 static dkv_replaced_list *list_of(dkv_replaced_table *table, uint64_t tag) {
     return &table->lists[tag % DKV_REPLACED_LISTS];
 }
@@ -34,10 +40,10 @@ static void note_forgotten(dkv_replaced_list *list, dkv_version version) {
 void dkv_replaced_add(dkv_replaced *replaced, dkv_key_hash hash, dkv_version version) {
     if (!make_table(replaced)) return;
     dkv_replaced_table *table = replaced->table;
-    dkv_replaced_list *list = list_of(table, hash.tag);
+    dkv_replaced_list *list = list_of(table, tag_of(hash));
     dkv_replaced_entry *entry = &table->entries[++table->last % DKV_REPLACED_MAX];
     note_forgotten(list_of(table, entry->tag), entry->version);
-    *entry = (dkv_replaced_entry){version, hash.tag, list->newest};
+    *entry = (dkv_replaced_entry){version, tag_of(hash), list->newest};
     list->newest = table->last;
     /* The table is too large for the processor's nearest caches. */
     __builtin_prefetch(&table->entries[(table->last + 8) % DKV_REPLACED_MAX]);
@@ -45,27 +51,27 @@ void dkv_replaced_add(dkv_replaced *replaced, dkv_key_hash hash, dkv_version ver
 }
 
 void dkv_replaced_forget(dkv_replaced *replaced, dkv_key_hash hash, dkv_version version) {
-    if (make_table(replaced)) note_forgotten(list_of(replaced->table, hash.tag), version);
+    if (make_table(replaced)) note_forgotten(list_of(replaced->table, tag_of(hash)), version);
 }
 
 dkv_held dkv_replaced_find(const dkv_replaced *replaced, dkv_key_hash hash, dkv_version version) {
     if (replaced->is_blind) return DKV_HELD_UNKNOWN;
     if (!replaced->table) return DKV_NOT_HELD;
-    const dkv_replaced_entry *entry = entry_before(replaced->table, hash.tag, NULL);
+    const dkv_replaced_entry *entry = entry_before(replaced->table, tag_of(hash), NULL);
     while (entry && dkv_version_cmp(entry->version, version) > 0) {
-        entry = entry_before(replaced->table, hash.tag, entry);
+        entry = entry_before(replaced->table, tag_of(hash), entry);
     }
     if (entry && dkv_version_cmp(entry->version, version) == 0) return DKV_HELD;
-    bool is_forgotten = version.hlc <= list_of(replaced->table, hash.tag)->forgotten;
+    bool is_forgotten = version.hlc <= list_of(replaced->table, tag_of(hash))->forgotten;
     return is_forgotten ? DKV_HELD_UNKNOWN : DKV_NOT_HELD;
 }
 
 bool dkv_replaced_had_weak(const dkv_replaced *replaced, dkv_key_hash hash, dkv_version version) {
     if (!replaced->table) return false;
-    const dkv_replaced_entry *entry = entry_before(replaced->table, hash.tag, NULL);
+    const dkv_replaced_entry *entry = entry_before(replaced->table, tag_of(hash), NULL);
     while (entry && dkv_version_cmp(entry->version, version) > 0) {
         if (entry->version.hlc & DKV_HLC_WEAK) return true;
-        entry = entry_before(replaced->table, hash.tag, entry);
+        entry = entry_before(replaced->table, tag_of(hash), entry);
     }
     return false;
 }

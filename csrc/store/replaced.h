@@ -24,7 +24,7 @@
 
 typedef struct dkv_replaced_entry {
     dkv_version version;
-    uint64_t tag;    /* of the key, see dkv_key_hash */
+    uint64_t tag;    /* of the key, mixed with its token */
     uint64_t before; /* number of the next older entry in the list; 0: none */
 } dkv_replaced_entry;
 

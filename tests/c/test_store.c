@@ -536,7 +536,21 @@ static void patient_records_share_a_sync(void) {
     }
 }
 
+/* "key81" has the same tag in database 0 and in another one. Their versions must not mix. */
+static void replaced_versions_of_two_databases_stay_apart(void) {
+    dkv_key_hash first = dkv_hash_key(0, dkv_slice_of("key81"));
+    dkv_key_hash twin = dkv_hash_key(dkv_key_hash_database(first), dkv_slice_of("key81"));
+    CHECK(first.tag == twin.tag && first.token != twin.token);
+    dkv_replaced replaced = {0};
+    dkv_replaced_add(&replaced, first, (dkv_version){20, 1});
+    dkv_replaced_add(&replaced, twin, (dkv_version){10, 1});
+    CHECK(dkv_replaced_find(&replaced, first, (dkv_version){20, 1}) == DKV_HELD);
+    CHECK(dkv_replaced_find(&replaced, first, (dkv_version){10, 1}) == DKV_NOT_HELD);
+    dkv_replaced_free(&replaced);
+}
+
 static const check_test tests[] = {
+    CHECK_TEST(replaced_versions_of_two_databases_stay_apart),
     CHECK_TEST(patient_records_share_a_sync),
     CHECK_TEST(replaced_versions_are_remembered),
     CHECK_TEST(confirmed_writes_survive_any_crash),

@@ -368,3 +368,13 @@ def test_the_cache_of_redis_py_follows_writes_while_a_node_dies():
 @pytest.mark.xdist_group("java")
 def test_the_cache_of_lettuce_follows_writes_while_a_node_dies(java):
     client_caches.check(["java", "-XX:TieredStopAtLevel=1", "-cp", "lib/*", "Cache.java"], cwd=java)
+
+
+def test_a_client_tracks_the_same_name_in_two_databases(cluster, writer):
+    """The hashes of this name in the databases 0 and 1 have the same tag."""
+    client = Client(cluster.plain_address("n1"))
+    other = Client(cluster.plain_address("n2"), "PING")
+    for database in (0, 1):
+        client.cache("SELECT 0 ; GET key81 ; SELECT 1 ; GET key81")
+        other(f"SELECT {database} ; SET key81 new")
+        client.expect("key81")

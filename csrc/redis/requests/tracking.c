@@ -92,7 +92,7 @@ static void entry_del(entry *e) {
     if (is_valid(e)) withdraw(e);
     move(e, NULL);
     tracker->bytes -= bytes_of(e);
-    dkv_map_remove(&tracker->entries, e->hash.tag);
+    dkv_map_remove(&tracker->entries, e->hash.token);
     if (!tracker->entries.len) dkv_map_free(&tracker->entries);
     free(e);
 }
@@ -116,9 +116,9 @@ static void outdate_within(entry *e, uint64_t ms) {
 static entry *entry_new(session *s, dkv_key_hash hash, dkv_slice key) {
     dkv_redis_tracking *all = &s->redis->tracking;
     entry *e = malloc(sizeof *e + key.len), *alike = dkv_map_get(&all->by_token, hash.token);
-    if (!e || dkv_map_set(&s->tracker.entries, hash.tag, e) ||
+    if (!e || dkv_map_set(&s->tracker.entries, hash.token, e) ||
         dkv_map_set(&all->by_token, hash.token, e)) {
-        dkv_map_remove(&s->tracker.entries, hash.tag);
+        dkv_map_remove(&s->tracker.entries, hash.token);
         free(e);
         return NULL;
     }
@@ -151,10 +151,10 @@ static int visit_key(void *user, const dkv_named_key *named) {
     visit *v = user;
     reading *r = &v->found;
     dkv_key_hash hash = dkv_hash_key(named->database, named->key);
-    entry *e = dkv_map_get(&v->s->tracker.entries, hash.tag);
+    entry *e = dkv_map_get(&v->s->tracker.entries, hash.token);
     if (e && v->writes && named->writes) outdate(e);
     if (!v->reads) return DKV_OK;
-    if (e && e->hash.token != hash.token) return DKV_ERR_INTERNAL; /* two keys share 64 bits */
+    if (e && e->hash.tag != hash.tag) return DKV_ERR_INTERNAL; /* two keys share 64 bits */
     entry **grown = dkv_grow(r->entries, r->n, &r->cap, sizeof(entry *));
     if (grown) r->entries = grown;
     if (grown && !e) e = entry_new(v->s, hash, named->key);

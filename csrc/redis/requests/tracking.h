@@ -63,7 +63,7 @@ typedef struct dkv_redis_tracker {
     bool has_no_loop; /* the option is only shown */
     bool has_lost_target;
     uint64_t target;           /* the number of the session that gets the notices; 0: this one */
-    dkv_map entries;           /* by the tag of their key */
+    dkv_map entries;           /* by the token of their key */
     dkv_map reads;             /* by the id of their request */
     dkv_tracked_list due;      /* outdated entries whose notice should leave now ... */
     dkv_tracked_list repeated; /* ... or when further answers have left ... */
