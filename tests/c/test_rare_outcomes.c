@@ -160,7 +160,32 @@ static void a_refused_delete_explains_only_a_tombstone_that_no_majority_had(void
     CHECK(!may_be_refused(1, DKV_ERR_UNAVAILABLE, true));
 }
 
+/* Whether the check accepts a tombstone whose round began so long after an increment's reply. */
+static bool may_rival(int64_t later_ms, bool had_majority) {
+    begin(3, 0, 3);
+    dkv_request request = increment_by_one;
+    request.key = dkv_slice_of(DKV_UPDATES_PREFIX "0");
+    seen_version seen = {.version = run_for_client_0(request)->version,
+                         .kind = DKV_KIND_TOMBSTONE,
+                         .had_majority = had_majority};
+    advance(500);
+    key_facts *key = dkv_map_get(&judge->keys, dkv_request_hash(&request).token);
+    ((dkv_sim_op *)dkv_world_op(world, key->ops.at[0]))->answered_ns += 200 * MS;
+    seen.version.hlc += dkv_hlc_of_ms((uint64_t)(200 + later_ms));
+    dkv_violation violation;
+    bool may = dkv_check_tombstone(judge, world, key, &seen, &violation);
+    discard();
+    return may;
+}
+
+static void only_a_round_that_overlaps_an_update_and_loses_may_miss_it(void) {
+    CHECK(may_rival(-100, false));
+    CHECK(!may_rival(-100, true));
+    CHECK(!may_rival(100, false));
+}
+
 static const check_test tests[] = {
+    CHECK_TEST(only_a_round_that_overlaps_an_update_and_loses_may_miss_it),
     CHECK_TEST(a_request_has_the_time_to_load_its_pages_and_no_more),
     CHECK_TEST(only_a_request_that_needs_a_node_or_link_has_time_for_its_relapse),
     CHECK_TEST(a_refused_delete_explains_only_a_tombstone_that_no_majority_had),
