@@ -44,13 +44,16 @@ dkv_cache_room dkv_store_disk_for_caches(const dkv_store *store, uint64_t bytes)
     return dkv_space_is_low(space, end, DKV_SPACE_CACHE_KEPT) ? DKV_CACHES_SHRINK : DKV_CACHES_FIT;
 }
 
-/* The live entries beyond half of the index. */
+/* The live entries beyond half of the index. There are two upper bounds for them: the index also
+ * has dead pages, and the estimates of rule 2 may include pages that were swept since. */
 static uint64_t surplus_entries(const dkv_store *store) {
-    uint64_t half = store->index_max_bytes / 2 / DKV_INDEX_ENTRY_BYTES_MAX, live = 0;
-    if (!half || dkv_store_index_entries(store) <= half) return 0;
-    if (DKV_PLANTED(COUNT_TOMBSTONES)) live = store->index.total.tombstones;
-    for (uint8_t i = 0; i < DKV_DATABASES; i++) live += dkv_store_usage(store, i).entries;
-    return without(live, half);
+    uint64_t half = store->index_max_bytes / 2 / DKV_INDEX_ENTRY_BYTES_MAX, estimated = 0;
+    if (!half) return 0;
+    if (DKV_PLANTED(COUNT_TOMBSTONES)) return without(dkv_store_index_entries(store), half);
+    uint64_t indexed = dkv_store_index_entries(store) - store->index.total.tombstones;
+    if (indexed <= half) return 0;
+    for (uint8_t i = 0; i < DKV_DATABASES; i++) estimated += dkv_store_usage(store, i).entries;
+    return without(estimated < indexed ? estimated : indexed, half);
 }
 
 dkv_cache_room dkv_store_index_for_caches(const dkv_store *store) {

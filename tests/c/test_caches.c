@@ -3,6 +3,7 @@
 #include "change_world.h"
 #include "coordinator/outcome/caches.h"
 #include "model/commands.h"
+#include "store/index.h"
 #include "store/usage.h"
 
 #define ITEM_BYTES 1000u
@@ -91,6 +92,23 @@ static void the_dead_pages_of_a_busy_hash_displace_nothing(void) {
     dkv_world_del(world);
 }
 
+/* The live entries take less than half of the index, and more with the tombstones. */
+static void swept_pages_of_another_database_displace_nothing(void) {
+    setup(3, 0, 3);
+    CHECK(!declare("60000")->err && !RUN(1, "SET", "cached", "value")->err);
+    for (unsigned i = 0; i < 200; i++)
+        CHECK(!RUN(0, "HSET", "hash", name_of(i % 40), item(i))->err);
+    pass(30000);
+    const dkv_store *store = dkv_node_store(dkv_world_node(world, 0));
+    uint64_t half = dkv_store_index_entries(store) + 4;
+    dkv_world_limit_index(world, 0, 2 * half * DKV_INDEX_ENTRY_BYTES_MAX);
+    for (unsigned i = 0; i < 10; i++)
+        CHECK(!RUN(0, "SET", name_of(i), "1")->err && !RUN(0, "DEL", name_of(i))->err);
+    pass(2000);
+    CHECK(dkv_store_values(store, 1) == 1);
+    dkv_world_del(world);
+}
+
 static void expired_values_make_room_and_do_not_count_as_evicted(void) {
     setup(3, 0, 3);
     for (unsigned i = 0; i < 40; i++) CHECK(!RUN(1, "SET", name_of(i), item(i), "PX", "100")->err);
@@ -126,6 +144,7 @@ static const check_test tests[] = {
     CHECK_TEST(no_cache_is_declared_below_level_4),
     CHECK_TEST(a_database_uses_the_same_bytes_after_a_start),
     CHECK_TEST(the_dead_pages_of_a_busy_hash_displace_nothing),
+    CHECK_TEST(swept_pages_of_another_database_displace_nothing),
     CHECK_TEST(expired_values_make_room_and_do_not_count_as_evicted),
 };
 
