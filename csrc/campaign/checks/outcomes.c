@@ -116,10 +116,18 @@ static const dkv_sim_attempt *last_visit(const dkv_world *world, const dkv_sim_o
     return last;
 }
 
-/* When the try was sent. An attempt may only ask for the outcome of an earlier one. */
-static int64_t tried_ns(const dkv_world *world, const dkv_sim_attempt *attempt) {
+/* The attempt that has sent the try. An attempt may only ask for the outcome of an earlier one. */
+static const dkv_sim_attempt *try_of(const dkv_world *world, const dkv_sim_attempt *attempt) {
     while (attempt->request.is_repeated) attempt = dkv_world_attempt(world, attempt->previous);
-    return attempt->sent_ns;
+    return attempt;
+}
+
+/* A real node that has left the cluster first finishes its requests. The simulator kills it at
+ * once, which is a failure for these requests, and for no others. */
+static bool was_killed_at_removal(const dkv_outcomes *o, const dkv_world *world,
+                                  const dkv_sim_attempt *attempt) {
+    return attempt->cut_off && !dkv_world_is_member(world, attempt->node) &&
+           o->failures.node_ns[attempt->node] <= attempt->sent_ns;
 }
 
 typedef enum verdict { NEEDLESS, EXCUSED, LISTED } verdict;
@@ -133,7 +141,9 @@ static verdict find_cause(const dkv_outcomes *o, const dkv_check *check, const d
     if (f->faulty_ns[last->node] >= last->sent_ns) return LISTED;
     if (!is_unknown && f->node_ns[last->node] >= last->sent_ns) return LISTED;
     uint32_t nodes = one->nodes | concerned_nodes(world, op) | 1u << last->node;
-    unsigned n_failures = dkv_failures_count(f, nodes, tried_ns(world, last));
+    const dkv_sim_attempt *tried = try_of(world, last);
+    unsigned n_failures =
+        dkv_failures_count(f, nodes, tried->sent_ns) + was_killed_at_removal(o, world, tried);
     /* An entry node that has not caught up still runs, so its links can fail as well. */
     for (uint16_t m = 0; f->node_ns[last->node] >= last->sent_ns && m < DKV_FAILURES_NODES; m++) {
         int64_t link_ns = m < last->node ? f->link_ns[m][last->node] : f->link_ns[last->node][m];
