@@ -202,9 +202,9 @@ def test_every_pair_of_parts_meets_within_the_tested_seeds() -> None:
 )
 def test_a_feature_is_at_work_beside_job_queues(part: str, count: str) -> None:
     """These counts cover only the time in which the workloads run, and no drills."""
-    for seed in itertools.islice(seeds_with("queues", part), 10):
-        run = sim.campaign(seed)
-        assert run.violation is None, failing(run)
+    for seed in itertools.islice(seeds_with("queues", part, faults=["kill"]), 10):
+        run = sim.campaign(seed, faults=["kill"])
+        assert run.violation is None, failing(run, "--fault=kill")
         jobs = next(excuse.cases for excuse in run.excuses if excuse.name == "UNKNOWN_POP")
         if jobs >= 10 and getattr(run, count) >= 5:
             return

@@ -154,6 +154,11 @@ bool dkv_drill_run(dkv_drill *s, int64_t ns) {
     return !s->is_over && note(s, dkv_world_run_for(s->world, ns));
 }
 
+void dkv_drill_free_indexes(dkv_drill *s) {
+    DKV_EACH_MEMBER(m, dkv_world_map(s->world)) dkv_world_limit_index(s->world, m, 0);
+    if (!s->has_failed) note(s, dkv_world_run_for(s->world, QUIET_NS));
+}
+
 bool dkv_drill_await(dkv_drill *s, uint64_t op) {
     return !s->is_over && note(s, dkv_world_run_until_done(s->world, op));
 }

@@ -91,6 +91,9 @@ bool dkv_drill_run(dkv_drill *s, int64_t ns);
 bool dkv_drill_await(dkv_drill *s, uint64_t op);
 bool dkv_drill_prepare(dkv_drill *s, uint64_t op); /* awaits it; see above */
 
+/* Ends the limits of all indexes, and waits until the peers know. Also if the drill was dropped. */
+void dkv_drill_free_indexes(dkv_drill *s);
+
 /* Processes one event. Returns false if the operation has ended, or the drill. */
 bool dkv_drill_creep(dkv_drill *s, uint64_t op);
 

@@ -281,7 +281,7 @@ static void find_in_store(dkv_drill *s) {
     subscribe(&l);
     s->is_over |= now_ms(s) >= end_ms;
     check(&l, !is_small);
-    DKV_EACH_MEMBER(m, dkv_world_map(s->world)) dkv_world_limit_index(s->world, m, 0);
+    if (is_small) dkv_drill_free_indexes(s);
 }
 
 void dkv_drills_expired(dkv_drill *s) {

@@ -51,10 +51,7 @@ static void note_after_pop(dkv_drill *s) {
     dkv_drill_client worker = dkv_drill_connect(s, via);
     if (!s->is_over) work(s, worker);
     dkv_entry_node_del(worker.node);
-    DKV_EACH_MEMBER(m, dkv_world_map(s->world)) dkv_world_limit_index(s->world, m, 0);
-    if (!s->has_failed)
-        *s->err = dkv_world_run_for(s->world, QUIET_NS); /* peers learn of the room */
-    s->has_failed |= *s->err != DKV_OK;
+    dkv_drill_free_indexes(s);
 }
 
 void dkv_drills_reserve(dkv_drill *s) {
