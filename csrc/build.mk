@@ -7,6 +7,8 @@
 # `make bench`), fuzz (with CC=clang SAN=address,undefined,fuzzer-no-link). setup.py calls this
 # file, so there is one description of the build. Everything it writes is below $(OUT).
 
+.SUFFIXES:
+
 ifeq ($(origin CC),default)
 CC := gcc
 endif
@@ -117,7 +119,6 @@ link = $(CC) $(1) $(LDFLAGS_ALL) -o $@.new $^ $(2) && mv $@.new $@
 archive = rm -f $@.new && $(AR) rcs $@.new $^ && mv $@.new $@
 
 .PHONY: all gen lib node ext ctests loads fuzz always
-.SECONDARY:
 all: node ext
 gen: $(GEN_HDRS)
 lib: $(LIBCORE) $(LIBNET)
@@ -126,6 +127,9 @@ ext: $(EXT)
 ctests: $(CTESTS)
 loads: $(LOADS)
 fuzz: $(FUZZERS)
+
+# Naming these files keeps make from deleting them as intermediate ones.
+$(GEN_SRCS) $(call obj,$(wildcard tests/c/*.c tests/fuzz/*.c tests/bench/*.c)):
 
 $(OUT)/gen/%.pb-c.c $(OUT)/gen/%.pb-c.h &: proto/%.proto
 	@mkdir -p $(@D)
@@ -157,6 +161,11 @@ $(OUT)/obj/csrc/script/%.o: csrc/script/%.c | $(GEN_HDRS)
 	@mkdir -p $(@D)
 	@$(call compile,$(LUA_CFLAGS))
 
+# Optimising a test takes longer than running it. The libraries that it calls are optimised.
+$(OUT)/obj/tests/c/test_%.o: tests/c/test_%.c | $(GEN_HDRS)
+	@mkdir -p $(@D)
+	@$(call compile,-O0)
+
 $(OUT)/obj/%.o: %.c | $(GEN_HDRS)
 	@mkdir -p $(@D)
 	@$(call compile)
@@ -186,9 +195,12 @@ $(OUT)/py/_grpc.so: $(call obj,$(PY_GRPC_SRCS)) $(LIBNET) $(LIBCORE)
 	@mkdir -p $(@D)
 	@$(call link,-shared,$(NET_LIBS))
 
+# gold links twice as fast, but warns about the symbols of sanitizers. Most tests do not use gRPC,
+# and start faster without loading it.
+CTEST_LDFLAGS := $(if $(SAN),,$(if $(shell command -v ld.gold),-fuse-ld=gold)) -Wl,--as-needed
 $(OUT)/ctests/%: $(OUT)/obj/tests/c/%.o $(LIBNET) $(LIBCORE)
 	@mkdir -p $(@D)
-	@$(call link,,$(NET_LIBS))
+	@$(call link,$(CTEST_LDFLAGS),$(NET_LIBS))
 
 $(OUT)/loads/%: $(OUT)/obj/tests/bench/%.o $(LIBNET) $(LIBCORE)
 	@mkdir -p $(@D)

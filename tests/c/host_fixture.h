@@ -133,7 +133,9 @@ static inline void add_node(cluster *c, unsigned i) {
     char address[32];
     uint16_t port;
     snprintf(node->id, sizeof node->id, "n%u", i + 1);
-    snprintf(node->dir, sizeof node->dir, "%s/%s", c->dir, node->id);
+    char dir[sizeof node->dir]; /* gcc takes the two parts of `c` for overlapping */
+    snprintf(dir, sizeof dir, "%s/%s", c->dir, node->id);
+    memcpy(node->dir, dir, sizeof dir);
     node->port_holder = reserve_port(&port);
     snprintf(address, sizeof address, "127.0.0.1:%u", port);
     dkv_member member = {.id = node->id, .address = address};

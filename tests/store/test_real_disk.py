@@ -98,6 +98,6 @@ def test_a_full_disk_refuses_and_recovers(program, tmp_path):
 @pytest.mark.long
 def test_a_million_records_are_there_after_a_crash_and_a_clean_stop(tmp_path):
     """The program of `make bench-open` checks that."""
-    program = support.make("gcc", "loads") / "loads" / "open"
+    program = support.make("gcc", "build/release/loads/open") / "loads" / "open"
     done = subprocess.run([program, "1000000", tmp_path], stdout=subprocess.PIPE, text=True)
     assert done.returncode == 0 and "opening after a clean stop" in done.stdout, done.stdout
