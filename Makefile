@@ -51,8 +51,8 @@ PYTEST_ARGS ?=
 PYTEST = env -u PYTHONDONTWRITEBYTECODE $(PY) -m pytest --timeout $(TEST_SECONDS) \
     -n $(TEST_JOBS) --no-loadscope-reorder
 # The markers of the three tiers. Each test belongs to one of them.
-QUICK := not long and not release
-LONG := long and not release
+QUICK := not slow and not long and not release
+LONG := (slow or long) and not release
 RELEASE := release
 BENCH_ARGS ?=
 BASE ?= HEAD
@@ -62,7 +62,6 @@ WITH ?=
 NATIVE := $(shell uname -m)-linux-gnu.2.28
 # The contents of .venv depend on these. If the hash changes, .venv must be updated.
 STAMP := .venv/.dkv-$(shell (cat pyproject.toml; echo $(CURDIR)) | sha256sum | cut -c1-16)
-INSTALL := $(PY) -m pip install -q --no-build-isolation --config-settings editable_mode=compat -e
 
 PY_FLAGS = -DPy_LIMITED_API=0x030B0000 -isystem \
     $(shell $(PY) -c 'import sysconfig; print(sysconfig.get_path("include"))')
@@ -87,15 +86,17 @@ environment:
 	@echo "compiling the C core, dkv-node and the Python extensions"
 	@$(PY) setup.py -q build_ext --inplace
 	@echo "installing dkv and its Python requirements into .venv"
-	@$(INSTALL) .
+	@$(PY) -m pip install -q --no-build-isolation --config-settings editable_mode=compat -e .
 	@rm -f .venv/.dkv-*
 	@touch $(STAMP)
 
 # with-NAME builds dkv, and installs the extra NAME of pyproject.toml into .venv.
-.PHONY: with-bench with-dev with-format with-redis with-test with-viz with-wheel
-with-bench with-dev with-format with-redis with-test with-viz with-wheel: with-%: build
+# Python compiles the few modules that are imported, which is much faster than compiling all.
+.PHONY: with-bench with-dev with-format with-quick with-redis with-test with-viz with-wheel
+with-bench with-dev with-format with-quick with-redis with-test with-viz with-wheel: with-%: build
 	@test -e $(STAMP)-$* || { echo "installing the Python packages of dkv[$*] into .venv" && \
-	    $(INSTALL) '.[$*]' && touch $(STAMP)-$*; }
+	    $(PY) tests/extras.py $* >$(STAMP)-$*.txt && \
+	    $(PY) -m pip install -q --no-compile -r $(STAMP)-$*.txt && touch $(STAMP)-$*; }
 
 # The demo stores the standard library, a part of which Debian has in a separate package.
 demo: build
@@ -110,7 +111,19 @@ page: build
 	@$(PY) setup.py -q build_ext --inplace
 	@ls -sh build/page/dkv.html
 
-test: test-packages with-test
+# pip uses only one core, so the C tests compile meanwhile.
+.PHONY: quick-setup test-bytecode test-programs
+quick-setup: test-packages build
+	@$(MAKE) --no-print-directory -j$$(nproc) --old-file=build test-bytecode test-programs
+
+# Otherwise each worker would compile every test file. The real run reports any errors.
+test-bytecode: with-quick
+	@$(PYTEST) -n 0 --collect-only -qq $(PYTEST_ARGS) >/dev/null 2>&1 || true
+
+test-programs: build
+	@$(MAKE) -s --no-print-directory -f csrc/build.mk ctests WERROR=1
+
+test: quick-setup
 	@echo "running the tests"
 	@$(PYTEST) --dist loadfile -m '$(QUICK)' $(PYTEST_ARGS)
 
@@ -141,7 +154,7 @@ long-packages:
 release-packages:
 	@csrc/apt.sh install build make test clang long release
 
-ctests: test-packages with-test
+ctests: test-packages with-quick
 	@$(PYTEST) tests/c --c-build gcc
 
 test-asan: long-packages with-test
@@ -167,7 +180,8 @@ test-grpc: test-packages with-test
 	@git ls-files -zco --exclude-standard | xargs -0 cp -p --parents -t $(GRPC_HOME)/tree
 	@$(WITH_GRPC) ln -s $(CURDIR)/.venv && echo "gRPC $$(pkg-config --modversion grpc++)"
 	@$(WITH_GRPC) $(PY) setup.py -q build_ext --inplace
-	@$(WITH_GRPC) $(PYTEST) --dist loadfile -m '$(QUICK)' $(GRPC_TESTS) $(PYTEST_ARGS)
+	@$(WITH_GRPC) $(PYTEST) --dist loadfile -m 'not long and not release' $(GRPC_TESTS) \
+	    $(PYTEST_ARGS)
 
 .PHONY: bench bench-check bench-cold bench-heal bench-micro bench-moves bench-open bench-stages \
     bench-backlog bench-large bench-queues bench-report bench-restarts bench-thousand bench-wear \

@@ -3,13 +3,11 @@
 import tempfile
 from typing import Any
 
-from nbformat import NotebookNode
-from traitlets.config import Config
 
-
-def execute(book: NotebookNode, **options: Any) -> Any:
+def execute(book: Any, **options: Any) -> Any:
     """Uses Unix sockets, because Jupyter frees its TCP ports before the kernel binds them."""
     from nbclient import NotebookClient  # only `make test-release` installs it
+    from traitlets.config import Config
 
     with tempfile.TemporaryDirectory() as directory:
         config = Config(KernelManager={"transport": "ipc", "ip": f"{directory}/kernel"})

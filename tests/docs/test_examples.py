@@ -8,7 +8,6 @@ import signal
 
 import pytest
 from click.testing import CliRunner
-from fastapi.testclient import TestClient
 from manual import BLOCK, Shell, blocks, free_pair_of_ports
 from processes import PATIENCE_S, Running, Up, wait_for_success, wait_until
 
@@ -102,7 +101,10 @@ def test_the_readme_shows_the_picture_that_a_notebook_draws():
     assert (support.ROOT / "docs/ring.svg").read_text() == ring._repr_svg_() + "\n"
 
 
+@pytest.mark.slow
 def test_the_page_for_python(monkeypatch):
+    from fastapi.testclient import TestClient
+
     names = {}
     with dkv.Cluster(3) as cluster:
         monkeypatch.setenv("DKV_CONNECT", cluster.address("n1"))
@@ -237,6 +239,7 @@ def test_the_node_accepts_the_configurations(page, shell, tmp_path):
         shell.run(f"dkv-node --config dkv.yaml --node {first} --check")
 
 
+@pytest.mark.long
 @pytest.mark.skipif(not shutil.which("promtool"), reason="needs Prometheus")
 def test_prometheus_accepts_its_configuration(shell, tmp_path):
     for example in blocks("docs/monitoring.md", "yaml"):

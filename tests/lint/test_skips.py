@@ -24,16 +24,17 @@ SKIPS = {
 @functools.cache
 def commands_of(target):
     """What make would run for the target itself."""
-    command = ["make", "--dry-run", "--old-file=with-test", "--old-file=with-dev", target]
+    ready = [f"--old-file={name}" for name in ("quick-setup", "with-test", "with-dev")]
+    command = ["make", "--dry-run", *ready, target]
     environment = {"PATH": os.environ["PATH"]}  # without the variables of a running make
     return subprocess.check_output(command, cwd=support.ROOT, env=environment, text=True)
 
 
 @pytest.mark.parametrize(
-    ("long", "release", "alone"), list(itertools.product([False, True], repeat=3))
+    ("slow", "long", "release", "alone"), list(itertools.product([False, True], repeat=4))
 )
-def test_markers_select_exactly_one_run(long, release, alone):
-    markers = {"long": long, "release": release, "alone": alone}
+def test_markers_select_exactly_one_run(slow, long, release, alone):
+    markers = {"slow": slow, "long": long, "release": release, "alone": alone}
     runs = [
         (target, "-n 0 -m" in line)
         for target in ("test", "test-long", "test-release")
@@ -41,7 +42,7 @@ def test_markers_select_exactly_one_run(long, release, alone):
         for expression in re.findall(r"-m '(.*?)'", line)
         if eval(expression, {}, markers)  # pytest's expressions are also Python's
     ]
-    expected = "test-release" if release else "test-long" if long else "test"
+    expected = "test-release" if release else "test-long" if slow or long else "test"
     assert runs == [(expected, alone and expected != "test")]
 
 

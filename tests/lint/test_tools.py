@@ -118,6 +118,7 @@ def test_ruff_finds_no_mistakes():
     check(sys.executable, "-m", "ruff", "check", "--quiet", ".")
 
 
+@pytest.mark.slow
 def test_mypy_finds_no_mistakes():
     check(sys.executable, "-m", "mypy")
 

@@ -11,7 +11,6 @@ from pathlib import Path
 from typing import Any
 
 import browsers
-import nbformat
 import pytest
 from browsers import expect
 from kernels import execute
@@ -83,6 +82,8 @@ def check(page: Any, with_key: list[str]) -> None:
 
 
 def test_dollar_signs_stay_text_in_stored_and_in_new_outputs(lab: str, tmp_path: Path) -> None:
+    import nbformat
+
     cells = [nbformat.v4.new_code_cell(cell) for cell in (SETUP, *TABLES, *PICTURES, CONTROL, END)]
     book = nbformat.v4.new_notebook(cells=cells)
     execute(book)

@@ -7,7 +7,6 @@ import sys
 from pathlib import Path
 from typing import Any
 
-import nbformat
 import pytest
 from kernels import execute
 
@@ -20,6 +19,8 @@ ALLOWED_IMPORTS = {"dkv", "matplotlib", "numpy"}
 
 def run(name: str, numbers: dict[str, str], monkeypatch: Any, tmp_path: Path) -> dict[str, Any]:
     """Runs a copy of the notebook and returns the values of the expressions in `numbers`."""
+    import nbformat
+
     for variable in ("IPYTHONDIR", "JUPYTER_RUNTIME_DIR", "JUPYTER_CONFIG_DIR"):
         monkeypatch.setenv(variable, str(tmp_path))
     book = nbformat.read(support.ROOT / "notebooks" / name, as_version=4)
@@ -164,9 +165,12 @@ def test_repeating_a_failure(monkeypatch: Any, tmp_path: Path) -> None:
     assert asked == answered > 0 and found["converged"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("path", NOTEBOOKS, ids=lambda path: path.name)
 def test_a_notebook_is_stored_with_its_outputs(path: Path) -> None:
     """All cells have run in order, without errors or warnings, and the file is small."""
+    import nbformat
+
     cells = nbformat.read(path, as_version=4).cells
     code = [cell for cell in cells if cell.cell_type == "code"]
     assert [cell.execution_count for cell in code] == list(range(1, len(code) + 1))
@@ -182,8 +186,10 @@ def test_a_notebook_is_stored_with_its_outputs(path: Path) -> None:
     assert all("image/png" in data for data in shown if "image/svg+xml" in data)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("path", NOTEBOOKS, ids=lambda path: path.name)
 def test_a_notebook_imports_only_dkv_and_the_packages_of_its_extra(path: Path) -> None:
+    import nbformat
 
     imported = set()
     for cell in nbformat.read(path, as_version=4).cells:

@@ -2,7 +2,6 @@
 
 from typing import Any
 
-import nbformat
 import pytest
 from kernels import execute
 
@@ -13,6 +12,8 @@ VIEW = "application/vnd.jupyter.widget-view+json"
 
 def run(*cells: str) -> tuple[list[dict[str, Any]], Any]:
     """Runs the cells. Returns what the first one displays, and the final state of its widget."""
+    import nbformat
+
     book = nbformat.v4.new_notebook(cells=[nbformat.v4.new_code_cell(cell) for cell in cells])
     client = execute(book)
     shown = book.cells[0].outputs[0].data

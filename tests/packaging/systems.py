@@ -31,7 +31,10 @@ DEPENDENCIES = ["click", "rich"]
 PROJECT = tomllib.loads((support.ROOT / "pyproject.toml").read_text())["project"]
 EXTRAS = PROJECT["optional-dependencies"]
 TEST_DEPENDENCIES = [
-    one for extra in ("bench", "test", "viz") for one in EXTRAS[extra] if not one.startswith("dkv")
+    one
+    for extra in ("bench", "quick", "test", "viz")
+    for one in EXTRAS[extra]
+    if not one.startswith("dkv")
 ]
 
 # For a shell with its own mounts that gets a directory, a processor and a command.
@@ -172,7 +175,7 @@ def copy_tests(target: Path) -> None:
 
 
 def suite(project: Path) -> list[str]:
-    """Arguments of pytest for the tests of `make test` that need only the installed package."""
+    """Arguments of pytest for the quick and slow tests that need only the installed package."""
     tests = [f"{project}/tests/{name}" for name in TESTS]
     left_out = [f"--deselect=tests/{name}" for name in LEFT_OUT]
     options = ["-q", "-p", "no:cacheprovider", "-m", "not long and not release", "--timeout=2400"]

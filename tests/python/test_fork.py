@@ -192,9 +192,9 @@ def application(environ, start_response):
 """
 
 
+@pytest.mark.slow
 def test_gunicorn_preloads_a_client(cluster3: dkv.Cluster, tmp_path: Path) -> None:
     """The workers are forked from the process that has connected."""
-    pytest.importorskip("gunicorn")
     (tmp_path / "service.py").write_text(APPLICATION)
     log = tmp_path / "log"
     command = [sys.executable, "-m", "gunicorn", "--preload", "--workers", "3"]

@@ -46,11 +46,13 @@ def report(tmp_path_factory: pytest.TempPathFactory) -> list[str]:
     return [line for line in done.stdout.splitlines() if ": error: " in line]
 
 
+@pytest.mark.slow
 def test_a_program_that_uses_everything_is_accepted(report: list[str]) -> None:
     """A new module needs a line in dkv/__init__.py, and a new metric one in dkv/results.py."""
     assert not [line for line in report if not line.startswith("wrong_uses.py:")]
 
 
+@pytest.mark.slow
 def test_every_mistake_is_found_on_its_line(report: list[str]) -> None:
     lines = (SAMPLES / "wrong_uses.py").read_text().splitlines()
     expected = {

@@ -8,17 +8,8 @@ import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-import flask
-import flask_caching
-import flask_limiter
-import pottery
 import pytest
 import redis
-import requests_cache
-from apscheduler.events import EVENT_JOB_EXECUTED
-from apscheduler.jobstores.base import ConflictingIdError, JobLookupError
-from apscheduler.jobstores.redis import RedisJobStore
-from apscheduler.schedulers.background import BackgroundScheduler
 from processes import PATIENCE_S, run_python, wait_until
 
 HOUR_S = 3600
@@ -139,6 +130,7 @@ except ValueError:
 """
 
 
+@pytest.mark.slow
 def test_django_redis_counts_and_locks(clients, urls):
     done = run_python(DJANGO_REDIS, *urls)
     assert (done.stdout, done.stderr) == ("not found\n", "")
@@ -184,6 +176,9 @@ def test_django_cacheops_invalidates_2000_queries_at_once(clients, urls):
 
 
 def limited_app(url, strategy):
+    import flask
+    import flask_limiter
+
     app = flask.Flask("shop")
     app.limiter = flask_limiter.Limiter(
         lambda: flask.request.args["user"], app=app, storage_uri=url, strategy=strategy
@@ -206,6 +201,7 @@ def status(app, path):
     return app.test_client().get(path).status_code
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("strategy", ["fixed-window", "moving-window", "sliding-window-counter"])
 def test_flask_limiter_shares_a_limit_between_servers(clients, urls, strategy):
     apps = [limited_app(url, strategy) for url in urls]
@@ -219,7 +215,11 @@ def test_flask_limiter_shares_a_limit_between_servers(clients, urls, strategy):
     assert status(apps[0], "/yearly?user=ann") == 200
 
 
+@pytest.mark.slow
 def test_flask_caching_clears_more_than_1000_keys(clients, urls):
+    import flask
+    import flask_caching
+
     configs = [{"CACHE_TYPE": "RedisCache", "CACHE_REDIS_URL": url} for url in urls]
     first, second, third = (flask_caching.Cache(flask.Flask("shop"), config=c) for c in configs)
     pages = {f"page {i}": i for i in range(1500)}
@@ -236,15 +236,21 @@ def test_flask_caching_clears_more_than_1000_keys(clients, urls):
 
 def redlock(client, seconds=HOUR_S):
     """One cluster is one master."""
+    import pottery
+
     return pottery.Redlock(key="lock", masters={client}, auto_release_time=seconds)
 
 
+@pytest.mark.slow
 def test_the_redlock_of_pottery_excludes_clients_of_all_nodes(clients):
     check_exclusion(clients, redlock)
     assert clients[0].keys() == [b"count"]
 
 
+@pytest.mark.slow
 def test_the_redlock_of_pottery_is_extended_and_expires(clients):
+    import pottery
+
     first, second = redlock(clients[0]), redlock(clients[1])
     assert first.acquire() and not second.acquire(blocking=False)
     assert 0 < first.locked() <= HOUR_S and not second.locked()
@@ -277,7 +283,10 @@ def website():
         server.shutdown()
 
 
+@pytest.mark.slow
 def test_requests_cache_shares_responses(clients, website):
+    import requests_cache
+
     first, second, third = sessions = [
         requests_cache.CachedSession(backend="redis", connection=client, expire_after=HOUR_S)
         for client in clients
@@ -296,7 +305,13 @@ def test_requests_cache_shares_responses(clients, website):
     assert clients[2].keys() == []
 
 
+@pytest.mark.slow
 def test_apscheduler_runs_the_jobs_that_another_scheduler_stored(clients):
+    from apscheduler.events import EVENT_JOB_EXECUTED
+    from apscheduler.jobstores.base import ConflictingIdError, JobLookupError
+    from apscheduler.jobstores.redis import RedisJobStore
+    from apscheduler.schedulers.background import BackgroundScheduler
+
     def scheduler(client):
         store = RedisJobStore(connection_pool=client.connection_pool)
         scheduler = BackgroundScheduler(jobstores={"default": store}, timezone="UTC")

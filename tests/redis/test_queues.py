@@ -490,6 +490,7 @@ def test_workers_break_no_watch_of_a_new_job(cluster3, client):
     assert client.keys() == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("layer", ["core.RedisChannelLayer", "pubsub.RedisPubSubChannelLayer"])
 def test_channels_redis(layer, cluster3, client, tmp_path):
     source = f"""

@@ -11,16 +11,10 @@ import subprocess
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-import fastapi_cache
-import fastapi_cache.backends.redis
-import fastapi_cache.decorator
-import flask
-import flask_session
 import pytest
 import redis
 import redis.asyncio
 import redis.cluster
-from django.core.cache import CacheHandler
 from processes import run_python, wait_until
 
 import dkv
@@ -358,7 +352,10 @@ def test_the_examples_in_the_manual_work(cluster3, client3):
     assert client3.get("greeting") == b"hello"
 
 
+@pytest.mark.slow
 def test_djangos_cache_with_the_settings_of_the_manual(cluster3):
+    from django.core.cache import CacheHandler
+
     page = (support.ROOT / "docs/caches.md").read_text()
     names = {}
     exec(re.search(r"```python\n(CACHES = .*?)```", page, re.DOTALL)[1], names)
@@ -400,12 +397,17 @@ print(SessionStore(session.session_key).get("user"))
 """
 
 
+@pytest.mark.slow
 def test_djangos_sessions_in_the_cache(cluster3):
     done = run_python(SESSIONS, f"redis://{cluster3.plain_address('n1')}")
     assert (done.stdout, done.stderr) == ("42\nNone\n", "")
 
 
+@pytest.mark.slow
 def test_flask_session(cluster3):
+    import flask
+    import flask_session
+
     app = flask.Flask("shop")
     with redis.Redis(port=port_of(cluster3)) as client:
         app.config.update(SESSION_TYPE="redis", SESSION_REDIS=client)
@@ -421,7 +423,12 @@ def test_flask_session(cluster3):
         assert app.test_client().get("/visit").text == "1"
 
 
+@pytest.mark.slow
 def test_fastapi_cache(cluster3):
+    import fastapi_cache
+    import fastapi_cache.backends.redis
+    import fastapi_cache.decorator
+
     calls = []
 
     @fastapi_cache.decorator.cache(expire=3600)
