@@ -40,6 +40,9 @@ static char check_why[512];
 #define CHECK_TEST(function) \
     { #function, function }
 
+/* A test that `make test` leaves to the later tiers, see conftest.py. */
+#define CHECK_SLOW_TEST(function) CHECK_TEST(function)
+
 static inline bool check_run(const check_test *test, const char *program) {
     if (setjmp(check_failed)) {
         printf("FAILED %s: %s; replay: %s --seed %" PRIu64 " --runs %" PRIu64 " %s\n", test->name,

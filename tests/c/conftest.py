@@ -40,26 +40,30 @@ def pytest_collect_file(file_path: Path, parent: pytest.Collector) -> pytest.Col
 
 class CFile(pytest.File):
     def collect(self) -> Iterator[pytest.Item]:
-        names = re.findall(r"CHECK_TEST\((\w+)\)", self.path.read_text())
+        tests = re.findall(r"CHECK_(SLOW_)?TEST\((\w+)\)", self.path.read_text())
         by_default = ["gcc", "asan", *(["tsan"] if self.path.stem in THREADED else [])]
         for build in self.config.getoption("c_build") or by_default:
-            for name in names:
+            for slow, name in tests:
                 if name in {"asan": NOT_WITH_ASAN, "gcc": NOT_WITH_GCC}.get(build, ()):
                     continue
-                yield CItem.from_parent(self, name=f"{name}[{build}]", build=build, test=name)
-                if self.path.stem in TWICE:
-                    title = f"{name}[{build}-native]"
-                    yield CItem.from_parent(self, name=title, build=build, test=name, native=True)
+                for native in (False, True) if self.path.stem in TWICE else (False,):
+                    title = f"{name}[{build}{'-native' if native else ''}]"
+                    item = CItem.from_parent(
+                        self, name=title, build=build, test=name, native=native
+                    )
+                    if build != "gcc":
+                        item.add_marker("long")
+                    elif slow:
+                        item.add_marker("slow")
+                    yield item
 
 
 class CItem(pytest.Item):
-    def __init__(self, *, build: str, test: str, native: bool = False, **rest: object) -> None:
+    def __init__(self, *, build: str, test: str, native: bool, **rest: object) -> None:
         super().__init__(**rest)
         self.native = native
         self.build = build
         self.test = test
-        if build != "gcc":
-            self.add_marker("long")
 
     def runtest(self) -> None:
         alone = (

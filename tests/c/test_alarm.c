@@ -88,7 +88,7 @@ static void without_an_alarm_waits_keep_their_timeout(void) {
 }
 
 static const check_test tests[] = {
-    CHECK_TEST(rare_and_long_waits_have_their_own_timeout),
+    CHECK_SLOW_TEST(rare_and_long_waits_have_their_own_timeout),
     CHECK_TEST(close_waits_share_an_alarm_that_does_not_ring),
     CHECK_TEST(a_wait_without_a_timeout_ends_in_time),
     CHECK_TEST(the_alarm_rings_once_each_time_it_is_set),

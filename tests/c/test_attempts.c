@@ -167,7 +167,7 @@ static const check_test tests[] = {
     CHECK_TEST(a_locked_key_does_not_delay_other_keys),
     CHECK_TEST(a_watch_holds_for_a_key_that_was_just_deleted),
     CHECK_TEST(a_guess_is_no_read),
-    CHECK_TEST(keys_of_a_wrong_guess_do_not_count_towards_the_limit),
+    CHECK_SLOW_TEST(keys_of_a_wrong_guess_do_not_count_towards_the_limit),
     CHECK_TEST(both_sides_check_the_keys_of_a_commit),
 };
 

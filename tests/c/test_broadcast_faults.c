@@ -259,7 +259,7 @@ static void nothing_is_sent_below_feature_level_2(void) {
 }
 
 static const check_test tests[] = {
-    CHECK_TEST(subscribers_get_everything_or_are_closed),
+    CHECK_SLOW_TEST(subscribers_get_everything_or_are_closed),
     CHECK_TEST(a_rolling_restart_and_a_join_close_no_other_subscriber),
     CHECK_TEST(a_member_that_has_gone_hides_no_loss),
     CHECK_TEST(nothing_is_sent_below_feature_level_2),

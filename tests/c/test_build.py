@@ -29,6 +29,7 @@ def killed_linker(tmp_path: Path) -> Path:
     return path
 
 
+@pytest.mark.slow
 def test_an_interrupted_link_leaves_no_program(killed_linker: Path, tmp_path: Path) -> None:
     """Links in a directory of its own, because other tests run the programs of the build."""
     built = support.make("gcc", "ctests")
@@ -46,6 +47,7 @@ def test_an_interrupted_link_leaves_no_program(killed_linker: Path, tmp_path: Pa
     assert os.access(program, os.X_OK)
 
 
+@pytest.mark.slow
 def test_werror_finds_the_warnings_of_an_earlier_build(tmp_path: Path) -> None:
     """It compiles no other object again."""
     clean, warned = (tmp_path / f"obj/csrc/base/{name}.o" for name in ("err", "glob"))
@@ -59,6 +61,7 @@ def test_werror_finds_the_warnings_of_an_earlier_build(tmp_path: Path) -> None:
         assert done.returncode != 0 and "TWICE" in done.stderr
 
 
+@pytest.mark.slow
 def test_the_build_prints_one_line_for_each_stage_that_has_work(tmp_path: Path) -> None:
     objects = [tmp_path / f"obj/csrc/base/{name}.o" for name in ("err", "glob")]
     assert make(tmp_path, *objects).stdout.splitlines() == [

@@ -140,7 +140,7 @@ static void only_so_many_writes_wait_for_a_cache(void) {
 }
 
 static const check_test tests[] = {
-    CHECK_TEST(only_so_many_writes_wait_for_a_cache),
+    CHECK_SLOW_TEST(only_so_many_writes_wait_for_a_cache),
     CHECK_TEST(no_cache_is_declared_below_level_4),
     CHECK_TEST(a_database_uses_the_same_bytes_after_a_start),
     CHECK_TEST(the_dead_pages_of_a_busy_hash_displace_nothing),

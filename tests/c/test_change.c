@@ -288,7 +288,7 @@ static void crashed_nodes_forget_moved_keys(void) {
 }
 
 static const check_test tests[] = {
-    CHECK_TEST(changes_survive_a_kill_at_any_moment),
+    CHECK_SLOW_TEST(changes_survive_a_kill_at_any_moment),
     CHECK_TEST(full_replica_does_not_stop_a_join),
     CHECK_TEST(full_node_does_not_stop_a_cancellation),
     CHECK_TEST(cancelled_replacement_does_not_wait_for_the_dead_node),

@@ -261,8 +261,8 @@ static void recoveries_survive_a_kill_at_any_moment(void) {
 }
 
 static const check_test tests[] = {
-    CHECK_TEST(recoveries_survive_a_kill_at_any_moment),
-    CHECK_TEST(recoveries_work_at_any_moment_of_a_change),
+    CHECK_SLOW_TEST(recoveries_survive_a_kill_at_any_moment),
+    CHECK_SLOW_TEST(recoveries_work_at_any_moment_of_a_change),
     CHECK_TEST(survivors_recover),
     CHECK_TEST(lost_nodes_with_a_larger_map_stop),
     CHECK_TEST(survivors_with_new_disks_recover),

@@ -119,7 +119,7 @@ static void reads_avoid_a_replica_that_has_missed_a_write(void) {
 }
 
 static const check_test tests[] = {
-    CHECK_TEST(reads_avoid_a_replica_that_has_missed_a_write),
+    CHECK_SLOW_TEST(reads_avoid_a_replica_that_has_missed_a_write),
     CHECK_TEST(writes_go_around_a_broken_link),
     CHECK_TEST(a_missing_replica_does_not_make_writes_unknown),
     CHECK_TEST(a_slow_coordinator_is_avoided),

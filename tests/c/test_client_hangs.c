@@ -171,15 +171,15 @@ static void a_node_keeps_its_write_if_all_others_are_silent_too(void) {
 static const check_test tests[] = {
     CHECK_TEST(a_transaction_with_an_id_goes_to_another_node),
     CHECK_TEST(a_conflict_at_the_other_node_leaves_the_outcome_unknown),
-    CHECK_TEST(a_transaction_without_an_id_is_unknown_and_not_repeated),
-    CHECK_TEST(older_nodes_get_neither_tickets_nor_questions),
-    CHECK_TEST(another_node_tells_the_outcome_of_a_command),
-    CHECK_TEST(a_command_that_has_not_run_gets_a_new_ticket),
-    CHECK_TEST(a_refused_question_proves_nothing),
+    CHECK_SLOW_TEST(a_transaction_without_an_id_is_unknown_and_not_repeated),
+    CHECK_SLOW_TEST(older_nodes_get_neither_tickets_nor_questions),
+    CHECK_SLOW_TEST(another_node_tells_the_outcome_of_a_command),
+    CHECK_SLOW_TEST(a_command_that_has_not_run_gets_a_new_ticket),
+    CHECK_SLOW_TEST(a_refused_question_proves_nothing),
     CHECK_TEST(the_fourth_try_has_no_ticket),
     CHECK_TEST(a_transaction_that_only_reads_is_never_unknown),
-    CHECK_TEST(a_node_that_shows_signs_of_life_keeps_its_write),
-    CHECK_TEST(a_node_keeps_its_write_if_all_others_are_silent_too),
+    CHECK_SLOW_TEST(a_node_that_shows_signs_of_life_keeps_its_write),
+    CHECK_SLOW_TEST(a_node_keeps_its_write_if_all_others_are_silent_too),
 };
 
 CHECK_MAIN(tests)

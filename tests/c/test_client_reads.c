@@ -268,7 +268,7 @@ static const check_test tests[] = {
     CHECK_TEST(an_error_names_every_replica),
     CHECK_TEST(reads_end_at_their_deadline),
     CHECK_TEST(requests_succeed_after_the_cluster_restarts),
-    CHECK_TEST(suspect_nodes_are_avoided_until_they_recover),
+    CHECK_SLOW_TEST(suspect_nodes_are_avoided_until_they_recover),
     CHECK_TEST(reads_pass_over_a_silent_node),
 };
 

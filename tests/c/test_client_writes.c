@@ -240,7 +240,7 @@ static const check_test tests[] = {
     CHECK_TEST(a_refused_version_is_replaced_by_the_same_node),
     CHECK_TEST(writes_avoid_a_coordinator_that_never_speaks),
     CHECK_TEST(a_write_is_not_resent_after_a_broken_stream),
-    CHECK_TEST(a_write_is_not_resent_after_its_deadline),
+    CHECK_SLOW_TEST(a_write_is_not_resent_after_its_deadline),
     CHECK_TEST(writes_avoid_a_coordinator_with_a_wrong_clock),
     CHECK_TEST(a_nodes_answer_to_a_write_is_returned_unchanged),
     CHECK_TEST(an_idle_client_notices_a_restart),

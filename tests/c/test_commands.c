@@ -437,7 +437,7 @@ static const check_test tests[] = {
     CHECK_TEST(answer_waits_for_replicas_that_are_up),
     CHECK_TEST(watch_notices_every_change),
     CHECK_TEST(watch_is_no_proof_beyond_the_horizon),
-    CHECK_TEST(request_beyond_a_limit_changes_nothing),
+    CHECK_SLOW_TEST(request_beyond_a_limit_changes_nothing),
     CHECK_TEST(commands_of_the_first_release_work_at_level_1),
     CHECK_TEST(level_1_refuses_what_is_new),
     CHECK_TEST(level_1_agrees_with_the_rows),

@@ -439,8 +439,8 @@ static const check_test tests[] = {
     CHECK_TEST(no_change_leaves_keys_to_a_lost_member),
     CHECK_TEST(a_running_member_is_not_given_up),
     CHECK_TEST(below_level_2_no_member_is_given_up),
-    CHECK_TEST(changes_survive_a_death_at_any_moment),
-    CHECK_TEST(changes_with_a_registry_survive_a_death_at_any_moment),
+    CHECK_SLOW_TEST(changes_survive_a_death_at_any_moment),
+    CHECK_SLOW_TEST(changes_with_a_registry_survive_a_death_at_any_moment),
     CHECK_TEST(dead_node_behind_an_idle_link_can_be_declared_lost),
 };
 CHECK_MAIN(tests)

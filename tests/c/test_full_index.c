@@ -188,7 +188,7 @@ static const check_test tests[] = {
     CHECK_TEST(changes_of_missed_keys_do_not_fill_the_memory),
     CHECK_TEST(an_expired_key_that_a_full_index_lacks_stops_no_forgetting),
     CHECK_TEST(neither_does_it_after_a_new_disk),
-    CHECK_TEST(transactions_use_the_reserve_and_get_it_back),
+    CHECK_SLOW_TEST(transactions_use_the_reserve_and_get_it_back),
     CHECK_TEST(a_full_index_lets_a_command_delete_an_absent_key),
 };
 

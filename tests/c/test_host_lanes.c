@@ -283,7 +283,7 @@ static const check_test tests[] = {
     CHECK_TEST(a_third_lane_is_refused),
     CHECK_TEST(nodes_send_large_requests_on_the_large_lane),
     CHECK_TEST(nodes_send_large_answers_on_the_large_lane),
-    CHECK_TEST(large_values_pass_between_nodes),
+    CHECK_SLOW_TEST(large_values_pass_between_nodes),
 };
 
 CHECK_MAIN(tests)

@@ -212,7 +212,7 @@ static void unusable_addresses_and_directories_are_refused(void) {
 static const check_test tests[] = {
     CHECK_TEST(a_stop_answers_requests_in_flight),
     CHECK_TEST(a_failed_sync_ends_the_node),
-    CHECK_TEST(with_an_interval_syncs_follow_confirmations),
+    CHECK_SLOW_TEST(with_an_interval_syncs_follow_confirmations),
     CHECK_TEST(a_node_in_memory_fetches_its_data_after_a_restart),
     CHECK_TEST(a_restarted_node_is_used_again),
     CHECK_TEST(unusable_addresses_and_directories_are_refused),

@@ -359,14 +359,14 @@ static void bulk_load_stays_within_40_bytes(void) {
 }
 
 static const check_test tests[] = {
-    CHECK_TEST(agrees_with_a_sorted_array),
-    CHECK_TEST(bulk_load_equals_insertions),
+    CHECK_SLOW_TEST(agrees_with_a_sorted_array),
+    CHECK_SLOW_TEST(bulk_load_equals_insertions),
     CHECK_TEST(bulk_load_refuses_unsorted_entries),
     CHECK_TEST(digest_covers_version_and_kind),
     CHECK_TEST(locations_are_packed_without_loss),
-    CHECK_TEST(number_of_origins_is_limited),
+    CHECK_SLOW_TEST(number_of_origins_is_limited),
     CHECK_TEST(invented_origins_do_not_collide),
-    CHECK_TEST(random_insertions_stay_within_48_bytes),
-    CHECK_TEST(bulk_load_stays_within_40_bytes),
+    CHECK_SLOW_TEST(random_insertions_stay_within_48_bytes),
+    CHECK_SLOW_TEST(bulk_load_stays_within_40_bytes),
 };
 CHECK_MAIN(tests)

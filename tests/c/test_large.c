@@ -47,5 +47,5 @@ static void nodes_join_and_are_replaced(void) {
     large_del(&c);
 }
 
-static const check_test tests[] = {CHECK_TEST(nodes_join_and_are_replaced)};
+static const check_test tests[] = {CHECK_SLOW_TEST(nodes_join_and_are_replaced)};
 CHECK_MAIN(tests)

@@ -134,7 +134,7 @@ static const check_test tests[] = {
     CHECK_TEST(a_value_expires_within_its_lifetime),
     CHECK_TEST(a_lock_has_one_owner_until_it_expires),
     CHECK_TEST(if_version_fails_only_for_another_version),
-    CHECK_TEST(a_long_search_gives_up),
+    CHECK_SLOW_TEST(a_long_search_gives_up),
 };
 
 CHECK_MAIN(tests)

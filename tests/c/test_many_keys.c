@@ -132,8 +132,8 @@ static void below_level_4_no_key_is_long(void) {
 static const check_test tests[] = {
     CHECK_TEST(independent_keys_share_a_run),
     CHECK_TEST(keys_of_other_nodes_are_read),
-    CHECK_TEST(a_transaction_has_at_most_ten_thousand_keys),
-    CHECK_TEST(a_large_attempt_has_few_steps_in_flight),
+    CHECK_SLOW_TEST(a_transaction_has_at_most_ten_thousand_keys),
+    CHECK_SLOW_TEST(a_large_attempt_has_few_steps_in_flight),
     CHECK_TEST(a_large_attempt_may_take_three_seconds),
     CHECK_TEST(staged_values_outlive_their_coordinator),
     CHECK_TEST(a_lock_has_no_room_for_two_of_the_largest_values),

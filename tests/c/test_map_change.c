@@ -278,7 +278,7 @@ static const check_test tests[] = {
     CHECK_TEST(recovery_leaves_the_lost_members_out),
     CHECK_TEST(recoveries_from_one_map_have_different_epochs),
     CHECK_TEST(recovery_interrupts_a_change),
-    CHECK_TEST(growing_cluster_stays_balanced),
+    CHECK_SLOW_TEST(growing_cluster_stays_balanced),
     CHECK_TEST(fair_shares_respect_weights_and_zones),
 };
 

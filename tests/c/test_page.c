@@ -180,10 +180,10 @@ static void nodes_join_and_leave(void) {
 }
 
 static const check_test tests[] = {
-    CHECK_TEST(looking_changes_nothing),     CHECK_TEST(a_link_repeats_the_run),
-    CHECK_TEST(a_new_step_drops_later_ones), CHECK_TEST(wrong_links_are_refused),
-    CHECK_TEST(blocked_messages_go_on),      CHECK_TEST(a_film_shows_a_campaign),
-    CHECK_TEST(nodes_join_and_leave),
+    CHECK_SLOW_TEST(looking_changes_nothing), CHECK_TEST(a_link_repeats_the_run),
+    CHECK_TEST(a_new_step_drops_later_ones),  CHECK_TEST(wrong_links_are_refused),
+    CHECK_TEST(blocked_messages_go_on),       CHECK_SLOW_TEST(a_film_shows_a_campaign),
+    CHECK_SLOW_TEST(nodes_join_and_leave),
 };
 
 CHECK_MAIN(tests)

@@ -725,7 +725,7 @@ static const check_test tests[] = {
     CHECK_TEST(a_damaged_page_is_fetched_again),
     CHECK_TEST(a_root_whose_page_nobody_has_is_given_up),
     CHECK_TEST(the_only_replica_answers_with_what_it_has),
-    CHECK_TEST(a_busy_collection_arrives_at_a_small_index),
+    CHECK_SLOW_TEST(a_busy_collection_arrives_at_a_small_index),
     CHECK_TEST(pages_arrive_between_frequent_sweeps),
     CHECK_TEST(a_walk_without_room_keeps_its_pages_for_a_while),
     CHECK_TEST(pages_without_a_root_do_not_keep_a_new_disk_full),

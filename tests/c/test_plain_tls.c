@@ -566,7 +566,7 @@ static const check_test tests[] = {
     CHECK_TEST(an_authority_expires_with_its_certificates),
     CHECK_TEST(no_protocol_bypasses_tls),
     CHECK_TEST(idle_unencrypted_connections_make_room),
-    CHECK_TEST(a_full_port_serves_other_protocols),
+    CHECK_SLOW_TEST(a_full_port_serves_other_protocols),
 };
 
 CHECK_MAIN(tests)

@@ -776,7 +776,7 @@ static const check_test tests[] = {
     CHECK_TEST(unusable_versions_are_refused),
     CHECK_TEST(a_write_that_was_held_up_gets_no_later_version),
     CHECK_TEST(versions_are_lent_once),
-    CHECK_TEST(clients_bring_a_limited_number_of_origins),
+    CHECK_SLOW_TEST(clients_bring_a_limited_number_of_origins),
     CHECK_TEST(unrelated_replies_confirm_nothing),
     CHECK_TEST(full_replica_refuses_and_recovers),
     CHECK_TEST(nearly_full_replica_accepts_deletions),

@@ -366,7 +366,7 @@ static void unexpected_error_of_a_replica_becomes_unavailable(void) {
 static const check_test tests[] = {
     CHECK_TEST(every_request_ends_at_its_deadline),
     CHECK_TEST(write_waits_briefly_for_a_connecting_replica),
-    CHECK_TEST(requests_over_the_limit_are_busy),
+    CHECK_SLOW_TEST(requests_over_the_limit_are_busy),
     CHECK_TEST(values_that_wait_have_a_limit),
     CHECK_TEST(full_index_refuses_new_keys_only),
     CHECK_TEST(write_that_has_started_ignores_a_full_index),
@@ -379,7 +379,7 @@ static const check_test tests[] = {
     CHECK_TEST(write_after_the_highest_version_is_refused),
     CHECK_TEST(forwarded_bytes_over_the_limit_are_busy),
     CHECK_TEST(stop_refuses_waiting_writes),
-    CHECK_TEST(silent_peers_do_not_delay_other_connections),
+    CHECK_SLOW_TEST(silent_peers_do_not_delay_other_connections),
     CHECK_TEST(conflicting_records_are_reported),
     CHECK_TEST(unexpected_error_of_a_replica_becomes_unavailable),
 };

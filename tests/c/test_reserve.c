@@ -410,7 +410,7 @@ static const check_test tests[] = {
     CHECK_TEST(a_backlog_that_has_filled_the_disks_is_worked_off),
     CHECK_TEST(full_disks_take_a_change_of_the_settings),
     CHECK_TEST(full_indexes_take_a_change_of_the_settings),
-    CHECK_TEST(any_node_may_have_the_smallest_disk),
+    CHECK_SLOW_TEST(any_node_may_have_the_smallest_disk),
     CHECK_TEST(a_full_node_that_has_missed_a_write_reads_at_quorum),
     CHECK_TEST(a_script_is_judged_by_its_run),
     CHECK_TEST(a_producer_does_not_fail_a_worker_of_the_same_attempt),

@@ -800,7 +800,7 @@ static const check_test tests[] = {
     CHECK_TEST(diff_of_equal_rings_is_empty),
     CHECK_TEST(replacing_a_single_member_changes_the_whole_circle),
     CHECK_TEST(diff_wraps_across_zero),
-    CHECK_TEST(clients_have_few_coordinators_and_spread_evenly),
+    CHECK_SLOW_TEST(clients_have_few_coordinators_and_spread_evenly),
     CHECK_TEST(routes_contain_the_preference_list),
     CHECK_TEST(relays_come_first_and_spread_evenly),
 };

@@ -778,7 +778,7 @@ static const check_test tests[] = {
     CHECK_TEST(unary_answers_may_come_later),
     CHECK_TEST(unknown_methods_are_refused),
     CHECK_TEST(too_large_messages_are_refused),
-    CHECK_TEST(streams_keep_order_both_ways),
+    CHECK_SLOW_TEST(streams_keep_order_both_ways),
     CHECK_TEST(queued_items_leave_in_full_batches),
     CHECK_TEST(items_wait_for_the_flush),
     CHECK_TEST(flush_and_receive_makes_items_wait_for_the_peer),
@@ -795,7 +795,7 @@ static const check_test tests[] = {
     CHECK_TEST(a_port_is_bound_once),
     CHECK_TEST(refused_connections_fail_fast),
     CHECK_TEST(wakes_end_a_poll),
-    CHECK_TEST(a_waiting_poll_releases_its_lock),
+    CHECK_SLOW_TEST(a_waiting_poll_releases_its_lock),
     CHECK_TEST(polls_time_out),
     CHECK_TEST(loops_may_be_created_and_deleted_repeatedly),
 };

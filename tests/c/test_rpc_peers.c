@@ -427,12 +427,12 @@ static void messages_above_the_memory_limit_are_stopped(void) {
 static const check_test tests[] = {
     CHECK_TEST(a_killed_server_is_unavailable),
     CHECK_TEST(a_killed_client_is_noticed),
-    CHECK_TEST(a_frozen_server_loses_nothing),
+    CHECK_SLOW_TEST(a_frozen_server_loses_nothing),
     CHECK_TEST(frozen_peers_do_not_delay_closing),
-    CHECK_TEST(servers_without_grpc_are_unavailable),
+    CHECK_SLOW_TEST(servers_without_grpc_are_unavailable),
     CHECK_TEST(clients_without_grpc_are_harmless),
     CHECK_TEST(other_grpc_clients_are_served),
-    CHECK_TEST(messages_above_the_memory_limit_are_stopped),
+    CHECK_SLOW_TEST(messages_above_the_memory_limit_are_stopped),
 };
 
 int main(int argc, char **argv) {

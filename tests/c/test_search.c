@@ -309,7 +309,7 @@ static void no_key_is_hidden(void) {
 }
 
 static const check_test tests[] = {
-    CHECK_TEST(keys_are_found_at_every_stage),
+    CHECK_SLOW_TEST(keys_are_found_at_every_stage),
     CHECK_TEST(a_store_in_memory_has_lists),
     CHECK_TEST(a_search_reads_little),
     CHECK_TEST(only_unused_searches_make_room),
@@ -318,7 +318,7 @@ static const check_test tests[] = {
     CHECK_TEST(a_damaged_list_is_replaced),
     CHECK_TEST(a_damaged_record_is_not_left_out),
     CHECK_TEST(lists_return_when_there_is_space_again),
-    CHECK_TEST(no_key_is_hidden),
+    CHECK_SLOW_TEST(no_key_is_hidden),
 };
 
 CHECK_MAIN(tests)

@@ -367,7 +367,7 @@ static const check_test tests[] = {
     CHECK_TEST(in_a_batch_a_refusal_stops_the_later_commands_for_its_key),
     CHECK_TEST(each_multi_takes_the_cheapest_atomic_way),
     CHECK_TEST(the_last_value_of_a_key_in_an_mset_counts),
-    CHECK_TEST(only_their_bytes_limit_the_keys_of_mset_mget_and_del),
+    CHECK_SLOW_TEST(only_their_bytes_limit_the_keys_of_mset_mget_and_del),
     CHECK_TEST(commands_without_keys_run_only_after_the_commit),
     CHECK_TEST(a_multi_that_the_node_finds_too_large_is_a_batch_unless_it_is_watched),
     CHECK_TEST(a_script_that_touches_another_key_keeps_its_place_in_a_pipeline),

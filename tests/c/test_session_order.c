@@ -151,7 +151,7 @@ static const check_test tests[] = {
     CHECK_TEST(other_commands_do_not_wait),
     CHECK_TEST(pushes_share_a_request),
     CHECK_TEST(a_deferred_push_forbids_a_repetition),
-    CHECK_TEST(no_job_is_announced_before_it_exists),
+    CHECK_SLOW_TEST(no_job_is_announced_before_it_exists),
     CHECK_TEST(a_stop_answers_a_pop_that_follows_a_write),
 };
 CHECK_MAIN(tests)

@@ -249,7 +249,7 @@ static const check_test tests[] = {
     CHECK_TEST(moves_agree_with_both_rings),
     CHECK_TEST(shares_cover_the_circle_n_times),
     CHECK_TEST(interval_around_zero_is_two_shares),
-    CHECK_TEST(a_thousand_members_cover_the_circle),
+    CHECK_SLOW_TEST(a_thousand_members_cover_the_circle),
     CHECK_TEST(tokens_of_other_members_are_in_no_share),
 };
 CHECK_MAIN(tests)

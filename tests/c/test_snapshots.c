@@ -632,7 +632,7 @@ static const check_test tests[] = {
     CHECK_TEST(a_commit_that_has_lost_does_not_count),
     CHECK_TEST(a_commit_that_one_of_two_witnesses_has_counts),
     CHECK_TEST(no_decision_is_guessed_without_a_witness),
-    CHECK_TEST(transfers_are_whole_in_any_order_of_messages),
+    CHECK_SLOW_TEST(transfers_are_whole_in_any_order_of_messages),
 };
 
 CHECK_MAIN(tests)

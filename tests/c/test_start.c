@@ -86,7 +86,7 @@ static void a_read_only_disk_counts_as_failed(void) {
 }
 
 static const check_test tests[] = {
-    CHECK_TEST(a_member_without_an_address_harms_no_other),
+    CHECK_SLOW_TEST(a_member_without_an_address_harms_no_other),
     CHECK_TEST(no_member_loses_its_address),
     CHECK_TEST(a_node_with_an_edited_list_takes_no_other_identity),
     CHECK_TEST(a_plain_address_in_use_is_noticed_before_the_store_opens),

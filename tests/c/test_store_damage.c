@@ -525,7 +525,7 @@ static void segment_stays_while_it_is_read(void) {
 }
 
 static const check_test tests[] = {
-    CHECK_TEST(one_flip_loses_one_record),
+    CHECK_SLOW_TEST(one_flip_loses_one_record),
     CHECK_TEST(early_damage_is_not_a_torn_tail),
     CHECK_TEST(missing_segment_is_reported),
     CHECK_TEST(one_damaged_meta_slot_loses_nothing),
@@ -536,10 +536,10 @@ static const check_test tests[] = {
     CHECK_TEST(hash_of_another_key_is_data_loss),
     CHECK_TEST(merge_reports_damage),
     CHECK_TEST(merge_leaves_unreadable_segments_to_scrub),
-    CHECK_TEST(unreadable_pages_are_damage),
+    CHECK_SLOW_TEST(unreadable_pages_are_damage),
     CHECK_TEST(temporary_errors_lose_nothing),
     CHECK_TEST(damage_is_recorded_before_its_segment_is_removed),
-    CHECK_TEST(log_size_is_limited_while_overwriting),
+    CHECK_SLOW_TEST(log_size_is_limited_while_overwriting),
     CHECK_TEST(writes_are_busy_while_merge_is_behind),
     CHECK_TEST(segment_stays_while_it_is_read),
 };

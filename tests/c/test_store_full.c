@@ -541,7 +541,7 @@ static const check_test tests[] = {
     CHECK_TEST(segment_is_not_read_while_it_is_removed),
     CHECK_TEST(copies_of_a_segment_that_stays_need_space),
     CHECK_TEST(deletions_free_a_full_disk),
-    CHECK_TEST(deletions_free_a_full_disk_despite_crashes),
+    CHECK_SLOW_TEST(deletions_free_a_full_disk_despite_crashes),
     CHECK_TEST(deletions_free_a_small_disk),
     CHECK_TEST(deletions_free_a_log_with_too_many_segments),
     CHECK_TEST(small_segments_are_united),

@@ -335,7 +335,7 @@ static void the_flat_form_of_a_root_is_no_contradiction_and_no_base(void) {
 }
 
 static const check_test tests[] = {
-    CHECK_TEST(roots_are_whole_after_any_crash),
+    CHECK_SLOW_TEST(roots_are_whole_after_any_crash),
     CHECK_TEST(swept_pages_stay_until_their_successor_is_durable),
     CHECK_TEST(a_forgotten_root_does_not_return),
     CHECK_TEST(a_root_needs_its_base_or_marks),

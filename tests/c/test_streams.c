@@ -196,14 +196,14 @@ static void streams_share_a_read_of_their_backlog(void) {
 }
 
 static const check_test tests[] = {
-    CHECK_TEST(pages_change_no_answer),
+    CHECK_SLOW_TEST(pages_change_no_answer),
     CHECK_TEST(a_small_stream_needs_no_page),
     CHECK_TEST(work_at_the_ends_of_a_long_stream_stores_little),
     CHECK_TEST(scattered_pending_entries_need_few_runs),
     CHECK_TEST(reads_of_large_entries_stay_within_the_limits),
-    CHECK_TEST(a_read_of_two_streams_does_not_fail_after_the_first),
+    CHECK_SLOW_TEST(a_read_of_two_streams_does_not_fail_after_the_first),
     CHECK_TEST(a_light_or_heavy_read_has_all_streams),
     CHECK_TEST(a_light_read_is_too_large_rather_than_incomplete),
-    CHECK_TEST(streams_share_a_read_of_their_backlog),
+    CHECK_SLOW_TEST(streams_share_a_read_of_their_backlog),
 };
 CHECK_MAIN(tests)

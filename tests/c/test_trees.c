@@ -621,16 +621,16 @@ static void malformed_and_unfinished_roots_give_errors(void) {
 }
 
 static const check_test tests[] = {
-    CHECK_TEST(commands_do_to_trees_what_they_do_to_flat_values),
-    CHECK_TEST(a_sequence_with_ends_keeps_its_order),
+    CHECK_SLOW_TEST(commands_do_to_trees_what_they_do_to_flat_values),
+    CHECK_SLOW_TEST(a_sequence_with_ends_keeps_its_order),
     CHECK_TEST(a_change_reads_and_stores_one_path),
     CHECK_TEST(most_pushes_and_pops_touch_no_page),
     CHECK_TEST(pages_join_when_items_leave),
-    CHECK_TEST(a_request_needs_few_runs),
+    CHECK_SLOW_TEST(a_request_needs_few_runs),
     CHECK_TEST(random_commands_reach_every_item_of_a_tree),
     CHECK_TEST(a_search_reads_only_the_pages_near_its_area),
     CHECK_TEST(a_scan_misses_no_item_that_stays),
-    CHECK_TEST(a_command_beyond_a_limit_changes_nothing),
+    CHECK_SLOW_TEST(a_command_beyond_a_limit_changes_nothing),
     CHECK_TEST(nothing_is_cut_below_level_3),
     CHECK_TEST(a_script_that_is_stopped_leaves_the_new_pages_before_it),
     CHECK_TEST(malformed_and_unfinished_roots_give_errors),

@@ -197,8 +197,8 @@ static const check_test tests[] = {
     CHECK_TEST(a_stale_write_loses_its_version_and_then_its_time_limit),
     CHECK_TEST(only_stale_ends_the_doubt_about_a_ticket),
     CHECK_TEST(the_try_after_three_stale_tickets_has_none),
-    CHECK_TEST(an_increment_runs_once_although_its_node_is_killed),
-    CHECK_TEST(an_increment_runs_once_although_its_node_loses_power),
+    CHECK_SLOW_TEST(an_increment_runs_once_although_its_node_is_killed),
+    CHECK_SLOW_TEST(an_increment_runs_once_although_its_node_loses_power),
     CHECK_TEST(an_increment_runs_once_although_its_node_hangs),
     CHECK_TEST(a_conflict_of_a_repeated_transaction_leaves_its_outcome_unknown),
 };

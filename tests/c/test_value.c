@@ -298,7 +298,7 @@ static const check_test tests[] = {
     CHECK_TEST(bytes_that_are_not_valid_give_an_error),
     CHECK_TEST(encodings_and_sizes_are_told),
     CHECK_TEST(random_commands_reach_every_item),
-    CHECK_TEST(one_command_takes_many_items),
+    CHECK_SLOW_TEST(one_command_takes_many_items),
     CHECK_TEST(a_string_may_borrow_the_middle_of_its_own_bytes),
 };
 CHECK_MAIN(tests)

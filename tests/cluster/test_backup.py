@@ -71,6 +71,7 @@ def five():
         yield cluster
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("form", [[], ["--json"]], ids=["compact", "readable"])
 def test_an_export_moves_all_data_to_another_cluster(form, five, run, tmp_path):
     file = tmp_path / "backup"
@@ -82,6 +83,7 @@ def test_an_export_moves_all_data_to_another_cluster(form, five, run, tmp_path):
     assert list(tmp_path.iterdir()) == [file]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("form", [[], ["--json"], ["--csv"]], ids=["compact", "readable", "table"])
 def test_collections_are_restored_whole(form, dkv_cluster, dkv_client, run, tmp_path):
     def call(*words):
@@ -116,6 +118,7 @@ def test_collections_are_restored_whole(form, dkv_cluster, dkv_client, run, tmp_
     assert dkv_client.ttl("hash") is None and 3000 < dkv_client.ttl("list") <= 3600
 
 
+@pytest.mark.slow
 def test_a_full_sorted_set_is_restored_although_its_command_is_too_long(client3):
     scores = {i.to_bytes(3, "big"): -(i + 1) / 7e300 for i in range(69_000)}
     record = Record(b"full", encoding.encode(Type.ZSET, scores), NEW, 0, Type.ZSET)
@@ -141,6 +144,7 @@ def test_two_exports_to_one_file_leave_a_complete_one(tmp_path):
     assert file.stat().st_mode & 0o777 == 0o640
 
 
+@pytest.mark.slow
 def test_standard_input_and_output(five, run):
     exported = run(five, "export", "-").stdout
     with dkv.Cluster(1) as small, small.client() as client:
@@ -206,6 +210,7 @@ def test_a_damaged_file_changes_nothing(cluster3, client3, run, tmp_path):
     assert b"key" not in client3
 
 
+@pytest.mark.slow
 def test_something_unknown_changes_nothing(cluster3, client3, run, tmp_path):
     """Even after the first batch, unless the file comes through a pipe."""
     records = [Record(b"known %d" % i, b"", dkv.Version(1, 1)) for i in range(BATCH_RECORDS + 1)]
@@ -242,6 +247,7 @@ def test_a_failed_export_keeps_the_old_file(run, tmp_path):
     assert file.read_bytes() == b"old" and list(tmp_path.iterdir()) == [file]
 
 
+@pytest.mark.slow
 def test_links_and_pipes_stay_what_they_are(cluster3, client3, run, tmp_path):
     client3.put("key", b"value")
     target, link, pipe = tmp_path / "target", tmp_path / "link", tmp_path / "pipe"

@@ -6,6 +6,7 @@ import itertools
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
+import pytest
 import redis
 from chaos import views
 from processes import wait_for_status, wait_for_success, wait_until
@@ -22,6 +23,7 @@ def is_set(port):
         return port.set("key", "value")
 
 
+@pytest.mark.slow
 def test_writes_and_repairs_go_around_each_broken_link():
     with (
         dkv.Cluster(3) as cluster,

@@ -59,6 +59,7 @@ def test_the_json_report_is_consistent_and_has_no_errors(cluster3):
     assert result["workload"]["size"] == 1024 and result["workload"]["keys"] == 500
 
 
+@pytest.mark.slow
 def test_transfers_between_few_keys_count_as_writes_and_keep_the_sum(cluster3):
     result = measure_briefly(cluster3, "--transfer", "--keys", "4", "--outstanding", "8")
     assert result["errors"] == {} and result["writes"]["count"] == result["operations"] > 0
@@ -68,6 +69,7 @@ def test_transfers_between_few_keys_count_as_writes_and_keep_the_sum(cluster3):
         assert sum(money) % 256 == 4 * client.get("bench:00000000")[-1] % 256
 
 
+@pytest.mark.slow
 def test_gets_of_missing_keys_count_as_correct_reads_and_a_value_as_wrong(cluster3):
     result = measure_briefly(cluster3, "--missing", "--keys", "1")
     assert result["errors"] == {} and result["reads"]["count"] == result["operations"] > 0
@@ -78,6 +80,7 @@ def test_gets_of_missing_keys_count_as_correct_reads_and_a_value_as_wrong(cluste
     assert result["errors"] and result["reads"]["count"] == 0
 
 
+@pytest.mark.slow
 def test_a_cluster_without_plain_addresses_serves_and_grows_through_grpc():
     with dkv.Cluster(3, plain=False) as cluster:
         cluster.add()
@@ -98,6 +101,7 @@ def test_every_key_is_written_and_its_value_begins_with_the_key(cluster3):
         assert len(value) == 40 and value.startswith(key)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("threads", "processes", "outstanding"), [(8, 1, 1), (3, 2, 1), (1, 2, 4)])
 def test_results_of_all_threads_and_processes_are_added(cluster3, threads, processes, outstanding):
     load = bench.Workload(
@@ -118,6 +122,7 @@ def test_results_of_all_threads_and_processes_are_added(cluster3, threads, proce
     assert all(0 <= share <= 1 for _, share, _ in reports)
 
 
+@pytest.mark.slow
 def test_a_named_workload_runs_on_a_temporary_cluster():
     done = run("--nodes", "1", "--workload", "ycsb-b", "--seconds", str(SECONDS), "--warmup", "0")
     assert done.returncode == 0, done.stderr
@@ -125,6 +130,7 @@ def test_a_named_workload_runs_on_a_temporary_cluster():
     assert "gets" in out and "puts" in out and "operations per second" in out
 
 
+@pytest.mark.slow
 def test_a_new_cluster_needs_no_files_or_passwords_of_another_one(monkeypatch, tmp_path):
     """Even if the shell names them for other commands."""
     monkeypatch.setenv("DKV_TLS", str(tmp_path / "certificates"))
@@ -136,6 +142,7 @@ def test_a_new_cluster_needs_no_files_or_passwords_of_another_one(monkeypatch, t
     assert done.returncode == 0, done.stderr
 
 
+@pytest.mark.slow
 def test_failed_operations_are_counted_by_error_code():
     load = bench.Workload(size=10, keys=100, outstanding=4)
     with dkv.Cluster(3) as cluster:
@@ -151,6 +158,7 @@ def test_failed_operations_are_counted_by_error_code():
         assert done.returncode == 3 and b"n2" in done.stderr
 
 
+@pytest.mark.slow
 def test_bad_arguments_are_refused():
     for arguments in (
         ("--size", "2MiB"),
@@ -167,6 +175,7 @@ def test_bad_arguments_are_refused():
         assert done.returncode == 2 and done.stderr, arguments
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("option", [("--read-share", "0.9"), ("--distribution", "uniform")])
 def test_a_named_workload_excludes_the_options_that_it_sets(option):
     done = run("--nodes", "1", "--workload", "ycsb-a", *option)
@@ -181,6 +190,7 @@ def is_ready_load_process(pid):
     return is_load and bool(int(ignored, 16) >> (signal.SIGINT - 1) & 1)
 
 
+@pytest.mark.slow
 def test_sigterm_ends_nodes_and_load_processes_without_a_traceback(tmp_path):
     process = subprocess.Popen(
         [sys.executable, "-m", "dkv", "bench", "--processes", "2", "--seconds", "60"],

@@ -39,6 +39,7 @@ def test_a_busy_node_coordinates_the_writes_of_all_keys(cluster):
     pytest.fail("the node forwards its writes")
 
 
+@pytest.mark.slow
 def test_writes_of_a_busy_node_join_increments(cluster):
     """None of them ends as unknown, although the node does not know which keys are counters."""
     counters = [f"counter {i}" for i in range(12)]

@@ -95,6 +95,7 @@ def test_nodes_join_and_leave_while_clients_work(cluster: dkv.Cluster) -> None:
     check_everything(cluster)
 
 
+@pytest.mark.slow
 def test_many_nodes_join_and_leave_in_one_change(cluster: dkv.Cluster) -> None:
     nodes = cluster.nodes
     with cluster.client() as client:
@@ -119,6 +120,7 @@ def test_a_dead_node_is_replaced(cluster: dkv.Cluster) -> None:
     check_everything(cluster)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("command", [b"GET secret\r\n", b"KEYS *\r\n"])
 def test_a_node_that_was_removed_while_paused_serves_no_deleted_key(
     cluster: dkv.Cluster, command: bytes
@@ -144,6 +146,7 @@ def test_a_node_that_was_removed_while_paused_serves_no_deleted_key(
         assert b"secret" not in answer
 
 
+@pytest.mark.slow
 def test_a_cluster_that_has_changed_survives_a_restart(cluster: dkv.Cluster) -> None:
     """Also that of all nodes at once, and in a new process that only knows the directory."""
     cluster.add()
@@ -160,6 +163,7 @@ def test_a_cluster_that_has_changed_survives_a_restart(cluster: dkv.Cluster) -> 
         check_everything(again)
 
 
+@pytest.mark.slow
 def test_a_cluster_that_another_program_has_changed_survives_a_restart(tmp_path: Path) -> None:
     """Even if the first process was killed before it recorded the change."""
     file = tmp_path / "cluster.json"
@@ -179,6 +183,7 @@ def test_a_cluster_that_another_program_has_changed_survives_a_restart(tmp_path:
         check_everything(again)
 
 
+@pytest.mark.slow
 def test_a_program_starts_its_cluster_again_after_it_has_changed_it(tmp_path: Path) -> None:
     with dkv.Cluster(3, 2, directory=tmp_path) as cluster, cluster.client() as client:
         client.plan(weights={"n1": 2}, replication=3).apply()
@@ -186,6 +191,7 @@ def test_a_program_starts_its_cluster_again_after_it_has_changed_it(tmp_path: Pa
         assert cluster.ring.replication == 3 and cluster.ring.members[0].weight == 2
 
 
+@pytest.mark.slow
 def test_a_cluster_survives_a_restart_with_fewer_nodes_than_copies(
     cluster: dkv.Cluster, tmp_path: Path
 ) -> None:
@@ -219,6 +225,7 @@ def interrupt(*_: object, **__: object) -> None:
     raise KeyboardInterrupt
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "step", ["_cluster.membership.Membership.change", "plan.wait", "plan.check_not_cancelled"]
 )
@@ -243,6 +250,7 @@ def test_the_same_call_goes_on_after_an_interruption(step: str) -> None:
             assert client.get("key") == b"value"
 
 
+@pytest.mark.slow
 def test_a_node_can_join_after_its_change_was_interrupted_and_cancelled(
     cluster: dkv.Cluster,
 ) -> None:
@@ -261,6 +269,7 @@ def test_a_node_can_join_after_its_change_was_interrupted_and_cancelled(
     check_everything(cluster)
 
 
+@pytest.mark.slow
 def test_an_interrupted_change_goes_on_after_a_restart(cluster: dkv.Cluster) -> None:
     """Its new node starts again, and other changes that fail do not end it."""
     cluster.stop("n3")  # so that the change does not end before the restart
@@ -277,6 +286,7 @@ def test_an_interrupted_change_goes_on_after_a_restart(cluster: dkv.Cluster) -> 
         check_everything(again)
 
 
+@pytest.mark.slow
 def test_a_node_that_missed_the_beginning_of_a_change_takes_part(cluster: dkv.Cluster) -> None:
     cluster.stop("n3")
     with cluster.client() as client, ThreadPoolExecutor(1) as pool:
@@ -287,6 +297,7 @@ def test_a_node_that_missed_the_beginning_of_a_change_takes_part(cluster: dkv.Cl
     check_everything(cluster)
 
 
+@pytest.mark.slow
 def test_the_driver_of_a_change_may_die(cluster: dkv.Cluster) -> None:
     """The others finish what it has begun."""
     with cluster.client() as client:
@@ -300,6 +311,7 @@ def test_the_driver_of_a_change_may_die(cluster: dkv.Cluster) -> None:
     check_everything(cluster)
 
 
+@pytest.mark.slow
 def test_a_change_waits_for_a_paused_node_and_can_be_cancelled(cluster: dkv.Cluster) -> None:
     with cluster.client(timeout=3) as client:
         cluster.pause("n3")
@@ -321,6 +333,7 @@ def test_a_change_waits_for_a_paused_node_and_can_be_cancelled(cluster: dkv.Clus
     check_everything(cluster)
 
 
+@pytest.mark.slow
 def test_a_change_that_has_begun_can_be_applied_again(cluster: dkv.Cluster) -> None:
     """For example because the answer to the first request was lost."""
     with cluster.client() as client:
@@ -336,6 +349,7 @@ def test_a_change_that_has_begun_can_be_applied_again(cluster: dkv.Cluster) -> N
         assert client.ring.members[0].weight == 2
 
 
+@pytest.mark.slow
 def test_a_function_can_watch_a_change_and_end_the_waiting(cluster: dkv.Cluster) -> None:
     def give_up(change: Change) -> None:
         if "n3" in change.waits_for:
@@ -388,6 +402,7 @@ def test_mistakes_in_plans_are_explained(cluster: dkv.Cluster) -> None:
             second.apply()
 
 
+@pytest.mark.slow
 def test_a_node_that_answers_again_is_not_given_up(cluster: dkv.Cluster) -> None:
     cluster.kill("n2")
     with cluster.client() as client:
@@ -412,6 +427,7 @@ def test_a_node_with_more_weight_loses_no_keys() -> None:
         assert heavier.replica_shares()[node] > 0.9 * fair[node]
 
 
+@pytest.mark.slow
 def test_the_weight_of_a_node_can_change_many_times() -> None:
     """The node then has tokens with high indices, which the planner must not choose again."""
     ring, _ = changed_ring(dkv.Ring([dkv.Member(f"n{i}") for i in range(1, 6)], 3), add="n9")
@@ -420,6 +436,7 @@ def test_the_weight_of_a_node_can_change_many_times() -> None:
         assert all(share < 1.05 * fair[node] for node, share in ring.replica_shares().items())
 
 
+@pytest.mark.slow
 def test_balanced_copies_count_more_than_balanced_owners() -> None:
     """With more copies than zones, both cannot always be reached."""
     ring = dkv.Ring([dkv.Member(f"n{i}", zone=f"z{i % 4}") for i in range(10)], 5)
@@ -427,6 +444,7 @@ def test_balanced_copies_count_more_than_balanced_owners() -> None:
     assert all(share < 1.05 * fair[node] for node, share in ring.replica_shares().items())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("nodes", "zones"), [(5, 0), (8, 0), (8, 4), (14, 2), (25, 4), (99, 3)])
 @pytest.mark.parametrize("weight", [1, 3])
 def test_a_join_is_balanced_and_moves_little(nodes: int, zones: int, weight: int) -> None:
@@ -468,6 +486,7 @@ def test_new_nodes_get_the_plain_port_of_the_others() -> None:
     assert [one.plain for one in added.members if one.id == "n4"] == [""]
 
 
+@pytest.mark.slow
 def test_an_idle_client_finds_the_new_replicas_of_its_keys(tmp_path: Path) -> None:
     with dkv.Cluster(5, 3, directory=tmp_path) as cluster, cluster.client() as client:
         client.put("key", b"value")
@@ -477,6 +496,7 @@ def test_an_idle_client_finds_the_new_replicas_of_its_keys(tmp_path: Path) -> No
         client.put("key", b"new")
 
 
+@pytest.mark.slow
 def test_an_idle_client_reads_many_keys_of_new_replicas(tmp_path: Path) -> None:
     """Also if all nodes that it still knows stall for a moment."""
     keys = [f"key {i}" for i in range(3000)]
@@ -539,6 +559,7 @@ def test_a_machine_joins_with_the_commands(cluster: dkv.Cluster, tmp_path: Path)
     check_everything(cluster)
 
 
+@pytest.mark.slow
 def test_a_plan_is_not_applied_to_another_cluster(cluster: dkv.Cluster) -> None:
     """Even if it has the same name and the same nodes."""
     assert run_dkv(cluster, "plan", "weight", "n1", "2")[0] == 0
@@ -593,6 +614,7 @@ def test_a_cancelled_change_is_reported_although_another_one_followed(cluster: d
             cancelled.wait()
 
 
+@pytest.mark.slow
 def test_progress_counts_only_the_keys_that_move(tmp_path: Path) -> None:
     """It is never far ahead of the keys that have arrived, however fast they arrive."""
     keys = [f"key {i}" for i in range(20_000)]
@@ -620,6 +642,7 @@ def test_progress_counts_only_the_keys_that_move(tmp_path: Path) -> None:
             assert change.done < 0.5
 
 
+@pytest.mark.slow
 def test_a_client_knows_its_change_although_the_asked_node_dies(
     cluster: dkv.Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -656,6 +679,7 @@ def test_an_unusable_timeout_begins_no_change(cluster: dkv.Cluster, timeout: flo
         assert client.ring == plan.before
 
 
+@pytest.mark.slow
 def test_two_operators_cancel_a_change(cluster: dkv.Cluster) -> None:
     """The second one does not turn the change around again, and `apply` reports the end."""
     cluster.pause("n3")  # so that the change does not end before it is cancelled
@@ -671,6 +695,7 @@ def test_two_operators_cancel_a_change(cluster: dkv.Cluster) -> None:
     check_everything(cluster)
 
 
+@pytest.mark.slow
 def test_keys_are_listed_while_they_move(cluster: dkv.Cluster) -> None:
     """Also by a client that was connected before, and has not heard of the change."""
     with cluster.client() as client:
@@ -680,6 +705,7 @@ def test_keys_are_listed_while_they_move(cluster: dkv.Cluster) -> None:
         assert set(client.keys()) == {key.encode() for key in KEYS}
 
 
+@pytest.mark.slow
 def test_a_change_gives_up_if_its_new_node_has_ended(
     cluster: dkv.Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -697,6 +723,7 @@ def test_a_change_gives_up_if_its_new_node_has_ended(
         cluster.resume("n3")
 
 
+@pytest.mark.slow
 def test_the_id_of_a_replaced_node_can_be_used_again(cluster: dkv.Cluster) -> None:
     """The new node has tokens of its own, because its replacement has the former ones."""
     cluster.kill("n2")
@@ -715,6 +742,7 @@ def test_a_cluster_grows_and_shrinks_as_documented() -> None:
     assert "converged" in run.stdout
 
 
+@pytest.mark.slow
 def test_ctrl_c_ends_the_waiting_and_not_the_change(cluster: dkv.Cluster) -> None:
     cluster.pause("n3")
     environment = command_environment(cluster) | {"PYTHONUNBUFFERED": "1"}

@@ -56,6 +56,7 @@ def test_del_takes_several_keys(run, cluster3):
         assert [key in client for key in ("one", "two", "three")] == [False, False, True]
 
 
+@pytest.mark.slow
 def test_del_names_the_keys_that_fail(run):
     with dkv.Cluster(2, 1) as cluster:
         keys = {cluster.ring.owner(f"k{i}"): f"k{i}" for i in range(50)}
@@ -65,6 +66,7 @@ def test_del_names_the_keys_that_fail(run):
     assert re.findall(r"^dkv: (\w+): ", done.stderr.decode(), re.MULTILINE) == [keys["n2"]]
 
 
+@pytest.mark.slow
 def test_incr_and_ttl(run):
     assert run("ttl", "visits").returncode == 1
     assert run("incr", "visits").stdout == b"1\n"
@@ -77,6 +79,7 @@ def test_incr_and_ttl(run):
     assert done.returncode == 2 and b"is not a time such as" in done.stderr
 
 
+@pytest.mark.slow
 def test_connection_options_work_before_the_command(run, cluster3):
     good, bad = cluster3.address("n1"), "127.0.0.1:1"
     assert run("--connect", good, "--timeout", "9", "ls", DKV_CONNECT=bad).returncode == 0
@@ -93,6 +96,7 @@ def test_the_help_lists_every_command_under_a_task_and_cuts_nothing_off():
             assert "".join(f"{name} {sentence}".split()) in "".join(shown.split())
 
 
+@pytest.mark.slow
 def test_ls_prints_keys(run):
     for key in ("fruit:apple", "fruit:pear", "tree"):
         run("put", key, "value")
@@ -103,6 +107,7 @@ def test_ls_prints_keys(run):
     assert rest == keys[1:]
 
 
+@pytest.mark.slow
 def test_put_and_del_have_aliases(run):
     assert run("set", "greeting", "hello").returncode == 0
     assert run("get", "greeting").stdout == b"hello"
@@ -112,6 +117,7 @@ def test_put_and_del_have_aliases(run):
     assert re.search(rb"^  (set|rm|delete) ", run("--help").stdout, re.MULTILINE) is None
 
 
+@pytest.mark.slow
 def test_values_are_stored_and_printed_byte_for_byte(run):
     value = bytes(range(256)) * 100 + b"\n\n"
     assert run("put", "bytes", stdin=value).returncode == 0
@@ -126,6 +132,7 @@ def test_a_missing_key_gives_a_one_line_error_and_exit_status_1(run):
     assert done.stderr.startswith(b"dkv: ") and done.stderr.count(b"\n") == 1
 
 
+@pytest.mark.slow
 def test_bad_arguments_give_exit_status_2(run):
     for arguments in (
         ("put", "", "x"),
@@ -139,6 +146,7 @@ def test_bad_arguments_give_exit_status_2(run):
     assert done.returncode == 2 and b"more than 1,048,576 bytes" in done.stderr
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("words", [("put", "key"), ("password",), ("import", "-")])
 def test_no_command_reads_its_input_far_beyond_the_limit(words, tmp_path):
     with (tmp_path / "zeros").open("w+b") as file:
@@ -147,6 +155,7 @@ def test_no_command_reads_its_input_far_beyond_the_limit(words, tmp_path):
         assert done.returncode == 2 and os.lseek(file.fileno(), 0, os.SEEK_CUR) < 9 << 20
 
 
+@pytest.mark.slow
 def test_a_wrong_option_gives_a_hint_that_fits(run):
     assert run("put", "key", "-5").stderr.endswith(b'write "--" before it.\n')
     assert run("up", "--node", "3").stderr.endswith(b"mean one of: '--name', '--nodes'?)\n")
@@ -233,6 +242,7 @@ def test_new_config_writes_a_valid_file_with_a_new_cluster_id(run, tmp_path):
     assert len(ids) == 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("arguments", "words"),
     [
@@ -250,6 +260,7 @@ def test_new_config_refuses_a_cluster_that_cannot_be(run, arguments, words):
     assert words in done.stderr.decode()
 
 
+@pytest.mark.slow
 def test_status_says_that_a_paused_node_does_not_answer(cluster3, run):
     cluster3.pause("n2")
     try:
@@ -265,6 +276,7 @@ def test_status_says_that_a_paused_node_does_not_answer(cluster3, run):
         cluster3.wait_ready()
 
 
+@pytest.mark.slow
 def test_a_value_may_begin_with_a_dash(run):
     assert run("put", "dashed", "--", "-5").returncode == 0
     assert run("get", "dashed").stdout == b"-5"
@@ -272,6 +284,7 @@ def test_a_value_may_begin_with_a_dash(run):
     assert done.returncode == 2 and b'write "--" before it' in done.stderr
 
 
+@pytest.mark.slow
 def test_a_closed_output_pipe_causes_no_error_message(run):
     run("put", "piped", stdin=bytes(1000))
     for command in (["get", "piped"], ["status"], ["ring", "--nodes", "9"]):
@@ -282,6 +295,7 @@ def test_a_closed_output_pipe_causes_no_error_message(run):
         assert (done.returncode, done.stderr) == (141, b""), command
 
 
+@pytest.mark.slow
 def test_status_says_not_in_sync_until_a_wiped_node_is_filled_again(cluster3, run):
     cluster3.kill("n3")  # n2 cannot be in sync before it has compared its data with n3
     cluster3.stop("n2")
@@ -294,6 +308,7 @@ def test_status_says_not_in_sync_until_a_wiped_node_is_filled_again(cluster3, ru
         time.sleep(0.1)
 
 
+@pytest.mark.slow
 def test_an_only_node_with_damage_names_the_way_out():
     with dkv.Cluster(1) as cluster:
         with cluster.client() as client:
@@ -317,6 +332,7 @@ def files_in(state):
     return [path for path in state.rglob("*") if path.is_file()]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM, signal.SIGHUP])
 def test_up_runs_a_cluster_that_other_commands_find_and_leaves_no_files(tmp_path, number):
     with Up(tmp_path, "--nodes", "1") as up:
@@ -329,6 +345,7 @@ def test_up_runs_a_cluster_that_other_commands_find_and_leaves_no_files(tmp_path
     assert done.returncode == 3 and b"no cluster is running; start one" in done.stderr
 
 
+@pytest.mark.slow
 def test_with_two_clusters_a_command_needs_connect(tmp_path):
     with Up(tmp_path, "--nodes", "1") as first, Up(tmp_path, "--nodes", "1") as second:
         assert f"--connect {first.address('n1')}" in second.text
@@ -341,6 +358,7 @@ def test_with_two_clusters_a_command_needs_connect(tmp_path):
         assert first.run("get", "key").stdout == b"1"
 
 
+@pytest.mark.slow
 def test_commands_report_that_dkv_up_was_killed(tmp_path):
     with Up(tmp_path, "--nodes", "1") as up:
         up.process.kill()
@@ -353,6 +371,7 @@ def test_commands_report_that_dkv_up_was_killed(tmp_path):
         assert again.run("status").returncode == 0
 
 
+@pytest.mark.slow
 def test_up_names_a_node_that_ended_and_the_command_that_restarts_it(tmp_path):
     state = tmp_path / "with a space"
     state.mkdir()
@@ -381,6 +400,7 @@ def test_up_tells_which_node_is_paused(tmp_path):
         up.read_until("node n2 is back")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("nodes", "copies"), [(2, 2), (3, 3), (4, 3)])
 def test_up_tells_which_failures_each_write_level_survives(tmp_path, nodes, copies):
     """And it is true: so many nodes are killed, and every put succeeds; one more, and some fail."""
@@ -409,6 +429,7 @@ def client_fails(client, values, level):
     return any(isinstance(result, dkv.Error) for result in results)
 
 
+@pytest.mark.slow
 def test_up_refuses_a_directory_in_use_and_changes_nothing(tmp_path):
     directory = tmp_path / "data"
     with Up(tmp_path, "--nodes", "1", "--directory", str(directory)) as up:

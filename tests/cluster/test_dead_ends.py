@@ -62,6 +62,7 @@ def check_keys(cluster, nodes):
         client.put_many(KEYS)
 
 
+@pytest.mark.slow
 def test_one_plan_replaces_two_dead_nodes(cluster, tmp_path):
     cluster.kill("n4")
     cluster.kill("n5")
@@ -81,6 +82,7 @@ def test_one_plan_replaces_two_dead_nodes(cluster, tmp_path):
         check_keys(cluster, ("n1", "n2", "n3", "n6", "n7"))
 
 
+@pytest.mark.slow
 def test_apply_names_the_command_that_ends_the_wait_for_a_second_dead_node(cluster, tmp_path):
     cluster.kill("n4")
     cluster.kill("n5")
@@ -95,6 +97,7 @@ def test_apply_names_the_command_that_ends_the_wait_for_a_second_dead_node(clust
     check_keys(cluster, ("n1", "n2", "n3"))
 
 
+@pytest.mark.slow
 def test_a_cancellation_goes_on_without_a_node_that_is_declared_lost(cluster, tmp_path):
     """The new node never starts, and n5 dies. It stays a member until the next change."""
     with free_ports(1) as (port,), cluster.client() as client:

@@ -98,6 +98,7 @@ def test_the_command_line(cluster3, client3):
     assert refused.returncode == 2 and b"ttl must be" in refused.stderr
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("form", [[], ["--json"]], ids=["compact", "readable"])
 def test_backups_keep_the_ends(cluster3, client3, form, tmp_path):
     """Also with --restore, which writes the keys again."""

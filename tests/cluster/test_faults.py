@@ -134,6 +134,7 @@ def test_a_slow_link_delays_writes(cluster, client, arguments, size, least):
     assert seconds_of(lambda: client.put(key_of(cluster, "n1"), bytes(size))) >= least
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("speed", [{}, {"bytes_per_second": 1e8}])
 def test_another_speed_releases_what_waits(cluster, client, speed):
     """Otherwise these writes would take days."""
@@ -197,6 +198,7 @@ def test_a_refused_deletion_gets_no_advice_to_delete(nodes):
             assert "delete keys" not in str(caught.value)
 
 
+@pytest.mark.slow
 def test_a_change_that_waits_for_a_full_member_warns_and_goes_on(monkeypatch):
     def make_room(text):
         heard.append(text)
@@ -361,6 +363,7 @@ def test_that_finds_only_those_of_the_fixture(dkv_client, dkv_cluster):
 """
 
 
+@pytest.mark.slow
 def test_a_cluster_that_tests_share_is_healthy_for_the_next_one(tmp_path):
     (tmp_path / "test_sharing.py").write_text(SHARING_TESTS)
     done = subprocess.run(

@@ -49,6 +49,7 @@ def test_deletions_are_forgotten_by_all_nodes(cluster):
         assert client.get_many(KEYS) == [b"value"] * 100 + [None] * 1900
 
 
+@pytest.mark.slow
 def test_hot_keys_stop_neither_forgetting_nor_verify(cluster):
     stop = threading.Event()
 
@@ -102,6 +103,7 @@ def test_expired_keys_leave_a_full_index():
         wait_until(lambda: not refuses("later"), lambda: str(client.status()))
 
 
+@pytest.mark.slow
 def test_a_node_that_was_away_brings_no_deleted_key_back(cluster):
     """The others keep the deletions until it has heard of them."""
     with cluster.client() as client:
@@ -125,6 +127,7 @@ def test_a_node_that_was_away_brings_no_deleted_key_back(cluster):
         assert list(client.keys()) == []
 
 
+@pytest.mark.slow
 def test_a_dead_node_delays_only_the_deletions_of_its_own_keys(tmp_path):
     timing = {"forget_ms": FORGET_MS}
     with (
@@ -148,6 +151,7 @@ def test_a_dead_node_delays_only_the_deletions_of_its_own_keys(tmp_path):
         assert certificate.converged and certificate.records == 0
 
 
+@pytest.mark.slow
 def test_an_old_copy_of_a_disk_brings_no_deleted_key_back(cluster, tmp_path):
     """Even if the other nodes have forgotten that the keys were deleted."""
     with cluster.client() as client:
@@ -168,6 +172,7 @@ def test_an_old_copy_of_a_disk_brings_no_deleted_key_back(cluster, tmp_path):
         assert client.get_many(KEYS) == [None] * 2000
 
 
+@pytest.mark.slow
 def test_a_backup_brings_back_keys_whose_deletion_was_forgotten(cluster, tmp_path):
     """They are new writes, so they stay. Keys that were changed later stay as they are."""
     backup = str(tmp_path / "backup.dkv")

@@ -59,6 +59,7 @@ def test_deleted_keys_free_a_full_disk(small_disk: Path, tmp_path: Path) -> None
         assert "was not closed cleanly" not in cluster.logs("n2")
 
 
+@pytest.mark.slow
 def test_expired_keys_free_a_full_disk_that_has_missed_writes(
     small_disk: Path, tmp_path: Path
 ) -> None:

@@ -256,6 +256,7 @@ REFUSED = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("data", "said"), REFUSED, ids=[said for _, said in REFUSED])
 def test_a_refusal_names_the_line_and_the_cause(data, said):
     with pytest.raises(DamagedError, match=f"^{said}"):
@@ -321,6 +322,7 @@ def test_an_endless_line_is_refused_at_the_limit(start, text, line, limit, monke
     assert file.given < 1.1 * limit
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("start", "row"), [(b"key,value\n", b"a,1\n"), (b"\n", b'{"key": "a", "value": [1]}\n')]
 )

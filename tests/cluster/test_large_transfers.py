@@ -148,6 +148,7 @@ def test_a_watch_sees_no_change_if_only_the_pages_differ(target):
             next(watch)
 
 
+@pytest.mark.slow
 def test_listings_and_the_shell_know_all_types(source, cluster3, client3):
     lines = run(cluster3, "ls", "all:", "-l").splitlines()
     assert len(lines) == 12 and {"zset   all:sorted_set 3000", "stream all:empty"} < set(lines)
@@ -184,6 +185,7 @@ def test_redis_clients_list_all_types(other, target):
 # ---- files ----
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("form", FORMS)
 def test_an_export_moves_everything(form, source, cluster3, client3, other, target, tmp_path):
     file = tmp_path / "backup"
@@ -207,6 +209,7 @@ def test_only_files_with_parts_have_format_4(source, cluster3, tmp_path):
         assert file.read_bytes().startswith(b"dkv export %d\n" % number)
 
 
+@pytest.mark.slow
 def test_a_tree_below_a_mib_can_be_imported_into_its_own_cluster(other, target, tmp_path):
     items = fill(target, "list", "jobs", 100)
     run(other, "export", tmp_path / "backup")
@@ -341,6 +344,7 @@ def test_the_steps_of_an_import_are_checked(target):
         target.command("DKV.DUMP", "key", "junk", 0, 0)
 
 
+@pytest.mark.slow
 def test_items_that_touch_too_many_pages_are_sent_in_halves(target):
     large = [(b"large %d" % i, bytes(200_000)) for i in range(150)]
     small = [(b"%d" % i, b"") for i in range(2000)]
@@ -415,6 +419,7 @@ def test_people_can_write_streams_and_large_collections(other, target):
     assert list(target.list("l", codec="json")) == numbers
 
 
+@pytest.mark.slow
 def test_a_key_passes_through_files_in_bounded_memory(other, target, tmp_path):
     file = tmp_path / "backup"
     for _ in range(24):

@@ -10,6 +10,7 @@ import dkv
 KEYS = [f"key {i}" for i in range(6)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("earlier", [0, 1, 5], ids=["new client", "one write", "five writes"])
 def test_a_paused_coordinator_applies_no_write_that_was_given_up(earlier):
     with dkv.Cluster(3) as cluster, cluster.client() as other:

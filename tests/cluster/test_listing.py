@@ -89,12 +89,14 @@ def test_a_listing_continues_after_any_key(client):
         client.put(keys[at], b"value")
 
 
+@pytest.mark.slow
 def test_a_listing_may_be_left_early(client):
     client.put_many(numbered(10_000))
     assert len(list(itertools.islice(client.keys(), 3))) == 3
     assert len(set(client.keys())) == 10_000
 
 
+@pytest.mark.slow
 def test_changes_during_a_listing_hide_no_other_key(client):
     """Keys that exist all the time are listed once while others come, change and go."""
     items = numbered(20_000)
@@ -120,6 +122,7 @@ def test_changes_during_a_listing_hide_no_other_key(client):
         writer.join()
 
 
+@pytest.mark.slow
 def test_dead_nodes_hide_no_keys():
     items = numbered(5000)
     with dkv.Cluster(5) as cluster, cluster.client() as client:
@@ -156,6 +159,7 @@ def bytes_read(cluster) -> int:
     return sum(int(text.split()[1]) for text in texts)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("durability", ["always", "memory"])
 def test_a_prefix_is_found_without_reading_the_other_keys(durability):
     """Each way has its own prefix, so none profits from the search of another."""
@@ -235,6 +239,7 @@ def test_a_pattern_may_begin_with_the_longest_key(five, client):
         assert port.keys(key + b"-*") == []
 
 
+@pytest.mark.slow
 def test_only_the_first_listing_of_a_client_asks_a_node_that_hangs(five, client):
     def listing():
         asked = []

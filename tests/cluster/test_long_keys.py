@@ -34,6 +34,7 @@ def test_redis_clients_use_them(cluster):
         assert port.eval(script, 0) == 10 and port.dbsize() == 191
 
 
+@pytest.mark.slow
 def test_they_are_repaired_moved_and_found_after_a_restart(cluster):
     cluster.kill("n3")
     cluster.wipe("n3")
@@ -52,6 +53,7 @@ def test_they_are_repaired_moved_and_found_after_a_restart(cluster):
         assert sorted(client.keys("q:1")) == KEYS[100:200]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("form", ["--snapshot", "--json"])
 def test_they_are_exported_and_imported(cluster, tmp_path, form):
     file = str(tmp_path / "keys")

@@ -86,6 +86,7 @@ def slow_node(tmp_path: Path, report: str) -> Path:
     return program
 
 
+@pytest.mark.slow
 def test_waits_for_a_node_that_reports_progress(tmp_path, monkeypatch):
     with dkv.Cluster(1, 1) as cluster:
         cluster.stop("n1")

@@ -45,6 +45,7 @@ def test_restarts_that_wait_for_ready_lose_nothing_from_memory():
         assert client.get_many(KEYS) == [b"value"] * len(KEYS)
 
 
+@pytest.mark.slow
 def test_a_node_that_has_missed_deletions_asks_the_others():
     with dkv.Cluster(3, limits=CRAWLS) as cluster, cluster.client(timeout=20) as client:
         client.put_many(dict.fromkeys(KEYS, "value"))
@@ -103,6 +104,7 @@ def port_of(cluster, node):
     return redis.Redis.from_url(f"redis://{cluster.plain_address(node)}")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("informed", "wipes"), [([], False), (["n2"], False), (["n2"], True)])
 def test_a_node_that_returns_is_ready_when_all_others_have_connected(informed, wipes):
     with dkv.Cluster(3) as cluster, gates(cluster) as admit:
@@ -147,6 +149,7 @@ def test_a_running_node_is_ready_as_long_as_one_other_can_connect():
         wait_ready(cluster, "n3", meanwhile=answer_after_a_write)
 
 
+@pytest.mark.slow
 def test_a_node_of_a_new_cluster_notices_that_no_other_can_connect():
     with dkv.Cluster(3, timing={"silence_ms": 500}) as cluster, gates(cluster) as admit:
         for node in cluster.nodes:

@@ -47,6 +47,7 @@ def test_one_of_three_nodes_goes_on_and_gets_company(tmp_path: Path) -> None:
         assert client.get("key 7") == b"new" and client.get("key 8") == KEYS["key 8"]
 
 
+@pytest.mark.slow
 def test_keys_survive_if_one_of_their_nodes_does(tmp_path: Path) -> None:
     lost = ("n1", "n2", "n3")
     with dkv.Cluster(5, 3, directory=tmp_path) as cluster, cluster.client() as client:
@@ -86,6 +87,7 @@ def test_nodes_that_were_leaving_stay_if_they_are_needed(cluster3: dkv.Cluster) 
         assert recovery.replication == replication
 
 
+@pytest.mark.slow
 def test_a_node_that_was_only_frozen_learns_that_it_is_lost(tmp_path: Path) -> None:
     """One of two nodes is only half, so it needs a recovery too."""
     with dkv.Cluster(2, 2, directory=tmp_path) as cluster, cluster.client(timeout=2) as client:
@@ -102,6 +104,7 @@ def test_a_node_that_was_only_frozen_learns_that_it_is_lost(tmp_path: Path) -> N
         assert client.get("key 1") == b"new" and client.nodes == ("n1",)
 
 
+@pytest.mark.slow
 def test_a_cluster_with_new_disks_can_change_again(tmp_path: Path) -> None:
     """Two of three nodes have forgotten how they voted."""
     with dkv.Cluster(3, 3, directory=tmp_path) as cluster, cluster.client() as client:

@@ -86,6 +86,7 @@ def test_one_direction_can_be_dropped_alone(relay, ends):
     assert receives_nothing(a)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("pair", [("a", "b"), ("b", "a")])
 def test_attempts_to_connect_get_no_answer_if_one_direction_is_dropped(relay, listener, pair):
     for _ in range(2):

@@ -71,6 +71,7 @@ def test_requests_wait_for_a_node_that_has_announced_its_return():
         assert client.get_many(["short", "gone"], read="all") == [None, None]
 
 
+@pytest.mark.slow
 def test_nobody_waits_for_a_node_that_was_stopped_or_has_crashed():
     with dkv.Cluster(3) as cluster, cluster.client(timeout=60) as client:
         client.put("key", "value")
@@ -97,6 +98,7 @@ def test_a_redis_connection_ends_after_the_commands_that_have_arrived():
         assert answers.read() == b"".join(b":%d\r\n" % i for i in range(2, 11))
 
 
+@pytest.mark.slow
 def test_the_check_names_what_is_in_the_way():
     with dkv.Cluster(3) as cluster:
         cluster.restart("n2")

@@ -7,6 +7,8 @@ second.
 import shutil
 import time
 
+import pytest
+
 import dkv
 
 
@@ -29,6 +31,7 @@ def test_a_restored_directory_is_noticed(tmp_path):
         assert set(found) == {b"new"}
 
 
+@pytest.mark.slow
 def test_a_truncated_log_is_noticed(tmp_path):
     """The last megabyte of confirmed records is cut off after a kill."""
     with dkv.Cluster(3, directory=tmp_path) as cluster, cluster.client(write="quorum") as client:

@@ -81,6 +81,7 @@ def test_a_look_shows_every_type_and_counts_as_no_request(cluster):
         assert watch.look("s")["counts"]["reads"] == 0
 
 
+@pytest.mark.slow
 def test_a_look_shows_dead_and_silent_nodes_and_what_others_notice(cluster):
     with cluster.client(timeout=2) as client:
         watch = Watch(client)
@@ -141,6 +142,7 @@ def sockets():
     return {one for one in found if one.startswith("socket:")}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("tls", [False, True])
 def test_looks_keep_their_connections_and_replace_those_of_a_restarted_node(tls):
     with dkv.Cluster(3, tls=tls) as cluster, cluster.client(timeout=PATIENCE_S) as client:
@@ -157,6 +159,7 @@ def test_looks_keep_their_connections_and_replace_those_of_a_restarted_node(tls)
         assert states(watch) == ["running"] * 3
 
 
+@pytest.mark.slow
 def test_a_slow_node_has_the_whole_timeout_to_answer(cluster):
     with cluster.client(timeout=PATIENCE_S) as client:
         watch = Watch(client)
@@ -167,6 +170,7 @@ def test_a_slow_node_has_the_whole_timeout_to_answer(cluster):
         resuming.join()
 
 
+@pytest.mark.slow
 def test_looks_do_not_wait_for_a_silent_node_again_but_notice_its_return(cluster, monkeypatch):
     with cluster.client(timeout=2) as client:
         watch, asked, status = Watch(client), [], client._status

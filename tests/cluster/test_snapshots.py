@@ -155,6 +155,7 @@ def test_asyncio_has_snapshots(cluster3):
 # ---- exports ----
 
 
+@pytest.mark.slow
 def test_an_export_that_cannot_be_a_snapshot_says_so(tmp_path):
     file = tmp_path / "backup"
     with dkv.Cluster(3) as cluster, cluster.client() as client:
@@ -237,6 +238,7 @@ def test_an_export_never_loses_its_snapshot_silently(
     assert len(ended) == takes and not list(tmp_path.iterdir())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("failures", "warns"), [(2, False), (3, True)])
 def test_an_export_begins_again_twice_and_then_goes_on_without_a_snapshot(
     failures, warns, cluster3, client3, tmp_path, monkeypatch

@@ -23,6 +23,7 @@ def texts(shown):
     return ["".join(one.itertext()) for one in picture.iter("{http://www.w3.org/2000/svg}text")]
 
 
+@pytest.mark.slow
 def test_a_run_outlasts_a_node_that_is_dead_from_the_start(monkeypatch):
     monkeypatch.setenv("DKV_USER", "of another cluster")
     with dkv.Cluster(3, tls=True) as cluster:

@@ -122,6 +122,7 @@ def test_changed_certificates_are_used_without_a_restart(cluster):
     works(cluster)
 
 
+@pytest.mark.slow
 def test_a_new_authority_replaces_the_old_one_while_the_cluster_works(tmp_path):
     """First everybody trusts both, then gets a certificate of the new one."""
     with dkv.Cluster(3, directory=tmp_path / "cluster", tls=True) as cluster:
@@ -160,6 +161,7 @@ def test_a_node_continues_with_its_former_certificate_if_the_new_one_is_wrong(cl
     file.write_text(valid)
 
 
+@pytest.mark.slow
 def test_commands_find_the_certificates_of_dkv_up(tmp_path):
     with Up(tmp_path, "--nodes", "1", "--tls") as up:
         assert "Connections are encrypted" in up.text

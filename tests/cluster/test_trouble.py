@@ -43,6 +43,7 @@ def assert_visible(cluster, client, cause, words):
     assert f"refused ({cause}): " in shown and words in shown
 
 
+@pytest.mark.slow
 def test_an_index_warns_before_it_is_full_and_says_what_to_do():
     limits = {"index_memory": 1 << 20}
     with dkv.Cluster(1, 1, limits=limits) as cluster, cluster.client(timeout=PATIENCE_S) as client:

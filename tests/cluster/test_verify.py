@@ -57,6 +57,7 @@ def test_verify_is_inconclusive_while_a_node_is_down(cluster):
     assert status == 3 and "no answer: n4" in output
 
 
+@pytest.mark.slow
 def test_verify_reaches_a_node_as_soon_as_it_is_back(cluster):
     """Even if the client has just failed to connect to it several times."""
     with cluster.client() as client:

@@ -179,6 +179,7 @@ assert [one.get() for one in many] == [b"1"] * 100
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("program", [FORK, GEVENT], ids=["fork", "gevent"])
 def test_in_other_programs(cluster3, program):
     done = run_python(program, cluster3.address("n1"))
@@ -249,6 +250,7 @@ def test_locks_and_memoize_wait_with_a_watch(cluster3, client3):
         assert other.result()
 
 
+@pytest.mark.slow
 def test_a_watcher_never_goes_back_and_reaches_each_last_state(tmp_path):
     with (
         dkv.Cluster(4, 3, directory=tmp_path) as cluster,

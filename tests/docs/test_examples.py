@@ -220,6 +220,7 @@ def sections(text):
     return {key: lines for lines, key in found}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "page",
     ["docs/reference/configuration.md", "docs/deploy.md", "docs/queues.md", "docs/security.md"],
@@ -263,6 +264,7 @@ def deploy(shell, more=""):
     return rest
 
 
+@pytest.mark.slow
 def test_the_page_for_security(shell):
     (users,) = (text for text in blocks("docs/security.md", "yaml") if text.startswith("users"))
     deploy(shell, with_password(users))
@@ -272,6 +274,7 @@ def test_the_page_for_security(shell):
         exec(shell.here(example), {})
 
 
+@pytest.mark.slow
 def test_the_page_for_upgrades(shell):
     """tests/releases shows the same with the former release, and the text of `dkv status`."""
     for example in deploy(shell):
@@ -280,6 +283,7 @@ def test_the_page_for_upgrades(shell):
         shell.run(example.replace("sudo systemctl restart dkv-node\n", ""))
 
 
+@pytest.mark.slow
 def test_a_cluster_goes_through_all_operations(shell):
     def kill(node):
         shell.nodes[node].close()

@@ -69,6 +69,7 @@ def test_databases_stay_apart_through_restarts_a_lost_disk_and_a_join(tmp_path):
             assert client.dbsize() == len(KEYS) - 1
 
 
+@pytest.mark.slow
 def test_databases_stay_apart_when_merge_copies_their_records(tmp_path):
     with dkv.Cluster(1, 1, directory=tmp_path) as cluster:
         fill(cluster)

@@ -30,6 +30,7 @@ def test_a_wait_returns_each_new_state(kv, d, client3):
     assert (other.changed, other.present) == (True, False)
 
 
+@pytest.mark.slow
 def test_no_change_is_no_error_even_if_the_deadline_comes_first(kv, d):
     known = kv.Wait(d.WaitRequest(key=b"quiet")).state
     reply = kv.Wait(d.WaitRequest(key=b"quiet", known=known, timeout_ms=60000), timeout=2)

@@ -278,6 +278,7 @@ def paused(stubs, tmp_path):
         yield cluster, channel, kv
 
 
+@pytest.mark.slow
 def test_a_write_that_exceeds_its_deadline_names_the_nodes_that_hold_it(paused, d, refused):
     _, _, kv = paused
     request = d.PutRequest(key=b"key", value=b"after", timeout_ms=300)
@@ -287,6 +288,7 @@ def test_a_write_that_exceeds_its_deadline_names_the_nodes_that_hold_it(paused, 
     assert error.version.hlc
 
 
+@pytest.mark.slow
 def test_the_deadline_of_the_grpc_call_is_respected_too(paused, d):
     _, _, kv = paused
     with pytest.raises(grpc.RpcError) as caught:
@@ -294,6 +296,7 @@ def test_the_deadline_of_the_grpc_call_is_respected_too(paused, d):
     assert caught.value.code() == grpc.StatusCode.DEADLINE_EXCEEDED
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("calls", "size"), [(1, 60_000), (100, 1000), (500, 10)])
 def test_a_paused_node_does_not_begin_calls_that_were_given_up(stubs, d, tmp_path, calls, size):
     """The cancellations reach the node behind the requests, so it reads them later."""
@@ -319,6 +322,7 @@ def test_a_paused_node_does_not_begin_calls_that_were_given_up(stubs, d, tmp_pat
         assert other.get_many([*keys, b"awaited"], read="all") == [b"later"] * calls + [b"kept"]
 
 
+@pytest.mark.slow
 def test_a_connection_has_a_limit_of_open_calls(cluster3, stubs, d):
     """Further calls wait in the client. Cancelled calls make room, and do not harm the others."""
     own_connection = [("grpc.use_local_subchannel_pool", 1)]
@@ -360,6 +364,7 @@ def test_the_health_check_says_that_a_running_node_is_serving(channel, service):
     stream.cancel()
 
 
+@pytest.mark.slow
 def test_a_watch_of_readiness_sees_that_a_node_is_alone():
     status = health_pb2.HealthCheckResponse
     with dkv.Cluster(2) as cluster, grpc.insecure_channel(cluster.address("n1")) as channel:
@@ -382,6 +387,7 @@ def test_the_health_of_an_unknown_service_is_unknown(channel):
     stream.cancel()
 
 
+@pytest.mark.slow
 def test_the_health_check_says_that_a_stopping_node_is_not_serving(paused, stubs, d):
     cluster, channel, kv = paused
     admin = stubs.admin_grpc.AdminStub(channel)
@@ -514,6 +520,7 @@ def test_reflection_answers_many_requests_at_once(channel):
     assert all({s.name for s in r.list_services_response.service} == SERVICES for r in lists)
 
 
+@pytest.mark.slow
 def test_a_client_that_does_not_read_its_answers_is_disconnected(channel):
     request = reflection_pb2.ServerReflectionRequest(file_by_filename="dkv.proto")
     enough, sent = threading.Event(), 0

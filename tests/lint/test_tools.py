@@ -33,6 +33,7 @@ def check(*command):
     assert done.returncode == 0, done.stdout
 
 
+@pytest.mark.slow
 def test_c_code_is_formatted_by_clang_format():
     files = support.project_files("csrc/*.[ch]", "node/*.[ch]", "tests/*.[ch]")
     check("clang-format", "--dry-run", "--Werror", *files)
@@ -136,6 +137,7 @@ def test_debian_packages_are_listed_with_a_reason():
             assert kind in KINDS and reason, line
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("build", ["gcc", pytest.param("asan", marks=pytest.mark.long)])
 def test_compiles_without_warnings(build):
     try:

@@ -70,6 +70,7 @@ def test_redis_clients_and_scrapers_accept_a_renewed_certificate(run, launch, ma
     """)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "refused",
     [
@@ -116,6 +117,7 @@ def configure_with_other_authority(directory, node, plain):
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("plain", ["", ", plain: 'one.db.test:8001'"], ids=["gRPC", "client port"])
 def test_a_wildcard_stands_for_one_part_of_a_host_name(launch, machine, tmp_path, plain):
     configure_with_other_authority(tmp_path, "n1", plain)

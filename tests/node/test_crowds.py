@@ -48,6 +48,7 @@ def test_idle_sessions_make_room_for_new_clients():
             assert client.get("key") == b"value"
 
 
+@pytest.mark.slow
 def test_unfinished_handshakes_are_limited():
     """The oldest ones end, but not a connection that has made a call. Others can still connect."""
     n = 1200  # more than NEWCOMERS_MAX
@@ -113,6 +114,7 @@ def pose_as_nodes_without_tls(crowd, port):
             )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("encrypted", "connect"),
     [

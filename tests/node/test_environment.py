@@ -130,6 +130,7 @@ def test_variables_do_not_count_with_a_file_and_give_no_members(check, tmp_path)
     assert status == 2 and "needs a configuration file" in output
 
 
+@pytest.mark.slow
 def test_a_file_has_the_other_settings_and_the_users(check, launch, machine, tmp_path):
     tls.issue(tmp_path / "secret/certs", {"n1": []})
     settings = tmp_path / "secret/settings.yaml"

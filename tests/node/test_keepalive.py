@@ -3,6 +3,7 @@
 import socket
 import time
 
+import pytest
 from http2 import PREFACE, SETTINGS, frame
 from processes import PATIENCE_S
 
@@ -22,6 +23,7 @@ def is_ping_accepted(connection, incoming):
     return False
 
 
+@pytest.mark.slow
 def test_a_ping_after_the_interval_is_no_abuse():
     """gRPC tolerates two early pings. So both are left after the punctual one, and no more."""
     with dkv.Cluster(1) as cluster:

@@ -80,6 +80,7 @@ def test_sighup_is_logged_and_stops_no_member(launch, config):
     assert all(f" {id}: stopped\n" in running.log for id in NODES)
 
 
+@pytest.mark.slow
 def test_a_member_that_cannot_restart_stops_no_other(launch, config, tmp_path):
     """Another member goes on, and this one too as soon as it can use its directory again."""
     running = start_all(launch, config)
@@ -126,6 +127,7 @@ def test_a_configuration_error_stops_all_members_with_status_2(launch, config, t
     assert not (tmp_path / "data").exists()
 
 
+@pytest.mark.slow
 def test_a_second_signal_kills_members_that_do_not_stop(launch, config):
     running = start_all(launch, config)
     pids = children(running)

@@ -26,6 +26,7 @@ def connect(stack: contextlib.ExitStack, cluster: dkv.Cluster) -> http2.Connecti
     return stack.enter_context(contextlib.closing(http2.Connection(cluster.address("n1"))))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("path", "connections", "gets"), [("Get", 2, 400), ("Session", 60, 40)])
 def test_unread_replies_have_a_limit(path, connections, gets):
     """The others still get their answers."""
@@ -45,6 +46,7 @@ def test_unread_replies_have_a_limit(path, connections, gets):
             wait_until(lambda: "too slowly" in cluster.logs("n1"), "the log does not say why")
 
 
+@pytest.mark.slow
 def test_connections_that_nobody_reads_are_closed():
     """Their clients allow the node to send, so gRPC keeps the replies until it can write them."""
     connections, gets = 60, 50
@@ -78,6 +80,7 @@ def connect_redis(stack: contextlib.ExitStack, cluster: dkv.Cluster) -> socket.s
     return stack.enter_context(socket.create_connection((host, int(port)), PATIENCE_S))
 
 
+@pytest.mark.slow
 def test_answers_that_wait_for_a_slow_write_have_a_limit():
     with dkv.Cluster(3) as cluster, cluster.client() as client, contextlib.ExitStack() as stack:
         client.put("large", bytes(VALUE_BYTES))
@@ -101,6 +104,7 @@ def read_values(connection: socket.socket, n: int) -> None:
             assert head + lines.read(VALUE_BYTES + 2) == answer
 
 
+@pytest.mark.slow
 def test_a_crowd_gets_large_values_in_turn():
     """A node that read all of them at once would not answer the other nodes meanwhile."""
     n = 300
@@ -132,6 +136,7 @@ def put_elsewhere(cluster: dkv.Cluster) -> bytes:
     return f"GET {key}\r\n".encode()
 
 
+@pytest.mark.slow
 def test_a_crowd_does_not_overfill_the_link_to_another_node():
     with dkv.Cluster(2, 1) as cluster, contextlib.ExitStack() as stack:
         get = put_elsewhere(cluster)
@@ -147,6 +152,7 @@ def test_a_crowd_does_not_overfill_the_link_to_another_node():
             read_values(connection, 1)
 
 
+@pytest.mark.slow
 def test_only_gets_from_other_nodes_queue_behind_a_crowd():
     """The crowd waits for a node that is paused, so it ends only with its deadlines."""
     with (
@@ -170,6 +176,7 @@ def test_only_gets_from_other_nodes_queue_behind_a_crowd():
         cluster.resume("n2")
 
 
+@pytest.mark.slow
 def test_a_pipeline_of_large_values_may_follow_small_ones():
     """The node expects short answers then."""
     with dkv.Cluster(1) as cluster, cluster.client() as client, contextlib.ExitStack() as stack:
@@ -182,6 +189,7 @@ def test_a_pipeline_of_large_values_may_follow_small_ones():
         read_values(connection, 250)
 
 
+@pytest.mark.slow
 def test_stalled_uploads_make_room_for_others():
     """Until then, further large values are refused with an answer. Idle clients stay."""
     head = b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$%d\r\n" % VALUE_BYTES
@@ -258,6 +266,7 @@ def test_listings_avoid_a_node_that_does_not_answer():
         cluster.resume("n2")
 
 
+@pytest.mark.slow
 def test_only_some_clients_list_keys_at_once():
     """Each listing may need a connection to another node. Here these nodes do not answer."""
     with dkv.Cluster(5, 3) as cluster, contextlib.ExitStack() as stack:

@@ -151,6 +151,7 @@ def test_a_subscriber_of_events_without_a_right_stays_and_gets_no_other_message(
     assert alice("ping") == ["pong", ""]
 
 
+@pytest.mark.slow
 def test_scripts_need_a_right_of_their_own_on_all_ports(secured, ports):
     alice, jobs = secured.connect(), secured.connect("jobs")
     assert alice("auth", "alice", "open sesame") == "OK"
@@ -189,6 +190,7 @@ def test_rights_apply_to_each_key_of_a_command_or_a_script(secured):
     assert jobs(*call, "rename", "app:1", "app:4") == "OK"
 
 
+@pytest.mark.slow
 def test_rights_apply_to_each_stream_of_a_read(secured):
     jobs, reports, alice = secured.connect("jobs"), secured.connect("reports"), secured.connect()
     assert alice("auth", "alice", "open sesame") == "OK"
@@ -319,6 +321,7 @@ def test_rights_apply_only_in_the_databases_of_a_user(secured):
     assert "cannot undo a login" in reports("reset")
 
 
+@pytest.mark.slow
 def test_channels_and_blocking_pops_need_the_rights_of_keys(secured):
     alice, node, reports, cache = (secured.connect(n) for n in (None, "n2", "reports", "cache"))
     assert alice("auth", "alice", "open sesame") == "OK"
@@ -372,6 +375,7 @@ def test_certificates_log_in_by_themselves(secured):
     assert unknown == Refused("NOAUTH your certificate does not name a user of this cluster")
 
 
+@pytest.mark.slow
 def test_a_name_or_a_password_does_not_end_at_a_nul(secured):
     client = secured.connect()
     assert client("auth", "alice\0", "open sesame").startswith("WRONGPASS")
@@ -379,6 +383,7 @@ def test_a_name_or_a_password_does_not_end_at_a_nul(secured):
     assert client("auth", "alice", "open sesame") == "OK"
 
 
+@pytest.mark.slow
 def test_strangers_learn_nothing(secured):
     stranger = secured.connect()
     needs_login = Refused("NOAUTH Authentication required.")
@@ -401,6 +406,7 @@ def test_strangers_cannot_send_much(secured):
             stranger("ping")
 
 
+@pytest.mark.slow
 def test_who_guesses_many_passwords_has_to_wait_and_others_have_not(secured):
     user = secured.connect("n1")
     guessers = [secured.connect(source="127.0.0.2") for _ in range(50)]
@@ -436,6 +442,7 @@ def test_a_client_with_tls_is_refused_by_a_port_without(launch, ports, tmp_path)
     assert "WRONGPASS" in good("auth", "alice", "open sesame")
 
 
+@pytest.mark.slow
 def test_new_certificates_are_used_without_a_restart(secured):
     def serial():
         return secured.connect().socket.getpeercert()["serialNumber"]
@@ -446,6 +453,7 @@ def test_new_certificates_are_used_without_a_restart(secured):
     assert open_before("ping") == "PONG"
 
 
+@pytest.mark.slow
 def test_anybody_may_ask_for_the_health_but_only_users_for_the_metrics(secured):
     def ask(path, login="", certificate=None):
         client = secured.connect(certificate)
@@ -467,6 +475,7 @@ def test_anybody_may_ask_for_the_health_but_only_users_for_the_metrics(secured):
     assert ask("/metrics", certificate="unknown") == "401"
 
 
+@pytest.mark.slow
 def test_the_python_client_logs_in_to_publish_and_subscribe(secured):
     with dkv.connect(
         f"127.0.0.1:{secured.port}",
@@ -483,6 +492,7 @@ def test_the_python_client_logs_in_to_publish_and_subscribe(secured):
                 refused()
 
 
+@pytest.mark.slow
 def test_statistics_show_a_user_only_its_keys_and_connections(secured, ports):
     """The admin "cache" may not read database 0, and "reports" may read all of it."""
     admin, reports, alice = secured.connect("cache"), secured.connect("reports"), secured.connect()

@@ -208,6 +208,7 @@ def test_the_text_without_tls_cannot_choose_who_gets_the_password(tmp_path, name
     assert is_trusted or "does not name 127.0.0.1" in str(failure.value)
 
 
+@pytest.mark.slow
 def test_commands_export_and_import_a_long_value(mixed, tmp_path):
     def run(*arguments):
         variables = {"DKV_CONNECT": f"127.0.0.1:{mixed.port}", "DKV_TLS": str(mixed.certificates)}

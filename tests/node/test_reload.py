@@ -162,6 +162,7 @@ def test_the_first_users_need_a_restart(node):
     assert node.accepts("reports")
 
 
+@pytest.mark.slow
 def test_a_member_has_the_new_users_also_after_its_restart(node):
     node.start(f"web: {user('one')}", "--members", "1")
     node.reload(f"web: {user('two')}")

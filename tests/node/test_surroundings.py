@@ -11,6 +11,7 @@ nodes: {n1: {address: "127.0.0.1:7001", plain: "127.0.0.1:8001"}}
 """
 
 
+@pytest.mark.slow
 def test_on_overlayfs_only_cold_reads_go_to_other_threads(launch, machine, tmp_path):
     """The node starts more threads as soon as several reads wait for the disk."""
     if machine.shell("stat -f -c %T .").strip() in ("tmpfs", "overlayfs"):
@@ -53,6 +54,7 @@ LIMITS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("place", LIMITS)
 def test_the_index_keeps_to_the_memory_limit_of_its_group(launch, machine, tmp_path, place):
     """The groups are imitated by ordinary files. The limit leaves room for some thousand keys."""
@@ -76,6 +78,7 @@ def test_the_index_keeps_to_the_memory_limit_of_its_group(launch, machine, tmp_p
     assert output == ("" if place == "another service" else "OutOfMemoryError\n")
 
 
+@pytest.mark.slow
 def test_client_ports_of_a_local_cluster_follow_its_port_if_they_are_free(machine):
     machine.python("""
         import socket

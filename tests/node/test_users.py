@@ -62,6 +62,7 @@ def files_of(secured, name):
     }
 
 
+@pytest.mark.slow
 def test_a_missing_right_shows_in_the_status_but_only_the_log_names_the_user(secured):
     with secured.connect("alice", "open sesame") as alice:
         wait_for_success(lambda: alice.put("app:1", "value"))
@@ -112,6 +113,7 @@ def test_users_may_do_only_what_their_rights_allow(secured):
         node.put("other", "nodes may do everything")
 
 
+@pytest.mark.slow
 def test_a_snapshot_gives_no_further_rights(secured):
     with secured.connect("alice", "open sesame") as alice:
         wait_for_success(lambda: alice.snapshot().close())  # a new cluster has yet to reach level 3
@@ -130,6 +132,7 @@ def test_a_snapshot_gives_no_further_rights(secured):
         assert isinstance(result, errors.PermissionDeniedError) and "receipts" in str(result)
 
 
+@pytest.mark.slow
 def test_an_export_names_the_databases_that_its_user_may_not_read(secured, tmp_path):
     def export(*options):
         command = [sys.executable, "-m", "dkv", "export", tmp_path / "backup", "--prefix", "app:"]
@@ -167,6 +170,7 @@ def test_a_node_reads_the_new_map_of_a_change_only_for_operators(secured):
         channel.unary_unary("/dkv.v1.Admin/Change")(b"no map", metadata=metadata)
 
 
+@pytest.mark.slow
 def test_strangers_learn_nothing(secured):
     """A wrong password and an unknown name get the same answer."""
     for user, password in (("alice", "wrong"), ("bob", "open sesame"), ("reports", "")):
@@ -204,6 +208,7 @@ def test_a_user_cannot_act_as_a_node(secured, tmp_path):
     assert caught.value.code() == grpc.StatusCode.PERMISSION_DENIED
 
 
+@pytest.mark.slow
 def test_the_command_line_takes_name_and_password_from_the_environment(secured):
     environment = {"DKV_CONNECT": secured.address, "DKV_TLS": secured.certificates}
     environment |= {"DKV_USER": "alice", "DKV_PASSWORD": "open sesame"}

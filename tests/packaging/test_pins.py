@@ -106,6 +106,7 @@ def check_refused(program: ModuleType, status: int) -> None:
     assert not (program.APT / "sources/sample").exists()
 
 
+@pytest.mark.slow
 def test_the_pinned_version_is_preferred_to_a_newer_one(program, mirror, capsys):
     mirror.publish("1.2", "1.10")
     program.PINS.write_text(f"bookworm sample 1.2 {mirror.sha256('1.2')}\n")
@@ -113,6 +114,7 @@ def test_the_pinned_version_is_preferred_to_a_newer_one(program, mirror, capsys)
     assert "instead" not in capsys.readouterr().out
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("form", ["list", "sources"])
 def test_a_pin_may_name_another_release_than_that_of_the_system(program, mirror, keys, form):
     newer = Mirror(mirror.directory.with_name("trixie"), keys)
@@ -137,6 +139,7 @@ def test_a_pinned_version_with_another_hash_is_not_replaced(program, mirror, cap
     assert "not the pinned one" in capsys.readouterr().err
 
 
+@pytest.mark.slow
 def test_the_newest_version_replaces_a_vanished_one_until_it_is_pinned(program, mirror, capsys):
     mirror.publish("1.3", "1.10", "1.1")
     for _ in range(2):
@@ -206,6 +209,7 @@ def status_of_report(program: ModuleType, *pins: str) -> int:
     return 0
 
 
+@pytest.mark.slow
 def test_one_command_lists_all_pins_that_are_behind(program, mirror, pypi, capsys):
     mirror.publish("1.2", "1.10")
     assert status_of_report(program, "bookworm sample 1.2", "pypi tool 0.9") == 1
@@ -214,6 +218,7 @@ def test_one_command_lists_all_pins_that_are_behind(program, mirror, pypi, capsy
     assert capsys.readouterr().out == "sample 1.10 is up to date\ntool 0.10 is up to date\n"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("pin", ["bookworm other 1.2", "pypi other 1.2"])
 def test_an_unknown_package_is_not_up_to_date(program, mirror, pypi, capsys, pin):
     mirror.publish("1.2")

@@ -113,6 +113,7 @@ def portable(tmp_path_factory):
     return Portable(tmp_path_factory.mktemp("portable"))
 
 
+@pytest.mark.slow
 def test_every_module_can_be_imported(portable):
     status, output = portable.run("-c", IMPORT_ALL)
     assert status == 0, output

@@ -43,6 +43,7 @@ def archive(project: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
     return made
 
 
+@pytest.mark.slow
 def test_the_source_distribution_contains_all_sources(archive: Path) -> None:
     with tarfile.open(archive) as files:
         names = {name.partition("/")[2] for name in files.getnames()}
@@ -51,6 +52,7 @@ def test_the_source_distribution_contains_all_sources(archive: Path) -> None:
     assert not [name for name in names if name.endswith(".so")]
 
 
+@pytest.mark.slow
 def test_a_build_from_source_adds_the_page_if_it_can(archive: Path, tmp_path: Path) -> None:
     """Short makefiles stand for the two builds, which other tests run. The page needs pip."""
     run("tar", "--extract", "--strip-components=1", "--file", archive, cwd=tmp_path)
@@ -109,6 +111,7 @@ def error_of_pip(project: Path, path: Path) -> str:
     return line.partition("error: ")[2]
 
 
+@pytest.mark.slow
 def test_the_error_has_the_command_that_installs_missing_debian_packages(
     project: Path, bare_path: Path
 ) -> None:
@@ -123,6 +126,7 @@ def test_the_error_has_the_command_that_installs_missing_debian_packages(
     )
 
 
+@pytest.mark.slow
 def test_on_other_systems_the_error_lists_the_missing_programs(
     project: Path, bare_path: Path
 ) -> None:

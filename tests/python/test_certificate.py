@@ -130,11 +130,13 @@ def test_writes_in_flight_are_no_difference():
     assert certificate_with_hot_key({}).converged
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("changes", [{500: 9}, {501: 4}, {501: None}, {1099: 6}])
 def test_a_hot_key_hides_no_difference(changes):
     assert certificate_with_hot_key(changes).differences
 
 
+@pytest.mark.slow
 def test_a_range_stays_different_if_the_nodes_tell_no_spans():
     assert certificate_with_hot_key({}, tells=False).differences
 

@@ -68,6 +68,7 @@ def test_in_uses_the_default_level_of_the_client(two_of_three: dkv.Cluster) -> N
         print("key" in client)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("call", (WRITES | READS | OTHERS).values(), ids=WRITES | READS | OTHERS)
 def test_every_call_uses_the_default_timeout_of_the_client(
     cluster3: dkv.Cluster, call: Callable[..., object]

@@ -91,6 +91,7 @@ def test_a_broken_cluster_is_shown_without_waiting(
     assert shown[0] == ["3 nodes: 1 ended, 1 paused, 1 running"]
 
 
+@pytest.mark.slow
 def test_silent_nodes_are_rows_without_numbers(broken: tuple[dkv.Cluster, dkv.Client]) -> None:
     cluster, client = broken
     answers = client.status(timeout=2)

@@ -19,6 +19,7 @@ MODULES = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", MODULES)
 def test_examples_work(
     name: str, cluster3: dkv.Cluster, client3: dkv.Client, tmp_path: Path

@@ -115,6 +115,7 @@ def run(code: str, *args: str | Path) -> subprocess.CompletedProcess[str]:
     return run_python(BEGIN + code, *args)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ENDINGS)
 def test_python_exits_cleanly_with(name: str, cluster3: dkv.Cluster, tmp_path: Path) -> None:
     """The process neither hangs nor crashes, and prints nothing."""
@@ -135,6 +136,7 @@ def test_a_node_is_shut_down_cleanly_when_python_exits(tmp_path: Path) -> None:
 # ---- fork ----
 
 
+@pytest.mark.slow
 def test_a_forked_child_cannot_use_grpc_or_harm_its_parent(tmp_path: Path) -> None:
     """`dkv.Node` has no plain address, so its clients use gRPC."""
     code = """
@@ -190,6 +192,7 @@ if pid:
     assert (done.returncode, done.stderr) == (0, "")
 
 
+@pytest.mark.slow
 def test_a_forked_child_leaves_cluster_and_node_to_its_parent(tmp_path: Path) -> None:
     """The end of the child neither stops them nor removes their files."""
     code = """

@@ -123,6 +123,7 @@ print(process.exitcode, len(list(client.keys("pool"))))
     assert run(code, cluster3) == "0 101\n"
 
 
+@pytest.mark.slow
 def test_encrypted_connections_survive_a_fork(tmp_path: Path) -> None:
     code = """
 print(len(os.listdir("/proc/self/task")))

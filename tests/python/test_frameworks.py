@@ -127,6 +127,7 @@ assert client.get("late", None, timeout=20) is None
 """
 
 
+@pytest.mark.slow
 def test_the_wait_for_a_thread_counts_towards_the_timeout(cluster3):
     assert "Traceback" not in python("-c", NO_THREAD, cluster3.address("n1")).stderr
 

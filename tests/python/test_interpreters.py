@@ -1,5 +1,6 @@
 """dkv works in several interpreters of one process, and after a second import."""
 
+import pytest
 from processes import run_python
 
 import dkv
@@ -54,6 +55,7 @@ for module, each in ((first, client), (second, second.connect(sys.argv[1]))):
 """
 
 
+@pytest.mark.slow
 def test_subinterpreters_that_share_the_gil_can_use_dkv(cluster3: dkv.Cluster) -> None:
     """An interpreter with its own GIL cannot import dkv."""
     done = run_python(SUB, cluster3.address("n1"))

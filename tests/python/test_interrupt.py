@@ -7,6 +7,8 @@ import threading
 from itertools import takewhile
 from pathlib import Path
 
+import pytest
+
 import dkv
 
 # Each call would wait for 60 s. All together must take less, so a call that ignores Ctrl-C fails.
@@ -73,6 +75,7 @@ def python(code: str, *args: str | Path, **environment: str) -> subprocess.Popen
     )
 
 
+@pytest.mark.slow
 def test_ctrl_c_ends_all_calls_of_a_client(cluster3: dkv.Cluster) -> None:
     """The nodes do not answer during the calls. When they answer again, the client works."""
     child = python(CALLS, cluster3.address("n1"))

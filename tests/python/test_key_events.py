@@ -58,6 +58,7 @@ def test_a_long_key_comes_whole(client):
         assert {event.key for event in take(events, 3)} == {key}
 
 
+@pytest.mark.slow
 def test_a_subscriber_that_does_not_read_gets_a_gap():
     with dkv.Cluster(1) as cluster, cluster.client(timeout=60) as client:
         client.enable_events()
@@ -90,6 +91,7 @@ def test_a_gap_comes_when_the_subscription_works_again(cluster, client):
             cluster.start(node)
 
 
+@pytest.mark.slow
 def test_asyncio_changes_only_the_classes_that_it_names(dkv_cluster):
     async def main(other):
         async with dkv.aio.connect(dkv_cluster, timeout=60) as db:

@@ -40,6 +40,7 @@ def test_both_clients_see_each_item_once(kind, cluster3, client3):
         collection.copy()
 
 
+@pytest.mark.slow
 def test_the_operators_of_a_set_work_at_any_size(client3):
     remote, local = filled(client3, "set", "operators"), set(ITEMS)
     for other in ({ITEMS[7]}, local | {"x"}):
@@ -53,6 +54,7 @@ def test_the_operators_of_a_set_work_at_any_size(client3):
     assert len(remote) == len(ITEMS)
 
 
+@pytest.mark.slow
 def test_so_do_comparisons_and_slices(client3):
     items = filled(client3, "list", "compared list")
     assert items == ITEMS and items == items and items != ITEMS[:-1] and items != [*ITEMS, "x"]

@@ -48,6 +48,7 @@ def serve() -> Iterator[Serve]:
         each.close()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("reply", "then", "words"),
     [

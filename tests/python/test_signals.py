@@ -104,6 +104,7 @@ def temporary(tmp_path: Path) -> Iterator[Path]:
     wait_until(lambda: not list(tmp_path.iterdir()), f"nothing left in {tmp_path}")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", PROGRAMS)
 def test_sigterm_ends_a_program_that(name: str, temporary: Path) -> None:
     process = start(PROGRAMS[name], temporary)
@@ -137,6 +138,7 @@ def test_a_shell_sees_exit_status_143(temporary: Path) -> None:
     assert done.stdout == "143\n"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("after_s", [i / 50 for i in range(15)])
 def test_a_cluster_that_was_still_starting_leaves_nothing_behind(
     temporary: Path, after_s: float

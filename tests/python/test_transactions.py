@@ -252,6 +252,7 @@ def test_transfers_go_on_while_a_node_is_down(dkv_cluster, dkv_client):
     assert [dkv_client.transaction(transfer, id=f"{i}") for i in (1, 2, 2)] == [990, 980, 980]
 
 
+@pytest.mark.slow
 def test_too_much_work_is_the_reason_of_its_error(client3):
     client3.command("RPUSH", "unsorted", *(number * 7919 % 100_000 for number in range(60_000)))
 

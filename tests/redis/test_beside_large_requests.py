@@ -95,6 +95,7 @@ def moving(cluster, answer="runs", work=BUSY):
 # ---- other requests ----
 
 
+@pytest.mark.slow
 def test_requests_for_the_same_keys_wait_and_others_go_on(cluster, clients):
     a, b, c = clients
     begun = total(cluster, "large_requests")
@@ -128,6 +129,7 @@ def test_requests_for_the_same_keys_wait_and_others_go_on(cluster, clients):
 # ---- clients that leave ----
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("answer", "expected"), [("runs", 1), ("jobs", JOBS)])
 def test_a_client_that_times_out_and_repeats_gets_the_answer_of_one_run(
     cluster, clients, answer, expected
@@ -138,6 +140,7 @@ def test_a_client_that_times_out_and_repeats_gets_the_answer_of_one_run(
     assert state(clients[1]) == AFTER
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("answer", "expected"), [("runs", AFTER), ("jobs", BEFORE)])
 def test_without_its_client_a_request_commits_only_if_no_data_gets_lost(
     cluster, clients, answer, expected
@@ -150,6 +153,7 @@ def test_without_its_client_a_request_commits_only_if_no_data_gets_lost(
 # ---- nodes that die ----
 
 
+@pytest.mark.slow
 def test_a_request_gets_its_answer_although_another_node_dies(cluster, clients):
     with moving(cluster, "jobs") as script:
         cluster.kill("n3")
@@ -157,6 +161,7 @@ def test_a_request_gets_its_answer_although_another_node_dies(cluster, clients):
     assert state(clients[1]) == AFTER
 
 
+@pytest.mark.slow
 def test_if_its_own_node_dies_a_request_changes_nothing_and_its_keys_get_free(cluster, clients):
     _, b, c = clients
     with moving(cluster, work="while true do end") as script, ThreadPoolExecutor(1) as pool:
@@ -228,6 +233,7 @@ def answered(sockets):
     return len(poll.poll(0))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("waits", [False, pytest.param(True, marks=pytest.mark.long)])
 def test_fifty_clients_that_read_nothing_stay_within_the_pool(waits):
     """After ten seconds, the node closes those that have an answer, and serves the next ones."""

@@ -3,6 +3,7 @@
 import time
 from concurrent.futures import ThreadPoolExecutor
 
+import pytest
 from redis_clients import connect
 
 SECONDS = 6  # longer than any timer of a connection (csrc/plain/plain.h)
@@ -37,6 +38,7 @@ def load(cluster, command):
         return sent
 
 
+@pytest.mark.slow
 def test_a_bulk_load_outlasts_the_timers_of_its_connection(cluster3):
     with ThreadPoolExecutor(len(LOADS)) as pool:
         strings, hashes, items, scripts = pool.map(lambda one: load(cluster3, one), LOADS)

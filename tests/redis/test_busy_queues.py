@@ -91,6 +91,7 @@ def test_with_plain_query_one_a_last_node_answers_reads_but_no_pop():
                 client.blpop("list", 1)
 
 
+@pytest.mark.slow
 def test_a_busy_first_key_starves_no_later_one(cluster):
     def work():
         with connect(cluster, "n3") as client:

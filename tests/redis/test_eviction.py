@@ -159,6 +159,7 @@ def test_each_eviction_is_announced_once():
         assert len(announced) == len(set(announced))
 
 
+@pytest.mark.slow
 def test_a_write_waits_for_no_disk_that_is_full():
     with dkv.Cluster(3) as cluster, connect(cluster, db=1) as cache, connect(cluster) as other:
         declare(cluster, MIB)

@@ -122,6 +122,7 @@ def test_hyperloglogs_count_on(source, target, address, export):
         assert target.pfcount(key) == source.pfcount(key) > 550
 
 
+@pytest.mark.slow
 def test_large_collections_and_long_values_arrive(source, target, address, export):
     long = random.Random(1).randbytes(3 << 20)
     items = [b"%0250d" % number for number in range(5000)]

@@ -99,6 +99,7 @@ def test_libraries_have_limits(shop):
     assert len(client.function_list()) == 1
 
 
+@pytest.mark.slow
 def test_a_multi_calls_what_it_has_loaded_and_variables_do_not_last(cluster3):
     code = (
         "#!lua name=n\nlocal n = 0 redis.register_function('n', function() n = n + 1 return n end)"

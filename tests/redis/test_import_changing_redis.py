@@ -79,6 +79,7 @@ def server(monkeypatch):
         server.shutdown()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("options", ["", "?retry_on_timeout=True&health_check_interval=1"])
 @pytest.mark.parametrize("cuts", [True, False], ids=["directly", "behind a proxy"])
 @pytest.mark.parametrize("change", [{"run_id": "second"}, {"role": "slave"}], ids=str)

@@ -325,6 +325,7 @@ def test_changes_of_all_kinds_arrive(source, target, start):
     assert target.content() == source.content()
 
 
+@pytest.mark.slow
 def test_a_cache_is_not_called_equal(source, start):
     source("SET key 1")
     with dkv.Cluster(1) as own, own.client(timeout=PATIENCE_S) as client:
@@ -335,6 +336,7 @@ def test_a_cache_is_not_called_equal(source, start):
         assert status == 0 and "dkv equals Redis" in output and "except" not in output
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("pending", [3, 1100])
 def test_groups_of_streams_are_right_at_the_end(pending, source, target, follow):
     """Redis does not report these commands."""
@@ -416,6 +418,7 @@ def test_it_fetches_few_values_at_once_to_look_for_keys(source, target, follow, 
     assert max(sizes) == 2 and target.keys()[0] == [b"f"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("add", "scan"), [("HSET", "HSCAN"), ("SADD", "SSCAN")])
 def test_large_keys_travel_in_the_order_of_the_tree(add, scan, source, target, load, monkeypatch):
     """In another order, the nodes write most pages many times."""
@@ -436,6 +439,7 @@ def test_large_keys_travel_in_the_order_of_the_tree(add, scan, source, target, l
 CUT = "CLIENT KILL USER hosted"
 
 
+@pytest.mark.slow
 def test_a_lost_connection_compares_everything_again(source, target, follow):
     source("MSET a 1 b 1")
     user = User(step(source, CUT, "DEL a", "INCR b", "SET c 1", goes_on=True))
@@ -451,6 +455,7 @@ def test_too_many_changed_keys_compare_everything_again(source, target, follow, 
     assert "too many" in user.told[0] and target.content() == source.content()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("commands", "said"),
     [
@@ -470,6 +475,7 @@ def test_a_flush_stops_it_and_dkv_keeps_its_keys(commands, said, source, target,
     assert target.content() == before
 
 
+@pytest.mark.slow
 def test_a_restart_stops_it_and_dkv_keeps_its_keys(target, start, stack, tmp_path):
     with real_redis.running(tmp_path) as port:
         Server(stack, f"127.0.0.1:{port}")("SET a 1")

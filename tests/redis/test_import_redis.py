@@ -98,6 +98,7 @@ def test_collections_are_copied_with_their_times_to_live(user, source, address, 
     assert len(client3.hash("full")["field"]) == (1 << 20) - 17
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("in_parts", [False, True])
 def test_large_collections_are_copied(in_parts, source, address, load, client3, monkeypatch):
     if in_parts:
@@ -171,6 +172,7 @@ def test_a_pattern_chooses_among_the_missing_keys(source, address, load, client3
     assert dict(client3.scan()) == {b"new:job:1": b"ours", b"new:job:2": b"theirs"}
 
 
+@pytest.mark.slow
 def test_long_strings_and_items_are_copied(source, address, load, cluster3):
     long = bytes(range(256)) * 12_000
     source.set("string", long, ex=3600)
@@ -188,6 +190,7 @@ def test_long_strings_and_items_are_copied(source, address, load, cluster3):
         assert 3000 < copy.ttl("string") <= 3600
 
 
+@pytest.mark.slow
 def test_other_keys_are_reported_by_reason(source, address, load, client3):
     too_long = bytes((64 << 20) + 1)
     source.mset({"good": 1, "": 1, "k" * 16385: 1, "large": too_long})

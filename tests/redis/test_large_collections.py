@@ -59,6 +59,7 @@ def test_all_types_grow_beyond_a_mib_through_any_node(clients):
     assert client.delete("hash", "zset", "list") == 3 and not client.exists("hash", "zset", "list")
 
 
+@pytest.mark.slow
 def test_rename_brings_all_pages_to_the_replicas_of_the_other_key(clients):
     fill(clients, "RPUSH", "name0", lambda i: [item(i)])
     for i, client in enumerate(clients):
@@ -67,6 +68,7 @@ def test_rename_brings_all_pages_to_the_replicas_of_the_other_key(clients):
     assert parts[0] + parts[1] == [item(i) for i in range(N)]
 
 
+@pytest.mark.slow
 def test_a_command_may_have_megabytes_or_very_many_items(clients):
     assert clients[0].rpush("many", *["x"] * 70_000) == 70_000
     assert clients[0].rpush("at once", *map(item, range(N))) == N
@@ -84,6 +86,7 @@ def test_at_level_3_too_many_items_at_once_are_refused_with_advice(level_3):
             client.smembers("set")
 
 
+@pytest.mark.slow
 def test_workers_on_all_nodes_move_each_job_once(clients):
     fill(clients, "ZADD", "due", lambda i: (i, item(i)))
     fill(clients, "SADD", "pool", lambda i: [item(i)])

@@ -92,6 +92,7 @@ def clients(cluster):
 # ---- scripts ----
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("job", "n"), [(distinct, 3000), (similar, 3000), promised(distinct, 100_000)]
 )
@@ -139,6 +140,7 @@ READS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("kind", "mib"), [*((kind, 3) for kind in READS), promised("list", 128)])
 def test_a_whole_collection_is_read_alone_in_a_multi_and_in_a_script(clients, kind, mib):
     a, b, c = clients
@@ -155,6 +157,7 @@ def test_a_whole_collection_is_read_alone_in_a_multi_and_in_a_script(clients, ki
     assert a.keys() == ["reads"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("mib", [17, promised(64)])
 def test_a_long_list_is_renamed_and_loses_a_range(clients, mib):
     a, b, c = clients
@@ -167,6 +170,7 @@ def test_a_long_list_is_renamed_and_loses_a_range(clients, mib):
     assert a.ltrim("new", 5, 9) and b.lrange("new", 0, -1) == items[5:10]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("command", "mib"),
     [("ZREMRANGEBYSCORE", 9), ("ZREMRANGEBYRANK", 3), promised("ZREMRANGEBYSCORE", 64)],
@@ -236,6 +240,7 @@ def entries(n, size):
     return [(f"{i}-0", {"body": distinct(i, size)}) for i in range(1, n + 1)]
 
 
+@pytest.mark.slow
 def test_reads_of_a_stream_are_complete(clients):
     a, b, c = clients
     add_entries(a, "log", 150, 20_000)
@@ -247,6 +252,7 @@ def test_reads_of_a_stream_are_complete(clients):
     assert c.xreadgroup("group", "ada", {"log": 0}) == [["log", expected]]
 
 
+@pytest.mark.slow
 def test_each_read_serves_all_streams(clients):
     keys = [f"tenant:{i:02}" for i in range(40)]
     for key in keys:

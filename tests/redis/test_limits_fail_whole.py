@@ -148,6 +148,7 @@ def test_a_script_changes_nothing_if_it_cannot_publish(client):
         client.eval(script, 1, "list", "c" * 1025)
 
 
+@pytest.mark.slow
 @at_level_3
 def test_a_multi_changes_nothing_if_a_command_is_too_long_for_a_request(client):
     with pytest.raises(redis.ResponseError, match="more than 2 MiB"):
@@ -159,6 +160,7 @@ def test_a_multi_changes_nothing_if_a_command_is_too_long_for_a_request(client):
         run(client.pipeline(), ["DEL", "list"], ["MSET", "list", 3 * MIB])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("command", ["SET", "MSET", "RPUSH"])
 @pytest.mark.parametrize(("client", "mib"), [("current", 65), ("former", 3)], indirect=["client"])
 def test_a_multi_changes_nothing_if_a_value_is_too_long(client, command, mib):

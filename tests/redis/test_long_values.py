@@ -71,6 +71,7 @@ def test_a_string_grows_beyond_one_mib_and_is_replaced_by_a_short_one(clients):
     assert same(c.mget("one", "two"), [value + b"1", b"2"])
 
 
+@pytest.mark.slow
 def test_readers_get_whole_values_while_others_replace_them(cluster, clients):
     values = [noise(str(i), 2 * MIB) for i in range(3)]
     clients[0].set("key", values[0])
@@ -181,6 +182,7 @@ def content(client):
     ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("size", [2 * MIB, PROMISED])
 @pytest.mark.parametrize("form", [[], ["--snapshot"], ["--json"]], ids=str)
 def test_export_and_import(cluster, clients, tmp_path, size, form):
@@ -221,6 +223,7 @@ def test_they_are_repaired_moved_and_found_after_a_restart(size):
 # ---- memory ----
 
 
+@pytest.mark.slow
 def test_a_small_pool_takes_a_script_that_replaces_long_items_and_a_multi_of_17_mib():
     with dkv.Cluster(1, limits=dkv.Limits(heavy_memory=96 * MIB)) as cluster, connect(cluster) as c:
         turn = "redis.call('hset', 'hash', 'field', ARGV[1])"
@@ -231,6 +234,7 @@ def test_a_small_pool_takes_a_script_that_replaces_long_items_and_a_multi_of_17_
             assert multi.incr("n").execute() == [True] * 34 + [1]
 
 
+@pytest.mark.slow
 def test_many_clients_write_long_values_at_once_within_a_small_pool():
     pool_mib = 64
     limits = dkv.Limits(heavy_memory=pool_mib * MIB, cache_memory=MIB)
@@ -247,6 +251,7 @@ def test_many_clients_write_long_values_at_once_within_a_small_pool():
         assert peak_mib(cluster.pid("n1")) - before < 3 * pool_mib
 
 
+@pytest.mark.slow
 def test_all_subscribers_share_one_copy_and_those_that_fall_behind_are_closed():
     message = noise("shared", 6 * MIB)
     with contextlib.ExitStack() as stack:

@@ -68,6 +68,7 @@ def hears(cluster):
         yield subscriber
 
 
+@pytest.mark.slow
 def test_events_that_do_not_fit_beside_the_answer_are_a_gap(r, hears):
     script = "for i = 1, 200 do redis.call('incr', KEYS[1]) end return 1"
     assert r.eval(script, 1, "g" * 16000) == 1
@@ -100,6 +101,7 @@ def test_the_writes_of_python_are_announced(cluster, hears):
         assert Counter(hears.events()) == {f"set m{i}": 1 for i in range(3000)}
 
 
+@pytest.mark.slow
 def test_a_flush_and_requests_that_change_nothing_are_silent(r, hears):
     r.set("f", 1)
     with pytest.raises(redis.ResponseError, match="100 years"):
@@ -113,6 +115,7 @@ def test_a_flush_and_requests_that_change_nothing_are_silent(r, hears):
     assert hears.events() == ["set f", "append f"]
 
 
+@pytest.mark.slow
 def test_groups_and_batches_announce_each_command_once(cluster, hears):
     """Scripts through all nodes compete for their keys, so many runs are thrown away."""
     script = (
@@ -132,6 +135,7 @@ def test_groups_and_batches_announce_each_command_once(cluster, hears):
     assert Counter(hears.events()) == {"incrby n": 204, "rpush l": 204}
 
 
+@pytest.mark.slow
 def test_a_function_announces_its_commands_and_its_library_nothing(r, hears):
     body = "function(keys) return redis.call('sadd', keys[1], 1) end"
     r.function_load(f"#!lua name=sets\nredis.register_function('add', {body})")
@@ -139,6 +143,7 @@ def test_a_function_announces_its_commands_and_its_library_nothing(r, hears):
     assert hears.events() == ["sadd s"]
 
 
+@pytest.mark.slow
 def test_blocking_pops_of_a_busy_queue_are_announced_once(cluster, r, hears):
     def consume(node):
         with connect(cluster, node) as consumer:
@@ -151,6 +156,7 @@ def test_blocking_pops_of_a_busy_queue_are_announced_once(cluster, r, hears):
     assert Counter(hears.events()) == {"rpush q": 200, "lpop q": 200, "del q": n_filled}
 
 
+@pytest.mark.slow
 def test_large_requests_and_long_keys_are_announced(r, hears):
     key = "k" * 16384
     r.set(key, "v" * 3_000_000)
@@ -159,6 +165,7 @@ def test_large_requests_and_long_keys_are_announced(r, hears):
     assert hears.events() == [f"set {key}", f"del {key}", *["incrby many"] * 20000]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("form", ["command", "transaction", "python", "after a lock"])
 def test_the_write_that_replaces_an_expired_value_announces_that_once(form, cluster, r, hears):
     keys = [f"{form} {i}" for i in range(8)]
@@ -179,6 +186,7 @@ def test_the_write_that_replaces_an_expired_value_announces_that_once(form, clus
     }
 
 
+@pytest.mark.slow
 def test_a_transaction_replaces_expired_values_that_fill_their_locks(r, hears):
     keys, value = ["tree", "big1", "big2", "big3"], "v" * 2**20
     r.rpush("tree", *range(5000))
@@ -194,6 +202,7 @@ def test_a_transaction_replaces_expired_values_that_fill_their_locks(r, hears):
     assert Counter(hears.events()) == Counter(expected)
 
 
+@pytest.mark.slow
 def test_a_death_and_a_gap_close_only_those_who_miss_events(tmp_path):
     with dkv.Cluster(4, 3, directory=tmp_path) as cluster, connect(cluster, "n1") as r:
         r.config_set("notify-keyspace-events", "K$")

@@ -29,6 +29,7 @@ def test_logins_go_on_without_one_node_and_it_returns_no_old_value(fault):
             assert other.mget(KEYS) == [b"new"] * len(KEYS)
 
 
+@pytest.mark.slow
 def test_a_flush_through_a_node_that_has_just_returned_deletes_the_keys_that_it_missed():
     with dkv.Cluster(3) as cluster, connect(cluster, "n1") as client:
         assert client.set("before", 1)
@@ -53,6 +54,7 @@ def test_a_pipeline_through_a_node_without_the_keys_goes_on_too():
         assert client.mget(KEYS) == [b"new"] * len(KEYS)
 
 
+@pytest.mark.slow
 def test_no_set_fails_when_one_of_five_nodes_hangs():
     with dkv.Cluster(5) as cluster, connect(cluster, "n1") as client:
         assert client.mset(dict.fromkeys(KEYS, "old"))
@@ -61,6 +63,7 @@ def test_no_set_fails_when_one_of_five_nodes_hangs():
         assert client.mget(KEYS) == [b"new"] * len(KEYS)
 
 
+@pytest.mark.slow
 def test_the_first_sets_outlast_the_handshake_with_a_node_that_hangs():
     """That takes longer than a write has to begin."""
     with dkv.Cluster(3, timing={"silence_ms": 1500}) as cluster, connect(cluster, "n1") as client:

@@ -167,6 +167,7 @@ def test_a_celery_worker_fetches_no_more_delayed_jobs_than_its_limit(cluster3, c
         client.delete("celery")  # so that the worker can return its jobs
 
 
+@pytest.mark.slow
 def test_a_celery_worker_without_a_majority_loses_only_the_job_that_it_has_not_noted(monkeypatch):
     def fail_first(*arguments):
         cluster.kill("n2")
@@ -473,6 +474,7 @@ def test_taskiq_with_streams(cluster3, client, tmp_path):
     assert printed == ["9900"] and client.xinfo_groups("taskiq")[0]["entries-read"] == 100
 
 
+@pytest.mark.slow
 def test_workers_break_no_watch_of_a_new_job(cluster3, client):
     """These are the transactions of arq, which would take the job for a duplicate, and drop it."""
 

@@ -56,6 +56,7 @@ def test_redis_cli_reads_what_dkv_wrote_and_the_other_way_round(cluster3, client
     assert client3.get("other") == b"two"
 
 
+@pytest.mark.slow
 @needs_redis_tools
 @pytest.mark.parametrize("options", [[], ["-P", "16"], ["--cluster"], ["-3"]])
 def test_redis_benchmark_runs_without_errors(cluster3, options):
@@ -75,6 +76,7 @@ def regards_as_dead(cluster, node, other):
     return status and any(peer.id == other and peer.reach == "down" for peer in status.peers)
 
 
+@pytest.mark.slow
 def test_a_get_sees_the_conditional_write_before_it(tmp_path):
     """Although the node has missed earlier ones, and a majority confirms them without it."""
     keys = [f"counter {i}" for i in range(300)]
@@ -118,6 +120,7 @@ def test_many_keys(client):
     assert client.keys() == []
 
 
+@pytest.mark.slow
 def test_commands_for_many_keys_take_more_arguments_than_others(client):
     keys = ["first", *(str(i % 100) for i in range(70000)), "last"]
     assert client.execute_command("MSET", *(x for i, key in enumerate(keys) for x in (key, i)))
@@ -156,6 +159,7 @@ def test_long_patterns_find_the_same_keys(client):
         client.scan(match="*" * 1025)
 
 
+@pytest.mark.slow
 def test_a_pipeline_answers_in_order_as_if_its_commands_ran_one_after_the_other(client):
     pipe = client.pipeline(transaction=False)
     expected = []
@@ -491,6 +495,7 @@ def test_a_write_that_cannot_reach_all_replicas_is_refused_with_noreplicas():
         assert client.incr("count") == 1
 
 
+@pytest.mark.slow
 def test_a_paused_node_does_not_begin_a_write_that_was_given_up():
     with dkv.Cluster(2, 1) as cluster:
         key = next(k for k in map("key{}".format, range(100)) if cluster.ring.owner(k) == "n2")

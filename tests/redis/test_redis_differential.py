@@ -155,6 +155,7 @@ def test_the_answers_are_those_of_redis(family, protocol, cluster3, redis_port):
             assert not difference, difference
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("protocol", [2, 3])
 @pytest.mark.parametrize("family", SEVERAL)
 def test_so_are_those_for_several_keys(family, protocol, cluster3, redis_port):
@@ -183,6 +184,7 @@ PIPED = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("protocol", [2, 3])
 def test_so_are_those_for_pipelines_of_transactions(protocol, cluster3, redis_port):
     """Some scripts and MULTIs fail in their middle."""
@@ -227,6 +229,7 @@ def tiny_pages(tmp_path_factory):
         yield cluster
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("family", MANY)
 def test_so_are_those_with_tiny_pages(family, tiny_pages, redis_port):
     print(f"repeat it: DKV_DIFFERENTIAL_SEED={SEED} DKV_DIFFERENTIAL_EPISODES={EPISODES} pytest")
@@ -246,6 +249,7 @@ def test_so_are_those_with_tiny_pages(family, tiny_pages, redis_port):
         assert not difference, difference
 
 
+@pytest.mark.slow
 def test_so_are_those_for_damaged_hyperloglogs(cluster3, redis_port):
     port, chance = int(cluster3.plain_address("n1").rpartition(":")[2]), random.Random(SEED)
     with Connection(port, 2) as dkv, Connection(redis_port, 2) as redis:
@@ -346,6 +350,7 @@ def episodes_that_write(number, is_tiny):
         yield first + (episode.transactions if is_several else episode.commands)(family, LENGTH)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_tiny", [False, pytest.param(True, marks=pytest.mark.long)])
 def test_so_are_the_events_of_every_command_that_writes(is_tiny, redis_port, tmp_path, monkeypatch):
     """Goes on until each command of the table has caused an event, and each kind has come.
@@ -413,6 +418,7 @@ LACKING |= {"object|idletime", "object|refcount"}
 COUNT_OR_NAME = re.compile(r"wrong number of arg|unknown (subcommand|redis command)", re.IGNORECASE)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("form", ["alone", "queued", "script"])
 def test_wrong_counts_and_subcommands_get_the_errors_of_redis(form, cluster3, redis_port):
     port = int(cluster3.plain_address("n1").rpartition(":")[2])
@@ -570,6 +576,7 @@ def send_one_request(episode, family, dkv, redis):
     return report, some == commands
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("level", [pytest.param(3, marks=pytest.mark.long), 4])
 def test_with_tiny_limits_a_request_is_as_in_redis_or_changes_nothing(
     level, lower_to_level_3, redis_port, tmp_path, monkeypatch
@@ -628,6 +635,7 @@ def split(text):
     return [line.split() for line in text.split(";")]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("protocol", [2, 3])
 def test_so_are_the_errors_and_timeouts_of_blocking_pops(protocol, cluster3, redis_port):
     commands = split(
@@ -670,6 +678,7 @@ def test_so_are_those_of_blocking_reads(protocol, cluster3, redis_port):
     assert not difference, difference
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("protocol", [2, 3])
 def test_so_are_the_wake_ups_of_readers(protocol, cluster3, redis_port):
     def scenario(one, other):

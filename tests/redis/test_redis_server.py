@@ -305,6 +305,7 @@ def test_a_client_is_unblocked_as_in_redis(ports, command, reason):
     assert outcome(ports[0]) == outcome(ports[1])
 
 
+@pytest.mark.slow
 def test_unblocking_a_busy_worker_loses_no_item_and_tells_the_truth(cluster3):
     worker, operator = link(port_of(cluster3)), link(port_of(cluster3))
     unblock = ("CLIENT", "UNBLOCK", ask(worker, "CLIENT", "ID"))

@@ -95,6 +95,7 @@ def test_transactions_of_redis_py_lose_no_update(client, other):
     assert client.get("n") == "60"
 
 
+@pytest.mark.slow
 def test_a_get_through_another_node_sees_an_increment(client, other):
     for number in range(1, 501):
         assert (client.incr("n"), other.get("n")) == (number, str(number))
@@ -214,6 +215,7 @@ def test_a_pipeline_for_one_key_may_have_more_answers_than_one_reply(client):
     assert answers[1::2] == list(range(1, 21))
 
 
+@pytest.mark.slow
 def test_a_client_may_send_60000_gets_before_it_reads(client):
     key, value = "k" * 200, "v" * 300  # neither fits into the buffers of the kernel
     client.set(key, value)
@@ -260,6 +262,7 @@ def receive_answers(raw, received, n):
     return count_answers(received)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_late", [False, True], ids=["at once", "with a late end"])
 def test_beyond_the_limit_the_rest_of_a_pipeline_gets_errors(overfull, is_late):
     overfull.sendall(ECHO[:100])
@@ -271,6 +274,7 @@ def test_beyond_the_limit_the_rest_of_a_pipeline_gets_errors(overfull, is_late):
     assert overfull.recv(100) == b":1\r\n"
 
 
+@pytest.mark.slow
 def test_beyond_the_limit_a_client_that_has_finished_sending_gets_every_error(overfull):
     overfull.shutdown(socket.SHUT_WR)
     with overfull.makefile("rb") as answers:
@@ -278,6 +282,7 @@ def test_beyond_the_limit_a_client_that_has_finished_sending_gets_every_error(ov
     assert refused > 0 and (echoed + refused, others) == (ECHOES, [])
 
 
+@pytest.mark.slow
 def test_beyond_the_limit_a_client_that_never_pauses_is_served_again(overfull):
     received, sent = bytearray(), ECHOES + 1
     overfull.sendall(b"PI")
@@ -291,6 +296,7 @@ def test_beyond_the_limit_a_client_that_never_pauses_is_served_again(overfull):
     assert others and others == [b"+PONG"] * (sent - echoed - refused)
 
 
+@pytest.mark.slow
 def test_beyond_the_limit_a_subscriber_that_stays_behind_gets_its_errors(client, cluster3):
     with socket.socket() as raw:
         raw.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 1 << 17)
@@ -308,6 +314,7 @@ def test_beyond_the_limit_a_subscriber_that_stays_behind_gets_its_errors(client,
             assert REFUSED in received
 
 
+@pytest.mark.slow
 def test_beyond_the_limit_a_node_that_stops_sends_every_error():
     with (
         dkv.Cluster(1, 1) as cluster,
@@ -333,6 +340,7 @@ def test_dbsize_counts_no_expired_key(client):
     assert client.dbsize() == 1000
 
 
+@pytest.mark.slow
 def test_randomkey_draws_each_key_of_its_database_alike(client, cluster3):
     with connect(cluster3, db=7) as seventh:
         seventh.mset({f"other {i}": "" for i in range(300)})
@@ -345,6 +353,7 @@ def test_randomkey_draws_each_key_of_its_database_alike(client, cluster3):
         seventh.flushdb()
 
 
+@pytest.mark.slow
 def test_dbsize_goes_on_at_another_replica_if_a_node_hangs():
     with dkv.Cluster(5, 3) as cluster, connect(cluster) as client:
         for i in range(105):
@@ -436,6 +445,7 @@ def test_loaded_scripts_outlast_those_of_eval(client):
     client.script_flush()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("keys", [["a"], ["b"], []])
 def test_an_evicted_script_leaves_no_half_of_a_multi(cluster3, client, keys):
     source = "return redis.call('incr', 'b')"

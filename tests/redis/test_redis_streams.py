@@ -36,6 +36,7 @@ def ms(entries):
     return [int(id.split("-")[0]) for id, _ in entries]
 
 
+@pytest.mark.slow
 def test_a_long_stream_with_many_pending_entries(clients):
     a, b, c = clients
     fill(a, 6000)

@@ -33,6 +33,7 @@ def options(cluster):
     }
 
 
+@pytest.mark.slow
 def test_redis_py(cluster, options):
     with redis.Redis("127.0.0.1", port_of(cluster), **options, decode_responses=True) as client:
         value = "v" * (1 << 20)
@@ -51,6 +52,7 @@ def test_a_cluster_client(cluster, options):
             assert client.get(f"spread {i}") == str(i).encode()
 
 
+@pytest.mark.slow
 def test_a_client_without_a_certificate_is_refused(cluster, options):
     del options["ssl_certfile"], options["ssl_keyfile"]
     with (

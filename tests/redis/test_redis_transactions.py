@@ -94,6 +94,7 @@ def test_each_item_is_moved_by_one_client(cluster3, client):
     assert sorted(map(int, itertools.chain(*taken))) == list(range(30))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("cluster", "keys", "size", "is_batch"),
     [
@@ -124,6 +125,7 @@ def much_work(client, pipe):
     return list(range(1, COSTLY + 1))
 
 
+@pytest.mark.slow
 @at_both_levels
 @pytest.mark.parametrize("company", ["none", "key", "message"])
 def test_a_multi_with_much_work_is_in_order_and_a_batch_only_at_level_3(cluster, client, company):
@@ -137,6 +139,7 @@ def test_a_multi_with_much_work_is_in_order_and_a_batch_only_at_level_3(cluster,
     assert batches(cluster) - before == (cluster.status()["n1"].feature_level == 3)
 
 
+@pytest.mark.slow
 def test_much_work_after_watch_depends_on_the_watched_key(client):
     def count(pipe):
         pipe.multi()
@@ -177,6 +180,7 @@ def test_a_batch_holds_few_answers_back(client):
     assert "has not run" in str(last) and client.exists("h")
 
 
+@pytest.mark.slow
 def test_a_multi_outlasts_each_other_node_that_hangs():
     """Each node is the first replica of the keys of one MULTI. Celery ends after any error."""
     with dkv.Cluster(3, 3) as cluster, cluster.client() as own, connect(cluster) as client:
@@ -206,6 +210,7 @@ def test_a_script_is_told_which_command_it_cannot_call(client):
     assert client.pipeline().eval("return 7", 0).publish("channel", "text").execute() == [7, 0]
 
 
+@pytest.mark.slow
 def test_a_command_may_change_more_than_10000_keys_at_once(client):
     assert client.msetnx(dict.fromkeys(range(10_001), 1))
     assert client.dbsize() == 10_001

@@ -138,6 +138,7 @@ def test_subscribers_that_do_not_read_are_closed_within_the_memory_of_the_node()
         wait_until(lambda: metric(cluster, "channel_subscriptions") == 0, "none is left")
 
 
+@pytest.mark.slow
 def test_a_restart_closes_only_the_subscribers_of_its_node_and_a_crash_all():
     with dkv.Cluster(3, 3) as cluster, connect(cluster, "n2") as b, connect(cluster, "n3") as c:
         with subscriber(cluster, "n1", "c") as stays, subscriber(cluster, "n2", "c") as goes:
@@ -212,6 +213,7 @@ def test_a_client_that_only_waits_writes_nothing():
         assert (metric(cluster, "syncs"), metric(cluster, "log_bytes")) == before
 
 
+@pytest.mark.slow
 def test_waiters_outlast_the_restart_of_another_node_and_do_not_hold_up_their_own():
     with dkv.Cluster(3, 3) as cluster, connect(cluster) as a, connect(cluster, "n2") as b:
         stays, goes = (Raw(cluster, node, "BLPOP k 0") for node in ("n1", "n2"))

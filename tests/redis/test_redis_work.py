@@ -32,6 +32,7 @@ def run(client, commands, *, atomic=True, watches=False):
     return pipeline.execute()
 
 
+@pytest.mark.slow
 def test_many_readers_of_a_large_hash_see_each_earlier_write(cluster3, client):
     """A copy for each reader would be several times the node's memory for values."""
     client.hset("work", mapping=dict.fromkeys(range(100), "x" * 9000))
@@ -66,6 +67,7 @@ each_dear_command = pytest.mark.parametrize(
 )
 
 
+@pytest.mark.slow
 @each_dear_command
 def test_dear_commands_run_once_with_and_without_multi(client, dear, n):
     client.rpush("work", *range(60000))

@@ -33,6 +33,7 @@ def parts(client, scan, *options):
         yield names
 
 
+@pytest.mark.slow
 @real_redis.needed
 @each_scan
 def test_count_counts_where_it_does_in_redis(scan, client, tmp_path):

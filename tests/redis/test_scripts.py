@@ -239,6 +239,7 @@ def test_commands_answer_as_in_redis(servers, words):
     assert ours == theirs
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", BODIES)
 def test_libraries_treat_random_input_as_in_redis(servers, name):
     (ours, *_), (theirs, *_) = answers(servers, "EVAL", RANDOM % BODIES[name], 1, "k")
@@ -246,6 +247,7 @@ def test_libraries_treat_random_input_as_in_redis(servers, name):
     assert ours == theirs
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("keys", [["k"], ["k", "other"]], ids=["command", "transaction"])
 @pytest.mark.parametrize(
     ("level", "ms"), [(3, "1,000"), pytest.param(4, "10,000", marks=pytest.mark.long)]

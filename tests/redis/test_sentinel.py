@@ -122,6 +122,7 @@ def test_a_listed_name_is_found_and_reserves_the_events_from_the_start():
         assert "listen.plain_masters" in masters["mymaster"]["hint"]
 
 
+@pytest.mark.slow
 def test_until_the_master_has_a_name_a_crash_closes_the_subscribers_of_events():
     with dkv.Cluster(2) as cluster:
         client = connect(cluster, "n1", retry=Retry(NoBackoff(), 0))
@@ -132,6 +133,7 @@ def test_until_the_master_has_a_name_a_crash_closes_the_subscribers_of_events():
                 events.get_message(timeout=PATIENCE_S)
 
 
+@pytest.mark.slow
 def test_subscribers_learn_each_new_master_also_at_a_node_that_nobody_has_asked():
     with dkv.Cluster(3) as cluster, connect(cluster, "n3") as client:
         n1, n2 = place(cluster, "n1"), place(cluster, "n2")

@@ -37,6 +37,7 @@ def test_cluster_answers_as_a_single_redis_does(cluster):
         assert client.execute_command("HELLO", "3")["mode"] == "standalone"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("options", [[], ["--standalone"]])
 def test_new_config_sets_the_mode_only_on_request(options):
     command = [sys.executable, "-m", "dkv", "new-config", "n1=127.0.0.1:7001", *options]
@@ -91,6 +92,7 @@ def test_long_questions_and_answers_are_refused(cluster, node):
         assert client.pubsub_channels("*1099") == names[-1:]
 
 
+@pytest.mark.slow
 def test_pubsub_leaves_out_a_node_that_hangs(cluster):
     with (
         subscribed(cluster, "n2", "subscribe", "news"),

@@ -122,6 +122,7 @@ def test_each_kind_of_write_causes_a_notice_at_each_node(cluster, writer):
                 client.expect("k")
 
 
+@pytest.mark.slow
 def test_an_eviction_causes_a_notice_at_each_node():
     with dkv.Cluster(4) as cluster, cluster.client(timeout=PATIENCE_S) as own:
         own.set_cache(0, "1MiB")
@@ -217,6 +218,7 @@ def test_a_long_value_is_tracked(cluster, writer):
     client.expect("k")
 
 
+@pytest.mark.slow
 def test_pipelines_next_to_a_writer_leave_nothing_stale(cluster, writer):
     def write():
         while not ends.is_set():
@@ -244,6 +246,7 @@ def test_pipelines_next_to_a_writer_leave_nothing_stale(cluster, writer):
         client.expect(*(key for (key, _), value in cached.items() if value != writer.get(key)))
 
 
+@pytest.mark.slow
 def test_the_oldest_keys_give_way_with_a_notice():
     keys = [f"{i:01000}" for i in range(21_000)]
     fit = 24 * 2**20 // 1256
@@ -265,6 +268,7 @@ def read_long_keys(client, n):
         assert client(f"*2\r\n$3\r\nGET\r\n$16000\r\n{i:016000}") == [None]
 
 
+@pytest.mark.slow
 def test_a_target_that_does_not_read_its_notices_is_closed():
     with dkv.Cluster(1) as cluster:
         target = Client(cluster.plain_address("n1"), "CLIENT ID ; SUBSCRIBE __redis__:invalidate")
@@ -274,6 +278,7 @@ def test_a_target_that_does_not_read_its_notices_is_closed():
         assert client("CLIENT TRACKINGINFO")[0][1] == ["on", "broken_redirect"]
 
 
+@pytest.mark.slow
 def test_clients_that_do_not_read_their_notices_are_closed_when_memory_is_short():
     with dkv.Cluster(1) as cluster:
         clients = [Client(cluster.plain_address("n1")) for _ in range(16)]

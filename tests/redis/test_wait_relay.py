@@ -116,6 +116,7 @@ CONVERSATIONS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("piece", [3, 1 << 20])
 @pytest.mark.parametrize("protocol", [2, 3])
 @pytest.mark.parametrize("name", CONVERSATIONS)

@@ -71,6 +71,7 @@ def ask(request, client, port):
     return port.execute_command if request.param == "redis" else client.command
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_early", [True, False], ids=["before", "during"])
 @pytest.mark.parametrize("text", WAITS)
 def test_a_wait_gets_the_imported_item(text, is_early, ask, client, port):

@@ -44,6 +44,7 @@ def assert_agrees(ring: Ring, given_keys: Any, keys: list[Any]) -> None:
     assert list(names[owners]) == [ring.owner(key) for key in keys]
 
 
+@pytest.mark.slow
 @few
 @given(rings(), st.lists(KEYS))
 def test_sequences_of_keys(ring: Ring, keys: list[Any]) -> None:

@@ -243,6 +243,7 @@ def total(changes: list[RingChange]) -> float:
     return sum(change.share for change in changes)
 
 
+@pytest.mark.slow
 @few
 @given(member_lists(most=15), member_lists(most=15), st.data(), POSITIONS)
 def test_diff_of_any_two_rings_is_exact(
@@ -281,6 +282,7 @@ def test_a_join_makes_no_old_node_a_new_replica(ring_and_members: Any, host: int
         assert set(change.after_nodes) <= {*change.before, "newcomer"}
 
 
+@pytest.mark.slow
 @few
 @given(rings(), st.data())
 def test_a_leave_is_the_mirror_of_a_join(ring_and_members: Any, data: st.DataObject) -> None:

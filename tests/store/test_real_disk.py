@@ -37,6 +37,7 @@ def verify(program: Path, directory: Path, confirmed: Path) -> None:
     assert done.returncode == 0, done.stdout
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("durability", [(), (KEYS, INTERVAL_MS)], ids=["always", "interval"])
 def test_no_confirmed_write_is_lost_by_kill_9(program, tmp_path, durability):
     """A writer is killed 50 times at random moments. Each time, everything that it had confirmed is
