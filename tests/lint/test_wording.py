@@ -30,11 +30,14 @@ def test_only_plain_phrases_are_used():
         re.compile(rf"\b{phrase.replace(' ', GAP)}\b", re.IGNORECASE): plain
         for phrase, plain in AVOIDED.items()
     }
+    any_phrase = re.compile(rf"\b(?:{'|'.join(AVOIDED).replace(' ', GAP)})\b")
     wrong = []
     for path in support.project_files(*FILES):
         if path == Path(__file__):
             continue
         text = path.read_text()
+        if not any_phrase.search(text.lower()):  # one pass is enough for most files
+            continue
         for pattern, plain in patterns.items():
             for found in pattern.finditer(text):
                 line = text.count("\n", 0, found.start()) + 1

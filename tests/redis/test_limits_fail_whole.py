@@ -164,8 +164,9 @@ def test_a_multi_changes_nothing_if_a_command_is_too_long_for_a_request(client):
 @pytest.mark.parametrize("command", ["SET", "MSET", "RPUSH"])
 @pytest.mark.parametrize(("client", "mib"), [("current", 65), ("former", 3)], indirect=["client"])
 def test_a_multi_changes_nothing_if_a_value_is_too_long(client, command, mib):
+    value = " " * (mib << 20)  # redis-py needs seconds to shorten other text for its error message
     with pytest.raises(redis.ResponseError, match=r"too long|1,048,576"):
-        run(client.pipeline(), ["DEL", "list"], [command, "list", mib * MIB])
+        run(client.pipeline(), ["DEL", "list"], [command, "list", value])
 
 
 def test_a_multi_changes_nothing_if_its_channel_is_too_long(client):
