@@ -15,13 +15,14 @@ JOBS = f"-j{len(os.sched_getaffinity(0))}"
 
 # The builds of C tests and fuzz targets, with the arguments that each passes to csrc/build.mk.
 # -g1 is enough for the reports of sanitizers, and compiles a quarter faster than -g.
+CLANG = ["CC=clang", "WERROR=1", "OPT=-O1 -g1"]
 C_BUILDS = {
     "gcc": ["CC=gcc", "WERROR=1"],
-    "asan": ["CC=clang", "WERROR=1", "SAN=address,undefined", "OPT=-O1 -g1"],
-    "tsan": ["CC=clang", "WERROR=1", "SAN=thread", "OPT=-O1 -g1"],
+    "asan": [*CLANG, "SAN=address,undefined"],
+    "tsan": [*CLANG, "SAN=thread"],
     "shared-asan": ["CC=clang", "WERROR=1", "SAN=address,undefined", "LDFLAGS=-shared-libasan"],
     "plant": ["PLANT=1"],
-    "fuzz": ["CC=clang", "WERROR=1", "SAN=address,undefined,fuzzer-no-link", "OPT=-O1 -g1"],
+    "fuzz": [*CLANG, "SAN=address,undefined,fuzzer-no-link", "CAMPAIGN_DIRS="],
 }
 
 

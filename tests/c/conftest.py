@@ -66,11 +66,10 @@ class CItem(pytest.Item):
         self.test = test
 
     def runtest(self) -> None:
-        alone = (
-            f"build/{self.build}/ctests/{self.path.stem}"  # this build needs only a few programs
-        )
-        target = alone if self.build == "tsan" else "ctests"
-        program = support.make(self.build, target) / "ctests" / self.path.stem
+        targets = ["ctests"]
+        if self.build == "tsan":  # this build needs only a few programs
+            targets = [f"build/tsan/ctests/{name}" for name in sorted({*THREADED, self.path.stem})]
+        program = support.make(self.build, *targets) / "ctests" / self.path.stem
         done = subprocess.run(
             [program.relative_to(support.ROOT), self.test],
             cwd=support.ROOT,
