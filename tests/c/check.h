@@ -28,6 +28,11 @@ static uint64_t check_runs = 100;
 static jmp_buf check_failed;
 static char check_why[512];
 
+/* For tests that try every moment of a fault: 1, or more if --runs asks for a shorter test. */
+static inline unsigned check_stride(void) {
+    return check_runs && check_runs < 100 ? (unsigned)(100 / check_runs) : 1;
+}
+
 /* Fails and ends the running test, at any call depth, if `condition` is false. */
 #define CHECK(condition)                                                                        \
     do {                                                                                        \

@@ -3,6 +3,9 @@
 An item runs `test_x NAME` in one of the builds of support.C_BUILDS. The default builds are gcc with
 strict warnings and clang with the address and undefined-behaviour sanitizers, and for tests with
 threads also clang with the thread sanitizer. The items with a sanitizer are long tests.
+
+A CHECK_SLOW_TEST has the marker slow in gcc's build. Unless it has threads, `make test-long` runs a
+seventh of its repetitions with sanitizers, and `make test-release` all of them.
 """
 
 import os
@@ -16,6 +19,7 @@ import pytest
 import support
 
 TIMEOUT_S = 2400  # other tests share the cores
+SHORT_RUNS = 14  # of the usual 100, see check.h
 # These run a second time with dkv's own protocol instead of gRPC, see fake_nodes.h.
 TWICE = {"test_client", "test_client_reads", "test_client_writes"}
 TWICE |= {"test_client_concurrency", "test_client_threads"}
@@ -46,23 +50,27 @@ class CFile(pytest.File):
             for slow, name in tests:
                 if name in {"asan": NOT_WITH_ASAN, "gcc": NOT_WITH_GCC}.get(build, ()):
                     continue
-                for native in (False, True) if self.path.stem in TWICE else (False,):
-                    title = f"{name}[{build}{'-native' if native else ''}]"
-                    item = CItem.from_parent(
-                        self, name=title, build=build, test=name, native=native
-                    )
-                    if build != "gcc":
-                        item.add_marker("long")
-                    elif slow:
-                        item.add_marker("slow")
+                for variant, marker in self.variants(build, bool(slow)).items():
+                    item = CItem.from_parent(self, test=name, variant=variant)
+                    if marker:
+                        item.add_marker(marker)
                     yield item
+
+    def variants(self, build: str, is_slow: bool) -> dict[str, str]:
+        """The ways in which a test runs in this build, each with the marker of its tier."""
+        if is_slow and self.path.stem not in THREADED:
+            if build == "gcc":
+                return {build: "slow"}
+            return {f"{build}-short": "long", build: "release"}
+        marker = "long" if build != "gcc" else "slow" if is_slow else ""
+        names = [build, f"{build}-native"] if self.path.stem in TWICE else [build]
+        return dict.fromkeys(names, marker)
 
 
 class CItem(pytest.Item):
-    def __init__(self, *, build: str, test: str, native: bool, **rest: object) -> None:
-        super().__init__(**rest)
-        self.native = native
-        self.build = build
+    def __init__(self, *, test: str, variant: str, **rest: object) -> None:
+        super().__init__(name=f"{test}[{variant}]", **rest)
+        self.build, _, self.mode = variant.partition("-")
         self.test = test
 
     def runtest(self) -> None:
@@ -70,10 +78,11 @@ class CItem(pytest.Item):
         if self.build == "tsan":  # this build needs only a few programs
             targets = [f"build/tsan/ctests/{name}" for name in sorted({*THREADED, self.path.stem})]
         program = support.make(self.build, *targets) / "ctests" / self.path.stem
+        options = ["--runs", str(SHORT_RUNS)] if self.mode == "short" else []
         done = subprocess.run(
-            [program.relative_to(support.ROOT), self.test],
+            [program.relative_to(support.ROOT), *options, self.test],
             cwd=support.ROOT,
-            env=os.environ | ({"DKV_TEST_NATIVE": "1"} if self.native else {}),
+            env=os.environ | ({"DKV_TEST_NATIVE": "1"} if self.mode == "native" else {}),
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
             text=True,

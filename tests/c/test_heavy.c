@@ -652,7 +652,7 @@ static void at_each_moment(void (*fault)(const answer *)) {
     for (int entry_is_home = 0; entry_is_home < 2; entry_is_home++) {
         const answer *a;
         unsigned hops = 0;
-        for (; (a = begin_change(entry_is_home, hops)); hops++) {
+        for (; (a = begin_change(entry_is_home, hops)); hops += check_stride()) {
             fault(a);
             end();
         }

@@ -96,7 +96,7 @@ static const check_test tests[] = {
     CHECK_TEST(queue_orders_events_by_time_then_push),
     CHECK_SLOW_TEST(same_seed_gives_same_trace),
     CHECK_SLOW_TEST(imitated_scripts_give_the_same_trace),
-    CHECK_TEST(campaigns_keep_all_promises),
+    CHECK_SLOW_TEST(campaigns_keep_all_promises),
 };
 
 CHECK_MAIN(tests)

@@ -142,7 +142,7 @@ static void segments_stay_until_newer_records_are_durable(void) {
 /* The process or machine crashes after each job of a run with merging, and then after the jobs of
  * the recovery. */
 static void survives_a_crash_after_every_job(void) {
-    for (uint64_t crash = 1;; crash++) {
+    for (uint64_t crash = 1;; crash += check_stride()) {
         world *w = world_new(check_seed);
         w->max_value = 30000;
         CHECK(world_open(w) == DKV_OK);
