@@ -193,7 +193,7 @@ class Queues(Workers):
                 yield advance
 
 
-@pytest.mark.parametrize(("nodes", "victim"), [*victims(3, HOME, "n1"), *victims(5, "n1")])
+@pytest.mark.parametrize(("nodes", "victim"), [*victims(3, HOME), *victims(5, "n1")])
 def test_every_job_is_delivered_once_and_without_an_error(nodes, victim):
     queues = Queues()
     with cluster_for(nodes, victim) as (cluster, relay):

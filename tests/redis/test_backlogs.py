@@ -17,7 +17,9 @@ STEP = min(BACKLOG // 8, 1000)
 pytestmark = [pytest.mark.long, pytest.mark.timeout(600 + BACKLOG // 10)]
 
 
-@pytest.mark.parametrize("library", ["Celery", "Sidekiq", "RQ", "BullMQ"])
+@pytest.mark.parametrize(
+    "library", ["Celery", "Sidekiq", pytest.param("RQ", marks=pytest.mark.release), "BullMQ"]
+)
 def test_a_backlog_outlasts_a_lost_disk(library, tmp_path):
     with dkv.Cluster(3, 3, directory=tmp_path / "nodes") as cluster:
         addresses = [cluster.plain_address(node) for node in ("n1", "n2")]

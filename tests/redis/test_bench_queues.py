@@ -45,7 +45,14 @@ def test_the_table_compares_with_each_redis_and_shows_the_relay_apart(queues):
 
 @pytest.mark.long
 @real_redis.needed
-@pytest.mark.parametrize("work", [*BULLMQ, "Sidekiq, 32 threads"])
+@pytest.mark.parametrize(
+    "work",
+    [
+        BULLMQ[0],
+        *(pytest.param(work, marks=pytest.mark.release) for work in BULLMQ[1:]),
+        "Sidekiq, 32 threads",
+    ],
+)
 def test_a_library_fills_every_cell_of_its_row(queues, work, tmp_path, monkeypatch):
     (tmp_path / "redis-server").symlink_to(real_redis.SERVER)
     monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)

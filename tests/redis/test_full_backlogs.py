@@ -13,8 +13,6 @@ import dkv
 
 pytestmark = pytest.mark.long
 
-LIBRARIES = ["Celery", "BullMQ"]
-
 
 def fill(queue):
     """Adds jobs until the server has refused some rounds of them."""
@@ -46,7 +44,7 @@ def work_off(cluster, queue):
         assert any(client.verify(timeout=60).converged for _ in range(10))
 
 
-@pytest.mark.parametrize("library", LIBRARIES)
+@pytest.mark.parametrize("library", ["Celery", pytest.param("BullMQ", marks=pytest.mark.release)])
 def test_a_backlog_that_has_filled_the_disks(library, tmp_path):
     """The disks differ, so one is far beyond full when the second one stops the producer."""
     with contextlib.ExitStack() as stack:
@@ -60,7 +58,7 @@ def test_a_backlog_that_has_filled_the_disks(library, tmp_path):
         work_off(cluster, queue)
 
 
-@pytest.mark.parametrize("library", LIBRARIES)
+@pytest.mark.parametrize("library", [pytest.param("Celery", marks=pytest.mark.release), "BullMQ"])
 def test_a_backlog_that_has_filled_the_indexes(library, tmp_path):
     """Other keys have filled most of them, so that the backlog can be short."""
     settings = {"limits": {"index_memory": 1 << 20}, "timing": {"forget_ms": 1000}}

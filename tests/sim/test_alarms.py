@@ -50,7 +50,7 @@ def pause_at_random(world: World, chosen: random.Random, seconds: float) -> Paus
 
 
 @pytest.mark.parametrize(
-    "seed", [1, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(2, PARTS + 1))]
+    "seed", [1, *(pytest.param(seed, marks=pytest.mark.release) for seed in range(2, PARTS + 1))]
 )
 def test_an_hour_of_pauses_causes_no_false_alarm(seed: int) -> None:
     """Only nodes that are paused, or were a moment ago, are declared dead."""
