@@ -3,8 +3,8 @@
 #   make          installs what dkv needs (Debian packages, .venv) and builds it
 #   make demo     a five-node cluster, the whole standard library as data, a killed node
 #   make page     the page of `dkv play`, build/page/dkv.html
-#   make test     the tests of every feature, in some minutes
-#   make test-long       the long tests: sanitizers, campaigns, fuzzers, etcd, chaos
+#   make test     quick tests of every feature, on real nodes
+#   make test-long       slow tests, mypy, sanitizers, campaigns, fuzzers, etcd, chaos
 #   make test-release    the tests before a release: wheel, planted bugs, browser, old releases
 #   make lint     layout, style, types, clang-tidy      make format   formats the code
 #   make ctests   the C tests alone                     make test-asan, test-tsan: under a sanitizer
