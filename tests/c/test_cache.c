@@ -119,7 +119,7 @@ static void newest_record_is_read(void) {
 }
 
 static const check_test tests[] = {
-    CHECK_TEST(returns_what_was_added),       CHECK_TEST(oldest_record_is_overwritten),
+    CHECK_SLOW_TEST(returns_what_was_added),  CHECK_TEST(oldest_record_is_overwritten),
     CHECK_TEST(large_records_are_not_cached), CHECK_TEST(second_read_needs_no_disk),
     CHECK_TEST(newest_record_is_read),
 };

@@ -338,9 +338,9 @@ static const check_test tests[] = {
     CHECK_TEST(opening_reports_progress),
     CHECK_SLOW_TEST(catalogs_change_nothing),
     CHECK_SLOW_TEST(damaged_catalogs_lose_nothing),
-    CHECK_TEST(a_lost_end_is_noticed),
+    CHECK_SLOW_TEST(a_lost_end_is_noticed),
     CHECK_TEST(a_damaged_record_does_not_return),
-    CHECK_TEST(a_kill_does_not_return_it),
+    CHECK_SLOW_TEST(a_kill_does_not_return_it),
     CHECK_TEST(a_catalog_that_fails_ends_the_store),
 };
 

@@ -301,7 +301,7 @@ static const check_test tests[] = {
     CHECK_TEST(running_node_is_not_declared_lost),
     CHECK_TEST(idle_node_is_not_declared_lost),
     CHECK_TEST(replaced_node_hears_that_it_was_declared_lost),
-    CHECK_TEST(crashed_nodes_forget_moved_keys),
+    CHECK_SLOW_TEST(crashed_nodes_forget_moved_keys),
     CHECK_TEST(new_replica_compares_with_all_former_ones),
     CHECK_TEST(cancelled_change_loses_nothing),
     CHECK_TEST(replication_changes),

@@ -178,7 +178,7 @@ static void map_of_another_cluster_is_not_replaced(void) {
 }
 
 static const check_test tests[] = {
-    CHECK_TEST(nodes_join_and_leave_with_a_registry),
+    CHECK_SLOW_TEST(nodes_join_and_leave_with_a_registry),
     CHECK_TEST(writes_do_not_wait_for_a_member_that_leaves),
     CHECK_SLOW_TEST(changes_with_a_registry_survive_a_kill_at_any_moment),
     CHECK_TEST(first_node_fills_the_registry),

@@ -235,8 +235,8 @@ static const check_test tests[] = {
     CHECK_TEST(abandoned_operations_end),
     CHECK_TEST(large_requests_use_the_large_lane),
     CHECK_TEST(a_large_answer_opens_the_large_lane),
-    CHECK_TEST(threads_share_a_client),
-    CHECK_TEST(threads_stop_waiting_and_wait_again),
+    CHECK_SLOW_TEST(threads_share_a_client),
+    CHECK_SLOW_TEST(threads_stop_waiting_and_wait_again),
     CHECK_TEST(closing_ends_every_wait),
     CHECK_TEST(a_forked_child_has_its_own_connections),
 };

@@ -251,9 +251,9 @@ static void reads_pass_over_a_silent_node(void) {
 
 static const check_test tests[] = {
     CHECK_TEST(a_silent_owner_is_passed_over),
-    CHECK_TEST(slow_reads_are_hedged),
-    CHECK_TEST(unneeded_reads_are_cancelled),
-    CHECK_TEST(hedges_are_limited),
+    CHECK_SLOW_TEST(slow_reads_are_hedged),
+    CHECK_SLOW_TEST(unneeded_reads_are_cancelled),
+    CHECK_SLOW_TEST(hedges_are_limited),
     CHECK_TEST(one_live_replica_is_enough),
     CHECK_TEST(reads_survive_a_broken_stream),
     CHECK_TEST(reads_survive_an_error),

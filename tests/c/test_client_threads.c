@@ -694,7 +694,7 @@ static const check_test tests[] = {
     CHECK_TEST(a_follower_takes_over),
     CHECK_TEST(a_follower_may_time_out_before_it_is_woken),
     CHECK_TEST(an_event_loop_takes_over),
-    CHECK_TEST(sleepers_may_share_a_slot),
+    CHECK_SLOW_TEST(sleepers_may_share_a_slot),
     CHECK_SLOW_TEST(threads_do_everything_at_once),
     CHECK_TEST(writes_continue_while_nodes_stop),
     CHECK_TEST(writes_continue_when_nodes_have_stopped),
@@ -706,7 +706,7 @@ static const check_test tests[] = {
     CHECK_TEST(a_client_asks_again_for_a_new_map),
     CHECK_TEST(writes_avoid_a_node_that_is_cut_off),
     CHECK_TEST(a_refusal_does_not_hide_an_unknown_outcome),
-    CHECK_TEST(a_child_is_forked_while_threads_work),
+    CHECK_SLOW_TEST(a_child_is_forked_while_threads_work),
     CHECK_TEST(a_fork_of_the_child_changes_no_operations),
 };
 

@@ -191,7 +191,7 @@ static void a_cut_takes_at_most_an_eighth_of_the_index(void) {
 }
 
 static const check_test tests[] = {
-    CHECK_TEST(cuts_outlast_writes_merges_and_the_horizon),
+    CHECK_SLOW_TEST(cuts_outlast_writes_merges_and_the_horizon),
     CHECK_TEST(a_search_finds_the_keys_that_only_a_cut_has),
     CHECK_TEST(a_store_that_holds_confirms_nothing),
     CHECK_TEST(pinned_segments_hold_no_write_up),

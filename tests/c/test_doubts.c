@@ -229,7 +229,7 @@ static const check_test tests[] = {
     CHECK_TEST(an_update_that_was_not_applied_never_wins),
     CHECK_TEST(a_traced_answer_waits_for_leases),
     CHECK_TEST(a_forgotten_deletion_hides_the_outcome),
-    CHECK_TEST(a_full_journal_forgets_its_older_half),
+    CHECK_SLOW_TEST(a_full_journal_forgets_its_older_half),
 };
 
 CHECK_MAIN(tests)

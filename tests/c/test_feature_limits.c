@@ -126,7 +126,7 @@ static void one_waiting_event_too_many_is_a_gap(void) {
 static const check_test tests[] = {
     CHECK_TEST(one_change_of_the_settings_too_many_is_busy),
     CHECK_SLOW_TEST(only_so_many_evictions_are_in_flight),
-    CHECK_TEST(only_so_many_expiries_are_in_flight),
+    CHECK_SLOW_TEST(only_so_many_expiries_are_in_flight),
     CHECK_SLOW_TEST(one_waiting_event_too_many_is_a_gap),
 };
 

@@ -645,7 +645,7 @@ static const check_test tests[] = {
     CHECK_TEST(scrub_repairs_a_rotten_record),
     CHECK_TEST(all_shares_are_compared_if_memory_is_short),
     CHECK_TEST(copied_deletions_are_the_same),
-    CHECK_TEST(random_differences_are_healed),
+    CHECK_SLOW_TEST(random_differences_are_healed),
     CHECK_TEST(identical_stores_transfer_nothing),
     CHECK_TEST(stop_ends_healing),
     CHECK_TEST(bad_answers_do_no_harm),
@@ -656,8 +656,8 @@ static const check_test tests[] = {
     CHECK_TEST(the_second_copy_does_not_give_way),
     CHECK_TEST(repairs_give_way_to_clients),
     CHECK_TEST(fast_repair_does_not_delay_the_next_one),
-    CHECK_TEST(large_records_respect_the_byte_limit),
-    CHECK_TEST(healing_costs_few_bytes_per_differing_key),
+    CHECK_SLOW_TEST(large_records_respect_the_byte_limit),
+    CHECK_SLOW_TEST(healing_costs_few_bytes_per_differing_key),
     CHECK_TEST(each_missing_record_is_transferred_once),
 };
 

@@ -822,11 +822,11 @@ static void a_group_does_not_wait_for_a_heavy_request(void) {
 }
 
 static const check_test tests[] = {
-    CHECK_TEST(many_keys_need_a_heavy_request),
+    CHECK_SLOW_TEST(many_keys_need_a_heavy_request),
     CHECK_TEST(a_light_request_that_is_too_large_changes_nothing),
     CHECK_TEST(a_pipeline_stops_before_the_command_that_is_too_large),
-    CHECK_TEST(the_node_serves_others_during_a_long_script),
-    CHECK_TEST(a_heavy_request_has_two_minutes),
+    CHECK_SLOW_TEST(the_node_serves_others_during_a_long_script),
+    CHECK_SLOW_TEST(a_heavy_request_has_two_minutes),
     CHECK_TEST(keys_are_locked_before_a_page_is_loaded),
     CHECK_TEST(ten_workers_do_the_work_once),
     CHECK_TEST(a_key_that_is_only_read_is_locked_after_a_failed_check),
@@ -846,7 +846,7 @@ static const check_test tests[] = {
     CHECK_TEST(a_request_with_an_unknown_commit_does_not_run_again),
     CHECK_TEST(any_node_unlocks_any_key_alone),
     CHECK_TEST(a_deletion_is_committed_too),
-    CHECK_TEST(parts_outlast_sweeps),
+    CHECK_SLOW_TEST(parts_outlast_sweeps),
     CHECK_TEST(a_late_part_replaces_no_later_one),
     CHECK_TEST(a_request_waits_for_memory_without_its_locks),
     CHECK_TEST(an_older_request_takes_the_memory_of_a_younger_one),

@@ -78,7 +78,7 @@ static void wrong_columns_are_refused(void) {
 }
 
 static const check_test tests[] = {
-    CHECK_TEST(they_agree_with_a_simple_model),
+    CHECK_SLOW_TEST(they_agree_with_a_simple_model),
     CHECK_TEST(wrong_columns_are_refused),
 };
 CHECK_MAIN(tests)

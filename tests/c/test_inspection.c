@@ -209,8 +209,8 @@ static const check_test tests[] = {
     CHECK_TEST(later_versions_are_refused),
     CHECK_TEST(two_flips_in_a_segment_header_are_damage),
     CHECK_TEST(facts_of_unknown_format_are_refused),
-    CHECK_TEST(damage_is_not_mistaken_for_a_later_version),
-    CHECK_TEST(old_records_are_read_only_without_a_catalog),
+    CHECK_SLOW_TEST(damage_is_not_mistaken_for_a_later_version),
+    CHECK_SLOW_TEST(old_records_are_read_only_without_a_catalog),
     CHECK_TEST(a_running_store_stops_at_an_unknown_record),
 };
 CHECK_MAIN(tests)

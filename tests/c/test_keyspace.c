@@ -183,7 +183,7 @@ static void a_value_moves_with_its_type_and_its_end(void) {
 
 static const check_test tests[] = {
     CHECK_TEST(the_keys_of_commands_are_found),
-    CHECK_TEST(a_command_that_fails_at_one_key_changes_no_other),
+    CHECK_SLOW_TEST(a_command_that_fails_at_one_key_changes_no_other),
     CHECK_TEST(a_run_stops_at_the_first_key_that_it_lacks),
     CHECK_TEST(a_command_without_a_keyspace_names_what_it_lacks),
     CHECK_TEST(a_run_stops_after_too_much_work_or_too_many_answers),

@@ -74,7 +74,7 @@ static void a_read_at_all_renews_no_record_before_the_last_answer(void) {
 }
 
 static const check_test tests[] = {
-    CHECK_TEST(no_commit_begins_in_the_last_second),
+    CHECK_SLOW_TEST(no_commit_begins_in_the_last_second),
     CHECK_TEST(a_write_that_waits_while_its_node_stops_may_be_repeated),
     CHECK_TEST(a_round_that_has_waited_stores_nothing_in_the_closed_time),
     CHECK_TEST(a_read_at_all_renews_no_record_before_the_last_answer),

@@ -40,5 +40,5 @@ static void who_waits_has_a_turn(void) {
     }
 }
 
-static const check_test tests[] = {CHECK_TEST(who_waits_has_a_turn)};
+static const check_test tests[] = {CHECK_SLOW_TEST(who_waits_has_a_turn)};
 CHECK_MAIN(tests)

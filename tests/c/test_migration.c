@@ -327,7 +327,7 @@ static const check_test tests[] = {
     CHECK_SLOW_TEST(a_kill_or_power_cut_at_every_step_loses_nothing),
     CHECK_SLOW_TEST(a_power_cut_after_a_kill_loses_nothing),
     CHECK_TEST(a_full_disk_loses_nothing),
-    CHECK_TEST(damage_outside_the_records_loses_nothing),
+    CHECK_SLOW_TEST(damage_outside_the_records_loses_nothing),
     CHECK_TEST(damage_of_records_is_reported),
     CHECK_TEST(lost_meta_is_reported),
     CHECK_TEST(unsynced_writes_are_remembered),

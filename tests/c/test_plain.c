@@ -582,11 +582,11 @@ static const check_test tests[] = {
     CHECK_TEST(a_stop_answers_and_closes),
     CHECK_SLOW_TEST(a_stop_gives_up_a_stalled_client),
     CHECK_SLOW_TEST(a_stop_serves_a_pipeline_and_then_refuses_its_rest),
-    CHECK_TEST(a_stop_ends_a_busy_client_between_long_pipelines),
+    CHECK_SLOW_TEST(a_stop_ends_a_busy_client_between_long_pipelines),
     CHECK_SLOW_TEST(a_pipeline_waits_once_for_a_restart),
-    CHECK_TEST(a_value_cannot_contain_commands),
+    CHECK_SLOW_TEST(a_value_cannot_contain_commands),
     CHECK_TEST(a_long_command_aborts_its_batch),
-    CHECK_TEST(a_long_answer_comes_from_the_pool),
+    CHECK_SLOW_TEST(a_long_answer_comes_from_the_pool),
     CHECK_TEST(quick_commands_end_a_round),
 };
 

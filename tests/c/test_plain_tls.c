@@ -553,19 +553,19 @@ static void a_full_port_serves_other_protocols(void) {
 }
 
 static const check_test tests[] = {
-    CHECK_TEST(users_are_served_beside_strangers),
-    CHECK_TEST(a_stop_ends_logins),
-    CHECK_TEST(old_strangers_make_room),
+    CHECK_SLOW_TEST(users_are_served_beside_strangers),
+    CHECK_SLOW_TEST(a_stop_ends_logins),
+    CHECK_SLOW_TEST(old_strangers_make_room),
     CHECK_TEST(a_login_comes_before_a_certificate),
     CHECK_TEST(ipv4_addresses_have_separate_limits),
     CHECK_TEST(few_clients_wait_for_the_same_check),
-    CHECK_TEST(requests_may_follow_the_login_at_once),
-    CHECK_TEST(the_whole_common_name_counts),
+    CHECK_SLOW_TEST(requests_may_follow_the_login_at_once),
+    CHECK_SLOW_TEST(the_whole_common_name_counts),
     CHECK_TEST(a_closed_connection_raises_no_signal),
     CHECK_TEST(the_log_says_when_a_certificate_expires),
     CHECK_TEST(an_authority_expires_with_its_certificates),
     CHECK_TEST(no_protocol_bypasses_tls),
-    CHECK_TEST(idle_unencrypted_connections_make_room),
+    CHECK_SLOW_TEST(idle_unencrypted_connections_make_room),
     CHECK_SLOW_TEST(a_full_port_serves_other_protocols),
 };
 

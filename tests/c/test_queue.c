@@ -235,10 +235,10 @@ static void a_wrong_clock_delays_no_deletions(void) {
 static const check_test tests[] = {
     CHECK_SLOW_TEST(a_dead_node_delays_only_its_own_keys),
     CHECK_SLOW_TEST(a_cut_delays_only_the_keys_behind_it),
-    CHECK_TEST(a_wrong_clock_delays_no_deletions),
+    CHECK_SLOW_TEST(a_wrong_clock_delays_no_deletions),
     CHECK_TEST(deletions_are_forgotten_after_wrong_clocks),
-    CHECK_TEST(keys_do_not_end_early_after_wrong_clocks),
-    CHECK_TEST(an_idle_cluster_forgets_deletions),
+    CHECK_SLOW_TEST(keys_do_not_end_early_after_wrong_clocks),
+    CHECK_SLOW_TEST(an_idle_cluster_forgets_deletions),
     CHECK_SLOW_TEST(queue_needs_constant_space),
 };
 CHECK_MAIN(tests)

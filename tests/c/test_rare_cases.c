@@ -533,7 +533,7 @@ static const check_test tests[] = {
     CHECK_TEST(the_check_counts_a_key_with_commands_that_the_only_replica_forgets),
     CHECK_TEST(the_check_counts_a_tombstone_that_only_a_command_explains),
     CHECK_TEST(a_failed_watch_needs_a_write_or_an_excuse),
-    CHECK_TEST(only_the_replicas_of_an_account_a_decision_or_a_receipt_can_lose_it),
+    CHECK_SLOW_TEST(only_the_replicas_of_an_account_a_decision_or_a_receipt_can_lose_it),
     CHECK_TEST(a_node_names_no_gap_where_it_may_have_lost_a_key),
     CHECK_TEST(a_node_may_hold_a_key_that_only_a_transaction_has_named),
     CHECK_TEST(a_node_blames_a_peer_only_if_it_is_too_far_behind_for_the_pong),

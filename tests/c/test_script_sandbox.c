@@ -237,7 +237,7 @@ static const check_test tests[] = {
     CHECK_TEST(functions_with_many_parameters_get_their_stack),
     CHECK_TEST(the_length_of_a_source_is_limited),
     CHECK_SLOW_TEST(endless_work_stops_and_changes_nothing),
-    CHECK_TEST(too_much_memory_stops_and_changes_nothing),
+    CHECK_SLOW_TEST(too_much_memory_stops_and_changes_nothing),
     CHECK_TEST(a_clock_stops_slow_scripts_and_slow_compiling),
     CHECK_TEST(recursion_ends_within_a_stack_of_one_mib),
 };

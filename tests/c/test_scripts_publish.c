@@ -72,7 +72,7 @@ static const check_test tests[] = {
     CHECK_TEST(only_the_run_that_commits_publishes),
     CHECK_TEST(the_answer_follows_the_publications),
     CHECK_TEST(a_repeated_id_publishes_nothing),
-    CHECK_TEST(a_coordinator_may_die_at_any_step),
+    CHECK_SLOW_TEST(a_coordinator_may_die_at_any_step),
 };
 
 CHECK_MAIN(tests)

@@ -378,11 +378,11 @@ static void truncated_file_is_damage(void) {
 }
 
 static const check_test tests[] = {
-    CHECK_TEST(flipped_bits_are_found),
+    CHECK_SLOW_TEST(flipped_bits_are_found),
     CHECK_TEST(lost_record_can_be_written_again),
     CHECK_TEST(undamaged_store_reports_nothing),
     CHECK_SLOW_TEST(works_during_merge_and_crashes),
-    CHECK_TEST(damage_is_reported_again_after_a_restart),
+    CHECK_SLOW_TEST(damage_is_reported_again_after_a_restart),
     CHECK_TEST(read_rate_is_limited),
     CHECK_TEST(no_timer_between_passes),
     CHECK_TEST(yields_to_reads),

@@ -246,7 +246,7 @@ static void moves_agree_with_both_rings(void) {
 }
 
 static const check_test tests[] = {
-    CHECK_TEST(moves_agree_with_both_rings),
+    CHECK_SLOW_TEST(moves_agree_with_both_rings),
     CHECK_TEST(shares_cover_the_circle_n_times),
     CHECK_TEST(interval_around_zero_is_two_shares),
     CHECK_SLOW_TEST(a_thousand_members_cover_the_circle),

@@ -527,7 +527,7 @@ static void segment_stays_while_it_is_read(void) {
 static const check_test tests[] = {
     CHECK_SLOW_TEST(one_flip_loses_one_record),
     CHECK_TEST(early_damage_is_not_a_torn_tail),
-    CHECK_TEST(missing_segment_is_reported),
+    CHECK_SLOW_TEST(missing_segment_is_reported),
     CHECK_TEST(one_damaged_meta_slot_loses_nothing),
     CHECK_TEST(impossible_meta_sequence_is_damage),
     CHECK_TEST(read_reports_damage_and_a_rewrite_repairs_it),

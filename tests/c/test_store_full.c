@@ -543,7 +543,7 @@ static const check_test tests[] = {
     CHECK_TEST(deletions_free_a_full_disk),
     CHECK_SLOW_TEST(deletions_free_a_full_disk_despite_crashes),
     CHECK_TEST(deletions_free_a_small_disk),
-    CHECK_TEST(deletions_free_a_log_with_too_many_segments),
+    CHECK_SLOW_TEST(deletions_free_a_log_with_too_many_segments),
     CHECK_TEST(small_segments_are_united),
     CHECK_TEST(deletions_free_old_large_segments),
     CHECK_TEST(full_store_stops_and_starts),

@@ -202,7 +202,7 @@ static void interval_has_limits(void) {
 
 static const check_test tests[] = {
     CHECK_TEST(syncs_keep_the_interval),     CHECK_TEST(writes_do_not_wait_for_a_sync),
-    CHECK_SLOW_TEST(kill_loses_nothing),     CHECK_TEST(power_loss_is_reported),
+    CHECK_SLOW_TEST(kill_loses_nothing),     CHECK_SLOW_TEST(power_loss_is_reported),
     CHECK_TEST(clean_stop_reports_no_loss),  CHECK_TEST(unknown_boot_id_is_reported),
     CHECK_SLOW_TEST(every_loss_is_reported), CHECK_TEST(interval_has_limits),
 };

@@ -198,7 +198,7 @@ static void streams_share_a_read_of_their_backlog(void) {
 static const check_test tests[] = {
     CHECK_SLOW_TEST(pages_change_no_answer),
     CHECK_TEST(a_small_stream_needs_no_page),
-    CHECK_TEST(work_at_the_ends_of_a_long_stream_stores_little),
+    CHECK_SLOW_TEST(work_at_the_ends_of_a_long_stream_stores_little),
     CHECK_TEST(scattered_pending_entries_need_few_runs),
     CHECK_TEST(reads_of_large_entries_stay_within_the_limits),
     CHECK_SLOW_TEST(a_read_of_two_streams_does_not_fail_after_the_first),

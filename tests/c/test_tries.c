@@ -199,7 +199,7 @@ static const check_test tests[] = {
     CHECK_TEST(the_try_after_three_stale_tickets_has_none),
     CHECK_SLOW_TEST(an_increment_runs_once_although_its_node_is_killed),
     CHECK_SLOW_TEST(an_increment_runs_once_although_its_node_loses_power),
-    CHECK_TEST(an_increment_runs_once_although_its_node_hangs),
+    CHECK_SLOW_TEST(an_increment_runs_once_although_its_node_hangs),
     CHECK_TEST(a_conflict_of_a_repeated_transaction_leaves_its_outcome_unknown),
 };
 

@@ -589,7 +589,7 @@ static const check_test tests[] = {
     CHECK_TEST(rounds_of_many_keys_succeed),
     CHECK_TEST(forgotten_promises_still_hold),
     CHECK_TEST(copies_leave_the_promises_alone),
-    CHECK_TEST(full_table_costs_little),
+    CHECK_SLOW_TEST(full_table_costs_little),
     CHECK_TEST(increments_need_numbers_that_fit),
     CHECK_TEST(a_majority_is_enough),
     CHECK_TEST(record_of_a_dead_coordinator_counts_or_not),

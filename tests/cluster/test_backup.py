@@ -182,6 +182,7 @@ def test_an_import_keeps_newer_data_unless_it_restores(cluster3, client3, run, t
     assert client3.verify().converged
 
 
+@pytest.mark.slow
 def test_an_import_without_a_replica(run, tmp_path):
     """It works at level quorum. The missing node gets the values when it is back."""
     file = tmp_path / "backup"
@@ -292,6 +293,7 @@ def test_files_return_what_was_written(write):
     assert read(write(many)) == many
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("write", [compact, readable])
 def test_format_3_begins_where_it_is_needed(write):
     mark = _exports.TYPED_MAGIC if write is compact else b'{"format": 3}\n'
@@ -365,6 +367,7 @@ def test_type_and_items_next_to_a_value_can_be_other_fields():
     assert read(line) == [Record(b"k", b"1", NEW)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("write", [compact, readable])
 @pytest.mark.parametrize("records", [RECORDS, [RECORDS[0], *TYPED[2:4]]], ids=["strings", "typed"])
 def test_every_missing_or_changed_byte_is_noticed(write, records):
@@ -460,6 +463,7 @@ def test_an_unknown_field_in_the_last_line_is_refused():
         read(readable().replace(b'{"records"', b'{"deleted": [], "records"'))
 
 
+@pytest.mark.slow
 def test_no_part_of_a_block_is_dropped(monkeypatch):
     monkeypatch.setattr(_exports, "BLOCK_MAX", 64 << 20)
 

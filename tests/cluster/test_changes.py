@@ -735,6 +735,7 @@ def test_the_id_of_a_replaced_node_can_be_used_again(cluster: dkv.Cluster) -> No
     check_everything(cluster)
 
 
+@pytest.mark.slow
 def test_a_cluster_grows_and_shrinks_as_documented() -> None:
     script = support.ROOT / "tests" / "bench" / "grow.py"
     run = subprocess.run([sys.executable, script, "9", "3"], capture_output=True, text=True)

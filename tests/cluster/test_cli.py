@@ -162,6 +162,7 @@ def test_a_wrong_option_gives_a_hint_that_fits(run):
     assert run("status", "--what").stderr.endswith(b"No such option '--what'.\n")
 
 
+@pytest.mark.slow
 def test_an_unreachable_cluster_gives_exit_status_3_and_advice(run):
     done = run("get", "x", "--connect", "127.0.0.1:1", "--timeout", "1")
     assert done.returncode == 3
@@ -172,6 +173,7 @@ def test_an_unreachable_cluster_gives_exit_status_3_and_advice(run):
     assert done.returncode == 2 and b"a port of 1 to 65,535" in done.stderr
 
 
+@pytest.mark.slow
 def test_a_put_that_needs_a_dead_replica_fails_and_suggests_write_quorum(cluster3, run):
     cluster3.kill("n3")
     try:
@@ -212,6 +214,7 @@ def test_the_help_of_status_explains_all_columns(run):
     assert not missing
 
 
+@pytest.mark.slow
 def test_status_as_json_has_the_fields_of_node_status(cluster3, client3, run):
     done = run("status", "--json")
     nodes = json.loads(done.stdout)["nodes"]

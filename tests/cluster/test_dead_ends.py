@@ -126,6 +126,7 @@ def test_without_a_majority_the_advice_is_to_recover(cluster):
         assert "dkv recover" in str(client.change())
 
 
+@pytest.mark.slow
 def test_commands_tell_of_a_change_that_waits(cluster):
     cluster.kill("n2")
     cluster.kill("n3")

@@ -345,6 +345,7 @@ PIECES = [*"=+-@;,|\"' \t\r\n%\0\x1b1a#{＝\xa0\ufeff\u2028", "%41", "```", "key
 BYTES = st.lists(st.sampled_from([*map(str.encode, PIECES), b"\xff"]), max_size=6).map(b"".join)
 
 
+@pytest.mark.slow
 @settings(max_examples=150, deadline=None, database=None)
 @given(st.lists(st.tuples(BYTES.filter(bool), BYTES, st.sampled_from([0, 1 << 41])), max_size=5))
 @example([(b"key", b"value", 0), (b"=1+1", b"a;@SUM(A1)", 0), (b"-5", b"-5+cmd", 0)])

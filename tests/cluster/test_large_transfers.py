@@ -217,6 +217,7 @@ def test_a_tree_below_a_mib_can_be_imported_into_its_own_cluster(other, target, 
     assert list(target.list("jobs")) == items
 
 
+@pytest.mark.slow
 def test_later_changes_stay_unless_the_import_restores(other, target, tmp_path):
     file = tmp_path / "backup"
     items = fill(target, "list", "jobs", 3000)

@@ -80,6 +80,7 @@ def test_large_values_fill_pages(client):
     assert set(client.keys()) == set(items)
 
 
+@pytest.mark.slow
 def test_a_listing_continues_after_any_key(client):
     client.put_many(numbered(5000))
     keys = list(client.keys())

@@ -80,6 +80,7 @@ def test_the_command_needs_yes_and_names_nodes_that_it_did_not_reach(cluster, cl
     assert status == 3 and "n2 will not wait" in output and "n1 could not be reached" in output
 
 
+@pytest.mark.slow
 def test_a_node_that_answers_cannot_be_declared_lost(cluster, client):
     with pytest.raises(errors.PreconditionError, match="n2 answers"):
         client.declare_lost("n2")

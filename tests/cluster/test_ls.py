@@ -73,6 +73,7 @@ def test_scripts_get_every_byte(ls):
     assert ls("-0", "--json").exit_code == 2
 
 
+@pytest.mark.slow
 def test_a_terminal_gets_keys_that_the_shell_reads_back(ls, cluster3):
     screen, terminal = os.openpty()
     command = [sys.executable, "-m", "dkv", "ls", "odd"]

@@ -76,6 +76,7 @@ def test_a_node_that_is_alone_serves_reads_but_is_not_ready():
         wait_ready(cluster, "n1")
 
 
+@pytest.mark.slow
 def test_the_second_copy_is_filled_at_full_speed():
     """At the limit, this would take longer than the test waits."""
     keys = [f"key {i}" for i in range(30_000)]
@@ -164,6 +165,7 @@ def test_a_node_of_a_new_cluster_notices_that_no_other_can_connect():
             wait_ready(cluster, node)
 
 
+@pytest.mark.slow
 def test_the_check_before_a_restart_finds_that_idle_nodes_cannot_connect():
     with dkv.Cluster(3, timing={"idle_ms": 200}) as cluster, gates(cluster) as admit:
         with dkv.connect(cluster.address("n3")) as client:

@@ -32,6 +32,7 @@ def cluster(tmp_path):
         yield cluster
 
 
+@pytest.mark.slow
 def test_replicas_are_identical_after_writes_to_a_healthy_cluster(cluster):
     with cluster.client() as client:
         client.put_many({f"key {i}": b"value" for i in range(1000)})
@@ -47,6 +48,7 @@ def test_replicas_are_identical_after_writes_to_a_healthy_cluster(cluster):
     assert status == 0 and output == json.dumps(certificate.to_dict(), indent=2) + "\n"
 
 
+@pytest.mark.slow
 def test_verify_is_inconclusive_while_a_node_is_down(cluster):
     cluster.kill("n4")
     with cluster.client() as client:

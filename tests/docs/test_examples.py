@@ -118,6 +118,7 @@ def test_the_page_for_python(monkeypatch):
             assert service.get("/notes").json() == ["todo"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "page",
     ["caches", "events", "locks", "monitoring", "queues", "transactions", "reference/python"],
@@ -135,6 +136,7 @@ def test_the_python_of_a_page(page, monkeypatch):
 # ---- the shell ----
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("page", ["docs/install.md", "docs/failures.md", "docs/monitoring.md"])
 def test_commands_that_need_no_cluster(page, shell):
     for example in blocks(page, "sh"):

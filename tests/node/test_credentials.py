@@ -143,6 +143,7 @@ def test_a_wildcard_does_not_stand_for_an_id(tmp_path):
 # ---- passwords ----
 
 
+@pytest.mark.slow
 def test_a_password_comes_from_standard_input_and_from_a_file(
     run, launch, ports, tmp_path, monkeypatch
 ):

@@ -36,6 +36,7 @@ def test_a_crowd_connects_at_once():
             assert list(threads.map(ask_once, addresses)) == [b"value"] * CROWD
 
 
+@pytest.mark.slow
 def test_idle_sessions_make_room_for_new_clients():
     with dkv.Cluster(1) as cluster, contextlib.ExitStack() as stack:
         address = cluster.address("n1")

@@ -85,6 +85,7 @@ def test_a_node_warns_if_its_own_name_is_loopback(launch, machine, grpc, plain, 
         assert ("set `listen: 0.0.0.0`" in said) == warns, said
 
 
+@pytest.mark.slow
 def test_listen_opens_both_ports_of_all_members_to_other_machines(launch, machine, tmp_path):
     nodes = [f"n{i}: {{address: 'db1:700{i}', plain: 'db1:800{i}', host: db1}}" for i in (1, 2)]
     with Machine(tmp_path / "db1", machine) as db1, Machine(tmp_path / "app", machine) as app:

@@ -142,6 +142,7 @@ def test_two_processes_with_the_id_of_one_node_are_reported(launch, tmp_path, po
     assert f"stop the process that does not listen on 127.0.0.1:{ports[1]}" in n1.log
 
 
+@pytest.mark.slow
 def test_status_of_a_new_cluster_names_the_nodes_that_must_still_start(launch, tmp_path, ports):
     nodes = {f"n{i + 1}": address(port) for i, port in enumerate(ports)}
     launch("--config", configure(tmp_path, "n1", nodes, replication=3)).await_log("listening")

@@ -151,6 +151,7 @@ def test_the_newest_version_replaces_a_vanished_one_until_it_is_pinned(program, 
     assert "instead" not in capsys.readouterr().out
 
 
+@pytest.mark.slow
 def test_a_version_may_vanish_before_its_entry_in_the_index(program, mirror, capsys):
     mirror.publish("1.2", "1.10")
     (mirror.directory / "sample_1.2.tar.gz").unlink()
@@ -179,6 +180,7 @@ def test_a_replacement_needs_debians_signature(program, mirror, signer):
     check_refused(program, program.GONE)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["sample_1.10.dsc", "sample_1.10.tar.gz"])
 def test_a_replacement_must_match_the_signed_index(program, mirror, capsys, name):
     mirror.publish("1.10")

@@ -180,6 +180,7 @@ print(client.get("forked"))
     assert (done.stdout, done.stderr) == ("b'1'\n", "")
 
 
+@pytest.mark.slow
 def test_a_child_forked_before_the_first_use_may_use_dkv(cluster3: dkv.Cluster) -> None:
     code = """
 pid = os.fork()

@@ -71,6 +71,7 @@ print(len(list(client.keys("grandchild"))))
     assert run(code, cluster3) == "20\n"
 
 
+@pytest.mark.slow
 def test_writes_of_parent_and_child_have_different_versions(cluster3: dkv.Cluster) -> None:
     """Both processes begin with the same memory."""
     code = """
@@ -109,6 +110,7 @@ assert os.waitpid(pid, 0)[1] == 0
     assert run(code, cluster3) == f"{told}\nb'1'\n"
 
 
+@pytest.mark.slow
 def test_multiprocessing_and_process_pools(cluster3: dkv.Cluster) -> None:
     code = """
 def put(i):
@@ -140,6 +142,7 @@ print(client.get("before"))
     assert done.stdout == "1\nb'1'\n"
 
 
+@pytest.mark.slow
 def test_subprocesses_do_not_disturb_the_client(cluster3: dkv.Cluster) -> None:
     code = """
 import subprocess
@@ -151,6 +154,7 @@ print(client.get("after"))
     assert run(code, cluster3) == "b'9'\n"
 
 
+@pytest.mark.slow
 def test_a_node_ends_although_a_child_lives(tmp_path: Path) -> None:
     """The child has copies of the node's sockets, and of the lock on its data."""
     code = """

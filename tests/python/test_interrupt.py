@@ -106,6 +106,7 @@ def test_ctrl_c_ends_a_simulation() -> None:
     assert child.communicate(timeout=LIMIT_S)[0] == "run True\n"
 
 
+@pytest.mark.slow
 def test_ctrl_c_ends_a_node_that_waits_for_its_data(tmp_path: Path) -> None:
     """The process has a lease on a file, so the kernel lets the node wait for up to 45 seconds."""
     child = python(
@@ -123,6 +124,7 @@ def test_ctrl_c_ends_a_node_that_waits_for_its_data(tmp_path: Path) -> None:
     assert child.communicate(timeout=40)[0] == "start True\n"
 
 
+@pytest.mark.slow
 def test_ctrl_c_ends_the_start_of_a_cluster_and_leaves_nothing_behind(tmp_path: Path) -> None:
     program = tmp_path / "never-listens"
     program.write_text(f"#!/bin/sh\necho $$ >> {tmp_path}/pids\nexec sleep 60\n")

@@ -165,6 +165,7 @@ def nodes_in(directory: Path) -> list[str]:
     return found
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("before", [True, False])
 def test_a_signal_handler_of_the_program_stays_in_place(temporary: Path, before: bool) -> None:
     """It does not matter whether it was installed before the cluster was started or after it."""

@@ -82,6 +82,7 @@ def test_each_name_that_mypy_knows_exists() -> None:
     assert metrics == {name for name, *_ in _net.metrics()}
 
 
+@pytest.mark.slow
 def test_the_program_that_uses_everything_runs(tmp_path: Path) -> None:
     program = [sys.executable, SAMPLES / "uses.py", tmp_path]
     subprocess.run(program, stdout=subprocess.DEVNULL, timeout=120, check=True)

@@ -67,6 +67,7 @@ def test_calls_work_in_pipelines_and_as_large_requests(shop):
     assert pipe.execute() == [6 << 20, 601]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("count", "size"), [(1, 3 << 20), (70_000, 1)])
 def test_a_large_call_learns_that_its_function_or_script_is_missing(shop, count, size):
     client, words = connect(shop), ["x" * size] * count

@@ -174,6 +174,7 @@ def test_commands_are_described_as_in_redis(ports):
         assert searches(ours[name]) == searches(theirs[name])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "category", ["read", "write", "string", "list", "sortedset", "geo", "stream", "pubsub"]
 )

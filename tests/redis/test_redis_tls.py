@@ -62,6 +62,7 @@ def test_a_client_without_a_certificate_is_refused(cluster, options):
         client.get("key")
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(
     not shutil.which("redis-cli"), reason="needs redis-tools: csrc/apt.sh install test"
 )

@@ -46,6 +46,7 @@ def test_new_config_sets_the_mode_only_on_request(options):
     assert (b"listen.plain_mode: standalone" in values) == bool(options)
 
 
+@pytest.mark.slow
 def test_up_sets_the_mode(tmp_path, monkeypatch):
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
     command = [sys.executable, "-u", "-m", "dkv", "up", "--nodes", "1", "--standalone"]

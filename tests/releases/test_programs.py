@@ -68,6 +68,7 @@ def test_a_world_goes_the_same_way_under_former_names():
     assert former(World.of_native, old._native, 1).trace_hash == old.trace_hash
 
 
+@pytest.mark.slow
 def test_the_fault_crash():
     old, new = former(campaign, 3, faults=["crash"]), campaign(3, faults=["kill"])
     assert old.trace_hash == new.trace_hash and "crash" not in FAULTS

@@ -52,6 +52,7 @@ def project(tmp_path):
     return tmp_path
 
 
+@pytest.mark.slow
 def test_a_version_is_recorded_once_under_the_name_of_its_commit(project):
     name = commit(project)
     assert record(project).returncode == 0
@@ -73,6 +74,7 @@ def test_changes_that_are_not_committed_are_refused(project, file):
     assert recordings(project) == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("check", ["surface.py", "stored.py"])
 def test_nothing_is_recorded_if_a_check_fails(project, check):
     commit(project)

@@ -33,7 +33,8 @@ QUICK = ("stored-b36a165.tar.xz", "stored-303f35c.tar.xz")
 def checks():
     for path in sorted(HERE.glob("stored-*.tar.xz")):
         if path.name in QUICK:
-            yield pytest.param([path, "--only", "quick"], id=f"{path.name}-quick")
+            marks = [] if path.name == QUICK[-1] else [pytest.mark.slow]
+            yield pytest.param([path, "--only", "quick"], id=f"{path.name}-quick", marks=marks)
         options = ["--only", "others"] if path.name in QUICK else []
         yield pytest.param([path, *options], id=path.name, marks=pytest.mark.long)
 
@@ -155,6 +156,7 @@ def test_a_start_migrates_once_and_check_only_says_so(first, launch):
     assert not (data / "index").exists()
 
 
+@pytest.mark.slow
 def test_a_kill_at_every_step_of_the_migration_loses_nothing(first, launch, tmp_path):
     if not shutil.which("cc"):
         pytest.skip("needs a C compiler")
@@ -180,6 +182,7 @@ def test_a_kill_at_every_step_of_the_migration_loses_nothing(first, launch, tmp_
     assert step > 16  # two for each of four segments, and META
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("cluster_id", [None, "6f1c2e07d3b9a845"])
 def test_empty_and_damaged_nodes_get_the_same_id_and_all_keys(first, launch, cluster_id):
     shutil.rmtree(first.directory / "n3")
@@ -199,6 +202,7 @@ def test_empty_and_damaged_nodes_get_the_same_id_and_all_keys(first, launch, clu
         first.assert_whole(client, "all")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("old", "new", "words"),
     [
@@ -212,6 +216,7 @@ def test_old_data_is_not_migrated_for_another_configuration(first, old, new, wor
     assert words in refusal(first.config("n1"))
 
 
+@pytest.mark.slow
 def test_a_cluster_id_cannot_be_added_after_the_migration(first, launch):
     assert launch(first.config("n1")).stop(signal.SIGTERM) == 0
     edit(first.config("n1"), "nodes:", "cluster_id: 6f1c2e07d3b9a845\nnodes:")
@@ -228,6 +233,7 @@ def test_a_cluster_opens_a_directory_in_which_one_node_has_migrated(first, launc
             first.assert_whole(client, "all")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_lock", [True, False])
 def test_a_cluster_changes_nothing_in_a_directory_that_it_cannot_open(first, has_lock):
     if not has_lock:

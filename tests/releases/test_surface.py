@@ -57,6 +57,7 @@ def reports(tmp_path_factory):
     return {name: text.splitlines() for text, name in zip(parts[::2], parts[1::2], strict=True)}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("file", RECORDINGS, ids=lambda file: file.stem)
 def test_nothing_of_a_release_is_missing(reports, file):
     assert reports[file.name] == []
@@ -73,6 +74,7 @@ def test_a_recording_has_the_metrics_and_the_same_status_of_each_node(commit):
     assert "plain: metric dkv_commands_total has the label command" in names
 
 
+@pytest.mark.slow
 def test_the_check_finds_each_kind_of_break(reports):
     for line, (name, (_, said)) in zip(reports["made-up"], CHANGED.items(), strict=True):
         assert line.startswith(f"{name}: {said}")

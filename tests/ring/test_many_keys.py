@@ -66,12 +66,14 @@ def test_arrays_of_bytes(ring: Ring, keys: list[bytes]) -> None:
     assert_agrees(ring, np.array(kept, dtype="S")[::-2], [k.rstrip(b"\0") for k in kept[::-2]])
 
 
+@pytest.mark.slow
 @few
 @given(rings(), st.lists(st.binary(min_size=7, max_size=7)))
 def test_arrays_of_type_void_keep_every_byte(ring: Ring, keys: list[bytes]) -> None:
     assert_agrees(ring, np.array(keys, dtype="V7"), keys)
 
 
+@pytest.mark.slow
 @few
 @given(rings(), st.lists(st.text(st.characters(exclude_categories=["Cs"]), max_size=9)))
 def test_arrays_of_text(ring: Ring, keys: list[str]) -> None:

@@ -208,6 +208,7 @@ def test_tokens_are_sha256_of_name_and_index(ring_and_members: Any) -> None:
         assert ring.tokens(member.id) == tuple(sorted(tokens_of(member)))
 
 
+@pytest.mark.slow
 @few
 @given(rings(most=12, few_tokens=True))
 def test_shares_are_exact(ring_and_members: Any) -> None:
@@ -254,6 +255,7 @@ def test_diff_of_any_two_rings_is_exact(
     assert_exact(Ring(old, n_old), Ring(new, n_new), positions)
 
 
+@pytest.mark.slow
 @few
 @given(rings(), member_lists(most=1), POSITIONS)
 def test_a_join_changes_only_the_lists_that_the_new_node_enters(
@@ -271,6 +273,7 @@ def test_a_join_changes_only_the_lists_that_the_new_node_enters(
     assert total(owners) == pytest.approx(bigger.shares()["newcomer"])
 
 
+@pytest.mark.slow
 @few
 @given(rings(nested=True), st.integers(0, 12))
 def test_a_join_makes_no_old_node_a_new_replica(ring_and_members: Any, host: int) -> None:

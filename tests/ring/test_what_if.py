@@ -61,6 +61,7 @@ def test_moved_and_minimum_follow_their_definitions(change: Any) -> None:
     assert answer.minimum <= answer.moved
 
 
+@pytest.mark.slow
 @few
 @given(st.integers(1, 12), st.integers(1, 5))
 def test_without_zones_a_join_moves_the_minimum(n: int, replication: int) -> None:
