@@ -33,7 +33,8 @@ static void note_decided(dkv_redis_policy *policy, int64_t now_ns, const dkv_req
     if (request->op == DKV_OP_TRANSACTION) {
         dkv_commands_keys(request->database, request->commands, note_decided_key, policy);
     } else {
-        note_decided_key(policy, &(dkv_named_key){.key = request->key});
+        note_decided_key(policy,
+                         &(dkv_named_key){.database = request->database, .key = request->key});
     }
 }
 
