@@ -60,7 +60,8 @@ def write(client: "dkv.Client") -> dict[str, Any]:
         port.function_load(LIBRARY)
         expected |= {"events": "lK", "libraries": port.function_list(withcode=True)}
     with connect(client.ring.members[0], CACHE) as port:
-        return expected | {"caches": list(BUDGETS.items()), "cached": sorted(port.keys())}
+        expected["cached"] = sorted(port.keys())
+    return expected | {"caches": [list(pair) for pair in BUDGETS.items()]}
 
 
 def compare_cache(client: "dkv.Client", expected: dict[str, Any]) -> None:

@@ -18,8 +18,11 @@ from pathlib import Path
 import isolation
 import pytest
 import redis
+import stored_machines
+import stored_requests
+import stored_settings
 from click.testing import CliRunner
-from processes import PATIENCE_S, wait_for_success, wait_until
+from processes import PATIENCE_S, free_ports, wait_for_success, wait_until
 from rolling import JSON_LOG, NODES, configure
 
 import dkv
@@ -54,6 +57,7 @@ from_0_1_0 = from_releases("0.1.0")
 from_0_2_0 = from_releases("0.2.0")
 since_0_2_0 = from_releases(*list(RELEASES)[1:])
 since_0_3_0 = from_releases(*list(RELEASES)[2:])
+since_0_4_0 = from_releases(*list(RELEASES)[3:])
 
 
 @functools.cache
@@ -76,7 +80,8 @@ def build_release(version):
         files = subprocess.check_output([*git, "archive", commit])
         subprocess.run(["tar", "-x", "-C", tree], input=files, check=True)
     command = [sys.executable, "setup.py", "-q", "build_ext", "--inplace"]
-    built = subprocess.run(command, cwd=tree, capture_output=True, text=True)
+    quickly = os.environ | {"OPT": "-O1"}
+    built = subprocess.run(command, cwd=tree, env=quickly, capture_output=True, text=True)
     assert built.returncode == 0, built.stderr
     return tree
 
@@ -384,6 +389,63 @@ def use_what_0_3_0_adds(machines, title):
     count = machines.client.get("many 0", read="quorum")
     with machines.client.snapshot() as moment:
         assert machines.client.increment("many 0") and moment.get("many 0") == count
+
+
+def use_what_0_4_0_adds(machines):
+    """Large requests, events, functions and tracking, through each node."""
+    for node, other in zip(NODES, (*NODES[1:], NODES[0]), strict=True):
+        client, reader = machines.redis(node), machines.redis(other)
+        client.mset(dict.fromkeys(stored_requests.COUNTERS, 0))
+        with reader.pubsub() as subscriber:
+            subscriber.subscribe("__keyspace@0__:waiting")
+            assert subscriber.get_message(timeout=PATIENCE_S)["type"] == "subscribe"
+            client.rpush("waiting", *stored_requests.JOBS)
+            assert subscriber.get_message(timeout=PATIENCE_S)["data"] == "rpush"
+        stored_requests.send_request(client, 2**20 + 1)
+        stored_requests.compare(reader, 2**20 + 1)
+        plain = next(one.plain for one in machines.client.ring.members if one.id == other)
+        with isolation.connect(plain) as link, link.makefile("rb") as lines:
+            link.sendall(b"HELLO 3\r\nCLIENT TRACKING ON\r\nLLEN done\r\nPING\r\n")
+            assert b"+PONG\r\n" in lines
+            assert client.fcall("drop", 1, "done") == 1
+            assert b"invalidate\r\n" in lines
+
+
+@since_0_4_0
+def test_all_that_0_4_0_added_works_until_the_upgrade_is_finished(machines, old_level):
+    expected = stored_settings.write(machines.client)
+    for builds in (("new", "old", "old"), ("old", "new", "new")):
+        for build, node in zip(builds, NODES, strict=True):
+            machines.start(build, node)
+        machines.write()
+        stored_settings.compare_long_values(machines.client, expected)
+        stored_settings.compare_functions(machines.client, expected)
+        stored_settings.compare_settings(machines.client, expected)
+        use_what_0_4_0_adds(machines)
+    assert upgrade.feature_level(machines.client) == old_level
+
+
+@since_0_4_0
+def test_nodes_that_a_release_has_started_on_machines_are_upgraded(old_tree, version, tmp_path):
+    def versions():
+        return {(one.version, one.feature_level) for one in cluster.status().values()}
+
+    start = "import dkv, json, sys; nodes, directory = json.loads(sys.argv[1]), sys.argv[2]\n"
+    start += "members = [dkv.Member(**one) for one in nodes]\n"
+    start += "dkv.Cluster(members, machines=['db1', 'db2', 'db3'], directory=directory).close()"
+    with free_ports(6) as ports, stored_machines.machines_in(tmp_path) as directory:
+        free = (f"{isolation.HOST}:{port}" for port in ports)
+        nodes = json.dumps([{"id": id, "address": next(free), "plain": next(free)} for id in NODES])
+        subprocess.run([sys.executable, "-c", start, nodes, directory], cwd=old_tree, check=True)
+        with (
+            dkv.Cluster(directory=directory) as cluster,
+            cluster.client(timeout=PATIENCE_S) as client,
+        ):
+            client.put("key", "value")
+            assert versions() == {(version, RELEASES[version][1])}
+            cluster.upgrade(finish=True)
+            assert versions() == {(dkv.__version__, LEVEL)}
+            assert client.get("key", read="all") == b"value"
 
 
 @since_0_3_0
