@@ -2,6 +2,7 @@
  *
  * The result so far is an array in the order of names, into which one input after the other is
  * merged. Its items borrow from the values. */
+#include <assert.h>
 #include <math.h>
 #include <stdlib.h>
 
@@ -67,7 +68,10 @@ static size_t list_items(dkv_call *call, const input *in, dkv_item *to) {
 /* The same for only those items whose names the result has. Returns their number. */
 static size_t look_up_items(dkv_call *call, const combining *c, const input *in, dkv_item *to) {
     dkv_named *names = calloc(c->n + 1, sizeof *names);
-    if (!names) return dkv_fail_memory(call);
+    if (!names) {
+        dkv_fail_memory(call);
+        return 0;
+    }
     size_t n = 0;
     for (size_t i = 0; i < c->n; i++) names[i].name = c->result[i].name;
     dkv_call_find_all(call, names, c->n);
@@ -180,6 +184,7 @@ static void deliver(dkv_call *call, const combining *c) {
 /* Sums depend on their order. Like Redis, this begins with the smallest input. */
 static void combine(dkv_call *call, combining *c) {
     if (call->has_failed) return;
+    assert(c->inputs);
     if (c->operation != DIFFERENCE) qsort(c->inputs, c->n_inputs, sizeof *c->inputs, by_size);
     for (size_t i = 0; i < c->n_inputs && dkv_call_has_time(call); i++) {
         add_input(call, c, &c->inputs[i]);

@@ -1,5 +1,7 @@
 #include "value/dump.h"
 
+#include <assert.h>
+
 #include "base/err.h"
 #include "model/features.h"
 #include "value/ends.h"
@@ -26,6 +28,7 @@ static void tree_empty(dkv_call *call, dkv_type type, tree *t) {
     dkv_shape shapes[DKV_SEQUENCES_MAX];
     call->items.type = t->type = type;
     t->n = dkv_tree_shapes(type, shapes);
+    assert(t->n >= (type == DKV_TYPE_STREAM ? 2 : 1));
     for (size_t i = 0; i < t->n; i++) dkv_sequence_empty(call, shapes[i], &t->sequences[i]);
 }
 

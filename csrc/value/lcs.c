@@ -17,8 +17,10 @@ static uint16_t *cell(const comparison *c, size_t i, size_t j) {
 
 static bool read_string(dkv_call *call, size_t at, dkv_slice *out) {
     if (!dkv_call_turn(call, at)) return false;
-    if (call->value->is_present && dkv_type_plain(call->value->type) != DKV_TYPE_STRING)
-        return dkv_fail(call, "ERR The specified keys must contain string values");
+    if (call->value->is_present && dkv_type_plain(call->value->type) != DKV_TYPE_STRING) {
+        dkv_fail(call, "ERR The specified keys must contain string values");
+        return false;
+    }
     bool is_open = dkv_call_open_as(call, DKV_TYPE_STRING);
     *out = call->value->bytes;
     return is_open;

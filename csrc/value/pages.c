@@ -1,5 +1,6 @@
 #include "value/pages.h"
 
+#include <assert.h>
 #include <stdlib.h>
 
 #include "base/err.h"
@@ -62,6 +63,7 @@ static int append_id(dkv_buf *ids, uint64_t id) {
 
 void dkv_pages_free(dkv_pages *pages) {
     if (!pages->by_id.slots && !pages->made.data && !pages->wanted.data) return;
+    assert(pages->by_id.slots || !pages->by_id.cap);
     for (size_t i = 0; i < pages->by_id.cap; i++) {
         if (pages->by_id.slots[i].value != &wanted_mark) free(pages->by_id.slots[i].value);
     }

@@ -36,7 +36,10 @@ int dkv_path_get(dkv_call *call, uint64_t token, const dkv_child *child, bool is
 
 bool dkv_path_page(dkv_call *call, uint64_t token, const dkv_child *child, dkv_slice *page) {
     if (!dkv_path_is_open(call)) return false;
-    if (!call->context->pages) return dkv_fail(call, "ERR this node cannot read large collections");
+    if (!call->context->pages) {
+        dkv_fail(call, "ERR this node cannot read large collections");
+        return false;
+    }
     if (child->pieces) return join(call, token, child, page);
     int err = dkv_path_get(call, token, child, true, page);
     if (err && err != DKV_ERR_NO_MEMORY) dkv_call_lack_page(call);

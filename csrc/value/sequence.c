@@ -52,7 +52,8 @@ static int compare(dkv_call *call, dkv_order order, const dkv_items *leaf, size_
 
 static bool fail_invalid(dkv_call *call) {
     call->lacks_page = false;
-    return dkv_fail_invalid(call);
+    dkv_fail_invalid(call);
+    return false;
 }
 
 bool dkv_path_children(dkv_call *call, uint64_t token, const dkv_child *child,

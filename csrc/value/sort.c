@@ -3,6 +3,8 @@
  * A pattern after BY or GET names a key for each element. The command turns to these keys as a
  * script does to those that it has not declared, so its transaction finds them in a trial run
  * (transaction/transaction.h, rule 17). */
+#include <assert.h>
+
 #include "model/transaction.h"
 #include "value/collection.h"
 #include "value/numbers.h"
@@ -86,6 +88,7 @@ static bool turn_by(sorter *s, const pattern *p, dkv_slice element) {
     const dkv_context *context = call->context;
     const dkv_slice parts[] = {p->before, element, p->after};
     dkv_slice key = {s->key, 0};
+    assert(s->key); /* each pattern with a star has made sure of it */
     for (size_t i = 0; i < 3; i++) {
         if (parts[i].len > DKV_KEY_MAX - key.len) return false;
         if (parts[i].len) memcpy(s->key + key.len, parts[i].data, parts[i].len);
