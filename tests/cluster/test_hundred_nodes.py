@@ -24,6 +24,7 @@ def pids_of(cluster: dkv.Cluster) -> list[int]:
     return pids
 
 
+@pytest.mark.slow
 def test_many_nodes_serve_with_little_memory_and_few_connections() -> None:
     """At first the nodes need links to bring their stores in sync; later they close them."""
     nodes, values = 24, values_of(1_000)

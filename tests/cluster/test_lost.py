@@ -61,7 +61,6 @@ def test_a_wiped_node_is_in_sync_once_the_missing_node_is_declared_lost(cluster,
     assert client.verify(timeout=30).converged
 
 
-@pytest.mark.slow
 def test_the_command_needs_yes_and_names_nodes_that_it_did_not_reach(cluster, client):
     lose_two(cluster, client)
     status, output = run_dkv(cluster, "status")

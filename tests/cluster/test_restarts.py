@@ -98,7 +98,6 @@ def test_a_redis_connection_ends_after_the_commands_that_have_arrived():
         assert answers.read() == b"".join(b":%d\r\n" % i for i in range(2, 11))
 
 
-@pytest.mark.slow
 def test_the_check_names_what_is_in_the_way():
     with dkv.Cluster(3) as cluster:
         cluster.restart("n2")

@@ -276,7 +276,6 @@ def test_the_page_for_security(shell):
         exec(shell.here(example), {})
 
 
-@pytest.mark.slow
 def test_the_page_for_upgrades(shell):
     """tests/releases shows the same with the former release, and the text of `dkv status`."""
     for example in deploy(shell):

@@ -151,7 +151,6 @@ def test_a_subscriber_of_events_without_a_right_stays_and_gets_no_other_message(
     assert alice("ping") == ["pong", ""]
 
 
-@pytest.mark.slow
 def test_scripts_need_a_right_of_their_own_on_all_ports(secured, ports):
     alice, jobs = secured.connect(), secured.connect("jobs")
     assert alice("auth", "alice", "open sesame") == "OK"
@@ -190,7 +189,6 @@ def test_rights_apply_to_each_key_of_a_command_or_a_script(secured):
     assert jobs(*call, "rename", "app:1", "app:4") == "OK"
 
 
-@pytest.mark.slow
 def test_rights_apply_to_each_stream_of_a_read(secured):
     jobs, reports, alice = secured.connect("jobs"), secured.connect("reports"), secured.connect()
     assert alice("auth", "alice", "open sesame") == "OK"
@@ -321,7 +319,6 @@ def test_rights_apply_only_in_the_databases_of_a_user(secured):
     assert "cannot undo a login" in reports("reset")
 
 
-@pytest.mark.slow
 def test_channels_and_blocking_pops_need_the_rights_of_keys(secured):
     alice, node, reports, cache = (secured.connect(n) for n in (None, "n2", "reports", "cache"))
     assert alice("auth", "alice", "open sesame") == "OK"
@@ -453,7 +450,6 @@ def test_new_certificates_are_used_without_a_restart(secured):
     assert open_before("ping") == "PONG"
 
 
-@pytest.mark.slow
 def test_anybody_may_ask_for_the_health_but_only_users_for_the_metrics(secured):
     def ask(path, login="", certificate=None):
         client = secured.connect(certificate)

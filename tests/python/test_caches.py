@@ -61,7 +61,6 @@ def test_bad_arguments_are_refused(own, database, size, words):
         client.set_cache(database, size)
 
 
-@pytest.mark.slow
 def test_the_command_declares_lists_and_ends_a_cache(own):
     with own.client(database=2) as client:
         client.put("key", b"value")

@@ -75,7 +75,6 @@ def python(code: str, *args: str | Path, **environment: str) -> subprocess.Popen
     )
 
 
-@pytest.mark.slow
 def test_ctrl_c_ends_all_calls_of_a_client(cluster3: dkv.Cluster) -> None:
     """The nodes do not answer during the calls. When they answer again, the client works."""
     child = python(CALLS, cluster3.address("n1"))

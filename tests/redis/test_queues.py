@@ -167,7 +167,6 @@ def test_a_celery_worker_fetches_no_more_delayed_jobs_than_its_limit(cluster3, c
         client.delete("celery")  # so that the worker can return its jobs
 
 
-@pytest.mark.slow
 def test_a_celery_worker_without_a_majority_loses_only_the_job_that_it_has_not_noted(monkeypatch):
     def fail_first(*arguments):
         cluster.kill("n2")
