@@ -7,7 +7,8 @@ from typing import NamedTuple
 ROOT, ROOT_LOCK, LOCK, COMMIT = 64, 125, 126, 127  # see csrc/model/record.h
 ROOTS = {ROOT + 1: "hash", ROOT + 2: "set", ROOT + 3: "zset", ROOT + 4: "list", ROOT + 5: "stream"}
 RESERVED_DATABASE = 16
-RUNNING, ALL_STAGED = b"\xff", b"c"  # decisions of large requests; see csrc/coordinator/steps.h
+# The decisions of large requests; see csrc/coordinator/edit/steps.h.
+RUNNING, ALL_STAGED = b"\xff", b"c"
 
 
 class Record(NamedTuple):
