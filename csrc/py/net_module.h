@@ -128,9 +128,10 @@ PyObject *dkv_net_previous_new(const dkv_net_state *state, dkv_slice list);
 
 /* ---- net_transactions.c: new references, or NULL with an exception set ---- */
 
-#define DKV_NET_TRANSACTION_DOC                                                     \
-    "transaction($self, proposal, level, timeout_ms, awaits_all, /)\n--\n\nRuns a " \
-    "dkv._client.requests.Proposal. The result is its answers, and whether they are from a receipt."
+#define DKV_NET_TRANSACTION_DOC                                                              \
+    "transaction($self, proposal, level, timeout_ms, awaits_all, /)\n--\n\nRuns a "          \
+    "dkv._client.requests.Proposal. The result is its answers, and whether they are from a " \
+    "receipt."
 
 /* Fills in a request from the arguments of the method `transaction`. Returns the bytes object from
  * which the request borrows. */
