@@ -50,9 +50,10 @@ PYTEST_ARGS ?=
 # The tests start Python some hundred times, and each start is much slower without cached bytecode.
 PYTEST = env -u PYTHONDONTWRITEBYTECODE $(PY) -m pytest --timeout $(TEST_SECONDS) \
     -n $(TEST_JOBS) --no-loadscope-reorder
-# The markers of the three tiers. Each test belongs to one of them.
+# The markers of the three tiers. Each test belongs to one of them; test-long has SLOW and LONG.
 QUICK := not slow and not long and not release
-LONG := (slow or long) and not release
+SLOW := slow and not long and not release and not alone
+LONG := (long or slow and alone) and not release
 RELEASE := release
 BENCH_ARGS ?=
 BASE ?= HEAD
@@ -134,7 +135,11 @@ define run_tier
 endef
 
 .PHONY: test-long test-release test-packages clang-packages long-packages release-packages
+# The slow tests run like those of `make test`: each file shares its clusters, and no build or
+# sanitizer beside them makes their requests time out.
 test-long: long-packages with-test
+	@echo "running the slow tests"
+	@$(PYTEST) --dist loadfile -m '$(SLOW)' $(PYTEST_ARGS) || [ $$? = 5 ]
 	@echo "running the long tests"
 	$(call run_tier,$(LONG))
 

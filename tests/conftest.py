@@ -80,13 +80,6 @@ def restore_signals() -> None:
         signal.signal(signal.SIGHUP, lambda number, frame: None)
 
 
-def pytest_itemcollected(item: pytest.Item) -> None:
-    """The slow tests of a Python file run in one worker, so that they share its clusters."""
-    markers = {marker.name for marker in item.iter_markers()}
-    if item.path.suffix == ".py" and "slow" in markers and "xdist_group" not in markers:
-        item.add_marker(pytest.mark.xdist_group(f"{item.path.parent.name}-{item.path.stem}"))
-
-
 @pytest.hookimpl(wrapper=True)
 def pytest_collection() -> Generator[None, Any, Any]:
     """Modules and tests live until the end, so the garbage collector need not search them."""

@@ -119,6 +119,7 @@ def test_collections_are_restored_whole(form, dkv_cluster, dkv_client, run, tmp_
 
 
 @pytest.mark.slow
+@pytest.mark.alone
 def test_a_full_sorted_set_is_restored_although_its_command_is_too_long(client3):
     scores = {i.to_bytes(3, "big"): -(i + 1) / 7e300 for i in range(69_000)}
     record = Record(b"full", encoding.encode(Type.ZSET, scores), NEW, 0, Type.ZSET)
