@@ -306,7 +306,7 @@ fuzz: clang-packages build
 
 lint: clang-packages with-test
 	@$(PY) -m pytest tests/lint -k 'not changed_files'
-	@echo "running clang's analyzer, without the checks of tests/lint; this takes some minutes"
+	@echo "running clang's analyzer, without the checks of tests/lint; this takes about 30 CPU minutes"
 	@printf '%s\n' $(filter csrc/%.c node/%.c,$(C_FILES)) | xargs -P2 -n4 sh -c \
 	    'clang-tidy --quiet --checks="-bugprone-*" "$$@" -- \
 	    -std=c11 -D_GNU_SOURCE -Icsrc -Ibuild/release/gen -isystem /usr/include/lua5.1 \
