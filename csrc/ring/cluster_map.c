@@ -1,5 +1,6 @@
 #include "ring/cluster_map.h"
 
+#include <assert.h>
 #include <inttypes.h>
 #include <stdarg.h>
 #include <stdio.h>
@@ -236,6 +237,7 @@ int dkv_cluster_map_load(dkv_cluster_map *map, uint32_t number, const dkv_member
     if (err) return err;
     if (number >= map->n_numbers || map->members[number].id) return DKV_ERR_INVALID;
     if (map->n_members >= DKV_MEMBERS_MAX) return DKV_ERR_INVALID;
+    assert(member->id); /* the check has refused a member without one */
     err = member_copy(member, &map->members[number]);
     if (!err) map->n_members++;
     return err;
