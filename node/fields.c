@@ -266,7 +266,7 @@ static int expand(dkv_fields_file *file, const char *key, const yaml_node_t *val
 
 int dkv_fields_path(dkv_fields_file *file, const char *key, const yaml_node_t *value,
                     bool (*is_in_use)(const char *path), char **out) {
-    char expanded[PATH_MAX];
+    char expanded[PATH_MAX] = "";
     const char *text = dkv_fields_text(file, key, value);
     if (!text) return DKV_ERR_INVALID;
     bool is_null = dkv_fields_is_null(value);

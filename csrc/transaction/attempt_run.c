@@ -496,6 +496,7 @@ static fate run_member(run *r) {
     t->is_repeated = receipt && receipt->is_present && !DKV_PLANTED(IGNORE_RECEIPT);
     dkv_replica_drop(replica, &t->answers);
     if (t->is_repeated) {
+        assert(receipt);
         return dkv_replica_keep(replica, &t->answers, receipt->bytes) ? lack_memory(t) : HAS_RESULT;
     }
     if (!all_hold(t)) {

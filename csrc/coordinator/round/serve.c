@@ -191,11 +191,15 @@ void dkv_serve_held(dkv_replica *replica, const dkv_moment *at, dkv_link link, u
         return;
     }
     dkv_message again = *message;
-    dkv_promises *promises = replica->promises;
     if (DKV_PLANTED(JUDGE_AT_ARRIVAL)) again.late = DKV_LATE_CONFIRMED;
-    if (DKV_PLANTED(VOTE_AT_ARRIVAL)) replica->promises = NULL;
+    if (DKV_PLANTED(VOTE_AT_ARRIVAL)) {
+        dkv_promises *promises = replica->promises;
+        replica->promises = NULL;
+        dkv_serve_apply(replica, at, link, peer, &again);
+        replica->promises = promises;
+        return;
+    }
     dkv_serve_apply(replica, at, link, peer, &again);
-    if (DKV_PLANTED(VOTE_AT_ARRIVAL)) replica->promises = promises;
 }
 
 void dkv_serve_apply(dkv_replica *replica, const dkv_moment *at, dkv_link link, uint16_t peer,

@@ -308,8 +308,8 @@ static void begin_writing(dkv_replica *replica, const dkv_moment *at, dkv_round 
     for (write_request *w = round->first; w; w = w->update->next) {
         if (w->update->has_changed) w->r.phase = WRITE_VOTED;
     }
-    write_request *last = round->last;
-    if (DKV_PLANTED(ANSWER_AT_HAND_OVER) && last && last->update->parked_ns) {
+    if (DKV_PLANTED(ANSWER_AT_HAND_OVER) && round->last && round->last->update->parked_ns) {
+        write_request *last = round->last;
         dkv_round_take_out(last);
         dkv_round_answer_result(replica, at, last, NULL);
     }

@@ -1,5 +1,6 @@
 /* CLIENT INFO, LIST, KILL and UNBLOCK. They concern the sessions of this node and dkv's own clients
  * (stats/stats.h). A user who is no operator sees, closes and unblocks only its own connections. */
+#include <assert.h>
 #include <inttypes.h>
 #include <stdio.h>
 
@@ -106,6 +107,7 @@ static void print_client(session *s, dkv_buf *text, client one) {
     const session *of = one.session ? one.session : &own;
     const dkv_stats_client *counts = one.counts;
     char user[DKV_CALLER_MAX + 1];
+    assert(counts);
     copy_word(dkv_stats_user_of(counts->caller), user);
     dkv_redis_print(
         s, text,
