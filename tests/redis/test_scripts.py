@@ -250,7 +250,8 @@ def test_libraries_treat_random_input_as_in_redis(servers, name):
 @pytest.mark.slow
 @pytest.mark.parametrize("keys", [["k"], ["k", "other"]], ids=["command", "transaction"])
 @pytest.mark.parametrize(
-    ("level", "ms"), [(3, "1,000"), pytest.param(4, "10,000", marks=pytest.mark.long)]
+    ("level", "ms"),
+    [(3, "1,000"), pytest.param(4, "10,000", marks=[pytest.mark.long, pytest.mark.alone])],
 )
 def test_a_node_stops_a_script_with_few_but_slow_steps(keys, level, ms, lower_to_level_3):
     """Each comparison reads 4 MB, so the limit on steps would end this script after hours.
