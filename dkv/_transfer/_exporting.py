@@ -6,7 +6,7 @@ after the last key. Both kinds of listing have the same order.
 
 import contextlib
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from typing import TYPE_CHECKING, Any
 
 from dkv import errors
@@ -15,6 +15,7 @@ from dkv._client.addresses import DATABASES
 from dkv._client.listing import START, Form, Place, place_after
 from dkv._transfer import _large
 from dkv._transfer._exports import RECEIPTS, Record
+from dkv.caches import _budgets
 from dkv.ring import CIRCLE
 from dkv.snapshots import Snapshot
 
@@ -130,17 +131,28 @@ class Export:
                     found.append(database)
         return found
 
-    def records(self, prefix: bytes, report: Report) -> Iterator[Record]:
-        """Raises `PermissionDeniedError` only if the user may read none of the databases."""
+    def caches(self) -> set[int]:
+        """The databases that evict keys; none if the cluster does not tell."""
+        with contextlib.suppress(errors.Error):
+            return set(_budgets(self._client, None))
+        return set()
+
+    def records(
+        self, prefix: bytes, report: Report, last: Collection[int] = ()
+    ) -> Iterator[Record]:
+        """Lists the databases in `last` after all others.
+
+        Raises `PermissionDeniedError` only if the user may read none of the databases.
+        """
         refusals: list[errors.PermissionDeniedError] = []
         tried = 0
-        for database in range(DATABASES):
+        for database in sorted(range(DATABASES), key=last.__contains__):
             if database not in self._databases:
                 continue
             before = self._done
             tried += 1
             try:
-                yield from self._of_database(database, prefix, report)
+                yield from self._of_database(database, tried - 1, prefix, report)
             except errors.PermissionDeniedError as error:
                 if self._done > before:
                     raise
@@ -149,12 +161,13 @@ class Export:
         if len(refusals) == tried:
             raise self._explained(refusals)
 
-    def _of_database(self, database: int, prefix: bytes, report: Report) -> Iterator[Record]:
+    def _of_database(
+        self, database: int, n_earlier: int, prefix: bytes, report: Report
+    ) -> Iterator[Record]:
         def note(items: list[Any], following: Place | None) -> None:
             self._done += len(items)
-            share = sum(number < database for number in self._databases)
             part = following.token / CIRCLE if following else 1.0
-            report("exporting", min(1.0, (share + part) / len(self._databases)), self._done)
+            report("exporting", min(1.0, (n_earlier + part) / len(self._databases)), self._done)
 
         place: Place | None = START
         if self._snapshot:

@@ -22,6 +22,11 @@ class Step(NamedTuple):
     command: Command
     answer: Any = None
 
+    @property
+    def size(self) -> int:
+        """The bytes of its key and data."""
+        return sum(len(one) for one in self.command if type(one) is bytes)
+
 
 def steps(record: Record, *, counts_entries: bool) -> Iterator[Step]:
     """`counts_entries`: whether streams have the counters that came with Redis 7.0."""

@@ -1,18 +1,19 @@
 """Writes the records of an export into a running Redis, for `dkv export redis://host:port`.
 
-It checks the target before the first record, and deletes only the keys that it replaces.
+It checks the target before the first record, and deletes only the keys that it replaces. Keys of
+caches are written only as far as they fit (_room.py).
 """
 
 import array
 import contextlib
 import re
 import secrets
-from collections import defaultdict
-from collections.abc import Iterable
+from collections import Counter, defaultdict
+from collections.abc import Collection, Iterable, Iterator
 from typing import TYPE_CHECKING
 
 from dkv import errors
-from dkv._transfer import _redis_commands
+from dkv._transfer import _redis_commands, _room
 from dkv._transfer._exports import Record
 from dkv._transfer._redis_commands import Step
 from dkv._transfer._redis_connection import Connection
@@ -49,6 +50,12 @@ class Target:
         self._ends: dict[int, array.array[int]] = defaultdict(lambda: array.array("Q"))
         """Only without INFO: the ends of the written keys, for each database."""
 
+        self._free_bytes = self._charged_bytes = 0
+        """The room for caches when it was last measured, and what later keys may need of it."""
+
+        self.left_out: Counter[int] = Counter()
+        """For each cache, the number of keys that did not fit."""
+
         self.has_begun = False
         """Whether it may have some of the records."""
 
@@ -59,6 +66,11 @@ class Target:
     def reports_evictions(self) -> bool:
         """If not, only the number of keys shows them, and only in a target that was empty."""
         return self._evicted is not None
+
+    @property
+    def reports_memory(self) -> bool:
+        """If not, no key of a cache is known to fit."""
+        return _room.free_bytes(self._server.info, 0) is not None
 
     def _refusal(self, why: str) -> errors.Error:
         return errors.PreconditionError(f"{self.name} {why}")
@@ -136,25 +148,56 @@ class Target:
 
     # ---- writing ----
 
-    def write(self, records: Iterable[Record]) -> int:
-        """Returns the number of keys. Raises an error if the target refuses or evicts one."""
-        count, database, counts_entries = 0, None, self._version >= (7, 0)
+    def write(self, records: Iterable[Record], caches: Collection[int], *, replaces: bool) -> int:
+        """Returns the number of written keys. Raises an error if the target refuses or evicts one.
+
+        The records of the databases in `caches` must come last.
+        """
+        count, database = 0, None
         for record in records:
             if record.database != database:
                 self._send()
                 database = record.database
                 self._server.select(self._place(database))
-            for step in _redis_commands.steps(record, counts_entries=counts_entries):
-                self._batch.append((record.key, step))
-                self._batch_bytes += sum(len(one) for one in step.command if type(one) is bytes)
-                if len(self._batch) >= BATCH_COMMANDS or self._batch_bytes >= BATCH_BYTES:
-                    self._send()
+                self._measure(database)
+            if database in caches and not self._reserve(record):
+                self.left_out[database] += 1
+                if replaces:  # a cache may lack a key, but must not have an outdated value
+                    self._add(record.key, Step(("DEL", record.key)))
+                continue
+            for step in self._steps(record):
+                self._add(record.key, step)
             if not self.reports_evictions:
                 self._ends[self._place(database)].append(record.expires_ms)
             count += 1
         self._send()
         self._check_numbers()
         return count
+
+    def _steps(self, record: Record) -> Iterator[Step]:
+        return _redis_commands.steps(record, counts_entries=self._version >= (7, 0))
+
+    def _measure(self, database: int) -> None:
+        self._server.check()
+        self._free_bytes = _room.free_bytes(self._server.info, self._place(database)) or 0
+        self._charged_bytes = 0
+
+    def _reserve(self, record: Record) -> bool:
+        """Takes the room for a key of a cache, if there is enough."""
+        needed = _room.needed_bytes(self._steps(record))
+        if needed <= self._free_bytes < self._charged_bytes + needed:
+            self._send()
+            self._measure(record.database)
+        if needed > self._free_bytes:
+            return False
+        self._charged_bytes += needed
+        return True
+
+    def _add(self, key: bytes, step: Step) -> None:
+        self._batch.append((key, step))
+        self._batch_bytes += step.size
+        if len(self._batch) >= BATCH_COMMANDS or self._batch_bytes >= BATCH_BYTES:
+            self._send()
 
     def _send(self) -> None:
         """After a lost connection, `ask` repeats the commands. Where that harms, a step fails."""

@@ -169,7 +169,11 @@ class _Copy:
                 job.lost_libraries += _libraries.into_redis(
                     server, job.libraries, replaces=self.replaces
                 )
-                return job, target.write(job.records(self.prefix, report))
+                caches = job.caches()
+                records = job.records(self.prefix, report, last=caches)
+                count = target.write(records, caches, replaces=self.replaces)
+                _report_caches(target)
+                return job, count
         except BaseException:
             if target and target.has_begun:
                 click.echo(
@@ -177,6 +181,16 @@ class _Copy:
                     err=True,
                 )
             raise
+
+
+def _report_caches(target: _to_redis.Target) -> None:
+    why = "has no room for more" if target.reports_memory else "does not show its memory in INFO"
+    for database, count in target.left_out.items():
+        click.echo(
+            f"dkv: left out {counted(count, 'key', 'keys')} of the cache in database {database}, "
+            f"because {target.name} {why}",
+            err=True,
+        )
 
 
 def _is_redis(file: str) -> bool:
@@ -254,7 +268,7 @@ def export_command(
 
     For a Redis or Valkey, FILE is redis://[USER@]HOST[:PORT][/DATABASE], or rediss:// for TLS, and
     the variable REDISCLI_AUTH has its password. It must be empty, unless you add --replace. The
-    export fails if it refuses or evicts a key.
+    export fails if it refuses or evicts a key. Caches are copied last, as far as they fit.
 
     If a database has keys that your user may not read, the others are exported, and the exit
     status is 5. The same holds for keys whose import has not ended, and for libraries of functions.

@@ -237,6 +237,45 @@ def test_a_target_without_room_fails_it(policy, user, message, source, target, a
     assert status == 5 and message in output and "is incomplete" in output
 
 
+@pytest.fixture(scope="module")
+def cached():
+    """A cluster with a cache of 400 keys and 4 MB in database 0, and sessions in database 1."""
+    with dkv.Cluster(1) as cluster, cluster.client(timeout=PATIENCE_S) as client:
+        client.set_cache(0, "64MiB")
+        with connect(cluster.plain_address("n1")) as cache:
+            cache.mset({f"page:{number}": bytes(10_000) for number in range(390)})
+            for number in range(10):
+                cache.zadd(f"ranks:{number}", {str(one): one for one in range(1000)})
+        with connect(cluster.plain_address("n1"), 1) as sessions:
+            for number in range(5):
+                sessions.set(f"session:{number}", bytes(100_000), ex=3600)
+        yield "--connect", cluster.address("n1")
+
+
+@pytest.mark.parametrize("policy", ["noeviction", "allkeys-lru", "volatile-ttl"])
+def test_a_cache_gets_only_the_room_that_is_left(policy, cached, target, address, export):
+    target.config_set("maxmemory-policy", policy)
+    target.config_set("maxmemory", target.info()["used_memory"] + 2_500_000)
+    status, output = export(f"redis://{address}", *cached)
+    info, copied = target.info(), target.dbsize()
+    assert status == 0 and info["db1"]["keys"] == 5 and not info["evicted_keys"], output
+    assert f"left out {400 - copied} keys of the cache in database 0" in output
+    assert f"{copied + 5} keys exported" in output
+    assert 0.75 < info["used_memory"] / info["maxmemory"] < 0.95
+    assert all(target.zcard(key) == 1000 for key in target.scan_iter("ranks:*"))
+
+
+def test_a_cache_that_fits_arrives_whole(cached, target, address, export):
+    assert export(f"redis://{address}", *cached) == (0, "405 keys exported\n")
+
+
+def test_a_cache_is_left_out_without_info_and_keeps_no_old_value(cached, target, address, export):
+    target.mset({"page:1": "outdated", "other": "stays"})
+    status, output = export(f"redis://limited:word@{address}", "--replace", *cached)
+    assert status == 0 and "left out 400 keys" in output and "does not show its memory" in output
+    assert target.keys() == [b"other"] and target.info()["db1"]["keys"] == 5
+
+
 def test_a_refused_command_fails_it(source, target, address, export):
     source.sadd("tags", "a")
     target.execute_command("ACL SETUSER limited -sadd")
