@@ -4,17 +4,13 @@ Copying such a loss would empty dkv. INFO shows a restart by its run_id, and a f
 its counts of commands, even if the import was not connected then.
 """
 
-import re
-from collections import Counter
-
 from dkv import errors
+from dkv._transfer._command_counts import read_calls
 from dkv._transfer._redis_connection import Connection
 from dkv._transfer._tracking import Tracker
 
 _FLUSHED = "was flushed"
 _STROKES = {"flushall": _FLUSHED, "flushdb": _FLUSHED, "swapdb": "has swapped databases"}
-
-_CALLS = re.compile(rb"^cmdstat_(\w+)[^:]*:calls=(\d+)(?:.*failed_calls=(\d+))?", re.MULTILINE)
 
 
 class Continuity:
@@ -28,14 +24,8 @@ class Continuity:
                 f"{lack}; allow it, or stop the writers and import without --follow"
             )
         self._server = server
-        self.calls = self._read_calls()
+        self.calls = read_calls(server)
         """How often each command has succeeded. Empty if Redis does not tell."""
-
-    def _read_calls(self) -> dict[str, int]:
-        calls: Counter[str] = Counter()
-        for name, count, failed in _CALLS.findall(self._server.one("INFO", "commandstats")):
-            calls[name.decode()] += int(count) - int(failed or 0)
-        return dict(calls)
 
     def _stop(self, event: str) -> errors.Error:
         return errors.PreconditionError(
@@ -49,7 +39,7 @@ class Continuity:
         Afterwards, the tracker knows all keys that have changed before the call.
         """
         self._server.check()
-        calls, before = self._read_calls(), self.calls
+        calls, before = read_calls(self._server), self.calls
         if calls.get("info", 0) <= before.get("info", 0):  # CONFIG RESETSTAT, or no counts
             if after_gap:
                 raise self._stop("may have been flushed while the connection was lost")

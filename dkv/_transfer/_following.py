@@ -9,21 +9,25 @@ value never overtakes a newer one. Hence dkv equals the source whenever no key i
     finish    copies the rest, and checks that nobody writes any more        _finish
 
 If the names of changed keys are lost, with the connection or for lack of room, it begins again.
+If the source is a replica, it must have all writes of its primary before and after the last copy.
 """
 
 import functools
 import time
+from collections import Counter
 from collections.abc import Callable
 from typing import Protocol, TypeVar
 
 from dkv import errors
 from dkv._client.encoding import Type
 from dkv._transfer._batches import BATCH_RECORDS, TEMPORARY, batches
+from dkv._transfer._command_counts import is_missing
 from dkv._transfer._continuity import Continuity
 from dkv._transfer._from_redis import Found, databases_in
 from dkv._transfer._large_keys import LargeKeys, Place
-from dkv._transfer._libraries import of_redis
+from dkv._transfer._libraries import Codes, are_hidden, of_redis
 from dkv._transfer._mirror import Mirror, mixing
+from dkv._transfer._replication import Primary
 from dkv._transfer._rows import now_ms, shown
 from dkv._transfer._stream_marks import StreamMarks
 from dkv._transfer._tracking import Tracker, tracking
@@ -40,6 +44,11 @@ QUIET_S = 1.0
 
 RECONNECT_S = 60.0
 
+PRIMARY_S = 2.0
+REPLICA_S = 10.0
+"""The pause between two questions to a replica's primary, and how long the end waits for the
+replica."""
+
 Result = TypeVar("Result")
 
 
@@ -54,6 +63,9 @@ class User(Protocol):
     def tell(self, text: str) -> None:
         """Reports an event."""
 
+    def missing_commands(self, calls: dict[str, int]) -> None:
+        """Gets the commands that Redis has run so far and dkv lacks, again and again."""
+
     def caught_up(self, costs: dict[Place, float]) -> None:
         """Reports it, with the seconds that each waiting large key will add to the end."""
 
@@ -63,7 +75,11 @@ def follow(mirror: Mirror, user: User, *, is_empty: bool) -> None:
     import redis
 
     server = mirror.source.server
-    continuity = Continuity(server)
+    continuity, primary = Continuity(server), Primary(server)
+    if not continuity.calls:
+        user.tell(
+            f"{server.name} counts no commands: SWAPDB and others that dkv lacks go unnoticed"
+        )
     lost_at: float | None = None
     has_begun = False
     while True:
@@ -73,7 +89,7 @@ def follow(mirror: Mirror, user: User, *, is_empty: bool) -> None:
             with tracking(server, mirror.start, mirror.matches) as tracker:
                 continuity.check(tracker, after_gap=lost_at is not None)
                 lost_at, was_empty, has_begun = None, is_empty and not has_begun, True
-                _Follower(mirror, user, tracker, continuity).run(is_empty=was_empty)
+                _Follower(mirror, user, tracker, continuity, primary).run(is_empty=was_empty)
                 return
         except redis.RedisError as error:
             is_lost = isinstance(error, redis.ConnectionError | redis.TimeoutError)
@@ -92,11 +108,15 @@ class _Follower:
     """Lives as long as one connection for tracking."""
 
     def __init__(
-        self, mirror: Mirror, user: User, tracker: Tracker, continuity: Continuity
+        self, mirror: Mirror, user: User, tracker: Tracker, continuity: Continuity, primary: Primary
     ) -> None:
         self._mirror, self._user, self._tracker = mirror, user, tracker
         self._source, self._server = mirror.source, mirror.source.server
-        self._continuity = continuity
+        self._continuity, self._primary = continuity, primary
+        self._primary_at = 0.0
+        self._lag: str | None = None
+        """Why the source may have lacked writes of its primary when that was last asked."""
+
         self._large = LargeKeys(self._server)
         self._streams = StreamMarks(self._server, continuity.calls)
         self._databases = set(self._source.databases)
@@ -109,6 +129,8 @@ class _Follower:
         while True:
             self._compare(is_empty=is_empty)
             self._follow()
+            if not self._tracker.has_overflowed:
+                self._require_all_writes()
             self._check()
             if not self._tracker.has_overflowed:
                 return self._finish()
@@ -123,6 +145,8 @@ class _Follower:
             self._databases.update(databases_in(self._server.info))
         if self._mirror.database is not None and len(self._databases) > 1:
             raise mixing(self._mirror.database)
+        calls = Counter(self._continuity.calls) | Counter(self._primary.calls)
+        self._user.missing_commands({name: n for name, n in calls.items() if is_missing(name)})
 
     def _patiently(self, action: Callable[..., Result], *arguments: object) -> Result:
         """Asks the cluster until it answers, or the user wants the end."""
@@ -190,11 +214,38 @@ class _Follower:
     def _copy_libraries(self) -> None:
         """Tracking does not report their changes."""
         if loader := self._mirror.loader:
-            self._patiently(loader.load, of_redis(self._server))
+            self._patiently(loader.load, self._libraries())
+
+    def _libraries(self) -> Codes | None:
+        if (codes := of_redis(self._server)) is None and are_hidden(self._server):
+            raise errors.PreconditionError(
+                f"{self._server.name} has functions, which dkv would lack: allow this user "
+                "FUNCTION LIST, or add --match '*' to import only the keys"
+            )
+        return codes
 
     def _have_libraries_changed(self) -> bool:
         loader = self._mirror.loader
-        return loader is not None and of_redis(self._server) != loader.codes
+        return loader is not None and self._libraries() != loader.codes
+
+    # ---- a source that is a replica ----
+
+    def _watch_primary(self) -> None:
+        if time.monotonic() < self._primary_at:
+            return
+        before, self._lag = self._lag, self._primary.wait_for_source(CAUGHT_UP_S)
+        self._primary_at = time.monotonic() + PRIMARY_S
+        if self._lag and not before:
+            self._user.tell(f"{self._lag}: keep the application running")
+        elif before and not self._lag:
+            self._check()  # learns the keys that have just arrived
+
+    def _require_all_writes(self) -> None:
+        if lag := self._primary.wait_for_source(REPLICA_S):
+            raise errors.PreconditionError(
+                f"{lag}, so dkv may lack confirmed writes: import the primary with --follow "
+                "--delete"
+            )
 
     # ---- the phases ----
 
@@ -224,12 +275,15 @@ class _Follower:
         is_caught_up = False
         streams_at = level_at = time.monotonic()
         while not (self._user.wants_end or self._tracker.has_overflowed):
+            self._watch_primary()
             began = time.monotonic()
             keys = self._tracker.take(BATCH_RECORDS)
             if keys or began >= streams_at or not is_caught_up:
                 self._copy_changed(keys)
             now = time.monotonic()
-            if len(keys) < BATCH_RECORDS and now <= began + CAUGHT_UP_S:
+            if self._lag:
+                is_caught_up = False
+            elif len(keys) < BATCH_RECORDS and now <= began + CAUGHT_UP_S:
                 level_at = now
                 if not is_caught_up and self._is_level():
                     is_caught_up = True
@@ -262,6 +316,7 @@ class _Follower:
         for place in list(self._large.waiting):
             self._copy_large(place)
         time.sleep(max(QUIET_S / 2, began + QUIET_S - time.monotonic()))
+        self._require_all_writes()
         self._check()
         key = self._late_change()
         is_written = self._writes() > writes or self._have_libraries_changed()
@@ -276,12 +331,11 @@ class _Follower:
     def _writes(self) -> int:
         """A number that rises with each write, even one that is undone at once, but not by expiry.
 
-        It is 0 where it would count more: keys that are not imported, or the expiry on a replica.
+        It is 0 where it would also count keys that are not imported.
         """
-        info = self._server.info
         if self._mirror.matches or self._server.named_database is not None:
             return 0
-        return int(info.get("rdb_changes_since_last_save", 0)) if info["role"] == "master" else 0
+        return int(self._primary.info.get("rdb_changes_since_last_save", 0))
 
     def _late_change(self) -> bytes | None:
         """A key that differs. Others that Redis names have expired, or are in other databases."""

@@ -15,7 +15,7 @@ from dkv._client.encoding import NAMES, Type, encode
 from dkv._transfer import _redis_parts
 from dkv._transfer._exports import Record
 from dkv._transfer._left_out import LeftOut
-from dkv._transfer._libraries import of_redis
+from dkv._transfer._libraries import are_hidden
 from dkv._transfer._parts import Parts, in_tree_order, items_in
 from dkv._transfer._redis_connection import Command, Connection, connected
 from dkv._transfer._rows import (
@@ -366,6 +366,7 @@ class Source:
 
     def note_the_rest(self) -> None:
         """Notes what the source may have besides the keys that it has listed."""
+        _note_other_databases(self.server, self._reading)
         _note_the_rest(self.server, self._reading, self._seen)
         _note_settings(self.server, self._reading)
 
@@ -404,16 +405,19 @@ def _used_databases(server: Connection, reading: Reading) -> dict[int, int]:
     named = server.named_database
     if named is None and not server.info:
         return _probed_databases(server, reading)
-    used = databases_in(server.info)
-    if named is None:
-        return {number: _size_of(server, number) for number in used or [0]}
-    if others := ", ".join(str(number) for number in used if number != named):
+    used = databases_in(server.info) if named is None else [named]
+    return {number: _size_of(server, number) for number in used or [0]}
+
+
+def _note_other_databases(server: Connection, reading: Reading) -> None:
+    named = server.named_database
+    others = ", ".join(str(number) for number in databases_in(server.info) if number != named)
+    if named is not None and others:
         reading.note(
             "databases",
             f"other databases of this Redis have keys, too: {others}; an address without "
             f"/{named} imports all",
         )
-    return {named: _size_of(server, named)}
 
 
 def _hello(server: Connection) -> dict[bytes, Any]:
@@ -444,7 +448,7 @@ def _note_the_rest(server: Connection, reading: Reading, n_keys: int) -> None:
         if not n_keys:
             raise errors.PreconditionError(f"{server.name} is a replica without keys; {doubt}")
         reading.note("replica", f"this Redis is a replica; {doubt}")
-    if info.get("number_of_libraries", "0") != "0" and of_redis(server) is None:
+    if are_hidden(server):
         reading.note(
             "functions", "the functions were left out: this user may not use FUNCTION LIST"
         )

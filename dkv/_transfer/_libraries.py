@@ -55,6 +55,11 @@ def of_redis(server: Connection) -> Codes | None:
     return {one[b"library_name"]: one[b"library_code"] for one in listed}
 
 
+def are_hidden(server: Connection) -> bool:
+    """Whether INFO counts libraries that the user may not list."""
+    return server.info.get("number_of_libraries", "0") != "0" and of_redis(server) is None
+
+
 def into_redis(server: Connection, codes: Codes, *, replaces: bool) -> Iterator[str]:
     """Loads the libraries, and yields a sentence for each one that the server refuses."""
     present = (codes and of_redis(server)) or {}

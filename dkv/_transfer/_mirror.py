@@ -29,6 +29,9 @@ if TYPE_CHECKING:
 SLACK_MS = 1000
 """Two copies of a key get slightly different ends, because Redis tells the time that is left."""
 
+CLOCKS_MS = 2000
+"""How far this machine's clock may be behind the cluster's. Keys expire that much too early."""
+
 LOOKS = 200
 """The keys to look for at once. Each answer brings a value of up to 1 MiB."""
 
@@ -59,6 +62,7 @@ class Mirror:
         """`database` is the one for all keys. With None, each stays in its own."""
         self.source, self.write, self.database, self.prefix = source, write, database, prefix
         self._client_of = client_of
+        self._trusts_clock = False
         self.matches: Callable[[bytes], bool] | None
         self.start, self.matches = (
             (b"", None) if match is None else patterns.compile(os.fsencode(match))
@@ -144,6 +148,23 @@ class Mirror:
         moved = [one._replace(key=self.prefix + one.key, database=target) for one in records]
         store = functools.partial(_storing.store, self._client(database), as_new=True)
         repeating(lambda some: store(some, self.write), moved)
+        if (
+            not self._trusts_clock
+            and (last := max(moved, key=lambda one: one.expires_ms)).expires_ms
+        ):
+            self._check_clock(last)
+
+    def _check_clock(self, stored: Record) -> None:
+        """Raises an error if the cluster gives this key less time to live than was meant."""
+        left_ms: int = self._client_of(stored.database).command("PTTL", stored.key)
+        early_ms = stored.expires_ms - now_ms() - max(left_ms, 0)
+        if early_ms > CLOCKS_MS and (left_ms >= 0 or stored.database not in self.caches()):
+            raise errors.PreconditionError(
+                f"the key {shown(stored.key)} expires {early_ms / 1000:,.0f} s too early in dkv: "
+                "check that this machine's clock is not behind the cluster's, and import again "
+                "with --follow --delete"
+            )
+        self._trusts_clock = left_ms >= 0
 
     def present(self, database: int, keys: list[bytes]) -> list[bytes]:
         """The keys that dkv may have. Looking is cheaper than deleting a missing key."""

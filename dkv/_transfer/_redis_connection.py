@@ -27,6 +27,7 @@ class Connection:
         import redis
 
         self.name = name
+        self.host: str = options["host"]
         self.named_database: int | None = options.get("db")
         """The database in the address."""
 
@@ -58,6 +59,15 @@ class Connection:
         finally:
             other.close()
 
+    @contextlib.contextmanager
+    def neighbour(self, host: str, port: int) -> Iterator["Connection"]:
+        """A connection to another server, with the same login and TLS settings."""
+        options = self._options | {"host": host, "port": port, "db": 0}
+        other = Connection(f"Redis at {host}:{port}", options, type(self._socket), self._job)
+        with contextlib.closing(other):
+            other.open()
+            yield other
+
     def reopen(self) -> None:
         """Connects again. Raises an error if INFO shows another process."""
         self._socket.disconnect()
@@ -88,7 +98,14 @@ class Connection:
             raise self._incomplete("has restarted or failed over")
         if self._job == "import" and info.get("master_link_status", "up") != "up":
             self._check_replica(info)
+        if info.get("role") == "slave" and not self._has_same_history(info):
+            raise self._incomplete("has loaded the keys of a restarted or different primary")
         self.info = info
+
+    def _has_same_history(self, info: dict[str, str]) -> bool:
+        """After a failover that kept its keys, a replica has the previous id as its second one."""
+        known = self.info.get("master_replid")
+        return known in (None, info.get("master_replid"), info.get("master_replid2"))
 
     def _check_replica(self, info: dict[str, str]) -> None:
         # For "never", Redis answers -1, and its earlier versions the seconds since 1970.

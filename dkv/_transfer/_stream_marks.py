@@ -3,12 +3,14 @@
 A *mark* is a hash of all that XINFO STREAM FULL says, except the entries and the times at which
 consumers were last seen: each poll changes those. The mark is taken before the stream is read, so a
 change in between causes another copy. The counts of commands in INFO say when to compare the marks.
+A command that dkv does not know may have changed any stream silently, as XACKDEL of Redis 8.2 does.
 """
 
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 
 from dkv._transfer import _redis_parts
+from dkv._transfer._command_counts import is_missing
 from dkv._transfer._redis_connection import Connection
 
 PENDING_MAX = 1000
@@ -20,7 +22,7 @@ _IGNORED = (b"entries", b"seen-time", b"active-time")
 _NESTED = (b"groups", b"consumers")
 
 _FOR_ANY_STREAM = ("xgroup", "xsetid")
-_FOR_GROUPS = ("xreadgroup", "xack", "xclaim", "xautoclaim", "xnack")
+_FOR_GROUPS = ("xreadgroup", "xack", "xclaim", "xautoclaim")
 
 
 class _Mark(NamedTuple):
@@ -98,10 +100,11 @@ class StreamMarks:
         give up in between."""
         before = self._calls
         was_reset = calls.get("info", 0) <= before.get("info", 0)
-        are_all, are_some = (
-            was_reset or any(calls.get(name) != before.get(name) for name in names)
-            for names in (_FOR_ANY_STREAM, _FOR_GROUPS)
+        ran = {name for name, _ in calls.items() ^ before.items()}
+        are_all = was_reset or any(
+            is_missing(one) or one.startswith(_FOR_ANY_STREAM) for one in ran
         )
+        are_some = not ran.isdisjoint(_FOR_GROUPS)
         for database, marks in list(self._marks.items()) if are_all or are_some else ():
             for some in _divided([key for key in marks if are_all or marks[key].has_groups]):
                 found = self._read(database, some)

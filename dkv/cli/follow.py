@@ -21,6 +21,9 @@ LINE_S = 5.0
 ECHO_S = 1.0
 """A signal within this time repeats the first: `timeout` sends it to the process and its group."""
 
+_SETTLED_TOPICS = frozenset(("gone", "changed", "replica"))
+"""Warnings of a one-time import. With --follow, the import copies again or fails instead."""
+
 
 def _say(text: str) -> None:
     print(text, file=sys.stderr, flush=True)
@@ -36,6 +39,7 @@ class _User:
         self._line_at = time.monotonic() + LINE_S
         self._count = 0
         self._is_warned = False
+        self._named_commands: set[str] = set()
 
     def on_signal(self, *_: object) -> None:
         if not self.wants_end:
@@ -56,6 +60,18 @@ class _User:
 
     def tell(self, text: str) -> None:
         _say(f"dkv: {text}")
+
+    def missing_commands(self, calls: dict[str, int]) -> None:
+        if new := sorted(calls.keys() - self._named_commands):
+            self._named_commands.update(new)
+            names = ", ".join(
+                f"{name.upper().replace('|', ' ')} ({counted(calls[name], 'call', 'calls')})"
+                for name in new
+            )
+            self.tell(
+                f"Redis has run commands that dkv lacks: {names}; programs that still send them "
+                "will get errors after the switch"
+            )
 
     def caught_up(self, costs: dict[Place, float]) -> None:
         if left_out := self._source.left_out:
@@ -106,15 +122,24 @@ def conclude(source: Source | None, loader: Loader | None) -> None:
         raise SystemExit(EXIT_OTHER)
 
 
+def _tell_notes(user: _User, reading: Reading, omitted: frozenset[str]) -> frozenset[str]:
+    """Returns the topics to omit next time."""
+    for topic, note in reading.notes.items():
+        if topic not in omitted:
+            user.tell(note)
+    return omitted.union(reading.notes)
+
+
 def follow_source(mirror: Mirror, reading: Reading, report: Report, *, is_empty: bool) -> None:
     """Follows until a signal. Returns only if dkv equals the source then."""
     user = _User(mirror.source, report)
     former_caches = mirror.caches()
+    if mirror.source.server.info:  # otherwise `follow` refuses the source
+        mirror.source.note_the_rest()
+    told = _tell_notes(user, reading, _SETTLED_TOPICS)
     with _taking_signals(user):
         _following.follow(mirror, user, is_empty=is_empty)
-    for topic, note in reading.notes.items():
-        if topic not in ("gone", "changed"):  # these keys were copied again
-            user.tell(note)
+    _tell_notes(user, reading, told)
     conclude(mirror.source, mirror.loader)
     caches = ", ".join(map(str, sorted({*former_caches, *mirror.caches()})))
     took_s = time.monotonic() - user.asked_at

@@ -559,6 +559,8 @@ def import_command(
     """
     reading = Reading(key, value, encoding, keep_spaces)
     _check_options(file, reading, click.get_current_context().params)
+    if follow and write == "one":  # after the switch, a majority could lack the last writes
+        write = "quorum"
     database = _target(connect, database)
     ttl_ms = ttl_milliseconds(ttl, "--ttl")
     mode = Mode.MISSING if missing else Mode.RESTORE if restore else Mode.KEEP_NEWER

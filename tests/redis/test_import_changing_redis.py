@@ -108,6 +108,16 @@ def test_a_replica_that_may_lack_keys_ends_the_import(down_s, syncs, said, serve
             list(source.records())
 
 
+def test_a_replica_must_keep_its_history(server):
+    server.info |= {"role": "slave", "master_replid": "first"}
+    with _from_redis.opened(server.url, 60, Reading()) as source:
+        server.info |= {"master_replid": "promoted", "master_replid2": "first"}
+        assert len(list(source.records())) == 2
+        server.info |= {"master_replid": "restarted", "master_replid2": "0"}
+        with pytest.raises(errors.UnavailableError, match="restarted or different primary"):
+            list(source.records())
+
+
 ALL = {b"one": [b"code", b"name"], b"two": [b"code"]}
 
 

@@ -16,9 +16,20 @@ from processes import PATIENCE_S, wait_until
 
 import dkv
 from dkv import cli, errors
-from dkv._transfer import _batches, _following, _from_redis, _large_keys, _mirror, _parts, _tracking
+from dkv._transfer import (
+    _batches,
+    _command_counts,
+    _continuity,
+    _following,
+    _from_redis,
+    _large_keys,
+    _mirror,
+    _parts,
+    _replication,
+    _tracking,
+)
 from dkv._transfer._mirror import Mirror
-from dkv._transfer._rows import Reading
+from dkv._transfer._rows import Reading, now_ms
 
 pytestmark = real_redis.needed
 
@@ -165,6 +176,9 @@ class User:
     def tell(self, text):
         self.told.append(text)
 
+    def missing_commands(self, calls):
+        self.missing = calls
+
     def caught_up(self, costs):
         goes_on = self.steps.pop(0)() is True if self.steps else False
         self.wants_end = not self.steps and not goes_on
@@ -174,7 +188,7 @@ class User:
 def follow(cluster, source, target, stack, monkeypatch):
     monkeypatch.setattr(_following, "QUIET_S", 0.1)
 
-    def follow(user, path="", match=None):
+    def follow(user, path="", match=None, source=source):
         clients = cli.common.clients(stack, cluster.address("n1"), PATIENCE_S)
         with _from_redis.opened(source.url + path, PATIENCE_S, Reading()) as opened:
             _following.follow(Mirror(opened, clients, "all", None, b"", match), user, is_empty=True)
@@ -267,7 +281,7 @@ def test_delete_stops_after_a_flush(rights, commands, said, source, target, load
 def test_delete_stops_after_a_flush_that_info_does_not_count(source, target, load, monkeypatch):
     source("MSET a 1 b 1")
     surplus = Mirror.surplus
-    monkeypatch.setattr("dkv._transfer._continuity.Continuity._read_calls", lambda self: {})
+    monkeypatch.setattr("dkv._transfer._continuity.read_calls", lambda server: {})
     monkeypatch.setattr(Mirror, "surplus", lambda self: (source("FLUSHALL"), surplus(self))[1])
     status, output = load(source.url, "--delete")
     assert status == 5 and "has lost all its keys" in output and target.keys()[0] == [b"a", b"b"]
@@ -597,3 +611,145 @@ def test_a_dead_node_fails_the_end(cluster, source, follow, monkeypatch):
     finally:
         cluster.start("n3")
         cluster.wait_ready()
+
+
+# ---- what the switch would lose ----
+
+
+def test_the_import_knows_the_commands_of_the_nodes(target):
+    client = target.clients[0]
+    client.set_response_callback("COMMAND", lambda answer, **_: answer)
+    assert {name.decode() for name in target("COMMAND LIST")} == _command_counts.SUPPORTED
+
+
+@pytest.mark.slow
+def test_missing_commands_and_other_databases_are_named_early_and_once(source, start):
+    source(
+        "CONFIG RESETSTAT", "SET a 1", "DUMP a", "DUMP a", "CLIENT NO-EVICT off", "COPY a a DB 1"
+    )
+    program = start(source.url + "/0")
+    early = program.log.read_text()
+    assert "lacks: CLIENT NO-EVICT (1 call), CONFIG RESETSTAT (1 call), DUMP (2 calls);" in early
+    assert "have keys, too: 1" in early
+    source("DUMP a", "LASTSAVE")
+    program.wait_for("lacks: LASTSAVE (1 call);")
+    status, output = program.end()
+    assert status == 0 and output.count("DUMP") == output.count("have keys, too") == 1
+
+
+def test_an_unknown_command_may_have_changed_a_stream(source, target, follow, monkeypatch):
+    """XACK plays a command of a later Redis that tracking is silent about, such as XACKDEL."""
+
+    def read_calls(server):
+        calls = _command_counts.read_calls(server)
+        return {name.replace("xack", "future.ack"): count for name, count in calls.items()}
+
+    monkeypatch.setattr(_continuity, "read_calls", read_calls)
+    source("XADD log 1-1 a 1", "XGROUP CREATE log g 0", "XREADGROUP GROUP g c STREAMS log >")
+    user = User(step(source, "XACK log g 1-1"))
+    follow(user)
+    assert target.content() == source.content() and "future.ack" in user.missing
+
+
+def test_functions_that_cannot_be_listed_fail_it(source, target, load, stack):
+    source("SET a 1", f"{HOSTED} -function")
+    source.clients[0].function_load("#!lua name=a\nredis.register_function('f', function() end)")
+    stack.callback(source, "FUNCTION FLUSH")
+    status, output = load(source.url, "--follow")
+    assert status == 5 and "has functions, which dkv would lack" in output and not target("DBSIZE")
+
+
+@pytest.mark.parametrize("ttl", [1800, 7200])
+def test_a_clock_that_is_behind_fails_it(ttl, source, follow, monkeypatch):
+    for module in (_following, _from_redis, _mirror):
+        monkeypatch.setattr(module, "now_ms", lambda: now_ms() - 3_600_000)
+    source(f"SET session 1 EX {ttl}")
+    with pytest.raises(errors.PreconditionError, match="too early in dkv"):
+        follow(User())
+
+
+def test_it_writes_to_a_majority_at_least(source, target, load, monkeypatch):
+    levels = []
+    monkeypatch.setattr(_following, "follow", lambda mirror, *_, **__: levels.append(mirror.write))
+    assert load(source.url, "--follow", "--write", "one")[0] == 0 and levels == ["quorum"]
+
+
+# ---- replicas ----
+
+LOSE_PRIMARY = ("CONFIG SET masterauth wrong masteruser nobody", "CLIENT KILL TYPE master")
+
+
+@pytest.fixture
+def replica_of(stack, tmp_path_factory):
+    def replica_of(primary, address=None):
+        primary("CONFIG SET repl-diskless-sync no")
+        options = ("--replicaof", *(address or primary.url.partition("@")[2]).split(":"))
+        port = stack.enter_context(real_redis.running(tmp_path_factory.mktemp("replica"), *options))
+        replica = Server(stack, f"127.0.0.1:{port}")
+        wait_until(lambda: replica("INFO")["master_link_status"] == "up", "it has synchronised")
+        replica(HOSTED)
+        return replica
+
+    return replica_of
+
+
+@pytest.mark.parametrize(
+    ("commands", "said"),
+    [(LOSE_PRIMARY, "has lost its primary"), (["CLIENT PAUSE 600000 WRITE"], "trails its primary")],
+    ids=["cut off", "stalled"],
+)
+def test_a_replica_that_lacks_writes_fails_the_end(
+    commands, said, source, replica_of, follow, monkeypatch
+):
+    monkeypatch.setattr(_following, "REPLICA_S", 0)
+    replica = replica_of(source)
+    with pytest.raises(errors.PreconditionError, match=said):
+        follow(User(lambda: (replica(*commands), source("RPUSH jobs a"))), source=replica)
+
+
+@pytest.mark.slow
+def test_the_end_waits_for_a_replica_that_trails(source, target, replica_of, follow):
+    replica = replica_of(source)
+    user = User(lambda: (replica("CLIENT PAUSE 1000 WRITE"), source("RPUSH jobs a", "DUMP jobs")))
+    follow(user, source=replica)
+    assert target.content() == source.content()
+    assert "dump" in user.missing and "psync" not in user.missing
+
+
+@pytest.mark.slow
+def test_a_chain_of_replicas_catches_up_with_its_head(
+    source, target, replica_of, follow, monkeypatch
+):
+    monkeypatch.setattr(_following, "PRIMARY_S", 0)
+    middle = replica_of(source)
+    last = replica_of(middle)
+    middle("CLIENT PAUSE 600000 WRITE")
+    source("RPUSH jobs a")
+    lengths = []
+    user = User(lambda: lengths.append(target("LLEN jobs")))
+    user.tell = lambda text: (user.told.append(text), middle("CLIENT UNPAUSE"))
+    follow(user, source=last)
+    assert "trails its primary" in user.told[0] and lengths == [1]
+
+
+@pytest.mark.slow
+def test_a_primary_that_is_still_written_fails_the_end(source, replica_of, follow, monkeypatch):
+    replica = replica_of(source)
+    during_the_last_step(monkeypatch, step(source, "RPUSH jobs a", "LPOP jobs"))
+    with pytest.raises(errors.PreconditionError, match="is still being written"):
+        follow(User(), source=replica)
+
+
+@pytest.mark.slow
+def test_a_primary_that_cannot_be_asked_fails_it(source, target, replica_of, follow, load):
+    replica = replica_of(source)
+    with pytest.raises(errors.PreconditionError, match="may lack confirmed writes"):
+        follow(User(step(source, "ACL SETUSER hosted off", "SET a 1")), source=replica)
+    status, output = load(replica.url, "--follow", "--delete")
+    assert status == 5 and "could not verify that it has all writes" in output
+
+
+def test_a_loopback_primary_is_on_the_machine_of_its_replica():
+    assert _replication._upstream_host("db2", "127.0.0.1") == "db2"
+    assert _replication._upstream_host("db2", "db1") == "db1"
+    assert _replication._upstream_host("localhost", "127.0.0.2") == "127.0.0.2"
