@@ -69,6 +69,7 @@ dkv_fetched dkv_replica_fetched_record(const dkv_replica *replica, dkv_key_hash 
     return (dkv_fetched){
         .durable =
             newest && entry.durable && dkv_replica_votes_for(replica, hash.token, record->version),
+        .is_behind = !newest, /* the node may have caught up while its disk was reading */
         .len_bytes = dkv_log_length(record),
         .record = *record,
     };

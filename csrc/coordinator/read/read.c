@@ -20,10 +20,11 @@
  * A value that has expired (replica/expiry.h) counts as a deletion: at level ONE, another replica
  * may have a newer record. But QUORUM and ALL write the record back as it is.
  *
- * The value of a replica that is behind (heal/catch_up.c) ends a read at level ONE only if no other
- * replica answers within `connect_ms`. A replica may not know that it is behind. So it also counts
- * as behind if a reply with `awaits_all` has named it as missing (dkv_peers_lags): the client of
- * that write must see it, also through a node that has just come back.
+ * The value of a replica that is behind (heal/catch_up.c) ends a read at level ONE only if the
+ * other replicas have failed, or stay silent for half of the read's time, and at least
+ * `connect_ms`. A replica may not know that it is behind. So it also counts as behind if a reply
+ * with `awaits_all` has named it as missing (dkv_peers_lags): the client of that write must see it,
+ * also through a node that has just come back.
  *
  * A node that was stopped for a while may have been declared lost meanwhile. Its reads wait until a
  * peer has answered (dkv_peers_is_resuming), and fail if it was.
@@ -222,7 +223,7 @@ static void read_stored(dkv_replica *replica, const dkv_moment *at, task *t,
     } else {
         dkv_fetched answer = dkv_replica_fetched_record(replica, q->r.hash, &event->record);
         answer.in_sync = dkv_trust_proves_absence(replica->options.trust, q->r.hash.token);
-        answer.is_behind = dkv_heal_is_behind(replica->heal, at, q->r.hash.token);
+        answer.is_behind |= dkv_heal_is_behind(replica->heal, at, q->r.hash.token);
         dkv_read_prove(replica, at, q, &answer);
         if (dkv_read_note_record(replica, at, q, i, &answer)) return;
     }
@@ -270,6 +271,13 @@ void dkv_read_peer_changed(dkv_replica *replica, const dkv_moment *at, read_requ
     }
 }
 
+/* Whether the record may be stale, and there is time to wait for the other replicas. The delay can
+ * be this node's own: a slow disk holds up its handshakes. */
+static bool awaits_newer(const dkv_moment *at, const read_request *q) {
+    int64_t halfway_ns = q->begun_ns + (q->r.deadline_ns - q->begun_ns) / 2;
+    return q->may_be_old && (at->now_ns < q->asks_until_ns || at->now_ns < halfway_ns);
+}
+
 static void read_due(dkv_replica *replica, const dkv_moment *at, task *t) {
     read_request *q = (read_request *)t;
     dkv_replica_set_timer(replica, &q->r, q->r.deadline_ns);
@@ -309,7 +317,7 @@ static void read_due(dkv_replica *replica, const dkv_moment *at, task *t) {
     if (i >= 0) {
         ask(replica, at, q, (unsigned)i);
         proceed(replica, at, q);
-    } else if (q->may_be_old && at->now_ns < q->asks_until_ns) {
+    } else if (awaits_newer(at, q)) {
         proceed(replica, at, q);
     } else if (dkv_read_has_found_value(q) ||
                q->in_sync_answered) { /* all were asked; those without an answer had enough time */

@@ -73,7 +73,7 @@ static void reply_fetch(dkv_replica *replica, const dkv_moment *at, dkv_link lin
         dkv_has(dkv_peers_feature_level(replica->options.peers), DKV_FEATURE_ONLY_COPY);
     reply.fetch_reply.serves = dkv_replica_serves(replica, at);
     reply.fetch_reply.is_behind =
-        dkv_heal_is_behind(replica->heal, at, hash.token) &&
+        (fetched.is_behind || dkv_heal_is_behind(replica->heal, at, hash.token)) &&
         dkv_has(dkv_peers_feature_level(replica->options.peers), DKV_FEATURE_CATCHING_UP);
     if (replica->options.trust->horizons.n) {
         reply.fetch_reply.horizon = dkv_horizon_at(replica, hash.token);
