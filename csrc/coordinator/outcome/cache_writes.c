@@ -110,12 +110,18 @@ static bool needs_entry(const dkv_replica *replica, const dkv_request *asked, dk
 
 /* ---- refusing ---- */
 
+/* Counts a refusal, and writes its message to `why`. */
+static void note_refusal(dkv_replica *replica, uint8_t database, const char *cause,
+                         char why[DKV_DETAIL_MAX]) {
+    snprintf(why, DKV_DETAIL_MAX, "database %u is a cache, and %s; nothing was written", database,
+             cause);
+    replica->coordinator->cache_refusals[database]++;
+}
+
 static void refuse(dkv_replica *replica, const dkv_moment *at, reply_to to, dkv_op op,
                    uint8_t database, int err, const char *cause) {
     char why[DKV_DETAIL_MAX];
-    snprintf(why, sizeof why, "database %u is a cache, and %s; nothing was written", database,
-             cause);
-    replica->coordinator->cache_refusals[database]++;
+    note_refusal(replica, database, cause, why);
     dkv_replica_refuse(replica, at, to, op, err, why);
 }
 
@@ -173,9 +179,10 @@ bool dkv_caches_need_replica(const dkv_replica *replica, const dkv_moment *at, u
 static void waiter_due(dkv_replica *replica, const dkv_moment *at, task *t) {
     dkv_waiter *w = (dkv_waiter *)t;
     const line *l = DKV_OWNER(w->queue, line, waiters);
-    refuse(replica, at, w->kept.to, w->kept.asked.op, l->database, DKV_ERR_NO_SPACE,
-           "the nodes have not made room in time: try again, and see `dkv status`");
-    dkv_waiter_del(replica, w);
+    char why[DKV_DETAIL_MAX];
+    note_refusal(replica, l->database,
+                 "the nodes have not made room in time: try again, and see `dkv status`", why);
+    dkv_waiter_refuse(replica, at, w, DKV_ERR_NO_SPACE, why);
 }
 
 static const dkv_task_kind waiter_kind = {.due = waiter_due};
