@@ -318,8 +318,9 @@ bool dkv_campaign_check_return(campaign *c, int *err, dkv_violation *out);
 
 /* ---- drills.c ---- */
 
-/* Plays the drills of drill.h. They write keys that no other check knows, so they come last. */
-bool dkv_campaign_play_drills(campaign *c, int *err, dkv_violation *out);
+/* Plays the drills of drill.h. They write keys that no other check knows, so they come last.
+ * `must_heal`: no data is lost for good, so all nodes must get in sync first. */
+bool dkv_campaign_play_drills(campaign *c, bool must_heal, int *err, dkv_violation *out);
 
 /* Counts the drills as skipped, if the campaign has any. */
 void dkv_campaign_skip_drills(campaign *c);

@@ -389,5 +389,5 @@ bool dkv_campaign_run(campaign *c, int *err, dkv_violation *out) {
     if (c->database && !check_listing(c, c->database, err, out)) return false;
     if (!dkv_check_history(c->check, c->world, out) || !check_disks(c, out)) return false;
     if (fills && !end_with_little_room(c, err, out)) return false;
-    return dkv_campaign_play_drills(c, err, out);
+    return dkv_campaign_play_drills(c, is_healed(c), err, out);
 }

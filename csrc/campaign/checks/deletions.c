@@ -228,10 +228,17 @@ static bool is_lost_proposal(const dkv_world *world, const key_facts *key,
 /* Whether the tombstone may come from a round that found the key absent while the update was still
  * undecided, and that has lost. The update keeps the version of its first proposal, even if a later
  * round has decided it. */
-static bool is_lost_rival(const dkv_sim_op *update, const seen_version *seen) {
-    return dkv_request_is_decided(&update->request) && dkv_version_is_ballot(seen->version) &&
-           !seen->had_majority &&
-           dkv_hlc_ms(seen->version.hlc) < dkv_sim_true_ms(update->answered_ns);
+static bool is_lost_rival(const dkv_check *check, const dkv_world *world, key_facts *key,
+                          const dkv_sim_op *update, const seen_version *seen) {
+    if (!dkv_request_is_decided(&update->request) || !dkv_version_is_ballot(seen->version) ||
+        seen->had_majority || dkv_hlc_ms(seen->version.hlc) >= dkv_sim_true_ms(update->answered_ns))
+        return false;
+    uint64_t number = find_replaced(world, key, update->result.version);
+    if (number == NONE) return true;
+    const dkv_sim_op *earlier = dkv_world_op(world, number);
+    return dkv_check_may_be_deleted(check, world, key, earlier->result.version,
+                                    seen_by(world, seen)) ||
+           is_lost_rival(check, world, key, earlier, seen);
 }
 
 bool dkv_check_tombstone(const dkv_check *check, const dkv_world *world, key_facts *key,
@@ -249,7 +256,7 @@ bool dkv_check_tombstone(const dkv_check *check, const dkv_world *world, key_fac
     const dkv_sim_op *put = dkv_world_op(world, number);
     bool has_cause =
         dkv_check_may_be_deleted(check, world, key, put->result.version, seen_by(world, seen)) ||
-        is_lost_proposal(world, key, seen) || is_lost_rival(put, seen);
+        is_lost_proposal(world, key, seen) || is_lost_rival(check, world, key, put, seen);
     bool needs_command = !has_cause && key->has_commands;
     if (dkv_excused_note(&key->excused, DKV_EXCUSE_DELETED_BY_COMMAND, needs_command) || has_cause)
         return true;

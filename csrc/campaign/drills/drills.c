@@ -42,13 +42,21 @@ void dkv_campaign_skip_drills(campaign *c) {
     if (has_drills(c)) count(c, true);
 }
 
-/* Whether all nodes are in sync, and have all features. */
-static bool is_ready(const dkv_world *world) {
+static bool is_in_sync(const dkv_world *world) {
     DKV_EACH_MEMBER(m, dkv_world_map(world)) {
         const dkv_node *node = dkv_world_node(world, m);
         dkv_node_status status = {0};
         if (node) dkv_node_status_get(node, &status);
-        if (!status.in_sync || !dkv_has(dkv_node_feature_level(node), DKV_FEATURE_HEAVY))
+        if (!status.in_sync) return false;
+    }
+    return true;
+}
+
+/* Whether all nodes are in sync, and have all features. */
+static bool is_ready(const dkv_world *world) {
+    if (!is_in_sync(world)) return false;
+    DKV_EACH_MEMBER(m, dkv_world_map(world)) {
+        if (!dkv_has(dkv_node_feature_level(dkv_world_node(world, m)), DKV_FEATURE_HEAVY))
             return false;
     }
     return true;
@@ -56,7 +64,7 @@ static bool is_ready(const dkv_world *world) {
 
 /* Restarts the cluster with ample room, and with stores that survive the kills of drills. Returns
  * whether it gets ready. */
-static bool start(dkv_drill *s) {
+static bool start(dkv_drill *s, bool must_heal) {
     DKV_EACH_MEMBER(m, dkv_world_map(s->world)) {
         dkv_world_kill(s->world, m);
         dkv_world_limit_index(s->world, m, 0);
@@ -72,14 +80,16 @@ static bool start(dkv_drill *s) {
     for (unsigned i = 0; i < STARTS_MAX && dkv_drill_run(s, START_NS); i++) {
         if (is_ready(s->world)) return true;
     }
+    DKV_DRILL_CHECK(s, is_in_sync(s->world) || !must_heal, NOT_CONVERGED, NO_OP,
+                    "the cluster does not get in sync after a restart");
     return false;
 }
 
-bool dkv_campaign_play_drills(campaign *c, int *err, dkv_violation *out) {
+bool dkv_campaign_play_drills(campaign *c, bool must_heal, int *err, dkv_violation *out) {
     dkv_drill s = {.c = c, .world = c->world, .rand = {c->seed ^ SALT}, .out = out};
     s.err = err;
     if (!has_drills(c)) return true;
-    bool has_started = start(&s);
+    bool has_started = start(&s, must_heal);
     count(c, !has_started);
     if (!has_started) return !s.has_failed;
     if (c->is_calm && !has_part(c, DKV_PART_HEAVY)) { /* tiny limits would split their requests */

@@ -251,7 +251,8 @@ static void lose_node(cache *c) {
     }
     if (fault == 1) dkv_world_pause(world, victim);
     if (fault >= 2) dkv_world_kill(world, victim);
-    for (unsigned i = 0; i < 2 && put(c, writer, DKV_LEVEL_QUORUM); i++) {
+    unsigned n_puts = 0;
+    for (; n_puts < 2 && put(c, writer, DKV_LEVEL_QUORUM); n_puts++) {
         expect(c, c->n_writes, "the loss of a node");
         pass_up_to(c, PROMISE_NS);
         read_key(c, (way)dkv_drill_roll(c->s, BY_TRANSACTION));
@@ -259,6 +260,7 @@ static void lose_node(cache *c) {
     if (fault == 1) dkv_world_resume(world, victim);
     int err = dkv_world_start(world, victim);
     DKV_DRILL_CHECK(c->s, !err, FALSE_ALARM, NO_OP, "node %u does not start", victim);
+    if (!n_puts && dkv_drill_needs_three(c->s)) dkv_drill_goes_on_if(c->s, false);
 }
 
 /* The links of the client's node break while reports are in flight. */
