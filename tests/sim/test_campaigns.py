@@ -14,7 +14,8 @@ from dkv.sim import bench
 from dkv.sim.campaign import LIMITS_HOLD_FROM, Tally, parts_of, run_many, seeds_with
 
 FIRST_SEEDS = 100
-SEEDS = 1200
+SEEDS_OF_CI = 400
+SEEDS = 1400
 
 
 def failing(run: sim.Campaign, *options: str) -> str:
@@ -22,13 +23,24 @@ def failing(run: sim.Campaign, *options: str) -> str:
     return f"{run.violation}\nreplay: {replay}"
 
 
-@pytest.mark.long
-def test_all_promises_are_kept() -> None:
-    """With all kinds of faults, and with few excuses."""
-    tally = run_many(range(1 + FIRST_SEEDS, 1 + SEEDS), sim.FAULTS, 1)
+def keep_promises(seeds: range) -> Tally:
+    """With all kinds of faults."""
+    tally = run_many(seeds, sim.FAULTS, 1)
     if tally.violated is not None:
         pytest.fail(failing(sim.campaign(tally.violated)))
-    assert tally.campaigns == SEEDS - FIRST_SEEDS >= LIMITS_HOLD_FROM
+    assert tally.campaigns == len(seeds)
+    return tally
+
+
+@pytest.mark.long
+def test_all_promises_are_kept() -> None:
+    keep_promises(range(1 + FIRST_SEEDS, 1 + SEEDS_OF_CI))
+
+
+@pytest.mark.release
+def test_many_more_campaigns_pass_with_few_excuses() -> None:
+    tally = keep_promises(range(1 + SEEDS_OF_CI, 1 + SEEDS))
+    assert tally.campaigns >= LIMITS_HOLD_FROM
     assert tally.snapshots > 500
     assert not [str(excuse) for excuse in tally.too_often()]
 
@@ -185,7 +197,7 @@ def test_one_campaign_with_each_part_keeps_all_promises() -> None:
 
 def test_every_pair_of_parts_meets_within_the_tested_seeds() -> None:
     parts = _core.campaign_parts(0, 0)
-    drawn = [parts_of(seed) for seed in range(1, 1 + SEEDS)]
+    drawn = [parts_of(seed) for seed in range(1, 1 + SEEDS_OF_CI)]
     met = {pair for some in drawn for pair in itertools.combinations(some, 2)}
     assert set(itertools.combinations(parts, 2)) - met == set()
 
