@@ -271,6 +271,13 @@
     X(BELIEVE_ANY_RECEIPT)  /* a receipt counts although its round has lost */                     \
     X(SEAL_EARLY)           /* an update is repeated after a seal before its fence */              \
     X(GAP_IS_NO)            /* an update is repeated although its trace has a gap */               \
+    X(SHORT_RECEIPTS)       /* a receipt keeps no answer above 64 KiB */                           \
+    X(OUTGROW_RECEIPT)      /* a write is applied although its answer fits no receipt */           \
+    X(UNKNOWN_AT_DEADLINE)  /* a Redis client gets UNKNOWN when the time of a try is up */         \
+    X(TICKET_WITHOUT_LANE)  /* other requests push out the receipts of a stalled node */           \
+    X(DOUBT_FREES_LANE)     /* the next request replaces the receipt of one in doubt */            \
+    X(FORGOTTEN_IS_ABSENT)  /* a trace passes rounds whose receipts are gone */                    \
+    X(DOUBT_LATE_ABORT)     /* every abort after the fence leaves the outcome unknown */           \
     X(COMMIT_UNNOTICED)     /* an attempt commits without the confirmation of a notice */          \
     X(CONFIRM_NOTICE_LATE)  /* an entry node confirms a notice after it has repeated */            \
     X(DECIDE_BY_READ)       /* an entry node takes a missing decision for an abort */              \

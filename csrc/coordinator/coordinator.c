@@ -30,6 +30,7 @@ void dkv_coordinator_del(dkv_replica *replica) {
     dkv_map_free(&self->vigils);
     dkv_origins_free(&self->relayed);
     dkv_journal_free(&self->journal);
+    dkv_lanes_free(&self->lanes);
     free(self->grants.to);
     free(self->restart.peers);
     free(self);

@@ -7,6 +7,7 @@
 #include "coordinator/coordinator.h"
 #include "coordinator/edit/steps.h"
 #include "coordinator/outcome/journal.h"
+#include "coordinator/request/lanes.h"
 #include "coordinator/request/meeting.h"
 #include "replica/kept.h"
 #include "store/origins.h"
@@ -52,6 +53,7 @@ typedef struct dkv_coordinator {
     int64_t unsure_ns;         /* until then, a replica may not be in sync; see inquiry.c */
     int64_t frees_until_ns;    /* pops have lately made room, see write_check.c */
     dkv_journal journal;
+    dkv_lanes lanes;
     /* See caches.h. The first two are tasks, or NULL: */
     struct dkv_evictor *evictor;
     struct dkv_cache_line *cache_lines[DKV_DATABASES];
@@ -161,6 +163,7 @@ typedef struct dkv_update {
     bool gives_tickets; /* this node gives each try one */
     bool is_on_time;    /* its client has sent it in time, so it may begin while the client waits */
     uint8_t refusals;   /* of tickets */
+    uint32_t lane;      /* of its tickets, see lanes.h */
     /* See blocked.c: */
     bool is_blocked;      /* in the latest round */
     dkv_version blocker;  /* the id in the lock that it has met last */
@@ -231,6 +234,7 @@ typedef struct write_request {
     dkv_forwarding forwarding;
     uint16_t declined; /* mask of places: still ASKED, but has declined the record (relay.h) */
     bool was_relayed;  /* replicas have the record, and one of them has to confirm it (relay.h) */
+    bool is_extended;  /* its deadline, see patience.h */
 } write_request;
 
 typedef struct read_request {

@@ -13,6 +13,7 @@ typedef struct dkv_kept_request {
     int64_t deadline_ns;
     int64_t waits_until_ns; /* see dkv_request.wait_ms; 0: it does not wait */
     bool gives_tickets;     /* this node gives each try its ticket (coordinator/outcome/doubt.h) */
+    uint32_t lane;          /* of that ticket (coordinator/request/lanes.h); 0: none */
 } dkv_kept_request;
 
 /* The two times of a request that arrives now. */

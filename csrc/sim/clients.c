@@ -6,6 +6,7 @@
 
 #include "base/err.h"
 #include "base/hash.h"
+#include "coordinator/outcome/patience.h"
 #include "model/retry.h"
 #include "ring/map_change.h"
 #include "sim/state.h"
@@ -373,6 +374,8 @@ bool dkv_sim_client_arrived(dkv_world *world, uint64_t number, dkv_request *requ
     attempt->paused_base = dkv_sim_paused_ns(sn);
     note_op(world, attempt->op, attempt->node, DKV_TRACE_REQUEST);
     *request = attempt->request;
+    /* The clients of plain writes give up, so that campaigns have both kinds. */
+    attempt->has_long_limit = dkv_request_is_patient(request) && dkv_op_has_answers(request->op);
     if (!request->ticket.hlc || request->is_repeated || takes_tickets(sn)) return true;
     dkv_reply refusal = dkv_ticket_refusal();
     dkv_sim_client_reply(sn, number, &refusal);
@@ -595,7 +598,7 @@ void dkv_sim_client_hedge(dkv_world *world, uint64_t number) {
     if (op->answered_ns < 0 && op->n_asked < op->n_targets) ask_next(world, number);
 }
 
-/* The node gives a Redis client's request more time if it is heavy, or waits for a heavy one. */
+/* The node gives a Redis client's request more time if it is heavy, held or in doubt. */
 static bool may_take_longer(const dkv_world *world, const dkv_sim_op *op) {
     const dkv_sim_attempt *last = attempt_at(world, op->last_attempt);
     return last->has_long_limit && !last->cut_off &&

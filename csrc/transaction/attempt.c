@@ -21,6 +21,7 @@
 #include "coordinator/edit/offer_checks.h"
 #include "coordinator/outcome/held.h"
 #include "coordinator/outcome/journal.h"
+#include "coordinator/outcome/patience.h"
 #include "coordinator/request/meeting.h"
 #include "coordinator/round/offer.h"
 #include "transaction/internal.h"
@@ -323,6 +324,8 @@ void dkv_attempt_time_out(dkv_replica *replica, const dkv_moment *at, dkv_transa
     dkv_replica_task_wake(replica, &a->task, at->now_ns);
     if (a->phase == DKV_ATTEMPT_UNLOCKS) {
         dkv_transaction_answer(replica, at, t);
+    } else if (a->phase >= DKV_ATTEMPT_COMMITS && dkv_patience_extend(at, &t->kept)) {
+        dkv_replica_task_wake(replica, &t->task, t->kept.deadline_ns);
     } else if (a->phase >= DKV_ATTEMPT_COMMITS) {
         a->has_lost_member = true;
         end_unknown(replica, at, t, DKV_ERR_DEADLINE);
@@ -375,9 +378,20 @@ static void resolve_heavy(dkv_replica *replica, const dkv_moment *at, dkv_attemp
     begin_unlocking(replica, at, a);
 }
 
+/* For a patient member, a slow ABORT does not use up the time. Only a lack of replicas does. */
+static void excuse_slow_abort(const dkv_moment *at, dkv_attempt *a) {
+    int err = a->setback.err;
+    if (!a->setback.is_unknown && err != DKV_ERR_DEADLINE && err != DKV_ERR_BUSY) return;
+    for (const dkv_transaction *t = a->members.first; t; t = t->next) {
+        if (dkv_request_is_patient(&t->kept.asked))
+            a->until_ns = at->now_ns + dkv_ns_of_ms(REPEAT_MS);
+    }
+}
+
 static void resolve(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) {
     dkv_slot *decision = a->decision;
     if (a->n_in_flight) return;
+    excuse_slow_abort(at, a);
     if (a->setback.slot && !repeats(replica, at, a)) {
         leave_unresolved(replica, at, a);
     } else if (at->now_ns < a->pauses_ns) {

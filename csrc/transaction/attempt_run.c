@@ -12,6 +12,9 @@
 #define SLOT_WORK 100u   /* of preparing a slot for a run */
 #define STRAY_WORK 1500u /* of making and guessing one */
 
+/* Of the changes and receipts in a COMMIT. The rest of the step is for its checks. */
+#define COMMIT_BYTES_MAX (DKV_COMMANDS_BYTES_MAX - (128u << 10))
+
 /* What has become of a member in a run. */
 typedef enum fate { HAS_RESULT, NEEDS_KEY, HAS_NO_ROOM, NEEDS_HEAVY } fate;
 
@@ -373,6 +376,18 @@ static const char *why_too_large(const run *r, size_t own, size_t unstaged) {
            "together; nothing was changed";
 }
 
+/* Rule 4 of notices.c. `changed_bytes`: of all members, with this one. */
+static bool has_room_for_receipt(const run *r, size_t changed_bytes) {
+    const dkv_transaction *t = r->t;
+    if (!dkv_transaction_needs_notice(t) || DKV_PLANTED(OUTGROW_RECEIPT)) return true;
+    bool changes = false;
+    for (size_t i = 0; i < t->n_keys; i++) changes |= r->values[i].has_changed;
+    size_t len = dkv_receipt_value(&t->kept.asked, &t->answers).len;
+    if (changed_bytes > DKV_DECISION_BYTES_MAX) changed_bytes = DKV_DECISION_BYTES_MAX;
+    return !changes || (len <= DKV_RECEIPT_VALUE_MAX &&
+                        changed_bytes + r->receipts_len + len <= COMMIT_BYTES_MAX);
+}
+
 /* Whether the member may make these changes. */
 static fate check_changes(run *r) {
     dkv_transaction *t = r->t;
@@ -411,6 +426,10 @@ static fate check_changes(run *r) {
     if (!is_first && (own || names) && all > DKV_TRANSACTION_BYTES_FORMER &&
         (grows || r->changed_bytes > DKV_DECISION_BYTES_MAX)) {
         return HAS_NO_ROOM;
+    }
+    if (!has_room_for_receipt(r, all)) {
+        return fail(t, DKV_ERR_UNAVAILABLE,
+                    "the answers are too long to forward; nothing was changed");
     }
     r->changed_bytes = all;
     return HAS_RESULT;

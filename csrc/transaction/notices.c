@@ -7,7 +7,9 @@
  *    and its entry node coordinates it. So a node that hangs delays the others only once.
  * 3. An entry node in doubt confirms no more notices. If it has confirmed none, it repeats the
  *    transaction at once. Otherwise it resolves the latest attempt, and traces its decision.
- *    Earlier attempts have ended without the transaction. */
+ *    Earlier attempts have ended without the transaction.
+ * 4. A member whose receipt does not fit into the commit is refused. Its entry node then
+ *    coordinates it, and needs no receipt. */
 #include "base/err.h"
 #include "transaction/internal.h"
 

@@ -29,7 +29,8 @@
  *    so (coordinator/edit/blocked.c), and replicas that keep a lock or a commit for long
  *    (leftovers.c).
  * 9. A coordinator that does not know whether its commit has succeeded applies rule 8. If the abort
- *    was written after the fence, a commit may have been forgotten: the outcome is unknown.
+ *    was written after the fence, and the horizon may have passed the id, a commit may have been
+ *    forgotten: the outcome is unknown.
  * 10. An attempt that holds locks waits for younger ones, and yields to older ones. Then it tries
  *    again with the same age, and first waits for its keys without a lock. So there is no deadlock.
  *    One whose checks keep failing locks all its keys. Unlocking gives a key a new version, which

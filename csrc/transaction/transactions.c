@@ -4,6 +4,7 @@
 #include <stdlib.h>
 
 #include "base/err.h"
+#include "coordinator/outcome/doubt.h"
 #include "coordinator/request/meeting.h"
 #include "coordinator/write/forward.h"
 #include "transaction/internal.h"
@@ -194,7 +195,7 @@ static bool forward(dkv_replica *replica, const dkv_moment *at, dkv_transaction 
     }
     if (!t->kept.to.link && dkv_has(replica->options.features->level, DKV_FEATURE_TICKETS) &&
         may_change(t)) {
-        t->kept.asked.ticket = dkv_replica_issue_id(replica, at);
+        t->kept.asked.ticket = dkv_ticket_issue(replica, at, &t->kept.lane);
     }
     t->forwarded_to = way.member;
     dkv_forward_kept(replica, at, &t->kept, t->task.id, &way);

@@ -84,18 +84,18 @@ static void an_ordinary_write_hides_the_outcome(void) {
     teardown();
 }
 
-static void only_answers_up_to_64_kib_are_kept(void) {
-    const size_t most = DKV_RECEIPT_VALUE_MAX - 5 - 9; /* a string and an integer */
+static void a_receipt_has_a_limit(void) {
+    const size_t most = DKV_RECEIPT_VALUE_MAX - 400000 - 2 * 5 - 9; /* two strings and an integer */
     for (size_t len = most; len <= most + 1; len++) {
         char text[64];
         begin();
         snprintf(text, sizeof text, "SETRANGE x %zu a", len - 1);
         CHECK(number(command(H, text)) == (int64_t)len);
-        const answer *a = apply_unheard("GET x; APPEND x b");
+        const answer *a = apply_unheard("GETRANGE x 1 400000; GET x; APPEND x b");
         kill(H);
         await(a);
         CHECK(len == most ? !a->err && a->len == DKV_RECEIPT_VALUE_MAX
-                          : a->outcome == DKV_OUTCOME_UNKNOWN && strstr(last_detail, "64 KiB"));
+                          : a->outcome == DKV_OUTCOME_UNKNOWN && strstr(last_detail, "too long"));
         CHECK(number(command(B, "STRLEN x")) == (int64_t)len + 1);
         teardown();
     }
@@ -202,13 +202,13 @@ static void a_forgotten_deletion_hides_the_outcome(void) {
     teardown();
 }
 
-static void a_full_journal_forgets_its_older_half(void) {
-    const unsigned half = DKV_JOURNAL_BYTES / 2 / 60000;
+static void a_full_journal_forgets_the_oldest_receipts(void) {
+    const unsigned half = DKV_JOURNAL_OTHERS_BYTES / 2 / 60000;
     begin_at_home();
     dkv_request sent = with_ticket();
     CHECK(number(send_with(H, "INCR x", sent)) == 2 && number(command(H, "SETRANGE y 59999 a")));
     for (unsigned i = 0; i < 2 * half + 4; i++) {
-        CHECK(!await(command(H, "GET y; SETRANGE y 0 a"))->err);
+        CHECK(!await(send_with(H, "GET y; SETRANGE y 0 a", with_ticket()))->err);
         if (i == half + 2) CHECK(number(ask_outcome(C, "INCR x", sent)) == 2);
     }
     CHECK(await(ask_outcome(C, "INCR x", sent))->outcome == DKV_OUTCOME_UNKNOWN);
@@ -222,14 +222,14 @@ static const check_test tests[] = {
     CHECK_TEST(a_paused_coordinator_runs_nothing_twice),
     CHECK_TEST(a_coordinator_that_talks_but_does_not_hear_is_given_up),
     CHECK_TEST(an_ordinary_write_hides_the_outcome),
-    CHECK_TEST(only_answers_up_to_64_kib_are_kept),
+    CHECK_TEST(a_receipt_has_a_limit),
     CHECK_TEST(the_fourth_try_has_no_ticket),
     CHECK_TEST(a_refusal_that_arrives_twice_causes_one_more_try),
     CHECK_TEST(any_node_tells_the_outcome_of_a_ticket),
     CHECK_TEST(an_update_that_was_not_applied_never_wins),
     CHECK_TEST(a_traced_answer_waits_for_leases),
     CHECK_TEST(a_forgotten_deletion_hides_the_outcome),
-    CHECK_SLOW_TEST(a_full_journal_forgets_its_older_half),
+    CHECK_SLOW_TEST(a_full_journal_forgets_the_oldest_receipts),
 };
 
 CHECK_MAIN(tests)

@@ -6,6 +6,7 @@
 #include "base/plant.h"
 #include "coordinator/edit/steps.h"
 #include "model/transaction.h"
+#include "node/internal.h"
 #include "replica_world.h"
 
 enum { A, B, C };
@@ -473,6 +474,7 @@ static void forget_decision(dkv_version id) {
     for (int i = A; i <= C; i++) {
         uint64_t end = record_at(i, hash).expires_ms;
         CHECK(end && end <= wall_ms(i));
+        nodes[i].node->trust.closed = dkv_hlc_of_ms(end);
         CHECK(dkv_store_forget(dkv_node_store(nodes[i].node), hash.token, hash.token, 1) == 1);
     }
 }

@@ -235,7 +235,7 @@ static void write_all(dkv_drill *s) {
  * checked before it is back, because its new run closes them anyway. */
 static void lose_coordinator(dkv_drill *s) {
     int via = dkv_drill_outsider(s, "a");
-    size_t len = dkv_drill_roll(s, 2) ? DKV_RECEIPT_VALUE_MAX - DKV_ANSWER_HEAD : 1;
+    size_t len = dkv_drill_roll(s, 2) ? DKV_RECEIPT_VALUE_MAX / 2 - DKV_ANSWER_HEAD : 1;
     if (!dkv_drill_needs(s, via != DKV_SIM_ANY) || !dkv_drill_needs_three(s)) return;
     uint8_t *bytes = calloc(1, len);
     if (!bytes) return;
@@ -245,7 +245,7 @@ static void lose_coordinator(dkv_drill *s) {
     dkv_drill_run(s, QUIET_NS);
     audience a;
     subscribe(s, &a);
-    uint64_t op = dkv_drill_send(s, via, (dkv_request){.op = DKV_OP_COMMAND}, "GETDEL $a");
+    uint64_t op = dkv_drill_send(s, via, (dkv_request){.op = DKV_OP_COMMAND}, "GET $a; GETDEL $a");
     while (a.deleter < 0 && dkv_drill_creep(s, op)) continue;
     int victim = a.deleter == a.node ? -1 : a.deleter;
     if (victim >= 0) dkv_world_kill(s->world, (uint16_t)victim);

@@ -12,6 +12,7 @@
 
 /* A request with `may_stop` stops after so much, or when the edit has had its turn. */
 #define STOP_ANSWERS_BYTES (256u << 10)
+_Static_assert(STOP_ANSWERS_BYTES + DKV_VALUE_MAX < DKV_RECEIPT_VALUE_MAX, "a batch has a receipt");
 
 dkv_edit dkv_edit_begin(const dkv_record *record, bool has_expired) {
     dkv_edit edit = {.before = *record,
@@ -129,7 +130,10 @@ static int run_list(const dkv_context *context, const dkv_request *asked, uint64
         return DKV_ERR_NO_MEMORY;
     }
     bool is_long = answers->encoded.len > limits->answers_bytes;
-    if (answers->is_too_large || (asked->weight && is_long)) return end_too_large(why, reason);
+    bool lacks_receipt = value->has_changed && answers->encoded.len > DKV_RECEIPT_VALUE_MAX &&
+                         !DKV_PLANTED(OUTGROW_RECEIPT);
+    if (answers->is_too_large || (asked->weight && (is_long || lacks_receipt)))
+        return end_too_large(why, reason);
     if (answers->is_at_limit) {
         return dkv_stop_at_limit(context->stop, dkv_buf_slice(&answers->encoded), why);
     }

@@ -346,7 +346,15 @@ static int decide_heavy(const dkv_moment *at, dkv_edit *edit, const dkv_step *st
     return DKV_OK;
 }
 
-static dkv_step decide(dkv_edit *edit, const dkv_step *step) {
+/* Whether the attempt may have had a decision that is gone by now. No replica of a key forgets
+ * anything that is later than the time which all of them have closed (heal/horizon.h). */
+static bool may_be_forgotten(const dkv_replica *replica, const dkv_record *stored, dkv_version id) {
+    const dkv_trust *trust = replica->options.trust;
+    return !dkv_version_is_none(stored->version) || trust->closed >= id.hlc ||
+           trust->horizons.latest >= id.hlc || DKV_PLANTED(DOUBT_LATE_ABORT);
+}
+
+static dkv_step decide(const dkv_replica *replica, dkv_edit *edit, const dkv_step *step) {
     dkv_record stored = dkv_edit_record(edit); /* it counts even if it has expired */
     uint64_t fence_ms = dkv_hlc_ms(step->id.hlc) + DKV_FENCE_MS;
     bool is_decided = stored.kind == DKV_KIND_VALUE && stored.value.len;
@@ -363,7 +371,8 @@ static dkv_step decide(dkv_edit *edit, const dkv_step *step) {
         set_state(edit, (dkv_state){true, DKV_TYPE_COMMIT, end, .bytes = step->state.bytes});
         return (dkv_step){.kind = DKV_STEP_COMMITTED};
     }
-    dkv_slice letter = is_decided ? stored.value : dkv_slice_of(is_late ? "l" : "a");
+    bool is_unsure = is_late && may_be_forgotten(replica, &stored, step->id);
+    dkv_slice letter = is_decided ? stored.value : dkv_slice_of(is_unsure ? "l" : "a");
     bool only_reads = step->kind == DKV_STEP_SEAL && DKV_PLANTED(DECIDE_BY_READ);
     if (!is_decided && !DKV_PLANTED(ABORT_BY_READ) && !only_reads) {
         set_state(edit, (dkv_state){true, DKV_TYPE_STRING, fence_ms, .bytes = letter});
@@ -420,7 +429,7 @@ static int run_decision(dkv_replica *replica, const dkv_moment *at, dkv_edit *ed
                       (edit->is_offer && (DKV_PLANTED(SKIP_OWN_CHECK) ||
                                           dkv_checks_hold(replica, w->r.hash.token, step->checks)));
     w->update->is_patient = step->has_state;
-    if (is_checked) result = decide(edit, step);
+    if (is_checked) result = decide(replica, edit, step);
     if (edit->changes != before.changes) assert_decision(&before, edit, step);
     if (edit->changes != before.changes && result.kind == DKV_STEP_COMMITTED) {
         edit->checks = step->checks;

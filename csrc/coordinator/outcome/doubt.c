@@ -18,12 +18,14 @@
 #include "base/err.h"
 #include "base/owner.h"
 #include "coordinator/internal.h"
+#include "coordinator/outcome/patience.h"
 #include "model/commands.h"
 
 #define PAUSE_MS 20u  /* after a seal has failed, or all journals had a gap; it may be in flight */
 #define TRACE_MS 250u /* then the next replica is asked too */
 #define GAP_TURNS 4u  /* so often all replicas are asked for one round */
-#define REFUSALS_MAX 3u /* of seals; then too few replicas are left */
+#define REFUSALS_MAX 3u  /* of seals; then too few replicas are left */
+#define MISSING_MS 2000u /* rule 9 */
 
 typedef enum phase { SEALS, TRACES, REPEATS, REMAINS } phase;
 
@@ -35,8 +37,11 @@ typedef struct doubt {
     dkv_version attempt, seal;
     dkv_hlc fence;
     dkv_trace_body trace;
+    bool is_patient; /* rule 9 */
     unsigned refusals;
-    unsigned turn, gaps;             /* replicas that were asked: in all, and for this round */
+    int64_t missing_ns;  /* since then it lacks replicas; 0: it does not */
+    uint16_t lacking;    /* mask of places: has answered that its journal lacks this round */
+    unsigned turn, gaps; /* replicas that were asked: in all, and for this round */
     dkv_kept_names holding, missing; /* of the seal, or of `reply` before that */
     dkv_reply reply;                 /* if the doubt remains; without slices */
     char detail[DKV_DETAIL_MAX];
@@ -53,6 +58,14 @@ static dkv_hlc fence_of(dkv_version ticket) {
     return ticket.hlc + dkv_hlc_of_ms(DKV_BEGIN_MS);
 }
 
+dkv_version dkv_ticket_issue(dkv_replica *replica, const dkv_moment *at, uint32_t *lane) {
+    return dkv_lanes_ticket(&replica->coordinator->lanes, lane, dkv_replica_issue_id(replica, at));
+}
+
+void dkv_ticket_release(dkv_replica *replica, uint32_t lane) {
+    dkv_lanes_release(&replica->coordinator->lanes, lane);
+}
+
 bool dkv_ticket_allows(const dkv_replica *replica, dkv_version ticket, dkv_version ballot) {
     if (!ticket.hlc || DKV_PLANTED(RUN_PAST_FENCE)) return true;
     if (!dkv_has(replica->options.features->level, DKV_FEATURE_TICKETS)) return false; /* not yet */
@@ -67,6 +80,7 @@ static bool is_transaction(const doubt *d) {
 
 static void doubt_del(dkv_replica *replica, task *t) {
     dkv_replica_task_remove(replica, t);
+    dkv_ticket_release(replica, ((doubt *)t)->kept.lane);
     replica->kept_bytes -= dkv_request_bytes(&((doubt *)t)->kept.asked);
     replica->counts.requests--;
     free(t);
@@ -92,8 +106,8 @@ static void answer(dkv_replica *replica, const dkv_moment *at, doubt *d, dkv_sli
     if (!dkv_receipt_read(result, &reply) ||
         (reply.has_answers && dkv_answers_check(reply.answers) < 0)) {
         snprintf(d->detail, sizeof d->detail,
-                 "the write was applied, but its answer was lost in a failure: replicas keep only "
-                 "answers of up to 64 KiB");
+                 "the write was applied, but its answer was lost in a failure: it was too long for "
+                 "the replicas to keep");
         remain(replica, at, d);
         return;
     }
@@ -125,6 +139,7 @@ static void repeat(dkv_replica *replica, const dkv_moment *at, doubt *d, uint32_
     next.ticket = (dkv_version){0};
     next.timeout_ms = left_ms;
     next.wait_ms = dkv_kept_ms_until(at, d->kept.waits_until_ns);
+    if (d->is_patient && next.wait_ms < left_ms) next.wait_ms = left_ms;
     if (!d->kept.to.link && !next.is_plain) next.begin_by_ms = at->wall_ms + DKV_BEGIN_MS;
     replica->counts.repeated++;
     replica->hooks.try_again(replica, at, d->kept.to, &next);
@@ -139,21 +154,42 @@ static void go_to(dkv_replica *replica, const dkv_moment *at, doubt *d, phase ne
                           due_ns < d->kept.deadline_ns ? due_ns : d->kept.deadline_ns);
 }
 
+/* Rule 9. Notes that replicas are missing, and returns whether the doubt still waits for them. */
+static bool awaits_missing(const dkv_moment *at, doubt *d) {
+    if (!d->missing_ns) d->missing_ns = at->now_ns;
+    return d->is_patient && at->now_ns < d->missing_ns + dkv_ns_of_ms(MISSING_MS);
+}
+
+/* The trace goes on at this round. */
+static void reach_round(doubt *d, dkv_version version) {
+    d->trace.from = version;
+    d->gaps = d->lacking = 0;
+    d->missing_ns = 0;
+}
+
 /* ---- sealing ---- */
+
+/* Whether another seal follows one that has failed. */
+static bool seals_again(const dkv_moment *at, doubt *d, const dkv_reply *reply) {
+    bool is_slow = reply->err == DKV_ERR_DEADLINE || reply->err == DKV_ERR_BUSY;
+    if (reply->outcome != DKV_OUTCOME_NOT_APPLIED || reply->restarting) return true;
+    if (d->is_patient && is_slow) return true;
+    d->refusals++;
+    return awaits_missing(at, d) || d->refusals < REFUSALS_MAX;
+}
 
 static void sealed(dkv_replica *replica, const dkv_moment *at, dkv_callee *callee,
                    const dkv_reply *reply) {
     doubt *d = DKV_OWNER(callee, doubt, callee);
     dkv_step result;
     if (reply->err || !dkv_step_read_result(reply->answers, &result)) {
-        d->refusals += reply->outcome == DKV_OUTCOME_NOT_APPLIED && !reply->restarting;
-        go_to(replica, at, d, d->refusals < REFUSALS_MAX ? SEALS : REMAINS, PAUSE_MS);
+        go_to(replica, at, d, seals_again(at, d, reply) ? SEALS : REMAINS, PAUSE_MS);
         return;
     }
     dkv_kept_names_set(&d->holding, &reply->holding);
     dkv_kept_names_set(&d->missing, &reply->missing);
-    d->seal = d->trace.from = result.id;
-    d->gaps = 0;
+    d->seal = result.id;
+    reach_round(d, d->seal);
     bool is_aborted = result.kind == DKV_STEP_ABORTED;
     go_to(replica, at, d,
           is_aborted                     ? REPEATS
@@ -203,16 +239,36 @@ static void traced_absence(dkv_replica *replica, const dkv_moment *at, doubt *d)
     }
 }
 
-static void traced(dkv_replica *replica, const dkv_moment *at, doubt *d,
+static void note_gap(const dkv_replica *replica, doubt *d, uint16_t peer, dkv_version from) {
+    dkv_replicas replicas;
+    dkv_placement_find(replica->options.placement, d->trace.token, &replicas);
+    int order = dkv_version_cmp(from, d->trace.from);
+    if (order < 0) reach_round(d, from);
+    for (unsigned i = 0; !order && i < replicas.n; i++) {
+        if (replicas.list[i] == peer) d->lacking |= (uint16_t)(1u << i);
+    }
+}
+
+/* Rule 9: whether a replica that has not answered may still close the gap. */
+static bool awaits_journal(const dkv_replica *replica, const dkv_moment *at, doubt *d,
+                           const dkv_replicas *replicas) {
+    bool is_missing = false;
+    for (unsigned i = 0; d->is_patient && i < replicas->n; i++) {
+        if (d->lacking >> i & 1) continue;
+        if (dkv_peers_reach(replica->options.peers, replicas->list[i]) != DKV_REACH_DOWN)
+            return true;
+        is_missing = true;
+    }
+    return is_missing && awaits_missing(at, d);
+}
+
+static void traced(dkv_replica *replica, const dkv_moment *at, doubt *d, uint16_t peer,
                    const dkv_trace_body *found) {
     bool may_be_forgotten = !is_transaction(d) && found->from.hlc > d->trace.start;
     if (found->traced == DKV_TRACED_FOUND) {
         answer(replica, at, d, found->receipt);
     } else if (found->traced == DKV_TRACED_GAP) {
-        if (dkv_version_cmp(found->from, d->trace.from) < 0) {
-            d->trace.from = found->from;
-            d->gaps = 0;
-        }
+        note_gap(replica, d, peer, found->from);
         go_to(replica, at, d, TRACES, d->gaps < DKV_REPLICAS_MAX ? 0 : PAUSE_MS);
     } else if (may_be_forgotten && !DKV_PLANTED(GAP_IS_NO)) {
         remain(replica, at, d);
@@ -226,21 +282,22 @@ static void trace(dkv_replica *replica, const dkv_moment *at, doubt *d) {
     dkv_replicas replicas;
     dkv_placement_find(replica->options.placement, d->trace.token, &replicas);
     uint16_t peer = replicas.list[d->turn++ % replicas.n];
-    bool is_over = d->gaps++ >= GAP_TURNS * replicas.n;
+    bool has_asked_all = d->gaps++ >= GAP_TURNS * replicas.n;
+    bool is_over = has_asked_all && !awaits_journal(replica, at, d, &replicas);
     if (is_over && DKV_PLANTED(GAP_IS_NO)) {
         traced_absence(replica, at, d);
     } else if (is_over) {
         remain(replica, at, d);
     } else if (peer == replica->options.placement->self) {
         dkv_trace_body found = dkv_journal_trace(&replica->coordinator->journal, &d->trace);
-        traced(replica, at, d, &found);
+        traced(replica, at, d, peer, &found);
     } else {
         dkv_message ask = {.kind = DKV_MSG_TRACE, .id = d->task.id, .trace = d->trace};
         dkv_reach reach = dkv_peers_want(peers, at, peer);
         bool is_sent =
             !dkv_peers_is_suspected(peers, at, peer) && dkv_peers_send(peers, at, peer, &ask);
-        bool is_opening = reach == DKV_REACH_CONNECTING;
-        go_to(replica, at, d, TRACES, is_sent ? TRACE_MS : is_opening ? PAUSE_MS : 0);
+        bool pauses = reach == DKV_REACH_CONNECTING || has_asked_all;
+        go_to(replica, at, d, TRACES, is_sent ? TRACE_MS : pauses ? PAUSE_MS : 0);
     }
 }
 
@@ -255,15 +312,15 @@ void dkv_doubt_serve(dkv_replica *replica, const dkv_moment *at, dkv_link link,
 
 static void doubt_answered(dkv_replica *replica, const dkv_moment *at, task *t, uint16_t peer,
                            const dkv_message *message) {
-    (void)peer;
     doubt *d = (doubt *)t;
     if (d->phase == TRACES && message->kind == DKV_MSG_TRACE_REPLY) {
-        traced(replica, at, d, &message->trace);
+        traced(replica, at, d, peer, &message->trace);
     }
 }
 
 static void doubt_due(dkv_replica *replica, const dkv_moment *at, task *t) {
     doubt *d = (doubt *)t;
+    d->is_patient = dkv_patience_extend(at, &d->kept);
     uint32_t left_ms = dkv_kept_ms_until(at, d->kept.deadline_ns);
     if (d->phase == REPEATS) {
         repeat(replica, at, d, left_ms);
@@ -286,7 +343,9 @@ static const dkv_task_kind doubt_kind = {
 bool dkv_doubt_begin(dkv_replica *replica, const dkv_moment *at, const dkv_kept_request *kept,
                      const dkv_reply *reply, dkv_version attempt) {
     size_t len = dkv_request_bytes(&kept->asked);
-    if (at->now_ns >= kept->deadline_ns || replica->kept_bytes + len > KEPT_BYTES_MAX) return false;
+    bool fits = at->now_ns < kept->deadline_ns && replica->kept_bytes + len <= KEPT_BYTES_MAX;
+    /* The host limits the bytes of its clients' requests. */
+    if (!fits && !dkv_request_is_patient(&kept->asked)) return false;
     doubt *d = DKV_PLANTED(STAY_IN_DOUBT) ? NULL : malloc(sizeof *d + len);
     if (!d) return false;
     *d =
@@ -305,6 +364,8 @@ bool dkv_doubt_begin(dkv_replica *replica, const dkv_moment *at, const dkv_kept_
     dkv_kept_names_set(&d->missing, &reply->missing);
     snprintf(d->detail, sizeof d->detail, "%.*s", (int)reply->detail.len,
              reply->detail.len ? (const char *)reply->detail.data : "");
+    if (DKV_PLANTED(DOUBT_FREES_LANE)) d->kept.lane = 0;
+    dkv_lanes_hold(&replica->coordinator->lanes, d->kept.lane);
     replica->kept_bytes += len;
     replica->counts.requests++;
     if (dkv_replica_task_add(replica, &d->task, &doubt_kind) ||

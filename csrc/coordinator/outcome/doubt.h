@@ -22,7 +22,10 @@
  *    gives such an update another ticket: the client gets `stale`, and sends it again.
  * 8. For a transaction, the seal is the step ABORT of the attempt that may commit it
  *    (transaction/notices.c). If the attempt has committed, the trace goes to the first round of
- *    its decision, which has the receipts of its members. */
+ *    its decision, which has the receipts of its members.
+ * 9. The doubt of a patient request (patience.h) outlasts its deadline. Slow answers do not end it,
+ *    and missing replicas do so only after two seconds: after a stall, nodes may take each other
+ *    for dead for a moment. */
 #ifndef DKV_COORDINATOR_DOUBT_H
 #define DKV_COORDINATOR_DOUBT_H
 
@@ -30,6 +33,11 @@
 #include "replica/state.h"
 
 #define DKV_TICKET_EARLY_MS 100u
+
+/* A new ticket in *lane (lanes.h), which is 0 before the first try. The owner of the request
+ * releases the lane when it frees the request. */
+dkv_version dkv_ticket_issue(dkv_replica *replica, const dkv_moment *at, uint32_t *lane);
+void dkv_ticket_release(dkv_replica *replica, uint32_t lane);
 
 /* Rule 1. Any ballot may run an update without a ticket. */
 bool dkv_ticket_allows(const dkv_replica *replica, dkv_version ticket, dkv_version ballot);

@@ -1,25 +1,40 @@
 #include "coordinator/outcome/journal.h"
 
+#include <stdlib.h>
 #include <string.h>
 
 #include "base/plant.h"
+#include "base/units.h"
+#include "coordinator/request/lanes.h"
 
 #define RECEIPT_HEAD 20u
 #define RESULT_HEAD 34u
 #define WAS_EXPIRED 2u /* in the place of `was_present`, at feature level 4 */
-#define FIRST_BYTES (DKV_JOURNAL_BYTES / 2 / 256) /* of a half, which grows by doubling */
+#define CHUNK_ROUNDS 1024u
+#define CHUNKS (DKV_JOURNAL_ROUNDS / CHUNK_ROUNDS)
+#define BUCKETS 2048u /* of tokens, so that a trace skips the rounds of most other keys */
 
-/* Follows its receipts in the journal, which is read backwards. */
 typedef struct entry {
-    uint64_t token;
-    dkv_version version, previous;
-    size_t len; /* of the receipts */
+    uint64_t id; /* a hash of the token and the version */
+    dkv_version previous;
+    uint64_t before; /* 1 + the number of the previous round in its bucket; 0: none */
 } entry;
+
+typedef struct chunk {
+    int64_t written_ns; /* last */
+    entry entries[CHUNK_ROUNDS];
+} chunk;
+
+typedef struct dkv_journal_rounds {
+    chunk *chunks[CHUNKS];    /* a ring */
+    uint64_t latest[BUCKETS]; /* like entry.before */
+} rounds;
 
 /* ---- receipts ---- */
 
 size_t dkv_receipt_len(size_t value_len) {
-    return RECEIPT_HEAD + (value_len <= DKV_RECEIPT_VALUE_MAX ? RESULT_HEAD + value_len : 0);
+    size_t most = DKV_PLANTED(SHORT_RECEIPTS) ? UINT16_MAX : DKV_RECEIPT_VALUE_MAX;
+    return RECEIPT_HEAD + (value_len <= most ? RESULT_HEAD + value_len : 0);
 }
 
 dkv_slice dkv_receipt_value(const dkv_request *asked, const dkv_buf *result) {
@@ -59,72 +74,100 @@ bool dkv_receipt_read(dkv_slice result, dkv_reply *reply) {
     return true;
 }
 
-/* A list that is malformed may have any receipt, but has no result. */
-static bool find_receipt(dkv_slice list, dkv_version ticket, dkv_slice *result) {
-    while (list.len >= RECEIPT_HEAD && dkv_le32(list.data + 16) <= list.len - RECEIPT_HEAD) {
-        dkv_slice found = {list.data + RECEIPT_HEAD, dkv_le32(list.data + 16)};
-        if (!dkv_version_cmp(dkv_version_at(list.data), ticket)) {
-            *result = found;
-            return true;
-        }
-        list = (dkv_slice){found.data + found.len, list.len - RECEIPT_HEAD - found.len};
-    }
-    return list.len > 0;
-}
-
 /* ---- the journal ---- */
 
-void dkv_journal_add(dkv_journal *journal, uint64_t token, dkv_version version,
-                     const dkv_terms *terms) {
-    entry added = {token, version, terms->previous, terms->receipts.len};
-    size_t len = sizeof added + added.len;
-    if (!terms->kind || len > DKV_JOURNAL_BYTES / 2) return;
-    if (journal->newer.len + len > DKV_JOURNAL_BYTES / 2) {
-        dkv_buf oldest = journal->older;
-        journal->older = journal->newer;
-        journal->newer = oldest;
-        journal->newer.len = 0;
+static uint64_t id_of(uint64_t token, dkv_version version) {
+    uint8_t bytes[24];
+    dkv_put_le64(bytes, token);
+    dkv_put_version(bytes + 8, version);
+    return dkv_checksum((dkv_slice){bytes, sizeof bytes}, 0);
+}
+
+static chunk **chunk_of(const dkv_journal *journal, uint64_t round) {
+    return &journal->rounds->chunks[round / CHUNK_ROUNDS % CHUNKS];
+}
+
+/* Returns the chunk for the next round, or NULL if there is no memory. */
+static chunk *make_room(dkv_journal *journal, int64_t now_ns) {
+    if (!journal->rounds) journal->rounds = calloc(1, sizeof(rounds));
+    if (!journal->rounds) return NULL;
+    for (; journal->next - journal->first >= CHUNK_ROUNDS; journal->first += CHUNK_ROUNDS) {
+        chunk **oldest = chunk_of(journal, journal->first);
+        bool is_recent = now_ns - (*oldest)->written_ns < dkv_ns_of_ms(DKV_JOURNAL_MS);
+        if (is_recent && journal->next - journal->first < DKV_JOURNAL_ROUNDS) break;
+        free(*oldest);
+        *oldest = NULL;
     }
-    dkv_buf *to = &journal->newer;
-    size_t cap = to->cap ? to->cap : FIRST_BYTES;
-    while (cap < to->len + len) cap *= 2;
-    if (cap > to->cap && dkv_buf_enlarge(to, cap)) return;
-    if (added.len) memcpy(to->data + to->len, terms->receipts.data, added.len);
-    memcpy(to->data + to->len + added.len, &added, sizeof added);
-    to->len += len;
+    chunk **newest = chunk_of(journal, journal->next);
+    if (!*newest) *newest = malloc(sizeof(chunk));
+    return *newest;
+}
+
+/* Returns false if the list is malformed, or there is no memory. */
+static bool keep_receipts(dkv_journal *journal, uint64_t id, dkv_slice list) {
+    while (list.len >= RECEIPT_HEAD && dkv_le32(list.data + 16) <= list.len - RECEIPT_HEAD) {
+        dkv_version ticket = dkv_version_at(list.data);
+        dkv_slice result = {list.data + RECEIPT_HEAD, dkv_le32(list.data + 16)};
+        dkv_receipts *to = dkv_ticket_has_lane(ticket) ? &journal->of_lanes : &journal->of_others;
+        if (dkv_receipts_add(to, journal->next, id, ticket, result)) break;
+        list = (dkv_slice){result.data + result.len, list.len - RECEIPT_HEAD - result.len};
+    }
+    dkv_receipts_trim(&journal->of_lanes, DKV_JOURNAL_LANES_BYTES, journal->first);
+    dkv_receipts_trim(&journal->of_others, DKV_JOURNAL_OTHERS_BYTES, journal->first);
+    return !list.len;
+}
+
+void dkv_journal_add(dkv_journal *journal, int64_t now_ns, uint64_t token, dkv_version version,
+                     const dkv_terms *terms) {
+    if (!terms->kind) return;
+    uint64_t id = id_of(token, version);
+    chunk *newest = make_room(journal, now_ns);
+    if (!newest || !keep_receipts(journal, id, terms->receipts)) return;
+    uint64_t *latest = &journal->rounds->latest[token % BUCKETS];
+    newest->written_ns = now_ns;
+    newest->entries[journal->next % CHUNK_ROUNDS] = (entry){id, terms->previous, *latest};
+    *latest = ++journal->next;
 }
 
 static bool has_ended(const dkv_trace_body *trace) {
     return !trace->from.origin || trace->from.hlc <= trace->start;
 }
 
-/* Returns true if it has found the receipt. */
-static bool search(const dkv_buf *half, dkv_trace_body *trace) {
-    entry e;
-    for (size_t end = half->len; end; end -= sizeof e + e.len) {
-        if (has_ended(trace) && !DKV_PLANTED(BELIEVE_ANY_RECEIPT)) break;
-        memcpy(&e, half->data + end - sizeof e, sizeof e);
-        if (e.token != trace->token) continue;
-        bool is_next = !dkv_version_cmp(e.version, trace->from);
-        if (!is_next && !DKV_PLANTED(BELIEVE_ANY_RECEIPT)) continue;
-        dkv_slice receipts = {half->data + end - sizeof e - e.len, e.len};
-        if (find_receipt(receipts, trace->ticket, &trace->receipt)) return true;
-        if (is_next) trace->from = e.previous;
+/* Moves trace->from back along the chain. Returns the receipt if it meets one. */
+static const dkv_receipt *search(const dkv_journal *journal, dkv_trace_body *trace) {
+    uint64_t first, id = id_of(trace->token, trace->from);
+    const dkv_receipt *latest = dkv_receipts_find(
+        dkv_ticket_has_lane(trace->ticket) ? &journal->of_lanes : &journal->of_others,
+        trace->ticket, &first);
+    if (latest && DKV_PLANTED(BELIEVE_ANY_RECEIPT)) return latest;
+    if (first < journal->first) first = journal->first;
+    uint64_t end = journal->rounds->latest[trace->token % BUCKETS];
+    while (end > first && !has_ended(trace)) {
+        const entry *e = &(*chunk_of(journal, end - 1))->entries[(end - 1) % CHUNK_ROUNDS];
+        end = e->before;
+        if (e->id != id) continue;
+        for (const dkv_receipt *r = latest; r; r = r->earlier) {
+            if (r->round_id == id) return r;
+        }
+        trace->from = e->previous;
+        id = id_of(trace->token, trace->from);
     }
-    return false;
+    return NULL;
 }
 
 dkv_trace_body dkv_journal_trace(const dkv_journal *journal, const dkv_trace_body *asked) {
     dkv_trace_body trace = *asked;
-    trace.receipt = (dkv_slice){0};
-    bool is_found = search(&journal->newer, &trace) || search(&journal->older, &trace);
-    trace.traced = is_found            ? DKV_TRACED_FOUND
+    const dkv_receipt *found = journal->rounds ? search(journal, &trace) : NULL;
+    trace.receipt = found ? (dkv_slice){found->result, found->len} : (dkv_slice){0};
+    trace.traced = found               ? DKV_TRACED_FOUND
                    : has_ended(&trace) ? DKV_TRACED_ABSENT
                                        : DKV_TRACED_GAP;
     return trace;
 }
 
 void dkv_journal_free(dkv_journal *journal) {
-    dkv_buf_free(&journal->newer);
-    dkv_buf_free(&journal->older);
+    for (size_t i = 0; journal->rounds && i < CHUNKS; i++) free(journal->rounds->chunks[i]);
+    free(journal->rounds);
+    dkv_receipts_free(&journal->of_lanes);
+    dkv_receipts_free(&journal->of_others);
 }

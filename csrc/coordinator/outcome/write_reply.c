@@ -16,7 +16,7 @@
 void dkv_write_end(dkv_replica *replica, write_request *w) {
     dkv_blocked_remove(replica, w);
     dkv_replica_forget(replica, &w->r);
-    dkv_write_del(w);
+    dkv_write_del(replica, w);
 }
 
 static const char *verb(const write_request *w) {

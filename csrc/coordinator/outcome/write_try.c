@@ -1,5 +1,6 @@
 /* The tries of a write at its entry node: how one begins, and whether its end leaves a doubt
  * (doubt.h). retry.h decides what follows. */
+#include "coordinator/outcome/doubt.h"
 #include "coordinator/outcome/internal.h"
 #include "coordinator/outcome/retry.h"
 
@@ -17,7 +18,7 @@ void dkv_write_begin_try(dkv_replica *replica, const dkv_moment *at, write_reque
     }
     if (!u->gives_tickets) return;
     bool is_in_vain = is_forwarded && u->refusals >= REFUSALS_MAX;
-    w->asked.ticket = is_in_vain ? (dkv_version){0} : dkv_replica_issue_id(replica, at);
+    w->asked.ticket = is_in_vain ? (dkv_version){0} : dkv_ticket_issue(replica, at, &u->lane);
 }
 
 /* At level ALL, no seal can succeed without all replicas. It can wait for one that restarts. */
@@ -49,6 +50,7 @@ void dkv_write_reply(dkv_replica *replica, const dkv_moment *at, write_request *
     if (w->update && blame_limit(w->update, reply, &blamed)) reply = &blamed;
     dkv_kept_request kept = dkv_request_kept(&w->r, &w->asked);
     kept.gives_tickets = w->update && w->update->gives_tickets;
+    kept.lane = w->update ? w->update->lane : 0;
     kept.asked.passes = 0;
     if (w->value_lost) kept.waits_until_ns = 0;
     dkv_retry_or_reply(replica, at, &kept,

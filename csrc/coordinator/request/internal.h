@@ -92,7 +92,7 @@ int64_t dkv_write_awaits_room(dkv_replica *replica, const dkv_moment *at, const 
  * give for a write (NOT_FOUND, for example) would mislead the client. */
 int dkv_write_client_err(int err);
 
-void dkv_write_del(write_request *w);
+void dkv_write_del(dkv_replica *replica, write_request *w);
 
 /* Copies the value, so that it can be used after this step. NO_MEMORY. */
 int dkv_write_keep_value(write_request *w);

@@ -128,7 +128,7 @@ bool dkv_offer_send(dkv_replica *replica, const dkv_moment *at, dkv_round *round
         !dkv_base_pages_fit(replica, round, &record) ||
         dkv_replica_keep(replica, &value, record.value) ||
         dkv_replica_task_renew(replica, &round->r.task) ||
-        dkv_round_make_apply(replica, round, edit, offer)) {
+        dkv_round_make_apply(replica, at, round, edit, offer)) {
         dkv_replica_drop(replica, &value);
         return false;
     }

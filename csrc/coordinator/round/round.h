@@ -133,7 +133,7 @@ void dkv_round_answer_unbegun(dkv_replica *replica, const dkv_moment *at, write_
 
 /* Makes the message with the round's record, which borrows from the edit and the round, and notes
  * it in the own journal. NO_MEMORY. */
-int dkv_round_make_apply(dkv_replica *replica, dkv_round *round, const dkv_edit *edit,
-                         dkv_message *out);
+int dkv_round_make_apply(dkv_replica *replica, const dkv_moment *at, dkv_round *round,
+                         const dkv_edit *edit, dkv_message *out);
 
 #endif

@@ -54,7 +54,7 @@ void dkv_round_answer(dkv_replica *replica, const dkv_moment *at, write_request 
     dkv_write_reply(replica, at, w, &reply);
     dkv_replica_drop(replica, &w->update->value);
     dkv_replica_forget(replica, &w->r);
-    dkv_write_del(w);
+    dkv_write_del(replica, w);
 }
 
 void dkv_round_answer_result(dkv_replica *replica, const dkv_moment *at, write_request *w,
@@ -89,7 +89,6 @@ void dkv_round_answer_held(dkv_replica *replica, const dkv_moment *at, write_req
 }
 
 static int make_receipts(dkv_round *round, const dkv_edit *edit) {
-    round->receipts.len = 0;
     int err = dkv_buf_append(&round->receipts, edit->receipts);
     for (const write_request *w = round->first; !err && w; w = w->update->next) {
         const dkv_update *u = w->update;
@@ -106,20 +105,23 @@ static int make_receipts(dkv_round *round, const dkv_edit *edit) {
     return err;
 }
 
-int dkv_round_make_apply(dkv_replica *replica, dkv_round *round, const dkv_edit *edit,
-                         dkv_message *out) {
+int dkv_round_make_apply(dkv_replica *replica, const dkv_moment *at, dkv_round *round,
+                         const dkv_edit *edit, dkv_message *out) {
     uint64_t token = round->r.hash.token;
     *out = (dkv_message){
         .kind = DKV_MSG_APPLY, .id = round->r.task.id, .apply = dkv_edit_record(edit)};
     out->apply.version = round->proposer.ballot;
     dkv_base_add_pages(round, edit, out);
     if (!dkv_has(replica->options.features->level, DKV_FEATURE_TICKETS)) return DKV_OK;
+    dkv_replica_drop(replica, &round->receipts);
     int err = make_receipts(round, edit);
+    replica->kept_bytes += round->receipts.len;
     if (err) return err;
     out->terms = (dkv_terms){.kind = DKV_TERMS_ROUND,
                              .previous = round->proposer.accepted,
                              .receipts = dkv_buf_slice(&round->receipts)};
     if (!out->terms.previous.origin) out->terms.previous.hlc = dkv_horizon_at(replica, token);
-    dkv_journal_add(&replica->coordinator->journal, token, out->apply.version, &out->terms);
+    dkv_journal_add(&replica->coordinator->journal, at->now_ns, token, out->apply.version,
+                    &out->terms);
     return DKV_OK;
 }

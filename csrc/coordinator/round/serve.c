@@ -164,7 +164,7 @@ static int apply(dkv_replica *replica, const dkv_moment *at, const dkv_message *
          !dkv_offer_take(replica, hash, message))) {
         return DKV_OFFER_DECLINED;
     }
-    dkv_journal_add(&replica->coordinator->journal, hash.token, message->apply.version,
+    dkv_journal_add(&replica->coordinator->journal, at->now_ns, hash.token, message->apply.version,
                     &message->terms);
     /* An UNLOCK may have run at another node. */
     if (message->terms.kind && !dkv_type_is_unfinished(message->apply.type)) {

@@ -111,7 +111,7 @@ static void round_free(dkv_replica *replica, dkv_round *round) {
     dkv_placement_release(round->r.placement);
     dkv_replica_drop(replica, &round->value);
     dkv_replica_drop(replica, &round->pages);
-    dkv_buf_free(&round->receipts);
+    dkv_replica_drop(replica, &round->receipts);
     dkv_workspace_clear(replica, &round->workspace);
     replica->coordinator->n_rounds--;
     free(round);
@@ -350,7 +350,7 @@ static void write_record(dkv_replica *replica, const dkv_moment *at, dkv_round *
     }
     int err = dkv_base_list_pages(replica, round, now, &why);
     if (!err) err = dkv_replica_task_renew(replica, &round->r.task);
-    if (!err) err = dkv_round_make_apply(replica, round, now, &apply);
+    if (!err) err = dkv_round_make_apply(replica, at, round, now, &apply);
     if (!err) err = dkv_base_apply_here(replica, at, round, &apply);
     if (err && why) {
         refuse_first_use(replica, at, round, err, why);
@@ -378,6 +378,7 @@ static void write_record(dkv_replica *replica, const dkv_moment *at, dkv_round *
     }
     dkv_replica_drop(replica, &round->value);
     dkv_replica_drop(replica, &round->pages);
+    dkv_replica_drop(replica, &round->receipts);
     settle(replica, at, round);
 }
 
@@ -639,7 +640,10 @@ static void settle(dkv_replica *replica, const dkv_moment *at, dkv_round *round)
     if (is_decided) begin_next(replica, at, round);
     bool only_syncs =
         dkv_round_only_syncs(round) && dkv_replica_count(&round->r, DKV_SET(ASKED)) == 1;
-    if (only_syncs) dkv_replica_drop(replica, &round->value); /* no replica can decline it now */
+    if (only_syncs) { /* no replica can decline it now */
+        dkv_replica_drop(replica, &round->value);
+        dkv_replica_drop(replica, &round->receipts);
+    }
     bool is_needed = round->first || round->later;
     if (round->first && round->first->held_ns) return;
     if (is_pending && (is_needed || replica->coordinator->n_rounds <= DKV_REQUESTS_MAX)) return;

@@ -103,6 +103,7 @@
 #include "coordinator/edit/internal.h"
 #include "coordinator/lease/leases.h"
 #include "coordinator/outcome/internal.h"
+#include "coordinator/outcome/patience.h"
 #include "coordinator/request/internal.h"
 #include "coordinator/request/relay.h"
 #include "coordinator/request/restart.h"
@@ -796,13 +797,30 @@ void dkv_write_peer_changed(dkv_replica *replica, const dkv_moment *at, write_re
     }
 }
 
+static bool is_applied_at_deadline(const write_request *w) {
+    return is_confirmed_alone(w) && !w->held_ns && !dkv_relay_awaits(w);
+}
+
+/* Gives a patient write more time if its deadline would leave the outcome unknown (patience.h). */
+static bool extend(const dkv_moment *at, write_request *w) {
+    bool is_open = w->r.phase == WRITE_FORWARDED || w->r.phase == WRITE_SENT_LATER ||
+                   (w->r.phase == WRITE_SENT && !is_applied_at_deadline(w));
+    if (!is_open || w->is_extended || at->now_ns < w->r.deadline_ns) return false;
+    dkv_kept_request kept = dkv_request_kept(&w->r, &w->asked);
+    w->is_extended = dkv_patience_extend(at, &kept);
+    w->r.deadline_ns = kept.deadline_ns;
+    return w->is_extended;
+}
+
 static void write_due(dkv_replica *replica, const dkv_moment *at, task *t) {
     write_request *w = (write_request *)t;
+    bool has_more_time = extend(at, w);
     dkv_replica_set_timer(replica, &w->r, w->r.deadline_ns);
+    if (has_more_time && w->r.phase == WRITE_FORWARDED) return;
     bool is_sent = w->r.phase == WRITE_SENT || w->r.phase == WRITE_SENT_LATER;
     assert((!is_sent || dkv_replica_reaches(&w->r, CONFIRMED | DKV_SET(ASKED))) && "invariant 3");
     if (is_sent && at->now_ns < w->r.deadline_ns) { /* it has waited for a lease, or as a relay */
-        if (dkv_relay_awaits(w)) dkv_relay_stop_waiting(w);
+        if (dkv_relay_awaits(w) && !has_more_time) dkv_relay_stop_waiting(w);
         await_answers(replica, at, w);
         settle(replica, at, w);
         return;
@@ -810,7 +828,7 @@ static void write_due(dkv_replica *replica, const dkv_moment *at, task *t) {
     switch ((write_phase)w->r.phase) {
     case WRITE_STARTING: attempt(replica, at, w); break;
     case WRITE_SENT:
-        if (is_confirmed_alone(w) && !w->held_ns && !dkv_relay_awaits(w)) {
+        if (is_applied_at_deadline(w)) {
             dkv_write_reply_and_end(replica, at, w, DKV_OK, DKV_OUTCOME_APPLIED, "");
             break;
         }
@@ -829,7 +847,7 @@ static void write_due(dkv_replica *replica, const dkv_moment *at, task *t) {
 
 static void write_del(dkv_replica *replica, task *t) {
     dkv_replica_forget(replica, (request *)t);
-    dkv_write_del((write_request *)t);
+    dkv_write_del(replica, (write_request *)t);
 }
 
 const dkv_task_kind dkv_write_kind = {

@@ -27,6 +27,7 @@ typedef struct place {
     char *error;       /* likewise; may be NULL */
     bool needs_length; /* rule 7: the key has refused the latest command */
     bool asks_why;     /* rule 7: it has refused a read, so the next one begins with DKV.DUMP */
+    bool is_late;      /* rule 12: its length is read again */
     char id[DKV_STREAM_ID_TEXT]; /* of a stream: what `$` stands for, once it is known */
 } place;
 
@@ -46,7 +47,7 @@ typedef struct dkv_redis_pop {
     bool has_parked;
     bool guesses_later; /* READS: by rule 10, after the lengths */
     bool has_had_error; /* rule 7: from taking, and the pop has not waited since */
-    bool has_refusals;  /* rule 7: places with `asks_why` are yet to be read */
+    bool has_refusals;  /* places with `asks_why` or `is_late` are yet to be read */
     enum { BLOCKED, TIMES_OUT, FAILS } end; /* rule 11 */
     uint64_t unblocker; /* the number of the session that waits for its reply; 0: none does */
     size_t key_at, n_keys;
@@ -177,12 +178,12 @@ static void read_lengths(session *s) {
     }
 }
 
-/* Rule 7. */
-static void ask_why(session *s) {
+/* Rules 7 and 12. */
+static void ask_again(session *s) {
     pop *p = s->pop;
     p->has_refusals = false;
     for (size_t i = 0; i < p->n_keys && !s->is_broken; i++) {
-        if (p->places[i].asks_why) read_length(s, i);
+        if (p->places[i].asks_why || p->places[i].is_late) read_length(s, i);
     }
 }
 
@@ -332,6 +333,12 @@ static bool awaits_room(session *s, const dkv_reply *reply) {
            dkv_has(dkv_redis_now_of(s).feature_level, DKV_FEATURE_USES);
 }
 
+/* Rule 12. */
+static bool was_only_late(const session *s, const dkv_reply *reply) {
+    return reply->err == DKV_ERR_DEADLINE && reply->outcome != DKV_OUTCOME_UNKNOWN &&
+           !s->sleeper->is_time_up;
+}
+
 /* Whether a request that may park has ended without an item. A sleeper has seen none, so it
  * outlasts a failure as in its sleep. */
 static bool is_in_vain(const pop *p, const dkv_reply *reply) {
@@ -368,7 +375,7 @@ static void note_item(session *s, place *at, const dkv_reply *reply) {
         s->pop->parks = false;
         return;
     }
-    if (s->pop->takes_much) {
+    if (s->pop->takes_much || was_only_late(s, reply)) {
         s->n_writes -= writes;
     } else if (awaits_room(s, reply)) {
         s->n_writes -= writes;
@@ -401,7 +408,8 @@ static void note_read(session *s, size_t i, dkv_reply reply) {
     at->asks_why = is_refusal(&reply) && !at->asks_why &&
                    dkv_has(dkv_redis_now_of(s).feature_level, DKV_FEATURE_PAGES);
     if (!is_refusal(&reply)) why = UNEXPLAINED;
-    if (at->asks_why) {
+    at->is_late = p->phase == READS && was_only_late(s, &reply);
+    if (at->asks_why || at->is_late) {
         p->has_refusals = true;
     } else if (has_streams(p->row)) {
         note_unread(s, i, &reply, why);
@@ -496,7 +504,7 @@ bool dkv_redis_pop_continue(session *s) {
     if (p->phase == ANSWERED || s->closes) {
         dkv_redis_pop_end(s);
     } else if (p->has_refusals) {
-        ask_why(s);
+        ask_again(s);
     } else if (p->phase == READS && !p->guesses && p->n_asked < p->n_keys) {
         read_lengths(s);
     } else if (p->phase == READS) {

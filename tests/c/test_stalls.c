@@ -1,0 +1,253 @@
+/* A Redis client learns the outcome of its write after a stall (coordinator/outcome/patience.h),
+ * and however long the answer is. */
+#define FEATURE_LEVEL 5
+#define LINKS_MAX 1024
+#include "coordinator/internal.h"
+#include "round_world.h"
+
+#define STALL_MS 35000u
+#define TRANSFER "INCR x; INCR y"
+
+static dkv_request like_redis(dkv_op op) {
+    return (dkv_request){op,
+                         DKV_LEVEL_QUORUM,
+                         .timeout_ms = 2800,
+                         .wait_ms = 4000,
+                         .waits_long = true,
+                         .weight = op == DKV_OP_PUT ? 0 : DKV_WEIGHT_LIGHT};
+}
+
+/* Afterwards, the other nodes forward the requests for `x`. */
+static void begin_at_home(void) {
+    begin();
+    CHECK(number(command(H, "SETRANGE long 1048575 a")) == DKV_VALUE_MAX);
+    CHECK(number(command(H, "INCR x")) == 1);
+}
+
+/* H runs the request of C, but its answer is lost. */
+static const answer *run_unheard(dkv_op op, const char *text) {
+    park(H, C, DKV_MSG_FORWARD_REPLY, true);
+    const answer *a = send_with(C, text, like_redis(op));
+    ADVANCE_UNTIL(n_parked);
+    CHECK(!a->times);
+    lose_parked();
+    return a;
+}
+
+/* The node stands still, and loses its links with all messages on them. */
+static void stall(int i, void (*meanwhile)(void)) {
+    dkv_node *stalled = nodes[i].node;
+    int n_former = n_links;
+    nodes[i].node = NULL;
+    break_links(i);
+    lose_parked();
+    if (meanwhile) meanwhile();
+    for (unsigned ms = 0; ms < STALL_MS; ms += 100, flow()) now_ns += dkv_ns_of_ms(100);
+    nodes[i].node = stalled;
+    step(i, (dkv_event){.kind = DKV_EVENT_TICK});
+    for (link *l = links; l < links + n_former; l++) {
+        if (l->opener == i || l->acceptor == i)
+            push((item){.link = l, .to_opener = l->opener == i, .event = ITEM_CLOSED});
+    }
+}
+
+/* ---- stalls ---- */
+
+static void keep_busy(void) {
+    for (size_t bytes = 0; bytes <= DKV_JOURNAL_OTHERS_BYTES; bytes += DKV_VALUE_MAX) {
+        CHECK(!await(command(H, "GET long; SETRANGE long 0 a"))->err);
+        number(command(H, "INCR x"));
+    }
+}
+
+static void a_receipt_outlasts_the_traffic_during_a_stall(void) {
+    begin_at_home();
+    const answer *a = run_unheard(DKV_OP_COMMAND, "INCR x");
+    stall(C, keep_busy);
+    CHECK(number(a) == 2);
+    CHECK(nodes[B].node->replica->coordinator->journal.of_lanes.bytes < 3 * DKV_VALUE_MAX);
+    teardown();
+}
+
+/* The entry node stalls after each hop: as the coordinator, and after forwarding. */
+static void stall_at_each_hop(dkv_op op, const char *text) {
+    for (unsigned forwards = 0; forwards < 2; forwards++) {
+        for (unsigned hops = 0, is_done = 0; !is_done; hops++) {
+            begin();
+            CHECK(number(command(H, "INCR x")) == 1);
+            hold_all();
+            const answer *a = send_with(forwards ? C : H, text, like_redis(op));
+            flow();
+            for (unsigned i = 0; i < hops; i++) hop();
+            is_done = a->times;
+            stall(forwards ? C : H, NULL);
+            CHECK(await(a)->outcome == DKV_OUTCOME_NOT_APPLIED || number(a) == 2);
+            CHECK(finds(B, "x", a->err ? "1" : "2"));
+            teardown();
+        }
+    }
+}
+
+static void a_command_has_an_outcome_after_a_stall(void) {
+    stall_at_each_hop(DKV_OP_COMMAND, "INCR x");
+}
+
+static void a_transaction_has_an_outcome_after_a_stall(void) {
+    stall_at_each_hop(DKV_OP_TRANSACTION, TRANSFER);
+}
+
+static void a_set_reads_the_confirmations_that_came_during_a_stall(void) {
+    begin();
+    dkv_request set = like_redis(DKV_OP_PUT);
+    set.key = set.value = dkv_slice_of("plain");
+    park_all_to(C, DKV_MSG_APPLY_REPLY, true);
+    const answer *a = ask(C, &set);
+    flow();
+    now_ns += dkv_ns_of_ms(STALL_MS);
+    flow();
+    go_on();
+    CHECK(!await(a)->err);
+    teardown();
+}
+
+static void a_doubt_outlasts_disks_that_stand_still(void) {
+    begin_at_home();
+    for (int i = 0; i < 3; i++) nodes[i].slow_disk = true;
+    const answer *a = send_with(C, "INCR x", like_redis(DKV_OP_COMMAND));
+    advance(STALL_MS);
+    for (int i = 0; i < 3; i++) nodes[i].slow_disk = false;
+    CHECK(number(a) == 2 && finds(B, "x", "2"));
+    teardown();
+}
+
+/* The seal of `x` waits at B, while C runs another command. */
+static void a_doubt_keeps_its_lane(void) {
+    begin_at_home();
+    const answer *a = run_unheard(DKV_OP_COMMAND, "INCR x");
+    park(C, B, DKV_MSG_FORWARD, true);
+    kill(H);
+    advance(20);
+    CHECK(!a->times);
+    park(C, B, DKV_MSG_FORWARD, false);
+    CHECK(number(command(C, "INCR other")) == 1 && !a->times);
+    go_on();
+    CHECK(number(a) == 2);
+    teardown();
+}
+
+static void nothing_is_repeated_for_a_client_that_has_gone(void) {
+    begin_at_home();
+    hold_all();
+    const answer *a = send_with(C, "INCR x", like_redis(DKV_OP_COMMAND));
+    answers[n_asked].is_unwanted = true;
+    stall(C, NULL);
+    CHECK(await(a)->err && finds(B, "x", "1"));
+    teardown();
+}
+
+static void a_doubt_ends_without_a_majority(void) {
+    begin_at_home();
+    const answer *a = run_unheard(DKV_OP_COMMAND, "INCR x");
+    kill(B);
+    kill(H);
+    advance(2800);
+    CHECK(a->times && a->outcome == DKV_OUTCOME_UNKNOWN);
+    teardown();
+}
+
+/* ---- long answers ---- */
+
+static void an_answer_of_one_mib_outlives_its_coordinator(void) {
+    for (int i = 0; i < 2; i++) {
+        begin_at_home();
+        const answer *a = i ? run_unheard(DKV_OP_TRANSACTION, "GETDEL long; INCR x")
+                            : run_unheard(DKV_OP_COMMAND, "GETDEL long");
+        kill(H);
+        CHECK(!await(a)->err && a->len > DKV_VALUE_MAX);
+        teardown();
+    }
+}
+
+/* The answer is too long for a receipt, or for a commit that also has a long value. */
+static void a_write_that_fits_no_receipt_is_left_to_its_entry_node(void) {
+    static const char *const texts[] = {"GETRANGE long 0 500000; GETDEL long; INCR x",
+                                        "GETDEL long; SETRANGE y 1000000 a; INCR x"};
+    for (int i = 0; i < 2; i++) {
+        begin_at_home();
+        const answer *a =
+            send_with(C, "GETRANGE long 0 500000; GETDEL long", like_redis(DKV_OP_COMMAND));
+        CHECK(await(a)->reason == DKV_REASON_TOO_LARGE);
+        a = i ? send_with(C, texts[i], like_redis(DKV_OP_TRANSACTION))
+              : run_unheard(DKV_OP_TRANSACTION, texts[i]);
+        if (!i) kill(H);
+        CHECK(!await(a)->err && a->len > DKV_VALUE_MAX && finds(B, "x", "2"));
+        teardown();
+    }
+}
+
+/* ---- the limits of a journal ---- */
+
+/* Round n builds on round n - 1. */
+static void add_round(dkv_journal *journal, int64_t at_ns, dkv_hlc n, dkv_version ticket) {
+    dkv_buf list = {0};
+    if (ticket.hlc) CHECK(!dkv_receipt_add(&list, ticket, &(dkv_reply){0}));
+    dkv_terms terms = {DKV_TERMS_ROUND, {n - 1, 1}, .receipts = dkv_buf_slice(&list)};
+    dkv_journal_add(journal, at_ns, 7, (dkv_version){n, 1}, &terms);
+    dkv_buf_free(&list);
+}
+
+static dkv_traced trace_from(const dkv_journal *journal, dkv_hlc n, dkv_version ticket) {
+    return dkv_journal_trace(journal, &(dkv_trace_body){7, ticket, .from = {n, 1}}).traced;
+}
+
+static void a_journal_keeps_a_million_rounds_for_two_minutes(void) {
+    dkv_journal journal = {0};
+    const dkv_version ticket = {1, 1}, none = {0};
+    dkv_hlc n = 1;
+    add_round(&journal, 0, n, ticket);
+    while (n < DKV_JOURNAL_ROUNDS) add_round(&journal, 0, ++n, none);
+    CHECK(trace_from(&journal, n, ticket) == DKV_TRACED_FOUND);
+    CHECK(trace_from(&journal, n, (dkv_version){2, 1}) == DKV_TRACED_ABSENT);
+    add_round(&journal, 0, ++n, none);
+    CHECK(trace_from(&journal, n, ticket) == DKV_TRACED_GAP && !journal.of_others.bytes);
+    add_round(&journal, dkv_ns_of_ms(DKV_JOURNAL_MS), ++n, none);
+    CHECK(journal.next - journal.first == 2);
+    dkv_journal_free(&journal);
+}
+
+static void a_lane_keeps_its_latest_ticket_in_any_order_of_arrival(void) {
+    for (unsigned first = 0; first < 2; first++) {
+        dkv_journal journal = {0};
+        dkv_lanes lanes = {0};
+        uint32_t lane = 0;
+        dkv_version tickets[2];
+        for (unsigned i = 0; i < 2; i++)
+            tickets[i] = dkv_lanes_ticket(&lanes, &lane, (dkv_version){10 + i, 1});
+        add_round(&journal, 0, 1, tickets[first]);
+        add_round(&journal, 0, 2, tickets[!first]);
+        CHECK(trace_from(&journal, 2, tickets[0]) == DKV_TRACED_GAP);
+        CHECK(trace_from(&journal, 2, tickets[1]) == DKV_TRACED_FOUND);
+        dkv_version set_back = dkv_lanes_ticket(&lanes, &lane, (dkv_version){5, 1});
+        add_round(&journal, 0, 3, set_back);
+        CHECK(trace_from(&journal, 3, set_back) == DKV_TRACED_FOUND);
+        dkv_journal_free(&journal);
+        dkv_lanes_free(&lanes);
+    }
+}
+
+static const check_test tests[] = {
+    CHECK_TEST(a_receipt_outlasts_the_traffic_during_a_stall),
+    CHECK_TEST(a_command_has_an_outcome_after_a_stall),
+    CHECK_TEST(a_transaction_has_an_outcome_after_a_stall),
+    CHECK_TEST(a_set_reads_the_confirmations_that_came_during_a_stall),
+    CHECK_TEST(a_doubt_outlasts_disks_that_stand_still),
+    CHECK_TEST(a_doubt_keeps_its_lane),
+    CHECK_TEST(nothing_is_repeated_for_a_client_that_has_gone),
+    CHECK_TEST(a_doubt_ends_without_a_majority),
+    CHECK_TEST(an_answer_of_one_mib_outlives_its_coordinator),
+    CHECK_TEST(a_write_that_fits_no_receipt_is_left_to_its_entry_node),
+    CHECK_TEST(a_journal_keeps_a_million_rounds_for_two_minutes),
+    CHECK_TEST(a_lane_keeps_its_latest_ticket_in_any_order_of_arrival),
+};
+
+CHECK_MAIN(tests)
