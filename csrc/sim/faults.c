@@ -29,6 +29,12 @@ dkv_sim_fault dkv_world_node_fault(const dkv_world *world, uint16_t node, int64_
     return sn->has_firewall || dkv_sim_disk_has_fault(sn->disk) ? DKV_SIM_FAILS : DKV_SIM_WORKS;
 }
 
+bool dkv_world_node_is_sound(const dkv_world *world, uint16_t node) {
+    const dkv_sim_node *sn = &world->nodes[node];
+    return sn->node && !sn->own_disk && !sn->leaves && !sn->has_firewall &&
+           !dkv_sim_disk_has_fault(sn->disk);
+}
+
 /* ---- clocks ---- */
 
 void dkv_world_skew(dkv_world *world, uint16_t node, int64_t ms) {

@@ -211,7 +211,7 @@ typedef struct dkv_sim_attempt {
     bool cut_off;         /* the process died before replying */
     bool refused;         /* no process accepted it, so nothing was executed */
     bool settled;         /* the client has the answer */
-    bool has_long_limit;  /* it has `waits_long`, and is heavy or has waited for a heavy request */
+    bool has_long_limit;  /* it has `waits_long`, and is patient, heavy, or was held */
     bool is_left;         /* the node hung, so the client ignores its answer */
     dkv_sim_result result;
 } dkv_sim_attempt;
@@ -412,6 +412,9 @@ typedef enum dkv_sim_fault { DKV_SIM_WORKS, DKV_SIM_SLOW, DKV_SIM_FAILS } dkv_si
 /* The state of a node's process, disk and firewall now. It also FAILS if a process has died or was
  * paused since that time. */
 dkv_sim_fault dkv_world_node_fault(const dkv_world *world, uint16_t node, int64_t since_ns);
+
+/* Whether the node has a process, and no fault but perhaps a pause or slowness. */
+bool dkv_world_node_is_sound(const dkv_world *world, uint16_t node);
 
 /* The state of the paths between two nodes now. */
 dkv_sim_fault dkv_world_link_fault(const dkv_world *world, uint16_t a, uint16_t b);

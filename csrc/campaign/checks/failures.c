@@ -40,9 +40,13 @@ static void look_at_node(dkv_failures *f, const dkv_world *world, uint16_t node)
     bool has_run = dkv_world_steps(world, node) > 0;
     if (dkv_world_condition(world, node).clock_ms) f->clock_ns[node] = now;
     if (fault == DKV_SIM_SLOW) f->slow_ns = now;
+    bool has_wrong_time = f->clock_ns[node] && now < f->clock_ns[node] + CLOCK_LASTS_NS;
+    if (has_wrong_time || !dkv_world_is_member(world, node) ||
+        !dkv_world_node_is_sound(world, node))
+        f->unsound_ns[node] = now;
     if (!dkv_world_is_member(world, node)) {
         f->faulty_ns[node] = now; /* for its own clients */
-    } else if (fault || (f->clock_ns[node] && now < f->clock_ns[node] + CLOCK_LASTS_NS)) {
+    } else if (fault || has_wrong_time) {
         f->faulty_ns[node] = now;
         note_relapse(f, node, node, f->node_ns[node]);
         if (has_run) f->node_ns[node] = now;

@@ -7,6 +7,7 @@
 #include "campaign/checks/check_state.h"
 #include "coordinator/edit/steps.h"
 #include "coordinator/outcome/doubt.h"
+#include "coordinator/outcome/patience.h"
 #include "value/transaction.h"
 
 #define US 1000LL
@@ -60,9 +61,19 @@ static bool meets_ordinary_write(const dkv_world *world, const op_list *list, in
     return false;
 }
 
+static bool may_lack_decision(const dkv_world *world, const dkv_sim_op *op) {
+    if (op->answered_ns - op->invoked_ns < dkv_ns_of_ms(DKV_FENCE_MS)) return false;
+    DKV_EACH_MEMBER(m, dkv_world_map(world)) {
+        const dkv_node *node = dkv_world_node(world, m);
+        if (node && dkv_hlc_ms(dkv_node_trust(node)->closed) >= dkv_sim_true_ms(op->invoked_ns))
+            return true;
+    }
+    return false;
+}
+
 /* Causes 3 and 4. */
 static bool leaves_gap(const dkv_check *check, const dkv_world *world, const dkv_sim_op *op) {
-    if (op->request.op == DKV_OP_TRANSACTION) return false;
+    if (op->request.op == DKV_OP_TRANSACTION) return may_lack_decision(world, op);
     uint64_t token = dkv_request_hash(&op->request).token;
     const key_facts *key = dkv_map_get(&check->keys, token);
     int64_t since_ns = op->invoked_ns - dkv_ns_of_ms(DKV_TICKET_EARLY_MS);
@@ -130,6 +141,12 @@ static bool was_killed_at_removal(const dkv_outcomes *o, const dkv_world *world,
            o->failures.node_ns[attempt->node] <= attempt->sent_ns;
 }
 
+/* Whether the node has answered UNKNOWN to a client that would have waited longer. */
+static bool was_impatient(const dkv_sim_op *op, const dkv_sim_attempt *last) {
+    return op->result.outcome == DKV_OUTCOME_UNKNOWN && dkv_request_is_patient(&op->request) &&
+           last->has_long_limit && last->replies && !op->has_hung_up;
+}
+
 typedef enum verdict { NEEDLESS, EXCUSED, LISTED } verdict;
 
 static verdict find_cause(const dkv_outcomes *o, const dkv_check *check, const dkv_world *world,
@@ -138,7 +155,8 @@ static verdict find_cause(const dkv_outcomes *o, const dkv_check *check, const d
     const dkv_sim_op *op = dkv_world_op(world, one->op);
     const dkv_sim_attempt *last = last_visit(world, op);
     bool is_unknown = op->result.outcome == DKV_OUTCOME_UNKNOWN;
-    if (f->faulty_ns[last->node] >= last->sent_ns) return LISTED;
+    bool had_time = was_impatient(op, last);
+    if ((had_time ? f->unsound_ns : f->faulty_ns)[last->node] >= last->sent_ns) return LISTED;
     if (!is_unknown && f->node_ns[last->node] >= last->sent_ns) return LISTED;
     uint32_t nodes = one->nodes | concerned_nodes(world, op) | 1u << last->node;
     const dkv_sim_attempt *tried = try_of(world, last);
@@ -153,7 +171,7 @@ static verdict find_cause(const dkv_outcomes *o, const dkv_check *check, const d
     if (is_unknown && leaves_gap(check, world, op)) return LISTED;
     if (is_unknown && n_failures && precedes_journals(o, op, nodes)) return LISTED;
     bool has_timed_out = op->answered_ns - op->invoked_ns >= timeout_ns_of(op) / 16 * HOPS_SHARE;
-    if (has_timed_out && is_too_short(o, op, last->sent_ns, one, nodes)) return LISTED;
+    if (has_timed_out && !had_time && is_too_short(o, op, last->sent_ns, one, nodes)) return LISTED;
     if (f->lossy_ns >= last->sent_ns) return EXCUSED;
     return has_timed_out && (f->slow_ns >= last->sent_ns || f->has_delays) ? EXCUSED : NEEDLESS;
 }

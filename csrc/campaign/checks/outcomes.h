@@ -11,7 +11,9 @@
  *    before that the trace meets rounds which no journal has.
  * 5. The request has lasted until its deadline, and that was too short. For a large collection,
  *    the time in which a replica reads its disk does not count: it loads pages, level by level.
- * 6. Its answer is longer than 64 KiB. No answer of a campaign is.
+ *
+ * For a Redis client that still waits, neither a pause of its entry node nor the deadline is a
+ * cause (coordinator/outcome/patience.h).
  *
  * If faults come one at a time, these requests and the queries must not even fail, except for the
  * causes 1, 2 and 5. The check cannot tell how long a request needs with a slow node or link, or

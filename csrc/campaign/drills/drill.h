@@ -134,6 +134,7 @@ void dkv_drills_caches(dkv_drill *s);
 void dkv_drills_costs(dkv_drill *s);
 void dkv_drills_expired(dkv_drill *s);
 void dkv_drills_heavy(dkv_drill *s);
+void dkv_drills_jobs(dkv_drill *s);
 void dkv_drills_notifications(dkv_drill *s);
 void dkv_drills_parking(dkv_drill *s);
 void dkv_drills_reads(dkv_drill *s);
