@@ -46,6 +46,9 @@ class Limits(TypedDict, total=False):
     heavy_memory: int
     """Large scripts, transactions and answers of Redis clients: 32 MiB to 64 GiB. Default: 1 GiB,
     or a quarter of the node's share of the machine's memory if that is less."""
+    pipeline_memory: int
+    """Commands that Redis clients send before they read their replies: 1 MiB to 64 GiB. Default:
+    512 MiB."""
     segment: int
     """Size of one file of the log: 4 MiB to 1 GiB. Default: 64 MiB."""
     scrub: int
@@ -64,6 +67,7 @@ RANGES: dict[str, tuple[int, int]] = {
     "cache_memory": (_MIB, 64 * _GIB),
     "index_memory": (_MIB, 1024 * _GIB),
     "heavy_memory": (32 * _MIB, 64 * _GIB),
+    "pipeline_memory": (_MIB, 64 * _GIB),
     "segment": (4 * _MIB, _GIB),
     "scrub": (_MIB, _GIB),
     "repair": (_MIB, 16 * _GIB),

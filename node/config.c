@@ -271,6 +271,11 @@ static int read_heavy_memory(dkv_fields_file *file, const char *key, const yaml_
     return dkv_fields_size(file, key, value, 32 * MIB, 65536 * MIB, to);
 }
 
+static int read_pipeline_memory(dkv_fields_file *file, const char *key, const yaml_node_t *value,
+                                void *to) {
+    return dkv_fields_size(file, key, value, MIB, 65536 * MIB, to);
+}
+
 static int read_scrub(dkv_fields_file *file, const char *key, const yaml_node_t *value, void *to) {
     return dkv_fields_size(file, key, value, MIB, 1024 * MIB, to);
 }
@@ -288,6 +293,8 @@ static const dkv_field limit_fields[] = {
     {"cache_memory", DKV_OPTIONAL, read_cache_memory, offsetof(dkv_host_limits, cache_bytes)},
     {"index_memory", DKV_OPTIONAL, read_index_memory, offsetof(dkv_host_limits, index_bytes)},
     {"heavy_memory", DKV_OPTIONAL, read_heavy_memory, offsetof(dkv_host_limits, heavy_bytes)},
+    {"pipeline_memory", DKV_OPTIONAL, read_pipeline_memory,
+     offsetof(dkv_host_limits, pipeline_bytes)},
     {"segment", DKV_OPTIONAL, read_segment, offsetof(dkv_host_limits, segment_bytes)},
     {"scrub", DKV_OPTIONAL, read_scrub, offsetof(dkv_host_limits, scrub_bytes_per_s)},
     {"repair", DKV_OPTIONAL, read_repair, offsetof(dkv_host_limits, repair_bytes_per_s)},

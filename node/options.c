@@ -106,6 +106,7 @@ static const char help[] =
     "the\n"
     "                             # machine's memory, shared by the nodes with the same host\n"
     "    heavy_memory: 1 GiB      # large requests of Redis clients; 32 MiB to 64 GiB\n"
+    "    pipeline_memory: 512 MiB # commands that they send before reading; 1 MiB to 64 GiB\n"
     "    segment: 64 MiB          # size of a log file; 4 MiB to 1 GiB\n"
     "    scrub: 8 MiB             # read per second to find damage; 1 MiB to 1 GiB\n"
     "    repair: 32 MiB           # moved per second to repair and fill replicas while clients\n"

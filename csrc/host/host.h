@@ -26,6 +26,7 @@ typedef struct dkv_host_limits {
                                    changes of those that it has */
     uint64_t heavy_bytes;       /* large requests of Redis clients: 1 GiB, or half of the default
                                    for the index if that is less */
+    uint64_t pipeline_bytes;    /* commands of Redis clients that do not read yet: 512 MiB */
     uint64_t scrub_bytes_per_s; /* speed of the scrub, see dkv_store_options: 8 MiB */
     uint64_t repair_bytes_per_s; /* records that this node transfers to repair and to fill replicas
                                     while clients are served; 0: see replica/speed.h */

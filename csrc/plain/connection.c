@@ -11,15 +11,6 @@
  * with many connections then finds several answers each time it wakes up, and the node wakes it
  * less often.
  *
- * Many clients send a whole pipeline before they read. So while answers wait for the client, the
- * connection still receives up to DKV_PLAIN_UNREAD_MAX. Beyond that it is *clogged*: if the client
- * does not read for CLOGGED_MS, both would wait for ever, so the session refuses the rest.
- *
- * When the client reads again, the end of its pipeline may still be in flight. That must not run
- * without the middle, so the refusal lasts until the client pauses. The errors wait till then,
- * because the client may send its next pipeline as soon as it has them. A connection that many
- * threads share may never pause, so it is served again after STRAGGLERS_MS.
- *
  * A connection ends in three steps, so that the client gets the last answer: it sends everything
  * (`closes`), then the end of the stream (`is_shut`), and closes when the client does.
  *
@@ -37,8 +28,6 @@
 
 #define KEEP_BYTES 131072u /* a larger buffer is freed as soon as it is empty */
 #define SHORT_BYTES 8192u  /* longer answers leave at once, while the processor has them cached */
-#define CLOGGED_MS 1500
-#define STRAGGLERS_MS 2000
 
 /* The connection begins with a handshake of TLS. Returns false if there is no memory. */
 static bool encrypt(dkv_plain_connection *c) {
@@ -107,55 +96,44 @@ static size_t unread_len(const dkv_plain_connection *c) {
     return c->socket.in.len - c->socket.in_at;
 }
 
-/* Reads what the socket has. */
+static bool has_input(const dkv_plain_connection *c) {
+    return c->socket.fd >= 0 && (c->backlog.first || c->socket.is_readable);
+}
+
+/* Whether the session can use more bytes. Refused commands need no room for their answers. */
+static bool wants_input(const dkv_plain_connection *c) {
+    if (c->session.closes) return false;
+    return (!c->waits && !c->is_delayed) || dkv_redis_only_counts(&c->session);
+}
+
+static bool fills_backlog(const dkv_plain_connection *c) {
+    return dkv_plain_sends_ahead(c) && !c->backlog.is_clogged;
+}
+
+/* Reads the next bytes from the backlog or the socket. */
 static void receive(dkv_plain_connection *c, size_t least) {
     size_t before = unread_len(c);
     if (c->session.is_stranger) least = DKV_REDIS_STRANGER_MAX;
+    if (c->backlog.first) {
+        if (!dkv_plain_backlog_take(c, least)) dkv_plain_end(c);
+        return;
+    }
+    c->backlog.is_clogged = false;
     if (dkv_socket_receive(&c->socket, &dkv_tls_linked, least, &c->plain->spare)) dkv_plain_end(c);
-    dkv_host_refresh_clock(c->plain->host); /* a lease may have ended before these bytes came */
-    if (c->socket.fd < 0) return;
-    c->plain->redis.received_bytes += unread_len(c) - before;
     dkv_plain_note_received(c, unread_len(c) - before);
-}
-
-/* Whether the client sends more, although it does not take its answers. */
-static bool sends_ahead(const dkv_plain_connection *c) {
-    return c->socket.fd >= 0 && c->waits == DKV_PLAIN_AWAITS_CLIENT && c->socket.is_blocked &&
-           c->socket.is_readable && !c->session.is_stranger && !c->session.closes;
-}
-
-/* Receives such commands if there is room. Returns false if the connection is clogged. */
-static bool receive_ahead(dkv_plain_connection *c) {
-    size_t len = unread_len(c), more = len > DKV_SOCKET_LARGE ? len : DKV_SOCKET_LARGE;
-    if (len >= DKV_PLAIN_UNREAD_MAX) return false;
-    if (more > DKV_PLAIN_UNREAD_MAX - len) more = DKV_PLAIN_UNREAD_MAX - len;
-    if (!dkv_plain_may_receive(c, len + more) || c->socket.fd < 0) return false;
-    receive(c, more);
-    return true;
 }
 
 static void unclog(dkv_plain *plain) {
     int64_t now_ns = plain->host->now_ns;
     if (!plain->unclogs_ns || now_ns < plain->unclogs_ns) return;
-    plain->unclogs_ns = dkv_plain_look_at_long(plain) ? now_ns + dkv_ns_of_ms(CLOGGED_MS / 4) : 0;
+    bool looks_again = dkv_plain_look_at_long(plain);
+    looks_again |= dkv_plain_look_at_backlogs(plain);
     for (dkv_plain_connection *c = plain->connections; c; c = c->next) {
-        if (c->session.n_pooled) {
-            plain->unclogs_ns = now_ns + dkv_ns_of_ms(CLOGGED_MS / 4);
-            dkv_plain_evict_hoarder(c);
-        }
-        if (c->resumes_ns) {
-            plain->unclogs_ns = now_ns + dkv_ns_of_ms(CLOGGED_MS / 4);
-            dkv_plain_activate(c);
-        }
-        if (!c->is_clogged || !sends_ahead(c)) continue;
-        if (now_ns - c->turn_ns < dkv_ns_of_ms(CLOGGED_MS)) {
-            plain->unclogs_ns = now_ns + dkv_ns_of_ms(CLOGGED_MS / 4);
-            continue;
-        }
-        c->clog_bytes = c->session.out.len - c->out_at;
-        dkv_redis_refuse_rest(&c->session);
-        dkv_plain_activate(c);
+        if (!c->session.n_pooled) continue;
+        looks_again = true;
+        dkv_plain_evict_hoarder(c);
     }
+    plain->unclogs_ns = looks_again ? now_ns + dkv_ns_of_ms(DKV_PLAIN_LOOK_MS) : 0;
 }
 
 /* ---- queues ---- */
@@ -286,6 +264,7 @@ static void shut(dkv_plain_connection *c) {
     if (!c->is_shut && c->socket.tls) dkv_tls_socket_finish(c->socket.tls);
     if (!c->is_shut) shutdown(c->socket.fd, SHUT_WR);
     c->is_shut = true;
+    dkv_plain_backlog_free(c);
     c->socket.in.len = c->socket.in_at = c->socket.needed = 0;
     if (c->socket.is_finished) dkv_plain_end(c);
 }
@@ -308,9 +287,10 @@ static void send_answers(dkv_plain_connection *c) {
                                   : send(c->socket.fd, bytes, len, MSG_NOSIGNAL);
         if (n >= 0) {
             c->out_at += (size_t)n;
-            c->clog_bytes -= (size_t)n < c->clog_bytes ? (size_t)n : c->clog_bytes;
             c->plain->redis.sent_bytes += (size_t)n;
             c->moved_ns = c->plain->host->now_ns;
+            /* A client that reads late has not given up the commands that it has held up. */
+            if (c->backlog.first && c->waits == DKV_PLAIN_AWAITS_CLIENT) c->passed_ns = c->moved_ns;
         } else if (errno == EAGAIN) {
             c->socket.is_blocked = true;
         } else if (errno != EINTR) {
@@ -328,67 +308,49 @@ static void send_answers(dkv_plain_connection *c) {
     if (is_last && c->socket.fd >= 0) shut(c);
 }
 
-/* ---- the end of a refusal ---- */
-
-/* The time begins when the client has taken the clog. A subscriber's `out` may never be empty. */
-static void await_stragglers(dkv_plain_connection *c) {
-    if (c->resumes_ns || c->waits || c->clog_bytes) return;
-    c->resumes_ns = c->plain->host->now_ns + dkv_ns_of_ms(STRAGGLERS_MS);
-    if (!c->plain->unclogs_ns) c->plain->unclogs_ns = c->plain->host->now_ns;
-}
-
-static void resume_if_due(dkv_plain_connection *c) {
-    bool is_due =
-        c->resumes_ns && (c->plain->host->now_ns >= c->resumes_ns || dkv_plain_has_paused(c));
-    if (!is_due && !c->session.closes) return;
-    c->resumes_ns = 0;
-    dkv_redis_end_refusal(&c->session);
-    run(c);
-    if (c->session.is_broken) dkv_plain_end(c);
-}
-
 /* ---- rounds ---- */
+
+/* Whether the connection reads no further command. */
+static bool is_over(dkv_plain_connection *c) {
+    if (c->socket.is_finished && !c->backlog.first && !c->waits && !c->is_delayed) return true;
+    if (c->session.refuses && !c->socket.is_blocked && dkv_plain_has_answered_all(c)) return true;
+    return c->plain->is_finishing && dkv_plain_may_close(c);
+}
 
 static void run_commands(dkv_plain_connection *c) {
     c->is_delayed = false;
-    c->is_clogged = false;
     if (c->is_shut && c->socket.is_readable && c->socket.fd >= 0) {
         receive(c, DKV_REDIS_PORTION_BYTES);
         c->socket.in.len = 0;
         if (c->socket.is_finished) dkv_plain_end(c);
     } else if (c->socket.fd >= 0 && !c->is_shut) {
         run(c);
-        if (c->socket.is_readable && !c->waits && !c->is_delayed && !c->session.closes &&
-            c->socket.fd >= 0) {
+        if (has_input(c) && wants_input(c)) {
             bool is_scarce = dkv_plain_is_scarce(c->plain);
             receive(c, is_scarce ? DKV_REDIS_PORTION_BYTES : dkv_redis_portion_bytes(&c->session));
             run(c);
-        } else if (sends_ahead(c)) {
-            c->is_clogged = !receive_ahead(c);
-            if (c->session.refuses) run(c);
+        } else if (fills_backlog(c) && !dkv_plain_backlog_receive(c)) {
+            dkv_plain_end(c);
         }
     }
-    if ((c->is_clogged || c->session.n_pooled) && !c->plain->unclogs_ns)
+    if ((c->backlog.is_clogged || c->session.n_pooled) && !c->plain->unclogs_ns)
         c->plain->unclogs_ns = c->plain->host->now_ns;
     if (c->session.is_broken) dkv_plain_end(c);
-    if (c->socket.is_finished && !c->waits && !c->is_delayed) c->session.closes = true;
-    if (c->plain->is_finishing && dkv_plain_may_close(c)) c->session.closes = true;
-    if (c->session.refuses) resume_if_due(c);
+    if (is_over(c)) c->session.closes = true;
     dkv_socket_release(&c->socket, KEEP_BYTES, &c->plain->spare);
 }
 
 static bool has_more(const dkv_plain_connection *c) {
     if (c->socket.fd < 0) return false;
-    if (c->is_delayed || (sends_ahead(c) && !c->is_clogged)) return true;
+    if (c->is_delayed || fills_backlog(c) || (has_input(c) && wants_input(c))) return true;
     if (c->waits == DKV_PLAIN_AWAITS_CLIENT) return must_wait(c) != DKV_PLAIN_AWAITS_CLIENT;
-    return c->socket.is_readable && !c->waits && (!c->session.closes || c->is_shut);
+    return c->socket.is_readable && !c->waits && c->is_shut;
 }
 
 /* The second half of a connection's turn. Another turn may have activated it meanwhile. */
 static void end_turn(dkv_plain_connection *c) {
     dkv_plain_note_idle(c);
     if (c->socket.fd >= 0 && !(c->plain->is_finishing && dkv_plain_withholds(c))) send_answers(c);
-    if (c->session.refuses) await_stragglers(c);
     dkv_plain_account(c);
     if (c->may_park && (c->socket.fd < 0 || c->socket.has_hung_up || c->socket.is_finished)) {
         c->may_park = false;

@@ -13,7 +13,7 @@
  * 6. Long publications and answers to heavy requests are in the node's pool instead (model/pool.h).
  * If requests wait for that memory, a connection ends that has neither sent nor read for HOARD_MS.
  *
- * Long connections have rules of their own (long.c). */
+ * Long connections (long.c) and backlogs (backlog.c) have rules of their own. */
 #include "plain/plain.h"
 #include "redis/answers/inbox.h"
 
@@ -52,6 +52,7 @@ void dkv_plain_release(dkv_plain_connection *c) {
     dkv_redis_session_end(&c->session);
     dkv_timers_cancel(&c->plain->alarms, &c->alarm); /* that of INFO */
     dkv_buf_free(&c->socket.in);
+    dkv_plain_backlog_free(c);
     c->socket.in_at = c->socket.needed = c->out_at = 0;
     dkv_plain_count(c);
 }

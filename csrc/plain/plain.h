@@ -4,6 +4,7 @@
  *
  *   connection.c   passes bytes between a socket and its session (redis/redis.h)
  *   memory.c       keeps the buffers of all connections within a limit, and ends connections
+ *   backlog.c      commands that a client sends before it reads its answers
  *   handshake.c    TLS and certificates
  *   login.c        passwords
  *   requests.c     passes the requests of sessions to the node
@@ -38,11 +39,11 @@
 #include "rpc/spin.h"
 
 #define DKV_PLAIN_CONNECTIONS_MAX 8192u
-#define DKV_PLAIN_UNSENT_MAX 4194304u  /* bytes of answers on one connection ... */
-#define DKV_PLAIN_UNREAD_MAX 16777216u /* ... and of the commands that wait meanwhile */
-#define DKV_PLAIN_PUSHED_MAX 8388608u  /* unsent bytes with which a subscriber is closed */
-#define DKV_PLAIN_LATE_MS 1000u        /* a client may have given up a command that is so old */
-#define DKV_PLAIN_LISTINGS_MAX 64u     /* commands such as SCAN that run at once in a node */
+#define DKV_PLAIN_UNSENT_MAX 4194304u /* bytes of answers on one connection */
+#define DKV_PLAIN_PUSHED_MAX 8388608u /* unsent bytes with which a subscriber is closed */
+#define DKV_PLAIN_LATE_MS 1000u       /* a client may have given up a command that is so old */
+#define DKV_PLAIN_LOOK_MS 375u        /* between looks at the connections that wait for memory */
+#define DKV_PLAIN_LISTINGS_MAX 64u    /* commands such as SCAN that run at once in a node */
 
 /* Bytes of long values on other nodes that all connections wait for. More bytes would fill the
  * links to these nodes, delay writes, and make every read so slow that it asks further replicas. */
@@ -51,6 +52,9 @@
 /* Bytes of all connections, see memory.c. */
 #define DKV_PLAIN_MEMORY_MAX 134217728u
 #define DKV_PLAIN_SCARCE_BYTES (DKV_PLAIN_MEMORY_MAX / 4)
+
+/* The default of `limits.pipeline_memory`, see backlog.c. */
+#define DKV_PLAIN_BACKLOGS_DEFAULT 536870912u
 
 /* What epoll reports about a connection. */
 #define DKV_PLAIN_EVENTS (EPOLLIN | EPOLLOUT | EPOLLRDHUP | EPOLLET)
@@ -115,6 +119,13 @@ typedef struct dkv_plain_expiring {
     int64_t next_ns;                    /* no page is asked for earlier */
 } dkv_plain_expiring;
 
+/* Received bytes that follow those in the socket's buffer, see backlog.c. All zero is valid. */
+typedef struct dkv_plain_backlog {
+    struct dkv_plain_chunk *first, *last;
+    size_t n_chunks;
+    bool is_clogged; /* it has found no room to grow */
+} dkv_plain_backlog;
+
 typedef struct dkv_plain dkv_plain;
 
 typedef struct dkv_plain_connection {
@@ -124,6 +135,7 @@ typedef struct dkv_plain_connection {
     struct dkv_plain_connection *next_active; /* in plain->active, or in plain->dead */
     struct dkv_plain_connection *next_unsent; /* only within dkv_plain_flush */
     dkv_socket socket;
+    dkv_plain_backlog backlog;
     dkv_caller caller;
     dkv_redis_session session; /* `out` is also for the other protocols */
     size_t memory;             /* bytes, counted in plain->memory */
@@ -167,8 +179,6 @@ typedef struct dkv_plain_connection {
     size_t burst;          /* bytes received since it was last between commands */
     int64_t moved_ns;      /* when it last received or sent bytes */
     int64_t sends_till_ns; /* until then, more of a long pipeline may come */
-    size_t clog_bytes;     /* answers that waited when a refusal began, and have not left yet */
-    int64_t resumes_ns;    /* when the refusal ends at the latest; 0 until they have left */
     int64_t waited_ns;     /* when one of its writes last waited for a restart */
     int64_t gives_up_ns;   /* its deadline for restarts; 0: it has none */
 
@@ -181,7 +191,6 @@ typedef struct dkv_plain_connection {
 
     size_t out_at;   /* session.out is sent up to here */
     bool may_park;   /* its request may, and the node takes the client for present */
-    bool is_clogged; /* see connection.c */
     bool is_delayed; /* it goes on in the next round */
     bool is_shut; /* after session.closes, everything is sent: it waits until the client closes */
 } dkv_plain_connection;
@@ -238,7 +247,8 @@ struct dkv_plain {
     int64_t searches_ns; /* the earliest next search for stalled connections */
     size_t long_memory;  /* of the long ones instead, see long.c */
     uint64_t long_turns;
-    int64_t unclogs_ns;           /* when to look at clogs and refusals; 0: there are none */
+    uint64_t backlog_bytes, backlog_bytes_max;
+    int64_t unclogs_ns;           /* when to look at waits for memory; 0: there are none */
     dkv_plain_connection *active; /* with something to do at the end of the round */
     dkv_plain_queue postponed;    /* their commands did not fit into a round */
     dkv_plain_queue long_readers; /* they wait until long_due is small enough */
@@ -318,6 +328,25 @@ void dkv_plain_bury(dkv_plain *plain);
 
 /* Closes and frees all connections. No thread runs, and no request is unanswered. */
 void dkv_plain_close_all(dkv_plain *plain);
+
+/* ---- backlog.c ---- */
+
+/* Whether the client sends more, although it does not take its answers. */
+static inline bool dkv_plain_sends_ahead(const dkv_plain_connection *c) {
+    return c->socket.fd >= 0 && c->waits == DKV_PLAIN_AWAITS_CLIENT && c->socket.is_blocked &&
+           c->socket.is_readable && !c->session.is_stranger && !c->session.closes;
+}
+
+/* Receives a portion into the backlog, or finds it clogged. False: the connection must end. */
+bool dkv_plain_backlog_receive(dkv_plain_connection *c);
+
+/* Like dkv_socket_receive, but from the backlog. False: there is no memory. */
+bool dkv_plain_backlog_take(dkv_plain_connection *c, size_t least);
+
+void dkv_plain_backlog_free(dkv_plain_connection *c);
+
+/* Finds room for clogged connections. Returns whether there are any. */
+bool dkv_plain_look_at_backlogs(dkv_plain *plain);
 
 /* ---- memory.c ---- */
 
@@ -445,12 +474,13 @@ bool dkv_plain_http(dkv_plain_connection *c);
 
 /* ---- restarts.c ---- */
 
-/* Whether bytes wait in the socket. See dkv_redis_port.has_more. */
+/* Whether bytes wait in the socket or the backlog. See dkv_redis_port.has_more. */
 bool dkv_plain_has_arrived(dkv_redis_session *s);
 
-/* Whether the session has used all bytes, and none have come or left for a moment. */
-bool dkv_plain_has_paused(dkv_plain_connection *c);
+/* Whether every byte that has arrived belongs to a command whose answer is in `out`. */
+bool dkv_plain_has_answered_all(dkv_plain_connection *c);
 
+/* Counts bytes from the socket, and refreshes the clock. */
 void dkv_plain_note_received(dkv_plain_connection *c, size_t len);
 
 /* Only while the node stops: whether the connection reads no further command, and otherwise whether

@@ -29,7 +29,8 @@
 #define CALM_MS 2000
 
 static bool has_used_all(const dkv_plain_connection *c) {
-    return c->socket.in_at == c->socket.in.len && !dkv_redis_is_skipping(&c->session);
+    return c->socket.in_at == c->socket.in.len && !c->backlog.first &&
+           !dkv_redis_is_skipping(&c->session);
 }
 
 /* Whether all commands that have arrived have begun. */
@@ -40,19 +41,19 @@ static bool is_between_commands(const dkv_plain_connection *c) {
 bool dkv_plain_has_arrived(dkv_redis_session *s) {
     const dkv_socket *socket = &dkv_plain_of(s)->socket;
     int bytes = 0;
-    if (socket->tls && socket->is_readable) return true;
+    if (dkv_plain_of(s)->backlog.first || (socket->tls && socket->is_readable)) return true;
     return socket->fd >= 0 && !ioctl(socket->fd, FIONREAD, &bytes) && bytes;
 }
 
-bool dkv_plain_has_paused(dkv_plain_connection *c) {
-    return is_between_commands(c) &&
-           c->plain->host->now_ns >= c->moved_ns + dkv_ns_of_ms(PAUSE_MS) &&
-           !dkv_plain_has_arrived(&c->session);
+bool dkv_plain_has_answered_all(dkv_plain_connection *c) {
+    return has_used_all(c) && dkv_redis_is_idle(&c->session) && !dkv_plain_has_arrived(&c->session);
 }
 
 /* ---- this node stops ---- */
 
 void dkv_plain_note_received(dkv_plain_connection *c, size_t len) {
+    dkv_host_refresh_clock(c->plain->host); /* a lease may have ended before these bytes came */
+    c->plain->redis.received_bytes += len;
     if (len) c->moved_ns = c->plain->host->now_ns;
     c->burst += len;
     if (len && c->burst >= LONG_BYTES)
@@ -103,9 +104,7 @@ void dkv_plain_give_up(dkv_plain_connection *c) {
 
 void dkv_plain_note_idle(dkv_plain_connection *c) {
     if (is_between_commands(c)) c->burst = 0;
-    if (c->gives_up_ns && has_used_all(c) && dkv_redis_is_idle(&c->session) &&
-        !dkv_plain_has_arrived(&c->session))
-        c->gives_up_ns = 0;
+    if (c->gives_up_ns && dkv_plain_has_answered_all(c)) c->gives_up_ns = 0;
 }
 
 const char *dkv_plain_limit_wait(dkv_plain_connection *c, dkv_request *request) {

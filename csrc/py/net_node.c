@@ -272,12 +272,13 @@ static PyObject *node_new(PyTypeObject *type, PyObject *args, PyObject *keywords
     PyObject *replication, *members;
     int insecure, durability;
     unsigned interval_ms, requests, segment;
-    unsigned long long cluster_id, request, received, unsynced, cache, index, heavy, scrub, repair;
-    if (!PyArg_ParseTupleAndKeywords(args, keywords, "sssKOOzp(iI)(IKKKKKKIKK):Node", names, &id,
+    unsigned long long cluster_id, request, received, unsynced, cache, index, heavy, pipeline,
+        scrub, repair;
+    if (!PyArg_ParseTupleAndKeywords(args, keywords, "sssKOOzp(iI)(IKKKKKKKIKK):Node", names, &id,
                                      &data, &cluster, &cluster_id, &replication, &members, &listen,
                                      &insecure, &durability, &interval_ms, &requests, &request,
-                                     &received, &unsynced, &cache, &index, &heavy, &segment, &scrub,
-                                     &repair)) {
+                                     &received, &unsynced, &cache, &index, &heavy, &pipeline,
+                                     &segment, &scrub, &repair)) {
         return NULL;
     }
     const dkv_net_state *state = PyType_GetModuleState(type);
@@ -301,6 +302,7 @@ static PyObject *node_new(PyTypeObject *type, PyObject *args, PyObject *keywords
                    .cache_bytes = cache,
                    .index_bytes = index,
                    .heavy_bytes = heavy,
+                   .pipeline_bytes = pipeline,
                    .scrub_bytes_per_s = scrub,
                    .repair_bytes_per_s = repair},
         .durability = (dkv_durability)durability,

@@ -397,10 +397,15 @@ int dkv_redis_pages_add(dkv_redis_pages *pages, dkv_slice key, dkv_type type);
 size_t dkv_redis_skip(dkv_redis_session *s, dkv_slice in);
 
 /* The client sends commands without reading answers, and the owner has no room for more. From now
- * on, the session uses all bytes, but only counts the commands. When the owner ends the refusal,
- * each of them gets an error, and later commands run again. */
+ * on, no command of this session begins. It counts them, and answers each with an error when there
+ * is room for that. */
 void dkv_redis_refuse_rest(dkv_redis_session *s);
-void dkv_redis_end_refusal(dkv_redis_session *s);
+
+/* Whether it uses all bytes in this way, whatever it waits for. The bytes of a group are those of
+ * commands that have begun. */
+static inline bool dkv_redis_only_counts(const dkv_redis_session *s) {
+    return s->refuses && !s->group;
+}
 
 /* Whether all commands that have begun have their answers in `out`. */
 bool dkv_redis_is_idle(const dkv_redis_session *s);

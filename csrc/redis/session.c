@@ -15,8 +15,7 @@
  *   exec                the queue is closed                   begins the commands after EXEC
  *   inbox has bytes     answers are due                       waits for them
  *   replies is SKIPS    the latest command has no answer      waits until it has ended
- *   refuses             no command that is read will run      counts the commands
- *   n_refused > 0       the refusal has ended                 answers them with errors
+ *   n_refused > 0       no command will run any more          answers them with errors
  *   is_skipping         a part of a command was used          skips the rest, then answers
  *   otherwise                                                 begins or queues the next command */
 #include <assert.h>
@@ -263,20 +262,9 @@ static bool begin_unanswered(session *s, dkv_args args, dkv_slice in, const dkv_
 
 /* ---- commands that do not run ---- */
 
-#define REFUSED                                                                   \
-    "ERR the pipeline is too long: this command has not run, because the client " \
-    "sent 16 MiB of commands without reading the answers"
-
-/* MULTI and EXEC still begin and end a queue, so that the client and the session agree later. */
-static void count_refused(session *s, dkv_args args) {
-    dkv_redis_command command = {.own = args.n ? dkv_redis_find_own(args.at[0]) : NULL};
-    s->n_refused++;
-    s->unblocking = DKV_REDIS_UNBLOCKS_NOBODY;
-    s->queue.is_open |= dkv_redis_is(&command, DKV_REDIS_OPENS_QUEUE);
-    s->queue.has_failed = s->queue.is_open;
-    if (dkv_redis_is(&command, DKV_REDIS_ENDS_QUEUE)) dkv_redis_multi_end(s);
-    if (dkv_redis_is(&command, DKV_REDIS_WATCHES)) s->watch.refusal = DKV_REDIS_WATCH_FAILED;
-}
+#define REFUSED                                                                              \
+    "ERR the pipeline is too long for limits.pipeline_memory: neither this command nor any " \
+    "later one of this connection has run"
 
 static void answer_refused(session *s) {
     s->n_refused--;
@@ -287,15 +275,15 @@ static void answer_refused(session *s) {
 
 void dkv_redis_refuse_rest(session *s) {
     s->refuses = true;
-}
-
-void dkv_redis_end_refusal(session *s) {
-    s->refuses = false;
+    s->needed = 0;
+    dkv_redis_count_busy(s,
+                         "a pipeline is too long: read its replies earlier, or raise "
+                         "limits.pipeline_memory");
 }
 
 static size_t begin_skip(session *s, const char *error) {
     s->rest = s->redis->reader.rest;
-    s->rest_error = s->refuses ? REFUSED : error;
+    s->rest_error = error;
     s->needed = 0;
     return s->redis->reader.rest_at;
 }
@@ -328,7 +316,7 @@ static bool skip(session *s, dkv_slice *in) {
     s->tracker.marks_next = false;
     s->has_more = in->len;
     if (s->refuses) {
-        count_refused(s, (dkv_args){0});
+        s->n_refused++;
     } else {
         answer_skipped(s);
     }
@@ -360,9 +348,10 @@ static bool use_command(session *s, dkv_slice *in) {
         return false;
     }
     advance(&rest, reader->len);
-    bool uses_mark = s->tracker.mode && reader->n && dkv_redis_tracker_choose(s, args_of(reader));
+    bool uses_mark =
+        s->tracker.mode && !s->refuses && reader->n && dkv_redis_tracker_choose(s, args_of(reader));
     if (reader->n && s->refuses) {
-        count_refused(s, args_of(reader));
+        s->n_refused++;
     } else if (reader->n && !(s->replies == DKV_REDIS_SKIPS_NEXT
                                   ? begin_unanswered(s, args_of(reader), *in, &rest)
                                   : begin_command(s, args_of(reader), *in, &rest))) {
@@ -398,6 +387,7 @@ static bool read_next(session *s, dkv_slice *in) {
         return end_with_error(s, "NOAUTH ",
                               "this command is too long for a client that has not logged in");
     }
+    if (s->refuses && is_long) result = DKV_RESP_TOO_LONG; /* skipping needs no buffer */
     switch (result) {
     case DKV_RESP_COMMAND: return use_command(s, in);
     case DKV_RESP_INCOMPLETE: s->needed = reader->len; return false;
@@ -424,9 +414,7 @@ static bool step_commands(session *s, dkv_slice *in) {
         if (dkv_redis_has_due(s)) return false;
         s->replies = DKV_REDIS_REPLIES_ON;
     }
-    if (s->refuses || !s->n_refused) return read_next(s, in);
-    if (s->subscriber.is_asking) return false; /* for a command that was refused meanwhile */
-    dkv_redis_forget_reply(s);
+    if (!s->n_refused) return read_next(s, in);
     answer_refused(s);
     return true;
 }
@@ -460,10 +448,7 @@ static bool step(session *s, dkv_slice *in) {
 size_t dkv_redis_run(session *s, dkv_slice in) {
     dkv_slice left = in;
     assert(!s->has_ended);
-    /* The reply to a WATCH must not undo what the refused commands did to it. The bytes of a
-     * group are those of commands that run. */
-    bool counts = s->refuses && !s->watch.n_asked && !s->group;
-    while (counts && !s->is_broken && read_next(s, &left)) continue;
+    while (dkv_redis_only_counts(s) && !s->is_broken && read_next(s, &left)) continue;
     for (bool goes_on = true; goes_on && !s->is_broken;) {
         goes_on = step(s, &left);
         dkv_redis_hold_last(s);

@@ -248,6 +248,8 @@ int dkv_plain_new(dkv_host *host, const char *address, const dkv_host_options *o
         plain->redis.policy.sets_need_all = options->plain_sets_all;
         plain->redis.policy.read_level = options->plain_read_level;
         plain->connections_max = connections_max();
+        plain->backlog_bytes_max = options->limits.pipeline_bytes;
+        if (!plain->backlog_bytes_max) plain->backlog_bytes_max = DKV_PLAIN_BACKLOGS_DEFAULT;
         plain->last_arrived = &plain->arrived;
         plain->epoll = plain->wakes = plain->writers.epoll = plain->fetchers.epoll = -1;
         err = open_all(plain, address);

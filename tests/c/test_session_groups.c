@@ -130,9 +130,8 @@ static void the_members_of_a_running_group_are_not_refused(void) {
     dkv_redis_refuse_rest(&o->session);
     send_text(o, "PING\n");
     owner_answer(o, 0);
-    CHECK(said(o, ":1\r\n:2\r\n"));
-    dkv_redis_end_refusal(&o->session);
-    send_text(o, "");
+    CHECK(begins(o, ":1\r\n:2\r\n-ERR the pipeline is too long", false));
+    send_text(o, "PING\n");
     CHECK(begins(o, "-ERR the pipeline is too long", false));
     owner_del(o);
 }

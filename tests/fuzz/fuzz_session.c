@@ -20,14 +20,13 @@ static bool is_comparable(const dkv_redis_session *s) {
 static void disturb(redis_owner *o, dkv_rand *rand) {
     static const int errors[] = {0, 0, DKV_ERR_BUSY, DKV_ERR_UNAVAILABLE, DKV_ERR_CONDITION};
     o->err = errors[dkv_rand_below(rand, sizeof errors / sizeof *errors)];
-    if (!dkv_rand_below(rand, 16)) dkv_redis_refuse_rest(&o->session);
-    if (!dkv_rand_below(rand, 3)) dkv_redis_end_refusal(&o->session);
+    if (!dkv_rand_below(rand, 64)) dkv_redis_refuse_rest(&o->session);
     if (!dkv_rand_below(rand, 4)) dkv_redis_tracking_reset(&o->redis);
 }
 
 static void run_in_pieces(redis_owner *o, dkv_slice in, dkv_rand *rand, bool disturbs) {
     o->runs = (unsigned)dkv_rand_below(rand, 3);
-    while ((in.len || o->n_waiting || o->session.refuses) && !o->session.is_broken) {
+    while ((in.len || o->n_waiting) && !o->session.is_broken) {
         o->defers = dkv_rand_below(rand, 8);
         if (disturbs && !dkv_rand_below(rand, 40)) return;
         if (disturbs) disturb(o, rand);

@@ -4,14 +4,11 @@ about connections and the cluster."""
 import asyncio
 import contextlib
 import hashlib
-import select
 import shutil
 import socket
 import subprocess
 import threading
-import time
 from concurrent.futures import ThreadPoolExecutor
-from itertools import takewhile
 
 import pytest
 import redis
@@ -223,110 +220,6 @@ def test_a_client_may_send_60000_gets_before_it_reads(client):
     for _ in range(60_000):
         pipe.get(key)
     assert pipe.execute() == [value] * 60_000
-
-
-WORD = b"$60000\r\n%s\r\n" % (b"w" * 60_000)
-ECHO, ECHOES = b"*2\r\n$4\r\nECHO\r\n" + WORD, 1200
-REFUSED = b"-ERR the pipeline is too long"
-
-
-@pytest.fixture
-def overfull(client, cluster3):
-    """A socket that has sent more commands than a node keeps, and has read nothing."""
-    with socket.create_connection(("127.0.0.1", port_of(cluster3)), TIMEOUT_S) as raw:
-        raw.sendall(ECHO * ECHOES)
-        yield raw
-
-
-def receive_until_quiet(raw):
-    received = bytearray()
-    while select.select([raw], [], [], 0.05)[0] and (more := raw.recv(1 << 20)):
-        received += more
-    return received
-
-
-def count_answers(received):
-    """Returns how many echoes come first, how many refusals follow them, and the other lines."""
-    lines = received.replace(WORD, b"echo\r\n").split(b"\r\n")[:-1]
-    echoed = len(list(takewhile(lambda line: line == b"echo", lines)))
-    refused = len(list(takewhile(lambda line: line.startswith(REFUSED), lines[echoed:])))
-    assert all(line == lines[echoed] for line in lines[echoed : echoed + refused])
-    return echoed, refused, lines[echoed + refused :]
-
-
-def receive_answers(raw, received, n):
-    while received.count(b"\n") - received.count(b"$") < n:
-        more = raw.recv(1 << 20)
-        assert more, "the node has closed the connection"
-        received += more + receive_until_quiet(raw)
-    return count_answers(received)
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("is_late", [False, True], ids=["at once", "with a late end"])
-def test_beyond_the_limit_the_rest_of_a_pipeline_gets_errors(overfull, is_late):
-    overfull.sendall(ECHO[:100])
-    received = receive_until_quiet(overfull) if is_late else b""
-    overfull.sendall(ECHO[100:] + b"INCR n\r\n")
-    echoed, refused, others = receive_answers(overfull, received, ECHOES + 2)
-    assert 0 < echoed < ECHOES and (echoed + refused, others) == (ECHOES + 2, [])
-    overfull.sendall(b"INCR n\r\n")
-    assert overfull.recv(100) == b":1\r\n"
-
-
-@pytest.mark.slow
-def test_beyond_the_limit_a_client_that_has_finished_sending_gets_every_error(overfull):
-    overfull.shutdown(socket.SHUT_WR)
-    with overfull.makefile("rb") as answers:
-        echoed, refused, others = count_answers(answers.read())
-    assert refused > 0 and (echoed + refused, others) == (ECHOES, [])
-
-
-@pytest.mark.slow
-def test_beyond_the_limit_a_client_that_never_pauses_is_served_again(overfull):
-    received, sent = bytearray(), ECHOES + 1
-    overfull.sendall(b"PI")
-    while REFUSED not in received:
-        assert sent < 2 * ECHOES
-        overfull.sendall(b"NG\r\nPI")
-        received += receive_until_quiet(overfull)
-        sent += 1
-    overfull.sendall(b"NG\r\n")
-    echoed, refused, others = receive_answers(overfull, received, sent)
-    assert others and others == [b"+PONG"] * (sent - echoed - refused)
-
-
-@pytest.mark.slow
-def test_beyond_the_limit_a_subscriber_that_stays_behind_gets_its_errors(client, cluster3):
-    with socket.socket() as raw:
-        raw.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 1 << 17)
-        raw.settimeout(TIMEOUT_S)
-        raw.connect(("127.0.0.1", port_of(cluster3)))
-        raw.sendall(b"HELLO 3\r\nSUBSCRIBE news\r\n" + ECHO * ECHOES)
-        with raw.makefile("rb") as answers:
-            received = answers.read(2 << 20)
-            for _ in range(3000):
-                client.publish("news", bytes(60_000))
-                received = received[-100:] + answers.read(60_000)
-                if REFUSED in received:
-                    break
-                time.sleep(0.005)
-            assert REFUSED in received
-
-
-@pytest.mark.slow
-def test_beyond_the_limit_a_node_that_stops_sends_every_error():
-    with (
-        dkv.Cluster(1, 1) as cluster,
-        ThreadPoolExecutor() as pool,
-        socket.create_connection(("127.0.0.1", port_of(cluster)), TIMEOUT_S) as raw,
-        raw.makefile("rb") as answers,
-    ):
-        raw.sendall(ECHO * ECHOES + b"PING\r\n" * 20_000)
-        stop = pool.submit(cluster.stop, "n1")
-        echoed, refused, others = count_answers(answers.read())
-        assert refused > 0 and (echoed + refused, others) == (ECHOES + 20_000, [])
-        stop.result()
 
 
 # ---- all keys ----
