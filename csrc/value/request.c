@@ -2,7 +2,18 @@
 
 #include <stdio.h>
 
+#include "value/keyspace.h"
 #include "value/listings.h"
+
+/* For the first command of a valid list, which has this row. */
+static bool first_reads(const dkv_command *command, dkv_slice list) {
+    dkv_buf room = {0};
+    dkv_args args;
+    if (command->effect != DKV_EFFECT_SETS) return command->reads;
+    bool reads = dkv_commands_next(&list, &room, &args) || dkv_command_reads(command, args);
+    dkv_buf_free(&room);
+    return reads;
+}
 
 dkv_needs dkv_commands_needs(dkv_slice commands) {
     if (dkv_commands_check(commands) < 0) {
@@ -19,7 +30,7 @@ dkv_needs dkv_commands_needs(dkv_slice commands) {
         if (effect == DKV_EFFECT_SETS)
             effect =
                 dkv_effect_of_set(dkv_commands_have_option(from_here, DKV_SET_OPTIONS_AT, "nx"));
-        needs.reads |= command->reads;
+        needs.reads = needs.reads || first_reads(command, from_here);
         needs.writes |= command->writes;
         if (command->writes) dkv_writes_add(&needs.room, effect, command->is_script);
         needs.is_script |= command->is_script;

@@ -343,7 +343,7 @@ static int forbids(void *user, const dkv_named_key *key) {
 }
 
 static bool may_use_keys(session *s, const dkv_command *row, dkv_args args, char *why) {
-    permit asked = {s, dkv_redis_rights_of(row), why};
+    permit asked = {s, dkv_redis_rights_for(row, args), why};
     if (row->is_script && !dkv_redis_may(s, DKV_REDIS_RUNS_SCRIPTS, (dkv_slice){0}, why))
         return false;
     return !dkv_command_keys(row, s->database, args, forbids, &asked);

@@ -188,16 +188,13 @@ static uint32_t take_followers(dkv_redis_exec *exec, dkv_slice *left) {
 /* A batch of the plan that must be sent before that of the next command, or NULL. */
 static dkv_redis_batch *find_overtaken(session *s) {
     dkv_redis_exec *exec = s->exec;
-    char why[DKV_DETAIL_MAX];
     const dkv_redis_batch *next =
         exec->n_begun < exec->n_planned ? exec->plan[exec->n_begun] : NULL;
     if (!next || next->is_sent) return NULL;
     if (exec->n_filled < exec->n_begun) exec->n_filled = exec->n_begun;
     for (; exec->n_filled < next->plan_at; exec->n_filled++) {
         dkv_redis_batch *batch = exec->plan[exec->n_filled];
-        if (!batch || batch == next || batch->is_sent || !(batch->fills & next->awaits)) continue;
-        /* In a batch, a plain SET also needs the right to read. */
-        if (dkv_redis_may(s, batch->rights, dkv_buf_slice(&batch->key), why)) return batch;
+        if (batch && batch != next && !batch->is_sent && batch->fills & next->awaits) return batch;
     }
     return NULL;
 }

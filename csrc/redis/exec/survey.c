@@ -21,6 +21,8 @@ typedef struct survey {
     bool needs_transaction; /* even for one key */
     bool must_wait;         /* a command may begin only after the request has succeeded */
     bool is_divided;        /* no single request can do it */
+    bool has_script;
+    bool has_unreadable; /* a SET has a key that the user may only write */
 } survey;
 
 static int note_key(void *user, const dkv_named_key *key) {
@@ -34,19 +36,19 @@ static int note_key(void *user, const dkv_named_key *key) {
     return found->is_divided;
 }
 
-/* A plain SET was queued with the right to write. In a request with others, it also reads. */
-static void note_plain(survey *found, const dkv_redis_command *command) {
-    char why[DKV_DETAIL_MAX];
-    dkv_request plain;
-    if (!dkv_redis_is_plain(command->args, &plain) || plain.op != DKV_OP_PUT) return;
-    unsigned rights = dkv_redis_rights_of(command->row);
-    found->is_divided |= !dkv_redis_may_in(found->s, found->database, rights, plain.key, why);
+/* A script can read all keys of its transaction, so it shares none with such a SET. */
+static void note_rights(survey *found, const dkv_redis_command *command) {
+    const dkv_user *user = found->s->caller ? found->s->caller->user : NULL;
+    found->has_script |= command->row->is_script;
+    found->has_unreadable |=
+        user && command->has_one_key && !dkv_prefixes_cover(&user->read, command->key);
+    found->is_divided |= found->has_script && found->has_unreadable;
 }
 
 static void note_command(survey *found, const dkv_redis_command *command) {
     if (command->row) {
         dkv_command_keys(command->row, found->database, command->args, note_key, found);
-        note_plain(found, command);
+        note_rights(found, command);
         found->n_sent++;
         found->needs_transaction |=
             !command->has_one_key || dkv_redis_key_error(found->s, command->key);

@@ -83,8 +83,11 @@ bool dkv_redis_send_plain(dkv_redis_session *s, dkv_request *request);
 /* Completes the request with what the session knows, and submits it. */
 bool dkv_redis_submit(dkv_redis_session *s, uint64_t id, dkv_request *request);
 
-/* The bits of dkv_redis_right that a command of value/table.c needs. */
+/* The bits of dkv_redis_right that a command of value/table.c may need, ... */
 unsigned dkv_redis_rights_of(const dkv_command *row);
+
+/* ... and those that it needs with these arguments. */
+unsigned dkv_redis_rights_for(const dkv_command *row, dkv_args args);
 
 /* Whether a request must wait for an unanswered one with the same key. */
 bool dkv_redis_must_wait(const dkv_redis_session *s, dkv_slice key, unsigned rights);

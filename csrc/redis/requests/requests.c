@@ -142,15 +142,21 @@ unsigned dkv_redis_rights_of(const dkv_command *row) {
            (row->is_script ? DKV_REDIS_RUNS_SCRIPTS : 0u);
 }
 
+unsigned dkv_redis_rights_for(const dkv_command *row, dkv_args args) {
+    unsigned rights = dkv_redis_rights_of(row);
+    return dkv_command_reads(row, args) ? rights : rights & ~(unsigned)DKV_REDIS_READS;
+}
+
 bool dkv_redis_may_join(session *s, unsigned rights, const dkv_redis_command *command) {
     char why[DKV_DETAIL_MAX];
-    return dkv_redis_may(s, rights | dkv_redis_rights_of(command->row), command->key, why);
+    rights |= dkv_redis_rights_for(command->row, command->args);
+    return dkv_redis_may(s, rights, command->key, why);
 }
 
 void dkv_redis_batch_add(session *s, dkv_redis_batch *batch, const dkv_redis_command *command) {
     dkv_redis_encode(s, command, &batch->commands);
     if (command->row) {
-        batch->rights |= dkv_redis_rights_of(command->row);
+        batch->rights |= dkv_redis_rights_for(command->row, command->args);
         batch->has_value |= command->row->reads && !command->row->is_short;
         batch->fills |= dkv_redis_fills_of(command->row);
         batch->awaits |= dkv_redis_awaits_of(command->row);
