@@ -329,6 +329,17 @@ static bool skip(session *s, dkv_slice *in) {
     "ERR the command is too long: a value has at most 1,048,576 bytes, and a command 16 MiB, " \
     "until `dkv upgrade finish`; nothing was changed"
 
+#define TOO_MANY_ARGUMENTS                                                                       \
+    "ERR the command is too long: it can have at most 2,796,202 arguments, including its name; " \
+    "nothing was changed: send fewer items at once"
+
+_Static_assert(DKV_RESP_ARGS_MAX == 2796202, "the error and the manual name this number");
+
+static const char *why_too_long(session *s) {
+    if (s->redis->reader.rest.args > DKV_RESP_ARGS_MAX) return TOO_MANY_ARGUMENTS;
+    return dkv_redis_has_heavy(s) ? DKV_REDIS_TOO_LONG : TOO_LONG_FORMER;
+}
+
 static bool end_with_error(session *s, const char *text, const char *more) {
     if (s->refuses) {
         s->n_refused++;
@@ -392,9 +403,7 @@ static bool read_next(session *s, dkv_slice *in) {
     case DKV_RESP_COMMAND: return use_command(s, in);
     case DKV_RESP_INCOMPLETE: s->needed = reader->len; return false;
     case DKV_RESP_INVALID: return end_with_error(s, "ERR Protocol error: ", reader->why);
-    case DKV_RESP_TOO_LONG:
-        advance(in, begin_skip(s, dkv_redis_has_heavy(s) ? DKV_REDIS_TOO_LONG : TOO_LONG_FORMER));
-        return true;
+    case DKV_RESP_TOO_LONG: advance(in, begin_skip(s, why_too_long(s))); return true;
     }
     return false;
 }

@@ -160,6 +160,8 @@ static void only_their_bytes_limit_the_keys_of_mset_mget_and_del(void) {
     CHECK(said(o, ":11\r\n"));
     send_many_keys(o, "DEL", 2100000, false);
     CHECK(begins(o, "-ERR the command is too long", false));
+    send_many_keys(o, "DEL", DKV_RESP_ARGS_MAX, false);
+    CHECK(begins(o, "-ERR the command is too long: it can have at most 2,796,202 arg", false));
     owner_del(o);
 }
 
