@@ -343,6 +343,7 @@ static void run_commands(dkv_plain_connection *c) {
 static bool has_more(const dkv_plain_connection *c) {
     if (c->socket.fd < 0) return false;
     if (c->is_delayed || fills_backlog(c) || (has_input(c) && wants_input(c))) return true;
+    if (c->session.tracker.awaits_out && !c->session.out.len && !c->is_shut) return true;
     if (c->waits == DKV_PLAIN_AWAITS_CLIENT) return must_wait(c) != DKV_PLAIN_AWAITS_CLIENT;
     return c->socket.is_readable && !c->waits && c->is_shut;
 }

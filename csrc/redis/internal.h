@@ -201,6 +201,7 @@ typedef struct dkv_redis_slot {
     bool done;
     bool is_tracked;        /* see tracking.h */
     bool is_in_array;       /* that of an EXEC */
+    bool opens_array;       /* `bytes` has the head of that array */
     uint8_t fills;          /* see dkv_redis_batch */
     uint8_t database;       /* of a GET that waits; meanwhile, `bytes` has its key */
     uint64_t key_sum;       /* a checksum of the key */

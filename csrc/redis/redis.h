@@ -271,6 +271,13 @@ typedef struct dkv_redis_queue {
     dkv_buf scripts;  /* copies of those that EVALSHA names, see scripts.c */
 } dkv_redis_queue;
 
+/* The incomplete answer of an EXEC. It stays out of `out`, so that notices can overtake it. */
+typedef struct dkv_redis_withheld {
+    bool is_open;
+    uint64_t first_slot; /* whose answer may be in `bytes` */
+    dkv_buf bytes;
+} dkv_redis_withheld;
+
 /* Which answers the client gets, see CLIENT REPLY. It changes only while no answer is due. */
 typedef enum dkv_redis_replies {
     DKV_REDIS_REPLIES_ON,
@@ -351,6 +358,8 @@ struct dkv_redis_session {
 
     dkv_redis_subscriber subscriber;
     dkv_redis_tracker tracker;
+    dkv_redis_withheld withheld;
+    bool is_target;                    /* of another session's REDIRECT */
     struct dkv_redis_listing *listing; /* for the script in the first slot, or NULL */
     struct dkv_redis_pop *pop;         /* a blocking pop that runs, or NULL */
     struct dkv_redis_sleeper *sleeper; /* how a blocking command waits, or NULL */

@@ -67,6 +67,7 @@ void dkv_redis_session_end(session *s) {
     dkv_redis_monitor_end(s);
     dkv_redis_channels_end(s);
     dkv_buf_free(&s->out);
+    dkv_buf_free(&s->withheld.bytes);
     s->held_bytes = s->many_bytes = 0;
 }
 
@@ -461,6 +462,7 @@ size_t dkv_redis_run(session *s, dkv_slice in) {
     for (bool goes_on = true; goes_on && !s->is_broken;) {
         goes_on = step(s, &left);
         dkv_redis_hold_last(s);
+        dkv_redis_release_array(s);
     }
     if (s->tracker.bytes) dkv_redis_send_notices(s); /* the last step may have got a reply */
     dkv_resp_trim(&s->redis->reader);

@@ -8,6 +8,7 @@
 
 #define SLOTS_FIRST 8u
 #define PORTION_BYTES 262144u /* of long answers */
+#define WITHHELD_MAX 4194304u
 
 typedef dkv_redis_session session;
 
@@ -15,7 +16,38 @@ size_t dkv_redis_memory(const session *s) {
     return s->out.cap + s->queue.commands.cap + s->queue.scripts.cap + s->watch.memory +
            s->held_bytes + s->batch_bytes + s->many_bytes + s->sleeper_bytes + s->subscriber.bytes +
            s->subscriber.inbox.cap + s->subscriber.answers.cap + s->tracker.bytes +
-           s->tracker.entries.cap * sizeof(dkv_map_slot);
+           s->withheld.bytes.cap + s->tracker.entries.cap * sizeof(dkv_map_slot);
+}
+
+/* ---- the array of an EXEC ---- */
+
+static bool is_within_array(const session *s) {
+    if (dkv_redis_has_due(s)) return dkv_redis_slot_at(s, s->first_slot)->is_in_array;
+    return s->exec && s->exec->has_head;
+}
+
+static void release(session *s) {
+    if (!s->withheld.is_open) return;
+    dkv_redis_check(s, dkv_buf_append(&s->out, dkv_buf_slice(&s->withheld.bytes)));
+    dkv_buf_free(&s->withheld.bytes);
+    s->withheld.is_open = false;
+    s->tracker.progress = UINT64_MAX;
+}
+
+void dkv_redis_open_array(session *s) {
+    release(s);
+    s->withheld.is_open = (s->tracker.mode || s->is_target) && s->replies == DKV_REDIS_REPLIES_ON;
+    s->withheld.first_slot = s->first_slot;
+}
+
+void dkv_redis_release_array(session *s) {
+    if (s->withheld.is_open && (!is_within_array(s) || s->withheld.bytes.len > WITHHELD_MAX))
+        release(s);
+}
+
+bool dkv_redis_is_within_answer(const session *s) {
+    if (s->withheld.is_open || s->replies == DKV_REDIS_REPLIES_OFF) return false;
+    return dkv_redis_has_long(s) || is_within_array(s);
 }
 
 /* ---- batches ---- */
@@ -83,9 +115,10 @@ static void take_answers(session *s, dkv_redis_slot *slot) {
     if (batch->answers_at) {
         left = (dkv_slice){left.data + batch->answers_at, left.len - batch->answers_at};
     }
+    dkv_buf *out = dkv_redis_out(s);
     for (; slot->n && (left.len || batch->error); slot->n--, batch->n_unread--) {
-        dkv_redis_check(s, left.len ? dkv_resp_put_answer(&s->out, &left, slot->protocol)
-                                    : dkv_resp_put_line(&s->out, '-', dkv_slice_of(batch->error)));
+        dkv_redis_check(s, left.len ? dkv_resp_put_answer(out, &left, slot->protocol)
+                                    : dkv_resp_put_line(out, '-', dkv_slice_of(batch->error)));
     }
     batch->answers_at = batch->answers.len - left.len;
     if (!left.len) batch->answers.len = batch->answers_at = 0;
@@ -141,16 +174,18 @@ void dkv_redis_move_done(session *s) {
     while (dkv_redis_has_due(s)) {
         dkv_redis_slot *slot = dkv_redis_slot_at(s, s->first_slot);
         if (slot->done && slot->bytes.cap) {
-            dkv_redis_check(s, dkv_buf_append(&s->out, dkv_buf_slice(&slot->bytes)));
+            if (slot->opens_array) dkv_redis_open_array(s);
+            dkv_redis_check(s, dkv_buf_append(dkv_redis_out(s), dkv_buf_slice(&slot->bytes)));
             s->held_bytes -= slot->held;
             slot->held = 0; /* the slot stays if a long answer follows */
             dkv_buf_free(&slot->bytes);
         }
-        if (slot->n && slot->batch && slot->batch->long_answers) return;
+        if (slot->n && slot->batch && slot->batch->long_answers) break;
         if (slot->batch) take_answers(s, slot);
-        if (!slot->done) return;
+        if (!slot->done) break;
         s->first_slot++;
     }
+    dkv_redis_release_array(s);
 }
 
 /* ---- long answers ---- */
@@ -166,6 +201,7 @@ void dkv_redis_move_long(session *s) {
     dkv_redis_slot *slot = dkv_redis_slot_at(s, s->first_slot);
     dkv_redis_batch *batch = slot->batch;
     dkv_redis_long *rest = batch->long_answers;
+    release(s);
     size_t before = s->out.len;
     dkv_redis_check(s, dkv_resp_put_part(&s->out, &rest->left, slot->protocol, &rest->writer,
                                          before + PORTION_BYTES));
@@ -188,7 +224,7 @@ bool dkv_redis_holds_others_up(const session *s) {
 void dkv_redis_pass_answer(session *s, const dkv_reply *reply) {
     dkv_slice answers = reply->answers;
     if (!reply->pooled) {
-        dkv_redis_check(s, dkv_resp_put_answer(&s->out, &answers, s->protocol));
+        dkv_redis_check(s, dkv_resp_put_answer(dkv_redis_out(s), &answers, s->protocol));
         return;
     }
     dkv_redis_batch *batch = dkv_redis_batch_new(s, (dkv_slice){0});
@@ -205,11 +241,18 @@ void dkv_redis_pass_answer(session *s, const dkv_reply *reply) {
 
 void dkv_redis_begin(session *s) {
     s->redis->work_bytes += DKV_REDIS_COMMAND_BYTES;
-    s->to = &s->out;
+    s->to = dkv_redis_out(s);
     dkv_redis_slot *slot = dkv_redis_has_due(s) ? dkv_redis_slot_add(s, DKV_REDIS_KNOWN) : NULL;
     if (!slot) return;
     slot->done = true;
     s->to = &slot->bytes;
+}
+
+void dkv_redis_begin_array(session *s, size_t n) {
+    if (!dkv_redis_has_due(s)) dkv_redis_open_array(s);
+    dkv_redis_begin(s);
+    if (dkv_redis_has_due(s)) dkv_redis_slot_at(s, s->next_slot - 1)->opens_array = true;
+    dkv_redis_array(s, n);
 }
 
 void dkv_redis_status(session *s, const char *text) {

@@ -6,6 +6,20 @@
 
 /* ---- answers.c ---- */
 
+/* Where an answer goes when its turn has come. */
+static inline dkv_buf *dkv_redis_out(dkv_redis_session *s) {
+    return s->withheld.is_open ? &s->withheld.bytes : &s->out;
+}
+
+/* The head of an EXEC's array comes next. A session that gets notices withholds the array. */
+void dkv_redis_open_array(dkv_redis_session *s);
+
+/* Moves a withheld array to `out` if it is complete, or too long. */
+void dkv_redis_release_array(dkv_redis_session *s);
+
+/* Whether `out` may end in the middle of an answer. */
+bool dkv_redis_is_within_answer(const dkv_redis_session *s);
+
 /* Whether the answers that are due leave room for another command. */
 bool dkv_redis_has_room(const dkv_redis_session *s);
 
@@ -44,6 +58,9 @@ void dkv_redis_pass_answer(dkv_redis_session *s, const dkv_reply *reply);
 /* Begins an answer that is known already. Call it once for each command, before the functions
  * below. */
 void dkv_redis_begin(dkv_redis_session *s);
+
+/* The same for the answer of an EXEC, of which it writes the head. */
+void dkv_redis_begin_array(dkv_redis_session *s, size_t n);
 
 void dkv_redis_status(dkv_redis_session *s, const char *text);
 void dkv_redis_error(dkv_redis_session *s, const char *text);

@@ -21,9 +21,7 @@ static session *find_target(session *s, uint64_t number) {
 /* ---- notices ---- */
 
 static bool is_within_answer(const session *s) {
-    if (s->n_pooled) return true;
-    if (dkv_redis_has_due(s)) return dkv_redis_slot_at(s, s->first_slot)->is_in_array;
-    return s->exec && s->exec->has_head;
+    return dkv_inbox_is_moving(s) || dkv_redis_is_within_answer(s);
 }
 
 static void put_notice(session *s, dkv_buf *to, dkv_slice key) {
@@ -42,7 +40,8 @@ static void redirect(session *target, dkv_slice key) {
         target->redis->channels.n_slow++;
         target->is_broken = true;
     } else {
-        put_notice(target, dkv_inbox_target(target, false), key);
+        bool overtakes = target->protocol == 3 && !is_within_answer(target);
+        put_notice(target, overtakes ? &target->out : dkv_inbox_target(target, false), key);
     }
     dkv_redis_wake(target);
 }
@@ -57,10 +56,12 @@ static void lose_target(session *s) {
 
 bool dkv_redis_send_notices(session *s) {
     const dkv_slice *key = dkv_redis_tracking_next(s);
+    s->tracker.awaits_out = false;
     if (!key || is_within_answer(s)) return true;
     session *target = s->tracker.target ? find_target(s, s->tracker.target) : NULL;
     for (; key && !s->is_broken; key = dkv_redis_tracking_next(s)) {
-        if (s->out.len > UNASKED_BYTES && !dkv_redis_may_go_on(s)) return false;
+        s->tracker.awaits_out = s->out.len > UNASKED_BYTES && !dkv_redis_may_go_on(s);
+        if (s->tracker.awaits_out) return false;
         if (target) {
             redirect(target, *key);
         } else if (s->tracker.target) {
@@ -135,6 +136,8 @@ static bool turn_on(session *s, options asked) {
     tracker->target = (uint64_t)asked.target;
     tracker->has_no_loop = asked.has_no_loop;
     tracker->has_lost_target = false;
+    session *target = asked.target ? find_target(s, tracker->target) : NULL;
+    if (target) target->is_target = true;
     return dkv_redis_say_ok(s);
 }
 

@@ -162,8 +162,7 @@ static bool begin_head(session *s) {
     } else {
         if (exec->way == DKV_REDIS_IN_PARTS && s->redis->port->count_batch)
             s->redis->port->count_batch(s);
-        dkv_redis_begin(s);
-        dkv_redis_array(s, exec->n);
+        dkv_redis_begin_array(s, exec->n);
     }
     return true;
 }

@@ -512,7 +512,8 @@ void dkv_redis_slot_reply(session *s, uint64_t id, const dkv_reply *reply) {
         awaits_listing(s, slot, reply) || divides(s, slot, reply))
         return;
     slot->done = true;
-    dkv_redis_check(s, put_reply(s, slot, reply, is_next ? &s->out : &slot->bytes));
+    if (slot->kind == DKV_REDIS_HEAD && !reply->err) dkv_redis_open_array(s);
+    dkv_redis_check(s, put_reply(s, slot, reply, is_next ? dkv_redis_out(s) : &slot->bytes));
     dkv_redis_failures_note_reply(s, id, reply);
     if (is_next) {
         dkv_redis_move_done(s);

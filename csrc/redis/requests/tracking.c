@@ -265,9 +265,19 @@ void dkv_redis_tracking_reply(session *s, uint64_t id, const dkv_reply *reply) {
 
 /* ---- notices ---- */
 
+/* The answers in the slots before this one are in `out`. */
+static uint64_t first_unsent(const session *s) {
+    return s->withheld.is_open ? s->withheld.first_slot : s->first_slot;
+}
+
+/* Whether the answer of a command for many keys may be missing there. It has no slot. */
+static bool lacks_many(const session *s) {
+    return s->many || s->withheld.is_open;
+}
+
 const dkv_slice *dkv_redis_tracking_next(session *s) {
     dkv_redis_tracker *tracker = &s->tracker;
-    uint64_t progress = 2 * s->first_slot + !s->many; /* a command for many keys has no slot */
+    uint64_t progress = 2 * first_unsent(s) + !lacks_many(s);
     while (progress != tracker->progress && tracker->repeated.first) {
         move(tracker->repeated.first, &tracker->due);
     }
@@ -277,7 +287,7 @@ const dkv_slice *dkv_redis_tracking_next(session *s) {
 
 void dkv_redis_tracking_told(session *s) {
     entry *e = s->tracker.due.first;
-    if (e->n_reads || e->until_slot > s->first_slot || (s->many && e->is_in_many)) {
+    if (e->n_reads || e->until_slot > first_unsent(s) || (lacks_many(s) && e->is_in_many)) {
         move(e, &s->tracker.repeated);
     } else {
         entry_del(e);

@@ -16,7 +16,8 @@
  * 7. Beyond DKV_TRACKED_BYTES_MAX, the entries that were read longest ago become outdated. Outdated
  *    entries count as memory of their session, which begins no command while notices are due.
  * 8. A notice names one key, because Lettuce fails on the null that means "all". It overtakes
- *    answers, but interrupts none. */
+ *    answers, but interrupts none. So the session withholds the answer of an EXEC until it is
+ *    complete: any of its commands may wait for long. */
 #ifndef DKV_REDIS_TRACKING_H
 #define DKV_REDIS_TRACKING_H
 
@@ -62,6 +63,7 @@ typedef struct dkv_redis_tracker {
     bool tracks_now;  /* the reads of the current one */
     bool has_no_loop; /* the option is only shown */
     bool has_lost_target;
+    bool awaits_out;           /* more notices are due: the session must run when `out` is sent */
     uint64_t target;           /* the number of the session that gets the notices; 0: this one */
     dkv_map entries;           /* by the token of their key */
     dkv_map reads;             /* by the id of their request */
