@@ -293,12 +293,15 @@
     X(NOTIFY_IN_RUN)        /* each run of a transaction announces its events */                   \
     X(NOTIFY_ONLY_AWAITED)  /* a write whose client has gone announces nothing */                  \
     X(LEAK_KEY_NAME)        /* a subscriber gets events of keys that it may not read */            \
-    X(CLOSE_ALL_SUBSCRIBERS)  /* lost events count as lost publications */                         \
-    X(HIDE_GAP)               /* events that a request has lost close nobody */                    \
-    X(EVENTS_COST_ANSWER)     /* events push the answers out of a receipt */                       \
-    X(SWALLOW_EXPIRED)        /* an update replaces an expired value silently */                   \
-    X(PUBLISH_IN_RUN)         /* each run of a script sends what it publishes */                   \
-    X(PUBLISH_AT_COORDINATOR) /* the coordinator sends that, not the node of the client */         \
+    X(CLOSE_ALL_SUBSCRIBERS)     /* lost events count as lost publications */                      \
+    X(HIDE_GAP)                  /* events that a request has lost close nobody */                 \
+    X(EVENTS_COST_ANSWER)        /* events push the answers out of a receipt */                    \
+    X(SWALLOW_EXPIRED)           /* an update replaces an expired value silently */                \
+    X(PUBLISH_WHEN_SESSION_RUNS) /* the messages of a MULTI leave some time after its reply */     \
+    X(PUBLISH_BY_ARRIVAL)        /* they leave before those of an earlier round for the key */     \
+    X(PUBLISH_BESIDE_LARGE)      /* they leave while a large message is in flight */               \
+    X(PUBLISH_IN_RUN)            /* each run of a script sends what it publishes */                \
+    X(PUBLISH_AT_COORDINATOR)    /* the coordinator sends that, not the node of the client */      \
     X(SWEEP_STAGED)           /* the pages that a STAGE names are swept while it is in flight */   \
     X(ABORT_LARGE)            /* a large attempt is resolved as early as any other */              \
     X(COUNT_NO_PAGES)         /* the pages of a cache do not count for its budget */               \

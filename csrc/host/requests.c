@@ -199,6 +199,11 @@ static dkv_action action_of(const dkv_request *request) {
     return tells ? DKV_ACTION_UPDATE : DKV_ACTION_WRITE;
 }
 
+/* A long list counts at its connection, like a long publication. */
+static size_t attached_bytes(const dkv_request *request) {
+    return request->publications.len < DKV_VALUE_MAX ? request->publications.len : DKV_VALUE_MAX;
+}
+
 typedef struct key_check {
     dkv_host *host;
     const dkv_caller *caller;
@@ -239,6 +244,7 @@ static void request_transaction(dkv_host *host, dkv_running *running, const dkv_
     request.grant = dkv_buf_slice(&grant);
     /* A heavy request counts in the node's pool. */
     running->len_bytes = request.weight == DKV_WEIGHT_HEAVY ? 0 : dkv_request_bytes(&request);
+    running->len_bytes += attached_bytes(&request);
     if (err) {
         refuse_with(host, running,
                     (dkv_reply){.err = err,
@@ -306,6 +312,7 @@ void dkv_host_request(dkv_host *host, dkv_running running, const dkv_caller *cal
         dkv_op_has_commands(request->op) ? dkv_commands_op(request->commands) : request->op;
     running.is_spelled_out = request->is_spelled_out;
     running.len_bytes = running.op == DKV_OP_WAIT ? 0 : request->key.len + request->value.len;
+    running.len_bytes += attached_bytes(request);
     running.level = request->level;
     running.began_ns = host->now_ns;
     if (request->op == DKV_OP_TRANSACTION) {

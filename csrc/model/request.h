@@ -130,6 +130,9 @@ typedef struct dkv_request {
         dkv_slice value;    /* PUT */
         dkv_slice commands; /* see model/commands.h. The list may be empty */
     };
+    /* With `commands`, not on the wire: a list (model/publication.h) that the entry node publishes
+     * if the request succeeds. It may decline, see dkv_reply.receivers. */
+    dkv_slice publications;
     /* TRANSACTION, see model/transaction.h: */
     dkv_slice conditions;
     dkv_slice transaction_id;
@@ -272,6 +275,9 @@ typedef struct dkv_reply {
     bool takes_tickets;   /* with `lent`, only for clients: they may choose dkv_request.ticket */
     dkv_pooled *pooled;   /* not NULL: `answers` are in it, so the receiver can hold them */
     const dkv_page *page; /* only in the answer to a dkv_keys_request with err 0 */
+    /* Not on the wire: for each of dkv_request.publications, the number of its receivers in 4
+     * bytes. Empty: the node has published none of them. */
+    dkv_slice receivers;
 } dkv_reply;
 
 static inline bool dkv_node_names_contain(const dkv_node_names *names, dkv_slice id) {

@@ -12,7 +12,7 @@
 #include "base/map.h"
 #include "base/plant.h"
 #include "node/assembly.h"
-#include "replica/reply.h"
+#include "node/outbox.h"
 
 #define POLL_MS 1000u           /* rule 4: from one question to the next ... */
 #define POLL_MS_PER_MEMBER 100u /* ... and in large clusters */
@@ -22,22 +22,12 @@
 typedef enum purpose { PUBLISHES, NOTIFIES, ASKS, WARNS, LISTENS, POLLS, SAYS_FAREWELL } purpose;
 typedef enum progress { SETTLED, UNSENT, SENT } progress;
 
-/* See dkv_broadcast_series. */
-typedef struct series {
-    uint64_t handle;
-    bool has_reply;
-    dkv_reply reply; /* without names */
-    dkv_kept_names holding, missing;
-    dkv_slice rest;  /* of the list */
-    uint8_t bytes[]; /* of the list and the answers */
-} series;
-
 typedef struct flight {
     struct flight *next, *prev; /* by their deadlines */
     uint64_t id;
     purpose purpose;
-    uint64_t handle; /* of a request */
-    series *series;  /* owns; it goes on after this flight, in place of a reply */
+    uint64_t handle;       /* of a request */
+    dkv_outgoing outgoing; /* with a series: the outbox gets the result, in place of a reply */
     int64_t deadline_ns;
     dkv_publication publication; /* if it carries one; its bytes follow `parts`, unless pooled */
     dkv_buf answers;             /* ASKS */
@@ -77,6 +67,7 @@ struct dkv_broadcast {
     uint64_t n_published;
     size_t answer_bytes; /* of all flights */
     dkv_assemblies assemblies;
+    dkv_outbox outbox;
 };
 
 /* ---- ledgers ---- */
@@ -100,8 +91,9 @@ static bool has_notifications(const dkv_broadcast *b) {
 }
 
 static dkv_ledger ledger_for(const dkv_broadcast *b, uint16_t peer) {
+    bool publishes = b->n_publishing || dkv_outbox_has_any(&b->outbox);
     bool has_ended =
-        !(b->n_publishing || b->has_batch || b->expects_batches) || DKV_PLANTED(FAREWELL_EARLY);
+        !(publishes || b->has_batch || b->expects_batches) || DKV_PLANTED(FAREWELL_EARLY);
     return (dkv_ledger){b->options.run, b->options.former_run, b->members[peer].losses,
                         b->is_ending && has_ended,
                         has_notifications(b) ? b->members[peer].gaps : 0};
@@ -301,38 +293,12 @@ static void lose_publication(dkv_broadcast *b, const dkv_moment *at) {
     close_subscribers(at);
 }
 
-/* Accepts NULL. */
-static void series_del(series *s) {
-    if (s) dkv_pooled_release(s->reply.pooled);
-    free(s);
-}
-
-/* Takes the series. */
-static void go_on_in_series(dkv_broadcast *b, const dkv_moment *at, series *s) {
-    for (dkv_publication next; dkv_publications_next(&s->rest, &next);) {
-        flight *f = begin_publication(b, at, &next);
-        if (!f) {
-            lose_publication(b, at);
-            break;
-        }
-        send_unsent(b, at, f);
-        f->series = s;
-        if (f->n_unsettled) return;
-        unlist(b, f);
-        flight_del(f);
-    }
-    s->reply.holding = dkv_kept_names_get(&s->holding);
-    s->reply.missing = dkv_kept_names_get(&s->missing);
-    if (s->has_reply) at->effects->reply(at->effects->user, s->handle, &s->reply);
-    series_del(s);
-}
-
 /* Frees the flight if no member is left. */
 static void end_if_settled(dkv_broadcast *b, const dkv_moment *at, flight *f) {
     if (f->n_unsettled) return;
     unlist(b, f);
-    if (f->series) {
-        go_on_in_series(b, at, f->series);
+    if (f->outgoing.series) {
+        dkv_outbox_end(&b->outbox, at, f->outgoing, (uint32_t)f->receivers);
     } else if (f->lacks_room) {
         reply(at, f->handle, DKV_ERR_INVALID,
               "the answer would have more than 1 MiB from one node, or 8 MiB from all");
@@ -361,6 +327,22 @@ static void say_farewell_if_due(dkv_broadcast *b, const dkv_moment *at) {
     if (b->has_said_farewell || !ledger_for(b, b->options.self).is_final) return;
     b->has_said_farewell = true;
     if (!DKV_PLANTED(SAY_NO_FAREWELL)) exchange_ledgers(b, at, SAYS_FAREWELL);
+}
+
+/* Call it when flights may have ended. */
+static void drain_outbox(dkv_broadcast *b, const dkv_moment *at) {
+    dkv_publication next;
+    for (dkv_outgoing one; dkv_outbox_next(&b->outbox, &next, &one);) {
+        flight *f = begin_publication(b, at, &next);
+        if (f) {
+            f->outgoing = one;
+            go_on(b, at, f);
+        } else {
+            lose_publication(b, at);
+            dkv_outbox_end(&b->outbox, at, one, 0);
+        }
+    }
+    say_farewell_if_due(b, at);
 }
 
 /* ---- life ---- */
@@ -400,9 +382,10 @@ void dkv_broadcast_del(dkv_broadcast *b) {
     if (!b) return;
     for (flight *f = b->first, *next; f; f = next) {
         next = f->next;
-        series_del(f->series);
+        if (f->outgoing.series) dkv_outbox_end(&b->outbox, NULL, f->outgoing, 0);
         flight_del(f);
     }
+    dkv_outbox_free(&b->outbox);
     dkv_assemblies_drop(&b->assemblies, INT64_MAX);
     dkv_map_free(&b->flights);
     free(b->members);
@@ -486,26 +469,19 @@ void dkv_broadcast_request(dkv_broadcast *b, const dkv_moment *at, uint64_t hand
     go_on(b, at, f);
 }
 
+void dkv_broadcast_attach(dkv_broadcast *b, uint64_t handle, const dkv_request *asked) {
+    if (!b->is_ending && dkv_has(dkv_peers_feature_level(b->options.peers), DKV_FEATURE_BROADCASTS))
+        dkv_outbox_attach(&b->outbox, handle, asked);
+}
+
+bool dkv_broadcast_is_attached(const dkv_broadcast *b, uint64_t handle) {
+    return b->outbox.by_handle.len && dkv_map_get(&b->outbox.by_handle, handle);
+}
+
 void dkv_broadcast_series(dkv_broadcast *b, const dkv_moment *at, dkv_slice list, uint64_t handle,
                           const dkv_reply *reply) {
-    bool copies = reply && !reply->pooled;
-    series *s = malloc(sizeof *s + list.len + (copies ? reply->answers.len : 0));
-    if (!s) {
-        lose_publication(b, at);
-        if (reply) at->effects->reply(at->effects->user, handle, reply);
-        return;
-    }
-    *s = (series){.handle = handle, .has_reply = reply != NULL};
-    s->rest = copy_to(s->bytes, list);
-    if (reply) {
-        s->reply = *reply;
-        s->reply.detail = (dkv_slice){0};
-        if (!copies) dkv_pooled_hold(reply->pooled);
-        if (copies) s->reply.answers = copy_to(s->bytes + list.len, reply->answers);
-        dkv_kept_names_add(&s->holding, &reply->holding);
-        dkv_kept_names_add(&s->missing, &reply->missing);
-    }
-    go_on_in_series(b, at, s);
+    if (dkv_outbox_add(&b->outbox, at, list, handle, reply)) lose_publication(b, at);
+    drain_outbox(b, at);
 }
 
 bool dkv_broadcast_takes_batch(const dkv_broadcast *b) {
@@ -611,14 +587,13 @@ void dkv_broadcast_message(dkv_broadcast *b, const dkv_moment *at, dkv_link link
     } else {
         on_reply(b, at, peer, message);
     }
-    say_farewell_if_due(b, at);
+    drain_outbox(b, at);
 }
 
 void dkv_broadcast_peer_changed(dkv_broadcast *b, const dkv_moment *at, uint16_t peer) {
-    uint64_t last_id = b->last_id; /* a series may begin further flights */
     for (flight *f = b->first, *next; f; f = next) {
         next = f->next;
-        if (f->id > last_id || peer >= f->n_numbers || f->progress[peer] == SETTLED) continue;
+        if (peer >= f->n_numbers || f->progress[peer] == SETTLED) continue;
         if (f->progress[peer] == SENT && is_for_subscribers(f) && !DKV_PLANTED(PUBLISH_AGAIN)) {
             settle(b, f, peer, false);
         } else {
@@ -627,7 +602,7 @@ void dkv_broadcast_peer_changed(dkv_broadcast *b, const dkv_moment *at, uint16_t
         }
         end_if_settled(b, at, f);
     }
-    say_farewell_if_due(b, at);
+    drain_outbox(b, at);
 }
 
 /* Rule 4. */
@@ -654,7 +629,7 @@ void dkv_broadcast_tick(dkv_broadcast *b, const dkv_moment *at) {
         go_on(b, at, f);
     }
     if (b->listens && at->now_ns >= b->poll_ns) poll_members(b, at);
-    say_farewell_if_due(b, at);
+    drain_outbox(b, at);
 }
 
 int64_t dkv_broadcast_next_timer(const dkv_broadcast *b) {

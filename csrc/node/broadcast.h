@@ -11,7 +11,8 @@
  *
  * Rules:
  * 1. A publication ends when each member has confirmed it, is DOWN, or has had its time. A client
- *    publishes nothing further before that. Nothing is sent twice.
+ *    publishes nothing further before that, except within a series (outbox.h). Nothing is sent
+ *    twice.
  * 2. The publisher's node counts for each member what that one has not confirmed. Each message and
  *    each reply carries this count, in a dkv_ledger.
  * 3. A node that finds a higher count closes all its subscribers. It ignores a publication with a
@@ -73,8 +74,14 @@ int dkv_broadcast_adopt(dkv_broadcast *b, const dkv_moment *at, const dkv_cluste
 void dkv_broadcast_request(dkv_broadcast *b, const dkv_moment *at, uint64_t handle,
                            const dkv_publication *publication);
 
-/* Publishes a list (model/publication.h) one by one, also while the node stops, because its
- * transaction has committed. Then it gives the client the reply of that, unless it is NULL. */
+/* Keeps the publications of a request until dkv_broadcast_series gets its reply. It declines if the
+ * node stops, or has no memory. */
+void dkv_broadcast_attach(dkv_broadcast *b, uint64_t handle, const dkv_request *asked);
+bool dkv_broadcast_is_attached(const dkv_broadcast *b, uint64_t handle);
+
+/* Publishes a list (model/publication.h) and the attached one, also while the node stops, because
+ * their request has committed. Then it gives the client the reply, unless that is NULL. After an
+ * error, it only does the latter. */
 void dkv_broadcast_series(dkv_broadcast *b, const dkv_moment *at, dkv_slice list, uint64_t handle,
                           const dkv_reply *reply);
 

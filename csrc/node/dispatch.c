@@ -41,6 +41,10 @@ static void root_has_ended(dkv_replica *replica, const dkv_moment *at, const dkv
     dkv_coordinator_delete_ended(replica, at, record, DKV_IF_ABSENT);
 }
 
+static bool has_publications(const dkv_replica *replica, uint64_t handle) {
+    return dkv_broadcast_is_attached(replica->options.broadcast, handle);
+}
+
 static void publish(dkv_replica *replica, const dkv_moment *at, dkv_slice list, uint64_t handle,
                     const dkv_reply *reply) {
     dkv_broadcast_series(replica->options.broadcast, at, list, handle, reply);
@@ -59,6 +63,7 @@ int dkv_replica_new(const dkv_replica_options *options, dkv_replica **out) {
                                          .awaits_transaction = dkv_transactions_await,
                                          .root_has_ended = root_has_ended,
                                          .set_end_timer = dkv_expirer_note,
+                                         .has_publications = has_publications,
                                          .publish = publish,
                                          .try_again = try_again};
     replica->pool = options->pool;

@@ -608,6 +608,18 @@ static void stop(dkv_node *node, const dkv_moment *at, bool returns) {
     }
 }
 
+static void begin_request(dkv_node *node, const dkv_moment *at, uint64_t handle,
+                          const dkv_request *asked) {
+    dkv_request bare;
+    if (asked->publications.len) {
+        dkv_broadcast_attach(node->broadcast, handle, asked);
+        bare = *asked;
+        bare.publications = (dkv_slice){0};
+        asked = &bare;
+    }
+    dkv_replica_request(node->replica, at, handle, asked);
+}
+
 void dkv_node_step(dkv_node *node, const dkv_event *event, const dkv_effects *effects) {
     dkv_moment at =
         dkv_peers_correct(node->peers, &(dkv_moment){event->now_ns, event->wall_ms, effects, 0});
@@ -617,7 +629,7 @@ void dkv_node_step(dkv_node *node, const dkv_event *event, const dkv_effects *ef
     switch (event->kind) {
     case DKV_EVENT_TICK: tick(node, &at, event->is_behind); break;
     case DKV_EVENT_REQUEST:
-        dkv_replica_request(node->replica, &at, event->request.handle, event->request.request);
+        begin_request(node, &at, event->request.handle, event->request.request);
         break;
     case DKV_EVENT_LIST:
         dkv_listing_begin(node->replica, &at, event->list.handle, event->list.request);

@@ -242,6 +242,9 @@ typedef struct dkv_redis_exec {
     bool have_all_failed;   /* keys */
     dkv_map failed;         /* checksums of keys, see failures.c */
     dkv_buf room;           /* for arguments */
+    dkv_buf publications;   /* for the request that is sent first, ... */
+    dkv_buf receivers;      /* ... and from its reply */
+    size_t receivers_at;    /* of the next PUBLISH */
     size_t memory;          /* counted in batch_bytes */
 } dkv_redis_exec;
 

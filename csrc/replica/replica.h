@@ -32,7 +32,7 @@ typedef struct dkv_replica_options {
     dkv_peers *peers;
     dkv_trust *trust;
     const dkv_features *features;
-    struct dkv_broadcast *broadcast; /* only for the hook `publish` */
+    struct dkv_broadcast *broadcast; /* only for the hooks that publish */
     dkv_timing timing;               /* without zeros */
     uint64_t seed;
     uint32_t hints_max;          /* 0 = DKV_HINTS_MAX, see heal/heal.h */

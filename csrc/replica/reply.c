@@ -78,7 +78,8 @@ static void answer_client(dkv_replica *replica, const dkv_moment *at, uint64_t h
                           const dkv_reply *reply) {
     dkv_slice answers = reply->answers;
     dkv_slice list = reply->has_answers ? dkv_publications_take(&answers) : (dkv_slice){0};
-    if (answers.len == reply->answers.len && !dkv_type_is_root(reply->type)) {
+    bool publishes = list.data || replica->hooks.has_publications(replica, handle);
+    if (!publishes && answers.len == reply->answers.len && !dkv_type_is_root(reply->type)) {
         at->effects->reply(at->effects->user, handle, reply);
         return;
     }
@@ -86,7 +87,7 @@ static void answer_client(dkv_replica *replica, const dkv_moment *at, uint64_t h
     plain.answers = answers;
     plain.type = (uint8_t)dkv_type_plain(reply->type);
     if (DKV_PLANTED(PUBLISH_AT_COORDINATOR)) list.len = 0;
-    if (list.data) {
+    if (publishes) {
         replica->hooks.publish(replica, at, list, handle, &plain);
     } else {
         at->effects->reply(at->effects->user, handle, &plain);

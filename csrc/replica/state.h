@@ -33,6 +33,8 @@ typedef struct dkv_replica_hooks {
     void (*root_has_ended)(dkv_replica *replica, const dkv_moment *at, const dkv_record *record);
     /* The own store has got this record, and an expirer exists. */
     void (*set_end_timer)(dkv_replica *replica, dkv_key_hash hash, const dkv_record *record);
+    /* Whether a client's request has come with publications. Then `publish` needs its reply. */
+    bool (*has_publications)(const dkv_replica *replica, uint64_t handle);
     /* Publishes a list (model/publication.h), and then gives a client the reply, if any. */
     void (*publish)(dkv_replica *replica, const dkv_moment *at, dkv_slice list, uint64_t handle,
                     const dkv_reply *reply);

@@ -40,7 +40,7 @@ static void the_answer_follows_the_publications(void) {
     park(C, B, DKV_MSG_BROADCAST, true);
     const answer *a = transact(C, COUNT_AND_TELL);
     advance(100);
-    CHECK(!a->times && !strcmp(heard[H], "1") && !heard[B][0]);
+    CHECK(!a->times && !strcmp(heard[H], "1.") && !heard[B][0]);
     go_on();
     CHECK(number(a) == 1 && !strcmp(heard[H], "1.") && !strcmp(heard[B], "1."));
     teardown();

@@ -300,12 +300,24 @@ static bool is_like_event(const dkv_redis *redis, const dkv_publication *publica
            is_for_events(DKV_CHANNEL, publication->channel);
 }
 
-/* It waits for all earlier commands. So subscribers find what the client has written before, and
- * get its publications in order. */
 bool dkv_redis_refuse_channel(session *s, dkv_slice channel) {
     return channel.len > DKV_CHANNEL_MAX && dkv_redis_fail(s, LONG_NAME);
 }
 
+bool dkv_redis_add_publication(session *s, const dkv_redis_command *command, uint8_t database,
+                               dkv_buf *list) {
+    char why[DKV_DETAIL_MAX];
+    dkv_publication publication = {.channel = command->args.at[1],
+                                   .payload = command->args.at[2],
+                                   .database = database,
+                                   .is_sharded = dkv_redis_is(command, DKV_REDIS_IS_SHARDED)};
+    return s->redis->port->broadcast && !is_like_event(s->redis, &publication) &&
+           dkv_redis_may_in(s, database, DKV_REDIS_PUBLISHES, publication.channel, why) &&
+           !dkv_publications_add(list, &publication);
+}
+
+/* It waits for all earlier commands. So subscribers find what the client has written before, and
+ * get its publications in order. */
 bool dkv_redis_publish(session *s, dkv_args args) {
     dkv_publication publication = {args.at[1],
                                    args.at[2],

@@ -117,6 +117,10 @@ bool dkv_redis_refuse_count(dkv_redis_session *s, const char *name, const dkv_re
 
 dkv_redis_begin_command dkv_redis_subscribe, dkv_redis_unsubscribe, dkv_redis_publish;
 
+/* Adds what a queued PUBLISH sends from this database to a list. False: the command would fail. */
+bool dkv_redis_add_publication(dkv_redis_session *s, const dkv_redis_command *command,
+                               uint8_t database, dkv_buf *list);
+
 /* Answers with an error if the name is too long. Returns true if it did. */
 bool dkv_redis_refuse_channel(dkv_redis_session *s, dkv_slice channel);
 

@@ -2,8 +2,9 @@
  *
  * FIRST and TRANSACTION: all commands for keys form one batch. It is sent first, with the watches
  * and even if it is empty, and its reply decides whether anything runs. Then the other commands
- * begin, such as PUBLISH. If the node finds it too large, and there is no watch, the way becomes
- * IN_PARTS.
+ * begin, such as TIME. If the node finds it too large, and there is no watch, the way becomes
+ * IN_PARTS. The messages of PUBLISH go with the batch, so that they keep the order of the commits
+ * (node/outbox.h). If one of them would fail, or the node declines, they begin like other commands.
  *
  * IN_PARTS: it plans a *stretch* of commands at a time. In a stretch, all commands for the same key
  * form one batch, which is atomic and is sent at the turn of its first command. All other commands
@@ -54,7 +55,7 @@ static bool is_barrier(const dkv_redis_command *command) {
 static void count_memory(session *s) {
     dkv_redis_exec *exec = s->exec;
     size_t memory = exec->commands.cap + exec->scripts.cap + exec->watch.memory + exec->room.cap +
-                    exec->failed.cap * sizeof(dkv_map_slot) +
+                    exec->publications.cap + exec->failed.cap * sizeof(dkv_map_slot) +
                     exec->cap_plan * sizeof(dkv_redis_batch *);
     s->batch_bytes += memory - exec->memory;
     exec->memory = memory;
@@ -123,9 +124,34 @@ static bool sends_first(const dkv_redis_exec *exec) {
     return exec->way == DKV_REDIS_FIRST || exec->way == DKV_REDIS_TRANSACTION;
 }
 
-static void send_first(session *s, dkv_slice key) {
+static bool publishes(const dkv_redis_command *command) {
+    return command->own && command->own->right == DKV_REDIS_PUBLISHES;
+}
+
+/* Plans all commands for this batch, and collects their publications. */
+static void plan_first(session *s, dkv_redis_batch *batch) {
     dkv_redis_exec *exec = s->exec;
     dkv_redis_command command;
+    uint8_t database = s->database;
+    bool attaches = !DKV_PLANTED(PUBLISH_WHEN_SESSION_RUNS);
+    for (dkv_slice left = exec->left; left.len && take_command(s, &left, &command);) {
+        plan_command(s, dkv_redis_is_sent(&command) ? batch : NULL, &command);
+        if (dkv_redis_is(&command, DKV_REDIS_SELECTS))
+            dkv_database_read(command.args.at[1], &database);
+        if (attaches && publishes(&command))
+            attaches = dkv_redis_add_publication(s, &command, database, &exec->publications);
+    }
+    if (!attaches) dkv_buf_free(&exec->publications);
+}
+
+static void answer_published(session *s) {
+    dkv_redis_begin(s);
+    dkv_redis_number(s, dkv_le32(s->exec->receivers.data + s->exec->receivers_at));
+    s->exec->receivers_at += sizeof(uint32_t);
+}
+
+static void send_first(session *s, dkv_slice key) {
+    dkv_redis_exec *exec = s->exec;
     dkv_redis_batch *batch = dkv_redis_batch_new(s, key);
     if (!batch) return;
     batch->is_transaction = exec->way == DKV_REDIS_TRANSACTION;
@@ -136,8 +162,7 @@ static void send_first(session *s, dkv_slice key) {
         dkv_redis_check(s, dkv_conditions_add(&batch->conditions, &unchanged));
         batch->watch = each->seen;
     }
-    for (dkv_slice left = exec->left; left.len && take_command(s, &left, &command);)
-        plan_command(s, dkv_redis_is_sent(&command) ? batch : NULL, &command);
+    plan_first(s, batch);
     count_memory(s);
     dkv_redis_send_batch(s, batch, DKV_REDIS_HEAD, 0);
 }
@@ -256,6 +281,8 @@ static bool begin_next(session *s) {
             dkv_database_read(command.args.at[1], &s->database);
     } else if (sends_first(exec) && command.row) {
         dkv_redis_no_script(s, command.args); /* it was loaded after the batch had left */
+    } else if (publishes(&command) && exec->receivers_at < exec->receivers.len) {
+        answer_published(s);
     } else if (!begin_alone(s, &command)) {
         return false;
     }
@@ -273,6 +300,8 @@ void dkv_redis_exec_end(session *s) {
     dkv_buf_free(&exec->scripts);
     dkv_redis_watch_free(&exec->watch);
     dkv_buf_free(&exec->room);
+    dkv_buf_free(&exec->publications);
+    dkv_buf_free(&exec->receivers);
     dkv_map_free(&exec->failed);
     free(exec->plan);
     free(exec);

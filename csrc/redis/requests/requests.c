@@ -208,6 +208,7 @@ static void submit_batch(session *s, uint64_t id) {
     dkv_redis_slot *slot = dkv_redis_slot_at(s, id);
     dkv_redis_batch *batch = slot->batch;
     dkv_request request = request_of(batch);
+    if (slot->kind == DKV_REDIS_HEAD) request.publications = dkv_buf_slice(&s->exec->publications);
     if (!batch->is_deferred) mark(s, slot);
     s->n_deferred -= batch->is_deferred;
     s->n_stopped -= batch->is_stopped;
@@ -437,6 +438,7 @@ static int put_head(session *s, dkv_redis_slot *slot, const dkv_reply *reply, dk
     dkv_redis_exec *exec = s->exec;
     if (!reply->err) {
         int err = dkv_resp_put_number(to, '*', exec->n);
+        if (!err) err = dkv_buf_append(&exec->receivers, reply->receivers);
         return err ? err : keep_answers(s, slot, reply);
     }
     slot->batch->n_unread -= slot->batch->n_unrun;

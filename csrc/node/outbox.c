@@ -1,0 +1,192 @@
+/* The steps of a series:
+ *
+ *   new -> attached      dkv_outbox_attach
+ *   attached -> end      dkv_outbox_add: its request has failed
+ *   attached -> replied  dkv_outbox_add; also from new, if only scripts publish
+ *   replied -> queued    release_key, or at once if it is a transaction
+ *   queued -> end        dkv_outbox_end: for the last of its publications */
+#include "node/outbox.h"
+
+#include <stdlib.h>
+
+#include "base/err.h"
+#include "base/plant.h"
+#include "replica/reply.h"
+#include "wire/wire.h"
+
+#define FLYING_MAX 1048576u
+#define MESSAGE_BYTES 256u /* more than a message needs besides its channel and payload */
+#define COUNT_BYTES 4u     /* see dkv_reply.receivers */
+
+typedef struct dkv_series {
+    struct dkv_series *next; /* of its key, and later in the queue */
+    uint64_t handle;
+    uint64_t key; /* its token; 0: rule 3 does not apply */
+    bool has_reply;
+    dkv_reply reply; /* without names */
+    dkv_kept_names holding, missing;
+    uint8_t *replied;             /* owns the list of its scripts, and the answers */
+    dkv_slice scripted, attached; /* the publications that have not left ... */
+    size_t n_unsent;              /* ... and their number */
+    size_t n_flying;
+    size_t n_attached; /* that have left */
+    uint8_t bytes[];   /* the receivers of the attached list, and that list */
+} series;
+
+static size_t count(dkv_slice list) {
+    size_t n = 0;
+    for (dkv_publication one; dkv_publications_next(&list, &one);) n++;
+    return n;
+}
+
+static dkv_slice copy_to(uint8_t *to, dkv_slice from) {
+    if (from.len) memcpy(to, from.data, from.len);
+    return (dkv_slice){to, from.len};
+}
+
+/* NULL if there is no memory. */
+static series *series_new(uint64_t handle, dkv_slice attached) {
+    size_t n = count(attached);
+    series *s = malloc(sizeof *s + n * COUNT_BYTES + attached.len);
+    if (!s) return NULL;
+    *s = (series){.handle = handle, .n_unsent = n};
+    s->attached = copy_to(s->bytes + n * COUNT_BYTES, attached);
+    return s;
+}
+
+/* Accepts NULL. */
+static void series_del(series *s) {
+    if (!s) return;
+    dkv_pooled_release(s->reply.pooled);
+    free(s->replied);
+    free(s);
+}
+
+/* NO_MEMORY. */
+static int keep_reply(series *s, dkv_slice list, const dkv_reply *reply) {
+    bool copies = reply && !reply->pooled;
+    s->replied = malloc(1 + list.len + (copies ? reply->answers.len : 0));
+    if (!s->replied) return DKV_ERR_NO_MEMORY;
+    s->scripted = copy_to(s->replied, list);
+    s->n_unsent += count(list);
+    s->has_reply = reply != NULL;
+    if (!reply) return DKV_OK;
+    s->reply = *reply;
+    s->reply.detail = (dkv_slice){0};
+    if (!copies) dkv_pooled_hold(reply->pooled);
+    if (copies) s->reply.answers = copy_to(s->replied + list.len, reply->answers);
+    dkv_kept_names_add(&s->holding, &reply->holding);
+    dkv_kept_names_add(&s->missing, &reply->missing);
+    return DKV_OK;
+}
+
+static void enqueue(dkv_outbox *outbox, series *s) {
+    s->next = NULL;
+    *(outbox->first ? &outbox->last->next : &outbox->first) = s;
+    outbox->last = s;
+}
+
+/* ---- rule 3 ---- */
+
+static void join_key(dkv_outbox *outbox, series *s, uint64_t key) {
+    series *last = dkv_map_get(&outbox->by_key, key);
+    if (!key || (!last && dkv_map_set(&outbox->by_key, key, s))) return;
+    while (last && last->next) last = last->next;
+    if (last) last->next = s;
+    s->key = key;
+}
+
+static void leave_key(dkv_outbox *outbox, const series *s) {
+    series *first = dkv_map_remove(&outbox->by_key, s->key), **link = &first;
+    while (*link != s) link = &(*link)->next;
+    *link = s->next;
+    if (first) (void)dkv_map_set(&outbox->by_key, s->key, first); /* the removal has made room */
+}
+
+static void release_key(dkv_outbox *outbox, uint64_t key) {
+    for (series *earliest; (earliest = dkv_map_get(&outbox->by_key, key)) && earliest->has_reply;) {
+        for (series *s = earliest->next; s; s = s->next) {
+            if (s->has_reply && dkv_version_cmp(s->reply.version, earliest->reply.version) < 0)
+                earliest = s;
+        }
+        leave_key(outbox, earliest);
+        enqueue(outbox, earliest);
+    }
+}
+
+/* ---- in and out ---- */
+
+void dkv_outbox_attach(dkv_outbox *outbox, uint64_t handle, const dkv_request *request) {
+    series *s = series_new(handle, request->publications);
+    if (!s || dkv_map_set(&outbox->by_handle, handle, s)) {
+        series_del(s);
+    } else if (request->op == DKV_OP_COMMAND && !DKV_PLANTED(PUBLISH_BY_ARRIVAL)) {
+        join_key(outbox, s, dkv_request_hash(request).token);
+    }
+}
+
+int dkv_outbox_add(dkv_outbox *outbox, const dkv_moment *at, dkv_slice list, uint64_t handle,
+                   const dkv_reply *reply) {
+    series *s = dkv_map_remove(&outbox->by_handle, handle);
+    if (!s) s = series_new(handle, (dkv_slice){0});
+    uint64_t key = s ? s->key : 0;
+    int err = s ? keep_reply(s, list, reply) : DKV_ERR_NO_MEMORY;
+    if (err || s->reply.err || !s->n_unsent) {
+        if (key) leave_key(outbox, s);
+        series_del(s);
+        if (reply) at->effects->reply(at->effects->user, handle, reply);
+    } else if (!key) {
+        enqueue(outbox, s);
+    }
+    if (key) release_key(outbox, key);
+    return err;
+}
+
+bool dkv_outbox_next(dkv_outbox *outbox, dkv_publication *publication, dkv_outgoing *out) {
+    series *s = outbox->first;
+    if (!s) return false;
+    dkv_slice scripted = s->scripted, attached = s->attached;
+    bool is_attached = !dkv_publications_next(&scripted, publication);
+    if (is_attached) dkv_publications_next(&attached, publication);
+    size_t bytes = MESSAGE_BYTES + publication->channel.len + publication->payload.len;
+    if (bytes > DKV_WIRE_LARGE && !DKV_PLANTED(PUBLISH_BESIDE_LARGE)) bytes = FLYING_MAX;
+    if (outbox->flying_bytes && outbox->flying_bytes + bytes > FLYING_MAX) return false;
+    outbox->flying_bytes += bytes;
+    *out = (dkv_outgoing){s, is_attached ? s->bytes + s->n_attached++ * COUNT_BYTES : NULL, bytes};
+    s->scripted = scripted;
+    s->attached = attached;
+    s->n_flying++;
+    if (!--s->n_unsent) outbox->first = s->next;
+    return true;
+}
+
+void dkv_outbox_end(dkv_outbox *outbox, const dkv_moment *at, dkv_outgoing one,
+                    uint32_t receivers) {
+    series *s = one.series;
+    outbox->flying_bytes -= one.bytes;
+    if (one.receivers) dkv_put_le32(one.receivers, receivers);
+    if (--s->n_flying || s->n_unsent) return;
+    s->reply.holding = dkv_kept_names_get(&s->holding);
+    s->reply.missing = dkv_kept_names_get(&s->missing);
+    s->reply.receivers = (dkv_slice){s->bytes, s->n_attached * COUNT_BYTES};
+    if (at && s->has_reply) at->effects->reply(at->effects->user, s->handle, &s->reply);
+    series_del(s);
+}
+
+static void free_list(series *s) {
+    for (series *next; s; s = next) {
+        next = s->next;
+        series_del(s);
+    }
+}
+
+void dkv_outbox_free(dkv_outbox *outbox) {
+    for (size_t i = 0; i < outbox->by_handle.cap; i++) {
+        series *s = outbox->by_handle.slots[i].value;
+        if (s && !s->key) series_del(s);
+    }
+    for (size_t i = 0; i < outbox->by_key.cap; i++) free_list(outbox->by_key.slots[i].value);
+    free_list(outbox->first);
+    dkv_map_free(&outbox->by_handle);
+    dkv_map_free(&outbox->by_key);
+}

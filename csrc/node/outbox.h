@@ -1,0 +1,58 @@
+/* What the scripts and MULTIs of this node's clients publish, in the order of their commits.
+ * broadcast.c takes the publications from here and sends them.
+ *
+ * 1. The publications of one request are a *series*: first those of its scripts, which come with
+ *    its reply, and then those that were *attached* to it (dkv_request.publications).
+ * 2. A series joins the queue when its reply arrives. If sessions published after the reply, the
+ *    order in which they run would decide. The client gets the reply when the series has ended.
+ * 3. The rounds of one key overlap while they wait for their last replica, so their replies can
+ *    overtake each other. A series for one key therefore waits for the replies of those that were
+ *    attached earlier, and their versions decide.
+ * 4. Short publications keep their order on a link, so many may be in flight. A large one takes
+ *    another lane, and travels alone.
+ *
+ * Each series belongs to an unanswered request, so the limits on those bound the outbox. */
+#ifndef DKV_NODE_OUTBOX_H
+#define DKV_NODE_OUTBOX_H
+
+#include "base/map.h"
+#include "member/peers.h"
+
+/* All zero is an empty one. */
+typedef struct dkv_outbox {
+    dkv_map by_handle; /* the attached series without a reply */
+    dkv_map by_key;    /* rule 3: the oldest series of each key that is not queued yet */
+    struct dkv_series *first, *last; /* the queue */
+    size_t flying_bytes;             /* rule 4 */
+} dkv_outbox;
+
+/* A publication that has left the outbox. */
+typedef struct dkv_outgoing {
+    struct dkv_series *series;
+    uint8_t *receivers; /* where the series wants their number; may be NULL */
+    size_t bytes;       /* counted in flying_bytes */
+} dkv_outgoing;
+
+/* Copies the publications of a request that is about to begin. Without memory, it does nothing. */
+void dkv_outbox_attach(dkv_outbox *outbox, uint64_t handle, const dkv_request *request);
+
+/* Takes any reply to such a request, or one whose scripts have published `list`. `reply` may be
+ * NULL. NO_MEMORY: the client has got the reply, but the list is lost. */
+int dkv_outbox_add(dkv_outbox *outbox, const dkv_moment *at, dkv_slice list, uint64_t handle,
+                   const dkv_reply *reply);
+
+/* Takes the next publication, if one may leave now. It borrows until dkv_outbox_end. */
+bool dkv_outbox_next(dkv_outbox *outbox, dkv_publication *publication, dkv_outgoing *out);
+
+/* The publication has ended. `at` is NULL if the node is being freed. */
+void dkv_outbox_end(dkv_outbox *outbox, const dkv_moment *at, dkv_outgoing one, uint32_t receivers);
+
+/* Whether further publications may leave without a further request. */
+static inline bool dkv_outbox_has_any(const dkv_outbox *outbox) {
+    return outbox->first || outbox->by_handle.len;
+}
+
+/* All publications that have left have ended. */
+void dkv_outbox_free(dkv_outbox *outbox);
+
+#endif

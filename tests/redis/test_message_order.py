@@ -1,0 +1,54 @@
+"""Messages through one node keep the order of their commits (csrc/node/outbox.h)."""
+
+import contextlib
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+import redis
+
+CLIENTS, ROUNDS = 4, 40
+SCRIPT = "redis.call('publish', 'order', ARGV[1]) return redis.call('rpush', KEYS[1], ARGV[1])"
+
+
+def one_key(client, n):
+    assert client.pipeline().rpush("commits", n).publish("order", n).execute()[1] == 2
+
+
+def two_keys(client, n):
+    client.pipeline().publish("order", n).rpush("commits", n).set(f"by {n % 7}", n, px=1).execute()
+
+
+def script(client, n):
+    client.eval(SCRIPT, 1, "commits", n)
+
+
+def large(client, n):
+    client.pipeline().rpush("commits", n).publish("order", f"{n:<70000}").execute()
+
+
+@pytest.mark.parametrize(
+    "kinds",
+    [
+        [one_key],
+        pytest.param([two_keys, script], marks=pytest.mark.slow),
+        pytest.param([one_key, two_keys, script, large, one_key], marks=pytest.mark.slow),
+    ],
+    ids=["one key", "transactions", "mixed"],
+)
+def test_subscribers_of_all_nodes_see_the_order_of_commits(cluster3, kinds):
+    with contextlib.ExitStack() as stack, ThreadPoolExecutor(CLIENTS) as pool:
+        near, far = (
+            stack.enter_context(redis.from_url(f"redis://{cluster3.plain_address(node)}"))
+            for node in ("n1", "n2")
+        )
+        listeners = [stack.enter_context(client.pubsub()) for client in (near, far)]
+        for listener in listeners:
+            listener.subscribe("order")
+            listener.get_message(timeout=60)
+            stack.callback(listener.get_message, timeout=60)
+            stack.callback(listener.unsubscribe)
+        stack.callback(near.delete, "commits")
+        list(pool.map(lambda n: kinds[n % len(kinds)](near, n), range(CLIENTS * ROUNDS)))
+        commits = near.lrange("commits", 0, -1)
+        for listener in listeners:
+            assert [listener.get_message(timeout=60)["data"].strip() for _ in commits] == commits
