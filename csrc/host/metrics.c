@@ -272,7 +272,7 @@ static dkv_cache_status sum_of_caches(const dkv_node *node) {
 
 void dkv_metrics_look(const dkv_host *host, dkv_metric_facts *out) {
     const dkv_cluster_map *map = dkv_node_map(host->node);
-    dkv_tally total = dkv_stats_total(&host->stats);
+    dkv_stats_tally total = dkv_stats_total(&host->stats);
     *out = (dkv_metric_facts){
         .epoch = map->epoch,
         .opening_ms = host->opening_ms,
@@ -390,7 +390,7 @@ static void print_histogram(printer *p, const char *name, const dkv_activity *ac
 /* The names come from dkv's tables, never from a client. */
 static void print_commands(printer *p, const char *name, const dkv_stats *stats, bool is_time) {
     char number[NUMBER_BYTES];
-    for (const dkv_tally *each = NULL; (each = dkv_stats_next(stats, each));) {
+    for (const dkv_stats_tally *each = NULL; (each = dkv_stats_next(stats, each));) {
         set_number(is_time ? each->ns / 1000 : each->calls, is_time ? "us" : "", number);
         print(p, "%s{%s,command=\"%s\"} %s\n", name, p->labels, each->name, number);
     }

@@ -71,7 +71,7 @@ static void fill_slow(const dkv_host *host, dkv_viewer viewer, top_reply *r) {
 
 static void fill_commands(const dkv_stats *stats, top_reply *r) {
     r->reply.commands = r->command_list;
-    for (const dkv_tally *from = NULL; (from = dkv_stats_next(stats, from));) {
+    for (const dkv_stats_tally *from = NULL; (from = dkv_stats_next(stats, from));) {
         Dkv__V1__CommandCount *to = &r->commands[r->reply.n_commands];
         dkv__v1__command_count__init(to);
         to->name = (char *)from->name;

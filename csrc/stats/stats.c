@@ -30,17 +30,17 @@ void dkv_stats_init(dkv_stats *stats, dkv_stats_options options) {
 
 /* ---- commands ---- */
 
-const dkv_tally *dkv_stats_next(const dkv_stats *stats, const dkv_tally *after) {
-    const dkv_tally *each = after ? after + 1 : stats->commands;
+const dkv_stats_tally *dkv_stats_next(const dkv_stats *stats, const dkv_stats_tally *after) {
+    const dkv_stats_tally *each = after ? after + 1 : stats->commands;
     for (; each < stats->commands + DKV_STATS_COMMANDS_MAX; each++) {
         if (each->calls || each->rejected) return each;
     }
     return NULL;
 }
 
-dkv_tally dkv_stats_total(const dkv_stats *stats) {
-    dkv_tally total = {0};
-    for (const dkv_tally *each = NULL; (each = dkv_stats_next(stats, each));) {
+dkv_stats_tally dkv_stats_total(const dkv_stats *stats) {
+    dkv_stats_tally total = {0};
+    for (const dkv_stats_tally *each = NULL; (each = dkv_stats_next(stats, each));) {
         total.calls += each->calls;
         total.ns += each->ns;
         total.failed += each->failed;

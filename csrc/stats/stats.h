@@ -31,13 +31,13 @@ enum {
 };
 
 /* The counts of one command since the start. */
-typedef struct dkv_tally {
+typedef struct dkv_stats_tally {
     const char *name; /* static; NULL: nobody has used this number */
     uint64_t calls;
     uint64_t ns;       /* until their answers */
     uint64_t failed;   /* of the calls */
     uint64_t rejected; /* they have not run: for their arguments, a right, or a busy node */
-} dkv_tally;
+} dkv_stats_tally;
 
 /* A request or a command that runs. */
 typedef struct dkv_stats_run {
@@ -112,7 +112,7 @@ typedef struct dkv_stats {
     uint16_t of_op[DKV_OP_LAST + 1]; /* the command that a request without a list counts as */
     dkv_stats_client *clients;       /* dkv's own, the newest first */
     unsigned n_clients;
-    dkv_tally commands[DKV_STATS_COMMANDS_MAX];
+    dkv_stats_tally commands[DKV_STATS_COMMANDS_MAX];
     struct dkv_stats_script {
         uint64_t sum; /* of the source: it costs much less than the SHA-1 */
         char name[DKV_STATS_SCRIPT_LEN + 1];
@@ -140,10 +140,10 @@ static inline void dkv_stats_count(dkv_stats *stats, dkv_stats_client *client, u
 }
 
 /* The next command after `after` that was used; the first one if that is NULL. NULL at the end. */
-const dkv_tally *dkv_stats_next(const dkv_stats *stats, const dkv_tally *after);
+const dkv_stats_tally *dkv_stats_next(const dkv_stats *stats, const dkv_stats_tally *after);
 
 /* The sums of all commands, without a name. */
-dkv_tally dkv_stats_total(const dkv_stats *stats);
+dkv_stats_tally dkv_stats_total(const dkv_stats *stats);
 
 /* Whether the client gets an error. A missing key and a false condition are answers. A request that
  * the client has cancelled, or sends again in another form, has not failed. */

@@ -142,7 +142,7 @@ static void print_stats(session *s, dkv_buf *text, const dkv_redis_facts *facts)
 
 static void print_commands(session *s, dkv_buf *text) {
     print_title(s, text, "Commandstats");
-    for (const dkv_tally *each = NULL; (each = dkv_stats_next(s->redis->stats, each));) {
+    for (const dkv_stats_tally *each = NULL; (each = dkv_stats_next(s->redis->stats, each));) {
         uint64_t each_ns = each->calls ? each->ns / each->calls : 0;
         dkv_redis_print(s, text,
                         "cmdstat_%s:calls=%" PRIu64 ",usec=%" PRIu64
