@@ -2,27 +2,99 @@
 
 pytest imports this module in every project that has dkv installed. So neither this module nor
 dkv/__init__.py may load anything of weight before a test asks for a fixture.
+
+A test that uses `dkv_cluster`, ours or its own, must never reach the developer's real cluster. So
+the environment names the fixture's cluster for as long as that exists. Before and after, as in an
+autouse fixture, DKV_TEST_AVOIDS makes `dkv.connect()` refuse the original value of DKV_CONNECT.
 """
 
+import os
 import time
-from collections.abc import Iterator
+from collections.abc import Generator, Iterator
+from typing import Any
 
 import pytest
 
 import dkv
 
-_OF_OTHER_CLUSTERS = ("DKV_TLS", "DKV_USER", "DKV_PASSWORD", "DKV_PASSWORD_FILE")
+_VARIABLES = ("DKV_CONNECT", "DKV_TLS", "DKV_USER", "DKV_PASSWORD", "DKV_PASSWORD_FILE")
+
+_Environment = dict[str, str | None]
+
+_environments: dict[object, _Environment] = {}
+"""One for each `dkv_cluster` that exists, after the original under None. The last is in effect."""
+
+
+def _present() -> _Environment:
+    return {name: os.environ.get(name) for name in _VARIABLES}
+
+
+def _apply(environment: _Environment) -> None:
+    for name, value in environment.items():
+        if value is None:
+            os.environ.pop(name, None)
+        else:
+            os.environ[name] = value
+
+
+def _redirect(cluster: object, before: _Environment) -> None:
+    """Keeps what the fixture has set itself."""
+    untouched = [name for name, value in _present().items() if value == before[name]]
+    if "DKV_CONNECT" in untouched and isinstance(cluster, dkv.Cluster):
+        from dkv._cluster.site import SEEDS_MAX
+
+        seeds = ",".join(map(cluster.address, cluster.nodes[:SEEDS_MAX]))
+        own = {"DKV_CONNECT": seeds, "DKV_TLS": str(cluster.tls) if cluster.tls else None}
+        _apply({name: own.get(name) for name in untouched})
+
+
+def _leave(fixture: object) -> None:
+    del _environments[fixture]
+    _apply(next(reversed(_environments.values())))
+    if len(_environments) == 1:
+        _environments.clear()
+
+
+@pytest.hookimpl(hookwrapper=True)
+def pytest_fixture_setup(fixturedef: Any, request: Any) -> Generator[None, Any, None]:
+    """Points the environment to any `dkv_cluster`, before the fixtures that depend on it run."""
+    if fixturedef.argname != "dkv_cluster":
+        yield
+        return
+    before = _present()
+    if request.scope == "function":
+        # `monkeypatch` may be undone after this fixture, and must not bring its values back.
+        patch = request.getfixturevalue("monkeypatch")
+        for name in _VARIABLES:
+            patch.setenv(name, "")
+        _apply(before)
+    _environments.setdefault(None, before)
+    _environments[fixturedef] = before
+    request.addfinalizer(lambda: _leave(fixturedef))  # runs after the fixture's own teardown
+    outcome = yield
+    if not outcome.excinfo:
+        _redirect(outcome.get_result(), before)
+        _environments[fixturedef] = _present()
+
+
+@pytest.hookimpl(hookwrapper=True)
+def pytest_runtest_protocol(item: Any) -> Iterator[None]:
+    """Bars the original cluster, and returns to a `dkv_cluster` that an earlier test has set up."""
+    with pytest.MonkeyPatch.context() as patch:
+        definitions = getattr(getattr(item, "_fixtureinfo", None), "name2fixturedefs", {})
+        if overrides := definitions.get("dkv_cluster"):
+            original = _environments.get(None, _present())["DKV_CONNECT"]
+            patch.setenv("DKV_TEST_AVOIDS", f"({original or ''})")  # Windows has no empty values
+            if (fixture := overrides[-1]) in list(_environments)[:-1]:
+                _environments[fixture] = _environments.pop(fixture)
+                _apply(_environments[fixture])
+        yield
 
 
 @pytest.fixture
-def dkv_cluster(
-    tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch
-) -> Iterator["dkv.Cluster"]:
+def dkv_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator["dkv.Cluster"]:
     """A new, empty `dkv.Cluster` of three nodes. During the test, `dkv.connect()` finds it."""
     with dkv.Cluster(3, directory=tmp_path_factory.mktemp("dkv")) as cluster:
-        monkeypatch.setenv("DKV_CONNECT", ",".join(cluster.addresses.values()))
-        for name in _OF_OTHER_CLUSTERS:
-            monkeypatch.delenv(name, raising=False)
         yield cluster
 
 

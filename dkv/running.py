@@ -127,6 +127,12 @@ def addresses(example: str = 'dkv.connect("{}")') -> str:
     Raises `UnavailableError` if no cluster is running, `InvalidArgumentError` if several are.
     """
     given = os.environ.get("DKV_CONNECT")
+    if os.environ.get("DKV_TEST_AVOIDS") == f"({given or ''})":  # see _pytest_plugin.py
+        raise InvalidArgumentError(
+            "this test uses the fixture dkv_cluster, but would connect to another cluster here: "
+            "let the fixture that connects depend on dkv_cluster. Your own dkv_cluster must yield "
+            "a dkv.Cluster or set DKV_CONNECT, and can use cluster.client() until then"
+        )
     if given:
         return given
     alive, ended = clusters()
@@ -174,7 +180,7 @@ def listens(address: str, timeout: float = 1) -> bool:
     """Whether a process listens at "host:port"."""
     host, _, port = address.rpartition(":")
     with contextlib.suppress(OSError):
-        socket.create_connection((host, int(port)), timeout).close()
+        socket.create_connection((host.strip("[]"), int(port)), timeout).close()
         return True
     return False
 
