@@ -111,6 +111,16 @@ static int listen_on(const struct addrinfo *to) {
     return -1;
 }
 
+/* /etc/hosts may list an address twice for a name. */
+static bool is_repeated(const struct addrinfo *first, const struct addrinfo *one) {
+    for (; first != one; first = first->ai_next) {
+        bool is_same = first->ai_addrlen == one->ai_addrlen &&
+                       memcmp(first->ai_addr, one->ai_addr, one->ai_addrlen) == 0;
+        if (is_same) return true;
+    }
+    return false;
+}
+
 int dkv_address_listen(const char *address, int sockets[DKV_ADDRESS_SOCKETS_MAX], size_t *n,
                        uint16_t *port) {
     struct addrinfo *found;
@@ -120,10 +130,12 @@ int dkv_address_listen(const char *address, int sockets[DKV_ADDRESS_SOCKETS_MAX]
     for (struct addrinfo *each = found; each && *n < DKV_ADDRESS_SOCKETS_MAX;
          each = each->ai_next) {
         if (*n) set_port(each->ai_addr, *port); /* matters if it was 0 */
+        if (is_repeated(found, each)) continue;
         int fd = listen_on(each);
         in_use |= fd < 0 && errno == EADDRINUSE;
         if (fd < 0) continue;
         *port = port_of(fd);
+        set_port(each->ai_addr, *port);
         sockets[(*n)++] = fd;
     }
     freeaddrinfo(found);

@@ -116,6 +116,7 @@ struct dkv_rpc_loop {
     dkv_rpc_link to_receive; /* streams that start receiving at the next poll */
     dkv_rpc_tag *early;      /* completed, but not in `queue`; see dkv_rpc_try_now */
     dkv_rpc_link listeners;  /* see listener.c */
+    dkv_rpc_link looking_up; /* channels that wait for an IP address */
     dkv_rpc_pause pause;
     dkv_buf joined;            /* buffer that joins messages which arrive in pieces */
     grpc_channel *wake_target; /* a channel without a server; */
@@ -189,6 +190,15 @@ int dkv_rpc_stream_new(dkv_rpc_loop *loop, dkv_rpc_stream_host *host, grpc_call 
                        const dkv_rpc_stream_events *events, void *user, dkv_rpc_link *owner,
                        dkv_rpc_stream **out);
 
+/* Creates a client's stream that has no call yet, and only queues what is sent. */
+int dkv_rpc_stream_new_waiting(dkv_rpc_loop *loop, const char *method,
+                               const dkv_rpc_stream_events *events, void *user, dkv_rpc_link *owner,
+                               dkv_rpc_stream **out);
+
+/* Starts the waiting streams in the list `owner` on `channel`. If that is NULL, they fail as
+ * UNAVAILABLE with `failure`. */
+void dkv_rpc_streams_start(dkv_rpc_link *owner, grpc_channel *channel, const char *failure);
+
 /* Sets the result of dkv_rpc_stream_caller. */
 void dkv_rpc_stream_set_caller(dkv_rpc_stream *stream, const dkv_caller *caller);
 
@@ -201,6 +211,12 @@ void dkv_rpc_streams_fail_first(dkv_rpc_link *owner, int err, const char *detail
 
 /* Makes the streams in the list ready to receive. */
 void dkv_rpc_streams_receive(dkv_rpc_link *to_receive);
+
+/* ---- channel.c ---- */
+
+/* Starts or fails the calls and streams whose lookup has ended. Returns `until_ns`, or the deadline
+ * of a call that still waits if that is earlier. */
+int64_t dkv_rpc_channels_advance(dkv_rpc_link *looking_up, int64_t until_ns);
 
 /* ---- listener.c ---- */
 
@@ -261,8 +277,8 @@ void dkv_rpc_listener_del(dkv_rpc_listener *listener);
 /* ---- settings.c ---- */
 
 /* Creates a channel to `address`, owned by the caller. Takes `credentials`. `from_node`: see
- * dkv_rpc_channel_new_of_node. */
-grpc_channel *dkv_rpc_connect(const char *address, bool from_node,
+ * dkv_rpc_channel_new_of_node. `name`: the "host:port" that `address` was found for, or NULL. */
+grpc_channel *dkv_rpc_connect(const char *address, const char *name, bool from_node,
                               grpc_channel_credentials *credentials);
 
 /* Creates a server that does not listen yet, owned by the caller. `memory_max` limits the bytes

@@ -67,6 +67,7 @@ int dkv_rpc_loop_new(dkv_rpc_loop **out) {
     init_with_signals_blocked();
     dkv_rpc_list_init(&loop->to_receive);
     dkv_rpc_list_init(&loop->listeners);
+    dkv_rpc_list_init(&loop->looking_up);
     dkv_rpc_pause_init(&loop->pause);
     loop->queue = grpc_completion_queue_create_for_next(NULL);
     loop->wake_target = grpc_lame_client_channel_create("wake", GRPC_STATUS_UNAVAILABLE, "wake");
@@ -121,6 +122,7 @@ static void complete_early(dkv_rpc_loop *loop) {
 unsigned dkv_rpc_loop_poll(dkv_rpc_loop *loop, int64_t until_ns, unsigned max) {
     unsigned handled = 0;
     dkv_rpc_streams_receive(&loop->to_receive);
+    until_ns = dkv_rpc_channels_advance(&loop->looking_up, until_ns);
     until_ns = dkv_rpc_listeners_open(&loop->listeners, until_ns);
     until_ns = dkv_rpc_pause_before_wait(&loop->pause, until_ns);
     gpr_timespec no_wait = gpr_inf_past(GPR_CLOCK_MONOTONIC);

@@ -20,6 +20,7 @@
 #include "rpc/alarm.h"
 #include "rpc/clock.h"
 #include "rpc/native_internal.h"
+#include "rpc/race.h"
 #include "rpc/thread.h"
 
 #define EVENTS_MAX 64
@@ -61,29 +62,14 @@ static void dial_release(dial *d) {
     free(d);
 }
 
-/* Connects to the first address that accepts it. */
-static void connect_any(dial *d, const struct addrinfo *found) {
-    const struct timeval limit = {.tv_sec = CONNECT_MS / 1000};
-    for (const struct addrinfo *each = found; each && d->fd < 0; each = each->ai_next) {
-        int fd = socket(each->ai_family, SOCK_STREAM | SOCK_CLOEXEC, 0);
-        if (fd < 0) continue;
-        setsockopt(fd, SOL_SOCKET, SO_SNDTIMEO, &limit, sizeof limit);
-        if (connect(fd, each->ai_addr, each->ai_addrlen) == 0) {
-            fcntl(fd, F_SETFL, O_NONBLOCK);
-            d->fd = fd;
-        } else {
-            d->detail = errno == ECONNREFUSED ? DKV_RPC_REFUSED : "the connection failed";
-            close(fd);
-        }
-    }
-}
-
 static void *run_dial(void *user) {
     dial *d = user;
     struct addrinfo *found;
     uint64_t one = 1;
     if (dkv_address_resolve(d->address, &found) == 0) {
-        connect_any(d, found);
+        const struct addrinfo *winner;
+        d->fd = dkv_race_connect(found, CONNECT_MS, &winner);
+        d->detail = d->fd < 0 && errno == ECONNREFUSED ? DKV_RPC_REFUSED : "the connection failed";
         freeaddrinfo(found);
     }
     atomic_store(&d->done, true);
@@ -134,13 +120,8 @@ static int watch(const dkv_native_loop *loop, connection *c, const char *address
 
 /* Begins to connect. Returns the socket, or −2 with errno. */
 static int connect_to(const struct sockaddr *to, socklen_t len) {
-    int fd = socket(to->sa_family, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
-    if (fd < 0) return -2;
-    if (connect(fd, to, len) == 0 || errno == EINPROGRESS) return fd;
-    int error = errno;
-    close(fd);
-    errno = error;
-    return -2;
+    int fd = dkv_race_begin(to, len);
+    return fd < 0 ? -2 : fd;
 }
 
 /* As connect_to, if there is a connection to the same host name; otherwise returns −1. */

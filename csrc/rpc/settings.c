@@ -15,17 +15,15 @@
     INTEGER(GRPC_ARG_MINIMAL_STACK, 1), INTEGER("grpc.enable_deadline_checking", 1), \
         INTEGER(GRPC_ARG_ENABLE_PER_MESSAGE_DECOMPRESSION, 0)
 
-grpc_channel *dkv_rpc_connect(const char *address, bool from_node,
+grpc_channel *dkv_rpc_connect(const char *address, const char *name, bool from_node,
                               grpc_channel_credentials *credentials) {
     grpc_arg list[] = {
         BOTH_ENDS,
         INTEGER(GRPC_ARG_ENABLE_RETRIES, 0),
         /* HTTP proxies are not meant for traffic between nodes. */
         INTEGER(GRPC_ARG_ENABLE_HTTP_PROXY, 0),
-        /* Otherwise gRPC first looks up a TXT record for every host name. */
+        /* Otherwise gRPC first looks up a TXT record if it gets a host name. */
         INTEGER(GRPC_ARG_SERVICE_CONFIG_DISABLE_RESOLUTION, 1),
-        /* A node may come back with another IP address. gRPC would keep the former one for 30 s. */
-        INTEGER(GRPC_ARG_DNS_MIN_TIME_BETWEEN_RESOLUTIONS_MS, 1000),
         /* No two channels share a connection, which would tie loops to each other. */
         INTEGER(GRPC_ARG_USE_LOCAL_SUBCHANNEL_POOL, 1),
         /* The minimum is also the timeout for connecting. A node that is down for longer should be
@@ -42,12 +40,13 @@ grpc_channel *dkv_rpc_connect(const char *address, bool from_node,
         INTEGER(GRPC_ARG_KEEPALIVE_PERMIT_WITHOUT_CALLS, 1),
         INTEGER(GRPC_ARG_HTTP2_MAX_PINGS_WITHOUT_DATA, 0),
         INTEGER(GRPC_ARG_MAX_METADATA_SIZE, from_node ? DKV_RPC_NODE_SETTING : 8192),
-        /* Must be the last one: clients leave it out. */
+        /* The name for TLS. Must be the last one: a client without a host name leaves it out. */
         {.type = GRPC_ARG_STRING,
-         .key = (char *)GRPC_SSL_TARGET_NAME_OVERRIDE_ARG,
-         .value.string = (char *)DKV_RPC_NODE_SNI},
+         .key =
+             (char *)(from_node ? GRPC_SSL_TARGET_NAME_OVERRIDE_ARG : GRPC_ARG_DEFAULT_AUTHORITY),
+         .value.string = (char *)(from_node ? DKV_RPC_NODE_SNI : name)},
     };
-    grpc_channel_args args = {from_node ? COUNT(list) : COUNT(list) - 1, list};
+    grpc_channel_args args = {from_node || name ? COUNT(list) : COUNT(list) - 1, list};
     grpc_channel *channel = grpc_channel_create(address, credentials, &args);
     grpc_channel_credentials_release(credentials);
     return channel;

@@ -55,7 +55,8 @@ struct dkv_rpc_stream {
     dkv_rpc_loop *loop;
     dkv_caller caller;         /* server only */
     dkv_rpc_stream_host *host; /* NULL: a client's stream */
-    grpc_call *call;
+    grpc_call *call;           /* NULL: a client's stream waits for the address of its channel */
+    grpc_slice method;         /* of such a stream */
     const dkv_rpc_stream_events *events;
     void *user;
 
@@ -123,7 +124,8 @@ static void drop_queue(dkv_rpc_stream *stream) {
 }
 
 static void stream_del(dkv_rpc_stream *stream) {
-    grpc_call_unref(stream->call);
+    if (stream->call) grpc_call_unref(stream->call);
+    grpc_slice_unref(stream->method);
     grpc_metadata_array_destroy(&stream->initial);
     grpc_metadata_array_destroy(&stream->trailing);
     grpc_slice_unref(stream->status_text);
@@ -169,6 +171,11 @@ static void grpc_stream_fail(dkv_rpc_stream *stream, int err, const char *detail
     stream->err = err;
     snprintf(stream->detail, sizeof stream->detail, "%s", detail);
     drop_queue(stream);
+    if (!stream->call) {
+        stream->pending++;
+        dkv_rpc_start(stream->loop->wake_call, NULL, 0, &stream->end);
+        return;
+    }
     grpc_call_cancel_with_status(stream->call, (grpc_status_code)dkv_rpc_status_of(err),
                                  stream->detail, NULL);
 }
@@ -205,7 +212,8 @@ static grpc_op receive_op(dkv_rpc_stream *stream) {
 }
 
 static bool may_receive(const dkv_rpc_stream *stream) {
-    return !stream->receiving && !stream->paused && !stream->peer_finished && !stream->over;
+    return stream->call && !stream->receiving && !stream->paused && !stream->peer_finished &&
+           !stream->over;
 }
 
 static void receive_next(dkv_rpc_stream *stream) {
@@ -338,7 +346,7 @@ static bool send_quietly(dkv_rpc_stream *stream) {
 }
 
 static void grpc_stream_flush(dkv_rpc_stream *stream) {
-    if (stream->over || stream->err) return;
+    if (stream->over || stream->err || !stream->call) return;
     if (stream->events->sends_quietly && !send_quietly(stream)) return;
     if (stream->sending) return;
     if (stream->first) {
@@ -525,6 +533,7 @@ int dkv_rpc_stream_new(dkv_rpc_loop *loop, dkv_rpc_stream_host *host, grpc_call 
     stream->events = events;
     stream->user = user;
     stream->status_text = grpc_empty_slice();
+    stream->method = grpc_empty_slice();
     stream->send.complete = on_send;
     stream->receive.complete = on_receive;
     stream->exchange.complete = on_exchange;
@@ -536,7 +545,31 @@ int dkv_rpc_stream_new(dkv_rpc_loop *loop, dkv_rpc_stream_host *host, grpc_call 
     dkv_rpc_list_init(&stream->to_receive);
     dkv_rpc_list_add(owner, &stream->link);
     loop->live++;
-    begin(stream);
+    if (call) begin(stream);
     *out = stream;
     return DKV_OK;
+}
+
+int dkv_rpc_stream_new_waiting(dkv_rpc_loop *loop, const char *method,
+                               const dkv_rpc_stream_events *events, void *user, dkv_rpc_link *owner,
+                               dkv_rpc_stream **out) {
+    int err = dkv_rpc_stream_new(loop, NULL, NULL, events, user, owner, out);
+    if (!err) (*out)->method = grpc_slice_from_copied_string(method);
+    return err;
+}
+
+void dkv_rpc_streams_start(dkv_rpc_link *owner, grpc_channel *channel, const char *failure) {
+    for (dkv_rpc_link *link = owner->next; link != owner; link = link->next) {
+        dkv_rpc_stream *stream = DKV_RPC_OWNER(link, dkv_rpc_stream, link);
+        if (stream->call || stream->err) continue;
+        if (!channel) {
+            grpc_stream_fail(stream, DKV_ERR_UNAVAILABLE, failure);
+            continue;
+        }
+        stream->call = grpc_channel_create_call(channel, NULL, GRPC_PROPAGATE_DEFAULTS,
+                                                stream->loop->queue, stream->method, NULL,
+                                                gpr_inf_future(GPR_CLOCK_MONOTONIC), NULL);
+        begin(stream);
+        grpc_stream_flush(stream);
+    }
 }

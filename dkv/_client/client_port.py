@@ -15,7 +15,8 @@ from typing import Any
 
 from dkv import errors
 from dkv._client.drivers import Driver
-from dkv._client.sockets import NODE_NAME, OTHER_NAME, check_connected, tls_context
+from dkv._client.race import Race
+from dkv._client.sockets import NODE_NAME, OTHER_NAME, tls_context
 
 GREETING_S = 1.0
 """The time for a node to greet, before the next one is asked. It doubles with each round."""
@@ -62,11 +63,9 @@ def _parse(data: bytearray, at: int) -> tuple[Any, int]:
 class Connection:
     """One connection. Its failures are an `OSError`, after which it must be closed."""
 
-    def __init__(self, driver: Driver, node: str, family: int) -> None:
+    def __init__(self, driver: Driver, node: str, connected: socket.socket) -> None:
         self.node, self._driver = node, driver
-        self._socket: Any = socket.socket(family, socket.SOCK_STREAM)
-        self._socket.setblocking(False)
-        self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        self._socket: Any = connected
         self._blocked: tuple[type[OSError], ...] = (BlockingIOError,)
         self._received = bytearray()
         self._pid = os.getpid()
@@ -97,13 +96,6 @@ class Connection:
         left = deadline - time.monotonic()
         if left <= 0 or not await self._driver.ready(self._socket.fileno(), writes, left):
             raise TimeoutError("no answer in time")
-
-    async def connect(self, address: Any, deadline: float) -> None:
-        """Connects to an address of `getaddrinfo`."""
-        with contextlib.suppress(BlockingIOError):
-            self._socket.connect(address)
-        await self._await_ready(True, deadline)
-        check_connected(self._socket)
 
     async def encrypt(self, context: Any, name: str, deadline: float) -> None:
         """Begins TLS. The node's certificate must have this name."""
@@ -170,25 +162,27 @@ class Ports:
         self._failed = connection.node
         connection.close()
 
+    async def _dial(self, host: str, port: int, deadline: float) -> socket.socket:
+        with contextlib.closing(Race(await self._driver.resolve(host, port))) as race:
+            while not (connected := race.advance()):
+                if (now := time.monotonic()) >= deadline:
+                    raise TimeoutError("no answer in time")
+                *_, latest = race.pending  # an earlier one is noticed at the end of the turn
+                await self._driver.ready(latest.fileno(), True, min(race.due, deadline) - now)
+            return connected
+
     async def _connect(self, node: str, plain: str, name: str, deadline: float) -> Connection:
         host, _, port = plain.rpartition(":")
         host = host.strip("[]")
-        *others, last = await self._driver.resolve(host, int(port))
-        for found in (*others, last):
-            connection = Connection(self._driver, node, found[0])
-            try:
-                await connection.connect(found[4], deadline)
-                if self._client._files[2]:  # they may have changed since the last connection
-                    await connection.encrypt(
-                        tls_context(self._client._files), name or host, deadline
-                    )
-                break
-            except BaseException as error:
-                connection.close()
-                if name and getattr(error, "verify_code", None) in OTHER_NAME:
-                    return await self._connect(node, plain, "", deadline)
-                if found is last or not isinstance(error, OSError) or _has_no_tls(error):
-                    raise
+        connection = Connection(self._driver, node, await self._dial(host, int(port), deadline))
+        try:
+            if self._client._files[2]:  # they may have changed since the last connection
+                await connection.encrypt(tls_context(self._client._files), name or host, deadline)
+        except BaseException as error:
+            connection.close()
+            if name and getattr(error, "verify_code", None) in OTHER_NAME:
+                return await self._connect(node, plain, "", deadline)
+            raise
         return connection
 
     async def _reach(self, member: Any, deadline: float) -> Connection:

@@ -1,9 +1,6 @@
 """What the connections that Python opens to nodes have in common, on every system."""
 
-import errno
-import os
 import selectors
-import socket
 from typing import Any
 
 from dkv.tls import Files
@@ -30,10 +27,3 @@ def tls_context(files: Files) -> Any:
     if certificate:
         context.load_cert_chain(certificate, key, password="")  # None would ask in the terminal
     return context
-
-
-def check_connected(begun: socket.socket) -> None:
-    """Raises the `OSError` with which connecting has ended, if any."""
-    if code := begun.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR):
-        is_refused = code == errno.ECONNREFUSED  # Windows has no text for its number
-        raise OSError(code, "Connection refused" if is_refused else os.strerror(code))

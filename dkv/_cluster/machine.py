@@ -16,6 +16,7 @@ _PROCESSORS = {62: "x86_64", 183: "aarch64"}
 _SURVEY = """
 uname -s; uname -m; echo "$1"; echo "$HOME"
 cat /proc/net/fib_trie 2>/dev/null | grep -B1 'host LOCAL' || :
+sed 's/^/ipv6 /' /proc/net/if_inet6 2>/dev/null || :
 case $base in /*) ;; *) base=$HOME/$base ;; esac
 cat "$base"/*/*/ports 2>/dev/null || :
 """
@@ -67,7 +68,12 @@ class Survey:
 
     def bound_for(self, host: str) -> str:
         """What a node at `host` binds instead: it may be behind NAT, or a name for 127.0.1.1."""
-        return "" if host in self.own or ":" in host else "0.0.0.0"
+        if host in self.own:
+            return ""
+        if ":" in host:
+            return "" if self.own.intersection(_resolved(host)) else "::"
+        has_ipv6 = any(":" in one for one in self.own)
+        return "::" if has_ipv6 and any(":" in one for one in _resolved(host)) else "0.0.0.0"
 
 
 def survey(shell: Shell, program: Path, base: str) -> Survey:
@@ -86,6 +92,8 @@ def survey(shell: Shell, program: Path, base: str) -> Survey:
         )
     reached = "".join(connection.split()[2:3]).removeprefix("::ffff:")
     own = {reached, *re.findall(r"\|-- (\S+)", rest)}
+    for digits in re.findall(r"(?m)^ipv6 (\w{32}) ", rest):
+        own.add(str(ipaddress.IPv6Address(int(digits, 16))))
     reserved = {int(port) for port in re.findall(r"(?m)^port (\d+)$", rest)}
     return Survey(home, _address(shell.host_name(), reached), own, ports_in(rest) | reserved)
 
@@ -96,10 +104,15 @@ def _address(name: str, reached: str) -> str:
     The result is an IP address, because the other machines may not know the name. Behind NAT, only
     the name leads to the machine. With a tunnel or a jump host, only the other address does.
     """
-    try:
-        found = [str(one[4][0]) for one in socket.getaddrinfo(name, None, type=socket.SOCK_STREAM)]
-    except (OSError, UnicodeError):
-        found = []
+    found = _resolved(name)
     if reached in found or (reached and all(map(is_loopback, found))):
         return reached
     return min(found, key=lambda one: ":" in one, default=name)
+
+
+def _resolved(name: str) -> list[str]:
+    """The IP addresses of `name`, as far as this computer knows them."""
+    try:
+        return [str(one[4][0]) for one in socket.getaddrinfo(name, None, type=socket.SOCK_STREAM)]
+    except (OSError, UnicodeError):
+        return []

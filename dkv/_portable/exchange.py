@@ -272,13 +272,19 @@ class Exchange:
         if not self._lines and not alarm:  # Windows cannot select nothing
             time.sleep(seconds)
             return []
+        races = {name: line.link.race for name, line in self._lines.items() if line.link.race}
         with sockets.selector() as selector:
             if alarm:
                 selector.register(alarm, selectors.EVENT_READ)
             for name, line in self._lines.items():
                 writes = selectors.EVENT_WRITE if line.link.has_output else 0
-                selector.register(line.link.socket, selectors.EVENT_READ | writes, name)
-            return [key.data for key, _ in selector.select(seconds) if key.data]
+                for one in races[name].pending if name in races else [line.link.socket]:
+                    selector.register(one, selectors.EVENT_READ | writes, name)
+            for race in races.values():
+                seconds = max(0, min(seconds, race.due - time.monotonic()))
+            ready = [key.data for key, _ in selector.select(seconds) if key.data]
+        due = [name for name, race in races.items() if race.due <= time.monotonic()]
+        return list(dict.fromkeys(ready + due))
 
     def _guarded(self, name: object, line: _Line, work: Callable[[_Line], None]) -> None:
         try:

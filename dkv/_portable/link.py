@@ -10,6 +10,7 @@ from typing import Any
 
 from dkv import errors
 from dkv._client import sockets
+from dkv._client.race import Race
 from dkv._portable.arguments import error_of, is_address
 from dkv._portable.tables import C
 
@@ -53,6 +54,8 @@ class Link:
     def __init__(self, address: str, method: str, login: bytes, tls: Any, timeout_ms: int) -> None:
         self.address, self.method, self.pid = address, method, os.getpid()
         self.socket: Any = None
+        self.race: Race | None = None
+        """Takes the place of `socket` until that is connected."""
         self.is_open = self.takes_more_calls = False
         self.heard = 0.0
         """When the node has last sent something."""
@@ -67,6 +70,8 @@ class Link:
 
     def close(self) -> None:
         """In the child of a fork, the parent's connection stays."""
+        if self.race:
+            self.race.close()
         if self.socket:
             self.socket.close()
 
@@ -75,31 +80,15 @@ class Link:
     def _dial(self, address: str) -> None:
         host, _, port = address.rpartition(":")
         self._dialled = address
-        self._places = socket.getaddrinfo(host.strip("[]"), int(port), type=socket.SOCK_STREAM)
-        self._connect()
-
-    def _connect(self) -> None:
-        """Tries the next IP address of the host."""
         self.close()
-        family, _, _, _, place = self._places.pop(0)
-        self._is_connected = self._is_secure = self._speaks_tls = False
+        self._is_secure = self._speaks_tls = False
         self._in, self._out = bytearray(), bytearray()
-        try:
-            self.socket = socket.socket(family, socket.SOCK_STREAM)
-            self.socket.setblocking(False)
-            self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            self.socket.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-            with contextlib.suppress(BlockingIOError):
-                self.socket.connect(place)
-        except OSError:
-            if not self._places:
-                raise
-            self._connect()
+        self.race = Race(socket.getaddrinfo(host.strip("[]"), int(port), type=socket.SOCK_STREAM))
 
     @property
     def has_output(self) -> bool:
         """Whether it waits until the socket can be written."""
-        return bool(self._out) or not self._is_connected
+        return bool(self._out or self.race)
 
     def send(self, message: bytes) -> None:
         """Sends a frame, as far as the socket takes it."""
@@ -122,9 +111,10 @@ class Link:
 
         At the orderly end of a call or session it raises `EOFError`.
         """
-        if not self._is_connected:
+        if self.race and (connected := self.race.advance()):
+            self.socket, self.race = connected, None
             self._greet()
-        while self._is_connected and (message := self._next_message()) is None:
+        while not self.race and (message := self._next_message()) is None:
             try:
                 data = self.socket.recv(_CHUNK)
             except BlockingIOError:
@@ -137,17 +127,10 @@ class Link:
                 raise errors.UnavailableError("connection closed" + f"; {NO_GRPC}" * is_first)
             self.heard, self.owes_since = time.monotonic(), 0.0
             self._in += self._decrypt(data) if self._context else data
-        return message if self._is_connected else None
+        return None if self.race else message
 
     def _greet(self) -> None:
-        try:
-            sockets.check_connected(self.socket)
-        except OSError:
-            if not self._places:
-                raise
-            self._connect()
-            return
-        self._is_connected, self.heard = True, time.monotonic()
+        self.heard = time.monotonic()
         if self._context:
             self._received, self._encrypted = ssl.MemoryBIO(), ssl.MemoryBIO()
             self._tls = self._context.wrap_bio(self._received, self._encrypted, False, self._name)

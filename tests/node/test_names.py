@@ -111,3 +111,9 @@ def test_listen_takes_ipv6_and_adds_no_client_port(launch, machine, listen):
     configure(machine.directory, "n1: {address: 'db1:7001'}", f"listen: {listen}")
     node = launch("--config", "dkv.yaml", "--insecure", enter=machine.enter)
     node.await_log("listening on [::]:7001, node n1")
+
+
+def test_a_node_listens_on_a_name_that_has_the_same_address_twice(launch, machine):
+    (machine.directory / "hosts").write_text("127.0.0.5 db1\n" * 2)
+    configure(machine.directory, "n1: {address: 'db1:7001', plain: 'db1:8001'}")
+    launch("--config", "dkv.yaml", enter=machine.enter).await_log("listening")
