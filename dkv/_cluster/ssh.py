@@ -23,6 +23,7 @@ from dkv.errors import InputOutputError, PreconditionError, UnavailableError
 
 SILENCE_S = 120.0
 CLOSE_S = 5.0
+JUMPS_MAX = 8
 PAUSE_FACTOR = 5
 """After a failed attempt, questions fail at once for this many times as long as it took."""
 
@@ -52,7 +53,8 @@ class Shell:
     """A shell on the machine `destination`. It connects when necessary; threads may share it.
 
     `config` is a file for `ssh -F`. `last_words` is a script that the shell runs if this program
-    ends, or the connection breaks, before `close`.
+    ends, or the connection breaks, before `close`. Such a shell never uses a shared connection
+    (ControlPath), which would end with its master, such as the user's terminal.
     """
 
     def __init__(
@@ -68,15 +70,36 @@ class Shell:
 
     def host_name(self) -> str:
         """The name or address that the user's configuration of ssh gives this machine."""
-        done = subprocess.run(self._ssh("-G"), capture_output=True, stdin=subprocess.DEVNULL)
-        found = re.search(rb"(?m)^hostname (.+)$", done.stdout)
-        return os.fsdecode(found[1]) if found else ""
+        return self._setting(self.destination, "hostname")
 
-    def _ssh(self, option: str) -> list[str]:
+    def _setting(self, destination: str, name: str) -> str:
+        try:
+            command = self._ssh(destination, "-G")
+            done = subprocess.run(command, capture_output=True, stdin=subprocess.DEVNULL)
+        except OSError:  # connecting reports it
+            return ""
+        found = re.search(rf"(?m)^{name} (.+)$", os.fsdecode(done.stdout))
+        return found[1] if found else ""
+
+    def _ssh(self, destination: str, *words: str) -> list[str]:
         config = ["-F", self.config] if self.config else []
         patience = f"ServerAliveCountMax={60 if self._last_words else 3}"
         options = (f"-o{one}" for one in (*OPTIONS, patience))
-        return ["ssh", *config, option, *options, "--", self.destination]
+        return ["ssh", *config, *words, *options, "--", destination]
+
+    def _unshared(self, destination: str, jumps: str = "", depth: int = 0) -> list[str]:
+        """The options for a connection of its own, all the way to `destination`.
+
+        ssh passes no options on to its `jumps`, so this spells out their commands.
+        """
+        jumps = jumps or self._setting(destination, "proxyjump")
+        if jumps in ("", "none") or depth == JUMPS_MAX:
+            return ["-oControlPath=none"]
+        earlier, _, last = jumps.rpartition(",")
+        jump = f"ssh://{last.removeprefix('ssh://')}"
+        _, *words = self._ssh(jump, *self._unshared(jump, earlier, depth + 1))
+        rest = shlex.join(words).replace("%", "%%")
+        return ["-oControlPath=none", f"-oProxyCommand=ssh -W '[%h]:%p' {rest}"]
 
     def ask(self, script: str) -> str:
         """Like `run`, but it does not wait again and again for a machine that is down."""
@@ -133,7 +156,9 @@ class Shell:
                 connection.read_until(f"{mark}\n")
                 return connection
             self._drop()
-        connection = self._connection = _Connection([*self._ssh("-T"), self._command])
+        own = self._unshared(self.destination) if self._last_words else []
+        command = [*self._ssh(self.destination, "-T", *own), self._command]
+        connection = self._connection = _Connection(command)
         first = "PATH=$PATH:/usr/sbin:/sbin; export LC_ALL=C\n"
         if self._last_words:
             words = shlex.quote(f"exec >/dev/null 2>&1\n{self._last_words}")
