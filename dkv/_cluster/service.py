@@ -2,6 +2,10 @@
 
 These paths are the same for every cluster. So /etc/dkv/owner names the cluster and the node, and
 the scripts touch nothing on a machine where it names another one, or is missing.
+
+The program is in /usr/local/bin, where a new file gets the SELinux label of an executable. It is
+not called dkv-node there, because pip may own that name. A node installed by 0.4.0 keeps the path
+that its unit names.
 """
 
 import re
@@ -13,13 +17,15 @@ from dkv._cluster.ssh import Shell, assignments
 from dkv.errors import InputOutputError, PreconditionError
 
 DIRECTORY = "/etc/dkv"
-PROGRAM = "/usr/local/lib/dkv/dkv-node"
+PROGRAM = "/usr/local/bin/dkv-service"
 DATA = "/var/lib/dkv/data"
 UNIT = Path(__file__).parent.with_name("files") / "dkv-node.service"
 
 # They replace those of remote.py.
 _FUNCTIONS = """
 unit=/etc/systemd/system/dkv-node.service
+lib=/usr/local/lib/dkv
+if grep -qs "^[^#]*$lib/dkv-node" "$unit"; then program=$lib/dkv-node; fi
 is_mine() { [ "$(cat "$d/owner" 2>/dev/null)" = "$owner" ]; }
 check() {
     [ -d /run/systemd/system ] || { echo "it does not run systemd"; exit 1; }
@@ -59,6 +65,9 @@ launch() {
     mkdir -p /etc/default
     [ -s /etc/default/dkv-node ] || echo "DKV_OPTIONS=$options" >/etc/default/dkv-node
     [ -s "$unit" ] || { printf %s "$text" >"$unit.new"; mv "$unit.new" "$unit"; }
+    if [ "$program" = "$lib/dkv-node" ] && ! grep -q StartLimit "$unit"; then
+        sed -i '/^.Unit.$/a StartLimitIntervalSec=0' "$unit"  # 0.4.0 lacked it
+    fi
     systemctl daemon-reload
     systemctl --quiet enable dkv-node
     systemctl reset-failed dkv-node 2>/dev/null || :
@@ -71,8 +80,8 @@ remove() {
     is_mine || return 0
     [ ! -e "$unit" ] || systemctl --quiet disable dkv-node
     rm -rf "$unit" /etc/default/dkv-node "$data" "$program" "$program.new" "$program.old"
-    rm -rf "$d/certs" "$d/sent" "$d/dkv.yaml" "$d/owner"
-    rmdir "$d" "${data%/*}" "${program%/*}" 2>/dev/null || :
+    rm -rf "$lib/dkv-node" "$d/certs" "$d/sent" "$d/dkv.yaml" "$d/owner"
+    rmdir "$d" "${data%/*}" "$lib" 2>/dev/null || :
     systemctl daemon-reload
 }
 """

@@ -621,7 +621,8 @@ def imitate_systemd(server):
     """Gives the server directories of its own for a service, and stand-ins for its programs."""
     server.power_off()
     (server.etc / "systemd/system").mkdir(parents=True)
-    for own, place in (("run", "/run"), ("state", "/var/lib"), ("lib", "/usr/local/lib")):
+    local = ("lib", "/usr/local/lib"), ("programs", "/usr/local/bin")
+    for own, place in (("run", "/run"), ("state", "/var/lib"), *local):
         server.shell(f"mkdir {own}; mount --no-mtab --bind {own} {place}")
     (server.directory / "run/systemd/system").mkdir(parents=True)
     server.install("systemctl", SYSTEMCTL)
@@ -644,13 +645,13 @@ def test_the_manual_deploys_with_systemd(network):
     assert "machine db1: sudo: a password is required (systemd=True needs" in command(*up, status=3)
     (db1.bin / "sudo").write_text(sudo)
 
-    db1.shell("mkdir -p /var/lib/dkv/lost+found /usr/local/lib/dkv")  # a disk of its own
-    db1.shell("touch /usr/local/lib/dkv/dkv-node")
-    assert "/usr/local/lib/dkv/dkv-node belongs to another node" in command(*up, status=5)
-    db1.shell("rm /usr/local/lib/dkv/dkv-node")
+    db1.shell("mkdir -p /var/lib/dkv/lost+found")  # a disk of its own
+    db1.shell("touch /usr/local/bin/dkv-service")
+    assert "/usr/local/bin/dkv-service belongs to another node" in command(*up, status=5)
+    db1.shell("rm /usr/local/bin/dkv-service")
 
     (export,) = (line for line in command(*up).splitlines() if "export" in line)
-    assert "/usr/local/lib/dkv/dkv-node --config" in db1.shell("cat /etc/enabled")
+    assert "/usr/local/bin/dkv-service --config" in db1.shell("cat /etc/enabled")
     assert (db1.etc / "dkv/certs/n1.key").stat().st_mode & 0o777 == 0o600
     assert (db1.directory / "state/dkv/data").is_dir()
     os.environ.update(word.split("=") for word in export.split()[-2:])
@@ -671,8 +672,27 @@ def test_the_manual_deploys_with_systemd(network):
     db1.shell("rmdir /var/lib/dkv/lost+found")
     command("down", "--directory", "prod", "--delete")
     for server in network.servers.values():
-        left = server.shell("find /etc /var/lib /usr/local/lib -name '*dkv*'")
+        left = server.shell("find /etc /var/lib /usr/local/lib /usr/local/bin -name '*dkv*'")
         assert (left, server.ports()) == ("", set())
+
+
+@pytest.mark.release
+@in_network(1)
+def test_a_service_of_0_4_0_keeps_its_path_and_loses_its_start_limit(network):
+    imitate_systemd(db1 := network.servers["db1"])
+    unit = db1.etc / "systemd/system/dkv-node.service"
+    old, new = "/usr/local/lib/dkv/dkv-node", "/usr/local/bin/dkv-service"
+    with dkv.Cluster(machines=["db1"], directory="prod", systemd=True) as cluster:
+        store(cluster)
+        assert "\nStartLimitIntervalSec=0\n" in unit.read_text().partition("[Service]")[0]
+        unit.write_text(unit.read_text().replace(new, old).replace("StartLimitIntervalSec=0", ""))
+        before = db1.shell(f"mkdir /usr/local/lib/dkv; mv {new} {old}; stat -c %i {old}")
+        cluster.upgrade()
+        check_values(cluster)
+        assert db1.shell(f"test ! -e {new}; stat -c %i {old}") != before
+        assert unit.read_text().startswith("[Unit]\nStartLimitIntervalSec=0\n")
+        cluster.destroy()
+    assert not db1.shell("find /usr/local/lib /usr/local/bin -mindepth 1")
 
 
 @pytest.mark.release
