@@ -1,4 +1,4 @@
-"""Starts a real HAProxy for a test."""
+"""Starts a real HAProxy for a test. HAPROXY may name the program."""
 
 import contextlib
 import os
@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 from processes import wait_until
 
-PROGRAM = shutil.which("haproxy", path=os.environ["PATH"] + ":/usr/sbin")
+PROGRAM = shutil.which(os.environ.get("HAPROXY", "haproxy"), path=os.environ["PATH"] + ":/usr/sbin")
 
 needed = pytest.mark.skipif(not PROGRAM, reason="needs haproxy")
 

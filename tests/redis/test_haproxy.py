@@ -2,6 +2,7 @@
 
 import contextlib
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 import real_haproxy
@@ -62,6 +63,7 @@ def test_all_connections_move_to_one_node_and_stay_there(fail, heal, tmp_path):
         assert clients[0].get("session") == b"ada" and clients[1].set("session", "bob")
         print(f"{fail}: the clients go on after {time.monotonic() - began:.1f} s")
 
+        wait_until(lambda: "dkv/n1 is DOWN" in log.read_text(), log.read_text)
         getattr(cluster, heal)("n1")
         wait_until(lambda: "dkv/n1 is UP" in log.read_text(), log.read_text)
         clients += [connect() for _ in range(5)]
@@ -70,6 +72,36 @@ def test_all_connections_move_to_one_node_and_stay_there(fail, heal, tmp_path):
         cluster.kill("n2")
         wait_until(lambda: set(map(node_of, clients)) == {"n1"}, "all connections have moved back")
         assert clients[0].get("session") == b"bob"
+        assert "too many" not in log.read_text()
+
+
+@pytest.mark.release
+@pytest.mark.parametrize("fail", ["kill", "pause"])
+def test_clients_that_come_before_the_checks_have_failed_do_not_hang(fail, tmp_path):
+    """Only HAProxy 3 would let them hang."""
+    with dkv.Cluster(3, listen=LISTEN, tls=True) as cluster, ThreadPoolExecutor(100) as pool:
+        (tmp_path / "certs").symlink_to(cluster.tls)
+        (tmp_path / "certs/client.pem.key").symlink_to("client.key")
+        with proxy(cluster, tmp_path, WITH_TLS, WITH_CERTIFICATE) as (connect, log):
+            getattr(cluster, fail)(node := node_of(connect()))
+            asked = []
+            while f"{node} is DOWN" not in log.read_text() and len(asked) < 100:
+                asked.append(pool.submit(node_of, connect()))
+                time.sleep(0.1)
+            assert node not in [one.result() for one in asked]  # and no timeout
+
+
+def test_connections_beyond_the_limit_are_closed_and_logged(tmp_path):
+    few = ("maxconn 8100", "maxconn 6"), ("gt 8000", "gt 4")
+    with dkv.Cluster(3, listen=LISTEN) as cluster, proxy(cluster, tmp_path, *few) as (connect, log):
+        clients = [connect() for _ in range(4)]
+        assert node_of(clients[0]) and "too many" not in log.read_text()
+        wait_until(lambda: all(map(node_of, clients)), "four clients are connected")
+        assert not any(node_of(connect()) for _ in range(10))
+        wait_until(lambda: log.read_text().count("too many connections") >= 10, log.read_text)
+        clients.pop().close()
+        wait_until(lambda: node_of(connect()), "there is room again")
+        assert all(map(node_of, clients))
 
 
 def test_a_node_that_answers_but_is_not_ready_gets_no_connection(tmp_path):
