@@ -304,6 +304,7 @@ def print_survival(nodes: int, copies: int) -> None:
     click.echo(
         f"\nWith 1 of {nodes} nodes down, {failing} puts at level all fail. "
         f"Gets succeed with up to {counted(copies - 1, 'node', 'nodes')} down.\n"
+        "By default, the writes of Redis clients need only a quorum.\n"
     )
 
 

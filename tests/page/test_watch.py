@@ -63,6 +63,7 @@ def test_a_click_kills_a_node_of_dkv_up(browser: Any, up: Any, tmp_path: Path) -
         assert page.inner_text("#advice").startswith(
             "What to do: bring n2 back, or write at level “quorum”. That is --write quorum"
         )
+        assert "Redis clients need no change" in page.inner_text("#advice")
         page.fill("#value", "bye")
         page.get_by_role("button", name="Write").click()
         expect(page.locator("#answer")).to_contain_text("Written on")

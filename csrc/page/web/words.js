@@ -198,7 +198,8 @@ export function advice(ring, state, recent) {
   if (!hasQuorum(ring, state)) return `What to do: ${mend}.`;
   return (
     `What to do: ${mend}, or write at level “quorum”. That is --write quorum in the shell, ` +
-    'write="quorum" in Python, and the setting listen.plain_write for Redis clients.'
+    'and write="quorum" in Python. Redis clients need no change: since 0.4.0, their writes ' +
+    'need only a quorum by default.'
   );
 }
 
