@@ -19,7 +19,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, cast
 
-from dkv import node_program, settings
+from dkv import node_program
 from dkv._admin import restart as _restart
 from dkv._closing import Closing
 from dkv._cluster import interrupts
@@ -92,6 +92,7 @@ class Cluster(Faults, Closing, display.Tabular):
     With `machines`, the nodes run on other Linux machines, which `ssh` must reach without a
     question. Without a `directory` they end with the program, and their files are removed. **With a
     `directory` they keep running**, and `Cluster(directory=...)` attaches to them, until `destroy`.
+    It changes only the settings that it names; None resets a key of `limits`, `timing` or `listen`.
 
     - `machines`: such as `["db1", "admin@db2", "db3=10.0.0.3"]`. After "=" comes the address for
       nodes and clients; default: the one that ssh reaches. The nodes go to the machines in turn.
@@ -120,13 +121,13 @@ class Cluster(Faults, Closing, display.Tabular):
         port: int = 0,
         name: str = "local",
         durability: Durability | None = None,
-        interval: float = 0.1,
+        interval: float = _setup.INTERVAL_S,
         registry: str | None = None,
         tls: bool | None = None,
         plain: bool = True,
         limits: Limits | None = None,
-        timing: Mapping[str, int] | None = None,
-        listen: Mapping[str, str | list[str]] | None = None,
+        timing: Mapping[str, int | None] | None = None,
+        listen: Mapping[str, str | list[str] | None] | None = None,
         standalone: bool = False,
         users: Mapping[str, Mapping[str, Any]] | None = None,
         machines: Sequence[str] | None = None,
@@ -139,16 +140,17 @@ class Cluster(Faults, Closing, display.Tabular):
         if users is not None and tls is False:
             raise InvalidArgumentError("users need TLS: leave tls=False out")
         recorded = (description_in(directory) or {}).get("machines")
+        former = recorded["setup"] if recorded else {}
         setup = _setup.Setup(
             name=name,
             registry=registry,
             tls=True if users else None if tls is None else bool(tls),
             plain=plain,
-            durability=_setup.durability_field(durability, interval),
-            limits=settings.checked(limits),
+            durability=_setup.durability_field(durability, interval, former.get("durability")),
+            limits=_setup.limits_field(limits, attaches=bool(recorded)),
             timing=dict(timing or {}),
             listen=_setup.listen_field(listen, standalone),
-            users=_setup.users_field(users, recorded["setup"]["users"] if recorded else {}),
+            users=_setup.users_field(users, former.get("users", {})),
             faults=faults,
             systemd=systemd,
             remote_directory=os.fspath(remote_directory or ""),
@@ -287,6 +289,7 @@ class Cluster(Faults, Closing, display.Tabular):
         """The configuration file of `node`, with which `dkv-node --config` can start it, too.
 
         With `machines` it is a copy, which goes to the machine at a start if it has changed.
+        A local cluster rewrites the file when it opens its directory or changes its members.
         """
         return self._find(node).configuration
 
@@ -450,6 +453,7 @@ class Cluster(Faults, Closing, display.Tabular):
         >>> cluster.restart("n1")
         """
         timeout = wait_seconds(timeout)
+        self._site.check_restart([self._running(node).id])
         self._running(node, "restart").end(signal.SIGTERM)
         self.start(node)
         if self._may_stay_behind(node):
@@ -509,6 +513,7 @@ class Cluster(Faults, Closing, display.Tabular):
             for node in nodes:
                 for other in self.nodes:
                     self._running(other)
+                self._site.check_restart(nodes if node == nodes[0] else [node])
                 _restart.wait(client, timeout)
                 with self._switched(node) if switches else contextlib.nullcontext():
                     self.restart(node, timeout=timeout)

@@ -8,6 +8,9 @@ cluster.json also records the settings, the place of each node, and how far the 
 
 Nothing is written anywhere until all machines have answered, and nothing on a machine before
 cluster.json names it.
+
+The file of a node is written once. After that only single keys change (edits.py), so that the
+operator's edits stay.
 """
 
 import contextlib
@@ -25,13 +28,13 @@ from pathlib import Path, PurePosixPath
 from typing import Any, TypeVar
 
 from dkv import tls
+from dkv._cluster import edits, service
 from dkv._cluster import machine as _machine
-from dkv._cluster import service
 from dkv._cluster.machine import Survey
 from dkv._cluster.remote import Ending, Place, Remote
 from dkv._cluster.runner import Runner
 from dkv._cluster.service import Service
-from dkv._cluster.setup import Setup
+from dkv._cluster.setup import CHANGEABLE, Setup
 from dkv._cluster.site import (
     SEEDS_MAX,
     Directory,
@@ -89,6 +92,7 @@ class Machines(Site[Remote]):
         self._ssh_config = str(Path(wish.ssh_config).absolute()) if wish.ssh_config else None
         self._shells: dict[str, Shell] = {}
         self._first: dict[str, Any] = {}  # what the first call has asked for
+        self._first_port = FIRST_PORT
         self._phase = "copying"
         self._is_recorded = False
 
@@ -105,8 +109,14 @@ class Machines(Site[Remote]):
             if former and former["machines"]["phase"] == "copying" and self._wish.machines:
                 self._begin_again(former)
                 former = None
+            named = self.setup.named()
             changed = self._attach(former) if former else self._found()
             self._check_configuration()
+            if not former:
+                for process in self.processes.values():
+                    process.configuration.unlink(missing_ok=True)
+            elif named:
+                self._change_settings(named, Setup(**former["machines"]["setup"]))
         except BaseException:
             self._leave_no_trace()
             self.processes.clear()
@@ -125,6 +135,7 @@ class Machines(Site[Remote]):
         """Places the nodes of a new cluster, in turn."""
         assert self._wish.machines
         self._check_setup()
+        self._first_port = self._wish.port or FIRST_PORT
         surveys = dict(
             zip(self._wish.machines, _each(self._survey, self._wish.machines), strict=True)
         )
@@ -174,6 +185,7 @@ class Machines(Site[Remote]):
         self.cluster_id = former["cluster_id"]
         self.setup = Setup(**record["setup"])
         self._phase, self._first = record["phase"], record["first"]
+        self._first_port = record.get("first_port", FIRST_PORT)
         self._ssh_config = self._ssh_config or record["ssh_config"]
         for id, place in record["places"].items():
             self._add_process(id, Place(**place))
@@ -258,11 +270,62 @@ class Machines(Site[Remote]):
         record = {
             "phase": self._phase,
             "first": self._first,
+            "first_port": self._first_port,
             "ssh_config": self._ssh_config,
             "setup": dataclasses.asdict(self.setup),
             "places": {id: dataclasses.asdict(one.place) for id, one in self.processes.items()},
         }
         return super()._description() | {"machines": record}
+
+    # ---- edits by hand ----
+
+    def _configurations(self) -> dict[Remote, str]:
+        """The text of each node's file, with the edits from the machines that answer."""
+
+        def fetch(process: Remote) -> None:
+            if process.state != "unreachable":
+                process.fetch_edits()
+
+        _each(fetch, self.processes.values())
+        files = {one: one.configuration for one in self.processes.values()}
+        return {one: file.read_text() for one, file in files.items() if file.exists()}
+
+    def _change_settings(self, keys: Sequence[str], before: Setup) -> None:
+        """Changes the files of all nodes, or of none."""
+        texts = self._configurations()
+        for one, text in texts.items():
+            old, new = before.options(one.listen), self.setup.options(one.listen)
+            texts[one] = edits.with_settings(text, keys, old, new, str(one.configuration))
+        for one, text in texts.items():
+            one.write_configuration(text)
+
+    def _check_edits_for_new_node(self) -> None:
+        """A new node gets the recorded settings, which must not bring a removed user back."""
+        for one, text in self._configurations().items():
+            recorded = self.setup.options(one.listen)
+            keys = [key for key in CHANGEABLE if not edits.has(text, key, recorded.get(key))]
+            if "users" in keys:
+                raise PreconditionError(
+                    f"`users` was edited by hand in {one.configuration}, and a new node would get "
+                    "the previous users: delete the key from that file, and attach with users=... "
+                    "first"
+                )
+            if keys:
+                warn(
+                    f"a new node does not get the edits of {', '.join(keys)} in {one.configuration}"
+                )
+
+    def _write_configuration(self, process: Remote) -> None:
+        file = process.configuration
+        if not file.exists() or not file.stat().st_size:
+            super()._write_configuration(process)
+        elif (self.was_changed or process.id in self.joining) and not process.has_data():
+            with contextlib.suppress(Error):  # the next start reports it
+                process.fetch_edits()
+            process.write_configuration(edits.with_join(file.read_text(), self._join_line()))
+
+    def check_restart(self, nodes: Iterable[str]) -> None:
+        _each(Remote.edited_files, [self.processes[id] for id in nodes])
 
     # ---- places ----
 
@@ -311,7 +374,8 @@ class Machines(Site[Remote]):
 
     def _ports(self, machine: str, used: set[int], port: int, plain: int) -> tuple[int, int]:
         """The two ports of a node: those that are given, or the first free ones."""
-        for first in [port] if port else range(FIRST_PORT, FIRST_PORT + PLAIN_DISTANCE):
+        end = min(self._first_port + PLAIN_DISTANCE, (1 << 16) - PLAIN_DISTANCE)
+        for first in [port] if port else range(self._first_port, end):
             ports = first, (plain or first + PLAIN_DISTANCE) if self.setup.plain else 0
             if not (taken := used.intersection(ports) - {0}):
                 return ports
@@ -357,7 +421,9 @@ class Machines(Site[Remote]):
         elif machine is None:
             counts = Counter(process.place.machine for process in self.processes.values())
             machine = min(counts, key=counts.__getitem__)
+        self._check_edits_for_new_node()
         placed = self._place(member, machine, self._survey(machine))
+        self.processes[member.id].configuration.unlink(missing_ok=True)  # that of a former node
         self.joining.add(member.id)
         self._forget_certificate(member.id)
         self.describe()
@@ -383,6 +449,7 @@ class Machines(Site[Remote]):
         self.end_all(lambda process: process.remove(keep=False))
         for id in self.processes:
             self.processes[id].configuration.unlink(missing_ok=True)
+            self.processes[id].sent_hash.unlink(missing_ok=True)
         self.processes.clear()
         if self.tls:
             shutil.rmtree(self.tls, ignore_errors=True)

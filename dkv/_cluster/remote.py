@@ -6,7 +6,10 @@ All its files are in one directory, whose name has the id of the cluster:
     pid       the process id, and when the process began: ids are used again
     status    the process id and the exit status, written by the shell that waits for the node
     ports     keeps other clusters off its ports while it is down
-    sent/     the hash of each file as it was last sent, so that edits on the machine stay
+    sent/     the hash of each file as it was last sent, which shows the side that has changed it
+
+This computer keeps that hash of dkv.yaml too, in NODE.sent. So a change that was made through
+another copy of the cluster's directory counts as an edit on the machine.
 
 The node does not depend on any connection. That of an experiment has a *guard*: a second shell,
 which kills the node and removes its files when the connection ends.
@@ -64,6 +67,7 @@ prepare() {
     mkdir -p "$d/certs" "$d/sent"
     printf 'port %s\\n' $ports >"$d/ports"
 }
+is_mine() { :; }
 hand_over() { :; }
 launch() {
     cd "$d"
@@ -90,6 +94,13 @@ remove() {
     rm -rf "$d~"
     rmdir "${d%/*}" 2>/dev/null || :
 }
+"""
+
+_HASHES = """
+if is_mine && [ -e "$d/$name" ]; then
+    set -- $(sha256sum <"$d/$name")
+    echo "hashes $name $1 $(cat "$d/sent/${name##*/}" 2>/dev/null)"
+fi
 """
 
 _PUT = """
@@ -187,6 +198,7 @@ class Remote(Runner):
         super().__init__(id, directory, place.host, place.port, place.plain_port)
         self.place, self.listen, self.shell = place, place.listen, shell
         self._certificates = directory / "tls" if setup.tls else None
+        self.sent_hash = directory / f"{id}.sent"
         self._head = PROBE + assignments(
             d=place.directory,
             data=f"{place.directory}/data",
@@ -251,22 +263,67 @@ class Remote(Runner):
         except UnavailableError as error:
             return f"(unknown: {error})"
 
+    def _files(self) -> dict[str, Path]:
+        """The files on this computer, by their names on the machine."""
+        files = {"dkv.yaml": self.configuration}
+        if self._certificates:
+            for name in ("authority.pem", f"{self.id}.pem", f"{self.id}.key"):
+                files[f"certs/{name}"] = self._certificates / name
+        return files
+
+    def edited_files(self) -> dict[str, str]:
+        """The names and hashes of the files that were edited on the machine.
+
+        Raises `PreconditionError` if one has also changed on this computer, in another way.
+        """
+        files, edited = self._files(), {}
+        output = self._run("".join(assignments(name=name) + _HASHES for name in files))
+        for name, present, sent in re.findall(r"(?m)^hashes (\S+) (\w+) (\w*)$", output):
+            if name == "dkv.yaml" and self.sent_hash.exists():
+                sent = self.sent_hash.read_text()
+            if present == sent:
+                continue
+            edited[name] = present
+            if files[name].exists() and _hash(files[name].read_text()) not in (present, sent):
+                raise PreconditionError(
+                    f"{self.shell.destination}:{self.place.directory}/{name} was edited by hand, "
+                    f"and {files[name]} has changed too: give both files the content that you "
+                    "want, and try again",
+                    nodes=(self.id,),
+                )
+        return edited
+
+    def fetch_edits(self) -> None:
+        """Takes an edited configuration from the machine, so that later changes build on it."""
+        if hash := self.edited_files().get("dkv.yaml"):
+            self.write_configuration(self._run('cat "$d/dkv.yaml"'))
+            self._run('echo "$hash" >"$d/sent/dkv.yaml"', hash=hash)
+            self.sent_hash.write_text(hash)
+
+    def write_configuration(self, text: str) -> None:
+        """Replaces the copy on this computer in one step. It may have hashes of passwords."""
+        if self.configuration.exists() and self.configuration.read_text() == text:
+            return
+        unfinished = self.configuration.with_suffix(".yaml.new")
+        unfinished.unlink(missing_ok=True)
+        unfinished.touch(0o600 if "users" in text else 0o666)
+        unfinished.write_text(text)
+        unfinished.replace(self.configuration)
+
     # ---- the program ----
 
     def install(self, program: Path) -> None:
         """Sends what the machine lacks, and the files that have changed on this computer."""
         if self._is_guarded:
             self.guard.run(":")
-        files = {"dkv.yaml": self.configuration}
-        if self._certificates:
-            for name in ("authority.pem", f"{self.id}.pem", f"{self.id}.key"):
-                files[f"certs/{name}"] = self._certificates / name
+        self.fetch_edits()
         script = "prepare\n"
-        for name, file in files.items():
+        for name, file in self._files().items():
             text = file.read_text()
-            hash = hashlib.sha256(text.encode()).hexdigest()
-            script += assignments(name=name, text=text, hash=hash) + _PUT
-        if self._run(f'{script}[ -e "$program" ] || echo missing').endswith("missing\n"):
+            script += assignments(name=name, text=text, hash=_hash(text)) + _PUT
+        said = self._run(f'{script}[ -e "$program" ] || echo missing')
+        self.sent_hash.write_text(_hash(self.configuration.read_text()))
+        if said.endswith("missing\n"):
             self.stage(program)
             self.switch()
 
@@ -405,6 +462,7 @@ class Remote(Runner):
         self.wait_end()
         if not keep:
             self._run("remove")
+            self.sent_hash.unlink(missing_ok=True)
         self.guard.close()
 
     def discard(self, *, keep: bool) -> None:
@@ -419,6 +477,10 @@ class Remote(Runner):
         if not keep:
             with contextlib.suppress(FileNotFoundError):
                 self.configuration.unlink()  # its id is free again
+
+
+def _hash(text: str) -> str:
+    return hashlib.sha256(text.encode()).hexdigest()
 
 
 def _signal(*numbers: signal.Signals) -> str:

@@ -10,33 +10,51 @@ from dkv.settings import Durability
 
 Users = Mapping[str, Mapping[str, Any]]
 
-_CHANGEABLE = {"durability", "limits", "timing", "listen", "users"}
+_MERGED = ("limits", "timing", "listen")
+CHANGEABLE = ("durability", *_MERGED, "users")
 _ALL_RIGHTS = {"read": [""], "write": [""], "databases": "all", "admin": True, "scripts": True}
+
+INTERVAL_S = 0.1
+"""The default of `interval`. Its identity tells an omitted argument from a caller's own 0.1."""
 
 
 @dataclass
 class Setup:
-    """Has only values that JSON can hold, and no password."""
+    """Has only values that JSON can hold, and no password.
+
+    In `limits`, `timing` and `listen`, None stands for the default.
+    """
 
     name: str = "local"
     registry: str | None = None
     tls: bool | None = None
     plain: bool = True
     durability: str | dict[str, int] | None = None
-    limits: dict[str, int] = field(default_factory=dict)
-    timing: dict[str, int] = field(default_factory=dict)
-    listen: dict[str, str | list[str]] = field(default_factory=dict)
+    limits: dict[str, int | None] = field(default_factory=dict)
+    timing: dict[str, int | None] = field(default_factory=dict)
+    listen: dict[str, str | list[str] | None] = field(default_factory=dict)
     users: dict[str, dict[str, Any]] = field(default_factory=dict)
     faults: bool = False
     systemd: bool = False
     remote_directory: str = ""
 
+    def named(self) -> list[str]:
+        """The changeable settings that have a value."""
+        return [name for name in CHANGEABLE if getattr(self, name)]
+
     def update(self, given: "Setup") -> list[str]:
-        """Takes the values of `given` that are not defaults. Returns the names of the new ones."""
+        """Takes the values of `given` that are not defaults. Returns the names of the new ones.
+
+        `limits`, `timing` and `listen` change key by key, but `users` is replaced as a whole.
+        """
         defaults, present = asdict(Setup()), asdict(self)
         present["durability"] = self.durability or "always"
         new = {k: v for k, v in asdict(given).items() if v not in (defaults[k], present[k])}
-        if name := min(new.keys() - _CHANGEABLE, default=None):
+        for group in _MERGED:
+            merged = _without_none(present[group] | new.pop(group, {}))
+            if merged != _without_none(present[group]):
+                new[group] = merged
+        if name := min(new.keys() - CHANGEABLE, default=None):
             raise PreconditionError(
                 f"this cluster was started with {name}={present[name]!r}, which cannot change: "
                 "leave the argument out, or use another directory"
@@ -47,24 +65,44 @@ class Setup:
     def options(self, bound: str) -> dict[str, Any]:
         """The optional keys for a node that binds the IP address `bound`; "" for its own."""
         ports = ("grpc", "plain") if self.plain else ("grpc",)
-        listen = {**dict.fromkeys(ports if bound else (), bound), **self.listen}
+        listen = {**dict.fromkeys(ports if bound else (), bound), **_without_none(self.listen)}
         return {
             "durability": self.durability or "always",
-            "limits": self.limits,
-            "timing": self.timing,
+            "limits": _without_none(self.limits),
+            "timing": _without_none(self.timing),
             **({"listen": listen} if listen else {}),
             **({"users": {tls.CLIENT: _ALL_RIGHTS, **self.users}} if self.users else {}),
         }
 
 
-def durability_field(durability: Durability | None, interval: float) -> str | dict[str, int] | None:
+def _without_none(values: Mapping[str, Any]) -> dict[str, Any]:
+    return {key: value for key, value in values.items() if value is not None}
+
+
+def limits_field(limits: Mapping[str, Any] | None, *, attaches: bool) -> dict[str, int | None]:
+    """Only a program that `attaches` can reset a limit with None."""
+    given = dict(limits or {})
+    reset = {key for key in settings.RANGES if attaches and given.get(key) is None}
+    settings.checked({key: value for key, value in given.items() if key not in reset})
+    return given
+
+
+def durability_field(
+    durability: Durability | None, interval: float, former: object
+) -> str | dict[str, int] | None:
+    """If the `former` durability has an interval, either argument keeps the other's value."""
+    if isinstance(former, dict):
+        if durability == "interval" and interval is INTERVAL_S:
+            return former
+        if durability is None and interval is not INTERVAL_S:
+            durability = "interval"
     milliseconds = settings.interval_ms("always" if durability is None else durability, interval)
     return {"interval": milliseconds} if durability == "interval" else durability
 
 
 def listen_field(
-    listen: Mapping[str, str | list[str]] | None, standalone: bool
-) -> dict[str, str | list[str]]:
+    listen: Mapping[str, str | list[str] | None] | None, standalone: bool
+) -> dict[str, str | list[str] | None]:
     result = {**({"plain_mode": "standalone"} if standalone else {}), **(listen or {})}
     if standalone and str(result["plain_mode"]).lower() != "standalone":
         raise InvalidArgumentError(

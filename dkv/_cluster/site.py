@@ -83,6 +83,9 @@ class Site(ABC, Generic[_Runner]):
         """Whether no node has this id, and no former node has left its data under it."""
         return id not in self.processes and not (self.directory / id).exists()
 
+    def check_restart(self, nodes: Iterable[str]) -> None:
+        """Raises `PreconditionError` if `start` would refuse one of these nodes."""
+
     def opened(self) -> None:
         """Called when all nodes are ready for the first time."""
 
@@ -179,12 +182,15 @@ class Site(ABC, Generic[_Runner]):
             nodes = {id: [one.host] for id, one in self.processes.items() if id not in present}
             tls.issue(directory, nodes, {tls.CLIENT} - present)
         for process in self.processes.values():
-            certificates = process.tls_name if self.tls else None
-            text = self._configuration(process, process.data_name, certificates)
-            if self.setup.users:
-                process.configuration.touch()
-                process.configuration.chmod(0o600)
-            process.configuration.write_text(text)
+            self._write_configuration(process)
+
+    def _write_configuration(self, process: _Runner) -> None:
+        certificates = process.tls_name if self.tls else None
+        text = self._configuration(process, process.data_name, certificates)
+        if self.setup.users:
+            process.configuration.touch()
+            process.configuration.chmod(0o600)
+        process.configuration.write_text(text)
 
     def _configuration(self, process: Runner, data: Directory, tls: Directory | None) -> str:
         """The text of a node's file, with these directories."""
@@ -192,6 +198,10 @@ class Site(ABC, Generic[_Runner]):
         options = self.setup.options(process.listen) | ({"tls": str(tls)} if tls else {})
         lines = [f"{key}: {_yaml(value)}" for key, value in options.items()]
         return "\n".join([*own, *self._cluster_lines(process), OPTIONS, *lines, ""])
+
+    def _join_line(self) -> str:
+        some = [self.processes[id].address for id in self.ring.nodes if id in self.processes]
+        return f"join: {_yaml(','.join(some[:SEEDS_MAX]))}"
 
     def _cluster_lines(self, process: Runner) -> list[str]:
         """The lines that tell a node which cluster it belongs to.
@@ -204,8 +214,7 @@ class Site(ABC, Generic[_Runner]):
             if found:
                 return before.splitlines()[2:]
         if self.was_changed or process.id in self.joining:
-            some = [self.processes[id].address for id in self.ring.nodes if id in self.processes]
-            return [f"join: {_yaml(','.join(some[:SEEDS_MAX]))}"]
+            return [self._join_line()]
         lines = [
             f"cluster: {_yaml(self.setup.name)}",
             *([f"cluster_id: {_yaml(self.cluster_id)}"] if self.cluster_id else []),
