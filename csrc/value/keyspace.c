@@ -73,15 +73,6 @@ static bool is_sure_to_change(const dkv_command *command, dkv_args args) {
     return true;
 }
 
-bool dkv_command_reads(const dkv_command *command, dkv_args args) {
-    static const char *const ends[] = {"ex", "px", "exat", "pxat"};
-    if (command->effect != DKV_EFFECT_SETS) return command->reads;
-    for (size_t i = 0; args.n == DKV_SET_OPTIONS_AT + 2 && i < sizeof ends / sizeof *ends; i++) {
-        if (dkv_slice_is_word(args.at[DKV_SET_OPTIONS_AT], ends[i])) return false;
-    }
-    return args.n != DKV_SET_OPTIONS_AT;
-}
-
 int dkv_command_keys(const dkv_command *command, uint8_t database, dkv_args args,
                      dkv_key_visit *visit, void *user) {
     walk w = {args,

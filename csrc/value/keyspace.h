@@ -32,10 +32,6 @@ int dkv_commands_keys(uint8_t database, dkv_slice commands, dkv_key_visit *visit
 int dkv_command_keys(const dkv_command *command, uint8_t database, dkv_args args,
                      dkv_key_visit *visit, void *user);
 
-/* Whether the command needs the right to read its keys. A SET needs none if its only option is an
- * end, so that a long value has the rights of a short one, which travels as a put. */
-bool dkv_command_reads(const dkv_command *command, dkv_args args);
-
 /* Whether it is a SORT that reads further keys, which only its run can name. */
 bool dkv_command_has_patterns(const dkv_command *command, dkv_args args);
 

@@ -2,8 +2,16 @@
 
 #include <stdio.h>
 
-#include "value/keyspace.h"
 #include "value/listings.h"
+
+bool dkv_command_reads(const dkv_command *command, dkv_args args) {
+    static const char *const ends[] = {"ex", "px", "exat", "pxat"};
+    if (command->effect != DKV_EFFECT_SETS) return command->reads;
+    for (size_t i = 0; args.n == DKV_SET_OPTIONS_AT + 2 && i < sizeof ends / sizeof *ends; i++) {
+        if (dkv_slice_is_word(args.at[DKV_SET_OPTIONS_AT], ends[i])) return false;
+    }
+    return args.n != DKV_SET_OPTIONS_AT;
+}
 
 /* For the first command of a valid list, which has this row. */
 static bool first_reads(const dkv_command *command, dkv_slice list) {

@@ -82,6 +82,10 @@ typedef struct dkv_needs {
     uint8_t level;   /* the highest feature level of the commands */
 } dkv_needs;
 
+/* Whether the command needs the right to read its keys. A SET needs none if its only option is an
+ * end, so that a long value has the rights of a short one, which travels as a put. */
+bool dkv_command_reads(const dkv_command *command, dkv_args args);
+
 /* A list needs the right to read if it needs no other one. Bytes that are no list need all
  * rights, and no level. */
 dkv_needs dkv_commands_needs(dkv_slice commands);
