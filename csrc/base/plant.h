@@ -103,6 +103,9 @@
     X(PRODUCER_IN_RESERVE)  /* a script that adds may use the reserve of a full store */           \
     X(UNPAID_NOTE)          /* a pop does not pay for the note of its job */                       \
     X(POP_WITHOUT_ROOM)     /* pops go as far into the reserve as the notes of their jobs */       \
+    X(READ_NEEDS_ROOM)      /* a full disk refuses rounds that only read */                        \
+    X(DELETE_AT_ONCE)       /* deletions do not wait until merge has made room */                  \
+    X(NO_OVERDRAFT)         /* the copy of a long job must fit into the reserve for pops */        \
     X(FORGET_ALONE)         /* nodes forget deletions that a node which is away does not know */   \
     X(TAKE_FORGOTTEN)       /* a node takes a late record of a key whose deletion it forgot */     \
     X(COUNT_FORGOTTEN)      /* a comparison fails if only one node has forgotten a deletion */     \
@@ -344,6 +347,8 @@
     X(TRUST_PRESENT)        /* a page that is present counts as marked */                          \
     X(MARK_AT_START)        /* the pages that a start finds are marked */                          \
     X(KEEP_TORN_ROOT)       /* recovery keeps a root behind a gap in the torn tail */              \
+    X(TRUST_CACHED_TAIL)    /* recovery on a full disk syncs a tail without writing it again */    \
+    X(KEEP_TORN_TAIL)       /* recovery on a full disk keeps a tail with a gap in it */            \
     X(KEEP_MARKS)           /* a damaged page does not void the marks */                           \
     X(BUILD_ON_HOLE)        /* a base with a damaged page counts as whole */                       \
     X(SYNC_WITH_HOLE)       /* a share is in sync again although a page is missing */              \

@@ -52,6 +52,7 @@ typedef struct dkv_coordinator {
     int64_t reclaims_ns;       /* no pass of reclaim.c begins before this time */
     int64_t unsure_ns;         /* until then, a replica may not be in sync; see inquiry.c */
     int64_t frees_until_ns;    /* pops have lately made room, see write_check.c */
+    int64_t deletes_until_ns;  /* likewise deletions */
     dkv_journal journal;
     dkv_lanes lanes;
     /* See caches.h. The first two are tasks, or NULL: */

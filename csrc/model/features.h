@@ -47,6 +47,7 @@
  *                     FOLLOW and REPORTS (watch/feed.h); Forward.wants_end, Message.told_end
  *                     ordinary writes that await all replicas: Forward.awaits_all, Message.missing
  *   5       0.5.0     META 7
+ *                     DKV_USE_READ as `first_use`
  *
  * The level of a released version is closed: only the highest level can grow, until its release.
  *
@@ -105,6 +106,7 @@ typedef enum dkv_feature {
     DKV_FEATURE_TRACKING = 4,
     DKV_FEATURE_LONG_VALUES = 4,
     DKV_FEATURE_AWAITED_PUTS = 4,
+    DKV_FEATURE_READ_USE = 5,
 } dkv_feature;
 
 /* Whether a cluster, a store or a build with this level has the feature. */

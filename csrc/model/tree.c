@@ -6,6 +6,7 @@
 #define ROOT_HEAD 8u
 #define PART_HEAD 12u
 #define LOCK_HEAD 28u
+#define STATE_SCAFFOLD 2u   /* the first byte of a staged state that is not complete */
 #define STATE_HEAD 10u      /* present 1, type 1, end 8 */
 #define NUMBER_BITS_MAX 56u /* so sums of the children of a page hardly overflow */
 
@@ -168,6 +169,12 @@ static int read_roots(uint32_t type, dkv_slice value, dkv_root roots[2]) {
         if (dkv_type_is_root(head.data[1]) && !dkv_root_read(states[i], &roots[n++])) return -1;
     }
     return n;
+}
+
+bool dkv_lock_has_scaffold(uint32_t type, dkv_slice value) {
+    dkv_slice states[2];
+    return type == DKV_TYPE_ROOT_LOCK && dkv_root_lock_read(value, states) && states[1].len &&
+           states[1].data[0] == STATE_SCAFFOLD;
 }
 
 static int visit_root(const dkv_root *root, dkv_child_visit *visit, void *user) {

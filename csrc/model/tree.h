@@ -115,6 +115,10 @@ int dkv_root_write(dkv_buf *to, const dkv_root *root);
 /* The two states in a lock of the type DKV_TYPE_ROOT_LOCK. The second one may have no bytes. */
 bool dkv_root_lock_read(dkv_slice value, dkv_slice states[2]);
 
+/* Whether this is a lock to which a heavy request is still adding pages (transaction/scaffold.h).
+ */
+bool dkv_lock_has_scaffold(uint32_t type, dkv_slice value);
+
 /* ---- inner pages ---- */
 
 /* Takes the first child from `rest`, which begins as the page without its first byte. False if

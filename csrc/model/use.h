@@ -14,10 +14,10 @@
  *    scheduler takes its due jobs like that, and then pushes them. So such a script pays for any
  *    write.
  * 4. Merge and sweeps soon free what pops have left behind. So from TAKE on, a request waits for
- *    room before it is refused, and so does REGISTER while pops go on
- *    (coordinator/request/write_check.c).
+ *    room before it is refused. REGISTER waits only while pops go on, and DELETE at level ALL
+ *    only while deletions do (coordinator/request/write_check.c).
  * 5. Nodes tell their peers which uses their disks still admit. Below feature level 4 they cannot,
- *    and only deletions use the reserve. */
+ *    and only deletions use the reserve. Below level 5 they cannot tell that they refuse these. */
 #ifndef DKV_MODEL_USE_H
 #define DKV_MODEL_USE_H
 
@@ -27,6 +27,7 @@ typedef enum dkv_use {
     DKV_USE_TAKE,     /* pops, moves or delivers */
     DKV_USE_FINISH,   /* acknowledges, removes, trims, sets an expiry, or notes a job */
     DKV_USE_DELETE,   /* stores no value */
+    DKV_USE_READ,     /* stores nothing, so every disk admits it */
 } dkv_use;
 
 /* The writes that an earlier request has paid for. */

@@ -37,8 +37,10 @@ int dkv_replica_write_err(const dkv_replica *replica) {
 }
 
 uint8_t dkv_replica_stated_use(const dkv_replica *replica) {
-    bool states = dkv_has(replica->options.features->level, DKV_FEATURE_USES);
-    return states ? (uint8_t)dkv_store_first_use(replica->options.store) : 0;
+    uint8_t level = replica->options.features->level;
+    dkv_use use = dkv_store_first_use(replica->options.store);
+    if (use == DKV_USE_READ && !dkv_has(level, DKV_FEATURE_READ_USE)) use = DKV_USE_DELETE;
+    return dkv_has(level, DKV_FEATURE_USES) ? (uint8_t)use : 0;
 }
 
 void dkv_replica_log_conflict(const dkv_moment *at, dkv_version version) {

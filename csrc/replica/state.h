@@ -129,7 +129,7 @@ int dkv_replica_write_err(const dkv_replica *replica);
 /* The use that the cluster's feature level gives to a write which stores a value. */
 static inline dkv_use dkv_replica_granted_use(const dkv_replica *replica, dkv_use use) {
     if (!dkv_has(replica->options.features->level, DKV_FEATURE_USES)) return DKV_USE_ADD;
-    return use < DKV_USE_FINISH ? use : DKV_USE_FINISH;
+    return use == DKV_USE_DELETE ? DKV_USE_FINISH : use;
 }
 
 /* For dkv_hello.first_use. */

@@ -108,9 +108,15 @@ static bool has_field_of_level_4(const dkv_message *message) {
     }
 }
 
+static bool refuses_deletions(const dkv_message *message) {
+    if (message->kind == DKV_MSG_PONG) return message->pong.first_use == DKV_USE_READ;
+    return message->kind == DKV_MSG_APPLY_REPLY && message->apply_reply.first_use == DKV_USE_READ;
+}
+
 /* The feature level that a program needs to understand the message. */
 static uint8_t level_of(const dkv_message *message) {
     uint8_t level = dkv_message_feature_level(message->kind);
+    if (refuses_deletions(message)) return DKV_FEATURE_READ_USE;
     if (has_field_of_level_4(message)) return 4;
     if (has_field_of_level_3(message)) return 3;
     if (message->kind == DKV_MSG_FETCH_REPLY && message->fetch_reply.is_behind) return 2;

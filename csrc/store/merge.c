@@ -115,7 +115,10 @@ static bool is_worth(const dkv_store *store, const dkv_segment *segment, uint64_
     if (segment->damaged || dead > kept) return true;
     if (is_small && dkv_segments_left(&store->segments) < DKV_SPACE_SLOTS_FEW) return true;
     if (caches_lack_space(store) && dead > own + segment->end / DKV_MERGE_CACHES_PART) return true;
-    return space_is_low && dead > own + segment->end / DKV_MERGE_LEAST_PART;
+    if (!space_is_low) return false;
+    /* In a long log, deletions use up their reserve before any segment has that least part. */
+    bool takes_any = dkv_space_is_low(&store->space, store->append.appended, DKV_SPACE_FINISH);
+    return dead > own + (takes_any ? 0 : segment->end / DKV_MERGE_LEAST_PART);
 }
 
 /* True if most records of the segment were replaced soon after they were written. See rule 3. */

@@ -227,6 +227,8 @@ static int recover_store(dkv_store *store, const dkv_directory *dir,
     if (err) return err;
     if (report->clean) continue_last(store);
     ask_space(store, dir);
+    /* The overdraft of the last run is not stored, and the copy of its job may still be here. */
+    if (store->pages.total.count) dkv_space_overdraw(&store->space, store->append.appended);
     store->meta.newest_segment = newest_with_content(&store->segments);
     store->meta.confirms_unsynced = options->durability == DKV_DURABILITY_INTERVAL;
     store->meta.run = options->run_id; /* durable before any peer hears of it */
@@ -243,6 +245,24 @@ static int recover_store(dkv_store *store, const dkv_directory *dir,
     return DKV_OK;
 }
 
+/* `dir` is not listed yet. */
+static int try_open(const dkv_store_options *options, dkv_directory dir, dkv_store **out,
+                    dkv_store_report *report) {
+    dkv_store *store = store_new(options);
+    if (!store) return DKV_ERR_NO_MEMORY;
+    int err = dkv_directory_list(&dir);
+    if (!err) err = identify(store, &dir, options, report);
+    dir.clean_end = store->meta.clean_end;
+    if (!err) err = recover_store(store, &dir, options, report);
+    free(dir.files);
+    if (err) {
+        dkv_store_del(store);
+        return err;
+    }
+    *out = store;
+    return DKV_OK;
+}
+
 int dkv_store_open(const dkv_store_options *options, dkv_disk_run run, void *disk, dkv_store **out,
                    dkv_store_report *report) {
     dkv_directory dir = {.run = run,
@@ -251,21 +271,16 @@ int dkv_store_open(const dkv_store_options *options, dkv_disk_run run, void *dis
                          .progress_user = options->progress_user};
     dkv_store_report found = {0};
     int err = check_options(options);
-    if (err) return err;
-    dkv_store *store = store_new(options);
-    if (!store) return DKV_ERR_NO_MEMORY;
-    err = dkv_directory_list(&dir);
-    if (!err) err = identify(store, &dir, options, &found);
-    dir.clean_end = store->meta.clean_end;
-    if (!err) err = recover_store(store, &dir, options, &found);
-    free(dir.files);
-    if (err) {
-        dkv_store_del(store);
-        return err;
+    if (!err) err = try_open(options, dir, out, &found);
+    if (err == DKV_ERR_NO_SPACE && !found.created) {
+        bool machine_stopped = found.machine_stopped; /* META has the new boot id by now */
+        found = (dkv_store_report){0};
+        dir.keeps_tails = true;
+        err = try_open(options, dir, out, &found);
+        found.machine_stopped |= machine_stopped;
     }
-    *report = found;
-    *out = store;
-    return DKV_OK;
+    if (!err) *report = found;
+    return err;
 }
 
 /* ---- closing ---- */

@@ -18,6 +18,10 @@
  * sync of the old file does not reliably write them. So recovery appends them to a new segment,
  * syncs that, and then cuts off the old tails.
  *
+ * If the disk has no space for these copies, recovery starts again and *keeps* the tails: it writes
+ * their bytes over themselves, and syncs them. That is not possible if a record follows a gap in a
+ * tail, because the next start would take the gap for damage: NO_SPACE.
+ *
  * Places that fail with IO DKV_BAD_RANGE_TRIES times in a row become bad ranges (bad_ranges.h) and
  * count as damage anywhere in the segment. If there are too many, the store cannot be opened: IO.
  *
@@ -37,6 +41,7 @@ typedef struct dkv_directory {
     uint32_t n_files;
     uint32_t n_segments;
     bool has_meta;
+    bool keeps_tails;            /* there is no space to copy them */
     uint64_t clean_end;          /* see dkv_meta */
     dkv_store_progress progress; /* may be NULL */
     void *progress_user;

@@ -113,6 +113,7 @@ static int found_item(dkv_recovery *r, dkv_found_segment *found, const dkv_scan 
      * one, it would find damage at each start. */
     if (record->synced_upto <= scan->item_at) dkv_recovery_confirm(found, record->synced_upto);
     if (scan->item_end > found->valid_end) found->valid_end = scan->item_end;
+    found->inner_gap_at = found->last_gap_at;
     if (record->kind == DKV_LOG_REMOVED) return found_removed(r, location, record->record.value);
     if (record->kind == DKV_LOG_DROPPED) return found_dropped(r, location, record->record.value);
     if (record->kind == DKV_LOG_PAGE) return found_page(r, location, record);

@@ -1,5 +1,8 @@
 /* The last step of recovery: makes the records durable that were not confirmed. */
+#include <stdlib.h>
+
 #include "base/err.h"
+#include "base/plant.h"
 #include "store/recovery.h"
 
 #define FLUSH_BYTES 4194304u /* appended to the new segment before its jobs are performed */
@@ -99,6 +102,49 @@ static int save_tails(dkv_recovery *r) {
     return err;
 }
 
+/* Writes the bytes [from, to) of a segment over themselves, so that the next sync covers them. */
+static int rewrite(dkv_recovery *r, const dkv_segment *segment, uint32_t from, uint32_t to) {
+    uint8_t *bytes = malloc(DKV_CHUNK_BYTES);
+    int err = bytes ? DKV_OK : DKV_ERR_NO_MEMORY;
+    while (!err && from < to) {
+        dkv_disk_job job = {.op = DKV_DISK_READ,
+                            .file = dkv_segment_file(segment),
+                            .offset = from,
+                            .len_bytes = to - from < DKV_CHUNK_BYTES ? to - from : DKV_CHUNK_BYTES,
+                            .data = bytes};
+        err = r->run(r->disk, &job);
+        if (!err && job.done_bytes < job.len_bytes) err = DKV_ERR_IO;
+        job.op = DKV_DISK_WRITE;
+        if (!err && !DKV_PLANTED(TRUST_CACHED_TAIL)) err = r->run(r->disk, &job);
+        from += job.len_bytes;
+    }
+    free(bytes);
+    return err;
+}
+
+/* Extends the confirmed part of a segment to its last valid record. */
+static int keep_tail(dkv_recovery *r, dkv_found_segment *found) {
+    dkv_segment *segment = found->segment;
+    uint32_t end = found->valid_end;
+    bool is_torn = found->inner_gap_at && found->inner_gap_at >= found->confirmed;
+    if (is_torn && !DKV_PLANTED(KEEP_TORN_TAIL)) return DKV_ERR_NO_SPACE;
+    if (end <= found->confirmed) return DKV_OK;
+    int err = rewrite(r, segment, found->confirmed, end);
+    if (!err) err = sync_segment(r, segment);
+    if (err) return err;
+    dkv_segments_grow(&r->store->segments, segment, end - found->confirmed);
+    found->confirmed = segment->written = segment->synced = segment->length = end;
+    /* Nothing in the log confirms these records, so only peers would notice their loss. */
+    r->store->append.synced_end = (uint64_t)segment->number << 32 | end;
+    return DKV_OK;
+}
+
+static int keep_tails(dkv_recovery *r) {
+    int err = DKV_OK;
+    for (uint32_t i = 0; i < r->n_found && !err; i++) err = keep_tail(r, &r->found[i]);
+    return err;
+}
+
 int dkv_recovery_make_durable(dkv_recovery *r) {
     /* The PRESENT record of the new segment will list the existing segments, so none of them may be
      * lost afterwards. */
@@ -107,7 +153,7 @@ int dkv_recovery_make_durable(dkv_recovery *r) {
     /* An earlier recovery may have truncated a segment without making that durable. The conclusions
      * of this recovery depend on the new length, so it has to become durable first. */
     for (uint32_t i = 0; i < r->n_found && !err; i++) err = sync_segment(r, r->found[i].segment);
-    if (!err) err = save_tails(r);
+    if (!err) err = r->dir->keeps_tails ? keep_tails(r) : save_tails(r);
     for (uint32_t i = 0; i < r->n_found && !err; i++) err = cut_tail(r, &r->found[i]);
     return err;
 }

@@ -9,11 +9,12 @@
 typedef struct dkv_found_segment {
     dkv_segment *segment;
     uint32_t file_end;
-    uint32_t confirmed;   /* end of the confirmed part, see recover.h */
-    uint32_t valid_end;   /* end of the last valid record; 0: there is none */
-    uint32_t gap_at;      /* the first place without a valid record; 0: there is none */
-    uint32_t last_gap_at; /* the latest one that the scan has passed */
-    bool is_listed;       /* a PRESENT record with its end was found */
+    uint32_t confirmed;    /* end of the confirmed part, see recover.h */
+    uint32_t valid_end;    /* end of the last valid record; 0: there is none */
+    uint32_t gap_at;       /* the first place without a valid record; 0: there is none */
+    uint32_t last_gap_at;  /* the latest one that the scan has passed */
+    uint32_t inner_gap_at; /* the latest one that a valid record follows */
+    bool is_listed;        /* a PRESENT record with its end was found */
 } dkv_found_segment;
 
 /* The bytes [from, to) of a segment, which contain no valid record. After them there are only zeros
@@ -120,7 +121,7 @@ int dkv_recovery_load_catalogs(dkv_recovery *r);
 int dkv_recovery_scan(dkv_recovery *r);
 
 /* Copies the live records after the confirmed parts of the segments to a new segment, and cuts off
- * what follows these parts. */
+ * what follows these parts. With `keeps_tails`, makes the records durable where they are. */
 int dkv_recovery_make_durable(dkv_recovery *r);
 
 #endif

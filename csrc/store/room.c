@@ -27,6 +27,7 @@ static int check_room(const dkv_store *store, dkv_use use, size_t record_bytes, 
     uint64_t waiting = dkv_append_unconfirmed(&store->append);
     uint64_t most = store->unsynced_max_bytes * slack;
     if (store->append.failed || store->meta.failed) return DKV_ERR_IO;
+    if (use == DKV_USE_READ) return DKV_OK;
     if (store->append.full) return DKV_ERR_NO_SPACE;
     /* Records may be larger than a small segment, so their size counts when they are applied. */
     uint64_t end = store->append.appended + (slack > 1 ? record_bytes : 0);
@@ -45,8 +46,8 @@ int dkv_store_admits_use(const dkv_store *store, dkv_use use, size_t record_byte
 }
 
 dkv_use dkv_store_first_use(const dkv_store *store) {
-    dkv_use use = store->append.full ? DKV_USE_DELETE : DKV_USE_ADD;
-    while (use < DKV_USE_DELETE &&
+    dkv_use use = store->append.full ? DKV_USE_READ : DKV_USE_ADD;
+    while (use < DKV_USE_READ &&
            dkv_space_is_low(&store->space, store->append.appended, need_of(use, false)))
         use++;
     return use;

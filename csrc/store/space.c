@@ -39,6 +39,8 @@ void dkv_space_job_done(dkv_space *space, uint32_t segments_left) {
     space->counted_to = space->asked_at;
     space->lent_bytes -= space->returned_bytes;
     space->returned_bytes = 0;
+    uint64_t missing = dkv_space_lacks(space, space->counted_to, DKV_SPACE_NEW_VALUE);
+    if (missing < space->overdraft_bytes) space->overdraft_bytes = missing;
 }
 
 /* The free space when everything appended is in files. */
@@ -53,7 +55,14 @@ uint64_t dkv_space_lacks(const dkv_space *space, uint64_t appended, dkv_space_ne
     uint64_t free_bytes = left(space, appended);
     uint64_t kept = DKV_PLANTED(SHARE_LAST_SPACE) ? need - DKV_SPACE_STARTED_DELETION : need;
     uint64_t needed = space->unit_bytes / 8 * kept / 2;
+    if (need <= DKV_SPACE_TAKE) lent += space->overdraft_bytes;
     return free_bytes != UINT64_MAX && free_bytes + lent < needed ? needed - free_bytes - lent : 0;
+}
+
+void dkv_space_overdraw(dkv_space *space, uint64_t appended) {
+    uint64_t missing = dkv_space_lacks(space, appended, DKV_SPACE_NEW_VALUE);
+    if (DKV_PLANTED(NO_OVERDRAFT)) return;
+    space->overdraft_bytes = missing < space->unit_bytes ? missing : space->unit_bytes;
 }
 
 uint64_t dkv_space_limit(const dkv_space *space) {
@@ -70,7 +79,7 @@ void dkv_space_use(dkv_space *space, uint64_t bytes) {
 uint64_t dkv_space_for_merge(const dkv_space *space, uint64_t appended) {
     uint64_t free_bytes = left(space, appended);
     if (free_bytes == UINT64_MAX || DKV_PLANTED(SHARE_LAST_SPACE)) return UINT64_MAX;
-    uint64_t kept = RECOVERY_UNITS * space->unit_bytes;
+    uint64_t kept = RECOVERY_UNITS * space->unit_bytes - space->overdraft_bytes;
     return free_bytes > kept ? free_bytes - kept : 0;
 }
 

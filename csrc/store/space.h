@@ -27,6 +27,12 @@
  * Merge only borrows space: when it has copied a segment, it removes it. Therefore up to a unit of
  * copies counts as free until the disk reports the space of the removed segment.
  *
+ * A worker that moves a long job to another key, or notes it there, writes a copy before the
+ * original is freed. A job can be as long as a default segment, which is more than the reserve for
+ * pops. So each part that a heavy request stages *overdraws*: what is missing for new values, up to
+ * one of recovery's units, counts as free for pops and all rows below them. These rows keep their
+ * order and distances, and producers gain nothing. The overdraft shrinks as space comes back.
+ *
  * Limit: other programs may use up this space, or other nodes on the same disk. If they leave
  * nothing at all, deletions fail until somebody frees a few segments. */
 #ifndef DKV_STORE_SPACE_H
@@ -62,6 +68,7 @@ typedef struct dkv_space {
     uint64_t due_at;         /* log position at which to ask the disk again */
     uint64_t lent_bytes;     /* copied by merge; free_bytes does not include the originals' space */
     uint64_t returned_bytes; /* of these: the next answer of the disk may include it */
+    uint64_t overdraft_bytes; /* count as free from DKV_SPACE_TAKE down */
     bool in_flight;
     dkv_disk_job job;
 } dkv_space;
@@ -86,6 +93,9 @@ static inline bool dkv_space_is_low(const dkv_space *space, uint64_t appended,
                                     dkv_space_need need) {
     return dkv_space_lacks(space, appended, need) > 0;
 }
+
+/* Sets the overdraft to what is missing for new values at log position `appended`. */
+void dkv_space_overdraw(dkv_space *space, uint64_t appended);
 
 /* The `used_bytes` from which new values are refused; 0: unknown. */
 uint64_t dkv_space_limit(const dkv_space *space);

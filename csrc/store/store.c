@@ -105,8 +105,11 @@ static int append_whole(dkv_store *store, dkv_key_hash hash, const dkv_record *r
     if (names_pages && !dkv_store_is_whole(store, hash.token, record)) return DKV_LACKS_PAGES;
     dkv_anchor *anchor = dkv_anchors_get(&store->anchors, hash.token);
     int err = anchor ? dkv_store_append(store, hash, &logged, old) : DKV_ERR_NO_MEMORY;
-    if (!err) dkv_anchors_note_record(&store->anchors, anchor, names_pages ? record : NULL);
-    return err;
+    if (err) return err;
+    dkv_anchors_note_record(&store->anchors, anchor, names_pages ? record : NULL);
+    if (dkv_lock_has_scaffold(record->type, record->value))
+        dkv_space_overdraw(&store->space, store->append.appended);
+    return DKV_OK;
 }
 
 int dkv_store_apply(dkv_store *store, const dkv_record *record, uint64_t cookie,

@@ -153,7 +153,7 @@ int dkv_store_admits(const dkv_store *store, dkv_kind kind, size_t record_bytes)
 /* The same for a write that may use a part of the reserve. */
 int dkv_store_admits_use(const dkv_store *store, dkv_use use, size_t record_bytes);
 
-/* The first use for which the disk has space; DELETE if it has none for the others. */
+/* The first use for which the disk has space; READ if it has none for the others. */
 dkv_use dkv_store_first_use(const dkv_store *store);
 
 /* Whether the index has records with this origin of versions, or had fewer than `most` origins

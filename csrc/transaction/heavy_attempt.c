@@ -31,7 +31,9 @@ static int add_named(void *user, const dkv_named_key *named) {
     dkv_key_hash hash = dkv_hash_key(named->database, named->key);
     dkv_slot *slot = dkv_attempt_slot(h->replica, a, named->database, named->key, hash);
     if (!slot) return DKV_ERR_NO_MEMORY;
-    slot->wants_lock |= named->writes && !DKV_PLANTED(LOAD_BEFORE_LOCK);
+    /* A script may only read, and must not fail because the disk has no room for locks. */
+    bool has_room = dkv_store_first_use(h->replica->options.store) <= DKV_USE_FINISH;
+    slot->wants_lock |= named->writes && has_room && !DKV_PLANTED(LOAD_BEFORE_LOCK);
     slot->is_named_to_write |= named->writes;
     dkv_used_key key = {named->database, slot->key, hash, .slot = slot};
     int err = a->n_slots > n ? dkv_transaction_add_key(&h->t, key) : DKV_OK;

@@ -1,5 +1,5 @@
 /* What a full disk and a full index still take (model/use.h). */
-#define FEATURE_LEVEL 4
+#define FEATURE_LEVEL 5
 #include "model/transaction.h"
 #include "redis/requests/allowance.h"
 #include "round_world.h"
@@ -402,9 +402,59 @@ static void a_full_store_does_not_hide_the_limit_of_a_late_script(void) {
     teardown();
 }
 
+static void disks_without_a_free_byte_serve_rounds_that_only_read(void) {
+    prepare();
+    CHECK(!run("RPUSH q job") && !run("RPUSH other job"));
+    for (int i = 0; i < 3; i++) limit_disk(i, 1);
+    advance(3000);
+    CHECK(!run_all("LLEN q; LLEN other") && !run_all("EVAL x 1 q LLEN; LLEN other"));
+    CHECK(!run_script_for_q("LLEN", "") && run_script_for_q("DEL", "") == DKV_ERR_NO_SPACE);
+    teardown();
+}
+
+/* B coordinates. It has more room than its peers, or they have more. */
+static void a_deletion_waits_for_room(void) {
+    for (int roomy = 0; roomy < 3; roomy++) {
+        begin_with_full_disks();
+        for (int i = 0; i < 3; i++) limit_disk(i, i == roomy ? DISK : DISK - 2 * SEGMENT);
+        advance(1000);
+        dkv_request asked = {DKV_OP_DELETE, .key = dkv_slice_of("q"), .level = DKV_LEVEL_QUORUM};
+        const answer *deletion = ask(B, &asked);
+        advance(1000);
+        CHECK(!deletion->times);
+        for (int i = 0; i < 3; i++) limit_disk(i, DISK);
+        CHECK(!await(deletion)->err);
+        teardown();
+    }
+}
+
+/* The note of a job needs three quarters of a segment, and is staged in parts. */
+static void a_long_job_overdraws_the_reserve(void) {
+    enum { ITEMS = SEGMENT / 4 * 3 / ITEM };
+    dkv_slice args[2 + ITEMS] = {dkv_slice_of("RPUSH"), dkv_slice_of("working")};
+    dkv_buf list = {0};
+    begin_with_full_disks();
+    for (size_t i = 0; i < ITEMS; i++) args[2 + i] = dkv_slice_of(long_push());
+    CHECK(!dkv_commands_add(&list, (dkv_args){args, 2 + ITEMS}));
+    dkv_request asked = {.op = DKV_OP_TRANSACTION,
+                         .weight = DKV_WEIGHT_HEAVY,
+                         .paid = DKV_PAID_ANY,
+                         .commands = dkv_buf_slice(&list)};
+    CHECK(!await(ask(B, &asked))->err);
+    dkv_buf_free(&list);
+    CHECK(run(long_push()) == DKV_ERR_NO_SPACE && !run("LPOP q") && !run("DEL working"));
+    CHECK(!run("DEL q"));
+    advance(10000);
+    CHECK(!run(long_push()) && !store_of(B)->space.overdraft_bytes);
+    teardown();
+}
+
 static const check_test tests[] = {
     CHECK_TEST(a_deadline_in_the_wait_for_room_names_the_full_disk),
     CHECK_TEST(or_the_full_index),
+    CHECK_TEST(disks_without_a_free_byte_serve_rounds_that_only_read),
+    CHECK_TEST(a_deletion_waits_for_room),
+    CHECK_TEST(a_long_job_overdraws_the_reserve),
     CHECK_TEST(a_full_store_does_not_hide_the_limit_of_a_late_script),
     CHECK_TEST(a_long_transaction_without_room_is_not_called_too_large),
     CHECK_SLOW_TEST(a_backlog_that_has_filled_the_disks_is_worked_off),

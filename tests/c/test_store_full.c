@@ -1,9 +1,11 @@
 /* The store on a full simulated disk: merge does not loop without progress, and it frees what it
  * can without extra space. */
+#include "base/plant.h"
 #include "store/store_impl.h"
 #include "store_world.h"
 
 static world *new_world(uint64_t seed) {
+    CHECK(dkv_plant_choose(getenv("DKV_PLANT")) == DKV_OK); /* see test_planted.py */
     world_new(seed);
     CHECK(world_open(the_world) == DKV_OK);
     return the_world;
@@ -299,26 +301,85 @@ static uint32_t count_files(world *w) {
     return list.done_bytes;
 }
 
-/* If a store cannot be opened because the disk is full, the attempts leave no files behind and lose
- * nothing. */
-static void failed_open_leaves_no_files(void) {
+static void leave_no_byte(world *w) {
+    dkv_sim_disk_limit(w->disk, dkv_sim_disk_bytes(w->disk));
+}
+
+/* It starts any number of times, leaves no files behind, and writes again when there is room. */
+static void killed_store_starts_without_a_free_byte(void) {
+    for (uint64_t run = 0; run < 20; run++) {
+        world *w = new_world(check_seed + run);
+        dkv_sim_disk_tell_space(w->disk, run % 2);
+        world_write_and_settle(w, 5 * run);
+        for (int i = 0; i < 5; i++) CHECK(world_write(w) == DKV_OK);
+        for (uint64_t steps = dkv_rand_below(&w->rand, 8); steps > 0; steps--) world_step(w);
+        world_stop(w, STOP_KILL);
+        uint32_t files = count_files(w);
+        dkv_position told = {0};
+        for (int i = 0; i < 4; i++) {
+            if (i == 2) CHECK(!dkv_store_close_clean(w->store, dkv_sim_disk_run, w->disk));
+            if (i) world_stop(w, STOP_POWER);
+            leave_no_byte(w);
+            CHECK(world_open(w) == DKV_OK && !w->report.damaged_records && !world_compare(w));
+            CHECK(count_files(w) <= files && dkv_store_has_reached(w->store, told));
+            told = dkv_store_position(w->store);
+        }
+        world_read_all(w);
+        dkv_sim_disk_limit(w->disk, 0);
+        dkv_store_retry(w->store);
+        world_settle(w);
+        world_write_and_settle(w, 20);
+        reopen(w, STOP_POWER);
+        CHECK(world_compare(w) == 0);
+    }
+}
+
+/* After a failed sync, the tail is only in the page cache. What a start has shown must stay. */
+static void kept_tail_survives_a_power_cut(void) {
     world *w = new_world(check_seed);
-    for (int i = 0; i < 60; i++) CHECK(world_write(w) == DKV_OK);
-    world_settle(w);
-    for (int i = 0; i < 5; i++) CHECK(world_write(w) == DKV_OK);
-    while (world_step(w)) continue;
+    CHECK(churn(w, 20, 1) == DKV_OK);
+    settle_counting_reads(w);
+    CHECK(churn(w, 40, 2) == DKV_OK);
+    dkv_sim_disk_fail_syncs(w->disk, 1);
+    for (dkv_disk_job *job; (job = dkv_store_next_job(w->store));) {
+        dkv_sim_disk_run(w->disk, job);
+        dkv_store_job_done(w->store, job);
+    }
+    leave_no_byte(w);
+    reopen(w, STOP_KILL);
+    CHECK(w->report.records == 2);
+    reopen(w, STOP_POWER);
+    CHECK(w->report.records == 2);
+}
+
+/* Records behind a gap have to be copied. The failed attempts leave no files, and lose nothing. */
+static void torn_tail_needs_space(void) {
+    world *w = new_world(check_seed);
+    for (uint64_t i = 1; i <= 3; i++) CHECK(churn(w, 20 * i, i) == DKV_OK);
+    settle_counting_reads(w);
     world_stop(w, STOP_KILL);
+    CHECK(!dkv_sim_disk_flip(w->disk, (dkv_disk_file){DKV_FILE_SEGMENT, .number = 1}, 3000, 0));
     uint64_t bytes = dkv_sim_disk_bytes(w->disk);
     uint32_t files = count_files(w);
-    dkv_sim_disk_limit(w->disk, bytes);
+    leave_no_byte(w);
     for (int i = 0; i < 5; i++) {
         CHECK(world_open(w) == DKV_ERR_NO_SPACE);
         dkv_sim_disk_kill(w->disk);
         CHECK(count_files(w) == files && dkv_sim_disk_bytes(w->disk) == bytes);
     }
     dkv_sim_disk_limit(w->disk, 0);
-    CHECK(world_open(w) == DKV_OK && w->report.damaged_records == 0 && world_compare(w) == 0);
-    world_read_all(w);
+    CHECK(world_open(w) == DKV_OK && w->report.damaged_records == 0 && w->report.records == 2);
+}
+
+/* In a long log, the deletions that fit into the reserve leave very little dead in each segment. */
+static void merge_frees_anything_before_deletions_stop(void) {
+    world *w = new_world(check_seed);
+    reopen_with(w, 1 << 20, 0);
+    dkv_sim_disk_tell_space(w->disk, true);
+    dkv_sim_disk_limit(w->disk, 6 << 20);
+    CHECK(delete_kept(w, 20, fill_to_the_end(w)) == DKV_OK);
+    settle_counting_reads(w);
+    CHECK(merge_all(w) > 0);
 }
 
 /* While the disk is full, merge does not read records that it cannot copy, however far behind it is
@@ -550,7 +611,10 @@ static const check_test tests[] = {
     CHECK_TEST(merge_searches_rarely),
     CHECK_TEST(started_writes_are_accepted),
     CHECK_TEST(merge_frees_a_full_disk),
-    CHECK_TEST(failed_open_leaves_no_files),
+    CHECK_TEST(killed_store_starts_without_a_free_byte),
+    CHECK_TEST(kept_tail_survives_a_power_cut),
+    CHECK_TEST(torn_tail_needs_space),
+    CHECK_TEST(merge_frees_anything_before_deletions_stop),
     CHECK_TEST(records_are_written_without_zeros_if_space_is_short),
     CHECK_TEST(store_starts_without_space_for_zeros),
     CHECK_TEST(abandoned_record_stops_nothing),

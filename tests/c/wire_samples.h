@@ -315,7 +315,7 @@ static inline dkv_sums any_sums_reply(void) {
 static inline void fill_apply_reply(dkv_message *m) {
     m->apply_reply.err = below(2) ? any_err() : 0;
     m->apply_reply.write_err = below(2) ? DKV_ERR_NO_SPACE : 0;
-    if (m->apply_reply.write_err) m->apply_reply.first_use = (uint8_t)below(DKV_USE_DELETE + 1);
+    if (m->apply_reply.write_err) m->apply_reply.first_use = (uint8_t)below(DKV_USE_READ + 1);
     m->apply_reply.not_in_sync = below(2);
     m->apply_reply.held = (dkv_held)below(4);
     if (m->apply_reply.held != DKV_HELD) m->apply_reply.newer = any_version();

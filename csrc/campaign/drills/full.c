@@ -42,6 +42,20 @@ static void end_somehow(campaign *c, uint16_t node) {
     }
 }
 
+/* Kills the node while other programs have taken the rest of its disk. It must start again. */
+static bool starts_without_space(campaign *c, uint16_t node, uint64_t capacity,
+                                 dkv_violation *out) {
+    dkv_node *running = dkv_world_node(c->world, node);
+    if (!running || dkv_store_durability(dkv_node_store(running)) == DKV_DURABILITY_MEMORY)
+        return true; /* a kill would leave no store to open */
+    dkv_world_kill(c->world, node);
+    dkv_world_capacity(c->world, node, 1);
+    int err = dkv_world_start(c->world, node);
+    dkv_world_capacity(c->world, node, capacity);
+    return err != DKV_ERR_NO_SPACE || dkv_check_fail(out, DKV_RULE_STAYS_FULL, NO_OP, NO_OP,
+                                                     "node %u does not start on a full disk", node);
+}
+
 static bool stays(unsigned i) {
     return i % 8 == 7;
 }
@@ -51,11 +65,13 @@ static bool stays(unsigned i) {
  * `expire`: the values that are not to stay get a time to live. */
 static bool fill_disk(campaign *c, uint16_t node, const unsigned *keys, bool expire, int *err,
                       dkv_violation *out) {
+    uint64_t capacity = 0;
     for (unsigned i = 0; i < FULL_KEYS; i++) {
         if (i == FULL_KEYS / 4) {
             uint64_t room = (uint64_t)c->segment_bytes * (38 + below(c, 8)) / 8;
             dkv_world_tell_space(c->world, node, true);
-            dkv_world_capacity(c->world, node, dkv_world_disk_bytes(c->world, node) + room);
+            capacity = dkv_world_disk_bytes(c->world, node) + room;
+            dkv_world_capacity(c->world, node, capacity);
         }
         uint64_t number;
         dkv_level level = i < FULL_KEYS / 4 ? DKV_LEVEL_ALL : DKV_LEVEL_QUORUM;
@@ -71,6 +87,7 @@ static bool fill_disk(campaign *c, uint16_t node, const unsigned *keys, bool exp
         *err = dkv_campaign_perform(c, put, keys[RENEWED], &number);
         if (*err) return false;
     }
+    if (below(c, 2) && !starts_without_space(c, node, capacity, out)) return false;
     end_somehow(c, node);
     return dkv_campaign_advance(c, (int64_t)below(c, 10000) * MS, false, err, out);
 }

@@ -17,7 +17,7 @@ static inline void dkv_step_prepare(dkv_update *update, const dkv_request *asked
     dkv_step step;
     dkv_step_kind kind = dkv_step_of(asked, &step) ? step.kind : DKV_STEP_NONE;
     update->step = (uint8_t)kind;
-    update->use = asked->use;
+    update->use = kind == DKV_STEP_PEEK || kind == DKV_STEP_CHECK ? DKV_USE_READ : asked->use;
     update->needs_space = kind == DKV_STEP_LOCK || kind == DKV_STEP_COMMIT ||
                           kind == DKV_STEP_BEGIN || (kind == DKV_STEP_STAGE && step.has_state);
 }

@@ -122,7 +122,7 @@ static bool is_as_full(const dkv_replica *replica, uint16_t peer) {
     dkv_use own = dkv_store_first_use(replica->options.store);
     dkv_use other = dkv_peers_first_use(replica->options.peers, peer);
     if (other == DKV_USE_ADD || !dkv_store_is_almost_full(replica->options.store)) return false;
-    return own <= DKV_USE_TAKE || other >= own;
+    return own <= DKV_USE_TAKE || other >= own || other == DKV_USE_DELETE;
 }
 
 /* To the first live replica after this node, if there is one. */

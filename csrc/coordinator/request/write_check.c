@@ -6,15 +6,33 @@
 
 #define ROOM_WAIT_MS 3000u /* less than the usual timeouts, so that the client learns the cause */
 #define ROOM_POLL_MS 10u
-#define FREES_MS 1000u /* for so long after a pop, REGISTER expects that room will come */
+#define FREES_MS 1000u    /* for so long after a pop, REGISTER expects that room will come */
+#define DELETES_MS 60000u /* and DELETE after a deletion that a full disk has admitted */
 
 dkv_kind dkv_write_record_kind(const write_request *w) {
     bool has_value = w->update ? w->update->needs_space : w->r.op == DKV_OP_PUT;
     return has_value ? DKV_KIND_VALUE : DKV_KIND_TOMBSTONE;
 }
 
+static bool meets_full_disk(const dkv_replica *replica, const write_request *w) {
+    for (unsigned i = 0; i < w->r.n; i++) {
+        dkv_use first = dkv_replica_is_own(&w->r, i)
+                            ? dkv_store_first_use(replica->options.store)
+                            : dkv_peers_first_use(replica->options.peers, w->r.list[i]);
+        if (first > DKV_USE_ADD) return true;
+    }
+    return false;
+}
+
+/* Such a round writes only if the replicas differ. */
+static bool only_reads(const write_request *w) {
+    return w->update && (!dkv_op_writes(w->r.op) || w->update->use == DKV_USE_READ) &&
+           !DKV_PLANTED(READ_NEEDS_ROOM);
+}
+
 static dkv_use use_of(const dkv_replica *replica, const write_request *w) {
-    if (dkv_write_record_kind(w) == DKV_KIND_TOMBSTONE) return DKV_USE_DELETE;
+    if (dkv_write_record_kind(w) == DKV_KIND_TOMBSTONE)
+        return only_reads(w) ? DKV_USE_READ : DKV_USE_DELETE;
     return w->update ? dkv_replica_granted_use(replica, w->update->use) : DKV_USE_ADD;
 }
 
@@ -78,15 +96,30 @@ bool dkv_write_meets_full_store(const dkv_replica *replica, const write_request 
     return false;
 }
 
+/* Whether merge or sweeps will probably make the room that the write lacks. */
+static bool expects_room(const dkv_coordinator *self, const dkv_moment *at, const write_request *w,
+                         dkv_use use) {
+    if (use == DKV_USE_REGISTER) return at->now_ns < self->frees_until_ns;
+    if (use != DKV_USE_DELETE) return use != DKV_USE_READ;
+    if (w->replica_err != DKV_ERR_NO_SPACE || w->asked.is_step || DKV_PLANTED(DELETE_AT_ONCE))
+        return false;
+    /* One disk that other programs have filled must not delay each error at level ALL. */
+    return w->r.level != DKV_LEVEL_ALL || at->now_ns < self->deletes_until_ns;
+}
+
 /* Rule 4 of model/use.h. A round needs the own store. */
 int64_t dkv_write_awaits_room(dkv_replica *replica, const dkv_moment *at, const write_request *w) {
+    dkv_coordinator *self = replica->coordinator;
     dkv_use use = use_of(replica, w);
-    int64_t *frees_until_ns = &replica->coordinator->frees_until_ns;
-    if (use == DKV_USE_TAKE) *frees_until_ns = at->now_ns + dkv_ns_of_ms(FREES_MS);
-    if (!dkv_err_is_full(w->replica_err) || use == DKV_USE_ADD || use == DKV_USE_DELETE) return 0;
-    if (use == DKV_USE_REGISTER && at->now_ns >= *frees_until_ns) return 0;
-    bool is_own_full = w->r.own_place >= 0 && w->r.progress[w->r.own_place] == FAILED;
-    if (!is_own_full && dkv_replica_reaches(&w->r, DKV_SET(NOT_ASKED))) return 0;
+    if (use == DKV_USE_TAKE) self->frees_until_ns = at->now_ns + dkv_ns_of_ms(FREES_MS);
+    if (use == DKV_USE_ADD) return 0;
+    bool is_own_full = w->update && w->r.own_place >= 0 && w->r.progress[w->r.own_place] == FAILED;
+    if (!is_own_full && dkv_replica_reaches(&w->r, DKV_SET(NOT_ASKED))) {
+        if (use == DKV_USE_DELETE && meets_full_disk(replica, w))
+            self->deletes_until_ns = at->now_ns + dkv_ns_of_ms(DELETES_MS);
+        return 0;
+    }
+    if (!dkv_err_is_full(w->replica_err) || !expects_room(self, at, w, use)) return 0;
     int64_t next_ns = at->now_ns + dkv_ns_of_ms(ROOM_POLL_MS);
     bool is_late = next_ns >= w->begun_ns + dkv_ns_of_ms(ROOM_WAIT_MS);
     return is_late || next_ns >= w->r.deadline_ns ? 0 : next_ns;
