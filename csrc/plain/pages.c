@@ -5,7 +5,9 @@
  * LINGER_MS after the last one, for the next call of a SCAN loop.
  *
  * A node that was away lacks keys until it has caught up, and FLUSHDB would leave these behind. So
- * a listing first asks the live replicas with `if_current`, and only then takes any page.
+ * a listing first asks the live replicas with `if_current`. If none is current, it unites the pages
+ * of all that answer (page_union.h). FLUSHDB then keeps doing so: the replicas for which it makes
+ * room still lack keys.
  *
  * A listing asks each node once for its gaps, and skips them.
  *
@@ -18,6 +20,7 @@
 
 #include "base/err.h"
 #include "dkv.pb-c.h"
+#include "plain/page_union.h"
 #include "plain/plain.h"
 #include "wire/wire.h"
 
@@ -35,6 +38,7 @@ typedef struct listing {
     dkv_redis_pages *pages;
     unsigned tried;             /* a bit for each replica that was asked for the next page */
     bool takes_any;             /* no replica that is current has sent it */
+    dkv_page_union united;      /* what the others have sent */
     dkv_plain_source *source;   /* the other node that is being asked */
     uint16_t node;              /* the latest one that was asked */
     int64_t begun_ns, asked_ns; /* for the next page: first, and last */
@@ -101,6 +105,7 @@ void dkv_plain_end_pages(dkv_redis_session *s, dkv_redis_pages *pages) {
     dkv_plain *plain = dkv_plain_of(s)->plain;
     listing *l = pages->owners;
     free(l->gaps);
+    dkv_page_union_free(&l->united);
     free(l);
     if (--plain->n_listings > 0) return;
     plain->hangs_up_ns = plain->host->now_ns + dkv_ns_of_ms(LINGER_MS);
@@ -141,7 +146,11 @@ static void move_on(listing *l, const dkv_page *page) {
     dkv_key_hash *from = &l->pages->request.from;
     *from = page->next;
     l->pages->is_last = page->is_last;
-    l->has_told[l->node] = true;
+    l->pages->has_page = true;
+    l->has_told[l->node] |= l->pages->request.with_gaps;
+    l->tried = 0;
+    l->takes_any &= l->pages->deletes;
+    l->begun_ns = 0;
     add_gaps(l, page->gaps, page->n_gaps);
     while (!l->pages->is_last && l->n_gaps && l->gaps[l->n_gaps - 1].first <= from->token) {
         uint64_t last = l->gaps[--l->n_gaps].last;
@@ -160,11 +169,30 @@ static void turn_to(listing *l, uint16_t node) {
     l->node = node;
     l->asked_ns = l->c->plain->host->now_ns;
     if (!l->begun_ns) l->begun_ns = l->asked_ns;
-    l->pages->request.with_gaps = !l->has_told[node];
+    l->pages->request.with_gaps = !l->has_told[node] && !l->takes_any;
     l->pages->request.if_current = !l->takes_any;
 }
 
 /* ---- asking ---- */
+
+/* Its keys are in l->pages. NO_MEMORY. */
+static int take_page(listing *l, const dkv_page *page) {
+    if (l->takes_any) return dkv_page_union_add(&l->united, l->node, l->pages, page);
+    move_on(l, page);
+    return DKV_OK;
+}
+
+/* No replica is left to ask. */
+static int unite_pages(listing *l, const dkv_placement *placement) {
+    if (!l->united.n_pages) return DKV_ERR_UNAVAILABLE;
+    dkv_replicas replicas;
+    dkv_placement_find(placement, l->pages->request.from.token, &replicas);
+    unsigned majority = (unsigned)__builtin_popcount(replicas.reads) / 2 + 1;
+    int err = dkv_page_union_get(&l->united, l->pages->deletes ? UINT_MAX : majority, l->pages);
+    if (!err) move_on(l, &l->united.end);
+    dkv_page_union_free(&l->united);
+    return err;
+}
 
 /* Call it when a node has answered. If it could not list the page, another node is asked when the
  * connection is handled. */
@@ -182,11 +210,6 @@ static void note(listing *l, int err, dkv_slice why) {
             snprintf(l->pages->why, sizeof l->pages->why, "%.*s", (int)why.len,
                      (const char *)why.data);
         }
-    } else {
-        l->tried = 0;
-        l->takes_any = false;
-        l->begun_ns = 0;
-        l->pages->has_page = true;
     }
     dkv_plain_activate(c);
 }
@@ -199,7 +222,7 @@ static void on_own_page(dkv_host *host, const dkv_running *request, const dkv_re
         const dkv_record *record = &reply->page->records[i];
         err = dkv_redis_pages_add(l->pages, record->key, record->type);
     }
-    if (!err) move_on(l, reply->page);
+    if (!err) err = take_page(l, reply->page);
     note(l, err, reply->detail);
 }
 
@@ -218,10 +241,10 @@ static void on_other_page(void *user, int err, const char *detail, dkv_slice byt
                                   (dkv_type)one->type);
     }
     if (!err) {
-        move_on(l, &(dkv_page){.next = {reply->token, reply->tag},
-                               .is_last = reply->last,
-                               .gaps = reply->gaps,
-                               .n_gaps = reply->n_gaps / 2});
+        err = take_page(l, &(dkv_page){.next = {reply->token, reply->tag},
+                                       .is_last = reply->last,
+                                       .gaps = reply->gaps,
+                                       .n_gaps = reply->n_gaps / 2});
     }
     if (reply) dkv__v1__list_keys_reply__free_unpacked(reply, NULL);
     note(l, err, dkv_slice_of(detail));
@@ -257,9 +280,10 @@ static unsigned rank(dkv_plain *plain, uint16_t node) {
     if (node == placement->self) return IS_SELF;
     const dkv_plain_source *source = find_source(plain, placement->map->members[node].address);
     if (dkv_node_reach(host->node, node) == DKV_REACH_DOWN) return IS_DOWN;
+    bool is_doubted = source && host->now_ns < source->doubted_until_ns;
+    if (is_doubted && source->has_timed_out) return MAY_HANG;
     if (dkv_node_peer_lags(host->node, host->now_ns, node)) return LAGS;
-    if (!source || host->now_ns >= source->doubted_until_ns) return IS_OTHER;
-    return source->has_timed_out ? MAY_HANG : HAS_FAILED;
+    return is_doubted ? HAS_FAILED : IS_OTHER;
 }
 
 /* The next node to ask, of those that reads ask. Returns false if all were asked. */
@@ -269,11 +293,12 @@ static bool choose(listing *l, const dkv_placement *placement, uint16_t *node) {
     unsigned n = (unsigned)__builtin_popcount(replicas.reads), best = n, best_rank = UINT_MAX;
     for (unsigned i = 0; i < n; i++) {
         unsigned its = l->tried & 1u << i ? UINT_MAX : rank(l->c->plain, replicas.list[i]);
-        if (its >= best_rank) continue;
+        if (its >= best_rank || l->united.has_node[replicas.list[i]]) continue;
         best = i;
         best_rank = its;
     }
     if (best == n || (best_rank >= LAGS && !l->takes_any)) return false;
+    if (best_rank >= MAY_HANG && l->united.n_pages) return false;
     l->tried |= 1u << best;
     *node = replicas.list[best];
     return true;
@@ -295,7 +320,7 @@ void dkv_plain_next_page(dkv_redis_session *s, dkv_redis_pages *pages) {
     uint16_t node;
     while (!choose(l, placement, &node)) {
         if (l->takes_any) {
-            l->pages->err = DKV_ERR_UNAVAILABLE;
+            l->pages->err = unite_pages(l, placement);
             return;
         }
         l->takes_any = true;

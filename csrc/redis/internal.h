@@ -17,9 +17,6 @@
 #define DKV_REDIS_SYNTAX "ERR syntax error"
 #define DKV_REDIS_NO_STATS "ERR this node counts no requests"
 
-/* Before each key of dkv_redis_pages: 2 bytes length, 1 byte type. */
-#define DKV_REDIS_KEY_HEAD 3u
-
 /* Bits in the ids of requests that have no slot. */
 #define DKV_REDIS_LISTENS (UINT64_C(1) << 56)
 #define DKV_REDIS_ASKS (DKV_REDIS_LISTENS | 1)

@@ -108,10 +108,14 @@ typedef struct dkv_redis_server {
     bool has_tls;
 } dkv_redis_server;
 
+/* Before each key of dkv_redis_pages: 2 bytes length, 1 byte type. */
+#define DKV_REDIS_KEY_HEAD 3u
+
 /* A listing of the keys of the cluster, and its latest page. */
 typedef struct dkv_redis_pages {
     dkv_keys_request request; /* for the next page; the owner moves `from` on */
     bool only_counts;         /* the client gets no key, so it needs no right */
+    bool deletes;             /* the listed keys, so a key too many does no harm */
     bool is_last;             /* there is no next page */
     bool is_asking;           /* the owner clears it when it has set `has_page` or `err` */
     bool has_page;

@@ -63,6 +63,21 @@ static void a_batch_sends_one_request_for_each_key_between_barriers(void) {
     owner_del(o);
 }
 
+static void deletions_that_find_no_room_are_repeated(void) {
+    for (unsigned flushes = 0; flushes < 2; flushes++) {
+        redis_owner *o = owner_new();
+        send_text(o, "MSET a 1 b 1 c 1\n");
+        o->defers = true;
+        send_text(o, flushes ? "FLUSHDB\n" : "DEL a b c\n");
+        for (unsigned i = 0; o->n_waiting; i++) {
+            o->err = i % 3 ? DKV_ERR_NO_SPACE : DKV_OK;
+            owner_answer(o, 0);
+        }
+        CHECK(said(o, flushes ? "+OK\r\n+OK\r\n" : "+OK\r\n:3\r\n") && o->submits == 3 + 7);
+        owner_del(o);
+    }
+}
+
 static void in_a_batch_a_refusal_stops_the_later_commands_for_its_key(void) {
     for (unsigned i = 0; i < 3; i++) {
         redis_owner *o = owner_new();
@@ -366,6 +381,7 @@ static const check_test tests[] = {
     CHECK_TEST(few_requests_with_long_answers_are_in_flight),
     CHECK_TEST(a_request_that_has_stopped_is_continued),
     CHECK_TEST(a_batch_sends_one_request_for_each_key_between_barriers),
+    CHECK_TEST(deletions_that_find_no_room_are_repeated),
     CHECK_TEST(in_a_batch_a_refusal_stops_the_later_commands_for_its_key),
     CHECK_TEST(each_multi_takes_the_cheapest_atomic_way),
     CHECK_TEST(the_last_value_of_a_key_in_an_mset_counts),

@@ -12,7 +12,11 @@
  * DEL and MSET sort their keys to find repeated ones. That would hold up the node, so they take one
  * *portion* after the other.
  *
- * If a request fails, the whole command fails. The error says how many keys were written. */
+ * Deletions can fill a disk faster than merge frees it. So once a command has deleted a key, it
+ * repeats the deletions that find no room, until none has succeeded for STUCK_MS.
+ *
+ * If any other request fails, the whole command fails. The error says how many keys were written.
+ */
 #include <inttypes.h>
 #include <math.h>
 #include <stdio.h>
@@ -25,6 +29,7 @@
 #include "redis/requests/internal.h"
 
 #define IN_FLIGHT_MAX 256u
+#define STUCK_MS 30000u
 #define PORTION_ARGS 65536u  /* an even number */
 #define ANSWER_MAX 33554432u /* bytes of values for MGET, or of keys for KEYS */
 #define COMPARED_BYTES 4u    /* see keep_matching */
@@ -57,6 +62,9 @@ typedef struct dkv_redis_many {
     dkv_slice *items; /* their arguments; borrows from `args` */
     size_t n;         /* items */
     size_t begun;
+    size_t n_refused;  /* of these items, for lack of room. The deleted ones have no data */
+    size_t stuck_at;   /* `written` at the latest refusal ... */
+    uint64_t stuck_ms; /* ... and the time of the first refusal with that number */
     dkv_buf command;   /* for the latest item */
     int64_t found;     /* keys that exist */
     dkv_slice *values; /* MGET: of each key, owned; without data: it is no string */
@@ -207,11 +215,40 @@ static void add_answer(many *m, dkv_slice answers) {
     if (m->kind == DEL) m->written += (size_t)answer.number;
 }
 
+static bool deletes(const many *m) {
+    return m->kind == DEL || m->kind == CLEAR;
+}
+
+/* Whether the item is repeated. DEL could not count a key that it may have deleted already. */
+static bool awaits_room(session *s, const dkv_reply *reply) {
+    many *m = s->many;
+    if (!deletes(m) || reply->err != DKV_ERR_NO_SPACE || !m->written) return false;
+    if (m->kind == DEL && reply->outcome != DKV_OUTCOME_NOT_APPLIED) return false;
+    uint64_t now_ms = dkv_redis_now_of(s).ms;
+    if (m->stuck_at != m->written) m->stuck_ms = now_ms;
+    m->stuck_at = m->written;
+    return now_ms < m->stuck_ms + STUCK_MS;
+}
+
+/* Makes the refused items the only ones. */
+static void take_refused(many *m) {
+    size_t n = m->n;
+    m->n = m->begun = m->n_refused = 0;
+    for (size_t i = 0; i < n; i++) {
+        if (m->items[i].data) m->items[m->n++] = m->items[i];
+    }
+}
+
 void dkv_redis_many_reply(session *s, uint64_t id, const dkv_reply *reply) {
     many *m = s->many;
     bool is_nil = reply->err == DKV_ERR_NOT_FOUND || reply->err == DKV_ERR_WRONGTYPE;
     if (reply->has_awaited) dkv_redis_note_copies(s, reply);
     m->is_heavy |= m->kind == MGET && dkv_reply_needs_heavy(reply);
+    if (awaits_room(s, reply)) {
+        m->n_refused++;
+        return;
+    }
+    if (deletes(m)) m->items[id] = (dkv_slice){0};
     if (reply->err && !is_nil) {
         note_failure(m, reply);
     } else if (dkv_op_has_commands(m->op)) {
@@ -301,6 +338,8 @@ static bool go_on_with_items(session *s) {
         get_as_transaction(s);
     } else if (m->has_failed) {
         answer_failure(s);
+    } else if (m->n_refused) {
+        take_refused(m);
     } else if ((m->kind == DEL || m->kind == MSET) && m->n_taken < m->n_args) {
         take_portion(m);
     } else if (m->kind == CLEAR && (!m->pages.is_last || turn_to_next_database(s))) {
@@ -606,6 +645,7 @@ static bool begin(session *s, dkv_args args, many_kind kind, dkv_op op) {
     if (s->is_broken) return true;
     s->many->kind = kind;
     s->many->op = op;
+    s->many->pages.deletes = kind == CLEAR;
     s->many->database = s->database;
     s->n_writes += writes(s->many);
     if (kind >= SCAN ? prepare_pages(s) : prepare_items(s)) dkv_redis_many_end(s);

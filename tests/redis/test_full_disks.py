@@ -1,0 +1,141 @@
+"""Full disks do not stop restarts, reads, mass deletions, or a queue with a long job."""
+
+import contextlib
+import os
+import shutil
+import subprocess
+import sys
+
+import pytest
+import redis
+import small_disks
+from processes import PATIENCE_S, wait_until
+
+import dkv
+
+LENGTHS = "local n = 0 for _, key in ipairs(KEYS) do n = n + redis.call('LLEN', key) end return n"
+
+
+@contextlib.contextmanager
+def cluster_on(path, disks_mib, segment_mib):
+    """Yields a cluster with a disk for each node, and a Redis client."""
+    with contextlib.ExitStack() as stack:
+        for i, mib in enumerate(disks_mib):
+            stack.enter_context(small_disks.mounted(path / f"n{i + 1}", mib))
+        limits = {"segment": segment_mib << 20}
+        cluster = stack.enter_context(dkv.Cluster(len(disks_mib), directory=path, limits=limits))
+        url = f"redis://{cluster.plain_address('n1')}"
+        yield cluster, stack.enter_context(redis.from_url(url, socket_timeout=PATIENCE_S))
+
+
+def succeeds(call):
+    try:
+        call()
+    except (redis.ResponseError, redis.ConnectionError):
+        return False
+    return True
+
+
+def fill(write):
+    with pytest.raises(redis.ResponseError, match="disk"):
+        while True:
+            write()
+
+
+def take_every_byte(directory):
+    """Like a program that keeps logging."""
+    with (directory / "other.log").open("ab") as log:
+        if free := shutil.disk_usage(directory).free:
+            os.posix_fallocate(log.fileno(), log.tell(), free)
+
+
+def test_killed_nodes_serve_reads_without_a_free_byte(tmp_path):
+    items = [b"%100d" % i for i in range(500)]
+    with cluster_on(tmp_path / "nodes", [24] * 3, 4) as (cluster, r):
+        r.rpush("large", *items)
+        r.rpush("small", "item")
+        r.set("session", "data")
+        with cluster.client() as client:
+            wait_until(lambda: client.verify().converged, "the replicas differ")
+        for node in cluster.nodes:
+            cluster.kill(node)
+            take_every_byte(cluster.directory / node)
+        for node in cluster.nodes:
+            cluster.start(node, wait=False)
+        wait_until(lambda: succeeds(lambda: r.llen("large")), "the nodes do not start")
+
+        assert r.mget("session", "missing") == [b"data", None]
+        assert r.lrange("large", 0, -1) == items
+        assert set(r.scan_iter()) == {b"large", b"small", b"session"}
+        for run in (r.eval, r.eval_ro):
+            assert run(LENGTHS, 1, "large") == 500
+            assert run(LENGTHS, 2, "large", "small") == 501
+            assert run(LENGTHS, 1100, "small", *range(1099)) == 1
+        with r.pipeline() as pipe:
+            pipe.watch("session")
+            pipe.multi()
+            assert pipe.get("session").llen("small").execute() == [b"data", 1]
+        export = ["export", tmp_path / "backup", "--connect", cluster.plain_address("n1")]
+        subprocess.run([sys.executable, "-m", "dkv", *export], check=True)
+        with pytest.raises(redis.OutOfMemoryError):
+            r.set("session", "new")
+
+        for node in cluster.nodes:
+            (cluster.directory / node / "other.log").unlink()
+        wait_until(lambda: succeeds(lambda: r.set("session", "new")), "writes do not resume")
+
+
+def test_full_replicas_that_have_missed_writes_list_the_right_keys():
+    """n1 lacks so many keys that the pages of the replicas end at different places."""
+    keys = {b"%1000d" % i for i in range(1500)}
+    with dkv.Cluster(3) as cluster, redis.from_url(f"redis://{cluster.plain_address('n1')}") as r:
+        r.set("deleted", 1)
+        cluster.fill_disk("n1")
+        r.mset(dict.fromkeys(keys, 1))
+        r.delete("deleted")
+        cluster.fill_disk("n2")
+        cluster.fill_disk("n3")
+        assert set(r.keys()) == set(r.scan_iter()) == keys and r.dbsize() == len(keys)
+
+
+def delete_many(cluster, keys):
+    with cluster.client(timeout=PATIENCE_S) as client:
+        client.delete_many(keys)
+
+
+DELETIONS = {
+    "FLUSHALL": lambda cluster, r, keys: r.flushall(),
+    "FLUSHDB": lambda cluster, r, keys: r.flushdb(),
+    "DEL": lambda cluster, r, keys: r.delete(*keys),
+    "delete_many": lambda cluster, r, keys: delete_many(cluster, keys),
+}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "how",
+    [
+        pytest.param(how, marks=pytest.mark.release) if how == "FLUSHDB" else how
+        for how in DELETIONS
+    ],
+)
+def test_one_call_deletes_all_keys_on_full_disks(how, tmp_path):
+    """The keys are long, so their tombstones need several times the reserve."""
+    with cluster_on(tmp_path, [31, 32, 32], 4) as (cluster, r):
+        fill(lambda: r.mset({os.urandom(1000): "x" * 200 for _ in range(200)}))
+        DELETIONS[how](cluster, r, r.keys())
+        assert r.keys() == []
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("mib", [4, pytest.param(64, marks=pytest.mark.release)])
+def test_workers_move_jobs_that_are_as_long_as_a_segment(mib, tmp_path):
+    jobs = [os.urandom(mib << 20), os.urandom(mib << 20), b"short"]
+    with cluster_on(tmp_path, [7 * mib] * 3, mib) as (_, r):
+        for job in jobs:
+            r.rpush("jobs", job)
+        fill(lambda: r.rpush("jobs", *[os.urandom(10_000) for _ in range(10)]))
+        for job in jobs:
+            is_same = r.blmove("jobs", "working", PATIENCE_S / 2) == job
+            assert is_same and r.lrem("working", 1, job) == 1
+        wait_until(lambda: succeeds(lambda: r.rpush("jobs", "new")), "producers do not resume")
