@@ -303,6 +303,7 @@
     X(PUBLISH_WHEN_SESSION_RUNS) /* the messages of a MULTI leave some time after its reply */     \
     X(PUBLISH_BY_ARRIVAL)        /* they leave before those of an earlier round for the key */     \
     X(PUBLISH_BESIDE_LARGE)      /* they leave while a large message is in flight */               \
+    X(PUBLISH_AFTER_UNLOCK)      /* those of a deletion wait until all its keys are unlocked */    \
     X(PUBLISH_IN_RUN)            /* each run of a script sends what it publishes */                \
     X(PUBLISH_AT_COORDINATOR)    /* the coordinator sends that, not the node of the client */      \
     X(SWEEP_STAGED)           /* the pages that a STAGE names are swept while it is in flight */   \

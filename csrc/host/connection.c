@@ -97,11 +97,11 @@ static dkv_rpc_stream *lane_for(const dkv_connection *conn, bool is_large) {
     return wanted && other && dkv_rpc_stream_awaits_peer(wanted) ? other : wanted;
 }
 
-void dkv_connection_send(dkv_connection *conn, dkv_buf *item) {
+static void send_item(dkv_connection *conn, dkv_buf *item, bool keeps_order) {
     conn->expected_len -= conn->expected_len / 8;
     if (conn->expected_len < item->len) conn->expected_len = item->len;
     bool is_large = item->len > DKV_WIRE_LARGE;
-    dkv_rpc_stream *stream = lane_for(conn, is_large);
+    dkv_rpc_stream *stream = lane_for(conn, is_large && !keeps_order);
     if (conn->ended || !stream) return;
     int err = is_large ? dkv_rpc_stream_send_buf(stream, item)
                        : dkv_rpc_stream_send(stream, dkv_buf_slice(item));
@@ -114,6 +114,14 @@ void dkv_connection_send(dkv_connection *conn, dkv_buf *item) {
     dkv_connection_retain(conn);
     conn->next_unflushed = conn->host->unflushed;
     conn->host->unflushed = conn;
+}
+
+void dkv_connection_send(dkv_connection *conn, dkv_buf *item) {
+    send_item(conn, item, false);
+}
+
+void dkv_connection_send_in_order(dkv_connection *conn, dkv_buf *item) {
+    send_item(conn, item, true);
 }
 
 static void flush(dkv_connection *conn) {

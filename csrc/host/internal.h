@@ -93,6 +93,9 @@ dkv_connection *dkv_connection_attach(dkv_connection *fresh, dkv_map *lanes, dkv
  * empty. If the item cannot be queued, the connection fails. */
 void dkv_connection_send(dkv_connection *conn, dkv_buf *item);
 
+/* The same on the small lane, so that no later small item overtakes this one. */
+void dkv_connection_send_in_order(dkv_connection *conn, dkv_buf *item);
+
 /* Ends both lanes at once; their `closed` callbacks follow. */
 void dkv_connection_fail(dkv_connection *conn, int err, const char *detail);
 

@@ -381,6 +381,9 @@ void dkv_host_send(void *user, dkv_link id, const dkv_message *message) {
     dkv_faulty_path *path = host->faults ? dkv_faults_path(host->faults, peer_of(link)) : NULL;
     if (path) {
         dkv_delays_send(path, &link->conn, &host->scratch);
+    } else if (message->kind == DKV_MSG_FORWARD_REPLY && message->forward_reply.has_answers &&
+               dkv_publications_are_in(message->forward_reply.answers)) {
+        dkv_connection_send_in_order(&link->conn, &host->scratch);
     } else {
         dkv_connection_send(&link->conn, &host->scratch);
     }

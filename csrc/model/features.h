@@ -48,6 +48,7 @@
  *                     ordinary writes that await all replicas: Forward.awaits_all, Message.missing
  *   5       0.5.0     META 7
  *                     DKV_USE_READ as `first_use`
+ *                     `publishes` in Forward (node/outbox.h)
  *
  * The level of a released version is closed: only the highest level can grow, until its release.
  *
@@ -107,6 +108,7 @@ typedef enum dkv_feature {
     DKV_FEATURE_LONG_VALUES = 4,
     DKV_FEATURE_AWAITED_PUTS = 4,
     DKV_FEATURE_READ_USE = 5,
+    DKV_FEATURE_COMMIT_ORDER = 5,
 } dkv_feature;
 
 /* Whether a cluster, a store or a build with this level has the feature. */

@@ -46,6 +46,11 @@ bool dkv_publications_next(dkv_slice *list, dkv_publication *out);
  * notifications before it, so that the answers of the commands remain. */
 dkv_slice dkv_publications_take(dkv_slice *answers);
 
+/* Whether valid answers have a list, even an empty one. See rule 5 in node/outbox.h. */
+static inline bool dkv_publications_are_in(dkv_slice answers) {
+    return dkv_publications_take(&answers).data != NULL;
+}
+
 /* What one node tells another about the publications that it had for this one. */
 typedef struct dkv_ledger {
     uint64_t run;        /* of the sender, see dkv_position */

@@ -138,6 +138,7 @@ typedef struct dkv_request {
     dkv_slice transaction_id;
     dkv_slice grant; /* only between nodes; the host sets it */
     uint32_t conflicts;
+    bool publishes; /* only between nodes, at feature level 5: it has come with `publications` */
     bool is_strict;
     /* COMMAND, only between nodes: a step of a transaction (coordinator/edit/steps.h). */
     bool is_step;

@@ -615,6 +615,8 @@ static void begin_request(dkv_node *node, const dkv_moment *at, uint64_t handle,
         dkv_broadcast_attach(node->broadcast, handle, asked);
         bare = *asked;
         bare.publications = (dkv_slice){0};
+        bare.publishes = asked->op == DKV_OP_TRANSACTION &&
+                         dkv_has(dkv_node_feature_level(node), DKV_FEATURE_COMMIT_ORDER);
         asked = &bare;
     }
     dkv_replica_request(node->replica, at, handle, asked);

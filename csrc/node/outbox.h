@@ -10,6 +10,9 @@
  *    attached earlier, and their versions decide.
  * 4. Short publications keep their order on a link, so many may be in flight. A large one takes
  *    another lane, and travels alone.
+ * 5. The reply of a transaction has no version, so nothing may overtake it if it publishes. Its
+ *    coordinator sends it before unlocking, and never on the large lane. If only attached
+ *    publications follow, an empty list in the answers marks the reply.
  *
  * Each series belongs to an unanswered request, so the limits on those bound the outbox. */
 #ifndef DKV_NODE_OUTBOX_H

@@ -117,6 +117,8 @@ static bool refuses_deletions(const dkv_message *message) {
 static uint8_t level_of(const dkv_message *message) {
     uint8_t level = dkv_message_feature_level(message->kind);
     if (refuses_deletions(message)) return DKV_FEATURE_READ_USE;
+    if (message->kind == DKV_MSG_FORWARD && message->forward.publishes)
+        return DKV_FEATURE_COMMIT_ORDER;
     if (has_field_of_level_4(message)) return 4;
     if (has_field_of_level_3(message)) return 3;
     if (message->kind == DKV_MSG_FETCH_REPLY && message->fetch_reply.is_behind) return 2;

@@ -247,11 +247,20 @@ static bool is_miscounted(const dkv_attempt *a) {
     return false;
 }
 
+/* The reply to such a member must leave before that of the next commit (node/outbox.h). */
+static bool has_publisher(const dkv_attempt *a) {
+    for (const dkv_transaction *t = a->members.first; t; t = t->next) {
+        if (!t->err && dkv_publications_are_in(dkv_buf_slice(&t->answers)))
+            return !DKV_PLANTED(PUBLISH_AFTER_UNLOCK);
+    }
+    return false;
+}
+
 static void succeed(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) {
     for (dkv_transaction *t = a->members.first; t; t = t->next) {
         if (t->err == DKV_ERR_CONDITION) hold_line(at, a->line, t);
     }
-    if (!a->awaits_all || !is_miscounted(a)) answer_members(replica, at, a);
+    if (!a->awaits_all || !is_miscounted(a) || has_publisher(a)) answer_members(replica, at, a);
     begin_unlocking(replica, at, a);
 }
 

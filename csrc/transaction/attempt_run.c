@@ -311,7 +311,7 @@ static fate run_commands(run *r) {
     if (r->answers.is_too_large) return NEEDS_HEAVY;
     if (r->strayed || t->err) return r->strayed;
     if (r->answers.is_at_limit && !r->answers.lacks_memory) return fail_at_limit(r);
-    if (r->publications.len) put_publications_first(r);
+    if (r->publications.len || t->kept.asked.publishes) put_publications_first(r);
     if (r->answers.lacks_memory) return lack_memory(t);
     if (r->answers.encoded.len > limits->answers_bytes) {
         if (is_light(t)) return NEEDS_HEAVY;

@@ -181,6 +181,7 @@ static void fill_forward(const dkv_message *from, parts *to) {
     to->forward.paid = from->forward.paid;
     to->forward.is_light = from->forward.weight == DKV_WEIGHT_LIGHT;
     to->forward.is_group = from->forward.is_group;
+    to->forward.publishes = from->forward.publishes;
     to->forward.wants_end = from->forward.wants_end;
     to->forward.may_park = from->forward.may_park;
     to->forward.notifies = from->forward.notifies;

@@ -1,4 +1,6 @@
 /* The rules of csrc/node/outbox.h, with Redis sessions at the node H. */
+#define FEATURE_LEVEL 5
+
 #include "redis/redis.h"
 #include "round_world.h"
 #include "script/script.h"
@@ -128,11 +130,28 @@ static void a_reply_that_overtakes_another_waits(void) {
     begin_listening();
     cut(H, C);
     const answer *earlier = send_attached("INCR x", dkv_slice_of("1"), awaited);
+    flow();
     memset(parks, 0, sizeof parks);
     const answer *later =
         send_attached("INCR x", dkv_slice_of("2"), (dkv_request){.op = DKV_OP_COMMAND});
+    advance(50);
+    CHECK(finds(B, "x", "2") && !earlier->times);
     go_on();
     CHECK(number(earlier) == 1 && number(later) == 2);
+    end_with("12");
+}
+
+static void a_deletion_publishes_before_the_next_write(void) {
+    begin_listening();
+    hold_all();
+    send_attached("INCR y; INCR x; DEL x", dkv_slice_of("1"),
+                  (dkv_request){.op = DKV_OP_TRANSACTION, .awaits_all = true});
+    hop();
+    hop();
+    run_session(0, CHANGE("2"));
+    go_on();
+    advance(100);
+    CHECK(finds(B, "x", "2"));
     end_with("12");
 }
 
@@ -154,6 +173,7 @@ static const check_test tests[] = {
     CHECK_TEST(a_failed_multi_publishes_nothing),
     CHECK_TEST(scripts_and_multis_share_the_queue),
     CHECK_TEST(a_reply_that_overtakes_another_waits),
+    CHECK_TEST(a_deletion_publishes_before_the_next_write),
     CHECK_TEST(nothing_overtakes_a_large_publication),
 };
 

@@ -326,6 +326,7 @@ pytestmark = pytest.mark.release
         ("PUBLISH_WHEN_SESSION_RUNS", "test_outbox", "the_order_of_sessions_does_not_matter"),
         ("PUBLISH_BY_ARRIVAL", "test_outbox", "a_reply_that_overtakes_another_waits"),
         ("PUBLISH_BESIDE_LARGE", "test_outbox", "nothing_overtakes_a_large_publication"),
+        ("PUBLISH_AFTER_UNLOCK", "test_outbox", "a_deletion_publishes_before_the_next_write"),
         ("PUBLISH_IN_RUN", "test_scripts_publish", "only_the_run_that_commits_publishes"),
         ("PUBLISH_AT_COORDINATOR", "test_scripts_publish", "a_coordinator_may_die_at_any_step"),
         ("SWEEP_STAGED", "test_tree_runs", "the_pages_of_a_stage_outlast_sweeps"),

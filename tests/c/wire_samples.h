@@ -110,6 +110,7 @@ static inline dkv_request any_forwarded(void) {
     dkv_request request = any_request();
     request.weight = below(2) ? DKV_WEIGHT_LIGHT : DKV_WEIGHT_FIXED;
     request.is_group = below(2);
+    request.publishes = below(2);
     request.may_park = below(2);
     if (request.op == DKV_OP_PUT || request.op == DKV_OP_DELETE) request.awaits_all = below(2);
     return request;
@@ -499,7 +500,7 @@ static inline bool same_request(const dkv_request *a, const dkv_request *b) {
            a->awaits_all == b->awaits_all && a->may_stop == b->may_stop &&
            same_watch(&a->watch, &b->watch) && a->database == b->database &&
            a->weight == b->weight && a->waits_long == b->waits_long && a->is_group == b->is_group &&
-           a->may_park == b->may_park;
+           a->publishes == b->publishes && a->may_park == b->may_park;
 }
 
 static inline bool same_names(const dkv_node_names *a, const dkv_node_names *b) {

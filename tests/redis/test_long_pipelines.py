@@ -119,7 +119,7 @@ def test_beyond_the_pool_nothing_more_runs(cramped):
         assert client.get("source") == b"1"
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_redis_py_does_not_retry_a_refused_pipeline(cramped):
     with client_of(cramped) as client, client_of(cramped) as other:
         pipe = client.pipeline(transaction=False).incr("runs")

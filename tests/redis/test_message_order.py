@@ -6,6 +6,8 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 import redis
 
+import dkv
+
 CLIENTS, ROUNDS = 4, 40
 SCRIPT = "redis.call('publish', 'order', ARGV[1]) return redis.call('rpush', KEYS[1], ARGV[1])"
 
@@ -26,12 +28,32 @@ def large(client, n):
     client.pipeline().rpush("commits", n).publish("order", f"{n:<70000}").execute()
 
 
+def large_script(client, n):
+    script(client, f"{n:<70000}")
+
+
+def large_reply(client, n):
+    long = f"long {n % 3}"
+    client.pipeline().rpush("commits", n).publish("order", n).getset(long, bytes(70_000)).execute()
+
+
+def deletion(client, n):
+    client.pipeline().rpush("commits", n).publish("order", n).incr("gone").delete("gone").execute()
+
+
+@pytest.mark.slow
+def test_also_if_other_nodes_coordinate():
+    kinds = [large_script, script, large_reply, two_keys, deletion, one_key]
+    with dkv.Cluster(5, 3) as cluster:
+        test_subscribers_of_all_nodes_see_the_order_of_commits(cluster, kinds)
+
+
 @pytest.mark.parametrize(
     "kinds",
     [
         [one_key],
         pytest.param([two_keys, script], marks=pytest.mark.slow),
-        pytest.param([one_key, two_keys, script, large, one_key], marks=pytest.mark.slow),
+        pytest.param([one_key, two_keys, script, large, deletion], marks=pytest.mark.slow),
     ],
     ids=["one key", "transactions", "mixed"],
 )
@@ -49,6 +71,6 @@ def test_subscribers_of_all_nodes_see_the_order_of_commits(cluster3, kinds):
             stack.callback(listener.unsubscribe)
         stack.callback(near.delete, "commits")
         list(pool.map(lambda n: kinds[n % len(kinds)](near, n), range(CLIENTS * ROUNDS)))
-        commits = near.lrange("commits", 0, -1)
+        commits = [item.strip() for item in near.lrange("commits", 0, -1)]
         for listener in listeners:
             assert [listener.get_message(timeout=60)["data"].strip() for _ in commits] == commits
