@@ -459,6 +459,7 @@
     X(READ_WHILE_FULL)      /* a replica with a full disk serves the values that it still has */   \
     X(RENEW_PAST_WEAK)      /* a read renews an old record without waiting for a newer one */      \
     X(LIST_WHILE_BEHIND)    /* FLUSHDB trusts the keys of a node that has missed writes */         \
+    X(MERGE_CLIENTS)        /* the equal request of another client takes a heavy one over */       \
     X(TAKE_ONE_HEIR)        /* a heavy request commits at once when its second client has gone */  \
     X(COMMIT_PAST_UNREAD)   /* it commits for nobody while its repeat may wait at the port */      \
     X(COMMIT_AT_DEADLINE)   /* it begins its commit too late to learn the outcome */               \

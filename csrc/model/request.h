@@ -154,8 +154,10 @@ typedef struct dkv_request {
     uint8_t use;  /* of a step: a dkv_use */
     uint8_t paid; /* a dkv_paid */
     /* See model/weight.h. Of this, only LIGHT travels, and only between nodes: */
-    uint8_t weight;  /* a dkv_weight */
-    bool waits_long; /* if it is heavy, held or in doubt, it has DKV_HEAVY_MS. Needs wait_ms */
+    uint8_t weight;     /* a dkv_weight */
+    bool waits_long;    /* if it is heavy, held or in doubt, it has DKV_HEAVY_MS. Needs wait_ms */
+    bool is_unanswered; /* its client wants no reply, so it neither gives up nor retries */
+    uint64_t sender;    /* equal for connections that may belong to the same client */
     /* Only between nodes, at feature level 4. A TRANSACTION whose sender can also send its
      * commands one by one. It does not wait for a heavy one, and its use is ADD (model/use.h). */
     bool is_group;

@@ -138,7 +138,7 @@ bool dkv_plain_submit(dkv_redis_session *s, uint64_t id, const dkv_request *aske
         dkv_host_refuse(plain->host, &running, DKV_ERR_CANCELLED, refusal);
         return true;
     }
-    if (is_given_up(c) && writes) {
+    if (is_given_up(c) && writes && !request.is_unanswered) {
         dkv_host_refuse(plain->host, &running, DKV_ERR_BUSY,
                         "the client closed the connection while this write was held up; "
                         "nothing was changed");

@@ -85,26 +85,32 @@ static bool lacks_client(dkv_heavy *h, const dkv_moment *at) {
     return !dkv_heavy_has_client(h);
 }
 
+/* Whether the client of `first` may have sent `next` because it got no reply. */
+static bool may_retry(const dkv_request *first, const dkv_request *next) {
+    return (first->sender == next->sender && !next->is_unanswered) || DKV_PLANTED(MERGE_CLIENTS);
+}
+
 bool dkv_heavy_awaits(const dkv_replica *replica, const dkv_moment *at, const dkv_request *asked) {
     for (dkv_heavy *h = replica->transactions->heavies; h; h = h->next) {
         const dkv_request *own = &h->t.kept.asked;
         dkv_slice first = asked->commands;
         if (asked->may_stop && first.len > own->commands.len) first.len = own->commands.len;
         bool is_same = own->database == asked->database && dkv_slice_eq(first, own->commands);
-        if (is_same && own->commands.len && lacks_client(h, at)) return true;
+        if (is_same && own->commands.len && may_retry(own, asked) && lacks_client(h, at))
+            return true;
     }
     return false;
 }
 
-static bool are_equal(const dkv_request *a, const dkv_request *b) {
-    return a->database == b->database && a->level == b->level && a->is_strict == b->is_strict &&
-           dkv_slice_eq(a->commands, b->commands) && dkv_slice_eq(a->conditions, b->conditions) &&
-           dkv_slice_eq(a->grant, b->grant);
+static bool is_retry(const dkv_request *a, const dkv_request *b) {
+    return may_retry(a, b) && a->database == b->database && a->level == b->level &&
+           a->is_strict == b->is_strict && dkv_slice_eq(a->commands, b->commands) &&
+           dkv_slice_eq(a->conditions, b->conditions) && dkv_slice_eq(a->grant, b->grant);
 }
 
 static bool take_over(dkv_replica *replica, const dkv_moment *at, const dkv_kept_request *kept) {
     dkv_heavy *h = replica->transactions->heavies;
-    while (h && !(are_equal(&h->t.kept.asked, &kept->asked) && lacks_client(h, at))) h = h->next;
+    while (h && !(is_retry(&h->t.kept.asked, &kept->asked) && lacks_client(h, at))) h = h->next;
     if (!h) return false;
     dkv_replica_refuse(replica, at, h->t.kept.to, DKV_OP_TRANSACTION, DKV_ERR_CANCELLED,
                        "the client has closed its connection, and another one has taken the "

@@ -26,12 +26,13 @@
  *    A request fails if the pool is too small for it alone.
  * 9. Clients hang up after some seconds, and repeat their request. To abort would mean that it
  *    never ends, and to commit could lose the answer, or push twice. So the attempt goes on, and a
- *    request with the same user and bytes *takes it over*. That client may have written since the
+ *    request with the same sender and bytes *takes it over*. The client may have written since the
  *    checks, so they are made again. If nobody has come two seconds after the hang-up, the attempt
  *    commits only if its answer has nothing but numbers, nils and OK. With such an answer, it
  *    repeats its checks only four times, or a client with a short timeout could keep it from
  *    ending. A long request does not commit for nobody while long commands wait unread at the
- *    client port, because its repeat may be among them.
+ *    client port, because its repeat may be among them. A request whose client wants no reply
+ *    neither takes over nor is taken over, and commits whether or not that client is still there.
  *
  * heavy.c takes requests and events. heavy_attempt.c is the fiber's function, heavy_steps.c lets it
  * send and wait, and heavy_pool.c has rule 8. */

@@ -200,6 +200,7 @@ static bool check(dkv_heavy *h) {
 
 bool dkv_heavy_has_client(dkv_heavy *h) {
     const dkv_effects *effects = h->at.effects;
+    if (h->t.kept.asked.is_unanswered) return true;
     if (!h->gone_ns && !h->is_ending && !effects->is_awaited(effects->user, h->t.kept.to.id))
         h->gone_ns = h->at.now_ns;
     return !h->gone_ns;

@@ -133,7 +133,7 @@ bool dkv_heavy_has_turn(const dkv_heavy *h);
 /* The function of the fiber. It has answered the request when it returns, unless the node ends. */
 void dkv_heavy_live(void *heavy);
 
-/* Asks the host, and updates h->gone_ns. */
+/* Asks the host, and updates h->gone_ns. A client that wants no reply never counts as gone. */
 bool dkv_heavy_has_client(dkv_heavy *h);
 
 #endif

@@ -53,10 +53,13 @@ static void refuse(dkv_replica *replica, const dkv_moment *at, dkv_waiter *w) {
                       "was changed");
 }
 
+static bool is_wanted(const dkv_moment *at, const dkv_waiter *w) {
+    return w->kept.asked.is_unanswered || dkv_waiter_is_awaited(at, w);
+}
+
 /* Rules 3 and 4. */
 static void begin_again(dkv_replica *replica, const dkv_moment *at, dkv_waiter *w) {
-    if (dkv_waiter_has_time(at, w) &&
-        (dkv_waiter_is_awaited(at, w) || DKV_PLANTED(RETRY_WHEN_GONE))) {
+    if (dkv_waiter_has_time(at, w) && (is_wanted(at, w) || DKV_PLANTED(RETRY_WHEN_GONE))) {
         dkv_waiter_resume(replica, at, w);
     } else {
         refuse(replica, at, w);
@@ -70,7 +73,7 @@ static int64_t drop_hopeless(dkv_replica *replica, const dkv_moment *at, vigil *
     if (looks) v->looks_ns = at->now_ns + dkv_ns_of_ms(CLIENTS_MS);
     for (dkv_waiter *w = v->waiters.first, *next; w; w = next) {
         next = w->next;
-        if (at->now_ns >= w->kept.deadline_ns || (looks && !dkv_waiter_is_awaited(at, w))) {
+        if (at->now_ns >= w->kept.deadline_ns || (looks && !is_wanted(at, w))) {
             refuse(replica, at, w);
         } else if (w->kept.deadline_ns < earliest_ns) {
             earliest_ns = w->kept.deadline_ns;

@@ -5,7 +5,7 @@
  *    step also aborts an attempt whose node has gone.
  * 3. When the attempt has ended, they begin again in the order in which they came. Those with
  *    `waits_long` get new time limits.
- * 4. A request whose client has gone does not begin again. */
+ * 4. A request whose client has gone does not begin again, unless that client wanted no reply. */
 #ifndef DKV_COORDINATOR_HELD_H
 #define DKV_COORDINATOR_HELD_H
 

@@ -29,6 +29,16 @@ static bool is_like_get(const session *s, const dkv_request *request) {
     return is_like;
 }
 
+/* A client that reconnects keeps its user, its host and its name, but not its port. */
+static uint64_t sender_of(const session *s) {
+    uint64_t sum = dkv_checksum(dkv_buf_slice(&s->name), 0);
+    if (!s->caller) return sum;
+    dkv_slice host = dkv_slice_of(s->caller->address);
+    const char *port = strrchr(s->caller->address, ':');
+    if (port) host.len -= strlen(port);
+    return dkv_checksum(dkv_slice_of(s->caller->name), dkv_checksum(host, sum));
+}
+
 static bool submit_as_it_is(session *s, uint64_t id, dkv_request *request) {
     /* What a client reads after WATCH must not be older than the state that EXEC compares. */
     bool is_watching = s->watch.n;
@@ -37,6 +47,8 @@ static bool submit_as_it_is(session *s, uint64_t id, dkv_request *request) {
         request->level = DKV_LEVEL_ONE;
     if (s->tracker.mode) dkv_redis_tracking_submit(s, id, request);
     request->last_seen = s->last_seen;
+    request->is_unanswered = s->replies != DKV_REDIS_REPLIES_ON;
+    if (dkv_op_has_answers(request->op)) request->sender = sender_of(s);
     s->shares_much &= !DKV_PLANTED(SHORT_ROUNDS) && dkv_op_has_answers(request->op) &&
                       request->commands.len >= DKV_REDIS_MUCH_BYTES;
     s->in_flight++;
