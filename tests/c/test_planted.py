@@ -357,7 +357,11 @@ pytestmark = pytest.mark.release
         ("UNKNOWN_AT_DEADLINE", "test_stalls", "a_command_has_an_outcome_after_a_stall"),
         ("TICKET_WITHOUT_LANE", "test_stalls", "a_receipt_outlasts_the_traffic_during_a_stall"),
         ("DOUBT_FREES_LANE", "test_stalls", "a_doubt_keeps_its_lane"),
-        ("DOUBT_LATE_ABORT", "test_stalls", "a_transaction_has_an_outcome_after_a_stall"),
+        (
+            "DOUBT_LATE_ABORT",
+            "test_stalls",
+            "an_attempt_without_a_decision_is_aborted_after_its_fence",
+        ),
         ("FORGOTTEN_IS_ABSENT", "test_doubts", "a_full_journal_forgets_the_oldest_receipts"),
         ("NO_OWN_PROMISE", "test_offers", "a_coordinator_declines_an_earlier_offer"),
         ("VOTE_LATE", "test_offers", "a_coordinator_that_takes_a_later_offer_has_no_vote"),

@@ -290,9 +290,27 @@ static void a_pop_that_has_begun_is_answered_and_not_repeated(void) {
     CHECK(said(a, ITEM("k", "x")));
     owner_answer(a, 0);
     CHECK(a->n_waiting == 1 && a->latest.op == DKV_OP_COMMAND);
-    a->err = DKV_ERR_DEADLINE;
+    a->err = DKV_ERR_UNAVAILABLE;
     owner_answer(a, 0);
     CHECK(begins(a, "-ERR NOREPLICAS", false) && !a->n_waiting && dkv_redis_is_idle(&a->session));
+    end();
+}
+
+static void a_pop_outlasts_the_deadlines_of_its_requests_until_its_timeout(void) {
+    begin();
+    send_text(b, "RPUSH k x y\n");
+    a->defers = true;
+    send_text(a, "BLPOP k 30\nBLPOP k 30\n");
+    for (int i = 0; i < 4; i++) { /* the length, and then the item */
+        CHECK(said(a, "") && a->latest.op == (i < 2 ? DKV_OP_QUERY : DKV_OP_COMMAND));
+        a->err = i % 2 ? DKV_OK : DKV_ERR_DEADLINE;
+        owner_answer(a, 0);
+    }
+    CHECK(said(a, ITEM("k", "x")));
+    dkv_redis_alarm(&a->session);
+    a->err = DKV_ERR_DEADLINE;
+    owner_answer(a, 0);
+    CHECK(begins(a, "-ERR NOREPLICAS", false) && !a->n_waiting);
     end();
 }
 
@@ -692,6 +710,7 @@ static const check_test tests[] = {
     CHECK_TEST(sleepers_for_other_types_and_databases_hold_up_nobody),
     CHECK_TEST(no_item_is_taken_for_a_client_that_has_gone),
     CHECK_TEST(a_pop_that_has_begun_is_answered_and_not_repeated),
+    CHECK_TEST(a_pop_outlasts_the_deadlines_of_its_requests_until_its_timeout),
     CHECK_TEST(a_node_that_stops_takes_no_item),
     CHECK_TEST(a_pop_outlasts_an_import_but_not_a_malformed_root),
     CHECK_TEST(a_wait_that_is_refused_ends_the_pop),

@@ -96,6 +96,15 @@ static void a_transaction_has_an_outcome_after_a_stall(void) {
     stall_at_each_hop(DKV_OP_TRANSACTION, TRANSFER);
 }
 
+/* A worker has polled an empty queue. */
+static void an_attempt_without_a_decision_is_aborted_after_its_fence(void) {
+    begin_at_home();
+    const answer *a = run_unheard(DKV_OP_TRANSACTION, "STRLEN x; LPOP empty");
+    stall(C, NULL);
+    CHECK(number(a) == 1);
+    teardown();
+}
+
 static void a_set_reads_the_confirmations_that_came_during_a_stall(void) {
     begin();
     dkv_request set = like_redis(DKV_OP_PUT);
@@ -239,6 +248,7 @@ static const check_test tests[] = {
     CHECK_TEST(a_receipt_outlasts_the_traffic_during_a_stall),
     CHECK_TEST(a_command_has_an_outcome_after_a_stall),
     CHECK_TEST(a_transaction_has_an_outcome_after_a_stall),
+    CHECK_TEST(an_attempt_without_a_decision_is_aborted_after_its_fence),
     CHECK_TEST(a_set_reads_the_confirmations_that_came_during_a_stall),
     CHECK_TEST(a_doubt_outlasts_disks_that_stand_still),
     CHECK_TEST(a_doubt_keeps_its_lane),

@@ -243,7 +243,7 @@ PLANTS = {
     ),
     "HIDE_GAP": Plant("WRONG_EVENTS", "", 130, "is lost", part="notification_drills"),
     "EVENTS_COST_ANSWER": Plant(
-        "NEEDLESS_UNKNOWN", "", 13, "answer was lost", part="notification_drills"
+        "NEEDLESS_UNKNOWN", "", 57, "answer was lost", part="notification_drills"
     ),
     "DELIVER_WITH_GAP": Plant("INVENTED_VALUE", "", 644, part="size_drills"),
     "HAND_PAST_FENCE": Plant("LATE_WRITE", "", 5, part="queues"),
@@ -251,6 +251,8 @@ PLANTS = {
     "ANSWER_AT_HAND_OVER": Plant("DELIVERED_TWICE", "", 94, part="queues"),
     "SKIP_EMPTY_ROUND": Plant("LOST_JOB DELIVERED_TWICE", "", 12, part="queues"),
     "HAND_TO_GONE": Plant("LOST_JOB", "", 5, part="queues"),
+    "SHORT_RECEIPTS": Plant("NEEDLESS_UNKNOWN", "", 33, part="queues"),
+    "UNKNOWN_AT_DEADLINE": Plant("NEEDLESS_UNKNOWN", "", 33, part="queues"),
     "END_IN_ROUND": Plant("NEEDLESS_UNKNOWN", "", 5, part="queues"),
     "BELIEVE_NOTHING": Plant("NOT_WOKEN", "", 5, part="queues"),
     "STARVE_SLEEPER": Plant("NOT_WOKEN", "", 5, part="queues"),

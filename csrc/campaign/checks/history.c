@@ -7,6 +7,7 @@
 
 /* A node may answer this much after the deadline: one round of its event loop and a message to
  * itself. */
+#define CLIENT_GRACE_MS 250u /* a simulated client stays connected so long after its timeout */
 #define ANSWER_SLACK_NS (100 * 1000000LL)
 
 static unsigned needs(const dkv_world *world, const dkv_sim_op *op) {
@@ -26,7 +27,7 @@ static bool check_attempt(const dkv_world *world, const dkv_sim_attempt *attempt
     uint32_t timeout_ms = op->request.timeout_ms;
     if (!timeout_ms) timeout_ms = DKV_TIMEOUT_DEFAULT_MS;
     if (op->request.wait_ms > timeout_ms) timeout_ms = op->request.wait_ms;
-    if (dkv_request_is_patient(&op->request)) timeout_ms += DKV_PATIENCE_MS;
+    if (dkv_request_is_patient(&op->request)) timeout_ms += CLIENT_GRACE_MS + DKV_PATIENCE_MS;
     if (attempt->has_long_limit) timeout_ms = DKV_HEAVY_MS;
     int64_t most_ns = dkv_ns_of_ms(timeout_ms) + ANSWER_SLACK_NS;
     if (attempt->arrived_ns < 0) return true;
