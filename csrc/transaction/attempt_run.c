@@ -366,14 +366,14 @@ static const char *why_too_large(const run *r, size_t own, size_t unstaged) {
     if (r->attempt->budget) {
         if (!unstaged) return NULL;
         return "a large transaction can replace no value if the old and the new one have over 1.7 "
-               "MiB together; nothing was changed";
+               "MiB together, until `dkv upgrade finish`; nothing was changed";
     }
     if (own > DKV_TRANSACTION_BYTES_MAX) {
         return "the new values of a transaction can have at most 16 MiB; nothing was changed";
     }
     if (unstaged <= DKV_DECISION_BYTES_MAX) return NULL;
     return "a transaction can replace only one value if the old and the new one have over 1.7 MiB "
-           "together; nothing was changed";
+           "together, until `dkv upgrade finish`; nothing was changed";
 }
 
 /* Rule 4 of notices.c. `changed_bytes`: of all members, with this one. */
@@ -414,7 +414,7 @@ static fate check_changes(run *r) {
         own += value->is_present ? value->bytes.len : 0;
         replaced += edit->changes && edit->value.is_present ? edit->value.bytes.len : 0;
         names += edit->changes ? 0 : DKV_CHANGE_BYTES + key->key.len;
-        if (value->is_present && !dkv_slot_can_stage(key->slot, value->bytes.len)) {
+        if (value->is_present && !dkv_slot_can_stage(r->replica, key->slot, value->bytes.len)) {
             unstaged += value->bytes.len;
         }
     }

@@ -254,8 +254,9 @@ void dkv_attempt_load(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a
 #define DKV_DECISION_BYTES_MAX (DKV_TRANSACTION_BYTES_FORMER + (128u << 10))
 
 /* Whether the key's lock has room for a new value of this length. */
-static inline bool dkv_slot_can_stage(const dkv_slot *slot, size_t len) {
-    return slot->found.state.bytes.len + len <= DKV_STAGED_BYTES_MAX;
+static inline bool dkv_slot_can_stage(const dkv_replica *replica, const dkv_slot *slot,
+                                      size_t len) {
+    return slot->found.state.bytes.len + len <= dkv_staged_bytes_max(replica);
 }
 
 /* After the last run: chooses the values that are left out of the decision (rules 16 and 18). */

@@ -34,7 +34,7 @@ void dkv_attempt_choose_staged(const dkv_replica *replica, dkv_attempt *a) {
     for (size_t i = 0; i < a->n_slots; i++) {
         dkv_slot *slot = a->slots[i];
         size_t len = dkv_state_of(&slot->edit).bytes.len;
-        slot->is_staged = slot->edit.changes && len && dkv_slot_can_stage(slot, len);
+        slot->is_staged = slot->edit.changes && len && dkv_slot_can_stage(replica, slot, len);
         if (slot->edit.changes)
             used += DKV_CHANGE_BYTES + slot->key.len + (slot->is_staged ? 0 : len);
     }

@@ -233,7 +233,7 @@ static int stage(dkv_replica *replica, dkv_edit *edit, uint64_t token, const dkv
     dkv_state old = holder->state;
     /* The attempt knows nothing of an expired value that run_read has kept, so that gives way. */
     bool has_ended = old.end && dkv_end_ms(old.end) <= dkv_hlc_ms(edit->ballot.hlc) + DKV_BEGIN_MS;
-    if (has_ended && old.bytes.len + step->state.bytes.len > DKV_STAGED_BYTES_MAX)
+    if (has_ended && old.bytes.len + step->state.bytes.len > dkv_staged_bytes_max(replica))
         old = (dkv_state){0};
     if (!is_valid || !dkv_page_list_is_valid(list) ||
         old.bytes.len + step->state.bytes.len > DKV_STAGED_BYTES_MAX) {

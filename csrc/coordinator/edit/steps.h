@@ -51,6 +51,12 @@
 #define DKV_CHANGE_BYTES 17u /* of a key in a decision, without its name and value */
 #define DKV_STAGED_BYTES_MAX (DKV_UNFINISHED_MAX - 64) /* of the two values in a lock */
 
+/* The same at the cluster's feature level. */
+static inline size_t dkv_staged_bytes_max(const dkv_replica *replica) {
+    bool is_wide = dkv_has(replica->options.features->level, DKV_FEATURE_WIDE_LOCKS);
+    return is_wide ? DKV_STAGED_BYTES_MAX : DKV_UNFINISHED_FORMER - 64;
+}
+
 /* The age of an attempt with very many keys. Others resolve it only after DKV_LARGE_MS. */
 #define DKV_AGE_LARGE 1u
 #define DKV_LARGE_MS 3000u
