@@ -196,6 +196,9 @@
     X(REVIVE_ITEMS)         /* a round finds the items of a collection that has expired */         \
     X(LOCK_UNCHANGED)       /* a transaction locks every key that its commands could change */     \
     X(WATCH_PAST_LOCK)      /* a watch of an absent key holds if its get has met a lock */         \
+    X(WATCH_PAST_PUT)       /* a watch misses an ordinary write after a lock */                    \
+    X(WATCH_PAST_COMMIT)    /* a watch misses the write of a transaction */                        \
+    X(LOCK_BREAKS_WATCH)    /* a lock counts as a write */                                         \
     X(WATCH_ONLY_VALUES)    /* a watch misses that an absent key was set and deleted */            \
     X(WATCH_NO_TOMBSTONE)   /* a watch fails because its key was deleted before */                 \
     X(SUBSCRIBE_BLINDLY)    /* a replica does not report the newer record that it has already */   \

@@ -31,6 +31,7 @@ void dkv_coordinator_del(dkv_replica *replica) {
     dkv_origins_free(&self->relayed);
     dkv_journal_free(&self->journal);
     dkv_lanes_free(&self->lanes);
+    dkv_unchanged_free(&self->unchanged);
     free(self->grants.to);
     free(self->restart.peers);
     free(self);

@@ -9,6 +9,7 @@
 #include "coordinator/outcome/journal.h"
 #include "coordinator/request/lanes.h"
 #include "coordinator/request/meeting.h"
+#include "coordinator/round/unchanged.h"
 #include "replica/kept.h"
 #include "store/origins.h"
 
@@ -55,6 +56,7 @@ typedef struct dkv_coordinator {
     int64_t deletes_until_ns;  /* likewise deletions */
     dkv_journal journal;
     dkv_lanes lanes;
+    dkv_unchanged unchanged;
     /* See caches.h. The first two are tasks, or NULL: */
     struct dkv_evictor *evictor;
     struct dkv_cache_line *cache_lines[DKV_DATABASES];

@@ -50,6 +50,7 @@
  *                     DKV_USE_READ as `first_use`
  *                     `publishes` in Forward (node/outbox.h)
  *                     locks with room for any two values (DKV_UNFINISHED_MAX)
+ *                     `last_write` in Terms and FetchReply (coordinator/round/unchanged.h)
  *
  * The level of a released version is closed: only the highest level can grow, until its release.
  *
@@ -111,6 +112,7 @@ typedef enum dkv_feature {
     DKV_FEATURE_READ_USE = 5,
     DKV_FEATURE_COMMIT_ORDER = 5,
     DKV_FEATURE_WIDE_LOCKS = 5,
+    DKV_FEATURE_LAST_WRITES = 5,
 } dkv_feature;
 
 /* Whether a cluster, a store or a build with this level has the feature. */

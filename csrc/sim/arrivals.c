@@ -119,6 +119,10 @@ static uint8_t level_of(const dkv_message *message) {
     if (refuses_deletions(message)) return DKV_FEATURE_READ_USE;
     if (message->kind == DKV_MSG_FORWARD && message->forward.publishes)
         return DKV_FEATURE_COMMIT_ORDER;
+    bool is_fetched = message->kind == DKV_MSG_FETCH_REPLY;
+    if (!dkv_version_is_none(is_fetched ? message->fetch_reply.last_write
+                                        : message->terms.last_write))
+        return DKV_FEATURE_LAST_WRITES;
     if (has_field_of_level_4(message)) return 4;
     if (has_field_of_level_3(message)) return 3;
     if (message->kind == DKV_MSG_FETCH_REPLY && message->fetch_reply.is_behind) return 2;

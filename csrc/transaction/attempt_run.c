@@ -58,6 +58,7 @@ static void reset(dkv_slot *slot) {
                          .expires_ms = state->end};
     dkv_edit_free(&slot->edit);
     slot->edit = dkv_edit_begin(&record, false);
+    if (!dkv_version_is_none(slot->found.id)) slot->edit.last_write = slot->found.id;
     slot->edit.has_expired = !state->is_present && state->end;
     slot->edit.workspace = &slot->attempt->workspace;
 }

@@ -7,12 +7,12 @@
  * 1. Each attempt has a new version as its *id*. Its *fence* is DKV_FENCE_MS after the id.
  * 2. Read: the attempt locks the keys that its commands always change, and peeks at the others. A
  *    lock is a record without an end that contains the key's state. Expiry is judged when the key
- *    is read. A needless lock would give the key a new version, and so break the watches of others.
+ *    is read. A needless lock would cost two writes, and give the key a new version.
  * 3. Run: the commands run on copies. If they touch or change a further key, the attempt reads or
  *    locks that one, and runs them again. With scripts or watches, it first only peeks. If it can,
  *    it *guesses* instead: it runs on the records of the own store, only to learn which keys to
  *    read and to lock. The results count only when all keys were read by steps.
- * 4. Check: after the last read, each key must still have its lock, or the record that was seen. So
+ * 4. Check: after the last read, each key must still have its lock, or be unwritten since then. So
  *    all keys had these states when the check began: the transactions take effect at that moment.
  *    The check is necessary because an ordinary write may replace a lock without knowing of it. If
  *    all keys have the replicas of the decision, its offer makes the check
@@ -33,9 +33,9 @@
  *    forgotten: the outcome is unknown.
  * 10. An attempt that holds locks waits for younger ones, and yields to older ones. Then it tries
  *    again with the same age, and first waits for its keys without a lock. So there is no deadlock.
- *    One whose checks keep failing locks all its keys. Unlocking gives a key a new version, which
- *    would break a watch in the next attempt. So watched keys are locked last, and a transaction
- *    with a watch shares no attempt.
+ *    One whose checks keep failing locks all its keys. Below feature level 5, a lock would break
+ *    a watch in the next attempt (coordinator/round/unchanged.h). So watched keys are locked last,
+ *    and a transaction with a watch shares no attempt.
  * 11. Transactions meet at the home of their *meeting key* (coordinator/request/meeting.h): the
  *     lowest hot
  *    key, or else the lowest key. One stays at its entry node if no other node uses its keys. With

@@ -151,14 +151,16 @@ static const field terms[] = {
     FIELD(3, FIXED, previous.origin),
     FIELD(4, SLICE, receipts, .max = UINT32_MAX),
     FIELD(5, SLICE, checks, .max = UINT32_MAX),
+    FIELD(10, PART, last_write, .fields = version),
     {0},
 };
 #undef AT
 #define AT(member) offsetof(dkv_fetched, member)
-#define FETCHED_REST                                                              \
-    FIELD(4, FLAG, version_only), FIELD(5, NUMBER, len_bytes, .max = UINT32_MAX), \
-        FIELD(6, FLAG, durable), FIELD(7, FLAG, serves), FIELD(9, LONG, horizon), \
-        FIELD(10, FLAG, is_behind), FIELD(15, FLAG, is_final)
+#define FETCHED_REST                                                                \
+    FIELD(4, FLAG, version_only), FIELD(5, NUMBER, len_bytes, .max = UINT32_MAX),   \
+        FIELD(6, FLAG, durable), FIELD(7, FLAG, serves), FIELD(9, LONG, horizon),   \
+        FIELD(10, FLAG, is_behind), FIELD(11, PART, last_write, .fields = version), \
+        FIELD(15, FLAG, is_final)
 /* A reply has a record or an error, so each of the two has a table. */
 static const field with_record[] = {
     FIELD(2, FLAG, in_sync),

@@ -11,6 +11,7 @@ typedef struct parts {
     Dkv__V1__Message message;
     Dkv__V1__Horizons horizons;
     Dkv__V1__Terms terms;
+    Dkv__V1__Version last_write; /* of the terms */
     union {
         struct {
             Dkv__V1__Hello hello;
@@ -34,7 +35,7 @@ typedef struct parts {
             Dkv__V1__Cut cut;
             Dkv__V1__Record record;
             Dkv__V1__Version version;
-            Dkv__V1__Version promised;
+            Dkv__V1__Version promised, fetched_write;
         };
         struct {
             Dkv__V1__Forward forward;
@@ -160,6 +161,8 @@ static void fill_fetch_reply(const dkv_message *from, parts *to) {
     to->fetch_reply.len_bytes = from->fetch_reply.len_bytes;
     to->fetch_reply.horizon = from->fetch_reply.horizon;
     to->fetch_reply.promised = dkv_wire_fill_version(from->fetch_reply.promised, &to->promised);
+    to->fetch_reply.last_write =
+        dkv_wire_fill_version(from->fetch_reply.last_write, &to->fetched_write);
     if (from->fetch_reply.err == 0) {
         fill_record(&from->fetch_reply.record, to);
         to->fetch_reply.record = &to->record;
@@ -196,6 +199,7 @@ static void fill_terms(const dkv_terms *from, parts *to) {
     to->terms.previous_origin = from->previous.origin;
     to->terms.receipts = dkv_wire_fill_bytes(from->receipts);
     to->terms.checks = dkv_wire_fill_bytes(from->checks);
+    to->terms.last_write = dkv_wire_fill_version(from->last_write, &to->last_write);
     to->message.terms = &to->terms;
 }
 

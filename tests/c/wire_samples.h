@@ -241,6 +241,7 @@ static inline dkv_fetched any_fetched(void) {
         .err = below(2) ? any_err() : 0,
     };
     if (fetched.err && below(2)) fetched.promised = any_version();
+    if (!fetched.err && below(2)) fetched.last_write = any_version();
     if (fetched.err) return fetched;
     fetched.record = any_record();
     if (below(2)) fetched.record.key = any_key();
@@ -392,6 +393,7 @@ static inline void fill_apply(dkv_message *m) {
     if (m->terms.kind && below(2)) m->terms.previous = any_version();
     if (m->terms.kind && below(2)) m->terms.receipts = any_key();
     if (m->terms.kind && below(2)) m->terms.checks = any_key();
+    if (m->terms.kind && below(2)) m->terms.last_write = any_version();
 }
 
 static inline dkv_message any_message(dkv_message_kind kind) {
@@ -560,6 +562,7 @@ static inline bool same_fetched(const dkv_fetched *a, const dkv_fetched *b) {
            a->version_only == b->version_only && a->horizon == b->horizon &&
            a->serves == b->serves && a->is_behind == b->is_behind && a->is_final == b->is_final &&
            a->len_bytes == b->len_bytes && same_version(a->promised, b->promised) &&
+           same_version(a->last_write, b->last_write) &&
            same_record(&a->record, &b->record);
 }
 
@@ -589,6 +592,7 @@ static inline bool same_head(const dkv_message *a, const dkv_message *b) {
     if (a->pages.proof != b->pages.proof || a->is_awaited != b->is_awaited) return false;
     return dkv_slice_eq(a->pages.list, b->pages.list) && a->terms.kind == b->terms.kind &&
            same_version(a->terms.previous, b->terms.previous) &&
+           same_version(a->terms.last_write, b->terms.last_write) &&
            dkv_slice_eq(a->terms.receipts, b->terms.receipts) &&
            dkv_slice_eq(a->terms.checks, b->terms.checks);
 }

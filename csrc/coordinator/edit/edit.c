@@ -16,6 +16,7 @@ _Static_assert(STOP_ANSWERS_BYTES + DKV_VALUE_MAX < DKV_RECEIPT_VALUE_MAX, "a ba
 
 dkv_edit dkv_edit_begin(const dkv_record *record, bool has_expired) {
     dkv_edit edit = {.before = *record,
+                     .last_write = record->version,
                      .has_expired = has_expired && record->kind == DKV_KIND_VALUE};
     if (has_expired && record->type && DKV_PLANTED(REVIVE_ITEMS)) {
         edit.value = (dkv_value){.is_present = true, .type = record->type, .bytes = record->value};
@@ -63,14 +64,16 @@ dkv_watch dkv_watch_of(const dkv_replica *replica, dkv_version version, bool is_
 
 /* An absent key may have been set and deleted, and its tombstone forgotten. But later writes have
  * versions after the time that was closed at the watch (heal/horizon.h). So there was none if
- * neither the record nor the horizon is later. */
+ * neither the last write nor the horizon is later. */
 bool dkv_edit_is_unchanged(const dkv_edit *edit, const dkv_watch *watch, dkv_hlc horizon) {
-    dkv_version version = edit->before.version;
-    if (edit->changes || edit->value.is_present != watch->was_present) return false;
-    if (!dkv_version_is_none(version) && !dkv_version_cmp(version, watch->version))
+    dkv_version written = edit->last_write;
+    if (dkv_edit_written(edit) || edit->may_have_ended) return false;
+    if (edit->value.is_present != watch->was_present) return false;
+    if (!dkv_version_is_none(written) && dkv_version_cmp(written, watch->version) <= 0 &&
+        dkv_version_cmp(watch->version, edit->before.version) <= 0)
         return watch->was_present || !DKV_PLANTED(WATCH_NO_TOMBSTONE);
     if (watch->was_present) return false;
-    return (version.hlc <= watch->since && horizon <= watch->since) ||
+    return (written.hlc <= watch->since && horizon <= watch->since) ||
            DKV_PLANTED(WATCH_ONLY_VALUES);
 }
 

@@ -24,7 +24,15 @@ typedef struct dkv_edit {
     bool may_have_ended; /* an UNLOCK has set the end, so only the next round can judge the value */
     bool has_expired;    /* `before` has a value, and `value` began as absent because of its end */
     bool keeps_expired;  /* the notification `expired` may be on, so only a change removes it */
+    /* See coordinator/round/unchanged.h: */
+    dkv_version last_write;      /* of `before` */
+    uint32_t kept_from, kept_to; /* between these two counts of changes, there was no write */
 } dkv_edit;
+
+/* The number of the latest change that was a write, and not only a lock or its removal; 0: none. */
+static inline uint32_t dkv_edit_written(const dkv_edit *edit) {
+    return edit->changes == edit->kept_to ? edit->kept_from : edit->changes;
+}
 
 /* In the place of a version that is not known, or not issued yet. It fits no watch. */
 #define DKV_VERSION_UNKNOWN ((dkv_version){UINT64_MAX, 0})
@@ -95,7 +103,8 @@ uint64_t dkv_edit_reserve_times(dkv_replica *replica, const dkv_moment *at, dkv_
 dkv_value dkv_edit_copy(const dkv_edit *edit, dkv_time now);
 void dkv_edit_adopt(dkv_edit *edit, dkv_value *made, dkv_time now);
 
-/* Whether the key is as the watch has found it. `horizon`: of the key, when it was read. */
+/* Whether the key, which has no lock, is as the watch has found it, and was not written since.
+ * `horizon`: of the key, when it was read. */
 bool dkv_edit_is_unchanged(const dkv_edit *edit, const dkv_watch *watch, dkv_hlc horizon);
 
 /* The watch for a key that a read has found with this version. */

@@ -192,9 +192,19 @@ static void set_state(dkv_edit *edit, dkv_state state) {
     edit->changes++;
 }
 
+/* The same for a change that is no write. */
+static void keep_state(dkv_edit *edit, dkv_state state) {
+    edit->kept_from = dkv_edit_written(edit);
+    set_state(edit, state);
+    if (!DKV_PLANTED(LOCK_BREAKS_WATCH)) edit->kept_to = edit->changes;
+}
+
 static dkv_step found(const dkv_replica *replica, const dkv_edit *edit, uint64_t token) {
+    bool tells = dkv_has(replica->options.features->level, DKV_FEATURE_LAST_WRITES) &&
+                 !dkv_edit_written(edit);
     return (dkv_step){
         .kind = DKV_STEP_FOUND,
+        .id = tells ? edit->last_write : (dkv_version){0},
         .watch = dkv_watch_of(replica, edit->changes ? DKV_VERSION_UNKNOWN : edit->before.version,
                               edit->value.is_present),
         .horizon = dkv_horizon_at(replica, token),
@@ -218,7 +228,7 @@ static int lock(dkv_edit *edit, const dkv_step *step, dkv_state state, const dkv
     edit->value.own = made;
     uint64_t end = DKV_PLANTED(LOCK_WITH_END) ? state.end : 0;
     uint8_t type = has_root ? DKV_TYPE_ROOT_LOCK : DKV_TYPE_LOCK;
-    set_state(edit, (dkv_state){true, type, end, .bytes = dkv_buf_slice(&made)});
+    keep_state(edit, (dkv_state){true, type, end, .bytes = dkv_buf_slice(&made)});
     return DKV_OK;
 }
 
@@ -262,12 +272,19 @@ static void unlock(dkv_edit *edit, const dkv_step *step, const dkv_step *holder)
     bool is_own = holder && !dkv_version_cmp(holder->id, step->id);
     if (!is_own && !(DKV_PLANTED(UNLOCK_BLINDLY) && step->has_state)) return;
     dkv_state state = step->has_state ? step->state : holder->state;
+    bool writes = step->has_state && !DKV_PLANTED(WATCH_PAST_COMMIT);
     if (state.is_staged && (DKV_PLANTED(UNLOCK_TO_OLD) ||
                             !dkv_lock_read_staged(edit->value.type, edit->value.bytes, &state))) {
         if (!holder) return;
-        state = holder->state; /* the replicas have lost the STAGE (transaction.h, rule 16) */
+        /* A heavy attempt has left the key alone, or the STAGE is lost (transaction.h, rule 16). */
+        state = holder->state;
+        writes = false;
     }
-    set_state(edit, state);
+    if (writes) {
+        set_state(edit, state);
+    } else {
+        keep_state(edit, state);
+    }
     edit->may_have_ended = edit->end != 0 && !DKV_PLANTED(UNLOCK_EXPIRED);
 }
 

@@ -117,7 +117,7 @@ typedef struct dkv_state {
 /* A step, or its result. */
 typedef struct dkv_step {
     dkv_step_kind kind;
-    dkv_version id; /* of the attempt */
+    dkv_version id; /* of the attempt. FOUND, at feature level 5: the key's last write */
     uint64_t age;   /* when its oldest transaction began; 0: it holds no lock, so it can wait */
     /* FOUND; CHECK of a key without a lock. A PEEK's version is in its reply. The `since` of a
      * heavy STAGE is the number of parts before it. */

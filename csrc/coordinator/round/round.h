@@ -31,6 +31,7 @@ typedef struct dkv_round {
     uint16_t holders; /* likewise: it has reported that record, durable or not */
     dkv_kind kind;    /* of the newest record */
     uint8_t type;
+    dkv_version last_write; /* see unchanged.h */
     uint64_t expires_ms;
     dkv_buf value;     /* its value ... */
     bool has_value;    /* ... if a replica has sent it */

@@ -26,6 +26,7 @@ static void note_record(dkv_replica *replica, dkv_round *round, unsigned i,
     if (reported == DKV_REPORTED_LATER) {
         round->is_doubtful = doubts;
         round->kind = record->kind;
+        round->last_write = record->version;
         round->expires_ms = record->expires_ms;
         round->has_value = record->kind == DKV_KIND_TOMBSTONE;
         round->votes = round->holders = 0;
@@ -35,6 +36,7 @@ static void note_record(dkv_replica *replica, dkv_round *round, unsigned i,
         round->expires_ms = 0;
         round->has_value = true;
     }
+    if (!dkv_version_is_none(answer->last_write)) round->last_write = answer->last_write;
     round->holders |= (uint16_t)(1u << i);
     if (answer->durable) round->votes |= (uint16_t)(1u << i);
     if (answer->version_only || round->has_value) return;

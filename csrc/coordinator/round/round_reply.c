@@ -105,6 +105,15 @@ static int make_receipts(dkv_round *round, const dkv_edit *edit) {
     return err;
 }
 
+/* Rule 1 of unchanged.h. Each change in a round has a version of its own (update.c). */
+static dkv_version last_write_of(const dkv_replica *replica, const dkv_edit *edit) {
+    if (!dkv_has(replica->options.features->level, DKV_FEATURE_LAST_WRITES))
+        return (dkv_version){0};
+    uint32_t written = dkv_edit_written(edit), later = edit->changes - written;
+    if (!written) return edit->last_write;
+    return later ? (dkv_version){edit->ballot.hlc, edit->ballot.origin - later} : (dkv_version){0};
+}
+
 int dkv_round_make_apply(dkv_replica *replica, const dkv_moment *at, dkv_round *round,
                          const dkv_edit *edit, dkv_message *out) {
     uint64_t token = round->r.hash.token;
@@ -119,6 +128,7 @@ int dkv_round_make_apply(dkv_replica *replica, const dkv_moment *at, dkv_round *
     if (err) return err;
     out->terms = (dkv_terms){.kind = DKV_TERMS_ROUND,
                              .previous = round->proposer.accepted,
+                             .last_write = last_write_of(replica, edit),
                              .receipts = dkv_buf_slice(&round->receipts)};
     if (!out->terms.previous.origin) out->terms.previous.hlc = dkv_horizon_at(replica, token);
     dkv_journal_add(&replica->coordinator->journal, at->now_ns, token, out->apply.version,

@@ -166,6 +166,7 @@ static int apply(dkv_replica *replica, const dkv_moment *at, const dkv_message *
     }
     dkv_journal_add(&replica->coordinator->journal, at->now_ns, hash.token, message->apply.version,
                     &message->terms);
+    dkv_unchanged_note(&replica->coordinator->unchanged, hash.token, message);
     /* An UNLOCK may have run at another node. */
     if (message->terms.kind && !dkv_type_is_unfinished(message->apply.type)) {
         dkv_blocked_wake(replica, at, hash.token);
@@ -236,6 +237,13 @@ void dkv_serve_apply(dkv_replica *replica, const dkv_moment *at, dkv_link link, 
     reply_apply(replica, at, link, message->id, err, &(dkv_store_applied){0});
 }
 
+static dkv_version last_write_of(const dkv_replica *replica, dkv_key_hash hash,
+                                 dkv_version version) {
+    if (!dkv_has(replica->options.features->level, DKV_FEATURE_LAST_WRITES))
+        return (dkv_version){0};
+    return dkv_unchanged_since(&replica->coordinator->unchanged, hash.token, version);
+}
+
 /* Gives the promise and answers with the record, or refuses. `key` may be empty. */
 static void promise(dkv_replica *replica, const dkv_moment *at, serve *s, dkv_slice key) {
     dkv_promises *promises = replica->promises;
@@ -257,6 +265,7 @@ static void promise(dkv_replica *replica, const dkv_moment *at, serve *s, dkv_sl
         } else if (!is_absent) {
             answer = dkv_replica_fetched_entry(replica, s->hash, &entry);
             answer.durable = entry.durable && s->is_vote;
+            answer.last_write = last_write_of(replica, s->hash, entry.version);
         }
     }
     dkv_link link = s->link;
@@ -425,6 +434,7 @@ static void serve_stored(dkv_replica *replica, const dkv_moment *at, task *t,
             dkv_store_entry entry = {0};
             dkv_store_peek(replica->options.store, done.hash, &entry);
             fetched.durable = is_same && entry.durable && done.is_vote;
+            fetched.last_write = last_write_of(replica, done.hash, event->record.version);
         }
         reply_read(replica, at, done.link, done.message_id, done.hash, done.is_first, fetched);
     } else {

@@ -486,6 +486,12 @@ static void load_pages(dkv_replica *replica, const dkv_moment *at, dkv_round *ro
     if (workspace->err) pages_loaded(replica, at, workspace);
 }
 
+/* A key without a record may have been deleted at any time up to its horizon. */
+static dkv_version last_write_of(const dkv_replica *replica, const dkv_round *round) {
+    if (dkv_round_has_record(round)) return round->last_write;
+    return (dkv_version){dkv_horizon_at(replica, round->r.hash.token), UINT64_MAX};
+}
+
 /* Runs all updates of the round on the newest record. If rule (e) makes the round wait, they run
  * again after the next answer. */
 static void run(dkv_replica *replica, const dkv_moment *at, dkv_round *round, bool has_expired) {
@@ -507,6 +513,7 @@ static void run(dkv_replica *replica, const dkv_moment *at, dkv_round *round, bo
     round->has_expired = has_expired && !DKV_PLANTED(IGNORE_END);
     dkv_edit now = dkv_edit_begin(&record, round->has_expired);
     now.keeps_expired = now.has_expired && dkv_notifier_classes(replica, at) & DKV_CLASS_EXPIRED;
+    now.last_write = last_write_of(replica, round);
     now.ballot = round->proposer.ballot;
     now.is_offer = round->offer == OFFER_PREPARED;
     now.workspace = &round->workspace;
