@@ -291,6 +291,9 @@
     X(NOTICE_DIRECTLY)      /* a notice does not go back through the node between */               \
     X(CONCLUDE_ON_TIMER)    /* a read at QUORUM whose peer is slow ends like one at ONE */         \
     X(LOCK_ALL_AT_ONCE)     /* an attempt has any number of steps in flight */                     \
+    X(STAY_LIGHT)           /* a script that finds one key in each run never becomes heavy */      \
+    X(RUN_FOR_EACH_KEY)     /* a heavy run never waits for a key */                                \
+    X(WAIT_FOR_EACH_KEY)    /* a heavy run has no stand-ins */                                     \
     X(STOP_AT_FIRST_KEY)    /* a script runs again for each key that it does not name */           \
     X(BELIEVE_ABSENT)       /* a run counts although it has taken an unread key for absent */      \
     X(UNLOCK_TO_OLD)        /* an unlock ignores the state that was staged */                      \

@@ -5,6 +5,7 @@
 #include "base/err.h"
 #include "coordinator/outcome/journal.h"
 #include "transaction/internal.h"
+#include "transaction/lookahead.h"
 #include "value/keyspace.h"
 #include "value/request.h"
 
@@ -14,6 +15,12 @@
 
 /* Of the changes and receipts in a COMMIT. The rest of the step is for its checks. */
 #define COMMIT_BYTES_MAX (DKV_COMMANDS_BYTES_MAX - (128u << 10))
+
+/* A light transaction becomes heavy after so many runs that have met unread keys, or after a few of
+ * them that have taken so long. */
+#define BLIND_RUNS_MAX 32u
+#define BLIND_RUNS_FEW 4u
+#define BLIND_MS 500u
 
 /* What has become of a member in a run. */
 typedef enum fate { HAS_RESULT, NEEDS_KEY, HAS_NO_ROOM, NEEDS_HEAVY } fate;
@@ -31,6 +38,7 @@ typedef struct run {
     stray *first_stray;
     fate strayed; /* HAS_RESULT: it has found no key, or the first one has failed it */
     bool has_foreseen;
+    dkv_lookahead ahead;
     dkv_replica *replica;
     const dkv_moment *at;
     dkv_attempt *attempt;
@@ -170,6 +178,7 @@ static fate add_key(run *r, uint8_t database, dkv_slice key, dkv_key_hash hash, 
 
 static dkv_value *find_stray(dkv_strays *strays, uint8_t database, dkv_slice key) {
     run *r = (run *)strays;
+    if (!dkv_lookahead_goes_on(&r->ahead)) return NULL;
     dkv_key_hash hash = dkv_hash_key(database, key);
     dkv_slot *slot = dkv_attempt_find(r->attempt, hash);
     if (slot && slot->stray) return &slot->stray->value;
@@ -189,12 +198,14 @@ static dkv_value *find_stray(dkv_strays *strays, uint8_t database, dkv_slice key
             slot->found.watch = dkv_watch_of(r->replica, (dkv_version){0}, false);
             slot->is_read = slot->is_checked = true;
         }
+        if (!slot->is_read) dkv_lookahead_read(&r->ahead, slot);
         if (slot->is_read) reset(slot);
     }
     slot->stray = malloc(sizeof *slot->stray);
     if (!slot->stray) return NULL;
     *slot->stray = (stray){.slot = slot, .next = r->first_stray};
-    if (slot->is_read) slot->stray->value = copy_of(r->attempt, slot);
+    const dkv_slot *source = dkv_lookahead_source(&r->ahead, slot);
+    if (source) slot->stray->value = copy_of(r->attempt, source);
     r->first_stray = slot->stray;
     strays->n++;
     return &slot->stray->value;
@@ -263,6 +274,16 @@ static fate fail_at_limit(run *r) {
     return HAS_RESULT;
 }
 
+/* Counts a run that has met an unread key. Returns whether the member should go on as a heavy one.
+ */
+static bool count_blind_run(const run *r) {
+    dkv_transaction *t = r->t;
+    if (!t->blind_runs++) t->blind_ns = r->at->now_ns;
+    bool is_slow = r->at->now_ns - t->blind_ns >= dkv_ns_of_ms(BLIND_MS);
+    return is_light(t) && t->blind_runs >= (is_slow ? BLIND_RUNS_FEW : BLIND_RUNS_MAX) &&
+           !DKV_PLANTED(STAY_LIGHT);
+}
+
 static fate run_commands(run *r) {
     const dkv_replica *replica = r->replica;
     dkv_transaction *t = r->t;
@@ -300,6 +321,7 @@ static fate run_commands(run *r) {
     r->writes = (dkv_writes){0};
     size_t lacks = pages->lacks;
     r->strayed = HAS_RESULT;
+    r->ahead = dkv_lookahead_begin(t);
     r->publications.len = 0;
     dkv_pages_begin_request(pages);
     bool has_ended = dkv_keyspace_run(&keyspace, &context, t->kept.asked.database,
@@ -309,7 +331,7 @@ static fate run_commands(run *r) {
     free_strays(r);
     r->work += keyspace.work;
     if (pages->lacks != lacks && !budget) t->lost_work += keyspace.work;
-    if (r->answers.is_too_large) return NEEDS_HEAVY;
+    if (r->answers.is_too_large || (r->ahead.is_ahead && count_blind_run(r))) return NEEDS_HEAVY;
     if (r->strayed || t->err) return r->strayed;
     if (r->answers.is_at_limit && !r->answers.lacks_memory) return fail_at_limit(r);
     if (r->publications.len || t->kept.asked.publishes) put_publications_first(r);

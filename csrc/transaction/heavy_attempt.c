@@ -363,6 +363,7 @@ static void attempt(dkv_heavy *h) {
                                .budget = &h->budget,
                                .workspace.is_pooled = true};
     t->attempt = &h->attempt;
+    t->blind_runs = 0;
     t->seed = dkv_rand_next(&h->replica->commands_rand);
     t->use = (uint8_t)dkv_writes_use(dkv_commands_needs(t->kept.asked.commands).room,
                                      t->kept.asked.paid);

@@ -7,6 +7,7 @@
  * - members.c: chooses the transactions of an attempt
  * - slots.c: the keys of an attempt
  * - guess.c: takes states from the own store
+ * - lookahead.c: lets a heavy run find many keys
  * - stage.c: loads pages; brings new ones, and large values, to their keys
  * - lines.c: keeps transactions in their queues, and answers them
  * - notices.c: lets entry nodes find out outcomes
@@ -121,6 +122,8 @@ typedef struct dkv_transaction {
     uint64_t seed;       /* so that each run in an attempt gives the same result */
     uint64_t time_us;    /* likewise: the TIME of its first script; the next ones are reserved */
     uint64_t lost_work;  /* of runs in which it has lacked pages */
+    unsigned blind_runs; /* those in this attempt that have met a key which was not read yet */
+    int64_t blind_ns;    /* when the first of them was */
     dkv_stop stop;
     /* The result of the latest run: */
     int err;

@@ -37,6 +37,7 @@ static void join(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a, dkv
     }
     dkv_transaction_move(t, &a->members);
     t->attempt = a;
+    t->blind_runs = 0;
     t->seed = dkv_rand_next(&replica->commands_rand);
     a->awaits_all |= t->kept.asked.awaits_all;
     a->locks_all |= t->losses >= LOSSES_MAX;

@@ -58,7 +58,8 @@
  * 17. A run that touches an unknown key guesses it, if that needs no disk, or else takes it for
  *    absent, and goes on. Such a run only finds keys. Only the first of them can fail it, by a
  *    right or a limit. So only keys that depend on each other cost a run each. If it could guess
- *    all, and has no company, it also tells which keys to lock.
+ *    all, and has no company, it also tells which keys to lock. A light transaction that keeps
+ *    finding keys becomes a heavy one, which has more time and needs fewer runs (lookahead.h).
  * 18. Values for which the decision has no room are staged too, and UNLOCK takes them from the
  *    lock. The decision still names their keys. Otherwise a resolver would finish it while locks
  *    remain.
