@@ -49,7 +49,7 @@
  *   5       0.5.0     META 7
  *                     DKV_USE_READ as `first_use`
  *                     `publishes` in Forward (node/outbox.h)
- *                     locks with room for any two values (DKV_UNFINISHED_MAX)
+ *                     locks above DKV_UNFINISHED_FORMER
  *                     `last_write` in Terms and FetchReply (coordinator/round/unchanged.h)
  *
  * The level of a released version is closed: only the highest level can grow, until its release.

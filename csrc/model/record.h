@@ -146,7 +146,7 @@ static inline uint8_t dkv_type_without_value(uint32_t type) {
 #define DKV_TYPE_ROOT_LOCK 125u /* a lock that contains a root */
 #define DKV_TYPE_LOCK 126u
 #define DKV_TYPE_COMMIT 127u
-#define DKV_UNFINISHED_MAX (2 * DKV_VALUE_MAX + 64)
+#define DKV_UNFINISHED_MAX (2 * DKV_VALUE_MAX - 2 * DKV_KEY_MAX) /* a record is below 2 MiB */
 #define DKV_UNFINISHED_FORMER (DKV_VALUE_MAX / 4 * 7) /* without DKV_FEATURE_WIDE_LOCKS */
 
 static inline bool dkv_type_is_lock(uint32_t type) {

@@ -5,6 +5,7 @@
 #include "base/err.h"
 #include "base/hash.h"
 #include "base/plant.h"
+#include "store/location.h"
 
 #define RECORD_MAGIC 0x72766B64u /* "dkvr" */
 #define FLAG_EXPIRES 1u
@@ -90,6 +91,9 @@ uint32_t dkv_log_claimed_length(const uint8_t *header) {
     if (dkv_le32(header + 36) != RECORD_MAGIC || value_len > CLAIMED_VALUE_MAX) return 0;
     return padded_length(dkv_le16(header + 32) + value_len);
 }
+
+_Static_assert(DKV_LOG_RECORD_MAX - DKV_VALUE_MAX + DKV_UNFINISHED_MAX <= DKV_LOCATION_LENGTH_MAX,
+               "the index can hold the length of every record");
 
 static uint32_t value_max(uint8_t flags) {
     return flags & FLAG_TYPE ? DKV_UNFINISHED_MAX : DKV_VALUE_MAX;

@@ -388,15 +388,15 @@ static const char *why_too_large(const run *r, size_t own, size_t unstaged) {
     }
     if (r->attempt->budget) {
         if (!unstaged) return NULL;
-        return "a large transaction can replace no value if the old and the new one have over 1.7 "
-               "MiB together, until `dkv upgrade finish`; nothing was changed";
+        return "a large transaction can replace no value if the old and the new one have over 1.9 "
+               "MiB together (1.7 MiB until `dkv upgrade finish`); nothing was changed";
     }
     if (own > DKV_TRANSACTION_BYTES_MAX) {
         return "the new values of a transaction can have at most 16 MiB; nothing was changed";
     }
     if (unstaged <= DKV_DECISION_BYTES_MAX) return NULL;
-    return "a transaction can replace only one value if the old and the new one have over 1.7 MiB "
-           "together, until `dkv upgrade finish`; nothing was changed";
+    return "a transaction can replace only one value if the old and the new one have over 1.9 MiB "
+           "together (1.7 MiB until `dkv upgrade finish`); nothing was changed";
 }
 
 /* Rule 4 of notices.c. `changed_bytes`: of all members, with this one. */

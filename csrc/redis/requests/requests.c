@@ -5,9 +5,9 @@
  * finds that a script in it touches another key.
  *
  * All requests are light (model/weight.h). A batch that is too large for that becomes a heavy
- * transaction. At feature level 4, fixed limits allow one thing that a heavy request cannot do: to
- * replace a value that is too long to stage. So if that fails for its size, too, the batch gets a
- * last try with those. */
+ * transaction. Fixed limits allow one thing that a heavy request cannot do: to replace a value that
+ * is too long to stage. So if that fails for its size, too, the batch gets a last try with those.
+ */
 #include <assert.h>
 #include <stdlib.h>
 
