@@ -6,7 +6,9 @@
 #ifndef DKV_TESTS_HEAVY_WORLD_H
 #define DKV_TESTS_HEAVY_WORLD_H
 
+#ifndef FEATURE_LEVEL
 #define FEATURE_LEVEL 4
+#endif
 #define ROUNDS_MAX 1000 /* a store reads few records at a time */
 #define LINKS_MAX 1024  /* nodes are cut off for long */
 #include "round_world.h"

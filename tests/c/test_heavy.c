@@ -603,6 +603,39 @@ static void no_other_request_takes_over(void) {
     end();
 }
 
+static const answer *heavy_from(uint64_t sender, bool is_unanswered, const char *text) {
+    dkv_request asked = patient(DKV_OP_TRANSACTION, DKV_WEIGHT_HEAVY);
+    asked.sender = sender;
+    asked.is_unanswered = is_unanswered;
+    return send_with(E, text, asked);
+}
+
+static void only_a_possible_retry_takes_over(void) {
+    begin_roomy();
+    for (int64_t difference = 0; difference < 3; difference++) {
+        gates[0].is_closed = true;
+        const answer *first = heavy_from(0, difference == 1, "INCR x; " GATE);
+        ADVANCE_UNTIL(gates[0].inside);
+        hang_up(first);
+        const answer *next = heavy_from(difference == 0, difference == 2, "INCR x; " GATE);
+        advance(20);
+        open_gates();
+        CHECK(number(next) == 2 * (difference + 1));
+    }
+    end();
+}
+
+static void requests_that_want_no_reply_need_no_client(void) {
+    begin_roomy();
+    gates[0].is_closed = true;
+    for (int i = 0; i < 3; i++) hang_up(heavy_from(0, true, "INCR x; GET x; " GATE));
+    advance(1500);
+    open_gates();
+    advance(1000);
+    CHECK(count_in(B, "x") == 3);
+    end();
+}
+
 static void a_client_that_takes_over_sees_its_own_writes(void) {
     static const char *const texts[] = {"GET z;" POP, "GET z;" GATE};
     for (size_t i = 0; i < 2; i++) {
@@ -857,6 +890,8 @@ static const check_test tests[] = {
     CHECK_TEST(a_long_request_does_not_commit_while_others_are_unread),
     CHECK_TEST(the_same_request_takes_over),
     CHECK_TEST(no_other_request_takes_over),
+    CHECK_TEST(only_a_possible_retry_takes_over),
+    CHECK_TEST(requests_that_want_no_reply_need_no_client),
     CHECK_TEST(a_client_that_takes_over_sees_its_own_writes),
     CHECK_SLOW_TEST(its_node_dies_at_any_moment),
     CHECK_SLOW_TEST(another_node_dies_at_any_moment),

@@ -186,6 +186,19 @@ pytestmark = pytest.mark.release
             "test_transactions",
             "a_watch_notices_a_set_and_a_deletion_behind_a_lock",
         ),
+        # Few campaigns are calm and have heavy requests, or write a watched key between two locks.
+        ("MERGE_CLIENTS", "test_heavy", "only_a_possible_retry_takes_over"),
+        ("LOCK_BREAKS_WATCH", "test_unchanged", "locks_leave_a_watch_alone"),
+        (
+            "WATCH_PAST_PUT",
+            "test_unchanged",
+            "a_write_of_the_same_value_between_locks_breaks_a_watch",
+        ),
+        (
+            "WATCH_PAST_COMMIT",
+            "test_unchanged",
+            "a_write_of_the_same_value_between_locks_breaks_a_watch",
+        ),
         # In campaigns, a lock excuses a failed watch.
         (
             "LOCK_UNCHANGED",
@@ -320,6 +333,9 @@ pytestmark = pytest.mark.release
         ("FAVOUR_FAST", "test_transactions", "a_slow_client_gets_its_turn"),
         ("IGNORE_RECEIPT", "test_transactions", "an_id_counts_once_for_each_user"),
         ("SHARE_TIME", "test_given_time", "each_script_has_its_own_time"),
+        ("STAY_LIGHT", "test_lookahead", "a_light_script_that_keeps_finding_keys_is_too_large"),
+        ("WAIT_FOR_EACH_KEY", "test_lookahead", "similar_keys_are_found_together"),
+        ("RUN_FOR_EACH_KEY", "test_lookahead", "a_chain_of_keys_needs_few_runs"),
         ("STOP_AT_FIRST_KEY", "test_many_keys", "independent_keys_share_a_run"),
         ("BELIEVE_ABSENT", "test_many_keys", "keys_of_other_nodes_are_read"),
         ("LOCK_ALL_AT_ONCE", "test_many_keys", "a_large_attempt_has_few_steps_in_flight"),

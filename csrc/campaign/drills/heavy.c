@@ -1,6 +1,7 @@
 /* Drills with a heavy request (transaction/heavy.h). */
 #include <inttypes.h>
 
+#include "base/err.h"
 #include "campaign/drills/drill.h"
 
 #define ITEMS 60
@@ -141,6 +142,43 @@ static void repeat(dkv_drill *s) {
                     "a repeat before the commit has run again");
 }
 
+/* Another client sends the same request after the first one has left. Both run. */
+static void imitate(dkv_drill *s) {
+    uint16_t via = dkv_drill_member(s);
+    dkv_request first = heavy, second = heavy;
+    uint64_t difference = dkv_drill_roll(s, 3);
+    first.is_unanswered = difference == 0;
+    second.is_unanswered = difference == 1;
+    second.sender = difference == 2;
+    uint64_t op = dkv_drill_send(s, via, first, "INCR $x");
+    if (!hang_up(s, via, op, 0) || !dkv_drill_run(s, 1000 * MS)) return; /* it has its lock */
+    dkv_drill_prepare(s, dkv_drill_send(s, via, second, "INCR $x"));
+    dkv_drill_run(s, 3000 * MS);
+    uint64_t read = dkv_drill_read(s, "GET $x");
+    DKV_DRILL_CHECK(s, dkv_drill_number(s, read, 0) == 2, LOST_WRITE, op,
+                    "the requests of two clients have run as one");
+}
+
+/* ---- watches ---- */
+
+/* Requests lock a watched key, and change nothing. */
+static void lock_watched(dkv_drill *s) {
+    uint16_t via = dkv_drill_member(s);
+    uint8_t level = dkv_node_feature_level(dkv_world_node(s->world, via));
+    if (!dkv_drill_needs(s, dkv_has(level, DKV_FEATURE_LAST_WRITES))) return;
+    prepare(s, via, PUSH);
+    uint64_t op = dkv_drill_send(s, via, (dkv_request){.op = DKV_OP_QUERY}, "LLEN $list");
+    if (!dkv_drill_prepare(s, op)) return;
+    dkv_request watched = light;
+    watched.watch = dkv_drill_op(s, op)->result.watch;
+    for (uint64_t left = 1 + dkv_drill_roll(s, 2); left; left--)
+        dkv_drill_prepare(s, dkv_drill_send(s, dkv_drill_member(s), heavy, "LREM $list 0 none"));
+    op = dkv_drill_send(s, via, watched, "DEL $list");
+    if (!dkv_drill_await(s, op)) return;
+    DKV_DRILL_CHECK(s, dkv_drill_op(s, op)->result.err != DKV_ERR_CONDITION, FALSE_CONFLICT, op,
+                    "the key was only locked");
+}
+
 /* ---- rivals ---- */
 
 typedef struct loading {
@@ -237,6 +275,8 @@ void dkv_drills_heavy(dkv_drill *s) {
         dkv_drill_play(s, poll_list);
         dkv_drill_play(s, queue_up);
         dkv_drill_play(s, crowd);
+        dkv_drill_play(s, imitate);
+        dkv_drill_play(s, lock_watched);
     }
     dkv_drill_play(s, pop_for_nobody);
     dkv_drill_play(s, repeat);
