@@ -9,7 +9,7 @@
 #ifndef FEATURE_LEVEL
 #define FEATURE_LEVEL 4
 #endif
-#define ROUNDS_MAX 1000 /* a store reads few records at a time */
+#define ROUNDS_MAX 9000 /* a store reads few records at a time */
 #define LINKS_MAX 1024  /* nodes are cut off for long */
 #include "round_world.h"
 #include "script/script.h"
