@@ -4,7 +4,8 @@
  * The reason is another request that writes or locks the key meanwhile, or the end of its value.
  * Unless the world is calm, a round may also give the key a new version
  * (coordinator/round/update.c, rule e). The check cannot tell when, so it counts all other failures
- * there as excuses. */
+ * there as excuses. From feature level 5 on, a mere lock is rarely a reason; drills/heavy.c checks
+ * that. */
 #include <string.h>
 
 #include "base/err.h"

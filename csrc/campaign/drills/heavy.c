@@ -145,12 +145,10 @@ static void repeat(dkv_drill *s) {
 /* Another client sends the same request after the first one has left. Both run. */
 static void imitate(dkv_drill *s) {
     uint16_t via = dkv_drill_member(s);
-    dkv_request first = heavy, second = heavy;
-    uint64_t difference = dkv_drill_roll(s, 3);
-    first.is_unanswered = difference == 0;
-    second.is_unanswered = difference == 1;
-    second.sender = difference == 2;
-    uint64_t op = dkv_drill_send(s, via, first, "INCR $x");
+    dkv_request second = heavy;
+    second.is_unanswered = dkv_drill_roll(s, 2);
+    second.sender = !second.is_unanswered;
+    uint64_t op = dkv_drill_send(s, via, heavy, "INCR $x");
     if (!hang_up(s, via, op, 0) || !dkv_drill_run(s, 1000 * MS)) return; /* it has its lock */
     dkv_drill_prepare(s, dkv_drill_send(s, via, second, "INCR $x"));
     dkv_drill_run(s, 3000 * MS);
