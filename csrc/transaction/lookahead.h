@@ -15,7 +15,12 @@
 #ifndef DKV_TRANSACTION_LOOKAHEAD_H
 #define DKV_TRANSACTION_LOOKAHEAD_H
 
-#include "transaction/internal.h"
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
+
+struct dkv_slot;
+struct dkv_transaction;
 
 #define DKV_LOOKAHEAD_SAMPLES 16u
 
@@ -24,20 +29,20 @@ typedef struct dkv_lookahead {
     uint64_t waits;                /* that are left, by rule 1 */
     uint64_t lookups, lookups_max; /* by rule 3; 0: the run has no stand-ins, and no limit */
     bool is_ahead;                 /* it has passed an unread key */
-    const dkv_slot *samples[DKV_LOOKAHEAD_SAMPLES]; /* a ring of the latest keys with real values */
+    const struct dkv_slot *samples[DKV_LOOKAHEAD_SAMPLES]; /* a ring of the latest read keys */
     size_t n_samples;
 } dkv_lookahead;
 
 /* For the next run of this transaction. */
-dkv_lookahead dkv_lookahead_begin(const dkv_transaction *t);
+dkv_lookahead dkv_lookahead_begin(const struct dkv_transaction *t);
 
 /* Counts a lookup. Returns false if the run must stop. */
 bool dkv_lookahead_goes_on(dkv_lookahead *ahead);
 
 /* Reads an unread slot, if the run may still wait. It stays unread after a failure. */
-void dkv_lookahead_read(dkv_lookahead *ahead, dkv_slot *slot);
+void dkv_lookahead_read(dkv_lookahead *ahead, struct dkv_slot *slot);
 
 /* The slot whose value the run uses for a new key: its own, a stand-in, or NULL for "absent". */
-const dkv_slot *dkv_lookahead_source(dkv_lookahead *ahead, const dkv_slot *slot);
+const struct dkv_slot *dkv_lookahead_source(dkv_lookahead *ahead, const struct dkv_slot *slot);
 
 #endif

@@ -8,7 +8,7 @@
  * 1. A round whose record is no write names the last write in its terms. That is so after LOCK,
  *    STAGE and an UNLOCK without a new state, and if the round only sends a record again.
  * 2. Replicas remember this for the newest record of a key, and report it with their promises. A
- *    majority has stored the record, so the next round hears of it, whoever coordinates.
+ *    majority has stored the record, so the next round hears of it at any coordinator.
  * 3. An entry counts only for the record with exactly its version. So an ordinary write, or a round
  *    that wins against this one, makes it void.
  * 4. A record without an entry is its own last write. So it is safe to forget entries: a watch then
