@@ -562,8 +562,7 @@ static inline bool same_fetched(const dkv_fetched *a, const dkv_fetched *b) {
            a->version_only == b->version_only && a->horizon == b->horizon &&
            a->serves == b->serves && a->is_behind == b->is_behind && a->is_final == b->is_final &&
            a->len_bytes == b->len_bytes && same_version(a->promised, b->promised) &&
-           same_version(a->last_write, b->last_write) &&
-           same_record(&a->record, &b->record);
+           same_version(a->last_write, b->last_write) && same_record(&a->record, &b->record);
 }
 
 static inline bool same_lease(const dkv_lease *a, const dkv_lease *b) {
