@@ -14,8 +14,9 @@
 typedef struct race {
     const struct addrinfo *addresses[DKV_RACE_ADDRESSES_MAX];
     struct pollfd attempts[DKV_RACE_ADDRESSES_MAX]; /* fd −1: none is pending */
+    bool has_failed[DKV_RACE_ADDRESSES_MAX];
     size_t n;
-    size_t n_pending;
+    size_t n_failed;
     int error;
 } race;
 
@@ -28,7 +29,9 @@ int dkv_race_begin(const struct sockaddr *to, socklen_t len) {
     return -1;
 }
 
-static void note_failure(race *r, int error) {
+static void note_failure(race *r, size_t i, int error) {
+    if (!r->has_failed[i]) r->n_failed++;
+    r->has_failed[i] = true;
     if (r->error != ECONNREFUSED) r->error = error;
 }
 
@@ -37,10 +40,9 @@ static bool attempt(race *r, size_t i) {
     if (r->attempts[i].fd >= 0) return true;
     r->attempts[i].fd = dkv_race_begin(r->addresses[i]->ai_addr, r->addresses[i]->ai_addrlen);
     if (r->attempts[i].fd < 0) {
-        note_failure(r, errno);
+        note_failure(r, i, errno);
         return false;
     }
-    r->n_pending++;
     return true;
 }
 
@@ -53,10 +55,9 @@ static size_t await_winner(race *r) {
         socklen_t len = sizeof error;
         if (getsockopt(r->attempts[i].fd, SOL_SOCKET, SO_ERROR, &error, &len)) error = errno;
         if (!error) return i;
-        note_failure(r, error);
+        note_failure(r, i, error);
         close(r->attempts[i].fd);
         r->attempts[i].fd = -1;
-        r->n_pending--;
     }
     return r->n;
 }
@@ -70,7 +71,7 @@ int dkv_race_connect(const struct addrinfo *found, uint32_t timeout_ms,
     }
     int64_t deadline_ns = dkv_monotonic_ns() + timeout_ms * DKV_NS_PER_MS;
     size_t won = r.n;
-    for (size_t turn = 0; won == r.n && (turn < r.n || r.n_pending); turn++) {
+    for (size_t turn = 0; won == r.n && r.n_failed < r.n; turn++) {
         if (attempt(&r, turn % r.n)) won = await_winner(&r);
         if (dkv_monotonic_ns() >= deadline_ns) break;
     }

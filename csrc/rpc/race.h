@@ -1,8 +1,8 @@
 /* Connects to whichever address of a host answers first ("happy eyeballs").
  *
  * A firewall may drop the packets to one address, so no attempt waits for the previous one to end.
- * The next address gets its turn after 100 ms, or as soon as an attempt fails. While any attempt is
- * pending, failed addresses get further turns, because the node may be restarting.
+ * The next address gets its turn after 100 ms, or as soon as an attempt fails. Until all addresses
+ * have failed, those that have get further turns, because the node may be restarting.
  * dkv/_client/race.py does the same in Python. */
 #ifndef DKV_RPC_RACE_H
 #define DKV_RPC_RACE_H

@@ -27,6 +27,7 @@ class Race:
         last_winner = _winners.get(frozenset(places))
         self._places = sorted(places, key=lambda place: place != last_winner)
         self._turn = 0
+        self._failed: set[Any] = set()
         self._error: tuple[Any, ...] = ()
         self.pending: dict[socket.socket, Any] = {}
         self.due = 0.0
@@ -52,26 +53,28 @@ class Race:
                 return attempt
             attempt.close()
             is_refused = code == errno.ECONNREFUSED  # Windows has no text for its number
-            self._note_failure(code, "Connection refused" if is_refused else os.strerror(code))
+            text = "Connection refused" if is_refused else os.strerror(code)
+            self._note_failure(place, code, text)
         if ended or time.monotonic() >= self.due:
             self._take_turn()
         return None
 
     def _take_turn(self) -> None:
-        while self._turn < len(self._places) or self.pending:
+        while len(self._failed) < len(self._places):
             place = self._places[self._turn % len(self._places)]
             self._turn += 1
             try:
                 if place not in self.pending.values():
                     self.pending[_begin(*place)] = place
             except OSError as error:
-                self._note_failure(*error.args)
+                self._note_failure(place, *error.args)
             else:
                 self.due = time.monotonic() + TURN_S
                 return
         raise OSError(*self._error)
 
-    def _note_failure(self, *arguments: Any) -> None:
+    def _note_failure(self, place: Any, *arguments: Any) -> None:
+        self._failed.add(place)
         if self._error[:1] != (errno.ECONNREFUSED,):
             self._error = arguments
 
