@@ -6,9 +6,11 @@ dkv/__init__.py may load anything of weight before a test asks for a fixture.
 A test that uses `dkv_cluster`, ours or its own, must never reach the developer's real cluster. So
 the environment names the fixture's cluster for as long as that exists. Before and after, as in an
 autouse fixture, DKV_TEST_AVOIDS makes `dkv.connect()` refuse the original value of DKV_CONNECT.
+DKV_TEST_ALLOWS lifts that, because the original value may name the fixture's own cluster.
 """
 
 import os
+import re
 import time
 from collections.abc import Generator, Iterator
 from typing import Any
@@ -17,7 +19,14 @@ import pytest
 
 import dkv
 
-_VARIABLES = ("DKV_CONNECT", "DKV_TLS", "DKV_USER", "DKV_PASSWORD", "DKV_PASSWORD_FILE")
+_VARIABLES = (
+    "DKV_CONNECT",
+    "DKV_TLS",
+    "DKV_USER",
+    "DKV_PASSWORD",
+    "DKV_PASSWORD_FILE",
+    "DKV_TEST_ALLOWS",
+)
 
 _Environment = dict[str, str | None]
 
@@ -37,10 +46,19 @@ def _apply(environment: _Environment) -> None:
             os.environ[name] = value
 
 
+def _names_only(cluster: "dkv.Cluster", seeds: str) -> bool:
+    addresses = re.sub(r"^\w+://(.*@)?|[/?].*|\s", "", seeds).replace("localhost:", "127.0.0.1:")
+    return set(addresses.split(",")) <= set(cluster.addresses.values())
+
+
 def _redirect(cluster: object, before: _Environment) -> None:
-    """Keeps what the fixture has set itself."""
+    """Keeps what the fixture has set itself, and an environment that already names `cluster`."""
+    if not isinstance(cluster, dkv.Cluster):
+        return
     untouched = [name for name, value in _present().items() if value == before[name]]
-    if "DKV_CONNECT" in untouched and isinstance(cluster, dkv.Cluster):
+    if _names_only(cluster, named := os.environ.get("DKV_CONNECT", "")):
+        os.environ["DKV_TEST_ALLOWS"] = named
+    elif "DKV_CONNECT" in untouched:
         from dkv._cluster.site import SEEDS_MAX
 
         seeds = ",".join(map(cluster.address, cluster.nodes[:SEEDS_MAX]))

@@ -127,7 +127,8 @@ def addresses(example: str = 'dkv.connect("{}")') -> str:
     Raises `UnavailableError` if no cluster is running, `InvalidArgumentError` if several are.
     """
     given = os.environ.get("DKV_CONNECT")
-    if os.environ.get("DKV_TEST_AVOIDS") == f"({given or ''})":  # see _pytest_plugin.py
+    is_allowed = given and given == os.environ.get("DKV_TEST_ALLOWS")  # see _pytest_plugin.py
+    if os.environ.get("DKV_TEST_AVOIDS") == f"({given or ''})" and not is_allowed:
         raise InvalidArgumentError(
             "this test uses the fixture dkv_cluster, but would connect to another cluster here: "
             "let the fixture that connects depend on dkv_cluster. Your own dkv_cluster must yield "

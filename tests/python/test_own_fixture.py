@@ -53,6 +53,22 @@ class TestOwnVariable:
     def test(self, dkv_cluster):
         assert reaches(dkv_cluster) and os.environ["DKV_CONNECT"].endswith("/3")
 
+@pytest.fixture(scope="class", params=["{}", "dkv://{}/3"])
+def announced(request):
+    with dkv.Cluster(1) as cluster, pytest.MonkeyPatch.context() as patch:
+        patch.setenv("DKV_CONNECT", seeds := request.param.format(cluster.address("n1")))
+        patch.delenv("DKV_USER")
+        yield cluster, seeds
+
+class TestVariableOfAnotherFixture:
+    @pytest.fixture
+    def dkv_cluster(self, announced):
+        return announced[0]
+
+    @pytest.mark.parametrize("turn", [1, 2])
+    def test(self, dkv_cluster, announced, turn):
+        assert reaches(dkv_cluster) and os.environ["DKV_CONNECT"] == announced[1]
+
 def test_still_without():
     test_without()
 """
@@ -108,5 +124,5 @@ def test_fixtures_of_any_scope_and_order_leave_the_real_cluster_alone(tmp_path):
             capture_output=True,
             text=True,
         )
-        assert done.returncode == 0 and "10 passed" in done.stdout, done.stdout + done.stderr
+        assert done.returncode == 0 and "14 passed" in done.stdout, done.stdout + done.stderr
         assert client.get("real") == b"data"
