@@ -19,6 +19,7 @@ import weakref
 from typing import IO
 
 from dkv._cluster.process import close_pipe, open_pipe
+from dkv._warn import warn
 from dkv.errors import InputOutputError, PreconditionError, UnavailableError
 
 SILENCE_S = 120.0
@@ -43,9 +44,10 @@ _AS_ROOT = (
     """exec sh -s "$SSH_CONNECTION"'"""
 )
 
+_NEEDS_USER = "Host key|Permission denied"
 _ADVICE = {
     "sudo": "systemd=True needs root, or sudo without a password",
-    "Host key|Permission denied": "`ssh {}` must work without a question, so try that first",
+    _NEEDS_USER: "`ssh {}` must work without a question, so try that first",
 }
 
 
@@ -53,7 +55,7 @@ class Shell:
     """A shell on the machine `destination`. It connects when necessary; threads may share it.
 
     `config` is a file for `ssh -F`. `last_words` is a script that the shell runs if this program
-    ends, or the connection breaks, before `close`. Such a shell never uses a shared connection
+    ends, or the connection breaks, before `close`. Such a shell avoids a shared connection
     (ControlPath), which would end with its master, such as the user's terminal.
     """
 
@@ -156,8 +158,24 @@ class Shell:
                 connection.read_until(f"{mark}\n")
                 return connection
             self._drop()
-        own = self._unshared(self.destination) if self._last_words else []
-        command = [*self._ssh(self.destination, "-T", *own), self._command]
+        if not self._last_words:
+            return self._connect(text, mark)
+        try:
+            return self._connect(text, mark, *self._unshared(self.destination))
+        except EOFError as error:
+            if not re.search(_NEEDS_USER, str(error)):
+                raise
+        self._drop()
+        connection = self._connect(text, mark)
+        warn(
+            f"ssh cannot log in to {self.destination} without a question, so the experiment shares "
+            "your open connection (ControlMaster): closing that ends its nodes, and deletes their "
+            "data unless keep=True"
+        )
+        return connection
+
+    def _connect(self, text: str, mark: str, *options: str) -> "_Connection":
+        command = [*self._ssh(self.destination, "-T", *options), self._command]
         connection = self._connection = _Connection(command)
         first = "PATH=$PATH:/usr/sbin:/sbin; export LC_ALL=C\n"
         if self._last_words:

@@ -26,3 +26,18 @@ def test_an_experiment_outlasts_terminals_on_its_machine_and_its_jump_hosts(netw
             terminal.wait()
         assert guard.run("echo $$") == shell and cluster.state("n1") == "running"
     assert network.is_clean()
+
+
+@pytest.mark.release
+@in_network(1)
+def test_a_user_who_must_log_in_by_hand_gets_a_warning(network):
+    sharing = "ControlMaster auto\nControlPath master\nPubkeyAuthentication no\n"
+    network.ssh_config.write_text(sharing + network.ssh_config.read_text())
+    terminal = subprocess.Popen(["ssh", "-N", "-oPubkeyAuthentication=yes", "db1"])
+    wait_until((network.directory / "master").exists, "the terminal has logged in")
+    with pytest.warns(RuntimeWarning, match="shares your open connection"):
+        cluster = dkv.Cluster(machines=["db1"])
+    with cluster:
+        assert cluster.state("n1") == "running"
+    terminal.terminate()
+    terminal.wait()
