@@ -318,6 +318,8 @@ class Machines(Site[Remote]):
     def _write_configuration(self, process: Remote) -> None:
         file = process.configuration
         if not file.exists() or not file.stat().st_size:
+            if self._phase == "ready" and process.id not in self.joining:
+                process.sent_hash.unlink(missing_ok=True)  # the lost copy may have had edits
             super()._write_configuration(process)
         elif (self.was_changed or process.id in self.joining) and not process.has_data():
             with contextlib.suppress(Error):  # the next start reports it

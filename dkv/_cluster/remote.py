@@ -9,7 +9,9 @@ All its files are in one directory, whose name has the id of the cluster:
     sent/     the hash of each file as it was last sent, which shows the side that has changed it
 
 This computer keeps that hash of dkv.yaml too, in NODE.sent. So a change that was made through
-another copy of the cluster's directory counts as an edit on the machine.
+another copy of the cluster's directory counts as an edit on the machine. A directory without
+NODE.sent cannot tell which side is newer, unless only 0.4.0 has ever sent the file: later releases
+leave the mark sent/tracked.
 
 The node does not depend on any connection. That of an experiment has a *guard*: a second shell,
 which kills the node and removes its files when the connection ends.
@@ -100,6 +102,7 @@ _HASHES = """
 if is_mine && [ -e "$d/$name" ]; then
     set -- $(sha256sum <"$d/$name")
     echo "hashes $name $1 $(cat "$d/sent/${name##*/}" 2>/dev/null)"
+    [ ! -e "$d/sent/tracked" ] || echo tracked
 fi
 """
 
@@ -281,13 +284,15 @@ class Remote(Runner):
         for name, present, sent in re.findall(r"(?m)^hashes (\S+) (\w+) (\w*)$", output):
             if name == "dkv.yaml" and self.sent_hash.exists():
                 sent = self.sent_hash.read_text()
+            elif name == "dkv.yaml" and "tracked" in output.splitlines():
+                sent = "unknown"
             if present == sent:
                 continue
             edited[name] = present
             if files[name].exists() and _hash(files[name].read_text()) not in (present, sent):
                 raise PreconditionError(
-                    f"{self.shell.destination}:{self.place.directory}/{name} was edited by hand, "
-                    f"and {files[name]} has changed too: give both files the content that you "
+                    f"{self.shell.destination}:{self.place.directory}/{name} was edited, and "
+                    f"{files[name]} may have changed too: give both files the content that you "
                     "want, and try again",
                     nodes=(self.id,),
                 )
@@ -297,7 +302,7 @@ class Remote(Runner):
         """Takes an edited configuration from the machine, so that later changes build on it."""
         if hash := self.edited_files().get("dkv.yaml"):
             self.write_configuration(self._run('cat "$d/dkv.yaml"'))
-            self._run('echo "$hash" >"$d/sent/dkv.yaml"', hash=hash)
+            self._run('echo "$hash" >"$d/sent/dkv.yaml"; : >"$d/sent/tracked"', hash=hash)
             self.sent_hash.write_text(hash)
 
     def write_configuration(self, text: str) -> None:
@@ -321,7 +326,7 @@ class Remote(Runner):
         for name, file in self._files().items():
             text = file.read_text()
             script += assignments(name=name, text=text, hash=_hash(text)) + _PUT
-        said = self._run(f'{script}[ -e "$program" ] || echo missing')
+        said = self._run(f'{script}: >"$d/sent/tracked"; [ -e "$program" ] || echo missing')
         self.sent_hash.write_text(_hash(self.configuration.read_text()))
         if said.endswith("missing\n"):
             self.stage(program)

@@ -66,6 +66,27 @@ def test_a_user_who_was_removed_by_hand_stays_removed(network):
 
 @pytest.mark.release
 @in_network(1)
+def test_a_directory_that_lacks_a_file_brings_no_user_back(network):
+    change(machines=["db1"], users=USERS).close()
+    for unknown_to_0_4_0 in (Path("prod/n1.sent"), on_machine(network, "sent/tracked")):
+        unknown_to_0_4_0.unlink()
+    shutil.copytree("prod", "old")
+    copy = Path("prod/n1.yaml")
+    copy.write_text(re.sub(r'"guest": {.*?}, ', "", copy.read_text()))
+    with change() as cluster:
+        cluster.rolling_restart()
+    copy.unlink()
+    for directory in ("prod", "old"):
+        with dkv.Cluster(directory=directory) as cluster:
+            with pytest.raises(dkv.PreconditionError, match="give both files"):
+                cluster.rolling_restart()
+            shutil.copy(on_machine(network, "dkv.yaml"), f"{directory}/n1.yaml")
+            cluster.rolling_restart()
+        assert "guest" not in on_machine(network, "dkv.yaml").read_text()
+
+
+@pytest.mark.release
+@in_network(1)
 def test_a_file_that_has_changed_on_both_sides_stops_no_node(network):
     with change(machines=["db1"]) as cluster:
         for name, copy in (("dkv.yaml", "n1.yaml"), ("certs/authority.pem", "tls/authority.pem")):
