@@ -12,12 +12,16 @@ dkv_lookahead dkv_lookahead_begin(const dkv_transaction *t) {
     if (!t->attempt->budget || t->blind_runs < PLAIN_RUNS) return (dkv_lookahead){0};
     unsigned doublings = t->blind_runs - PLAIN_RUNS;
     uint64_t waits = UINT64_C(1) << (doublings < DOUBLINGS_MAX ? doublings : DOUBLINGS_MAX);
-    return (dkv_lookahead){.waits = waits, .lookups_max = waits * LOOKUPS_PER_WAIT};
+    return (dkv_lookahead){.waits = waits,
+                           .lookups_max = waits * LOOKUPS_PER_WAIT,
+                           .repeats_max = waits + LOOKUPS_PER_WAIT};
 }
 
 bool dkv_lookahead_goes_on(dkv_lookahead *ahead) {
     ahead->lookups += ahead->is_ahead;
-    return !ahead->lookups_max || ahead->lookups <= ahead->lookups_max;
+    ahead->repeats += ahead->is_ahead;
+    if (!ahead->lookups_max) return true;
+    return ahead->lookups <= ahead->lookups_max && ahead->repeats <= ahead->repeats_max;
 }
 
 void dkv_lookahead_read(dkv_lookahead *ahead, dkv_slot *slot) {
@@ -54,6 +58,7 @@ static const dkv_slot *find_stand_in(const dkv_lookahead *ahead, dkv_slice key) 
 }
 
 const dkv_slot *dkv_lookahead_source(dkv_lookahead *ahead, const dkv_slot *slot) {
+    ahead->repeats = 0;
     if (!slot->is_read) {
         ahead->is_ahead = true;
         return DKV_PLANTED(WAIT_FOR_EACH_KEY) ? NULL : find_stand_in(ahead, slot->key);

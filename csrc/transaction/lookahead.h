@@ -9,7 +9,8 @@
  * 2. Each later one gets a *stand-in*: the value of a recent key with a similar name. The script
  *    will probably accept it, and go on to name more keys, which the attempt then reads together.
  * 3. Wrong values can keep a loop from ending. So the run stops after a number of lookups that is
- *    in proportion to the keys that it has waited for.
+ *    in proportion to the keys that it has waited for. It stops much sooner if the lookups find
+ *    no new key, because a stand-in turns a chain into a circle.
  *
  * Such a run only finds keys. Its results never count. */
 #ifndef DKV_TRANSACTION_LOOKAHEAD_H
@@ -28,6 +29,7 @@ struct dkv_transaction;
 typedef struct dkv_lookahead {
     uint64_t waits;                /* that are left, by rule 1 */
     uint64_t lookups, lookups_max; /* by rule 3; 0: the run has no stand-ins, and no limit */
+    uint64_t repeats, repeats_max; /* likewise: the lookups since the latest new key */
     bool is_ahead;                 /* it has passed an unread key */
     const struct dkv_slot *samples[DKV_LOOKAHEAD_SAMPLES]; /* a ring of the latest read keys */
     size_t n_samples;

@@ -23,9 +23,9 @@ end
 redis.call('incr', 'runs')
 return n"""
 
-CHAIN = """local n, at = 0, KEYS[1]
-while at do n, at = n + 1, redis.call('get', at) end
-return n"""
+CHAIN = """local all, at = {}, KEYS[1]
+while at do all[#all + 1], at = #all .. ARGV[1] .. #all, redis.call('get', at) end
+return #all"""
 
 
 @pytest.fixture(scope="module")
@@ -95,8 +95,9 @@ def test_a_multi_after_watch_replaces_long_strings(client):
 @pytest.mark.slow
 @pytest.mark.parametrize("n", [1200, pytest.param(20_000, marks=pytest.mark.release)])
 def test_a_script_follows_a_chain_of_undeclared_keys(client, n):
+    """It collects 12 MB. A trial run that kept going in circles would collect gigabytes."""
     client.mset({f"link:{i}": f"link:{i + 1}" for i in range(n)})
-    assert client.eval(CHAIN, 1, "link:0") == n + 1
+    assert client.eval(CHAIN, 1, "link:0", "x" * (12_000_000 // n)) == n + 1
 
 
 @pytest.mark.slow
