@@ -63,3 +63,16 @@ def test_such_writes_can_be_atomic(users):
         pipe.watch("own:k")
         pipe.multi()
         assert pipe.set("a", 1).set("b", 2).execute() == [True, True]
+
+
+def test_a_watch_needs_no_permission_to_write(users):
+    writer, reader = users
+    with reader.pipeline() as pipe:
+        pipe.watch("a")
+        writer.set("a", 1)
+        pipe.multi()
+        with pytest.raises(redis.WatchError):
+            pipe.get("a").execute()
+        pipe.watch("a")
+        pipe.multi()
+        assert pipe.get("a").execute() == [b"1"]

@@ -81,6 +81,18 @@ def test_only_a_write_breaks_a_watch(client, commands):
 
 
 @pytest.mark.slow
+def test_a_watched_read_of_an_untouched_key_needs_no_transaction(cluster):
+    def count():
+        return sum(node["transactions"] for node in cluster.status().values())
+
+    with connect(cluster) as client, client.pipeline() as pipe:
+        before = count()
+        pipe.watch("untouched")
+        pipe.multi()
+        assert pipe.get("untouched").execute() == [None] and count() == before
+
+
+@pytest.mark.slow
 def test_a_multi_after_watch_replaces_long_strings(client):
     def replace(pipe):
         pipe.multi()

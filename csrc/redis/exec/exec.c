@@ -163,9 +163,6 @@ static void send_first(session *s, dkv_slice key) {
         batch->watch = each->seen;
     }
     plan_first(s, batch);
-    /* A query has no round, so it could not tell a former lock from a write. */
-    batch->is_transaction |= exec->watch.n && !(batch->rights & DKV_REDIS_WRITES) &&
-                             dkv_has(dkv_redis_now_of(s).feature_level, DKV_FEATURE_LAST_WRITES);
     count_memory(s);
     dkv_redis_send_batch(s, batch, DKV_REDIS_HEAD, 0);
 }

@@ -369,6 +369,18 @@ static bool changes_weight(session *s, dkv_redis_slot *slot, const dkv_reply *re
     return true;
 }
 
+/* The same, as a transaction, if the watch of a query has failed. A query has no round, so it
+ * cannot tell a former lock from a write (coordinator/round/unchanged.h). */
+static bool checks_watch_again(session *s, dkv_redis_slot *slot, const dkv_reply *reply) {
+    if (slot->kind != DKV_REDIS_HEAD || reply->err != DKV_ERR_CONDITION || slot->writes ||
+        slot->batch->is_transaction ||
+        !dkv_has(dkv_redis_now_of(s).feature_level, DKV_FEATURE_LAST_WRITES))
+        return false;
+    slot->batch->is_transaction = true;
+    stop(s, slot);
+    return true;
+}
+
 /* The same if a script needs a listing. A transaction leaves only from the first slot. */
 static bool awaits_listing(session *s, dkv_redis_slot *slot, const dkv_reply *reply) {
     if (slot->kind != DKV_REDIS_ANSWERS || !slot->batch->is_transaction ||
@@ -523,7 +535,8 @@ void dkv_redis_slot_reply(session *s, uint64_t id, const dkv_reply *reply) {
     }
     if (slot->kind == DKV_REDIS_VALUE) end_get(s, slot, reply);
     if (becomes_transaction(s, slot, reply) || changes_weight(s, slot, reply) ||
-        awaits_listing(s, slot, reply) || divides(s, slot, reply))
+        checks_watch_again(s, slot, reply) || awaits_listing(s, slot, reply) ||
+        divides(s, slot, reply))
         return;
     slot->done = true;
     if (slot->kind == DKV_REDIS_HEAD && !reply->err) dkv_redis_open_array(s);
