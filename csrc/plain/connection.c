@@ -222,8 +222,7 @@ static bool begin(dkv_plain_connection *c) {
     return c->has_begun;
 }
 
-/* Returns true if the session must run again. */
-static bool run_session(dkv_plain_connection *c) {
+static void run_session(dkv_plain_connection *c) {
     dkv_redis_session *s = &c->session;
     c->socket.in_at +=
         dkv_redis_run(s, unread_len(c) ? dkv_socket_left(&c->socket) : (dkv_slice){0});
@@ -237,24 +236,18 @@ static bool run_session(dkv_plain_connection *c) {
         if (!dkv_plain_http(c) && !c->socket.needed) c->waits = DKV_PLAIN_AWAITS_ANSWER;
         break;
     case DKV_REDIS_AWAITS_BYTES:
-        if (s->is_long && !s->closes) {
-            if (dkv_plain_may_receive_long(c)) break;
-            c->waits = DKV_PLAIN_AWAITS_ROOM;
-            c->socket.needed = 0;
-            if (!c->plain->unclogs_ns) c->plain->unclogs_ns = c->plain->host->now_ns;
-            break;
-        }
-        if (s->closes || dkv_plain_may_receive(c, s->needed) || c->socket.fd < 0) break;
-        c->socket.in_at += dkv_redis_skip(s, dkv_socket_left(&c->socket));
-        return true;
+        if (s->closes || dkv_plain_may_receive(c)) break;
+        c->waits = DKV_PLAIN_AWAITS_ROOM;
+        c->socket.needed = 0;
+        if (!c->plain->unclogs_ns) c->plain->unclogs_ns = c->plain->host->now_ns;
+        break;
     }
-    return false;
 }
 
 static void run(dkv_plain_connection *c) {
     c->waits = DKV_PLAIN_READY;
     if (c->socket.fd < 0 || (!c->has_begun && !begin(c))) return;
-    while (run_session(c)) continue;
+    run_session(c);
 }
 
 /* ---- sending ---- */

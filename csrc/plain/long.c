@@ -1,6 +1,6 @@
 /* The memory of *long* connections: those with a command or a MULTI that needs the long limits of
- * wire/resp.h. It is counted apart from that of the others (memory.c), and may reach half of
- * `limits.heavy_memory`.
+ * wire/resp.h, or that finds no room among the others (memory.c). It is counted apart from theirs,
+ * and may reach half of `limits.heavy_memory`.
  *
  * 1. A command counts three times: it is received, perhaps queued, and sent on.
  * 2. If there is no room, the rest of the command stays unread. The connection that has been long
@@ -31,17 +31,24 @@ static void set_lacks_room(dkv_plain_connection *c, bool lacks_room) {
     c->lacks_room = lacks_room;
 }
 
-bool dkv_plain_count_long(dkv_plain_connection *c, size_t memory) {
-    dkv_redis_session *s = &c->session;
-    bool is_over = c->socket.fd < 0 || (memory < DKV_VALUE_MAX && s->needed < DKV_VALUE_MAX &&
-                                        !c->lacks_room && !dkv_redis_is_publishing(s));
-    count(c, is_over ? 0 : memory > c->long_memory ? memory : c->long_memory);
-    if (!is_over) return true;
-    s->is_long = false;
+void dkv_plain_end_long(dkv_plain_connection *c) {
+    c->session.is_long = false;
+    if (!c->long_turn) return;
+    count(c, 0);
     set_lacks_room(c, false);
     c->long_turn = 0;
     if (c->plain->unclogs_ns) c->plain->unclogs_ns = c->plain->host->now_ns;
-    return false;
+}
+
+bool dkv_plain_count_long(dkv_plain_connection *c, size_t memory) {
+    const dkv_redis_session *s = &c->session;
+    size_t much = dkv_plain_is_scarce(c->plain) ? DKV_SOCKET_LARGE : DKV_VALUE_MAX;
+    if (memory < much && s->needed < much && !c->lacks_room && !dkv_redis_is_publishing(s)) {
+        dkv_plain_end_long(c);
+    } else {
+        count(c, memory > c->long_memory ? memory : c->long_memory);
+    }
+    return s->is_long;
 }
 
 bool dkv_plain_may_receive_long(dkv_plain_connection *c) {

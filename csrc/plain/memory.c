@@ -5,7 +5,8 @@
  *    and keeps no empty buffer (connection.c). It also asks for only one at a time, as soon
  *    as the answers that are due may make memory scarce.
  * 2. Beyond three quarters, connections end that have large buffers and have stalled.
- * 3. If that does not help, long commands are refused with TRYAGAIN.
+ * 3. If that does not help, a connection that needs a large buffer becomes a long one, or waits.
+ *    Refusing its command would leave a hole in a pipeline.
  * 4. Beyond all of it, connections end that use more than their share. Then very many clients read
  *    long answers slowly.
  * 5. Publications cannot wait. So a subscriber ends if it has too many unsent, if it is behind
@@ -25,6 +26,7 @@
 void dkv_plain_count(dkv_plain_connection *c) {
     size_t in = c->socket.needed > c->socket.in.cap ? c->socket.needed : c->socket.in.cap;
     size_t memory = in + dkv_redis_memory(&c->session);
+    if (c->socket.fd < 0) dkv_plain_end_long(c);
     if (c->session.is_long && dkv_plain_count_long(c, memory)) memory = 0;
     c->plain->memory += memory - c->memory;
     c->memory = memory;
@@ -75,7 +77,8 @@ bool dkv_plain_look_at_long(dkv_plain *plain) {
         if (c->lacks_room) dkv_plain_activate(c);
     }
     for (dkv_plain_connection *c = plain->connections; any_waits && c; c = c->next) {
-        if (c->lacks_room || c->session.in_flight) c->moved_ns = plain->host->now_ns;
+        bool is_held_up = c->waits == DKV_PLAIN_AWAITS_ROOM || c->session.in_flight;
+        if (is_held_up) c->moved_ns = plain->host->now_ns;
         if (c->long_turn && is_hoarding(c)) evict(c);
     }
     return any_waits;
@@ -89,7 +92,7 @@ void dkv_plain_evict_hoarder(dkv_plain_connection *c) {
 
 /* A connection that is merely idle may have kept an empty buffer for its answers. */
 static bool has_stalled(const dkv_plain_connection *c) {
-    if (c->is_active || c->is_postponed || c->session.is_long) return false;
+    if (c->is_active || c->is_postponed || c->long_turn) return false;
     size_t used = c->memory - (c->session.out.len ? 0 : c->session.out.cap);
     return dkv_socket_has_stalled(used, c->plain->host->now_ns - c->turn_ns);
 }
@@ -106,9 +109,20 @@ static bool find_room(dkv_plain *plain, size_t more) {
     return plain->memory + more <= CROWDED_BYTES;
 }
 
-bool dkv_plain_may_receive(dkv_plain_connection *c, size_t len) {
-    size_t cap = c->socket.in.cap;
+static bool fits(dkv_plain_connection *c) {
+    size_t len = c->session.needed, cap = c->socket.in.cap;
     return len <= DKV_SOCKET_LARGE || len <= cap || find_room(c->plain, len - cap);
+}
+
+/* Rule 3. While a connection waits, its buffers still count here. */
+bool dkv_plain_may_receive(dkv_plain_connection *c) {
+    if (!c->session.is_long && fits(c)) {
+        if (c->long_turn) dkv_plain_end_long(c);
+        return true;
+    }
+    if (!dkv_plain_may_receive_long(c)) return false;
+    c->session.is_long = true;
+    return true;
 }
 
 /* Rule 5. A buffer doubles when it grows. */

@@ -140,7 +140,7 @@ typedef struct dkv_plain_connection {
     dkv_redis_session session; /* `out` is also for the other protocols */
     size_t memory;             /* bytes, counted in plain->memory */
     size_t long_memory;        /* likewise; see long.c, like the next two */
-    uint64_t long_turn;        /* 0: it is not long */
+    uint64_t long_turn;        /* 0: it is not long, and does not wait for that */
     bool lacks_room;
     size_t expected;   /* bytes, counted in plain->expected */
     size_t long_due;   /* bytes, counted in plain->long_due */
@@ -360,8 +360,8 @@ static inline bool dkv_plain_expects_much(const dkv_plain_connection *c, uint64_
     return n * c->expected_len > (may_be_scarce ? DKV_SOCKET_LARGE : DKV_REDIS_ANSWERS_MAX);
 }
 
-/* Whether there is memory for a command of `len` bytes. May end other connections. */
-bool dkv_plain_may_receive(dkv_plain_connection *c, size_t len);
+/* Whether there is memory for the bytes that the session needs. May end any connection. */
+bool dkv_plain_may_receive(dkv_plain_connection *c);
 
 /* See dkv_redis_port. */
 bool dkv_plain_may_push(dkv_redis_session *s, size_t len);
@@ -376,6 +376,7 @@ void dkv_plain_account(dkv_plain_connection *c);
 bool dkv_plain_count_long(dkv_plain_connection *c, size_t memory);
 
 bool dkv_plain_may_receive_long(dkv_plain_connection *c);
+void dkv_plain_end_long(dkv_plain_connection *c);
 
 /* Lets the connections try again that lack room. Returns whether there are any. */
 bool dkv_plain_look_at_long(dkv_plain *plain);

@@ -335,7 +335,7 @@ struct dkv_redis_session {
 
     dkv_resp_rest rest;     /* of a command that is skipped */
     const char *rest_error; /* its answer */
-    bool is_long;           /* it has had a command with the long limits; the owner clears it */
+    bool is_long;           /* it may have a command with the long limits; see plain/long.c */
     bool refuses;           /* see dkv_redis_refuse_rest */
     uint64_t n_refused;     /* commands that await this error */
 
@@ -404,10 +404,6 @@ void dkv_redis_reply(dkv_redis_session *s, uint64_t id, const dkv_reply *reply);
 
 /* Adds a key to the page. NO_MEMORY. */
 int dkv_redis_pages_add(dkv_redis_pages *pages, dkv_slice key, dkv_type type);
-
-/* The owner has no room for the bytes that are `needed` after `in`: the session skips this command,
- * and answers it with TRYAGAIN. Returns how many bytes it has used. */
-size_t dkv_redis_skip(dkv_redis_session *s, dkv_slice in);
 
 /* The client sends commands without reading answers, and the owner has no room for more. From now
  * on, no command of this session begins. It counts them, and answers each with an error when there

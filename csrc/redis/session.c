@@ -289,23 +289,9 @@ static size_t begin_skip(session *s, const char *error) {
     return s->redis->reader.rest_at;
 }
 
-size_t dkv_redis_skip(session *s, dkv_slice in) {
-    /* Other sessions may have used the reader, and `in` may have grown, or be complete by now. */
-    s->needed = 0;
-    if (dkv_resp_read(&s->redis->reader, in) != DKV_RESP_INCOMPLETE) return 0;
-    return begin_skip(s, NULL);
-}
-
 static void answer_skipped(session *s) {
-    char text[DKV_REDIS_ERROR_MAX];
-    const char *why =
-        "this node is receiving too many large values; nothing was changed; "
-        "try again later";
-    if (!s->rest_error) dkv_redis_count_busy(s, why);
     if (s->replies == DKV_REDIS_SKIPS_NEXT) s->replies = DKV_REDIS_SKIPS;
-    dkv_redis_describe(s, &(dkv_reply){.err = DKV_ERR_BUSY, .detail = dkv_slice_of(why)}, false,
-                       text);
-    dkv_redis_fail(s, "%s", s->rest_error ? s->rest_error : text);
+    dkv_redis_fail(s, "%s", s->rest_error);
 }
 
 /* Returns false if more bytes are needed. */

@@ -191,7 +191,7 @@ def test_a_pipeline_of_large_values_may_follow_small_ones():
 
 @pytest.mark.slow
 def test_stalled_uploads_make_room_for_others():
-    """Until then, further large values are refused with an answer. Idle clients stay."""
+    """Further large values are not refused meanwhile. Idle clients stay."""
     head = b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$%d\r\n" % VALUE_BYTES
     rest = bytes(VALUE_BYTES) + b"\r\n"
     with dkv.Cluster(1) as cluster, cluster.client() as client, contextlib.ExitStack() as stack:
@@ -201,20 +201,16 @@ def test_stalled_uploads_make_room_for_others():
         idle.sendall(b"GET medium\r\n")
         assert idle_lines.readline() == b"$100000\r\n"
         assert idle_lines.readline() == bytes(100_000) + b"\r\n"
-        stalled: list[socket.socket] = []
+        stalled = [connect_redis(stack, cluster) for _ in range(150)]
+        for connection in stalled:
+            connection.sendall(head + rest[:100_000])
 
-        def upload() -> bytes:
+        def has_made_room() -> bool:
             good.sendall(head + rest)
-            return lines.readline()
+            assert lines.readline() == b"+OK\r\n"
+            return bool(select.select(stalled[:1], [], [], 0.2)[0])
 
-        def is_refused() -> bool:
-            for _ in range(50):
-                stalled.append(connect_redis(stack, cluster))
-                stalled[-1].sendall(head + rest[:100_000])
-            return upload().startswith(b"-TRYAGAIN this node is receiving too many large values")
-
-        assert any(is_refused() for _ in range(10))
-        wait_until(lambda: upload() == b"+OK\r\n", "large values are still refused")
+        wait_until(has_made_room, "the stalled uploads stay")
         with contextlib.suppress(ConnectionResetError):
             assert stalled[0].recv(1) == b""
         idle.sendall(b"PING\r\n")

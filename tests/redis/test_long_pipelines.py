@@ -140,6 +140,24 @@ def test_the_largest_stalled_pipeline_makes_room_for_another():
 
 
 @pytest.mark.slow
+def test_full_buffers_leave_no_hole_in_a_pipeline():
+    """Other clients fill the buffers and the memory for long values, and then leave."""
+
+    def begin_upload(link, lines):
+        link.sendall(b"PING\r\n*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$%d\r\n" % MB)
+        assert lines.readline() == b"+PONG\r\n"
+
+    limits = dkv.Limits(heavy_memory=32 << 20)
+    with dkv.Cluster(1, limits=limits) as cluster, connect(cluster) as (link, lines):
+        with contextlib.ExitStack() as others:
+            for _ in range(120):
+                begin_upload(*others.enter_context(connect(cluster)))
+            begin_upload(link, lines)
+        link.sendall(bytes(MB) + b"\r\nSTRLEN k\r\nQUIT\r\n")
+        assert lines.read() == b"+OK\r\n:%d\r\n+OK\r\n" % MB
+
+
+@pytest.mark.slow
 def test_a_node_that_stops_sends_every_error():
     with (
         dkv.Cluster(1, limits=SMALL_POOL) as cluster,

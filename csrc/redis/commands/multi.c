@@ -47,11 +47,12 @@ bool dkv_redis_enqueue(session *s, const dkv_redis_command *command) {
     dkv_args args = command->args;
     size_t len = s->queue.commands.len;
     for (size_t i = 0; i < args.n; i++) len += 4 + args.at[i].len;
-    s->is_long |= len > DKV_RESP_COMMAND_MAX && dkv_redis_has_heavy(s);
-    if (len > (s->is_long ? DKV_RESP_LONG_MAX : DKV_RESP_COMMAND_MAX)) {
+    bool is_long = len > DKV_RESP_COMMAND_MAX && dkv_redis_has_heavy(s);
+    s->is_long |= is_long;
+    if (len > (is_long ? DKV_RESP_LONG_MAX : DKV_RESP_COMMAND_MAX)) {
         return dkv_redis_fail(s,
                               "ERR more than %d MiB of commands since MULTI: use several batches",
-                              s->is_long ? 128 : 16);
+                              is_long ? 128 : 16);
     }
     /* In a batch, it would fail only after the commands before it have run. */
     size_t own_len = len - s->queue.commands.len + 4 + command->source.len;
