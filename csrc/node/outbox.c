@@ -29,6 +29,7 @@ typedef struct dkv_series {
     dkv_slice scripted, attached; /* the publications that have not left ... */
     size_t n_unsent;              /* ... and their number */
     size_t n_flying;
+    size_t long_bytes; /* counted in the outbox */
     size_t n_attached; /* that have left */
     uint8_t bytes[];   /* the receivers of the attached list, and that list */
 } series;
@@ -55,8 +56,9 @@ static series *series_new(uint64_t handle, dkv_slice attached) {
 }
 
 /* Accepts NULL. */
-static void series_del(series *s) {
+static void series_del(dkv_outbox *outbox, series *s) {
     if (!s) return;
+    outbox->long_bytes -= s->long_bytes;
     dkv_pooled_release(s->reply.pooled);
     free(s->replied);
     free(s);
@@ -117,12 +119,17 @@ static void release_key(dkv_outbox *outbox, uint64_t key) {
 /* ---- in and out ---- */
 
 void dkv_outbox_attach(dkv_outbox *outbox, uint64_t handle, const dkv_request *request) {
+    size_t long_bytes = request->publications.len > DKV_VALUE_MAX ? request->publications.len : 0;
+    if (long_bytes && outbox->long_bytes >= DKV_OUTBOX_LONG_MAX) return;
     series *s = series_new(handle, request->publications);
     if (!s || dkv_map_set(&outbox->by_handle, handle, s)) {
-        series_del(s);
-    } else if (request->op == DKV_OP_COMMAND && !DKV_PLANTED(PUBLISH_BY_ARRIVAL)) {
-        join_key(outbox, s, dkv_request_hash(request).token);
+        series_del(outbox, s);
+        return;
     }
+    s->long_bytes = long_bytes;
+    outbox->long_bytes += long_bytes;
+    if (request->op == DKV_OP_COMMAND && !DKV_PLANTED(PUBLISH_BY_ARRIVAL))
+        join_key(outbox, s, dkv_request_hash(request).token);
 }
 
 int dkv_outbox_add(dkv_outbox *outbox, const dkv_moment *at, dkv_slice list, uint64_t handle,
@@ -133,7 +140,7 @@ int dkv_outbox_add(dkv_outbox *outbox, const dkv_moment *at, dkv_slice list, uin
     int err = s ? keep_reply(s, list, reply) : DKV_ERR_NO_MEMORY;
     if (err || s->reply.err || !s->n_unsent) {
         if (key) leave_key(outbox, s);
-        series_del(s);
+        series_del(outbox, s);
         if (reply) at->effects->reply(at->effects->user, handle, reply);
     } else if (!key) {
         enqueue(outbox, s);
@@ -170,23 +177,24 @@ void dkv_outbox_end(dkv_outbox *outbox, const dkv_moment *at, dkv_outgoing one,
     s->reply.missing = dkv_kept_names_get(&s->missing);
     s->reply.receivers = (dkv_slice){s->bytes, s->n_attached * COUNT_BYTES};
     if (at && s->has_reply) at->effects->reply(at->effects->user, s->handle, &s->reply);
-    series_del(s);
+    series_del(outbox, s);
 }
 
-static void free_list(series *s) {
+static void free_list(dkv_outbox *outbox, series *s) {
     for (series *next; s; s = next) {
         next = s->next;
-        series_del(s);
+        series_del(outbox, s);
     }
 }
 
 void dkv_outbox_free(dkv_outbox *outbox) {
     for (size_t i = 0; i < outbox->by_handle.cap; i++) {
         series *s = outbox->by_handle.slots[i].value;
-        if (s && !s->key) series_del(s);
+        if (s && !s->key) series_del(outbox, s);
     }
-    for (size_t i = 0; i < outbox->by_key.cap; i++) free_list(outbox->by_key.slots[i].value);
-    free_list(outbox->first);
+    for (size_t i = 0; i < outbox->by_key.cap; i++)
+        free_list(outbox, outbox->by_key.slots[i].value);
+    free_list(outbox, outbox->first);
     dkv_map_free(&outbox->by_handle);
     dkv_map_free(&outbox->by_key);
 }

@@ -14,12 +14,15 @@
  *    coordinator sends it before unlocking, and never on the large lane. If only attached
  *    publications follow, an empty list in the answers marks the reply.
  *
- * Each series belongs to an unanswered request, so the limits on those bound the outbox. */
+ * Each series belongs to an unanswered request, so the limits on those bound the outbox. They
+ * count at most DKV_VALUE_MAX of an attached list, so longer lists have a limit here. */
 #ifndef DKV_NODE_OUTBOX_H
 #define DKV_NODE_OUTBOX_H
 
 #include "base/map.h"
 #include "member/peers.h"
+
+#define DKV_OUTBOX_LONG_MAX 134217728u /* one list may exceed it */
 
 /* All zero is an empty one. */
 typedef struct dkv_outbox {
@@ -27,6 +30,7 @@ typedef struct dkv_outbox {
     dkv_map by_key;    /* rule 3: the oldest series of each key that is not queued yet */
     struct dkv_series *first, *last; /* the queue */
     size_t flying_bytes;             /* rule 4 */
+    size_t long_bytes;               /* of the long attached lists */
 } dkv_outbox;
 
 /* A publication that has left the outbox. */
@@ -36,7 +40,7 @@ typedef struct dkv_outgoing {
     size_t bytes;       /* counted in flying_bytes */
 } dkv_outgoing;
 
-/* Copies the publications of a request that is about to begin. Without memory, it does nothing. */
+/* Copies the publications of a request that is about to begin. Without room, it does nothing. */
 void dkv_outbox_attach(dkv_outbox *outbox, uint64_t handle, const dkv_request *request);
 
 /* Takes any reply to such a request, or one whose scripts have published `list`. `reply` may be

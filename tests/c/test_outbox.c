@@ -1,6 +1,7 @@
 /* The rules of csrc/node/outbox.h, with Redis sessions at the node H. */
 #define FEATURE_LEVEL 5
 
+#include "node/outbox.h"
 #include "redis/redis.h"
 #include "round_world.h"
 #include "script/script.h"
@@ -167,6 +168,57 @@ static void nothing_overtakes_a_large_publication(void) {
     end_with("12");
 }
 
+static void long_lists_have_a_limit(void) {
+    static uint8_t payload[DKV_VALUE_MAX];
+    dkv_outbox outbox = {.long_bytes = DKV_OUTBOX_LONG_MAX - 1};
+    dkv_buf list = {0};
+    CHECK(!dkv_publications_add(&list, &(dkv_publication){.payload = {payload, sizeof payload}}));
+    dkv_request asked = {.op = DKV_OP_TRANSACTION, .publications = dkv_buf_slice(&list)};
+    dkv_outbox_attach(&outbox, 1, &asked);
+    dkv_outbox_attach(&outbox, 2, &asked);
+    CHECK(outbox.by_handle.len == 1);
+    dkv_outbox_free(&outbox);
+    CHECK(outbox.long_bytes == DKV_OUTBOX_LONG_MAX - 1);
+    dkv_buf_free(&list);
+}
+
+/* Replies and confirmations come in any order, and the node may be freed at any time. */
+static void any_order_of_events_leaves_nothing_behind(void) {
+    enum { N = 8 };
+    dkv_buf list = {0};
+    dkv_rand rand = {1};
+    CHECK(!dkv_publications_add(&list, &(dkv_publication){.payload = dkv_slice_of("1")}));
+    for (unsigned run = 0; run < 500; run++) {
+        dkv_outbox outbox = {0};
+        dkv_outgoing flying[N] = {0};
+        dkv_publication next;
+        for (unsigned i = 0; i < 60; i++) {
+            uint64_t at = dkv_rand_below(&rand, N), choice = dkv_rand_below(&rand, 6);
+            dkv_request asked = {.op = choice ? DKV_OP_COMMAND : DKV_OP_TRANSACTION,
+                                 .key = dkv_slice_of(at % 2 ? "x" : "y"),
+                                 .publications = dkv_buf_slice(&list)};
+            dkv_reply reply = {.version.hlc = dkv_rand_below(&rand, 9)};
+            if (choice < 3 && dkv_map_get(&outbox.by_handle, at)) {
+                CHECK(!dkv_outbox_add(&outbox, NULL, asked.publications, at, &reply));
+            } else if (choice < 3) {
+                dkv_outbox_attach(&outbox, at, &asked);
+            } else if (flying[at].series) {
+                dkv_outbox_end(&outbox, NULL, flying[at], 1);
+                flying[at].series = NULL;
+            } else if (dkv_outbox_next(&outbox, &next, &flying[at])) {
+                CHECK(dkv_slice_eq(next.payload, dkv_slice_of("1")));
+            }
+            CHECK(outbox.by_key.len <= outbox.by_handle.len);
+        }
+        for (unsigned i = 0; i < N; i++) {
+            if (flying[i].series) dkv_outbox_end(&outbox, NULL, flying[i], 0);
+        }
+        CHECK(!outbox.flying_bytes);
+        dkv_outbox_free(&outbox);
+    }
+    dkv_buf_free(&list);
+}
+
 static const check_test tests[] = {
     CHECK_TEST(the_order_of_sessions_does_not_matter),
     CHECK_TEST(a_commit_publishes_although_its_client_has_gone),
@@ -175,6 +227,8 @@ static const check_test tests[] = {
     CHECK_TEST(a_reply_that_overtakes_another_waits),
     CHECK_TEST(a_deletion_publishes_before_the_next_write),
     CHECK_TEST(nothing_overtakes_a_large_publication),
+    CHECK_TEST(long_lists_have_a_limit),
+    CHECK_TEST(any_order_of_events_leaves_nothing_behind),
 };
 
 CHECK_MAIN(tests)
