@@ -98,12 +98,43 @@ static void a_redirected_notice_waits_for_neither_connection(void) {
     owner_del(o);
 }
 
+static bool has_no_request(dkv_redis_session *s) {
+    return !s->in_flight;
+}
+
+static void many_notices_leave_in_portions_while_the_owner_waits(void) {
+    enum { N = 200 };
+    char get[1024];
+    redis_owner *o = begin();
+    dkv_redis_port port = *o->redis.port;
+    port.may_go_on = has_no_request;
+    o->redis.port = &port;
+    o->defers = false;
+    for (int i = 1; i < N; i++) {
+        snprintf(get, sizeof get, "GET %01000d\n", i);
+        send_text(o, get);
+    }
+    o->defers = true;
+    send_text(o, "INCR a\n");
+    dkv_redis_tracking_reset(&o->redis);
+    unsigned notices = 0, portions = 0;
+    do {
+        o->session.out.len = 0;
+        send_text(o, "");
+        for (size_t i = 0; i < o->session.out.len; i++) notices += o->session.out.data[i] == '>';
+        CHECK(++portions < N);
+    } while (o->session.tracker.awaits_out);
+    CHECK(notices == N && portions > 1 && o->n_waiting == 1);
+    owner_del(o);
+}
+
 static const check_test tests[] = {
     CHECK_TEST(a_notice_overtakes_a_blocked_multi),
     CHECK_TEST(a_notice_overtakes_the_second_multi_of_a_pipeline),
     CHECK_TEST(a_notice_is_repeated_behind_a_withheld_answer),
     CHECK_TEST(a_notice_overtakes_a_multi_that_waits_after_its_commit),
     CHECK_TEST(a_redirected_notice_waits_for_neither_connection),
+    CHECK_TEST(many_notices_leave_in_portions_while_the_owner_waits),
 };
 
 CHECK_MAIN(tests)
