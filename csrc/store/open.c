@@ -130,6 +130,7 @@ static void continue_last(dkv_store *store) {
 static void check_newest_segment(const dkv_store *store, const dkv_directory *dir,
                                  dkv_store_report *report) {
     uint32_t newest = 0, known = (uint32_t)(dir->clean_end >> 32);
+    if ((uint32_t)dir->clean_end == 1) known = 0; /* a full disk has left that segment empty */
     if (known < store->meta.newest_segment) known = store->meta.newest_segment;
     for (uint32_t i = 0; i < dir->n_files; i++) {
         const dkv_disk_file *file = &dir->files[i];
@@ -227,8 +228,10 @@ static int recover_store(dkv_store *store, const dkv_directory *dir,
     if (err) return err;
     if (report->clean) continue_last(store);
     ask_space(store, dir);
-    /* The overdraft of the last run is not stored, and the copy of its job may still be here. */
-    if (store->pages.total.count) dkv_space_overdraw(&store->space, store->append.appended);
+    /* The overdraft of the last run is not stored. The copy of its job may still be here, or other
+     * writes may have used that space. */
+    if (store->pages.total.count || dkv_store_first_use(store) == DKV_USE_READ)
+        dkv_space_overdraw(&store->space, store->append.appended);
     store->meta.newest_segment = newest_with_content(&store->segments);
     store->meta.confirms_unsynced = options->durability == DKV_DURABILITY_INTERVAL;
     store->meta.run = options->run_id; /* durable before any peer hears of it */

@@ -334,6 +334,40 @@ static void killed_store_starts_without_a_free_byte(void) {
     }
 }
 
+/* A full disk may take the file of a new segment, but none of its bytes. */
+static void empty_last_segment_is_no_damage(void) {
+    world *w = new_world(check_seed);
+    CHECK(churn(w, 20, 1) == DKV_OK);
+    settle_counting_reads(w);
+    world_stop(w, STOP_KILL);
+    dkv_disk_job create = {.op = DKV_DISK_CREATE, .file = {DKV_FILE_SEGMENT, .number = 2}};
+    CHECK(!dkv_sim_disk_run(w->disk, &create));
+    leave_no_byte(w);
+    CHECK(!world_open(w) && !dkv_store_close_clean(w->store, dkv_sim_disk_run, w->disk));
+    reopen(w, STOP_POWER);
+    CHECK(w->report.records == 1);
+}
+
+/* Values of other keys have used up an overdraft, and the pages that caused it are gone. */
+static void overdrawn_store_takes_deletions_after_a_restart(void) {
+    world *w = new_world(check_seed);
+    dkv_sim_disk_tell_space(w->disk, true);
+    dkv_sim_disk_limit(w->disk, 2 << 20);
+    uint64_t last = 0;
+    while (churn(w, last + 20, last + 20) == DKV_OK) {
+        last += 20;
+        settle_counting_reads(w);
+        dkv_space_overdraw(&w->store->space, w->store->append.appended);
+    }
+    reopen(w, STOP_KILL);
+    for (uint64_t kept = 20; kept <= last; kept += 40) {
+        CHECK(dkv_store_admits(w->store, DKV_KIND_TOMBSTONE, 0) == DKV_OK);
+        CHECK(delete_kept(w, kept, last + kept) == DKV_OK);
+        settle_counting_reads(w);
+    }
+    CHECK(admits_value(w) == DKV_OK);
+}
+
 /* After a failed sync, the tail is only in the page cache. What a start has shown must stay. */
 static void kept_tail_survives_a_power_cut(void) {
     world *w = new_world(check_seed);
@@ -612,6 +646,8 @@ static const check_test tests[] = {
     CHECK_TEST(started_writes_are_accepted),
     CHECK_TEST(merge_frees_a_full_disk),
     CHECK_TEST(killed_store_starts_without_a_free_byte),
+    CHECK_TEST(empty_last_segment_is_no_damage),
+    CHECK_TEST(overdrawn_store_takes_deletions_after_a_restart),
     CHECK_TEST(kept_tail_survives_a_power_cut),
     CHECK_TEST(torn_tail_needs_space),
     CHECK_TEST(merge_frees_anything_before_deletions_stop),
