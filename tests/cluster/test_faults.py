@@ -186,6 +186,7 @@ def test_errors_name_only_the_full_node(cluster, client):
             assert [node for node in cluster.nodes if node in str(caught.value)] == ["n2"]
 
 
+@pytest.mark.slow  # conditional deletions wait for room
 @pytest.mark.parametrize("nodes", [1, 3])
 def test_a_refused_deletion_gets_no_advice_to_delete(nodes):
     with dkv.Cluster(nodes, nodes) as cluster, cluster.client(timeout=PATIENCE_S) as client:
