@@ -188,6 +188,44 @@ class Pages:
             yield from page.items
 
 
+class UnitedPages(Pages):
+    """Makes each page of `Form.RECORDS` from those of all replicas that answer.
+
+    A full replica lacks writes for as long as it is full. See also csrc/plain/page_union.h.
+    """
+
+    def __init__(self, single: Pages, database: int) -> None:
+        def fetch(node: str, place: Place, _: bool) -> Page:
+            return single._fetch(node, place, False)  # others may have keys in its gaps
+
+        super().__init__(fetch, single._replicas, single._timeout, single._failed)
+        self._database = database
+        self._silent: set[str] = set()
+
+    def page(self, place: Place) -> Page:
+        """Has the newest record of each key, unless a majority lacks the key."""
+        pages = [super().page(place)]
+        replicas = self._replicas(place.token)
+        for node in set(replicas) - self._silent - {self._node}:
+            try:
+                pages.append(self._fetch(node, place, False))
+            except DkvTimeoutError:
+                self._silent.add(node)
+            except _TRY_ANOTHER:
+                continue
+        end = min((page.next for page in pages if page.next), default=None)
+        copies: dict[tuple[int, int], list[Any]] = {}
+        for page in pages:
+            for item in page.items:
+                copies.setdefault(_core.key_hash(item[0], self._database), []).append(item)
+        newest = [
+            max(found, key=lambda item: item[2])
+            for at, found in sorted(copies.items())
+            if (not end or at < end) and len(pages) - len(found) <= len(replicas) // 2
+        ]
+        return Page(newest, end)
+
+
 def matching(
     items: Generator[Any, None, None], form: Form, matches: Callable[[bytes], bool]
 ) -> Generator[Any, None, None]:

@@ -84,7 +84,7 @@ def _go_on_without_snapshot(error: errors.Error, *, needs_snapshot: bool) -> Non
         raise error
     click.echo(
         "dkv: this export is no snapshot, so it may contain a part of a transaction "
-        f"(with --snapshot it would fail instead): {error}",
+        f"or lack recent writes (with --snapshot it would fail instead): {error}",
         err=True,
     )
 

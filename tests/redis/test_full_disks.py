@@ -12,6 +12,7 @@ import small_disks
 from processes import PATIENCE_S, wait_until
 
 import dkv
+from dkv._transfer._exporting import Export
 
 LENGTHS = "local n = 0 for _, key in ipairs(KEYS) do n = n + redis.call('LLEN', key) end return n"
 
@@ -96,6 +97,25 @@ def test_full_replicas_that_have_missed_writes_list_the_right_keys():
         cluster.fill_disk("n2")
         cluster.fill_disk("n3")
         assert set(r.keys()) == set(r.scan_iter()) == keys and r.dbsize() == len(keys)
+
+
+@pytest.mark.parametrize("loses_snapshot", [False, True])
+def test_an_export_has_the_writes_that_a_full_replica_has_missed(loses_snapshot):
+    values = {b"%1000d" % i: b"new" for i in range(1500)} | {b"changed": b"new"}
+    with dkv.Cluster(3) as cluster, cluster.client(write="quorum", timeout=PATIENCE_S) as client:
+        client.put_many({"deleted": b"old", "changed": b"old"}, write="all")
+        first, *others = client.ring.list_at(0)
+        cluster.fill_disk(first)
+        client.put_many(values)
+        client.delete("deleted")
+        for node in others:
+            cluster.fill_disk(node)
+        with contextlib.closing(Export(lambda _: client, 0, lambda _: None)) as export:
+            export.begin(lambda: None)
+            if loses_snapshot:
+                export._give_up(dkv.UnavailableError("merge needs the space"))
+            found = [(one.key, one.value) for one in export.records(b"", lambda *_: None)]
+        assert sorted(found) == sorted(values.items())
 
 
 def delete_many(cluster, keys):
