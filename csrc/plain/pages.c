@@ -9,7 +9,8 @@
  * of all that answer (page_union.h). FLUSHDB then keeps doing so: the replicas for which it makes
  * room still lack keys.
  *
- * A listing asks each node once for its gaps, and skips them.
+ * A listing asks each node once for its gaps, and skips them. In a union, a gap only stands for an
+ * empty page of its own node.
  *
  * A node that meets the locks of a heavy request waits for two seconds, and then answers BUSY. The
  * listing asks again then, for as long as other requests wait (model/weight.h). */
@@ -26,11 +27,19 @@
 
 #define DOUBT_MS 60000u
 #define LINGER_MS 1000u
+#define GAPS_PER_ROUND 1024u
 #define HELD_MS 1000u /* any other BUSY comes at once */
 
 typedef struct gap {
     uint64_t first, last;
 } gap;
+
+/* The gaps of a node whose pages are united with others. */
+typedef struct own_gaps {
+    bool are_known;
+    gap *ahead; /* the nearest is the last */
+    size_t n;
+} own_gaps;
 
 /* See dkv_redis_pages.owners. */
 typedef struct listing {
@@ -46,6 +55,7 @@ typedef struct listing {
     gap *gaps;                  /* those ahead, disjoint; the nearest is the last */
     size_t n_gaps;
     bool has_told[DKV_MEMBERS_MAX]; /* its gaps. If members change, an error costs only time */
+    own_gaps of_node[DKV_MEMBERS_MAX];
 } listing;
 
 /* ---- connections to other nodes ---- */
@@ -101,10 +111,16 @@ static listing *begin(dkv_plain_connection *c, dkv_redis_pages *pages) {
     return pages->owners = l;
 }
 
+static void forget_own_gaps(listing *l) {
+    for (unsigned i = 0; i < DKV_MEMBERS_MAX; i++) free(l->of_node[i].ahead);
+    memset(l->of_node, 0, sizeof l->of_node);
+}
+
 void dkv_plain_end_pages(dkv_redis_session *s, dkv_redis_pages *pages) {
     dkv_plain *plain = dkv_plain_of(s)->plain;
     listing *l = pages->owners;
     free(l->gaps);
+    forget_own_gaps(l);
     dkv_page_union_free(&l->united);
     free(l);
     if (--plain->n_listings > 0) return;
@@ -141,13 +157,33 @@ static void add_gaps(listing *l, const uint64_t *tokens, size_t n) {
     }
 }
 
+/* Without memory, the node is only asked more often. */
+static void keep_own_gaps(own_gaps *own, const uint64_t *tokens, size_t n) {
+    if (own->are_known) return;
+    own->are_known = true;
+    own->ahead = n ? calloc(n, sizeof *own->ahead) : NULL;
+    if (!own->ahead) return;
+    own->n = n;
+    for (size_t i = 0; i < n; i++) own->ahead[i] = (gap){tokens[2 * i], tokens[2 * i + 1]};
+    qsort(own->ahead, n, sizeof *own->ahead, compare_gaps);
+}
+
+/* Whether the token is in a gap. If so, `out` is the empty page up to its end. */
+static bool is_in_own_gap(own_gaps *own, uint64_t token, dkv_page *out) {
+    while (own->n && own->ahead[own->n - 1].last < token) own->n--;
+    if (!own->n || own->ahead[own->n - 1].first > token) return false;
+    uint64_t last = own->ahead[own->n - 1].last;
+    *out = (dkv_page){.next = {last + 1, 0}, .is_last = last == UINT64_MAX};
+    return true;
+}
+
 /* Moves behind the page, and behind the gaps that follow it. */
 static void move_on(listing *l, const dkv_page *page) {
     dkv_key_hash *from = &l->pages->request.from;
     *from = page->next;
     l->pages->is_last = page->is_last;
     l->pages->has_page = true;
-    l->has_told[l->node] |= l->pages->request.with_gaps;
+    l->has_told[l->node] |= !l->takes_any;
     l->tried = 0;
     l->takes_any &= l->pages->deletes;
     l->begun_ns = 0;
@@ -165,11 +201,12 @@ static void turn_to(listing *l, uint16_t node) {
         l->database = l->pages->request.database;
         l->n_gaps = 0;
         memset(l->has_told, 0, sizeof l->has_told);
+        forget_own_gaps(l);
     }
     l->node = node;
     l->asked_ns = l->c->plain->host->now_ns;
     if (!l->begun_ns) l->begun_ns = l->asked_ns;
-    l->pages->request.with_gaps = !l->has_told[node] && !l->takes_any;
+    l->pages->request.with_gaps = l->takes_any ? !l->of_node[node].are_known : !l->has_told[node];
     l->pages->request.if_current = !l->takes_any;
 }
 
@@ -177,7 +214,10 @@ static void turn_to(listing *l, uint16_t node) {
 
 /* Its keys are in l->pages. NO_MEMORY. */
 static int take_page(listing *l, const dkv_page *page) {
-    if (l->takes_any) return dkv_page_union_add(&l->united, l->node, l->pages, page);
+    if (l->takes_any) {
+        keep_own_gaps(&l->of_node[l->node], page->gaps, page->n_gaps);
+        return dkv_page_union_add(&l->united, l->node, l->pages, page);
+    }
     move_on(l, page);
     return DKV_OK;
 }
@@ -327,6 +367,12 @@ void dkv_plain_next_page(dkv_redis_session *s, dkv_redis_pages *pages) {
         l->tried = 0;
     }
     turn_to(l, node);
+    dkv_page empty;
+    if (l->takes_any && is_in_own_gap(&l->of_node[node], pages->request.from.token, &empty)) {
+        c->plain->redis.work_bytes += DKV_REDIS_ROUND_BYTES / GAPS_PER_ROUND;
+        pages->err = take_page(l, &empty); /* the session calls again */
+        return;
+    }
     l->pages->is_asking = true;
     c->requests++;
     c->plain->requests++;

@@ -99,6 +99,26 @@ def test_full_replicas_that_have_missed_writes_list_the_right_keys():
         assert set(r.keys()) == set(r.scan_iter()) == keys and r.dbsize() == len(keys)
 
 
+@pytest.mark.slow
+def test_full_replicas_skip_only_their_own_gaps():
+    def pages():
+        return sum(status["listed_pages"] for status in client.status().values())
+
+    keys = {b"key %d" % i for i in range(10)}
+    with (
+        dkv.Cluster(5) as cluster,
+        cluster.client() as client,
+        redis.from_url(f"redis://{cluster.plain_address('n1')}") as r,
+    ):
+        cluster.fill_disk("n1")
+        r.mset(dict.fromkeys(keys, 1))
+        for node in cluster.nodes[1:]:
+            cluster.fill_disk(node)
+        assert set(r.keys("key*")) == keys
+        before = pages()
+        assert r.keys("other*") == [] and pages() - before < 100
+
+
 @pytest.mark.parametrize("loses_snapshot", [False, True])
 def test_an_export_has_the_writes_that_a_full_replica_has_missed(loses_snapshot):
     values = {b"%1000d" % i: b"new" for i in range(1500)} | {b"changed": b"new"}
