@@ -7,8 +7,8 @@
 
 /* A node may answer this much after the deadline: one round of its event loop and a message to
  * itself. */
-#define CLIENT_GRACE_MS 250u /* a simulated client stays connected so long after its timeout */
 #define ANSWER_SLACK_NS (100 * 1000000LL)
+#define CLIENT_GRACE_MS 250u /* a simulated client stays connected so long after its timeout */
 
 static unsigned needs(const dkv_world *world, const dkv_sim_op *op) {
     return dkv_level_needs(op->request.level, op->request.op,
