@@ -237,7 +237,8 @@ typedef struct write_request {
     dkv_forwarding forwarding;
     uint16_t declined; /* mask of places: still ASKED, but has declined the record (relay.h) */
     bool was_relayed;  /* replicas have the record, and one of them has to confirm it (relay.h) */
-    bool is_extended;  /* its deadline, see patience.h */
+    bool is_extended;  /* its deadline, while it was forwarded (write/stall.c) */
+    int64_t resends_until_ns; /* see write/stall.c; 0: it has never lacked replicas */
 } write_request;
 
 typedef struct read_request {

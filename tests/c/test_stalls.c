@@ -119,6 +119,109 @@ static void a_set_reads_the_confirmations_that_came_during_a_stall(void) {
     teardown();
 }
 
+static const answer *send_set(int via, const char *key) {
+    dkv_request set = like_redis(DKV_OP_PUT);
+    set.key = dkv_slice_of(key);
+    set.value = dkv_slice_of("new");
+    set.awaits_all = set.in_bulk = true;
+    return ask(via, &set);
+}
+
+static void promise_much(void) {
+    advance(3000);
+    number(command(H, "INCR x"));
+}
+
+/* As a replica, and as a relay. */
+static void a_set_outlasts_a_stall_that_breaks_its_links(void) {
+    for (int n = 3; n <= 4; n++) {
+        for (unsigned turn = 0; turn < 4; turn++) {
+            setup(n, 3);
+            advance(1000);
+            find_homes("plain");
+            int via = n == 3 ? C : 0 + 1 + 2 + 3 - H - B - C;
+            await(get(via, "plain", DKV_LEVEL_ALL));
+            hold_all();
+            const answer *a = send_set(via, "plain");
+            flow();
+            if (turn % 2) hop();
+            CHECK(!a->times);
+            stall(via, turn / 2 ? promise_much : NULL);
+            CHECK(!await(a)->err && finds(B, "plain", "new"));
+            teardown();
+        }
+    }
+}
+
+static void replace_value(void) {
+    dkv_request put = {DKV_OP_PUT, DKV_LEVEL_QUORUM, .key = dkv_slice_of("plain"),
+                       .value = dkv_slice_of("later")};
+    CHECK(finds(H, "plain", "new") && !await(ask(H, &put))->err);
+}
+
+static void a_set_that_is_sent_again_replaces_no_later_write(void) {
+    begin();
+    park_all_to(C, DKV_MSG_APPLY_REPLY, true);
+    const answer *a = send_set(C, "plain");
+    flow();
+    stall(C, replace_value);
+    CHECK(await(a)->outcome != DKV_OUTCOME_NOT_APPLIED && finds(C, "plain", "later"));
+    teardown();
+}
+
+static void a_set_outlasts_disks_that_stand_still(void) {
+    begin();
+    for (int i = 0; i < 3; i++) nodes[i].slow_disk = true;
+    const answer *a = send_set(C, "plain");
+    advance(STALL_MS);
+    for (int i = 0; i < 3; i++) nodes[i].slow_disk = false;
+    CHECK(!await(a)->err && finds(B, "plain", "new"));
+    teardown();
+}
+
+static void a_set_ends_without_a_majority(void) {
+    begin();
+    park_all_to(C, DKV_MSG_APPLY_REPLY, true);
+    const answer *a = send_set(C, "plain");
+    flow();
+    kill(B);
+    kill(H);
+    advance(2800);
+    CHECK(a->times && a->outcome == DKV_OUTCOME_UNKNOWN);
+    teardown();
+}
+
+static void a_del_of_a_plain_value_has_an_outcome_after_a_stall(void) {
+    for (unsigned hops = 0, is_done = 0; !is_done; hops++) {
+        begin();
+        CHECK(!await(send_set(C, "plain"))->err);
+        advance(200); /* a later SET would count as a rival */
+        hold_all();
+        const answer *a = send_with(C, "DEL plain", like_redis(DKV_OP_COMMAND));
+        flow();
+        for (unsigned i = 0; i < hops; i++) hop();
+        is_done = a->times;
+        stall(C, NULL);
+        CHECK(await(a)->outcome == DKV_OUTCOME_NOT_APPLIED || number(a) == 1);
+        CHECK(finds(B, "plain", "new") == (a->err != 0));
+        teardown();
+    }
+}
+
+/* They share attempts, so several doubts seal the same decision after it has expired. */
+static void many_transactions_have_outcomes_after_a_stall(void) {
+    const answer *all[6];
+    int64_t sum = 0;
+    begin_at_home();
+    park(H, C, DKV_MSG_FORWARD_REPLY, true);
+    for (int i = 0; i < 6; i++) all[i] = send_with(C, TRANSFER, like_redis(DKV_OP_TRANSACTION));
+    ADVANCE_UNTIL(n_parked == 6);
+    stall(C, NULL);
+    for (int i = 0; i < 6; i++) sum += number(all[i]);
+    CHECK(sum == 2 + 3 + 4 + 5 + 6 + 7);
+    teardown();
+}
+
 static void a_doubt_outlasts_disks_that_stand_still(void) {
     begin_at_home();
     for (int i = 0; i < 3; i++) nodes[i].slow_disk = true;
@@ -250,6 +353,12 @@ static const check_test tests[] = {
     CHECK_TEST(a_transaction_has_an_outcome_after_a_stall),
     CHECK_TEST(an_attempt_without_a_decision_is_aborted_after_its_fence),
     CHECK_TEST(a_set_reads_the_confirmations_that_came_during_a_stall),
+    CHECK_TEST(a_set_outlasts_a_stall_that_breaks_its_links),
+    CHECK_TEST(a_set_that_is_sent_again_replaces_no_later_write),
+    CHECK_TEST(a_set_outlasts_disks_that_stand_still),
+    CHECK_TEST(a_set_ends_without_a_majority),
+    CHECK_TEST(a_del_of_a_plain_value_has_an_outcome_after_a_stall),
+    CHECK_TEST(many_transactions_have_outcomes_after_a_stall),
     CHECK_TEST(a_doubt_outlasts_disks_that_stand_still),
     CHECK_TEST(a_doubt_keeps_its_lane),
     CHECK_TEST(nothing_is_repeated_for_a_client_that_has_gone),

@@ -24,8 +24,7 @@
 #define PAUSE_MS 20u  /* after a seal has failed, or all journals had a gap; it may be in flight */
 #define TRACE_MS 250u /* then the next replica is asked too */
 #define GAP_TURNS 4u  /* so often all replicas are asked for one round */
-#define REFUSALS_MAX 3u  /* of seals; then too few replicas are left */
-#define MISSING_MS 2000u /* rule 9 */
+#define REFUSALS_MAX 3u /* of seals; then too few replicas are left */
 
 typedef enum phase { SEALS, TRACES, REPEATS, REMAINS } phase;
 
@@ -157,7 +156,7 @@ static void go_to(dkv_replica *replica, const dkv_moment *at, doubt *d, phase ne
 /* Rule 9. Notes that replicas are missing, and returns whether the doubt still waits for them. */
 static bool awaits_missing(const dkv_moment *at, doubt *d) {
     if (!d->missing_ns) d->missing_ns = at->now_ns;
-    return d->is_patient && at->now_ns < d->missing_ns + dkv_ns_of_ms(MISSING_MS);
+    return d->is_patient && at->now_ns < d->missing_ns + dkv_ns_of_ms(DKV_PATIENCE_MISSING_MS);
 }
 
 /* The trace goes on at this round. */

@@ -3,7 +3,7 @@
  * popped job, although the client still waits. So such a write is *patient*: it gets more time
  * while its client is connected, up to DKV_HEAVY_MS in all.
  *
- * - A write that waits for other nodes gets more time once (write/write.c). If this node has
+ * - A write that waits for other nodes gets more time (write/stall.c). If this node has
  *   stalled, their answers have usually arrived meanwhile.
  * - A doubt goes on until it has the outcome, or has lacked a majority for a while (doubt.h).
  * - So does a transaction whose commit this node has sent (transaction/attempt.c). */
@@ -12,7 +12,8 @@
 
 #include "replica/kept.h"
 
-#define DKV_PATIENCE_MS 3000u /* of one extension */
+#define DKV_PATIENCE_MS 3000u         /* of one extension */
+#define DKV_PATIENCE_MISSING_MS 2000u /* of the wait for replicas that seem to be down */
 
 /* At any other level than QUORUM, a majority does not settle the outcome. */
 static inline bool dkv_request_is_patient(const dkv_request *asked) {

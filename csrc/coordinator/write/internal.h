@@ -28,6 +28,15 @@ bool dkv_inquiry_answered(dkv_replica *replica, const dkv_moment *at, write_requ
 void dkv_inquiry_note_unsure(dkv_replica *replica, const dkv_moment *at, const write_request *w,
                              unsigned i);
 
+/* ---- stall.c ---- */
+
+/* Gives the write more time. Returns false if it gets none. */
+bool dkv_stall_extend(const dkv_replica *replica, const dkv_moment *at, write_request *w);
+
+/* Returns true if too few replicas are left for a record that was sent, but the write goes on until
+ * w->resends_until_ns. Then the replicas that are NOT_ASKED need the record again. */
+bool dkv_stall_resends(dkv_replica *replica, const dkv_moment *at, write_request *w);
+
 /* ---- forward.c ---- */
 
 /* Where the write goes now. Call it again when a link has opened or failed. */

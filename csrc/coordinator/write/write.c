@@ -93,7 +93,8 @@
  *    record is sent; a second one at most once, and never after the client has its answer. One that
  *    all replicas have declined does not count.
  * 3. From then on the write ends as APPLIED when `needs` replicas have confirmed it. It ends as
- *    UNKNOWN as soon as that can no longer happen, or at the deadline. */
+ *    UNKNOWN as soon as that can no longer happen, or at the deadline. A patient write first tries
+ *    new links (stall.c). */
 #include <assert.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -103,7 +104,6 @@
 #include "coordinator/edit/internal.h"
 #include "coordinator/lease/leases.h"
 #include "coordinator/outcome/internal.h"
-#include "coordinator/outcome/patience.h"
 #include "coordinator/request/internal.h"
 #include "coordinator/request/relay.h"
 #include "coordinator/request/restart.h"
@@ -427,6 +427,7 @@ static bool ask_majority(dkv_replica *replica, const dkv_moment *at, write_reque
     dkv_write_leave_hints(replica, &w->r);
     w->r.phase = WRITE_STARTING;
     w->asked.value = (dkv_slice){0};
+    dkv_stall_extend(replica, at, w);
     attempt(replica, at, w);
     return true;
 }
@@ -556,11 +557,22 @@ static bool settle_as_relay(dkv_replica *replica, const dkv_moment *at, write_re
     if (dkv_replica_count(&w->r, DKV_SET(ASKED))) return true;
     if (!dkv_replica_count(&w->r, DKV_SET(FAILED))) return false;
     if (dkv_relay_hands_over(replica, w)) {
+        dkv_stall_extend(replica, at, w);
         attempt(replica, at, w);
     } else {
         dkv_write_end_unknown(replica, at, w, DKV_ERR_NO_MEMORY);
     }
     return true;
+}
+
+/* Rule c of stall.c. */
+static void resend(dkv_replica *replica, const dkv_moment *at, write_request *w) {
+    send_to_peers(replica, at, w, false);
+    if (dkv_replica_reaches(&w->r, CONFIRMED | DKV_SET(ASKED))) {
+        await_answers(replica, at, w);
+    } else {
+        dkv_replica_set_timer(replica, &w->r, w->resends_until_ns);
+    }
 }
 
 /* Ends the write as soon as its outcome is certain. */
@@ -569,6 +581,8 @@ static void settle(dkv_replica *replica, const dkv_moment *at, write_request *w)
         if (!dkv_replica_count(&w->r, DKV_SET(ASKED))) dkv_write_finish(replica, w);
     } else if (w->r.phase == WRITE_AWAITS) {
         confirm(replica, at, w);
+    } else if (dkv_stall_resends(replica, at, w)) {
+        resend(replica, at, w);
     } else if ((dkv_relay_awaits(w) && settle_as_relay(replica, at, w)) ||
                is_held_up(replica, at, w)) {
         return;
@@ -684,7 +698,7 @@ static void note_confirmed(write_request *w, unsigned i, dkv_held held, dkv_vers
         /* What was not sent before cannot have been there before the replica was started. */
         bool may_be_old = w->asked.resent && is_chosen(w);
         if (held == DKV_NOT_HELD_SINCE_START && !may_be_old) held = DKV_NOT_HELD;
-        w->r.progress[i] = held == DKV_NOT_HELD ? HAS_NEWER : MAY_HAVE;
+        w->r.progress[i] = held == DKV_NOT_HELD && !w->resends_until_ns ? HAS_NEWER : MAY_HAVE;
         if (dkv_version_cmp(newer, w->newest) > 0) w->newest = newer;
         w->met_weak |= (newer.hlc & DKV_HLC_WEAK) != 0;
     } else {
@@ -788,12 +802,15 @@ void dkv_write_peer_changed(dkv_replica *replica, const dkv_moment *at, write_re
     } else if (w->r.progress[i] == ASKED &&
                dkv_peers_reach(replica->options.peers, peer) != DKV_REACH_UP) {
         w->r.progress[i] = FAILED;
+        w->declined &= (uint16_t) ~(1u << i);
         if (w->r.phase == WRITE_FORWARDED && !dkv_op_writes(w->r.op)) {
             w->r.phase = WRITE_STARTING;
             attempt(replica, at, w);
         } else {
             settle(replica, at, w);
         }
+    } else if (dkv_stall_resends(replica, at, w)) {
+        resend(replica, at, w);
     }
 }
 
@@ -802,24 +819,23 @@ static bool is_applied_at_deadline(const write_request *w) {
 }
 
 /* Gives a patient write more time if its deadline would leave the outcome unknown (patience.h). */
-static bool extend(const dkv_moment *at, write_request *w) {
+static bool extend(const dkv_replica *replica, const dkv_moment *at, write_request *w) {
     bool is_open = w->r.phase == WRITE_FORWARDED || w->r.phase == WRITE_SENT_LATER ||
                    (w->r.phase == WRITE_SENT && !is_applied_at_deadline(w));
-    if (!is_open || w->is_extended || at->now_ns < w->r.deadline_ns) return false;
-    dkv_kept_request kept = dkv_request_kept(&w->r, &w->asked);
-    w->is_extended = dkv_patience_extend(at, &kept);
-    w->r.deadline_ns = kept.deadline_ns;
-    return w->is_extended;
+    return is_open && at->now_ns >= w->r.deadline_ns && dkv_stall_extend(replica, at, w);
 }
 
 static void write_due(dkv_replica *replica, const dkv_moment *at, task *t) {
     write_request *w = (write_request *)t;
-    bool has_more_time = extend(at, w);
+    bool has_more_time = extend(replica, at, w);
     dkv_replica_set_timer(replica, &w->r, w->r.deadline_ns);
     if (has_more_time && w->r.phase == WRITE_FORWARDED) return;
     bool is_sent = w->r.phase == WRITE_SENT || w->r.phase == WRITE_SENT_LATER;
-    assert((!is_sent || dkv_replica_reaches(&w->r, CONFIRMED | DKV_SET(ASKED))) && "invariant 3");
-    if (is_sent && at->now_ns < w->r.deadline_ns) { /* it has waited for a lease, or as a relay */
+    assert((!is_sent || w->resends_until_ns ||
+            dkv_replica_reaches(&w->r, CONFIRMED | DKV_SET(ASKED))) &&
+           "invariant 3");
+    if (is_sent &&
+        at->now_ns < w->r.deadline_ns) { /* it has waited for a lease or link, or as a relay */
         if (dkv_relay_awaits(w) && !has_more_time) dkv_relay_stop_waiting(w);
         await_answers(replica, at, w);
         settle(replica, at, w);
