@@ -280,6 +280,7 @@
     X(SHORT_RECEIPTS)       /* a receipt keeps no answer above 64 KiB */                           \
     X(OUTGROW_RECEIPT)      /* a write is applied although its answer fits no receipt */           \
     X(UNKNOWN_AT_DEADLINE)  /* a Redis client gets UNKNOWN when the time of a try is up */         \
+    X(REFUSE_AFTER_STALL)   /* a stall of the entry node fails a request that has not run */       \
     X(TICKET_WITHOUT_LANE)  /* other requests push out the receipts of a stalled node */           \
     X(DOUBT_FREES_LANE)     /* the next request replaces the receipt of one in doubt */            \
     X(FORGOTTEN_IS_ABSENT)  /* a trace passes rounds whose receipts are gone */                    \

@@ -26,6 +26,7 @@
 #include "base/owner.h"
 #include "coordinator/edit/edit.h"
 #include "coordinator/outcome/held.h"
+#include "coordinator/outcome/retry.h"
 #include "coordinator/write/forward.h"
 #include "coordinator/write/internal.h"
 #include "heal/sweeps.h"
@@ -74,7 +75,9 @@ static void query_del(dkv_replica *replica, task *t) {
 }
 
 static void end(dkv_replica *replica, const dkv_moment *at, dkv_query *q, const dkv_reply *reply) {
-    if (!dkv_held_keep(replica, at, &q->kept, reply)) dkv_kept_reply(replica, at, &q->kept, reply);
+    if (!dkv_held_keep(replica, at, &q->kept, reply) &&
+        !dkv_retry_after_stall(replica, at, &q->kept, reply))
+        dkv_kept_reply(replica, at, &q->kept, reply);
     dkv_replica_task_remove(replica, &q->task);
     query_del(replica, &q->task);
 }

@@ -207,6 +207,9 @@ bool dkv_peers_time(dkv_peers *peers, const dkv_moment *at, dkv_time *out);
  * this node as a member. */
 bool dkv_peers_is_resuming(const dkv_peers *peers);
 
+/* The time of the latest dkv_peers_resume; 0 if there was none. */
+int64_t dkv_peers_resumed_ns(const dkv_peers *peers);
+
 /* ---- nodes that stop in order (coordinator/request/restart.h) ---- */
 
 #define DKV_RESTART_MS 30000u /* for so long, a peer that has announced its return is expected */

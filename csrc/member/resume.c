@@ -37,6 +37,10 @@ bool dkv_peers_is_resuming(const dkv_peers *peers) {
     return peers->resume.asks > 0;
 }
 
+int64_t dkv_peers_resumed_ns(const dkv_peers *peers) {
+    return peers->resume.since_ns;
+}
+
 void dkv_peers_go_on_resuming(dkv_peers *peers, const dkv_moment *at) {
     resumption *resume = &peers->resume;
     if (resume->asks && at->now_ns >= resume->due_ns) {

@@ -396,8 +396,10 @@ void dkv_sim_client_reply(dkv_sim_node *sn, uint64_t handle, const dkv_reply *re
     if (attempt->replies++ > 0) return;                      /* the check reports this fault */
     if (sn->node) count_lost(world, dkv_node_map(sn->node)); /* it may be newer than the request */
     attempt->replied_ns = world->now;
-    attempt->active_ns =
-        world->now - attempt->arrived_ns - (dkv_sim_paused_ns(sn) - attempt->paused_base);
+    int64_t excused_ns = dkv_sim_paused_ns(sn) - attempt->paused_base;
+    if (attempt->request.waits_long && excused_ns >= dkv_ns_of_ms(DKV_STOPPED_MS))
+        excused_ns += dkv_ns_of_ms(DKV_PATIENCE_MS); /* coordinator/outcome/retry.h, rule 5 */
+    attempt->active_ns = world->now - attempt->arrived_ns - excused_ns;
     attempt->result = copy_reply(world, reply);
     attempt->result.takes_tickets = reply->lent.hlc && reply->is_decided && takes_tickets(sn);
     note_result(world, attempt->op, sn->index, DKV_TRACE_REPLY, &attempt->result);

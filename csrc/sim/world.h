@@ -204,7 +204,7 @@ typedef struct dkv_sim_attempt {
     int64_t sent_ns;      /* by the client */
     int64_t arrived_ns;   /* at the node; −1: no process accepted it */
     int64_t replied_ns;   /* by the node; −1: not yet */
-    int64_t active_ns;    /* time between the two without pauses of the process */
+    int64_t active_ns;    /* time between the two, without pauses and the retries after them */
     int64_t paused_base;  /* the process's paused time on arrival */
     int64_t pinged_ns;    /* since then the node owes the client a sign of life; 0: it does not */
     uint32_t replies;     /* must never exceed one */

@@ -44,7 +44,7 @@ static void stall(int i, void (*meanwhile)(void)) {
     if (meanwhile) meanwhile();
     for (unsigned ms = 0; ms < STALL_MS; ms += 100, flow()) now_ns += dkv_ns_of_ms(100);
     nodes[i].node = stalled;
-    step(i, (dkv_event){.kind = DKV_EVENT_TICK});
+    step(i, (dkv_event){.kind = DKV_EVENT_TICK, .was_stopped = true});
     for (link *l = links; l < links + n_former; l++) {
         if (l->opener == i || l->acceptor == i)
             push((item){.link = l, .to_opener = l->opener == i, .event = ITEM_CLOSED});
@@ -81,8 +81,9 @@ static void stall_at_each_hop(dkv_op op, const char *text) {
             for (unsigned i = 0; i < hops; i++) hop();
             is_done = a->times;
             stall(forwards ? C : H, NULL);
-            CHECK(await(a)->outcome == DKV_OUTCOME_NOT_APPLIED || number(a) == 2);
-            CHECK(finds(B, "x", a->err ? "1" : "2"));
+            bool writes = dkv_op_writes(op);
+            CHECK(number(a) == (writes ? 2 : 1));
+            CHECK(finds(B, "x", writes ? "2" : "1"));
             teardown();
         }
     }
@@ -94,6 +95,10 @@ static void a_command_has_an_outcome_after_a_stall(void) {
 
 static void a_transaction_has_an_outcome_after_a_stall(void) {
     stall_at_each_hop(DKV_OP_TRANSACTION, TRANSFER);
+}
+
+static void a_query_is_answered_after_a_stall(void) {
+    stall_at_each_hop(DKV_OP_QUERY, "STRLEN x");
 }
 
 /* A worker has polled an empty queue. */
@@ -348,6 +353,7 @@ static void a_lane_keeps_its_latest_ticket_in_any_order_of_arrival(void) {
 }
 
 static const check_test tests[] = {
+    CHECK_TEST(a_query_is_answered_after_a_stall),
     CHECK_TEST(a_receipt_outlasts_the_traffic_during_a_stall),
     CHECK_TEST(a_command_has_an_outcome_after_a_stall),
     CHECK_TEST(a_transaction_has_an_outcome_after_a_stall),

@@ -10,7 +10,10 @@
  * 3. If a heavy request has locked one of its keys, it waits for that one (held.h).
  * 4. A Redis client's ordinary write waits for new links to all replicas. If one of these hangs,
  *    that can use up its time to begin. Then it is tried again as by rule 2.
- * 5. Otherwise, or if time or memory is lacking, the client gets the reply. */
+ * 5. If this node has stalled during a Redis client's request, the request's time starts again when
+ *    the node wakes. An error would be safe for this request. But many clients then discard all
+ *    replies of its pipeline, including popped jobs.
+ * 6. Otherwise, or if time or memory is lacking, the client gets the reply. */
 #ifndef DKV_COORDINATOR_RETRY_H
 #define DKV_COORDINATOR_RETRY_H
 
@@ -27,5 +30,9 @@ typedef struct dkv_ended_try {
  * without a reply. */
 void dkv_retry_or_reply(dkv_replica *replica, const dkv_moment *at, const dkv_kept_request *kept,
                         dkv_ended_try ended);
+
+/* Applies only rule 5. Returns whether it has taken a copy of the request over. */
+bool dkv_retry_after_stall(dkv_replica *replica, const dkv_moment *at, const dkv_kept_request *kept,
+                           const dkv_reply *reply);
 
 #endif

@@ -38,6 +38,7 @@ static const struct {
 } causes[] = {
     [DKV_WAITS_FOR_RESTART] = {END_OF_WAIT, renew_for_retry},
     [DKV_WAITS_FOR_LINK] = {END_OF_WAIT, renew_for_retry},
+    [DKV_WAITS_AFTER_STALL] = {END_OF_WAIT, renew_for_retry},
     [DKV_WAITS_FOR_LOCK] = {DEADLINE, renew_after_lock},
     [DKV_WAITS_FOR_EVICTION] = {DEADLINE, renew_for_first_try},
 };

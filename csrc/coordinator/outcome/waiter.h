@@ -12,6 +12,7 @@
 typedef enum dkv_wait_cause {
     DKV_WAITS_FOR_RESTART,  /* of a replica, or for the move of its key: retry.h, rule 2 */
     DKV_WAITS_FOR_LINK,     /* retry.h, rule 4 */
+    DKV_WAITS_AFTER_STALL,  /* retry.h, rule 5 */
     DKV_WAITS_FOR_LOCK,     /* of a heavy request: held.h */
     DKV_WAITS_FOR_EVICTION, /* caches.h, rule 5 */
 } dkv_wait_cause;
