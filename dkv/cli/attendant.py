@@ -25,6 +25,9 @@ PAUSE_S = 0.5
 CHANGES = {"add", "remove", "replace"}
 """The orders that take long. A thread carries them out, one after the other."""
 
+LEFT = ("this node has left the cluster", "this node was declared lost")
+"""The messages of the log event `left`. A log in text format does not name its events."""
+
 
 class Attendant:
     """Looks after a cluster, and obeys `orders`."""
@@ -63,15 +66,25 @@ class Attendant:
             state = "running"
             self._started_elsewhere.add(node)
         if state == "ended" != before:
-            how = "has ended" if node in self._started_elsewhere else end_reason(cluster, node)
-            click.echo(f"node {node} {how}", err=True)
-            click.echo(f"  to start it again: {start_command(cluster, node)}", err=True)
+            self._report_end(node)
         elif state == "paused" != before:
             click.echo(f"node {node} is paused and does not answer", err=True)
             click.echo(f"  to resume it: kill -CONT {cluster.pid(node)}", err=True)
         elif state != before:
             click.echo(f"node {node} is back", err=True)
         return state
+
+    def _report_end(self, node: str) -> None:
+        cluster = self._cluster
+        if node in self._started_elsewhere:
+            how = "has ended"
+        elif has_left(cluster, node):
+            click.echo(f"node {node} has left", err=True)
+            return
+        else:
+            how = end_reason(cluster, node)
+        click.echo(f"node {node} {how}", err=True)
+        click.echo(f"  to start it again: {start_command(cluster, node)}", err=True)
 
     def _obey(self, action: str, *nodes: str) -> None:
         """Performs an order. One that has become impossible is only reported."""
@@ -137,6 +150,14 @@ def start_command(cluster: Cluster, node: str) -> str:
     """The command that starts `node` of a running cluster again."""
     program = "dkv-node" if shutil.which("dkv-node") else node_program.path()
     return shlex.join([str(program), "--config", str(cluster.configuration(node))])
+
+
+def has_left(cluster: Cluster, node: str) -> bool:
+    """Whether `node` ended because it was removed. SIGTERM gives the same exit status."""
+    if cluster.exit_status(node) != 0:
+        return False
+    latest_run = cluster.logs(node).rpartition("listening")[2]
+    return any(text in latest_run for text in LEFT)
 
 
 def end_reason(cluster: Cluster, node: str) -> str:

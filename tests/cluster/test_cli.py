@@ -394,6 +394,16 @@ def test_up_names_a_node_that_ended_and_the_command_that_restarts_it(tmp_path):
         assert up.process.wait(20) == 5
 
 
+@pytest.mark.slow
+def test_up_tells_a_removed_node_from_a_stopped_one(tmp_path):
+    with Up(tmp_path, "--nodes", "4") as up:
+        assert up.run("plan", "remove", "n4").returncode == 0
+        assert up.run("apply").returncode == 0
+        assert "n4 has left" in up.read_until("node n4 ")
+        os.kill(up.pid("n3"), signal.SIGTERM)
+        assert "n3.yaml" in up.read_until("to start it again:")
+
+
 def test_up_tells_which_node_is_paused(tmp_path):
     with Up(tmp_path, "--nodes", "2") as up:
         os.kill(up.pid("n2"), signal.SIGSTOP)
