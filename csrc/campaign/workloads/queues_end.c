@@ -8,7 +8,9 @@
 
 #define PROMPT_NS (4000 * MS) /* for all consumers of a node, one after the other */
 #define STEP_NS (50 * MS)
-#define ANSWER_NS (60000 * MS) /* far more than the deadlines of all requests of a step */
+/* A request may wait DKV_HEAVY_MS for a lock that lost replicas leave undecided. The rest is far
+ * more than the deadlines of all other requests of a step. */
+#define ANSWER_NS ((DKV_HEAVY_MS + 60000) * MS)
 /* Audits are half a second apart, and a node gives up unreadable records after a minute. */
 #define AUDITS_MAX 240u
 
