@@ -23,7 +23,18 @@ def failing(run: sim.Campaign, *options: str) -> str:
     return f"{run.violation}\nreplay: {replay}"
 
 
-def keep_promises(seeds: range) -> Tally:
+def seeds_of_ci() -> list[int]:
+    """The first seeds, and each later one in which two parts meet for the first time."""
+    seeds, met = [], set()
+    for seed in range(1, 1 + SEEDS):
+        pairs = set(itertools.combinations(parts_of(seed), 2))
+        if seed <= SEEDS_OF_CI or pairs - met:
+            seeds.append(seed)
+        met |= pairs
+    return seeds
+
+
+def keep_promises(seeds: range | list[int]) -> Tally:
     """With all kinds of faults."""
     tally = run_many(seeds, sim.FAULTS, 1)
     if tally.violated is not None:
@@ -34,7 +45,7 @@ def keep_promises(seeds: range) -> Tally:
 
 @pytest.mark.long
 def test_all_promises_are_kept() -> None:
-    keep_promises(range(1 + FIRST_SEEDS, 1 + SEEDS_OF_CI))
+    keep_promises(seeds_of_ci()[FIRST_SEEDS:])
 
 
 @pytest.mark.release
@@ -197,7 +208,7 @@ def test_one_campaign_with_each_part_keeps_all_promises() -> None:
 
 def test_every_pair_of_parts_meets_within_the_tested_seeds() -> None:
     parts = _core.campaign_parts(0, 0)
-    drawn = [parts_of(seed) for seed in range(1, 1 + SEEDS_OF_CI)]
+    drawn = [parts_of(seed) for seed in seeds_of_ci()]
     met = {pair for some in drawn for pair in itertools.combinations(some, 2)}
     assert set(itertools.combinations(parts, 2)) - met == set()
 
