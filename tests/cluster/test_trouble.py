@@ -148,7 +148,8 @@ def test_a_disk_that_hangs_is_named_and_lets_deadlines_pass(tmp_path, monkeypatc
     subprocess.run(["cc", "-D_GNU_SOURCE", "-shared", "-fPIC", "-o", library, source], check=True)
     monkeypatch.setenv("LD_PRELOAD", f"{os.environ.get('LD_PRELOAD', '')} {library}")
     monkeypatch.setenv("HANGS_WHILE", str(hangs))
-    with dkv.Cluster(1, 1) as cluster, cluster.client(timeout=PATIENCE_S) as client:
+    listen = {"plain_write": "all"}  # by default, a SET waits two minutes for its outcome
+    with dkv.Cluster(1, 1, listen=listen) as cluster, cluster.client(timeout=PATIENCE_S) as client:
         address = cluster.plain_address("n1")
         direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
         client.put("key", "before")
