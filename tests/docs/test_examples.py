@@ -27,7 +27,7 @@ LANGUAGES = {
     "docs/failed-writes.md": {"python"},
     "docs/failures.md": {"sh", "python"},
     "docs/first-steps.md": {"sh"},
-    "docs/import.md": {"sh"},
+    "docs/import.md": {"sh", "text"},
     "docs/install.md": {"sh"},
     "docs/locks.md": {"python"},
     "docs/monitoring.md": {"sh", "yaml", "console", "text", "python"},
