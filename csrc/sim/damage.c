@@ -253,12 +253,13 @@ int64_t dkv_world_wiped_at(const dkv_world *world, uint16_t node) {
 
 /* When such a record was last lost (with `silent`: only silent losses), −1 if never. */
 static int64_t last_loss(const dkv_sim_node *sn, uint64_t token, dkv_version version, bool silent) {
-    for (size_t i = sn->n_losses; i-- > 0;) {
+    int64_t at = -1; /* the list is not in the order of time: see prolong_losses in trees.c */
+    for (size_t i = 0; i < sn->n_losses; i++) {
         const dkv_sim_loss *loss = &sn->losses[i];
         if (loss->token != token || dkv_version_cmp(loss->version, version) < 0) continue;
-        if (loss->silent || !silent) return loss->at;
+        if ((loss->silent || !silent) && loss->at > at) at = loss->at;
     }
-    return -1;
+    return at;
 }
 
 static int64_t later(int64_t a, int64_t b) {
