@@ -371,7 +371,7 @@ pytestmark = pytest.mark.release
             "a_write_that_fits_no_receipt_is_left_to_its_entry_node",
         ),
         ("UNKNOWN_AT_DEADLINE", "test_stalls", "a_command_has_an_outcome_after_a_stall"),
-        ("REFUSE_AFTER_STALL", "test_stalls", "a_command_has_an_outcome_after_a_stall"),
+        ("REFUSE_AFTER_STALL", "test_stalls", "a_transaction_has_an_outcome_after_a_stall"),
         ("TICKET_WITHOUT_LANE", "test_stalls", "a_receipt_outlasts_the_traffic_during_a_stall"),
         ("DOUBT_FREES_LANE", "test_stalls", "a_doubt_keeps_its_lane"),
         (
