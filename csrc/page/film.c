@@ -69,7 +69,7 @@ static void add_end(film *f, const dkv_campaign_report *report) {
 
 /* The campaign runs twice: only its end tells which key to follow. */
 char *dkv_film_new(uint64_t seed, uint32_t faults) {
-    dkv_campaign_options options = {.faults = faults};
+    dkv_campaign_options options = {.faults = faults & DKV_FAULTS_ALL}; /* links may have -1 */
     dkv_campaign_report report;
     dkv_world *world;
     if (dkv_sim_campaign(seed, &options, &report, &world)) return NULL;
