@@ -206,7 +206,7 @@ def test_a_long_value_is_readable_in_the_log(open_page) -> None:
 
 def test_a_film_follows_the_cluster_map(open_page) -> None:
     seeds = (seed for seed in range(20, 100) if fits_the_page(seed))
-    seed = next(seed for seed in seeds if was_changed(campaign(seed, trace=True).world))
+    seed = next(seed for seed in seeds if has_lost_a_member(campaign(seed, trace=True).world))
     page = open_page(link_to(seed, FAULTS))
     left = page.evaluate("dkv.cluster.steps.filter(({verb}) => verb === 'left')")
     assert left
@@ -221,8 +221,8 @@ def test_a_film_follows_the_cluster_map(open_page) -> None:
     page.wait_for_function(shown)
 
 
-def was_changed(world: World) -> bool:
-    return bool(world.trace.filter("log", text="all keys are where they belong"))
+def has_lost_a_member(world: World) -> bool:
+    return bool(world.trace.filter("fatal", text="this node has left the cluster"))
 
 
 def fits_the_page(seed: int) -> bool:
