@@ -1,0 +1,154 @@
+"""Measures what Redis clients notice of one failing node: `make bench-faults`.
+
+    python tests/bench/faults.py                                       # the whole matrix
+    python tests/bench/faults.py --faults hung --nodes 3 --victims n2  # one run
+    python tests/bench/faults.py --faults none --with distant --base main
+
+docs/reference/benchmarks.md#one-failing-node describes the method and the exit status. The table
+goes to the standard output, and the findings of each run to the standard error.
+"""
+
+import argparse
+import itertools
+import sys
+import tempfile
+from collections import defaultdict
+from functools import partial
+from pathlib import Path
+
+sys.path.insert(0, str(Path(__file__).parents[1]))
+
+import real_redis
+from bench import check
+from fault_matrix import nodes, run, sentinel
+from fault_matrix.record import CHECKS, CLOSED, ERROR, MISSED, STALE, WRONG
+
+WAIT_MAX_S, RATIO_MAX = 0.8, 3
+say = partial(print, file=sys.stderr, flush=True)
+
+
+def parse():
+    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
+    add = parser.add_argument
+    add("--faults", nargs="+", choices=("none", *nodes.FAULTS), default=("none", *nodes.FAULTS))
+    add("--nodes", nargs="+", type=int, default=(3, 5), help="sizes of clusters")
+    add("--victims", nargs="+", metavar="NODE", help="such as n2; default: each node in turn")
+    add("--seconds", type=float, default=run.DURING_S, help="least duration of each fault")
+    add("--with", nargs="+", choices=nodes.CONDITIONS, default=(), dest="conditions")
+    add("--base", help="also runs this commit, or the built tree in this directory")
+    add("--stores", nargs="+", choices=("dkv", "redis"), help="default: redis only in a full run")
+    add("--times", action="store_true", help="prints the times of each kind of request")
+    add("--keep", type=Path, metavar="DIRECTORY", help="keeps the nodes' logs and data there")
+    options = parser.parse_args()
+    options.stores = options.stores or (["dkv"] if sys.argv[1:] else ["dkv", "redis"])
+    if min(options.nodes) < 3:
+        parser.error("a cluster needs three nodes to survive a fault")
+    if unknown := set(options.victims or ()).difference(names(max(options.nodes))):
+        parser.error(f"no cluster has a node {min(unknown)}")
+    if "redis" in options.stores and not real_redis.SERVER:
+        parser.error("Redis is not installed: install redis-tools, or use --stores dkv")
+    return options
+
+
+def names(size):
+    return [f"n{number + 1}" for number in range(size)]
+
+
+def program_of(base):
+    program = Path(base, "dkv/bin/dkv-node")
+    if program.exists():
+        return program.resolve()
+    say(f"building {base}")
+    check.build_base(base)
+    return check.TREE / "dkv/bin/dkv-node"
+
+
+def dkv_runs(options):
+    """Yields the store's name, size, fault, victim, and a context manager that starts it."""
+    programs = {"dkv": None} | ({"base": program_of(options.base)} if options.base else {})
+    for fault, size in itertools.product(options.faults, options.nodes):
+        victims = [one for one in names(size) if not options.victims or one in options.victims]
+        for victim in victims[:1] if fault == "none" else victims:
+            for name, program in programs.items():
+                directory = None
+                if options.keep:
+                    options.keep.mkdir(parents=True, exist_ok=True)
+                    prefix = f"{name}-{size}-{fault}-{victim}-"
+                    directory = tempfile.mkdtemp(prefix=prefix, dir=options.keep)
+                starting = nodes.running(
+                    size, fault, victim, options.conditions, program, directory
+                )
+                yield name, size, fault, victim, starting
+
+
+def redis_runs(options):
+    for fault in options.faults:
+        if fault in sentinel.FAULTS:
+            yield "Redis with Sentinel", 3, fault, "primary", sentinel.running(fault)
+
+
+def worst(figures, form, target):
+    """The highest figure of these mappings. If it misses the target, with its kind of request."""
+    pairs = [(value, request) for one in figures for request, value in one.items()]
+    if not pairs:
+        return "–"
+    value, request = max(pairs)
+    return f"{value:{form}}" + (f" ({request})" if value > target else "")
+
+
+def times(records):
+    return (
+        worst([one.longest_waits() for one in records], ".2f", WAIT_MAX_S),
+        worst([one.ratios() for one in records], ".1f", RATIO_MAX),
+    )
+
+
+def say_times(record):
+    medians = [record.medians(phase) for phase in ("before", "during")]
+    for request, longest in sorted(record.longest_waits().items()):
+        usual, during = (1000 * one.get(request, float("nan")) for one in medians)
+        say(f"    {request:20} median {usual:6.1f} -> {during:6.1f} ms, longest {longest:.2f} s")
+
+
+def print_table(rows):
+    heads = ["fault", "store", "nodes", *CHECKS, "longest wait, s", "median ratio"]
+    lines = [heads, ["---"] * len(heads)]
+    for (name, size, fault), records in rows.items():
+        counts = [f"{sum(one.count(kind) for one in records):,}" for kind in CHECKS]
+        wait, ratio = times(records)
+        if name.startswith("Redis"):  # most requests during its fault fail
+            ratio = "–"
+        lines.append([fault.replace("-", " "), name, str(size), *counts, wait, ratio])
+    for line in lines:
+        print(f"| {' | '.join(line)} |")
+
+
+def has_failed(rows):
+    def total(store, *checks):
+        return sum(one.count(*checks) for row in rows if row[0] == store for one in rows[row])
+
+    is_worse = any(total("dkv", kind) > total("base", kind) for kind in (ERROR, CLOSED))
+    return is_worse or total("dkv", STALE, WRONG, MISSED) > 0
+
+
+def main():
+    options = parse()
+    rows = defaultdict(list)
+    runs = ({"dkv": dkv_runs, "redis": redis_runs}[store](options) for store in options.stores)
+    for name, size, fault, victim, starting in itertools.chain(*runs):
+        with starting as store:
+            record = run.run(store, during_s=options.seconds)
+        rows[name, size, fault].append(record)
+        wait, ratio = times([record])
+        what = "no fault" if fault == "none" else f"{victim} {fault}"
+        say(f"{name}, {size} nodes, {what}: longest wait {wait}, median ratio {ratio}")
+        for line in record.lines():
+            say(f"    {line}")
+        if options.times:
+            say_times(record)
+    print_table(rows)
+    return int(has_failed(rows))
+
+
+if __name__ == "__main__":
+    sys.exit(main())
