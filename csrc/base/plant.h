@@ -246,6 +246,16 @@
     X(TWO_HOMES)            /* a replica that cannot reach the home stands in at once */           \
     X(UNFIT_HOME)           /* a home coordinates although it is unfit */                          \
     X(AWAIT_SUSPECT)        /* each node finds out by itself that a home hangs */                  \
+    X(SUSPECT_LATE)         /* a silent peer is trusted until it is DOWN */                        \
+    X(REFUSE_ON_SUSPICION)  /* requests avoid suspects even if no majority is left */              \
+    X(KEEP_SLOW_HOME)       /* a peer with slow links is not avoided */                            \
+    X(AVOID_DISTANT)        /* a peer counts as slow although all others are, too */               \
+    X(FORWARD_TO_FULL)      /* a write is forwarded to a full or suspected replica */              \
+    X(UNEQUAL_FENCES)       /* a coordinator gives a short ticket the long fence */                \
+    X(IGNORE_BALLOT)        /* the next ticket ignores the ballot of a refusal */                  \
+    X(GIVE_UP_EARLY)        /* an early doubt that remains ends its request */                     \
+    X(CONFIRM_IN_DOUBT)     /* notices are confirmed during an early doubt */                      \
+    X(AWAIT_DEAD_LOCK)      /* the lock of a failed node gets the full patience */                 \
     X(MEET_AT_JOB)          /* transactions meet at their lowest key, hot or not */                \
     X(MEET_APART)           /* transactions meet at their own hot keys only */                     \
     X(STARVE_WAITER)        /* a new LOCK overtakes those that have waited for the key */          \

@@ -130,6 +130,15 @@ bool dkv_coordinator_message(dkv_replica *replica, const dkv_moment *at, dkv_lin
     return true;
 }
 
+void dkv_coordinator_peer_avoided(dkv_replica *replica, const dkv_moment *at, uint16_t peer) {
+    for (request *r = replica->coordinator->requests; r; r = r->next) {
+        int i = dkv_replica_place(r, peer);
+        if (i < 0 || !r->is_write) continue;
+        if (r->phase == WRITE_STARTING && r->progress[i] == CONNECTING)
+            dkv_replica_set_timer(replica, r, at->now_ns);
+    }
+}
+
 void dkv_coordinator_peer_changed(dkv_replica *replica, const dkv_moment *at, uint16_t peer) {
     dkv_restart_peer_changed(replica, peer);
     dkv_grants_peer_changed(replica, at, peer);

@@ -67,6 +67,9 @@ int dkv_coordinator_adopt(dkv_replica *replica);
 /* All nodes have adopted this placement, and have ended their earlier requests. */
 void dkv_coordinator_settle(dkv_replica *replica);
 
+/* Wakes the requests that need not wait for `peer` any more. */
+void dkv_coordinator_peer_avoided(dkv_replica *replica, const dkv_moment *at, uint16_t peer);
+
 /* `peer` came UP or went DOWN. */
 void dkv_coordinator_peer_changed(dkv_replica *replica, const dkv_moment *at, uint16_t peer);
 

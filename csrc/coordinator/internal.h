@@ -49,6 +49,7 @@ typedef struct dkv_coordinator {
     struct dkv_leases *leases; /* those that this node holds; NULL: none */
     dkv_origins relayed;       /* unknown to the own store, see relay.c */
     int64_t offers_ns;         /* no offer is made before this time, see offer.h */
+    int64_t short_fences_ns;   /* nor a ticket with a short fence, see doubt.h */
     int64_t deletes_ns;        /* no key whose countdown is over is deleted before this time */
     int64_t reclaims_ns;       /* no pass of reclaim.c begins before this time */
     int64_t unsure_ns;         /* until then, a replica may not be in sync; see inquiry.c */
@@ -152,6 +153,13 @@ static inline dkv_kept_request dkv_request_kept(const request *r, const dkv_requ
                               .waits_until_ns = r->waits_until_ns};
 }
 
+/* Rule 6 of meeting.h. */
+static inline bool dkv_request_can_avoid(const dkv_replica *replica, const dkv_moment *at,
+                                         const request *r) {
+    return dkv_meeting_can_avoid(replica, at, r->list, r->quotas[0].places) &&
+           dkv_meeting_can_avoid(replica, at, r->list, r->quotas[1].places);
+}
+
 /* What only writes have on which a majority decides (update.c), and reads that go the same way. */
 typedef struct dkv_update {
     bool needs_space;        /* its result may be a value */
@@ -166,7 +174,8 @@ typedef struct dkv_update {
     bool gives_tickets; /* this node gives each try one */
     bool is_on_time;    /* its client has sent it in time, so it may begin while the client waits */
     uint8_t refusals;   /* of tickets */
-    uint32_t lane;      /* of its tickets, see lanes.h */
+    uint8_t short_tickets; /* that it has had */
+    uint32_t lane;         /* of its tickets, see lanes.h */
     /* See blocked.c: */
     bool is_blocked;      /* in the latest round */
     dkv_version blocker;  /* the id in the lock that it has met last */
@@ -212,6 +221,7 @@ typedef struct dkv_forwarding {
     int64_t sent_ns;  /* to the latest one */
     uint16_t tried;   /* mask of places: has got the write */
     uint16_t missing; /* mask of places: one of those could not reach it */
+    bool may_leave;   /* the latest one, if that is suspected (write/leave.c) */
 } dkv_forwarding;
 
 typedef struct write_request {

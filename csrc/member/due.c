@@ -1,5 +1,4 @@
 /* How long peers have been silent in listening time (peers.h), and when they need attention. */
-#include "base/plant.h"
 #include "member/internal.h"
 #include "model/caches.h"
 
@@ -11,28 +10,6 @@ static int64_t earlier(int64_t a, int64_t b) {
 
 /* ---- silence ---- */
 
-/* True if the next tick is so late that this node must have been stopped. */
-static bool is_late(const dkv_peers *peers, const dkv_moment *at) {
-    return at->now_ns - peers->next_ns > dkv_peers_tick_ns(peers);
-}
-
-int64_t dkv_peers_listened(const dkv_peers *peers, const dkv_moment *at) {
-    bool has_slept = is_late(peers, at) && !DKV_PLANTED(BLAME_PEERS);
-    /* One tick back, because the answers that have arrived must be handled first. */
-    if (has_slept) return peers->listened_ns - dkv_peers_tick_ns(peers);
-    return peers->listened_ns + at->now_ns - peers->ticked_ns;
-}
-
-bool dkv_peers_was_slow(const dkv_peers *peers, const dkv_moment *at, const peer *p) {
-    return at->now_ns - p->begun_ns > dkv_peers_listened(peers, at) - p->begun_listened_ns;
-}
-
-void dkv_peers_listen(dkv_peers *peers, const dkv_moment *at, bool is_behind) {
-    int64_t passed_ns = dkv_peers_listened(peers, at) - peers->listened_ns;
-    peers->listened_ns += is_behind && !DKV_PLANTED(IGNORE_QUEUE) ? passed_ns / 2 : passed_ns;
-    peers->ticked_ns = at->now_ns;
-}
-
 /* When to act because the peer has been silent for `ms`: now, or not before the next tick. */
 static int64_t silent_for(const dkv_peers *peers, const peer *p, uint32_t ms) {
     bool is_due = peers->listened_ns - p->silent_since_ns >= dkv_ns_of_ms(ms);
@@ -41,6 +18,18 @@ static int64_t silent_for(const dkv_peers *peers, const peer *p, uint32_t ms) {
 
 int64_t dkv_peers_silence_due(const dkv_peers *peers, const peer *p) {
     return silent_for(peers, p, peers->options.timing.silence_ms);
+}
+
+/* Like silent_for, for times that are too short to be rounded up to a tick. */
+static int64_t silent_for_exactly(const dkv_peers *peers, const peer *p, int64_t ns) {
+    int64_t left_ns = ns - (peers->listened_ns - p->silent_since_ns);
+    if (left_ns < DKV_NS_PER_MS) return peers->ticked_ns;
+    return peers->ticked_ns + earlier(left_ns, dkv_peers_tick_ns(peers));
+}
+
+int64_t dkv_peers_suspicion_due(const dkv_peers *peers, const peer *p) {
+    int64_t allowed_ns = dkv_peers_allowed_silence_ns(peers, p);
+    return allowed_ns ? silent_for_exactly(peers, p, allowed_ns) : INT64_MAX;
 }
 
 /* ---- when a peer needs attention ---- */
@@ -56,6 +45,11 @@ int64_t dkv_peers_ping_due(const dkv_peers *peers, const peer *p) {
     uint32_t ping_ms = peers->options.timing.ping_ms;
     if (p->pinged) return INT64_MAX;
     int64_t due = p->outstanding ? silent_for(peers, p, ping_ms) : INT64_MAX;
+    if (p->outstanding && dkv_peers_is_needed(p) && dkv_peers_suspects_early(peers)) {
+        int64_t early_ns = dkv_timing_suspect_ns(&peers->options.timing) * 3 / 10;
+        due = earlier(due, silent_for_exactly(peers, p, early_ns + peers->round_trip_ns));
+    }
+    if (p->suspicion.is_slow) due = earlier(due, p->sampled_ns + dkv_ns_of_ms(ping_ms));
     if (p->pressure & DKV_PRESSURE_WAITS) ping_ms = peers->options.timing.attempt_ms;
     if (p->write_err || p->pressure) due = earlier(due, p->sampled_ns + dkv_ns_of_ms(ping_ms));
     if (p->wanted_ns > p->sampled_ns || dkv_peers_is_off(p)) {
@@ -71,7 +65,7 @@ bool dkv_peers_is_heard(const dkv_peers *peers, const dkv_moment *at, uint16_t i
 }
 
 int64_t dkv_peers_due_up(const dkv_peers *peers, const peer *p) {
-    int64_t due = dkv_peers_ping_due(peers, p);
+    int64_t due = earlier(dkv_peers_ping_due(peers, p), dkv_peers_suspicion_due(peers, p));
     if (p->outstanding) return earlier(due, dkv_peers_silence_due(peers, p));
     if (p->held) return due;
     return p->wanted ? earlier(due, idle_due(peers, p)) : INT64_MIN;
@@ -90,7 +84,7 @@ int64_t dkv_peers_due(const dkv_peers *peers, uint16_t index) {
     if (p->reach == DKV_REACH_UP) return dkv_peers_due_up(peers, p);
     if (p->link) {
         if (p->handshake_done) return INT64_MAX; /* waiting for this node's own disk */
-        return dkv_peers_silence_due(peers, p);
+        return earlier(dkv_peers_silence_due(peers, p), dkv_peers_suspicion_due(peers, p));
     }
     return p->reach == DKV_REACH_DOWN ? due_down(peers, index) : INT64_MAX;
 }

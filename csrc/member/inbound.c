@@ -187,6 +187,7 @@ static void on_ping(dkv_peers *peers, const dkv_moment *at, const inbound *in,
     pong.pong.first_use = peers->options.first_use(peers->options.user);
     if (peers->options.pressure) pong.pong.pressure = peers->options.pressure(peers->options.user);
     at->effects->send(at->effects->user, in->link, &pong);
+    dkv_peers_note_verdict(peers, at, (uint16_t)in->peer, ping->ping.is_slow);
     if (ping->ping.remembers) {
         dkv_peers_peer_remembers(peers, at, (uint16_t)in->peer, ping->ping.remembers);
     }

@@ -12,6 +12,8 @@
  * - resume.c: whether this node is still a member after a stop
  * - clocks.c: which clock is right
  * - due.c: how long peers have been silent, and when they need attention
+ * - suspicion.c: which peers requests avoid
+ * - listening.c: the listening time
  *
  * Each file calls only those after it. trust.c does not use this header. */
 #ifndef DKV_MEMBER_INTERNAL_H
@@ -19,6 +21,15 @@
 
 #include "base/map.h"
 #include "member/peers.h"
+
+/* What this node has seen on its own link to a peer (suspicion.c), in listening time. */
+typedef struct suspicion {
+    bool is_silent, is_slow;
+    int64_t pinged_listened_ns; /* when the PING was sent */
+    int64_t latest_ns;          /* the latest round trip of a PING; 0: none */
+    int64_t round_trip_ns;      /* the shorter of the last two */
+    int64_t late_ns;            /* the sum of the late ones in a row */
+} suspicion;
 
 typedef struct peer {
     dkv_reach reach;
@@ -77,6 +88,8 @@ typedef struct peer {
     struct inbound *inbound; /* the link that it has opened to us, after its HELLO; NULL: none */
     bool has_connected;      /* it has opened such a link since this node was started */
     bool is_awaited;         /* see dkv_company_awaits */
+    int64_t blames_until_ns; /* it has called this node slow */
+    suspicion suspicion;
 } peer;
 
 static inline void dkv_peers_note_heard(peer *p, const dkv_moment *at) {
@@ -132,6 +145,9 @@ struct dkv_peers {
     bool has_compared;         /* this node knows a time of the cluster ... */
     int64_t correct_ms;        /* ... which is so far ahead of our monotonic clock */
     bool clock_off;            /* our wall clock is known to be wrong */
+    int64_t round_trip_ns;     /* to the nearest peer; 0: unknown */
+    int64_t troubled_until_ns; /* see dkv_peers_are_troubled */
+    int64_t slow_until_ns;     /* until then, this node believes that it is slow */
     resumption resume;
     company company;
     dkv_leaving leaving; /* what this node has announced */
@@ -342,7 +358,27 @@ void dkv_peers_sample_clock(dkv_peers *peers, const dkv_moment *at, uint16_t ind
 /* Opens as many of the needed links as may be opened now. */
 void dkv_peers_open_links(dkv_peers *peers, const dkv_moment *at);
 
-/* ---- due.c ---- */
+/* ---- suspicion.c ---- */
+
+/* Whether the feature level allows all rules. */
+bool dkv_peers_suspects_early(const dkv_peers *peers);
+
+/* Rule 1: after which silence dkv_peers_note_silent is due; 0: never. */
+int64_t dkv_peers_allowed_silence_ns(const dkv_peers *peers, const peer *p);
+void dkv_peers_note_silent(dkv_peers *peers, const dkv_moment *at, uint16_t index);
+
+/* Rule 2. Returns whether this node believes the other member. */
+bool dkv_peers_note_rumour(dkv_peers *peers, const dkv_moment *at, uint16_t index);
+
+/* Rules 3 and 4. Returns whether the peer needs another PING now. */
+bool dkv_peers_judge_pong(dkv_peers *peers, const dkv_moment *at, uint16_t index);
+
+/* Rule 5: member `index` has said whether this node is slow. */
+void dkv_peers_note_verdict(dkv_peers *peers, const dkv_moment *at, uint16_t index, bool is_slow);
+
+void dkv_peers_note_trouble(dkv_peers *peers, const dkv_moment *at);
+
+/* ---- listening.c ---- */
 
 /* While a peer owes an answer, this node ticks this often. */
 static inline int64_t dkv_peers_tick_ns(const dkv_peers *peers) {
@@ -358,11 +394,14 @@ int64_t dkv_peers_listened(const dkv_peers *peers, const dkv_moment *at);
 /* True if this node was stopped or had a queue since it began to open the peer's link. */
 bool dkv_peers_was_slow(const dkv_peers *peers, const dkv_moment *at, const peer *p);
 
+/* ---- due.c ---- */
+
 /* When a peer needs attention next; the same for a peer that is UP. */
 int64_t dkv_peers_due(const dkv_peers *peers, uint16_t index);
 int64_t dkv_peers_due_up(const dkv_peers *peers, const peer *p);
 
-/* When a peer that owes an answer counts as dead, and when it is pinged. */
+/* When a peer that owes an answer is suspected, counts as dead, and is pinged. */
+int64_t dkv_peers_suspicion_due(const dkv_peers *peers, const peer *p);
 int64_t dkv_peers_silence_due(const dkv_peers *peers, const peer *p);
 int64_t dkv_peers_ping_due(const dkv_peers *peers, const peer *p);
 

@@ -58,6 +58,7 @@ static void drop_link(dkv_peers *peers, const dkv_moment *at, uint16_t index) {
     peer *p = &peers->all[index];
     if (p->link) at->effects->close(at->effects->user, p->link);
     p->link = 0;
+    p->suspicion = (suspicion){0};
     p->sampled = false;
 }
 
@@ -73,6 +74,7 @@ void dkv_peers_come_up(dkv_peers *peers, const dkv_moment *at, uint16_t index) {
     peer *p = &peers->all[index];
     bool was_down = p->reach == DKV_REACH_DOWN;
     p->reach = DKV_REACH_UP;
+    p->suspicion.is_silent = false;
     if (p->run != p->leaving_run) p->restarts_until_ns = 0;
     p->mismatch_logged = false;
     p->unlogged_reason = NULL;
@@ -110,6 +112,7 @@ void dkv_peers_go_down(dkv_peers *peers, const dkv_moment *at, uint16_t index, c
     p->retry_ns = at->now_ns + pause;
     dkv_peers_wake_at(peers, at, at->now_ns); /* another link may be opened now */
     if (was == DKV_REACH_DOWN) return;
+    dkv_peers_note_trouble(peers, at);
     if (why) dkv_peers_log_down(peers, at, index, why);
     peers->options.changed(peers->options.user, at, index);
 }
@@ -164,6 +167,8 @@ void dkv_peers_ping(dkv_peers *peers, const dkv_moment *at, uint16_t index) {
     const dkv_trust *trust = peers->options.trust;
     dkv_message ping = {.kind = DKV_MSG_PING};
     if (trust->changes <= peers->durable_changes) ping.ping.remembers = trust->remembered[index];
+    ping.ping.is_slow = p->suspicion.is_slow;
+    p->suspicion.pinged_listened_ns = dkv_peers_listened(peers, at);
     p->pinged = true;
     p->pinged_ns = p->repeated_ns = at->now_ns;
     dkv_peers_send(peers, at, index, &ping);

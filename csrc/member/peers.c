@@ -189,18 +189,23 @@ void dkv_peers_note_missing(dkv_peers *peers, const dkv_moment *at, const dkv_no
     }
 }
 
-void dkv_peers_suspect(dkv_peers *peers, const dkv_moment *at, uint16_t index) {
-    peer *p = &peers->all[index];
-    int64_t silence_ns = dkv_ns_of_ms(peers->options.timing.silence_ms);
-    if (p->heard_ns && at->now_ns - p->heard_ns < silence_ns / 3 * 2) return;
-    p->suspected_until_ns = at->now_ns + 2 * silence_ns;
-    if (dkv_peers_want(peers, at, index) == DKV_REACH_UP && !p->pinged) {
+static void probe(dkv_peers *peers, const dkv_moment *at, uint16_t index) {
+    if (dkv_peers_want(peers, at, index) == DKV_REACH_UP && !peers->all[index].pinged) {
         dkv_peers_ping(peers, at, index);
     }
 }
 
-bool dkv_peers_is_suspected(const dkv_peers *peers, const dkv_moment *at, uint16_t index) {
-    return at->now_ns < peers->all[index].suspected_until_ns;
+void dkv_peers_suspect(dkv_peers *peers, const dkv_moment *at, uint16_t index) {
+    if (dkv_peers_note_rumour(peers, at, index)) probe(peers, at, index);
+}
+
+void dkv_peers_probe(dkv_peers *peers, const dkv_moment *at, uint64_t run) {
+    int64_t lately_ns = at->now_ns - dkv_peers_tick_ns(peers);
+    DKV_EACH_MEMBER(m, peers->options.map) {
+        const peer *p = &peers->all[m];
+        if (m != peers->options.self && p->latest_run == run && p->sampled_ns < lately_ns)
+            probe(peers, at, m);
+    }
 }
 
 dkv_peer_activity dkv_peers_activity(const dkv_peers *peers, uint16_t index) {
@@ -229,6 +234,7 @@ static bool try_again(dkv_peers *peers, const dkv_moment *at, uint16_t index) {
     if (DKV_PLANTED(TRY_ONCE)) return false;
     if (p->reach == DKV_REACH_UP) {
         p->reach = DKV_REACH_UNKNOWN;
+        dkv_peers_note_trouble(peers, at);
         dkv_peers_open_links(peers, at);
         peers->options.changed(peers->options.user, at, index);
         return true;
@@ -286,6 +292,7 @@ static int own_message(dkv_peers *peers, const dkv_moment *at, dkv_link link,
         p->first_use = message->pong.first_use;
         p->pressure = message->pong.pressure;
         dkv_peers_sample_clock(peers, at, index, message->pong.time, p->pinged_ns);
+        if (dkv_peers_judge_pong(peers, at, index) && !p->pinged) dkv_peers_ping(peers, at, index);
         dkv_peers_wake_at(peers, at, dkv_peers_due_up(peers, p));
         return -1;
     case DKV_MSG_APPLY_REPLY:

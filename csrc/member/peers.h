@@ -5,6 +5,8 @@
  * It goes DOWN when a link fails, or when it owes an answer and has sent none for `silence_ms`.
  * After `ping_ms` of silence this node sends a PING, so that a busy peer can show that it is alive.
  *
+ * Long before a peer is DOWN, requests avoid it as *suspected* or *slow* (suspicion.c).
+ *
  * There are no regular heartbeats. Only these peers are pinged although they are not silent: a peer
  * whose link is in use, or whose clock differs, once a second to compare clocks; a peer that
  * refuses writes, every `ping_ms` until it accepts them again.
@@ -66,6 +68,7 @@ typedef struct dkv_peers_options {
     dkv_trust *trust; /* borrows */
     dkv_hlc newest;   /* the latest time of the records in this node's store, see clocks.c */
     dkv_peers_changed changed;
+    dkv_peers_changed avoided; /* this node has found a peer silent or slow. May be NULL */
     /* What this node would answer to a put of a new key now: 0, BUSY, NO_SPACE or NO_MEMORY. */
     int (*write_err)(void *user);
     /* As dkv_hello.first_use. */
@@ -164,11 +167,23 @@ dkv_pace *dkv_peers_pace(dkv_peers *peers, uint16_t peer);
 bool dkv_peers_lags(const dkv_peers *peers, const dkv_moment *at, uint16_t member);
 void dkv_peers_note_missing(dkv_peers *peers, const dkv_moment *at, const dkv_node_names *names);
 
-/* Another member cannot reach the peer. Unless this node has heard from it lately, it is
- * *suspected* until its next message, or until it would be DOWN if it hangs. So a request that has
- * waited for a peer that hangs does not wait for it again at each further node. */
+/* Another member cannot reach the peer. See rule 2 of suspicion.c. */
 void dkv_peers_suspect(dkv_peers *peers, const dkv_moment *at, uint16_t peer);
+
+/* Whether the peer has probably failed. Says nothing about one that is DOWN. */
 bool dkv_peers_is_suspected(const dkv_peers *peers, const dkv_moment *at, uint16_t peer);
+
+/* Whether the member, which may be this node, is suspected or slow. */
+bool dkv_peers_is_avoided(const dkv_peers *peers, const dkv_moment *at, uint16_t member);
+
+/* Whether some member has become suspected, slow or DOWN within the last `silence_ms`. */
+bool dkv_peers_are_troubled(const dkv_peers *peers, const dkv_moment *at);
+
+/* How long to wait for a peer if there is another way: 250 ms by default, plus four round trips. */
+int64_t dkv_peers_patience_ns(const dkv_peers *peers);
+
+/* Pings the peer with this run (dkv_peers_run), if any, so that its silence will be noticed. */
+void dkv_peers_probe(dkv_peers *peers, const dkv_moment *at, uint64_t run);
 
 /* Wants the peer without a request. If this is repeated, the peer is pinged once a second, so it is
  * DOWN at most a second and `silence_ms` after it hangs. Returns its state. */

@@ -14,7 +14,9 @@ static void tick_up(dkv_peers *peers, const dkv_moment *at, uint16_t index) {
 
 static void tick_peer(dkv_peers *peers, const dkv_moment *at, uint16_t index) {
     peer *p = &peers->all[index];
-    if (p->reach == DKV_REACH_UP) {
+    if (at->now_ns >= dkv_peers_suspicion_due(peers, p)) {
+        dkv_peers_note_silent(peers, at, index);
+    } else if (p->reach == DKV_REACH_UP) {
         tick_up(peers, at, index);
     } else if (p->link) {
         dkv_peers_go_down(peers, at, index, "is down: it accepts connections but does not answer");

@@ -106,6 +106,11 @@ typedef struct dkv_timing {
                             More than any write takes. DKV_FORGET_NEVER: they are kept */
 } dkv_timing;
 
+/* Requests avoid a peer or a disk that has been silent for this time: 200 ms by default. */
+static inline int64_t dkv_timing_suspect_ns(const dkv_timing *timing) {
+    return dkv_ns_of_ms(timing->silence_ms) * 2 / 15;
+}
+
 /* Logs a notice without fields. */
 static inline void dkv_notice_log(const dkv_moment *at, dkv_log_level level, const char *event,
                                   const char *text) {

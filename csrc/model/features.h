@@ -49,6 +49,7 @@
  *   5       0.5.0     META 7
  *                     DKV_USE_READ as `first_use`
  *                     `publishes` in Forward (node/outbox.h)
+ *                     Ping.is_slow (member/suspicion.c); tickets with a short fence
  *                     locks above DKV_UNFINISHED_FORMER
  *                     `last_write` in Terms and FetchReply (coordinator/round/unchanged.h)
  *
@@ -111,6 +112,7 @@ typedef enum dkv_feature {
     DKV_FEATURE_AWAITED_PUTS = 4,
     DKV_FEATURE_READ_USE = 5,
     DKV_FEATURE_COMMIT_ORDER = 5,
+    DKV_FEATURE_SUSPICION = 5,
     DKV_FEATURE_WIDE_LOCKS = 5,
     DKV_FEATURE_LAST_WRITES = 5,
 } dkv_feature;

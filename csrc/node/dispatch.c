@@ -315,6 +315,10 @@ void dkv_replica_peer_changed(dkv_replica *replica, const dkv_moment *at, uint16
     dkv_heal_peer_changed(replica->heal, at, peer);
 }
 
+void dkv_replica_peer_avoided(dkv_replica *replica, const dkv_moment *at, uint16_t peer) {
+    dkv_coordinator_peer_avoided(replica, at, peer);
+}
+
 void dkv_replica_record_lost(dkv_replica *replica, uint64_t token) {
     dkv_trust_mark_lost(replica->options.trust, token);
     dkv_heal_record_lost(replica->heal, token);

@@ -38,6 +38,9 @@ void dkv_replica_request(dkv_replica *replica, const dkv_moment *at, uint64_t ha
 void dkv_replica_message(dkv_replica *replica, const dkv_moment *at, dkv_link link, uint16_t peer,
                          const dkv_message *message);
 
+/* This node has found `peer` silent or slow (member/suspicion.c). */
+void dkv_replica_peer_avoided(dkv_replica *replica, const dkv_moment *at, uint16_t peer);
+
 /* `peer` came UP or went DOWN. */
 void dkv_replica_peer_changed(dkv_replica *replica, const dkv_moment *at, uint16_t peer);
 

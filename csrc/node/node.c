@@ -30,6 +30,10 @@ static void check_ready(dkv_node *node, const dkv_moment *at) {
     dkv_replica_ready(node->replica, at);
 }
 
+static void peer_avoided(void *user, const dkv_moment *at, uint16_t peer) {
+    dkv_replica_peer_avoided(((dkv_node *)user)->replica, at, peer);
+}
+
 static void peer_changed(void *user, const dkv_moment *at, uint16_t peer) {
     dkv_node *node = user;
     dkv_moment now = dkv_peers_correct(node->peers, at); /* the peer may have told the time */
@@ -85,6 +89,7 @@ static int make_peers(dkv_node *node, const dkv_node_options *options, dkv_timin
             .trust = &node->trust,
             .newest = dkv_store_newest(node->store),
             .changed = peer_changed,
+            .avoided = peer_avoided,
             .write_err = own_write_err,
             .first_use = own_first_use,
             .pressure = own_pressure,

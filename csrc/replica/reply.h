@@ -10,6 +10,7 @@ typedef struct dkv_callee {
                   const dkv_reply *reply);
     bool stands_for_client; /* the request takes the place of the one in reply_to's `link` and `id`,
                                and can be cancelled with it */
+    bool is_hasty;          /* prefers an unknown outcome to waiting for a suspected coordinator */
 } dkv_callee;
 
 /* Where an answer goes: to a client (link 0, id = handle), or to the peer that has asked. */

@@ -117,6 +117,7 @@ static bool refuses_deletions(const dkv_message *message) {
 static uint8_t level_of(const dkv_message *message) {
     uint8_t level = dkv_message_feature_level(message->kind);
     if (refuses_deletions(message)) return DKV_FEATURE_READ_USE;
+    if (message->kind == DKV_MSG_PING && message->ping.is_slow) return DKV_FEATURE_SUSPICION;
     if (message->kind == DKV_MSG_FORWARD && message->forward.publishes)
         return DKV_FEATURE_COMMIT_ORDER;
     bool is_fetched = message->kind == DKV_MSG_FETCH_REPLY;

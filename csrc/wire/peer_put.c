@@ -431,6 +431,7 @@ static void fill_ping(const dkv_message *from, parts *to) {
     if (from->kind == DKV_MSG_PING) {
         dkv__v1__ping__init(&to->ping);
         to->ping.remembers = from->ping.remembers;
+        to->ping.is_slow = from->ping.is_slow;
         to->message.ping = &to->ping;
         return;
     }

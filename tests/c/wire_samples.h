@@ -402,7 +402,10 @@ static inline dkv_message any_message(dkv_message_kind kind) {
     switch (kind) {
     case DKV_MSG_HELLO:
     case DKV_MSG_HELLO_REPLY: m.hello = any_hello(); break;
-    case DKV_MSG_PING: m.ping.remembers = dkv_rand_next(&dice); break;
+    case DKV_MSG_PING:
+        m.ping.remembers = dkv_rand_next(&dice);
+        m.ping.is_slow = below(2);
+        break;
     case DKV_MSG_PONG:
         m.pong.time = any_time();
         m.pong.write_err = below(2) ? DKV_ERR_BUSY : 0;
@@ -631,7 +634,8 @@ static inline bool same_message(const dkv_message *a, const dkv_message *b) {
     switch (a->kind) {
     case DKV_MSG_HELLO:
     case DKV_MSG_HELLO_REPLY: return same_hello(&a->hello, &b->hello);
-    case DKV_MSG_PING: return a->ping.remembers == b->ping.remembers;
+    case DKV_MSG_PING:
+        return a->ping.remembers == b->ping.remembers && a->ping.is_slow == b->ping.is_slow;
     case DKV_MSG_PONG:
         return same_time(a->pong.time, b->pong.time) && a->pong.write_err == b->pong.write_err;
     case DKV_MSG_TRACE:

@@ -293,8 +293,8 @@ static void trace(dkv_replica *replica, const dkv_moment *at, doubt *d) {
     } else {
         dkv_message ask = {.kind = DKV_MSG_TRACE, .id = d->task.id, .trace = d->trace};
         dkv_reach reach = dkv_peers_want(peers, at, peer);
-        bool is_sent =
-            !dkv_peers_is_suspected(peers, at, peer) && dkv_peers_send(peers, at, peer, &ask);
+        bool skips = d->gaps <= 2 * replicas.n && dkv_peers_is_avoided(peers, at, peer);
+        bool is_sent = !skips && dkv_peers_send(peers, at, peer, &ask);
         bool pauses = reach == DKV_REACH_CONNECTING || has_asked_all;
         go_to(replica, at, d, TRACES, is_sent ? TRACE_MS : pauses ? PAUSE_MS : 0);
     }

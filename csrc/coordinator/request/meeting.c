@@ -3,8 +3,9 @@
 #include "coordinator/internal.h"
 #include "heal/heal.h"
 
-#define CONTENDED_MS 1000u /* rule 5 */
-#define STAND_IN_MS 1000u  /* rule 2 */
+#define CONTENDED_MS 1000u       /* rule 5 */
+#define STAND_IN_MS 1000u        /* rule 2 */
+#define STAND_IN_BRIEFLY_MS 100u /* rule 6 */
 
 /* ---- homes ---- */
 
@@ -62,6 +63,32 @@ uint64_t dkv_set_at(const dkv_replica *replica, uint64_t token) {
     return replicas.reads == replicas.others ? set_of(replicas.list, replicas.reads) : ~token;
 }
 
+/* ---- avoiding ---- */
+
+static bool is_slow_here(const dkv_replica *replica, const dkv_moment *at) {
+    if (!dkv_has_suspicion(replica)) return false;
+    return dkv_replica_disk_stands_still(replica, at) || at->now_ns < replica->disk_slow_until_ns ||
+           dkv_peers_is_avoided(replica->options.peers, at, replica->options.placement->self);
+}
+
+static bool is_healthy(const dkv_replica *replica, const dkv_moment *at, uint16_t member) {
+    const dkv_peers *peers = replica->options.peers;
+    if (member == replica->options.placement->self)
+        return !is_slow_here(replica, at) && !dkv_replica_write_err(replica);
+    return dkv_peers_reach(peers, member) != DKV_REACH_DOWN &&
+           !dkv_peers_is_avoided(peers, at, member) && !dkv_peers_write_err(peers, member) &&
+           !dkv_peers_is_away(peers, at, member);
+}
+
+bool dkv_meeting_can_avoid(const dkv_replica *replica, const dkv_moment *at, const uint16_t *list,
+                           unsigned places) {
+    int lead = 0;
+    for (unsigned i = 0; places >> i; i++) {
+        if (places >> i & 1) lead += is_healthy(replica, at, list[i]) ? 1 : -1;
+    }
+    return lead > 0 || DKV_PLANTED(REFUSE_ON_SUSPICION);
+}
+
 /* ---- staying ---- */
 
 bool dkv_meeting_is_fit(const dkv_replica *replica, const dkv_moment *at, uint64_t token) {
@@ -71,14 +98,24 @@ bool dkv_meeting_is_fit(const dkv_replica *replica, const dkv_moment *at, uint64
            !dkv_store_is_almost_full(replica->options.store);
 }
 
+/* Rules 3 and 6. */
+static bool should_coordinate(const dkv_replica *replica, const dkv_moment *at,
+                              const dkv_homes *homes, uint64_t token) {
+    if (is_slow_here(replica, at) && dkv_homes_can_avoid(replica, at, homes)) return false;
+    return dkv_meeting_is_fit(replica, at, token);
+}
+
 /* Whether the peer can coordinate, or why not. */
 typedef enum state { LIVE, OPENING, AWAY, UNREACHED } state;
 
-static state state_of(dkv_replica *replica, const dkv_moment *at, uint16_t peer) {
+static state state_of(dkv_replica *replica, const dkv_moment *at, const dkv_homes *homes,
+                      uint16_t peer) {
     dkv_peers *peers = replica->options.peers;
     /* Without a link, this node does not know whether a peer that has left is back. */
     dkv_reach reach = dkv_peers_want(peers, at, peer);
-    if (dkv_peers_is_suspected(peers, at, peer) && reach != DKV_REACH_DOWN) return UNREACHED;
+    if (reach != DKV_REACH_DOWN && dkv_peers_is_avoided(peers, at, peer) &&
+        dkv_homes_can_avoid(replica, at, homes))
+        return UNREACHED;
     if (reach != DKV_REACH_UP && reach != DKV_REACH_DOWN) return OPENING;
     if (dkv_peers_is_away(peers, at, peer)) return AWAY;
     if (reach == DKV_REACH_UP) return LIVE;
@@ -92,9 +129,9 @@ bool dkv_meeting_sees_ballots(dkv_replica *replica, const dkv_moment *at, const 
     if (DKV_PLANTED(STAY_BLIND)) return true;
     for (unsigned k = 0; k < homes->n; k++) {
         uint16_t m = homes->members[k];
-        if (m != self && state_of(replica, at, m) != LIVE) return false;
+        if (m != self && state_of(replica, at, homes, m) != LIVE) return false;
     }
-    return dkv_meeting_is_fit(replica, at, token);
+    return should_coordinate(replica, at, homes, token);
 }
 
 bool dkv_meeting_is_contended(const dkv_replica *replica, const dkv_moment *at, dkv_key_hash hash) {
@@ -130,7 +167,7 @@ static dkv_way way_on(dkv_replica *replica, const dkv_moment *at, const dkv_home
                       unsigned excluded, unsigned passes, uint16_t avoids) {
     for (unsigned k = rank_of(homes, replica->options.placement->self) + 1; k < homes->n; k++) {
         if (excluded >> homes->places[k] & 1) continue;
-        if (state_of(replica, at, homes->members[k]) != LIVE) continue;
+        if (state_of(replica, at, homes, homes->members[k]) != LIVE) continue;
         if (is_as_full(replica, homes->members[k])) continue;
         return way_to(homes, k, passes, avoids);
     }
@@ -146,7 +183,7 @@ static bool stands_in(const dkv_replica *replica, const dkv_moment *at, uint16_t
 /* It is this node's turn. `avoids`: an earlier home that it cannot reach. */
 static dkv_way way_from_here(dkv_replica *replica, const dkv_moment *at, const dkv_homes *homes,
                              uint64_t token, unsigned excluded, uint16_t avoids, bool is_first) {
-    if (!dkv_meeting_is_fit(replica, at, token) && !DKV_PLANTED(UNFIT_HOME)) {
+    if (!should_coordinate(replica, at, homes, token) && !DKV_PLANTED(UNFIT_HOME)) {
         return way_on(replica, at, homes, excluded, DKV_PASSES_MAX, avoids);
     }
     if (!avoids || !is_first || stands_in(replica, at, avoids)) {
@@ -165,7 +202,6 @@ dkv_way dkv_meeting_way(dkv_replica *replica, const dkv_moment *at, const dkv_ho
                         uint64_t token, const dkv_request *asked, bool is_forwarded,
                         unsigned excluded) {
     const dkv_way here = {.kind = DKV_WAY_HERE};
-    const dkv_peers *peers = replica->options.peers;
     uint16_t self = replica->options.placement->self, avoids = 0;
     bool is_home = dkv_homes_contain(homes, self);
     unsigned passes = asked->passes + (unsigned)is_forwarded;
@@ -180,13 +216,11 @@ dkv_way dkv_meeting_way(dkv_replica *replica, const dkv_moment *at, const dkv_ho
             passes = DKV_PASSES_MAX;
             continue;
         }
-        state found = state_of(replica, at, m);
+        state found = state_of(replica, at, homes, m);
         if (found == OPENING) return (dkv_way){DKV_WAY_WAITS, homes->places[k], .member = m};
         if (found == LIVE && !dkv_has_homes(replica)) return way_to(homes, k, 0, 0);
         if (found == LIVE) return way_to(homes, k, passes, avoids);
         if (found == UNREACHED && !avoids) avoids = m + 1;
-        bool is_unsure = found == UNREACHED && dkv_peers_reach(peers, m) != DKV_REACH_DOWN;
-        if (is_unsure && is_home && is_forwarded) return here;
     }
     return here;
 }
@@ -196,7 +230,9 @@ void dkv_meeting_note(dkv_replica *replica, const dkv_moment *at, const dkv_requ
     uint16_t peer = (uint16_t)(asked->avoids - 1);
     if (!asked->avoids || peer >= placement->map->n_numbers || peer == placement->self) return;
     if (!DKV_PLANTED(AWAIT_SUSPECT)) dkv_peers_suspect(replica->options.peers, at, peer);
-    if (dkv_peers_reach(replica->options.peers, peer) != DKV_REACH_DOWN) return;
+    bool is_down = dkv_peers_reach(replica->options.peers, peer) == DKV_REACH_DOWN;
+    if (!is_down && !dkv_peers_is_avoided(replica->options.peers, at, peer)) return;
     replica->coordinator->replaces = asked->avoids;
-    replica->coordinator->replaces_until_ns = at->now_ns + dkv_ns_of_ms(STAND_IN_MS);
+    replica->coordinator->replaces_until_ns =
+        at->now_ns + dkv_ns_of_ms(is_down ? STAND_IN_MS : STAND_IN_BRIEFLY_MS);
 }

@@ -7,15 +7,17 @@
  *    three nodes have one home, at which a transaction finds all its keys, and a hundred have many.
  * 2. A node that cannot reach the home sends its requests to another replica, and names the home.
  *    That replica *passes them on*. If it cannot reach the home either, the next replica stands in
- *    for a second. Otherwise a broken link would give each hot key two coordinators. If it only
- *    suspects the home (member/peers.h), it coordinates them itself.
+ *    for a second. Otherwise a broken link would give each hot key two coordinators.
  * 3. A replica is *unfit* while it is not in sync, is behind, or has a disk that is full or hangs.
  *    Then it passes requests on to the next one, unless that one is as full. Repairs that bring
  *    records are no reason: hot keys cause some in a healthy cluster.
  * 4. After DKV_PASSES_MAX passes, the receiver coordinates.
  * 5. A replica coordinates the requests of its own clients, unless the key has another node's
  *    ballot of the last second. Rounds may collide then, so this needs tickets (doubt.h). A replica
- *    that is unfit, or lacks a link to another one, misses ballots, so it never does this. */
+ *    that is unfit, or lacks a link to another one, misses ballots, so it never does this.
+ * 6. A suspected or slow peer (member/suspicion.c) counts as one that cannot be reached, and a node
+ *    whose own links or disk are slow is unfit. These verdicts may be wrong, so they hold only
+ *    while the other replicas are a healthy majority, and a stand-in soon asks again. */
 #ifndef DKV_COORDINATOR_MEETING_H
 #define DKV_COORDINATOR_MEETING_H
 
@@ -25,6 +27,10 @@
 
 static inline bool dkv_has_homes(const dkv_replica *replica) {
     return dkv_has(replica->options.features->level, DKV_FEATURE_HOMES);
+}
+
+static inline bool dkv_has_suspicion(const dkv_replica *replica) {
+    return dkv_has(replica->options.features->level, DKV_FEATURE_SUSPICION);
 }
 
 /* The replicas that reads ask, in the order in which they coordinate. */
@@ -45,6 +51,15 @@ bool dkv_homes_precede(const dkv_homes *homes, uint16_t first, uint16_t second);
 
 /* Equal for tokens with the same replicas. A token that moves has a number of its own. */
 uint64_t dkv_set_at(const dkv_replica *replica, uint64_t token);
+
+/* Rule 6: whether the replicas at these places of `list` have a healthy majority. */
+bool dkv_meeting_can_avoid(const dkv_replica *replica, const dkv_moment *at, const uint16_t *list,
+                           unsigned places);
+
+static inline bool dkv_homes_can_avoid(const dkv_replica *replica, const dkv_moment *at,
+                                       const dkv_homes *homes) {
+    return dkv_meeting_can_avoid(replica, at, homes->members, (1u << homes->n) - 1);
+}
 
 /* Rule 3, for a token that this node holds. */
 bool dkv_meeting_is_fit(const dkv_replica *replica, const dkv_moment *at, uint64_t token);

@@ -70,15 +70,20 @@ static bool passes_full_index(const dkv_replica *replica, const write_request *w
            dkv_store_has_reserve(replica->options.store, dkv_reserve_of(use));
 }
 
+/* Whether the write does without replica `i`, instead of waiting for its link. */
+static bool is_spared(const dkv_replica *replica, const dkv_moment *at, const write_request *w,
+                      unsigned i) {
+    return (w->update || w->asked.awaits_all) && w->r.level != DKV_LEVEL_ALL &&
+           dkv_peers_is_suspected(replica->options.peers, at, w->r.list[i]) &&
+           dkv_request_can_avoid(replica, at, &w->r);
+}
+
 progress dkv_write_check_replica(dkv_replica *replica, const dkv_moment *at, write_request *w,
                                  unsigned i) {
     if (!dkv_replica_is_own(&w->r, i)) {
         dkv_reach reach = dkv_restart_want(replica, at, w->r.list[i]);
         if (reach == DKV_REACH_DOWN) return FAILED;
-        bool is_suspected = dkv_peers_is_suspected(replica->options.peers, at, w->r.list[i]);
-        bool is_spared =
-            (w->update || w->asked.awaits_all) && w->r.level != DKV_LEVEL_ALL && is_suspected;
-        if (reach != DKV_REACH_UP) return is_spared ? FAILED : CONNECTING;
+        if (reach != DKV_REACH_UP) return is_spared(replica, at, w, i) ? FAILED : CONNECTING;
     }
     int err = dkv_write_expected_err(replica, w, i);
     if (err == DKV_ERR_NO_MEMORY && passes_full_index(replica, w)) err = DKV_OK;

@@ -57,7 +57,7 @@ static bool may_offer_to(dkv_replica *replica, const dkv_moment *at, const uint1
         if (list[i] == replica->options.placement->self) {
             is_replica = true;
         } else if (dkv_restart_want(replica, at, list[i]) != DKV_REACH_UP ||
-                   dkv_peers_is_suspected(peers, at, list[i]) ||
+                   dkv_peers_is_avoided(peers, at, list[i]) ||
                    dkv_peers_write_err(peers, list[i])) {
             return false;
         }

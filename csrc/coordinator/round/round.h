@@ -25,6 +25,7 @@ typedef struct dkv_round {
     int64_t asked_ns;              /* when the replicas were last asked for promises */
     unsigned tries;
     bool is_impatient; /* a replica has not answered in time, so rule (e) waits for none */
+    bool is_hasty;     /* one is suspected or late, so only level ALL waits for it */
     bool fetches_all;  /* asks all replicas for the value, not only this node's */
     uint64_t runs[DKV_REPLICAS_MAX]; /* of the replicas when they were asked, by place */
     uint16_t votes;   /* mask of places: the replica has voted for the newest record, or has none */

@@ -161,6 +161,18 @@ static void refuse_all(dkv_replica *replica, const dkv_moment *at, dkv_round *ro
     round_free(replica, round);
 }
 
+/* ---- silent replicas ---- */
+
+static bool needs_all(const dkv_round *round) {
+    const write_request *w = round->first;
+    while (w && w->r.level != DKV_LEVEL_ALL) w = w->update->next;
+    return w != NULL;
+}
+
+static bool is_impatient(const dkv_round *round) {
+    return round->is_impatient || (round->is_hasty && !needs_all(round));
+}
+
 /* ---- round 1: promises ---- */
 
 static bool issue_ballot(dkv_replica *replica, const dkv_moment *at, dkv_round *round) {
@@ -195,7 +207,7 @@ static void ask_others(dkv_replica *replica, const dkv_moment *at, dkv_round *ro
     for (unsigned i = 0; i < round->r.n; i++) {
         if (dkv_replica_is_own(&round->r, i)) continue;
         ask_one(replica, at, round, i);
-        round->is_impatient |= dkv_peers_is_suspected(replica->options.peers, at, round->r.list[i]);
+        round->is_hasty |= dkv_peers_is_suspected(replica->options.peers, at, round->r.list[i]);
     }
 }
 
@@ -419,18 +431,14 @@ static void end_unchanged(dkv_replica *replica, const dkv_moment *at, dkv_round 
  * the round sends again would replace that write. Only level ALL waits for slow peers. */
 static bool expects_weak_write(const dkv_round *round) {
     if (DKV_PLANTED(RENEW_PAST_WEAK)) return false;
-    bool needs_all = false;
-    for (const write_request *w = round->first; w; w = w->update->next) {
-        needs_all |= w->r.level == DKV_LEVEL_ALL;
-    }
     return round->r.progress[round->r.own_place] == ASKED ||
-           (needs_all && dkv_replica_count(&round->r, PENDING));
+           (needs_all(round) && dkv_replica_count(&round->r, PENDING));
 }
 
 /* Waits for more votes for the newest record (rule e): for replicas that have not answered, and for
  * a moment for those whose disks may be about to get it. Returns false if no wait can help. */
 static bool await_votes(dkv_replica *replica, const dkv_moment *at, dkv_round *round) {
-    if (round->is_impatient) return false;
+    if (is_impatient(round)) return false;
     if (dkv_round_is_chosen(round, PENDING) || expects_weak_write(round)) return true;
     const write_request *w = round->first;
     bool is_early = at->now_ns < w->begun_ns + dkv_ns_of_ms(replica->options.timing.attempt_ms);
@@ -449,7 +457,7 @@ static bool await_base(dkv_replica *replica, const dkv_moment *at, dkv_round *ro
         return false;
     if (dkv_base_is_flat_here(replica, round)) round->fetches_all = false;
     bool may_come = is_here && dkv_round_is_held_by_majority(round, PENDING);
-    if (!may_come || round->is_impatient) dkv_base_send(replica, at, round);
+    if (!may_come || is_impatient(round)) dkv_base_send(replica, at, round);
     if (may_come) { /* those that have answered may catch up before the others answer */
         uint64_t wait_ms = replica->options.timing.attempt_ms;
         wait_ms <<= round->tries < 5 ? round->tries++ : 5;

@@ -2,7 +2,7 @@
  *
  * Updates meet at their home (meeting.h). For an ordinary write, a node that is not a replica of
  * the key is its relay (relay.h), or chooses the first replica in ring order that can be reached
- * and is not slow (model/pace.h).
+ * and is neither full, suspected nor slow (model/pace.h). If there is none, it takes any.
  *
  * A coordinator refuses a write if it cannot reach enough replicas. But only a link may be broken,
  * and another replica may reach all. So after such a refusal, also its own one, the node that the
@@ -59,7 +59,8 @@ dkv_way dkv_forward_find_for_query(dkv_replica *replica, const dkv_moment *at,
     }
     for (unsigned i = 0; i < replicas.n; i++) {
         uint16_t m = replicas.list[i];
-        if (replicas.reads >> i & 1 && dkv_restart_want(replica, at, m) == DKV_REACH_UP) {
+        if (replicas.reads >> i & 1 && dkv_restart_want(replica, at, m) == DKV_REACH_UP &&
+            !dkv_peers_is_avoided(replica->options.peers, at, m)) {
             return (dkv_way){DKV_WAY_THERE, (uint8_t)i, .member = m};
         }
     }
@@ -95,10 +96,37 @@ static dkv_way way_to(const dkv_replica *replica, const write_request *w, unsign
                      .passes = is_last ? DKV_PASSES_MAX : 0};
 }
 
+/* How good a coordinator a replica would be. */
+typedef enum merit { NO_LINK, FULL, SUSPECTED, SLOW, GOOD } merit;
+
+static merit merit_of(const dkv_replica *replica, const dkv_moment *at, const write_request *w,
+                      unsigned i) {
+    const dkv_peers *peers = replica->options.peers;
+    if (!DKV_PLANTED(FORWARD_TO_FULL)) {
+        if (dkv_err_is_full(dkv_peers_write_err(peers, w->r.list[i]))) return FULL;
+        if (dkv_peers_is_avoided(peers, at, w->r.list[i])) return SUSPECTED;
+    }
+    return depends_on_pace(w) && dkv_pace_is_avoided(pace_of(replica, w, i), at->now_ns) ? SLOW
+                                                                                         : GOOD;
+}
+
+/* Whether a link is being opened to a replica that is not suspected. */
+static bool expects_link(const dkv_replica *replica, const dkv_moment *at, const write_request *w) {
+    const dkv_peers *peers = replica->options.peers;
+    for (unsigned i = 0; i < w->r.n; i++) {
+        uint16_t m = w->r.list[i];
+        if (w->r.progress[i] == CONNECTING && dkv_peers_reach(peers, m) == DKV_REACH_CONNECTING &&
+            !dkv_peers_is_suspected(peers, at, m))
+            return true;
+    }
+    return false;
+}
+
 /* This node does not coordinate. Unless the way is THERE, w->r.progress says which replicas are
  * FAILED or CONNECTING. */
 static dkv_way way_to_replica(dkv_replica *replica, const dkv_moment *at, write_request *w) {
-    int slow = -1;
+    merit best = NO_LINK;
+    unsigned place = 0;
     w->replica_err = DKV_OK; /* `can_relay` may have set it */
     for (unsigned i = 0; i < w->r.n; i++) {
         if (is_excluded(w, i)) {
@@ -108,11 +136,11 @@ static dkv_way way_to_replica(dkv_replica *replica, const dkv_moment *at, write_
         dkv_reach reach = dkv_restart_want(replica, at, w->r.list[i]);
         w->r.progress[i] = reach == DKV_REACH_DOWN ? FAILED : CONNECTING;
         if (reach != DKV_REACH_UP) continue;
-        bool is_slow = dkv_pace_is_avoided(pace_of(replica, w, i), at->now_ns);
-        if (!is_slow || !depends_on_pace(w)) return way_to(replica, w, i);
-        if (slow < 0) slow = (int)i;
+        merit found = merit_of(replica, at, w, i);
+        if (found == GOOD) return way_to(replica, w, i);
+        if (found > best) best = found, place = i;
     }
-    if (slow >= 0) return way_to(replica, w, (unsigned)slow);
+    if (best == SLOW || (best && !expects_link(replica, at, w))) return way_to(replica, w, place);
     bool waits = dkv_replica_count(&w->r, DKV_SET(CONNECTING));
     return (dkv_way){.kind = waits ? DKV_WAY_WAITS : DKV_WAY_NONE};
 }
@@ -165,7 +193,11 @@ static dkv_way way_to_home(dkv_replica *replica, const dkv_moment *at, write_req
     if (way.kind == DKV_WAY_WAITS) w->r.progress[way.place] = CONNECTING;
     if (way.kind != DKV_WAY_HERE || w->r.own_place >= 0) return way;
     for (unsigned k = 0; k < homes.n; k++) {
-        if (!is_excluded(w, homes.places[k])) w->r.progress[homes.places[k]] = FAILED;
+        if (is_excluded(w, homes.places[k])) continue;
+        if (dkv_restart_want(replica, at, homes.members[k]) == DKV_REACH_UP &&
+            dkv_peers_is_avoided(replica->options.peers, at, homes.members[k]))
+            return way_to(replica, w, homes.places[k]); /* the others have refused */
+        w->r.progress[homes.places[k]] = FAILED;
     }
     return (dkv_way){.kind = DKV_WAY_NONE};
 }

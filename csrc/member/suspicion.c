@@ -1,0 +1,133 @@
+/* Notices a failing peer long before it is DOWN. Such an early verdict is often wrong, so it may
+ * change where a request goes and whom it waits for, but must never make one fail. All rules but
+ * the second need feature level 5.
+ *
+ * 1. A peer that owes an answer or a handshake is *suspected* after a silence of 2/15 of
+ *    `silence_ms` (200 ms) plus four round trips, in listening time. It is pinged well before that,
+ *    and stays suspected until it answers the ping.
+ * 2. A peer that another member cannot reach is suspected until its next message, unless this node
+ *    has just heard from it. So a request does not wait for the same peer at each node.
+ * 3. A PONG is *late* if it takes longer than `attempt_ms`, and DKV_PACE_FACTOR times as long as
+ *    those of most other peers. So nobody is late if all are distant or overloaded.
+ * 4. A peer is *slow* once its PONGs have been late for the time of rule 1, and until one comes in
+ *    half the time that rule 3 allows. It is pinged often meanwhile.
+ * 5. A node with slow links cannot tell that from a distant cluster, so PING tells it. It believes
+ *    two peers, because one may just have a bad link. */
+#include "base/plant.h"
+#include "member/internal.h"
+
+#define ROUND_TRIPS 4
+#define WITNESSES 2u /* rule 5 */
+
+bool dkv_peers_suspects_early(const dkv_peers *peers) {
+    return dkv_has(dkv_peers_feature_level(peers), DKV_FEATURE_SUSPICION);
+}
+
+static int64_t silence_ns(const dkv_peers *peers) {
+    return dkv_ns_of_ms(peers->options.timing.silence_ms);
+}
+
+static int64_t least_ns(const dkv_peers *peers) {
+    return dkv_timing_suspect_ns(&peers->options.timing);
+}
+
+int64_t dkv_peers_patience_ns(const dkv_peers *peers) {
+    return least_ns(peers) * 5 / 4 + ROUND_TRIPS * peers->round_trip_ns;
+}
+
+void dkv_peers_note_trouble(dkv_peers *peers, const dkv_moment *at) {
+    peers->troubled_until_ns = at->now_ns + silence_ns(peers);
+}
+
+bool dkv_peers_are_troubled(const dkv_peers *peers, const dkv_moment *at) {
+    return at->now_ns < peers->troubled_until_ns && dkv_peers_suspects_early(peers);
+}
+
+static void report(dkv_peers *peers, const dkv_moment *at, uint16_t index) {
+    dkv_peers_note_trouble(peers, at);
+    if (peers->options.avoided) peers->options.avoided(peers->options.user, at, index);
+}
+
+/* ---- silent peers ---- */
+
+int64_t dkv_peers_allowed_silence_ns(const dkv_peers *peers, const peer *p) {
+    bool owes = p->reach == DKV_REACH_UP
+                    ? p->outstanding && p->pinged
+                    : p->reach == DKV_REACH_CONNECTING && p->link && !p->handshake_done;
+    if (!owes || p->suspicion.is_silent || !dkv_peers_suspects_early(peers)) return 0;
+    if (DKV_PLANTED(SUSPECT_LATE)) return 0;
+    int64_t own_ns = p->suspicion.round_trip_ns;
+    return least_ns(peers) + ROUND_TRIPS * (own_ns ? own_ns : peers->round_trip_ns);
+}
+
+void dkv_peers_note_silent(dkv_peers *peers, const dkv_moment *at, uint16_t index) {
+    peers->all[index].suspicion.is_silent = true;
+    report(peers, at, index);
+}
+
+bool dkv_peers_note_rumour(dkv_peers *peers, const dkv_moment *at, uint16_t index) {
+    peer *p = &peers->all[index];
+    int64_t allowed_ns = dkv_peers_suspects_early(peers) ? least_ns(peers) : silence_ns(peers);
+    if (p->heard_ns && at->now_ns - p->heard_ns < allowed_ns / 3 * 2) return false;
+    p->suspected_until_ns = at->now_ns + 2 * silence_ns(peers);
+    return true;
+}
+
+bool dkv_peers_is_suspected(const dkv_peers *peers, const dkv_moment *at, uint16_t index) {
+    const peer *p = &peers->all[index];
+    return p->suspicion.is_silent || at->now_ns < p->suspected_until_ns;
+}
+
+/* ---- slow peers ---- */
+
+/* Rule 3. */
+static bool is_late(const dkv_peers *peers, uint16_t index, int64_t took_ns) {
+    unsigned others = 0, quicker = 0;
+    if (took_ns <= dkv_ns_of_ms(peers->options.timing.attempt_ms)) return false;
+    DKV_EACH_ACTIVE(i, peers) {
+        int64_t usual_ns = peers->all[i].suspicion.round_trip_ns;
+        if (i == index || !usual_ns) continue;
+        others++;
+        quicker += DKV_PACE_FACTOR * usual_ns < took_ns || DKV_PLANTED(AVOID_DISTANT);
+    }
+    return quicker && 4 * quicker >= 3 * others && !DKV_PLANTED(KEEP_SLOW_HOME);
+}
+
+static void note_round_trip(dkv_peers *peers, suspicion *s, int64_t took_ns) {
+    s->round_trip_ns = s->latest_ns && s->latest_ns < took_ns ? s->latest_ns : took_ns;
+    s->latest_ns = took_ns;
+    peers->round_trip_ns = s->round_trip_ns;
+    DKV_EACH_ACTIVE(i, peers) {
+        int64_t usual_ns = peers->all[i].suspicion.round_trip_ns;
+        if (usual_ns && usual_ns < peers->round_trip_ns) peers->round_trip_ns = usual_ns;
+    }
+}
+
+bool dkv_peers_judge_pong(dkv_peers *peers, const dkv_moment *at, uint16_t index) {
+    suspicion *s = &peers->all[index].suspicion;
+    int64_t took_ns = dkv_peers_listened(peers, at) - s->pinged_listened_ns;
+    bool was_slow = s->is_slow;
+    s->is_silent = false;
+    if (took_ns < 0 || !dkv_peers_suspects_early(peers)) return false;
+    note_round_trip(peers, s, took_ns + 1);
+    s->late_ns = is_late(peers, index, was_slow ? 2 * took_ns : took_ns) ? s->late_ns + took_ns : 0;
+    s->is_slow = s->late_ns >= least_ns(peers);
+    if (s->is_slow && !was_slow) report(peers, at, index);
+    return was_slow ? !s->is_slow : s->late_ns > 0;
+}
+
+bool dkv_peers_is_avoided(const dkv_peers *peers, const dkv_moment *at, uint16_t index) {
+    if (index == peers->options.self) return at->now_ns < peers->slow_until_ns;
+    return peers->all[index].suspicion.is_slow || dkv_peers_is_suspected(peers, at, index);
+}
+
+void dkv_peers_note_verdict(dkv_peers *peers, const dkv_moment *at, uint16_t index, bool is_slow) {
+    peer *p = &peers->all[index];
+    bool was_slow = at->now_ns < p->blames_until_ns;
+    if (!is_slow && !was_slow) return;
+    if (!was_slow) dkv_peers_note_trouble(peers, at);
+    p->blames_until_ns = is_slow ? at->now_ns + silence_ns(peers) : 0;
+    unsigned n = 0;
+    DKV_EACH_MEMBER(m, peers->options.map) n += at->now_ns < peers->all[m].blames_until_ns;
+    peers->slow_until_ns = n >= WITNESSES ? at->now_ns + silence_ns(peers) : 0;
+}
