@@ -155,6 +155,7 @@ class Client:
         timeout_ms: int,
         database: int | None = None,
         with_gaps: bool = False,
+        if_current: bool = False,
         /,
     ) -> tuple[list[Any], int, int, bool, bytes]: ...
     def status(

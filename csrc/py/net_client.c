@@ -694,11 +694,11 @@ static PyObject *client_list_keys(PyObject *object, PyObject *args) {
     unsigned long long token, tag;
     Py_buffer prefix;
     unsigned form, timeout_ms;
-    int with_gaps = 0;
+    int with_gaps = 0, if_current = 0;
     PyObject *number = NULL;
     uint8_t database = self->database;
-    if (!PyArg_ParseTuple(args, "sKKy*II|Op:list_keys", &question.node, &token, &tag, &prefix,
-                          &form, &timeout_ms, &number, &with_gaps)) {
+    if (!PyArg_ParseTuple(args, "sKKy*II|Opp:list_keys", &question.node, &token, &tag, &prefix,
+                          &form, &timeout_ms, &number, &with_gaps, &if_current)) {
         return NULL;
     }
     if (dkv_py_database_get(&state->errors, number, &database)) {
@@ -716,6 +716,7 @@ static PyObject *client_list_keys(PyObject *object, PyObject *args) {
     request.with_sizes = form == LIST_SIZES || form == LIST_ONE;
     request.one_token = form == LIST_ONE;
     request.with_gaps = with_gaps;
+    request.if_current = if_current;
     PyObject *page = NULL;
     uint8_t *bytes = PyMem_Malloc(dkv__v1__list_keys_request__get_packed_size(&request) + 1);
     if (!bytes) {
@@ -799,7 +800,7 @@ static PyMethodDef client_methods[] = {
      "/)\n--\n\nReturns a list of (keys, token, tag, last, handle) or Error."},
     {"list_keys", client_list_keys, METH_VARARGS,
      "list_keys($self, node, token, tag, prefix, form, timeout_ms, database=None, "
-     "with_gaps=False, /)\n--\n\nReturns (keys, token, tag, last, gaps)."},
+     "with_gaps=False, if_current=False, /)\n--\n\nReturns (keys, token, tag, last, gaps)."},
     {"status", client_status, METH_VARARGS,
      "status($self, nodes, timeout_ms, /)\n--\n\nReturns a list of dict or Error."},
     {"shares", client_shares, METH_VARARGS,

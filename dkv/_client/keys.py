@@ -33,7 +33,17 @@ from dkv._client.calls import (
 )
 from dkv._client.drivers import BLOCKING, complete
 from dkv._client.encoding import is_about_long
-from dkv._client.listing import START, Form, Page, Pages, Place, matching, place_after, with_hint
+from dkv._client.listing import (
+    START,
+    Form,
+    LivePages,
+    Page,
+    Pages,
+    Place,
+    matching,
+    place_after,
+    with_hint,
+)
 from dkv._client.memoize import Decorator, Memoizer
 from dkv._client.typed import Collections
 from dkv._client.values import Bytes, Value, storable
@@ -729,9 +739,8 @@ class Keys(Collections):
 
         A key that exists from the beginning to the end of the listing appears exactly once. One
         that is written or deleted meanwhile may appear or not. As with `read="one"`, one replica
-        lists each key: if it has missed a write at level "quorum" and has not caught up yet, the
-        key may be missing. If nodes fail, other replicas continue. The client keeps at most two
-        pages of 2,000 keys in memory.
+        lists each key, but not one that is full or catching up while another is current. If nodes
+        fail, other replicas continue. The client keeps a few pages of 2,000 keys in memory.
 
         To continue an interrupted listing, pass the last key that it returned as `after`. This key
         need not exist any more. `timeout` limits the wait for each replica.
@@ -804,10 +813,10 @@ class Keys(Collections):
         text = key_bytes(prefix)
         timeout_ms = self._ms(timeout)
 
-        def fetch(node: str, place: Place, with_gaps: bool) -> Page:
+        def fetch(node: str, place: Place, with_gaps: bool, if_current: bool) -> Page:
             try:
                 found = self._native.list_keys(
-                    node, *place, text, form.native, timeout_ms, database, with_gaps
+                    node, *place, text, form.native, timeout_ms, database, with_gaps, if_current
                 )
             except (UnavailableError, ProtocolError):
                 if self._database if database is None else database:
@@ -823,8 +832,13 @@ class Keys(Collections):
             if form is Form.SIZES and items and not items[0][2]:
                 raise PreconditionError(f"{node} is too old for sizes: upgrade it", nodes=[node])
             gaps = list(struct.iter_unpack("QQ", packed))
-            return Page(form.of(items), None if last else Place(token, tag), gaps)
+            return Page(items, None if last else Place(token, tag), gaps)
 
-        return Pages(
-            fetch, lambda token: self.ring.list_at(token), timeout_ms / 1000, self._failed_to_list
+        return LivePages(
+            fetch,
+            lambda token: self.ring.list_at(token),
+            timeout_ms / 1000,
+            self._failed_to_list,
+            form,
+            self._database if database is None else database,
         )

@@ -147,24 +147,31 @@ class Pages:
         deadline = time.monotonic() + self._timeout
         while True:
             failures: dict[str, Error] = {}
-            for node in sorted(self._replicas(place.token), key=self._rank):
-                try:
-                    page = self._fetch(node, place, node not in self._told)
-                except _TRY_ANOTHER as error:
-                    failures[node] = error
-                    self._failed[node] = time.monotonic()
-                    if self._left:
-                        break
-                    continue
-                self._node = node
-                self._failed.pop(node, None)
-                self._told.add(node)
-                for gap in page.gaps:
-                    heapq.heappush(self._gaps, gap)
-                return Page(page.items, self._behind_gaps(page.next))
+            nodes = sorted(self._replicas(place.token), key=self._rank)
+            if page := self._attempt(place, nodes, failures):
+                return page
             if self._left or time.monotonic() + PAUSE_S >= deadline:
                 raise _naming_nodes(failures)
             time.sleep(PAUSE_S)
+
+    def _attempt(self, place: Place, nodes: list[str], failures: dict[str, Error]) -> Page | None:
+        """The page of the first node that answers. Adds the errors of the others to `failures`."""
+        for node in nodes:
+            try:
+                page = self._fetch(node, place, node not in self._told)
+            except _TRY_ANOTHER as error:
+                failures[node] = error
+                self._failed[node] = time.monotonic()
+                if self._left:
+                    break
+                continue
+            self._node = node
+            self._failed.pop(node, None)
+            self._told.add(node)
+            for gap in page.gaps:
+                heapq.heappush(self._gaps, gap)
+            return Page(page.items, self._behind_gaps(page.next))
+        return None
 
     def pages(self, place: Place | None) -> Iterator[Page]:
         """All pages from `place` on."""
@@ -188,40 +195,66 @@ class Pages:
             yield from page.items
 
 
-class UnitedPages(Pages):
-    """Makes each page of `Form.RECORDS` from those of all replicas that answer.
+class LivePages(Pages):
+    """Pages of the present keys, which a replica may lack while it is full or catching up.
 
-    A full replica lacks writes for as long as it is full. See also csrc/plain/page_union.h.
+    The last argument of `fetch` makes such a replica refuse. If no replica is current, a page is
+    made from those of all that answer, as in csrc/plain/page_union.h.
     """
 
-    def __init__(self, single: Pages, database: int) -> None:
-        def fetch(node: str, place: Place, _: bool) -> Page:
-            return single._fetch(node, place, False)  # others may have keys in its gaps
-
-        super().__init__(fetch, single._replicas, single._timeout, single._failed)
-        self._database = database
+    def __init__(
+        self,
+        fetch: Callable[[str, Place, bool, bool], Page],
+        replicas: Callable[[int], Sequence[str]],
+        timeout: float,
+        failed: dict[str, float],
+        form: Form,
+        database: int,
+    ) -> None:
+        super().__init__(
+            lambda node, at, gaps: fetch(node, at, gaps, True), replicas, timeout, failed
+        )
+        self._fetch_from_any, self._form, self._database = fetch, form, database
         self._silent: set[str] = set()
+        """The nodes that a union has done without. Later pages don't wait for them."""
 
-    def page(self, place: Place) -> Page:
+    def _attempt(self, place: Place, nodes: list[str], failures: dict[str, Error]) -> Page | None:
+        asked = [node for node in nodes if node not in self._silent] or nodes
+        page = super()._attempt(place, asked, failures)
+        is_busy = any(isinstance(error, BusyError) for error in failures.values())
+        if not page and not is_busy and (pages := self._ask_again(place, failures)):
+            self._silent = (self._silent | failures.keys()) - pages.keys()
+            page = self._united(list(pages.values()), len(nodes))
+        if not page:
+            self._silent.clear()
+            return None
+        return Page(self._form.of(page.items), page.next)
+
+    def _ask_again(self, place: Place, failures: dict[str, Error]) -> dict[str, Page]:
+        """The pages of the nodes that have refused only because they are not current."""
+        pages = {}
+        for node, refusal in failures.items():
+            if isinstance(refusal, UnavailableError) and not self._left:
+                try:  # without gaps, because the others may have keys there
+                    pages[node] = self._fetch_from_any(node, place, False, False)
+                    self._failed.pop(node, None)
+                except _TRY_ANOTHER as error:
+                    failures[node] = error
+        return pages
+
+    def _united(self, pages: list[Page], n_replicas: int) -> Page:
         """Has the newest record of each key, unless a majority lacks the key."""
-        pages = [super().page(place)]
-        replicas = self._replicas(place.token)
-        for node in set(replicas) - self._silent - {self._node}:
-            try:
-                pages.append(self._fetch(node, place, False))
-            except DkvTimeoutError:
-                self._silent.add(node)
-            except _TRY_ANOTHER:
-                continue
         end = min((page.next for page in pages if page.next), default=None)
         copies: dict[tuple[int, int], list[Any]] = {}
         for page in pages:
             for item in page.items:
-                copies.setdefault(_core.key_hash(item[0], self._database), []).append(item)
+                key = item if self._form is Form.KEYS else item[0]
+                copies.setdefault(_core.key_hash(key, self._database), []).append(item)
+        has_versions = self._form.native == Form.RECORDS.native
         newest = [
-            max(found, key=lambda item: item[2])
+            max(found, key=lambda item: item[2]) if has_versions else found[0]
             for at, found in sorted(copies.items())
-            if (not end or at < end) and len(pages) - len(found) <= len(replicas) // 2
+            if (not end or at < end) and len(pages) - len(found) <= n_replicas // 2
         ]
         return Page(newest, end)
 

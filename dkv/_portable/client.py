@@ -198,12 +198,14 @@ class Client:
         timeout_ms: int,
         database: int | None = None,
         with_gaps: bool = False,
+        if_current: bool = False,
     ) -> Any:
         database = self.ops.database if database is None else database
         fields = {"token": token, "tag": tag, "prefix": bytes(prefix), "database": database}
         fields |= {"with_values": "value" in _LISTED[form], "with_sizes": "items" in _LISTED[form]}
         fields |= {"any_type": form in (3, 6), "any_size": form in (3, 6), "one_token": form == 6}
-        request = proto.encode("ListKeysRequest", fields | {"with_gaps": with_gaps})
+        fields |= {"with_gaps": with_gaps, "if_current": if_current}
+        request = proto.encode("ListKeysRequest", fields)
         method = "KV/ListDatabase" if database else "KV/ListKeys"
         reply = self._run(self.session.call(node, method, request, "ListKeysReply", timeout_ms))
         return *_page(reply, _LISTED[form]), array.array("Q", reply.get("gaps", ())).tobytes()

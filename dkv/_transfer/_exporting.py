@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 from dkv import errors
 from dkv._admin.cluster_keys import read_libraries
 from dkv._client.addresses import DATABASES
-from dkv._client.listing import START, Form, Pages, Place, UnitedPages, place_after
+from dkv._client.listing import START, Form, Pages, Place, place_after
 from dkv._transfer import _large
 from dkv._transfer._exports import RECEIPTS, Record
 from dkv.caches import _budgets
@@ -57,7 +57,6 @@ class Export:
         self._snapshot: Snapshot | None = None
         self._databases = [database or 0]
         self._used: set[int] = set()
-        self._has_full_node = False
         self._done = 0
         self.receipts = 0
         self.unfinished: list[bytes] = []
@@ -108,11 +107,10 @@ class Export:
         """A listing goes around the whole ring, so this leaves out what no node has."""
         self.close()
         self._failed(error)
-        answers = self._client.status()
-        known = [status for status in answers.values() if status]
-        self._has_full_node = any(one.full or one.get("index_full") for one in known)
         if self._database is not None:
             return
+        answers = self._client.status()
+        known = [status for status in answers.values() if status]
         self._used = {number for status in known for number in status.databases}
         self._databases = sorted(self._used | {0})
         if len(known) < len(answers) and any(one.get("feature_level", 1) > 1 for one in known):
@@ -121,8 +119,7 @@ class Export:
     # ---- keys ----
 
     def _live_pages(self, database: int, prefix: bytes) -> Pages:
-        pages = self._client._pages(Form.RECORDS, prefix, None, database)
-        return UnitedPages(pages, database) if self._has_full_node else pages
+        return self._client._pages(Form.RECORDS, prefix, None, database)
 
     def databases_with_keys(self, prefix: bytes) -> list[int]:
         """Those in which `records` will find keys."""
@@ -151,7 +148,7 @@ class Export:
         Raises `PermissionDeniedError` only if the user may read none of the databases.
         """
         refusals: list[errors.PermissionDeniedError] = []
-        tried = 0
+        tried, self._done, self.denied, self.unfinished = 0, 0, [], []
         for database in sorted(range(DATABASES), key=last.__contains__):
             if database not in self._databases:
                 continue
