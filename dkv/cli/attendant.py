@@ -25,9 +25,6 @@ PAUSE_S = 0.5
 CHANGES = {"add", "remove", "replace"}
 """The orders that take long. A thread carries them out, one after the other."""
 
-LEFT = ("this node has left the cluster", "this node was declared lost")
-"""The messages of the log event `left`. A log in text format does not name its events."""
-
 
 class Attendant:
     """Looks after a cluster, and obeys `orders`."""
@@ -156,8 +153,12 @@ def has_left(cluster: Cluster, node: str) -> bool:
     """Whether `node` ended because it was removed. SIGTERM gives the same exit status."""
     if cluster.exit_status(node) != 0:
         return False
-    latest_run = cluster.logs(node).rpartition("listening")[2]
-    return any(text in latest_run for text in LEFT)
+    try:
+        with cluster.client() as client:
+            known = client._map()
+    except errors.Error:  # no other node is running
+        return False
+    return node in known.lost or node not in {*known.ring.nodes, *known.target.nodes}
 
 
 def end_reason(cluster: Cluster, node: str) -> str:
