@@ -1,11 +1,13 @@
 """Writes the records of an export into a running Redis, for `dkv export redis://host:port`.
 
 It checks the target before the first record, and deletes only the keys that it replaces. Keys of
-caches are written only as far as they fit (_room.py).
+caches are written only as far as they fit (_room.py). If INFO does not tell how much that is, they
+are written *on trial*, provided that an overflow can destroy only what the export can write again.
 """
 
 import array
 import contextlib
+import itertools
 import re
 import secrets
 from collections import Counter, defaultdict
@@ -25,6 +27,8 @@ if TYPE_CHECKING:
 BATCH_COMMANDS = 4000
 BATCH_BYTES = 1 << 20
 """So much is sent before the answers are read. Redis counts it towards its memory."""
+
+DELETED_AT_ONCE = 500
 
 PROBED_DATABASES = 4096
 """Without INFO, the export looks for keys in so many databases at most."""
@@ -59,6 +63,10 @@ class Target:
         self.has_begun = False
         """Whether it may have some of the records."""
 
+        self._allows_trial = self._is_on_trial = False
+        self.has_failed_trial = False
+        """Whether it has overflowed with caches on trial. Then see `end_trial`."""
+
     def _fact(self, in_info: str, in_hello: bytes) -> str:
         return self._server.info.get(in_info) or str(self._hello.get(in_hello, b""), "latin-1")
 
@@ -74,6 +82,10 @@ class Target:
 
     def _refusal(self, why: str) -> errors.Error:
         return errors.PreconditionError(f"{self.name} {why}")
+
+    def _overflow(self, why: str) -> errors.Error:
+        self.has_failed_trial |= self._is_on_trial
+        return self._refusal(why)
 
     def _place(self, database: int) -> int:
         named = self._server.named_database
@@ -134,17 +146,50 @@ class Target:
 
     def count_keys(self) -> int:
         """The keys in the database of the address, or else in all that the user may select."""
-        numbers: Iterable[int] = range(PROBED_DATABASES)
-        if self._server.named_database is not None:
-            numbers = [self._server.named_database]
-        elif self._server.info:
-            numbers = [int(name[2:]) for name in self._server.info if re.fullmatch(r"db\d+", name)]
+        named = self._server.named_database
+        return self._count_in(self._all_databases() if named is None else [named])
+
+    def _all_databases(self) -> Iterable[int]:
+        if not self._server.info:
+            return range(PROBED_DATABASES)
+        return [int(name[2:]) for name in self._server.info if re.fullmatch(r"db\d+", name)]
+
+    def _count_in(self, numbers: Iterable[int]) -> int:
         count = 0
         for number in numbers:
             if self._select(number):
                 break
             count += self._server.one("DBSIZE")
         return count
+
+    # ---- caches in a target that does not report its memory ----
+
+    def consider_trial(self) -> None:
+        """Allows it unless the target could evict keys of its own. Call it before `write`."""
+        self._allows_trial = not self.reports_memory and (
+            self._never_evicts() or not self._count_in(self._all_databases())
+        )
+
+    def _never_evicts(self) -> bool:
+        (found,) = self._server.ask([("CONFIG", "GET", "maxmemory*")])
+        settings = dict(zip(found[::2], found[1::2], strict=True)) if type(found) is list else {}
+        return (
+            settings.get(b"maxmemory") == b"0"
+            or settings.get(b"maxmemory-policy") == b"noeviction"
+            or self._server.info.get("maxmemory_policy") == "noeviction"
+        )
+
+    def end_trial(self, cached: Iterable[Record]) -> None:
+        """Deletes the keys of caches again. The caller must then write all others once more."""
+        self._allows_trial = self._is_on_trial = False
+        self._ends.clear()
+        for database, records in itertools.groupby(cached, lambda record: record.database):
+            self._server.select(self._place(database))
+            keys = (record.key for record in records)
+            while some := list(itertools.islice(keys, DELETED_AT_ONCE)):
+                self._server.one("DEL", *some)
+        self._server.check()
+        self._evicted = self._server.info.get("evicted_keys")
 
     # ---- writing ----
 
@@ -184,6 +229,9 @@ class Target:
 
     def _reserve(self, record: Record) -> bool:
         """Takes the room for a key of a cache, if there is enough."""
+        if self._allows_trial:
+            self._is_on_trial = True
+            return True
         needed = _room.needed_bytes(self._steps(record))
         if needed <= self._free_bytes < self._charged_bytes + needed:
             self._send()
@@ -208,13 +256,14 @@ class Target:
         answers = self._server.ask(step.command for _, step in batch)
         self._server.check()
         if self._server.info.get("evicted_keys", self._evicted) != self._evicted:
-            raise self._refusal("has evicted keys during the export: raise its maxmemory")
+            raise self._overflow("has evicted keys during the export: raise its maxmemory")
         for (key, step), answer in zip(batch, answers, strict=True):
             if isinstance(answer, Exception):
                 name = step.command[0]
-                raise self._refusal(f"refuses {name!s} for the key {shown(key)}: {answer!s:.200}")
+                error = self._overflow if "maxmemory" in str(answer) else self._refusal
+                raise error(f"refuses {name!s} for the key {shown(key)}: {answer!s:.200}")
             if step.answer is not None and answer != step.answer:
-                raise self._refusal(
+                raise self._overflow(
                     f"has other items in the key {shown(key)} than it was given: it has evicted "
                     "the key, another client has changed it, or the connection was lost"
                 )
@@ -224,7 +273,7 @@ class Target:
             self._server.select(database)
             found, soon_ms = self._server.one("DBSIZE"), now_ms() + CLOCKS_MS
             if found < sum(not end or end > soon_ms for end in ends):
-                raise self._refusal(
+                raise self._overflow(
                     f"has kept only {found:,} of {len(ends):,} keys in database {database}: if it "
                     "has evicted the others, raise its maxmemory"
                 )

@@ -151,6 +151,18 @@ class _Copy:
         if not target.reports_evictions:
             click.echo("dkv: without INFO, the export may not notice evictions there", err=True)
 
+    def _write(self, job: Export, target: _to_redis.Target, report: Report) -> int:
+        if caches := job.caches():
+            target.consider_trial()
+        records = functools.partial(job.records, self.prefix, report, last=caches)
+        try:
+            return target.write(records(), caches, replaces=self.replaces)
+        except errors.PreconditionError:
+            if not target.has_failed_trial:
+                raise
+        target.end_trial(record for record in records() if record.database in caches)
+        return target.write(records(), caches, replaces=False)
+
     def run(self, client_of: ClientOf, database: int | None, report: Report) -> tuple[Export, int]:
         """Writes the keys. Also returns their number."""
         failed = functools.partial(_go_on_without_snapshot, needs_snapshot=self.needs_snapshot)
@@ -169,9 +181,7 @@ class _Copy:
                 job.lost_libraries += _libraries.into_redis(
                     server, job.libraries, replaces=self.replaces
                 )
-                caches = job.caches()
-                records = job.records(self.prefix, report, last=caches)
-                count = target.write(records, caches, replaces=self.replaces)
+                count = self._write(job, target, report)
                 _report_caches(target)
                 return job, count
         except BaseException:
@@ -184,7 +194,12 @@ class _Copy:
 
 
 def _report_caches(target: _to_redis.Target) -> None:
-    why = "has no room for more" if target.reports_memory else "does not show its memory in INFO"
+    if target.reports_memory:
+        why = "has no room for more"
+    elif target.has_failed_trial:
+        why = "has no room for all, and does not show its memory in INFO"
+    else:
+        why = "could evict its own keys, and does not show its memory in INFO"
     for database, count in target.left_out.items():
         click.echo(
             f"dkv: left out {counted(count, 'key', 'keys')} of the cache in database {database}, "

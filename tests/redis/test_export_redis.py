@@ -265,11 +265,29 @@ def test_a_cache_gets_only_the_room_that_is_left(policy, cached, target, address
     assert all(target.zcard(key) == 1000 for key in target.scan_iter("ranks:*"))
 
 
-def test_a_cache_that_fits_arrives_whole(cached, target, address, export):
-    assert export(f"redis://{address}", *cached) == (0, "405 keys exported\n")
+@pytest.mark.parametrize("user", ["", "limited:word@"])
+def test_a_cache_that_fits_arrives_whole(user, cached, target, address, export):
+    assert export(f"redis://{user}{address}", *cached) == (0, "405 keys exported\n")
 
 
-def test_a_cache_is_left_out_without_info_and_keeps_no_old_value(cached, target, address, export):
+@pytest.mark.slow
+@pytest.mark.parametrize("policy", ["noeviction", "allkeys-lru", "volatile-ttl"])
+def test_without_info_a_cache_that_overflows_is_taken_back(policy, cached, target, address, export):
+    target.config_set("maxmemory-policy", policy)
+    target.config_set("maxmemory", target.info()["used_memory"] + 2_500_000)
+    status, output = export(f"redis://limited:word@{address}", *cached)
+    assert status == 0 and "left out 400 keys" in output and "\n5 keys exported" in output, output
+    assert not target.dbsize() and target.info()["db1"]["keys"] == 5
+
+
+def test_without_info_a_cache_joins_keys_that_cannot_be_evicted(cached, target, address, export):
+    target.set("other", "stays")
+    target.execute_command("ACL SETUSER limited +config")
+    assert export(f"redis://limited:word@{address}", "--replace", *cached)[0] == 0
+    assert target.dbsize() == 401
+
+
+def test_without_info_a_cache_risks_no_key_and_keeps_no_old_value(cached, target, address, export):
     target.mset({"page:1": "outdated", "other": "stays"})
     status, output = export(f"redis://limited:word@{address}", "--replace", *cached)
     assert status == 0 and "left out 400 keys" in output and "does not show its memory" in output
