@@ -76,6 +76,8 @@ def follow(mirror: Mirror, user: User, *, is_empty: bool) -> None:
 
     server = mirror.source.server
     continuity, primary = Continuity(server), Primary(server)
+    if primary.obstacle:
+        user.tell(f"{primary.obstacle}: the last step will wait for that primary's next heartbeat")
     if not continuity.calls:
         user.tell(
             f"{server.name} counts no commands: SWAPDB and others that dkv lacks go unnoticed"
@@ -241,7 +243,7 @@ class _Follower:
             self._check()  # learns the keys that have just arrived
 
     def _require_all_writes(self) -> None:
-        if lag := self._primary.wait_for_source(REPLICA_S):
+        if lag := self._primary.wait_for_source(REPLICA_S) or self._primary.wait_for_heartbeat():
             raise errors.PreconditionError(
                 f"{lag}, so dkv may lack confirmed writes: import the primary with --follow "
                 "--delete"

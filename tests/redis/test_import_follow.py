@@ -676,6 +676,7 @@ def test_it_writes_to_a_majority_at_least(source, target, load, monkeypatch):
 
 # ---- replicas ----
 
+HIDE_PRIMARY = "ACL SETUSER hosted off"
 LOSE_PRIMARY = ("CONFIG SET masterauth wrong masteruser nobody", "CLIENT KILL TYPE master")
 
 
@@ -741,10 +742,34 @@ def test_a_primary_that_is_still_written_fails_the_end(source, replica_of, follo
 
 
 @pytest.mark.slow
-def test_a_primary_that_cannot_be_asked_fails_it(source, target, replica_of, follow, load):
+@pytest.mark.parametrize("from_start", [True, False])
+def test_a_primary_that_cannot_be_asked_is_known_by_its_heartbeat(
+    from_start, source, target, replica_of, follow, stack
+):
     replica = replica_of(source)
+    stack.callback(source, "CONFIG SET repl-ping-replica-period 10")
+    source("CONFIG SET repl-ping-replica-period 1", *[HIDE_PRIMARY] * from_start)
+    user = User(lambda: (replica("CLIENT PAUSE 500 WRITE"), source(HIDE_PRIMARY, "RPUSH jobs a")))
+    follow(user, source=replica)
+    assert target("LLEN jobs") == 1 and from_start == ("next heartbeat" in str(user.told))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("commands", [LOSE_PRIMARY, ["CLIENT PAUSE 600000 WRITE"]])
+def test_without_a_heartbeat_the_end_fails(commands, source, replica_of, follow, monkeypatch):
+    monkeypatch.setattr(_following, "REPLICA_S", 0)
+    monkeypatch.setattr(_replication, "HEARTBEAT_S", 0.2)
+    replica = replica_of(source)
+    source(HIDE_PRIMARY)
     with pytest.raises(errors.PreconditionError, match="may lack confirmed writes"):
-        follow(User(step(source, "ACL SETUSER hosted off", "SET a 1")), source=replica)
+        follow(User(lambda: (replica(*commands), source("RPUSH jobs a"))), source=replica)
+
+
+@pytest.mark.slow
+def test_a_primary_that_nobody_reaches_fails_the_start(source, target, replica_of, load):
+    replica = replica_of(source)
+    source(HIDE_PRIMARY)
+    replica(*LOSE_PRIMARY)
     status, output = load(replica.url, "--follow", "--delete")
     assert status == 5 and "could not verify that it has all writes" in output
 
