@@ -5,13 +5,17 @@ dkv/__init__.py may load anything of weight before a test asks for a fixture.
 
 A test that uses `dkv_cluster`, ours or its own, must never reach the developer's real cluster. So
 the environment names the fixture's cluster for as long as that exists. Before and after, as in an
-autouse fixture, DKV_TEST_AVOIDS makes `dkv.connect()` refuse the original value of DKV_CONNECT.
+autouse fixture, DKV_TEST_AVOIDS bars the original value of DKV_CONNECT.
 DKV_TEST_ALLOWS lifts that, because the original value may name the fixture's own cluster.
+
+A `dkv.connect()` at such a time sets `dkv_cluster` up early. Where pytest cannot do that, it gets
+a scratch cluster that lasts for the session. Other processes get an error.
 """
 
 import os
 import re
 import time
+import warnings
 from collections.abc import Generator, Iterator
 from typing import Any
 
@@ -32,6 +36,14 @@ _Environment = dict[str, str | None]
 
 _environments: dict[object, _Environment] = {}
 """One for each `dkv_cluster` that exists, after the original under None. The last is in effect."""
+
+_SCOPES = ("function", "class", "module", "package", "session")
+
+_requests: list[Any] = []
+"""Those of the fixtures whose functions are running, the innermost last."""
+
+_scratch: list["dkv.Cluster"] = []
+"""The scratch cluster, once a test has needed it."""
 
 
 def _present() -> _Environment:
@@ -73,12 +85,49 @@ def _leave(fixture: object) -> None:
         _environments.clear()
 
 
+def _can_set_up(definitions: dict[str, Any]) -> bool:
+    """Whether the fixture that is running could have named `dkv_cluster` as an argument."""
+    needed = ["dkv_cluster"]
+    for name in needed:
+        needed += {one for each in definitions.get(name, ()) for one in each.argnames} - {*needed}
+    if not _requests or any(request.fixturename in needed for request in _requests):
+        return False
+    return _SCOPES.index(_requests[-1].scope) <= _SCOPES.index(definitions["dkv_cluster"][-1].scope)
+
+
+def _substitute(config: pytest.Config, definitions: dict[str, Any]) -> "dkv.Cluster | None":
+    """What `dkv.connect()` gets instead of the barred cluster. None: the new environment."""
+    from dkv import running
+
+    if _can_set_up(definitions):
+        _requests[-1].getfixturevalue("dkv_cluster")
+        if not running.is_barred():
+            return None
+    if not _scratch:
+        _scratch.append(dkv.Cluster(3))
+        config.add_cleanup(lambda: _scratch.pop().close())
+    warnings.warn(
+        "this test uses the fixture dkv_cluster, which has no dkv.Cluster here, so dkv.connect() "
+        "gets a scratch cluster: let the fixture that connects depend on dkv_cluster",
+        stacklevel=4,
+    )
+    return _scratch[0]
+
+
 @pytest.hookimpl(hookwrapper=True)
 def pytest_fixture_setup(fixturedef: Any, request: Any) -> Generator[None, Any, None]:
     """Points the environment to any `dkv_cluster`, before the fixtures that depend on it run."""
-    if fixturedef.argname != "dkv_cluster":
-        yield
-        return
+    _requests.append(request)
+    try:
+        if fixturedef.argname == "dkv_cluster":
+            yield from _set_up_cluster(fixturedef, request)
+        else:
+            yield
+    finally:
+        _requests.pop()
+
+
+def _set_up_cluster(fixturedef: Any, request: Any) -> Generator[None, Any, None]:
     before = _present()
     if request.scope == "function":
         # `monkeypatch` may be undone after this fixture, and must not bring its values back.
@@ -103,6 +152,7 @@ def pytest_runtest_protocol(item: Any) -> Iterator[None]:
         if overrides := definitions.get("dkv_cluster"):
             original = _environments.get(None, _present())["DKV_CONNECT"]
             patch.setenv("DKV_TEST_AVOIDS", f"({original or ''})")  # Windows has no empty values
+            patch.setattr("dkv.running.substitute", lambda: _substitute(item.config, definitions))
             if (fixture := overrides[-1]) in list(_environments)[:-1]:
                 _environments[fixture] = _environments.pop(fixture)
                 _apply(_environments[fixture])

@@ -89,6 +89,8 @@ def connect(
     `UnavailableError` if no cluster is running or no seed answers in time.
     """
     seeds = addresses.of_host(seeds, host, port)
+    if seeds is None and running.substitute and running.is_barred():
+        seeds = running.substitute()
     if addresses.is_cluster(seeds):
         options = {"tls": tls, "user": user, "password": password, "database": database}
         given = {name: value for name, value in options.items() if value is not None}

@@ -9,12 +9,15 @@ import json
 import os
 import select
 import socket
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import asdict, dataclass, replace
 from pathlib import Path
-from typing import TextIO
+from typing import Any, TextIO
 
 from dkv.errors import InvalidArgumentError, UnavailableError
+
+substitute: Callable[[], Any] | None = None
+"""Set during a test. Gives `dkv.connect` other seeds while the environment's cluster is barred."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -119,6 +122,13 @@ def clusters() -> tuple[list[Running], list[Running]]:
     return alive, ended
 
 
+def is_barred() -> bool:
+    """Whether a test must not reach the cluster of the environment; see _pytest_plugin.py."""
+    given = os.environ.get("DKV_CONNECT")
+    is_allowed = given and given == os.environ.get("DKV_TEST_ALLOWS")
+    return os.environ.get("DKV_TEST_AVOIDS") == f"({given or ''})" and not is_allowed
+
+
 def addresses(example: str = 'dkv.connect("{}")') -> str:
     """The addresses in DKV_CONNECT, or else the addresses of the only running cluster.
 
@@ -127,8 +137,7 @@ def addresses(example: str = 'dkv.connect("{}")') -> str:
     Raises `UnavailableError` if no cluster is running, `InvalidArgumentError` if several are.
     """
     given = os.environ.get("DKV_CONNECT")
-    is_allowed = given and given == os.environ.get("DKV_TEST_ALLOWS")  # see _pytest_plugin.py
-    if os.environ.get("DKV_TEST_AVOIDS") == f"({given or ''})" and not is_allowed:
+    if is_barred():
         raise InvalidArgumentError(
             "this test uses the fixture dkv_cluster, but would connect to another cluster here: "
             "let the fixture that connects depend on dkv_cluster. Your own dkv_cluster must yield "

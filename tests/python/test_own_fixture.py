@@ -18,17 +18,28 @@ def reaches(cluster):
         client.delete("real")
         return client.ring.members[0].address == cluster.address("n1")
 
-def is_refused():
-    return pytest.raises(dkv.InvalidArgumentError, dkv.connect).match("depend on dkv_cluster")
+def gets_scratch():
+    pytest.raises(dkv.InvalidArgumentError, dkv.running.addresses)  # as in another process
+    with pytest.warns(match="scratch cluster"), dkv.connect(timeout=60) as client:
+        return client.delete("real", write="quorum")
+
+@pytest.fixture(scope="module")
+def wide():
+    assert gets_scratch()
+
+@pytest.fixture
+def late():
+    yield
+    assert gets_scratch()
 
 @pytest.fixture
 def early(monkeypatch):
-    assert is_refused()
-    yield
-    assert is_refused()
+    with dkv.connect(timeout=60) as client:
+        yield client
+        client.delete("real")
 
-def test_built_in(early, dkv_cluster):
-    assert reaches(dkv_cluster)
+def test_built_in(wide, late, early, dkv_cluster):
+    assert reaches(dkv_cluster) and early.ring.members[0].address == dkv_cluster.address("n1")
 
 def test_a_change_by_the_test(monkeypatch, dkv_cluster):
     monkeypatch.setenv("DKV_CONNECT", dkv_cluster.address("n2"))
@@ -42,7 +53,7 @@ class TestNoCluster:
         return "something else"
 
     def test(self, dkv_cluster):
-        assert is_refused()
+        assert gets_scratch()
 
 class TestOwnVariable:
     @pytest.fixture
@@ -74,12 +85,12 @@ def test_still_without():
 """
 SHARED = """
 import dkv, pytest
-from test_a import is_refused, reaches
+from test_a import gets_scratch, reaches
 
 @pytest.fixture(scope="session")
 def dkv_cluster():
     with dkv.Cluster(1, tls=True) as cluster:
-        assert is_refused()
+        assert gets_scratch()
         yield cluster
         assert reaches(cluster)
 
