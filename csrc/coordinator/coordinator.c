@@ -134,6 +134,8 @@ void dkv_coordinator_peer_avoided(dkv_replica *replica, const dkv_moment *at, ui
     for (request *r = replica->coordinator->requests; r; r = r->next) {
         int i = dkv_replica_place(r, peer);
         if (i < 0 || !r->is_write) continue;
+        if (r->phase == WRITE_FORWARDED)
+            dkv_leave_note_avoided(replica, at, (write_request *)r, peer);
         if (r->phase == WRITE_STARTING && r->progress[i] == CONNECTING)
             dkv_replica_set_timer(replica, r, at->now_ns);
     }

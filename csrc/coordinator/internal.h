@@ -221,7 +221,8 @@ typedef struct dkv_forwarding {
     int64_t sent_ns;  /* to the latest one */
     uint16_t tried;   /* mask of places: has got the write */
     uint16_t missing; /* mask of places: one of those could not reach it */
-    bool may_leave;   /* the latest one, if that is suspected (write/leave.c) */
+    uint8_t place;    /* of the latest one */
+    bool may_leave;   /* that one, if it is suspected (write/leave.c) */
 } dkv_forwarding;
 
 typedef struct write_request {

@@ -196,7 +196,9 @@ static void probe(dkv_peers *peers, const dkv_moment *at, uint16_t index) {
 }
 
 void dkv_peers_suspect(dkv_peers *peers, const dkv_moment *at, uint16_t index) {
-    if (dkv_peers_note_rumour(peers, at, index)) probe(peers, at, index);
+    int64_t unsure_ns = peers->all[index].sampled_ns + dkv_ns_of_ms(peers->options.timing.ping_ms);
+    bool may_be_slow = at->now_ns >= unsure_ns && dkv_peers_suspects_early(peers);
+    if (dkv_peers_note_rumour(peers, at, index) || may_be_slow) probe(peers, at, index);
 }
 
 void dkv_peers_probe(dkv_peers *peers, const dkv_moment *at, uint64_t run) {

@@ -317,6 +317,7 @@ void dkv_replica_peer_changed(dkv_replica *replica, const dkv_moment *at, uint16
 
 void dkv_replica_peer_avoided(dkv_replica *replica, const dkv_moment *at, uint16_t peer) {
     dkv_coordinator_peer_avoided(replica, at, peer);
+    dkv_transactions_peer_avoided(replica, at, peer);
 }
 
 void dkv_replica_record_lost(dkv_replica *replica, uint64_t token) {

@@ -69,7 +69,7 @@ struct dkv_replica {
     dkv_settings_copy settings;
     uint32_t disk_writes;       /* jobs in flight that write or sync */
     int64_t disk_moved_ns;      /* when the first of them began, or the latest one ended */
-    int64_t disk_stalled_ns;    /* when it last moved after standing still; 0: never */
+    int64_t disk_stalled_ns;    /* when it last kept this node waiting; 0: never */
     int64_t disk_slow_until_ns; /* it has done so repeatedly */
     /* The states of the parts: */
     struct dkv_heal *heal;
@@ -142,16 +142,22 @@ static inline bool dkv_replica_disk_stands_still(const dkv_replica *replica, con
            at->now_ns - replica->disk_moved_ns >= dkv_timing_suspect_ns(&replica->options.timing);
 }
 
+/* One stall may be an accident. After a second one, the disk counts as slow for a while. */
+static inline void dkv_replica_note_disk_stall(dkv_replica *replica, const dkv_moment *at) {
+    if (at->now_ns - replica->disk_stalled_ns < dkv_ns_of_ms(replica->options.timing.attempt_ms))
+        return; /* the same one */
+    int64_t memory_ns = dkv_ns_of_ms(DKV_PACE_MEMORY_MS);
+    if (replica->disk_stalled_ns && at->now_ns < replica->disk_stalled_ns + memory_ns)
+        replica->disk_slow_until_ns = at->now_ns + memory_ns;
+    replica->disk_stalled_ns = at->now_ns;
+}
+
 /* A disk job begins or has ended. */
 static inline void dkv_replica_note_job(dkv_replica *replica, const dkv_moment *at,
                                         const dkv_disk_job *job, bool begins) {
     if (job->op != DKV_DISK_WRITE && job->op != DKV_DISK_SYNC) return;
-    if (!begins && dkv_replica_disk_stands_still(replica, at)) {
-        int64_t memory_ns = dkv_ns_of_ms(DKV_PACE_MEMORY_MS);
-        if (replica->disk_stalled_ns && at->now_ns < replica->disk_stalled_ns + memory_ns)
-            replica->disk_slow_until_ns = at->now_ns + memory_ns;
-        replica->disk_stalled_ns = at->now_ns;
-    }
+    if (!begins && dkv_replica_disk_stands_still(replica, at))
+        dkv_replica_note_disk_stall(replica, at);
     if (!begins || !replica->disk_writes) replica->disk_moved_ns = at->now_ns;
     replica->disk_writes = begins ? replica->disk_writes + 1 : replica->disk_writes - 1;
 }

@@ -27,6 +27,7 @@
 #include "transaction/internal.h"
 
 #define READS_BYTES (24 * DKV_VALUE_MAX) /* that the reads in flight may bring */
+#define YOUNG_MS 750u                    /* since its oldest member arrived */
 #define CRAMPED_STEPS 3u                 /* see dkv_node_options */
 #define RUN_WORK 20000u                  /* that each run counts at least */
 #define FAILURES_MAX 3u                  /* then a transaction fails with the error of the step */
@@ -129,6 +130,11 @@ static void assert_step(const dkv_attempt *a, const dkv_slot *slot, const dkv_st
     }
 }
 
+/* Such an attempt may be given up on a mere suspicion, because its members have time for more. */
+static bool is_young(const dkv_moment *at, const dkv_attempt *a) {
+    return !a->is_large && at->wall_ms < a->age + YOUNG_MS;
+}
+
 static void send(dkv_replica *replica, const dkv_moment *at, dkv_slot *slot, dkv_step step) {
     dkv_attempt *a = slot->attempt;
     assert_step(a, slot, &step);
@@ -140,6 +146,7 @@ static void send(dkv_replica *replica, const dkv_moment *at, dkv_slot *slot, dkv
     step.id = a->id;
     slot->step = step.kind;
     slot->callee.reply = on_reply;
+    slot->callee.is_hasty = a->phase >= DKV_ATTEMPT_RESOLVES || is_young(at, a);
     a->n_in_flight++;
     if (dkv_step_write(&commands, &step)) {
         dkv_reply reply = failure(DKV_ERR_NO_MEMORY, "the node is out of memory");
@@ -442,6 +449,8 @@ static void await_commit(dkv_replica *replica, const dkv_moment *at, dkv_attempt
         resolve(replica, at, a);
     } else if (a->setback.slot || a->decision->found.kind != DKV_STEP_COMMITTED) {
         dkv_reply reply = failure(DKV_ERR_UNAVAILABLE, "it was so slow that others have ended it");
+        if (is_young(at, a) && dkv_has_suspicion(replica))
+            reply.err = DKV_OK; /* counts as no failure */
         set_back(a, a->decision, DKV_STEP_NONE, &reply);
         give_up(replica, at, a);
     } else {
@@ -633,10 +642,23 @@ static bool has_reads_left(const dkv_attempt *a) {
     return false;
 }
 
+/* Steps can do without a slow disk, so a small attempt waits only briefly for the own one. */
+static bool awaits_guesses(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) {
+    if (!a->n_guessing) dkv_guesses_begin(replica, at, a);
+    if (!a->n_guessing || a->is_large || !dkv_has_suspicion(replica)) return a->n_guessing > 0;
+    if (at->now_ns < a->guesses_until_ns) {
+        dkv_replica_task_wake(replica, &a->task, a->guesses_until_ns);
+        return true;
+    }
+    dkv_replica_note_disk_stall(replica, at);
+    a->guesses = false;
+    a->n_guessing = 0;
+    return false;
+}
+
 /* Guesses or reads the keys. Returns true if the members can run. */
 static bool prepare_run(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) {
-    if (!a->n_guessing) dkv_guesses_begin(replica, at, a);
-    if (a->n_guessing) return false;
+    if (awaits_guesses(replica, at, a)) return false;
     send_reads(replica, at, a);
     if (DKV_PLANTED(CHECK_EARLY)) send_checks(replica, at, a);
     if (a->n_in_flight || a->setback.slot || has_reads_left(a)) return false;

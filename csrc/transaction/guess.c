@@ -73,6 +73,7 @@ void dkv_guess_at_once(dkv_replica *replica, const dkv_moment *at, dkv_slot *slo
 void dkv_guesses_begin(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) {
     if (!a->guesses || a->n_in_flight || !is_worth_it(replica, at, a)) return;
     size_t asked = 0;
+    a->guesses_until_ns = at->now_ns + dkv_peers_patience_ns(replica->options.peers) / 2;
     for (size_t i = 0; i < a->n_slots && a->read_bytes + asked <= DKV_TRANSACTION_READ_MAX; i++) {
         dkv_slot *slot = a->slots[i];
         size_t len = is_unknown(slot) ? guess_from_memory(replica, at, slot) : 0;
@@ -87,7 +88,7 @@ void dkv_guesses_begin(dkv_replica *replica, const dkv_moment *at, dkv_attempt *
 void dkv_guess_read(dkv_replica *replica, const dkv_moment *at, task *self,
                     const dkv_store_event *event) {
     dkv_attempt *a = (dkv_attempt *)self;
-    if (a->phase != DKV_ATTEMPT_READS) return;
+    if (a->phase != DKV_ATTEMPT_READS || !a->guesses) return;
     dkv_slot *slot = event->err ? NULL : dkv_attempt_find(a, dkv_record_hash(&event->record));
     if (slot) take(replica, at, slot, event->record);
     if (!--a->n_guessing) dkv_replica_task_wake(replica, self, at->now_ns);

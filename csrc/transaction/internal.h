@@ -116,14 +116,17 @@ typedef struct dkv_transaction {
     bool is_apart;    /* it belongs in the line of its meeting key */
     bool has_tried;   /* an attempt has failed for it, so it waits for its keys without guesses */
     dkv_version noticed; /* the attempt whose notice its entry node has confirmed; none: none */
-    bool is_in_doubt;    /* it ends, and that attempt may have committed it */
-    unsigned losses;     /* checks that have failed */
-    unsigned failures;   /* steps that have failed */
-    uint64_t seed;       /* so that each run in an attempt gives the same result */
-    uint64_t time_us;    /* likewise: the TIME of its first script; the next ones are reserved */
-    uint64_t lost_work;  /* of runs in which it has lacked pages */
-    unsigned blind_runs; /* those in this attempt that have met a key which was not read yet */
-    int64_t blind_ns;    /* when the first of them was */
+    dkv_version passed;  /* at a node between: the latest one whose confirmation it has passed on */
+    bool has_left;       /* a failed coordinator */
+    bool has_early_doubt; /* so it confirms no further notice */
+    bool is_in_doubt;     /* it ends, and that attempt may have committed it */
+    unsigned losses;      /* checks that have failed */
+    unsigned failures;    /* steps that have failed */
+    uint64_t seed;        /* so that each run in an attempt gives the same result */
+    uint64_t time_us;     /* likewise: the TIME of its first script; the next ones are reserved */
+    uint64_t lost_work;   /* of runs in which it has lacked pages */
+    unsigned blind_runs;  /* those in this attempt that have met a key which was not read yet */
+    int64_t blind_ns;     /* when the first of them was */
     dkv_stop stop;
     /* The result of the latest run: */
     int err;
@@ -188,7 +191,8 @@ typedef struct dkv_attempt {
     int64_t pauses_ns; /* ... not before this time */
     int64_t notices_until_ns; /* see notices.c, rule 2; 0: it does not wait yet */
     unsigned n_in_flight;
-    unsigned n_guessing; /* reads of the own store */
+    unsigned n_guessing;      /* reads of the own store */
+    int64_t guesses_until_ns; /* it waits no longer for them */
     size_t read_bytes, expected_bytes;
     uint64_t work;      /* of the latest run */
     dkv_budget *budget; /* not NULL: the attempt is heavy, and its memory counts in the pool */

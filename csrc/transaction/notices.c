@@ -9,7 +9,10 @@
  *    transaction at once. Otherwise it resolves the latest attempt, and traces its decision.
  *    Earlier attempts have ended without the transaction.
  * 4. A member whose receipt does not fit into the commit is refused. Its entry node then
- *    coordinates it, and needs no receipt. */
+ *    coordinates it, and needs no receipt.
+ * 5. Rule 3 also applies as soon as the coordinator is suspected or slow, except to large
+ *    transactions. That doubt is an early one, so the coordinator's reply still counts. A node
+ *    between does the same, and leaves the repeat to the entry node. */
 #include "base/err.h"
 #include "transaction/internal.h"
 
@@ -48,6 +51,8 @@ void dkv_transactions_confirmed(dkv_replica *replica, const dkv_moment *at, dkv_
     dkv_transaction *t = dkv_map_get(&replica->transactions->ticketed, key_of(link, message->id));
     if (!t || t->kept.to.link != link || t->kept.to.id != message->id) return;
     if (t->forwarded_to >= 0) {
+        if (t->has_early_doubt) return;
+        if (dkv_version_cmp(message->attempt, t->passed) > 0) t->passed = message->attempt;
         confirm(replica, at, t, (uint16_t)t->forwarded_to, message->attempt);
     } else if (t->attempt && !dkv_version_cmp(t->attempt->id, message->attempt)) {
         t->noticed = message->attempt;
@@ -69,6 +74,7 @@ dkv_transaction *dkv_notices_find_unconfirmed(const dkv_attempt *a) {
 void dkv_notices_receive(dkv_replica *replica, const dkv_moment *at, dkv_transaction *t,
                          uint16_t peer, dkv_version attempt) {
     if (t->forwarded_to != peer && !DKV_PLANTED(CONFIRM_NOTICE_LATE)) return;
+    if (t->has_early_doubt && !DKV_PLANTED(CONFIRM_IN_DOUBT)) return;
     if (t->kept.to.link) {
         if (!DKV_PLANTED(NOTICE_DIRECTLY)) dkv_notices_send(at, t, attempt);
     } else if (dkv_version_cmp(attempt, t->noticed) >= 0) {

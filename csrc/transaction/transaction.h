@@ -95,6 +95,9 @@ void dkv_transactions_confirmed(dkv_replica *replica, const dkv_moment *at, dkv_
 
 void dkv_transactions_peer_changed(dkv_replica *replica, const dkv_moment *at, uint16_t peer);
 
+/* Rule 5 of notices.c. */
+void dkv_transactions_peer_avoided(dkv_replica *replica, const dkv_moment *at, uint16_t peer);
+
 /* Resolves the attempt with this id soon (rule 8), unless the node is busy. `key` is one that it
  * has locked, or empty. */
 void dkv_attempt_resolve(dkv_replica *replica, const dkv_moment *at, dkv_version id,

@@ -1,6 +1,6 @@
 /* Takes the transactions of clients, and brings each to its line: at this node, or at the home of
  * its meeting key (transaction.h, rules 11 and 12). Any node can coordinate any transaction, so
- * this one does it itself if it has no link to the home, or if the home has refused or failed. */
+ * this one does it itself if it has no link to the home, or if the home has refused. */
 #include <stdlib.h>
 
 #include "base/err.h"
@@ -190,9 +190,12 @@ static bool may_change(const dkv_transaction *t) {
 
 static bool forward(dkv_replica *replica, const dkv_moment *at, dkv_transaction *t) {
     dkv_way way = find_way(replica, at, t);
-    if (way.kind != DKV_WAY_THERE || dkv_replica_task_add(replica, &t->task, t->task.kind)) {
+    if (way.kind != DKV_WAY_THERE) return false;
+    if (t->task.id ? dkv_replica_task_renew(replica, &t->task)
+                   : dkv_replica_task_add(replica, &t->task, t->task.kind))
         return false;
-    }
+    t->noticed = (dkv_version){0};
+    t->has_early_doubt = false;
     if (!t->kept.to.link && dkv_has(replica->options.features->level, DKV_FEATURE_TICKETS) &&
         may_change(t)) {
         t->kept.asked.ticket = dkv_ticket_issue(replica, at, &t->kept.lane);
@@ -202,14 +205,31 @@ static bool forward(dkv_replica *replica, const dkv_moment *at, dkv_transaction 
     return true;
 }
 
+/* Its coordinator will not commit the transaction. If that one has failed, all other nodes take
+ * theirs back too, and would fight for locks unless they met at the next home. */
+static void take_back(dkv_replica *replica, const dkv_moment *at, dkv_transaction *t) {
+    const dkv_peers *peers = replica->options.peers;
+    uint16_t peer = (uint16_t)t->forwarded_to;
+    bool has_failed =
+        dkv_peers_is_avoided(peers, at, peer) || dkv_peers_reach(peers, peer) == DKV_REACH_DOWN;
+    bool meets = has_failed && !t->has_left && !t->kept.to.link && dkv_has_suspicion(replica);
+    t->has_left = true;
+    if (!meets || !forward(replica, at, t)) line_up(replica, at, t);
+}
+
+static void resolve(dkv_replica *replica, const dkv_moment *at, const dkv_transaction *t,
+                    dkv_version attempt) {
+    for (size_t i = 0; i < t->n_keys && !DKV_PLANTED(DECIDE_BY_READ); i++) {
+        dkv_attempt_resolve(replica, at, attempt, t->keys[i].database, t->keys[i].key);
+    }
+}
+
 /* Rule 3 of notices.c, after a confirmed notice. The caller then ends the transaction, and its
  * reply goes to the client only if the node cannot find out more. */
 static void doubt(dkv_replica *replica, const dkv_moment *at, dkv_transaction *t) {
     t->is_in_doubt = true;
     t->kept.asked.passes = DKV_PASSES_MAX; /* only this node knows yet which one has failed */
-    for (size_t i = 0; i < t->n_keys && !DKV_PLANTED(DECIDE_BY_READ); i++) {
-        dkv_attempt_resolve(replica, at, t->noticed, t->keys[i].database, t->keys[i].key);
-    }
+    resolve(replica, at, t, t->noticed);
 }
 
 /* The coordinator does not know the outcome, or has not answered. */
@@ -220,7 +240,7 @@ static void end_unknown(dkv_replica *replica, const dkv_moment *at, dkv_transact
         if (is_entry) doubt(replica, at, t);
         dkv_transaction_end(replica, at, t, reply);
     } else if (at->now_ns < t->kept.deadline_ns) {
-        line_up(replica, at, t);
+        take_back(replica, at, t);
     } else {
         dkv_transaction_refuse(replica, at, t, reply->err,
                                "the coordinator has not answered in time; nothing was changed");
@@ -235,6 +255,13 @@ static void end_forwarded(dkv_replica *replica, const dkv_moment *at, dkv_transa
     end_unknown(replica, at, t, &reply);
 }
 
+static bool can_avoid_home(const dkv_replica *replica, const dkv_moment *at,
+                           const dkv_transaction *t) {
+    dkv_homes homes = dkv_homes_at(replica, t->token);
+    return dkv_has_suspicion(replica) && homes.n >= 3 && t->kept.asked.level != DKV_LEVEL_ALL &&
+           dkv_homes_can_avoid(replica, at, &homes);
+}
+
 static void transaction_answered(dkv_replica *replica, const dkv_moment *at, task *asked,
                                  uint16_t peer, const dkv_message *message) {
     dkv_transaction *t = (dkv_transaction *)asked;
@@ -247,12 +274,13 @@ static void transaction_answered(dkv_replica *replica, const dkv_moment *at, tas
                                      dkv_answers_check(reply->answers) >= 0
                                : is_applied && reply->has_answers;
     bool is_refused = reply->err == DKV_ERR_UNAVAILABLE || (reply->stale && dkv_has_homes(replica));
+    if (reply->err == DKV_ERR_NO_SPACE) is_refused = can_avoid_home(replica, at, t);
     if (!is_valid) {
         end_forwarded(replica, at, t, DKV_ERR_PROTOCOL);
     } else if (reply->outcome == DKV_OUTCOME_UNKNOWN) {
         end_unknown(replica, at, t, reply);
     } else if (is_refused && !t->kept.to.link) {
-        line_up(replica, at, t);
+        take_back(replica, at, t);
     } else {
         dkv_transaction_end(replica, at, t, reply);
     }
@@ -286,6 +314,33 @@ void dkv_transactions_peer_changed(dkv_replica *replica, const dkv_moment *at, u
     for (dkv_transaction *t = replica->transactions->all, *next; t; t = next) {
         next = t->next_of_all; /* the call may end this transaction, but no other one */
         if (t->forwarded_to == peer) end_forwarded(replica, at, t, DKV_ERR_UNAVAILABLE);
+    }
+}
+
+static bool may_leave(const dkv_replica *replica, const dkv_moment *at, const dkv_transaction *t) {
+    if (t->has_early_doubt || t->is_large || t->len_bytes > DKV_PACE_VALUE_MAX) return false;
+    if (!t->kept.asked.ticket.hlc && may_change(t)) return false;
+    /* Late in its time, another attempt is less likely to succeed than the one that runs. */
+    if (at->now_ns - t->kept.to.begun_ns > t->kept.deadline_ns - at->now_ns) return false;
+    return can_avoid_home(replica, at, t);
+}
+
+void dkv_transactions_peer_avoided(dkv_replica *replica, const dkv_moment *at, uint16_t peer) {
+    for (dkv_transaction *t = replica->transactions->all, *next; t; t = next) {
+        next = t->next_of_all; /* the calls may end this transaction, but no other one */
+        if (t->forwarded_to != peer || !may_leave(replica, at, t)) continue;
+        dkv_version confirmed = t->kept.to.link ? t->passed : t->noticed;
+        if (confirmed.hlc) {
+            t->has_early_doubt = true;
+            resolve(replica, at, t, confirmed);
+            dkv_doubt_begin_early(replica, at, &t->kept, (dkv_forwarder){t->task.id, peer},
+                                  confirmed);
+        } else if (t->kept.to.link) {
+            dkv_transaction_refuse(replica, at, t, DKV_ERR_UNAVAILABLE,
+                                   "the coordinator does not answer; nothing was changed");
+        } else {
+            take_back(replica, at, t);
+        }
     }
 }
 

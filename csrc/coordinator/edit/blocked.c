@@ -2,6 +2,9 @@
  * the updates of the key meet, and where the UNLOCK usually arrives. They run right after it, in
  * the same round. In case it takes another way, they also try again from time to time.
  *
+ * A lock that stays is resolved. That is always safe, but aborts an attempt that is merely slow. So
+ * the patience is short only just after a node has failed, and only with a young transaction.
+ *
  * A write that waits is in the phase STARTING again. */
 
 #include "coordinator/edit/internal.h"
@@ -10,6 +13,7 @@
 #define POLL_MAX_MS 100u
 #define PATIENCE_MS 1000u /* with one lock; then its attempt is resolved ... */
 #define OLD_MS 2000u      /* ... but at once if it began so long ago */
+#define YOUNG_MS 750u     /* from the arrival of a transaction to its attempt */
 
 static dkv_map *rings_of(const dkv_replica *replica, const dkv_update *u) {
     return u->is_parked ? &replica->coordinator->parked : &replica->coordinator->blocked;
@@ -26,6 +30,20 @@ void dkv_blocked_enlist(dkv_replica *replica, write_request *w) {
     } else if (!dkv_map_set(rings, w->r.hash.token, w)) {
         u->next_blocked = u->previous_blocked = w;
     }
+}
+
+/* Whether the lock was probably left behind when a node failed. */
+static bool seems_orphaned(dkv_replica *replica, const dkv_moment *at, const dkv_update *u) {
+    dkv_peers *peers = replica->options.peers;
+    int64_t waited_ns = at->now_ns - u->blocked_ns, patience_ns = dkv_peers_patience_ns(peers);
+    if (!dkv_has_suspicion(replica) || waited_ns < patience_ns / 8 || DKV_PLANTED(AWAIT_DEAD_LOCK))
+        return false;
+    dkv_peers_probe(peers, at, u->blocker.origin);
+    uint64_t begun_ms = dkv_hlc_ms(u->blocker.hlc);
+    bool is_young = u->blocker_age >= begun_ms || begun_ms - u->blocker_age < YOUNG_MS;
+    bool is_late = waited_ns >= patience_ns ||
+                   begun_ms + (uint64_t)(patience_ns / DKV_NS_PER_MS) <= at->wall_ms;
+    return is_young && is_late && dkv_peers_are_troubled(peers, at);
 }
 
 void dkv_blocked_add(dkv_replica *replica, const dkv_moment *at, write_request *w) {
@@ -46,7 +64,8 @@ void dkv_blocked_add(dkv_replica *replica, const dkv_moment *at, write_request *
     dkv_blocked_enlist(replica, w);
     if (dkv_lock_is_spared(u->blocker, u->blocker_age, at->wall_ms)) return;
     bool is_old = dkv_hlc_ms(u->blocker.hlc) + OLD_MS < at->wall_ms;
-    if (is_old || dkv_age_is_heavy(u->blocker_age) || waited_ns >= dkv_ns_of_ms(PATIENCE_MS)) {
+    if (is_old || dkv_age_is_heavy(u->blocker_age) || waited_ns >= dkv_ns_of_ms(PATIENCE_MS) ||
+        seems_orphaned(replica, at, u)) {
         replica->hooks.lock_is_stale(replica, at, u->blocker, w->r.database, w->r.key);
     }
 }

@@ -26,6 +26,9 @@
 #define GAP_TURNS 4u  /* so often all replicas are asked for one round */
 #define REFUSALS_MAX 3u /* of seals; then too few replicas are left */
 
+#define SHORT_FLAG DKV_HLC_WEAK /* which a ticket has no other use for */
+#define LONG_FENCES_MS 2000u    /* rule a */
+
 typedef enum phase { SEALS, TRACES, REPEATS, REMAINS } phase;
 
 typedef struct doubt {
@@ -35,6 +38,8 @@ typedef struct doubt {
     phase phase;           /* what it does next, or waits for */
     dkv_version attempt, seal;
     dkv_hlc fence;
+    uint64_t fence_ms;       /* when a seal may pass the fence, by this node's clock */
+    dkv_forwarder forwarder; /* of an early doubt; otherwise its id is 0 */
     dkv_trace_body trace;
     bool is_patient; /* rule 9 */
     unsigned refusals;
@@ -48,13 +53,33 @@ typedef struct doubt {
 
 /* ---- tickets ---- */
 
+bool dkv_ticket_is_short(dkv_version ticket) {
+    return ticket.hlc & SHORT_FLAG && dkv_ticket_has_lane(ticket);
+}
+
+bool dkv_ticket_shorten(dkv_version *ticket) {
+    if (dkv_ticket_has_lane(*ticket) && !(ticket->hlc & DKV_HLC_FAR)) ticket->hlc |= SHORT_FLAG;
+    return dkv_ticket_is_short(*ticket);
+}
+
+void dkv_ticket_note_reply(dkv_replica *replica, const dkv_moment *at, const dkv_reply *reply,
+                           int64_t sent_ns) {
+    if (!DKV_PLANTED(IGNORE_BALLOT))
+        dkv_clock_observe(&replica->clock, at->wall_ms, reply->version.hlc);
+    if (reply->stale && reply->version.hlc &&
+        at->now_ns - sent_ns >= dkv_ns_of_ms(DKV_SHORT_FENCE_MS))
+        replica->coordinator->short_fences_ns = at->now_ns + dkv_ns_of_ms(LONG_FENCES_MS);
+}
+
 static dkv_hlc start_of(dkv_version ticket) {
+    if (dkv_ticket_is_short(ticket)) return ticket.hlc;
     dkv_hlc early = dkv_hlc_of_ms(DKV_TICKET_EARLY_MS);
     return ticket.hlc > early ? ticket.hlc - early : 0;
 }
 
 static dkv_hlc fence_of(dkv_version ticket) {
-    return ticket.hlc + dkv_hlc_of_ms(DKV_BEGIN_MS);
+    return ticket.hlc +
+           dkv_hlc_of_ms(dkv_ticket_is_short(ticket) ? DKV_SHORT_FENCE_MS : DKV_BEGIN_MS);
 }
 
 dkv_version dkv_ticket_issue(dkv_replica *replica, const dkv_moment *at, uint32_t *lane) {
@@ -68,6 +93,7 @@ void dkv_ticket_release(dkv_replica *replica, uint32_t lane) {
 bool dkv_ticket_allows(const dkv_replica *replica, dkv_version ticket, dkv_version ballot) {
     if (!ticket.hlc || DKV_PLANTED(RUN_PAST_FENCE)) return true;
     if (!dkv_has(replica->options.features->level, DKV_FEATURE_TICKETS)) return false; /* not yet */
+    if (DKV_PLANTED(UNEQUAL_FENCES)) ticket.hlc &= ~SHORT_FLAG;
     return ballot.hlc > start_of(ticket) && ballot.hlc <= fence_of(ticket);
 }
 
@@ -88,7 +114,13 @@ static void doubt_del(dkv_replica *replica, task *t) {
 static void end(dkv_replica *replica, const dkv_moment *at, doubt *d, dkv_reply *reply) {
     reply->is_decided = !is_transaction(d);
     if (d->kept.asked.borrows) reply->lent = dkv_replica_lend(replica, at);
-    dkv_kept_reply(replica, at, &d->kept, reply);
+    if (!d->forwarder.id || (reply->outcome == DKV_OUTCOME_UNKNOWN && DKV_PLANTED(GIVE_UP_EARLY))) {
+        dkv_kept_reply(replica, at, &d->kept, reply);
+    } else if (reply->outcome != DKV_OUTCOME_UNKNOWN) {
+        dkv_message message = {
+            .kind = DKV_MSG_FORWARD_REPLY, .id = d->forwarder.id, .forward_reply = *reply};
+        dkv_replica_tasks_answered(replica, at, d->forwarder.peer, &message);
+    }
     doubt_del(replica, &d->task);
 }
 
@@ -213,7 +245,7 @@ static void seal(dkv_replica *replica, const dkv_moment *at, doubt *d, uint32_t 
         asked.database = DKV_DATABASE_RESERVED;
         asked.key = (dkv_slice){decision, sizeof decision};
     }
-    if (dkv_hlc_ms(d->fence) <= at->wall_ms) asked.last_seen.hlc = d->fence; /* for a slow clock */
+    if (d->fence_ms <= at->wall_ms) asked.last_seen.hlc = d->fence; /* for a slow clock */
     if (dkv_step_write(&commands, &step)) {
         go_to(replica, at, d, SEALS, PAUSE_MS);
         return;
@@ -227,7 +259,7 @@ static void seal(dkv_replica *replica, const dkv_moment *at, doubt *d, uint32_t 
 /* ---- tracing ---- */
 
 static void traced_absence(dkv_replica *replica, const dkv_moment *at, doubt *d) {
-    uint64_t after_ms = dkv_hlc_ms(d->fence) + 1;
+    uint64_t after_ms = d->fence_ms + 1;
     bool is_past = DKV_PLANTED(SEAL_BY_READ) ? at->wall_ms >= after_ms : d->seal.hlc > d->fence;
     if (is_transaction(d) && DKV_PLANTED(BELIEVE_ANY_COMMIT)) {
         end(replica, at, d, &(dkv_reply){.outcome = DKV_OUTCOME_APPLIED, .has_answers = true});
@@ -319,6 +351,10 @@ static void doubt_answered(dkv_replica *replica, const dkv_moment *at, task *t, 
 
 static void doubt_due(dkv_replica *replica, const dkv_moment *at, task *t) {
     doubt *d = (doubt *)t;
+    if (d->forwarder.id && !dkv_replica_task_find(replica, d->forwarder.id)) {
+        doubt_del(replica, t);
+        return;
+    }
     d->is_patient = dkv_patience_extend(at, &d->kept);
     uint32_t left_ms = dkv_kept_ms_until(at, d->kept.deadline_ns);
     if (d->phase == REPEATS) {
@@ -339,8 +375,15 @@ static void doubt_due(dkv_replica *replica, const dkv_moment *at, task *t) {
 static const dkv_task_kind doubt_kind = {
     .answered = doubt_answered, .due = doubt_due, .del = doubt_del};
 
-bool dkv_doubt_begin(dkv_replica *replica, const dkv_moment *at, const dkv_kept_request *kept,
-                     const dkv_reply *reply, dkv_version attempt) {
+/* A short ticket may come from a clock that is ahead. There is no need to wait for this one. */
+static uint64_t fence_ms_of(const dkv_moment *at, const doubt *d) {
+    uint64_t fence_ms = dkv_hlc_ms(d->fence);
+    uint64_t over_ms = at->wall_ms + (d->forwarder.id ? 0 : DKV_SHORT_FENCE_MS);
+    return dkv_ticket_is_short(d->trace.ticket) && over_ms < fence_ms ? over_ms : fence_ms;
+}
+
+static bool begin(dkv_replica *replica, const dkv_moment *at, const dkv_kept_request *kept,
+                  const dkv_reply *reply, dkv_version attempt, dkv_forwarder forwarder) {
     size_t len = dkv_request_bytes(&kept->asked);
     bool fits = at->now_ns < kept->deadline_ns && replica->kept_bytes + len <= KEPT_BYTES_MAX;
     /* The host limits the bytes of its clients' requests. */
@@ -348,7 +391,8 @@ bool dkv_doubt_begin(dkv_replica *replica, const dkv_moment *at, const dkv_kept_
     doubt *d = DKV_PLANTED(STAY_IN_DOUBT) ? NULL : malloc(sizeof *d + len);
     if (!d) return false;
     *d =
-        (doubt){.callee = {.reply = sealed},
+        (doubt){.callee = {.reply = sealed, .is_hasty = true},
+                .forwarder = forwarder,
                 .kept = *kept,
                 .attempt = attempt,
                 .trace.ticket = kept->asked.ticket,
@@ -363,6 +407,7 @@ bool dkv_doubt_begin(dkv_replica *replica, const dkv_moment *at, const dkv_kept_
     dkv_kept_names_set(&d->missing, &reply->missing);
     snprintf(d->detail, sizeof d->detail, "%.*s", (int)reply->detail.len,
              reply->detail.len ? (const char *)reply->detail.data : "");
+    d->fence_ms = fence_ms_of(at, d);
     if (DKV_PLANTED(DOUBT_FREES_LANE)) d->kept.lane = 0;
     dkv_lanes_hold(&replica->coordinator->lanes, d->kept.lane);
     replica->kept_bytes += len;
@@ -373,6 +418,24 @@ bool dkv_doubt_begin(dkv_replica *replica, const dkv_moment *at, const dkv_kept_
         return false;
     }
     return true;
+}
+
+bool dkv_doubt_begin(dkv_replica *replica, const dkv_moment *at, const dkv_kept_request *kept,
+                     const dkv_reply *reply, dkv_version attempt) {
+    return begin(replica, at, kept, reply, attempt, (dkv_forwarder){0});
+}
+
+void dkv_doubt_begin_early(dkv_replica *replica, const dkv_moment *at, const dkv_kept_request *kept,
+                           dkv_forwarder forwarder, dkv_version attempt) {
+    dkv_reply unknown = {.err = DKV_ERR_UNAVAILABLE, .outcome = DKV_OUTCOME_UNKNOWN};
+    /* The forwarder keeps the value and the lane, and makes the next try. */
+    dkv_kept_request question = {
+        .to = kept->to, .asked = kept->asked, .deadline_ns = kept->deadline_ns};
+    question.asked.value = (dkv_slice){0};
+    question.asked.waits_long = false;
+    /* Doubts and their seals must not crowd out requests. */
+    if (replica->counts.requests < DKV_REQUESTS_MAX / 4)
+        begin(replica, at, &question, &unknown, attempt, forwarder);
 }
 
 void dkv_doubt_ask(dkv_replica *replica, const dkv_moment *at, reply_to to,

@@ -25,7 +25,17 @@
  *    its decision, which has the receipts of its members.
  * 9. The doubt of a patient request (patience.h) outlasts its deadline. Slow answers do not end it,
  *    and missing replicas do so only after two seconds: after a stall, nodes may take each other
- *    for dead for a moment. */
+ *    for dead for a moment.
+ *
+ * Feature level 5 adds two ways to leave a silent coordinator sooner (write/leave.c):
+ * a. The first try of a Redis client's update has a *short* ticket. It runs only under a ballot
+ *    after the ticket, and its fence is DKV_SHORT_FENCE_MS later. A flag in the ticket says so, so
+ *    all nodes use the same fence. A refusal names its ballot, and the next ticket starts there,
+ *    because clocks may differ by more. If the try has really waited that long, the entry node
+ *    issues no short tickets for a while.
+ * b. An *early* doubt runs while the request still waits for its coordinator. If it finds the
+ *    outcome first, it replies in the coordinator's place. If it cannot, it ends silently. So a
+ *    false suspicion loses no answer. */
 #ifndef DKV_COORDINATOR_DOUBT_H
 #define DKV_COORDINATOR_DOUBT_H
 
@@ -33,11 +43,20 @@
 #include "replica/state.h"
 
 #define DKV_TICKET_EARLY_MS 100u
+#define DKV_SHORT_FENCE_MS 250u
 
 /* A new ticket in *lane (lanes.h), which is 0 before the first try. The owner of the request
  * releases the lane when it frees the request. */
 dkv_version dkv_ticket_issue(dkv_replica *replica, const dkv_moment *at, uint32_t *lane);
 void dkv_ticket_release(dkv_replica *replica, uint32_t lane);
+
+/* Rule a. Returns false if the ticket cannot be made short. */
+bool dkv_ticket_shorten(dkv_version *ticket);
+bool dkv_ticket_is_short(dkv_version ticket);
+
+/* Rule a: learns from the reply to a try with a short ticket. */
+void dkv_ticket_note_reply(dkv_replica *replica, const dkv_moment *at, const dkv_reply *reply,
+                           int64_t sent_ns);
 
 /* Rule 1. Any ballot may run an update without a ticket. */
 bool dkv_ticket_allows(const dkv_replica *replica, dkv_version ticket, dkv_version ballot);
@@ -47,6 +66,16 @@ bool dkv_ticket_allows(const dkv_replica *replica, dkv_version ticket, dkv_versi
  * known. `attempt`: of a transaction, see rule 8. */
 bool dkv_doubt_begin(dkv_replica *replica, const dkv_moment *at, const dkv_kept_request *kept,
                      const dkv_reply *reply, dkv_version attempt);
+
+/* A task that waits for a FORWARD_REPLY from `peer`. */
+typedef struct dkv_forwarder {
+    uint64_t id;
+    uint16_t peer;
+} dkv_forwarder;
+
+/* Rule b. The task gets the result, or a `stale` refusal, unless it has ended or has a new id. */
+void dkv_doubt_begin_early(dkv_replica *replica, const dkv_moment *at, const dkv_kept_request *kept,
+                           dkv_forwarder forwarder, dkv_version attempt);
 
 /* Takes a valid request with `is_repeated`. */
 void dkv_doubt_ask(dkv_replica *replica, const dkv_moment *at, reply_to to,

@@ -5,6 +5,23 @@
 #include "coordinator/outcome/retry.h"
 
 #define REFUSALS_MAX 3u /* doubt.h, rule 1 */
+#define SHORT_TICKETS_MAX 2u
+
+/* The rules of write/leave.c. */
+static bool may_leave(const dkv_replica *replica, const dkv_moment *at, const write_request *w) {
+    const dkv_request *asked = &w->asked;
+    if (!dkv_has_suspicion(replica) || w->r.level == DKV_LEVEL_ALL ||
+        asked->value.len > DKV_PACE_VALUE_MAX)
+        return false;
+    if (asked->is_step) return w->r.to.callee && w->r.to.callee->is_hasty;
+    int64_t age_ns = at->now_ns - w->r.to.begun_ns;
+    if (!dkv_op_writes(w->r.op)) return age_ns < dkv_ns_of_ms(DKV_BEGIN_MS);
+    if (!w->update->gives_tickets) return w->r.to.link && dkv_ticket_is_short(asked->ticket);
+    return (asked->waits_long || (asked->is_plain && asked->awaits_all)) &&
+           age_ns < dkv_ns_of_ms(DKV_SHORT_FENCE_MS) &&
+           w->update->short_tickets < SHORT_TICKETS_MAX &&
+           at->now_ns >= replica->coordinator->short_fences_ns;
+}
 
 void dkv_write_begin_try(dkv_replica *replica, const dkv_moment *at, write_request *w,
                          bool is_forwarded) {
@@ -16,9 +33,13 @@ void dkv_write_begin_try(dkv_replica *replica, const dkv_moment *at, write_reque
     if (u->is_on_time && at->effects->is_awaited(at->effects->user, w->r.to.id)) {
         w->asked.begin_by_ms = at->wall_ms + DKV_BEGIN_MS;
     }
+    w->forwarding.may_leave = is_forwarded && may_leave(replica, at, w);
     if (!u->gives_tickets) return;
     bool is_in_vain = is_forwarded && u->refusals >= REFUSALS_MAX;
     w->asked.ticket = is_in_vain ? (dkv_version){0} : dkv_ticket_issue(replica, at, &u->lane);
+    if (!w->forwarding.may_leave) return;
+    w->forwarding.may_leave = dkv_ticket_shorten(&w->asked.ticket);
+    u->short_tickets++;
 }
 
 /* At level ALL, no seal can succeed without all replicas. It can wait for one that restarts. */

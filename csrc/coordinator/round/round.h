@@ -25,7 +25,8 @@ typedef struct dkv_round {
     int64_t asked_ns;              /* when the replicas were last asked for promises */
     unsigned tries;
     bool is_impatient; /* a replica has not answered in time, so rule (e) waits for none */
-    bool is_hasty;     /* one is suspected or late, so only level ALL waits for it */
+    bool is_hasty;     /* one is suspected, so only level ALL waits for it */
+    bool is_outbid;    /* WRITES: a replica has refused its vote because of a later ballot */
     bool fetches_all;  /* asks all replicas for the value, not only this node's */
     uint64_t runs[DKV_REPLICAS_MAX]; /* of the replicas when they were asked, by place */
     uint16_t votes;   /* mask of places: the replica has voted for the newest record, or has none */
@@ -73,6 +74,21 @@ void dkv_round_take_out(write_request *w);
 
 /* The update, which is in no list, waits for the end of this round. */
 void dkv_round_leave_to_later(dkv_round *round, write_request *w);
+
+/* ---- hurry.c ---- */
+
+/* Whether one of its updates has level ALL. */
+bool dkv_round_needs_all(const dkv_round *round);
+
+/* The round waits for replicas that it can do without. Brings its timer forward. */
+void dkv_round_hurry(dkv_replica *replica, const dkv_moment *at, dkv_round *round);
+
+/* The same while it waits for the value from the own disk, which the others could send. */
+void dkv_round_hurry_own_read(dkv_replica *replica, const dkv_moment *at, dkv_round *round);
+
+/* Whether it need not wait at all. */
+bool dkv_round_awaits_only_suspects(const dkv_replica *replica, const dkv_moment *at,
+                                    const dkv_round *round);
 
 /* ---- run.c ---- */
 

@@ -3,6 +3,7 @@
 #include <assert.h>
 
 #include "base/err.h"
+#include "coordinator/outcome/doubt.h"
 #include "coordinator/outcome/internal.h"
 #include "coordinator/request/internal.h"
 #include "coordinator/request/restart.h"
@@ -18,6 +19,7 @@ void dkv_round_answer(dkv_replica *replica, const dkv_moment *at, write_request 
     dkv_reply reply = {.err = err, .detail = dkv_slice_of(detail), .is_decided = true};
     reply.outcome = dkv_write_outcome(w, outcome, &reply.detail);
     if (outcome == DKV_OUTCOME_UNKNOWN) reply.version = u->version;
+    if (w->stale && dkv_ticket_is_short(w->asked.ticket)) reply.version = u->version;
     if (has_run) {
         reply.version = u->version;
         reply.was_present = u->was_present;

@@ -27,6 +27,13 @@ static write_request *hand_over(dkv_replica *replica, const dkv_moment *at, dkv_
     return pop;
 }
 
+/* Whether the round began before the update's short ticket (doubt.h). The next one will not. */
+static bool needs_later_ballot(const dkv_moment *at, const write_request *w, const dkv_edit *now) {
+    dkv_hlc issued = w->asked.ticket.hlc;
+    return dkv_ticket_is_short(w->asked.ticket) && now->ballot.hlc <= issued &&
+           issued == dkv_hlc_bounded(issued, at->wall_ms);
+}
+
 bool dkv_round_run_updates(dkv_replica *replica, const dkv_moment *at, dkv_round *round,
                            dkv_edit *now) {
     size_t receipts_len = 0;
@@ -48,7 +55,8 @@ bool dkv_round_run_updates(dkv_replica *replica, const dkv_moment *at, dkv_round
             continue;
         }
         bool is_run = !dkv_steps_intercept(replica, at, now, w) && !u->is_blocked;
-        if (is_run && w->asked.ticket.hlc && receipts_len >= DKV_RECEIPTS_FULL) {
+        if (is_run && w->asked.ticket.hlc &&
+            (receipts_len >= DKV_RECEIPTS_FULL || needs_later_ballot(at, w, now))) {
             u->is_blocked = true;
             u->blocker = (dkv_version){0};
         } else if (is_run && !u->gives_tickets && !(DKV_PLANTED(HAND_PAST_FENCE) && u->parked_ns) &&
@@ -56,6 +64,7 @@ bool dkv_round_run_updates(dkv_replica *replica, const dkv_moment *at, dkv_round
             dkv_round_take_out(w);
             w->stale = true;
             u->err = DKV_OK;
+            u->version = now->ballot;
             dkv_round_answer(replica, at, w, NULL, DKV_ERR_DEADLINE, DKV_OUTCOME_NOT_APPLIED,
                              "the write has waited too long for its turn; nothing was written");
             continue;

@@ -161,19 +161,11 @@ static void refuse_all(dkv_replica *replica, const dkv_moment *at, dkv_round *ro
     round_free(replica, round);
 }
 
-/* ---- silent replicas ---- */
-
-static bool needs_all(const dkv_round *round) {
-    const write_request *w = round->first;
-    while (w && w->r.level != DKV_LEVEL_ALL) w = w->update->next;
-    return w != NULL;
-}
+/* ---- round 1: promises ---- */
 
 static bool is_impatient(const dkv_round *round) {
-    return round->is_impatient || (round->is_hasty && !needs_all(round));
+    return round->is_impatient || (round->is_hasty && !dkv_round_needs_all(round));
 }
-
-/* ---- round 1: promises ---- */
 
 static bool issue_ballot(dkv_replica *replica, const dkv_moment *at, dkv_round *round) {
     dkv_store_entry stored = {0};
@@ -204,6 +196,7 @@ static void ask_one(dkv_replica *replica, const dkv_moment *at, dkv_round *round
 
 static void ask_others(dkv_replica *replica, const dkv_moment *at, dkv_round *round) {
     round->offer = OFFER_NONE;
+    dkv_replica_set_timer(replica, &round->r, round->asked_ns + dkv_ns_of_ms(ANSWER_MS));
     for (unsigned i = 0; i < round->r.n; i++) {
         if (dkv_replica_is_own(&round->r, i)) continue;
         ask_one(replica, at, round, i);
@@ -229,6 +222,7 @@ static void ask_all(dkv_replica *replica, const dkv_moment *at, dkv_round *round
         dkv_offer_is_possible(replica, at, round)) {
         round->offer = OFFER_PREPARED;
         memset(round->r.progress, NOT_ASKED, sizeof round->r.progress);
+        dkv_round_hurry_own_read(replica, at, round);
     } else {
         ask_others(replica, at, round);
     }
@@ -298,10 +292,18 @@ static void consider_promises(dkv_replica *replica, const dkv_moment *at, dkv_ro
     if (round->offer) ask_others(replica, at, round);
     dkv_round_drop_void_promises(replica, round);
     if (!dkv_round_has_majority(&round->r, DKV_SET(HAS))) {
-        if (dkv_round_has_majority(&round->r, DKV_SET(HAS) | PENDING)) return;
-        pause(replica, at, round, !dkv_proposer_is_refused(&round->proposer));
+        bool is_refused = dkv_proposer_is_refused(&round->proposer);
+        if (!dkv_round_has_majority(&round->r, DKV_SET(HAS) | PENDING) ||
+            (is_refused && dkv_round_awaits_only_suspects(replica, at, round))) {
+            pause(replica, at, round, !is_refused);
+        } else if (is_refused) {
+            dkv_round_hurry(replica, at, round);
+        }
     } else if (dkv_round_has_record(round) && !round->has_value) {
-        if (round->r.progress[round->r.own_place] == ASKED) return; /* it may have the value */
+        if (round->r.progress[round->r.own_place] == ASKED) { /* it may have the value */
+            dkv_round_hurry_own_read(replica, at, round);
+            return;
+        }
         round->fetches_all = true; /* this node's own record is not the newest */
         ask_all(replica, at, round);
     } else {
@@ -432,14 +434,17 @@ static void end_unchanged(dkv_replica *replica, const dkv_moment *at, dkv_round 
 static bool expects_weak_write(const dkv_round *round) {
     if (DKV_PLANTED(RENEW_PAST_WEAK)) return false;
     return round->r.progress[round->r.own_place] == ASKED ||
-           (needs_all(round) && dkv_replica_count(&round->r, PENDING));
+           (dkv_round_needs_all(round) && dkv_replica_count(&round->r, PENDING));
 }
 
 /* Waits for more votes for the newest record (rule e): for replicas that have not answered, and for
  * a moment for those whose disks may be about to get it. Returns false if no wait can help. */
 static bool await_votes(dkv_replica *replica, const dkv_moment *at, dkv_round *round) {
     if (is_impatient(round)) return false;
-    if (dkv_round_is_chosen(round, PENDING) || expects_weak_write(round)) return true;
+    if (dkv_round_is_chosen(round, PENDING) || expects_weak_write(round)) {
+        dkv_round_hurry(replica, at, round);
+        return true;
+    }
     const write_request *w = round->first;
     bool is_early = at->now_ns < w->begun_ns + dkv_ns_of_ms(replica->options.timing.attempt_ms);
     if (!is_early || w->asked.condition == DKV_IF_WRITTEN) return false;
@@ -489,6 +494,8 @@ static void pages_loaded(dkv_replica *replica, const dkv_moment *at, dkv_workspa
 
 static void load_pages(dkv_replica *replica, const dkv_moment *at, dkv_round *round) {
     dkv_workspace *workspace = &round->workspace;
+    if (round->offer)
+        dkv_replica_set_timer(replica, &round->r, round->asked_ns + dkv_ns_of_ms(ANSWER_MS));
     if (workspace->reruns <= OPEN_RERUNS) round->closed_ns = at->now_ns;
     workspace->err = dkv_workspace_load(replica, at, workspace, pages_loaded);
     if (workspace->err) pages_loaded(replica, at, workspace);
@@ -632,6 +639,13 @@ static void settle(dkv_replica *replica, const dkv_moment *at, dkv_round *round)
     }
     bool is_decided = dkv_round_has_majority(&round->r, DKV_SET(HAS));
     if (is_decided) dkv_round_assert_majority(&round->r, UINT_MAX);
+    if (round->is_outbid && is_decided) {
+        round->is_outbid = false;
+        dkv_replica_set_timer(replica, &round->r,
+                              at->now_ns + dkv_ns_of_ms(DKV_TIMEOUT_DEFAULT_MS));
+    } else if (round->is_outbid) {
+        dkv_round_hurry(replica, at, round);
+    }
     bool is_pending = dkv_replica_count(&round->r, DKV_SET(ASKED)) > 0;
     for (write_request *w = round->first, *next; is_decided && w; w = next) {
         next = w->update->next;
@@ -698,6 +712,7 @@ void dkv_update_begin(dkv_replica *replica, const dkv_moment *at, write_request 
     dkv_round_line_up(round, w);
     dkv_clock_observe(&replica->clock, at->wall_ms, w->asked.ticket.hlc);
     dkv_hlc seen = dkv_hlc_bounded(w->asked.last_seen.hlc, at->wall_ms); /* only a hint */
+    if (w->update->step == DKV_STEP_SEAL) dkv_clock_observe(&replica->clock, at->wall_ms, seen);
     if (is_new) dkv_proposer_note_obstacle(&round->proposer, (dkv_version){.hlc = seen});
     bool is_idle = dkv_step_only_tidies(w->update->step) && !w->asked.awaits_all &&
                    !dkv_map_get(&replica->coordinator->blocked, w->r.hash.token) &&
@@ -753,12 +768,19 @@ static void round_answered(dkv_replica *replica, const dkv_moment *at, task *t, 
         consider_promises(replica, at, round);
     } else if (message->kind == DKV_MSG_APPLY_REPLY && round->r.phase == ROUND_WRITES) {
         int err = message->apply_reply.err;
+        bool was_open = round->offer == OFFER_OPEN && round->declined;
+        round->is_outbid |= !err && message->apply_reply.held != DKV_HELD &&
+                            dkv_version_is_ballot(message->apply_reply.newer);
         if (!round->offer || dkv_offer_answered(replica, at, round, (unsigned)i, err)) {
             dkv_round_note_vote(round, (unsigned)i, err, message->apply_reply.held,
                                 !message->apply_reply.not_in_sync);
         }
         if (round->offer == OFFER_OPEN && round->declined) { /* the other's disk may hang */
             dkv_replica_set_timer(replica, &round->r, at->now_ns + dkv_ns_of_ms(ANSWER_MS));
+            dkv_round_hurry(replica, at, round);
+        } else if (was_open) {
+            dkv_replica_set_timer(replica, &round->r,
+                                  at->now_ns + dkv_ns_of_ms(DKV_TIMEOUT_DEFAULT_MS));
         }
         settle(replica, at, round);
     }
@@ -769,6 +791,8 @@ static void round_stored(dkv_replica *replica, const dkv_moment *at, task *t,
     dkv_round *round = (dkv_round *)t;
     bool in_sync = dkv_trust_proves_absence(replica->options.trust, round->r.hash.token);
     if (round->r.phase != ROUND_WRITES) return;
+    round->is_outbid |=
+        round->own_applied.held != DKV_HELD && dkv_version_is_ballot(round->own_applied.newer);
     dkv_round_note_vote(round, (unsigned)round->r.own_place, event->err, round->own_applied.held,
                         in_sync);
     settle(replica, at, round);
@@ -778,8 +802,10 @@ static void round_due(dkv_replica *replica, const dkv_moment *at, task *t) {
     dkv_round *round = (dkv_round *)t;
     request *r = &round->r;
     if (r->phase != ROUND_WRITES) {
+        bool lacks_own = r->phase == ROUND_ASKS && r->progress[r->own_place] == ASKED;
+        if (lacks_own) dkv_replica_note_disk_stall(replica, at);
         round->is_impatient |= r->phase == ROUND_ASKS;
-        round->fetches_all |= r->phase == ROUND_ASKS && r->progress[r->own_place] == ASKED;
+        round->fetches_all |= lacks_own;
         ask_all(replica, at, round);
         return;
     }

@@ -15,12 +15,14 @@
  * d. Neither is a write with a chosen version. It comes from dkv's client, which tries the other
  *    replicas itself, and remembers which one has worked.
  * e. Neither is a write that only a restart prevents: all replicas would refuse it (restart.h).
- * f. An update that has come too late for its ticket is tried again, at any replica (doubt.h). */
+ * f. An update that has come too late for its ticket is tried again, at any replica (doubt.h).
+ * g. An update whose coordinator's disk has just filled up is tried once more, at another one. */
 #include "coordinator/write/forward.h"
 
 #include "base/err.h"
 #include "coordinator/lease/leases.h"
 #include "coordinator/outcome/caches.h"
+#include "coordinator/outcome/doubt.h"
 #include "coordinator/outcome/internal.h"
 #include "coordinator/request/internal.h"
 #include "coordinator/request/relay.h"
@@ -36,6 +38,12 @@ void dkv_forward_kept(dkv_replica *replica, const dkv_moment *at, const dkv_kept
     if (!asked->begin_by_ms && asked->op != DKV_OP_QUERY) {
         asked->begin_by_ms = at->wall_ms + DKV_BEGIN_MS;
     }
+    /* The level of a new cluster has fallen. An older node would ignore the fence, so it must
+     * refuse. */
+    if (dkv_ticket_is_short(asked->ticket) &&
+        !dkv_has(dkv_peers_highest_level(replica->options.peers, way->member),
+                 DKV_FEATURE_SUSPICION))
+        asked->begin_by_ms = 1;
     asked->passes = way->passes;
     asked->avoids = way->avoids;
     asked->borrows = false; /* this node lends the versions */
@@ -227,6 +235,8 @@ dkv_way dkv_forward_find_other(const dkv_replica *replica, const dkv_moment *at,
 void dkv_forward_write(dkv_replica *replica, const dkv_moment *at, write_request *w,
                        const dkv_way *way) {
     unsigned i = way->place;
+    w->forwarding.may_leave = false;
+    w->forwarding.place = way->place;
     if (w->update) dkv_write_begin_try(replica, at, w, true);
     dkv_kept_request kept = dkv_request_kept(&w->r, &w->asked);
     w->r.phase = WRITE_FORWARDED;
@@ -240,6 +250,15 @@ void dkv_forward_write(dkv_replica *replica, const dkv_moment *at, write_request
         dkv_buf_free(&w->value_copy);
     }
     dkv_replica_set_timer(replica, &w->r, w->r.deadline_ns);
+}
+
+/* The same replica may get the next try, so no reply to this one may reach the write. */
+bool dkv_forward_take_back(dkv_replica *replica, write_request *w) {
+    if (dkv_replica_task_renew(replica, &w->r.task)) return false;
+    w->forwarding.tried &= (uint16_t) ~(1u << w->forwarding.place);
+    w->r.phase = WRITE_STARTING;
+    w->r.progress[w->forwarding.place] = NOT_ASKED;
+    return true;
 }
 
 /* ---- the answer to a write ---- */
@@ -270,8 +289,19 @@ static bool note_stale(const dkv_moment *at, write_request *w, const dkv_reply *
     if (!u || !reply->stale || reply->outcome == DKV_OUTCOME_UNKNOWN || w->value_lost) return false;
     if (!dkv_op_writes(w->r.op)) return !u->refusals++;
     if (!u->gives_tickets || !w->asked.ticket.hlc) return false;
-    u->refusals++;
+    if (!dkv_ticket_is_short(w->asked.ticket)) u->refusals++;
     return u->is_on_time || !w->asked.begin_by_ms || at->wall_ms <= w->asked.begin_by_ms;
+}
+
+/* Rule g. */
+static bool is_full_alone(const dkv_replica *replica, const dkv_moment *at, const write_request *w,
+                          const dkv_reply *reply) {
+    if (reply->err != DKV_ERR_NO_SPACE || reply->outcome == DKV_OUTCOME_UNKNOWN) return false;
+    if (!w->update || w->value_lost || w->r.level == DKV_LEVEL_ALL || w->r.n < 3) return false;
+    bool is_first = w->forwarding.tried == 1u << w->forwarding.place;
+    return is_first && !w->r.to.link && dkv_has_suspicion(replica) &&
+           dkv_meeting_can_avoid(replica, at, w->r.list,
+                                 w->r.quotas[0].places & ~(unsigned)w->forwarding.tried);
 }
 
 bool dkv_forward_goes_on(dkv_replica *replica, const dkv_moment *at, write_request *w, unsigned i,
@@ -279,9 +309,10 @@ bool dkv_forward_goes_on(dkv_replica *replica, const dkv_moment *at, write_reque
     if (!reply->err && depends_on_pace(w) && w->asked.value.len <= DKV_PACE_VALUE_MAX) {
         note_pace(replica, at, w, i);
     }
-    /* The same replica may get the next try, so a copy of this reply must not reach the write. */
-    if (reply->err && note_stale(at, w, reply) && !dkv_replica_task_renew(replica, &w->r.task)) {
-        w->forwarding.tried &= (uint16_t) ~(1u << i);
+    if (dkv_ticket_is_short(w->asked.ticket))
+        dkv_ticket_note_reply(replica, at, reply, w->forwarding.sent_ns);
+    if (reply->err && note_stale(at, w, reply) && dkv_forward_take_back(replica, w)) return true;
+    if (is_full_alone(replica, at, w, reply)) {
         w->r.phase = WRITE_STARTING;
         w->r.progress[i] = NOT_ASKED;
         return true;

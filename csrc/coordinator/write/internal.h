@@ -37,6 +37,15 @@ bool dkv_stall_extend(const dkv_replica *replica, const dkv_moment *at, write_re
  * w->resends_until_ns. Then the replicas that are NOT_ASKED need the record again. */
 bool dkv_stall_resends(dkv_replica *replica, const dkv_moment *at, write_request *w);
 
+/* ---- leave.c; the write is FORWARDED ---- */
+
+/* Sets the write's timer if it may leave this peer. */
+void dkv_leave_note_avoided(dkv_replica *replica, const dkv_moment *at, write_request *w,
+                            uint16_t peer);
+
+/* That timer is due. Returns true if the write is STARTING again. Otherwise it may have ended. */
+bool dkv_leave_begins_again(dkv_replica *replica, const dkv_moment *at, write_request *w);
+
 /* ---- forward.c ---- */
 
 /* Where the write goes now. Call it again when a link has opened or failed. */
@@ -54,6 +63,10 @@ dkv_way dkv_forward_find_for_query(dkv_replica *replica, const dkv_moment *at,
 /* Forwards the write along a way of the kind THERE. */
 void dkv_forward_write(dkv_replica *replica, const dkv_moment *at, write_request *w,
                        const dkv_way *way);
+
+/* Returns the write to the phase STARTING, as if it had not been forwarded. Returns false if there
+ * is no memory. */
+bool dkv_forward_take_back(dkv_replica *replica, write_request *w);
 
 /* Replica `i` has answered. Returns true if the write is in the phase STARTING again; otherwise the
  * reply is the result. */

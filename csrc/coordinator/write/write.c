@@ -9,6 +9,7 @@
  *   STARTING -> FORWARDED    go: forward.c has chosen another coordinator
  *   FORWARDED -> STARTING    dkv_forward_goes_on: neither can the coordinator; see forward.c
  *                            dkv_write_peer_changed: it has failed, and the update only reads
+ *                            write_due: it is suspected, see leave.c
  *   STARTING -> end          dkv_write_refuse: NOT_APPLIED
  *   STARTING -> IN_ROUND     let_majority_decide: the write has a condition; see update.c
  *   SENT -> STARTING         dkv_relay_withdraws: all replicas have declined the record
@@ -829,7 +830,10 @@ static void write_due(dkv_replica *replica, const dkv_moment *at, task *t) {
     write_request *w = (write_request *)t;
     bool has_more_time = extend(replica, at, w);
     dkv_replica_set_timer(replica, &w->r, w->r.deadline_ns);
-    if (has_more_time && w->r.phase == WRITE_FORWARDED) return;
+    if (w->r.phase == WRITE_FORWARDED && at->now_ns < w->r.deadline_ns) {
+        if (dkv_leave_begins_again(replica, at, w)) attempt(replica, at, w);
+        return;
+    }
     bool is_sent = w->r.phase == WRITE_SENT || w->r.phase == WRITE_SENT_LATER;
     assert((!is_sent || w->resends_until_ns ||
             dkv_replica_reaches(&w->r, CONFIRMED | DKV_SET(ASKED))) &&

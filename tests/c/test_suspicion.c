@@ -1,0 +1,193 @@
+/* Requests leave a silent or slow node early, and a false suspicion does no harm
+ * (member/suspicion.c, coordinator/write/leave.c). */
+#define FEATURE_LEVEL 5
+#include "round_world.h"
+
+#define BOTH "INCR x; INCR y"
+
+static const answer *as_redis(int i, dkv_op op, const char *text) {
+    return send_with(i, text,
+                     (dkv_request){op, .timeout_ms = 2800, .wait_ms = 4000, .waits_long = true});
+}
+
+/* Afterwards, the other nodes forward the requests for `x` and `y`. */
+static void begin_at_home(void) {
+    begin();
+    CHECK(number(transact(H, BOTH)) == 1);
+    advance(30);
+}
+
+static bool avoids(int i, int member) {
+    return dkv_peers_is_avoided(nodes[i].node->peers, &(dkv_moment){.now_ns = now_ns},
+                                (uint16_t)member);
+}
+
+static void cut_off(int i) {
+    for (int other = 0; other < n_nodes; other++) cut(i, other);
+}
+
+/* The request is answered within `ms`, and counts once, although all late messages arrive. */
+static void expect_once_within(const answer *a, unsigned ms) {
+    advance(ms);
+    CHECK(a->times && number(a) == 2);
+    go_on();
+    advance(3000);
+    CHECK(a->times == 1 && finds(H, "x", "2"));
+    teardown();
+}
+
+static void a_silent_home_is_left_early(void) {
+    for (int run = 0; run < 12; run++) {
+        begin_at_home();
+        hold_all();
+        const answer *a =
+            run < 4 ? as_redis(C, DKV_OP_COMMAND, "INCR x") : as_redis(C, DKV_OP_TRANSACTION, BOTH);
+        for (int i = 0; i < (run < 4 ? run : run - 4); i++) hop();
+        memset(parks, 0, sizeof parks);
+        cut_off(H);
+        expect_once_within(a, 500);
+    }
+}
+
+/* An ordinary write has hidden the outcome from the early doubt. */
+static void the_reply_of_a_suspect_still_counts(void) {
+    begin_at_home();
+    memset(parks[H][C], true, sizeof parks[H][C]);
+    const answer *a = as_redis(C, DKV_OP_COMMAND, "INCR x");
+    advance(10);
+    for (int i = 0; i < 3; i++) plant(i, "x", "100", dkv_hlc_of_ms(wall_ms(H)));
+    advance(1300);
+    CHECK(arrived(DKV_MSG_TRACE) && !a->times);
+    go_on();
+    CHECK(number(a) == 2);
+    teardown();
+}
+
+static void an_early_doubt_confirms_no_notice(void) {
+    begin_at_home();
+    park(C, H, DKV_MSG_CONFIRM, true);
+    const answer *a = as_redis(C, DKV_OP_TRANSACTION, BOTH);
+    flow();
+    dkv_message notice;
+    CHECK(take_parked(DKV_MSG_CONFIRM, &notice));
+    cut(C, H);
+    park(C, B, DKV_MSG_FORWARD, true); /* the seal */
+    advance(300);
+    notice.kind = DKV_MSG_NOTICE;
+    notice.attempt.hlc += dkv_hlc_of_ms(1);
+    send_reply_as(H, C, &notice);
+    flow();
+    for (int i = 0; i < n_parked; i++) CHECK(parked[i].kind != DKV_MSG_CONFIRM);
+    go_on();
+    expect_once_within(a, 500);
+}
+
+static void the_locks_of_a_silent_node_go_soon(void) {
+    begin_at_home();
+    hold_all();
+    transact(H, "INCRBY x 0; INCR y");
+    flow();
+    hop();
+    memset(parks, 0, sizeof parks);
+    cut_off(H);
+    expect_once_within(as_redis(C, DKV_OP_COMMAND, "INCR x"), 600);
+}
+
+static void suspicion_refuses_nothing(void) {
+    begin();
+    cut_off(C);
+    break_link(C, H);
+    break_link(C, B);
+    const answer *a = as_redis(C, DKV_OP_COMMAND, "INCR x");
+    advance(700);
+    CHECK(avoids(C, H) && avoids(C, B) && !a->times);
+    go_on();
+    CHECK(number(a) == 1);
+    teardown();
+}
+
+/* Returns a node that is no replica of `x`, and has links to all of them. */
+static int begin_with_outsider(void) {
+    int outsider = 0;
+    choose_plant();
+    setup(5, 3);
+    advance(1000);
+    find_homes("x");
+    while (outsider == H || outsider == B || outsider == C) outsider++;
+    await(get(outsider, "x", DKV_LEVEL_ALL));
+    return outsider;
+}
+
+static void a_put_is_not_forwarded_to_a_suspect(void) {
+    int entry = begin_with_outsider();
+    cut(entry, place("x", 0));
+    get(entry, "x", DKV_LEVEL_ALL);
+    advance(250);
+    const answer *a = put(entry, "x", "1", DKV_LEVEL_QUORUM);
+    advance(50);
+    CHECK(a->times && !a->err);
+    teardown();
+}
+
+static void an_ordinary_write_just_before_hides_nothing(void) {
+    int entry = begin_with_outsider();
+    CHECK(!await(put(entry, "x", "1", DKV_LEVEL_ALL))->err);
+    advance(5);
+    cut_off(H);
+    expect_once_within(as_redis(entry, DKV_OP_COMMAND, "INCR x"), 600);
+}
+
+static void a_refusal_teaches_the_time(void) {
+    int entry = begin_with_outsider();
+    nodes[H].skew_ms = 400;
+    for (int i = 1; i <= 5; i++) CHECK(number(as_redis(entry, DKV_OP_COMMAND, "INCR x")) == i);
+    CHECK(delivered[H][DKV_MSG_FORWARD] == 6);
+    cut_off(H);
+    const answer *a = as_redis(entry, DKV_OP_COMMAND, "INCR x");
+    advance(600);
+    CHECK(a->times && number(a) == 6);
+    teardown();
+}
+
+/* All nodes use their links for three seconds. Parked messages take 50 ms. */
+static void talk_slowly(void) {
+    for (int turn = 0; turn < 60; turn++) {
+        for (int i = 0; i < n_nodes; i++) get(i, "x", DKV_LEVEL_ALL);
+        advance(50);
+        hop();
+    }
+}
+
+static void a_node_learns_that_its_links_are_slow(void) {
+    begin();
+    cut_off(H);
+    talk_slowly();
+    CHECK(avoids(B, H) && avoids(C, H) && avoids(H, H) && !avoids(H, B) && !avoids(B, C));
+    go_on();
+    advance(300);
+    CHECK(!avoids(B, H) && !avoids(C, H) && !avoids(H, H));
+    teardown();
+}
+
+static void nobody_is_slow_if_all_are_distant(void) {
+    begin();
+    hold_all();
+    talk_slowly();
+    for (int i = 0; i < 9; i++) CHECK(!avoids(i / 3, i % 3));
+    teardown();
+}
+
+static const check_test tests[] = {
+    CHECK_TEST(a_silent_home_is_left_early),
+    CHECK_TEST(the_reply_of_a_suspect_still_counts),
+    CHECK_TEST(an_early_doubt_confirms_no_notice),
+    CHECK_TEST(the_locks_of_a_silent_node_go_soon),
+    CHECK_TEST(suspicion_refuses_nothing),
+    CHECK_TEST(a_put_is_not_forwarded_to_a_suspect),
+    CHECK_TEST(an_ordinary_write_just_before_hides_nothing),
+    CHECK_TEST(a_refusal_teaches_the_time),
+    CHECK_TEST(a_node_learns_that_its_links_are_slow),
+    CHECK_TEST(nobody_is_slow_if_all_are_distant),
+};
+
+CHECK_MAIN(tests)
