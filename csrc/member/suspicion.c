@@ -20,7 +20,7 @@
 #define WITNESSES 2u /* rule 5 */
 
 bool dkv_peers_suspects_early(const dkv_peers *peers) {
-    return dkv_has(dkv_peers_feature_level(peers), DKV_FEATURE_SUSPICION);
+    return dkv_has(peers->options.features(peers->options.user).level, DKV_FEATURE_SUSPICION);
 }
 
 static int64_t silence_ns(const dkv_peers *peers) {
