@@ -154,6 +154,13 @@
     X(DECIDE_IN_LEASE)      /* the same for a conditional write */                                 \
     X(KEEP_TERM)            /* a holder does not hear that it has missed a write */                \
     X(FORGET_GRANTS)        /* a node that has restarted ignores its earlier leases */             \
+    X(DELETE_IN_LEASE)      /* the same for a deletion */                                          \
+    X(LOCK_IN_LEASE)        /* the same for the lock of a transaction */                           \
+    X(HIT_WITHOUT_LEASE)    /* a replica answers a fresh get alone without leases */               \
+    X(FRESH_AT_ANY_LEVEL)   /* leases cover hits below feature level 5 */                          \
+    X(ALONE_BY_SUSPICION)   /* a fresh get does without replicas that are only suspected */        \
+    X(AWAIT_SLOW)           /* short delays by a replica do not add up */                          \
+    X(OUTRUN_UNTOLD)        /* a replica ignores that writes no longer wait for it */              \
     X(LEASE_TO_SLOW)        /* a replica that delays writes gets a new lease at once */            \
     X(COORDINATE_WHEN_NEW)  /* a new replica confirms writes while old leases last */              \
     X(LEASE_WITHOUT_DIGEST) /* a holder answers alone without a comparison */                      \

@@ -59,6 +59,7 @@ static request *request_new(dkv_replica *replica, const dkv_moment *at, reply_to
     *own = *asked;
     own->key = r->key;
     own->level = r->level;
+    own->is_fresh &= reads && r->level <= DKV_LEVEL_ONE;
     own->is_spelled_out = false;
     if (asked->announces)
         own->notifies =

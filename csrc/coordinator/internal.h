@@ -96,11 +96,11 @@ typedef enum write_phase {
     WRITE_LINGERING,  /* the client has its answer, but some replicas have not confirmed yet */
     WRITE_IN_ROUND,   /* a majority decides, see update.c. Nothing was written */
     WRITE_VOTED,      /* the same, but some replicas may have the record */
-    WRITE_AWAITS,     /* it is applied, and the answer waits for other replicas: `awaits_all` */
+    WRITE_AWAITS,     /* it is applied, and the answer waits for other replicas (leases.h) */
 } write_phase;
 
 /* The phases of a read; read.c lists the transitions. The first two belong to level ONE, the others
- * to QUORUM and ALL. */
+ * to QUORUM and ALL. A fresh get has the first two and FETCHING. */
 typedef enum read_phase {
     READ_SEARCHING,  /* asks one replica after the other */
     READ_MISSED,     /* a replica did not have the value: asks all others at once */
@@ -194,7 +194,6 @@ typedef struct dkv_update {
     uint32_t change;  /* number of changes in this round up to this one */
     bool has_changed; /* the last of them is its own */
     bool is_patient;  /* a COMMIT whose client has waited for all replicas anyway */
-    bool is_decided;  /* its level is reached: it only waits because of `awaits_all` */
     bool was_present; /* see dkv_reply, like the others */
     bool was_expired;
     uint8_t type;
@@ -231,7 +230,11 @@ typedef struct write_request {
      * the caller's memory, or in `value_copy`. Its end is set when it gets its first version. */
     dkv_request asked;
     int64_t begun_ns;
-    int64_t held_ns;     /* since then it waits for holders of leases; 0: it does not */
+    int64_t held_ns;     /* since then it waits for further replicas (leases.h); 0: it does not */
+    int64_t in_time_ns;  /* their confirmations are in time until then; 0: not known yet */
+    int64_t looks_ns;    /* when it means to look at them again */
+    uint16_t awaited;    /* mask of places: these replicas */
+    bool has_overslept;  /* so it has begun to wait a second time */
     bool has_newer;      /* see dkv_reply */
     bool stale;          /* the chosen version cannot be used, see dkv_reply */
     dkv_version version; /* 0 until it is issued */
@@ -259,7 +262,10 @@ typedef struct read_request {
     bool asks_again;       /* the timer is set to ask replicas again that were not in sync */
     int64_t asks_until_ns; /* not later than this */
     bool in_sync_answered; /* a replica in sync has answered, so NOT_FOUND may be returned */
-    bool is_final; /* a replica has answered, and no other one need be asked; see dkv_fetched */
+    bool is_final;     /* a replica has answered, and no other one need be asked; see dkv_fetched */
+    bool is_proved;    /* a fresh get has enough answers; see read_fresh.c, also for the next two */
+    uint16_t fetched;  /* mask of places: was asked for the newest value */
+    int64_t hedges_ns; /* the latest question has had enough time then */
     bool damaged;
     bool met_shortage;   /* a replica had no room for the answer */
     bool value_asked;    /* a replica was asked for its value; the others need only send versions */

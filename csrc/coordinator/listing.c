@@ -470,7 +470,8 @@ void dkv_listing_begin(dkv_replica *replica, const dkv_moment *at, uint64_t hand
     const dkv_trust *trust = replica->options.trust;
     int64_t share = dkv_shares_find(trust->shares, asked->from.token);
     replica->served_ns = at->now_ns;
-    if (asked->if_current && dkv_heal_may_lack_writes(replica->heal, at)) {
+    if (asked->if_current &&
+        (dkv_heal_may_lack_writes(replica->heal, at) || dkv_heal_is_outrun(replica->heal, at))) {
         refuse(at, handle, DKV_ERR_UNAVAILABLE, "this node is catching up: ask another replica");
         return;
     }

@@ -16,7 +16,9 @@
  *    do not give way to clients: the keys have no complete copy to spare.
  * 5. A full store misses the writes that the others take, and no repair can help. With a full disk,
  *    all shares count as behind for rule 3, also for DKV_LAGS_MS afterwards. A full index lacks
- *    only new keys, for which gets ask the others anyway. */
+ *    only new keys, for which gets ask the others anyway.
+ * 6. A node is *outrun* for DKV_LAGS_MS after a peer has stopped waiting for it
+ *    (coordinator/lease/leases.h). That counts for rule 3, and for listings with `if_current`. */
 #include "base/err.h"
 #include "base/plant.h"
 #include "heal/internal.h"
@@ -103,8 +105,17 @@ void dkv_heal_note_room(dkv_heal *heal, const dkv_moment *at) {
     heal->full_until_ns = at->now_ns + dkv_ns_of_ms(DKV_LAGS_MS);
 }
 
+void dkv_heal_note_outrun(dkv_heal *heal, const dkv_moment *at) {
+    if (!DKV_PLANTED(OUTRUN_UNTOLD)) heal->outrun_until_ns = at->now_ns + dkv_ns_of_ms(DKV_LAGS_MS);
+}
+
+bool dkv_heal_is_outrun(const dkv_heal *heal, const dkv_moment *at) {
+    return at->now_ns < heal->outrun_until_ns;
+}
+
 bool dkv_heal_is_behind(const dkv_heal *heal, const dkv_moment *at, uint64_t token) {
     if (DKV_PLANTED(READ_WHILE_BEHIND)) return false;
+    if (dkv_heal_is_outrun(heal, at)) return true;
     return at->now_ns < heal->repaired_until_ns || dkv_heal_was_away(heal, at, token) ||
            at->now_ns < heal->full_until_ns || misses_writes(heal) == DKV_ERR_NO_SPACE;
 }

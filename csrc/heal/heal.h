@@ -153,6 +153,10 @@ bool dkv_heal_was_away(const dkv_heal *heal, const dkv_moment *at, uint64_t toke
 /* Whether it has reason to think that it has missed writes anywhere. */
 bool dkv_heal_may_lack_writes(const dkv_heal *heal, const dkv_moment *at);
 
+/* A peer has said that its writes do not wait for this node for a while. */
+void dkv_heal_note_outrun(dkv_heal *heal, const dkv_moment *at);
+bool dkv_heal_is_outrun(const dkv_heal *heal, const dkv_moment *at);
+
 /* Whether it is in sync and not behind in the shares that it serves. */
 bool dkv_heal_has_caught_up(const dkv_heal *heal);
 

@@ -50,6 +50,8 @@
  *                     DKV_USE_READ as `first_use`
  *                     `publishes` in Forward (node/outbox.h)
  *                     Ping.is_slow (member/suspicion.c); tickets with a short fence
+ *                     fresh gets and brief waits (coordinator/lease/leases.h): Fetch.is_fresh,
+ *                     `awaits_briefly` and `is_ordered` in Forward
  *                     locks above DKV_UNFINISHED_FORMER
  *                     `last_write` in Terms and FetchReply (coordinator/round/unchanged.h)
  *
@@ -113,6 +115,7 @@ typedef enum dkv_feature {
     DKV_FEATURE_READ_USE = 5,
     DKV_FEATURE_COMMIT_ORDER = 5,
     DKV_FEATURE_SUSPICION = 5,
+    DKV_FEATURE_FRESH_READS = 5,
     DKV_FEATURE_WIDE_LOCKS = 5,
     DKV_FEATURE_LAST_WRITES = 5,
 } dkv_feature;

@@ -110,7 +110,9 @@ typedef struct dkv_request {
     bool awaits_all; /* the reply waits for every replica that is up, so that a get at level ONE
                         finds the result. Only `level` decides on success. Of a PUT or DELETE, it
                         travels only between nodes, at feature level 4 */
-    bool trusts_one; /* QUERY, not on the wire: level ONE is not raised to QUORUM at this node */
+    bool is_fresh;   /* GET, QUERY at level ONE: see coordinator/read/read_fresh.c */
+    bool trusts_one; /* not on the wire. QUERY: level ONE is not raised to QUORUM at this node. A
+                        fresh GET or a heavy TRANSACTION: one replica answers if no other can */
     bool in_bulk;    /* PUT, DELETE, not on the wire: this node is its relay if it can be
                         (coordinator/request/relay.h). Then many such requests share messages */
     bool stays;      /* TRANSACTION below feature level 3, not on the wire: this node coordinates
@@ -153,6 +155,9 @@ typedef struct dkv_request {
     /* Only between nodes, at feature level 4. See model/use.h: */
     uint8_t use;  /* of a step: a dkv_use */
     uint8_t paid; /* a dkv_paid */
+    /* Only between nodes, at feature level 5: */
+    bool awaits_briefly; /* `awaits_all` spares slow replicas (coordinator/lease/leases.h) */
+    bool is_ordered;     /* with `resent`: see rule 4 of coordinator/request/relay.h */
     /* See model/weight.h. Of this, only LIGHT travels, and only between nodes: */
     uint8_t weight;     /* a dkv_weight */
     bool waits_long;    /* if it is heavy, held or in doubt, it has DKV_HEAVY_MS. Needs wait_ms */
@@ -267,6 +272,7 @@ typedef struct dkv_reply {
                          or those in `missing`. Or the key has just left its coordinator. The client
                          should try again (model/retry.h) */
     bool has_awaited; /* a PUT or DELETE with `awaits_all` has succeeded: see `missing` */
+    bool is_fresh;    /* not on the wire: a fresh GET has ruled out a stale result */
     bool has_newer;   /* a copy changed nothing: the coordinator knows a newer version */
     bool is_decided;  /* a write: a majority has decided, so the next two fields count. With err
                          CONDITION, `version` is that of the key */

@@ -211,6 +211,13 @@ static void try_again(dkv_replica *replica, const dkv_moment *at, reply_to to,
     }
 }
 
+/* With fewer than three replicas, each of them has every write at QUORUM. */
+static bool has_fresh_reads(const dkv_replica *replica) {
+    return dkv_ring_replication(replica->options.placement->ring) >= 3 &&
+           (dkv_has(replica->options.features->level, DKV_FEATURE_FRESH_READS) ||
+            DKV_PLANTED(FRESH_AT_ANY_LEVEL));
+}
+
 static void begin_new(dkv_replica *replica, const dkv_moment *at, reply_to to,
                       const dkv_request *asked) {
     dkv_request sorted;
@@ -231,6 +238,11 @@ static void begin_new(dkv_replica *replica, const dkv_moment *at, reply_to to,
         !dkv_has(replica->options.features->level, DKV_FEATURE_AWAITED_PUTS)) {
         if (asked != &sorted) sorted = *asked;
         sorted.awaits_all = false;
+        asked = &sorted;
+    }
+    if ((asked->is_fresh || asked->awaits_briefly) && !has_fresh_reads(replica)) {
+        if (asked != &sorted) sorted = *asked;
+        sorted.is_fresh = sorted.awaits_briefly = false;
         asked = &sorted;
     }
     dkv_classes notifies = to.link ? 0 : dkv_notifier_classes_for(replica, at, asked);

@@ -113,6 +113,13 @@ static bool refuses_deletions(const dkv_message *message) {
     return message->kind == DKV_MSG_APPLY_REPLY && message->apply_reply.first_use == DKV_USE_READ;
 }
 
+static bool needs_fresh_reads(const dkv_message *message) {
+    const dkv_request *asked = &message->forward;
+    if (message->kind == DKV_MSG_FETCH) return message->fetch.is_fresh;
+    return message->kind == DKV_MSG_FORWARD &&
+           (asked->is_fresh || asked->awaits_briefly || asked->is_ordered);
+}
+
 /* The feature level that a program needs to understand the message. */
 static uint8_t level_of(const dkv_message *message) {
     uint8_t level = dkv_message_feature_level(message->kind);
@@ -124,6 +131,7 @@ static uint8_t level_of(const dkv_message *message) {
     if (!dkv_version_is_none(is_fetched ? message->fetch_reply.last_write
                                         : message->terms.last_write))
         return DKV_FEATURE_LAST_WRITES;
+    if (needs_fresh_reads(message)) return DKV_FEATURE_FRESH_READS;
     if (has_field_of_level_4(message)) return 4;
     if (has_field_of_level_3(message)) return 3;
     if (message->kind == DKV_MSG_FETCH_REPLY && message->fetch_reply.is_behind) return 2;

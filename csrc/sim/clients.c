@@ -88,6 +88,7 @@ static dkv_sim_result copy_reply(dkv_world *world, const dkv_reply *reply) {
         .detail = reply->err ? copy_text(world, reply->detail) : NULL,
         .stale = reply->stale,
         .restarting = reply->restarting,
+        .is_fresh = reply->is_fresh,
         .has_awaited = reply->has_awaited,
         .hands_over = reply->hands_over,
         .lent = reply->lent,

@@ -159,7 +159,7 @@ typedef struct dkv_sim_result {
     dkv_seen seen;   /* likewise, with the next one */
     bool has_changed;
     uint8_t type, reason; /* likewise */
-    bool is_repeated, has_awaited, hands_over;
+    bool is_repeated, has_awaited, hands_over, is_fresh;
     dkv_sim_nodes holding;
     dkv_sim_nodes missing;
     uint64_t expires_ms; /* as in dkv_reply */

@@ -156,6 +156,7 @@ static void send(dkv_replica *replica, const dkv_moment *at, dkv_slot *slot, dkv
                              .is_step = true,
                              .level = needs_level ? a->level : DKV_LEVEL_QUORUM,
                              .awaits_all = is_awaited && a->awaits_all,
+                             .awaits_briefly = a->awaits_all && !a->awaits_long,
                              .use = needs_room ? dkv_attempt_use(replica, a) : 0,
                              .database = slot->database,
                              .key = slot->key,

@@ -185,8 +185,14 @@ static bool fits_index(dkv_heavy *h) {
 static bool check(dkv_heavy *h) {
     dkv_attempt *a = &h->attempt;
     bool is_needed = a->n_slots > 1 || h->t.has_changed || h->has_heir;
+    if (h->uses_gets && h->has_heir) { /* a check needs a majority, so the heir reads again */
+        const char *why = "the client has repeated the read too often";
+        dkv_heavy_stop(h, DKV_TRIES_AGAIN,
+                       &(dkv_reply){.err = DKV_ERR_UNAVAILABLE, .detail = dkv_slice_of(why)});
+        return false;
+    }
     h->has_heir = false;
-    if (is_needed && !dkv_heavy_pass(h, check_slot)) return false;
+    if (is_needed && !h->uses_gets && !dkv_heavy_pass(h, check_slot)) return false;
     for (size_t i = 0; i < a->n_slots; i++) {
         a->slots[i]->is_checked = a->slots[i]->sends_part = false;
         a->slots[i]->is_staged = a->slots[i]->edit.changes;

@@ -60,6 +60,7 @@ typedef struct dkv_heavy {
     unsigned tries;
     dkv_map contested; /* the tokens of keys whose check has failed */
     bool locks_all;
+    bool uses_gets; /* instead of PEEKs: the request has `trusts_one`, and has found no majority */
 
     /* The steps in flight: */
     dkv_kept_error failure; /* the first one since the pass began */

@@ -93,20 +93,43 @@ static void note_result(dkv_heavy *h, dkv_slot *slot, dkv_step_kind step, const 
     }
 }
 
-static void on_reply(dkv_replica *replica, const dkv_moment *at, dkv_callee *callee,
-                     const dkv_reply *reply) {
-    dkv_slot *slot = (dkv_slot *)callee;
+/* Ends the step of the slot. Returns its request. */
+static dkv_heavy *end_step(const dkv_moment *at, dkv_slot *slot) {
     dkv_attempt *a = slot->attempt;
     dkv_heavy *h = DKV_OWNER(a, dkv_heavy, attempt);
-    dkv_step_kind step = slot->step;
-    dkv_step result = {0};
-    const dkv_reply malformed = {.err = DKV_ERR_PROTOCOL, .outcome = DKV_OUTCOME_UNKNOWN};
-    (void)replica;
     slot->step = DKV_STEP_NONE;
     a->n_in_flight -= slot != a->decision;
     a->expected_bytes -= slot->expected_bytes;
     slot->expected_bytes = 0;
     wake(h, at);
+    return h;
+}
+
+/* The reply to a get that stands for a PEEK. */
+static void on_got(dkv_replica *replica, const dkv_moment *at, dkv_callee *callee,
+                   const dkv_reply *got) {
+    dkv_slot *slot = (dkv_slot *)callee;
+    dkv_heavy *h = end_step(at, slot);
+    dkv_step result = {.kind = DKV_STEP_FOUND};
+    (void)replica;
+    if (got->err && got->err != DKV_ERR_NOT_FOUND) {
+        note_failure(h, got);
+        return;
+    }
+    if (!got->err)
+        result.state = (dkv_state){true, got->type, got->expires_ms, .bytes = got->value};
+    h->n_done++;
+    note_result(h, slot, DKV_STEP_PEEK, got, result);
+}
+
+static void on_reply(dkv_replica *replica, const dkv_moment *at, dkv_callee *callee,
+                     const dkv_reply *reply) {
+    dkv_slot *slot = (dkv_slot *)callee;
+    dkv_step_kind step = slot->step;
+    dkv_heavy *h = end_step(at, slot);
+    dkv_step result = {0};
+    const dkv_reply malformed = {.err = DKV_ERR_PROTOCOL, .outcome = DKV_OUTCOME_UNKNOWN};
+    (void)replica;
     if (!reply->err && !dkv_step_read_result(reply->answers, &result)) reply = &malformed;
     if (step == DKV_STEP_RENEW) {
         if (!reply->err && result.kind != DKV_STEP_RUNNING)
@@ -123,10 +146,22 @@ static void on_reply(dkv_replica *replica, const dkv_moment *at, dkv_callee *cal
         return;
     }
     note_failure(h, reply);
+    h->uses_gets |= h->t.kept.asked.trusts_one && reply->err == DKV_ERR_UNAVAILABLE;
     if (step == DKV_STEP_LOCK && slot->is_locked) try_again(h, h->failure.why); /* rule 7 */
 }
 
 /* ---- sending ---- */
+
+static dkv_request get_of(const dkv_heavy *h, const dkv_slot *slot) {
+    unsigned level = h->replica->options.features->level;
+    return (dkv_request){.op = DKV_OP_GET,
+                         .failover = true,
+                         .any_type = true,
+                         .is_fresh = dkv_has(level, DKV_FEATURE_FRESH_READS),
+                         .trusts_one = true,
+                         .database = slot->database,
+                         .key = slot->key};
+}
 
 static void send_at_once(dkv_heavy *h, dkv_slot *slot, dkv_step step) {
     dkv_attempt *a = &h->attempt;
@@ -148,10 +183,15 @@ static void send_at_once(dkv_heavy *h, dkv_slot *slot, dkv_step step) {
                          .is_step = true,
                          .level = needs_level ? a->level : DKV_LEVEL_QUORUM,
                          .awaits_all = locks ? a->awaits_all : stages && slot->sends_part,
+                         .awaits_briefly = locks && h->t.kept.asked.awaits_briefly,
                          .use = needs_room ? dkv_attempt_use(h->replica, a) : 0,
                          .database = slot->database,
                          .key = slot->key,
                          .commands = dkv_buf_slice(&commands)};
+    if (step.kind == DKV_STEP_PEEK && h->uses_gets) {
+        slot->callee.reply = on_got;
+        asked = get_of(h, slot);
+    }
     reply_to to = {.callee = &slot->callee};
     if (err) {
         dkv_replica_refuse(h->replica, &h->at, to, asked.op, err, "the node is out of memory");

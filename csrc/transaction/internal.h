@@ -175,6 +175,7 @@ typedef struct dkv_attempt {
     dkv_line *line; /* NULL: it has left the line, or resolves for another coordinator */
     dkv_queue members;
     dkv_level level;
+    bool awaits_long; /* a member has `awaits_all` without `awaits_briefly` */
     bool awaits_all, is_cautious, locks_all;
     bool guesses, has_guesses; /* it may; some slots have one */
     bool has_guessed;          /* some slots have had one */

@@ -68,6 +68,7 @@ static const field get[] = {
     FIELD(4, FLAG, failover),
     FIELD(5, FLAG, any_type),
     FIELD(6, FLAG, any_size),
+    FIELD(7, FLAG, is_fresh),
     {0},
 };
 static const field put[] = {
@@ -182,6 +183,7 @@ static const field fetch[] = {
     FIELD(4, FLAG, fetch.version_only),
     FIELD(5, PART, fetch.ballot, .fields = version),
     FIELD(6, SMALL, fetch.database, .max = DKV_DATABASE_RESERVED),
+    FIELD(14, FLAG, fetch.is_fresh),
     FIELD(15, FLAG, fetch.is_first),
     {0},
 };

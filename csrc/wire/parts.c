@@ -95,6 +95,7 @@ static void fill_get(const dkv_request *from, dkv_wire_request *to) {
     to->get.level = (Dkv__V1__Level)from->level;
     to->get.timeout_ms = from->timeout_ms;
     to->get.failover = from->failover;
+    to->get.fresh = from->is_fresh;
     to->get.any_type = from->any_type;
     to->get.any_size = from->any_size;
     to->request.body_case = DKV__V1__REQUEST__BODY_GET;
@@ -277,6 +278,7 @@ void dkv_wire_read_body(const ProtobufCMessage *body, dkv_op op, dkv_request *ou
         out->level = (dkv_level)get->level;
         out->timeout_ms = get->timeout_ms;
         out->failover = get->failover != 0;
+        out->is_fresh = get->fresh != 0;
         out->any_type = get->any_type != 0;
         out->any_size = get->any_size != 0;
         out->key = dkv_wire_read_bytes(get->key);

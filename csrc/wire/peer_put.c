@@ -188,6 +188,8 @@ static void fill_forward(const dkv_message *from, parts *to) {
     to->forward.wants_end = from->forward.wants_end;
     to->forward.may_park = from->forward.may_park;
     to->forward.notifies = from->forward.notifies;
+    to->forward.awaits_briefly = from->forward.awaits_briefly;
+    to->forward.is_ordered = from->forward.is_ordered;
     to->forward.awaits_all = from->forward.awaits_all && !dkv_op_has_answers(from->forward.op);
     to->message.forward = &to->forward;
 }
@@ -248,6 +250,7 @@ static void fill_fetch(const dkv_message *from, parts *to) {
         to->fetch.tag = from->fetch.hash.tag;
     }
     to->fetch.version_only = from->fetch.version_only;
+    to->fetch.is_fresh = from->fetch.is_fresh;
     to->fetch.is_first = from->fetch.is_first;
     to->fetch.ballot = dkv_wire_fill_version(from->fetch.ballot, &to->ballot);
     to->message.fetch = &to->fetch;

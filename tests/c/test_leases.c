@@ -1,11 +1,13 @@
 /* A replica answers misses alone, and still finds every confirmed key
  * (coordinator/lease/leases.h). */
-static unsigned char feature_level = 2;
+static unsigned char feature_level = 5;
 #define FEATURE_LEVEL feature_level
 
 #include "base/plant.h"
 #include "coordinator/lease/leases.h"
 #include "replica_world.h"
+
+#define PATIENCE_MS (DKV_GRACE_MS + DKV_REVOKE_MS)
 
 static char absent[16]; /* a key that is never written, in the share of KEY */
 
@@ -106,7 +108,7 @@ static void absent_deleted_and_expired_keys_need_one_replica(void) {
     }
     unsigned fetches = arrived(DKV_MSG_FETCH);
     CHECK(get(owner, KEY, DKV_LEVEL_QUORUM)->err == DKV_ERR_NOT_FOUND);
-    CHECK(arrived(DKV_MSG_FETCH) == fetches + 2);
+    CHECK(arrived(DKV_MSG_FETCH) == fetches + 1);
     teardown();
 }
 
@@ -119,7 +121,7 @@ static void only_frequent_misses_ask_for_leases(void) {
         CHECK(wait_of(put(second, KEY, "new", DKV_LEVEL_QUORUM)) == 0);
     }
     unsigned asked = arrived(DKV_MSG_LEASE);
-    CHECK(asked <= 20 && arrived(DKV_MSG_REVOKE) == 0);
+    CHECK(asked <= 32 && arrived(DKV_MSG_REVOKE) == 0);
     advance(62000);
     CHECK(arrived(DKV_MSG_LEASE) == asked);
     for (int i = 0; i < n_links; i++) CHECK(!links[i].open);
@@ -129,7 +131,7 @@ static void only_frequent_misses_ask_for_leases(void) {
 static void level_1_has_no_leases(void) {
     feature_level = 1;
     begin();
-    feature_level = 2;
+    feature_level = 5;
     CHECK(!miss_often(owner) && arrived(DKV_MSG_LEASE) == 0);
     teardown();
 }
@@ -141,10 +143,8 @@ static void writes_wait_once_for_a_holder_that_is_cut_off(void) {
     CHECK(miss_often(owner));
     keep_records_from(owner);
     park_all_to(owner, DKV_MSG_REVOKE, true);
-    dkv_request delete = {.op = DKV_OP_DELETE, .level = DKV_LEVEL_ONE, .key = dkv_slice_of(KEY)};
-    CHECK(wait_of(ask(second, &delete)) == 0);
     dkv_request hasty = {
-        .op = DKV_OP_PUT, .level = DKV_LEVEL_QUORUM, .timeout_ms = 100, .key = delete.key};
+        .op = DKV_OP_PUT, .level = DKV_LEVEL_QUORUM, .timeout_ms = 100, .key = dkv_slice_of(KEY)};
     const answer *a = ask(second, &hasty);
     CHECK(wait_of(put(second, KEY, "new", DKV_LEVEL_ONE)) == DKV_GRANT_MS);
     CHECK(a->outcome == DKV_OUTCOME_UNKNOWN);
@@ -183,7 +183,7 @@ static void a_slow_holder_rarely_delays_writes(void) {
     for (int i = 0; i < 100; i++, advance(100)) {
         miss_often(owner);
         unsigned ms = wait_of(put(second, KEY, "new", DKV_LEVEL_QUORUM));
-        CHECK(ms == 0 || ms == DKV_REVOKE_MS);
+        CHECK(ms == 0 || ms == (delays ? PATIENCE_MS - DKV_REVOKE_MS / 2 : PATIENCE_MS));
         delays += ms > 0;
         release_parked();
     }
@@ -200,7 +200,7 @@ static void a_grantor_that_restarts_keeps_its_promise(void) {
         start(second);
         advance(20);
         keep_records_from(owner);
-        CHECK(wait_of(put(second, KEY, "new", DKV_LEVEL_QUORUM)) == DKV_REVOKE_MS);
+        CHECK(wait_of(put(second, KEY, "new", DKV_LEVEL_QUORUM)) == PATIENCE_MS);
         expect_found(owner);
         teardown();
     }
@@ -242,7 +242,7 @@ static void delay_grants(unsigned ms) {
     CHECK(miss_often(owner) && n_parked == 2);
     advance(ms);
     keep_records_from(owner);
-    CHECK(wait_of(put(second, KEY, "new", DKV_LEVEL_QUORUM)) <= DKV_REVOKE_MS);
+    CHECK(wait_of(put(second, KEY, "new", DKV_LEVEL_QUORUM)) <= PATIENCE_MS);
     release_only(DKV_MSG_LEASE_REPLY);
     expect_found(owner);
     teardown();

@@ -97,6 +97,7 @@ static inline dkv_request any_request(void) {
         request.appends = request.op == DKV_OP_PUT && request.condition && below(2);
     }
     if (request.op != DKV_OP_GET && below(2)) request.last_seen = any_version();
+    if (request.op == DKV_OP_GET) request.is_fresh = below(2) == 1;
     if (request.op == DKV_OP_GET) request.failover = below(2) == 1;
     if (request.op == DKV_OP_GET) return request;
     if (!request.ttl_ms && below(2)) request.version = any_version();
@@ -113,6 +114,8 @@ static inline dkv_request any_forwarded(void) {
     request.publishes = below(2);
     request.may_park = below(2);
     if (request.op == DKV_OP_PUT || request.op == DKV_OP_DELETE) request.awaits_all = below(2);
+    request.awaits_briefly = below(2);
+    request.is_ordered = below(2);
     return request;
 }
 
@@ -331,6 +334,7 @@ static inline void fill_fetch(dkv_message *m) {
         m->fetch.hash = (dkv_key_hash){dkv_rand_next(&dice), dkv_rand_next(&dice)};
     }
     m->fetch.version_only = below(2);
+    m->fetch.is_fresh = below(2);
     m->fetch.is_first = below(2);
     if (below(2)) m->fetch.ballot = any_version();
 }
@@ -502,10 +506,11 @@ static inline bool same_request(const dkv_request *a, const dkv_request *b) {
            a->wants_previous == b->wants_previous && a->appends == b->appends &&
            dkv_slice_eq(a->value, b->value) && a->ttl_ms == b->ttl_ms &&
            a->expires_ms == b->expires_ms && a->any_type == b->any_type &&
-           a->awaits_all == b->awaits_all && a->may_stop == b->may_stop &&
-           same_watch(&a->watch, &b->watch) && a->database == b->database &&
-           a->weight == b->weight && a->waits_long == b->waits_long && a->is_group == b->is_group &&
-           a->publishes == b->publishes && a->may_park == b->may_park;
+           a->is_fresh == b->is_fresh && a->awaits_briefly == b->awaits_briefly &&
+           a->is_ordered == b->is_ordered && a->awaits_all == b->awaits_all &&
+           a->may_stop == b->may_stop && same_watch(&a->watch, &b->watch) &&
+           a->database == b->database && a->weight == b->weight && a->waits_long == b->waits_long &&
+           a->is_group == b->is_group && a->publishes == b->publishes && a->may_park == b->may_park;
 }
 
 static inline bool same_names(const dkv_node_names *a, const dkv_node_names *b) {
@@ -603,7 +608,8 @@ static inline bool same_fetch(const dkv_message *a, const dkv_message *b) {
     return dkv_slice_eq(a->fetch.key, b->fetch.key) && a->fetch.database == b->fetch.database &&
            dkv_key_hash_cmp(a->fetch.hash, b->fetch.hash) == 0 &&
            a->fetch.version_only == b->fetch.version_only &&
-           a->fetch.is_first == b->fetch.is_first && same_version(a->fetch.ballot, b->fetch.ballot);
+           a->fetch.is_fresh == b->fetch.is_fresh && a->fetch.is_first == b->fetch.is_first &&
+           same_version(a->fetch.ballot, b->fetch.ballot);
 }
 
 static inline bool same_trace(const dkv_trace_body *a, const dkv_trace_body *b) {

@@ -384,11 +384,18 @@ static bool was_awaited(const dkv_check *check, const dkv_sim_op *write, const d
     return true;
 }
 
+/* Whether `read` must see `write`, which was confirmed before. */
+static bool must_see(const dkv_check *check, const dkv_world *world, const dkv_sim_op *write,
+                     const dkv_sim_op *read) {
+    unsigned all = dkv_ring_replication(dkv_world_ring(world));
+    if (read->result.is_fresh && 2 * needs(world, write) > all) return true;
+    return needs(world, write) + needs(world, read) > all || was_awaited(check, write, read);
+}
+
 /* Checks operation `number` against all earlier writes of its key. */
 static bool check_after_writes(const dkv_check *check, const dkv_world *world, const key_facts *key,
                                uint64_t number, dkv_violation *out) {
     const dkv_sim_op *op = dkv_world_op(world, number);
-    unsigned all = dkv_ring_replication(dkv_world_ring(world));
     for (size_t i = 0; i < key->ops.n; i++) {
         const dkv_sim_op *write = dkv_world_op(world, key->ops.at[i]);
         bool confirmed = is_write(write) && write->result.err == DKV_OK;
@@ -400,7 +407,7 @@ static bool check_after_writes(const dkv_check *check, const dkv_world *world, c
         if (!confirmed || !is_before(write, op)) continue;
         if (is_write(op)) {
             if (!check_write_after(world, key, key->ops.at[i], number, out)) return false;
-        } else if (needs(world, write) + needs(world, op) > all || was_awaited(check, write, op)) {
+        } else if (must_see(check, world, write, op)) {
             if (!check_read_after(check, world, key, key->ops.at[i], number, out)) return false;
         } else if (!check_miss_after(check, world, key, key->ops.at[i], number, out)) {
             return false;

@@ -1,9 +1,11 @@
-/* A drill with a plain SET that a replica misses (coordinator/write/write.c, relay.h). */
+/* Drills with a plain SET that a replica misses (coordinator/write/write.c, relay.h). */
 #include "base/err.h"
 #include "campaign/drills/drill.h"
 
 #define MISSES_MAX 100u
 #define MISS_NS (20 * MS)
+#define READS_MAX 30u
+#define PROMPT_NS (800 * MS)
 
 static uint64_t get(dkv_drill *s, uint16_t via) {
     uint64_t op = dkv_drill_send(s, via, (dkv_request){.op = DKV_OP_GET, .failover = true}, "$x");
@@ -44,6 +46,53 @@ static void cut_off(dkv_drill *s) {
                     "a replica with leases denies a confirmed SET");
 }
 
+/* Sends a Redis client's request for the key, and waits for its answer. */
+static uint64_t perform(dkv_drill *s, uint16_t via, dkv_request form) {
+    uint8_t level = dkv_node_feature_level(dkv_world_node(s->world, via));
+    dkv_redis_policy_apply(&(dkv_redis_policy){0}, NULL, level, dkv_world_now(s->world), &form);
+    uint64_t op = dkv_drill_send(s, via, form, "$x");
+    dkv_drill_await(s, op);
+    return op;
+}
+
+static void check_prompt(dkv_drill *s, uint64_t op) {
+    if (s->is_over || !s->c->is_calm) return;
+    const dkv_sim_op *done = dkv_drill_op(s, op);
+    bool is_answer = !done->result.err || done->result.err == DKV_ERR_NOT_FOUND;
+    DKV_DRILL_CHECK(s, is_answer, HELD_UP, op, "%s", done->result.detail);
+    DKV_DRILL_CHECK(s, done->answered_ns - done->invoked_ns <= PROMPT_NS, HELD_UP, op,
+                    "a broken link has delayed a Redis client for too long");
+}
+
+/* A link between two replicas breaks, with or without leases. No node serves the former value. */
+static void read_past_cut(dkv_drill *s) {
+    const dkv_request read = {.op = DKV_OP_GET};
+    if (!dkv_drill_needs_three(s)) return;
+    uint16_t reader = dkv_drill_replicas(s, "x")[0], writer = dkv_drill_replicas(s, "x")[1];
+    uint8_t level = dkv_node_feature_level(dkv_world_node(s->world, reader));
+    if (!dkv_drill_needs(s, dkv_has(level, DKV_FEATURE_FRESH_READS))) return;
+    dkv_request set = {.op = DKV_OP_PUT, .value = dkv_slice_of("old")};
+    dkv_drill_prepare(s, perform(s, writer, set));
+    for (uint64_t n = dkv_drill_roll(s, READS_MAX); n && dkv_drill_run(s, MISS_NS); n--) {
+        perform(s, reader, read);
+    }
+    dkv_world_cut(s->world, writer, reader);
+    set.value = dkv_slice_of("new");
+    if (dkv_drill_roll(s, 2)) set = (dkv_request){.op = DKV_OP_DELETE};
+    uint64_t op = perform(s, writer, set);
+    check_prompt(s, op);
+    dkv_drill_prepare(s, op);
+    for (unsigned i = 0; i < 3; i++) {
+        op = perform(s, i ? dkv_drill_member(s) : reader, read);
+        check_prompt(s, op);
+        if (s->is_over) return;
+        const dkv_sim_result *found = &dkv_drill_op(s, op)->result;
+        DKV_DRILL_CHECK(s, found->err || dkv_slice_eq(found->value, set.value), STALE_READ, op,
+                        "a GET has missed a confirmed write");
+    }
+}
+
 void dkv_drills_sets(dkv_drill *s) {
     dkv_drill_play(s, cut_off);
+    dkv_drill_play(s, read_past_cut);
 }

@@ -1,4 +1,5 @@
-/* The leases that this node grants: rules 9 to 14 of leases.h. */
+/* The leases that this node grants, and the replicas for which writes wait: rules 9 to 16 of
+ * leases.h. */
 #include <assert.h>
 #include <stdlib.h>
 #include <string.h>
@@ -8,10 +9,13 @@
 #include "coordinator/request/internal.h"
 
 #define PAUSE_MS 1000u /* rule 11 */
-#define DOUBLINGS_MAX 4u
+#define DOUBLINGS_MAX 3u
 #define SOON_MS 5000u /* after the end of a pause */
+#define OVERSLEPT_MS 25u
 
-static_assert(PAUSE_MS > DKV_GRANT_MS, "rule 11: a revoked lease is over before the next one");
+static_assert(PAUSE_MS > DKV_GRANT_FORMER_MS,
+              "rule 11: a revoked lease is over before the next one");
+static_assert(PAUSE_MS << DOUBLINGS_MAX < DKV_LAGS_MS, "rule 16: the doubt outlasts the pause");
 
 /* What this node has granted to one peer. */
 typedef struct dkv_grant {
@@ -22,6 +26,10 @@ typedef struct dkv_grant {
     bool is_told;        /* REVOKE was sent on the present link */
     uint8_t doublings;   /* of the latest pause */
     int64_t pause_ends_ns;
+    bool is_slow;       /* that is the reason for the pause */
+    int64_t delay_ns;   /* of writes, since its last confirmation in time */
+    int64_t counted_ns; /* `delay_ns` covers the time until then */
+    int64_t warned_ns;  /* rule 16: until then, writes wait for its answer to REVOKE */
 } grant;
 
 int dkv_grants_adopt(dkv_replica *replica) {
@@ -42,12 +50,17 @@ static bool may_have_holders(const dkv_replica *replica) {
     return dkv_has(replica->options.features->promised, DKV_FEATURE_LEASES);
 }
 
+static int64_t grant_ns(const dkv_replica *replica) {
+    bool is_short = dkv_has(replica->options.features->level, DKV_FEATURE_FRESH_READS);
+    return dkv_ns_of_ms(is_short ? DKV_GRANT_MS : DKV_GRANT_FORMER_MS);
+}
+
 void dkv_grants_begin(dkv_replica *replica, const dkv_moment *at) {
     if (!may_have_holders(replica) || DKV_PLANTED(FORGET_GRANTS)) return;
     for (uint16_t m = 0; m < replica->coordinator->grants.n; m++) {
         grant *g = &replica->coordinator->grants.to[m];
         g->is_assumed = !g->until_ns;
-        g->until_ns = at->now_ns + dkv_ns_of_ms(DKV_GRANT_MS);
+        g->until_ns = at->now_ns + grant_ns(replica);
     }
 }
 
@@ -59,52 +72,155 @@ static bool may_hold(const dkv_replica *replica, const dkv_moment *at, uint16_t 
     return !g->is_assumed || !is_first_run;
 }
 
-/* ---- writes ---- */
+/* ---- slow replicas ---- */
+
+static bool is_paused(const grant *g, const dkv_moment *at) {
+    return at->now_ns < g->pause_ends_ns;
+}
+
+bool dkv_grants_is_slow(const dkv_replica *replica, const dkv_moment *at, uint16_t member) {
+    const grant *g = &replica->coordinator->grants.to[member];
+    return (g->is_slow && is_paused(g, at)) ||
+           dkv_peers_is_suspected(replica->options.peers, at, member);
+}
+
+bool dkv_grants_any_is_slow(const dkv_replica *replica, const dkv_moment *at, const request *r) {
+    for (unsigned i = 0; i < r->n; i++) {
+        if (!dkv_replica_is_own(r, i) && dkv_grants_is_slow(replica, at, r->list[i])) return true;
+    }
+    return false;
+}
 
 static void begin_pause(grant *g, const dkv_moment *at) {
     bool is_soon = g->pause_ends_ns && at->now_ns < g->pause_ends_ns + dkv_ns_of_ms(SOON_MS);
     if (!is_soon) g->doublings = 0;
     if (is_soon && g->doublings < DOUBLINGS_MAX) g->doublings++;
     g->pause_ends_ns = at->now_ns + dkv_ns_of_ms(PAUSE_MS << g->doublings);
-    if (DKV_PLANTED(LEASE_TO_SLOW)) g->pause_ends_ns = 0;
+    g->is_slow = false;
 }
 
 /* Rule 11. */
 static void revoke(dkv_replica *replica, const dkv_moment *at, uint16_t peer) {
     dkv_peers *peers = replica->options.peers;
     grant *g = &replica->coordinator->grants.to[peer];
-    if (!g->revocation) {
+    if (!g->revocation || !is_paused(g, at)) {
         g->revocation = ++replica->last_id;
         g->is_told = false;
-        replica->counts.revoked++;
+        replica->counts.revoked += may_hold(replica, at, peer);
         begin_pause(g, at);
     }
+    if (peer == replica->options.placement->self) return;
     if (g->is_told || dkv_peers_reach(peers, peer) != DKV_REACH_UP) return;
     if (!dkv_has(dkv_peers_highest_level(peers, peer), DKV_FEATURE_LEASES)) {
         g->until_ns = 0; /* rule 12 has assumed a lease that this release cannot hold */
         return;
     }
-    assert((g->pause_ends_ns || DKV_PLANTED(LEASE_TO_SLOW)) && "rule 11");
+    if (!dkv_peers_is_suspected(peers, at, peer))
+        g->warned_ns = at->now_ns + dkv_ns_of_ms(DKV_WARN_MS);
     g->is_told = true;
     dkv_peers_send(peers, at, peer, &(dkv_message){.kind = DKV_MSG_REVOKE, .id = g->revocation});
 }
+
+/* After its pause, this node has half as much patience with the member. */
+static void leave_behind(dkv_replica *replica, const dkv_moment *at, uint16_t member) {
+    grant *g = &replica->coordinator->grants.to[member];
+    revoke(replica, at, member);
+    g->is_slow = true;
+    g->delay_ns = dkv_ns_of_ms(DKV_REVOKE_MS / 2);
+}
+
+static void note_confirmed(dkv_replica *replica, const dkv_moment *at, const write_request *w,
+                           uint16_t member) {
+    grant *g = &replica->coordinator->grants.to[member];
+    if (at->now_ns > w->in_time_ns) {
+        if (DKV_PLANTED(AWAIT_SLOW)) return;
+        bool is_new_delay = w->in_time_ns > g->counted_ns;
+        /* A single delay may be due to a stall of this node. */
+        if (is_new_delay && w->asked.awaits_briefly && g->delay_ns >= dkv_ns_of_ms(DKV_REVOKE_MS))
+            leave_behind(replica, at, member);
+        g->delay_ns += at->now_ns - (is_new_delay ? w->in_time_ns : g->counted_ns);
+        g->counted_ns = at->now_ns;
+        return;
+    }
+    g->delay_ns = 0;
+    if (g->is_slow && is_paused(g, at) && !may_hold(replica, at, member))
+        g->pause_ends_ns = at->now_ns;
+}
+
+/* When this node's patience with a member ends. 0: it has. */
+static int64_t patient_until(dkv_replica *replica, const dkv_moment *at, uint16_t member,
+                             int64_t in_time_ns) {
+    grant *g = &replica->coordinator->grants.to[member];
+    int64_t left_ns = dkv_ns_of_ms(DKV_REVOKE_MS) - g->delay_ns;
+    int64_t until_ns = in_time_ns + (left_ns > 0 ? left_ns : 0);
+    if (at->now_ns < until_ns && !dkv_grants_is_slow(replica, at, member)) return until_ns;
+    leave_behind(replica, at, member);
+    return 0;
+}
+
+/* ---- writes ---- */
 
 static bool lacks(const request *sent, unsigned i) {
     return !(DKV_SET(sent->progress[i]) & CONFIRMED);
 }
 
-/* Revokes the leases for which it is time. Returns when the write has to look at them again, or
- * INT64_MAX if none holds it up. */
-static int64_t await_holders(dkv_replica *replica, const dkv_moment *at, const request *sent,
-                             int64_t held_ns) {
-    int64_t next_ns = INT64_MAX, patient_ns = held_ns + dkv_ns_of_ms(DKV_REVOKE_MS);
+static void note_answers(dkv_replica *replica, const dkv_moment *at, write_request *w,
+                         const request *sent) {
     for (unsigned i = 0; i < sent->n; i++) {
-        const grant *g = &replica->coordinator->grants.to[sent->list[i]];
-        if (!lacks(sent, i) || dkv_replica_is_own(sent, i)) continue;
-        if (!may_hold(replica, at, sent->list[i])) continue;
-        bool is_patient = sent->progress[i] == ASKED && at->now_ns < patient_ns;
-        if (!is_patient) revoke(replica, at, sent->list[i]);
-        int64_t due_ns = is_patient ? patient_ns : g->until_ns;
+        if (!(w->awaited >> i & 1) || lacks(sent, i)) continue;
+        w->awaited &= (uint16_t) ~(1u << i);
+        note_confirmed(replica, at, w, sent->list[i]);
+    }
+}
+
+void dkv_grants_measure(dkv_replica *replica, const dkv_moment *at, write_request *w,
+                        const request *sent) {
+    int64_t grace_ns = 2 * (at->now_ns - (w->update ? w->update->joined_ns : w->begun_ns));
+    if (grace_ns < dkv_ns_of_ms(DKV_GRACE_MS)) grace_ns = dkv_ns_of_ms(DKV_GRACE_MS);
+    if (grace_ns > dkv_ns_of_ms(DKV_REVOKE_MS)) grace_ns = dkv_ns_of_ms(DKV_REVOKE_MS);
+    w->in_time_ns = at->now_ns + grace_ns;
+    w->awaited = w->r.level == DKV_LEVEL_ALL ? 0 : UINT16_MAX; /* ALL shows nobody's speed */
+    note_answers(replica, at, w, sent);
+}
+
+static bool ignores_leases(const write_request *w) {
+    if (w->r.op == DKV_OP_DELETE && DKV_PLANTED(DELETE_IN_LEASE)) return true;
+    if (!w->update) return DKV_PLANTED(CONFIRM_IN_LEASE);
+    if (w->update->step == DKV_STEP_SEAL && DKV_PLANTED(SEAL_IN_LEASE)) return true;
+    if (w->update->step == DKV_STEP_LOCK && DKV_PLANTED(LOCK_IN_LEASE)) return true;
+    return DKV_PLANTED(DECIDE_IN_LEASE);
+}
+
+/* Replica `i` lacks the write. Revokes its lease if it is time. Returns when the write has to look
+ * at it again, or a time that has come if the write need not wait for it. */
+static int64_t await_replica(dkv_replica *replica, const dkv_moment *at, const write_request *w,
+                             const request *sent, unsigned i) {
+    uint16_t member = sent->list[i];
+    const grant *g = &replica->coordinator->grants.to[member];
+    bool holds =
+        !dkv_replica_is_own(sent, i) && may_hold(replica, at, member) && !ignores_leases(w);
+    bool is_asked = sent->progress[i] == ASKED;
+    bool awaits = is_asked && w->asked.awaits_all && at->now_ns < w->r.deadline_ns;
+    if (!w->update && DKV_PLANTED(SET_AT_MAJORITY)) awaits = false;
+    if (is_asked && (holds || (awaits && w->asked.awaits_briefly))) {
+        int64_t until_ns = patient_until(replica, at, member, w->in_time_ns);
+        if (until_ns) return until_ns;
+    } else if (holds) {
+        revoke(replica, at, member);
+    }
+    if (holds && at->now_ns < g->until_ns) return g->until_ns;
+    if (!awaits) return 0;
+    if (w->asked.awaits_briefly) return g->warned_ns;
+    if (dkv_peers_is_suspected(replica->options.peers, at, member)) return 0;
+    return w->held_ns + dkv_ns_of_ms(DKV_AWAITS_MS);
+}
+
+/* Returns when the write has to look at its replicas again, or INT64_MAX if none holds it up. */
+static int64_t await_replicas(dkv_replica *replica, const dkv_moment *at, write_request *w,
+                              const request *sent) {
+    int64_t next_ns = INT64_MAX;
+    for (unsigned i = 0; i < sent->n; i++) {
+        int64_t due_ns = lacks(sent, i) ? await_replica(replica, at, w, sent, i) : 0;
         if (due_ns > at->now_ns && due_ns < next_ns) next_ns = due_ns;
     }
     return next_ns;
@@ -112,16 +228,23 @@ static int64_t await_holders(dkv_replica *replica, const dkv_moment *at, const r
 
 bool dkv_grants_hold_up(dkv_replica *replica, const dkv_moment *at, write_request *w,
                         const request *sent) {
-    if (w->r.op == DKV_OP_DELETE) return false;
-    int64_t held_ns = w->held_ns ? w->held_ns : at->now_ns;
-    int64_t next_ns = await_holders(replica, at, sent, held_ns);
-    if (next_ns != INT64_MAX || w->held_ns) dkv_replica_set_timer(replica, &w->r, next_ns);
-    w->held_ns = next_ns == INT64_MAX ? 0 : held_ns;
+    bool was_held = w->held_ns;
+    /* If this node has stalled, the answers may be in its queue. */
+    bool oversleeps =
+        was_held && !w->has_overslept && at->now_ns - w->looks_ns > dkv_ns_of_ms(OVERSLEPT_MS);
+    w->has_overslept |= oversleeps;
+    if (!was_held) w->held_ns = at->now_ns;
+    if (!w->in_time_ns || oversleeps) dkv_grants_measure(replica, at, w, sent);
+    note_answers(replica, at, w, sent);
+    w->looks_ns = await_replicas(replica, at, w, sent);
+    if (w->looks_ns == INT64_MAX) w->held_ns = w->in_time_ns = 0;
+    if (w->held_ns || was_held) dkv_replica_set_timer(replica, &w->r, w->looks_ns);
     if (w->held_ns) return true;
     for (unsigned i = 0; i < sent->n; i++) {
         if (!lacks(sent, i)) continue;
         if (!dkv_replica_is_own(sent, i)) {
-            assert(!may_hold(replica, at, sent->list[i]) && "rules 9 and 12");
+            assert((!may_hold(replica, at, sent->list[i]) || ignores_leases(w)) &&
+                   "rules 9 and 12");
             replica->coordinator->grants.to[sent->list[i]].terms += !DKV_PLANTED(KEEP_TERM);
         } else if (sent->progress[i] != ASKED && !DKV_PLANTED(LEASE_WHEN_FULL)) {
             dkv_leases_note_lack(replica, sent->hash.token);
@@ -134,8 +257,8 @@ bool dkv_grants_are_elsewhere(const dkv_replica *replica, const write_request *w
     const quota *q = w->r.quotas;
     if (w->r.own_place < 0 || q->places >> w->r.own_place & 1) return false;
     if (replica->coordinator->grants.has_settled || DKV_PLANTED(COORDINATE_WHEN_NEW)) return false;
-    bool writes_value = dkv_op_writes(w->r.op) && w->r.op != DKV_OP_DELETE;
-    return writes_value && q->needs && q->needs < q->n && may_have_holders(replica);
+    if (w->r.to.link == NOBODY) return false; /* it deletes a key that has ended, see begin.c */
+    return dkv_op_writes(w->r.op) && q->needs && q->needs < q->n && may_have_holders(replica);
 }
 
 /* ---- events ---- */
@@ -144,14 +267,14 @@ bool dkv_grants_are_elsewhere(const dkv_replica *replica, const write_request *w
 static void wake_writes(dkv_replica *replica, const dkv_moment *at) {
     for (request *r = replica->coordinator->requests; r; r = r->next) {
         bool waits = r->is_write && ((write_request *)r)->held_ns;
-        if (waits) dkv_replica_set_timer(replica, r, at->now_ns);
+        if (waits && r->phase != WRITE_FORWARDED) dkv_replica_set_timer(replica, r, at->now_ns);
     }
 }
 
 static bool may_grant(const dkv_replica *replica, const dkv_moment *at, uint16_t peer,
                       uint64_t epoch) {
     return epoch == replica->options.placement->map->epoch && may_have_holders(replica) &&
-           at->now_ns >= replica->coordinator->grants.to[peer].pause_ends_ns &&
+           (!is_paused(&replica->coordinator->grants.to[peer], at) || DKV_PLANTED(LEASE_TO_SLOW)) &&
            dkv_peers_reach(replica->options.peers, peer) != DKV_REACH_DOWN;
 }
 
@@ -161,7 +284,7 @@ static void answer(dkv_replica *replica, const dkv_moment *at, dkv_link link, ui
     grant *g = &replica->coordinator->grants.to[peer];
     dkv_message reply = {.kind = DKV_MSG_LEASE_REPLY, .id = asked->id};
     if (may_grant(replica, at, peer, asked->lease.epoch)) {
-        g->until_ns = at->now_ns + dkv_ns_of_ms(DKV_GRANT_MS);
+        g->until_ns = at->now_ns + grant_ns(replica);
         g->revocation = 0;
         g->is_assumed = false;
         uint64_t run = dkv_store_position(replica->options.store).run;
@@ -185,13 +308,14 @@ void dkv_grants_message(dkv_replica *replica, const dkv_moment *at, dkv_link lin
         answer(replica, at, link, peer, message);
     } else if (message->kind == DKV_MSG_LEAVING ||
                (g->revocation && message->id == g->revocation)) {
-        g->until_ns = 0;
+        g->until_ns = g->warned_ns = 0;
         wake_writes(replica, at);
     }
 }
 
 void dkv_grants_peer_changed(dkv_replica *replica, const dkv_moment *at, uint16_t peer) {
     grant *g = &replica->coordinator->grants.to[peer];
-    g->is_told = false;
+    g->is_told = g->is_slow = false;
+    g->delay_ns = 0;
     if (at->now_ns < g->until_ns) wake_writes(replica, at);
 }

@@ -6,8 +6,9 @@
 
 #include "base/err.h"
 #include "coordinator/internal.h"
+#include "heal/heal.h"
 
-#define MISSES_MIN 4u                /* within DKV_LEASE_MS, for one question */
+#define READS_MIN 4u                 /* within DKV_LEASE_MS, for one question */
 #define AGAIN_MS (DKV_LEASE_MS / 2u) /* from a question to the next one of its kind */
 #define SUSPENDED_MS 25
 
@@ -19,10 +20,10 @@ static_assert(SUSPENDED_MS < DKV_GRANT_MS - DKV_LEASE_MS, "rule 8");
 typedef struct lease {
     int64_t until_ns;
     uint64_t term;
-    uint64_t void_id;  /* answers to questions up to this one do not count */
-    int64_t again_ns;  /* earliest time of the next question */
-    int64_t missed_ns; /* of the first one of `misses` */
-    uint32_t misses;
+    uint64_t void_id; /* answers to questions up to this one do not count */
+    int64_t again_ns; /* earliest time of the next question */
+    int64_t read_ns;  /* of the first one of `reads` */
+    uint32_t reads;
 } lease;
 
 /* The comparison of one share. */
@@ -116,14 +117,14 @@ static void ask(dkv_replica *replica, const dkv_moment *at, uint16_t peer, const
 }
 
 /* Rule 1. */
-static void count_miss(dkv_replica *replica, const dkv_moment *at, const dkv_share *share) {
+static void count_read(dkv_replica *replica, const dkv_moment *at, const dkv_share *share) {
     for (unsigned k = 0; k < share->n; k++) {
         if (share->list[k] == replica->options.placement->self) continue;
         lease *l = &replica->coordinator->leases->from[share->list[k]];
-        if (at->now_ns - l->missed_ns > dkv_ns_of_ms(DKV_LEASE_MS)) l->misses = 0;
-        if (!l->misses++) l->missed_ns = at->now_ns;
-        if (l->misses < MISSES_MIN || at->now_ns < l->again_ns) continue;
-        l->misses = 0;
+        if (at->now_ns - l->read_ns > dkv_ns_of_ms(DKV_LEASE_MS)) l->reads = 0;
+        if (!l->reads++) l->read_ns = at->now_ns;
+        if (l->reads < READS_MIN || at->now_ns < l->again_ns) continue;
+        l->reads = 0;
         l->again_ns = at->now_ns + dkv_ns_of_ms(AGAIN_MS);
         ask(replica, at, share->list[k], NULL);
     }
@@ -141,9 +142,9 @@ static void compare(dkv_replica *replica, const dkv_moment *at, int64_t share) {
     }
 }
 
-/* ---- misses ---- */
+/* ---- reads ---- */
 
-/* Asserts what a miss that this node answers alone needs from each other replica. */
+/* Asserts what a read that this node answers alone needs from each other replica. */
 static void assert_leases(const dkv_replica *replica, const dkv_moment *at, int64_t share) {
     const struct dkv_leases *leases = replica->coordinator->leases;
     const dkv_share *with = &replica->options.placement->shares.all[share];
@@ -164,33 +165,36 @@ bool dkv_leases_cover(dkv_replica *replica, const dkv_moment *at, uint64_t token
     int64_t share = dkv_shares_find(shares, token);
     if (share < 0 || !covers(replica, at, share)) return false;
     assert_leases(replica, at, share);
-    count_miss(replica, at, &shares->all[share]);
+    count_read(replica, at, &shares->all[share]);
     return true;
 }
 
-/* A value that was read from the disk may have been replaced meanwhile. */
-static bool is_miss(const dkv_replica *replica, const dkv_moment *at, dkv_key_hash hash,
-                    const dkv_fetched *answer) {
+static bool is_miss(const dkv_moment *at, const dkv_fetched *answer) {
     const dkv_record *record = &answer->record;
+    bool has_ended = record->expires_ms && dkv_end_ms(record->expires_ms) <= at->wall_ms;
+    return answer->err || record->kind != DKV_KIND_VALUE || has_ended;
+}
+
+/* A value that was read from the disk may have been replaced meanwhile. */
+static bool is_current(const dkv_replica *replica, dkv_key_hash hash, const dkv_fetched *answer) {
     dkv_store_entry newest = {0};
     if (answer->err && answer->err != DKV_ERR_NOT_FOUND) return false;
-    bool has_ended = record->expires_ms && dkv_end_ms(record->expires_ms) <= at->wall_ms;
-    if (!answer->err && record->kind == DKV_KIND_VALUE && !has_ended) return false;
     dkv_store_peek(replica->options.store, hash, &newest);
-    return dkv_version_cmp(newest.version, record->version) == 0;
+    return dkv_version_cmp(newest.version, answer->record.version) == 0;
 }
 
 bool dkv_leases_prove(dkv_replica *replica, const dkv_moment *at, dkv_key_hash hash,
-                      const dkv_fetched *answer) {
+                      const dkv_fetched *answer, bool is_fresh) {
     const dkv_shares *shares = &replica->options.placement->shares;
-    if (!is_miss(replica, at, hash, answer) || !may_hold(replica)) return false;
+    if (!is_fresh && !is_miss(at, answer)) return false;
+    if (!is_current(replica, hash, answer) || !may_hold(replica)) return false;
     if (dkv_leases_cover(replica, at, hash.token)) return true;
     int64_t share = dkv_shares_find(shares, hash.token);
     if (share < 0) return false;
     if ((!replica->coordinator->leases || has_jumped(replica->coordinator->leases, at)) &&
         !begin(replica, at))
         return false;
-    count_miss(replica, at, &shares->all[share]);
+    count_read(replica, at, &shares->all[share]);
     compare(replica, at, share);
     return false;
 }
@@ -252,6 +256,8 @@ void dkv_leases_message(dkv_replica *replica, const dkv_moment *at, dkv_link lin
         if (!DKV_PLANTED(TAKE_REVOKED))
             replica->coordinator->leases->from[peer].void_id = replica->last_id;
     }
+    if (dkv_has(replica->options.features->level, DKV_FEATURE_FRESH_READS))
+        dkv_heal_note_outrun(replica->heal, at);
     dkv_message reply = {.kind = DKV_MSG_REVOKE_REPLY, .id = message->id};
     at->effects->send(at->effects->user, link, &reply);
 }

@@ -1,14 +1,14 @@
-/* Leases, with which a replica answers a *miss* alone: a get at level ONE of a key that it lacks,
- * or has as a tombstone or an expired value. Without them it may have missed a write at QUORUM or
- * ONE, so the read asks all other replicas (read.c).
+/* Leases, with which a replica answers two kinds of *reads* alone: a fresh get (read_fresh.c), and
+ * a *miss*, which is any get at level ONE of a key that it lacks, or has as a tombstone or an
+ * expired value. Without them it may have missed a write at QUORUM or ONE, and must ask the others.
  *
- * A lease is the promise of a *grantor* to a *holder*: "for a while, I confirm no value of your
+ * A lease is the promise of a *grantor* to a *holder*: "for a while, I confirm no write of your
  * keys that you do not have". Only the replicas of a key coordinate writes that can be confirmed
  * without one of them, because a relay needs all (relay.h, rule 4). So the leases of the other
  * replicas cover future writes, and a comparison of digests covers earlier ones.
  *
  * The holder:
- * 1. It asks a peer for a lease after some misses of keys that both hold, and only further misses
+ * 1. It asks a peer for a lease after some reads of keys that both hold, and only further reads
  *    renew the lease. There is no timer, so an idle node sends nothing.
  * 2. A lease lasts DKV_LEASE_MS from the question, however late the answer comes.
  * 3. Each grant names a *term*. With leases from all other replicas of a share, the holder asks
@@ -25,21 +25,30 @@
  *    clock gains on it.
  *
  * The grantor:
- * 9. A write of a value that has reached its level *waits* until each holder among its replicas
+ * 9. A write that has reached its level *waits* until each holder among its replicas
  *    has confirmed it too, has answered REVOKE, or DKV_GRANT_MS have passed since its last grant.
- *    Deletions do not wait: they make no NOT_FOUND wrong.
+ *    That includes deletions, locks and seals.
  * 10. It begins a new term for each replica without which a write goes on.
- * 11. It revokes a lease when the holder has failed, or has delayed a write by DKV_REVOKE_MS. Then
- *     it grants none for a pause, so a slow or dead replica delays writes only once. The pause
- *     doubles if this happens again soon.
+ * 11. It revokes a lease when the holder has failed, is suspected, or is *slow*: it has delayed
+ *     writes by DKV_REVOKE_MS in all, without confirming one in time between them. A confirmation
+ *     is in time if the write takes at most three times as long because of it, so a busy cluster
+ *     has no slow replica. Then it grants no lease for a *pause*, which doubles if this happens
+ *     again soon. A slow replica ends its pause by confirming a write in time.
  * 12. It forgets its grants in a restart. So after a start it acts as if it had just granted a
  *     lease to every member, except those that vouch for the first run of its first store.
  * 13. When a change of the cluster begins, holders may not know the new map, and have no lease from
  *     the new replicas. So until the step has settled (node/steps.c), a replica that reads do not
  *     ask forwards the writes that could be confirmed without a holder.
- * 14. The messages need feature level 2.
+ * 14. The messages need feature level 2. Fresh gets need level 5, because earlier releases confirm
+ *     deletions without holders. None of their leases is left then: the level comes with a new map.
  *
- * Invariant: while a node may answer alone, it has every confirmed value of the share, or a newer
+ * Other gets and listings use no leases, and rely on `awaits_all`:
+ * 15. Such a write also waits for replicas without a lease, up to DKV_AWAITS_MS, except suspects.
+ * 16. With `awaits_briefly`, it waits for each only until rule 11 finds it slow, and not during its
+ *     pause. That replica gets REVOKE even without a lease, and then doubts its own copies
+ *     (heal/catch_up.c). Unless it is suspected, writes give it DKV_WARN_MS to answer.
+ *
+ * Invariant: while a node may answer alone, it has every confirmed write of the share, or a newer
  * record. Proof: look at the moment when the coordinator let the write go on (rule 9). Either the
  * node had the record, and rule 4 covers its loss. Or it held no lease from the coordinator, so its
  * present term began later. Then it has compared its digest with those of all replicas since, and
@@ -48,34 +57,37 @@
  * Assumption: no monotonic clock runs a tenth faster than another one. The time of an event must be
  * read after its request or message has arrived.
  *
- * Values that are not confirmed are not covered. Neither is a holder that was declared lost while
+ * Writes that are not confirmed are not covered. Neither is a holder that was declared lost while
  * it runs, for the rest of its leases. */
 #ifndef DKV_COORDINATOR_LEASES_H
 #define DKV_COORDINATOR_LEASES_H
 
 #include "replica/replica.h"
 
-#define DKV_LEASE_MS 500u
-#define DKV_GRANT_MS 550u
-#define DKV_REVOKE_MS 10u
+#define DKV_LEASE_MS 300u
+#define DKV_GRANT_MS 330u
+#define DKV_GRANT_FORMER_MS 550u /* below feature level 5: earlier releases hold leases longer */
+#define DKV_GRACE_MS 5u /* a confirmation that follows the level so soon is always in time */
+#define DKV_REVOKE_MS 200u
+#define DKV_WARN_MS 100u
 
 struct request;
 struct write_request;
 
 /* ---- leases.c: the holder ---- */
 
-/* Ends all leases of this node. It needs no memory for them until the next miss. */
+/* Ends all leases of this node. It needs no memory for them until the next read. */
 void dkv_leases_drop(dkv_replica *replica);
 
-/* Whether this node may answer a miss of `token` alone. If so, the miss counts for rule 1. */
+/* Whether this node may answer a read of `token` alone. If so, the read counts for rule 1. */
 bool dkv_leases_cover(dkv_replica *replica, const dkv_moment *at, uint64_t token);
 
 /* This node is the only replica that a read has asked, and has this answer. Returns true if the
- * answer is a miss that needs no other replica. Every miss counts for rule 1. */
+ * answer needs no other replica. Every miss and every fresh get counts for rule 1. */
 bool dkv_leases_prove(dkv_replica *replica, const dkv_moment *at, dkv_key_hash hash,
-                      const dkv_fetched *answer);
+                      const dkv_fetched *answer, bool is_fresh);
 
-/* The own store lacks a value at `token` that is about to be confirmed (rule 7). */
+/* The own store lacks a write at `token` that is about to be confirmed (rule 7). */
 void dkv_leases_note_lack(dkv_replica *replica, uint64_t token);
 
 /* LEASE_REPLY or REVOKE. */
@@ -90,11 +102,24 @@ int dkv_grants_adopt(dkv_replica *replica);
 /* The node begins to coordinate writes (rule 12). */
 void dkv_grants_begin(dkv_replica *replica, const dkv_moment *at);
 
+/* The write has reached its level, or would have if its round were no offer (offer.h). The
+ * remaining replicas are measured from now on (rule 11). Otherwise dkv_grants_hold_up calls it. */
+void dkv_grants_measure(dkv_replica *replica, const dkv_moment *at, struct write_request *w,
+                        const struct request *sent);
+
 /* The write `w` has reached its level, with the progress in `sent`: its own request, or its round.
- * Returns true if it has to wait (rule 9). Then its timer is set, and `w->held_ns` is not 0; call
- * this again at the timer, and after each answer. */
+ * Returns true if it has to wait (rules 9, 15 and 16). Then its timer is set, and `w->held_ns` is
+ * not 0; call this again at the timer, and after each answer. After its deadline, only leases hold
+ * it up. */
 bool dkv_grants_hold_up(dkv_replica *replica, const dkv_moment *at, struct write_request *w,
                         const struct request *sent);
+
+/* Whether the member is in the pause of a slow replica, or suspected (rule 11). */
+bool dkv_grants_is_slow(const dkv_replica *replica, const dkv_moment *at, uint16_t member);
+
+/* The same for any other replica of the request. */
+bool dkv_grants_any_is_slow(const dkv_replica *replica, const dkv_moment *at,
+                            const struct request *r);
 
 /* Whether this node is a replica of the write, but must not coordinate it (rule 13). */
 bool dkv_grants_are_elsewhere(const dkv_replica *replica, const struct write_request *w);

@@ -238,6 +238,7 @@ static void seal(dkv_replica *replica, const dkv_moment *at, doubt *d, uint32_t 
                          .level = dkv_request_level(&d->kept.asked),
                          .timeout_ms = left_ms,
                          .awaits_all = d->kept.asked.awaits_all,
+                         .awaits_briefly = d->kept.asked.awaits_briefly,
                          .database = d->kept.asked.database,
                          .key = d->kept.asked.key};
     if (is_transaction(d)) {

@@ -22,6 +22,10 @@ void dkv_read_peer_changed(dkv_replica *replica, const dkv_moment *at, read_requ
 
 void dkv_read_proceed_many(dkv_replica *replica, const dkv_moment *at, read_request *q);
 
+/* ---- read_fresh.c ---- */
+
+void dkv_read_proceed_fresh(dkv_replica *replica, const dkv_moment *at, read_request *q);
+
 /* ---- read_steps.c ---- */
 
 void dkv_read_del(read_request *q);
@@ -38,7 +42,8 @@ static inline bool dkv_read_has_found_value(const read_request *q) {
     return dkv_read_has_found(q) && q->kind == DKV_KIND_VALUE && !q->has_expired;
 }
 
-/* Asks replica `i` for its record. A peer leaves out the value unless `with_value` is set. */
+/* Asks replica `i` for its record. A peer leaves out the value unless `with_value` is set, and so
+ * does the own store for a fresh get. */
 void dkv_read_ask(dkv_replica *replica, const dkv_moment *at, read_request *q, unsigned i,
                   bool with_value);
 

@@ -1,5 +1,6 @@
 /* One client's get. coordinator.h has the rules. This file contains level ONE and the events of all
- * levels, read_many.c contains QUORUM and ALL, and read_steps.c what they share.
+ * levels, read_many.c contains QUORUM and ALL, read_fresh.c fresh gets, and read_steps.c what they
+ * share.
  *
  * Each answer changes the `progress` of its replica. Then `proceed` asks more replicas, waits, or
  * ends the read. The phases, and the functions that change them:
@@ -93,6 +94,8 @@ static void proceed(dkv_replica *replica, const dkv_moment *at, read_request *q)
         unsigned useless = DKV_SET(FAILED) | DKV_SET(NOT_IN_SYNC);
         if (dkv_replica_count(&q->r, useless)) ask_all(replica, at, q);
         dkv_read_proceed_many(replica, at, q);
+    } else if (q->asked.is_fresh) {
+        dkv_read_proceed_fresh(replica, at, q);
     } else {
         proceed_one(replica, at, q);
     }
@@ -104,13 +107,23 @@ static bool comes_first(const dkv_placement *placement, uint64_t token, bool fai
     return dkv_placement_own_place(placement, token) < n;
 }
 
-/* The own store has no living value, but a record with this version, or none. */
+static bool may_answer_alone(dkv_replica *replica, const dkv_moment *at, const dkv_request *asked,
+                             uint64_t token) {
+    if (asked->is_fresh && !DKV_PLANTED(HIT_WITHOUT_LEASE))
+        return dkv_leases_cover(replica, at, token);
+    return comes_first(replica->options.placement, token, asked->failover) &&
+           !dkv_heal_is_behind(replica->heal, at, token);
+}
+
+/* The own store has no living value, but a record with this version, or none. A fresh get has
+ * checked the leases already. */
 static bool miss_at_once(dkv_replica *replica, const dkv_moment *at, reply_to to, uint64_t token,
-                         dkv_version version) {
-    if (!dkv_leases_cover(replica, at, token)) return false;
+                         dkv_version version, bool is_fresh) {
+    if (!is_fresh && !dkv_leases_cover(replica, at, token)) return false;
     dkv_clock_observe(&replica->clock, at->wall_ms, version.hlc);
     dkv_reply reply = {.err = DKV_ERR_NOT_FOUND,
                        .detail = dkv_slice_of(dkv_err_sentence(DKV_ERR_NOT_FOUND)),
+                       .is_fresh = is_fresh,
                        .watch.version = version};
     replica->counts.misses_alone++;
     dkv_replica_reply(replica, at, to, DKV_OP_GET, &reply);
@@ -127,21 +140,21 @@ bool dkv_read_at_once(dkv_replica *replica, const dkv_moment *at, reply_to to,
     dkv_record record;
     bool asks_one = asked->op == DKV_OP_GET && !asked->condition && asked->level <= DKV_LEVEL_ONE;
     if (!asks_one || placement->former || dkv_replica_may_be_lost(replica)) return false;
-    if (!comes_first(placement, hash.token, asked->failover)) return false;
-    if (dkv_heal_is_behind(replica->heal, at, hash.token)) return false;
+    if (!may_answer_alone(replica, at, asked, hash.token)) return false;
     if (!dkv_store_find(replica->options.store, asked->key, hash, &record) ||
         record.kind != DKV_KIND_VALUE) {
         dkv_store_entry entry = {.kind = DKV_KIND_TOMBSTONE};
         dkv_store_peek(replica->options.store, hash, &entry);
         return entry.kind == DKV_KIND_TOMBSTONE &&
-               miss_at_once(replica, at, to, hash.token, entry.version);
+               miss_at_once(replica, at, to, hash.token, entry.version, asked->is_fresh);
     }
     if (dkv_type_is_lock(record.type)) return false;
     dkv_replica_note_end(replica, at, &record);
     bool may_be_gone = dkv_horizon_is_old(replica, hash.token, record.version);
     if (may_be_gone && !dkv_trust_proves_absence(trust, hash.token)) return false;
     life found = dkv_replica_life(replica, at, at->now_ns, INT64_MAX, record.expires_ms);
-    if (found == EXPIRED) return miss_at_once(replica, at, to, hash.token, record.version);
+    if (found == EXPIRED)
+        return miss_at_once(replica, at, to, hash.token, record.version, asked->is_fresh);
     if (found != LIVES) return false;
     dkv_clock_observe(&replica->clock, at->wall_ms, record.version.hlc);
     dkv_reply reply = {
@@ -149,6 +162,7 @@ bool dkv_read_at_once(dkv_replica *replica, const dkv_moment *at, reply_to to,
         .value = record.value,
         .type = record.type,
         .expires_ms = record.expires_ms,
+        .is_fresh = asked->is_fresh,
         .holding = {1, {dkv_slice_of(placement->map->members[self].id)}},
     };
     dkv_read_reply(replica, at, to, asked->any_type, &reply);
@@ -263,7 +277,11 @@ void dkv_read_peer_changed(dkv_replica *replica, const dkv_moment *at, read_requ
                            uint16_t peer) {
     int i = dkv_replica_place(&q->r, peer);
     bool up = dkv_peers_reach(replica->options.peers, peer) == DKV_REACH_UP;
-    if (up && q->r.progress[i] == CONNECTING) {
+    bool is_lost = !up && q->r.progress[i] == ASKED;
+    if (q->asked.is_fresh && (is_lost || q->r.progress[i] == CONNECTING)) {
+        q->r.progress[i] = NOT_ASKED; /* it fails only if it is DOWN */
+        proceed(replica, at, q);
+    } else if (up && q->r.progress[i] == CONNECTING) {
         ask(replica, at, q, (unsigned)i);
     } else if (!up && (DKV_SET(q->r.progress[i]) & (PENDING | DKV_SET(REPAIRING)))) {
         q->r.progress[i] = FAILED;
@@ -282,7 +300,9 @@ static void read_due(dkv_replica *replica, const dkv_moment *at, task *t) {
     read_request *q = (read_request *)t;
     dkv_replica_set_timer(replica, &q->r, q->r.deadline_ns);
     if (at->now_ns >= q->r.deadline_ns) {
-        if (dkv_read_asks_many(q)) { /* without enough answers, any record may be too old */
+        bool is_fresh_miss = q->is_proved && !dkv_read_has_found_value(q);
+        /* Without enough answers, any record may be too old. */
+        if (dkv_read_asks_many(q) || (q->asked.is_fresh && !is_fresh_miss)) {
             dkv_read_fail(replica, at, q, DKV_ERR_DEADLINE,
                           "the deadline passed before enough replicas answered");
         } else {
@@ -290,7 +310,7 @@ static void read_due(dkv_replica *replica, const dkv_moment *at, task *t) {
         }
         return;
     }
-    if (q->waits) {
+    if (q->waits || (q->asked.is_fresh && !q->asks_again)) {
         q->waits = false;
         proceed(replica, at, q);
         return;

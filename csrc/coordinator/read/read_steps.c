@@ -49,6 +49,7 @@ static void cancel_fetches(dkv_replica *replica, const dkv_moment *at, const rea
     dkv_message cancel = {.kind = DKV_MSG_CANCEL, .id = q->r.task.id};
     for (unsigned i = 0; i < q->r.n && !dkv_read_asks_many(q); i++) {
         if (q->r.progress[i] != ASKED || dkv_replica_is_own(&q->r, i)) continue;
+        if (q->asked.is_fresh && !(q->fetched >> i & 1)) continue;
         dkv_peers_send(replica->options.peers, at, q->r.list[i], &cancel);
     }
 }
@@ -67,7 +68,7 @@ void dkv_read_let_decide(dkv_replica *replica, const dkv_moment *at, read_reques
     asked.condition = DKV_IF_ANY;
     asked.timeout_ms = left_ns > 0 ? (uint32_t)(left_ns / 1000000) + 1 : 1;
     asked.wait_ms = q->r.waits_until_ns ? asked.timeout_ms : 0;
-    asked.failover = false;
+    asked.failover = asked.is_fresh = false;
     /* A get for commands still has their fields, and these would count on the way of writes. */
     asked.ticket = asked.last_seen = (dkv_version){0};
     asked.begin_by_ms = 0;
@@ -104,6 +105,7 @@ static void reply_value(dkv_replica *replica, const dkv_moment *at, read_request
         .value = value,
         .type = q->type,
         .expires_ms = q->expires_ms,
+        .is_fresh = q->asked.is_fresh && (q->is_proved || q->is_final),
         .holding = dkv_replica_names(&q->r, DKV_SET(HAS)),
     };
     dkv_read_reply(replica, at, q->r.to, q->asked.any_type, &reply);
@@ -124,6 +126,8 @@ void dkv_read_fail(dkv_replica *replica, const dkv_moment *at, read_request *q, 
     if (err == DKV_ERR_DEADLINE) stuck = DKV_SET_ALL & ~ANSWERED;
     /* With NOT_FOUND, name the replicas that have not answered: they may hold the key. */
     if (err == DKV_ERR_NOT_FOUND) stuck = DKV_SET_ALL & ~(ANSWERED | DKV_SET(NOT_IN_SYNC));
+    /* dkv's client would wait for them a second time. */
+    if (err == DKV_ERR_NOT_FOUND && q->is_proved && !q->asked.trusts_one) stuck = 0;
     if (err == DKV_ERR_NOT_FOUND && q->is_final) {
         stuck = 0;
         replica->counts.misses_alone++;
@@ -137,6 +141,7 @@ void dkv_read_fail(dkv_replica *replica, const dkv_moment *at, read_request *q, 
     }
     dkv_reply reply = {.err = err, .missing = missing, .detail = dkv_slice_of(detail)};
     if (err == DKV_ERR_NOT_FOUND) reply.watch.version = q->version;
+    reply.is_fresh = err == DKV_ERR_NOT_FOUND && q->is_proved;
     reply.restarting = err == DKV_ERR_UNAVAILABLE && dkv_restart_prevents(replica, at, &q->r);
     dkv_kept_request kept = dkv_request_kept(&q->r, &q->asked);
     dkv_retry_or_reply(replica, at, &kept, (dkv_ended_try){.reply = &reply});
@@ -235,7 +240,9 @@ void dkv_read_note_error(read_request *q, unsigned i, int err) {
  * are compared if both are known. A store may have a tombstone instead of an expired value. */
 static bool contradicts(const read_request *q, const dkv_fetched *answer) {
     const dkv_record *record = &answer->record;
+    if (record->kind != q->kind && q->asked.is_fresh) return false; /* it may not know the end */
     if (record->kind != q->kind) return !record->expires_ms && !q->expires_ms;
+    if (q->asked.is_fresh && answer->version_only) return false;
     if (answer->len_bytes != q->len_bytes) return true;
     if (answer->version_only || !q->has_value) return false;
     return dkv_end_ms(record->expires_ms) != dkv_end_ms(q->expires_ms) || record->type != q->type ||
@@ -268,6 +275,12 @@ static progress progress_after(const read_request *q, const dkv_fetched *answer,
     return is_newest && (answer->durable || !dkv_read_asks_many(q)) ? HAS : HAS_OLDER;
 }
 
+/* Whether a get at level ONE may end with this answer, which has the newest record so far. */
+static bool is_enough(const read_request *q, const dkv_fetched *answer, bool is_first) {
+    if (!q->asked.is_fresh) return (is_first || q->may_be_old) && !answer->is_behind;
+    return !answer->version_only && (q->is_final || q->r.phase == READ_FETCHING);
+}
+
 bool dkv_read_note_record(dkv_replica *replica, const dkv_moment *at, read_request *q, unsigned i,
                           const dkv_fetched *answer) {
     bool doubts =
@@ -288,6 +301,8 @@ bool dkv_read_note_record(dkv_replica *replica, const dkv_moment *at, read_reque
                       "two replicas hold different records with the same version");
         return true;
     }
+    if (q->asked.is_fresh && !newer && answer->record.kind != q->kind)
+        newer = q->kind == DKV_KIND_VALUE; /* the value has expired */
     q->in_sync_answered |= answer->in_sync;
     if (newer > 0) note_newest(q, i, answer);
     if (newer > 0) q->is_doubtful = doubts;
@@ -296,9 +311,8 @@ bool dkv_read_note_record(dkv_replica *replica, const dkv_moment *at, read_reque
         q->expires_ms = answer->record.expires_ms;
         q->type = answer->record.type;
     }
-    bool confirms = is_same && q->may_be_old;
+    bool may_end = is_same && !doubts && is_enough(q, answer, newer > 0);
     if (newer > 0 || !answer->is_behind) q->may_be_old = answer->is_behind;
-    bool may_end = (newer > 0 || confirms) && !doubts && !answer->is_behind;
     if (may_end && !dkv_read_asks_many(q) && q->kind == DKV_KIND_VALUE) {
         life found = life_of(replica, at, q);
         q->has_expired = found == EXPIRED;
@@ -311,8 +325,9 @@ bool dkv_read_note_record(dkv_replica *replica, const dkv_moment *at, read_reque
     note_miss(q);
     q->r.progress[i] = (uint8_t)progress_after(q, answer, newer >= 0);
     if (newer < 0 || answer->version_only || q->has_value || q->has_expired) return false;
-    q->has_value = true;
     int err = dkv_replica_keep(replica, &q->value, answer->record.value);
+    q->has_value = !err;
+    if (q->asked.is_fresh && q->r.phase != READ_FETCHING) return false; /* it can fetch it again */
     if (err) dkv_read_fail(replica, at, q, err, TOO_MANY_VALUES);
     return err != DKV_OK;
 }
@@ -322,10 +337,12 @@ bool dkv_read_note_record(dkv_replica *replica, const dkv_moment *at, read_reque
 void dkv_read_prove(dkv_replica *replica, const dkv_moment *at, read_request *q,
                     const dkv_fetched *own) {
     q->is_final |= dkv_is_lost_for_good(replica, q->r.hash.token);
-    if (q->r.phase == READ_SEARCHING) q->is_final |= dkv_leases_prove(replica, at, q->r.hash, own);
+    if (q->r.phase == READ_SEARCHING)
+        q->is_final |= dkv_leases_prove(replica, at, q->r.hash, own, q->asked.is_fresh);
 }
 
-static void ask_own_store(dkv_replica *replica, const dkv_moment *at, read_request *q) {
+static void ask_own_store(dkv_replica *replica, const dkv_moment *at, read_request *q,
+                          bool with_value) {
     unsigned i = (unsigned)q->r.own_place;
     dkv_store_entry entry;
     bool in_sync = dkv_trust_proves_absence(replica->options.trust, q->r.hash.token);
@@ -333,12 +350,11 @@ static void ask_own_store(dkv_replica *replica, const dkv_moment *at, read_reque
     if (dkv_store_peek(replica->options.store, q->r.hash, &entry)) {
         dkv_read_prove(replica, at, q, &(dkv_fetched){.err = DKV_ERR_NOT_FOUND});
         dkv_read_note_absence(q, i, in_sync);
-    } else if (entry.kind == DKV_KIND_TOMBSTONE) {
+    } else if (entry.kind == DKV_KIND_TOMBSTONE || !with_value) {
         dkv_fetched answer = dkv_replica_fetched_entry(replica, q->r.hash, &entry);
         answer.in_sync = in_sync;
         dkv_read_prove(replica, at, q, &answer);
-        dkv_read_note_record(replica, at, q, i,
-                             &answer); /* a tombstone never ends the request here */
+        dkv_read_note_record(replica, at, q, i, &answer); /* no value, so the request goes on */
     } else {
         int err = dkv_store_read(replica->options.store, q->r.key, q->r.hash, q->r.task.id);
         q->r.progress[i] = err ? FAILED : ASKED;
@@ -355,6 +371,7 @@ static void ask_peer(dkv_replica *replica, const dkv_moment *at, read_request *q
         message.fetch.version_only = !with_value;
         message.fetch.is_first = q->r.phase == READ_SEARCHING &&
                                  dkv_has(replica->options.features->level, DKV_FEATURE_LEASES);
+        message.fetch.is_fresh = message.fetch.is_first && q->asked.is_fresh;
         dkv_peers_send(replica->options.peers, at, q->r.list[i], &message);
         q->value_asked |= with_value;
         q->r.progress[i] = ASKED;
@@ -367,7 +384,7 @@ static void ask_peer(dkv_replica *replica, const dkv_moment *at, read_request *q
 void dkv_read_ask(dkv_replica *replica, const dkv_moment *at, read_request *q, unsigned i,
                   bool with_value) {
     if (dkv_replica_is_own(&q->r, i)) {
-        ask_own_store(replica, at, q);
+        ask_own_store(replica, at, q, with_value || !q->asked.is_fresh);
     } else {
         ask_peer(replica, at, q, i, with_value);
     }

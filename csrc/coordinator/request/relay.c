@@ -52,6 +52,7 @@ bool dkv_relay_withdraws(write_request *w) {
     bool have_all = w->declined == (1u << w->r.n) - 1;
     if (!have_all && !(w->declined && DKV_PLANTED(WITHDRAW_EARLY))) return false;
     for (unsigned i = 0; i < w->r.n; i++) w->r.progress[i] = NOT_ASKED;
+    w->held_ns = w->in_time_ns = 0;
     w->declined = 0;
     w->version = (dkv_version){0};
     w->r.phase = WRITE_STARTING;
@@ -89,6 +90,7 @@ bool dkv_relay_hands_over(dkv_replica *replica, write_request *w) {
         if (w->r.progress[i] == FAILED) w->forwarding.missing |= (uint16_t)(1u << i);
         w->r.progress[i] = NOT_ASKED;
     }
+    w->held_ns = w->in_time_ns = 0;
     w->asked.version = w->version;
     w->asked.resent = w->was_relayed = true;
     w->asked.awaits_all = false; /* it has waited already */

@@ -25,6 +25,9 @@
  * 4. A relay confirms a write only if all replicas have it. If the level is reached, and the others
  *    have failed or are silent for DKV_AWAITS_MS, it forwards the write with its version to a
  *    replica that has confirmed it, like a client that has lost its coordinator.
+ *    With `awaits_briefly`, it gives up a slow replica as soon as a coordinator would, and relays
+ *    nothing during its pause. If the answers have already proved that no earlier write has a
+ *    later version, the forwarded write `is_ordered`, and every confirmation counts.
  *
  * A relay needs a link to each member. Forwarded writes need one from each member to each other
  * one, and a link costs some milliseconds of CPU time. So a hundred nodes without links cannot take

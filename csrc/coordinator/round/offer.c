@@ -2,6 +2,7 @@
 
 #include "base/err.h"
 #include "coordinator/edit/offer_checks.h"
+#include "coordinator/lease/leases.h"
 #include "coordinator/request/internal.h"
 #include "coordinator/request/restart.h"
 #include "coordinator/round/bases.h"
@@ -58,6 +59,7 @@ static bool may_offer_to(dkv_replica *replica, const dkv_moment *at, const uint1
             is_replica = true;
         } else if (dkv_restart_want(replica, at, list[i]) != DKV_REACH_UP ||
                    dkv_peers_is_avoided(peers, at, list[i]) ||
+                   dkv_grants_is_slow(replica, at, list[i]) ||
                    dkv_peers_write_err(peers, list[i])) {
             return false;
         }

@@ -15,9 +15,9 @@
  *    hints fetch the record from a replica that has it.
  * 5. Both sides must be in sync, and the time on their disks must cover the promise
  *    (replica/promises.h). So the first round in each step of that time is an ordinary one.
- * 6. A round makes no offer if it changes nothing, if N is not 3, if a replica is down, or while
- *    the key moves. Nor does it for ten seconds after a replica has been silent although it is up,
- *    as with a disk that hangs: an ordinary round can do without its answer.
+ * 6. A round makes no offer if it changes nothing, if N is not 3, if a replica is down or slow, or
+ * while the key moves. Nor does it for ten seconds after a replica has been silent although it is
+ * up, as with a disk that hangs: an ordinary round can do without its answer.
  * 7. `awaits_all` does not wait for the own sync, which comes last: two disks have the record, and
  *    this node has it in memory. So that sync may wait for others (store/append.h, rule 7). Only
  *    synced votes count towards the majority and the level.

@@ -20,12 +20,15 @@
 #include "heal/horizon.h"
 #include "store/pages.h"
 
+/* Which answers to a FETCH are final if this node holds leases; see dkv_message.fetch. */
+typedef enum proof { PROVES_NOTHING, PROVES_MISSES, PROVES_ALL } proof;
+
 typedef struct serve {
     task task; /* first: a task is cast to its serve */
     dkv_link link;
     uint64_t message_id;
     bool is_fetch;
-    bool is_first;  /* see dkv_message.fetch */
+    proof proves;
     bool sends_key; /* a fetch by hash: the peer does not know the key, so the answer contains it */
     dkv_key_hash hash;         /* FETCH only */
     dkv_version ballot;        /* the peer asks for this promise too; none: it does not */
@@ -91,10 +94,18 @@ static void reply_fetch_error(dkv_replica *replica, const dkv_moment *at, dkv_li
     reply_fetch(replica, at, link, message_id, hash, (dkv_fetched){.err = err});
 }
 
-/* Answers a read or a repair. `is_first`: see dkv_message.fetch. */
+static proof proof_for(const dkv_replica *replica, const dkv_message *message) {
+    if (!message->fetch.is_first) return PROVES_NOTHING;
+    if (!message->fetch.is_fresh) return PROVES_MISSES;
+    bool has_level = dkv_has(replica->options.features->level, DKV_FEATURE_FRESH_READS);
+    return has_level ? PROVES_ALL : PROVES_NOTHING;
+}
+
+/* Answers a read or a repair. */
 static void reply_read(dkv_replica *replica, const dkv_moment *at, dkv_link link,
-                       uint64_t message_id, dkv_key_hash hash, bool is_first, dkv_fetched fetched) {
-    fetched.is_final = is_first && dkv_leases_prove(replica, at, hash, &fetched);
+                       uint64_t message_id, dkv_key_hash hash, proof proves, dkv_fetched fetched) {
+    fetched.is_final =
+        proves && dkv_leases_prove(replica, at, hash, &fetched, proves == PROVES_ALL);
     reply_fetch(replica, at, link, message_id, hash, fetched);
 }
 
@@ -317,20 +328,20 @@ void dkv_serve_fetch(dkv_replica *replica, const dkv_moment *at, dkv_link link,
     }
     dkv_store_entry entry;
     if (dkv_store_peek(replica->options.store, hash, &entry)) {
-        reply_read(replica, at, link, message->id, hash, message->fetch.is_first,
+        reply_read(replica, at, link, message->id, hash, proof_for(replica, message),
                    (dkv_fetched){.err = DKV_ERR_NOT_FOUND});
         return;
     }
     bool is_short = entry.kind == DKV_KIND_TOMBSTONE || message->fetch.version_only;
     if (named && is_short) {
-        reply_read(replica, at, link, message->id, hash, message->fetch.is_first,
+        reply_read(replica, at, link, message->id, hash, proof_for(replica, message),
                    dkv_replica_fetched_entry(replica, hash, &entry));
         return;
     }
     serve *s = serve_new(replica, link, message->id, true);
     if (s) s->hash = hash;
     if (s) s->sends_key = !named;
-    if (s) s->is_first = message->fetch.is_first;
+    if (s) s->proves = proof_for(replica, message);
     int err = s ? dkv_store_read(replica->options.store, message->fetch.key, hash, s->task.id)
                 : DKV_ERR_BUSY;
     if (!err) return;
@@ -436,7 +447,7 @@ static void serve_stored(dkv_replica *replica, const dkv_moment *at, task *t,
             fetched.durable = is_same && entry.durable && done.is_vote;
             fetched.last_write = last_write_of(replica, done.hash, event->record.version);
         }
-        reply_read(replica, at, done.link, done.message_id, done.hash, done.is_first, fetched);
+        reply_read(replica, at, done.link, done.message_id, done.hash, done.proves, fetched);
     } else {
         reply_apply(replica, at, done.link, done.message_id, event->err, &done.applied);
     }

@@ -584,40 +584,37 @@ static void give_up(dkv_replica *replica, const dkv_moment *at, dkv_round *round
                 "read the key");
             continue;
         }
+        w->in_time_ns = 0;
         dkv_round_leave_to_later(round, w);
     }
 }
 
-/* Whether the update, which is applied, waits for the remaining votes. A replica whose disk hangs
- * delays it by DKV_AWAITS_MS. */
-static bool awaits_rest(dkv_replica *replica, const dkv_moment *at, const dkv_round *round,
-                        write_request *w) {
-    dkv_update *u = w->update;
-    bool is_owed = false;
-    for (unsigned i = 0; w->asked.awaits_all && i < round->r.n; i++) {
-        if (round->r.progress[i] != ASKED) continue;
-        is_owed |= dkv_replica_is_own(&round->r, i)
-                       ? !dkv_round_only_syncs(round)
-                       : !dkv_peers_is_suspected(replica->options.peers, at, round->r.list[i]);
+/* Replica `i` has answered an offer. If it has declined, or the own sync is put off, the majority
+ * waits for the third replica. That must not hide that this one is slow. */
+static void measure_offer(dkv_replica *replica, const dkv_moment *at, const dkv_round *round,
+                          int i) {
+    request seen = round->r;
+    seen.progress[seen.own_place] = seen.progress[i] = HAS;
+    for (write_request *w = round->first; w; w = w->update->next) {
+        if (!w->in_time_ns) dkv_grants_measure(replica, at, w, &seen);
     }
-    if (!is_owed) return false;
-    if (!u->is_decided)
-        dkv_replica_set_timer(replica, &w->r, at->now_ns + dkv_ns_of_ms(DKV_AWAITS_MS));
-    u->is_decided = true;
-    return true;
 }
 
-/* Whether the update, which has reached its level, waits for a replica that holds a lease. */
+/* Whether the update, which has reached its level, waits for further replicas (leases.h). */
 static bool is_held_up(dkv_replica *replica, const dkv_moment *at, const dkv_round *round,
                        write_request *w) {
-    if (!w->update->has_changed || w->update->is_decided) return false;
-    if (w->update->step == DKV_STEP_SEAL && DKV_PLANTED(SEAL_IN_LEASE)) return false;
-    return !DKV_PLANTED(DECIDE_IN_LEASE) && dkv_grants_hold_up(replica, at, w, &round->r);
+    if (!w->update->has_changed && !w->asked.awaits_all) return false;
+    request seen = round->r;
+    if (dkv_round_only_syncs(round)) seen.progress[seen.own_place] = HAS; /* offer.h, rule 7 */
+    return dkv_grants_hold_up(replica, at, w, &seen);
 }
 
 /* Nothing was written, so the updates run again, together with those that have come since. */
 static void withdraw(dkv_replica *replica, const dkv_moment *at, dkv_round *round) {
-    for (write_request *w = round->first; w; w = w->update->next) w->r.phase = WRITE_IN_ROUND;
+    for (write_request *w = round->first; w; w = w->update->next) {
+        w->r.phase = WRITE_IN_ROUND;
+        w->in_time_ns = 0;
+    }
     if (round->later) {
         *(round->last ? &round->last->update->next : &round->first) = round->later;
         round->last = round->latest;
@@ -652,7 +649,6 @@ static void settle(dkv_replica *replica, const dkv_moment *at, dkv_round *round)
         bool may_reach = dkv_round_reaches_level(&round->r, w, CONFIRMED | DKV_SET(ASKED));
         if (!dkv_round_reaches_level(&round->r, w, CONFIRMED) && may_reach) continue;
         if (may_reach && is_held_up(replica, at, round, w)) continue;
-        if (may_reach && awaits_rest(replica, at, round, w)) continue;
         dkv_round_take_out(w);
         if (may_reach || w->update->err) {
             dkv_round_answer_result(replica, at, w, round);
@@ -732,16 +728,13 @@ void dkv_update_begin(dkv_replica *replica, const dkv_moment *at, write_request 
 void dkv_update_timer(dkv_replica *replica, const dkv_moment *at, write_request *w) {
     dkv_round *round = w->update->round;
     bool has_voted = w->r.phase == WRITE_VOTED, is_held = w->held_ns;
-    if (is_held && at->now_ns < w->r.deadline_ns) {
+    if (is_held && at->now_ns >= w->held_ns + dkv_ns_of_ms(DKV_AWAITS_MS))
+        dkv_offers_pause(replica, at);
+    if (is_held && (at->now_ns < w->r.deadline_ns || !is_held_up(replica, at, round, w))) {
         settle(replica, at, round);
         return;
     }
     dkv_round_take_out(w);
-    if (w->update->is_decided) {
-        dkv_offers_pause(replica, at);
-        dkv_round_answer_result(replica, at, w, round);
-        return;
-    }
     dkv_round_answer(
         replica, at, w, round, DKV_ERR_DEADLINE,
         has_voted ? DKV_OUTCOME_UNKNOWN : DKV_OUTCOME_NOT_APPLIED,
@@ -771,6 +764,7 @@ static void round_answered(dkv_replica *replica, const dkv_moment *at, task *t, 
         bool was_open = round->offer == OFFER_OPEN && round->declined;
         round->is_outbid |= !err && message->apply_reply.held != DKV_HELD &&
                             dkv_version_is_ballot(message->apply_reply.newer);
+        if (round->offer == OFFER_OPEN) measure_offer(replica, at, round, i);
         if (!round->offer || dkv_offer_answered(replica, at, round, (unsigned)i, err)) {
             dkv_round_note_vote(round, (unsigned)i, err, message->apply_reply.held,
                                 !message->apply_reply.not_in_sync);

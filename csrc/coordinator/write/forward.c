@@ -159,6 +159,8 @@ static bool can_relay(dkv_replica *replica, const dkv_moment *at, write_request 
     bool is_crowded = dkv_relay_is_crowded(replica), waits = false;
     if (!dkv_relay_may(replica, w) || (!replica->ready && !is_crowded)) return false;
     if (replica->caches && dkv_caches_need_replica(replica, at, w->r.database)) return false;
+    if (w->asked.awaits_briefly && !is_crowded && dkv_grants_any_is_slow(replica, at, &w->r))
+        return false;
     if (is_crowded) dkv_peers_hurry(replica->options.peers, at);
     for (unsigned i = 0; i < w->r.n; i++) {
         progress state = dkv_write_check_replica(replica, at, w, i);

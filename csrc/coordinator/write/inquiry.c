@@ -4,11 +4,11 @@
  * a newer version (rules a to c of write.c). But that may take the answers of all replicas. If one
  * is missing, two writes that merely meet look like an earlier one from a clock that is ahead.
  *
- * So while a replica cannot take the write, or is not in sync, the coordinator first *inquires*.
- * Each write that was confirmed before this one began has reached one of the replicas that answer.
- * So a version that is later than all their answers is later than all those writes, and every
- * confirmation counts. (Attiya, Bar-Noy, Dolev, "Sharing memory robustly in message-passing
- * systems", JACM 1995.) This costs one more round trip, and no access to a disk.
+ * So while a replica cannot take the write, is slow or is not in sync, the coordinator first
+ * *inquires*. Each write that was confirmed before this one began has reached one of the replicas
+ * that answer. So a version that is later than all their answers is later than all those writes,
+ * and every confirmation counts. (Attiya, Bar-Noy, Dolev, "Sharing memory robustly in
+ * message-passing systems", JACM 1995.) This costs one more round trip, and no access to a disk.
  *
  * Rules:
  * a. As many replicas must answer as the level asks for. Those that are not in sync count only if
@@ -19,6 +19,7 @@
  * d. A replica that has a newer record must also tell whether a conditional write came between
  *    (dkv_promises_check). Builds for feature level 1 do not, so they are not asked. */
 #include "base/err.h"
+#include "coordinator/lease/leases.h"
 #include "coordinator/request/internal.h"
 #include "coordinator/write/internal.h"
 
@@ -36,7 +37,8 @@ static bool is_useful(const dkv_replica *replica, const dkv_moment *at, const wr
     if (q->needs == q->n || 2 * q->needs <= q->n || w->asked.copies || w->asked.resent)
         return false;
     if (dkv_replica_count_in(&w->r, q, DKV_SET(NOT_ASKED)) == q->n &&
-        at->now_ns >= replica->coordinator->unsure_ns) {
+        at->now_ns >= replica->coordinator->unsure_ns &&
+        (w->r.own_place < 0 || !dkv_grants_any_is_slow(replica, at, &w->r))) {
         return false;
     }
     for (unsigned i = 0; i < w->r.n; i++) {

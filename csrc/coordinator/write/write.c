@@ -18,12 +18,12 @@
  *     -> STARTING
  *   SENT, SENT_LATER         settle_as_relay: a replica has to confirm the write (relay.h)
  *     -> STARTING
- *   SENT, SENT_LATER         settle, when no lease holds the write up (leases.h)
- *     -> AWAITS                confirm: it is applied, but has `awaits_all`
+ *   SENT, SENT_LATER         settle
+ *     -> AWAITS                confirm: it is applied, but may have to wait (leases.h)
  *     -> LINGERING             linger: the client gets APPLIED, some replicas have not confirmed
  *     -> end                   APPLIED, or UNKNOWN if too few confirmations can come
  *     -> end                 write_due: UNKNOWN
- *   AWAITS                   confirm: the other live replicas have answered; write_due
+ *   AWAITS                   confirm: no replica holds it up any more; write_due
  *     -> LINGERING, end
  *   FORWARDED -> end         pass_on: the coordinator's reply; write_due: UNKNOWN
  *   LINGERING -> end         settle: all have confirmed or failed; write_due
@@ -77,7 +77,7 @@
  * (ask_majority).
  *
  * A plain SET of a Redis client has level QUORUM and `awaits_all`. It succeeds without one replica,
- * but its answer waits up to DKV_AWAITS_MS for all live ones, so that a get at level ONE finds it.
+ * but its answer waits for all that are not slow (leases.h), so that any get at level ONE finds it.
  * The answer names the others, and gets avoid these (read.c).
  *
  * A copy of an earlier write (from a backup) keeps the version of that write. It need not win, so
@@ -324,7 +324,7 @@ static void write_to_replicas(dkv_replica *replica, const dkv_moment *at, write_
     }
     dkv_version stored = stored_version(replica, w);
     if (dkv_version_cmp(w->inquiry.newest, stored) > 0) stored = w->inquiry.newest;
-    if (dkv_version_is_ballot(stored) && !w->asked.copies) {
+    if (dkv_version_is_ballot(stored) && !w->asked.copies && !w->asked.is_ordered) {
         join_updates(replica, at, w);
         return;
     }
@@ -377,7 +377,7 @@ static void write_to_replicas(dkv_replica *replica, const dkv_moment *at, write_
             return;
         }
     }
-    w->r.phase = w->asked.copies ? WRITE_SENT_LATER : WRITE_SENT;
+    w->r.phase = w->asked.copies || w->asked.is_ordered ? WRITE_SENT_LATER : WRITE_SENT;
     if (!takes && !w->asked.begin_by_ms) w->asked.begin_by_ms = at->wall_ms + DKV_BEGIN_MS;
     send_to_peers(replica, at, w, dkv_relay_is_tentative(replica, w));
     if (!is_chosen(w))
@@ -478,24 +478,22 @@ static unsigned needed_proof(const write_request *w) {
     return proof < q->needs ? proof : q->needs;
 }
 
-/* Whether a replica that is probably alive has not answered yet. */
-static bool expects_answer(const dkv_replica *replica, const dkv_moment *at,
-                           const write_request *w) {
-    for (unsigned i = 0; i < w->r.n; i++) {
-        if (w->r.progress[i] != ASKED) continue;
-        if (dkv_replica_is_own(&w->r, i)) return true;
-        if (!dkv_peers_is_suspected(replica->options.peers, at, w->r.list[i])) return true;
-    }
-    return false;
+/* A relay has done its waiting before. */
+static bool is_held_up(dkv_replica *replica, const dkv_moment *at, write_request *w) {
+    if (w->r.quotas[0].needs == w->r.quotas[0].n || dkv_relay_awaits(w)) return false;
+    return dkv_replica_reaches(&w->r, CONFIRMED) && dkv_grants_hold_up(replica, at, w, &w->r);
 }
 
 /* The write is applied. Tells the client, unless the answer has to wait. */
 static void confirm(dkv_replica *replica, const dkv_moment *at, write_request *w) {
-    if (!w->asked.awaits_all || !expects_answer(replica, at, w) || DKV_PLANTED(SET_AT_MAJORITY)) {
+    if (!is_held_up(replica, at, w)) {
         dkv_write_reply_and_end(replica, at, w, DKV_OK, DKV_OUTCOME_APPLIED, "");
-    } else if (w->r.phase != WRITE_AWAITS) {
+    } else if (at->now_ns < w->r.deadline_ns) {
         w->r.phase = WRITE_AWAITS;
-        dkv_replica_set_timer(replica, &w->r, at->now_ns + dkv_ns_of_ms(DKV_AWAITS_MS));
+    } else if (dkv_stall_extend(replica, at, w)) {
+        confirm(replica, at, w);
+    } else {
+        dkv_write_end_unknown(replica, at, w, DKV_ERR_DEADLINE);
     }
 }
 
@@ -537,13 +535,27 @@ static void end_confirmed(dkv_replica *replica, const dkv_moment *at, write_requ
 /* After the second version, every confirmation counts, unless a conditional write came between. */
 static bool is_proved(const write_request *w) {
     const quota *q = w->r.quotas;
-    return w->asked.copies || !w->met_ballot ||
+    return w->asked.copies || w->asked.is_ordered || !w->met_ballot ||
            dkv_replica_count_in(&w->r, q, DKV_SET(HAS)) >= needed_proof(w);
 }
 
-static bool is_held_up(dkv_replica *replica, const dkv_moment *at, write_request *w) {
-    if (w->r.quotas[0].needs == w->r.quotas[0].n || DKV_PLANTED(CONFIRM_IN_LEASE)) return false;
-    return dkv_replica_reaches(&w->r, CONFIRMED) && dkv_grants_hold_up(replica, at, w, &w->r);
+/* Whether a relay has the votes that rule (a) asks for. */
+static bool has_proof(const write_request *w) {
+    return dkv_replica_reaches(&w->r, DKV_SET(HAS));
+}
+
+/* Rule 4 of relay.h, for a write with `awaits_briefly`. */
+static void give_up_slow(dkv_replica *replica, const dkv_moment *at, write_request *w) {
+    request seen = w->r;
+    for (unsigned i = 0; i < seen.n; i++) {
+        if (w->declined >> i & 1) seen.progress[i] = HAS;
+    }
+    if (dkv_replica_reaches(&seen, DKV_SET(HAS)) && !dkv_relay_is_crowded(replica)) {
+        if (!dkv_grants_hold_up(replica, at, w, &seen)) dkv_relay_stop_waiting(w);
+    } else if (w->held_ns) {
+        w->held_ns = w->in_time_ns = 0;
+        await_answers(replica, at, w);
+    }
 }
 
 /* Rule 4 of relay.h. Returns false if the usual rules decide: all replicas have confirmed the
@@ -554,9 +566,11 @@ static bool settle_as_relay(dkv_replica *replica, const dkv_moment *at, write_re
         write_later(replica, at, w);
         return true;
     }
+    if (w->asked.awaits_briefly) give_up_slow(replica, at, w);
     if (dkv_relay_insists(w)) send_to_peers(replica, at, w, false);
     if (dkv_replica_count(&w->r, DKV_SET(ASKED))) return true;
     if (!dkv_replica_count(&w->r, DKV_SET(FAILED))) return false;
+    w->asked.is_ordered = w->asked.awaits_briefly && has_proof(w);
     if (dkv_relay_hands_over(replica, w)) {
         dkv_stall_extend(replica, at, w);
         attempt(replica, at, w);
@@ -585,8 +599,8 @@ static void settle(dkv_replica *replica, const dkv_moment *at, write_request *w)
     } else if (dkv_stall_resends(replica, at, w)) {
         resend(replica, at, w);
     } else if ((dkv_relay_awaits(w) && settle_as_relay(replica, at, w)) ||
-               is_held_up(replica, at, w)) {
-        return;
+               (!dkv_replica_count(&w->r, DKV_SET(ASKED)) && is_held_up(replica, at, w))) {
+        return; /* ask_majority may confirm the write too, and does not wait for leases */
     } else if (w->r.phase == WRITE_SENT) {
         settle_first_version(replica, at, w);
     } else if (dkv_replica_reaches(&w->r, CONFIRMED) && is_proved(w)) {
@@ -840,7 +854,7 @@ static void write_due(dkv_replica *replica, const dkv_moment *at, task *t) {
            "invariant 3");
     if (is_sent &&
         at->now_ns < w->r.deadline_ns) { /* it has waited for a lease or link, or as a relay */
-        if (dkv_relay_awaits(w) && !has_more_time) dkv_relay_stop_waiting(w);
+        if (dkv_relay_awaits(w) && !has_more_time && !w->held_ns) dkv_relay_stop_waiting(w);
         await_answers(replica, at, w);
         settle(replica, at, w);
         return;
@@ -849,16 +863,14 @@ static void write_due(dkv_replica *replica, const dkv_moment *at, task *t) {
     case WRITE_STARTING: attempt(replica, at, w); break;
     case WRITE_SENT:
         if (is_applied_at_deadline(w)) {
-            dkv_write_reply_and_end(replica, at, w, DKV_OK, DKV_OUTCOME_APPLIED, "");
+            confirm(replica, at, w);
             break;
         }
         dkv_write_end_unknown(replica, at, w, DKV_ERR_DEADLINE);
         break;
     case WRITE_SENT_LATER:
     case WRITE_FORWARDED: dkv_write_end_unknown(replica, at, w, DKV_ERR_DEADLINE); break;
-    case WRITE_AWAITS:
-        dkv_write_reply_and_end(replica, at, w, DKV_OK, DKV_OUTCOME_APPLIED, "");
-        break;
+    case WRITE_AWAITS: confirm(replica, at, w); break;
     case WRITE_LINGERING: dkv_write_finish(replica, w); break;
     case WRITE_IN_ROUND:
     case WRITE_VOTED: dkv_update_timer(replica, at, w); break;

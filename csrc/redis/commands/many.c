@@ -300,7 +300,7 @@ static void answer_success(session *s) {
     dkv_redis_many_end(s);
 }
 
-/* The transaction finds that it is too large, and becomes heavy (requests.c). */
+/* The transaction is heavy from the start, because a light one would need a majority. */
 static void get_as_transaction(session *s) {
     many *m = s->many;
     memmove(m->args + 1, m->args, m->n_args * sizeof *m->args); /* there is room */
@@ -310,7 +310,7 @@ static void get_as_transaction(session *s) {
     dkv_redis_batch *batch = dkv_redis_batch_new(s, (dkv_slice){0});
     if (batch) dkv_redis_batch_add(s, batch, &mget);
     dkv_redis_many_end(s);
-    if (batch) batch->is_transaction = true;
+    if (batch) batch->is_transaction = batch->is_heavy = true;
     dkv_redis_send_batch(s, batch, DKV_REDIS_ANSWERS, 1);
 }
 

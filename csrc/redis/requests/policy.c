@@ -63,7 +63,15 @@ static void choose_replicas(dkv_redis_policy *policy, uint8_t feature_level, int
         request->level = DKV_LEVEL_QUORUM;
         request->awaits_all = true;
     }
-    request->trusts_one = request->op == DKV_OP_QUERY && request->level == DKV_LEVEL_ONE;
+    request->awaits_briefly = request->awaits_all;
+    if (request->op == DKV_OP_TRANSACTION) { /* the session knows whether it is like a get */
+        request->trusts_one &= policy->read_level <= DKV_LEVEL_ONE;
+        return;
+    }
+    request->trusts_one = (request->op == DKV_OP_GET && request->level <= DKV_LEVEL_ONE) ||
+                          (request->op == DKV_OP_QUERY && request->level == DKV_LEVEL_ONE);
+    request->is_fresh =
+        request->trusts_one && !DKV_PLANTED(TRACK_AT_ONE) && !DKV_PLANTED(LOCAL_AFTER_WATCH);
 }
 
 static void choose_coordinator(dkv_request *request) {

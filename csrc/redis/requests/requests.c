@@ -17,16 +17,25 @@
 
 typedef dkv_redis_session session;
 
+static bool all_trust_one(dkv_slice commands) {
+    while (commands.len) {
+        const dkv_command *row = dkv_command_find(dkv_commands_skip(&commands));
+        if (!row || !row->trusts_one) return false;
+    }
+    return true;
+}
+
 /* Whether the request has only commands that one replica may answer, as it does a get. Programs
  * written for release 0.1.0 rely on that while two of three replicas are down. */
 static bool is_like_get(const session *s, const dkv_request *request) {
-    bool is_like = request->op == DKV_OP_QUERY && request->commands.len && !request->watch.since;
-    if (s->redis->policy.trusts_one && !s->pop) return is_like;
-    for (dkv_slice left = request->commands; is_like && left.len;) {
-        const dkv_command *row = dkv_command_find(dkv_commands_skip(&left));
-        is_like = row && row->trusts_one;
-    }
-    return is_like;
+    if (request->op != DKV_OP_QUERY || !request->commands.len || request->watch.since) return false;
+    return (s->redis->policy.trusts_one && !s->pop) || all_trust_one(request->commands);
+}
+
+/* The same for a GET or MGET that has become a transaction only because its values are long. */
+static bool is_long_get(const session *s, const dkv_request *request) {
+    return request->weight == DKV_WEIGHT_HEAVY && !s->exec && !s->watch.n && !s->tracker.mode &&
+           all_trust_one(request->commands);
 }
 
 /* A client that reconnects keeps its user, its host and its name, but not its port. */
@@ -45,6 +54,7 @@ static bool submit_as_it_is(session *s, uint64_t id, dkv_request *request) {
     if (is_watching && request->op == DKV_OP_GET) request->level = DKV_LEVEL_QUORUM;
     if ((!is_watching || DKV_PLANTED(LOCAL_AFTER_WATCH)) && is_like_get(s, request))
         request->level = DKV_LEVEL_ONE;
+    request->trusts_one = is_long_get(s, request);
     if (s->tracker.mode) dkv_redis_tracking_submit(s, id, request);
     request->last_seen = s->last_seen;
     request->is_unanswered = s->replies != DKV_REDIS_REPLIES_ON;
