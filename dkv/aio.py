@@ -156,7 +156,7 @@ def connect(
     seeds: "str | Iterable[str] | Cluster | None" = None,
     *,
     write: Level = "all",
-    read: Level = "one",
+    read: Level | None = None,
     timeout: Seconds = 5.0,
     tls: Tls | None = None,
     user: str | None = None,

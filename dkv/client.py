@@ -23,7 +23,7 @@ from dkv._client.calls import KEY_TEXT_MAX as KEY_TEXT_MAX
 from dkv._client.calls import Default as Default
 from dkv._client.calls import Items as Items
 from dkv._client.calls import Level as Level
-from dkv._client.calls import level_number
+from dkv._client.calls import level_number, read_level
 from dkv._client.drivers import BLOCKING
 from dkv._client.values import Value as Value
 from dkv._closing import Closing
@@ -46,7 +46,7 @@ def connect(
     seeds: "str | Iterable[str] | Cluster | None" = None,
     *,
     write: Level = "all",
-    read: Level = "one",
+    read: Level | None = None,
     timeout: Seconds = 5.0,
     tls: Tls | None = None,
     user: str | None = None,
@@ -71,8 +71,10 @@ def connect(
 
     `write`, `read` and `timeout` (seconds, up to 60) are the defaults for all calls of this client.
     With `write="quorum"`, puts succeed while fewer than half of a key's replicas are down.
+    Unless you name a `read` level, gets then still see every confirmed write, and settle for one
+    replica's copy only if no other replica is left. With other writes, the default is "one".
 
-        client = dkv.connect(write="quorum", read="quorum", timeout=2)
+        client = dkv.connect(write="quorum", timeout=2)
 
     `tls` encrypts the connections. It names a directory that `dkv certificates` has made, or the
     files: {"certificate": ..., "key": ..., "authority": ...}. Default: the directory that the
@@ -144,7 +146,7 @@ class Client(Admin, Closing, display.Tabular):
         seeds: str | Iterable[str],
         *,
         write: Level = "all",
-        read: Level = "one",
+        read: Level | None = None,
         timeout: Seconds = 5.0,
         tls: Tls | None = None,
         user: str | None = None,
@@ -152,7 +154,7 @@ class Client(Admin, Closing, display.Tabular):
         database: int | None = None,
     ) -> None:
         self._write = level_number(write)
-        self._read = level_number(read)
+        self._read = read_level(read, write)
         joined, files, login, self._database = addresses.target(
             seeds, tls, user, password, database
         )

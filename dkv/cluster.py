@@ -303,7 +303,7 @@ class Cluster(Faults, Closing, display.Tabular):
         self,
         *,
         write: "Level" = "all",
-        read: "Level" = "one",
+        read: "Level | None" = None,
         timeout: Seconds = 5.0,
         **options: Any,
     ) -> "Client":

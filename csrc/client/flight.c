@@ -17,6 +17,9 @@
  * node has missed, so the read goes on to those replicas. If none of them has the key, it does not
  * exist; the read does not wait for silent ones.
  *
+ * A node that is cut off refuses a fresh get. Only if all other replicas fail too, or are silent
+ * for ALONE_NS, is it asked again for its own copy.
+ *
  * A write is sent to one coordinator. While it has not been sent (no connection, or a full one
  * whose node is silent), the client may choose another replica. After that, model/tries.h decides
  * whether the write is sent again, and to which node. A write on which a majority decides also
@@ -42,6 +45,7 @@
 /* Longest text before and after the list of reasons. */
 #define FRAME_READ_MAX 32u
 #define FRAME_WRITE_MAX 128u
+#define ALONE_NS 500000000LL
 #define LOOK_NS 5000000LL /* how often an operation looks whether a later map has come */
 
 static bool is_read(const flight *f) {
@@ -277,6 +281,22 @@ static bool begin_pause(dkv_client *client, flight *f, int64_t now_ns) {
     return f->pauses;
 }
 
+/* All replicas were tried. Returns true if a fresh get goes on as a plain one. */
+static bool settle_for_one(flight *f, int64_t now_ns) {
+    unsigned in_flight = 0;
+    if (!f->op->request.is_fresh || f->trusts_one) return false;
+    if (!f->from_node || f->err != DKV_ERR_UNAVAILABLE) return false;
+    for (unsigned i = 0; i < f->n_replicas; i++) {
+        if (!f->attempts[i].target) continue;
+        if (now_ns - f->attempts[i].since_ns < ALONE_NS) return false;
+        in_flight |= 1u << i;
+    }
+    f->trusts_one = true;
+    f->tried = (uint8_t)in_flight;
+    forget_failures(f);
+    return true;
+}
+
 /* Sends the operation to the next replica. If there is none, the operation waits for the attempts
  * in flight, or fails if there are none. */
 static void try_next(dkv_client *client, flight *f, int64_t now_ns) {
@@ -295,6 +315,10 @@ static void try_next(dkv_client *client, flight *f, int64_t now_ns) {
             return;
         }
         note_failure(f, t, err, t->why, false);
+    }
+    if (settle_for_one(f, now_ns)) {
+        try_next(client, f, now_ns);
+        return;
     }
     if (f->n_in_flight > 0) {
         set_timer(client, f, now_ns + client->hedge_ns);
@@ -585,7 +609,7 @@ static void advance_read(dkv_client *client, flight *f, int64_t now_ns) {
     attempt *a = &f->attempts[f->latest];
     if (a->target) sample(a, now_ns - a->since_ns);
     bool has_next = choose(f, now_ns) >= 0;
-    if (has_next && (!a->target || may_try_next(client, a, now_ns))) {
+    if (has_next ? !a->target || may_try_next(client, a, now_ns) : settle_for_one(f, now_ns)) {
         try_next(client, f, now_ns);
         return;
     }

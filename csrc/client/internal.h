@@ -117,6 +117,7 @@ struct flight {
     int err;             /* the failure to report if no replica succeeds */
     bool from_node;      /* `err` came from a node, which says more than a broken connection */
     bool refused;        /* a node could not reach enough replicas; `op` has its answer */
+    bool trusts_one;     /* no node can answer its fresh get, so it is sent as a plain one */
     bool absent;         /* a replica answered NOT_FOUND, but could not ask all others */
     dkv_phrases reasons; /* why replicas failed; text in op->detail */
     uint8_t tried;       /* bit i: replica i has been tried */

@@ -327,6 +327,7 @@ static void notice_suspend(dkv_client *client) {
 static int encode(dkv_client *client, const attempt *a, int64_t now_ns) {
     dkv_request request = a->flight->op->request;
     request.timeout_ms = left_ms(a->flight, now_ns);
+    request.is_fresh &= !a->flight->trusts_one;
     request.failover = !dkv_op_writes(request.op) && a != a->flight->attempts;
     if (dkv_op_writes(request.op)) {
         dkv_tries_prepare(&a->flight->tries, &client->writer, &client->loan, &request, now_ns);

@@ -260,8 +260,8 @@ static PyObject *turns_start(PyObject *object, PyObject *const *args, Py_ssize_t
     }
     PyObject *value = args[2] == Py_None ? NULL : args[2];
     dkv_request request = {.op = (dkv_op)PyLong_AsUnsignedLong(args[0]),
-                           .level = (dkv_level)PyLong_AsUnsignedLong(args[3]),
                            .timeout_ms = (uint32_t)PyLong_AsUnsignedLong(args[4])};
+    dkv_net_set_level(&request, PyLong_AsUnsignedLong(args[3]));
     dkv_net_form form = (dkv_net_form)PyLong_AsUnsignedLong(args[5]);
     bool is_put = request.op == DKV_OP_PUT;
     request.any_type = request.any_size = dkv_net_takes_any_type(form);
@@ -378,7 +378,8 @@ static PyObject *turns_start_many(PyObject *object, PyObject *args) {
         return NULL;
     }
     if (is_closed(self)) return NULL;
-    dkv_request request = {.op = (dkv_op)op, .level = (dkv_level)level, .timeout_ms = timeout_ms};
+    dkv_request request = {.op = (dkv_op)op, .timeout_ms = timeout_ms};
+    dkv_net_set_level(&request, level);
     call *c = call_new(self, (size_t)n);
     if (!c) return NULL;
     c->is_list = true;

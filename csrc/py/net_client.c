@@ -150,7 +150,8 @@ static PyObject *run_key(PyObject *object, PyObject *args, dkv_op kind, dkv_net_
     if (!PyArg_ParseTuple(args, "OII", &key, &level, &timeout_ms)) return NULL;
     dkv_py_bytes pin;
     if (dkv_py_bytes_get(&dkv_net_state_of(object)->errors, key, "a key", &pin)) return NULL;
-    dkv_client_op op = {.request = {.op = kind, .level = (dkv_level)level}};
+    dkv_client_op op = {.request = {.op = kind}};
+    dkv_net_set_level(&op.request, level);
     op.request.timeout_ms = timeout_ms;
     op.request.any_type = op.request.any_size = dkv_net_takes_any_type(form);
     op.request.key = pin.slice;
@@ -286,10 +287,8 @@ static bool has_error(PyObject *results) {
 static PyObject *run_many(PyObject *object, dkv_op kind, dkv_net_lists lists, unsigned level,
                           unsigned timeout_ms, PyObject *database) {
     client_object *self = (client_object *)object;
-    dkv_request request = {.op = kind,
-                           .level = (dkv_level)level,
-                           .timeout_ms = timeout_ms,
-                           .database = self->database};
+    dkv_request request = {.op = kind, .timeout_ms = timeout_ms, .database = self->database};
+    dkv_net_set_level(&request, level);
     if (database == Py_Ellipsis) {
         request.database = DKV_DATABASE_RESERVED;
     } else if (dkv_py_database_get(&dkv_net_state_of(object)->errors, database,

@@ -154,6 +154,13 @@ typedef enum dkv_net_form {
     DKV_NET_WATCHED,  /* commands return (answers, watch) */
 } dkv_net_form;
 
+#define DKV_NET_FRESH 101u /* as a level: ONE with `is_fresh`, as in dkv/_client/calls.py */
+
+static inline void dkv_net_set_level(dkv_request *request, unsigned long level) {
+    request->is_fresh = level == DKV_NET_FRESH;
+    request->level = request->is_fresh ? DKV_LEVEL_ONE : (dkv_level)level;
+}
+
 static inline bool dkv_net_takes_any_type(dkv_net_form form) {
     return form == DKV_NET_TTL || form == DKV_NET_RECORD;
 }

@@ -38,6 +38,7 @@ Level = Literal["one", "quorum", "all"]
 KEY_TEXT_MAX = 60
 
 _LEVELS = {"one": 1, "quorum": 2, "all": 3}
+_FRESH = 101  # "one", but the node rules out a stale value
 GET_NAME, PUT_NAME, DELETE_NAME = "get", "put", "delete"
 
 
@@ -60,6 +61,11 @@ def level_number(level: Level) -> int:
     if number is None:
         raise InvalidArgumentError(f'a level must be "one", "quorum" or "all", not {level!r}')
     return number
+
+
+def read_level(read: Level | None, write: Level) -> int:
+    """The number of a client's default level for gets."""
+    return level_or(read, _FRESH if write == "quorum" else _LEVELS["one"])
 
 
 def level_or(level: Level | None, default: int) -> int:

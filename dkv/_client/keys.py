@@ -130,9 +130,8 @@ class Keys(Collections):
     ) -> bytes | Default:
         """The value of `key`, or `default` if the key does not exist.
 
-        With `read="one"` (the default unless `dkv.connect` was given another) this is the value of
-        the first replica that answers. "quorum" and "all" compare that many replicas and return the
-        newest value.
+        With `read="one"` this is the value of the first replica that answers. "quorum" and "all"
+        compare that many replicas and return the newest value. `dkv.connect` sets the default.
 
         Raises `NotFoundError` (a `KeyError`) if the key does not exist and no default is given;
         `UnavailableError` if no replica can be reached that has the key, or that can confirm that

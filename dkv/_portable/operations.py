@@ -29,6 +29,7 @@ def _written(reply: Message) -> PutResult:
     return PutResult(version_in(reply), tuple(reply.get("replicas", ())))
 
 
+_FRESH = 101  # as a level, see dkv/_client/calls.py
 _FORMS: dict[int, Callable[[Message], Any]] = {
     VALUE: lambda reply: reply.get("value", b""),
     DETAILED: lambda reply: GetResult(reply.get("value", b""), *_written(reply)),
@@ -111,6 +112,8 @@ class Operations:
         """A read."""
         takes_any = form in (TTL, RECORD)
         fields = {"level": level, "any_type": takes_any, "any_size": takes_any}
+        if level == _FRESH:
+            fields |= {"level": 1, "fresh": True}
         return self._flight(self._of_key("get", key, fields, _FORMS[form], False), ms)
 
     def write(self, op: int, key: Any, value: Any, asked: Any, level: int, ms: int) -> Flight:

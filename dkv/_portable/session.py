@@ -336,8 +336,11 @@ class Session:
         turns = deque((node, PATIENCE_S) for node in self._in_order(replicas))
         failures: dict[str, errors.Error] = {}
         fallback, restarting = None, False
+        cut_off: set[str] = set()  # these nodes have refused a fresh get
         while turns and (not failures or time.monotonic() < end):
             node, patience_s = turns.popleft()
+            if node in cut_off:  # all others have had their turn
+                request.fields["fresh"] = False
             if fallback and self._is_suspect(node):
                 if request.has_outcome or node in failures:
                     continue  # its silence would make the outcome of a refused write unknown
@@ -373,6 +376,9 @@ class Session:
                 turns = deque(turn for turn in turns if turn[0] in error.nodes)
             elif not _other_may_succeed(request, error):
                 return node, reply
+            elif request.fields.get("fresh") and error.code == "UNAVAILABLE":
+                cut_off.add(node)
+                turns.append((node, PATIENCE_S))
             elif error.nodes and error.outcome:
                 fallback = fallback or (node, reply)
                 if request.needs_all:  # a missing replica may hang, and cannot do better

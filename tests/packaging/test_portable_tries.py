@@ -5,7 +5,8 @@ from types import SimpleNamespace
 import pytest
 
 from dkv import errors
-from dkv._portable import session, tables
+from dkv._client.calls import read_level
+from dkv._portable import proto, session, tables
 from dkv._portable.exchange import Lost, Pool
 from dkv._portable.operations import PUT, VALUE, Operations
 
@@ -111,3 +112,15 @@ def test_a_write_without_a_refusal_is_unknown_and_is_not_repeated(client, reply)
 def test_a_call_times_out_only_if_its_node_may_have_it(client, was_sent, kind):
     with pytest.raises(kind):
         client.run(client.session.update("n1", 5000), {"n1": SILENT._replace(was_sent=was_sent)})
+
+
+def test_a_fresh_get_returns_to_a_node_that_is_cut_off_only_at_last(client):
+    refusal = {client.a: error("UNAVAILABLE")}
+    level = read_level(None, "quorum")
+    assert client.run(client.ops.get("key", level, 5000, VALUE), refusal | {client.c: FOUND})
+    assert client.asked == [client.a, client.b, client.c]
+    flight, asked = client.ops.get("key", level, 5000, VALUE), []
+    for reply in (None, refusal[client.a], SILENT, SILENT):
+        ask = flight.send(reply)
+        asked.append(bool(proto.decode("Request", ask.body)["get"].get("fresh")))
+    assert asked == [True, True, True, False] and ask.address == f"{client.a}:1"
