@@ -33,7 +33,7 @@ LANGUAGES = {
     "docs/monitoring.md": {"sh", "yaml", "console", "text", "python"},
     "docs/operations.md": {"sh"},
     "docs/python.md": {"python"},
-    "docs/queues.md": {"python", "yaml"},
+    "docs/queues.md": {"python"},
     "docs/recovery.md": {"sh", "text"},
     "docs/redis.md": {"sh", "python"},  # Python: tests/redis/test_redis.py
     "docs/replacing-redis.md": {"sh"},  # test_replacing_redis.py
@@ -225,7 +225,7 @@ def sections(text):
 @pytest.mark.slow
 @pytest.mark.parametrize(
     "page",
-    ["docs/reference/configuration.md", "docs/deploy.md", "docs/queues.md", "docs/security.md"],
+    ["docs/reference/configuration.md", "docs/deploy.md", "docs/security.md"],
 )
 def test_the_node_accepts_the_configurations(page, shell, tmp_path):
     """A part of a configuration replaces the same keys in the complete example."""
