@@ -319,6 +319,7 @@ struct dkv_redis_session {
     const dkv_caller *caller;
     dkv_stats_client client;
     dkv_buf name, library, library_version; /* see CLIENT */
+    uint64_t sender;                        /* see dkv_request; 0: it must be computed again */
     uint8_t protocol;                       /* of RESP: 2 or 3 */
     uint8_t database;                       /* the selected one */
     bool has_logged_in;                     /* with a password */

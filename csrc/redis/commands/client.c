@@ -41,6 +41,16 @@ bool dkv_redis_select(session *s, dkv_args args) {
     return error ? dkv_redis_fail(s, "%s", error) : dkv_redis_say_ok(s);
 }
 
+static void set_text(session *s, dkv_buf *text, dkv_slice to) {
+    text->len = 0;
+    dkv_redis_check(s, dkv_buf_append(text, to));
+}
+
+static void set_name(session *s, dkv_slice name) {
+    set_text(s, &s->name, name);
+    s->sender = 0;
+}
+
 bool dkv_redis_reset(session *s, dkv_args args) {
     (void)args;
     if (s->has_logged_in)
@@ -53,7 +63,7 @@ bool dkv_redis_reset(session *s, dkv_args args) {
     dkv_redis_channels_end(s);
     s->database = 0;
     s->protocol = 2;
-    s->name.len = 0;
+    set_name(s, (dkv_slice){0});
     dkv_redis_begin(s);
     dkv_redis_status(s, "RESET");
     return true;
@@ -74,6 +84,7 @@ static dkv_redis_login log_in(session *s, const dkv_slice *name, const dkv_slice
     dkv_redis_login login = DKV_REDIS_REFUSED;
     if (!is_open(s)) {
         login = s->redis->port->log_in(s, name, password, error);
+        s->sender = 0;
         s->has_logged_in |= login == DKV_REDIS_ACCEPTED;
     } else if (name && dkv_slice_eq(*name, dkv_slice_of("default"))) {
         login = DKV_REDIS_ACCEPTED;
@@ -118,11 +129,6 @@ static bool is_name(dkv_slice name) {
     return name.len <= DKV_SHORT_KEY_MAX;
 }
 
-static void set_text(session *s, dkv_buf *text, dkv_slice to) {
-    text->len = 0;
-    dkv_redis_check(s, dkv_buf_append(text, to));
-}
-
 /* redis-py's cache demands the name as well as the version. */
 static bool greet(session *s) {
     const dkv_redis_port *port = s->redis->port;
@@ -165,7 +171,7 @@ bool dkv_redis_hello(session *s, dkv_args args) {
     dkv_redis_login login = user ? log_in(s, user, user + 1) : DKV_REDIS_ACCEPTED;
     if (login != DKV_REDIS_ACCEPTED) return login != DKV_REDIS_LOGIN_WAITS;
     if (s->is_stranger) return dkv_redis_refuse_stranger(s);
-    if (name) set_text(s, &s->name, *name);
+    if (name) set_name(s, *name);
     s->protocol = (uint8_t)version;
     return greet(s);
 }
@@ -174,7 +180,7 @@ bool dkv_redis_hello(session *s, dkv_args args) {
 
 bool dkv_redis_client_set_name(session *s, dkv_args args) {
     if (!is_name(args.at[2])) return dkv_redis_fail(s, WRONG_NAME);
-    set_text(s, &s->name, args.at[2]);
+    set_name(s, args.at[2]);
     return dkv_redis_say_ok(s);
 }
 

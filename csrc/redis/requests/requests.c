@@ -58,7 +58,8 @@ static bool submit_as_it_is(session *s, uint64_t id, dkv_request *request) {
     if (s->tracker.mode) dkv_redis_tracking_submit(s, id, request);
     request->last_seen = s->last_seen;
     request->is_unanswered = s->replies != DKV_REDIS_REPLIES_ON;
-    if (dkv_op_has_answers(request->op)) request->sender = sender_of(s);
+    if (!s->sender) s->sender = sender_of(s);
+    request->sender = s->sender;
     s->shares_much &= !DKV_PLANTED(SHORT_ROUNDS) && dkv_op_has_answers(request->op) &&
                       request->commands.len >= DKV_REDIS_MUCH_BYTES;
     s->in_flight++;
