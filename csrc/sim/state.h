@@ -108,7 +108,7 @@ typedef struct dkv_sim_node {
     int64_t tick_at; /* time of the only valid TICK event; INT64_MAX: none */
     int64_t damaged_at, lost_all_at, lost_silently_at, wiped_at; /* see damage.c; −1: never */
     uint64_t store_id;                                           /* of the store opened last */
-    dkv_sim_loss *losses;                                        /* in order of time */
+    dkv_sim_loss *losses;                                        /* in any order */
     size_t n_losses, losses_cap;
     dkv_map trees;                      /* by token: see trees.c, like the next three */
     uint64_t tree_changes, tree_damage; /* of the store at the last check */
