@@ -76,7 +76,7 @@ static void query_del(dkv_replica *replica, task *t) {
 
 static void end(dkv_replica *replica, const dkv_moment *at, dkv_query *q, const dkv_reply *reply) {
     if (!dkv_held_keep(replica, at, &q->kept, reply) &&
-        !dkv_retry_after_stall(replica, at, &q->kept, reply))
+        !dkv_retry_after_setback(replica, at, &q->kept, reply))
         dkv_kept_reply(replica, at, &q->kept, reply);
     dkv_replica_task_remove(replica, &q->task);
     query_del(replica, &q->task);
@@ -352,7 +352,7 @@ void dkv_query_begin(dkv_replica *replica, const dkv_moment *at, reply_to to,
                      const dkv_request *asked) {
     dkv_query *q = query_new(replica, at, to, asked);
     if (!q) {
-        dkv_replica_refuse(replica, at, to, asked->op, DKV_ERR_BUSY, TOO_MANY_VALUES);
+        dkv_retry_when_busy(replica, at, to, asked, TOO_MANY_VALUES);
     } else if (!forward(replica, at, q)) {
         line_up(replica, at, q);
     }

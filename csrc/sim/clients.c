@@ -399,7 +399,7 @@ void dkv_sim_client_reply(dkv_sim_node *sn, uint64_t handle, const dkv_reply *re
     attempt->replied_ns = world->now;
     int64_t excused_ns = dkv_sim_paused_ns(sn) - attempt->paused_base;
     if (attempt->request.waits_long && excused_ns >= dkv_ns_of_ms(DKV_STOPPED_MS))
-        excused_ns += dkv_ns_of_ms(DKV_PATIENCE_MS); /* coordinator/outcome/retry.h, rule 5 */
+        excused_ns += dkv_ns_of_ms(DKV_PATIENCE_MS); /* coordinator/outcome/waiter.h */
     attempt->active_ns = world->now - attempt->arrived_ns - excused_ns;
     attempt->result = copy_reply(world, reply);
     attempt->result.takes_tickets = reply->lent.hlc && reply->is_decided && takes_tickets(sn);

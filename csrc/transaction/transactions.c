@@ -5,6 +5,7 @@
 
 #include "base/err.h"
 #include "coordinator/outcome/doubt.h"
+#include "coordinator/outcome/retry.h"
 #include "coordinator/request/meeting.h"
 #include "coordinator/write/forward.h"
 #include "transaction/internal.h"
@@ -459,8 +460,8 @@ void dkv_transaction_begin(dkv_replica *replica, const dkv_moment *at, reply_to 
     uint8_t *room;
     dkv_transaction *t = transaction_new(replica, at, to, asked, &room);
     if (!t) {
-        dkv_replica_refuse(replica, at, to, asked->op, DKV_ERR_BUSY,
-                           "too many requests in flight in this node: try again later");
+        dkv_retry_when_busy(replica, at, to, asked,
+                            "too many requests in flight in this node: try again later");
         return;
     }
     int err = asked->transaction_id.len ? add_receipt(t, room) : DKV_OK;

@@ -101,6 +101,72 @@ static void a_query_is_answered_after_a_stall(void) {
     stall_at_each_hop(DKV_OP_QUERY, "STRLEN x");
 }
 
+static void a_pop_that_may_park_is_answered_after_a_stall(void) {
+    for (unsigned hops = 0; hops < 4; hops++) {
+        begin();
+        CHECK(number(command(B, "RPUSH x a b")) == 2);
+        dkv_request pop = like_redis(DKV_OP_COMMAND);
+        pop.may_park = true;
+        advance(2000);
+        hold_all();
+        const answer *a = send_with(H, "BLPOP x 0", pop);
+        flow();
+        for (unsigned i = 0; i < hops; i++) hop();
+        stall(H, NULL);
+        CHECK(!await(a)->err && number(command(B, "LLEN x")) == 1);
+        teardown();
+    }
+}
+
+static void a_wait_for_a_restart_outlasts_a_stall(void) {
+    begin();
+    step(B, (dkv_event){.kind = DKV_EVENT_STOP, .returns = true});
+    ADVANCE_UNTIL(dkv_node_leave_phase(nodes[B].node) == DKV_LEAVE_LEFT);
+    kill(B);
+    dkv_request for_all = like_redis(DKV_OP_COMMAND);
+    for_all.level = DKV_LEVEL_ALL;
+    const answer *a = send_with(H, "INCR x", for_all);
+    advance(100);
+    CHECK(!a->times);
+    stall(H, NULL);
+    start(B);
+    CHECK(number(a) == 1);
+    teardown();
+}
+
+static void a_wait_for_an_eviction_outlasts_a_stall(void) {
+    begin();
+    dkv_request settings = {DKV_OP_COMMAND, .database = DKV_DATABASE_RESERVED};
+    CHECK(!await(send_with(H, "HMSET settings cache-1 1", settings))->err);
+    dkv_request cached = like_redis(DKV_OP_COMMAND);
+    cached.database = 1;
+    const answer *a;
+    for (unsigned i = 0;; i++) {
+        a = send_with(H, "SETRANGE x 499999 a", cached);
+        if (nodes[H].node->replica->counts.cache_waiters) break;
+        CHECK(i < 20 && !await(a)->err);
+    }
+    stall(H, NULL);
+    CHECK(number(a) == 500000);
+    teardown();
+}
+
+/* H has no memory for values, as the entry node and as the coordinator of another one. */
+static void a_request_waits_for_a_busy_node_until_its_deadline(void) {
+    static const dkv_op ops[] = {DKV_OP_QUERY, DKV_OP_COMMAND, DKV_OP_TRANSACTION};
+    static const char *const texts[] = {"STRLEN x", "INCR x", TRANSFER};
+    for (int i = 0; i < 6; i++) {
+        begin_at_home();
+        nodes[H].node->replica->kept_bytes += KEPT_BYTES_MAX;
+        CHECK(await(send_with(H, texts[i % 3], like_redis(ops[i % 3])))->err == DKV_ERR_BUSY);
+        const answer *a = send_with(i < 3 ? H : C, texts[i % 3], like_redis(ops[i % 3]));
+        advance(1500);
+        nodes[H].node->replica->kept_bytes -= KEPT_BYTES_MAX;
+        CHECK(number(a) == (i % 3 ? 2 : 1));
+        teardown();
+    }
+}
+
 /* A worker has polled an empty queue. */
 static void an_attempt_without_a_decision_is_aborted_after_its_fence(void) {
     begin_at_home();
@@ -354,6 +420,10 @@ static void a_lane_keeps_its_latest_ticket_in_any_order_of_arrival(void) {
 
 static const check_test tests[] = {
     CHECK_TEST(a_query_is_answered_after_a_stall),
+    CHECK_TEST(a_pop_that_may_park_is_answered_after_a_stall),
+    CHECK_TEST(a_wait_for_a_restart_outlasts_a_stall),
+    CHECK_TEST(a_wait_for_an_eviction_outlasts_a_stall),
+    CHECK_TEST(a_request_waits_for_a_busy_node_until_its_deadline),
     CHECK_TEST(a_receipt_outlasts_the_traffic_during_a_stall),
     CHECK_TEST(a_command_has_an_outcome_after_a_stall),
     CHECK_TEST(a_transaction_has_an_outcome_after_a_stall),

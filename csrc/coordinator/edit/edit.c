@@ -306,6 +306,7 @@ int dkv_edit_commands(dkv_replica *replica, const dkv_moment *at, dkv_edit *edit
     return err;
 }
 
+/* This comes before any retry: the run itself may have stalled the node, and would do so again. */
 bool dkv_edit_blame_limit(const dkv_reply *reply, const char *limit, uint8_t reason,
                           dkv_reply *out) {
     bool is_late = reply->err == DKV_ERR_DEADLINE || reply->err == DKV_ERR_UNAVAILABLE;

@@ -176,8 +176,16 @@ bool dkv_caches_need_replica(const dkv_replica *replica, const dkv_moment *at, u
 
 /* ---- waiting ---- */
 
+static int64_t gives_up_ns(const dkv_moment *at, const dkv_waiter *w) {
+    return at->now_ns + (w->kept.deadline_ns - at->now_ns) / 4 * 3;
+}
+
 static void waiter_due(dkv_replica *replica, const dkv_moment *at, task *t) {
     dkv_waiter *w = (dkv_waiter *)t;
+    if (dkv_waiter_outlast_stall(replica, &w->kept)) {
+        dkv_replica_task_wake(replica, t, gives_up_ns(at, w));
+        return;
+    }
     const line *l = DKV_OWNER(w->queue, line, waiters);
     char why[DKV_DETAIL_MAX];
     note_refusal(replica, l->database,
@@ -189,7 +197,7 @@ static const dkv_task_kind waiter_kind = {.due = waiter_due};
 
 static void release_first(dkv_replica *replica, const dkv_moment *at, line *l) {
     dkv_waiter *w = l->waiters.first;
-    if (!dkv_waiter_has_time(at, w)) {
+    if (!dkv_waiter_has_time(replica, at, w)) {
         waiter_due(replica, at, &w->task);
         return;
     }
@@ -235,8 +243,7 @@ static bool line_up(dkv_replica *replica, const dkv_moment *at, reply_to to,
     dkv_waiter *w = l ? dkv_waiter_new(replica, at, &kept, DKV_WAITS_FOR_EVICTION) : NULL;
     if (!w) return false;
     w->task.kind = &waiter_kind;
-    int64_t patience_ns = (w->kept.deadline_ns - at->now_ns) / 4 * 3;
-    if (dkv_replica_task_set_timer(replica, &w->task, at->now_ns + patience_ns)) {
+    if (dkv_replica_task_set_timer(replica, &w->task, gives_up_ns(at, w))) {
         dkv_waiter_del(replica, w);
         return false;
     }

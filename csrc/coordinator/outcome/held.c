@@ -59,7 +59,7 @@ static bool is_wanted(const dkv_moment *at, const dkv_waiter *w) {
 
 /* Rules 3 and 4. */
 static void begin_again(dkv_replica *replica, const dkv_moment *at, dkv_waiter *w) {
-    if (dkv_waiter_has_time(at, w) && (is_wanted(at, w) || DKV_PLANTED(RETRY_WHEN_GONE))) {
+    if (dkv_waiter_has_time(replica, at, w) && (is_wanted(at, w) || DKV_PLANTED(RETRY_WHEN_GONE))) {
         dkv_waiter_resume(replica, at, w);
     } else {
         refuse(replica, at, w);

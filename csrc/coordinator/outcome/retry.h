@@ -8,12 +8,11 @@
  *    version and end. A request that waits counts as one in flight. An update whose key has just
  *    left its coordinator is tried again in the same way.
  * 3. If a heavy request has locked one of its keys, it waits for that one (held.h).
- * 4. A Redis client's ordinary write waits for new links to all replicas. If one of these hangs,
- *    that can use up its time to begin. Then it is tried again as by rule 2.
- * 5. If this node has stalled during a Redis client's request, the request's time starts again when
- *    the node wakes. An error would be safe for this request. But many clients then discard all
- *    replies of its pipeline, including popped jobs.
- * 6. Otherwise, or if time or memory is lacking, the client gets the reply. */
+ * 4. A Redis client's request is tried again after a *setback*, until its deadline. An error would
+ *    be safe for this request, but many clients then discard all replies of its pipeline, including
+ *    popped jobs. A setback is a try without effect that has found a node busy or has come too
+ *    late. Just after a stall of this node (waiter.h), so is one that has lacked replicas.
+ * 5. Otherwise, or if time or memory is lacking, the client gets the reply. */
 #ifndef DKV_COORDINATOR_RETRY_H
 #define DKV_COORDINATOR_RETRY_H
 
@@ -31,8 +30,12 @@ typedef struct dkv_ended_try {
 void dkv_retry_or_reply(dkv_replica *replica, const dkv_moment *at, const dkv_kept_request *kept,
                         dkv_ended_try ended);
 
-/* Applies only rule 5. Returns whether it has taken a copy of the request over. */
-bool dkv_retry_after_stall(dkv_replica *replica, const dkv_moment *at, const dkv_kept_request *kept,
-                           const dkv_reply *reply);
+/* Applies only rule 4. Returns whether it has taken a copy of the request over. */
+bool dkv_retry_after_setback(dkv_replica *replica, const dkv_moment *at,
+                             const dkv_kept_request *kept, const dkv_reply *reply);
+
+/* The node has no room to begin the request. Applies rule 4, or replies BUSY. */
+void dkv_retry_when_busy(dkv_replica *replica, const dkv_moment *at, reply_to to,
+                         const dkv_request *asked, const char *why);
 
 #endif

@@ -3,7 +3,29 @@
 #include <assert.h>
 #include <stdlib.h>
 
+#include "base/plant.h"
+#include "coordinator/outcome/patience.h"
+
 #define RENEW_MS (DKV_BEGIN_MS / 8) /* after a longer wait, a write needs more time to begin */
+
+/* ---- stalls ---- */
+
+int64_t dkv_waiter_grace_ns(const dkv_replica *replica, const dkv_kept_request *kept) {
+    if (!kept->asked.waits_long || !kept->waits_until_ns || DKV_PLANTED(REFUSE_AFTER_STALL))
+        return 0;
+    int64_t woke_ns = dkv_peers_resumed_ns(replica->options.peers);
+    int64_t until_ns = woke_ns + dkv_ns_of_ms(DKV_PATIENCE_MS);
+    return woke_ns > kept->to.begun_ns && until_ns <= dkv_kept_long_deadline_ns(kept) ? until_ns
+                                                                                      : 0;
+}
+
+bool dkv_waiter_outlast_stall(const dkv_replica *replica, dkv_kept_request *kept) {
+    int64_t until_ns = dkv_waiter_grace_ns(replica, kept);
+    if (until_ns > kept->waits_until_ns) kept->waits_until_ns = until_ns;
+    if (until_ns <= kept->deadline_ns) return false;
+    kept->deadline_ns = until_ns;
+    return true;
+}
 
 /* ---- time limits ---- */
 
@@ -12,6 +34,7 @@ typedef void renewal(const dkv_moment *at, dkv_waiter *w, uint32_t left_ms);
 
 static void renew_for_retry(const dkv_moment *at, dkv_waiter *w, uint32_t left_ms) {
     dkv_kept_renew(&w->kept, at, left_ms);
+    w->kept.asked.wait_ms = dkv_kept_ms_until(at, w->kept.waits_until_ns);
 }
 
 /* The long deadline is only for the wait (held.h, rule 3). */
@@ -33,23 +56,30 @@ static void renew_for_first_try(const dkv_moment *at, dkv_waiter *w, uint32_t le
 }
 
 static const struct {
-    enum { DEADLINE, END_OF_WAIT } until; /* `deadline_ns` or `waits_until_ns` of the request */
+    enum { DEADLINE, END_OF_WAIT, EARLIER } until; /* of `deadline_ns` and `waits_until_ns` */
     renewal *renew;
 } causes[] = {
     [DKV_WAITS_FOR_RESTART] = {END_OF_WAIT, renew_for_retry},
-    [DKV_WAITS_FOR_LINK] = {END_OF_WAIT, renew_for_retry},
-    [DKV_WAITS_AFTER_STALL] = {END_OF_WAIT, renew_for_retry},
+    [DKV_WAITS_AFTER_SETBACK] = {EARLIER, renew_for_retry},
     [DKV_WAITS_FOR_LOCK] = {DEADLINE, renew_after_lock},
     [DKV_WAITS_FOR_EVICTION] = {DEADLINE, renew_for_first_try},
 };
 
-static uint32_t time_left_ms(const dkv_moment *at, const dkv_waiter *w) {
-    bool ends_at_deadline = causes[w->cause].until == DEADLINE;
-    return dkv_kept_ms_until(at, ends_at_deadline ? w->kept.deadline_ns : w->kept.waits_until_ns);
+int64_t dkv_waiter_until_ns(const dkv_replica *replica, dkv_kept_request *kept,
+                            dkv_wait_cause cause) {
+    dkv_waiter_outlast_stall(replica, kept);
+    bool ends_at_deadline = causes[cause].until == EARLIER
+                                ? kept->deadline_ns < kept->waits_until_ns
+                                : causes[cause].until == DEADLINE;
+    return ends_at_deadline ? kept->deadline_ns : kept->waits_until_ns;
 }
 
-bool dkv_waiter_has_time(const dkv_moment *at, const dkv_waiter *w) {
-    return time_left_ms(at, w) > 0;
+static uint32_t time_left_ms(const dkv_replica *replica, const dkv_moment *at, dkv_waiter *w) {
+    return dkv_kept_ms_until(at, dkv_waiter_until_ns(replica, &w->kept, w->cause));
+}
+
+bool dkv_waiter_has_time(const dkv_replica *replica, const dkv_moment *at, dkv_waiter *w) {
+    return time_left_ms(replica, at, w) > 0;
 }
 
 bool dkv_waiter_is_awaited(const dkv_moment *at, const dkv_waiter *w) {
@@ -91,7 +121,7 @@ static void forget(dkv_replica *replica, dkv_waiter *w) {
 }
 
 void dkv_waiter_resume(dkv_replica *replica, const dkv_moment *at, dkv_waiter *w) {
-    uint32_t left_ms = time_left_ms(at, w);
+    uint32_t left_ms = time_left_ms(replica, at, w);
     assert(left_ms && "a timeout of 0 would mean the default");
     causes[w->cause].renew(at, w, left_ms);
     forget(replica, w);

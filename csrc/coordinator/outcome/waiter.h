@@ -2,7 +2,10 @@
  *
  * A waiter owns a copy of its request, holds no lock, and counts as a request in flight. Its owner
  * (retry.c, held.c or cache_writes.c) decides how long it waits, and then ends it with exactly one
- * of dkv_waiter_resume, dkv_waiter_refuse and dkv_waiter_del. */
+ * of dkv_waiter_resume, dkv_waiter_refuse and dkv_waiter_del.
+ *
+ * A stall of this node does not use up the time of a Redis client's request, whatever that waits
+ * for. The request has DKV_PATIENCE_MS from when the node wakes, within DKV_HEAVY_MS in all. */
 #ifndef DKV_COORDINATOR_WAITER_H
 #define DKV_COORDINATOR_WAITER_H
 
@@ -10,11 +13,10 @@
 #include "replica/state.h"
 
 typedef enum dkv_wait_cause {
-    DKV_WAITS_FOR_RESTART,  /* of a replica, or for the move of its key: retry.h, rule 2 */
-    DKV_WAITS_FOR_LINK,     /* retry.h, rule 4 */
-    DKV_WAITS_AFTER_STALL,  /* retry.h, rule 5 */
-    DKV_WAITS_FOR_LOCK,     /* of a heavy request: held.h */
-    DKV_WAITS_FOR_EVICTION, /* caches.h, rule 5 */
+    DKV_WAITS_FOR_RESTART,   /* of a replica, or for the move of its key: retry.h, rule 2 */
+    DKV_WAITS_AFTER_SETBACK, /* retry.h, rule 4 */
+    DKV_WAITS_FOR_LOCK,      /* of a heavy request: held.h */
+    DKV_WAITS_FOR_EVICTION,  /* caches.h, rule 5 */
 } dkv_wait_cause;
 
 /* Waiters in the order of their arrival. All zero: empty. */
@@ -31,6 +33,16 @@ typedef struct dkv_waiter {
     dkv_kept_request kept; /* its slices are stored after the struct */
 } dkv_waiter;
 
+/* The end of the time that a stall gives the request; 0 if it gets none. */
+int64_t dkv_waiter_grace_ns(const dkv_replica *replica, const dkv_kept_request *kept);
+
+/* Gives the request that time. Returns whether its deadline has moved. */
+bool dkv_waiter_outlast_stall(const dkv_replica *replica, dkv_kept_request *kept);
+
+/* How long the request can wait for this cause. Calls the previous function first. */
+int64_t dkv_waiter_until_ns(const dkv_replica *replica, dkv_kept_request *kept,
+                            dkv_wait_cause cause);
+
 /* Copies the request. Returns owned; NULL if there is no memory. */
 dkv_waiter *dkv_waiter_new(dkv_replica *replica, const dkv_moment *at, const dkv_kept_request *kept,
                            dkv_wait_cause cause);
@@ -42,7 +54,7 @@ void dkv_waiters_add(dkv_waiters *queue, dkv_waiter *w);
 bool dkv_waiter_is_awaited(const dkv_moment *at, const dkv_waiter *w);
 
 /* Whether there is time left for another try. */
-bool dkv_waiter_has_time(const dkv_moment *at, const dkv_waiter *w);
+bool dkv_waiter_has_time(const dkv_replica *replica, const dkv_moment *at, dkv_waiter *w);
 
 /* Ends a waiter that has time, and begins its request again with renewed time limits. */
 void dkv_waiter_resume(dkv_replica *replica, const dkv_moment *at, dkv_waiter *w);

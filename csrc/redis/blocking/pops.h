@@ -32,8 +32,8 @@
  *    key, the next seven pops do not park.
  * 11. After CLIENT UNBLOCK, a pop sends no further request. If one for an item is unanswered, its
  *    reply decides: the pop gets that item or error, and CLIENT UNBLOCK waits to tell the result.
- * 12. A request that meets the node's own deadline without effect, as after a stall, is sent again
- *    until the pop's timeout.
+ * 12. The node retries a request only until its own deadline (coordinator/outcome/retry.h). A pop's
+ *    client has named a timeout, so until then a request that ends there without effect is resent.
  */
 #ifndef DKV_REDIS_POPS_H
 #define DKV_REDIS_POPS_H
