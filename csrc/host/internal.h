@@ -186,8 +186,10 @@ typedef struct dkv_front_end {
     void (*reply)(dkv_host *host, const dkv_running *request, const dkv_reply *reply);
     /* Whether the client still waits for the answer. NULL: always. */
     bool (*is_awaited)(const dkv_running *request);
-    /* The request waits for another try (coordinator/outcome/retry.h). May be NULL. */
+    /* The request waits for a restart (coordinator/outcome/retry.h). May be NULL. */
     void (*note_waiting)(const dkv_running *request);
+    /* It delays its clients to keep the limits on requests, so the host does not refuse them. */
+    bool is_paced;
 } dkv_front_end;
 
 /* A request that the node has not answered, and where its answer goes. The front end sets the first
@@ -356,6 +358,7 @@ struct dkv_host {
     uint64_t pool_freed;   /* bytes, since then */
     uint64_t pool_used;    /* at the end of the last round */
 
+    int64_t woke_ns;  /* when the latest stall of the process ended */
     bool was_stopped; /* for the next event, see dkv_event */
     bool is_behind;   /* more completions of gRPC are probably waiting */
     atomic_bool stop_requested;

@@ -31,7 +31,8 @@ static bool grow(dkv_host *host) {
 /* Returns the request's handle, or 0 if there is no room. */
 static uint64_t add(dkv_host *host, const dkv_running *request) {
     bool counts = request->op != DKV_OP_WAIT;
-    if (counts && host->n_requests == host->requests_max) return 0;
+    size_t most = request->front_end->is_paced ? DKV_REQUESTS_MAX : host->requests_max;
+    if (counts && host->n_requests >= most) return 0;
     if (host->free_running == host->n_running && !grow(host)) return 0;
     host->n_requests += counts;
     size_t at = host->free_running;
@@ -176,7 +177,8 @@ static uint64_t admit(dkv_host *host, const dkv_running *request, const dkv_call
                                 .restarting = dkv_node_leave_phase(host->node) != DKV_LEAVE_STAYS});
         return 0;
     }
-    bool is_full = host->request_bytes + request->len_bytes > host->request_bytes_max;
+    bool is_full = !request->front_end->is_paced && request->len_bytes &&
+                   host->request_bytes + request->len_bytes > host->request_bytes_max;
     uint64_t handle = is_full ? 0 : add(host, request);
     if (handle) return handle;
     snprintf(why, sizeof why,

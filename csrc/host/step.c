@@ -20,7 +20,10 @@ static int64_t ns_of(clockid_t clock) {
 void dkv_host_refresh_clock(dkv_host *host) {
     int64_t before_ns = host->now_ns;
     host->now_ns = ns_of(CLOCK_MONOTONIC);
-    host->was_stopped |= host->now_ns - before_ns >= dkv_ns_of_ms(DKV_STOPPED_MS);
+    if (host->now_ns - before_ns >= dkv_ns_of_ms(DKV_STOPPED_MS)) {
+        host->was_stopped = true;
+        host->woke_ns = host->now_ns;
+    }
     host->wall_ms = (uint64_t)ns_of(CLOCK_REALTIME) / 1000000;
 }
 

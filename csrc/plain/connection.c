@@ -145,30 +145,31 @@ static dkv_plain_connection *take_first(dkv_plain_queue *queue) {
     return c;
 }
 
-/* Whether the first connection in plain->long_readers may go on. */
-static bool may_read_long(const dkv_plain *plain) {
-    return plain->long_readers.first && plain->long_due < DKV_PLAIN_LONG_DUE_MAX;
+/* A queue whose first connection has the memory that it waits for, or NULL. */
+static dkv_plain_queue *ready_queue(dkv_plain *plain) {
+    if (dkv_plain_may_release(plain)) return &plain->paced;
+    bool may_read = plain->long_readers.first && plain->long_due < DKV_PLAIN_LONG_DUE_MAX;
+    return may_read ? &plain->long_readers : NULL;
 }
 
 /* ---- commands ---- */
 
 static dkv_plain_wait must_wait(const dkv_plain_connection *c) {
-    const dkv_host *host = c->plain->host;
     /* What is in the pool can wait there. */
     bool keeps_little = c->session.n_pooled || dkv_plain_is_scarce(c->plain);
     size_t unsent_max = keeps_little ? DKV_SOCKET_LARGE : DKV_PLAIN_UNSENT_MAX;
     if (c->session.is_stranger) unsent_max = DKV_REDIS_STRANGER_MAX;
     if (c->session.out.len - c->out_at > unsent_max) return DKV_PLAIN_AWAITS_CLIENT;
     unsigned due = c->session.in_flight;
-    bool is_busy = host->request_bytes > host->request_bytes_max / 2;
-    if (due && (is_busy || dkv_plain_expects_much(c, due))) return DKV_PLAIN_AWAITS_ANSWER;
+    if (due && (dkv_plain_is_busy(c->plain) || dkv_plain_expects_much(c, due)))
+        return DKV_PLAIN_AWAITS_ANSWER;
     return DKV_PLAIN_READY;
 }
 
 static bool may_go_on(dkv_redis_session *s) {
     dkv_plain_connection *c = dkv_plain_of(s);
     c->waits = must_wait(c);
-    return !c->waits && !dkv_plain_delays(c);
+    return !c->waits && !dkv_plain_paces(c) && !dkv_plain_delays(c);
 }
 
 static bool has_users(dkv_redis_session *s) {
@@ -361,8 +362,8 @@ static void take_postponed_turns(dkv_plain *plain) {
         run_commands(c);
         end_turn(c);
     }
-    while (may_read_long(plain) && !dkv_plain_is_round_full(plain)) {
-        dkv_plain_connection *c = take_first(&plain->long_readers);
+    for (dkv_plain_queue *queue; (queue = ready_queue(plain)) && !dkv_plain_is_round_full(plain);) {
+        dkv_plain_connection *c = take_first(queue);
         c->has_waited = true;
         run_commands(c);
         c->has_waited = false;
@@ -419,7 +420,7 @@ bool dkv_plain_flush(dkv_plain *plain) {
         dkv_host_step(plain->host, (dkv_event){.kind = DKV_EVENT_CLIENTS_LEFT});
     plain->has_lost_pop = false;
     plain->host->serves_plain = false;
-    bool some_wait = plain->active || plain->postponed.first || may_read_long(plain);
+    bool some_wait = plain->active || plain->postponed.first || ready_queue(plain);
     return some_wait || plain->requests != before || has_run || looks > 1;
 }
 

@@ -77,7 +77,8 @@ bool dkv_plain_look_at_long(dkv_plain *plain) {
         if (c->lacks_room) dkv_plain_activate(c);
     }
     for (dkv_plain_connection *c = plain->connections; any_waits && c; c = c->next) {
-        bool is_held_up = c->waits == DKV_PLAIN_AWAITS_ROOM || c->session.in_flight;
+        bool is_held_up = c->waits == DKV_PLAIN_AWAITS_ROOM || c->session.in_flight ||
+                          (c->is_postponed && c->is_delayed);
         if (is_held_up) c->moved_ns = plain->host->now_ns;
         if (c->long_turn && is_hoarding(c)) evict(c);
     }

@@ -345,7 +345,7 @@ static bool choose(listing *l, const dkv_placement *placement, uint16_t *node) {
 }
 
 void dkv_plain_next_page(dkv_redis_session *s, dkv_redis_pages *pages) {
-    static const dkv_front_end front_end = {.reply = on_own_page};
+    static const dkv_front_end front_end = {.reply = on_own_page, .is_paced = true};
     static const dkv_caller node_itself;
     dkv_plain_connection *c = dkv_plain_of(s);
     dkv_host *host = c->plain->host;

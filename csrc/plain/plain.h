@@ -8,6 +8,7 @@
  *   handshake.c    TLS and certificates
  *   login.c        passwords
  *   requests.c     passes the requests of sessions to the node
+ *   pacing.c       delays commands while the node has many requests in flight
  *   restarts.c     pipelines while this node stops, or another one is away
  *   waiting.c      subscribers and blocking pops
  *   pages.c        the keys of the whole cluster, page by page
@@ -148,8 +149,8 @@ typedef struct dkv_plain_connection {
     bool is_active;    /* in plain->active, or being handled */
     unsigned requests; /* unanswered by the node, and other uses of this connection */
     bool is_dead;      /* in plain->dead */
-    bool is_postponed; /* in plain->postponed or plain->long_readers */
-    bool has_waited;   /* the connection has just left plain->long_readers */
+    bool is_postponed; /* in plain->postponed, plain->long_readers or plain->paced */
+    bool has_waited;   /* the connection has just left one of the last two */
     struct dkv_plain_connection *next_postponed;
 
     int64_t since_ns; /* a stranger: when it came */
@@ -251,6 +252,7 @@ struct dkv_plain {
     int64_t unclogs_ns;           /* when to look at waits for memory; 0: there are none */
     dkv_plain_connection *active; /* with something to do at the end of the round */
     dkv_plain_queue postponed;    /* their commands did not fit into a round */
+    dkv_plain_queue paced;        /* they wait for memory for their requests, see pacing.c */
     dkv_plain_queue long_readers; /* they wait until long_due is small enough */
     size_t long_due;              /* bytes of long values that all connections probably wait for */
     dkv_plain_connection *dead;   /* the plain thread frees them after its events */
@@ -389,6 +391,17 @@ void dkv_plain_end(dkv_plain_connection *c);
 
 /* Frees the buffers of a connection that has ended, although requests may be unanswered. */
 void dkv_plain_release(dkv_plain_connection *c);
+
+/* ---- pacing.c ---- */
+
+/* Whether a connection that has requests in flight must wait for their replies. */
+bool dkv_plain_is_busy(const dkv_plain *plain);
+
+/* Puts the connection into plain->paced if it must wait there. Returns true if it did. */
+bool dkv_plain_paces(dkv_plain_connection *c);
+
+/* Whether the first connection in plain->paced may go on. */
+bool dkv_plain_may_release(const dkv_plain *plain);
 
 /* ---- gather.c ---- */
 

@@ -104,7 +104,7 @@ static bool joins_long_readers(dkv_plain_connection *c) {
 }
 
 bool dkv_plain_submit(dkv_redis_session *s, uint64_t id, const dkv_request *asked) {
-    static const dkv_front_end front_end = {on_reply, is_awaited, note_waiting};
+    static const dkv_front_end front_end = {on_reply, is_awaited, note_waiting, .is_paced = true};
     dkv_plain_connection *c = dkv_plain_of(s);
     dkv_plain *plain = c->plain;
     bool writes = dkv_op_writes(asked->op), is_remote = !s->many && is_remote_get(plain, asked);
@@ -151,7 +151,7 @@ bool dkv_plain_submit(dkv_redis_session *s, uint64_t id, const dkv_request *aske
 }
 
 void dkv_plain_broadcast(dkv_redis_session *s, uint64_t id, const dkv_publication *publication) {
-    static const dkv_front_end front_end = {.reply = on_reply};
+    static const dkv_front_end front_end = {.reply = on_reply, .is_paced = true};
     dkv_plain_connection *c = dkv_plain_of(s);
     dkv_plain_gather(c, false, NULL);
     c->requests++;

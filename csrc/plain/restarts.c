@@ -16,7 +16,8 @@
  *    then on, or when a request has given up, all its writes fail until it is idle. That
  *    includes those that need no absent node: a push must not announce a job whose SET has failed.
  * 6. The deadline ends if no write has waited for CALM_MS. Otherwise the shortest restart would
- *    fail the rest of a bulk load, which is never idle. */
+ *    fail the rest of a bulk load, which is never idle.
+ * 7. It also ends if this node stalls before the connection has given up. */
 #include <sys/ioctl.h>
 
 #include "base/plant.h"
@@ -93,7 +94,14 @@ static void forget_if_calm(dkv_plain_connection *c) {
     if (calm_ns <= c->plain->host->now_ns && calm_ns <= c->gives_up_ns) c->gives_up_ns = 0;
 }
 
+/* Rule 7. */
+static void forget_if_stalled(dkv_plain_connection *c) {
+    bool has_given_up = c->gives_up_ns <= c->waited_ns;
+    if (!has_given_up && c->plain->host->woke_ns > c->waited_ns) c->gives_up_ns = 0;
+}
+
 void dkv_plain_note_waiting(dkv_plain_connection *c) {
+    forget_if_stalled(c);
     c->waited_ns = c->plain->host->now_ns;
     if (!c->gives_up_ns) c->gives_up_ns = c->waited_ns + dkv_ns_of_ms(DKV_REDIS_WAIT_MS);
 }
@@ -110,9 +118,11 @@ void dkv_plain_note_idle(dkv_plain_connection *c) {
 const char *dkv_plain_limit_wait(dkv_plain_connection *c, dkv_request *request) {
     if (c->plain->refuses) return DKV_REDIS_STOPS;
     forget_if_calm(c);
+    forget_if_stalled(c);
     if (!c->gives_up_ns || DKV_PLANTED(WAIT_PER_COMMAND)) return NULL;
     int64_t left_ms = (c->gives_up_ns - c->plain->host->now_ns) / DKV_NS_PER_MS;
     request->wait_ms = left_ms > 0 ? (uint32_t)left_ms : 0;
     if (left_ms > 0 || !dkv_op_writes(request->op) || DKV_PLANTED(PASS_REFUSED)) return NULL;
+    dkv_plain_give_up(c);
     return "this pipeline has waited too long for the restart of a node; nothing was changed";
 }

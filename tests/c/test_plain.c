@@ -525,10 +525,8 @@ static void a_stop_ends_a_busy_client_between_long_pipelines(void) {
     end_cluster(c);
 }
 
-/* The second SET begins when the first one has failed. A push needs only a majority. */
-static void a_pipeline_waits_once_for_a_restart(void) {
-    cluster *c = start_ready_with(true);
-    const char *refusal = "-ERR this pipeline has waited too long";
+/* Returns a connection to the first node, which expects the last one back. */
+static int connect_during_restart(cluster *c) {
     int fd = connect_to(c, 0);
     for (char kind = 0; kind != ':'; skip_line(fd)) { /* until the feature level has risen */
         send_text(fd, "RPUSH other 1\r\n");
@@ -536,6 +534,14 @@ static void a_pipeline_waits_once_for_a_restart(void) {
     }
     dkv_host_stop_to_restart(c->nodes[2].host);
     CHECK(join_node(&c->nodes[2]) == DKV_OK);
+    return fd;
+}
+
+/* The second SET begins when the first one has failed. A push needs only a majority. */
+static void a_pipeline_waits_once_for_a_restart(void) {
+    cluster *c = start_ready_with(true);
+    const char *refusal = "-ERR this pipeline has waited too long";
+    int fd = connect_during_restart(c);
     send_text(fd, "SET job 1\r\nRPUSH jobs job\r\nSET job 2\r\n");
     CHECK(receives(fd, "-ERR NOREPLICAS"));
     for (int i = 0; i < 2; i++) {
@@ -545,6 +551,27 @@ static void a_pipeline_waits_once_for_a_restart(void) {
     skip_line(fd);
     send_text(fd, "RPUSH jobs other\r\n");
     CHECK(receives(fd, ":1\r\n"));
+    close(fd);
+    end_cluster(c);
+}
+
+/* A node stands still while the test holds its lock. */
+static void a_stall_does_not_count_as_waiting_for_a_restart(void) {
+    cluster *c = start_ready_with(true);
+    dkv_host *host = c->nodes[0].host;
+    int fd = connect_during_restart(c);
+    send_text(fd, "SET job 1\r\nRPUSH jobs job\r\nSET job 2\r\n");
+    dkv_lock_take(&host->lock);
+    for (int ms = 0; !host->plain->connections->gives_up_ns; ms++) {
+        CHECK(ms < 30000);
+        dkv_lock_release(&host->lock);
+        usleep(1000);
+        dkv_lock_take(&host->lock);
+    }
+    start(c, 2);
+    sleep(DKV_REDIS_WAIT_MS / 1000);
+    dkv_lock_release(&host->lock);
+    CHECK(receives(fd, "+OK\r\n:1\r\n+OK\r\n"));
     close(fd);
     end_cluster(c);
 }
@@ -584,6 +611,7 @@ static const check_test tests[] = {
     CHECK_SLOW_TEST(a_stop_serves_a_pipeline_and_then_refuses_its_rest),
     CHECK_SLOW_TEST(a_stop_ends_a_busy_client_between_long_pipelines),
     CHECK_SLOW_TEST(a_pipeline_waits_once_for_a_restart),
+    CHECK_SLOW_TEST(a_stall_does_not_count_as_waiting_for_a_restart),
     CHECK_SLOW_TEST(a_value_cannot_contain_commands),
     CHECK_TEST(a_long_command_aborts_its_batch),
     CHECK_SLOW_TEST(a_long_answer_comes_from_the_pool),
