@@ -20,9 +20,9 @@ local job = redis.call('LPOP', KEYS[1])
 if job then redis.call('INCR', KEYS[2]) end
 return job
 """
-NOT_APPLIED = ("NOREPLICAS", "TRYAGAIN", "stopping", "nothing was changed")
 BACKLOG = 200
 PATIENCE = 150  # seconds
+DEADLINE = 2.4  # seconds after which a node may stop retrying a command
 
 
 def body_of(number):
@@ -42,10 +42,21 @@ class Queue:
         self.urls = {node: f"redis://{cluster.plain_address(node)}" for node in cluster.nodes}
         self.numbers = itertools.count()
         self.confirmed, self.unsure, self.taken, self.errors = set(), set(), [], []
+        self.woke = {}  # when each node that this round pauses was resumed
+        self.call = threading.local()  # `node` and `began` of a thread's current step
+
+    def is_excused(self, error):
+        """Overload can cause a timeout, or a second failure that leaves no majority."""
+        node, now = self.call.node, time.monotonic()
+        if error.startswith("UNKNOWN"):
+            return False
+        if now - max(self.call.began, self.woke.get(node, 0)) >= DEADLINE:
+            return any(word in error for word in ("NOREPLICAS", "stopping", "waited too long"))
+        return node not in self.woke and "NOREPLICAS" in error and "deadline" not in error
 
     def note(self, reply):
         if isinstance(reply, redis.ResponseError):
-            if str(reply).startswith("UNKNOWN") or not any(w in str(reply) for w in NOT_APPLIED):
+            if not self.is_excused(str(reply)):
                 self.errors.append(str(reply))
         elif reply:
             self.taken.append(int(reply[:8]))
@@ -83,6 +94,7 @@ class Queue:
     def repeat(self, step, node, done):
         with self.connect(node) as client:
             while not done.is_set():
+                self.call.node, self.call.began = node, time.monotonic()
                 try:
                     step(client)
                 except redis.ResponseError as error:
@@ -105,6 +117,7 @@ def suffer(cluster, queue, fault, node, seconds):
     elif fault == "pause":
         cluster.pause(node)
         time.sleep(seconds)
+        queue.woke[node] = time.monotonic()
         cluster.resume(node)
     else:
         cluster.restart(node)
@@ -114,6 +127,7 @@ def work_through(cluster, queue, fault, victim, seconds, jobs):
     """Clients use every node but one that is going to be killed."""
     nodes = [node for node in cluster.nodes if node != victim or fault != "kill"]
     steps = [queue.push, queue.pop, queue.pop, queue.pop_with_scripts]
+    queue.woke.clear()
     done = threading.Event()
     with ThreadPoolExecutor(len(nodes) * len(steps)) as pool:
         runs = [pool.submit(queue.repeat, step, node, done) for node in nodes for step in steps]
