@@ -2,6 +2,7 @@
  * value/table.c and value/subcommands.c. Cluster clients learn from it where the keys are.
  *
  * It gives no tips, because they would make cluster clients send DBSIZE or MGET to every node. */
+#include <assert.h>
 #include <ctype.h>
 #include <stdio.h>
 
@@ -182,6 +183,7 @@ static bool next_command(dkv_redis_owns owns, size_t *at, entry *e) {
         dkv_slice name = dkv_slice_of(i < owns.n ? owns.at[i].name : dkv_commands[i - owns.n].name);
         if (i >= owns.n && dkv_redis_owns_find(owns, name)) continue;
         *e = find(owns, name);
+        assert(e->group && "the name comes from one of the tables");
         return true;
     }
     return false;
