@@ -466,6 +466,10 @@ static bool decode(const field *f, dkv_slice from, uint8_t *to) {
 bool dkv_direct_get_request(dkv_slice item, uint64_t *id, dkv_request *out) {
     request_item found = {0};
     if (!decode(request_fields, item, (uint8_t *)&found) || !found.request.op) return false;
+    const dkv_request *r = &found.request;
+    bool is_like_write = r->resent || r->borrows || r->copies || r->begin_by_ms || r->version.hlc ||
+                         r->version.origin;
+    if (r->op == DKV_OP_GET && is_like_write) return false; /* the general code sorts that out */
     *id = found.id;
     *out = found.request;
     return true;
