@@ -108,7 +108,9 @@ bool dkv_plain_submit(dkv_redis_session *s, uint64_t id, const dkv_request *aske
     dkv_plain_connection *c = dkv_plain_of(s);
     dkv_plain *plain = c->plain;
     bool writes = dkv_op_writes(asked->op), is_remote = !s->many && is_remote_get(plain, asked);
-    bool fetches = is_remote && c->recent_len > DKV_SOCKET_LARGE;
+    /* Without leases, a get of this node's own copy also waits for other nodes. */
+    bool fetches = c->recent_len > DKV_SOCKET_LARGE && asked->op == DKV_OP_GET && !s->many &&
+                   (is_remote || dkv_node_map(plain->host->node)->replication >= 3);
     if (fetches && joins_long_readers(c)) return false;
     dkv_request request = *asked;
     uint8_t feature_level = dkv_node_feature_level(plain->host->node);
