@@ -67,7 +67,6 @@ static void check_prompt(dkv_drill *s, uint64_t op) {
 /* A link between two replicas breaks, with or without leases. No node serves the former value. */
 static void read_past_cut(dkv_drill *s) {
     const dkv_request read = {.op = DKV_OP_GET};
-    if (!dkv_drill_needs_three(s)) return;
     uint16_t reader = dkv_drill_replicas(s, "x")[0], writer = dkv_drill_replicas(s, "x")[1];
     uint8_t level = dkv_node_feature_level(dkv_world_node(s->world, reader));
     if (!dkv_drill_needs(s, dkv_has(level, DKV_FEATURE_FRESH_READS))) return;
@@ -94,5 +93,6 @@ static void read_past_cut(dkv_drill *s) {
 
 void dkv_drills_sets(dkv_drill *s) {
     dkv_drill_play(s, cut_off);
-    dkv_drill_play(s, read_past_cut);
+    /* A smaller cluster has already counted as unfit. */
+    if (dkv_ring_replication(dkv_world_ring(s->world)) >= 3) dkv_drill_play(s, read_past_cut);
 }
