@@ -344,6 +344,9 @@
     X(EVICT_WHEN_BEHIND)      /* a node evicts although it has missed evictions */                 \
     X(OUTRUN_EVICTION)        /* writes to a cache never wait */                                   \
     X(CACHE_TAKES_RESERVE)    /* a cache fills a store as far as any database */                   \
+    X(ALL_ARE_SPARE)          /* a node that is short of room ignores that others are too */       \
+    X(NONE_IS_SPARE)          /* caches give way to a single node that is short of room */         \
+    X(FULL_COORDINATES)       /* the only full replica keeps updates that others could run */      \
     X(FILL_BY_QUORUM)         /* a cache grows although another replica has no room */             \
     X(POLICY_OF_ANY_DATABASE) /* a database that is no cache claims to evict */                    \
     X(CLIENT_WRITES_SETTINGS) /* any command may change the cluster's keys */                      \

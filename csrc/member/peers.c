@@ -160,6 +160,11 @@ dkv_use dkv_peers_first_use(const dkv_peers *peers, uint16_t index) {
     return p->first_use ? p->first_use : DKV_USE_DELETE;
 }
 
+void dkv_peers_ask_pressure(dkv_peers *peers, const dkv_moment *at, uint16_t index) {
+    if (dkv_peers_want(peers, at, index) == DKV_REACH_UP && !peers->all[index].pinged)
+        dkv_peers_ping(peers, at, index);
+}
+
 uint32_t dkv_peers_highest_level(const dkv_peers *peers, uint16_t index) {
     return peers->all[index].highest_level;
 }

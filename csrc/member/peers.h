@@ -131,6 +131,9 @@ dkv_use dkv_peers_first_use(const dkv_peers *peers, uint16_t peer);
 /* What the peer has said about its caches (model/caches.h); 0 unless it seems to be alive. */
 uint32_t dkv_peers_pressure(const dkv_peers *peers, const dkv_moment *at, uint16_t peer);
 
+/* Wants the peer, and pings it if it is UP. */
+void dkv_peers_ask_pressure(dkv_peers *peers, const dkv_moment *at, uint16_t peer);
+
 /* The highest feature level that the build of a peer that is UP supports. */
 uint32_t dkv_peers_highest_level(const dkv_peers *peers, uint16_t peer);
 

@@ -11,6 +11,11 @@
 #define DKV_PRESSURE_DISK 0x10000u  /* its disk has no room for caches */
 #define DKV_PRESSURE_INDEX 0x20000u /* its index has none */
 
+/* From feature level 5 on. Unlike the bits above, these hold no write back. */
+#define DKV_PRESSURE_SHORT_DISK 0x40000u  /* its disk is short (store/usage.h) */
+#define DKV_PRESSURE_SHORT_INDEX 0x80000u /* its index is */
+#define DKV_PRESSURE_SHORT (DKV_PRESSURE_SHORT_DISK | DKV_PRESSURE_SHORT_INDEX)
+
 /* One database at one node, or the sum of all. */
 typedef struct dkv_cache_status {
     uint64_t budget_bytes; /* 0: it is no cache */

@@ -360,6 +360,7 @@ uint64_t dkv_sim_disk_free(const dkv_sim_disk *disk) {
 static int do_space(const dkv_sim_disk *disk, dkv_disk_job *job) {
     bool is_told = disk->reports_space || !disk->limit_bytes;
     job->offset = is_told ? dkv_sim_disk_free(disk) : UINT64_MAX;
+    if (is_told && disk->limit_bytes) job->file.size_bytes = disk->limit_bytes - job->offset;
     return DKV_OK;
 }
 

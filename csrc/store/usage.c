@@ -71,6 +71,20 @@ dkv_usage dkv_store_shortage(const dkv_store *store, bool *is_freeing) {
     return (dkv_usage){without(lacks, comes), surplus_entries(store)};
 }
 
+dkv_usage dkv_store_beyond_quarter(const dkv_store *store, uint32_t databases) {
+    dkv_usage all = {0};
+    for (uint8_t i = 0; databases >> i; i++) {
+        if (!(databases >> i & 1)) continue;
+        dkv_usage used = dkv_store_usage(store, i);
+        all.bytes += used.bytes;
+        all.entries += used.entries;
+    }
+    uint64_t bytes = store->space.used_bytes / 4 + store->space.free_bytes / 4;
+    uint64_t entries = store->index_max_bytes / 4 / DKV_INDEX_ENTRY_BYTES_MAX;
+    return (dkv_usage){without(all.bytes, bytes),
+                       store->index_max_bytes ? without(all.entries, entries) : 0};
+}
+
 bool dkv_store_merge_lags(const dkv_store *store) {
     return dkv_merge_holds_caches_up(store);
 }

@@ -56,6 +56,9 @@ dkv_cache_room dkv_store_index_for_caches(const dkv_store *store);
  * at all segments unless the disk's row is FIT. */
 dkv_usage dkv_store_shortage(const dkv_store *store, bool *is_freeing);
 
+/* By how much these databases together exceed a quarter of the whole disk, and of the index. */
+dkv_usage dkv_store_beyond_quarter(const dkv_store *store, uint32_t databases);
+
 /* Whether all writes will soon get BUSY, because merge is behind, or because the syncs are. */
 bool dkv_store_merge_lags(const dkv_store *store);
 bool dkv_store_syncs_lag(const dkv_store *store);

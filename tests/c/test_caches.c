@@ -101,7 +101,8 @@ static void swept_pages_of_another_database_displace_nothing(void) {
     pass(30000);
     const dkv_store *store = dkv_node_store(dkv_world_node(world, 0));
     uint64_t half = dkv_store_index_entries(store) + 4;
-    dkv_world_limit_index(world, 0, 2 * half * DKV_INDEX_ENTRY_BYTES_MAX);
+    for (uint16_t i = 0; i < 3; i++)
+        dkv_world_limit_index(world, i, 2 * half * DKV_INDEX_ENTRY_BYTES_MAX);
     for (unsigned i = 0; i < 10; i++)
         CHECK(!RUN(0, "SET", name_of(i), "1")->err && !RUN(0, "DEL", name_of(i))->err);
     pass(2000);

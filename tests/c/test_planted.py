@@ -25,6 +25,9 @@ pytestmark = pytest.mark.release
         ("HIDE_STAGED", "test_tree_runs", "a_lock_keeps_the_pages_of_both_roots"),
         ("COMMIT_UNSTAGED", "test_tree_runs", "a_transaction_commits_only_after_its_stages"),
         ("CACHE_BELOW_LEVEL", "test_caches", "no_cache_is_declared_below_level_4"),
+        ("ALL_ARE_SPARE", "test_spare", "caches_give_way_to_a_second_short_node"),
+        ("NONE_IS_SPARE", "test_spare", "one_full_node_costs_no_key_and_no_write"),
+        ("FULL_COORDINATES", "test_spare", "one_full_node_costs_no_key_and_no_write"),
         # Heavy requests.
         ("STARVE_LAST_STREAM", "test_streams", "a_light_or_heavy_read_has_all_streams"),
         ("COMMIT_AT_DEADLINE", "test_late_requests", "no_commit_begins_in_the_last_second"),

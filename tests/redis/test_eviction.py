@@ -165,9 +165,18 @@ def test_a_write_waits_for_no_disk_that_is_full():
         declare(cluster, MIB)
         strings(cache, "old")
         cluster.fill_disk("n3")
-        with pytest.raises(redis.OutOfMemoryError, match="rest of its disk"):
-            wait_until(lambda: not cache.set("new", 1), "n1 learns of the full disk")
-        assert other.lpush("jobs", 1)
+        assert cache.set("new", 1) and other.lpush("jobs", 1)
+        cluster.fill_disk("n2")
+
+        def names_the_cache():
+            try:
+                cache.set("new", 1)
+            except redis.ResponseError as error:
+                return isinstance(error, redis.OutOfMemoryError) and "rest of its disk" in str(
+                    error
+                )
+
+        wait_until(names_the_cache, "n1 learns of both full disks")
 
 
 def test_no_cache_before_the_upgrade_is_finished(level_3):
@@ -200,21 +209,22 @@ def test_a_queue_beside_a_burst_with_a_small_index():
     "write",
     [long_values, *(pytest.param(one, marks=pytest.mark.release) for one in (strings, hashes))],
 )
-def test_a_queue_beside_a_burst_with_a_small_disk(write, tmp_path):
-    """One disk is far smaller than the budget. Afterwards, the cache yields to a backlog."""
+def test_a_queue_beside_a_burst_with_small_disks(write, tmp_path):
+    """Two disks are far smaller than the budget. Afterwards, the cache yields to a backlog."""
     with (
+        small_disks.mounted(tmp_path / "n2", 64),
         small_disks.mounted(tmp_path / "n3", 64),
         dkv.Cluster(3, directory=tmp_path, limits={"segment": 4 * MIB}) as cluster,
         connect(cluster) as producer,
     ):
-        with pytest.warns(RuntimeWarning, match="n3 lacks room"):
+        with pytest.warns(RuntimeWarning, match="lacks? room"):
             declare(cluster, 100 * MIB)
         with queue_beside(cluster):
             assert burst(cluster, cluster.nodes, write, 100 * MIB) > 10 * MIB
         for _ in range(340):
             producer.lpush("backlog", *[VALUE] * 50)
         wait_until(lambda: not cluster.status()["n3"].cache_used_bytes, "the cache does not yield")
-        assert "disk_full" not in cluster.logs("n3")
+        assert not all("disk_full" in cluster.logs(node) for node in ("n2", "n3"))
         with pytest.raises(redis.OutOfMemoryError, match="database 1 is a cache"):
             for turn in range(100):
                 producer.lpush("backlog", *[VALUE] * 50)

@@ -22,6 +22,7 @@ typedef struct cache {
     dkv_drill *s;
     uint8_t database;
     uint16_t node;   /* a replica of all keys, so it is the fullest one */
+    uint16_t twin;   /* another replica of all keys, or the same */
     uint16_t shuns;  /* clients do not ask this node */
     dkv_level level; /* of writes */
     bool may_refuse; /* for lack of room */
@@ -37,7 +38,8 @@ static cache cache_of(dkv_drill *s) {
         database++;
         left -= database != s->c->database && database != s->c->admin.database;
     }
-    return (cache){s, database, dkv_drill_member(s), .shuns = NO_NODE, .level = DKV_LEVEL_QUORUM};
+    uint16_t node = dkv_drill_member(s);
+    return (cache){s, database, node, node, .shuns = NO_NODE, .level = DKV_LEVEL_QUORUM};
 }
 
 static uint16_t entry_node(const cache *c) {
@@ -63,6 +65,11 @@ static bool is_current(const cache *c) {
     return !dkv_node_cache(node, c->database).is_ignored;
 }
 
+static bool has_spare_nodes(const cache *c) {
+    const dkv_node *node = dkv_world_node(c->s->world, c->node);
+    return copies(c->s) >= 3 && dkv_has(dkv_node_feature_level(node), DKV_FEATURE_SPARE_NODES);
+}
+
 /* ---- requests ---- */
 
 static uint64_t send_budget(const cache *c, uint64_t bytes) {
@@ -85,10 +92,22 @@ static dkv_key_hash name_key(const cache *c, unsigned i, char name[DKV_DRILL_KEY
         snprintf(name, DKV_DRILL_KEY_BYTES, "$%u.%u", i, salt);
         dkv_key_hash hash = dkv_hash_key(c->database, dkv_drill_key(c->s, name + 1, key));
         const uint16_t *list = dkv_ring_replicas(dkv_world_ring(c->s->world), hash.token);
-        for (unsigned k = 0; k < copies(c->s); k++) {
-            if (list[k] == c->node) return hash;
-        }
+        int found = 0;
+        for (unsigned k = 0; k < copies(c->s); k++)
+            found += (list[k] == c->node) + (list[k] == c->twin);
+        if (found == 2) return hash;
     }
+}
+
+/* Where one node would be spare, caches give way only to two. Returns the cache at the second. */
+static cache choose_twin(cache *c) {
+    char name[DKV_DRILL_KEY_BYTES];
+    uint64_t token = name_key(c, 0, name).token;
+    const uint16_t *list = dkv_ring_replicas(dkv_world_ring(c->s->world), token);
+    if (has_spare_nodes(c)) c->twin = list[list[0] == c->node];
+    cache other = *c;
+    other.node = c->twin;
+    return other;
 }
 
 /* A length of 0 deletes the key. */
@@ -284,52 +303,122 @@ static void come_back(cache *c) {
     if (settle(c, kept)) check_kept(c, 0, kept, kept, "although they fit");
 }
 
+/* A limit of which the live entries, and a few more, take half. */
+static uint64_t twice_the_live(const cache *c) {
+    uint64_t live = dkv_store_index_entries(store_of(c)) - status_of(c).store.tombstones + BURST;
+    return 2 * (live + BURST) * DKV_INDEX_ENTRY_BYTES_MAX;
+}
+
 /* Tombstones fill half of an index. */
 static void bury(cache *c) {
+    const cache twin = choose_twin(c);
     if (!set_budget(c, AMPLE_BYTES) || !write_keys(c, 0, BURST, 10)) return;
-    uint64_t live = dkv_store_index_entries(store_of(c)) - status_of(c).store.tombstones + BURST;
+    uint64_t limit = twice_the_live(c), twin_limit = twice_the_live(&twin);
     if (!write_keys(c, BURST, 8 * BURST, 0)) return;
-    dkv_world_limit_index(c->s->world, c->node, 2 * (live + BURST) * DKV_INDEX_ENTRY_BYTES_MAX);
+    dkv_world_limit_index(c->s->world, c->node, limit);
+    dkv_world_limit_index(c->s->world, c->twin, twin_limit);
     dkv_drill_await(c->s, send_value(c, c->node, BURST, 0));
     if (settle(c, BURST)) check_kept(c, 0, BURST, BURST, "beside tombstones");
 }
 
-/* One replica has a small index, and clients write new keys through the others. */
-static void fill_index(cache *c) {
+/* Leaves little room for caches in the index. Returns a use that they must not reach. */
+static uint64_t narrow_index(const cache *c) {
     const uint64_t room = 4096, slack = 8192; /* bytes; the index grows by whole nodes */
-    if (!set_budget(c, AMPLE_BYTES)) return;
     uint64_t most = status_of(c).store.index_used_bytes + room;
-    dkv_world_limit_index(c->s->world, c->shuns = c->node, most / 2 * 3);
+    dkv_world_limit_index(c->s->world, c->node, most / 2 * 3);
+    return most + slack;
+}
+
+/* Too many replicas have a small index, and clients write new keys. */
+static void fill_index(cache *c) {
+    const cache twin = choose_twin(c);
+    if (!set_budget(c, AMPLE_BYTES)) return;
+    uint64_t most = narrow_index(c), twin_most = narrow_index(&twin);
+    c->shuns = c->node;
     c->may_refuse = true;
     c->level = DKV_LEVEL_ALL; /* so each answer tells the coordinator of that index */
     for (unsigned i = 0; i < 400 && write_keys(c, i, i + BURST, 1); i += BURST) {
-        dkv_store_stats stats = status_of(c).store;
-        DKV_DRILL_CHECK(c->s, stats.index_used_bytes < most + slack, OVERFULL, NO_OP,
+        bool has_room = status_of(c).store.index_used_bytes < most ||
+                        status_of(&twin).store.index_used_bytes < twin_most;
+        DKV_DRILL_CHECK(c->s, has_room, OVERFULL, NO_OP,
                         "a cache has taken the last third of an index");
     }
 }
 
-/* One replica has a disk that is far smaller than the budget. Another database still finds room. */
+/* Leaves so many bytes free, and lets the node notice it. Deletes key 0. */
+static void narrow_disk(const cache *c, uint64_t bytes) {
+    dkv_drill *s = c->s;
+    dkv_world_tell_space(s->world, c->node, true);
+    dkv_world_capacity(s->world, c->node, dkv_world_disk_bytes(s->world, c->node) + bytes);
+    dkv_store_ask_space(store_of(c));
+    dkv_drill_await(s, send_value(c, c->node, 0, 0));
+    dkv_drill_run(s, SETTLE_NS);
+}
+
+/* Too many replicas have a disk far smaller than the budget. Another database still finds room. */
 static void fill_disk(cache *c) {
     dkv_drill *s = c->s;
+    const cache twin = choose_twin(c);
     const uint64_t segment = s->c->segment_bytes, len = 4000;
     if (!dkv_drill_needs(s, segment && segment <= 65536) || !set_budget(c, AMPLE_BYTES)) return;
-    dkv_world_tell_space(s->world, c->node, true);
-    dkv_world_capacity(s->world, c->node, dkv_world_disk_bytes(s->world, c->node) + 12 * segment);
-    dkv_store_ask_space(store_of(c));
-    dkv_drill_prepare(s, send_value(c, c->node, 0, 0));
-    dkv_drill_run(s, SETTLE_NS);
-    if (!dkv_drill_needs(s, !dkv_store_disk_for_caches(store_of(c), 0)))
+    narrow_disk(c, 12 * segment);
+    if (c->twin != c->node) narrow_disk(&twin, 12 * segment);
+    if (!dkv_drill_needs(s, !dkv_store_disk_for_caches(store_of(c), 0) &&
+                                !dkv_store_disk_for_caches(store_of(&twin), 0)))
         return; /* long records have made long segments */
     c->level = DKV_LEVEL_ALL;
     c->may_refuse = !s->c->is_calm;
     for (unsigned i = 0; i < 16 * segment / len && write_keys(c, i, i + 2, len); i += 2) {
-        DKV_DRILL_CHECK(s, !status_of(c).store.full, OVERFULL, NO_OP, "a cache has filled a disk");
+        DKV_DRILL_CHECK(s, !status_of(c).store.full || !status_of(&twin).store.full, OVERFULL,
+                        NO_OP, "a cache has filled a disk");
+        /* The first to get short is spare, so it may fill up and refuse writes at level ALL. */
+        c->may_refuse |= c->twin != c->node &&
+                         (dkv_store_disk_for_caches(store_of(c), 0) == DKV_CACHES_FAIL ||
+                          dkv_store_disk_for_caches(store_of(&twin), 0) == DKV_CACHES_FAIL);
     }
 }
 
-static void (*const drills[])(cache *) = {turn_over, rewrite, outrun,     turn_off, turn_off,
-                                          come_back, bury,    fill_index, fill_disk};
+/* Whether all stores have room, and no other cache competes for it. */
+static bool is_roomy(const cache *c) {
+    DKV_EACH_MEMBER(m, dkv_world_map(c->s->world)) {
+        dkv_node *node = dkv_world_node(c->s->world, m);
+        const dkv_store *store = dkv_node_store(node);
+        if (dkv_store_disk_for_caches(store, 0) || dkv_store_index_for_caches(store)) return false;
+        for (uint8_t i = 0; i < DKV_DATABASES; i++) {
+            if (i != c->database && dkv_node_cache(node, i).used_bytes) return false;
+        }
+    }
+    return true;
+}
+
+/* Other data fills the disk or the index of one replica. The cache loses no key and no write. */
+static void fill_spare(cache *c) {
+    dkv_drill *s = c->s;
+    cache other = *c;
+    other.database = 0;
+    if (!has_spare_nodes(c)) {
+        fill_index(c); /* here the cache must give way to one node */
+        return;
+    }
+    if (!set_budget(c, AMPLE_BYTES)) return;
+    if (!write_keys(&other, 0, 12 * BURST, 10) || !write_keys(c, 0, BURST, 10)) return;
+    if (!settle(c, BURST) || !dkv_drill_needs(s, is_roomy(c))) return;
+    if (dkv_drill_roll(s, 2)) {
+        narrow_disk(&other, 1 + dkv_drill_roll(s, UINT64_C(8) * s->c->segment_bytes));
+    } else {
+        dkv_world_limit_index(s->world, c->node, status_of(c).store.index_used_bytes);
+    }
+    c->shuns = c->node;
+    c->may_refuse = !s->c->is_calm; /* a majority may then need the full replica */
+    for (unsigned i = BURST; i < 2 * BURST && write_keys(c, i, i + 2, 10); i += 2)
+        dkv_drill_run(s, SETTLE_NS / 4);
+    dkv_world_limit_index(s->world, c->node, 0);
+    dkv_world_capacity(s->world, c->node, 0);
+    if (settle(c, UINT64_C(2) * BURST)) check_kept(c, 0, BURST, BURST, "beside one full node");
+}
+
+static void (*const drills[])(cache *) = {turn_over, rewrite, outrun,     turn_off,  turn_off,
+                                          come_back, bury,    fill_index, fill_disk, fill_spare};
 
 #define DRILLS (sizeof drills / sizeof *drills)
 
@@ -338,6 +427,8 @@ static void play_next(dkv_drill *s) {
     drills[s->number % DRILLS](&c);
     dkv_world_limit_index(s->world, c.node, 0);
     dkv_world_capacity(s->world, c.node, 0);
+    dkv_world_limit_index(s->world, c.twin, 0);
+    dkv_world_capacity(s->world, c.twin, 0);
     bool was_dropped = s->is_over;
     s->is_over = s->has_failed;
     dkv_drill_await(s, send_budget(&c, 0));

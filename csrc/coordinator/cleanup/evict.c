@@ -3,6 +3,7 @@
 
 #include "base/err.h"
 #include "base/owner.h"
+#include "coordinator/cleanup/spare.h"
 #include "coordinator/internal.h"
 #include "coordinator/outcome/caches.h"
 #include "heal/heal.h"
@@ -33,6 +34,7 @@ typedef struct dkv_evictor {
     task task; /* first. It has only a timer, which causes a tick */
     int64_t rests_until_ns;
     int64_t asks_disk_ns;
+    dkv_spare spare;
     dkv_map evictions;   /* in flight, by token */
     size_t record_bytes; /* of these */
     cache caches[DKV_DATABASES];
@@ -184,6 +186,7 @@ static void add_shortage(dkv_replica *replica, dkv_usage excess[DKV_DATABASES]) 
         if (used.entries > most.entries) most.entries = used.entries, in_index = i;
     }
     if (!most.entries) return;
+    lacks = dkv_spare_limit(replica, lacks);
     replica->coordinator->makes_room = true;
     if (excess[on_disk].bytes < lacks.bytes) excess[on_disk].bytes = lacks.bytes;
     excess[in_index].entries = lacks.entries;
@@ -200,7 +203,11 @@ static bool has_work(const dkv_replica *replica) {
 void dkv_evict_tick(dkv_replica *replica, const dkv_moment *at) {
     evictor *self = replica->coordinator->evictor;
     dkv_store *store = replica->options.store;
-    if (replica->is_stopping || !has_work(replica)) return;
+    if (replica->is_stopping) return;
+    if (!has_work(replica)) {
+        replica->coordinator->needs_room = 0;
+        return;
+    }
     if (at->now_ns < self->rests_until_ns) {
         step_soon(replica);
         return;
@@ -217,6 +224,7 @@ void dkv_evict_tick(dkv_replica *replica, const dkv_moment *at) {
     for (uint8_t i = 0; i < DKV_DATABASES && !replica->coordinator->ignores_budgets; i++) {
         excess[i].bytes = dkv_caches_excess_bytes(replica, i);
     }
+    dkv_spare_look(replica, at, &self->spare);
     add_shortage(replica, excess);
     if (dkv_store_merge_lags(store)) return; /* more dead records would hold all writes up */
     uint64_t first = dkv_rand_below(&replica->rand, DKV_DATABASES); /* so that none starves */

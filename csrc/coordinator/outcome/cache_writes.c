@@ -35,15 +35,33 @@ uint64_t dkv_caches_excess_bytes(const dkv_replica *replica, uint8_t database) {
     return used > budget ? used - budget : 0;
 }
 
-uint32_t dkv_caches_pressure(const dkv_replica *replica) {
-    if (!replica->caches) return 0;
+static bool may_be_spare(const dkv_replica *replica) {
+    return replica->options.placement->map->replication >= 3 &&
+           dkv_has(replica->options.features->level, DKV_FEATURE_SPARE_NODES) &&
+           !DKV_PLANTED(NONE_IS_SPARE);
+}
+
+uint32_t dkv_caches_shortage(const dkv_replica *replica) {
+    if (!may_be_spare(replica)) return 0;
+    return (dkv_store_disk_for_caches(replica->options.store, 0) ? DKV_PRESSURE_SHORT_DISK : 0) |
+           (dkv_store_index_for_caches(replica->options.store) ? DKV_PRESSURE_SHORT_INDEX : 0);
+}
+
+bool dkv_caches_is_spare(const dkv_replica *replica, uint32_t shortage) {
+    return may_be_spare(replica) && !(replica->coordinator->needs_room & shortage);
+}
+
+/* The bits of the own pressure that hold writes back. */
+static uint32_t own_obstacles(const dkv_replica *replica) {
     dkv_cache_room disk = dkv_store_disk_for_caches(replica->options.store, 0);
     dkv_cache_room index = dkv_store_index_for_caches(replica->options.store);
+    bool is_full = disk == DKV_CACHES_FAIL && dkv_replica_write_err(replica) == DKV_ERR_NO_SPACE;
+    if (disk && dkv_caches_is_spare(replica, DKV_PRESSURE_SHORT_DISK)) disk = DKV_CACHES_FIT;
+    if (index && dkv_caches_is_spare(replica, DKV_PRESSURE_SHORT_INDEX)) index = DKV_CACHES_FIT;
     uint32_t pressure = (disk == DKV_CACHES_FAIL ? DKV_PRESSURE_DISK : 0) |
                         (index == DKV_CACHES_FAIL ? DKV_PRESSURE_INDEX : 0);
     /* A disk that is full for all databases will not have room for caches soon. */
-    if (disk == DKV_CACHES_FAIL && dkv_replica_write_err(replica) == DKV_ERR_NO_SPACE)
-        return pressure;
+    if (is_full) return pressure;
     if ((disk >= DKV_CACHES_WAIT && replica->coordinator->makes_room) || index == DKV_CACHES_WAIT) {
         return pressure | replica->caches;
     }
@@ -54,9 +72,14 @@ uint32_t dkv_caches_pressure(const dkv_replica *replica) {
     return pressure;
 }
 
+uint32_t dkv_caches_pressure(const dkv_replica *replica) {
+    return replica->caches ? own_obstacles(replica) | dkv_caches_shortage(replica) : 0;
+}
+
 static uint32_t pressure_of(const dkv_replica *replica, const dkv_moment *at, uint16_t member) {
-    if (member == replica->options.placement->self) return dkv_caches_pressure(replica);
-    return DKV_PLANTED(FILL_BY_QUORUM) ? 0 : dkv_peers_pressure(replica->options.peers, at, member);
+    if (member == replica->options.placement->self) return own_obstacles(replica);
+    if (DKV_PLANTED(FILL_BY_QUORUM)) return 0;
+    return dkv_peers_pressure(replica->options.peers, at, member) & ~DKV_PRESSURE_SHORT;
 }
 
 static uint32_t pressure_of_all(const dkv_replica *replica, const dkv_moment *at) {

@@ -21,7 +21,16 @@
  *    that share its attempt, and outlast its ticket. After three quarters of its timeout, it fails.
  * 6. A cache gets no values if the disk of one live replica has no room for caches, because repairs
  *    would bring them there. The same holds for the index, and writes that need entries. So caches
- *    never reach the reserve from which queues drain (model/use.h). Deletions always pass. */
+ *    never reach the reserve from which queues drain (model/use.h). Deletions always pass.
+ *
+ * One full node is no worse than a dead one (spare.c):
+ * 7. A node whose disk or index is short reports it, and asks the nodes that share its keys. It
+ *    is *spare* if keys have at least three copies, and none of these nodes is short of the same,
+ *    is full, or has been down for a minute. The second node that gets short learns of the first
+ *    within a round trip, so a majority keeps its room for queues.
+ * 8. Rules 1, 5 and 6 ignore the shortage of a spare node. It may fill up, and then counts as any
+ *    full replica. But it still evicts while caches take over a quarter of its disk or index, or
+ *    else a cache could keep the smallest node full for ever. */
 #ifndef DKV_COORDINATOR_CACHES_H
 #define DKV_COORDINATOR_CACHES_H
 
@@ -48,6 +57,12 @@ dkv_cache_status dkv_evict_status(const dkv_replica *replica, uint8_t database);
 
 /* By how much the database is above its budget in the own store; 0 if it is no cache. */
 uint64_t dkv_caches_excess_bytes(const dkv_replica *replica, uint8_t database);
+
+/* The own bits of DKV_PRESSURE_SHORT; 0 in a cluster in which no node can be spare. */
+uint32_t dkv_caches_shortage(const dkv_replica *replica);
+
+/* Rule 7, for one of these bits. */
+bool dkv_caches_is_spare(const dkv_replica *replica, uint32_t shortage);
 
 /* That of this node, see model/caches.h. */
 uint32_t dkv_caches_pressure(const dkv_replica *replica);

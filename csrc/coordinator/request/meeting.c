@@ -1,5 +1,6 @@
 #include "coordinator/request/meeting.h"
 
+#include "base/err.h"
 #include "coordinator/internal.h"
 #include "heal/heal.h"
 
@@ -89,9 +90,25 @@ bool dkv_meeting_can_avoid(const dkv_replica *replica, const dkv_moment *at, con
     return lead > 0 || DKV_PLANTED(REFUSE_ON_SUSPICION);
 }
 
+/* Whether the own disk or index is full, and all other replicas can go on without it. */
+static bool is_only_full(const dkv_replica *replica, uint64_t token) {
+    const dkv_peers *peers = replica->options.peers;
+    const dkv_store *store = replica->options.store;
+    if (!dkv_store_index_is_full(store) && !dkv_store_is_almost_full(store)) return false;
+    dkv_homes homes = dkv_homes_at(replica, token);
+    for (unsigned k = 0; k < homes.n; k++) {
+        uint16_t m = homes.members[k];
+        if (m == replica->options.placement->self) continue;
+        if (dkv_peers_reach(peers, m) == DKV_REACH_DOWN) return false;
+        if (dkv_err_is_full(dkv_peers_write_err(peers, m))) return false;
+    }
+    return homes.n >= 3 && !DKV_PLANTED(FULL_COORDINATES);
+}
+
 /* ---- staying ---- */
 
 bool dkv_meeting_is_fit(const dkv_replica *replica, const dkv_moment *at, uint64_t token) {
+    if (is_only_full(replica, token)) return false;
     if (DKV_PLANTED(UNFIT_BY_REPAIR) && dkv_heal_is_behind(replica->heal, at, token)) return false;
     return dkv_trust_proves_absence(replica->options.trust, token) &&
            !dkv_heal_was_away(replica->heal, at, token) && !dkv_replica_disk_hangs(replica, at) &&
@@ -174,6 +191,20 @@ static dkv_way way_on(dkv_replica *replica, const dkv_moment *at, const dkv_home
     return (dkv_way){.kind = DKV_WAY_HERE};
 }
 
+/* To the first live replica, even an earlier one: this node would have to refuse the request. */
+static dkv_way way_to_room(dkv_replica *replica, const dkv_moment *at, const dkv_homes *homes,
+                           unsigned excluded, uint16_t avoids) {
+    dkv_way way = {.kind = DKV_WAY_HERE};
+    for (unsigned k = 0; k < homes->n; k++) {
+        uint16_t m = homes->members[k];
+        if (m == replica->options.placement->self || excluded >> homes->places[k] & 1) continue;
+        state found = state_of(replica, at, homes, m);
+        if (found == LIVE) return way_to(homes, k, DKV_PASSES_MAX, avoids);
+        if (found == OPENING) way = (dkv_way){DKV_WAY_WAITS, homes->places[k], .member = m};
+    }
+    return way;
+}
+
 static bool stands_in(const dkv_replica *replica, const dkv_moment *at, uint16_t avoids) {
     const dkv_coordinator *self = replica->coordinator;
     return (self->replaces == avoids && at->now_ns < self->replaces_until_ns) ||
@@ -183,6 +214,7 @@ static bool stands_in(const dkv_replica *replica, const dkv_moment *at, uint16_t
 /* It is this node's turn. `avoids`: an earlier home that it cannot reach. */
 static dkv_way way_from_here(dkv_replica *replica, const dkv_moment *at, const dkv_homes *homes,
                              uint64_t token, unsigned excluded, uint16_t avoids, bool is_first) {
+    if (is_only_full(replica, token)) return way_to_room(replica, at, homes, excluded, avoids);
     if (!should_coordinate(replica, at, homes, token) && !DKV_PLANTED(UNFIT_HOME)) {
         return way_on(replica, at, homes, excluded, DKV_PASSES_MAX, avoids);
     }
