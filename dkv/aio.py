@@ -155,7 +155,7 @@ class Connecting:
 def connect(
     seeds: "str | Iterable[str] | Cluster | None" = None,
     *,
-    write: Level = "all",
+    write: Level | None = None,
     read: Level | None = None,
     timeout: Seconds = 5.0,
     tls: Tls | None = None,
@@ -230,6 +230,7 @@ class Client(AsyncCollections):
     def __init__(self, client: blocking.Client) -> None:
         self._client = client
         self._read, self._write = client._read, client._write
+        self._has_default_write = client._has_default_write
         self._timeout_ms = client._ms(None)
         self._channels = _Channels(client, ASYNC)
         self._loop = asyncio.get_running_loop()

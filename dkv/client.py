@@ -45,7 +45,7 @@ atexit.register(_net.ending)
 def connect(
     seeds: "str | Iterable[str] | Cluster | None" = None,
     *,
-    write: Level = "all",
+    write: Level | None = None,
     read: Level | None = None,
     timeout: Seconds = 5.0,
     tls: Tls | None = None,
@@ -70,6 +70,8 @@ def connect(
     too: "redis://host:port/1".
 
     `write`, `read` and `timeout` (seconds, up to 60) are the defaults for all calls of this client.
+    Without `write`, puts and deletes need all replicas, while `del` and a mapping's conditional
+    writes need a majority. With `write="all"`, those need all replicas too.
     With `write="quorum"`, puts succeed while fewer than half of a key's replicas are down.
     Unless you name a `read` level, gets then still see every confirmed write, and settle for one
     replica's copy only if no other replica is left. With other writes, the default is "one".
@@ -145,7 +147,7 @@ class Client(Admin, Closing, display.Tabular):
         self,
         seeds: str | Iterable[str],
         *,
-        write: Level = "all",
+        write: Level | None = None,
         read: Level | None = None,
         timeout: Seconds = 5.0,
         tls: Tls | None = None,
@@ -153,7 +155,8 @@ class Client(Admin, Closing, display.Tabular):
         password: str | None = None,
         database: int | None = None,
     ) -> None:
-        self._write = level_number(write)
+        self._write = level_number("all" if write is None else write)
+        self._has_default_write = write is None
         self._read = read_level(read, write)
         joined, files, login, self._database = addresses.target(
             seeds, tls, user, password, database

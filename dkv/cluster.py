@@ -302,7 +302,7 @@ class Cluster(Faults, Closing, display.Tabular):
     def client(
         self,
         *,
-        write: "Level" = "all",
+        write: "Level | None" = None,
         read: "Level | None" = None,
         timeout: Seconds = 5.0,
         **options: Any,

@@ -14,14 +14,13 @@ from collections.abc import (
 )
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, overload
 
-from dkv._client import contention
+from dkv._client import conditional, contention
 from dkv._client.calls import (
     Default,
     Missing,
     as_list,
     as_pairs,
     key_bytes,
-    like_a_put,
     no_such_key,
 )
 from dkv._client.drivers import ASYNC, BLOCKING, Driver, complete
@@ -30,9 +29,9 @@ from dkv._client.listing import Form
 from dkv._client.values import Bytes
 from dkv._timeout import Seconds, ttl_milliseconds
 from dkv.codecs import AnyCodec, codec_of, decoded
-from dkv.errors import ConditionError, InvalidArgumentError, NotFoundError, WrongTypeError
+from dkv.errors import InvalidArgumentError, NotFoundError, WrongTypeError
 from dkv.ring import Key
-from dkv.updates import DELETE, IF_PRESENT, PUT, replacement
+from dkv.updates import DELETE, IF_PRESENT, PUT, Condition, condition, replacement
 from dkv.version import Version
 from dkv.watches import AsyncWatch, Watch, _decoder
 
@@ -89,7 +88,6 @@ class _Shared(_Coded[Item]):
     ) -> None:
         super().__init__(prefix, codec, ttl)
         self._client: Any = client
-        self._write = like_a_put(client._write)  # so that the next listing shows each write
 
     async def _get_many(self, names: Iterable[str], default: Any) -> list[Any]:
         keys = self._keys(names)
@@ -122,18 +120,11 @@ class _Shared(_Coded[Item]):
             return True
 
     async def _delete(self, name: str) -> bool:
-        key = self._key(name)
-        return await self._holds(
-            lambda: self._client._update(DELETE, key, None, IF_PRESENT, self._write, None)
-        )
+        return await self._holds(DELETE, self._key(name), None, IF_PRESENT)
 
-    async def _holds(self, write: Callable[[], Any]) -> bool:
+    async def _holds(self, op: int, key: bytes, stored: Bytes | None, asked: Condition) -> bool:
         """Makes a conditional write, and returns whether its condition has held."""
-        try:
-            await self._driver.result(write())
-        except ConditionError:
-            return False
-        return True
+        return await conditional.writes(self._client, self._driver, op, key, stored, asked)
 
     async def _latest(self, key: bytes) -> tuple[Item, Version] | None:
         try:
@@ -144,15 +135,12 @@ class _Shared(_Coded[Item]):
 
     async def _replaces(self, key: bytes, stored: Bytes, version: Version | None) -> bool:
         """Writes if the key still has this version; None: if it still does not exist."""
-        asked = replacement(version, self._ttl)
-        return await self._holds(
-            lambda: self._client._update(PUT, key, stored, asked, self._write, None)
-        )
+        return await self._holds(PUT, key, stored, replacement(version, self._ttl))
 
     async def _deletes(self, key: bytes, version: Version) -> bool:
-        return await self._holds(
-            lambda: self._client.delete(key, if_version=version, write=self._write)
-        )
+        asked = condition(False, version)
+        assert asked
+        return await self._holds(DELETE, key, None, asked)
 
     async def _update_value(self, name: str, change: Callable[[Item], Item], default: Any) -> Item:
         key = self._key(name)

@@ -63,7 +63,7 @@ def level_number(level: Level) -> int:
     return number
 
 
-def read_level(read: Level | None, write: Level) -> int:
+def read_level(read: Level | None, write: Level | None) -> int:
     """The number of a client's default level for gets."""
     return level_or(read, _FRESH if write == "quorum" else _LEVELS["one"])
 

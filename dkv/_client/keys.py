@@ -9,6 +9,7 @@ from collections.abc import Callable, Generator, Iterable, Iterator
 from typing import Any, Literal, TypeVar, overload
 
 from dkv import _net, transactions
+from dkv._client import conditional
 from dkv._client import patterns as _patterns
 from dkv._client import requests as _requests
 from dkv._client.calls import (
@@ -26,7 +27,6 @@ from dkv._client.calls import (
     key_bytes,
     keys_and_values,
     level_or,
-    like_a_put,
     no_such_key,
     raise_failures,
     ttls_milliseconds,
@@ -52,7 +52,6 @@ from dkv._timeout import Seconds, milliseconds, ttl_milliseconds
 from dkv.channels import Subscription, _Channels
 from dkv.codecs import AnyCodec, Codec, Item, codec_of
 from dkv.errors import (
-    ConditionError,
     Error,
     NotFoundError,
     PreconditionError,
@@ -92,6 +91,7 @@ class Keys(Collections):
     _native: _net.Client
     _read: int
     _write: int
+    _has_default_write: bool
     _timeout: Seconds
     _database: int
     _channels: _Channels
@@ -524,10 +524,8 @@ class Keys(Collections):
 
     def __delitem__(self, key: Key) -> None:
         """Unlike `delete`, this raises `NotFoundError` if the key does not exist."""
-        try:
-            self._update(DELETE, key, None, IF_PRESENT, like_a_put(self._write), None)
-        except ConditionError:
-            raise NotFoundError(no_such_key(key), outcome="not applied") from None
+        if not complete(conditional.writes(self, BLOCKING, DELETE, key, None, IF_PRESENT)):
+            raise NotFoundError(no_such_key(key), outcome="not applied")
 
     # ---- objects ----
 

@@ -109,15 +109,50 @@ def test_update_value_repeats_after_a_conflict_and_keeps_the_time_to_live(client
     assert all(client3.ttl(f"number:{key}") > 600 for key in ("key", "set", "default", "many"))
 
 
-def test_conditional_writes_of_a_mapping_have_the_level_of_its_puts(dkv_cluster, dkv_client):
+def test_conditional_writes_of_a_mapping_have_the_level_that_is_named(dkv_cluster, dkv_client):
     dkv_client["n"] = 1
     dkv_cluster.kill("n3")
-    with pytest.raises(dkv.UnavailableError):
-        dkv_client.mapping(codec="json").update_value("n", abs)
+    with dkv_cluster.client(write="all") as client:
+        for call in (
+            lambda: client.mapping(codec="json").update_value("n", abs),
+            lambda: client.__delitem__("n"),
+        ):
+            with pytest.raises(dkv.UnavailableError):
+                call()
     with dkv_cluster.client(write="quorum") as client:
         numbers = client.mapping(codec="json")
         wait_for_success(lambda: numbers.update_value("n", lambda _: 2))
         assert client.get("n", read="quorum") == b"2"
+
+
+@pytest.mark.slow
+def test_by_default_they_need_a_majority_and_wait_for_live_replicas(dkv_cluster):
+    def use(client):
+        numbers = client.mapping(codec="json")
+        for key in "abc":
+            assert numbers.setdefault(key, 1) == 1 == numbers[key]
+            assert numbers.update_value(key, lambda n: n + 1) == 2 == numbers[key]
+        assert numbers.pop("a") == 2
+        del numbers["b"], client["c"]
+        assert numbers.get_many(list("abc")) == [None] * 3 and not numbers.delete("a")
+
+    async def use_asyncio():
+        async with dkv.aio.connect(dkv_cluster, timeout=60) as client:
+            numbers = client.mapping(codec="json")
+            assert await numbers.setdefault("a", -1) == -1
+            assert await numbers.update_value("a", abs) == 1 == await numbers.pop("a")
+
+    with dkv_cluster.client(timeout=60) as client:
+        use(client)
+        dkv_cluster.kill("n3")
+        wait_for_success(lambda: client.increment("visits"))
+        use(client)
+        texts = client.mapping(codec="str")
+        texts.setdefault("long", "a" * 2**20)
+        assert texts.update_value("long", str.upper) == texts["long"]
+        with pytest.raises(dkv.InvalidArgumentError, match="at most 1,048,576"):
+            texts.update_value("long", lambda text: text + "a")
+    asyncio.run(use_asyncio())
 
 
 def test_a_mapping_for_asyncio(cluster3):

@@ -1,0 +1,54 @@
+"""The conditional writes behind `del`, and a mapping's `update_value`, `setdefault` and `pop`.
+
+By default they need a majority, and wait for the other live replicas, so that the next get or
+listing sees them. Clients can ask that only of commands, so these writes travel as SET or DEL.
+"""
+
+from typing import Any
+
+from dkv import errors
+from dkv._client import requests
+from dkv._client.calls import key_bytes, like_a_put
+from dkv._client.drivers import Driver
+from dkv._client.encoding import VALUE_MAX
+from dkv._client.values import Bytes
+from dkv.ring import Key
+from dkv.updates import PUT, Condition
+
+
+async def writes(
+    client: Any, driver: Driver, op: int, key: Key, value: Bytes | None, asked: Condition
+) -> bool:
+    """Makes a PUT or a DELETE. Returns whether the condition has held."""
+    try:
+        if client._has_default_write:
+            held = await _as_command(client, driver, op, key_bytes(key), value, asked)
+            if held is not None:
+                return held
+        await driver.result(client._update(op, key, value, asked, like_a_put(client._write), None))
+    except errors.ConditionError:
+        return False
+    return True
+
+
+async def _as_command(
+    client: Any, driver: Driver, op: int, key: bytes, value: Any, asked: Condition
+) -> bool | None:
+    """None if no command can do it: the cluster has feature level 1, or the write is invalid."""
+    _, hlc, origin, _, ttl_ms, _, keeps_end = asked
+    # For a key that exists, a watch needs only its version, and any `since` but 0.
+    watch = (hlc, origin, 1, True) if hlc or origin else requests.NO_WATCH
+    command = [b"DEL", key]
+    if op == PUT:
+        if len(stored := requests.argument(value)) > VALUE_MAX:
+            return None
+        command = [b"SET", key, stored, b"NX" if watch == requests.NO_WATCH else b"XX"]
+        if ttl_ms or keeps_end:
+            command += [b"PX", b"%d" % ttl_ms] if ttl_ms else [b"KEEPTTL"]
+    try:
+        (answer,), _ = await driver.result(client._commands(key, [command], watch, None, None))
+    except (errors.InvalidArgumentError, errors.PreconditionError) as error:
+        if error.outcome == "unknown":
+            raise
+        return None
+    return bool(requests.checked(key, answer))
