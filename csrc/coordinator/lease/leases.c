@@ -188,6 +188,7 @@ bool dkv_leases_prove(dkv_replica *replica, const dkv_moment *at, dkv_key_hash h
     const dkv_shares *shares = &replica->options.placement->shares;
     if (!is_fresh && !is_miss(at, answer)) return false;
     if (!is_current(replica, hash, answer) || !may_hold(replica)) return false;
+    if (is_fresh && DKV_PLANTED(HIT_WITHOUT_LEASE)) return true;
     if (dkv_leases_cover(replica, at, hash.token)) return true;
     int64_t share = dkv_shares_find(shares, hash.token);
     if (share < 0) return false;

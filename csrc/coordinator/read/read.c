@@ -109,8 +109,7 @@ static bool comes_first(const dkv_placement *placement, uint64_t token, bool fai
 
 static bool may_answer_alone(dkv_replica *replica, const dkv_moment *at, const dkv_request *asked,
                              uint64_t token) {
-    if (asked->is_fresh && !DKV_PLANTED(HIT_WITHOUT_LEASE))
-        return dkv_leases_cover(replica, at, token);
+    if (asked->is_fresh) return dkv_leases_cover(replica, at, token);
     return comes_first(replica->options.placement, token, asked->failover) &&
            !dkv_heal_is_behind(replica->heal, at, token);
 }
