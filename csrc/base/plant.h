@@ -294,6 +294,16 @@
     X(BELIEVE_ANY_RECEIPT)  /* a receipt counts although its round has lost */                     \
     X(SEAL_EARLY)           /* an update is repeated after a seal before its fence */              \
     X(GAP_IS_NO)            /* an update is repeated although its trace has a gap */               \
+    X(CONFIRM_SKIPPED_SET)  /* a SET is confirmed although the rounds have passed it by */         \
+    X(REPEAT_SEEN_SET)      /* a SET is repeated although a round has built on it */               \
+    X(TRACE_MINORITY)       /* a trace goes on at a record that only a minority has stored */      \
+    X(RECALL_EARLY)         /* a replica says what it has replaced before it has done so */        \
+    X(RECALL_PAST_START)    /* a replica denies what it has stored before its start */             \
+    X(FORGET_IN_STALL)      /* other writes push out the versions of a stalled node */             \
+    X(FORWARD_BARE_SET)     /* a SET is forwarded without a ticket */                              \
+    X(FORGET_CONTEST)       /* SETs that keep meeting do not ask for versions first */             \
+    X(SET_PAST_PROMISE)     /* a SET ignores a round in which its node takes part */               \
+    X(EXPIRED_AFTER_SET)    /* a subscriber hears `expired` after the next `set` */                \
     X(SHORT_RECEIPTS)       /* a receipt keeps no answer above 64 KiB */                           \
     X(OUTGROW_RECEIPT)      /* a write is applied although its answer fits no receipt */           \
     X(UNKNOWN_AT_DEADLINE)  /* a Redis client gets UNKNOWN when the time of a try is up */         \

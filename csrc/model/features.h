@@ -52,6 +52,7 @@
  *                     Ping.is_slow (member/suspicion.c); tickets with a short fence
  *                     fresh gets and brief waits (coordinator/lease/leases.h): Fetch.is_fresh,
  *                     `awaits_briefly` and `is_ordered` in Forward
+ *                     DKV_TRACED_STORED (coordinator/outcome/hidden.h); notifications with stamps
  *                     locks above DKV_UNFINISHED_FORMER
  *                     `last_write` in Terms and FetchReply (coordinator/round/unchanged.h)
  *
@@ -117,6 +118,8 @@ typedef enum dkv_feature {
     DKV_FEATURE_COMMIT_ORDER = 5,
     DKV_FEATURE_SUSPICION = 5,
     DKV_FEATURE_FRESH_READS = 5,
+    DKV_FEATURE_TRACED_SETS = 5,
+    DKV_FEATURE_STAMPS = 5, /* of notifications */
     DKV_FEATURE_WIDE_LOCKS = 5,
     DKV_FEATURE_LAST_WRITES = 5,
 } dkv_feature;

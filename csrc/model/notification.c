@@ -3,6 +3,9 @@
 #include "model/commands.h"
 #include "model/record.h"
 
+#define HAS_STAMP 128u
+#define STAMP_BYTES 8u
+
 static const struct {
     char letter;
     dkv_classes classes;
@@ -56,7 +59,7 @@ dkv_classes dkv_notification_class(dkv_notification_kind kind) {
 }
 
 void dkv_notifications_add(dkv_notifications *to, dkv_notification one) {
-    size_t len = DKV_NOTIFICATION_HEAD + one.key.len;
+    size_t len = DKV_NOTIFICATION_HEAD + one.key.len + (one.stamp ? STAMP_BYTES : 0);
     if (!(to->wanted & kinds[one.kind].classes) || one.database >= DKV_DATABASES) return;
     if (to->list.len + len > DKV_NOTIFICATIONS_BYTES_MAX || dkv_buf_reserve(&to->list, len)) {
         to->lost |= kinds[one.kind].classes;
@@ -65,9 +68,10 @@ void dkv_notifications_add(dkv_notifications *to, dkv_notification one) {
     uint8_t *head = to->list.data + to->list.len;
     head[0] = (uint8_t)one.kind;
     head[1] = one.database;
-    head[2] = one.channels;
+    head[2] = (uint8_t)(one.channels | (one.stamp ? HAS_STAMP : 0));
     dkv_put_le16(head + 3, (uint16_t)one.key.len);
     memcpy(head + DKV_NOTIFICATION_HEAD, one.key.data, one.key.len);
+    if (one.stamp) dkv_put_le64(head + len - STAMP_BYTES, one.stamp);
     to->list.len += len;
 }
 
@@ -76,12 +80,14 @@ bool dkv_notifications_next(dkv_slice *list, dkv_notification *out) {
     const uint8_t *head = list->data;
     size_t left = list->len - DKV_NOTIFICATION_HEAD;
     dkv_slice key = {head + DKV_NOTIFICATION_HEAD, dkv_le16(head + 3)};
+    size_t len = key.len + (head[2] & HAS_STAMP ? STAMP_BYTES : 0);
     if (!head[0] || head[0] >= sizeof kinds / sizeof *kinds || head[1] >= DKV_DATABASES ||
-        !key.len || key.len > DKV_KEY_MAX || key.len > left) {
+        !key.len || key.len > DKV_KEY_MAX || len > left) {
         return false;
     }
-    *out = (dkv_notification){head[0], head[1], key, head[2]};
-    *list = (dkv_slice){key.data + key.len, left - key.len};
+    *out = (dkv_notification){head[0], head[1], key, (uint8_t)(head[2] & ~HAS_STAMP),
+                              len > key.len ? dkv_le64(key.data + key.len) : 0};
+    *list = (dkv_slice){key.data + len, left - len};
     return true;
 }
 

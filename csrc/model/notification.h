@@ -8,7 +8,8 @@
  *     database    1
  *     channels    1   DKV_CLASS_KEYSPACE and DKV_CLASS_KEYEVENT; 0 until the settings have decided
  *     key length  2   little-endian, 1 to DKV_KEY_MAX
- *     key */
+ *     key
+ *     stamp       8   only if `channels` has the bit 128, at feature level 5 */
 #ifndef DKV_MODEL_NOTIFICATION_H
 #define DKV_MODEL_NOTIFICATION_H
 
@@ -138,6 +139,7 @@ typedef struct dkv_notification {
     uint8_t database;
     dkv_slice key; /* borrows */
     uint8_t channels;
+    uint64_t stamp; /* the time in the version of its write (redis/commands/renewals.h); 0: none */
 } dkv_notification;
 
 /* A list that grows. All zero: an empty one that takes nothing. */

@@ -86,6 +86,7 @@ void dkv_redis_free(dkv_redis *redis) {
     dkv_redis_scripts_free(redis);
     dkv_redis_libraries_free(redis);
     dkv_redis_sentinel_free(&redis->sentinel);
+    dkv_renewals_free(&redis->channels.renewals);
     dkv_buf_free(&redis->hot);
     free(redis->reader.args);
 }

@@ -168,6 +168,15 @@ static dkv_notification_kind kind_of(const dkv_request *asked, const dkv_reply *
     return has_end(asked) || !reply->expires_ms ? DKV_NOTIFY_NOTHING : DKV_NOTIFY_PERSIST;
 }
 
+/* Rule 7. */
+static uint64_t stamp_of(const dkv_replica *replica, const dkv_request *asked,
+                         const dkv_reply *reply, dkv_notification_kind kind) {
+    if (reply->err || !(asked->notifies & DKV_CLASS_EXPIRED)) return 0;
+    if (!dkv_has(replica->options.features->level, DKV_FEATURE_STAMPS)) return 0;
+    bool renews = kind == DKV_NOTIFY_SET && is_ordinary(asked);
+    return renews || kind == DKV_NOTIFY_EXPIRED ? reply->version.hlc : 0;
+}
+
 /* Rule 4. */
 static void note_write(dkv_replica *replica, const dkv_moment *at, const dkv_request *asked,
                        const dkv_reply *reply) {
@@ -177,7 +186,8 @@ static void note_write(dkv_replica *replica, const dkv_moment *at, const dkv_req
     for (size_t i = 0; i < sizeof kinds / sizeof *kinds; i++) {
         if (dkv_notification_class(kinds[i]) & asked->notifies)
             add(replica, at,
-                (dkv_notification){kinds[i], .database = asked->database, .key = asked->key});
+                (dkv_notification){kinds[i], .database = asked->database, .key = asked->key,
+                                   .stamp = stamp_of(replica, asked, reply, kinds[i])});
     }
 }
 

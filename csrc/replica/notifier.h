@@ -18,7 +18,10 @@
  * 5. The node announces them even if the client has gone. No reply waits for that.
  * 6. The first update that changes an expired key announces `expired` before its own notifications.
  *    A majority decides on updates, so only one can be the first. A lock keeps the expired value
- *    for the transaction that changes the key, or for a later update (coordinator/edit/steps.c). */
+ *    for the transaction that changes the key, or for a later update (coordinator/edit/steps.c).
+ * 7. The `expired` of a deletion and the `set` of the next ordinary write may leave from different
+ *    nodes. Both get a stamp, so that receivers can tell their order (redis/commands/renewals.h).
+ */
 #ifndef DKV_REPLICA_NOTIFIER_H
 #define DKV_REPLICA_NOTIFIER_H
 

@@ -432,7 +432,9 @@ static void notify(dkv_redis *redis, const dkv_notification *one) {
 
 static void notify_all(dkv_redis *redis, dkv_slice list) {
     dkv_notification one;
-    while (redis->channels.n_for_keys && dkv_notifications_next(&list, &one)) notify(redis, &one);
+    while (redis->channels.n_for_keys && dkv_notifications_next(&list, &one)) {
+        if (dkv_renewals_admit(&redis->channels.renewals, &one)) notify(redis, &one);
+    }
 }
 
 static void close_for_loss(session *s) {

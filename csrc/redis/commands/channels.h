@@ -14,6 +14,7 @@
 
 #include "model/publication.h"
 #include "redis/answers/roster.h"
+#include "redis/commands/renewals.h"
 
 /* Each subscription counts with its name and DKV_ROSTER_ENTRY_BYTES. */
 #define DKV_SUBSCRIBED_MAX 16777216u      /* bytes of one session ... */
@@ -33,6 +34,7 @@ typedef enum dkv_channel_kind {
 typedef struct dkv_redis_channels {
     dkv_rosters tables[DKV_CHANNEL_KINDS];
     size_t bytes;
+    dkv_renewals renewals;
     uint64_t n_subscriptions;
     uint64_t n_for_keys;  /* those of them that get notifications */
     uint64_t n_delivered; /* since the start, like the next two */
