@@ -89,9 +89,7 @@ static void begin_write(dkv_replica *replica, const dkv_moment *at, write_reques
         return;
     }
     if (asked->is_step) dkv_step_prepare(w->update, asked);
-    if (w->update && !w->r.to.link && !w->r.to.callee && !asked->is_plain) {
-        w->update->is_on_time = at->wall_ms <= asked->begin_by_ms;
-    }
+    if (w->update) dkv_write_note_on_time(at, w);
     dkv_write_begin(replica, at, w);
 }
 

@@ -16,7 +16,10 @@
 
 int dkv_coordinator_new(dkv_replica *replica) {
     replica->coordinator = calloc(1, sizeof *replica->coordinator);
-    return replica->coordinator ? dkv_coordinator_adopt(replica) : DKV_ERR_NO_MEMORY;
+    if (!replica->coordinator) return DKV_ERR_NO_MEMORY;
+    int err = dkv_coordinator_adopt(replica);
+    replica->coordinator->recall.is_first = !dkv_store_newest(replica->options.store);
+    return err;
 }
 
 void dkv_coordinator_del(dkv_replica *replica) {
@@ -40,6 +43,7 @@ void dkv_coordinator_del(dkv_replica *replica) {
 
 void dkv_replica_ready(dkv_replica *replica, const dkv_moment *at) {
     if (!replica->ready) dkv_grants_begin(replica, at);
+    if (!replica->ready) dkv_hidden_begin(replica, at);
     replica->ready = true;
     for (request *r = replica->coordinator->requests, *next; r; r = next) {
         next = r->next;
@@ -64,6 +68,7 @@ dkv_leave_phase dkv_replica_leave_phase(const dkv_replica *replica) {
 
 int dkv_coordinator_adopt(dkv_replica *replica) {
     dkv_leases_drop(replica);
+    replica->coordinator->recall.is_first = false;
     int err = dkv_restart_grow(replica);
     return err ? err : dkv_grants_adopt(replica);
 }
@@ -142,6 +147,7 @@ void dkv_coordinator_peer_avoided(dkv_replica *replica, const dkv_moment *at, ui
 }
 
 void dkv_coordinator_peer_changed(dkv_replica *replica, const dkv_moment *at, uint16_t peer) {
+    dkv_hidden_peer_changed(replica, at, peer);
     dkv_restart_peer_changed(replica, peer);
     dkv_grants_peer_changed(replica, at, peer);
     for (request *r = replica->coordinator->requests, *next; r; r = next) {

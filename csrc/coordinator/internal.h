@@ -6,6 +6,7 @@
 #include "base/text.h"
 #include "coordinator/coordinator.h"
 #include "coordinator/edit/steps.h"
+#include "coordinator/outcome/hidden.h"
 #include "coordinator/outcome/journal.h"
 #include "coordinator/request/lanes.h"
 #include "coordinator/request/meeting.h"
@@ -14,6 +15,13 @@
 #include "store/origins.h"
 
 #define CANCELLED_MAX 1024u
+#define CONTESTS_MAX 256u
+
+/* A key whose ordinary writes have lately met those of another node, see write/inquiry.c. */
+typedef struct dkv_contest {
+    uint64_t token;
+    int64_t until_ns;
+} dkv_contest;
 
 /* See restart.h. */
 typedef struct dkv_restart {
@@ -56,6 +64,8 @@ typedef struct dkv_coordinator {
     int64_t frees_until_ns;    /* pops have lately made room, see write_check.c */
     int64_t deletes_until_ns;  /* likewise deletions */
     dkv_journal journal;
+    dkv_recall recall;
+    dkv_contest contests[CONTESTS_MAX]; /* by token; a later one replaces an earlier one */
     dkv_lanes lanes;
     dkv_unchanged unchanged;
     /* See caches.h. The first two are tasks, or NULL: */
@@ -252,8 +262,8 @@ typedef struct write_request {
     dkv_forwarding forwarding;
     uint16_t declined; /* mask of places: still ASKED, but has declined the record (relay.h) */
     bool was_relayed;  /* replicas have the record, and one of them has to confirm it (relay.h) */
-    bool is_extended;  /* its deadline, while it was forwarded (write/stall.c) */
-    int64_t resends_until_ns; /* see write/stall.c; 0: it has never lacked replicas */
+    bool is_extended;  /* its deadline, while it was forwarded (write/patient.c) */
+    int64_t doubts_ns; /* then it goes into doubt, by rule e there; 0: no time is set */
 } write_request;
 
 typedef struct read_request {

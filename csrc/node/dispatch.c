@@ -11,6 +11,7 @@
 #include "coordinator/level1.h"
 #include "coordinator/outcome/caches.h"
 #include "coordinator/outcome/doubt.h"
+#include "coordinator/outcome/hidden.h"
 #include "coordinator/outcome/retry.h"
 #include "coordinator/request/meeting.h"
 #include "coordinator/request/restart.h"
@@ -342,6 +343,7 @@ int dkv_replica_adopt(dkv_replica *replica, const dkv_moment *at, dkv_placement 
     replica->options.placement = placement;
     dkv_waits_adopt(replica);
     if (!DKV_PLANTED(KEEP_OVER_MAP)) dkv_witness_drop_all(replica);
+    dkv_hidden_begin(replica, at);
     int err = dkv_coordinator_adopt(replica);
     if (err) return err;
     replica->heal = NULL; /* so that dkv_replica_del does not free `former` again */
@@ -394,6 +396,7 @@ void dkv_replica_tick(dkv_replica *replica, const dkv_moment *at) {
     dkv_sweeps_tick(replica, at);
     if (replica->caches) dkv_evict_tick(replica, at);
     dkv_coordinator_end_countdowns(replica, at);
+    dkv_hidden_tick(replica, at);
     dkv_waits_tick(replica, at);
     dkv_leftovers_tick(replica, at);
     dkv_heal_tick(replica->heal, at);

@@ -14,6 +14,7 @@ typedef struct dkv_kept_request {
     int64_t waits_until_ns; /* see dkv_request.wait_ms; 0: it does not wait */
     bool gives_tickets;     /* this node gives each try its ticket (coordinator/outcome/doubt.h) */
     uint32_t lane;          /* of that ticket (coordinator/request/lanes.h); 0: none */
+    bool is_ordered; /* an ordinary write whose version exceeds all that were confirmed before it */
 } dkv_kept_request;
 
 /* The two times of a request that arrives now. */

@@ -96,8 +96,15 @@ static void answer_client(dkv_replica *replica, const dkv_moment *at, uint64_t h
 
 void dkv_replica_reply(dkv_replica *replica, const dkv_moment *at, reply_to to, dkv_op op,
                        const dkv_reply *reply) {
-    dkv_reply for_long;
+    dkv_reply for_long, unknown;
     if (to.link == NOBODY) return;
+    if (to.was_stored && reply->outcome == DKV_OUTCOME_NOT_APPLIED) {
+        const char *why =
+            "the outcome of the write is unknown: replicas have got it, but it could not be "
+            "completed; " DKV_ADVICE_UNKNOWN;
+        unknown = (dkv_reply){reply->err, DKV_OUTCOME_UNKNOWN, .detail = dkv_slice_of(why)};
+        reply = &unknown;
+    }
     if (reply->err == DKV_ERR_WRONGTYPE && reply->type == DKV_TYPE_LONG_STRING) {
         for_long = dkv_long_reply(op);
         reply = &for_long;

@@ -19,6 +19,9 @@ typedef struct reply_to {
     uint64_t id;
     int64_t begun_ns;   /* when the request has arrived; 0: no client waits for it */
     dkv_callee *callee; /* not NULL: the reply goes there instead */
+    /* Replicas may have an earlier try of this ordinary write. It has lost, but gets at level
+     * ONE may have returned it. So no reply says *not applied*. */
+    bool was_stored;
 } reply_to;
 
 /* In place of a link: this node has made the request, and needs no answer. */

@@ -123,6 +123,8 @@ static bool needs_fresh_reads(const dkv_message *message) {
 /* The feature level that a program needs to understand the message. */
 static uint8_t level_of(const dkv_message *message) {
     uint8_t level = dkv_message_feature_level(message->kind);
+    if (message->kind == DKV_MSG_TRACE && message->trace.traced == DKV_TRACED_STORED)
+        return DKV_FEATURE_TRACED_SETS;
     if (refuses_deletions(message)) return DKV_FEATURE_READ_USE;
     if (message->kind == DKV_MSG_PING && message->ping.is_slow) return DKV_FEATURE_SUSPICION;
     if (message->kind == DKV_MSG_FORWARD && message->forward.publishes)

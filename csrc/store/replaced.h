@@ -19,7 +19,8 @@
 #include "base/hash.h"
 #include "model/record.h"
 
-#define DKV_REPLACED_MAX 16384u
+#define DKV_REPLACED_MAX 16384u           /* entries, a power of two */
+#define DKV_REPLACED_GROWN_MAX (1u << 20) /* while the table may grow; 32 bytes each */
 #define DKV_REPLACED_LISTS 4096u
 
 typedef struct dkv_replaced_entry {
@@ -34,15 +35,24 @@ typedef struct dkv_replaced_list {
 } dkv_replaced_list;
 
 typedef struct dkv_replaced_table {
-    uint64_t last;                                /* number of the last entry; numbers start at 1 */
-    dkv_replaced_entry entries[DKV_REPLACED_MAX]; /* [number % DKV_REPLACED_MAX] */
+    uint64_t last;   /* number of the last entry; numbers start at 1 */
+    uint64_t n, cap; /* entries that it has, and has room for */
     dkv_replaced_list lists[DKV_REPLACED_LISTS];
+    dkv_replaced_entry entries[]; /* [number % cap] */
 } dkv_replaced_table;
 
 typedef struct dkv_replaced {
     dkv_replaced_table *table; /* NULL until the first version was replaced */
     bool is_blind;             /* there was no memory for `table` when it was needed */
+    bool may_grow;
 } dkv_replaced;
+
+/* Asks for the latest ballot between two limits, both excluded. */
+typedef struct dkv_replaced_search {
+    dkv_hlc after;
+    dkv_version before;
+    dkv_version also; /* counts although it is no ballot */
+} dkv_replaced_search;
 
 /* Lets the processor load what dkv_replaced_add will need for this key. */
 static inline void dkv_replaced_prefetch(const dkv_replaced *replaced, dkv_key_hash hash) {
@@ -60,6 +70,13 @@ dkv_held dkv_replaced_find(const dkv_replaced *replaced, dkv_key_hash hash, dkv_
 
 /* Whether the key recently had a weak version (DKV_HLC_WEAK) that was newer than `version`. */
 bool dkv_replaced_had_weak(const dkv_replaced *replaced, dkv_key_hash hash, dkv_version version);
+
+/* Sets *out to the version that was found, or to none. Returns false if one may be forgotten. */
+bool dkv_replaced_latest(const dkv_replaced *replaced, dkv_key_hash hash,
+                         const dkv_replaced_search *search, dkv_version *out);
+
+/* Lets a full table grow instead of forgetting, or returns it to its usual size. */
+void dkv_replaced_let_grow(dkv_replaced *replaced, bool may_grow);
 
 void dkv_replaced_free(dkv_replaced *replaced);
 

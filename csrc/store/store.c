@@ -95,6 +95,15 @@ static dkv_store_applied compare(const dkv_store *store, dkv_key_hash hash, dkv_
     return applied;
 }
 
+bool dkv_store_recall(const dkv_store *store, dkv_key_hash hash, const dkv_replaced_search *search,
+                      dkv_version *out) {
+    return dkv_replaced_latest(&store->replaced, hash, search, out);
+}
+
+void dkv_store_recall_more(dkv_store *store, bool is_on) {
+    dkv_replaced_let_grow(&store->replaced, is_on);
+}
+
 static int append_whole(dkv_store *store, dkv_key_hash hash, const dkv_record *record,
                         const dkv_index_entry *old) {
     dkv_log_record logged = {.kind = (dkv_log_kind)record->kind, .record = *record};

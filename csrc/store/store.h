@@ -243,6 +243,12 @@ void dkv_store_limit_promised(dkv_store *store, bool is_far, dkv_hlc upto);
  * DKV_HLC_FAR; 0: there was none. */
 dkv_hlc dkv_store_newest(const dkv_store *store);
 
+/* Search the versions that newer ones have replaced, and keep more of them; see replaced.h. */
+struct dkv_replaced_search;
+bool dkv_store_recall(const dkv_store *store, dkv_key_hash hash,
+                      const struct dkv_replaced_search *search, dkv_version *out);
+void dkv_store_recall_more(dkv_store *store, bool is_on);
+
 /* The index entry of a key. */
 typedef struct dkv_store_entry {
     dkv_version version;

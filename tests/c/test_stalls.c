@@ -4,6 +4,7 @@
 #define LINKS_MAX 1024
 #include "coordinator/internal.h"
 #include "round_world.h"
+#include "store/replaced.h"
 
 #define STALL_MS 35000u
 #define TRANSFER "INCR x; INCR y"
@@ -40,7 +41,7 @@ static void stall(int i, void (*meanwhile)(void)) {
     int n_former = n_links;
     nodes[i].node = NULL;
     break_links(i);
-    lose_parked();
+    go_on();
     if (meanwhile) meanwhile();
     for (unsigned ms = 0; ms < STALL_MS; ms += 100, flow()) now_ns += dkv_ns_of_ms(100);
     nodes[i].node = stalled;
@@ -230,14 +231,57 @@ static void replace_value(void) {
     CHECK(finds(H, "plain", "new") && !await(ask(H, &put))->err);
 }
 
-static void a_set_that_is_sent_again_replaces_no_later_write(void) {
+static void a_stalled_set_replaces_no_later_write(void) {
     begin();
     park_all_to(C, DKV_MSG_APPLY_REPLY, true);
     const answer *a = send_set(C, "plain");
     flow();
     stall(C, replace_value);
-    CHECK(await(a)->outcome != DKV_OUTCOME_NOT_APPLIED && finds(C, "plain", "later"));
+    CHECK(!await(a)->err && finds(C, "plain", "later"));
     teardown();
+}
+
+static void replace_many_values(void) {
+    replace_value();
+    for (unsigned i = 0; i < 2 * DKV_REPLACED_MAX; i++) {
+        put(H, "plain", "later", DKV_LEVEL_QUORUM);
+        if (i % 128 == 127) advance(5);
+    }
+}
+
+static void a_set_has_an_outcome_although_its_key_was_busy_during_a_stall(void) {
+    begin();
+    park_all_to(C, DKV_MSG_APPLY_REPLY, true);
+    const answer *a = send_set(C, "plain");
+    flow();
+    stall(C, replace_many_values);
+    CHECK(!await(a)->err && finds(C, "plain", "later"));
+    teardown();
+}
+
+/* Its node is no replica, and no relay. That node stalls, or a replica does. */
+static void a_forwarded_set_has_an_outcome_after_a_stall(void) {
+    for (int victim = 0; victim < 4; victim++) {
+        for (unsigned hops = 0, is_done = 0; !is_done; hops++) {
+            choose_plant();
+            setup(4, 3);
+            advance(1000);
+            find_homes("plain");
+            int via = 0 + 1 + 2 + 3 - H - B - C;
+            await(put(H, "plain", "old", DKV_LEVEL_ALL));
+            await(get(via, "plain", DKV_LEVEL_ALL));
+            dkv_request set = like_redis(DKV_OP_PUT);
+            set.key = set.value = dkv_slice_of("plain");
+            hold_all();
+            const answer *a = ask(via, &set);
+            flow();
+            for (unsigned i = 0; i < hops; i++) hop();
+            is_done = a->times;
+            stall(victim, NULL);
+            CHECK(!await(a)->err && finds(via, "plain", "plain"));
+            teardown();
+        }
+    }
 }
 
 static void a_set_outlasts_disks_that_stand_still(void) {
@@ -266,7 +310,6 @@ static void a_del_of_a_plain_value_has_an_outcome_after_a_stall(void) {
     for (unsigned hops = 0, is_done = 0; !is_done; hops++) {
         begin();
         CHECK(!await(send_set(C, "plain"))->err);
-        advance(200); /* a later SET would count as a rival */
         hold_all();
         const answer *a = send_with(C, "DEL plain", like_redis(DKV_OP_COMMAND));
         flow();
@@ -430,7 +473,9 @@ static const check_test tests[] = {
     CHECK_TEST(an_attempt_without_a_decision_is_aborted_after_its_fence),
     CHECK_TEST(a_set_reads_the_confirmations_that_came_during_a_stall),
     CHECK_TEST(a_set_outlasts_a_stall_that_breaks_its_links),
-    CHECK_TEST(a_set_that_is_sent_again_replaces_no_later_write),
+    CHECK_TEST(a_stalled_set_replaces_no_later_write),
+    CHECK_SLOW_TEST(a_set_has_an_outcome_although_its_key_was_busy_during_a_stall),
+    CHECK_TEST(a_forwarded_set_has_an_outcome_after_a_stall),
     CHECK_TEST(a_set_outlasts_disks_that_stand_still),
     CHECK_TEST(a_set_ends_without_a_majority),
     CHECK_TEST(a_del_of_a_plain_value_has_an_outcome_after_a_stall),

@@ -109,7 +109,7 @@ static inline void each_message_within_limits(void *user, const dkv_message *m) 
     case DKV_MSG_CUT_REPLY: check_bytes(m->cut.record.key, 0, DKV_KEY_MAX); return;
     case DKV_MSG_TRACE:
     case DKV_MSG_TRACE_REPLY:
-        CHECK(m->trace.traced <= DKV_TRACED_ABSENT);
+        CHECK(m->trace.traced <= DKV_TRACED_UNSURE);
         check_bytes(m->trace.receipt, 0, SIZE_MAX);
         return;
     case DKV_MSG_NOTICE:

@@ -362,7 +362,7 @@ static inline dkv_trace_body any_trace(void) {
     dkv_trace_body trace = {.token = dkv_rand_next(&dice), .ticket = any_version()};
     trace.start = dkv_rand_next(&dice);
     trace.from = any_version();
-    trace.traced = (dkv_traced)below(3);
+    trace.traced = (dkv_traced)below(DKV_TRACED_UNSURE + 1);
     trace.receipt = any_key();
     return trace;
 }

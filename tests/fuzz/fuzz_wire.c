@@ -92,7 +92,7 @@ static void check_message(const dkv_message *message) {
         FUZZ_CHECK(message->cut.list.len % DKV_CUT_ENTRY_BYTES == 0);
         return;
     case DKV_MSG_TRACE:
-    case DKV_MSG_TRACE_REPLY: FUZZ_CHECK(message->trace.traced <= DKV_TRACED_ABSENT); return;
+    case DKV_MSG_TRACE_REPLY: FUZZ_CHECK(message->trace.traced <= DKV_TRACED_UNSURE); return;
     case DKV_MSG_NOTICE:
     case DKV_MSG_CONFIRM:
     case DKV_MSG_FOLLOW:

@@ -41,7 +41,8 @@ typedef struct doubt {
     uint64_t fence_ms;       /* when a seal may pass the fence, by this node's clock */
     dkv_forwarder forwarder; /* of an early doubt; otherwise its id is 0 */
     dkv_trace_body trace;
-    bool is_patient; /* rule 9 */
+    dkv_hidden_poll poll; /* while `trace` asks for DKV_TRACED_STORED */
+    bool is_patient;      /* rule 9 */
     unsigned refusals;
     int64_t missing_ns;  /* since then it lacks replicas; 0: it does not */
     uint16_t lacking;    /* mask of places: has answered that its journal lacks this round */
@@ -103,6 +104,11 @@ static bool is_transaction(const doubt *d) {
     return d->kept.asked.op == DKV_OP_TRANSACTION;
 }
 
+/* Rule 10. */
+static bool is_ordinary(const doubt *d) {
+    return !dkv_request_is_decided(&d->kept.asked);
+}
+
 static void doubt_del(dkv_replica *replica, task *t) {
     dkv_replica_task_remove(replica, t);
     dkv_ticket_release(replica, ((doubt *)t)->kept.lane);
@@ -112,7 +118,7 @@ static void doubt_del(dkv_replica *replica, task *t) {
 }
 
 static void end(dkv_replica *replica, const dkv_moment *at, doubt *d, dkv_reply *reply) {
-    reply->is_decided = !is_transaction(d);
+    reply->is_decided = !is_transaction(d) && !is_ordinary(d);
     if (d->kept.asked.borrows) reply->lent = dkv_replica_lend(replica, at);
     if (!d->forwarder.id || (reply->outcome == DKV_OUTCOME_UNKNOWN && DKV_PLANTED(GIVE_UP_EARLY))) {
         dkv_kept_reply(replica, at, &d->kept, reply);
@@ -134,8 +140,10 @@ static void remain(dkv_replica *replica, const dkv_moment *at, doubt *d) {
 static void answer(dkv_replica *replica, const dkv_moment *at, doubt *d, dkv_slice result) {
     dkv_reply reply = {.outcome = DKV_OUTCOME_APPLIED,
                        .has_answers = dkv_op_has_answers(d->kept.asked.op)};
-    if (!dkv_receipt_read(result, &reply) ||
-        (reply.has_answers && dkv_answers_check(reply.answers) < 0)) {
+    if (is_ordinary(d)) {
+        reply.version = d->trace.ticket;
+    } else if (!dkv_receipt_read(result, &reply) ||
+               (reply.has_answers && dkv_answers_check(reply.answers) < 0)) {
         snprintf(d->detail, sizeof d->detail,
                  "the write was applied, but its answer was lost in a failure: it was too long for "
                  "the replicas to keep");
@@ -158,6 +166,7 @@ static bool is_awaited(const dkv_moment *at, reply_to to) {
 /* The try was not applied, and never will be. */
 static void repeat(dkv_replica *replica, const dkv_moment *at, doubt *d, uint32_t left_ms) {
     dkv_request next = d->kept.asked;
+    d->kept.to.was_stored |= is_ordinary(d) || (next.is_plain && dkv_request_is_patient(&next));
     if (!d->kept.gives_tickets || !left_ms || !is_awaited(at, d->kept.to)) {
         const char *why = "a failure has interrupted the request; nothing was written, try again";
         end(replica, at, d,
@@ -171,7 +180,12 @@ static void repeat(dkv_replica *replica, const dkv_moment *at, doubt *d, uint32_
     next.timeout_ms = left_ms;
     next.wait_ms = dkv_kept_ms_until(at, d->kept.waits_until_ns);
     if (d->is_patient && next.wait_ms < left_ms) next.wait_ms = left_ms;
-    if (!d->kept.to.link && !next.is_plain) next.begin_by_ms = at->wall_ms + DKV_BEGIN_MS;
+    if (is_ordinary(d)) {
+        next.condition = DKV_IF_ANY;
+        next.is_plain = true;
+    }
+    if (!d->kept.to.link && (!next.is_plain || d->is_patient))
+        next.begin_by_ms = at->wall_ms + DKV_BEGIN_MS;
     replica->counts.repeated++;
     replica->hooks.try_again(replica, at, d->kept.to, &next);
     doubt_del(replica, &d->task);
@@ -185,17 +199,30 @@ static void go_to(dkv_replica *replica, const dkv_moment *at, doubt *d, phase ne
                           due_ns < d->kept.deadline_ns ? due_ns : d->kept.deadline_ns);
 }
 
+static bool is_polling(const doubt *d) {
+    return d->trace.traced == DKV_TRACED_STORED;
+}
+
 /* Rule 9. Notes that replicas are missing, and returns whether the doubt still waits for them. */
 static bool awaits_missing(const dkv_moment *at, doubt *d) {
     if (!d->missing_ns) d->missing_ns = at->now_ns;
-    return d->is_patient && at->now_ns < d->missing_ns + dkv_ns_of_ms(DKV_PATIENCE_MISSING_MS);
+    return (d->is_patient || is_polling(d)) &&
+           at->now_ns < d->missing_ns + dkv_ns_of_ms(DKV_PATIENCE_MISSING_MS);
 }
 
 /* The trace goes on at this round. */
 static void reach_round(doubt *d, dkv_version version) {
     d->trace.from = version;
+    d->trace.traced = DKV_TRACED_GAP;
     d->gaps = d->lacking = 0;
     d->missing_ns = 0;
+}
+
+/* The trace asks what the replicas have stored before this version (hidden.h). */
+static void poll_before(doubt *d, dkv_version bound) {
+    reach_round(d, bound);
+    d->trace.traced = DKV_TRACED_STORED;
+    d->poll = (dkv_hidden_poll){0};
 }
 
 /* ---- sealing ---- */
@@ -275,7 +302,9 @@ static void note_gap(const dkv_replica *replica, doubt *d, uint16_t peer, dkv_ve
     dkv_replicas replicas;
     dkv_placement_find(replica->options.placement, d->trace.token, &replicas);
     int order = dkv_version_cmp(from, d->trace.from);
-    if (order < 0) reach_round(d, from);
+    bool hides = !dkv_version_is_ballot(from) && !is_transaction(d) &&
+                 dkv_has(replica->options.features->level, DKV_FEATURE_TRACED_SETS);
+    if (order < 0) (hides ? poll_before : reach_round)(d, from);
     for (unsigned i = 0; !order && i < replicas.n; i++) {
         if (replicas.list[i] == peer) d->lacking |= (uint16_t)(1u << i);
     }
@@ -284,7 +313,7 @@ static void note_gap(const dkv_replica *replica, doubt *d, uint16_t peer, dkv_ve
 /* Rule 9: whether a replica that has not answered may still close the gap. */
 static bool awaits_journal(const dkv_replica *replica, const dkv_moment *at, doubt *d,
                            const dkv_replicas *replicas) {
-    bool is_missing = false;
+    bool is_missing = is_polling(d); /* a replica may be about to reach the bound */
     for (unsigned i = 0; d->is_patient && i < replicas->n; i++) {
         if (d->lacking >> i & 1) continue;
         if (dkv_peers_reach(replica->options.peers, replicas->list[i]) != DKV_REACH_DOWN)
@@ -294,10 +323,41 @@ static bool awaits_journal(const dkv_replica *replica, const dkv_moment *at, dou
     return is_missing && awaits_missing(at, d);
 }
 
+/* Rule 10: the path has come to the version of the write, or to an earlier one. */
+static void traced_ordinary(dkv_replica *replica, const dkv_moment *at, doubt *d,
+                            dkv_version reached) {
+    bool is_seen = !dkv_version_cmp(reached, d->trace.ticket);
+    if (is_seen ? !DKV_PLANTED(REPEAT_SEEN_SET) : DKV_PLANTED(CONFIRM_SKIPPED_SET)) {
+        answer(replica, at, d, (dkv_slice){0});
+    } else {
+        traced_absence(replica, at, d);
+    }
+}
+
+static void polled(dkv_replica *replica, const dkv_moment *at, doubt *d, uint16_t peer,
+                   const dkv_trace_body *found) {
+    if (!is_polling(d) || dkv_version_cmp(found->from, d->trace.from)) return;
+    dkv_replicas replicas;
+    dkv_placement_find(replica->options.placement, d->trace.token, &replicas);
+    note_gap(replica, d, peer, found->from);
+    dkv_hidden_verdict verdict = found->traced == DKV_TRACED_UNSURE
+                                     ? DKV_HIDDEN_OPEN
+                                     : dkv_hidden_count(&d->poll, &replicas, peer, found->ticket);
+    dkv_version latest = d->poll.latest;
+    if (verdict == DKV_HIDDEN_LOST) poll_before(d, latest);
+    if (verdict == DKV_HIDDEN_ON_PATH) reach_round(d, latest);
+    go_to(replica, at, d, TRACES, d->gaps < DKV_REPLICAS_MAX ? 0 : PAUSE_MS);
+}
+
 static void traced(dkv_replica *replica, const dkv_moment *at, doubt *d, uint16_t peer,
                    const dkv_trace_body *found) {
     bool may_be_forgotten = !is_transaction(d) && found->from.hlc > d->trace.start;
-    if (found->traced == DKV_TRACED_FOUND) {
+    if (found->traced == DKV_TRACED_STORED || found->traced == DKV_TRACED_UNSURE) {
+        polled(replica, at, d, peer, found);
+    } else if (is_ordinary(d) && (found->from.origin || !may_be_forgotten) &&
+               dkv_version_cmp(found->from, d->trace.ticket) <= 0) {
+        traced_ordinary(replica, at, d, found->from);
+    } else if (found->traced == DKV_TRACED_FOUND) {
         answer(replica, at, d, found->receipt);
     } else if (found->traced == DKV_TRACED_GAP) {
         note_gap(replica, d, peer, found->from);
@@ -309,6 +369,11 @@ static void traced(dkv_replica *replica, const dkv_moment *at, doubt *d, uint16_
     }
 }
 
+static dkv_trace_body look_up(const dkv_replica *replica, const dkv_trace_body *asked) {
+    if (asked->traced == DKV_TRACED_STORED) return dkv_hidden_answer(replica, asked);
+    return dkv_journal_trace(&replica->coordinator->journal, asked);
+}
+
 static void trace(dkv_replica *replica, const dkv_moment *at, doubt *d) {
     dkv_peers *peers = replica->options.peers;
     dkv_replicas replicas;
@@ -316,12 +381,14 @@ static void trace(dkv_replica *replica, const dkv_moment *at, doubt *d) {
     uint16_t peer = replicas.list[d->turn++ % replicas.n];
     bool has_asked_all = d->gaps++ >= GAP_TURNS * replicas.n;
     bool is_over = has_asked_all && !awaits_journal(replica, at, d, &replicas);
-    if (is_over && DKV_PLANTED(GAP_IS_NO)) {
+    if (is_polling(d) && d->kept.is_ordered) { /* rule 11 */
+        answer(replica, at, d, (dkv_slice){0});
+    } else if (is_over && DKV_PLANTED(GAP_IS_NO)) {
         traced_absence(replica, at, d);
     } else if (is_over) {
         remain(replica, at, d);
     } else if (peer == replica->options.placement->self) {
-        dkv_trace_body found = dkv_journal_trace(&replica->coordinator->journal, &d->trace);
+        dkv_trace_body found = look_up(replica, &d->trace);
         traced(replica, at, d, peer, &found);
     } else {
         dkv_message ask = {.kind = DKV_MSG_TRACE, .id = d->task.id, .trace = d->trace};
@@ -336,7 +403,7 @@ static void trace(dkv_replica *replica, const dkv_moment *at, doubt *d) {
 void dkv_doubt_serve(dkv_replica *replica, const dkv_moment *at, dkv_link link,
                      const dkv_message *message) {
     dkv_message reply = {.kind = DKV_MSG_TRACE_REPLY, .id = message->id};
-    reply.trace = dkv_journal_trace(&replica->coordinator->journal, &message->trace);
+    reply.trace = look_up(replica, &message->trace);
     at->effects->send(at->effects->user, link, &reply);
 }
 

@@ -16,8 +16,9 @@
  *    replica's journal. A receipt on this path is the answer. Other rounds have lost.
  * 5. No receipt means *not applied* if the seal is past the fence. Otherwise the node seals again
  *    at that time. If the coordinator has named the ballot of the try, that is its fence.
- * 6. A gap in all journals means *unknown*: an ordinary write has replaced the key, or the replicas
- *    were started again. So does a horizon after the ticket, and a receipt without a result.
+ * 6. A gap in all journals means *unknown*: the replicas were started again. So does a horizon
+ *    after the ticket, and a receipt without a result. Ordinary writes are in no journal, and
+ *    hidden.h finds the way past them.
  * 7. A client may choose the ticket, so that it can ask another node if this one hangs. No node
  *    gives such an update another ticket: the client gets `stale`, and sends it again.
  * 8. For a transaction, the seal is the step ABORT of the attempt that may commit it
@@ -26,6 +27,11 @@
  * 9. The doubt of a patient request (patience.h) outlasts its deadline. Slow answers do not end it,
  *    and missing replicas do so only after two seconds: after a stall, nodes may take each other
  *    for dead for a moment.
+ * 10. At feature level 5, a patient ordinary write can be in doubt too. Its version is its ticket
+ *    and its fence. If the path reaches that version, the write was applied. If the path jumps over
+ *    it, nothing depends on the write, and it is repeated as an update.
+ * 11. If such a write has inquired (write/inquiry.c), a later ordinary write on the path settles it
+ *    too. Unless it has taken effect earlier, it does so just before that one.
  *
  * Feature level 5 adds two ways to leave a silent coordinator sooner (write/leave.c):
  * a. The first try of a Redis client's update has a *short* ticket. It runs only under a ballot

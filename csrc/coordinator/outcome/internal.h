@@ -35,6 +35,12 @@ void dkv_write_end_unknown(dkv_replica *replica, const dkv_moment *at, write_req
 
 /* ---- write_try.c ---- */
 
+/* Whether this is an ordinary write that goes into doubt instead of ending as UNKNOWN. */
+bool dkv_write_is_traceable(const dkv_replica *replica, const write_request *w);
+
+/* Sets dkv_update.is_on_time for a new update. */
+void dkv_write_note_on_time(const dkv_moment *at, write_request *w);
+
 /* The update is about to be forwarded, or to join a round: gives it a ticket, and more time to
  * begin, if it is entitled to them. */
 void dkv_write_begin_try(dkv_replica *replica, const dkv_moment *at, write_request *w,

@@ -3,7 +3,7 @@
  * popped job, although the client still waits. So such a write is *patient*: it gets more time
  * while its client is connected, up to DKV_HEAVY_MS in all.
  *
- * - A write that waits for other nodes gets more time (write/stall.c). If this node has
+ * - A write that waits for other nodes gets more time (write/patient.c). If this node has
  *   stalled, their answers have usually arrived meanwhile.
  * - A doubt goes on until it has the outcome, or has lacked a majority for a while (doubt.h).
  * - So does a transaction whose commit this node has sent (transaction/attempt.c). */

@@ -1,7 +1,9 @@
 /* The tries of a write at its entry node: how one begins, and whether its end leaves a doubt
  * (doubt.h). retry.h decides what follows. */
+#include "base/err.h"
 #include "coordinator/outcome/doubt.h"
 #include "coordinator/outcome/internal.h"
+#include "coordinator/outcome/patience.h"
 #include "coordinator/outcome/retry.h"
 
 #define REFUSALS_MAX 3u /* doubt.h, rule 1 */
@@ -42,6 +44,36 @@ void dkv_write_begin_try(dkv_replica *replica, const dkv_moment *at, write_reque
     u->short_tickets++;
 }
 
+void dkv_write_note_on_time(const dkv_moment *at, write_request *w) {
+    if (w->r.to.link || w->r.to.callee) return;
+    if (w->asked.is_plain && !dkv_request_is_patient(&w->asked)) return;
+    w->update->is_on_time = at->wall_ms <= w->asked.begin_by_ms;
+}
+
+bool dkv_write_is_traceable(const dkv_replica *replica, const write_request *w) {
+    if (w->update || w->value_lost || !dkv_request_is_patient(&w->asked)) return false;
+    return (dkv_version_is_none(w->asked.version) || w->was_relayed) &&
+           dkv_has(replica->options.features->level, DKV_FEATURE_TRACED_SETS);
+}
+
+/* Rule 10 of doubt.h. Returns whether a doubt has taken the write over. Stores that are too full
+ * for the write would refuse its seal too. */
+static bool doubt_ordinary(dkv_replica *replica, const dkv_moment *at, const write_request *w,
+                           const dkv_reply *reply) {
+    if (reply->outcome != DKV_OUTCOME_UNKNOWN || dkv_err_is_full(reply->err)) return false;
+    dkv_reply unknown = *reply;
+    unknown.version = w->was_relayed ? w->asked.version : w->version;
+    if (!dkv_write_is_traceable(replica, w) || dkv_version_is_none(unknown.version)) return false;
+    dkv_kept_request kept = dkv_request_kept(&w->r, &w->asked);
+    kept.gives_tickets = true;
+    kept.is_ordered = w->inquiry.is_complete || w->asked.is_ordered;
+    kept.asked.ticket = unknown.version;
+    kept.asked.version = (dkv_version){0};
+    kept.asked.resent = kept.asked.is_ordered = false;
+    kept.asked.awaits_all |= w->was_relayed;
+    return dkv_doubt_begin(replica, at, &kept, &unknown, (dkv_version){0});
+}
+
 /* At level ALL, no seal can succeed without all replicas. It can wait for one that restarts. */
 static bool can_seal(const dkv_replica *replica, const dkv_moment *at, const write_request *w) {
     const dkv_peers *peers = replica->options.peers;
@@ -68,6 +100,7 @@ static bool blame_limit(const dkv_update *u, const dkv_reply *reply, dkv_reply *
 void dkv_write_reply(dkv_replica *replica, const dkv_moment *at, write_request *w,
                      const dkv_reply *reply) {
     dkv_reply blamed;
+    if (doubt_ordinary(replica, at, w, reply)) return;
     if (w->update && blame_limit(w->update, reply, &blamed)) reply = &blamed;
     dkv_kept_request kept = dkv_request_kept(&w->r, &w->asked);
     kept.gives_tickets = w->update && w->update->gives_tickets;

@@ -17,13 +17,17 @@
  *    answer may name a version that its client has written after giving it up.
  * c. If the answers take too long, the write goes on without them.
  * d. A replica that has a newer record must also tell whether a conditional write came between
- *    (dkv_promises_check). Builds for feature level 1 do not, so they are not asked. */
+ *    (dkv_promises_check). Builds for feature level 1 do not, so they are not asked.
+ * e. A replica can also fail during the write. So a Redis client's write inquires even while all
+ *    are well, if writes of its key have lately met. */
 #include "base/err.h"
 #include "coordinator/lease/leases.h"
+#include "coordinator/outcome/internal.h"
 #include "coordinator/request/internal.h"
 #include "coordinator/write/internal.h"
 
 #define WAIT_MS (DKV_BEGIN_MS / 4) /* rule c */
+#define CONTEST_MS 10000u          /* rule e */
 #define UNSURE_MS 1000u            /* writes inquire for so long after an answer "not in sync" */
 
 void dkv_inquiry_note_unsure(dkv_replica *replica, const dkv_moment *at, const write_request *w,
@@ -32,12 +36,23 @@ void dkv_inquiry_note_unsure(dkv_replica *replica, const dkv_moment *at, const w
         replica->coordinator->unsure_ns = at->now_ns + dkv_ns_of_ms(UNSURE_MS);
 }
 
+void dkv_inquiry_note_contest(dkv_replica *replica, const dkv_moment *at, const write_request *w) {
+    replica->coordinator->contests[w->r.hash.token % CONTESTS_MAX] =
+        (dkv_contest){w->r.hash.token, at->now_ns + dkv_ns_of_ms(CONTEST_MS)};
+}
+
+static bool is_contested(const dkv_replica *replica, const dkv_moment *at, const write_request *w) {
+    const dkv_contest *contest = &replica->coordinator->contests[w->r.hash.token % CONTESTS_MAX];
+    return contest->token == w->r.hash.token && at->now_ns < contest->until_ns &&
+           dkv_write_is_traceable(replica, w) && !DKV_PLANTED(FORGET_CONTEST);
+}
+
 static bool is_useful(const dkv_replica *replica, const dkv_moment *at, const write_request *w) {
     const quota *q = w->r.quotas;
     if (q->needs == q->n || 2 * q->needs <= q->n || w->asked.copies || w->asked.resent)
         return false;
     if (dkv_replica_count_in(&w->r, q, DKV_SET(NOT_ASKED)) == q->n &&
-        at->now_ns >= replica->coordinator->unsure_ns &&
+        at->now_ns >= replica->coordinator->unsure_ns && !is_contested(replica, at, w) &&
         (w->r.own_place < 0 || !dkv_grants_any_is_slow(replica, at, &w->r))) {
         return false;
     }

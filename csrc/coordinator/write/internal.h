@@ -28,14 +28,23 @@ bool dkv_inquiry_answered(dkv_replica *replica, const dkv_moment *at, write_requ
 void dkv_inquiry_note_unsure(dkv_replica *replica, const dkv_moment *at, const write_request *w,
                              unsigned i);
 
-/* ---- stall.c ---- */
+/* A replica had a newer record than this write, so the next writes of its key inquire. */
+void dkv_inquiry_note_contest(dkv_replica *replica, const dkv_moment *at, const write_request *w);
+
+/* ---- patient.c ---- */
 
 /* Gives the write more time. Returns false if it gets none. */
-bool dkv_stall_extend(const dkv_replica *replica, const dkv_moment *at, write_request *w);
+bool dkv_patient_extend(const dkv_replica *replica, const dkv_moment *at, write_request *w);
 
-/* Returns true if too few replicas are left for a record that was sent, but the write goes on until
- * w->resends_until_ns. Then the replicas that are NOT_ASKED need the record again. */
-bool dkv_stall_resends(dkv_replica *replica, const dkv_moment *at, write_request *w);
+/* Whether an ordinary write becomes an update: before it is forwarded, and before it gets a version
+ * later than `stored`. */
+bool dkv_patient_needs_ticket(const dkv_replica *replica, const write_request *w);
+bool dkv_patient_meets_round(const dkv_replica *replica, const dkv_moment *at,
+                             const write_request *w, dkv_version stored);
+
+/* The order of the write is open, and answers are due. Returns true if it goes on without them.
+ * May set its timer. */
+bool dkv_patient_stops_waiting(dkv_replica *replica, const dkv_moment *at, write_request *w);
 
 /* ---- leave.c; the write is FORWARDED ---- */
 

@@ -35,6 +35,7 @@ bool dkv_leave_begins_again(dkv_replica *replica, const dkv_moment *at, write_re
         w->r.progress[w->forwarding.place] = FAILED;
         dkv_write_end_unknown(replica, at, w, DKV_ERR_UNAVAILABLE);
     } else {
+        w->r.to.was_stored |= w->asked.is_plain && w->asked.waits_long;
         dkv_kept_request kept = dkv_request_kept(&w->r, &w->asked);
         dkv_doubt_begin_early(replica, at, &kept, (dkv_forwarder){w->r.task.id, peer},
                               (dkv_version){0});

@@ -74,7 +74,7 @@
  * later versions only, or that they have a newer one with a ballot, which may depend on this write
  * if somebody has seen it. So a later version is issued only if nobody can have seen the first one.
  * Otherwise a majority decides whether this write is still the newest one, and confirms it
- * (ask_majority).
+ * (ask_majority). For a Redis client, the node finds out whether somebody has seen it (doubt.h).
  *
  * A plain SET of a Redis client has level QUORUM and `awaits_all`. It succeeds without one replica,
  * but its answer waits for all that are not slow (leases.h), so that any get at level ONE finds it.
@@ -94,8 +94,8 @@
  *    record is sent; a second one at most once, and never after the client has its answer. One that
  *    all replicas have declined does not count.
  * 3. From then on the write ends as APPLIED when `needs` replicas have confirmed it. It ends as
- *    UNKNOWN as soon as that can no longer happen, or at the deadline. A patient write first tries
- *    new links (stall.c). */
+ *    UNKNOWN as soon as that can no longer happen, or at the deadline. A Redis client's write then
+ *    goes into doubt (patient.c). */
 #include <assert.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -129,11 +129,15 @@ static void wait_until(dkv_replica *replica, const dkv_moment *at, write_request
     dkv_replica_set_timer(replica, &w->r, until_ns);
 }
 
+static void join_updates(dkv_replica *replica, const dkv_moment *at, write_request *w);
+
 /* This node does not coordinate the write, or not yet. It waits until `until_ns` at most. */
 static void go(dkv_replica *replica, const dkv_moment *at, write_request *w, const dkv_way *way,
                int64_t until_ns) {
     assert(way->kind != DKV_WAY_HERE);
-    if (way->kind == DKV_WAY_THERE) {
+    if (way->kind == DKV_WAY_THERE && dkv_patient_needs_ticket(replica, w)) {
+        join_updates(replica, at, w);
+    } else if (way->kind == DKV_WAY_THERE) {
         dkv_forward_write(replica, at, w, way);
     } else if (way->kind == DKV_WAY_WAITS) {
         wait_until(replica, at, w, until_ns);
@@ -271,7 +275,7 @@ static void send_to_peers(dkv_replica *replica, const dkv_moment *at, write_requ
 
 static void attempt(dkv_replica *replica, const dkv_moment *at, write_request *w);
 
-/* The application uses conditional writes for the key of this ordinary one. */
+/* Turns an ordinary write into an update, usually because its key has conditional writes. */
 static void join_updates(dkv_replica *replica, const dkv_moment *at, write_request *w) {
     if (w->asked.resent) { /* the other coordinator may have given it another version */
         dkv_write_end_unknown(replica, at, w, DKV_ERR_UNAVAILABLE);
@@ -282,6 +286,7 @@ static void join_updates(dkv_replica *replica, const dkv_moment *at, write_reque
     w->asked.condition = DKV_IF_ANY;
     w->asked.is_plain = true;
     if (dkv_write_let_decide(w)) {
+        dkv_write_note_on_time(at, w);
         attempt(replica, at, w);
     } else {
         dkv_write_refuse(replica, at, w, DKV_ERR_NO_MEMORY, "the node is out of memory");
@@ -324,7 +329,8 @@ static void write_to_replicas(dkv_replica *replica, const dkv_moment *at, write_
     }
     dkv_version stored = stored_version(replica, w);
     if (dkv_version_cmp(w->inquiry.newest, stored) > 0) stored = w->inquiry.newest;
-    if (dkv_version_is_ballot(stored) && !w->asked.copies && !w->asked.is_ordered) {
+    if ((dkv_version_is_ballot(stored) && !w->asked.copies && !w->asked.is_ordered) ||
+        dkv_patient_meets_round(replica, at, w, stored)) {
         join_updates(replica, at, w);
         return;
     }
@@ -406,6 +412,7 @@ static void write_later(dkv_replica *replica, const dkv_moment *at, write_reques
     }
     w->r.phase = WRITE_SENT_LATER;
     w->met_ballot = false;
+    w->doubts_ns = 0;
     w->declined = 0;
     for (unsigned i = 0; i < w->r.n; i++) {
         bool is_up = dkv_peers_reach(replica->options.peers, w->r.list[i]) == DKV_REACH_UP;
@@ -428,14 +435,15 @@ static bool ask_majority(dkv_replica *replica, const dkv_moment *at, write_reque
     dkv_write_leave_hints(replica, &w->r);
     w->r.phase = WRITE_STARTING;
     w->asked.value = (dkv_slice){0};
-    dkv_stall_extend(replica, at, w);
+    dkv_patient_extend(replica, at, w);
     attempt(replica, at, w);
     return true;
 }
 
 /* Enough replicas have confirmed the write, but it cannot be proved to be the later one. */
 static void end_overtaken(dkv_replica *replica, const dkv_moment *at, write_request *w) {
-    if (w->met_ballot && ask_majority(replica, at, w)) return;
+    if (w->met_ballot && !dkv_write_is_traceable(replica, w) && ask_majority(replica, at, w))
+        return;
     char detail[DKV_DETAIL_MAX];
     snprintf(
         detail, sizeof detail,
@@ -490,7 +498,7 @@ static void confirm(dkv_replica *replica, const dkv_moment *at, write_request *w
         dkv_write_reply_and_end(replica, at, w, DKV_OK, DKV_OUTCOME_APPLIED, "");
     } else if (at->now_ns < w->r.deadline_ns) {
         w->r.phase = WRITE_AWAITS;
-    } else if (dkv_stall_extend(replica, at, w)) {
+    } else if (dkv_patient_extend(replica, at, w)) {
         confirm(replica, at, w);
     } else {
         dkv_write_end_unknown(replica, at, w, DKV_ERR_DEADLINE);
@@ -519,7 +527,7 @@ static void settle_first_version(dkv_replica *replica, const dkv_moment *at, wri
         write_later(replica, at, w);
     } else if (!dkv_replica_reaches(&w->r, CONFIRMED | DKV_SET(ASKED))) {
         dkv_write_end_unknown(replica, at, w, dkv_write_why_short(w));
-    } else if (!pending) {
+    } else if (!pending || dkv_patient_stops_waiting(replica, at, w)) {
         end_overtaken(replica, at, w);
     }
 }
@@ -572,22 +580,12 @@ static bool settle_as_relay(dkv_replica *replica, const dkv_moment *at, write_re
     if (!dkv_replica_count(&w->r, DKV_SET(FAILED))) return false;
     w->asked.is_ordered = w->asked.awaits_briefly && has_proof(w);
     if (dkv_relay_hands_over(replica, w)) {
-        dkv_stall_extend(replica, at, w);
+        dkv_patient_extend(replica, at, w);
         attempt(replica, at, w);
     } else {
         dkv_write_end_unknown(replica, at, w, DKV_ERR_NO_MEMORY);
     }
     return true;
-}
-
-/* Rule c of stall.c. */
-static void resend(dkv_replica *replica, const dkv_moment *at, write_request *w) {
-    send_to_peers(replica, at, w, false);
-    if (dkv_replica_reaches(&w->r, CONFIRMED | DKV_SET(ASKED))) {
-        await_answers(replica, at, w);
-    } else {
-        dkv_replica_set_timer(replica, &w->r, w->resends_until_ns);
-    }
 }
 
 /* Ends the write as soon as its outcome is certain. */
@@ -596,8 +594,6 @@ static void settle(dkv_replica *replica, const dkv_moment *at, write_request *w)
         if (!dkv_replica_count(&w->r, DKV_SET(ASKED))) dkv_write_finish(replica, w);
     } else if (w->r.phase == WRITE_AWAITS) {
         confirm(replica, at, w);
-    } else if (dkv_stall_resends(replica, at, w)) {
-        resend(replica, at, w);
     } else if ((dkv_relay_awaits(w) && settle_as_relay(replica, at, w)) ||
                (!dkv_replica_count(&w->r, DKV_SET(ASKED)) && is_held_up(replica, at, w))) {
         return; /* ask_majority may confirm the write too, and does not wait for leases */
@@ -607,7 +603,8 @@ static void settle(dkv_replica *replica, const dkv_moment *at, write_request *w)
         end_confirmed(replica, at, w);
     } else if (!dkv_replica_reaches(&w->r, CONFIRMED | DKV_SET(ASKED))) {
         dkv_write_end_unknown(replica, at, w, dkv_write_why_short(w));
-    } else if (!dkv_replica_count(&w->r, DKV_SET(ASKED))) {
+    } else if (!dkv_replica_count(&w->r, DKV_SET(ASKED)) ||
+               dkv_patient_stops_waiting(replica, at, w)) {
         end_overtaken(replica, at, w);
     }
 }
@@ -713,7 +710,7 @@ static void note_confirmed(write_request *w, unsigned i, dkv_held held, dkv_vers
         /* What was not sent before cannot have been there before the replica was started. */
         bool may_be_old = w->asked.resent && is_chosen(w);
         if (held == DKV_NOT_HELD_SINCE_START && !may_be_old) held = DKV_NOT_HELD;
-        w->r.progress[i] = held == DKV_NOT_HELD && !w->resends_until_ns ? HAS_NEWER : MAY_HAVE;
+        w->r.progress[i] = held == DKV_NOT_HELD ? HAS_NEWER : MAY_HAVE;
         if (dkv_version_cmp(newer, w->newest) > 0) w->newest = newer;
         w->met_weak |= (newer.hlc & DKV_HLC_WEAK) != 0;
     } else {
@@ -799,6 +796,7 @@ static void write_answered(dkv_replica *replica, const dkv_moment *at, task *t, 
     } else if (message->kind == DKV_MSG_APPLY_REPLY && w->r.phase != WRITE_FORWARDED) {
         if (message->apply_reply.not_in_sync) dkv_inquiry_note_unsure(replica, at, w, (unsigned)i);
         note_reply(w, (unsigned)i, message);
+        if (w->r.progress[i] == HAS_NEWER) dkv_inquiry_note_contest(replica, at, w);
         if (dkv_relay_withdraws(w)) {
             attempt(replica, at, w);
             return;
@@ -824,8 +822,6 @@ void dkv_write_peer_changed(dkv_replica *replica, const dkv_moment *at, write_re
         } else {
             settle(replica, at, w);
         }
-    } else if (dkv_stall_resends(replica, at, w)) {
-        resend(replica, at, w);
     }
 }
 
@@ -837,7 +833,7 @@ static bool is_applied_at_deadline(const write_request *w) {
 static bool extend(const dkv_replica *replica, const dkv_moment *at, write_request *w) {
     bool is_open = w->r.phase == WRITE_FORWARDED || w->r.phase == WRITE_SENT_LATER ||
                    (w->r.phase == WRITE_SENT && !is_applied_at_deadline(w));
-    return is_open && at->now_ns >= w->r.deadline_ns && dkv_stall_extend(replica, at, w);
+    return is_open && at->now_ns >= w->r.deadline_ns && dkv_patient_extend(replica, at, w);
 }
 
 static void write_due(dkv_replica *replica, const dkv_moment *at, task *t) {
@@ -849,11 +845,9 @@ static void write_due(dkv_replica *replica, const dkv_moment *at, task *t) {
         return;
     }
     bool is_sent = w->r.phase == WRITE_SENT || w->r.phase == WRITE_SENT_LATER;
-    assert((!is_sent || w->resends_until_ns ||
-            dkv_replica_reaches(&w->r, CONFIRMED | DKV_SET(ASKED))) &&
-           "invariant 3");
+    assert((!is_sent || dkv_replica_reaches(&w->r, CONFIRMED | DKV_SET(ASKED))) && "invariant 3");
     if (is_sent &&
-        at->now_ns < w->r.deadline_ns) { /* it has waited for a lease or link, or as a relay */
+        at->now_ns < w->r.deadline_ns) { /* it has waited for a lease or its order, or as a relay */
         if (dkv_relay_awaits(w) && !has_more_time && !w->held_ns) dkv_relay_stop_waiting(w);
         await_answers(replica, at, w);
         settle(replica, at, w);

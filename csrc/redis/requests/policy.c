@@ -79,8 +79,7 @@ static void choose_coordinator(dkv_request *request) {
     request->failover = !dkv_op_writes(request->op);
     /* Transactions with watches meet at one node, where they do not break each other's watches. */
     request->stays = request->op == DKV_OP_TRANSACTION && !request->conditions.len;
-    /* A relayed SET outlasts any one replica, whereas the outcome of a forwarded one is unknown if
-     * its coordinator hangs. */
+    /* A relayed SET outlasts any one replica. A forwarded one needs a round for that. */
     request->in_bulk = request->awaits_all && !dkv_request_is_decided(request);
 }
 

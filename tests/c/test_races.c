@@ -1,0 +1,224 @@
+/* Plain SETs race other writes, and all learn their outcomes (coordinator/outcome/hidden.h). */
+#define FEATURE_LEVEL 5
+#include "campaign/checks/linear.h"
+#include "coordinator/outcome/hidden.h"
+#include "redis/commands/renewals.h"
+#include "round_world.h"
+
+#define RIVALS 4
+#define RACES (2 * (int)check_runs)
+
+static dkv_rand dice;
+
+static int roll(int bound) {
+    return (int)dkv_rand_below(&dice, (uint64_t)bound);
+}
+
+static dkv_request like_redis(dkv_op op) {
+    return (dkv_request){op,
+                         DKV_LEVEL_QUORUM,
+                         .timeout_ms = 2800,
+                         .wait_ms = 4000,
+                         .waits_long = true,
+                         .awaits_all = true,
+                         .in_bulk = op == DKV_OP_PUT};
+}
+
+static const answer *set(int via, const char *key, int64_t value) {
+    char text[24];
+    snprintf(text, sizeof text, "%d", (int)value);
+    dkv_request asked = like_redis(DKV_OP_PUT);
+    asked.key = dkv_slice_of(key);
+    asked.value = dkv_slice_of(text);
+    return ask(via, &asked);
+}
+
+/* ---- random orders of messages ---- */
+
+typedef struct race {
+    char key[16];
+    int n;
+    const answer *answers[RIVALS + 1];
+    dkv_linear_op history[RIVALS + 1];
+} race;
+
+static void add_rival(race *r, dkv_op op) {
+    char text[64];
+    int via = roll(n_nodes), value = op == DKV_OP_PUT ? 100 * (r->n + 1) : 1;
+    if (!nodes[via].node) via = (via + 1) % n_nodes;
+    snprintf(text, sizeof text, "INCR %s%s", r->key, op == DKV_OP_TRANSACTION ? "; INCR y" : "");
+    r->history[r->n] = (dkv_linear_op){.from_ns = ++now_ns,
+                                       .op = op == DKV_OP_PUT ? op : DKV_OP_INCREMENT,
+                                       .value = value,
+                                       .lifetime = DKV_FOREVER};
+    r->answers[r->n++] =
+        op == DKV_OP_PUT ? set(via, r->key, value) : send_with(via, text, like_redis(op));
+}
+
+/* Links keep their order. */
+static void deliver_any(void) {
+    item any = parked[roll(n_parked)];
+    int at = 0;
+    while (parked[at].link != any.link || parked[at].to_opener != any.to_opener) at++;
+    push(unpark(at));
+}
+
+/* Delivers a message, or lets time pass. Returns whether a rival still waits. */
+static bool creep(race *r) {
+    bool waits = false;
+    if (n_parked) deliver_any();
+    now_ns += n_parked || n_queued ? 20000 : dkv_ns_of_ms(2);
+    settle();
+    for (int i = 0; i < r->n; i++) {
+        const answer *a = r->answers[i];
+        waits |= !a->times;
+        if (!a->times || r->history[i].upto_ns) continue;
+        if (a->err) printf("%s: %s\n", r->key, last_detail);
+        CHECK(!a->err);
+        r->history[i].upto_ns = now_ns;
+        if (r->history[i].op != DKV_OP_PUT) r->history[i].result = number(a);
+    }
+    return waits;
+}
+
+static void run_races(int n_races) {
+    static const dkv_op ops[] = {DKV_OP_PUT, DKV_OP_PUT, DKV_OP_COMMAND, DKV_OP_COMMAND,
+                                 DKV_OP_TRANSACTION};
+    dice = (dkv_rand){check_seed};
+    for (int i = 0; i < n_races; i++) {
+        race r = {0};
+        snprintf(r.key, sizeof r.key, "k%d", i);
+        hold_all();
+        while (r.n < RIVALS) {
+            add_rival(&r, ops[roll(5)]);
+            for (int steps = roll(2 + i % 8); steps; steps--) creep(&r);
+        }
+        while (creep(&r)) continue;
+        go_on();
+        add_rival(&r, DKV_OP_COMMAND);
+        while (creep(&r)) continue;
+        CHECK(dkv_linear_check(r.history, RIVALS + 1, true) == DKV_LINEAR_YES);
+        advance(5);
+    }
+    teardown();
+}
+
+static void races_have_outcomes_in_one_order(void) {
+    begin();
+    run_races(RACES);
+}
+
+static void races_have_outcomes_with_different_clocks(void) {
+    begin();
+    nodes[B].skew_ms = 3;
+    nodes[C].skew_ms = -40;
+    run_races(RACES);
+}
+
+static void races_have_outcomes_with_relays_and_any_number_of_copies(void) {
+    for (uint8_t copies = 2; copies <= 5; copies++) {
+        choose_plant();
+        setup(5, copies);
+        advance(1000);
+        run_races(RACES / 3);
+    }
+}
+
+static void races_have_outcomes_while_a_replica_is_down(void) {
+    begin();
+    kill(H);
+    advance(100);
+    run_races(RACES);
+}
+
+/* ---- single cases ---- */
+
+/* H has a later ballot, and the answer of B waits for its disk. */
+static void an_overtaken_set_does_not_wait_for_a_disk_that_hangs(void) {
+    begin();
+    hold_all();
+    const answer *a = set(C, "x", 100);
+    advance(5);
+    const answer *b = send_with(H, "INCR x", like_redis(DKV_OP_COMMAND));
+    serve(H, B);
+    nodes[B].slow_disk = true;
+    set(B, "other", 1);
+    go_on();
+    CHECK(!await(a)->err && number(b) == 1 && finds(C, "x", "100"));
+    nodes[B].slow_disk = false;
+    teardown();
+}
+
+/* The first pair shows the contest. H dies during the second one. */
+static void sets_that_keep_meeting_outlast_a_replica(void) {
+    begin();
+    for (int dies = 0; dies < 2; dies++) {
+        hold_all();
+        const answer *a = set(B, "x", 1);
+        advance(5);
+        const answer *b = set(C, "x", 2);
+        flow();
+        if (dies) kill(H);
+        go_on();
+        CHECK(!await(a)->err && !await(b)->err);
+    }
+    teardown();
+}
+
+static bool is_heard(dkv_renewals *renewals, dkv_notification_kind kind, const char *key,
+                     uint64_t stamp) {
+    dkv_notifications sent = {.wanted = DKV_CLASSES_ALL};
+    dkv_notification one = {kind, .key = dkv_slice_of(key), .stamp = stamp};
+    dkv_notifications_add(&sent, one);
+    dkv_slice list = dkv_buf_slice(&sent.list), torn = {list.data, list.len - 1};
+    CHECK(!dkv_notifications_next(&torn, &one) && dkv_notifications_next(&list, &one));
+    CHECK(!list.len && !one.channels && one.stamp == stamp);
+    bool is_admitted = dkv_renewals_admit(renewals, &one);
+    dkv_buf_free(&sent.list);
+    return is_admitted;
+}
+
+static void only_an_expired_that_a_set_has_overtaken_is_dropped(void) {
+    dkv_renewals renewals = {0};
+    choose_plant();
+    CHECK(is_heard(&renewals, DKV_NOTIFY_SET, "x", 30));
+    CHECK(is_heard(&renewals, DKV_NOTIFY_SET, "x", 10));
+    CHECK(!is_heard(&renewals, DKV_NOTIFY_EXPIRED, "x", 20));
+    CHECK(is_heard(&renewals, DKV_NOTIFY_EXPIRED, "y", 20));
+    CHECK(is_heard(&renewals, DKV_NOTIFY_EXPIRED, "x", 0));
+    CHECK(is_heard(&renewals, DKV_NOTIFY_EXPIRED, "x", 40));
+    dkv_renewals_free(&renewals);
+}
+
+static dkv_trace_body stored_before(int i, dkv_version bound, dkv_version sought) {
+    dkv_trace_body asked = {hash_of("x").token, sought, sought.hlc - 1, .from = bound};
+    return dkv_hidden_answer(nodes[i].node->replica, &asked);
+}
+
+static void a_replica_tells_only_what_is_final_and_complete(void) {
+    begin();
+    dkv_version first = await(set(H, "x", 1))->version;
+    cut(H, C);
+    dkv_version next = await(put(H, "x", "2", DKV_LEVEL_QUORUM))->version;
+    CHECK(stored_before(C, next, first).traced == DKV_TRACED_UNSURE);
+    go_on();
+    CHECK(!dkv_version_cmp(stored_before(C, next, first).ticket, first));
+    kill(C);
+    start(C);
+    advance(3000);
+    CHECK(stored_before(C, next, first).traced == DKV_TRACED_UNSURE);
+    teardown();
+}
+
+static const check_test tests[] = {
+    CHECK_TEST(races_have_outcomes_in_one_order),
+    CHECK_TEST(races_have_outcomes_with_different_clocks),
+    CHECK_TEST(races_have_outcomes_with_relays_and_any_number_of_copies),
+    CHECK_TEST(races_have_outcomes_while_a_replica_is_down),
+    CHECK_TEST(an_overtaken_set_does_not_wait_for_a_disk_that_hangs),
+    CHECK_TEST(sets_that_keep_meeting_outlast_a_replica),
+    CHECK_TEST(only_an_expired_that_a_set_has_overtaken_is_dropped),
+    CHECK_TEST(a_replica_tells_only_what_is_final_and_complete),
+};
+
+CHECK_MAIN(tests)
