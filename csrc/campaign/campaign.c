@@ -367,7 +367,7 @@ static int open_workloads(campaign *c) {
     if (has_part(c, DKV_PART_CACHE))
         dkv_cache_clients_init(&c->cache, &c->admin, c->seed, c->length_ns, only_restarts(c));
     if (has_part(c, DKV_PART_NOTIFICATIONS))
-        dkv_subscriber_init(&c->subscriber, &c->admin, c->seed, only_restarts(c));
+        dkv_subscriber_init(&c->subscriber, &c->admin, c->seed);
     if (has_part(c, DKV_PART_MISSES)) dkv_misses_begin(c);
     if (has_part(c, DKV_PART_WATCHERS)) dkv_watchers_init(c);
     if (has_part(c, DKV_PART_UPDATES)) {

@@ -12,6 +12,7 @@ static const struct {
     dkv_drill_steps *play;
 } rows[] = {
     {DKV_PART_SIZE_DRILLS, dkv_drills_sizes},
+    {DKV_PART_SETS, dkv_drills_races},
     {DKV_PART_SETS, dkv_drills_sets},
     {DKV_PART_QUEUES, dkv_drills_parking},
     {DKV_PART_HEAVY, dkv_drills_heavy},

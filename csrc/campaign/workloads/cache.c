@@ -4,6 +4,7 @@
 
 #include "base/err.h"
 #include "campaign/checks/check_state.h"
+#include "campaign/workloads/policies.h"
 #include "model/commands.h"
 #include "store/usage.h"
 
@@ -52,14 +53,15 @@ static int submit(dkv_cache_clients *cache, unsigned client) {
                            .level = DKV_LEVEL_QUORUM,
                            .database = cache->admin->database};
     request.key = name_key(below(cache, KEYS), name);
-    /* A put that meets an eviction can end as unknown. */
-    if (cache->is_safe && request.op == DKV_OP_PUT) request.op = DKV_OP_COMMAND;
     if (request.op != DKV_OP_GET) request.value = (dkv_slice){value, sizeof value};
     dkv_buf list = {0};
     int err = dkv_op_has_answers(request.op) ? encode(cache, &request, &list) : DKV_OK;
     if (list.len) request.commands = dkv_buf_slice(&list);
-    bool is_routed = cache->is_safe || below(cache, 2);
+    /* Only a Redis client's put is sure of its outcome if it meets an eviction. */
+    bool is_set = cache->is_safe && request.op == DKV_OP_PUT;
+    bool is_routed = cache->is_safe ? !is_set : below(cache, 2);
     int via = is_routed ? DKV_SIM_ANY : (int)below(cache, dkv_world_machines(world)->n_numbers);
+    if (is_set) dkv_policies_apply_to_set(&(dkv_redis_policy){0}, world, via, &request);
     uint64_t op;
     if (!err) err = dkv_world_submit(world, FIRST_CLIENT + client, via, &request, &op);
     if (!err) cache->busy[client] = op + 1;

@@ -7,11 +7,9 @@
 
 #define SALT 0x5B5C
 
-void dkv_subscriber_init(dkv_subscriber *s, dkv_admin *admin, uint64_t seed, bool is_safe) {
+void dkv_subscriber_init(dkv_subscriber *s, dkv_admin *admin, uint64_t seed) {
     *s = (dkv_subscriber){admin, .rand = {seed ^ SALT}};
     admin->classes = DKV_CLASS_KEYSPACE | DKV_CLASSES_ALL;
-    /* A put that meets the deletion of an expired value can end as unknown. */
-    if (is_safe) admin->classes ^= DKV_CLASS_EXPIRED;
 }
 
 void dkv_subscriber_free(dkv_subscriber *s) {

@@ -20,8 +20,8 @@ typedef struct dkv_subscriber {
     dkv_events events;
 } dkv_subscriber;
 
-/* Borrows the admin, and gives it the classes. `is_safe`: no request may fail. */
-void dkv_subscriber_init(dkv_subscriber *subscriber, dkv_admin *admin, uint64_t seed, bool is_safe);
+/* Borrows the admin, and gives it the classes. */
+void dkv_subscriber_init(dkv_subscriber *subscriber, dkv_admin *admin, uint64_t seed);
 
 /* Leaves it all zero. */
 void dkv_subscriber_free(dkv_subscriber *subscriber);

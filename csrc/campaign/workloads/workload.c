@@ -40,7 +40,8 @@ static int submit(campaign *c, unsigned number, dkv_request request, int via, un
     /* Every other client reads like a Redis client. */
     if (c->has_sets && request.op == DKV_OP_GET && number % 2)
         request.is_fresh = request.trusts_one = true;
-    if (c->has_sets) dkv_policies_apply_to_set(&c->policy, c->world, via, &request);
+    if (c->has_sets && !request.waits_long)
+        dkv_policies_apply_to_set(&c->policy, c->world, via, &request);
     return dkv_world_submit(c->world, client_id(c, number), via, &request, out);
 }
 
@@ -112,6 +113,15 @@ static int submit_safe(campaign *c, unsigned number) {
         if (request.level == DKV_LEVEL_QUORUM || c->starts_empty) key = c->n_keys + number;
     }
     int via = below(c, 4) ? DKV_SIM_ANY : (int)below(c, c->chaos.n_nodes);
+    /* With the event `expired`, the nodes delete keys, and a put that meets this can be unknown. So
+     * only the clients' own keys expire, and these are written by plain SETs. */
+    if (has_part(c, DKV_PART_NOTIFICATIONS) && c->uses_ttl &&
+        (request.ttl_ms || key >= c->n_keys)) {
+        key = c->n_keys + number;
+        via = (int)below(c, c->chaos.n_nodes);
+        request.level = DKV_LEVEL_QUORUM;
+        dkv_policies_apply_to_set(&(dkv_redis_policy){0}, c->world, via, &request);
+    }
     return submit(c, number, request, via, key, &c->clients[number].op);
 }
 
