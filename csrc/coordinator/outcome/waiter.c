@@ -32,14 +32,21 @@ bool dkv_waiter_outlast_stall(const dkv_replica *replica, dkv_kept_request *kept
 /* Sets the time limits of the next try. The wait could have lasted `left_ms` longer. */
 typedef void renewal(const dkv_moment *at, dkv_waiter *w, uint32_t left_ms);
 
-static void renew_for_retry(const dkv_moment *at, dkv_waiter *w, uint32_t left_ms) {
+/* All copies of a write have the same end. */
+static void renew_try(const dkv_moment *at, dkv_waiter *w, uint32_t left_ms) {
+    uint64_t expires_ms = w->kept.asked.expires_ms;
     dkv_kept_renew(&w->kept, at, left_ms);
+    if (w->kept.to.was_stored) w->kept.asked.expires_ms = expires_ms;
+}
+
+static void renew_for_retry(const dkv_moment *at, dkv_waiter *w, uint32_t left_ms) {
+    renew_try(at, w, left_ms);
     w->kept.asked.wait_ms = dkv_kept_ms_until(at, w->kept.waits_until_ns);
 }
 
 /* The long deadline is only for the wait (held.h, rule 3). */
 static void renew_after_lock(const dkv_moment *at, dkv_waiter *w, uint32_t left_ms) {
-    dkv_kept_renew(&w->kept, at, w->kept.asked.waits_long ? DKV_TIMEOUT_DEFAULT_MS : left_ms);
+    renew_try(at, w, w->kept.asked.waits_long ? DKV_TIMEOUT_DEFAULT_MS : left_ms);
 }
 
 /* The request has not begun yet, so it keeps its deadlines. Only its time to begin may grow. A

@@ -130,13 +130,14 @@ static void wait_until(dkv_replica *replica, const dkv_moment *at, write_request
 }
 
 static void join_updates(dkv_replica *replica, const dkv_moment *at, write_request *w);
+static bool set_end(dkv_replica *replica, const dkv_moment *at, write_request *w);
 
 /* This node does not coordinate the write, or not yet. It waits until `until_ns` at most. */
 static void go(dkv_replica *replica, const dkv_moment *at, write_request *w, const dkv_way *way,
                int64_t until_ns) {
     assert(way->kind != DKV_WAY_HERE);
     if (way->kind == DKV_WAY_THERE && dkv_patient_needs_ticket(replica, w)) {
-        join_updates(replica, at, w);
+        if (set_end(replica, at, w)) join_updates(replica, at, w); /* one end for all tries */
     } else if (way->kind == DKV_WAY_THERE) {
         dkv_forward_write(replica, at, w, way);
     } else if (way->kind == DKV_WAY_WAITS) {
