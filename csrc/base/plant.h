@@ -336,6 +336,7 @@
     X(SWALLOW_EXPIRED)           /* an update replaces an expired value silently */                \
     X(PUBLISH_WHEN_SESSION_RUNS) /* the messages of a MULTI leave some time after its reply */     \
     X(PUBLISH_BY_ARRIVAL)        /* they leave before those of an earlier round for the key */     \
+    X(PUBLISH_PAST_SCRIPT)       /* ... or of a script that has not named the key */               \
     X(PUBLISH_BESIDE_LARGE)      /* they leave while a large message is in flight */               \
     X(PUBLISH_AFTER_UNLOCK)      /* those of a deletion wait until all its keys are unlocked */    \
     X(PUBLISH_IN_RUN)            /* each run of a script sends what it publishes */                \

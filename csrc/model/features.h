@@ -48,11 +48,11 @@
  *                     ordinary writes that await all replicas: Forward.awaits_all, Message.missing
  *   5       0.5.0     META 7
  *                     DKV_USE_READ as `first_use`; DKV_PRESSURE_SHORT (model/caches.h)
- *                     `publishes` in Forward (node/outbox.h)
  *                     Ping.is_slow (member/suspicion.c); tickets with a short fence
  *                     fresh gets and brief waits (coordinator/lease/leases.h): Fetch.is_fresh,
  *                     `awaits_briefly` and `is_ordered` in Forward
  *                     DKV_TRACED_STORED (coordinator/outcome/hidden.h); notifications with stamps
+ *                     `publishes` in Forward (node/outbox.h); stamps (model/publication.h)
  *                     locks above DKV_UNFINISHED_FORMER
  *                     `last_write` in Terms and FetchReply (coordinator/round/unchanged.h)
  *

@@ -7,6 +7,7 @@
 
 #include "base/bytes.h"
 #include "model/pool.h"
+#include "model/record.h"
 
 #define DKV_CHANNEL_MAX 1024u
 
@@ -41,6 +42,27 @@ int dkv_publications_add(dkv_buf *list, const dkv_publication *publication);
 
 /* Takes the first publication from any bytes. False: there is none. */
 bool dkv_publications_next(dkv_slice *list, dkv_publication *out);
+
+/* Where a request stands in the history of one key (node/commit_order.h). From feature level 5 on,
+ * the list of a transaction ends with a stamp for each of its locked keys:
+ *
+ *     place 4, zeros 4 (so that it is no publication), key 8, version 16 */
+typedef struct dkv_stamp {
+    uint64_t key;        /* see dkv_stamp_key */
+    dkv_version version; /* of the lock */
+    uint32_t place;      /* among the transactions that share the lock */
+} dkv_stamp;
+
+#define DKV_STAMPS_MAX 10000u /* of one transaction */
+
+/* A checksum, because that is cheaper than the key's hash. */
+uint64_t dkv_stamp_key(uint8_t database, dkv_slice key);
+
+/* NO_MEMORY. */
+int dkv_stamps_add(dkv_buf *list, dkv_stamp stamp);
+
+/* Takes the first stamp from what dkv_publications_next has left. False: there is none. */
+bool dkv_stamps_next(dkv_slice *list, dkv_stamp *out);
 
 /* Takes the list from valid answers. It is empty if they have none. Also drops the
  * notifications before it, so that the answers of the commands remain. */

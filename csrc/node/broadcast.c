@@ -13,6 +13,7 @@
 #include "base/plant.h"
 #include "node/assembly.h"
 #include "node/outbox.h"
+#include "value/request.h"
 
 #define POLL_MS 1000u           /* rule 4: from one question to the next ... */
 #define POLL_MS_PER_MEMBER 100u /* ... and in large clusters */
@@ -470,7 +471,12 @@ void dkv_broadcast_request(dkv_broadcast *b, const dkv_moment *at, uint64_t hand
 }
 
 void dkv_broadcast_attach(dkv_broadcast *b, uint64_t handle, const dkv_request *asked) {
-    if (!b->is_ending && dkv_has(dkv_peers_feature_level(b->options.peers), DKV_FEATURE_BROADCASTS))
+    uint32_t level = dkv_peers_feature_level(b->options.peers);
+    if (b->is_ending || !dkv_has(level, DKV_FEATURE_BROADCASTS) ||
+        dkv_commands_check(asked->commands) < 0)
+        return;
+    if (asked->publications.len ||
+        (dkv_has(level, DKV_FEATURE_COMMIT_ORDER) && dkv_commands_needs(asked->commands).is_script))
         dkv_outbox_attach(&b->outbox, handle, asked);
 }
 
@@ -619,6 +625,7 @@ static void poll_members(dkv_broadcast *b, const dkv_moment *at) {
 void dkv_broadcast_tick(dkv_broadcast *b, const dkv_moment *at) {
     if (at->now_ns < dkv_broadcast_next_timer(b)) return;
     dkv_assemblies_drop(&b->assemblies, at->now_ns);
+    dkv_outbox_tick(&b->outbox, at->now_ns);
     bool goes_on = at->now_ns >= b->again_ns;
     if (goes_on) b->again_ns = INT64_MAX;
     for (flight *f = b->first, *next; f && (goes_on || f->deadline_ns <= at->now_ns); f = next) {
@@ -634,6 +641,8 @@ void dkv_broadcast_tick(dkv_broadcast *b, const dkv_moment *at) {
 
 int64_t dkv_broadcast_next_timer(const dkv_broadcast *b) {
     int64_t next_ns = dkv_assemblies_next_timer(&b->assemblies);
+    int64_t outbox_ns = dkv_outbox_next_timer(&b->outbox);
+    if (outbox_ns < next_ns) next_ns = outbox_ns;
     if (b->again_ns < next_ns) next_ns = b->again_ns;
     if (b->first && b->first->deadline_ns < next_ns) next_ns = b->first->deadline_ns;
     return b->listens && b->poll_ns < next_ns ? b->poll_ns : next_ns;

@@ -74,8 +74,8 @@ int dkv_broadcast_adopt(dkv_broadcast *b, const dkv_moment *at, const dkv_cluste
 void dkv_broadcast_request(dkv_broadcast *b, const dkv_moment *at, uint64_t handle,
                            const dkv_publication *publication);
 
-/* Keeps the publications of a request until dkv_broadcast_series gets its reply. It declines if the
- * node stops, or has no memory. */
+/* Keeps track of a request that has publications or scripts, until dkv_broadcast_series gets its
+ * reply. It declines if the node stops, or has no memory. The request need not be valid. */
 void dkv_broadcast_attach(dkv_broadcast *b, uint64_t handle, const dkv_request *asked);
 bool dkv_broadcast_is_attached(const dkv_broadcast *b, uint64_t handle);
 

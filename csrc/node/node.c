@@ -616,8 +616,9 @@ static void stop(dkv_node *node, const dkv_moment *at, bool returns) {
 static void begin_request(dkv_node *node, const dkv_moment *at, uint64_t handle,
                           const dkv_request *asked) {
     dkv_request bare;
-    if (asked->publications.len) {
+    if (asked->publications.len || asked->op == DKV_OP_TRANSACTION)
         dkv_broadcast_attach(node->broadcast, handle, asked);
+    if (asked->publications.len) {
         bare = *asked;
         bare.publications = (dkv_slice){0};
         bare.publishes = asked->op == DKV_OP_TRANSACTION &&

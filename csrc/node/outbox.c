@@ -1,9 +1,9 @@
 /* The steps of a series:
  *
  *   new -> attached      dkv_outbox_attach
- *   attached -> end      dkv_outbox_add: its request has failed
- *   attached -> replied  dkv_outbox_add; also from new, if only scripts publish
- *   replied -> queued    release_key, or at once if it is a transaction
+ *   attached -> end      dkv_outbox_add: its request has failed, or has published nothing
+ *   attached -> replied  dkv_outbox_add; also from new
+ *   replied -> queued    enqueue_ready
  *   queued -> end        dkv_outbox_end: for the last of its publications */
 #include "node/outbox.h"
 
@@ -19,9 +19,9 @@
 #define COUNT_BYTES 4u     /* see dkv_reply.receivers */
 
 typedef struct dkv_series {
-    struct dkv_series *next; /* of its key, and later in the queue */
+    dkv_ordered ordered;     /* first */
+    struct dkv_series *next; /* in the queue */
     uint64_t handle;
-    uint64_t key; /* its token; 0: rule 3 does not apply */
     bool has_reply;
     dkv_reply reply; /* without names */
     dkv_kept_names holding, missing;
@@ -34,10 +34,15 @@ typedef struct dkv_series {
     uint8_t bytes[];   /* the receivers of the attached list, and that list */
 } series;
 
-static size_t count(dkv_slice list) {
+/* Leaves the stamps in *list. */
+static size_t skip_publications(dkv_slice *list) {
     size_t n = 0;
-    for (dkv_publication one; dkv_publications_next(&list, &one);) n++;
+    for (dkv_publication one; dkv_publications_next(list, &one);) n++;
     return n;
+}
+
+static size_t count(dkv_slice list) {
+    return skip_publications(&list);
 }
 
 static dkv_slice copy_to(uint8_t *to, dkv_slice from) {
@@ -58,6 +63,7 @@ static series *series_new(uint64_t handle, dkv_slice attached) {
 /* Accepts NULL. */
 static void series_del(dkv_outbox *outbox, series *s) {
     if (!s) return;
+    dkv_commit_order_remove(&outbox->order, &s->ordered);
     outbox->long_bytes -= s->long_bytes;
     dkv_pooled_release(s->reply.pooled);
     free(s->replied);
@@ -70,7 +76,6 @@ static int keep_reply(series *s, dkv_slice list, const dkv_reply *reply) {
     s->replied = malloc(1 + list.len + (copies ? reply->answers.len : 0));
     if (!s->replied) return DKV_ERR_NO_MEMORY;
     s->scripted = copy_to(s->replied, list);
-    s->n_unsent += count(list);
     s->has_reply = reply != NULL;
     if (!reply) return DKV_OK;
     s->reply = *reply;
@@ -82,37 +87,10 @@ static int keep_reply(series *s, dkv_slice list, const dkv_reply *reply) {
     return DKV_OK;
 }
 
-static void enqueue(dkv_outbox *outbox, series *s) {
-    s->next = NULL;
-    *(outbox->first ? &outbox->last->next : &outbox->first) = s;
-    outbox->last = s;
-}
-
-/* ---- rule 3 ---- */
-
-static void join_key(dkv_outbox *outbox, series *s, uint64_t key) {
-    series *last = dkv_map_get(&outbox->by_key, key);
-    if (!key || (!last && dkv_map_set(&outbox->by_key, key, s))) return;
-    while (last && last->next) last = last->next;
-    if (last) last->next = s;
-    s->key = key;
-}
-
-static void leave_key(dkv_outbox *outbox, const series *s) {
-    series *first = dkv_map_remove(&outbox->by_key, s->key), **link = &first;
-    while (*link != s) link = &(*link)->next;
-    *link = s->next;
-    if (first) (void)dkv_map_set(&outbox->by_key, s->key, first); /* the removal has made room */
-}
-
-static void release_key(dkv_outbox *outbox, uint64_t key) {
-    for (series *earliest; (earliest = dkv_map_get(&outbox->by_key, key)) && earliest->has_reply;) {
-        for (series *s = earliest->next; s; s = s->next) {
-            if (s->has_reply && dkv_version_cmp(s->reply.version, earliest->reply.version) < 0)
-                earliest = s;
-        }
-        leave_key(outbox, earliest);
-        enqueue(outbox, earliest);
+static void enqueue_ready(dkv_outbox *outbox) {
+    for (series *s; (s = (series *)dkv_commit_order_next(&outbox->order));) {
+        *(outbox->first ? &outbox->last->next : &outbox->first) = s;
+        outbox->last = s;
     }
 }
 
@@ -128,25 +106,33 @@ void dkv_outbox_attach(dkv_outbox *outbox, uint64_t handle, const dkv_request *r
     }
     s->long_bytes = long_bytes;
     outbox->long_bytes += long_bytes;
-    if (request->op == DKV_OP_COMMAND && !DKV_PLANTED(PUBLISH_BY_ARRIVAL))
-        join_key(outbox, s, dkv_request_hash(request).token);
+    dkv_commit_order_begin(&outbox->order, &s->ordered, request);
 }
 
 int dkv_outbox_add(dkv_outbox *outbox, const dkv_moment *at, dkv_slice list, uint64_t handle,
                    const dkv_reply *reply) {
     series *s = dkv_map_remove(&outbox->by_handle, handle);
     if (!s) s = series_new(handle, (dkv_slice){0});
-    uint64_t key = s ? s->key : 0;
-    int err = s ? keep_reply(s, list, reply) : DKV_ERR_NO_MEMORY;
-    if (err || s->reply.err || !s->n_unsent) {
-        if (key) leave_key(outbox, s);
+    dkv_slice stamps = list;
+    if (s) s->n_unsent += skip_publications(&stamps);
+    bool publishes = s && s->n_unsent && !(reply && reply->err);
+    int err = s ? DKV_OK : DKV_ERR_NO_MEMORY;
+    if (publishes) err = keep_reply(s, list, reply);
+    if (publishes && !err) {
+        dkv_commit_order_hold(&outbox->order, &s->ordered, at->now_ns, stamps, s->reply.version);
+    } else {
         series_del(outbox, s);
         if (reply) at->effects->reply(at->effects->user, handle, reply);
-    } else if (!key) {
-        enqueue(outbox, s);
     }
-    if (key) release_key(outbox, key);
+    enqueue_ready(outbox);
     return err;
+}
+
+void dkv_outbox_tick(dkv_outbox *outbox, int64_t now_ns) {
+    while (dkv_outbox_next_timer(outbox) <= now_ns) {
+        dkv_commit_order_tick(&outbox->order, now_ns);
+        enqueue_ready(outbox);
+    }
 }
 
 bool dkv_outbox_next(dkv_outbox *outbox, dkv_publication *publication, dkv_outgoing *out) {
@@ -180,21 +166,15 @@ void dkv_outbox_end(dkv_outbox *outbox, const dkv_moment *at, dkv_outgoing one,
     series_del(outbox, s);
 }
 
-static void free_list(dkv_outbox *outbox, series *s) {
-    for (series *next; s; s = next) {
+void dkv_outbox_free(dkv_outbox *outbox) {
+    for (size_t i = 0; i < outbox->by_handle.cap; i++)
+        series_del(outbox, outbox->by_handle.slots[i].value);
+    enqueue_ready(outbox);
+    dkv_outbox_tick(outbox, INT64_MAX - 1);
+    for (series *s = outbox->first, *next; s; s = next) {
         next = s->next;
         series_del(outbox, s);
     }
-}
-
-void dkv_outbox_free(dkv_outbox *outbox) {
-    for (size_t i = 0; i < outbox->by_handle.cap; i++) {
-        series *s = outbox->by_handle.slots[i].value;
-        if (s && !s->key) series_del(outbox, s);
-    }
-    for (size_t i = 0; i < outbox->by_key.cap; i++)
-        free_list(outbox, outbox->by_key.slots[i].value);
-    free_list(outbox, outbox->first);
     dkv_map_free(&outbox->by_handle);
-    dkv_map_free(&outbox->by_key);
+    dkv_map_free(&outbox->order.keys);
 }

@@ -5,14 +5,13 @@
  *    its reply, and then those that were *attached* to it (dkv_request.publications).
  * 2. A series joins the queue when its reply arrives. If sessions published after the reply, the
  *    order in which they run would decide. The client gets the reply when the series has ended.
- * 3. The rounds of one key overlap while they wait for their last replica, so their replies can
- *    overtake each other. A series for one key therefore waits for the replies of those that were
- *    attached earlier, and their versions decide.
+ * 3. Replies can overtake each other, so a series first waits for those that may have committed
+ *    before it (commit_order.h).
  * 4. Short publications keep their order on a link, so many may be in flight. A large one takes
  *    another lane, and travels alone.
- * 5. The reply of a transaction has no version, so nothing may overtake it if it publishes. Its
- *    coordinator sends it before unlocking, and never on the large lane. If only attached
- *    publications follow, an empty list in the answers marks the reply.
+ * 5. That wait is limited, and below feature level 5 a transaction has no stamps. So its
+ *    coordinator also hurries a reply that publishes: it sends it before unlocking, and never on
+ *    the large lane. The answers have a list even if only attached publications follow.
  *
  * Each series belongs to an unanswered request, so the limits on those bound the outbox. They
  * count at most DKV_VALUE_MAX of an attached list, so longer lists have a limit here. */
@@ -21,13 +20,14 @@
 
 #include "base/map.h"
 #include "member/peers.h"
+#include "node/commit_order.h"
 
 #define DKV_OUTBOX_LONG_MAX 134217728u /* one list may exceed it */
 
 /* All zero is an empty one. */
 typedef struct dkv_outbox {
-    dkv_map by_handle; /* the attached series without a reply */
-    dkv_map by_key;    /* rule 3: the oldest series of each key that is not queued yet */
+    dkv_map by_handle;               /* the attached series without a reply */
+    dkv_commit_order order;          /* rule 3 */
     struct dkv_series *first, *last; /* the queue */
     size_t flying_bytes;             /* rule 4 */
     size_t long_bytes;               /* of the long attached lists */
@@ -40,7 +40,8 @@ typedef struct dkv_outgoing {
     size_t bytes;       /* counted in flying_bytes */
 } dkv_outgoing;
 
-/* Copies the publications of a request that is about to begin. Without room, it does nothing. */
+/* Takes note of a request that is about to begin and may publish, and copies its publications.
+ * Without room, it does nothing. */
 void dkv_outbox_attach(dkv_outbox *outbox, uint64_t handle, const dkv_request *request);
 
 /* Takes any reply to such a request, or one whose scripts have published `list`. `reply` may be
@@ -54,9 +55,16 @@ bool dkv_outbox_next(dkv_outbox *outbox, dkv_publication *publication, dkv_outgo
 /* The publication has ended. `at` is NULL if the node is being freed. */
 void dkv_outbox_end(dkv_outbox *outbox, const dkv_moment *at, dkv_outgoing one, uint32_t receivers);
 
+/* Ends the waits of rule 3 whose time is over. */
+void dkv_outbox_tick(dkv_outbox *outbox, int64_t now_ns);
+
+static inline int64_t dkv_outbox_next_timer(const dkv_outbox *outbox) {
+    return dkv_commit_order_next_timer(&outbox->order);
+}
+
 /* Whether further publications may leave without a further request. */
 static inline bool dkv_outbox_has_any(const dkv_outbox *outbox) {
-    return outbox->first || outbox->by_handle.len;
+    return outbox->first || outbox->by_handle.len || outbox->order.n_claims;
 }
 
 /* All publications that have left have ended. */

@@ -51,6 +51,7 @@ typedef struct run {
     dkv_writes writes;
     /* Of all members so far: */
     uint64_t work;
+    uint32_t n_publishers;
     size_t changed_bytes, receipts_len;
 } run;
 
@@ -261,7 +262,20 @@ static bool foresee(run *r) {
     return true;
 }
 
+static void add_stamps(run *r) {
+    r->n_publishers++;
+    for (size_t i = 0, n = 0; i < r->t->n_keys && n < DKV_STAMPS_MAX; i++) {
+        const dkv_slot *slot = r->t->keys[i].slot;
+        if (!slot->is_locked || dkv_version_is_none(slot->version)) continue;
+        dkv_stamp stamp = {dkv_stamp_key(slot->database, slot->key), slot->version,
+                           r->n_publishers};
+        if (dkv_stamps_add(&r->publications, stamp)) r->answers.lacks_memory = true;
+        n++;
+    }
+}
+
 static void put_publications_first(run *r) {
+    if (dkv_has(r->replica->options.features->level, DKV_FEATURE_COMMIT_ORDER)) add_stamps(r);
     dkv_slice list = dkv_buf_slice(&r->publications);
     if (dkv_answers_put_first(&r->answers.encoded, DKV_ANSWER_PUBLICATIONS, list))
         r->answers.lacks_memory = true;

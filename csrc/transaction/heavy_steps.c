@@ -78,6 +78,7 @@ static void note_result(dkv_heavy *h, dkv_slot *slot, dkv_step_kind step, const 
     } else if (result.kind == DKV_STEP_LOST) {
         lose(h, slot);
     } else if (step == DKV_STEP_PEEK || step == DKV_STEP_LOCK) {
+        slot->version = reply->version;
         if (step == DKV_STEP_PEEK) result.watch.version = reply->version;
         if (step == DKV_STEP_LOCK) dkv_kept_names_add(&h->attempt.missing, &reply->missing);
         slot->is_read = dkv_slot_keep(h->replica, slot, &result);

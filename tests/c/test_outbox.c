@@ -142,6 +142,33 @@ static void a_reply_that_overtakes_another_waits(void) {
     end_with("12");
 }
 
+/* H coordinates a transaction for C, which does not get the reply. */
+static void commit_with_delayed_reply(const char *text) {
+    begin_listening();
+    CHECK(number(transact(H, "INCR x; INCR y")) == 1);
+    park(H, C, DKV_MSG_FORWARD_REPLY, true);
+    const answer *a = transact(C, text);
+    advance(20);
+    park(H, C, DKV_MSG_FORWARD_REPLY, false);
+    CHECK(!a->times && finds(B, "x", "2"));
+}
+
+static void transactions_with_different_keys_keep_their_order(void) {
+    commit_with_delayed_reply("INCR x; INCR y; EVAL redis.call('publish','c',1) 0");
+    transact(C, "INCR z; INCR x; EVAL redis.call('publish','c',2) 0");
+    advance(DKV_ORDER_SCRIPTS_MS + 20);
+    go_on();
+    end_with("12");
+}
+
+static void so_does_a_script_that_has_not_named_the_key(void) {
+    commit_with_delayed_reply("INCR y; EVAL redis.call('incr','x')redis.call('publish','c',1) 0");
+    transact(C, "INCR z; INCR x; EVAL redis.call('publish','c',2) 0");
+    advance(20);
+    go_on();
+    end_with("12");
+}
+
 static void a_deletion_publishes_before_the_next_write(void) {
     begin_listening();
     hold_all();
@@ -199,7 +226,7 @@ static void any_order_of_events_leaves_nothing_behind(void) {
                                  .publications = dkv_buf_slice(&list)};
             dkv_reply reply = {.version.hlc = dkv_rand_below(&rand, 9)};
             if (choice < 3 && dkv_map_get(&outbox.by_handle, at)) {
-                CHECK(!dkv_outbox_add(&outbox, NULL, asked.publications, at, &reply));
+                CHECK(!dkv_outbox_add(&outbox, &(dkv_moment){0}, asked.publications, at, &reply));
             } else if (choice < 3) {
                 dkv_outbox_attach(&outbox, at, &asked);
             } else if (flying[at].series) {
@@ -208,7 +235,7 @@ static void any_order_of_events_leaves_nothing_behind(void) {
             } else if (dkv_outbox_next(&outbox, &next, &flying[at])) {
                 CHECK(dkv_slice_eq(next.payload, dkv_slice_of("1")));
             }
-            CHECK(outbox.by_key.len <= outbox.by_handle.len);
+            CHECK(outbox.order.keys.len <= outbox.by_handle.len);
         }
         for (unsigned i = 0; i < N; i++) {
             if (flying[i].series) dkv_outbox_end(&outbox, NULL, flying[i], 0);
@@ -225,6 +252,8 @@ static const check_test tests[] = {
     CHECK_TEST(a_failed_multi_publishes_nothing),
     CHECK_TEST(scripts_and_multis_share_the_queue),
     CHECK_TEST(a_reply_that_overtakes_another_waits),
+    CHECK_TEST(transactions_with_different_keys_keep_their_order),
+    CHECK_TEST(so_does_a_script_that_has_not_named_the_key),
     CHECK_TEST(a_deletion_publishes_before_the_next_write),
     CHECK_TEST(nothing_overtakes_a_large_publication),
     CHECK_TEST(long_lists_have_a_limit),

@@ -352,6 +352,7 @@ pytestmark = pytest.mark.release
         ("LOCK_ALL_AT_ONCE", "test_many_keys", "a_large_attempt_has_few_steps_in_flight"),
         ("PUBLISH_WHEN_SESSION_RUNS", "test_outbox", "the_order_of_sessions_does_not_matter"),
         ("PUBLISH_BY_ARRIVAL", "test_outbox", "a_reply_that_overtakes_another_waits"),
+        ("PUBLISH_PAST_SCRIPT", "test_outbox", "so_does_a_script_that_has_not_named_the_key"),
         ("PUBLISH_BESIDE_LARGE", "test_outbox", "nothing_overtakes_a_large_publication"),
         ("PUBLISH_AFTER_UNLOCK", "test_outbox", "a_deletion_publishes_before_the_next_write"),
         ("PUBLISH_IN_RUN", "test_scripts_publish", "only_the_run_that_commits_publishes"),
