@@ -21,6 +21,20 @@ FIRST = (
     "tests/cluster/test_cli.py",
 )
 
+# These assert how many subscribers a message reaches, although any node may stall.
+COUNT_SUBSCRIBERS = (
+    "tests/docs/",
+    "tests/node/test_monitor.py",
+    "tests/node/test_plain_",
+    "tests/python/test_channels.py",
+    "tests/redis/test_long_values.py",
+    "tests/redis/test_message_order.py",
+    "tests/redis/test_notifications.py",
+    "tests/redis/test_redis_",
+    "tests/redis/test_sentinel.py",
+    "tests/redis/test_standalone.py",
+)
+
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption(
@@ -99,6 +113,15 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
 
     if hasattr(config, "workerinput"):
         items.sort(key=rank)
+
+
+@pytest.fixture(scope="module", autouse=True)
+def patient_publishers(request: pytest.FixtureRequest) -> Iterator[None]:
+    """In COUNT_SUBSCRIBERS, PUBLISH and PUBSUB wait for a node until it counts as dead."""
+    with pytest.MonkeyPatch.context() as patch:
+        if request.node.nodeid.startswith(COUNT_SUBSCRIBERS):
+            patch.setenv("DKV_TEST_LATE_MS", "4000")
+        yield
 
 
 @pytest.fixture(scope="module")

@@ -186,6 +186,17 @@
     X(TRUST_ANY_SUCCESSOR)  /* a final ledger also excuses a run that nobody has met */            \
     X(TRUST_GONE_MEMBER)    /* subscribers stay although a member has gone without a word */       \
     X(FAREWELL_EARLY)       /* a node sends its final ledger while it still publishes */           \
+    X(IGNORE_NUMBERS)       /* a publication is delivered although the one before is missing */    \
+    X(CLOSE_UNCONFIRMED)    /* a lost confirmation counts as a lost publication */                 \
+    X(DOUBT_SILENT_RUN)     /* the crash of a silent node closes subscribers */                    \
+    X(NO_GAP_AFTER_CRASH)   /* it does not even close those of notifications */                    \
+    X(PUBLISH_BEFORE_MARK)  /* PUBLISH succeeds before META says that the run publishes */         \
+    X(AWAIT_IDLE_MEMBER)    /* PUBLISH waits for a node that does not listen */                    \
+    X(AWAIT_LATE_MEMBER)    /* ... or for one that is late */                                      \
+    X(LATE_FOR_EVER)        /* a node that has caught up is still not counted */                   \
+    X(BELIEVE_OLD_IDLE)     /* an overtaken ledger makes a listener count as idle */               \
+    X(SKIP_WITHOUT_LOSS)    /* an idle node is not told what it was not sent */                    \
+    X(ENDLESS_BACKLOG)      /* the queue for a late node has no limit */                           \
     X(SAY_NO_FAREWELL)      /* a planned restart closes the subscribers of other nodes */          \
     X(LISTEN_AT_ONCE)       /* losses from before a subscription close its connection */           \
     X(UPGRADE_ANY_BUILD)    /* a node asks a member with an earlier release for a promise */       \

@@ -53,6 +53,8 @@
  *                     `awaits_briefly` and `is_ordered` in Forward
  *                     DKV_TRACED_STORED (coordinator/outcome/hidden.h); notifications with stamps
  *                     `publishes` in Forward (node/outbox.h); stamps (model/publication.h)
+ *                     `number`, `passed`, `turns` and `former_publisher` in Broadcast; the
+ *                     publisher in META
  *                     locks above DKV_UNFINISHED_FORMER
  *                     `last_write` in Terms and FetchReply (coordinator/round/unchanged.h)
  *
@@ -120,6 +122,7 @@ typedef enum dkv_feature {
     DKV_FEATURE_FRESH_READS = 5,
     DKV_FEATURE_TRACED_SETS = 5,
     DKV_FEATURE_STAMPS = 5, /* of notifications */
+    DKV_FEATURE_NUMBERED_MESSAGES = 5,
     DKV_FEATURE_WIDE_LOCKS = 5,
     DKV_FEATURE_LAST_WRITES = 5,
 } dkv_feature;

@@ -77,9 +77,13 @@ static inline bool dkv_publications_are_in(dkv_slice answers) {
 typedef struct dkv_ledger {
     uint64_t run;        /* of the sender, see dkv_position */
     uint64_t former_run; /* the one before; 0: its store has had none */
-    uint64_t losses;     /* publications of this run that the receiver has not confirmed */
+    uint64_t losses;     /* of this run: unconfirmed publications without a number */
     bool is_final;       /* this run has no publication in flight, and begins no further one */
     uint64_t gaps;       /* like `losses`, for notifications. Feature level 4 */
+    /* Feature level 5: */
+    uint64_t passed; /* publications up to this number are confirmed or given up */
+    uint64_t turns;  /* how often this run has ceased or begun to listen; odd: it is idle */
+    uint64_t former_publisher; /* see dkv_store_publisher, before this run */
 } dkv_ledger;
 
 /* The body of BROADCAST and of its reply. */
@@ -88,11 +92,12 @@ typedef struct dkv_broadcast_body {
     bool has_publication; /* otherwise the nodes only exchange their ledgers, or the answer to a
                              question is too long */
     dkv_publication publication;
+    uint64_t number; /* among the publications of its run, from 1. Feature level 5; 0: none */
     uint32_t total, offset; /* of the payload, if this is a part of it; otherwise 0 */
     /* Reply: subscribers that have got the publication. After a part that is not the last one, 1
      * asks for the next. */
     uint32_t receivers;
-    bool is_unreached; /* reply: the sender considers the receiver DOWN */
+    bool is_unreached; /* reply: the receiver is DOWN for the sender, or behind (node/fanout.h) */
 } dkv_broadcast_body;
 
 #endif

@@ -1,7 +1,8 @@
-/* A *flight* sends one BROADCAST to each of several members. Its steps with one member:
+/* A *flight* sends one BROADCAST to each of several members, for anything but a publication
+ * (fanout.c). Its steps with one member:
  *
  *   UNSENT -> SENT      go_on_with: the member is UP
- *   SENT -> UNSENT      on_reply: the member does not reach this node yet, or asks for a part
+ *   SENT -> UNSENT      on_reply: the member does not reach this node yet
  *   any -> SETTLED      settle: the member has answered or is DOWN, its link has broken, or the
  *                       time is over */
 #include "node/broadcast.h"
@@ -12,41 +13,36 @@
 #include "base/map.h"
 #include "base/plant.h"
 #include "node/assembly.h"
-#include "node/outbox.h"
+#include "node/fanout.h"
 #include "value/request.h"
 
 #define POLL_MS 1000u           /* rule 4: from one question to the next ... */
 #define POLL_MS_PER_MEMBER 100u /* ... and in large clusters */
 #define LINGER_MS 60000u        /* a node listens for so long without subscribers */
 #define UNREACHED_PAUSE_MS 20u  /* rule 7: before a member is asked again */
+#define STALL_MS 100u           /* see postpones_timers */
 
-typedef enum purpose { PUBLISHES, NOTIFIES, ASKS, WARNS, LISTENS, POLLS, SAYS_FAREWELL } purpose;
+typedef enum purpose { NOTIFIES, ASKS, WARNS, LISTENS, POLLS, SAYS_FAREWELL } purpose;
 typedef enum progress { SETTLED, UNSENT, SENT } progress;
 
 typedef struct flight {
     struct flight *next, *prev; /* by their deadlines */
     uint64_t id;
     purpose purpose;
-    uint64_t handle;       /* of a request */
-    dkv_outgoing outgoing; /* with a series: the outbox gets the result, in place of a reply */
+    uint64_t handle; /* of a request */
     int64_t deadline_ns;
-    dkv_publication publication; /* if it carries one; its bytes follow `parts`, unless pooled */
+    dkv_publication publication; /* if it carries one; its bytes follow `progress` */
     dkv_buf answers;             /* ASKS */
     bool lacks_room;             /* for one of them */
-    int64_t receivers;
     unsigned n_unsettled;
     uint16_t n_numbers;
-    uint8_t *parts;     /* by member: so many it has confirmed; follows `progress` */
     uint8_t progress[]; /* by member */
 } flight;
 
 typedef struct member {
-    bool is_member;   /* of the map, and not lost */
-    bool has_asked;   /* it may listen */
-    uint64_t losses;  /* rule 2 */
-    uint64_t gaps;    /* likewise */
-    uint64_t warned;  /* its latest run that has sent a warning */
-    dkv_ledger heard; /* its latest one; all zero: none */
+    bool is_member;  /* of the map, and not lost */
+    bool has_asked;  /* it may listen */
+    uint64_t warned; /* its latest run that has sent a warning */
 } member;
 
 struct dkv_broadcast {
@@ -56,8 +52,9 @@ struct dkv_broadcast {
     flight *first, *last;
     dkv_map flights; /* by id */
     uint64_t last_id;
-    unsigned n_publishing, n_awaited; /* flights; the latter are all but polls */
-    bool has_batch;                   /* in flight */
+    unsigned n_awaited;   /* flights, except polls */
+    unsigned n_beginning; /* flights for rule 7 */
+    bool has_batch;       /* in flight */
     bool expects_batches;
     bool listens;
     int64_t needed_ns; /* when this node last had subscribers, or was asked to listen */
@@ -65,62 +62,37 @@ struct dkv_broadcast {
     int64_t again_ns;  /* when to go on with members that are UNSENT */
     bool is_ending;    /* this run begins no further publication */
     bool has_said_farewell;
-    uint64_t n_published;
+    int64_t resumes_ns;  /* see postpones_timers; 0: they are not postponed */
     size_t answer_bytes; /* of all flights */
     dkv_assemblies assemblies;
     dkv_outbox outbox;
+    dkv_losses losses;
+    dkv_fanout fanout;
 };
 
 /* ---- ledgers ---- */
-
-static void close_subscribers(const dkv_moment *at) {
-    if (at->effects->miss) at->effects->miss(at->effects->user);
-}
-
-static uint32_t deliver(const dkv_moment *at, const dkv_publication *publication) {
-    return at->effects->deliver ? at->effects->deliver(at->effects->user, publication) : 0;
-}
-
-static void report_gap(const dkv_moment *at) {
-    if (DKV_PLANTED(CLOSE_ALL_SUBSCRIBERS)) close_subscribers(at);
-    deliver(at, &(dkv_publication){.kind = DKV_PUBLICATION_GAP});
-}
 
 /* The level of a new cluster can fall again. */
 static bool has_notifications(const dkv_broadcast *b) {
     return dkv_has(dkv_peers_feature_level(b->options.peers), DKV_FEATURE_NOTIFICATIONS);
 }
 
-static dkv_ledger ledger_for(const dkv_broadcast *b, uint16_t peer) {
-    bool publishes = b->n_publishing || dkv_outbox_has_any(&b->outbox);
-    bool has_ended =
-        !(publishes || b->has_batch || b->expects_batches) || DKV_PLANTED(FAREWELL_EARLY);
-    return (dkv_ledger){b->options.run, b->options.former_run, b->members[peer].losses,
-                        b->is_ending && has_ended,
-                        has_notifications(b) ? b->members[peer].gaps : 0};
+static bool is_final(const dkv_broadcast *b) {
+    bool publishes = b->fanout.first || dkv_outbox_has_any(&b->outbox);
+    return b->is_ending &&
+           (!(publishes || b->has_batch || b->expects_batches) || DKV_PLANTED(FAREWELL_EARLY));
 }
 
-/* Rules 5 and 6. */
-static bool follows_without_loss(dkv_ledger known, dkv_ledger told) {
-    if (told.losses) return false;
-    if (DKV_PLANTED(TRUST_NEW_RUN)) return true;
-    return known.is_final && (told.former_run == known.run || DKV_PLANTED(TRUST_ANY_SUCCESSOR));
+static bool may_have_subscribers(const dkv_moment *at) {
+    return !at->effects->has_subscribers || at->effects->has_subscribers(at->effects->user);
 }
 
-/* Rule 3. Returns false if the ledger is out of date. */
-static bool hear(dkv_broadcast *b, const dkv_moment *at, uint16_t peer, dkv_ledger told) {
-    dkv_ledger *known = &b->members[peer].heard;
-    bool is_same_run = told.run == known->run;
-    if (is_same_run && told.losses < known->losses) return DKV_PLANTED(DELIVER_OVERTAKEN);
-    bool has_missed =
-        is_same_run ? told.losses > known->losses : !follows_without_loss(*known, told);
-    told.is_final |= is_same_run && known->is_final;
-    uint64_t known_gaps = is_same_run ? known->gaps : 0;
-    if (told.gaps < known_gaps) told.gaps = known_gaps;
-    *known = told;
-    if (told.gaps > known_gaps) report_gap(at);
-    if (has_missed) close_subscribers(at);
-    return true;
+static dkv_ledger ledger_for(dkv_broadcast *b, const dkv_moment *at, uint16_t peer) {
+    bool is_idle = !b->listens && !b->n_beginning && !may_have_subscribers(at);
+    b->losses.own.turns += b->losses.own.turns % 2 != is_idle;
+    dkv_ledger ledger = dkv_losses_tell(&b->losses, peer);
+    ledger.is_final = is_final(b);
+    return ledger;
 }
 
 /* ---- questions ---- */
@@ -143,12 +115,8 @@ static void collect(dkv_broadcast *b, flight *f, bool fits, dkv_slice answer) {
 
 /* ---- flights ---- */
 
-static bool is_for_subscribers(const flight *f) {
-    return f->purpose == PUBLISHES || f->purpose == NOTIFIES;
-}
-
 static bool carries_publication(const flight *f) {
-    return is_for_subscribers(f) || f->purpose == ASKS || f->purpose == WARNS;
+    return f->purpose == NOTIFIES || f->purpose == ASKS || f->purpose == WARNS;
 }
 
 static void reply(const dkv_moment *at, uint64_t handle, int err, const char *detail) {
@@ -156,33 +124,19 @@ static void reply(const dkv_moment *at, uint64_t handle, int err, const char *de
                        &(dkv_reply){.err = err, .detail = dkv_slice_of(detail)});
 }
 
-static dkv_slice copy_to(uint8_t *to, dkv_slice from) {
-    if (from.len) memcpy(to, from.data, from.len);
-    return (dkv_slice){to, from.len};
-}
-
 static void settle(dkv_broadcast *b, flight *f, uint16_t peer, bool has_answered) {
     f->progress[peer] = SETTLED;
     f->n_unsettled--;
-    b->members[peer].gaps += !has_answered && f->purpose == NOTIFIES;
-    if (has_answered || f->purpose != PUBLISHES) return;
-    b->members[peer].losses += !DKV_PLANTED(COUNT_NO_LOSS);
+    b->losses.accounts[peer].gaps += !has_answered && f->purpose == NOTIFIES;
 }
 
 static void go_on_with(dkv_broadcast *b, const dkv_moment *at, flight *f, uint16_t peer) {
     dkv_reach reach = dkv_peers_want(b->options.peers, at, peer);
     dkv_message message = {.kind = DKV_MSG_BROADCAST,
                            .id = f->id,
-                           .broadcast = {.ledger = ledger_for(b, peer),
+                           .broadcast = {.ledger = ledger_for(b, at, peer),
                                          .has_publication = carries_publication(f),
                                          .publication = f->publication}};
-    dkv_slice *payload = &message.broadcast.publication.payload;
-    if (payload->len > DKV_VALUE_MAX) {
-        size_t offset = (size_t)f->parts[peer] * DKV_VALUE_MAX, left = payload->len - offset;
-        message.broadcast.total = (uint32_t)payload->len;
-        message.broadcast.offset = (uint32_t)offset;
-        *payload = (dkv_slice){payload->data + offset, left < DKV_VALUE_MAX ? left : DKV_VALUE_MAX};
-    }
     if (dkv_peers_send(b->options.peers, at, peer, &message)) {
         f->progress[peer] = SENT;
     } else if (reach == DKV_REACH_DOWN) {
@@ -190,12 +144,16 @@ static void go_on_with(dkv_broadcast *b, const dkv_moment *at, flight *f, uint16
     }
 }
 
-static void put_last(dkv_broadcast *b, const dkv_moment *at, flight *f) {
-    f->deadline_ns = at->now_ns + dkv_ns_of_ms(DKV_BROADCAST_MS);
+/* A client waits no longer for its flight than for a publication. */
+static void set_deadline(dkv_broadcast *b, const dkv_moment *at, flight *f) {
+    bool is_urgent =
+        (f->purpose == ASKS || f->purpose == LISTENS) && dkv_losses_has_numbers(&b->losses);
+    f->deadline_ns = at->now_ns + dkv_ns_of_ms(is_urgent ? b->fanout.late_ms : DKV_BROADCAST_MS);
     f->prev = b->last;
-    f->next = NULL;
-    *(b->last ? &b->last->next : &b->first) = f;
-    b->last = f;
+    while (f->prev && f->prev->deadline_ns > f->deadline_ns) f->prev = f->prev->prev;
+    f->next = f->prev ? f->prev->next : b->first;
+    *(f->prev ? &f->prev->next : &b->first) = f;
+    *(f->next ? &f->next->prev : &b->last) = f;
 }
 
 static void take_out(dkv_broadcast *b, const flight *f) {
@@ -205,15 +163,14 @@ static void take_out(dkv_broadcast *b, const flight *f) {
 
 /* The caller goes on with the flight. NULL: there is no memory. */
 static flight *flight_new(dkv_broadcast *b, const dkv_moment *at, purpose why, size_t more_bytes) {
-    flight *f = malloc(sizeof *f + 2 * (size_t)b->n_numbers + more_bytes);
+    flight *f = malloc(sizeof *f + b->n_numbers + more_bytes);
     if (!f || dkv_map_set(&b->flights, ++b->last_id, f)) {
         free(f);
         return NULL;
     }
     *f = (flight){.id = b->last_id, .purpose = why, .n_numbers = b->n_numbers};
-    f->parts = memset(f->progress + f->n_numbers, 0, f->n_numbers);
-    put_last(b, at, f);
-    b->n_publishing += why == PUBLISHES;
+    set_deadline(b, at, f);
+    b->n_beginning += why == LISTENS;
     b->has_batch |= why == NOTIFIES;
     b->n_awaited += why != POLLS;
     for (uint16_t m = 0; m < b->n_numbers; m++) {
@@ -228,42 +185,23 @@ static flight *flight_new(dkv_broadcast *b, const dkv_moment *at, purpose why, s
 }
 
 static void flight_del(flight *f) {
-    dkv_pooled_release(f->publication.pooled);
     dkv_buf_free(&f->answers);
     free(f);
 }
 
-/* NULL if there is no memory. */
-static dkv_pooled *copy_to_pool(dkv_pool *pool, dkv_slice bytes) {
-    dkv_buf copy = {0};
-    dkv_pooled *pooled = dkv_buf_append(&copy, bytes) ? NULL : dkv_pooled_new(pool, &copy);
-    dkv_buf_free(&copy);
-    return pooled;
-}
-
+/* For a question, a warning or a batch, which have no channel. */
 static flight *begin_publication(dkv_broadcast *b, const dkv_moment *at,
                                  const dkv_publication *asked) {
-    static const purpose purposes[] = {[DKV_PUBLICATION_DELIVERS] = PUBLISHES,
-                                       [DKV_PUBLICATION_ASKS] = ASKS,
+    static const purpose purposes[] = {[DKV_PUBLICATION_ASKS] = ASKS,
                                        [DKV_PUBLICATION_WARNS] = WARNS,
                                        [DKV_PUBLICATION_NOTIFIES] = NOTIFIES};
-    bool is_long = asked->payload.len > DKV_VALUE_MAX;
-    dkv_pooled *pooled = is_long ? copy_to_pool(b->options.pool, asked->payload) : NULL;
-    size_t len = asked->channel.len + (is_long ? 0 : asked->payload.len);
-    flight *f = is_long && !pooled ? NULL : flight_new(b, at, purposes[asked->kind], len);
-    if (!f) {
-        dkv_pooled_release(pooled);
-        return NULL;
-    }
-    uint8_t *bytes = f->parts + f->n_numbers;
-    f->publication = *asked;
-    f->publication.channel = copy_to(bytes, asked->channel);
-    f->publication.payload = pooled ? dkv_buf_slice(&pooled->bytes)
-                                    : copy_to(bytes + asked->channel.len, asked->payload);
-    f->publication.pooled = pooled;
-    if (is_for_subscribers(f)) {
-        f->receivers = deliver(at, &f->publication);
-        b->n_published += f->purpose == PUBLISHES;
+    flight *f = flight_new(b, at, purposes[asked->kind], asked->payload.len);
+    if (!f) return NULL;
+    uint8_t *bytes = f->progress + f->n_numbers;
+    if (asked->payload.len) memcpy(bytes, asked->payload.data, asked->payload.len);
+    f->publication = (dkv_publication){.payload = {bytes, asked->payload.len}, .kind = asked->kind};
+    if (f->purpose == NOTIFIES) {
+        dkv_deliver(at, &f->publication);
     } else if (f->purpose == ASKS) {
         dkv_buf own = {0};
         bool fits = answer_question(at, asked->payload, &own);
@@ -282,29 +220,21 @@ static void send_unsent(dkv_broadcast *b, const dkv_moment *at, flight *f) {
 static void unlist(dkv_broadcast *b, const flight *f) {
     take_out(b, f);
     dkv_map_remove(&b->flights, f->id);
-    b->n_publishing -= f->purpose == PUBLISHES;
+    b->n_beginning -= f->purpose == LISTENS;
     b->has_batch &= f->purpose != NOTIFIES;
     b->n_awaited -= f->purpose != POLLS;
     b->listens |= f->purpose == LISTENS;
-}
-
-/* For lack of memory, nobody gets a publication that should have begun. */
-static void lose_publication(dkv_broadcast *b, const dkv_moment *at) {
-    for (uint16_t m = 0; m < b->n_numbers; m++) b->members[m].losses++;
-    close_subscribers(at);
 }
 
 /* Frees the flight if no member is left. */
 static void end_if_settled(dkv_broadcast *b, const dkv_moment *at, flight *f) {
     if (f->n_unsettled) return;
     unlist(b, f);
-    if (f->outgoing.series) {
-        dkv_outbox_end(&b->outbox, at, f->outgoing, (uint32_t)f->receivers);
-    } else if (f->lacks_room) {
+    if (f->lacks_room) {
         reply(at, f->handle, DKV_ERR_INVALID,
               "the answer would have more than 1 MiB from one node, or 8 MiB from all");
     } else if ((carries_publication(f) && f->purpose != NOTIFIES) || f->purpose == LISTENS) {
-        dkv_reply done = {.number = f->receivers, .value = dkv_buf_slice(&f->answers)};
+        dkv_reply done = {.value = dkv_buf_slice(&f->answers)};
         at->effects->reply(at->effects->user, f->handle, &done);
     }
     b->answer_bytes -= f->answers.len;
@@ -325,35 +255,35 @@ static void exchange_ledgers(dkv_broadcast *b, const dkv_moment *at, purpose why
 
 /* Rule 6. */
 static void say_farewell_if_due(dkv_broadcast *b, const dkv_moment *at) {
-    if (b->has_said_farewell || !ledger_for(b, b->options.self).is_final) return;
+    if (b->has_said_farewell || !is_final(b)) return;
     b->has_said_farewell = true;
     if (!DKV_PLANTED(SAY_NO_FAREWELL)) exchange_ledgers(b, at, SAYS_FAREWELL);
 }
 
-/* Call it when flights may have ended. */
+/* Call it when flights or publications may have ended. */
 static void drain_outbox(dkv_broadcast *b, const dkv_moment *at) {
     dkv_publication next;
+    dkv_fanout_answer(&b->fanout, at);
     for (dkv_outgoing one; dkv_outbox_next(&b->outbox, &next, &one);) {
-        flight *f = begin_publication(b, at, &next);
-        if (f) {
-            f->outgoing = one;
-            go_on(b, at, f);
-        } else {
-            lose_publication(b, at);
+        if (dkv_fanout_add(&b->fanout, at, ++b->last_id, &next, (dkv_publisher){.outgoing = one})) {
+            dkv_losses_count_for_all(&b->losses, at);
             dkv_outbox_end(&b->outbox, at, one, 0);
         }
+        dkv_fanout_answer(&b->fanout, at);
     }
     say_farewell_if_due(b, at);
 }
 
 /* ---- life ---- */
 
-/* A member that is added later has had no run that this node could have missed. */
 static int note_members(dkv_broadcast *b, const dkv_cluster_map *map) {
+    if (dkv_losses_grow(&b->losses, map->n_numbers) ||
+        dkv_fanout_adopt(&b->fanout, map, b->options.self))
+        return DKV_ERR_NO_MEMORY;
     member *members = realloc(b->members, map->n_numbers * sizeof *members);
     if (!members) return DKV_ERR_NO_MEMORY;
     for (uint16_t m = b->n_numbers; m < map->n_numbers; m++) {
-        members[m] = (member){.heard.is_final = b->n_numbers != 0};
+        members[m] = (member){0};
     }
     for (uint16_t m = 0; m < map->n_numbers; m++) {
         members[m].is_member = map->members[m].id && !map->members[m].lost;
@@ -368,11 +298,19 @@ static int note_members(dkv_broadcast *b, const dkv_cluster_map *map) {
 
 int dkv_broadcast_new(const dkv_broadcast_options *options, dkv_broadcast **out) {
     dkv_broadcast *b = malloc(sizeof *b);
-    if (b)
-        *b = (dkv_broadcast){
-            .options = *options, .again_ns = INT64_MAX, .assemblies.pool = options->pool};
-    if (!b || note_members(b, options->map)) {
-        free(b);
+    if (!b) return DKV_ERR_NO_MEMORY;
+    *b = (dkv_broadcast){
+        .options = *options, .again_ns = INT64_MAX, .assemblies.pool = options->pool};
+    b->losses = (dkv_losses){
+        options->peers,
+        .own = {dkv_store_position(options->store).run, dkv_store_former_run(options->store),
+                .former_publisher = dkv_store_publisher(options->store)}};
+    b->fanout =
+        (dkv_fanout){options->peers, options->store,
+                     options->pool,  &b->losses,
+                     &b->outbox,     .late_ms = options->late_ms ? options->late_ms : DKV_LATE_MS};
+    if (note_members(b, options->map)) {
+        dkv_broadcast_del(b);
         return DKV_ERR_NO_MEMORY;
     }
     *out = b;
@@ -383,12 +321,13 @@ void dkv_broadcast_del(dkv_broadcast *b) {
     if (!b) return;
     for (flight *f = b->first, *next; f; f = next) {
         next = f->next;
-        if (f->outgoing.series) dkv_outbox_end(&b->outbox, NULL, f->outgoing, 0);
         flight_del(f);
     }
+    dkv_fanout_free(&b->fanout);
     dkv_outbox_free(&b->outbox);
     dkv_assemblies_drop(&b->assemblies, INT64_MAX);
     dkv_map_free(&b->flights);
+    free(b->losses.accounts);
     free(b->members);
     free(b);
 }
@@ -399,7 +338,7 @@ int dkv_broadcast_adopt(dkv_broadcast *b, const dkv_moment *at, const dkv_cluste
         if (map->members[m].id && !map->members[m].lost) continue;
         has_missed |= m >= b->n_numbers || b->members[m].is_member;
     }
-    if (has_missed && !DKV_PLANTED(TRUST_GONE_MEMBER)) close_subscribers(at);
+    if (has_missed && !DKV_PLANTED(TRUST_GONE_MEMBER)) dkv_close_subscribers(at);
     return note_members(b, map);
 }
 
@@ -414,11 +353,12 @@ bool dkv_broadcast_has_warned(const dkv_broadcast *b, uint16_t peer) {
 }
 
 bool dkv_broadcast_is_idle(const dkv_broadcast *b) {
-    return !b->n_awaited && !b->expects_batches;
+    bool holds_replies = dkv_outbox_next_timer(&b->outbox) != INT64_MAX;
+    return !b->n_awaited && !b->fanout.first && !holds_replies && !b->expects_batches;
 }
 
 uint64_t dkv_broadcast_published(const dkv_broadcast *b) {
-    return b->n_published;
+    return b->fanout.n_published;
 }
 
 /* ---- events ---- */
@@ -452,7 +392,15 @@ void dkv_broadcast_request(dkv_broadcast *b, const dkv_moment *at, uint64_t hand
         reply(at, handle, DKV_ERR_UNAVAILABLE, "the node is stopping");
         return;
     }
+    if (publication && !publication->kind) {
+        int err = dkv_fanout_add(&b->fanout, at, ++b->last_id, publication,
+                                 (dkv_publisher){.handle = handle});
+        if (err) reply(at, handle, err, "");
+        drain_outbox(b, at);
+        return;
+    }
     if (!publication) {
+        if (!b->listens) dkv_losses_begin_listening(&b->losses, b->options.trust);
         b->needed_ns = at->now_ns;
         if (!b->listens) b->poll_ns = at->now_ns + poll_pause_ns(b);
         b->listens |= DKV_PLANTED(LISTEN_AT_ONCE);
@@ -470,14 +418,16 @@ void dkv_broadcast_request(dkv_broadcast *b, const dkv_moment *at, uint64_t hand
     go_on(b, at, f);
 }
 
-void dkv_broadcast_attach(dkv_broadcast *b, uint64_t handle, const dkv_request *asked) {
+void dkv_broadcast_attach(dkv_broadcast *b, const dkv_moment *at, uint64_t handle,
+                          const dkv_request *asked) {
     uint32_t level = dkv_peers_feature_level(b->options.peers);
     if (b->is_ending || !dkv_has(level, DKV_FEATURE_BROADCASTS) ||
         dkv_commands_check(asked->commands) < 0)
         return;
     if (asked->publications.len ||
         (dkv_has(level, DKV_FEATURE_COMMIT_ORDER) && dkv_commands_needs(asked->commands).is_script))
-        dkv_outbox_attach(&b->outbox, handle, asked);
+        dkv_outbox_attach(&b->outbox, at->now_ns, handle, asked);
+    if (asked->publications.len) dkv_store_mark_publisher(b->options.store);
 }
 
 bool dkv_broadcast_is_attached(const dkv_broadcast *b, uint64_t handle) {
@@ -486,7 +436,8 @@ bool dkv_broadcast_is_attached(const dkv_broadcast *b, uint64_t handle) {
 
 void dkv_broadcast_series(dkv_broadcast *b, const dkv_moment *at, dkv_slice list, uint64_t handle,
                           const dkv_reply *reply) {
-    if (dkv_outbox_add(&b->outbox, at, list, handle, reply)) lose_publication(b, at);
+    if (dkv_outbox_add(&b->outbox, at, list, handle, reply))
+        dkv_losses_count_for_all(&b->losses, at);
     drain_outbox(b, at);
 }
 
@@ -494,20 +445,15 @@ bool dkv_broadcast_takes_batch(const dkv_broadcast *b) {
     return !b->has_batch;
 }
 
-static void count_gap(dkv_broadcast *b, const dkv_moment *at) {
-    for (uint16_t m = 0; m < b->n_numbers; m++) b->members[m].gaps++;
-    report_gap(at);
-}
-
 void dkv_broadcast_batch(dkv_broadcast *b, const dkv_moment *at, dkv_slice list, bool has_gap) {
     dkv_publication batch = {.payload = list, .kind = DKV_PUBLICATION_NOTIFIES};
-    if (has_gap) count_gap(b, at);
+    if (has_gap) dkv_losses_count_gap(&b->losses, at);
     if (!list.len) return; /* those that listen ask for the ledger */
     flight *f = has_notifications(b) ? begin_publication(b, at, &batch) : NULL;
     if (f) {
         go_on(b, at, f);
     } else {
-        count_gap(b, at);
+        dkv_losses_count_gap(&b->losses, at);
     }
 }
 
@@ -525,10 +471,10 @@ static uint32_t take_part(dkv_broadcast *b, const dkv_moment *at, const dkv_mess
     int64_t until_ns = at->now_ns + dkv_ns_of_ms(2 * DKV_BROADCAST_MS);
     dkv_part_result result = dkv_assemblies_add(&b->assemblies, message->id, &message->broadcast,
                                                 until_ns, &whole.pooled);
-    if (result == DKV_PART_LOST) close_subscribers(at);
+    if (result == DKV_PART_LOST) dkv_close_subscribers(at);
     if (result != DKV_PART_COMPLETES) return result == DKV_PART_KEPT;
     whole.payload = dkv_buf_slice(&whole.pooled->bytes);
-    uint32_t receivers = deliver(at, &whole);
+    uint32_t receivers = dkv_deliver(at, &whole);
     dkv_pooled_release(whole.pooled);
     return receivers;
 }
@@ -538,9 +484,7 @@ static void on_request(dkv_broadcast *b, const dkv_moment *at, dkv_link link, ui
     const dkv_broadcast_body *body = &message->broadcast;
     dkv_message answer = {.kind = DKV_MSG_BROADCAST_REPLY, .id = message->id};
     dkv_buf own = {0};
-    bool is_in_order = hear(b, at, peer, body->ledger);
-    if (body->publication.kind == DKV_PUBLICATION_NOTIFIES)
-        is_in_order &= body->ledger.gaps == b->members[peer].heard.gaps;
+    bool is_in_order = dkv_losses_hear(&b->losses, at, peer, body);
     if (body->publication.kind == DKV_PUBLICATION_ASKS) {
         answer.broadcast.has_publication = answer_question(at, body->publication.payload, &own);
         if (answer.broadcast.has_publication)
@@ -549,13 +493,18 @@ static void on_request(dkv_broadcast *b, const dkv_moment *at, dkv_link link, ui
         b->members[peer].warned = dkv_peers_run(b->options.peers, peer);
     } else if (is_in_order && body->has_publication) {
         answer.broadcast.receivers =
-            body->total ? take_part(b, at, message) : deliver(at, &body->publication);
+            body->total ? take_part(b, at, message) : dkv_deliver(at, &body->publication);
+        bool has_more = body->offset + body->publication.payload.len < body->total;
+        if (!has_more || !answer.broadcast.receivers)
+            dkv_losses_note_arrival(&b->losses, peer, body->number);
     }
     b->members[peer].has_asked |= !body->has_publication;
-    answer.broadcast.ledger = ledger_for(b, peer);
+    answer.broadcast.ledger = ledger_for(b, at, peer);
     if (dkv_peers_reach(b->options.peers, peer) == DKV_REACH_DOWN) {
         answer.broadcast.is_unreached = dkv_peers_want(b->options.peers, at, peer) != DKV_REACH_UP;
     }
+    /* Otherwise a new subscriber could get what was published before it asked. */
+    answer.broadcast.is_unreached |= dkv_fanout_is_behind(&b->fanout, peer);
     at->effects->send(at->effects->user, link, &answer);
     dkv_buf_free(&own);
 }
@@ -563,25 +512,16 @@ static void on_request(dkv_broadcast *b, const dkv_moment *at, dkv_link link, ui
 static void on_reply(dkv_broadcast *b, const dkv_moment *at, uint16_t peer,
                      const dkv_message *message) {
     flight *f = dkv_map_get(&b->flights, message->id);
-    hear(b, at, peer, message->broadcast.ledger);
+    dkv_losses_hear(&b->losses, at, peer, &message->broadcast);
+    dkv_fanout_confirmed(&b->fanout, at, peer, message);
     if (!f || peer >= f->n_numbers || f->progress[peer] != SENT) return;
     if (f->purpose == LISTENS && message->broadcast.is_unreached) {
         f->progress[peer] = UNSENT;
         if (b->again_ns == INT64_MAX) b->again_ns = at->now_ns + dkv_ns_of_ms(UNREACHED_PAUSE_MS);
         return;
     }
-    bool has_more = (f->parts[peer] + (size_t)1) * DKV_VALUE_MAX < f->publication.payload.len;
-    if (has_more && message->broadcast.receivers) {
-        f->parts[peer]++;
-        f->progress[peer] = UNSENT;
-        take_out(b, f);
-        put_last(b, at, f);
-        go_on(b, at, f);
-        return;
-    }
     if (f->purpose == ASKS)
         collect(b, f, message->broadcast.has_publication, message->broadcast.publication.payload);
-    f->receivers += message->broadcast.receivers;
     settle(b, f, peer, true);
     end_if_settled(b, at, f);
 }
@@ -600,7 +540,7 @@ void dkv_broadcast_peer_changed(dkv_broadcast *b, const dkv_moment *at, uint16_t
     for (flight *f = b->first, *next; f; f = next) {
         next = f->next;
         if (peer >= f->n_numbers || f->progress[peer] == SETTLED) continue;
-        if (f->progress[peer] == SENT && is_for_subscribers(f) && !DKV_PLANTED(PUBLISH_AGAIN)) {
+        if (f->progress[peer] == SENT && f->purpose == NOTIFIES && !DKV_PLANTED(PUBLISH_AGAIN)) {
             settle(b, f, peer, false);
         } else {
             f->progress[peer] = UNSENT;
@@ -608,7 +548,12 @@ void dkv_broadcast_peer_changed(dkv_broadcast *b, const dkv_moment *at, uint16_t
         }
         end_if_settled(b, at, f);
     }
+    dkv_fanout_peer_changed(&b->fanout, at, peer);
     drain_outbox(b, at);
+}
+
+void dkv_broadcast_stored(dkv_broadcast *b, const dkv_moment *at) {
+    if (b->fanout.marks_until_ns) drain_outbox(b, at);
 }
 
 /* Rule 4. */
@@ -622,8 +567,18 @@ static void poll_members(dkv_broadcast *b, const dkv_moment *at) {
     if (b->listens && !DKV_PLANTED(NEVER_POLL)) exchange_ledgers(b, at, POLLS);
 }
 
+/* A tick that comes late shows that this node has stalled, and replies may be waiting for it. So it
+ * takes a moment to read them before it blames others. */
+static bool postpones_timers(dkv_broadcast *b, const dkv_moment *at, int64_t due_ns) {
+    bool postpones = !b->resumes_ns && at->now_ns - due_ns > dkv_ns_of_ms(STALL_MS);
+    b->resumes_ns = postpones ? at->now_ns + dkv_ns_of_ms(STALL_MS) : 0;
+    return postpones;
+}
+
 void dkv_broadcast_tick(dkv_broadcast *b, const dkv_moment *at) {
-    if (at->now_ns < dkv_broadcast_next_timer(b)) return;
+    int64_t due_ns = dkv_broadcast_next_timer(b);
+    if (at->now_ns < due_ns || postpones_timers(b, at, due_ns)) return;
+    dkv_fanout_tick(&b->fanout, at);
     dkv_assemblies_drop(&b->assemblies, at->now_ns);
     dkv_outbox_tick(&b->outbox, at->now_ns);
     bool goes_on = at->now_ns >= b->again_ns;
@@ -640,7 +595,10 @@ void dkv_broadcast_tick(dkv_broadcast *b, const dkv_moment *at) {
 }
 
 int64_t dkv_broadcast_next_timer(const dkv_broadcast *b) {
+    if (b->resumes_ns) return b->resumes_ns;
     int64_t next_ns = dkv_assemblies_next_timer(&b->assemblies);
+    int64_t fanout_ns = dkv_fanout_next_timer(&b->fanout);
+    if (fanout_ns < next_ns) next_ns = fanout_ns;
     int64_t outbox_ns = dkv_outbox_next_timer(&b->outbox);
     if (outbox_ns < next_ns) next_ns = outbox_ns;
     if (b->again_ns < next_ns) next_ns = b->again_ns;

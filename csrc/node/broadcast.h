@@ -1,4 +1,4 @@
-/* Publish and subscribe between nodes. Nothing here touches the store. It needs feature level 2.
+/* Publish and subscribe between nodes. It needs feature level 2.
  *
  * The promise: a publication that begins after a subscription was confirmed, and that succeeds,
  * reaches the subscriber once and in the order of its publisher. Otherwise the subscriber's
@@ -10,9 +10,7 @@
  * and for a while after that.
  *
  * Rules:
- * 1. A publication ends when each member has confirmed it, is DOWN, or has had its time. A client
- *    publishes nothing further before that, except within a series (outbox.h). Nothing is sent
- *    twice.
+ * 1. Each member gets the publications of a node in order, and confirms them (fanout.h).
  * 2. The publisher's node counts for each member what that one has not confirmed. Each message and
  *    each reply carries this count, in a dkv_ledger.
  * 3. A node that finds a higher count closes all its subscribers. It ignores a publication with a
@@ -29,6 +27,15 @@
  * 8. From feature level 4 on, a payload above DKV_VALUE_MAX travels in parts. A member asks for
  * each further one, unless it has no subscribers, and has its whole time for each. If one is
  * missing, or if its pool has no room for the payload, it closes its subscribers.
+ *
+ * From feature level 5 on, fewer subscribers are closed:
+ *
+ * 9. Publications have numbers. In place of rule 2's count, the ledger has the highest number that
+ *    was confirmed or given up. A node closes its subscribers only if a number has not arrived, so
+ * a lost confirmation closes nobody.
+ * 10. A run marks itself in META when it first publishes, and ledgers name the latest earlier run
+ *    with that mark. Rule 5 ignores the *silent* runs after that one, and all that have certainly
+ *    ended before this node began to listen. The crash of a silent run is still a gap.
  *
  * Two other things travel the same way, from feature level 3 on. Their loss is not counted. A
  * *question* collects the answers of all members that reply in time (redis/commands/pubsub.c). A
@@ -47,8 +54,8 @@
 #define DKV_NODE_BROADCAST_H
 
 #include "member/peers.h"
+#include "store/store.h"
 
-#define DKV_BROADCAST_MS 2000u             /* the time that members have for an answer */
 #define DKV_BROADCAST_ANSWERS_MAX 8388608u /* bytes that all questions in flight have collected */
 
 typedef struct dkv_broadcast dkv_broadcast;
@@ -56,9 +63,11 @@ typedef struct dkv_broadcast dkv_broadcast;
 typedef struct dkv_broadcast_options {
     const dkv_cluster_map *map; /* borrows until dkv_broadcast_adopt */
     uint16_t self;
-    dkv_peers *peers;         /* borrows */
-    uint64_t run, former_run; /* see dkv_ledger */
-    dkv_pool *pool;           /* borrows; for long payloads */
+    dkv_peers *peers;       /* borrows */
+    dkv_store *store;       /* borrows */
+    const dkv_trust *trust; /* borrows */
+    uint32_t late_ms;       /* see fanout.h; 0: DKV_LATE_MS */
+    dkv_pool *pool;         /* borrows; for long payloads */
 } dkv_broadcast_options;
 
 /* *out is owned by the caller. NO_MEMORY. */
@@ -76,7 +85,8 @@ void dkv_broadcast_request(dkv_broadcast *b, const dkv_moment *at, uint64_t hand
 
 /* Keeps track of a request that has publications or scripts, until dkv_broadcast_series gets its
  * reply. It declines if the node stops, or has no memory. The request need not be valid. */
-void dkv_broadcast_attach(dkv_broadcast *b, uint64_t handle, const dkv_request *asked);
+void dkv_broadcast_attach(dkv_broadcast *b, const dkv_moment *at, uint64_t handle,
+                          const dkv_request *asked);
 bool dkv_broadcast_is_attached(const dkv_broadcast *b, uint64_t handle);
 
 /* Publishes a list (model/publication.h) and the attached one, also while the node stops, because
@@ -100,13 +110,16 @@ void dkv_broadcast_message(dkv_broadcast *b, const dkv_moment *at, dkv_link link
 
 void dkv_broadcast_peer_changed(dkv_broadcast *b, const dkv_moment *at, uint16_t peer);
 
+/* A job of the disk has ended. */
+void dkv_broadcast_stored(dkv_broadcast *b, const dkv_moment *at);
+
 /* Whether the latest run of the peer has sent a warning. */
 bool dkv_broadcast_has_warned(const dkv_broadcast *b, uint16_t peer);
 
 /* The node stops: it refuses further requests, and sends its final ledgers. */
 void dkv_broadcast_stop(dkv_broadcast *b, const dkv_moment *at);
 
-/* Whether no client waits for an answer, and no final ledger is in flight. */
+/* Whether no client waits for an answer, and no publication or final ledger is in flight. */
 bool dkv_broadcast_is_idle(const dkv_broadcast *b);
 
 void dkv_broadcast_tick(dkv_broadcast *b, const dkv_moment *at);

@@ -125,7 +125,7 @@ typedef struct naming {
 static int name_key(void *user, const dkv_named_key *key) {
     naming *n = user;
     if (!key->writes) return 0;
-    dkv_stamp stamp = {.key = dkv_stamp_key(key->database, key->key)};
+    dkv_stamp stamp = {dkv_stamp_key(key->database, key->key), {0}, 0};
     if (n->one->claims && n->one->claims->stamp.key == stamp.key) return 0;
     return !add_claim(n->order, n->one, stamp, false) || ++n->n_keys == DKV_STAMPS_MAX;
 }

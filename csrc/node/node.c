@@ -132,14 +132,15 @@ static int make_replica(dkv_node *node, const dkv_node_options *options, dkv_tim
         &node->replica);
 }
 
-static int make_broadcast(dkv_node *node) {
+static int make_broadcast(dkv_node *node, const dkv_node_options *options) {
     return dkv_broadcast_new(
         &(dkv_broadcast_options){
             .map = node->placement->map,
             .self = node->placement->self,
             .peers = node->peers,
-            .run = dkv_store_position(node->store).run,
-            .former_run = dkv_store_former_run(node->store),
+            .store = node->store,
+            .trust = &node->trust,
+            .late_ms = options->late_ms,
             .pool = node->pool,
         },
         &node->broadcast);
@@ -233,7 +234,7 @@ int dkv_node_new(const dkv_node_options *options, dkv_node **out) {
     err = make_peers(node, options, timing);
     if (err) goto fail;
     node->pool = dkv_pool_new(options->heavy_bytes ? options->heavy_bytes : DKV_POOL_BYTES_DEFAULT);
-    err = node->pool ? make_broadcast(node) : DKV_ERR_NO_MEMORY;
+    err = node->pool ? make_broadcast(node, options) : DKV_ERR_NO_MEMORY;
     if (!err) err = make_replica(node, options, timing);
     if (err) goto fail;
     dkv_store_set_is_wanted(node->store, is_wanted, node);
@@ -617,7 +618,7 @@ static void begin_request(dkv_node *node, const dkv_moment *at, uint64_t handle,
                           const dkv_request *asked) {
     dkv_request bare;
     if (asked->publications.len || asked->op == DKV_OP_TRANSACTION)
-        dkv_broadcast_attach(node->broadcast, handle, asked);
+        dkv_broadcast_attach(node->broadcast, at, handle, asked);
     if (asked->publications.len) {
         bare = *asked;
         bare.publications = (dkv_slice){0};
@@ -661,6 +662,7 @@ void dkv_node_step(dkv_node *node, const dkv_event *event, const dkv_effects *ef
         node->jobs_in_flight--;
         dkv_replica_note_job(node->replica, &at, event->job, false);
         dkv_store_job_done(node->store, event->job);
+        dkv_broadcast_stored(node->broadcast, &at);
         break;
     case DKV_EVENT_DECLARE_LOST:
         declare_lost(node, &at, event->declare_lost.handle, event->declare_lost.member,

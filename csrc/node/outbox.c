@@ -10,18 +10,16 @@
 #include <stdlib.h>
 
 #include "base/err.h"
-#include "base/plant.h"
 #include "replica/reply.h"
-#include "wire/wire.h"
 
 #define FLYING_MAX 1048576u
-#define MESSAGE_BYTES 256u /* more than a message needs besides its channel and payload */
-#define COUNT_BYTES 4u     /* see dkv_reply.receivers */
+#define COUNT_BYTES 4u /* see dkv_reply.receivers */
 
 typedef struct dkv_series {
     dkv_ordered ordered;     /* first */
     struct dkv_series *next; /* in the queue */
     uint64_t handle;
+    int64_t asked_ns;
     bool has_reply;
     dkv_reply reply; /* without names */
     dkv_kept_names holding, missing;
@@ -96,7 +94,8 @@ static void enqueue_ready(dkv_outbox *outbox) {
 
 /* ---- in and out ---- */
 
-void dkv_outbox_attach(dkv_outbox *outbox, uint64_t handle, const dkv_request *request) {
+void dkv_outbox_attach(dkv_outbox *outbox, int64_t now_ns, uint64_t handle,
+                       const dkv_request *request) {
     size_t long_bytes = request->publications.len > DKV_VALUE_MAX ? request->publications.len : 0;
     if (long_bytes && outbox->long_bytes >= DKV_OUTBOX_LONG_MAX) return;
     series *s = series_new(handle, request->publications);
@@ -104,6 +103,7 @@ void dkv_outbox_attach(dkv_outbox *outbox, uint64_t handle, const dkv_request *r
         series_del(outbox, s);
         return;
     }
+    s->asked_ns = now_ns;
     s->long_bytes = long_bytes;
     outbox->long_bytes += long_bytes;
     dkv_commit_order_begin(&outbox->order, &s->ordered, request);
@@ -141,11 +141,11 @@ bool dkv_outbox_next(dkv_outbox *outbox, dkv_publication *publication, dkv_outgo
     dkv_slice scripted = s->scripted, attached = s->attached;
     bool is_attached = !dkv_publications_next(&scripted, publication);
     if (is_attached) dkv_publications_next(&attached, publication);
-    size_t bytes = MESSAGE_BYTES + publication->channel.len + publication->payload.len;
-    if (bytes > DKV_WIRE_LARGE && !DKV_PLANTED(PUBLISH_BESIDE_LARGE)) bytes = FLYING_MAX;
+    size_t bytes = dkv_outgoing_bytes(publication);
     if (outbox->flying_bytes && outbox->flying_bytes + bytes > FLYING_MAX) return false;
     outbox->flying_bytes += bytes;
-    *out = (dkv_outgoing){s, is_attached ? s->bytes + s->n_attached++ * COUNT_BYTES : NULL, bytes};
+    *out = (dkv_outgoing){s, is_attached ? s->bytes + s->n_attached++ * COUNT_BYTES : NULL, bytes,
+                          s->asked_ns};
     s->scripted = scripted;
     s->attached = attached;
     s->n_flying++;

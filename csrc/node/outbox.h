@@ -1,5 +1,5 @@
 /* What the scripts and MULTIs of this node's clients publish, in the order of their commits.
- * broadcast.c takes the publications from here and sends them.
+ * broadcast.c passes the publications from here to fanout.c.
  *
  * 1. The publications of one request are a *series*: first those of its scripts, which come with
  *    its reply, and then those that were *attached* to it (dkv_request.publications).
@@ -7,8 +7,7 @@
  *    order in which they run would decide. The client gets the reply when the series has ended.
  * 3. Replies can overtake each other, so a series first waits for those that may have committed
  *    before it (commit_order.h).
- * 4. Short publications keep their order on a link, so many may be in flight. A large one takes
- *    another lane, and travels alone.
+ * 4. About 1 MiB of publications may have left without having ended, because fanout.c copies them.
  * 5. That wait is limited, and below feature level 5 a transaction has no stamps. So its
  *    coordinator also hurries a reply that publishes: it sends it before unlocking, and never on
  *    the large lane. The answers have a list even if only attached publications follow.
@@ -38,11 +37,18 @@ typedef struct dkv_outgoing {
     struct dkv_series *series;
     uint8_t *receivers; /* where the series wants their number; may be NULL */
     size_t bytes;       /* counted in flying_bytes */
+    int64_t asked_ns;   /* when its request began */
 } dkv_outgoing;
+
+/* More than a message needs for the publication. */
+static inline size_t dkv_outgoing_bytes(const dkv_publication *publication) {
+    return 256 + publication->channel.len + publication->payload.len;
+}
 
 /* Takes note of a request that is about to begin and may publish, and copies its publications.
  * Without room, it does nothing. */
-void dkv_outbox_attach(dkv_outbox *outbox, uint64_t handle, const dkv_request *request);
+void dkv_outbox_attach(dkv_outbox *outbox, int64_t now_ns, uint64_t handle,
+                       const dkv_request *request);
 
 /* Takes any reply to such a request, or one whose scripts have published `list`. `reply` may be
  * NULL. NO_MEMORY: the client has got the reply, but the list is lost. */

@@ -307,6 +307,7 @@ static int make_node(dkv_host *host, const dkv_host_options *options, dkv_store_
         .timing = options->timing,
         .takes_addresses = options->takes_addresses,
         .leaf_bytes = number_for_tests("DKV_TEST_LEAF_BYTES", 8, 1024),
+        .late_ms = number_for_tests("DKV_TEST_LATE_MS", 1, 60000),
         .run_script = dkv_script_run,
     };
     uint32_t halvings = number_for_tests("DKV_TEST_HALVE_LIMITS", 1, 14);

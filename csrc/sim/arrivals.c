@@ -108,6 +108,13 @@ static bool has_field_of_level_4(const dkv_message *message) {
     }
 }
 
+static bool is_numbered(const dkv_message *message) {
+    if (message->kind != DKV_MSG_BROADCAST && message->kind != DKV_MSG_BROADCAST_REPLY)
+        return false;
+    const dkv_ledger *ledger = &message->broadcast.ledger;
+    return message->broadcast.number || ledger->passed || ledger->turns || ledger->former_publisher;
+}
+
 static bool refuses_deletions(const dkv_message *message) {
     if (message->kind == DKV_MSG_PONG) return message->pong.first_use == DKV_USE_READ;
     return message->kind == DKV_MSG_APPLY_REPLY && message->apply_reply.first_use == DKV_USE_READ;
@@ -129,6 +136,7 @@ static uint8_t level_of(const dkv_message *message) {
     if (message->kind == DKV_MSG_PING && message->ping.is_slow) return DKV_FEATURE_SUSPICION;
     if (message->kind == DKV_MSG_FORWARD && message->forward.publishes)
         return DKV_FEATURE_COMMIT_ORDER;
+    if (is_numbered(message)) return DKV_FEATURE_NUMBERED_MESSAGES;
     bool is_fetched = message->kind == DKV_MSG_FETCH_REPLY;
     if (!dkv_version_is_none(is_fetched ? message->fetch_reply.last_write
                                         : message->terms.last_write))

@@ -11,6 +11,7 @@
 #define FACTS_SEED 2u
 #define PROMISED_AT 208u
 #define FEATURES_AT 224u
+#define PUBLISHER_AT 232u
 #define CLUSTER_ID_AT 240u
 #define CHECKSUM_AT 248u
 #define RUNS_AT 256u
@@ -87,6 +88,8 @@ static void encode(const dkv_meta *meta, uint8_t *slot, uint32_t len) {
         dkv_put_le64(slot + RUNS_AT + 16 * i, meta->past[i].run);
         dkv_put_le64(slot + RUNS_AT + 16 * i + 8, meta->past[i].end);
     }
+    if (dkv_has(meta->features.promised, DKV_FEATURE_NUMBERED_MESSAGES))
+        dkv_put_le64(slot + PUBLISHER_AT, meta->publisher);
     dkv_put_le64(slot + CLUSTER_ID_AT, meta->identity.cluster_id);
     if (meta->facts.len) memcpy(slot + DKV_META_HEADER_BYTES, meta->facts.data, meta->facts.len);
     dkv_put_le64(slot + CHECKSUM_AT, slot_checksum(slot, (uint32_t)meta->facts.len));
@@ -140,6 +143,7 @@ static int decode(dkv_meta *meta, const uint8_t *slot) {
         const uint8_t *at = slot + RUNS_AT + 16 * i;
         meta->past[i] = (dkv_position){dkv_le64(at), dkv_le64(at + 8)};
     }
+    meta->publisher = dkv_le64(slot + PUBLISHER_AT);
     meta->identity.cluster_id = dkv_le64(slot + CLUSTER_ID_AT);
     return DKV_OK;
 }

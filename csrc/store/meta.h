@@ -21,7 +21,8 @@
  *    224  feature level          1   minus 1; see dkv_features, like the next two fields
  *    225  used feature level     1   minus 1
  *    226  founds                 1
- *    227  zeros                 13
+ *    227  zeros                  5
+ *    232  publisher              8   see dkv_store_publisher; 0 below feature level 5: the last run
  *    240  cluster id             8
  *    248  checksum               8   XXH3 of bytes 0..247, seeded with the XXH3 of all that follows
  *    256  past runs           1024   64 times run id and end (see dkv_position), oldest first
@@ -76,9 +77,11 @@ typedef struct dkv_meta {
     uint64_t run;                         /* 0 until the store is open */
     dkv_position past[DKV_META_RUNS_MAX]; /* where recovery found the end of each earlier run */
     uint32_t n_past;
-    dkv_hlc promised[2];   /* see dkv_store_promised */
-    dkv_hlc horizon;       /* not worth a write of its own */
-    dkv_features features; /* zeros are stored as level 1 */
+    uint64_t publisher;          /* see dkv_store_publisher */
+    uint64_t publisher_sequence; /* of the first state that contains it */
+    dkv_hlc promised[2];         /* see dkv_store_promised */
+    dkv_hlc horizon;             /* not worth a write of its own */
+    dkv_features features;       /* zeros are stored as level 1 */
     dkv_buf facts;
     dkv_unknown unknown; /* why dkv_meta_load has returned PROTOCOL */
 

@@ -210,6 +210,12 @@ static void ask_space(dkv_store *store, const dkv_directory *dir) {
     dkv_space_job_done(&store->space, dkv_segments_left(&store->segments));
 }
 
+/* If META names no publisher, any earlier run may have been one. */
+static uint64_t assumed_publisher(const dkv_store *store, const dkv_store_options *options) {
+    if (store->meta.n_past) return dkv_store_former_run(store);
+    return dkv_store_id(store) == options->new_store_id ? options->new_store_id : options->run_id;
+}
+
 /* Opens the store after its identity was checked. */
 static int recover_store(dkv_store *store, const dkv_directory *dir,
                          const dkv_store_options *options, dkv_store_report *report) {
@@ -234,6 +240,7 @@ static int recover_store(dkv_store *store, const dkv_directory *dir,
         dkv_space_overdraw(&store->space, store->append.appended);
     store->meta.newest_segment = newest_with_content(&store->segments);
     store->meta.confirms_unsynced = options->durability == DKV_DURABILITY_INTERVAL;
+    if (!store->meta.publisher) store->meta.publisher = assumed_publisher(store, options);
     store->meta.run = options->run_id; /* durable before any peer hears of it */
     err = dkv_meta_store(&store->meta, dir->run, dir->disk);
     if (err) return err;

@@ -47,6 +47,21 @@ uint64_t dkv_store_former_run(const dkv_store *store) {
     return store->meta.n_past ? store->meta.past[store->meta.n_past - 1].run : 0;
 }
 
+uint64_t dkv_store_publisher(const dkv_store *store) {
+    return store->meta.publisher;
+}
+
+void dkv_store_mark_publisher(dkv_store *store) {
+    if (store->meta.publisher == store->meta.run) return;
+    store->meta.publisher = store->meta.run;
+    dkv_meta_touch(&store->meta);
+    store->meta.publisher_sequence = store->meta.sequence;
+}
+
+bool dkv_store_is_marked(const dkv_store *store) {
+    return store->meta.durable >= store->meta.publisher_sequence;
+}
+
 bool dkv_store_has_reached(const dkv_store *store, dkv_position position) {
     dkv_position own = dkv_store_position(store);
     if (position.run == own.run) return position.end <= own.end;

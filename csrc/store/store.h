@@ -104,6 +104,15 @@ dkv_position dkv_store_position(const dkv_store *store);
 /* The run before this one; 0: there was none. Call it before any dkv_store_accept_loss. */
 uint64_t dkv_store_former_run(const dkv_store *store);
 
+/* The latest run that may have published messages (node/broadcast.h), or else the store's id. */
+uint64_t dkv_store_publisher(const dkv_store *store);
+
+/* Makes this run the publisher. It needs no free space. */
+void dkv_store_mark_publisher(dkv_store *store);
+
+/* Whether that is durable. No event reports it. */
+bool dkv_store_is_marked(const dkv_store *store);
+
 /* Whether the log still reaches this position, which a peer remembers. If not, the store was
  * restored from an old copy, or its end was lost. */
 bool dkv_store_has_reached(const dkv_store *store, dkv_position position);

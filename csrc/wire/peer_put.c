@@ -375,6 +375,10 @@ static void fill_broadcast(const dkv_broadcast_body *from, parts *to) {
     body->former_run = from->ledger.former_run;
     body->losses = from->ledger.losses;
     body->gaps = from->ledger.gaps;
+    body->passed = from->ledger.passed;
+    body->turns = from->ledger.turns;
+    body->former_publisher = from->ledger.former_publisher;
+    body->number = from->number;
     body->is_final = from->ledger.is_final;
     body->has_publication = from->has_publication;
     body->channel = dkv_wire_fill_bytes(from->publication.channel);

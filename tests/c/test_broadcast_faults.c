@@ -32,6 +32,7 @@ static uint32_t reached(const machine *m, uint32_t from) {
 }
 
 static uint32_t on_deliver(void *user, uint16_t node, const dkv_publication *publication) {
+    if (publication->kind) return 0;
     machine *m = &machines[node];
     uint32_t from = dkv_le32(publication->payload.data);
     uint32_t number = dkv_le32(publication->payload.data + 4);
@@ -246,6 +247,16 @@ static void a_member_that_has_gone_hides_no_loss(void) {
     dkv_world_del(world);
 }
 
+static void a_node_with_a_full_disk_publishes(void) {
+    begin();
+    dkv_world_capacity(world, 0, 1);
+    run_clients(400, 1);
+    CHECK(publishers[machines[0].publisher].succeeded && !n_closed);
+    CHECK(dkv_store_is_marked(dkv_node_store(dkv_world_node(world, 0))));
+    check_complete();
+    dkv_world_del(world);
+}
+
 static void nothing_is_sent_below_feature_level_2(void) {
     earlier_release = 1u << 1;
     begin();
@@ -262,6 +273,7 @@ static const check_test tests[] = {
     CHECK_SLOW_TEST(subscribers_get_everything_or_are_closed),
     CHECK_TEST(a_rolling_restart_and_a_join_close_no_other_subscriber),
     CHECK_TEST(a_member_that_has_gone_hides_no_loss),
+    CHECK_TEST(a_node_with_a_full_disk_publishes),
     CHECK_TEST(nothing_is_sent_below_feature_level_2),
 };
 CHECK_MAIN(tests)

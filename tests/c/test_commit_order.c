@@ -23,7 +23,7 @@ static void begin(request *r, unsigned keys, bool is_script) {
     dkv_slice script[] = {dkv_slice_of("EVAL"), dkv_slice_of("return"), dkv_slice_of("0")};
     if (is_script) CHECK(!dkv_commands_add(&list, (dkv_args){script, 3}));
     for (unsigned i = 0; i < 2 * KEYS && !is_script; i++) {
-        uint8_t key = i % KEYS;
+        uint8_t key = (uint8_t)(i % KEYS);
         dkv_slice words[] = {dkv_slice_of("INCR"), {&key, 1}};
         if (keys >> key & 1) CHECK(!dkv_commands_add(&list, (dkv_args){words, 2}));
     }

@@ -80,7 +80,8 @@ static void a_broken_link_closes_the_subscribers(void) {
 static void a_node_without_room_closes_its_subscribers(void) {
     begin(LEN + 1000);
     park(LISTENER, PUBLISHER, DKV_MSG_BROADCAST_REPLY, true);
-    const answer *first = publish(), *later = publish();
+    const answer *first = publish();
+    const answer *later = broadcast(OTHER, &(dkv_publication){.payload = {payload, LEN}});
     park(LISTENER, PUBLISHER, DKV_MSG_BROADCAST_REPLY, false);
     CHECK(n_closed == 1);
     release_parked();

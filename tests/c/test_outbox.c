@@ -19,6 +19,7 @@ static struct {
 } askers[ANSWERS_MAX];
 
 static uint32_t hear(void *user, const dkv_publication *publication) {
+    if (publication->kind) return 0;
     strncat(heard[((node *)user)->index], (const char *)publication->payload.data, 1);
     return 1;
 }
@@ -201,8 +202,8 @@ static void long_lists_have_a_limit(void) {
     dkv_buf list = {0};
     CHECK(!dkv_publications_add(&list, &(dkv_publication){.payload = {payload, sizeof payload}}));
     dkv_request asked = {.op = DKV_OP_TRANSACTION, .publications = dkv_buf_slice(&list)};
-    dkv_outbox_attach(&outbox, 1, &asked);
-    dkv_outbox_attach(&outbox, 2, &asked);
+    dkv_outbox_attach(&outbox, 0, 1, &asked);
+    dkv_outbox_attach(&outbox, 0, 2, &asked);
     CHECK(outbox.by_handle.len == 1);
     dkv_outbox_free(&outbox);
     CHECK(outbox.long_bytes == DKV_OUTBOX_LONG_MAX - 1);
@@ -228,7 +229,7 @@ static void any_order_of_events_leaves_nothing_behind(void) {
             if (choice < 3 && dkv_map_get(&outbox.by_handle, at)) {
                 CHECK(!dkv_outbox_add(&outbox, &(dkv_moment){0}, asked.publications, at, &reply));
             } else if (choice < 3) {
-                dkv_outbox_attach(&outbox, at, &asked);
+                dkv_outbox_attach(&outbox, 0, at, &asked);
             } else if (flying[at].series) {
                 dkv_outbox_end(&outbox, NULL, flying[at], 1);
                 flying[at].series = NULL;

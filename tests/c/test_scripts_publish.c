@@ -46,6 +46,21 @@ static void the_answer_follows_the_publications(void) {
     teardown();
 }
 
+/* Rule 5 of node/outbox.h. */
+static void a_deletion_publishes_before_it_unlocks(void) {
+    begin_listening();
+    hold_all();
+    send_with(H, "INCR y; INCR x; DEL x; EVAL redis.call('publish','c',1) 0",
+              (dkv_request){.op = DKV_OP_TRANSACTION, .awaits_all = true});
+    for (int i = 0; i < 20 && !heard[H][0]; i++) hop();
+    dkv_store_entry entry;
+    CHECK(
+        !dkv_store_peek(dkv_node_store(nodes[B].node), dkv_hash_key(0, dkv_slice_of("x")), &entry));
+    CHECK(heard[H][0] && entry.kind != DKV_KIND_TOMBSTONE);
+    go_on();
+    teardown();
+}
+
 static void a_repeated_id_publishes_nothing(void) {
     begin_listening();
     dkv_request with_id = {.op = DKV_OP_TRANSACTION, .transaction_id = dkv_slice_of("once")};
@@ -71,6 +86,7 @@ static void a_coordinator_may_die_at_any_step(void) {
 static const check_test tests[] = {
     CHECK_TEST(only_the_run_that_commits_publishes),
     CHECK_TEST(the_answer_follows_the_publications),
+    CHECK_TEST(a_deletion_publishes_before_it_unlocks),
     CHECK_TEST(a_repeated_id_publishes_nothing),
     CHECK_SLOW_TEST(a_coordinator_may_die_at_any_step),
 };

@@ -122,12 +122,19 @@ def test_a_listed_name_is_found_and_reserves_the_events_from_the_start():
         assert "listen.plain_masters" in masters["mymaster"]["hint"]
 
 
+def kill_as_publisher(cluster, node):
+    """The crash of a node that has published nothing would close no subscriber."""
+    with connect(cluster, node) as client:
+        client.publish("news", "")
+    cluster.kill(node)
+
+
 @pytest.mark.slow
 def test_until_the_master_has_a_name_a_crash_closes_the_subscribers_of_events():
     with dkv.Cluster(2) as cluster:
         client = connect(cluster, "n1", retry=Retry(NoBackoff(), 0))
         with client, follow(client) as events:
-            cluster.kill("n2")
+            kill_as_publisher(cluster, "n2")
             cluster.start("n2")
             with pytest.raises(redis.ConnectionError):
                 events.get_message(timeout=PATIENCE_S)
@@ -202,7 +209,7 @@ def test_readers_find_replicas_and_hear_when_one_goes_or_comes():
                 master = f"@ mymaster {place(cluster, 'n1')}"
                 return f"slave {cluster.plain_address(node)} {place(cluster, node)} {master}"
 
-            cluster.kill("n3")
+            kill_as_publisher(cluster, "n3")
             wait_for_message(events, "+sdown", about("n3"))
             wait_until(lambda: sentinel.discover_slaves("mymaster") == [n2], "n1 notices it")
             assert sentinel.discover_master("mymaster") == n1

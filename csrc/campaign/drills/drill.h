@@ -135,6 +135,7 @@ void dkv_drills_costs(dkv_drill *s);
 void dkv_drills_expired(dkv_drill *s);
 void dkv_drills_heavy(dkv_drill *s);
 void dkv_drills_jobs(dkv_drill *s);
+void dkv_drills_messages(dkv_drill *s);
 void dkv_drills_notifications(dkv_drill *s);
 void dkv_drills_parking(dkv_drill *s);
 void dkv_drills_races(dkv_drill *s);

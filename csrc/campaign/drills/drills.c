@@ -6,7 +6,7 @@
 #define START_NS (5000 * MS)
 #define STARTS_MAX 24u /* times START_NS, for repairs */
 
-/* In the order in which they are played. The later ones leave settings or libraries behind. */
+/* In the order in which they are played. Some leave settings or libraries behind. */
 static const struct {
     dkv_part part;
     dkv_drill_steps *play;
@@ -23,6 +23,7 @@ static const struct {
     {DKV_PART_TRACKING_DRILLS, dkv_drills_tracking},
     {DKV_PART_CACHE_DRILLS, dkv_drills_caches},
     {DKV_PART_SETTINGS_DRILLS, dkv_drills_settings},
+    {DKV_PART_NOTIFICATION_DRILLS, dkv_drills_messages},
 };
 
 #define ROWS (sizeof rows / sizeof *rows)

@@ -32,6 +32,7 @@ typedef struct audience {
 static uint32_t deliver(void *user, uint16_t node, const dkv_publication *publication) {
     audience *a = user;
     (void)node;
+    if (publication->kind) return 0;
     a->is_torn |= !dkv_slice_eq(publication->payload, a->payload);
     a->n_heard++;
     return 1;
@@ -53,9 +54,8 @@ static bool has_subscribers(void *user, uint16_t node) {
 
 static void note_end(void *user, uint32_t id, const dkv_reply *reply) {
     audience *a = user;
-    (void)id;
     (void)reply;
-    a->has_ended = true;
+    a->has_ended |= id == 1;
 }
 
 /* A node hangs for up to six seconds before the last part of a long publication. Its subscriber
@@ -69,6 +69,8 @@ static void publish(dkv_drill *s) {
         s->world,
         &(dkv_sim_observer){&a, .message = note_part, .deliver = deliver,
                             .has_subscribers = has_subscribers, .broadcast_ended = note_end});
+    DKV_EACH_MEMBER(m, dkv_world_map(s->world)) dkv_world_broadcast(s->world, m, 0, NULL);
+    dkv_drill_run(s, 1000 * MS);
     if (!dkv_world_broadcast(s->world, dkv_drill_member(s), 1,
                              &(dkv_publication){.payload = a.payload}))
         a.has_ended = true;

@@ -10,7 +10,8 @@
 
 #define LONG_NAME "ERR the name of a channel or a pattern has at most 1,024 bytes"
 #define NO_CHANNELS "ERR this port has no channels"
-#define PUSH_BYTES 96u /* of a publication for a client, without its three strings */
+#define PUSH_BYTES 96u       /* of a publication for a client, without its three strings */
+#define PIPELINED_MAX 65536u /* bytes of a payload; larger ones travel alone anyway */
 #define FOR_KEYS "__key"
 #define KEYSPACE_CHANNEL "__keyspace@%u__:"
 #define CHANNEL_TEXT 48u /* the channel of a notification, without its key */
@@ -316,8 +317,15 @@ bool dkv_redis_add_publication(session *s, const dkv_redis_command *command, uin
            !dkv_publications_add(list, &publication);
 }
 
-/* It waits for all earlier commands. So subscribers find what the client has written before, and
- * get its publications in order. */
+/* Whether only other publications are due, whose order the node keeps. A long one must be the
+ * first, for dkv_redis_is_publishing. */
+static bool may_follow(session *s, const dkv_publication *publication) {
+    return dkv_redis_slot_at(s, s->next_slot - 1)->kind == DKV_REDIS_RECEIVERS &&
+           publication->payload.len <= PIPELINED_MAX &&
+           dkv_has(dkv_redis_now_of(s).feature_level, DKV_FEATURE_NUMBERED_MESSAGES);
+}
+
+/* It waits for earlier commands, so that subscribers find what the client has written before. */
 bool dkv_redis_publish(session *s, dkv_args args) {
     dkv_publication publication = {args.at[1],
                                    args.at[2],
@@ -329,7 +337,7 @@ bool dkv_redis_publish(session *s, dkv_args args) {
     if (dkv_redis_refuse_channel(s, publication.channel)) return true;
     if (is_like_event(s->redis, &publication))
         return dkv_redis_fail(s, "ERR only nodes publish on the channels of Sentinel");
-    if (dkv_redis_has_due(s)) return false;
+    if (dkv_redis_has_due(s) && !may_follow(s, &publication)) return false;
     uint64_t id = s->next_slot;
     dkv_redis_slot *slot = dkv_redis_slot_add(s, DKV_REDIS_RECEIVERS);
     if (!slot) return true;
