@@ -1,7 +1,9 @@
 /* Cases that campaigns rarely meet. The nodes must get them right, and so must the check of
  * campaigns (csrc/campaign/checks/check.h). */
 #include "checked_world.h"
+#include "coordinator/request/meeting.h"
 #include "heal/heal.h"
+#include "node/internal.h"
 
 #define NODES 6
 #define KEYS_TRIED 12
@@ -255,6 +257,11 @@ static void a_relay_forwards_what_all_replicas_decline(void) {
 /* The increment has not reached the third replica yet, so that one takes the record. */
 static void a_relay_keeps_a_version_that_one_replica_has_taken(void) {
     uint64_t origin = begin_with_relay();
+    /* The home comes first, because any other replica would pass the increment on. */
+    uint64_t token = dkv_hash_key(0, dkv_slice_of("key0")).token;
+    dkv_homes homes = dkv_homes_at(dkv_world_node(world, relay)->replica, token);
+    memcpy(holders, homes.members, sizeof holders);
+    CHECK(put_via(holders[0])->err == DKV_OK); /* it opens its links */
     dkv_world_cut(world, holders[0], holders[2]);
     CHECK(run_request(holders[0], increment_by_one)->err == DKV_OK);
     const dkv_sim_result *result = put_via(relay);
