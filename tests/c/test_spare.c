@@ -119,6 +119,22 @@ static void caches_give_way_when_another_node_stays_down(void) {
     dkv_world_del(world);
 }
 
+static void an_outage_during_an_earlier_shortage_does_not_count(void) {
+    setup_cache(3, 3, CACHED);
+    for (int turn = 0; turn < 2; turn++) {
+        dkv_world_kill(world, 2);
+        CHECK(!on_key(0, DKV_OP_PUT, 0, 0));
+        pass(1000);
+        shorten_index(0, 2 * CACHED);
+        CHECK(n_cached() == CACHED);
+        dkv_world_limit_index(world, 0, 0);
+        pass(1000);
+        CHECK(dkv_world_start(world, 2) == DKV_OK);
+        pass(DKV_SPARE_DOWN_MS);
+    }
+    dkv_world_del(world);
+}
+
 static void no_node_is_spare_with_two_copies_or_below_level_5(void) {
     for (uint8_t copies = 2; copies <= 3; copies++) {
         earlier_release = copies == 3 ? 1u << 2 : 0;
@@ -143,6 +159,7 @@ static const check_test tests[] = {
     CHECK_SLOW_TEST(one_full_node_costs_no_key_and_no_write),
     CHECK_TEST(caches_give_way_to_a_second_short_node),
     CHECK_TEST(caches_give_way_when_another_node_stays_down),
+    CHECK_TEST(an_outage_during_an_earlier_shortage_does_not_count),
     CHECK_TEST(no_node_is_spare_with_two_copies_or_below_level_5),
     CHECK_TEST(a_spare_node_keeps_caches_to_a_quarter),
 };

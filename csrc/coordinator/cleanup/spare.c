@@ -11,6 +11,8 @@ static uint32_t shortage_of_peers(dkv_replica *replica, const dkv_moment *at, dk
     dkv_peers *peers = replica->options.peers;
     bool asks = at->now_ns >= spare->asks_ns, has_down = false;
     uint32_t pressure = 0;
+    /* After a long time without a look, a peer that is DOWN may have been up in between. */
+    if (at->now_ns - spare->asks_ns >= dkv_ns_of_ms(DKV_SPARE_DOWN_MS)) spare->down_since_ns = 0;
     if (asks) spare->asks_ns = at->now_ns + dkv_ns_of_ms(ASK_MS);
     DKV_EACH_MEMBER(m, replica->options.placement->map) {
         if (replica->options.trust->needed[m] != DKV_NEED_REPLICA) continue;
