@@ -146,15 +146,11 @@ class Target:
 
     def count_keys(self) -> int:
         """The keys in the database of the address, or else in all that the user may select."""
-        named = self._server.named_database
-        return self._count_in(self._all_databases() if named is None else [named])
-
-    def _all_databases(self) -> Iterable[int]:
-        if not self._server.info:
-            return range(PROBED_DATABASES)
-        return [int(name[2:]) for name in self._server.info if re.fullmatch(r"db\d+", name)]
-
-    def _count_in(self, numbers: Iterable[int]) -> int:
+        numbers: Iterable[int] = range(PROBED_DATABASES)
+        if self._server.named_database is not None:
+            numbers = [self._server.named_database]
+        elif self._server.info:
+            numbers = [int(name[2:]) for name in self._server.info if re.fullmatch(r"db\d+", name)]
         count = 0
         for number in numbers:
             if self._select(number):
@@ -166,9 +162,16 @@ class Target:
 
     def consider_trial(self) -> None:
         """Allows it unless the target could evict keys of its own. Call it before `write`."""
-        self._allows_trial = not self.reports_memory and (
-            self._never_evicts() or not self._count_in(self._all_databases())
-        )
+        self._allows_trial = not self.reports_memory and (self._never_evicts() or self._is_empty())
+
+    def _is_empty(self) -> bool:
+        """A database that the user may not select could have keys."""
+        for number in range(PROBED_DATABASES):
+            if error := self._select(number):
+                return "out of range" in str(error)
+            if self._server.one("DBSIZE"):
+                break
+        return False
 
     def _never_evicts(self) -> bool:
         (found,) = self._server.ask([("CONFIG", "GET", "maxmemory*")])

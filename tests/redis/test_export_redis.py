@@ -294,6 +294,17 @@ def test_without_info_a_cache_risks_no_key_and_keeps_no_old_value(cached, target
     assert target.keys() == [b"other"] and target.info()["db1"]["keys"] == 5
 
 
+def test_without_info_a_cache_risks_no_key_of_a_hidden_database(cached, target, address, export):
+    with connect(address, 2, PASSWORD) as hidden:
+        hidden.set("other", "stays", ex=3600)
+        target.execute_command("ACL SETUSER limited -select")
+        target.config_set("maxmemory-policy", "volatile-ttl")
+        target.config_set("maxmemory", target.info()["used_memory"] + 2_500_000)
+        status, output = export(f"redis://limited:word@{address}", "--database", "0", *cached)
+        assert status == 0 and "left out 400 keys" in output
+        assert hidden.exists("other")
+
+
 def test_a_refused_command_fails_it(source, target, address, export):
     source.sadd("tags", "a")
     target.execute_command("ACL SETUSER limited -sadd")
