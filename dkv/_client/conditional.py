@@ -22,7 +22,7 @@ async def writes(
     """Makes a PUT or a DELETE. Returns whether the condition has held."""
     try:
         if client._has_default_write:
-            held = await _as_command(client, driver, op, key_bytes(key), value, asked)
+            held = await _as_command(client, driver, op, key, value, asked)
             if held is not None:
                 return held
         await driver.result(client._update(op, key, value, asked, like_a_put(client._write), None))
@@ -32,15 +32,19 @@ async def writes(
 
 
 async def _as_command(
-    client: Any, driver: Driver, op: int, key: bytes, value: Any, asked: Condition
+    client: Any, driver: Driver, op: int, name: Key, value: Any, asked: Condition
 ) -> bool | None:
     """None if no command can do it: the cluster has feature level 1, or the write is invalid."""
+    try:
+        key, stored = key_bytes(name), requests.argument(value) if op == PUT else b""
+    except UnicodeEncodeError:
+        return None
     _, hlc, origin, _, ttl_ms, _, keeps_end = asked
     # For a key that exists, a watch needs only its version, and any `since` but 0.
     watch = (hlc, origin, 1, True) if hlc or origin else requests.NO_WATCH
     command = [b"DEL", key]
     if op == PUT:
-        if len(stored := requests.argument(value)) > VALUE_MAX:
+        if len(stored) > VALUE_MAX:
             return None
         command = [b"SET", key, stored, b"NX" if watch == requests.NO_WATCH else b"XX"]
         if ttl_ms or keeps_end:

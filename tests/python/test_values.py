@@ -257,6 +257,8 @@ def test_a_client_has_the_operators_of_a_dict(client3):
     for call in (client3.__getitem__, client3.__delitem__):
         with pytest.raises(KeyError, match="there is no key 'greeting'"):
             call("greeting")
+        with pytest.raises(dkv.InvalidArgumentError, match="not valid Unicode"):
+            call("\ud800")
 
 
 def test_iterating_over_a_client_yields_nodes_and_warns(client3):
