@@ -407,7 +407,11 @@ pytestmark = pytest.mark.release
         ("REFUSE_AFTER_STALL", "test_stalls", "a_transaction_has_an_outcome_after_a_stall"),
         ("CONFIRM_SKIPPED_SET", "test_races", "races_have_outcomes_in_one_order"),
         ("REPEAT_SEEN_SET", "test_races", "races_have_outcomes_in_one_order"),
-        ("TRACE_MINORITY", "test_races", "races_have_outcomes_with_different_clocks"),
+        (
+            "TRACE_MINORITY",
+            "test_stalls",
+            "a_stalled_set_wins_against_an_earlier_write_from_a_fast_clock",
+        ),
         ("RECALL_EARLY", "test_races", "a_replica_tells_only_what_is_final_and_complete"),
         ("RECALL_PAST_START", "test_races", "a_replica_tells_only_what_is_final_and_complete"),
         ("SET_PAST_PROMISE", "test_races", "races_have_outcomes_while_a_replica_is_down"),

@@ -241,6 +241,23 @@ static void a_stalled_set_replaces_no_later_write(void) {
     teardown();
 }
 
+/* The entry node has missed that write, and no other replica gets the SET before the stall. */
+static void a_stalled_set_wins_against_an_earlier_write_from_a_fast_clock(void) {
+    for (int via = 0; via < 3; via++) {
+        int fast = (via + 1) % 3;
+        begin();
+        nodes[fast].skew_ms = 300;
+        cut(fast, via);
+        CHECK(!await(put(fast, "plain", "old", DKV_LEVEL_QUORUM))->err);
+        hold_all();
+        const answer *a = send_set(via, "plain");
+        flow();
+        stall(via, NULL);
+        CHECK(!await(a)->err && finds(fast, "plain", "new"));
+        teardown();
+    }
+}
+
 static void replace_many_values(void) {
     replace_value();
     for (unsigned i = 0; i < 2 * DKV_REPLACED_MAX; i++) {
@@ -475,6 +492,7 @@ static const check_test tests[] = {
     CHECK_TEST(a_set_outlasts_a_stall_that_breaks_its_links),
     CHECK_TEST(a_stalled_set_replaces_no_later_write),
     CHECK_SLOW_TEST(a_set_has_an_outcome_although_its_key_was_busy_during_a_stall),
+    CHECK_TEST(a_stalled_set_wins_against_an_earlier_write_from_a_fast_clock),
     CHECK_TEST(a_forwarded_set_has_an_outcome_after_a_stall),
     CHECK_TEST(a_set_outlasts_disks_that_stand_still),
     CHECK_TEST(a_set_ends_without_a_majority),
