@@ -91,7 +91,7 @@ def test_every_call_uses_the_default_timeout_of_the_client(
             cluster3.wait_ready()
 
 
-@pytest.mark.parametrize("option", [{"write": "most"}, {"read": None}, {"timeout": 0}])
+@pytest.mark.parametrize("option", [{"write": "most"}, {"read": "some"}, {"timeout": 0}])
 def test_invalid_defaults_are_refused_when_connecting(option: dict[str, str]) -> None:
     with pytest.raises(dkv.InvalidArgumentError, match=r"level|timeout"):
         dkv.connect("127.0.0.1:1", **option)  # type: ignore[arg-type]
