@@ -77,10 +77,27 @@ typedef struct dkv_coordinator {
     bool makes_room;           /* evictions, merge or sweeps will free a part of its disk */
     uint16_t replaces;         /* a home, as in dkv_request.avoids, for which this node stands in */
     int64_t replaces_until_ns; /* see meeting.h, rule 2 */
+    /* Reads that would ask only this member ask others too, until that time: */
+    uint16_t late_reader;
+    int64_t late_reader_ns;
     /* Fetches that peers have cancelled. A later one may replace an earlier one, which is then
      * performed although nobody needs it. */
     reply_to cancelled[CANCELLED_MAX];
 } dkv_coordinator;
+
+/* A read has waited `attempt_ms` for this peer alone. */
+static inline void dkv_reader_note_late(dkv_replica *replica, const dkv_moment *at, uint16_t peer) {
+    if (!dkv_has_suspicion(replica)) return;
+    replica->coordinator->late_reader = peer;
+    replica->coordinator->late_reader_ns = at->now_ns + dkv_ns_of_ms(DKV_PACE_AVOID_MS);
+}
+
+static inline bool dkv_reader_is_avoided(const dkv_replica *replica, const dkv_moment *at,
+                                         uint16_t peer) {
+    const dkv_coordinator *self = replica->coordinator;
+    return (peer == self->late_reader && at->now_ns < self->late_reader_ns) ||
+           dkv_peers_is_avoided(replica->options.peers, at, peer);
+}
 
 /* The state of a request at one replica. */
 typedef enum progress {

@@ -57,6 +57,7 @@ typedef struct dkv_query {
     dkv_rerun rerun;
     loading *loading; /* NULL: it has lacked no page of its root */
     unsigned gone;
+    uint16_t forwarded_to;
 } dkv_query;
 
 static void drop_loading(dkv_replica *replica, dkv_query *q) {
@@ -285,6 +286,7 @@ static bool forward(dkv_replica *replica, const dkv_moment *at, dkv_query *q) {
     int64_t until_ns = at->now_ns + dkv_ns_of_ms(replica->options.timing.attempt_ms);
     if (way.kind != DKV_WAY_THERE || until_ns >= q->kept.deadline_ns) return false;
     if (!suspend(replica, q, FORWARDED, until_ns)) return false;
+    q->forwarded_to = way.member;
     dkv_forward_kept(replica, at, &q->kept, q->task.id, &way);
     return true;
 }
@@ -311,6 +313,7 @@ static void query_due(dkv_replica *replica, const dkv_moment *at, task *t) {
     query_phase was = q->phase;
     resume(replica, at, q);
     if (was == FORWARDED) {
+        dkv_reader_note_late(replica, at, q->forwarded_to);
         line_up(replica, at, q);
     } else if (was == WAITS) {
         get(replica, at, q);

@@ -25,6 +25,7 @@
 /* What this node has seen on its own link to a peer (suspicion.c), in listening time. */
 typedef struct suspicion {
     bool is_silent, is_slow;
+    bool is_told;               /* the latest PING has called it slow */
     int64_t pinged_listened_ns; /* when the PING was sent */
     int64_t latest_ns;          /* the latest round trip of a PING; 0: none */
     int64_t round_trip_ns;      /* the shorter of the last two */

@@ -167,7 +167,8 @@ void dkv_peers_ping(dkv_peers *peers, const dkv_moment *at, uint16_t index) {
     const dkv_trust *trust = peers->options.trust;
     dkv_message ping = {.kind = DKV_MSG_PING};
     if (trust->changes <= peers->durable_changes) ping.ping.remembers = trust->remembered[index];
-    ping.ping.is_slow = p->suspicion.is_slow;
+    ping.ping.is_slow = p->suspicion.is_told =
+        p->suspicion.is_slow && dkv_peers_suspects_early(peers);
     p->suspicion.pinged_listened_ns = dkv_peers_listened(peers, at);
     p->pinged = true;
     p->pinged_ns = p->repeated_ns = at->now_ns;

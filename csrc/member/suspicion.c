@@ -10,7 +10,8 @@
  * 3. A PONG is *late* if it takes longer than `attempt_ms`, and DKV_PACE_FACTOR times as long as
  *    those of most other peers. So nobody is late if all are distant or overloaded.
  * 4. A peer is *slow* once its PONGs have been late for the time of rule 1, and until one comes in
- *    half the time that rule 3 allows. It is pinged often meanwhile.
+ *    half the time that rule 3 allows. It is pinged often meanwhile. One late PONG is enough if
+ *    another member already avoids it.
  * 5. A node with slow links cannot tell that from a distant cluster, so PING tells it. It believes
  *    two peers, because one may just have a bad link. */
 #include "base/plant.h"
@@ -65,14 +66,6 @@ void dkv_peers_note_silent(dkv_peers *peers, const dkv_moment *at, uint16_t inde
     report(peers, at, index);
 }
 
-bool dkv_peers_note_rumour(dkv_peers *peers, const dkv_moment *at, uint16_t index) {
-    peer *p = &peers->all[index];
-    int64_t allowed_ns = dkv_peers_suspects_early(peers) ? least_ns(peers) : silence_ns(peers);
-    if (p->heard_ns && at->now_ns - p->heard_ns < allowed_ns / 3 * 2) return false;
-    p->suspected_until_ns = at->now_ns + 2 * silence_ns(peers);
-    return true;
-}
-
 bool dkv_peers_is_suspected(const dkv_peers *peers, const dkv_moment *at, uint16_t index) {
     const peer *p = &peers->all[index];
     return p->suspicion.is_silent || at->now_ns < p->suspected_until_ns;
@@ -108,12 +101,32 @@ bool dkv_peers_judge_pong(dkv_peers *peers, const dkv_moment *at, uint16_t index
     int64_t took_ns = dkv_peers_listened(peers, at) - s->pinged_listened_ns;
     bool was_slow = s->is_slow;
     s->is_silent = false;
-    if (took_ns < 0 || !dkv_peers_suspects_early(peers)) return false;
+    if (!dkv_peers_suspects_early(peers)) { /* the level of a new cluster can fall */
+        *s = (suspicion){0};
+        return false;
+    }
+    if (took_ns < 0) return false; /* this node has stalled */
     note_round_trip(peers, s, took_ns + 1);
     s->late_ns = is_late(peers, index, was_slow ? 2 * took_ns : took_ns) ? s->late_ns + took_ns : 0;
     s->is_slow = s->late_ns >= least_ns(peers);
     if (s->is_slow && !was_slow) report(peers, at, index);
-    return was_slow ? !s->is_slow : s->late_ns > 0;
+    return s->is_slow != s->is_told || (s->late_ns && !s->is_slow);
+}
+
+bool dkv_peers_note_rumour(dkv_peers *peers, const dkv_moment *at, uint16_t index) {
+    peer *p = &peers->all[index];
+    suspicion *s = &p->suspicion;
+    int64_t waited_ns = p->pinged ? dkv_peers_listened(peers, at) - s->pinged_listened_ns : 0;
+    if (p->reach == DKV_REACH_UP && !s->is_slow &&
+        (s->late_ns || is_late(peers, index, waited_ns))) {
+        s->is_slow = true;
+        s->late_ns = least_ns(peers);
+        report(peers, at, index);
+    }
+    int64_t allowed_ns = dkv_peers_suspects_early(peers) ? least_ns(peers) : silence_ns(peers);
+    if (p->heard_ns && at->now_ns - p->heard_ns < allowed_ns / 3 * 2) return false;
+    p->suspected_until_ns = at->now_ns + 2 * silence_ns(peers);
+    return true;
 }
 
 bool dkv_peers_is_avoided(const dkv_peers *peers, const dkv_moment *at, uint16_t index) {

@@ -115,6 +115,7 @@ static void go_on(dkv_replica *replica, const dkv_moment *at, load *l) {
         bool may_answer = consult(replica, at, l, s);
         waits |= may_answer;
         is_gone &= s->state == LACKS;
+        if (dkv_peers_is_avoided(replica->options.peers, at, s->member)) continue;
         if (may_answer && at->now_ns < s->asked_ns + dkv_ns_of_ms(patience_ms)) break;
     }
     if (!waits || at->now_ns >= until_ns) {

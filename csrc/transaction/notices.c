@@ -12,7 +12,7 @@
  *    coordinates it, and needs no receipt.
  * 5. Rule 3 also applies as soon as the coordinator is suspected or slow, except to large
  *    transactions. That doubt is an early one, so the coordinator's reply still counts. A node
- *    between does the same, and leaves the repeat to the entry node. */
+ *    between does the same. */
 #include "base/err.h"
 #include "transaction/internal.h"
 

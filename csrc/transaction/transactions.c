@@ -46,9 +46,22 @@ static void line_del(dkv_replica *replica, task *self) {
 
 static void line_up(dkv_replica *replica, const dkv_moment *at, dkv_transaction *t);
 
+/* A node with slow links would hold locks for long, even for transactions that their entry nodes
+ * have already taken back. So it returns those of other nodes. */
+static void return_if_slow(dkv_replica *replica, const dkv_moment *at, dkv_line *line) {
+    if (!dkv_peers_is_avoided(replica->options.peers, at, replica->options.placement->self)) return;
+    for (dkv_transaction *t = line->waiting.first, *next; t; t = next) {
+        next = t->next;
+        if (t->kept.to.link)
+            dkv_transaction_refuse(replica, at, t, DKV_ERR_UNAVAILABLE,
+                                   "the coordinator is slow; nothing was changed");
+    }
+}
+
 static void line_due(dkv_replica *replica, const dkv_moment *at, task *self) {
     dkv_line *line = (dkv_line *)self;
     if (line->attempt) return; /* it wakes the line when it leaves */
+    return_if_slow(replica, at, line);
     for (dkv_transaction *t = line->waiting.first, *next; line->is_shared && t; t = next) {
         next = t->next;
         if (t->is_apart) line_up(replica, at, t);
@@ -213,7 +226,7 @@ static void take_back(dkv_replica *replica, const dkv_moment *at, dkv_transactio
     uint16_t peer = (uint16_t)t->forwarded_to;
     bool has_failed =
         dkv_peers_is_avoided(peers, at, peer) || dkv_peers_reach(peers, peer) == DKV_REACH_DOWN;
-    bool meets = has_failed && !t->has_left && !t->kept.to.link && dkv_has_suspicion(replica);
+    bool meets = has_failed && !t->has_left && dkv_has_suspicion(replica);
     t->has_left = true;
     if (!meets || !forward(replica, at, t)) line_up(replica, at, t);
 }
@@ -336,9 +349,6 @@ void dkv_transactions_peer_avoided(dkv_replica *replica, const dkv_moment *at, u
             resolve(replica, at, t, confirmed);
             dkv_doubt_begin_early(replica, at, &t->kept, (dkv_forwarder){t->task.id, peer},
                                   confirmed);
-        } else if (t->kept.to.link) {
-            dkv_transaction_refuse(replica, at, t, DKV_ERR_UNAVAILABLE,
-                                   "the coordinator does not answer; nothing was changed");
         } else {
             take_back(replica, at, t);
         }

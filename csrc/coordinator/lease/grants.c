@@ -81,7 +81,7 @@ static bool is_paused(const grant *g, const dkv_moment *at) {
 bool dkv_grants_is_slow(const dkv_replica *replica, const dkv_moment *at, uint16_t member) {
     const grant *g = &replica->coordinator->grants.to[member];
     return (g->is_slow && is_paused(g, at)) ||
-           dkv_peers_is_suspected(replica->options.peers, at, member);
+           dkv_peers_is_avoided(replica->options.peers, at, member);
 }
 
 bool dkv_grants_any_is_slow(const dkv_replica *replica, const dkv_moment *at, const request *r) {

@@ -177,7 +177,7 @@ static int find_partner(dkv_replica *replica, const dkv_moment *at, const read_r
     dkv_homes homes = dkv_homes_of(replica, r->list, r->quotas[0].places);
     unsigned k = dkv_replica_is_own(r, homes.places[0]);
     bool is_up = dkv_restart_want(replica, at, homes.members[k]) == DKV_REACH_UP &&
-                 !dkv_peers_is_suspected(replica->options.peers, at, homes.members[k]);
+                 !dkv_reader_is_avoided(replica, at, homes.members[k]);
     return is_up ? homes.places[k] : -1;
 }
 
@@ -315,6 +315,8 @@ static void read_due(dkv_replica *replica, const dkv_moment *at, task *t) {
         return;
     }
     if (dkv_read_asks_many(q) && !q->asks_again) { /* the partner is slow */
+        int partner = find_partner(replica, at, q);
+        if (partner >= 0) dkv_reader_note_late(replica, at, q->r.list[partner]);
         if (DKV_PLANTED(CONCLUDE_ON_TIMER)) {
             dkv_read_conclude(replica, at, q, DKV_ERR_UNAVAILABLE);
             return;

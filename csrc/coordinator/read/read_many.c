@@ -11,6 +11,8 @@
  *    disk. The coordinator sends the record to those that lack it, and to those that have it but
  *    not on disk yet. If one of them has got a newer record meanwhile, the coordinator asks for
  *    that one and goes on with it.
+ * 5. Steps 3 and 4 can depend on a single replica. If they take long while a replica is suspected
+ *    or slow, a Redis client's read lets a round decide instead.
  *
  * So when a read has returned a value, no later read at these levels returns an older one, even if
  * the outcome of the write was "unknown". (This is the write-back of Attiya, Bar-Noy, Dolev,
@@ -134,6 +136,22 @@ static void bring_up_to_date(dkv_replica *replica, const dkv_moment *at, read_re
     }
 }
 
+/* Rule 5. Returns true if the read has ended. */
+static bool turns_to_round(dkv_replica *replica, const dkv_moment *at, read_request *q) {
+    const dkv_peers *peers = replica->options.peers;
+    if (!q->asked.waits_long || q->r.level != DKV_LEVEL_QUORUM || !dkv_has_suspicion(replica))
+        return false;
+    int64_t patience_ns = dkv_peers_patience_ns(peers), look_ns = at->now_ns + patience_ns / 4;
+    if (look_ns < q->r.task.timer.at_ns) dkv_replica_set_timer(replica, &q->r, look_ns);
+    if (q->r.phase == READ_COLLECTING || at->now_ns < q->begun_ns + patience_ns) return false;
+    bool has_suspect = false;
+    for (unsigned i = 0; i < q->r.n; i++)
+        has_suspect |= dkv_peers_is_avoided(peers, at, q->r.list[i]);
+    if (!has_suspect || !dkv_request_can_avoid(replica, at, &q->r)) return false;
+    dkv_read_let_decide(replica, at, q);
+    return true;
+}
+
 void dkv_read_proceed_many(dkv_replica *replica, const dkv_moment *at, read_request *q) {
     const quota *asked = q->r.quotas;
     unsigned answers = dkv_replica_count_in(&q->r, asked, ANSWERED);
@@ -148,6 +166,9 @@ void dkv_read_proceed_many(dkv_replica *replica, const dkv_moment *at, read_requ
         dkv_read_fail(replica, at, q, DKV_ERR_UNAVAILABLE, is_lost ? ONLY_REPLICA_LACKS : why);
     } else if (!dkv_read_has_found(q)) {
         dkv_read_conclude(replica, at, q, DKV_ERR_UNAVAILABLE);
+    } else if (!(q->has_value && dkv_replica_reaches(&q->r, DKV_SET(HAS))) &&
+               turns_to_round(replica, at, q)) {
+        return;
     } else if (q->has_value) {
         q->r.phase = READ_REPAIRING;
         bring_up_to_date(replica, at, q);

@@ -68,7 +68,7 @@ dkv_way dkv_forward_find_for_query(dkv_replica *replica, const dkv_moment *at,
     for (unsigned i = 0; i < replicas.n; i++) {
         uint16_t m = replicas.list[i];
         if (replicas.reads >> i & 1 && dkv_restart_want(replica, at, m) == DKV_REACH_UP &&
-            !dkv_peers_is_avoided(replica->options.peers, at, m)) {
+            !dkv_reader_is_avoided(replica, at, m)) {
             return (dkv_way){DKV_WAY_THERE, (uint8_t)i, .member = m};
         }
     }
