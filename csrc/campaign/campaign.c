@@ -192,6 +192,8 @@ static void choose_variants(campaign *c, dkv_world_options *options) {
         has_rounds(c) && !only_restarts(c) && below(c, has_single_keys ? 2 : 4) == 0;
     options->has_heavy = has_part(c, DKV_PART_HEAVY);
     options->is_cramped = options->has_heavy || (has_transactions && below(c, 3) == 0);
+    c->single.is_timed = c->single.is_on && !options->scatters_updates && !options->is_cramped &&
+                         !options->is_crowded;
     if (c->parts & DKV_PARTS_WITH_PAGES) dkv_large_init(c, options);
     dkv_longs_init(c, options);
 }

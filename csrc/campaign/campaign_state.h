@@ -54,6 +54,7 @@ typedef struct single {
     int64_t next_ns, change_ns; /* of the next fault, and the next change of the cluster */
     bool bursts;                /* a burst will begin before the next fault */
     uint64_t n_forwards;        /* at the last look */
+    bool is_timed; /* its nodes have the usual limits and routes, see drills/one_fault.h */
 } single;
 
 /* See misses.c. */

@@ -32,7 +32,7 @@ static bool has_drills(const campaign *c) {
     for (size_t i = 0; i < ROWS; i++) {
         if (has_part(c, rows[i].part)) return true;
     }
-    return c->is_calm;
+    return c->is_calm || c->single.is_timed;
 }
 
 static void count(campaign *c, bool are_skipped) {
@@ -75,7 +75,8 @@ static bool start(dkv_drill *s, bool must_heal) {
     }
     if (s->c->starts_empty) dkv_world_set_durability(s->world, DKV_DURABILITY_ALWAYS);
     /* Otherwise horizons would outrun the timers. */
-    if (has_part(s->c, DKV_PART_EXPIRY_DRILLS)) dkv_world_forget_as_usual(s->world);
+    if (has_part(s->c, DKV_PART_EXPIRY_DRILLS) || s->c->single.is_timed)
+        dkv_world_forget_as_usual(s->world);
     DKV_EACH_MEMBER(m, dkv_world_machines(s->world)) {
         int err = dkv_world_is_member(s->world, m) ? dkv_world_start(s->world, m) : DKV_OK;
         DKV_DRILL_CHECK(s, !err, FALSE_ALARM, NO_OP, "node %u does not start", m);
@@ -99,6 +100,7 @@ bool dkv_campaign_play_drills(campaign *c, bool must_heal, int *err, dkv_violati
         dkv_drills_costs(&s);
         dkv_drills_reads(&s);
     }
+    if (c->single.is_timed) dkv_drills_one_fault(&s);
     for (size_t i = 0; i < ROWS; i++) {
         if (has_part(c, rows[i].part)) rows[i].play(&s);
     }
