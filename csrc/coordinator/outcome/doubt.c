@@ -459,7 +459,7 @@ static bool begin(dkv_replica *replica, const dkv_moment *at, const dkv_kept_req
     doubt *d = DKV_PLANTED(STAY_IN_DOUBT) ? NULL : malloc(sizeof *d + len);
     if (!d) return false;
     *d =
-        (doubt){.callee = {.reply = sealed, .is_hasty = true},
+        (doubt){.callee = {.reply = sealed},
                 .forwarder = forwarder,
                 .kept = *kept,
                 .attempt = attempt,

@@ -166,6 +166,10 @@ static bool comes_first(const dkv_replica *replica, const request *r, uint16_t m
 bool dkv_restart_defers(dkv_replica *replica, const dkv_moment *at, const request *r) {
     bool waits = false;
     if (!dkv_restart_is_understood(replica) || DKV_PLANTED(DECIDE_AT_ONCE)) return false;
+    /* The rounds of the other nodes may not end before a suspect has answered. */
+    for (unsigned i = 0; dkv_has_suspicion(replica) && i < r->n; i++) {
+        if (dkv_peers_is_avoided(replica->options.peers, at, r->list[i])) return false;
+    }
     for (unsigned i = 0; i < r->n; i++) {
         restart_peer *p = &replica->coordinator->restart.peers[r->list[i]];
         if (p->returned == SETTLED || r->progress[i] == FAILED) continue;

@@ -3,7 +3,7 @@
  *
  * a. One with a short ticket begins an early doubt at its fence (doubt.h), and keeps waiting.
  * b. One that only reads begins again.
- * c. A step with a hasty callee ends as unknown. Its sender recovers from that as from a crash.
+ * c. A seal, or a step with a hasty callee, ends as unknown. Its sender recovers as from a crash.
  * d. All others stay. So do long requests and later tries, because the work itself may be what
  *    silences a node. */
 #include "base/err.h"
