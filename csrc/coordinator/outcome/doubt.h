@@ -35,7 +35,7 @@
  *
  * Feature level 5 adds two ways to leave a silent coordinator sooner (write/leave.c):
  * a. The first try of a Redis client's update has a *short* ticket. It runs only under a ballot
- *    after the ticket, and its fence is DKV_SHORT_FENCE_MS later. A flag in the ticket says so, so
+ *    after the ticket, and its fence is DKV_SHORT_FENCE_MS later. The ticket carries a flag, so
  *    all nodes use the same fence. A refusal names its ballot, and the next ticket starts there,
  *    because clocks may differ by more. If the try has really waited that long, the entry node
  *    issues no short tickets for a while.
