@@ -17,8 +17,8 @@
  * node has missed, so the read goes on to those replicas. If none of them has the key, it does not
  * exist; the read does not wait for silent ones.
  *
- * A node that is cut off refuses a fresh get. Only if all other replicas fail too, or are silent
- * for ALONE_NS, is it asked again for its own copy.
+ * A node that is cut off refuses a fresh get. Only if all other replicas fail too, or give no
+ * sign of life for ALONE_NS, is it asked again for its own copy.
  *
  * A write is sent to one coordinator. While it has not been sent (no connection, or a full one
  * whose node is silent), the client may choose another replica. After that, model/tries.h decides
@@ -284,13 +284,19 @@ static bool begin_pause(dkv_client *client, flight *f, int64_t now_ns) {
 /* All replicas were tried. Returns true if a fresh get goes on as a plain one. */
 static bool settle_for_one(flight *f, int64_t now_ns) {
     unsigned in_flight = 0;
+    bool waits = false;
     if (!f->op->request.is_fresh || f->trusts_one) return false;
     if (!f->from_node || f->err != DKV_ERR_UNAVAILABLE) return false;
     for (unsigned i = 0; i < f->n_replicas; i++) {
-        if (!f->attempts[i].target) continue;
-        if (now_ns - f->attempts[i].since_ns < ALONE_NS) return false;
+        const attempt *a = &f->attempts[i];
+        if (!a->target) continue;
+        int64_t heard_ns = a->target->heard_ns;
+        int64_t silent_ns = now_ns - (heard_ns > a->since_ns ? heard_ns : a->since_ns);
+        if (a->sent && silent_ns >= ALONE_NS / 4) dkv_client_target_ping(a->target, now_ns);
+        waits |= silent_ns < ALONE_NS;
         in_flight |= 1u << i;
     }
+    if (waits) return false;
     f->trusts_one = true;
     f->tried = (uint8_t)in_flight;
     forget_failures(f);

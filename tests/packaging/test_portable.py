@@ -9,6 +9,7 @@ import zipfile
 
 import portable_site
 import pytest
+import redis
 from processes import PATIENCE_S, free_ports, killing_after_request, wait_for_unread
 
 import dkv
@@ -68,6 +69,13 @@ with concurrent.futures.ThreadPoolExecutor(2) as threads:
     input()
     client.close()
     print(type(sent.exception()).__name__, sent.exception().outcome)
+"""
+
+READ_FRESH = """
+import sys, dkv
+
+with dkv.connect(sys.argv[1], write="quorum", timeout=60) as client:
+    print(client.get("key"), client.get_many(["key", "absent"]))
 """
 
 WRITE_ONCE = """
@@ -217,6 +225,22 @@ def test_a_write_whose_node_dies_is_unknown_and_is_not_repeated(portable):
         assert program.stdout.readline() == "\n", finish(program)
         with killing_after_request(cluster, owner):
             assert finish(program) == (0, "unknown b'before' 2\n")
+
+
+@pytest.mark.release
+def test_a_node_that_is_cut_off_answers_only_as_the_last_one(portable):
+    with dkv.Cluster(3) as cluster, cluster.client(timeout=PATIENCE_S) as client:
+        owner = cluster.ring.owner("key")
+        others = [node for node in cluster.nodes if node != owner]
+        client.put("key", "old")
+        cluster.partition([owner], others)
+        with redis.from_url(f"redis://{cluster.plain_address(others[0])}") as writer:
+            writer.set("key", "new")
+        arguments = "-c", READ_FRESH, cluster.address(owner)
+        assert portable.run(*arguments) == (0, "b'new' [b'new', None]\n")
+        for node in others:
+            cluster.kill(node)
+        assert portable.run(*arguments) == (0, "b'old' [b'old', None]\n")
 
 
 @pytest.mark.release

@@ -64,3 +64,16 @@ def test_a_python_client_with_quorum_writes_reads_fresh_values(fault):
         for node in ("n2", "n3"):
             getattr(cluster, fault)(node)
         assert client.get_many([*KEYS, "absent"]) == [b"old"] * len(KEYS) + [None]
+
+
+@pytest.mark.release
+def test_a_python_client_waits_for_a_slow_majority():
+    """The node that is cut off would answer sooner."""
+    with dkv.Cluster(3) as cluster, cluster.client(write="quorum", timeout=30) as client:
+        client.put("key", "old", write="all")
+        cluster.partition(["n1"], ["n2", "n3"])
+        with connect(cluster, "n2") as r, connect(cluster, "n1") as alone:
+            r.set("key", "new")
+            assert alone.get("key") == b"old"
+        cluster.slow_link("n2", "n3", latency=0.35)
+        assert client.get("key") == b"new"
