@@ -22,8 +22,8 @@
  *
  * A write is sent to one coordinator. While it has not been sent (no connection, or a full one
  * whose node is silent), the client may choose another replica. After that, model/tries.h decides
- * whether the write is sent again, and to which node. A write on which a majority decides also
- * leaves a node that hangs (hangs.c), as if the connection had broken.
+ * whether the write is sent again, and to which node. A write that needs only a majority may also
+ * leave a node that hangs (hangs.c), as if the connection had broken.
  *
  * A waiting read (model/wait.h) is at one replica at a time, and says nothing about its speed. If a
  * node fails it, or does not answer at its timeout, the next waits prefer the other replicas.
@@ -628,7 +628,7 @@ static void advance_read(dkv_client *client, flight *f, int64_t now_ns) {
 }
 
 /* Leaves a node that hangs. A write that could move stays at its last replica. */
-static void advance_decided(dkv_client *client, flight *f, attempt *a, int64_t now_ns) {
+static void advance_sent(dkv_client *client, flight *f, attempt *a, int64_t now_ns) {
     int64_t again_ns;
     bool hangs = dkv_client_hangs(client, a, now_ns, &again_ns);
     if (!hangs || (dkv_tries_can_move(&f->tries) && choose(f, now_ns) < 0)) {
@@ -645,8 +645,8 @@ static void advance_write(dkv_client *client, flight *f, int64_t now_ns) {
         attempt *a = &f->attempts[i];
         target *t = a->target;
         if (!t) continue;
-        if (a->sent && dkv_request_is_decided(&f->op->request)) {
-            advance_decided(client, f, a, now_ns);
+        if (a->sent && dkv_tries_leave_hung(&f->tries, &f->op->request, f->needs_all)) {
+            advance_sent(client, f, a, now_ns);
             return;
         }
         bool stuck = !a->sent && dkv_client_target_reach(t, now_ns) != REACH_GOOD;

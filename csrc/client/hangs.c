@@ -1,4 +1,4 @@
-/* Tells a node that hangs from one that is slow, while it has a write on which a majority decides.
+/* Tells a node that hangs from one that is slow, while it has a write that needs only a majority.
  *
  * Such a write may take long for good reasons, for example because it waits for a lock. So the
  * client asks a silent node for a sign of life, which needs neither a disk nor a peer. The node

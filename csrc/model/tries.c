@@ -189,8 +189,8 @@ void dkv_tries_lost(dkv_tries *tries, const dkv_request *request) {
 }
 
 bool dkv_tries_may_go_on(const dkv_tries *tries) {
-    return !tries->is_in_doubt || !dkv_version_is_none(tries->version) || tries->meets_restart ||
-           dkv_tries_can_move(tries) || DKV_PLANTED(REPEAT_BLINDLY);
+    return !tries->is_in_doubt || tries->meets_restart || dkv_tries_can_move(tries) ||
+           DKV_PLANTED(REPEAT_BLINDLY);
 }
 
 void dkv_tries_begin_again(dkv_tries *tries, const dkv_request *request) {
@@ -207,12 +207,18 @@ dkv_outcome dkv_tries_outcome(const dkv_tries *tries, const dkv_request *request
     return may_be_applied ? DKV_OUTCOME_UNKNOWN : DKV_OUTCOME_NOT_APPLIED;
 }
 
+bool dkv_tries_leave_hung(const dkv_tries *tries, const dkv_request *request, bool needs_all) {
+    if (dkv_request_is_decided(request)) return true;
+    return request->level == DKV_LEVEL_QUORUM && !needs_all && !request->copies &&
+           !dkv_version_is_none(tries->version);
+}
+
 int64_t dkv_tries_patience_ns(const dkv_tries *tries, const dkv_request *request,
                               int64_t silence_ns, int64_t time_ns) {
     int64_t sending_ns = (int64_t)(dkv_request_bytes(request) / BYTES_PER_MS) * DKV_NS_PER_MS;
     if (tries->is_repeatable) return silence_ns + sending_ns;
     int64_t usual_ns = PATIENCE * silence_ns + sending_ns;
-    int64_t share_ns = tries->ticket.hlc ? 0 : time_ns / 4;
+    int64_t share_ns = dkv_tries_can_move(tries) ? 0 : time_ns / 4;
     if (share_ns > PATIENCE_MAX * silence_ns) share_ns = PATIENCE_MAX * silence_ns;
     return usual_ns > share_ns ? usual_ns : share_ns;
 }

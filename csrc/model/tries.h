@@ -31,7 +31,9 @@
  * 9. If a node hangs with a write on which a majority decides, the answer counts as lost. A
  *    repeatable transaction has little patience, because a mistake costs only work. Other writes
  *    have more, because their outcome may become unknown. If that is certain, because they have no
- *    ticket, they wait for up to a quarter of their time: the node may be busy. */
+ *    ticket, they wait for up to a quarter of their time: the node may be busy.
+ * 10. An ordinary write at QUORUM leaves such a node too, if it has a version. The patience exceeds
+ *     DKV_BEGIN_MS, after which a node with a good clock gives the write no other version. */
 #ifndef DKV_MODEL_TRIES_H
 #define DKV_MODEL_TRIES_H
 
@@ -115,10 +117,13 @@ static inline dkv_outcome dkv_tries_final_outcome(const dkv_tries *tries, dkv_ou
 /* Whether the request may change something. Otherwise it is never in doubt. */
 bool dkv_tries_have_effects(const dkv_tries *tries, const dkv_request *request);
 
-/* Whether another node can continue a write without a version that is in doubt. */
+/* Whether another node can continue a write that is in doubt. */
 static inline bool dkv_tries_can_move(const dkv_tries *tries) {
-    return tries->ticket.hlc || tries->is_repeatable;
+    return tries->ticket.hlc || tries->is_repeatable || !dkv_version_is_none(tries->version);
 }
+
+/* Whether rule 9 or 10 applies to the latest try. `needs_all`: no replica can be spared. */
+bool dkv_tries_leave_hung(const dkv_tries *tries, const dkv_request *request, bool needs_all);
 
 /* Rule 9: how long a node may owe a sign of life, for which the client asks after `silence_ns`.
  * `time_ns`: from the latest try to the deadline. */

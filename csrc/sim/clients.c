@@ -233,7 +233,7 @@ static void ask(dkv_world *world, uint64_t op_number, uint16_t node) {
                                                              .arrived_ns = -1,
                                                              .replied_ns = -1};
     uint64_t number = op->last_attempt = dkv_world_attempts(world);
-    if (op->via == DKV_SIM_ANY && dkv_request_is_decided(&request)) {
+    if (op->via == DKV_SIM_ANY && dkv_tries_leave_hung(&op->tries, &request, op->needs_all)) {
         schedule_client(world, DKV_SIM_LOOK, number, dkv_ns_of_ms(DKV_SILENCE_MS));
     }
     int64_t at = world->now + dkv_sim_latency(world);

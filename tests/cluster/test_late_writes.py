@@ -3,7 +3,7 @@
 import contextlib
 
 import pytest
-from processes import wait_for_success
+from processes import wait_for_success, wait_until
 
 import dkv
 
@@ -34,3 +34,21 @@ def test_a_paused_coordinator_applies_no_write_that_was_given_up(earlier):
         assert other.get_many(keys, read="all") == [b"later"] * len(keys)
         for client in clients:
             client.close()
+
+
+@pytest.mark.slow
+def test_a_put_at_quorum_leaves_a_paused_coordinator():
+    with dkv.Cluster(3) as cluster, cluster.client(write="quorum", timeout=30) as client:
+        owner = cluster.ring.owner("key")
+        issued = client.put("key", b"first").version
+        wait_until(
+            lambda: client.put("key", b"first").version.origin != issued.origin,
+            "the client chooses its versions",
+        )
+        cluster.pause(owner)
+        assert owner not in client.put("key", b"second").replicas
+        client.put("key", b"third")
+        cluster.resume(owner)
+        cluster.wait_ready()
+        assert client.verify().converged
+        assert client.get("key", read="all") == b"third"
