@@ -34,6 +34,8 @@
  * for the trust. A map of 1,024 members with the longest possible names has 1.3 MB. */
 #define MAP_BYTES_MAX ((DKV_FACTS_MAX - 524288u) / 2)
 
+#define LEVEL_MS 20u /* between two looks at the level of a new cluster */
+
 static void answer_operator(const dkv_moment *at, uint64_t handle, int err, const char *why) {
     dkv_reply reply = {.err = err, .detail = dkv_slice_of(why)};
     at->effects->reply(at->effects->user, handle, &reply);
@@ -195,8 +197,39 @@ void dkv_change_request(dkv_node *node, const dkv_moment *at, uint64_t handle,
         change->handle = handle;
         change->asked_epoch = next->epoch;
         change->cancels = cancels;
-        dkv_votes_propose(node, at, next);
+        change->awaits_level = next->move != DKV_MOVE_NONE && dkv_features_are_pending(node, at);
+        if (change->awaits_level) {
+            dkv_change_wake_at(change, at->now_ns);
+        } else {
+            dkv_votes_propose(node, at, next);
+        }
     }
+}
+
+/* Rule 7 of features.c. */
+static void await_level(dkv_node *node, const dkv_moment *at) {
+    dkv_change *change = &node->change;
+    if (dkv_features_are_pending(node, at)) {
+        dkv_change_wake_at(change, at->now_ns + dkv_ns_of_ms(LEVEL_MS));
+        return;
+    }
+    dkv_cluster_map *next;
+    char flaw[DKV_DETAIL_MAX];
+    int err = dkv_wire_get_whole_map(dkv_buf_slice(&change->asked), &next, flaw);
+    dkv_buf_free(&change->asked);
+    if (err) {
+        answer_operator(at, change->handle, err, dkv_err_sentence(err));
+        return;
+    }
+    const char *why;
+    next->feature_level = node->feature.kept.level;
+    err = dkv_change_may_begin(node, &why);
+    if (err) {
+        answer_operator(at, change->handle, err, why);
+    } else {
+        dkv_change_request(node, at, change->handle, next, false);
+    }
+    dkv_cluster_map_del(next);
 }
 
 void dkv_change_ask(dkv_node *node, const dkv_moment *at, uint64_t handle,
@@ -307,6 +340,7 @@ void dkv_change_tick(dkv_node *node, const dkv_moment *at) {
     dkv_change *change = &node->change;
     if (at->now_ns < change->next_ns) return;
     change->next_ns = INT64_MAX;
+    if (change->asked.len && change->awaits_level) await_level(node, at);
     if (node->registry.proposed.len) return; /* the registry decides */
     if (!dkv_votes_tick(node, at) && dkv_map_of(node)->epoch > 1) dkv_steps_follow(node, at);
 }

@@ -16,7 +16,9 @@
  * 5. The level never falls, except when a node leaves the first map. A new store whose
  *    configuration lists only new stores may have founded a cluster that exists already, and must
  *    not upgrade it. If the store has records by then, it keeps its promise.
- * 6. Nodes refuse a peer whose build does not support their level (member/handshake.c). */
+ * 6. Nodes refuse a peer whose build does not support their level (member/handshake.c).
+ * 7. A founding node proposes a change only after it has met all members that are not DOWN. Its map
+ *    would otherwise take the level away from those that have just begun to use it. */
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -127,6 +129,16 @@ bool dkv_features_promise(dkv_node *node, uint32_t level) {
         store_soon(node);
     }
     return node->durable_changes >= state->changes || DKV_PLANTED(PROMISE_EARLY);
+}
+
+bool dkv_features_are_pending(dkv_node *node, const dkv_moment *at) {
+    bool is_pending = false;
+    if (!node->feature.kept.founds) return false;
+    DKV_EACH_MEMBER(m, dkv_map_of(node)) {
+        if (m == node->placement->self || node->feature.met[m]) continue;
+        is_pending |= dkv_peers_want(node->peers, at, m) != DKV_REACH_DOWN;
+    }
+    return is_pending;
 }
 
 /* A new store meets the other replicas of its keys anyway (member/trust.h). The remaining members

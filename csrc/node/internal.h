@@ -55,6 +55,7 @@ typedef struct dkv_change {
     uint64_t asked_epoch; /* of that map */
     uint64_t handle;      /* of the operator's request */
     bool cancels;         /* the request is to cancel the running change */
+    bool awaits_level;    /* that map is not proposed yet, see dkv_features_are_pending */
     uint8_t *arrived;     /* by member: how far it is with the current map, see change.c */
     bool has_settled;     /* no member works under an earlier map any more */
     int64_t look_ns;      /* when to look for another driver, unless this one asks again */
@@ -213,6 +214,9 @@ void dkv_features_adopt(dkv_node *node, const dkv_moment *at, uint64_t former_ep
 /* Promises `level` until the next map, if this node supports it. Returns true if that is durable.
  */
 bool dkv_features_promise(dkv_node *node, uint32_t level);
+
+/* Whether this store founds, and is about to meet another member. Opens the links for that. */
+bool dkv_features_are_pending(dkv_node *node, const dkv_moment *at);
 
 void dkv_features_tick(dkv_node *node, const dkv_moment *at);
 int64_t dkv_features_next_timer(const dkv_node *node);

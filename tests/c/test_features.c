@@ -51,6 +51,29 @@ static void a_new_cluster_waits_for_its_last_node(void) {
     dkv_world_del(world);
 }
 
+/* Node 0 is asked to remove node 2 before it has met node 3. */
+static void change_while_founding(bool is_dead) {
+    found(4, 0, 0);
+    dkv_world_pause(world, 3);
+    CHECK(dkv_world_run_for(world, 300 * MS) == DKV_OK);
+    if (!is_dead) dkv_world_resume(world, 3);
+    CHECK(level_of(0) == 1);
+    dkv_cluster_map *map = copy_map();
+    CHECK(dkv_cluster_map_remove(map, "n3") == DKV_OK);
+    change(0, map);
+    dkv_cluster_map_del(map);
+    CHECK(epoch() > 1 && level_of(0) == (is_dead ? 1 : DKV_FEATURE_LEVEL_MAX));
+    dkv_world_del(world);
+}
+
+static void an_early_change_keeps_the_level(void) {
+    change_while_founding(false);
+}
+
+static void an_early_change_does_not_wait_for_a_dead_node(void) {
+    change_while_founding(true);
+}
+
 /* The last node of an upgrade has got the new release. */
 static void finish_from(uint8_t old_level) {
     found(3, 1u << 2, old_level);
@@ -116,6 +139,8 @@ static void a_few_campaigns_upgrade_from_each_earlier_level(void) {
 static const check_test tests[] = {
     CHECK_TEST(a_new_cluster_begins_at_the_highest_level),
     CHECK_TEST(a_new_cluster_waits_for_its_last_node),
+    CHECK_TEST(an_early_change_keeps_the_level),
+    CHECK_TEST(an_early_change_does_not_wait_for_a_dead_node),
     CHECK_TEST(a_request_above_the_level_names_the_command),
     CHECK_TEST(a_new_cluster_begins_at_the_lowest_promise),
     CHECK_TEST(a_promise_outlasts_news_of_a_lower_level),
