@@ -553,7 +553,7 @@ void dkv_broadcast_peer_changed(dkv_broadcast *b, const dkv_moment *at, uint16_t
 }
 
 void dkv_broadcast_stored(dkv_broadcast *b, const dkv_moment *at) {
-    if (b->fanout.marks_until_ns) drain_outbox(b, at);
+    if (b->fanout.unanswered) drain_outbox(b, at);
 }
 
 /* Rule 4. */

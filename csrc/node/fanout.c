@@ -212,14 +212,14 @@ static void enqueue(dkv_fanout *f, const dkv_moment *at, post *p, uint16_t peer)
 
 /* ---- publishers ---- */
 
-/* Rules 3 to 5. */
+/* Rules 3 to 5, and 7. */
 static bool awaits_member(const dkv_fanout *f, const post *p) {
     for (uint16_t m = 0; p->n_unsettled && m < p->n_numbers; m++) {
         if (p->progress[m] == SETTLED) continue;
         bool is_idle = dkv_losses_is_idle(f->losses, m) && !DKV_PLANTED(AWAIT_IDLE_MEMBER);
         bool is_late =
             f->queues[m].is_late && !p->publication.pooled && !DKV_PLANTED(AWAIT_LATE_MEMBER);
-        if (!p->number || !(is_idle || is_late)) return true;
+        if (!p->number || !(is_idle || is_late) || !dkv_store_is_marked(f->store)) return true;
     }
     return false;
 }

@@ -18,8 +18,9 @@
  * 6. Beyond DKV_FANOUT_BACKLOG_MAX, publishers wait all the same. Otherwise a burst would lose
  *    messages on a healthy cluster. Meanwhile, a member has only `late_ms` in rule 2.
  * 7. The first publishers of a run wait until it is marked in META (broadcast.h, rule 10). If the
- *    disk takes longer than `late_ms`, they go on: then only a lost publication and a crash, both
- *    before the disk recovers, can go unnoticed. */
+ *    disk takes longer than `late_ms`, they go on without rules 4 and 5: a member that has
+ *    confirmed a publication needs no mark. So a loss goes unnoticed only if rule 2 applies and
+ *    this node crashes, both before the disk recovers. */
 #ifndef DKV_NODE_FANOUT_H
 #define DKV_NODE_FANOUT_H
 

@@ -262,6 +262,20 @@ static void a_disk_that_hangs_delays_only_the_first_publication(void) {
     end_with("ab");
 }
 
+static void without_the_mark_no_member_is_left_behind(void) {
+    begin();
+    subscribe();
+    nodes[PUBLISHER].slow_disk = true;
+    park(PUBLISHER, LISTENER, DKV_MSG_BROADCAST, true);
+    const answer *a = publish("a");
+    advance(2 * DKV_LATE_MS);
+    CHECK(!a->times);
+    nodes[PUBLISHER].slow_disk = false;
+    await(a);
+    crash(PUBLISHER);
+    end_with("!");
+}
+
 static const check_test tests[] = {
     CHECK_TEST(publications_share_a_round_trip),
     CHECK_TEST(nobody_waits_for_an_idle_member),
@@ -278,5 +292,6 @@ static const check_test tests[] = {
     CHECK_TEST(a_crash_after_the_first_publication_hides_no_loss),
     CHECK_TEST(a_new_disk_may_hide_one),
     CHECK_TEST(a_disk_that_hangs_delays_only_the_first_publication),
+    CHECK_TEST(without_the_mark_no_member_is_left_behind),
 };
 CHECK_MAIN(tests)
