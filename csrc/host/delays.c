@@ -31,7 +31,7 @@ static int64_t pass_bytes(dkv_slowness *slow, int64_t now_ns, size_t bytes) {
 
 /* ---- messages ---- */
 
-void dkv_delays_send(dkv_faulty_path *path, dkv_connection *conn, dkv_buf *item) {
+void dkv_delays_send(dkv_faulty_path *path, dkv_connection *conn, dkv_buf *item, bool keeps_order) {
     dkv_host *host = conn->host;
     if (dkv_connection_backlog(conn) + item->len > DKV_RPC_BACKLOG_MAX) {
         dkv_connection_fail(conn, DKV_ERR_BUSY, "the peer reads its messages too slowly");
@@ -48,6 +48,7 @@ void dkv_delays_send(dkv_faulty_path *path, dkv_connection *conn, dkv_buf *item)
         path->drawn_ns = draw_ns(&host->faults->rand, &path->slowness);
     }
     parcel->conn = conn;
+    parcel->keeps_order = keeps_order;
     parcel->due_ns = pass_bytes(&path->slowness, host->now_ns, item->len) + path->drawn_ns;
     conn->delayed_bytes += item->len;
     *(path->first ? &path->last->next : &path->first) = parcel;
@@ -59,7 +60,11 @@ static void remove_parcel(dkv_parcel **at, bool sends) {
     dkv_parcel *parcel = *at;
     *at = parcel->next;
     parcel->conn->delayed_bytes -= parcel->item.len;
-    if (sends) dkv_connection_send(parcel->conn, &parcel->item);
+    if (sends && parcel->keeps_order) {
+        dkv_connection_send_in_order(parcel->conn, &parcel->item);
+    } else if (sends) {
+        dkv_connection_send(parcel->conn, &parcel->item);
+    }
     dkv_buf_free(&parcel->item);
     free(parcel);
 }

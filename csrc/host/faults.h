@@ -38,6 +38,7 @@ typedef struct dkv_parcel {
     dkv_connection *conn; /* borrows, see dkv_delays_drop */
     int64_t due_ns;
     dkv_buf item;
+    bool keeps_order; /* see dkv_connection_send_in_order */
 } dkv_parcel;
 
 /* The way to another node. It exists while it has a fault or parcels. */
@@ -93,7 +94,7 @@ dkv_faulty_path *dkv_faults_path(const dkv_faults *faults, const char *peer);
 /* ---- delays.c ---- */
 
 /* Like dkv_connection_send, but when the path allows it. */
-void dkv_delays_send(dkv_faulty_path *path, dkv_connection *conn, dkv_buf *item);
+void dkv_delays_send(dkv_faulty_path *path, dkv_connection *conn, dkv_buf *item, bool keeps_order);
 
 /* Forgets the messages of a link. Call it when the link ends. */
 void dkv_delays_drop(dkv_faults *faults, const dkv_connection *conn);

@@ -13,6 +13,7 @@
 #include "base/err.h"
 #include "host/faults.h"
 #include "host/internal.h"
+#include "node/fanout.h"
 
 #define EXCHANGE "/dkv.v1.Peer/Exchange"
 #define VALUES_MAX 16777216u  /* bytes queued on a link; beyond that, fetches are refused */
@@ -75,6 +76,14 @@ static void open_large_lane(peer_link *link) {
 
 static bool wants_large_lane(const peer_link *link, size_t len) {
     return len > DKV_WIRE_LARGE && link->is_outgoing && !link->conn.large && !link->conn.ended;
+}
+
+/* Rule 1 of node/fanout.h, and rule 5 of node/outbox.h. */
+static bool needs_order(const dkv_message *message) {
+    if (message->kind == DKV_MSG_BROADCAST)
+        return dkv_fanout_needs_order(&message->broadcast.publication);
+    return message->kind == DKV_MSG_FORWARD_REPLY && message->forward_reply.has_answers &&
+           dkv_publications_are_in(message->forward_reply.answers);
 }
 
 /* ---- certificates ---- */
@@ -380,9 +389,8 @@ void dkv_host_send(void *user, dkv_link id, const dkv_message *message) {
     if (wants_large_lane(link, host->scratch.len)) open_large_lane(link);
     dkv_faulty_path *path = host->faults ? dkv_faults_path(host->faults, peer_of(link)) : NULL;
     if (path) {
-        dkv_delays_send(path, &link->conn, &host->scratch);
-    } else if (message->kind == DKV_MSG_FORWARD_REPLY && message->forward_reply.has_answers &&
-               dkv_publications_are_in(message->forward_reply.answers)) {
+        dkv_delays_send(path, &link->conn, &host->scratch, needs_order(message));
+    } else if (needs_order(message)) {
         dkv_connection_send_in_order(&link->conn, &host->scratch);
     } else {
         dkv_connection_send(&link->conn, &host->scratch);

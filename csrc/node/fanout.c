@@ -11,7 +11,6 @@
 
 #include "base/err.h"
 #include "base/plant.h"
-#include "wire/wire.h"
 
 #define FLYING_MAX 1048576u /* bytes for one member */
 #define IDLE_QUEUE_MAX (DKV_FANOUT_BACKLOG_MAX / 2)
@@ -110,7 +109,8 @@ static post *next_for(const post *p, uint16_t peer) {
 }
 
 static size_t flying_bytes_of(const post *p) {
-    return p->bytes > DKV_WIRE_LARGE && !DKV_PLANTED(PUBLISH_BESIDE_LARGE) ? FLYING_MAX : p->bytes;
+    bool shares = dkv_fanout_needs_order(&p->publication) || DKV_PLANTED(PUBLISH_BESIDE_LARGE);
+    return shares ? p->bytes : FLYING_MAX;
 }
 
 /* Rules 2 and 6. */

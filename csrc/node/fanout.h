@@ -1,7 +1,7 @@
 /* Sends the publications of this node to all members, and answers their publishers. broadcast.h
  * has the promise.
  *
- * 1. Each member has a queue, so a slow one delays no other. Short publications keep their order on
+ * 1. Each member has a queue, so a slow one delays no other. Most publications keep their order on
  *    a link, so many are in flight and share round trips. A large one takes another lane, and
  *    travels alone. Nothing is sent twice.
  * 2. The node gives up on what was in flight when a link breaks, and on the whole queue when its
@@ -31,6 +31,12 @@
 #define DKV_BROADCAST_MS 2000u /* the time that members have for an answer */
 #define DKV_LATE_MS 500u
 #define DKV_FANOUT_BACKLOG_MAX 8388608u /* bytes of queued publications that nobody waits for */
+#define DKV_FANOUT_IN_ORDER_MAX 262144u /* bytes of a payload */
+
+/* Rule 1: whether the host must send it on the small lane. */
+static inline bool dkv_fanout_needs_order(const dkv_publication *publication) {
+    return !publication->kind && publication->payload.len <= DKV_FANOUT_IN_ORDER_MAX;
+}
 
 /* The owner sets the first six fields, whose pointers borrow. The rest begins as zeros. */
 typedef struct dkv_fanout {

@@ -101,7 +101,10 @@ static void publications_share_a_round_trip(void) {
     subscribe();
     park(LISTENER, PUBLISHER, DKV_MSG_BROADCAST_REPLY, true);
     CHECK(!publish("a")->times && !publish("b")->times && !strcmp(heard, "ab"));
-    end_with("ab");
+    static const uint8_t most[DKV_FANOUT_IN_ORDER_MAX] = "c";
+    broadcast(PUBLISHER, &(dkv_publication){.payload = {most, sizeof most}});
+    CHECK(!publish("d")->times && !strcmp(heard, "abcd"));
+    end_with("abcd");
 }
 
 static void nobody_waits_for_an_idle_member(void) {

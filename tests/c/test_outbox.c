@@ -1,11 +1,11 @@
 /* The rules of csrc/node/outbox.h, with Redis sessions at the node H. */
 #define FEATURE_LEVEL 5
 
+#include "node/fanout.h"
 #include "node/outbox.h"
 #include "redis/redis.h"
 #include "round_world.h"
 #include "script/script.h"
-#include "wire/wire.h"
 
 #define QUEUED "+OK\r\n+QUEUED\r\n+QUEUED\r\n"
 #define CHANGE(price) "MULTI\nSET x " price "\nPUBLISH c " price "\nEXEC\n"
@@ -185,7 +185,7 @@ static void a_deletion_publishes_before_the_next_write(void) {
 }
 
 static void nothing_overtakes_a_large_publication(void) {
-    static const uint8_t large[DKV_WIRE_LARGE] = "1";
+    static const uint8_t large[DKV_FANOUT_IN_ORDER_MAX + 1] = "1";
     begin_listening();
     park(H, B, DKV_MSG_BROADCAST, true);
     send_attached("INCR x", (dkv_slice){large, sizeof large}, (dkv_request){.op = DKV_OP_COMMAND});

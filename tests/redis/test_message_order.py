@@ -74,3 +74,19 @@ def test_subscribers_of_all_nodes_see_the_order_of_commits(cluster3, kinds):
         commits = [item.strip() for item in near.lrange("commits", 0, -1)]
         for listener in listeners:
             assert [listener.get_message(timeout=60)["data"].strip() for _ in commits] == commits
+
+
+def test_short_messages_do_not_overtake_large_ones(cluster3):
+    sizes = [70_000, 1, 2**18, 2, 2**18 + 1, 3] * 3
+    with (
+        redis.from_url(f"redis://{cluster3.plain_address('n1')}") as near,
+        redis.from_url(f"redis://{cluster3.plain_address('n2')}") as far,
+        far.pubsub() as listener,
+    ):
+        listener.subscribe("sizes")
+        listener.get_message(timeout=60)
+        pipeline = near.pipeline(transaction=False)
+        for size in sizes:
+            pipeline.publish("sizes", bytes(size))
+        pipeline.execute()
+        assert [len(listener.get_message(timeout=60)["data"]) for _ in sizes] == sizes

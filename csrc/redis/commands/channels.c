@@ -11,7 +11,7 @@
 #define LONG_NAME "ERR the name of a channel or a pattern has at most 1,024 bytes"
 #define NO_CHANNELS "ERR this port has no channels"
 #define PUSH_BYTES 96u       /* of a publication for a client, without its three strings */
-#define PIPELINED_MAX 65536u /* bytes of a payload; larger ones travel alone anyway */
+#define PIPELINED_MAX 65536u /* bytes of a payload, which the node copies */
 #define FOR_KEYS "__key"
 #define KEYSPACE_CHANNEL "__keyspace@%u__:"
 #define CHANNEL_TEXT 48u /* the channel of a notification, without its key */
