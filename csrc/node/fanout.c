@@ -191,15 +191,22 @@ static void send_more(dkv_fanout *f, const dkv_moment *at, uint16_t peer) {
     set_timers(f, q);
 }
 
+/* Rule 5. A test that raises `late_ms` wants all members counted. */
+static bool is_late_at_once(const dkv_fanout *f, const dkv_moment *at, const post *p,
+                            uint16_t peer) {
+    const dkv_outgoing *outgoing = &p->publisher.outgoing;
+    if (dkv_peers_is_suspected(f->peers, at, peer))
+        return outgoing->series && at->now_ns - outgoing->asked_ns >= dkv_ns_of_ms(f->late_ms / 2);
+    return f->late_ms <= DKV_LATE_MS && dkv_peers_is_avoided(f->peers, at, peer);
+}
+
 static void enqueue(dkv_fanout *f, const dkv_moment *at, post *p, uint16_t peer) {
     queue *q = &f->queues[peer];
     if (p->number && dkv_losses_is_idle(f->losses, peer) && q->bytes + p->bytes > IDLE_QUEUE_MAX) {
         if (!DKV_PLANTED(SKIP_WITHOUT_LOSS)) dkv_losses_settle(f->losses, peer, p->number, false);
         return;
     }
-    const dkv_outgoing *outgoing = &p->publisher.outgoing;
-    if (outgoing->series && at->now_ns - outgoing->asked_ns >= dkv_ns_of_ms(f->late_ms / 2))
-        q->is_late |= dkv_peers_is_suspected(f->peers, at, peer);
+    q->is_late |= is_late_at_once(f, at, p, peer);
     p->progress[peer] = UNSENT;
     p->n_unsettled++;
     q->bytes += p->bytes;

@@ -13,8 +13,8 @@
  * 4. Nobody waits for a member that is *idle*: it has said that it does not listen. It still gets
  *    the publications while its queue is short, so nothing is lost if it has just begun to listen.
  * 5. A member is *late* when a publication has been in its queue for `late_ms`, and until it has
- *    caught up. Only long publications wait for it. If a MULTI or script has been slow, and a
- * member is suspected, that one is late at once, so that the client does not wait for it twice.
+ *    caught up. Only long publications wait for it. A slow member (member/suspicion.c) is late at
+ *    once. So is a suspected one after a slow MULTI or script, whose client would wait twice.
  * 6. Beyond DKV_FANOUT_BACKLOG_MAX, publishers wait all the same. Otherwise a burst would lose
  *    messages on a healthy cluster. Meanwhile, a member has only `late_ms` in rule 2.
  * 7. The first publishers of a run wait until it is marked in META (broadcast.h, rule 10). If the

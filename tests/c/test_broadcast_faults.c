@@ -269,11 +269,28 @@ static void nothing_is_sent_below_feature_level_2(void) {
     dkv_world_del(world);
 }
 
+static void nobody_waits_for_a_slow_listener(void) {
+    begin();
+    dkv_world_slow_path(world, 0, 1, &(dkv_path){.latency = {150000, 150000}});
+    run_clients(2000, 1);
+    pass(20);
+    const publisher *p = &publishers[machines[0].publisher];
+    for (int i = 0; i < 50; i++) {
+        publish(0);
+        pass(20);
+        CHECK(p->succeeded == p->begun);
+    }
+    check_complete();
+    CHECK(!n_closed);
+    dkv_world_del(world);
+}
+
 static const check_test tests[] = {
     CHECK_SLOW_TEST(subscribers_get_everything_or_are_closed),
     CHECK_TEST(a_rolling_restart_and_a_join_close_no_other_subscriber),
     CHECK_TEST(a_member_that_has_gone_hides_no_loss),
     CHECK_TEST(a_node_with_a_full_disk_publishes),
     CHECK_TEST(nothing_is_sent_below_feature_level_2),
+    CHECK_TEST(nobody_waits_for_a_slow_listener),
 };
 CHECK_MAIN(tests)
