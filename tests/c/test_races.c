@@ -9,6 +9,8 @@
 #define RACES (2 * (int)check_runs)
 
 static dkv_rand dice;
+static int stalls, stalls_left;            /* in each race; in this one */
+static int64_t silent_until_ns[NODES_MAX]; /* the links of a node stand still until then */
 
 static int roll(int bound) {
     return (int)dkv_rand_below(&dice, (uint64_t)bound);
@@ -55,19 +57,32 @@ static void add_rival(race *r, dkv_op op) {
         op == DKV_OP_PUT ? set(via, r->key, value) : send_with(via, text, like_redis(op));
 }
 
-/* Links keep their order. */
-static void deliver_any(void) {
-    item any = parked[roll(n_parked)];
-    int at = 0;
+static bool is_stalled(const link *l) {
+    return now_ns < silent_until_ns[l->opener] || now_ns < silent_until_ns[l->acceptor];
+}
+
+/* Links keep their order. Returns false if no message can arrive. */
+static bool deliver_any(void) {
+    if (!n_parked) return false;
+    int first = roll(n_parked), skipped = 0, at = 0;
+    while (is_stalled(parked[(first + skipped) % n_parked].link)) {
+        if (++skipped == n_parked) return false;
+    }
+    item any = parked[(first + skipped) % n_parked];
     while (parked[at].link != any.link || parked[at].to_opener != any.to_opener) at++;
     push(unpark(at));
+    return true;
 }
 
 /* Delivers a message, or lets time pass. Returns whether a rival still waits. */
 static bool creep(race *r) {
     bool waits = false;
-    if (n_parked) deliver_any();
-    now_ns += n_parked || n_queued ? 20000 : dkv_ns_of_ms(2);
+    if (stalls_left && !roll(stalls_left == stalls ? 15 : 100)) {
+        int silent = roll(n_nodes);
+        silent_until_ns[silent] = now_ns + dkv_ns_of_ms(200 + (uint64_t)roll(300));
+        stalls_left--;
+    }
+    now_ns += deliver_any() || n_queued ? 20000 : dkv_ns_of_ms(2);
     settle();
     for (int i = 0; i < r->n; i++) {
         const answer *a = r->answers[i];
@@ -89,6 +104,8 @@ static void run_races(int n_races) {
         race r = {0};
         snprintf(r.key, sizeof r.key, "k%d", i);
         hold_all();
+        stalls_left = stalls;
+        memset(silent_until_ns, 0, sizeof silent_until_ns);
         while (r.n < RIVALS) {
             add_rival(&r, ops[roll(5)]);
             for (int steps = roll(2 + i % 8); steps; steps--) creep(&r);
@@ -129,6 +146,18 @@ static void races_have_outcomes_while_a_replica_is_down(void) {
     kill(H);
     advance(100);
     run_races(RACES);
+}
+
+/* Nodes are silent for long enough to be suspected, but not to be DOWN. */
+static void races_have_outcomes_despite_false_suspicions(void) {
+    stalls = 2;
+    for (int n = 3; n <= 5; n += 2) {
+        choose_plant();
+        setup(n, 3);
+        advance(1000);
+        run_races(RACES / 8);
+    }
+    stalls = 0;
 }
 
 /* ---- single cases ---- */
@@ -215,6 +244,7 @@ static const check_test tests[] = {
     CHECK_TEST(races_have_outcomes_with_different_clocks),
     CHECK_TEST(races_have_outcomes_with_relays_and_any_number_of_copies),
     CHECK_TEST(races_have_outcomes_while_a_replica_is_down),
+    CHECK_TEST(races_have_outcomes_despite_false_suspicions),
     CHECK_TEST(an_overtaken_set_does_not_wait_for_a_disk_that_hangs),
     CHECK_TEST(sets_that_keep_meeting_outlast_a_replica),
     CHECK_TEST(only_an_expired_that_a_set_has_overtaken_is_dropped),
