@@ -370,6 +370,8 @@ static int open_workloads(campaign *c) {
         dkv_cache_clients_init(&c->cache, &c->admin, c->seed, c->length_ns, only_restarts(c));
     if (has_part(c, DKV_PART_NOTIFICATIONS))
         dkv_subscriber_init(&c->subscriber, &c->admin, c->seed);
+    /* Half of these campaigns have expiring puts instead of that event; see submit_safe. */
+    if (c->admin.classes && only_restarts(c) && c->seed % 2) c->admin.classes ^= DKV_CLASS_EXPIRED;
     if (has_part(c, DKV_PART_MISSES)) dkv_misses_begin(c);
     if (has_part(c, DKV_PART_WATCHERS)) dkv_watchers_init(c);
     if (has_part(c, DKV_PART_UPDATES)) {

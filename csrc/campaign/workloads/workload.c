@@ -115,7 +115,7 @@ static int submit_safe(campaign *c, unsigned number) {
     int via = below(c, 4) ? DKV_SIM_ANY : (int)below(c, c->chaos.n_nodes);
     /* With the event `expired`, the nodes delete keys, and a put that meets this can be unknown. So
      * only the clients' own keys expire, and these are written by plain SETs. */
-    if (has_part(c, DKV_PART_NOTIFICATIONS) && c->uses_ttl &&
+    if (c->admin.classes & DKV_CLASS_EXPIRED && c->uses_ttl &&
         (request.ttl_ms || key >= c->n_keys)) {
         key = c->n_keys + number;
         via = (int)below(c, c->chaos.n_nodes);
