@@ -34,8 +34,9 @@ typedef struct suspicion {
 
 typedef struct peer {
     dkv_reach reach;
-    dkv_link link;    /* the link from this node, open or being opened; 0: none */
-    int64_t begun_ns; /* when this node began to open `link`, and the listening time then */
+    bool may_be_stalled; /* see stalls.h */
+    dkv_link link;       /* the link from this node, open or being opened; 0: none */
+    int64_t begun_ns;    /* when this node began to open `link`, and the listening time then */
     int64_t begun_listened_ns;
     int64_t opened_ns;   /* when `link` was open, and this node sent HELLO */
     uint32_t other_maps; /* replies on `link` in which the peer had another map */

@@ -2,6 +2,7 @@
 #include <stdio.h>
 
 #include "member/internal.h"
+#include "member/stalls.h"
 #include "model/settings.h"
 
 #define BACKOFF_MAX 4u           /* times retry_ms */
@@ -98,10 +99,15 @@ void dkv_peers_log_down(const dkv_peers *peers, const dkv_moment *at, uint16_t i
     p->unlogged_reason = is_needed ? NULL : why;
 }
 
+bool dkv_peers_may_be_stalled(const dkv_peers *peers, uint16_t index) {
+    return peers->all[index].may_be_stalled;
+}
+
 void dkv_peers_go_down(dkv_peers *peers, const dkv_moment *at, uint16_t index, const char *why) {
     peer *p = &peers->all[index];
     dkv_trust_give_up(peers->options.trust, index);
     dkv_reach was = p->reach;
+    p->may_be_stalled = at->now_ns - p->begun_ns >= dkv_timing_suspect_ns(&peers->options.timing);
     drop_link(peers, at, index);
     p->reach = DKV_REACH_DOWN;
     if (p->failures < (dkv_peers_is_needed(p) ? BACKOFF_MAX : BACKOFF_UNNEEDED_MAX)) p->failures++;

@@ -194,6 +194,41 @@ static void sets_that_keep_meeting_outlast_a_replica(void) {
     teardown();
 }
 
+/* B has stored its own SET, and C has not. Only H can break the tie. */
+static const answer *tie_without_home(void) {
+    begin();
+    hold_all();
+    const answer *a = set(B, "x", 1);
+    advance(5);
+    set(C, "x", 2);
+    flow();
+    memset(parks, 0, sizeof parks);
+    cut(H, B);
+    cut(H, C);
+    serve(B, C);
+    serve(C, B);
+    return a;
+}
+
+static void a_tie_waits_for_a_replica_that_has_stalled(void) {
+    const answer *a = tie_without_home();
+    advance(31000);
+    CHECK(!a->times);
+    go_on();
+    CHECK(!await(a)->err && finds(C, "x", "1"));
+    teardown();
+}
+
+static void a_tie_ends_if_the_replica_has_died_or_stays_silent(void) {
+    for (int dies = 0; dies < 2; dies++) {
+        const answer *a = tie_without_home();
+        if (dies) kill(H);
+        advance(dies ? 4000 : 45000);
+        CHECK(a->times && a->outcome == DKV_OUTCOME_UNKNOWN);
+        teardown();
+    }
+}
+
 static bool is_heard(dkv_renewals *renewals, dkv_notification_kind kind, const char *key,
                      uint64_t stamp) {
     dkv_notifications sent = {.wanted = DKV_CLASSES_ALL};
@@ -247,6 +282,8 @@ static const check_test tests[] = {
     CHECK_TEST(races_have_outcomes_despite_false_suspicions),
     CHECK_TEST(an_overtaken_set_does_not_wait_for_a_disk_that_hangs),
     CHECK_TEST(sets_that_keep_meeting_outlast_a_replica),
+    CHECK_TEST(a_tie_waits_for_a_replica_that_has_stalled),
+    CHECK_TEST(a_tie_ends_if_the_replica_has_died_or_stays_silent),
     CHECK_TEST(only_an_expired_that_a_set_has_overtaken_is_dropped),
     CHECK_TEST(a_replica_tells_only_what_is_final_and_complete),
 };

@@ -19,12 +19,14 @@
 #include "base/owner.h"
 #include "coordinator/internal.h"
 #include "coordinator/outcome/patience.h"
+#include "member/stalls.h"
 #include "model/commands.h"
 
 #define PAUSE_MS 20u  /* after a seal has failed, or all journals had a gap; it may be in flight */
 #define TRACE_MS 250u /* then the next replica is asked too */
 #define GAP_TURNS 4u  /* so often all replicas are asked for one round */
 #define REFUSALS_MAX 3u /* of seals; then too few replicas are left */
+#define STALL_MS 40000u /* of the wait for a silent replica that alone can decide a poll */
 
 #define SHORT_FLAG DKV_HLC_WEAK /* which a ticket has no other use for */
 #define LONG_FENCES_MS 2000u    /* rule a */
@@ -306,8 +308,17 @@ static void note_gap(const dkv_replica *replica, doubt *d, uint16_t peer, dkv_ve
                  dkv_has(replica->options.features->level, DKV_FEATURE_TRACED_SETS);
     if (order < 0) (hides ? poll_before : reach_round)(d, from);
     for (unsigned i = 0; !order && i < replicas.n; i++) {
-        if (replicas.list[i] == peer) d->lacking |= (uint16_t)(1u << i);
+        if (replicas.list[i] != peer || d->lacking >> i & 1) continue;
+        d->lacking |= (uint16_t)(1u << i);
+        if (is_polling(d)) d->missing_ns = 0; /* after a stall, it needs time to reach the bound */
     }
+}
+
+/* Rule 9: a replica that has only stalled can still decide a poll. A dead one has forgotten. */
+static bool awaits_stalled(const dkv_replica *replica, const dkv_moment *at, const doubt *d,
+                           uint16_t peer) {
+    return is_polling(d) && d->missing_ns && at->now_ns < d->missing_ns + dkv_ns_of_ms(STALL_MS) &&
+           dkv_peers_may_be_stalled(replica->options.peers, peer);
 }
 
 /* Rule 9: whether a replica that has not answered may still close the gap. */
@@ -318,6 +329,7 @@ static bool awaits_journal(const dkv_replica *replica, const dkv_moment *at, dou
         if (d->lacking >> i & 1) continue;
         if (dkv_peers_reach(replica->options.peers, replicas->list[i]) != DKV_REACH_DOWN)
             return true;
+        if (awaits_stalled(replica, at, d, replicas->list[i])) return true;
         is_missing = true;
     }
     return is_missing && awaits_missing(at, d);

@@ -26,7 +26,7 @@
  *    its decision, which has the receipts of its members.
  * 9. The doubt of a patient request (patience.h) outlasts its deadline. Slow answers do not end it,
  *    and missing replicas do so only after two seconds: after a stall, nodes may take each other
- *    for dead for a moment.
+ *    for dead for a moment. A silent replica that alone can decide a poll (hidden.h) gets 40.
  * 10. At feature level 5, a patient ordinary write can be in doubt too. Its version is its ticket
  *    and its fence. If the path reaches that version, the write was applied. If the path jumps over
  *    it, nothing depends on the write, and it is repeated as an update.
