@@ -229,6 +229,23 @@ static void a_tie_ends_if_the_replica_has_died_or_stays_silent(void) {
     }
 }
 
+static void a_set_waits_for_the_links_of_its_relay_unless_a_replica_hangs(void) {
+    for (int hung = -1; hung < 3; hung++) {
+        setup(4, 3);
+        for (int i = 0; i < 2000; i++, settle()) now_ns += dkv_ns_of_ms(100); /* links close */
+        find_homes("x");
+        if (hung >= 0) nodes[place("x", hung)].mute = true;
+        int64_t begun_ns = now_ns;
+        dkv_request asked = like_redis(DKV_OP_PUT);
+        asked.key = asked.value = dkv_slice_of("x");
+        asked.awaits_briefly = true;
+        const answer *a = await(ask(0 + 1 + 2 + 3 - H - B - C, &asked));
+        CHECK(!a->err && dkv_version_is_ballot(a->version) == (hung >= 0));
+        CHECK(now_ns - begun_ns < dkv_ns_of_ms(800));
+        teardown();
+    }
+}
+
 static bool is_heard(dkv_renewals *renewals, dkv_notification_kind kind, const char *key,
                      uint64_t stamp) {
     dkv_notifications sent = {.wanted = DKV_CLASSES_ALL};
@@ -284,6 +301,7 @@ static const check_test tests[] = {
     CHECK_TEST(sets_that_keep_meeting_outlast_a_replica),
     CHECK_TEST(a_tie_waits_for_a_replica_that_has_stalled),
     CHECK_TEST(a_tie_ends_if_the_replica_has_died_or_stays_silent),
+    CHECK_TEST(a_set_waits_for_the_links_of_its_relay_unless_a_replica_hangs),
     CHECK_TEST(only_an_expired_that_a_set_has_overtaken_is_dropped),
     CHECK_TEST(a_replica_tells_only_what_is_final_and_complete),
 };

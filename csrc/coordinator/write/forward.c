@@ -161,11 +161,14 @@ static bool can_relay(dkv_replica *replica, const dkv_moment *at, write_request 
     if (replica->caches && dkv_caches_need_replica(replica, at, w->r.database)) return false;
     if (w->asked.awaits_briefly && !is_crowded && dkv_grants_any_is_slow(replica, at, &w->r))
         return false;
+    /* Forwarding would give the key a ballot, so that its next SETs would need rounds too. The wait
+     * ends above, when a replica is suspected. */
+    bool may_wait = is_crowded || (w->asked.awaits_briefly && dkv_patient_needs_ticket(replica, w));
     if (is_crowded) dkv_peers_hurry(replica->options.peers, at);
     for (unsigned i = 0; i < w->r.n; i++) {
         progress state = dkv_write_check_replica(replica, at, w, i);
         waits |= state == CONNECTING;
-        if (state == FAILED || (waits && !is_crowded)) return false;
+        if (state == FAILED || (waits && !may_wait)) return false;
     }
     return replica->ready || waits;
 }
