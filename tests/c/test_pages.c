@@ -285,10 +285,12 @@ static void a_round_waits_until_a_majority_has_its_base(void) {
     teardown();
 }
 
-/* A full index refuses further items, but a collection can shrink, and then grow again. */
+/* Full indexes refuse further items, but a collection can shrink, and then grow again. */
 static void a_full_index_lets_collections_shrink(void) {
     begin();
     dkv_store_limit_index(store_of(owner), 48 * live_pages(owner));
+    dkv_store_limit_index(store_of(second), 48 * live_pages(second));
+    dkv_store_limit_index(store_of(third), 48 * live_pages(third));
     const answer *a = send_set(FIELDS, 1, "more", (dkv_request){0});
     ADVANCE_UNTIL(a->times);
     CHECK(a->err == DKV_ERR_NO_MEMORY && a->outcome == DKV_OUTCOME_NOT_APPLIED);
