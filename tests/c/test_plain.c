@@ -348,7 +348,7 @@ static void the_last_commands_are_answered(void) {
 
 /* On both connections, the first write waits for the disk of another node and holds up the rest. */
 static void a_write_that_was_given_up_does_not_begin(void) {
-    cluster *c = start_ready();
+    cluster *c = start_ready_with(true); /* by default, a SET soon leaves that disk behind */
     int gone = connect_to(c, 0), patient = connect_to(c, 0);
     atomic_store(&c->nodes[1].syncs_wait, true);
     send_text(gone, "SET a 1\r\nSET a 2\r\nMSET a 3\r\nGET first\r\n");
