@@ -27,7 +27,6 @@ COUNT_SUBSCRIBERS = (
     "tests/node/test_monitor.py",
     "tests/node/test_plain_",
     "tests/python/test_channels.py",
-    "tests/redis/test_listeners.py",
     "tests/redis/test_long_values.py",
     "tests/redis/test_message_order.py",
     "tests/redis/test_notifications.py",
