@@ -271,7 +271,7 @@ static void nothing_is_sent_below_feature_level_2(void) {
 
 static void nobody_waits_for_a_slow_listener(void) {
     begin();
-    dkv_world_slow_path(world, 0, 1, &(dkv_path){.latency = {150000, 150000}});
+    dkv_world_slow_path(world, 0, 1, &(dkv_path){.latency = {150000, 150000, false}});
     run_clients(2000, 1);
     pass(20);
     const publisher *p = &publishers[machines[0].publisher];

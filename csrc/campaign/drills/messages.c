@@ -41,7 +41,8 @@ static void fail(dkv_drill *s, audience *a, uint16_t victim, uint16_t publisher)
     case 0: dkv_world_pause(s->world, victim); break;
     case 1: dkv_world_cut(s->world, publisher, victim); break;
     case 2:
-        dkv_world_slow_path(s->world, publisher, victim, &(dkv_path){.latency = {900000, 900000}});
+        dkv_world_slow_path(s->world, publisher, victim,
+                            &(dkv_path){.latency = {900000, 900000, false}});
         break;
     default: dkv_world_power_cut(s->world, victim); a->is_closed[victim] = true;
     }
