@@ -1,7 +1,9 @@
 """The options with which the commands of dkv/cli and dkv/play.py find their cluster."""
 
+import contextlib
 import math
-from collections.abc import Callable
+import os
+from collections.abc import Callable, Iterator
 from typing import Any, TypeVar
 
 import click
@@ -10,6 +12,7 @@ from click.core import ParameterSource
 import dkv
 from dkv import errors, running
 from dkv._client.addresses import DATABASES, without_database
+from dkv._cluster import record
 
 Command = TypeVar("Command", bound=Callable[..., Any])
 
@@ -37,6 +40,49 @@ def _latest_timeout(ctx: click.Context, option: click.Parameter, value: float) -
     return _latest(ctx, option, value)
 
 
+def given_directory() -> record.Record | None:
+    """The cluster that --directory names for the running command."""
+    ctx = click.get_current_context(silent=True)
+    directory = ctx.meta.get("dkv.directory") if ctx else None
+    return None if directory is None else record.read(directory)
+
+
+def _addresses(ctx: click.Context, option: click.Parameter, value: str | None) -> Any:
+    """The value of --connect, or else the addresses in --directory."""
+    value = _latest(ctx, option, value)
+    if not option.expose_value or ctx.resilient_parsing or not (found := given_directory()):
+        return value
+    if value is not None:
+        raise click.UsageError("--connect and --directory both name a cluster: give only one")
+    ctx.find_root().with_resource(_credentials_of(found))
+    return found.seeds
+
+
+@contextlib.contextmanager
+def _credentials_of(found: record.Record) -> Iterator[None]:
+    """Uses the environment, so that the command's child processes get them too."""
+    names = ("DKV_TLS", "DKV_USER", "DKV_PASSWORD", "DKV_PASSWORD_FILE")
+    before = {name: os.environ.pop(name) for name in names if name in os.environ}
+    os.environ["DKV_TLS"] = str(found.tls or "")
+    try:
+        yield
+    finally:
+        os.environ.pop("DKV_TLS", None)
+        os.environ.update(before)
+
+
+def directory_option(command: Command) -> Command:
+    """Adds --directory, whose value `given_directory` returns."""
+    return click.option(
+        "--directory",
+        type=click.Path(file_okay=False),
+        callback=_latest,
+        expose_value=False,
+        is_eager=True,
+        help="The cluster's directory, from `dkv deploy` or `dkv up`.",
+    )(command)
+
+
 def connection_options(command: Command) -> Command:
     """Adds the options of every command that talks to a cluster."""
     return _with_connection(command, expose_value=True)
@@ -52,7 +98,7 @@ def _with_connection(command: Command, *, expose_value: bool) -> Command:
         click.option(
             "--connect",
             metavar="HOST:PORT,...",
-            callback=_latest,
+            callback=_addresses,
             expose_value=expose_value,
             help="One or more nodes of the cluster.",
         ),
@@ -68,7 +114,7 @@ def _with_connection(command: Command, *, expose_value: bool) -> Command:
     ]
     for option in options:
         command = option(command)
-    return command
+    return directory_option(command)
 
 
 def database_option(
@@ -83,8 +129,18 @@ def connected(connect: str | None, timeout: float, database: int | None = None) 
     addresses = connect or running.addresses(CONNECT_EXAMPLE)
     if database is not None:
         addresses = without_database(addresses)
+    found = given_directory()
     try:
-        return dkv.connect(addresses, timeout=timeout, database=database)
+        client = dkv.connect(addresses, timeout=timeout, database=database)
     except errors.UnavailableError as error:
-        add_hint(error, "is the cluster running? `dkv up` starts one, --connect selects another")
+        advice = "`dkv up` starts one, --connect selects another"
+        if found:
+            advice = f"`dkv up --directory {found.directory}` starts it"
+        add_hint(error, f"is the cluster running? {advice}")
         raise
+    if found and found.cluster_id not in (0, client._native.map()[-1]):
+        client.close()
+        raise errors.PreconditionError(
+            f"the cluster of {found.directory} is not running: another one answers at {addresses}"
+        )
+    return client

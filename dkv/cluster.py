@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING, Any, cast
 from dkv import node_program
 from dkv._admin import restart as _restart
 from dkv._closing import Closing
-from dkv._cluster import interrupts
+from dkv._cluster import interrupts, record
 from dkv._cluster import setup as _setup
 from dkv._cluster.faults import Faults
 from dkv._cluster.local_site import LocalSite
@@ -165,6 +165,28 @@ class Cluster(Faults, Closing, display.Tabular):
         else:
             self._site = LocalSite(setup, nodes, replication, directory, port)
         self._open(directory, keep)
+
+    @classmethod
+    def attach(
+        cls, directory: str | os.PathLike[str], *, ssh_config: str | os.PathLike[str] | None = None
+    ) -> "Cluster":
+        """Attaches to the cluster that `dkv deploy` or `machines` has set up in `directory`.
+
+        Unlike `Cluster(directory=...)`, it never creates a cluster and starts no node. The nodes
+        keep running after `close`. Raises `PreconditionError` if there is no such cluster.
+        """
+        found = record.read(directory)
+        if not found.machines:
+            raise PreconditionError(
+                f"{found.directory} belongs to a cluster on this machine, which only the program "
+                "that runs it can manage: start it with `dkv up` or Cluster(directory=...)"
+            )
+        cluster = cls.__new__(cls)
+        cluster._program = node_program.path()
+        wish = Wish(None, None, None, 0, ssh_config, starts=False)
+        cluster._site = Machines(_setup.Setup(), wish, "stay")
+        cluster._open(found.directory, keep=True)
+        return cluster
 
     def _open(self, directory: str | os.PathLike[str] | None, keep: bool) -> None:
         self._processes = cast("dict[str, Runner]", self._site.processes)

@@ -69,6 +69,8 @@ class Wish:
     replication: int | None
     port: int
     ssh_config: Directory | None
+    starts: bool = True
+    """Whether opening the directory may start nodes."""
 
 
 class Machines(Site[Remote]):
@@ -109,6 +111,10 @@ class Machines(Site[Remote]):
             if former and former["machines"]["phase"] == "copying" and self._wish.machines:
                 self._begin_again(former)
                 former = None
+            if not self._wish.starts and (not former or former["machines"]["phase"] != "ready"):
+                raise PreconditionError(
+                    f"the deployment in {self.directory} is unfinished: run `dkv deploy` again"
+                )
             named = self.setup.named()
             changed = self._attach(former) if former else self._found()
             self._check_configuration()
@@ -236,7 +242,7 @@ class Machines(Site[Remote]):
         if silent := [str(self.processes[id]) for id in ids if states[id] == "unreachable"]:
             warn(f"ssh does not reach {', '.join(silent)}")
         is_down = not {"running", "paused"} & {*states.values()}
-        wanted = self._wish.machines or is_down
+        wanted = self._wish.starts and (self._wish.machines or is_down)
         return [self.processes[id] for id in ids if wanted and states[id] == "ended"]
 
     def start(self, processes: Sequence[Remote], program: Path) -> None:

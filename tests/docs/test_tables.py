@@ -146,7 +146,8 @@ def commands(group, before=""):
             yield from commands(command, f"{before}{name} ")
         else:
             options = {word for option in command.params for word in option.opts if "--" in word}
-            yield before + name, options - {"--connect", "--timeout"}
+            shared = {"--connect", "--timeout", "--directory"} if "--connect" in options else set()
+            yield before + name, options - shared
 
 
 def test_commands_of_the_shell_and_their_options():
