@@ -1,6 +1,7 @@
 """`dkv files`: prints or installs the files for systemd, man, HAProxy and protoc.
 
-setup.py copies them into the package, from node/ and proto/.
+setup.py copies them into the package, from node/ and proto/. The command also prints the texts of
+library_settings.py.
 """
 
 import re
@@ -10,6 +11,9 @@ import click
 
 import dkv
 from dkv import errors, node_program
+from dkv._client.addresses import REDIS_USER
+from dkv._commands import connected, connection_options, database_option
+from dkv.cli.library_settings import LIBRARIES, access_of, haproxy
 
 FILES = Path(dkv.__file__).with_name("files")
 PLACES = {
@@ -71,11 +75,28 @@ def install(name: str, prefix: Path) -> Path:
     type=click.Path(file_okay=False, path_type=Path),
     help="Write the files below this directory, such as /usr/local.",
 )
-def files_command(wanted: tuple[str, ...], prefix: Path | None) -> None:
-    """Print or install the files for systemd, man, HAProxy and protoc.
+@click.option(
+    "--user", metavar="NAME", help="The application's user. [default: the login of this command]"
+)
+@click.option("--certs", metavar="DIR", help="Where the application's machine has the TLS files.")
+@database_option("The application's database. [default: that in the URL of the cluster, or 0]")
+@connection_options
+def files_command(
+    wanted: tuple[str, ...],
+    prefix: Path | None,
+    user: str | None,
+    certs: str | None,
+    database: int | None,
+    connect: str | None,
+    timeout: float,
+) -> None:
+    """Print a library's failover settings, or the files for systemd, man, HAProxy and protoc.
 
-    Lists their names, or prints the file NAME. With --install, it writes the named files or all of
-    them, and replaces earlier ones:
+    For celery, sidekiq, bullmq, rq or django, it prints settings with the addresses of a running
+    cluster. They contain no password: the application reads it from DKV_PASSWORD.
+
+    Otherwise it lists the names of the files, or prints the file NAME. With --install, it writes
+    the named files or all of them, and replaces earlier ones:
 
     \b
     PREFIX/lib/systemd/system/dkv-node.service
@@ -84,12 +105,30 @@ def files_command(wanted: tuple[str, ...], prefix: Path | None) -> None:
     PREFIX/share/dkv/proto/*.proto
 
     The unit starts the dkv-node of this installation. Its first lines say what else it needs.
-    haproxy.cfg gives Redis clients one address for all nodes; write your nodes into a copy.
+    haproxy.cfg gives Redis clients one address for all nodes. With --directory or --connect, it is
+    printed with the nodes and the TLS setting of that cluster.
     """
+    if LIBRARIES.keys() & wanted:
+        if prefix is not None or len(wanted) > 1:
+            raise click.UsageError("Name one library, without --install.")
+        with connected(connect, timeout, database) as client:
+            click.echo(LIBRARIES[wanted[0]](access_of(client, user, certs)), nl=False)
+        return
+    if wanted == ("haproxy.cfg",) and connect and prefix is None:
+        with connected(connect, timeout) as client:
+            access = access_of(client, REDIS_USER, certs)  # its programs log in by themselves
+            click.echo(haproxy(content(wanted[0]).decode(), client.ring, access), nl=False)
+        return
+    if (user, certs, database) != (None, None, None):
+        raise click.UsageError(
+            f"--user, --certs and --database need one of {', '.join(LIBRARIES)}."
+        )
     known = names()
     for name in wanted:
         if name not in known:
-            raise errors.InvalidArgumentError(f"there is no file {name!r}, only {', '.join(known)}")
+            raise errors.InvalidArgumentError(
+                f"there is no file {name!r}, only {', '.join([*known, *LIBRARIES])}"
+            )
     if prefix is not None:
         for name in wanted or known:
             click.echo(install(name, prefix))

@@ -33,7 +33,7 @@ LANGUAGES = {
     "docs/monitoring.md": {"sh", "yaml", "console", "text", "python"},
     "docs/operations.md": {"sh"},
     "docs/python.md": {"python"},
-    "docs/queues.md": {"python"},
+    "docs/queues.md": {"sh", "python"},  # sh: tests/redis/test_library_settings.py
     "docs/recovery.md": {"sh", "text"},
     "docs/redis.md": {"sh", "python"},  # Python: tests/redis/test_redis.py
     "docs/replacing-redis.md": {"sh"},  # test_replacing_redis.py

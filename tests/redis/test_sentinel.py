@@ -1,11 +1,11 @@
 """Every node answers as a Sentinel, so clients outlast the loss of their node.
 
-test_node_js.py and tests/foreign/test_go.py check the same for ioredis, node-redis and go-redis.
+test_node_js.py and tests/foreign/test_go.py check the same for ioredis, node-redis and go-redis,
+and test_library_settings.py for job queues and Django.
 """
 
 import contextlib
 import os
-import re
 import signal
 import socket
 import sys
@@ -22,7 +22,6 @@ from redis.backoff import NoBackoff
 from redis.retry import Retry
 
 import dkv
-import support
 
 
 def ask(client, *words):
@@ -324,76 +323,11 @@ while True:
     time.sleep(0.05)
 """
 
-# The worker has a thread that sends jobs. A job counts only if it was sent after the previous turn,
-# so both must go on. The backlog is bounded, because a busy machine might never work it off.
-MANUAL = (support.ROOT / "docs/queues.md").read_text()
-SETTINGS = re.search(r"^broker_url = .*?^}\n", MANUAL, re.DOTALL | re.MULTILINE)[0]
-WORKER = """
-import sys, threading, time, celery, redis.sentinel
-
-app = celery.Celery(broker=broker_url)
-app.conf.broker_transport_options = broker_transport_options
-counter = redis.Redis.from_url(f"redis://{sys.argv[-1]}")
-counted = 0
-
-@app.task(name="count")
-def count(sent):
-    global counted
-    if sent > counted:
-        counter.incr("turns")
-        counted = time.time()
-
-def produce():
-    while True:
-        try:
-            if counter.llen("celery") < 10:
-                count.delay(time.time())
-        except Exception as error:
-            print(repr(error), file=sys.stderr)
-        time.sleep(0.1)
-
-threading.Thread(target=produce, daemon=True).start()
-app.worker_main(["--quiet", "worker", "--pool", "solo", "--without-heartbeat"])
-"""
-
-MASTER_FIRST = """
-import sys
-
-broker_url = ";".join(f"sentinel://{address}" for address in sys.argv[1:])
-"""
-CELERY = SETTINGS + MASTER_FIRST + WORKER
-
-# The manual's 10.0.0.1 is n1, and so on. Each search for the master logs whom it asks first.
-ORDER_OF_THE_MANUAL = r"""
-import re, sys, redis.sentinel
-
-broker_url = re.sub(r"10\.0\.0\.(\d):8001", lambda found: sys.argv[int(found[1])], broker_url)
-discover = redis.sentinel.Sentinel.discover_master
-
-def discover_and_log(self, name):
-    address = "{host}:{port}".format_map(self.sentinels[0].connection_pool.connection_kwargs)
-    print(f"asks n{sys.argv.index(address)} first", file=sys.__stderr__, flush=True)
-    return discover(self, name)
-
-redis.sentinel.Sentinel.discover_master = discover_and_log
-"""
-
 
 @pytest.mark.long
 @pytest.mark.parametrize("fault", failover.FAULTS)
-@pytest.mark.parametrize("source", [REDIS_PY, CELERY], ids=["redis-py", "celery"])
-def test_a_python_library_goes_on(tmp_path, source, fault):
-    failover.check(tmp_path, fault, [sys.executable, "-c", source])
-
-
-@pytest.mark.long
-@pytest.mark.parametrize("fault", failover.FAULTS)
-def test_celery_goes_on_without_asking_the_lost_master_for_the_next_one(tmp_path, fault):
-    """Each such question would cost a timeout, and a worker asks for each of its connections."""
-    failover.check(tmp_path, fault, [sys.executable, "-c", SETTINGS + ORDER_OF_THE_MANUAL + WORKER])
-    asked = set(re.findall(r"asks (n\d) first", (tmp_path / "client.log").read_text()))
-    assert asked
-    assert "n1" not in asked
+def test_redis_py_goes_on(tmp_path, fault):
+    failover.check(tmp_path, fault, [sys.executable, "-c", REDIS_PY])
 
 
 @pytest.mark.release

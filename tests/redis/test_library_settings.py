@@ -1,0 +1,190 @@
+"""With the text of `dkv files LIBRARY`, the real library outlasts the loss of its node.
+
+The programs in applications/ keep sending jobs, each of which appends the time at which it was sent
+to the file `turns`. `pytest -rP` shows how long they needed to go on.
+"""
+
+import contextlib
+import itertools
+import os
+import re
+import shutil
+import signal
+import subprocess
+import sys
+import time
+from pathlib import Path
+
+import pytest
+import real_haproxy
+import redis
+import task_queues
+from click.testing import CliRunner
+from failover import FAULTS
+from processes import PATIENCE_S, free_ports, wait_until
+
+import dkv
+from dkv import cli
+from dkv.cli import library_settings
+
+PASSWORD = "a;b@c/d %41'\"#"
+RIGHTS = {"read": [""], "write": [""], "databases": [2], "scripts": True}
+USERS = {"shop": {"password": PASSWORD, **RIGHTS}}
+SECURITY = {
+    "open": {},
+    "certificate": {"tls": True, "standalone": True},
+    "password": {"tls": True, "standalone": True, "users": USERS},
+}
+APPLICATIONS = {
+    "celery": ("celeryconfig.py", [sys.executable, "celery_app.py"]),
+    "rq": ("rq_settings.py", [sys.executable, "rq_app.py"]),
+    "django": ("settings.py", [sys.executable, "django_app.py"]),
+    "sidekiq": ("initializer.rb", ["sidekiq", "-c", "1", "-r", "./sidekiq_app.rb"]),
+    "bullmq": ("connection.cjs", ["node", "bullmq_app.js"]),
+}
+IN_CI = {("celery", "open", "pause"), *((one, "password", "kill") for one in APPLICATIONS)}
+
+
+def files(cluster, *words):
+    with cluster.client() as client:
+        certs = client._files[2] and str(Path(client._files[2]).parent)
+    words = ["files", *words, "--connect", cluster.address("n1"), f"--timeout={PATIENCE_S}"]
+    return CliRunner().invoke(cli.main, words, env={"DKV_TLS": certs})
+
+
+@contextlib.contextmanager
+def running(command, directory):
+    shutil.copytree(Path(__file__).with_name("applications"), directory, dirs_exist_ok=True)
+    variables = {"DKV_PASSWORD": PASSWORD, "NODE_PATH": task_queues.NODE_JS / "node_modules"}
+    options = {"cwd": directory, "env": os.environ | variables, "start_new_session": True}
+    with (
+        (directory / "log").open("w") as log,
+        subprocess.Popen(command, stdout=log, stderr=log, **options) as process,
+    ):
+        try:
+            yield process
+        finally:
+            with contextlib.suppress(ProcessLookupError):
+                os.killpg(process.pid, signal.SIGKILL)
+
+
+def fail_over(directory, library, security, fault, edit=str, watched="turns"):
+    """Returns the application's log, and the address of the master that has failed."""
+    assert task_queues.prepare({"sidekiq": "Sidekiq", "bullmq": "BullMQ"}.get(library))
+    name, command = APPLICATIONS[library]
+    log = directory / "log"
+
+    def wait_for_new_jobs():
+        began = time.time()
+
+        def have_run():
+            assert process.poll() is None, log.read_text()
+            return (
+                sum(float(sent) > began for sent in (directory / watched).read_text().split()) > 3
+            )
+
+        wait_until(have_run, log.read_text, 2 * PATIENCE_S)
+        return time.time() - began
+
+    with dkv.Cluster(3, directory=directory / "it's #{odd} é", **SECURITY[security]) as cluster:
+        done = files(cluster, library, "--database=2", *["--user=shop"] * (security == "password"))
+        assert done.exit_code == 0, done.output
+        (directory / name).write_text(edit(done.stdout), encoding="utf-8")
+        for file in ("turns", watched):
+            (directory / file).touch()
+        with running(command, directory) as process:
+            wait_for_new_jobs()
+            status = cluster.status()["n1"]
+            assert status.databases == (2,) and status.redis_clients
+            getattr(cluster, fault)("n1")
+            print(f"{library}, {security}, {fault}: goes on after {wait_for_new_jobs():.1f} s")
+        assert PASSWORD[:7] not in done.output + log.read_text()
+        return log.read_text(), cluster.plain_address("n1")
+
+
+@pytest.mark.parametrize(
+    ("library", "security", "fault"),
+    [
+        pytest.param(*case, marks=pytest.mark.long if case in IN_CI else pytest.mark.release)
+        for case in itertools.product(APPLICATIONS, SECURITY, FAULTS)
+    ],
+)
+def test_a_library_goes_on(tmp_path, library, security, fault):
+    log, master = fail_over(tmp_path, library, security, fault)
+    if library == "celery":  # each question to the lost master would cost a timeout
+        asked = set(re.findall(r"asks (\S+) first", log))
+        assert asked and master not in asked
+
+
+@pytest.mark.release
+@pytest.mark.parametrize("fault", FAULTS)
+def test_celery_goes_on_with_results(tmp_path, fault):
+    def uncomment(text):
+        return text.replace("# result_backend =", "result_backend =")
+
+    fail_over(tmp_path, "celery", "password", fault, uncomment, "results")
+
+
+@pytest.mark.release
+@pytest.mark.parametrize("fault", FAULTS)
+def test_celery_goes_on_with_the_master_first(tmp_path, fault):
+    fail_over(
+        tmp_path, "celery", "open", fault, lambda text: text.replace("_urls)", "_urls[::-1])")
+    )
+
+
+def test_the_settings_name_all_nodes_with_the_master_last(cluster3):
+    settings = {}
+    exec(files(cluster3, "celery").stdout, settings)
+    urls = [f"sentinel://{cluster3.plain_address(node)}/0" for node in ("n3", "n2", "n1")]
+    assert settings["broker_url"] == ";".join(urls)
+
+
+def test_a_large_cluster_gives_a_few_addresses_on_different_hosts():
+    members = [dkv.Member(f"n{i}", host=f"h{i // 6}", plain=f"[::1]:{8000 + i}") for i in range(8)]
+    chosen = library_settings.sentinels(dkv.Ring(members))
+    assert len(chosen) == 5 and chosen[-2:] == ["[::1]:8006", "[::1]:8000"]
+    with pytest.raises(dkv.PreconditionError, match="client port"):
+        library_settings.sentinels(dkv.Ring(3))
+
+
+def test_certificates_can_be_elsewhere_and_a_user_needs_only_the_authority():
+    with dkv.Cluster(1, tls=True) as cluster:
+        for library in APPLICATIONS:
+            assert '"/etc/shop/client.key"' in files(cluster, library, "--certs=/etc/shop").stdout
+            text = files(cluster, library, "--certs=/etc/shop", "--user=shop").stdout
+            assert '"/etc/shop/authority.pem"' in text and "client.key" not in text
+
+
+@pytest.mark.slow
+def test_a_client_port_without_tls_needs_a_user(monkeypatch):
+    with dkv.Cluster(1, tls=True, users=USERS, listen={"plain_tls": False}) as cluster:
+        assert "add --user NAME" in files(cluster, "rq").output
+        text, settings = files(cluster, "rq", "--user=shop", "--database=2").stdout, {}
+        monkeypatch.setenv("DKV_PASSWORD", PASSWORD)
+        exec(text.replace("0.5", str(PATIENCE_S)), settings)
+        with settings["connection"] as client:
+            assert client.set("key", "value")
+
+
+@pytest.mark.long
+@real_haproxy.needed
+def test_haproxy_gets_the_nodes_and_passes_logins_on(tmp_path):
+    def writes():
+        login = {"username": "shop", "password": PASSWORD, "db": 2}
+        with contextlib.suppress(redis.RedisError), redis.Redis("127.0.0.1", port, **login) as one:
+            return one.set("key", "value")
+
+    options = {"directory": tmp_path / "it's #1", **SECURITY["password"]}
+    with dkv.Cluster(3, **options) as cluster, free_ports(1) as (port,):
+        text = files(cluster, "haproxy.cfg").stdout
+        (tmp_path / "haproxy.cfg").write_text(text.replace(":6380\n", f":{port}\n"))
+        with real_haproxy.running(tmp_path, port, "-f", "haproxy.cfg"):
+            wait_until(writes, "a node answers")
+            cluster.kill("n1")
+            wait_until(writes, "another node answers")
+
+
+@pytest.mark.parametrize("words", ["celery rq", "celery --install=x", "haproxy.cfg --user=shop"])
+def test_options_that_do_not_fit_are_refused(words):
+    assert CliRunner().invoke(cli.main, ["files", *words.split()]).exit_code == 2
