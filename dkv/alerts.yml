@@ -84,6 +84,16 @@ groups:
           summary: "{{ $labels.node }} has found damaged records"
           description: It fetches them from other replicas. Check the disk.
 
+      # ---- backups ----
+      - alert: DkvBackupLate
+        # A node that is cut off misses reports, so all nodes that know of a backup must agree.
+        expr: min by (cluster) (dkv_backup_late and dkv_backup_age_seconds > 0) == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "A backup of {{ $labels.cluster }} lags, or has died"
+          description: dkv doctor names the archive. Read the log of its backup process.
+
       # ---- refused requests ----
       - alert: DkvRequestsRefused
         expr: |

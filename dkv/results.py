@@ -182,6 +182,11 @@ class NodeStatus(display.Tabular, Mapping[str, Any]):
         disk_hangs: bool
         caught_up: bool
         ready: bool
+        backup_age_ms: int
+        backup_late: bool
+        insecure: bool
+        users_checksum: int
+        sync_interval_ms: int
         unreachable: int
         redis_clients: int
         sessions: int
@@ -235,6 +240,7 @@ class NodeStatus(display.Tabular, Mapping[str, Any]):
         doubts_repeated: int
         request_duration_us: tuple[Durations, ...]
         records: int
+        internal_records: int
         tombstones: int
         forgotten_ms: int
         deletions_delay_ms: int

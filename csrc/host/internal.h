@@ -139,6 +139,7 @@ typedef enum dkv_action {
     DKV_ACTION_IMPORT_RECEIPTS,
     DKV_ACTION_READ_SETTINGS,
     DKV_ACTION_CHANGE_SETTINGS,
+    DKV_ACTION_REPORT_BACKUP,
     DKV_ACTION_CHANGE_LIBRARIES,
     DKV_ACTION_DECLARE_CACHE,
     DKV_ACTION_CLEAR,
@@ -283,6 +284,8 @@ struct dkv_host {
     dkv_rpc_server *server;
     struct dkv_etcd *etcd; /* NULL: the members vote on cluster maps */
     dkv_tls *tls;          /* NULL: connections are not encrypted */
+    bool is_insecure;      /* other machines can connect without TLS */
+    uint32_t interval_ms;  /* between syncs; 0 unless the durability is INTERVAL */
     uint64_t users_sum;    /* of dkv_users_sum */
     dkv_logins *logins;    /* NULL: there are no users; every client may do everything */
     int64_t refused_ns;    /* when links.c last logged that a node refuses this one; 0: never */

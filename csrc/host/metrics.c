@@ -46,6 +46,16 @@ const dkv_metric dkv_metrics[] = {
      OF(node.caught_up)},
     {"ready", DKV_METRIC_STATE, "", "ready for the next step of a change of the cluster",
      OF(node.is_ready)},
+    {"backup_age_ms", DKV_METRIC_GAUGE, "ms",
+     "age of the latest moment that a continuous backup can restore; 0: there is no backup",
+     OF(backup_age_ms)},
+    {"backup_late", DKV_METRIC_STATE, "", "a continuous backup lags, or has died", OF(backup_late)},
+    {"insecure", DKV_METRIC_STATE, "", "other machines can connect without TLS or a password",
+     OF(insecure)},
+    {"users_checksum", DKV_METRIC_GAUGE, "", "equal at nodes with the same users; 0: it has none",
+     OF(users_checksum)},
+    {"sync_interval_ms", DKV_METRIC_GAUGE, "ms",
+     "its setting durability.interval; 0: it has another durability", OF(sync_interval_ms)},
     {"unreachable", DKV_METRIC_GAUGE, "nodes", "other nodes to which it cannot connect",
      OF(unreachable)},
     {"redis_clients", DKV_METRIC_GAUGE, "connections", "connections to the port for Redis clients",
@@ -163,6 +173,8 @@ const dkv_metric dkv_metrics[] = {
 
     {"records", DKV_METRIC_GAUGE, "records", "records in the store, with those of deleted keys",
      OF(node.store.records)},
+    {"internal_records", DKV_METRIC_GAUGE, "records",
+     "records that are no keys of clients, such as the cluster's settings", OF(internal_records)},
     {"tombstones", DKV_METRIC_GAUGE, "records", "records of deleted keys",
      OF(node.store.tombstones)},
     {"forgotten_ms", DKV_METRIC_GAUGE, "ms",
@@ -270,6 +282,14 @@ static dkv_cache_status sum_of_caches(const dkv_node *node) {
     return sum;
 }
 
+static void look_at_backup(const dkv_host *host, dkv_metric_facts *out) {
+    const dkv_cluster_settings *settings = &dkv_node_settings(host->node)->values;
+    if (!settings->backup_due_ms) return;
+    uint64_t now_ms = dkv_node_time(host->node, host->now_ns, host->wall_ms);
+    out->backup_age_ms = now_ms > settings->backup_ms ? now_ms - settings->backup_ms : 1;
+    out->backup_late = now_ms > settings->backup_due_ms;
+}
+
 void dkv_metrics_look(const dkv_host *host, dkv_metric_facts *out) {
     const dkv_cluster_map *map = dkv_node_map(host->node);
     dkv_stats_tally total = dkv_stats_total(&host->stats);
@@ -278,6 +298,10 @@ void dkv_metrics_look(const dkv_host *host, dkv_metric_facts *out) {
         .opening_ms = host->opening_ms,
         .uptime_ms = (uint64_t)(host->now_ns - host->started_ns) / 1000000,
         .cpu_ms = cpu_ms(),
+        .insecure = host->is_insecure,
+        .users_checksum = host->users_sum ? (uint32_t)host->users_sum | 1u : 0,
+        .sync_interval_ms = host->interval_ms,
+        .internal_records = dkv_store_values(dkv_node_store(host->node), DKV_DATABASE_RESERVED),
         .redis_clients = host->plain_connections,
         .redis_batches = host->plain_batches,
         .disk_hangs = dkv_host_disk_hangs(host),
@@ -296,6 +320,7 @@ void dkv_metrics_look(const dkv_host *host, dkv_metric_facts *out) {
     if (host->redis) out->sleepers = host->redis->sleepers;
     if (host->redis) out->tracking = host->redis->tracking;
     dkv_node_status_get(host->node, &out->node);
+    look_at_backup(host, out);
     out->caches = sum_of_caches(host->node);
     out->round_age_ms = age_ms(host, out->node.heal.round_ns);
     DKV_EACH_MEMBER(i, map) out->unreachable += dkv_node_reach(host->node, i) == DKV_REACH_DOWN;

@@ -25,6 +25,12 @@ typedef struct dkv_metric_facts {
     uint64_t opening_ms;
     uint64_t cpu_ms;
     uint64_t round_age_ms;
+    uint64_t backup_age_ms;
+    bool backup_late;
+    bool insecure;
+    uint32_t users_checksum;
+    uint32_t sync_interval_ms;
+    uint64_t internal_records;
     uint64_t redis_batches;
     uint64_t refused[DKV_CAUSES];
     bool disk_hangs;

@@ -264,8 +264,10 @@ static void request_transaction(dkv_host *host, dkv_running *running, const dkv_
 /* An admin may read the libraries for an export, even without the right to run scripts. */
 static dkv_action action_on_cluster(const dkv_caller *caller, const dkv_request *request,
                                     bool writes) {
-    if (dkv_is_settings_key(request->database, request->key))
+    if (dkv_is_settings_key(request->database, request->key)) {
+        if (dkv_settings_is_backup_report(request->commands)) return DKV_ACTION_REPORT_BACKUP;
         return writes ? DKV_ACTION_CHANGE_SETTINGS : DKV_ACTION_READ_SETTINGS;
+    }
     if (writes) return DKV_ACTION_CHANGE_LIBRARIES;
     dkv_slice list = request->commands;
     bool only_measures =

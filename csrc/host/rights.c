@@ -40,6 +40,7 @@ static const struct {
                                     "import receipts: that needs an admin who may write all keys"},
     [DKV_ACTION_READ_SETTINGS] = {LOGIN, "read the cluster's settings"},
     [DKV_ACTION_CHANGE_SETTINGS] = {ADMIN, "change the cluster's settings"},
+    [DKV_ACTION_REPORT_BACKUP] = {ADMIN | QUIET, "report a backup: that needs an admin"},
     [DKV_ACTION_CHANGE_LIBRARIES] = {ADMIN, "change the libraries of functions"},
     [DKV_ACTION_DECLARE_CACHE] = {READ | WRITE | ADMIN | QUIET,
                                   "declare a cache: that needs an admin who may delete all keys"},

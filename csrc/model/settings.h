@@ -6,6 +6,7 @@
  *
  *     HGETALL settings                     for every user
  *     HMSET settings field value ...       for admins
+ *     HDEL settings backup:URL             for admins
  *     STRLEN libraries                     for every user, so that an export knows what it lacks
  *     GET libraries                        for admins, and users who may run scripts
  *     DKV.FUNCTION libraries ...           for admins; see value/functions.h
@@ -13,7 +14,10 @@
  * Its node refuses everything else (node/settings.h). The fields of the settings are:
  *
  *     notify-keyspace-events      the letters of the classes of events that are on
- *     cache-0 ... cache-15        the budget of the database in bytes; 0: it is no cache */
+ *     cache-0 ... cache-15        the budget of the database in bytes; 0: it is no cache
+ *     backup:URL                  "TIME DUE KIND", with times in ms since 1970. KIND is "moment" if
+ *                                 that archive can restore TIME, or "start" if its first copy began
+ *                                 then. The backup is late if no other value has come by DUE */
 #ifndef DKV_MODEL_SETTINGS_H
 #define DKV_MODEL_SETTINGS_H
 
@@ -26,6 +30,7 @@
 
 #define DKV_SETTING_EVENTS "notify-keyspace-events"
 #define DKV_SETTING_CACHE "cache-"
+#define DKV_SETTING_BACKUP "backup:"
 
 /* A copy of such a key is *fresh* for so long from the start of its read. A change is confirmed
  * when no earlier copy is fresh, even if the clocks run at somewhat different speeds. */
@@ -36,6 +41,7 @@
 typedef struct dkv_cluster_settings {
     dkv_classes classes; /* of notifications */
     uint64_t budget_bytes[DKV_DATABASES];
+    uint64_t backup_ms, backup_due_ms; /* of the backup that is due first; 0: there is none */
 } dkv_cluster_settings;
 
 static inline bool dkv_is_settings_key(uint8_t database, dkv_slice key) {
@@ -47,6 +53,11 @@ static inline bool dkv_is_cluster_key(uint8_t database, dkv_slice key) {
            (dkv_slice_eq(key, dkv_slice_of(DKV_SETTINGS_KEY)) ||
             dkv_slice_eq(key, dkv_slice_of(DKV_LIBRARIES_KEY)));
 }
+
+bool dkv_settings_names_backup(dkv_slice field);
+
+/* Whether a request's commands only set the field of one backup, as happens every few seconds. */
+bool dkv_settings_is_backup_report(dkv_slice commands);
 
 /* Changes one field. Returns NULL, or why the field or its value is invalid. */
 const char *dkv_settings_set(dkv_cluster_settings *settings, dkv_slice field, dkv_slice value);

@@ -13,8 +13,9 @@
 #include "value/request.h"
 
 #define READ_TIMEOUT_MS 3000u
-#define TRIES_MAX 10u        /* of a read for which nobody asks again */
-#define LONG_PAUSE_MS 30000u /* rule 1: the pause is one to two times this */
+#define TRIES_MAX 10u          /* of a read for which nobody asks again */
+#define LONG_PAUSE_MS 30000u   /* rule 1: the pause is one to two times this */
+#define BACKUP_PAUSE_MS 30000u /* rule 6 */
 #define NUDGE_KEY "nudge"
 #define NUDGE_MS 50u /* between two looks at the members whose links are not open yet */
 
@@ -88,7 +89,7 @@ int dkv_settings_new(dkv_replica *replica) {
     replica->settings_reader = malloc(sizeof(reader));
     if (!replica->settings_reader) return DKV_ERR_NO_MEMORY;
     *replica->settings_reader = (reader){.callee.reply = got_settings};
-    for (uint8_t i = 0; i < DKV_DATABASES; i++) {
+    for (uint8_t i = 0; i <= DKV_DATABASE_RESERVED; i++) {
         if (dkv_store_values(replica->options.store, i)) dkv_settings_want(&replica->settings);
     }
     return DKV_OK;
@@ -109,10 +110,12 @@ static void ignore_stored(dkv_replica *replica, const dkv_moment *at, reader *r)
 int64_t dkv_settings_next_timer(const dkv_replica *replica) {
     const reader *r = replica->settings_reader;
     if (r->phase == HAS_READ) return 0;
-    if (!replica->settings.is_wanted && !replica->settings.has_stored) return INT64_MAX;
+    bool is_asked = replica->settings.is_wanted || replica->settings.has_stored;
+    if (!is_asked && !replica->settings.values.backup_due_ms) return INT64_MAX;
     if (r->phase == READS || replica->is_stopping || !replica->ready ||
         !dkv_has(replica->options.features->level, DKV_FEATURE_SETTINGS))
         return INT64_MAX;
+    if (!is_asked) return r->begun_ns + dkv_ns_of_ms(BACKUP_PAUSE_MS);
     return replica->settings.is_urgent && !r->n_failures ? 0 : r->next_ns;
 }
 
@@ -146,6 +149,7 @@ typedef struct change {
     dkv_callee callee;
     reply_to to;
     bool nudges;
+    bool is_report; /* of a backup: rule 6 */
     dkv_map nudged; /* by the number of the member */
     int64_t confirms_ns;
     dkv_buf answers;
@@ -190,7 +194,7 @@ static void change_due(dkv_replica *replica, const dkv_moment *at, task *t) {
     }
     dkv_reply reply = {
         .outcome = DKV_OUTCOME_APPLIED, .has_answers = true, .answers = dkv_buf_slice(&c->answers)};
-    dkv_replica_reply(replica, at, c->to, DKV_OP_COMMAND, &reply);
+    if (!c->is_report) dkv_replica_reply(replica, at, c->to, DKV_OP_COMMAND, &reply);
     change_del(replica, t);
 }
 
@@ -208,6 +212,7 @@ static void changed(dkv_replica *replica, const dkv_moment *at, dkv_callee *call
         change_del(replica, &c->task);
         return;
     }
+    if (c->is_report) dkv_replica_reply(replica, at, c->to, DKV_OP_COMMAND, reply);
     c->confirms_ns = at->now_ns + dkv_ns_of_ms(DKV_PLANTED(CONFIRM_EARLY) ? 0 : DKV_CONFIRM_MS);
     dkv_replica_task_wake(replica, &c->task, at->now_ns);
 }
@@ -231,6 +236,9 @@ static const char *why_no_command_of_settings(dkv_args args) {
     dkv_cluster_settings trial = {0};
     const char *why = NULL;
     if (dkv_slice_is_word(args.at[0], "hgetall")) return NULL;
+    if (dkv_slice_is_word(args.at[0], "hdel") && args.n == 3 &&
+        dkv_settings_names_backup(args.at[2]))
+        return NULL;
     if (!dkv_slice_is_word(args.at[0], "hmset")) return DKV_NO_SUCH_DATABASE;
     for (size_t i = 2; !why && i + 1 < args.n; i += 2)
         why = dkv_settings_set(&trial, args.at[i], args.at[i + 1]);
@@ -270,6 +278,7 @@ bool dkv_settings_admit(dkv_replica *replica, const dkv_moment *at, reply_to *to
     asked->paid = DKV_PAID_ANY;
     change *c = change_new(replica, *to, dkv_is_settings_key(asked->database, asked->key));
     if (c) {
+        c->is_report = dkv_settings_is_backup_report(asked->commands);
         to->callee = &c->callee;
         return true;
     }

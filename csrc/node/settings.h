@@ -12,7 +12,10 @@
  * 4. Its answer waits for DKV_CONFIRM_MS, until no earlier copy is fresh.
  * 5. Meanwhile, the node *nudges* all members that it can reach, so that idle ones read the new
  *    settings too: they may have keys to evict, or keys that will expire. A nudge is a FETCH of a
- *    key that never exists. A member that misses it learns of the change by rule 1. */
+ *    key that never exists. A member that misses it learns of the change by rule 1.
+ * 6. Only metrics depend on the report of a backup, so its answer does not wait. While a node knows
+ *    of a backup, it also reads twice a minute. Otherwise an idle node that has missed the end of
+ *    that backup would call it late for ever. */
 #ifndef DKV_NODE_SETTINGS_H
 #define DKV_NODE_SETTINGS_H
 

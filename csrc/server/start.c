@@ -64,9 +64,12 @@ static int refuse(char *why, int err, const char *what, const char *about) {
     return err;
 }
 
+static bool is_safe(const dkv_host_options *options, const char *address) {
+    return options->tls.certificate || dkv_address_is_loopback(address);
+}
+
 static int check_address(const dkv_host_options *options, const char *address, char *why) {
-    bool is_safe = options->tls.certificate || dkv_address_is_loopback(address);
-    if (is_safe || options->insecure) return DKV_OK;
+    if (is_safe(options, address) || options->insecure) return DKV_OK;
     snprintf(why, DKV_DETAIL_MAX,
              "%.140s: not a loopback address; connections are neither encrypted nor authenticated, "
              "so anyone who can connect can read and write all data: use `tls`, or set --insecure "
@@ -450,6 +453,17 @@ static int open_disk(dkv_host *host, const dkv_host_options *options, char *why)
     return err ? refuse(why, err, "out of memory", options->id) : DKV_OK;
 }
 
+static void keep_options(dkv_host *host, const dkv_host_options *options,
+                         const dkv_host_addresses *bound) {
+    host->log = options->log;
+    host->log_user = options->log_user;
+    host->requests_max = limit_or(options->limits.requests, DKV_REQUESTS_MAX);
+    host->request_bytes_max = limit_or(options->limits.request_bytes, REQUEST_BYTES_MAX);
+    host->is_insecure =
+        !is_safe(options, bound->grpc) || (bound->plain[0] && !is_safe(options, bound->plain));
+    if (options->durability == DKV_DURABILITY_INTERVAL) host->interval_ms = options->interval_ms;
+}
+
 int dkv_host_new(const dkv_host_options *options, dkv_host **out, char *why) {
     dkv_host_addresses addresses;
     const char *listen = addresses.grpc, *plain = addresses.plain;
@@ -461,12 +475,9 @@ int dkv_host_new(const dkv_host_options *options, dkv_host **out, char *why) {
     dkv_host *host = calloc(1, sizeof *host);
     if (!host) return refuse(why, DKV_ERR_NO_MEMORY, "out of memory", options->id);
     dkv_lock_init(&host->lock);
-    host->log = options->log;
-    host->log_user = options->log_user;
+    keep_options(host, options, &addresses);
     host->effects = dkv_host_effects(host);
     dkv_counting_init(host);
-    host->requests_max = limit_or(options->limits.requests, DKV_REQUESTS_MAX);
-    host->request_bytes_max = limit_or(options->limits.request_bytes, REQUEST_BYTES_MAX);
     dkv_store_report report;
     err = open_tls(host, options, why);
     if (err) goto fail;

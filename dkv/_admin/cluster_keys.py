@@ -15,6 +15,9 @@ CONFIRM_MS = 1100
 
 TIMEOUT_MAX_MS = 60_000
 
+BACKUP = b"backup:"
+"""Fields that begin like this belong to backup_watch.py."""
+
 
 def _run(client: "Keys", command: list[Any], timeout: Seconds | None, more_ms: int = 0) -> Any:
     timeout_ms = min(client._ms(timeout) + more_ms, TIMEOUT_MAX_MS)
@@ -25,9 +28,13 @@ def _run(client: "Keys", command: list[Any], timeout: Seconds | None, more_ms: i
 
 
 def read_settings(client: "Keys", timeout: Seconds | None = None) -> dict[str, str]:
-    """The fields that were ever set."""
+    """The fields that were ever set, without the reports of backups."""
     fields = _run(client, ["HGETALL", "settings"], timeout)
-    return {name.decode(): value.decode() for name, value in fields.items()}
+    return {
+        name.decode(): value.decode()
+        for name, value in fields.items()
+        if not name.startswith(BACKUP)
+    }
 
 
 def change_settings(

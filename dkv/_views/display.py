@@ -230,7 +230,7 @@ def status_table(answers: Mapping[str, "NodeStatus | None"], title: str = "") ->
         {
             "node": node,
             "state": state_of(answer),
-            "keys": answer and answer.records - answer.tombstones,
+            "keys": answer and keys_of(answer),
             "cannot_reach": answer and unreachable(answer),
             **{name: getattr(answer, name, None) for name in names},
         }
@@ -266,6 +266,11 @@ REGISTRY_TROUBLES = {
 """Completes the sentence "etcd://... ..." for a `NodeStatus.registry_state`."""
 
 
+def keys_of(answer: "NodeStatus") -> int:
+    """The number of clients' keys in a node's store."""
+    return answer.records - answer.tombstones - int(answer.get("internal_records", 0))
+
+
 def state_of(answer: "NodeStatus | None") -> str:
     """The most important facts about a node."""
     from dkv._views.trouble import overloads
@@ -288,7 +293,7 @@ def state_of(answer: "NodeStatus | None") -> str:
 
 def summary(answer: "NodeStatus") -> str:
     """A node's status in one line."""
-    keys, data = number(answer.records - answer.tombstones), size(answer.live_bytes)
+    keys, data = number(keys_of(answer)), size(answer.live_bytes)
     return f"{state_of(answer)}, {keys} keys, {data}, up for {seconds(answer.uptime_ms)}"
 
 

@@ -14,9 +14,10 @@ from rich.table import Table
 
 import dkv
 from dkv import _core, caches, upgrade
+from dkv._admin import backup_watch
 from dkv._commands import connected, connection_options, database_option
 from dkv._views import balance, trouble
-from dkv._views.display import REGISTRY_TROUBLES, state_of
+from dkv._views.display import REGISTRY_TROUBLES, keys_of, state_of
 from dkv.certificate import Certificate
 from dkv.cli.common import EXIT_DIFFERENT, EXIT_NOT_DONE, console, counted
 from dkv.results import NodeStatus, PeerStatus
@@ -79,7 +80,8 @@ def status(as_json: bool, connect: str | None, timeout: float) -> None:
 
     Below the tables, it warns of an index or a disk that is 80 % full. For each cause for which
     nodes have refused requests in the last hour, it shows the latest error. It names the settings
-    for Redis clients in which the nodes differ, and shows how full each cache is.
+    for Redis clients in which the nodes differ, and shows how full each cache is, and how old each
+    continuous backup. `dkv doctor` checks more, and says how to fix what it finds.
 
     \b
     --json prints {"nodes": {"n1": {...}, ...}, "change": ...}. `change` describes the change of the
@@ -101,6 +103,7 @@ def status(as_json: bool, connect: str | None, timeout: float) -> None:
     with connected(connect, timeout) as client:
         change, answers = client._observe(client._ms(timeout))
         has_copies = client.ring.replication > 1
+        backups = [] if as_json else backup_watch.sentences(client, answers)
     if as_json:
         nodes = {node: {"answers": bool(one), **(one or {})} for node, one in answers.items()}
         click.echo(json.dumps({"nodes": nodes, "change": change}, indent=2, default=asdict))
@@ -110,8 +113,8 @@ def status(as_json: bool, connect: str | None, timeout: float) -> None:
         console().print(status_table(answers))
         click.echo()
         console().print(healing_table(answers))
-        for sentence in (*caches._sentences(answers), *trouble.sentences(answers)):
-            click.echo("\n" + fill(sentence, 90))
+        for sentence in (*backups, *caches._sentences(answers), *trouble.sentences(answers)):
+            click.echo("\n" + fill(sentence, 90, break_long_words=False, break_on_hyphens=False))
         for number, line in enumerate(upgrade._describe(answers)):
             click.echo(fill(line, 90) if number else "\n" + fill(line, 90))
         for line in explanations(answers, is_changing=change is not None, has_copies=has_copies):
@@ -135,7 +138,7 @@ def status_table(answers: Mapping[str, NodeStatus | None]) -> Table:
         table.add_row(
             node,
             state_of(answer),
-            f"{answer.records - answer.tombstones:,}",
+            f"{keys_of(answer):,}",
             decimal(answer.live_bytes),
             decimal(answer.log_bytes),
             f"{answer.puts:,}",

@@ -54,8 +54,32 @@ static void a_member_that_has_missed_a_change_learns_it_after_its_pause(void) {
     dkv_world_del(world);
 }
 
+static uint64_t backup_at(uint16_t node) {
+    return dkv_node_settings(dkv_world_node(world, node))->values.backup_ms;
+}
+
+/* Rule 6. */
+static void an_idle_member_that_has_missed_the_report_of_a_backup_learns_it(void) {
+    setup(5, 0, 3);
+    CHECK(dkv_world_run_for(world, 10000 * MS) == DKV_OK);
+    uint16_t absent = 0, via = 0;
+    while (is_replica(absent, DKV_DATABASE_RESERVED, DKV_SETTINGS_KEY)) absent++;
+    while (!is_replica(via, DKV_DATABASE_RESERVED, DKV_SETTINGS_KEY)) via++;
+    CHECK(!await(send_setting(via, DKV_SETTING_BACKUP "a", "1 2 moment")));
+    CHECK(dkv_world_run_for(world, 2000 * MS) == DKV_OK);
+    dkv_world_firewall(world, absent, true);
+    CHECK(!await(send_setting(via, DKV_SETTING_BACKUP "a", "3 4 moment")));
+    CHECK(dkv_world_run_for(world, 10000 * MS) == DKV_OK);
+    dkv_world_firewall(world, absent, false);
+    CHECK(backup_at(via) == 3 && backup_at(absent) == 1);
+    CHECK(dkv_world_run_for(world, 30000 * MS) == DKV_OK);
+    CHECK(backup_at(absent) == 3);
+    dkv_world_del(world);
+}
+
 static const check_test tests[] = {
     CHECK_TEST(a_member_that_has_missed_a_change_learns_it_after_its_pause),
+    CHECK_TEST(an_idle_member_that_has_missed_the_report_of_a_backup_learns_it),
 };
 
 CHECK_MAIN(tests)

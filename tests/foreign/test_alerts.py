@@ -31,6 +31,7 @@ CASES = [
     ({"dkv_index_used_bytes": "0 100+0x69", "dkv_index_full": "0 1+0x69"}, "DkvIndexFull", 0, 9),
     ({"dkv_disk_used_bytes": "79+0x9 80+0x60"}, "DkvDiskFills", 14, 15),
     ({"dkv_disk_used_bytes": "0 100+0x69", "dkv_full": "0 1+0x69"}, "DkvDiskFull", 0, 9),
+    ({"dkv_backup_age_seconds": "9+60x70", "dkv_backup_late": "0 1+0x69"}, "DkvBackupLate", 1, 2),
     ({"dkv_disk_hangs": "0 1+0x69"}, "DkvDiskHangs", 1, 2),
     ({"dkv_damaged_records_total": "0+0x9 1+0x60"}, "DkvDiskDamaged", 9, 10),
     # Damage at a start: in the first sample, and as much as the former process has counted.
