@@ -203,7 +203,10 @@ class Snapshot(Closing):
         """
         if not (item := self._item(key, with_values=True)):
             return self._missing(key, default)
-        record = self._record(self._client, item)
+        return self._content(self._record(self._client, item))
+
+    @staticmethod
+    def _content(record: Record) -> Any:
         if not record.type:
             return record.value
         parts = record.parts or [record.value]

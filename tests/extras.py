@@ -12,13 +12,14 @@ from collections.abc import Iterator
 def requirements(extra: str) -> Iterator[str]:
     for line in importlib.metadata.requires("dkv") or ():
         requirement, _, condition = line.partition("; ")
+        marker, _, condition = condition.rpartition(" and ")
         if condition != f'extra == "{extra}"':
             continue
         if included := re.fullmatch(r"dkv\[(.+)\]", requirement):
             for other in included[1].split(","):
                 yield from requirements(other)
         else:
-            yield requirement
+            yield f"{requirement}; {marker}" if marker else requirement
 
 
 if __name__ == "__main__":

@@ -5,14 +5,11 @@ import functools
 import itertools
 import os
 import re
-import stat
 import sys
-import tempfile
 import time
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from pathlib import Path
-from typing import BinaryIO
 
 import click
 
@@ -21,6 +18,7 @@ from dkv._commands import connection_options, database_option
 from dkv._transfer import _exports, _libraries, _redis_connection, _tables, _to_redis
 from dkv._transfer._exporting import BUSY_S, ClientOf, Export, Report
 from dkv._transfer._exports import Record
+from dkv._transfer._output import output
 from dkv._transfer._rows import shown
 from dkv.cli.common import (
     EXIT_OTHER,
@@ -34,36 +32,6 @@ from dkv.cli.common import (
 RESTARTS = 2
 PAUSE_S = 0.5
 """How often an export to a file begins again because its snapshot has failed, and the pause."""
-
-
-@contextlib.contextmanager
-def _output(path: str) -> Iterator[BinaryIO]:
-    """Writes a new file, which replaces an old one only when it is complete and on disk.
-
-    Values may be secret, so only this user may read it, unless the old file had other rights.
-    """
-    if path == "-":
-        yield sys.stdout.buffer
-        return
-    target = Path(path).resolve()  # a link stays a link
-    if target.exists() and not target.is_file():  # a device or a pipe
-        with target.open("wb") as file:
-            yield file
-        return
-    descriptor, name = tempfile.mkstemp(".part", f"{target.name}.", target.parent)
-    partial = Path(name)
-    try:
-        with os.fdopen(descriptor, "wb") as file:
-            if target.exists():
-                partial.chmod(stat.S_IMODE(target.stat().st_mode))
-            yield file
-            file.flush()
-            os.fsync(file.fileno())
-        partial.replace(target)
-    except BaseException:
-        with contextlib.suppress(OSError):
-            partial.unlink()
-        raise
 
 
 def _can_begin_again(path: str) -> bool:
@@ -116,7 +84,7 @@ class _Backup:
             job = Export(client_of, database, self._failed)
             with contextlib.suppress(_BeginAgainError), contextlib.closing(job):
                 self.has_begun = False
-                with _output(self.file) as out:
+                with output(self.file) as out:
                     job.begin(_say_waiting)
                     self.has_begun = True
                     records = job.records(self.prefix, report)

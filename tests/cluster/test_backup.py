@@ -19,8 +19,8 @@ from dkv._client import encoding
 from dkv._client.encoding import Type
 from dkv._transfer import _exports, _imports, _storing, _tables
 from dkv._transfer._exports import Record
+from dkv._transfer._output import output
 from dkv._transfer._rows import NEW, Reading
-from dkv.cli.exports import _output
 from dkv.cli.imports import BATCH_RECORDS
 
 ITEMS = {b"key %d" % i: b"value %d" % i * 30 for i in range(20_000)} | {
@@ -131,16 +131,16 @@ def test_a_full_sorted_set_is_restored_although_its_command_is_too_long(client3)
 
 def test_two_exports_to_one_file_leave_a_complete_one(tmp_path):
     file = tmp_path / "backup"
-    with _output(str(file)) as first:
+    with output(str(file)) as first:
         first.write(b"first")
-        with _output(str(file)) as second:
+        with output(str(file)) as second:
             second.write(b"2")
         assert file.read_bytes() == b"2" and file.stat().st_mode & 0o777 == 0o600
-    with pytest.raises(OSError, match="full"), _output(str(file)):
+    with pytest.raises(OSError, match="full"), output(str(file)):
         raise OSError("the disk is full")
     assert file.read_bytes() == b"first" and list(tmp_path.iterdir()) == [file]
     file.chmod(0o640)
-    with _output(str(file)):
+    with output(str(file)):
         pass
     assert file.stat().st_mode & 0o777 == 0o640
 
