@@ -456,6 +456,15 @@
     X(LIVE_DECISION)        /* a snapshot settles a lock by a decision from after the cut */       \
     X(PREFER_COMMIT)        /* a snapshot takes any commit that a witness has */                   \
     X(TIME_BY_GUESS)        /* a snapshot gets its time from a clock that nobody has confirmed */  \
+    X(SUM_LATER)            /* the sum of a cut includes entries that came after it */             \
+    X(BACKUP_WIPED)         /* a backup counts a witness that has lost data */                     \
+    X(BACKUP_JOINING)       /* a backup counts a replica that reads do not ask */                  \
+    X(BACKUP_ONE_WITNESS)   /* a backup believes one witness instead of a majority */              \
+    X(BACKUP_NO_DELETION)   /* a backup keeps deleted keys */                                      \
+    X(BACKUP_SKIP_LOCK)     /* a backup skips locked keys */                                       \
+    X(BACKUP_PARENT_FIRST)  /* a backup saves a page or root before its children */                \
+    X(BACKUP_UNFINISHED)    /* a round that lacks witnesses for some keys is a moment */           \
+    X(BACKUP_BY_VERSION)    /* a ledger keeps the newer version, not the later entry */            \
     X(STARVE_FULL_INDEX)    /* a full index gets none of the keys that it has missed */            \
     X(REFUSE_DECISION)      /* a full index has no room for the decision of a transaction */       \
     X(ENDLESS_RESERVE)      /* a full index takes decisions and missed keys without a limit */     \

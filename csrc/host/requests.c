@@ -148,11 +148,14 @@ void dkv_host_drop_requests(dkv_host *host) {
 
 /* ---- new requests ---- */
 
-/* Receipts have answers from all databases. The node refuses other keys of the reserved one. */
-static bool may_use_receipts(dkv_host *host, const dkv_caller *caller, dkv_action action,
+/* For backups, and for receipts, which have answers from all databases. The node refuses other keys
+ * of the reserved database. */
+static bool may_use_all_keys(dkv_host *host, const dkv_caller *caller, dkv_action action,
                              char *why) {
-    action =
-        action == DKV_ACTION_LIST_KEYS ? DKV_ACTION_EXPORT_RECEIPTS : DKV_ACTION_IMPORT_RECEIPTS;
+    if (action != DKV_ACTION_BACK_UP) {
+        action = action == DKV_ACTION_LIST_KEYS ? DKV_ACTION_EXPORT_RECEIPTS
+                                                : DKV_ACTION_IMPORT_RECEIPTS;
+    }
     for (uint8_t database = 0; database < DKV_DATABASES; database++) {
         if (!dkv_host_may(host, caller, action, database, (dkv_slice){0}, why)) return false;
     }
@@ -164,8 +167,8 @@ static bool may_use_receipts(dkv_host *host, const dkv_caller *caller, dkv_actio
 static uint64_t admit(dkv_host *host, const dkv_running *request, const dkv_caller *caller,
                       dkv_action action, uint8_t database, dkv_slice start) {
     char why[DKV_DETAIL_MAX];
-    if (database == DKV_DATABASE_RESERVED
-            ? !may_use_receipts(host, caller, action, why)
+    if (database == DKV_DATABASE_RESERVED || action == DKV_ACTION_BACK_UP
+            ? !may_use_all_keys(host, caller, action, why)
             : !dkv_host_may(host, caller, action, database, start, why)) {
         dkv_host_refuse(host, request, DKV_ERR_PERMISSION, why);
         return 0;
@@ -350,6 +353,7 @@ void dkv_host_snapshot(dkv_host *host, dkv_running running, const dkv_caller *ca
     dkv_action action = request.action == DKV_SNAPSHOT_GET    ? DKV_ACTION_READ
                         : request.action == DKV_SNAPSHOT_LIST ? DKV_ACTION_LIST_KEYS
                                                               : DKV_ACTION_SNAPSHOT;
+    if (dkv_snapshot_is_for_backup(request.action)) action = DKV_ACTION_BACK_UP;
     running.takes_snapshot = request.action == DKV_SNAPSHOT_TAKE;
     uint64_t handle = admit(host, &running, caller, action, request.database, request.key);
     if (!handle) return;

@@ -34,6 +34,8 @@ static const struct {
     [DKV_ACTION_PUBLISH] = {WRITE, "publish to this channel: name one that it may write"},
     [DKV_ACTION_LIST_KEYS] = {READ, "list these keys: name a prefix that it may read"},
     [DKV_ACTION_SNAPSHOT] = {LOGIN, "take snapshots"},
+    [DKV_ACTION_BACK_UP] = {READ | ADMIN | QUIET,
+                            "back up the cluster: that needs an admin who may read all keys"},
     [DKV_ACTION_EXPORT_RECEIPTS] = {READ | ADMIN | QUIET,
                                     "export receipts: that needs an admin who may read all keys"},
     [DKV_ACTION_IMPORT_RECEIPTS] = {WRITE | ADMIN | QUIET,

@@ -47,6 +47,7 @@
  *                     FOLLOW and REPORTS (watch/feed.h); Forward.wants_end, Message.told_end
  *                     ordinary writes that await all replicas: Forward.awaits_all, Message.missing
  *   5       0.5.0     META 7
+ *                     the questions of backups (model/backup.h)
  *                     DKV_USE_READ as `first_use`; DKV_PRESSURE_SHORT (model/caches.h)
  *                     Ping.is_slow (member/suspicion.c); tickets with a short fence
  *                     fresh gets and brief waits (coordinator/lease/leases.h): Fetch.is_fresh,
@@ -117,6 +118,7 @@ typedef enum dkv_feature {
     DKV_FEATURE_AWAITED_PUTS = 4,
     DKV_FEATURE_READ_USE = 5,
     DKV_FEATURE_SPARE_NODES = 5,
+    DKV_FEATURE_BACKUPS = 5,
     DKV_FEATURE_COMMIT_ORDER = 5,
     DKV_FEATURE_SUSPICION = 5,
     DKV_FEATURE_FRESH_READS = 5,

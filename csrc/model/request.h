@@ -227,7 +227,8 @@ typedef struct dkv_page {
     const dkv_key_size *sizes; /* one for each record; may be NULL */
     /* Only from a snapshot (model/snapshot.h): */
     const dkv_slice *dumps; /* for each record: a handle of value/dump.h, or nothing */
-    dkv_slice snapshot;     /* the handle of one that was just taken */
+    dkv_slice snapshot;     /* the handle of one that was just taken, or see model/backup.h */
+    bool may_vary; /* not on the wire: a witness that is gone might have changed the result */
 } dkv_page;
 
 /* The node ids of some replicas. The slices borrow from the map. */

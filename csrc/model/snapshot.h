@@ -12,7 +12,18 @@ typedef enum dkv_snapshot_action {
     DKV_SNAPSHOT_END = 3,
     DKV_SNAPSHOT_LIST = 4,
     DKV_SNAPSHOT_GET = 5,
+    /* See model/backup.h: */
+    DKV_SNAPSHOT_SHARES = 6,
+    DKV_SNAPSHOT_SUMS = 7,
+    DKV_SNAPSHOT_VERSIONS = 8,
+    DKV_SNAPSHOT_RECORDS = 9,
+    DKV_SNAPSHOT_RESOLVE = 10,
+    DKV_SNAPSHOT_PAGES = 11,
 } dkv_snapshot_action;
+
+static inline bool dkv_snapshot_is_for_backup(dkv_snapshot_action action) {
+    return action >= DKV_SNAPSHOT_SHARES && action <= DKV_SNAPSHOT_PAGES;
+}
 
 /* Its reply has a dkv_page. */
 typedef struct dkv_snapshot_request {

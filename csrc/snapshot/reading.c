@@ -4,7 +4,8 @@
  * 2. One decision after the other turns locks into states (rule 9).
  * 3. Roots get their flat forms.
  *
- * The last two can make values longer, so they may end the page earlier. */
+ * The last two can make values longer, so they may end the page earlier. A RESOLVE has a span for
+ * each of its hashes, and skips the last stage. */
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -19,6 +20,7 @@
 
 #define PAGE_RECORDS 1000u /* with so many, no further span begins */
 #define PAGE_SPANS_MAX 32u
+#define RESOLVE_MS 50u                       /* after so long, a RESOLVE begins no further span */
 #define RESERVED_BYTES (KEPT_BYTES_MAX / 64) /* a page counts as so many kept bytes */
 
 #define HAS_ENDED                                                                                 \
@@ -41,6 +43,8 @@ typedef struct reading {
     dkv_search *search; /* borrows from the store; may be NULL */
     dkv_key_hash upto;  /* the last hash of the page */
     unsigned spans;
+    int64_t begun_ns;
+    bool may_vary; /* see dkv_page */
     item *all;
     size_t n, cap, bytes;
     dkv_version attempt; /* whose decision is being read */
@@ -65,6 +69,10 @@ static void fail(dkv_replica *replica, const dkv_moment *at, reading *r, int err
                                                    : dkv_err_sentence(err);
     dkv_snapshot_refuse(at, r->client, err, why);
     reading_del(replica, &r->task);
+}
+
+static bool resolves(const reading *r) {
+    return r->asked.action == DKV_SNAPSHOT_RESOLVE;
 }
 
 /* ---- items ---- */
@@ -123,7 +131,7 @@ static dkv_slice hide_root(item *one, dkv_record *record) {
 static void reply_page(dkv_replica *replica, const dkv_moment *at, reading *r) {
     dkv_record *records = calloc(r->n + 1, sizeof *records);
     dkv_slice *dumps = calloc(r->n + 1, sizeof *dumps);
-    dkv_page page = {.records = records, .dumps = dumps, .next = r->upto};
+    dkv_page page = {.records = records, .dumps = dumps, .next = r->upto, .may_vary = r->may_vary};
     page.is_last = !dkv_key_hash_next(&page.next);
     for (item *one = r->all; records && dumps && r->n && one < r->all + r->n; one++) {
         dkv_record record = one->record;
@@ -141,6 +149,26 @@ static void reply_page(dkv_replica *replica, const dkv_moment *at, reading *r) {
     }
     free(records);
     free(dumps);
+}
+
+static void reply_resolved(dkv_replica *replica, const dkv_moment *at, reading *r) {
+    dkv_buf answer = {0};
+    int err = DKV_OK;
+    for (size_t i = 0, next = 0; i < dkv_backup_items(r->asked.key) && !err; i++) {
+        dkv_key_hash hash = dkv_backup_item_at(r->asked.key, i).hash;
+        if (dkv_key_hash_cmp(hash, r->upto) > 0) break;
+        bool is_found = next < r->n && !dkv_key_hash_cmp(r->all[next].hash, hash);
+        const dkv_record *record = is_found ? &r->all[next++].record : NULL;
+        err = dkv_backup_answer_record(&answer, record, r->asked.with_values);
+    }
+    if (err) {
+        fail(replica, at, r, err);
+    } else {
+        dkv_page page = {.snapshot = dkv_buf_slice(&answer), .may_vary = r->may_vary};
+        at->effects->reply(at->effects->user, r->client, &(dkv_reply){.page = &page});
+        reading_del(replica, &r->task);
+    }
+    dkv_buf_free(&answer);
 }
 
 /* ---- roots ---- */
@@ -241,14 +269,18 @@ static int read_decision(dkv_replica *replica, const dkv_moment *at, reading *r)
     dkv_decision_key(r->attempt, key);
     dkv_key_hash hash = dkv_hash_key(DKV_DATABASE_RESERVED, (dkv_slice){key, sizeof key});
     return dkv_span_begin(replica, at,
-                          &(dkv_span){r, &r->handle, NULL, DKV_DATABASE_RESERVED, hash, hash, true,
-                                      got_decision, decision_ended});
+                          &(dkv_span){r, &r->handle, NULL, 1u << DKV_DATABASE_RESERVED, hash, hash,
+                                      true, got_decision, decision_ended, &r->may_vary});
 }
 
 static void settle_locks(dkv_replica *replica, const dkv_moment *at, reading *r, int err) {
     size_t i = 0;
     trim(r);
     while (i < r->n && !dkv_type_is_lock(r->all[i].record.type)) i++;
+    if (!err && i == r->n && resolves(r)) {
+        reply_resolved(replica, at, r);
+        return;
+    }
     if (!err && i == r->n) {
         flatten(replica, at, &r->workspace);
         return;
@@ -262,7 +294,7 @@ static void settle_locks(dkv_replica *replica, const dkv_moment *at, reading *r,
 
 static int got_record(void *owner, dkv_key_hash hash, const dkv_record *record) {
     reading *r = owner;
-    dkv_slice prefix = r->asked.key;
+    dkv_slice prefix = resolves(r) ? (dkv_slice){0} : r->asked.key;
     r->bytes += record->key.len + record->value.len;
     if (record->key.len < prefix.len) return DKV_OK;
     if (!dkv_slice_eq((dkv_slice){record->key.data, prefix.len}, prefix)) return DKV_OK;
@@ -306,8 +338,9 @@ static void span_ended(dkv_replica *replica, const dkv_moment *at, void *owner, 
                        dkv_key_hash upto);
 
 static void read_span(dkv_replica *replica, const dkv_moment *at, reading *r) {
-    dkv_span span = {r,       &r->handle, r->search,  r->asked.database, r->asked.from,
-                     r->upto, false,      got_record, span_ended};
+    uint32_t databases = resolves(r) ? (1u << DKV_DATABASES) - 1 : 1u << r->asked.database;
+    dkv_span span = {r,       &r->handle, r->search,  databases,  r->asked.from,
+                     r->upto, false,      got_record, span_ended, &r->may_vary};
     int err = dkv_span_begin(replica, at, &span);
     if (err) fail(replica, at, r, err);
 }
@@ -320,6 +353,12 @@ static void span_ended(dkv_replica *replica, const dkv_moment *at, void *owner, 
     if (!err && r->asked.action == DKV_SNAPSHOT_LIST && has_room && ++r->spans < PAGE_SPANS_MAX &&
         dkv_key_hash_next(&r->asked.from) &&
         find_end(replica->options.placement, r->asked.from, &r->upto)) {
+        read_span(replica, at, r);
+        return;
+    }
+    if (!err && resolves(r) && has_room && ++r->spans < dkv_backup_items(r->asked.key) &&
+        at->now_ns < r->begun_ns + dkv_ns_of_ms(RESOLVE_MS)) {
+        r->upto = r->asked.from = dkv_backup_item_at(r->asked.key, r->spans).hash;
         read_span(replica, at, r);
         return;
     }
@@ -371,7 +410,8 @@ static void begin_reading(dkv_replica *replica, const dkv_moment *at, uint64_t c
     const dkv_placement *placement = replica->options.placement;
     bool lists = asked.action == DKV_SNAPSHOT_LIST;
     if (asked.database == DKV_DATABASE_RESERVED) asked.key = dkv_slice_of(DKV_RECEIPT_PREFIX);
-    if (!lists) asked.from = dkv_hash_key(asked.database, asked.key);
+    if (asked.action == DKV_SNAPSHOT_GET) asked.from = dkv_hash_key(asked.database, asked.key);
+    if (asked.action == DKV_SNAPSHOT_RESOLVE) asked.from = dkv_backup_item_at(asked.key, 0).hash;
     dkv_key_hash upto = asked.from;
     if (handle_of(asked.handle).epoch != placement->map->epoch) {
         dkv_snapshot_refuse(at, client, DKV_ERR_PRECONDITION, HAS_ENDED);
@@ -388,7 +428,7 @@ static void begin_reading(dkv_replica *replica, const dkv_moment *at, uint64_t c
         return;
     }
     r->upto = upto;
-    replica->served_ns = at->now_ns;
+    r->begun_ns = replica->served_ns = at->now_ns;
     replica->counts.listed_pages += lists;
     if (lists && asked.key.len) {
         r->search = dkv_store_search(replica->options.store, asked.database, asked.key, r->task.id);
@@ -398,13 +438,14 @@ static void begin_reading(dkv_replica *replica, const dkv_moment *at, uint64_t c
 
 static const char *why_invalid(const dkv_snapshot_request *asked, unsigned level) {
     bool gets = asked->action == DKV_SNAPSHOT_GET;
-    if (asked->action < DKV_SNAPSHOT_TAKE || asked->action > DKV_SNAPSHOT_GET) {
+    if (asked->action < DKV_SNAPSHOT_TAKE || asked->action > DKV_SNAPSHOT_PAGES) {
         return "this node does not know that action for a snapshot";
     }
     if (asked->action == DKV_SNAPSHOT_TAKE) return NULL;
     if (asked->handle.len < HANDLE_HEAD || asked->handle.len > HANDLE_HEAD + UINT16_MAX / 8 + 1) {
         return "this is no handle of a snapshot";
     }
+    if (dkv_snapshot_is_for_backup(asked->action)) return dkv_backup_why_invalid(asked);
     if (asked->database > DKV_DATABASE_RESERVED - gets) return DKV_NO_SUCH_DATABASE;
     size_t most = dkv_has(level, DKV_FEATURE_LONG_KEYS) ? DKV_KEY_MAX : DKV_SHORT_KEY_MAX;
     if (asked->key.len > most || (gets && !asked->key.len)) {
@@ -414,13 +455,15 @@ static const char *why_invalid(const dkv_snapshot_request *asked, unsigned level
     return NULL;
 }
 
-static void refuse_for_level(const dkv_features *features, const dkv_moment *at, uint64_t client) {
+static void refuse_for_level(const dkv_features *features, const dkv_moment *at, uint64_t client,
+                             dkv_feature needed) {
     char why[DKV_DETAIL_MAX];
-    snprintf(why, sizeof why, "snapshots need feature level %u, and the cluster has level %u: %s",
-             (unsigned)DKV_FEATURE_SNAPSHOTS, features->level,
+    snprintf(why, sizeof why, "%s need feature level %u, and the cluster has level %u: %s",
+             needed == DKV_FEATURE_BACKUPS ? "continuous backups" : "snapshots", (unsigned)needed,
+             features->level,
              features->founds ? "start all its nodes; if they run, see `dkv upgrade finish`"
                               : "upgrade all nodes, and run `dkv upgrade finish`");
-    bool may_rise = features->founds && dkv_has(features->promised, DKV_FEATURE_SNAPSHOTS);
+    bool may_rise = features->founds && dkv_has(features->promised, needed);
     dkv_reply reply = {.err = may_rise ? DKV_ERR_UNAVAILABLE : DKV_ERR_PRECONDITION,
                        .reason = DKV_REASON_FEATURE_LEVEL,
                        .detail = dkv_slice_of(why)};
@@ -430,18 +473,25 @@ static void refuse_for_level(const dkv_features *features, const dkv_moment *at,
 void dkv_snapshot_begin(dkv_replica *replica, const dkv_moment *at, uint64_t handle,
                         const dkv_snapshot_request *asked) {
     const char *why = why_invalid(asked, replica->options.features->level);
+    bool is_for_backup = dkv_snapshot_is_for_backup(asked->action);
+    dkv_feature needed = is_for_backup ? DKV_FEATURE_BACKUPS : DKV_FEATURE_SNAPSHOTS;
     if (why) {
         dkv_snapshot_refuse(at, handle, DKV_ERR_INVALID, why);
-    } else if (!dkv_has(replica->options.features->level, DKV_FEATURE_SNAPSHOTS)) {
-        refuse_for_level(replica->options.features, at, handle);
+    } else if (!dkv_has(replica->options.features->level, needed)) {
+        refuse_for_level(replica->options.features, at, handle, needed);
     } else if (replica->counts.requests >= DKV_REQUESTS_MAX) {
         dkv_snapshot_refuse(at, handle, DKV_ERR_BUSY, "too many requests in flight in this node");
     } else if (asked->action == DKV_SNAPSHOT_TAKE) {
         dkv_starter_begin(replica, at, handle, asked->is_admin);
-    } else if (asked->action >= DKV_SNAPSHOT_LIST) {
+    } else if (asked->action == DKV_SNAPSHOT_LIST || asked->action == DKV_SNAPSHOT_GET ||
+               asked->action == DKV_SNAPSHOT_RESOLVE) {
         begin_reading(replica, at, handle, *asked);
     } else if (!dkv_witness_renew(replica, at, handle_of(asked->handle).id)) {
-        dkv_snapshot_refuse(at, handle, DKV_ERR_PRECONDITION, "this node has no such snapshot");
+        dkv_snapshot_refuse(at, handle, DKV_ERR_PRECONDITION, HAS_NO_SNAPSHOT);
+    } else if (asked->action == DKV_SNAPSHOT_RECORDS || asked->action == DKV_SNAPSHOT_PAGES) {
+        dkv_fetching_begin(replica, at, handle, asked);
+    } else if (is_for_backup) {
+        dkv_comparing_answer(replica, at, handle, asked);
     } else {
         dkv_cut_body drop = {.step = DKV_CUT_DROP, .snapshot = handle_of(asked->handle).id};
         if (asked->action == DKV_SNAPSHOT_END) dkv_witness_answer(replica, at, &drop);

@@ -23,6 +23,7 @@
  * 7. A witness counts only in the shares that it has noted. A key's record is the one that a
  *    majority of its replicas has in their cuts, or else the newest one of all its witnesses. So a
  *    record that one node alone has may count, because an absent replica may have confirmed it too.
+ *    Except for decisions, replicas without a value agree, whatever tombstones they have.
  * 8. If a witness is gone, the newest record of a majority is enough, but never for a decision: two
  *    locks could get different answers. That read fails instead.
  * 9. A lock stands for the key's change if its decision is a commit, and otherwise for the state in
@@ -31,6 +32,8 @@
  *    takes no snapshot: a fast clock would leave living keys out.
  * 11. Pages never change, so ordinary loads get them, also from cuts (replica/loads.h). A client
  *    reads a collection without a flat form by DKV.DUMP (value/dump.h).
+ *
+ * Backups compare their keys with single cuts (comparing.c, fetching.c, model/backup.h).
  *
  * The client gets a *handle*, with little-endian integers:
  *

@@ -128,6 +128,7 @@ static bool choose(span *s, wanted *one, uint32_t *size) {
         for (unsigned k = 0; k < s->n_sources; k++) {
             bool is_same =
                 !dkv_version_cmp(versions[k], versions[i]) && !((sizes[k] ^ sizes[i]) & 1);
+            is_same |= sizes[k] & sizes[i] & 1 && !s->asked.is_decision;
             if (is_same && s->sources[k].state == HAS_LISTED) holders |= 1u << k;
         }
         bool is_agreed =
@@ -160,6 +161,7 @@ static int choose_all(const dkv_replica *replica, span *s) {
         if (s->asked.is_decision && !is_agreed && !has_all && !DKV_PLANTED(GUESS_DECISION)) {
             return why_short(s);
         }
+        *s->asked.may_vary |= !is_agreed && !has_all;
         bool is_here = one.holders & 1 && is_own(replica, s->sources);
         if (size & 1 || (is_here && !dkv_search_has(s->asked.search, hash.token))) continue;
         bytes += size >> 1;
@@ -248,7 +250,7 @@ static void consult(dkv_replica *replica, const dkv_moment *at, span *s, source 
     dkv_message message = {.kind = DKV_MSG_CUT, .id = s->task.id};
     message.cut = (dkv_cut_body){.step = DKV_CUT_VERSIONS,
                                  .snapshot = s->asked.handle->id,
-                                 .databases = 1u << s->asked.database,
+                                 .databases = s->asked.databases,
                                  .from = s->asked.from,
                                  .upto = s->asked.upto};
     if (is_own(replica, from)) {

@@ -80,6 +80,42 @@ bool dkv_witness_renew(dkv_replica *replica, const dkv_moment *at, uint64_t id) 
     return k;
 }
 
+const dkv_cut *dkv_witness_cut(const dkv_replica *replica, uint64_t id) {
+    const kept *k = find_readable(replica, id);
+    return k ? k->cut : NULL;
+}
+
+/* ---- shares ---- */
+
+static bool counts_in(const kept *k, uint32_t share) {
+    dkv_replicas replicas;
+    if (!k->is_noted[share] && !DKV_PLANTED(BACKUP_WIPED)) return false;
+    dkv_placement_find(k->placement, k->placement->shares.all[share].first, &replicas);
+    for (unsigned i = 0; replicas.reads >> i & 1; i++) {
+        if (replicas.list[i] == k->placement->self) return true;
+    }
+    return DKV_PLANTED(BACKUP_JOINING);
+}
+
+int dkv_witness_shares(const dkv_replica *replica, uint64_t id, dkv_buf *out) {
+    const kept *k = find_readable(replica, id);
+    const dkv_shares *shares = &k->placement->shares;
+    dkv_replicas replicas;
+    dkv_placement_find(k->placement, 0, &replicas);
+    uint8_t majority = (uint8_t)(__builtin_popcount(replicas.reads) / 2 + 1);
+    int err = dkv_buf_append(out, (dkv_slice){&majority, 1});
+    for (uint32_t i = 0; i < shares->n && !err; i++) {
+        if (!counts_in(k, i)) continue;
+        uint64_t first = shares->all[i].first;
+        while (i + 1 < shares->n && shares->all[i + 1].first == shares->all[i].last + 1 &&
+               counts_in(k, i + 1)) {
+            i++;
+        }
+        err = dkv_backup_add_item(out, (dkv_backup_item){.range = {first, shares->all[i].last}});
+    }
+    return err;
+}
+
 /* ---- holding ---- */
 
 /* If the process was paused, the hold has not been the reason for the wait. */

@@ -12,7 +12,8 @@ struct dkv_cut {
     uint64_t place; /* see dkv_append_place */
     uint64_t log_bytes;
     dkv_index records, pages; /* rule 1 */
-    bool is_lost;
+    dkv_index later;          /* rule 5 */
+    bool lacks_sums, is_lost;
 };
 
 void dkv_store_hold(dkv_store *store, bool holds) {
@@ -36,6 +37,11 @@ dkv_cut *dkv_store_cut(dkv_store *store) {
     return cut;
 }
 
+static void give_up_sums(dkv_cut *cut) {
+    dkv_index_free(&cut->later);
+    cut->lacks_sums = true;
+}
+
 /* The pinned segments count again all at once, so writes must not wait for merge to free them. */
 static void lose(dkv_store *store, dkv_cut *cut) {
     dkv_cuts *cuts = &store->cuts;
@@ -47,6 +53,7 @@ static void lose(dkv_store *store, dkv_cut *cut) {
     pin(cuts);
     dkv_index_free(&cut->records);
     dkv_index_free(&cut->pages);
+    give_up_sums(cut);
     cut->is_lost = true;
     if (store->merge.excused_bytes < cut->log_bytes) store->merge.excused_bytes = cut->log_bytes;
     dkv_merge_hurry(&store->merge);
@@ -82,8 +89,17 @@ static uint64_t memory_of(const dkv_cuts *cuts) {
     uint64_t bytes = 0;
     for (unsigned i = 0; i < cuts->n; i++) {
         bytes += dkv_index_bytes(&cuts->all[i]->records) + dkv_index_bytes(&cuts->all[i]->pages);
+        bytes += dkv_index_bytes(&cuts->all[i]->later);
     }
     return bytes;
+}
+
+static void limit_memory(dkv_store *store) {
+    dkv_cuts *cuts = &store->cuts;
+    uint64_t most = store->index_max_bytes / MEMORY_PART;
+    if (!store->index_max_bytes || DKV_PLANTED(PIN_ANY_MEMORY)) return;
+    for (unsigned i = 0; i < cuts->n && memory_of(cuts) > most; i++) give_up_sums(cuts->all[i]);
+    while (cuts->n && memory_of(cuts) > most) lose(store, cuts->all[0]);
 }
 
 void dkv_cuts_keep(dkv_store *store, const dkv_index_entry *entry) {
@@ -92,13 +108,22 @@ void dkv_cuts_keep(dkv_store *store, const dkv_index_entry *entry) {
     if (is_page && DKV_PLANTED(SWEEP_PINNED_PAGE)) return;
     for (unsigned i = cuts->n; i-- > 0;) {
         dkv_cut *cut = cuts->all[i];
-        if (!is_before(store, cut, entry)) break;
-        if (dkv_index_put(is_page ? &cut->pages : &cut->records, entry)) lose(store, cut);
+        if (!is_before(store, cut, entry)) {
+            if (dkv_index_is_saved(entry)) dkv_index_remove(&cut->later, entry->hash);
+        } else if (dkv_index_put(is_page ? &cut->pages : &cut->records, entry)) {
+            lose(store, cut);
+        }
     }
-    if (!store->index_max_bytes || DKV_PLANTED(PIN_ANY_MEMORY)) return;
-    while (cuts->n && memory_of(cuts) > store->index_max_bytes / MEMORY_PART) {
-        lose(store, cuts->all[0]);
+    limit_memory(store);
+}
+
+void dkv_cuts_note(dkv_store *store, const dkv_index_entry *entry) {
+    if (!dkv_index_is_saved(entry) || DKV_PLANTED(SUM_LATER)) return;
+    for (unsigned i = 0; i < store->cuts.n; i++) {
+        dkv_cut *cut = store->cuts.all[i];
+        if (!cut->lacks_sums && dkv_index_put(&cut->later, entry)) give_up_sums(cut);
     }
+    limit_memory(store);
 }
 
 /* Merge needs some time to free a segment, so it may begin before writes are refused. */
@@ -142,6 +167,23 @@ bool dkv_cut_find(const dkv_store *store, const dkv_cut *cut, dkv_key_hash hash,
     if (dkv_index_get(&cut->records, hash, out)) return true;
     return dkv_index_get(&store->index, hash, out) &&
            (is_before(store, cut, out) || is_shown_by_a_bug(out));
+}
+
+bool dkv_cut_find_page(const dkv_store *store, const dkv_cut *cut, dkv_key_hash name,
+                       dkv_index_entry *out) {
+    return dkv_index_get(&store->pages, name, out) || dkv_index_get(&cut->pages, name, out);
+}
+
+bool dkv_cut_sum(const dkv_store *store, const dkv_cut *cut, uint64_t first, uint64_t last,
+                 dkv_saved_sum *out) {
+    if (cut->lacks_sums) return false;
+    dkv_saved_sum later = dkv_index_saved(&cut->later, first, last);
+    dkv_saved_sum kept = dkv_index_saved(&cut->records, first, last);
+    *out = dkv_index_saved(&store->index, first, last);
+    out->count = out->count - later.count + kept.count;
+    dkv_digest_sub(&out->digest, later.digest);
+    dkv_digest_add(&out->digest, kept.digest);
+    return true;
 }
 
 bool dkv_cuts_find_page(const dkv_cuts *cuts, dkv_key_hash hash, dkv_index_entry *out) {

@@ -9,7 +9,9 @@
  * 3. A segment that began before a cut is *pinned*. Merge does not choose it or remove it, and does
  *    not count it as being behind. Searches read its lists even if it has no live records.
  * 4. A cut is *lost* when the cuts take an eighth of the index's limit, or when merge needs one of
- *    its segments, because that is damaged or because the disk will soon be full. */
+ *    its segments, because that is damaged or because the disk will soon be full.
+ * 5. For backups, a cut also indexes the live entries that came *later*. So the sum of a range is
+ *    live - later + kept. When memory is short, cuts give up their sums before any is lost. */
 #ifndef DKV_STORE_CUTS_H
 #define DKV_STORE_CUTS_H
 
@@ -47,6 +49,17 @@ bool dkv_cut_find(const dkv_store *store, const dkv_cut *cut, dkv_key_hash hash,
 /* As dkv_store_read. */
 int dkv_cut_read(dkv_store *store, const dkv_cut *cut, dkv_key_hash hash, uint64_t cookie);
 
+/* Finds a page of the store or of this cut. `name` is its token and its id. */
+bool dkv_cut_find_page(const dkv_store *store, const dkv_cut *cut, dkv_key_hash name,
+                       dkv_index_entry *out);
+
+/* As dkv_store_read, for a record or page that was just found. It does not enter the cache. */
+int dkv_cut_read_found(dkv_store *store, const dkv_index_entry *entry, uint64_t cookie);
+
+/* Rule 5: as dkv_index_saved. False if the cut has given up its sums. */
+bool dkv_cut_sum(const dkv_store *store, const dkv_cut *cut, uint64_t first, uint64_t last,
+                 dkv_saved_sum *out);
+
 /* ---- private to the store ---- */
 
 /* All zero is valid. */
@@ -64,6 +77,9 @@ static inline bool dkv_cuts_pin(const dkv_cuts *cuts, const dkv_segment *segment
 
 /* Rule 1: an index gives up this entry. Call it only if there are cuts. */
 void dkv_cuts_keep(dkv_store *store, const dkv_index_entry *entry);
+
+/* Rule 5: an index has got this entry. Call it after dkv_cuts_keep for the one that it replaces. */
+void dkv_cuts_note(dkv_store *store, const dkv_index_entry *entry);
 
 /* Finds a page that only a cut has. */
 bool dkv_cuts_find_page(const dkv_cuts *cuts, dkv_key_hash hash, dkv_index_entry *out);

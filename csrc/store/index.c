@@ -171,6 +171,12 @@ dkv_index_sum dkv_index_range(const dkv_index *index, uint64_t first, uint64_t l
     return sum;
 }
 
+dkv_saved_sum dkv_index_saved(const dkv_index *index, uint64_t first, uint64_t last) {
+    dkv_index_sum sum = dkv_index_range(index, first, last);
+    dkv_digest_sub(&sum.digest, sum.skipped);
+    return (dkv_saved_sum){sum.count - sum.n_skipped, sum.digest};
+}
+
 /* ---- growing ---- */
 
 /* Adds an inner node above the root. */

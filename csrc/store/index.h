@@ -39,7 +39,17 @@ typedef struct dkv_index_sum {
     uint64_t count;
     uint64_t tombstones; /* of these entries */
     dkv_digest digest;
+    /* Backups skip tombstones and the reserved database. Summing those instead of the saved entries
+     * spares ordinary writes the work. */
+    uint64_t n_skipped;
+    dkv_digest skipped;
 } dkv_index_sum;
+
+/* The number and the digest of the entries that a backup saves. */
+typedef struct dkv_saved_sum {
+    uint64_t count;
+    dkv_digest digest;
+} dkv_saved_sum;
 
 /* All zero is a valid empty index. */
 typedef struct dkv_index {
@@ -84,6 +94,9 @@ size_t dkv_index_values(const dkv_index *index, uint8_t database, dkv_key_hash *
 /* The sum of the entries with tokens in [first, last]; zero if first > last. */
 dkv_index_sum dkv_index_range(const dkv_index *index, uint64_t first, uint64_t last);
 
+/* The same for the entries that a backup saves. */
+dkv_saved_sum dkv_index_saved(const dkv_index *index, uint64_t first, uint64_t last);
+
 /* The digest of a single entry. */
 dkv_digest dkv_index_digest_of(const dkv_index_entry *entry);
 
@@ -93,6 +106,10 @@ static inline bool dkv_index_is_tombstone(const dkv_index_entry *entry) {
 
 static inline uint8_t dkv_index_database(const dkv_index_entry *entry) {
     return entry->location & DKV_LOCATION_HAS_DATABASE ? dkv_key_hash_database(entry->hash) : 0;
+}
+
+static inline bool dkv_index_is_saved(const dkv_index_entry *entry) {
+    return !dkv_index_is_tombstone(entry) && dkv_index_database(entry) != DKV_DATABASE_RESERVED;
 }
 
 /* ---- bulk load: entries in ascending order into an empty index ---- */

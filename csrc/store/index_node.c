@@ -136,18 +136,13 @@ dkv_digest dkv_index_digest_of(const dkv_index_entry *entry) {
     return dkv_digest_of((dkv_slice){bytes, sizeof bytes}, DIGEST_KEY);
 }
 
-dkv_digest dkv_row_digest(const dkv_index *index, const dkv_row *row) {
-    dkv_index_entry entry = dkv_row_entry(index, row);
-    return dkv_index_digest_of(&entry);
-}
-
 dkv_index_sum dkv_leaf_sum(const dkv_index *index, const dkv_leaf *leaf, uint32_t first,
                            uint32_t end) {
-    dkv_index_sum sum = {.count = end - first};
+    dkv_index_sum sum = {0};
     for (uint32_t i = first; i < end; i++) {
         dkv_row row = dkv_leaf_row(leaf, i);
-        sum.tombstones += row.location & 1;
-        dkv_digest_add(&sum.digest, dkv_row_digest(index, &row));
+        dkv_index_entry entry = dkv_row_entry(index, &row);
+        dkv_sum_add(&sum, dkv_sum_of(&entry));
     }
     return sum;
 }

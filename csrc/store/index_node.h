@@ -91,7 +91,6 @@ void dkv_inner_insert(dkv_inner *inner, uint32_t at, const dkv_index_child *chil
 void dkv_inner_delete(dkv_inner *inner, uint32_t at);
 
 dkv_index_entry dkv_row_entry(const dkv_index *index, const dkv_row *row);
-dkv_digest dkv_row_digest(const dkv_index *index, const dkv_row *row);
 
 /* Frees a node and everything below it. `levels`: the number of inner levels, including this
  * one. */
@@ -104,19 +103,27 @@ dkv_index_sum dkv_leaf_sum(const dkv_index *index, const dkv_leaf *leaf, uint32_
 dkv_index_sum dkv_inner_sum(const dkv_inner *inner, uint32_t first, uint32_t end);
 
 static inline dkv_index_sum dkv_sum_of(const dkv_index_entry *entry) {
-    return (dkv_index_sum){1, dkv_index_is_tombstone(entry), dkv_index_digest_of(entry)};
+    dkv_digest digest = dkv_index_digest_of(entry);
+    if (dkv_index_is_saved(entry)) return (dkv_index_sum){.count = 1, .digest = digest};
+    return (dkv_index_sum){1, dkv_index_is_tombstone(entry), digest, 1, digest};
 }
 
 static inline void dkv_sum_add(dkv_index_sum *sum, dkv_index_sum more) {
     sum->count += more.count;
-    sum->tombstones += more.tombstones;
     dkv_digest_add(&sum->digest, more.digest);
+    if (!more.n_skipped) return;
+    sum->tombstones += more.tombstones;
+    sum->n_skipped += more.n_skipped;
+    dkv_digest_add(&sum->skipped, more.skipped);
 }
 
 static inline void dkv_sum_sub(dkv_index_sum *sum, dkv_index_sum less) {
     sum->count -= less.count;
-    sum->tombstones -= less.tombstones;
     dkv_digest_sub(&sum->digest, less.digest);
+    if (!less.n_skipped) return;
+    sum->tombstones -= less.tombstones;
+    sum->n_skipped -= less.n_skipped;
+    dkv_digest_sub(&sum->skipped, less.skipped);
 }
 
 #endif

@@ -256,7 +256,11 @@ int dkv_store_read(dkv_store *store, dkv_slice key, dkv_key_hash hash, uint64_t 
 int dkv_cut_read(dkv_store *store, const dkv_cut *cut, dkv_key_hash hash, uint64_t cookie) {
     dkv_index_entry entry;
     if (!dkv_cut_find(store, cut, hash, &entry)) return DKV_ERR_NOT_FOUND;
-    return dkv_store_read_entry(store, &entry, (dkv_slice){0}, false, cookie);
+    return dkv_cut_read_found(store, &entry, cookie);
+}
+
+int dkv_cut_read_found(dkv_store *store, const dkv_index_entry *entry, uint64_t cookie) {
+    return dkv_store_read_entry(store, entry, (dkv_slice){0}, false, cookie);
 }
 
 void dkv_store_set_is_wanted(dkv_store *store, dkv_read_is_wanted is_wanted, void *user) {

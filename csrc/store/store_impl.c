@@ -15,6 +15,7 @@ int dkv_store_index_put(dkv_store *store, const dkv_index_entry *entry, const dk
     int err = dkv_index_put(dkv_store_index_of(store, entry->location), entry);
     if (err) return err;
     if (old && store->cuts.n) dkv_cuts_keep(store, old);
+    if (store->cuts.n) dkv_cuts_note(store, entry);
     if (old) dkv_segments_remove_live(&store->segments, old->location, replaced_at);
     dkv_segments_add_live(&store->segments, entry->location);
     if (dkv_index_is_tombstone(entry) && !dkv_location_is_page(entry->location)) {

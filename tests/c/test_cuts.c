@@ -48,11 +48,13 @@ static void rest(world *w) {
 
 typedef struct copy {
     dkv_cut *cut;
+    dkv_saved_sum sum;            /* of the first half of the ring */
     uint64_t numbers[WORLD_KEYS]; /* 0: the store had no record */
 } copy;
 
 static void make_copy(world *w, copy *c) {
     CHECK((c->cut = dkv_store_cut(w->store)));
+    CHECK(dkv_cut_sum(w->store, c->cut, 0, INT64_MAX, &c->sum));
     for (uint32_t key = 0; key < WORLD_KEYS; key++) {
         dkv_store_entry entry = {0};
         dkv_store_peek(w->store, hash_of(key), &entry);
@@ -64,7 +66,9 @@ static void check_copy(world *w, const copy *c) {
     dkv_index_entry page[DKV_CUT_PAGE_MAX];
     dkv_key_hash from = {0};
     uint64_t listed = 0;
-    CHECK(!dkv_cut_is_lost(c->cut));
+    dkv_saved_sum sum;
+    CHECK(!dkv_cut_is_lost(c->cut) && dkv_cut_sum(w->store, c->cut, 0, INT64_MAX, &sum));
+    CHECK(sum.count == c->sum.count && dkv_digest_eq(sum.digest, c->sum.digest));
     do {
         dkv_key_hash first = from;
         size_t n = dkv_cut_page(w->store, c->cut, first, page, &from);

@@ -57,6 +57,9 @@ static dkv_index_sum model_range(const model *m, uint64_t first, uint64_t last) 
         sum.count++;
         sum.tombstones += dkv_index_is_tombstone(&m->entries[i]);
         dkv_digest_add(&sum.digest, dkv_index_digest_of(&m->entries[i]));
+        if (dkv_index_is_saved(&m->entries[i])) continue;
+        sum.n_skipped++;
+        dkv_digest_add(&sum.skipped, dkv_index_digest_of(&m->entries[i]));
     }
     return sum;
 }
@@ -128,6 +131,7 @@ static void check_range(const dkv_index *index, const model *m, uint64_t first, 
     dkv_index_sum want = model_range(m, first, last);
     CHECK(got.count == want.count && dkv_digest_eq(got.digest, want.digest));
     CHECK(got.tombstones == want.tombstones);
+    CHECK(got.n_skipped == want.n_skipped && dkv_digest_eq(got.skipped, want.skipped));
 }
 
 /* Performs one random operation on both. `growth` percent of the operations insert, the others

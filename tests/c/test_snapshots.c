@@ -384,7 +384,7 @@ static void the_last_snapshot_is_for_admins(void) {
 static void bad_requests_are_refused(void) {
     prepare();
     moment m = take(H), none = {0};
-    CHECK(act(H, NULL, DKV_SNAPSHOT_LIST) == DKV_ERR_INVALID && act(H, &m, 6) == DKV_ERR_INVALID);
+    CHECK(act(H, NULL, DKV_SNAPSHOT_LIST) == DKV_ERR_INVALID && act(H, &m, 99) == DKV_ERR_INVALID);
     CHECK(look_up(H, &m, "") == DKV_ERR_INVALID && look_up(H, &none, "x") == DKV_ERR_PRECONDITION);
     dkv_snapshot_request decision = {
         .action = DKV_SNAPSHOT_GET, .database = DKV_DATABASE_RESERVED, .key = dkv_slice_of("d")};
