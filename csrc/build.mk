@@ -44,7 +44,7 @@ LDFLAGS_ALL := $(if $(SAN),-fsanitize=$(SAN)) $(LDFLAGS)
 # The build for fuzzers passes CAMPAIGN_DIRS=, and finishes sooner.
 CAMPAIGN_DIRS ?= campaign page
 CORE_DIRS := base ring model value store wire member $(SCRIPT_DIR) stats replica heal coordinator \
-    transaction watch snapshot node redis sim $(CAMPAIGN_DIRS)
+    transaction watch snapshot backup node redis sim $(CAMPAIGN_DIRS)
 NET_DIRS := rpc host plain server client
 CORE_SRCS := $(foreach d,$(CORE_DIRS),$(wildcard csrc/$(d)/*.c csrc/$(d)/*/*.c))
 NET_SRCS := $(foreach d,$(NET_DIRS),$(wildcard csrc/$(d)/*.c))

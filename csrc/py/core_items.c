@@ -19,15 +19,7 @@ static bool has_pairs(dkv_type type) {
 
 /* Borrows from an object of the type bytes. */
 static int slice_get(PyObject *object, dkv_slice *out) {
-    char *data;
-    Py_ssize_t len;
-    if (PyBytes_AsStringAndSize(object, &data, &len)) return -1;
-    *out = (dkv_slice){(const uint8_t *)data, (size_t)len};
-    return 0;
-}
-
-static PyObject *bytes_new(dkv_slice bytes) {
-    return PyBytes_FromStringAndSize((const char *)bytes.data, (Py_ssize_t)bytes.len);
+    return dkv_core_to_slice(object, out) ? 0 : -1;
 }
 
 /* Reads a name, or a tuple of a name and its value or score. */
@@ -59,7 +51,8 @@ static PyObject *encode_items(PyObject *module, PyObject *args) {
         dkv_buf bytes = {0};
         int err = dkv_items_encode((dkv_type)type, items, (size_t)n, &bytes);
         const char *why = err == DKV_ERR_INVALID ? "a collection has 4 GiB or more" : NULL;
-        result = err ? dkv_py_raise(errors_of(module), err, why) : bytes_new(dkv_buf_slice(&bytes));
+        result = err ? dkv_py_raise(errors_of(module), err, why)
+                     : dkv_core_bytes_new(dkv_buf_slice(&bytes));
         dkv_buf_free(&bytes);
     }
     PyMem_Free(items);
@@ -68,11 +61,12 @@ static PyObject *encode_items(PyObject *module, PyObject *args) {
 
 /* Adds the item to a dict or a list. */
 static int item_add(dkv_type type, dkv_item item, PyObject *content) {
-    PyObject *name = bytes_new(item.name), *rest = NULL;
+    PyObject *name = dkv_core_bytes_new(item.name), *rest = NULL;
     if (!name) return -1;
     int result;
     if (has_pairs(type)) {
-        rest = type == DKV_TYPE_HASH ? bytes_new(item.value) : PyFloat_FromDouble(item.score);
+        rest =
+            type == DKV_TYPE_HASH ? dkv_core_bytes_new(item.value) : PyFloat_FromDouble(item.score);
         result = rest ? PyDict_SetItem(content, name, rest) : -1;
     } else {
         result = PyList_Append(content, name);

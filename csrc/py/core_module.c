@@ -10,18 +10,21 @@ static int core_exec(PyObject *module) {
     dkv_core_state *state = PyModule_GetState(module);
     if (dkv_py_errors_init(&state->errors)) return -1;
     return dkv_core_ring_exec(module) || dkv_core_balance_exec(module) ||
-                   dkv_core_items_exec(module) || dkv_core_sim_exec(module)
+                   dkv_core_items_exec(module) || dkv_core_backup_exec(module) ||
+                   dkv_core_saved_exec(module) || dkv_core_sim_exec(module)
                ? -1
                : 0;
 }
 
 static int core_traverse(PyObject *module, visitproc visit, void *arg) {
     dkv_core_state *state = PyModule_GetState(module);
+    Py_VISIT(state->ledger_type);
     return dkv_py_errors_traverse(&state->errors, visit, arg);
 }
 
 static int core_clear(PyObject *module) {
     dkv_core_state *state = PyModule_GetState(module);
+    Py_CLEAR(state->ledger_type);
     dkv_py_errors_clear(&state->errors);
     return 0;
 }

@@ -405,8 +405,9 @@ bool dkv_world_snapshot(dkv_world *world, uint16_t node, uint32_t id,
                         void *user) {
     dkv_sim_node *sn = &world->nodes[node];
     if (!sn->node || sn->paused || sn->own_disk) return false;
-    world->snapshot_answered = answered;
-    world->snapshot_user = user;
+    bool is_backup = id & DKV_SIM_BACKUP_ID;
+    world->snapshot_answered[is_backup] = answered;
+    world->snapshot_user[is_backup] = user;
     dkv_event event = {.kind = DKV_EVENT_SNAPSHOT, .snapshot = {DKV_SIM_SNAPSHOT | id, request}};
     dkv_sim_step(sn, &event);
     dkv_sim_end_step(sn);

@@ -161,8 +161,8 @@ struct dkv_world {
     dkv_cluster_map *latest;          /* of all that a node has adopted; NULL: the first one */
     unsigned most_lost;               /* replicas that were lost at the same time */
     char *change_why; /* where the answer to dkv_world_change goes; NULL: none is due */
-    dkv_sim_snapshot_answered *snapshot_answered;
-    void *snapshot_user;
+    dkv_sim_snapshot_answered *snapshot_answered[2]; /* without and with DKV_SIM_BACKUP_ID */
+    void *snapshot_user[2];
     dkv_sim_trackers trackers;
     int change_err;
     dkv_sim_page *page;   /* where the answer to dkv_world_list_keys goes; NULL: none is due */

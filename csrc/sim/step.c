@@ -39,7 +39,9 @@ static void on_reply(void *user, uint64_t handle, const dkv_reply *reply) {
     } else if (handle == DKV_SIM_LISTING) {
         dkv_sim_page_answered(sn->world, reply);
     } else if (handle >> 32 == DKV_SIM_SNAPSHOT >> 32) {
-        sn->world->snapshot_answered(sn->world->snapshot_user, (uint32_t)handle, reply);
+        bool is_backup = handle & DKV_SIM_BACKUP_ID;
+        sn->world->snapshot_answered[is_backup](sn->world->snapshot_user[is_backup],
+                                                (uint32_t)handle, reply);
     } else if (handle >> 32 == DKV_SIM_BROADCAST >> 32) {
         const dkv_sim_observer *observer = &sn->world->observer;
         observer->broadcast_ended(observer->user, (uint32_t)handle, reply);

@@ -298,6 +298,8 @@ void dkv_sim_page_free(dkv_sim_page *page);
 
 typedef void dkv_sim_snapshot_answered(void *user, uint32_t id, const dkv_reply *reply);
 
+#define DKV_SIM_BACKUP_ID 0x40000000u /* ids with this bit have a function of their own */
+
 /* Gives `node` a DKV_EVENT_SNAPSHOT. Its reply goes to the function of the latest call, perhaps at
  * once. Returns false if the node does not run, or is paused. */
 bool dkv_world_snapshot(dkv_world *world, uint16_t node, uint32_t id,

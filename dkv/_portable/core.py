@@ -39,6 +39,25 @@ class World:
     __init__ = campaign = replay = _simulate
 
 
+def _back_up(*_: object, **__: object) -> NoReturn:
+    raise needs_linux("a continuous backup")
+
+
+read_root = read_children = join_leaves = _back_up
+
+
+class Ledger:
+    """What a backup has saved. This wheel lacks the digests for it."""
+
+    __init__ = __len__ = apply = sum = entry = select = classify = _back_up
+
+
+class BackupRound:
+    """Needs a `Ledger`."""
+
+    __init__ = next = answer = may_go_on = covered = _back_up
+
+
 def name_hash(name: bytes, /) -> int:
     """Nodes use XXH3, which Python lacks. Imports in another order are only slower."""
     return key_hash(name, 0)[0]

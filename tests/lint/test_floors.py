@@ -18,6 +18,7 @@ FLOORS = {
     "csrc/value": 2,
     "csrc/script": 3,
     "csrc/stats": 3,
+    "csrc/backup": 3,
     "csrc/replica": 4,
     "csrc/heal": 5,
     "csrc/coordinator": 6,

@@ -13,6 +13,7 @@ ORDER = (
     "_views",
     "_admin",
     "_transfer",
+    "_backup",
     "sim",
     "_cluster",
     "_bench",

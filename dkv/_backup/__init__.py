@@ -1,0 +1,1 @@
+"""Continuous backups: rounds, archives and restores; see docs/internals/backups.md."""
