@@ -88,11 +88,11 @@ def _block(brackets: str, items: list[str], indent: int) -> str:
 # ---- Python ----
 
 
-def _redis_py(access: Access, imports: str = "") -> str:
+def _redis_py(access: Access, imports: str) -> str:
     """Defines `_login`, `_tls` and `_sentinel`, which are arguments for redis-py."""
     login, files = [], []
     if access.user:
-        imports = f"import os\n\n{imports}"
+        imports = f"import os\n{imports}"
         login = [f'"username": {_quoted(access.user)}', '"password": os.environ["DKV_PASSWORD"]']
     if access.has_tls:
         names = ("ssl_certfile", "ssl_keyfile", "ssl_ca_certs")
@@ -133,16 +133,18 @@ _master = {{
 
 def celery(access: Access) -> str:
     """A configuration module, for the broker and the result backend."""
+    imports = prefix = ""
     urls = [_quoted(f"sentinel://{address}/{access.database}") for address in access.addresses]
     security = "broker_use_ssl = redis_backend_use_ssl = _tls\n" if access.has_tls else ""
-    if access.user:
-        security += 'broker_user = redis_username = _login["username"]\n'
-        security += 'broker_password = redis_password = _login["password"]\n'
+    if access.user:  # kombu forgets `broker_password` when it switches to the next URL
+        imports = "import urllib.parse\n\n"
+        prefix = '_auth = ":".join(urllib.parse.quote(one, safe="") for one in _login.values())\n'
+        urls = ["f" + url.replace("//", "//{_auth}@") for url in urls]
     return f"""\
 # Save as celeryconfig.py, and call app.config_from_object("celeryconfig").
 # Start workers with --without-heartbeat, under a supervisor that restarts them.
-{_redis_py(access)}
-_urls = {_block("[]", urls, 4)}
+{_redis_py(access, imports)}
+{prefix}_urls = {_block("[]", urls, 4)}
 
 broker_url = ";".join(_urls)
 broker_transport_options = {{

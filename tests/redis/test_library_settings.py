@@ -27,7 +27,7 @@ import dkv
 from dkv import cli
 from dkv.cli import library_settings
 
-PASSWORD = "a;b@c/d %41'\"#"
+PASSWORD = "sesame;b@c/d %41'\"#"
 RIGHTS = {"read": [""], "write": [""], "databases": [2], "scripts": True}
 USERS = {"shop": {"password": PASSWORD, **RIGHTS}}
 SECURITY = {
@@ -42,7 +42,7 @@ APPLICATIONS = {
     "sidekiq": ("initializer.rb", ["sidekiq", "-c", "1", "-r", "./sidekiq_app.rb"]),
     "bullmq": ("connection.cjs", ["node", "bullmq_app.js"]),
 }
-IN_CI = {("celery", "open", "pause"), *((one, "password", "kill") for one in APPLICATIONS)}
+IN_CI = {("celery", "password", "pause"), *((one, "password", "kill") for one in APPLICATIONS)}
 
 
 def files(cluster, *words):
@@ -98,7 +98,7 @@ def fail_over(directory, library, security, fault, edit=str, watched="turns"):
             assert status.databases == (2,) and status.redis_clients
             getattr(cluster, fault)("n1")
             print(f"{library}, {security}, {fault}: goes on after {wait_for_new_jobs():.1f} s")
-        assert PASSWORD[:7] not in done.output + log.read_text()
+        assert "sesame" not in done.output + log.read_text()
         return log.read_text(), cluster.plain_address("n1")
 
 
