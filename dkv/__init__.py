@@ -47,6 +47,7 @@ if TYPE_CHECKING:
     from dkv import cluster as cluster
     from dkv import codecs as codecs
     from dkv import demo as demo
+    from dkv import doctor as doctor
     from dkv import events as events
     from dkv import hashes as hashes
     from dkv import lists as lists

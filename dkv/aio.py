@@ -69,6 +69,7 @@ from dkv.caches import Cache
 from dkv.certificate import Certificate
 from dkv.channels import AsyncSubscription, _Channels
 from dkv.codecs import AnyCodec, Codec, Item, codec_of
+from dkv.doctor import Diagnosis
 from dkv.errors import Error, WrongTypeError
 from dkv.events import AsyncEvents, EventClass, _disable, _enable
 from dkv.mappings import AsyncTypedMapping
@@ -781,6 +782,12 @@ class Client(AsyncCollections):
     ) -> "Top":
         """Watches the cluster for `seconds`: its load, hot keys, slow requests and clients."""
         return await _in_thread(lambda: self._client.top(seconds, since=since, timeout=timeout))
+
+    async def doctor(
+        self, *, skip: Iterable[str] = (), timeout: Seconds | None = None
+    ) -> Diagnosis:
+        """Runs the checks of `dkv doctor`, except those in `skip`. They change nothing."""
+        return await _in_thread(lambda: self._client.doctor(skip=skip, timeout=timeout))
 
     async def verify(self, *, timeout: Seconds | None = None) -> Certificate:
         """Checks whether all replicas of all keys are identical, by comparing digests."""

@@ -363,6 +363,14 @@ static PyObject *client_epoch(PyObject *object, PyObject *unused) {
     return PyLong_FromUnsignedLongLong(epoch);
 }
 
+static PyObject *client_has_users(PyObject *object, PyObject *unused) {
+    (void)unused;
+    if (!dkv_net_client_enter(object)) return NULL;
+    bool has_users = dkv_client_users_sum(((client_object *)object)->client);
+    dkv_net_client_leave(object);
+    return PyBool_FromLong(has_users);
+}
+
 static PyObject *client_last_seen(PyObject *object, PyObject *unused) {
     (void)unused;
     client_object *self = (client_object *)object;
@@ -570,10 +578,11 @@ static int ask_activity(dkv_member_call *question, dkv_slice key, PyObject *last
 static PyObject *client_activity(PyObject *object, PyObject *args) {
     PyObject *nodes, *lasts, *key_object, *answers = NULL;
     unsigned timeout_ms;
-    dkv_py_bytes key;
+    dkv_py_bytes key = {0};
     if (!PyArg_ParseTuple(args, "O!O!OI:activity", &PyTuple_Type, &nodes, &PyTuple_Type, &lasts,
                           &key_object, &timeout_ms) ||
-        dkv_py_key_get(&dkv_net_state_of(object)->errors, key_object, &key)) {
+        (key_object != Py_None &&
+         dkv_py_key_get(&dkv_net_state_of(object)->errors, key_object, &key))) {
         return NULL;
     }
     Py_ssize_t n = PyTuple_Size(nodes);
@@ -788,6 +797,8 @@ static PyMethodDef client_methods[] = {
      "update($self, node, timeout_ms, /)\n--\n\nFetches the cluster map from `node`."},
     {"epoch", client_epoch, METH_NOARGS,
      "epoch($self, /)\n--\n\nReturns the latest epoch that an answer has mentioned."},
+    {"has_users", client_has_users, METH_NOARGS,
+     "has_users($self, /)\n--\n\nReturns whether the node that told the map had users."},
     {"last_seen", client_last_seen, METH_NOARGS,
      "last_seen($self, /)\n--\n\nReturns the newest version that this client has seen."},
     {"stats", client_stats, METH_NOARGS,

@@ -35,6 +35,7 @@ from dkv.usage import KeySize, Usage, _measure
 from dkv.version import Version
 
 if TYPE_CHECKING:
+    from dkv.doctor import Diagnosis
     from dkv.top import Top
 
 AGAIN_MS = 1000
@@ -239,6 +240,18 @@ class Admin(Keys):
         from dkv.top import measure
 
         return measure(self, seconds, since, self._ms(timeout))
+
+    def doctor(self, *, skip: Iterable[str] = (), timeout: Seconds | None = None) -> "Diagnosis":
+        """Runs the checks of `dkv doctor`, except those in `skip`. They change nothing.
+
+        `timeout` is the wait for each answer. A node that fails is a finding, not an error.
+
+        >>> [one.message for one in client.doctor() if one.check == "backups"]
+        ['the cluster has no continuous backup.']
+        """
+        from dkv._admin.checks import Fixes, diagnose
+
+        return diagnose(self, self._ms(timeout), skip, Fixes())
 
     def verify(self, *, timeout: Seconds | None = None) -> Certificate:
         """Checks whether all replicas of all keys are identical, by comparing digests.

@@ -1,12 +1,13 @@
 """Whether a node may be stopped now, for `dkv restart --check` and `Cluster.rolling_restart`."""
 
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from typing import TYPE_CHECKING
 
 from dkv.errors import TimeoutError
 
 if TYPE_CHECKING:
+    from dkv._admin.admin import Admin
     from dkv.client import Client
     from dkv.results import NodeStatus
 
@@ -25,13 +26,15 @@ def _has_caught_up(status: "NodeStatus") -> bool:
     return bool(status.get("caught_up", status.get("in_sync") and not status.get("dirty")))
 
 
-def survey(client: "Client") -> Answers:
+def survey(client: "Admin", ask: Callable[[], Answers] | None = None) -> Answers:
     """The status of all nodes, after they have tried to connect to each other.
 
     An idle node does not know whether it reaches the others. A comparison makes it find that out.
     Version 0.1.0 is not asked for one, because it would then seem not to have caught up.
+    `ask` replaces `client.status`.
     """
-    first = client.status()
+    ask = ask or client.status
+    first = ask()
     asked = tuple(node for node, one in first.items() if one and one.get("caught_up"))
     if not asked:
         return first
@@ -39,7 +42,7 @@ def survey(client: "Client") -> Answers:
     deadline = time.monotonic() + CONNECT_S
     while True:
         time.sleep(POLL_S)
-        answers = client.status()
+        answers = ask()
         peers = (peer for status in answers.values() if status for peer in status.peers)
         waits = any(peer.reach == "connecting" and answers.get(peer.id) for peer in peers)
         if not waits or time.monotonic() > deadline:

@@ -236,6 +236,10 @@ class Client:
 
     # ---- facts ----
 
+    def has_users(self) -> bool:
+        self.session.check_open()
+        return bool(self.session.view.map["users"])
+
     def epoch(self) -> int:
         self.session.check_open()
         return self.session.pool.latest_epoch
@@ -292,7 +296,8 @@ class Client:
         return self._ask(nodes, "Shares", [request] * len(nodes), timeout_ms)
 
     def activity(self, nodes: Ids, last_notices: Any, key: Any, timeout_ms: int, /) -> Any:
-        requests = [{"key": key_of(key), "last_notice": last} for last in last_notices]
+        name = b"" if key is None else key_of(key)
+        requests = [{"key": name, "last_notice": last} for last in last_notices]
         return self._ask(nodes, "Activity", requests, timeout_ms)
 
     # ---- changes; see csrc/py/net_map.c ----

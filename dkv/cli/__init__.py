@@ -16,6 +16,7 @@ from dkv.cli import (
     cache,
     changes,
     credentials,
+    doctor,
     du,
     exports,
     files,
@@ -47,7 +48,7 @@ def main() -> None:
 
     \b
     Exit status: 0 success
-                 1 the key does not exist, or replicas differ
+                 1 the key does not exist, replicas differ, or a check fails
                  2 wrong usage
                  3 failed: nodes unavailable, timeout or busy
                  4 the outcome of the write is unknown
@@ -70,6 +71,7 @@ main.add_command(up.demo)
 main.add_command(play_command)
 main.add_command(bench.bench)
 main.add_command(status.status)
+main.add_command(doctor.doctor_command)
 main.add_command(top.top_command)
 main.add_command(status.verify)
 main.add_command(watch_command)

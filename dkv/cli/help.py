@@ -9,7 +9,7 @@ import click
 TASKS = {
     "Keys": ("put", "get", "del", "incr", "ttl", "ls", "du", "export", "import"),
     "Trying out": ("up", "demo", "play", "bench"),
-    "Watching": ("status", "top", "verify", "watch", "ring", "dashboard", "alerts"),
+    "Watching": ("status", "doctor", "top", "verify", "watch", "ring", "dashboard", "alerts"),
     "Setting up": ("down", "cache", "new-config", "certificates", "password", "files"),
     "Changing the cluster": (
         "plan",

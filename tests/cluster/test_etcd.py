@@ -127,6 +127,7 @@ def test_an_outage_of_etcd_stops_changes_only(cluster: dkv.Cluster, etcd: Etcd) 
         assert client.get("key") == b"new value"
         status, output = run_dkv(cluster, "status")
         assert status == 0 and "registry silent" in output and etcd.address in output
+        assert any(one.check == "membership" for one in client.doctor())
         cluster.stop("n3")
         cluster.start("n3")
         assert client.get("key") == b"new value"

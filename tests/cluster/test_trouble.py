@@ -59,6 +59,7 @@ def test_an_index_warns_before_it_is_full_and_says_what_to_do():
         assert status.index_limit_bytes == 1 << 20 and not status.index_full
         wait_until(lambda: "the index is 8" in cluster.logs("n1"), "the warning")
         assert "warning: the index is filling at n1 (8" in printed_status(cluster)
+        assert "problem (index): the index is nearly full at n1 (8" in repr(client.doctor())
 
         with pytest.raises(dkv.OutOfMemoryError):
             for _ in range(100):
@@ -161,6 +162,7 @@ def test_a_disk_that_hangs_is_named_and_lets_deadlines_pass(tmp_path, monkeypatc
             wait_for_status(client, "n1", lambda status: status.disk_hangs)
             assert_visible(cluster, client, "deadline", "look for a slow node or disk")
             assert "disk hangs: n1 cannot write. Check the disk." in printed_status(cluster)
+            assert "the disk of n1 hangs" in repr(client.doctor(timeout=3))
             wait_until(lambda: "has not finished a sync" in cluster.logs("n1"), "the warning")
             with pytest.raises(urllib.error.HTTPError) as caught:
                 direct.open(f"http://{address}/health", timeout=PATIENCE_S)
@@ -191,6 +193,7 @@ def test_damage_is_a_cause(tmp_path):
         with pytest.raises(dkv.DataLossError, match=r"damaged.*n1.*from a backup"):
             client.get("key")
         assert_visible(cluster, client, "damage", "check the disks")
+        assert "the disk of n1 has had damaged records" in repr(client.doctor())
 
 
 def test_a_write_from_the_future_blames_the_clock():

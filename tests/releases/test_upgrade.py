@@ -188,6 +188,40 @@ def machines(old_tree, old_level, tmp_path):
         yield machines
 
 
+@since_0_4_0
+def test_the_doctor_follows_an_upgrade(machines):
+    def wait_for(text):
+        def printed():
+            return repr(machines.client.doctor(skip=["copies", "disk"]))
+
+        wait_until(lambda: text in printed(), printed)
+
+    wait_for("No problems found")
+    machines.start("new", NODES[0])
+    wait_for("the versions differ")
+    machines.start("new", *NODES[1:])
+    wait_for("`dkv upgrade finish`")
+    machines.write()
+    machines.dkv("upgrade", "finish")
+    wait_for("No problems found")
+
+
+@since_0_4_0
+@pytest.mark.parametrize("users", [None, {"web": {"read": [""]}}], ids=["no users", "users"])
+def test_the_doctor_sees_the_certificates_and_users_of_old_nodes(old_tree, monkeypatch, users):
+    monkeypatch.setenv("DKV_NODE", str(old_tree / "dkv/bin/dkv-node"))
+    with (
+        dkv.Cluster(1, tls=True, users=users) as cluster,
+        cluster.client(timeout=PATIENCE_S) as client,
+    ):
+        dkv.tls.issue(Path(client._files[2]).parent, {"n1": []}, [], valid_days=3)
+        expected = ["certificates", *["access"] * (not users)]
+        wait_until(
+            lambda: [one.check for one in client.doctor(skip=["copies", "disk"])] == expected,
+            lambda: repr(client.doctor()),
+        )
+
+
 @since_0_2_0
 def test_an_old_node_understands_all_replies_while_a_replica_is_away(machines):
     """It would close its link at an unknown field, and so make these outcomes unknown."""
