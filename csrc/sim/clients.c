@@ -249,7 +249,7 @@ static void ask_next(dkv_world *world, uint64_t op_number) {
     assert(op->n_asked < op->n_targets);
     ask(world, op_number, op->targets[op->n_asked++]);
     bool may_ask_another = op->request.op == DKV_OP_GET && op->n_asked < op->n_targets;
-    if (may_ask_another) {
+    if (may_ask_another && !is_like_redis(op)) {
         schedule_client(world, DKV_SIM_HEDGE, op_number, dkv_ns_of_ms(world->options.hedge_ms));
     }
 }
