@@ -20,6 +20,7 @@
 #define POLL_MS_PER_MEMBER 100u /* ... and in large clusters */
 #define LINGER_MS 60000u        /* a node listens for so long without subscribers */
 #define UNREACHED_PAUSE_MS 20u  /* rule 7: before a member is asked again */
+#define BATCHES_MAX 1048576u    /* bytes in flight */
 #define STALL_MS 100u           /* see postpones_timers */
 
 typedef enum purpose { NOTIFIES, ASKS, WARNS, LISTENS, POLLS, SAYS_FAREWELL } purpose;
@@ -52,9 +53,10 @@ struct dkv_broadcast {
     flight *first, *last;
     dkv_map flights; /* by id */
     uint64_t last_id;
-    unsigned n_awaited;   /* flights, except polls */
-    unsigned n_beginning; /* flights for rule 7 */
-    bool has_batch;       /* in flight */
+    unsigned n_awaited;          /* flights, except polls */
+    unsigned n_beginning;        /* flights for rule 7 */
+    size_t batch_bytes;          /* in flight */
+    const flight *awaited_batch; /* the next one waits for it; may be NULL */
     bool expects_batches;
     bool listens;
     int64_t needed_ns; /* when this node last had subscribers, or was asked to listen */
@@ -80,7 +82,7 @@ static bool has_notifications(const dkv_broadcast *b) {
 static bool is_final(const dkv_broadcast *b) {
     bool publishes = b->fanout.first || dkv_outbox_has_any(&b->outbox);
     return b->is_ending &&
-           (!(publishes || b->has_batch || b->expects_batches) || DKV_PLANTED(FAREWELL_EARLY));
+           (!(publishes || b->batch_bytes || b->expects_batches) || DKV_PLANTED(FAREWELL_EARLY));
 }
 
 static bool may_have_subscribers(const dkv_moment *at) {
@@ -171,7 +173,6 @@ static flight *flight_new(dkv_broadcast *b, const dkv_moment *at, purpose why, s
     *f = (flight){.id = b->last_id, .purpose = why, .n_numbers = b->n_numbers};
     set_deadline(b, at, f);
     b->n_beginning += why == LISTENS;
-    b->has_batch |= why == NOTIFIES;
     b->n_awaited += why != POLLS;
     for (uint16_t m = 0; m < b->n_numbers; m++) {
         const member *other = &b->members[m];
@@ -201,6 +202,8 @@ static flight *begin_publication(dkv_broadcast *b, const dkv_moment *at,
     if (asked->payload.len) memcpy(bytes, asked->payload.data, asked->payload.len);
     f->publication = (dkv_publication){.payload = {bytes, asked->payload.len}, .kind = asked->kind};
     if (f->purpose == NOTIFIES) {
+        b->awaited_batch = f;
+        b->batch_bytes += asked->payload.len;
         dkv_deliver(at, &f->publication);
     } else if (f->purpose == ASKS) {
         dkv_buf own = {0};
@@ -221,13 +224,25 @@ static void unlist(dkv_broadcast *b, const flight *f) {
     take_out(b, f);
     dkv_map_remove(&b->flights, f->id);
     b->n_beginning -= f->purpose == LISTENS;
-    b->has_batch &= f->purpose != NOTIFIES;
+    if (f->purpose == NOTIFIES) b->batch_bytes -= f->publication.payload.len;
+    if (f == b->awaited_batch) b->awaited_batch = NULL;
     b->n_awaited -= f->purpose != POLLS;
     b->listens |= f->purpose == LISTENS;
 }
 
+/* Lets the next batch go if only suspected or slow members have yet to confirm the latest one. */
+static void pass_late_members(dkv_broadcast *b, const dkv_moment *at) {
+    const flight *f = b->awaited_batch;
+    if (!f || DKV_PLANTED(AWAIT_LATE_MEMBER)) return;
+    for (uint16_t m = 0; m < f->n_numbers; m++) {
+        if (f->progress[m] != SETTLED && !dkv_peers_is_avoided(b->options.peers, at, m)) return;
+    }
+    b->awaited_batch = NULL;
+}
+
 /* Frees the flight if no member is left. */
 static void end_if_settled(dkv_broadcast *b, const dkv_moment *at, flight *f) {
+    if (f == b->awaited_batch) pass_late_members(b, at);
     if (f->n_unsettled) return;
     unlist(b, f);
     if (f->lacks_room) {
@@ -442,7 +457,7 @@ void dkv_broadcast_series(dkv_broadcast *b, const dkv_moment *at, dkv_slice list
 }
 
 bool dkv_broadcast_takes_batch(const dkv_broadcast *b) {
-    return !b->has_batch;
+    return !b->awaited_batch && b->batch_bytes < BATCHES_MAX;
 }
 
 void dkv_broadcast_batch(dkv_broadcast *b, const dkv_moment *at, dkv_slice list, bool has_gap) {
@@ -576,6 +591,7 @@ static bool postpones_timers(dkv_broadcast *b, const dkv_moment *at, int64_t due
 }
 
 void dkv_broadcast_tick(dkv_broadcast *b, const dkv_moment *at) {
+    pass_late_members(b, at);
     int64_t due_ns = dkv_broadcast_next_timer(b);
     if (at->now_ns < due_ns || postpones_timers(b, at, due_ns)) return;
     dkv_fanout_tick(&b->fanout, at);

@@ -42,9 +42,10 @@
  * *warning* tells the members with a link to this node to send no more clients here
  * (plain/master.c).
  *
- * Keyspace notifications (replica/notifier.h) travel in *batches*, from feature level 4 on. Only
- * one is in flight, so they keep their order. Rules 1 to 7 hold for them with a second count, of
- * *gaps*, which closes only the subscribers of notifications.
+ * Keyspace notifications (replica/notifier.h) travel in *batches*, from feature level 4 on. The
+ * next one leaves when all members have confirmed, except suspected and slow ones. Those may have
+ * several in flight, which their links keep in order. Rules 1 to 7 hold for batches with a second
+ * count, of *gaps*, which closes only the subscribers of notifications.
  *
  * The alternative is to register each subscription with the replicas of the channel's name. A
  * publication then costs N messages in a cluster of any size, but takes two hops, each SUBSCRIBE
@@ -95,7 +96,7 @@ bool dkv_broadcast_is_attached(const dkv_broadcast *b, uint64_t handle);
 void dkv_broadcast_series(dkv_broadcast *b, const dkv_moment *at, dkv_slice list, uint64_t handle,
                           const dkv_reply *reply);
 
-/* Whether no batch is in flight. */
+/* Whether the next batch may leave. */
 bool dkv_broadcast_takes_batch(const dkv_broadcast *b);
 
 /* Sends a list of notifications, which may be empty. `has_gap`: this node has lost others. */

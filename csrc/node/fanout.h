@@ -33,8 +33,9 @@
 #define DKV_FANOUT_BACKLOG_MAX 8388608u /* bytes of queued publications that nobody waits for */
 #define DKV_FANOUT_IN_ORDER_MAX 262144u /* bytes of a payload */
 
-/* Rule 1: whether the host must send it on the small lane. */
+/* Whether the host must send it on the small lane: by rule 1, or as a batch (broadcast.h). */
 static inline bool dkv_fanout_needs_order(const dkv_publication *publication) {
+    if (publication->kind == DKV_PUBLICATION_NOTIFIES) return true;
     return !publication->kind && publication->payload.len <= DKV_FANOUT_IN_ORDER_MAX;
 }
 
