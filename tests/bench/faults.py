@@ -45,6 +45,8 @@ def parse():
         parser.error("a cluster needs three nodes to survive a fault")
     if unknown := set(options.victims or ()).difference(names(max(options.nodes))):
         parser.error(f"no cluster has a node {min(unknown)}")
+    if "dkv" not in options.stores and set(options.faults).isdisjoint(sentinel.FAULTS):
+        parser.error(f"Redis has only the faults {' and '.join(sentinel.FAULTS)}")
     if "redis" in options.stores and not real_redis.SERVER:
         parser.error("Redis is not installed: install redis-tools, or use --stores dkv")
     return options
@@ -128,7 +130,8 @@ def has_failed(rows):
         return sum(one.count(*checks) for row in rows if row[0] == store for one in rows[row])
 
     is_worse = any(total("dkv", kind) > total("base", kind) for kind in (ERROR, CLOSED))
-    return is_worse or total("dkv", STALE, WRONG, MISSED) > 0
+    has_crashed = any(one.crashed for row in rows if row[0] == "dkv" for one in rows[row])
+    return is_worse or has_crashed or total("dkv", STALE, WRONG, MISSED) > 0
 
 
 def main():

@@ -10,9 +10,9 @@ import contextlib
 import pytest
 import redis
 from fault_matrix import nodes
-from fault_matrix.record import CLOSED, ERROR, MISSED, STALE, WRONG
+from fault_matrix.record import CLOSED, ERROR, MISSED, STALE, WRONG, Record
 from fault_matrix.run import run
-from fault_matrix.work import CACHE_DATABASE, KINDS
+from fault_matrix.work import CACHE_DATABASE, KINDS, Messages, Subscription
 
 import dkv
 
@@ -76,3 +76,16 @@ def test_the_checks_notice_a_store_that_breaks_each_promise():
     expected |= {(WRONG, work) for work in works - {"long sessions"}}
     expected |= {(ERROR, "scripts"), (CLOSED, "messages"), (MISSED, "messages")}
     assert expected <= {(finding.check, finding.work) for finding in record.findings}
+
+
+@pytest.mark.parametrize(("received", "missed"), [(["a:0"], 0), (["a:0", "a:2"], 1)])
+def test_a_close_excuses_only_the_messages_after_the_last_one_received(received, missed):
+    work = Messages(Strangers(), Record())
+    work.confirmed = ["a:0", "a:1", "a:2"]
+    work.sent = dict.fromkeys(work.confirmed, 1)
+    work.subscriptions["b"] = Subscription(since=0)
+    for message in received:
+        work.receive("b", message)
+    work.closed.append(work.subscriptions.pop("b"))
+    work.check(None)
+    assert work.record.count(MISSED) == missed

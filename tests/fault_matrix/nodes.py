@@ -120,6 +120,9 @@ def running(size, fault, victim, conditions=(), program=None, directory=None):
             program = stack.enter_context(clocks_apart(program))
         with mock.patch.dict(os.environ, DKV_NODE=str(program)):
             cluster = stack.enter_context(dkv.Cluster(size, directory=directory))
+        if "clocks" in conditions:
+            libraries = Path(f"/proc/{cluster.pid('n2')}/maps").read_text()
+            assert "clock_ahead.so" in libraries, "the clock of n2 was not set ahead"
         with cluster.client(timeout=Nodes.timeout_s) as client:
             client.set_cache(CACHE_DATABASE, "32MiB")
         nodes = Nodes(cluster, fault, victim, "distant" in conditions)

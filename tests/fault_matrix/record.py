@@ -33,6 +33,7 @@ class Record:
     def __init__(self):
         self.findings = []
         self.waits = []
+        self.crashed = []  # the nodes that did not run at the end
         self.phases = {}  # "before", "during" and "after" the fault: their beginning and end
 
     def note(self, check, work, text, count=1):

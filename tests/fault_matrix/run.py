@@ -111,6 +111,7 @@ def run(store, before_s=BEFORE_S, during_s=DURING_S, after_s=AFTER_S):
             load.phase("during", during_s)
         load.phase("after", after_s)
         load.finish()
-    for node in store.crashed():
+    load.record.crashed = store.crashed()
+    for node in load.record.crashed:
         load.record.note(ERROR, "the cluster", f"{node} has crashed")
     return load.record

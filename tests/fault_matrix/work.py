@@ -250,14 +250,20 @@ class Cache(Sessions):
     sizes = (1000,)
     PAGES = tuple(f"page:{number}" for number in range(100))
 
+    def __init__(self, store, record):
+        super().__init__(store, record)
+        self.has_pages = False
+
     def prepare(self, client):
         if client.node == self.nodes[0]:
             client.pipeline([("SET", page, "x" * 1000, "EX", TTL_S) for page in self.PAGES])
+            self.has_pages = True
 
     def check(self, client):
         super().check(client)
-        left = client.call("EXISTS", *self.PAGES, timed=False)
-        self.note(WRONG, "a page was evicted", len(self.PAGES) - left)
+        if self.has_pages:
+            left = client.call("EXISTS", *self.PAGES, timed=False)
+            self.note(WRONG, "a page was evicted", len(self.PAGES) - left)
 
 
 @dataclass
@@ -265,6 +271,10 @@ class Subscription:
     since: float
     received: set = field(default_factory=set)
     latest: dict = field(default_factory=dict)  # the last number of each publisher
+
+    def has_skipped(self, message):
+        publisher, number = message.split(":")
+        return message not in self.received and int(number) < self.latest.get(publisher, -1)
 
 
 class Messages(Work):
@@ -281,6 +291,7 @@ class Messages(Work):
         self.nodes = [node for node in store.entries if node != store.victim]
         self.listening_nodes = store.entries
         self.sent, self.confirmed, self.subscriptions = {}, [], {}
+        self.closed = []
 
     def listen(self, client):
         while not self.ending.is_set():
@@ -305,7 +316,7 @@ class Messages(Work):
         except redis.RedisError as error:
             if node != self.store.victim:
                 self.note(CLOSED, f"at {node}: {error}")
-            del self.subscriptions[node]
+            self.closed.append(self.subscriptions.pop(node))
             client.close()
 
     def receive(self, node, message):
@@ -342,6 +353,10 @@ class Messages(Work):
     def check(self, client):
         for node, count in self.missing().items():
             self.note(MISSED, f"the subscription at {node} is open, but lacks a message", count)
+        for subscription in self.closed:
+            due = (message for message in self.confirmed if self.sent[message] > subscription.since)
+            count = sum(map(subscription.has_skipped, due))
+            self.note(MISSED, "a subscription went on after a gap, and was closed later", count)
 
 
 KINDS = (Sessions, LongSessions, Deletions, Counters, Locks, Pops, Scripts, Cache, Messages)
