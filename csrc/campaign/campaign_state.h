@@ -180,6 +180,7 @@ typedef struct campaign {
     bool starts_empty;       /* the durability is MEMORY */
     size_t value_bytes;      /* length of all values; 0: random */
     bool is_calm;            /* see dkv_check_options */
+    bool is_swift;           /* default timers and routes, and fast disks: drills may limit waits */
     bool has_sets;           /* some ordinary writes are plain SETs ... */
     dkv_redis_policy policy; /* ... with this policy */
     bool has_short_clients;  /* each one performs a single operation, like the command line */

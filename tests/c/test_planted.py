@@ -133,7 +133,7 @@ pytestmark = pytest.mark.release
         ("BUSY_WHEN_PINNED", "test_cuts", "pinned_segments_hold_no_write_up"),
         ("PIN_WHEN_FULL", "test_cuts", "a_cut_gives_way_before_the_disk_is_full"),
         ("PIN_ANY_MEMORY", "test_cuts", "a_cut_takes_at_most_an_eighth_of_the_index"),
-        # No campaign publishes.
+        # Long publications and keys.
         ("DELIVER_WITH_GAP", "test_long_publications", "nothing_is_delivered_with_a_gap"),
         ("LONG_KEY_TOO_EARLY", "test_many_keys", "below_level_4_no_key_is_long"),
         # No campaign recovers a cluster.
@@ -302,7 +302,7 @@ pytestmark = pytest.mark.release
         ("HOLE_STOPS_SWEEP", "test_pages", "a_hole_does_not_keep_a_store_full"),
         ("DOUBT_ONLY_COPY", "test_pages", "the_only_replica_answers_with_what_it_has"),
         ("DOUBT_ONLY_COPY", "test_only_replica", "another_node_gets_its_values_but_no_absence"),
-        # Campaigns publish only in two drills.
+        # Campaigns publish only in drills.
         ("IGNORE_NUMBERS", "test_fanout", "a_missing_number_closes_at_once"),
         ("CLOSE_UNCONFIRMED", "test_fanout", "a_lost_confirmation_closes_nobody"),
         ("DOUBT_SILENT_RUN", "test_fanout", "crashes_of_silent_runs_are_only_gaps"),

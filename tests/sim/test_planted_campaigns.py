@@ -13,6 +13,7 @@ import pytest
 import support
 
 SEEDS_MAX = 5000  # the rarest bugs need about 400
+FEW = 12  # seeds, for a bug at which a drill aims
 OTHER_REPORTS_MAX = 500  # in which the bug shows in another way than expected
 
 
@@ -32,6 +33,14 @@ class Plant(NamedTuple):
     part: str = ""
     """The search skips the seeds that lack this workload or drill (csrc/campaign/parts.h)."""
 
+    within: int = SEEDS_MAX
+    """The search gives up after so many seeds without a violation."""
+
+
+def aimed(rules: str, part: str, first: int, says: str = "") -> Plant:
+    """A drill finds this bug in most clusters that fit it, without other faults."""
+    return Plant(rules, "", first, says, part, FEW)
+
 
 PLANTS = {
     "CONFIRM_BEFORE_SYNC": Plant("LOST_WRITE", None, 6),
@@ -41,8 +50,9 @@ PLANTS = {
     "COUNT_NO_PAGES": Plant("OVERFULL", "", 34, part="cache_drills"),
     "OUTRUN_EVICTION": Plant("OVERFULL", "", 26, part="cache_drills"),
     "CACHE_BELOW_LEVEL": Plant("ABOVE_LEVEL", "upgrade", 1, part="cache"),
-    "CACHE_TAKES_RESERVE": Plant("OVERFULL", "", 294, part="cache_drills"),
-    "FILL_BY_QUORUM": Plant("OVERFULL", "", 294, part="cache_drills"),
+    "CACHE_TAKES_RESERVE": aimed("OVERFULL", "cache_drills", 26),
+    "FILL_BY_QUORUM": aimed("OVERFULL", "cache_drills", 26),
+    "ALL_ARE_SPARE": aimed("OVERFULL", "cache_drills", 26),
     "EVICT_ANY_DATABASE": Plant("WRONG_EVICTION OVERFULL", "", 26, part="cache_drills"),
     "EVICT_LOCALLY": Plant("WRONG_EVICTION NOT_CONVERGED", "", 26, part="cache_drills"),
     "COUNT_DEAD_PAGES": Plant("WRONG_EVICTION", "", 294, part="cache_drills"),
@@ -225,7 +235,7 @@ PLANTS = {
     "SET_AT_MAJORITY": Plant("TOO_FEW_REPLICAS STALE_READ", "", 179, part="sets"),
     "CONFIRM_SKIPPED_SET": Plant("NOT_LINEAR", "", 12, part="sets"),
     "REPEAT_SEEN_SET": Plant("NOT_LINEAR", "", 24, part="sets"),
-    "RELAY_CONFIRMS": Plant("FALSE_NOT_FOUND", "", 401, part="sets"),
+    "RELAY_CONFIRMS": aimed("FALSE_NOT_FOUND", "sets", 44),
     "WAIT_WITH_LOCKS": Plant("HELD_UP", "", 976, part="heavy"),
     "LOAD_BEFORE_LOCK": Plant("HELD_UP", "", 976, part="heavy"),
     "RUN_WHILE_HELD": Plant("HELD_UP", "", 18, part="heavy"),
@@ -247,7 +257,20 @@ PLANTS = {
     "EVENTS_COST_ANSWER": Plant(
         "NEEDLESS_UNKNOWN", "", 57, "answer was lost", part="notification_drills"
     ),
-    "DELIVER_WITH_GAP": Plant("INVENTED_VALUE", "", 644, part="size_drills"),
+    "DELIVER_WITH_GAP": aimed("INVENTED_VALUE", "size_drills", 22),
+    "IGNORE_NUMBERS": aimed("WRONG_EVENTS", "notification_drills", 57, "out of order"),
+    "PUBLISH_BESIDE_LARGE": aimed("WRONG_EVENTS", "notification_drills", 57, "needlessly"),
+    "SKIP_WITHOUT_LOSS": aimed("WRONG_EVENTS", "notification_drills", 57, "lacks messages"),
+    "PUBLISH_BEFORE_MARK": aimed("WRONG_EVENTS", "notification_drills", 57, "lacks messages"),
+    "AWAIT_LATE_MEMBER": aimed("HELD_UP", "notification_drills", 57, "its event waits"),
+    "HIT_WITHOUT_LEASE": aimed("STALE_READ", "sets", 15),
+    "DELETE_IN_LEASE": aimed("STALE_READ", "sets", 15),
+    "LOCK_IN_LEASE": aimed("STALE_READ", "sets", 48),
+    "ALONE_BY_SUSPICION": aimed("STALE_READ", "sets", 15),
+    "FRESH_AT_ANY_LEVEL": Plant("ABOVE_LEVEL", "upgrade", 44, part="sets", within=FEW),
+    "UNEQUAL_FENCES": aimed("WRONG_ANSWERS", "sets", 161, "increments have added"),
+    "IGNORE_BALLOT": aimed("HELD_UP", "sets", 161, "delayed a client"),
+    "REFUSE_ON_SUSPICION": aimed("NEEDLESS_ERROR", "sets", 161),
     "HAND_PAST_FENCE": Plant("LATE_WRITE", "", 5, part="queues"),
     "HAND_IN_LOCK": Plant("NEEDLESS_ERROR", "", 5, part="queues"),
     "ANSWER_AT_HAND_OVER": Plant("DELIVERED_TWICE", "", 94, part="queues"),
@@ -279,6 +302,8 @@ CONCERN_NO_KEY |= {"CONFIRM_EARLY", "LOSE_LIBRARY", "CALL_OLD_CODE", "EVICT_LOCA
 CONCERN_NO_KEY |= {"LEAK_KEY_NAME", "CLOSE_ALL_SUBSCRIBERS"}
 CONCERN_NO_KEY |= {"FORGET_TOO_EARLY", "FORGET_VOTES", "AWAIT_LOST", "REPAIR_WITHOUT_TYPE"}
 CONCERN_NO_KEY |= {"REPAIR_IN_DATABASE_0", "DELIVER_WITH_GAP", "UNFIT_BY_REPAIR", "HINT_FRESH"}
+CONCERN_NO_KEY |= {"IGNORE_NUMBERS", "PUBLISH_BESIDE_LARGE"}
+CONCERN_NO_KEY |= {"SKIP_WITHOUT_LOSS", "PUBLISH_BEFORE_MARK"}
 
 
 @pytest.fixture(scope="session")
@@ -314,7 +339,9 @@ def search(package: Path, name: str) -> tuple[str, list[str]]:
     options += [f"--with={part}" for part in plant.part.split()]
     seed = plant.first
     for _ in range(OTHER_REPORTS_MAX):
-        done = simulate(package, f"--seed={seed}", f"--seeds={SEEDS_MAX}", *options)
+        done = simulate(package, f"--seed={seed}", *options)  # a search would run it twice
+        if done.returncode == 0:
+            done = simulate(package, f"--seed={seed + 1}", f"--seeds={plant.within}", *options)
         found = re.search(r"^seed (\d+): .*\nVIOLATION (\w+)", done.stdout, re.MULTILINE)
         assert done.returncode == 1 and found, done.stdout
         needs_key = found[2] not in RULES_WITHOUT_KEY and name not in CONCERN_NO_KEY

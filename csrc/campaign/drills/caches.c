@@ -85,17 +85,21 @@ static bool set_budget(const cache *c, uint64_t bytes) {
     return dkv_drill_prepare(c->s, send_budget(c, bytes));
 }
 
+static bool is_replica(const cache *c, uint16_t node, dkv_key_hash hash) {
+    const uint16_t *list = dkv_ring_replicas(dkv_world_ring(c->s->world), hash.token);
+    for (unsigned k = 0; k < copies(c->s); k++) {
+        if (list[k] == node) return true;
+    }
+    return false;
+}
+
 /* Writes the name of key number `i`, which belongs to the cache's node. */
 static dkv_key_hash name_key(const cache *c, unsigned i, char name[DKV_DRILL_KEY_BYTES]) {
     for (unsigned salt = 0;; salt++) {
         char key[DKV_DRILL_KEY_BYTES];
         snprintf(name, DKV_DRILL_KEY_BYTES, "$%u.%u", i, salt);
         dkv_key_hash hash = dkv_hash_key(c->database, dkv_drill_key(c->s, name + 1, key));
-        const uint16_t *list = dkv_ring_replicas(dkv_world_ring(c->s->world), hash.token);
-        int found = 0;
-        for (unsigned k = 0; k < copies(c->s); k++)
-            found += (list[k] == c->node) + (list[k] == c->twin);
-        if (found == 2) return hash;
+        if (is_replica(c, c->node, hash) && is_replica(c, c->twin, hash)) return hash;
     }
 }
 
@@ -345,6 +349,40 @@ static void fill_index(cache *c) {
     }
 }
 
+/* Sets a limit of which the index has used nine tenths, and returns it. */
+static uint64_t crowd_index(const cache *c) {
+    uint64_t limit = status_of(c).store.index_used_bytes / 9 * 10;
+    dkv_world_limit_index(c->s->world, c->node, limit);
+    return limit;
+}
+
+/* Other data has reached the last third of too many indexes. No replica takes a new key for the
+ * cache, not even one that has room itself. */
+static void guard_reserve(cache *c) {
+    dkv_drill *s = c->s;
+    const cache twin = choose_twin(c);
+    cache other = *c;
+    other.database = 0;
+    c->level = DKV_LEVEL_ALL;
+    if (!write_keys(&other, 0, 4 * BURST, 10) || !set_budget(c, AMPLE_BYTES)) return;
+    uint64_t limit = crowd_index(c), twin_limit = crowd_index(&twin);
+    char name[DKV_DRILL_KEY_BYTES];
+    const uint16_t *list = dkv_ring_replicas(dkv_world_ring(s->world), name_key(c, 0, name).token);
+    uint16_t via = list[copies(s) - 1];
+    if (via == c->node && copies(s) > 1) via = list[copies(s) - 2];
+    for (unsigned i = 0; i < 3; i++) { /* the nodes learn of the cache, and of each other's room */
+        dkv_drill_run(s, SETTLE_NS / 2);
+        dkv_drill_await(s, send_value(c, via, 0, 0));
+    }
+    unsigned i = 1;
+    while (!is_replica(c, via, name_key(c, i, name))) i++;
+    uint64_t op = send_value(c, via, i, 1);
+    bool is_taken = succeeds(s, op);
+    dkv_drill_goes_on_if(s, status_of(c).store.index_used_bytes > limit / 3 * 2 &&
+                                status_of(&twin).store.index_used_bytes > twin_limit / 3 * 2);
+    DKV_DRILL_CHECK(s, !is_taken, OVERFULL, op, "a cache has grown in the last third of an index");
+}
+
 /* Leaves so many bytes free, and lets the node notice it. Deletes key 0. */
 static void narrow_disk(const cache *c, uint64_t bytes) {
     dkv_drill *s = c->s;
@@ -417,8 +455,9 @@ static void fill_spare(cache *c) {
     if (settle(c, UINT64_C(2) * BURST)) check_kept(c, 0, BURST, BURST, "beside one full node");
 }
 
-static void (*const drills[])(cache *) = {turn_over, rewrite, outrun,     turn_off,  turn_off,
-                                          come_back, bury,    fill_index, fill_disk, fill_spare};
+static void (*const drills[])(cache *) = {turn_over, rewrite,    outrun,       turn_off,
+                                          turn_off,  come_back,  bury,         fill_index,
+                                          fill_disk, fill_spare, guard_reserve};
 
 #define DRILLS (sizeof drills / sizeof *drills)
 

@@ -6,6 +6,8 @@
 #include <string.h>
 
 #include "base/err.h"
+#include "coordinator/request/meeting.h"
+#include "node/internal.h"
 
 #define FIRST_CLIENT 8000000u /* the other clients of a campaign have lower numbers */
 #define TIMEOUT_MS 60000u
@@ -47,10 +49,32 @@ void dkv_drill_play(dkv_drill *s, dkv_drill_steps *steps) {
     if (had_fault) note(s, dkv_world_run_for(s->world, SETTLE_NS));
 }
 
+bool dkv_drill_hides_faults(const dkv_drill *s) {
+    DKV_EACH_MEMBER(m, dkv_world_map(s->world)) {
+        const dkv_node *node = dkv_world_node(s->world, m);
+        if (!node || !dkv_has(dkv_node_feature_level(node), DKV_FEATURE_SUSPICION)) return false;
+    }
+    return s->c->is_swift && dkv_ring_replication(dkv_world_ring(s->world)) >= 3;
+}
+
 uint16_t dkv_drill_member(dkv_drill *s) {
     for (;;) {
         uint16_t node = (uint16_t)dkv_drill_roll(s, s->c->chaos.n_nodes);
         if (dkv_world_is_member(s->world, node)) return node;
+    }
+}
+
+uint16_t dkv_drill_member_besides(dkv_drill *s, uint16_t node) {
+    uint16_t other = node;
+    while (other == node && dkv_world_map(s->world)->n_members > 1) other = dkv_drill_member(s);
+    return other;
+}
+
+void dkv_drill_isolate(dkv_drill *s, uint16_t node) {
+    DKV_EACH_MEMBER(m, dkv_world_map(s->world)) {
+        if (m == node) continue;
+        dkv_world_cut(s->world, m, node);
+        dkv_world_cut(s->world, node, m);
     }
 }
 
@@ -76,6 +100,13 @@ const uint16_t *dkv_drill_replicas(const dkv_drill *s, const char *name) {
     char text[DKV_DRILL_KEY_BYTES];
     uint64_t token = dkv_hash_key(0, dkv_drill_key(s, name, text)).token;
     return dkv_ring_replicas(dkv_world_ring(s->world), token);
+}
+
+uint16_t dkv_drill_home(const dkv_drill *s, const char *name, unsigned rank) {
+    char text[DKV_DRILL_KEY_BYTES];
+    uint64_t token = dkv_hash_key(0, dkv_drill_key(s, name, text)).token;
+    const dkv_node *first = dkv_world_node(s->world, dkv_drill_replicas(s, name)[0]);
+    return dkv_homes_at(first->replica, token).members[rank];
 }
 
 int dkv_drill_outsider(const dkv_drill *s, const char *name) {
@@ -132,6 +163,23 @@ uint64_t dkv_drill_send(dkv_drill *s, int via, dkv_request form, const char *tex
     if (!s->is_over) note(s, dkv_world_submit(s->world, sender, via, &form, &op));
     dkv_buf_free(&list);
     return op;
+}
+
+uint64_t dkv_drill_send_as_redis(dkv_drill *s, uint16_t via, dkv_request form, const char *text) {
+    uint8_t level = dkv_node_feature_level(dkv_world_node(s->world, via));
+    dkv_allowance allowance = {0};
+    dkv_redis_account account = {.allowance = &allowance};
+    dkv_redis_policy_apply(&(dkv_redis_policy){0}, &account, level, dkv_world_now(s->world), &form);
+    return dkv_drill_send(s, via, form, text);
+}
+
+void dkv_drill_expect_prompt(dkv_drill *s, uint64_t op) {
+    if (!dkv_drill_await(s, op)) return;
+    const dkv_sim_op *done = dkv_drill_op(s, op);
+    bool is_answer = !done->result.err || done->result.err == DKV_ERR_NOT_FOUND;
+    DKV_DRILL_CHECK(s, is_answer, NEEDLESS_ERROR, op, "%s", done->result.detail);
+    DKV_DRILL_CHECK(s, done->answered_ns - done->invoked_ns <= DKV_DRILL_PROMPT_NS, HELD_UP, op,
+                    "one fault has delayed a client for too long");
 }
 
 uint64_t dkv_drill_send_setting(dkv_drill *s, int via, dkv_drill_setting setting) {

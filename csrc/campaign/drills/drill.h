@@ -17,6 +17,7 @@
 #include "model/commands.h"
 
 #define DKV_DRILL_KEY_BYTES 32u
+#define DKV_DRILL_PROMPT_NS (800 * MS) /* the longest wait that one fault may cause */
 
 typedef struct dkv_drill {
     campaign *c;
@@ -56,7 +57,17 @@ static inline uint64_t dkv_drill_roll(dkv_drill *s, uint64_t bound) {
     return dkv_rand_below(&s->rand, bound ? bound : 1);
 }
 
+/* Whether one fault must go unnoticed: the cluster is swift, has three replicas, and suspects
+ * silent nodes. */
+bool dkv_drill_hides_faults(const dkv_drill *s);
+
 uint16_t dkv_drill_member(dkv_drill *s);
+
+/* Another member than `node`, if there is one. */
+uint16_t dkv_drill_member_besides(dkv_drill *s, uint16_t node);
+
+/* Cuts all paths from and to the node. */
+void dkv_drill_isolate(dkv_drill *s, uint16_t node);
 
 /* The key "$name", written to `text`. */
 dkv_slice dkv_drill_key(const dkv_drill *s, const char *name, char text[DKV_DRILL_KEY_BYTES]);
@@ -64,12 +75,21 @@ dkv_slice dkv_drill_key(const dkv_drill *s, const char *name, char text[DKV_DRIL
 /* Its replicas. Borrows until the world runs. */
 const uint16_t *dkv_drill_replicas(const dkv_drill *s, const char *name);
 
+/* The one with this rank among its homes (coordinator/request/meeting.h). */
+uint16_t dkv_drill_home(const dkv_drill *s, const char *name, unsigned rank);
+
 /* A member that is no replica of the key, or DKV_SIM_ANY. */
 int dkv_drill_outsider(const dkv_drill *s, const char *name);
 
 /* Submits `form` with these commands, as a Redis client with much patience would. For a get, put
  * or delete, the text is its key. Returns the number of the operation, or NO_OP. */
 uint64_t dkv_drill_send(dkv_drill *s, int via, dkv_request form, const char *text);
+
+/* The same with the levels and routes that the Redis port has by default. */
+uint64_t dkv_drill_send_as_redis(dkv_drill *s, uint16_t via, dkv_request form, const char *text);
+
+/* Waits for the operation, which must succeed within DKV_DRILL_PROMPT_NS. A get may miss. */
+void dkv_drill_expect_prompt(dkv_drill *s, uint64_t op);
 
 /* A client's command for one field of the cluster's settings. */
 typedef struct dkv_drill_setting {
@@ -133,6 +153,7 @@ bool dkv_drill_is_answered(dkv_drill *s, dkv_drill_client who, int64_t ns, dkv_a
 void dkv_drills_caches(dkv_drill *s);
 void dkv_drills_costs(dkv_drill *s);
 void dkv_drills_expired(dkv_drill *s);
+void dkv_drills_fresh(dkv_drill *s);
 void dkv_drills_heavy(dkv_drill *s);
 void dkv_drills_jobs(dkv_drill *s);
 void dkv_drills_messages(dkv_drill *s);
@@ -145,6 +166,7 @@ void dkv_drills_reserve(dkv_drill *s);
 void dkv_drills_sets(dkv_drill *s);
 void dkv_drills_settings(dkv_drill *s);
 void dkv_drills_sizes(dkv_drill *s);
+void dkv_drills_suspicion(dkv_drill *s);
 void dkv_drills_tracking(dkv_drill *s);
 
 #endif

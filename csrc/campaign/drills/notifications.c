@@ -129,13 +129,6 @@ static void check_once(dkv_drill *s, const audience *a, uint64_t op, const char 
 
 /* ---- the drills ---- */
 
-/* The same member only if there is no other one. */
-static uint16_t member_besides(dkv_drill *s, uint16_t node) {
-    uint16_t other = node;
-    while (other == node && dkv_world_map(s->world)->n_members > 1) other = dkv_drill_member(s);
-    return other;
-}
-
 static bool turn_on(dkv_drill *s, uint16_t via) {
     dkv_drill_setting setting = {"HMSET", DKV_SETTING_EVENTS, "KA", ADMIN_CLIENT,
                                  DKV_TIMEOUT_MAX_MS};
@@ -151,7 +144,7 @@ static void oversleep(dkv_drill *s) {
     dkv_drill_prepare(s, dkv_drill_send(s, a.node, command, "INCR $a"));
     dkv_drill_run(s, 2000 * MS);
     dkv_world_pause(s->world, a.node);
-    turn_on(s, member_besides(s, a.node));
+    turn_on(s, dkv_drill_member_besides(s, a.node));
     uint64_t op = dkv_drill_send(s, a.node, command, "INCR $b");
     dkv_drill_run(s, 10 * MS);
     dkv_world_resume(s->world, a.node);
@@ -207,7 +200,7 @@ static void write_all(dkv_drill *s) {
     audience a;
     uint64_t ops[N_WRITES];
     subscribe(s, &a);
-    uint16_t victim = member_besides(s, a.node);
+    uint16_t victim = dkv_drill_member_besides(s, a.node);
     mishap what = victim == a.node ? CLIENTS_LEAVE : (mishap)(s->number % N_MISHAPS);
     uint64_t probe = dkv_drill_send(s, victim, (dkv_request){.op = DKV_OP_COMMAND}, "INCR $z");
     dkv_drill_prepare(s, probe);
@@ -259,6 +252,31 @@ static void lose_coordinator(dkv_drill *s) {
     if (victim >= 0) restart(s, (uint16_t)victim);
 }
 
+/* A third node hangs, is cut off, or has a slow link. Events still come promptly. */
+static void notify_beside_fault(dkv_drill *s) {
+    static const dkv_path slow = {.latency = {900000, 900000, false}};
+    audience a;
+    subscribe(s, &a);
+    uint16_t victim = dkv_drill_member_besides(s, a.node),
+             writer = dkv_drill_member_besides(s, victim);
+    switch (dkv_drill_roll(s, 3)) {
+    case 0: dkv_world_pause(s->world, victim); break;
+    case 1: dkv_drill_isolate(s, victim); break;
+    default: dkv_world_slow_path(s->world, writer, victim, &slow);
+    }
+    for (unsigned n = 1; n <= 12 && !s->is_over; n++) {
+        uint64_t op = dkv_drill_send_as_redis(s, writer, (dkv_request){.op = DKV_OP_PUT}, "$a");
+        dkv_drill_prepare(s, op);
+        int64_t end_ns = dkv_world_now(s->world) + DKV_DRILL_PROMPT_NS;
+        while (dkv_drill_run(s, DKV_DRILL_PROMPT_NS / 4) && count_heard(s, &a, READER, "a") < n) {
+            DKV_DRILL_CHECK(s, dkv_world_now(s->world) < end_ns, HELD_UP, op,
+                            "its event waits for node %u", victim);
+        }
+    }
+    dkv_world_resume(s->world, victim);
+    unsubscribe(s, &a);
+}
+
 static void drop(dkv_drill *s) {
     s->is_over = true;
 }
@@ -269,4 +287,5 @@ void dkv_drills_notifications(dkv_drill *s) {
     bool is_on = !s->has_failed && turn_on(s, dkv_drill_member(s));
     for (unsigned i = 0; i < N_MISHAPS; i++) dkv_drill_play(s, is_on ? write_all : drop);
     dkv_drill_play(s, is_on ? lose_coordinator : drop);
+    if (dkv_drill_hides_faults(s)) dkv_drill_play(s, is_on ? notify_beside_fault : drop);
 }

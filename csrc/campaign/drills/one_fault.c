@@ -5,8 +5,6 @@
 #include <stdlib.h>
 
 #include "campaign/workloads/scripts.h"
-#include "coordinator/request/meeting.h"
-#include "node/internal.h"
 
 #define SITES_MAX 5u
 #define SAMPLES_MAX 512u
@@ -159,7 +157,7 @@ static bool serve(trial *t, site *at, work kind) {
     }
     if (!w->sent_ns) return false;
     bool is_timed = !t->outage.is_untimed && !is_faulty(t, at);
-    DKV_DRILL_CHECK(s, waited_ns(t, w, kind) <= (is_timed ? DKV_ONE_FAULT_WAIT_MS * MS : HANGS_NS),
+    DKV_DRILL_CHECK(s, waited_ns(t, w, kind) <= (is_timed ? DKV_DRILL_PROMPT_NS : HANGS_NS),
                     HELD_UP, dkv_connection_last_op(w->c),
                     "node %u %s %s, and %s at node %u waits too long", t->victim,
                     t->stage > DURING ? "was" : "is", outage_names[t->outage.kind],
@@ -199,12 +197,8 @@ static void add_site(trial *t, uint16_t member) {
 
 static void choose_nodes(trial *t) {
     static const char *const hot[] = {"n", "a", "q"};
-    char key[DKV_DRILL_KEY_BYTES];
     dkv_drill *s = t->s;
-    uint64_t token = dkv_hash_key(0, dkv_drill_key(s, hot[dkv_drill_roll(s, 3)], key)).token;
-    uint16_t first = dkv_ring_replicas(dkv_world_ring(s->world), token)[0];
-    t->victim =
-        dkv_homes_at(dkv_world_node(s->world, first)->replica, token).members[t->outage.rank];
+    t->victim = dkv_drill_home(s, hot[dkv_drill_roll(s, 3)], t->outage.rank);
     add_site(t, t->victim);
     DKV_EACH_MEMBER(m, dkv_world_map(s->world)) add_site(t, m);
     t->other = t->sites[1 + dkv_drill_roll(s, t->n_sites - 1)].member;

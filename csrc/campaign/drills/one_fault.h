@@ -1,12 +1,10 @@
 /* Redis clients at every node share a few hot keys, while one node or link fails and recovers. The
- * clients of the other nodes must get no error, wait at most DKV_ONE_FAULT_WAIT_MS, and keep their
+ * clients of the other nodes must get no error, wait at most DKV_DRILL_PROMPT_NS, and keep their
  * median latency within a factor of three. */
 #ifndef DKV_CAMPAIGN_ONE_FAULT_H
 #define DKV_CAMPAIGN_ONE_FAULT_H
 
 #include "campaign/drills/drill.h"
-
-#define DKV_ONE_FAULT_WAIT_MS 800
 
 typedef enum dkv_outage_kind {
     DKV_OUTAGE_DEAD,

@@ -5,7 +5,6 @@
 #define MISSES_MAX 100u
 #define MISS_NS (20 * MS)
 #define READS_MAX 30u
-#define PROMPT_NS (800 * MS)
 
 static uint64_t get(dkv_drill *s, uint16_t via) {
     uint64_t op = dkv_drill_send(s, via, (dkv_request){.op = DKV_OP_GET, .failover = true}, "$x");
@@ -48,20 +47,13 @@ static void cut_off(dkv_drill *s) {
 
 /* Sends a Redis client's request for the key, and waits for its answer. */
 static uint64_t perform(dkv_drill *s, uint16_t via, dkv_request form) {
-    uint8_t level = dkv_node_feature_level(dkv_world_node(s->world, via));
-    dkv_redis_policy_apply(&(dkv_redis_policy){0}, NULL, level, dkv_world_now(s->world), &form);
-    uint64_t op = dkv_drill_send(s, via, form, "$x");
+    uint64_t op = dkv_drill_send_as_redis(s, via, form, "$x");
     dkv_drill_await(s, op);
     return op;
 }
 
 static void check_prompt(dkv_drill *s, uint64_t op) {
-    if (s->is_over || !s->c->is_calm) return;
-    const dkv_sim_op *done = dkv_drill_op(s, op);
-    bool is_answer = !done->result.err || done->result.err == DKV_ERR_NOT_FOUND;
-    DKV_DRILL_CHECK(s, is_answer, HELD_UP, op, "%s", done->result.detail);
-    DKV_DRILL_CHECK(s, done->answered_ns - done->invoked_ns <= PROMPT_NS, HELD_UP, op,
-                    "a broken link has delayed a Redis client for too long");
+    if (s->c->is_calm) dkv_drill_expect_prompt(s, op);
 }
 
 /* A link between two replicas breaks, with or without leases. No node serves the former value. */

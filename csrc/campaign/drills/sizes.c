@@ -58,8 +58,8 @@ static void note_end(void *user, uint32_t id, const dkv_reply *reply) {
     a->has_ended |= id == 1;
 }
 
-/* A node hangs for up to six seconds before the last part of a long publication. Its subscriber
- * gets that whole or not at all. */
+/* A node hangs or is cut off for up to six seconds before the last part of a long publication. Its
+ * subscriber gets that whole or not at all. */
 static void publish(dkv_drill *s) {
     uint8_t *bytes = malloc(LONG_BYTES);
     if (!bytes) return;
@@ -80,8 +80,14 @@ static void publish(dkv_drill *s) {
     }
     if (a.ends_at >= 0) {
         uint16_t node = (uint16_t)a.ends_at;
-        dkv_world_pause(s->world, node);
-        dkv_drill_run(s, (int64_t)dkv_drill_roll(s, 6000) * MS);
+        if (s->c->seed % 2) {
+            dkv_world_pause(s->world, node);
+            dkv_drill_run(s, (int64_t)dkv_drill_roll(s, 6000) * MS);
+        } else { /* until it has dropped the other parts */
+            dkv_drill_isolate(s, node);
+            dkv_drill_run(s, 5000 * MS);
+        }
+        dkv_world_heal(s->world);
         dkv_world_resume(s->world, node);
     }
     while (dkv_drill_run(s, 100 * MS) && !a.has_ended && dkv_world_now(s->world) < end_ns) continue;
