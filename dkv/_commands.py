@@ -25,7 +25,7 @@ def add_hint(error: errors.Error, hint: str) -> None:
 CONNECT_EXAMPLE = "--connect {}"
 
 
-def _latest(ctx: click.Context, option: click.Parameter, value: Any) -> Any:
+def latest(ctx: click.Context, option: click.Parameter, value: Any) -> Any:
     """The value that was given last, before or after the name of the command."""
     name = f"dkv.{option.name}"
     if ctx.get_parameter_source(option.name or "") is ParameterSource.COMMANDLINE:
@@ -37,7 +37,7 @@ def _latest_timeout(ctx: click.Context, option: click.Parameter, value: float) -
     """A range of click lets NaN pass."""
     if math.isnan(value):
         raise click.BadParameter("nan is not a number of seconds")
-    return _latest(ctx, option, value)
+    return latest(ctx, option, value)
 
 
 def given_directory() -> record.Record | None:
@@ -49,7 +49,7 @@ def given_directory() -> record.Record | None:
 
 def _addresses(ctx: click.Context, option: click.Parameter, value: str | None) -> Any:
     """The value of --connect, or else the addresses in --directory."""
-    value = _latest(ctx, option, value)
+    value = latest(ctx, option, value)
     if not option.expose_value or ctx.resilient_parsing or not (found := given_directory()):
         return value
     if value is not None:
@@ -76,7 +76,7 @@ def directory_option(command: Command) -> Command:
     return click.option(
         "--directory",
         type=click.Path(file_okay=False),
-        callback=_latest,
+        callback=latest,
         expose_value=False,
         is_eager=True,
         help="The cluster's directory, from `dkv deploy` or `dkv up`.",

@@ -47,14 +47,15 @@ class Cache:
     """Writes for which there was no room, likewise."""
 
 
+def _parsed_size(size: str) -> int:
+    found = re.fullmatch(r"(\d{1,20}(?:\.\d{1,20})?) ?([a-z]*)", size.lower())
+    if not found or found[2] not in _UNITS:
+        raise InvalidArgumentError(f"{size!r} is no size: write it like 4GiB or 500MB")
+    return int(Fraction(found[1]) * _UNITS[found[2]])
+
+
 def _bytes_of(size: int | str) -> int:
-    if isinstance(size, str):
-        found = re.fullmatch(r"(\d{1,20}(?:\.\d{1,20})?) ?([a-z]*)", size.lower())
-        if not found or found[2] not in _UNITS:
-            raise InvalidArgumentError(f"{size!r} is no size: write it like 4GiB or 500MB")
-        n_bytes = int(Fraction(found[1]) * _UNITS[found[2]])
-    else:
-        n_bytes = operator.index(size)
+    n_bytes = _parsed_size(size) if isinstance(size, str) else operator.index(size)
     if n_bytes not in _SIZES:
         raise InvalidArgumentError(
             f"the size of a cache must be 1 MiB to 1024 TiB, not {n_bytes:,} bytes"

@@ -11,6 +11,7 @@ A `Site` (_cluster/site.py) keeps the files and knows where the nodes run. It ha
 
 import atexit
 import contextlib
+import hashlib
 import os
 import signal
 import sys
@@ -19,15 +20,15 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, cast
 
-from dkv import node_program
 from dkv._admin import restart as _restart
 from dkv._closing import Closing
-from dkv._cluster import interrupts, record
+from dkv._cluster import interrupts, record, wheels
 from dkv._cluster import setup as _setup
 from dkv._cluster.faults import Faults
 from dkv._cluster.local_site import LocalSite
 from dkv._cluster.machines import Machines, Wish
 from dkv._cluster.membership import ROOM, STATUS_TIMEOUT_S, Membership
+from dkv._cluster.operations import RESTART_S, Operations
 from dkv._cluster.remote import Ending, Remote
 from dkv._cluster.runner import POLL_S, Runner, State, wait_listening
 from dkv._cluster.site import SEEDS_MAX, Site, description_in
@@ -53,7 +54,7 @@ READY_TIMEOUT_PER_NODE_S = 0.5
 POLL_MAX_S = 0.3
 
 
-class Cluster(Faults, Closing, display.Tabular):
+class Cluster(Faults, Operations, Closing, display.Tabular):
     """Runs dkv-node processes and stops them at the end; a context manager.
 
     - `nodes`: the number of nodes (n1, n2, ...), or ids or members as `dkv.Ring` takes them, with
@@ -101,6 +102,7 @@ class Cluster(Faults, Closing, display.Tabular):
     - `faults`: whether `partition`, `fill_disk` and the other faults of links and disks work.
     - `remote_directory`: where the machines keep the nodes. Default: ~/.local/state/dkv/nodes.
     - `ssh_config`: a file for `ssh -F`, instead of the user's configuration.
+    - `wheel`: the Linux wheel whose dkv-node a new cluster gets, instead of this installation's.
 
     While a cluster exists, SIGTERM and SIGHUP stop its nodes and remove its temporary directory
     before they end the program as usual, unless the program handles or ignores them.
@@ -135,8 +137,8 @@ class Cluster(Faults, Closing, display.Tabular):
         faults: bool = False,
         remote_directory: str | os.PathLike[str] | None = None,
         ssh_config: str | os.PathLike[str] | None = None,
+        wheel: str | os.PathLike[str] | None = None,
     ) -> None:
-        self._program = node_program.path()
         if users is not None and tls is False:
             raise InvalidArgumentError("users need TLS: leave tls=False out")
         recorded = (description_in(directory) or {}).get("machines")
@@ -157,11 +159,13 @@ class Cluster(Faults, Closing, display.Tabular):
         )
         self._site: Site[Any]
         if machines is not None or recorded:
-            wish = Wish(machines, nodes, replication, port, ssh_config)
+            wish = Wish(machines, nodes, replication, port, ssh_config, wheel)
             ending: Ending = "stay" if directory is not None else "stop" if keep else "remove"
             self._site = Machines(setup, wish, ending)
-        elif systemd or remote_directory or ssh_config:
-            raise InvalidArgumentError("systemd, remote_directory and ssh_config need machines")
+        elif systemd or remote_directory or ssh_config or wheel:
+            raise InvalidArgumentError(
+                "systemd, remote_directory, ssh_config and wheel need machines"
+            )
         else:
             self._site = LocalSite(setup, nodes, replication, directory, port)
         self._open(directory, keep)
@@ -182,7 +186,6 @@ class Cluster(Faults, Closing, display.Tabular):
                 "that runs it can manage: start it with `dkv up` or Cluster(directory=...)"
             )
         cluster = cls.__new__(cls)
-        cluster._program = node_program.path()
         wish = Wish(None, None, None, 0, ssh_config, starts=False)
         cluster._site = Machines(_setup.Setup(), wish, "stay")
         cluster._open(found.directory, keep=True)
@@ -210,7 +213,7 @@ class Cluster(Faults, Closing, display.Tabular):
         try:
             self.directory = self._site.directory
             self.tls: Path | None = None
-            processes = self._site.open(self._program)
+            processes = self._site.open()
             self.tls = self._site.tls
             self._begin_faults(isinstance(self._site, LocalSite) or self._site.setup.faults)
             if processes:
@@ -231,7 +234,7 @@ class Cluster(Faults, Closing, display.Tabular):
     def _start(self, processes: Sequence[Runner]) -> None:
         """Every start of a node goes through here."""
         self._heal_late(process.id for process in processes)
-        self._site.start(processes, self._program)
+        self._site.start(processes)
 
     def _warn_of_full(self, started: Sequence[Runner]) -> None:
         """A node also starts on a machine that has no room for any value."""
@@ -398,7 +401,9 @@ class Cluster(Faults, Closing, display.Tabular):
 
     # ---- growing and shrinking ----
 
-    def add(self, node: str | Member | None = None, *, machine: str | None = None) -> str:
+    def add(
+        self, node: str | Member | None = None, *, machine: str | None = None, zone: str = ""
+    ) -> str:
         """Adds a node while clients work, and returns its id when it has its share of the keys.
 
         Default: the next free id, such as "n6", and the machine with the fewest nodes. If this is
@@ -410,7 +415,7 @@ class Cluster(Faults, Closing, display.Tabular):
         'n4'
         >>> cluster.remove("n4")
         """
-        return self._join(node, None, machine)
+        return self._join(node, None, machine, zone)
 
     def resize(self, nodes: int) -> None:
         """Adds or removes nodes, in one change, until there are `nodes`. The last ones leave.
@@ -439,11 +444,13 @@ class Cluster(Faults, Closing, display.Tabular):
     def remove(self, node: str) -> None:
         """Removes `node`, running or dead, when its keys are on other nodes. Its process ends."""
         self._find(node)
-        self._membership.change(remove=node)
+        self._membership.remove(node)
 
-    def _join(self, node: str | Member | None, replaced: str | None, machine: str | None) -> str:
+    def _join(
+        self, node: str | Member | None, replaced: str | None, machine: str | None, zone: str = ""
+    ) -> str:
         self._check_open()
-        id = self._membership.join(node, replaced, machine)
+        id = self._membership.join(node, replaced, machine, zone)
         self._warn_of_full([self._processes[id]])
         return id
 
@@ -500,9 +507,10 @@ class Cluster(Faults, Closing, display.Tabular):
     ) -> None:
         """Restarts all nodes with another dkv-node, as `rolling_restart` does.
 
-        `program` is its path; default: that of this package. Nodes that have ended are started with
-        it first, so a call that has failed can be repeated, or undone with the former program. A
-        node that does not start with it gets its former program back, and the call fails.
+        `program` is its path, or that of a Linux wheel; default: that of this package. Nodes that
+        have ended are started with it first, so a call that has failed can be repeated, or undone
+        with the former program. A node that does not start with it gets its former program back,
+        and the call fails.
 
         `finish` then turns the new formats on, see `dkv.upgrade.finish`. After that, the nodes
         cannot go back. Raises `PreconditionError`, before any restart, if the program cannot run on
@@ -512,21 +520,41 @@ class Cluster(Faults, Closing, display.Tabular):
 
         self._check_open()
         timeout = wait_seconds(timeout)
-        path = node_program.path() if program is None else Path(program).absolute()
+        self._upgrade(self.nodes, *self._program_in(program), timeout)
+        if finish:
+            with self.client() as client:
+                upgrade.finish(client)
+            self._membership.learn_ring()
+
+    def _program_in(self, file: str | os.PathLike[str] | None) -> tuple[Path, Path | None]:
+        """The dkv-node that the argument of `upgrade` stands for, and its wheel if it has one."""
+        path = wheels.program(None) if file is None else Path(file).absolute()
         if not path.is_file():
             raise InvalidArgumentError(f"there is no program {path}")
-        nodes = self.nodes
+        wheel = wheels.keep(path, self.directory) if path.suffix == ".whl" else None
+        return wheels.program(wheel) if wheel else path, wheel
+
+    def _upgrade_outdated(self, file: str | os.PathLike[str] | None) -> list[str]:
+        """Like `upgrade`, but only for the nodes that have another program. Returns them."""
+        site, (path, wheel) = self._machines(), self._program_in(file)
+        wanted = hashlib.sha256(path.read_bytes()).hexdigest()
+        hashes = {id: site.processes[id].program_hash() for id in self.nodes}
+        outdated = [id for id, found in hashes.items() if found not in (wanted, "")]
+        site.write_configurations()
+        self._start_ended(id for id, found in hashes.items() if found == wanted)
+        self._upgrade([id for id in hashes if hashes[id] != wanted], path, wheel, RESTART_S)
+        return outdated
+
+    def _upgrade(
+        self, nodes: Sequence[str], path: Path, wheel: Path | None, timeout: float
+    ) -> None:
         self._site.each(lambda one: one.stage(path), [self._processes[id] for id in nodes])
         ended = [id for id in nodes if not self.alive(id)]
         for id in ended:
             with self._switched(id):
                 self.start(id)
         self._restart_each([id for id in nodes if id not in ended], timeout, switches=True)
-        self._program = path
-        if finish:
-            with self.client() as client:
-                upgrade.finish(client)
-            self._membership.learn_ring()
+        self._site.upgraded(path, wheel)
 
     def _restart_each(
         self, nodes: Sequence[str], timeout: float, *, switches: bool = False

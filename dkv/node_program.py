@@ -18,12 +18,17 @@ def needs_linux(what: str) -> PreconditionError:
     )
 
 
+def is_portable() -> bool:
+    """Whether this is the wheel without compiled code."""
+    return Path(__file__).with_name("_core.py").exists()
+
+
 def path() -> Path:
     """The path of the executable. The environment variable DKV_NODE can name another one.
 
     Raises `PreconditionError` if it has not been built, or if this wheel has none.
     """
-    if not os.environ.get("DKV_NODE") and Path(__file__).with_name("_core.py").exists():
+    if not os.environ.get("DKV_NODE") and is_portable():
         raise needs_linux("running a node")
     found = Path(os.environ.get("DKV_NODE") or Path(__file__).parent / "bin" / "dkv-node")
     if not os.access(found, os.X_OK):

@@ -192,6 +192,43 @@ class Server(Machine):
         return [Path(top, name) for top, _, names in os.walk(self.home) for name in names]
 
 
+SYSTEMCTL = """
+    # Stands in for systemd: runs the commands of the unit.
+    unit=/etc/systemd/system/dkv-node.service
+    [ "$(id -u)" = 0 ] || exit 4
+    pid=$(cat /run/pid 2>/dev/null) && [ -e "/proc/$pid" ] || pid=0
+    case $* in
+    *MainPID*) echo "$pid" ;;
+    *ExecMainCode*) echo 0 ;;
+    *enable*) ln -sf "$unit" /etc/enabled ;;
+    *disable*) rm /etc/enabled ;;
+    start*)
+        DKV_OPTIONS=$(sed -n s/^DKV_OPTIONS=//p /etc/default/dkv-node)
+        mkdir -p "/var/lib/$(sed -n s/^StateDirectory=//p $unit)"
+        eval "$(sed -n s/^ExecStartPre=//p $unit)" >>/run/journal 2>&1 || exit 1
+        eval "exec setsid $(sed -n s/^ExecStart=//p $unit)" >>/run/journal 2>&1 &
+        echo $! >/run/pid ;;
+    *stop*) [ "$pid" = 0 ] || kill "$pid" 2>/dev/null || : ;;
+    esac
+"""
+
+
+def imitate_systemd(server):
+    """Gives the server directories of its own for a service, and stand-ins for its programs."""
+    server.power_off()
+    (server.etc / "systemd/system").mkdir(parents=True)
+    local = ("lib", "/usr/local/lib"), ("programs", "/usr/local/bin")
+    for own, place in (("run", "/run"), ("state", "/var/lib"), *local):
+        server.shell(f"mkdir {own}; mount --no-mtab --bind {own} {place}")
+    (server.directory / "run/systemd/system").mkdir(parents=True)
+    server.install("systemctl", SYSTEMCTL)
+    server.install("flock", 'exec /usr/bin/flock "$@"')
+    server.install("journalctl", "cat /run/journal")
+    server.install("useradd", "echo dkv:x:0:0::/:/bin/false >> /etc/passwd")
+    server.install("sudo", 'shift; unset SSH_CONNECTION; exec /usr/bin/unshare -r "$@"')
+    server.power_on()
+
+
 class Network:
     """The computer of a user, whose ssh reaches the `servers` db1, db2 and so on.
 
@@ -202,7 +239,7 @@ class Network:
     enter = ()
     run, shell, _succeed = Machine.run, Machine.shell, Machine._succeed
 
-    def __init__(self, directory, count):
+    def __init__(self, directory, count, kind=Server):
         self.directory = directory
         self.servers = {}
         make_key(directory / "key")
@@ -213,7 +250,7 @@ class Network:
         self.shell("ip link set hub address 02:00:00:00:00:64; mount --bind passwd /etc/passwd")
         aliases = known = ""
         for i in range(1, count + 1):
-            server = self.servers[f"db{i}"] = Server(directory / f"db{i}", self, f"10.0.0.{i}")
+            server = self.servers[f"db{i}"] = kind(directory / f"db{i}", self, f"10.0.0.{i}")
             aliases += f"Host db{i}\n    HostName {server.ip}\n"
             known += f"[{server.ip}]:2222 {(server.directory / 'host_key.pub').read_text()}"
         (directory / "known_hosts").write_text(known)
@@ -251,7 +288,7 @@ def in_network(count):
     return decorate
 
 
-def run_in_network(function, count, directory, *arguments):
+def run_in_network(function, count, directory, *arguments, timeout_s=5 * PATIENCE_S):
     """Calls `function(network, *arguments)` in such a process. The arguments become text."""
     if not (shutil.which("busybox") and Path("/usr/sbin/sshd").exists()):
         pytest.skip("sshd or busybox is not installed")
@@ -270,9 +307,10 @@ def run_in_network(function, count, directory, *arguments):
             [*computer.enter, *own, "--mount-proc", "sh", "-c", '"$@"; exit', "init", *python],
             capture_output=True,
             text=True,
-            timeout=5 * PATIENCE_S,
+            timeout=timeout_s,
         )
     assert done.returncode == 0 and "Warning" not in done.stderr, done.stdout + done.stderr
+    print(done.stdout)
 
 
 def run_as_user(network, *command):

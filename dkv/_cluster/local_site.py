@@ -21,6 +21,7 @@ from collections.abc import Iterable, Sequence
 from functools import partial
 from pathlib import Path
 
+from dkv import node_program
 from dkv._cluster.process import HOST, Process, is_locked, reserve_port, reserve_port_or_any
 from dkv._cluster.runner import STOP_TIMEOUT_S
 from dkv._cluster.setup import Setup
@@ -53,15 +54,16 @@ class LocalSite(Site[Process]):
         port: int,
     ) -> None:
         super().__init__(setup)
+        self._program = node_program.path()
         self._members, self._replication = _wanted_members(nodes, replication, directory)
         self.ring = Ring(self._members, min(self._replication, len(self._members)))
         self._port = port
 
-    def open(self, program: Path) -> Sequence[Process]:
+    def open(self) -> Sequence[Process]:
         given = self._members
         try:
             self._read_directory()
-            self._check_data(program)
+            self._check_data(self.program())
         except Error:
             self._leave_no_trace()
             raise

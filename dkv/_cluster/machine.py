@@ -88,7 +88,7 @@ def survey(shell: Shell, program: Path, base: str) -> Survey:
     if built_for not in (None, processor):
         raise PreconditionError(
             f"machine {shell.destination} has the processor {processor}, but {program} is built "
-            f"for {built_for}: let DKV_NODE name dkv/bin/dkv-node of a wheel for {processor}"
+            f"for {built_for}: name the wheel for {processor}, with `dkv deploy --wheel` or wheel="
         )
     reached = "".join(connection.split()[2:3]).removeprefix("::ffff:")
     own = {reached, *re.findall(r"\|-- (\S+)", rest)}

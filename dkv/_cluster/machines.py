@@ -28,10 +28,10 @@ from pathlib import Path, PurePosixPath
 from typing import Any, TypeVar
 
 from dkv import tls
-from dkv._cluster import edits, service
+from dkv._cluster import edits, service, wheels
 from dkv._cluster import machine as _machine
 from dkv._cluster.machine import Survey
-from dkv._cluster.remote import Ending, Place, Remote
+from dkv._cluster.remote import Ending, Place, Remote, invalid_settings
 from dkv._cluster.runner import Runner
 from dkv._cluster.service import Service
 from dkv._cluster.setup import CHANGEABLE, Setup
@@ -69,6 +69,7 @@ class Wish:
     replication: int | None
     port: int
     ssh_config: Directory | None
+    wheel: Directory | None = None
     starts: bool = True
     """Whether opening the directory may start nodes."""
 
@@ -100,8 +101,7 @@ class Machines(Site[Remote]):
 
     # ---- opening ----
 
-    def open(self, program: Path) -> Sequence[Remote]:
-        self._program = program
+    def open(self) -> Sequence[Remote]:
         try:
             former = self._read()
             if former is not None and "machines" not in former:
@@ -117,11 +117,12 @@ class Machines(Site[Remote]):
                 )
             named = self.setup.named()
             changed = self._attach(former) if former else self._found()
-            self._check_configuration()
             if not former:
+                self._check_configuration()
                 for process in self.processes.values():
                     process.configuration.unlink(missing_ok=True)
             elif named:
+                self._check_configuration()
                 self._change_settings(named, Setup(**former["machines"]["setup"]))
         except BaseException:
             self._leave_no_trace()
@@ -141,6 +142,9 @@ class Machines(Site[Remote]):
         """Places the nodes of a new cluster, in turn."""
         assert self._wish.machines
         self._check_setup()
+        given = self._wish.wheel
+        self.wheel = wheels.keep(Path(given), self.directory) if given else None
+        self.program()
         self._first_port = self._wish.port or FIRST_PORT
         surveys = dict(
             zip(self._wish.machines, _each(self._survey, self._wish.machines), strict=True)
@@ -191,6 +195,7 @@ class Machines(Site[Remote]):
         self.cluster_id = former["cluster_id"]
         self.setup = Setup(**record["setup"])
         self._phase, self._first = record["phase"], record["first"]
+        self.wheel = self.directory / record["wheel"] if record.get("wheel") else None
         self._first_port = record.get("first_port", FIRST_PORT)
         self._ssh_config = self._ssh_config or record["ssh_config"]
         for id, place in record["places"].items():
@@ -226,14 +231,17 @@ class Machines(Site[Remote]):
 
     def _check_configuration(self) -> None:
         """Lets dkv-node find mistakes in the settings, before a node depends on them."""
-        process = self.processes[self.ring.nodes[0]]
+        process = next(self.processes[id] for id in self.ring.nodes if id in self.processes)
         text = self._configuration(process, "data", "certs" if self.tls else None)
-        command: list[str | Path] = [self._program, "--config", "-", "--print-config"]
-        with contextlib.suppress(OSError):  # it may be for the processor of the machines
+        if self._phase == "ready":
+            for one in self.processes.values():
+                if one.state != "unreachable" and one.check_configuration(text):
+                    return
+        command: list[str | Path] = [self.program(), "--config", "-", "--print-config"]
+        with contextlib.suppress(OSError):  # it may be for the system of the machines
             done = subprocess.run(command, input=text, capture_output=True, text=True)
             if done.returncode == 2:
-                said = re.sub(r"(?m)^dkv-node: (-(:\d+)?: )?", "", done.stderr)
-                raise InvalidArgumentError("; ".join(said.splitlines()))
+                raise invalid_settings(done.stderr)
 
     def _nodes_to_start(self) -> list[Remote]:
         """Those that have ended, if the call names the machines or the whole cluster is down."""
@@ -245,8 +253,8 @@ class Machines(Site[Remote]):
         wanted = self._wish.starts and (self._wish.machines or is_down)
         return [self.processes[id] for id in ids if wanted and states[id] == "ended"]
 
-    def start(self, processes: Sequence[Remote], program: Path) -> None:
-        self.each(lambda process: process.install(program), processes)
+    def start(self, processes: Sequence[Remote]) -> None:
+        self.each(lambda process: process.install(self.program), processes)
         if self._phase == "copying":
             self._phase = "starting"
         self.describe()
@@ -277,6 +285,7 @@ class Machines(Site[Remote]):
             "phase": self._phase,
             "first": self._first,
             "first_port": self._first_port,
+            "wheel": self.wheel and str(self.wheel.relative_to(self.directory)),
             "ssh_config": self._ssh_config,
             "setup": dataclasses.asdict(self.setup),
             "places": {id: dataclasses.asdict(one.place) for id, one in self.processes.items()},
@@ -295,6 +304,18 @@ class Machines(Site[Remote]):
         _each(fetch, self.processes.values())
         files = {one: one.configuration for one in self.processes.values()}
         return {one: file.read_text() for one, file in files.items() if file.exists()}
+
+    def change(self, given: Setup) -> None:
+        """Records the changeable settings of `given`, unless they are invalid."""
+        before, self.setup = self.setup, dataclasses.replace(self.setup)
+        try:
+            self.setup.update(given)
+            self._check_configuration()
+            self._change_settings(given.named(), before)
+        except BaseException:
+            self.setup = before
+            raise
+        self.describe()
 
     def _change_settings(self, keys: Sequence[str], before: Setup) -> None:
         """Changes the files of all nodes, or of none."""
@@ -346,7 +367,7 @@ class Machines(Site[Remote]):
         return re.sub("^~(/|$)", "./", self.setup.remote_directory) or BASE
 
     def _survey(self, machine: str) -> Survey:
-        return _machine.survey(self._shell(machine), self._program, self._base())
+        return _machine.survey(self._shell(machine), self.program(), self._base())
 
     def _place(self, member: Member, machine: str, survey: Survey, port: int = 0) -> Member:
         """Makes the process of a new node. Returns the member with its addresses and its host."""
@@ -415,6 +436,24 @@ class Machines(Site[Remote]):
         shell = self._shell(machine)
         return [id for id, process in self.processes.items() if process.shell is shell]
 
+    def move_old_data(self, machine: str) -> str | None:
+        """See `Cluster.move_old_data`."""
+        if not self.setup.systemd:
+            raise PreconditionError("without systemd, each new node gets a directory of its own")
+        there, members = self.nodes_on(machine), {*self.ring.nodes, *self.joining}
+        for id in members.intersection(there):
+            if self.processes[id].is_in_use():
+                raise PreconditionError(f"{self.processes[id]} is running, so its data is not old")
+        place = Place(machine, "", "", 0, 0, service.DIRECTORY)
+        shell, owner = self._shell(machine), str(self.cluster_id)
+        visitor = Service("", self.directory, place, shell, self.setup, owner)
+        moved = visitor.move_old_data(members.difference(there), members.intersection(there))
+        for id in set(there) - members:
+            del self.processes[id]
+        self.describe()
+        self.write_configurations()
+        return moved
+
     def add(self, member: Member, machine: str | None, replaced: str | None) -> Member:
         check_id(member)
         if process := self.processes.get(member.id):
@@ -459,6 +498,8 @@ class Machines(Site[Remote]):
             self.processes[id].configuration.unlink(missing_ok=True)
             self.processes[id].sent_hash.unlink(missing_ok=True)
         self.processes.clear()
+        if self.wheel:
+            wheels.drop(self.wheel)
         if self.tls:
             shutil.rmtree(self.tls, ignore_errors=True)
         for name in ("cluster.json", "cluster.lock"):

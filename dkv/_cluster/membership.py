@@ -9,6 +9,7 @@ import itertools
 import math
 import time
 from collections.abc import Callable, Collection, Sequence
+from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
 from dkv._cluster.machines import Machines
@@ -62,14 +63,18 @@ class Membership:
             self._site.joining.difference_update(self._site.ring.nodes)
             self._site.describe()
 
-    def join(self, node: str | Member | None, replaced: str | None, machine: str | None) -> str:
+    def join(
+        self, node: str | Member | None, replaced: str | None, machine: str | None, zone: str = ""
+    ) -> str:
         """Adds one node, or goes on with the same call if that has not returned."""
         call = Call(node.id if isinstance(node, Member) else node, replaced, machine)
         id = self._left_by(call)
         if id is None or not self._resume(id, replaced):
             if replaced is not None:
                 self._site.find(replaced)
-            (id,) = self.grow([node or id], call)
+            new = node or id or self._free_id()
+            member = new if isinstance(new, Member) else Member(new)
+            (id,) = self.grow([replace(member, zone=zone or member.zone)], call)
         self._site.unfinished.pop(id, None)
         self._site.describe()
         return id
@@ -102,6 +107,18 @@ class Membership:
             raise
         return ids
 
+    def remove(self, node: str) -> None:
+        """Removes one node, or goes on with the same call if that has not returned."""
+        if node in self._site.leaving:
+            with self._connect() as client:
+                wait_for_change(client, progress=False, timeout=None)
+            self.learn_ring()
+            if node not in self._site.ring.nodes:
+                self._discard(node)
+                self._site.describe()
+                return
+        self.change(remove=node)
+
     def end_joining(self) -> None:
         """Finds out which nodes have become members since their change was interrupted."""
         if self._site.joining:
@@ -112,6 +129,7 @@ class Membership:
         with self._connect() as client:
             plan = client.plan(**edits)
             self._site.was_changed = True
+            self._site.leaving = set(plan.before.nodes).difference(plan.ring.nodes)
             # Before the change begins, because it may be interrupted.
             self._site.describe()
             self._apply(plan, set(plan.ring.nodes).difference(plan.before.nodes))
@@ -144,6 +162,11 @@ class Membership:
         for id in there:
             if id in self._site.joining:
                 return id
+        if there and self._site.setup.systemd and there[0] not in self._site.ring.nodes:
+            raise PreconditionError(
+                f"machine {machine} may still have the data of {there[0]}, which has left the "
+                "cluster; to move it aside, run `dkv machine add` with --move-old-data"
+            )
         if there and replaced not in there:
             raise PreconditionError(
                 f"machine {machine} already has the node {there[0]}: to add another, give it an id"
@@ -240,6 +263,7 @@ class Membership:
         """Ends `node`, and removes its data unless `keep` is true."""
         self._forget(node)
         self._site.joining.discard(node)
+        self._site.leaving.discard(node)
         self._site.unfinished.pop(node, None)
         self._processes.pop(node).discard(keep=keep)
 

@@ -33,10 +33,17 @@ from dkv._cluster.runner import STOP_TIMEOUT_S, Runner, State, check_is_node
 from dkv._cluster.setup import Setup
 from dkv._cluster.ssh import Shell, assignments
 from dkv._warn import warn
-from dkv.errors import Error, InputOutputError, PreconditionError, UnavailableError
+from dkv.errors import (
+    Error,
+    InputOutputError,
+    InvalidArgumentError,
+    PreconditionError,
+    UnavailableError,
+)
 from dkv.ring import Member
 
 POLL_S = 0.05
+RELOAD_S = 10.0
 BLOCKED_S = 10.0  # how long a port may be open on its machine, but closed from here
 
 Ending = Literal["remove", "stop", "stay"]
@@ -136,6 +143,22 @@ _SCARCE_SPACE = """
 set -- $(df -Pk "${data%/*}" 2>/dev/null | tail -n 1)
 if [ "$4" -lt 4096 ] 2>/dev/null; then echo "Its disk is full: $4 KiB are free in ${data%/*}"; fi
 """
+
+_CHECK = """
+is_mine && [ -e "$program" ] || exit 0
+printf %s "$text" | "$program" --config - --print-config >/dev/null && echo 0 || echo $?
+"""
+
+# An interrupted upgrade may have replaced the file of a running program.
+_PROGRAM_HASH = """
+look
+is_mine || exit 0
+sha256sum "/proc/${pid:-0}/exe" 2>/dev/null || sha256sum "$program" 2>/dev/null || :
+"""
+
+# The log events users_loaded and users_not_loaded.
+_LOADED = "the users were read again"
+_LAST_RELOAD = f"show_log | grep -E '{_LOADED}|the former users stay' | tail -n 1"
 
 _KILL = 'look; [ -z "$pid" ] || kill -s KILL "$pid"\n'
 
@@ -317,8 +340,14 @@ class Remote(Runner):
 
     # ---- the program ----
 
-    def install(self, program: Path) -> None:
-        """Sends what the machine lacks, and the files that have changed on this computer."""
+    def install(self, program: Callable[[], Path]) -> None:
+        """Like `send_files`, and sends the `program` if the machine has none."""
+        if not self.send_files():
+            self.stage(program())
+            self.switch()
+
+    def send_files(self) -> bool:
+        """Sends the files that are missing or have changed. Returns whether it has a program."""
         if self._is_guarded:
             self.guard.run(":")
         self.fetch_edits()
@@ -328,9 +357,28 @@ class Remote(Runner):
             script += assignments(name=name, text=text, hash=_hash(text)) + _PUT
         said = self._run(f'{script}: >"$d/sent/tracked"; [ -e "$program" ] || echo missing')
         self.sent_hash.write_text(_hash(self.configuration.read_text()))
-        if said.endswith("missing\n"):
-            self.stage(program)
-            self.switch()
+        return not said.endswith("missing\n")
+
+    def check_configuration(self, text: str) -> bool:
+        """Lets the machine's dkv-node look for mistakes. Returns False if it cannot."""
+        said, _, status = self._run(_CHECK, text=text).strip().rpartition("\n")
+        if status == "2":
+            raise invalid_settings(said)
+        return status == "0"
+
+    def reload_users(self) -> bool:
+        """Lets a running node read its users again. Returns False if it needs a restart."""
+        if not self.is_in_use():
+            return True
+        before, deadline = self._run(_LAST_RELOAD), time.monotonic() + RELOAD_S
+        self.send(signal.SIGHUP)
+        while (last := self._run(_LAST_RELOAD)) == before and time.monotonic() < deadline:
+            time.sleep(POLL_S)
+        return last != before and _LOADED in last
+
+    def program_hash(self) -> str:
+        """The SHA-256 of the node's program; "" if it has none."""
+        return self._run(_PROGRAM_HASH).lstrip("\\")[:64]
 
     def stage(self, program: Path) -> None:
         content = program.read_bytes()
@@ -406,7 +454,7 @@ class Remote(Runner):
         return bool(self._run('look; printf %s "$pid"'))
 
     def start(self, program: Path) -> None:
-        self.install(program)
+        self.install(lambda: program)
         self.launch()
 
     def launch(self) -> None:
@@ -470,18 +518,26 @@ class Remote(Runner):
             self.sent_hash.unlink(missing_ok=True)
         self.guard.close()
 
+    def _where(self) -> str:
+        return self.place.directory
+
     def discard(self, *, keep: bool) -> None:
         try:
             self.remove(keep=keep)
         except Error as error:
             self.guard.hang_up()
             self.guard.close()
-            where = self.place.directory
-            warn(f"{self} may still be running, and its files stay in {where}: {error}")
+            warn(f"{self} may still be running, and its files stay in {self._where()}: {error}")
             return
         if not keep:
             with contextlib.suppress(FileNotFoundError):
                 self.configuration.unlink()  # its id is free again
+
+
+def invalid_settings(said: str) -> InvalidArgumentError:
+    """The error for what dkv-node has said about a configuration on its standard input."""
+    lines = re.sub(r"(?m)^dkv-node: (-(:\d+)?: )?", "", said).splitlines()
+    return InvalidArgumentError("; ".join(lines))
 
 
 def _hash(text: str) -> str:

@@ -1,7 +1,8 @@
 """A node on another machine that systemd runs, with the unit and the paths of the manual.
 
 These paths are the same for every cluster. So /etc/dkv/owner names the cluster and the node, and
-the scripts touch nothing on a machine where it names another one, or is missing.
+the scripts touch nothing on a machine where it names another one, or is missing. The one exception
+is `move_old_data`, which renames the data directory to /var/lib/dkv/old-TIME.
 
 The program is in /usr/local/bin, where a new file gets the SELinux label of an executable. It is
 not called dkv-node there, because pip may own that name. A node installed by 0.4.0 keeps the path
@@ -9,6 +10,7 @@ that its unit names.
 """
 
 import re
+from collections.abc import Iterable
 from pathlib import Path
 
 from dkv._cluster.remote import Place, Remote
@@ -30,8 +32,19 @@ is_mine() { [ "$(cat "$d/owner" 2>/dev/null)" = "$owner" ]; }
 check() {
     [ -d /run/systemd/system ] || { echo "it does not run systemd"; exit 1; }
     if is_mine; then return; fi
+    found=$(cat "$d/owner" 2>/dev/null) || :
+    advice="to move it aside, run 'dkv machine add' or 'replace' with --move-old-data"
+    if [ "${found% *}" = "${owner% *}" ]; then
+        echo "it still has the data of this cluster's node ${found#* }; $advice"
+        exit 1
+    fi
+    check_no_files
+    [ ! -e "$data" ] || { echo "$data has the data of another node; $advice"; exit 1; }
+}
+check_no_files() {
     for path in "$d"/* "${data%/*}"/* "$unit" /etc/default/dkv-node "$program"; do
-        [ -e "$path" ] && [ "${path##*/}" != lost+found ] || continue
+        case $path in "$data" | */lost+found | "${data%/*}"/old-*) continue ;; esac
+        [ -e "$path" ] || continue
         echo "$path belongs to another node, and systemd runs one on each machine"
         exit 1
     done
@@ -86,6 +99,30 @@ remove() {
 }
 """
 
+# Data without an owner is that of a machine whose system was reinstalled. A member that `stays`
+# keeps its installation. The data moves first, because `remove` would delete it.
+_MOVE_OLD_DATA = """
+found=$(cat "$d/owner" 2>/dev/null) || :
+if [ "${found% *}" = "${owner% *}" ]; then
+    case " $members " in *" ${found#* } "*)
+        echo "its node ${found#* } is still a member of the cluster"; exit 1 ;;
+    esac
+    owner=$found
+    [ ! -e "$unit" ] || systemctl stop dkv-node
+else
+    check_no_files
+fi
+if [ -e "$data" ]; then
+    [ ! -e "$data/lock" ] || flock -w 20 "$data/lock" true || { echo "$data is in use"; exit 1; }
+    old=${data%/*}/old-$(date -u +%Y%m%dT%H%M%SZ)
+    mkdir "$old"
+    [ ! -e "$d/dkv.yaml" ] || cp "$d/dkv.yaml" "$old"
+    mv "$data" "$old"
+    echo "moved $old"
+fi
+[ "${found#* }" = "$stays" ] || remove
+"""
+
 
 class Service(Remote):
     """`owner` is the id of the cluster."""
@@ -100,10 +137,22 @@ class Service(Remote):
 
     def check(self) -> None:
         """Raises `PreconditionError` if the machine has no systemd, or another node."""
+        self._require("check")
+
+    def move_old_data(self, elsewhere: Iterable[str], here: Iterable[str]) -> str | None:
+        """Returns the data's new place. The arguments are the members, by their machines."""
+        said = self._require(_MOVE_OLD_DATA, members=" ".join(elsewhere), stays="".join(here))
+        moved = re.search("(?m)^moved (.*)", said)
+        return moved[1] if moved else None
+
+    def _require(self, script: str, **values: str) -> str:
         try:
-            self._run("check")
+            return self._run(script, None, **values)
         except InputOutputError as error:
-            raise PreconditionError(error.message, nodes=(self.id,)) from None
+            raise PreconditionError(error.message, nodes=(self.id,) if self.id else ()) from None
+
+    def _where(self) -> str:
+        return f"{DIRECTORY} and {DATA}"
 
     def launch(self) -> None:
         unit = UNIT.read_text(encoding="utf-8")

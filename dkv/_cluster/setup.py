@@ -12,7 +12,7 @@ Users = Mapping[str, Mapping[str, Any]]
 
 _MERGED = ("limits", "timing", "listen")
 CHANGEABLE = ("durability", *_MERGED, "users")
-_ALL_RIGHTS = {"read": [""], "write": [""], "databases": "all", "admin": True, "scripts": True}
+ALL_RIGHTS = {"read": [""], "write": [""], "databases": "all", "admin": True, "scripts": True}
 
 INTERVAL_S = 0.1
 """The default of `interval`. Its identity tells an omitted argument from a caller's own 0.1."""
@@ -71,7 +71,7 @@ class Setup:
             "limits": _without_none(self.limits),
             "timing": _without_none(self.timing),
             **({"listen": listen} if listen else {}),
-            **({"users": {tls.CLIENT: _ALL_RIGHTS, **self.users}} if self.users else {}),
+            **({"users": {tls.CLIENT: ALL_RIGHTS, **self.users}} if self.users else {}),
         }
 
 

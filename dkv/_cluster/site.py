@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Any, Generic, NamedTuple, TextIO, TypeVar
 
 from dkv import settings, tls
+from dkv._cluster import wheels
 from dkv._cluster.process import Remover
 from dkv._cluster.runner import Runner
 from dkv._cluster.setup import Setup
@@ -46,20 +47,36 @@ class Site(ABC, Generic[_Runner]):
         self.setup = setup
         self.processes: dict[str, _Runner] = {}
         self.joining: set[str] = set()  # new nodes whose change may not be over
+        self.leaving: set[str] = set()  # the nodes that the last change was to remove
         self.unfinished: dict[str, Call] = {}  # calls that have not returned, by their new node
         self.unhealed: set[str] = set()  # nodes whose machines `heal` has not reached
         self.was_changed = False
         self.cluster_id: str | None = None
         self.is_temporary = False
+        self._program: Path | None = None
+        self.wheel: Path | None = None  # in the directory, see wheels.py
+
+    def program(self) -> Path:
+        """The dkv-node for nodes that have none yet."""
+        self._program = self._program or wheels.program(self.wheel)
+        return self._program
+
+    def upgraded(self, program: Path, wheel: Path | None) -> None:
+        """Called when all nodes run `program`, which may come from a `wheel`."""
+        former, self._program, self.wheel = self.wheel, program, wheel
+        if former != wheel:
+            self.describe()
+            if former and former.parent != program.parent:
+                wheels.drop(former)
 
     @abstractmethod
-    def open(self, program: Path) -> Sequence[_Runner]:
+    def open(self) -> Sequence[_Runner]:
         """Prepares the nodes and their files; returns the nodes to start."""
 
-    def start(self, processes: Sequence[_Runner], program: Path) -> None:
+    def start(self, processes: Sequence[_Runner]) -> None:
         """Starts these nodes."""
         for process in processes:
-            process.start(program)
+            process.start(self.program())
 
     def each(self, action: Callable[[_Runner], None], processes: Iterable[_Runner]) -> None:
         """Acts on these nodes, perhaps at the same time."""
@@ -147,6 +164,7 @@ class Site(ABC, Generic[_Runner]):
         self.cluster_id = former.get("cluster_id")
         self.was_changed = former.get("was_changed", False)
         self.joining = set(former.get("joining", ()))
+        self.leaving = set(former.get("leaving", ()))
         self.unfinished = {id: Call(*call) for id, call in former.get("unfinished", {}).items()}
         self.unhealed = set(former.get("unhealed", ()))
         return former
@@ -160,6 +178,7 @@ class Site(ABC, Generic[_Runner]):
             "plain_ports": {id: process.plain_port for id, process in self.processes.items()},
             "was_changed": self.was_changed,
             "joining": sorted(self.joining),
+            "leaving": sorted(self.leaving),
             "unfinished": self.unfinished,
             "unhealed": sorted(self.unhealed),
         }
@@ -236,7 +255,10 @@ def _locked_directory(wanted: Directory | None) -> tuple[Path, TextIO, bool]:
 
     Also returns whether that file is new.
     """
-    import fcntl  # Windows lacks it
+    try:
+        import fcntl
+    except ImportError:
+        raise PreconditionError("Windows cannot manage a cluster's machines: use WSL") from None
 
     try:
         directory = Path(tempfile.mkdtemp(prefix="dkv-") if wanted is None else wanted).resolve()

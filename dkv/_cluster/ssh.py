@@ -9,7 +9,7 @@ import contextlib
 import os
 import re
 import secrets
-import select
+import selectors
 import shlex
 import subprocess
 import tempfile
@@ -242,11 +242,12 @@ class _Connection:
     def read_until(self, pattern: str) -> "re.Match[bytes]":
         """Takes the output up to the end of `pattern`, which is shorter than 100 bytes."""
         wanted, searched = re.compile(pattern.encode()), 0
-        readable = select.poll()
-        readable.register(self._output, select.POLLIN)
         while not wanted.search(self._received, searched):
             searched = max(0, len(self._received) - 100)
-            if not readable.poll(SILENCE_S * 1000):
+            with selectors.DefaultSelector() as readable:  # macOS may lack poll
+                readable.register(self._output, selectors.EVENT_READ)
+                is_silent = not readable.select(SILENCE_S)
+            if is_silent:
                 raise EOFError(f"no answer for {SILENCE_S:.0f} s")
             if not (more := os.read(self._output, 1 << 16)):
                 raise EOFError(self._last_message())

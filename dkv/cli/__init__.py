@@ -15,7 +15,9 @@ from dkv.cli import (
     bench,
     cache,
     changes,
+    config,
     credentials,
+    deploy,
     doctor,
     du,
     exports,
@@ -23,12 +25,14 @@ from dkv.cli import (
     imports,
     keys,
     ls,
+    machines,
     new_config,
     restart,
     status,
     top,
     up,
     upgrade,
+    users,
 )
 from dkv.cli.common import Commands
 from dkv.cli.help import TASKS
@@ -78,6 +82,11 @@ main.add_command(watch_command)
 main.add_command(status.ring)
 main.add_command(status.dashboard)
 main.add_command(status.alerts)
+main.add_command(deploy.deploy_command)
+main.add_command(deploy.renew_command)
+main.add_command(users.user_command)
+main.add_command(machines.machine_command)
+main.add_command(config.config_command)
 main.add_command(new_config.new_config)
 main.add_command(credentials.certificates_command)
 main.add_command(credentials.password_command)

@@ -1,27 +1,38 @@
-"""The command `dkv restart --check`."""
+"""The command `dkv restart`."""
 
 import click
 
 from dkv._admin import restart
-from dkv._commands import connected, connection_options
+from dkv._commands import connected, connection_options, given_directory
+from dkv.cli.deploy import attached
+from dkv.cli.machines import node_of
 from dkv.errors import InvalidArgumentError, UnavailableError
 
 
 @click.command("restart")
 @click.option("--check", is_flag=True, help="Only say whether NODE may be stopped now.")
-@click.argument("node")
+@click.argument("node", required=False)
 @connection_options
-def restart_command(check: bool, node: str, connect: str | None, timeout: float) -> None:
-    """Say whether it is safe to restart a node now.
+def restart_command(check: bool, node: str | None, connect: str | None, timeout: float) -> None:
+    """Restart nodes one at a time, or say whether that is safe.
 
-    It is safe if all other nodes answer, reach each other and have caught up. Then send the node
-    SIGTERM and start it again, as `systemctl restart dkv-node` does. Requests that need it wait
-    meanwhile. The exit status is 3 if it is not safe.
+    With the --directory of `dkv deploy`, this restarts NODE (an id or a machine) or all nodes, each
+    when it is safe, and starts those that are down. Requests that need a node wait meanwhile.
+
+    It is safe if all other nodes answer, reach each other and have caught up. --check only tests
+    that, and has the exit status 3 if not. Then restart the node yourself, for example with
+    `systemctl restart dkv-node`.
     """
-    if not check:
+    if not check and given_directory():
+        with attached() as cluster:
+            nodes = cluster.nodes if node is None else [node_of(cluster, node)]
+            cluster._restart_or_start(nodes)
+        click.echo(f"restarted {', '.join(nodes)}")
+        return
+    if not check or node is None:
         raise click.UsageError(
-            f"dkv cannot start a process on another machine: run `dkv restart --check {node}`, and "
-            "then restart the node there"
+            f"give the --directory of `dkv deploy`, or run `dkv restart --check {node or 'NODE'}` "
+            "and then restart the node on its machine"
         )
     with connected(connect, timeout) as client:
         answers = restart.survey(client)

@@ -15,7 +15,7 @@ from rich.text import Text
 from dkv import running
 from dkv._cluster.machines import take_down
 from dkv._cluster.site import description_in
-from dkv._commands import CONNECT_EXAMPLE
+from dkv._commands import CONNECT_EXAMPLE, latest
 from dkv.cli.attendant import Attendant, start_command
 from dkv.cli.common import (
     console,
@@ -49,7 +49,10 @@ ssh_config_option = click.option(
     help="Copies of each value. [default: 3, or --nodes if that is less]",
 )
 @click.option(
-    "--directory", type=click.Path(file_okay=False), help="Keep the data in this directory."
+    "--directory",
+    type=click.Path(file_okay=False),
+    callback=latest,
+    help="Keep the data in this directory.",
 )
 @click.option(
     "--port",
@@ -140,8 +143,8 @@ def warnings_as_messages() -> Iterator[None]:
         yield
 
 
-def print_machines(cluster: Cluster, *, stays: bool, upgraded: bool) -> None:
-    """Prints the nodes on other machines, and how to use them."""
+def print_nodes(cluster: Cluster) -> list[str]:
+    """Prints the nodes on other machines. Returns those that have ended."""
     table = Table(box=None, padding=(0, 2, 0, 0))
     for title in ("node", "machine", "address", "client port", "state"):
         table.add_column(title)
@@ -150,7 +153,12 @@ def print_machines(cluster: Cluster, *, stays: bool, upgraded: bool) -> None:
         cells = cluster.machine(node), cluster.address(node), cluster.plain_address(node)
         table.add_row(node, *(Text(str(cell)) for cell in cells), states[node])
     console().print(table)
-    if stays and (ended := [node for node, state in states.items() if state == "ended"]):
+    return [node for node, state in states.items() if state == "ended"]
+
+
+def print_machines(cluster: Cluster, *, stays: bool, upgraded: bool) -> None:
+    """Prints the nodes on other machines, and how to use them."""
+    if (ended := print_nodes(cluster)) and stays:
         click.echo(f"\nTo start {', '.join(ended)}, repeat this command with all --machines.")
     addresses = ",".join(map(cluster.address, cluster.nodes))
     variables = {"DKV_CONNECT": addresses, "DKV_TLS": cluster.tls}
@@ -169,16 +177,18 @@ def print_machines(cluster: Cluster, *, stays: bool, upgraded: bool) -> None:
 @click.option(
     "--directory",
     type=click.Path(file_okay=False),
-    required=True,
-    help="The directory that `dkv up --machines` has got.",
+    callback=latest,
+    help="The directory of `dkv deploy` or `dkv up --machines`.",
 )
 @click.option("--delete", is_flag=True, help="Also remove all data, files and certificates.")
 @ssh_config_option
-def down(directory: str, delete: bool, ssh_config: str | None) -> None:
+def down(directory: str | None, delete: bool, ssh_config: str | None) -> None:
     """Stop a cluster on other machines.
 
     The data stays, and `dkv up --directory` starts the nodes again.
     """
+    if directory is None:
+        raise click.UsageError("Missing option '--directory'.")
     with warnings_as_messages():
         nodes = take_down(directory, ssh_config, delete=delete)
     for node in nodes:

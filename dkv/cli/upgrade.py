@@ -12,7 +12,7 @@ from dkv.cli.help import Listing
 def upgrade_command() -> None:
     """Finish an upgrade to a new version of dkv.
 
-    First install the new version on one machine after the other, and restart its node. `dkv status`
+    First install the new version with `dkv deploy`, or on one machine after the other. `dkv status`
     shows the versions. Until `finish`, any node can go back to the former version.
     """
 

@@ -9,7 +9,7 @@ import textwrap
 from pathlib import Path
 
 import pytest
-from machines import USER, in_network
+from machines import USER, imitate_systemd, in_network
 from manual import blocks
 from processes import PATIENCE_S, run_python, wait_for_success, wait_until
 
@@ -595,41 +595,6 @@ def test_an_upgrade_that_has_failed_can_be_undone(tmp_path):
 
 
 # ---- systemd and the shell ----
-
-SYSTEMCTL = """
-    # Stands in for systemd: runs the commands of the unit.
-    unit=/etc/systemd/system/dkv-node.service
-    [ "$(id -u)" = 0 ] || exit 4
-    pid=$(cat /run/pid 2>/dev/null) && [ -e "/proc/$pid" ] || pid=0
-    case $* in
-    *MainPID*) echo "$pid" ;;
-    *ExecMainCode*) echo 0 ;;
-    *enable*) ln -sf "$unit" /etc/enabled ;;
-    *disable*) rm /etc/enabled ;;
-    start*)
-        DKV_OPTIONS=$(sed -n s/^DKV_OPTIONS=//p /etc/default/dkv-node)
-        mkdir -p "/var/lib/$(sed -n s/^StateDirectory=//p $unit)"
-        eval "$(sed -n s/^ExecStartPre=//p $unit)" >>/run/journal 2>&1 || exit 1
-        eval "exec setsid $(sed -n s/^ExecStart=//p $unit)" >>/run/journal 2>&1 &
-        echo $! >/run/pid ;;
-    *stop*) [ "$pid" = 0 ] || kill "$pid" 2>/dev/null || : ;;
-    esac
-"""
-
-
-def imitate_systemd(server):
-    """Gives the server directories of its own for a service, and stand-ins for its programs."""
-    server.power_off()
-    (server.etc / "systemd/system").mkdir(parents=True)
-    local = ("lib", "/usr/local/lib"), ("programs", "/usr/local/bin")
-    for own, place in (("run", "/run"), ("state", "/var/lib"), *local):
-        server.shell(f"mkdir {own}; mount --no-mtab --bind {own} {place}")
-    (server.directory / "run/systemd/system").mkdir(parents=True)
-    server.install("systemctl", SYSTEMCTL)
-    server.install("journalctl", "cat /run/journal")
-    server.install("useradd", "echo dkv:x:0:0::/:/bin/false >> /etc/passwd")
-    server.install("sudo", 'shift; unset SSH_CONNECTION; exec /usr/bin/unshare -r "$@"')
-    server.power_on()
 
 
 @pytest.mark.release

@@ -1,0 +1,189 @@
+"""Routine work on a `Cluster` with machines: users, settings, certificates, returning machines.
+
+Each operation first changes the cluster's directory, and then brings the machines in line with it.
+So after a failure, the same call finishes the work.
+"""
+
+from collections.abc import Iterable, Mapping, Sequence
+from typing import TYPE_CHECKING, Any, Literal
+
+from dkv import tls
+from dkv._cluster import setup as _setup
+from dkv._cluster.machines import Machines
+from dkv._cluster.remote import Remote
+from dkv._cluster.site import Site
+from dkv.errors import InvalidArgumentError, PreconditionError, UnavailableError
+from dkv.settings import Durability
+
+RESTART_S = 300.0
+
+
+class Operations:
+    """The part of `Cluster` that maintains a deployment."""
+
+    _site: Site[Any]
+
+    if TYPE_CHECKING:
+
+        @property
+        def nodes(self) -> tuple[str, ...]: ...
+        def _check_open(self) -> None: ...
+        def _start(self, processes: Sequence[Remote]) -> None: ...
+        def _restart_each(self, nodes: Sequence[str], timeout: float) -> None: ...
+        def wait_ready(self) -> None: ...
+
+    # ---- users ----
+
+    @property
+    def users(self) -> dict[str, dict[str, Any]]:
+        """The permissions of each user, except the cluster's own user "client"."""
+        return {
+            name: {key: value for key, value in user.items() if key != "password"}
+            for name, user in self._site.setup.users.items()
+            if name != tls.CLIENT
+        }
+
+    def set_user(
+        self,
+        name: str,
+        password: str,
+        *,
+        read: Iterable[str] = ("",),
+        write: Iterable[str] = ("",),
+        databases: Iterable[int] | Literal["all"] = "all",
+        scripts: bool = True,
+        admin: bool = False,
+    ) -> None:
+        """Adds or replaces a user on all `machines`. `read` and `write` are lists of key prefixes.
+
+        The first user needs a rolling restart. Later, a machine that is down raises
+        `UnavailableError` after the others have got the user.
+        """
+        site = self._machines()
+        if not site.tls:
+            raise PreconditionError("users need TLS, and this cluster was deployed without it")
+        if isinstance(read, str) or isinstance(write, str):
+            raise InvalidArgumentError('read and write are lists of prefixes, such as ["app:"]')
+        user = {
+            "password": password,
+            "read": list(read),
+            "write": list(write),
+            "databases": databases if isinstance(databases, str) else list(databases),
+            "scripts": scripts,
+            "admin": admin,
+        }
+        users = site.setup.users | _setup.users_field({name: user}, site.setup.users)
+        if not site.setup.users:
+            site.check_restart(self.nodes)
+        site.change(_setup.Setup(users=users))
+        self._send_files()
+
+    def remove_user(self, name: str) -> None:
+        """Removes a user from all `machines`. Its open connections lose their permissions."""
+        site = self._machines()
+        if name not in self.users:
+            self._send_files()  # an earlier call may not have reached all machines
+            raise InvalidArgumentError(f"there is no user {name!r} that could be removed")
+        # Without any `users`, the certificate of a removed user would have all permissions.
+        rest = {other: user for other, user in site.setup.users.items() if other != name}
+        site.change(_setup.Setup(users=rest or {tls.CLIENT: _setup.ALL_RIGHTS}))
+        self._send_files()
+
+    # ---- settings and certificates ----
+
+    def configure(
+        self,
+        *,
+        durability: Durability | None = None,
+        interval: float = _setup.INTERVAL_S,
+        limits: Mapping[str, int | None] | None = None,
+        timing: Mapping[str, int | None] | None = None,
+        listen: Mapping[str, str | list[str] | None] | None = None,
+    ) -> None:
+        """Changes settings on all `machines`, and restarts the nodes one at a time.
+
+        The arguments are those of `Cluster`. Keys that you leave out stay, and None resets a key.
+        If a setting is invalid or a machine is down, nothing changes.
+        """
+        site = self._machines()
+        given = _setup.Setup(
+            durability=_setup.durability_field(durability, interval, site.setup.durability),
+            limits=_setup.limits_field(limits, attaches=True),
+            timing=dict(timing or {}),
+            listen=dict(listen or {}),
+        )
+        site.check_restart(self.nodes)
+        site.change(given)
+        self._restart_or_start(self.nodes)
+
+    def renew_certificates(self, days: int = tls.VALID_DAYS) -> None:
+        """Renews the certificates of all nodes on `machines`, and client.pem, without a restart.
+
+        Keys and the authority stay, so clients with passwords need no new files.
+        """
+        site = self._machines()
+        if not site.tls:
+            raise PreconditionError("this cluster was deployed without TLS")
+        if not 1 <= days <= tls.VALID_DAYS_MAX:
+            raise InvalidArgumentError(f"days must be 1 to {tls.VALID_DAYS_MAX:,}, not {days}")
+        tls.issue(site.tls, dict.fromkeys(self.nodes, ()), valid_days=days)
+        self._send_files()
+
+    def _send_files(self) -> None:
+        """Gives all nodes the directory's certificates and users."""
+        site, silent, unconfirmed = self._machines(), [], []
+
+        def send(process: Remote) -> None:
+            try:
+                process.send_files()
+                if site.setup.users and not process.reload_users():
+                    process.check_configuration(process.configuration.read_text())
+                    unconfirmed.append(process.id)
+            except UnavailableError:
+                silent.append(process)
+
+        site.each(send, [site.processes[id] for id in self.nodes])
+        if silent:
+            raise UnavailableError(
+                f"{', '.join(sorted(map(str, silent)))} did not answer, and still has its previous "
+                "users and certificates. The other nodes have the change. When the machine is "
+                f"back, run `dkv deploy {site.directory}`",
+                outcome="unknown",
+                nodes=sorted(one.id for one in silent),
+            )
+        if unconfirmed:
+            self._start_ended(self.nodes)
+            self._restart_each(sorted(unconfirmed), RESTART_S)
+
+    # ---- machines ----
+
+    def move_old_data(self, machine: str) -> str | None:
+        """Makes room for a node on a repaired machine with systemd, and deletes no data.
+
+        Moves the data of a replaced or stopped node to a new directory there, and returns its path;
+        None if there was nothing to move. Then call `add`, `replace` or `start`. Raises
+        `PreconditionError` for a running member, and for another cluster's node.
+        """
+        return self._machines().move_old_data(machine)
+
+    def _start_ended(self, nodes: Iterable[str]) -> list[str]:
+        """Installs and starts those of the nodes that are not running, and returns them."""
+        site = self._machines()
+        if ended := [id for id in nodes if not site.find(id).is_in_use()]:
+            site.write_configurations()  # a node without data needs the current addresses
+            self._start([site.processes[id] for id in ended])
+            self.wait_ready()
+        return ended
+
+    def _restart_or_start(self, nodes: Sequence[str]) -> None:
+        started = self._start_ended(nodes)
+        self._restart_each([id for id in nodes if id not in started], RESTART_S)
+
+    def _machines(self) -> Machines:
+        self._check_open()
+        if not isinstance(self._site, Machines):
+            raise PreconditionError(
+                "this call needs a cluster with machines: a local one takes users and settings as "
+                "arguments of Cluster"
+            )
+        return self._site

@@ -1,0 +1,119 @@
+"""The commands `dkv machine add`, `remove`, `replace` and `list`."""
+
+import click
+
+from dkv._commands import directory_option
+from dkv.cli.deploy import attached
+from dkv.cli.help import Listing
+from dkv.cli.up import print_nodes
+from dkv.cluster import Cluster
+from dkv.errors import InvalidArgumentError
+
+move_option = click.option(
+    "--move-old-data",
+    "moves",
+    is_flag=True,
+    help="Move the data that an earlier node has left on the machine to another directory there.",
+)
+
+
+def node_of(cluster: Cluster, name: str) -> str:
+    """The node with this id, or the only one on the machine with this name."""
+    found = [name] if name in cluster.addresses else cluster._machines().nodes_on(name)
+    if len(found) != 1:
+        known = ", ".join(f"{id} on {cluster.machine(id)}" for id in cluster.nodes)
+        what = "has several nodes, so name one" if found else "is not in this cluster"
+        raise InvalidArgumentError(f"{name} {what}: there are {known}")
+    return found[0]
+
+
+def _move_old_data(cluster: Cluster, machine: str) -> None:
+    """Leaves the new node of an interrupted command alone."""
+    site = cluster._machines()
+    if any(id in site.unfinished or id in site.joining for id in site.nodes_on(machine)):
+        return
+    if path := cluster.move_old_data(machine):
+        click.echo(f"the old data is now in {path} on {machine}; delete it when you are sure")
+
+
+@click.group("machine", cls=Listing)
+@directory_option
+def machine_command() -> None:
+    """Add, remove, replace or list the machines of a deployed cluster.
+
+    Clients keep working meanwhile. If a command is interrupted, run it again to resume.
+    """
+
+
+@machine_command.command("add")
+@click.argument("machine")
+@click.option("--zone", default="", help="Machines in the same zone may fail together.")
+@move_option
+@directory_option
+def add(machine: str, zone: str, moves: bool) -> None:
+    """Add a machine, or bring a repaired or reinstalled one back."""
+    with attached() as cluster:
+        if moves:
+            _move_old_data(cluster, machine)
+        site = cluster._machines()
+        there = site.nodes_on(machine)
+        if members := [id for id in there if id in cluster.nodes and id not in site.unfinished]:
+            cluster._start_ended(members)
+            cluster._send_files()
+        else:
+            cluster.add(machine=machine, zone=zone)
+        print_nodes(cluster)
+
+
+@machine_command.command("replace")
+@click.argument("old")
+@click.argument("new")
+@move_option
+@directory_option
+def replace(old: str, new: str, moves: bool) -> None:
+    """Replace a running or dead machine by one that gets exactly its keys.
+
+    OLD is a machine or a node. If it answers, its copy of the data is deleted at the end.
+    """
+    with attached() as cluster:
+        node = node_of(cluster, old)
+        if set(cluster._machines().nodes_on(new)) & {*cluster.nodes} - {*cluster._site.unfinished}:
+            raise InvalidArgumentError(
+                f"{new} is already in the cluster: `dkv machine add` brings its node back"
+            )
+        if moves:
+            _move_old_data(cluster, new)
+        _announce(cluster, node)
+        cluster.replace(node, machine=new)
+        print_nodes(cluster)
+
+
+@machine_command.command("remove")
+@click.argument("machine")
+@directory_option
+def remove(machine: str) -> None:
+    """Move the keys of a running or dead machine to the others, and remove it.
+
+    MACHINE can also be a node. If it answers, its copy of the data is deleted at the end.
+    """
+    with attached() as cluster:
+        node = node_of(cluster, machine)
+        _announce(cluster, node)
+        cluster.remove(node)
+        print_nodes(cluster)
+
+
+def _announce(cluster: Cluster, node: str) -> None:
+    if node in cluster.nodes:
+        click.echo(
+            f"moving the keys of {node}; then its copy on {cluster.machine(node)} is deleted, if "
+            "that machine answers"
+        )
+
+
+@machine_command.command("list")
+@directory_option
+def list_machines() -> None:
+    """List the machines, their nodes, and whether these are running."""
+    with attached() as cluster:
+        print_nodes(cluster)

@@ -1,0 +1,108 @@
+"""The commands `dkv user add`, `remove` and `list`."""
+
+import json
+import secrets
+import sys
+from urllib.parse import quote
+
+import click
+
+from dkv import tls
+from dkv._commands import directory_option
+from dkv.cli.deploy import attached
+from dkv.cli.help import Listing
+from dkv.cluster import Cluster
+from dkv.errors import PreconditionError
+
+
+@click.group("user", cls=Listing)
+@directory_option
+def user_command() -> None:
+    """Add, remove or list the users of a deployed cluster."""
+
+
+@user_command.command("add")
+@click.argument("name")
+@click.option("--prefix", "prefixes", multiple=True, help="Only keys that begin with this text.")
+@click.option(
+    "--database",
+    "databases",
+    multiple=True,
+    type=click.IntRange(0, 15),
+    metavar="N",
+    help="Only this database.",
+)
+@click.option("--read-only", is_flag=True, help="Allow no writes.")
+@click.option("--admin", is_flag=True, help="Allow FLUSHDB, loading functions and cluster changes.")
+@click.option("--password-stdin", is_flag=True, help="Read the password instead of generating it.")
+@click.option("--replace", is_flag=True, help="Replace this user's password and permissions.")
+@directory_option
+def add(
+    name: str,
+    prefixes: tuple[str, ...],
+    databases: tuple[int, ...],
+    read_only: bool,
+    admin: bool,
+    password_stdin: bool,
+    replace: bool,
+) -> None:
+    """Add a user, and print the URL for the application.
+
+    By default the user may read and write all keys, and run scripts. You can repeat --prefix and
+    --database. Only a hash of the password is stored, so save the URL.
+
+    The first user causes a rolling restart.
+    """
+    password = tls.read_password(sys.stdin.buffer) if password_stdin else secrets.token_hex(16)
+    keys = prefixes or ("",)
+    with attached() as cluster:
+        if name in cluster.users and not replace:
+            raise PreconditionError(
+                f"the user {name!r} exists: --replace gives it a new password and permissions"
+            )
+        stored, url = tls.stored_password(password), _url(cluster, name, password, databases)
+        try:
+            cluster.set_user(
+                name,
+                stored,
+                read=keys,
+                write=() if read_only else keys,
+                databases=databases or "all",
+                admin=admin,
+            )
+        finally:  # the password must not get lost if only some machines have the user
+            if cluster._site.setup.users.get(name, {}).get("password") == stored:
+                click.echo(url)
+        click.echo(
+            f"Save this URL: its password is not stored. Clients also need the CA certificate,\n"
+            f"{cluster.tls}/authority.pem. For failover settings, see `dkv files --help`.",
+            err=True,
+        )
+
+
+def _url(cluster: Cluster, name: str, password: str, databases: tuple[int, ...]) -> str:
+    node = min(cluster.nodes, key=lambda id: not cluster.alive(id))
+    address = cluster.plain_address(node)
+    is_encrypted = str(cluster._site.setup.listen.get("plain_tls")).lower() != "false"
+    scheme = "dkv" if not address else "rediss" if is_encrypted else "redis"
+    login = f"{quote(name, safe='')}:{quote(password, safe='')}"
+    return f"{scheme}://{login}@{address or cluster.address(node)}/{min(databases, default=0)}"
+
+
+@user_command.command("remove")
+@click.argument("name")
+@directory_option
+def remove(name: str) -> None:
+    """Remove a user. Its open connections lose their permissions."""
+    with attached() as cluster:
+        cluster.remove_user(name)
+    click.echo(f"removed the user {name}")
+
+
+@user_command.command("list")
+@directory_option
+def list_users() -> None:
+    """List the users and their permissions."""
+    with attached() as cluster:
+        for name, permissions in cluster.users.items():
+            click.echo(f"{name}: {json.dumps(permissions)}")

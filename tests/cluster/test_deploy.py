@@ -1,0 +1,208 @@
+"""`dkv deploy` and the commands for routine work, with real sshd and a stand-in for systemd.
+
+tests/packaging/test_production.py has a real systemd, wheels and backups.
+"""
+
+import re
+import shlex
+import zipfile
+from pathlib import Path
+
+import pytest
+import redis
+from click.testing import CliRunner
+from machines import imitate_systemd, in_network
+from manual import blocks
+from processes import PATIENCE_S
+
+import dkv
+from dkv import cli, node_program
+
+
+def run(line, status=0, input=None):
+    words = shlex.split(line, comments=True)
+    if words[0] != "deploy":
+        words = ["--directory", "prod", *words]
+    done = CliRunner().invoke(cli.main, words, input, catch_exceptions=False)
+    assert done.exit_code == status, f"{line}\n{done.output}"
+    return done.output
+
+
+def deploy(network, arguments):
+    for server in network.servers.values():
+        imitate_systemd(server)
+    run(f"deploy prod {arguments}")
+    run("put greeting hello --timeout 60")
+    return network.servers.values()
+
+
+def pids():
+    with dkv.Cluster.attach("prod") as cluster:
+        return [cluster.pid(node) for node in cluster]
+
+
+def login(output, host="10.0.0.1"):
+    url = re.search(r"rediss://\S+", output)[0].replace("10.0.0.1", host)
+    options = {"socket_timeout": PATIENCE_S, "retry": None}
+    return redis.from_url(url, ssl_ca_certs="prod/tls/authority.pem", **options)
+
+
+def wheel(name, program):
+    with zipfile.ZipFile(name, "w") as files:
+        files.writestr("dkv/bin/dkv-node", program)
+    return name
+
+
+def interrupted(line, *target):
+    def interrupt(*_, **__):
+        raise KeyboardInterrupt
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(*target, interrupt)
+        run(line, 130)
+
+
+@pytest.mark.long
+@in_network(5)
+def test_the_commands_of_the_guide(network):
+    db2 = network.servers["db2"]
+    for server in network.servers.values():
+        imitate_systemd(server)
+    for line in "".join(blocks("docs/deploy.md", "sh")).splitlines():
+        if "--wheel" in line or "--backup" in line or line.startswith("pip "):
+            continue  # test_production.py
+        if "replace db2" in line:
+            db2.power_off()
+        if "add db2" in line:
+            db2.power_on()
+        run(line.removeprefix("dkv ").partition(">")[0])
+    assert sorted(re.findall(r"(db\d) .* running", run("machine list"))) == [
+        f"db{i}" for i in (1, 2, 3, 4)
+    ]
+    assert list(db2.directory.glob("state/dkv/old-*/data/*"))
+
+
+@pytest.mark.release
+@in_network(2)
+def test_users_change_without_restarts_and_reach_a_machine_that_was_down(network):
+    _, db2 = deploy(network, "db1 db2")
+    interrupted("user add shop", dkv.Cluster, "_restart_each")
+    run("deploy prod")
+    before = pids()
+    assert "--replace" in run("user add shop", 5)
+    assert "1 to 64" in run(f"user add {'x' * 99}", 2)
+    assert "cluster's own" in run("user add client", 2)
+    odd = run("user add web --prefix app: --database 2 --password-stdin", input="p@ss/$(x) '%\n")
+    with login(odd, "10.0.0.2") as web:
+        assert web.set("app:1", "x") and web.info()["redis_mode"] == "standalone"
+        with pytest.raises(redis.exceptions.NoPermissionError):
+            web.get("greeting")
+        assert "scrypt" not in run("user list")
+        run("user remove shop")
+        run("user remove web")
+        with pytest.raises(redis.exceptions.NoPermissionError):
+            web.get("app:1")
+    assert "no user 'web'" in run("user remove web", 2)
+    assert (run("user list"), pids()) == ("", before)
+
+    db2.power_off()
+    said = run("user add late --read-only", 4)
+    assert "n2 on db2 did not answer" in said
+    run("config set limits.requests=100", 3)
+    db2.shell("rm run/pid")
+    db2.power_on()
+    run("deploy prod")
+    assert "requests" not in run("config list")
+    with login(said, "10.0.0.2") as late:
+        assert late.get("greeting") == b"hello"
+        with pytest.raises(redis.exceptions.NoPermissionError):
+            late.set("greeting", "")
+
+
+@pytest.mark.release
+@in_network(2)
+def test_deploying_again_changes_only_what_differs(network):
+    db1, db2 = deploy(network, "db1 db2 --zones a,b")
+    before = pids()
+    assert "Upgraded" not in run("deploy prod db2 db1 --zones b,a")
+    assert "runs on db1 db2" in run("deploy prod db1", 5)
+    assert "other zones" in run("deploy prod db1 db2 --zones a,a", 5)
+    assert "belongs to another node" in run("deploy other db1", 5)
+    assert "nonsense" in run("config set timing.nonsense=1", 2)
+    assert pids() == before and "nonsense" not in run("config list")
+
+    run("config set listen.grpc=10.0.0.77", 3)  # valid, but the node cannot bind it
+    run("config unset listen.grpc")
+    run("config set durability.interval=50 limits.cache_memory=32MiB listen.plain_version=7.2")
+    assert '{"cache_memory": 33554432}' in (db2.etc / "dkv/dkv.yaml").read_text()
+
+    newer = node_program.path().read_bytes() + b"newer"
+    broken = wheel("broken.whl", '#!/bin/sh\n[ "$1" = --version ] && echo dkv-node 9.0.0')
+    assert "runs its former program" in run(f"deploy prod --wheel {broken}", 5)
+    assert "Upgraded n1, n2" in run(f"deploy prod --wheel {wheel('newer.whl', newer)}")
+    Path("newer.whl").unlink()
+    assert "Upgraded" not in run("deploy prod")
+    assert (db1.directory / "programs/dkv-service").read_bytes() == newer
+
+    run("down")
+    assert pids() == [None, None]  # attaching starts nothing
+    run("restart")
+    assert run("get greeting").strip() == "hello"
+
+
+@pytest.mark.release
+@in_network(3)
+def test_old_data_moves_only_on_request_and_changes_resume(network):
+    _, db2, db3 = deploy(network, "db1 db2")
+    run("deploy other db3")
+    assert "belongs to another node" in run("machine add db3 --move-old-data", 5)
+    assert "is running" in run("machine add db2 --move-old-data", 5)
+    assert "still a member" in run("machine add tester@db2 --move-old-data", 5)
+    assert "already in the cluster" in run("machine replace db1 db2", 2)
+    assert db2.ports() == db3.ports() == {7001, 8001}
+    run("down --delete --directory other")
+
+    interrupted("machine add db3 --zone c", dkv.plan, "wait")
+    run("machine add db3 --zone c --move-old-data")
+    with dkv.Cluster.attach("prod") as cluster:
+        assert [one.zone for one in cluster.ring.members] == ["", "", "c"]
+
+    db2.power_off()  # a new system, next to the old disk for data
+    db2.shell("rm -r run/pid etc/dkv etc/default/* etc/systemd/system/* programs/*")
+    db2.power_on()
+    files = db2.shell("cd state/dkv/data; find . -type f | sort | xargs cksum")
+    for line in ("deploy prod", "machine add db2"):
+        assert "--move-old-data" in run(line, 5)
+    run("machine add db2 --move-old-data")
+    run("verify --timeout 60")
+
+    interrupted("machine remove db2", dkv.plan, "wait")
+    run("machine remove db2")
+    assert not (db2.etc / "dkv").exists()
+    assert db2.shell("cd state/dkv/old-*/data; find . -type f | sort | xargs cksum") == files
+    assert "runs on db1 db3" in run("deploy prod db1 db2", 5)
+    assert run("get greeting").strip() == "hello"
+
+
+@pytest.mark.parametrize(
+    ("line", "status", "text"),
+    [
+        ("deploy prod", 5, "no cluster in"),
+        ("deploy prod db1 db2 --zones a", 2, "one zone for each"),
+        ("deploy prod db1 --wheel empty.whl", 2, "contains no dkv-node"),
+        ("restart", 5, "no cluster in"),
+        ("renew", 5, "no cluster in"),
+        ("user add shop", 5, "no cluster in"),
+        ("machine add db1", 5, "no cluster in"),
+        ("config set data=/x", 2, "cannot change 'data'"),
+        ("config set limits.segment", 2, "KEY=VALUE"),
+        ("config set limits.segment=big", 2, "no size"),
+    ],
+)
+def test_mistakes_are_refused_before_ssh_starts(line, status, text, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("PATH", "")
+    monkeypatch.setattr("dkv.cli.deploy.interrupt_on_signals", lambda: None)
+    zipfile.ZipFile("empty.whl", "w").close()
+    assert text in run(line, status)
+    assert not list(tmp_path.glob("prod/*"))
