@@ -100,7 +100,8 @@ class Shell:
         output = ""
         for line in self.here(block).splitlines():
             command = line.partition("  #")[0].strip().removeprefix("sudo ")
-            assert "--machines" not in command, "ssh may run only in the namespaces of machines.py"
+            uses_ssh = "--machines" in command or command.startswith("dkv deploy")
+            assert not uses_ssh, "ssh may run only in the namespaces of machines.py"
             if command.startswith("export "):
                 for pair in command.split()[1:]:
                     self.patch.setenv(*pair.split("="))

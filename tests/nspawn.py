@@ -65,7 +65,9 @@ class Container:
         for name in MASKED:
             (units / name).symlink_to("/dev/null")
         sshd = SSHD_CONFIG.format(directory="/etc", keys="/etc").partition("SetEnv")[0]
-        for name, text in (ETC | {"sshd_config": sshd, "machine-id": secrets.token_hex(16)}).items():
+        for name, text in (
+            ETC | {"sshd_config": sshd, "machine-id": secrets.token_hex(16)}
+        ).items():
             (etc / name).write_text(text)
         keys = self.directory / "host_key", self._network.directory / "key.pub"
         kept = [f"/etc/{name}" for name in KEPT_IN_ETC]

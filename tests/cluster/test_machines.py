@@ -599,11 +599,11 @@ def test_an_upgrade_that_has_failed_can_be_undone(tmp_path):
 
 @pytest.mark.release
 @in_network(4)
-def test_the_manual_deploys_with_systemd(network):
+def test_dkv_up_deploys_with_systemd(network):
     db1 = network.servers["db1"]
     for server in network.servers.values():
         imitate_systemd(server)
-    up = blocks("docs/deploy.md", "sh")[0].split()[1:]
+    up = "up", "--machines", "db1,db2,db3", "--directory", "prod", "--name", "prod", "--systemd"
 
     sudo = (db1.bin / "sudo").read_text()
     db1.install("sudo", "echo 'sudo: a password is required' >&2; exit 1")
@@ -629,7 +629,8 @@ def test_the_manual_deploys_with_systemd(network):
     exec(blocks("docs/deploy.md", "python")[0], {})
     assert not (network.servers["db2"].etc / "dkv").exists()
     upgrade = blocks("docs/upgrades.md", "sh")[0].splitlines()[-1]
-    assert "upgrade finish" in command(*upgrade.split()[1:])
+    assert command(*upgrade.split()[1:]).count("running") == 3
+    assert "upgrade finish" in command("up", "--directory", "prod", "--upgrade")
     command("down", "--directory", "prod")
     assert not any(server.ports() for server in network.servers.values())
     command("up", "--directory", "prod")

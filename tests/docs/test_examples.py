@@ -22,7 +22,7 @@ LANGUAGES = {
     "docs/backups.md": {"sh"},
     "docs/caches.md": {"python"},
     "docs/containers.md": {"sh"},  # test_containers.py
-    "docs/deploy.md": {"sh", "yaml", "python"},  # through ssh: tests/cluster/test_machines.py
+    "docs/deploy.md": {"sh", "python"},  # tests/cluster/test_deploy.py and test_machines.py
     "docs/events.md": {"python", "text"},
     "docs/failed-writes.md": {"python"},
     "docs/failures.md": {"sh", "python"},
@@ -30,6 +30,7 @@ LANGUAGES = {
     "docs/import.md": {"sh", "text"},
     "docs/install.md": {"sh"},
     "docs/locks.md": {"python"},
+    "docs/manual-setup.md": {"sh", "yaml"},
     "docs/monitoring.md": {"sh", "yaml", "console", "text", "python"},
     "docs/operations.md": {"sh"},
     "docs/python.md": {"python"},
@@ -145,7 +146,7 @@ def test_commands_that_need_no_cluster(page, shell):
 
 @pytest.mark.skipif(not shutil.which("redis-cli"), reason="needs redis-tools")
 def test_the_commands_of_the_readme(shell, tmp_path):
-    """tests/cluster/test_machines.py runs the command that needs ssh."""
+    """tests/cluster/test_deploy.py runs the commands that need ssh."""
     install, start, use, through_ssh = blocks("README.md", "sh")
     assert through_ssh == blocks("docs/deploy.md", "sh")[0]
     shell.run(install)
@@ -225,7 +226,7 @@ def sections(text):
 @pytest.mark.slow
 @pytest.mark.parametrize(
     "page",
-    ["docs/reference/configuration.md", "docs/deploy.md", "docs/security.md"],
+    ["docs/reference/configuration.md", "docs/manual-setup.md", "docs/security.md"],
 )
 def test_the_node_accepts_the_configurations(page, shell, tmp_path):
     """A part of a configuration replaces the same keys in the complete example."""
@@ -254,8 +255,8 @@ def test_prometheus_accepts_its_configuration(shell, tmp_path):
 
 
 def deploy(shell, more=""):
-    """Starts three nodes as docs/deploy.md says; returns the examples that follow."""
-    _through_ssh, prepare, start, *rest = blocks("docs/deploy.md", "sh")
+    """Starts three nodes as docs/manual-setup.md says; returns the examples that follow."""
+    prepare, start, *rest = blocks("docs/manual-setup.md", "sh")
     shell.run(prepare)
     with (shell.directory / "dkv.yaml").open("a") as file:
         file.write(more)

@@ -4,7 +4,9 @@
 """
 
 import contextlib
+import os
 import random
+import re
 import shlex
 import signal
 import subprocess
@@ -12,13 +14,15 @@ import sys
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
 import pytest
 import real_haproxy
 import real_redis
 import redis
-from manual import Shell, blocks, free_pair_of_ports
-from processes import PATIENCE_S, free_ports, wait_until
+from machines import imitate_systemd, run_in_network
+from manual import blocks
+from processes import PATIENCE_S, wait_until
 
 import support
 
@@ -161,24 +165,17 @@ class Application:
             worker.kill()
 
 
-def start_nodes(shell, configure, start):
-    shell.run(configure)
-    for node in ("n1", "n2", "n3"):
-        (shell.machine(node) / "var").mkdir()
-        shell.run(start.replace("n2", node), on=node)
-    for running in shell.nodes.values():
-        running.await_log("it is in sync")
+def shell(example):
+    return subprocess.check_output(["sh", "-ec", example], text=True, timeout=COPY_S)
 
 
-def start_proxy(shell, stack, example):
+def start_proxy(stack, example, login):
     """Returns its URL."""
     prepare, _, start = example.strip().rpartition("\n")
-    shell.run(prepare)
-    (port,) = stack.enter_context(free_ports(1))
-    file = shell.directory / "haproxy.cfg"
-    file.write_text(shell.here(file.read_text()).replace("127.0.0.1:6380", f"127.0.0.1:{port}"))
-    stack.enter_context(real_haproxy.running(shell.directory, port, *start.split()[1:]))
-    url = f"redis://127.0.0.1:{port}"
+    shell(prepare)
+    arguments = shlex.split(start, comments=True)[1:]
+    stack.enter_context(real_haproxy.running(Path.cwd(), 6380, *arguments))
+    url = f"redis://{login}@127.0.0.1:6380"
 
     def is_standalone():
         with contextlib.suppress(redis.ConnectionError), connect(url) as client:
@@ -189,11 +186,9 @@ def start_proxy(shell, stack, example):
     return url
 
 
-def start_import(shell, stack, example):
+def start_import(stack, command):
     """Returns the process and its log when it has caught up."""
-    variables, command = example.splitlines()
-    shell.run(variables)
-    log = shell.directory / "import.log"
+    log = Path("import.log")
     with log.open("w") as output:
         words = [sys.executable, "-m", *shlex.split(command)]
         process = stack.enter_context(subprocess.Popen(words, stdout=output, stderr=output))
@@ -220,22 +215,27 @@ def move(title, application, copy, url):
     "n_keys",
     [pytest.param(2000, marks=pytest.mark.long), pytest.param(200_000, marks=pytest.mark.release)],
 )
-def test_no_job_is_lost_or_repeated_and_no_session_returns(n_keys, tmp_path, monkeypatch):
+def test_no_job_is_lost_or_repeated_and_no_session_returns(n_keys, tmp_path):
+    run_in_network(follow_the_guide, 3, tmp_path, str(n_keys), timeout_s=2 * COPY_S)
+
+
+def follow_the_guide(network, n_keys):
+    os.environ["PATH"] = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
+    for server in network.servers.values():
+        imitate_systemd(server)
     with contextlib.ExitStack() as stack:
-        address = f"127.0.0.1:{stack.enter_context(real_redis.running(tmp_path))}"
-        configure, start, proxy, follow, empty, export = (
+        address = f"127.0.0.1:{stack.enter_context(real_redis.running(network.directory))}"
+        deploy, proxy, follow, empty, export = (
             example.replace("10.0.0.5:6379", address)
             for example in blocks("docs/replacing-redis.md", "sh")
         )
-        shell = Shell(tmp_path, stack.enter_context(free_pair_of_ports()), monkeypatch)
-        stack.callback(lambda: [node.close() for node in shell.nodes.values()])
-        start_nodes(shell, configure, start)
-        former_url, new_url = f"redis://{address}", start_proxy(shell, stack, proxy)
+        login = re.search("rediss://(.*)@", shell(deploy))[1]
+        former_url, new_url = f"redis://{address}", start_proxy(stack, proxy, login)
 
-        application = stack.enter_context(contextlib.closing(Application(tmp_path)))
-        application.fill(former_url, n_keys)
+        application = stack.enter_context(contextlib.closing(Application(network.directory)))
+        application.fill(former_url, int(n_keys))
         application.start(former_url)
-        follower, log = start_import(shell, stack, follow)
+        follower, log = start_import(stack, follow)
         application.await_requests(100)  # these end sessions that dkv has already
 
         def end_import():
@@ -243,5 +243,5 @@ def test_no_job_is_lost_or_repeated_and_no_session_returns(n_keys, tmp_path, mon
             assert follower.wait(PATIENCE_S) == 0, log.read_text()
 
         move("to dkv", application, end_import, new_url)
-        shell.run(empty)
-        move("back", application, lambda: shell.spawn(export, tmp_path), former_url)
+        shell(empty)
+        move("back", application, lambda: shell(export), former_url)

@@ -150,7 +150,7 @@ def test_both_clients_work_with_tls_at_both_ports(portable):
         "-m dkv up",
         "-m dkv demo",
         "-m dkv bench",
-        "-m dkv certificates certs n1",
+        "-m dkv certificates certs --config dkv.yaml",
         "-m dkv get key --connect etcd://",
         "-c import dkv; dkv.Cluster(3)",
         "-c import dkv; dkv.sim.World(3, 3)",

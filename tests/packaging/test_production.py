@@ -1,0 +1,138 @@
+"""From three machines to production with shell commands: a wheel, real sshd and real systemd.
+
+DKV_TEST_WHEEL names a Linux wheel for this Python. Without it, `make wheel` builds one.
+"""
+
+import contextlib
+import os
+import re
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import nspawn
+import portable_site
+import pytest
+from processes import PATIENCE_S, wait_until
+
+import support
+
+pytestmark = [pytest.mark.release, pytest.mark.xdist_group("wheel"), nspawn.needed]
+
+PIP = [sys.executable, "-m", "pip", "--quiet"]
+
+
+@pytest.fixture(scope="module")
+def wheel(tmp_path_factory):
+    if given := os.environ.get("DKV_TEST_WHEEL"):
+        return Path(given).absolute()
+    support.make_wheels(directory := tmp_path_factory.mktemp("wheel"))
+    return max(directory.iterdir())
+
+
+@pytest.fixture(params=["linux", "portable"])
+def option(request, wheel, tmp_path):
+    """Installs the operator's dkv in the folder "site". Returns what `dkv deploy` needs with it."""
+    if request.param == "portable":
+        portable_site.build(tmp_path, like_windows=False, runs_nodes=False)
+        return f"--wheel {wheel}"
+    subprocess.run([*PIP, "install", "--no-deps", "--target", tmp_path / "site", wheel], check=True)
+    return ""
+
+
+def sh(line, status=0):
+    done = subprocess.run(["sh", "-ec", line], capture_output=True, text=True)
+    print(f"$ {line}\n{done.stdout}{done.stderr}")
+    assert done.returncode == status
+    return done.stdout + done.stderr
+
+
+def use_installation():
+    os.environ.pop("DKV_NODE", None)
+    os.environ["PYTHONPATH"] = str(Path("site").absolute())
+    os.environ["PATH"] = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
+    assert sh("python -c 'import dkv; print(dkv.__file__)'").startswith(os.environ["PYTHONPATH"])
+
+
+@contextlib.contextmanager
+def in_background(line):
+    with subprocess.Popen(["sh", "-c", f"exec {line}"]) as process:
+        try:
+            yield process
+        finally:
+            process.kill()
+
+
+def jobs(name):
+    Path(name).touch()
+    return set(Path(name).read_text().split())
+
+
+def await_more(name, count=10):
+    wanted = len(jobs(name)) + count
+    wait_until(lambda: len(jobs(name)) >= wanted, f"more jobs are {name}", 2 * PATIENCE_S)
+
+
+def served_certificate(server):
+    return sh(
+        f"openssl s_client -connect {server.ip}:8001 </dev/null 2>&- | openssl x509 -noout -serial"
+    )
+
+
+def test_no_queued_job_is_lost(option, tmp_path):
+    shutil.copy(Path(__file__).with_name("shop.py"), tmp_path)
+    nspawn.run(run_a_shop, 4, tmp_path, option)
+
+
+def run_a_shop(network, option):
+    use_installation()
+    sh(f"dkv deploy prod db1 db2 db3 {option}")
+    url = sh("dkv user add shop --directory prod")
+    os.environ["DKV_PASSWORD"] = re.match("rediss://shop:(.*)@", url)[1]
+    sh("dkv files celery --user shop --directory prod > celeryconfig.py")
+    worker = "celery -A shop worker --without-heartbeat --concurrency 1 >worker.log 2>&1"
+    with in_background(worker), in_background("python shop.py") as producer:
+        for step in (replace_the_master, bring_machines_back, renew):
+            await_more("done")
+            step(network.servers)
+        await_more("done")
+        Path("stop").touch()
+        assert producer.wait(PATIENCE_S) == 0
+        wait_until(lambda: jobs("queued") <= jobs("done"), "all jobs are done")
+    print({name: len(jobs(name)) for name in ("queued", "done", "refused")})
+    sh("dkv verify --timeout 60 --directory prod")
+    sh("dkv doctor --directory prod")
+    sh("dkv down --delete --directory prod")
+    assert re.fullmatch(r"old-\w+\n", sh("ssh db1 sudo ls /var/lib/dkv"))
+
+
+def replace_the_master(servers):
+    """The worker is busy with a backlog. Celery may lose a job that it is just fetching."""
+    Path("hold").touch()
+    await_more("queued", 50)
+    servers["db1"].power_off()
+    Path("hold").unlink()
+    sh("dkv machine replace db1 db4 --directory prod")
+
+
+def bring_machines_back(servers):
+    servers["db1"].power_on()
+    assert "--move-old-data" in sh("dkv machine add db1 --directory prod", 5)
+    said = sh("dkv machine add db1 --move-old-data --directory prod")
+    assert sh(f"ssh db1 sudo ls {re.search('/var/lib/dkv/old-[^ ]*', said)[0]}/data")
+
+    Path("hold").touch()
+    await_more("queued", 20)
+    servers["db3"].reinstall()
+    Path("hold").unlink()
+    assert sh("dkv machine add db3 --directory prod").count("running") == 4
+
+
+def renew(servers):
+    processes = "for m in db1 db2 db3 db4; do ssh $m sudo systemctl show -p MainPID dkv-node; done"
+    before, old = sh(processes), set(map(served_certificate, servers.values()))
+    sh("dkv renew --directory prod")
+    wait_until(lambda: old.isdisjoint(map(served_certificate, servers.values())), "new ones")
+    sh("dkv deploy prod")
+    assert sh(processes) == before
