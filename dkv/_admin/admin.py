@@ -31,6 +31,7 @@ from dkv.plan import Change, Plan, cancel, changed_ring, check_majority, make_ch
 from dkv.recovery import Recovery, make_recovery, recover
 from dkv.results import ClientStats, ClusterStatus, NodeStatus
 from dkv.ring import Key, Member, Nodes, Ring
+from dkv.tls import Files
 from dkv.usage import KeySize, Usage, _measure
 from dkv.version import Version
 
@@ -87,6 +88,7 @@ class Admin(Keys):
     """A base class of `dkv.Client`, which sets the attributes."""
 
     _known: ClusterMap | None
+    _files: Files
 
     # ---- the cluster ----
 

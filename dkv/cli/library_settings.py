@@ -157,7 +157,8 @@ broker_transport_options = {{
     "unacked_restore_throttle": 1,
 }}
 {security}
-# Uncomment the next line if you need the results of tasks.
+# Uncomment the next line if you need the results of tasks. Poll result.ready() before
+# result.get(), which doesn't notice a node that hangs.
 # result_backend = broker_url
 result_backend_transport_options = {{"master_name": "mymaster", "sentinel_kwargs": _sentinel}}
 result_backend_always_retry = True
