@@ -28,6 +28,7 @@
 #   make bench-cold      gets from a slow disk, and how they affect gets of cached keys
 #   make bench-restarts  what clients notice of planned restarts
 #   make bench-faults    what Redis clients notice of one failing node, next to Redis with Sentinel
+#   make bench-backups   continuous backups against their targets; BENCH_ARGS="--keys 100000"
 #   make bench-moves     how long joins and removals take, and what other requests notice
 #   make bench-thousand  how clusters of up to 1,000 simulated nodes change (some minutes)
 #   make bench-wear      how many bytes dkv and Redis write to the disk, and why (as root)
@@ -192,7 +193,7 @@ test-grpc: test-packages with-test
 
 .PHONY: bench bench-check bench-cold bench-heal bench-micro bench-moves bench-open bench-stages \
     bench-backlog bench-large bench-queues bench-report bench-restarts bench-thousand bench-wear \
-    bench-faults bench-features bench-worst-day
+    bench-backups bench-faults bench-features bench-worst-day
 # Measures what people install: the wheel, and clients that are linked with the same libraries.
 bench: with-bench
 	@csrc/apt.sh install bench
@@ -253,6 +254,9 @@ bench-restarts: with-redis
 
 bench-faults: test-packages with-quick
 	@$(PY) tests/bench/faults.py $(BENCH_ARGS)
+
+bench-backups: with-backup
+	@$(PY) tests/bench/continuous.py $(BENCH_ARGS)
 
 bench-cold: build
 	@$(PY) tests/bench/cold.py $(BENCH_ARGS)

@@ -38,6 +38,7 @@ from dkv.version import Version
 
 if TYPE_CHECKING:
     from dkv import aio as aio
+    from dkv import backup as backup
     from dkv import bench as bench
     from dkv import caches as caches
     from dkv import certificate as certificate

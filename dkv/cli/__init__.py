@@ -12,6 +12,7 @@ import click
 import dkv
 from dkv._commands import leading_connection_options
 from dkv.cli import (
+    backup,
     bench,
     cache,
     changes,
@@ -69,6 +70,8 @@ main.add_command(ls.ls_command)
 main.add_command(du.du_command)
 main.add_command(exports.export_command)
 main.add_command(imports.import_command)
+main.add_command(backup.backup_command)
+main.add_command(backup.restore_command)
 main.add_command(up.up)
 main.add_command(up.down)
 main.add_command(up.demo)

@@ -8,6 +8,7 @@ import click
 
 TASKS = {
     "Keys": ("put", "get", "del", "incr", "ttl", "ls", "du", "export", "import"),
+    "Backups": ("backup", "restore"),
     "Trying out": ("up", "demo", "play", "bench"),
     "Watching": ("status", "doctor", "top", "verify", "watch", "ring", "dashboard", "alerts"),
     "Setting up": ("down", "cache", "new-config", "certificates", "password", "files"),

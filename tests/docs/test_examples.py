@@ -19,11 +19,12 @@ from dkv import cli, tls
 # another file. A console block shows output.
 LANGUAGES = {
     "README.md": {"sh", "python"},
-    "docs/backups.md": {"sh"},
+    "docs/backups.md": {"sh", "python"},  # test_backups.py
     "docs/caches.md": {"python"},
     "docs/containers.md": {"sh"},  # test_containers.py
     "docs/deploy.md": {"sh", "python"},  # tests/cluster/test_deploy.py and test_machines.py
     "docs/events.md": {"python", "text"},
+    "docs/exports.md": {"sh"},
     "docs/failed-writes.md": {"python"},
     "docs/failures.md": {"sh", "python"},
     "docs/first-steps.md": {"sh"},
@@ -304,13 +305,13 @@ def test_a_cluster_goes_through_all_operations(shell):
         "Growing and shrinking": None,
         "Changing an address": None,
         "Restarting": move_n3,
-        "Backups": None,
+        "Exports": None,
         "Restoring": None,
         "Declaring a node lost": lambda: kill("n3"),
         "Recovering a cluster": lambda: kill("n4"),
     }
     examples = {}
-    pages = [support.ROOT / f"docs/{name}.md" for name in ("operations", "recovery", "backups")]
+    pages = [support.ROOT / f"docs/{name}.md" for name in ("operations", "recovery", "exports")]
     for section in re.split("^#+ ", "".join(page.read_text() for page in pages), flags=re.M):
         for language, example in BLOCK.findall(section):
             if language == "sh":  # tests/cluster/test_dead_ends.py shows the text

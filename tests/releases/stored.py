@@ -15,7 +15,8 @@ If it had pages, there are large collections of each type, streams and HyperLogL
 (stored_streams.py), and a fourth cluster that was killed in transactions on large collections.
 If it had settings, the first cluster has long keys, and a cache, events, a library of functions and
 long values (stored_settings.py); a fifth one was killed during large requests (stored_requests.py),
-and a sixth one ran on machines (stored_machines.py).
+and a sixth one ran on machines (stored_machines.py). If it had continuous backups, an encrypted
+archive follows the first cluster through its changes.
 Prints the number of failures last.
 
 The nodes need the ports in their stored files, so the check runs in a network namespace if it can.
@@ -59,6 +60,7 @@ except ImportError:  # the first release
     tls = None
 
 HAS_TRANSACTIONS = hasattr(dkv.Client, "transaction")
+HAS_ARCHIVES = hasattr(dkv, "backup")
 DATABASES = (0, 1, 15) if HAS_TRANSACTIONS else ()
 BALLOT_ORIGIN = 0xFFFF << 48
 EXPORTS = {"backup.dkv": [], "backup.json": ["--json"]}
@@ -241,6 +243,17 @@ def make_secured(directory: Path) -> dict[str, Any]:
     }
 
 
+def back_up(client: "dkv.Client", directory: Path) -> None:
+    """Adds a moment to a continuous backup, whose secret key lies next to its chains."""
+    from pyrage.x25519 import Identity
+
+    if not directory.exists():
+        directory.mkdir()
+        (directory / "key").write_text(str(Identity.generate()))
+    public = Identity.from_str((directory / "key").read_text()).to_public()
+    dkv.backup.run(client, directory, once=True, encrypt_to=str(public))
+
+
 def make(archive: Path, home: Path) -> None:
     """Stores data with the installed dkv, and packs it."""
     top = home / "made"
@@ -255,6 +268,8 @@ def make(archive: Path, home: Path) -> None:
             write_all_kinds(writer, b"early")
             write_databases(cluster, b"early", databases)
             settings = stored_settings.write(client) if HAS_SETTINGS else None
+            if HAS_ARCHIVES:
+                back_up(client, top / "continuous")
             if changes:
                 cluster.add("n4")
                 cluster.remove("n3")
@@ -273,6 +288,8 @@ def make(archive: Path, home: Path) -> None:
             status = client.status()
             for name, words in EXPORTS.items() if changes else ():
                 command(cluster.address("n1"), "export", top / name, *words)
+            if HAS_ARCHIVES:
+                back_up(client, top / "continuous")
         cluster.kill("n2")
         expected = {
             "made by": dkv.__version__,
@@ -469,6 +486,19 @@ def imported(name: str, top: Path, expected: dict[str, Any]) -> None:
         check_cluster(client, expected, is_new=True, receipts="--receipts" in EXPORTS[name])
 
 
+def restored(top: Path, expected: dict[str, Any]) -> None:
+    """A continuous backup, in a new cluster. It goes through a file, which keeps the versions."""
+    url, key = top / "continuous", top / "continuous/key"
+    dkv.backup.verify(url, at=dkv.backup.status(url).oldest, identity=key)
+    dkv.backup.export(url, top / "backup.dkv", identity=key)
+    imported("backup.dkv", top, expected)
+    with dkv.Cluster(1) as cluster, cluster.client(timeout=PATIENCE_S) as client:
+        dkv.backup.restore(client, url, identity=key)
+        stored_settings.compare_settings(client, expected["settings"])
+        for other, own in each_database(client, expected):
+            stored_types.compare_collections(other, own["collections"])
+
+
 def crashed(name: str, top: Path, expected: dict[str, Any]) -> None:
     """A cluster that was killed in the middle of transactions."""
     addresses = expected[name]["addresses"]
@@ -570,6 +600,8 @@ def steps_of(expected: dict[str, Any], names: Collection[str]) -> Iterator[Step]
     yield Step("dkv.Cluster", from_python, ["cluster"])
     for name in (name for name in EXPORTS if name in names):
         yield Step(f"import {name}", partial(imported, name), [name])
+    if "continuous/key" in names:
+        yield Step("a continuous backup", restored, ["continuous"])
     if "secured" in expected:
         first, last = expected["secured"]["certificates valid"]
         if first < time.time() < last:

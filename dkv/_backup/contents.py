@@ -1,0 +1,157 @@
+"""Finds a moment in an archive, and loads its records into temporary files."""
+
+import contextlib
+import math
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from dkv._backup import files, saved
+from dkv._backup.chains import Chain, DamageError, Progress, chains_of
+from dkv._backup.files import Head, Identities
+from dkv._backup.history import time_text
+from dkv._backup.rounds import Ledger
+from dkv._backup.spool import Spool
+from dkv._backup.state import State
+from dkv._backup.targets import Target
+from dkv._closing import Closing
+from dkv._transfer._exports import Record
+from dkv._transfer._large import UnfinishedError
+from dkv.errors import PreconditionError
+
+
+class Found(NamedTuple):
+    """A chain up to a moment, which is the last of `heads`."""
+
+    chain: Chain
+    heads: list[Head]
+    ledger: Ledger
+
+
+def no_moment(target: Target) -> PreconditionError:
+    """The error for an archive from which nothing can be restored."""
+    if chains_of(target):
+        return PreconditionError(f"{target} has no moment yet: its first copy is incomplete")
+    return PreconditionError(f"there is no backup archive at {target}")
+
+
+def replay(chain: Chain, at_ms: float, progress: Progress) -> tuple[Found, int]:
+    """Reads the lists up to the last moment at or before `at_ms`; `heads` is empty without one.
+
+    Also returns the time of the first moment at or after `at_ms`, or 0.
+    """
+    found, waiting = Found(chain, [], Ledger()), []
+    for step in chain.steps(progress):
+        waiting.append(step)
+        if 0 < step.head.time_ms <= at_ms:
+            for one in waiting:
+                found.ledger.apply(one.entries)
+                found.heads.append(one.head)
+            waiting.clear()
+        if step.head.time_ms and step.head.time_ms >= at_ms:
+            return found, step.head.time_ms
+    return found, 0
+
+
+def with_advice(error: DamageError, chain: Chain) -> DamageError:
+    """Adds the last moment that this damage doesn't affect."""
+    whole_ms = error.whole_ms
+    for other in reversed(chains_of(chain.target)):
+        if not whole_ms and other.number < chain.number and (head := other.last_head()):
+            whole_ms = head.history.latest_ms
+    if whole_ms:
+        error.message += f"; for the last moment before the damage, use --at {time_text(whole_ms)}"
+    return error
+
+
+def find(target: Target, at_ms: int | None, progress: Progress) -> Found:
+    """The last moment at or before `at_ms`. Fails if damage may be hiding a later one."""
+    damage, oldest_ms = None, 0
+    for chain in reversed(chains_of(target)):
+        try:
+            found, next_ms = replay(chain, math.inf if at_ms is None else at_ms, progress)
+        except DamageError as error:
+            damage = with_advice(error, chain)
+            if error.whole_ms:
+                break
+            continue
+        if next_ms:  # so all moments of the later chains are too late
+            damage, oldest_ms = None, next_ms
+        if found.heads and not damage:
+            return found
+        if found.heads:
+            break
+    if oldest_ms and not damage:
+        raise PreconditionError(
+            f"{target} doesn't reach back that far: its oldest moment is {time_text(oldest_ms)}"
+        )
+    raise damage or no_moment(target)
+
+
+class Contents(Closing):
+    """The records of a moment. Their checksums and their sum have been checked."""
+
+    def __init__(self, found: Found, identities: Identities, progress: Progress) -> None:
+        self.head, self.ledger, self._chain = found.heads[-1], found.ledger, found.chain
+        identities.check(self.head.recipients)
+        self.state = State({}, {})
+        self.chunks = Spool()
+        """Packed records, with each key once. Some may have expired before the moment."""
+
+        self._pages = Spool()
+        self._page_index: dict[bytes, int] = {}
+        with contextlib.ExitStack() as on_error:
+            on_error.callback(self.close)
+            try:
+                self._load(found.heads, identities, progress)
+            except DamageError as error:
+                raise with_advice(error, found.chain) from None
+            on_error.pop_all()
+
+    def _load(self, heads: list[Head], identities: Identities, progress: Progress) -> None:
+        seen = Ledger()
+        for head, data in self._chain.data(heads):
+            with self._chain.checking(head.data, 0):
+                plain = identities.decrypt(data) if head.recipients else data
+                records, pages, state = files.unpack(plain)
+                if current := self.ledger.select(records, seen):
+                    self.chunks.add(current)
+                for page_id, page in saved.pages_in(pages):
+                    self._page_index[page_id] = self._pages.add(page)
+                if state:
+                    self.state = State.decode(state)
+            progress("reading data", head.history.size / self.head.history.size, len(seen))
+        if not seen.sum().hex() == self.ledger.sum().hex() == self.head.sum:
+            raise DamageError(
+                f"the archive is damaged: the records in {self._chain.folder} don't add up to the "
+                f"moment {time_text(self.head.time_ms)}"
+            )
+
+    def close(self) -> None:
+        """Deletes the temporary files."""
+        self.chunks.close()
+        self._pages.close()
+
+    def _page(self, page_id: bytes) -> bytes | None:
+        index = self._page_index.get(page_id)
+        return None if index is None else self._pages[index]
+
+    def records(self, phase: str, progress: Progress) -> Iterator[Record]:
+        """The keys that existed at the moment, as they were saved."""
+        count, time_ms = 0, self.head.time_ms
+        for chunk in self.chunks:
+            for record in saved.records_in(chunk):
+                count += 1
+                if not 0 < record.expires_ms <= time_ms:
+                    yield record
+            progress(phase, count / len(self.ledger), count)
+
+    def completed(self, record: Record) -> Record | None:
+        """The record with its whole value. None if an import had written only a part of it."""
+        if record.type < saved.ROOT:
+            return record
+        try:
+            return saved.completed(record, self._page)
+        except UnfinishedError:
+            return None
+        except ValueError as error:
+            raise DamageError(str(error)) from None

@@ -1,0 +1,157 @@
+"""Encodes an archive's lists and data files. docs/reference/archives.md defines their bytes.
+
+Decoders raise `ValueError` for damage; the caller knows which file it was.
+"""
+
+import hashlib
+import json
+import os
+import re
+import struct
+import sys
+from collections.abc import Iterable
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from dkv._backup.extra import library
+from dkv._backup.history import History
+from dkv._version import __version__
+from dkv.errors import InvalidArgumentError, PreconditionError
+
+FORMAT = 1
+SIZE_MAX = 16 << 20
+"""The limit of a file's content, before compression."""
+
+_LENGTHS = struct.Struct("<II")
+_LIST = re.compile(rb"([0-9a-f]{64})\n(dkv backup (\d{1,9})\n(.*))", re.DOTALL)
+
+
+class Head(NamedTuple):
+    """The JSON line of a list."""
+
+    cluster: str
+    chain: int
+    step: int
+    previous: str
+    recipients: list[str]
+    history: History
+    data: str = ""
+    data_size: int = 0
+    data_sha256: str = ""
+    state_sha256: str = ""
+    time_ms: int = 0
+    sum: str = ""
+
+
+def checksum(data: bytes) -> str:
+    """The SHA-256 in hexadecimal."""
+    return hashlib.sha256(data).hexdigest()
+
+
+def zstd() -> Any:
+    """The module, which joined the standard library in Python 3.14."""
+    return library("compression.zstd" if sys.version_info >= (3, 14) else "backports.zstd")
+
+
+def pack(first: bytes, second: bytes, third: bytes = b"") -> bytes:
+    """Compresses three sections."""
+    joined = b"".join((_LENGTHS.pack(len(first), len(second)), first, second, third))
+    assert len(joined) <= SIZE_MAX
+    return bytes(zstd().compress(joined, 1))
+
+
+def unpack(data: bytes) -> tuple[bytes, bytes, bytes]:
+    """The opposite of `pack`."""
+    stream = zstd().ZstdDecompressor()
+    try:
+        joined = stream.decompress(data, SIZE_MAX + 1)
+        first, second = _LENGTHS.unpack_from(joined)
+    except (zstd().ZstdError, struct.error):
+        raise ValueError("cannot be decompressed") from None
+    middle = _LENGTHS.size + first
+    end = middle + second
+    if not stream.eof or stream.unused_data or end > len(joined):
+        raise ValueError("has the wrong length")
+    return joined[_LENGTHS.size : middle], joined[middle:end], joined[end:]
+
+
+def encode_list(head: Head, packed: bytes) -> bytes:
+    """`packed` holds the entries and the page ids."""
+    fields = head._asdict() | {"history": head.history._asdict()}
+    line = json.dumps(fields, separators=(",", ":")).encode()
+    content = b"dkv backup %d\n%s\n%s" % (FORMAT, line, packed)
+    return checksum(content).encode() + b"\n" + content
+
+
+def decode_list(data: bytes) -> tuple[Head, bytes]:
+    """The opposite of `encode_list`."""
+    if not (found := _LIST.match(data)) or checksum(found[2]).encode() != found[1]:
+        raise ValueError("has the wrong checksum")
+    if int(found[3]) != FORMAT:
+        raise PreconditionError(
+            f"this archive has format {int(found[3])}, but dkv {__version__} reads only format "
+            f"{FORMAT}; use the later version of dkv that wrote it"
+        )
+    line, _, packed = found[4].partition(b"\n")
+    try:
+        fields = json.loads(line)
+        return Head(**fields | {"history": History(**fields["history"])}), packed
+    except (ValueError, TypeError, KeyError):
+        raise ValueError("has a malformed header") from None
+
+
+class Recipients:
+    """The public age keys for which data files are encrypted; possibly none."""
+
+    def __init__(self, keys: Iterable[str]) -> None:
+        self._keys = []
+        for key in keys:
+            age = library("pyrage")
+            try:
+                self._keys.append(age.x25519.Recipient.from_str(key.strip()))
+            except age.RecipientError:  # not quoted: it may be the secret key
+                raise InvalidArgumentError(
+                    "--encrypt-to needs a public age key, which begins with age1; "
+                    "`age-keygen -y FILE` prints it"
+                ) from None
+        self.names = sorted(set(map(str, self._keys)))
+
+    def encrypt(self, data: bytes) -> bytes:
+        """Without recipients, the data stays as it is."""
+        return library("pyrage").encrypt(data, self._keys) if self._keys else data
+
+
+class Identities:
+    """The secret keys in a file written by `age-keygen`; none without a file."""
+
+    def __init__(self, path: str | os.PathLike[str] | None) -> None:
+        self._keys = []
+        if path is None:
+            return
+        if "AGE-SECRET-KEY-1" in os.fspath(path):
+            raise InvalidArgumentError("--identity takes the name of a file, not the key itself")
+        age = library("pyrage")
+        with Path(path).open(encoding="utf-8-sig", errors="replace") as file:
+            lines = re.findall(r"^AGE-SECRET-KEY-1\w+", file.read(1 << 20), re.MULTILINE)
+        try:
+            self._keys = [age.x25519.Identity.from_str(line) for line in lines]
+        except age.IdentityError:
+            raise InvalidArgumentError(f"a secret key in {path} is damaged") from None
+        if not lines:
+            raise InvalidArgumentError(f"{path} has no line that begins with AGE-SECRET-KEY-1")
+
+    def check(self, recipients: list[str]) -> None:
+        """Raises an error unless these keys can decrypt files for these recipients."""
+        if recipients and not any(str(key.to_public()) in recipients for key in self._keys):
+            why = "--identity has the wrong key" if self._keys else "pass --identity FILE"
+            raise InvalidArgumentError(
+                f"the archive is encrypted for {', '.join(recipients)}: {why}"
+            )
+
+    def decrypt(self, data: bytes) -> bytes:
+        """The opposite of `Recipients.encrypt`."""
+        age = library("pyrage")
+        try:
+            return bytes(age.decrypt(data, self._keys))
+        except (age.DecryptError, OSError):
+            raise ValueError("cannot be decrypted") from None

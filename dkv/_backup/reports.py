@@ -1,0 +1,155 @@
+"""The results of the calls in `dkv.backup`. Each prints as its command does."""
+
+import shlex
+from dataclasses import dataclass, field
+from datetime import datetime, timedelta, timezone
+from typing import Literal
+
+from dkv._backup.history import time_text
+from dkv._backup.state import DEFAULTS
+from dkv._transfer._rows import shown
+from dkv._views import display
+
+NAMED = 10
+
+
+def _with_age(time: datetime) -> str:
+    seconds = max(0, round((datetime.now(timezone.utc) - time).total_seconds()))
+    return f"{time_text(time)} ({timedelta(seconds=seconds)} ago)"
+
+
+def _table(rows: list[tuple[str, object]]) -> str:
+    width = max(len(name) for name, _ in rows)
+    texts = ((name, f"{value:,}" if isinstance(value, int) else value) for name, value in rows)
+    return "\n".join(f"{name:{width}}  {text}" for name, text in texts)
+
+
+@dataclass(frozen=True)
+class Fall:
+    """A sharp fall in the number of keys, as after FLUSHALL."""
+
+    before: datetime
+    """The last moment before it began."""
+
+    keys_before: int
+    keys_after: int
+
+
+@dataclass(frozen=True)
+class Status:
+    """Which moments an archive holds."""
+
+    url: str
+    cluster: str
+    oldest: datetime | None
+    latest: datetime | None
+    """Both are None until the first copy is complete."""
+
+    lag: float
+    """Seconds since the latest moment, by this machine's clock; infinite without one."""
+
+    keys: int
+    """At the latest moment, including expired keys that the nodes had not dropped yet."""
+
+    size: int
+    """The approximate number of stored bytes."""
+
+    encrypted: bool
+    falls: tuple[Fall, ...]
+
+    def __str__(self) -> str:
+        rows: list[tuple[str, object]] = [("archive", self.url), ("cluster", self.cluster)]
+        if self.latest and self.oldest:
+            rows += [("oldest moment", _with_age(self.oldest))]
+            rows += [("latest moment", _with_age(self.latest)), ("keys", self.keys)]
+        else:
+            rows += [("latest moment", "none: the first copy is incomplete")]
+        rows += [("size", display.size(self.size) + ", encrypted" * self.encrypted)]
+        identity = " --identity FILE" * self.encrypted
+        return _table(rows) + "".join(
+            f"\n\nThe number of keys fell from {one.keys_before:,} to {one.keys_after:,}. "
+            f"To undo that:\n  dkv restore {shlex.quote(self.url)} "
+            f"--at {time_text(one.before)} --rewind{identity}"
+            for one in self.falls
+        )
+
+
+@dataclass(frozen=True)
+class Verification:
+    """A check that has found no damage."""
+
+    time: datetime
+    """The moment."""
+
+    keys: int | None
+    """The keys that were read. None if, without the secret key, only checksums were checked."""
+
+    def __str__(self) -> str:
+        if self.keys is None:
+            return (
+                f"all checksums up to the moment {_with_age(self.time)} are correct; add "
+                "--identity FILE to decrypt and check the keys too"
+            )
+        return f"the moment {_with_age(self.time)} is restorable; keys checked: {self.keys:,}"
+
+
+@dataclass
+class Restore:
+    """What a restore changes."""
+
+    time: datetime
+    """The moment."""
+
+    created: int = 0
+    replaced: int = 0
+    """Keys that were written after the moment, even with the same value."""
+
+    deleted: int = 0
+    expired: int = 0
+    """Keys that don't come back, because they have expired since the moment."""
+
+    receipts: int = 0
+    """Transactions after the moment whose ids can be used again."""
+
+    settings: dict[str, tuple[str, str]] = field(default_factory=dict)
+    """The current and the restored value of each setting that changes."""
+
+    libraries: dict[str, Literal["create", "replace", "delete"]] = field(default_factory=dict)
+    unfinished: list[bytes] = field(default_factory=list)
+    """Keys that are left out, because an import had written only a part of them at the moment."""
+
+    resumed: bool = False
+    """Whether it continues an interrupted restore."""
+
+    applied: bool = False
+    """False in a dry run, and while asking for confirmation."""
+
+    @property
+    def destructive(self) -> bool:
+        """Whether it replaces or deletes anything, and therefore needs confirmation."""
+        return (
+            bool(self.replaced or self.deleted or self.receipts)
+            or any(old != DEFAULTS[name] for name, (old, _) in self.settings.items())
+            or any(action != "create" for action in self.libraries.values())
+        )
+
+    def __str__(self) -> str:
+        def doing(verb: str) -> str:
+            return f"{verb}d" if self.applied else f"to {verb}"
+
+        rows: list[tuple[str, object]] = [
+            ("moment", _with_age(self.time) + ", resuming an interrupted restore" * self.resumed),
+            (f"keys {doing('create')}", self.created),
+            (f"keys {doing('replace')}", self.replaced),
+            (f"keys {doing('delete')}", self.deleted),
+        ]
+        rare: list[tuple[str, object]] = [
+            ("keys expired since", self.expired),
+            ("half-imported keys left out", ", ".join(map(shown, self.unfinished[:NAMED]))),
+            (f"receipts {doing('delete')}", self.receipts),
+        ]
+        rows += (row for row in rare if row[1])
+        rows += ((f"library {doing(verb)}", name) for name, verb in self.libraries.items())
+        for name, (old, new) in self.settings.items():
+            rows.append((f"setting {doing('change')}", f"{name} from {old!r} to {new!r}"))
+        return _table(rows)

@@ -1,0 +1,180 @@
+"""Appends the results of rounds to one chain.
+
+1. While its snapshot is open, a round only writes to a temporary file. So a slow, full or
+   unreachable target never makes the nodes keep old records.
+2. A round updates the ledger at once. So its steps are uploaded in order, and each is retried
+   until it is stored. After any other failure, discard the writer.
+3. A step's data file is durable before its list is created.
+4. Files are created only if absent. An existing list with other bytes is another process's.
+5. A round is a moment only if it covered the whole ring, and if the settings and libraries were
+   the same before and after it.
+"""
+
+import secrets
+import time
+from collections.abc import Callable
+from typing import TYPE_CHECKING, NamedTuple
+
+from dkv import errors
+from dkv._backup import files
+from dkv._backup.chains import Chain, Progress, list_name
+from dkv._backup.files import Head, Recipients
+from dkv._backup.history import History
+from dkv._backup.rounds import Batch, Ledger, Outcome, Pace, run_round
+from dkv._backup.spool import Spool
+from dkv._backup.state import State, cluster_of
+
+if TYPE_CHECKING:
+    from dkv.client import Client
+
+LASTING = (errors.PermissionDeniedError, errors.UnauthenticatedError, errors.PreconditionError)
+"""Errors of the cluster that waiting doesn't cure."""
+
+
+class Job(NamedTuple):
+    """What the writers of one backup process share."""
+
+    client: "Client"
+    recipients: Recipients
+    every_s: float
+    is_stopped: Callable[[], bool]
+    upload_failed: Callable[[OSError], None]
+    """Returns when it is time to retry, or raises."""
+
+
+def rival(chain: Chain) -> errors.Error:
+    """The error with which a process yields to another one."""
+    return errors.LockedError(
+        f"another backup process is writing to {chain.target}, so this one stops"
+    )
+
+
+class Writer:
+    """The end of a chain, with the ledger of what the chain holds. One thread at a time."""
+
+    def __init__(self, chain: Chain, job: Job, progress: Progress) -> None:
+        """Rebuilds the ledger from the chain's lists. Raises `DamageError`."""
+        self.chain, self._job = chain, job
+        self.ledger, self.history = Ledger(), History()
+        self.due = 0.0
+        """When the next round should begin, by `time.monotonic`."""
+
+        self._pace = Pace(job.every_s)
+        self._steps, self._previous, self._state = 0, "", ""
+        self._trusts_target = False
+        for head, checksum, size, entries, page_ids in chain.steps(progress):
+            self.ledger.apply(entries, page_ids)
+            self._advance(head, checksum, size)
+        self._witness = self._steps, self._previous
+
+    def _advance(self, head: Head, checksum: str, size: int) -> None:
+        self._steps, self._previous = head.step, checksum
+        self._state = head.state_sha256 or self._state
+        self.history = head.history._replace(size=head.history.size + size)
+
+    def succeed(self, former: "Writer") -> None:
+        """Takes over the count of keys, so that a fall between two chains is noticed too."""
+        self.history = former.history._replace(size=self.history.size, first_size=0, first_ms=0)
+
+    def is_in_place(self) -> bool:
+        """Whether the chain has survived since the last call: someone may have removed it."""
+        step, checksum = self._witness
+        if step and files.checksum(self.chain.read(list_name(step)) or b"") != checksum:
+            return False
+        self._witness = self._steps, self._previous
+        return True
+
+    def save(self, *, makes_moment: bool = True) -> Outcome:
+        """Runs a round, and returns when all that it fetched is durable."""
+        with Spool() as spool:
+            began = time.monotonic()
+            outcome, state = self._round(spool)
+            ended = time.monotonic()
+            self.due = ended + self._pace.after(outcome, ended - began)
+            time_ms = (outcome.time_ms or 0) if makes_moment else 0
+            if time_ms and files.checksum(state) != self._state:
+                spool.add(self._encoded(Batch(b"", b"", b"", b""), state))
+            elif time_ms and not spool:
+                spool.add(self._encoded(Batch(b"", b"", b"", b"")))
+            for number, (packed, data, state_sha256) in enumerate(spool, 1):
+                self._append(packed, data, state_sha256, time_ms if number == len(spool) else 0)
+        return outcome
+
+    def _round(self, spool: Spool) -> tuple[Outcome, bytes]:
+        if isinstance(before := self._read_state(), errors.Error):
+            return Outcome(None, before, 0.0), b""
+        outcome = run_round(
+            self._job.client,
+            self.ledger,
+            lambda batch: spool.add(self._encoded(batch)),
+            self._pace.seconds,
+            stop=self._job.is_stopped,
+        )
+        if outcome.time_ms and (after := self._read_state()) != before:
+            changed = errors.BusyError("settings or functions changed during the round")
+            return Outcome(None, after if isinstance(after, errors.Error) else changed, 1.0), b""
+        return outcome, before
+
+    def _read_state(self) -> bytes | errors.Error:
+        try:
+            return State.of(self._job.client).encode()
+        except LASTING:
+            raise
+        except errors.Error as error:
+            return error
+
+    def _encoded(self, batch: Batch, state: bytes = b"") -> tuple[bytes, bytes, str]:
+        data = b""
+        if batch.records or batch.pages or state:
+            data = self._job.recipients.encrypt(files.pack(batch.records, batch.pages, state))
+        return (
+            files.pack(batch.entries, batch.page_ids),
+            data,
+            files.checksum(state) if state else "",
+        )
+
+    def _append(self, packed: bytes, data: bytes, state_sha256: str, time_ms: int) -> None:
+        history = self.history._replace(size=self.history.size + len(data))
+        head = Head(
+            cluster=cluster_of(self._job.client),
+            chain=self.chain.number,
+            step=self._steps + 1,
+            previous=self._previous,
+            recipients=self._job.recipients.names,
+            history=history.with_moment(time_ms, len(self.ledger)) if time_ms else history,
+            data=f"{secrets.token_hex(16)}.data" if data else "",
+            data_size=len(data),
+            data_sha256=files.checksum(data) if data else "",
+            state_sha256=state_sha256,
+            time_ms=time_ms,
+            sum=self.ledger.sum().hex() if time_ms else "",
+        )
+        listed = files.encode_list(head, packed)
+        for name, content in ((head.data, data), (list_name(head.step), listed)):
+            if content:
+                self._upload(name, content)
+        self._advance(head, files.checksum(listed), len(listed))
+
+    def _upload(self, name: str, content: bytes) -> None:
+        """Stores the first file twice, to see that the target refuses to overwrite files."""
+        if self._create(name, content) and not self._trusts_target and self._create(name, content):
+            raise errors.PreconditionError(
+                f"the server of {self.chain.target} ignores If-None-Match, so two backup processes "
+                "could damage the archive; use a server that supports conditional writes"
+            )
+        self._trusts_target = True
+
+    def _create(self, name: str, content: bytes) -> bool:
+        """False if the file was already there, as after an attempt whose reply was lost."""
+        path = f"{self.chain.folder}/{name}"
+        while True:
+            try:
+                try:
+                    self.chain.target.create(path, content)
+                except FileExistsError:
+                    if self.chain.target.read(path) != content:
+                        raise rival(self.chain) from None
+                    return False
+                return True
+            except OSError as error:
+                self._job.upload_failed(error)

@@ -1,0 +1,247 @@
+"""Continuous backups, and restores to any saved moment. Needs the extra `dkv[backup]`.
+
+    dkv.backup.run(client, "s3://bucket/prod")      # until it is stopped
+    dkv.backup.restore(client, "s3://bucket/prod", at=timedelta(minutes=10), rewind=True,
+                       confirm=True)
+
+The calls share these arguments:
+
+- `url` is a directory or "s3://bucket/path".
+- `at` selects the last moment up to a time: a `datetime` with a time zone, or a `timedelta` before
+  now. The default is the latest moment.
+- `identity` is the file with the secret age key of an encrypted archive.
+- `progress` is called with the name of a phase, the finished share of it, and a number of keys.
+
+They raise `DataLossError` for a damaged archive, and `OSError` for one that is unreachable.
+"""
+
+import math
+import os
+import threading
+import time
+from collections.abc import Callable, Iterable
+from datetime import datetime, timedelta
+from typing import TYPE_CHECKING
+
+from dkv import errors
+from dkv._backup import contents, files, restoring
+from dkv._backup.chains import DamageError, Progress, chains_of, no_progress
+from dkv._backup.destination import Destination
+from dkv._backup.history import EPOCH, as_time
+from dkv._backup.moment import Moment
+from dkv._backup.planning import Mode, Scope
+from dkv._backup.process import Process
+from dkv._backup.reports import Fall, Restore, Status, Verification
+from dkv._backup.targets import Url, open_target
+from dkv._client.addresses import database_of
+from dkv._client.calls import key_bytes
+from dkv._timeout import Seconds, ttl_milliseconds
+from dkv.ring import Key
+
+if TYPE_CHECKING:
+    from dkv.client import Client
+
+__all__ = [
+    "Fall",
+    "Moment",
+    "Restore",
+    "Status",
+    "Verification",
+    "export",
+    "open",
+    "restore",
+    "run",
+    "status",
+    "verify",
+]
+
+
+def __dir__() -> list[str]:
+    return __all__
+
+
+_At = datetime | timedelta | None
+_File = str | os.PathLike[str]
+_MS = timedelta(milliseconds=1)
+
+
+def _time_ms(at: _At) -> int | None:
+    if at is None:
+        return None
+    if isinstance(at, timedelta):
+        if at < timedelta(0):
+            raise errors.InvalidArgumentError("`at` counts back from now, so it cannot be negative")
+        return time.time_ns() // 1_000_000 - at // _MS
+    if not isinstance(at, datetime):
+        raise TypeError(f"`at` must be a datetime or a timedelta, not {at!r}")
+    if at.utcoffset() is None:
+        raise errors.InvalidArgumentError(f"the time {at} needs a time zone, such as Z or +02:00")
+    return (at - EPOCH) // _MS
+
+
+def _scope(match: Key | None, database: int | None, prefix: Key) -> Scope:
+    return Scope(None if match is None else key_bytes(match), database, key_bytes(prefix))
+
+
+def _load(url: Url, at: _At, identity: _File | None, progress: Progress) -> contents.Contents:
+    identities = files.Identities(identity)
+    found = contents.find(open_target(url), _time_ms(at), progress)
+    return contents.Contents(found, identities, progress)
+
+
+def run(
+    client: "Client",
+    url: Url,
+    *,
+    every: Seconds = 10.0,
+    keep: Seconds = timedelta(days=7),
+    encrypt_to: str | Iterable[str] = (),
+    once: bool = False,
+    stop: threading.Event | None = None,
+    progress: Progress = no_progress,
+) -> datetime | None:
+    """Saves a moment of all databases `every` few seconds, until `stop` is set.
+
+    Returns the last moment that it saved. With `once`, it returns after the first. Moments stay
+    restorable for at least `keep`. `encrypt_to` takes public age keys. The user must be an admin.
+
+    Outages of the cluster and the archive are logged to the logger "dkv.backup", and retried.
+    Raises `LockedError` if another process writes to the same archive.
+    """
+    if keep is None or every is None:
+        raise TypeError("`every` and `keep` must be numbers of seconds, not None")
+    files.zstd()
+    process = Process(
+        client,
+        open_target(url),
+        files.Recipients([encrypt_to] if isinstance(encrypt_to, str) else encrypt_to),
+        every_s=ttl_milliseconds(every, "every") / 1000,
+        keep_s=ttl_milliseconds(keep, "keep") / 1000,
+        once=once,
+        stop=stop or threading.Event(),
+        progress=progress,
+    )
+    process.run()
+    return as_time(process.latest_ms) if process.latest_ms else None
+
+
+def status(url: Url) -> Status:
+    """The range of moments in an archive, and its lag. Quick, as it doesn't look for damage."""
+    target = open_target(url)
+    heads = [head for chain in chains_of(target) if (head := chain.last_head())]
+    if not heads:
+        raise contents.no_moment(target)
+    histories = [head.history for head in heads if head.history.first_ms] or [heads[0].history]
+    oldest_ms, last = histories[0].first_ms, histories[-1]
+    return Status(
+        url=str(target),
+        cluster=heads[-1].cluster,
+        oldest=as_time(oldest_ms) if oldest_ms else None,
+        latest=as_time(last.latest_ms) if oldest_ms else None,
+        lag=max(0.0, time.time() - last.latest_ms / 1000) if oldest_ms else math.inf,
+        keys=last.keys,
+        size=sum(head.history.size for head in heads),
+        encrypted=bool(heads[-1].recipients),
+        falls=tuple(Fall(as_time(ms), a, b) for ms, a, b in last.falls if ms >= oldest_ms),
+    )
+
+
+def verify(
+    url: Url, *, at: _At = None, identity: _File | None = None, progress: Progress = no_progress
+) -> Verification:
+    """Reads every key of a moment as a restore would. Without `at`, also checks all older chains.
+
+    For an encrypted archive without `identity`, it checks only the checksums.
+    """
+    target, identities = open_target(url), files.Identities(identity)
+    found = contents.find(target, _time_ms(at), progress)
+    head, keys = found.heads[-1], None
+    if identity is not None or not head.recipients:
+        with contents.Contents(found, identities, progress) as loaded:
+            keys = sum(bool(loaded.completed(one)) for one in loaded.records("checking", progress))
+    for chain in chains_of(target):
+        try:
+            if chain.number < head.chain and at is None:
+                chain.check(progress)
+            elif chain.number == head.chain and keys is None:
+                chain.check(progress, found.heads)
+        except DamageError as error:
+            raise contents.with_advice(error, chain) from None
+    return Verification(as_time(head.time_ms), keys)
+
+
+def restore(
+    client: "Client",
+    url: Url,
+    *,
+    at: _At = None,
+    match: Key | None = None,
+    database: int | None = None,
+    prefix: Key = b"",
+    missing: bool = False,
+    rewind: bool = False,
+    other_cluster: bool = False,
+    dry_run: bool = False,
+    confirm: bool | Callable[[Restore], bool] = False,
+    identity: _File | None = None,
+    progress: Progress = no_progress,
+) -> Restore:
+    """Restores a moment into the client's cluster, which by default must be empty.
+
+    `missing` creates only the keys that don't exist. `rewind` undoes all changes since the moment;
+    for a cluster other than the archive's, it needs `other_cluster`. Stop the writers first.
+
+    `match` and `database` select keys, and `prefix` is put before each. With any of them, no other
+    key, setting, function or receipt changes. A client of a database other than 0 selects that one.
+
+    To replace or delete anything, pass `confirm=True`, or a function that gets the plan and
+    returns whether to go ahead. Otherwise this raises `CancelledError`, having changed nothing.
+    After an interruption, the same call resumes with the same moment.
+    """
+    if missing and rewind:
+        raise errors.InvalidArgumentError("choose either `missing` or `rewind`")
+    mode = Mode.MISSING if missing else Mode.REWIND if rewind else Mode.EMPTY
+    scope = _scope(match, (client.database or None) if database is None else database, prefix)
+    target, at_ms, identities = open_target(url), _time_ms(at), files.Identities(identity)
+
+    def approve(plan: Restore) -> bool:
+        if dry_run or (confirm(plan) if callable(confirm) else confirm or not plan.destructive):
+            return not dry_run
+        how = "" if callable(confirm) else f"; pass confirm=True to go ahead:\n{plan}"
+        raise errors.CancelledError(f"the restore was not confirmed, so nothing was changed{how}")
+
+    with Destination(client) as to:
+        options = str(target), mode.name, at if isinstance(at, timedelta) else at_ms
+        job = restoring.Restoration(to, scope, mode, restoring.Marker(to, scope, options), progress)
+        return job.run(target, at_ms, identities, approve, other_cluster=other_cluster)
+
+
+def export(
+    url: Url,
+    file: _File,
+    *,
+    at: _At = None,
+    match: Key | None = None,
+    database: int | None = None,
+    prefix: Key = b"",
+    dry_run: bool = False,
+    identity: _File | None = None,
+    progress: Progress = no_progress,
+) -> Restore:
+    """Writes a moment to a file that `dkv import` reads. The options are those of `restore`."""
+    scope = _scope(match, database, prefix)
+    with _load(url, at, identity, progress) as loaded:
+        return restoring.export(loaded, scope, None if dry_run else os.fspath(file), progress)
+
+
+def open(
+    url: Url,
+    *,
+    at: _At = None,
+    database: int = 0,
+    identity: _File | None = None,
+    progress: Progress = no_progress,
+) -> Moment:
+    """Downloads a moment, to read its keys without a cluster. Close it afterwards."""
+    database = database_of("", database) or 0
+    return Moment(_load(url, at, identity, progress), database, progress)

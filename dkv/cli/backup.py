@@ -1,0 +1,231 @@
+"""The commands `dkv backup` and `dkv restore`."""
+
+import contextlib
+import logging
+import os
+import re
+import sys
+from datetime import datetime, timedelta
+from pathlib import Path
+from typing import Any
+
+import click
+
+import dkv
+from dkv._commands import connected, connection_options, database_option
+from dkv._timeout import ttl_milliseconds
+from dkv.cli.common import EXIT_DIFFERENT, FILE, counted, interrupt_on_signals, progress
+from dkv.cli.help import Listing
+from dkv.cli.keys import seconds_of
+
+
+def time_of(text: str) -> datetime | timedelta:
+    """A time ago, or one in ISO 8601. A bare number could be either, so it is refused.
+
+    >>> print(time_of("1h30m"), time_of("2027-01-31T14:05:00Z"))
+    1:30:00 2027-01-31 14:05:00+00:00
+    """
+    with contextlib.suppress(ValueError, OverflowError, click.BadParameter):
+        if re.match(r"\d{4}-", text):
+            return datetime.fromisoformat(re.sub(r"(?i) ?(Z|UTC)$", "+00:00", text))
+        if text[-1:].isalpha():
+            return timedelta(seconds=seconds_of(text.removesuffix(" ago")))
+    raise click.BadParameter(f"{text!r} is not a time such as 10m (ago) or 2027-01-31T14:05:00Z")
+
+
+def _period(text: str) -> float:
+    """Elsewhere a bare number means seconds, but `--keep 30` must not delete a month of backups."""
+    if not text[-1:].isalpha():
+        raise click.BadParameter(f"{text!r} needs a unit, as in 12h or 30d")
+    return seconds_of(text)
+
+
+_at_option = click.option(
+    "--at",
+    type=time_of,
+    metavar="TIME",
+    help="The last moment up to this time: 10m (ago), or 2027-01-31T14:05:00Z. [default: latest]",
+)
+_identity_option = click.option(
+    "--identity", metavar="FILE", help="The file with the secret age key of an encrypted archive."
+)
+
+
+class _Log(logging.Handler):
+    def emit(self, record: logging.LogRecord) -> None:
+        with contextlib.suppress(OSError):  # the log may share a full disk with the archive
+            print(f"dkv: {record.getMessage()}", file=sys.stderr)
+
+
+@click.group("backup", cls=Listing)
+def backup_command() -> None:
+    """Back up continuously to a directory or to S3.
+
+    URL is a directory or s3://BUCKET/PATH. For S3, use the usual AWS configuration, such as the
+    variables AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_ENDPOINT_URL.
+    """
+
+
+@backup_command.command()
+@click.argument("url")
+@click.option(
+    "--every",
+    type=seconds_of,
+    default="10s",
+    show_default=True,
+    metavar="TIME",
+    help="How often to save a moment.",
+)
+@click.option(
+    "--keep",
+    type=_period,
+    default="7d",
+    show_default=True,
+    metavar="TIME",
+    help="How long each moment stays restorable, at least.",
+)
+@click.option(
+    "--encrypt-to",
+    multiple=True,
+    metavar="AGE_KEY",
+    help="Encrypt for this public age key. May be repeated.",
+)
+@click.option("--once", is_flag=True, help="Save one moment, and exit.")
+@connection_options
+def run(url: str, connect: str | None, timeout: float, **options: Any) -> None:
+    """Save the cluster's changes to the archive at URL, until stopped.
+
+    The first run copies all keys, and later runs continue where the last one ended. Outages of
+    nodes and of the archive only delay the backup. It needs an admin.
+    """
+    interrupt_on_signals()
+    log, handler = logging.getLogger("dkv.backup"), _Log()
+    log.setLevel(logging.INFO)
+    log.addHandler(handler)
+    try:
+        with connected(connect, timeout) as client, progress("keys") as report:
+            dkv.backup.run(client, url, progress=report, **options)
+    except KeyboardInterrupt:
+        if options["once"]:
+            raise
+    finally:
+        log.removeHandler(handler)
+
+
+@backup_command.command()
+@click.argument("url")
+@click.option(
+    "--max-lag",
+    type=seconds_of,
+    default="1m",
+    show_default=True,
+    metavar="TIME",
+    help="Exit with status 1 if the latest moment is older.",
+)
+def status(url: str, max_lag: float) -> None:
+    """Show which moments can be restored, and when many keys disappeared."""
+    ttl_milliseconds(max_lag, "--max-lag")
+    found = dkv.backup.status(url)
+    click.echo(found)
+    if found.lag > max_lag:
+        click.echo(f"dkv: the backup lags: it has no moment of the last {max_lag:g} s", err=True)
+        raise SystemExit(EXIT_DIFFERENT)
+
+
+@backup_command.command()
+@click.argument("url")
+@_at_option
+@_identity_option
+def verify(url: str, **options: Any) -> None:
+    """Check that the archive can be restored, without a cluster."""
+    with progress("keys") as report:
+        found = dkv.backup.verify(url, progress=report, **options)
+    click.echo(found)
+
+
+def _ask(question: str) -> bool:
+    if not (sys.stdin and sys.stdin.isatty()):
+        raise click.UsageError("this would replace or delete data: add --yes to confirm")
+    return click.confirm(question, err=True)
+
+
+class _Dialogue(contextlib.ExitStack):
+    """A progress bar that makes way for the plan and the question."""
+
+    def __init__(self, yes: bool) -> None:
+        super().__init__()
+        self._yes = yes
+        self._report = self.enter_context(progress("keys"))
+
+    def report(self, phase: str, share: float, keys: int) -> None:
+        self._report(phase, share, keys)
+
+    def confirm(self, plan: "dkv.backup.Restore") -> bool:
+        self.close()
+        click.echo(plan)
+        agrees = self._yes or not plan.destructive or _ask("Stop all writers first. Restore now?")
+        self._report = self.enter_context(progress("keys"))
+        return agrees
+
+
+def _export(url: str, file: str, yes: bool, options: dict[str, Any]) -> "dkv.backup.Restore":
+    if Path(file).is_file() and not (yes or options["dry_run"] or _ask(f"Replace {file}?")):
+        raise dkv.CancelledError(f"{file} was not replaced")
+    with progress("keys") as report:
+        return dkv.backup.export(url, file, progress=report, **options)
+
+
+@click.command("restore")
+@click.argument("url")
+@_at_option
+@click.option(
+    "--match",
+    type=os.fsencode,
+    metavar="PATTERN",
+    help="Only the keys that match this pattern, with * ? and [a-z] as in Redis.",
+)
+@database_option("Only this database. [default: all]")
+@click.option(
+    "--prefix", type=os.fsencode, default="", metavar="PREFIX", help="Put this before each key."
+)
+@click.option("--missing", is_flag=True, help="Create the missing keys, and change no others.")
+@click.option("--rewind", is_flag=True, help="Undo all changes since the moment.")
+@click.option("--to", type=FILE, metavar="FILE", help="Write an export file. Needs no cluster.")
+@click.option("--other-cluster", is_flag=True, help="Rewind a cluster that is not the archive's.")
+@click.option("--dry-run", is_flag=True, help="Show what would change, and write nothing.")
+@click.option("--yes", is_flag=True, help="Replace and delete without asking.")
+@_identity_option
+@connection_options
+def restore_command(
+    url: str, to: str | None, yes: bool, connect: str | None, timeout: float, **options: Any
+) -> None:
+    """Restore a moment from the archive of `dkv backup`.
+
+    \b
+    dkv restore URL                         the latest moment, into an empty cluster
+    dkv restore URL --at 10m --rewind       undo the last ten minutes
+    dkv restore URL --at 1h --missing --match 'user:*'
+    dkv restore URL --at 1h --match jobs --prefix old:
+
+    The archive is checked before the first write, and nothing is replaced or deleted without
+    confirmation. With --match, --database or --prefix, all other keys stay as they are, and so do
+    settings and functions.
+
+    A restore is not atomic, so stop the writers first. If it is interrupted, run the same command
+    again to resume.
+    """
+    modes = {name: options.pop(name) for name in ("missing", "rewind", "other_cluster")}
+    if modes["missing"] + modes["rewind"] + (to is not None) > 1:
+        raise click.UsageError("give only one of --missing, --rewind and --to")
+    interrupt_on_signals()
+    if to is not None:
+        done = _export(url, to, yes, options)
+    else:
+        with connected(connect, timeout) as client, _Dialogue(yes) as dialogue:
+            options |= modes | {"confirm": dialogue.confirm, "progress": dialogue.report}
+            done = dkv.backup.restore(client, url, **options)
+    if to is not None or not done.applied:
+        click.echo(done, err=to == "-")
+    written = counted(done.created + done.replaced, "key", "keys")
+    summary = f"restored: {written} written, {done.deleted:,} deleted"
+    click.echo(summary if done.applied else "dry run: nothing was written", err=True)

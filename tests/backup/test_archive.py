@@ -1,0 +1,381 @@
+"""An archive holds only real moments, whatever happens to its files and its writers."""
+
+import errno
+import logging
+import os
+import shutil
+import threading
+from datetime import timedelta
+
+import pytest
+from archives import command, flip_a_bit, new_key, next_moment, running, save, strings
+from processes import wait_until
+
+import dkv
+from dkv import backup
+from dkv._admin import backup_watch
+from dkv._backup import files, process, retention, spool, writer
+from dkv._backup.history import History, time_text
+from dkv._backup.state import State
+from dkv._backup.targets import Directory
+
+MS = timedelta(milliseconds=1)
+
+
+def moments(client, url, count, **options):
+    """In the nth moment, the key "n" is n."""
+    return [client.put("n", n) and save(client, url, **options) for n in range(count)]
+
+
+def step_files(url, step, chain=1):
+    listed = url / f"chain-{chain:08}/{step:010}.list"
+    return {"list": listed, "data": listed.parent / files.decode_list(listed.read_bytes())[0].data}
+
+
+def chains(url):
+    return sorted({int(path.parent.name[6:]) for path in url.glob("chain-*/0*.list")})
+
+
+def test_a_time_selects_the_last_moment_up_to_it(client, url):
+    times = moments(client, url, 3)
+    assert [strings(url, at=time)[b"n"] for time in times] == [b"0", b"1", b"2"]
+    assert strings(url, at=times[2] - MS) == {b"n": b"1"}
+    assert strings(url, at=timedelta(0)) == strings(url) == {b"n": b"2"}
+    with pytest.raises(dkv.PreconditionError, match=f"oldest moment is {time_text(times[0])}"):
+        strings(url, at=times[0] - MS)
+    found = backup.status(url)
+    assert (found.oldest, found.latest, found.keys) == (times[0], times[2], 1)
+
+
+def test_an_idle_round_writes_only_a_list(client, url):
+    moments(client, url, 1)
+    before = set(url.glob("*/*"))
+    save(client, url)
+    assert [path.suffix for path in set(url.glob("*/*")) - before] == [".list"]
+
+
+def test_the_later_step_wins_even_with_an_older_version(url, monkeypatch):
+    monkeypatch.setattr(writer, "cluster_of", lambda _: "rebuilt")
+    monkeypatch.setattr(process, "cluster_of", lambda _: "rebuilt")
+    with dkv.Cluster(1) as a, dkv.Cluster(1) as b, a.client() as first, b.client() as second:
+        assert second.put("k", "older").version < first.put("k", "newer").version
+        save(first, url)
+        save(second, url)
+    assert strings(url) == {b"k": b"older"}
+
+
+@pytest.mark.parametrize("kind", ["list", "data"])
+@pytest.mark.parametrize("damage", [flip_a_bit, os.unlink, lambda path: os.truncate(path, 9)])
+def test_damage_is_found_before_any_write_and_spares_earlier_moments(client, url, kind, damage):
+    times = moments(client, url, 4)
+    damage(path := step_files(url, 4)[kind])
+    client.put("n", "live")
+    for call in (backup.verify, lambda url: backup.restore(client, url, rewind=True, confirm=True)):
+        with pytest.raises(dkv.DataLossError, match=f"{path.name} .* --at {time_text(times[1])}"):
+            call(url)
+    assert dict(client.scan()) == {b"n": b"live"}
+    backup.restore(client, url, at=times[1], rewind=True, confirm=True)
+    assert dict(client.scan()) == {b"n": b"1"}
+
+
+def test_a_file_from_another_archive_is_damage(client, url, tmp_path):
+    moments(client, url, 2)
+    moments(client, tmp_path / "other", 2)
+    for path in step_files(tmp_path / "other", 3).values():
+        shutil.copy(path, url / "chain-00000001")
+    with pytest.raises(dkv.DataLossError, match="belongs to another chain or archive"):
+        backup.verify(url)
+
+
+@pytest.mark.parametrize("part", ["records", "pages"])
+def test_what_a_writer_has_lost_is_found_despite_good_checksums(client, r, url, monkeypatch, part):
+    r.rpush("list", *range(5000))
+    encoded = writer.Writer._encoded
+
+    def losing(self, batch, *more):
+        return encoded(self, batch._replace(**{part: b""}), *more)
+
+    monkeypatch.setattr(writer.Writer, "_encoded", losing)
+    save(client, url)
+    r.flushall()
+    for call in (backup.verify, lambda url: backup.restore(client, url)):
+        with pytest.raises(dkv.DataLossError):
+            call(url)
+    assert not r.keys()
+
+
+def test_a_new_chain_replaces_a_damaged_one(client, url):
+    times = moments(client, url, 3)
+    step_files(url, 3)["data"].unlink()
+    save(client, url)
+    assert chains(url) == [1, 2]
+    assert (strings(url), strings(url, at=times[0])) == ({b"n": b"2"}, {b"n": b"0"})
+    with pytest.raises(dkv.DataLossError, match="chain-00000001"):
+        backup.verify(url)
+
+
+def test_a_later_format_is_neither_read_nor_extended(client, url, monkeypatch):
+    with monkeypatch.context() as patch:
+        patch.setattr(files, "FORMAT", 2)
+        save(client, url)
+    for call in (backup.status, backup.verify, lambda url: save(client, url)):
+        with pytest.raises(dkv.PreconditionError, match="has format 2"):
+            call(url)
+
+
+def test_encryption(client, url, tmp_path):
+    right, second, wrong = (tmp_path / name for name in "abc")
+    secret = os.urandom(64)
+    client.put("k", secret)
+    first = save(client, url, encrypt_to=[new_key(right), new_key(second)])
+    assert not any(secret in path.read_bytes() for path in url.glob("*/*"))
+    assert strings(url, identity=right) == strings(url, identity=second) == {b"k": secret}
+    assert (backup.verify(url).keys, backup.verify(url, identity=right).keys) == (None, 1)
+    other = new_key(wrong)
+    for identity, text in ((None, "pass --identity"), (wrong, "wrong key"), (__file__, "no line")):
+        with pytest.raises(dkv.InvalidArgumentError, match=text):
+            backup.restore(client, url, rewind=True, identity=identity)
+    with pytest.raises(dkv.PreconditionError, match="is encrypted"):
+        save(client, url)
+    save(client, url, encrypt_to=other)
+    assert strings(url, identity=wrong) == strings(url, at=first, identity=right)
+    flip_a_bit(step_files(url, 1, chain=2)["data"])
+    with pytest.raises(dkv.DataLossError, match=time_text(first)):
+        backup.verify(url)
+
+
+# ---- rounds and uploads that fail ----
+
+
+def test_an_unfinished_round_is_no_moment_but_its_keys_are_kept(client, url, monkeypatch):
+    client.put("k", "v")
+    stop, run_round = threading.Event(), writer.run_round
+
+    def unfinished(*arguments, **options):
+        outcome = run_round(*arguments, **options)
+        stop.set()
+        return outcome._replace(time_ms=None)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(writer, "run_round", unfinished)
+        assert save(client, url, stop=stop) is None
+    assert backup.status(url).latest is None
+    with pytest.raises(dkv.PreconditionError, match="first copy is incomplete"):
+        strings(url)
+    save(client, url)
+    assert strings(url) == {b"k": b"v"}
+    assert len([*url.glob("*/*.data")]) == 2  # the key and the settings
+
+
+def test_a_round_during_which_functions_change_is_no_moment(client, url, monkeypatch):
+    states = iter([State({}, {})])
+    monkeypatch.setattr(State, "of", lambda _: next(states, State({}, {b"new": b"code"})))
+    save(client, url)
+    assert backup.export(url, "unused", dry_run=True).libraries == {"new": "create"}
+
+
+@pytest.mark.parametrize("suffix", [".data", ".list"])
+@pytest.mark.parametrize("is_stored", [False, True])
+def test_a_failed_upload_is_retried(client, url, monkeypatch, suffix, is_stored):
+    create, failed = Directory.create, set()
+
+    def failing_once(self, name, data):
+        fails = name.endswith(suffix) and name not in failed
+        if is_stored or not fails:
+            create(self, name, data)
+        if fails:
+            failed.add(name)
+            raise OSError(errno.EIO, "no reply")
+
+    monkeypatch.setattr(Directory, "create", failing_once)
+    moments(client, url, 2)
+    assert strings(url) == {b"n": b"1"}
+
+
+def test_a_full_target_keeps_the_last_moment_and_reports_no_new_one(client, url, monkeypatch):
+    (time,), create, refused = moments(client, url, 1), Directory.create, threading.Event()
+
+    def is_reported():
+        return next(one.has_moment for one in backup_watch.read(client) if one.url == str(url))
+
+    def full(self, name, data):
+        if name.endswith(".data"):
+            refused.set()
+            raise OSError(errno.ENOSPC, "No space left on device")
+        create(self, name, data)
+
+    monkeypatch.setattr(Directory, "create", full)
+    client.put("n", "later")
+    with pytest.raises(OSError, match="No space"):
+        save(client, url)
+    refused.clear()
+    with running(client, url):
+        assert refused.wait(60)
+        assert backup.verify(url).time == time and not is_reported()
+        monkeypatch.undo()
+        wait_until(is_reported, "the cluster knows of the moment")
+        assert strings(url) == {b"n": b"later"}
+
+
+def test_no_snapshot_is_open_during_an_upload(client, url, monkeypatch):
+    create = Directory.create
+
+    def checking(*arguments):
+        wait_until(lambda: not any(one.snapshots for one in client.status().values()), "closed")
+        create(*arguments)
+
+    monkeypatch.setattr(Directory, "create", checking)
+    assert moments(client, url, 1) == [backup.verify(url).time]
+
+
+def test_the_ledger_forgets_what_a_temporary_file_could_not_take(client, url, monkeypatch):
+    client.put("k", "v")
+
+    def full(*_):
+        monkeypatch.undo()
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    monkeypatch.setattr(spool.Spool, "add", full)
+    with running(client, url):
+        next_moment(url)
+    assert strings(url) == {b"k": b"v"}
+
+
+def test_an_archive_that_vanishes_is_written_again(client, url, tmp_path, caplog):
+    client.put("k", "v")
+    caplog.set_level(logging.INFO, "dkv.backup")
+    with running(client, url):
+        next_moment(url)
+        next_moment(url)
+        url.rename(tmp_path / "gone")
+        wait_until(lambda: "saved" in caplog.text.partition("disappeared")[2], "a new copy")
+    assert strings(url) == {b"k": b"v"}
+
+
+# ---- two processes ----
+
+
+def test_of_two_writers_the_one_that_loses_a_race_stops(client, url, monkeypatch):
+    moments(client, url, 1)
+    create = Directory.create
+
+    def overtaken(*arguments):
+        monkeypatch.undo()
+        client.put("n", "winner")
+        save(client, url)
+        create(*arguments)
+
+    monkeypatch.setattr(Directory, "create", overtaken)
+    client.put("n", "loser")
+    with pytest.raises(dkv.LockedError, match="another backup process"):
+        save(client, url)
+    assert strings(url) == {b"n": b"winner"}
+
+
+def test_a_writer_stops_when_another_begins_a_chain(client, url):
+    with running(client, url) as first:
+        next_moment(url)
+        next_moment(url)
+        save(client, url, keep=0.001)
+        assert isinstance(first.exception(60), dkv.LockedError)
+    assert backup.verify(url).keys == 0
+
+
+def test_a_server_that_overwrites_files_is_refused(client, url, monkeypatch):
+    monkeypatch.setattr(os, "link", os.replace)
+    with pytest.raises(dkv.PreconditionError, match="ignores If-None-Match"):
+        save(client, url)
+
+
+# ---- retention ----
+
+
+def test_retention_deletes_only_the_archives_own_files(client, url):
+    save(client, url)
+    (url / "photos").mkdir()
+    others = [url / "notes", url / "photos/0000000001.list", url / "chain-00000001/my.data"]
+    for path in others:
+        path.write_text("mine")
+    moments(client, url, 3, keep=0.001)
+    assert chains(url) == [3, 4]
+    assert all(path.exists() for path in others)
+    assert [*(url / "chain-00000001").iterdir()] == others[2:]
+    assert backup.verify(url).keys == 1
+
+
+def test_a_chain_stays_until_its_successor_reaches_back_far_enough(client, url, monkeypatch):
+    monkeypatch.setattr(retention, "CHANGES_MIN", 50_000)
+    (first,) = moments(client, url, 1)
+    client.put("large", os.urandom(60_000))
+    moments(client, url, 4)
+    assert chains(url) == [1, 2]
+    assert strings(url, at=first) == {b"n": b"0"}
+
+
+def test_the_last_whole_chain_stays(client, url):
+    first, _ = moments(client, url, 2, keep=0.001)
+    flip_a_bit(step_files(url, 1, chain=2)["data"])
+    save(client, url, keep=0.001)
+    assert chains(url) == [1, 2, 3]
+    assert strings(url, at=first) == {b"n": b"0"}
+
+
+@pytest.mark.slow
+def test_a_running_backup_replaces_and_deletes_chains(client, url):
+    with running(client, url, keep=0.3):
+        wait_until(lambda: client.increment("n") and (url / "chain-00000004").exists(), "chains")
+        next_moment(url)
+    assert chains(url)[0] > 1
+    assert strings(url) == dict(client.scan())
+
+
+@pytest.mark.slow
+def test_the_old_chain_goes_on_until_the_new_one_has_caught_up(client, url, monkeypatch):
+    moments(client, url, 1)
+    save_round = writer.Writer.save
+
+    def behind(self, *, makes_moment=True):
+        outcome = save_round(self, makes_moment=makes_moment)
+        return outcome if makes_moment else outcome._replace(time_ms=None)
+
+    monkeypatch.setattr(writer.Writer, "save", behind)
+    for value in (b"before a restart", b"after it"):
+        with running(client, url, keep=0.001):
+            wait_until(lambda: chains(url) == [1, 2], "a second chain")
+            client.put("n", value)
+            assert strings(url, at=next_moment(url)) == {b"n": value}
+    save(client, url)
+    shutil.rmtree(url / "chain-00000001")
+    assert strings(url) == {b"n": b"after it"}
+
+
+# ---- status ----
+
+
+@pytest.mark.parametrize(
+    ("counts", "falls"),
+    [
+        ([1000, 1000, 0, 5], ((2, 1000, 0),)),
+        ([1000, 1000, 999, 900, 500, 0], ((2, 1000, 0),)),  # four moments during one FLUSHALL
+        (range(1000, 500, -3), ()),
+        ([5, 0], ()),
+    ],
+)
+def test_sharp_falls_name_the_moment_before_they_began(counts, falls):
+    history = History()
+    for time_ms, keys in enumerate(counts, 1):
+        history = history.with_moment(time_ms, keys)
+    assert history.falls == falls
+
+
+def test_status_prints_the_command_that_undoes_a_flush(cluster3, client, r, url):
+    r.mset({n: n for n in range(50)})
+    save(client, url)
+    r.flushall()
+    save(client, url, keep=0.001)
+    status, text = command(None, "backup", "status", url)
+    assert status == 0 and "fell from 50 to 0" in text
+    assert command(cluster3, *text.partition("that: dkv ")[2].split())[0] == 0
+    assert len(r.keys()) == 50
+    status, text = command(None, "backup", "status", url, "--max-lag", "1ms")
+    assert status == 1 and "the backup lags" in text
