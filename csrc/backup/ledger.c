@@ -3,34 +3,34 @@
 #include "base/err.h"
 #include "base/plant.h"
 
-void dkv_ledger_free(dkv_ledger *ledger) {
+void dkv_backup_ledger_free(dkv_backup_ledger *ledger) {
     dkv_index_free(&ledger->keys);
     dkv_index_free(&ledger->pages);
 }
 
-dkv_version dkv_ledger_version(const dkv_ledger *ledger, dkv_key_hash hash) {
+dkv_version dkv_backup_ledger_version(const dkv_backup_ledger *ledger, dkv_key_hash hash) {
     dkv_index_entry entry;
     return dkv_index_get(&ledger->keys, hash, &entry) ? entry.version : (dkv_version){0};
 }
 
-bool dkv_ledger_has_page(const dkv_ledger *ledger, dkv_key_hash name) {
+bool dkv_backup_ledger_has_page(const dkv_backup_ledger *ledger, dkv_key_hash name) {
     dkv_index_entry entry;
     return dkv_index_get(&ledger->pages, name, &entry);
 }
 
-static int set(dkv_ledger *ledger, dkv_key_hash hash, dkv_version version) {
+static int set(dkv_backup_ledger *ledger, dkv_key_hash hash, dkv_version version) {
     if (dkv_version_is_none(version)) {
         dkv_index_remove(&ledger->keys, hash);
         return DKV_OK;
     }
     if (DKV_PLANTED(BACKUP_BY_VERSION) &&
-        dkv_version_cmp(version, dkv_ledger_version(ledger, hash)) < 0) {
+        dkv_version_cmp(version, dkv_backup_ledger_version(ledger, hash)) < 0) {
         return DKV_OK;
     }
     return dkv_index_put(&ledger->keys, &(dkv_index_entry){.hash = hash, .version = version});
 }
 
-int dkv_ledger_apply(dkv_ledger *ledger, dkv_slice entries, dkv_slice page_ids) {
+int dkv_backup_ledger_apply(dkv_backup_ledger *ledger, dkv_slice entries, dkv_slice page_ids) {
     if (entries.len % DKV_BACKUP_ENTRY_BYTES || page_ids.len % DKV_BACKUP_ITEM_BYTES) {
         return DKV_ERR_INVALID;
     }
@@ -56,27 +56,28 @@ static bool next_record(dkv_slice *records, dkv_record *out, dkv_slice *bytes) {
     return !dkv_type_is_unfinished(out->type) && !dkv_version_is_none(out->version);
 }
 
-int dkv_ledger_select(const dkv_ledger *ledger, dkv_slice records, dkv_ledger *seen, dkv_buf *out) {
+int dkv_backup_ledger_select(const dkv_backup_ledger *ledger, dkv_slice records,
+                             dkv_backup_ledger *seen, dkv_buf *out) {
     int err = DKV_OK;
     while (records.len && !err) {
         dkv_record record;
         dkv_slice bytes;
         if (!next_record(&records, &record, &bytes)) return DKV_ERR_INVALID;
         dkv_key_hash hash = dkv_record_hash(&record);
-        if (dkv_version_cmp(dkv_ledger_version(ledger, hash), record.version)) continue;
-        if (!dkv_version_is_none(dkv_ledger_version(seen, hash))) continue;
+        if (dkv_version_cmp(dkv_backup_ledger_version(ledger, hash), record.version)) continue;
+        if (!dkv_version_is_none(dkv_backup_ledger_version(seen, hash))) continue;
         err = set(seen, hash, record.version);
         if (!err) err = dkv_buf_append(out, bytes);
     }
     return err;
 }
 
-int dkv_ledger_classify(const dkv_ledger *ledger, dkv_slice entries, dkv_slice records,
-                        const dkv_ledger_difference *to) {
+int dkv_backup_ledger_classify(const dkv_backup_ledger *ledger, dkv_slice entries,
+                               dkv_slice records, const dkv_backup_ledger_difference *to) {
     int err = entries.len % DKV_BACKUP_ENTRY_BYTES ? DKV_ERR_INVALID : DKV_OK;
     for (size_t at = 0; at < entries.len && !err; at += DKV_BACKUP_ENTRY_BYTES) {
         dkv_key_hash hash = dkv_backup_hash_at(entries.data + at);
-        dkv_version saved = dkv_ledger_version(ledger, hash);
+        dkv_version saved = dkv_backup_ledger_version(ledger, hash);
         dkv_record record = {0};
         dkv_slice bytes = {0};
         bool lives = !dkv_version_is_none(dkv_version_at(entries.data + at + 16));

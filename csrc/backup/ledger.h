@@ -21,39 +21,40 @@
 #include "store/index.h"
 
 /* All zero is a valid empty ledger. */
-typedef struct dkv_ledger {
+typedef struct dkv_backup_ledger {
     dkv_index keys, pages;
-} dkv_ledger;
+} dkv_backup_ledger;
 
 /* The slices borrow. */
 typedef struct dkv_backup_batch {
     dkv_slice entries, page_ids, records, pages;
 } dkv_backup_batch;
 
-void dkv_ledger_free(dkv_ledger *ledger);
+void dkv_backup_ledger_free(dkv_backup_ledger *ledger);
 
 /* None if the ledger lacks the key. */
-dkv_version dkv_ledger_version(const dkv_ledger *ledger, dkv_key_hash hash);
+dkv_version dkv_backup_ledger_version(const dkv_backup_ledger *ledger, dkv_key_hash hash);
 
-bool dkv_ledger_has_page(const dkv_ledger *ledger, dkv_key_hash name);
+bool dkv_backup_ledger_has_page(const dkv_backup_ledger *ledger, dkv_key_hash name);
 
 /* Adds the first two lists of a batch. */
-int dkv_ledger_apply(dkv_ledger *ledger, dkv_slice entries, dkv_slice page_ids);
+int dkv_backup_ledger_apply(dkv_backup_ledger *ledger, dkv_slice entries, dkv_slice page_ids);
 
 /* Appends the records whose versions the ledger has, unless `seen` has their keys. Adds them to
  * `seen`. So after all records of a backup, the two ledgers have the same sum. */
-int dkv_ledger_select(const dkv_ledger *ledger, dkv_slice records, dkv_ledger *seen, dkv_buf *out);
+int dkv_backup_ledger_select(const dkv_backup_ledger *ledger, dkv_slice records,
+                             dkv_backup_ledger *seen, dkv_buf *out);
 
 /* How a snapshot differs from a ledger. Keys that have expired in the snapshot count as absent. */
-typedef struct dkv_ledger_difference {
-    uint64_t time_ms;    /* of the snapshot */
-    dkv_ledger *missing; /* entries of the ledger whose keys the snapshot lacks */
-    dkv_ledger *changed; /* those whose keys have another version there */
-    dkv_buf *surplus;    /* records of the snapshot whose keys the ledger lacks */
-} dkv_ledger_difference;
+typedef struct dkv_backup_ledger_difference {
+    uint64_t time_ms;           /* of the snapshot */
+    dkv_backup_ledger *missing; /* entries of the ledger whose keys the snapshot lacks */
+    dkv_backup_ledger *changed; /* those whose keys have another version there */
+    dkv_buf *surplus;           /* records of the snapshot whose keys the ledger lacks */
+} dkv_backup_ledger_difference;
 
 /* Adds a batch of a round with `only_compares` to the difference. */
-int dkv_ledger_classify(const dkv_ledger *ledger, dkv_slice entries, dkv_slice records,
-                        const dkv_ledger_difference *to);
+int dkv_backup_ledger_classify(const dkv_backup_ledger *ledger, dkv_slice entries,
+                               dkv_slice records, const dkv_backup_ledger_difference *to);
 
 #endif

@@ -62,7 +62,7 @@ int dkv_backup_got_sums(dkv_backup_round *round, job *j, results *got) {
 
 /* ---- versions ---- */
 
-static int list_own(const dkv_ledger *ledger, dkv_backup_item item, dkv_buf *out) {
+static int list_own(const dkv_backup_ledger *ledger, dkv_backup_item item, dkv_buf *out) {
     dkv_index_entry page[LEAF_ENTRIES];
     dkv_key_hash from = {item.range.first, 0};
     do {

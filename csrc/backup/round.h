@@ -32,10 +32,10 @@
 typedef struct dkv_backup_round dkv_backup_round;
 
 typedef struct dkv_backup_options {
-    dkv_ledger *ledger; /* borrows; it gets each batch that `emit` has accepted */
-    uint16_t n_nodes;   /* the caller numbers them */
-    bool only_compares; /* no pages are fetched, and the ledger stays as it is */
-    uint32_t few;       /* of rule 3; 0: the default. Tests choose less */
+    dkv_backup_ledger *ledger; /* borrows; it gets each batch that `emit` has accepted */
+    uint16_t n_nodes;          /* the caller numbers them */
+    bool only_compares;        /* no pages are fetched, and the ledger stays as it is */
+    uint32_t few;              /* of rule 3; 0: the default. Tests choose less */
     /* An error ends the round. */
     int (*emit)(void *user, const dkv_backup_batch *batch);
     void *user;

@@ -21,7 +21,7 @@ int dkv_backup_flush(dkv_backup_round *round) {
     round->entries.len = round->page_ids.len = round->records.len = round->pages.len = 0;
     int err = options->emit(options->user, &batch);
     if (err || options->only_compares) return err;
-    return dkv_ledger_apply(options->ledger, batch.entries, batch.page_ids);
+    return dkv_backup_ledger_apply(options->ledger, batch.entries, batch.page_ids);
 }
 
 static int flush_if_full(dkv_backup_round *round) {
@@ -80,7 +80,7 @@ static int want_child(void *user, const dkv_child *child) {
     descent *d = user;
     d->child.item.hash.tag = child->id;
     d->child.height = child->height;
-    if (dkv_ledger_has_page(d->round->options.ledger, d->child.item.hash)) return DKV_OK;
+    if (dkv_backup_ledger_has_page(d->round->options.ledger, d->child.item.hash)) return DKV_OK;
     int err = dkv_backup_push(&d->round->waiting[DKV_SNAPSHOT_PAGES], d->child);
     d->child.parent->refs += !err;
     return err;
@@ -140,7 +140,7 @@ int dkv_backup_got_record(dkv_backup_round *round, job *j, results *got) {
     bool is_lock = dkv_type_is_unfinished(record.type);
     if (is_lock && DKV_PLANTED(BACKUP_SKIP_LOCK)) return DKV_OK;
     if (round->action == DKV_SNAPSHOT_RESOLVE) {
-        dkv_version saved = dkv_ledger_version(round->options.ledger, hash);
+        dkv_version saved = dkv_backup_ledger_version(round->options.ledger, hash);
         if (is_lock) return DKV_ERR_PROTOCOL;
         if (!dkv_version_cmp(saved, record.version)) return DKV_OK;
         if (!bytes.len) return dkv_backup_save_deletion(round, hash);

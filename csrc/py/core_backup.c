@@ -5,7 +5,7 @@
 
 typedef struct ledger_object {
     PyObject ob_base;
-    dkv_ledger ledger;
+    dkv_backup_ledger ledger;
 } ledger_object;
 
 typedef struct round_object {
@@ -16,7 +16,7 @@ typedef struct round_object {
     uint16_t n_nodes;
 } round_object;
 
-static dkv_ledger *ledger_of(PyObject *self) {
+static dkv_backup_ledger *ledger_of(PyObject *self) {
     return &((ledger_object *)self)->ledger;
 }
 
@@ -43,7 +43,7 @@ static void object_free(PyObject *self) {
 /* ---- Ledger ---- */
 
 static void ledger_dealloc(PyObject *self) {
-    dkv_ledger_free(ledger_of(self));
+    dkv_backup_ledger_free(ledger_of(self));
     object_free(self);
 }
 
@@ -56,7 +56,7 @@ static PyObject *ledger_apply(PyObject *self, PyObject *args) {
     if (!PyArg_ParseTuple(args, "O&|O&:apply", dkv_core_to_slice, &entries, dkv_core_to_slice,
                           &ids))
         return NULL;
-    int err = dkv_ledger_apply(ledger_of(self), entries, ids);
+    int err = dkv_backup_ledger_apply(ledger_of(self), entries, ids);
     return err ? raise_error(self, err) : Py_NewRef(Py_None);
 }
 
@@ -75,7 +75,7 @@ static PyObject *ledger_entry(PyObject *self, PyObject *args) {
     if (!PyArg_ParseTuple(args, "O&b:entry", dkv_core_to_slice, &key, &database)) return NULL;
     if (database >= DKV_DATABASES) return Py_NewRef(Py_None);
     dkv_key_hash hash = dkv_hash_key(database, key);
-    dkv_version version = dkv_ledger_version(ledger_of(self), hash);
+    dkv_version version = dkv_backup_ledger_version(ledger_of(self), hash);
     if (dkv_version_is_none(version)) return Py_NewRef(Py_None);
     return bytes_or_error(self, dkv_backup_add_entry(&entry, hash, version), &entry);
 }
@@ -86,7 +86,7 @@ static PyObject *ledger_select(PyObject *self, PyObject *args) {
     dkv_buf chosen = {0};
     if (!PyArg_ParseTuple(args, "O&O!:select", dkv_core_to_slice, &records, Py_TYPE(self), &seen))
         return NULL;
-    int err = dkv_ledger_select(ledger_of(self), records, ledger_of(seen), &chosen);
+    int err = dkv_backup_ledger_select(ledger_of(self), records, ledger_of(seen), &chosen);
     return bytes_or_error(self, err, &chosen);
 }
 
@@ -100,8 +100,8 @@ static PyObject *ledger_classify(PyObject *self, PyObject *args) {
                           Py_TYPE(self), &changed)) {
         return NULL;
     }
-    dkv_ledger_difference to = {time_ms, ledger_of(missing), ledger_of(changed), &surplus};
-    int err = dkv_ledger_classify(ledger_of(self), entries, records, &to);
+    dkv_backup_ledger_difference to = {time_ms, ledger_of(missing), ledger_of(changed), &surplus};
+    int err = dkv_backup_ledger_classify(ledger_of(self), entries, records, &to);
     return bytes_or_error(self, err, &surplus);
 }
 
