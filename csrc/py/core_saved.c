@@ -1,12 +1,59 @@
-/* Reads the roots and pages (model/tree.h) that a backup has saved, for dkv/_backup/saved.py. */
+/* Reads the records, roots and pages that a backup has saved, for dkv/_backup/saved.py. */
 #include "base/err.h"
+#include "model/backup.h"
 #include "model/tree.h"
 #include "py/core_module.h"
+#include "py/named.h"
 #include "value/items.h"
+
+#define RECORDS_MAX 256u /* in one call */
 
 static PyObject *raise_malformed(PyObject *module, const char *what) {
     const dkv_core_state *state = PyModule_GetState(module);
     return dkv_py_raise_invalid(&state->errors, "%s is malformed", what);
+}
+
+/* Such a tuple is part of no cycle, so the garbage collector need not visit millions of them. */
+static PyObject *named_new(PyTypeObject *type, PyObject *fields) {
+    PyObject *named = dkv_py_named_new((PyObject *)type, fields);
+    if (named) PyObject_GC_UnTrack(named);
+    return named;
+}
+
+static PyObject *record_new(PyTypeObject *type, PyTypeObject *version_type,
+                            const dkv_record *from) {
+    PyObject *version = Py_BuildValue("(KK)", (unsigned long long)from->version.hlc,
+                                      (unsigned long long)from->version.origin);
+    PyObject *fields =
+        Py_BuildValue("(NNNKiiOO)", dkv_core_bytes_new(from->key), dkv_core_bytes_new(from->value),
+                      named_new(version_type, version), (unsigned long long)from->expires_ms,
+                      from->type, from->database, Py_None, Py_False);
+    return named_new(type, fields);
+}
+
+static PyObject *read_records(PyObject *module, PyObject *args) {
+    dkv_slice all;
+    Py_ssize_t at;
+    PyTypeObject *type, *version_type;
+    if (!PyArg_ParseTuple(args, "O&nO!O!:read_records", dkv_core_to_slice, &all, &at, &PyType_Type,
+                          &type, &PyType_Type, &version_type)) {
+        return NULL;
+    }
+    if (!PyType_IsSubtype(type, &PyTuple_Type) || !PyType_IsSubtype(version_type, &PyTuple_Type) ||
+        (size_t)at > all.len) {
+        return raise_malformed(module, "an argument");
+    }
+    dkv_slice rest = {all.data + at, all.len - (size_t)at};
+    PyObject *records = PyList_New(0);
+    for (unsigned n = 0; records && rest.len && n < RECORDS_MAX; n++) {
+        dkv_record record;
+        PyObject *one = dkv_backup_next_record(&rest, &record)
+                            ? record_new(type, version_type, &record)
+                            : raise_malformed(module, "a record");
+        if (!one || PyList_Append(records, one)) Py_CLEAR(records);
+        Py_XDECREF(one);
+    }
+    return records ? Py_BuildValue("(Nn)", records, (Py_ssize_t)(all.len - rest.len)) : NULL;
 }
 
 static PyObject *read_root(PyObject *module, PyObject *given) {
@@ -84,6 +131,9 @@ end:
 }
 
 static PyMethodDef functions[] = {
+    {"read_records", read_records, METH_VARARGS,
+     "read_records(records, at, record_type, version_type, /)\n--\n\nReturns some records from "
+     "this place on, and the place of the next one."},
     {"read_root", read_root, METH_O,
      "read_root(root, /)\n--\n\nReturns whether it is unfinished, its head, and (front, top, back) "
      "for each sequence."},

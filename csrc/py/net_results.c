@@ -2,23 +2,12 @@
 #include <string.h>
 
 #include "base/err.h"
+#include "py/named.h"
 #include "py/net_module.h"
 
-/* Creates an instance of the NamedTuple `class` from `fields` (stolen; may be NULL after an error).
- * The same as class._make(fields), but without running Python code. */
-static PyObject *named_tuple_new(PyObject *class, PyObject *fields) {
-    PyObject *args = fields ? PyTuple_Pack(1, fields) : NULL;
-    Py_XDECREF(fields);
-    if (!args) return NULL;
-    newfunc tuple_new = (newfunc)PyType_GetSlot(&PyTuple_Type, Py_tp_new);
-    PyObject *made = tuple_new((PyTypeObject *)class, args, NULL);
-    Py_DECREF(args);
-    return made;
-}
-
 PyObject *dkv_net_version_new(const dkv_net_state *state, dkv_version version) {
-    return named_tuple_new(state->version, Py_BuildValue("(KK)", (unsigned long long)version.hlc,
-                                                         (unsigned long long)version.origin));
+    return dkv_py_named_new(state->version, Py_BuildValue("(KK)", (unsigned long long)version.hlc,
+                                                          (unsigned long long)version.origin));
 }
 
 static PyObject *names_new(uint8_t n, const char names[][DKV_NAME_MAX + 1]) {
@@ -74,9 +63,9 @@ PyObject *dkv_net_result_new(const dkv_net_state *state, const dkv_client_op *op
     PyObject *value = replicas && is_read ? value_new(op) : NULL;
     PyObject *result = NULL;
     if (value) {
-        result = named_tuple_new(state->get_result, PyTuple_Pack(3, value, version, replicas));
+        result = dkv_py_named_new(state->get_result, PyTuple_Pack(3, value, version, replicas));
     } else if (replicas && !is_read) {
-        result = named_tuple_new(state->put_result, PyTuple_Pack(2, version, replicas));
+        result = dkv_py_named_new(state->put_result, PyTuple_Pack(2, version, replicas));
     }
     Py_XDECREF(value);
     Py_XDECREF(replicas);

@@ -21,22 +21,19 @@ ROOT = LONG_STRING
 PageOf = Callable[[bytes], bytes | None]
 """Finds a page by its token and id, which have 16 bytes together."""
 
-_RECORD = struct.Struct("<QQQIHBB")
 _PAGE = struct.Struct("<16sI")
 _PAGE_ID = struct.Struct("<QQ")
 
 
 def records_in(records: bytes) -> Iterator[Record]:
     """The records of a batch as they were saved, including roots and expired keys."""
-    at, size, unpack = 0, len(records), _RECORD.unpack_from
-    while (key_at := at + _RECORD.size) <= size:
-        hlc, origin, expires_ms, value_len, key_len, kind, database = unpack(records, at)
-        value_at = key_at + key_len
-        if (at := value_at + value_len) <= size:
-            key, value = records[key_at:value_at], records[value_at:at]
-            yield Record(key, value, Version(hlc, origin), expires_ms, kind, database)
-    if at != size:
-        raise DamagedError("a record of the backup is truncated")
+    at = 0
+    while at < len(records):
+        try:
+            some, at = _core.read_records(records, at, Record, Version)
+        except ValueError as error:
+            raise DamagedError(f"the backup is damaged: {error}") from error
+        yield from some
 
 
 def pages_in(pages: bytes) -> Iterator[tuple[bytes, bytes]]:

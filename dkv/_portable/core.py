@@ -43,7 +43,7 @@ def _back_up(*_: object, **__: object) -> NoReturn:
     raise needs_linux("a continuous backup")
 
 
-read_root = read_children = join_leaves = _back_up
+read_records = read_root = read_children = join_leaves = _back_up
 
 
 class Ledger:

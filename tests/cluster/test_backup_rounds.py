@@ -14,7 +14,7 @@ from dkv._backup import rounds, saved
 from dkv._backup.rounds import Ledger, Outcome
 from dkv._client.encoding import Type
 from dkv._transfer import _exporting, _large, _parts
-from dkv._transfer._exports import DamagedError
+from dkv._transfer._exports import DamagedError, Record
 
 SHARES, SUMS, VERSIONS, RECORDS, RESOLVE, PAGES = range(6, 12)
 WHOLE_RING = struct.pack("<QQ", 0, 2**64 - 1)
@@ -223,6 +223,7 @@ def test_damaged_and_unfinished_trees_are_reported(backup):
     backup.client.command("DKV.LOAD", "half", "12345678", 0, "BEGIN", 4)
     backup.catch_up()
     half, whole = sorted(backup.records())
+    assert whole == Record(*whole[:6]) and {whole.version} == {dkv.Version(*whole.version)}
     pages = backup.pages()
     saved.check(half, pages.get)
     with pytest.raises(_large.UnfinishedError):
