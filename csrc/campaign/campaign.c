@@ -341,6 +341,7 @@ static void report_world(const campaign *c, dkv_campaign_report *report) {
     report->misses_alone = counts.misses_alone;
     report->events = counts.events;
     report->snapshots = dkv_ledgers_checked(c->ledgers);
+    report->moments = dkv_backups_checked(c->backups);
     report->evictions = c->evictions;
     report->notices = dkv_tracker_notices(c->tracker);
     report->notifications = c->notifications;
@@ -393,6 +394,10 @@ static int open_workloads(campaign *c) {
         c->tracker = dkv_tracker_new(c->world, c->seed, c->length_ns);
         if (!c->tracker) return DKV_ERR_NO_MEMORY;
     }
+    if (has_part(c, DKV_PART_BACKUPS)) {
+        c->backups = dkv_backups_new(c->world, c->seed);
+        if (!c->backups) return DKV_ERR_NO_MEMORY;
+    }
     return has_part(c, DKV_PART_TRANSACTIONS) ? open_bank(c) : DKV_OK;
 }
 
@@ -438,6 +443,7 @@ int dkv_sim_campaign(uint64_t seed, const dkv_campaign_options *options,
     dkv_typed_del(c->typed);
     dkv_bank_del(c->bank);
     dkv_ledgers_del(c->ledgers);
+    dkv_backups_del(c->backups);
     dkv_holds_free(c);
     dkv_queues_del(c->queues);
     dkv_outcomes_free(&c->outcomes);

@@ -104,6 +104,7 @@ typedef struct dkv_campaign_report {
     uint64_t found;         /* reads that returned a value */
     uint64_t misses_alone;  /* see dkv_sim_counts */
     uint64_t snapshots;     /* that were read and checked */
+    uint64_t moments;       /* of a backup, likewise */
     uint64_t evictions;     /* during step 1, by the nodes that run at its end */
     uint64_t notices;       /* see dkv_tracker_notices */
     uint64_t notifications; /* that a subscriber had to get */

@@ -9,6 +9,7 @@
 #include "campaign/checks/outcomes.h"
 #include "campaign/faults/chaos.h"
 #include "campaign/faults/upgrades.h"
+#include "campaign/workloads/backups.h"
 #include "campaign/workloads/bank.h"
 #include "campaign/workloads/cache.h"
 #include "campaign/workloads/ledgers.h"
@@ -141,6 +142,7 @@ typedef struct campaign {
     dkv_typed *typed;     /* may be NULL */
     dkv_bank *bank;       /* likewise */
     dkv_ledgers *ledgers; /* likewise */
+    dkv_backups *backups; /* likewise */
     dkv_queues *queues;   /* likewise */
     dkv_tracker *tracker; /* likewise */
     dkv_admin admin;

@@ -318,6 +318,19 @@ static bool unsubscribe(campaign *c, int *err, dkv_violation *out) {
     return good;
 }
 
+/* Whatever a backup has been through, it must catch up with a healed cluster. */
+static bool wait_for_moment(campaign *c, int *err, dkv_violation *out) {
+    int64_t end = dkv_world_now(c->world) + HEAL_NS;
+    dkv_backups_demand_moment(c->backups);
+    while (dkv_backups_owe_moment(c->backups)) {
+        if (dkv_world_now(c->world) >= end) {
+            return dkv_check_fail(out, DKV_RULE_WRONG_BACKUP, NO_OP, NO_OP, "no round is a moment");
+        }
+        if (!dkv_campaign_advance(c, 100 * MS, false, err, out)) return false;
+    }
+    return true;
+}
+
 /* This step follows the last check of the history, because it loses data on purpose. */
 static bool end_with_little_room(campaign *c, int *err, dkv_violation *out) {
     if (!c->large.is_on || dkv_ring_replication(dkv_world_ring(c->world)) < 3) return true;
@@ -360,6 +373,7 @@ bool dkv_campaign_run(campaign *c, int *err, dkv_violation *out) {
     if (!check_converged(c, err, out)) return false;
     if (!dkv_watchers_end(c, err, out) || !dkv_large_end(c, is_healed(c), err, out)) return false;
     if (is_healed(c) && !dkv_longs_end(c, err, out)) return false;
+    if (is_healed(c) && !wait_for_moment(c, err, out)) return false;
     if (!dkv_check_whole(c->check, c->world, out) || !check_disks(c, out)) return false;
     if (!dkv_campaign_advance(c, QUIET_NS, false, err, out)) return false;
     keep_to_level(c);

@@ -598,8 +598,8 @@ static PyObject *excuses_new(const dkv_excuses *counts) {
 
 static PyObject *report_new(const dkv_campaign_report *report) {
     return Py_BuildValue(
-        "{s:N,s:I,s:N,s:i,s:i,s:K,s:K,s:K,s:K,s:K,s:K,s:K,s:K,s:L,s:N,s:K,s:K,s:K}", "violation",
-        report->ok ? Py_NewRef(Py_None) : violation_new(&report->violation), "faults",
+        "{s:N,s:I,s:N,s:i,s:i,s:K,s:K,s:K,s:K,s:K,s:K,s:K,s:K,s:L,s:N,s:K,s:K,s:K,s:K}",
+        "violation", report->ok ? Py_NewRef(Py_None) : violation_new(&report->violation), "faults",
         (unsigned)report->faults, "n_faults", fault_counts_new(report), "n_nodes",
         (int)report->n_nodes, "replication", (int)report->replication, "ops",
         (unsigned long long)report->ops, "applied", (unsigned long long)report->applied, "found",
@@ -609,7 +609,8 @@ static PyObject *report_new(const dkv_campaign_report *report) {
         "trace_hash", (unsigned long long)report->trace_hash, "ns", (long long)report->ns,
         "excuses", excuses_new(&report->excuses), "evictions",
         (unsigned long long)report->evictions, "notices", (unsigned long long)report->notices,
-        "notifications", (unsigned long long)report->notifications);
+        "notifications", (unsigned long long)report->notifications, "moments",
+        (unsigned long long)report->moments);
 }
 
 static PyObject *world_campaign(PyObject *class, PyObject *args) {

@@ -109,6 +109,9 @@ class Campaign:
     notifications: int = 0
     """Keyspace notifications that a subscriber had to get."""
 
+    moments: int = 0
+    """Moments of a continuous backup that were compared with their snapshots."""
+
 
 def _mask_of(faults: Collection[str]) -> int:
     unknown = sorted(set(faults) - set(FAULTS))
@@ -165,6 +168,7 @@ def campaign(seed: int, *, faults: Collection[str] = FAULTS, trace: bool = False
         found=report["found"],
         misses_alone=report["misses_alone"],
         snapshots=report["snapshots"],
+        moments=report["moments"],
         parts=parts_of(seed, faults),
         evictions=report["evictions"],
         notices=report["notices"],

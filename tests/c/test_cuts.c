@@ -194,6 +194,19 @@ static void a_cut_takes_at_most_an_eighth_of_the_index(void) {
     dkv_store_end_cut(w->store, cut);
 }
 
+static void new_keys_cost_a_cut_only_its_sums(void) {
+    world *w = new_world(check_seed, MIB);
+    dkv_saved_sum sum;
+    CHECK(!world_open(w));
+    dkv_store_limit_index(w->store, MIB);
+    dkv_cut *cut = dkv_store_cut(w->store);
+    write_all(w, 1000, 1);
+    CHECK(dkv_cut_sum(w->store, cut, 0, UINT64_MAX, &sum) && !sum.count);
+    write_all(w, 5000, 1);
+    CHECK(!dkv_cut_sum(w->store, cut, 0, UINT64_MAX, &sum) && !dkv_cut_is_lost(cut));
+    dkv_store_end_cut(w->store, cut);
+}
+
 static const check_test tests[] = {
     CHECK_SLOW_TEST(cuts_outlast_writes_merges_and_the_horizon),
     CHECK_TEST(a_search_finds_the_keys_that_only_a_cut_has),
@@ -201,6 +214,7 @@ static const check_test tests[] = {
     CHECK_TEST(pinned_segments_hold_no_write_up),
     CHECK_TEST(a_cut_gives_way_before_the_disk_is_full),
     CHECK_TEST(a_cut_takes_at_most_an_eighth_of_the_index),
+    CHECK_TEST(new_keys_cost_a_cut_only_its_sums),
 };
 
 CHECK_MAIN(tests)

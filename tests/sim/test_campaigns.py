@@ -221,6 +221,7 @@ def test_every_pair_of_parts_meets_within_the_tested_seeds() -> None:
         ("tracking", "notices"),
         ("notifications", "notifications"),
         ("snapshots", "snapshots"),
+        ("backups", "moments"),
     ],
 )
 def test_a_feature_is_at_work_beside_job_queues(part: str, count: str) -> None:

@@ -185,6 +185,11 @@ PLANTS = {
     "WITNESS_OUT_OF_SYNC": Plant(
         "WRONG_SNAPSHOT", "wipe", 2507, "the snapshot of", part="snapshots"
     ),
+    "SUM_LATER": Plant("WRONG_BACKUP", None, 61, "do not fit together", part="backups"),
+    "BACKUP_ONE_WITNESS": Plant("WRONG_BACKUP", None, 15, "a key", part="backups"),
+    "BACKUP_NO_DELETION": Plant("WRONG_BACKUP", None, 39, "its snapshot lacks", part="backups"),
+    "BACKUP_SKIP_LOCK": Plant("WRONG_BACKUP", None, 97, "a key", part="backups"),
+    "BACKUP_PARENT_FIRST": Plant("WRONG_BACKUP", None, 15, "before its pages", part="backups"),
     "READ_ONE_WITNESS": Plant("WRONG_SNAPSHOT", None, 84, "the snapshot of", part="snapshots"),
     "IGNORE_LONE_COMMIT": Plant(
         "WRONG_SNAPSHOT", "one_way slow_disk", 3899, "the snapshot of", part="snapshots"
@@ -295,7 +300,7 @@ PLANTS = {
 
 # With these rules and bugs, a violation may concern no key.
 RULES_WITHOUT_KEY = ("FALSE_DOWN", "ABOVE_LEVEL", "WRONG_LEVEL", "WRONG_SNAPSHOT", "KEEPS_SNAPSHOT")
-RULES_WITHOUT_KEY += ("WRONG_EVICTION", "OVERFULL")
+RULES_WITHOUT_KEY += ("WRONG_EVICTION", "OVERFULL", "WRONG_BACKUP")
 CONCERN_NO_KEY = {"DROP_WANTED", "IGNORE_ACCEPTED", "SKIP_BARRIER", "IGNORE_REGISTRY"}
 CONCERN_NO_KEY |= {"NOTICE_OWN_RENEWAL", "KEEP_UPVALUES", "FLUSH_LIBRARIES"}
 CONCERN_NO_KEY |= {"CONFIRM_EARLY", "LOSE_LIBRARY", "CALL_OLD_CODE", "EVICT_LOCALLY"}

@@ -22,7 +22,7 @@
  *   P5  NOT_CONVERGED, UNREADABLE_RECORD
  *   --  WRONG_LIST, WRONG_END, GOES_BACK, STAYS_BEHIND, NOT_SERIAL, STAYS_LOCKED, FALSE_CONFLICT
  *   --  DELIVERED_TWICE, LOST_JOB, HALF_DONE, NOT_WOKEN, TORN_TREE, KEEPS_PAGES
- *   --  NEEDLESS_UNKNOWN, NEEDLESS_ERROR, WRONG_SNAPSHOT, KEEPS_SNAPSHOT
+ *   --  NEEDLESS_UNKNOWN, NEEDLESS_ERROR, WRONG_SNAPSHOT, KEEPS_SNAPSHOT, WRONG_BACKUP
  *   P6  WRITE_ORDER, LATE_WRITE, STALE_READ, READ_ORDER, REUSED_VERSION
  *   P7  STALE_READ, READ_ORDER, LOST_WRITE, EARLY_HORIZON
  *   P8  LOST_WRITE, FALSE_ALARM, UNREADABLE_RECORD
@@ -97,6 +97,7 @@
     X(NEEDLESS_WORK, "a healthy cluster spends no needless repair, forward or round")              \
     X(WRONG_SNAPSHOT, "a snapshot has the state of one moment, for as long as it is renewed")      \
     X(KEEPS_SNAPSHOT, "a snapshot ends with a new map, and when nobody renews it")                 \
+    X(WRONG_BACKUP, "each moment of a backup equals its snapshot, and a healed cluster has one")   \
     X(KEEPS_DELETED, "after all faults have ended, all deletions are forgotten")
 
 typedef enum dkv_rule {

@@ -176,12 +176,14 @@ static bool step_workloads(campaign *c, bool busy, int *err, dkv_violation *out)
     if (!*err) *err = dkv_typed_step(c->typed, busy);
     if (!*err) *err = dkv_bank_step(c->bank, busy);
     if (!*err) *err = dkv_ledgers_step(c->ledgers, busy);
+    if (!*err) *err = dkv_backups_step(c->backups, busy);
     if (!*err) *err = dkv_queues_step(c->queues, busy);
     if (!*err) *err = dkv_tracker_step(c->tracker, c->check, busy);
     dkv_subscriber_step(&c->subscriber);
     dkv_exporter_step(c);
-    return !*err && dkv_tracker_check(c->tracker, out) && dkv_large_step(c, busy, err, out) &&
-           dkv_longs_step(c, busy, err, out) && dkv_watchers_step(c, busy, err, out);
+    return !*err && dkv_backups_check(c->backups, out) && dkv_tracker_check(c->tracker, out) &&
+           dkv_large_step(c, busy, err, out) && dkv_longs_step(c, busy, err, out) &&
+           dkv_watchers_step(c, busy, err, out);
 }
 
 bool dkv_campaign_advance(campaign *c, int64_t ns, bool busy, int *err, dkv_violation *out) {
