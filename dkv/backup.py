@@ -24,6 +24,7 @@ from datetime import datetime, timedelta
 from typing import TYPE_CHECKING
 
 from dkv import errors
+from dkv._admin import backup_watch
 from dkv._backup import contents, files, restoring
 from dkv._backup.chains import DamageError, Progress, chains_of, no_progress
 from dkv._backup.destination import Destination
@@ -32,7 +33,7 @@ from dkv._backup.moment import Moment
 from dkv._backup.planning import Mode, Scope
 from dkv._backup.process import Process
 from dkv._backup.reports import Fall, Restore, Status, Verification
-from dkv._backup.targets import Url, open_target
+from dkv._backup.targets import Url, name_of, open_target
 from dkv._client.addresses import database_of
 from dkv._client.calls import key_bytes
 from dkv._timeout import Seconds, ttl_milliseconds
@@ -47,6 +48,7 @@ __all__ = [
     "Restore",
     "Status",
     "Verification",
+    "end",
     "export",
     "open",
     "restore",
@@ -123,6 +125,14 @@ def run(
     )
     process.run()
     return as_time(process.latest_ms) if process.latest_ms else None
+
+
+def end(client: "Client", url: Url) -> None:
+    """Tells the cluster that a backup was stopped on purpose, which ends the warnings about it.
+
+    It needs an admin, and doesn't touch the archive. Raises `NotFoundError` for an unknown backup.
+    """
+    backup_watch.end(client, name_of(url))
 
 
 def status(url: Url) -> Status:

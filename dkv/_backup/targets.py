@@ -61,6 +61,13 @@ def parse(url: Url) -> Path | Bucket:
     return Bucket(found[1], "".join(f"{part}/" for part in (found[2] or "").split("/") if part))
 
 
+def name_of(url: Url) -> str:
+    """The same text as `str(open_target(url))`, without needing boto3."""
+    if isinstance(place := parse(url), Path):
+        return str(Directory(place))
+    return f"s3://{place.name}/{place.prefix}".rstrip("/")
+
+
 def open_target(url: Url) -> Target:
     """The target for a URL. Creates nothing."""
     if isinstance(place := parse(url), Path):

@@ -175,6 +175,18 @@ def _export(url: str, file: str, yes: bool, options: dict[str, Any]) -> "dkv.bac
         return dkv.backup.export(url, file, progress=report, **options)
 
 
+@backup_command.command()
+@click.argument("url")
+@connection_options
+def end(url: str, connect: str | None, timeout: float) -> None:
+    """Stop the warnings about a backup that you have stopped on purpose.
+
+    The archive stays as it is. The next `dkv backup run` turns the warnings on again.
+    """
+    with connected(connect, timeout) as client:
+        dkv.backup.end(client, url)
+
+
 @click.command("restore")
 @click.argument("url")
 @_at_option

@@ -1,6 +1,8 @@
 """The nodes and `dkv status` notice a backup that no longer reports."""
 
 import re
+import subprocess
+import sys
 import time
 
 import pytest
@@ -67,13 +69,30 @@ def test_a_dead_backup_is_late_until_it_is_ended():
         cluster.start("n2")
         cluster.start("n3")
         with cluster.client(timeout=PATIENCE_S) as client:
-            backup_watch.end(client, URL)
+            dkv.backup.end(client, f"{URL}/")
             wait_for_all(cluster, lambda one: one.backup_age_ms and not one.backup_late)
             with pytest.raises(dkv.NotFoundError, match="only '/healthy'"):
                 backup_watch.end(client, URL)
             backup_watch.end(client, "/healthy")
         wait_for_all(cluster, lambda one: not one.backup_age_ms)
         assert "backup" not in status(cluster)
+
+
+@pytest.mark.slow
+def test_a_real_backup_is_missed_when_it_is_killed(tmp_path):
+    impatient = "import dkv.cli, dkv._admin.backup_watch as w; w.LATE_S = 1; dkv.cli.main()"
+    with dkv.Cluster(1) as cluster, cluster.client(timeout=PATIENCE_S) as client:
+        words = [str(tmp_path / "archive"), "--connect", cluster.address("n1")]
+        command = [sys.executable, "-c", impatient, "backup", "run", "--every=1s", *words]
+        with subprocess.Popen(command) as process:
+            try:
+                wait_until(lambda: "can restore the data" in status(cluster), "the first moment")
+            finally:
+                process.kill()
+        wait_for_all(cluster, lambda one: one.backup_late)
+        assert f"`dkv backup end {words[0]}`" in repr(client.doctor())
+        assert CliRunner().invoke(cli.main, ["backup", "end", *words]).exit_code == 0
+        assert "advice (backups)" in repr(client.doctor())
 
 
 @pytest.mark.slow

@@ -72,6 +72,22 @@ def test_problems_fail_and_advice_does_not(tmp_path):
         assert len(of(client, "nodes", timeout=0.1)) == 3
 
 
+@pytest.mark.slow
+def test_the_fixes_for_deployed_machines_are_commands():
+    with started(3, tls=True) as (cluster, client):
+        dkv.tls.issue(Path(client._files[2]).parent, {}, valid_days=1)
+        edit(cluster, "n2", "listen", "{plain_mode: standalone}")
+        cluster.restart("n2")
+        cluster.kill("n3")
+        fixes = checks.Fixes("prod", {"n3": "db3"})
+        text = repr(checks.diagnose(client, 60_000, (), fixes))
+    commands = re.findall(r"`dkv ([^`]+ --directory prod)`", text)
+    assert {one.split()[0] for one in commands} >= {"restart", "renew", "config", "user"}
+    assert "machine replace db3 NEW --directory prod" in commands
+    for command in commands:
+        assert CliRunner().invoke(cli.main, [*command.split(), "--help"]).exit_code == 0, command
+
+
 def test_the_async_client_has_it_and_notebooks_show_it(cluster3):
     async def examine():
         async with await dkv.aio.connect(cluster3.address("n1"), timeout=PATIENCE_S) as client:
