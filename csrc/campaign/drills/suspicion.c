@@ -69,11 +69,12 @@ static void hang_with_fast_clock(dkv_drill *s) {
     check_count(&c);
 }
 
-/* The entry node has to open its links again, while all other nodes stall. */
+/* The entry node has to open its links again, while all other replicas stall. */
 static void suspect_everybody(dkv_drill *s) {
     counter c = begin(s, DKV_SIM_ANY);
     dkv_drill_run(s, 100 * MS);
-    DKV_EACH_MEMBER(m, dkv_world_map(s->world)) {
+    for (unsigned k = 0; k < dkv_ring_replication(dkv_world_ring(s->world)); k++) {
+        uint16_t m = dkv_drill_replicas(s, "x")[k];
         if (m == c.entry) continue;
         dkv_world_pause(s->world, m);
         dkv_world_firewall(s->world, m, true);
