@@ -197,6 +197,7 @@ static int choose(flight *f, int64_t now_ns) {
         target *t = f->replicas[i];
         if (f->tried & 1u << i) continue;
         reach r = dkv_client_target_reach(t, now_ns);
+        if (t->ails && now_ns - t->signed_ns >= PROBE_NS) dkv_client_target_ping(t, now_ns);
         if (r == REACH_GOOD && !dkv_client_avoids(f, t, now_ns)) return (int)i;
         if (r == REACH_GOOD && avoided < 0) avoided = (int)i;
         if (r == REACH_SUSPECT) {
@@ -251,6 +252,13 @@ static int64_t usual_wait(const dkv_client *client, const target *t) {
     int64_t p99_ns = (int64_t)t->get_ns.value;
     if (!client->hedges || p99_ns > client->hedge_ns) return client->hedge_ns;
     return p99_ns > HEDGE_MIN_NS ? p99_ns : HEDGE_MIN_NS;
+}
+
+/* How long an attempt may take before the client looks at it. */
+static int64_t first_wait(const dkv_client *client, const flight *f, const target *t) {
+    if (is_prompt_read(f)) return usual_wait(client, t);
+    bool may_hurry = client->writer.takes_marked && !f->needs_all;
+    return may_hurry ? dkv_tries_hasty_ns(client->silence_ns) : client->silence_ns;
 }
 
 /* Goes on with the replicas of the latest map. */
@@ -316,8 +324,7 @@ static void try_next(dkv_client *client, flight *f, int64_t now_ns) {
         if (!err) {
             f->n_in_flight++;
             f->latest = (uint8_t)chosen;
-            set_timer(client, f,
-                      now_ns + (is_prompt_read(f) ? usual_wait(client, t) : client->silence_ns));
+            set_timer(client, f, now_ns + first_wait(client, f, t));
             return;
         }
         note_failure(f, t, err, t->why, false);
@@ -382,7 +389,7 @@ static void attempt_failed(dkv_client *client, attempt *a, int err, const char *
     flight *f = a->flight;
     const target *t = f->replicas[a - f->attempts];
     f->n_in_flight--;
-    if (!has_effects(f) || !a->sent) {
+    if (!has_effects(f) || !a->sent || f->tries.only_borrows) {
         note_failure(f, t, err, why, false);
     } else {
         char text[DKV_DETAIL_MAX + 32];
@@ -497,11 +504,13 @@ static void try_next_after(dkv_client *client, flight *f, attempt *a, const dkv_
     if (dkv_reply_names_missing(reply) && !f->tries.meets_restart) {
         dkv_client_note_refusal(f, t, &reply->missing);
     }
-    if (dkv_reply_names_missing(reply) && !f->tries.is_in_doubt && !f->refused) {
+    if (dkv_reply_names_missing(reply) && outcome_of(f) != DKV_OUTCOME_UNKNOWN && !f->refused) {
         copy_reply(reply, f->op);
         f->refused = true;
     } else {
         note_failure(f, t, reply->err, why, true);
+        if (reply->outcome == DKV_OUTCOME_UNKNOWN)
+            copy_names(&reply->holding, &f->op->n_holding, f->op->holding);
         if (!f->refused && f->err == reply->err && reply->reason) f->op->reason = reply->reason;
     }
     go_on(client, f);
@@ -550,7 +559,7 @@ static void answered(dkv_client *client, attempt *a, const dkv_reply *reply) {
     if (!reply->err && !fits) {
         return; /* an answer to another kind of request counts as no answer */
     }
-    dkv_writer_learn(&client->writer, &client->loan, reply, a->since_ns, t->heard_ns);
+    dkv_writer_learn(&client->writer, &client->loan, &f->tries, reply, a->since_ns, t->heard_ns);
     if (is_prompt_read(f)) sample(a, t->heard_ns - a->since_ns);
     if (is_write && !reply->err) dkv_client_note_applied(client, f, a, reply);
     switch (dkv_tries_answered(&f->tries, &op->request, reply)) {
@@ -576,7 +585,8 @@ static void note_silent(flight *f) {
 static void suspect_silent(const dkv_client *client, const flight *f, int64_t now_ns) {
     for (unsigned i = 0; i < DKV_REPLICATION_MAX; i++) {
         const attempt *a = &f->attempts[i];
-        bool is_early = is_prompt_read(f) && now_ns - a->since_ns < client->hedge_ns;
+        bool is_early =
+            now_ns - a->since_ns < (is_prompt_read(f) ? client->hedge_ns : client->silence_ns);
         if (is_early && now_ns < f->deadline_ns) continue;
         if (a->target && a->sent && is_wait(f)) { /* its silence means nothing until the timeout */
             if (now_ns >= f->deadline_ns) a->target->fails_waits_ns = now_ns + FAILS_WAITS_NS;
@@ -631,12 +641,14 @@ static void advance_read(dkv_client *client, flight *f, int64_t now_ns) {
 static void advance_sent(dkv_client *client, flight *f, attempt *a, int64_t now_ns) {
     int64_t again_ns;
     bool hangs = dkv_client_hangs(client, a, now_ns, &again_ns);
-    if (!hangs || (dkv_tries_can_move(&f->tries) && choose(f, now_ns) < 0)) {
+    if (!hangs || ((is_wait(f) || dkv_tries_can_move(&f->tries)) && choose(f, now_ns) < 0)) {
         set_timer(client, f, again_ns);
         return;
     }
+    if (is_wait(f)) dkv_client_target_cancel(a->target, a);
+    const char *why = a->target->ails ? "the node is cut off or slow" : "the node hangs";
     dkv_client_target_forget(a->target, a);
-    attempt_failed(client, a, DKV_ERR_DEADLINE, "the node hangs");
+    attempt_failed(client, a, DKV_ERR_DEADLINE, why);
 }
 
 /* A write or a wait that was not sent moves to the next replica if its target is silent. */
@@ -645,13 +657,16 @@ static void advance_write(dkv_client *client, flight *f, int64_t now_ns) {
         attempt *a = &f->attempts[i];
         target *t = a->target;
         if (!t) continue;
-        if (a->sent && dkv_tries_leave_hung(&f->tries, &f->op->request, f->needs_all)) {
+        if (a->sent && dkv_tries_leave_hung(&f->tries, &f->op->request)) {
             advance_sent(client, f, a, now_ns);
             return;
         }
         bool stuck = !a->sent && dkv_client_target_reach(t, now_ns) != REACH_GOOD;
         if (!stuck || choose(f, now_ns) < 0) {
-            set_timer(client, f, a->sent ? f->deadline_ns : now_ns + client->silence_ns);
+            set_timer(client, f,
+                      a->sent && now_ns - a->since_ns >= client->silence_ns
+                          ? f->deadline_ns
+                          : now_ns + first_wait(client, f, t));
             return;
         }
         dkv_client_target_forget(t, a);

@@ -179,6 +179,8 @@ struct target {
     list sent;        /* attempts that were sent, on either lane */
     int64_t heard_ns;
     int64_t pinged_ns;        /* when it was asked for a sign of life; 0: it owes none */
+    int64_t signed_ns;        /* when its latest sign of life came ... */
+    bool ails;                /* ... and whether that said that it is cut off or slow */
     dkv_p99 get_ns;           /* time from a read's request to its answer */
     int64_t opened_ns;        /* when it last accepted a session */
     dkv_pace pace;            /* as the coordinator of writes that do not need all replicas */
@@ -325,6 +327,7 @@ void dkv_client_flight_due(dkv_client *client, flight *f);
 
 /* Whether the operation should prefer its other replicas to `t`. */
 static inline bool dkv_client_avoids(const flight *f, const target *t, int64_t now_ns) {
+    if (t->ails && !f->needs_all) return true;
     if (f->op->request.op == DKV_OP_WAIT) return now_ns < t->fails_waits_ns;
     if (f->needs_all) return now_ns < t->refuses_ns;
     if (now_ns < t->lags_ns && !dkv_op_writes(f->op->request.op)) return true;
@@ -340,7 +343,7 @@ void dkv_client_note_applied(const dkv_client *client, const flight *f, const at
 
 /* ---- hangs.c ---- */
 
-/* Whether the target of `a`, which was sent, hangs. *again_ns: when to call this again. */
+/* Whether the target of `a`, which was sent, hangs or ails. *again_ns: when to call this again. */
 bool dkv_client_hangs(const dkv_client *client, const attempt *a, int64_t now_ns,
                       int64_t *again_ns);
 

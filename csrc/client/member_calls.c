@@ -238,6 +238,7 @@ static int use_map(dkv_client *client, const seed *from, char *why) {
     dkv_cluster_map *map;
     int64_t now_ms = (int64_t)dkv_wire_get_map_time(dkv_buf_slice(&from->ask->reply));
     if (now_ms) client->writer.cluster_ms = now_ms - dkv_monotonic_ns() / DKV_NS_PER_MS;
+    client->writer.takes_marked = dkv_wire_get_map_takes_marked(dkv_buf_slice(&from->ask->reply));
     client->writer.takes_tickets = dkv_wire_get_map_takes_tickets(dkv_buf_slice(&from->ask->reply));
     client->users_sum = dkv_wire_get_map_users(dkv_buf_slice(&from->ask->reply));
     int err = dkv_wire_get_map(dkv_buf_slice(&from->ask->reply), &map);

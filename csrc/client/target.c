@@ -139,6 +139,10 @@ static void on_opened(void *user, dkv_rpc_stream *stream) {
 
 static void on_reply(void *user, uint64_t id, const dkv_reply *reply) {
     target *t = user;
+    if (id == PROBE_ID && (reply->err == DKV_ERR_INVALID || reply->err == DKV_ERR_UNAVAILABLE)) {
+        t->signed_ns = t->heard_ns;
+        t->ails = reply->err == DKV_ERR_UNAVAILABLE && t->client->writer.takes_marked;
+    }
     attempt *a = dkv_map_get(&t->client->attempts, id);
     if (a && a->target == t && a->sent) t->client->events->answered(t->client, a, reply);
 }
@@ -331,6 +335,8 @@ static int encode(dkv_client *client, const attempt *a, int64_t now_ns) {
     request.failover = !dkv_op_writes(request.op) && a != a->flight->attempts;
     if (dkv_op_writes(request.op)) {
         dkv_tries_prepare(&a->flight->tries, &client->writer, &client->loan, &request, now_ns);
+    } else if (request.op == DKV_OP_WAIT) {
+        a->flight->tries.is_hasty = request.omits_value && client->writer.takes_marked;
     }
     return dkv_wire_put_request(&client->scratch, a->id, &request);
 }
@@ -446,7 +452,7 @@ void dkv_client_target_locate(target *t, const dkv_member *member, list *lost) {
 
 void dkv_client_target_reset(target *t) {
     init_lanes(t);
-    t->answered = t->suspect = false;
+    t->answered = t->suspect = t->ails = false;
     t->retry_ns = t->heard_ns = t->pinged_ns = 0;
     t->busy = 0;
 }

@@ -82,7 +82,7 @@ static void begin_write(dkv_replica *replica, const dkv_moment *at, write_reques
     dkv_request *asked = &w->asked;
     if (!asked->copies) asked->version.hlc &= ~DKV_HLC_FLAGS;
     if (!dkv_request_is_decided(asked)) { /* it may become an update, but these stay void */
-        asked->ticket = (dkv_version){0};
+        if (!dkv_ticket_is_marked(asked->ticket)) asked->ticket = (dkv_version){0};
         asked->wants_previous = false;
     } else if (!dkv_write_let_decide(w)) {
         dkv_write_refuse(replica, at, w, DKV_ERR_NO_MEMORY, "the node is out of memory");

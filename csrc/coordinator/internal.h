@@ -11,6 +11,7 @@
 #include "coordinator/request/lanes.h"
 #include "coordinator/request/meeting.h"
 #include "coordinator/round/unchanged.h"
+#include "model/ticket.h"
 #include "replica/kept.h"
 #include "store/origins.h"
 

@@ -165,7 +165,7 @@ void dkv_call_map(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t time
     if (!err) err = dkv_wire_put_map_time(&host->scratch, time_ms);
     if (!err) err = dkv_wire_put_map_users(&host->scratch, host->users_sum);
     if (!err && dkv_has(dkv_node_feature_level(host->node), DKV_FEATURE_TICKETS))
-        err = dkv_wire_put_map_takes_tickets(&host->scratch);
+        err = dkv_wire_put_map_takes_tickets(&host->scratch, dkv_node_takes_marked(host->node));
     dkv_call_reply_scratch(host, call, err);
 }
 

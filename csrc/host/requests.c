@@ -8,6 +8,7 @@
 #include "base/err.h"
 #include "host/counting.h"
 #include "host/internal.h"
+#include "model/ticket.h"
 #include "replica/replica.h"
 #include "value/request.h"
 #include "value/transaction.h"
@@ -330,6 +331,7 @@ void dkv_host_request(dkv_host *host, dkv_running running, const dkv_caller *cal
         request_cluster_key(host, &running, caller, request);
         return;
     }
+    running.is_uncounted |= dkv_request_only_borrows(request);
     uint64_t handle =
         admit(host, &running, caller, action_of(request), request->database, request->key);
     if (!handle) {
@@ -337,7 +339,11 @@ void dkv_host_request(dkv_host *host, dkv_running running, const dkv_caller *cal
         return;
     }
     if (dkv_host_serves_grpc(host)) dkv_host_use_helper(host, DKV_HOST_QUIET_NS);
-    dkv_counting_step(host, handle, caller, request);
+    if (dkv_request_only_borrows(request)) {
+        dkv_host_step(host, (dkv_event){.kind = DKV_EVENT_REQUEST, .request = {handle, request}});
+    } else {
+        dkv_counting_step(host, handle, caller, request);
+    }
 }
 
 void dkv_host_list_keys(dkv_host *host, dkv_running running, const dkv_caller *caller,

@@ -41,9 +41,10 @@ static int put_reply(dkv_host *host, const dkv_running *request, const dkv_reply
         .detail = {(const uint8_t *)SLOW_TEXT, sizeof SLOW_TEXT - 1},
     };
     dkv_reply told;
-    if (reply->lent.hlc && reply->is_decided) {
+    if (reply->lent.hlc) {
         told = *reply;
-        told.takes_tickets = takes_tickets(host);
+        told.takes_marked = dkv_node_takes_marked(host->node);
+        told.takes_tickets = told.takes_marked || (reply->is_decided && takes_tickets(host));
         reply = &told;
     }
     bool fits = dkv_connection_backlog(request->client) + reply->value.len <= UNSENT_MAX;
@@ -89,6 +90,14 @@ static const dkv_front_end session_front_end = {.reply = answer, .is_awaited = i
 
 /* ---- streams ---- */
 
+static void give_sign_of_life(dkv_host *host, const dkv_running *running) {
+    dkv_reply reply = {DKV_ERR_INVALID, .detail = dkv_slice_of("a get needs a key")};
+    if (dkv_node_ails(host->node, host->now_ns))
+        reply =
+            (dkv_reply){DKV_ERR_UNAVAILABLE, .detail = dkv_slice_of("the node is cut off or slow")};
+    answer(host, running, &reply);
+}
+
 static void each_request(void *user, uint64_t id, const dkv_request *request) {
     dkv_connection *conn = user;
     if (request->cancels) {
@@ -100,10 +109,10 @@ static void each_request(void *user, uint64_t id, const dkv_request *request) {
     dkv_running running = {.front_end = &session_front_end, .client = conn, .id = id};
     if (!id && request->op == DKV_OP_GET && !request->key.len) { /* counts as no request */
         running.op = DKV_OP_GET;
-        dkv_host_refuse(conn->host, &running, DKV_ERR_INVALID, "a get needs a key");
+        give_sign_of_life(conn->host, &running);
         return;
     }
-    if (request->ticket.hlc && !request->is_repeated && !takes_tickets(conn->host)) {
+    if (dkv_node_refuses_ticket(conn->host->node, request)) {
         running.op = request->op; /* older nodes must not see the ticket */
         dkv_reply refusal = dkv_ticket_refusal();
         answer(conn->host, &running, &refusal);

@@ -176,6 +176,10 @@ void dkv_peers_suspect(dkv_peers *peers, const dkv_moment *at, uint16_t peer);
 /* Whether the peer has probably failed. Says nothing about one that is DOWN. */
 bool dkv_peers_is_suspected(const dkv_peers *peers, const dkv_moment *at, uint16_t peer);
 
+/* Whether several peers are suspected or down, and no other one was heard from lately. Then this
+ * node is probably cut off. */
+bool dkv_peers_are_all_silent(const dkv_peers *peers, const dkv_moment *at);
+
 /* Whether the member, which may be this node, is suspected or slow. */
 bool dkv_peers_is_avoided(const dkv_peers *peers, const dkv_moment *at, uint16_t member);
 

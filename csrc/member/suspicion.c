@@ -71,6 +71,20 @@ bool dkv_peers_is_suspected(const dkv_peers *peers, const dkv_moment *at, uint16
     return p->suspicion.is_silent || at->now_ns < p->suspected_until_ns;
 }
 
+bool dkv_peers_are_all_silent(const dkv_peers *peers, const dkv_moment *at) {
+    unsigned n = 0;
+    DKV_EACH_MEMBER(m, peers->options.map) {
+        const peer *p = &peers->all[m];
+        if (m == peers->options.self || dkv_peers_is_gone(peers, m)) continue;
+        if (p->suspicion.is_silent || p->reach == DKV_REACH_DOWN) {
+            n++;
+        } else if (p->heard_ns && at->now_ns - p->heard_ns < least_ns(peers)) {
+            return false;
+        }
+    }
+    return n >= WITNESSES;
+}
+
 /* ---- slow peers ---- */
 
 /* Rule 3. */

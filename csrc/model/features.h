@@ -50,6 +50,7 @@
  *                     the questions of backups (model/backup.h)
  *                     DKV_USE_READ as `first_use`; DKV_PRESSURE_SHORT (model/caches.h)
  *                     Ping.is_slow (member/suspicion.c); tickets with a short fence
+ *                     clients' marked tickets (model/ticket.h)
  *                     fresh gets and brief waits (coordinator/lease/leases.h): Fetch.is_fresh,
  *                     `awaits_briefly` and `is_ordered` in Forward
  *                     DKV_TRACED_STORED (coordinator/outcome/hidden.h); notifications with stamps
@@ -123,6 +124,7 @@ typedef enum dkv_feature {
     DKV_FEATURE_SUSPICION = 5,
     DKV_FEATURE_FRESH_READS = 5,
     DKV_FEATURE_TRACED_SETS = 5,
+    DKV_FEATURE_MARKED_TICKETS = 5,
     DKV_FEATURE_STAMPS = 5, /* of notifications */
     DKV_FEATURE_NUMBERED_MESSAGES = 5,
     DKV_FEATURE_WIDE_LOCKS = 5,

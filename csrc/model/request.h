@@ -283,6 +283,7 @@ typedef struct dkv_reply {
     dkv_version lent; /* the first of the versions that the client may choose; none: it did not
                          ask, or the node has lent too many */
     bool takes_tickets;   /* with `lent`, only for clients: they may choose dkv_request.ticket */
+    bool takes_marked;    /* likewise: it may be a marked one (model/ticket.h) */
     dkv_pooled *pooled;   /* not NULL: `answers` are in it, so the receiver can hold them */
     const dkv_page *page; /* only in the answer to a dkv_keys_request with err 0 */
     /* Not on the wire: for each of dkv_request.publications, the number of its receivers in 4

@@ -3,29 +3,41 @@
 #include "base/err.h"
 #include "base/plant.h"
 #include "base/units.h"
+#include "model/pace.h"
 
+#define SHORT_MAX 2u    /* rule 11 */
+#define PAUSE_MS 2000u  /* of requests for loans, or of short tickets, after one has failed */
 #define PATIENCE 4      /* times silence_ns */
 #define PATIENCE_MAX 20 /* likewise, for a write with much time */
 #define BYTES_PER_MS                                                            \
     100 /* on a slow link, the question for a sign of life waits behind a write \
          */
 
-void dkv_writer_learn(dkv_writer *writer, dkv_loan *loan, const dkv_reply *reply, int64_t sent_ns,
-                      int64_t now_ns) {
+void dkv_writer_learn(dkv_writer *writer, dkv_loan *loan, const dkv_tries *tries,
+                      const dkv_reply *reply, int64_t sent_ns, int64_t now_ns) {
     if (dkv_version_cmp(writer->last_seen, reply->version) < 0) writer->last_seen = reply->version;
     if (!dkv_version_is_none(reply->lent) && now_ns - sent_ns < DKV_LOAN_AGE_MAX_NS) {
         dkv_loan_begin(loan, reply->lent, now_ns);
         writer->cluster_ms = (int64_t)dkv_hlc_ms(reply->lent.hlc) - now_ns / DKV_NS_PER_MS;
+    } else if (tries->only_borrows) {
+        writer->borrows_ns = now_ns + dkv_ns_of_ms(PAUSE_MS);
     }
     writer->takes_tickets |= reply->takes_tickets;
+    if (reply->lent.hlc) writer->takes_marked = reply->takes_marked;
+    if (!reply->stale) return;
+    if (reply->reason == DKV_REASON_FEATURE_LEVEL) writer->takes_marked = false;
+    if (reply->err == DKV_ERR_DEADLINE && now_ns - sent_ns >= dkv_ns_of_ms(DKV_SHORT_FENCE_MS))
+        writer->shortens_ns = now_ns + dkv_ns_of_ms(PAUSE_MS);
 }
 
 dkv_reply dkv_ticket_refusal(void) {
-    return (dkv_reply){.err = DKV_ERR_PRECONDITION,
-                       .reason = DKV_REASON_FEATURE_LEVEL,
-                       .outcome = DKV_OUTCOME_NOT_APPLIED,
-                       .stale = true,
-                       .detail = dkv_slice_of("tickets need feature level 3")};
+    return (dkv_reply){
+        .err = DKV_ERR_PRECONDITION,
+        .reason = DKV_REASON_FEATURE_LEVEL,
+        .outcome = DKV_OUTCOME_NOT_APPLIED,
+        .stale = true,
+        .detail = dkv_slice_of(
+            "tickets need feature level 3; marked ones need level 5 and three copies")};
 }
 
 /* ---- sending ---- */
@@ -41,7 +53,8 @@ static void choose_version(dkv_tries *tries, const dkv_writer *writer, dkv_loan 
     if (dkv_version_cmp(copy->last_seen, writer->last_seen) < 0) {
         copy->last_seen = writer->last_seen;
     }
-    if (dkv_version_is_none(tries->version) && !tries->stale && !dkv_request_is_decided(copy)) {
+    if (dkv_version_is_none(tries->version) && !tries->stale && !dkv_request_is_decided(copy) &&
+        !(tries->is_in_doubt && tries->ticket.hlc)) {
         tries->version = dkv_loan_choose(loan, copy->last_seen.hlc, now_ns);
     }
     copy->borrows = dkv_loan_asks(loan, now_ns);
@@ -59,32 +72,73 @@ static void choose_version(dkv_tries *tries, const dkv_writer *writer, dkv_loan 
     }
 }
 
-/* Rule 5. May return none. */
-static dkv_version issue_ticket(const dkv_tries *tries, dkv_writer *writer, int64_t now_ns) {
+static bool may_hurry(const dkv_writer *writer, const dkv_request *request) {
+    return writer->takes_marked && request->level != DKV_LEVEL_ALL &&
+           dkv_request_bytes(request) <= DKV_PACE_VALUE_MAX;
+}
+
+static bool has_tickets(const dkv_tries *tries, const dkv_writer *writer) {
+    return writer->takes_tickets && writer->last_ticket.origin && tries->n_stale < DKV_STALE_MAX;
+}
+
+/* Rules 5 and 11. May return none. A short ticket follows the clock that is furthest ahead. */
+static dkv_version issue_ticket(const dkv_tries *tries, dkv_writer *writer, const dkv_request *copy,
+                                int64_t now_ns) {
+    if (!has_tickets(tries, writer) || !writer->cluster_ms) return (dkv_version){0};
+    bool is_short =
+        may_hurry(writer, copy) && tries->n_short < SHORT_MAX && now_ns >= writer->shortens_ns;
     dkv_version *last = &writer->last_ticket;
-    bool can = writer->takes_tickets && writer->cluster_ms && last->origin;
-    if (!can || tries->n_stale >= DKV_STALE_MAX) return (dkv_version){0};
     dkv_hlc now = dkv_hlc_of_ms(cluster_time_ms(writer, now_ns));
+    dkv_hlc seen = writer->last_seen.hlc & ~DKV_HLC_FLAGS;
+    if (is_short && seen > now && seen - now <= dkv_hlc_of_ms(DKV_DRIFT_MAX_MS)) now = seen;
     dkv_hlc next = (last->hlc | DKV_HLC_FLAGS) + 1;
     last->hlc = now > next ? now : next;
-    return *last;
+    if (!writer->takes_marked) return *last;
+    return (dkv_version){last->hlc | (is_short ? DKV_TICKET_SHORT : 0),
+                         dkv_ticket_mark(last->origin)};
 }
 
 /* Rule 4. */
 static void choose_ticket(dkv_tries *tries, dkv_writer *writer, dkv_request *copy, int64_t now_ns) {
     bool asks = tries->is_in_doubt && !DKV_PLANTED(NEW_TICKET_IN_DOUBT);
-    if (!asks) tries->ticket = issue_ticket(tries, writer, now_ns);
+    if (!asks) tries->ticket = issue_ticket(tries, writer, copy, now_ns);
     if (!tries->ticket.hlc) return;
+    tries->is_hasty = !asks && tries->ticket.hlc & DKV_TICKET_SHORT;
     copy->ticket = tries->ticket;
     copy->is_repeated = asks;
     copy->resent = false;
     if (asks) copy->begin_by_ms = 0;
+    if (asks && !dkv_request_is_decided(copy)) copy->value = (dkv_slice){0};
+}
+
+/* Rule 10. Forgets the previous try unless it is in doubt. Returns whether the rule applies. */
+static bool begin_quorum_put(dkv_tries *tries, const dkv_writer *writer) {
+    if (tries->is_in_doubt) return tries->ticket.hlc;
+    if (tries->ticket.hlc) {
+        tries->ticket = tries->version = (dkv_version){0};
+        tries->stale = tries->was_stored || tries->n_versions >= DKV_VERSIONS_MAX;
+        if (!tries->was_stored) tries->expires_ms = 0;
+    }
+    return writer->takes_marked && has_tickets(tries, writer) && !DKV_PLANTED(PUT_WITHOUT_TICKET);
+}
+
+static bool needs_loan(const dkv_tries *tries, const dkv_writer *writer, int64_t now_ns) {
+    return dkv_version_is_none(tries->version) && !tries->stale && !tries->is_in_doubt &&
+           !tries->has_borrowed && now_ns >= writer->borrows_ns;
 }
 
 void dkv_tries_prepare(dkv_tries *tries, dkv_writer *writer, dkv_loan *loan, dkv_request *copy,
                        int64_t now_ns) {
+    bool is_put = dkv_request_is_quorum_put(copy) && begin_quorum_put(tries, writer);
     choose_version(tries, writer, loan, copy, now_ns);
-    if (dkv_request_is_decided(copy) && copy->op != DKV_OP_TRANSACTION) {
+    tries->only_borrows = is_put && needs_loan(tries, writer, now_ns);
+    tries->is_hasty = tries->only_borrows ||
+                      (tries->is_repeatable && !tries->was_lost && may_hurry(writer, copy));
+    if (tries->only_borrows) {
+        copy->is_repeated = copy->borrows = true;
+        copy->ticket = (dkv_version){.origin = writer->last_ticket.origin};
+        copy->value = (dkv_slice){0};
+    } else if (is_put || (dkv_request_is_decided(copy) && copy->op != DKV_OP_TRANSACTION)) {
         choose_ticket(tries, writer, copy, now_ns);
     }
 }
@@ -123,17 +177,30 @@ static bool is_unsettled(const dkv_tries *tries, const dkv_request *request,
     return tries->is_in_doubt && reply->outcome == DKV_OUTCOME_NOT_APPLIED && !is_conflict;
 }
 
-/* The outcome is unknown. A node that names no missing replica may just be stopping. */
-static bool other_may_know(const dkv_tries *tries, const dkv_reply *reply) {
+/* The outcome is unknown. A node that names no missing replica may just be stopping. One that
+ * names some may be cut off. */
+static bool other_may_know(const dkv_tries *tries, const dkv_request *request,
+                           const dkv_reply *reply) {
     if (!tries->ticket.hlc) return tries->is_repeatable;
-    return !tries->is_in_doubt && reply->err == DKV_ERR_UNAVAILABLE && !reply->missing.n;
+    bool may_be_cut_off = dkv_ticket_is_marked(tries->ticket) && request->level != DKV_LEVEL_ALL;
+    return !tries->is_in_doubt && reply->err == DKV_ERR_UNAVAILABLE &&
+           (!reply->missing.n || may_be_cut_off);
 }
 
 /* Rule 4: that try has not run, and never will. Returns false if the answer does not prove it. */
-static bool drop_ticket(dkv_tries *tries, const dkv_reply *reply) {
-    if (reply->outcome != DKV_OUTCOME_NOT_APPLIED) return false;
+static bool drop_ticket(dkv_tries *tries, const dkv_request *request, const dkv_reply *reply) {
+    bool is_ordinary = !dkv_request_is_decided(request);
+    bool is_refused = reply->outcome == DKV_OUTCOME_NOT_APPLIED;
+    if (!is_refused && !is_ordinary) return false;
+    tries->was_stored |= is_ordinary && (!is_refused || reply->err == DKV_ERR_UNAVAILABLE);
     tries->is_in_doubt = tries->was_lost = false;
-    tries->n_stale++;
+    if (reply->err == DKV_ERR_CLOCK && !dkv_version_is_none(tries->version)) {
+        tries->n_versions++;
+    } else if (tries->ticket.hlc & DKV_TICKET_SHORT) {
+        tries->n_short = reply->err == DKV_ERR_DEADLINE ? (uint8_t)(tries->n_short + 1) : SHORT_MAX;
+    } else {
+        tries->n_stale++;
+    }
     return true;
 }
 
@@ -157,16 +224,20 @@ static bool drop_version(dkv_tries *tries, const dkv_request *request, const dkv
 
 dkv_try_next dkv_tries_answered(dkv_tries *tries, const dkv_request *request,
                                 const dkv_reply *reply) {
+    if (tries->only_borrows) {
+        tries->has_borrowed = true;
+        return DKV_TRY_SAME_NODE;
+    }
     if (!reply->err) return DKV_TRY_ENDS;
-    if (reply->stale &&
-        (tries->ticket.hlc ? drop_ticket(tries, reply) : drop_version(tries, request, reply))) {
+    if (reply->stale && (tries->ticket.hlc ? drop_ticket(tries, request, reply)
+                                           : drop_version(tries, request, reply))) {
         return DKV_TRY_SAME_NODE;
     }
     if (DKV_PLANTED(BELIEVE_REFUSAL) && reply->outcome == DKV_OUTCOME_NOT_APPLIED) {
         tries->is_in_doubt = false;
     }
     tries->meets_restart = reply->restarting && reply->outcome != DKV_OUTCOME_UNKNOWN;
-    if (reply->outcome == DKV_OUTCOME_UNKNOWN && other_may_know(tries, reply)) {
+    if (reply->outcome == DKV_OUTCOME_UNKNOWN && other_may_know(tries, request, reply)) {
         tries->is_in_doubt = dkv_tries_have_effects(tries, request);
         return DKV_TRY_NEXT_NODE;
     }
@@ -183,7 +254,7 @@ bool dkv_tries_have_effects(const dkv_tries *tries, const dkv_request *request) 
 }
 
 void dkv_tries_lost(dkv_tries *tries, const dkv_request *request) {
-    if (!dkv_tries_have_effects(tries, request)) return;
+    if (!dkv_tries_have_effects(tries, request) || tries->only_borrows) return;
     tries->is_in_doubt = tries->was_lost = true;
     tries->meets_restart = false;
 }
@@ -195,7 +266,7 @@ bool dkv_tries_may_go_on(const dkv_tries *tries) {
 
 void dkv_tries_begin_again(dkv_tries *tries, const dkv_request *request) {
     tries->meets_restart = false;
-    if (tries->is_in_doubt || request->copies) return;
+    if (tries->is_in_doubt || tries->was_stored || request->copies) return;
     tries->version = (dkv_version){0};
     tries->expires_ms = 0;
     tries->stale = tries->late = false;
@@ -203,19 +274,20 @@ void dkv_tries_begin_again(dkv_tries *tries, const dkv_request *request) {
 
 dkv_outcome dkv_tries_outcome(const dkv_tries *tries, const dkv_request *request, bool is_sent) {
     if (!dkv_op_writes(request->op)) return DKV_OUTCOME_NONE;
-    bool may_be_applied = dkv_tries_have_effects(tries, request) && (tries->is_in_doubt || is_sent);
+    bool may_be_applied =
+        dkv_tries_have_effects(tries, request) &&
+        (tries->is_in_doubt || tries->was_stored || (is_sent && !tries->only_borrows));
     return may_be_applied ? DKV_OUTCOME_UNKNOWN : DKV_OUTCOME_NOT_APPLIED;
 }
 
-bool dkv_tries_leave_hung(const dkv_tries *tries, const dkv_request *request, bool needs_all) {
-    if (dkv_request_is_decided(request)) return true;
-    return request->level == DKV_LEVEL_QUORUM && !needs_all && !request->copies &&
-           !dkv_version_is_none(tries->version);
+bool dkv_tries_leave_hung(const dkv_tries *tries, const dkv_request *request) {
+    return dkv_request_is_decided(request) || tries->ticket.hlc || tries->is_hasty;
 }
 
 int64_t dkv_tries_patience_ns(const dkv_tries *tries, const dkv_request *request,
                               int64_t silence_ns, int64_t time_ns) {
     int64_t sending_ns = (int64_t)(dkv_request_bytes(request) / BYTES_PER_MS) * DKV_NS_PER_MS;
+    if (tries->is_hasty) return silence_ns - dkv_tries_hasty_ns(silence_ns) + sending_ns / 4;
     if (tries->is_repeatable) return silence_ns + sending_ns;
     int64_t usual_ns = PATIENCE * silence_ns + sending_ns;
     int64_t share_ns = dkv_tries_can_move(tries) ? 0 : time_ns / 4;

@@ -32,15 +32,25 @@
  *    repeatable transaction has little patience, because a mistake costs only work. Other writes
  *    have more, because their outcome may become unknown. If that is certain, because they have no
  *    ticket, they wait for up to a quarter of their time: the node may be busy.
- * 10. An ordinary write at QUORUM leaves such a node too, if it has a version. The patience exceeds
- *     DKV_BEGIN_MS, after which a node with a good clock gives the write no other version. */
+ *
+ * A cluster that takes marked tickets (ticket.h) lets a client get past one failing node quickly:
+ * 10. An ordinary write at QUORUM follows rules 4 and 9 instead of 2 and 3. Each try also has a new
+ *     version, so that it needs no round. A client without a loan first asks for one. A try has no
+ *     version if that has failed, after DKV_VERSIONS_MAX stale ones, or if replicas may have an
+ *     earlier try. In that last case a failure is unknown, because a get may have seen the value.
+ * 11. A small write has a short ticket, and a second one if only the clocks differ. After a try
+ *     has really come too late, the client issues none for a while.
+ * 12. Such a try is *hasty*, like a request for a loan, a small repeatable transaction, and the
+ *     wait of a pop or lock. It leaves a node that is silent for `silence_ns` in all, or *ails*:
+ *     the node's sign of life says that it is cut off or slow. Another replica must be well. */
 #ifndef DKV_MODEL_TRIES_H
 #define DKV_MODEL_TRIES_H
 
 #include "model/loan.h"
-#include "model/request.h"
+#include "model/ticket.h"
 
 #define DKV_STALE_MAX 3u    /* rule 5 */
+#define DKV_VERSIONS_MAX 3u /* rule 10 */
 #define DKV_SILENCE_MS 250u /* by default, a client asks a node for a sign of life after this */
 
 /* What a client knows for all its writes, besides its loan. Times are those of any monotonic clock.
@@ -50,6 +60,9 @@ typedef struct dkv_writer {
     int64_t cluster_ms;      /* a node's wall clock minus the monotonic clock; 0: not known */
     bool takes_tickets;      /* the cluster does */
     dkv_version last_ticket; /* the caller sets a random origin; with 0, there are no tickets */
+    bool takes_marked;       /* the cluster does */
+    int64_t borrows_ns; /* a request for a loan has failed, so there is no other before this time */
+    int64_t shortens_ns; /* likewise for short tickets */
 } dkv_writer;
 
 /* The tries of one request. */
@@ -64,6 +77,12 @@ typedef struct dkv_tries {
     bool late;           /* it came too late, so it may begin at any time */
     bool stale;          /* its chosen version was refused, so the coordinator issues one */
     bool meets_restart;  /* the latest answer said that only a restart is in the way */
+    /* Rules 10 to 12: */
+    uint8_t n_versions, n_short; /* stale versions, and stale short tickets */
+    bool only_borrows;           /* the latest request was no try */
+    bool has_borrowed;           /* such a request was answered */
+    bool was_stored;             /* replicas may have a try on which nothing depends */
+    bool is_hasty;               /* the latest request */
 } dkv_tries;
 
 /* What follows an answer. */
@@ -74,10 +93,10 @@ typedef enum dkv_try_next {
 } dkv_try_next;
 
 /* Learns from an answer that has come at `now_ns`, to a request that left at `sent_ns`. */
-void dkv_writer_learn(dkv_writer *writer, dkv_loan *loan, const dkv_reply *reply, int64_t sent_ns,
-                      int64_t now_ns);
+void dkv_writer_learn(dkv_writer *writer, dkv_loan *loan, const dkv_tries *tries,
+                      const dkv_reply *reply, int64_t sent_ns, int64_t now_ns);
 
-/* What a node below feature level 3 answers to a try with a ticket. */
+/* What a node answers to a try with a ticket that its cluster does not take. */
 dkv_reply dkv_ticket_refusal(void);
 
 /* The state before the first try. `is_repeatable`: see dkv_transaction_may_repeat. */
@@ -110,7 +129,7 @@ dkv_outcome dkv_tries_outcome(const dkv_tries *tries, const dkv_request *request
 
 /* The outcome of a request that ends with an answer that has this one. */
 static inline dkv_outcome dkv_tries_final_outcome(const dkv_tries *tries, dkv_outcome answered) {
-    bool is_open = tries->is_in_doubt && answered == DKV_OUTCOME_NOT_APPLIED;
+    bool is_open = (tries->is_in_doubt || tries->was_stored) && answered == DKV_OUTCOME_NOT_APPLIED;
     return is_open ? DKV_OUTCOME_UNKNOWN : answered;
 }
 
@@ -119,11 +138,17 @@ bool dkv_tries_have_effects(const dkv_tries *tries, const dkv_request *request);
 
 /* Whether another node can continue a write that is in doubt. */
 static inline bool dkv_tries_can_move(const dkv_tries *tries) {
-    return tries->ticket.hlc || tries->is_repeatable || !dkv_version_is_none(tries->version);
+    return tries->ticket.hlc || tries->only_borrows || tries->is_repeatable ||
+           !dkv_version_is_none(tries->version);
 }
 
-/* Whether rule 9 or 10 applies to the latest try. `needs_all`: no replica can be spared. */
-bool dkv_tries_leave_hung(const dkv_tries *tries, const dkv_request *request, bool needs_all);
+/* Whether rule 9 applies to the latest try. */
+bool dkv_tries_leave_hung(const dkv_tries *tries, const dkv_request *request);
+
+/* Rule 12: a hasty try asks for a sign of life after this part of `silence_ns`. */
+static inline int64_t dkv_tries_hasty_ns(int64_t silence_ns) {
+    return silence_ns * 2 / 5;
+}
 
 /* Rule 9: how long a node may owe a sign of life, for which the client asks after `silence_ns`.
  * `time_ns`: from the latest try to the deadline. */

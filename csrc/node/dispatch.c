@@ -18,9 +18,11 @@
 #include "heal/arrivals.h"
 #include "heal/heal.h"
 #include "heal/sweeps.h"
+#include "model/ticket.h"
 #include "node/broadcast.h"
 #include "node/settings.h"
 #include "replica/loads.h"
+#include "replica/loans.h"
 #include "snapshot/snapshot.h"
 #include "transaction/heavy.h"
 #include "transaction/transaction.h"
@@ -266,6 +268,25 @@ static void begin_new(dkv_replica *replica, const dkv_moment *at, reply_to to,
     }
 }
 
+/* A put with a ticket, but no version, could be found only by its receipt. So it is an update. */
+static void begin_ticketed_put(dkv_replica *replica, const dkv_moment *at, reply_to to,
+                               dkv_request asked) {
+    if (!dkv_ticket_is_marked(asked.ticket) || !dkv_request_is_quorum_put(&asked) || asked.resent) {
+        asked.ticket = (dkv_version){0};
+    } else if (dkv_version_is_none(asked.version)) {
+        asked.condition = DKV_IF_ANY;
+        asked.is_plain = true;
+        asked.wants_previous = false;
+    }
+    begin_new(replica, at, to, &asked);
+}
+
+/* Clients cannot set `awaits_all` for increments and conditions, so it is their default. */
+static bool awaits_by_default(const dkv_replica *replica, const dkv_request *asked) {
+    return asked->level == DKV_LEVEL_DEFAULT && dkv_op_writes(asked->op) &&
+           (asked->op == DKV_OP_INCREMENT || asked->condition) && has_fresh_reads(replica);
+}
+
 void dkv_replica_request(dkv_replica *replica, const dkv_moment *at, uint64_t handle,
                          const dkv_request *asked) {
     reply_to to = {.id = handle};
@@ -273,6 +294,14 @@ void dkv_replica_request(dkv_replica *replica, const dkv_moment *at, uint64_t ha
     if (dkv_is_cluster_key(asked->database, asked->key)) {
         dkv_request checked = *asked;
         if (dkv_settings_admit(replica, at, &to, &checked)) begin_new(replica, at, to, &checked);
+    } else if (dkv_request_only_borrows(asked)) {
+        dkv_loans_serve(replica, at, handle, asked->ticket.origin);
+    } else if (asked->ticket.hlc && !dkv_request_is_decided(asked)) {
+        begin_ticketed_put(replica, at, to, *asked);
+    } else if (awaits_by_default(replica, asked)) {
+        dkv_request awaited = *asked;
+        awaited.awaits_all = awaited.awaits_briefly = true;
+        begin_new(replica, at, to, &awaited);
     } else {
         begin_new(replica, at, to, asked);
     }

@@ -168,6 +168,16 @@ const dkv_placement *dkv_node_placement(const dkv_node *node);
  */
 uint8_t dkv_node_feature_level(const dkv_node *node);
 
+/* Whether clients may mark their tickets (model/ticket.h). */
+bool dkv_node_takes_marked(const dkv_node *node);
+
+/* Whether the cluster cannot honour the ticket of this client's request. */
+bool dkv_node_refuses_ticket(const dkv_node *node, const dkv_request *request);
+
+/* Whether the node is cut off, or has slow links or a slow disk, so that clients should leave it.
+ */
+bool dkv_node_ails(const dkv_node *node, int64_t now_ns);
+
 /* Its copy of the cluster's settings. Borrows. */
 const dkv_settings_copy *dkv_node_settings(const dkv_node *node);
 

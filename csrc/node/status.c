@@ -2,6 +2,8 @@
 #include "base/err.h"
 #include "coordinator/outcome/caches.h"
 #include "coordinator/outcome/held.h"
+#include "coordinator/request/meeting.h"
+#include "model/ticket.h"
 #include "node/internal.h"
 #include "node/settings.h"
 #include "replica/given_time.h"
@@ -14,6 +16,24 @@ const dkv_cluster_map *dkv_node_map(const dkv_node *node) {
 
 uint8_t dkv_node_feature_level(const dkv_node *node) {
     return node->feature.kept.level;
+}
+
+bool dkv_node_takes_marked(const dkv_node *node) {
+    return dkv_has(dkv_node_feature_level(node), DKV_FEATURE_MARKED_TICKETS) &&
+           dkv_ring_replication(node->placement->ring) >= 3;
+}
+
+bool dkv_node_refuses_ticket(const dkv_node *node, const dkv_request *request) {
+    if (!request->ticket.hlc || request->is_repeated) return false;
+    if (dkv_ticket_is_marked(request->ticket)) return !dkv_node_takes_marked(node);
+    return dkv_request_is_decided(request) &&
+           !dkv_has(dkv_node_feature_level(node), DKV_FEATURE_TICKETS);
+}
+
+bool dkv_node_ails(const dkv_node *node, int64_t now_ns) {
+    dkv_moment at = {.now_ns = now_ns};
+    return dkv_node_takes_marked(node) && (dkv_meeting_is_slow_here(node->replica, &at) ||
+                                           dkv_peers_are_all_silent(node->peers, &at));
 }
 
 uint64_t dkv_node_time(const dkv_node *node, int64_t now_ns, uint64_t wall_ms) {

@@ -23,12 +23,14 @@
 
 /* All zero is a valid new lender. */
 typedef struct dkv_lender {
-    dkv_hlc until[DKV_LENT_MAX]; /* by number of the origin: the end of its last loan */
+    dkv_hlc until[DKV_LENT_MAX];      /* by number of the origin: the end of its last loan */
+    uint64_t borrowers[DKV_LENT_MAX]; /* likewise: who has that loan; 0: not known */
 } dkv_lender;
 
 /* The first version of a new loan; none if all origins are lent. `now` is the current time of the
- * node's clock, `origin` the node's own origin. */
-dkv_version dkv_lender_lend(dkv_lender *lender, dkv_hlc now, uint64_t origin);
+ * node's clock, `origin` the node's own origin. A `borrower` other than 0 gets its loan extended if
+ * it has one, so many requests of one client take one origin. */
+dkv_version dkv_lender_lend(dkv_lender *lender, dkv_hlc now, uint64_t origin, uint64_t borrower);
 
 /* An origin for versions that this node issues, but not from its clock. */
 uint64_t dkv_lender_origin(uint64_t origin);

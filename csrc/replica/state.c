@@ -124,13 +124,18 @@ dkv_version dkv_replica_issue_id(dkv_replica *replica, const dkv_moment *at) {
 }
 
 dkv_version dkv_replica_lend(dkv_replica *replica, const dkv_moment *at) {
+    return dkv_replica_lend_to(replica, at, 0);
+}
+
+dkv_version dkv_replica_lend_to(dkv_replica *replica, const dkv_moment *at, uint64_t borrower) {
     dkv_time time;
     bool is_known = dkv_peers_time(replica->options.peers, at, &time) && !time.is_guess &&
                     time.earliest_ms == time.latest_ms;
     int64_t off_ms = (int64_t)(at->wall_ms - time.earliest_ms);
     if (!is_known || llabs(off_ms) > DKV_DRIFT_MAX_MS) return (dkv_version){0};
     dkv_hlc now = dkv_hlc_bounded(dkv_clock_issue(&replica->clock, at->wall_ms, 0), at->wall_ms);
-    return dkv_lender_lend(&replica->lender, now, dkv_store_position(replica->options.store).run);
+    return dkv_lender_lend(&replica->lender, now, dkv_store_position(replica->options.store).run,
+                           borrower);
 }
 
 /* ---- the speed of repairs ---- */

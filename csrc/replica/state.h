@@ -207,6 +207,7 @@ dkv_version dkv_replica_issue_id(dkv_replica *replica, const dkv_moment *at);
 /* The versions that this node lends to a client; none if it has lent too many. The client also
  * computes from them when its keys expire, so none are lent by a clock that may be wrong. */
 dkv_version dkv_replica_lend(dkv_replica *replica, const dkv_moment *at);
+dkv_version dkv_replica_lend_to(dkv_replica *replica, const dkv_moment *at, uint64_t borrower);
 
 /* ---- the speed of repairs ---- */
 

@@ -6,6 +6,7 @@
 
 #include "base/err.h"
 #include "base/hash.h"
+#include "base/plant.h"
 #include "coordinator/outcome/patience.h"
 #include "model/retry.h"
 #include "ring/map_change.h"
@@ -104,7 +105,9 @@ static dkv_reply reply_of(const dkv_sim_result *result) {
                        .stale = result->stale,
                        .restarting = result->restarting,
                        .lent = result->lent,
-                       .takes_tickets = result->takes_tickets};
+                       .takes_tickets = result->takes_tickets,
+                       .takes_marked = result->takes_marked,
+                       .reason = result->reason};
 }
 
 static void free_result(dkv_sim_result *result) {
@@ -161,6 +164,7 @@ static void schedule_client(dkv_world *world, dkv_sim_event_kind kind, uint64_t 
 typedef struct client_state {
     dkv_writer writer;
     dkv_loan loan;
+    unsigned left; /* 1 + the node that a hasty try has left last; 0: none */
 } client_state;
 
 static bool takes_tickets(const dkv_sim_node *sn) {
@@ -174,6 +178,7 @@ static dkv_writer new_writer(const dkv_world *world, uint32_t client) {
                          .last_ticket.origin = dkv_rand_next(&own)};
     for (uint16_t i = 0; i < world->n_nodes && !writer.takes_tickets; i++) {
         writer.takes_tickets = !world->nodes[i].own_disk && takes_tickets(&world->nodes[i]);
+        writer.takes_marked = writer.takes_tickets && dkv_node_takes_marked(world->nodes[i].node);
     }
     return writer;
 }
@@ -233,8 +238,10 @@ static void ask(dkv_world *world, uint64_t op_number, uint16_t node) {
                                                              .arrived_ns = -1,
                                                              .replied_ns = -1};
     uint64_t number = op->last_attempt = dkv_world_attempts(world);
-    if (op->via == DKV_SIM_ANY && dkv_tries_leave_hung(&op->tries, &request, op->needs_all)) {
-        schedule_client(world, DKV_SIM_LOOK, number, dkv_ns_of_ms(DKV_SILENCE_MS));
+    if (op->via == DKV_SIM_ANY && dkv_tries_leave_hung(&op->tries, &request)) {
+        int64_t silence_ns = dkv_ns_of_ms(DKV_SILENCE_MS);
+        schedule_client(world, DKV_SIM_LOOK, number,
+                        op->tries.is_hasty ? dkv_tries_hasty_ns(silence_ns) : silence_ns);
     }
     int64_t at = world->now + dkv_sim_latency(world);
     dkv_sim_schedule(
@@ -289,6 +296,25 @@ static void choose_weight(const dkv_world *world, uint64_t number, int via, dkv_
     request->wait_ms = request->timeout_ms ? request->timeout_ms : DKV_TIMEOUT_DEFAULT_MS;
 }
 
+static bool ails(const dkv_sim_node *sn) {
+    return sn->node && !sn->paused && dkv_node_ails(sn->node, sn->world->now + sn->origin_ns) &&
+           !DKV_PLANTED(STAY_WITH_AILING);
+}
+
+/* A node that the client has left comes last, until it would give a good sign of life. */
+static void avoid_left(dkv_world *world, dkv_sim_op *op) {
+    client_state *self = dkv_map_get(&world->clients, op->client + UINT64_C(1));
+    uint16_t first = op->targets[0];
+    if (!self || self->left != first + 1u || op->needs_all) return;
+    if (!world->nodes[first].paused && !ails(&world->nodes[first])) {
+        self->left = 0;
+        return;
+    }
+    memmove(op->targets, op->targets + 1, (op->n_targets - 1u) * sizeof first);
+    op->targets[op->n_targets - 1] = first;
+    op->avoids_first = true;
+}
+
 int dkv_world_submit(dkv_world *world, uint32_t client, int via, const dkv_request *request,
                      uint64_t *out) {
     assert(via >= DKV_SIM_ANY && via < world->n_nodes);
@@ -329,6 +355,7 @@ int dkv_world_submit(dkv_world *world, uint32_t client, int via, const dkv_reque
         }
         op->needs_all = needs_all;
         dkv_sim_avoid_slow(world, op);
+        avoid_left(world, op);
     } else {
         op->n_targets = 1;
         op->targets[0] = (uint16_t)via;
@@ -377,7 +404,7 @@ bool dkv_sim_client_arrived(dkv_world *world, uint64_t number, dkv_request *requ
     *request = attempt->request;
     /* The clients of plain writes give up, so that campaigns have both kinds. */
     attempt->has_long_limit = dkv_request_is_patient(request) && dkv_op_has_answers(request->op);
-    if (!request->ticket.hlc || request->is_repeated || takes_tickets(sn)) return true;
+    if (!dkv_node_refuses_ticket(sn->node, request)) return true;
     dkv_reply refusal = dkv_ticket_refusal();
     dkv_sim_client_reply(sn, number, &refusal);
     return false;
@@ -402,7 +429,10 @@ void dkv_sim_client_reply(dkv_sim_node *sn, uint64_t handle, const dkv_reply *re
         excused_ns += dkv_ns_of_ms(DKV_PATIENCE_MS); /* coordinator/outcome/waiter.h */
     attempt->active_ns = world->now - attempt->arrived_ns - excused_ns;
     attempt->result = copy_reply(world, reply);
-    attempt->result.takes_tickets = reply->lent.hlc && reply->is_decided && takes_tickets(sn);
+    if (reply->lent.hlc && takes_tickets(sn)) {
+        attempt->result.takes_marked = dkv_node_takes_marked(sn->node);
+        attempt->result.takes_tickets = reply->is_decided || attempt->result.takes_marked;
+    }
     note_result(world, attempt->op, sn->index, DKV_TRACE_REPLY, &attempt->result);
     remove_unanswered(world, handle);
     answer_in(world, handle, dkv_sim_latency(world));
@@ -532,7 +562,7 @@ static void answered(dkv_world *world, uint64_t number) {
     client_state *self = client_of(world, op->client);
     if (!self) return;
     dkv_reply reply = reply_of(&attempt->result);
-    dkv_writer_learn(&self->writer, &self->loan, &reply, attempt->sent_ns, world->now);
+    dkv_writer_learn(&self->writer, &self->loan, &op->tries, &reply, attempt->sent_ns, world->now);
     dkv_sim_note_coordinator(world, op, attempt);
     bool stays = is_like_redis(op) && !reply.restarting;
     switch (stays ? DKV_TRY_ENDS : dkv_tries_answered(&op->tries, &op->request, &reply)) {
@@ -572,9 +602,11 @@ static bool hangs(dkv_world *world, const dkv_sim_op *op, dkv_sim_attempt *attem
         attempt->pinged_ns = world->now;
     int64_t patience_ns = dkv_tries_patience_ns(
         &op->tries, &op->request, dkv_ns_of_ms(DKV_SILENCE_MS), deadline_of(op) - attempt->sent_ns);
-    if (!attempt->pinged_ns || world->now < attempt->pinged_ns + patience_ns) return false;
+    bool is_silent = attempt->pinged_ns && world->now >= attempt->pinged_ns + patience_ns;
+    if (!is_silent && !(op->tries.is_hasty && ails(&world->nodes[attempt->node]))) return false;
     for (unsigned i = 0; i < op->n_targets; i++) {
         const dkv_sim_node *witness = &world->nodes[op->targets[i]];
+        if (op->tries.is_hasty && ails(witness)) continue;
         if (witness->index != attempt->node && witness->node && !witness->paused) return true;
     }
     return false;
@@ -586,9 +618,12 @@ void dkv_sim_client_look(dkv_world *world, uint64_t number) {
     dkv_sim_op *op = dkv_sim_op_at(world, attempt->op);
     bool stays = dkv_tries_can_move(&op->tries) && op->n_asked == op->n_targets;
     if (stays || !hangs(world, op, attempt)) {
-        schedule_client(world, DKV_SIM_LOOK, number, dkv_ns_of_ms(DKV_SILENCE_MS) / 2);
+        schedule_client(world, DKV_SIM_LOOK, number,
+                        dkv_ns_of_ms(DKV_SILENCE_MS) / (op->tries.is_hasty ? 10 : 2));
         return;
     }
+    client_state *self = client_of(world, op->client);
+    if (self && op->tries.is_hasty) self->left = attempt->node + 1u;
     attempt->is_left = true;
     op->n_waiting--;
     dkv_tries_lost(&op->tries, &op->request);

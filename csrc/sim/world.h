@@ -168,7 +168,7 @@ typedef struct dkv_sim_result {
     char *detail; /* owned by the world; NULL if err is 0 */
     bool stale;   /* as in dkv_reply, like the next three */
     bool restarting;
-    bool takes_tickets;
+    bool takes_tickets, takes_marked;
     dkv_version lent;
 } dkv_sim_result;
 

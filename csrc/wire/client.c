@@ -55,7 +55,7 @@ static int deliver_request(void *user, const ProtobufCMessage *item) {
     dkv_request request;
     dkv_wire_read_request(packed, &request);
     request.is_repeated = is_question;
-    if (dkv_request_is_decided(&request) && request.op != DKV_OP_TRANSACTION) {
+    if (dkv_op_writes(request.op) && request.op != DKV_OP_TRANSACTION) {
         request.ticket = dkv_wire_read_version(packed->ticket);
     }
     if (dkv_op_writes(request.op)) request.unknown = dkv_wire_find_unknown(item, 0);

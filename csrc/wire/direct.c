@@ -92,6 +92,7 @@ static const field request_fields[] = {
     FIELD(7, FLAG, request.borrows),
     FIELD(8, FLAG, request.copies),
     FIELD(9, FIXED, request.begin_by_ms),
+    FIELD(29, PART, request.ticket, .fields = version),
     {0},
 };
 #undef AT
@@ -360,11 +361,12 @@ static bool append(dkv_buf *out, const field *fields, const void *item) {
 bool dkv_direct_put_request(dkv_buf *out, uint64_t id, const dkv_request *request) {
     bool is_plain = request->op == DKV_OP_GET || request->op == DKV_OP_PUT;
     if (!is_plain || request->condition || request->type || request->database) return false;
+    if (request->is_repeated) return false;
     return append(out, request_fields, &(request_item){id, *request});
 }
 
 bool dkv_direct_put_reply(dkv_buf *out, uint64_t id, dkv_op op, const dkv_reply *reply) {
-    if (reply->err || op > DKV_OP_PUT || reply->is_decided) return false;
+    if (reply->err || op > DKV_OP_PUT || reply->is_decided || reply->takes_marked) return false;
     return append(out, reply_fields, &(reply_item){id, op, *reply});
 }
 
@@ -468,7 +470,7 @@ bool dkv_direct_get_request(dkv_slice item, uint64_t *id, dkv_request *out) {
     if (!decode(request_fields, item, (uint8_t *)&found) || !found.request.op) return false;
     const dkv_request *r = &found.request;
     bool is_like_write = r->resent || r->borrows || r->copies || r->begin_by_ms || r->version.hlc ||
-                         r->version.origin;
+                         r->version.origin || r->ticket.hlc || r->ticket.origin;
     if (r->op == DKV_OP_GET && is_like_write) return false; /* the general code sorts that out */
     *id = found.id;
     *out = found.request;

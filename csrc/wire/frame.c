@@ -162,13 +162,17 @@ uint64_t dkv_wire_get_map_users(dkv_slice bytes) {
     return get_fixed64(bytes, MAP_USERS_KEY);
 }
 
-int dkv_wire_put_map_takes_tickets(dkv_buf *out) {
-    static const uint8_t field[10] = {MAP_TICKETS_KEY, MAP_TICKETS_KEY >> 7, 1};
+int dkv_wire_put_map_takes_tickets(dkv_buf *out, bool takes_marked) {
+    const uint8_t field[10] = {MAP_TICKETS_KEY, MAP_TICKETS_KEY >> 7, takes_marked ? 2 : 1};
     return dkv_buf_append(out, (dkv_slice){field, sizeof field});
 }
 
 bool dkv_wire_get_map_takes_tickets(dkv_slice bytes) {
     return get_fixed64(bytes, MAP_TICKETS_KEY) != 0;
+}
+
+bool dkv_wire_get_map_takes_marked(dkv_slice bytes) {
+    return get_fixed64(bytes, MAP_TICKETS_KEY) >= 2;
 }
 
 int dkv_wire_put_cluster_id(dkv_buf *out, uint64_t cluster_id) {

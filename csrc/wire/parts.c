@@ -507,6 +507,7 @@ void dkv_wire_fill_reply(uint64_t id, dkv_op op, const dkv_reply *from, dkv_wire
     to->reply.id = id;
     to->reply.lent = dkv_wire_fill_version(from->lent, &to->lent);
     to->reply.takes_tickets = from->takes_tickets;
+    to->reply.takes_marked = from->takes_marked;
     if (from->err) {
         fill_error(from, to);
         return;
@@ -571,7 +572,8 @@ static int read_wait_reply(const Dkv__V1__WaitReply *from, dkv_reply *out) {
 
 int dkv_wire_read_reply(const Dkv__V1__Reply *from, dkv_reply *out) {
     *out = (dkv_reply){.lent = dkv_wire_read_version(from->lent),
-                       .takes_tickets = from->takes_tickets != 0};
+                       .takes_tickets = from->takes_tickets != 0,
+                       .takes_marked = from->takes_marked != 0};
     switch (from->body_case) {
     case DKV__V1__REPLY__BODY_GET:
         if (from->get->value.len > DKV_VALUE_MAX) return DKV_ERR_PROTOCOL;

@@ -116,8 +116,9 @@ uint64_t dkv_wire_get_map_time(dkv_slice bytes);
 int dkv_wire_put_map_users(dkv_buf *out, uint64_t sum);
 uint64_t dkv_wire_get_map_users(dkv_slice bytes);
 /* ClusterMap.takes_tickets, in the same way. */
-int dkv_wire_put_map_takes_tickets(dkv_buf *out);
+int dkv_wire_put_map_takes_tickets(dkv_buf *out, bool takes_marked);
 bool dkv_wire_get_map_takes_tickets(dkv_slice bytes);
+bool dkv_wire_get_map_takes_marked(dkv_slice bytes);
 /* The caller owns *out. */
 int dkv_wire_get_map(dkv_slice bytes, dkv_cluster_map **out);
 /* The same for a node, which encodes the map again: PROTOCOL also if the map has an unknown field

@@ -18,6 +18,7 @@ from typing import Any, NamedTuple
 from dkv import errors
 from dkv._client import sockets
 from dkv._portable import proto
+from dkv._portable.arguments import error_of
 from dkv._portable.link import SESSION, Link, failure
 
 SLICE_S = 0.1
@@ -27,6 +28,19 @@ HUNG_S = 1.0
 """A connection that has owed an answer for so long is replaced when nobody waits for it."""
 
 BATCH_BYTES = 1 << 18
+
+PING = proto.encode("Request", {"get": {"level": 1}})
+"""A get without id and key asks for a sign of life."""
+
+
+class Vigil(NamedTuple):
+    """How a request that may take long notices that its node has failed."""
+
+    every_s: float
+    """Between two signs of life."""
+    within_s: float
+    """The time for each."""
+    leaves_ailing: bool
 
 
 class Lost(NamedTuple):
@@ -50,6 +64,7 @@ class Ask:
     patience_s: float = math.inf
     """Gives up if the node is silent for so long before the request is sent, or if `is_prompt`."""
     is_prompt: bool = False
+    vigil: Vigil | None = None
     since: float = field(default_factory=time.monotonic)
     was_sent: bool = False
     line: "_Line | None" = None
@@ -139,6 +154,21 @@ class _Line:
         self.unsent: deque[Ask] = deque()
         self.cancelled: list[int] = []
         self.reply = b""
+        self.pings = False
+
+    def keep_vigil(self, ask: Ask, vigil: Vigil, now: float) -> float:
+        """Returns when to call it again, or a time that has come if the node has failed."""
+        link = self.link
+        if not ask.was_sent:
+            return now + vigil.every_s
+        if vigil.leaves_ailing and link.ails and link.signed > ask.since:
+            return now
+        if link.pinged > link.signed:
+            return min(max(link.pinged, link.heard) + vigil.within_s, now + vigil.every_s)
+        if now < (due := max(ask.since, link.signed) + vigil.every_s):
+            return due
+        self.pings, link.pinged = True, now
+        return now + min(vigil.every_s, vigil.within_s)
 
 
 class Exchange:
@@ -221,6 +251,8 @@ class Exchange:
                 self._flights[ask] = job, index, flight
                 job.asks.add(ask)
                 self._due = min(self._due, ask.deadline, ask.since + ask.patience_s)
+                if ask.vigil:
+                    self._due = min(self._due, ask.since + ask.vigil.every_s)
                 if ask.address:
                     self._enqueue(ask)
 
@@ -260,6 +292,8 @@ class Exchange:
             due = ask.deadline
             if ask.line and (ask.is_prompt or not ask.was_sent):
                 due = min(due, max(ask.since, ask.line.link.heard) + ask.patience_s)
+            if ask.line and ask.vigil:
+                due = min(due, ask.line.keep_vigil(ask, ask.vigil, now))
             if due > now:
                 self._due = min(self._due, max(due, now + 0.01))
             else:
@@ -309,14 +343,17 @@ class Exchange:
     def _send(self, line: _Line) -> None:
         """A request leaves only after the welcome, so it can avoid a node that hangs."""
         link = line.link
-        while link.is_open and not link.has_output and (line.unsent or line.cancelled):
+        while (
+            link.is_open and not link.has_output and (line.unsent or line.cancelled or line.pings)
+        ):
             if link.method != SESSION:
                 ask = line.unsent.pop()
                 ask.was_sent = True
                 link.send(struct.pack("<I", _left_ms(ask)) * (ask.id > 1) + ask.body)
                 return
             requests = [proto.encode("Request", {"id": id}) + b"\x52\0" for id in line.cancelled]
-            line.cancelled, size = [], 0
+            requests += [PING] * line.pings
+            line.cancelled, line.pings, size = [], False, 0
             while line.unsent and (not size or size + len(line.unsent[0].body) < BATCH_BYTES):
                 if (ask := line.unsent.popleft()).line:
                     requests.append(proto.encode("Request", {"id": ask.id}) + ask.body)
@@ -335,3 +372,8 @@ class Exchange:
             for reply in batch.get("replies", ()):
                 if ask := line.asks.pop(reply.get("id", 0), None):
                     self._end(ask, reply)
+                elif "id" not in reply:
+                    code = error_of(reply.get("error", {}).get("code", 0), "").code
+                    line.link.signed, line.link.ails = time.monotonic(), code == "UNAVAILABLE"
+                    if line.link.ails:
+                        self._due = 0

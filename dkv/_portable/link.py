@@ -60,6 +60,10 @@ class Link:
         self.heard = 0.0
         """When the node has last sent something."""
         self.owes_since = 0.0
+        self.pinged = self.signed = 0.0
+        """When the node was last asked for a sign of life, and when it last gave one."""
+        self.ails = False
+        """That sign said that the node is cut off or slow."""
         """When the first request after that has left; 0: none has."""
         self.last_id = 0
         self._is_seed = method == "KV/Map"

@@ -1,11 +1,11 @@
 """What a client knows of its cluster, and to which nodes it sends a request.
 
-It follows rules 1, 3 and 8 of csrc/model/tries.h, but has no lent versions and no tickets. So a
-write that has left is never sent again, unless a node has answered that it was not applied, or has
-ended the session in good order without performing it.
+It follows csrc/model/tries.h, but sends a write that has left again only if it has a ticket
+(tickets.py) or is a transaction with an id. Puts at the levels `all` and `one` have neither.
 """
 
 import math
+import os
 import random
 import time
 from collections import deque
@@ -15,11 +15,12 @@ from typing import Any, NamedTuple
 from dkv import errors
 from dkv._portable import commands, proto
 from dkv._portable.arguments import Member, error_of
-from dkv._portable.exchange import Ask, Exchange, Flight, Job, Lost, Pool
+from dkv._portable.exchange import Ask, Exchange, Flight, Job, Lost, Pool, Vigil
 from dkv._portable.link import NO_GRPC, SESSION
 from dkv._portable.proto import Message
 from dkv._portable.ring import Ring, key_hash
 from dkv._portable.tables import ALL, C
+from dkv._portable.tickets import FENCE_S, PAUSE_S, Tries, Writer
 from dkv.version import Version
 
 PATIENCE_S, PATIENCE_GROWS = 0.25, 8
@@ -36,7 +37,14 @@ WRITE_GRACE_S, WAIT_GRACE_S = 0.1, 1.0
 MAP_PAUSE_S, MAP_NODES = 1.0, 4
 RESTART_PAUSE_S = 0.03
 WINDOW = 256
-_LEVEL_ALL = 3
+_LEVEL_QUORUM, _LEVEL_ALL = 2, 3
+HASTY_BYTES = 65536
+BYTES_PER_S = 100_000
+"""On a slow link, the question for a sign of life waits behind the request."""
+
+HASTY, WAITING = Vigil(0.1, 0.15, True), Vigil(0.25, 0.15, True)
+LAST_HOPE = Vigil(0.125, 0.375, False)
+"""For a fresh get that would otherwise return the copy of a node that is cut off."""
 
 _NO_ADDRESS = "it has no address in the cluster map"
 _OUTCOMES: tuple[errors.Outcome | None, ...] = (None, "applied", "not applied", "unknown")
@@ -64,8 +72,37 @@ class Request(NamedTuple):
     @property
     def needs_all(self) -> bool:
         """Whether it is a write that every replica must confirm."""
-        is_plain = self.kind in ("put", "typed_put", "delete") and not self.fields.get("condition")
-        return is_plain and self.fields["level"] in (0, _LEVEL_ALL)
+        return self.is_ordinary and self.fields["level"] in (0, _LEVEL_ALL)
+
+    @property
+    def is_ordinary(self) -> bool:
+        """Whether it is a put or delete without a condition."""
+        return self.kind in ("put", "typed_put", "delete") and not self.fields.get("condition")
+
+    @property
+    def takes_ticket(self) -> bool:
+        """Whether another node could find out its outcome."""
+        if self.is_ordinary:
+            return self.fields["level"] == _LEVEL_QUORUM and not self.copies
+        return self.writes and self.kind != "transaction"
+
+    @property
+    def size(self) -> int:
+        """About its length in bytes."""
+        return sum(len(one) for one in self.fields.values() if isinstance(one, bytes))
+
+
+class _Visit(NamedTuple):
+    """A request's turn at one node."""
+
+    address: str
+    is_owner: bool
+    patience_s: float
+    may_leave: bool
+    """A replica that is not suspected is left to ask."""
+    are_others_well: bool
+    """Otherwise all may be overloaded, and haste would only add work."""
+    is_last_hope: bool
 
 
 def version_in(message: Message) -> Version:
@@ -110,6 +147,12 @@ class View:
         return error
 
 
+def _body_of(reply: Message) -> Message:
+    return next(
+        (one for name, one in reply.items() if name != "lent" and isinstance(one, dict)), {}
+    )
+
+
 def _error_in(reply: Message) -> errors.Error:
     found = reply["error"]
     error = error_of(found.get("code", 0), found.get("message", ""))
@@ -141,6 +184,7 @@ def _failure(request: Request, failures: dict[str, errors.Error], is_open: bool)
     error = type(cause)(text, nodes=[node for node in failures if node])
     error.outcome = "unknown" if is_open else "not applied" if request.has_outcome else None
     error.reason = cause.reason
+    error.holding = max(one.holding for one in listed)
     return error
 
 
@@ -148,11 +192,13 @@ class Session:
     """Any number of threads may use it."""
 
     view: View
+    writer: Writer
 
     def __init__(self, pool: Pool) -> None:
         self.pool = pool
         self.last_seen = Version(0, 0)
         self.reads = self.passed_over = 0
+        self.takes_marked = False
         self._suspects: dict[str, float] = {}  # until then, or until the node answers
         self._lagging: dict[str, float] = {}
         self._next_look = 0.0
@@ -215,6 +261,8 @@ class Session:
     def use(self, found: Message) -> None:
         """Works with this map from now on."""
         self.view = View(found)
+        self.writer = Writer(self.view.clock_ahead_ms)
+        self.takes_marked = found.get("takes_tickets", 0) > 1
         self.pool.cluster_id = found.get("cluster_id", 0)
         self.pool.latest_epoch = max(self.pool.latest_epoch, found["epoch"])
         for name in tuple(self.pool.idle):
@@ -261,7 +309,9 @@ class Session:
         now = time.monotonic()
         return sorted(nodes, key=lambda n: (self._is_suspect(n), self._lagging.get(n, 0) > now))
 
-    def _encode(self, request: Request, end: float, is_owner: bool, may_be_late: bool) -> bytes:
+    def _encode(
+        self, request: Request, writer: Writer, tries: Tries, end: float, is_owner: bool
+    ) -> bytes:
         fields = request.fields | {"timeout_ms": max(1, round((end - time.monotonic()) * 1000))}
         outer: Message = {}
         if request.kind == "get":
@@ -271,13 +321,22 @@ class Session:
         elif request.writes:
             if request.kind in ("put", "delete", "command") and any(self.last_seen):
                 fields["last_seen"] = self.last_seen._asdict()
-            if not may_be_late:
-                now_ms = time.time() * 1000 + self.view.clock_ahead_ms
-                outer = {"begin_by_ms": round(now_ms) + 2 * C["DRIFT_MAX_MS"]}
+            outer = {"version": tries.version, "ticket": tries.ticket}
+            if not tries.is_late and not tries.version:
+                outer["begin_by_ms"] = round(writer.now_ms()) + 2 * C["DRIFT_MAX_MS"]
+            if tries.expires_ms:
+                fields |= {"ttl_ms": 0, "expires_ms": tries.expires_ms}
+            if request.takes_ticket and not self.takes_marked:
+                outer["borrows"] = writer.asks_for_level()
+        if tries.only_borrows:
+            outer = {"borrows": True, "ticket": {"origin": writer.origin}}
         body: Message = {request.kind: fields}
-        if request.database and request.kind != "transaction":
-            kind = request.kind.removeprefix("typed_")
-            body = {"in_database": {"database": request.database, kind: fields}}
+        inner = {"database": request.database, request.kind.removeprefix("typed_"): fields}
+        if tries.only_borrows or (tries.is_in_doubt and tries.ticket):
+            fields.pop("value", None)
+            body = {"outcome_of": inner}
+        elif request.database and request.kind != "transaction":
+            body = {"in_database": inner}
         return proto.encode("Request", body | outer)
 
     def perform(self, request: Request, timeout_ms: int) -> Flight:
@@ -285,10 +344,12 @@ class Session:
         end = time.monotonic() + timeout_ms / 1000
         self.reads += not request.has_outcome and request.kind != "wait"
         token = key_hash(request.key, request.database)[0]
+        may_hurry = request.fields.get("level") != _LEVEL_ALL and request.size <= HASTY_BYTES
+        tries = Tries(request.is_ordinary, may_hurry)
         while True:
             view = self.view
             try:
-                node, reply = yield from self._try_replicas(request, view, token, end)
+                node, reply = yield from self._try_replicas(request, tries, view, token, end)
             except errors.Error as error:
                 if error.outcome == "unknown" or time.monotonic() + RESTART_PAUSE_S >= end:
                     raise
@@ -302,35 +363,75 @@ class Session:
             is_behind = self.pool.latest_epoch > self.view.map["epoch"]
             if is_behind and time.monotonic() >= self._next_look:
                 yield from self.look(node, end)
-            body: Message = next(
-                (one for name, one in reply.items() if name not in ("id", "lent")), {}
-            )
-            if (version := version_in(body)) > self.last_seen:
-                self.last_seen = version
+            body = _body_of(reply)
             if "error" in reply:
                 if request.has_outcome:
                     body.setdefault("outcome", _OUTCOMES.index("unknown"))
+                is_final = body.get("outcome") == _OUTCOMES.index("applied")
+                if tries.is_open and not is_final:
+                    body["outcome"] = _OUTCOMES.index("unknown")
                 raise _error_in(reply)
             self._lagging.update(dict.fromkeys(body.get("missing", ()), time.monotonic() + AVOID_S))
             return request.convert(body)
 
-    def _ask(self, request: Request, address: str, end: float, is_owner: bool, s: float) -> Flight:
-        """Asks one node, with `s` seconds of patience. Returns its reply, or `Lost`."""
+    def _vigil(self, request: Request, tries: Tries, visit: _Visit) -> Vigil | None:
+        """Rules 9 and 12."""
+        if visit.is_last_hope:
+            return LAST_HOPE
+        if not visit.may_leave:
+            return None
+        hurries = self.takes_marked and visit.are_others_well and not tries.is_in_doubt
+        if request.kind == "wait":
+            return WAITING if hurries and request.fields["omits_value"] else None
+        has_id = request.writes and request.fields.get("id")
+        if hurries and (tries.only_borrows or tries.is_short or (has_id and tries.may_hurry)):
+            return HASTY
+        if tries.only_borrows or tries.ticket or has_id:
+            return Vigil(PATIENCE_S, 4 * PATIENCE_S + request.size / BYTES_PER_S, False)
+        return None
+
+    def _ask(self, request: Request, tries: Tries, visit: _Visit, end: float) -> Flight:
+        """Asks one node, again if it says `stale`. Returns its reply, or `Lost`."""
         if self.pool.is_closed:
             return Lost(errors.CancelledError("the client was closed"), False)
-        if not address:
+        if not visit.address:
             return Lost(errors.UnavailableError(_NO_ADDRESS), False)
+        if self.writer.pid != os.getpid():
+            self.writer = Writer(self.writer.clock_ahead_ms)
         is_wait = request.kind == "wait"
+        is_prompt = not (request.writes or is_wait or visit.is_last_hope)
         deadline = end + (WAIT_GRACE_S if is_wait else WRITE_GRACE_S * request.has_outcome)
-        for may_be_late in (False, True):
-            body = self._encode(request, end, is_owner, may_be_late)
-            reply = yield Ask(deadline, address, SESSION, body, s, not (request.writes or is_wait))
-            found = {} if isinstance(reply, Lost) else reply.get("error", {})
-            if not found.get("stale") or _OUTCOMES.index("not applied") != found.get("outcome"):
-                break
-        return reply
+        while True:
+            writer, has_ticket = self.writer, self.takes_marked and request.takes_ticket
+            ttl_ms = request.fields.get("ttl_ms", 0)
+            tries.prepare(writer if has_ticket else None, self.last_seen.hlc, ttl_ms)
+            body = self._encode(request, writer, tries, end, visit.is_owner)
+            vigil = self._vigil(request, tries, visit)
+            ask = Ask(deadline, visit.address, SESSION, body, visit.patience_s, is_prompt, vigil)
+            reply = yield ask
+            if isinstance(reply, Lost) or not self._learn(writer, tries, reply, ask.since):
+                return reply
 
-    def _try_replicas(self, request: Request, view: View, token: int, end: float) -> Flight:
+    def _learn(self, writer: Writer, tries: Tries, reply: Message, sent: float) -> bool:
+        """Returns whether the same node gets the request again."""
+        self.last_seen = max(self.last_seen, version_in(_body_of(reply)))
+        self.takes_marked |= "takes_marked" in reply
+        if tries.only_borrows:
+            tries.has_borrowed = True
+            writer.take_loan(reply.get("lent"), sent)
+            return True
+        if not reply.get("error", {}).get("stale"):
+            return False
+        error = _error_in(reply)
+        if error.reason == "FEATURE_LEVEL":
+            self.takes_marked = False
+        if error.code == "DEADLINE" and time.monotonic() - sent >= FENCE_S:
+            writer.shortens_at = time.monotonic() + PAUSE_S
+        return tries.repeats(error.code, error.outcome == "not applied")
+
+    def _try_replicas(
+        self, request: Request, tries: Tries, view: View, token: int, end: float
+    ) -> Flight:
         """Returns a node and its final reply, which may be an error."""
         replicas = view.ring.list_at(token)
         turns = deque((node, PATIENCE_S) for node in self._in_order(replicas))
@@ -349,15 +450,20 @@ class Session:
                 min(patience_s, (end - time.monotonic()) / 2) if turns or fallback else math.inf
             )
             address, is_owner = view.addresses.get(node, ""), node == replicas[0]
-            reply = yield from self._ask(request, address, end, is_owner, wait_s)
+            may_leave = any(not self._is_suspect(other) for other, _ in turns)
+            is_only = not any(self._is_suspect(other) for other in replicas if other != node)
+            visit = _Visit(address, is_owner, wait_s, may_leave, is_only, bool(cut_off - {node}))
+            reply = yield from self._ask(request, tries, visit, end)
             if isinstance(reply, Lost):
                 error = failures[node] = view.explain(node, reply.error)
                 self._suspect(node)
-                if reply.was_sent and request.writes:
+                if reply.was_sent and request.writes and not tries.only_borrows:
                     error.message = f"it was sent, but not answered ({error})"
-                    raise _failure(request, failures, True)
+                    tries.is_in_doubt = True
+                    if not tries.ticket and not request.fields.get("id"):
+                        raise _failure(request, failures, True)
                 if isinstance(error, errors.CancelledError):
-                    raise _failure(request, {"": error}, False)
+                    raise _failure(request, {"": error}, tries.is_open)
                 if isinstance(error, errors.TimeoutError):
                     self.passed_over += bool(turns) and not request.has_outcome
                     turns.append((node, PATIENCE_GROWS * patience_s))
@@ -366,9 +472,11 @@ class Session:
             if "error" not in reply:
                 return node, reply
             error = failures[node] = _error_in(reply)
-            if reply["error"].get("restarting") and error.outcome != "unknown":
+            if _other_may_know(request, tries, error):
+                tries.is_in_doubt = True
+            elif reply["error"].get("restarting") and error.outcome != "unknown":
                 restarting = True
-                if error.nodes:  # all would say the same
+                if error.nodes and not tries.is_open:  # all would say the same
                     vars(error)["_restarting"] = True
                     raise error
             elif isinstance(error, errors.NotFoundError) and error.nodes:
@@ -383,11 +491,21 @@ class Session:
                 fallback = fallback or (node, reply)
                 if request.needs_all:  # a missing replica may hang, and cannot do better
                     turns = deque(turn for turn in turns if turn[0] not in error.nodes)
-        if fallback and not restarting:
+        if fallback and not restarting and not tries.is_open:
             return fallback
-        error = _failure(request, failures, False)
+        error = _failure(request, failures, tries.is_open)
         vars(error)["_restarting"] = restarting
         raise error
+
+
+def _other_may_know(request: Request, tries: Tries, error: errors.Error) -> bool:
+    """Rules 6 and 7. The node may just be stopping, or be cut off."""
+    if error.outcome != "unknown":
+        return tries.is_in_doubt and error.code != "CONDITION"
+    if not tries.ticket:
+        return request.writes and bool(request.fields.get("id"))
+    may_be_alone = not error.nodes or request.fields["level"] != _LEVEL_ALL
+    return not tries.is_in_doubt and error.code == "UNAVAILABLE" and may_be_alone
 
 
 def _other_may_succeed(request: Request, error: errors.Error) -> bool:

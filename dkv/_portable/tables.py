@@ -9,7 +9,15 @@ from pathlib import Path
 from typing import Any
 
 _TEXT = r'(?:"(?:[^"\\]|\\.)*"\s*)+'
-_HEADERS = ("model/reason", "model/record", "model/request", "ring/cluster_map", "rpc/native")
+_HEADERS = (
+    "model/reason",
+    "model/record",
+    "model/request",
+    "model/ticket",
+    "model/tries",
+    "ring/cluster_map",
+    "rpc/native",
+)
 
 
 def _text(literals: str) -> str:

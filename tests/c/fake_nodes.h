@@ -269,7 +269,8 @@ static inline void fake_on_map(void *user, dkv_rpc_call *call, dkv_slice request
     if (atomic_load(&fake_epoch)) map->epoch = atomic_load(&fake_epoch);
     MUST(dkv_wire_put_map(&out, map) == 0);
     if (atomic_load(&fake_takes_tickets)) {
-        MUST(dkv_wire_put_map_time(&out, 1000) == 0 && dkv_wire_put_map_takes_tickets(&out) == 0);
+        MUST(dkv_wire_put_map_time(&out, 1000) == 0 &&
+             dkv_wire_put_map_takes_tickets(&out, false) == 0);
     }
     dkv_cluster_map_del(map);
     dkv_rpc_call_reply(call, DKV_OK, "", dkv_buf_slice(&out));

@@ -415,6 +415,13 @@ pytestmark = pytest.mark.release
         ("UNKNOWN_AT_DEADLINE", "test_stalls", "a_command_has_an_outcome_after_a_stall"),
         ("REFUSE_AFTER_STALL", "test_stalls", "a_transaction_has_an_outcome_after_a_stall"),
         ("CONFIRM_SKIPPED_SET", "test_races", "races_have_outcomes_in_one_order"),
+        ("PUT_WITHOUT_TICKET", "test_quorum_clients", "a_hung_node_goes_unnoticed"),
+        ("STAY_WITH_AILING", "test_quorum_clients", "a_node_that_is_cut_off_goes_unnoticed"),
+        (
+            "MISS_RECEIPT_OF_PUT",
+            "test_quorum_clients",
+            "a_put_counts_once_whenever_its_coordinator_hangs",
+        ),
         ("REPEAT_SEEN_SET", "test_races", "races_have_outcomes_in_one_order"),
         (
             "TRACE_MINORITY",

@@ -200,15 +200,18 @@ static void versions_are_lent_once(void) {
     dkv_lender *lender = calloc(1, sizeof *lender);
     dkv_loan loan = {0};
     dkv_hlc now = dkv_hlc_of_ms(1000000), hour = dkv_hlc_of_ms(3600000);
-    dkv_version first = dkv_lender_lend(lender, now, 7);
+    dkv_version first = dkv_lender_lend(lender, now, 7, 0);
     CHECK(first.hlc == now && first.origin != 7);
     for (unsigned i = 1; i < DKV_LENT_MAX; i++) {
-        CHECK(dkv_lender_lend(lender, now, 7).origin != first.origin);
+        CHECK(dkv_lender_lend(lender, now, 7, 0).origin != first.origin);
     }
-    CHECK(dkv_version_is_none(dkv_lender_lend(lender, now + dkv_hlc_of_ms(DKV_LENT_MS), 7)));
-    dkv_version next = dkv_lender_lend(lender, now + hour, 7);
+    CHECK(dkv_version_is_none(dkv_lender_lend(lender, now + dkv_hlc_of_ms(DKV_LENT_MS), 7, 0)));
+    dkv_version next = dkv_lender_lend(lender, now + hour, 7, 0);
     CHECK(next.origin == first.origin && next.hlc == now + hour);
-    CHECK(dkv_lender_lend(lender, now, 8).hlc == 0); /* the clock was set back */
+    CHECK(dkv_lender_lend(lender, now, 8, 0).hlc == 0); /* the clock was set back */
+    uint64_t shared = dkv_lender_lend(lender, now + hour, 7, 5).origin;
+    CHECK(dkv_lender_lend(lender, now + hour + 4, 7, 5).origin == shared);
+    CHECK(dkv_lender_lend(lender, now + hour + 4, 7, 6).origin != shared);
     free(lender);
 
     CHECK(dkv_version_is_none(dkv_loan_choose(&loan, 0, 1)));

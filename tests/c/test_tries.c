@@ -22,7 +22,7 @@ static void begin(const dkv_request *request, bool lends) {
     writer = (dkv_writer){.cluster_ms = CLUSTER_MS, .takes_tickets = true, .last_ticket.origin = 7};
     loan = (dkv_loan){0};
     dkv_reply reply = {.lent = {dkv_hlc_of_ms(CLUSTER_MS), 8}};
-    if (lends) dkv_writer_learn(&writer, &loan, &reply, NOW_NS, NOW_NS);
+    if (lends) dkv_writer_learn(&writer, &loan, &(dkv_tries){0}, &reply, NOW_NS, NOW_NS);
     tries = dkv_tries_of(request, false);
 }
 
@@ -122,7 +122,7 @@ static void count_with(void (*fail)(dkv_world *world, uint16_t node)) {
         fail(world, node);
         const dkv_sim_op *op = await_sum(number, 2);
         n_traced += dkv_world_attempt(world, op->result_attempt)->request.is_repeated;
-        n_repeated += op->tries.n_stale > 0;
+        n_repeated += op->tries.n_stale + op->tries.n_short > 0;
         dkv_world_resume(world, node);
         CHECK(dkv_world_start(world, node) == DKV_OK);
         CHECK(dkv_world_run_for(world, 2000 * MS) == DKV_OK);

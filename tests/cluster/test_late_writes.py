@@ -3,7 +3,7 @@
 import contextlib
 
 import pytest
-from processes import wait_for_success, wait_until
+from processes import wait_for_success
 
 import dkv
 
@@ -40,11 +40,7 @@ def test_a_paused_coordinator_applies_no_write_that_was_given_up(earlier):
 def test_a_put_at_quorum_leaves_a_paused_coordinator():
     with dkv.Cluster(3) as cluster, cluster.client(write="quorum", timeout=30) as client:
         owner = cluster.ring.owner("key")
-        issued = client.put("key", b"first").version
-        wait_until(
-            lambda: client.put("key", b"first").version.origin != issued.origin,
-            "the client chooses its versions",
-        )
+        client.put("key", b"first")
         cluster.pause(owner)
         assert owner not in client.put("key", b"second").replicas
         client.put("key", b"third")

@@ -85,7 +85,7 @@ with dkv.connect(sys.argv[1], write="quorum") as client:
     client.put("key", "before")
     print(flush=True), input()
     try:
-        client.put("key", bytes(20_000), timeout=60)
+        client.put("key", bytes(20_000), write="one", timeout=60)
     except dkv.UnavailableError as error:
         print(error.outcome, client.get("key", read="quorum"), len(client.put("key", "").replicas))
 """
@@ -216,7 +216,7 @@ def test_the_error_names_the_client_port_if_a_node_has_none(portable, tmp_path):
     assert status == 3 and "nodes need a client port (`plain`)" in output
 
 
-def test_a_write_whose_node_dies_is_unknown_and_is_not_repeated(portable):
+def test_a_write_at_one_whose_node_dies_is_unknown_and_is_not_repeated(portable):
     with dkv.Cluster(3, 3) as cluster:
         program, owner = (
             portable.start("-c", WRITE_ONCE, cluster.address("n1")),

@@ -60,7 +60,8 @@ FORKS = (
 )
 
 SUBJECTS = (
-    "backup changes du late_writes listing lost misses recover restarts scene snapshots tls watches"
+    "backup changes du late_writes listing lost misses quorum_client recover restarts"
+    " scene snapshots tls watches"
 )
 FILES = [
     f"{path.parent.name}/{path.name}"

@@ -170,6 +170,7 @@ static bool work_for(trial *t, int64_t ns) {
     bool waits = false;
     for (; ns > 0 && dkv_drill_run(t->s, STEP_NS); ns -= STEP_NS) {
         waits = false;
+        if (t->outage.each_step) t->outage.each_step(t->s);
         for (site *at = t->sites; at < t->sites + t->n_sites; at++) {
             for (unsigned kind = 0; kind < (is_faulty(t, at) ? 1 : WORKS); kind++)
                 waits |= serve(t, at, (work)kind);

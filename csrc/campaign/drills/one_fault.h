@@ -20,8 +20,9 @@ typedef enum dkv_outage_kind {
 
 typedef struct dkv_outage {
     dkv_outage_kind kind;
-    unsigned rank;   /* of the victim among the homes of a hot key */
-    bool is_untimed; /* the cluster itself is slow, so only errors count */
+    unsigned rank;              /* of the victim among the homes of a hot key */
+    bool is_untimed;            /* the cluster itself is slow, so only errors count */
+    dkv_drill_steps *each_step; /* the work of further clients; may be NULL */
 } dkv_outage;
 
 /* Needs three replicas of each key, and no campaign. */

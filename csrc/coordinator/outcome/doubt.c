@@ -4,7 +4,7 @@
  *   SEALS -> SEALS      sealed: the seal has failed
  *   SEALS -> REPEATS    sealed: the attempt is aborted
  *   TRACES -> end       traced: there is a receipt
- *   TRACES -> SEALS     traced: there is none yet, and the fence lies ahead
+ *   TRACES -> SEALS     traced: there is none yet, and the fence lies ahead; seek_receipt
  *   TRACES -> REPEATS   traced: there is none
  *   REPEATS -> end      repeat
  *   any -> end          remain: at the deadline, or by rule 6
@@ -28,8 +28,7 @@
 #define REFUSALS_MAX 3u /* of seals; then too few replicas are left */
 #define STALL_MS 40000u /* of the wait for a silent replica that alone can decide a poll */
 
-#define SHORT_FLAG DKV_HLC_WEAK /* which a ticket has no other use for */
-#define LONG_FENCES_MS 2000u    /* rule a */
+#define LONG_FENCES_MS 2000u /* rule a */
 
 typedef enum phase { SEALS, TRACES, REPEATS, REMAINS } phase;
 
@@ -57,11 +56,13 @@ typedef struct doubt {
 /* ---- tickets ---- */
 
 bool dkv_ticket_is_short(dkv_version ticket) {
-    return ticket.hlc & SHORT_FLAG && dkv_ticket_has_lane(ticket);
+    return ticket.hlc & DKV_TICKET_SHORT &&
+           (dkv_ticket_has_lane(ticket) || dkv_ticket_is_marked(ticket));
 }
 
 bool dkv_ticket_shorten(dkv_version *ticket) {
-    if (dkv_ticket_has_lane(*ticket) && !(ticket->hlc & DKV_HLC_FAR)) ticket->hlc |= SHORT_FLAG;
+    if (dkv_ticket_has_lane(*ticket) && !(ticket->hlc & DKV_HLC_FAR))
+        ticket->hlc |= DKV_TICKET_SHORT;
     return dkv_ticket_is_short(*ticket);
 }
 
@@ -96,7 +97,7 @@ void dkv_ticket_release(dkv_replica *replica, uint32_t lane) {
 bool dkv_ticket_allows(const dkv_replica *replica, dkv_version ticket, dkv_version ballot) {
     if (!ticket.hlc || DKV_PLANTED(RUN_PAST_FENCE)) return true;
     if (!dkv_has(replica->options.features->level, DKV_FEATURE_TICKETS)) return false; /* not yet */
-    if (DKV_PLANTED(UNEQUAL_FENCES)) ticket.hlc &= ~SHORT_FLAG;
+    if (DKV_PLANTED(UNEQUAL_FENCES)) ticket.hlc &= ~DKV_TICKET_SHORT;
     return ballot.hlc > start_of(ticket) && ballot.hlc <= fence_of(ticket);
 }
 
@@ -168,7 +169,8 @@ static bool is_awaited(const dkv_moment *at, reply_to to) {
 /* The try was not applied, and never will be. */
 static void repeat(dkv_replica *replica, const dkv_moment *at, doubt *d, uint32_t left_ms) {
     dkv_request next = d->kept.asked;
-    d->kept.to.was_stored |= is_ordinary(d) || (next.is_plain && dkv_request_is_patient(&next));
+    d->kept.to.was_stored |= (is_ordinary(d) && d->kept.gives_tickets) ||
+                             (next.is_plain && dkv_request_is_patient(&next));
     if (!d->kept.gives_tickets || !left_ms || !is_awaited(at, d->kept.to)) {
         const char *why = "a failure has interrupted the request; nothing was written, try again";
         end(replica, at, d,
@@ -288,11 +290,34 @@ static void seal(dkv_replica *replica, const dkv_moment *at, doubt *d, uint32_t 
 
 /* ---- tracing ---- */
 
+/* A short ticket may come from a clock that is ahead. There is no need to wait for this one. */
+static uint64_t fence_ms_of(const dkv_moment *at, const doubt *d) {
+    uint64_t fence_ms = dkv_hlc_ms(d->fence);
+    uint64_t over_ms = at->wall_ms + (d->forwarder.id ? 0 : DKV_SHORT_FENCE_MS);
+    return dkv_ticket_is_short(d->trace.ticket) && over_ms < fence_ms ? over_ms : fence_ms;
+}
+
+/* The version of a client's ordinary write is not on the path. But its coordinator may have made it
+ * an update, so the doubt begins again with its ticket. */
+static void seek_receipt(dkv_replica *replica, const dkv_moment *at, doubt *d) {
+    d->kept.asked.condition = DKV_IF_ANY;
+    d->kept.asked.is_plain = true;
+    d->reply.version = (dkv_version){0};
+    d->trace.ticket = d->kept.asked.ticket;
+    d->trace.start = start_of(d->trace.ticket);
+    d->fence = fence_of(d->trace.ticket);
+    d->fence_ms = fence_ms_of(at, d);
+    go_to(replica, at, d, SEALS, 0);
+}
+
 static void traced_absence(dkv_replica *replica, const dkv_moment *at, doubt *d) {
     uint64_t after_ms = d->fence_ms + 1;
     bool is_past = DKV_PLANTED(SEAL_BY_READ) ? at->wall_ms >= after_ms : d->seal.hlc > d->fence;
     if (is_transaction(d) && DKV_PLANTED(BELIEVE_ANY_COMMIT)) {
         end(replica, at, d, &(dkv_reply){.outcome = DKV_OUTCOME_APPLIED, .has_answers = true});
+    } else if (is_past && is_ordinary(d) && d->kept.asked.is_repeated &&
+               !DKV_PLANTED(MISS_RECEIPT_OF_PUT)) {
+        seek_receipt(replica, at, d);
     } else if (is_past || DKV_PLANTED(SEAL_EARLY)) {
         go_to(replica, at, d, REPEATS, 0);
     } else {
@@ -455,13 +480,6 @@ static void doubt_due(dkv_replica *replica, const dkv_moment *at, task *t) {
 static const dkv_task_kind doubt_kind = {
     .answered = doubt_answered, .due = doubt_due, .del = doubt_del};
 
-/* A short ticket may come from a clock that is ahead. There is no need to wait for this one. */
-static uint64_t fence_ms_of(const dkv_moment *at, const doubt *d) {
-    uint64_t fence_ms = dkv_hlc_ms(d->fence);
-    uint64_t over_ms = at->wall_ms + (d->forwarder.id ? 0 : DKV_SHORT_FENCE_MS);
-    return dkv_ticket_is_short(d->trace.ticket) && over_ms < fence_ms ? over_ms : fence_ms;
-}
-
 static bool begin(dkv_replica *replica, const dkv_moment *at, const dkv_kept_request *kept,
                   const dkv_reply *reply, dkv_version attempt, dkv_forwarder forwarder) {
     size_t len = dkv_request_bytes(&kept->asked);
@@ -478,6 +496,7 @@ static bool begin(dkv_replica *replica, const dkv_moment *at, const dkv_kept_req
                 .trace.ticket = kept->asked.ticket,
                 .reply = {.err = reply->err, .outcome = reply->outcome, .version = reply->version}};
     dkv_request_move(&d->kept.asked, (uint8_t *)(d + 1));
+    if (is_ordinary(d)) d->trace.ticket = reply->version;
     if (!is_transaction(d)) {
         d->fence = reply->version.hlc ? reply->version.hlc : fence_of(d->kept.asked.ticket);
         d->trace.start =
@@ -526,9 +545,13 @@ void dkv_doubt_ask(dkv_replica *replica, const dkv_moment *at, reply_to to,
         "cannot tell what has become of it; " DKV_ADVICE_UNKNOWN;
     dkv_reply reply = {
         .err = DKV_ERR_UNAVAILABLE, .outcome = DKV_OUTCOME_UNKNOWN, .detail = dkv_slice_of(why)};
-    bool can = dkv_has(replica->options.features->level, DKV_FEATURE_TICKETS) &&
+    bool is_marked = dkv_ticket_is_marked(asked->ticket);
+    bool can = dkv_has(replica->options.features->level,
+                       is_marked ? DKV_FEATURE_MARKED_TICKETS : DKV_FEATURE_TICKETS) &&
                replica->counts.requests < DKV_REQUESTS_MAX && asked->ticket.hlc && !to.link &&
-               dkv_request_is_decided(asked) && asked->op != DKV_OP_TRANSACTION;
+               (dkv_request_is_decided(asked) || is_marked) && asked->op != DKV_OP_TRANSACTION;
+    if (can && !dkv_request_is_decided(asked))
+        reply.version = (dkv_version){asked->version.hlc & ~DKV_HLC_FLAGS, asked->version.origin};
     if (!can || !dkv_doubt_begin(replica, at, &kept, &reply, (dkv_version){0})) {
         dkv_kept_reply(replica, at, &kept, &reply);
     }

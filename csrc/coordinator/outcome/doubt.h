@@ -41,15 +41,19 @@
  *    issues no short tickets for a while.
  * b. An *early* doubt runs while the request still waits for its coordinator. If it finds the
  *    outcome first, it replies in the coordinator's place. If it cannot, it ends silently. So a
- *    false suspicion loses no answer. */
+ *    false suspicion loses no answer.
+ *
+ * A client with marked tickets (model/ticket.h) gets all this too. Its ordinary write has a version
+ * and a ticket, and keeps the ticket if it becomes an update. A node that is asked for the outcome
+ * cannot know which of the two the coordinator has used, so it looks for one, then the other. */
 #ifndef DKV_COORDINATOR_DOUBT_H
 #define DKV_COORDINATOR_DOUBT_H
 
+#include "model/ticket.h"
 #include "replica/kept.h"
 #include "replica/state.h"
 
 #define DKV_TICKET_EARLY_MS 100u
-#define DKV_SHORT_FENCE_MS 250u
 
 /* A new ticket in *lane (lanes.h), which is 0 before the first try. The owner of the request
  * releases the lane when it frees the request. */

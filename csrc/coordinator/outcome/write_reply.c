@@ -76,6 +76,8 @@ void dkv_write_reply_and_end(dkv_replica *replica, const dkv_moment *at, write_r
         .has_awaited = !err && w->asked.awaits_all,
         .has_newer = w->has_newer,
     };
+    /* The client chooses a later version for its next try. */
+    if (w->stale && w->asked.ticket.hlc && w->r.phase == WRITE_STARTING) reply.version = w->newest;
     if (w->asked.borrows) reply.lent = dkv_replica_lend(replica, at);
     if (w->r.phase == WRITE_STARTING) { /* name only the replicas that prevented it */
         bool any_failed = dkv_replica_count(&w->r, DKV_SET(FAILED)) > 0;

@@ -19,7 +19,7 @@ static bool may_leave(const dkv_replica *replica, const dkv_moment *at, const wr
     if (asked->is_step) return w->r.to.callee && w->r.to.callee->is_hasty;
     int64_t age_ns = at->now_ns - w->r.to.begun_ns;
     if (!dkv_op_writes(w->r.op)) return age_ns < dkv_ns_of_ms(DKV_BEGIN_MS);
-    if (!w->update->gives_tickets) return w->r.to.link && dkv_ticket_is_short(asked->ticket);
+    if (!w->update->gives_tickets) return dkv_ticket_is_short(asked->ticket);
     return (asked->waits_long || (asked->is_plain && asked->awaits_all)) &&
            age_ns < dkv_ns_of_ms(DKV_SHORT_FENCE_MS) &&
            w->update->short_tickets < SHORT_TICKETS_MAX &&
@@ -52,6 +52,7 @@ void dkv_write_note_on_time(const dkv_moment *at, write_request *w) {
 }
 
 bool dkv_write_is_traceable(const dkv_replica *replica, const write_request *w) {
+    if (!w->update && dkv_ticket_is_marked(w->asked.ticket)) return true;
     if (w->update || w->value_lost || !dkv_request_is_patient(&w->asked)) return false;
     return (dkv_version_is_none(w->asked.version) || w->was_relayed) &&
            dkv_has(replica->options.features->level, DKV_FEATURE_TRACED_SETS);
@@ -62,11 +63,13 @@ bool dkv_write_is_traceable(const dkv_replica *replica, const write_request *w) 
 static bool doubt_ordinary(dkv_replica *replica, const dkv_moment *at, const write_request *w,
                            const dkv_reply *reply) {
     if (reply->outcome != DKV_OUTCOME_UNKNOWN || dkv_err_is_full(reply->err)) return false;
+    if (reply->stale && w->asked.ticket.hlc) return false; /* the client tries again */
     dkv_reply unknown = *reply;
     unknown.version = w->was_relayed ? w->asked.version : w->version;
     if (!dkv_write_is_traceable(replica, w) || dkv_version_is_none(unknown.version)) return false;
     dkv_kept_request kept = dkv_request_kept(&w->r, &w->asked);
-    kept.gives_tickets = true;
+    kept.gives_tickets = !w->asked.ticket.hlc;
+    if (!kept.gives_tickets) kept.asked.value = (dkv_slice){0}; /* only the client has kept it */
     kept.is_ordered = w->inquiry.is_complete || w->asked.is_ordered;
     kept.asked.ticket = unknown.version;
     kept.asked.version = (dkv_version){0};

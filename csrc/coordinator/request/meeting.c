@@ -66,7 +66,7 @@ uint64_t dkv_set_at(const dkv_replica *replica, uint64_t token) {
 
 /* ---- avoiding ---- */
 
-static bool is_slow_here(const dkv_replica *replica, const dkv_moment *at) {
+bool dkv_meeting_is_slow_here(const dkv_replica *replica, const dkv_moment *at) {
     if (!dkv_has_suspicion(replica)) return false;
     return dkv_replica_disk_stands_still(replica, at) || at->now_ns < replica->disk_slow_until_ns ||
            dkv_peers_is_avoided(replica->options.peers, at, replica->options.placement->self);
@@ -75,7 +75,7 @@ static bool is_slow_here(const dkv_replica *replica, const dkv_moment *at) {
 static bool is_healthy(const dkv_replica *replica, const dkv_moment *at, uint16_t member) {
     const dkv_peers *peers = replica->options.peers;
     if (member == replica->options.placement->self)
-        return !is_slow_here(replica, at) && !dkv_replica_write_err(replica);
+        return !dkv_meeting_is_slow_here(replica, at) && !dkv_replica_write_err(replica);
     return dkv_peers_reach(peers, member) != DKV_REACH_DOWN &&
            !dkv_peers_is_avoided(peers, at, member) && !dkv_peers_write_err(peers, member) &&
            !dkv_peers_is_away(peers, at, member);
@@ -118,7 +118,8 @@ bool dkv_meeting_is_fit(const dkv_replica *replica, const dkv_moment *at, uint64
 /* Rules 3 and 6. */
 static bool should_coordinate(const dkv_replica *replica, const dkv_moment *at,
                               const dkv_homes *homes, uint64_t token) {
-    if (is_slow_here(replica, at) && dkv_homes_can_avoid(replica, at, homes)) return false;
+    if (dkv_meeting_is_slow_here(replica, at) && dkv_homes_can_avoid(replica, at, homes))
+        return false;
     return dkv_meeting_is_fit(replica, at, token);
 }
 

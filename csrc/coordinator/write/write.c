@@ -350,6 +350,7 @@ static void write_to_replicas(dkv_replica *replica, const dkv_moment *at, write_
     }
     if (takes && !take_version(replica, at, w, stored)) {
         w->stale = !w->asked.copies;
+        w->newest = stored;
         dkv_write_refuse(
             replica, at, w, DKV_ERR_CLOCK,
             w->asked.copies
