@@ -44,7 +44,7 @@ static int check_commands(const dkv_request *request, char *why) {
         return DKV_ERR_INVALID;
     }
     int n = dkv_commands_check(request->commands);
-    if (n > (int)DKV_COMMANDS_MAX) {
+    if (n > (int)DKV_COMMANDS_MAX && request->weight != DKV_WEIGHT_HEAVY) {
         return refuse(why, "the request has", (uint64_t)n, DKV_COMMANDS_MAX, " commands");
     }
     if (n >= 0) return DKV_OK;
@@ -130,8 +130,7 @@ int dkv_request_check(const dkv_request *request, char *why) {
         return refuse(why, "the key has", request->key.len, DKV_KEY_MAX, " bytes");
     }
     if (check_value(request, why)) return DKV_ERR_INVALID;
-    assert(request->weight != DKV_WEIGHT_HEAVY ||
-           (request->op == DKV_OP_TRANSACTION && !request->transaction_id.len));
+    assert(request->weight != DKV_WEIGHT_HEAVY || request->op == DKV_OP_TRANSACTION);
     if (request->timeout_ms > DKV_TIMEOUT_MAX_MS) {
         return refuse(why, "the timeout is", request->timeout_ms, DKV_TIMEOUT_MAX_MS,
                       " milliseconds");

@@ -291,7 +291,7 @@ void dkv_sim_follow_map(dkv_world *world) {
 /* Like a Redis client, a heavy one waits at its node for others. */
 static void choose_weight(const dkv_world *world, uint64_t number, int via, dkv_request *request) {
     if (!world->options.has_heavy || via == DKV_SIM_ANY || number % 2 || request->weight) return;
-    if (request->op != DKV_OP_TRANSACTION || request->transaction_id.len) return;
+    if (request->op != DKV_OP_TRANSACTION) return;
     request->weight = DKV_WEIGHT_HEAVY;
     request->wait_ms = request->timeout_ms ? request->timeout_ms : DKV_TIMEOUT_DEFAULT_MS;
 }

@@ -22,6 +22,9 @@
 #define BLIND_RUNS_FEW 4u
 #define BLIND_MS 500u
 
+#define RECEIPT_TOO_LONG \
+    "a transaction with an id can have at most 1 MiB of answers; nothing was changed"
+
 /* What has become of a member in a run. */
 typedef enum fate { HAS_RESULT, NEEDS_KEY, HAS_NO_ROOM, NEEDS_HEAVY } fate;
 
@@ -444,9 +447,7 @@ static fate check_changes(run *r) {
             return fail(t, DKV_ERR_UNAVAILABLE, TIME_IS_UNKNOWN "; nothing was changed");
         }
         if (value->is_present && value->bytes.len > DKV_VALUE_MAX) {
-            return fail(t, DKV_ERR_INVALID,
-                        "a transaction with an id can have at most 1 MiB of answers; nothing was "
-                        "changed");
+            return fail(t, DKV_ERR_INVALID, RECEIPT_TOO_LONG);
         }
         own += value->is_present ? value->bytes.len : 0;
         replaced += edit->changes && edit->value.is_present ? edit->value.bytes.len : 0;
@@ -499,8 +500,10 @@ static fate check_result(run *r) {
     dkv_slice answers = dkv_buf_slice(&r->answers.encoded);
     if (t->kept.asked.is_strict) check_answers(r->replica, t, answers);
     if (t->err) return HAS_RESULT;
-    if (!r->attempt->budget && dkv_replica_keep(r->replica, &t->answers, answers))
-        return lack_memory(t);
+    bool is_kept = !r->attempt->budget || t->kept.asked.transaction_id.len;
+    if (is_kept && r->attempt->budget && answers.len > DKV_ANSWERS_BYTES_MAX)
+        return fail(t, DKV_ERR_INVALID, RECEIPT_TOO_LONG);
+    if (is_kept && dkv_replica_keep(r->replica, &t->answers, answers)) return lack_memory(t);
     if (r->noted.wanted) attach_notifications(r);
     if (t->kept.asked.transaction_id.len && t->kept.asked.commands.len) {
         r->values[0] = receipt_of(t, r->attempt->now);

@@ -104,8 +104,9 @@ bool dkv_heavy_awaits(const dkv_replica *replica, const dkv_moment *at, const dk
 
 static bool is_retry(const dkv_request *a, const dkv_request *b) {
     return may_retry(a, b) && a->database == b->database && a->level == b->level &&
-           a->is_strict == b->is_strict && dkv_slice_eq(a->commands, b->commands) &&
-           dkv_slice_eq(a->conditions, b->conditions) && dkv_slice_eq(a->grant, b->grant);
+           a->is_strict == b->is_strict && dkv_slice_eq(a->transaction_id, b->transaction_id) &&
+           dkv_slice_eq(a->commands, b->commands) && dkv_slice_eq(a->conditions, b->conditions) &&
+           dkv_slice_eq(a->grant, b->grant);
 }
 
 static bool take_over(dkv_replica *replica, const dkv_moment *at, const dkv_kept_request *kept) {

@@ -17,7 +17,8 @@
  *    and any node can unlock any key alone. Only the attempt's own node knows when all are
  *    unlocked, and finishes the decision. If it ends before, or fails for DKV_HEAVY_MS, that record
  *    stays for ever.
- * 6. New pages travel with a series of STAGEs (scaffold.h), which are ordinary rounds.
+ * 6. New pages travel with a series of STAGEs (scaffold.h), which are ordinary rounds. They have
+ * the request's level, so at ALL every replica has the new state on its disk before the commit.
  * 7. Steps that fail are repeated, except for a LOCK with an unknown outcome. A late copy of that
  *    could lock the key again after an ordinary write has replaced the lock, and so hide the write
  *    from the check. Then the request makes another attempt.
@@ -41,7 +42,7 @@
 
 #include "replica/reply.h"
 
-/* Takes a valid TRANSACTION with the weight HEAVY, and without an id. */
+/* Takes a valid TRANSACTION with the weight HEAVY. */
 void dkv_heavy_begin(dkv_replica *replica, const dkv_moment *at, reply_to to,
                      const dkv_request *asked);
 

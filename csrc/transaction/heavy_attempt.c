@@ -40,8 +40,18 @@ static int add_named(void *user, const dkv_named_key *named) {
     return dkv_budget_spend(&h->budget, NAME_WORK) ? err : DKV_ERR_CANCELLED;
 }
 
+/* Rule 13 of transaction.h. */
+static int name_receipt(dkv_heavy *h) {
+    const dkv_request *asked = &h->t.kept.asked;
+    uint8_t room[DKV_RECEIPT_KEY_MAX];
+    return add_named(h, &(dkv_named_key){.database = DKV_DATABASE_RESERVED,
+                                         .key = dkv_receipt_key(asked, room),
+                                         .writes = asked->commands.len > 0});
+}
+
 static bool name_keys(dkv_heavy *h) {
     dkv_transaction *t = &h->t;
+    if (t->kept.asked.transaction_id.len && name_receipt(h)) return lack_memory(h);
     if (dkv_transaction_keys(&t->kept.asked, add_named, h)) return lack_memory(h);
     for (size_t i = 0; i < t->n_keys; i++) t->keys[i].writes = t->keys[i].slot->is_named_to_write;
     return true;
@@ -287,7 +297,7 @@ static void answer(dkv_heavy *h) {
     if (h->verdict) {
         reply = h->error.reply;
         reply.detail = dkv_slice_of(h->error.why);
-    } else if (!reply.err) {
+    } else if (!reply.err && !reply.is_repeated) {
         reply.answers = dkv_buf_slice(&t->long_answers);
         reply.pooled = pooled = dkv_pooled_new(h->replica->pool, &t->long_answers);
         dkv_heavy_count(h);

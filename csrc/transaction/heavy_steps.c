@@ -168,7 +168,7 @@ static void send_at_once(dkv_heavy *h, dkv_slot *slot, dkv_step step) {
     dkv_attempt *a = &h->attempt;
     dkv_buf commands = {0};
     bool locks = step.kind == DKV_STEP_LOCK, stages = step.kind == DKV_STEP_STAGE;
-    bool needs_level = locks || step.kind == DKV_STEP_COMMIT_STAGED;
+    bool needs_level = locks || stages || step.kind == DKV_STEP_COMMIT_STAGED;
     bool needs_room = locks || stages || step.kind == DKV_STEP_BEGIN;
     assert(!slot->step);
     step.id = a->id;

@@ -296,6 +296,12 @@ bool dkv_transaction_outgrows(const dkv_replica *replica, const dkv_transaction 
 /* NO_MEMORY. */
 int dkv_transaction_add_key(dkv_transaction *t, dkv_used_key key);
 
+/* "r", the database, the length of the user's name, that name, the id. */
+#define DKV_RECEIPT_KEY_MAX (3 + UINT8_MAX + DKV_TRANSACTION_ID_MAX)
+
+/* The key of the receipt for a request with an id. It borrows `room`, which has that many bytes. */
+dkv_slice dkv_receipt_key(const dkv_request *asked, uint8_t *room);
+
 /* The transaction leaves its attempt, and waits in the line again. */
 void dkv_transaction_return(dkv_replica *replica, dkv_transaction *t, dkv_line *line);
 

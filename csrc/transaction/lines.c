@@ -81,6 +81,15 @@ int dkv_transaction_add_key(dkv_transaction *t, dkv_used_key key) {
     return DKV_OK;
 }
 
+dkv_slice dkv_receipt_key(const dkv_request *asked, uint8_t *room) {
+    dkv_slice user = dkv_grant_user(asked->grant), id = asked->transaction_id;
+    if (user.len > UINT8_MAX) user.len = UINT8_MAX; /* no name is so long */
+    memcpy(room, (uint8_t[]){'r', asked->database, (uint8_t)user.len}, 3);
+    if (user.len) memcpy(room + 3, user.data, user.len);
+    memcpy(room + 3 + user.len, id.data, id.len);
+    return (dkv_slice){room, 3 + user.len + id.len};
+}
+
 /* ---- answers ---- */
 
 void dkv_transaction_del(dkv_replica *replica, task *self) {

@@ -12,9 +12,6 @@
 #include "value/request.h"
 #include "value/transaction.h"
 
-/* "r", the database, the length of the user's name, that name, the id. */
-#define RECEIPT_KEY_MAX (3 + UINT8_MAX + DKV_TRANSACTION_ID_MAX)
-
 #define WARM_USES 2u
 #define HOT_USES 8u
 #define PERIOD_MS 8000u /* each one halves the uses */
@@ -357,15 +354,11 @@ void dkv_transactions_peer_avoided(dkv_replica *replica, const dkv_moment *at, u
 
 /* ---- new transactions ---- */
 
-static void copy_to(uint8_t **to, dkv_slice from) {
-    if (from.len) memcpy(*to, from.data, from.len);
-    *to += from.len;
-}
-
-/* Returns NULL if the node is busy. *room: RECEIPT_KEY_MAX bytes if the transaction has an id. */
+/* Returns NULL if the node is busy. *room: DKV_RECEIPT_KEY_MAX bytes if the transaction has an id.
+ */
 static dkv_transaction *transaction_new(dkv_replica *replica, const dkv_moment *at, reply_to to,
                                         const dkv_request *asked, uint8_t **room) {
-    size_t len = dkv_request_bytes(asked) + (asked->transaction_id.len ? RECEIPT_KEY_MAX : 0);
+    size_t len = dkv_request_bytes(asked) + (asked->transaction_id.len ? DKV_RECEIPT_KEY_MAX : 0);
     /* Steps need the other halves. */
     if (replica->kept_bytes + len > KEPT_BYTES_MAX / 2) return NULL;
     if (replica->counts.requests >= DKV_REQUESTS_MAX / 2) return NULL;
@@ -396,13 +389,7 @@ static dkv_transaction *transaction_new(dkv_replica *replica, const dkv_moment *
 }
 
 static int add_receipt(dkv_transaction *t, uint8_t *room) {
-    dkv_slice user = dkv_grant_user(t->kept.asked.grant);
-    uint8_t *end = room;
-    if (user.len > UINT8_MAX) user.len = UINT8_MAX; /* no name is so long */
-    copy_to(&end, (dkv_slice){(uint8_t[]){'r', t->kept.asked.database, (uint8_t)user.len}, 3});
-    copy_to(&end, user);
-    copy_to(&end, t->kept.asked.transaction_id);
-    dkv_slice key = {room, (size_t)(end - room)};
+    dkv_slice key = dkv_receipt_key(&t->kept.asked, room);
     return dkv_transaction_add_key(t,
                                    (dkv_used_key){.database = DKV_DATABASE_RESERVED,
                                                   .key = key,
