@@ -199,7 +199,7 @@ void dkv_heavy_begin(dkv_replica *replica, const dkv_moment *at, reply_to to,
 }
 
 uint32_t dkv_heavy_committing(const dkv_replica *replica) {
-    uint32_t n = 0;
+    uint32_t n = replica->transactions->n_left_commits;
     for (const dkv_heavy *h = replica->transactions->heavies; h; h = h->next) {
         n += h->phase == DKV_HEAVY_COMMITS || h->attempt.is_committed || h->is_in_doubt;
     }

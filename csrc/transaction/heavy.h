@@ -50,7 +50,7 @@ void dkv_heavy_begin(dkv_replica *replica, const dkv_moment *at, reply_to to,
  * It must then end with TOO_LARGE, so that it comes back, and takes that one over. */
 bool dkv_heavy_awaits(const dkv_replica *replica, const dkv_moment *at, const dkv_request *asked);
 
-/* The requests that have sent their commit. */
+/* The requests that have sent their commit, and that this node has not finished. */
 uint32_t dkv_heavy_committing(const dkv_replica *replica);
 
 #endif

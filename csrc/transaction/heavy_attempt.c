@@ -332,9 +332,12 @@ static void end_attempt(dkv_heavy *h) {
     if (h->has_decision || h->is_in_doubt) result = dkv_heavy_decide(h, DKV_STEP_QUIT);
     a->is_committed |= result == DKV_STEP_ALL_STAGED;
     while (a->n_in_flight && !h->is_ending) dkv_heavy_wait(h, INT64_MAX);
-    if (h->is_in_doubt && !result) return; /* the locks stay until a node can read the decision */
-    bool is_free = dkv_heavy_pass(h, unlock_slot);
-    if (a->is_committed && is_free) dkv_heavy_decide(h, DKV_STEP_FINISH);
+    bool is_open =
+        h->is_in_doubt && !result; /* the locks stay until a node can read the decision */
+    bool is_free = !is_open && dkv_heavy_pass(h, unlock_slot);
+    if (a->is_committed) is_open = !is_free || !dkv_heavy_decide(h, DKV_STEP_FINISH);
+    if (is_open && dkv_replica_leave_phase(h->replica) > DKV_LEAVE_DRAINS)
+        h->replica->transactions->n_left_commits++;
 }
 
 static void free_attempt(dkv_heavy *h) {

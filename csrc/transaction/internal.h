@@ -44,6 +44,7 @@ typedef struct dkv_transactions {
     struct dkv_leftovers *leftovers; /* NULL: no pass */
     dkv_heat *heats;                 /* DKV_HEATS, by token; NULL: none yet */
     struct dkv_heavy *heavies;       /* the oldest one first */
+    uint32_t n_left_commits; /* of heavy requests that gave up tidying because the node stops */
 } dkv_transactions;
 
 /* Transactions, lines and attempts are tasks whose timer is always set. Replies to steps arrive
