@@ -23,6 +23,7 @@ static void pass_reply(dkv_plain_connection *c, uint64_t id, dkv_op op, const dk
     const dkv_redis_policy *policy = &c->plain->redis.policy;
     const dkv_node *node = c->plain->host->node;
     if (reply->err != DKV_ERR_UNAVAILABLE || op != DKV_OP_PUT || !reply->detail.len ||
+        c->session.levels.write ||
         !dkv_redis_policy_sets_need_all(policy, dkv_node_feature_level(node)) ||
         dkv_node_map(node)->replication < 3) {
         dkv_redis_reply(&c->session, id, reply);
@@ -116,6 +117,7 @@ bool dkv_plain_submit(dkv_redis_session *s, uint64_t id, const dkv_request *aske
     uint8_t feature_level = dkv_node_feature_level(plain->host->node);
     bool is_pop = dkv_redis_policy_apply(&plain->redis.policy, &c->account, feature_level,
                                          plain->host->now_ns, &request);
+    dkv_redis_levels_apply(&s->levels, &request);
     const char *refusal = dkv_plain_limit_wait(c, &request);
     if (writes) request.begin_by_ms = begin_by_ms(plain->host);
     if (is_pop) id |= PAYS;

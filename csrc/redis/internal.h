@@ -217,6 +217,18 @@ typedef enum dkv_redis_way {
     DKV_REDIS_IN_PARTS,    /* not atomic */
 } dkv_redis_way;
 
+/* The arguments of DKV.EXEC (commands/own_client.c). All zero for EXEC. */
+typedef struct dkv_redis_terms {
+    bool are_given, is_strict;
+    uint64_t ttl_ms;
+    dkv_buf id, conditions;
+} dkv_redis_terms;
+
+static inline void dkv_redis_terms_free(dkv_redis_terms *terms) {
+    dkv_buf_free(&terms->id);
+    dkv_buf_free(&terms->conditions);
+}
+
 /* The commands after EXEC. */
 typedef struct dkv_redis_exec {
     dkv_buf scripts; /* as in dkv_redis_queue */
@@ -224,6 +236,7 @@ typedef struct dkv_redis_exec {
     dkv_slice left; /* those that have not begun */
     uint32_t n;     /* all */
     dkv_redis_watch watch;
+    dkv_redis_terms terms;
     dkv_redis_way way;
     dkv_slice key;             /* see dkv_redis_survey */
     bool has_calls;            /* of functions */

@@ -312,6 +312,7 @@ struct dkv_redis_session {
     size_t needed;
     bool shares_much;            /* many bytes of commands have shared its latest request */
     unsigned in_flight;          /* requests */
+    dkv_redis_levels levels;     /* it applies them after the policy */
     struct dkv_redis_many *many; /* a command for many keys that runs, or NULL */
 
     dkv_redis_session *next, *prev;

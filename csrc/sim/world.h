@@ -87,7 +87,7 @@ typedef struct dkv_world_options {
     uint32_t sweep_ms;           /* likewise */
     dkv_command_run *run_script; /* likewise */
     /* Sessions send light and heavy requests (model/weight.h). So does every second transaction
-     * without an id that a client sends to a node of its choice: it is heavy. */
+     * that a client sends to a node of its choice: it is heavy. */
     bool has_heavy;
     uint64_t repair_bytes_per_s;
     uint64_t scrub_bytes_per_s;

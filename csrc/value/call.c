@@ -176,7 +176,7 @@ bool dkv_fail_flat_size(dkv_call *call) {
                           "`dkv upgrade finish`");
 }
 
-/* What to use instead. dkv/_client/collection.py replaces an advice that begins with "use". */
+/* What to use instead. */
 static const char *advice(const dkv_call *call) {
     const char *text = call->advice ? call->advice : dkv_types[call->items.type].in_parts;
     return text ? text : "work on fewer items at once";

@@ -11,7 +11,8 @@ client|help client|id client|info client|kill client|list client|reply client|se
 client|tracking client|trackinginfo client|unblock cluster cluster|help cluster|info cluster|myid
 cluster|nodes cluster|shards cluster|slots command command|count command|docs command|getkeys
 command|getkeysandflags command|help command|info command|list config config|get config|help
-config|set copy dbsize decr decrby del discard dkv.dump dkv.function dkv.load echo eval eval_ro
+config|set copy dbsize decr decrby del discard dkv.dump dkv.exec dkv.function dkv.levels dkv.load
+echo eval eval_ro
 evalsha evalsha_ro exec exists expire expireat expiretime fcall fcall_ro flushall flushdb function
 function|delete function|flush function|help function|kill function|list function|load
 function|stats geoadd geodist geohash geopos georadius georadius_ro georadiusbymember

@@ -133,6 +133,7 @@ static void seeds(void) {
         "\22SET a 1\nEVAL \"return redis.call('keys', ARGV[1])\" 1 b [ab]\nBLMPOP 0 1 a LEFT\n",
         "\23SET a 1\nRPUSH q a\nHSET b f 1\nEXPIRE b 9\nRPUSH q b\nSADD s b\nLTRIM q 0 0\nLPOP q\n",
         "\201MULTI\nINCR a\nINCR b\nEXEC\nGET a\nRENAME a c\nEVAL 'return 1' 2 a b\nWATCH a\n",
+        "\201HELLO 3\nDKV.LEVELS 1 3 0\nMULTI\nINCR a\nECHO x\nDKV.EXEC 1 id 0\nZPOPMIN z 1\n",
         "\206RENAME a b\nINCR a\nCOPY a b\nMULTI\nGET a\nGET b\nEXEC\nBLPOP l 0\nMULTI\nEXEC\n",
     };
     for (size_t i = 0; i < sizeof texts / sizeof *texts; i++) fuzz_seed(dkv_slice_of(texts[i]));

@@ -108,6 +108,11 @@ void dkv_redis_batch_del(session *s, dkv_redis_batch *batch) {
     free(batch);
 }
 
+void dkv_redis_mark_pairs(session *s, dkv_buf *to, dkv_slice answers) {
+    if (s->levels.write && s->protocol == 3 && answers.len && answers.data[0] == DKV_ANSWER_PAIRS)
+        dkv_redis_check(s, dkv_buf_append(to, dkv_slice_of("|0\r\n")));
+}
+
 /* Moves the answers of the next slot from its batch to `out`, as far as they have come. */
 static void take_answers(session *s, dkv_redis_slot *slot) {
     dkv_redis_batch *batch = slot->batch;
@@ -117,6 +122,7 @@ static void take_answers(session *s, dkv_redis_slot *slot) {
     }
     dkv_buf *out = dkv_redis_out(s);
     for (; slot->n && (left.len || batch->error); slot->n--, batch->n_unread--) {
+        dkv_redis_mark_pairs(s, out, left);
         dkv_redis_check(s, left.len ? dkv_resp_put_answer(out, &left, slot->protocol)
                                     : dkv_resp_put_line(out, '-', dkv_slice_of(batch->error)));
     }
@@ -203,6 +209,7 @@ void dkv_redis_move_long(session *s) {
     dkv_redis_long *rest = batch->long_answers;
     release(s);
     size_t before = s->out.len;
+    if (!dkv_resp_is_unfinished(&rest->writer)) dkv_redis_mark_pairs(s, &s->out, rest->left);
     dkv_redis_check(s, dkv_resp_put_part(&s->out, &rest->left, slot->protocol, &rest->writer,
                                          before + PORTION_BYTES));
     s->redis->work_bytes += 4 * (s->out.len - before); /* encoding is slower than copying */
@@ -378,6 +385,13 @@ void dkv_redis_describe(session *s, const dkv_reply *reply, bool writes, char *t
     bool invites = strcmp(word, "NOREPLICAS") == 0 || strcmp(word, "TRYAGAIN") == 0;
     dkv_slice detail = reply->detail;
     if (!detail.len) detail = dkv_slice_of(dkv_err_sentence(reply->err));
+    if (s->levels.write) { /* see commands/own_client.c */
+        const char *reason = reply->restarting ? "RESTARTING" : dkv_reason_name(reply->reason);
+        snprintf(text, DKV_REDIS_ERROR_MAX, "DKV %s %d %s %.*s", dkv_err_name(reply->err),
+                 (int)reply->outcome, reason ? reason : "-", (int)detail.len,
+                 (const char *)detail.data);
+        return;
+    }
     if (reply->err == DKV_ERR_WRONGTYPE) {
         word = "WRONGTYPE";
         detail = dkv_slice_of("Operation against a key holding the wrong kind of value");

@@ -43,6 +43,9 @@ void dkv_redis_batch_count(dkv_redis_session *s, dkv_redis_batch *batch);
 
 void dkv_redis_batch_del(dkv_redis_session *s, dkv_redis_batch *batch);
 
+/* Tells dkv's own client if the first of these answers is a list of pairs, which RESP cannot. */
+void dkv_redis_mark_pairs(dkv_redis_session *s, dkv_buf *to, dkv_slice answers);
+
 /* Adds the answers in a reply to those of the batch. NO_MEMORY. */
 int dkv_redis_batch_keep(dkv_redis_session *s, dkv_redis_batch *batch, const dkv_reply *reply);
 

@@ -63,6 +63,7 @@ bool dkv_redis_reset(session *s, dkv_args args) {
     dkv_redis_channels_end(s);
     s->database = 0;
     s->protocol = 2;
+    s->levels = (dkv_redis_levels){0};
     set_name(s, (dkv_slice){0});
     dkv_redis_begin(s);
     dkv_redis_status(s, "RESET");

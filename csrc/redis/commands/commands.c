@@ -55,6 +55,8 @@ static const dkv_redis_own owns[] = {
     {"dbsize", dkv_redis_dbsize, 1, 0, BARRIER, RIGHT(LISTS, COUNT)},
     {"del", dkv_redis_del, -2, 1, WRITE | BARRIER | ANY_NUMBER, NO_RIGHT},
     {"discard", dkv_redis_discard, 1, 0, IMMEDIATE | ENDS_QUEUE, NO_RIGHT},
+    {"dkv.exec", dkv_redis_execute_large, -1, 0, IMMEDIATE | ENDS_QUEUE | NAMES, NO_RIGHT},
+    {"dkv.levels", dkv_redis_set_levels, 4, 0, IMMEDIATE, NO_RIGHT},
     {"echo", dkv_redis_echo, 2, 0, 0, NO_RIGHT},
     {"evalsha", dkv_redis_no_script, -3, 0, WRITE | SCRIPT | BARRIER | NAMES, NO_RIGHT},
     {"evalsha_ro", dkv_redis_no_script, -3, 0, SCRIPT | BARRIER | NAMES, NO_RIGHT},
@@ -232,7 +234,8 @@ static void show_in(session *s, uint8_t *database, const dkv_redis_command *foun
 void dkv_redis_show(session *s, const dkv_redis_command *found) {
     uint8_t database = s->database;
     if (s->queue.is_open && !dkv_redis_is(found, IMMEDIATE)) return;
-    if (found->own && found->own->begin == dkv_redis_execute && !s->queue.has_failed) {
+    bool executes = dkv_redis_is(found, ENDS_QUEUE) && found->own->begin != dkv_redis_discard;
+    if (executes && !s->queue.has_failed) {
         dkv_buf room = {0};
         dkv_args args;
         dkv_slice left = dkv_buf_slice(&s->queue.commands);

@@ -37,6 +37,10 @@ void dkv_redis_many_give_up(dkv_redis_session *s);
 
 void dkv_redis_many_end(dkv_redis_session *s);
 
+/* ---- own_client.c ---- */
+
+dkv_redis_begin_command dkv_redis_set_levels, dkv_redis_execute_large;
+
 /* ---- multi.c ---- */
 
 dkv_redis_begin_command dkv_redis_multi, dkv_redis_execute, dkv_redis_discard, dkv_redis_watch_key,

@@ -55,7 +55,8 @@ static bool is_barrier(const dkv_redis_command *command) {
 static void count_memory(session *s) {
     dkv_redis_exec *exec = s->exec;
     size_t memory = exec->commands.cap + exec->scripts.cap + exec->watch.memory + exec->room.cap +
-                    exec->publications.cap + exec->failed.cap * sizeof(dkv_map_slot) +
+                    exec->terms.conditions.cap + exec->publications.cap +
+                    exec->failed.cap * sizeof(dkv_map_slot) +
                     exec->cap_plan * sizeof(dkv_redis_batch *);
     s->batch_bytes += memory - exec->memory;
     exec->memory = memory;
@@ -133,9 +134,10 @@ static void plan_first(session *s, dkv_redis_batch *batch) {
     dkv_redis_exec *exec = s->exec;
     dkv_redis_command command;
     uint8_t database = s->database;
-    bool attaches = !DKV_PLANTED(PUBLISH_WHEN_SESSION_RUNS);
+    bool attaches = !exec->terms.are_given && !DKV_PLANTED(PUBLISH_WHEN_SESSION_RUNS);
     for (dkv_slice left = exec->left; left.len && take_command(s, &left, &command);) {
-        plan_command(s, dkv_redis_is_sent(&command) ? batch : NULL, &command);
+        bool is_sent = exec->terms.are_given || dkv_redis_is_sent(&command);
+        plan_command(s, is_sent ? batch : NULL, &command);
         if (dkv_redis_is(&command, DKV_REDIS_SELECTS))
             dkv_database_read(command.args.at[1], &database);
         if (attaches && publishes(&command))
@@ -155,6 +157,8 @@ static void send_first(session *s, dkv_slice key) {
     dkv_redis_batch *batch = dkv_redis_batch_new(s, key);
     if (!batch) return;
     batch->is_transaction = exec->way == DKV_REDIS_TRANSACTION;
+    batch->is_heavy = exec->terms.are_given;
+    dkv_redis_check(s, dkv_buf_append(&batch->conditions, dkv_buf_slice(&exec->terms.conditions)));
     for (size_t i = 0; i < exec->watch.n; i++) {
         const dkv_redis_watched *each = &exec->watch.keys[i];
         dkv_expectation unchanged = {DKV_EXPECT_WATCH, each->database, dkv_buf_slice(&each->key),
@@ -299,6 +303,7 @@ void dkv_redis_exec_end(session *s) {
     dkv_buf_free(&exec->commands);
     dkv_buf_free(&exec->scripts);
     dkv_redis_watch_free(&exec->watch);
+    dkv_redis_terms_free(&exec->terms);
     dkv_buf_free(&exec->room);
     dkv_buf_free(&exec->publications);
     dkv_buf_free(&exec->receivers);

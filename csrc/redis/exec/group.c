@@ -212,8 +212,10 @@ static void answer_members(session *s, dkv_slice left) {
             continue;
         }
         if (is_multi) dkv_redis_array(s, n);
-        while (n-- && !s->is_broken)
+        while (n-- && !s->is_broken) {
+            dkv_redis_mark_pairs(s, s->to, answers);
             dkv_redis_check(s, dkv_resp_put_answer(s->to, &answers, s->protocol));
+        }
     }
     s->is_broken |= left.len; /* the reader has lacked memory */
     s->redis->work_bytes += s->group->len + s->group->bytes.len;

@@ -94,6 +94,20 @@ bool dkv_redis_policy_apply(dkv_redis_policy *policy, dkv_redis_account *account
     return dkv_allowance_spend(account->allowance, now_ns, &account->spent, request);
 }
 
+void dkv_redis_levels_apply(const dkv_redis_levels *levels, dkv_request *request) {
+    if (!levels->write || request->database == DKV_DATABASE_RESERVED) return;
+    if (levels->read > DKV_LEVEL_ONE) {
+        request->trusts_one = request->is_fresh = false;
+        bool reads = request->op == DKV_OP_GET || request->op == DKV_OP_QUERY;
+        if (reads && request->level < levels->read) request->level = levels->read;
+    }
+    if (!dkv_op_writes(request->op)) return;
+    request->level = levels->write;
+    request->awaits_all = levels->write != DKV_LEVEL_ALL;
+    request->awaits_briefly = request->awaits_all && !levels->awaits_all;
+    choose_coordinator(request);
+}
+
 void dkv_redis_policy_note_reply(dkv_redis_account *account, int64_t now_ns, bool is_pop,
                                  const dkv_reply *reply) {
     bool has_popped = is_pop && !reply->err && reply->answers.len > 1; /* no nil */

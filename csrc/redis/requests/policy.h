@@ -52,4 +52,13 @@ void dkv_redis_policy_note_reply(dkv_redis_account *account, int64_t now_ns, boo
 /* Whether a plain SET fails while any replica is down. */
 bool dkv_redis_policy_sets_need_all(const dkv_redis_policy *policy, uint8_t feature_level);
 
+/* What a client has chosen with DKV.LEVELS (commands/own_client.c). All zero: nothing. */
+typedef struct dkv_redis_levels {
+    dkv_level read, write;
+    bool awaits_all;
+} dkv_redis_levels;
+
+/* Overrides the choice of dkv_redis_policy_apply. Reads never get a lower level. */
+void dkv_redis_levels_apply(const dkv_redis_levels *levels, dkv_request *request);
+
 #endif

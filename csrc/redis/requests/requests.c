@@ -38,9 +38,10 @@ static bool is_long_get(const session *s, const dkv_request *request) {
            all_trust_one(request->commands);
 }
 
-/* A client that reconnects keeps its user, its host and its name, but not its port. */
+/* A client that reconnects keeps its user, its host and its name, but not its port. dkv's own
+ * client never retries a write blindly, so no request of it takes another one over. */
 static uint64_t sender_of(const session *s) {
-    uint64_t sum = dkv_checksum(dkv_buf_slice(&s->name), 0);
+    uint64_t sum = dkv_checksum(dkv_buf_slice(&s->name), s->levels.write ? s->number : 0);
     if (!s->caller) return sum;
     dkv_slice host = dkv_slice_of(s->caller->address);
     const char *port = strrchr(s->caller->address, ':');
@@ -231,7 +232,12 @@ static void submit_batch(session *s, uint64_t id) {
     dkv_redis_slot *slot = dkv_redis_slot_at(s, id);
     dkv_redis_batch *batch = slot->batch;
     dkv_request request = request_of(batch);
-    if (slot->kind == DKV_REDIS_HEAD) request.publications = dkv_buf_slice(&s->exec->publications);
+    if (slot->kind == DKV_REDIS_HEAD) {
+        request.publications = dkv_buf_slice(&s->exec->publications);
+        request.is_strict = s->exec->terms.is_strict;
+        request.transaction_id = dkv_buf_slice(&s->exec->terms.id);
+        request.ttl_ms = s->exec->terms.ttl_ms;
+    }
     if (!batch->is_deferred) mark(s, slot);
     s->n_deferred -= batch->is_deferred;
     s->n_stopped -= batch->is_stopped;
@@ -371,6 +377,7 @@ static void end_get(session *s, dkv_redis_slot *slot, const dkv_reply *reply) {
 static bool changes_weight(session *s, dkv_redis_slot *slot, const dkv_reply *reply) {
     dkv_redis_batch *batch = slot->batch;
     if (!batch || !batch->n_unrun || reply->outcome == DKV_OUTCOME_UNKNOWN) return false;
+    if (slot->kind == DKV_REDIS_HEAD && s->exec->terms.are_given) return false;
     if (batch->is_heavy ? !reply->is_too_large : !dkv_reply_needs_heavy(reply)) return false;
     batch->is_fixed = batch->is_heavy;
     batch->is_heavy = !batch->is_heavy;
@@ -469,8 +476,23 @@ static int keep_answers(session *s, dkv_redis_slot *slot, const dkv_reply *reply
     return dkv_redis_batch_keep(s, batch, reply);
 }
 
+/* The answer to a DKV.EXEC whose id has a receipt. */
+static int put_receipt(const dkv_redis_slot *slot, dkv_slice answers, dkv_buf *to) {
+    int n = dkv_answers_check(answers);
+    const char *head = slot->protocol == 3 ? "%1\r\n+repeated\r\n" : "*2\r\n+repeated\r\n";
+    int err = n < 0 ? n : dkv_buf_append(to, dkv_slice_of(head));
+    if (!err) err = dkv_resp_put_number(to, '*', n);
+    while (!err && answers.len) err = dkv_resp_put_answer(to, &answers, slot->protocol);
+    return err;
+}
+
 static int put_head(session *s, dkv_redis_slot *slot, const dkv_reply *reply, dkv_buf *to) {
     dkv_redis_exec *exec = s->exec;
+    if (exec->terms.are_given && (reply->err || reply->is_repeated)) {
+        slot->batch->n_unread -= slot->batch->n_unrun;
+        exec->is_cancelled = true;
+        return reply->err ? put_failure(s, slot, reply, to) : put_receipt(slot, reply->answers, to);
+    }
     if (!reply->err) {
         int err = dkv_resp_put_number(to, '*', exec->n);
         if (!err) err = dkv_buf_append(&exec->receivers, reply->receivers);
