@@ -56,6 +56,7 @@ if TYPE_CHECKING:
     from dkv import new_config as new_config
     from dkv import node as node
     from dkv import node_program as node_program
+    from dkv import pipelines as pipelines
     from dkv import plan as plan
     from dkv import play as play
     from dkv import recovery as recovery

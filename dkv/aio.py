@@ -36,6 +36,8 @@ from typing import TYPE_CHECKING, Any, Literal, TypeVar, overload
 from dkv import _net, transactions
 from dkv import client as blocking
 from dkv._client import gevent as _gevent
+from dkv._client import large as _large
+from dkv._client import long_strings as _long
 from dkv._client import requests as _requests
 from dkv._client.calls import (
     DELETE_NAME,
@@ -57,9 +59,10 @@ from dkv._client.calls import (
     ttls_milliseconds,
 )
 from dkv._client.drivers import ASYNC
-from dkv._client.encoding import is_about_long
+from dkv._client.encoding import VALUE_MAX, is_about_long
 from dkv._client.listing import Form
 from dkv._client.memoize import AsyncDecorator, Memoizer
+from dkv._client.port import Port
 from dkv._client.typed import AsyncCollections
 from dkv._client.values import Bytes, Value, storable
 from dkv._client.waiting import AsyncWaits
@@ -73,6 +76,7 @@ from dkv.doctor import Diagnosis
 from dkv.errors import Error, WrongTypeError
 from dkv.events import AsyncEvents, EventClass, _disable, _enable
 from dkv.mappings import AsyncTypedMapping
+from dkv.pipelines import AsyncPipeline
 from dkv.results import ClientStats, ClusterStatus, GetResult, PutResult
 from dkv.ring import Key, Ring
 from dkv.tls import Tls
@@ -165,6 +169,7 @@ def connect(
     host: str | None = None,
     port: int | None = None,
     database: int | None = None,
+    max_value: int | str | None = None,
 ) -> Connecting:
     """Connects to a running cluster. Arguments and errors are those of `dkv.connect`.
 
@@ -184,21 +189,64 @@ def connect(
             host=host,
             port=port,
             database=database,
+            max_value=max_value,
         )
 
     return Connecting(open_client)
 
 
-class Call(asyncio.Future[Result]):
+if TYPE_CHECKING:  # at run time, its methods alone make a `Call` a coroutine
+
+    class _Future(asyncio.Future[Result], Coroutine[Any, Any, Result]): ...
+
+else:
+    _Future = asyncio.Future
+
+
+class Call(_Future[Result]):
     """A call that has begun: await it, or pass it to `asyncio.gather` and the like.
 
     It is a future, because `asyncio.gather` needs a third of the time for futures. It is also a
     coroutine, so that `asyncio.create_task` accepts it.
     """
 
-    __slots__ = ()
+    __slots__ = ("_fallback",)
 
     _turns: _net.Turns
+    _fallback: tuple[Any, ...]
+    """If set: a function of dkv._client.long_strings, the client, and the call's arguments."""
+
+    def set_exception(self, exception: type | BaseException, /) -> None:
+        """Ends the call, unless it can go on as a large request."""
+        if _large.is_too_large(exception):  # this may happen before `_fallback` is set
+            self.get_loop().call_soon(self._fall_back, exception)
+        else:
+            super().set_exception(exception)
+
+    def _fall_back(self, refusal: Any) -> None:
+        if self.done():
+            return
+        if not hasattr(self, "_fallback"):
+            super().set_exception(refusal)
+            return
+        work, client, *arguments = self._fallback
+        del self._fallback
+        self._follow(work(client, refusal, *arguments))
+
+    def _follow(self, work: Coroutine[Any, Any, Result]) -> None:
+        """Runs `work` as a task, and ends with it."""
+        task = self.get_loop().create_task(work)
+
+        def finish(_: object) -> None:
+            if task.cancelled():
+                self.cancel()
+            elif (error := task.exception()) and not self.done():
+                self.set_exception(error)
+            elif not self.done():
+                self.set_result(task.result())
+
+        task.add_done_callback(finish)
+        self.add_done_callback(lambda _: task.cancel())
 
     def cancel(self, msg: Any | None = None) -> bool:
         """Cancels the call, also at the node."""
@@ -234,6 +282,8 @@ class Client(AsyncCollections):
         self._has_default_write = client._has_default_write
         self._timeout_ms = client._ms(None)
         self._channels = _Channels(client, ASYNC)
+        self._port, self._scripts = Port(client, ASYNC), client._scripts
+        self._max_value = client._max_value
         self._loop = asyncio.get_running_loop()
         self._timer: asyncio.TimerHandle | None = None
         kind: type[Call[Any]] = type("Call", (Call,), {"__slots__": (), "__doc__": Call.__doc__})
@@ -253,18 +303,8 @@ class Client(AsyncCollections):
 
     def _begin(self, work: Coroutine[Any, Any, Result]) -> "Call[Result]":
         """Runs a call of several steps as a task, so that it goes on before it is awaited."""
-        call, task = self._create_call(), self._loop.create_task(work)
-
-        def finish(_: object) -> None:
-            if task.cancelled():
-                call.cancel()
-            elif (error := task.exception()) and not call.done():
-                call.set_exception(error)
-            elif not call.done():
-                call.set_result(task.result())
-
-        task.add_done_callback(finish)
-        call.add_done_callback(lambda _: task.cancel())
+        call = self._create_call()
+        call._follow(work)
         return call
 
     # ---- one key ----
@@ -289,8 +329,16 @@ class Client(AsyncCollections):
         level = self._read if read is None else level_number(read)
         timeout_ms = self._timeout_ms if timeout is None else milliseconds(timeout)
         if default is Missing.MISSING:
-            return self._turns.start(1, key, None, level, timeout_ms, _VALUE)
-        return self._turns.start(1, key, None, level, timeout_ms, _VALUE, default)
+            call = self._turns.start(1, key, None, level, timeout_ms, _VALUE)
+        else:
+            call = self._turns.start(1, key, None, level, timeout_ms, _VALUE, default)
+        call._fallback = _long.get, self, key, default, level, timeout
+        return call
+
+    async def _get_short(
+        self, keys: list[Key], read: Level | None = None, timeout: Seconds | None = None
+    ) -> list[Any]:
+        return await self._many(GET_NAME, keys, None, level_or(read, self._read), self._ms(timeout))
 
     def get_versioned(
         self, key: Key, *, read: Level | None = None, timeout: Seconds | None = None
@@ -298,6 +346,7 @@ class Client(AsyncCollections):
         """Like `get`, but also returns the value's version and the nodes that returned it."""
         level, timeout_ms = level_or(read, self._read), self._client._ms(timeout)
         call: Call[GetResult] = self._turns.start(1, key, None, level, timeout_ms, _DETAILED)
+        call._fallback = _long.get_versioned, self, key, timeout
         return call
 
     def ttl(
@@ -306,6 +355,7 @@ class Client(AsyncCollections):
         """The seconds until `key` expires, or None if it never does."""
         level, timeout_ms = level_or(read, self._read), self._client._ms(timeout)
         call: Call[float | None] = self._turns.start(1, key, None, level, timeout_ms, _TTL)
+        call._fallback = _long.ttl, self, key, level, timeout
         return call
 
     def put(
@@ -331,9 +381,11 @@ class Client(AsyncCollections):
         ):
             return self._update(PUT, key, value, asked, write, timeout)
         level, timeout_ms = level_or(write, self._write), self._client._ms(timeout)
+        ttl_ms = ttl_milliseconds(ttl)
         call: Call[PutResult] = self._turns.start(
-            2, key, value, level, timeout_ms, _DETAILED, ttl_milliseconds(ttl)
+            2, key, value, level, timeout_ms, _DETAILED, ttl_ms
         )
+        call._fallback = _long.put, self, key, value, _long.unconditional(ttl_ms), level, timeout
         return call
 
     def delete(
@@ -362,6 +414,8 @@ class Client(AsyncCollections):
     ) -> "Call[Any]":
         level, timeout_ms = level_or(write, 0), self._client._ms(timeout)
         call: Call[Any] = self._turns.write(op, key, value, asked, level, timeout_ms)
+        if _long.is_put(op, asked):
+            call._fallback = _long.put, self, key, value, asked, level, timeout
         return call
 
     def increment(
@@ -395,12 +449,12 @@ class Client(AsyncCollections):
         """Whether `key` exists. Costs as much as reading it."""
 
         async def work() -> bool:
-            try:
-                return await self.get(key, None, read=read, timeout=timeout) is not None
-            except Error as error:
-                if not isinstance(error, WrongTypeError) and not is_about_long(error):
-                    raise
-                return True
+            (found,) = await self._get_short([key], read, timeout)
+            if isinstance(found, Error) and not (
+                isinstance(found, WrongTypeError) or is_about_long(found)
+            ):
+                raise found
+            return found is not None
 
         return self._begin(work())
 
@@ -426,6 +480,12 @@ class Client(AsyncCollections):
         level, timeout_ms = level_or(write, 0), self._client._ms(timeout)
         options = (awaits_all(write, self._write), watch)
         return self._turns.command(key, commands, level, timeout_ms, options)
+
+    def pipeline(
+        self, *, write: Level | None = None, timeout: Seconds | None = None
+    ) -> AsyncPipeline:
+        """Sends many calls in one round trip, with `async with`; see `dkv.Client.pipeline`."""
+        return AsyncPipeline(self, write, timeout)
 
     def transaction(
         self,
@@ -610,8 +670,8 @@ class Client(AsyncCollections):
         """The values of `keys`, in the same order. None for a key that does not exist."""
         check_errors(errors)
         listed = as_list(keys, "keys")
-        level, timeout_ms = level_or(read, self._read), self._client._ms(timeout)
-        results = await self._many(GET_NAME, listed, None, level, timeout_ms)
+        results = await self._get_short(listed, read, timeout)
+        await _long.complete_many(self, results, listed, level_or(read, self._read), timeout)
         return results if errors == "return" else raise_failures(GET_NAME, listed, results)
 
     @overload
@@ -647,9 +707,9 @@ class Client(AsyncCollections):
         check_errors(errors)
         keys, values = keys_and_values(items)
         level, timeout_ms = level_or(write, self._write), self._client._ms(timeout)
-        results = await self._many(
-            PUT_NAME, keys, values, level, timeout_ms, ttls_milliseconds(ttl, keys)
-        )
+        ttls_ms = ttls_milliseconds(ttl, keys)
+        results = await self._many(PUT_NAME, keys, values, level, timeout_ms, ttls_ms)
+        await _long.complete_many(self, results, keys, level, timeout, values, ttls_ms)
         return results if errors == "return" else raise_failures(PUT_NAME, keys, results)
 
     @overload
@@ -828,6 +888,7 @@ class Client(AsyncCollections):
         self._descriptors = ()
         self._turns.close()
         self._channels.close()
+        self._port.close()
         await _in_thread(self._client.close)
 
     async def __aenter__(self) -> "Client":
@@ -886,10 +947,20 @@ class Snapshot:
         return _listing(self._taken.scan(prefix, match=match))
 
 
+def _page_of(items: Iterator[Any]) -> list[Any]:
+    """The next items. A pair with a long value is the last one, so memory stays bounded."""
+    page = []
+    for item in itertools.islice(items, PAGE):
+        page.append(item)
+        if type(item) is tuple and isinstance(item[1], bytes) and len(item[1]) > VALUE_MAX:
+            break
+    return page
+
+
 async def _listing(items: Iterator[Result]) -> AsyncIterator[Result]:
     """The same items, for `async for`. A thread waits for the nodes, also if the caller stops."""
     try:
-        while some := await _in_thread(lambda: list(itertools.islice(items, PAGE))):
+        while some := await _in_thread(lambda: _page_of(items)):
             for item in some:
                 yield item
     finally:

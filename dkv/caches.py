@@ -1,13 +1,12 @@
 """Databases from which dkv evicts keys: see `Client.set_cache` and `Client.caches`."""
 
 import operator
-import re
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
-from fractions import Fraction
 from typing import TYPE_CHECKING
 
 from dkv._admin.cluster_keys import change_settings, read_settings
+from dkv._sizes import in_bytes
 from dkv._timeout import Seconds
 from dkv._views import display
 from dkv._views.display import Column
@@ -22,11 +21,6 @@ if TYPE_CHECKING:
 
 _DATABASES = range(16)
 _SIZES = range(1 << 20, (1 << 50) + 1)  # a smaller number has probably lost its unit
-_UNITS = {"": 1, "b": 1} | {
-    letter + ending: base**power
-    for power, letter in enumerate("kmgt", 1)
-    for ending, base in (("b", 1000), ("ib", 1024))
-}
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,15 +41,8 @@ class Cache:
     """Writes for which there was no room, likewise."""
 
 
-def _parsed_size(size: str) -> int:
-    found = re.fullmatch(r"(\d{1,20}(?:\.\d{1,20})?) ?([a-z]*)", size.lower())
-    if not found or found[2] not in _UNITS:
-        raise InvalidArgumentError(f"{size!r} is no size: write it like 4GiB or 500MB")
-    return int(Fraction(found[1]) * _UNITS[found[2]])
-
-
 def _bytes_of(size: int | str) -> int:
-    n_bytes = _parsed_size(size) if isinstance(size, str) else operator.index(size)
+    n_bytes = in_bytes(size)
     if n_bytes not in _SIZES:
         raise InvalidArgumentError(
             f"the size of a cache must be 1 MiB to 1024 TiB, not {n_bytes:,} bytes"

@@ -25,12 +25,17 @@ from dkv._client.calls import Items as Items
 from dkv._client.calls import Level as Level
 from dkv._client.calls import level_number, read_level
 from dkv._client.drivers import BLOCKING
+from dkv._client.encoding import LONG_MAX, VALUE_MAX
+from dkv._client.port import Port
+from dkv._client.server import Scripts
 from dkv._client.values import Value as Value
 from dkv._closing import Closing
+from dkv._sizes import in_bytes
 from dkv._timeout import Seconds, milliseconds
 from dkv._views import display
 from dkv.channels import _Channels
 from dkv.errors import (
+    InvalidArgumentError,
     PreconditionError,
 )
 from dkv.tls import Tls
@@ -54,6 +59,7 @@ def connect(
     host: str | None = None,
     port: int | None = None,
     database: int | None = None,
+    max_value: int | str | None = None,
 ) -> "Client":
     """Connects to a running cluster.
 
@@ -78,6 +84,11 @@ def connect(
 
         client = dkv.connect(write="quorum", timeout=2)
 
+    `max_value` raises the limit of `put` from 1 MiB, up to "64MiB". Reads need no option.
+
+    A URL, also in DKV_CONNECT, can set `write`, `read` and `max_value` unless you pass them here:
+    "dkv://host:port?write=quorum&read=quorum".
+
     `tls` encrypts the connections. It names a directory that `dkv certificates` has made, or the
     files: {"certificate": ..., "key": ..., "authority": ...}. Default: the directory that the
     environment variable DKV_TLS names, or else that of `dkv up --tls` on this machine. Files that
@@ -96,7 +107,13 @@ def connect(
     if seeds is None and running.substitute and running.is_barred():
         seeds = running.substitute()
     if addresses.is_cluster(seeds):
-        options = {"tls": tls, "user": user, "password": password, "database": database}
+        options = {
+            "tls": tls,
+            "user": user,
+            "password": password,
+            "database": database,
+            "max_value": max_value,
+        }
         given = {name: value for name, value in options.items() if value is not None}
         return seeds.client(write=write, read=read, timeout=timeout, **given)
     if seeds is None:
@@ -110,15 +127,16 @@ def connect(
         user=user,
         password=password,
         database=database,
+        max_value=max_value,
     )
 
 
 class Client(Admin, Closing, display.Tabular):
     """A connection to a cluster, made by `dkv.connect`. Any number of threads may share it.
 
-    Keys have 1 to 16,384 bytes, values 0 to 1,048,576; a str stands for its UTF-8. Timeouts are in
-    seconds, 0.001 to 60, or a `timedelta`. A call without a level or timeout uses the one given to
-    `dkv.connect`.
+    Keys have 1 to 16,384 bytes, and `put` takes values of up to 1,048,576 by default; a str stands
+    for its UTF-8. Timeouts are in seconds, 0.001 to 60, or a `timedelta`. A call without a level or
+    timeout uses the one given to `dkv.connect`.
 
     >>> client["motto"] = "small and fast"
     >>> client["motto"], "motto" in client
@@ -154,7 +172,16 @@ class Client(Admin, Closing, display.Tabular):
         user: str | None = None,
         password: str | None = None,
         database: int | None = None,
+        max_value: int | str | None = None,
     ) -> None:
+        seeds = addresses.joined(seeds)
+        options = addresses.options_of(seeds, write=write, read=read, max_value=max_value)
+        write, read = options.get("write"), options.get("read")
+        self._max_value = in_bytes(options.get("max_value", VALUE_MAX))
+        if not VALUE_MAX <= self._max_value <= LONG_MAX:
+            raise InvalidArgumentError(
+                f"max_value must be 1 MiB to 64 MiB, not {self._max_value:,} bytes"
+            )
         self._write = level_number("all" if write is None else write)
         self._has_default_write = write is None
         self._read = read_level(read, write)
@@ -169,6 +196,7 @@ class Client(Admin, Closing, display.Tabular):
         self._known = None
         self._files, self._login = files, login
         self._channels = _Channels(self, BLOCKING)
+        self._port, self._scripts = Port(self, BLOCKING), Scripts()
 
     def snapshot(self, *, timeout: Seconds | None = None) -> "Snapshot":
         """The keys as they are now, to read them while they change. For reports, not requests:
@@ -192,6 +220,7 @@ class Client(Admin, Closing, display.Tabular):
     def close(self) -> None:
         """Closes all connections. Calls in progress in other threads end with an error."""
         self._channels.close()
+        self._port.close()
         self._native.close()
 
     def __repr__(self) -> str:

@@ -1,9 +1,17 @@
 """A hash as a dict, made by `Client.hash`."""
 
-from collections.abc import AsyncIterator, ItemsView, Iterator, Mapping, MutableMapping, ValuesView
+from collections.abc import (
+    AsyncIterator,
+    ItemsView,
+    Iterable,
+    Iterator,
+    Mapping,
+    MutableMapping,
+    ValuesView,
+)
 from typing import Any, TypeVar, cast, overload
 
-from dkv._client.calls import Default, Missing, as_pairs
+from dkv._client.calls import Default, Missing, as_list, as_pairs
 from dkv._client.collection import (
     AsyncCollection,
     Collection,
@@ -33,7 +41,6 @@ class AsyncHash(AsyncCollection[Item]):
     """A `Hash` for asyncio, with awaitable methods in place of operators."""
 
     _length = "HLEN"
-    _in_parts = "iterate over the hash or its `items()`, or name fewer fields"
 
     @overload
     async def get(self, key: str) -> Item | None: ...
@@ -43,6 +50,16 @@ class AsyncHash(AsyncCollection[Item]):
         """The value of a field, or `default` if it does not exist."""
         stored = await self._ask("HGET", _field(key))
         return self._or_raise(key, default) if stored is None else self._item(stored)
+
+    @overload
+    async def get_many(self, keys: Iterable[str]) -> list[Item | None]: ...
+    @overload
+    async def get_many(self, keys: Iterable[str], default: Default) -> list[Item | Default]: ...
+    async def get_many(self, keys: Iterable[str], default: Any = None) -> list[Any]:
+        """The values of several fields at one moment, and `default` for those that do not exist."""
+        fields = list(map(_field, as_list(keys, "keys")))
+        found = await self._ask("HMGET", *fields) if fields else []
+        return [default if stored is None else self._item(stored) for stored in found]
 
     async def put(self, key: str, value: Item) -> None:
         """Sets a field."""
@@ -168,6 +185,14 @@ class Hash(Collection, MutableMapping[str, Item]):
 
     def __eq__(self, other: object) -> bool:
         return has_same_pairs(self, other) if isinstance(other, Mapping) else NotImplemented
+
+    @overload
+    def get_many(self, keys: Iterable[str]) -> list[Item | None]: ...
+    @overload
+    def get_many(self, keys: Iterable[str], default: Default) -> list[Item | Default]: ...
+    def get_many(self, keys: Iterable[str], default: Any = None) -> list[Any]:
+        """The values of several fields at one moment, and `default` for those that do not exist."""
+        return complete(self._async.get_many(keys, default))
 
     def delete(self, key: str) -> bool:
         """Deletes a field, and returns whether it existed."""

@@ -38,7 +38,6 @@ class AsyncList(AsyncCollection[Item]):
     """A `List` for asyncio, with awaitable methods in place of operators."""
 
     _length = "LLEN"
-    _in_parts = "iterate over the list, or use shorter slices, `trim` or pops"
 
     # ---- the ends ----
 
@@ -177,10 +176,10 @@ class AsyncList(AsyncCollection[Item]):
             yield list(map(self._item, found))
 
     async def _forwards(self, first: int, last: int) -> Any:
-        return await self._ask("LRANGE", first, last)
+        return await self._ask_range("LRANGE", first, last)
 
     async def _backwards(self, first: int, last: int) -> Any:
-        return (await self._ask("LRANGE", -1 - last, -1 - first))[::-1]
+        return (await self._ask_range("LRANGE", -1 - last, -1 - first))[::-1]
 
     async def _edit(self, change: Callable[[list[bytes]], Result]) -> Result:
         return await self._rewrite(("LRANGE", 0, -1), "RPUSH", change)

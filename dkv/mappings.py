@@ -29,7 +29,7 @@ from dkv._client.listing import Form
 from dkv._client.values import Bytes
 from dkv._timeout import Seconds, ttl_milliseconds
 from dkv.codecs import AnyCodec, codec_of, decoded
-from dkv.errors import InvalidArgumentError, NotFoundError, WrongTypeError
+from dkv.errors import Error, NotFoundError, WrongTypeError
 from dkv.ring import Key
 from dkv.updates import DELETE, IF_PRESENT, PUT, Condition, condition, replacement
 from dkv.version import Version
@@ -110,14 +110,12 @@ class _Shared(_Coded[Item]):
         return self._client.put_many(pairs, ttl=self._ttl)
 
     async def _exists(self, name: str) -> bool:
-        try:
-            return await self._driver.result(self._client.get(self._key(name), None)) is not None
-        except WrongTypeError:
+        (found,) = await self._driver.result(self._client._get_short([self._key(name)]))
+        if isinstance(found, WrongTypeError):
             return False
-        except InvalidArgumentError as error:
-            if not is_about_long(error):
-                raise
-            return True
+        if isinstance(found, Error) and not is_about_long(found):
+            raise found
+        return found is not None
 
     async def _delete(self, name: str) -> bool:
         return await self._holds(DELETE, self._key(name), None, IF_PRESENT)

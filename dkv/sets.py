@@ -20,7 +20,6 @@ class AsyncSet(AsyncCollection[Item]):
     """A `Set` for asyncio, with awaitable methods in place of operators."""
 
     _length = "SCARD"
-    _in_parts = "iterate over the set, or name fewer members"
 
     async def exists(self, value: Item) -> bool:
         """Whether `value` is a member."""

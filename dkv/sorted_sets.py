@@ -49,7 +49,6 @@ class AsyncSortedSet(AsyncCollection[Item]):
     """A `SortedSet` for asyncio, with awaitable methods in place of operators."""
 
     _length = "ZCARD"
-    _in_parts = "iterate over the sorted set, choose shorter ranges, or name fewer members"
 
     @overload
     async def get(self, key: Item) -> float | None: ...
@@ -163,7 +162,7 @@ class AsyncSortedSet(AsyncCollection[Item]):
 
     async def _pairs(self, *, reverse: bool = False) -> Portions[tuple[Item, float]]:
         async def read(first: int, last: int) -> Any:
-            return await self._ask("ZRANGE", first, last, *["REV"] * reverse, "WITHSCORES")
+            return await self._ask_range("ZRANGE", first, last, *["REV"] * reverse, "WITHSCORES")
 
         def is_after(one: Any, other: Any) -> bool:
             return bool(one[::-1] < other[::-1] if reverse else one[::-1] > other[::-1])

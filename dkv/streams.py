@@ -62,11 +62,23 @@ def _ids(entries: Iterable["Entry[Any] | Pending | str"]) -> list[str]:
     return [one.id if isinstance(one, Entry | Pending) else one for one in entries]
 
 
+def _addition(
+    stored: Callable[[Item], bytes], fields: Mapping[str, Item], id: str, max_length: int | None
+) -> Command:
+    if not isinstance(fields, Mapping):
+        raise TypeError(f"an entry is a mapping from str to values, not {type(fields)!r}")
+    if not fields:
+        raise InvalidArgumentError("an entry needs at least one field", outcome="not applied")
+    words: list[Any] = ["XADD", id] if max_length is None else ["XADD", "MAXLEN", max_length, id]
+    for name, value in fields.items():
+        words += _name(name, "field"), stored(value)
+    return words
+
+
 class AsyncStream(AsyncCollection[Item]):
     """A `Stream` for asyncio, with awaitable methods in place of operators."""
 
     _length = "XLEN"
-    _in_parts = "iterate over the stream, pass a smaller `count`, or name fewer entries"
 
     # ---- changes ----
 
@@ -74,11 +86,13 @@ class AsyncStream(AsyncCollection[Item]):
         self, fields: Mapping[str, Item], *, id: str = "*", max_length: int | None = None
     ) -> str:
         """Adds an entry, and returns its id."""
-        return _text(await self._ask(*self._addition(fields, id, max_length)))
+        return _text(await self._ask(*_addition(self._stored, fields, id, max_length)))
 
     async def extend(self, entries: Iterable[Mapping[str, Item]]) -> list[str]:
         """Adds many entries at once, and returns their ids."""
-        commands = [self._addition(fields, "*", None) for fields in as_list(entries, "entries")]
+        commands = [
+            _addition(self._stored, fields, "*", None) for fields in as_list(entries, "entries")
+        ]
         return list(map(_text, await self._ask_all(*commands))) if commands else []
 
     async def delete(self, *entries: Entry[Any] | str) -> int:
@@ -96,18 +110,6 @@ class AsyncStream(AsyncCollection[Item]):
         """Deletes the key, with all groups. Looks at its type first, so this takes two requests."""
         await self.length()
         await self._ask("DEL")
-
-    def _addition(self, fields: Mapping[str, Item], id: str, max_length: int | None) -> Command:
-        if not isinstance(fields, Mapping):
-            raise TypeError(f"an entry is a mapping from str to values, not {type(fields)!r}")
-        if not fields:
-            raise InvalidArgumentError("an entry needs at least one field", outcome="not applied")
-        words: list[Any] = (
-            ["XADD", id] if max_length is None else ["XADD", "MAXLEN", max_length, id]
-        )
-        for name, value in fields.items():
-            words += _name(name, "field"), self._stored(value)
-        return words
 
     # ---- reading ----
 

@@ -3,7 +3,8 @@
 The function reads without locks, and its writes stay in the client. Then one request asks the
 cluster to apply them if everything that the function has read is still the same. Otherwise the
 function runs again. Strings are compared by their values, so a write of the same value is no
-conflict, and neither is another transaction that has only read the key.
+conflict, and neither is another transaction that has only read the key. Collections and long
+strings are compared by their versions.
 
 A refusal contains the present values. The next run reads these, and needs no request if it writes
 nothing. So a function that only reads usually ends after two runs, however busy its keys are.
@@ -20,12 +21,14 @@ from collections.abc import Callable, Iterable
 from typing import Any, Literal, NoReturn, TypeAlias, overload
 
 from dkv import _net
+from dkv._client import large as _large
 from dkv._client import requests as _requests
 from dkv._client.calls import Default, Level, Missing, as_list, key_bytes, key_text, no_such_key
 from dkv._client.contention import Turn
 from dkv._client.drivers import BLOCKING, Driver, complete
-from dkv._client.encoding import is_about_long
-from dkv._client.requests import NO_WATCH, Conditions, Proposal, Watch, argument, checked
+from dkv._client.encoding import VALUE_MAX
+from dkv._client.proposals import ABSENT, SHA256, VALUE, WATCH, Conditions
+from dkv._client.requests import NO_WATCH, Proposal, Watch, argument, checked
 from dkv._client.values import Value
 from dkv._timeout import Seconds, ttl_milliseconds, wait_seconds
 from dkv.codecs import AnyCodec, Codec
@@ -47,7 +50,6 @@ KEYS_MAX = 10_000
 ID_MAX = 256
 REMEMBER_S = 86_400
 
-_ABSENT, _VALUE, _SHA256, _WATCH = 1, 2, 3, 4  # see dkv_expect
 _HASH_BYTES = 32
 _BYTES_TAG = "dkv.bytes"  # the only field of a JSON object that stands for bytes
 
@@ -93,10 +95,11 @@ class _Run:
         new = {name for name in names if name not in self._written and name not in self._read}
         found = {name: self._known[name] for name in new if name in self._known}
         if asked := list(new - found.keys()):
-            call = self._client.get_many(asked, read=self._level, errors="return")
+            call = self._client._get_short(asked, self._level)
             found.update(zip(asked, await self._driver.result(call), strict=True))
         for name, value in found.items():
-            if isinstance(value, WrongTypeError):  # the function may catch it, and depend on it
+            # The function may catch a WrongTypeError, and depend on it.
+            if isinstance(value, WrongTypeError) or _large.is_too_large(value):
                 with contextlib.suppress(WrongTypeError):
                     value = await self._ask(name, [b"GET", name])
             if isinstance(value, Error):
@@ -142,15 +145,14 @@ class _Run:
 
     async def _ask(self, name: bytes, command: list[bytes]) -> Any:
         """Runs a command that only reads. The key must stay as it is, also if the command fails."""
-        call = self._client._commands(name, [command], NO_WATCH, None, None)
-        (answer,), watch = await self._driver.result(call)
+        (answer,), watch = await _large.commands(self._client, name, [command])
         self._watches.setdefault(name, watch)
         return checked(name, answer)
 
     def conditions(self) -> Conditions:
         """They hold if everything that the run has read is still the same."""
-        watches = [(_WATCH, key, b"", watch) for key, watch in self._watches.items()]
-        return (*(_expected(key, value) for key, value in self._read.items()), *watches)
+        watches = [(WATCH, key, b"", watch) for key, watch in self._watches.items()]
+        return (*(_expected(key, value) for key, value in _short(self._read).items()), *watches)
 
     def has_read_a_snapshot(self) -> bool:
         """Whether all that it has read came with one refusal, and so has existed together."""
@@ -164,12 +166,17 @@ class _Run:
     def values_afterwards(self) -> _Values:
         """As far as they are known, if the cluster has accepted the run."""
         values = self._read | self._written if self.commands else self._read
-        return {key: value for key, value in values.items() if key not in self._changed}
+        return {key: value for key, value in _short(values).items() if key not in self._changed}
 
     def present_values(self, conflict: ConditionError) -> dict[bytes, bytes | None]:
         """The values that the cluster has sent with its refusal."""
-        pairs = zip(self._read, getattr(conflict, "_values", ()), strict=False)
+        pairs = zip(_short(self._read), getattr(conflict, "_values", ()), strict=False)
         return {key: value for key, value in pairs if value is not NotImplemented}
+
+
+def _short(values: _Values) -> _Values:
+    """Those that a condition can compare. A long one has a watch instead."""
+    return {key: value for key, value in values.items() if len(value or b"") <= VALUE_MAX}
 
 
 def _too_late(key: bytes) -> PreconditionError:
@@ -182,10 +189,10 @@ def _too_late(key: bytes) -> PreconditionError:
 
 def _expected(key: bytes, value: bytes | None) -> tuple[int, bytes, bytes, Watch]:
     if value is None:
-        return _ABSENT, key, b"", NO_WATCH
+        return ABSENT, key, b"", NO_WATCH
     if len(value) <= _HASH_BYTES:
-        return _VALUE, key, value, NO_WATCH
-    return _SHA256, key, hashlib.sha256(value).digest(), NO_WATCH
+        return VALUE, key, value, NO_WATCH
+    return SHA256, key, hashlib.sha256(value).digest(), NO_WATCH
 
 
 class _Writes:
@@ -380,9 +387,7 @@ class Transaction(_Writes):
     def __contains__(self, key: Key) -> bool:
         try:
             return self.get(key, None) is not None
-        except Error as error:
-            if not isinstance(error, WrongTypeError) and not is_about_long(error):
-                raise
+        except WrongTypeError:
             return bool(self.command("EXISTS", key))
 
 
@@ -535,8 +540,7 @@ async def perform(
             asked = Proposal(run.commands, conditions, name, ttl_ms * bool(name), conflicts, True)
             try:
                 if asked.commands or ((conditions or name) and not run.has_read_a_snapshot()):
-                    call = client._transaction(asked, write, None)
-                    answers, is_repeated = await driver.result(call)
+                    answers, is_repeated = await _large.transaction(client, asked, write, None)
                     if is_repeated:
                         return _from_receipt(answers)
             except ConditionError as conflict:

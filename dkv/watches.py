@@ -1,6 +1,7 @@
 """Watches, which follow the state of keys; made by `Client.watch` and `TypedMapping.watch`."""
 
 import functools
+import hashlib
 import math
 import time
 import warnings
@@ -23,6 +24,7 @@ from dkv.errors import (
     PermissionDeniedError,
     PreconditionError,
     UnauthenticatedError,
+    WrongTypeError,
 )
 from dkv.errors import TimeoutError as DkvTimeoutError
 
@@ -109,6 +111,9 @@ class _Shared:
 
     Each key is in `_due`, has a wait, or is in `_ready`. Its next wait begins only when the caller
     has taken the change before. So a slow caller skips states, and nothing piles up.
+
+    A wait cannot return a long string. Its key then gets a wait without the value, and a get when
+    the caller takes the change.
     """
 
     def __init__(
@@ -132,6 +137,9 @@ class _Shared:
         self._ready: dict[int, News | Error] = {}
         self._first = deque(range(len(named)))  # their first states come in this order
         self._failing: dict[int, tuple[float, Error]] = {}  # since when, and the latest error
+        self._client = client
+        self._long: set[int] = set()  # their waits omit the value
+        self._digests: dict[int, bytes] = {}  # of the latest change, if it had a long value
         self._closed = False
 
     def __repr__(self) -> str:
@@ -148,12 +156,15 @@ class _Shared:
         deadline, has_looked = time.monotonic() + seconds, False
         while not self._closed:
             if (index := self._choose()) is not None:
-                return self._deliver(index)
+                if index not in self._long or await self._fetch_long(index):
+                    return self._deliver(index)
+                continue
             now = time.monotonic()
             if has_looked and now >= deadline:
                 return None
             for index in [index for index, due in self._due.items() if due <= now]:
-                self._waits.start(index, (self._seen[index], not self._convert, _WAIT_MS))
+                omits_value = not self._convert or index in self._long
+                self._waits.start(index, (self._seen[index], omits_value, _WAIT_MS))
                 del self._due[index]
             until = min([deadline, *self._due.values()])
             try:
@@ -166,14 +177,47 @@ class _Shared:
         self._waits.close()
         return None
 
+    async def _fetch_long(self, index: int) -> bool:
+        """Adds the value to a key's news. Returns False if the key must wait again instead."""
+        if isinstance(news := self._ready[index], Error):
+            return True
+        try:
+            call = self._client.get(self._keys[index], b"", read="quorum")
+            value = await self._client._port.driver.result(call)
+        except WrongTypeError:
+            value = b""
+        except Error as error:
+            value = error
+        self._long.remove(index)
+        del self._ready[index]
+        if isinstance(value, _LASTING):
+            self._failing[index] = 0.0, value
+            self._ready[index] = value
+        elif isinstance(value, Error):
+            self._note(index, value)
+        elif len(value) <= encoding.VALUE_MAX:  # the key has changed again
+            self._note(index, None)
+        elif (digest := hashlib.sha256(value).digest()) == self._digests.get(index):
+            self._seen[index] = news[2]  # the previous get was ahead of its wait
+            self._note(index, None)
+        else:
+            self._note(index, (value, encoding.Type.STRING, news[2]))
+            self._digests[index] = digest
+        return index in self._ready
+
     def _note(self, index: int, outcome: News | Error | None) -> None:
         now = time.monotonic()
         if not isinstance(outcome, Error):
-            self._failing.pop(index, None)
+            if index not in self._long:
+                self._failing.pop(index, None)
             if outcome is None:
                 self._due[index] = now
             else:
                 self._ready[index] = outcome
+            return
+        if encoding.is_about_long(outcome) and index not in self._long:
+            self._long.add(index)
+            self._due[index] = now
             return
         since = self._failing.get(index, (now,))[0]
         self._failing[index] = since, outcome
@@ -186,10 +230,12 @@ class _Shared:
 
     def _choose(self) -> int | None:
         if self._first:
-            return self._first.popleft() if self._first[0] in self._ready else None
+            return self._first[0] if self._first[0] in self._ready else None
         return next(iter(self._ready), None)
 
     def _deliver(self, index: int) -> Change:
+        if self._first:
+            self._first.popleft()
         self._due[index] = 0.0
         news, key = self._ready.pop(index), self._keys[index]
         if isinstance(news, Error):
@@ -197,6 +243,8 @@ class _Shared:
             news.message = f"key {key_text(key)}: {news.message}"
             raise news
         stored, kind, self._seen[index] = news
+        if len(stored or b"") <= encoding.VALUE_MAX:
+            self._digests.pop(index, None)
         if stored is None or not self._convert:
             return Change(self._names[index], None, stored is not None)
         return Change(self._names[index], self._convert(key, stored, kind), True)

@@ -3,7 +3,7 @@
 import re
 import sys
 from collections.abc import Iterable, Iterator
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 from urllib.parse import unquote
 
 from dkv import tls
@@ -22,7 +22,11 @@ DATABASES = 16
 REDIS_USER = "default"
 """The user that Redis clients mean if they have only a password."""
 
-_URL = re.compile(r"(?P<scheme>\w+)://(?:(?P<login>.*)@)?(?P<hosts>[^/?#]*)(?P<rest>.*)", re.DOTALL)
+_URL = re.compile(
+    r"(?P<scheme>\w+)://(?:(?P<login>.*)@)?(?P<hosts>[^/?#]*)(?P<rest>[^?]*)(?P<query>.*)",
+    re.DOTALL,
+)
+_OPTION = re.compile("(write|read)=(one|quorum|all)|max_value=[0-9.]+([KMkm]i?[Bb])?")
 
 Seeds = str | Iterable[str]
 Login = tuple[str | None, str | None]
@@ -67,7 +71,7 @@ def target(
     database: int | None = None,
 ) -> Target:
     """Reads the arguments of `dkv.connect`. No error repeats a URL, which may hold a password."""
-    text = _joined(seeds)
+    text = joined(seeds)
     addresses, schemes = [], set()
     for part, url in _parts(text):
         if not url:
@@ -80,11 +84,11 @@ def target(
         password = _agreed("passwords", password, unquote(secret))
         if secret and not user:
             user = REDIS_USER
-    joined = ",".join(addresses)
-    found = tls.files(files, joined)
+    listed = ",".join(addresses)
+    found = tls.files(files, listed)
     if "rediss" in schemes and not any(found):
         raise InvalidArgumentError("rediss:// needs the certificates: pass tls, or set DKV_TLS")
-    return Target(joined, found, tls.login(user, password), database_of(text, database) or 0)
+    return Target(listed, found, tls.login(user, password), database_of(text, database) or 0)
 
 
 def database_of(seeds: str, given: int | None = None) -> int | None:
@@ -105,10 +109,27 @@ def database_of(seeds: str, given: int | None = None) -> int | None:
     return named.pop() if named else None
 
 
+def options_of(seeds: str, **given: Any) -> dict[str, Any]:
+    """The options in the URLs. Those that are `given`, and not None, take precedence."""
+    options: dict[str, Any] = {}
+    for _, url in _parts(seeds):
+        for option in filter(None, url["query"][1:].split("&") if url else ()):
+            if not _OPTION.fullmatch(option):
+                raise InvalidArgumentError(
+                    "a URL can have only the options write and read (one, quorum or all) and "
+                    "max_value (a size such as 64MiB): pass others as arguments"
+                )
+            name, _, value = option.partition("=")
+            if options.setdefault(name, value) != value:
+                raise InvalidArgumentError(f"the URLs have different values for {name}")
+    return options | {name: value for name, value in given.items() if value is not None}
+
+
 def without_database(seeds: str) -> str:
     """The same addresses, for any database."""
     return ",".join(
-        part.strip()[: url.start("rest")] if url else part for part, url in _parts(seeds)
+        part.strip()[: url.start("rest")] + url["query"] if url else part
+        for part, url in _parts(seeds)
     )
 
 
@@ -119,7 +140,8 @@ def _parts(seeds: str) -> Iterator[tuple[str, re.Match[str] | None]]:
         yield part, url if url and url["scheme"] != "etcd" else None
 
 
-def _joined(seeds: Seeds) -> str:
+def joined(seeds: Seeds) -> str:
+    """The seeds as one text."""
     if is_cluster(seeds):  # it yields the ids of its nodes
         raise TypeError("a Cluster is no list of addresses: dkv.connect(cluster) makes its client")
     listed = [seeds] if isinstance(seeds, str) else seeds
@@ -139,8 +161,6 @@ def _hosts(url: re.Match[str]) -> list[str]:
             "an address must be host:port, or a URL with dkv://, redis://, rediss:// or etcd://, "
             f"not {url['scheme']}://"
         )
-    if "?" in url["rest"] or "#" in url["rest"]:
-        raise InvalidArgumentError("a URL cannot have options: pass them as arguments")
     hosts = (host.strip() for host in url["hosts"].split(","))
     return [host if ":" in host.rpartition("]")[2] else f"{host}:{port}" for host in hosts]
 

@@ -1,4 +1,4 @@
-"""Connections to the client ports of a cluster in the protocol of Redis, for dkv/channels.py.
+"""Connections to the client ports of a cluster in the protocol of Redis.
 
 The sockets never block, so the same code serves both clients (dkv/_client/drivers.py). All
 deadlines are times of `time.monotonic`.
@@ -16,6 +16,7 @@ from typing import Any
 from dkv import errors
 from dkv._client.drivers import Driver
 from dkv._client.race import Race
+from dkv._client.resp import Reader, encoded
 from dkv._client.sockets import NODE_NAME, OTHER_NAME, tls_context
 
 GREETING_S = 1.0
@@ -24,40 +25,22 @@ GREETING_S = 1.0
 PAUSE_S = 0.1
 """Between two rounds."""
 
-_ERRORS: dict[bytes, type[errors.Error]] = {
-    b"NOAUTH": errors.UnauthenticatedError,
-    b"WRONGPASS": errors.UnauthenticatedError,
-    b"NOPERM": errors.PermissionDeniedError,
-    b"OOM": errors.BusyError,
-    b"TRYAGAIN": errors.BusyError,
-    b"NOREPLICAS": errors.UnavailableError,
+_PIECE_BYTES = 1 << 18
+
+_ERRORS: dict[str, type[errors.Error]] = {
+    "NOAUTH": errors.UnauthenticatedError,
+    "WRONGPASS": errors.UnauthenticatedError,
+    "NOPERM": errors.PermissionDeniedError,
+    "OOM": errors.BusyError,
+    "TRYAGAIN": errors.BusyError,
+    "NOREPLICAS": errors.UnavailableError,
 }
 _LASTING = (errors.UnauthenticatedError, errors.PermissionDeniedError)
 
 
-def _parse(data: bytearray, at: int) -> tuple[Any, int]:
-    """The answer that begins at `at`, and its end. Raises `EOFError` if it is not complete."""
-    if (end := data.find(b"\r\n", at)) < 0:
-        raise EOFError
-    kind, line, at = bytes(data[at : at + 1]), bytes(data[at + 1 : end]), end + 2
-    if kind == b"+":
-        return line, at
-    if kind == b"-":
-        error = _ERRORS.get(line.partition(b" ")[0], errors.PreconditionError)
-        return error(line.partition(b" ")[2].decode(errors="replace")), at
-    if kind not in (b":", b"$", b"*") or not line.removeprefix(b"-").isdigit():
-        raise ConnectionError("it does not speak the protocol of Redis")
-    if (number := int(line)) < 0 or kind == b":":
-        return number, at
-    if kind == b"$":
-        if len(data) < at + number + 2:
-            raise EOFError
-        return bytes(data[at : at + number]), at + number + 2
-    items = []
-    for _ in range(number):
-        item, at = _parse(data, at)
-        items.append(item)
-    return items, at
+def _error_of(text: str) -> errors.Error:
+    word, _, detail = text.partition(" ")
+    return _ERRORS.get(word, errors.PreconditionError)(detail)
 
 
 class Connection:
@@ -67,12 +50,18 @@ class Connection:
         self.node, self._driver = node, driver
         self._socket: Any = connected
         self._blocked: tuple[type[OSError], ...] = (BlockingIOError,)
-        self._received = bytearray()
+        self.reader = Reader(_error_of)
         self._pid = os.getpid()
 
     def close(self) -> None:
         """Closes it. In the child of a fork, the parent's connection stays."""
         self._socket.close()
+
+    def interrupt(self) -> None:
+        """Ends the wait of another thread or task, which then closes the connection."""
+        if not self.is_inherited:
+            with contextlib.suppress(OSError):  # the method of a TLS socket would turn TLS off
+                socket.socket.shutdown(self._socket, socket.SHUT_RDWR)
 
     def __del__(self) -> None:
         if hasattr(self, "_socket"):
@@ -109,27 +98,38 @@ class Connection:
 
     async def send(self, command: Sequence[bytes], deadline: float) -> None:
         """Sends one command."""
-        words = b"".join(b"$%d\r\n%s\r\n" % (len(word), word) for word in command)
-        rest = memoryview(b"*%d\r\n%s" % (len(command), words))
+        await self._send(memoryview(encoded(command)), deadline)
 
+    async def _send(self, rest: memoryview, deadline: float) -> None:
         def send_some() -> Any:
             return self._socket.send(rest)
 
         while rest:
             rest = rest[await self._do(send_some, True, deadline) :]
 
+    async def _receive_more(self, deadline: float) -> None:
+        if not (more := await self._do(lambda: self._socket.recv(1 << 16), False, deadline)):
+            raise ConnectionError("it has closed the connection")
+        self.reader.feed(more)
+
+    async def exchange(self, data: bytes, n: int, patience_s: float) -> list[Any]:
+        """Sends `n` encoded commands, and returns their answers, which may be errors.
+
+        Times out after `patience_s` without progress.
+        """
+        for at in range(0, len(data), _PIECE_BYTES):
+            await self._send(
+                memoryview(data)[at : at + _PIECE_BYTES], time.monotonic() + patience_s
+            )
+        while len(self.reader.replies) < n:
+            await self._receive_more(time.monotonic() + patience_s)
+        return [self.reader.replies.popleft() for _ in range(n)]
+
     async def receive(self, deadline: float) -> Any:
         """The next answer. Raises one that is an error. After `TimeoutError` it can go on."""
-        while True:
-            try:
-                answer, end = _parse(self._received, 0)
-                break
-            except EOFError:
-                pass
-            if not (more := await self._do(lambda: self._socket.recv(1 << 16), False, deadline)):
-                raise ConnectionError("it has closed the connection")
-            self._received += more
-        del self._received[:end]
+        while not self.reader.replies:
+            await self._receive_more(deadline)
+        answer = self.reader.replies.popleft()
         if isinstance(answer, errors.Error):
             answer.nodes = (self.node,)
             raise answer
@@ -146,7 +146,7 @@ class Connection:
             if not self.is_inherited:
                 await self.receive(0)
         except (OSError, errors.Error) as error:
-            return isinstance(error, TimeoutError) and not self._received
+            return isinstance(error, TimeoutError) and self.reader.is_empty
         return False
 
 
@@ -201,25 +201,28 @@ class Ports:
         database = self._client.database
         await connection.ask([b"SELECT", b"%d" % database] if database else [b"PING"], deadline)
 
-    def _members(self) -> list[Any]:
+    def _members(self, node: str | None) -> list[Any]:
         members = [member for member in self._client.ring.members if member.plain]
         if not members:
             raise errors.PreconditionError(
-                "publish, subscribe, events and the import of values above 1 MiB need nodes with "
-                "a client port (`plain` in the configuration)"
+                "this call needs nodes with a client port (`plain` in the configuration)"
             )
+        if node:
+            return [member for member in members if member.id == node]
         random.SystemRandom().shuffle(members)
         return sorted(members, key=lambda member: member.id == self._failed)
 
-    async def open(self, begin: Callable[[Connection], Any], deadline: float) -> Connection:
+    async def open(
+        self, begin: Callable[[Connection], Any], deadline: float, node: str | None = None
+    ) -> Connection:
         """A connection to any node, for which the coroutine `begin` has succeeded.
 
         After an `OSError` or a refusal it asks the next node. A missing right, or an error
-        with an unknown outcome, ends the search.
+        with an unknown outcome, ends the search. With `node`, it tries only that one, and once.
         """
         for rounds in itertools.count():
             failures: dict[str, Exception] = {}
-            for member in self._members():
+            for member in self._members(node):
                 if failures and time.monotonic() >= deadline:
                     break
                 connection, soon = (
@@ -238,7 +241,7 @@ class Ports:
                     if not _lets_go_on(error):
                         raise
                     failures[member.id] = error  # type: ignore[assignment]
-            _end_search(failures, deadline)
+            _end_search(failures, 0 if node else deadline)
             await self._driver.sleep(PAUSE_S)
         raise AssertionError
 
@@ -256,7 +259,7 @@ def _lets_go_on(error: BaseException) -> bool:
 
 def _end_search(failures: dict[str, Exception], deadline: float) -> None:
     """Raises an error, unless another round makes sense."""
-    if all(isinstance(error, errors.PreconditionError) for error in failures.values()):
+    if failures and all(isinstance(error, errors.PreconditionError) for error in failures.values()):
         raise next(iter(failures.values()))
     if time.monotonic() + PAUSE_S >= deadline:
         reasons = "; ".join(f"{node}: {error}" for node, error in failures.items())

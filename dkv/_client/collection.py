@@ -18,9 +18,10 @@ from collections.abc import (
 )
 from typing import Any, ClassVar, Generic, TypeAlias, TypeVar
 
-from dkv._client import blocking, contention, encoding
+from dkv._client import blocking, contention, encoding, large
 from dkv._client.calls import Missing, key_bytes, key_text
 from dkv._client.drivers import Driver, complete, iterated
+from dkv._client.proposals import Proposal, unchanged
 from dkv._client.requests import NO_WATCH, Command, Watch, argument, checked
 from dkv._timeout import Seconds, wait_seconds
 from dkv.codecs import AnyCodec, codec_of, decoded
@@ -38,14 +39,6 @@ _INDEX_MAX = 1 << 62
 
 _PORTION_ITEMS = 4096
 _PORTION_BYTES = 512 << 10
-
-_ADVISES = ": use "
-"""In the error of a command that would handle too many items; see csrc/value/call.c."""
-
-_REWRITES = (
-    "this method rewrites all items, so they may have at most "
-    f"{encoding.VALUE_MAX:,} bytes together"
-)
 
 
 def one_by_one(portions: Portions[Item]) -> Iterator[Item]:
@@ -82,9 +75,6 @@ class AsyncCollection(Generic[Item]):
     _length: ClassVar[str]
     """The command that counts the items."""
 
-    _in_parts: ClassVar[str]
-    """What to do if a method would handle too many of them."""
-
     def __init__(self, client: Any, driver: Driver, key: Key, codec: AnyCodec) -> None:
         self._client, self._driver = client, driver
         self._key, self._codec = key_bytes(key), codec_of(codec)
@@ -111,25 +101,22 @@ class AsyncCollection(Generic[Item]):
         Returns their answers, which may be errors, and the state of the key for a later `watch`.
         """
         whole = [[*map(argument, command)] for command in commands]
-        call = self._client._commands(self._key, whole, watch, None, None)
-        answers, state = await self._driver.result(call)
-        return answers, state
+        return await large.commands(self._client, self._key, whole, watch)
 
-    async def _run(
-        self, *commands: Command, watch: Watch = NO_WATCH, advice: str = ""
-    ) -> tuple[list[Any], Watch]:
-        """The same for commands that are written without the key. Raises their first error.
-
-        Where a node advises to use other commands, the error has `advice` or `_in_parts` instead.
-        """
+    async def _run(self, *commands: Command, watch: Watch = NO_WATCH) -> tuple[list[Any], Watch]:
+        """The same for commands that are written without the key. Raises their first error."""
         whole = [(name, self._key, *rest) for name, *rest in commands]
         answers, state = await self._answers(whole, watch)
-        for answer in answers:
-            if isinstance(answer, InvalidArgumentError) and _ADVISES in answer.message:
-                cause, _, _ = answer.message.rpartition(_ADVISES)
-                answer.message = f"{cause}: {advice or self._in_parts}"
-            checked(self._key, answer)
-        return answers, state
+        return [checked(self._key, answer) for answer in answers], state
+
+    async def _ask_range(self, name: str, first: int, last: int, *options: str) -> Any:
+        """For `_ranges`. Only a single item may need a large request, so memory stays bounded."""
+        if first == last:
+            return await self._ask(name, first, last, *options)
+        words: Command = (name, self._key, first, last, *options)
+        call = self._client._commands(self._key, [[*map(argument, words)]], NO_WATCH, None, None)
+        (answer,), _ = await self._driver.result(call)
+        return checked(self._key, answer)
 
     async def _ask(self, *command: Any) -> Any:
         return (await self._ask_all(command))[0]
@@ -198,28 +185,34 @@ class AsyncCollection(Generic[Item]):
         """
 
         async def attempt() -> tuple[bool, Result]:
-            (former, end_ms), state = await self._run(read, ("PEXPIRETIME",), advice=_REWRITES)
+            (former, end_ms), state = await self._run(read, ("PEXPIRETIME",))
             items = list(former)
             result = change(items)
             if items == list(former):
                 return True, result
-            # At a node of 0.3.0, DEL alone would remain after a command that is too large.
-            if encoding.size(items) > encoding.VALUE_MAX:
-                raise InvalidArgumentError(
-                    f"key {key_text(self._key)}: {_REWRITES}", outcome="not applied"
-                )
-            commands: list[Command] = [("DEL",)]
-            if items:
-                commands.append((add, *items))
-            if items and end_ms > 0:
-                commands.append(("PEXPIREAT", end_ms))
             try:
-                await self._run(*commands, watch=state)
+                await self._replace(add, items, end_ms, state)
             except ConditionError:
                 return False, result
             return True, result
 
         return await contention.repeat(self._client, self._driver, self._key, attempt)
+
+    async def _replace(self, add: str, items: list[bytes], end_ms: int, watch: Watch) -> None:
+        key = self._key
+        commands = [[b"DEL", key]]
+        if items:
+            commands.append([add.encode(), key, *items])
+        if items and end_ms > 0:
+            commands.append([b"PEXPIREAT", key, b"%d" % end_ms])
+        if encoding.size(items) <= encoding.VALUE_MAX:
+            for answer in (await self._answers(commands, watch))[0]:
+                checked(key, answer)
+            return
+        # At a node of 0.3.0, DEL alone would remain after a command that is too large.
+        refusal = InvalidArgumentError(f"key {key_text(key)}: the items have more than 1 MiB")
+        asked = Proposal(commands, unchanged(key, watch), is_strict=True)
+        await large.resend(self._client, refusal, asked, None, None)
 
     # ---- items ----
 

@@ -7,10 +7,9 @@ listing sees them. Clients can ask that only of commands, so these writes travel
 from typing import Any
 
 from dkv import errors
-from dkv._client import requests
+from dkv._client import large, long_strings, requests
 from dkv._client.calls import key_bytes, like_a_put
 from dkv._client.drivers import Driver
-from dkv._client.encoding import VALUE_MAX
 from dkv._client.values import Bytes
 from dkv.ring import Key
 from dkv.updates import PUT, Condition
@@ -22,7 +21,7 @@ async def writes(
     """Makes a PUT or a DELETE. Returns whether the condition has held."""
     try:
         if client._has_default_write:
-            held = await _as_command(client, driver, op, key, value, asked)
+            held = await _as_command(client, op, key, value, asked)
             if held is not None:
                 return held
         await driver.result(client._update(op, key, value, asked, like_a_put(client._write), None))
@@ -31,9 +30,7 @@ async def writes(
     return True
 
 
-async def _as_command(
-    client: Any, driver: Driver, op: int, name: Key, value: Any, asked: Condition
-) -> bool | None:
+async def _as_command(client: Any, op: int, name: Key, value: Any, asked: Condition) -> bool | None:
     """None if no command can do it: the cluster has feature level 1, or the write is invalid."""
     try:
         key, stored = key_bytes(name), requests.argument(value) if op == PUT else b""
@@ -44,13 +41,12 @@ async def _as_command(
     watch = (hlc, origin, 1, True) if hlc or origin else requests.NO_WATCH
     command = [b"DEL", key]
     if op == PUT:
-        if len(stored) > VALUE_MAX:
-            return None
+        long_strings.check_length(client, stored)
         command = [b"SET", key, stored, b"NX" if watch == requests.NO_WATCH else b"XX"]
         if ttl_ms or keeps_end:
             command += [b"PX", b"%d" % ttl_ms] if ttl_ms else [b"KEEPTTL"]
     try:
-        (answer,), _ = await driver.result(client._commands(key, [command], watch, None, None))
+        (answer,), _ = await large.commands(client, key, [command], watch)
     except (errors.InvalidArgumentError, errors.PreconditionError) as error:
         if error.outcome == "unknown":
             raise

@@ -78,6 +78,10 @@ class Driver:
         """A lock for `acquire`, with the method `release`."""
         return threading.Lock()
 
+    def semaphore(self, holders: int) -> Any:
+        """Like a lock, but for so many holders at once."""
+        return threading.Semaphore(holders)
+
     async def acquire(self, lock: Any, seconds: float) -> bool:
         """Takes the lock, if it gets free within `seconds`."""
         return bool(lock.acquire(timeout=seconds))
@@ -137,6 +141,9 @@ class _AsyncDriver(Driver):
 
     def lock(self) -> Any:
         return asyncio.Lock()
+
+    def semaphore(self, holders: int) -> Any:
+        return asyncio.Semaphore(holders)
 
     async def acquire(self, lock: Any, seconds: float) -> bool:
         if not lock.locked():

@@ -5,11 +5,11 @@ Those about the cluster are in dkv/_admin/admin.py.
 
 import contextlib
 import struct
-from collections.abc import Callable, Generator, Iterable, Iterator
+from collections.abc import Callable, Coroutine, Generator, Iterable, Iterator
 from typing import Any, Literal, TypeVar, overload
 
 from dkv import _net, transactions
-from dkv._client import conditional
+from dkv._client import conditional, large, long_strings
 from dkv._client import patterns as _patterns
 from dkv._client import requests as _requests
 from dkv._client.calls import (
@@ -43,8 +43,11 @@ from dkv._client.listing import (
     matching,
     place_after,
     with_hint,
+    with_long_values,
 )
 from dkv._client.memoize import Decorator, Memoizer
+from dkv._client.port import Port
+from dkv._client.server import Scripts
 from dkv._client.typed import Collections
 from dkv._client.values import Bytes, Value, storable
 from dkv._client.waiting import BlockingWaits
@@ -53,6 +56,7 @@ from dkv.channels import Subscription, _Channels
 from dkv.codecs import AnyCodec, Codec, Item, codec_of
 from dkv.errors import (
     Error,
+    InvalidArgumentError,
     NotFoundError,
     PreconditionError,
     ProtocolError,
@@ -61,6 +65,7 @@ from dkv.errors import (
 )
 from dkv.events import EventClass, Events, _disable, _enable
 from dkv.mappings import TypedMapping
+from dkv.pipelines import Pipeline
 from dkv.results import GetResult, NodeStatus, PutResult
 from dkv.ring import Key, Ring
 from dkv.updates import (
@@ -94,7 +99,10 @@ class Keys(Collections):
     _has_default_write: bool
     _timeout: Seconds
     _database: int
+    _max_value: int
     _channels: _Channels
+    _port: Port
+    _scripts: Scripts
     _failed_to_list: dict[str, float]
 
     @property
@@ -109,6 +117,17 @@ class Keys(Collections):
 
     def _ms(self, timeout: Seconds | None) -> int:
         return milliseconds(self._timeout if timeout is None else timeout)
+
+    def _as_large(
+        self, work: Callable[..., Coroutine[Any, Any, Result]], error: Error, *arguments: Any
+    ) -> Result:
+        """Raises the error, unless this function of `long_strings` can take over."""
+        if not large.is_too_large(error):
+            raise error
+        try:
+            return complete(work(self, error, *arguments))
+        except Error as failure:
+            raise failure from None
 
     # ---- one key ----
 
@@ -127,7 +146,7 @@ class Keys(Collections):
         *,
         read: Level | None = None,
         timeout: Seconds | None = None,
-    ) -> bytes | Default:
+    ) -> Any:
         """The value of `key`, or `default` if the key does not exist.
 
         With `read="one"` this is the value of the first replica that answers. "quorum" and "all"
@@ -147,6 +166,16 @@ class Keys(Collections):
                 error.message = no_such_key(key)
                 raise
             return default
+        except InvalidArgumentError as error:
+            return self._as_large(
+                long_strings.get, error, key, default, level_or(read, self._read), timeout
+            )
+
+    def _get_short(
+        self, keys: list[Key], read: Level | None = None, timeout: Seconds | None = None
+    ) -> list[Any]:
+        """Like `get_many` with `errors="return"`, but a long value is an error too."""
+        return self._native.get_many(keys, level_or(read, self._read), self._ms(timeout))
 
     def get_versioned(
         self, key: Key, *, read: Level | None = None, timeout: Seconds | None = None
@@ -156,7 +185,10 @@ class Keys(Collections):
         >>> client.put("shape", "round").version == client.get_versioned("shape").version
         True
         """
-        return self._native.get_versioned(key, level_or(read, self._read), self._ms(timeout))
+        try:
+            return self._native.get_versioned(key, level_or(read, self._read), self._ms(timeout))
+        except InvalidArgumentError as error:
+            return self._as_large(long_strings.get_versioned, error, key, timeout)
 
     def ttl(
         self, key: Key, *, read: Level | None = None, timeout: Seconds | None = None
@@ -174,6 +206,8 @@ class Keys(Collections):
         except NotFoundError as error:
             error.message = no_such_key(key)
             raise
+        except InvalidArgumentError as error:
+            return self._as_large(long_strings.ttl, error, key, level_or(read, self._read), timeout)
 
     def put(
         self,
@@ -192,6 +226,7 @@ class Keys(Collections):
         while a replica is down. With "quorum", more than half are enough.
 
         A number is stored as decimal text, like b"42", which `increment` and Redis clients read.
+        A value above 1 MiB needs the option `max_value` of `dkv.connect`.
 
         After `ttl` seconds the key expires: it no longer exists. Without `ttl` it stays, even if
         the former value had one.
@@ -219,8 +254,19 @@ class Keys(Collections):
         ):
             done: PutResult = self._update(PUT, key, value, asked, write, timeout)
             return done
-        level = level_or(write, self._write)
-        return self._native.put(key, value, level, self._ms(timeout), ttl_milliseconds(ttl))
+        level, ttl_ms = level_or(write, self._write), ttl_milliseconds(ttl)
+        try:
+            return self._native.put(key, value, level, self._ms(timeout), ttl_ms)
+        except InvalidArgumentError as error:
+            return self._as_large(
+                long_strings.put,
+                error,
+                key,
+                value,
+                long_strings.unconditional(ttl_ms),
+                level,
+                timeout,
+            )
 
     def delete(
         self,
@@ -297,7 +343,13 @@ class Keys(Collections):
         write: Level | None,
         timeout: Seconds | None,
     ) -> Any:
-        return self._native.write(op, key, value, asked, level_or(write, 0), self._ms(timeout))
+        level = level_or(write, 0)
+        try:
+            return self._native.write(op, key, value, asked, level, self._ms(timeout))
+        except InvalidArgumentError as error:
+            if not long_strings.is_put(op, asked):
+                raise
+            return self._as_large(long_strings.put, error, key, value, asked, level, timeout)
 
     def command(
         self,
@@ -322,6 +374,7 @@ class Keys(Collections):
         nothing. Only the writes of a script before its error stay.
 
         BLPOP and the other blocking pops wait as in Redis. `timeout` limits each request meanwhile.
+        Some commands without keys work too, such as PING, INFO, DBSIZE, FLUSHDB and SCRIPT.
         """
         return complete(_requests.run(self, BLOCKING, (name, *arguments), write, timeout))
 
@@ -336,6 +389,24 @@ class Keys(Collections):
         """Returns the answers, and the state of the key for a later `watch`."""
         options = (awaits_all(write, self._write), watch)
         return self._native.command(key, commands, level_or(write, 0), self._ms(timeout), options)
+
+    def pipeline(self, *, write: Level | None = None, timeout: Seconds | None = None) -> Pipeline:
+        """Queues calls, and sends them in one round trip when the `with` block ends.
+
+        >>> with client.pipeline() as pipe:
+        ...     for number in range(100):
+        ...         _ = pipe.hash(f"seat:{number}", codec="str").update(state="free")
+        ...     seats = pipe.increment("seats", 100)
+        >>> seats.value
+        100
+
+        Each call is atomic, but the pipeline is not; see `transaction`. Calls for the same key
+        keep their order. If the block raises an exception, nothing is sent.
+
+        `write` is as for `command`, except that a pipeline with a `put` or `delete` has the
+        client's level. `timeout` limits the wait for each reply.
+        """
+        return Pipeline(self, write, timeout)
 
     def transaction(
         self,
@@ -505,11 +576,13 @@ class Keys(Collections):
     ) -> bool:
         """Whether `key` exists, with any type, like `key in client`. Costs as much as a read."""
         try:
-            return self.get(key, None, read=read, timeout=timeout) is not None
+            self._native.get(key, level_or(read, self._read), self._ms(timeout))
+        except NotFoundError:
+            return False
         except Error as error:
             if not isinstance(error, WrongTypeError) and not is_about_long(error):
                 raise
-            return True
+        return True
 
     # ---- as a dict ----
 
@@ -638,7 +711,8 @@ class Keys(Collections):
         """
         check_errors(errors)
         listed = as_list(keys, "keys")
-        results = self._native.get_many(listed, level_or(read, self._read), self._ms(timeout))
+        results, level = self._get_short(listed, read, timeout), level_or(read, self._read)
+        complete(long_strings.complete_many(self, results, listed, level, timeout))
         return results if errors == "return" else raise_failures(GET_NAME, listed, results)
 
     @overload
@@ -688,6 +762,7 @@ class Keys(Collections):
         listed, values = keys_and_values(items)
         level, ttls_ms = level_or(write, self._write), ttls_milliseconds(ttl, listed)
         results = self._native.put_many(listed, values, level, self._ms(timeout), ttls_ms)
+        complete(long_strings.complete_many(self, results, listed, level, timeout, values, ttls_ms))
         return results if errors == "return" else raise_failures(PUT_NAME, listed, results)
 
     @overload
@@ -782,13 +857,22 @@ class Keys(Collections):
             return with_hint(items, given) if given.endswith(b"*") and after is None else items
         implied, matches = _patterns.compile(key_bytes(match))
         longer = implied if implied.startswith(given) else given
-        return matching(self._listed(form, longer, after, timeout), form, matches)
+        return self._listed(form, longer, after, timeout, matches)
 
     def _listed(
-        self, form: Form, prefix: bytes, after: Key | None = None, timeout: Seconds | None = None
+        self,
+        form: Form,
+        prefix: bytes,
+        after: Key | None = None,
+        timeout: Seconds | None = None,
+        matches: Callable[[bytes], bool] | None = None,
     ) -> Generator[Any, None, None]:
         start = START if after is None else place_after(key_bytes(after), self._database)
-        return self._pages(form, prefix, timeout).items(start)
+        items = self._pages(form, prefix, timeout).items(start)
+        items = matching(items, form, matches) if matches else items
+        if form is not Form.PAIRS:
+            return items
+        return with_long_values(items, lambda key: self.get(key, None, timeout=timeout))
 
     def _check_databases(self, node: str) -> None:
         """Version 0.1.0 gives no reason when it refuses to list another database than 0."""

@@ -15,9 +15,8 @@ from enum import Enum, auto
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from dkv import _core
-from dkv._client.calls import key_text
 from dkv._client.encoding import LONG_STRING
-from dkv.errors import BusyError, DataLossError, Error, InvalidArgumentError, UnavailableError
+from dkv.errors import BusyError, DataLossError, Error, UnavailableError, WrongTypeError
 from dkv.errors import TimeoutError as DkvTimeoutError
 
 if TYPE_CHECKING:
@@ -73,7 +72,7 @@ class Form(Enum):
 
     STRING_KEYS = auto()
     PAIRS = auto()
-    """Key and value. Like the form before, this leaves out collections."""
+    """Key and value, or None for a long one. Like the form before, this leaves out collections."""
 
     @property
     def native(self) -> int:
@@ -87,12 +86,8 @@ class Form(Enum):
         if self is Form.STRING_KEYS:
             return [key for key, kind in items if not kind]
         if self is Form.PAIRS:
-            if long := next((item[0] for item in items if item[4] == LONG_STRING), None):
-                raise InvalidArgumentError(
-                    f"the value of the key {key_text(long)} has more than 1,048,576 bytes: list "
-                    "only the keys, or read it with a Redis client"
-                )
-            return [item[:2] for item in items if not item[4]]
+            strings = (item for item in items if item[4] in (0, LONG_STRING))
+            return [(item[0], None if item[4] else item[1]) for item in strings]
         return items
 
 
@@ -267,6 +262,19 @@ def matching(
         for item in items:
             if matches(item if form is Form.KEYS else item[0]):
                 yield item
+
+
+def with_long_values(
+    pairs: Generator[Any, None, None], get: Callable[[bytes], bytes | None]
+) -> Generator[Any, None, None]:
+    """Reads each long value at its turn. Skips a key that no longer holds a string by then."""
+    with contextlib.closing(pairs):
+        for pair in pairs:
+            if pair[1] is None:
+                with contextlib.suppress(WrongTypeError):
+                    pair = pair[0], get(pair[0])
+            if pair[1] is not None:
+                yield pair
 
 
 def with_hint(items: Generator[Any, None, None], prefix: bytes) -> Generator[Any, None, None]:

@@ -16,8 +16,15 @@ from pathlib import Path, PurePath
 from typing import Any, ParamSpec, Protocol, TypeVar, cast
 from uuid import UUID
 
+from dkv._client import large
+from dkv._client.calls import like_a_put
 from dkv._client.drivers import ASYNC, Driver, complete
+from dkv._client.encoding import VALUE_MAX
+from dkv._client.long_strings import set_command
 from dkv._client.lookout import Lookout
+from dkv._client.proposals import (
+    Proposal,
+)
 from dkv._timeout import Seconds, ttl_milliseconds
 from dkv.codecs import AnyCodec, codec_of, decoded
 from dkv.errors import Error, InvalidArgumentError, PreconditionError, UnauthenticatedError
@@ -193,12 +200,22 @@ class Memoizer:
             computed = value.encode() if isinstance(value, str) else bytes(value)
             if has_lock:
                 with self._optional(key):
-                    await result(self._client.put(key, computed, ttl=self._ttl))
+                    await self._keep(key, computed)
             return computed
         finally:
             if has_lock:
                 with contextlib.suppress(Error):  # the lock expires
                     await result(lock.release())
+
+    async def _keep(self, key: str, value: bytes) -> None:
+        """The client's `max_value` does not apply."""
+        if len(value) <= VALUE_MAX:
+            await self._driver.result(self._client.put(key, value, ttl=self._ttl))
+            return
+        command = set_command(key.encode(), value, ttl_milliseconds(self._ttl))
+        asked = Proposal([command], is_strict=True)
+        refusal = InvalidArgumentError("the result has more than 1 MiB")
+        await large.resend(self._client, refusal, asked, like_a_put(self._client._write), None)
 
     async def _result_or_lock(self, key: str, lock: Any) -> bytes | None:
         """None: the caller has the lock. Waiters look for the result, so they need not get it."""

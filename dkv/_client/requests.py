@@ -6,22 +6,17 @@ from collections.abc import Sequence
 from typing import Any, NamedTuple, TypeAlias
 
 from dkv import _net
-from dkv._client import blocking
-from dkv._client.calls import key_text
+from dkv._client import blocking, large, server
+from dkv._client.calls import Level, key_text
 from dkv._client.drivers import Driver
+from dkv._client.proposals import NO_WATCH as NO_WATCH
+from dkv._client.proposals import Proposal as Proposal
+from dkv._client.proposals import Watch as Watch
 from dkv._client.values import Value, storable
 from dkv._timeout import Seconds
 from dkv.errors import Error, InvalidArgumentError, WrongTypeError
 
 Command: TypeAlias = Sequence[Any]
-
-Watch: TypeAlias = tuple[int, int, int, bool]
-"""The state in which a read has found a key; see dkv_watch in csrc/model/request.h."""
-
-NO_WATCH: Watch = (0, 0, 0, False)
-
-Conditions: TypeAlias = tuple[tuple[int, bytes, bytes, Watch], ...]
-"""Each has a kind, a key, and its operands; see dkv_expectation in csrc/model/transaction.h."""
 
 
 class Row(NamedTuple):
@@ -42,21 +37,12 @@ def row_of(command: list[bytes]) -> Row:
     return Row(*_net.command_row(command[0]) or ())
 
 
-class Proposal(NamedTuple):
-    """The request for a transaction; see csrc/model/transaction.h."""
-
-    commands: list[list[bytes]]
-    conditions: Conditions = ()
-    id: bytes = b""
-    ttl_ms: int = 0
-    conflicts: int = 0
-    is_strict: bool = False
-
-
 def argument(value: Value) -> bytes:
     """The bytes of an argument, which may be anything that `put` takes."""
     if type(value) is bytes:
         return value
+    if type(value) is str:
+        return value.encode()
     stored = storable(value)
     return stored.encode() if isinstance(stored, str) else bytes(stored)
 
@@ -65,12 +51,33 @@ def checked(key: bytes, answer: Any) -> Any:
     """Returns the answer to a command, or raises it if it is an error."""
     if not isinstance(answer, Error):
         return answer
+    raise failure(b"", key, answer)
+
+
+def may_write(name: bytes) -> bool:
+    """Whether the command with this name can change something."""
+    if name.upper() in server.NAMES:
+        return name.upper() not in server.READS
+    return row_of([name]).writes
+
+
+def failure(name: bytes, key: bytes, answer: Error) -> Error:
+    """Adds the key and the outcome to the error of a command."""
+    if not may_write(name) or server.lacks_script(answer):
+        answer.outcome = "not applied"
+    elif not answer.outcome:  # the writes of a script before its error stay
+        is_partial = name.upper() in server.WRITING_SCRIPTS
+        answer.outcome = "unknown" if is_partial else "not applied"
     reason = answer.message.removeprefix("ERR ")
     if isinstance(answer, WrongTypeError):
         reason = "its value has another type than the command needs (WRONGTYPE)"
     answer.message = f"key {key_text(key)}: {reason}" if key else reason
-    answer.outcome = "not applied"
-    raise answer
+    return answer
+
+
+def no_such_command(name: bytes) -> Error:
+    """The error for a command that is unknown, or that would change the state of a connection."""
+    return InvalidArgumentError(f"there is no command {key_text(name)} that this call can run")
 
 
 def key_of(command: list[bytes]) -> bytes:
@@ -78,19 +85,21 @@ def key_of(command: list[bytes]) -> bytes:
     name = key_text(command[0])
     row = row_of(command)
     if not (place := row.key_at):
-        raise InvalidArgumentError(
-            f"there is no command {name} for keys; others need a client of Redis"
-        )
+        raise no_such_command(command[0])
     if place >= len(command) or (row.is_script and command[2] == b"0"):
         raise InvalidArgumentError(f"the command {name} needs a key as its argument {place}")
     return command[place]
 
 
 async def run(
-    client: Any, driver: Driver, words: Command, write: str | None, timeout: Seconds | None
+    client: Any, driver: Driver, words: Command, write: Level | None, timeout: Seconds | None
 ) -> Any:
     """The work of `Client.command`."""
     command = [argument(word) for word in words]
+    if client._scripts.resolve(command) in server.NAMES:
+        if isinstance(answer := await server.run(client, command, write, timeout), Error):
+            raise failure(command[0], b"", answer)
+        return answer
     places, _ = _net.command_keys([command], client.database)
     row = row_of(command)
     if wanted := _net.command_wanted([command]):
@@ -100,14 +109,14 @@ async def run(
     elif row.timeout_at and len(command) > 1:
         seconds, streams = _pop_seconds(command[row.timeout_at]), range(0)
     else:
-        return await _run_once(client, driver, command, places, row, write, timeout)
+        return await _run_once(client, command, places, row, write, timeout)
 
     async def attempt() -> Any:
         for at in streams:
             if command[at + len(streams)] == b"$":
                 unread = ("XINFO", "UNREAD", command[at], "$")
                 command[at + len(streams)], _ = await run(client, driver, unread, None, timeout)
-        return await _run_once(client, driver, command, places, row, write, timeout)
+        return await _run_once(client, command, places, row, write, timeout)
 
     return await blocking.until(
         client,
@@ -129,11 +138,10 @@ def _pop_seconds(timeout: bytes) -> float:
 
 async def _run_once(
     client: Any,
-    driver: Driver,
     command: list[bytes],
     places: list[tuple[int, bytes]],
     row: Row,
-    write: str | None,
+    write: Level | None,
     timeout: Seconds | None,
 ) -> Any:
     is_help = row.key_at == 2 and len(command) == 2 and command[1].lower() == b"help"
@@ -142,16 +150,12 @@ async def _run_once(
     answers = None
     if len(set(places)) <= 1 and not declares_none:
         try:
-            call = client._commands(key, [command], NO_WATCH, write, timeout)
-            answers, _ = await driver.result(call)
+            answers, _ = await large.commands(client, key, [command], NO_WATCH, write, timeout)
         except InvalidArgumentError as error:
             if error.outcome == "unknown" or error.reason != "NEEDS_TRANSACTION":
                 raise
     if answers is None:
-        answers, _ = await driver.result(client._transaction(Proposal([command]), write, timeout))
-    try:
-        return checked(key, answers[0])
-    except Error as error:
-        if row.is_script and row.writes:
-            error.outcome = "unknown"  # the writes of a script before its error stay
-        raise
+        answers, _ = await large.transaction(client, Proposal([command]), write, timeout)
+    if isinstance(answers[0], Error):
+        raise failure(command[0], key, answers[0])
+    return answers[0]

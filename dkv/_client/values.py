@@ -3,7 +3,7 @@
 import numbers
 import re
 from decimal import Decimal
-from typing import Any, cast
+from typing import Any, Protocol, cast
 
 from dkv._warn import warn
 from dkv.errors import InvalidArgumentError
@@ -11,16 +11,27 @@ from dkv.errors import InvalidArgumentError
 Bytes = str | bytes | bytearray | memoryview
 """What the extension modules take."""
 
-Value = Bytes | int | float | Decimal
-"""A value: 0 to 1,048,576 bytes. A str stands for its UTF-8, a number for its decimal text."""
 
+class Array(Protocol):
+    """Such as an `array.array`, or an array or a number of NumPy."""
+
+    def tobytes(self) -> bytes:
+        """Its raw bytes."""
+
+
+Value = Bytes | Array | int | float | Decimal
+"""A value: a str stands for its UTF-8, a number for its decimal text."""
+
+_READY = (str, bytes, bytearray)
 _ADVICE = 'client.mapping(codec="json") stores other objects'
 
 
 def storable(value: Value) -> Bytes:
     """`value` as the extension modules take it. Refuses objects whose bytes would mean nothing."""
-    if isinstance(value, str | bytes | bytearray):
+    if isinstance(value, _READY):
         return value
+    if type(value) is int:
+        return str(value)
     dtype = getattr(value, "dtype", None)
     kind = getattr(dtype, "kind", "")  # NumPy's "m" is a time span, which counts as a number
     if isinstance(value, bool) or (kind == "b" and not hasattr(value, "__len__")):
@@ -29,6 +40,8 @@ def storable(value: Value) -> Bytes:
         return _decimal(value)
     if getattr(dtype, "hasobject", False) or (not kind and _holds_objects(value)):
         raise TypeError(f"an array of objects holds only their memory addresses: {_ADVICE}")
+    if not getattr(getattr(value, "flags", value), "c_contiguous", True):
+        return cast(Array, value).tobytes()  # row by row
     return cast(Bytes, value)
 
 

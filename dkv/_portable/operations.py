@@ -4,11 +4,11 @@ The methods check and copy their arguments at once. An operation outside its lim
 runs, so that the others of the same call go on.
 """
 
-import struct
 from collections.abc import Callable
 from typing import Any
 
 from dkv import errors
+from dkv._client.proposals import packed_conditions
 from dkv._portable import commands
 from dkv._portable.arguments import bytes_of
 from dkv._portable.exchange import Flight
@@ -21,8 +21,6 @@ from dkv.version import Version
 GET, PUT, DELETE, INCREMENT = 1, 2, 3, 4
 VALUE, DETAILED, TTL, RECORD = range(4)
 WINDOW_BYTES = 8 << 20
-
-_ABSENT, _WATCH = 1, 4
 
 
 def _written(reply: Message) -> PutResult:
@@ -174,14 +172,10 @@ class Operations:
 
     def transaction(self, proposal: Any, level: int, ms: int, awaits_all: bool) -> Flight:
         """`proposal` is a dkv._client.requests.Proposal."""
-        parts: list[bytes] = []
         keys = commands.command_keys(proposal.commands, self.database)[0]
-        for kind, key, value, watch in proposal.conditions:
-            operand = {_ABSENT: b"", _WATCH: struct.pack("<QQQ?", *watch)}.get(kind, value)
-            parts += struct.pack("<BBII", kind, self.database, len(key), len(operand)), key, operand
-            keys.append((self.database, key))
+        keys += ((self.database, key) for _, key, _, _ in proposal.conditions)
         fields = {
-            "packed_conditions": b"".join(parts),
+            "packed_conditions": packed_conditions(proposal.conditions, self.database),
             "packed_commands": commands.packed(proposal.commands),
             "id": proposal.id,
             "id_ttl_ms": proposal.ttl_ms,

@@ -5,8 +5,8 @@ from typing import Any
 
 import click
 
-from dkv import caches
 from dkv._commands import directory_option
+from dkv._sizes import in_bytes
 from dkv.cli.deploy import attached
 from dkv.cli.help import Listing
 from dkv.cluster import Cluster
@@ -29,7 +29,7 @@ def _arguments(values: Mapping[str, str | None]) -> dict[str, Any]:
             case ["durability"] | ["durability", "interval"]:
                 found["durability"] = text or "always"
             case ["limits", name]:
-                found["limits"][name] = text and caches._parsed_size(text)
+                found["limits"][name] = text and in_bytes(text)
             case ["timing", name]:
                 found["timing"][name] = text and _milliseconds(key, text)
             case ["listen", name]:

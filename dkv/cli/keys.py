@@ -8,10 +8,12 @@ import re
 import sys
 
 import click
+from click.core import ParameterSource
 
 from dkv import errors
+from dkv._client.addresses import options_of
 from dkv._client.calls import level_number, no_such_key
-from dkv._client.encoding import NAMES, VALUE_MAX
+from dkv._client.encoding import NAMES, VALUE_MAX, is_about_long
 from dkv._commands import connected, connection_options, database_option
 from dkv._transfer import _large
 from dkv._transfer._exports import Record, split, value_fields
@@ -50,6 +52,13 @@ def _standard_input() -> bytes:
     return data
 
 
+def _level(name: str, level: Level, connect: str | None) -> Level:
+    """The level of an option. That in the cluster's URL replaces its default."""
+    if click.get_current_context().get_parameter_source(name) is ParameterSource.DEFAULT:
+        level = options_of(connect or os.environ.get("DKV_CONNECT", "")).get(name, level)
+    return level
+
+
 @click.command()
 @click.argument("key")
 @click.argument("value", default="-")
@@ -83,6 +92,7 @@ def put(
     1 to 16,384 bytes. Write "--" before a value that begins with "-": dkv put key -- -5
     """
     data = _standard_input() if value == "-" else os.fsencode(value)
+    write = _level("write", write, connect)
     with connected(connect, timeout, database) as client, writing(client, write):
         client.put(os.fsencode(key), data, ttl=ttl, write=write)
 
@@ -135,7 +145,7 @@ def get(
     --follow may skip values, but always reaches the latest one. When the key does not exist, it
     prints a line to standard error. Of a stream, or a collection above 1 MiB, it prints the type.
     """
-    name = os.fsencode(key)
+    name, read = os.fsencode(key), _level("read", read, connect)
     with connected(connect, timeout, database) as client:
         if follow:
             _follow(Watch(client, [name], _printable))
@@ -145,6 +155,10 @@ def get(
         except errors.NotFoundError as error:
             error.message = no_such_key(name)
             raise
+        except errors.InvalidArgumentError as error:
+            if not is_about_long(error):
+                raise
+            found = client.get(name, read=read), Version(0, 0), 0, 0
         record: Record | None = Record(name, *found)
         if found[3] and not found[0]:
             record = _large.read(client, name)
@@ -182,6 +196,7 @@ def delete(
     they are named, and the exit status is 4 or 5.
     """
     keys = [os.fsencode(one) for one in (key, *more)]
+    write = _level("write", write, connect)
     with connected(connect, timeout, database) as client, writing(client, write):
         if not more:
             client.delete(keys[0], write=write)
@@ -236,5 +251,5 @@ def time_to_live(
     The seconds are rounded up. The exit status is 1 if the key does not exist.
     """
     with connected(connect, timeout, database) as client:
-        left = client.ttl(os.fsencode(key), read=read)
+        left = client.ttl(os.fsencode(key), read=_level("read", read, connect))
     click.echo("never" if left is None else math.ceil(left))

@@ -121,9 +121,9 @@ def test_a_key_or_value_that_is_neither_text_nor_bytes_is_a_type_error(
         client3.put("key", wrong)  # type: ignore[arg-type]
 
 
-def test_a_buffer_with_gaps_is_refused(client3: dkv.Client) -> None:
+def test_a_key_with_gaps_is_refused(client3: dkv.Client) -> None:
     with pytest.raises(BufferError):
-        client3.put("gaps", memoryview(b"abcdef")[::2])
+        client3.put(memoryview(b"abcdef")[::2], "gaps")
 
 
 @pytest.mark.parametrize(
@@ -216,7 +216,8 @@ def test_a_batch_with_an_unusable_key_or_value_sends_nothing(
     if isinstance(wrong, memoryview) and wrong.contiguous:
         wrong.release()
     items = [(f"typed {i}", b"") for i in range(3000)]
-    for item in [("typed", wrong), (wrong, b"")]:
+    # Only keys must be contiguous.
+    for item in [(wrong, b"")] if error is BufferError else [("typed", wrong), (wrong, b"")]:
         with pytest.raises(error):
             client3.put_many([*items, item])
     with pytest.raises(error):

@@ -260,18 +260,13 @@ def test_another_type_is_refused_and_stays(client3):
     assert client3["string"] == b"value"
 
 
-def test_an_item_has_at_most_one_mib(client3):
+def test_items_may_have_more_than_one_mib(client3):
     items = client3.list("list")
     items.extend([b"a", bytes(MIB - 18)])
     items.insert(1, b"b")
-    with pytest.raises(dkv.InvalidArgumentError, match=r"'list': .* 1,048,576 bytes") as caught:
-        items.append(bytes(MIB - 7))
-    assert caught.value.outcome == "not applied"
-    with pytest.raises(dkv.InvalidArgumentError, match="send fewer items at once"):
-        items.extend([bytes(MIB - 100)] * 3)
-    with pytest.raises(dkv.InvalidArgumentError, match="rewrites all items"):
-        items.insert(1, b"c")
-    assert items[:2] == [b"a", b"b"] and len(items) == 3
+    items.append(bytes(MIB - 7))
+    items.insert(1, b"c")
+    assert items.copy() == [b"a", b"c", b"b", bytes(MIB - 18), bytes(MIB - 7)]
 
 
 def test_an_item_that_the_codec_cannot_read_is_named_if_it_was_removed(client3):
@@ -305,7 +300,7 @@ def test_commands_take_and_return_python_objects(client3):
         assert f"{name} HELP" in client3.command(name, "help")
     assert client3.command("HLEN", "help") == 0
     for words, said in (
-        (("FLUSHALL",), "no command 'FLUSHALL' for keys"),
+        (("SELECT", 1), "no command 'SELECT'"),
         (("HLEN",), "needs a key"),
         (("OBJECT", "ENCODING"), "needs a key"),
         (("EVAL", "return nothing", 0, "argument"), "^user_script:1"),

@@ -36,8 +36,7 @@ def test_both_clients_see_each_item_once(kind, cluster3, client3):
         assert found == ITEMS and list(reversed(collection)) == ITEMS[::-1]
     if kind in ("hash", "sorted_set"):
         assert list(zip(found, collection.values(), strict=True)) == list(collection.items())
-    with pytest.raises(dkv.InvalidArgumentError, match="bytes: iterate over the"):
-        collection.copy()
+    assert sorted(collection.copy()) == ITEMS
 
 
 @pytest.mark.slow
@@ -49,9 +48,8 @@ def test_the_operators_of_a_set_work_at_any_size(client3):
             assert operation(remote, other) == operation(local, other), (name, len(other))
     assert remote == remote and {ITEMS[7], "x"} & remote == {ITEMS[7]}
     assert remote.isdisjoint(["x"]) and not remote.isdisjoint(ITEMS[-1:])
-    with pytest.raises(dkv.InvalidArgumentError, match="bytes: this method rewrites all items"):
-        remote &= {ITEMS[7]}
-    assert len(remote) == len(ITEMS)
+    remote &= {ITEMS[7]}
+    assert remote.copy() == {ITEMS[7]}
 
 
 @pytest.mark.slow

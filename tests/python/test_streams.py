@@ -44,8 +44,7 @@ def test_entries_are_read_by_their_ids(events):
 def test_an_iteration_reads_more_than_one_answer_holds(events):
     for n in range(4):
         events.append({"n": n, "padding": "x" * 700_000})
-    with pytest.raises(InvalidArgumentError, match="answer would exceed"):
-        events.range()
+    assert numbers(events.range()) == [*range(4)]
     fill(events, 1500)
     assert numbers(events) == [*range(4), *range(1500)]
 

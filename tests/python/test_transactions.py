@@ -7,6 +7,7 @@ import pytest
 from processes import wait_until
 
 import dkv
+from dkv._client.proposals import Proposal
 
 
 def transfer(tx):
@@ -207,7 +208,7 @@ def test_mistakes_get_clear_errors_and_change_nothing(bank):
         return lambda tx: (transfer(tx), more(tx))
 
     many = with_transfer(lambda tx: [tx.put(f"many:{i}", i) for i in range(9_999)])
-    large = with_transfer(lambda tx: [tx.put(f"many:{i}", bytes(900_000)) for i in range(3)])
+    large = with_transfer(lambda tx: [tx.put(f"many:{i}", bytes(50 << 20)) for i in range(3)])
     for function, options, kind, said in (
         (many, {}, dkv.InvalidArgumentError, "at most 10,000 keys"),
         (large, {}, dkv.InvalidArgumentError, "bytes|MiB"),
@@ -253,16 +254,21 @@ def test_transfers_go_on_while_a_node_is_down(dkv_cluster, dkv_client):
 
 
 @pytest.mark.slow
-def test_too_much_work_is_the_reason_of_its_error(client3):
+def test_too_much_work_becomes_a_large_request(cluster3, client3):
     client3.command("RPUSH", "unsorted", *(number * 7919 % 100_000 for number in range(60_000)))
 
     def sort_often(tx):
-        for _ in range(300):
+        for _ in range(30):
             tx.command("SORT", "unsorted", "STORE", "unsorted")
 
+    command = [b"SORT", b"unsorted", b"STORE", b"unsorted"]
     with pytest.raises(dkv.InvalidArgumentError) as raised:
-        client3.transaction(sort_often, timeout=60)
+        client3._transaction(Proposal([command] * 30), None, 60)
     assert raised.value.reason == "TOO_MUCH_WORK"
+    with cluster3.client(timeout=60) as patient:
+        patient.transaction(sort_often)
+    found = list(map(int, client3.list("unsorted")))
+    assert found == sorted(found)
 
 
 def test_a_mapping_in_a_transaction_matches_that_of_the_client(client3):

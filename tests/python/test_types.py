@@ -1,15 +1,19 @@
 """mypy accepts a correct program that uses dkv, and finds the mistakes in a wrong one."""
 
 import ast
+import doctest
 import importlib.util
+import json
 import os
 import pkgutil
 import re
+import shutil
 import subprocess
 import sys
 from pathlib import Path
 
 import pytest
+from manual import BLOCK
 
 import dkv
 import support
@@ -66,6 +70,36 @@ def test_every_mistake_is_found_on_its_line(report: list[str]) -> None:
         if (words := re.match(r"wrong_uses\.py:(\d+): .*\[([\w-]+)\]$", line))
     }
     assert found == expected
+
+
+@pytest.mark.release
+def test_pyright_accepts_the_examples_of_the_manual(tmp_path: Path) -> None:
+    """The examples of a page are one program."""
+    for page in support.project_files("README.md", "docs/*.md", ":!docs/internals"):
+        examples = [
+            text if language == "python" else doctest.script_from_examples(text)
+            for language, text in BLOCK.findall(page.read_text())
+            if language in ("python", "pycon")
+        ]
+        if re.search(r"\bdkv\.", program := "\n".join(examples)):
+            name = f"{page.parent.name}_{page.stem}.py"
+            (tmp_path / name).write_text(f"import dkv\n{program}")
+    for name in ("uses.py", "reference_uses.py"):
+        shutil.copy(SAMPLES / name, tmp_path)
+    (tmp_path / "pyrightconfig.json").write_text(json.dumps({"extraPaths": [str(support.ROOT)]}))
+    done = subprocess.run(
+        [sys.executable, "-m", "pyright", "--outputjson", "--pythonpath", sys.executable],
+        cwd=tmp_path,
+        env=os.environ | {"PYRIGHT_PYTHON_IGNORE_WARNINGS": "1"},  # or it looks for updates
+        stdout=subprocess.PIPE,
+    )
+    found = json.loads(done.stdout)
+    errors = [
+        f"{one['file']}:{one['range']['start']['line'] + 1}: {one['message']}"
+        for one in found["generalDiagnostics"]
+        if one["severity"] == "error"
+    ]
+    assert found["summary"]["filesAnalyzed"] > 10 and not errors, "\n".join(errors)
 
 
 def test_each_name_that_mypy_knows_exists() -> None:

@@ -396,3 +396,10 @@ def test_both_mappings_have_the_same_signatures_apart_from_operators():
         return {name: [one[:3] for one in listed] for name, listed in found.items()}
 
     assert untyped(awaiting) == untyped(blocking)
+
+
+def test_an_array_that_is_not_contiguous_is_stored_row_by_row(client3):
+    table = np.arange(12).reshape(3, 4)
+    for value in (table.T, table[:, 1], table[::-1], memoryview(b"abcdef")[::2]):
+        client3.put("strided", value), client3.put_many({"strided too": value})
+        assert client3.get_many(["strided", "strided too"]) == [value.tobytes()] * 2

@@ -133,20 +133,12 @@ def test_a_longer_one_is_refused(clients, command):
     assert clients[0].dbsize() == 0
 
 
-def test_other_clients_get_an_error_that_says_what_to_use(cluster, clients):
+def test_the_python_client_reads_them(cluster, clients):
     clients[0].set("key", bytes(MIB + 1))
     clients[0].hset("hash", mapping={"long": bytes(MIB + 1), "short": "1"})
     with cluster.client(timeout=PATIENCE_S) as client:
-        for use in (
-            lambda: client.put("other", bytes(MIB + 1)),
-            lambda: client.get("key"),
-            lambda: client.get_many(["key"]),
-            lambda: client.command("GET", "key"),
-            lambda: client.hash("hash")["long"],
-            lambda: list(client.scan()),
-        ):
-            with pytest.raises(dkv.InvalidArgumentError, match="Redis client"):
-                use()
+        assert client.get("key") == client.hash("hash")["long"] == bytes(MIB + 1)
+        assert dict(client.scan()) == {b"key": client.command("GET", "key")}
         assert sorted(client.keys()) == [b"hash", b"key"] and "key" in client
         assert "key" in client.mapping("") and client.transaction(lambda t: "key" in t)
         assert client.expire("key", 100) and 0 < client.command("TTL", "key") <= 100

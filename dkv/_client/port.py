@@ -1,0 +1,208 @@
+"""Runs commands at the client port: pipelines, large requests, and commands without keys.
+
+Each call has a connection to itself, and leaves it open for the next one. DKV.LEVELS gives that
+connection the call's levels, and exact errors (csrc/redis/commands/own_client.c). It also shows
+that the node responds, so a call moves past a dead or hung node before it has sent a write.
+"""
+
+import contextlib
+import os
+import re
+import time
+import weakref
+from collections.abc import Sequence
+from typing import Any, NamedTuple
+
+from dkv import errors
+from dkv._client.calls import Level, awaits_all, level_number, level_or
+from dkv._client.client_port import GREETING_S, Connection, Ports
+from dkv._client.drivers import Driver
+from dkv._client.resp import encoded
+from dkv._timeout import Seconds
+
+CONNECTIONS_MAX = 32
+"""Further calls wait for their turn."""
+
+TRUSTED_S = 1.0
+"""A connection that has been idle for longer is checked before its next call."""
+
+ATTEMPTS = 3
+"""For a call that is safe to retry."""
+
+BYTES_PER_S = 1 << 20
+"""A node may stay silent for the timeout, plus the time to store the request at this speed."""
+
+ONE, QUORUM, ALL = level_number("one"), level_number("quorum"), level_number("all")
+
+_FAILURE = re.compile(r"DKV ([A-Z_]+) ([0-3]) (\S+) (.*)")
+_OUTCOMES: tuple[errors.Outcome | None, ...] = (None, "applied", "not applied", "unknown")
+_REFUSALS: dict[str, type[errors.Error]] = {
+    "WRONGTYPE": errors.WrongTypeError,
+    "NOPERM": errors.PermissionDeniedError,
+    "NOAUTH": errors.UnauthenticatedError,
+    "TRYAGAIN": errors.BusyError,
+    "OOM": errors.OutOfMemoryError,
+}
+
+
+class Levels(NamedTuple):
+    """The arguments of DKV.LEVELS."""
+
+    read: int
+    write: int
+    awaits_all: bool
+
+
+def levels_of(client: Any, write: Level | None, read: int = QUORUM) -> Levels:
+    """Those of a command. A read at "one" is always fresh, and a write needs a majority."""
+    return Levels(
+        read if read in (QUORUM, ALL) else ONE,
+        max(level_or(write, 0), QUORUM),
+        awaits_all(write, client._write),
+    )
+
+
+def _error_of(text: str) -> errors.Error:
+    if (found := _FAILURE.fullmatch(text)) and found[1] in errors.TABLE:
+        error = errors.TABLE[found[1]](found[4], outcome=_OUTCOMES[int(found[2])])
+        if found[3] == "RESTARTING":
+            vars(error)["_is_restarting"] = True
+        elif found[3] == "FEATURE_LEVEL":
+            error.reason = "FEATURE_LEVEL"
+        return error
+    return _REFUSALS.get(text.partition(" ")[0], errors.InvalidArgumentError)(text)
+
+
+async def _set_levels(connection: Connection, levels: Levels, deadline: float) -> None:
+    try:
+        await connection.ask([b"DKV.LEVELS", *(b"%d" % one for one in levels)], deadline)
+    except errors.PreconditionError as error:
+        error.message = f"{connection.node} is too old for this call: upgrade it to 0.5.0 or later"
+        raise
+
+
+class Port:
+    """A client's pool of connections to the client ports."""
+
+    def __init__(self, client: Any, driver: Driver) -> None:
+        """`client` is a blocking one. A circle of references would delay its end."""
+        self.driver, self._client = driver, weakref.proxy(client)
+        self._ports = Ports(self._client, driver)
+        self._idle: list[tuple[Connection, Levels, float]] = []
+        self._busy: set[Connection] = set()
+        self._gate = os.getpid(), driver.semaphore(CONNECTIONS_MAX)
+        self._is_closed = False
+
+    def close(self) -> None:
+        """Calls in progress end with an error."""
+        self._is_closed = True
+        idle, self._idle = self._idle, []
+        for connection, _, _ in idle:
+            connection.close()
+        for connection in list(self._busy):
+            connection.interrupt()
+
+    async def run(
+        self,
+        commands: Sequence[Sequence[bytes]],
+        levels: Levels,
+        timeout: Seconds | None,
+        *,
+        may_repeat: bool,
+        is_atomic: bool = False,
+        node: str | None = None,
+    ) -> list[Any]:
+        """A reply or an error for each command. Raises an error only if it has sent nothing.
+
+        After a lost reply, the outcome is unknown, unless a retry succeeds. With `is_atomic`, the
+        last reply stands for all commands.
+        """
+        seconds = self._client._ms(timeout) / 1000
+        data, n = b"".join(map(encoded, commands)), len(commands)
+        lost: list[Any] = []
+        for _ in range(1 if node else ATTEMPTS):
+            try:
+                replies, is_cut = await self._attempt(data, n, levels, seconds, node)
+            except errors.Error as error:
+                if lost:
+                    return lost
+                error.outcome = "not applied"
+                raise
+            last = replies[-1]
+            if lost and is_atomic and isinstance(last, errors.Error):
+                last.outcome = "unknown"
+            if is_cut and may_repeat:
+                lost = replies
+            elif not (hasattr(last, "_is_restarting") and (is_atomic or may_repeat)):
+                break
+        return replies
+
+    async def _attempt(
+        self, data: bytes, n: int, levels: Levels, seconds: float, node: str | None
+    ) -> tuple[list[Any], bool]:
+        """The replies, and whether the connection has failed."""
+        if self._gate[0] != os.getpid():
+            self._gate = os.getpid(), self.driver.semaphore(CONNECTIONS_MAX)
+        gate, patience_s = self._gate[1], seconds + len(data) / BYTES_PER_S
+        if not await self.driver.acquire(gate, patience_s):
+            raise errors.TimeoutError("earlier calls of this client have taken too long")
+        try:
+            if self._is_closed:
+                raise errors.PreconditionError("this client is closed")
+            connection = None if node else await self._reuse(levels, seconds)
+            connection = connection or await self._open(levels, seconds, node)
+            return await self._use(connection, data, n, None if node else levels, patience_s)
+        finally:
+            gate.release()
+
+    async def _use(
+        self, connection: Connection, data: bytes, n: int, levels: Levels | None, patience_s: float
+    ) -> tuple[list[Any], bool]:
+        """Keeps a healthy connection afterwards, unless `levels` is None."""
+        self._busy.add(connection)
+        try:
+            replies = await connection.exchange(data, n, patience_s)
+        except OSError as cause:
+            self._ports.avoid(connection)
+            replies = list(connection.reader.replies)
+            return replies + [_lost(connection.node, cause) for _ in range(n - len(replies))], True
+        except BaseException:
+            connection.close()
+            raise
+        finally:
+            self._busy.discard(connection)
+        if isinstance(replies[-1], errors.UnavailableError):  # it may be stopping, or cut off
+            self._ports.avoid(connection)
+        elif levels and not self._is_closed:
+            self._idle.append((connection, levels, time.monotonic()))
+        else:
+            connection.close()
+        return replies, False
+
+    async def _reuse(self, levels: Levels, seconds: float) -> Connection | None:
+        try:
+            connection, former, since = self._idle.pop()
+        except IndexError:
+            return None
+        with contextlib.suppress(OSError, errors.Error):
+            if await connection.is_idle():
+                if (now := time.monotonic()) > since + TRUSTED_S or former != levels:
+                    await _set_levels(connection, levels, now + min(seconds, GREETING_S))
+                return connection
+        self._ports.avoid(connection)
+        return None
+
+    async def _open(self, levels: Levels, seconds: float, node: str | None) -> Connection:
+        deadline = time.monotonic() + seconds
+
+        async def begin(connection: Connection) -> None:
+            await connection.ask([b"HELLO", b"3"], deadline)
+            await _set_levels(connection, levels, deadline)
+            connection.reader.error_of = _error_of
+
+        return await self._ports.open(begin, deadline, node)
+
+
+def _lost(node: str, cause: OSError) -> errors.Error:
+    kind = errors.TimeoutError if isinstance(cause, TimeoutError) else errors.UnavailableError
+    return kind(f"no reply from {node}: {cause}", outcome="unknown", nodes=[node])

@@ -1,0 +1,166 @@
+"""Pipelines, and the other calls that go through the client port."""
+
+import asyncio
+import socket
+
+import pytest
+from click.testing import CliRunner
+
+import dkv
+from dkv import cli
+from dkv._client import port
+from dkv._client.resp import Reader, encoded
+
+CALLS = {
+    "hash": "update(a=1,b=[2]) update() put('c',3) get('b') get('x') get_many(['a','x']) "
+    "get_many([]) exists('a') increment('a') increment('a',.5) delete('c') length() copy()",
+    "set": "update([1,2,3]) update([]) add(4) discard(1) exists(2) copy() difference_update([2,3]) "
+    "length() pop()",
+    "sorted_set": "update(a=1,b=2) put('c',3) get('a') get('x') rank('a',reverse=True) by_score(2) "
+    "by_rank(0,2,reverse=True) increment('a',5) delete('b') remove_by_score(0,3) length() copy()",
+    "list": "extend([1,2]) extendleft([3,4]) append(5) appendleft(6) pop() popleft() trim(1) "
+    "length() copy()",
+    "stream": "append({'a':1},id='1') append({'a':2},id='2',max_length=1) length() delete('2')",
+}
+
+
+@pytest.mark.parametrize("kind", CALLS)
+def test_collections_give_the_same_results_as_without_a_pipeline(cluster3, kind):
+    def calls(owner, key):
+        names = {"it": getattr(owner, kind)(key, codec="json")}
+        return [eval(f"it.{call}", names) for call in CALLS[kind].split()]
+
+    async def main():
+        async with dkv.aio.connect(cluster3) as db:
+            async with db.pipeline() as pipe:
+                replies = calls(pipe, f"piped {kind}")
+            assert [one.value for one in replies] == [await one for one in calls(db, kind)]
+
+    asyncio.run(main())
+
+
+def test_commands_give_the_same_objects(client3):
+    client3.command("ZADD", "z", "inf", "a"), client3.command("XADD", "x", 1, "f", "v")
+    lines = ["ZRANGE z 0 -1 WITHSCORES", *["ZUNION 2 z y WITHSCORES"] * 2, "TYPE z", "HGETALL y"]
+    lines += ["XREAD STREAMS x 0", "SMEMBERS y", "ZRANGE y 0 1 WITHSCORES", "MGET y z", "PING"]
+    pipe = client3.pipeline()
+    for line in lines:
+        pipe.command(*line.split())
+    assert pipe.execute() == [client3.command(*line.split()) for line in lines]
+
+
+def test_a_failed_call_does_not_stop_the_others(client3):
+    pipe = client3.pipeline()
+    pipe.put("n", 1, ttl=900)
+    wrong = pipe.list("n").append(b"x")
+    rest = pipe.increment("n"), pipe.expire("n", 9), pipe.get("n"), pipe.delete("n")
+    with pytest.raises(dkv.WrongTypeError, match="1 of 6 calls failed; key 'n'"):
+        pipe.execute()
+    with pytest.raises(dkv.WrongTypeError) as raised:
+        _ = wrong.value
+    assert raised.value.outcome == "not applied" and pipe.execute() == []
+    assert [one.value for one in rest] == [2, True, b"2", True]
+
+
+@pytest.mark.parametrize("line", ["BLPOP l 0", "XREAD BLOCK 0 STREAMS x $", "SELECT 1", "MULTI"])
+def test_a_block_that_raises_sends_nothing(client3, line):
+    with pytest.raises(dkv.InvalidArgumentError), client3.pipeline() as pipe:
+        reply = pipe.put("unsent", 1)
+        pipe.command(*line.split())
+    with pytest.raises(dkv.PreconditionError, match="no reply yet"):
+        _ = reply.value
+    assert "unsent" not in client3
+
+
+def test_commands_without_keys(cluster3):
+    with cluster3.client(database=5) as client:
+        client.put("k", 1)
+        assert client.command("ping") == "PONG" and len(client.command("TIME")) == 2
+        assert client.command("INFO").startswith(b"# Server") and client.command("DBSIZE") == 1
+        assert client.command("FLUSHDB") == "OK" and "k" not in client
+    with pytest.raises(dkv.PreconditionError, match="closed"):
+        client.command("PING")
+
+
+def test_a_loaded_script_works_for_other_clients_at_any_node(cluster3, client3):
+    sha = client3.command("SCRIPT", "LOAD", "return redis.call('incr', KEYS[1])")
+    for count in range(1, 6):
+        with cluster3.client() as other, other.pipeline() as pipe:
+            assert other.command("SCRIPT", "EXISTS", sha, "0" * 40) == [1, 0]
+            assert other.command("EVALSHA", sha, 1, "runs") == 2 * count - 1
+            pipe.command("EVALSHA", sha, 1, "runs")
+    client3.command("SCRIPT", "FLUSH")
+    with pytest.raises(dkv.InvalidArgumentError, match="NOSCRIPT") as raised:
+        client3.command("EVALSHA", sha, 1, "runs")
+    assert raised.value.outcome == "not applied"
+
+
+@pytest.mark.slow
+def test_many_tasks_call_a_function_over_few_connections(cluster3):
+    code = "redis.register_function('add', function(k) return redis.call('incr', k[1]) end)"
+
+    async def main():
+        async with dkv.aio.connect(cluster3, timeout=60) as db:
+            await db.command("FUNCTION", "LOAD", f"#!lua name=counting\n{code}")
+            counts = await asyncio.gather(*(db.command("FCALL", "add", 1, "f") for _ in range(200)))
+            assert sorted(counts) == [*range(1, 201)]
+            assert len(db._port._idle) <= port.CONNECTIONS_MAX
+
+    asyncio.run(main())
+
+
+@pytest.mark.slow
+def test_a_pipeline_leaves_a_node_that_hangs(dkv_cluster, monkeypatch):
+    monkeypatch.setattr(port, "TRUSTED_S", 0)
+    with dkv_cluster.client(write="quorum", timeout=60) as client:
+        client.command("PING")
+        dkv_cluster.pause(client._port._idle[-1][0].node)
+        with client.pipeline() as pipe:
+            pipe.put("n", 1), pipe.increment("n")
+        assert client.get("n") == b"2"
+
+
+@pytest.mark.slow
+def test_a_url_carries_the_levels(dkv_cluster, monkeypatch):
+    url = f"dkv://{dkv_cluster.address('n1')}/2?write=quorum&read=all&max_value=2MiB"
+    monkeypatch.setenv("DKV_CONNECT", url)
+    dkv_cluster.kill("n3")
+    with dkv.connect() as client, dkv.connect(read="quorum") as overridden:
+        client.put("k", bytes(2 << 20))
+        assert len(overridden.get("k")) == 2 << 20 and client.database == 2
+        with pytest.raises(dkv.UnavailableError):
+            client.get("k")
+    for line, works in (("get k --read one", True), ("put k v", True), ("get k", False)):
+        assert (CliRunner().invoke(cli.main, line.split()).exit_code == 0) == works, line
+
+
+@pytest.mark.parametrize(
+    "query", ["write=some", "password=secret", "read=one&read=all", "max_value=65MiB"]
+)
+def test_other_options_in_a_url_are_refused(cluster3, query):
+    with pytest.raises(dkv.InvalidArgumentError) as raised:
+        dkv.connect(f"dkv://{cluster3.address('n1')}?{query}")
+    assert "secret" not in str(raised.value)
+
+
+@pytest.mark.parametrize(
+    "end", ["DKV.EXEC", "DKV.EXEC 2 id 0", "DKV.EXEC 0 id -1", "DKV.EXEC 0 id 0 no-condition"]
+)
+def test_a_malformed_exec_discards_its_commands(cluster3, end):
+    host, _, number = cluster3.plain_address("n1").partition(":")
+    lines, reader = ["DKV.LEVELS 1 1 0", "MULTI", "SET bad 1", end, "EXISTS bad"], Reader(dkv.Error)
+    with socket.create_connection((host, int(number)), 60) as link:
+        link.sendall(b"".join(encoded(line.encode().split()) for line in lines))
+        while len(reader.replies) < len(lines) and (more := link.recv(1)):
+            reader.feed(more)
+    assert [*map(type, reader.replies)] == [dkv.Error, str, str, dkv.Error, int]
+    assert reader.replies[-1] == 0
+
+
+def test_replies_may_be_cut_anywhere():
+    data = b"%1\r\n$2\r\n\r\n\r\n~1\r\n:-1\r\n|0\r\n*1\r\n*2\r\n$0\r\n\r\n,1.5\r\n_\r\n$-1\r\n"
+    for size in range(1, len(data)):
+        reader = Reader(dkv.Error)
+        for at in range(0, len(data), size):
+            reader.feed(data[at : at + size])
+        assert list(reader.replies) == [{b"\r\n": {-1}}, [(b"", 1.5)], None, None]
