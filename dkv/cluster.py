@@ -431,6 +431,7 @@ class Cluster(Faults, Operations, Closing, display.Tabular):
             self._membership.grow([None] * (nodes - len(self.nodes)))
         elif nodes < len(self.nodes):
             self._membership.change(remove=self.nodes[nodes:])
+            self._update_backup(only_if_moved=True)
 
     def replace(
         self, node: str, new: str | Member | None = None, *, machine: str | None = None
@@ -445,6 +446,7 @@ class Cluster(Faults, Operations, Closing, display.Tabular):
         """Removes `node`, running or dead, when its keys are on other nodes. Its process ends."""
         self._find(node)
         self._membership.remove(node)
+        self._update_backup(only_if_moved=True)
 
     def _join(
         self, node: str | Member | None, replaced: str | None, machine: str | None, zone: str = ""
@@ -452,6 +454,7 @@ class Cluster(Faults, Operations, Closing, display.Tabular):
         self._check_open()
         id = self._membership.join(node, replaced, machine, zone)
         self._warn_of_full([self._processes[id]])
+        self._update_backup(only_if_moved=True)
         return id
 
     # ---- faults ----
@@ -525,6 +528,7 @@ class Cluster(Faults, Operations, Closing, display.Tabular):
             with self.client() as client:
                 upgrade.finish(client)
             self._membership.learn_ring()
+        self._update_backup()
 
     def _program_in(self, file: str | os.PathLike[str] | None) -> tuple[Path, Path | None]:
         """The dkv-node that the argument of `upgrade` stands for, and its wheel if it has one."""

@@ -502,7 +502,7 @@ class Machines(Site[Remote]):
             wheels.drop(self.wheel)
         if self.tls:
             shutil.rmtree(self.tls, ignore_errors=True)
-        for name in ("cluster.json", "cluster.lock"):
+        for name in (service.BACKUP_RECORD, "cluster.json", "cluster.lock"):
             (self.directory / name).unlink(missing_ok=True)
 
     def close(self) -> None:

@@ -9,11 +9,15 @@ from typing import TYPE_CHECKING, Any, Literal
 
 from dkv import tls
 from dkv._cluster import setup as _setup
+from dkv._cluster.backup_service import BackupService
 from dkv._cluster.machines import Machines
 from dkv._cluster.remote import Remote
 from dkv._cluster.site import Site
 from dkv.errors import InvalidArgumentError, PreconditionError, UnavailableError
 from dkv.settings import Durability
+
+if TYPE_CHECKING:
+    from dkv.client import Client
 
 RESTART_S = 300.0
 
@@ -30,6 +34,7 @@ class Operations:
         def _check_open(self) -> None: ...
         def _start(self, processes: Sequence[Remote]) -> None: ...
         def _restart_each(self, nodes: Sequence[str], timeout: float) -> None: ...
+        def client(self) -> "Client": ...
         def wait_ready(self) -> None: ...
 
     # ---- users ----
@@ -178,6 +183,13 @@ class Operations:
     def _restart_or_start(self, nodes: Sequence[str]) -> None:
         started = self._start_ended(nodes)
         self._restart_each([id for id in nodes if id not in started], RESTART_S)
+
+    def _backup_service(self) -> BackupService:
+        return BackupService(self._machines(), self.client)
+
+    def _update_backup(self, *, only_if_moved: bool = False) -> None:
+        if isinstance(self._site, Machines):
+            self._backup_service().update(only_if_moved=only_if_moved)
 
     def _machines(self) -> Machines:
         self._check_open()

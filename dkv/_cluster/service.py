@@ -21,11 +21,14 @@ from dkv.errors import InputOutputError, PreconditionError
 DIRECTORY = "/etc/dkv"
 PROGRAM = "/usr/local/bin/dkv-service"
 DATA = "/var/lib/dkv/data"
+BACKUP_HOME = "/usr/local/lib/dkv-backup"
+BACKUP_RECORD = "backup.json"  # see backup_service.py
 UNIT = Path(__file__).parent.with_name("files") / "dkv-node.service"
 
 # They replace those of remote.py.
 _FUNCTIONS = """
 unit=/etc/systemd/system/dkv-node.service
+backup_unit=/etc/systemd/system/dkv-backup.service
 lib=/usr/local/lib/dkv
 if grep -qs "^[^#]*$lib/dkv-node" "$unit"; then program=$lib/dkv-node; fi
 is_mine() { [ "$(cat "$d/owner" 2>/dev/null)" = "$owner" ]; }
@@ -89,8 +92,13 @@ launch() {
 keep_down() { if is_mine && [ -e "$unit" ]; then systemctl --no-block stop dkv-node; fi; }
 show_log() { journalctl --quiet --no-pager --output cat --unit dkv-node; }
 remove_data() { check; rm -rf "$data"; }
+remove_backup() {
+    [ ! -e "$backup_unit" ] || systemctl --quiet --now disable dkv-backup
+    rm -rf "$backup_unit" "$backup_home" "$d/backup"
+}
 remove() {
     is_mine || return 0
+    remove_backup
     [ ! -e "$unit" ] || systemctl --quiet disable dkv-node
     rm -rf "$unit" /etc/default/dkv-node "$data" "$program" "$program.new" "$program.old"
     rm -rf "$lib/dkv-node" "$d/certs" "$d/sent" "$d/dkv.yaml" "$d/owner"
@@ -133,7 +141,8 @@ class Service(Remote):
         self, id: str, directory: Path, place: Place, shell: Shell, setup: Setup, owner: str
     ) -> None:
         super().__init__(id, directory, place, shell, setup, "stay")
-        self._head += assignments(data=DATA, program=PROGRAM, owner=f"{owner} {id}") + _FUNCTIONS
+        self._head += assignments(data=DATA, program=PROGRAM, owner=f"{owner} {id}")
+        self._head += assignments(backup_home=BACKUP_HOME) + _FUNCTIONS
 
     def check(self) -> None:
         """Raises `PreconditionError` if the machine has no systemd, or another node."""

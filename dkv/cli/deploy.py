@@ -11,9 +11,10 @@ import click
 
 import dkv
 from dkv import tls
-from dkv._cluster import record
+from dkv._cluster import backup_service, record
 from dkv._cluster.site import description_in
 from dkv._commands import directory_option, given_directory
+from dkv.cli.backup import _period
 from dkv.cli.common import interrupt_on_signals
 from dkv.cli.up import print_nodes, ssh_config_option, warnings_as_messages
 from dkv.cluster import Cluster
@@ -46,9 +47,18 @@ def attached() -> Iterator[Cluster]:
     type=click.IntRange(1, 5),
     help="Copies of each value. [default: 3, or the number of machines if that is less]",
 )
+@click.option(
+    "--backup",
+    metavar="URL",
+    help="Back up continuously to s3://BUCKET/PATH, with the keys in your AWS_* variables, or to "
+    "a directory that all machines share. The machines then need Python.",
+)
+@click.option("--backup-keep", metavar="TIME", help="As --keep of `dkv backup run`.")
+@click.option("--backup-encrypt-to", metavar="AGE_KEY", multiple=True, help="As its --encrypt-to.")
+@click.option("--no-backup", is_flag=True, help="Remove the backup service. The archive stays.")
 @ssh_config_option
 def deploy_command(
-    directory: str, machines: tuple[str, ...], zones: str | None, **options: Any
+    directory: str, machines: tuple[str, ...], zones: str | None, no_backup: bool, **options: Any
 ) -> None:
     """Set up or upgrade a production cluster over ssh.
 
@@ -62,6 +72,7 @@ def deploy_command(
     Run it again, with or without the machines, to resume after a failure, to start nodes that are
     down, or to upgrade. It never runs `dkv upgrade finish`.
     """
+    backup = _wanted_backup(options, no_backup)
     interrupt_on_signals()
     with warnings_as_messages(), _opened(directory, machines, zones, options) as cluster:
         upgraded = cluster._upgrade_outdated(options["wheel"] or _last_wheel(cluster))
@@ -71,10 +82,39 @@ def deploy_command(
         if upgraded:
             click.echo(f"\nUpgraded {', '.join(upgraded)}.")
             click.echo(f"When you trust the new version, run: dkv upgrade finish {option}")
+        _set_backup(cluster, backup, no_backup)
         click.echo(f"\nKeep {cluster.directory} safe: it gives full access to the cluster.")
         if not cluster.users:
             click.echo(f"To get a URL for your application:  dkv user add NAME {option}")
         click.echo(f"To see what needs attention:        dkv doctor {option}")
+
+
+def _wanted_backup(options: dict[str, Any], no_backup: bool) -> backup_service.Backup | None:
+    """Takes the options for backups out of `options`."""
+    url, keep, keys = map(options.pop, ("backup", "backup_keep", "backup_encrypt_to"))
+    if url is None:
+        if keep or keys:
+            raise click.UsageError("--backup-keep and --backup-encrypt-to need --backup.")
+        return None
+    if no_backup:
+        raise click.UsageError("--backup contradicts --no-backup.")
+    if keep is not None:
+        _period(keep)
+    return backup_service.wanted(url, keep, keys)
+
+
+def _set_backup(cluster: Cluster, wanted: backup_service.Backup | None, no_backup: bool) -> None:
+    service = cluster._backup_service()
+    if wanted:
+        service.choose(wanted)
+    elif no_backup:
+        service.remove()
+    else:
+        service.update()
+    if backup := service.backup:
+        click.echo(f"\nThe backup to {backup.url} runs on {cluster.machine(backup.node)}.")
+        if backup.url.startswith("/"):
+            click.echo("Unless that directory is on shared storage, it is lost with this machine.")
 
 
 def _opened(

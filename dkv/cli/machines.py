@@ -60,6 +60,7 @@ def add(machine: str, zone: str, moves: bool) -> None:
         if members := [id for id in there if id in cluster.nodes and id not in site.unfinished]:
             cluster._start_ended(members)
             cluster._send_files()
+            cluster._update_backup()
         else:
             cluster.add(machine=machine, zone=zone)
         print_nodes(cluster)

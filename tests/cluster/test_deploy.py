@@ -5,13 +5,15 @@ tests/packaging/test_production.py has a real systemd, wheels and backups.
 
 import re
 import shlex
+import subprocess
+import sys
 import zipfile
 from pathlib import Path
 
 import pytest
 import redis
 from click.testing import CliRunner
-from machines import imitate_systemd, in_network
+from machines import imitate_systemd, in_network, run_in_network
 from manual import blocks
 from processes import PATIENCE_S
 
@@ -184,12 +186,40 @@ def test_old_data_moves_only_on_request_and_changes_resume(network):
     assert run("get greeting").strip() == "hello"
 
 
+@pytest.mark.release
+def test_an_upgrade_from_0_4_0_is_not_finished_unasked(tmp_path):
+    from test_upgrade import tree_of
+
+    run_in_network(upgrade_from, 2, tmp_path, tree_of("0.4.0"))
+
+
+def upgrade_from(network, tree):
+    for server in network.servers.values():
+        imitate_systemd(server)
+    old = ["env", "-u", "DKV_NODE", f"PYTHONPATH={tree}", sys.executable, "-m", "dkv"]
+    subprocess.run([*old, "up", "--machines=db1,db2", "--directory=prod", "--systemd"], check=True)
+    assert "version 0.4.0" in run("status")
+    url = run("user add shop")
+    assert "Upgraded n1, n2" in run("deploy prod db1 db2")
+    assert "upgrade finish` first" in run("deploy prod --backup /mnt/archive", 5)
+    assert f"version {dkv.__version__}, feature level 4" in run("status")
+    with login(url) as shop:
+        assert shop.info()["redis_mode"] == "cluster"  # its settings have stayed
+    run("upgrade finish")
+
+
 @pytest.mark.parametrize(
     ("line", "status", "text"),
     [
         ("deploy prod", 5, "no cluster in"),
         ("deploy prod db1 db2 --zones a", 2, "one zone for each"),
         ("deploy prod db1 --wheel empty.whl", 2, "contains no dkv-node"),
+        ("deploy prod db1 --backup relative", 2, "absolute path"),
+        ("deploy prod db1 --backup /var/lib/dkv/data", 2, "outside of"),
+        ("deploy prod db1 --backup s3://key:secret@bucket", 2, "AWS_ACCESS_KEY_ID"),
+        ("deploy prod db1 --backup /mnt/b --backup-keep 30", 2, "needs a unit"),
+        ("deploy prod db1 --backup /mnt/b --backup-encrypt-to AGE-SECRET-KEY-1", 2, "public"),
+        ("deploy prod db1 --backup-keep 30d", 2, "need --backup"),
         ("restart", 5, "no cluster in"),
         ("renew", 5, "no cluster in"),
         ("user add shop", 5, "no cluster in"),

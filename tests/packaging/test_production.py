@@ -9,13 +9,18 @@ import re
 import shutil
 import subprocess
 import sys
+import time
+import zipfile
 from pathlib import Path
 
 import nspawn
 import portable_site
 import pytest
+import real_haproxy
+import real_s3
 from processes import PATIENCE_S, wait_until
 
+import dkv
 import support
 
 pytestmark = [pytest.mark.release, pytest.mark.xdist_group("wheel"), nspawn.needed]
@@ -136,3 +141,89 @@ def renew(servers):
     wait_until(lambda: old.isdisjoint(map(served_certificate, servers.values())), "new ones")
     sh("dkv deploy prod")
     assert sh(processes) == before
+
+
+# ---- the backup service ----
+
+# Lets the containers reach the S3 server, which listens on loopback.
+RELAY = """
+listen s3
+    bind :9000
+    maxconn 100
+    timeout connect 1m
+    timeout client 1h
+    timeout server 1h
+    server s3 {}
+"""
+
+
+@real_haproxy.needed
+@pytest.mark.skipif(not real_s3.IS_AVAILABLE, reason="needs SeaweedFS or micromamba")
+@pytest.mark.parametrize("option", ["linux"], indirect=True)
+def test_the_backup_survives_routine_work(option, wheel, tmp_path):
+    real_s3.program()
+    packages = tmp_path / "shared/packages"
+    subprocess.run([*PIP, "download", "--dest", packages, f"{wheel}[backup]"], check=True)
+    with zipfile.ZipFile(shutil.copy(wheel, tmp_path), "w") as new, zipfile.ZipFile(wheel) as old:
+        for entry in old.infolist():  # stands for the next version
+            new.writestr(entry, old.read(entry) + b"\n" * entry.filename.endswith("/dkv-node"))
+    nspawn.run(run_with_s3, 4, tmp_path)
+
+
+def run_with_s3(network):
+    use_installation()
+    (folder := network.directory / "s3").mkdir()
+    with pytest.MonkeyPatch.context() as patch, real_s3.server(folder, patch):
+        Path("relay").write_text(RELAY.format(os.environ["AWS_ENDPOINT_URL"].split("/")[-1]))
+        patch.setenv("AWS_ENDPOINT_URL", "http://10.0.0.100:9000")
+        patch.setenv("no_proxy", "10.0.0.100")
+        with real_haproxy.running(network.directory, 9000, "-f", "relay"):
+            keep_a_backup(network.servers)
+
+
+def await_saved(key, url="s3://bucket/prod"):
+    """Writes a key, and waits until the archive has it."""
+
+    def is_saved():
+        time.sleep(1)
+        with dkv.backup.open(url) as moment:
+            return moment.get(key, default=None) == b"saved"
+
+    sh(f"dkv put {key} saved --write quorum --timeout 60 --directory prod")
+    wait_until(is_saved, f"the archive has {key}", 2 * PATIENCE_S)
+
+
+def keep_a_backup(servers):
+    without_keys = "env -u AWS_ACCESS_KEY_ID -u AWS_SECRET_ACCESS_KEY"
+    said = sh("dkv deploy prod db1 db2 db3 --backup s3://bucket/prod --backup-keep 30d")
+    assert "runs on db3" in said and "no new moment" not in said
+    said += sh("AWS_SECRET_ACCESS_KEY=wrong dkv deploy prod --backup s3://bucket/prod", 5)
+    assert "previous backup is running again" in said
+    sh("dkv user add shop --directory prod; dkv renew --directory prod")
+    sh("ssh db3 sudo systemctl kill --signal KILL dkv-node")
+    await_saved("renewed")
+
+    before = sh("ssh db3 ls /usr/local/lib/dkv-backup")
+    assert "Upgraded n1, n2, n3" in sh(f"{without_keys} dkv deploy prod --wheel dkv-*.whl")
+    assert before not in sh("ssh db3 ls /usr/local/lib/dkv-backup")
+    await_saved("upgraded")
+
+    servers["db3"].power_off()
+    said += sh(f"{without_keys} dkv machine replace db3 db4 --directory prod")
+    servers["db3"].power_on()
+    await_saved("replaced")
+    state = "ssh db3 sudo systemctl show -p ActiveState dkv-backup"
+    wait_until(lambda: re.search("inactive|failed", sh(state)), "the old service has stopped")
+    for machine in ("db3", "db4"):
+        said += subprocess.check_output(
+            ["ssh", machine, "sudo journalctl; sudo systemctl show dkv-backup; ps axww"], text=True
+        )
+    assert "--keep=30d" in said and real_s3.SECRET_KEY not in said
+    modes = sh("stat -c %a prod/backup.json; ssh db4 stat -c %a /etc/dkv/backup/environment")
+    assert modes.split() == ["600", "600"]
+
+    sh("""dkv deploy prod --backup '/mnt/a "b" $HOME %n'""")
+    await_saved("moved", 'shared/a "b" $HOME %n')
+    assert "s3://" not in sh("dkv status --directory prod")
+    sh("dkv deploy prod --no-backup")
+    assert not sh("ssh db4 sudo find /etc/dkv /etc/systemd /usr/local -name '*backup*'")

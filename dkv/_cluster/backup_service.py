@@ -1,0 +1,280 @@
+"""Runs `dkv backup run` as a systemd service, next to one node of a deployment.
+
+The service connects to that node and logs in with its certificate, so neither a membership change
+nor a renewal outdates it. It starts and stops with the node: a replaced machine that boots again
+does not keep competing for the archive.
+
+backup.json in the cluster's directory has the options and the credentials, for the next machine.
+"""
+
+import contextlib
+import hashlib
+import json
+import os
+import re
+import tempfile
+import time
+from collections.abc import Callable, Sequence
+from dataclasses import asdict, dataclass
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from dkv._admin import backup_watch
+from dkv._backup import targets
+from dkv._cluster import wheels
+from dkv._cluster.machines import Machines
+from dkv._cluster.remote import Remote
+from dkv._cluster.service import BACKUP_HOME, BACKUP_RECORD, DIRECTORY
+from dkv._warn import warn
+from dkv.errors import Error, InvalidArgumentError, NotFoundError, PreconditionError
+
+if TYPE_CHECKING:
+    from dkv.client import Client
+
+VARIABLES = (
+    "AWS_ACCESS_KEY_ID",
+    "AWS_SECRET_ACCESS_KEY",
+    "AWS_SESSION_TOKEN",
+    "AWS_DEFAULT_REGION",
+    "AWS_ENDPOINT_URL",
+    "AWS_ENDPOINT_URL_S3",
+    "AWS_EC2_METADATA_DISABLED",
+)
+FEATURE_LEVEL = 5
+FIRST_MOMENT_S = 45.0
+POLL_S = 0.5
+RESERVED = ("/home", "/root", "/run", "/tmp", "/var/tmp", "/var/lib/dkv", "/etc", "/usr")
+
+_UNIT = """\
+# `dkv deploy` rewrites this file. For your own settings, use: systemctl edit dkv-backup
+[Unit]
+Description=Continuous backup of the dkv key-value store
+BindsTo=dkv-node.service
+After=dkv-node.service
+RequiresMountsFor={folder}
+StartLimitIntervalSec=0
+
+[Service]
+Type=exec
+SyslogIdentifier=dkv-backup
+EnvironmentFile={directory}/backup/environment
+ExecStart={python} -m dkv backup run {arguments}
+Restart=always
+RestartSec=2
+# A restart of the node waits for this. Killing a backup does not harm its archive.
+TimeoutStopSec=1
+User=dkv
+UMask=0077
+CapabilityBoundingSet=
+InaccessiblePaths=/var/lib/dkv
+NoNewPrivileges=yes
+PrivateDevices=yes
+PrivateTmp=yes
+ProtectHome=yes
+ProtectSystem=strict
+ReadWritePaths={folder}
+
+[Install]
+WantedBy=dkv-node.service
+"""
+
+_RECEIVE = 'check; umask 022; rm -rf "$venv"; mkdir -p "$venv"; head -c "$size" >"$venv/$name"'
+
+_INSTALL = """
+umask 022
+cd "$venv"
+python3 -m venv . || { echo "the backup needs Python 3.10 or later, with venv"; exit 1; }
+bin/python -m pip install --no-input --no-cache-dir --disable-pip-version-check "./$name[backup]"
+bin/python -m dkv backup run --help >/dev/null
+rm "./$name"
+: >installed
+"""
+
+_START = """
+check
+if [ -n "$folder" ] && [ ! -d "$folder" ]; then install -d -m 700 -o dkv "$folder"; fi
+install -d -m 755 "$d/backup"
+cd "$d/backup"
+ln -sf ../certs/authority.pem authority.pem
+ln -sf "../certs/$id.pem" client.pem
+ln -sf "../certs/$id.key" client.key
+printf %s "$variables" >environment
+(umask 022; printf %s "$text" >"$backup_unit")
+systemctl daemon-reload
+systemctl --quiet enable dkv-backup
+hash=$(cat environment "$backup_unit" | sha256sum)
+[ "$hash" = "$(cat started 2>/dev/null)" ] || systemctl stop dkv-backup
+systemctl start dkv-backup
+echo "$hash" >started
+for other in "$backup_home"/*; do [ "$other" = "$venv" ] || rm -rf "$other"; done
+"""
+
+_RESTARTS = "systemctl show --property NRestarts --value dkv-backup"
+_LOG = "journalctl --quiet --no-pager --output cat --lines 3 --identifier dkv-backup"
+
+
+@dataclass
+class Backup:
+    """The content of backup.json. `options` has the values of each option of `dkv backup run`."""
+
+    url: str
+    options: dict[str, list[str]]
+    variables: dict[str, str]
+    node: str = ""
+
+
+def wanted(url: str, keep: str | None, encrypt_to: Sequence[str]) -> Backup:
+    """Checks the URL, and takes the credentials for S3 from the environment."""
+    place, variables = targets.parse(url), {}
+    if isinstance(place, Path):
+        url = os.path.normpath(place)
+        if not place.is_absolute() or any(map(Path(url).is_relative_to, RESERVED)):
+            raise InvalidArgumentError(
+                "the service needs s3://BUCKET/PATH, or an absolute path on the machines outside "
+                f"of {', '.join(RESERVED)}"
+            )
+    else:
+        url = f"s3://{place.name}/{place.prefix}".rstrip("/")
+        variables = {name: os.environ[name] for name in VARIABLES if os.environ.get(name)}
+    if not all(text.isprintable() for text in (url, keep or "", *variables.values())):
+        raise InvalidArgumentError("the backup's URL or a variable contains a control character")
+    if not all(re.fullmatch("age1[a-z0-9]+", key) for key in encrypt_to):
+        raise InvalidArgumentError("encryption needs a public age key, which begins with age1")
+    options = {"--keep": [keep] if keep else [], "--encrypt-to": list(encrypt_to)}
+    return Backup(url, {name: values for name, values in options.items() if values}, variables)
+
+
+class BackupService:
+    """The backup of the cluster on `site`, if it has one. `connect` returns a new client."""
+
+    def __init__(self, site: Machines, connect: Callable[[], "Client"]) -> None:
+        self._site, self._connect = site, connect
+        self._file = site.directory / BACKUP_RECORD
+        self.backup = Backup(**json.loads(self._file.read_text())) if self._file.exists() else None
+
+    def choose(self, new: Backup) -> None:
+        """Records and starts a backup. If that fails, it goes back to the previous one."""
+        if not self._site.setup.systemd:
+            raise PreconditionError("the backup service needs a cluster that systemd runs")
+        with self._connect() as client:
+            if any(one and one.feature_level < FEATURE_LEVEL for one in client.status().values()):
+                raise PreconditionError("continuous backups need `dkv upgrade finish` first")
+        old = self.backup
+        if old:  # a new URL must not silently end the encryption
+            new.node, new.options = old.node, old.options | new.options
+        if "AWS_SESSION_TOKEN" in new.variables:
+            warn("the backup will stop when AWS_SESSION_TOKEN expires: prefer permanent keys")
+        if old and old.url == new.url:
+            renewed = "AWS_SESSION_TOKEN" if "AWS_ACCESS_KEY_ID" in new.variables else ""
+            new.variables = {k: v for k, v in old.variables.items() if k != renewed} | new.variables
+        try:
+            self._start(new)
+        except Error as error:
+            with contextlib.suppress(Error):
+                if old:
+                    self._start(old)
+                    error.message += "\nThe previous backup is running again."
+                elif self.backup:
+                    self.remove()
+                if old and old.url != new.url:
+                    self._forget(new.url)
+            raise
+        if old and old.url != new.url:
+            self._forget(old.url)
+
+    def update(self, *, only_if_moved: bool = False) -> None:
+        """Makes the recorded backup run on a member, with the cluster's version of dkv."""
+        if not self.backup or (only_if_moved and self.backup.node in self._site.ring.nodes):
+            return
+        try:
+            self._start(self.backup)
+        except Error as error:
+            error.message += (
+                "\nOnly the backup service has failed. To try again, run "
+                f"`dkv deploy {self._site.directory}`."
+            )
+            raise
+
+    def remove(self) -> None:
+        """Ends the backup for good. The archive stays."""
+        if self.backup:
+            if process := self._site.processes.get(self.backup.node):
+                process._run("if is_mine; then remove_backup; systemctl daemon-reload; fi")
+            self._forget(self.backup.url)
+            self._file.unlink()
+            self.backup = None
+
+    def _forget(self, url: str) -> None:
+        with self._connect() as client, contextlib.suppress(NotFoundError):
+            backup_watch.end(client, url)
+
+    def _start(self, backup: Backup) -> None:
+        members = {
+            id: one for id, one in self._site.processes.items() if id in self._site.ring.nodes
+        }
+        if backup.node not in members:  # the first node has most of the Redis clients
+            backup.node = max(members, key=lambda id: (members[id].state == "running", id))
+        process = members[backup.node]
+        unfinished = self._file.with_suffix(".new")
+        unfinished.touch(0o600)
+        unfinished.write_text(json.dumps(asdict(backup), indent=2) + "\n")
+        unfinished.replace(self._file)
+        self.backup = backup
+
+        venv = self._install(process)
+        folder = backup.url if backup.url.startswith("/") else ""
+        tls = f"{DIRECTORY}/backup" if self._site.tls else ""
+        variables = backup.variables | {"DKV_CONNECT": process.address, "DKV_TLS": tls}
+        lines = "".join(f"{name}={_quoted(value)}\n" for name, value in variables.items())
+        text = _unit(backup, venv, folder)
+        process._run(_START, id=process.id, venv=venv, folder=folder, variables=lines, text=text)
+        self._await_moment(process, backup.url)
+
+    def _install(self, process: Remote) -> str:
+        """Returns a virtual environment with dkv. A backup in an earlier one keeps running."""
+        with tempfile.TemporaryDirectory() as folder:
+            wheel = self._site.wheel or wheels.pack(Path(folder))
+            content = wheel.read_bytes()
+        venv = f"{BACKUP_HOME}/{hashlib.sha256(content).hexdigest()[:16]}"
+        if process._run('[ -e "$venv/installed" ] || echo missing', venv=venv):
+            process._run(_RECEIVE, content, venv=venv, name=wheel.name, size=len(content))
+            process._run(_INSTALL, venv=venv, name=wheel.name)
+        return venv
+
+    def _await_moment(self, process: Remote, url: str) -> None:
+        """One restart is no failure: the node may have been starting."""
+        with self._connect() as client:
+            before, restarts = _latest_moment(client, url), int(process._run(_RESTARTS))
+            deadline = time.monotonic() + FIRST_MOMENT_S
+            while _latest_moment(client, url) < before + 1:
+                has_failed = int(process._run(_RESTARTS)) > restarts + 1
+                if has_failed or time.monotonic() > deadline:
+                    name = f"the backup on {process.shell.destination}"
+                    log = f"its log ends with:\n{process._run(_LOG).strip()}"
+                    if has_failed:
+                        raise PreconditionError(f"{name} does not start; {log}")
+                    warn(f"{name} has saved no new moment yet, so check `dkv status` later; {log}")
+                    return
+                time.sleep(POLL_S)
+
+
+def _latest_moment(client: "Client", url: str) -> float:
+    found = (one for one in backup_watch.read(client) if one.url == url and one.has_moment)
+    return next((time.time() - one.age_s for one in found), 0.0)
+
+
+def _unit(backup: Backup, venv: str, folder: str) -> str:
+    options = [f"{name}={value}" for name, values in backup.options.items() for value in values]
+    arguments = " ".join(map(_quoted, [*options, backup.url])).replace("$", "$$")
+    unit = _UNIT.format(
+        directory=DIRECTORY,
+        python=f"{venv}/bin/python",
+        arguments=arguments,
+        folder=folder and _quoted(folder),
+    )
+    return unit.replace("%", "%%")
+
+
+def _quoted(text: str) -> str:
+    """One word in a unit or in its environment file."""
+    return '"' + re.sub(r'["\\]', r"\\\g<0>", text) + '"'
