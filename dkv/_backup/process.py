@@ -65,6 +65,7 @@ class Process:
 
         self._writer: Writer
         self._successor: Writer | None = None
+        self._maintainer: threading.Thread | None = None
         self._failures = 0
         self._warned: dict[type, float] = {}
         self.latest_ms = 0
@@ -113,6 +114,8 @@ class Process:
         if isinstance(error, errors.Error):  # the cluster's PermissionDeniedError
             raise error
         self._failed(error)
+        if threading.current_thread() is self._maintainer:
+            self._prune()  # the new chain may be waiting for the room of an old one
         self._wait_until(time.monotonic() + min(RETRY_S, self._job.every_s))
 
     # ---- choosing the chain ----
@@ -254,6 +257,7 @@ class Process:
 
     def _maintain(self) -> Writer:
         """Deletes old chains until a new one is due. Returns that one when it has caught up."""
+        self._maintainer = threading.current_thread()
         self._prune()
         while not self._successor:
             if self._retention.needs_successor(self._writer.chain, self._writer.history):

@@ -349,6 +349,24 @@ def test_the_old_chain_goes_on_until_the_new_one_has_caught_up(client, url, monk
     assert strings(url) == {b"n": b"after it"}
 
 
+def test_retention_frees_a_full_target_while_a_new_chain_waits(client, url, monkeypatch):
+    moments(client, url, 2, keep=0.001)
+    create, refused = Directory.create, set()
+
+    def full(self, name, data):
+        if (url / "chain-00000001").exists():
+            refused.add(name.partition("/")[0])
+            raise OSError(errno.ENOSPC, "No space left on device")
+        create(self, name, data)
+
+    monkeypatch.setattr(Directory, "create", full)
+    monkeypatch.setattr(retention.Retention, "needs_successor", lambda _, one, __: one.number == 2)
+    monkeypatch.setattr(retention.Retention, "_is_old", lambda _, ms: ms and len(refused) == 2)
+    with running(client, url):
+        next_moment(url)
+    assert strings(url) == {b"n": b"1"}
+
+
 # ---- status ----
 
 

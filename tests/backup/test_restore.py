@@ -14,9 +14,11 @@ from processes import PATIENCE_S, command_environment, wait_until
 import dkv
 from dkv import backup
 from dkv._backup import planning
+from dkv._backup.history import as_time
 from dkv._backup.state import State
 from dkv._transfer import _large
 
+WAYS = ("rewind", "new cluster", "missing", "file", "read")
 LIBRARY = "#!lua name=%s\nredis.register_function('%s', function() return %d end)"
 
 
@@ -55,8 +57,14 @@ def everything(cluster):
     return found
 
 
-@pytest.mark.parametrize("size", [200, pytest.param(12_000, marks=pytest.mark.slow)])
-@pytest.mark.parametrize("way", ["new cluster", "rewind", "missing", "file", "read"])
+@pytest.mark.parametrize(
+    ("way", "size"),
+    [
+        *((way, 200) for way in WAYS),
+        *(pytest.param(way, 12_000, marks=pytest.mark.slow) for way in WAYS[:1]),
+        *(pytest.param(way, 12_000, marks=pytest.mark.release) for way in WAYS[1:]),
+    ],
+)
 def test_all_types_come_back(cluster3, client, r, url, tmp_path, way, size):
     fill(cluster3, size)
     save(client, url)
@@ -182,13 +190,14 @@ def test_a_key_that_has_expired_since_stays_away_but_can_be_read(client, r, url)
     time.sleep(0.01)
     r.set("made to last", 1, px=3000)
     r.set("since", 1, px=3000)
+    ends_ms = {key: r.pexpiretime(key) for key in (b"made to last", b"since")}
     save(client, url)
     r.set("made to last", 2)
     wait_until(lambda: not r.exists("since"), "the key expires")
     done = backup.restore(client, url, rewind=True, confirm=True)
     assert (done.created, done.deleted, r.keys()) == (0, 1, [])
     with backup.open(url) as moment:
-        assert sorted(moment) == [b"made to last", b"since"]
+        assert {*moment} == {key for key, ms in ends_ms.items() if as_time(ms) > moment.time}
 
 
 @pytest.mark.parametrize("mode", [[], ["--rewind", "--yes"], ["--missing"]])
