@@ -311,6 +311,12 @@
     X(CONFIRM_SKIPPED_SET)  /* a SET is confirmed although the rounds have passed it by */         \
     X(REPEAT_SEEN_SET)      /* a SET is repeated although a round has built on it */               \
     X(TRACE_MINORITY)       /* a trace goes on at a record that only a minority has stored */      \
+    X(DROP_TIED_ROUND)      /* a round is lost although a missing replica may have stored it */    \
+    X(ADOPT_LATECOMER)      /* an update counts as earlier than a write confirmed before it */     \
+    X(BREAK_TIE_ALONE)      /* polls that hear different replicas do not agree on one path */      \
+    X(REPEAT_READ_SET)      /* a SET is repeated although a quorum read has returned it */         \
+    X(SHOW_DENIED_SET)      /* a read gets the vote for a SET that counts as unread */             \
+    X(BELIEVE_CUT_OFF)      /* replicas count as missing because a cut-off one says so */          \
     X(RECALL_EARLY)         /* a replica says what it has replaced before it has done so */        \
     X(RECALL_PAST_START)    /* a replica denies what it has stored before its start */             \
     X(FORGET_IN_STALL)      /* other writes push out the versions of a stalled node */             \

@@ -49,13 +49,14 @@ static void a_silent_home_is_left_early(void) {
     }
 }
 
-/* An ordinary write has hidden the outcome from the early doubt. */
+/* The early doubt cannot find the outcome, because a restart has emptied the journal of B. */
 static void the_reply_of_a_suspect_still_counts(void) {
     begin_at_home();
     memset(parks[H][C], true, sizeof parks[H][C]);
     const answer *a = as_redis(C, DKV_OP_COMMAND, "INCR x");
     advance(10);
-    for (int i = 0; i < 3; i++) plant(i, "x", "100", dkv_hlc_of_ms(wall_ms(H)));
+    kill(B);
+    start(B);
     advance(1300);
     CHECK(arrived(DKV_MSG_TRACE) && !a->times);
     go_on();
@@ -177,7 +178,37 @@ static void nobody_is_slow_if_all_are_distant(void) {
     teardown();
 }
 
+/* A partition ends link by link, so an entry node can reach a replica that is still alone. */
+static void requests_leave_a_replica_that_reaches_no_other(void) {
+    choose_plant();
+    for (int rank = 0; rank < 3; rank++) {
+        setup(4, 3);
+        advance(1000);
+        find_homes("x");
+        int alone = place("x", rank), entry = 0 + 1 + 2 + 3 - H - B - C;
+        for (int i = 0; i < 3; i++) cut(alone, place("x", i));
+        for (int i = 0; i < 3; i++) get(place("x", i), "x", DKV_LEVEL_ALL);
+        advance(3000);
+        CHECK(!await(put(entry, "x", "1", DKV_LEVEL_QUORUM))->err);
+        dkv_request asked = {DKV_OP_PUT,
+                             DKV_LEVEL_QUORUM,
+                             .key = dkv_slice_of("x"),
+                             .value = dkv_slice_of("5"),
+                             .waits_long = true,
+                             .awaits_all = true};
+        CHECK(!await(ask(entry, &asked))->err);
+        CHECK(number(command(entry, "INCR x")) == 6);
+        for (int i = 0; i < 3; i++) CHECK(number(transact(entry, "INCR x; INCR y")) == 7 + i);
+        CHECK(number(send_with(entry, "STRLEN x",
+                               (dkv_request){DKV_OP_QUERY, .level = DKV_LEVEL_QUORUM})) == 1);
+        asked = (dkv_request){DKV_OP_GET, .key = asked.key, .condition = DKV_IF_ANY};
+        CHECK(!strcmp(await(ask(entry, &asked))->value, "9"));
+        teardown();
+    }
+}
+
 static const check_test tests[] = {
+    CHECK_TEST(requests_leave_a_replica_that_reaches_no_other),
     CHECK_TEST(a_silent_home_is_left_early),
     CHECK_TEST(the_reply_of_a_suspect_still_counts),
     CHECK_TEST(an_early_doubt_confirms_no_notice),

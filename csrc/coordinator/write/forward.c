@@ -10,7 +10,8 @@
  *
  * a. Only *not applied* is tried again, so at most one coordinator writes.
  * b. Each replica gets the write once at most. One that a refusal has named as missing does not get
- *    it: if it hangs, the outcome would be unknown.
+ *    it: if it hangs, the outcome would be unknown. But a coordinator that lacks even a majority is
+ *    probably cut off itself. Its word counts only against replicas that this node suspects too.
  * c. A write that another node has forwarded is not tried again, so none goes round in a circle.
  * d. Neither is a write with a chosen version. It comes from dkv's client, which tries the other
  *    replicas itself, and remembers which one has worked.
@@ -88,7 +89,7 @@ static bool depends_on_pace(const write_request *w) {
 
 /* Whether this node tries other coordinators after a refusal. */
 static bool may_repeat(const write_request *w) {
-    return !w->r.to.link && dkv_op_writes(w->r.op) && dkv_version_is_none(w->asked.version) &&
+    return !w->r.to.link && dkv_version_is_none(w->asked.version) &&
            dkv_version_is_none(w->version) && !DKV_PLANTED(FORWARD_ONCE);
 }
 
@@ -281,8 +282,24 @@ static void note_pace(dkv_replica *replica, const dkv_moment *at, write_request 
     dkv_pace_note(pace_of(replica, w, i), &sample);
 }
 
-static void note_missing(write_request *w, const dkv_node_names *missing) {
+static bool needs_all(const write_request *w) {
+    return w->r.quotas[0].needs == w->r.quotas[0].n;
+}
+
+/* Whether another coordinator may succeed where this one has done nothing. */
+static bool is_refusal(const write_request *w, const dkv_reply *reply) {
+    if (needs_all(w)) return dkv_reply_names_missing(reply);
+    return reply->err == DKV_ERR_UNAVAILABLE &&
+           reply->outcome == (dkv_op_writes(w->r.op) ? DKV_OUTCOME_NOT_APPLIED : DKV_OUTCOME_NONE);
+}
+
+/* Rule b. */
+static void note_missing(const dkv_replica *replica, const dkv_moment *at, write_request *w,
+                         const dkv_node_names *missing) {
+    bool is_believed = needs_all(w) || DKV_PLANTED(BELIEVE_CUT_OFF);
     for (unsigned i = 0; i < w->r.n; i++) {
+        if (!is_believed && !dkv_peers_is_suspected(replica->options.peers, at, w->r.list[i]))
+            continue;
         dkv_slice id = dkv_slice_of(w->r.placement->map->members[w->r.list[i]].id);
         if (dkv_node_names_contain(missing, id)) w->forwarding.missing |= (uint16_t)(1u << i);
     }
@@ -322,10 +339,10 @@ bool dkv_forward_goes_on(dkv_replica *replica, const dkv_moment *at, write_reque
         w->r.progress[i] = NOT_ASKED;
         return true;
     }
-    bool repeats = dkv_reply_names_missing(reply) && !reply->restarting;
+    bool repeats = is_refusal(w, reply) && !reply->restarting;
     if (DKV_PLANTED(FORWARD_UNKNOWN)) repeats |= reply->outcome == DKV_OUTCOME_UNKNOWN;
     if (!repeats || !may_repeat(w) || w->value_lost) return false;
-    if (reply->outcome == DKV_OUTCOME_NOT_APPLIED) note_missing(w, &reply->missing);
+    if (reply->outcome != DKV_OUTCOME_UNKNOWN) note_missing(replica, at, w, &reply->missing);
     bool has_next = w->r.own_place >= 0;
     for (unsigned k = 0; k < w->r.n; k++) {
         has_next |= !is_excluded(w, k) && !is_down(replica, w, k);
