@@ -33,6 +33,8 @@ void dkv_coordinator_del(dkv_replica *replica) {
     dkv_map_free(&self->vigils);
     dkv_origins_free(&self->relayed);
     dkv_journal_free(&self->journal);
+    dkv_hidden_free(&self->recall);
+    dkv_shown_free(&self->shown);
     dkv_lanes_free(&self->lanes);
     dkv_unchanged_free(&self->unchanged);
     free(self->grants.to);

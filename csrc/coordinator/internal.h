@@ -8,6 +8,7 @@
 #include "coordinator/edit/steps.h"
 #include "coordinator/outcome/hidden.h"
 #include "coordinator/outcome/journal.h"
+#include "coordinator/outcome/shown.h"
 #include "coordinator/request/lanes.h"
 #include "coordinator/request/meeting.h"
 #include "coordinator/round/unchanged.h"
@@ -66,6 +67,7 @@ typedef struct dkv_coordinator {
     int64_t deletes_until_ns;  /* likewise deletions */
     dkv_journal journal;
     dkv_recall recall;
+    dkv_shown shown;
     dkv_contest contests[CONTESTS_MAX]; /* by token; a later one replaces an earlier one */
     dkv_lanes lanes;
     dkv_unchanged unchanged;

@@ -54,6 +54,7 @@
  *                     fresh gets and brief waits (coordinator/lease/leases.h): Fetch.is_fresh,
  *                     `awaits_briefly` and `is_ordered` in Forward
  *                     DKV_TRACED_STORED (coordinator/outcome/hidden.h); notifications with stamps
+ *                     Terms.is_ordered and Fetch.needs_no_vote (coordinator/outcome/poll.h)
  *                     `publishes` in Forward (node/outbox.h); stamps (model/publication.h)
  *                     `number`, `passed`, `turns` and `former_publisher` in Broadcast; the
  *                     publisher in META

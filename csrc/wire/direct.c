@@ -154,6 +154,7 @@ static const field terms[] = {
     FIELD(4, SLICE, receipts, .max = UINT32_MAX),
     FIELD(5, SLICE, checks, .max = UINT32_MAX),
     FIELD(10, PART, last_write, .fields = version),
+    FIELD(11, FLAG, is_ordered),
     {0},
 };
 #undef AT
@@ -184,6 +185,7 @@ static const field fetch[] = {
     FIELD(4, FLAG, fetch.version_only),
     FIELD(5, PART, fetch.ballot, .fields = version),
     FIELD(6, SMALL, fetch.database, .max = DKV_DATABASE_RESERVED),
+    FIELD(13, FLAG, fetch.needs_no_vote),
     FIELD(14, FLAG, fetch.is_fresh),
     FIELD(15, FLAG, fetch.is_first),
     {0},

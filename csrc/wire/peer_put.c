@@ -197,6 +197,7 @@ static void fill_forward(const dkv_message *from, parts *to) {
 static void fill_terms(const dkv_terms *from, parts *to) {
     dkv__v1__terms__init(&to->terms);
     to->terms.kind = from->kind;
+    to->terms.is_ordered = from->is_ordered;
     to->terms.previous_hlc = from->previous.hlc;
     to->terms.previous_origin = from->previous.origin;
     to->terms.receipts = dkv_wire_fill_bytes(from->receipts);
@@ -251,6 +252,7 @@ static void fill_fetch(const dkv_message *from, parts *to) {
     }
     to->fetch.version_only = from->fetch.version_only;
     to->fetch.is_fresh = from->fetch.is_fresh;
+    to->fetch.needs_no_vote = from->fetch.needs_no_vote;
     to->fetch.is_first = from->fetch.is_first;
     to->fetch.ballot = dkv_wire_fill_version(from->fetch.ballot, &to->ballot);
     to->message.fetch = &to->fetch;

@@ -1,7 +1,8 @@
-/* Plain SETs race other writes, and all learn their outcomes (coordinator/outcome/hidden.h). */
+/* Plain SETs race other writes, and all learn their outcomes (coordinator/outcome/poll.h). */
 #define FEATURE_LEVEL 5
 #include "campaign/checks/linear.h"
-#include "coordinator/outcome/hidden.h"
+#include "coordinator/outcome/poll.h"
+#include "coordinator/outcome/shown.h"
 #include "redis/commands/renewals.h"
 #include "round_world.h"
 
@@ -23,6 +24,7 @@ static dkv_request like_redis(dkv_op op) {
                          .wait_ms = 4000,
                          .waits_long = true,
                          .awaits_all = true,
+                         .awaits_briefly = true,
                          .in_bulk = op == DKV_OP_PUT};
 }
 
@@ -40,6 +42,8 @@ static const answer *set(int via, const char *key, int64_t value) {
 typedef struct race {
     char key[16];
     int n;
+    unsigned victims; /* mask of nodes that have no clients */
+    bool may_fail;
     const answer *answers[RIVALS + 1];
     dkv_linear_op history[RIVALS + 1];
 } race;
@@ -47,12 +51,18 @@ typedef struct race {
 static void add_rival(race *r, dkv_op op) {
     char text[64];
     int via = roll(n_nodes), value = op == DKV_OP_PUT ? 100 * (r->n + 1) : 1;
-    if (!nodes[via].node) via = (via + 1) % n_nodes;
+    while (!nodes[via].node || r->victims >> via & 1) via = roll(n_nodes);
     snprintf(text, sizeof text, "INCR %s%s", r->key, op == DKV_OP_TRANSACTION ? "; INCR y" : "");
     r->history[r->n] = (dkv_linear_op){.from_ns = ++now_ns,
                                        .op = op == DKV_OP_PUT ? op : DKV_OP_INCREMENT,
                                        .value = value,
                                        .lifetime = DKV_FOREVER};
+    if (op == DKV_OP_GET) {
+        r->history[r->n].op = op;
+        dkv_request asked = {op, DKV_LEVEL_QUORUM, .key = dkv_slice_of(r->key), .waits_long = true};
+        r->answers[r->n++] = ask(via, &asked);
+        return;
+    }
     r->answers[r->n++] =
         op == DKV_OP_PUT ? set(via, r->key, value) : send_with(via, text, like_redis(op));
 }
@@ -74,6 +84,20 @@ static bool deliver_any(void) {
     return true;
 }
 
+static void note_answer(const race *r, const answer *a, dkv_linear_op *op) {
+    op->upto_ns = now_ns;
+    op->is_optional = r->may_fail && a->outcome == DKV_OUTCOME_UNKNOWN;
+    bool has_failed = a->err && a->err != DKV_ERR_NOT_FOUND && !op->is_optional;
+    if (has_failed) printf("%s: %s\n", r->key, last_detail);
+    CHECK(!has_failed);
+    if (op->op == DKV_OP_INCREMENT && !a->err) op->result = number(a);
+    if (op->op != DKV_OP_GET) return;
+    op->tells_presence = op->tells_value = true;
+    op->was_present = !a->err;
+    op->found = atoi(a->value);
+    op->version = a->version;
+}
+
 /* Delivers a message, or lets time pass. Returns whether a rival still waits. */
 static bool creep(race *r) {
     bool waits = false;
@@ -87,18 +111,15 @@ static bool creep(race *r) {
     for (int i = 0; i < r->n; i++) {
         const answer *a = r->answers[i];
         waits |= !a->times;
-        if (!a->times || r->history[i].upto_ns) continue;
-        if (a->err) printf("%s: %s\n", r->key, last_detail);
-        CHECK(!a->err);
-        r->history[i].upto_ns = now_ns;
-        if (r->history[i].op != DKV_OP_PUT) r->history[i].result = number(a);
+        if (a->times && !r->history[i].upto_ns) note_answer(r, a, &r->history[i]);
     }
     return waits;
 }
 
+static const dkv_op ops[] = {DKV_OP_PUT,     DKV_OP_PUT,         DKV_OP_COMMAND,
+                             DKV_OP_COMMAND, DKV_OP_TRANSACTION, DKV_OP_GET};
+
 static void run_races(int n_races) {
-    static const dkv_op ops[] = {DKV_OP_PUT, DKV_OP_PUT, DKV_OP_COMMAND, DKV_OP_COMMAND,
-                                 DKV_OP_TRANSACTION};
     dice = (dkv_rand){check_seed};
     for (int i = 0; i < n_races; i++) {
         race r = {0};
@@ -160,6 +181,71 @@ static void races_have_outcomes_despite_false_suspicions(void) {
     stalls = 0;
 }
 
+/* ---- a replica fails in the middle ---- */
+
+typedef enum fault { DIES, RESTARTS, HAS_RESTARTED, HANGS, FAULTS } fault;
+
+/* A SET races the others. Returns whether all have their outcomes within 800 ms. */
+static bool race_into_fault(int n_rivals, fault kind) {
+    race r = {.key = "x", .may_fail = n_rivals > 2};
+    setup(roll(3) ? 3 : 5, 3);
+    advance(1000);
+    find_homes("x");
+    if (roll(2)) warm_up();
+    for (int i = 0; i < n_nodes; i++) nodes[i].skew_ms = roll(4);
+    int victim = place("x", roll(3)), sets = roll(n_rivals);
+    r.victims = 1u << victim;
+    stalls_left = 0;
+    memset(silent_until_ns, 0, sizeof silent_until_ns);
+    if (kind == HAS_RESTARTED) {
+        put(victim, "earlier", "1", DKV_LEVEL_ALL);
+        kill(victim);
+        start(victim);
+        advance(5 * (unsigned)roll(200));
+    }
+    hold_all();
+    while (r.n < n_rivals) {
+        add_rival(&r, r.n == sets ? DKV_OP_PUT : ops[roll(6)]);
+        for (int steps = roll(r.n < n_rivals ? 6 : 16); steps; steps--) creep(&r);
+    }
+    int64_t late_ns = now_ns + dkv_ns_of_ms(800);
+    if (kind == HANGS) silent_until_ns[victim] = late_ns + dkv_ns_of_ms(50);
+    if (kind == DIES || kind == RESTARTS) kill(victim);
+    if (kind == RESTARTS) start(victim);
+    while (creep(&r)) continue;
+    bool is_prompt = now_ns < late_ns;
+    silent_until_ns[victim] = 0;
+    go_on();
+    add_rival(&r, DKV_OP_COMMAND);
+    while (creep(&r)) continue;
+    for (int i = 0; i < r.n; i++) is_prompt &= !r.history[i].is_optional;
+    CHECK(dkv_linear_check(r.history, (size_t)r.n, true) <= DKV_LINEAR_RENEWED);
+    teardown();
+    return is_prompt;
+}
+
+static void two_rivals_have_prompt_outcomes_although_a_replica_fails(void) {
+    choose_plant();
+    for (uint64_t seed = check_seed; seed < check_seed + check_runs; seed++) {
+        dice = (dkv_rand){seed};
+        bool is_prompt = race_into_fault(2, (fault)roll(FAULTS));
+        if (!is_prompt) printf("seed %d is late\n", (int)seed);
+        CHECK(is_prompt);
+    }
+}
+
+/* A few ties stay, by rule 5 of poll.h. */
+static void four_rivals_have_one_order_although_a_replica_fails(void) {
+    uint64_t ties = 0;
+    choose_plant();
+    for (uint64_t seed = check_seed; seed < check_seed + check_runs; seed++) {
+        dice = (dkv_rand){seed};
+        ties += !race_into_fault(RIVALS, (fault)roll(FAULTS));
+    }
+    printf("%d of %d races were late or unknown\n", (int)ties, (int)check_runs);
+    CHECK(ties <= 2 + check_runs / 25);
+}
+
 /* ---- single cases ---- */
 
 /* H has a later ballot, and the answer of B waits for its disk. */
@@ -186,6 +272,7 @@ static void sets_that_keep_meeting_outlast_a_replica(void) {
         const answer *a = set(B, "x", 1);
         advance(5);
         const answer *b = set(C, "x", 2);
+        get(B, "x", DKV_LEVEL_QUORUM); /* so the first SET cannot be repeated */
         flow();
         if (dies) kill(H);
         go_on();
@@ -194,24 +281,129 @@ static void sets_that_keep_meeting_outlast_a_replica(void) {
     teardown();
 }
 
-/* B has stored its own SET, and C has not. Only H can break the tie. */
-static const answer *tie_without_home(void) {
-    begin();
-    hold_all();
-    const answer *a = set(B, "x", 1);
-    advance(5);
-    set(C, "x", 2);
+/* Delivers what is parked now in this direction. */
+static void pass(int from, int to) {
+    flow();
+    for (int at = 0; at < n_parked; at++) {
+        const link *l = parked[at].link;
+        if (end_of(&parked[at]) == to && l->opener + l->acceptor == from + to) push(unpark(at--));
+    }
+    flow();
+}
+
+static void lose_home(void) {
     flow();
     memset(parks, 0, sizeof parks);
     cut(H, B);
     cut(H, C);
     serve(B, C);
     serve(C, B);
+}
+
+/* B has stored its own SET, and C has not. */
+static const answer *tie_without_home(bool is_read) {
+    begin();
+    hold_all();
+    const answer *a = set(B, "x", 1);
+    advance(5);
+    if (is_read) { /* B cannot know whether the read ends with its vote */
+        get(H, "x", DKV_LEVEL_QUORUM);
+        pass(H, B);
+    }
+    set(C, "x", 2);
+    lose_home();
     return a;
 }
 
+static void a_tied_set_that_nobody_has_read_is_repeated(void) {
+    const answer *a = tie_without_home(false);
+    advance(800);
+    CHECK(a->times && !a->err && finds(C, "x", "1"));
+    teardown();
+}
+
+static void a_denied_set_gets_no_vote_for_a_read(void) {
+    begin();
+    dkv_shown shown = {0};
+    dkv_version first = await(set(H, "x", 1))->version, next = await(set(H, "x", 2))->version;
+    dkv_store_applied repair = {.hash = hash_of("x"), .held = DKV_HELD};
+    await(set(H, "x", 3));
+    CHECK(dkv_shown_deny(&shown, repair.hash.token, first));
+    dkv_shown_note_repair(&shown, store_of(H), next, &repair);
+    CHECK(repair.held == DKV_HELD && !dkv_shown_deny(&shown, repair.hash.token, next));
+    dkv_shown_note_repair(&shown, store_of(H), first, &repair);
+    CHECK(repair.held != DKV_HELD);
+    dkv_shown_free(&shown);
+    teardown();
+}
+
+/* B begins a round of two steps. The promise of H is on its way back. */
+static const answer *ask_home_for_promise(void) {
+    begin();
+    advance(300);
+    hold_all();
+    const answer *a = send_with(B, "INCR x", like_redis(DKV_OP_COMMAND));
+    pass(B, H);
+    advance(5);
+    return a;
+}
+
+static void a_tied_round_that_was_read_does_not_run_again(void) {
+    const answer *a = ask_home_for_promise();
+    pass(H, B);
+    pass(B, H);
+    const answer *seen = get(H, "x", DKV_LEVEL_QUORUM);
+    serve(H, B);
+    CHECK(seen->times && !strcmp(seen->value, "1") && !a->times);
+    set(C, "x", 100);
+    kill(H);
+    go_on();
+    CHECK(number(a) == 1 && finds(C, "x", "100"));
+    teardown();
+}
+
+static void an_update_that_joins_after_a_confirmed_write_sees_it(void) {
+    ask_home_for_promise();
+    const answer *confirmed = put(C, "x", "100", DKV_LEVEL_QUORUM);
+    serve(C, H);
+    CHECK(confirmed->times && !confirmed->err);
+    const answer *late = send_with(B, "INCR x", like_redis(DKV_OP_COMMAND));
+    pass(H, B);
+    lose_home();
+    advance(4000);
+    go_on();
+    CHECK(number(late) > 100);
+    teardown();
+}
+
+/* Neither H nor C has stored the round that B and C have put on the path. */
+static void all_polls_find_the_same_path(void) {
+    const answer *a = ask_home_for_promise(), *hider = set(C, "x", 100);
+    serve(C, H);
+    pass(H, B);
+    lose_home();
+    CHECK(number(a) == 1 && !await(hider)->err);
+    dkv_trace_body trace = {hash_of("x").token, {1, 1}, a->version.hlc - 1, .from = hider->version};
+    dkv_poll poll = {.bid.promised = {1000, 1}};
+    dkv_placement_find(nodes[H].node->replica->options.placement, trace.token, &poll.replicas);
+    dkv_turn turn;
+    dkv_poll_state state;
+    do {
+        uint8_t question[DKV_TESTIMONY_BYTES], bytes[DKV_TESTIMONY_BYTES];
+        trace.receipt = dkv_testimony_write(&(dkv_testimony){.vote = poll.bid}, question);
+        for (uint16_t i = 0; i < 3; i++) {
+            if (i == B) continue;
+            dkv_trace_body said = dkv_hidden_answer(nodes[i].node->replica, &trace, bytes);
+            dkv_poll_note(&poll, i, &said);
+        }
+        state = dkv_poll_count(&(dkv_moment){.now_ns = now_ns}, &poll, &trace, false, &turn);
+    } while (state == DKV_POLL_PROPOSES);
+    CHECK(state == DKV_POLL_TURNS && turn.is_on_path && !dkv_version_cmp(turn.version, a->version));
+    teardown();
+}
+
 static void a_tie_waits_for_a_replica_that_has_stalled(void) {
-    const answer *a = tie_without_home();
+    const answer *a = tie_without_home(true);
     advance(31000);
     CHECK(!a->times);
     go_on();
@@ -221,7 +413,7 @@ static void a_tie_waits_for_a_replica_that_has_stalled(void) {
 
 static void a_tie_ends_if_the_replica_has_died_or_stays_silent(void) {
     for (int dies = 0; dies < 2; dies++) {
-        const answer *a = tie_without_home();
+        const answer *a = tie_without_home(true);
         if (dies) kill(H);
         advance(dies ? 4000 : 45000);
         CHECK(a->times && a->outcome == DKV_OUTCOME_UNKNOWN);
@@ -238,7 +430,6 @@ static void a_set_waits_for_the_links_of_its_relay_unless_a_replica_hangs(void) 
         int64_t begun_ns = now_ns;
         dkv_request asked = like_redis(DKV_OP_PUT);
         asked.key = asked.value = dkv_slice_of("x");
-        asked.awaits_briefly = true;
         const answer *a = await(ask(0 + 1 + 2 + 3 - H - B - C, &asked));
         CHECK(!a->err && dkv_version_is_ballot(a->version) == (hung >= 0));
         CHECK(now_ns - begun_ns < dkv_ns_of_ms(800));
@@ -273,7 +464,9 @@ static void only_an_expired_that_a_set_has_overtaken_is_dropped(void) {
 
 static dkv_trace_body stored_before(int i, dkv_version bound, dkv_version sought) {
     dkv_trace_body asked = {hash_of("x").token, sought, sought.hlc - 1, .from = bound};
-    return dkv_hidden_answer(nodes[i].node->replica, &asked);
+    static uint8_t question[DKV_TESTIMONY_BYTES], bytes[DKV_TESTIMONY_BYTES];
+    asked.receipt = dkv_testimony_write(&(dkv_testimony){0}, question);
+    return dkv_hidden_answer(nodes[i].node->replica, &asked, bytes);
 }
 
 static void a_replica_tells_only_what_is_final_and_complete(void) {
@@ -283,7 +476,8 @@ static void a_replica_tells_only_what_is_final_and_complete(void) {
     dkv_version next = await(put(H, "x", "2", DKV_LEVEL_QUORUM))->version;
     CHECK(stored_before(C, next, first).traced == DKV_TRACED_UNSURE);
     go_on();
-    CHECK(!dkv_version_cmp(stored_before(C, next, first).ticket, first));
+    dkv_testimony said;
+    CHECK(dkv_testimony_read(stored_before(C, next, first).receipt, &said) && said.had_write);
     kill(C);
     start(C);
     advance(3000);
@@ -297,6 +491,13 @@ static const check_test tests[] = {
     CHECK_TEST(races_have_outcomes_with_relays_and_any_number_of_copies),
     CHECK_TEST(races_have_outcomes_while_a_replica_is_down),
     CHECK_TEST(races_have_outcomes_despite_false_suspicions),
+    CHECK_TEST(two_rivals_have_prompt_outcomes_although_a_replica_fails),
+    CHECK_TEST(four_rivals_have_one_order_although_a_replica_fails),
+    CHECK_TEST(a_tied_set_that_nobody_has_read_is_repeated),
+    CHECK_TEST(a_denied_set_gets_no_vote_for_a_read),
+    CHECK_TEST(a_tied_round_that_was_read_does_not_run_again),
+    CHECK_TEST(an_update_that_joins_after_a_confirmed_write_sees_it),
+    CHECK_TEST(all_polls_find_the_same_path),
     CHECK_TEST(an_overtaken_set_does_not_wait_for_a_disk_that_hangs),
     CHECK_TEST(sets_that_keep_meeting_outlast_a_replica),
     CHECK_TEST(a_tie_waits_for_a_replica_that_has_stalled),

@@ -340,6 +340,7 @@ static inline void fill_fetch(dkv_message *m) {
     }
     m->fetch.version_only = below(2);
     m->fetch.is_fresh = below(2);
+    m->fetch.needs_no_vote = below(2);
     m->fetch.is_first = below(2);
     if (below(2)) m->fetch.ballot = any_version();
 }
@@ -403,6 +404,7 @@ static inline void fill_apply(dkv_message *m) {
     if (m->terms.kind && below(2)) m->terms.receipts = any_key();
     if (m->terms.kind && below(2)) m->terms.checks = any_key();
     if (m->terms.kind && below(2)) m->terms.last_write = any_version();
+    m->terms.is_ordered = m->terms.kind && below(2);
 }
 
 static inline dkv_message any_message(dkv_message_kind kind) {
@@ -605,6 +607,7 @@ static inline bool same_head(const dkv_message *a, const dkv_message *b) {
     return dkv_slice_eq(a->pages.list, b->pages.list) && a->terms.kind == b->terms.kind &&
            same_version(a->terms.previous, b->terms.previous) &&
            same_version(a->terms.last_write, b->terms.last_write) &&
+           a->terms.is_ordered == b->terms.is_ordered &&
            dkv_slice_eq(a->terms.receipts, b->terms.receipts) &&
            dkv_slice_eq(a->terms.checks, b->terms.checks);
 }
@@ -613,8 +616,9 @@ static inline bool same_fetch(const dkv_message *a, const dkv_message *b) {
     return dkv_slice_eq(a->fetch.key, b->fetch.key) && a->fetch.database == b->fetch.database &&
            dkv_key_hash_cmp(a->fetch.hash, b->fetch.hash) == 0 &&
            a->fetch.version_only == b->fetch.version_only &&
-           a->fetch.is_fresh == b->fetch.is_fresh && a->fetch.is_first == b->fetch.is_first &&
-           same_version(a->fetch.ballot, b->fetch.ballot);
+           a->fetch.is_fresh == b->fetch.is_fresh &&
+           a->fetch.needs_no_vote == b->fetch.needs_no_vote &&
+           a->fetch.is_first == b->fetch.is_first && same_version(a->fetch.ballot, b->fetch.ballot);
 }
 
 static inline bool same_trace(const dkv_trace_body *a, const dkv_trace_body *b) {

@@ -1,4 +1,4 @@
-"""Plain SETs race commands, transactions and expiry on a healthy cluster. Nobody gets an error."""
+"""Plain SETs race commands, transactions and expiry. Nobody gets an error."""
 
 import itertools
 import random
@@ -60,6 +60,34 @@ def test_a_set_races_increments_through_two_other_nodes(nodes):
             _, first, second = race(pool, *(pipe.execute for pipe in pipes))
             for a, b, value in zip(first, second, clients[0].mget(keys), strict=True):
                 assert (min(a, b), max(a, b), value) in orders
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("fault", ["kill", "pause"])
+@pytest.mark.parametrize("nodes", [3, pytest.param(5, marks=pytest.mark.release)])
+def test_two_writes_race_just_as_a_replica_fails(nodes, fault):
+    """The slow link makes them collide, and nothing of the race gets to n3 before it fails."""
+    orders = {("True", "100"), ("True", "7"), ("1", "100"), ("101", "101")}
+    keys = [f"k{i}" for i in range(160)]
+    with dkv.Cluster(nodes, standalone=True) as cluster, ThreadPoolExecutor(2) as pool:
+        clients = [connect(cluster, node) for node in ("n1", "n2")]
+        for client, i in itertools.product(clients, range(10)):
+            client.set(f"opens links {i}", 1)
+        sets, rivals = (client.pipeline(transaction=False) for client in clients)
+        for key in keys:
+            sets.set(key, 100)
+        for key in keys[:80]:
+            rivals.set(key, 7)
+        for key in keys[80:]:
+            rivals.incr(key)
+        cluster.slow_link("n1", "n2", latency=0.03)
+        cluster.pause("n3")
+        running = [pool.submit(pipe.execute) for pipe in (rivals, sets)]
+        if fault == "kill":
+            time.sleep(0.03)
+            cluster.kill("n3")
+        replies, _ = (future.result() for future in running)
+        assert set(zip(map(str, replies), clients[0].mget(keys), strict=True)) <= orders
 
 
 @pytest.mark.slow

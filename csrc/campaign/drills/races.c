@@ -1,5 +1,6 @@
 /* Plain SETs race commands and transactions for a new key, through any nodes. All must learn their
- * outcomes (coordinator/outcome/hidden.h), and one order must explain the answers. */
+ * outcomes (coordinator/outcome/poll.h), and one order must explain the answers. Then pairs of them
+ * race while another node dies, restarts or hangs. */
 #include <stdio.h>
 
 #include "campaign/checks/linear.h"
@@ -7,15 +8,23 @@
 
 #define RACES 12u
 #define RIVALS 4u
+#define PAIRS 12u
 
 typedef struct rival {
     uint64_t op;
     unsigned value; /* of a SET; 0: it increments */
 } rival;
 
-static rival send_rival(dkv_drill *s, const char *key, unsigned place) {
+/* `victim` is a member, or DKV_SIM_ANY. */
+static uint16_t member_but(dkv_drill *s, int victim) {
+    for (;;) {
+        uint16_t member = dkv_drill_member(s);
+        if (member != victim) return member;
+    }
+}
+
+static rival send_rival(dkv_drill *s, uint16_t via, const char *key, unsigned place) {
     char text[64], value[16];
-    uint16_t via = dkv_drill_member(s);
     if (dkv_drill_roll(s, 2)) {
         snprintf(value, sizeof value, "%u", 100 * (place + 1));
         dkv_request set = {DKV_OP_PUT, DKV_LEVEL_QUORUM, .value = dkv_slice_of(value)};
@@ -39,32 +48,64 @@ static dkv_linear_op await_rival(dkv_drill *s, rival who) {
                            .result = who.value ? 0 : dkv_drill_number(s, who.op, 0)};
 }
 
-/* The rivals begin up to `gap_ns` apart. Returns how long an increment takes without them. */
-static int64_t race(dkv_drill *s, unsigned number, int64_t gap_ns) {
-    char key[16], text[32];
+typedef struct race {
+    char key[16];
     rival rivals[RIVALS];
-    dkv_linear_op history[RIVALS + 1];
-    snprintf(key, sizeof key, "$x%u", number);
-    for (unsigned i = 0; i < RIVALS; i++) {
-        rivals[i] = send_rival(s, key, i);
+    unsigned n;
+    int victim;
+} race;
+
+/* The rivals begin up to `gap_ns` apart. */
+static void begin_race(dkv_drill *s, race *r, unsigned number, int64_t gap_ns) {
+    snprintf(r->key, sizeof r->key, "$x%u", number);
+    for (unsigned i = 0; i < r->n; i++) {
+        r->rivals[i] = send_rival(s, member_but(s, r->victim), r->key, i);
         dkv_drill_run(s, (int64_t)dkv_drill_roll(s, (uint64_t)gap_ns));
     }
-    for (unsigned i = 0; i < RIVALS; i++) history[i] = await_rival(s, rivals[i]);
+}
+
+/* Returns how long an increment takes without rivals. */
+static int64_t check_race(dkv_drill *s, const race *r) {
+    char text[32];
+    dkv_linear_op history[RIVALS + 1];
+    for (unsigned i = 0; i < r->n; i++) history[i] = await_rival(s, r->rivals[i]);
     dkv_drill_run(s, 1);
-    snprintf(text, sizeof text, "INCR %s", key);
+    snprintf(text, sizeof text, "INCR %s", r->key);
     uint64_t last =
-        dkv_drill_send(s, dkv_drill_member(s), (dkv_request){.op = DKV_OP_COMMAND}, text);
-    history[RIVALS] = await_rival(s, (rival){last, 0});
-    int64_t took_ns = history[RIVALS].upto_ns - history[RIVALS].from_ns;
-    DKV_DRILL_CHECK(s, dkv_linear_check(history, RIVALS + 1, true) != DKV_LINEAR_NO, NOT_LINEAR,
-                    last, "no order of racing SETs and increments explains their answers");
+        dkv_drill_send(s, member_but(s, r->victim), (dkv_request){.op = DKV_OP_COMMAND}, text);
+    history[r->n] = await_rival(s, (rival){last, 0});
+    int64_t took_ns = history[r->n].upto_ns - history[r->n].from_ns;
+    DKV_DRILL_CHECK(s, dkv_linear_check(history, r->n + 1, true) != DKV_LINEAR_NO, NOT_LINEAR, last,
+                    "no order of racing SETs and increments explains their answers");
     return took_ns;
+}
+
+static void race_into_fault(dkv_drill *s, int64_t gap_ns) {
+    enum { DIES, RESTARTS, HANGS, FAULTS };
+    race pairs[PAIRS];
+    uint16_t victim = dkv_drill_member(s);
+    uint64_t fault = dkv_drill_roll(s, FAULTS);
+    for (unsigned i = 0; i < PAIRS; i++) {
+        pairs[i] = (race){.n = 2, .victim = victim};
+        begin_race(s, &pairs[i], RACES + i, gap_ns);
+    }
+    (fault == HANGS ? dkv_world_pause : dkv_world_kill)(s->world, victim);
+    int err = fault == RESTARTS ? dkv_world_start(s->world, victim) : 0;
+    for (unsigned i = 0; i < PAIRS; i++) check_race(s, &pairs[i]);
+    if (fault == HANGS) dkv_world_resume(s->world, victim);
+    if (fault == DIES) err = dkv_world_start(s->world, victim);
+    DKV_DRILL_CHECK(s, !err, FALSE_ALARM, NO_OP, "node %u does not start", victim);
 }
 
 static void race_often(dkv_drill *s) {
     int64_t took_ns = 0;
-    for (unsigned i = 0; i < RACES && !s->is_over; i++)
-        took_ns = race(s, i, took_ns >> (1 + i % 4));
+    for (unsigned i = 0; i < RACES && !s->is_over; i++) {
+        race r = {.n = RIVALS, .victim = DKV_SIM_ANY};
+        begin_race(s, &r, i, took_ns >> (1 + i % 4));
+        took_ns = check_race(s, &r);
+    }
+    if (!s->is_over && dkv_ring_replication(dkv_world_ring(s->world)) >= 3)
+        race_into_fault(s, took_ns / PAIRS);
 }
 
 void dkv_drills_races(dkv_drill *s) {

@@ -19,6 +19,7 @@
 #include "base/owner.h"
 #include "coordinator/internal.h"
 #include "coordinator/outcome/patience.h"
+#include "coordinator/outcome/poll.h"
 #include "member/stalls.h"
 #include "model/commands.h"
 
@@ -42,8 +43,8 @@ typedef struct doubt {
     uint64_t fence_ms;       /* when a seal may pass the fence, by this node's clock */
     dkv_forwarder forwarder; /* of an early doubt; otherwise its id is 0 */
     dkv_trace_body trace;
-    dkv_hidden_poll poll; /* while `trace` asks for DKV_TRACED_STORED */
-    bool is_patient;      /* rule 9 */
+    dkv_poll poll;   /* while `trace` asks for DKV_TRACED_STORED */
+    bool is_patient; /* rule 9 */
     unsigned refusals;
     int64_t missing_ns;  /* since then it lacks replicas; 0: it does not */
     uint16_t lacking;    /* mask of places: has answered that its journal lacks this round */
@@ -222,11 +223,11 @@ static void reach_round(doubt *d, dkv_version version) {
     d->missing_ns = 0;
 }
 
-/* The trace asks what the replicas have stored before this version (hidden.h). */
+/* The trace asks what the replicas have stored before this version (poll.h). */
 static void poll_before(doubt *d, dkv_version bound) {
     reach_round(d, bound);
     d->trace.traced = DKV_TRACED_STORED;
-    d->poll = (dkv_hidden_poll){0};
+    d->poll = (dkv_poll){0};
 }
 
 /* ---- sealing ---- */
@@ -333,9 +334,7 @@ static void note_gap(const dkv_replica *replica, doubt *d, uint16_t peer, dkv_ve
                  dkv_has(replica->options.features->level, DKV_FEATURE_TRACED_SETS);
     if (order < 0) (hides ? poll_before : reach_round)(d, from);
     for (unsigned i = 0; !order && i < replicas.n; i++) {
-        if (replicas.list[i] != peer || d->lacking >> i & 1) continue;
-        d->lacking |= (uint16_t)(1u << i);
-        if (is_polling(d)) d->missing_ns = 0; /* after a stall, it needs time to reach the bound */
+        if (replicas.list[i] == peer) d->lacking |= (uint16_t)(1u << i);
     }
 }
 
@@ -371,28 +370,34 @@ static void traced_ordinary(dkv_replica *replica, const dkv_moment *at, doubt *d
     }
 }
 
-static void polled(dkv_replica *replica, const dkv_moment *at, doubt *d, uint16_t peer,
-                   const dkv_trace_body *found) {
-    if (!is_polling(d) || dkv_version_cmp(found->from, d->trace.from)) return;
-    dkv_replicas replicas;
-    dkv_placement_find(replica->options.placement, d->trace.token, &replicas);
-    note_gap(replica, d, peer, found->from);
-    dkv_hidden_verdict verdict = found->traced == DKV_TRACED_UNSURE
-                                     ? DKV_HIDDEN_OPEN
-                                     : dkv_hidden_count(&d->poll, &replicas, peer, found->ticket);
-    dkv_version latest = d->poll.latest;
-    if (verdict == DKV_HIDDEN_LOST) poll_before(d, latest);
-    if (verdict == DKV_HIDDEN_ON_PATH) reach_round(d, latest);
-    go_to(replica, at, d, TRACES, d->gaps < DKV_REPLICAS_MAX ? 0 : PAUSE_MS);
+static void count_poll(dkv_replica *replica, const dkv_moment *at, doubt *d) {
+    dkv_turn turn;
+    dkv_poll_state state = dkv_poll_count(at, &d->poll, &d->trace, is_ordinary(d), &turn);
+    /* After a stall, a replica needs time to reach the bound. */
+    if (state != DKV_POLL_LACKS_ANSWERS || d->poll.heard & ~d->lacking) d->missing_ns = 0;
+    d->lacking = d->poll.heard;
+    if (state == DKV_POLL_TURNS) (turn.is_on_path ? reach_round : poll_before)(d, turn.version);
+    if (state == DKV_POLL_TURNS || state == DKV_POLL_PROPOSES) go_to(replica, at, d, TRACES, 0);
+    if (state == DKV_POLL_ABSENT) traced_absence(replica, at, d);
+    if (state == DKV_POLL_APPLIED) answer(replica, at, d, (dkv_slice){0});
+}
+
+static void poll(dkv_replica *replica, const dkv_moment *at, doubt *d) {
+    if (d->kept.is_ordered) { /* rule 11 */
+        answer(replica, at, d, (dkv_slice){0});
+        return;
+    }
+    dkv_poll_ask(replica, at, &d->poll, &d->trace, d->task.id);
+    bool waits = awaits_journal(replica, at, d, &d->poll.replicas);
+    go_to(replica, at, d, waits ? TRACES : REMAINS, PAUSE_MS);
+    count_poll(replica, at, d);
 }
 
 static void traced(dkv_replica *replica, const dkv_moment *at, doubt *d, uint16_t peer,
                    const dkv_trace_body *found) {
     bool may_be_forgotten = !is_transaction(d) && found->from.hlc > d->trace.start;
-    if (found->traced == DKV_TRACED_STORED || found->traced == DKV_TRACED_UNSURE) {
-        polled(replica, at, d, peer, found);
-    } else if (is_ordinary(d) && (found->from.origin || !may_be_forgotten) &&
-               dkv_version_cmp(found->from, d->trace.ticket) <= 0) {
+    if (is_ordinary(d) && (found->from.origin || !may_be_forgotten) &&
+        dkv_version_cmp(found->from, d->trace.ticket) <= 0) {
         traced_ordinary(replica, at, d, found->from);
     } else if (found->traced == DKV_TRACED_FOUND) {
         answer(replica, at, d, found->receipt);
@@ -406,11 +411,6 @@ static void traced(dkv_replica *replica, const dkv_moment *at, doubt *d, uint16_
     }
 }
 
-static dkv_trace_body look_up(const dkv_replica *replica, const dkv_trace_body *asked) {
-    if (asked->traced == DKV_TRACED_STORED) return dkv_hidden_answer(replica, asked);
-    return dkv_journal_trace(&replica->coordinator->journal, asked);
-}
-
 static void trace(dkv_replica *replica, const dkv_moment *at, doubt *d) {
     dkv_peers *peers = replica->options.peers;
     dkv_replicas replicas;
@@ -418,14 +418,12 @@ static void trace(dkv_replica *replica, const dkv_moment *at, doubt *d) {
     uint16_t peer = replicas.list[d->turn++ % replicas.n];
     bool has_asked_all = d->gaps++ >= GAP_TURNS * replicas.n;
     bool is_over = has_asked_all && !awaits_journal(replica, at, d, &replicas);
-    if (is_polling(d) && d->kept.is_ordered) { /* rule 11 */
-        answer(replica, at, d, (dkv_slice){0});
-    } else if (is_over && DKV_PLANTED(GAP_IS_NO)) {
+    if (is_over && DKV_PLANTED(GAP_IS_NO)) {
         traced_absence(replica, at, d);
     } else if (is_over) {
         remain(replica, at, d);
     } else if (peer == replica->options.placement->self) {
-        dkv_trace_body found = look_up(replica, &d->trace);
+        dkv_trace_body found = dkv_journal_trace(&replica->coordinator->journal, &d->trace);
         traced(replica, at, d, peer, &found);
     } else {
         dkv_message ask = {.kind = DKV_MSG_TRACE, .id = d->task.id, .trace = d->trace};
@@ -440,7 +438,10 @@ static void trace(dkv_replica *replica, const dkv_moment *at, doubt *d) {
 void dkv_doubt_serve(dkv_replica *replica, const dkv_moment *at, dkv_link link,
                      const dkv_message *message) {
     dkv_message reply = {.kind = DKV_MSG_TRACE_REPLY, .id = message->id};
-    reply.trace = look_up(replica, &message->trace);
+    uint8_t bytes[DKV_TESTIMONY_BYTES];
+    reply.trace = message->trace.traced == DKV_TRACED_STORED
+                      ? dkv_hidden_answer(replica, &message->trace, bytes)
+                      : dkv_journal_trace(&replica->coordinator->journal, &message->trace);
     at->effects->send(at->effects->user, link, &reply);
 }
 
@@ -449,8 +450,13 @@ void dkv_doubt_serve(dkv_replica *replica, const dkv_moment *at, dkv_link link,
 static void doubt_answered(dkv_replica *replica, const dkv_moment *at, task *t, uint16_t peer,
                            const dkv_message *message) {
     doubt *d = (doubt *)t;
-    if (d->phase == TRACES && message->kind == DKV_MSG_TRACE_REPLY) {
-        traced(replica, at, d, peer, &message->trace);
+    const dkv_trace_body *found = &message->trace;
+    if (d->phase != TRACES || message->kind != DKV_MSG_TRACE_REPLY) return;
+    if (found->traced != DKV_TRACED_STORED && found->traced != DKV_TRACED_UNSURE) {
+        if (!is_polling(d)) traced(replica, at, d, peer, found);
+    } else if (is_polling(d) && !dkv_version_cmp(found->from, d->trace.from)) {
+        dkv_poll_note(&d->poll, peer, found);
+        count_poll(replica, at, d);
     }
 }
 
@@ -469,7 +475,7 @@ static void doubt_due(dkv_replica *replica, const dkv_moment *at, task *t) {
     bool goes_on =
         d->phase != REMAINS && left_ms && replica->coordinator->restart.phase <= DKV_LEAVE_DRAINS;
     if (goes_on && d->phase == TRACES) {
-        trace(replica, at, d);
+        (is_polling(d) ? poll : trace)(replica, at, d);
     } else if (goes_on && !dkv_replica_task_renew(replica, t)) { /* so no earlier trace counts */
         seal(replica, at, d, left_ms);
     } else {

@@ -18,7 +18,7 @@
  *    at that time. If the coordinator has named the ballot of the try, that is its fence.
  * 6. A gap in all journals means *unknown*: the replicas were started again. So does a horizon
  *    after the ticket, and a receipt without a result. Ordinary writes are in no journal, and
- *    hidden.h finds the way past them.
+ *    poll.h finds the way past them.
  * 7. A client may choose the ticket, so that it can ask another node if this one hangs. No node
  *    gives such an update another ticket: the client gets `stale`, and sends it again.
  * 8. For a transaction, the seal is the step ABORT of the attempt that may commit it
@@ -26,7 +26,7 @@
  *    its decision, which has the receipts of its members.
  * 9. The doubt of a patient request (patience.h) outlasts its deadline. Slow answers do not end it,
  *    and missing replicas do so only after two seconds: after a stall, nodes may take each other
- *    for dead for a moment. A silent replica that alone can decide a poll (hidden.h) gets 40.
+ *    for dead for a moment. A silent replica that alone can decide a poll (poll.h) gets 40.
  * 10. At feature level 5, a patient ordinary write can be in doubt too. Its version is its ticket
  *    and its fence. If the path reaches that version, the write was applied. If the path jumps over
  *    it, nothing depends on the write, and it is repeated as an update.

@@ -1,11 +1,89 @@
 #include "coordinator/outcome/hidden.h"
 
+#include <stdlib.h>
+
 #include "base/plant.h"
 #include "coordinator/internal.h"
 #include "heal/horizon.h"
 #include "store/replaced.h"
 
-/* ---- the replica ---- */
+typedef struct dkv_kept_vote {
+    struct dkv_kept_vote *newer;
+    uint64_t id;
+    dkv_hlc bound;
+    dkv_turn_vote vote;
+} kept_vote;
+
+/* ---- the format ---- */
+
+dkv_slice dkv_testimony_write(const dkv_testimony *from, uint8_t bytes[DKV_TESTIMONY_BYTES]) {
+    dkv_put_version(bytes, from->vote.promised);
+    dkv_put_version(bytes + 16, from->vote.accepted);
+    dkv_put_version(bytes + 32, from->vote.turn.version);
+    dkv_put_version(bytes + 48, from->stored);
+    bytes[64] = from->vote.turn.is_on_path;
+    bytes[65] = from->is_ordered;
+    bytes[66] = from->had_write;
+    bytes[67] = from->has_shown_write;
+    return (dkv_slice){bytes, DKV_TESTIMONY_BYTES};
+}
+
+bool dkv_testimony_read(dkv_slice bytes, dkv_testimony *out) {
+    if (bytes.len != DKV_TESTIMONY_BYTES) return false;
+    *out = (dkv_testimony){.vote.promised = dkv_version_at(bytes.data),
+                           .vote.accepted = dkv_version_at(bytes.data + 16),
+                           .vote.turn = {dkv_version_at(bytes.data + 32), bytes.data[64]},
+                           .stored = dkv_version_at(bytes.data + 48),
+                           .is_ordered = bytes.data[65],
+                           .had_write = bytes.data[66],
+                           .has_shown_write = bytes.data[67]};
+    return true;
+}
+
+/* ---- votes ---- */
+
+static dkv_hlc *forgotten_like(dkv_recall *recall, dkv_hlc bound) {
+    return &recall->forgotten[(bound & DKV_HLC_FAR) != 0];
+}
+
+static void forget_oldest(dkv_recall *recall) {
+    kept_vote *oldest = dkv_map_remove(&recall->votes, recall->oldest->id);
+    dkv_hlc *forgotten = forgotten_like(recall, oldest->bound);
+    if (oldest->bound > *forgotten) *forgotten = oldest->bound;
+    recall->oldest = oldest->newer;
+    free(oldest);
+}
+
+/* NULL if the vote may be forgotten, or there is no memory. */
+static kept_vote *vote_for(dkv_recall *recall, uint64_t token, dkv_version bound) {
+    uint64_t id = dkv_journal_id(token, bound);
+    kept_vote *kept = dkv_map_get(&recall->votes, id);
+    if (kept || bound.hlc <= *forgotten_like(recall, bound.hlc)) return kept;
+    kept = malloc(sizeof *kept);
+    if (!kept || dkv_map_set(&recall->votes, id, kept)) {
+        free(kept);
+        return NULL;
+    }
+    *kept = (kept_vote){.id = id, .bound = bound.hlc};
+    *(recall->oldest ? &recall->newest->newer : &recall->oldest) = kept;
+    recall->newest = kept;
+    if (recall->votes.len > DKV_HIDDEN_VOTES) forget_oldest(recall);
+    return kept;
+}
+
+/* Rule 3. */
+static void cast(dkv_turn_vote *vote, const dkv_turn_vote *bid) {
+    if (dkv_version_cmp(bid->promised, vote->promised) < 0) return;
+    vote->promised = bid->promised;
+    if (!dkv_version_is_none(bid->accepted)) *vote = *bid;
+}
+
+void dkv_hidden_free(dkv_recall *recall) {
+    while (recall->oldest) forget_oldest(recall);
+    dkv_map_free(&recall->votes);
+}
+
+/* ---- answers ---- */
 
 void dkv_hidden_begin(dkv_replica *replica, const dkv_moment *at) {
     dkv_hlc issued = dkv_hlc_of_ms(at->wall_ms + 2 * DKV_DRIFT_MAX_MS); /* by any clock so far */
@@ -24,7 +102,7 @@ void dkv_hidden_tick(dkv_replica *replica, const dkv_moment *at) {
         dkv_store_recall_more(replica->options.store, false);
 }
 
-/* Rule 5. A version far ahead of the clocks does not show when it was written. */
+/* Rule 4. A version far ahead of the clocks does not show when it was written. */
 static bool recalls(const dkv_replica *replica, const dkv_trace_body *asked) {
     const dkv_recall *recall = &replica->coordinator->recall;
     dkv_replicas replicas;
@@ -46,36 +124,38 @@ static bool find_key(dkv_store *store, uint64_t token, dkv_key_hash *hash, dkv_s
            next.token != token;
 }
 
-dkv_trace_body dkv_hidden_answer(const dkv_replica *replica, const dkv_trace_body *asked) {
+/* Rules 1 and 2. Returns false if the replica cannot tell. */
+static bool testify(dkv_replica *replica, const dkv_trace_body *asked, dkv_testimony *out) {
+    dkv_coordinator *self = replica->coordinator;
     dkv_store *store = replica->options.store;
-    dkv_trace_body reply = {
-        .token = asked->token, .from = asked->from, .traced = DKV_TRACED_UNSURE};
     dkv_key_hash hash;
     dkv_store_entry entry;
-    if (!recalls(replica, asked) || !find_key(store, asked->token, &hash, &entry)) return reply;
-    if (dkv_version_cmp(entry.version, asked->from) < 0 && !DKV_PLANTED(RECALL_EARLY)) return reply;
-    dkv_replaced_search search = {
-        .after = asked->start, .before = asked->from, .also = asked->ticket};
-    if (dkv_store_recall(store, hash, &search, &reply.ticket)) reply.traced = DKV_TRACED_STORED;
-    return reply;
+    if (!recalls(replica, asked) || !find_key(store, asked->token, &hash, &entry)) return false;
+    if (dkv_version_cmp(entry.version, asked->from) < 0 && !DKV_PLANTED(RECALL_EARLY)) return false;
+    dkv_version write = asked->ticket, found;
+    dkv_replaced_search for_round = {.after = asked->start, .before = asked->from};
+    dkv_replaced_search for_write = {asked->start, {write.hlc, write.origin + 1}, .also = write};
+    if (!dkv_store_recall(store, hash, &for_round, &out->stored) ||
+        !dkv_store_recall(store, hash, &for_write, &found))
+        return false;
+    out->is_ordered = dkv_journal_is_ordered(&self->journal, asked->token, out->stored);
+    out->had_write = !dkv_version_cmp(found, write);
+    out->has_shown_write = out->had_write && !dkv_shown_deny(&self->shown, asked->token, write);
+    return true;
 }
 
-/* ---- the node in doubt ---- */
-
-dkv_hidden_verdict dkv_hidden_count(dkv_hidden_poll *poll, const dkv_replicas *replicas,
-                                    uint16_t member, dkv_version stored) {
-    if (replicas->reads != replicas->others || poll->n >= replicas->n) return DKV_HIDDEN_OPEN;
-    for (unsigned i = 0; i < poll->n; i++) {
-        if (poll->members[i] == member) return DKV_HIDDEN_OPEN;
-    }
-    poll->members[poll->n++] = member;
-    if (dkv_version_cmp(stored, poll->latest) > 0) {
-        poll->latest = stored;
-        poll->n_latest = 0;
-    }
-    poll->n_latest += !dkv_version_cmp(stored, poll->latest);
-    unsigned majority = replicas->n / 2u + 1, missing = replicas->n - poll->n;
-    if (poll->n_latest >= majority) return DKV_HIDDEN_ON_PATH;
-    if (poll->n_latest + missing >= majority) return DKV_HIDDEN_OPEN;
-    return DKV_PLANTED(TRACE_MINORITY) ? DKV_HIDDEN_ON_PATH : DKV_HIDDEN_LOST;
+dkv_trace_body dkv_hidden_answer(dkv_replica *replica, const dkv_trace_body *asked,
+                                 uint8_t bytes[DKV_TESTIMONY_BYTES]) {
+    dkv_trace_body reply = {
+        .token = asked->token, .from = asked->from, .traced = DKV_TRACED_UNSURE};
+    dkv_testimony question, answer;
+    if (!dkv_testimony_read(asked->receipt, &question) || !testify(replica, asked, &answer))
+        return reply;
+    kept_vote *kept = vote_for(&replica->coordinator->recall, asked->token, asked->from);
+    if (!kept) return reply;
+    cast(&kept->vote, &question.vote);
+    answer.vote = kept->vote;
+    reply.traced = DKV_TRACED_STORED;
+    reply.receipt = dkv_testimony_write(&answer, bytes);
+    return reply;
 }

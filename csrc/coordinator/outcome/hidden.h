@@ -1,63 +1,76 @@
-/* Lets a trace (doubt.h) pass an ordinary write. Such a record names no previous version, so it
- * *hides* the ones before it. This needs feature level 5.
+/* An ordinary record names no previous version, so it *hides* the ones before it from a trace
+ * (doubt.h). A poll (poll.h) finds the way past it. This is the replica's side. It needs feature
+ * level 5.
  *
  * Rules:
- * 1. The record before an ordinary one is the latest earlier record that a majority has stored. So
- *    the path has every record on which an answer to a client may rest. And no later version was
- *    confirmed before that record was written, or most replicas would have dropped it.
- * 2. A replica names the latest version that it has stored below a *bound* (store/replaced.h). It
- *    leaves out the ordinary writes of others, because rule 1 would only pass these again.
- * 3. It answers only if its record has reached the bound. From then on it stores nothing earlier,
- *    so all traces find the same path, whenever they ask.
- * 4. If a majority names the latest of the answers, the trace goes on there. If too few replicas
- *    are left for that, this version is the next bound. Otherwise the missing answers decide.
- * 5. A replica cannot tell about the time before its start or its cluster map, or while the key
- *    moves.
- * 6. A peer that falls silent may have stalled, and will ask when it wakes. So the store remembers
- *    more versions for as long as a request can wait. */
+ * 1. A replica names the latest ballot that it has stored below a *bound* (store/replaced.h), and
+ *    whether that round was ordered (dkv_terms.is_ordered). If the write in doubt is an ordinary
+ *    one, it also tells whether it has stored that, and whether it has shown it (shown.h).
+ * 2. It answers only if its record has reached the bound. From then on it stores nothing earlier.
+ * 3. For each bound, it is a voter (model/paxos.h) on how the path goes on. Votes are in memory.
+ * 4. It neither answers nor votes for the time before its start, its cluster map or a vote that it
+ *    has forgotten, or while the key moves.
+ * 5. A peer that falls silent may have stalled, and will ask when it wakes. So the store remembers
+ *    more versions for as long as a request can wait.
+ *
+ * Questions and answers have a dkv_testimony in the place of the receipt:
+ *
+ *   promised 16, accepted 16, turn 16, stored 16, a byte for each of the four flags */
 #ifndef DKV_COORDINATOR_HIDDEN_H
 #define DKV_COORDINATOR_HIDDEN_H
 
 #include "replica/state.h"
 
-/* ---- the replica ---- */
+#define DKV_HIDDEN_VOTES 16384u /* bounds that a replica remembers */
+#define DKV_TESTIMONY_BYTES 68u
 
-/* For which times the store's replaced versions are complete. */
+/* How the path goes on below a bound. It has no round between `version` and that bound. */
+typedef struct dkv_turn {
+    dkv_version version;
+    bool is_on_path; /* otherwise it is the next bound */
+} dkv_turn;
+
+/* Rule 3. In a question: what the replica is asked to promise, and perhaps to accept. */
+typedef struct dkv_turn_vote {
+    dkv_version promised, accepted;
+    dkv_turn turn; /* if `accepted` is not none */
+} dkv_turn_vote;
+
+typedef struct dkv_testimony {
+    dkv_turn_vote vote;
+    /* Rule 1, in an answer: */
+    dkv_version stored; /* none: it has stored no ballot since the start of the trace */
+    bool is_ordered;
+    bool had_write, has_shown_write;
+} dkv_testimony;
+
+/* The result borrows from `bytes`. */
+dkv_slice dkv_testimony_write(const dkv_testimony *from, uint8_t bytes[DKV_TESTIMONY_BYTES]);
+
+/* False if the bytes are malformed. */
+bool dkv_testimony_read(dkv_slice bytes, dkv_testimony *out);
+
+/* What a replica keeps for polls. */
 typedef struct dkv_recall {
-    dkv_hlc after;          /* rule 5 */
+    dkv_hlc after;          /* rule 4 */
     bool is_first;          /* the store was empty at the start, and the map is still the same */
-    int64_t grows_until_ns; /* rule 6 */
+    int64_t grows_until_ns; /* rule 5 */
+    dkv_map votes;          /* by token and bound */
+    struct dkv_kept_vote *oldest, *newest;
+    dkv_hlc forgotten[2]; /* the latest bound whose vote has made room; [1] for DKV_HLC_FAR */
 } dkv_recall;
 
-/* Rule 5: the node has become ready, or has another map. */
+/* Rule 4: the node has become ready, or has another map. */
 void dkv_hidden_begin(dkv_replica *replica, const dkv_moment *at);
 
-/* Rule 6. */
+/* Rule 5. */
 void dkv_hidden_peer_changed(dkv_replica *replica, const dkv_moment *at, uint16_t peer);
 void dkv_hidden_tick(dkv_replica *replica, const dkv_moment *at);
 
-/* Answers a question of the kind DKV_TRACED_STORED. */
-dkv_trace_body dkv_hidden_answer(const dkv_replica *replica, const dkv_trace_body *asked);
+/* Answers a question of the kind DKV_TRACED_STORED. The result borrows from `bytes`. */
+dkv_trace_body dkv_hidden_answer(dkv_replica *replica, const dkv_trace_body *asked,
+                                 uint8_t bytes[DKV_TESTIMONY_BYTES]);
 
-/* ---- the node in doubt ---- */
-
-/* The answers for one bound. All zero: there are none yet. */
-typedef struct dkv_hidden_poll {
-    uint16_t members[DKV_REPLICAS_MAX]; /* that have answered */
-    unsigned n;
-    dkv_version latest; /* of their answers; none: they have stored nothing that matters */
-    unsigned n_latest;  /* so many have named it */
-} dkv_hidden_poll;
-
-/* What rule 4 says about dkv_hidden_poll.latest. */
-typedef enum dkv_hidden_verdict {
-    DKV_HIDDEN_OPEN,
-    DKV_HIDDEN_ON_PATH,
-    DKV_HIDDEN_LOST,
-} dkv_hidden_verdict;
-
-/* Counts the answer of one of the key's replicas. */
-dkv_hidden_verdict dkv_hidden_count(dkv_hidden_poll *poll, const dkv_replicas *replicas,
-                                    uint16_t member, dkv_version stored);
+void dkv_hidden_free(dkv_recall *recall);
 
 #endif

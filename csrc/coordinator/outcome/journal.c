@@ -17,7 +17,8 @@
 typedef struct entry {
     uint64_t id; /* a hash of the token and the version */
     dkv_version previous;
-    uint64_t before; /* 1 + the number of the previous round in its bucket; 0: none */
+    uint64_t before : 63; /* 1 + the number of the previous round in its bucket; 0: none */
+    uint64_t is_ordered : 1;
 } entry;
 
 typedef struct chunk {
@@ -76,7 +77,7 @@ bool dkv_receipt_read(dkv_slice result, dkv_reply *reply) {
 
 /* ---- the journal ---- */
 
-static uint64_t id_of(uint64_t token, dkv_version version) {
+uint64_t dkv_journal_id(uint64_t token, dkv_version version) {
     uint8_t bytes[24];
     dkv_put_le64(bytes, token);
     dkv_put_version(bytes + 8, version);
@@ -120,13 +121,29 @@ static bool keep_receipts(dkv_journal *journal, uint64_t id, dkv_slice list) {
 void dkv_journal_add(dkv_journal *journal, int64_t now_ns, uint64_t token, dkv_version version,
                      const dkv_terms *terms) {
     if (!terms->kind) return;
-    uint64_t id = id_of(token, version);
+    uint64_t id = dkv_journal_id(token, version);
     chunk *newest = make_room(journal, now_ns);
     if (!newest || !keep_receipts(journal, id, terms->receipts)) return;
     uint64_t *latest = &journal->rounds->latest[token % BUCKETS];
     newest->written_ns = now_ns;
-    newest->entries[journal->next % CHUNK_ROUNDS] = (entry){id, terms->previous, *latest};
+    newest->entries[journal->next % CHUNK_ROUNDS] =
+        (entry){id, terms->previous, *latest & INT64_MAX, terms->is_ordered};
     *latest = ++journal->next;
+}
+
+static const entry *entry_of(const dkv_journal *journal, uint64_t round) {
+    return &(*chunk_of(journal, round))->entries[round % CHUNK_ROUNDS];
+}
+
+bool dkv_journal_is_ordered(const dkv_journal *journal, uint64_t token, dkv_version version) {
+    if (!journal->rounds || dkv_version_is_none(version)) return false;
+    uint64_t id = dkv_journal_id(token, version);
+    for (uint64_t end = journal->rounds->latest[token % BUCKETS]; end > journal->first;) {
+        const entry *e = entry_of(journal, end - 1);
+        if (e->id == id) return e->is_ordered;
+        end = e->before;
+    }
+    return false;
 }
 
 static bool has_ended(const dkv_trace_body *trace) {
@@ -135,7 +152,7 @@ static bool has_ended(const dkv_trace_body *trace) {
 
 /* Moves trace->from back along the chain. Returns the receipt if it meets one. */
 static const dkv_receipt *search(const dkv_journal *journal, dkv_trace_body *trace) {
-    uint64_t first, id = id_of(trace->token, trace->from);
+    uint64_t first, id = dkv_journal_id(trace->token, trace->from);
     const dkv_receipt *latest = dkv_receipts_find(
         dkv_ticket_has_lane(trace->ticket) ? &journal->of_lanes : &journal->of_others,
         trace->ticket, &first);
@@ -143,14 +160,14 @@ static const dkv_receipt *search(const dkv_journal *journal, dkv_trace_body *tra
     if (first < journal->first) first = journal->first;
     uint64_t end = journal->rounds->latest[trace->token % BUCKETS];
     while (end > first && !has_ended(trace)) {
-        const entry *e = &(*chunk_of(journal, end - 1))->entries[(end - 1) % CHUNK_ROUNDS];
+        const entry *e = entry_of(journal, end - 1);
         end = e->before;
         if (e->id != id) continue;
         for (const dkv_receipt *r = latest; r; r = r->earlier) {
             if (r->round_id == id) return r;
         }
         trace->from = e->previous;
-        id = id_of(trace->token, trace->from);
+        id = dkv_journal_id(trace->token, trace->from);
     }
     return NULL;
 }

@@ -51,6 +51,12 @@ bool dkv_receipt_read(dkv_slice result, dkv_reply *reply);
 void dkv_journal_add(dkv_journal *journal, int64_t now_ns, uint64_t token, dkv_version version,
                      const dkv_terms *terms);
 
+/* A hash that stands for one version of one key. */
+uint64_t dkv_journal_id(uint64_t token, dkv_version version);
+
+/* Whether the journal has this round, and its terms had `is_ordered`. */
+bool dkv_journal_is_ordered(const dkv_journal *journal, uint64_t token, dkv_version version);
+
 /* Follows the previous versions, and returns the reply, which borrows until the next call. */
 dkv_trace_body dkv_journal_trace(const dkv_journal *journal, const dkv_trace_body *asked);
 

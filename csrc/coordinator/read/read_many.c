@@ -74,6 +74,8 @@ static void repair_one(dkv_replica *replica, const dkv_moment *at, read_request 
         if (err == DKV_LACKS_PAGES) { /* the answer comes like that of a peer */
             err = dkv_arrivals_hold(replica, at, 0, q->r.list[i], apply, dkv_serve_held);
         } else if (!err) {
+            dkv_shown_note_repair(&replica->coordinator->shown, replica->options.store,
+                                  apply->apply.version, &applied);
             q->own_held = applied.held;
         }
         if (err || !dkv_verdict_takes(verdict)) return;
@@ -95,7 +97,8 @@ static void repair_replicas(dkv_replica *replica, const dkv_moment *at, read_req
                                .kind = q->kind,
                                .type = DKV_PLANTED(REPAIR_WITHOUT_TYPE) ? 0 : q->type,
                                .expires_ms = q->expires_ms};
-    apply.is_awaited = dkv_record_names_pages(&apply.apply);
+    apply.is_awaited = dkv_record_names_pages(&apply.apply) ||
+                       dkv_has(replica->options.features->level, DKV_FEATURE_TICKETS);
     if (replica->options.trust->closed) apply.late = DKV_LATE_UNSURE;
     for (unsigned i = 0; i < q->r.n; i++) {
         if (DKV_SET(q->r.progress[i]) & lacking) repair_one(replica, at, q, i, &apply);

@@ -283,6 +283,8 @@ static bool is_enough(const read_request *q, const dkv_fetched *answer, bool is_
 
 bool dkv_read_note_record(dkv_replica *replica, const dkv_moment *at, read_request *q, unsigned i,
                           const dkv_fetched *answer) {
+    if (dkv_read_asks_many(q) && dkv_replica_is_own(&q->r, i) && answer->durable)
+        dkv_shown_note(&replica->coordinator->shown, q->r.hash.token, answer->record.version);
     bool doubts =
         dkv_horizon_is_doubtful(replica, q->r.hash.token, answer) && !is_only_copy(q, answer);
     bool is_gone =
@@ -372,6 +374,9 @@ static void ask_peer(dkv_replica *replica, const dkv_moment *at, read_request *q
         message.fetch.is_first = q->r.phase == READ_SEARCHING &&
                                  dkv_has(replica->options.features->level, DKV_FEATURE_LEASES);
         message.fetch.is_fresh = message.fetch.is_first && q->asked.is_fresh;
+        message.fetch.needs_no_vote =
+            !dkv_read_asks_many(q) &&
+            dkv_has(replica->options.features->level, DKV_FEATURE_TRACED_SETS);
         dkv_peers_send(replica->options.peers, at, q->r.list[i], &message);
         q->value_asked |= with_value;
         q->r.progress[i] = ASKED;

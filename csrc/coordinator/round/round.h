@@ -26,12 +26,14 @@ typedef struct dkv_round {
     unsigned tries;
     bool is_impatient; /* a replica has not answered in time, so rule (e) waits for none */
     bool is_hasty;     /* one is suspected, so only level ALL waits for it */
-    bool is_outbid;    /* WRITES: a replica has refused its vote because of a later ballot */
+    bool is_outbid;    /* WRITES: a replica has refused its vote because of a later version */
     bool fetches_all;  /* asks all replicas for the value, not only this node's */
     uint64_t runs[DKV_REPLICAS_MAX]; /* of the replicas when they were asked, by place */
     uint16_t votes;   /* mask of places: the replica has voted for the newest record, or has none */
     uint16_t holders; /* likewise: it has reported that record, durable or not */
-    dkv_kind kind;    /* of the newest record */
+    uint16_t guarantors; /* likewise, see dkv_round_find_guarantors */
+    dkv_version known;   /* the newest record of which this node knew before it asked */
+    dkv_kind kind;       /* of the newest record */
     uint8_t type;
     dkv_version last_write; /* see unchanged.h */
     uint64_t expires_ms;
@@ -127,6 +129,13 @@ bool dkv_round_is_chosen(const dkv_round *round, unsigned assumed);
 
 /* Likewise, whether a majority has reported that record, durable or not. */
 bool dkv_round_is_held_by_majority(const dkv_round *round, unsigned assumed);
+
+/* The record is about to be sent. Notes its *guarantors*: the replicas that still had no later
+ * version than the ballot when all writes in the record had begun, including those of its base. */
+void dkv_round_find_guarantors(const dkv_replica *replica, dkv_round *round);
+
+/* dkv_terms.is_ordered for replica `i`, which becomes a guarantor by storing the record. */
+bool dkv_round_is_ordered(const dkv_round *round, unsigned i);
 
 /* The first use (model/use.h) among the updates that have changed the key. */
 dkv_use dkv_round_first_use(const dkv_replica *replica, const dkv_round *round);

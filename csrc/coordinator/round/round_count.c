@@ -152,6 +152,30 @@ bool dkv_round_is_held_by_majority(const dkv_round *round, unsigned assumed) {
     return dkv_round_has_majority(&holders, DKV_SET(HAS));
 }
 
+void dkv_round_find_guarantors(const dkv_replica *replica, dkv_round *round) {
+    const request *r = &round->r;
+    unsigned own = 1u << r->own_place, found = 0;
+    round->guarantors = 0;
+    if (!dkv_has(replica->options.features->level, DKV_FEATURE_TRACED_SETS)) return;
+    for (unsigned i = 0; i < r->n; i++) found |= (unsigned)(r->progress[i] == HAS) << i;
+    if (dkv_version_cmp(round->proposer.accepted, round->known)) found &= round->holders;
+    for (const write_request *w = round->first; w; w = w->update->next) {
+        if (w->update->has_changed && w->update->joined_ns > round->asked_ns) found = 0;
+    }
+    if (!(found & own) && dkv_trust_proves_absence(replica->options.trust, r->hash.token)) {
+        dkv_store_entry stored = {0};
+        dkv_store_peek(replica->options.store, r->hash, &stored);
+        if (dkv_version_cmp(stored.version, round->proposer.ballot) < 0) found |= own;
+    }
+    round->guarantors = (uint16_t)found;
+}
+
+bool dkv_round_is_ordered(const dkv_round *round, unsigned i) {
+    if (!round->guarantors) return false;
+    if (round->offer) return true; /* nobody stores it before a second replica has taken it */
+    return 2 * __builtin_popcount(round->guarantors | 1u << i) > round->r.n;
+}
+
 dkv_use dkv_round_first_use(const dkv_replica *replica, const dkv_round *round) {
     dkv_use first = DKV_USE_DELETE;
     for (const write_request *w = round->first; w; w = w->update->next) {

@@ -128,10 +128,13 @@ int dkv_round_make_apply(dkv_replica *replica, const dkv_moment *at, dkv_round *
     int err = make_receipts(round, edit);
     replica->kept_bytes += round->receipts.len;
     if (err) return err;
-    out->terms = (dkv_terms){.kind = DKV_TERMS_ROUND,
-                             .previous = round->proposer.accepted,
-                             .last_write = last_write_of(replica, edit),
-                             .receipts = dkv_buf_slice(&round->receipts)};
+    dkv_round_find_guarantors(replica, round);
+    out->terms =
+        (dkv_terms){.kind = DKV_TERMS_ROUND,
+                    .is_ordered = dkv_round_is_ordered(round, (unsigned)round->r.own_place),
+                    .previous = round->proposer.accepted,
+                    .last_write = last_write_of(replica, edit),
+                    .receipts = dkv_buf_slice(&round->receipts)};
     if (!out->terms.previous.origin) out->terms.previous.hlc = dkv_horizon_at(replica, token);
     dkv_journal_add(&replica->coordinator->journal, at->now_ns, token, out->apply.version,
                     &out->terms);

@@ -29,6 +29,7 @@ typedef struct serve {
     uint64_t message_id;
     bool is_fetch;
     proof proves;
+    bool shows;     /* a FETCH whose sender may count the vote (outcome/shown.h) */
     bool sends_key; /* a fetch by hash: the peer does not know the key, so the answer contains it */
     dkv_key_hash hash;         /* FETCH only */
     dkv_version ballot;        /* the peer asks for this promise too; none: it does not */
@@ -99,6 +100,15 @@ static proof proof_for(const dkv_replica *replica, const dkv_message *message) {
     if (!message->fetch.is_fresh) return PROVES_MISSES;
     bool has_level = dkv_has(replica->options.features->level, DKV_FEATURE_FRESH_READS);
     return has_level ? PROVES_ALL : PROVES_NOTHING;
+}
+
+static bool shows(const dkv_message *message) {
+    return message->fetch.key.len && !message->fetch.is_first && !message->fetch.needs_no_vote;
+}
+
+static void note_shown(dkv_replica *replica, dkv_key_hash hash, const dkv_fetched *fetched) {
+    if (fetched->durable)
+        dkv_shown_note(&replica->coordinator->shown, hash.token, fetched->record.version);
 }
 
 /* Answers a read or a repair. */
@@ -231,6 +241,9 @@ void dkv_serve_apply(dkv_replica *replica, const dkv_moment *at, dkv_link link, 
         return;
     }
     if (!err) { /* serve_stored answers when the record is durable */
+        if (message->is_awaited)
+            dkv_shown_note_repair(&replica->coordinator->shown, replica->options.store,
+                                  message->apply.version, &s->applied);
         dkv_parked_wake(replica, at, s->applied.hash.token);
         if (link) dkv_heal_note_sender(replica->heal, at, peer, s->applied.hash.token);
         if (message->late && s->applied.held == DKV_HELD &&
@@ -266,7 +279,8 @@ static void promise(dkv_replica *replica, const dkv_moment *at, serve *s, dkv_sl
         answer = (dkv_fetched){.err = DKV_ERR_PRECONDITION, .promised = later};
     } else {
         s->version = entry.version;
-        s->is_vote = dkv_replica_votes_for(replica, s->hash.token, entry.version);
+        s->is_vote = (s->shows || dkv_version_is_ballot(entry.version)) &&
+                     dkv_replica_votes_for(replica, s->hash.token, entry.version);
         dkv_promises_give(promises, s->hash, s->ballot);
         bool is_short = entry.kind == DKV_KIND_TOMBSTONE || s->version_only;
         if (!is_absent && !is_short) {
@@ -276,6 +290,7 @@ static void promise(dkv_replica *replica, const dkv_moment *at, serve *s, dkv_sl
         } else if (!is_absent) {
             answer = dkv_replica_fetched_entry(replica, s->hash, &entry);
             answer.durable = entry.durable && s->is_vote;
+            note_shown(replica, s->hash, &answer);
             answer.last_write = last_write_of(replica, s->hash, entry.version);
         }
     }
@@ -302,6 +317,7 @@ static void serve_promise(dkv_replica *replica, const dkv_moment *at, dkv_link l
     }
     s->hash = hash;
     s->ballot = ballot;
+    s->shows = shows(message);
     s->version_only = message->fetch.version_only;
     if (dkv_promises_cover(replica->promises, s->ballot)) {
         promise(replica, at, s, message->fetch.key);
@@ -334,12 +350,14 @@ void dkv_serve_fetch(dkv_replica *replica, const dkv_moment *at, dkv_link link,
     }
     bool is_short = entry.kind == DKV_KIND_TOMBSTONE || message->fetch.version_only;
     if (named && is_short) {
-        reply_read(replica, at, link, message->id, hash, proof_for(replica, message),
-                   dkv_replica_fetched_entry(replica, hash, &entry));
+        dkv_fetched fetched = dkv_replica_fetched_entry(replica, hash, &entry);
+        if (shows(message)) note_shown(replica, hash, &fetched);
+        reply_read(replica, at, link, message->id, hash, proof_for(replica, message), fetched);
         return;
     }
     serve *s = serve_new(replica, link, message->id, true);
     if (s) s->hash = hash;
+    if (s) s->shows = shows(message);
     if (s) s->sends_key = !named;
     if (s) s->proves = proof_for(replica, message);
     int err = s ? dkv_store_read(replica->options.store, message->fetch.key, hash, s->task.id)
@@ -447,6 +465,7 @@ static void serve_stored(dkv_replica *replica, const dkv_moment *at, task *t,
             fetched.durable = is_same && entry.durable && done.is_vote;
             fetched.last_write = last_write_of(replica, done.hash, event->record.version);
         }
+        if (done.shows) note_shown(replica, done.hash, &fetched);
         reply_read(replica, at, done.link, done.message_id, done.hash, done.proves, fetched);
     } else {
         reply_apply(replica, at, done.link, done.message_id, event->err, &done.applied);

@@ -170,6 +170,8 @@ static bool is_impatient(const dkv_round *round) {
 static bool issue_ballot(dkv_replica *replica, const dkv_moment *at, dkv_round *round) {
     dkv_store_entry stored = {0};
     dkv_store_peek(replica->options.store, round->r.hash, &stored);
+    bool is_behind = dkv_version_cmp(stored.version, round->proposer.accepted) < 0;
+    round->known = is_behind ? round->proposer.accepted : stored.version;
     dkv_hlc after = round->proposer.highest.hlc;
     if (stored.version.hlc > after) after = stored.version.hlc;
     dkv_hlc hlc = dkv_replica_issue(replica, at, after);
@@ -178,12 +180,20 @@ static bool issue_ballot(dkv_replica *replica, const dkv_moment *at, dkv_round *
     return hlc != 0;
 }
 
+/* Whether the round writes whatever it finds, so that rule (e) will not apply. */
+static bool needs_no_vote(const dkv_replica *replica, const dkv_round *round) {
+    const write_request *w = round->first;
+    while (w && !w->asked.is_plain && w->update->step != DKV_STEP_SEAL) w = w->update->next;
+    return w && dkv_has(replica->options.features->level, DKV_FEATURE_TRACED_SETS);
+}
+
 static void ask_one(dkv_replica *replica, const dkv_moment *at, dkv_round *round, unsigned i) {
     uint16_t peer = round->r.list[i];
     dkv_message ask = {.kind = DKV_MSG_FETCH, .id = round->r.task.id};
     ask.fetch.database = round->r.database;
     ask.fetch.key = round->r.key;
     ask.fetch.version_only = !round->fetches_all;
+    ask.fetch.needs_no_vote = needs_no_vote(replica, round);
     ask.fetch.ballot = round->proposer.ballot;
     dkv_reach reach = dkv_peers_want(replica->options.peers, at, peer);
     if (dkv_restart_spares(replica, at, peer, round->first->begun_ns)) reach = DKV_REACH_DOWN;
@@ -229,6 +239,7 @@ static void ask_all(dkv_replica *replica, const dkv_moment *at, dkv_round *round
     dkv_message own = {.kind = DKV_MSG_FETCH, .id = round->r.task.id};
     own.fetch.database = round->r.database;
     own.fetch.key = round->r.key;
+    own.fetch.needs_no_vote = needs_no_vote(replica, round);
     if (!round->offer || !DKV_PLANTED(NO_OWN_PROMISE)) own.fetch.ballot = round->proposer.ballot;
     round->r.progress[round->r.own_place] = ASKED;
     dkv_serve_fetch(replica, at, 0, &own); /* last, because its answer may end the round */
@@ -386,6 +397,7 @@ static void write_record(dkv_replica *replica, const dkv_moment *at, dkv_round *
     }
     begin_writing(replica, at, round);
     for (unsigned i = 0; i < round->r.n; i++) {
+        apply.terms.is_ordered = dkv_round_is_ordered(round, i);
         bool is_sent = dkv_replica_is_own(&round->r, i) ||
                        dkv_base_send_apply(replica, at, round, round->r.list[i], &apply);
         round->r.progress[i] = is_sent ? ASKED : FAILED;
@@ -762,8 +774,7 @@ static void round_answered(dkv_replica *replica, const dkv_moment *at, task *t, 
     } else if (message->kind == DKV_MSG_APPLY_REPLY && round->r.phase == ROUND_WRITES) {
         int err = message->apply_reply.err;
         bool was_open = round->offer == OFFER_OPEN && round->declined;
-        round->is_outbid |= !err && message->apply_reply.held != DKV_HELD &&
-                            dkv_version_is_ballot(message->apply_reply.newer);
+        round->is_outbid |= !err && message->apply_reply.held != DKV_HELD;
         if (round->offer == OFFER_OPEN) measure_offer(replica, at, round, i);
         if (!round->offer || dkv_offer_answered(replica, at, round, (unsigned)i, err)) {
             dkv_round_note_vote(round, (unsigned)i, err, message->apply_reply.held,
@@ -785,8 +796,7 @@ static void round_stored(dkv_replica *replica, const dkv_moment *at, task *t,
     dkv_round *round = (dkv_round *)t;
     bool in_sync = dkv_trust_proves_absence(replica->options.trust, round->r.hash.token);
     if (round->r.phase != ROUND_WRITES) return;
-    round->is_outbid |=
-        round->own_applied.held != DKV_HELD && dkv_version_is_ballot(round->own_applied.newer);
+    round->is_outbid |= round->own_applied.held != DKV_HELD;
     dkv_round_note_vote(round, (unsigned)round->r.own_place, event->err, round->own_applied.held,
                         in_sync);
     settle(replica, at, round);

@@ -76,6 +76,8 @@ static void ask(dkv_replica *replica, const dkv_moment *at, write_request *w) {
     message.fetch.database = w->r.database;
     message.fetch.key = w->r.key;
     message.fetch.version_only = true;
+    message.fetch.needs_no_vote =
+        dkv_has(replica->options.features->level, DKV_FEATURE_TRACED_SETS);
     unsigned left = w->r.quotas[0].places & ~(unsigned)(w->inquiry.asked | w->inquiry.answered);
     for (unsigned i = 0; i < w->r.n; i++) {
         if (!(left >> i & 1) || w->r.progress[i] != NOT_ASKED) continue;

@@ -11,7 +11,7 @@
  *    ticket to look for. A key with one copy is an exception: it fails with its coordinator anyway.
  * d. It also becomes an update if this node has just given a promise for its key. While one of
  *    three replicas is down, every round needs that promise. So the two kinds of writes do not
- *    collide then, when no trace could tell them apart (hidden.h, rule 4).
+ *    collide then, when each collision would be a tie (poll.h).
  * e. If it has its confirmations, but these leave its order open, it waits only briefly for more.
  */
 #include "coordinator/outcome/internal.h"

@@ -578,6 +578,11 @@ static bool settle_as_relay(dkv_replica *replica, const dkv_moment *at, write_re
     }
     if (w->asked.awaits_briefly) give_up_slow(replica, at, w);
     if (dkv_relay_insists(w)) send_to_peers(replica, at, w, false);
+    if (dkv_replica_count(&w->r, DKV_SET(ASKED) | DKV_SET(FAILED)) && !has_proof(w) &&
+        dkv_patient_stops_waiting(replica, at, w)) {
+        end_overtaken(replica, at, w); /* a replica would wait for the same answer */
+        return true;
+    }
     if (dkv_replica_count(&w->r, DKV_SET(ASKED))) return true;
     if (!dkv_replica_count(&w->r, DKV_SET(FAILED))) return false;
     w->asked.is_ordered = w->asked.awaits_briefly && has_proof(w);
