@@ -316,7 +316,7 @@
     X(BREAK_TIE_ALONE)      /* polls that hear different replicas do not agree on one path */      \
     X(REPEAT_READ_SET)      /* a SET is repeated although a quorum read has returned it */         \
     X(SHOW_DENIED_SET)      /* a read gets the vote for a SET that counts as unread */             \
-    X(BELIEVE_CUT_OFF)      /* replicas count as missing because a cut-off one says so */          \
+    X(BELIEVE_CUT_OFF)      /* replicas count as missing if a cut-off one reports them */          \
     X(RECALL_EARLY)         /* a replica says what it has replaced before it has done so */        \
     X(RECALL_PAST_START)    /* a replica denies what it has stored before its start */             \
     X(FORGET_IN_STALL)      /* other writes push out the versions of a stalled node */             \

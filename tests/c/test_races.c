@@ -337,7 +337,7 @@ static void a_denied_set_gets_no_vote_for_a_read(void) {
     teardown();
 }
 
-/* B begins a round of two steps. The promise of H is on its way back. */
+/* B begins a round of two steps. The promise of H is in flight. */
 static const answer *ask_home_for_promise(void) {
     begin();
     advance(300);
