@@ -26,7 +26,8 @@ void dkv_writer_learn(dkv_writer *writer, dkv_loan *loan, const dkv_tries *tries
     if (reply->lent.hlc) writer->takes_marked = reply->takes_marked;
     if (!reply->stale) return;
     if (reply->reason == DKV_REASON_FEATURE_LEVEL) writer->takes_marked = false;
-    if (reply->err == DKV_ERR_DEADLINE && now_ns - sent_ns >= dkv_ns_of_ms(DKV_SHORT_FENCE_MS))
+    if (reply->err == DKV_ERR_DEADLINE && tries->n_short &&
+        now_ns - sent_ns >= dkv_ns_of_ms(DKV_SHORT_FENCE_MS))
         writer->shortens_ns = now_ns + dkv_ns_of_ms(PAUSE_MS);
 }
 

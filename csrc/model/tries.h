@@ -38,8 +38,8 @@
  *     version, so that it needs no round. A client without a loan first asks for one. A try has no
  *     version if that has failed, after DKV_VERSIONS_MAX stale ones, or if replicas may have an
  *     earlier try. In that last case a failure is unknown, because a get may have seen the value.
- * 11. A small write has a short ticket, and a second one if only the clocks differ. After a try
- *     has really come too late, the client issues none for a while.
+ * 11. A small write has a short ticket, and a second one if that is refused. If the second try has
+ *     really come too late, the client issues none for a while.
  * 12. Such a try is *hasty*, like a request for a loan, a small repeatable transaction, and the
  *     wait of a pop or lock. It leaves a node that is silent for `silence_ns` in all, or *ails*:
  *     the node's sign of life says that it is cut off or slow. Another replica must be well. */
