@@ -95,7 +95,8 @@ environment:
 
 # with-NAME builds dkv, and installs the extra NAME of pyproject.toml into .venv.
 # Python compiles the few modules that are imported, which is much faster than compiling all.
-.PHONY: with-backup with-bench with-dev with-format with-quick with-redis with-test with-viz with-wheel
+.PHONY: with-backup with-bench with-dev with-format with-quick with-redis with-test \
+    with-viz with-wheel
 with-backup with-bench with-dev with-format with-quick with-redis with-test with-viz with-wheel: \
     with-%: build
 	@test -e $(STAMP)-$* || { echo "installing the Python packages of dkv[$*] into .venv" && \

@@ -133,6 +133,20 @@ def test_a_snapshot_gives_no_further_rights(secured):
 
 
 @pytest.mark.slow
+def test_backups_and_restores_keep_to_the_rights_of_their_user(secured, tmp_path):
+    url = tmp_path / "archive"
+    with dkv.connect(secured.address, tls=files_of(secured, "n2"), database=3) as admin:
+        wait_for_success(lambda: admin.put("app:1", "value"))
+        wait_for_success(lambda: dkv.backup.run(admin, url, once=True))
+    with secured.connect("alice", "open sesame") as alice:
+        with pytest.raises(errors.PermissionDeniedError, match="alice"):
+            dkv.backup.run(alice, tmp_path / "refused")
+        with pytest.raises(errors.PermissionDeniedError, match="alice may not use database 3"):
+            dkv.backup.restore(alice, url, database=3, rewind=True, confirm=True)
+    assert not (tmp_path / "refused").exists()
+
+
+@pytest.mark.slow
 def test_an_export_names_the_databases_that_its_user_may_not_read(secured, tmp_path):
     def export(*options):
         command = [sys.executable, "-m", "dkv", "export", tmp_path / "backup", "--prefix", "app:"]

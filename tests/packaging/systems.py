@@ -32,7 +32,7 @@ PROJECT = tomllib.loads((support.ROOT / "pyproject.toml").read_text())["project"
 EXTRAS = PROJECT["optional-dependencies"]
 TEST_DEPENDENCIES = [
     one
-    for extra in ("bench", "quick", "test", "viz")
+    for extra in ("backup", "bench", "quick", "test", "viz")
     for one in EXTRAS[extra]
     if not one.startswith("dkv")
 ]
