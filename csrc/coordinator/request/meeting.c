@@ -90,8 +90,7 @@ bool dkv_meeting_can_avoid(const dkv_replica *replica, const dkv_moment *at, con
     return lead > 0 || DKV_PLANTED(REFUSE_ON_SUSPICION);
 }
 
-/* Whether the own disk or index is full, and all other replicas can go on without it. */
-static bool is_only_full(const dkv_replica *replica, uint64_t token) {
+bool dkv_meeting_is_only_full(const dkv_replica *replica, uint64_t token) {
     const dkv_peers *peers = replica->options.peers;
     const dkv_store *store = replica->options.store;
     if (!dkv_store_index_is_full(store) && !dkv_store_is_almost_full(store)) return false;
@@ -108,7 +107,7 @@ static bool is_only_full(const dkv_replica *replica, uint64_t token) {
 /* ---- staying ---- */
 
 bool dkv_meeting_is_fit(const dkv_replica *replica, const dkv_moment *at, uint64_t token) {
-    if (is_only_full(replica, token)) return false;
+    if (dkv_meeting_is_only_full(replica, token)) return false;
     if (DKV_PLANTED(UNFIT_BY_REPAIR) && dkv_heal_is_behind(replica->heal, at, token)) return false;
     return dkv_trust_proves_absence(replica->options.trust, token) &&
            !dkv_heal_was_away(replica->heal, at, token) && !dkv_replica_disk_hangs(replica, at) &&
@@ -215,7 +214,8 @@ static bool stands_in(const dkv_replica *replica, const dkv_moment *at, uint16_t
 /* It is this node's turn. `avoids`: an earlier home that it cannot reach. */
 static dkv_way way_from_here(dkv_replica *replica, const dkv_moment *at, const dkv_homes *homes,
                              uint64_t token, unsigned excluded, uint16_t avoids, bool is_first) {
-    if (is_only_full(replica, token)) return way_to_room(replica, at, homes, excluded, avoids);
+    if (dkv_meeting_is_only_full(replica, token))
+        return way_to_room(replica, at, homes, excluded, avoids);
     if (!should_coordinate(replica, at, homes, token) && !DKV_PLANTED(UNFIT_HOME)) {
         return way_on(replica, at, homes, excluded, DKV_PASSES_MAX, avoids);
     }

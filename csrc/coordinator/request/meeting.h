@@ -65,6 +65,9 @@ static inline bool dkv_homes_can_avoid(const dkv_replica *replica, const dkv_mom
     return dkv_meeting_can_avoid(replica, at, homes->members, (1u << homes->n) - 1);
 }
 
+/* Whether the own disk or index is full, and all other replicas can go on without it. */
+bool dkv_meeting_is_only_full(const dkv_replica *replica, uint64_t token);
+
 /* Rule 3, for a token that this node holds. */
 bool dkv_meeting_is_fit(const dkv_replica *replica, const dkv_moment *at, uint64_t token);
 

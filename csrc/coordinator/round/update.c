@@ -155,6 +155,10 @@ static void refuse_all(dkv_replica *replica, const dkv_moment *at, dkv_round *ro
     while (round->first) {
         write_request *w = round->first;
         dkv_round_take_out(w);
+        /* The disk has filled up during the round. The client's next try will be passed on. */
+        w->restarting |= err == DKV_ERR_NO_SPACE && dkv_ticket_is_marked(w->asked.ticket) &&
+                         !w->r.to.link && w->r.level != DKV_LEVEL_ALL &&
+                         dkv_meeting_is_only_full(replica, w->r.hash.token);
         dkv_round_answer(replica, at, w, round, err, DKV_OUTCOME_NOT_APPLIED,
                          detail ? detail : dkv_write_why_refused(w, err));
     }
