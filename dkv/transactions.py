@@ -27,6 +27,7 @@ from dkv._client.calls import Default, Level, Missing, as_list, key_bytes, key_t
 from dkv._client.contention import Turn
 from dkv._client.drivers import BLOCKING, Driver, complete
 from dkv._client.encoding import VALUE_MAX
+from dkv._client.own_ids import OwnId
 from dkv._client.proposals import ABSENT, SHA256, VALUE, WATCH, Conditions
 from dkv._client.requests import NO_WATCH, Proposal, Watch, argument, checked
 from dkv._client.values import Value
@@ -506,7 +507,7 @@ def _checked_id(id: Key | None) -> bytes:
 def _still_in_doubt() -> UnavailableError:
     return UnavailableError(
         "the outcome of the transaction is unknown: a node has failed with an earlier run, which "
-        "may still commit; repeat the transaction with the same id",
+        "may still commit; if it has an id, repeat the transaction with the same id",
         outcome="unknown",
     )
 
@@ -525,6 +526,7 @@ async def perform(
     deadline = time.monotonic() + (math.inf if timeout is None else wait_seconds(timeout))
     known, is_snapshot, conflicts = None, False, 0
     is_in_doubt = False  # an earlier run may commit until this id has a receipt
+    own = OwnId(client, lambda one: _large.transaction(client, one, write, None))
     with Turn(client, driver) as turn:
         while True:
             run = _Run(client, driver, known, is_snapshot)
@@ -536,13 +538,15 @@ async def perform(
                     continue
             if name and not failure:
                 run.commands.append([b"ECHO", _as_json(result)])
+            elif own.id and not failure and (run.commands or is_in_doubt):
+                run.commands.append(own.note(result))
             conditions = run.conditions()
             asked = Proposal(run.commands, conditions, name, ttl_ms * bool(name), conflicts, True)
             try:
                 if asked.commands or ((conditions or name) and not run.has_read_a_snapshot()):
-                    answers, is_repeated = await _large.transaction(client, asked, write, None)
+                    answers, is_repeated = await own.send(asked, bool(asked.commands))
                     if is_repeated:
-                        return _from_receipt(answers)
+                        return _from_receipt(answers) if name else own.result(answers)
             except ConditionError as conflict:
                 conflicts += 1
                 is_in_doubt |= bool(asked.commands) and conflict.outcome == "unknown"

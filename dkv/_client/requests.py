@@ -9,6 +9,7 @@ from dkv import _net
 from dkv._client import blocking, large, server
 from dkv._client.calls import Level, key_text
 from dkv._client.drivers import Driver
+from dkv._client.own_ids import OwnId
 from dkv._client.proposals import NO_WATCH as NO_WATCH
 from dkv._client.proposals import Proposal as Proposal
 from dkv._client.proposals import Watch as Watch
@@ -155,7 +156,8 @@ async def _run_once(
             if error.outcome == "unknown" or error.reason != "NEEDS_TRANSACTION":
                 raise
     if answers is None:
-        answers, _ = await large.transaction(client, Proposal([command]), write, timeout)
+        own = OwnId(client, lambda one: large.transaction(client, one, write, timeout))
+        answers, _ = await own.send(Proposal([command]), row.writes)
     if isinstance(answers[0], Error):
         raise failure(command[0], key, answers[0])
     return answers[0]
