@@ -4,6 +4,7 @@
 #ifndef DKV_REPLICA_KEPT_H
 #define DKV_REPLICA_KEPT_H
 
+#include "base/err.h"
 #include "replica/notifier.h"
 #include "replica/reply.h"
 
@@ -59,6 +60,15 @@ static inline void dkv_kept_renew(dkv_kept_request *kept, const dkv_moment *at, 
 static inline void dkv_kept_reply(dkv_replica *replica, const dkv_moment *at,
                                   const dkv_kept_request *kept, const dkv_reply *reply) {
     if (kept->asked.notifies) dkv_notifier_note_reply(replica, at, kept->to, &kept->asked, reply);
+    /* A doubt lets the client retry its ordinary write. But a get may have seen the first try. */
+    dkv_reply open;
+    if (reply->stale && reply->err == DKV_ERR_UNAVAILABLE && !kept->to.link &&
+        !kept->gives_tickets && (kept->asked.is_plain || !dkv_request_is_decided(&kept->asked))) {
+        open = *reply;
+        open.outcome = DKV_OUTCOME_UNKNOWN;
+        open.detail = dkv_slice_of("a failure has interrupted the write; send it again");
+        reply = &open;
+    }
     dkv_replica_reply(replica, at, kept->to, kept->asked.op, reply);
 }
 

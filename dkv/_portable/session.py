@@ -425,7 +425,7 @@ class Session:
         error = _error_in(reply)
         if error.reason == "FEATURE_LEVEL":
             self.takes_marked = False
-        if error.code == "DEADLINE" and time.monotonic() - sent >= FENCE_S:
+        if error.code == "DEADLINE" and tries.was_refused and time.monotonic() - sent >= FENCE_S:
             writer.shortens_at = time.monotonic() + PAUSE_S
         return tries.repeats(error.code, error.outcome == "not applied")
 

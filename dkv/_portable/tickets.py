@@ -95,6 +95,11 @@ class Tries:
         """Whether the latest try has a short ticket."""
         return bool(self.ticket and self.ticket["hlc"] & _SHORT)
 
+    @property
+    def was_refused(self) -> bool:
+        """Whether an earlier short ticket was stale. The fault itself can make one try late."""
+        return self._short > 0
+
     def prepare(self, writer: Writer | None, seen: int, ttl_ms: int) -> None:
         """Begins the next try, unless the latest one is in doubt."""
         if self.is_in_doubt:

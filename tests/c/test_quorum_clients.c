@@ -4,7 +4,6 @@
 #include "campaign/checks/linear.h"
 #include "outage_world.h"
 
-#define WAIT_MAX_MS 800
 #define TEAMS 18u
 #define CALLS_MAX 16u
 
@@ -114,7 +113,7 @@ static void work_through(dkv_outage_kind kind, unsigned rank, int64_t allowed_ms
 static void each_victim(dkv_outage_kind kind) {
     for (unsigned run = 0; run < 4; run += check_stride()) {
         setup(run < 3 ? 3 : 5, run);
-        work_through(kind, run % 3, WAIT_MAX_MS);
+        work_through(kind, run % 3, DKV_DRILL_PROMPT_NS / MS);
     }
 }
 
