@@ -49,17 +49,6 @@ dkv_digest dkv_digest_of(dkv_slice bytes, uint64_t key) {
     return (dkv_digest){hash.low64, hash.high64};
 }
 
-void dkv_digest_add(dkv_digest *sum, dkv_digest item) {
-    sum->lo += item.lo;
-    sum->hi += item.hi + (sum->lo < item.lo);
-}
-
-void dkv_digest_sub(dkv_digest *sum, dkv_digest item) {
-    uint64_t borrow = sum->lo < item.lo;
-    sum->lo -= item.lo;
-    sum->hi -= item.hi + borrow;
-}
-
 bool dkv_digest_eq(dkv_digest a, dkv_digest b) {
     return a.lo == b.lo && a.hi == b.hi;
 }

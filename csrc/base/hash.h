@@ -60,8 +60,18 @@ typedef struct dkv_digest {
 
 /* XXH3 128-bit of `bytes`, seeded with `key`. */
 dkv_digest dkv_digest_of(dkv_slice bytes, uint64_t key);
-void dkv_digest_add(dkv_digest *sum, dkv_digest item);
-void dkv_digest_sub(dkv_digest *sum, dkv_digest item);
+
+static inline void dkv_digest_add(dkv_digest *sum, dkv_digest item) {
+    sum->lo += item.lo;
+    sum->hi += item.hi + (sum->lo < item.lo);
+}
+
+static inline void dkv_digest_sub(dkv_digest *sum, dkv_digest item) {
+    uint64_t borrow = sum->lo < item.lo;
+    sum->lo -= item.lo;
+    sum->hi -= item.hi + borrow;
+}
+
 bool dkv_digest_eq(dkv_digest a, dkv_digest b);
 
 #endif

@@ -206,6 +206,18 @@ static int split_inner(dkv_index *index, dkv_inner *parent, uint32_t at) {
     return DKV_OK;
 }
 
+/* The sum of the first `n` rows of the leaves from `child` on. */
+static dkv_index_sum sum_of_first(const dkv_index *index, const dkv_index_child *child,
+                                  uint32_t n) {
+    dkv_index_sum sum = {0};
+    for (; n > child->sum.count; child++) {
+        dkv_sum_add(&sum, child->sum);
+        n -= (uint32_t)child->sum.count;
+    }
+    dkv_sum_add(&sum, leaf_sum_before(index, child->node, child->sum, n));
+    return sum;
+}
+
 /* Distributes the rows of the leaves [first, first + from) of `parent` evenly over [first, first +
  * to). */
 static void spread(dkv_index *index, dkv_inner *parent, uint32_t first, uint32_t from,
@@ -216,14 +228,21 @@ static void spread(dkv_index *index, dkv_inner *parent, uint32_t first, uint32_t
         const dkv_leaf *leaf = parent->child[i].node;
         for (uint32_t r = 0; r < leaf->len; r++) rows[total++] = dkv_leaf_row(leaf, r);
     }
+    /* The new bounds are near the old ones, so this hashes only a few rows. */
+    dkv_index_sum before[WINDOW + 2] = {0};
+    for (uint32_t i = 0, end = 0; i < to; i++) {
+        end += (total - end) / (to - i);
+        before[i + 1] = sum_of_first(index, &parent->child[first], end);
+    }
     uint32_t taken = 0;
     for (uint32_t i = 0; i < to; i++) {
         dkv_index_child *child = &parent->child[first + i];
         dkv_leaf *leaf = child->node;
-        leaf->len = (total - taken) / (to - i);
+        child->sum = before[i + 1];
+        dkv_sum_sub(&child->sum, before[i]);
+        leaf->len = (uint32_t)child->sum.count;
         for (uint32_t r = 0; r < leaf->len; r++) dkv_leaf_set(leaf, r, &rows[taken + r]);
         if (i > 0) child->low = rows[taken].hash;
-        child->sum = dkv_leaf_sum(index, leaf, 0, leaf->len);
         taken += leaf->len;
     }
 }
