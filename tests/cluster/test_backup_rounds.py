@@ -202,6 +202,41 @@ def test_one_failing_node_stops_neither_this_round_nor_the_next(cluster, backup,
     assert outcome.time_ms is None and "majority" in str(outcome.error)
 
 
+@pytest.mark.slow
+def test_a_join_and_a_removal_make_a_backup_save_nothing_again(cluster, backup):
+    backup.client.put_many({f"k{i}": i for i in range(2000)}, write="all")
+    backup.catch_up()
+    cluster.resize(5)
+    assert backup.catch_up() == 0
+    cluster.remove("n1")
+    assert backup.catch_up() == 0
+    backup.client.delete_many(f"k{i}" for i in range(0, 2000, 7))
+    backup.catch_up()
+    assert backup.content() == exported(cluster)
+
+
+@pytest.mark.slow
+def test_with_tls_only_an_admin_who_may_read_all_keys_gets_answers():
+    full = {"password": "secret", "admin": True, "read": [""], "databases": "all"}
+    lesser = {"reader": {"admin": False}, "narrow": {"read": ["k"]}, "local": {"databases": [0]}}
+    users = {"backup": full} | {name: full | less for name, less in lesser.items()}
+    with dkv.Cluster(3, tls=True, users=users) as cluster:
+        with cluster.client(timeout=60) as client:
+            client.put("key", bytes(1 << 20))
+        with cluster.client(user="backup", password="secret") as client:
+            backup = Backup(client)
+            backup.catch_up()
+            assert list(backup.content()) == [(0, b"key")]
+        for name in lesser:
+            with cluster.client(user=name, password="secret", timeout=60) as client:
+                with pytest.raises(dkv.PermissionDeniedError, match=f"{name} may not"):
+                    Backup(client).catch_up()
+                with client.snapshot() as snapshot:
+                    for action in range(SHARES, PAGES + 1):
+                        with pytest.raises(dkv.PermissionDeniedError):
+                            ask(snapshot, action, b"k" * 16)
+
+
 def test_nodes_refuse_malformed_questions_and_bound_their_answers(client3):
     keys = [f"bounded:{i}" for i in range(3)]
     client3.put_many(dict.fromkeys(keys, bytes(600_000)))
