@@ -314,7 +314,7 @@ def test_if_the_coordinator_dies_the_write_is_unknown_and_the_error_gives_advice
             killing_after_request(cluster, owner) as value,
             pytest.raises(errors.UnavailableError) as caught,
         ):
-            client.put("key", value)
+            client.put("key", value, write="one")  # at quorum, another node would take over
         assert caught.value.outcome == "unknown"
         text = str(caught.value)
         assert text.startswith(f"the outcome of the put is unknown: {owner}: it was sent")
