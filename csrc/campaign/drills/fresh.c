@@ -7,8 +7,8 @@
 #define READ_NS (20 * MS)
 #define ISOLATED_NS (700 * MS) /* the other nodes are suspected by then, but not DOWN */
 
-/* Each replaces the value 1. Like those of dkv's client, they wait for a majority and for leases.
- * A Redis write would also wait briefly for the reader, and hide most of a lease. */
+/* Each replaces the value 1. As with `plain_write: quorum`, they wait for a majority and for
+ * leases. By default, they would also wait briefly for the reader, and hide most of a lease. */
 static const struct {
     dkv_op op;
     const char *text;
@@ -31,10 +31,13 @@ static void put_old_value(dkv_drill *s, uint16_t via) {
 }
 
 static void replace_value(dkv_drill *s, uint16_t via, size_t kind) {
-    dkv_request form = {.op = writes[kind].op, .level = DKV_LEVEL_QUORUM};
+    dkv_request form = {.op = writes[kind].op, .level = DKV_LEVEL_QUORUM, .waits_long = true};
     if (form.op == DKV_OP_PUT) form.value = dkv_slice_of("2");
     form.stays = form.op == DKV_OP_TRANSACTION;
-    dkv_drill_expect_prompt(s, dkv_drill_send(s, via, form, writes[kind].text));
+    uint64_t op = dkv_drill_send(s, via, form, writes[kind].text);
+    /* Some worlds turn transactions into large requests, whose waits have no limit. */
+    if (dkv_drill_op(s, op)->request.weight != DKV_WEIGHT_HEAVY) dkv_drill_expect_prompt(s, op);
+    dkv_drill_prepare(s, op);
 }
 
 static void expect_fresh(dkv_drill *s, uint64_t read) {
