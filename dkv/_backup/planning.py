@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 
 from dkv import errors
-from dkv._backup import saved
+from dkv._backup import likeness, saved
 from dkv._backup.chains import Progress
 from dkv._backup.contents import Contents
 from dkv._backup.destination import Columns, Destination
@@ -95,6 +95,7 @@ class Plan(Closing):
         """Lists of keys with their values."""
 
         self._now_ms = 0
+        self._digests: set[bytes] = set()
         self._open: dict[int, Columns] = {}
         self._open_bytes = 0
 
@@ -131,15 +132,17 @@ class Plan(Closing):
 
     def _by_digest(self, progress: Progress) -> Iterator[tuple[Iterable[Record], Iterable[Record]]]:
         ledger = self._contents.ledger
-        found = compare(self._to.client, ledger, lambda at: progress("comparing", at, len(ledger)))
+        digest = likeness.digest if self._mode == Mode.REWIND else None
+        found = compare(
+            self._to.client, ledger, lambda at: progress("comparing", at, len(ledger)), digest
+        )
+        self._digests = found.digests
         for chunk in self._contents.chunks:
             yield (
                 saved.records_in(found.missing.select(chunk, Ledger())),
                 saved.records_in(found.changed.select(chunk, Ledger())),
             )
-        self._delete(
-            one for chunk in found.surplus for one in self._chosen(saved.records_in(chunk))
-        )
+        self._delete(self._chosen(_named(found.surplus())))
 
     def _by_name(
         self, existing: set[tuple[int, bytes]]
@@ -153,7 +156,7 @@ class Plan(Closing):
             if self._mode == Mode.REWIND:
                 self._check_prefix(self._chosen(sides[0]))
             yield sides
-        self._delete(Record(name, b"", NEW, database=database) for database, name in existing)
+        self._delete(_named(existing))
 
     def _check_prefix(self, records: Iterable[Record]) -> None:
         """Someone who takes --prefix for a filter would lose the very keys they want back."""
@@ -190,7 +193,7 @@ class Plan(Closing):
         return 0 < expires_ms <= max(self._now_ms, self._contents.head.time_ms)
 
     def _write(self, records: Iterable[Record]) -> int:
-        """Plans to write those that are still alive, and returns their number."""
+        """Plans to write those that are still alive and differ, and returns their number."""
         count, has_prefix = 0, bool(self._scope.prefix)
         for record in records:
             name, value, _, expires_ms, kind, database = record[:6]
@@ -198,10 +201,12 @@ class Plan(Closing):
                 self.report.expired += expires_ms > self._contents.head.time_ms
                 continue
             key = self._scope.renamed(name) if has_prefix else name
+            if not (whole := self._contents.completed(record) if kind >= ROOT else record):
+                self.report.unfinished.append(name)
+                continue
+            if self._digests and likeness.is_in_cluster(record, whole, self._digests, self._to):
+                continue
             if kind >= ROOT:
-                if not (whole := self._contents.completed(record)):
-                    self.report.unfinished.append(name)
-                    continue
                 if whole.parts or len(whole.value) > VALUE_MAX:
                     self.large.add((name, value, expires_ms, kind, database))
                     count += 1
@@ -251,6 +256,10 @@ class Plan(Closing):
                 self.report.libraries[library.decode()] = "create"
             elif present != wanted and self._mode != Mode.MISSING:
                 self.report.libraries[library.decode()] = "replace" if wanted else "delete"
+
+
+def _named(keys: Iterable[tuple[int, bytes]]) -> Iterator[Record]:
+    return (Record(name, b"", NEW, database=database) for database, name in keys)
 
 
 def not_empty(scope: Scope, database: int, name: bytes) -> errors.Error:

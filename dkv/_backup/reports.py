@@ -102,8 +102,6 @@ class Restore:
 
     created: int = 0
     replaced: int = 0
-    """Keys that were written after the moment, even with the same value."""
-
     deleted: int = 0
     expired: int = 0
     """Keys that don't come back, because they have expired since the moment."""

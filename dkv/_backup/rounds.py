@@ -5,14 +5,17 @@ the questions, and decides how long to wait.
 """
 
 import functools
+import marshal
 import math
 import queue
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, NamedTuple
 
 from dkv import _core, errors
+from dkv._backup.saved import records_in
+from dkv._transfer._exports import Record
 from dkv.results import NodeStatus
 from dkv.snapshots import TELL_MS, Snapshot
 
@@ -74,10 +77,13 @@ class Difference(NamedTuple):
     changed: Ledger
     """Those whose keys have another version in the cluster."""
 
-    surplus: list[bytes]
-    """Packed records without values: the keys that only the cluster has."""
+    packed_surplus: list[bytes]
+    digests: set[bytes]
+    """Those of the cluster's records for the changed keys, if `compare` was asked for them."""
 
-    time_ms: int
+    def surplus(self) -> Iterator[tuple[int, bytes]]:
+        """The database and name of each key that only the cluster has."""
+        return (pair for packed in self.packed_surplus for pair in marshal.loads(packed))
 
 
 def _is_final(error: errors.Error) -> bool:
@@ -90,8 +96,10 @@ def _is_final(error: errors.Error) -> bool:
 class _Round:
     """One round on an open snapshot."""
 
-    def __init__(self, snapshot: Snapshot, ledger: Ledger, *, only_compares: bool) -> None:
-        self._snapshot, self._with_values = snapshot, not only_compares
+    def __init__(
+        self, snapshot: Snapshot, ledger: Ledger, *, only_compares: bool, with_values: bool = True
+    ) -> None:
+        self._snapshot, self._with_values = snapshot, with_values
         self._native, self._nodes = snapshot._client._native, snapshot._nodes
         self._batches: list[tuple[bytes, bytes, bytes, bytes]] = []
         self._failures: dict[str, errors.Error] = {}
@@ -221,17 +229,25 @@ def run_round(
 
 
 def compare(
-    client: "Client", ledger: Ledger, progress: Callable[[float], object] = lambda _: None
+    client: "Client",
+    ledger: Ledger,
+    progress: Callable[[float], object] = lambda _: None,
+    digest: Callable[[Record], bytes] | None = None,
 ) -> Difference:
-    """Compares the ledger with a new snapshot. Fetches no values, and changes nothing."""
+    """Compares the ledger with a new snapshot. Fetches no pages, and values only for `digest`."""
 
     def work(found: Difference, snapshot: Snapshot) -> Outcome:
-        one = _Round(snapshot, ledger, only_compares=True)
+        one = _Round(snapshot, ledger, only_compares=True, with_values=bool(digest))
 
         def note(batch: Batch) -> None:
             lists = batch.entries, batch.records
             if surplus := ledger.classify(*lists, one.time_ms, found.missing, found.changed):
-                found.surplus.append(surplus)
+                names = [(record.database, record.key) for record in records_in(surplus)]
+                found.packed_surplus.append(marshal.dumps(names))
+            if digest:
+                for record in records_in(batch.records):
+                    if found.changed.entry(record.key, record.database):
+                        found.digests.add(digest(record))
 
         def report() -> None:
             progress(one.core.covered())
@@ -240,10 +256,10 @@ def compare(
 
     for attempt in range(COMPARISONS):
         time.sleep(PAUSE_S if attempt else 0)
-        found = Difference(Ledger(), Ledger(), [], 0)
+        found = Difference(Ledger(), Ledger(), [], set())
         outcome = _with_snapshot(client, functools.partial(work, found))
         if outcome.time_ms is not None:
-            return found._replace(time_ms=outcome.time_ms)
+            return found
     assert outcome.error
     raise outcome.error
 

@@ -118,15 +118,6 @@ def _opened(record: Record, page_of: PageOf) -> Iterator[_Tree]:
         raise DamagedError(f"the backup of the key {name} is damaged: {error}") from error
 
 
-def check(record: Record, page_of: PageOf) -> None:
-    """Raises `DamagedError` if a page of the record is missing or malformed."""
-    if record.type >= ROOT:
-        with _opened(record, page_of) as tree:
-            for number in tree.numbers:
-                for _ in tree.parts(number):
-                    pass
-
-
 def completed(record: Record, page_of: PageOf) -> Record:
     """The record as an export has it. Raises `DamagedError` or `_large.UnfinishedError`."""
     if record.type < ROOT:

@@ -65,8 +65,8 @@ BUGS = {
     "functions of another time": ("writer", "!= before", "is None", "functions_change"),
     "a rewind ignores --match": (
         "planning",
-        "self._chosen(saved.records_in(chunk))",
-        "saved.records_in(chunk)",
+        "self._chosen(_named(found.surplus()))",
+        "_named(found.surplus())",
         "pattern_limits",
     ),
     "a resume takes another moment": ("restoring", "resumed_ms or at_ms", "at_ms", "resumes_with"),

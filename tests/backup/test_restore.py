@@ -87,6 +87,8 @@ def test_all_types_come_back(cluster3, client, r, url, tmp_path, way, size):
         save(client, url)
         backup.restore(client, url, at=at, confirm=True, **{way: True})
         assert everything(cluster3) == wanted
+        again = backup.restore(client, url, at=at, dry_run=True, **{way: True})
+        assert (again.created, again.replaced, again.deleted) == (0, 0, 0)
     else:
         with dkv.Cluster(1) as new:
             if way == "file":
@@ -96,6 +98,29 @@ def test_all_types_come_back(cluster3, client, r, url, tmp_path, way, size):
             else:
                 assert command(new, "restore", url)[0] == 0
             assert everything(new) == wanted
+
+
+def test_a_rewind_notices_the_smallest_change_but_spares_an_equal_value(client, r, url):
+    changes = [
+        "PEXPIRE string 1000000",
+        "LSET list 2500 2501",
+        "ZINCRBY zset 0.5 2500",
+        "XSETID last 9-0",
+        "XGROUP SETID group g 0",
+        "XCLAIM pending g worker 0 1-0 RETRYCOUNT 7",
+    ]
+    r.mset({"string": 1, "equal": 1})
+    r.rpush("list", *range(5000))
+    r.zadd("zset", {n: n for n in range(5000)})
+    for key in ("last", "group", "pending"):
+        r.xadd(key, {"n": 1}, "1-0")
+        r.xgroup_create(key, "g", 0)
+        r.xreadgroup("g", "worker", {key: ">"})
+    save(client, url)
+    for change in (*changes, "SET equal 1"):
+        r.execute_command(*change.split())
+    assert backup.restore(client, url, rewind=True, confirm=True).replaced == len(changes)
+    assert not backup.restore(client, url, rewind=True).destructive
 
 
 @pytest.fixture

@@ -133,7 +133,7 @@ def test_a_comparison_finds_missing_changed_and_surplus_keys(backup):
     found = rounds.compare(client, backup.ledger)
     assert {record.key for record in backup.records(found.missing)} == {b"k1", b"k3"}
     assert [record[:2] for record in backup.records(found.changed)] == [(b"k2", b"2")]
-    assert [record[:2] for record in saved.records_in(b"".join(found.surplus))] == [(b"new", b"")]
+    assert list(found.surplus()) == [(0, b"new")]
     assert backup.ledger.sum() == before
     assert backup.ledger.entry(b"k1", 0) in b"".join(batch.entries for batch in backup.batches)
     assert backup.ledger.entry(b"k1", 1) is None
@@ -260,14 +260,12 @@ def test_damaged_and_unfinished_trees_are_reported(backup):
     half, whole = sorted(backup.records())
     assert whole == Record(*whole[:6]) and {whole.version} == {dkv.Version(*whole.version)}
     pages = backup.pages()
-    saved.check(half, pages.get)
     with pytest.raises(_large.UnfinishedError):
         saved.completed(half, pages.get)
     name, page = next(iter(pages.items()))
     for wrong in (None, page[:-1], b"\xff" * len(page)):
-        for read in (saved.check, saved.completed):
-            with pytest.raises(DamagedError, match="list"):
-                read(whole, (pages | {name: wrong}).get)
+        with pytest.raises(DamagedError, match="list"):
+            saved.completed(whole, (pages | {name: wrong}).get)
     batch = rounds.Batch(*map(b"".join, zip(*backup.batches, strict=True)))
     for read in (
         lambda: Ledger().apply(batch.entries[:-1]),

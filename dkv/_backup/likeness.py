@@ -1,0 +1,36 @@
+"""Recognises keys that have their saved content under another version.
+
+A restored key is a new write. Without this, an interrupted rewind would start over, and a finished
+one would still show differences.
+"""
+
+import hashlib
+
+from dkv._backup.destination import Destination
+from dkv._backup.saved import ROOT
+from dkv._transfer import _large, _storing
+from dkv._transfer._exports import Record
+
+ROOT_SUMMARY = 8
+"""These first bytes of a root include its number of items, but no page ids."""
+
+
+def digest(record: Record) -> bytes:
+    """Covers everything but the version. For roots, equal digests are only a hint."""
+    key, value, _, expires_ms, kind, database = record[:6]
+    content = value[:ROOT_SUMMARY] if kind >= ROOT else value
+    text = b"%d %d %d %d %b%b" % (database, kind, expires_ms, len(key), key, content)
+    return hashlib.blake2b(text, digest_size=16).digest()
+
+
+def is_in_cluster(saved: Record, whole: Record, digests: set[bytes], to: Destination) -> bool:
+    """`whole` is the saved record with its whole value, and `digests` are the cluster's."""
+    if not whole.parts and digest(whole) in digests:
+        return True
+    if saved.type < ROOT or digest(saved) not in digests:
+        return False
+    try:
+        live = _large.read(to.client_of(saved.database), saved.key)
+    except _large.UnfinishedError:
+        return False
+    return live is not None and _storing.is_same_value(live, whole)
