@@ -133,13 +133,14 @@ _master = {{
 
 def celery(access: Access) -> str:
     """A configuration module, for the broker and the result backend."""
-    imports = prefix = ""
+    imports, prefix = "import time\n", ""
     urls = [_quoted(f"sentinel://{address}/{access.database}") for address in access.addresses]
     security = "broker_use_ssl = redis_backend_use_ssl = _tls\n" if access.has_tls else ""
     if access.user:  # kombu forgets `broker_password` when it switches to the next URL
-        imports = "import urllib.parse\n\n"
+        imports += "import urllib.parse\n"
         prefix = '_auth = ":".join(urllib.parse.quote(one, safe="") for one in _login.values())\n'
         urls = ["f" + url.replace("//", "//{_auth}@") for url in urls]
+    imports += "\nimport redis\nfrom celery.backends.redis import SentinelBackend\n\n"
     return f"""\
 # Save as celeryconfig.py, and call app.config_from_object("celeryconfig").
 # Start workers with --without-heartbeat, under a supervisor that restarts them.
@@ -157,12 +158,26 @@ broker_transport_options = {{
     "unacked_restore_throttle": 1,
 }}
 {security}
-# Uncomment the next line if you need the results of tasks. Poll result.ready() before
-# result.get(), which doesn't notice a node that hangs.
+# Uncomment the next line if you need the results of tasks.
 # result_backend = broker_url
 result_backend_transport_options = {{"master_name": "mymaster", "sentinel_kwargs": _sentinel}}
 result_backend_always_retry = True
 redis_socket_timeout = redis_socket_connect_timeout = 3
+override_backends = {{"sentinel": f"{{__name__}}:_Results"}}
+
+
+class _Results(SentinelBackend):
+    class ResultConsumer(SentinelBackend.ResultConsumer):
+        checked = 0
+
+        def drain_events(self, timeout=None):  # without this, result.get() stays at a hung node
+            super().drain_events(timeout)
+            link = getattr(self._pubsub, "connection", None)
+            if link and time.monotonic() > self.checked + 1:
+                with self.reconnect_on_error():
+                    if (link.host, link.port) != link.connection_pool.get_master_address():
+                        raise redis.ConnectionError("another node is the master now")
+                self.checked = time.monotonic()
 """
 
 

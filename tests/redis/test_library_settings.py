@@ -118,10 +118,7 @@ def test_a_library_goes_on(tmp_path, library, security, fault):
 
 @pytest.mark.release
 @pytest.mark.parametrize("fault", FAULTS)
-def test_celery_goes_on_with_results(tmp_path, monkeypatch, fault):
-    """Celery's subscription to results never leaves a hung node, so the manual advises polling."""
-    monkeypatch.setenv("POLLS", "yes" if fault == "pause" else "")
-
+def test_celery_goes_on_with_results(tmp_path, fault):
     def uncomment(text):
         return text.replace("# result_backend =", "result_backend =")
 

@@ -23,9 +23,7 @@ def discover_and_log(self, name):
 def send(sent):
     result = job.delay(sent)
     if app.conf.result_backend:
-        while os.environ["POLLS"] and not result.ready() and time.time() < sent + 30:
-            time.sleep(0.1)
-        result.get(timeout=10, disable_sync_subtasks=False)
+        result.get(disable_sync_subtasks=False)
         finish(time.time(), "results")
 
 
