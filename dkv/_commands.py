@@ -3,6 +3,7 @@
 import contextlib
 import math
 import os
+import shlex
 from collections.abc import Callable, Iterator
 from typing import Any, TypeVar
 
@@ -135,8 +136,12 @@ def connected(connect: str | None, timeout: float, database: int | None = None) 
     except errors.UnavailableError as error:
         advice = "`dkv up` starts one, --connect selects another"
         if found:
-            advice = f"`dkv up --directory {found.directory}` starts it"
+            advice = f"`dkv up --directory {shlex.quote(str(found.directory))}` starts it"
         add_hint(error, f"is the cluster running? {advice}")
+        raise
+    except errors.InvalidArgumentError as error:
+        if found and found.machines and "expired" in error.message:
+            add_hint(error, f"run `dkv renew --directory {shlex.quote(str(found.directory))}`")
         raise
     if found and found.cluster_id not in (0, client._native.map()[-1]):
         client.close()

@@ -199,8 +199,12 @@ def backups(facts: Examination, fixes: Fixes) -> Findings:
     for one in facts.backups or ():
         if one.is_late:
             url = shlex.quote(one.url) if one.url.isprintable() else printable(os.fsencode(one.url))
-            fix = "Read the log of `dkv backup run`, and start it if it has stopped. If you ended "
-            fix += f"it on purpose, run {fixes.run('backup end ' + (url if one.url else 'URL'))}."
+            fix = "Read the log of `dkv backup run`, and start it if it has stopped."
+            if fixes.machines:
+                fix += f" For the backup service, `dkv deploy {shlex.quote(fixes.directory)}` "
+                fix += "does both."
+            end = fixes.run("backup end " + (url if one.url else "URL"))
+            fix += f" If you ended the backup on purpose, run {end}."
             yield Finding("backups", [], f"{one}.", fix)
     if facts.backups == []:
         fix = fixes.deploy(f"Keep {fixes.run('backup run URL')} running.", " --backup URL")
@@ -259,7 +263,9 @@ def settings(facts: Examination, fixes: Fixes) -> Findings:
     for name, groups in found.items():
         if len(groups) > 1:
             fix = f"Give all nodes the same `{name}`, and restart them one at a time."
-            if name != "users":
+            if name == "users":
+                fix = fixes.deploy(fix) + " Until then, a removed user may still have access."
+            else:
                 fix = fixes.either(f"config set {name}=VALUE", fix)
             odd = sorted(node for at in sorted(groups.values(), key=len)[:-1] for node in at)
             yield Finding("settings", odd, f"the nodes differ in {name}: {_each(groups)}.", fix)

@@ -89,11 +89,13 @@ def remarks(status: "NodeStatus | None", replication: int) -> Iterator[str]:
         yield "Until `dkv upgrade finish`, writes at the level all fail while it is down."
 
 
-def wait(client: "Client", timeout: float, only: str | None = None) -> None:
-    """Waits until no node is an obstacle, or until the node `only` is none."""
+def wait(
+    client: "Client", timeout: float, only: str | None = None, *, without: str | None = None
+) -> None:
+    """Waits until no node is an obstacle, or the node `only` is none. `without` doesn't count."""
     deadline, pause = time.monotonic() + timeout, POLL_S
     while True:
-        found = obstacles(client.status(timeout=STATUS_TIMEOUT_S))
+        found = obstacles(client.status(timeout=STATUS_TIMEOUT_S), without)
         found = {node: what for node, what in found.items() if only in (None, node)}
         if not found:
             return

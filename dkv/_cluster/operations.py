@@ -8,6 +8,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Literal
 
 from dkv import tls
+from dkv._admin import restart as _restart
 from dkv._cluster import setup as _setup
 from dkv._cluster.backup_service import BackupService
 from dkv._cluster.machines import Machines
@@ -34,6 +35,7 @@ class Operations:
         def _check_open(self) -> None: ...
         def _start(self, processes: Sequence[Remote]) -> None: ...
         def _restart_each(self, nodes: Sequence[str], timeout: float) -> None: ...
+        def restart(self, node: str) -> None: ...
         def client(self) -> "Client": ...
         def wait_ready(self) -> None: ...
 
@@ -158,7 +160,7 @@ class Operations:
             )
         if unconfirmed:
             self._start_ended(self.nodes)
-            self._restart_each(sorted(unconfirmed), RESTART_S)
+            self._restart_or_start(sorted(unconfirmed))
 
     # ---- machines ----
 
@@ -181,7 +183,14 @@ class Operations:
         return ended
 
     def _restart_or_start(self, nodes: Sequence[str]) -> None:
+        """Begins with nodes that have ended or hang, because the others would wait for them."""
         started = self._start_ended(nodes)
+        with self.client() as client:
+            for id, answer in client.status().items():
+                if answer is None and id in nodes:
+                    _restart.wait(client, RESTART_S, without=id)
+                    self.restart(id)
+                    started.append(id)
         self._restart_each([id for id in nodes if id not in started], RESTART_S)
 
     def _backup_service(self) -> BackupService:

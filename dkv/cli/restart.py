@@ -17,7 +17,8 @@ def restart_command(check: bool, node: str | None, connect: str | None, timeout:
     """Restart nodes one at a time, or say whether that is safe.
 
     With the --directory of `dkv deploy`, this restarts NODE (an id or a machine) or all nodes, each
-    when it is safe, and starts those that are down. Requests that need a node wait meanwhile.
+    when it is safe, beginning with those that are down or hang. Requests that need a node wait
+    meanwhile.
 
     It is safe if all other nodes answer, reach each other and have caught up. --check only tests
     that, and has the exit status 3 if not. Then restart the node yourself, for example with

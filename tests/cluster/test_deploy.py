@@ -3,11 +3,14 @@
 tests/packaging/test_production.py has a real systemd, wheels and backups.
 """
 
+import json
 import re
 import shlex
 import subprocess
 import sys
+import time
 import zipfile
+from datetime import datetime, timezone
 from pathlib import Path
 
 import pytest
@@ -15,7 +18,7 @@ import redis
 from click.testing import CliRunner
 from machines import imitate_systemd, in_network, run_in_network
 from manual import blocks
-from processes import PATIENCE_S
+from processes import PATIENCE_S, wait_until
 
 import dkv
 from dkv import cli, node_program
@@ -184,6 +187,76 @@ def test_old_data_moves_only_on_request_and_changes_resume(network):
     assert db2.shell("cd state/dkv/old-*/data; find . -type f | sort | xargs cksum") == files
     assert "runs on db1 db3" in run("deploy prod db1 db2", 5)
     assert run("get greeting").strip() == "hello"
+
+
+def follow_the_doctor(check, text, **blanks):
+    """Runs the commands in the first sentence of a finding's fix, which must cure it."""
+
+    def found():
+        done = CliRunner().invoke(cli.main, ["doctor", "--json", "--directory=prod"])
+        findings = json.loads(done.stdout)["findings"]
+        return [one for one in findings if one["check"] == check and text in one["message"]]
+
+    fix = wait_until(found, f"the doctor says {text!r}")[0]["fix"]
+    for command in re.findall("`dkv ([^`]+)`", fix.partition("`. ")[0] + "`"):
+        run(re.sub(r"\b[A-Z]+\b", lambda word: blanks.get(word[0], word[0]), command))
+    wait_until(lambda: not found(), f"this has helped: {fix}")
+
+
+@pytest.mark.release
+@in_network(3)
+def test_the_fixes_of_the_doctor_work(network):
+    _, db2, _ = deploy(network, "db1 db2 db3 --replication 2")
+    follow_the_doctor("copies", "replication factor")
+    follow_the_doctor("access", "no users", NAME="shop")
+    for fault in (dkv.Cluster.kill, dkv.Cluster.pause):
+        with dkv.Cluster.attach("prod") as cluster:
+            fault(cluster, "n1")
+        follow_the_doctor("nodes", "n1 is unavailable")
+    run("renew --days 1")
+    follow_the_doctor("certificates", "expires")
+
+    interrupted("config set listen.plain_version=7.2", dkv.Cluster, "_restart_each")
+    run("restart db3")
+    follow_the_doctor("settings", "plain_version", VALUE="7.2")
+
+    db2.power_off()
+    run("user remove shop", 4)
+    db2.power_on()
+    subprocess.run(["ssh", "db2", "sudo -n systemctl start dkv-node"], check=True)
+    follow_the_doctor("settings", "differ in users")
+    assert "shop" not in (db2.etc / "dkv/dkv.yaml").read_text()
+
+
+def shorten(file, end):
+    """Signs a certificate again, so that it expires at `end`."""
+    from cryptography import x509
+    from cryptography.hazmat.primitives import hashes, serialization
+
+    key = serialization.load_pem_private_key(file.with_name("authority.key").read_bytes(), None)
+    old = x509.load_pem_x509_certificate(file.read_bytes())
+    new = x509.CertificateBuilder(old.issuer, old.subject, old.public_key(), old.serial_number)
+    new = new.not_valid_before(old.not_valid_before_utc)
+    new = new.not_valid_after(datetime.fromtimestamp(end, timezone.utc))
+    for one in old.extensions:
+        new = new.add_extension(one.value, one.critical)
+    file.write_bytes(new.sign(key, hashes.SHA256()).public_bytes(serialization.Encoding.PEM))
+
+
+@pytest.mark.release
+@in_network(2)
+def test_certificates_can_be_renewed_after_they_have_expired(network):
+    deploy(network, "db1 db2")
+    run("user add shop")
+    with dkv.Cluster.attach("prod") as cluster:
+        end = time.time() + 5
+        for name in ("n1", "n2", "client"):
+            shorten(cluster.tls / f"{name}.pem", end)
+        cluster._send_files()
+    time.sleep(max(0, end + 1 - time.time()))
+    assert "dkv renew --directory" in run("doctor", 2)
+    run("renew")
+    assert run("get greeting --timeout 60").strip() == "hello"
 
 
 @pytest.mark.release
