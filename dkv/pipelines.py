@@ -4,6 +4,7 @@ from collections.abc import Callable
 from typing import Any, Literal, overload
 
 from dkv import _net
+from dkv._client import pipelining as _pipelining
 from dkv._client import requests as _requests
 from dkv._client import server as _server
 from dkv._client.calls import Level, check_errors, key_bytes, key_text, like_a_put
@@ -192,10 +193,8 @@ class _Shared(_Collections):
         if not (calls := self._take()):
             return []
         commands = [call._command for call in calls]
-        only_reads = not any(map(_requests.may_write, {command[0] for command in commands}))
-        levels = levels_of(client, write, client._read)
         try:
-            answers = await client._port.run(commands, levels, self._timeout, may_repeat=only_reads)
+            answers = await _pipelining.run(client, commands, write, self._timeout)
         except Error as error:
             for call in calls:
                 call._result = error

@@ -6,11 +6,12 @@ deadlines are times of `time.monotonic`.
 
 import contextlib
 import itertools
+import math
 import os
 import random
 import socket
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from typing import Any
 
 from dkv import errors
@@ -25,6 +26,10 @@ GREETING_S = 1.0
 PAUSE_S = 0.1
 """Between two rounds."""
 
+QUIET_S = 0.25
+"""After so much silence, `Connection.on_silence` is called. The time doubles with each call."""
+
+_LAST_LOOK_S = 0.01
 _PIECE_BYTES = 1 << 18
 
 _ERRORS: dict[str, type[errors.Error]] = {
@@ -52,6 +57,8 @@ class Connection:
         self._blocked: tuple[type[OSError], ...] = (BlockingIOError,)
         self.reader = Reader(_error_of)
         self._pid = os.getpid()
+        self.on_silence: Callable[[], Awaitable[bool]] | None = None
+        """Tells whether it makes sense to keep waiting."""
 
     def close(self) -> None:
         """Closes it. In the child of a fork, the parent's connection stays."""
@@ -82,9 +89,16 @@ class Connection:
             await self._await_ready(writes, deadline)
 
     async def _await_ready(self, writes: bool, deadline: float) -> None:
-        left = deadline - time.monotonic()
-        if left <= 0 or not await self._driver.ready(self._socket.fileno(), writes, left):
-            raise TimeoutError("no answer in time")
+        quiet_s = QUIET_S if self.on_silence else math.inf
+        while (left := deadline - time.monotonic()) > 0:
+            if await self._driver.ready(self._socket.fileno(), writes, min(left, quiet_s)):
+                return
+            if left <= quiet_s or not self.on_silence:
+                break
+            if not await self.on_silence() or time.monotonic() >= deadline:
+                deadline = time.monotonic() + _LAST_LOOK_S
+            quiet_s *= 2
+        raise TimeoutError("no answer in time")
 
     async def encrypt(self, context: Any, name: str, deadline: float) -> None:
         """Begins TLS. The node's certificate must have this name."""
@@ -155,11 +169,11 @@ class Ports:
 
     def __init__(self, client: Any, driver: Driver) -> None:
         self._client, self._driver = client, driver
-        self._failed = ""
+        self._failed: dict[str, float] = {}  # when each node last failed
 
     def avoid(self, connection: Connection) -> None:
         """Closes a connection that has failed. Its node comes last from now on."""
-        self._failed = connection.node
+        self._failed[connection.node] = time.monotonic()
         connection.close()
 
     async def _dial(self, host: str, port: int, deadline: float) -> socket.socket:
@@ -194,6 +208,17 @@ class Ports:
                 raise
         return await self._connect(member.id, member.address, NODE_NAME, deadline)
 
+    async def responds(self, node: str, seconds: float) -> bool:
+        """Whether a node reacts to a new connection in time, even with a refusal."""
+        deadline = time.monotonic() + seconds
+        try:
+            for member in self._members(node):
+                with contextlib.closing(await self._reach(member, deadline)) as connection:
+                    await connection.ask([b"PING"], deadline)
+        except (OSError, errors.Error) as error:
+            return not isinstance(error, TimeoutError)
+        return True
+
     async def _greet(self, connection: Connection, deadline: float) -> None:
         user, password = self._client._login
         if user:
@@ -210,7 +235,7 @@ class Ports:
         if node:
             return [member for member in members if member.id == node]
         random.SystemRandom().shuffle(members)
-        return sorted(members, key=lambda member: member.id == self._failed)
+        return sorted(members, key=lambda member: self._failed.get(member.id, -math.inf))
 
     async def open(
         self, begin: Callable[[Connection], Any], deadline: float, node: str | None = None
@@ -235,7 +260,7 @@ class Ports:
                     await begin(connection)
                     return connection
                 except BaseException as error:
-                    self._failed = member.id
+                    self._failed[member.id] = time.monotonic()
                     if connection:
                         connection.close()
                     if not _lets_go_on(error):

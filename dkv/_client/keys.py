@@ -405,6 +405,9 @@ class Keys(Collections):
 
         `write` is as for `command`, except that a pipeline with a `put` or `delete` has the
         client's level. `timeout` limits the wait for each reply.
+
+        A client with `write="quorum"` retries the calls if a node fails, and each counts once. It
+        needs a round trip for every 1,000 calls or 256 KiB.
         """
         return Pipeline(self, write, timeout)
 

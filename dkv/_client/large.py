@@ -5,10 +5,12 @@ port (port.py), with the same level, conditions and id, and runs there as a larg
 long_strings.py builds gets and puts on this.
 """
 
+import functools
 import re
 from typing import Any
 
 from dkv import _net
+from dkv._client import own_ids
 from dkv._client.calls import Level
 from dkv._client.encoding import LONG_MAX, VALUE_MAX
 from dkv._client.port import levels_of
@@ -59,7 +61,7 @@ def _writes(commands: list[list[bytes]]) -> bool:
     return any(row and row[2] for row in rows)
 
 
-async def send(
+async def _send(
     client: Any, proposal: Proposal, write: Level | None, timeout: Seconds | None
 ) -> tuple[list[Any], bool]:
     """Runs a large request. Returns the answers, and whether they come from a receipt."""
@@ -94,14 +96,27 @@ def without_fallback(refusal: Error, cause: PreconditionError) -> Error:
     return refusal
 
 
-async def resend(
+async def _send_after(
     client: Any, refusal: Error, proposal: Proposal, write: Level | None, timeout: Seconds | None
 ) -> tuple[list[Any], bool]:
-    """Like `send`, for a request that has failed with `refusal`."""
+    """Like `_send`, for a request that has failed with `refusal`."""
     try:
-        return await send(client, proposal, write, timeout)
+        return await _send(client, proposal, write, timeout)
     except PreconditionError as cause:
         raise without_fallback(refusal, cause) from None
+
+
+async def resend(
+    client: Any, refusal: Error, proposal: Proposal, write: Level | None, timeout: Seconds | None
+) -> list[Any]:
+    """The answers to commands for one key that have failed with `refusal`.
+
+    Like a small write, this one survives the failure of its node, unless it needs all replicas.
+    """
+    send = functools.partial(_send_after, client, refusal, write=write, timeout=timeout)
+    if write != "all" and _writes(proposal.commands):
+        return await own_ids.once(send, proposal)
+    return (await send(proposal))[0]
 
 
 async def transaction(
@@ -117,7 +132,7 @@ async def transaction(
         if not is_too_large(error):
             raise
         refusal = error
-    return await resend(client, refusal, proposal, write, timeout)
+    return await _send_after(client, refusal, proposal, write, timeout)
 
 
 async def state_of(client: Any, key: bytes, timeout: Seconds | None) -> Watch:
@@ -149,7 +164,5 @@ async def commands(
             raise
         refusal = error
         state = NO_WATCH if _writes(listed) else await state_of(client, key, timeout)
-    answers, _ = await resend(
-        client, refusal, Proposal(listed, unchanged(key, watch)), write, timeout
-    )
+    answers = await resend(client, refusal, Proposal(listed, unchanged(key, watch)), write, timeout)
     return answers, state

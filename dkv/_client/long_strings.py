@@ -11,7 +11,7 @@ from dkv import _core, errors
 from dkv._client import large
 from dkv._client.calls import Level, Missing, key_bytes, key_text, no_such_key
 from dkv._client.encoding import LONG_MAX
-from dkv._client.port import ALL, levels_of
+from dkv._client.port import ALL
 from dkv._client.proposals import (
     ABSENT,
     NO_WATCH,
@@ -35,9 +35,8 @@ OUTDATED = Version(1, 1)
 async def _ask(
     client: Any, refusal: Error, name: bytes, key: Key, level: int, timeout: Seconds | None
 ) -> Any:
-    command, levels = [name, key_bytes(key)], levels_of(client, None, level)
     try:
-        (reply,) = await client._port.run([command], levels, timeout, may_repeat=True)
+        (reply,) = await client._port.read([[name, key_bytes(key)]], level, timeout)
     except errors.PreconditionError as cause:
         reply = large.without_fallback(refusal, cause)
     if isinstance(reply, Error):
@@ -75,7 +74,7 @@ async def get_versioned(
         state = await large.state_of(client, name, timeout)
         asked = Proposal([[b"GET", name]], unchanged(name, state))
         with contextlib.suppress(errors.ConditionError):
-            (value,), _ = await large.resend(client, refusal, asked, None, timeout)
+            (value,) = await large.resend(client, refusal, asked, None, timeout)
             if checked(name, value) is None:
                 raise errors.NotFoundError(no_such_key(key))
             return GetResult(value, Version(*state[:2]), ())

@@ -1,30 +1,89 @@
-"""Ids for the transactions of a client with write="quorum" whose caller has named none.
+"""Ids that the client gives to writes whose caller has named none.
 
 Only a transaction with an id can be retried when its node fails. The receipt of such an id is
-short-lived, and holds just the number of the run that has committed, so any result is allowed.
+short-lived. The commands always end with an ECHO, for two reasons. A limit then fails the whole
+request, instead of becoming an answer in the receipt. And a node that wakes up after the receipt
+has expired does not commit for a client that has left (csrc/transaction/heavy.h, rule 9).
 """
 
+import contextlib
 import os
 import time
 from collections.abc import Awaitable, Callable
 from typing import Any
 
 from dkv._client.calls import level_number
-from dkv.errors import ConditionError, NoSpaceError, OutOfMemoryError, UnavailableError
+from dkv._client.proposals import Proposal
+from dkv.errors import (
+    ConditionError,
+    Error,
+    NoSpaceError,
+    OutOfMemoryError,
+    TimeoutError,
+    UnavailableError,
+)
 
 RECEIPT_MS = 180_000
 DOUBT_S = 55
 """A run begins at most so long after one that is in doubt, so that it still finds its receipt."""
 
 Reply = tuple[list[Any], bool]
+Send = Callable[[Proposal], Awaitable[Reply]]
+
+_DONE, _VOID = b"1", b"0"
+
+
+def are_wanted(client: Any) -> bool:
+    """Whether the client pays for a receipt even in small transactions."""
+    return bool(client._write == level_number("quorum"))
+
+
+def _blames_receipt(error: Error) -> bool:
+    """Whether the request may succeed without an id."""
+    return error.outcome == "not applied" and (
+        isinstance(error, NoSpaceError | OutOfMemoryError)
+        or error.message.startswith("a transaction with an id can have at most")
+    )
+
+
+async def once(send: Send, proposal: Proposal) -> list[Any]:
+    """Sends a write with a new id, so that `send` can retry it. Returns its answers.
+
+    If a retry is refused, the first try might still commit. A void receipt rules that out.
+    """
+    id, began = os.urandom(16), time.monotonic()
+    commands = [*proposal.commands, [b"ECHO", _DONE]]
+    try:
+        answers, _ = await send(proposal._replace(commands=commands, id=id, ttl_ms=RECEIPT_MS))
+        return answers[:-1]
+    except (UnavailableError, TimeoutError):
+        raise
+    except Error as error:
+        if error.outcome == "unknown" and time.monotonic() < began + DOUBT_S:
+            with contextlib.suppress(Error):
+                answers, _ = await send(Proposal([[b"ECHO", _VOID]], id=id, ttl_ms=RECEIPT_MS))
+                if answers[-1] == _DONE:
+                    return answers[:-1]
+                error.outcome = "not applied"
+        if error.outcome == "unknown":  # after a ConditionError, callers would write again
+            raise UnavailableError(
+                f"a node has failed with this write, and its retry was refused: {error.message}",
+                outcome="unknown",
+            ) from error
+        if not _blames_receipt(error):
+            raise
+    return (await send(proposal))[0]
 
 
 class OwnId:
-    """The id of all runs of one transaction. `send` takes a `Proposal`."""
+    """The id of all runs of a transaction's function.
 
-    def __init__(self, client: Any, send: Callable[[Any], Awaitable[Reply]]) -> None:
+    Its receipt holds the number of the run that has committed, so any result is allowed.
+    """
+
+    def __init__(self, client: Any, send: Send) -> None:
         self._send = send
-        self.id = os.urandom(16) if client._write == level_number("quorum") else b""
+        self.id = os.urandom(16) if are_wanted(client) else b""
         self._results: list[Any] = []
         self._doubted: float | None = None
 
@@ -55,7 +114,7 @@ class OwnId:
             if conflict.outcome == "unknown" and self._doubted is None:
                 self._doubted = sent
             raise
-        except (NoSpaceError, OutOfMemoryError) as error:
-            if error.outcome != "not applied" or self._doubted is not None:
+        except Error as error:
+            if not _blames_receipt(error) or self._doubted is not None:
                 raise
-        return await self._send(proposal)  # a full cluster may lack room only for the receipt
+        return await self._send(proposal)

@@ -3,9 +3,13 @@
 Each call has a connection to itself, and leaves it open for the next one. DKV.LEVELS gives that
 connection the call's levels, and exact errors (csrc/redis/commands/own_client.c). It also shows
 that the node responds, so a call moves past a dead or hung node before it has sent a write.
+
+A node that hangs during a call is as silent as one that works on a large request. So a call that is
+safe to retry sends a PING over a second connection, and leaves if that gets no reply either.
 """
 
 import contextlib
+import functools
 import os
 import re
 import time
@@ -15,7 +19,7 @@ from typing import Any, NamedTuple
 
 from dkv import errors
 from dkv._client.calls import Level, awaits_all, level_number, level_or
-from dkv._client.client_port import GREETING_S, Connection, Ports
+from dkv._client.client_port import Connection, Ports
 from dkv._client.drivers import Driver
 from dkv._client.resp import encoded
 from dkv._timeout import Seconds
@@ -29,6 +33,15 @@ TRUSTED_S = 1.0
 ATTEMPTS = 3
 """For a call that is safe to retry."""
 
+RETRY_S = 50
+"""No attempt begins later, because the receipt of the first one might expire (own_ids.py)."""
+
+ALIVE_S = 0.4
+"""A node that does not reply to a trivial command within this time counts as hung."""
+
+BUSY_BYTES_PER_S = 16 << 20
+"""A long request may stall its node, which adds to `ALIVE_S`."""
+
 BYTES_PER_S = 1 << 20
 """A node may stay silent for the timeout, plus the time to store the request at this speed."""
 
@@ -36,6 +49,7 @@ ONE, QUORUM, ALL = level_number("one"), level_number("quorum"), level_number("al
 
 _FAILURE = re.compile(r"DKV ([A-Z_]+) ([0-3]) (\S+) (.*)")
 _OUTCOMES: tuple[errors.Outcome | None, ...] = (None, "applied", "not applied", "unknown")
+_OUTAGES = frozenset((errors.UnavailableError, errors.TimeoutError))
 _REFUSALS: dict[str, type[errors.Error]] = {
     "WRONGTYPE": errors.WrongTypeError,
     "NOPERM": errors.PermissionDeniedError,
@@ -102,6 +116,20 @@ class Port:
         for connection in list(self._busy):
             connection.interrupt()
 
+    async def read(
+        self, commands: Sequence[Sequence[bytes]], level: int, timeout: Seconds | None
+    ) -> list[Any]:
+        """Like `run`, for reads at the level of a get.
+
+        A node that is cut off would answer a fresh read alone. So such reads try a majority first.
+        """
+        if level not in (ONE, QUORUM, ALL):
+            replies = await self.read(commands, QUORUM, timeout)
+            if _OUTAGES.isdisjoint(map(type, replies)):
+                return replies
+        levels = levels_of(self._client, None, level)
+        return await self.run(commands, levels, timeout, may_repeat=True)
+
     async def run(
         self,
         commands: Sequence[Sequence[bytes]],
@@ -119,28 +147,31 @@ class Port:
         """
         seconds = self._client._ms(timeout) / 1000
         data, n = b"".join(map(encoded, commands)), len(commands)
-        lost: list[Any] = []
-        for _ in range(1 if node else ATTEMPTS):
+        replies: list[Any] = []
+        is_in_doubt, until = False, time.monotonic() + RETRY_S
+        for attempt in range(1 if node else ATTEMPTS):
+            may_leave = may_repeat and not attempt
             try:
-                replies, is_cut = await self._attempt(data, n, levels, seconds, node)
+                replies = await self._attempt(data, n, levels, seconds, node, may_leave)
             except errors.Error as error:
-                if lost:
-                    return lost
+                if replies:
+                    break
                 error.outcome = "not applied"
                 raise
             last = replies[-1]
-            if lost and is_atomic and isinstance(last, errors.Error):
-                last.outcome = "unknown"
-            if is_cut and may_repeat:
-                lost = replies
-            elif not (hasattr(last, "_is_restarting") and (is_atomic or may_repeat)):
+            if is_atomic and isinstance(last, errors.Error):
+                is_in_doubt |= last.outcome == "unknown"
+                last.outcome = "unknown" if is_in_doubt else last.outcome
+            is_restarting = hasattr(last, "_is_restarting") and is_atomic and not is_in_doubt
+            has_outage = not _OUTAGES.isdisjoint(map(type, replies))
+            if not (is_restarting or (may_repeat and has_outage)) or time.monotonic() > until:
                 break
         return replies
 
     async def _attempt(
-        self, data: bytes, n: int, levels: Levels, seconds: float, node: str | None
-    ) -> tuple[list[Any], bool]:
-        """The replies, and whether the connection has failed."""
+        self, data: bytes, n: int, levels: Levels, seconds: float, node: str | None, may_leave: bool
+    ) -> list[Any]:
+        """With `may_leave`, it gives up early if the node hangs."""
         if self._gate[0] != os.getpid():
             self._gate = os.getpid(), self.driver.semaphore(CONNECTIONS_MAX)
         gate, patience_s = self._gate[1], seconds + len(data) / BYTES_PER_S
@@ -151,33 +182,47 @@ class Port:
                 raise errors.PreconditionError("this client is closed")
             connection = None if node else await self._reuse(levels, seconds)
             connection = connection or await self._open(levels, seconds, node)
+            if may_leave and not node:
+                alive_s = ALIVE_S + len(data) / BUSY_BYTES_PER_S
+                connection.on_silence = functools.partial(
+                    self._ports.responds, connection.node, min(alive_s, seconds)
+                )
             return await self._use(connection, data, n, None if node else levels, patience_s)
         finally:
             gate.release()
 
     async def _use(
         self, connection: Connection, data: bytes, n: int, levels: Levels | None, patience_s: float
-    ) -> tuple[list[Any], bool]:
+    ) -> list[Any]:
         """Keeps a healthy connection afterwards, unless `levels` is None."""
         self._busy.add(connection)
         try:
             replies = await connection.exchange(data, n, patience_s)
         except OSError as cause:
-            self._ports.avoid(connection)
+            self._avoid(connection)
             replies = list(connection.reader.replies)
-            return replies + [_lost(connection.node, cause) for _ in range(n - len(replies))], True
+            return replies + [_lost(connection.node, cause) for _ in range(n - len(replies))]
         except BaseException:
             connection.close()
             raise
         finally:
+            connection.on_silence = None
             self._busy.discard(connection)
-        if isinstance(replies[-1], errors.UnavailableError):  # it may be stopping, or cut off
-            self._ports.avoid(connection)
+        if not _OUTAGES.isdisjoint(map(type, replies)):  # it may be stopping, or cut off
+            self._avoid(connection)
         elif levels and not self._is_closed:
             self._idle.append((connection, levels, time.monotonic()))
         else:
             connection.close()
-        return replies, False
+        return replies
+
+    def _avoid(self, connection: Connection) -> None:
+        """The idle connections to the same node would fail too."""
+        self._ports.avoid(connection)
+        for entry in [entry for entry in self._idle if entry[0].node == connection.node]:
+            with contextlib.suppress(ValueError):  # another thread has taken it
+                self._idle.remove(entry)
+                entry[0].close()
 
     async def _reuse(self, levels: Levels, seconds: float) -> Connection | None:
         try:
@@ -187,9 +232,9 @@ class Port:
         with contextlib.suppress(OSError, errors.Error):
             if await connection.is_idle():
                 if (now := time.monotonic()) > since + TRUSTED_S or former != levels:
-                    await _set_levels(connection, levels, now + min(seconds, GREETING_S))
+                    await _set_levels(connection, levels, now + min(seconds, ALIVE_S))
                 return connection
-        self._ports.avoid(connection)
+        self._avoid(connection)
         return None
 
     async def _open(self, levels: Levels, seconds: float, node: str | None) -> Connection:

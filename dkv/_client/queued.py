@@ -67,10 +67,10 @@ class _Queued(Generic[Item]):
     def _ask_for_items(
         self, convert: Callable[[Any], Any], name: bytes, words: list[bytes], empty: Any = 0
     ) -> Reply[Any]:
-        """Redis refuses such a command without items. A PING takes its place then."""
+        """Redis refuses such a command without items. An ECHO takes its place then."""
         if words:
             return self._ask(convert, name, *words)
-        self._queue.append(reply := Reply([b"PING"], lambda _: convert(empty)))
+        self._queue.append(reply := Reply([b"ECHO", b""], lambda _: convert(empty)))
         return reply
 
     def _stored(self, item: Item) -> bytes:

@@ -1,15 +1,15 @@
 """Commands as Redis takes them: their arguments, their key, and the errors among their answers."""
 
 import contextlib
+import functools
 import math
 from collections.abc import Sequence
 from typing import Any, NamedTuple, TypeAlias
 
 from dkv import _net
-from dkv._client import blocking, large, server
+from dkv._client import blocking, large, own_ids, server
 from dkv._client.calls import Level, key_text
 from dkv._client.drivers import Driver
-from dkv._client.own_ids import OwnId
 from dkv._client.proposals import NO_WATCH as NO_WATCH
 from dkv._client.proposals import Proposal as Proposal
 from dkv._client.proposals import Watch as Watch
@@ -156,8 +156,11 @@ async def _run_once(
             if error.outcome == "unknown" or error.reason != "NEEDS_TRANSACTION":
                 raise
     if answers is None:
-        own = OwnId(client, lambda one: large.transaction(client, one, write, timeout))
-        answers, _ = await own.send(Proposal([command]), row.writes)
+        send = functools.partial(large.transaction, client, write=write, timeout=timeout)
+        if row.writes and own_ids.are_wanted(client):
+            answers = await own_ids.once(send, Proposal([command]))
+        else:
+            answers, _ = await send(Proposal([command]))
     if isinstance(answers[0], Error):
         raise failure(command[0], key, answers[0])
     return answers[0]

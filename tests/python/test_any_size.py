@@ -10,8 +10,9 @@ import pytest
 import redis
 
 import dkv
-from dkv._client import large
+from dkv._client import large, port
 from dkv._client.client_port import Connection
+from dkv._client.drivers import complete
 
 pytestmark = pytest.mark.slow
 
@@ -180,11 +181,77 @@ def test_after_a_lost_reply_only_a_write_with_an_id_is_retried(client3, monkeypa
 
     monkeypatch.setattr(Connection, "exchange", lose_once)
     with pytest.raises(dkv.UnavailableError) as raised:
-        client3.list("lost").append(LONG)
+        client3.command("RPUSH", "lost", LONG, write="all")
     assert raised.value.outcome == "unknown" and len(client3.list("lost")) == 1
     monkeypatch.setattr(Connection, "exchange", lose_once)
     assert client3.transaction(lambda tx: tx.command("RPUSH", "lost", LONG) or 7, id="lost") == 7
     assert len(client3.list("lost")) == 2
+    monkeypatch.setattr(Connection, "exchange", lose_once)
+    assert client3.command("RPUSH", "lost", LONG) == len(client3.list("lost")) == 3
+
+
+def test_a_write_whose_retry_was_refused_cannot_commit_later(cluster3, other, monkeypatch):
+    exchange, delayed = Connection.exchange, []
+
+    async def delay(connection, *arguments):
+        monkeypatch.undo()
+        delayed.extend(arguments)
+        other.set("late", "taken")
+        raise ConnectionResetError
+
+    with cluster3.client(write="quorum", max_value="2MiB", timeout=60) as client:
+        monkeypatch.setattr(Connection, "exchange", delay)
+        with pytest.raises(dkv.ConditionError) as raised:
+            client.put("late", LONG, if_absent=True)
+        other.delete("late")
+        complete(exchange(client._port._idle[-1][0], *delayed))
+        assert raised.value.outcome == "not applied" and not other.exists("late")
+
+
+def test_automatic_ids_do_not_lower_the_limits(run):
+    async def work(db):
+        await done(db.list("l").extend([LONG] * 4))
+        await done(db.command("COPY", "l", "copy"))
+        assert await done(db.command("BRPOP", "l", "none", 5)) == [b"l", LONG]
+        assert await done(db.command("LMOVE", "l", "m", "LEFT", "LEFT")) == LONG
+        await done(db.transaction(lambda tx: tx.command("LPOP", "l")))
+        pipe = db.pipeline()
+        pipe.list("l").pop(), pipe.list("l").pop(), pipe.list("copy").length()
+        assert await done(pipe.execute()) == [LONG, None, 4]
+
+    run(work, write="quorum")
+
+
+def test_large_requests_leave_a_node_that_hangs_just_after_use(run, dkv_cluster, monkeypatch):
+    """Without the probe, the timeout would come too late for a retry."""
+    monkeypatch.setattr(port, "TRUSTED_S", 600)
+
+    async def work(db):
+        await done(db.put("k", LONG))
+        for call, result in (
+            (lambda: db.get("k"), LONG),
+            (lambda: db.command("RPUSH", "l", LONG), 1),
+        ):
+            dkv_cluster.pause(node := db._port._idle[-1][0].node)
+            assert await done(call()) == result
+            dkv_cluster.resume(node)
+        assert await done(db.command("LLEN", "l")) == 1
+
+    run(work, dkv_cluster, write="quorum", read="quorum")
+
+
+def test_reads_at_the_port_stay_fresh_if_their_node_is_cut_off():
+    with dkv.Cluster(3, faults=True) as cluster, cluster.client(write="quorum") as client:
+        client.put("k", "old", write="all"), client.command("PING")
+        node = client._port._idle[-1][0].node
+        cluster.partition([node], rest := [one for one in cluster.nodes if one != node])
+        client.put("k", "new", timeout=60)
+        with client.pipeline(timeout=60) as pipe:
+            fresh = pipe.get("k")
+        cluster.kill(node), cluster.kill(rest[0])
+        with pipe:
+            alone = pipe.get("k")
+        assert fresh.value == alone.value == b"new"
 
 
 def test_memoize_keeps_a_large_table(run):

@@ -2,13 +2,14 @@
 
 import asyncio
 import socket
+import threading
 
 import pytest
 from click.testing import CliRunner
 
 import dkv
 from dkv import cli
-from dkv._client import port
+from dkv._client import large, pipelining, port
 from dkv._client.resp import Reader, encoded
 
 CALLS = {
@@ -24,14 +25,15 @@ CALLS = {
 }
 
 
+@pytest.mark.parametrize("write", [None, "quorum"])
 @pytest.mark.parametrize("kind", CALLS)
-def test_collections_give_the_same_results_as_without_a_pipeline(cluster3, kind):
+def test_collections_give_the_same_results_as_without_a_pipeline(cluster3, kind, write):
     def calls(owner, key):
-        names = {"it": getattr(owner, kind)(key, codec="json")}
+        names = {"it": getattr(owner, kind)(f"{key} {write}", codec="json")}
         return [eval(f"it.{call}", names) for call in CALLS[kind].split()]
 
     async def main():
-        async with dkv.aio.connect(cluster3) as db:
+        async with dkv.aio.connect(cluster3, write=write) as db:
             async with db.pipeline() as pipe:
                 replies = calls(pipe, f"piped {kind}")
             assert [one.value for one in replies] == [await one for one in calls(db, kind)]
@@ -49,8 +51,19 @@ def test_commands_give_the_same_objects(client3):
     assert pipe.execute() == [client3.command(*line.split()) for line in lines]
 
 
-def test_a_failed_call_does_not_stop_the_others(client3):
-    pipe = client3.pipeline()
+@pytest.fixture(params=[None, "quorum"])
+def pipe(cluster3, request):
+    with cluster3.client(write=request.param) as client:
+        yield client.pipeline()
+
+
+def test_a_call_beyond_a_limit_does_not_stop_earlier_ones(pipe):
+    pipe.put("within", 1), pipe.command("SETRANGE", "beyond", 1 << 27, "x")
+    done, refused = pipe.execute(errors="return")
+    assert done is None and refused.outcome == "not applied"
+
+
+def test_a_failed_call_does_not_stop_the_others(pipe):
     pipe.put("n", 1, ttl=900)
     wrong = pipe.list("n").append(b"x")
     rest = pipe.increment("n"), pipe.expire("n", 9), pipe.get("n"), pipe.delete("n")
@@ -112,12 +125,41 @@ def test_many_tasks_call_a_function_over_few_connections(cluster3):
 @pytest.mark.slow
 def test_a_pipeline_leaves_a_node_that_hangs(dkv_cluster, monkeypatch):
     monkeypatch.setattr(port, "TRUSTED_S", 0)
-    with dkv_cluster.client(write="quorum", timeout=60) as client:
+    with dkv_cluster.client(read="quorum", timeout=60) as client:
         client.command("PING")
         dkv_cluster.pause(client._port._idle[-1][0].node)
-        with client.pipeline() as pipe:
+        with client.pipeline(write="quorum") as pipe:
             pipe.put("n", 1), pipe.increment("n")
         assert client.get("n") == b"2"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("fault", ["pause", "kill"])
+def test_at_quorum_each_call_counts_once_whichever_node_fails(dkv_cluster, fault):
+    with dkv_cluster.client(write="quorum", timeout=60) as client:
+        for turn, node in enumerate(dkv_cluster.nodes):
+            pipe = client.pipeline()
+            for number in range(5000):
+                pipe.increment(f"{turn}:{number % 10}")
+            failing = threading.Timer(0.01, getattr(dkv_cluster, fault), [node])
+            failing.start()
+            results = pipe.execute(errors="return")
+            failing.join()
+            assert results == [number // 10 + 1 for number in range(5000)]
+            (dkv_cluster.resume if fault == "pause" else dkv_cluster.start)(node)
+            dkv_cluster.wait_ready()
+
+
+def test_at_quorum_nothing_follows_an_unknown_part(cluster3, monkeypatch):
+    async def lose(*_, **__):
+        raise dkv.TimeoutError("no reply", outcome="unknown")
+
+    monkeypatch.setattr(pipelining, "PART_COMMANDS", 1)
+    monkeypatch.setattr(large, "transaction", lose)
+    with cluster3.client(write="quorum") as client, client.pipeline() as pipe:
+        pipe.put("first", 1), pipe.put("second", 1)
+        assert [one.outcome for one in pipe.execute(errors="return")] == ["unknown", "not applied"]
+        assert "second" not in client
 
 
 @pytest.mark.slow
