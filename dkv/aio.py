@@ -376,6 +376,8 @@ class Client(AsyncCollections):
         """
         if type(value) is not bytes and type(value) is not str:
             value = storable(value)
+            if self._max_value > VALUE_MAX:  # the caller may reuse its buffer before a long put
+                value = _requests.argument(value)
         if (if_absent or if_version is not None) and (
             asked := condition(if_absent, if_version, ttl)
         ):
@@ -416,6 +418,8 @@ class Client(AsyncCollections):
         call: Call[Any] = self._turns.write(op, key, value, asked, level, timeout_ms)
         if _long.is_put(op, asked):
             call._fallback = _long.put, self, key, value, asked, level, timeout
+        elif op == INCREMENT:
+            call._fallback = _long.increment, self
         return call
 
     def increment(

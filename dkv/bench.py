@@ -216,7 +216,7 @@ def run(
     workload = workload or Workload()
     _check(workload, seconds, warmup)
     cluster = addresses if isinstance(addresses, Cluster) else None
-    job, nodes = _prepare(addresses, workload, level_or(write, 0), level_or(read, 0))
+    job, nodes = _prepare(addresses, workload, write, read)
     report = progress or (lambda phase, share, done: None)
     with generators.generating(job) as generator:
         if fill and not workload.if_absent:
@@ -315,17 +315,22 @@ def _timeline(
 
 
 def _prepare(
-    addresses: Cluster | str | Iterable[str], workload: Workload, write: int, read: int
+    addresses: Cluster | str | Iterable[str],
+    workload: Workload,
+    write: Level | None,
+    read: Level | None,
 ) -> tuple[generators.Job, list[str]]:
     """Checks that the cluster answers. Also returns the addresses of all its nodes."""
     options: dict[str, Any] = {}
     if isinstance(addresses, Cluster):
         addresses, options = addresses._connection()
     seeds = addresses if isinstance(addresses, str) else ",".join(addresses)
+    named = _addresses.options_of(seeds, write=write, read=read)
+    levels = level_or(named.get("write"), 0), level_or(named.get("read"), 0)
     with connect(seeds, timeout=workload.timeout, **options) as client:
         nodes = [member.address for member in client.ring.members]
     target = _addresses.target(seeds, *map(options.get, ("tls", "user", "password")))
-    return generators.Job(target, workload, write, read), nodes
+    return generators.Job(target, workload, *levels), nodes
 
 
 def _fill(job: generators.Job, report: Progress, *, retries: int) -> None:

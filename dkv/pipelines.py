@@ -145,6 +145,10 @@ class _Shared(_Collections):
         """Whether `key` exists."""
         return self._ask(bool, b"EXISTS", key_bytes(key))
 
+    def ttl(self, key: Key) -> Reply[float | None]:
+        """The seconds until `key` expires. None if it never does, or does not exist."""
+        return self._ask(lambda ms: None if ms < 0 else ms / 1000, b"PTTL", key_bytes(key))
+
     def put(self, key: Key, value: Value, *, ttl: Seconds | None = None) -> Reply[None]:
         """Stores a value. The pipeline then needs as many replicas as the client's puts do."""
         check_length(self._client, stored := argument(value))

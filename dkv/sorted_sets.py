@@ -45,6 +45,15 @@ def _ends(low: float, high: float, inclusive: Inclusive) -> tuple[str, str]:
     return before_low + _score(low), before_high + _score(high)
 
 
+def _scored(ends: tuple[str, str], reverse: bool, offset: int, limit: int | None) -> list[Any]:
+    """The options of ZRANGE for `by_score`."""
+    if offset < 0 or (limit is not None and limit < 0):
+        raise InvalidArgumentError("offset and limit cannot be negative")
+    ordered = (*ends[::-1], "REV") if reverse else ends
+    count = -1 if limit is None else position(limit)
+    return [*ordered, "BYSCORE", "LIMIT", position(offset), count]
+
+
 class AsyncSortedSet(AsyncCollection[Item]):
     """A `SortedSet` for asyncio, with awaitable methods in place of operators."""
 
@@ -129,12 +138,7 @@ class AsyncSortedSet(AsyncCollection[Item]):
         limit: int | None = None,
     ) -> list[tuple[Item, float]]:
         """The members with scores from `low` to `high`, and these scores."""
-        if offset < 0 or (limit is not None and limit < 0):
-            raise InvalidArgumentError("offset and limit cannot be negative")
-        first, last = _ends(low, high, inclusive)
-        ends = (last, first, "REV") if reverse else (first, last)
-        count = -1 if limit is None else position(limit)
-        return await self._range(*ends, "BYSCORE", "LIMIT", position(offset), count)
+        return await self._range(*_scored(_ends(low, high, inclusive), reverse, offset, limit))
 
     async def count(
         self, low: float = -math.inf, high: float = math.inf, *, inclusive: Inclusive = "both"

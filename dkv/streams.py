@@ -75,6 +75,17 @@ def _addition(
     return words
 
 
+def _trimming(max_length: int | None, before: str | None) -> Command:
+    if (max_length is None) == (before is None):
+        raise TypeError("trim needs either max_length or before")
+    return ("XTRIM", "MAXLEN", max_length) if before is None else ("XTRIM", "MINID", before)
+
+
+def _between(first: str, last: str, count: int | None, reverse: bool) -> Command:
+    command = ("XREVRANGE", last, first) if reverse else ("XRANGE", first, last)
+    return command if count is None else (*command, "COUNT", _count(count))
+
+
 class AsyncStream(AsyncCollection[Item]):
     """A `Stream` for asyncio, with awaitable methods in place of operators."""
 
@@ -101,10 +112,7 @@ class AsyncStream(AsyncCollection[Item]):
 
     async def trim(self, max_length: int | None = None, *, before: str | None = None) -> int:
         """Removes the oldest entries, and returns their number."""
-        if (max_length is None) == (before is None):
-            raise TypeError("trim needs either max_length or before")
-        limit = ("MAXLEN", max_length) if before is None else ("MINID", before)
-        return int(await self._ask("XTRIM", *limit))
+        return int(await self._ask(*_trimming(max_length, before)))
 
     async def clear(self) -> None:
         """Deletes the key, with all groups. Looks at its type first, so this takes two requests."""
@@ -122,9 +130,7 @@ class AsyncStream(AsyncCollection[Item]):
         self, first: str = "-", last: str = "+", *, count: int | None = None, reverse: bool = False
     ) -> list[Entry[Item]]:
         """The entries from the id `first` to the id `last`, as they were at one moment."""
-        command = ("XREVRANGE", last, first) if reverse else ("XRANGE", first, last)
-        limit = () if count is None else ("COUNT", _count(count))
-        return self._entries(await self._ask(*command, *limit))
+        return self._entries(await self._ask(*_between(first, last, count, reverse)))
 
     async def read(
         self, after: str | None = None, *, count: int = _PAGE, timeout: Seconds | None = 0

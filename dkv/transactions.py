@@ -131,6 +131,7 @@ class _Run:
 
     async def command(self, words: _requests.Command) -> Any:
         command = [argument(word) for word in words]
+        self._client._scripts.resolve(command)
         places, writes = _net.command_keys([command], self._client.database)
         names = {self._use(key) for _, key in places} or {self._use(_requests.key_of(command))}
         if writes or not places:

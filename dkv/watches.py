@@ -10,9 +10,10 @@ from collections.abc import Callable, Sequence
 from types import TracebackType
 from typing import Any, NamedTuple
 
-from dkv._client import encoding
+from dkv._client import encoding, large
 from dkv._client.calls import key_bytes, key_text
 from dkv._client.drivers import complete
+from dkv._client.requests import checked
 from dkv._client.waiting import NOTHING_SEEN, News, Waits
 from dkv._closing import Closing
 from dkv._timeout import Seconds, wait_seconds
@@ -21,6 +22,7 @@ from dkv.errors import (
     BusyError,
     Error,
     InvalidArgumentError,
+    OutOfMemoryError,
     PermissionDeniedError,
     PreconditionError,
     UnauthenticatedError,
@@ -41,8 +43,18 @@ _PAUSE_S = 0.1
 
 _LASTING = (InvalidArgumentError, PermissionDeniedError, PreconditionError, UnauthenticatedError)
 
-_Convert = Callable[[bytes, bytes, int], Any]
-"""Makes the value of a change from the key, the stored bytes and their type."""
+_ITEMS_MAX = 100_000
+"""A program that watches a long queue for a signal must not download it after each push."""
+
+_READS: dict[int, list[bytes]] = {  # the command that counts the items, and the one that reads them
+    encoding.Type.HASH: [b"HLEN", b"HGETALL"],
+    encoding.Type.SET: [b"SCARD", b"SMEMBERS"],
+    encoding.Type.ZSET: [b"ZCARD", b"ZRANGE", b"0", b"-1", b"WITHSCORES"],
+    encoding.Type.LIST: [b"LLEN", b"LRANGE", b"0", b"-1"],
+}
+
+_Convert = Callable[[bytes, Any, int], Any]
+"""Makes the value of a change from the key, the stored bytes or the items, and their type."""
 
 
 class Change(NamedTuple):
@@ -54,21 +66,21 @@ class Change(NamedTuple):
     value: Any
     """None if the key does not exist. A collection is a dict, a set or a list.
 
-    Also None for a stream, and for a collection of more than 1 MiB.
+    Also None for a stream, and for a collection above both 1 MiB and 100,000 items.
     """
 
     exists: bool
     """Tells an absent key from a value that the codec reads as None."""
 
 
-def _content(codec: Codec[Any], key: bytes, stored: bytes, kind: int) -> Any:
+def _content(codec: Codec[Any], key: bytes, stored: Any, kind: int) -> Any:
     """A value of any type, with its items as the classes of the collections return them."""
     item = functools.partial(decoded, codec, key)
     if kind == encoding.Type.STRING:
         return item(stored)
     if not stored:
         return None
-    content = encoding.decode(kind, stored)
+    content = encoding.decode(kind, stored) if isinstance(stored, bytes) else stored
     try:
         if not isinstance(content, dict):
             return (set if kind == encoding.Type.SET else list)(map(item, content))
@@ -113,7 +125,7 @@ class _Shared:
     has taken the change before. So a slow caller skips states, and nothing piles up.
 
     A wait cannot return a long string. Its key then gets a wait without the value, and a get when
-    the caller takes the change.
+    the caller takes the change. The items of a collection above 1 MiB are read at that time too.
     """
 
     def __init__(
@@ -123,6 +135,7 @@ class _Shared:
         convert: _Convert | None,
         timeout: Seconds | None = None,
         to_key: Callable[[Any], bytes] = key_bytes,
+        reads_large: bool = True,
     ) -> None:
         named = _checked(names, to_key)
         self._keys, self._names = tuple(named), tuple(named.values())
@@ -137,7 +150,7 @@ class _Shared:
         self._ready: dict[int, News | Error] = {}
         self._first = deque(range(len(named)))  # their first states come in this order
         self._failing: dict[int, tuple[float, Error]] = {}  # since when, and the latest error
-        self._client = client
+        self._client, self._reads_large = client, reads_large and bool(convert)
         self._long: set[int] = set()  # their waits omit the value
         self._digests: dict[int, bytes] = {}  # of the latest change, if it had a long value
         self._closed = False
@@ -156,7 +169,8 @@ class _Shared:
         deadline, has_looked = time.monotonic() + seconds, False
         while not self._closed:
             if (index := self._choose()) is not None:
-                if index not in self._long or await self._fetch_long(index):
+                fetch = self._fetch_long if index in self._long else self._fetch_items
+                if await fetch(index):
                     return self._deliver(index)
                 continue
             now = time.monotonic()
@@ -176,6 +190,32 @@ class _Shared:
             has_looked = True
         self._waits.close()
         return None
+
+    async def _fetch_items(self, index: int) -> bool:
+        """Like `_fetch_long`, for a collection whose news lack its items."""
+        news, key = self._ready[index], self._keys[index]
+        if isinstance(news, Error) or news[0] or news[1] not in _READS or not self._reads_large:
+            return True
+        count, read, *options = _READS[news[1]]
+
+        async def ask(*command: bytes) -> Any:
+            return checked(key, (await large.commands(self._client, key, [list(command)]))[0][0])
+
+        try:
+            if news[0] is None or await ask(count, key) > _ITEMS_MAX:
+                return True
+            found = await ask(read, key, *options)
+            items: Any = dict(found) if news[1] == encoding.Type.ZSET else found
+            outcome: News | Error | None = (items, news[1], news[2]) if items else None
+        except WrongTypeError:  # the key has changed again
+            outcome = None
+        except (InvalidArgumentError, OutOfMemoryError, PreconditionError):
+            return True  # too large even for a large request, or the cluster offers none
+        except Error as error:
+            outcome = error
+        del self._ready[index]
+        self._note(index, outcome)
+        return index in self._ready
 
     async def _fetch_long(self, index: int) -> bool:
         """Adds the value to a key's news. Returns False if the key must wait again instead."""

@@ -347,6 +347,8 @@ class Keys(Collections):
         try:
             return self._native.write(op, key, value, asked, level, self._ms(timeout))
         except InvalidArgumentError as error:
+            if op == INCREMENT:
+                self._as_large(long_strings.increment, error)
             if not long_strings.is_put(op, asked):
                 raise
             return self._as_large(long_strings.put, error, key, value, asked, level, timeout)

@@ -5,7 +5,7 @@
 
 import contextlib
 import time
-from typing import Any
+from typing import Any, NoReturn
 
 from dkv import _core, errors
 from dkv._client import large
@@ -79,6 +79,13 @@ async def get_versioned(
                 raise errors.NotFoundError(no_such_key(key))
             return GetResult(value, Version(*state[:2]), ())
     raise errors.TimeoutError(f"the key {key_text(key)} has changed during every read")
+
+
+async def increment(client: Any, refusal: Error) -> NoReturn:
+    """A large request would not help."""
+    raise errors.InvalidArgumentError(
+        "the value is not a whole number of 64 bits; nothing was written", outcome="not applied"
+    )
 
 
 def check_length(client: Any, value: bytes) -> None:

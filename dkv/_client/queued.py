@@ -2,17 +2,18 @@
 
 import math
 from collections.abc import Callable, Iterable, Mapping
-from typing import Any, Generic, TypeVar
+from typing import Any, Generic, TypeVar, overload
 
 from dkv._client.calls import as_list, as_pairs, key_bytes
-from dkv._client.collection import first_and_last
+from dkv._client.collection import first_and_last, position
 from dkv._client.requests import argument
 from dkv.codecs import AnyCodec, codec_of, decoded
 from dkv.errors import Error, PreconditionError
 from dkv.hashes import _field, _name
+from dkv.lists import _span
 from dkv.ring import Key
-from dkv.sorted_sets import Inclusive, _ends, _score
-from dkv.streams import Entry, _addition, _ids
+from dkv.sorted_sets import Inclusive, _ends, _score, _scored
+from dkv.streams import Entry, _addition, _between, _ids, _trimming
 
 Item = TypeVar("Item")
 Result = TypeVar("Result", covariant=True)
@@ -50,6 +51,10 @@ def nothing(_: object) -> None:
     """The result of a call that has none."""
 
 
+def _is_found(answer: object) -> bool:
+    return answer is not None
+
+
 class _Queued(Generic[Item]):
     _length: bytes
 
@@ -76,8 +81,8 @@ class _Queued(Generic[Item]):
     def _stored(self, item: Item) -> bytes:
         return argument(self._codec.dumps(item))
 
-    def _all_stored(self, items: Iterable[Item]) -> list[bytes]:
-        return [self._stored(item) for item in as_list(items, "items")]
+    def _all_stored(self, *several: Iterable[Item]) -> list[bytes]:
+        return [self._stored(item) for items in several for item in as_list(items, "items")]
 
     def _item(self, stored: bytes | None) -> Any:
         return None if stored is None else decoded(self._codec, self._key, stored)
@@ -152,13 +157,13 @@ class PipelineSet(_Queued[Item]):
         """Removes a member, if it is one."""
         return self._ask(nothing, b"SREM", self._stored(value))
 
-    def update(self, other: Iterable[Item]) -> Reply[int]:
+    def update(self, *others: Iterable[Item]) -> Reply[int]:
         """Adds many members, and tells how many were new."""
-        return self._ask_for_items(int, b"SADD", self._all_stored(other))
+        return self._ask_for_items(int, b"SADD", self._all_stored(*others))
 
-    def difference_update(self, other: Iterable[Item]) -> Reply[int]:
+    def difference_update(self, *others: Iterable[Item]) -> Reply[int]:
         """Removes many members, and tells how many there were."""
-        return self._ask_for_items(int, b"SREM", self._all_stored(other))
+        return self._ask_for_items(int, b"SREM", self._all_stored(*others))
 
     def pop(self) -> Reply[Item | None]:
         """Removes a random member and gives it, or None."""
@@ -185,10 +190,27 @@ class PipelineSortedSet(_Queued[Item]):
         return self._range(list, *first_and_last(start, stop), *["REV"] * reverse)
 
     def by_score(
-        self, low: float = -math.inf, high: float = math.inf, *, inclusive: Inclusive = "both"
+        self,
+        low: float = -math.inf,
+        high: float = math.inf,
+        *,
+        inclusive: Inclusive = "both",
+        reverse: bool = False,
+        offset: int = 0,
+        limit: int | None = None,
     ) -> Reply[list[tuple[Item, float]]]:
         """The members with scores from `low` to `high`, and these scores."""
-        return self._range(list, *_ends(low, high, inclusive), "BYSCORE")
+        return self._range(list, *_scored(_ends(low, high, inclusive), reverse, offset, limit))
+
+    def count(
+        self, low: float = -math.inf, high: float = math.inf, *, inclusive: Inclusive = "both"
+    ) -> Reply[int]:
+        """The number of members with scores from `low` to `high`."""
+        return self._ask(int, b"ZCOUNT", *map(argument, _ends(low, high, inclusive)))
+
+    def exists(self, key: Item) -> Reply[bool]:
+        """Whether `key` is a member."""
+        return self._ask(_is_found, b"ZSCORE", self._stored(key))
 
     def copy(self) -> Reply[dict[Item, float]]:
         """All members and scores."""
@@ -222,6 +244,18 @@ class PipelineSortedSet(_Queued[Item]):
         """Removes a member, and tells whether it was one."""
         return self._ask(bool, b"ZREM", self._stored(key))
 
+    def popitem(self, last: bool = True) -> Reply[tuple[Item, float] | None]:
+        """Removes the member with the highest score, or the lowest, and gives both, or None."""
+
+        def convert(pair: Any) -> Any:
+            return (self._item(pair[0]), pair[1]) if pair else None
+
+        return self._ask(convert, b"ZPOPMAX" if last else b"ZPOPMIN")
+
+    def remove_by_rank(self, start: int | None, stop: int | None) -> Reply[int]:
+        """Removes the members at the positions `[start:stop]`, and gives their number."""
+        return self._ask(int, b"ZREMRANGEBYRANK", *map(argument, first_and_last(start, stop)))
+
     def remove_by_score(
         self, low: float, high: float, *, inclusive: Inclusive = "both"
     ) -> Reply[int]:
@@ -233,6 +267,35 @@ class PipelineList(_Queued[Item]):
     """A `dkv.lists.List` in a pipeline."""
 
     _length = b"LLEN"
+
+    @overload
+    def get(self, index: int) -> Reply[Item | None]: ...
+    @overload
+    def get(self, index: slice) -> Reply[list[Item]]: ...
+    def get(self, index: int | slice) -> Reply[Any]:
+        """The item at a position, or None; or the items of a slice."""
+        if not isinstance(index, slice):
+            return self._ask(self._item, b"LINDEX", argument(position(index)))
+        step, ends = index.indices(0)[2], map(argument, _span(index))
+        return self._ask(lambda some: self._items(some[::step]), b"LRANGE", *ends)
+
+    def put(self, index: int, value: Item) -> Reply[None]:
+        """Replaces the item at a position."""
+        return self._ask(nothing, b"LSET", argument(position(index)), self._stored(value))
+
+    __setitem__ = put
+
+    def exists(self, value: Item) -> Reply[bool]:
+        """Whether an item is `value`."""
+        return self._ask(_is_found, b"LPOS", self._stored(value))
+
+    def count(self, value: Item) -> Reply[int]:
+        """How many items are `value`."""
+        return self._ask(len, b"LPOS", self._stored(value), b"COUNT", b"0")
+
+    def remove(self, value: Item) -> Reply[None]:
+        """Removes the first item that is `value`, if there is one."""
+        return self._ask(nothing, b"LREM", b"1", self._stored(value))
 
     def copy(self) -> Reply[list[Item]]:
         """All items."""
@@ -281,3 +344,19 @@ class PipelineStream(_Queued[Item]):
     def delete(self, *entries: Entry[Any] | str) -> Reply[int]:
         """Deletes entries, and tells how many of them existed."""
         return self._ask_for_items(int, b"XDEL", [*map(argument, _ids(entries))])
+
+    def trim(self, max_length: int | None = None, *, before: str | None = None) -> Reply[int]:
+        """Removes the oldest entries, and gives their number."""
+        return self._ask(int, *map(argument, _trimming(max_length, before)))
+
+    def range(
+        self, first: str = "-", last: str = "+", *, count: int | None = None, reverse: bool = False
+    ) -> Reply[list[Entry[Item]]]:
+        """The entries from the id `first` to the id `last`."""
+        return self._ask(self._entries, *map(argument, _between(first, last, count, reverse)))
+
+    def _entries(self, found: Any) -> list[Entry[Item]]:
+        return [
+            Entry(_name(id), dict(zip(map(_name, all[::2]), self._items(all[1::2]), strict=True)))
+            for id, all in found
+        ]

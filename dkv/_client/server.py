@@ -17,7 +17,7 @@ from dkv._timeout import Seconds
 from dkv.errors import Error, TimeoutError, UnavailableError
 
 SCRIPTS_MAX = 256
-"""A client remembers its latest ones."""
+"""A client remembers those that it has used last."""
 
 _BY_SOURCE = {b"EVALSHA": b"EVAL", b"EVALSHA_RO": b"EVAL_RO"}
 
@@ -41,6 +41,7 @@ class Scripts:
         if len(command) < 2:
             return name
         if name in _BY_SOURCE and (source := self.sources.get(command[1].lower())) is not None:
+            self._remember(source)
             command[:2] = _BY_SOURCE[name], source
             return command[0]
         if name in (b"EVAL", b"EVAL_RO"):
@@ -52,9 +53,11 @@ class Scripts:
         return name
 
     def _remember(self, source: bytes) -> None:
-        self.sources[hashlib.sha1(source, usedforsecurity=False).hexdigest().encode()] = source
-        if len(self.sources) > SCRIPTS_MAX:
-            with contextlib.suppress(KeyError):  # another thread has flushed them
+        sha = hashlib.sha1(source, usedforsecurity=False).hexdigest().encode()
+        self.sources[sha] = source
+        with contextlib.suppress(KeyError):  # another thread has flushed them
+            self.sources.move_to_end(sha)
+            if len(self.sources) > SCRIPTS_MAX:
                 self.sources.popitem(last=False)
 
 

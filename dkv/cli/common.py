@@ -10,12 +10,14 @@ from collections.abc import Callable, Iterator
 from typing import Any, Literal
 
 import click
+from click.core import ParameterSource
 from rich.console import Console
 from rich.progress import BarColumn, TextColumn
 from rich.progress import Progress as Bar
 
 import dkv
 from dkv import errors
+from dkv._client.addresses import options_of
 from dkv._cluster import interrupts
 from dkv._commands import add_hint, connected
 from dkv.cli.help import Listing
@@ -32,6 +34,18 @@ EXIT_PIPE = 141
 Level = Literal["one", "quorum", "all"]
 LEVELS = click.Choice(["one", "quorum", "all"])
 FILE = click.Path(dir_okay=False, allow_dash=True)
+
+
+def url_options(connect: str | None) -> dict[str, Any]:
+    """The options in the cluster's URL."""
+    return options_of(connect or os.environ.get("DKV_CONNECT", ""))
+
+
+def chosen_level(name: str, level: Level, connect: str | None) -> Level:
+    """The level of an option. That in the cluster's URL replaces its default."""
+    if click.get_current_context().get_parameter_source(name) is ParameterSource.DEFAULT:
+        level = url_options(connect).get(name, level)
+    return level
 
 
 def clients(

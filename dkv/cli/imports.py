@@ -35,6 +35,7 @@ from dkv.cli.common import (
     FILE,
     LEVELS,
     Level,
+    chosen_level,
     clients,
     counted,
     progress,
@@ -559,6 +560,7 @@ def import_command(
     """
     reading = Reading(key, value, encoding, keep_spaces)
     _check_options(file, reading, click.get_current_context().params)
+    write = chosen_level("write", write, connect)
     if follow and write == "one":  # after the switch, a majority could lack the last writes
         write = "quorum"
     database = _target(connect, database)

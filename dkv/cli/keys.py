@@ -11,13 +11,22 @@ import click
 from click.core import ParameterSource
 
 from dkv import errors
-from dkv._client.addresses import options_of
-from dkv._client.calls import level_number, no_such_key
-from dkv._client.encoding import NAMES, VALUE_MAX, is_about_long
+from dkv._client.calls import level_or, no_such_key
+from dkv._client.encoding import LONG_MAX, NAMES, VALUE_MAX, is_about_long
 from dkv._commands import connected, connection_options, database_option
+from dkv._sizes import in_bytes
 from dkv._transfer import _large
 from dkv._transfer._exports import Record, split, value_fields
-from dkv.cli.common import EXIT_OTHER, EXIT_UNKNOWN, LEVELS, Level, exit_status, writing
+from dkv.cli.common import (
+    EXIT_OTHER,
+    EXIT_UNKNOWN,
+    LEVELS,
+    Level,
+    chosen_level,
+    exit_status,
+    url_options,
+    writing,
+)
 from dkv.cli.ls import for_terminal
 from dkv.version import Version
 from dkv.watches import Watch
@@ -41,22 +50,15 @@ def seconds_of(text: str) -> float:
     return sum(float(number) * _SECONDS[unit] for number, unit in re.findall(_PART, text))
 
 
-def _standard_input() -> bytes:
+def _standard_input(most: int) -> bytes:
     """Stops at the limit of a value, because the input may be endless."""
-    data = sys.stdin.buffer.read(VALUE_MAX + 1)
-    if len(data) > VALUE_MAX:
+    data = sys.stdin.buffer.read(most + 1)
+    if len(data) > most:
         raise errors.InvalidArgumentError(
-            f"the standard input has more than {VALUE_MAX:,} bytes, which is the limit of a value"
-            "; a Redis client can SET up to 64 MiB"
+            f"the standard input has more than {most:,} bytes, which is the limit of a value"
+            "; ?max_value=64MiB in the cluster's URL sets the highest limit"
         )
     return data
-
-
-def _level(name: str, level: Level, connect: str | None) -> Level:
-    """The level of an option. That in the cluster's URL replaces its default."""
-    if click.get_current_context().get_parameter_source(name) is ParameterSource.DEFAULT:
-        level = options_of(connect or os.environ.get("DKV_CONNECT", "")).get(name, level)
-    return level
 
 
 @click.command()
@@ -88,13 +90,22 @@ def put(
 ) -> None:
     """Store VALUE under KEY. `dkv set` does the same.
 
-    If VALUE is "-" or missing, the value is read from standard input. Values have up to 1 MiB, keys
-    1 to 16,384 bytes. Write "--" before a value that begins with "-": dkv put key -- -5
+    If VALUE is "-" or missing, the value is read from standard input. Keys have 1 to 16,384 bytes,
+    and values up to 1 MiB unless the cluster's URL sets max_value.
+
+    Write "--" before a value that begins with "-": dkv put key -- -5
     """
-    data = _standard_input() if value == "-" else os.fsencode(value)
-    write = _level("write", write, connect)
+    most = min(in_bytes(url_options(connect).get("max_value", VALUE_MAX)), LONG_MAX)
+    data = _standard_input(most) if value == "-" else os.fsencode(value)
+    write = chosen_level("write", write, connect)
     with connected(connect, timeout, database) as client, writing(client, write):
         client.put(os.fsencode(key), data, ttl=ttl, write=write)
+
+
+def _given(read: Level) -> Level | None:
+    """Without --read, the client's level counts. A URL with write=quorum makes that fresh."""
+    source = click.get_current_context().get_parameter_source("read")
+    return None if source is ParameterSource.DEFAULT else read
 
 
 def _printed(record: Record) -> bytes:
@@ -145,20 +156,20 @@ def get(
     --follow may skip values, but always reaches the latest one. When the key does not exist, it
     prints a line to standard error. Of a stream, or a collection above 1 MiB, it prints the type.
     """
-    name, read = os.fsencode(key), _level("read", read, connect)
+    name, level = os.fsencode(key), _given(read)
     with connected(connect, timeout, database) as client:
         if follow:
-            _follow(Watch(client, [name], _printable))
+            _follow(Watch(client, [name], _printable, reads_large=False))
             return
         try:
-            found = client._native.get_record(name, level_number(read), client._ms(None))
+            found = client._native.get_record(name, level_or(level, client._read), client._ms(None))
         except errors.NotFoundError as error:
             error.message = no_such_key(name)
             raise
         except errors.InvalidArgumentError as error:
             if not is_about_long(error):
                 raise
-            found = client.get(name, read=read), Version(0, 0), 0, 0
+            found = client.get(name, read=level), Version(0, 0), 0, 0
         record: Record | None = Record(name, *found)
         if found[3] and not found[0]:
             record = _large.read(client, name)
@@ -196,7 +207,7 @@ def delete(
     they are named, and the exit status is 4 or 5.
     """
     keys = [os.fsencode(one) for one in (key, *more)]
-    write = _level("write", write, connect)
+    write = chosen_level("write", write, connect)
     with connected(connect, timeout, database) as client, writing(client, write):
         if not more:
             client.delete(keys[0], write=write)
@@ -251,5 +262,5 @@ def time_to_live(
     The seconds are rounded up. The exit status is 1 if the key does not exist.
     """
     with connected(connect, timeout, database) as client:
-        left = client.ttl(os.fsencode(key), read=_level("read", read, connect))
+        left = client.ttl(os.fsencode(key), read=_given(read))
     click.echo("never" if left is None else math.ceil(left))

@@ -132,7 +132,7 @@ def test_up_to_a_mib_clients_get_the_flat_value(target):
     with target.watch("full", timeout=PATIENCE_S) as watch:
         assert next(watch).value == items
         target.list("full")[-1] += b"!"
-        assert next(watch) == ("full", None, True)
+        assert next(watch) == ("full", [*items[:-1], items[-1] + b"!"], True)
         target.list("full").pop()
         assert next(watch).value == items[:-1]
 

@@ -90,6 +90,33 @@ def test_a_watch_follows_long_and_short_values(run, other):
         watch.close()
 
 
+def test_a_watch_gives_the_items_of_large_collections(run, other, monkeypatch):
+    monkeypatch.setattr(dkv.watches, "_ITEMS_MAX", 2)
+
+    @run
+    async def work(db):
+        other.hset("h", "f", LONG), other.sadd("s", LONG), other.zadd("z", {LONG: 2})
+        other.rpush("l", LONG)
+        watch = db.watch(*"hszl", timeout=60)
+        for value in ({"f": LONG}, {LONG}, {LONG: 2.0}, [LONG]):
+            assert (await step(watch)).value == value
+        for value in ([LONG, b"x"], None):
+            other.rpush("l", "x")
+            assert await step(watch) == ("l", value, True)
+        watch.close()
+
+
+def test_a_long_put_copies_its_buffer_and_is_no_number(run):
+    @run
+    async def work(db):
+        call = db.put("k", buffer := bytearray(LONG))
+        buffer.reverse()
+        await done(call)
+        with pytest.raises(dkv.InvalidArgumentError, match="not a whole number"):
+            await done(db.increment("k"))
+        assert await done(db.get("k")) == LONG
+
+
 def test_a_put_needs_the_option(run):
     async def work(db):
         for put in (

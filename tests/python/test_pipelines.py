@@ -9,19 +9,22 @@ from click.testing import CliRunner
 
 import dkv
 from dkv import cli
-from dkv._client import large, pipelining, port
+from dkv._client import large, pipelining, port, server
 from dkv._client.resp import Reader, encoded
 
 CALLS = {
     "hash": "update(a=1,b=[2]) update() put('c',3) get('b') get('x') get_many(['a','x']) "
     "get_many([]) exists('a') increment('a') increment('a',.5) delete('c') length() copy()",
-    "set": "update([1,2,3]) update([]) add(4) discard(1) exists(2) copy() difference_update([2,3]) "
-    "length() pop()",
+    "set": "update([1,2],[3]) update([]) add(4) discard(1) exists(2) copy() "
+    "difference_update([2,3]) length() pop()",
     "sorted_set": "update(a=1,b=2) put('c',3) get('a') get('x') rank('a',reverse=True) by_score(2) "
-    "by_rank(0,2,reverse=True) increment('a',5) delete('b') remove_by_score(0,3) length() copy()",
+    "by_rank(0,2,reverse=True) increment('a',5) delete('b') remove_by_score(0,3) length() copy() "
+    "update(d=0,e=1,f=2) exists('d') exists('x') count(1) by_score(reverse=True,offset=1,limit=2) "
+    "popitem() popitem(False) remove_by_rank(0,1) copy()",
     "list": "extend([1,2]) extendleft([3,4]) append(5) appendleft(6) pop() popleft() trim(1) "
-    "length() copy()",
-    "stream": "append({'a':1},id='1') append({'a':2},id='2',max_length=1) length() delete('2')",
+    "put(0,2) get(-1) get(slice(None,None,-2)) exists(2) count(2) remove(2) length() copy()",
+    "stream": "append({'a':1},id='1') append({'a':2},id='2',max_length=1) length() delete('2') "
+    "append({'a':3},id='3') append({'b':4},id='4') range(count=1,reverse=True) trim(1) range()",
 }
 
 
@@ -65,14 +68,15 @@ def test_a_call_beyond_a_limit_does_not_stop_earlier_ones(pipe):
 
 def test_a_failed_call_does_not_stop_the_others(pipe):
     pipe.put("n", 1, ttl=900)
+    left = pipe.ttl("n")
     wrong = pipe.list("n").append(b"x")
     rest = pipe.increment("n"), pipe.expire("n", 9), pipe.get("n"), pipe.delete("n")
-    with pytest.raises(dkv.WrongTypeError, match="1 of 6 calls failed; key 'n'"):
+    with pytest.raises(dkv.WrongTypeError, match="1 of 7 calls failed; key 'n'"):
         pipe.execute()
     with pytest.raises(dkv.WrongTypeError) as raised:
         _ = wrong.value
     assert raised.value.outcome == "not applied" and pipe.execute() == []
-    assert [one.value for one in rest] == [2, True, b"2", True]
+    assert [one.value for one in rest] == [2, True, b"2", True] and 0 < left.value <= 900
 
 
 @pytest.mark.parametrize("line", ["BLPOP l 0", "XREAD BLOCK 0 STREAMS x $", "SELECT 1", "MULTI"])
@@ -174,6 +178,13 @@ def test_a_url_carries_the_levels(dkv_cluster, monkeypatch):
             client.get("k")
     for line, works in (("get k --read one", True), ("put k v", True), ("get k", False)):
         assert (CliRunner().invoke(cli.main, line.split()).exit_code == 0) == works, line
+    for line, given in (
+        ("put long", bytes(2 << 20)),
+        ("import -", '{"key": "imported", "value": "v"}\n'),
+        (f"bench --connect {url} --keys 9 --seconds 0.1 --warmup 0 --outstanding 1", None),
+    ):
+        result = CliRunner().invoke(cli.main, line.split(), input=given)
+        assert result.exit_code == 0, result.output
 
 
 @pytest.mark.parametrize(
@@ -206,3 +217,13 @@ def test_replies_may_be_cut_anywhere():
         for at in range(0, len(data), size):
             reader.feed(data[at : at + size])
         assert list(reader.replies) == [{b"\r\n": {-1}}, [(b"", 1.5)], None, None]
+
+
+def test_a_transaction_runs_a_script_that_the_client_keeps_using(cluster3, monkeypatch):
+    monkeypatch.setattr(server, "SCRIPTS_MAX", 2)
+    with cluster3.client() as client:
+        sha = client.command("SCRIPT", "LOAD", "return redis.call('incr', KEYS[1])")
+        for number in range(3):
+            client.command("EVAL", f"return {number}", 0)
+            client.transaction(lambda tx: tx.command("EVALSHA", sha, 1, "by sha"))
+        assert client.get("by sha") == b"3"
