@@ -31,6 +31,7 @@ class Watched(NamedTuple):
     age_s: float
     is_late: bool
     has_moment: bool = True
+    time_ms: int = 0
 
     def __str__(self) -> str:
         name = f"the backup to {printable(os.fsencode(self.url))}" if self.url else "a backup"
@@ -73,8 +74,13 @@ def read(client: "Keys", timeout: Seconds | None = None) -> list[Watched]:
             time_ms, due_ms, kind = value.split(b" ", 2)
             url, now = os.fsdecode(name.removeprefix(BACKUP)), time.time()
             age_s, is_late = now - int(time_ms) / 1000, now > int(due_ms) / 1000
-            found.append(Watched(url, age_s, is_late, kind != b"start"))
+            found.append(Watched(url, age_s, is_late, kind != b"start", int(time_ms)))
     return found
+
+
+def latest_ms(client: "Keys", url: str) -> int:
+    """The last moment that was reported for an archive, or 0."""
+    return next((one.time_ms for one in read(client) if one.url == url and one.has_moment), 0)
 
 
 def from_metrics(answers: Mapping[str, "NodeStatus | None"]) -> list[Watched]:

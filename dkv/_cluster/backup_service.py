@@ -1,8 +1,8 @@
-"""Runs `dkv backup run` as a systemd service, next to one node of a deployment.
+"""Runs `dkv backup run` as a systemd service on the machines of a deployment.
 
-The service connects to that node and logs in with its certificate, so neither a membership change
-nor a renewal outdates it. It starts and stops with the node: a replaced machine that boots again
-does not keep competing for the archive.
+A service logs in with the certificate of its machine's node, but doesn't need that node to run.
+An archive in S3 gets two services, of which one stands by (_backup/standby.py). A directory gets
+only one, because it may not be the same directory on another machine.
 
 backup.json in the cluster's directory has the options and the credentials, for the next machine.
 """
@@ -14,8 +14,8 @@ import os
 import re
 import tempfile
 import time
-from collections.abc import Callable, Sequence
-from dataclasses import asdict, dataclass
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -25,6 +25,7 @@ from dkv._cluster import wheels
 from dkv._cluster.machines import Machines
 from dkv._cluster.remote import Remote
 from dkv._cluster.service import BACKUP_HOME, BACKUP_RECORD, DIRECTORY
+from dkv._cluster.site import SEEDS_MAX
 from dkv._warn import warn
 from dkv.errors import Error, InvalidArgumentError, NotFoundError, PreconditionError
 
@@ -49,7 +50,6 @@ _UNIT = """\
 # `dkv deploy` rewrites this file. For your own settings, use: systemctl edit dkv-backup
 [Unit]
 Description=Continuous backup of the dkv key-value store
-BindsTo=dkv-node.service
 After=dkv-node.service
 RequiresMountsFor={folder}
 StartLimitIntervalSec=0
@@ -58,10 +58,12 @@ StartLimitIntervalSec=0
 Type=exec
 SyslogIdentifier=dkv-backup
 EnvironmentFile={directory}/backup/environment
+EnvironmentFile={directory}/backup/seeds
 ExecStart={python} -m dkv backup run {arguments}
 Restart=always
 RestartSec=2
-# A restart of the node waits for this. Killing a backup does not harm its archive.
+RestartPreventExitStatus={has_left}
+# Killing a backup does not harm its archive.
 TimeoutStopSec=1
 User=dkv
 UMask=0077
@@ -90,10 +92,15 @@ rm "./$name"
 : >installed
 """
 
+_SEEDS = """
+check
+install -d -m 755 "$d/backup"
+echo "DKV_CONNECT=$seeds" >"$d/backup/seeds"
+"""
+
 _START = """
 check
 if [ -n "$folder" ] && [ ! -d "$folder" ]; then install -d -m 700 -o dkv "$folder"; fi
-install -d -m 755 "$d/backup"
 cd "$d/backup"
 ln -sf ../certs/authority.pem authority.pem
 ln -sf "../certs/$id.pem" client.pem
@@ -120,7 +127,7 @@ class Backup:
     url: str
     options: dict[str, list[str]]
     variables: dict[str, str]
-    node: str = ""
+    nodes: list[str] = field(default_factory=list)
 
 
 def wanted(url: str, keep: str | None, encrypt_to: Sequence[str]) -> Backup:
@@ -161,7 +168,7 @@ class BackupService:
                 raise PreconditionError("continuous backups need `dkv upgrade finish` first")
         old = self.backup
         if old:  # a new URL must not silently end the encryption
-            new.node, new.options = old.node, old.options | new.options
+            new.nodes, new.options = old.nodes, old.options | new.options
         if "AWS_SESSION_TOKEN" in new.variables:
             warn("the backup will stop when AWS_SESSION_TOKEN expires: prefer permanent keys")
         if old and old.url == new.url:
@@ -183,11 +190,16 @@ class BackupService:
             self._forget(old.url)
 
     def update(self, *, only_if_moved: bool = False) -> None:
-        """Makes the recorded backup run on a member, with the cluster's version of dkv."""
-        if not self.backup or (only_if_moved and self.backup.node in self._site.ring.nodes):
+        """Makes the recorded backup run on members, with the cluster's version of dkv."""
+        if not self.backup:
             return
         try:
-            self._start(self.backup)
+            if only_if_moved and self._places(self.backup) == self.backup.nodes:
+                for process in map(self._site.find, self.backup.nodes):
+                    if process.state != "unreachable":
+                        self._send_seeds(process)
+            else:
+                self._start(self.backup)
         except Error as error:
             error.message += (
                 "\nOnly the backup service has failed. To try again, run "
@@ -198,8 +210,7 @@ class BackupService:
     def remove(self) -> None:
         """Ends the backup for good. The archive stays."""
         if self.backup:
-            if process := self._site.processes.get(self.backup.node):
-                process._run("if is_mine; then remove_backup; systemctl daemon-reload; fi")
+            self._uninstall(self.backup.nodes)
             self._forget(self.backup.url)
             self._file.unlink()
             self.backup = None
@@ -208,68 +219,98 @@ class BackupService:
         with self._connect() as client, contextlib.suppress(NotFoundError):
             backup_watch.end(client, url)
 
+    def _uninstall(self, nodes: Iterable[str]) -> None:
+        for process in filter(None, map(self._site.processes.get, nodes)):
+            process._run("if is_mine; then remove_backup; systemctl daemon-reload; fi")
+
+    def _places(self, backup: Backup) -> list[str]:
+        """Keeps the present nodes, and adds the last ones: the first has most Redis clients."""
+        processes, count = self._site.processes, 1 if backup.url.startswith("/") else 2
+        zones = {one.id: one.zone for one in self._site.ring.members if one.id in processes}
+        chosen = [id for id in backup.nodes if id in zones][:count]
+
+        def rank(id: str) -> tuple[bool, bool, str]:
+            return processes[id].state == "running", zones[id] not in map(zones.get, chosen), id
+
+        while len(chosen) < min(count, len(zones)):
+            chosen.append(max(zones.keys() - chosen, key=rank))
+        return chosen
+
     def _start(self, backup: Backup) -> None:
-        members = {
-            id: one for id, one in self._site.processes.items() if id in self._site.ring.nodes
-        }
-        if backup.node not in members:  # the first node has most of the Redis clients
-            backup.node = max(members, key=lambda id: (members[id].state == "running", id))
-        process = members[backup.node]
+        backup.nodes = self._places(backup)
+        if self.backup:
+            self._uninstall({*self.backup.nodes} & {*self._site.ring.nodes} - {*backup.nodes})
         unfinished = self._file.with_suffix(".new")
         unfinished.touch(0o600)
         unfinished.write_text(json.dumps(asdict(backup), indent=2) + "\n")
         unfinished.replace(self._file)
         self.backup = backup
 
-        venv = self._install(process)
-        folder = backup.url if backup.url.startswith("/") else ""
-        tls = f"{DIRECTORY}/backup" if self._site.tls else ""
-        variables = backup.variables | {"DKV_CONNECT": process.address, "DKV_TLS": tls}
-        lines = "".join(f"{name}={_quoted(value)}\n" for name, value in variables.items())
-        text = _unit(backup, venv, folder)
-        process._run(_START, id=process.id, venv=venv, folder=folder, variables=lines, text=text)
-        self._await_moment(process, backup.url)
+        processes = [self._site.processes[id] for id in backup.nodes]
+        venv = self._install(processes)
+        self._site.each(lambda process: self._launch(process, backup, venv), processes)
+        self._await_moment(processes, backup.url)
 
-    def _install(self, process: Remote) -> str:
+    def _install(self, processes: Sequence[Remote]) -> str:
         """Returns a virtual environment with dkv. A backup in an earlier one keeps running."""
         with tempfile.TemporaryDirectory() as folder:
             wheel = self._site.wheel or wheels.pack(Path(folder))
             content = wheel.read_bytes()
         venv = f"{BACKUP_HOME}/{hashlib.sha256(content).hexdigest()[:16]}"
-        if process._run('[ -e "$venv/installed" ] || echo missing', venv=venv):
-            process._run(_RECEIVE, content, venv=venv, name=wheel.name, size=len(content))
-            process._run(_INSTALL, venv=venv, name=wheel.name)
+
+        def install(process: Remote) -> None:
+            if process._run('[ -e "$venv/installed" ] || echo missing', venv=venv):
+                process._run(_RECEIVE, content, venv=venv, name=wheel.name, size=len(content))
+                process._run(_INSTALL, venv=venv, name=wheel.name)
+
+        self._site.each(install, processes)
         return venv
 
-    def _await_moment(self, process: Remote, url: str) -> None:
-        """One restart is no failure: the node may have been starting."""
+    def _send_seeds(self, process: Remote) -> None:
+        """For the next start. Its own node might not know yet that it has been replaced."""
+        others = [one.address for one in self._site.ring.members if one.id != process.id]
+        process._run(_SEEDS, seeds=",".join(others[:SEEDS_MAX]) or process.address)
+
+    def _launch(self, process: Remote, backup: Backup, venv: str) -> None:
+        folder = backup.url if backup.url.startswith("/") else ""
+        variables = backup.variables | {"DKV_TLS": f"{DIRECTORY}/backup" if self._site.tls else ""}
+        lines = "".join(f"{name}={_quoted(value)}\n" for name, value in variables.items())
+        text = _unit(backup, process.id, venv, folder)
+        self._send_seeds(process)
+        process._run(_START, id=process.id, venv=venv, folder=folder, variables=lines, text=text)
+
+    def _await_moment(self, processes: Sequence[Remote], url: str) -> None:
+        """One restart is no failure: the nodes may have been starting."""
         with self._connect() as client:
-            before, restarts = _latest_moment(client, url), int(process._run(_RESTARTS))
+            before = backup_watch.latest_ms(client, url)
+            restarts = {one: int(one._run(_RESTARTS)) for one in processes}
             deadline = time.monotonic() + FIRST_MOMENT_S
-            while _latest_moment(client, url) < before + 1:
-                has_failed = int(process._run(_RESTARTS)) > restarts + 1
-                if has_failed or time.monotonic() > deadline:
-                    name = f"the backup on {process.shell.destination}"
-                    log = f"its log ends with:\n{process._run(_LOG).strip()}"
-                    if has_failed:
-                        raise PreconditionError(f"{name} does not start; {log}")
-                    warn(f"{name} has saved no new moment yet, so check `dkv status` later; {log}")
+            while backup_watch.latest_ms(client, url) <= before:
+                for one in processes:
+                    if int(one._run(_RESTARTS)) > restarts[one] + 1:
+                        raise PreconditionError(f"the backup does not start; {_log_end(one)}")
+                if time.monotonic() > deadline:
+                    logs = "\n".join(map(_log_end, processes))
+                    warn(f"the backup has no new moment yet, so check `dkv status` later; {logs}")
                     return
                 time.sleep(POLL_S)
 
 
-def _latest_moment(client: "Client", url: str) -> float:
-    found = (one for one in backup_watch.read(client) if one.url == url and one.has_moment)
-    return next((time.time() - one.age_s for one in found), 0.0)
+def _log_end(process: Remote) -> str:
+    return f"its log on {process.shell.destination} ends with:\n{process._run(_LOG).strip()}"
 
 
-def _unit(backup: Backup, venv: str, folder: str) -> str:
+def _unit(backup: Backup, node: str, venv: str, folder: str) -> str:
+    from dkv._backup.standby import EXIT_LEFT
+
     options = [f"{name}={value}" for name, values in backup.options.items() for value in values]
+    options.append(f"--next-to={node}")
     arguments = " ".join(map(_quoted, [*options, backup.url])).replace("$", "$$")
     unit = _UNIT.format(
         directory=DIRECTORY,
         python=f"{venv}/bin/python",
         arguments=arguments,
+        has_left=EXIT_LEFT,
         folder=folder and _quoted(folder),
     )
     return unit.replace("%", "%%")

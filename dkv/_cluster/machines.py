@@ -18,7 +18,6 @@ import dataclasses
 import itertools
 import re
 import shutil
-import signal
 import subprocess
 import threading
 import time
@@ -540,7 +539,7 @@ def take_down(directory: Directory, ssh_config: Directory | None, *, delete: boo
         if delete:
             site.destroy()
         else:
-            site.end_all(lambda process: process.end(signal.SIGINT))
+            site.end_all(lambda process: process.shut_down())
     finally:
         site.close()
     return names

@@ -509,6 +509,10 @@ class Remote(Runner):
             self._wait_while("running", "paused")
         return in_time
 
+    def shut_down(self) -> None:
+        """Stops all that the cluster runs for this node."""
+        self.end(signal.SIGINT)
+
     def remove(self, *, keep: bool) -> None:
         """Like `discard`, but raises an error if the machine does not answer."""
         self.send_end(signal.SIGINT if keep else signal.SIGKILL)

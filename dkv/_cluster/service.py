@@ -154,6 +154,11 @@ class Service(Remote):
         moved = re.search("(?m)^moved (.*)", said)
         return moved[1] if moved else None
 
+    def shut_down(self) -> None:
+        """The backup starts again with the node."""
+        self._run('if is_mine && [ -e "$backup_unit" ]; then systemctl stop dkv-backup; fi')
+        super().shut_down()
+
     def _require(self, script: str, **values: str) -> str:
         try:
             return self._run(script, None, **values)

@@ -1,6 +1,7 @@
 """The commands `dkv backup` and `dkv restore`."""
 
 import contextlib
+import functools
 import logging
 import os
 import re
@@ -91,20 +92,27 @@ def backup_command() -> None:
     help="Encrypt for this public age key. May be repeated.",
 )
 @click.option("--once", is_flag=True, help="Save one moment, and exit.")
+@click.option("--next-to", "node", hidden=True, help="For the services of `dkv deploy`.")
 @connection_options
-def run(url: str, connect: str | None, timeout: float, **options: Any) -> None:
+def run(url: str, node: str | None, connect: str | None, timeout: float, **options: Any) -> None:
     """Save the cluster's changes to the archive at URL, until stopped.
 
     The first run copies all keys, and later runs continue where the last one ended. Outages of
     nodes and of the archive only delay the backup. It needs an admin.
     """
+    from dkv._backup import standby, targets
+
     interrupt_on_signals()
     log, handler = logging.getLogger("dkv.backup"), _Log()
     log.setLevel(logging.INFO)
     log.addHandler(handler)
     try:
         with connected(connect, timeout) as client, progress("keys") as report:
-            dkv.backup.run(client, url, progress=report, **options)
+            back_up = functools.partial(dkv.backup.run, client, url, progress=report, **options)
+            if node:
+                standby.take_turns(client, targets.name_of(url), node, options["every"], back_up)
+                raise SystemExit(standby.EXIT_LEFT)
+            back_up()
     except KeyboardInterrupt:
         if options["once"]:
             raise

@@ -112,7 +112,8 @@ def _set_backup(cluster: Cluster, wanted: backup_service.Backup | None, no_backu
     else:
         service.update()
     if backup := service.backup:
-        click.echo(f"\nThe backup to {backup.url} runs on {cluster.machine(backup.node)}.")
+        places = " or ".join(str(cluster.machine(node)) for node in backup.nodes)
+        click.echo(f"\nThe backup to {backup.url} runs on {places}.")
         if backup.url.startswith("/"):
             click.echo("Unless that directory is on shared storage, it is lost with this machine.")
 

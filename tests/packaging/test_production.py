@@ -18,6 +18,7 @@ import portable_site
 import pytest
 import real_haproxy
 import real_s3
+from archives import new_key
 from processes import PATIENCE_S, wait_until
 
 import dkv
@@ -186,35 +187,58 @@ def await_saved(key, url="s3://bucket/prod"):
 
     def is_saved():
         time.sleep(1)
-        with dkv.backup.open(url) as moment:
+        with dkv.backup.open(url, identity="age.key") as moment:
             return moment.get(key, default=None) == b"saved"
 
+    began = time.monotonic()
     sh(f"dkv put {key} saved --write quorum --timeout 60 --directory prod")
     wait_until(is_saved, f"the archive has {key}", 2 * PATIENCE_S)
+    print(f"{key}: in the archive after {time.monotonic() - began:.0f} s")
+
+
+def writer_among(*machines):
+    """Waits until all other machines stand by."""
+
+    def writers():
+        time.sleep(1)
+        log = "sudo journalctl --quiet --lines 1 --identifier dkv-backup"
+        found = [one for one in machines if "stands by" not in sh(f"ssh {one} {log}")]
+        return len(found) == 1 and found
+
+    return wait_until(writers, "one service is writing")[0]
 
 
 def keep_a_backup(servers):
     without_keys = "env -u AWS_ACCESS_KEY_ID -u AWS_SECRET_ACCESS_KEY"
-    said = sh("dkv deploy prod db1 db2 db3 --backup s3://bucket/prod --backup-keep 30d")
-    assert "runs on db3" in said and "no new moment" not in said
+    options = f"--backup-keep 30d --backup-encrypt-to {new_key(Path('age.key'))}"
+    said = sh(f"dkv deploy prod db1 db2 db3 --backup s3://bucket/prod {options}")
+    assert "runs on db3 or db2" in said and "no new moment" not in said
     said += sh("AWS_SECRET_ACCESS_KEY=wrong dkv deploy prod --backup s3://bucket/prod", 5)
     assert "previous backup is running again" in said
     sh("dkv user add shop --directory prod; dkv renew --directory prod")
-    sh("ssh db3 sudo systemctl kill --signal KILL dkv-node")
-    await_saved("renewed")
+    writer = writer_among("db2", "db3")
+    for fault in ("stop", "kill --signal STOP"):
+        sh(f"ssh {writer} sudo systemctl {fault} dkv-node")
+        await_saved(fault.split()[-1])
+        sh(f"ssh {writer} sudo systemctl is-active dkv-backup")
+        sh(f"dkv restart {writer} --directory prod")
+    with pytest.raises(dkv.Error, match="encrypted"):
+        dkv.backup.open("s3://bucket/prod")
 
     before = sh("ssh db3 ls /usr/local/lib/dkv-backup")
     assert "Upgraded n1, n2, n3" in sh(f"{without_keys} dkv deploy prod --wheel dkv-*.whl")
     assert before not in sh("ssh db3 ls /usr/local/lib/dkv-backup")
     await_saved("upgraded")
 
-    servers["db3"].power_off()
-    said += sh(f"{without_keys} dkv machine replace db3 db4 --directory prod")
-    servers["db3"].power_on()
+    writer = writer_among("db2", "db3")
+    servers[writer].power_off()
+    await_saved("powerless")
+    said += sh(f"{without_keys} dkv machine replace {writer} db4 --directory prod")
+    servers[writer].power_on()
     await_saved("replaced")
-    state = "ssh db3 sudo systemctl show -p ActiveState dkv-backup"
-    wait_until(lambda: re.search("inactive|failed", sh(state)), "the old service has stopped")
-    for machine in ("db3", "db4"):
+    state = f"ssh {writer} sudo systemctl show -p ActiveState dkv-backup"
+    wait_until(lambda: "failed" in sh(state), "the old service has ended")
+    for machine in ("db2", "db3", "db4"):
         said += subprocess.check_output(
             ["ssh", machine, "sudo journalctl; sudo systemctl show dkv-backup; ps axww"], text=True
         )
@@ -225,5 +249,10 @@ def keep_a_backup(servers):
     sh("""dkv deploy prod --backup '/mnt/a "b" $HOME %n'""")
     await_saved("moved", 'shared/a "b" $HOME %n')
     assert "s3://" not in sh("dkv status --directory prod")
+    (other,) = {"db2", "db3"} - {writer}
+    sh("dkv down --directory prod")
+    sh(f"ssh {other} sudo systemctl is-active dkv-backup", 3)
+    sh(f"dkv up --directory prod; ssh {other} sudo systemctl is-active dkv-backup")
     sh("dkv deploy prod --no-backup")
-    assert not sh("ssh db4 sudo find /etc/dkv /etc/systemd /usr/local -name '*backup*'")
+    for machine in (other, "db4"):
+        assert not sh(f"ssh {machine} sudo find /etc/dkv /etc/systemd /usr/local -name '*backup*'")
