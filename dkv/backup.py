@@ -206,6 +206,7 @@ def restore(
 
     To replace or delete anything, pass `confirm=True`, or a function that gets the plan and
     returns whether to go ahead. Otherwise this raises `CancelledError`, having changed nothing.
+    The function is called once more if the plan has changed while it waited for an answer.
     After an interruption, the same call resumes with the same moment.
     """
     if missing and rewind:

@@ -8,6 +8,7 @@ backup has saved the half-restored cluster. The comparison then shows what is le
 import contextlib
 import itertools
 import re
+import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
@@ -28,6 +29,9 @@ from dkv._transfer._exports import RECEIPTS, Record
 from dkv._transfer._output import output
 from dkv._transfer._rows import NEW
 from dkv.version import Version
+
+FRESH_S = 0.1
+"""After a longer wait for approval, the plan is made again: people stop writers at the prompt."""
 
 
 class Marker:
@@ -85,21 +89,34 @@ class Restoration:
                 f"{target} is the archive of another cluster ({head.cluster}, not {cluster}); to "
                 "overwrite this cluster with it, add --other-cluster"
             )
-        with (
-            Contents(found, identities, self.progress) as contents,
-            Plan(contents, self.to, self.scope, self.mode) as plan,
-        ):
+        with Contents(found, identities, self.progress) as contents:
+            with self._planned(contents, resumed_ms) as first:
+                asked = time.monotonic()
+                if not approve(first.report):
+                    return first.report
+                if self.mode == Mode.MISSING or time.monotonic() - asked < FRESH_S:
+                    return self._carry_out(first, contents)
+            with self._planned(contents, resumed_ms) as plan:
+                if plan.report == first.report or approve(plan.report):
+                    return self._carry_out(plan, contents)
+                return plan.report
+
+    @contextlib.contextmanager
+    def _planned(self, contents: Contents, resumed_ms: int | None) -> Iterator[Plan]:
+        with Plan(contents, self.to, self.scope, self.mode) as plan:
             plan.report.resumed = resumed_ms is not None
             plan.make(self.progress)
-            if approve(plan.report):
-                try:
-                    self._apply(plan, contents)
-                except errors.Error as error:
-                    error.message += "; the restore is incomplete: run it again to resume"
-                    error.outcome = "unknown"
-                    raise
-                plan.report.applied = True
-            return plan.report
+            yield plan
+
+    def _carry_out(self, plan: Plan, contents: Contents) -> Restore:
+        try:
+            self._apply(plan, contents)
+        except errors.Error as error:
+            error.message += "; the restore is incomplete: run it again to resume"
+            error.outcome = "unknown"
+            raise
+        plan.report.applied = True
+        return plan.report
 
     def _apply(self, plan: Plan, contents: Contents) -> None:
         """Deletions and the budgets of caches come first, because they make room."""

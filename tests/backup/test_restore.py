@@ -13,7 +13,7 @@ from processes import PATIENCE_S, command_environment, wait_until
 
 import dkv
 from dkv import backup
-from dkv._backup import planning
+from dkv._backup import planning, restoring
 from dkv._backup.history import as_time
 from dkv._backup.state import State
 from dkv._transfer import _large
@@ -166,6 +166,21 @@ def test_a_terminal_is_asked(cluster3, client, url, mistake):
         os.close(terminal)
         assert (done.returncode, dict(client.scan())) == (status, wanted)
         assert b"Restore now? [y/N]" in done.stderr
+
+
+@pytest.mark.parametrize(("key", "deletions"), [("a:changed", [2]), ("late", [2, 3])])
+def test_a_write_during_the_question_is_undone_too(client, url, mistake, key, deletions):
+    shown = []
+
+    def stop_the_writers(plan):
+        if not shown:
+            client.put(key, "last write")
+        shown.append(plan.deleted)
+        time.sleep(restoring.FRESH_S)
+        return True
+
+    backup.restore(client, url, rewind=True, confirm=stop_the_writers)
+    assert (shown, dict(client.scan())) == (deletions, mistake[0])
 
 
 def test_a_pattern_limits_a_rewind(client, url, mistake):
