@@ -45,6 +45,10 @@ class History(NamedTuple):
     falls: tuple[tuple[int, int, int], ...] = ()
     """The moment before each fall, its number of keys, and the number after the fall."""
 
+    def lasting_fall(self) -> tuple[int, int, int] | None:
+        """The last fall, unless the number of keys has recovered from it."""
+        return self.falls[-1] if self.falls and self.keys <= SHARP * self.falls[-1][1] else None
+
     def with_moment(self, time_ms: int, keys: int) -> "History":
         """The history after one more moment."""
         calm, falls = (self.calm_ms, self.calm_keys), self.falls

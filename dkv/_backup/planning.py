@@ -10,7 +10,6 @@ from dkv._backup import likeness, saved
 from dkv._backup.chains import Progress
 from dkv._backup.contents import Contents
 from dkv._backup.destination import Columns, Destination
-from dkv._backup.history import as_time
 from dkv._backup.reports import Restore
 from dkv._backup.rounds import Ledger, compare
 from dkv._backup.saved import ROOT
@@ -81,7 +80,7 @@ class Plan(Closing):
 
     def __init__(self, contents: Contents, to: Destination, scope: Scope, mode: Mode) -> None:
         self._contents, self._to, self._scope, self._mode = contents, to, scope, mode
-        self.report = Restore(as_time(contents.head.time_ms))
+        self.report = Restore._of(contents.head.history)
         self.small = Spool()
         """Each item is a database, followed by the fields of `Columns`."""
 

@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 from datetime import datetime, timedelta, timezone
 from typing import Literal
 
-from dkv._backup.history import time_text
+from dkv._backup.history import History, as_time, time_text
 from dkv._backup.state import DEFAULTS
 from dkv._transfer._rows import shown
 from dkv._views import display
@@ -122,6 +122,14 @@ class Restore:
     applied: bool = False
     """False in a dry run, and while asking for confirmation."""
 
+    fall: Fall | None = None
+    """Set if many keys had already disappeared at this moment, so it may be too late."""
+
+    @classmethod
+    def _of(cls, history: History) -> "Restore":
+        fall = history.lasting_fall()
+        return cls(as_time(history.latest_ms), fall=fall and Fall(as_time(fall[0]), *fall[1:]))
+
     @property
     def destructive(self) -> bool:
         """Whether it replaces or deletes anything, and therefore needs confirmation."""
@@ -150,4 +158,8 @@ class Restore:
         rows += ((f"library {doing(verb)}", name) for name, verb in self.libraries.items())
         for name, (old, new) in self.settings.items():
             rows.append((f"setting {doing('change')}", f"{name} from {old!r} to {new!r}"))
+        if fall := self.fall:
+            fell = f"the number of keys fell from {fall.keys_before:,} to {fall.keys_after:,}"
+            cure = f"to undo that too, use --at {time_text(fall.before)}"
+            rows.append(("before this moment", f"{fell}; {cure}"))
         return _table(rows)

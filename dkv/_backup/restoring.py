@@ -18,7 +18,7 @@ from dkv._backup import files
 from dkv._backup.chains import Progress
 from dkv._backup.contents import Contents, find
 from dkv._backup.destination import Columns, Destination
-from dkv._backup.history import as_time, time_text
+from dkv._backup.history import time_text
 from dkv._backup.planning import MARKER, Mode, Plan, Scope
 from dkv._backup.reports import Restore
 from dkv._backup.state import cluster_of
@@ -178,7 +178,8 @@ def _whole(
 
 def export(contents: Contents, scope: Scope, path: str | None, progress: Progress) -> Restore:
     """Writes the moment in the format of `dkv export`. Without a path, only counts."""
-    report = Restore(as_time(contents.head.time_ms), applied=path is not None)
+    report = Restore._of(contents.head.history)
+    report.applied = path is not None
     libraries = contents.state.libraries if scope.is_whole else {}
     report.libraries = {name.decode(): "create" for name in libraries}
     saved = contents.records("exporting", progress)

@@ -388,12 +388,15 @@ def test_sharp_falls_name_the_moment_before_they_began(counts, falls):
 
 def test_status_prints_the_command_that_undoes_a_flush(cluster3, client, r, url):
     r.mset({n: n for n in range(50)})
-    save(client, url)
+    before = save(client, url)
     r.flushall()
     save(client, url, keep=0.001)
     status, text = command(None, "backup", "status", url)
     assert status == 0 and "fell from 50 to 0" in text
+    assert f"too, use --at {time_text(before)}" in command(cluster3, "restore", url)[1]
     assert command(cluster3, *text.partition("that: dkv ")[2].split())[0] == 0
     assert len(r.keys()) == 50
+    save(client, url)
+    assert backup.restore(client, url, rewind=True).fall is None
     status, text = command(None, "backup", "status", url, "--max-lag", "1ms")
     assert status == 1 and "the backup lags" in text
