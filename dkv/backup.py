@@ -140,7 +140,7 @@ def status(url: Url) -> Status:
     target = open_target(url)
     heads = [head for chain in chains_of(target) if (head := chain.last_head())]
     if not heads:
-        raise contents.no_moment(target)
+        heads = contents.find(target, None, no_progress).heads[-1:]  # its error names the cause
     histories = [head.history for head in heads if head.history.first_ms] or [heads[0].history]
     oldest_ms, last = histories[0].first_ms, histories[-1]
     return Status(

@@ -78,6 +78,13 @@ def test_damage_is_found_before_any_write_and_spares_earlier_moments(client, url
     assert dict(client.scan()) == {b"n": b"1"}
 
 
+def test_status_does_not_take_a_lost_first_list_for_a_first_copy(client, url):
+    moments(client, url, 1)
+    step_files(url, 1)["list"].unlink()
+    with pytest.raises(dkv.DataLossError, match=r"0000000001\.list is missing"):
+        backup.status(url)
+
+
 def test_a_file_from_another_archive_is_damage(client, url, tmp_path):
     moments(client, url, 2)
     moments(client, tmp_path / "other", 2)
