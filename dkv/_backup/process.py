@@ -93,6 +93,10 @@ class Process:
         if self._is_stopped():
             raise _StoppedError
 
+    def _show(self, phase: str, share: float, keys: int) -> None:
+        self._check_stop()
+        self._progress(phase, share, keys)
+
     def _wait_until(self, due: float) -> None:
         while not self._is_stopped() and (left := due - time.monotonic()) > 0:
             time.sleep(min(left, _POLL_S))
@@ -141,7 +145,7 @@ class Process:
             if head and head.recipients != self._job.recipients.names:
                 break
             try:
-                usable.append(Writer(chain, self._job, self._check_stop))
+                usable.append(Writer(chain, self._job, self._show))
             except DamageError as error:
                 log.warning("%s; a new chain replaces this one", error)
                 break
@@ -182,7 +186,7 @@ class Process:
         """Runs a round, and returns whether it became a moment."""
         is_first = not self.latest_ms or not writer.history.first_ms
         size = writer.history.size
-        time_ms, error, covered = writer.save()
+        time_ms, error, covered = writer.save(self._progress)
         keys, was_delayed = len(writer.ledger), self._failures > 0
         if writer.history.size > size:
             self._failures = 0

@@ -217,15 +217,24 @@ def run_round(
     seconds: float = ROUND_S,
     *,
     stop: Callable[[], bool] = lambda: False,
+    progress: Callable[[float], object] = lambda _: None,
 ) -> Outcome:
     """Brings the ledger up to a new snapshot, and gives `emit` what it has added, in order.
 
     `emit` runs while the snapshot is open, so it should not wait for an upload. Failures that may
     pass are part of the outcome. After an exception, the ledger may be ahead of the batches.
     """
-    return _with_snapshot(
-        client, lambda taken: _Round(taken, ledger, only_compares=False).run(emit, seconds, stop)
-    )
+
+    def work(snapshot: Snapshot) -> Outcome:
+        one = _Round(snapshot, ledger, only_compares=False)
+
+        def note(batch: Batch) -> None:
+            emit(batch)
+            progress(one.core.covered())
+
+        return one.run(note, seconds, stop)
+
+    return _with_snapshot(client, work)
 
 
 def compare(

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from dkv import errors
 from dkv._backup import files
-from dkv._backup.chains import Chain, Progress, list_name
+from dkv._backup.chains import Chain, Progress, list_name, no_progress
 from dkv._backup.files import Head, Recipients
 from dkv._backup.history import History
 from dkv._backup.rounds import Batch, Ledger, Outcome, Pace, run_round
@@ -84,11 +84,11 @@ class Writer:
         self._witness = self._steps, self._previous
         return True
 
-    def save(self, *, makes_moment: bool = True) -> Outcome:
+    def save(self, progress: Progress = no_progress, *, makes_moment: bool = True) -> Outcome:
         """Runs a round, and returns when all that it fetched is durable."""
         with Spool() as spool:
             began = time.monotonic()
-            outcome, state = self._round(spool)
+            outcome, state = self._round(spool, progress)
             ended = time.monotonic()
             self.due = ended + self._pace.after(outcome, ended - began)
             time_ms = (outcome.time_ms or 0) if makes_moment else 0
@@ -98,9 +98,10 @@ class Writer:
                 spool.add(self._encoded(Batch(b"", b"", b"", b"")))
             for number, (packed, data, state_sha256) in enumerate(spool, 1):
                 self._append(packed, data, state_sha256, time_ms if number == len(spool) else 0)
+                progress("uploading", number / len(spool), len(self.ledger))
         return outcome
 
-    def _round(self, spool: Spool) -> tuple[Outcome, bytes]:
+    def _round(self, spool: Spool, progress: Progress) -> tuple[Outcome, bytes]:
         if isinstance(before := self._read_state(), errors.Error):
             return Outcome(None, before, 0.0), b""
         outcome = run_round(
@@ -109,6 +110,7 @@ class Writer:
             lambda batch: spool.add(self._encoded(batch)),
             self._pace.seconds,
             stop=self._job.is_stopped,
+            progress=lambda share: progress("copying", share, len(self.ledger)),
         )
         if outcome.time_ms and (after := self._read_state()) != before:
             changed = errors.BusyError("settings or functions changed during the round")

@@ -54,6 +54,14 @@ def test_an_idle_round_writes_only_a_list(client, url):
     assert [path.suffix for path in set(url.glob("*/*")) - before] == [".list"]
 
 
+def test_progress_is_shown_within_a_round(client, url):
+    save(client, url)
+    client.put("k", "v")
+    shown = {}
+    save(client, url, progress=lambda phase, _, keys: shown.update({phase: keys}))
+    assert shown == {"reading lists": 0, "copying": 1, "uploading": 1, "saved": 1}
+
+
 def test_the_later_step_wins_even_with_an_older_version(url, monkeypatch):
     monkeypatch.setattr(writer, "cluster_of", lambda _: "rebuilt")
     monkeypatch.setattr(process, "cluster_of", lambda _: "rebuilt")
@@ -341,8 +349,8 @@ def test_the_old_chain_goes_on_until_the_new_one_has_caught_up(client, url, monk
     moments(client, url, 1)
     save_round = writer.Writer.save
 
-    def behind(self, *, makes_moment=True):
-        outcome = save_round(self, makes_moment=makes_moment)
+    def behind(self, *progress, makes_moment=True):
+        outcome = save_round(self, *progress, makes_moment=makes_moment)
         return outcome if makes_moment else outcome._replace(time_ms=None)
 
     monkeypatch.setattr(writer.Writer, "save", behind)
