@@ -19,6 +19,8 @@ from dkv._backup.history import History, time_text
 from dkv._backup.state import State
 from dkv._backup.targets import Directory
 
+pytestmark = pytest.mark.slow
+
 MS = timedelta(milliseconds=1)
 
 
@@ -335,7 +337,6 @@ def test_the_last_whole_chain_stays(client, url):
     assert strings(url, at=first) == {b"n": b"0"}
 
 
-@pytest.mark.slow
 def test_a_running_backup_replaces_and_deletes_chains(client, url):
     with running(client, url, keep=0.3):
         wait_until(lambda: client.increment("n") and (url / "chain-00000004").exists(), "chains")
@@ -344,7 +345,6 @@ def test_a_running_backup_replaces_and_deletes_chains(client, url):
     assert strings(url) == dict(client.scan())
 
 
-@pytest.mark.slow
 def test_the_old_chain_goes_on_until_the_new_one_has_caught_up(client, url, monkeypatch):
     moments(client, url, 1)
     save_round = writer.Writer.save

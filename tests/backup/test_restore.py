@@ -60,7 +60,8 @@ def everything(cluster):
 @pytest.mark.parametrize(
     ("way", "size"),
     [
-        *((way, 200) for way in WAYS),
+        (WAYS[0], 200),
+        *(pytest.param(way, 200, marks=pytest.mark.slow) for way in WAYS[1:]),
         *(pytest.param(way, 12_000, marks=pytest.mark.slow) for way in WAYS[:1]),
         *(pytest.param(way, 12_000, marks=pytest.mark.release) for way in WAYS[1:]),
     ],
@@ -169,6 +170,7 @@ def test_a_terminal_is_asked(cluster3, client, url, mistake):
 
 
 @pytest.mark.parametrize(("key", "deletions"), [("a:changed", [2]), ("late", [2, 3])])
+@pytest.mark.slow
 def test_a_write_during_the_question_is_undone_too(client, url, mistake, key, deletions):
     shown = []
 
@@ -214,6 +216,7 @@ def test_missing_spares_even_a_key_that_is_written_meanwhile(client, url, mistak
     assert done.created == 1
 
 
+@pytest.mark.slow
 def test_another_cluster_needs_its_own_flag_and_its_own_archive(url, mistake):
     with dkv.Cluster(1) as other, other.client() as client:
         client.put("precious", 1)
@@ -241,6 +244,7 @@ def test_a_key_that_has_expired_since_stays_away_but_can_be_read(client, r, url)
 
 
 @pytest.mark.parametrize("mode", [[], ["--rewind", "--yes"], ["--missing"]])
+@pytest.mark.slow
 def test_an_interrupted_restore_resumes_with_its_moment(
     cluster3, client, r, url, monkeypatch, mode
 ):
@@ -264,6 +268,7 @@ def test_an_interrupted_restore_resumes_with_its_moment(
     assert everything(cluster3) == wanted
 
 
+@pytest.mark.slow
 def test_only_a_full_rewind_frees_the_ids_of_undone_transactions(url):
     with dkv.Cluster(3) as cluster, cluster.client(timeout=PATIENCE_S) as client:
 
