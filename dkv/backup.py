@@ -108,7 +108,7 @@ def run(
     restorable for at least `keep`. `encrypt_to` takes public age keys. The user must be an admin.
 
     Outages of the cluster and the archive are logged to the logger "dkv.backup", and retried.
-    Raises `LockedError` if another process writes to the same archive.
+    Raises `LockedError` if an earlier process still writes to the same archive.
     """
     if keep is None or every is None:
         raise TypeError("`every` and `keep` must be numbers of seconds, not None")

@@ -41,6 +41,7 @@ class Head(NamedTuple):
     state_sha256: str = ""
     time_ms: int = 0
     sum: str = ""
+    started_us: int = 0
 
 
 def checksum(data: bytes) -> str:

@@ -21,7 +21,7 @@ from dkv._backup.history import time_text
 from dkv._backup.retention import Retention, log
 from dkv._backup.state import cluster_of
 from dkv._backup.targets import Target
-from dkv._backup.writer import Job, Writer, rival
+from dkv._backup.writer import Job, RivalError, Writer, rival
 
 if TYPE_CHECKING:
     from dkv.client import Client
@@ -57,7 +57,10 @@ class Process:
         progress: Progress,
     ) -> None:
         self._target, self._once, self._stop, self._progress = target, once, stop, progress
-        self._job = Job(client, recipients, every_s, self._is_stopped, self._retry_after)
+        started_us = 0 if once else time.time_ns() // 1000
+        self._job = Job(
+            client, recipients, every_s, self._is_stopped, self._retry_after, started_us
+        )
         self._retention = Retention(target, keep_s)
         self._is_ending = False
         self._highest = 0
@@ -122,6 +125,12 @@ class Process:
             self._prune()  # the new chain may be waiting for the room of an old one
         self._wait_until(time.monotonic() + min(RETRY_S, self._job.every_s))
 
+    def _yield_if_younger(self, error: RivalError) -> None:
+        """A newcomer may be gone in a moment, so it must not end a backup that was running."""
+        if 0 < error.started_us <= self._job.started_us:
+            raise error
+        log.warning("another process has written to %s; reading it again", self._target)
+
     # ---- choosing the chain ----
 
     def _open(self) -> Writer:
@@ -158,6 +167,8 @@ class Process:
         while True:
             try:
                 return self._open()
+            except RivalError as error:
+                self._yield_if_younger(error)
             except OSError as error:
                 self._retry_after(error)
 
@@ -174,8 +185,9 @@ class Process:
         """Also waits for an unreachable target, before a round would take a snapshot."""
         while True:
             try:
-                if any(chain.number > self._highest for chain in chains_of(self._target)):
-                    raise rival(writer.chain)
+                for chain in chains_of(self._target):
+                    if chain.number > self._highest:
+                        raise rival(chain)
                 return writer.is_in_place()
             except OSError as error:
                 self._retry_after(error)
@@ -248,6 +260,8 @@ class Process:
                     self._save(self._writer)
                     self._wait_until(self._writer.due)
             log.warning("files have disappeared from %s; reading it again", self._target)
+        except RivalError as error:
+            self._yield_if_younger(error)
         except OSError as error:  # of a temporary file
             self._retry_after(error)
 

@@ -41,12 +41,22 @@ class Job(NamedTuple):
     upload_failed: Callable[[OSError], None]
     """Returns when it is time to retry, or raises."""
 
+    started_us: int
+    """When the process began; 0 if it saves only one moment."""
 
-def rival(chain: Chain) -> errors.Error:
-    """The error with which a process yields to another one."""
-    return errors.LockedError(
-        f"another backup process is writing to {chain.target}, so this one stops"
-    )
+
+class RivalError(errors.LockedError):
+    """Another process has written to the archive."""
+
+    started_us = 0
+    """That of its `Job`; 0 if unknown."""
+
+
+def rival(chain: Chain) -> RivalError:
+    """The error for a chain whose last list is another process's."""
+    error = RivalError(f"another backup process is writing to {chain.target}, so this one stops")
+    error.started_us = head.started_us if (head := chain.last_head()) else 0
+    return error
 
 
 class Writer:
@@ -150,6 +160,7 @@ class Writer:
             state_sha256=state_sha256,
             time_ms=time_ms,
             sum=self.ledger.sum().hex() if time_ms else "",
+            started_us=self._job.started_us,
         )
         listed = files.encode_list(head, packed)
         for name, content in ((head.data, data), (list_name(head.step), listed)):

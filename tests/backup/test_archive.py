@@ -289,12 +289,32 @@ def test_of_two_writers_the_one_that_loses_a_race_stops(client, url, monkeypatch
     assert strings(url) == {b"n": b"winner"}
 
 
-def test_a_writer_stops_when_another_begins_a_chain(client, url):
+@pytest.mark.parametrize("keep", [1000, 0.001], ids=["same chain", "new chain"])
+def test_a_single_backup_does_not_end_a_running_one(client, url, keep):
+    client.put("n", "first")
+    singles = []
+
+    def between_rounds(phase, *_):
+        if phase == "saved" and not singles:
+            client.put("n", "single")
+            singles.append(save(client, url, keep=keep))
+            client.put("n", "last")
+
+    with running(client, url, progress=between_rounds) as first:
+        wait_until(lambda: client.get("n") == b"last", "the single backup")
+        next_moment(url)
+        assert not first.done()
+    assert (strings(url, at=singles[0]), strings(url)) == ({b"n": b"single"}, {b"n": b"last"})
+    assert backup.verify(url).keys == 1
+
+
+def test_of_two_running_backups_the_later_one_stops(client, url):
     with running(client, url) as first:
         next_moment(url)
+        with running(client, url) as second:
+            assert isinstance(second.exception(60), dkv.LockedError)
         next_moment(url)
-        save(client, url, keep=0.001)
-        assert isinstance(first.exception(60), dkv.LockedError)
+        assert not first.done()
     assert backup.verify(url).keys == 0
 
 
