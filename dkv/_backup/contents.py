@@ -2,6 +2,7 @@
 
 import contextlib
 import math
+import time
 from collections.abc import Iterator
 from typing import NamedTuple
 
@@ -16,7 +17,10 @@ from dkv._backup.targets import Target
 from dkv._closing import Closing
 from dkv._transfer._exports import Record
 from dkv._transfer._large import UnfinishedError
-from dkv.errors import PreconditionError
+from dkv.errors import InvalidArgumentError, PreconditionError
+
+SKEW_MS = 60_000
+"""A time that is further ahead of this machine's clock and of all moments is a mistake."""
 
 
 class Found(NamedTuple):
@@ -53,11 +57,15 @@ def replay(chain: Chain, at_ms: float, progress: Progress) -> tuple[Found, int]:
 
 
 def with_advice(error: DamageError, chain: Chain) -> DamageError:
-    """Adds the last moment that this damage doesn't affect."""
-    whole_ms = error.whole_ms
+    """Adds the nearest moments that this damage doesn't affect."""
+    whole_ms, later_ms = error.whole_ms, 0
     for other in reversed(chains_of(chain.target)):
         if not whole_ms and other.number < chain.number and (head := other.last_head()):
             whole_ms = head.history.latest_ms
+        elif other.number > chain.number and (head := other.last_head()):
+            later_ms = head.history.first_ms or later_ms
+    if later_ms:
+        error.message += f"; moments from {time_text(later_ms)} on don't need this file"
     if whole_ms:
         error.message += f"; for the last moment before the damage, use --at {time_text(whole_ms)}"
     return error
@@ -77,6 +85,12 @@ def find(target: Target, at_ms: int | None, progress: Progress) -> Found:
         if next_ms:  # so all moments of the later chains are too late
             damage, oldest_ms = None, next_ms
         if found.heads and not damage:
+            now_ms = max(time.time_ns() // 1_000_000, oldest_ms, found.heads[-1].time_ms)
+            if at_ms is not None and at_ms > now_ms + SKEW_MS:
+                raise InvalidArgumentError(
+                    f"that time is in the future: it is now {time_text(now_ms)}; check the time "
+                    "zone, or leave out --at for the latest moment"
+                )
             return found
         if found.heads:
             break

@@ -263,8 +263,9 @@ def _named(keys: Iterable[tuple[int, bytes]]) -> Iterator[Record]:
 
 def not_empty(scope: Scope, database: int, name: bytes) -> errors.Error:
     """The error for a key that is in the way of a plain restore."""
+    what, whose = ("cluster", "all") if scope.is_whole else ("selection", "its")
     return errors.PreconditionError(
-        f"the cluster is not empty: database {database} has the key {shown(scope.prefix + name)}; "
-        "add --rewind to undo all changes since the moment, or --missing to bring back only "
+        f"the {what} is not empty: database {database} has the key {shown(scope.prefix + name)}; "
+        f"add --rewind to undo {whose} changes since the moment, or --missing to bring back only "
         "deleted keys"
     )

@@ -246,6 +246,9 @@ def restore_command(
             done = dkv.backup.restore(client, url, **options)
     if to is not None or not done.applied:
         click.echo(done, err=to == "-")
+    if options["match"] is not None and not (done.created or done.replaced or done.deleted):
+        hint = "--match compares whole names, as in 'user:*'"
+        click.echo(f"dkv: no matching key needs restoring; {hint}", err=True)
     written = counted(done.created + done.replaced, "key", "keys")
     summary = f"restored: {written} written, {done.deleted:,} deleted"
     click.echo(summary if done.applied else "dry run: nothing was written", err=True)

@@ -45,6 +45,8 @@ def test_a_time_selects_the_last_moment_up_to_it(client, url):
     assert strings(url, at=timedelta(0)) == strings(url) == {b"n": b"2"}
     with pytest.raises(dkv.PreconditionError, match=f"oldest moment is {time_text(times[0])}"):
         strings(url, at=times[0] - MS)
+    with pytest.raises(dkv.InvalidArgumentError, match="in the future"):
+        strings(url, at=times[2] + timedelta(hours=1))
     found = backup.status(url)
     assert (found.oldest, found.latest, found.keys) == (times[0], times[2], 1)
 
@@ -127,7 +129,7 @@ def test_a_new_chain_replaces_a_damaged_one(client, url):
     save(client, url)
     assert chains(url) == [1, 2]
     assert (strings(url), strings(url, at=times[0])) == ({b"n": b"2"}, {b"n": b"0"})
-    with pytest.raises(dkv.DataLossError, match="chain-00000001"):
+    with pytest.raises(dkv.DataLossError, match=r"chain-00000001.* on don't need this file"):
         backup.verify(url)
 
 

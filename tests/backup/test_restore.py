@@ -141,6 +141,8 @@ def test_nothing_is_replaced_without_confirmation(cluster3, client, url, mistake
     for options, status, text in (
         ([], 5, "is not empty"),
         (["--yes"], 5, "is not empty"),
+        (["--match", "a:*"], 5, "selection is not empty"),
+        (["--match", "a:"], 0, "no matching key"),
         (["--rewind"], 2, numbers),
         (["--rewind", "--dry-run", "--yes"], 0, numbers),
     ):
