@@ -149,7 +149,8 @@ test-long: long-packages with-test
 
 test-release: release-packages with-dev
 	@echo "running the tests for a release"
-	$(call run_tier,$(RELEASE),--no-skips=tests/redis --no-skips=tests/releases)
+	$(call run_tier,$(RELEASE),--no-skips=tests/redis --no-skips=tests/releases \
+	    --no-skips=tests/backup)
 
 test-packages:
 	@csrc/apt.sh install build make test
