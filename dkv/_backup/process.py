@@ -30,6 +30,9 @@ RETRY_S = 2.0
 ATTEMPTS = 5
 """A single backup (`once`) gives up after this many failures in a row."""
 
+RACES = 10
+"""After losing this many in a row, even the earlier of two continuous backups stops."""
+
 REMIND_S = 60.0
 """How often the log repeats a warning."""
 
@@ -69,7 +72,7 @@ class Process:
         self._writer: Writer
         self._successor: Writer | None = None
         self._maintainer: threading.Thread | None = None
-        self._failures = 0
+        self._failures = self._lost_races = 0
         self._warned: dict[type, float] = {}
         self.latest_ms = 0
         """The last moment that this process has saved."""
@@ -125,9 +128,10 @@ class Process:
             self._prune()  # the new chain may be waiting for the room of an old one
         self._wait_until(time.monotonic() + min(RETRY_S, self._job.every_s))
 
-    def _yield_if_younger(self, error: RivalError) -> None:
+    def _lost_race(self, error: RivalError) -> None:
         """A newcomer may be gone in a moment, so it must not end a backup that was running."""
-        if 0 < error.started_us <= self._job.started_us:
+        self._lost_races += bool(error.started_us)
+        if 0 < error.started_us <= self._job.started_us or self._lost_races >= RACES:
             raise error
         log.warning("another process has written to %s; reading it again", self._target)
 
@@ -168,7 +172,7 @@ class Process:
             try:
                 return self._open()
             except RivalError as error:
-                self._yield_if_younger(error)
+                self._lost_race(error)
             except OSError as error:
                 self._retry_after(error)
 
@@ -201,7 +205,7 @@ class Process:
         time_ms, error, covered = writer.save(self._progress)
         keys, was_delayed = len(writer.ledger), self._failures > 0
         if writer.history.size > size:
-            self._failures = 0
+            self._failures = self._lost_races = 0
         if time_ms:
             self.latest_ms = time_ms
             self._report(time_ms)
@@ -261,7 +265,7 @@ class Process:
                     self._wait_until(self._writer.due)
             log.warning("files have disappeared from %s; reading it again", self._target)
         except RivalError as error:
-            self._yield_if_younger(error)
+            self._lost_race(error)
         except OSError as error:  # of a temporary file
             self._retry_after(error)
 

@@ -310,14 +310,21 @@ def test_a_single_backup_does_not_end_a_running_one(client, url, keep):
     assert backup.verify(url).keys == 1
 
 
-def test_of_two_running_backups_the_later_one_stops(client, url):
-    with running(client, url) as first:
-        next_moment(url)
-        with running(client, url) as second:
-            assert isinstance(second.exception(60), dkv.LockedError)
-        next_moment(url)
-        assert not first.done()
-    assert backup.verify(url).keys == 0
+@pytest.mark.parametrize(("started_us", "races"), [(1, 1), (2**62, process.RACES)])
+def test_a_backup_yields_to_an_earlier_one_or_to_one_that_always_wins(
+    client, url, monkeypatch, started_us, races
+):
+    job, lost = writer.Job, []
+
+    def overtake(phase, share, _):
+        if (phase, share) == ("reading lists", 1):
+            monkeypatch.setattr(process, "Job", lambda *fields: job(*fields[:-1], started_us))
+            lost.append(save(client, url))
+
+    save(client, url)
+    with pytest.raises(dkv.LockedError):
+        backup.run(client, url, progress=overtake)
+    assert (len(lost), backup.verify(url).time) == (races, lost[-1])
 
 
 def test_a_server_that_overwrites_files_is_refused(client, url, monkeypatch):
