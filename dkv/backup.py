@@ -20,7 +20,9 @@ import os
 import threading
 import time
 from collections.abc import Callable, Iterable
+from dataclasses import dataclass
 from datetime import datetime, timedelta
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dkv import errors
@@ -34,9 +36,12 @@ from dkv._backup.planning import Mode, Scope
 from dkv._backup.process import Process
 from dkv._backup.reports import Fall, Restore, Status, Verification
 from dkv._backup.targets import Url, name_of, open_target
+from dkv._client import patterns
 from dkv._client.addresses import database_of
-from dkv._client.calls import key_bytes
+from dkv._client.calls import Level, key_bytes
 from dkv._timeout import Seconds, ttl_milliseconds
+from dkv._transfer import _importing
+from dkv._transfer._rows import Reading
 from dkv.ring import Key
 
 if TYPE_CHECKING:
@@ -44,12 +49,14 @@ if TYPE_CHECKING:
 
 __all__ = [
     "Fall",
+    "Import",
     "Moment",
     "Restore",
     "Status",
     "Verification",
     "end",
     "export",
+    "import_file",
     "open",
     "restore",
     "run",
@@ -256,3 +263,58 @@ def open(
     """Downloads a moment, to read its keys without a cluster. Close it afterwards."""
     database = database_of("", database) or 0
     return Moment(_load(url, at, identity, progress), database, progress)
+
+
+@dataclass(frozen=True)
+class Import:
+    """The numbers of keys that `import_file` has handled, or would in a dry run."""
+
+    imported: int
+    skipped: int
+    deleted: int
+    expired: int
+    notes: tuple[str, ...]
+    """The warnings that `dkv import` would print."""
+
+
+def import_file(
+    client: "Client",
+    file: _File,
+    *,
+    restore: bool = False,
+    missing: bool = False,
+    delete: bool = False,
+    extent: str | None = None,
+    match: Key | None = None,
+    database: int | None = None,
+    prefix: Key = b"",
+    write: Level = "all",
+    dry_run: bool = False,
+    progress: Progress = no_progress,
+) -> Import:
+    """Loads an export file, like `dkv import` with the same options. Works without the extra.
+
+    With `restore` and `delete`, exactly the file's keys remain within the databases and prefix that
+    it covers. This asks for no confirmation. An older file needs an `extent`, such as "all".
+
+    `database`, or a client of a database other than 0, puts all keys into that database. A damaged
+    file raises `InvalidArgumentError` before anything changes.
+    """
+    modes, reading = _importing.Mode, Reading()
+    mode = modes.MISSING if missing else modes.RESTORE if restore else modes.KEEP_NEWER
+    matches = None if match is None else patterns.compile(key_bytes(match))[1]
+    target = (client.database or None) if database is None else database_of("", database)
+    changes = _importing.Changes(target, key_bytes(prefix), 0, mode, reading, matches)
+    with Destination(client) as to, Path(file).open("rb") as data:
+
+        def client_of(number: int | None) -> "Client":
+            return client if number is None else to.client_of(number)
+
+        importer = _importing.Importer(client_of, changes, write, progress, dry_run)
+        job = importer.from_file(data, delete=delete, extent=extent)
+    notes = [*job.remarks(), *reading.notes.values()]
+    if importer.loader:
+        notes += importer.loader.remarks()
+        if importer.loader.refused:
+            raise errors.PreconditionError(f"{job}, but {notes[-1]}")
+    return Import(job.imported, job.skipped, job.deleted or 0, job.expired, tuple(notes))

@@ -26,6 +26,7 @@ from dkv._backup.targets import Target
 from dkv._transfer import _exports, _libraries
 from dkv._transfer._batches import batches
 from dkv._transfer._exports import RECEIPTS, Record
+from dkv._transfer._extent import ALL, Extent
 from dkv._transfer._output import output
 from dkv._transfer._rows import NEW
 from dkv.version import Version
@@ -182,14 +183,30 @@ def export(contents: Contents, scope: Scope, path: str | None, progress: Progres
     report.applied = path is not None
     libraries = contents.state.libraries if scope.is_whole else {}
     report.libraries = {name.decode(): "create" for name in libraries}
-    saved = contents.records("exporting", progress)
-    chosen = _whole(
-        (one for one in saved if scope.has(one.database, one.key)), contents, scope, report
-    )
+    unfinished: set[tuple[int, bytes]] = set()
+
+    def chosen() -> Iterator[Record]:
+        for one in contents.records("exporting", progress):
+            if not scope.has(one.database, one.key):
+                continue
+            if whole := next(_whole(iter([one]), contents, scope, report), None):
+                yield whole
+            else:
+                unfinished.add((one.database, scope.prefix + one.key))
+
+    def extent() -> Extent:
+        return Extent(
+            ALL if scope.database is None else frozenset([scope.database]),
+            scope.prefix,
+            b"*" if scope.match is None else scope.match,
+            has_libraries=scope.is_whole,
+            unfinished=frozenset(unfinished),
+        )
+
     if path is None:
-        report.created = sum(1 for _ in chosen)
+        report.created = sum(1 for _ in chosen())
         return report
     with output(path) as file:
-        records = itertools.chain(_libraries.records_of(libraries), chosen)
-        report.created = _exports.write_compact(records, file.write) - len(libraries)
+        records = itertools.chain(_libraries.records_of(libraries), chosen())
+        report.created = _exports.write_compact(records, file.write, extent=extent) - len(libraries)
     return report

@@ -15,9 +15,10 @@ from dkv._client.addresses import DATABASES
 from dkv._client.listing import START, Form, Pages, Place, place_after
 from dkv._transfer import _large
 from dkv._transfer._exports import RECEIPTS, Record
+from dkv._transfer._extent import ALL, FEATURE_LEVEL, Extent
 from dkv.caches import _budgets
 from dkv.ring import CIRCLE
-from dkv.snapshots import Snapshot
+from dkv.snapshots import TELL_MS, Snapshot
 
 if TYPE_CHECKING:
     from dkv.client import Client
@@ -58,9 +59,11 @@ class Export:
         self._databases = [database or 0]
         self._used: set[int] = set()
         self._done = 0
+        self._refused: set[int] = set()
+        self._has_libraries = False
         self.receipts = 0
-        self.unfinished: list[bytes] = []
-        """The first keys that were left out, because their import has not ended."""
+        self.unfinished: list[tuple[int, bytes]] = []
+        """The database and name of each key that was left out, because it is being imported."""
 
         self.denied: list[int] = []
         """Databases with keys that the user may not read."""
@@ -116,10 +119,39 @@ class Export:
         if len(known) < len(answers) and any(one.get("feature_level", 1) > 1 for one in known):
             self._databases = list(range(DATABASES))
 
+    # ---- the extent ----
+
+    def may_record_extent(self) -> bool:
+        """Whether the cluster has the feature level for it. A hung node delays this briefly."""
+        nodes = self._client._map().nodes
+        for timeout_ms in (TELL_MS, self._client._ms(None)):
+            if known := [one for one in self._client._status(nodes, timeout_ms).values() if one]:
+                return any(one.get("feature_level", 1) >= FEATURE_LEVEL for one in known)
+        return False
+
+    def extent(self, prefix: bytes) -> Extent:
+        """What `records` has covered. Call it after the last record, and before `close`."""
+        return Extent(
+            ALL if self._database is None else frozenset([self._database]),
+            prefix,
+            is_snapshot=self._snapshot is not None,
+            has_libraries=self._has_libraries,
+            denied=frozenset(self._refused),
+            unfinished=frozenset(self.unfinished),
+        )
+
     # ---- keys ----
 
     def _live_pages(self, database: int, prefix: bytes) -> Pages:
         return self._client._pages(Form.RECORDS, prefix, None, database)
+
+    def names(self, database: int, prefix: bytes) -> Iterator[bytes]:
+        """The keys without their values. Unlike `records`, this fails if the snapshot does."""
+        if database not in self._databases:
+            return iter(())
+        if self._snapshot:
+            return (item[0] for item in self._snapshot._pages(database, prefix, False).items(START))
+        return self._client._pages(Form.KEYS, prefix, None, database).items(START)
 
     def databases_with_keys(self, prefix: bytes) -> list[int]:
         """Those in which `records` will find keys."""
@@ -160,6 +192,7 @@ class Export:
                 if self._done > before:
                     raise
                 refusals.append(error)
+                self._refused.add(database)
                 self.denied += [database] * (database in self._used)
         if len(refusals) == tried:
             raise self._explained(refusals)
@@ -202,7 +235,7 @@ class Export:
                 elif record := _large.read(self._client_of(database), key):
                     yield record
             except _large.UnfinishedError:
-                self.unfinished = [*self.unfinished, key][:EXAMPLES]
+                self.unfinished.append((database, key))
 
     def _explained(self, refusals: list[errors.PermissionDeniedError]) -> errors.Error:
         """The refusal in one of the user's own databases says most."""
@@ -222,6 +255,7 @@ class Export:
             return
         try:
             self.libraries = read_libraries(self._client)
+            self._has_libraries = True
         except errors.PermissionDeniedError as error:
             self.lost_libraries.append(f"the export lacks the libraries of functions: {error}")
         except _FAILURES as error:

@@ -22,13 +22,18 @@ before any key. They would take a later line for damage: 0.2.0 expects none afte
 Format 6 adds the libraries of functions, which come first for the same reason. Each is a string in
 database 16: its key is "library:" and its name, and its value is its code.
 
+Format 7 adds the extent (_extent.py), and is named in the first line. What an export has left out
+is known only at its end, so this is the last record: the string "extent" in database 16. Its value
+is {"records": ..., "extent": ...}, with the number of records before it, to expose a lost block.
+
 The readable form has one JSON object per line: {"key": ..., "value": ..., "version": [..., ...]}.
 Keys that expire have "expires_ms", too, and those outside database 0 have "database". A collection
 has "type" and "items" instead of "value". Bytes that are not UTF-8 are in "key_base64",
 "value_base64" and "items_base64". Earlier releases would ignore "database", so the line
 {"format": 3} stops them before the first record that needs format 3, and likewise for 4 to 6. A
 part that is not the last one has "more": true. The last line has the number of records and the
-CRC-32 of their lines: {"records": 2, "crc32": 305419896}. _json_lines.py reads this form.
+CRC-32 of their lines: {"records": 2, "crc32": 305419896}. Any "extent" is a further field of that
+line, and its JSON ends the checksummed bytes. _json_lines.py reads this form.
 
 The readers refuse all that they do not know, because it may change what a record means. So a later
 compact form needs a higher number, and a later readable form a new field.
@@ -49,18 +54,20 @@ from dkv._client.addresses import DATABASES
 from dkv._client.calls import key_text
 from dkv._client.encoding import LONG_MAX, VALUE_MAX, Type
 from dkv._transfer import _streams
+from dkv._transfer._extent import Ending, Extent
 from dkv._transfer._parts import Parts, content_of
 from dkv._version import __version__
 from dkv._views.report import text_fields
 from dkv.errors import InvalidArgumentError
 from dkv.version import Version
 
-FORMAT = 6
+FORMAT = 7
 RECEIPTS = DATABASES
 """The database of the receipts of transactions, and of libraries."""
 
 RECEIPTS_FORMAT = 5
 LIBRARIES_FORMAT = 6
+EXTENT_FORMAT = 7
 LIBRARY_PREFIX = b"library:"
 
 MAGIC = b"dkv export 2\n"
@@ -68,6 +75,7 @@ TYPED_MAGIC = b"dkv export 3\n"
 PARTS_MAGIC = b"dkv export 4\n"
 RECEIPTS_MAGIC = b"dkv export 5\n"
 LIBRARIES_MAGIC = b"dkv export 6\n"
+EXTENT_MAGIC = b"dkv export 7\n"
 ANY_MAGIC = re.compile(rb"dkv export (\d+)\b")
 BLOCK_BYTES = 1 << 20
 BLOCK_MAX = 8 * LONG_MAX - (1 << 20)
@@ -82,7 +90,9 @@ _FORMS = {
     PARTS_MAGIC: _TYPED_RECORD,
     RECEIPTS_MAGIC: _TYPED_RECORD,
     LIBRARIES_MAGIC: _TYPED_RECORD,
+    EXTENT_MAGIC: _TYPED_RECORD,
 }
+_EXTENT_KEY = b"extent"
 _MORE = 128
 _MAGIC_BYTES_MAX = 32
 _ENCODER = json.JSONEncoder(ensure_ascii=False)
@@ -131,6 +141,9 @@ class Record(NamedTuple):
 
 
 Write: TypeAlias = Callable[[bytes], object]
+
+ExtentOf: TypeAlias = Callable[[], Extent]
+"""Called after the last record."""
 
 
 class DamagedError(InvalidArgumentError):
@@ -212,16 +225,25 @@ def _groups(records: Iterable[Record]) -> Iterator[list[Record]]:
         yield group
 
 
-def write_compact(records: Iterable[Record], write: Write, lowest: int = 2) -> int:
+def write_compact(
+    records: Iterable[Record], write: Write, lowest: int = 2, extent: ExtentOf | None = None
+) -> int:
     """Writes the records in format `lowest` or a later one, and returns their number."""
-    count = number = 0
+    count = number = written = 0
+    lowest = EXTENT_FORMAT if extent else lowest
     for group in _groups(split(records)):
         if (needed := max(lowest, *(record.format for record in group))) > number:
             number = needed
             write(b"dkv export %d\n" % number)
         write(_block(group, number > 2))
         count += sum(not record.has_more for record in group)
-    write((b"" if count else b"dkv export %d\n" % lowest) + _HEAD.pack(0, 0))
+        written += len(group)
+    if not count:
+        write(b"dkv export %d\n" % lowest)
+    if extent:
+        value = json.dumps({"records": written, "extent": extent().fields()}).encode()
+        write(_block([Record(_EXTENT_KEY, value, Version(1, 1), database=RECEIPTS)], True))
+    write(_HEAD.pack(0, 0))
     return count
 
 
@@ -278,28 +300,60 @@ def _records_of(block: bytes, magic: bytes) -> Iterator[Record]:
         is_known = not found.type or is_stream or encoding.is_valid(found.type, found.value)
         is_placed = found.database < DATABASES or (magic >= RECEIPTS_MAGIC and found.is_receipt)
         is_placed = is_placed or (magic >= LIBRARIES_MAGIC and found.is_library)
+        is_placed = is_placed or (magic >= EXTENT_MAGIC and _is_extent(found))
         if at > len(block) or not is_known or not is_placed:
             raise DamagedError(_UNKNOWN_BLOCK)
         yield found
 
 
-def read_compact(file: BinaryIO) -> Iterator[Record]:
+def _is_extent(record: Record) -> bool:
+    return record.database == RECEIPTS and record.key == _EXTENT_KEY
+
+
+def extent_in(fields: Any) -> Extent:
+    """The extent that a file has as JSON."""
+    if not (extent := Extent.from_fields(fields)):
+        raise DamagedError("the extent of this export is damaged, or from a later version of dkv")
+    return extent
+
+
+def _checked_extent(record: Record, n_others: int) -> Extent:
+    try:
+        fields = json.loads(record.value)
+        expected, extent = fields["records"], fields["extent"]
+    except (ValueError, KeyError, TypeError, RecursionError):
+        raise DamagedError(_UNKNOWN_BLOCK) from None
+    if expected != n_others:
+        raise DamagedError("the file is damaged: a block is missing or repeated")
+    return extent_in(extent)
+
+
+def read_compact(file: BinaryIO, ending: Ending | None = None) -> Iterator[Record]:
     """The records of a file. Raises `DamagedError` after the records before the damage."""
-    return joined(_read_blocks(file))
+    return joined(_read_blocks(file, ending or Ending()))
 
 
-def _read_blocks(file: BinaryIO) -> Iterator[Record]:
+def _read_blocks(file: BinaryIO, ending: Ending) -> Iterator[Record]:
     magic = _known(file.readline(_MAGIC_BYTES_MAX))
+    count, last = 0, None
     while True:
         head = file.read(_HEAD.size)
         if magic >= MAGIC and head == MAGIC[: _HEAD.size]:  # as a length, above BLOCK_MAX
             magic = _known(head + file.readline(_MAGIC_BYTES_MAX))
         elif block := _read_block(head, file):
-            yield from _records_of(block, magic)
+            for last in _records_of(block, magic):
+                if not _is_extent(last):
+                    count += 1
+                    yield last
         else:
             break
     if file.read(1):
         raise DamagedError("the file continues after its end: it is damaged")
+    if magic >= EXTENT_MAGIC:
+        if not last or not _is_extent(last):
+            raise DamagedError("the file is damaged: its last block is missing")
+        ending.extent = _checked_extent(last, count)
+    ending.is_reached = True
 
 
 # ---- the readable form ----
@@ -341,7 +395,14 @@ def readable_line(record: Record) -> bytes:
     return _ENCODER.encode(fields).encode() + b"\n"
 
 
-def write_readable(records: Iterable[Record], write: Write, lowest: int = 2) -> int:
+def checksum_with(extent: Extent, checksum: int) -> int:
+    """Continues the checksum of the lines."""
+    return zlib.crc32(json.dumps(extent.fields()).encode(), checksum)
+
+
+def write_readable(
+    records: Iterable[Record], write: Write, lowest: int = 2, extent: ExtentOf | None = None
+) -> int:
     """Like `write_compact`, but as lines of JSON."""
     count = keys = checksum = 0
     number = 2
@@ -354,5 +415,9 @@ def write_readable(records: Iterable[Record], write: Write, lowest: int = 2) -> 
         checksum = zlib.crc32(line, checksum)
         count += 1
         write(line)
-    write(json.dumps({"records": count, "crc32": checksum}).encode() + b"\n")
+    last: dict[str, Any] = {"records": count, "crc32": checksum}
+    if extent:
+        covered = extent()
+        last |= {"crc32": checksum_with(covered, checksum), "extent": covered.fields()}
+    write(json.dumps(last).encode() + b"\n")
     return keys

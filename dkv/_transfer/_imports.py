@@ -145,7 +145,7 @@ def read(file: BinaryIO, reading: Reading) -> Iterator[Record]:
                 raise DamagedError(f"this file belongs to an AOF of Redis: {_START_REDIS}")
             yield from _read_text(_lines(file, encoding), reading)
         elif reading.is_standard:
-            yield from _exports.read_compact(file)
+            yield from _exports.read_compact(file, reading.ending)
         else:
             raise DamagedError("this file is a dkv export: import it without --key and --value")
     except EOFError:

@@ -15,10 +15,13 @@ from typing import Any, NoReturn
 
 from dkv._transfer._exports import (
     FORMAT,
+    LIBRARIES_FORMAT,
     RECEIPTS,
     RECEIPTS_FORMAT,
     DamagedError,
     Record,
+    checksum_with,
+    extent_in,
     joined,
     later_format,
     readable_line,
@@ -51,7 +54,7 @@ _RECORD_FIELDS = frozenset(
 )
 _ITEMS_FIELDS = frozenset(("items", "items_base64"))
 _COLLECTION_FIELDS = _RECORD_FIELDS - {"value", "value_base64"} | _ITEMS_FIELDS | {"type", "more"}
-_LAST_FIELDS = frozenset(("records", "crc32"))
+_LAST_FIELDS = frozenset(("records", "crc32", "extent"))
 _TOO_DEEP = f"has objects or lists that are nested more than {DEPTH_MAX} deep"
 
 Fields = dict[str, Any]
@@ -228,7 +231,7 @@ def _unknown(name: str) -> LineError:
 def _chosen_record(fields: Fields, reading: Reading) -> Record:
     """The record of a line whose fields --key and --value name."""
     is_record = _is_version(fields.get("version")) and fields.keys() <= _known_fields(fields)
-    if is_record or fields in ({"format": 3}, {"format": 4}, {"format": FORMAT}):
+    if is_record or fields in ({"format": 3}, {"format": 4}, {"format": LIBRARIES_FORMAT}):
         raise LineError("comes from `dkv export`: import the file without --key and --value")
     if "ttl" in fields or "expires_ms" in fields:
         reading.note_idle_expiry("field")
@@ -320,13 +323,16 @@ class _Standard:
             raise DamagedError(
                 f"the file has {self.count:,} records instead of {fields['records']:,}"
             )
-        checksums = (self.checksum, self.standard_checksum if self.is_export else self.checksum)
-        if fields.get("crc32", self.checksum) not in checksums:
+        checksums = [self.checksum, self.standard_checksum if self.is_export else self.checksum]
+        if "extent" in fields:
+            extent = self.reading.ending.extent = extent_in(fields["extent"])
+            checksums = [checksum_with(extent, one) for one in checksums]
+        if fields.get("crc32", checksums[0]) not in checksums:
             raise DamagedError(
                 "the file was changed or is damaged: its checksum is wrong; if you have edited it, "
                 'remove "crc32" from its last line'
             )
-        self.has_ended = True
+        self.has_ended = self.reading.ending.is_reached = True
 
 
 def read(lines: Iterable[str], reading: Reading) -> Iterator[Record]:

@@ -181,13 +181,8 @@ class Mirror:
 
     def delete(self, database: int, keys: list[bytes]) -> None:
         """Deletes keys of any type."""
-
-        def delete(some: list[bytes]) -> list[bool | errors.Error]:
-            results = self._client(database).delete_many(some, write=self.write, errors="return")
-            return [result if isinstance(result, errors.Error) else True for result in results]
-
         if keys:
-            repeating(delete, [self.prefix + key for key in keys])
+            _storing.delete(self._client(database), [self.prefix + key for key in keys], self.write)
 
     def has(self, record: Record) -> bool:
         """Whether dkv has the key with this value and this end."""

@@ -16,6 +16,7 @@ from dkv._client.encoding import VALUE_MAX as VALUE_MAX
 from dkv._timeout import TTL_MAX_S
 from dkv._transfer import _parts, _streams
 from dkv._transfer._exports import Record
+from dkv._transfer._extent import Ending
 from dkv.version import Version
 
 KEY_MAX = 16384
@@ -56,6 +57,8 @@ class Reading:
     keep_spaces: bool = False
     notes: dict[str, str] = field(default_factory=dict)
     """The first remark on each topic."""
+
+    ending: Ending = field(default_factory=Ending)
 
     @property
     def is_standard(self) -> bool:

@@ -157,3 +157,8 @@ def _image(picture: "Picture") -> str:
     kind, data = ("png", png[0]) if png else ("svg+xml", to_svg(picture).encode())
     source = f"data:image/{kind};base64,{b64encode(data).decode()}"
     return f'<img width="{picture.width}" alt="a picture of the tables below" src="{source}">'
+
+
+def counted(n: int, one: str, many: str) -> str:
+    """ "1 node", "2 nodes"."""
+    return f"{n:,} {one if n == 1 else many}"

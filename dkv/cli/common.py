@@ -20,6 +20,7 @@ from dkv import errors
 from dkv._client.addresses import options_of
 from dkv._cluster import interrupts
 from dkv._commands import add_hint, connected
+from dkv._views.report import counted as counted
 from dkv.cli.help import Listing
 
 EXIT_NOT_FOUND = 1
@@ -152,11 +153,6 @@ class Tables(Console):
 def console() -> Console:
     """The console for tables. Tables are not cut to the width of a terminal if there is none."""
     return Tables() if sys.stdout.isatty() else Tables(width=200)
-
-
-def counted(n: int, one: str, many: str) -> str:
-    """ "1 node", "2 nodes"."""
-    return f"{n:,} {one if n == 1 else many}"
 
 
 @contextlib.contextmanager

@@ -7,16 +7,17 @@ import os
 import re
 import sys
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Literal
 
 import click
 
 from dkv import errors
 from dkv._commands import connection_options, database_option
 from dkv._transfer import _exports, _libraries, _redis_connection, _tables, _to_redis
-from dkv._transfer._exporting import BUSY_S, ClientOf, Export, Report
+from dkv._transfer._exporting import BUSY_S, EXAMPLES, ClientOf, Export, Report
 from dkv._transfer._exports import Record
 from dkv._transfer._output import output
 from dkv._transfer._rows import shown
@@ -62,10 +63,11 @@ class _Backup:
     """An export to a file."""
 
     file: str
-    write: Callable[[Iterable[Record], _exports.Write], int]
+    form: Literal["compact", "readable", "table"]
     prefix: bytes
     needs_snapshot: bool
     with_receipts: bool
+    with_extent: bool
     restarts: int
     has_begun: bool = False
 
@@ -90,10 +92,20 @@ class _Backup:
                     records = job.records(self.prefix, report)
                     if self.with_receipts:
                         records = job.with_receipts(records)
-                    if self.write is not _tables.write:
+                    if self.form != "table":
                         job.read_libraries(self.prefix)
                     records = itertools.chain(_libraries.records_of(job.libraries), records)
-                    return job, self.write(records, out.write) - job.receipts - len(job.libraries)
+                    count = self._write(job, records, out.write)
+                    return job, count - job.receipts - len(job.libraries)
+
+    def _write(self, job: Export, records: Iterable[Record], write: _exports.Write) -> int:
+        if self.form == "table":
+            return _tables.write(records, write)
+        extent = None
+        if self.with_extent and job.may_record_extent():
+            extent = functools.partial(job.extent, self.prefix)
+        writer = _exports.write_readable if self.form == "readable" else _exports.write_compact
+        return writer(records, write, _exports.RECEIPTS_FORMAT if self.with_receipts else 2, extent)
 
 
 @dataclass
@@ -195,7 +207,7 @@ def _comment_on_name(file: str, *, as_table: bool) -> None:
 
 def _fail_if_keys_lack(job: Export) -> None:
     if job.unfinished:
-        names = ", ".join(map(shown, job.unfinished))
+        names = ", ".join(shown(key) for _, key in job.unfinished[:EXAMPLES])
         click.echo(f"dkv: the export lacks keys whose import has not ended: {names}", err=True)
     if job.denied:
         numbers = ", ".join(map(str, job.denied))
@@ -228,6 +240,11 @@ def _fail_if_keys_lack(job: Export) -> None:
     is_flag=True,
     help="Write into a Redis that has keys: overwrite those with the same names, keep the others.",
 )
+@click.option(
+    "--no-extent",
+    is_flag=True,
+    help="Don't record which keys FILE covers, so that dkv 0.4.0 can import it.",
+)
 @database_option("Only this database. [default: all]")
 @connection_options
 def export_command(
@@ -241,6 +258,7 @@ def export_command(
     connect: str | None,
     timeout: float,
     replace: bool = False,
+    no_extent: bool = False,
 ) -> None:
     """Back up all databases to FILE, or copy them into a running Redis.
 
@@ -272,16 +290,19 @@ def export_command(
     if replace and not is_redis:
         raise click.UsageError("--replace is for a Redis, as in redis://10.0.0.5:6379")
     interrupt_on_signals()  # so that no incomplete file remains
-    form = _exports.write_readable if readable else _exports.write_compact
-    write: Callable[[Iterable[Record], _exports.Write], int] = _tables.write if as_table else form
-    if receipts:
-        write = functools.partial(form, lowest=_exports.RECEIPTS_FORMAT)
     wanted: _Copy | _Backup
     if is_redis:
         wanted = _Copy(file, timeout, os.fsencode(prefix), snapshot, replace)
     else:
-        restarts = RESTARTS if _can_begin_again(file) else 0
-        wanted = _Backup(file, write, os.fsencode(prefix), snapshot or receipts, receipts, restarts)
+        wanted = _Backup(
+            file,
+            "table" if as_table else "readable" if readable else "compact",
+            os.fsencode(prefix),
+            needs_snapshot=snapshot or receipts,
+            with_receipts=receipts,
+            with_extent=not no_extent,
+            restarts=RESTARTS if _can_begin_again(file) else 0,
+        )
     with contextlib.ExitStack() as stack, progress("keys") as report:
         job, count = wanted.run(clients(stack, connect, timeout), database, report)
     if job.doubt:

@@ -18,10 +18,10 @@ from dkv import cli
 from dkv._client import encoding
 from dkv._client.encoding import Type
 from dkv._transfer import _exports, _imports, _storing, _tables
+from dkv._transfer._batches import BATCH_RECORDS
 from dkv._transfer._exports import Record
 from dkv._transfer._output import output
 from dkv._transfer._rows import NEW, Reading
-from dkv.cli.imports import BATCH_RECORDS
 
 ITEMS = {b"key %d" % i: b"value %d" % i * 30 for i in range(20_000)} | {
     "schlüssel".encode(): "größe".encode(),
@@ -224,8 +224,8 @@ def test_something_unknown_changes_nothing(cluster3, client3, run, tmp_path):
     with file.open("rb") as source:
         for done in (run(cluster3, "import", file), run(cluster3, "import", "-", source=source)):
             assert done.returncode == 2 and said in done.stderr
-    done = run(cluster3, "import", "-", stdin=compact(records).replace(b"2", b"7", 1))
-    assert done.returncode == 2 and b"this export has format 7" in done.stderr
+    done = run(cluster3, "import", "-", stdin=compact(records).replace(b"2", b"8", 1))
+    assert done.returncode == 2 and b"this export has format 8" in done.stderr
     assert not list(client3.keys("known"))
     done = run(cluster3, "import", "-", stdin=data)
     assert done.returncode == 2 and said in done.stderr and b"before: 5,000 keys" in done.stderr
@@ -307,8 +307,8 @@ def test_format_3_begins_where_it_is_needed(write):
         for cut in (data.index(mark), data.index(mark) + len(mark)):
             with pytest.raises(_exports.DamagedError, match="ends too early"):
                 read(data[:cut])
-        with pytest.raises(_exports.DamagedError, match="has format 7"):
-            read(data.replace(mark, mark.replace(b"3", b"7")))
+        with pytest.raises(_exports.DamagedError, match="has format 8"):
+            read(data.replace(mark, mark.replace(b"3", b"8")))
 
 
 def test_a_table_returns_collections_and_databases():

@@ -205,7 +205,7 @@ def test_an_export_moves_everything(form, source, cluster3, client3, other, targ
 def test_only_files_with_parts_have_format_4(source, cluster3, tmp_path):
     file = tmp_path / "backup"
     for prefix, number in (("all:string", 2), ("all:set 100", 3), ("all:set 3000", 4)):
-        run(cluster3, "export", file, "--prefix", prefix)
+        run(cluster3, "export", file, "--prefix", prefix, "--no-extent")
         assert file.read_bytes().startswith(b"dkv export %d\n" % number)
 
 

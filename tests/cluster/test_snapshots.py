@@ -275,7 +275,7 @@ def test_receipts_keep_ids_used_in_another_cluster(form, cluster3, tmp_path):
     assert max(record.format for record in records_in(file)) < 5
     assert "without --csv" in run(cluster3, "export", file, "--receipts", "--csv", status=2)
     assert run(cluster3, "export", file, "--receipts", *form).endswith(" and 1 receipt exported\n")
-    assert file.read_bytes().startswith(b'{"format": 5}\n' if form else b"dkv export 5\n")
+    assert file.read_bytes().startswith(b'{"format": 5}\n' if form else b"dkv export 7\n")
     with dkv.Cluster(2, replication=1) as other:
         assert "receipts are left out" in run(other, "import", file, "--prefix", "x", "--dry-run")
         assert " and 1 receipt imported" in run(other, "import", file, *["--restore"] * len(form))

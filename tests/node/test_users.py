@@ -165,6 +165,10 @@ def test_an_export_names_the_databases_that_its_user_may_not_read(secured, tmp_p
     put(3)
     status, said = export()
     assert status == 5 and said.startswith("1 key exported\n") and "may not read: 3;" in said
+    with dkv.connect(secured.address, tls=files_of(secured, "n2")) as node:
+        node.put("app:2", "later")
+        done = dkv.backup.import_file(node, tmp_path / "backup", restore=True, delete=True)
+        assert done.deleted == 1 and "app:2" not in node and done.notes[0].endswith("left out: 3")
     status, said = export("--database", "3")
     assert status == 5 and "alice" in said and "exported" not in said
     status, said = export("--prefix", "")

@@ -305,7 +305,7 @@ def test_collections_need_the_finished_upgrade_and_backups_go_back_without_them(
 
     def export():
         for file, *form in (("compact",), ("readable", "--json")):
-            assert run(support.ROOT, "export", file, *form).returncode == 0
+            assert run(support.ROOT, "export", file, "--no-extent", *form).returncode == 0
             yield file
 
     user = machines.client.hash("user")
@@ -343,7 +343,8 @@ def test_a_backup_with_receipts_is_refused_before_any_key(form, machines, old_tr
         client.hash("new:hash")["name"] = "Ada"
         client.put_many({f"new:{i}": bytes(200) for i in range(6000)})  # several blocks and batches
         client.transaction(lambda tx: tx.put("new:paid", 1), id="first")
-        assert run(support.ROOT, cluster.address("n1"), "export", file, "--receipts", *form)[0] == 0
+        options = ["--receipts", "--no-extent", *form]
+        assert run(support.ROOT, cluster.address("n1"), "export", file, *options)[0] == 0
     for source in (file, "-"):
         status, said = run(old_tree, old, "import", source, input=file.read_bytes())
         assert status == 2 and "has format 5, but dkv 0.2.0 reads only" in said
