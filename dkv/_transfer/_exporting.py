@@ -33,7 +33,7 @@ BUSY_S = 45
 EXAMPLES = 3
 """The unfinished keys that an export names."""
 
-Report = Callable[[str, float, int], None]
+Report = Callable[[str, float, int], object]
 ClientOf = Callable[[int | None], "Client"]
 
 _FAILURES = (
