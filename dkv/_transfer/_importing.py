@@ -377,6 +377,7 @@ def _storer(
     check = functools.cache(lambda: _check_nodes_know_receipts(client_of(0)))
     if has_receipts:
         check()
+    restorer = _storing.Restorer()
 
     def store(in_doubt: set[bytes], batch: list[Record]) -> list[bool | errors.Error]:
         if batch[0].database == RECEIPTS:
@@ -385,7 +386,9 @@ def _storer(
         client = client_of(batch[0].database)
         if mode == Mode.MISSING:
             return _storing.store_missing(client, batch, write, in_doubt=in_doubt)
-        return _storing.store(client, batch, write, as_new=mode == Mode.RESTORE)
+        if mode == Mode.RESTORE:
+            return restorer.store(client, batch, write)
+        return _storing.store(client, batch, write, as_new=False)
 
     return lambda batch: repeating(functools.partial(store, set()), batch)
 

@@ -2,6 +2,7 @@
 
 import contextlib
 import functools
+import secrets
 import threading
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -15,8 +16,9 @@ from dkv._transfer import _large
 from dkv._transfer._batches import repeating
 from dkv._transfer._exports import RECEIPTS, Record
 from dkv._transfer._parts import Parts, items_in
-from dkv._transfer._rows import NEW
+from dkv._transfer._rows import NEW, now_ms
 from dkv.errors import BusyError, ConditionError, Error
+from dkv.version import Version
 
 if TYPE_CHECKING:
     from dkv.client import Client
@@ -26,6 +28,9 @@ THREADS = 32
 
 REQUEST_BYTES = (2 << 20) - (64 << 10)
 """The items in one request: DKV_COMMANDS_BYTES_MAX, less room for the keys and other arguments."""
+
+_HLC_FLAGS = 3
+"""DKV_HLC_FLAGS in csrc/model/record.h."""
 
 _LARGE = threading.Semaphore(2)
 """Each request for a large collection may fill 32 MiB of a node's memory."""
@@ -62,6 +67,41 @@ def store(
         replaced = threads.map(lambda record: _result(_replace, client, record, write), others)
         results = [next(replaced if is_new else copied) for is_new in by_commands]
     return [result if isinstance(result, bool | Error) else True for result in results]
+
+
+class Restorer:
+    """Stores records as new writes like `store`, but sends small collections in one batch.
+
+    Only a copy can carry a type, and a copy needs a version. So the first collection is written
+    with commands, and the others borrow its time. Those whose key has a later version fall back
+    to commands. An origin of our own and a rising time keep two values from sharing a version.
+    """
+
+    def __init__(self) -> None:
+        self._version = Version(0, secrets.randbits(63) | 1)
+
+    def _renew(self, client: "Client", record: Record, write: Level) -> bool:
+        """Stores the record. Returns whether that has yielded a new version."""
+        _replace(client, record, write)
+        (exists,), state = _large._run(client, record.key, [b"EXISTS"])
+        version = Version(state[0] & ~_HLC_FLAGS, self._version[1])
+        if not exists or version <= self._version:
+            return False
+        self._version = version
+        return True
+
+    def store(self, client: "Client", records: list[Record], write: Level) -> list[bool | Error]:
+        """The records must have distinct keys, unless they have expired."""
+        now, done = now_ms(), set()
+        alive = (one for one in records if not 0 < one.expires_ms <= now)
+        small = [one for one in alive if one.type and not one.parts]
+        if len(small) > 1 and _result(self._renew, client, small[0], write) is True:
+            copies = [one._replace(version=self._version) for one in small[1:]]
+            results = [True, *store(client, copies, write, as_new=False)]
+            done = {one.key for one, result in zip(small, results, strict=True) if result is True}
+        others = [one for one in records if one.key not in done]
+        stored = iter(store(client, others, write, as_new=True))
+        return [one.key in done or next(stored) for one in records]
 
 
 def store_missing(

@@ -4,6 +4,7 @@ import io
 import json
 import subprocess
 import sys
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -13,7 +14,7 @@ from processes import PATIENCE_S
 import dkv
 from dkv import backup, cli
 from dkv._admin.cluster_keys import change_libraries, read_libraries
-from dkv._transfer import _exporting, _exports, _imports
+from dkv._transfer import _exporting, _exports, _imports, _storing
 from dkv._transfer._exports import Record
 from dkv._transfer._extent import Extent
 from dkv._transfer._rows import Reading
@@ -230,3 +231,41 @@ def test_a_file_from_an_archive_covers_only_the_chosen_keys(site):
     site.put("0/p:a2 0/p:b2 1/p:a2")
     site.run(*EXACTLY)
     assert site.listing() == "0/a1 0/b1 0/p:a1 0/p:b2 1/p:a2"
+
+
+@pytest.mark.parametrize("is_overtaken", [False, True])
+def test_small_collections_are_restored_in_one_batch(site, monkeypatch, is_overtaken):
+    """Only keys that have changed after the first one was written need requests of their own."""
+    keys, replace, singles = {b"%d" % i for i in range(10)}, _storing._replace, []
+
+    def push(some, item):
+        for key in some:
+            site.client.list(key).append(item)
+
+    def replace_one(client, record, write):
+        singles.append(record.key)
+        replace(client, record, write)
+        if is_overtaken and len(singles) == 1:
+            push(keys - {record.key}, "newest")
+        return True
+
+    push(keys, "old")
+    site.run("export", "backup")
+    push(keys, "new")
+    monkeypatch.setattr(_storing, "_replace", replace_one)
+    assert site.run("import", "backup", "--restore") == "10 keys imported\n"
+    assert all(list(site.client.list(key)) == [b"old"] for key in keys)
+    assert (len(singles) > len(keys) / 2) == is_overtaken
+
+
+@pytest.mark.parametrize("write", ["one", "all"])
+def test_restored_queues_wake_their_workers(site, write):
+    queues = [site.client.list(name) for name in "abc"]
+    for queue in queues:
+        queue.append("job")
+    site.run("export", "backup")
+    site.client.delete_many(["a", "b", "c"])
+    with ThreadPoolExecutor(len(queues)) as threads:
+        jobs = threads.map(lambda queue: queue.popleft(timeout=PATIENCE_S), queues)
+        site.run(*EXACTLY, "--write", write)
+        assert list(jobs) == [b"job"] * 3
