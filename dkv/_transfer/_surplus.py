@@ -84,7 +84,7 @@ class Surplus:
             why = "this export records its extent, so drop --extent; to choose keys, use --match"
         elif self._database in extent.denied:
             why = f"the export left out database {self._database}, so --delete cannot restore it"
-        elif "prefix" in reading.notes:  # whoever takes it for a filter would lose those very keys
+        elif "prefix" in reading.notes:  # mistaken for a filter, it would delete the wanted keys
             why = f"--delete refuses this --prefix: {reading.notes['prefix']}"
         else:
             return extent

@@ -151,7 +151,7 @@ def test_standard_input_and_output(five, run):
     with dkv.Cluster(1) as small, small.client() as client:
         assert run(small, "import", "-", stdin=exported).returncode == 0
         assert dict(client.scan()) == ITEMS
-        done = run(small, "import", "-", stdin=exported[:-10])
+        done = run(small, "import", "-", stdin=exported[:-1000])
         assert (
             done.returncode == 2 and b"ends too early; imported before: 15,000 keys" in done.stderr
         )
@@ -407,9 +407,9 @@ def test_a_nonsensical_number_of_records_is_refused(number):
         read(b'{"records": %s}\n' % number.encode())
 
 
-@pytest.mark.parametrize("number", [7, 10, 20])
+@pytest.mark.parametrize("number", [8, 10, 20])
 def test_a_later_format_is_refused_by_its_number(number):
-    with pytest.raises(_exports.DamagedError, match=f"has format {number}, .* up to 6; .* later"):
+    with pytest.raises(_exports.DamagedError, match=f"has format {number}, .* up to 7; .* later"):
         read(compact().replace(b"2", b"%d" % number, 1))
 
 
