@@ -292,7 +292,7 @@ uint32_t dkv_campaign_parts(uint64_t seed, uint32_t faults) {
 }
 
 bool dkv_campaign_has_heavy(uint64_t seed, uint32_t faults) {
-    return dkv_campaign_parts(seed, faults & DKV_FAULTS_ALL) &
+    return dkv_campaign_parts(seed, faults) &
            (DKV_PART(HEAVY) | DKV_PART(NOTIFICATION_DRILLS) | DKV_PART(EXPIRY_DRILLS));
 }
 

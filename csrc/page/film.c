@@ -67,9 +67,18 @@ static void add_end(film *f, const dkv_campaign_report *report) {
     add(f, line);
 }
 
+/* A link may name any bits, such as -1 for all kinds. */
+static uint32_t known(uint32_t faults) {
+    return faults & DKV_FAULTS_ALL;
+}
+
+bool dkv_film_is_possible(uint64_t seed, uint32_t faults) {
+    return !dkv_campaign_has_heavy(seed, known(faults));
+}
+
 /* The campaign runs twice: only its end tells which key to follow. */
 char *dkv_film_new(uint64_t seed, uint32_t faults) {
-    dkv_campaign_options options = {.faults = faults & DKV_FAULTS_ALL}; /* links may have -1 */
+    dkv_campaign_options options = {.faults = known(faults)};
     dkv_campaign_report report;
     dkv_world *world;
     if (dkv_sim_campaign(seed, &options, &report, &world)) return NULL;

@@ -6,7 +6,11 @@
 #ifndef DKV_PAGE_FILM_H
 #define DKV_PAGE_FILM_H
 
+#include <stdbool.h>
 #include <stdint.h>
+
+/* Whether WebAssembly can run this campaign. */
+bool dkv_film_is_possible(uint64_t seed, uint32_t faults);
 
 /* Returns lines of JSON, owned by the caller, or NULL without memory:
  *

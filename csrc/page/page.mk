@@ -26,7 +26,7 @@ CC := $(ZIG) cc -target wasm32-wasi
 # Zig defines NDEBUG, but dkv keeps its assertions.
 CFLAGS := -g0 -UNDEBUG -DDKV_WITHOUT_OPENSSL -fno-PIC -I$(CURDIR)/$(OUT)/include
 # What csrc/page/web/cluster.js calls.
-EXPORTS := malloc free dkv_film_new dkv_campaign_has_heavy \
+EXPORTS := malloc free dkv_film_new dkv_film_is_possible \
     $(addprefix dkv_play_,new del run do now_us moment_us agrees link world start_ns) \
     $(addprefix dkv_scene_,new del select ring look messages)
 

@@ -28,10 +28,11 @@ let last = {}; // the film that was recorded last: going back opens it again
 
 function record(core, name, campaign, faults) {
   if (last.name === name) return last;
-  if (core.dkv_campaign_has_heavy(BigInt(campaign), Number(faults) | 0)) {
+  const chosen = [BigInt(campaign), Number(faults) | 0];
+  if (!core.dkv_film_is_possible(...chosen)) {
     throw new Error('a browser cannot run its large requests; use python -m dkv.sim --trace');
   }
-  const at = core.dkv_film_new(BigInt(campaign), Number(faults) | 0);
+  const at = core.dkv_film_new(...chosen);
   if (!at) throw new Error('there is not enough memory for this campaign');
   const bytes = new Uint8Array(core.memory.buffer);
   const text = new TextDecoder().decode(bytes.subarray(at, bytes.indexOf(0, at)));
