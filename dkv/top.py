@@ -13,8 +13,9 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from dkv._views import display
 from dkv._views.display import Column
+from dkv._views.palette import SOFT, colours
 from dkv._views.report import Report, Rows, json_fields, printable
-from dkv._views.svg import Box, Picture, Text, colours
+from dkv._views.svg import Box, Picture, Text
 from dkv.errors import (
     Error,
     InvalidArgumentError,
@@ -493,6 +494,6 @@ def _bars(charts: Mapping[str, Sequence[tuple[str, float, float]]]) -> Picture:
             boxes.append(Box(_LABEL, y, reads, _ROW - 5, read))
             boxes.append(Box(_LABEL + reads, y, writes * scale, _ROW - 5, write))
             texts.append(Text(_LABEL - 6, y + 12, label, anchor="end"))
-            texts.append(Text(_LABEL + requests * scale + 5, y + 12, _rate(requests), "#555"))
+            texts.append(Text(_LABEL + requests * scale + 5, y + 12, _rate(requests), SOFT))
             y += _ROW
     return Picture(right + _NUMBER, y + 6, (0, 0), [], boxes, texts)

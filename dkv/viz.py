@@ -4,22 +4,27 @@ Each function draws into `ax`, by default into a new figure, and returns it for 
 Nodes have the same colours as in the picture of their ring.
 """
 
+from base64 import b64encode
 from collections.abc import Iterable
+from functools import partial
 
-from dkv._views.svg import colours
+from dkv._views.palette import BLUE, FAINT, INK, SERIES, SOFT, colours
+from dkv._views.png import sharp_png
 from dkv.ring import Key, Ring, WhatIf
 
 try:
     import matplotlib.pyplot as plt
     import numpy as np
     from matplotlib.axes import Axes
+    from matplotlib.figure import Figure
     from matplotlib.patches import Patch
+    from matplotlib.rcsetup import cycler
     from matplotlib.ticker import PercentFormatter
 except ImportError as error:
     raise ImportError("dkv.viz needs matplotlib and NumPy: pip install numpy matplotlib") from error
 
 
-__all__ = ["plot_balance", "plot_movement"]
+__all__ = ["plot_balance", "plot_movement", "use_style"]
 
 
 def __dir__() -> list[str]:
@@ -39,23 +44,23 @@ def plot_balance(ring: Ring, keys: Iterable[Key] | None = None, *, ax: Axes | No
         ax = _new_axes(width=min(max(6.0, 0.16 * len(ring.nodes)), 16.0), height=3.6)
     x = np.arange(len(ring.nodes))
     ax.bar(x, list(ring.replica_shares().values()), color=colours(len(x)))
-    bars = [Patch(color="0.7", label="holds")]
+    bars = [Patch(color=FAINT, label="holds")]
     if ring.replication > 1:
-        ax.bar(x, list(ring.shares().values()), color="black", alpha=0.4)
-        bars.append(Patch(color="0.4", label="owns"))
+        ax.bar(x, list(ring.shares().values()), color=INK, alpha=0.4)
+        bars.append(Patch(color=SOFT, label="owns"))
     even = list(ring.even_shares().values())
     ax.step(
         [-0.5, *(x + 0.5)],
         [*even, even[-1]],
         where="post",
-        color="black",
+        color=INK,
         linewidth=1,
         linestyle="--",
         label="even share",
     )
     if keys is not None and len(table := ring.replica_table(keys)):
         held = np.bincount(table.ravel(), minlength=len(x)) / len(table)
-        ax.plot(x, held, "o", color="black", markersize=4, label=f"of {len(table):,} keys")
+        ax.plot(x, held, "o", color=INK, markersize=4, label=f"of {len(table):,} keys")
     _name_nodes(ax, list(ring.nodes))
     ax.yaxis.set_major_formatter(PercentFormatter(1, symbol=" %"))
     ax.set_ylabel("share of all keys")
@@ -81,9 +86,9 @@ def plot_movement(change: WhatIf, *, ax: Axes | None = None) -> Axes:
         ax = _new_axes(width=6.0, height=0.9 + 0.28 * len(nodes))
     y = np.arange(len(nodes))
     before, after = np.array(list(change.per_node.values())).T
-    ax.hlines(y, before, after, color="tab:blue", linewidth=2)
-    ax.plot(before, y, "o", color="tab:blue", markerfacecolor="white", label="before")
-    ax.plot(after, y, "o", color="tab:blue", label="after")
+    ax.hlines(y, before, after, color=BLUE, linewidth=2)
+    ax.plot(before, y, "o", color=BLUE, markerfacecolor="white", label="before")
+    ax.plot(after, y, "o", color=BLUE, label="after")
     ax.set_yticks(y, nodes)
     ax.invert_yaxis()
     ax.xaxis.set_major_formatter(PercentFormatter(1, symbol=" %"))
@@ -93,8 +98,43 @@ def plot_movement(change: WhatIf, *, ax: Axes | None = None) -> Axes:
     return _plain(ax)
 
 
+def use_style() -> None:
+    """Gives your own plots the look of dkv's pictures, by changing matplotlib's `rcParams`.
+
+    "C0", "C1" and so on become the colours of a ring's nodes. Notebooks show new figures at twice
+    the resolution and with at most 128 colours, which suits charts but not photos.
+    """
+    plt.rcParams.update(
+        {
+            "axes.prop_cycle": cycler(color=SERIES),
+            "axes.spines.top": False,
+            "axes.spines.right": False,
+            "figure.constrained_layout.use": True,
+            "figure.dpi": 80,
+            "legend.frameon": False,
+        }
+    )
+    if (hook := f"{__name__}:{_sharpen.__name__}") not in plt.rcParams["figure.hooks"]:
+        plt.rcParams["figure.hooks"] = [*plt.rcParams["figure.hooks"], hook]
+
+
+def _sharpen(figure: Figure) -> None:
+    """Makes notebooks show this figure sharply, without changing their settings for others."""
+    vars(figure)["_ipython_display_"] = partial(_display, figure)
+
+
+def _display(figure: Figure) -> None:
+    from IPython.display import display
+
+    png, size = sharp_png(figure, bbox_inches="tight")
+    data = {"image/png": b64encode(png).decode(), "text/plain": repr(figure)}
+    display(data, metadata={"image/png": size}, raw=True)  # type: ignore[no-untyped-call]
+
+
 def _new_axes(width: float, height: float = 3.2) -> Axes:
-    return plt.subplots(figsize=(width, height), layout="constrained")[1]
+    figure, ax = plt.subplots(figsize=(width, height), layout="constrained")
+    _sharpen(figure)
+    return ax
 
 
 def _plain(ax: Axes) -> Axes:

@@ -5,12 +5,14 @@ shows PNG.
 """
 
 from io import BytesIO
-from typing import TYPE_CHECKING
+from math import ceil
+from typing import TYPE_CHECKING, Any
 
 from dkv._views.svg import Box, Picture, Text
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes
+    from matplotlib.figure import Figure
 
 _DENSITY = 2
 """Pixels of the PNG for each pixel of the picture, so that text is sharp on every screen."""
@@ -29,12 +31,10 @@ def to_png(picture: Picture) -> tuple[bytes, dict[str, int]] | None:
     try:
         import matplotlib.style
         from matplotlib.figure import Figure
-        from PIL import Image  # installed with matplotlib
     except ImportError:
         return None
-    drawn, file = BytesIO(), BytesIO()
     with matplotlib.style.context("default"):  # the picture does not depend on the user's settings
-        figure = Figure(figsize=(picture.width / 100, picture.height / 100), dpi=100 * _DENSITY)
+        figure = Figure(figsize=(picture.width / 100, picture.height / 100), dpi=100)
         axes = figure.add_axes((0, 0, 1, 1), xlim=(0, picture.width), ylim=(picture.height, 0))
         axes.set_axis_off()
         _draw_bands(axes, picture)
@@ -42,9 +42,20 @@ def to_png(picture: Picture) -> tuple[bytes, dict[str, int]] | None:
             _draw_box(axes, box)
         for text in picture.texts:
             _draw_text(axes, text)
-        figure.savefig(drawn, format="png", pil_kwargs={"compress_level": 0})
-    Image.open(drawn).convert("RGB").quantize(_COLOURS).save(file, format="png", optimize=True)
-    return file.getvalue(), {"width": picture.width, "height": picture.height}
+        return sharp_png(figure)
+
+
+def sharp_png(figure: "Figure", **options: Any) -> tuple[bytes, dict[str, int]]:
+    """A figure at twice its resolution, and its display size. `options` are for `savefig`."""
+    from PIL import Image  # installed with matplotlib
+
+    drawn, file = BytesIO(), BytesIO()
+    options |= {"dpi": _DENSITY * figure.dpi, "pil_kwargs": {"compress_level": 0}}
+    figure.savefig(drawn, format="png", **options)
+    image = Image.open(drawn).convert("RGB")
+    image.quantize(_COLOURS).save(file, format="png", optimize=True)
+    width, height = (ceil(pixels / _DENSITY) for pixels in image.size)
+    return file.getvalue(), {"width": width, "height": height}
 
 
 def _draw_bands(axes: "Axes", picture: Picture) -> None:

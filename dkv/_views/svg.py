@@ -14,34 +14,20 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from dkv._views import balance
 from dkv._views.display import NO_FORMULAS
+from dkv._views.palette import INK, SOFT, WHITE, colours
 
 if TYPE_CHECKING:
     from dkv.ring import Ring
 
-_BASE = (
-    *("4e79a7", "f28e2b", "59a14f", "e15759", "76b7b2"),
-    *("edc948", "b07aa1", "9c755f", "ff9da7", "bab0ac"),
-)
-_SHADES = (0.0, -0.35, 0.5, -0.6, 0.25)  # darker if negative, lighter if positive
-
 _SLICES = 720  # resolution of the circle: a screen cannot show 256,000 tokens
 _SIZE = 300  # width and height of the circle's picture in pixels
+_OUTER, _INNER = (122, 34), (92, 14)  # radius and width of the bands
+_LABEL = 22  # room for the label of a band, above and below the circle
 _ROWS = 16  # rows of the legend before it gets another column
 _COLUMNS = 4  # maximum number of columns of the legend
 _LAP = 0.0003  # overlap of adjacent arcs, as a fraction of the circle, so that no gap is visible
 _ROW = 18  # height of a row of the legend
 _SHOWN = 100  # maximum number of nodes in the legend
-
-
-def colours(n: int) -> list[str]:
-    """Returns `n` colours. Up to 50 of them are different."""
-    return [_shaded(_BASE[i % 10], _SHADES[i // 10 % len(_SHADES)]) for i in range(n)]
-
-
-def _shaded(colour: str, shade: float) -> str:
-    parts = [int(colour[at : at + 2], 16) for at in (0, 2, 4)]
-    target = 255 if shade > 0 else 0
-    return "#" + "".join(f"{round(part + (target - part) * abs(shade)):02x}" for part in parts)
 
 
 class Band(NamedTuple):
@@ -74,7 +60,7 @@ class Text(NamedTuple):
     x: float
     y: float
     text: str
-    colour: str = "#000"
+    colour: str = INK
     size: int = 12
     anchor: str = "start"
     """Which part of the text is at `x`: "start", "middle" or "end"."""
@@ -102,23 +88,25 @@ def ring_picture(ring: "Ring") -> Picture:
     """
     colour = dict(zip(ring.nodes, colours(len(ring.nodes)), strict=True))
     rows, boxes, texts, width = _legend(ring, colour)
-    height = max(_SIZE, rows * _ROW + 50)
+    height = max(_SIZE + 2 * _LABEL, rows * _ROW + 50)
     centre, top = (_SIZE / 2, height / 2), (height - rows * _ROW) / 2
     copies = {node: share / ring.replication for node, share in ring.replica_shares().items()}
+    pointers, labels = _labels(*centre)
     letters = int((_SIZE + width - 20) / 6.4)
     verdict = [line for one in balance.sentences(ring) for line in wrap(one, letters)]
     return Picture(
         _SIZE + width,
-        height + len(verdict) * _ROW + 6,
+        height + len(verdict) * _ROW + 14,
         centre,
         bands=[
-            *_bands(_owned_slices(ring), colour, radius=122, width=34),
-            *_bands(_sums(copies), colour, radius=92, width=14),
+            *_bands(_owned_slices(ring), colour, *_OUTER),
+            *_bands(_sums(copies), colour, *_INNER),
         ],
-        boxes=[box._replace(x=_SIZE + box.x, y=top + box.y) for box in boxes],
+        boxes=[*pointers, *(box._replace(x=_SIZE + box.x, y=top + box.y) for box in boxes)],
         texts=[
             *_caption(ring, *centre),
-            *(Text(10, height + 12 + i * _ROW, line, "#222") for i, line in enumerate(verdict)),
+            *labels,
+            *(Text(10, height + 20 + i * _ROW, line, INK) for i, line in enumerate(verdict)),
             *(text._replace(x=_SIZE + text.x, y=top + text.y) for text in texts),
         ],
     )
@@ -154,12 +142,26 @@ def _bands(
     return (Band(colour[node], radius, width, parts) for node, parts in of_node.items())
 
 
+def _labels(x: float, y: float) -> tuple[list[Box], list[Text]]:
+    """The names of the two bands, each with a line that ends in a dot on its band."""
+    edge, boxes = _SIZE / 2, []
+    for dot, end in ((y - _OUTER[0], y - edge), (y + _INNER[0], y + edge)):
+        for colour, half in ((WHITE, 2), (INK, 0.6)):
+            radius = half + 2
+            boxes.append(Box(x - half, min(dot, end), 2 * half, abs(end - dot), colour))
+            boxes.append(Box(x - radius, dot - radius, 2 * radius, 2 * radius, colour, radius))
+    return boxes, [
+        Text(x, y - edge - 6, "outer band: who owns each position", anchor="middle"),
+        Text(x, y + edge + 13, "inner band: each node's share of all copies", anchor="middle"),
+    ]
+
+
 def _caption(ring: "Ring", x: float, y: float) -> list[Text]:
     n = len(ring.nodes)
     return [
-        Text(x, y - 8, f"{n} node" + "s" * (n > 1), "#222", 18, "middle"),
-        Text(x, y + 14, f"replication {ring.replication}", "#555", 12, "middle"),
-        Text(x, y + 31, f"{ring.intervals:,} intervals", "#555", 12, "middle"),
+        Text(x, y - 8, f"{n} node" + "s" * (n > 1), INK, 18, "middle"),
+        Text(x, y + 14, f"replication {ring.replication}", SOFT, 12, "middle"),
+        Text(x, y + 31, f"{ring.intervals:,} intervals", SOFT, 12, "middle"),
     ]
 
 
@@ -177,7 +179,7 @@ def _legend(ring: "Ring", colour: dict[str, str]) -> tuple[int, list[Box], list[
     column = name_width + 172
     scale = 50 / max(*shares.values(), *even.values())
     decimals = 1 if max(owned.values()) >= 0.01 else 2
-    figures = (("holds", shares, 106, "#222"), ("owns", owned, 158, "#777"))
+    figures = (("holds", shares, 106, INK), ("owns", owned, 158, SOFT))
     boxes = []
     texts = [
         Text(i * column + name_width + right, -6, title, ink, anchor="end")
@@ -188,14 +190,14 @@ def _legend(ring: "Ring", colour: dict[str, str]) -> tuple[int, list[Box], list[
         x, y = i // rows * column, i % rows * _ROW
         boxes.append(Box(x + 4, y + 3, 11, 11, colour[node], corner=2))
         boxes.append(Box(x + name_width, y + 5, scale * shares[node], 7, colour[node]))
-        boxes.append(Box(x + name_width + scale * even[node] - 0.5, y + 2, 1, 13, "#222"))
+        boxes.append(Box(x + name_width + scale * even[node] - 0.5, y + 2, 1, 13, INK))
         texts.append(Text(x + 21, y + 13, node))
         for _, values, right, ink in figures:
             share = f"{100 * values[node]:.{decimals}f} %"
             texts.append(Text(x + name_width + right, y + 13, share, ink, anchor="end"))
     if len(shares) > _SHOWN:
         x, y = (lines - 1) // rows * column, (lines - 1) % rows * _ROW
-        texts.append(Text(x + 4, y + 13, f"and {len(shares) - _SHOWN} more", "#555"))
+        texts.append(Text(x + 4, y + 13, f"and {len(shares) - _SHOWN} more", SOFT))
     return rows, boxes, texts, ceil(columns * column)
 
 

@@ -4,12 +4,13 @@ from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING
 
 from dkv._views import display
+from dkv._views.palette import AMBER, BLUE, FAINT, SOFT
 from dkv._views.svg import Band, Box, Picture, Text
 
 if TYPE_CHECKING:
     from dkv.usage import NodeUsage, SectorUsage, Usage
 
-_KEYS, _BYTES, _GREY = "#4e79a7", "#f28e2b", "#555"
+_KEYS, _BYTES = BLUE, AMBER
 _SIZE = 320  # width and height of the ring's part
 _RADIUS = 88
 _INSIDE, _OUTSIDE = 32, 66  # the longest bars
@@ -19,7 +20,7 @@ _ROW, _BAR, _FIGURE = 20, 90, 75
 
 def _around(sectors: Sequence["SectorUsage"]) -> Iterator[Band]:
     most_keys, most_bytes = max(one.keys for one in sectors), max(one.size for one in sectors)
-    yield Band("#bbb", _RADIUS, 1, [(0, 1)])
+    yield Band(FAINT, _RADIUS, 1, [(0, 1)])
     for one in sectors:
         if one.keys:
             where = [(one.start, one.start + 0.8 / len(sectors))]
@@ -40,7 +41,7 @@ def _bars(nodes: Sequence["NodeUsage"], left: float, top: int) -> Iterator[Box |
         for row, value in enumerate(values):
             y, length = top + row * _ROW, _BAR * value / max(values)
             yield Box(x, y + 4, length, 11, colour)
-            yield Text(x + length + 5, y + 14, text(value), _GREY)
+            yield Text(x + length + 5, y + 14, text(value), SOFT)
 
 
 def usage_picture(usage: "Usage") -> Picture:
@@ -56,7 +57,7 @@ def usage_picture(usage: "Usage") -> Picture:
         *(part for part in parts if isinstance(part, Text)),
     ]
     if more := len(usage.nodes) - len(nodes):
-        texts.append(Text(_SIZE + 15, _SIZE - 4, f"and {more:,} nodes with fewer bytes", _GREY))
+        texts.append(Text(_SIZE + 15, _SIZE - 4, f"and {more:,} nodes with fewer bytes", SOFT))
     return Picture(
         round(left + 2 * (_BAR + _FIGURE)),
         _SIZE,

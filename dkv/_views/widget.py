@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from dkv import errors
+from dkv._views.palette import BLUE, LINE, RED, SOFT, WHITE
 from dkv._views.report import printable
 from dkv._views.scene import Watch, describe_ring
 from dkv._views.svg import Band, Box, Picture, Text
@@ -26,7 +27,6 @@ if TYPE_CHECKING:
 
 VIEW = "application/vnd.jupyter.widget-view+json"
 FILES = Path(__file__).parent.with_name("widget")
-SOFT, COPY, FAIL = "#566473", "#1f66c7", "#b3264a"
 LOOK_S = 0.4
 """The time between two looks at a running cluster."""
 
@@ -111,11 +111,11 @@ def world_picture(world: World) -> Picture:
         turn = 2 * pi * place / len(members)
         x, y = centre + 112 * sin(turn), centre - 112 * cos(turn)
         runs = one["state"] == "running"
-        colour = FAIL if not runs else COPY if i in values else SOFT
+        colour = RED if not runs else BLUE if i in values else SOFT
         boxes.append(_disc(x, y, radius, colour))
         if i not in values or not runs:
-            boxes.append(_disc(x, y, radius - 2, "#ffffff"))
-        ink = "#ffffff" if runs and i in values else colour
+            boxes.append(_disc(x, y, radius - 2, WHITE))
+        ink = WHITE if runs and i in values else colour
         if radius > 12:
             texts.append(Text(x, y + (4 if runs else 0), node, ink, 12, "middle"))
         if radius > 12 and not runs:
@@ -124,7 +124,7 @@ def world_picture(world: World) -> Picture:
         if i in values:
             label = "–" if values[i] is None else values[i][:10]
             texts.append(Text(x, y + radius + 13, label, anchor="middle"))
-    band = Band("#dfe4ea", 170, 8, [(0, 0.5), (0.5, 1)])
+    band = Band(LINE, 170, 8, [(0, 0.5), (0.5, 1)])
     return Picture(size, size, (centre, centre), [band], boxes, texts)
 
 

@@ -14,6 +14,8 @@ import queues
 from matplotlib import rc_context
 from matplotlib.figure import Figure
 
+from dkv._views.palette import AMBER, BLUE, FAINT, shaded
+
 ROOT = Path(__file__).resolve().parents[2]
 BATCHES = "× 16"
 YARDSTICK = "Redis or Valkey"
@@ -30,7 +32,7 @@ COLUMNS = {
     "etcd": ["etcd, synced"],
     "memcached": ["memcached, 3 copies"],
 }
-COLOURS = {"dkv": "#0b5cad", "Redis protocol": "#6fb1e8", YARDSTICK: "#d1603d", "etcd": "#9a9a9a"}
+COLOURS = {"dkv": BLUE, "Redis protocol": shaded(BLUE, 0.5), YARDSTICK: AMBER, "etcd": FAINT}
 NAMES = {"miss": "get of a missing key", "create": "put if absent"}
 ORDER = ("get", "miss", "put", "create", "transfer")
 

@@ -1,4 +1,4 @@
-"""A real JupyterLab in Chromium shows keys with dollar signs as they are."""
+"""A real JupyterLab in Chromium shows keys with dollar signs as they are, and sharp plots."""
 
 import json
 import os
@@ -101,3 +101,23 @@ def test_dollar_signs_stay_text_in_stored_and_in_new_outputs(lab: str, tmp_path:
         expect(page.locator("mjx-container")).to_have_count(0)
         page.evaluate("jupyterapp.commands.execute('notebook:run-all-cells')")
         check(page, TABLES + PICTURES)
+
+
+def test_plots_have_two_pixels_for_each_one_on_the_screen(lab: str, tmp_path: Path) -> None:
+    import nbformat
+
+    cells = [
+        "import dkv.viz\ndkv.Ring(5)",
+        "dkv.viz.plot_balance(dkv.Ring(5));",
+        "import matplotlib.pyplot as plt\ndkv.viz.use_style()\nplt.plot([1, 2]);",
+    ]
+    book = nbformat.v4.new_notebook(cells=list(map(nbformat.v4.new_code_cell, cells)))
+    execute(book)
+    nbformat.write(book, tmp_path / "book.ipynb")
+    with browsers.chromium() as browser:
+        page = browser.new_page(viewport={"width": 1300, "height": 2000})
+        page.goto(lab)
+        images = page.locator(".jp-OutputArea img")
+        expect(images).to_have_count(len(cells))
+        density = "async (one) => (await one.decode(), one.naturalWidth / one.width)"
+        assert [round(one.evaluate(density), 1) for one in images.all()] == [2] * len(cells)

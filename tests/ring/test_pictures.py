@@ -12,7 +12,9 @@ matplotlib.use("agg")
 import numpy as np
 import pytest
 
+import support
 from dkv import Member, Ring, viz
+from dkv._views import palette
 from dkv._views import svg as _svg
 
 SVG = "{http://www.w3.org/2000/svg}"
@@ -61,7 +63,7 @@ def test_the_arcs_of_the_svg_have_the_lengths_of_the_shares() -> None:
     assert len(inner) == 4
     for band, tolerance in ((outer, 0.03), (inner, 0.002)):
         for path in band:
-            node = _svg.colours(4).index(path.attrib["stroke"])
+            node = palette.colours(4).index(path.attrib["stroke"])
             drawn = length_of_arcs(path.attrib["d"])
             assert drawn == pytest.approx(ring.shares()[f"n{node + 1}"], abs=tolerance)
 
@@ -96,7 +98,7 @@ def test_without_matplotlib_there_is_only_the_svg(monkeypatch: pytest.MonkeyPatc
 
 
 def test_fifty_nodes_have_fifty_colours() -> None:
-    assert len(set(_svg.colours(50))) == 50
+    assert len(set(palette.colours(50))) == 50
 
 
 def test_plot_balance_shows_shares_and_keys() -> None:
@@ -119,3 +121,18 @@ def test_plot_movement_draws_before_and_after_into_the_given_axes() -> None:
     before, after = (list(line.get_xdata()) for line in ax.lines)
     assert list(zip(before, after, strict=True)) == list(change.per_node.values())
     assert [label.get_text() for label in ax.get_yticklabels()] == ["a", "b", "c", "d"]
+
+
+def test_both_bands_have_a_label() -> None:
+    assert {"outer band", "inner band"} <= {text.split(":")[0] for text in texts(Ring(3))}
+
+
+def test_all_pictures_take_their_colours_from_the_palette_of_the_page() -> None:
+    light = (support.ROOT / "csrc/page/web/colours.css").read_text().partition("@media")[0]
+    names = {"copy": "BLUE", "heal": "AMBER", "fail": "RED", "good": "GREEN", "card": "WHITE"}
+    names |= {name: name.upper() for name in ("ink", "soft", "faint", "line", "wash")}
+    for in_page, in_python in names.items():
+        assert f"--{in_page}: {getattr(palette, in_python)};" in light
+    files = (support.ROOT / "dkv").rglob("*.py")
+    with_colours = [one.name for one in files if re.search(r'"#[0-9a-f]{3,6}"', one.read_text())]
+    assert with_colours == ["palette.py"]

@@ -1,0 +1,36 @@
+"""The colours of all pictures. The web page has the same ones, in csrc/page/web/colours.css."""
+
+INK = "#17212c"
+SOFT = "#566473"
+"""Secondary text."""
+
+FAINT = "#c3ccd6"
+"""Axes and borders."""
+
+LINE = "#dfe4ea"
+"""Grid lines."""
+
+WASH = "#e9edf2"
+"""Shaded areas."""
+
+WHITE = "#ffffff"
+BLUE, AMBER, GREEN, RED = "#1f66c7", "#c77700", "#1a7f56", "#b3264a"
+TEAL, YELLOW, PURPLE, BROWN, PINK = "#4fb3c4", "#e8c547", "#8560b5", "#85593c", "#f2708c"
+
+SERIES = (BLUE, AMBER, GREEN, RED, TEAL, YELLOW, PURPLE, BROWN, PINK, "#9dabba")
+"""For nodes, and other things that only need to be told apart."""
+
+_SHADES = (0.0, 0.5, -0.35, 0.25, -0.6)
+
+
+def colours(n: int) -> list[str]:
+    """Returns `n` colours. Up to 50 of them are different."""
+    different = [shaded(colour, shade) for shade in _SHADES for colour in SERIES]
+    return [different[i % len(different)] for i in range(n)]
+
+
+def shaded(colour: str, shade: float) -> str:
+    """Mixes a colour with black (`shade` down to -1) or white (up to 1)."""
+    parts = bytes.fromhex(colour[1:])
+    target = 255 if shade > 0 else 0
+    return "#" + bytes(round(part + (target - part) * abs(shade)) for part in parts).hex()
