@@ -268,6 +268,7 @@ class Load:
     def result(
         self,
     ) -> tuple[int, int, dict[str, int], dict[int, int], dict[int, int], dict[str, int]]: ...
+    def failures(self) -> tuple[dict[int, int], dict[int, int]]: ...
 
 @final
 class Node:

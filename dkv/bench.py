@@ -236,7 +236,8 @@ def run(
     counted = {name for name, _ in tally.record.counts}
     shares = {generators.GETS: workload.read_share, generators.PUTS: 1 - workload.read_share}
     names = [name for name, share in shares.items() if share or name in counted]
-    timeline = _timeline(tally.record, names, cluster, began, tally.seconds)
+    subject = _subject(workload, write, read)
+    timeline = _timeline(tally.record, names, cluster, began, tally.seconds, subject)
     latencies, none = timeline.latencies, Latencies(Counter())
     return Result(
         workload,
@@ -277,8 +278,10 @@ def observe(
     def repeat(name: str) -> None:
         try:
             while not stop.is_set():
-                latencies, errors = _timed(functions[name])
-                record.add(name, time.monotonic() - began, latencies, errors)
+                durations, errors = _timed(functions[name])
+                at = time.monotonic() - began
+                record.add(name, at, {} if errors else durations, errors)
+                record.add_waits(name, at, durations)
                 stop.wait(pause)
         finally:
             stop.set()
@@ -297,21 +300,37 @@ def observe(
 
 
 def _timed(function: Callable[[], object]) -> tuple[dict[int, int], dict[str, int]]:
-    """Calls it. Returns either its nanoseconds or its error code, with the count 1."""
-    began = time.perf_counter_ns()
+    """Calls it. Returns its nanoseconds and any error code, each with the count 1."""
+    began, errors = time.perf_counter_ns(), {}
     try:
         function()
     except Error as error:
-        return {}, {getattr(error, "code", "INTERNAL"): 1}
+        errors = {getattr(error, "code", "INTERNAL"): 1}
     took = time.perf_counter_ns() - began
-    return {round(took, 3 - len(str(took))): 1}, {}
+    return {round(took, 3 - len(str(took))): 1}, errors
+
+
+def _subject(workload: Workload, write: Level | None, read: Level | None) -> str:
+    """For titles, such as "Puts at level all, gets at level one"."""
+    kinds = []
+    write = write or ("quorum" if workload.if_absent else "all")
+    if workload.read_share < 1:
+        kinds.append("transactions" if workload.transfer else f"puts at level {write}")
+    if workload.read_share > 0:
+        kinds.append(f"gets at level {read or 'one'}")
+    return ", ".join(kinds).capitalize()
 
 
 def _timeline(
-    record: Record, names: Sequence[str], cluster: Cluster | None, began: float, seconds: float
+    record: Record,
+    names: Sequence[str],
+    cluster: Cluster | None,
+    began: float,
+    seconds: float,
+    subject: str = "",
 ) -> Timeline:
     marks = [] if cluster is None else cluster._all_marks()
-    return Timeline(record, names, faults_of(marks, began, seconds), 0, seconds)
+    return Timeline(record, names, faults_of(marks, began, seconds), 0, seconds, subject)
 
 
 def _prepare(

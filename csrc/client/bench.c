@@ -176,6 +176,7 @@ static bool has_failed(const slot *s, const dkv_client_op *op) {
 static void count(const slot *s, const dkv_client_op *op) {
     dkv_bench_stats *stats = &s->bench->stats;
     bool is_read = !dkv_op_writes(op->request.op);
+    dkv_histogram *histogram = is_read ? &stats->failed_reads_ns : &stats->failed_writes_ns;
     stats->done++;
     if (has_failed(s, op)) {
         unsigned index = (unsigned)-op->err;
@@ -185,9 +186,9 @@ static void count(const slot *s, const dkv_client_op *op) {
     } else if (is_read && !is_right(s, op)) {
         stats->wrong++;
     } else {
-        dkv_histogram *histogram = is_read ? &stats->reads_ns : &stats->writes_ns;
-        dkv_histogram_add(histogram, (uint64_t)(dkv_monotonic_ns() - s->begun_ns));
+        histogram = is_read ? &stats->reads_ns : &stats->writes_ns;
     }
+    dkv_histogram_add(histogram, (uint64_t)(dkv_monotonic_ns() - s->begun_ns));
 }
 
 static void note_filling(slot *s, const dkv_client_op *op) {

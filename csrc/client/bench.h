@@ -40,6 +40,8 @@ typedef struct dkv_bench_options {
 typedef struct dkv_bench_stats {
     dkv_histogram reads_ns; /* successful reads with correct values */
     dkv_histogram writes_ns;
+    dkv_histogram failed_reads_ns; /* reads that ended with an error or a wrong value */
+    dkv_histogram failed_writes_ns;
     uint64_t done;                              /* operations that have ended */
     uint64_t wrong;                             /* reads that returned a wrong value */
     uint64_t errors[DKV_BENCH_ERRORS_MAX];      /* by the absolute value of the dkv_err */

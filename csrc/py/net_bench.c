@@ -181,6 +181,17 @@ static PyObject *load_result(PyObject *object, PyObject *unused) {
     return result;
 }
 
+static PyObject *load_failures(PyObject *object, PyObject *unused) {
+    (void)unused;
+    load_object *self = (load_object *)object;
+    if (enter(self)) return NULL;
+    const dkv_bench_stats *stats = dkv_bench_result(self->bench);
+    PyObject *result = Py_BuildValue("(NN)", histogram_new(&stats->failed_reads_ns),
+                                     histogram_new(&stats->failed_writes_ns));
+    self->busy = false;
+    return result;
+}
+
 static PyObject *load_done(PyObject *object, PyObject *unused) {
     (void)unused;
     load_object *self = (load_object *)object;
@@ -206,6 +217,8 @@ static PyMethodDef load_methods[] = {
     {"result", load_result, METH_NOARGS,
      "result($self, /)\n--\n\nReturns (done, wrong, errors by name, reads by nanoseconds, writes "
      "by nanoseconds, errors of reads by name)."},
+    {"failures", load_failures, METH_NOARGS,
+     "failures($self, /)\n--\n\nReturns the failed reads and writes, each by nanoseconds."},
     {0},
 };
 

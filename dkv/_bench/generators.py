@@ -131,9 +131,18 @@ class _Worker:
         self._run(number, began, None)
         self._run(number, until, began)
         seconds = time.monotonic() - began
-        while not load.drain(SLICE_MS):
-            pass
+        is_drained = False
+        while not is_drained:  # these end too late to count, but they may have waited for long
+            is_drained = load.drain(SLICE_MS)
+            *_, reads, writes, _ = load.result()
+            self._add_waits(time.monotonic() - began, (reads, writes), load.failures())
+            load.reset()
         return seconds
+
+    def _add_waits(self, at: float, *durations: tuple[dict[int, int], dict[int, int]]) -> None:
+        for reads, writes in durations:
+            self._record.add_waits(GETS, at, reads)
+            self._record.add_waits(PUTS, at, writes)
 
     def _run(self, number: int, until: float, began: float | None) -> None:
         """Runs a load slice by slice. Without `began`, it only warms up."""
@@ -143,11 +152,12 @@ class _Worker:
             left_ms = min(SLICE_MS - at * 1000 % SLICE_MS, (until - now) * 1000)
             load.run(int(left_ms) + 1)
             done, wrong, errors, reads, writes, read_errors = load.result()
-            load.reset()
             self._done[number] += done
             if began is not None:
                 self._record.add(GETS, at, reads, Counter(read_errors) + Counter({WRONG: wrong}))
                 self._record.add(PUTS, at, writes, Counter(errors) - Counter(read_errors))
+                self._add_waits(at, (reads, writes), load.failures())
+            load.reset()
 
 
 class _Generator:

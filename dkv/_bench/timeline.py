@@ -2,7 +2,7 @@
 
 import threading
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
@@ -12,6 +12,7 @@ from dkv.errors import InvalidArgumentError
 
 STEP_S = 0.1  # the length of a slice, unless there would be more than ...
 SLICES_MAX = 600  # ... these: then it doubles
+WAIT_S = STEP_S  # an operation that takes this long has waited; a shorter one leaves no gap
 
 
 class Latencies:
@@ -57,6 +58,11 @@ class Counts:
 
     latencies: Counter[int] = field(default_factory=Counter)
     errors: Counter[str] = field(default_factory=Counter)
+    waits: Counter[int] = field(default_factory=Counter)
+    """Those that took at least `WAIT_S`, by nanoseconds, whatever their outcome."""
+
+    def __setstate__(self, state: dict[str, Any]) -> None:
+        vars(self).update({"waits": Counter()} | state)  # pickles of 0.4.0 have none
 
 
 class Record:
@@ -81,11 +87,20 @@ class Record:
         if not latencies and not errors:
             return
         with self._lock:
-            while at >= self.step * SLICES_MAX:
-                self._double_step()
-            counts = self.counts[name, int(at / self.step)]
+            counts = self._counts_at(name, at)
             counts.latencies.update(latencies)
             counts.errors.update(errors)
+
+    def add_waits(self, name: str, at: float, durations: Mapping[int, int]) -> None:
+        """Like `add`, for operations with any outcome. Keeps only those that have waited."""
+        if waits := {ns: n for ns, n in durations.items() if ns >= WAIT_S * 1e9}:
+            with self._lock:
+                self._counts_at(name, at).waits.update(waits)
+
+    def _counts_at(self, name: str, at: float) -> Counts:
+        while at >= self.step * SLICES_MAX:
+            self._double_step()
+        return self.counts[name, int(at / self.step)]
 
     def merge(self, other: "Record") -> None:
         """Adds the counts of another record with the same beginning."""
@@ -101,6 +116,7 @@ class Record:
     def _add_all(self, counts: Mapping[tuple[str, int], Counts], step: float) -> None:
         for (name, index), one in counts.items():
             self.add(name, (index + 0.5) * step, one.latencies, one.errors)
+            self.add_waits(name, (index + 0.5) * step, one.waits)
 
 
 class Fault(NamedTuple):
@@ -115,7 +131,7 @@ class Fault(NamedTuple):
 
 @dataclass(frozen=True)
 class Slice:
-    """The operations of one kind that have ended in a short time."""
+    """The operations of one kind that have ended, or were waiting, in a short time."""
 
     name: str
     time: float
@@ -127,6 +143,10 @@ class Slice:
     max_us: float | None
     errors: dict[str, int]
     """The number of failed operations for each error code."""
+    waiting: int = 0
+    """The number of operations in progress that took 0.1 s or more, whatever their outcome."""
+    wait_us: float | None = None
+    """How long the slowest of those took in all."""
 
 
 def faults_of(marks: Iterable[Mark], began: float, seconds: float) -> list[Fault]:
@@ -141,7 +161,10 @@ class Timeline:
     """Latencies and errors over time, for each kind of operation. Notebooks show it as a picture.
 
     Times are seconds since the measurement began. An operation counts at the time when it ends.
+    If it takes 0.1 s or more, it also counts as waiting from its start to its end.
     """
+
+    _subject = ""  # for pickles of 0.4.0
 
     def __init__(
         self,
@@ -150,8 +173,10 @@ class Timeline:
         faults: Iterable[Fault],
         begin: float,
         end: float,
+        subject: str = "",
     ) -> None:
         self._record = record
+        self._subject = subject
         self.names = tuple(names)
         """The kinds of operations, such as "gets" and "puts"."""
         self.begin, self.end = begin, end
@@ -169,7 +194,9 @@ class Timeline:
         """The slices that lie within the first fault with this name."""
         for fault in self.faults:
             if fault.name == name:
-                part = Timeline(self._record, self.names, self.faults, fault.begin, fault.end)
+                part = Timeline(
+                    self._record, self.names, self.faults, fault.begin, fault.end, self._subject
+                )
                 part._indices = range(int(fault.begin / self.step) + 1, int(fault.end / self.step))
                 return part
         known = ", ".join(map(repr, dict.fromkeys(one.name for one in self.faults))) or "none"
@@ -193,9 +220,33 @@ class Timeline:
         """The number of failed operations of each kind, by error code."""
         return {name: dict(self._total(name, self._indices).errors) for name in self.names}
 
+    def _waits(self, name: str) -> Iterator[tuple[range, int, int]]:
+        """The waits that touch this timeline: their slices, their nanoseconds, and how many."""
+        for (kind, last), counts in self._record.counts.items():
+            for ns, n in counts.waits.items() if kind == name else ():
+                first = max(int(last + 0.5 - ns / 1e9 / self.step), self._indices.start)
+                if indices := range(first, min(last + 1, self._indices.stop)):
+                    yield indices, ns, n
+
+    @property
+    def waits(self) -> dict[str, Latencies]:
+        """The operations of each kind that took 0.1 s or more, whatever their outcome."""
+        found = {name: Counter[int]() for name in self.names}
+        for name, durations in found.items():
+            for _, ns, n in self._waits(name):
+                durations[ns] += n
+        return {name: Latencies(durations) for name, durations in found.items()}
+
     @property
     def slices(self) -> list[Slice]:
         """All slices in the order of time. `pandas.DataFrame` turns them into a table."""
+        waiting: Counter[tuple[str, int]] = Counter()
+        longest_us: dict[tuple[str, int], float] = {}
+        for name in self.names:
+            for indices, ns, n in self._waits(name):
+                for index in indices:
+                    waiting[name, index] += n
+                    longest_us[name, index] = max(ns / 1000, longest_us.get((name, index), 0))
         slices = []
         for index in self._indices:
             for name in self.names:
@@ -203,23 +254,29 @@ class Timeline:
                 done = Latencies(counts.latencies)
                 p50, p99, most = (done.quantile_us(share) for share in (0.5, 0.99, 1))
                 time = round(index * self.step, 6)
-                slices.append(Slice(name, time, done.count, p50, p99, most, dict(counts.errors)))
+                errors = dict(counts.errors)
+                waits = waiting[name, index], longest_us.get((name, index))
+                slices.append(Slice(name, time, done.count, p50, p99, most, errors, *waits))
         return slices
 
     def _summaries(self) -> dict[str, str]:
         """The numbers of each kind as a line of text."""
-        lines, errors = {}, self.errors
+        lines, errors, waits = {}, self.errors, self.waits
         for name, done in self.latencies.items():
             line = f"{display.number(done.count)} done"
+            waited = waits[name]
             if done.count:
                 p50, p99, most = (time_text(done.quantile_us(share)) for share in (0.5, 0.99, 1))
-                line += f" (p50 {p50}, p99 {p99}, max {most})"
+                line += f" (p50 {p50}, p99 {p99}" + (")" if waited.count else f", max {most})")
+            if waited.count:
+                line += f", {waited.count:,} waited up to {time_text(waited.quantile_us(1))}"
             failed = (f"{n:,} {code}" for code, n in sorted(errors[name].items()))
             lines[name] = ", ".join([line, *failed])
         return lines
 
     def _text(self, title: str) -> str:
-        lines = [title, *(f"  {name}: {line}" for name, line in self._summaries().items())]
+        lines = [f"{self._subject}: {title}" if self._subject else title]
+        lines += (f"  {name}: {line}" for name, line in self._summaries().items())
         for name, begin, end in self.faults[: display.ROWS_MAX]:
             lines.append(f"  {begin:.1f}{f' to {end:.1f}' if end > begin else ''} s: {name}")
         if len(self.faults) > display.ROWS_MAX:

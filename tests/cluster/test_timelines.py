@@ -14,6 +14,8 @@ from dkv import bench, errors
 from dkv._bench import generators
 from dkv._bench.timeline import SLICES_MAX, Record
 from dkv._cluster import faults
+from dkv._views import palette
+from dkv._views.timeline_picture import timeline_picture
 
 LOAD = bench.Workload(size=10, keys=20, outstanding=2, read_share=0.5)
 
@@ -180,3 +182,62 @@ def test_during_has_only_the_slices_within_a_fault():
     assert [one.p50_us for one in part.slices] == [4, 5, 6] and "cut" in texts(part)
     with pytest.raises(errors.InvalidArgumentError, match="it has 'cut'"):
         timeline.during("other")
+
+
+def test_a_stall_is_drawn_and_counted_from_its_start_to_its_end():
+    record = Record()
+    record.add("puts", 0.35, {275_000_000: 1}, {})
+    record.add_waits("puts", 0.35, {275_000_000: 1, 99_000_000: 7})
+    record.add_waits("puts", 2.55, {1_500_000_000: 4})
+    timeline = bench.Timeline(record, ["puts"], [bench.Fault("cut", 1.2, 2)], 0, 3)
+    assert [one.waiting for one in timeline.slices] == [1] * 4 + [0] * 6 + [4] * 16 + [0] * 5
+    assert "1 done (p50 275 ms, p99 275 ms), 5 waited up to 1.5 s" in texts(timeline)
+    assert sum(box.colour == palette.AMBER for box in timeline_picture(timeline, "").boxes) == 20
+    assert timeline.during("cut").waits["puts"].count == 4
+    record.add("puts", 1000, {1000: 1}, {})  # slices get longer
+    assert bench.Timeline(record, ["puts"], [], 0, 1000).waits["puts"].count == 5
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("timeout", [1, 3], ids=["they fail", "they outlast the run"])
+@pytest.mark.parametrize(("kind", "share", "threads"), [("puts", 0, 1), ("gets", 1, 2)])
+def test_operations_wait_for_a_hung_node(timeout, kind, share, threads):
+    load = bench.Workload(
+        10, 2 // threads, threads, read_share=share, missing=True, timeout=timeout
+    )
+    with dkv.Cluster(1, 1) as cluster:
+
+        def story():
+            wait_until(lambda: client.status()["n1"][kind], "the load runs")
+            cluster.pause("n1")
+            time.sleep(1.3)
+
+        with cluster.client() as client:
+            result = bench.run(cluster, load, seconds=0.1, warmup=0, fill=False, during=story)
+    assert result.timeline.during("n1 is paused").waits[kind].count >= 2
+
+
+def test_a_function_waits_even_if_it_fails(cluster3):
+    called = threading.Event()
+
+    def fail():
+        called.set()
+        time.sleep(0.15)
+        raise errors.UnavailableError("too late")
+
+    timeline = bench.observe(cluster3, {"f": fail}, seconds=0.01, during=called.wait)
+    assert timeline.waits["f"].count == timeline.errors["f"]["UNAVAILABLE"]
+
+
+@pytest.mark.parametrize(
+    ("changes", "levels", "title"),
+    [
+        ({}, {}, "Puts at level all, gets at level one"),
+        ({}, {"write": "one", "read": "quorum"}, "Puts at level one, gets at level quorum"),
+        ({"read_share": 0, "if_absent": True}, {}, "Puts at level quorum"),
+    ],
+)
+def test_the_title_names_the_levels(cluster3, changes, levels, title):
+    load = dataclasses.replace(LOAD, **changes)
+    result = bench.run(cluster3, load, seconds=0.05, warmup=0, **levels)
+    assert texts(result)[0] == texts(result.timeline)[0] == repr(result).split(":")[0] == title
