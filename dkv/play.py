@@ -198,6 +198,8 @@ def handler_for(live: Live, token: str) -> type[Handler]:
 def watch_command(port: int, connect: str | None, timeout: float) -> None:
     """Show a running cluster live in the browser.
 
+    Each node has a row with its address, zone, state, requests, latency, disk and index.
+
     The page can kill, pause, start, add and remove the nodes of clusters that `dkv up` runs on this
     machine, and write to them. It only shows other clusters.
 

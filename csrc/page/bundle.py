@@ -20,7 +20,7 @@ def data_url(module: Path) -> str:
 def bundle(web: Path, wasm: Path) -> str:
     """The whole page."""
     imports = {f"dkv/{path.name}": data_url(path) for path in sorted(web.glob("*.js"))}
-    styles = [web / "colours.css", web / "style.css"]
+    styles = [web / "colours.css", web / "style.css", web / "live.css"]
     parts = {
         "<!-- style -->": f"<style>\n{''.join(path.read_text() for path in styles)}</style>",
         "<!-- modules -->": f'<script type="importmap">{json.dumps({"imports": imports})}</script>',

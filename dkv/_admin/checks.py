@@ -166,7 +166,8 @@ def certificates(facts: Examination, fixes: Fixes) -> Findings:
 
 def _room(facts: Examination, part: str, full: str, fix: str) -> Findings:
     used = {
-        n: 100 if one.get(full) else trouble._percent(one, part) for n, one in facts.answers.items()
+        n: 100 if one.get(full) else trouble.percent_used(one, part)
+        for n, one in facts.answers.items()
     }
     if high := [node for node in used if used[node] >= trouble.WARNING_PERCENT]:
         high.sort(key=lambda node: -used[node])

@@ -273,10 +273,13 @@ def keys_of(answer: "NodeStatus") -> int:
 
 def state_of(answer: "NodeStatus | None") -> str:
     """The most important facts about a node."""
+    return "no answer" if answer is None else ", ".join(troubles_of(answer)) or "good"
+
+
+def troubles_of(answer: "NodeStatus") -> list[str]:
+    """What is wrong with a node, in a few words each."""
     from dkv._views.trouble import overloads
 
-    if answer is None:
-        return "no answer"
     troubles = {
         "disk full": answer.full,
         "index full": answer.get("index_full"),
@@ -288,7 +291,7 @@ def state_of(answer: "NodeStatus | None") -> str:
         "catching up": answer.in_sync and not answer.get("caught_up", True),
         f"registry {answer.registry_state}": answer.registry_state in REGISTRY_TROUBLES,
     }
-    return ", ".join(text for text, is_so in troubles.items() if is_so) or "good"
+    return [text for text, is_so in troubles.items() if is_so]
 
 
 def summary(answer: "NodeStatus") -> str:

@@ -1,7 +1,8 @@
 """Describes a running cluster as csrc/page/scene.h describes a simulated one, for the same picture.
 
 Some parts differ. `behind` counts only the keys that a node lacks. `differing` counts ranges of
-tokens, not keys. `aim` is not known, and neither is `done` if no node joins.
+tokens, not keys. `aim` is not known, and neither is `done` if no node joins. `roster` is added:
+the table of nodes, see roster.py.
 """
 
 from __future__ import annotations
@@ -17,6 +18,7 @@ from dkv import _core, errors, running
 from dkv._client.encoding import LONG_STRING, NAMES
 from dkv._client.listing import ONE_KEY
 from dkv._views.report import from_printable, printable
+from dkv._views.roster import Roster, natural
 from dkv.certificate import certify
 from dkv.version import Version
 
@@ -27,7 +29,7 @@ if TYPE_CHECKING:
     from dkv.client import Client, ClusterMap
     from dkv.plan import Change
     from dkv.results import NodeStatus
-    from dkv.ring import Ring
+    from dkv.ring import Member, Ring
 
 PARTS = 1440
 """The number of equal parts of the circle whose owners are listed."""
@@ -100,7 +102,8 @@ class Watch:
         self._back: set[str] = set()
         self.nodes: list[str] = []
         self._index: dict[str, int] = {}
-        self._addresses: dict[str, str] = {}
+        self._members: dict[str, Member] = {}
+        self._roster = Roster()
         self._began = time.time()
         self._counts: dict[str, Counts] = {}
         self._totals: defaultdict[tuple[str, str], int] = defaultdict(int)
@@ -116,11 +119,12 @@ class Watch:
     def _follow(self) -> ClusterMap:
         """Learns of new nodes from the latest cluster map."""
         self._known = known = self.client._map()
-        for member in (*known.ring.members, *known.adds, *known.removes):
+        members = sorted(known.ring.members, key=lambda member: natural(member.id))
+        for member in (*members, *known.adds, *known.removes):
             if member.id not in self._index:
                 self._index[member.id] = len(self.nodes)
                 self.nodes.append(member.id)
-            self._addresses[member.id] = member.address or ""
+            self._members[member.id] = member
         return known
 
     def ring(self) -> dict[str, Any]:
@@ -139,14 +143,17 @@ class Watch:
         grown = {node: self._grown(node, answer) for node, answer in activity.items() if answer}
         self._compare(change is None, [node for node, answer in activity.items() if answer])
         ahead = self._clocks(activity)
+        nodes = [
+            self._node(node, status.get(node), ahead.get(node, 0), node in known.nodes)
+            for node in self.nodes
+        ]
+        members = [(self._members[node], nodes[self._index[node]]["state"]) for node in known.nodes]
         return {
             "us": self._us(time.time()),
             "epoch": known.epoch,
             "change": self._change(change),
-            "nodes": [
-                self._node(node, status.get(node), ahead.get(node, 0), node in known.nodes)
-                for node in self.nodes
-            ],
+            "nodes": nodes,
+            "roster": self._roster.describe(members, status, change),
             "cuts": [],
             "differing": sum(
                 time.monotonic() - since > SETTLED_S for since in self._differ_since.values()
@@ -212,7 +219,8 @@ class Watch:
     def _node(
         self, node: str, status: NodeStatus | None, clock_ms: int, is_member: bool
     ) -> dict[str, Any]:
-        listens = is_member and not status and running.listens(self._addresses[node], MOMENT_S)
+        address = self._members[node].address or ""
+        listens = is_member and not status and running.listens(address, MOMENT_S)
         lacking, held = self._lacking[node], status.records if status else 0
         peers = status.peers if status else ()
         state = "running" if status else "paused" if listens else "ended"
@@ -388,7 +396,7 @@ class Watch:
                 us = self._us(notice["time_ms"] / 1000)
                 if us >= 0:
                     found.append({"us": us, "node": i, "text": notice["text"], "fatal": False})
-        return found
+        return sorted(found, key=lambda one: one["us"])  # the page merges those close in time
 
     # ---- reading and writing ----
 

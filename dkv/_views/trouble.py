@@ -33,7 +33,7 @@ def overloads(answer: "NodeStatus") -> list[str]:
     return [text for cause, text in _OVERLOADS.items() if cause in recent]
 
 
-def _percent(answer: "NodeStatus", part: str) -> int:
+def percent_used(answer: "NodeStatus", part: str) -> int:
     """How full the index or the disk is; 0 if the node does not say it."""
     limit = answer.get(f"{part}_limit_bytes")
     return int(100 * answer[f"{part}_used_bytes"] // limit) if limit else 0
@@ -44,7 +44,7 @@ def _room(answers: Mapping[str, "NodeStatus"], part: str, metric: str) -> Iterat
     if full:
         nodes, ending = display.listed(full), "s" * (len(full) == 1)
         yield f"{part} full: {nodes} refuse{ending} {_REFUSED[part]}. {_CURES[part]}"
-    percents = {node: _percent(one, part) for node, one in answers.items() if node not in full}
+    percents = {node: percent_used(one, part) for node, one in answers.items() if node not in full}
     high = [node for node in percents if percents[node] >= WARNING_PERCENT]
     high.sort(key=lambda node: -percents[node])
     if high:

@@ -8,8 +8,10 @@ import pytest
 from processes import PATIENCE_S, wait_until
 
 import dkv
+from dkv._views import roster
 from dkv._views.scene import COPY, Watch
 from dkv.play import Live
+from dkv.results import NodeStatus
 
 
 @pytest.fixture
@@ -186,3 +188,55 @@ def test_looks_do_not_wait_for_a_silent_node_again_but_notice_its_return(cluster
         assert {is_waiting for is_waiting, nodes in asked if "n2" in nodes} == {False}
         cluster.resume("n2")
         wait_until(lambda: states(watch) == ["running"] * 3, "n2 is shown again")
+
+
+def test_the_table_has_the_load_of_each_node_and_dead_nodes_first(cluster):
+    with cluster.client() as client:
+        watch = Watch(client)
+        assert [row["requests"] for row in watch.look("key")["roster"]["rows"]] == [None] * 3
+        client.put("key", "value")
+        table = watch.look("key")["roster"]
+        assert (table["name"], table["versions"]) == ("local", [dkv.__version__])
+        busiest = max(table["rows"], key=lambda row: row["requests"])
+        assert busiest["requests"] > 0 and 0 < busiest["p50_ms"] <= busiest["p99_ms"]
+        address = cluster.address("n3")
+        cluster.kill("n3")
+        first = watch.look("key")["roster"]["rows"][0]
+        assert (first["node"], first["address"], first["state"]) == ("n3", address, "down")
+        assert first["requests"] is first["disk"] is first["index"] is None
+
+
+def test_the_table_warns_before_a_node_is_full(client3):
+    good = dict(client3.status()["n1"], disk_used_bytes=0, index_limit_bytes=1000, caught_up=True)
+    status = {
+        node: NodeStatus(
+            good | {"index_used_bytes": used, "index_full": used == 1000, "refusals": ()}
+        )
+        for node, used in {"n10": 0, "n2": 799, "n3": 800, "n4": 1000}.items()
+    }
+    members = [(dkv.Member(node), "running") for node in status]
+    rows = roster.Roster().describe(members, status, None)["rows"]
+    assert [(row["node"], row["state"], row["index"]["percent"]) for row in rows] == [
+        ("n4", "index full", 100),
+        ("n3", "index filling", 80),
+        ("n2", "good", 79),
+        ("n10", "good", 0),
+    ]
+
+
+@pytest.mark.slow
+def test_the_table_shows_a_partition_while_it_lasts(cluster):
+    def states():
+        return [row["state"] for row in watch.look("key")["roster"]["rows"]]
+
+    def is_shown():
+        with contextlib.suppress(dkv.Error):
+            client.put("key", "value", timeout=1)
+        return "cannot reach" in "".join(states())
+
+    with cluster.client() as client:
+        watch = Watch(client)
+        cluster.partition({"n1", "n2"}, {"n3"})
+        wait_until(is_shown, "the partition is shown")
+        cluster.heal()
+        wait_until(lambda: states() == ["good"] * 3, "all nodes are good")

@@ -12,6 +12,7 @@ from browsers import expect
 from processes import Background, Up
 
 from dkv import Cluster, errors
+from dkv._views.scene import Watch
 
 pytestmark = [pytest.mark.release, pytest.mark.xdist_group("page")]
 
@@ -189,3 +190,45 @@ def test_without_the_token_nothing_is_answered(up: Any, tmp_path: Path) -> None:
             with pytest.raises(urllib.error.HTTPError, match="404"):
                 urllib.request.urlopen(urllib.request.Request(wrong, body))
     assert up.run("status").returncode == 0
+
+
+@pytest.mark.usefixtures("page_file")
+@pytest.mark.parametrize("n", [3, 12])
+def test_an_operator_sees_a_row_for_each_node(browser: Any, tmp_path: Path, n: int) -> None:
+    nodes = {f"n{i}": {"zone": f"zone-{i % 3}"} for i in range(1, n + 1)}
+    with Cluster(nodes, name="shop") as cluster, browser.new_page() as page:
+        rows = page.locator("#roster tbody tr")
+        with watch(tmp_path, "--connect", cluster.address("n1")) as command:
+            page.goto(address(command))
+            expect(page.locator("h1")).to_have_text("shop")
+            expect(rows).to_have_count(n)
+            cells = rows.filter(has_text=cluster.address("n2")).locator("td")
+            expect(cells).to_contain_text(["n2", cluster.address("n2"), "zone-2", "%", "%"])
+            assert page.locator("#legend").is_hidden()
+            page.get_by_text("Legend").click()
+            assert page.locator("#legend").is_visible()
+            cluster.kill("n2")
+            cluster.pause("n3")
+            expect(rows.nth(0)).to_contain_text(re.compile(r"^n2.*down"))
+            expect(rows.nth(1)).to_contain_text(re.compile(r"^n3.*does not answer"))
+            for width in (1280, 1024, 390):
+                page.set_viewport_size({"width": width, "height": 720})
+                page.wait_for_function(f"document.documentElement.scrollWidth <= {width}")
+        expect(page.locator("#age")).to_contain_text("Last update")
+
+
+@pytest.mark.usefixtures("page_file")
+def test_the_headline_names_a_node_in_trouble_and_names_stay_text(browser, cluster3, tmp_path):
+    with cluster3.client() as client:
+        look = Watch(client).look("key")
+    look["roster"]["name"] = "<i>shop</i>"
+    look["roster"]["rows"][0] |= {"node": "n1", "zone": "<i>a</i>", "mood": "bad"}
+    with (
+        watch(tmp_path, "--connect", cluster3.address("n1")) as command,
+        browser.new_page() as page,
+    ):
+        page.route("**/look?*", lambda route: route.fulfill(json=look))
+        page.goto(address(command))
+        expect(page.locator("#verdict h2")).to_have_text("n1 needs attention.")
+        expect(page.locator("h1")).to_have_text("<i>shop</i>")
+        expect(page.locator("#roster")).to_contain_text("<i>a</i>")

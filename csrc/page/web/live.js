@@ -22,7 +22,9 @@ export class Live {
     await live.readRing();
     Object.assign(live, { queue: [], notices: [], steps: [], answer: null, problem: null });
     live.dying = new Map(); // for the index of each node that is being killed, the looks left
-    live.about = `This page shows your running cluster, live.${live.actions.length ? ' Click a node to break it: that is not simulated.' : ''}`;
+    live.about = live.actions.length
+      ? 'Click a node on the ring to break it: that is not simulated.'
+      : '';
     live.times =
       'As the nodes count them: each try is a request, and times omit the way to the client.';
     live.key = live.keys[0] ?? 'greeting';

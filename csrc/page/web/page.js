@@ -4,6 +4,7 @@ import { Cluster, load, step } from 'dkv/cluster.js';
 import { Film } from 'dkv/film.js';
 import { Live, isLive } from 'dkv/live.js';
 import { Picture } from 'dkv/picture.js';
+import { showRoster } from 'dkv/roster.js';
 import { STORIES } from 'dkv/stories.js';
 import { Timeline } from 'dkv/timeline.js';
 import {
@@ -222,6 +223,7 @@ function look() {
     goods.push(end);
   }
   wasIdentical = identical;
+  if (cluster.live) showRoster(cluster);
   showGuide();
   showKey();
   showLog();
@@ -382,8 +384,10 @@ function showLog() {
 /** By how much the counts have grown in the last RECENT_S seconds, and in how many `seconds`. */
 function recentCounts() {
   const { counts } = state,
-    now = cluster.now;
-  samples = samples.filter(({ us }) => us < now && now - us <= RECENT_S * 1e6);
+    now = cluster.live ? state.us : cluster.now;
+  const earlier = samples.filter(({ us }) => us < now);
+  samples = earlier.filter(({ us }) => now - us <= RECENT_S * 1e6);
+  if (cluster.live && !samples.length) samples = earlier.slice(-1); // the look was slow
   samples.push({ us: now, counts });
   const [first] = samples,
     grown = Object.entries(counts).map(([name, n]) => [name, n - first.counts[name]]);
@@ -827,7 +831,7 @@ async function openLive() {
   cluster = await Live.open();
   selected = cluster.key;
   document.body.classList.add('live', ...(cluster.actions.length ? [] : ['fixed']));
-  document.title = 'dkv: a running cluster';
+  $('#guide details').open = false;
   picture.show(cluster);
   look();
 }

@@ -109,6 +109,14 @@ function problems(ring, state) {
       (names) => `the disk${names.length > 1 ? 's' : ''} of ${verb(names, 'is', 'are')} ${disk}`,
     );
   }
+  if (!found.length) {
+    // The table of a running cluster knows more, such as a full index.
+    const troubled = (state.roster?.rows ?? []).filter(({ mood }) => mood === 'bad');
+    add(
+      of((node, i) => !stops(node) && troubled.some((row) => row.node === ring.nodes[i])),
+      (names) => verb(names, 'needs attention', 'need attention'),
+    );
+  }
   return found;
 }
 
