@@ -4,6 +4,7 @@ Each operation first changes the cluster's directory, and then brings the machin
 So after a failure, the same call finishes the work.
 """
 
+import re
 from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Literal
 
@@ -14,6 +15,7 @@ from dkv._cluster.backup_service import BackupService
 from dkv._cluster.machines import Machines
 from dkv._cluster.remote import Remote
 from dkv._cluster.site import Site
+from dkv._warn import warn
 from dkv.errors import InvalidArgumentError, PreconditionError, UnavailableError
 from dkv.settings import Durability
 
@@ -69,6 +71,8 @@ class Operations:
         site = self._machines()
         if not site.tls:
             raise PreconditionError("users need TLS, and this cluster was deployed without it")
+        if name in site.processes or re.fullmatch(r"n\d+", name):
+            raise InvalidArgumentError(f"the name {name!r} is reserved for a node's certificate")
         if isinstance(read, str) or isinstance(write, str):
             raise InvalidArgumentError('read and write are lists of prefixes, such as ["app:"]')
         user = {
@@ -88,6 +92,8 @@ class Operations:
     def remove_user(self, name: str) -> None:
         """Removes a user from all `machines`. Its open connections lose their permissions."""
         site = self._machines()
+        if name == tls.CLIENT:
+            raise InvalidArgumentError(f"the user {name!r} is the cluster's own, and must stay")
         if name not in self.users:
             self._send_files()  # an earlier call may not have reached all machines
             raise InvalidArgumentError(f"there is no user {name!r} that could be removed")
@@ -188,6 +194,7 @@ class Operations:
         with self.client() as client:
             for id, answer in client.status().items():
                 if answer is None and id in nodes:
+                    warn(f"{id} does not answer; restarting it as soon as the others are ready")
                     _restart.wait(client, RESTART_S, without=id)
                     self.restart(id)
                     started.append(id)

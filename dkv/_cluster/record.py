@@ -1,7 +1,7 @@
 """Reads a cluster's directory for clients. It takes no lock, and needs no ssh."""
 
 from pathlib import Path
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from dkv._cluster.process import HOST
 from dkv._cluster.site import SEEDS_MAX, Directory, description_in
@@ -20,6 +20,9 @@ class Record(NamedTuple):
     machines: dict[str, str]
     """The machine of each member, as the user has written it. Empty for a local cluster."""
 
+    users: dict[str, dict[str, Any]]
+    """The users that dkv has given to these machines."""
+
 
 def read(directory: Directory) -> Record:
     """Raises `PreconditionError` if `directory` describes no cluster."""
@@ -37,8 +40,9 @@ def read(directory: Directory) -> Record:
             machines = {id: places[id]["machine"] for id in nodes}
             hosts = {id: places[id]["host"] for id in [*nodes, *found["joining"]]}
             has_tls = found["machines"]["setup"]["tls"]
+            users = found["machines"]["setup"].get("users", {})
         else:
-            machines, hosts = {}, dict.fromkeys(nodes, HOST)
+            machines, users, hosts = {}, {}, dict.fromkeys(nodes, HOST)
             has_tls = "\ntls:" in (path / f"{nodes[0]}.yaml").read_text()
         seeds = [
             f"{f'[{host}]' if ':' in host else host}:{found['ports'][id]}"
@@ -48,4 +52,4 @@ def read(directory: Directory) -> Record:
     except (LookupError, TypeError, ValueError):
         raise PreconditionError(f"{path / 'cluster.json'} is damaged or unreadable") from None
     tls = path / "tls" if has_tls else None
-    return Record(path, cluster_id, ",".join(seeds[:SEEDS_MAX]), tls, machines)
+    return Record(path, cluster_id, ",".join(seeds[:SEEDS_MAX]), tls, machines, users)

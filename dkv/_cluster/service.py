@@ -49,6 +49,9 @@ check_no_files() {
         case $path in "$data" | */lost+found | "${data%/*}"/old-*) continue ;; esac
         [ -e "$path" ] || continue
         echo "$path belongs to another node, and systemd runs one on each machine"
+        [ -n "$found" ] || exit 1
+        echo "That is ${found#* } of the cluster with the id ${found% *}."
+        echo "To free the machine, run 'dkv machine remove' with that cluster's directory."
         exit 1
     done
 }

@@ -279,7 +279,7 @@ def _locked_directory(wanted: Directory | None) -> tuple[Path, TextIO, bool]:
         if "machines" in (description_in(directory) or ()):
             raise LockedError(
                 f"another program is attached to the cluster in {directory} (process {owner}): "
-                "close its Cluster first; clients need only dkv.connect"
+                "wait until it ends, or close its Cluster; clients need only dkv.connect"
             ) from None
         raise LockedError(
             f"a cluster is already running in {directory} (process {owner}): "

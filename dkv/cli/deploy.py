@@ -73,6 +73,8 @@ def deploy_command(
     down, or to upgrade. It never runs `dkv upgrade finish`.
     """
     backup = _wanted_backup(options, no_backup)
+    if twice := [one for one in machines if machines.count(one) > 1]:
+        raise click.UsageError(f"The machine {twice[0]} is named twice.")
     interrupt_on_signals()
     with warnings_as_messages(), _opened(directory, machines, zones, options) as cluster:
         upgraded = cluster._upgrade_outdated(options["wheel"] or _last_wheel(cluster))
@@ -105,6 +107,8 @@ def _wanted_backup(options: dict[str, Any], no_backup: bool) -> backup_service.B
 
 def _set_backup(cluster: Cluster, wanted: backup_service.Backup | None, no_backup: bool) -> None:
     service = cluster._backup_service()
+    if wanted or (service.backup and not no_backup):
+        click.echo("\nSetting up the backup service, which can take a few minutes.")
     if wanted:
         service.choose(wanted)
     elif no_backup:
@@ -113,7 +117,7 @@ def _set_backup(cluster: Cluster, wanted: backup_service.Backup | None, no_backu
         service.update()
     if backup := service.backup:
         places = " or ".join(str(cluster.machine(node)) for node in backup.nodes)
-        click.echo(f"\nThe backup to {backup.url} runs on {places}.")
+        click.echo(f"The backup to {backup.url} runs on {places}.")
         if backup.url.startswith("/"):
             click.echo("Unless that directory is on shared storage, it is lost with this machine.")
 

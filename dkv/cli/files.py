@@ -12,8 +12,8 @@ import click
 import dkv
 from dkv import errors, node_program
 from dkv._client.addresses import REDIS_USER
-from dkv._commands import connected, connection_options, database_option
-from dkv.cli.library_settings import LIBRARIES, access_of, haproxy
+from dkv._commands import connected, connection_options, database_option, given_directory
+from dkv.cli.library_settings import LIBRARIES, access_of, haproxy, printed
 
 FILES = Path(dkv.__file__).with_name("files")
 PLACES = {
@@ -66,6 +66,23 @@ def install(name: str, prefix: Path) -> Path:
     return target
 
 
+def _database_of(user: str | None, database: int | None) -> int | None:
+    """Checks the options against the users of a deployment, and picks the user's database."""
+    found = given_directory()
+    if not (user and found and found.machines):
+        return database
+    if user not in found.users:
+        raise errors.InvalidArgumentError(
+            f"{found.directory} has no user {user!r}: `dkv user add` creates one"
+        )
+    allowed = found.users[user].get("databases", [0])
+    if allowed == "all" or database in allowed:
+        return database
+    if database is None and allowed:
+        return int(min(allowed))
+    raise errors.InvalidArgumentError(f"the user {user!r} may use only the databases {allowed}")
+
+
 @click.command("files")
 @click.argument("wanted", metavar="[NAME]...", nargs=-1)
 @click.option(
@@ -79,7 +96,7 @@ def install(name: str, prefix: Path) -> Path:
     "--user", metavar="NAME", help="The application's user. [default: the login of this command]"
 )
 @click.option("--certs", metavar="DIR", help="Where the application's machine has the TLS files.")
-@database_option("The application's database. [default: that in the URL of the cluster, or 0]")
+@database_option("The application's database. [default: the user's, that in the URL, or 0]")
 @connection_options
 def files_command(
     wanted: tuple[str, ...],
@@ -111,8 +128,15 @@ def files_command(
     if LIBRARIES.keys() & wanted:
         if prefix is not None or len(wanted) > 1:
             raise click.UsageError("Name one library, without --install.")
-        with connected(connect, timeout, database) as client:
-            click.echo(LIBRARIES[wanted[0]](access_of(client, user, certs)), nl=False)
+        with connected(connect, timeout, _database_of(user, database)) as client:
+            access = access_of(client, user, certs)
+            if not access.user and client._native.has_users():
+                click.echo(
+                    "dkv: these settings give the application your certificate and its "
+                    "permissions; to use a password instead, add --user NAME",
+                    err=True,
+                )
+        click.echo(printed(wanted[0], access), nl=False)
         return
     if wanted == ("haproxy.cfg",) and connect and prefix is None:
         with connected(connect, timeout) as client:

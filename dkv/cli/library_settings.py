@@ -305,3 +305,15 @@ def haproxy(template: str, ring: "dkv.Ring", access: Access) -> str:
 LIBRARIES: dict[str, Callable[[Access], str]] = {
     one.__name__: one for one in (bullmq, celery, django, rq, sidekiq)
 }
+
+
+def printed(library: str, access: Access) -> str:
+    """A library's text, after comments on what the application's machine needs."""
+    notes = []
+    if access.user:
+        notes.append("Set DKV_PASSWORD to the user's password in the application's environment.")
+    if access.has_tls:
+        notes.append("Copy the TLS files named below to the application's machine. If they get")
+        notes.append("another path there, edit it, or print this again with --certs DIR.")
+    mark = "//" if library == "bullmq" else "#"
+    return "".join(f"{mark} {note}\n" for note in notes) + LIBRARIES[library](access)

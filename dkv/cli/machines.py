@@ -99,6 +99,11 @@ def remove(machine: str) -> None:
     """
     with attached() as cluster:
         node = node_of(cluster, machine)
+        if node in cluster.nodes and len(cluster.nodes) <= cluster.ring.replication:
+            raise InvalidArgumentError(
+                f"the cluster needs {cluster.ring.replication} nodes for its copies: use `dkv "
+                "machine replace`, or first `dkv machine add` or `dkv plan replication`"
+            )
         _announce(cluster, node)
         cluster.remove(node)
         print_nodes(cluster)

@@ -1,8 +1,8 @@
 """The commands `dkv user add`, `remove` and `list`."""
 
-import json
 import secrets
 import sys
+from typing import Any
 from urllib.parse import quote
 
 import click
@@ -105,4 +105,15 @@ def list_users() -> None:
     """List the users and their permissions."""
     with attached() as cluster:
         for name, permissions in cluster.users.items():
-            click.echo(f"{name}: {json.dumps(permissions)}")
+            click.echo(f"{name}: {_described(permissions)}")
+
+
+def _described(user: dict[str, Any]) -> str:
+    parts = []
+    for right in ("read", "write"):
+        prefixes = user.get(right, ())
+        keys = "all keys" if "" in prefixes else ", ".join(f"{one}*" for one in prefixes)
+        parts.append(f"{right}s {keys or 'nothing'}")
+    databases = user.get("databases", [0])
+    parts.append("all databases" if databases == "all" else f"databases {databases}")
+    return "; ".join(parts + [flag for flag in ("scripts", "admin") if user.get(flag)])

@@ -97,18 +97,32 @@ def test_users_change_without_restarts_and_reach_a_machine_that_was_down(network
     assert "--replace" in run("user add shop", 5)
     assert "1 to 64" in run(f"user add {'x' * 99}", 2)
     assert "cluster's own" in run("user add client", 2)
+    assert "cluster's own" in run("user remove client", 2)
+    assert "reserved" in run("user add n7", 2)
     odd = run("user add web --prefix app: --database 2 --password-stdin", input="p@ss/$(x) '%\n")
     with login(odd, "10.0.0.2") as web:
         assert web.set("app:1", "x") and web.info()["redis_mode"] == "standalone"
         with pytest.raises(redis.exceptions.NoPermissionError):
             web.get("greeting")
         assert "scrypt" not in run("user list")
+        assert "web: reads app:*; writes app:*; databases [2]; scripts" in run("user list")
+        assert "no user 'typo'" in run("files celery --user typo", 2)
+        assert "only the databases" in run("files celery --user web --database 0", 2)
+        assert re.search('(?s)Set DKV_PASSWORD.*Copy the.*:8001/2"', run("files celery --user web"))
+        assert "add --user" in run("files celery")
         run("user remove shop")
         run("user remove web")
         with pytest.raises(redis.exceptions.NoPermissionError):
             web.get("app:1")
     assert "no user 'web'" in run("user remove web", 2)
     assert (run("user list"), pids()) == ("", before)
+
+    with dkv.Cluster.attach("prod") as cluster:
+        cluster.pause("n2")
+    said = run("user add patient")
+    assert "n2 does not answer" in said
+    with login(said, "10.0.0.2") as patient:
+        assert patient.ping()
 
     db2.power_off()
     said = run("user add late --read-only", 4)
@@ -132,7 +146,8 @@ def test_deploying_again_changes_only_what_differs(network):
     assert "Upgraded" not in run("deploy prod db2 db1 --zones b,a")
     assert "runs on db1 db2" in run("deploy prod db1", 5)
     assert "other zones" in run("deploy prod db1 db2 --zones a,a", 5)
-    assert "belongs to another node" in run("deploy other db1", 5)
+    assert re.search("belongs to another node.*\nThat is n1 of", run("deploy other db1", 5))
+    assert "machine replace" in run("machine remove db1", 2)
     assert "nonsense" in run("config set timing.nonsense=1", 2)
     assert pids() == before and "nonsense" not in run("config list")
 
@@ -286,6 +301,7 @@ def upgrade_from(network, tree):
     [
         ("deploy prod", 5, "no cluster in"),
         ("deploy prod db1 db2 --zones a", 2, "one zone for each"),
+        ("deploy prod db1 db1", 2, "named twice"),
         ("deploy prod db1 --wheel empty.whl", 2, "contains no dkv-node"),
         ("deploy prod db1 --backup relative", 2, "absolute path"),
         ("deploy prod db1 --backup /var/lib/dkv/data", 2, "outside of"),
