@@ -16,7 +16,7 @@ from dkv._backup.saved import ROOT
 from dkv._backup.spool import Spool
 from dkv._backup.state import DEFAULTS, State
 from dkv._client import patterns
-from dkv._client.addresses import database_of
+from dkv._client.addresses import DATABASES, database_of
 from dkv._client.encoding import VALUE_MAX
 from dkv._client.listing import START
 from dkv._closing import Closing
@@ -81,6 +81,8 @@ class Plan(Closing):
     def __init__(self, contents: Contents, to: Destination, scope: Scope, mode: Mode) -> None:
         self._contents, self._to, self._scope, self._mode = contents, to, scope, mode
         self.report = Restore._of(contents.head.history)
+        databases = range(DATABASES) if scope.database is None else (0, scope.database)
+        self.report.during_restore = any(contents.ledger.entry(MARKER, one) for one in databases)
         self.small = Spool()
         """Each item is a database, followed by the fields of `Columns`."""
 

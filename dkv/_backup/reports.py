@@ -122,6 +122,12 @@ class Restore:
     applied: bool = False
     """False in a dry run, and while asking for confirmation."""
 
+    abandons: datetime | None = None
+    """The moment of an unfinished restore with other options, whose place this one takes."""
+
+    during_restore: bool = False
+    """Whether the moment was saved in the middle of a restore."""
+
     fall: Fall | None = None
     """Set if many keys had already disappeared at this moment, so it may be too late."""
 
@@ -152,7 +158,9 @@ class Restore:
         rare: list[tuple[str, object]] = [
             ("keys expired since", self.expired),
             ("half-imported keys left out", ", ".join(map(shown, self.unfinished[:NAMED]))),
-            (f"receipts {doing('delete')}", self.receipts),
+            ("undone transactions that can run again", self.receipts),
+            ("abandons an unfinished restore to", self.abandons and time_text(self.abandons)),
+            ("warning", "this moment holds a half-finished restore" * self.during_restore),
         ]
         rows += (row for row in rare if row[1])
         rows += ((f"library {doing(verb)}", name) for name, verb in self.libraries.items())

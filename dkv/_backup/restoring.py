@@ -18,7 +18,7 @@ from dkv._backup import files
 from dkv._backup.chains import Progress
 from dkv._backup.contents import Contents, find
 from dkv._backup.destination import Columns, Destination
-from dkv._backup.history import time_text
+from dkv._backup.history import as_time, time_text
 from dkv._backup.planning import MARKER, Mode, Plan, Scope
 from dkv._backup.reports import Restore
 from dkv._backup.state import cluster_of
@@ -42,11 +42,11 @@ class Marker:
         self._to, self._database, self._key = to, scope.database or 0, scope.prefix + MARKER
         self._id = files.checksum(repr((scope, options)).encode())[:16].encode()
 
-    def moment_ms(self) -> int | None:
-        """The moment of an unfinished restore with the same options."""
+    def moment_ms(self, *, is_own: bool = True) -> int | None:
+        """The moment of an unfinished restore with the same options, or with others."""
         value = self._to.client_of(self._database).get(self._key, b"", read="quorum")
-        found = re.fullmatch(rb"(\d+) " + self._id, value)
-        return int(found[1]) if found else None
+        found = re.fullmatch(rb"(\d{1,14}) (\w+)", value)
+        return int(found[1]) if found and (found[2] == self._id) == is_own else None
 
     def write(self, time_ms: int) -> Version:
         """Returns the version of this write."""
@@ -106,6 +106,8 @@ class Restoration:
     def _planned(self, contents: Contents, resumed_ms: int | None) -> Iterator[Plan]:
         with Plan(contents, self.to, self.scope, self.mode) as plan:
             plan.report.resumed = resumed_ms is not None
+            if other_ms := self.marker.moment_ms(is_own=False):
+                plan.report.abandons = as_time(other_ms)
             plan.make(self.progress)
             yield plan
 

@@ -265,8 +265,11 @@ def test_an_interrupted_restore_resumes_with_its_moment(
     assert planning.MARKER in client
     save(client, url)
     assert backup.export(url, "unused", dry_run=True).unfinished == [b"stream"]
+    _, text = command(cluster3, "restore", url, "--at", "0s", "--rewind", "--dry-run")
+    assert "abandons an unfinished restore" in text and "half-finished restore" in text
     status, text = command(cluster3, "restore", url, *mode)
     assert status == 0 and "resuming an interrupted restore" in text
+    assert "abandons" not in text and "half-finished" not in text
     assert everything(cluster3) == wanted
 
 
