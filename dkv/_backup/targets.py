@@ -136,6 +136,9 @@ class Directory:
                 file.flush()
                 os.fsync(file.fileno())
             os.link(partial, path)
+        except OSError as error:
+            error.filename = error.filename or str(path)
+            raise
         finally:
             partial.unlink(missing_ok=True)
             _sync(path.parent)  # even if the file existed: an earlier attempt may have failed here

@@ -236,6 +236,16 @@ def test_a_full_target_keeps_the_last_moment_and_reports_no_new_one(client, url,
         assert strings(url) == {b"n": b"later"}
 
 
+def test_a_full_directory_is_named(tmp_path, monkeypatch):
+    def full(_):
+        monkeypatch.undo()
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    monkeypatch.setattr(os, "fsync", full)
+    with pytest.raises(OSError, match=tmp_path.name):
+        Directory(tmp_path).create("file", b"data")
+
+
 def test_no_snapshot_is_open_during_an_upload(client, url, monkeypatch):
     create = Directory.create
 

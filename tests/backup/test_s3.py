@@ -6,10 +6,11 @@ import pytest
 import real_s3
 from archives import command, guide, new_key, next_moment, running, save, strings
 from manual import Shell
-from processes import free_ports, wait_until
+from processes import PATIENCE_S, free_ports, wait_until
 
 import dkv
 from dkv import backup
+from dkv._backup import s3
 from dkv._backup.targets import open_target
 
 pytestmark = [
@@ -25,6 +26,7 @@ def server(tmp_path_factory):
         pytest.MonkeyPatch.context() as patch,
         real_s3.server(tmp_path_factory.mktemp("s3"), patch) as process,
     ):
+        patch.setattr(s3, "SILENCE_S", PATIENCE_S)
         yield process
 
 
@@ -53,7 +55,7 @@ def test_one_of_two_writers_stops(client):
     assert strings(url) == dict(client.scan())
 
 
-def test_a_server_that_hangs_only_delays_the_backup(client, server):
+def test_a_server_that_hangs_only_delays_the_backup(client, server, monkeypatch):
     url = "s3://bucket/hangs"
     with running(client, url):
         next_moment(url)
@@ -62,6 +64,9 @@ def test_a_server_that_hangs_only_delays_the_backup(client, server):
             for n in range(200):
                 client.put(str(n), n)
             wait_until(lambda: not any(one.snapshots for one in client.status().values()), "closed")
+            with monkeypatch.context() as patch, pytest.raises(OSError, match="Timeout"):
+                patch.setattr(s3, "SILENCE_S", 0.1)
+                backup.status(url)
         finally:
             server.send_signal(signal.SIGCONT)
         next_moment(url)
@@ -73,7 +78,7 @@ def test_errors_name_the_cause_but_no_credentials(monkeypatch):
         status, text = command(None, "backup", "status", url)
         assert status == 5 and cause in text and "dummy" not in text
 
-    fails("s3://no-such-bucket/prod", "NoSuchBucket")
+    fails("s3://no-such-bucket/prod", "s3://no-such-bucket/prod; create the bucket")
     monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", "dummy-but-wrong")
     fails("s3://bucket/prod", "SignatureDoesNotMatch")
     monkeypatch.delenv("AWS_SECRET_ACCESS_KEY")
