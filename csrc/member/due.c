@@ -20,16 +20,16 @@ int64_t dkv_peers_silence_due(const dkv_peers *peers, const peer *p) {
     return silent_for(peers, p, peers->options.timing.silence_ms);
 }
 
-/* Like silent_for, for times that are too short to be rounded up to a tick. */
-static int64_t silent_for_exactly(const dkv_peers *peers, const peer *p, int64_t ns) {
-    int64_t left_ns = ns - (peers->listened_ns - p->silent_since_ns);
+/* When to act at this listening time, for waits that are too short to be rounded up to a tick. */
+static int64_t exactly_at(const dkv_peers *peers, int64_t listened_ns) {
+    int64_t left_ns = listened_ns - peers->listened_ns;
     if (left_ns < DKV_NS_PER_MS) return peers->ticked_ns;
     return peers->ticked_ns + earlier(left_ns, dkv_peers_tick_ns(peers));
 }
 
 int64_t dkv_peers_suspicion_due(const dkv_peers *peers, const peer *p) {
     int64_t allowed_ns = dkv_peers_allowed_silence_ns(peers, p);
-    return allowed_ns ? silent_for_exactly(peers, p, allowed_ns) : INT64_MAX;
+    return allowed_ns ? exactly_at(peers, p->silent_since_ns + allowed_ns) : INT64_MAX;
 }
 
 /* ---- when a peer needs attention ---- */
@@ -39,15 +39,16 @@ static int64_t idle_due(const dkv_peers *peers, const peer *p) {
     return p->wanted_ns + dkv_ns_of_ms(peers->options.timing.idle_ms);
 }
 
-/* Any answer ends a silence. But only a PONG shows that a peer accepts writes again and what its
- * clock says, so these pings are sent even if other messages arrive. */
+/* Any answer ends a silence. But only a PONG shows that a peer accepts writes again, how slow its
+ * link is and what its clock says, so these pings are sent even if other messages arrive. */
 int64_t dkv_peers_ping_due(const dkv_peers *peers, const peer *p) {
     uint32_t ping_ms = peers->options.timing.ping_ms;
     if (p->pinged) return INT64_MAX;
     int64_t due = p->outstanding ? silent_for(peers, p, ping_ms) : INT64_MAX;
     if (p->outstanding && dkv_peers_is_needed(p) && dkv_peers_suspects_early(peers)) {
         int64_t early_ns = dkv_timing_suspect_ns(&peers->options.timing) * 3 / 10;
-        due = earlier(due, silent_for_exactly(peers, p, early_ns + peers->round_trip_ns));
+        int64_t since_ns = p->suspicion.owes_since_ns;
+        due = earlier(due, exactly_at(peers, since_ns + early_ns + peers->round_trip_ns));
     }
     if (p->suspicion.is_slow) due = earlier(due, p->sampled_ns + dkv_ns_of_ms(ping_ms));
     if (p->pressure & DKV_PRESSURE_WAITS) ping_ms = peers->options.timing.attempt_ms;

@@ -27,6 +27,7 @@ typedef struct suspicion {
     bool is_silent, is_slow;
     bool is_told;               /* the latest PING has called it slow */
     int64_t pinged_listened_ns; /* when the PING was sent */
+    int64_t owes_since_ns;      /* it has owed some answer ever since, and sent no PONG */
     int64_t latest_ns;          /* the latest round trip of a PING; 0: none */
     int64_t round_trip_ns;      /* the shorter of the last two */
     int64_t late_ns;            /* the sum of the late ones in a row */
@@ -374,6 +375,9 @@ bool dkv_peers_note_rumour(dkv_peers *peers, const dkv_moment *at, uint16_t inde
 
 /* Rules 3 and 4. Returns whether the peer needs another PING now. */
 bool dkv_peers_judge_pong(dkv_peers *peers, const dkv_moment *at, uint16_t index);
+
+/* Pings the peers without a known round trip, so that a late PONG can be compared with theirs. */
+void dkv_peers_measure_new_links(dkv_peers *peers, const dkv_moment *at);
 
 /* Rule 5: member `index` has said whether this node is slow. */
 void dkv_peers_note_verdict(dkv_peers *peers, const dkv_moment *at, uint16_t index, bool is_slow);

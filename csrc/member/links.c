@@ -148,7 +148,7 @@ bool dkv_peers_send(dkv_peers *peers, const dkv_moment *at, uint16_t index,
                        message->kind != DKV_MSG_WATCH && message->kind != DKV_MSG_PAGES &&
                        message->kind != DKV_MSG_CONFIRM && message->kind != DKV_MSG_FOLLOW;
     if (is_answered && p->outstanding++ == 0) {
-        p->silent_since_ns = dkv_peers_listened(peers, at);
+        p->suspicion.owes_since_ns = p->silent_since_ns = dkv_peers_listened(peers, at);
         dkv_peers_wake_at(peers, at, at->now_ns + dkv_peers_tick_ns(peers));
     }
     count(p, message);

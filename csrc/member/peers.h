@@ -9,7 +9,8 @@
  *
  * There are no regular heartbeats. Only these peers are pinged although they are not silent: a peer
  * whose link is in use, or whose clock differs, once a second to compare clocks; a peer that
- * refuses writes, every `ping_ms` until it accepts them again.
+ * refuses writes, every `ping_ms` until it accepts them again; a peer that keeps owing answers,
+ * and then those with new links, to find out whether it is slow.
  *
  * A link is needed while requests use it (*wanted*) or healing works with the peer (*held*). A link
  * that no request has used for `idle_ms` is closed, unless it is held. While a DOWN peer is needed,

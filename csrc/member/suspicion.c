@@ -8,7 +8,8 @@
  * 2. A peer that another member cannot reach is suspected until its next message, unless this node
  *    has just heard from it. So a request does not wait for the same peer at each node.
  * 3. A PONG is *late* if it takes longer than `attempt_ms`, and DKV_PACE_FACTOR times as long as
- *    those of most other peers. So nobody is late if all are distant or overloaded.
+ *    those of most other peers. So nobody is late if all are distant or overloaded. Answers on a
+ *    slow link can come without a pause, so the ping of rule 1 does not wait for a silence.
  * 4. A peer is *slow* once its PONGs have been late for the time of rule 1, and until one comes in
  *    half the time that rule 3 allows. It is pinged often meanwhile. One late PONG is enough if
  *    another member already avoids it.
@@ -110,6 +111,16 @@ static void note_round_trip(dkv_peers *peers, suspicion *s, int64_t took_ns) {
     }
 }
 
+void dkv_peers_measure_new_links(dkv_peers *peers, const dkv_moment *at) {
+    if (!dkv_peers_suspects_early(peers)) return;
+    DKV_EACH_ACTIVE(i, peers) {
+        const peer *p = &peers->all[i];
+        if (p->reach == DKV_REACH_UP && dkv_peers_is_needed(p) && !p->pinged &&
+            !p->suspicion.round_trip_ns)
+            dkv_peers_ping(peers, at, (uint16_t)i);
+    }
+}
+
 bool dkv_peers_judge_pong(dkv_peers *peers, const dkv_moment *at, uint16_t index) {
     suspicion *s = &peers->all[index].suspicion;
     int64_t took_ns = dkv_peers_listened(peers, at) - s->pinged_listened_ns;
@@ -119,6 +130,7 @@ bool dkv_peers_judge_pong(dkv_peers *peers, const dkv_moment *at, uint16_t index
         *s = (suspicion){0};
         return false;
     }
+    s->owes_since_ns = dkv_peers_listened(peers, at);
     if (took_ns < 0) return false; /* this node has stalled */
     note_round_trip(peers, s, took_ns + 1);
     s->late_ns = is_late(peers, index, was_slow ? 2 * took_ns : took_ns) ? s->late_ns + took_ns : 0;

@@ -7,6 +7,7 @@ static void tick_up(dkv_peers *peers, const dkv_moment *at, uint16_t index) {
         dkv_peers_go_down(peers, at, index, "is down: it does not answer");
     } else if (dkv_peers_is_needed(p) && at->now_ns >= dkv_peers_ping_due(peers, p)) {
         dkv_peers_ping(peers, at, index);
+        if (p->outstanding > 1) dkv_peers_measure_new_links(peers, at);
     } else if (!p->held) {
         dkv_peers_close_unneeded(peers, at, index);
     }
