@@ -16,6 +16,7 @@ static bool may_leave(const dkv_replica *replica, const dkv_moment *at, const wr
         asked->value.len > DKV_PACE_VALUE_MAX)
         return false;
     if (w->update->step == DKV_STEP_SEAL) return true;
+    if (asked->is_step && w->r.to.link) return asked->avoids == w->r.list[w->forwarding.place] + 1;
     if (asked->is_step) return w->r.to.callee && w->r.to.callee->is_hasty;
     int64_t age_ns = at->now_ns - w->r.to.begun_ns;
     if (!dkv_op_writes(w->r.op)) return age_ns < dkv_ns_of_ms(DKV_BEGIN_MS);
