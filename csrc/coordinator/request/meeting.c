@@ -216,13 +216,13 @@ static dkv_way way_from_here(dkv_replica *replica, const dkv_moment *at, const d
                              uint64_t token, unsigned excluded, uint16_t avoids, bool is_first) {
     if (dkv_meeting_is_only_full(replica, token))
         return way_to_room(replica, at, homes, excluded, avoids);
+    /* Rule 2 comes first, because a broken link to the home also leaves this node behind. */
+    if (avoids && is_first && !stands_in(replica, at, avoids))
+        return way_on(replica, at, homes, excluded, 0, avoids);
     if (!should_coordinate(replica, at, homes, token) && !DKV_PLANTED(UNFIT_HOME)) {
         return way_on(replica, at, homes, excluded, DKV_PASSES_MAX, avoids);
     }
-    if (!avoids || !is_first || stands_in(replica, at, avoids)) {
-        return (dkv_way){.kind = DKV_WAY_HERE};
-    }
-    return way_on(replica, at, homes, excluded, 0, avoids);
+    return (dkv_way){.kind = DKV_WAY_HERE};
 }
 
 dkv_way dkv_meeting_way_if_unfit(dkv_replica *replica, const dkv_moment *at, const dkv_homes *homes,
