@@ -9,7 +9,7 @@
 
 static dkv_world *world;
 
-static void setup(unsigned n_nodes, unsigned run) {
+static void setup_with(unsigned n_nodes, unsigned run, dkv_world_options options) {
     dkv_cluster_map *map;
     CHECK(!dkv_plant_choose(getenv("DKV_PLANT"))); /* see test_planted.py */
     CHECK(!dkv_cluster_map_new("test", 3, &map));
@@ -20,12 +20,18 @@ static void setup(unsigned n_nodes, unsigned run) {
         CHECK(!dkv_cluster_map_add(
             map, &(dkv_member){.id = id, .token_indices = indices, .n_token_indices = 8}));
     }
-    dkv_world_options options = {.seed = 100 * check_seed + run, .map = map, .in_sync = true};
+    options.seed = 100 * check_seed + run;
+    options.map = map;
+    options.in_sync = true;
     options.run_script = dkv_scripts_imitate;
     options.segment_bytes = 65536; /* so that a full disk soon matters */
     CHECK(!dkv_world_new(&options, &world));
     dkv_cluster_map_del(map);
     CHECK(!dkv_world_run_for(world, 3000 * MS));
+}
+
+static void setup(unsigned n_nodes, unsigned run) {
+    setup_with(n_nodes, run, (dkv_world_options){0});
 }
 
 /* The latest one comes first. */

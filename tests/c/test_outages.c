@@ -14,6 +14,30 @@ static void no_fault_of_a_home_is_noticed(void) {
     }
 }
 
+/* Answers keep coming, and no round trip has been measured yet. */
+static void a_home_on_slightly_slow_links_is_left_in_time(void) {
+    for (unsigned run = 0; run < 4; run += check_stride()) {
+        setup(5, run);
+        survive((dkv_outage){DKV_OUTAGE_SLOW_LINKS, .delay_ms = 25u << run % 2, .is_early = true});
+    }
+}
+
+/* A replica that still hears from the home passes the steps of others on to it. */
+static void a_home_may_lose_its_links_one_by_one(void) {
+    for (unsigned run = 0; run < 8; run += check_stride()) {
+        setup(5, run);
+        survive((dkv_outage){DKV_OUTAGE_CUT_OFF, .gap_ms = 100, .is_early = true});
+    }
+}
+
+/* With such disks, two coordinators of a key would triple the latency. */
+static void a_broken_link_makes_no_second_home(void) {
+    for (unsigned run = 0; run < 8; run += check_stride()) {
+        setup_with(3, run, (dkv_world_options){.net.latency.high_us = 200, .disk_max_us = 5000});
+        survive((dkv_outage){.kind = DKV_OUTAGE_BROKEN_LINK});
+    }
+}
+
 static void overload_causes_no_error(void) {
     for (unsigned run = 0; run < 4; run += check_stride()) {
         setup(run % 2 ? 5 : 3, run);
@@ -44,6 +68,9 @@ static void a_hundred_busy_nodes_cause_no_error(void) {
 static const check_test tests[] = {
     CHECK_TEST(a_hung_home_goes_unnoticed),
     CHECK_SLOW_TEST(no_fault_of_a_home_is_noticed),
+    CHECK_SLOW_TEST(a_home_on_slightly_slow_links_is_left_in_time),
+    CHECK_SLOW_TEST(a_home_may_lose_its_links_one_by_one),
+    CHECK_SLOW_TEST(a_broken_link_makes_no_second_home),
     CHECK_SLOW_TEST(overload_causes_no_error),
     CHECK_SLOW_TEST(round_trips_of_40_ms_cause_no_error),
     CHECK_SLOW_TEST(clocks_may_differ_by_400_ms),

@@ -205,9 +205,10 @@ static void choose_nodes(trial *t) {
     t->other = t->sites[1 + dkv_drill_roll(s, t->n_sites - 1)].member;
 }
 
-static void harm_links(const trial *t) {
+static void harm_links(trial *t) {
     dkv_world *world = t->s->world;
     uint32_t delay_us = 25000u << dkv_drill_roll(t->s, 5);
+    if (t->outage.delay_ms) delay_us = 1000 * t->outage.delay_ms;
     dkv_path slow = {.latency = {.low_us = delay_us, .high_us = delay_us}};
     DKV_EACH_MEMBER(m, dkv_world_map(world)) {
         if (m == t->victim) continue;
@@ -217,6 +218,7 @@ static void harm_links(const trial *t) {
         } else if (t->outage.kind == DKV_OUTAGE_CUT_OFF || m == t->other) {
             dkv_world_cut(world, m, t->victim);
             dkv_world_cut(world, t->victim, m);
+            work_for(t, t->outage.gap_ms * MS);
         }
     }
 }
@@ -340,7 +342,7 @@ void dkv_drill_outage(dkv_drill *s, dkv_outage outage) {
     t->outage = outage;
     choose_nodes(t);
     warm_up(t);
-    work_for(t, USUAL_NS);
+    work_for(t, outage.is_early ? THINK_NS : USUAL_NS);
     t->stage = DURING;
     suffer(t);
     t->stage = AFTER;
@@ -348,7 +350,7 @@ void dkv_drill_outage(dkv_drill *s, dkv_outage outage) {
     finish(t);
     for (unsigned i = 0; i < t->n_sites; i++) dkv_entry_node_del(t->sites[i].node);
     check_counts(t);
-    if (t->has_lasted && !outage.is_untimed) check_medians(t);
+    if (t->has_lasted && !outage.is_untimed && !outage.is_early) check_medians(t);
     free(t);
 }
 

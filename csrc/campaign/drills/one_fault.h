@@ -21,6 +21,9 @@ typedef enum dkv_outage_kind {
 typedef struct dkv_outage {
     dkv_outage_kind kind;
     unsigned rank;              /* of the victim among the homes of a hot key */
+    uint32_t delay_ms;          /* of slow links; 0: random */
+    uint32_t gap_ms;            /* between the links of a node that is cut off */
+    bool is_early;              /* it begins while the links are new, and too soon for medians */
     bool is_untimed;            /* the cluster itself is slow, so only errors count */
     dkv_drill_steps *each_step; /* the work of further clients; may be NULL */
 } dkv_outage;
