@@ -119,12 +119,14 @@ static bool is_needed(const dkv_promises *promises, const dkv_promise *old) {
 }
 
 /* Forgets the promise of another key. The promised ballot itself gets no vote any more either:
- * there may be an earlier one with the same time. */
+ * there may be an earlier one with the same time. A later ordinary record does not stand in for the
+ * promise, because it does not tell a late write that a round may have built on it. */
 static void forget(dkv_promises *promises, dkv_key_hash hash) {
     dkv_promise old = take_out(promises, hash);
     dkv_store_entry entry = {0};
     dkv_store_peek(promises->store, old.hash, &entry);
-    bool matters = dkv_version_cmp(entry.version, old.ballot) < 0;
+    bool matters = dkv_version_cmp(entry.version, old.ballot) < 0 ||
+                   (old.ballot.hlc && !dkv_version_is_ballot(entry.version));
     if (matters) exclude(&promises->before[is_far(old.ballot)], old.ballot);
     if (is_needed(promises, &old)) exclude(&promises->unsure[is_far(old.unvoted)], old.unvoted);
 }
