@@ -5,16 +5,31 @@
 #include "base/plant.h"
 #include "coordinator/outcome/journal.h"
 
-static dkv_hlc *slot_of(dkv_shown *shown, uint64_t token, dkv_version version) {
-    if (!shown->slots) return &shown->lost;
-    return &shown->slots[dkv_journal_id(token, version) % DKV_SHOWN_SLOTS];
+#define MARKS 16u /* in a slot */
+
+/* A record's *mark* is its millisecond, followed by some bits of its hash. Returns the place that
+ * *mark would take, or NULL if the record counts as shown already. */
+static dkv_hlc *place_for(dkv_shown *shown, uint64_t token, dkv_version version, dkv_hlc *mark) {
+    uint64_t id = dkv_journal_id(token, version);
+    dkv_hlc *slot = &shown->slots[id % DKV_SHOWN_SLOTS * MARKS], *earliest = slot;
+    *mark = dkv_hlc_of_ms(dkv_hlc_ms(version.hlc)) | id >> (64 - DKV_HLC_COUNTER_BITS);
+    for (dkv_hlc *place = slot; place < slot + MARKS; place++) {
+        if (*place == *mark) return NULL;
+        if (*place < *earliest) earliest = place;
+    }
+    return *earliest < *mark ? earliest : NULL;
 }
 
 void dkv_shown_note(dkv_shown *shown, uint64_t token, dkv_version version) {
     if (dkv_version_is_ballot(version) || DKV_PLANTED(REPEAT_READ_SET)) return;
-    if (!shown->slots) shown->slots = calloc(DKV_SHOWN_SLOTS, sizeof *shown->slots);
-    dkv_hlc *slot = slot_of(shown, token, version);
-    if (version.hlc > *slot) *slot = version.hlc;
+    if (version.hlc & DKV_HLC_FAR) return; /* it is never denied */
+    if (!shown->slots) shown->slots = calloc(DKV_SHOWN_SLOTS, MARKS * sizeof *shown->slots);
+    if (shown->slots) {
+        dkv_hlc mark, *place = place_for(shown, token, version, &mark);
+        if (place) *place = mark;
+    } else if (version.hlc > shown->lost) {
+        shown->lost = version.hlc;
+    }
 }
 
 void dkv_shown_note_repair(dkv_shown *shown, dkv_store *store, dkv_version version,
@@ -31,7 +46,8 @@ void dkv_shown_note_repair(dkv_shown *shown, dkv_store *store, dkv_version versi
 }
 
 bool dkv_shown_deny(dkv_shown *shown, uint64_t token, dkv_version version) {
-    if (version.hlc <= shown->lost || version.hlc <= *slot_of(shown, token, version)) return false;
+    if (version.hlc <= shown->lost) return false;
+    if (shown->slots && !place_for(shown, token, version, &(dkv_hlc){0})) return false;
     if (version.hlc & DKV_HLC_FAR) return false; /* rule 3 would hit all records for a long time */
     if (version.hlc > shown->denied) shown->denied = version.hlc;
     return true;

@@ -4,8 +4,8 @@
  *
  * Rules:
  * 1. A replica shows a record when it reports its vote for it, or confirms it to a read's repair.
- * 2. A record selects a slot, which keeps the latest time that was shown there. So a replica may
- *    wrongly believe that it has shown a record, but never the opposite.
+ * 2. A record selects a slot, which keeps marks of the 16 latest records shown there. All earlier
+ *    ones count as shown. That begins to matter after about 100,000 later records were shown.
  * 3. A denial must stay true. The record has been replaced by then, so only a read's repair could
  *    still get the vote. It does not, and the read asks for the newer record. */
 #ifndef DKV_COORDINATOR_SHOWN_H
