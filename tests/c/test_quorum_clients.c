@@ -167,6 +167,8 @@ static uint64_t submit(dkv_op op, int via, const char *value) {
 
 static dkv_sim_result success_of(uint64_t op) {
     while (dkv_world_op(world, op)->answered_ns < 0) CHECK(!dkv_world_run_for(world, MS / 10));
+    if (dkv_world_op(world, op)->result.err)
+        printf("op %d: %s\n", (int)op, dkv_world_op(world, op)->result.detail);
     CHECK(!dkv_world_op(world, op)->result.err);
     return dkv_world_op(world, op)->result;
 }
@@ -201,6 +203,49 @@ static void a_put_counts_once_whenever_its_coordinator_hangs(void) {
     }
 }
 
+/* Every second one of 16 clients puts a long value. The others increment a key each. */
+static uint64_t submit_load(unsigned i, dkv_op increment) {
+    static const uint8_t value[20000];
+    char key[16], id[16];
+    snprintf(key, sizeof key, "k%u", i % 16);
+    snprintf(id, sizeof id, "t%u", i);
+    dkv_request asked = {i % 2 ? DKV_OP_PUT : increment, DKV_LEVEL_QUORUM, .by = 1,
+                         .key = dkv_slice_of(key)};
+    dkv_buf list = {0};
+    dkv_slice words[] = {dkv_slice_of("INCR"), asked.key};
+    CHECK(!dkv_commands_add(&list, (dkv_args){words, 2}));
+    if (dkv_op_has_answers(asked.op)) asked.commands = dkv_buf_slice(&list);
+    if (asked.op == DKV_OP_TRANSACTION) asked.transaction_id = dkv_slice_of(id);
+    if (asked.op == DKV_OP_PUT) asked.value = (dkv_slice){value, sizeof value};
+    uint64_t op;
+    CHECK(!dkv_world_submit(world, 1 + i % 16, DKV_SIM_ANY, &asked, &op));
+    dkv_buf_free(&list);
+    return op;
+}
+
+/* Requests keep coming, so the store finds the disk full in each phase of some round. */
+static void a_disk_that_fills_during_a_round_causes_no_error(void) {
+    static const dkv_op ops[] = {DKV_OP_INCREMENT, DKV_OP_COMMAND, DKV_OP_TRANSACTION};
+    for (unsigned run = 0; run < 27; run++) {
+        setup(3, run);
+        uint16_t victim = (uint16_t)(run % 3);
+        bool was_full = false;
+        for (unsigned i = 0; i < 160; i++) {
+            if (i == 40 + run)
+                dkv_world_capacity(world, victim, dkv_world_disk_bytes(world, victim));
+            uint64_t op = submit_load(i, ops[run / 9]);
+            if (i < 16) success_of(op);
+            CHECK(!dkv_world_run_for(world, MS / 5));
+            was_full |= dkv_store_is_almost_full(dkv_node_store(dkv_world_node(world, victim)));
+        }
+        CHECK(was_full);
+        for (uint64_t op = 0; op < dkv_world_ops(world); op++) success_of(op);
+        for (unsigned i = 0; i < 16; i += 2)
+            CHECK(success_of(submit_load(i, DKV_OP_INCREMENT)).number == 11);
+        dkv_world_del(world);
+    }
+}
+
 static void a_default_increment_reaches_all_replicas_first(void) {
     setup(3, 0);
     for (uint16_t i = 0; i < 30; i++) {
@@ -224,6 +269,7 @@ static const check_test tests[] = {
     CHECK_SLOW_TEST(slow_links_go_unnoticed),
     CHECK_SLOW_TEST(a_slow_disk_goes_unnoticed),
     CHECK_SLOW_TEST(a_full_disk_goes_unnoticed),
+    CHECK_SLOW_TEST(a_disk_that_fills_during_a_round_causes_no_error),
     CHECK_SLOW_TEST(overload_and_wrong_clocks_cause_no_error),
 };
 
