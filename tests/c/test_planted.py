@@ -436,7 +436,7 @@ pytestmark = pytest.mark.release
         ("BELIEVE_CUT_OFF", "test_suspicion", "requests_leave_a_replica_that_reaches_no_other"),
         ("RECALL_EARLY", "test_races", "a_replica_tells_only_what_is_final_and_complete"),
         ("RECALL_PAST_START", "test_races", "a_replica_tells_only_what_is_final_and_complete"),
-        ("SET_PAST_PROMISE", "test_races", "races_have_outcomes_while_a_replica_is_down"),
+        ("SET_PAST_PROMISE", "test_races", "a_set_joins_the_rounds_after_a_promise"),
         ("FORGET_CONTEST", "test_races", "sets_that_keep_meeting_outlast_a_replica"),
         ("EXPIRED_AFTER_SET", "test_races", "only_an_expired_that_a_set_has_overtaken_is_dropped"),
         (

@@ -337,6 +337,38 @@ static void a_denied_set_gets_no_vote_for_a_read(void) {
     teardown();
 }
 
+/* One in a hundred records is not read. Each millisecond has a hundred. */
+static void reads_of_other_keys_do_not_count_for_a_set(void) {
+    for (uint64_t n = 50000; n <= 500000; n *= 10) {
+        dkv_shown shown = {0};
+        for (uint64_t i = 0; i < n; i++) {
+            if (i % 100) dkv_shown_note(&shown, i, (dkv_version){dkv_hlc_of_ms(1 + i / 100), 1});
+        }
+        for (uint64_t i = 0; i < n; i++) {
+            bool denies = dkv_shown_deny(&shown, i, (dkv_version){dkv_hlc_of_ms(1 + i / 100), 1});
+            CHECK(i % 100 ? !denies : denies || n - i > 50000);
+        }
+        dkv_shown_free(&shown);
+    }
+}
+
+/* Otherwise its node would write it again, although the round may have built on it. */
+static void a_late_set_hears_of_a_promise_that_was_overtaken_and_forgotten(void) {
+    begin();
+    advance(5);
+    dkv_version stored = await(set(H, "x", 2))->version;
+    dkv_version ballot = {stored.hlc - 4, DKV_BALLOT_ORIGIN | 1}, late = {stored.hlc - 8, 1};
+    dkv_promises *promises = nodes[H].node->replica->promises;
+    dkv_promises_give(promises, hash_of("x"), ballot);
+    for (uint64_t i = 1; i <= DKV_PROMISES_MAX; i++)
+        dkv_promises_give(promises, (dkv_key_hash){.token = i}, ballot);
+    CHECK(dkv_version_is_none(dkv_promises_find(promises, hash_of("x").token)));
+    dkv_store_applied applied = {.hash = hash_of("x"), .held = DKV_NOT_HELD, .newer = stored};
+    dkv_promises_check(promises, late, &applied);
+    CHECK(dkv_version_is_ballot(applied.newer));
+    teardown();
+}
+
 /* B begins a round of two steps. The promise of H is in flight. */
 static const answer *ask_home_for_promise(void) {
     begin();
@@ -346,6 +378,14 @@ static const answer *ask_home_for_promise(void) {
     pass(B, H);
     advance(5);
     return a;
+}
+
+/* So the two do not collide, and no tie has to be broken. */
+static void a_set_joins_the_rounds_after_a_promise(void) {
+    const answer *a = ask_home_for_promise(), *joined = set(H, "x", 100);
+    go_on();
+    CHECK(!await(a)->err && !await(joined)->err && dkv_version_is_ballot(joined->version));
+    teardown();
 }
 
 static void a_tied_round_that_was_read_does_not_run_again(void) {
@@ -370,9 +410,8 @@ static void an_update_that_joins_after_a_confirmed_write_sees_it(void) {
     const answer *late = send_with(B, "INCR x", like_redis(DKV_OP_COMMAND));
     pass(H, B);
     lose_home();
-    advance(4000);
-    go_on();
-    CHECK(number(late) > 100);
+    advance(800);
+    CHECK(late->times && number(late) > 100);
     teardown();
 }
 
@@ -495,6 +534,9 @@ static const check_test tests[] = {
     CHECK_TEST(four_rivals_have_one_order_although_a_replica_fails),
     CHECK_TEST(a_tied_set_that_nobody_has_read_is_repeated),
     CHECK_TEST(a_denied_set_gets_no_vote_for_a_read),
+    CHECK_TEST(reads_of_other_keys_do_not_count_for_a_set),
+    CHECK_TEST(a_late_set_hears_of_a_promise_that_was_overtaken_and_forgotten),
+    CHECK_TEST(a_set_joins_the_rounds_after_a_promise),
     CHECK_TEST(a_tied_round_that_was_read_does_not_run_again),
     CHECK_TEST(an_update_that_joins_after_a_confirmed_write_sees_it),
     CHECK_TEST(all_polls_find_the_same_path),

@@ -108,6 +108,38 @@ static void race_often(dkv_drill *s) {
         race_into_fault(s, took_ns / PAIRS);
 }
 
+static void delay(dkv_drill *s, uint16_t from, uint16_t to, uint32_t ms) {
+    dkv_world_slow_path(s->world, from, to, &(dkv_path){.latency = {1000 * ms, 1000 * ms}});
+}
+
+/* A promise is on its way to the home while the other two replicas confirm a SET. An increment that
+ * reaches the home afterwards must see that SET, although the promising replica then hangs. */
+static void join_late(dkv_drill *s) {
+    const dkv_request increment = {.op = DKV_OP_COMMAND};
+    uint16_t home = dkv_drill_home(s, "x", 0), voter = dkv_drill_home(s, "x", 1),
+             setter = dkv_drill_home(s, "x", 2);
+    race r = {.key = "$x", .n = 3, .victim = voter};
+    dkv_drill_run(s, 300 * MS); /* so that the round makes no offer */
+    delay(s, voter, home, 80);
+    delay(s, setter, home, 120);
+    delay(s, home, setter, 120);
+    r.rivals[0].op = dkv_drill_send_as_redis(s, home, increment, "INCR $x");
+    dkv_drill_run(s, 25 * MS);
+    dkv_request set = {DKV_OP_PUT, DKV_LEVEL_QUORUM, .value = dkv_slice_of("100"),
+                       .waits_long = true};
+    r.rivals[1] = (rival){dkv_drill_send(s, setter, set, r.key), 100};
+    dkv_drill_await(s, r.rivals[1].op);
+    dkv_drill_run(s, 1);
+    r.rivals[2].op = dkv_drill_send_as_redis(s, home, increment, "INCR $x");
+    dkv_world_pause(s->world, voter);
+    delay(s, voter, home, 0);
+    delay(s, setter, home, 0);
+    delay(s, home, setter, 0);
+    dkv_drill_run(s, 1000 * MS);
+    dkv_world_resume(s->world, voter);
+    check_race(s, &r);
+}
+
 void dkv_drills_races(dkv_drill *s) {
     if (dkv_ring_replication(dkv_world_ring(s->world)) < 2) return;
     DKV_EACH_MEMBER(m, dkv_world_map(s->world)) {
@@ -115,4 +147,6 @@ void dkv_drills_races(dkv_drill *s) {
         if (!node || !dkv_has(dkv_node_feature_level(node), DKV_FEATURE_TRACED_SETS)) return;
     }
     dkv_drill_play(s, race_often);
+    if (dkv_drill_hides_faults(s) && dkv_ring_replication(dkv_world_ring(s->world)) == 3)
+        dkv_drill_play(s, join_late);
 }

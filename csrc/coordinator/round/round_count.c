@@ -160,7 +160,7 @@ void dkv_round_find_guarantors(const dkv_replica *replica, dkv_round *round) {
     for (unsigned i = 0; i < r->n; i++) found |= (unsigned)(r->progress[i] == HAS) << i;
     if (dkv_version_cmp(round->proposer.accepted, round->known)) found &= round->holders;
     for (const write_request *w = round->first; w; w = w->update->next) {
-        if (w->update->has_changed && w->update->joined_ns > round->asked_ns) found = 0;
+        if (w->update->has_changed && w->begun_ns > round->asked_ns) found = 0;
     }
     if (!(found & own) && dkv_trust_proves_absence(replica->options.trust, r->hash.token)) {
         dkv_store_entry stored = {0};

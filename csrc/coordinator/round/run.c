@@ -34,6 +34,16 @@ static bool needs_later_ballot(const dkv_moment *at, const write_request *w, con
            issued == dkv_hlc_bounded(issued, at->wall_ms);
 }
 
+/* Whether the update would keep the round from being ordered (outcome/poll.h), while ordinary
+ * writes can still overtake it. Once the key has a ballot, these join the rounds. */
+static bool is_latecomer(const dkv_replica *replica, const dkv_round *round,
+                         const write_request *w) {
+    return w->begun_ns > round->asked_ns && !round->offer && !w->update->parked_ns &&
+           !dkv_version_is_ballot(round->proposer.accepted) &&
+           dkv_has(replica->options.features->level, DKV_FEATURE_TRACED_SETS) &&
+           !DKV_PLANTED(ADOPT_LATECOMER);
+}
+
 bool dkv_round_run_updates(dkv_replica *replica, const dkv_moment *at, dkv_round *round,
                            dkv_edit *now) {
     size_t receipts_len = 0;
@@ -48,7 +58,8 @@ bool dkv_round_run_updates(dkv_replica *replica, const dkv_moment *at, dkv_round
                              "the client has gone; nothing was changed");
             continue;
         }
-        if (round->workspace.reruns > OPEN_RERUNS && u->joined_ns > round->closed_ns) {
+        bool is_closed = round->workspace.reruns > OPEN_RERUNS && u->joined_ns > round->closed_ns;
+        if (is_closed || is_latecomer(replica, round, w)) {
             dkv_round_take_out(w);
             u->blocker = (dkv_version){0};
             dkv_blocked_add(replica, at, w);
