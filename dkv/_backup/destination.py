@@ -2,6 +2,7 @@
 
 import contextlib
 import functools
+import time
 from collections.abc import Callable
 from typing import Any, NamedTuple, cast
 
@@ -16,6 +17,7 @@ from dkv.client import Client
 from dkv.version import Version
 
 SEEDS = 16
+SLOW_S = 1.5
 
 
 class Columns(NamedTuple):
@@ -33,7 +35,7 @@ class Columns(NamedTuple):
 
 
 class Destination(Closing):
-    """Writes to all replicas, which is cheapest, and to a majority once that has failed."""
+    """Writes to all replicas, which is cheapest, and to a majority once that fails or is slow."""
 
     def __init__(self, client: Client) -> None:
         self.client = client
@@ -62,24 +64,29 @@ class Destination(Closing):
             self._clients[database] = self._opened.enter_context(client)
         return self._clients[database]
 
+    def _try(self, send: Callable[[Level], list[Any]]) -> list[Any]:
+        began, results = time.monotonic(), send(self._level)
+        is_slow = time.monotonic() - began > SLOW_S
+        if is_slow or any(isinstance(one, errors.Error) for one in results):
+            self._level = "quorum"
+        return results
+
     def _repeat(self, send: Callable[[list[Any], Level], list[Any]], items: list[Any]) -> list[Any]:
         """Returns the items that were skipped."""
-
-        def attempt(some: list[Any]) -> list[Any]:
-            results = send(some, self._level)
-            if any(isinstance(one, errors.Error) for one in results):
-                self._level = "quorum"
-            return results
-
-        return repeating(attempt, items) if items else []
+        skipped = []
+        if items and self._level == "all":  # any error may be that of a single replica
+            pairs = list(zip(items, self._try(functools.partial(send, items)), strict=True))
+            skipped = [item for item, result in pairs if result is False]
+            items = [item for item, result in pairs if isinstance(result, errors.Error)]
+        return skipped + (repeating(lambda some: send(some, "quorum"), items) if items else [])
 
     def put(self, database: int, key: bytes, value: bytes) -> Version:
         """Writes a string, and returns its version."""
         client = self.client_of(database)
         results: list[Any] = []
 
-        def send(keys: list[bytes], _: Level) -> list[Any]:
-            level = level_number("quorum")
+        def send(keys: list[bytes], write: Level) -> list[Any]:
+            level = level_number(write)
             results[:] = client._native.put_many([*keys], [value], level, client._ms(None), None)
             return results
 
@@ -117,7 +124,9 @@ class Destination(Closing):
             (*now, end, kind) if kind else (0, 0, end, 0)
             for end, kind in zip(ends, types, strict=True)
         ]
-        level, ms = level_number(self._level), self.client._ms(None)
-        results = self.client._native.copy_many(keys, values, versions, level, ms, database)
+        copy, ms = self.client._native.copy_many, self.client._ms(None)
+        results = self._try(
+            lambda write: copy(keys, values, versions, level_number(write), ms, database)
+        )
         failed = (i for i, one in enumerate(results) if not one or isinstance(one, errors.Error))
         self.replace(database, [columns.record(index, database) for index in failed])

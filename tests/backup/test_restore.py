@@ -13,7 +13,7 @@ from processes import PATIENCE_S, command_environment, wait_until
 
 import dkv
 from dkv import backup
-from dkv._backup import planning, restoring
+from dkv._backup import destination, planning, restoring
 from dkv._backup.history import as_time
 from dkv._backup.state import State
 from dkv._transfer import _large
@@ -329,6 +329,26 @@ def test_backup_and_rewind_with_tls_while_a_node_is_down(url):
             backup.restore(client, url, rewind=True, confirm=True, **note)
             assert dict(other.scan()) == {b"kept": b"1"}
         assert phases[-2:] == [("deleting", 1), ("restoring", 1)]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("mode", ["rewind", "missing"])
+def test_one_full_disk_does_not_stop_a_restore(cluster3, client, url, mode):
+    fill(cluster3, 200)
+    save(client, url)
+    with dkv.Cluster(3, faults=True) as new, new.client(timeout=PATIENCE_S) as other:
+        new.fill_disk("n1")
+        backup.restore(other, url, other_cluster=True, **{mode: True})
+        assert not backup.restore(other, url, missing=True, dry_run=True).created
+
+
+def test_a_restore_stops_waiting_for_a_slow_replica(client, monkeypatch):
+    monkeypatch.setattr(destination, "SLOW_S", -1)
+    levels = []
+    with destination.Destination(client) as to:
+        for _ in range(2):
+            to._repeat(lambda some, level: levels.append(level) or some, [True])
+    assert levels == ["all", "quorum"]
 
 
 @pytest.mark.parametrize(
