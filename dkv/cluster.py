@@ -546,6 +546,7 @@ class Cluster(Faults, Operations, Closing, display.Tabular):
         outdated = [id for id, found in hashes.items() if found not in (wanted, "")]
         site.write_configurations()
         self._start_ended(id for id, found in hashes.items() if found == wanted)
+        self._restart_hung(self.nodes)
         self._upgrade([id for id in hashes if hashes[id] != wanted], path, wheel, RESTART_S)
         return outdated
 

@@ -37,6 +37,7 @@ class Operations:
         def _check_open(self) -> None: ...
         def _start(self, processes: Sequence[Remote]) -> None: ...
         def _restart_each(self, nodes: Sequence[str], timeout: float) -> None: ...
+        def alive(self, node: str) -> bool: ...
         def restart(self, node: str) -> None: ...
         def client(self) -> "Client": ...
         def wait_ready(self) -> None: ...
@@ -190,15 +191,26 @@ class Operations:
 
     def _restart_or_start(self, nodes: Sequence[str]) -> None:
         """Begins with nodes that have ended or hang, because the others would wait for them."""
-        started = self._start_ended(nodes)
-        with self.client() as client:
-            for id, answer in client.status().items():
-                if answer is None and id in nodes:
-                    warn(f"{id} does not answer; restarting it as soon as the others are ready")
-                    _restart.wait(client, RESTART_S, without=id)
-                    self.restart(id)
-                    started.append(id)
+        started = self._start_ended(nodes) + self._restart_hung(nodes)
         self._restart_each([id for id in nodes if id not in started], RESTART_S)
+
+    def _restart_hung(self, nodes: Sequence[str]) -> list[str]:
+        """Returns the restarted nodes. Fails if it would have to wait for a hung node."""
+        running = [id for id in self.nodes if self.alive(id)]
+        if len(running) < len(self.nodes):
+            return []  # `_restart_each` refuses
+        with self.client() as client:
+            hung = [
+                id for id, answer in client.status().items() if answer is None and id in running
+            ]
+            if len(hung) > 1 or not set(hung) <= set(nodes):
+                fix = "check those machines" if hung[1:] else f"run `dkv restart {hung[0]}`"
+                raise UnavailableError(f"no answer from {', '.join(hung)}: first {fix}", nodes=hung)
+            for id in hung:
+                warn(f"{id} does not answer; restarting it as soon as the others are ready")
+                _restart.wait(client, RESTART_S, without=id)
+                self.restart(id)
+        return hung
 
     def _backup_service(self) -> BackupService:
         return BackupService(self._machines(), self.client)

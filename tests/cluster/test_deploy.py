@@ -119,6 +119,7 @@ def test_users_change_without_restarts_and_reach_a_machine_that_was_down(network
 
     with dkv.Cluster.attach("prod") as cluster:
         cluster.pause("n2")
+    assert "first run `dkv restart n2`" in run("restart db1", 3)
     said = run("user add patient")
     assert "n2 does not answer" in said
     with login(said, "10.0.0.2") as patient:
@@ -159,6 +160,8 @@ def test_deploying_again_changes_only_what_differs(network):
     newer = node_program.path().read_bytes() + b"newer"
     broken = wheel("broken.whl", '#!/bin/sh\n[ "$1" = --version ] && echo dkv-node 9.0.0')
     assert "runs its former program" in run(f"deploy prod --wheel {broken}", 5)
+    with dkv.Cluster.attach("prod") as cluster:
+        cluster.pause("n2")
     assert "Upgraded n1, n2" in run(f"deploy prod --wheel {wheel('newer.whl', newer)}")
     Path("newer.whl").unlink()
     assert "Upgraded" not in run("deploy prod")
