@@ -42,6 +42,8 @@ class Client:
                 return end.value
             self.asked.append(node := ask.address.removesuffix(":1"))
             waits = min(ask.deadline - self.now, ask.patience_s if ask.is_prompt else 1e9)
+            if ask.vigil and node not in replies:
+                waits = min(waits, ask.vigil.every_s + ask.vigil.within_s)
             answers = node in replies and seconds <= waits
             self.now += seconds if answers else waits
             reply = replies[node] if answers else SILENT
