@@ -286,8 +286,8 @@ def test_memoize_computes_once_what_it_cannot_store():
         with pytest.raises(dkv.BusyError, match="itself"):
             text(-1)
         with pytest.warns(RuntimeWarning, match="InvalidArgumentError"):
-            assert len(text(2 << 20)) == 2 << 20
-        assert calls == [-1, 2 << 20] and not list(client.keys())
+            assert len(text(65 << 20)) == 65 << 20
+        assert calls == [-1, 65 << 20] and not list(client.keys())
         with pytest.warns(RuntimeWarning, match="result of answer"):
             assert asyncio.run(without_cluster()) == 42
     with pytest.raises(dkv.PreconditionError):
