@@ -9,10 +9,10 @@
 
 static dkv_world *world;
 
-static void setup_with(unsigned n_nodes, unsigned run, dkv_world_options options) {
+static void setup_with(unsigned n_nodes, uint8_t copies, dkv_world_options options) {
     dkv_cluster_map *map;
     CHECK(!dkv_plant_choose(getenv("DKV_PLANT"))); /* see test_planted.py */
-    CHECK(!dkv_cluster_map_new("test", 3, &map));
+    CHECK(!dkv_cluster_map_new("test", copies, &map));
     for (unsigned i = 0; i < n_nodes; i++) {
         uint32_t indices[] = {0, 1, 2, 3, 4, 5, 6, 7};
         char id[16];
@@ -20,7 +20,6 @@ static void setup_with(unsigned n_nodes, unsigned run, dkv_world_options options
         CHECK(!dkv_cluster_map_add(
             map, &(dkv_member){.id = id, .token_indices = indices, .n_token_indices = 8}));
     }
-    options.seed = 100 * check_seed + run;
     options.map = map;
     options.in_sync = true;
     options.run_script = dkv_scripts_imitate;
@@ -31,7 +30,7 @@ static void setup_with(unsigned n_nodes, unsigned run, dkv_world_options options
 }
 
 static void setup(unsigned n_nodes, unsigned run) {
-    setup_with(n_nodes, run, (dkv_world_options){0});
+    setup_with(n_nodes, 3, (dkv_world_options){.seed = 100 * check_seed + run});
 }
 
 /* The latest one comes first. */

@@ -33,9 +33,19 @@ static void a_home_may_lose_its_links_one_by_one(void) {
 /* With such disks, two coordinators of a key would triple the latency. */
 static void a_broken_link_makes_no_second_home(void) {
     for (unsigned run = 0; run < 8; run += check_stride()) {
-        setup_with(3, run, (dkv_world_options){.net.latency.high_us = 200, .disk_max_us = 5000});
+        setup_with(
+            3, 3,
+            (dkv_world_options){
+                .seed = 100 * check_seed + run, .net.latency.high_us = 200, .disk_max_us = 5000});
         survive((dkv_outage){.kind = DKV_OUTAGE_BROKEN_LINK});
     }
+}
+
+/* In this world, a replica that has never coordinated takes over from one end of the link. */
+static void a_first_round_does_not_wait_for_a_broken_link(void) {
+    setup_with(5, 4,
+               (dkv_world_options){.seed = 60, .net.latency.high_us = 500, .disk_max_us = 5000});
+    survive((dkv_outage){.kind = DKV_OUTAGE_BROKEN_LINK});
 }
 
 static void overload_causes_no_error(void) {
@@ -71,6 +81,7 @@ static const check_test tests[] = {
     CHECK_SLOW_TEST(a_home_on_slightly_slow_links_is_left_in_time),
     CHECK_SLOW_TEST(a_home_may_lose_its_links_one_by_one),
     CHECK_SLOW_TEST(a_broken_link_makes_no_second_home),
+    CHECK_SLOW_TEST(a_first_round_does_not_wait_for_a_broken_link),
     CHECK_SLOW_TEST(overload_causes_no_error),
     CHECK_SLOW_TEST(round_trips_of_40_ms_cause_no_error),
     CHECK_SLOW_TEST(clocks_may_differ_by_400_ms),

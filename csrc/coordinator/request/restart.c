@@ -163,13 +163,18 @@ static bool comes_first(const dkv_replica *replica, const request *r, uint16_t m
     return dkv_homes_precede(&homes, member, replica->options.placement->self);
 }
 
+/* Rounds of such a key may not end before the suspect has answered, so nobody waits for them. */
+static bool has_suspect(const dkv_replica *replica, const dkv_moment *at, const request *r) {
+    for (unsigned i = 0; dkv_has_suspicion(replica) && i < r->n; i++) {
+        if (dkv_peers_is_avoided(replica->options.peers, at, r->list[i])) return true;
+    }
+    return false;
+}
+
 bool dkv_restart_defers(dkv_replica *replica, const dkv_moment *at, const request *r) {
     bool waits = false;
     if (!dkv_restart_is_understood(replica) || DKV_PLANTED(DECIDE_AT_ONCE)) return false;
-    /* The rounds of the other nodes may not end before a suspect has answered. */
-    for (unsigned i = 0; dkv_has_suspicion(replica) && i < r->n; i++) {
-        if (dkv_peers_is_avoided(replica->options.peers, at, r->list[i])) return false;
-    }
+    if (has_suspect(replica, at, r)) return false;
     for (unsigned i = 0; i < r->n; i++) {
         restart_peer *p = &replica->coordinator->restart.peers[r->list[i]];
         if (p->returned == SETTLED || r->progress[i] == FAILED) continue;
@@ -221,7 +226,7 @@ static bool is_needed(const dkv_replica *replica, uint16_t peer, int64_t heard_n
 /* Rule 6: whether this node has a round, or would begin one, that the peer should coordinate. */
 static bool stands_in(const dkv_replica *replica, const dkv_moment *at, uint16_t peer) {
     for (const request *r = replica->coordinator->rounds; r; r = r->next) {
-        if (comes_first(replica, r, peer)) return true;
+        if (comes_first(replica, r, peer) && !has_suspect(replica, at, r)) return true;
     }
     return !is_back(replica, at, peer);
 }
