@@ -13,7 +13,6 @@ from typing import Any, NamedTuple
 from dkv._client import encoding, large
 from dkv._client.calls import key_bytes, key_text
 from dkv._client.drivers import complete
-from dkv._client.requests import checked
 from dkv._client.waiting import NOTHING_SEEN, News, Waits
 from dkv._closing import Closing
 from dkv._timeout import Seconds, wait_seconds
@@ -199,7 +198,10 @@ class _Shared:
         count, read, *options = _READS[news[1]]
 
         async def ask(*command: bytes) -> Any:
-            return checked(key, (await large.commands(self._client, key, [list(command)]))[0][0])
+            (answer,), _ = await large.commands(self._client, key, [list(command)])
+            if isinstance(answer, Error):
+                raise answer
+            return answer
 
         try:
             if news[0] is None or await ask(count, key) > _ITEMS_MAX:
