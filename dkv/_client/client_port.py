@@ -27,7 +27,7 @@ PAUSE_S = 0.1
 """Between two rounds."""
 
 QUIET_S = 0.25
-"""After so much silence, `Connection.on_silence` is called. The time doubles with each call."""
+"""After so much silence, `Connection.on_silence` is called. The time doubles up to 2 s."""
 
 _LAST_LOOK_S = 0.01
 _PIECE_BYTES = 1 << 18
@@ -97,7 +97,7 @@ class Connection:
                 break
             if not await self.on_silence() or time.monotonic() >= deadline:
                 deadline = time.monotonic() + _LAST_LOOK_S
-            quiet_s *= 2
+            quiet_s = min(2 * quiet_s, 2)
         raise TimeoutError("no answer in time")
 
     async def encrypt(self, context: Any, name: str, deadline: float) -> None:

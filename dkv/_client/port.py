@@ -18,6 +18,7 @@ from collections.abc import Sequence
 from typing import Any, NamedTuple
 
 from dkv import errors
+from dkv._client import own_ids
 from dkv._client.calls import Level, awaits_all, level_number, level_or
 from dkv._client.client_port import Connection, Ports
 from dkv._client.drivers import Driver
@@ -28,7 +29,8 @@ CONNECTIONS_MAX = 32
 """Further calls wait for their turn."""
 
 TRUSTED_S = 1.0
-"""A connection that has been idle for longer is checked before its next call."""
+"""A connection that has been idle for longer is checked before its next call. A client at
+quorum always checks it before a write that it could not retry."""
 
 ATTEMPTS = 3
 """For a call that is safe to retry."""
@@ -38,6 +40,9 @@ RETRY_S = 50
 
 ALIVE_S = 0.4
 """A node that does not reply to a trivial command within this time counts as hung."""
+
+SWEEP_S = 3600
+"""The wait for a command that visits every key, while its node responds and no timeout is given."""
 
 BUSY_BYTES_PER_S = 16 << 20
 """A long request may stall its node, which adds to `ALIVE_S`."""
@@ -65,6 +70,16 @@ class Levels(NamedTuple):
     read: int
     write: int
     awaits_all: bool
+
+
+class _Patience(NamedTuple):
+    """The time limits of an attempt."""
+
+    connect_s: float
+    silence_s: float
+    probe_s: float
+    """0: it sends no probes."""
+    trusted_s: float
 
 
 def levels_of(client: Any, write: Level | None, read: int = QUORUM) -> Levels:
@@ -138,21 +153,29 @@ class Port:
         *,
         may_repeat: bool,
         is_atomic: bool = False,
+        sweeps: bool = False,
         node: str | None = None,
     ) -> list[Any]:
         """A reply or an error for each command. Raises an error only if it has sent nothing.
 
         After a lost reply, the outcome is unknown, unless a retry succeeds. With `is_atomic`, the
-        last reply stands for all commands.
+        last reply stands for all commands. For `sweeps`, see `SWEEP_S`.
         """
         seconds = self._client._ms(timeout) / 1000
         data, n = b"".join(map(encoded, commands)), len(commands)
         replies: list[Any] = []
         is_in_doubt, until = False, time.monotonic() + RETRY_S
+        is_careful = not may_repeat and own_ids.are_wanted(self._client)
+        usual = _Patience(
+            seconds, seconds + len(data) / BYTES_PER_S, 0, 0 if is_careful else TRUSTED_S
+        )
+        if sweeps and timeout is None:
+            usual = usual._replace(silence_s=SWEEP_S, probe_s=seconds)
+        hasty = usual._replace(probe_s=min(seconds, ALIVE_S + len(data) / BUSY_BYTES_PER_S))
         for attempt in range(1 if node else ATTEMPTS):
-            may_leave = may_repeat and not attempt
+            patience = hasty if may_repeat and not (attempt or node) else usual
             try:
-                replies = await self._attempt(data, n, levels, seconds, node, may_leave)
+                replies = await self._attempt(data, n, levels, patience, node)
             except errors.Error as error:
                 if replies:
                     break
@@ -162,30 +185,27 @@ class Port:
             if is_atomic and isinstance(last, errors.Error):
                 is_in_doubt |= last.outcome == "unknown"
                 last.outcome = "unknown" if is_in_doubt else last.outcome
-            is_restarting = hasattr(last, "_is_restarting") and is_atomic and not is_in_doubt
-            has_outage = not _OUTAGES.isdisjoint(map(type, replies))
-            if not (is_restarting or (may_repeat and has_outage)) or time.monotonic() > until:
+            goes_on = _invite_retry([last] if is_atomic else replies, levels, may_repeat)
+            if not goes_on or time.monotonic() > until:
                 break
         return replies
 
     async def _attempt(
-        self, data: bytes, n: int, levels: Levels, seconds: float, node: str | None, may_leave: bool
+        self, data: bytes, n: int, levels: Levels, patience: _Patience, node: str | None
     ) -> list[Any]:
-        """With `may_leave`, it gives up early if the node hangs."""
         if self._gate[0] != os.getpid():
             self._gate = os.getpid(), self.driver.semaphore(CONNECTIONS_MAX)
-        gate, patience_s = self._gate[1], seconds + len(data) / BYTES_PER_S
+        gate, patience_s = self._gate[1], patience.silence_s
         if not await self.driver.acquire(gate, patience_s):
             raise errors.TimeoutError("earlier calls of this client have taken too long")
         try:
             if self._is_closed:
                 raise errors.PreconditionError("this client is closed")
-            connection = None if node else await self._reuse(levels, seconds)
-            connection = connection or await self._open(levels, seconds, node)
-            if may_leave and not node:
-                alive_s = ALIVE_S + len(data) / BUSY_BYTES_PER_S
+            connection = None if node else await self._reuse(levels, patience)
+            connection = connection or await self._open(levels, patience.connect_s, node)
+            if patience.probe_s:
                 connection.on_silence = functools.partial(
-                    self._ports.responds, connection.node, min(alive_s, seconds)
+                    self._ports.responds, connection.node, patience.probe_s
                 )
             return await self._use(connection, data, n, None if node else levels, patience_s)
         finally:
@@ -224,15 +244,15 @@ class Port:
                 self._idle.remove(entry)
                 entry[0].close()
 
-    async def _reuse(self, levels: Levels, seconds: float) -> Connection | None:
+    async def _reuse(self, levels: Levels, patience: _Patience) -> Connection | None:
         try:
             connection, former, since = self._idle.pop()
         except IndexError:
             return None
         with contextlib.suppress(OSError, errors.Error):
             if await connection.is_idle():
-                if (now := time.monotonic()) > since + TRUSTED_S or former != levels:
-                    await _set_levels(connection, levels, now + min(seconds, ALIVE_S))
+                if (now := time.monotonic()) >= since + patience.trusted_s or former != levels:
+                    await _set_levels(connection, levels, now + min(patience.connect_s, ALIVE_S))
                 return connection
         self._avoid(connection)
         return None
@@ -248,6 +268,19 @@ class Port:
         return await self._ports.open(begin, deadline, node)
 
 
+def _invite_retry(replies: list[Any], levels: Levels, may_repeat: bool) -> bool:
+    """Whether another node may do better, and no write could count twice."""
+    if may_repeat:
+        return not _OUTAGES.isdisjoint(map(type, replies))
+    return all(
+        type(reply) in _OUTAGES
+        and reply.outcome == "not applied"
+        and (levels.write != ALL or hasattr(reply, "_is_restarting"))
+        for reply in replies
+    )
+
+
 def _lost(node: str, cause: OSError) -> errors.Error:
     kind = errors.TimeoutError if isinstance(cause, TimeoutError) else errors.UnavailableError
-    return kind(f"no reply from {node}: {cause}", outcome="unknown", nodes=[node])
+    hint = "; if the request is large, raise `timeout`" if kind is errors.TimeoutError else ""
+    return kind(f"no reply from {node}: {cause}{hint}", outcome="unknown", nodes=[node])

@@ -19,6 +19,12 @@ from dkv.errors import Error, InvalidArgumentError, WrongTypeError
 
 Command: TypeAlias = Sequence[Any]
 
+_REPLACEMENTS = {
+    b"SELECT": "connect(database=...)",
+    **dict.fromkeys((b"MULTI", b"EXEC", b"WATCH"), "client.transaction"),
+    **dict.fromkeys((b"SUBSCRIBE", b"PSUBSCRIBE"), "client.subscribe"),
+}
+
 
 class Row(NamedTuple):
     """What the table says about a command; see dkv_command in csrc/value/value.h."""
@@ -78,7 +84,12 @@ def failure(name: bytes, key: bytes, answer: Error) -> Error:
 
 def no_such_command(name: bytes) -> Error:
     """The error for a command that is unknown, or that would change the state of a connection."""
-    return InvalidArgumentError(f"there is no command {key_text(name)} that this call can run")
+    hint = ": pass each word as its own argument" if b" " in name else ""
+    if instead := _REPLACEMENTS.get(name.upper()):
+        hint = f": use {instead}"
+    return InvalidArgumentError(
+        f"there is no command {key_text(name)} that this call can run{hint}"
+    )
 
 
 def key_of(command: list[bytes]) -> bytes:

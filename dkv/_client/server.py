@@ -20,6 +20,7 @@ SCRIPTS_MAX = 256
 """A client remembers those that it has used last."""
 
 _BY_SOURCE = {b"EVALSHA": b"EVAL", b"EVALSHA_RO": b"EVAL_RO"}
+_SWEEPS = (b"DBSIZE", b"FLUSHALL", b"FLUSHDB", b"KEYS")
 
 READS = frozenset(
     b"COMMAND DBSIZE ECHO EVALSHA_RO FCALL_RO INFO KEYS PING RANDOMKEY SCAN TIME".split()
@@ -75,7 +76,13 @@ async def run(
     async def ask(node: str | None = None) -> Any:
         may_repeat = name in READS or name == b"SCRIPT"
         (reply,) = await client._port.run(
-            [command], levels, timeout, may_repeat=may_repeat, is_atomic=True, node=node
+            [command],
+            levels,
+            timeout,
+            may_repeat=may_repeat,
+            is_atomic=True,
+            sweeps=name in _SWEEPS,
+            node=node,
         )
         return reply
 

@@ -227,3 +227,32 @@ def test_a_transaction_runs_a_script_that_the_client_keeps_using(cluster3, monke
             client.command("EVAL", f"return {number}", 0)
             client.transaction(lambda tx: tx.command("EVALSHA", sha, 1, "by sha"))
         assert client.get("by sha") == b"3"
+
+
+@pytest.mark.parametrize(("name", "hint"), [("SCRIPT LOAD", "each word"), ("multi", "transaction")])
+def test_a_refused_command_names_the_alternative(client3, name, hint):
+    with pytest.raises(dkv.InvalidArgumentError, match=hint):
+        client3.command(name)
+
+
+@pytest.mark.slow
+def test_flushdb_outlasts_the_timeout_of_its_client():
+    with dkv.Cluster(1) as cluster, cluster.client(timeout=1) as client:
+        client.put("k", 1, timeout=60)
+        cluster.slow_disk("n1", latency=1.5)
+        assert client.command("FLUSHDB") == "OK"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("fault", ["cut off", "hung"])
+def test_a_write_without_an_id_leaves_a_node_that_has_failed_before(fault, monkeypatch):
+    monkeypatch.setattr(port, "TRUSTED_S", 600)
+    with dkv.Cluster(3) as cluster, cluster.client(write="quorum", timeout=60) as client:
+        sha = client.command("SCRIPT", "LOAD", "return redis.call('incr', KEYS[1])")
+        client._scripts.sources.clear()
+        node = client._port._idle[-1][0].node
+        if fault == "hung":
+            cluster.pause(node)
+        else:
+            cluster.partition([node], set(cluster.nodes) - {node})
+        assert client.command("EVALSHA", sha, 1, "n") == 1
