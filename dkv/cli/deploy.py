@@ -75,6 +75,7 @@ def deploy_command(
     backup = _wanted_backup(options, no_backup)
     if twice := [one for one in machines if machines.count(one) > 1]:
         raise click.UsageError(f"The machine {twice[0]} is named twice.")
+    _check_is_no_machine(directory, machines)
     interrupt_on_signals()
     with warnings_as_messages(), _opened(directory, machines, zones, options) as cluster:
         upgraded = cluster._upgrade_outdated(options["wheel"] or _last_wheel(cluster))
@@ -89,6 +90,16 @@ def deploy_command(
         if not cluster.users:
             click.echo(f"To get a URL for your application:  dkv user add NAME {option}")
         click.echo(f"To see what needs attention:        dkv doctor {option}")
+
+
+def _check_is_no_machine(directory: str, machines: tuple[str, ...]) -> None:
+    """Catches `dkv deploy db1 db2 db3`, which would install a cluster of two nodes."""
+    shapes = {re.sub(r"\d+", "0", name) for name in (directory, *machines)}
+    if machines and len(shapes) == 1 and not Path(directory).is_dir():
+        raise click.UsageError(
+            f"{directory} looks like a machine, but the first argument is the cluster's directory, "
+            f"as in `dkv deploy prod db1 db2 db3`. If you mean a directory, write ./{directory}."
+        )
 
 
 def _wanted_backup(options: dict[str, Any], no_backup: bool) -> backup_service.Backup | None:
