@@ -23,6 +23,9 @@ LATE_S = 60
 LATE_ROUNDS = 3
 """A backup is late when its latest moment is older than both."""
 
+MARKER = b"dkv:unfinished-restore"
+"""The key that exists while a restore runs, after any prefix. It is never restored itself."""
+
 
 class Watched(NamedTuple):
     """The state of one backup. `url` is empty if only the nodes' metrics were available."""

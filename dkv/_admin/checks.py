@@ -196,7 +196,10 @@ def index(facts: Examination, fixes: Fixes) -> Findings:
 
 
 def backups(facts: Examination, fixes: Fixes) -> Findings:
-    """Continuous backups that are late or missing."""
+    """Continuous backups that are late or missing, and an unfinished restore."""
+    if facts.is_restoring:
+        fix = "Unless it is still running, repeat the same `dkv restore` command."
+        yield Finding("backups", [], "a restore has not finished.", fix)
     for one in facts.backups or ():
         if one.is_late:
             url = shlex.quote(one.url) if one.url.isprintable() else printable(os.fsencode(one.url))

@@ -61,6 +61,10 @@ class Examination:
             self.backups = backup_watch.read(client, timeout_ms / 1000) if self.level >= 5 else None
         except Error:
             self.backups = backup_watch.from_metrics(self.answers) or None
+        self.is_restoring = False
+        with contextlib.suppress(Error):  # also if the key is missing
+            client.get(backup_watch.MARKER, timeout=timeout_ms / 1000)
+            self.is_restoring = True
 
     @property
     def level(self) -> int:

@@ -6,6 +6,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 
 from dkv import errors
+from dkv._admin.backup_watch import MARKER as MARKER
 from dkv._backup import likeness, saved
 from dkv._backup.chains import Progress
 from dkv._backup.contents import Contents
@@ -25,9 +26,6 @@ from dkv._transfer._batches import BATCH_BYTES, BATCH_RECORDS, batches
 from dkv._transfer._exports import RECEIPTS, Record
 from dkv._transfer._rows import KEY_MAX, NEW, shown
 from dkv.snapshots import Snapshot
-
-MARKER = b"dkv:unfinished-restore"
-"""The key that exists while a restore runs, after any prefix. It is never restored itself."""
 
 
 class Mode(enum.Enum):

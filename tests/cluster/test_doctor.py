@@ -233,3 +233,10 @@ def test_a_port_that_is_open_without_users(tmp_path):
     command = [*unshare, sys.executable, "-c", OPEN_PORT, tmp_path / "data"]
     printed = subprocess.check_output(command, cwd=support.ROOT / "tests", text=True)
     assert "problem (access): the ports of n1 are open without TLS or users" in printed
+
+
+def test_an_unfinished_restore_is_a_problem():
+    with started(1, 1) as (_, client):
+        assert not any("restore" in one.message for one in of(client, "backups"))
+        client.put(backup_watch.MARKER, b"")
+        assert "dkv restore" in fires(client, "backups", "restore has not finished").fix
