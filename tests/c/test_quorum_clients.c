@@ -203,6 +203,29 @@ static void a_put_counts_once_whenever_its_coordinator_hangs(void) {
     }
 }
 
+/* The put reaches only a hung node, and its time ends in each phase of the search. */
+static void an_unknown_put_names_no_replica_that_lacks_it(void) {
+    unsigned n_unknown = 0;
+    for (unsigned run = 0; run < 40; run++) {
+        setup(3, run);
+        success_of(submit(DKV_OP_PUT, DKV_SIM_ANY, "1"));
+        dkv_request put = {DKV_OP_PUT, DKV_LEVEL_QUORUM, .key = dkv_slice_of("k"),
+                           .timeout_ms = 260 + 10 * run};
+        uint64_t op, token = dkv_hash_key(0, put.key).token;
+        dkv_world_pause(world, dkv_ring_replicas(dkv_world_ring(world), token)[0]);
+        CHECK(!dkv_world_submit(world, dkv_world_op(world, 0)->client, DKV_SIM_ANY, &put, &op));
+        CHECK(!dkv_world_run_for(world, 2000 * MS));
+        const dkv_sim_op *done = dkv_world_op(world, op);
+        bool is_search = dkv_world_attempt(world, done->last_attempt)->request.is_repeated;
+        if (is_search && done->result.outcome == DKV_OUTCOME_UNKNOWN) {
+            CHECK(!done->result.holding.n);
+            n_unknown++;
+        }
+        dkv_world_del(world);
+    }
+    CHECK(n_unknown);
+}
+
 /* Every second one of 16 clients puts a long value. The others increment a key each. */
 static uint64_t submit_load(unsigned i, dkv_op increment) {
     static const uint8_t value[20000];
@@ -261,6 +284,7 @@ static void a_default_increment_reaches_all_replicas_first(void) {
 static const check_test tests[] = {
     CHECK_TEST(healthy_puts_need_no_round_even_after_idling),
     CHECK_TEST(a_put_counts_once_whenever_its_coordinator_hangs),
+    CHECK_TEST(an_unknown_put_names_no_replica_that_lacks_it),
     CHECK_TEST(a_default_increment_reaches_all_replicas_first),
     CHECK_SLOW_TEST(a_dead_node_goes_unnoticed),
     CHECK_SLOW_TEST(a_hung_node_goes_unnoticed),

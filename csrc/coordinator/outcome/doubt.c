@@ -136,7 +136,8 @@ static void end(dkv_replica *replica, const dkv_moment *at, doubt *d, dkv_reply 
 
 static void remain(dkv_replica *replica, const dkv_moment *at, doubt *d) {
     d->reply.detail = dkv_slice_of(d->detail);
-    d->reply.holding = dkv_kept_names_get(&d->holding);
+    /* The replicas of a seal may never have seen the write. */
+    if (dkv_version_is_none(d->seal)) d->reply.holding = dkv_kept_names_get(&d->holding);
     d->reply.missing = dkv_kept_names_get(&d->missing);
     end(replica, at, d, &d->reply);
 }
