@@ -59,7 +59,7 @@ def _text(item: object) -> str:
 def _from_numpy(item: Any) -> Any:
     if type(item).__module__ == "numpy" and item.dtype.kind in "biufU":
         return (item.astype(float) if item.dtype.kind == "f" else item).tolist()
-    raise TypeError(f'the codec "json" cannot store {type(item)!r}')
+    raise TypeError(f'the codec "json" cannot store {type(item)!r}; try codec="pickle"')
 
 
 def _json(item: object) -> str:

@@ -26,7 +26,7 @@ from dkv._client.resp import encoded
 from dkv._timeout import Seconds
 
 CONNECTIONS_MAX = 32
-"""Further calls wait for their turn."""
+"""Further calls wait for their turn, as long as earlier ones get replies."""
 
 TRUSTED_S = 1.0
 """A connection that has been idle for longer is checked before its next call. A client at
@@ -120,6 +120,7 @@ class Port:
         self._idle: list[tuple[Connection, Levels, float]] = []
         self._busy: set[Connection] = set()
         self._gate = os.getpid(), driver.semaphore(CONNECTIONS_MAX)
+        self._answered = 0.0  # when a call last got its replies
         self._is_closed = False
 
     def close(self) -> None:
@@ -196,8 +197,12 @@ class Port:
         if self._gate[0] != os.getpid():
             self._gate = os.getpid(), self.driver.semaphore(CONNECTIONS_MAX)
         gate, patience_s = self._gate[1], patience.silence_s
-        if not await self.driver.acquire(gate, patience_s):
-            raise errors.TimeoutError("earlier calls of this client have taken too long")
+        while not await self.driver.acquire(gate, patience_s):
+            if time.monotonic() > self._answered + patience_s:
+                raise errors.TimeoutError(
+                    f"all {CONNECTIONS_MAX} connections of this client are waiting for replies; "
+                    "if their requests are large, raise `timeout`"
+                )
         try:
             if self._is_closed:
                 raise errors.PreconditionError("this client is closed")
@@ -231,6 +236,7 @@ class Port:
         if not _OUTAGES.isdisjoint(map(type, replies)):  # it may be stopping, or cut off
             self._avoid(connection)
         elif levels and not self._is_closed:
+            self._answered = time.monotonic()
             self._idle.append((connection, levels, time.monotonic()))
         else:
             connection.close()

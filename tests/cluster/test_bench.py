@@ -228,3 +228,10 @@ def test_quantiles_of_known_latencies_are_exact():
     assert bench.Latencies(Counter()).to_dict() == {
         "count": 0, "p50_us": None, "p99_us": None, "p999_us": None, "max_us": None
     }  # fmt: skip
+
+
+@pytest.mark.slow
+def test_the_levels_of_a_url_apply(dkv_cluster):
+    dkv_cluster.kill("n3")
+    url = f"dkv://{dkv_cluster.address('n1')}?write=quorum"
+    assert not bench.run(url, bench.Workload(keys=9, outstanding=1), seconds=0.1, warmup=0).errors

@@ -2,6 +2,8 @@
 
 import asyncio
 import socket
+import subprocess
+import sys
 import threading
 
 import pytest
@@ -181,7 +183,6 @@ def test_a_url_carries_the_levels(dkv_cluster, monkeypatch):
     for line, given in (
         ("put long", bytes(2 << 20)),
         ("import -", '{"key": "imported", "value": "v"}\n'),
-        (f"bench --connect {url} --keys 9 --seconds 0.1 --warmup 0 --outstanding 1", None),
     ):
         result = CliRunner().invoke(cli.main, line.split(), input=given)
         assert result.exit_code == 0, result.output
@@ -256,3 +257,20 @@ def test_a_write_without_an_id_leaves_a_node_that_has_failed_before(fault, monke
         else:
             cluster.partition([node], set(cluster.nodes) - {node})
         assert client.command("EVALSHA", sha, 1, "n") == 1
+
+
+def test_a_call_waits_for_a_connection_while_others_get_replies(cluster3, monkeypatch):
+    async def time_out_once(*_):
+        monkeypatch.undo()
+        return False
+
+    with cluster3.client(timeout=60) as client:
+        client.command("PING")
+        monkeypatch.setattr(type(client._port.driver), "acquire", time_out_once)
+        assert client.command("PING") == "PONG"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("module", ["client", "aio", "pipelines", "watches"])
+def test_a_program_can_import_this_module_first(module):
+    subprocess.run([sys.executable, "-c", f"import dkv.{module}"], check=True)
