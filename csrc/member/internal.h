@@ -376,9 +376,6 @@ bool dkv_peers_note_rumour(dkv_peers *peers, const dkv_moment *at, uint16_t inde
 /* Rules 3 and 4. Returns whether the peer needs another PING now. */
 bool dkv_peers_judge_pong(dkv_peers *peers, const dkv_moment *at, uint16_t index);
 
-/* Pings the peers without a known round trip, so that a late PONG can be compared with theirs. */
-void dkv_peers_measure_new_links(dkv_peers *peers, const dkv_moment *at);
-
 /* Rule 5: member `index` has said whether this node is slow. */
 void dkv_peers_note_verdict(dkv_peers *peers, const dkv_moment *at, uint16_t index, bool is_slow);
 

@@ -111,16 +111,6 @@ static void note_round_trip(dkv_peers *peers, suspicion *s, int64_t took_ns) {
     }
 }
 
-void dkv_peers_measure_new_links(dkv_peers *peers, const dkv_moment *at) {
-    if (!dkv_peers_suspects_early(peers)) return;
-    DKV_EACH_ACTIVE(i, peers) {
-        const peer *p = &peers->all[i];
-        if (p->reach == DKV_REACH_UP && dkv_peers_is_needed(p) && !p->pinged &&
-            !p->suspicion.round_trip_ns)
-            dkv_peers_ping(peers, at, (uint16_t)i);
-    }
-}
-
 bool dkv_peers_judge_pong(dkv_peers *peers, const dkv_moment *at, uint16_t index) {
     suspicion *s = &peers->all[index].suspicion;
     int64_t took_ns = dkv_peers_listened(peers, at) - s->pinged_listened_ns;

@@ -1,13 +1,24 @@
 /* Does with each peer what its timers ask for. */
 #include "member/internal.h"
 
+/* Pings the peers without a known round trip, so that a late PONG can be compared with theirs. */
+static void measure_new_links(dkv_peers *peers, const dkv_moment *at) {
+    if (!dkv_peers_suspects_early(peers)) return;
+    DKV_EACH_ACTIVE(i, peers) {
+        const peer *p = &peers->all[i];
+        if (p->reach == DKV_REACH_UP && dkv_peers_is_needed(p) && !p->pinged &&
+            !p->suspicion.round_trip_ns)
+            dkv_peers_ping(peers, at, (uint16_t)i);
+    }
+}
+
 static void tick_up(dkv_peers *peers, const dkv_moment *at, uint16_t index) {
     peer *p = &peers->all[index];
     if (p->outstanding && at->now_ns >= dkv_peers_silence_due(peers, p)) {
         dkv_peers_go_down(peers, at, index, "is down: it does not answer");
     } else if (dkv_peers_is_needed(p) && at->now_ns >= dkv_peers_ping_due(peers, p)) {
         dkv_peers_ping(peers, at, index);
-        if (p->outstanding > 1) dkv_peers_measure_new_links(peers, at);
+        if (p->outstanding > 1) measure_new_links(peers, at);
     } else if (!p->held) {
         dkv_peers_close_unneeded(peers, at, index);
     }

@@ -112,7 +112,7 @@ static void delay(dkv_drill *s, uint16_t from, uint16_t to, uint32_t ms) {
     dkv_world_slow_path(s->world, from, to, &(dkv_path){.latency = {1000 * ms, 1000 * ms}});
 }
 
-/* A promise is on its way to the home while the other two replicas confirm a SET. An increment that
+/* A promise is in flight to the home while the other two replicas confirm a SET. An increment that
  * reaches the home afterwards must see that SET, although the promising replica then hangs. */
 static void join_late(dkv_drill *s) {
     const dkv_request increment = {.op = DKV_OP_COMMAND};
