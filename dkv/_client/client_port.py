@@ -5,6 +5,7 @@ deadlines are times of `time.monotonic`.
 """
 
 import contextlib
+import errno
 import itertools
 import math
 import os
@@ -31,6 +32,7 @@ QUIET_S = 0.25
 
 _LAST_LOOK_S = 0.01
 _PIECE_BYTES = 1 << 18
+_UNREACHABLE = (errno.EHOSTDOWN, errno.EHOSTUNREACH, errno.ENETDOWN, errno.ENETUNREACH)
 
 _ERRORS: dict[str, type[errors.Error]] = {
     "NOAUTH": errors.UnauthenticatedError,
@@ -216,7 +218,8 @@ class Ports:
                 with contextlib.closing(await self._reach(member, deadline)) as connection:
                     await connection.ask([b"PING"], deadline)
         except (OSError, errors.Error) as error:
-            return not isinstance(error, TimeoutError)
+            is_unreachable = isinstance(error, OSError) and error.errno in _UNREACHABLE
+            return not (is_unreachable or isinstance(error, TimeoutError))
         return True
 
     async def _greet(self, connection: Connection, deadline: float) -> None:

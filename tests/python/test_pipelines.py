@@ -1,6 +1,7 @@
 """Pipelines, and the other calls that go through the client port."""
 
 import asyncio
+import errno
 import socket
 import subprocess
 import sys
@@ -11,7 +12,8 @@ from click.testing import CliRunner
 
 import dkv
 from dkv import cli
-from dkv._client import large, pipelining, port, server
+from dkv._client import large, pipelining, port, race, server
+from dkv._client.drivers import complete
 from dkv._client.resp import Reader, encoded
 
 CALLS = {
@@ -257,6 +259,15 @@ def test_a_write_without_an_id_leaves_a_node_that_has_failed_before(fault, monke
         else:
             cluster.partition([node], set(cluster.nodes) - {node})
         assert client.command("EVALSHA", sha, 1, "n") == 1
+
+
+@pytest.mark.parametrize("code", [errno.EHOSTUNREACH, errno.ENETUNREACH, errno.ECONNREFUSED])
+def test_a_missing_route_is_not_a_sign_of_life_but_a_refusal_is(client3, monkeypatch, code):
+    def fail(*_):
+        raise OSError(code, "cannot connect")
+
+    monkeypatch.setattr(race, "_begin", fail)
+    assert complete(client3._port._ports.responds("n1", 60)) == (code == errno.ECONNREFUSED)
 
 
 def test_a_call_waits_for_a_connection_while_others_get_replies(cluster3, monkeypatch):
