@@ -69,6 +69,8 @@ static void only_so_many_expiries_are_in_flight(void) {
 
 /* ---- notifications that wait ---- */
 
+#define PASSING_BYTES 1048576u /* BATCHES_MAX in node/broadcast.c */
+
 static struct {
     unsigned events, gaps;
     unsigned misses; /* these would close all other subscribers too */
@@ -95,20 +97,27 @@ static void ignore_end(void *user, uint32_t id, const dkv_reply *reply) {
     (void)user, (void)id, (void)reply;
 }
 
-/* The first event is in flight while node 2 hangs, and the others wait. No write fails. */
+/* While node 2 hangs, the first events pass it, and then `n` more wait. No write fails. */
 static void write_while_one_hangs(unsigned n) {
     static const uint8_t key[DKV_KEY_MAX];
     dkv_request put = {.op = DKV_OP_PUT, .level = DKV_LEVEL_QUORUM, .key = {key, sizeof key}};
     heard.events = heard.gaps = heard.misses = 0;
     dkv_world_pause(world, 2);
+    while (heard.events * (DKV_NOTIFICATION_HEAD + DKV_KEY_MAX) < PASSING_BYTES) {
+        unsigned before = heard.events;
+        CHECK(!await(submit(0, put)));
+        for (unsigned ms = 0; heard.events == before; ms++)
+            CHECK(ms < 800 && dkv_world_run_for(world, MS) == DKV_OK);
+    }
+    heard.events = 0;
     for (unsigned i = 0; i < n; i++) CHECK(!await(submit(0, put)));
-    CHECK(heard.events == 1);
+    CHECK(!heard.events);
     dkv_world_resume(world, 2);
     CHECK(dkv_world_run_for(world, 10000 * MS) == DKV_OK && !heard.misses);
 }
 
 static void one_waiting_event_too_many_is_a_gap(void) {
-    const unsigned fit = 1 + DKV_NOTIFICATIONS_BYTES_MAX / (DKV_NOTIFICATION_HEAD + DKV_KEY_MAX);
+    const unsigned fit = DKV_NOTIFICATIONS_BYTES_MAX / (DKV_NOTIFICATION_HEAD + DKV_KEY_MAX);
     setup(3, 0, 3);
     dkv_world_observe(world, &(dkv_sim_observer){.deliver = deliver,
                                                  .miss = miss,
