@@ -109,7 +109,7 @@ static void race_often(dkv_drill *s) {
 }
 
 static void delay(dkv_drill *s, uint16_t from, uint16_t to, uint32_t ms) {
-    dkv_world_slow_path(s->world, from, to, &(dkv_path){.latency = {1000 * ms, 1000 * ms}});
+    dkv_world_slow_path(s->world, from, to, &(dkv_path){.latency = {1000 * ms, 1000 * ms, false}});
 }
 
 /* A promise is in flight to the home while the other two replicas confirm a SET. An increment that
