@@ -40,7 +40,8 @@ def test_a_backup_has_the_libraries_but_no_settings(cluster, tmp_path, form):
     assert run_dkv(cluster, "export", file, "--prefix", "k") == (0, "1 key exported\n")
     status, output = run_dkv(cluster, "export", file, *form)
     assert status == 0 and output.startswith("1 key ") and "1 library exported" in output
-    assert b"6" in (tmp_path / "backup").read_bytes().split(b"\n")[0]
+    first_line = (tmp_path / "backup").read_bytes().split(b"\n")[0]
+    assert first_line == (b'{"format": 6}' if "--json" in form else b"dkv export 7")
     with dkv.Cluster(1, 1, directory=tmp_path / "other") as other:
         client = connect(other)
         assert "1 library would be" in run_dkv(other, "import", file, "--dry-run")[1]
