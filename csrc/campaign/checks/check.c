@@ -267,7 +267,7 @@ dkv_version dkv_check_version(const dkv_world *world, uint64_t number) {
         const dkv_sim_attempt *attempt = dkv_world_attempt(world, a);
         bool was_replaced = attempt->result.stale && a != op->last_attempt;
         if (attempt->replies && dkv_version_is_none(version) && !was_replaced) {
-            /* A stale quorum put is told the stored version, which is another write's. */
+            /* The refusal of a stale quorum put names another write's version. */
             bool names_other = attempt->result.stale && attempt->result.err == DKV_ERR_CLOCK &&
                                attempt->request.ticket.hlc;
             version = names_other ? attempt->request.version : attempt->result.version;
