@@ -142,6 +142,12 @@ typedef struct dkv_redis_long {
     dkv_resp_writer writer;
 } dkv_redis_long;
 
+/* A state of a key, as a read has found it. All zero is the oldest. */
+typedef struct dkv_redis_state {
+    dkv_version version;
+    bool is_absent; /* a key that expires keeps its version */
+} dkv_redis_state;
+
 /* Commands that travel as one request, and then their answers. One slot waits for the
  * reply. After EXEC, later slots may take some of the answers. */
 typedef struct dkv_redis_batch {
@@ -162,14 +168,16 @@ typedef struct dkv_redis_batch {
     dkv_buf commands;    /* those from `commands_at` on have not run */
     size_t commands_at;
     uint32_t n_unrun;
-    uint8_t fills;    /* how its commands may write a string or a hash: DKV_REDIS_BY_... */
-    uint8_t awaits;   /* the same bits: the earlier writes that it waits for ... */
-    uint64_t before;  /* ... in the slots before this one */
-    size_t plan_at;   /* after EXEC: the place in the plan of its last command that waits so */
-    bool is_deferred; /* it has a slot, but still waits for these writes */
-    bool may_grow;    /* meanwhile; that of a MULTI may not, because it must not stop */
-    bool is_sent;     /* or deferred */
-    bool is_stopped;  /* the rest must be sent again */
+    uint8_t fills;         /* how its commands may write a string or a hash: DKV_REDIS_BY_... */
+    uint8_t awaits;        /* the same bits: the earlier writes that it waits for ... */
+    uint64_t before;       /* ... in the slots before this one */
+    size_t plan_at;        /* after EXEC: the place in the plan of its last command that waits so */
+    bool is_deferred;      /* it has a slot, but still waits for these writes */
+    bool may_grow;         /* meanwhile; that of a MULTI may not, because it must not stop */
+    bool is_sent;          /* or deferred */
+    bool is_stopped;       /* the rest must be sent again */
+    dkv_redis_state found; /* if it only reads: by its first answers */
+    dkv_redis_state floor; /* the newest that earlier reads have found since it was sent */
     dkv_redis_long *long_answers; /* may be NULL; they come before the next ones */
     dkv_buf answers;              /* from `answers_at` on */
     size_t answers_at;

@@ -1,4 +1,5 @@
-/* Tests of csrc/redis/requests/order.c: an addition to a collection overtakes no earlier write. */
+/* Tests of csrc/redis/requests/order.c: an addition to a collection overtakes no earlier write.
+ * Also, no read finds an older state than an earlier one. */
 #include "base/plant.h"
 #include "check.h"
 #include "redis_owner.h"
@@ -146,6 +147,62 @@ static void a_stop_answers_a_pop_that_follows_a_write(void) {
     owner_del(o);
 }
 
+/* Answers a request with `n` times the number `version`, which it has found. */
+static void find(redis_owner *o, size_t at, uint64_t version, bool is_present, unsigned n) {
+    owner_request taken = o->waiting[at];
+    memmove(o->waiting + at, o->waiting + at + 1, (--o->n_waiting - at) * sizeof taken);
+    dkv_answers answers = {0};
+    while (n--)
+        dkv_answers_add(&answers,
+                        (dkv_answer){.kind = DKV_ANSWER_INTEGER, .number = (int64_t)version});
+    dkv_reply reply = {.answers = dkv_buf_slice(&answers.encoded),
+                       .watch = {{version, 1}, 1, is_present}};
+    dkv_redis_reply(&o->session, taken.id, &reply);
+    dkv_buf_free(&answers.encoded);
+    dkv_buf_free(&taken.bytes);
+    owner_send(o, (dkv_slice){0});
+}
+
+static void an_outdated_read_is_repeated_before_a_write(void) {
+    const struct {
+        const char *commands, *answers;
+        unsigned n; /* of the outdated answers */
+    } cases[] = {
+        {"LLEN q\nLLEN q\n", ":2\r\n:0\r\n:0\r\n+OK\r\n", 2},
+        {"LLEN q\nLLEN q\n", ":2\r\n:0\r\n:0\r\n+OK\r\n", 1},
+        {"MULTI\nLLEN q\nLLEN q\nEXEC\n",
+         ":2\r\n+OK\r\n+QUEUED\r\n+QUEUED\r\n*2\r\n:0\r\n:0\r\n+OK\r\n", 2},
+    };
+    for (size_t i = 0; i < sizeof cases / sizeof *cases; i++) {
+        for (unsigned way = 0; way < 4; way++) {
+            bool overtakes = way & 1, expires = way & 2;
+            redis_owner *o = begin("LLEN q\n");
+            owner_send(o, dkv_slice_of(cases[i].commands));
+            owner_send(o, dkv_slice_of("SET q 1\n"));
+            CHECK(asks_for(o, "qq"));
+            if (!overtakes) find(o, 0, 2, !expires, 1);
+            find(o, overtakes, expires ? 2 : 1, true, cases[i].n);
+            if (overtakes) find(o, 0, 2, !expires, 1);
+            CHECK(asks_for(o, "q") && o->latest.op == DKV_OP_QUERY);
+            owner_answer(o, 0); /* like a forgotten tombstone, whose version is lower still */
+            owner_answer(o, 0);
+            CHECK(said(o, cases[i].answers));
+            CHECK(!o->session.batch_bytes && !o->session.values_due && !o->session.n_stopped);
+            owner_del(o);
+        }
+    }
+}
+
+static void reads_in_order_are_not_repeated(void) {
+    redis_owner *o = begin("LLEN q\nLLEN r\nLLEN q\nLLEN r\n");
+    find(o, 3, 2, true, 1);
+    find(o, 2, 5, true, 1);
+    find(o, 0, 5, true, 1);
+    find(o, 0, 1, true, 1);
+    CHECK(said(o, ":5\r\n:1\r\n:5\r\n:2\r\n") && o->submits == 4);
+    owner_del(o);
+}
+
 static const check_test tests[] = {
     CHECK_TEST(additions_wait_for_strings_and_hashes),
     CHECK_TEST(other_commands_do_not_wait),
@@ -153,5 +210,7 @@ static const check_test tests[] = {
     CHECK_TEST(a_deferred_push_forbids_a_repetition),
     CHECK_SLOW_TEST(no_job_is_announced_before_it_exists),
     CHECK_TEST(a_stop_answers_a_pop_that_follows_a_write),
+    CHECK_TEST(an_outdated_read_is_repeated_before_a_write),
+    CHECK_TEST(reads_in_order_are_not_repeated),
 };
 CHECK_MAIN(tests)

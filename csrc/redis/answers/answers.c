@@ -95,6 +95,17 @@ int dkv_redis_batch_keep(session *s, dkv_redis_batch *batch, const dkv_reply *re
     return DKV_OK;
 }
 
+void dkv_redis_batch_rewind(session *s, dkv_redis_batch *batch) {
+    drop_long(s, batch);
+    dkv_buf_free(&batch->answers);
+    free(batch->error);
+    batch->error = NULL;
+    batch->commands_at = batch->n_unrun = 0;
+    for (dkv_slice left = dkv_buf_slice(&batch->commands); left.len; batch->n_unrun++)
+        dkv_commands_skip(&left);
+    dkv_redis_batch_count(s, batch);
+}
+
 void dkv_redis_batch_del(session *s, dkv_redis_batch *batch) {
     drop_long(s, batch);
     if (batch->next) batch->next->prev = batch->prev;

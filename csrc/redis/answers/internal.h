@@ -49,6 +49,9 @@ void dkv_redis_mark_pairs(dkv_redis_session *s, dkv_buf *to, dkv_slice answers);
 /* Adds the answers in a reply to those of the batch. NO_MEMORY. */
 int dkv_redis_batch_keep(dkv_redis_session *s, dkv_redis_batch *batch, const dkv_reply *reply);
 
+/* Drops the answers of a batch, of which no slot has taken any. All its commands are unrun. */
+void dkv_redis_batch_rewind(dkv_redis_session *s, dkv_redis_batch *batch);
+
 /* Whether the next answer is a long one, ... */
 bool dkv_redis_has_long(const dkv_redis_session *s);
 

@@ -242,6 +242,7 @@ static void submit_batch(session *s, uint64_t id) {
     s->n_deferred -= batch->is_deferred;
     s->n_stopped -= batch->is_stopped;
     batch->is_deferred = batch->is_stopped = false;
+    batch->floor = (dkv_redis_state){0};
     slot->has_value = batch->has_value;
     s->values_due += slot->has_value;
     s->n_writes += slot->writes;
@@ -554,6 +555,53 @@ static int put_reply(session *s, dkv_redis_slot *slot, const dkv_reply *reply, d
     return DKV_ERR_INTERNAL;
 }
 
+/* Reads of one key run concurrently, so a later one may find an older state. Then it is sent again.
+ * No later write of the key has begun, because one of the two reads has always been unanswered. */
+
+#define NEWEST ((dkv_redis_state){{UINT64_MAX, UINT64_MAX}, true})
+
+static bool is_older(dkv_redis_state a, dkv_redis_state b) {
+    int order = dkv_version_cmp(a.version, b.version);
+    return order ? order < 0 : a.is_absent < b.is_absent;
+}
+
+static bool only_reads(const dkv_redis_slot *slot) {
+    return slot->kind == DKV_REDIS_ANSWERS && !slot->writes;
+}
+
+static void outdate_later_reads(session *s, uint64_t id, dkv_redis_state found) {
+    uint64_t key_sum = dkv_redis_slot_at(s, id)->key_sum;
+    while (++id < s->next_slot) {
+        dkv_redis_slot *slot = dkv_redis_slot_at(s, id);
+        if (slot->key_sum != key_sum || !only_reads(slot)) continue;
+        dkv_redis_batch *batch = slot->batch;
+        if (id != batch->before) continue; /* another slot waits for the reply */
+        if (is_older(batch->floor, found)) batch->floor = found;
+        bool has_answers = batch->answers.len || batch->long_answers;
+        if (!has_answers || !is_older(batch->found, found)) continue;
+        dkv_redis_batch_rewind(s, batch);
+        batch->floor = NEWEST; /* its rest may be in flight */
+        if (slot->done) stop(s, slot);
+    }
+}
+
+/* Stops the reads that this reply shows to be too old. Returns whether its own is one. */
+static bool reads_again(session *s, uint64_t id, const dkv_reply *reply) {
+    dkv_redis_slot *slot = dkv_redis_slot_at(s, id);
+    if (!only_reads(slot) || reply->err) return false;
+    dkv_redis_batch *batch = slot->batch;
+    dkv_redis_state found = {reply->watch.version, !reply->watch.was_present};
+    if (batch->is_transaction) found = (dkv_redis_state){0}; /* it may have found any state */
+    if (is_older(found, batch->floor)) {
+        stop(s, slot);
+        return true;
+    }
+    if (!batch->commands_at) batch->found = found;
+    if (batch->is_transaction && !all_trust_one(unrun_of(batch))) found = NEWEST;
+    outdate_later_reads(s, id, found);
+    return false;
+}
+
 void dkv_redis_slot_reply(session *s, uint64_t id, const dkv_reply *reply) {
     dkv_redis_slot *slot = dkv_redis_slot_at(s, id);
     bool is_next = id == s->first_slot;
@@ -569,7 +617,7 @@ void dkv_redis_slot_reply(session *s, uint64_t id, const dkv_reply *reply) {
     if (slot->kind == DKV_REDIS_VALUE) end_get(s, slot, reply);
     if (becomes_transaction(s, slot, reply) || changes_weight(s, slot, reply) ||
         checks_watch_again(s, slot, reply) || awaits_listing(s, slot, reply) ||
-        divides(s, slot, reply))
+        divides(s, slot, reply) || reads_again(s, id, reply))
         return;
     slot->done = true;
     if (slot->kind == DKV_REDIS_HEAD && !reply->err) dkv_redis_open_array(s);
