@@ -14,6 +14,7 @@
 #define REST_MS 1u        /* between two steps, so that evictions share messages and syncs */
 #define SETBACK_MS 20u    /* the same after an eviction has failed */
 #define LOOK_MS 250u      /* while room is short, and nothing happens */
+#define LOCK_TRIES 10u    /* then another key goes instead of a locked one */
 
 typedef struct victim {
     dkv_key_hash hash;
@@ -25,6 +26,8 @@ typedef struct cache {
     dkv_usage in_flight;
     uint64_t evicted;     /* keys so far */
     uint64_t needed_read; /* of the settings, before the chosen keys may go; 0: it has ended */
+    dkv_version lock;     /* the latest one that an eviction has met ... */
+    unsigned lock_tries;  /* ... and how often */
     unsigned n_chosen;
     victim chosen[DKV_EVICT_CHOSEN_MAX];
 } cache;
@@ -75,11 +78,19 @@ static void deleted(dkv_replica *replica, const dkv_moment *at, dkv_callee *call
     end(replica, at, e, reply->err && reply->err != DKV_ERR_CONDITION);
 }
 
+static void note_lock(cache *c, dkv_version lock) {
+    c->lock_tries = dkv_version_cmp(c->lock, lock) ? 1 : c->lock_tries + 1;
+    c->lock = lock;
+}
+
 static void record_read(dkv_replica *replica, const dkv_moment *at, task *t,
                         const dkv_store_event *event) {
     eviction *e = (eviction *)t;
     const dkv_record *record = &event->record;
-    if (event->err || dkv_type_is_unfinished(record->type) || replica->is_stopping) {
+    bool is_locked = !event->err && dkv_type_is_unfinished(record->type);
+    if (is_locked)
+        note_lock(&replica->coordinator->evictor->caches[e->database], e->victim.version);
+    if (event->err || is_locked || replica->is_stopping) {
         end(replica, at, e, true);
         return;
     }
@@ -127,6 +138,16 @@ static void begin(dkv_replica *replica, const dkv_moment *at, uint8_t database, 
 
 /* ---- one cache ---- */
 
+/* In a cache with few keys, all samples have the same oldest one. If that stays locked, as after
+ * the death of a coordinator, the key at the cursor takes its place. */
+static bool take_sample(const dkv_store *store, cache *c, uint8_t database, unsigned size,
+                        unsigned *leaves) {
+    if (!dkv_store_sample(store, database, size, leaves, &c->sample)) return false;
+    if (c->lock_tries < LOCK_TRIES || dkv_version_cmp(c->sample.version, c->lock)) return true;
+    c->sample.n = 0;
+    return dkv_store_sample(store, database, 1, leaves, &c->sample);
+}
+
 /* Rules 2 and 3. Goes around the index once at most. */
 static void choose(dkv_replica *replica, uint8_t database) {
     evictor *self = replica->coordinator->evictor;
@@ -135,7 +156,7 @@ static void choose(dkv_replica *replica, uint8_t database) {
     unsigned size = values < DKV_EVICT_SAMPLE ? (unsigned)values : DKV_EVICT_SAMPLE;
     unsigned leaves = STEP_LEAVES;
     for (; size && values >= size && c->n_chosen < DKV_EVICT_CHOSEN_MAX; values -= size) {
-        if (!dkv_store_sample(replica->options.store, database, size, &leaves, &c->sample)) break;
+        if (!take_sample(replica->options.store, c, database, size, &leaves)) break;
         c->sample.n = 0;
         if (dkv_map_get(&self->evictions, c->sample.oldest.token)) continue;
         c->chosen[c->n_chosen++] = (victim){c->sample.oldest, c->sample.version};
