@@ -331,3 +331,9 @@ def test_the_program_prints_totals_or_a_trace() -> None:
     one = run_program("--seed", "2", "--trace")
     assert one.returncode == 0, one.stdout
     assert "seed 2: " in one.stdout and " message " in one.stdout
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", [1617, 3563], ids=["sealed put", "locked cache key"])
+def test_campaigns_with_rare_events(seed: int) -> None:
+    keep_promises([seed])

@@ -47,7 +47,9 @@ static bool has_cause_to_forget(const dkv_check *check, const dkv_world *world,
     const dkv_sim_op *put = dkv_check_put_of(check, world, version);
     if (dkv_check_may_count_down(world, put)) return true;
     if (put && dkv_check_has_passed(check, world, put, token)) return true;
-    bool is_covered = key->has_updates && dkv_version_cmp(key->passing, version) > 0 &&
+    /* Any key gets a round, the seal, when a client asks for the outcome of its put. */
+    bool has_rounds = key->has_updates || dkv_version_is_ballot(key->passing);
+    bool is_covered = has_rounds && dkv_version_cmp(key->passing, version) > 0 &&
                       key->passing.hlc <= dkv_check_horizon(check, token);
     for (size_t i = 0; i < key->ops.n; i++) {
         const dkv_sim_op *op = dkv_world_op(world, key->ops.at[i]);
