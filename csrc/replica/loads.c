@@ -30,6 +30,7 @@ typedef struct load {
     size_t to_read; /* the next one to look for in the own store */
     unsigned reads; /* in flight */
     bool is_unsure; /* the own store may have a page that it could not read */
+    bool is_late;   /* the own store has taken so long that replicas are asked too */
     source sources[DKV_REPLICAS_MAX + 1];
     unsigned n_sources;
     int64_t heard_ns; /* when the last page came */
@@ -100,6 +101,14 @@ static bool consult(dkv_replica *replica, const dkv_moment *at, load *l, source 
     return true;
 }
 
+/* Commands wait only briefly for the own disk, because other replicas have the pages too. */
+static int64_t own_patience_ns(const dkv_replica *replica, const load *l) {
+    if (l->asked.use != DKV_LOAD_FOR_RUN || !l->n_sources ||
+        !dkv_has(replica->options.features->level, DKV_FEATURE_SUSPICION))
+        return dkv_ns_of_ms(DKV_LOAD_SILENCE_MS);
+    return dkv_peers_patience_ns(replica->options.peers) / 2;
+}
+
 /* Does the next step. May end the load. */
 static void go_on(dkv_replica *replica, const dkv_moment *at, load *l) {
     if (l->first == l->n || !dkv_replica_task_find(replica, l->owner_id)) {
@@ -110,8 +119,11 @@ static void go_on(dkv_replica *replica, const dkv_moment *at, load *l) {
     uint32_t patience_ms =
         l->asked.use == DKV_LOAD_FOR_RUN ? replica->options.timing.attempt_ms : WALK_ANSWER_MS;
     read_own(replica, l);
+    int64_t late_ns = l->heard_ns + own_patience_ns(replica, l);
+    l->is_late |= at->now_ns >= late_ns && at->now_ns < until_ns;
+    bool asks = !l->reads || l->is_late;
     bool waits = l->reads > 0, is_gone = !l->is_unsure;
-    for (source *s = l->sources; !l->reads && s < l->sources + l->n_sources; s++) {
+    for (source *s = l->sources; asks && s < l->sources + l->n_sources; s++) {
         bool may_answer = consult(replica, at, l, s);
         waits |= may_answer;
         is_gone &= s->state == LACKS;
@@ -122,8 +134,7 @@ static void go_on(dkv_replica *replica, const dkv_moment *at, load *l) {
         end(replica, at, l, !waits && is_gone ? DKV_ERR_NOT_FOUND : DKV_ERR_UNAVAILABLE);
         return;
     }
-    dkv_replica_task_wake(replica, &l->task,
-                          l->reads ? until_ns : at->now_ns + dkv_ns_of_ms(LOOK_MS));
+    dkv_replica_task_wake(replica, &l->task, asks ? at->now_ns + dkv_ns_of_ms(LOOK_MS) : late_ns);
 }
 
 static void load_stored(dkv_replica *replica, const dkv_moment *at, task *t,
