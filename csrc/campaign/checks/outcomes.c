@@ -8,6 +8,7 @@
 #include "coordinator/edit/steps.h"
 #include "coordinator/outcome/doubt.h"
 #include "coordinator/outcome/patience.h"
+#include "model/retry.h"
 #include "value/transaction.h"
 
 #define US 1000LL
@@ -147,6 +148,12 @@ static bool was_impatient(const dkv_sim_op *op, const dkv_sim_attempt *last) {
            last->has_long_limit && last->replies && !op->has_hung_up;
 }
 
+/* A client that waits for a restart begins no try shortly before its deadline (model/retry.h). */
+static bool ends_wait_for_restart(const dkv_sim_op *op) {
+    int64_t left_ns = op->invoked_ns + timeout_ns_of(op) - op->answered_ns;
+    return op->result.restarting && left_ns <= dkv_ns_of_ms(DKV_RETRY_LAST_MS + DKV_RETRY_MAX_MS);
+}
+
 typedef enum verdict { NEEDLESS, EXCUSED, LISTED } verdict;
 
 static verdict find_cause(const dkv_outcomes *o, const dkv_check *check, const dkv_world *world,
@@ -171,7 +178,8 @@ static verdict find_cause(const dkv_outcomes *o, const dkv_check *check, const d
     if (is_unknown && leaves_gap(check, world, op)) return LISTED;
     if (is_unknown && n_failures && precedes_journals(o, op, nodes)) return LISTED;
     bool has_timed_out = op->answered_ns - op->invoked_ns >= timeout_ns_of(op) / 16 * HOPS_SHARE;
-    if (has_timed_out && !had_time && is_too_short(o, op, last->sent_ns, one, nodes)) return LISTED;
+    bool lacks_time = has_timed_out || ends_wait_for_restart(op);
+    if (lacks_time && !had_time && is_too_short(o, op, last->sent_ns, one, nodes)) return LISTED;
     if (f->lossy_ns >= last->sent_ns) return EXCUSED;
     return has_timed_out && (f->slow_ns >= last->sent_ns || f->has_delays) ? EXCUSED : NEEDLESS;
 }
