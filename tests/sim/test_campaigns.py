@@ -334,6 +334,6 @@ def test_the_program_prints_totals_or_a_trace() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", [1617, 3563], ids=["sealed put", "locked cache key"])
+@pytest.mark.parametrize("seed", [1617, 1842, 1862, 3563])
 def test_campaigns_with_rare_events(seed: int) -> None:
     keep_promises([seed])

@@ -432,7 +432,9 @@ static void trace(dkv_replica *replica, const dkv_moment *at, doubt *d) {
         bool skips = d->gaps <= 2 * replicas.n && dkv_peers_is_avoided(peers, at, peer);
         bool is_sent = !skips && dkv_peers_send(peers, at, peer, &ask);
         bool pauses = reach == DKV_REACH_CONNECTING || has_asked_all;
-        go_to(replica, at, d, TRACES, is_sent ? TRACE_MS : pauses ? PAUSE_MS : 0);
+        /* A peer that leaves may never answer, and the next restart ends another journal. */
+        uint64_t answer_ms = dkv_peers_is_away(peers, at, peer) ? PAUSE_MS : TRACE_MS;
+        go_to(replica, at, d, TRACES, is_sent ? answer_ms : pauses ? PAUSE_MS : 0);
     }
 }
 
