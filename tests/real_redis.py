@@ -1,4 +1,4 @@
-"""Starts a real Redis for a test."""
+"""Starts a real Redis for a test: the system's, or Redis 7.4 or Valkey from conda-forge."""
 
 import contextlib
 import shutil
@@ -7,17 +7,23 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from conda_forge import Program
 from processes import free_ports, wait_until
 
 # Debian's redis-server is a link to this program of redis-tools, and comes with a system service.
 SERVER = shutil.which("redis-server") or shutil.which("redis-check-rdb")
+REDIS_7_4 = Program("redis-server", "redis-server=7.4", "redis74")
+VALKEY = Program("valkey-server", "valkey-server>=9,<10", "valkey")
 
 needed = pytest.mark.skipif(not SERVER, reason="needs redis-tools")
+needs_7_4 = pytest.mark.skipif(not REDIS_7_4.is_available, reason="needs micromamba for Redis 7.4")
+needs_valkey = pytest.mark.skipif(not VALKEY.is_available, reason="needs micromamba for Valkey")
 
 
 @contextlib.contextmanager
-def running(directory: Path, *options: str) -> Iterator[int]:
+def running(directory: Path, *options: str, server: Program | None = None) -> Iterator[int]:
     """Yields its port on 127.0.0.1."""
+    program = server.install() if server else SERVER
     log = directory / "log"
     with free_ports(1) as (port,), log.open("w") as output:
         command = [
@@ -30,7 +36,7 @@ def running(directory: Path, *options: str) -> Iterator[int]:
             "",
             *options,
         ]
-        with subprocess.Popen(command, executable=SERVER, cwd=directory, stdout=output) as process:
+        with subprocess.Popen(command, executable=program, cwd=directory, stdout=output) as process:
             try:
                 wait_until(lambda: "Ready to accept" in log.read_text(), "Redis listens")
                 yield port

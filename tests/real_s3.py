@@ -1,31 +1,21 @@
 """A real S3 server on loopback: SeaweedFS, from the PATH or else from conda-forge."""
 
 import contextlib
-import fcntl
 import json
 import os
 import shutil
 import subprocess
 
+from conda_forge import Program
 from processes import free_ports, wait_until
 
-import support
-
-HOME = support.ROOT / "build/seaweedfs"
-IS_AVAILABLE = bool(shutil.which("weed") or shutil.which("micromamba"))
+WEED = Program("weed", "seaweedfs>=4.18,<5", "seaweedfs")
+IS_AVAILABLE = bool(shutil.which("weed")) or WEED.is_available
 ACCESS_KEY, SECRET_KEY = "dummy-access-key", "dummy-secret-key"
 
 
 def program():
-    if found := shutil.which("weed"):
-        return found
-    HOME.parent.mkdir(exist_ok=True)
-    with HOME.with_suffix(".lock").open("w") as lock:
-        fcntl.flock(lock, fcntl.LOCK_EX)
-        if not (HOME / "bin/weed").exists():
-            package = ["--override-channels", "-c", "conda-forge", "seaweedfs>=4.18,<5"]
-            subprocess.run(["micromamba", "create", "-q", "-y", "-p", HOME, *package], check=True)
-    return HOME / "bin/weed"
+    return shutil.which("weed") or WEED.install()
 
 
 def point_at(patch, port):
