@@ -94,7 +94,7 @@ def _value(kind: _Kind, answer: Any) -> bytes | None:
 
 def is_url(source: str) -> bool:
     """Whether the argument of `dkv import` names a Redis."""
-    return source.startswith(("redis://", "rediss://"))
+    return source.startswith(("redis://", "rediss://", "unix://"))
 
 
 class Source:

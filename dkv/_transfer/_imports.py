@@ -1,6 +1,7 @@
 """Finds out from its content what a file is, and reads its records in bounded memory."""
 
 import codecs
+import contextlib
 import gzip
 import io
 import itertools
@@ -20,6 +21,10 @@ HEAD_CHARACTERS = 1 << 20
 HEADER_MAX = 8 << 20
 """Characters in the first line of a table. So a file that is no text is refused quickly."""
 
+RDB = re.compile(rb"REDIS\d{4}|VALKEY\d{3}")
+_AOF_BASE = re.compile(rb"(?s)(REDIS|VALKEY)\d.*\xfa.aof-(base|preamble)\xc0\x01")
+"""An append-only file may begin with an RDB file, which lacks all later writes."""
+
 _START_BYTES = 512
 _GZIP = b"\x1f\x8b"
 _UNPACK = "unpack it into `dkv import -`"
@@ -29,7 +34,8 @@ _FOREIGN = {
     rb"\xd0\xcf\x11\xe0": "a spreadsheet: save it as CSV",
     rb"PAR1\x15": "a Parquet file: save it as CSV",
     rb"SQLite format 3\x00": "an SQLite database: export a table as CSV",
-    rb"REDIS\d{4}|VALKEY\d{3}": f"a dump of Redis: {_START_REDIS}",
+    _AOF_BASE.pattern: f"part of an AOF of Redis: {_START_REDIS}",
+    RDB.pattern: "a dump of Redis: load it with the command `dkv import`",
     rb"(?s).{257}ustar(\x0000|  \x00)": "a tar archive: unpack it",
     rb"\x28\xb5\x2f\xfd": f"compressed with zstd: {_UNPACK}",
     rb"\xfd7zXZ": f"compressed with xz: {_UNPACK}",
@@ -71,6 +77,35 @@ def _peeked(file: BinaryIO | gzip.GzipFile) -> tuple[bytes, BinaryIO]:
     """The first bytes, and a file that still has them. Works with pipes, too."""
     start = file.read(_START_BYTES)
     return start, io.BufferedReader(_Again(start, file))
+
+
+@contextlib.contextmanager
+def unpacked(file: BinaryIO) -> Iterator[tuple[bytes, BinaryIO]]:
+    """Like `_peeked`, for the content of a file that gzip may have compressed."""
+    try:
+        start, file = _peeked(file)
+        if start.startswith(_GZIP):
+            start, file = _peeked(gzip.GzipFile(fileobj=file, mode="rb"))
+        yield start, file
+    except EOFError:
+        raise DamagedError("the compressed file ends too early") from None
+    except (gzip.BadGzipFile, zlib.error) as error:
+        raise DamagedError(f"the compressed file is damaged: {error}") from None
+
+
+def start_of_rdb(file: BinaryIO) -> tuple[bytes | None, BinaryIO]:
+    """The first bytes of the content if it is an RDB file, and a file that still has all bytes."""
+    start = file.read(_START_BYTES)
+    if start.startswith(_GZIP):
+        start += file.read(8 * _START_BYTES)  # its header and its code tables come first
+    if file.seekable():
+        file.seek(-len(start), io.SEEK_CUR)
+    else:
+        file = io.BufferedReader(_Again(start, file))
+    if start.startswith(_GZIP):
+        with contextlib.suppress(zlib.error):  # `read` reports it
+            start = zlib.decompressobj(wbits=31).decompress(start, _START_BYTES)
+    return start if RDB.match(start) and not _AOF_BASE.match(start) else None, file
 
 
 def _encoding_of(start: bytes, given: str | None) -> str:
@@ -133,24 +168,18 @@ def read(file: BinaryIO, reading: Reading) -> Iterator[Record]:
     the records before.
     """
     try:
-        start, file = _peeked(file)
-        if start.startswith(_GZIP):
-            start, file = _peeked(gzip.GzipFile(fileobj=file, mode="rb"))
-        for magic, advice in _FOREIGN.items():
-            if re.match(magic, start):
-                raise DamagedError(f"this file is {advice}")
-        if not _exports.ANY_MAGIC.match(start):
-            encoding = _encoding_of(start, reading.encoding)
-            if _AOF.match(start.decode(encoding, "dkv.mark")):  # its values need not be text
-                raise DamagedError(f"this file belongs to an AOF of Redis: {_START_REDIS}")
-            yield from _read_text(_lines(file, encoding), reading)
-        elif reading.is_standard:
-            yield from _exports.read_compact(file, reading.ending)
-        else:
-            raise DamagedError("this file is a dkv export: import it without --key and --value")
-    except EOFError:
-        raise DamagedError("the compressed file ends too early") from None
-    except (gzip.BadGzipFile, zlib.error) as error:
-        raise DamagedError(f"the compressed file is damaged: {error}") from None
+        with unpacked(file) as (start, content):
+            for magic, advice in _FOREIGN.items():
+                if re.match(magic, start):
+                    raise DamagedError(f"this file is {advice}")
+            if not _exports.ANY_MAGIC.match(start):
+                encoding = _encoding_of(start, reading.encoding)
+                if _AOF.match(start.decode(encoding, "dkv.mark")):  # its values need not be text
+                    raise DamagedError(f"this file belongs to an AOF of Redis: {_START_REDIS}")
+                yield from _read_text(_lines(content, encoding), reading)
+            elif reading.is_standard:
+                yield from _exports.read_compact(content, reading.ending)
+            else:
+                raise DamagedError("this file is a dkv export: import it without --key and --value")
     except UnicodeError as error:  # some decoders do not call the handler for errors
         raise DamagedError(f"the file does not have this encoding: {error}") from None

@@ -27,7 +27,7 @@ class Connection:
         import redis
 
         self.name = name
-        self.host: str = options["host"]
+        self.host: str = options.get("host", "localhost")
         self.named_database: int | None = options.get("db")
         """The database in the address."""
 
@@ -63,7 +63,8 @@ class Connection:
     def neighbour(self, host: str, port: int) -> Iterator["Connection"]:
         """A connection to another server, with the same login and TLS settings."""
         options = self._options | {"host": host, "port": port, "db": 0}
-        other = Connection(f"Redis at {host}:{port}", options, type(self._socket), self._job)
+        kind = self._redis.Connection if options.pop("path", None) else type(self._socket)
+        other = Connection(f"Redis at {host}:{port}", options, kind, self._job)
         with contextlib.closing(other):
             other.open()
             yield other
@@ -163,7 +164,12 @@ def _connection_to(url: str, timeout: float, job: str) -> Connection:
 
     try:
         parts = urlsplit(url)
-        if not parts.hostname or not re.fullmatch(r"/?[0-9]*", parts.path):
+        if parts.scheme == "unix":
+            place, is_valid = parts.path, not parts.hostname and "@" not in parts.path
+        else:
+            place = parts.netloc.rpartition("@")[2]
+            is_valid = bool(parts.hostname and re.fullmatch(r"/?[0-9]*", parts.path))
+        if not place or not is_valid:
             raise ValueError
         if "#" in url or "@" in parts.query:  # the host would be a part of the password
             raise ValueError
@@ -175,12 +181,12 @@ def _connection_to(url: str, timeout: float, job: str) -> Connection:
             socket_connect_timeout=timeout,
         )
         options = pool.connection_kwargs | {"decode_responses": False, "protocol": 2}
-        name = f"Redis at {parts.netloc.rpartition('@')[2]}"
-        return Connection(name, options, pool.connection_class, job)
+        return Connection(f"Redis at {place}", options, pool.connection_class, job)
     except (ValueError, TypeError, redis.RedisError):
         raise errors.InvalidArgumentError(
-            "write the address of Redis as redis://[USER:PASSWORD@]HOST[:PORT][/DATABASE], with "
-            "options that redis-py knows; percent-encode / ? # and @ in a password"
+            "write the address of Redis as redis://[USER:PASSWORD@]HOST[:PORT][/DATABASE] or "
+            "unix:///PATH[?db=DATABASE], with options that redis-py knows; percent-encode / ? # "
+            "and @ in a password"
         ) from None
 
 

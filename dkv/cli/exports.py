@@ -191,8 +191,10 @@ def _report_caches(target: _to_redis.Target) -> None:
 def _is_redis(file: str) -> bool:
     """Refuses other addresses: an error about such a file would show their passwords."""
     found = re.match(r"([A-Za-z][\w+.-]*)://", file)
-    if found and found[1] not in ("redis", "rediss"):
-        raise click.UsageError(f"an export goes to a file, redis:// or rediss://, not {found[0]}")
+    if found and found[1] not in ("redis", "rediss", "unix"):
+        raise click.UsageError(
+            f"an export goes to a file, unix://, redis:// or rediss://, not {found[0]}"
+        )
     return bool(found)
 
 

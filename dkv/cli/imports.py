@@ -4,8 +4,9 @@ import contextlib
 import io
 import os
 import sys
+from collections.abc import Iterator
 from pathlib import Path
-from typing import Any
+from typing import Any, BinaryIO
 
 import click
 
@@ -13,7 +14,7 @@ from dkv._client import patterns
 from dkv._client.addresses import database_of
 from dkv._commands import connection_options, database_option
 from dkv._timeout import ttl_milliseconds
-from dkv._transfer import _from_redis
+from dkv._transfer import _from_redis, _imports, _rdb
 from dkv._transfer._importing import Changes, Importer, Job, Mode
 from dkv._transfer._mirror import Mirror, mixing
 from dkv._transfer._rows import Reading
@@ -23,6 +24,7 @@ from dkv.cli.common import (
     Level,
     chosen_level,
     clients,
+    interrupt_on_signals,
     progress,
 )
 from dkv.cli.follow import conclude, follow_source
@@ -49,6 +51,8 @@ def _check_options(file: str, reading: Reading, options: dict[str, Any]) -> None
     if not _from_redis.is_url(file):
         if options["follow"]:
             raise click.UsageError("--follow is only for a running Redis")
+    elif options["server"] is not None:
+        raise click.UsageError("--server is only for RDB files")
     elif options["extent"] is not None:
         raise click.UsageError("--extent is only for files")
     elif reading != Reading():
@@ -61,6 +65,28 @@ def _check_options(file: str, reading: Reading, options: dict[str, Any]) -> None
         raise click.UsageError("--skipped would overwrite SOURCE")
 
 
+@contextlib.contextmanager
+def _opened(file: str, reading: Reading, options: dict[str, Any]) -> Iterator[str | BinaryIO]:
+    """The URL of a Redis, which may be a temporary one with an RDB file, or any other file."""
+    if _from_redis.is_url(file):
+        yield file
+        return
+    with contextlib.ExitStack() as stack:
+        data = sys.stdin.buffer if file == "-" else stack.enter_context(Path(file).open("rb"))
+        start, data = _imports.start_of_rdb(data)
+        if start is None:
+            if options["server"] is not None:
+                raise click.UsageError("--server is only for RDB files")
+            yield data
+        elif reading != Reading() or options["extent"] is not None:
+            raise click.UsageError(
+                "--key, --value, --encoding, --keep-spaces and --extent are not for RDB files"
+            )
+        else:
+            interrupt_on_signals()  # so that the server is stopped
+            yield stack.enter_context(_rdb.served(data, file, start, options["server"]))
+
+
 @click.command("import")
 @click.argument("file", type=FILE, metavar="SOURCE")
 @click.option("--key", metavar="COLUMN", help="The column or JSON field with the keys.")
@@ -71,6 +97,11 @@ def _check_options(file: str, reading: Reading, options: dict[str, Any]) -> None
 )
 @click.option("--encoding", type=_encoding, metavar="NAME", help="Of a file that is not UTF-8.")
 @click.option("--keep-spaces", is_flag=True, help="Keep the spaces around the cells of a table.")
+@click.option(
+    "--server",
+    metavar="PROGRAM",
+    help="The redis-server or valkey-server that loads an RDB file. [default: from the PATH]",
+)
 @click.option(
     "--match",
     metavar="PATTERN",
@@ -154,8 +185,9 @@ def import_command(
     connect: str | None,
     timeout: float,
     extent: str | None = None,
+    server: str | None = None,
 ) -> None:
-    """Load a backup, JSON lines, CSV, or the keys of a running Redis.
+    """Load a backup, JSON lines, CSV, an RDB file, or a running Redis.
 
     \b
     dkv import backup.dkv               a file from `dkv export`
@@ -165,6 +197,7 @@ def import_command(
     dkv import users.csv --key id       each row becomes a JSON object
     dkv import orders.csv --key id --prefix order: --ttl 7d --dry-run
     dkv import prices.tsv.gz --key item --value price
+    dkv import dump.rdb                 needs redis-server or valkey-server
     dkv import redis://host:6379        all its databases; with /1 only that one
     dkv import redis://host --follow    and then its changes, until Ctrl-C
 
@@ -182,7 +215,8 @@ def import_command(
     fails over meanwhile, the import fails.
     """
     reading = Reading(key, value, encoding, keep_spaces)
-    _check_options(file, reading, click.get_current_context().params)
+    options = click.get_current_context().params
+    _check_options(file, reading, options)
     write = chosen_level("write", write, connect)
     if follow and write == "one":  # after the switch, a majority could lack the last writes
         write = "quorum"
@@ -195,8 +229,11 @@ def import_command(
     with progress("keys") as report, contextlib.ExitStack() as stack:
         client_of = clients(stack, connect, timeout)
         importer = Importer(client_of, changes, write, report, dry_run, skipped)
-        if _from_redis.is_url(file):
-            redis = stack.enter_context(_from_redis.opened(file, timeout, reading, changes.prefix))
+        source = stack.enter_context(_opened(file, reading, options))
+        if isinstance(source, str):
+            redis = stack.enter_context(
+                _from_redis.opened(source, timeout, reading, changes.prefix)
+            )
             if database is not None and len(redis.databases) > 1:
                 raise mixing(database)
             if follow or delete:
@@ -207,9 +244,10 @@ def import_command(
                 follow_source(mirror, reading, report, is_empty=not delete)
                 return
             job = importer.from_redis(redis, mirror)
+            if source != file:  # the temporary server has dropped them
+                job.expired += int(redis.server.info.get("rdb_last_load_keys_expired", 0))
         else:
-            data = sys.stdin.buffer if file == "-" else stack.enter_context(Path(file).open("rb"))
-            job = importer.from_file(data, delete=delete, extent=extent)
+            job = importer.from_file(source, delete=delete, extent=extent)
     _summarise(job, match)
     conclude(redis, importer.loader)
 

@@ -246,7 +246,7 @@ REFUSED = [
     (gzip.compress(LINES.encode())[:-1], "the compressed file ends too early"),
     (b"PK\x03\x04", "this file is a ZIP archive or a spreadsheet"),
     (b"REDIS0010", "this file is a dump of Redis"),
-    (b"VALKEY080", "this file is a dump of Redis: start"),
+    (b"VALKEY080", "this file is a dump of Redis: load"),
     (tarfile.TarInfo("users.csv").tobuf() + TABLE.encode(), "this file is a tar archive"),
     ("SET a 1\nSET b 2\n", "this file has commands of Redis"),
     (as_line(type="set", value=[1], items=[2]), 'line 1 has "items" next to a "type" and a value'),
