@@ -291,6 +291,13 @@
     X(OFFER_UNCOVERED)      /* a replica takes an offer whose promise it could forget */           \
     X(OFFER_WHILE_MOVING)   /* a round makes an offer while its key moves */                       \
     X(COUNT_UNSYNCED)       /* the own store votes for an offer before its sync */                 \
+    X(AWAIT_UNLOCK)         /* the answer to a transaction waits until its keys are unlocked */    \
+    X(ADOPT_STOPPED)        /* a stopped script keeps its changes of undeclared keys */            \
+    X(KEEP_WRONG_GUESS)     /* results count although a read has found another state */            \
+    X(KEEP_WITHOUT_MEMBER)  /* ... or although an earlier member has left the attempt */           \
+    X(KEEP_OLD_TIME)        /* ... or although the reads have taken long */                        \
+    X(FOLD_BEFORE_STAGE)    /* a commit checks a staged key against the version of its LOCK */     \
+    X(READ_UNCHECKED)       /* bytes from the kernel's cache are kept without a check */           \
     X(TRUST_GUESS)          /* a transaction does not read a key that it has guessed */            \
     X(SKIP_OWN_CHECK)       /* the coordinator of a commit ignores its checks */                   \
     X(SKIP_PEER_CHECK)      /* the receiver of an offer ignores its checks */                      \
@@ -358,7 +365,6 @@
     X(PUBLISH_BY_ARRIVAL)        /* they leave before those of an earlier round for the key */     \
     X(PUBLISH_PAST_SCRIPT)       /* ... or of a script that has not named the key */               \
     X(PUBLISH_BESIDE_LARGE)      /* they leave while a large message is in flight */               \
-    X(PUBLISH_AFTER_UNLOCK)      /* those of a deletion wait until all its keys are unlocked */    \
     X(PUBLISH_IN_RUN)            /* each run of a script sends what it publishes */                \
     X(PUBLISH_AT_COORDINATOR)    /* the coordinator sends that, not the node of the client */      \
     X(SWEEP_STAGED)           /* the pages that a STAGE names are swept while it is in flight */   \

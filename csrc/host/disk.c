@@ -462,6 +462,12 @@ bool dkv_disk_submit(dkv_disk *disk, dkv_disk_job *job) {
     return submit_slow(disk, &disk->reads, file, job);
 }
 
+int dkv_disk_run_cached(void *disk, dkv_disk_job *job) {
+    assert(job->op == DKV_DISK_READ && job->only_cached);
+    dkv_disk_submit(disk, job);
+    return job->err;
+}
+
 dkv_disk_job *dkv_disk_sync_blocking(dkv_disk *disk, dkv_lock *lock) {
     dkv_disk_job *job = disk->blocking;
     disk->blocking = NULL;

@@ -48,6 +48,9 @@ void dkv_disk_del(dkv_disk *disk);
  * submitted job is in flight. */
 int dkv_disk_run_now(void *disk, dkv_disk_job *job);
 
+/* The same for a READ with `only_cached`, which is allowed at any time. */
+int dkv_disk_run_cached(void *disk, dkv_disk_job *job);
+
 /* Submits a job. Returns true if it is done already. Otherwise dkv_disk_next_done will return it,
  * or dkv_disk_sync_blocking if it is a blocking SYNC. */
 bool dkv_disk_submit(dkv_disk *disk, dkv_disk_job *job);

@@ -9,8 +9,8 @@
  *    before it (commit_order.h).
  * 4. About 1 MiB of publications may have left without having ended, because fanout.c copies them.
  * 5. That wait is limited, and below feature level 5 a transaction has no stamps. So its
- *    coordinator also hurries a reply that publishes: it sends it before unlocking, and never on
- *    the large lane. The answers have a list even if only attached publications follow.
+ *    coordinator also hurries a reply that publishes: it never sends it on the large lane.
+ *    The answers have a list even if only attached publications follow.
  *
  * Each series belongs to an unanswered request, so the limits on those bound the outbox. They
  * count at most DKV_VALUE_MAX of an attached list, so longer lists have a limit here. */

@@ -215,6 +215,7 @@ static void run_on(dkv_machine *machine, const dkv_context *context, dkv_args ar
         if (has_ended) dkv_value_adopt(real->copies[i].value, drafts.copies[i].value);
         if (!has_ended) dkv_value_free(drafts.copies[i].value);
     }
+    if (real->strays) real->strays->is_spoiled |= !has_ended || machine->run.listings.len;
     if (!has_ended) answers->encoded.len = answer_at;
     if (!has_ended && context->publications) context->publications->len = published;
     if (!has_ended && context->notifications) context->notifications->list.len = notified;

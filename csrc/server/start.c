@@ -253,6 +253,7 @@ static int open_store(dkv_host *host, const dkv_host_options *options, dkv_store
         .scrub_bytes_per_s = options->limits.scrub_bytes_per_s,
         .progress = log_progress,
         .progress_user = &progress,
+        .read_cached = dkv_disk_run_cached,
     };
     int err = prepare_store(host, options, &progress, why);
     if (err) return err;

@@ -135,6 +135,7 @@ int dkv_sim_open_store(dkv_sim_node *sn, dkv_store **out) {
         is_known ? first_store_id(sn->world, sn->index) : dkv_rand_next(&sn->world->rand) | 1;
     dkv_store_options options =
         dkv_sim_store_options(sn, new_id, dkv_rand_next(&sn->world->rand) | 1);
+    options.read_cached = dkv_sim_disk_run; /* it refuses at random */
     dkv_store_report report = {0};
     int err = dkv_store_open(&options, dkv_sim_disk_run, sn->disk, out, &report);
     if (err) {

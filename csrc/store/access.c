@@ -2,6 +2,7 @@
 #include <string.h>
 
 #include "base/err.h"
+#include "base/plant.h"
 #include "store/store_impl.h"
 
 #define PREFETCHED_MAX 2048u /* bytes of a record; the processor foresees the rest by itself */
@@ -35,6 +36,25 @@ bool dkv_store_find_entry(const dkv_store *store, const dkv_index_entry *entry, 
         __builtin_prefetch(bytes + i);
     }
     return decode_at(store, location, bytes, out) == DKV_OK;
+}
+
+bool dkv_store_cache_entry(dkv_store *store, const dkv_index_entry *entry) {
+    dkv_location location = dkv_location_unpack(entry->location);
+    if (!store->read_cached || !store->cache.ring || location.len_bytes > sizeof store->fetched)
+        return false;
+    const dkv_segment *segment = dkv_segments_at(&store->segments, location.slot);
+    dkv_disk_job job = {.op = DKV_DISK_READ,
+                        .file = dkv_segment_file(segment),
+                        .offset = location.offset,
+                        .len_bytes = location.len_bytes,
+                        .data = store->fetched,
+                        .only_cached = true};
+    bool is_intact = !store->read_cached(store->disk, &job) && job.done_bytes == job.len_bytes &&
+                     !decode_at(store, location, job.data, &(dkv_record){0});
+    if (!is_intact && !DKV_PLANTED(READ_UNCHECKED)) return false;
+    dkv_cache_add(&store->cache, entry->hash.tag, dkv_cache_id(segment->number, location.offset),
+                  job.data, job.len_bytes);
+    return true;
 }
 
 int dkv_store_read_entry(dkv_store *store, const dkv_index_entry *entry, dkv_slice key, bool caches,

@@ -260,6 +260,8 @@ static int try_open(const dkv_store_options *options, dkv_directory dir, dkv_sto
                     dkv_store_report *report) {
     dkv_store *store = store_new(options);
     if (!store) return DKV_ERR_NO_MEMORY;
+    store->read_cached = options->read_cached;
+    store->disk = dir.disk;
     int err = dkv_directory_list(&dir);
     if (!err) err = identify(store, &dir, options, report);
     dir.clean_end = store->meta.clean_end;

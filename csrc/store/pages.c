@@ -166,6 +166,14 @@ dkv_slice dkv_store_find_page(const dkv_store *store, uint64_t token, uint64_t i
     return is_found ? record.value : (dkv_slice){0};
 }
 
+dkv_slice dkv_store_fetch_page(dkv_store *store, uint64_t token, uint64_t id) {
+    dkv_index_entry entry;
+    dkv_slice bytes = dkv_store_find_page(store, token, id);
+    if (bytes.len || !get(store, token, id, &entry) || !dkv_store_cache_entry(store, &entry))
+        return bytes;
+    return dkv_store_find_page(store, token, id);
+}
+
 int dkv_store_read_page(dkv_store *store, uint64_t token, uint64_t id, bool is_for_run,
                         uint64_t cookie) {
     dkv_index_entry entry;

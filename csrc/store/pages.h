@@ -68,6 +68,9 @@ dkv_page_entry dkv_store_peek_page(const dkv_store *store, uint64_t token, uint6
 /* The bytes of a page if they are in memory, otherwise none. Borrows until the store changes. */
 dkv_slice dkv_store_find_page(const dkv_store *store, uint64_t token, uint64_t id);
 
+/* The same with the kernel's cache, see dkv_store_fetch. */
+dkv_slice dkv_store_fetch_page(dkv_store *store, uint64_t token, uint64_t id);
+
 /* As dkv_store_read; dkv_store_page_of finds the page in the event. `is_for_run`: commands want
  * it, so it enters the cache, and may be one that only a cut has (cuts.h). */
 int dkv_store_read_page(dkv_store *store, uint64_t token, uint64_t id, bool is_for_run,

@@ -245,6 +245,13 @@ bool dkv_store_find(dkv_store *store, dkv_slice key, dkv_key_hash hash, dkv_reco
     return true;
 }
 
+bool dkv_store_fetch(dkv_store *store, dkv_slice key, dkv_key_hash hash, dkv_record *out) {
+    dkv_index_entry entry;
+    if (dkv_store_find(store, key, hash, out)) return true;
+    return dkv_index_get(&store->index, hash, &entry) && dkv_store_cache_entry(store, &entry) &&
+           dkv_store_find(store, key, hash, out);
+}
+
 int dkv_store_read(dkv_store *store, dkv_slice key, dkv_key_hash hash, uint64_t cookie) {
     dkv_sync_choice_request(&store->append.sync_choice);
     dkv_index_entry entry;

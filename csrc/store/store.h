@@ -66,6 +66,9 @@ typedef struct dkv_store_options {
     uint32_t scrub_interval_ms;  /* pause between two scrub passes; 0 = one day */
     dkv_store_progress progress; /* may be NULL */
     void *progress_user;
+    /* Performs a READ with `only_cached` at any time, on the disk of dkv_store_open. May be NULL.
+     */
+    dkv_disk_run read_cached;
 } dkv_store_options;
 
 /* The result of opening a store. */
@@ -274,6 +277,10 @@ int dkv_store_peek(const dkv_store *store, dkv_key_hash hash, dkv_store_entry *o
 /* Finds the newest record of `key` if it is in memory. *out borrows until the next call that
  * changes the store. False does not mean that there is none. */
 bool dkv_store_find(dkv_store *store, dkv_slice key, dkv_key_hash hash, dkv_record *out);
+
+/* The same, but it also takes a small record from the kernel's cache, without waiting. This counts
+ * as a change of the store, because the record replaces others in the store's cache. */
+bool dkv_store_fetch(dkv_store *store, dkv_slice key, dkv_key_hash hash, dkv_record *out);
 
 /* Starts to read the newest record of `key`. Copies `key`; if it is empty, reads the key with this
  * hash. After each successful call, exactly one event DKV_STORE_READ with this cookie follows. Its

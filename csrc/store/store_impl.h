@@ -54,6 +54,10 @@ struct dkv_store {
     bool failure_reported;
     bool has_caches;    /* see usage.h */
     dkv_buf unfinished; /* see dkv_store_take_unfinished */
+
+    dkv_disk_run read_cached; /* see dkv_store_options */
+    void *disk;
+    uint8_t fetched[DKV_CACHE_RECORD_MAX]; /* room for its reads */
 };
 
 /* The index that has the record or the page at this location. */
@@ -145,6 +149,10 @@ uint64_t dkv_store_index_used_bytes(const dkv_store *store);
 int dkv_store_check_started(dkv_store *store, dkv_kind kind, size_t record_bytes);
 
 /* ---- access.c ---- */
+
+/* Copies a record or page from the kernel's cache to that of the store. Returns false if it cannot.
+ * An ordinary read then finds and reports any damage. */
+bool dkv_store_cache_entry(dkv_store *store, const dkv_index_entry *entry);
 
 /* dkv_store_find, dkv_store_read and dkv_store_read_now for an entry of either index. */
 bool dkv_store_find_entry(const dkv_store *store, const dkv_index_entry *entry, dkv_record *out);

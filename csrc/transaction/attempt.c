@@ -32,6 +32,7 @@
 #define RUN_WORK 20000u                  /* that each run counts at least */
 #define FAILURES_MAX 3u                  /* then a transaction fails with the error of the step */
 #define PAUSE_MS 20u                     /* after an error, at most */
+#define RESULTS_MS 100u /* then the time that a run on guesses has seen is too old */
 #define REPEAT_MS 3000u /* so long a coordinator tries to unlock; then resolvers take over */
 #define FINISH_MS 20u   /* nobody waits for the last step, so many attempts share its messages */
 
@@ -98,7 +99,7 @@ static void on_reply(dkv_replica *replica, const dkv_moment *at, dkv_callee *cal
     } else if (step == DKV_STEP_COMMIT) {
         slot->found.kind = result.kind;
     } else if (step == DKV_STEP_PEEK || step == DKV_STEP_LOCK || step == DKV_STEP_ABORT) {
-        slot->is_read = dkv_slot_keep(replica, slot, &result);
+        slot->is_read = dkv_slot_keep_read(replica, slot, &result);
         other = failure(DKV_ERR_BUSY, TOO_MANY_VALUES);
         if (!slot->is_read) set_back(a, slot, DKV_STEP_NONE, &other);
     }
@@ -141,8 +142,6 @@ static void send(dkv_replica *replica, const dkv_moment *at, dkv_slot *slot, dkv
     dkv_buf commands = {0};
     bool needs_level = step.kind == DKV_STEP_LOCK || step.kind == DKV_STEP_COMMIT;
     bool needs_room = needs_level || step.kind == DKV_STEP_STAGE;
-    bool is_awaited =
-        step.kind == DKV_STEP_LOCK || (step.kind == DKV_STEP_UNLOCK && a->members.first);
     step.id = a->id;
     slot->step = step.kind;
     slot->callee.reply = on_reply;
@@ -155,7 +154,7 @@ static void send(dkv_replica *replica, const dkv_moment *at, dkv_slot *slot, dkv
         dkv_request asked = {.op = DKV_OP_COMMAND,
                              .is_step = true,
                              .level = needs_level ? a->level : DKV_LEVEL_QUORUM,
-                             .awaits_all = is_awaited && a->awaits_all,
+                             .awaits_all = step.kind == DKV_STEP_LOCK && a->awaits_all,
                              .awaits_briefly = a->awaits_all && !a->awaits_long,
                              .use = needs_room ? dkv_attempt_use(replica, a) : 0,
                              .database = slot->database,
@@ -192,10 +191,7 @@ static void answer_members(dkv_replica *replica, const dkv_moment *at, dkv_attem
 }
 
 static void unlock(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) {
-    if (a->setback.slot) {
-        answer_members(replica, at, a);
-        if (!repeats(replica, at, a)) a->pauses_ns = INT64_MAX;
-    }
+    if (a->setback.slot && !repeats(replica, at, a)) a->pauses_ns = INT64_MAX;
     bool is_left = false;
     for (size_t i = 0; i < a->n_slots; i++) {
         dkv_slot *slot = a->slots[i];
@@ -211,7 +207,7 @@ static void unlock(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) {
                               a->pauses_ns > at->now_ns ? a->pauses_ns : at->now_ns);
         return;
     }
-    answer_members(replica, at, a);
+    if (DKV_PLANTED(AWAIT_UNLOCK)) answer_members(replica, at, a);
     bool finishes = a->is_committed && (!a->is_of_heavy || DKV_PLANTED(RESOLVER_FINISHES));
     if (finishes && (!is_left || DKV_PLANTED(FINISH_EARLY))) {
         int64_t period_ns = dkv_ns_of_ms(FINISH_MS);
@@ -245,30 +241,11 @@ static void hold_line(const dkv_moment *at, dkv_line *line, const dkv_transactio
     line->held_until_ns = at->now_ns + dkv_ns_of_ms(hold_ms);
 }
 
-/* Until it is unlocked, an absent key counts as one of the store. */
-static bool is_miscounted(const dkv_attempt *a) {
-    for (size_t i = 0; i < a->n_slots; i++) {
-        const dkv_slot *slot = a->slots[i];
-        const dkv_state *state = slot->changes ? &slot->next : &slot->found.state;
-        if (slot->is_locked && !state->is_present) return true;
-    }
-    return false;
-}
-
-/* The reply to such a member must leave before that of the next commit (node/outbox.h). */
-static bool has_publisher(const dkv_attempt *a) {
-    for (const dkv_transaction *t = a->members.first; t; t = t->next) {
-        if (!t->err && dkv_publications_are_in(dkv_buf_slice(&t->answers)))
-            return !DKV_PLANTED(PUBLISH_AFTER_UNLOCK);
-    }
-    return false;
-}
-
 static void succeed(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) {
     for (dkv_transaction *t = a->members.first; t; t = t->next) {
         if (t->err == DKV_ERR_CONDITION) hold_line(at, a->line, t);
     }
-    if (!a->awaits_all || !is_miscounted(a) || has_publisher(a)) answer_members(replica, at, a);
+    if (!DKV_PLANTED(AWAIT_UNLOCK)) answer_members(replica, at, a);
     begin_unlocking(replica, at, a);
 }
 
@@ -339,9 +316,7 @@ static void end_unknown(dkv_replica *replica, const dkv_moment *at, dkv_transact
 void dkv_attempt_time_out(dkv_replica *replica, const dkv_moment *at, dkv_transaction *t) {
     dkv_attempt *a = t->attempt;
     dkv_replica_task_wake(replica, &a->task, at->now_ns);
-    if (a->phase == DKV_ATTEMPT_UNLOCKS) {
-        dkv_transaction_answer(replica, at, t);
-    } else if (a->phase >= DKV_ATTEMPT_COMMITS && dkv_patience_extend(at, &t->kept)) {
+    if (a->phase >= DKV_ATTEMPT_COMMITS && dkv_patience_extend(at, &t->kept)) {
         dkv_replica_task_wake(replica, &t->task, t->kept.deadline_ns);
     } else if (a->phase >= DKV_ATTEMPT_COMMITS) {
         a->has_lost_member = true;
@@ -481,6 +456,7 @@ static int make_parts(const dkv_attempt *a, parts *made) {
             continue;
         }
         if (slot->edit.changes) err = dkv_key_changes_add(&made->changes, &change);
+        if (slot->is_checked && !DKV_PLANTED(FOLD_BEFORE_STAGE)) continue;
         if (!err && a->folds && (slot->is_locked || !DKV_PLANTED(FOLD_ONLY_LOCKS))) {
             err = dkv_checks_add(&made->checks, slot->hash, slot->version, slot->found.watch.since);
         }
@@ -540,7 +516,7 @@ static void send_checks(dkv_replica *replica, const dkv_moment *at, dkv_attempt 
         dkv_step step = {.kind = DKV_STEP_CHECK};
         if (slot->is_checked || slot->step || !slot->is_read) continue;
         if (!may_send(a)) return; /* a later STAGE needs the workspace */
-        if (DKV_PLANTED(SKIP_CHECK) && !dkv_slot_needs_stage(slot)) continue;
+        if ((a->folds || DKV_PLANTED(SKIP_CHECK)) && !dkv_slot_needs_stage(slot)) continue;
         if (!slot->is_locked) step.watch = slot->found.watch;
         slot->is_checked = true;
         if (dkv_slot_needs_stage(slot)) {
@@ -563,7 +539,6 @@ static bool may_fold(dkv_replica *replica, const dkv_moment *at, const dkv_attem
         const dkv_slot *slot = a->slots[i];
         if (!slot->is_read || dkv_set_at(replica, slot->hash.token) != set) return false;
         if (!slot->is_locked && slot->found.state.end) return false;
-        if (dkv_slot_needs_stage(slot)) return false;
         changes |= slot->edit.changes != 0;
     }
     return changes && dkv_offer_fits(replica, at, a->decision->hash.token);
@@ -572,9 +547,9 @@ static bool may_fold(dkv_replica *replica, const dkv_moment *at, const dkv_attem
 static void check(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) {
     bool is_first = a->phase == DKV_ATTEMPT_READS; /* otherwise an offer has failed to check */
     a->phase = DKV_ATTEMPT_CHECKS;
-    dkv_attempt_choose_staged(replica, a);
+    if (is_first) dkv_attempt_choose_staged(replica, a);
     a->folds = is_first && may_fold(replica, at, a);
-    if (!a->folds) send_checks(replica, at, a);
+    send_checks(replica, at, a);
     dkv_replica_task_wake(replica, &a->task, at->now_ns);
 }
 
@@ -657,7 +632,7 @@ static bool awaits_guesses(dkv_replica *replica, const dkv_moment *at, dkv_attem
     return false;
 }
 
-/* Guesses or reads the keys. Returns true if the members can run. */
+/* Guesses or reads the keys. Returns true if the members can run, or already have their results. */
 static bool prepare_run(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) {
     if (awaits_guesses(replica, at, a)) return false;
     send_reads(replica, at, a);
@@ -669,6 +644,10 @@ static bool prepare_run(dkv_replica *replica, const dkv_moment *at, dkv_attempt 
     }
     if (a->has_run || (a->has_guesses && dkv_workspace_lacks(&a->workspace))) return true;
     if (!a->has_guesses && !settle_notices(replica, at, a)) return false;
+    if (at->now_ns > a->run_ns + dkv_ns_of_ms(RESULTS_MS) && !DKV_PLANTED(KEEP_OLD_TIME))
+        a->has_results = false;
+    if (a->has_results) return true;
+    a->run_ns = at->now_ns;
     if (!dkv_replica_time(replica, at, a->until_ns, &a->now)) {
         dkv_replica_task_wake(replica, &a->task, at->now_ns + dkv_ns_of_ms(CLOCKS_MS));
         return false;
@@ -703,7 +682,7 @@ static void read_keys(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a
     for (uint64_t work = 0; work <= DKV_EDIT_TURN_WORK && a->members.first;
          work += RUN_WORK + a->work) {
         if (!prepare_run(replica, at, a)) return;
-        bool is_final = dkv_attempt_run(replica, at, a);
+        bool is_final = a->has_results || dkv_attempt_run(replica, at, a);
         /* A member that has outgrown the attempt begins again, with a line and an age for that. */
         if (has_outgrown(a) || !a->members.first) {
             give_up(replica, at, a);
@@ -732,7 +711,7 @@ static void attempt_due(dkv_replica *replica, const dkv_moment *at, task *self) 
     switch (a->phase) {
     case DKV_ATTEMPT_READS: read_keys(replica, at, a); break;
     case DKV_ATTEMPT_CHECKS:
-        if (!a->folds) send_checks(replica, at, a);
+        send_checks(replica, at, a);
         if (a->setback.slot) {
             give_up(replica, at, a);
         } else if (!a->n_in_flight) {

@@ -40,14 +40,14 @@ typedef struct run {
     dkv_strays strays; /* first */
     stray *first_stray;
     fate strayed; /* HAS_RESULT: it has found no key, or the first one has failed it */
-    bool has_foreseen;
     dkv_lookahead ahead;
     dkv_replica *replica;
     const dkv_moment *at;
     dkv_attempt *attempt;
     dkv_transaction *t;
-    dkv_buf room;            /* for the values and their copies */
-    dkv_value *values;       /* by key */
+    dkv_buf room;      /* for the values and their copies */
+    dkv_value *values; /* by key */
+    size_t n_values;
     dkv_buf publications;    /* of the member that runs */
     dkv_notifications noted; /* likewise */
     dkv_answers answers;
@@ -225,6 +225,7 @@ static void free_strays(run *r) {
     }
     r->first_stray = NULL;
     r->strays.n = 0;
+    r->strays.is_spoiled = false;
 }
 
 static void note_use(run *r) {
@@ -235,34 +236,25 @@ static void note_use(run *r) {
     t->use = dkv_transaction_use(t, r->writes);
 }
 
-/* Whether the run has changed key `i` of its member. Those from `n_known` on are its strays. */
-static bool has_changed(const run *r, size_t i, size_t n_known) {
-    return (i < n_known ? &r->values[i] : &r->t->keys[i].slot->stray->value)->has_changed;
-}
-
-/* Rule 17. If the only member has run to its end on guesses of all keys that it has found, another
- * run on these would do the same. So the attempt knows which keys to lock. */
-static bool foresee(run *r) {
+/* Rule 17. The commands have run to their end. If each key that they have found had a state,
+ * another run would do the same. So the values of these keys join the others. */
+static void adopt_strays(run *r) {
     const dkv_transaction *t = r->t;
-    dkv_attempt *a = r->attempt;
-    if (a->now.is_guess || r->strayed != NEEDS_KEY || t->err || a->members.first != t || t->next ||
-        a->budget || t->kept.asked.is_strict || dkv_workspace_lacks(&a->workspace))
-        return false;
-    size_t n_known = t->n_keys - r->strays.n;
-    bool changes = false;
-    for (size_t i = 0; i < t->n_keys; i++) {
-        const dkv_used_key *key = &t->keys[i];
-        if (i >= n_known && (!key->slot->is_guess || !key->slot->stray)) return false;
-        if (!has_changed(r, i, n_known)) continue;
-        if (!dkv_grant_allows(t->kept.asked.grant, key->database, key->key, true)) return false;
-        changes = true;
+    if (r->strayed != NEEDS_KEY || t->err || t->n_keys != r->n_values + r->strays.n) return;
+    if (r->attempt->budget || r->ahead.is_ahead || dkv_workspace_lacks(&r->attempt->workspace))
+        return;
+    if (r->strays.is_spoiled && !DKV_PLANTED(ADOPT_STOPPED)) return;
+    r->room.len = r->n_values * sizeof(dkv_value);
+    int err = dkv_buf_reserve(&r->room, r->strays.n * sizeof(dkv_value));
+    r->room.len = 0;
+    if (err) return;
+    r->values = (dkv_value *)(void *)r->room.data;
+    for (; r->n_values < t->n_keys; r->n_values++) {
+        stray *found = t->keys[r->n_values].slot->stray;
+        r->values[r->n_values] = found->value;
+        found->value = (dkv_value){0};
     }
-    for (size_t i = 0; i < t->n_keys; i++)
-        t->keys[i].slot->wants_lock |= has_changed(r, i, n_known);
-    if (t->kept.asked.transaction_id.len) t->keys[0].slot->wants_lock = true; /* the receipt */
-    if (changes) note_use(r);
-    a->has_guessed = true;
-    return true;
+    r->strayed = HAS_RESULT;
 }
 
 static void add_stamps(run *r) {
@@ -344,7 +336,7 @@ static fate run_commands(run *r) {
     bool has_ended = dkv_keyspace_run(&keyspace, &context, t->kept.asked.database,
                                       t->kept.asked.commands, limits->request_work, &r->answers);
     dkv_map_free(&index.by_checksum);
-    r->has_foreseen = has_ended && r->answers.encoded.len <= limits->answers_bytes && foresee(r);
+    if (has_ended) adopt_strays(r);
     free_strays(r);
     r->work += keyspace.work;
     if (pages->lacks != lacks && !budget) t->lost_work += keyspace.work;
@@ -514,7 +506,7 @@ static fate check_result(run *r) {
 /* Runs the commands, and keeps their answers and changes if all is well. */
 static fate apply(run *r) {
     dkv_transaction *t = r->t;
-    size_t n = t->n_keys;
+    size_t n = r->n_values = t->n_keys;
     if (dkv_buf_reserve(&r->room, (n + 1) * (sizeof(dkv_value) + sizeof(dkv_copy)))) {
         return lack_memory(t);
     }
@@ -523,7 +515,7 @@ static fate apply(run *r) {
     fate result = run_commands(r);
     if (result == HAS_RESULT && !t->err) result = check_result(r);
     dkv_buf_free(&r->noted.list);
-    for (size_t i = 0; i < n; i++) {
+    for (size_t i = 0; i < r->n_values; i++) {
         dkv_budget_spend(r->attempt->budget, SLOT_WORK);
         if (result == HAS_RESULT && !t->err && r->values[i].has_changed) {
             dkv_edit_adopt(&t->keys[i].slot->edit, &r->values[i], r->attempt->now);
@@ -573,11 +565,22 @@ void dkv_attempt_give_times(dkv_replica *replica, const dkv_moment *at, dkv_atte
     }
 }
 
+/* Rule 3. Watches and the stamps of publications depend on versions, which locks change. An error
+ * may have a passing cause. */
+static bool depends_only_on_states(const run *r) {
+    const dkv_attempt *a = r->attempt;
+    for (const dkv_transaction *t = a->members.first; t; t = t->next) {
+        if (t->err || t->kept.asked.conditions.len) return false;
+    }
+    return !a->now.is_guess && !r->n_publishers;
+}
+
 bool dkv_attempt_run(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) {
     run r = {.strays.find = find_stray, .replica = replica, .at = at, .attempt = a};
     bool is_final = true;
     size_t n_slots = a->n_slots;
     dkv_workspace_begin_run(replica, &a->workspace);
+    if (!a->budget) a->workspace.pages.find = dkv_attempt_find_page;
     for (size_t i = 0; i < a->n_slots; i++) {
         reset(a->slots[i]);
         dkv_budget_spend(a->budget, SLOT_WORK);
@@ -591,13 +594,15 @@ bool dkv_attempt_run(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a)
             r.receipts_len +=
                 dkv_receipt_len(dkv_receipt_value(&r.t->kept.asked, &r.t->answers).len);
         }
+        if (result == HAS_RESULT && !r.t->err) n_slots = a->n_slots; /* see adopt_strays */
         is_final &= result != NEEDS_KEY && a->n_slots == n_slots;
         if (result == HAS_NO_ROOM) dkv_transaction_return(replica, r.t, a->line);
         if (result == NEEDS_HEAVY) dkv_transaction_refuse_large(replica, at, r.t);
     }
     if (a->budget) a->budget->answers = NULL;
     is_final &= !dkv_workspace_lacks(&a->workspace);
-    bool has_all_keys = is_final || r.has_foreseen;
+    bool has_all_keys = is_final;
+    a->has_results = has_all_keys && !a->budget && depends_only_on_states(&r);
     a->work = r.work + a->n_slots * SLOT_WORK;
     dkv_buf_free(&r.room);
     dkv_buf_free(&r.publications);
@@ -609,6 +614,7 @@ bool dkv_attempt_run(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a)
         } else if (slot->is_guess) {
             slot->is_read = false;
         }
+        a->has_guessed |= slot->is_guess;
         slot->is_guess = false;
         is_final &= slot->wants_lock ? slot->is_locked : slot->is_read;
     }

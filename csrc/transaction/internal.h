@@ -181,14 +181,16 @@ typedef struct dkv_attempt {
     bool guesses, has_guesses; /* it may; some slots have one */
     bool has_guessed;          /* some slots have had one */
     bool has_run;              /* on states that steps have read */
-    bool folds;                /* the COMMIT has the checks */
-    bool is_large;             /* see rule 19 */
-    bool has_lost_member;      /* since it has sent the COMMIT */
+    bool has_results;     /* the latest run counts, if the remaining reads find the states it saw */
+    bool folds;           /* the COMMIT has the checks */
+    bool is_large;        /* see rule 19 */
+    bool has_lost_member; /* since it has sent the COMMIT */
     bool is_committed;
     bool is_resolver;
     bool is_of_heavy;  /* it resolves some keys of a heavy attempt, and must not finish that */
     bool is_listed;    /* in dkv_transactions.finishers */
     dkv_time now;      /* for all runs */
+    int64_t run_ns;    /* when `now` was taken */
     int64_t until_ns;  /* failed steps are repeated until then, but ... */
     int64_t pauses_ns; /* ... not before this time */
     int64_t notices_until_ns; /* see notices.c, rule 2; 0: it does not wait yet */
@@ -255,6 +257,10 @@ void dkv_guess_read(dkv_replica *replica, const dkv_moment *at, task *self,
                     const dkv_store_event *event);
 
 /* ---- stage.c ---- */
+
+/* For dkv_pages.find. It also asks the kernel's cache, which would be unsafe for a run that borrows
+ * a record from the store. */
+dkv_slice dkv_attempt_find_page(void *replica, uint64_t token, uint64_t id);
 
 /* Loads the pages that the run has lacked, and wakes the attempt then. */
 void dkv_attempt_load(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a);
@@ -364,6 +370,10 @@ size_t dkv_slot_expect_bytes(const dkv_replica *replica, const dkv_slot *slot);
 
 /* Keeps a result whose bytes are needed. Returns false if there is no room. */
 bool dkv_slot_keep(dkv_replica *replica, dkv_slot *slot, const dkv_step *result);
+
+/* The same for the result of a read. Unlike dkv_slot_keep, it leaves `has_results` set if the
+ * latest run has seen this state. */
+bool dkv_slot_keep_read(dkv_replica *replica, dkv_slot *slot, const dkv_step *result);
 
 dkv_slot *dkv_attempt_find(const dkv_attempt *a, dkv_key_hash hash);
 

@@ -53,6 +53,7 @@ static int keep_pooled(dkv_slot *slot, dkv_slice bytes) {
 
 bool dkv_slot_keep(dkv_replica *replica, dkv_slot *slot, const dkv_step *result) {
     dkv_attempt *a = slot->attempt;
+    a->has_results = false;
     a->read_bytes -= slot->kept.len;
     int err = a->budget ? keep_pooled(slot, result->state.bytes)
                         : dkv_replica_keep(replica, &slot->kept, result->state.bytes);
@@ -62,6 +63,20 @@ bool dkv_slot_keep(dkv_replica *replica, dkv_slot *slot, const dkv_step *result)
     slot->found = *result;
     slot->found.state.bytes = dkv_buf_slice(&slot->kept);
     return !err;
+}
+
+static bool is_same(const dkv_state *a, const dkv_state *b) {
+    return a->is_present == b->is_present && a->type == b->type && a->end == b->end &&
+           (dkv_slice_eq(a->bytes, b->bytes) || DKV_PLANTED(KEEP_WRONG_GUESS));
+}
+
+bool dkv_slot_keep_read(dkv_replica *replica, dkv_slot *slot, const dkv_step *result) {
+    dkv_state seen = slot->found.state;
+    if (!slot->attempt->has_results || !is_same(&seen, &result->state))
+        return dkv_slot_keep(replica, slot, result);
+    slot->found = *result;
+    slot->found.state = seen; /* the results borrow from it */
+    return true;
 }
 
 dkv_slot *dkv_attempt_find(const dkv_attempt *a, dkv_key_hash hash) {

@@ -4,6 +4,10 @@
 #include "store/pages.h"
 #include "transaction/internal.h"
 
+dkv_slice dkv_attempt_find_page(void *replica, uint64_t token, uint64_t id) {
+    return dkv_store_fetch_page(((dkv_replica *)replica)->options.store, token, id);
+}
+
 static void pages_loaded(dkv_replica *replica, const dkv_moment *at, dkv_workspace *workspace) {
     dkv_attempt *a = DKV_OWNER(workspace, dkv_attempt, workspace);
     dkv_replica_task_wake(replica, &a->task, at->now_ns);

@@ -9,9 +9,10 @@
  *    lock is a record without an end that contains the key's state. Expiry is judged when the key
  *    is read. A needless lock would cost two writes, and give the key a new version.
  * 3. Run: the commands run on copies. If they touch or change a further key, the attempt reads or
- *    locks that one, and runs them again. With scripts or watches, it first only peeks. If it can,
- *    it *guesses* instead: it runs on the records of the own store, only to learn which keys to
- *    read and to lock. The results count only when all keys were read by steps.
+ *    locks that one. With scripts or watches, it first only peeks. If it can, it *guesses* instead:
+ *    it runs on the records of the own store. The results count only when steps have read all keys,
+ *    and have found the states that the run saw. Otherwise the commands run again. They also do if
+ *    a member has conditions, publishes, has failed or has left, or if the guesses are 100 ms old.
  * 4. Check: after the last read, each key must still have its lock, or be unwritten since then. So
  *    all keys had these states when the check began: the transactions take effect at that moment.
  *    The check is necessary because an ordinary write may replace a lock without knowing of it. If
@@ -39,7 +40,7 @@
  * 11. Transactions meet at the home of their *meeting key* (coordinator/request/meeting.h): the
  *     lowest hot
  *    key, or else the lowest key. One stays at its entry node if no other node uses its keys. With
- *    more nodes than copies, that cannot be seen, so one with a hot key always goes home. Then hot
+ *    more nodes than copies, that cannot be seen, so one with a hot key always goes home. Hot
  *    keys that transactions use together also get one meeting key, as far as the node sees them.
  * 12. Those that wait in the same *line* share an attempt, in which they run one after the other. A
  *    coordinator has one line for each set of replicas. Its attempts yield to any lock. Then the
@@ -54,11 +55,11 @@
  * 16. A decision has no pages. If a key has new ones, its check is a STAGE: it brings them, and
  *    puts the new root into the lock, beside the old one. So the replicas keep the pages of both
  *    until the UNLOCK, which takes the root from the lock. If they have lost the STAGE, the key
- *    keeps its old state, and gets no root without pages. No offer replaces these checks.
+ *    keeps its old state, and gets no root without pages. An offer can only check the other keys.
  * 17. A run that touches an unknown key guesses it, if that needs no disk, or else takes it for
- *    absent, and goes on. Such a run only finds keys. Only the first of them can fail it, by a
- *    right or a limit. So only keys that depend on each other cost a run each. If it could guess
- *    all, and has no company, it also tells which keys to lock. A light transaction that keeps
+ *    absent, and goes on. Only the first such key can fail it, by a right or a limit. So only keys
+ *    that depend on each other cost a run each. If it could guess all, it counts like any other
+ *    run on guesses, unless a script has stopped or listed keys. A light transaction that keeps
  *    finding keys becomes a heavy one, which has more time and needs fewer runs (lookahead.h).
  * 18. Values for which the decision has no room are staged too, and UNLOCK takes them from the
  *    lock. The decision still names their keys. Otherwise a resolver would finish it while locks

@@ -154,7 +154,6 @@ static void meet_with_neighbours(dkv_heat *heats, const dkv_moment *at, dkv_tran
  * keys are cold. */
 static bool meet_at_hot_key(dkv_replica *replica, const dkv_moment *at, dkv_transaction *t) {
     dkv_transactions *self = replica->transactions;
-    const dkv_cluster_map *map = replica->options.placement->map;
     warmth most = COLD;
     if (!self->heats) self->heats = calloc(DKV_HEATS, sizeof *self->heats);
     for (size_t i = 0; self->heats && i < t->n_keys; i++) {
@@ -164,8 +163,7 @@ static bool meet_at_hot_key(dkv_replica *replica, const dkv_moment *at, dkv_tran
         most = found;
         if (!DKV_PLANTED(MEET_AT_JOB)) t->token = token;
     }
-    if (most == HOT && map->n_members > map->replication && !DKV_PLANTED(MEET_APART))
-        meet_with_neighbours(self->heats, at, t);
+    if (most == HOT && !DKV_PLANTED(MEET_APART)) meet_with_neighbours(self->heats, at, t);
     return most != COLD;
 }
 

@@ -60,12 +60,14 @@ typedef struct dkv_copies_index {
 /* Leaves the index empty if the copies are few, or if there is no memory. */
 void dkv_copies_index_make(dkv_copies_index *index, const dkv_copy *copies, size_t n);
 
-/* Gives commands a value for a key without a copy, so that they go on and find further keys. The
- * caller then throws the results of the run away. */
+/* Gives commands a value for a key without a copy, so that they go on and find further keys. */
 typedef struct dkv_strays {
     /* The same value for each call with this key; NULL: the command stops for lack of it. */
     dkv_value *(*find)(struct dkv_strays *strays, uint8_t database, dkv_slice key);
     size_t n; /* values that it has given */
+    /* A script has stopped or listed keys. Neither its rollback nor its list covers these values,
+     * so the caller must run the commands again with copies. */
+    bool is_spoiled;
 } dkv_strays;
 
 struct dkv_keyspace {

@@ -116,6 +116,7 @@ static uint32_t leaf_bytes, sweep_ms;    /* likewise */
 static bool is_cramped;                  /* likewise */
 static uint64_t heavy_bytes;             /* likewise; 0: the default */
 static uint32_t scrub_interval_ms;       /* the same; 0: one day */
+static dkv_disk_run read_cached;         /* the same; with it, stores have a cache */
 static uint32_t read_jobs_max;           /* the same; 0: the store's default */
 static uint32_t segment_size;            /* the same */
 static uint32_t forgets_after_ms;        /* the same; 0: the default */
@@ -387,6 +388,8 @@ static inline void start(int i) {
                                  .new_store_id = (uint64_t)(i + 1 + 16 * (int)n->wipes) << 32,
                                  .segment_bytes = segment_size,
                                  .read_jobs_max = read_jobs_max,
+                                 .read_cached = read_cached,
+                                 .cache_bytes = read_cached ? 1u << 20 : 0,
                                  .scrub_interval_ms = scrub_interval_ms};
     dkv_store_report report;
     dkv_store *store;

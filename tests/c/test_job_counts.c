@@ -1,0 +1,100 @@
+/* What the scripts of a job queue cost on three nodes, in runs, round trips and messages. */
+#include "lua_world.h"
+#include "transaction/internal.h"
+
+#define JOBS 200u
+#define WAITING 10u
+
+/* Like BullMQ's scripts, these name the keys of the queue, compute those of the job, and read
+ * several keys that don't exist. */
+#define ADD_KEYS "7 wait paused meta id delayed events marker"
+static const char ADD[] =
+    "local id = redis.call('incr', 'id')\n"
+    "redis.call('hget', 'meta', 'paused')\n"
+    "redis.call('hset', 'job:' .. id, 'data', 'some text')\n"
+    "redis.call('lpush', 'wait', id)\n"
+    "redis.call('zadd', 'marker', 0, '0')\n"
+    "redis.call('xadd', 'events', '*', 'event', 'waiting', 'job', id)\n"
+    "return id";
+
+/* Finishes the active job, and takes the next one. */
+#define WORK_KEYS "9 wait active prioritized events stalled limiter delayed meta completed"
+static const char WORK[] =
+    "local done = redis.call('rpop', 'active')\n"
+    "if done then\n"
+    "  redis.call('del', 'job:' .. done .. ':lock')\n"
+    "  redis.call('srem', 'stalled', done)\n"
+    "  redis.call('scard', 'job:' .. done .. ':dependencies')\n"
+    "  redis.call('zadd', 'completed', done, done)\n"
+    "  redis.call('hset', 'job:' .. done, 'finished', 1)\n"
+    "  redis.call('xadd', 'events', '*', 'event', 'done', 'job', done)\n"
+    "end\n"
+    "redis.call('zrangebyscore', 'delayed', 0, 1)\n"
+    "local id = redis.call('rpoplpush', 'wait', 'active')\n"
+    "redis.call('set', 'job:' .. id .. ':lock', 'mine', 'px', 30000)\n"
+    "redis.call('hincrby', 'job:' .. id, 'attempts', 1)\n"
+    "redis.call('xadd', 'events', '*', 'event', 'active', 'job', id)\n"
+    "return tonumber(id)";
+
+/* A producer at B and a worker at C. The counts then cover JOBS jobs, with two scripts each. */
+static void run_jobs(void) {
+    begin_with_lua();
+    for (unsigned id = 1; id <= WAITING; id++) CHECK(number(eval(B, ADD, ADD_KEYS)) == id);
+    n_runs = 0;
+    memset(delivered, 0, sizeof delivered);
+    for (unsigned id = 1; id <= JOBS; id++) {
+        const answer *added = eval(B, ADD, ADD_KEYS), *taken = eval(C, WORK, WORK_KEYS);
+        CHECK(number(added) == WAITING + id && number(taken) == id);
+        if (id % 2) advance(5);
+    }
+}
+
+static void a_job_script_runs_about_once(void) {
+    run_jobs();
+    printf("%u runs of %u scripts\n", n_runs, 2 * JOBS);
+    CHECK(n_runs <= 2 * JOBS * 13 / 10);
+    teardown();
+}
+
+static void a_deletion_takes_two_round_trips(void) {
+    begin_with_lua();
+    CHECK(number(command(H, "INCR x")) == 1);
+    hold_all();
+    CHECK(count_round_trips(eval(H, "return redis.call('del', 'x')", "1 x")) == 2);
+    CHECK(await(get(C, "x", DKV_LEVEL_ONE))->err == DKV_ERR_NOT_FOUND);
+    teardown();
+}
+
+static void new_pages_need_no_checks_of_other_keys(void) {
+    const char *source =
+        "redis.call('incr', 'x')\n"
+        "for i = 1, 500 do redis.call('rpush', 'list', ('a'):rep(100)) end";
+    begin_with_lua();
+    hold_all();
+    CHECK(count_round_trips(eval(H, source, "2 x list")) <= 3 && !arrived(DKV_MSG_FETCH));
+    CHECK(number(command(C, "RPUSH list last")) == 501);
+    teardown();
+}
+
+/* Otherwise they could wait in two lines, whose attempts would abort each other. */
+static void the_scripts_of_a_queue_have_one_meeting_key(void) {
+    static const char *const keys[] = {"2 a b", "2 b c", "2 c d"};
+    uint64_t tokens[3];
+    begin_with_lua();
+    for (unsigned i = 0; i < 45; i++) {
+        const answer *a = eval(H, "return redis.call('incr', KEYS[1])", keys[i % 3]);
+        tokens[i % 3] = nodes[H].node->replica->transactions->all->token;
+        CHECK(number(a) == i / 3 + 1);
+    }
+    CHECK(tokens[0] == tokens[1] && tokens[1] == tokens[2]);
+    teardown();
+}
+
+static const check_test tests[] = {
+    CHECK_TEST(a_job_script_runs_about_once),
+    CHECK_TEST(a_deletion_takes_two_round_trips),
+    CHECK_TEST(new_pages_need_no_checks_of_other_keys),
+    CHECK_TEST(the_scripts_of_a_queue_have_one_meeting_key),
+};
+
+CHECK_MAIN(tests)
