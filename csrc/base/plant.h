@@ -507,6 +507,7 @@
     X(COMMIT_FOR_NOBODY)    /* a heavy attempt commits although its answer is lost */              \
     X(LONG_KEY_TOO_EARLY)   /* a node takes a long key before all nodes know such keys */          \
     X(MARK_FIRST_PIECE)     /* a long leaf reaches only its first piece */                         \
+    X(SHORT_MIDDLE_ITEM)    /* a long string grows, but its last chunk is not padded */            \
     X(LONG_AS_EMPTY)        /* a get takes a long string for an empty one */                       \
     X(DELIVER_WITH_GAP)     /* a long publication is delivered although a part is missing */       \
     X(KEEP_OLD_CHECKS)      /* a client that takes a request over gets an outdated answer */       \

@@ -334,7 +334,7 @@ static dkv_key_size size_of(const dkv_record *record) {
     if (!dkv_type_is_root(record->type)) {
         if (record->type && record->value.len >= 4) size.items = dkv_le32(record->value.data);
     } else if (dkv_root_read(record->value, &root)) {
-        size.items = root.n;
+        size.items = record->type == DKV_TYPE_LONG_STRING ? 1 : root.n;
         dkv_roots_visit(record->type, record->value, add_child, &size.bytes);
     }
     return size;

@@ -50,6 +50,8 @@
  *                     the questions of backups (model/backup.h)
  *                     DKV_USE_READ as `first_use`; DKV_PRESSURE_SHORT (model/caches.h)
  *                     Ping.is_slow (member/suspicion.c); tickets with a short fence
+ *                     long strings in chunks (value/chunks.h); SET with IFEQ or IFNE; XREAD with +
+ *                     the times at which consumers were active (value/stream.h)
  *                     clients' marked tickets (model/ticket.h)
  *                     fresh gets and brief waits (coordinator/lease/leases.h): Fetch.is_fresh,
  *                     `awaits_briefly` and `is_ordered` in Forward
@@ -125,6 +127,10 @@ typedef enum dkv_feature {
     DKV_FEATURE_SUSPICION = 5,
     DKV_FEATURE_FRESH_READS = 5,
     DKV_FEATURE_TRACED_SETS = 5,
+    DKV_FEATURE_CHUNKS = 5,
+    DKV_FEATURE_CONDITIONS = 5, /* IFEQ and IFNE of SET */
+    DKV_FEATURE_LAST_ENTRY = 5, /* the id + of XREAD */
+    DKV_FEATURE_REDIS_7_2 = 5,  /* what it stores differently: consumers, and numbers from Lua */
     DKV_FEATURE_MARKED_TICKETS = 5,
     DKV_FEATURE_STAMPS = 5, /* of notifications */
     DKV_FEATURE_NUMBERED_MESSAGES = 5,

@@ -1,4 +1,5 @@
 /* Commands for the bits of strings. Bit 0 is the highest one of the first byte. */
+#include "value/long.h"
 #include "value/notify.h"
 #include "value/numbers.h"
 
@@ -26,87 +27,124 @@ static bool read_offset(dkv_call *call, size_t at, unsigned width, uint64_t *out
 }
 
 void dkv_run_getbit(dkv_call *call) {
+    dkv_string s;
     uint64_t at;
-    if (read_offset(call, 2, 0, &at) && dkv_call_open(call))
-        dkv_say_integer(call, bit_at(call->value->bytes, at));
+    if (read_offset(call, 2, 0, &at) && dkv_string_open(call, &s))
+        dkv_say_integer(call, bit_at(dkv_string_from(&s, at / 8), at % 8));
 }
 
 void dkv_run_setbit(dkv_call *call) {
+    dkv_string s;
     uint64_t at;
+    uint8_t byte = 0;
     if (!read_offset(call, 2, 0, &at)) return;
     bool bit = dkv_call_has(call, 3, "1");
     if (!bit && !dkv_call_has(call, 3, "0"))
         dkv_fail(call, "ERR bit is not an integer or out of range");
-    if (!dkv_call_open(call)) return;
-    unsigned before = bit_at(call->value->bytes, at);
+    if (!dkv_string_open(call, &s)) return;
+    dkv_string_copy(&s, at / 8, 1, &byte);
+    unsigned before = bit_at((dkv_slice){&byte, 1}, at % 8);
     dkv_say_integer(call, before);
-    if (before == bit && at / 8 < call->value->bytes.len) return;
-    uint8_t *bytes = dkv_call_widen(call, at / 8 + 1);
-    if (bytes) put_bit(bytes, at, bit);
+    if ((before == bit && at / 8 < s.len) || !dkv_string_edit(&s, at / 8 + 1)) return;
+    put_bit(&byte, at % 8, bit);
+    dkv_string_write(&s, at / 8, (dkv_slice){&byte, 1});
+    dkv_string_store(&s);
+}
+
+/* ---- BITCOUNT and BITPOS ---- */
+
+static void check_unit(dkv_call *call, size_t at) {
+    if (at < call->n && !dkv_call_has(call, at, "bit") && !dkv_call_has(call, at, "byte"))
+        dkv_fail_syntax(call);
 }
 
 /* Turns a range of bytes into one of bits, unless argument `unit_at` is BIT. Returns whether the
  * range contains anything. */
-static bool find_bits(dkv_call *call, size_t unit_at, int64_t *first, int64_t *last) {
-    int64_t len = (int64_t)call->value->bytes.len;
-    if (dkv_call_has(call, unit_at, "bit")) return dkv_range_clamp(first, last, 8 * len);
-    if (unit_at < call->n && !dkv_call_has(call, unit_at, "byte")) return dkv_fail_syntax(call);
+static bool find_bits(const dkv_string *s, size_t unit_at, int64_t *first, int64_t *last) {
+    int64_t len = (int64_t)s->len;
+    if (dkv_call_has(s->call, unit_at, "bit")) return dkv_range_clamp(first, last, 8 * len);
     if (!dkv_range_clamp(first, last, len)) return false;
     *first *= 8;
     *last = *last * 8 + 7;
     return true;
 }
 
-/* The 64 bits from `at` on, if they begin with a byte and are all within the range. */
-static bool read_word(dkv_slice bytes, int64_t at, int64_t last, uint64_t *word) {
-    if (at % 8 || at + 63 > last) return false;
-    *word = dkv_le64(bytes.data + at / 8);
+/* The bits of a range that are in one chunk. The places count from the first of `bytes`. */
+typedef struct stretch {
+    dkv_slice bytes;
+    uint64_t at, end;
+} stretch;
+
+/* Takes the next one from a range. False at its end, and after a failure. */
+static bool take_stretch(dkv_string *s, int64_t *first, int64_t last, stretch *out) {
+    if (*first > last) return false;
+    out->bytes = dkv_string_from(s, (uint64_t)*first / 8);
+    out->at = (uint64_t)*first % 8;
+    out->end = out->at + (uint64_t)(last - *first) + 1;
+    if (out->end > 8 * (uint64_t)out->bytes.len) out->end = 8 * (uint64_t)out->bytes.len;
+    *first += (int64_t)(out->end - out->at);
+    return out->bytes.len;
+}
+
+/* Its next 64 bits, if it has so many, and they begin with a byte. */
+static bool read_word(const stretch *bits, uint64_t *word) {
+    if (bits->at % 8 || bits->at + 64 > bits->end) return false;
+    *word = dkv_le64(bits->bytes.data + bits->at / 8);
     return true;
 }
 
+static int64_t count_ones(dkv_string *s, int64_t first, int64_t last) {
+    int64_t count = 0;
+    dkv_string_want(s, (uint64_t)first / 8, (uint64_t)(last / 8 - first / 8 + 1));
+    for (stretch bits; take_stretch(s, &first, last, &bits);) {
+        for (uint64_t word; bits.at < bits.end; s->call->work += DKV_WORK_VISIT) {
+            bool is_word = read_word(&bits, &word);
+            count += __builtin_popcountll(is_word ? word : bit_at(bits.bytes, bits.at));
+            bits.at += is_word ? 64 : 1;
+        }
+    }
+    return count;
+}
+
 void dkv_run_bitcount(dkv_call *call) {
-    int64_t at = 0, last = -1, count = 0;
-    if (!dkv_call_open(call)) return;
-    if (call->value->is_present && call->n > 2) {
-        if (call->n == 3 || call->n > 5) dkv_fail_syntax(call);
-        if (call->has_failed || !dkv_arg_integer(call, 2, &at) || !dkv_arg_integer(call, 3, &last))
-            return;
+    dkv_string s;
+    int64_t first = 0, last = -1;
+    if (call->n == 3 || call->n > 5) dkv_fail_syntax(call);
+    if (call->n > 3 && dkv_arg_integer(call, 2, &first)) dkv_arg_integer(call, 3, &last);
+    check_unit(call, 4);
+    if (!dkv_string_open(call, &s)) return;
+    bool is_backwards = first < 0 && last < 0 && first > last;
+    bool has_bits = !is_backwards && find_bits(&s, 4, &first, &last);
+    dkv_say_integer(call, has_bits ? count_ones(&s, first, last) : 0);
+}
+
+/* The place of the first such bit in a range, or else `otherwise`. */
+static int64_t find_bit(dkv_string *s, bool bit, int64_t first, int64_t last, int64_t otherwise) {
+    for (stretch bits; take_stretch(s, &first, last, &bits);) {
+        for (uint64_t word; bits.at < bits.end; s->call->work += DKV_WORK_VISIT) {
+            if (bit_at(bits.bytes, bits.at) == bit) return first - (int64_t)(bits.end - bits.at);
+            bits.at += read_word(&bits, &word) && word == (bit ? 0 : UINT64_MAX) ? 64 : 1;
+        }
     }
-    bool is_backwards = at < 0 && last < 0 && at > last;
-    bool has_bits = call->value->is_present && !is_backwards && find_bits(call, 4, &at, &last);
-    while (has_bits && at <= last) {
-        uint64_t word;
-        bool is_word = read_word(call->value->bytes, at, last, &word);
-        count += __builtin_popcountll(is_word ? word : bit_at(call->value->bytes, (uint64_t)at));
-        at += is_word ? 64 : 1;
-        call->work += DKV_WORK_VISIT;
-    }
-    dkv_say_integer(call, count);
+    return otherwise;
 }
 
 void dkv_run_bitpos(dkv_call *call) {
-    int64_t bit, at = 0, last = -1;
+    dkv_string s;
+    int64_t bit, first = 0, last = -1;
     if (!dkv_arg_integer(call, 2, &bit)) return;
     if (bit != 0 && bit != 1) dkv_fail(call, "ERR The bit argument must be 1 or 0.");
-    if (!dkv_call_open(call)) return;
-    if (!call->value->is_present) {
-        dkv_say_integer(call, -bit);
-        return;
-    }
     if (call->n > 6) dkv_fail_syntax(call);
-    if (call->n > 3) dkv_arg_integer(call, 3, &at);
-    if (call->n > 5 && !dkv_call_has(call, 5, "bit") && !dkv_call_has(call, 5, "byte"))
-        dkv_fail_syntax(call);
+    if (call->n > 3) dkv_arg_integer(call, 3, &first);
+    check_unit(call, 5);
     if (call->n > 4) dkv_arg_integer(call, 4, &last);
-    bool has_bits = find_bits(call, 5, &at, &last);
-    dkv_slice bytes = call->value->bytes;
-    while (has_bits && at <= last && bit_at(bytes, (uint64_t)at) != bit) {
-        uint64_t word;
-        at += read_word(bytes, at, last, &word) && word == (bit ? 0 : UINT64_MAX) ? 64 : 1;
-        call->work += DKV_WORK_VISIT;
-    }
+    if (!dkv_string_open(call, &s)) return;
     bool ends_with_zeros = !bit && call->n <= 4; /* without a last place, zeros follow the string */
-    dkv_say_integer(call, has_bits && (at <= last || ends_with_zeros) ? at : -1);
+    if (find_bits(&s, 5, &first, &last)) {
+        dkv_say_integer(call, find_bit(&s, bit, first, last, ends_with_zeros ? last + 1 : -1));
+    } else {
+        dkv_say_integer(call, call->value->is_present ? -1 : -bit);
+    }
 }
 
 /* ---- BITFIELD ---- */
@@ -193,21 +231,30 @@ static bool compute(const field *f, int64_t before, int64_t *after) {
     return f->overflow != FAIL;
 }
 
+/* How many bytes have bits of the field. */
+static size_t bytes_of(const field *f) {
+    return (size_t)(f->at % 8 + f->width + 7) / 8;
+}
+
 /* Returns whether the field counts as changed. In a string that has grown, any write does. */
-static bool run_field(dkv_call *call, const field *f, uint8_t *bytes, bool has_grown) {
+static bool run_field(dkv_string *s, const field *f, bool has_grown) {
+    dkv_call *call = s->call;
+    uint8_t bytes[9] = {0};
+    dkv_slice window = {bytes, bytes_of(f)};
     uint64_t bits = 0;
-    for (unsigned i = 0; i < f->width; i++)
-        bits = bits << 1 | bit_at(call->value->bytes, f->at + i);
+    dkv_string_copy(s, f->at / 8, window.len, bytes);
+    for (unsigned i = 0; i < f->width; i++) bits = bits << 1 | bit_at(window, f->at % 8 + i);
     int64_t before = wrap(f, bits), after = before;
     if (f->action != GET && !compute(f, before, &after)) {
         dkv_say_nil(call);
         return false;
     }
     dkv_say_integer(call, f->action == INCRBY ? after : before);
-    for (unsigned i = 0; bytes && after != before && i < f->width; i++) {
-        put_bit(bytes, f->at + i, (uint64_t)after >> (f->width - 1 - i) & 1);
-    }
-    return after != before || (has_grown && f->action != GET);
+    if (after == before) return has_grown && f->action != GET;
+    for (unsigned i = 0; i < f->width; i++)
+        put_bit(bytes, f->at % 8 + i, (uint64_t)after >> (f->width - 1 - i) & 1);
+    dkv_string_write(s, f->at / 8, window);
+    return true;
 }
 
 void dkv_run_bitfield(dkv_call *call) {
@@ -223,12 +270,15 @@ void dkv_run_bitfield(dkv_call *call) {
         dkv_fail(call, "ERR BITFIELD_RO only supports the GET subcommand");
     if (5 + 9 * (uint64_t)n > dkv_call_limits(call)->answer_bytes)
         dkv_fail_answer_size(call); /* before any change */
-    if (!dkv_call_open(call)) return;
-    bool grows = len > call->value->bytes.len, has_changed = false;
-    uint8_t *bytes = len ? dkv_call_widen(call, len) : NULL;
+    dkv_string s;
+    if (!dkv_string_open(call, &s)) return;
+    for (size_t i = 0; i < n; i++) dkv_string_want(&s, fields[i].at / 8, bytes_of(&fields[i]));
+    bool grows = len > s.len, has_changed = false;
+    if (len && !dkv_string_edit(&s, len)) return;
     dkv_say_many(call, DKV_ANSWER_ARRAY, n);
     for (size_t i = 0; i < n && !call->has_failed; i++)
-        has_changed |= run_field(call, &fields[i], bytes, grows);
+        has_changed |= run_field(&s, &fields[i], grows);
+    dkv_string_store(&s);
     if (has_changed) dkv_notify(call, DKV_NOTIFY_SETBIT);
 }
 

@@ -4,6 +4,7 @@
 
 #include "base/err.h"
 #include "model/features.h"
+#include "value/chunks.h"
 #include "value/ends.h"
 #include "value/paths.h"
 #include "value/stream.h"
@@ -13,6 +14,8 @@
  * belongs into another leaf. */
 #define PART_ITEMS 2048u
 #define PART_BYTES (256u << 10)
+
+#define HAS_PIECES "ERR " DKV_LONG_TEXT "; to export it, upgrade this client"
 
 #define IMPORT_ID_BYTES 8u
 #define IMPORT_HEAD_BYTES (IMPORT_ID_BYTES + 8) /* the id, and the number of given items */
@@ -146,10 +149,28 @@ static void say_pieces(dkv_call *call, dkv_sequence *s, size_t at, uint64_t firs
     dkv_say_count(call, place, n);
 }
 
+/* Rule 4 for a string in chunks. Its first piece is the head of a leaf with one item. */
+static void say_chunks(dkv_call *call, dkv_sequence *chunks, uint64_t piece) {
+    dkv_string s;
+    if (call->n == 5) dkv_fail_limit(call, HAS_PIECES);
+    if (!dkv_chunks_open(call, chunks, &s)) return;
+    const size_t each = DKV_VALUE_MAX;
+    bool exists = piece <= (s.len + each - 1) / each;
+    dkv_say_many(call, DKV_ANSWER_ARRAY, exists);
+    if (!piece) {
+        uint8_t head[8] = {1};
+        dkv_put_le32(head + 4, (uint32_t)s.len);
+        dkv_say_bytes(call, (dkv_slice){head, sizeof head});
+    } else if (exists) {
+        uint64_t at = (piece - 1) * each, left = s.len - at;
+        dkv_say_bytes(call, dkv_string_read(&s, at, left < each ? (size_t)left : each));
+    }
+}
+
 static void say_part(dkv_call *call, dkv_sequence *s, size_t from) {
     size_t most = count_short(call, s, from, s->n - from < PART_ITEMS ? s->n - from : PART_ITEMS);
     size_t likely = 1 + (size_t)(PART_BYTES / (s->bytes / s->n + 1)), n = 0;
-    if (!most) dkv_fail_limit(call, "ERR " DKV_LONG_TEXT "; to export it, upgrade this client");
+    if (!most) dkv_fail_limit(call, HAS_PIECES);
     dkv_item *items = most ? dkv_call_room(call, most, sizeof *items) : NULL;
     if (!items || !dkv_sequence_want(call, s, from, likely < most ? likely : most)) return;
     for (size_t bytes = 0; n < most && !call->has_failed; n++) {
@@ -191,8 +212,11 @@ void dkv_run_dump(dkv_call *call) {
         dkv_sequence *s = sequence_in(call, 3, &t);
         if (!s || !dkv_arg_at_least(call, 4, 0, "ERR invalid place", &place)) return;
         if (call->n == 6 && !dkv_arg_at_least(call, 5, 0, "ERR invalid piece", &piece)) return;
-        if ((uint64_t)place >= s->n) {
+        bool has_chunks = t.type == DKV_TYPE_STRING && s->n > 1;
+        if ((uint64_t)place >= (has_chunks ? 1 : s->n)) {
             dkv_say_nil(call);
+        } else if (has_chunks) {
+            say_chunks(call, s, (uint64_t)piece);
         } else if (call->n == 6) {
             say_pieces(call, s, (size_t)place, (uint64_t)piece);
         } else {
@@ -266,6 +290,11 @@ static void add_scores(dkv_call *call, tree *t, const dkv_items *items, dkv_spli
 }
 
 static void add_items(dkv_call *call, tree *t, dkv_sequence *s, const dkv_items *items) {
+    if (t->type == DKV_TYPE_STRING) {
+        if (s->n || items->n != 1) dkv_fail(call, "ERR a string has one part with one item");
+        dkv_chunks_cut(call, s, dkv_items_name(items, 0));
+        return;
+    }
     dkv_splice *splices = dkv_call_room(call, 2 * (size_t)items->n, sizeof *splices);
     dkv_splice *next = splices;
     if (!splices) return;
@@ -308,7 +337,7 @@ static void add(dkv_call *call, uint64_t before) {
  * way of XADD. */
 static bool is_complete(dkv_call *call, tree *t, dkv_slice head) {
     dkv_sequence *s = &t->sequences[0];
-    if (t->type == DKV_TYPE_STRING) return s->n == 1 && !head.len && s->bytes > DKV_VALUE_MAX + 4;
+    if (t->type == DKV_TYPE_STRING) return !head.len && dkv_chunks_len(s) > DKV_VALUE_MAX;
     if (t->type != DKV_TYPE_STREAM) return s->n && !head.len;
     if (head.len != DKV_STREAM_HEAD_BYTES) return false;
     dkv_slice last_id = {head.data, DKV_ID_BYTES};

@@ -16,7 +16,7 @@
  *    the same, the request fails with UNAVAILABLE.
  * 3. A client can make up a handle, but pages belong to a key, so it reads no other key that way.
  * 4. No part has a long item (value/long.h). One that would begin with it is an error, and the
- *    pieces together are that part. A long string is the one item of a list.
+ *    pieces together are that part. A long string is the one item of a list, however it is stored.
  *
  *     DKV.LOAD key id 0 BEGIN type
  *     DKV.LOAD key id given ADD sequence part

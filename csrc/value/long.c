@@ -2,31 +2,39 @@
 
 #include "value/tree.h"
 
-static bool open_root(dkv_call *call, dkv_sequence *s) {
+static bool open_root(dkv_call *call, dkv_string *out) {
     dkv_shape shapes[DKV_SEQUENCES_MAX];
     dkv_slice head;
+    dkv_sequence *chunks = dkv_call_room(call, 1, sizeof *chunks);
     dkv_tree_shapes(DKV_TYPE_STRING, shapes);
-    if (!dkv_root_open(call, DKV_TYPE_STRING, shapes, 1, s, &head)) return false;
-    return (s->n == 1 && s->bytes >= 4) || dkv_fail_invalid(call);
+    return chunks && dkv_root_open(call, DKV_TYPE_STRING, shapes, 1, chunks, &head) &&
+           dkv_chunks_open(call, chunks, out);
+}
+
+bool dkv_string_open(dkv_call *call, dkv_string *out) {
+    if (call->value->is_present && call->value->type == DKV_TYPE_LONG_STRING) {
+        if (!open_root(call, out)) return false;
+        if (out->chunks->n > 1) return true;
+    }
+    if (!dkv_call_open_as(call, DKV_TYPE_STRING)) return false;
+    *out = (dkv_string){call, .len = call->value->bytes.len};
+    return true;
 }
 
 uint64_t dkv_long_string_len(dkv_call *call) {
-    dkv_sequence s;
-    return open_root(call, &s) ? s.bytes - 4 : 0;
+    dkv_string s;
+    return open_root(call, &s) ? s.len : 0;
 }
 
 bool dkv_long_open_string(dkv_call *call) {
-    dkv_sequence s;
+    dkv_string s;
     dkv_value *value = call->value;
-    dkv_slice bytes = open_root(call, &s) ? dkv_sequence_at(call, &s, 0).name : (dkv_slice){0};
     dkv_buf own = {0};
-    if (call->has_failed || !dkv_call_reserve(call, bytes.len)) return false;
-    if (dkv_buf_enlarge(&own, bytes.len)) return dkv_fail_memory(call);
-    while (own.len < bytes.len && dkv_call_pause(call, DKV_VALUE_MAX)) {
-        size_t len = bytes.len - own.len < DKV_VALUE_MAX ? bytes.len - own.len : DKV_VALUE_MAX;
-        memcpy(own.data + own.len, bytes.data + own.len, len);
-        own.len += len;
-    }
+    if (!open_root(call, &s) || !dkv_string_want(&s, 0, s.len)) return false;
+    if (!dkv_call_reserve(call, (size_t)s.len)) return false;
+    if (dkv_buf_enlarge(&own, (size_t)s.len)) return dkv_fail_memory(call);
+    own.len = (size_t)s.len;
+    dkv_string_copy(&s, 0, own.len, own.data);
     if (call->has_failed) {
         dkv_buf_free(&own);
         return false;
@@ -52,7 +60,7 @@ void dkv_long_close_string(const dkv_context *context, dkv_value *value, dkv_ans
     dkv_sequence s;
     dkv_tree_shapes(DKV_TYPE_STRING, shapes);
     dkv_sequence_empty(&call, shapes[0], &s);
-    dkv_sequence_insert(&call, &s, 0, (dkv_item){.name = value->bytes});
+    dkv_chunks_cut(&call, &s, value->bytes);
     dkv_root_store(&call, DKV_TYPE_STRING, &s, 1, (dkv_slice){0});
     dkv_call_end(&call);
 }

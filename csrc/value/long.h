@@ -1,17 +1,21 @@
 /* Items and strings above DKV_VALUE_MAX. They need feature level 4.
  *
  * 1. Such an item has a *long leaf* of its own, which is stored in pieces (model/tree.h).
- * 2. A long string is a root with one such item, like that of a list without ends.
+ * 2. A long string is a root like that of a list without ends. At level 4 it has one such item, and
+ *    from level 5 on many short ones (value/chunks.h).
  * 3. Only a heavy request (model/weight.h) makes or joins pieces. Others still find the names in a
  *    hash or stream, change the neighbours, and remove the item.
- * 4. A run joins a string when a command opens it, and cuts it again after its last command. So
- *    commands see no difference, and a thousand SETBITs write it once.
+ * 4. A command that needs a long string as a flat one joins it. If the key changes, the run cuts
+ *    the string again after its last command.
  *
  * The functions fail as value/sequence.h says. */
 #ifndef DKV_VALUE_LONG_H
 #define DKV_VALUE_LONG_H
 
-#include "value/sequence.h"
+#include "value/chunks.h"
+
+/* Opens the call's key for a command that works on parts. An absent key is an empty string. */
+bool dkv_string_open(dkv_call *call, dkv_string *out);
 
 /* Rule 4: makes call->value, which is a root, an ordinary string. That is no change. */
 bool dkv_long_open_string(dkv_call *call);

@@ -35,13 +35,14 @@ static bool read_end_option(dkv_call *call, size_t *at, const char *timeless, op
 }
 
 static bool say_string(dkv_call *call) {
-    if (!dkv_call_open_as(call, DKV_TYPE_STRING)) return false;
+    dkv_string s;
+    if (!dkv_string_open(call, &s)) return false;
     if (call->value->is_present) {
-        dkv_say_bytes(call, call->value->bytes);
+        dkv_say_bytes(call, dkv_string_read(&s, 0, (size_t)s.len));
     } else {
         dkv_say_nil(call);
     }
-    return true;
+    return !call->has_failed;
 }
 
 static void replace(dkv_call *call, dkv_slice bytes) {
@@ -185,27 +186,30 @@ void dkv_run_incrbyfloat(dkv_call *call) {
     }
 }
 
-static void write_at(dkv_call *call, uint64_t offset, dkv_slice bytes) {
-    uint8_t *to = dkv_call_widen(call, offset + bytes.len);
-    if (to && bytes.len) memcpy(to + offset, bytes.data, bytes.len);
+static void write_at(dkv_string *s, uint64_t offset, dkv_slice bytes) {
+    if (!dkv_string_want(s, offset, bytes.len) || !dkv_string_edit(s, offset + bytes.len)) return;
+    dkv_string_write(s, offset, bytes);
+    dkv_string_store(s);
 }
 
 void dkv_run_append(dkv_call *call) {
-    if (!dkv_call_open(call)) return;
-    write_at(call, call->value->bytes.len, call->arg[2]);
-    dkv_say_size(call, call->value->bytes.len);
+    dkv_string s;
+    if (!dkv_string_open(call, &s)) return;
+    write_at(&s, s.len, call->arg[2]);
+    dkv_say_integer(call, (int64_t)s.len);
 }
 
 void dkv_run_setrange(dkv_call *call) {
+    dkv_string s;
     int64_t offset;
     if (!dkv_arg_integer(call, 2, &offset)) return;
     if (offset < 0) dkv_fail(call, "ERR offset is out of range");
-    if (!dkv_call_open(call)) return;
+    if (!dkv_string_open(call, &s)) return;
     if (call->arg[3].len && (uint64_t)offset + call->arg[3].len > REDIS_STRING_MAX) {
         dkv_fail(call, "ERR string exceeds maximum allowed size (proto-max-bulk-len)");
     }
-    if (call->arg[3].len) write_at(call, (uint64_t)offset, call->arg[3]);
-    dkv_say_size(call, call->value->bytes.len);
+    if (call->arg[3].len) write_at(&s, (uint64_t)offset, call->arg[3]);
+    dkv_say_integer(call, (int64_t)s.len);
 }
 
 void dkv_run_strlen(dkv_call *call) {
@@ -219,11 +223,12 @@ void dkv_run_strlen(dkv_call *call) {
 void dkv_run_getrange(dkv_call *call) {
     int64_t first, last;
     if (!dkv_arg_integer(call, 2, &first) || !dkv_arg_integer(call, 3, &last)) return;
-    if (!dkv_call_open(call)) return;
-    dkv_slice bytes = call->value->bytes, part = {0};
+    dkv_string s;
+    if (!dkv_string_open(call, &s)) return;
+    dkv_slice part = {0};
     bool is_backwards = last < 0 && first < 0 && first > last;
-    if (!is_backwards && dkv_range_clamp(&first, &last, (int64_t)bytes.len)) {
-        part = (dkv_slice){bytes.data + first, (size_t)(last - first + 1)};
+    if (!is_backwards && dkv_range_clamp(&first, &last, (int64_t)s.len)) {
+        part = dkv_string_read(&s, (uint64_t)first, (size_t)(last - first + 1));
     }
     dkv_say_bytes(call, part);
 }

@@ -129,9 +129,8 @@ def completed(record: Record, page_of: PageOf) -> Record:
                 f"an import of the key {key_text(record.key)} had not ended at that moment"
             )
         if tree.type == Type.STRING:
-            (part,) = tree.parts(0)
-            (value,) = _parts.items_in(Type.LIST, part)
-            return record._replace(value=value)
+            chunks = (item for part in tree.parts(0) for item in _parts.items_in(Type.LIST, part))
+            return record._replace(value=b"".join(chunks))
         if tree.type == Type.STREAM:
             entries, others = (_large._pairs(tree.parts(number)) for number in tree.numbers)
             rows = _streams.rows_of(tree.head, entries, others)
