@@ -69,6 +69,8 @@ static bool is_sure_to_change(const dkv_command *command, dkv_args args) {
     for (size_t at = 3; at < args.n; at++) {
         if (dkv_slice_is_word(args.at[at], "nx") || dkv_slice_is_word(args.at[at], "xx"))
             return false;
+        if (dkv_slice_is_word(args.at[at], "ifeq") || dkv_slice_is_word(args.at[at], "ifne"))
+            return false;
     }
     return true;
 }

@@ -1,4 +1,4 @@
-/* The keyspace notifications of commands (model/notification.h), as Redis 7.0 has them.
+/* The keyspace notifications of commands (model/notification.h), as Redis 7.4 has them.
  *
  * Most commands only name a kind in their row. If such a command has written, the key to which it
  * has turned last gets that kind. If the key is gone, it gets `del`: afterwards if the command has

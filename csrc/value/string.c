@@ -6,9 +6,13 @@
 
 #define REDIS_STRING_MAX (512u << 20) /* beyond it, dkv gives the same error as Redis */
 
+typedef enum condition { ALWAYS, NX, XX, IFEQ, IFNE } condition;
+
 /* The options of SET and GETEX. */
 typedef struct options {
-    bool nx, xx, get;
+    condition condition;
+    dkv_slice compared; /* by IFEQ or IFNE */
+    bool get;
     const char *end; /* the option that concerns the end, or NULL */
     unsigned unit;
     size_t time_at; /* the place of its argument, or 0 */
@@ -34,6 +38,44 @@ static bool read_end_option(dkv_call *call, size_t *at, const char *timeless, op
     return false;
 }
 
+/* ALWAYS if the argument names none. */
+static condition condition_at(const dkv_call *call, size_t at) {
+    static const char *const words[] = {[NX] = "nx", [XX] = "xx", [IFEQ] = "ifeq", [IFNE] = "ifne"};
+    unsigned named = IFNE;
+    while (named && !dkv_call_has(call, at, words[named])) named--;
+    return (condition)named;
+}
+
+/* Like read_end_option, for a condition of SET. */
+static bool read_condition(dkv_call *call, size_t *at, options *o) {
+    condition named = condition_at(call, *at);
+    if (!named || (o->condition && o->condition != named)) return false;
+    o->condition = named;
+    if (named < IFEQ) return true;
+    if (*at + 1 == call->n ||
+        !dkv_call_needs(call, DKV_FEATURE_CONDITIONS, "SET with IFEQ or IFNE"))
+        return false;
+    o->compared = call->arg[++*at];
+    return true;
+}
+
+static void refuse_digest(dkv_call *call, size_t at) {
+    if (dkv_call_has(call, at, "ifdeq") || dkv_call_has(call, at, "ifdne"))
+        dkv_fail(call, "ERR IFDEQ and IFDNE are not supported: use IFEQ or IFNE with the value");
+}
+
+/* A comparison fails if the key has another type. */
+static bool holds(dkv_call *call, condition named, dkv_slice compared) {
+    dkv_string s;
+    if (!call->value->is_present) return named != XX && named != IFEQ;
+    if (named < IFEQ) return named != NX;
+    if (!dkv_string_open(call, &s)) return false;
+    call->work += compared.len / DKV_BYTES_PER_WORK;
+    bool is_equal =
+        s.len == compared.len && dkv_slice_eq(dkv_string_read(&s, 0, compared.len), compared);
+    return !call->has_failed && is_equal == (named == IFEQ);
+}
+
 static bool say_string(dkv_call *call) {
     dkv_string s;
     if (!dkv_string_open(call, &s)) return false;
@@ -54,7 +96,7 @@ static void set(dkv_call *call, dkv_slice bytes, options o) {
     dkv_end end = {0};
     if (o.time_at && !dkv_end_read(call, o.time_at, o.unit, 1, &end)) return;
     if (o.get && !say_string(call)) return;
-    if (call->value->is_present ? o.nx : o.xx) {
+    if (!holds(call, o.condition, o.compared)) {
         if (!o.get) dkv_say_nil(call);
         return;
     }
@@ -70,13 +112,10 @@ static void set(dkv_call *call, dkv_slice bytes, options o) {
 void dkv_run_set(dkv_call *call) {
     options o = {0};
     for (size_t i = 3; i < call->n; i++) {
-        if (dkv_call_has(call, i, "nx") && !o.xx) {
-            o.nx = true;
-        } else if (dkv_call_has(call, i, "xx") && !o.nx) {
-            o.xx = true;
-        } else if (dkv_call_has(call, i, "get")) {
+        if (dkv_call_has(call, i, "get")) {
             o.get = true;
-        } else if (!read_end_option(call, &i, "keepttl", &o)) {
+        } else if (!read_condition(call, &i, &o) && !read_end_option(call, &i, "keepttl", &o)) {
+            refuse_digest(call, i);
             dkv_fail_syntax(call);
             return;
         }
@@ -138,6 +177,28 @@ void dkv_run_mget(dkv_call *call) {
 
 void dkv_run_getdel(dkv_call *call) {
     if (say_string(call)) dkv_call_delete(call);
+}
+
+static void delete_if(dkv_call *call, condition named) {
+    bool deletes = call->value->is_present && holds(call, named, call->arg[call->n - 1]);
+    dkv_say_integer(call, deletes);
+    if (deletes) dkv_call_delete(call);
+}
+
+void dkv_run_delifeq(dkv_call *call) {
+    delete_if(call, IFEQ);
+}
+
+void dkv_run_delex(dkv_call *call) {
+    condition named = condition_at(call, 2);
+    if (call->n != 2 && call->n != 4) dkv_fail_arity(call);
+    refuse_digest(call, 2);
+    if (call->n == 4 && call->value->is_present) {
+        if (dkv_type_plain(call->value->type) != DKV_TYPE_STRING)
+            dkv_fail(call, "ERR Key should be of string type if conditions are specified");
+        if (named < IFEQ) dkv_fail(call, "ERR Invalid condition. Use IFEQ or IFNE");
+    }
+    delete_if(call, named);
 }
 
 void dkv_run_getex(dkv_call *call) {

@@ -1,4 +1,4 @@
-/* The subcommands of MEMORY, OBJECT, XGROUP and XINFO: all that Redis 7.0 has, also those that dkv
+/* The subcommands of MEMORY, OBJECT, XGROUP and XINFO: all that Redis 7.4 has, also those that dkv
  * lacks, so that an error can name the real fault. The key follows the subcommand. HELP has none.
  */
 #ifndef DKV_VALUE_SUBCOMMANDS_H

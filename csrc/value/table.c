@@ -63,6 +63,8 @@ enum {
     X("decr", incr, STRING, 2, 1, ONE, RW | SHORT | ALWAYS | N(INCRBY), DKV_REVERSE, LEVEL(1))    \
     X("decrby", incr, STRING, 3, 1, ONE, RW | SHORT | ALWAYS | N(INCRBY), DKV_REVERSE, LEVEL(1))  \
     X("del", del, ANY, -2, 1, REST, RW | SHORT | DELETES | N(DEL), 0, LEVEL(1))                   \
+    X("delex", delex, ANY, -2, 1, ONE, RW | SHORT | DELETES | N(DEL), 0, LEVEL(5))                \
+    X("delifeq", delifeq, ANY, 3, 1, ONE, RW | SHORT | DELETES | N(DEL), 0, LEVEL(5))             \
     X("dkv.dump", dump, ANY, -2, 1, ONE, R, 0, LEVEL(3))                                          \
     X("dkv.function", function, STRING, -3, 1, ONE, RW | SHORT, 0, LEVEL(4))                      \
     X("dkv.load", load, ANY, -6, 1, ONE, RW | SHORT, 0, LEVEL(3))                                 \

@@ -1,4 +1,4 @@
-/* Commands on the values of keys, with the names, arguments and answers of Redis 7.0.
+/* Commands on the values of keys, with the names, arguments and answers of Redis 7.4.
  *
  * A command is a pure function of its arguments, the value, and the context. It knows nothing of
  * replicas, rounds or connections, so a round may run it again before it sends its record. A
@@ -177,7 +177,7 @@ typedef struct dkv_command {
     bool blocks;     /* it has a timeout, and a Redis session waits; see redis/blocking/pops.h */
     bool trusts_one; /* one replica may answer a Redis session, as it does a get */
     bool has_subcommands; /* the first argument names one, see value/subcommands.h */
-    bool always_changes;  /* all its keys, unless it fails or has the option NX or XX */
+    bool always_changes;  /* all its keys, unless it fails or has a condition such as NX */
     bool adds;            /* an item to a list, set or sorted set: perhaps the name of a key */
     bool fills;           /* it writes a string or a hash, for which such a name may stand */
     uint8_t notification; /* private: a dkv_notification_kind, see value/notify.h */

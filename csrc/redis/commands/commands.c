@@ -72,6 +72,7 @@ static const dkv_redis_own owns[] = {
     {"keys", dkv_redis_keys, 2, 0, BARRIER | NAMES, RIGHT(LISTS, PATTERN)},
     {"latency", NULL, -2, 0, HAS_SUBCOMMANDS, NO_RIGHT},
     {"mget", dkv_redis_mget, -2, 1, FASTER | BARRIER | ANY_NUMBER, NO_RIGHT},
+    {"module", NULL, -2, 0, HAS_SUBCOMMANDS, NO_RIGHT},
     {"monitor", dkv_redis_monitor, 1, 0, ADMIN, NO_RIGHT},
     {"mset", dkv_redis_mset, -3, 2, WRITE | FASTER | BARRIER | ANY_NUMBER, NO_RIGHT},
     {"multi", dkv_redis_multi, 1, 0, IMMEDIATE | OPENS_QUEUE, NO_RIGHT},

@@ -74,7 +74,7 @@ void dkv_redis_monitor_end(dkv_redis_session *s);
 
 dkv_redis_begin_command dkv_redis_client_info, dkv_redis_client_list, dkv_redis_client_kill,
     dkv_redis_client_unblock;
-dkv_redis_begin_command dkv_redis_slow_log, dkv_redis_latency, dkv_redis_frequency;
+dkv_redis_begin_command dkv_redis_slow_log, dkv_redis_frequency;
 
 /* ---- client.c, info.c, cluster.c, refused.c ---- */
 

@@ -97,13 +97,6 @@ bool dkv_redis_slow_log(session *s, dkv_args args) {
 /* ---- LATENCY ---- */
 
 /* dkv has no latency monitor, so it answers like a Redis whose monitor is off. */
-bool dkv_redis_latency(session *s, dkv_args args) {
-    (void)args;
-    dkv_redis_begin(s);
-    dkv_redis_array(s, 0);
-    return true;
-}
-
 /* ---- OBJECT FREQ ---- */
 
 static int compare_tokens(const void *a, const void *b) {

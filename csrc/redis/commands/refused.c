@@ -13,6 +13,19 @@ static const struct {
      "HSETEX ",
      "dkv has no fields that expire: use a key for each of them"},
     {" SWAPDB ", "dkv cannot swap databases: let the clients SELECT the other database"},
+    {" DUMP RESTORE MIGRATE ",
+     "dkv lacks Redis's binary format: use COPY, or `dkv export` and `dkv import`"},
+    {" DIGEST ", "compare the value itself, with IFEQ or IFNE"},
+};
+
+/* Programs probe for a module by looking for "unknown command", so its errors begin with that. */
+static const struct {
+    const char *prefix; /* after a space */
+    const char *why;
+} modules[] = {
+    {" JSON.", "dkv has no JSON module; store the document as a string or a hash"},
+    {" FT.", "dkv has no search module; keep an index in sets or sorted sets"},
+    {" BF.", "dkv has no Bloom module; use a filter that is built on SETBIT or BITFIELD"},
 };
 
 /* The name in upper case between spaces, as `refused` has it; "" if it is no name. */
@@ -34,6 +47,11 @@ bool dkv_redis_refuse_unknown(dkv_redis_session *s, dkv_args args) {
     for (size_t i = 0; spaced[0] && i < sizeof refused / sizeof *refused; i++) {
         if (!strstr(refused[i].names, spaced)) continue;
         return dkv_redis_fail(s, "ERR%snot supported: %s", spaced, refused[i].why);
+    }
+    for (size_t i = 0; i < sizeof modules / sizeof *modules; i++) {
+        if (strncmp(spaced, modules[i].prefix, strlen(modules[i].prefix)) != 0) continue;
+        return dkv_redis_fail(s, "ERR unknown command '%.*s': %s", DKV_REDIS_QUOTED(args.at[0]),
+                              modules[i].why);
     }
     for (size_t i = 1, len = 0; i < args.n && len < 128; i++) {
         dkv_slice shown = {args.at[i].data,

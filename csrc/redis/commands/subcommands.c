@@ -10,7 +10,7 @@
 typedef dkv_redis_session session;
 typedef dkv_redis_subcommand subcommand;
 
-static dkv_redis_begin_command help;
+static dkv_redis_begin_command help, list_nothing;
 
 enum {
     ADMIN = DKV_REDIS_IS_ADMIN,
@@ -64,8 +64,10 @@ const subcommand dkv_redis_subcommands[] = {
     {"function", "load", dkv_redis_function_change, -3, DKV_REDIS_IS_WRITE, "[REPLACE] code"},
     {"function", "stats", dkv_redis_function_stats, 2, 0, ""},
     HELP("function"),
-    {"latency", "latest", dkv_redis_latency, 2, ADMIN, ""},
+    {"latency", "latest", list_nothing, 2, ADMIN, ""},
     HELP("latency"),
+    {"module", "list", list_nothing, 2, ADMIN, ""},
+    HELP("module"),
     {"pubsub", "channels", NULL, -2, 0, "[pattern]"},
     {"pubsub", "numpat", NULL, 2, 0, ""},
     {"pubsub", "numsub", NULL, -2, 0, "[channel ...]"},
@@ -100,6 +102,7 @@ static const char *const advice[][2] = {
     {"config", "; dkv is configured by its file, see dkv-node(8)"},
     {"function", "; `dkv export` and `dkv import` copy libraries"},
     {"latency", ": use `dkv top`"},
+    {"module", ": dkv cannot load modules"},
     {"script", ""},
     {"sentinel", "; nodes fail over by themselves"},
     {"slowlog", ""},
@@ -137,6 +140,13 @@ static bool help(session *s, dkv_args args) {
                  dkv_in_capitals(row->name).text, row->arguments[0] ? " " : "", row->arguments);
         dkv_redis_status(s, line);
     }
+    return true;
+}
+
+static bool list_nothing(session *s, dkv_args args) {
+    (void)args;
+    dkv_redis_begin(s);
+    dkv_redis_array(s, 0);
     return true;
 }
 
