@@ -1,4 +1,4 @@
-"""Starts a real Redis for a test: the system's, or Redis 7.4 or Valkey from conda-forge."""
+"""Starts a real Redis for a test: the system's, or a later one or Valkey from conda-forge."""
 
 import contextlib
 import shutil
@@ -13,10 +13,12 @@ from processes import free_ports, wait_until
 # Debian's redis-server is a link to this program of redis-tools, and comes with a system service.
 SERVER = shutil.which("redis-server") or shutil.which("redis-check-rdb")
 REDIS_7_4 = Program("redis-server", "redis-server=7.4", "redis74")
+REDIS_8 = Program("redis-server", "redis-server>=8.4,<9", "redis8")
 VALKEY = Program("valkey-server", "valkey-server>=9,<10", "valkey")
 
 needed = pytest.mark.skipif(not SERVER, reason="needs redis-tools")
 needs_7_4 = pytest.mark.skipif(not REDIS_7_4.is_available, reason="needs micromamba for Redis 7.4")
+needs_8 = pytest.mark.skipif(not REDIS_8.is_available, reason="needs micromamba for Redis 8")
 needs_valkey = pytest.mark.skipif(not VALKEY.is_available, reason="needs micromamba for Valkey")
 
 

@@ -142,8 +142,9 @@ pytestmark = pytest.mark.release
         ("BUSY_WHEN_PINNED", "test_cuts", "pinned_segments_hold_no_write_up"),
         ("PIN_WHEN_FULL", "test_cuts", "a_cut_gives_way_before_the_disk_is_full"),
         ("PIN_ANY_MEMORY", "test_cuts", "a_cut_takes_at_most_an_eighth_of_the_index"),
-        # Long publications and keys.
+        # Long publications, strings and keys.
         ("DELIVER_WITH_GAP", "test_long_publications", "nothing_is_delivered_with_a_gap"),
+        ("SHORT_MIDDLE_ITEM", "test_chunks", "chunks_behave_like_a_flat_string"),
         ("LONG_KEY_TOO_EARLY", "test_many_keys", "below_level_4_no_key_is_long"),
         # No campaign recovers a cluster.
         ("RECOVER_HALF", "test_change_recovery", "recoveries_work_at_any_moment_of_a_change"),

@@ -23,9 +23,11 @@ typedef struct stored_page {
 typedef struct tree_world {
     uint32_t leaf_bytes; /* 0: the context has no pages */
     uint8_t level;
-    bool is_cached; /* no page is ever lacking */
-    uint8_t weight; /* of requests; heavy ones have no budget */
+    bool is_cached;     /* no page is ever lacking */
+    uint8_t weight;     /* of requests */
+    dkv_budget *budget; /* may be NULL, even for heavy ones */
     dkv_value values[TREE_KEYS];
+    uint64_t later_ms; /* than the beginning */
     dkv_map store;
     uint64_t next_id;
     dkv_rand rand;
@@ -113,12 +115,13 @@ static inline dkv_answer tree_world_run(tree_world *w, dkv_slice commands) {
         w->answers.is_at_limit = w->answers.is_too_large = false;
         dkv_keyspace keyspace = {.copies = copies, .n = TREE_KEYS};
         dkv_lack lack = {0};
-        dkv_context context = {.now_ms = 1700000000000,
+        dkv_context context = {.now_ms = 1700000000000 + w->later_ms,
                                .rand = &w->rand,
                                .run_script = dkv_script_run,
                                .feature_level = w->level,
                                .lack = &lack,
                                .weight = w->weight,
+                               .budget = w->budget,
                                .pages = w->leaf_bytes ? &pages : NULL};
         dkv_keyspace_run(&keyspace, &context, 0, commands, UINT64_MAX, &w->answers);
         CHECK(!lack.kind && !w->answers.lacks_memory && w->runs < 200);

@@ -71,6 +71,57 @@ def test_a_string_grows_beyond_one_mib_and_is_replaced_by_a_short_one(clients):
     assert same(c.mget("one", "two"), [value + b"1", b"2"])
 
 
+def large_requests(cluster):
+    return sum(status["large_requests"] for status in cluster.status().values())
+
+
+def test_a_part_of_a_string_needs_no_large_request(cluster, clients):
+    a, b, c = clients
+    value = b"\0" + noise("parts", 3 * MIB)
+    a.set("key", value, ex=1000)
+    before = large_requests(cluster)
+    assert a.setbit("key", 7, 1) == 0 and b.getbit("key", 7) == c.bitcount("key", 0, 0) == 1
+    assert b.setrange("key", MIB - 2, "four") and c.getrange("key", MIB - 2, MIB + 1) == b"four"
+    assert c.eval("return redis.call('append', 'key', 'end')", 0) == len(value) + 3
+    with cluster.client(timeout=PATIENCE_S) as client:
+        assert client.command("BITFIELD", "key", "INCRBY", "u8", 0, 2) == [3]
+        assert large_requests(cluster) == before and a.ttl("key") > 0
+        expected = b"\3" + value[1 : MIB - 2] + b"four" + value[MIB + 2 :] + b"end"
+        assert same(client.get("key"), expected)
+        assert client.command("BITCOUNT", "key") == int.from_bytes(expected, "big").bit_count()
+    with pytest.raises(redis.ResponseError, match="67,108,864"):
+        a.setbit("key", 8 * LONGEST, 1)
+    assert b.execute_command("DELIFEQ", "key", expected[:-1] + b"?") == 0
+    assert b.execute_command("DELIFEQ", "key", expected) == 1
+
+
+@pytest.mark.slow
+def test_a_watch_sees_one_bit_change(cluster, clients):
+    clients[0].set("key", bytes(2 * MIB))
+    with cluster.client(timeout=PATIENCE_S) as client, client.watch("key") as changes:
+        assert same(next(changes).value, bytes(2 * MIB))
+        clients[1].setbit("key", 7, 1)
+        assert same(next(changes).value, b"\1" + bytes(2 * MIB - 1))
+
+
+@pytest.mark.slow
+def test_a_replica_that_missed_changes_of_parts_catches_up_and_then_answers_alone():
+    value = bytearray(noise("alone", 3 * MIB))
+    with dkv.Cluster(3, 3) as cluster:
+        with connect(cluster) as client:
+            client.set("key", bytes(value))
+            cluster.kill("n3")
+            for at in range(0, len(value), 300_000):
+                client.setrange("key", at, "new")
+                value[at : at + 3] = b"new"
+        cluster.start("n3")
+        cluster.wait_converged()
+        cluster.kill("n1")
+        cluster.kill("n2")
+        with connect(cluster, "n3") as client:
+            assert same(client.get("key"), value)
+
+
 @pytest.mark.slow
 def test_readers_get_whole_values_while_others_replace_them(cluster, clients):
     values = [noise(str(i), 2 * MIB) for i in range(3)]
@@ -154,6 +205,7 @@ def test_the_python_client_reads_them(cluster, clients):
 def fill(client, size):
     item = noise("fill", size)
     client.set("string", item, exat=4 * 10**9)
+    client.setrange("string", MIB - 1, "changed")
     client.hset("hash", mapping={"a": 1, "long": item, "z": 2})
     client.rpush("list", "first", item, "last")
     client.sadd("set", item)
@@ -184,6 +236,8 @@ def test_export_and_import(cluster, clients, tmp_path, size, form):
     with dkv.Cluster(1) as other, connect(other) as client:
         status, output = run_dkv(other, "import", file, timeout=limit_s)
         assert status == 0, output
+        before = large_requests(other)
+        assert client.getrange("string", 0, 9) and large_requests(other) == before
         assert same(content(client), expected)
 
 

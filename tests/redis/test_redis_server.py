@@ -418,3 +418,20 @@ def test_a_subcommand_that_dkv_lacks_leaves_the_rest_of_a_multi_alone():
             multi.set("k", 1).object("idletime", "k").incr("k")
             stored, idle, count = multi.execute(raise_on_error=False)
     assert stored and "not supported" in str(idle) and count == 2
+
+
+@pytest.mark.parametrize(
+    ("command", "error"),
+    [
+        ("json.set k $ 1", "unknown command 'json.set': dkv has no JSON module"),
+        ("FT._LIST", "unknown command 'FT._LIST': dkv has no search module"),
+        ("DUMP k", "DUMP not supported: .*dkv export"),
+        ("RESTORE k 0 x", "RESTORE not supported: .*dkv import"),
+        ("MODULE LOAD x", "MODULE has only LIST: dkv cannot load modules"),
+    ],
+)
+def test_there_are_no_modules_and_no_dumps(command, error, cluster3):
+    with redis.Redis.from_url(f"redis://{cluster3.plain_address('n1')}") as client:
+        assert client.module_list() == []
+        with pytest.raises(redis.ResponseError, match=error):
+            client.execute_command(*command.split())
