@@ -26,6 +26,8 @@ WORDS = {
     "integer": ([0, 1, -1, 2, 7, 200, -200], [MOST, LEAST, LEAST + 1, *NO_INTEGERS]),
     "index": ([0, 1, 2, 3, -1, -2, -3], [100, -100, 9, MOST, LEAST, "x", "", "1.5"]),
     "offset": ([0, 1, 2, 7, 8, 30], [100, 1000, 2**32, MOST, -1, "x", "", "#1", "#5", "#-1"]),
+    # For LSET in a small list, Redis 7.4 cuts the index to 32 bits.
+    "spot": ([0, 1, 2, 3, -1, -2, -3], [100, -100, 9, 2**31 - 1, -(2**31), "x", "", "1.5"]),
     "rank": ([1, 2, -1, -2], [0, 100, MOST, -MOST, "x"]),
     "field": ([0, 1, -1, 7, 200, -200], [MOST, -(2**62), "x"]),
     "bit": ([0, 1], [2, -1, "x"]),
@@ -145,7 +147,7 @@ FAMILIES = {
         "ZADD key NX|XX|GT|LT|CH|INCR* score,member score,member?",
         "ZINCRBY key score member",
         "ZSCORE key member",
-        "!ZRANK|ZREVRANK key member",  # with more words, they are as in Redis 7.2
+        "ZRANK|ZREVRANK key member WITHSCORE?",
         "ZREM|ZMSCORE key member+",
         "ZPOPMIN|ZPOPMAX|ZCARD key index?",
         "!ZMPOP one key MIN|MAX|X COUNT,index?",
@@ -175,7 +177,8 @@ FAMILIES = {
         "!LMPOP one key LEFT|RIGHT|X COUNT,index*",
         "LRANGE|LRANGE|LTRIM key index index",
         "LINDEX key index",
-        "LSET|LREM key index member",
+        "LREM key index member",
+        "LSET key spot member",
         "LINSERT key BEFORE|AFTER member member",
         "LPOS key member RANK,rank|COUNT,index|MAXLEN,index*",
         "!RPOPLPUSH key key",
@@ -191,6 +194,7 @@ FAMILIES = {
         "XRANGE key start stop COUNT,index*",
         "XREVRANGE key stop start COUNT,index?",
         "!XREAD COUNT,index|COUNT,2|NOACK|GROUP,g,a? STREAMS key,id|key,id|key,key,id,id|key,id,id",
+        "!XREAD COUNT,index? STREAMS key,+|key,key,+,id",
         "XSETID key id|later ENTRIESADDED,index|ENTRIESADDED,50|MAXDELETEDID,id*",
         "!XINFO STREAM key FULL|FULL,COUNT,index|FULL,X|COUNT,1?",
     ],
@@ -326,7 +330,7 @@ SEVERAL = {
 BLOCKING = ("BL", "BR", "BZ")
 OF_ANY_KEY = ["!EXPIRE any seconds", "!DEL|TTL any", "!SET,any,1|SADD,any,f|RPUSH,any,f"]
 SCRIPT = "return redis.pcall(unpack(ARGV))"
-NOT_IN_SCRIPTS = ("SELECT", "BLPOP", "BLMOVE", "BR", "BZPOP")  # Redis 7.0 refuses them there
+NOT_IN_SCRIPTS = ("SELECT",)
 ANY_TYPE = ["TYPE|TTL|GET key", "EXPIRE key seconds", "EXPIRE key seconds", "!DEL|UNLINK key"]
 FIRST = "!SET,key,1|HSET,key,f,1|SADD,key,f|ZADD,key,0,f|RPUSH,key,f"
 LAST = ["TTL", "GET", "HGETALL", "SMEMBERS", "LRANGE 0 -1", "ZRANGE 0 -1 WITHSCORES"]
@@ -340,7 +344,8 @@ AT_LIMITS = [
 
 
 class Episode:
-    def __init__(self, rng: random.Random, key: str):
+    def __init__(self, rng: random.Random, key: str, avoids=lambda words: False):
+        self.avoids = avoids  # only in `group`
         self.rng, self.key = rng, key
         self.keys = [key, key + "/2", key + "/3"]
         self.hours = rng.sample(range(1, 2000), 200)
@@ -414,7 +419,7 @@ class Episode:
         commands = []
         for words in map(self.command, templates):
             # Redis's SORT fails if an earlier command has left ERANGE in errno. A scan clears it.
-            commands += [["ZSCAN", self.key, "0", "COUNT", "1000"]] * words[0].upper().startswith(
+            commands += [["ZSCAN", self.key, "00", "COUNT", "1000"]] * words[0].upper().startswith(
                 "SORT"
             ) + [words]
         reads = [[name, self.key, *rest] for name, *rest in map(str.split, LAST)]
@@ -441,6 +446,8 @@ class Episode:
                 templates = AT_LIMITS if dice > 0.8 and hits_limits else FAMILIES[family]
                 words = self.command("!" + self.rng.choice(templates))
             name = words[0].upper()
+            if self.avoids(words[3 + int(words[2]) :] if name == "EVAL" else words):
+                continue
             # See `commands` about SORT.
             if not name.startswith((*BLOCKING, "SORT")) and (form, name) != ("script", "EVAL"):
                 commands.append(words)

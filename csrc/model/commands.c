@@ -3,6 +3,7 @@
 #include <limits.h>
 #include <stdio.h>
 
+#include "base/decimal.h"
 #include "base/err.h"
 
 static const uint8_t *take(dkv_slice *list, size_t len) {
@@ -96,7 +97,7 @@ static bool has_items(unsigned kind) {
 
 void dkv_double_text(double real, bool is_in_point, char text[DKV_DOUBLE_TEXT]) {
     if (!is_in_point || !(real >= -180 && real <= 180)) {
-        snprintf(text, DKV_DOUBLE_TEXT, "%.17g", real);
+        dkv_decimal_text(real, text);
         return;
     }
     int len = snprintf(text, DKV_DOUBLE_TEXT, "%.17f", real);

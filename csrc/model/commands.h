@@ -67,7 +67,7 @@ typedef enum dkv_answer_kind {
 
 #define DKV_DOUBLE_TEXT 32u
 
-/* A DOUBLE as Redis writes it: with 17 digits, or in a POINT with 17 decimals. */
+/* A DOUBLE as Redis writes it: with the fewest digits, or in a POINT with 17 decimals. */
 void dkv_double_text(double real, bool is_in_point, char text[DKV_DOUBLE_TEXT]);
 
 /* One answer. The items of an array follow it in the list. */

@@ -130,7 +130,7 @@ typedef enum dkv_feature {
     DKV_FEATURE_CHUNKS = 5,
     DKV_FEATURE_CONDITIONS = 5, /* IFEQ and IFNE of SET */
     DKV_FEATURE_LAST_ENTRY = 5, /* the id + of XREAD */
-    DKV_FEATURE_REDIS_7_2 = 5,  /* what it stores differently: consumers, and numbers from Lua */
+    DKV_FEATURE_REDIS_7_2 = 5,  /* its rules for consumers and XSETID */
     DKV_FEATURE_MARKED_TICKETS = 5,
     DKV_FEATURE_STAMPS = 5, /* of notifications */
     DKV_FEATURE_NUMBERED_MESSAGES = 5,

@@ -262,7 +262,7 @@ bool dkv_call_list(dkv_call *call, dkv_item *to);
 dkv_item *dkv_call_all(dkv_call *call);
 
 /* Whether Redis would give the collection its compact encoding: it has few items, no name or value
- * is longer than 64 bytes, and the members of a set are integers. */
+ * is longer than 64 bytes, and the members of a set above 128 are integers. */
 bool dkv_call_is_compact(dkv_call *call);
 
 /* The searches are those of value/items.h. */

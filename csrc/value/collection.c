@@ -187,7 +187,8 @@ bool dkv_arg_timeout(dkv_call *call, size_t at) {
     if (!dkv_number_is_long_double(call->arg[at], &seconds))
         return dkv_fail(call, "ERR timeout is not a float or out of range");
     long double ms = seconds * 1000;
-    return (ms > -1 && ms < 0x1p63L) || dkv_fail(call, "ERR timeout is negative");
+    if (ms + call->context->now_ms >= 0x1p63L) return dkv_fail(call, "ERR timeout is out of range");
+    return ms > -1 || dkv_fail(call, "ERR timeout is negative");
 }
 
 /* Opens the first of these keys that is present. If there is none, it answers and returns false. */

@@ -5,6 +5,7 @@
 #include "value/tree.h"
 
 #define INVALID_TIME "ERR invalid expire time in '%s' command"
+#define COMPACT_LIST_BYTES 8192u
 
 bool dkv_end_read(dkv_call *call, size_t at, unsigned unit, int64_t least, dkv_end *out) {
     int64_t ms, base_ms = unit & DKV_ABSOLUTE ? 0 : (int64_t)call->context->now_ms;
@@ -205,6 +206,14 @@ void dkv_run_memory_usage(dkv_call *call) {
     }
 }
 
+static bool has_only_integers(dkv_call *call) {
+    int64_t number;
+    for (size_t i = 0; i < dkv_call_count(call); i++) {
+        if (!dkv_slice_is_number(dkv_call_name(call, i), &number)) return false;
+    }
+    return true;
+}
+
 static const char *encoding(dkv_call *call) {
     dkv_slice bytes = call->value->bytes;
     int64_t number;
@@ -212,9 +221,13 @@ static const char *encoding(dkv_call *call) {
     if (call->value->type == DKV_TYPE_STRING)
         return dkv_slice_is_number(bytes, &number) ? "int" : bytes.len <= 44 ? "embstr" : "raw";
     const dkv_type_facts *type = &dkv_types[dkv_type_plain(call->value->type)];
-    if (dkv_type_is_root(call->value->type) && !type->compact_max) return type->loose;
+    if (dkv_type_plain(call->value->type) == DKV_TYPE_STREAM) return type->loose;
     dkv_call_open_as(call, dkv_type_plain(call->value->type));
-    return dkv_call_is_compact(call) ? type->compact : type->loose;
+    if (dkv_call_type(call) == DKV_TYPE_LIST)
+        return dkv_call_size(call) <= COMPACT_LIST_BYTES ? type->compact : type->loose;
+    if (!dkv_call_is_compact(call)) return type->loose;
+    return dkv_call_type(call) == DKV_TYPE_SET && has_only_integers(call) ? "intset"
+                                                                          : type->compact;
 }
 
 /* OBJECT ENCODING: what Redis would choose for a new key with this value. */

@@ -143,7 +143,7 @@ void dkv_run_ltrim(dkv_call *call) {
 
 void dkv_run_lrem(dkv_call *call) {
     int64_t count, removed = 0;
-    if (!dkv_arg_integer(call, 2, &count) || !dkv_call_open(call)) return;
+    if (!dkv_arg_negatable(call, 2, &count) || !dkv_call_open(call)) return;
     if (!count) dkv_call_want(call, 0, dkv_call_count(call));
     for (size_t i = 0; i < dkv_call_count(call) && !call->has_failed; i++) {
         size_t at = dkv_span_place((dkv_span){0, dkv_call_count(call)}, i, count < 0);

@@ -3,7 +3,8 @@
 #include "value/paths.h"
 #include "value/tree.h"
 
-#define COMPACT_BYTES 64u /* of a name or value */
+#define COMPACT_BYTES 64u  /* of a name or value */
+#define COMPACT_WORDS 128u /* members of a set, unless all are integers */
 
 bool dkv_call_open_as(dkv_call *call, dkv_type type) {
     dkv_value *value = call->value;
@@ -94,7 +95,8 @@ bool dkv_call_is_compact(dkv_call *call) {
         dkv_item item = dkv_call_item(call, i);
         int64_t number;
         if (item.name.len > COMPACT_BYTES || item.value.len > COMPACT_BYTES) return false;
-        if (dkv_call_type(call) == DKV_TYPE_SET && !dkv_slice_is_number(item.name, &number))
+        if (dkv_call_type(call) == DKV_TYPE_SET && n > COMPACT_WORDS &&
+            !dkv_slice_is_number(item.name, &number))
             return false;
     }
     return true;

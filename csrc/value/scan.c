@@ -126,6 +126,7 @@ static dkv_item *next_part(dkv_call *call, part *p) {
 /* ---- the commands ---- */
 
 static bool read_cursor(dkv_slice text, uint64_t *cursor) {
+    while (text.len > 1 && text.data[0] == ' ') text = (dkv_slice){text.data + 1, text.len - 1};
     bool has_sign = text.len > 1 && (text.data[0] == '-' || text.data[0] == '+');
     uint64_t number = 0;
     for (size_t i = has_sign; i < text.len; i++) {
@@ -165,7 +166,7 @@ static size_t say_item(dkv_call *call, dkv_item item) {
     if (dkv_call_type(call) == DKV_TYPE_SET) return 1;
     char score[32];
     if (dkv_call_type(call) == DKV_TYPE_SORTED_SET) {
-        snprintf(score, sizeof score, "%.17g", item.score);
+        dkv_double_text(item.score, false, score);
         item.value = dkv_slice_of(score);
         call->work += DKV_WORK_SORT;
     }

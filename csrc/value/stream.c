@@ -69,6 +69,10 @@ bool dkv_arg_any_id(dkv_call *call, size_t at, dkv_id *out) {
     return is_extreme(call, at, out) || dkv_arg_id(call, at, out);
 }
 
+bool dkv_arg_is_last_entry(dkv_call *call, size_t at) {
+    return dkv_call_has(call, at, "+") && dkv_call_needs(call, DKV_FEATURE_LAST_ENTRY, "the id +");
+}
+
 bool dkv_arg_id_limit(dkv_call *call, size_t at, bool is_end, dkv_id *out) {
     dkv_slice text = call->arg[at];
     bool excludes = text.len > 1 && text.data[0] == '(';

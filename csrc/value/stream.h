@@ -15,11 +15,15 @@
  *     'c' [G] C         when the consumer was last seen 8
  *     'g' G             the last delivered id 16, how many entries the group has read 8
  *     'p' [G] id        when the pending entry was delivered 8, how often 8, C
+ *     'q' [G] [C]       when the consumer last got an entry 8; all ones: never
  *     'q' [G] [C] id    nothing
  *
- * 1. Each 'p' has exactly one 'q', and that has a 'c'. Each row of a group has a 'g'.
+ * 1. Each 'p' has exactly one 'q' with an id, and each 'q' has a 'c'. Each row of a group has a
+ * 'g'.
  * 2. So all lists that commands need are spans of rows, and places give their lengths.
  * 3. An entry can be deleted while it is pending.
+ * 4. The 'q' without an id needs feature level 5. Without it, the consumer got an entry when it was
+ *    last seen. That time is not part of the 'c', because the exports of older clients skip a 'q'.
  *
  * dkv/_transfer/_streams.py knows these bytes too (value/dump.h).
  *
@@ -76,6 +80,9 @@ bool dkv_arg_id(dkv_call *call, size_t at, dkv_id *out);
 /* Also "-" and "+". */
 bool dkv_arg_any_id(dkv_call *call, size_t at, dkv_id *out);
 
+/* Whether the argument is XREAD's "+". If so, it fails below the feature level of that. */
+bool dkv_arg_is_last_entry(dkv_call *call, size_t at);
+
 /* The first or the last id of a range, which may also be given as "(5-3". */
 bool dkv_arg_id_limit(dkv_call *call, size_t at, bool is_end, dkv_id *out);
 
@@ -93,6 +100,10 @@ typedef struct dkv_stream {
     uint64_t n_added;
     dkv_sequence entries, rows;
 } dkv_stream;
+
+static inline bool dkv_stream_is_as_in_7_2(const dkv_call *call) {
+    return dkv_has(call->context->feature_level, DKV_FEATURE_REDIS_7_2);
+}
 
 /* Opens the call's key. If it is absent, the stream is empty. */
 bool dkv_stream_open(dkv_call *call, dkv_stream *out);

@@ -199,6 +199,9 @@ void dkv_run_xsetid(dkv_call *call) {
         return;
     if (!s.is_present) {
         dkv_fail(call, "ERR no such key");
+    } else if (dkv_id_cmp(id, s.deleted_id) < 0 && dkv_stream_is_as_in_7_2(call)) {
+        dkv_fail(call,
+                 "ERR The ID specified in XSETID is smaller than current max_deleted_entry_id");
     } else if (dkv_stream_after(&s, id) < s.entries.n) {
         dkv_fail(call, "ERR The ID specified in XSETID is smaller than the target stream top item");
     } else if (n_added >= 0 && (uint64_t)n_added < s.entries.n) {

@@ -108,7 +108,7 @@ void dkv_run_xgroup_create_consumer(dkv_call *call) {
     if (!open_consumer(call, &s, &exists)) return;
     dkv_say_integer(call, !exists);
     if (exists) return;
-    dkv_consumer_touch(&s, call->arg[3], call->arg[4]);
+    dkv_consumer_touch(&s, call->arg[3], call->arg[4], false);
     dkv_stream_store(&s);
 }
 
@@ -173,10 +173,14 @@ void dkv_run_xinfo_consumers(dkv_call *call) {
     dkv_say_many(call, DKV_ANSWER_ARRAY, consumers.n);
     for (size_t i = 0; i < consumers.n && !call->has_failed; i++) {
         dkv_consumer one = dkv_consumer_at(&s, group.name, consumers.at + i);
-        say_map(call, 3);
+        say_map(call, dkv_stream_is_as_in_7_2(call) ? 4 : 3);
         dkv_say_bytes(field(call, "name"), one.name);
         dkv_say_size(field(call, "pending"), dkv_pendings_of(&s, group.name, &one.name).span.n);
         dkv_say_integer(field(call, "idle"), dkv_idle_ms(call, one.seen_ms));
+        if (!dkv_stream_is_as_in_7_2(call)) continue;
+        uint64_t active_ms = dkv_consumer_active_ms(&s, group.name, one);
+        dkv_say_integer(field(call, "inactive"),
+                        active_ms == DKV_NEVER_ACTIVE ? -1 : dkv_idle_ms(call, active_ms));
     }
 }
 
@@ -207,9 +211,13 @@ static void say_whole_group(dkv_stream *s, dkv_group group, int64_t count) {
     dkv_say_many(field(call, "consumers"), DKV_ANSWER_ARRAY, consumers.n);
     for (size_t i = 0; i < consumers.n && !call->has_failed; i++) {
         dkv_consumer one = dkv_consumer_at(s, group.name, consumers.at + i);
-        say_map(call, 4);
+        say_map(call, dkv_stream_is_as_in_7_2(call) ? 5 : 4);
         dkv_say_bytes(field(call, "name"), one.name);
         dkv_say_integer(field(call, "seen-time"), (int64_t)one.seen_ms);
+        if (dkv_stream_is_as_in_7_2(call)) {
+            uint64_t active_ms = dkv_consumer_active_ms(s, group.name, one);
+            dkv_say_integer(field(call, "active-time"), (int64_t)active_ms);
+        }
         say_pendings(s, group.name, &one.name, count);
     }
 }
@@ -266,15 +274,20 @@ void dkv_run_xinfo_unread(dkv_call *call) {
     dkv_stream s;
     dkv_group group;
     dkv_id id = DKV_ID_ZERO;
-    bool has_group = call->n == 5, is_last = dkv_call_has(call, 3, has_group ? ">" : "$");
-    if (call->n > 5 || (has_group && !is_last)) fail_options(call);
-    if (!is_last) dkv_arg_id(call, 3, &id);
+    bool has_group = call->n >= 5, is_last = dkv_call_has(call, 3, has_group ? ">" : "$");
+    if (call->n > 6 || (has_group && !is_last)) fail_options(call);
+    bool wants_one = dkv_arg_is_last_entry(call, 3);
+    if (!is_last && !wants_one) dkv_arg_id(call, 3, &id);
+    if (call->n == 6) dkv_arg_stream_name(call, 5);
     int64_t n = DKV_STREAM_NO_STREAM;
     if (value->is_present ? dkv_type_plain(value->type) == DKV_TYPE_STREAM : !has_group) {
         if (!dkv_stream_open(call, &s)) return;
         bool is_known = !has_group || dkv_group_find(&s, call->arg[4], &group);
         if (is_known && is_last) id = has_group ? group.last_id : s.last_id;
         n = is_known ? (int64_t)(s.entries.n - dkv_stream_after(&s, id)) : DKV_STREAM_NO_GROUP;
+        if (wants_one) n = n > 0;
+        if (!n && call->n == 6 && dkv_consumer_is_due(&s, call->arg[4], call->arg[5]))
+            n = DKV_STREAM_NOT_SEEN;
     }
     dkv_say_many(call, DKV_ANSWER_ARRAY, 2);
     dkv_say_id(call, id);

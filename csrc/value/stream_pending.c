@@ -140,9 +140,17 @@ static bool try_claim(claim *c, dkv_id id, const dkv_pending *former) {
     } else {
         dkv_say_entry(s, at);
     }
-    if (!c->n_claimed++) dkv_consumer_touch(s, c->group.name, pending.consumer);
+    c->n_claimed++;
     c->has_changed = true;
     return true;
+}
+
+static void end_claim(claim *c) {
+    dkv_stream *s = &c->stream;
+    dkv_slice consumer = s->call->arg[3];
+    bool is_seen = c->n_claimed || dkv_consumer_is_due(s, c->group.name, consumer);
+    if (is_seen) dkv_consumer_touch(s, c->group.name, consumer, c->n_claimed > 0);
+    if (is_seen || c->has_changed) dkv_stream_store(s);
 }
 
 static bool read_claim_options(dkv_call *call, size_t at, claim *c, dkv_id *last_id) {
@@ -194,7 +202,7 @@ void dkv_run_xclaim(dkv_call *call) {
         if (is_pending || c.forces) try_claim(&c, id, is_pending ? &former : NULL);
     }
     dkv_say_count(call, array, c.n_claimed);
-    if (c.has_changed) dkv_stream_store(&c.stream);
+    end_claim(&c);
 }
 
 static bool read_autoclaim_options(dkv_call *call, claim *c, int64_t *count) {
@@ -256,5 +264,5 @@ void dkv_run_xautoclaim(dkv_call *call) {
     move_ahead(call, cursor, array);
     dkv_say_many(call, DKV_ANSWER_ARRAY, n_gone);
     for (size_t k = 0; k < n_gone; k++) dkv_say_id(call, gone[k]);
-    if (c.has_changed) dkv_stream_store(&c.stream);
+    end_claim(&c);
 }

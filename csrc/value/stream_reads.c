@@ -40,6 +40,8 @@ static void read_timeout(dkv_call *call, size_t at, reading *r) {
         dkv_fail(call, "ERR timeout is not an integer or out of range");
     } else if (ms < 0) {
         dkv_fail(call, "ERR timeout is negative");
+    } else if ((uint64_t)ms + call->context->now_ms > INT64_MAX) {
+        dkv_fail(call, "ERR timeout is out of range");
     } else {
         r->blocks = true;
         r->wanted.timeout_ms = (uint64_t)ms;
@@ -66,8 +68,9 @@ static bool read_options(dkv_call *call, reading *r) {
             wanted->n_keys = more / 2;
             if (more % 2 == 0) break;
             dkv_fail(call,
-                     "ERR Unbalanced XREAD list of streams: for each stream key an ID or '$' must "
-                     "be specified.");
+                     "ERR Unbalanced '%s' list of streams: for each stream key an ID or '%c' must "
+                     "be specified.",
+                     call->command->name, has_group ? '>' : '$');
         } else if (more >= 2 && dkv_call_has(call, at, "group")) {
             need_group_command(call, "GROUP");
             wanted->group_at = ++at;
@@ -85,17 +88,19 @@ static bool read_options(dkv_call *call, reading *r) {
     return !call->has_failed;
 }
 
-/* The id after which stream `i` is read. `$` and `>` give the highest one, as in Redis. */
+/* The id after which stream `i` is read. `$`, `+` and `>` give the highest one. */
 static bool read_id(dkv_call *call, const reading *r, size_t i, dkv_id *id) {
     size_t at = r->wanted.key_at + r->wanted.n_keys + i;
     *id = DKV_ID_MAX;
-    if (dkv_call_has(call, at, "$")) {
+    if (dkv_call_has(call, at, "$") || dkv_arg_is_last_entry(call, at)) {
+        int sign = call->arg[at].data[0];
         return !r->wanted.group_at ||
                dkv_fail(
                    call,
-                   "ERR The $ ID is meaningless in the context of XREADGROUP: you want to read "
+                   "ERR The %c ID is meaningless in the context of XREADGROUP: you want to read "
                    "the history of this consumer by specifying a proper ID, or use the > ID to "
-                   "get new messages. The $ ID would just return an empty result set.");
+                   "get new messages. The %c ID would just return an empty result set.",
+                   sign, sign);
     }
     if (!dkv_call_has(call, at, ">")) return dkv_arg_id(call, at, id);
     return r->wanted.group_at ||
@@ -106,7 +111,7 @@ static bool read_id(dkv_call *call, const reading *r, size_t i, dkv_id *id) {
 
 bool dkv_stream_read_blocks(const dkv_command *command, dkv_args args, dkv_wanted *out) {
     dkv_answers errors = {0};
-    dkv_context none = {0};
+    dkv_context none = {.now_ms = 1, .feature_level = DKV_FEATURE_LEVEL_MAX};
     dkv_call call = {
         .context = &none, .command = command, .arg = args.at, .n = args.n, .answers = &errors};
     reading r = {0};
@@ -176,7 +181,7 @@ static size_t say_new(dkv_stream *s, const reading *r, dkv_group *group, size_t 
     for (; at + n < s->entries.n && has_room(call, r, n) && !call->has_failed; n++) {
         dkv_id id = dkv_say_entry(s, at + n);
         if (!group) continue;
-        dkv_group_pass(s, group, id);
+        dkv_group_pass(s, group, at + n, id);
         if (r->needs_no_ack) continue;
         dkv_pending former,
             pending = {id, call->arg[r->wanted.group_at + 1], call->context->now_ms, 1};
@@ -217,15 +222,19 @@ static bool read_one(dkv_call *call, reading *r, size_t i) {
     if (!open_one(call, r, i, &s, &found) || !read_id(call, r, i, &id)) return false;
     bool is_again = group && dkv_id_advance(&id);
     size_t at = is_again ? 0 : dkv_stream_after(&s, group ? group->last_id : id);
-    if (!is_again && at == s.entries.n) return false;
-    r->end_bytes = end_of_share(call, r, i, is_again);
-    dkv_say_bytes(call, call->key);
-    size_t array = dkv_say_many(call, DKV_ANSWER_ARRAY, 0);
-    dkv_say_count(call, array,
-                  is_again ? say_again(&s, r, found.name, id) : say_new(&s, r, group, at));
-    if (!group) return true;
-    dkv_consumer_touch(&s, group->name, call->arg[r->wanted.group_at + 1]);
-    return dkv_stream_store(&s);
+    if (at && dkv_call_has(call, r->wanted.key_at + r->wanted.n_keys + i, "+")) at--;
+    bool answers = is_again || at < s.entries.n;
+    if (answers) {
+        r->end_bytes = end_of_share(call, r, i, is_again);
+        dkv_say_bytes(call, call->key);
+        size_t array = dkv_say_many(call, DKV_ANSWER_ARRAY, 0);
+        dkv_say_count(call, array,
+                      is_again ? say_again(&s, r, found.name, id) : say_new(&s, r, group, at));
+    }
+    dkv_slice consumer = call->arg[r->wanted.group_at + 1];
+    if (!group || !(answers || dkv_consumer_is_due(&s, group->name, consumer))) return answers;
+    dkv_consumer_touch(&s, group->name, consumer, answers && !is_again && !r->needs_no_ack);
+    return dkv_stream_store(&s) && answers;
 }
 
 void dkv_run_xread(dkv_call *call) {

@@ -2,8 +2,8 @@
  * XREAD and XREADGROUP never block. A subcommand that Redis does not have tells whether they would
  * find something, without answering with an entry:
  *
- *     XINFO UNREAD key id          `id` may be `$`
- *     XINFO UNREAD key > group
+ *     XINFO UNREAD key id          `id` may be `$` or `+`
+ *     XINFO UNREAD key > group [consumer]
  *
  * It answers with the id for which `$` or `>` stands, and with the number of later entries. */
 #ifndef DKV_VALUE_STREAM_READS_H
@@ -17,6 +17,9 @@
 /* In place of the number of entries, if the read would fail. */
 #define DKV_STREAM_NO_GROUP (-1)
 #define DKV_STREAM_NO_STREAM (-2) /* the key has another type, or a group's key is absent */
+
+/* In place of 0, if the read would note that its consumer is alive (dkv_consumer_is_due). */
+#define DKV_STREAM_NOT_SEEN (-3)
 
 typedef struct dkv_stream_unread {
     char id[DKV_STREAM_ID_TEXT];

@@ -61,6 +61,10 @@ static dkv_slice pending_name(text *to, dkv_slice group, const dkv_slice *consum
     return add_id(to, id);
 }
 
+static dkv_slice activity_name(text *to, dkv_slice group, dkv_slice consumer) {
+    return add_counted(begin_in(to, OWNED, group), consumer);
+}
+
 /* ---- rows ---- */
 
 static bool find(dkv_stream *s, dkv_slice name, size_t *at) {
@@ -137,10 +141,14 @@ void dkv_group_remove(dkv_stream *s, dkv_slice name) {
     dkv_stream_note(s, add(begin(&row, GROUP), name), NULL);
 }
 
-/* Whether XDEL has left a gap among the entries, at this id or later. */
-static bool has_gap_from(dkv_stream *s, dkv_id id) {
-    return s->entries.n && !dkv_id_is_zero(s->deleted_id) && dkv_id_cmp(id, s->deleted_id) <= 0 &&
-           dkv_id_cmp(dkv_stream_id_at(s, 0), s->deleted_id) <= 0;
+/* Whether XDEL has removed an entry with this id or a later one. */
+static bool has_deleted_from(const dkv_stream *s, dkv_id id) {
+    return s->entries.n && !dkv_id_is_zero(s->deleted_id) && dkv_id_cmp(id, s->deleted_id) <= 0;
+}
+
+/* Whether it has left a gap among the entries. */
+static bool has_gap(dkv_stream *s) {
+    return has_deleted_from(s, DKV_ID_ZERO) && has_deleted_from(s, dkv_stream_id_at(s, 0));
 }
 
 /* How many of all entries so far have this id or a lower one. Places could often tell more, but
@@ -148,13 +156,22 @@ static bool has_gap_from(dkv_stream *s, dkv_id id) {
 static uint64_t count_up_to(dkv_stream *s, dkv_id id) {
     int to_last = dkv_id_cmp(id, s->last_id);
     if (!s->n_added || !to_last || (to_last < 0 && !s->entries.n)) return s->n_added;
-    if (to_last > 0 || has_gap_from(s, DKV_ID_ZERO)) return DKV_READ_UNKNOWN;
+    if (to_last > 0 || has_gap(s)) return DKV_READ_UNKNOWN;
     int to_first = dkv_id_cmp(id, dkv_stream_id_at(s, 0));
     return to_first > 0 ? DKV_READ_UNKNOWN : s->n_added - s->entries.n + !to_first;
 }
 
-void dkv_group_pass(dkv_stream *s, dkv_group *group, dkv_id id) {
-    if (group->n_read != DKV_READ_UNKNOWN && !has_gap_from(s, id)) {
+/* Whether the group can count on from what it has read, up to the entry `next`. */
+static bool can_count(dkv_stream *s, const dkv_group *group, dkv_id next) {
+    if (group->n_read == DKV_READ_UNKNOWN) return false;
+    if (dkv_stream_is_as_in_7_2(s->call)) return !has_deleted_from(s, group->last_id);
+    return !has_deleted_from(s, next) || !has_gap(s);
+}
+
+void dkv_group_pass(dkv_stream *s, dkv_group *group, size_t at, dkv_id id) {
+    /* Entries that were trimmed before their delivery count as read. */
+    bool is_first = !at && dkv_stream_is_as_in_7_2(s->call);
+    if (!is_first && can_count(s, group, id)) {
         group->n_read++;
     } else if (s->n_added) {
         group->n_read = count_up_to(s, id);
@@ -162,10 +179,18 @@ void dkv_group_pass(dkv_stream *s, dkv_group *group, dkv_id id) {
     group->last_id = id;
 }
 
+/* Whether none of the entries that are left has been delivered. */
+static bool is_before_all(dkv_stream *s, const dkv_group *group) {
+    return !s->entries.n || (dkv_id_cmp(group->last_id, dkv_stream_id_at(s, 0)) < 0 && !has_gap(s));
+}
+
 bool dkv_group_lag(dkv_stream *s, const dkv_group *group, int64_t *out) {
     uint64_t n_read = group->n_read;
-    if (!s->n_added || n_read == DKV_READ_UNKNOWN || has_gap_from(s, group->last_id))
+    if (dkv_stream_is_as_in_7_2(s->call) && is_before_all(s, group)) {
+        n_read = s->n_added - s->entries.n;
+    } else if (!s->n_added || !can_count(s, group, group->last_id)) {
         n_read = count_up_to(s, group->last_id);
+    }
     *out = (int64_t)(s->n_added - n_read);
     return n_read != DKV_READ_UNKNOWN;
 }
@@ -188,19 +213,55 @@ dkv_consumer dkv_consumer_at(dkv_stream *s, dkv_slice group, size_t at) {
     return consumer;
 }
 
-bool dkv_consumer_exists(dkv_stream *s, dkv_slice group, dkv_slice name) {
+static bool find_consumer(dkv_stream *s, dkv_slice group, dkv_slice name, dkv_consumer *out) {
     text row;
     size_t at;
-    return find(s, add(begin_in(&row, CONSUMER, group), name), &at);
+    if (!find(s, add(begin_in(&row, CONSUMER, group), name), &at)) return false;
+    *out = dkv_consumer_at(s, group, at);
+    return true;
 }
 
-void dkv_consumer_touch(dkv_stream *s, dkv_slice group, dkv_slice name) {
+bool dkv_consumer_exists(dkv_stream *s, dkv_slice group, dkv_slice name) {
+    return find_consumer(s, group, name, &(dkv_consumer){0});
+}
+
+uint64_t dkv_consumer_active_ms(dkv_stream *s, dkv_slice group, dkv_consumer consumer) {
     text row;
+    size_t at;
+    if (!find(s, activity_name(&row, group, consumer.name), &at)) return consumer.seen_ms;
+    dkv_slice value = dkv_sequence_at(s->call, &s->rows, at).value;
+    if (value.len == 8) return dkv_le64(value.data);
+    dkv_fail_invalid(s->call);
+    return 0;
+}
+
+bool dkv_consumer_is_due(dkv_stream *s, dkv_slice group, dkv_slice name) {
+    dkv_consumer found;
+    return dkv_stream_is_as_in_7_2(s->call) &&
+           (!find_consumer(s, group, name, &found) ||
+            dkv_idle_ms(s->call, found.seen_ms) >= DKV_SEEN_EVERY_MS);
+}
+
+static void note_time(dkv_stream *s, dkv_slice name, uint64_t ms) {
     uint8_t value[8];
+    dkv_put_le64(value, ms);
+    dkv_stream_note(s, name, &(dkv_slice){value, sizeof value});
+}
+
+void dkv_consumer_touch(dkv_stream *s, dkv_slice group, dkv_slice name, bool is_active) {
+    text row;
+    dkv_consumer found;
     if (s->call->context->notifications && !dkv_consumer_exists(s, group, name))
         dkv_notify(s->call, DKV_NOTIFY_XGROUP_CREATECONSUMER);
-    dkv_put_le64(value, s->call->context->now_ms);
-    dkv_stream_note(s, add(begin_in(&row, CONSUMER, group), name), &(dkv_slice){value, 8});
+    note_time(s, add(begin_in(&row, CONSUMER, group), name), s->call->context->now_ms);
+    dkv_slice activity = activity_name(&row, group, name);
+    if (is_active || !dkv_stream_is_as_in_7_2(s->call)) {
+        dkv_stream_note(s, activity, NULL);
+    } else if (find_consumer(s, group, name, &found)) {
+        note_time(s, activity, dkv_consumer_active_ms(s, group, found));
+    } else {
+        note_time(s, activity, DKV_NEVER_ACTIVE);
+    }
 }
 
 /* The id at the end of a row's name. */
@@ -219,6 +280,7 @@ size_t dkv_consumer_remove(dkv_stream *s, dkv_slice group, dkv_slice name) {
         dkv_stream_note(s, pending_name(&row, group, NULL, id), NULL);
     }
     dkv_stream_note(s, add(begin_in(&row, CONSUMER, group), name), NULL);
+    dkv_stream_note(s, activity_name(&row, group, name), NULL);
     dkv_sequence_remove(s->call, &s->rows, owned.at, owned.n);
     return owned.n;
 }

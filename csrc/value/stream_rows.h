@@ -6,6 +6,8 @@
 #include "value/stream.h"
 
 #define DKV_READ_UNKNOWN UINT64_MAX
+#define DKV_NEVER_ACTIVE UINT64_MAX
+#define DKV_SEEN_EVERY_MS 10000 /* see dkv_consumer_is_due */
 
 typedef struct dkv_group {
     dkv_slice name;
@@ -15,7 +17,7 @@ typedef struct dkv_group {
 
 typedef struct dkv_consumer {
     dkv_slice name;
-    uint64_t seen_ms;
+    uint64_t seen_ms; /* when it last tried to read or claim */
 } dkv_consumer;
 
 typedef struct dkv_pending {
@@ -43,8 +45,8 @@ void dkv_group_put(dkv_stream *s, const dkv_group *group);
 /* With all its rows, at once. No change may be noted. */
 void dkv_group_remove(dkv_stream *s, dkv_slice name);
 
-/* Moves the group on to an entry that it delivers. */
-void dkv_group_pass(dkv_stream *s, dkv_group *group, dkv_id id);
+/* Moves the group on to the entry at this place, which it delivers. */
+void dkv_group_pass(dkv_stream *s, dkv_group *group, size_t at, dkv_id id);
 
 /* How many entries the group has not read. Returns false if deletions make that unknown. */
 bool dkv_group_lag(dkv_stream *s, const dkv_group *group, int64_t *out);
@@ -55,8 +57,15 @@ dkv_span dkv_consumers(dkv_stream *s, dkv_slice group);
 dkv_consumer dkv_consumer_at(dkv_stream *s, dkv_slice group, size_t at);
 bool dkv_consumer_exists(dkv_stream *s, dkv_slice group, dkv_slice name);
 
-/* Creates the consumer if necessary, and notes that it was seen now. */
-void dkv_consumer_touch(dkv_stream *s, dkv_slice group, dkv_slice name);
+/* When an entry last became pending for it, or DKV_NEVER_ACTIVE. */
+uint64_t dkv_consumer_active_ms(dkv_stream *s, dkv_slice group, dkv_consumer consumer);
+
+/* Whether a read or claim that finds nothing touches the consumer all the same: it is new, or was
+ * not seen for DKV_SEEN_EVERY_MS. So a worker that polls shows as alive, but seldom writes. */
+bool dkv_consumer_is_due(dkv_stream *s, dkv_slice group, dkv_slice name);
+
+/* Creates the consumer if necessary, and notes that it was seen now, and perhaps active. */
+void dkv_consumer_touch(dkv_stream *s, dkv_slice group, dkv_slice name, bool is_active);
 
 /* With its pending entries. No change may be noted. Returns their number. */
 size_t dkv_consumer_remove(dkv_stream *s, dkv_slice group, dkv_slice name);

@@ -17,7 +17,7 @@ const dkv_type_facts dkv_types[DKV_TYPE_LAST + 1] = {
                       .length = "scard",
                       .in_parts = "use SSCAN, or name fewer members",
                       .level = 2,
-                      ENCODING(512, "intset", "hashtable")},
+                      ENCODING(512, "listpack", "hashtable")},
     [DKV_TYPE_SORTED_SET] = {.name = "zset",
                              NOUN("sorted set"),
                              .length = "zcard",
@@ -30,7 +30,7 @@ const dkv_type_facts dkv_types[DKV_TYPE_LAST + 1] = {
                        .in_parts =
                            "use LRANGE with shorter ranges, LPOS with MAXLEN, LTRIM or pops",
                        .level = 2,
-                       ENCODING(0, "quicklist", "quicklist")},
+                       ENCODING(0, "listpack", "quicklist")},
     [DKV_TYPE_STREAM] = {.name = "stream",
                          NOUN("stream"),
                          .length = "xlen",

@@ -195,7 +195,27 @@ static void streams_share_a_read_of_their_backlog(void) {
     CHECK(entries_at(0) == 50 && entries_at(1) == 50);
 }
 
+static int64_t consumer_field(const char *name) {
+    RUN("XINFO CONSUMERS x g");
+    dkv_slice list = dkv_buf_slice(&paged.answers.encoded);
+    while (!dkv_slice_is_word(dkv_answers_next(&list).bytes, name)) CHECK(list.len);
+    return dkv_answers_next(&list).number;
+}
+
+static void a_consumer_that_finds_nothing_shows_as_alive_but_seldom_writes(void) {
+    begin(1, 1);
+    paged.level = DKV_FEATURE_REDIS_7_2;
+    for (int64_t ms = 0; ms < 35000; ms += 1000, paged.later_ms += 1000) {
+        RUN(ms % 4000 ? "XAUTOCLAIM x g c 99999 0" : "XREADGROUP GROUP g c STREAMS x >");
+        CHECK(value_of(&paged, "x")->has_changed == (ms % 10000 == 0));
+        CHECK(consumer_field("idle") == ms % 10000 && consumer_field("inactive") == ms);
+    }
+    RUN("XCLAIM x g c 0 1");
+    CHECK(consumer_field("idle") == 0 && consumer_field("inactive") == 0);
+}
+
 static const check_test tests[] = {
+    CHECK_TEST(a_consumer_that_finds_nothing_shows_as_alive_but_seldom_writes),
     CHECK_SLOW_TEST(pages_change_no_answer),
     CHECK_TEST(a_small_stream_needs_no_page),
     CHECK_SLOW_TEST(work_at_the_ends_of_a_long_stream_stores_little),

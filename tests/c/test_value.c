@@ -214,7 +214,7 @@ static void bytes_that_are_not_valid_give_an_error(void) {
 static void encodings_and_sizes_are_told(void) {
     static const char *const cases[][2] = {
         {"SET k -12", "int"},         {"SET k *44", "embstr"},       {"SET k *45", "raw"},
-        {"SADD k 1 2", "intset"},     {"SADD k 1 a", "hashtable"},   {"RPUSH k a", "quicklist"},
+        {"SADD k 1 2", "intset"},     {"SADD k 1 a", "listpack"},    {"RPUSH k a", "listpack"},
         {"HSET k a *64", "listpack"}, {"HSET k a *65", "hashtable"}, {"ZADD k 1 a", "listpack"},
         {"ZADD k 1 *65", "skiplist"},
     };

@@ -1,4 +1,4 @@
-"""dkv and a real Redis 7.0 give the same answers to random commands, down to the error texts.
+"""dkv and a real Redis 7.4 give the same answers to random commands, down to the error texts.
 
 DKV_DIFFERENTIAL_SEED and DKV_DIFFERENTIAL_EPISODES choose other commands, and more of them.
 """
@@ -22,11 +22,13 @@ SEED = int(os.environ.get("DKV_DIFFERENTIAL_SEED", "1"))
 EPISODES = int(os.environ.get("DKV_DIFFERENTIAL_EPISODES", "12"))  # for each family and protocol
 LENGTH = 30
 
+MOMENTS = {"idle", "inactive", "seen-time", "active-time"}
+
 UNORDERED = {"HKEYS", "HVALS", "HGETALL", "SMEMBERS", "SINTER", "SUNION", "SDIFF", "SPOP"}
 UNORDERED |= {"HRANDFIELD", "SRANDMEMBER", "ZRANDMEMBER"}
 TOLERANCE = {"TTL": 120, "EXPIRETIME": 120, "PTTL": 120_000, "PEXPIRETIME": 120_000}
 
-pytestmark = real_redis.needed
+pytestmark = real_redis.needs_7_4
 
 
 class Connection:
@@ -66,10 +68,13 @@ def in_order(items, width):
     return sorted(items[i : i + width] for i in range(0, len(items), width))
 
 
-def without_negative_zero(reply):
+def with_plain_scores(reply):
+    """Redis does not always find the shortest or nearest digits for a score that needs many."""
     kind, content = reply
     if isinstance(content, list):
-        return kind, [without_negative_zero(item) for item in content]
+        return kind, [with_plain_scores(item) for item in content]
+    if re.fullmatch(r"-?(?=\d+\.)[\d.]{15,}(e[-+]\d+)?", content):
+        return kind, repr(float(content))
     return kind, "0" if content == "-0" else content
 
 
@@ -81,7 +86,7 @@ def normal(words, reply):
     if reply[0] == "$" and reply[1].startswith("HYLL"):
         return reply[1][:8], reply[1][16:]
     name = words[0].upper()
-    kind, items = reply = without_negative_zero(reply) if "Z" in name[:2] else reply
+    kind, items = reply = with_plain_scores(reply) if "Z" in name[:2] else reply
     if not isinstance(items, list) or not items:
         return reply
     if name.endswith("SCAN"):
@@ -101,8 +106,8 @@ def without_moments(name, reply):
         before = str(items[i - 1][1]) if i else ""
         if before.startswith("radix-tree"):
             items[i] = ":", "any"
-        elif before in ("idle", "seen-time") or (is_pending and i == len(items) - 2):
-            is_idle = before == "idle" or name == "XPENDING"
+        elif text != "-1" and (before in MOMENTS or (is_pending and i == len(items) - 2)):
+            is_idle = before in ("idle", "inactive") or name == "XPENDING"
             ms = int(text) if is_idle else time.time() * 1000 - int(text)
             items[i] = ":", "long ago" if ms > 1e11 else round(ms / 1e6)
     return kind, items
@@ -132,10 +137,7 @@ def first_difference(commands, ours, theirs):
 
 @pytest.fixture(scope="module")
 def redis_port(tmp_path_factory):
-    with real_redis.running(tmp_path_factory.mktemp("redis")) as port:
-        with Connection(port, 2) as connection:
-            if "redis_version:7.0." not in connection.run([["INFO"]])[0][1]:
-                pytest.skip("other versions of Redis answer differently")
+    with real_redis.running(tmp_path_factory.mktemp("redis"), server=real_redis.REDIS_7_4) as port:
         yield port
 
 
@@ -167,6 +169,20 @@ def test_so_are_those_for_several_keys(family, protocol, cluster3, redis_port):
             commands = Episode(random.Random(key), key).transactions(family, 2 * LENGTH)
             difference = first_difference(commands, dkv.run(commands), redis.run(commands))
             assert not difference, difference
+
+
+def test_scores_have_the_digits_that_redis_gives_them(cluster3, redis_port):
+    chance = random.Random(SEED)
+    scores = ["5e-324", "1.7976931348623157e308", str(2**62), str(2**63), "0.30000000000000004"]
+    for _ in range(200 * EPISODES):
+        most = 10 ** chance.randint(1, 17)
+        scores.append(f"{chance.randrange(-most, most)}e{chance.randint(-25, 10)}")
+    adding = ["ZADD", "digits", *(word for score in scores for word in (score, score))]
+    commands = [adding, ["ZMSCORE", "digits", *scores], ["DEL", "digits"]]
+    ours, theirs = both(cluster3, redis_port, 2, lambda one, _: one.run(commands)[1][1])
+    assert [float(text) for _, text in ours] == [float(score) for score in scores]
+    for (_, our), (_, their) in zip(ours, theirs, strict=True):
+        assert our == their or len(re.sub(r"^[-0.]*|\.|e.*", "", their)) > 15
 
 
 PIPED = [
@@ -275,13 +291,16 @@ def test_so_are_those_for_damaged_hyperloglogs(cluster3, redis_port):
     assert errors == {"WRONGTYPE", "INVALIDOBJ"}
 
 
+LATER = {"delex", "delifeq"}  # than Redis 7.4
+
+
 def names_in_the_table():
     table = (support.ROOT / "csrc/value/table.c").read_text()
     return re.findall(r'X\("(\w+)"', table)
 
 
 def test_every_command_of_the_table_has_a_template():
-    names = {name.upper() for name in names_in_the_table()}
+    names = {name.upper() for name in names_in_the_table() if name not in LATER}
     words = set(re.findall(r"[A-Z_]+", str([FAMILIES, SEVERAL, ANY_TYPE])))
     assert names - words == {"EVAL", "EVAL_RO", "MEMORY", "OBJECT"}  # these have their own tests
 
@@ -366,7 +385,7 @@ def test_so_are_the_events_of_every_command_that_writes(is_tiny, redis_port, tmp
     header = (support.ROOT / "csrc/model/notification.h").read_text()
     kinds = set(re.findall(r'X\(\w+, "(.+)"', header)) - {"expired", "evicted"}
     assert len(writers) > 80 and len(kinds) > 50
-    left = (writers - NO_EVENTS) | kinds
+    left = (writers - NO_EVENTS - {name.upper() for name in LATER}) | kinds
     if is_tiny:
         monkeypatch.setenv("DKV_TEST_LEAF_BYTES", "24")
         monkeypatch.setenv("DKV_TEST_HALVE_LIMITS", "13")
@@ -401,12 +420,52 @@ def test_so_are_the_events_of_every_command_that_writes(is_tiny, redis_port, tmp
     assert not left
 
 
+# ---- conditions that Redis 7.4 lacks ----
+
+COMMON = ["!RPUSH key f", "!SET key bit EX,seconds?", "GET|TTL|TYPE key"]
+OF_REDIS = [
+    # Against its own syntax, Redis 8.8 accepts an XX that comes after IFEQ.
+    "!SET key bit GET|GET|NX|XX? IFEQ,bit|IFNE,bit|IFNE,NX|IFEQ GET|KEEPTTL|EX,seconds|IFEQ,bit*",
+    "!DELEX key IFEQ,bit|IFEQ,bit|IFNE,bit|IFEQ|IFEQ,1,X?",
+]
+OF_VALKEY = ["!SET key bit IFEQ,bit GET|KEEPTTL|EX,seconds|NX*", "DELIFEQ key bit"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("server", "templates"),
+    [
+        pytest.param(real_redis.REDIS_8, OF_REDIS, marks=real_redis.needs_8, id="redis"),
+        pytest.param(real_redis.VALKEY, OF_VALKEY, marks=real_redis.needs_valkey, id="valkey"),
+    ],
+)
+def test_conditions_have_the_answers_and_events_of_their_origin(server, templates, tmp_path):
+    chance, commands = random.Random(SEED), []
+    for template in chance.choices(COMMON + 2 * templates, k=100 * EPISODES):
+        words = Episode(chance, "key").command(template)
+        forms = [[words], [["MULTI"], words, ["GET", "other"], ["EXEC"]]]
+        if len(words) > 3 and template[0] == "!":
+            forms.append([["EVAL", SCRIPT, "0", *words]])
+        commands += chance.choice(forms)
+    answers, events = [], []
+    with Cluster(1) as cluster, real_redis.running(tmp_path, server=server) as theirs:
+        for port in int(cluster.plain_address("n1").rpartition(":")[2]), theirs:
+            with Connection(port, 2) as writer, Connection(port, 2) as listener:
+                writer.run([["CONFIG", "SET", "notify-keyspace-events", "KEg$"]])
+                listener.run([["PSUBSCRIBE", "__key*"]])
+                answers.append(writer.run(commands))
+                events.append(events_until_now(writer, listener))
+    difference = first_difference(commands, *answers)
+    assert not difference, difference[-1000:]
+    assert events[0] == events[1]
+
+
 # ---- wrong numbers of arguments, and subcommands ----
 
 
 def calls_of_each_length(redis):
     """Yields each command and subcommand with few arguments, and whether dkv lacks it."""
-    for _, row in redis.run([["COMMAND", "INFO", *names_in_the_table()]])[0][1]:
+    for _, row in redis.run([["COMMAND", "INFO", *{*names_in_the_table()} - LATER]])[0][1]:
         name, subcommands = row[0][1], [each[1][0][1] for each in row[9][1]]
         for each in [name, *subcommands, *[f"{name}|nonsense"] * bool(subcommands)]:
             for n in range(9):
@@ -426,8 +485,8 @@ def test_wrong_counts_and_subcommands_get_the_errors_of_redis(form, cluster3, re
     with Connection(port, 2) as dkv, Connection(redis_port, 2) as redis:
         for words, is_lacking in calls_of_each_length(redis):
             blocks = words[0].upper().startswith(BLOCKING)
-            if (blocks and form != "queued") or (words[0].endswith("rank") and len(words) > 3):
-                continue  # these would wait, or are as in Redis 7.2
+            if blocks and form != "queued":
+                continue  # it would wait
             commands = {
                 "alone": [["DEL", "1"], words],
                 "queued": [["MULTI"], words, ["DISCARD"]],
@@ -547,6 +606,28 @@ def keeps_failed_keys(pairs, redis):
     return True
 
 
+def needs_later_level(words):
+    """Than 3. Also true for a list of streams for which Redis 7.0 words its error differently."""
+    name, *rest = map(str.upper, words)
+    if name.startswith("XREAD"):
+        return "+" in rest or (len(rest) - rest.index("STREAMS")) % 2 == 0
+    return "WITHSCORE" in rest
+
+
+@pytest.fixture
+def originals(level, redis_port, tmp_path_factory):
+    """A connection for each family. Below feature level 5, streams are those of Redis 7.0."""
+    with contextlib.ExitStack() as stack:
+        redis = former = stack.enter_context(Connection(redis_port, 2))
+        redis.run([["SELECT", str(level)]])  # both levels use the same keys
+        if level < 5:
+            port = stack.enter_context(real_redis.running(tmp_path_factory.mktemp("former")))
+            former = stack.enter_context(Connection(port, 2))
+            if "redis_version:7.0." not in former.run([["INFO"]])[0][1]:
+                pytest.skip("needs Redis 7.0")
+        yield dict.fromkeys(FAMILIES, redis) | {"streams": former, "groups": former}
+
+
 def fill(episode, family, dkv, redis):
     commands = [SEEDS[family](key) for key in episode.keys[:2] if family in SEEDS]
     commands = commands[: episode.rng.choice([0, 1, 2, 2])]
@@ -577,31 +658,31 @@ def send_one_request(episode, family, dkv, redis):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("level", [pytest.param(3, marks=pytest.mark.long), 4])
+@pytest.mark.parametrize("level", [pytest.param(3, marks=[pytest.mark.long, real_redis.needed]), 5])
 def test_with_tiny_limits_a_request_is_as_in_redis_or_changes_nothing(
-    level, lower_to_level_3, redis_port, tmp_path, monkeypatch
+    level, lower_to_level_3, originals, tmp_path, monkeypatch
 ):
     """Each request has its own keys. The node fills and reads them with its usual limits.
 
-    At feature level 4, no limit fails a request. It becomes heavy, and its strings long."""
+    From feature level 4 on, no limit fails a request. It becomes heavy, and its strings long."""
     print(f"repeat it: DKV_DIFFERENTIAL_SEED={SEED} DKV_DIFFERENTIAL_EPISODES={EPISODES} pytest")
     names = {f"{SEED}/limits {one}/{i}": one for one in FAMILIES for i in range(4 * EPISODES)}
-    episodes = [(Episode(random.Random(key), key), family) for key, family in names.items()]
+    avoids = needs_later_level if level == 3 else lambda words: False
+    episodes = [(Episode(random.Random(key), key, avoids), family) for key, family in names.items()]
     monkeypatch.setenv("DKV_TEST_LEAF_BYTES", "24")
-    with Cluster(1, 1, directory=tmp_path) as cluster, Connection(redis_port, 2) as redis:
-        redis.run([["SELECT", str(level)]])  # both levels use the same keys
+    with Cluster(1, 1, directory=tmp_path) as cluster:
         if level == 3:
             lower_to_level_3(cluster)
         port = int(cluster.plain_address("n1").rpartition(":")[2])
         with Connection(port, 2) as dkv:
             for episode, family in episodes:
-                fill(episode, family, dkv, redis)
+                fill(episode, family, dkv, originals[family])
 
         # 256 bytes for an answer, 128 for a string, 2 KiB of pages, and 2,441 steps of a script.
         monkeypatch.setenv("DKV_TEST_HALVE_LIMITS", "13")
         cluster.restart("n1")
         with Connection(port, 2) as dkv:
-            results = [send_one_request(*each, dkv, redis) for each in episodes]
+            results = [send_one_request(one, name, dkv, originals[name]) for one, name in episodes]
         failures = [report for report, has_run in results if not has_run]
         if level == 3:
             assert 0.2 < len(failures) / len(results) < 0.8
@@ -612,9 +693,9 @@ def test_with_tiny_limits_a_request_is_as_in_redis_or_changes_nothing(
         monkeypatch.delenv("DKV_TEST_HALVE_LIMITS")
         cluster.restart("n1")
         with Connection(port, 2) as dkv:
-            for (episode, _), (report, _) in zip(episodes, results, strict=True):
+            for (episode, family), (report, _) in zip(episodes, results, strict=True):
                 reads = episode.reads()
-                difference = first_difference(reads, dkv.run(reads), redis.run(reads))
+                difference = first_difference(reads, dkv.run(reads), originals[family].run(reads))
                 assert not difference, f"{report}\n{difference}"
 
 
@@ -662,12 +743,13 @@ def test_so_are_those_of_blocking_reads(protocol, cluster3, redis_port):
         "XREAD BLOCK 9223372036854775807 STREAMS b 0; XREAD BLOCK 0 STREAMS e >;"
         "XREAD BLOCK 0 STREAMS a s 0 0; XREAD BLOCK 0 STREAMS e a 0; XREAD BLOCK 0 COUNT 1 e 0;"
         "XREAD BLOCK 1 STREAMS e a $ $; XREAD BLOCK 0 STREAMS e a b 0 1 0;"
-        "XREAD BLOCK 1 STREAMS a 2;"
+        "XREAD BLOCK 1 STREAMS a 2; XREAD BLOCK 0 STREAMS e a b + + $; XREAD BLOCK 1 STREAMS e +;"
         f"XREAD COUNT 1 BLOCK 0 STREAMS a a b 0 1 $; {read} 0 STREAMS e >; {read} 0 STREAMS s >;"
         f"{read} 0 STREAMS a b > >; {read} 0 STREAMS a $; {read} 0 STREAMS a 0;"
         "XGROUP CREATE b g 0;"
         f"{read} 0 COUNT 1 STREAMS a b > >; {read} 0 NOACK STREAMS b a > >;"
         f"{read} 1 STREAMS a b > >; {read} 0 STREAMS a b > 0;"
+        "XREADGROUP GROUP g new BLOCK 1 STREAMS a b > >; XINFO CONSUMERS b g;"
         f"MULTI; XREAD BLOCK 0 STREAMS a $; {read} 0 STREAMS a b > >; EXEC;"
         "XREADGROUP COUNT 1 BLOCK 0 STREAMS a >; XINFO STREAM a FULL; TYPE a; OBJECT ENCODING a;"
         "COMMAND GETKEYS XREAD COUNT 1 STREAMS a b 0 0; XGROUP DESTROY a g; XGROUP DESTROY a g;"
@@ -688,6 +770,7 @@ def test_so_are_the_wake_ups_of_readers(protocol, cluster3, redis_port):
             ("XREAD BLOCK 0 STREAMS a b $ $", "SET b 1; DEL b; XADD b 1 f v"),
             ("XREAD BLOCK 0 STREAMS a 5", "XADD a 5 f v; DEL a; XADD a 6 f v"),
             ("XREAD BLOCK 0 COUNT 1 STREAMS b 0", "XADD a 2 f v; RENAME a b"),
+            ("XREAD BLOCK 0 STREAMS b +", "XADD a 2 f v; RENAME a b"),
             (group, "XGROUP CREATECONSUMER a g d; XADD a 2 f v"),
             (group, "XGROUP DESTROY a g"),
             (group, "DEL a"),

@@ -255,7 +255,8 @@ POPS = [
 def test_the_smallest_timeouts_end_and_wrong_ones_are_refused(cluster3, pop):
     answers = {
         "*-1": "-0.0005 -1e-9 1e-4000 0.0009999 0.001 1e-3 0.00100000000000000001 0.0019 0x1p-10",
-        "-ERR timeout is negative": "-0.0011 -1 -inf inf 1e16 1e300",
+        "-ERR timeout is negative": "-0.0011 -1 -inf",
+        "-ERR timeout is out of range": "inf 1e16 1e300",
         "-ERR timeout is not a float or out of range": "nan -nan 1e-9999 1e9999 1s",
     }
     for answer, timeouts in answers.items():

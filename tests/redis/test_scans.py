@@ -34,18 +34,23 @@ def parts(client, scan, *options):
 
 
 @pytest.mark.slow
-@real_redis.needed
+@real_redis.needs_7_4
 @each_scan
 def test_count_counts_where_it_does_in_redis(scan, client, tmp_path):
-    with real_redis.running(tmp_path) as port, redis.Redis("127.0.0.1", port) as real:
-        if not real.info()["redis_version"].startswith("7.0."):
-            pytest.skip("other versions of Redis have other compact encodings")
+    with (
+        real_redis.running(tmp_path, server=real_redis.REDIS_7_4) as port,
+        redis.Redis("127.0.0.1", port) as real,
+    ):
         for n in 100, 128, 129, 512, 513, 2000:
             for form in "{}", "m{}", "{:064}", "{:065}":
                 names = [form.format(i) for i in range(n)]
                 for server in client, real:
                     server.delete("scanned")
                     ADD[scan](server, "scanned", names)
+                assert (
+                    client.object("ENCODING", "scanned")
+                    == real.object("ENCODING", "scanned").decode()
+                )
                 found = list(parts(client, scan, "COUNT", 40))
                 assert sorted(name for each in found for name in each) == sorted(names)
                 is_whole = part(real, scan, 0, "COUNT", 40)[0] == 0

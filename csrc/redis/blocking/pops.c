@@ -163,9 +163,13 @@ static void read_length(session *s, size_t i) {
         return;
     }
     const dkv_slice *group = s->sleeper->group;
-    dkv_slice args[5] = {dkv_slice_of("xinfo"), dkv_slice_of("unread"), key_of(p, i), id_of(p, i)};
-    if (group) args[4] = *group;
-    submit(s, i, DKV_OP_QUERY, (dkv_args){args, group ? 5 : 4});
+    dkv_slice args[6] = {dkv_slice_of("xinfo"), dkv_slice_of("unread"), key_of(p, i), id_of(p, i)};
+    size_t n = 4;
+    if (group) args[n++] = *group;
+    if (group && p->phase == READS &&
+        dkv_has(dkv_redis_now_of(s).feature_level, DKV_FEATURE_REDIS_7_2))
+        args[n++] = group[1]; /* the consumer */
+    submit(s, i, DKV_OP_QUERY, (dkv_args){args, n});
 }
 
 static void read_lengths(session *s) {
@@ -299,14 +303,10 @@ static void note_unread(session *s, size_t i, const dkv_reply *reply, obstacle w
         dkv_redis_sleeper_has_read(s, i, &reply->watch.version);
     } else if (reply->err || !dkv_stream_unread_of(reply->answers, &unread)) {
         note_length(s, &p->places[i], reply, why);
-    } else if (sleeps && unread.n < 0 && s->sleeper->group) {
-        fail(s, unread.n == DKV_STREAM_NO_GROUP
-                    ? "NOGROUP the consumer group this client was blocked on no longer exists"
-                    : "UNBLOCKED the stream key no longer exists");
     } else {
-        p->places[i].has_items = sleeps ? unread.n > 0 : unread.n != 0;
-        p->has_had_error &= !sleeps || unread.n > 0;
-        if (!*p->places[i].id && !s->sleeper->group)
+        p->places[i].has_items = sleeps && !s->sleeper->group ? unread.n > 0 : unread.n != 0;
+        p->has_had_error &= !sleeps || p->places[i].has_items;
+        if (dkv_slice_is_word(id_of(p, i), "$"))
             memcpy(p->places[i].id, unread.id, sizeof unread.id);
         dkv_redis_sleeper_has_read(s, i, &reply->watch.version);
     }

@@ -11,8 +11,8 @@
  * 4. No item is taken for a client that has gone. Once that has begun, the pop is answered, even
  *    after its timeout.
  * 5. For a stream, the length is the number of unread entries. The first such read also replaces
- *    the id `$`. The command then runs for all its streams that have some, or that make it fail. It
- *    does not wait for sleepers.
+ *    the id `$`. The command then runs for all its streams that have some, that make it fail, or
+ *    that must note its consumer (DKV_STREAM_NOT_SEEN). It does not wait for sleepers.
  * 6. A busy worker saves the reads: if its previous pop has got an item from its first key without
  *    sleeping, the next one with that first key tries it at once. If it is empty, rule 1
  *    follows.

@@ -1,4 +1,4 @@
-/* What is slow and what is hot: SLOWLOG, LATENCY and OBJECT FREQ. See stats/stats.h.
+/* What is slow and what is hot: SLOWLOG and OBJECT FREQ. See stats/stats.h.
  *
  * `redis-cli --hotkeys` asks one node for the frequency of every key, but each node counts only its
  * own clients. So the node asks all members for their hot keys, and uses the answers for a second.
@@ -94,9 +94,6 @@ bool dkv_redis_slow_log(session *s, dkv_args args) {
     return dkv_redis_say_ok(s);
 }
 
-/* ---- LATENCY ---- */
-
-/* dkv has no latency monitor, so it answers like a Redis whose monitor is off. */
 /* ---- OBJECT FREQ ---- */
 
 static int compare_tokens(const void *a, const void *b) {

@@ -143,6 +143,7 @@ static bool help(session *s, dkv_args args) {
     return true;
 }
 
+/* Like a Redis without modules, and whose latency monitor is off. */
 static bool list_nothing(session *s, dkv_args args) {
     (void)args;
     dkv_redis_begin(s);
