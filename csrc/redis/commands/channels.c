@@ -155,13 +155,15 @@ static void drop(session *s, dkv_channel_kind kind, dkv_roster_entry *entry) {
     free(entry);
 }
 
-/* `name` is NULL if there is none. `ending`: subscriptions that no longer count. */
+/* A confirmation is a push, which CLIENT REPLY does not suppress. `name` is NULL if there is none.
+ * `ending`: subscriptions that no longer count. */
 static void confirm(session *s, dkv_channel_kind kind, const char *word, const dkv_slice *name,
                     size_t ending) {
     const dkv_map *entries = s->subscriber.entries;
     size_t n = entries[DKV_CHANNEL].len + entries[DKV_CHANNEL_PATTERN].len;
     if (kind == DKV_CHANNEL_SHARDED) n = entries[kind].len;
     s->redis->work_bytes += DKV_ROSTER_ENTRY_BYTES;
+    if (s->replies != DKV_REDIS_REPLIES_ON) s->to = dkv_inbox_target(s, false);
     dkv_redis_check(s, put_head(s, s->to, 3, word));
     if (name) {
         dkv_redis_bytes(s, *name);
