@@ -49,6 +49,20 @@ bool dkv_glob_matches(dkv_slice pattern, dkv_slice text) {
     return at == pattern.len;
 }
 
+size_t dkv_glob_cost(dkv_slice pattern) {
+    size_t at = 0;
+    while (at < pattern.len && pattern.data[at] != '*') at++;
+    return at < pattern.len ? pattern.len - at : 1;
+}
+
+bool dkv_glob_may_match(dkv_slice pattern, dkv_slice start) {
+    for (size_t at = 0, i = 0; i < start.len; i++) {
+        if (at < pattern.len && pattern.data[at] == '*') break;
+        if (at == pattern.len || !matches_one(pattern, &at, start.data[i])) return false;
+    }
+    return true;
+}
+
 static bool is_wildcard(uint8_t byte) {
     return byte == '*' || byte == '?' || byte == '[';
 }

@@ -19,6 +19,8 @@ static void on_log(void *user, const dkv_notice *notice) {
 
 static uint32_t on_deliver(void *user, const dkv_publication *publication) {
     const dkv_host *host = user;
+    if (host->redis && publication->kind == DKV_PUBLICATION_GAP)
+        host->redis->channels.has_notifications |= dkv_node_has_notifications(host->node);
     return host->redis ? dkv_redis_deliver(host->redis, publication) : 0;
 }
 

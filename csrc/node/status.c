@@ -172,6 +172,10 @@ const dkv_trust *dkv_node_trust(const dkv_node *node) {
     return &node->trust;
 }
 
+bool dkv_node_has_notifications(const dkv_node *node) {
+    return dkv_classes_on(node->replica->settings.values.classes) != 0;
+}
+
 int dkv_node_follows(const dkv_node *node) {
     return dkv_follower_state(node->replica);
 }

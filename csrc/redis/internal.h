@@ -317,6 +317,13 @@ static inline bool dkv_redis_has_database(const dkv_redis_session *s, uint8_t da
     return !s->caller || !s->caller->user || dkv_user_has_database(s->caller->user, database);
 }
 
+/* Whether the client may learn that this key has changed. A refusal is not logged. */
+static inline bool dkv_redis_may_hear(const dkv_redis_session *s, uint8_t database, dkv_slice key) {
+    const dkv_user *user = s->caller ? s->caller->user : NULL;
+    return !user || (!user->is_removed && dkv_user_has_database(user, database) &&
+                     dkv_prefixes_cover(&user->read, key));
+}
+
 /* Whether the client may know how many keys it has. */
 static inline bool dkv_redis_may_count(const dkv_redis_session *s, uint8_t database) {
     return database == 0 || dkv_redis_has_database(s, database);

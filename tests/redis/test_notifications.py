@@ -206,7 +206,7 @@ def test_a_transaction_replaces_expired_values_that_fill_their_locks(r, hears):
 def test_a_death_and_a_gap_close_only_those_who_miss_events(tmp_path):
     with dkv.Cluster(4, 3, directory=tmp_path) as cluster, connect(cluster, "n1") as r:
         r.config_set("notify-keyspace-events", "K$")
-        with Subscriber(cluster) as hears, Subscriber(cluster, "*") as bystander:
+        with Subscriber(cluster) as hears, Subscriber(cluster, "news*") as bystander:
             done = []
 
             def write():

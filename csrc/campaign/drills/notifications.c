@@ -15,7 +15,7 @@
 enum {
     READER,    /* may read all keys */
     STRANGER,  /* may read none of the drill's */
-    BYSTANDER, /* has subscribed to "*" */
+    BYSTANDER, /* has subscribed to "news*" */
     N_SUBSCRIBERS
 };
 
@@ -81,7 +81,8 @@ static void subscribe(dkv_drill *s, audience *a) {
     s->is_over |= !dkv_world_broadcast(s->world, a->node, 1, NULL);
     dkv_drill_run(s, 3000 * MS);
     for (unsigned i = 0; i < N_SUBSCRIBERS; i++) {
-        const char *command = i == BYSTANDER ? "PSUBSCRIBE *\r\n" : "PSUBSCRIBE __keyspace*\r\n";
+        const char *command =
+            i == BYSTANDER ? "PSUBSCRIBE news*\r\n" : "PSUBSCRIBE __keyspace*\r\n";
         dkv_redis_session_init(&a->sessions[i], &a->redis, i == STRANGER ? &stranger : NULL);
         dkv_redis_run(&a->sessions[i], dkv_slice_of(command));
     }

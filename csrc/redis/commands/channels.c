@@ -42,10 +42,16 @@ static dkv_slice start_of(dkv_channel_kind kind, dkv_slice name) {
     return name;
 }
 
-/* Whether this subscription gets keyspace notifications. */
+/* Whether this subscription is meant for keyspace notifications. */
 static bool is_for_keys(dkv_channel_kind kind, dkv_slice name) {
     const size_t len = sizeof FOR_KEYS - 1;
     return kind != DKV_CHANNEL_SHARDED && name.len >= len && memcmp(name.data, FOR_KEYS, len) == 0;
+}
+
+/* Whether it can get any, like the pattern "*:expired". */
+static bool hears_keys(dkv_channel_kind kind, dkv_slice name) {
+    if (kind != DKV_CHANNEL_PATTERN) return is_for_keys(kind, name);
+    return dkv_glob_may_match(name, dkv_slice_of(FOR_KEYS));
 }
 
 /* The user of the session, if that may have the subscription without a right for its name. */
@@ -136,7 +142,8 @@ static void add(session *s, dkv_channel_kind kind, dkv_slice name) {
     s->subscriber.bytes += DKV_ROSTER_ENTRY_BYTES + name.len;
     s->redis->channels.bytes += DKV_ROSTER_ENTRY_BYTES + name.len;
     s->redis->channels.n_subscriptions++;
-    s->redis->channels.n_for_keys += is_for_keys(kind, name);
+    s->redis->channels.n_hearing_keys += hears_keys(kind, name);
+    s->subscriber.n_hearing_keys += hears_keys(kind, name);
     s->subscriber.n_for_keys += is_for_keys(kind, name);
     s->redis->sentinel.lacks_names |=
         kind == DKV_CHANNEL_PATTERN ? matches_events(name) : is_for_events(kind, name);
@@ -147,7 +154,8 @@ static void drop(session *s, dkv_channel_kind kind, dkv_roster_entry *entry) {
     s->subscriber.bytes -= DKV_ROSTER_ENTRY_BYTES + entry->roster->name.len;
     s->redis->channels.bytes -= DKV_ROSTER_ENTRY_BYTES + entry->roster->name.len;
     s->redis->channels.n_subscriptions--;
-    s->redis->channels.n_for_keys -= is_for_keys(kind, entry->roster->name);
+    s->redis->channels.n_hearing_keys -= hears_keys(kind, entry->roster->name);
+    s->subscriber.n_hearing_keys -= hears_keys(kind, entry->roster->name);
     s->subscriber.n_for_keys -= is_for_keys(kind, entry->roster->name);
     dkv_map_remove(entries, entry->roster->number);
     if (!entries->len) dkv_map_free(entries);
@@ -368,13 +376,15 @@ static bool push(session *s, dkv_channel_kind kind, dkv_slice name, const dkv_pu
     if (s->closes || s->is_broken) return false;
     if (!is_event && !dkv_redis_has_database(s, p->database)) return false;
     const dkv_user *reader = reader_of(s, kind, name);
-    if (reader && !dkv_prefixes_cover(&reader->read, key ? *key : start_of(kind, name)) &&
-        !DKV_PLANTED(LEAK_KEY_NAME))
-        return false;
+    if (reader && !key && !dkv_prefixes_cover(&reader->read, start_of(kind, name))) return false;
+    bool is_hidden =
+        key && !dkv_redis_may_hear(s, p->database, *key) && !DKV_PLANTED(LEAK_KEY_NAME);
     if (!is_event && !reader &&
         !dkv_redis_may(s, DKV_REDIS_SUBSCRIBES, start_of(kind, name), why)) {
         if (is_for_events(kind, name)) return false; /* it has needed no right to subscribe */
         s->closes = true;
+    } else if (is_hidden) {
+        return false;
     } else if ((port->may_push && !port->may_push(s, len)) ||
                (p->pooled && !dkv_inbox_has_room(s, p->pooled))) {
         s->redis->channels.n_slow++;
@@ -411,8 +421,7 @@ static uint32_t deliver(dkv_redis *redis, const dkv_publication *publication,
     uint32_t n = push_to_all(dkv_rosters_find(&tables[kind], channel), kind, publication, key);
     const dkv_roster *one = NULL;
     for (size_t at = 0; kind == DKV_CHANNEL && (one = dkv_rosters_next(patterns, one, &at));) {
-        if (key && !is_for_keys(DKV_CHANNEL_PATTERN, one->name)) continue;
-        redis->work_bytes += one->name.len * channel.len;
+        redis->work_bytes += one->name.len + dkv_glob_cost(one->name) * channel.len;
         if (dkv_glob_matches(one->name, channel)) {
             n += push_to_all(one, DKV_CHANNEL_PATTERN, publication, key);
         }
@@ -442,7 +451,8 @@ static void notify(dkv_redis *redis, const dkv_notification *one) {
 
 static void notify_all(dkv_redis *redis, dkv_slice list) {
     dkv_notification one;
-    while (redis->channels.n_for_keys && dkv_notifications_next(&list, &one)) {
+    redis->channels.has_notifications = true;
+    while (redis->channels.n_hearing_keys && dkv_notifications_next(&list, &one)) {
         if (dkv_renewals_admit(&redis->channels.renewals, &one)) notify(redis, &one);
     }
 }
@@ -454,8 +464,10 @@ static void close_for_loss(session *s) {
 }
 
 static void close_for_gap(dkv_redis *redis) {
-    for (session *s = redis->sessions; s && redis->channels.n_for_keys; s = s->next) {
-        if (!s->closes && s->subscriber.n_for_keys) close_for_loss(s);
+    for (session *s = redis->sessions; s && redis->channels.n_hearing_keys; s = s->next) {
+        const dkv_redis_subscriber *self = &s->subscriber;
+        size_t n = redis->channels.has_notifications ? self->n_hearing_keys : self->n_for_keys;
+        if (!s->closes && n) close_for_loss(s);
     }
 }
 

@@ -5,10 +5,12 @@
  * where it may write, and subscribes where it may read. It hears only publishers in databases that
  * it may use.
  *
- * Keyspace notifications reach only subscriptions whose name begins with "__key". So a program that
- * subscribes to "*" gets none, and no gap closes it. Any user who may read some key can have such a
- * subscription. It brings the notifications of the keys that the user may read, and what clients
- * publish there only if the user has the right for the channel. */
+ * Keyspace notifications reach every subscription that matches, if its user may read the key. Any
+ * user who may read some key can subscribe to a name that begins with "__key". That brings what
+ * clients publish there only if the user has the right for the channel.
+ *
+ * A crash counts as a gap even while notifications are off. So a gap closes the subscribers of
+ * other patterns, such as "*", only if the node knows that notifications are in use. */
 #ifndef DKV_REDIS_CHANNELS_H
 #define DKV_REDIS_CHANNELS_H
 
@@ -35,18 +37,20 @@ typedef struct dkv_redis_channels {
     dkv_rosters tables[DKV_CHANNEL_KINDS];
     size_t bytes;
     dkv_renewals renewals;
+    bool has_notifications; /* one has come, or the owner has seen that they are on */
     uint64_t n_subscriptions;
-    uint64_t n_for_keys;  /* those of them that get notifications */
-    uint64_t n_delivered; /* since the start, like the next two */
-    uint64_t n_slow;      /* subscribers that were closed because they did not read ... */
-    uint64_t n_missing;   /* ... or might have missed something */
+    uint64_t n_hearing_keys; /* those of them that can get notifications */
+    uint64_t n_delivered;    /* since the start, like the next two */
+    uint64_t n_slow;         /* subscribers that were closed because they did not read ... */
+    uint64_t n_missing;      /* ... or might have missed something */
 } dkv_redis_channels;
 
 /* Those of one session. */
 typedef struct dkv_redis_subscriber {
     dkv_map entries[DKV_CHANNEL_KINDS]; /* by the number of their roster */
     size_t bytes;                       /* 0: it has none */
-    size_t n_for_keys;                  /* see dkv_redis_channels */
+    size_t n_hearing_keys;              /* see dkv_redis_channels */
+    size_t n_for_keys;                  /* those of them whose name begins with "__key" */
     dkv_buf inbox;                      /* see inbox.h, like the next one */
     struct dkv_inbox_long *longs;
     bool is_asking;   /* whether the node listens, or what all nodes answer */
