@@ -49,6 +49,12 @@ class Limits(TypedDict, total=False):
     pipeline_memory: int
     """Commands that Redis clients send before they read their replies: 1 MiB to 64 GiB. Default:
     512 MiB."""
+    client_memory: int
+    """Buffers for the commands and replies of Redis clients: 128 MiB (the default) to 64 GiB."""
+    subscriber_memory: int
+    """Subscriptions and unread messages: 16 MiB to 64 GiB. Default: 512 MiB."""
+    tracking_memory: int
+    """Keys that Redis clients have cached: 16 MiB to 64 GiB. Default: 384 MiB."""
     segment: int
     """Size of one file of the log: 4 MiB to 1 GiB. Default: 64 MiB."""
     scrub: int
@@ -68,6 +74,9 @@ RANGES: dict[str, tuple[int, int]] = {
     "index_memory": (_MIB, 1024 * _GIB),
     "heavy_memory": (32 * _MIB, 64 * _GIB),
     "pipeline_memory": (_MIB, 64 * _GIB),
+    "client_memory": (128 * _MIB, 64 * _GIB),
+    "subscriber_memory": (16 * _MIB, 64 * _GIB),
+    "tracking_memory": (16 * _MIB, 64 * _GIB),
     "segment": (4 * _MIB, _GIB),
     "scrub": (_MIB, _GIB),
     "repair": (_MIB, 16 * _GIB),

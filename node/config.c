@@ -271,6 +271,16 @@ static int read_heavy_memory(dkv_fields_file *file, const char *key, const yaml_
     return dkv_fields_size(file, key, value, 32 * MIB, 65536 * MIB, to);
 }
 
+static int read_client_memory(dkv_fields_file *file, const char *key, const yaml_node_t *value,
+                              void *to) {
+    return dkv_fields_size(file, key, value, 128 * MIB, 65536 * MIB, to);
+}
+
+static int read_push_memory(dkv_fields_file *file, const char *key, const yaml_node_t *value,
+                            void *to) {
+    return dkv_fields_size(file, key, value, 16 * MIB, 65536 * MIB, to);
+}
+
 static int read_pipeline_memory(dkv_fields_file *file, const char *key, const yaml_node_t *value,
                                 void *to) {
     return dkv_fields_size(file, key, value, MIB, 65536 * MIB, to);
@@ -295,6 +305,10 @@ static const dkv_field limit_fields[] = {
     {"heavy_memory", DKV_OPTIONAL, read_heavy_memory, offsetof(dkv_host_limits, heavy_bytes)},
     {"pipeline_memory", DKV_OPTIONAL, read_pipeline_memory,
      offsetof(dkv_host_limits, pipeline_bytes)},
+    {"client_memory", DKV_OPTIONAL, read_client_memory, offsetof(dkv_host_limits, client_bytes)},
+    {"subscriber_memory", DKV_OPTIONAL, read_push_memory,
+     offsetof(dkv_host_limits, subscriber_bytes)},
+    {"tracking_memory", DKV_OPTIONAL, read_push_memory, offsetof(dkv_host_limits, tracking_bytes)},
     {"segment", DKV_OPTIONAL, read_segment, offsetof(dkv_host_limits, segment_bytes)},
     {"scrub", DKV_OPTIONAL, read_scrub, offsetof(dkv_host_limits, scrub_bytes_per_s)},
     {"repair", DKV_OPTIONAL, read_repair, offsetof(dkv_host_limits, repair_bytes_per_s)},

@@ -93,6 +93,9 @@ static void print_limits(const dkv_host_limits *limits) {
     print_size("limits.index_memory", limits->index_bytes);
     print_size("limits.heavy_memory", limits->heavy_bytes);
     print_size("limits.pipeline_memory", limits->pipeline_bytes);
+    print_size("limits.client_memory", limits->client_bytes);
+    print_size("limits.subscriber_memory", limits->subscriber_bytes);
+    print_size("limits.tracking_memory", limits->tracking_bytes);
     print_size("limits.segment", limits->segment_bytes);
     print_size("limits.scrub", limits->scrub_bytes_per_s);
     print_size("limits.repair", limits->repair_bytes_per_s);

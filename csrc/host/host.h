@@ -15,19 +15,22 @@ typedef struct dkv_host dkv_host;
 /* Limits on what a node uses; 0 means the default. A client whose request does not fit gets BUSY,
  * or the node reads from it more slowly. */
 typedef struct dkv_host_limits {
-    uint32_t requests;          /* client requests in flight: 65,536 (maximum; minimum 16) */
-    uint32_t segment_bytes;     /* size of a log file, see dkv_store_options: 64 MiB */
-    uint64_t request_bytes;     /* keys and values of the requests in flight: 64 MiB */
-    uint64_t received_bytes;    /* received on all connections, not yet handled: 512 MiB */
-    uint64_t unsynced_bytes;    /* applied, not yet synced: 64 MiB */
-    uint64_t cache_bytes;       /* cache of recently read values: 16 MiB */
-    uint64_t index_bytes;       /* memory of the index: half of the machine's, divided by the number
-                                   of nodes with the same host. A full index takes no new keys, but
-                                   changes of those that it has */
-    uint64_t heavy_bytes;       /* large requests of Redis clients: 1 GiB, or half of the default
-                                   for the index if that is less */
-    uint64_t pipeline_bytes;    /* commands of Redis clients that do not read yet: 512 MiB */
-    uint64_t scrub_bytes_per_s; /* speed of the scrub, see dkv_store_options: 8 MiB */
+    uint32_t requests;       /* client requests in flight: 65,536 (maximum; minimum 16) */
+    uint32_t segment_bytes;  /* size of a log file, see dkv_store_options: 64 MiB */
+    uint64_t request_bytes;  /* keys and values of the requests in flight: 64 MiB */
+    uint64_t received_bytes; /* received on all connections, not yet handled: 512 MiB */
+    uint64_t unsynced_bytes; /* applied, not yet synced: 64 MiB */
+    uint64_t cache_bytes;    /* cache of recently read values: 16 MiB */
+    uint64_t index_bytes;    /* memory of the index: half of the machine's, divided by the number
+                                of nodes with the same host. A full index takes no new keys, but
+                                changes of those that it has */
+    uint64_t heavy_bytes;    /* large requests of Redis clients: 1 GiB, or half of the default
+                                for the index if that is less */
+    uint64_t pipeline_bytes; /* commands of Redis clients that do not read yet: 512 MiB */
+    uint64_t client_bytes;   /* this and the next two: see redis/limits.h */
+    uint64_t subscriber_bytes;
+    uint64_t tracking_bytes;
+    uint64_t scrub_bytes_per_s;  /* speed of the scrub, see dkv_store_options: 8 MiB */
     uint64_t repair_bytes_per_s; /* records that this node transfers to repair and to fill replicas
                                     while clients are served; 0: see replica/speed.h */
 } dkv_host_limits;

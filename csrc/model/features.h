@@ -134,6 +134,7 @@ typedef enum dkv_feature {
     DKV_FEATURE_MARKED_TICKETS = 5,
     DKV_FEATURE_STAMPS = 5, /* of notifications */
     DKV_FEATURE_NUMBERED_MESSAGES = 5,
+    DKV_FEATURE_LONG_PATTERNS = 5, /* in questions of PUBSUB */
     DKV_FEATURE_WIDE_LOCKS = 5,
     DKV_FEATURE_LAST_WRITES = 5,
 } dkv_feature;

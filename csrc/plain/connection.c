@@ -296,7 +296,8 @@ static void send_answers(dkv_plain_connection *c) {
         return;
     }
     c->session.out.len = c->out_at = 0;
-    if (c->session.out.cap > KEEP_BYTES || dkv_plain_is_scarce(c->plain))
+    if (c->session.out.cap > (c->push_memory ? SHORT_BYTES : KEEP_BYTES) ||
+        dkv_plain_is_scarce(c->plain))
         dkv_buf_free(&c->session.out);
     bool is_last = c->session.closes && dkv_redis_is_idle(&c->session);
     if (is_last && c->socket.fd >= 0) shut(c);

@@ -1,5 +1,5 @@
 /* The memory of all connections of Redis clients: commands that are not complete, and answers that
- * are not sent. The more of DKV_PLAIN_MEMORY_MAX they use, the stricter are the rules:
+ * are not sent. The more of `limits.client_memory` they use, the stricter are the rules:
  *
  * 1. Beyond a quarter, memory is *scarce*. A connection has only one long answer unsent at a time,
  *    and keeps no empty buffer (connection.c). It also asks for only one at a time, as soon
@@ -9,8 +9,10 @@
  *    Refusing its command would leave a hole in a pipeline.
  * 4. Beyond all of it, connections end that use more than their share. Then very many clients read
  *    long answers slowly.
- * 5. Publications cannot wait. So a subscriber ends if it has too many unsent, if it is behind
- *    while more than two thirds are used, or if there is no room for the next one.
+ * 5. Publications cannot wait, so subscriptions and the output of subscribers have a pool of their
+ *    own, `limits.subscriber_memory`. A subscriber ends if an eighth of that is unsent, or if there
+ *    is no room for its next publication. The last eighth is for those that keep up. Monitors and
+ *    the targets of REDIRECT count as subscribers.
  * 6. Long publications and answers to heavy requests are in the node's pool instead (model/pool.h).
  * If requests wait for that memory, a connection ends that has neither sent nor read for HOARD_MS.
  *
@@ -18,14 +20,23 @@
 #include "plain/plain.h"
 #include "redis/answers/inbox.h"
 
-#define CROWDED_BYTES (DKV_PLAIN_MEMORY_MAX / 4 * 3)
-#define BEHIND_BYTES (DKV_PLAIN_MEMORY_MAX / 3 * 2) /* so that rule 3 spares the other clients */
 #define HOARD_MS 10000
 #define SEARCH_MS 100 /* from one search for stalled connections to the next, at least */
 
+/* Rule 5. Returns the part of the session's memory that is in this pool. */
+static size_t count_subscriber(dkv_plain_connection *c) {
+    const dkv_redis_session *s = &c->session;
+    bool has_rest = c->push_memory && s->out.len;
+    bool gets_pushes = s->subscriber.bytes || s->is_monitor || s->is_target || has_rest;
+    size_t memory = gets_pushes ? s->out.cap + s->subscriber.inbox.cap : 0;
+    c->plain->push_memory += memory - c->push_memory;
+    c->push_memory = memory;
+    return memory + s->subscriber.bytes;
+}
+
 void dkv_plain_count(dkv_plain_connection *c) {
     size_t in = c->socket.needed > c->socket.in.cap ? c->socket.needed : c->socket.in.cap;
-    size_t memory = in + dkv_redis_memory(&c->session);
+    size_t memory = in + dkv_redis_memory(&c->session) - count_subscriber(c);
     if (c->socket.fd < 0) dkv_plain_end_long(c);
     if (c->session.is_long && dkv_plain_count_long(c, memory)) memory = 0;
     c->plain->memory += memory - c->memory;
@@ -94,20 +105,21 @@ void dkv_plain_evict_hoarder(dkv_plain_connection *c) {
 /* A connection that is merely idle may have kept an empty buffer for its answers. */
 static bool has_stalled(const dkv_plain_connection *c) {
     if (c->is_active || c->is_postponed || c->long_turn) return false;
-    size_t used = c->memory - (c->session.out.len ? 0 : c->session.out.cap);
+    size_t used = c->memory - (c->session.out.len || c->push_memory ? 0 : c->session.out.cap);
     return dkv_socket_has_stalled(used, c->plain->host->now_ns - c->turn_ns);
 }
 
 /* Rule 2. Returns whether there is room for so many more bytes afterwards. */
 static bool find_room(dkv_plain *plain, size_t more) {
     int64_t now_ns = plain->host->now_ns;
-    if (plain->memory + more <= CROWDED_BYTES) return true;
+    size_t crowded = dkv_plain_memory_max(plain) / 4 * 3;
+    if (plain->memory + more <= crowded) return true;
     if (now_ns < plain->searches_ns) return false;
     plain->searches_ns = now_ns + dkv_ns_of_ms(SEARCH_MS);
     for (dkv_plain_connection *c = plain->connections; c; c = c->next) {
         if (has_stalled(c)) evict(c);
     }
-    return plain->memory + more <= CROWDED_BYTES;
+    return plain->memory + more <= crowded;
 }
 
 static bool fits(dkv_plain_connection *c) {
@@ -126,16 +138,35 @@ bool dkv_plain_may_receive(dkv_plain_connection *c) {
     return true;
 }
 
+static size_t memory_of_subscribers(const dkv_plain *plain) {
+    return plain->push_memory + plain->redis.channels.bytes;
+}
+
 /* Rule 5. A buffer doubles when it grows. */
 bool dkv_plain_may_push(dkv_redis_session *s, size_t len) {
     const dkv_plain_connection *c = dkv_plain_of(s);
-    size_t unsent = s->out.len - c->out_at + s->subscriber.inbox.len;
-    size_t most = c->socket.is_blocked ? BEHIND_BYTES : DKV_PLAIN_MEMORY_MAX;
-    bool is_little = unsent + len <= DKV_REDIS_STRANGER_MAX;
-    bool has_room = is_little || c->plain->memory + 2 * (unsent + len) <= most;
-    if (has_room && unsent + len <= DKV_PLAIN_PUSHED_MAX) return true;
+    size_t pool = dkv_redis_subscriber_bytes(&s->redis->limits);
+    size_t more = s->subscriber.inbox.len + len, unsent = s->out.len - c->out_at + more;
+    size_t growth = s->out.len + more <= s->out.cap ? 0 : s->out.cap + 2 * more;
+    size_t most = c->socket.is_blocked ? pool / 8 * 7 : pool;
+    bool is_little = unsent <= DKV_REDIS_STRANGER_MAX;
+    bool has_room = is_little || memory_of_subscribers(c->plain) + growth <= most;
+    if (has_room && unsent <= pool / 8) return true;
     dkv_host_log_slow_client(c->plain->host);
     return false;
+}
+
+/* Rule 5: replies and new subscriptions fill the pool too. Then the largest buffers give way. */
+static void limit_subscribers(dkv_plain *plain) {
+    size_t pool = dkv_redis_subscriber_bytes(&plain->redis.limits);
+    while (plain->push_memory && memory_of_subscribers(plain) > pool) {
+        dkv_plain_connection *largest = plain->connections;
+        for (dkv_plain_connection *c = largest->next; c; c = c->next) {
+            if (c->push_memory > largest->push_memory) largest = c;
+        }
+        plain->redis.channels.n_slow += !largest->session.is_broken;
+        evict(largest);
+    }
 }
 
 void dkv_plain_account(dkv_plain_connection *c) {
@@ -146,6 +177,7 @@ void dkv_plain_account(dkv_plain_connection *c) {
     }
     c->turn_ns = plain->host->now_ns;
     dkv_plain_count(c);
-    if (find_room(plain, 0) || plain->memory <= DKV_PLAIN_MEMORY_MAX) return;
-    if (c->memory > DKV_PLAIN_MEMORY_MAX / (plain->host->plain_connections + 1u)) evict(c);
+    limit_subscribers(plain);
+    if (find_room(plain, 0) || plain->memory <= dkv_plain_memory_max(plain)) return;
+    if (c->memory > dkv_plain_memory_max(plain) / (plain->host->plain_connections + 1u)) evict(c);
 }

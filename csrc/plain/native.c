@@ -10,6 +10,8 @@
 #include "base/err.h"
 #include "plain/plain.h"
 
+#define MEMORY_MAX 134217728u /* bytes of all these connections */
+
 /* Returns NULL if clients may not use the method here: other streams are for nodes, and for tools
  * that speak gRPC. */
 static const dkv_rpc_method *find(const dkv_plain *plain, dkv_slice path) {
@@ -26,7 +28,7 @@ void dkv_plain_serve(dkv_plain *plain, const dkv_rpc_method *methods, size_t n_m
     plain->n_methods = n_methods;
     plain->native = (dkv_native){.epoll = plain->epoll,
                                  .tls = &dkv_tls_linked,
-                                 .memory_max = DKV_PLAIN_MEMORY_MAX,
+                                 .memory_max = MEMORY_MAX,
                                  .user = plain->host};
 }
 

@@ -39,20 +39,15 @@
 #include "rpc/socket.h"
 #include "rpc/spin.h"
 
-#define DKV_PLAIN_CONNECTIONS_MAX 8192u
-#define DKV_PLAIN_UNSENT_MAX 4194304u /* bytes of answers on one connection */
-#define DKV_PLAIN_PUSHED_MAX 8388608u /* unsent bytes with which a subscriber is closed */
-#define DKV_PLAIN_LATE_MS 1000u       /* a client may have given up a command that is so old */
-#define DKV_PLAIN_LOOK_MS 375u        /* between looks at the connections that wait for memory */
-#define DKV_PLAIN_LISTINGS_MAX 64u    /* commands such as SCAN that run at once in a node */
+#define DKV_PLAIN_CONNECTIONS_MAX 10000u /* the default of Redis */
+#define DKV_PLAIN_UNSENT_MAX 4194304u    /* bytes of answers on one connection */
+#define DKV_PLAIN_LATE_MS 1000u          /* a client may have given up a command that is so old */
+#define DKV_PLAIN_LOOK_MS 375u           /* between looks at the connections that wait for memory */
+#define DKV_PLAIN_LISTINGS_MAX 64u       /* commands such as SCAN that run at once in a node */
 
 /* Bytes of long values on other nodes that all connections wait for. More bytes would fill the
  * links to these nodes, delay writes, and make every read so slow that it asks further replicas. */
 #define DKV_PLAIN_LONG_DUE_MAX 8388608u
-
-/* Bytes of all connections, see memory.c. */
-#define DKV_PLAIN_MEMORY_MAX 134217728u
-#define DKV_PLAIN_SCARCE_BYTES (DKV_PLAIN_MEMORY_MAX / 4)
 
 /* The default of `limits.pipeline_memory`, see backlog.c. */
 #define DKV_PLAIN_BACKLOGS_DEFAULT 536870912u
@@ -140,6 +135,7 @@ typedef struct dkv_plain_connection {
     dkv_caller caller;
     dkv_redis_session session; /* `out` is also for the other protocols */
     size_t memory;             /* bytes, counted in plain->memory */
+    size_t push_memory;        /* likewise; a subscriber's buffers for output */
     size_t long_memory;        /* likewise; see long.c, like the next two */
     uint64_t long_turn;        /* 0: it is not long, and does not wait for that */
     bool lacks_room;
@@ -248,6 +244,7 @@ struct dkv_plain {
     int64_t searches_ns; /* the earliest next search for stalled connections */
     size_t long_memory;  /* of the long ones instead, see long.c */
     uint64_t long_turns;
+    size_t push_memory; /* of subscribers instead, see memory.c */
     uint64_t backlog_bytes, backlog_bytes_max;
     int64_t unclogs_ns;           /* when to look at waits for memory; 0: there are none */
     dkv_plain_connection *active; /* with something to do at the end of the round */
@@ -352,13 +349,17 @@ bool dkv_plain_look_at_backlogs(dkv_plain *plain);
 
 /* ---- memory.c ---- */
 
+static inline size_t dkv_plain_memory_max(const dkv_plain *plain) {
+    return dkv_redis_client_bytes(&plain->redis.limits);
+}
+
 static inline bool dkv_plain_is_scarce(const dkv_plain *plain) {
-    return plain->memory > DKV_PLAIN_SCARCE_BYTES;
+    return plain->memory > dkv_plain_memory_max(plain) / 4;
 }
 
 /* Whether `n` answers that are due may be so long that the connection must wait for them. */
 static inline bool dkv_plain_expects_much(const dkv_plain_connection *c, uint64_t n) {
-    bool may_be_scarce = c->plain->memory + c->plain->expected > DKV_PLAIN_SCARCE_BYTES;
+    bool may_be_scarce = c->plain->memory + c->plain->expected > dkv_plain_memory_max(c->plain) / 4;
     return n * c->expected_len > (may_be_scarce ? DKV_SOCKET_LARGE : DKV_REDIS_ANSWERS_MAX);
 }
 

@@ -273,12 +273,12 @@ static PyObject *node_new(PyTypeObject *type, PyObject *args, PyObject *keywords
     int insecure, durability;
     unsigned interval_ms, requests, segment;
     unsigned long long cluster_id, request, received, unsynced, cache, index, heavy, pipeline,
-        scrub, repair;
-    if (!PyArg_ParseTupleAndKeywords(args, keywords, "sssKOOzp(iI)(IKKKKKKKIKK):Node", names, &id,
-                                     &data, &cluster, &cluster_id, &replication, &members, &listen,
-                                     &insecure, &durability, &interval_ms, &requests, &request,
-                                     &received, &unsynced, &cache, &index, &heavy, &pipeline,
-                                     &segment, &scrub, &repair)) {
+        client, subscriber, tracking, scrub, repair;
+    if (!PyArg_ParseTupleAndKeywords(
+            args, keywords, "sssKOOzp(iI)(IKKKKKKKKKKIKK):Node", names, &id, &data, &cluster,
+            &cluster_id, &replication, &members, &listen, &insecure, &durability, &interval_ms,
+            &requests, &request, &received, &unsynced, &cache, &index, &heavy, &pipeline, &client,
+            &subscriber, &tracking, &segment, &scrub, &repair)) {
         return NULL;
     }
     const dkv_net_state *state = PyType_GetModuleState(type);
@@ -303,6 +303,9 @@ static PyObject *node_new(PyTypeObject *type, PyObject *args, PyObject *keywords
                    .index_bytes = index,
                    .heavy_bytes = heavy,
                    .pipeline_bytes = pipeline,
+                   .client_bytes = client,
+                   .subscriber_bytes = subscriber,
+                   .tracking_bytes = tracking,
                    .scrub_bytes_per_s = scrub,
                    .repair_bytes_per_s = repair},
         .durability = (dkv_durability)durability,

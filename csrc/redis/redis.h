@@ -24,6 +24,7 @@
 #include "redis/blocking/sleepers.h"
 #include "redis/commands/channels.h"
 #include "redis/commands/sentinel.h"
+#include "redis/limits.h"
 #include "redis/requests/libraries.h"
 #include "redis/requests/policy.h"
 #include "redis/requests/tracking.h"
@@ -206,7 +207,7 @@ typedef struct dkv_redis_tick {
     uint64_t calls;
 } dkv_redis_tick;
 
-/* What the sessions of one node share. The owner sets the first eight fields and zeroes the rest.
+/* What the sessions of one node share. The owner sets the first nine fields and zeroes the rest.
  */
 typedef struct dkv_redis {
     const dkv_redis_port *port;
@@ -214,6 +215,7 @@ typedef struct dkv_redis {
     dkv_stats *stats;                         /* borrows; NULL: nothing is counted */
     dkv_rand rand;                            /* for scripts without a key */
     dkv_redis_policy policy;
+    dkv_redis_limits limits;
     bool prefers_batches; /* a MULTI for several keys is atomic only after WATCH */
     bool is_standalone;   /* the cluster looks like one server without cluster support */
     bool has_heavy;       /* requests may be light or heavy (model/weight.h) */
@@ -432,7 +434,7 @@ bool dkv_redis_is_publishing(const dkv_redis_session *s);
 /* Whether requests wait for the memory of a long answer that the client has not taken. */
 bool dkv_redis_holds_others_up(const dkv_redis_session *s);
 
-/* The bytes that the session has allocated, without those in the pool. */
+/* The bytes that the session has allocated, without those in the pool and its tracked keys. */
 size_t dkv_redis_memory(const dkv_redis_session *s);
 
 /* The client has gone: frees the large buffers. The session still takes replies and pages, but must

@@ -247,6 +247,10 @@ int dkv_plain_new(dkv_host *host, const char *address, const dkv_host_options *o
         plain->redis.policy.write_level = options->plain_level;
         plain->redis.policy.sets_need_all = options->plain_sets_all;
         plain->redis.policy.read_level = options->plain_read_level;
+        plain->redis.limits =
+            (dkv_redis_limits){.client_bytes = options->limits.client_bytes,
+                               .subscriber_bytes = options->limits.subscriber_bytes,
+                               .tracking_bytes = options->limits.tracking_bytes};
         plain->connections_max = connections_max();
         plain->backlog_bytes_max = options->limits.pipeline_bytes;
         if (!plain->backlog_bytes_max) plain->backlog_bytes_max = DKV_PLAIN_BACKLOGS_DEFAULT;

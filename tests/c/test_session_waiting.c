@@ -369,10 +369,10 @@ static void pops_have_limits(void) {
     send_names(a, "BLPOP", DKV_POP_KEYS_MAX, DKV_SHORT_KEY_MAX, "0");
     CHECK(said(a, "") &&
           a->redis.sleepers.bytes > (size_t)2 * DKV_POP_KEYS_MAX * DKV_SHORT_KEY_MAX);
-    a->redis.sleepers.bytes += DKV_SLEEPERS_BYTES_MAX;
+    a->redis.sleepers.bytes += dkv_redis_client_bytes(&a->redis.limits) / 8;
     send_text(b, "BLPOP k 0\n");
     CHECK(begins(b, "-TRYAGAIN this node has too many blocking pops", false));
-    a->redis.sleepers.bytes -= DKV_SLEEPERS_BYTES_MAX;
+    a->redis.sleepers.bytes -= dkv_redis_client_bytes(&a->redis.limits) / 8;
     end();
 }
 
@@ -440,20 +440,22 @@ static void after_a_loss_only_subscribers_are_closed(void) {
 }
 
 static void subscriptions_have_limits(void) {
-    enum { LEN = 1024 - DKV_ROSTER_ENTRY_BYTES };
+    enum { LEN = 1024 - DKV_ROSTER_ENTRY_BYTES, POOL = 1 << 24 };
     begin();
+    a->redis.limits.subscriber_bytes = POOL;
     send_text(a, "MULTI\nSUBSCRIBE c\nEXEC\n");
     CHECK(begins(a, "+OK\r\n-ERR Command not allowed inside a transaction\r\n-EXECABORT", false));
     send_names(a, "SUBSCRIBE", 1, DKV_CHANNEL_MAX + 1, NULL);
     CHECK(begins(a, "-ERR the name", false));
-    send_names(a, "SUBSCRIBE", DKV_SUBSCRIBED_MAX / 1024, LEN, NULL);
-    CHECK(begins(a, "*3", false) && dkv_redis_memory(&a->session) >= DKV_SUBSCRIBED_MAX);
-    send_text(a, "SUBSCRIBE c\n");
-    CHECK(begins(a, "-OOM too many subscriptions: those of this connection", false));
-    send_names(b, "SUBSCRIBE", (DKV_SUBSCRIBED_NODE_MAX - DKV_SUBSCRIBED_MAX) / 1024 + 1, LEN,
-               NULL);
+    send_names(a, "SUBSCRIBE", POOL / 2 / 1024, LEN, NULL);
+    CHECK(begins(a, "*3", false) && dkv_redis_memory(&a->session) >= POOL / 2);
+    send_text(b, "SUBSCRIBE c\n");
     CHECK(begins(b, "-OOM too many subscriptions: those of this node", false));
-    send_names(b, "PSUBSCRIBE", DKV_PATTERN_BYTES_MAX / 1024, 1024, NULL);
+    a->redis.limits.subscriber_bytes = 0;
+    send_names(b, "PSUBSCRIBE", DKV_PATTERNS_COST_MAX - 4, 16, NULL);
+    CHECK(begins(b, "*3", false));
+    send_text(a, "PSUBSCRIBE long*old\nPUNSUBSCRIBE\nPSUBSCRIBE long*new\n");
+    send_text(b, "PSUBSCRIBE long*new\n");
     CHECK(begins(b, "*3", false));
     send_text(c, "PSUBSCRIBE *\n");
     CHECK(begins(c, "-OOM too many subscriptions: the patterns", false));

@@ -12,11 +12,18 @@
 
 typedef dkv_redis_session session;
 
+/* A map does not shrink when its entries end. */
+static size_t memory_of_tracker(const dkv_redis_tracker *tracker) {
+    size_t n_paid = tracker->entries.len * DKV_TRACKED_ENTRY_SLOTS;
+    size_t n_spare = tracker->entries.cap > n_paid ? tracker->entries.cap - n_paid : 0;
+    return n_spare * sizeof(dkv_map_slot);
+}
+
 size_t dkv_redis_memory(const session *s) {
     return s->out.cap + s->queue.commands.cap + s->queue.scripts.cap + s->watch.memory +
            s->held_bytes + s->batch_bytes + s->many_bytes + s->sleeper_bytes + s->subscriber.bytes +
-           s->subscriber.inbox.cap + s->subscriber.answers.cap + s->tracker.bytes +
-           s->withheld.bytes.cap + s->tracker.entries.cap * sizeof(dkv_map_slot);
+           s->subscriber.inbox.cap + s->subscriber.answers.cap + s->withheld.bytes.cap +
+           memory_of_tracker(&s->tracker);
 }
 
 /* ---- the array of an EXEC ---- */

@@ -27,7 +27,6 @@ static dkv_roster *roster_new(dkv_rosters *table, dkv_slice name) {
     *one = (dkv_roster){
         .next = next, .number = ++table->last_number, .name = {(uint8_t *)(one + 1), name.len}};
     if (name.len) memcpy(one + 1, name.data, name.len);
-    table->name_bytes += name.len;
     return one;
 }
 
@@ -63,7 +62,6 @@ static void roster_del(dkv_rosters *table, dkv_roster *one) {
         while (before->next != one) before = before->next;
         before->next = one->next;
     }
-    table->name_bytes -= one->name.len;
     free(one);
     if (!table->by_sum.len) dkv_map_free(&table->by_sum);
 }

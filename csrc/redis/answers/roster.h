@@ -30,7 +30,6 @@ typedef struct dkv_rosters {
     dkv_map by_sum;
     uint64_t secret; /* for the checksums, because clients choose the names */
     uint64_t last_number;
-    size_t name_bytes;
 } dkv_rosters;
 
 /* NULL if there is none. */

@@ -150,7 +150,7 @@ int dkv_redis_sleep(session *s) {
     s->sleeper->sleeps = true;
     all->n++;
     all->bytes += s->sleeper_bytes;
-    int err = all->bytes > DKV_SLEEPERS_BYTES_MAX ? DKV_ERR_BUSY : DKV_OK;
+    int err = all->bytes > dkv_redis_client_bytes(&s->redis->limits) / 8 ? DKV_ERR_BUSY : DKV_OK;
     for (size_t i = 0; !err && i < s->sleeper->n_keys; i++) err = join(s, i);
     return err;
 }

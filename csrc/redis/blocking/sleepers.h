@@ -23,9 +23,7 @@
 #include "model/request.h"
 #include "redis/answers/roster.h"
 
-#define DKV_LOOKOUTS_MAX 8192u /* half of DKV_WAITED_KEYS_MAX */
-/* Of all sleepers: their commands, and for each key DKV_ROSTER_ENTRY_BYTES and its name again. */
-#define DKV_SLEEPERS_BYTES_MAX 16777216u
+#define DKV_LOOKOUTS_MAX 10000u /* one for each connection; less than DKV_WAITED_KEYS_MAX */
 
 struct dkv_redis;
 struct dkv_redis_session;
@@ -34,6 +32,8 @@ typedef struct dkv_redis_lookout dkv_redis_lookout;
 /* The sleepers of all sessions. */
 typedef struct dkv_redis_sleepers {
     dkv_rosters rosters; /* by database, type, key and group */
+    /* Their commands, and for each key DKV_ROSTER_ENTRY_BYTES and its name again. At most an eighth
+     * of `limits.client_memory`. */
     size_t bytes;
     uint64_t n;
     uint64_t arrivals;

@@ -129,6 +129,12 @@ static dkv_roster_entry *find(const session *s, dkv_channel_kind kind, dkv_slice
     return roster ? dkv_map_get(&s->subscriber.entries[kind], roster->number) : NULL;
 }
 
+/* The subscribers of a pattern share its cost. */
+static size_t own_cost(dkv_channel_kind kind, const dkv_roster_entry *entry) {
+    bool is_alone = kind == DKV_CHANNEL_PATTERN && entry->roster->n == 1;
+    return is_alone ? dkv_glob_cost(entry->roster->name) : 0;
+}
+
 static void add(session *s, dkv_channel_kind kind, dkv_slice name) {
     dkv_roster_entry *entry = calloc(1, sizeof *entry);
     if (!entry || dkv_rosters_add(table_of(s, kind), name, entry, s->redis->rand) ||
@@ -139,6 +145,7 @@ static void add(session *s, dkv_channel_kind kind, dkv_slice name) {
         return;
     }
     entry->session = s;
+    s->redis->channels.patterns_cost += own_cost(kind, entry);
     s->subscriber.bytes += DKV_ROSTER_ENTRY_BYTES + name.len;
     s->redis->channels.bytes += DKV_ROSTER_ENTRY_BYTES + name.len;
     s->redis->channels.n_subscriptions++;
@@ -151,6 +158,7 @@ static void add(session *s, dkv_channel_kind kind, dkv_slice name) {
 
 static void drop(session *s, dkv_channel_kind kind, dkv_roster_entry *entry) {
     dkv_map *entries = &s->subscriber.entries[kind];
+    s->redis->channels.patterns_cost -= own_cost(kind, entry);
     s->subscriber.bytes -= DKV_ROSTER_ENTRY_BYTES + entry->roster->name.len;
     s->redis->channels.bytes -= DKV_ROSTER_ENTRY_BYTES + entry->roster->name.len;
     s->redis->channels.n_subscriptions--;
@@ -201,7 +209,7 @@ void dkv_redis_channels_end(session *s) {
  */
 static bool refuse(session *s, dkv_channel_kind kind, dkv_args args) {
     char why[DKV_DETAIL_MAX];
-    size_t bytes = 0, pattern_bytes = table_of(s, DKV_CHANNEL_PATTERN)->name_bytes;
+    size_t bytes = 0, cost = s->redis->channels.patterns_cost;
     for (const dkv_slice *name = args.at + 1; name < args.at + args.n; name++) {
         if (name->len > DKV_CHANNEL_MAX) return dkv_redis_fail(s, LONG_NAME);
         if (!is_for_events(kind, *name) && !reader_of(s, kind, *name) &&
@@ -210,19 +218,16 @@ static bool refuse(session *s, dkv_channel_kind kind, dkv_args args) {
         }
         if (!find(s, kind, *name)) bytes += DKV_ROSTER_ENTRY_BYTES + name->len;
         if (kind == DKV_CHANNEL_PATTERN && !dkv_rosters_find(table_of(s, kind), *name)) {
-            pattern_bytes += name->len;
+            cost += dkv_glob_cost(*name);
         }
     }
     const char *excess = NULL;
-    if (pattern_bytes > DKV_PATTERN_BYTES_MAX) excess = "the patterns of this node need 64 KiB";
-    if (s->redis->channels.bytes + bytes > DKV_SUBSCRIBED_NODE_MAX) {
-        excess = "those of this node need 24 MiB";
-    }
-    if (s->subscriber.bytes + bytes > DKV_SUBSCRIBED_MAX) {
-        excess = "those of this connection need 16 MiB";
-    }
+    if (cost > DKV_PATTERNS_COST_MAX)
+        excess = "the patterns of this node would exceed 64 KiB, each counted from its first *";
+    if (s->redis->channels.bytes + bytes > dkv_redis_subscriber_bytes(&s->redis->limits) / 2)
+        excess = "those of this node would exceed half of limits.subscriber_memory";
     if (excess) dkv_redis_count_busy(s, "too many subscriptions: end some, or use another node");
-    return excess && dkv_redis_fail(s, "OOM too many subscriptions: %s or more", excess);
+    return excess && dkv_redis_fail(s, "OOM too many subscriptions: %s", excess);
 }
 
 /* Whether the node has said in this very call that it listens, or has refused. An earlier yes may

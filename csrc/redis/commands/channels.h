@@ -18,10 +18,8 @@
 #include "redis/answers/roster.h"
 #include "redis/commands/renewals.h"
 
-/* Each subscription counts with its name and DKV_ROSTER_ENTRY_BYTES. */
-#define DKV_SUBSCRIBED_MAX 16777216u      /* bytes of one session ... */
-#define DKV_SUBSCRIBED_NODE_MAX 25165824u /* ... and of all */
-#define DKV_PATTERN_BYTES_MAX 65536u /* of all different patterns: each publication tries them */
+/* The dkv_glob_cost of all different patterns: each publication tries them. */
+#define DKV_PATTERNS_COST_MAX 65536u
 
 struct dkv_redis;
 
@@ -35,7 +33,8 @@ typedef enum dkv_channel_kind {
 /* The subscriptions of all sessions. */
 typedef struct dkv_redis_channels {
     dkv_rosters tables[DKV_CHANNEL_KINDS];
-    size_t bytes;
+    size_t bytes; /* their names, and DKV_ROSTER_ENTRY_BYTES each; at most half of the pool */
+    size_t patterns_cost;
     dkv_renewals renewals;
     bool has_notifications; /* one has come, or the owner has seen that they are on */
     uint64_t n_subscriptions;

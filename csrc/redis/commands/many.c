@@ -31,7 +31,7 @@
 #define IN_FLIGHT_MAX 256u
 #define STUCK_MS 30000u
 #define PORTION_ARGS 65536u  /* an even number */
-#define ANSWER_MAX 33554432u /* bytes of values for MGET, or of keys for KEYS */
+#define ANSWER_MAX 33554432u /* bytes of values for MGET */
 #define COMPARED_BYTES 4u    /* see keep_matching */
 #define CURSOR_SHIFT 11      /* some clients store a cursor as a double, which has 53 bits */
 #define SEARCH_KEYS 500      /* SCAN joins pages until it has so many keys ... */
@@ -411,8 +411,9 @@ static void match_page(session *s) {
     bool is_ahead = m->pages.request.from.token >> CURSOR_SHIFT > m->cursor;
     bool has_searched =
         m->found >= SEARCH_KEYS || dkv_redis_now_of(s).ms >= m->began_ms + SEARCH_MS;
-    if (m->matching.len > ANSWER_MAX) {
-        note_error(m, DKV_ERR_INVALID, "KEYS found more than 32 MiB of keys: use SCAN");
+    if (m->matching.len > dkv_redis_client_bytes(&s->redis->limits) / 4) {
+        note_error(m, DKV_ERR_INVALID,
+                   "KEYS found more keys than fit in a quarter of limits.client_memory: use SCAN");
         answer_failure(s);
     } else if (m->pages.is_last || (m->kind == SCAN && is_ahead && has_searched)) {
         answer_keys(s);

@@ -17,7 +17,7 @@
 #include "value/items.h"
 
 #define HEAD 4u
-#define PATTERN_MAX 64u /* bytes: matching takes time */
+#define PATTERN_MAX 64u /* of dkv_glob_cost: matching takes time */
 
 typedef dkv_redis_session session;
 
@@ -36,6 +36,10 @@ static int add_name(dkv_buf *list, dkv_slice name) {
     dkv_put_le16(len, (uint16_t)name.len);
     int err = dkv_buf_append(list, (dkv_slice){len, sizeof len});
     return err ? err : dkv_buf_append(list, name);
+}
+
+static bool is_cheap(dkv_slice pattern) {
+    return pattern.len <= DKV_CHANNEL_MAX && dkv_glob_cost(pattern) <= PATTERN_MAX;
 }
 
 /* ---- answering ---- */
@@ -87,7 +91,7 @@ int dkv_redis_answer_question(dkv_redis *redis, dkv_slice question, dkv_buf *to)
             if (name.len) err = add_name(to, name);
         }
     } else if (question.data[0] == CHANNELS && dkv_redis_next_name(&names, &name) &&
-               name.len <= PATTERN_MAX) {
+               is_cheap(name)) {
         const dkv_roster *one = NULL;
         for (size_t at = 0; !err && (one = dkv_rosters_next(table, one, &at));) {
             redis->work_bytes += name.len * one->name.len;
@@ -189,8 +193,14 @@ static bool list_channels(session *s, dkv_channel_kind kind, dkv_args args) {
     char why[DKV_DETAIL_MAX];
     dkv_slice pattern = args.n == 3 ? args.at[2] : dkv_slice_of("*");
     bool only_counts = kind == DKV_CHANNEL_PATTERN;
-    if (pattern.len > PATTERN_MAX)
-        return dkv_redis_fail(s, "ERR this pattern has at most 64 bytes");
+    if (!is_cheap(pattern)) {
+        return dkv_redis_fail(
+            s, "ERR this pattern has at most 64 bytes from its first * on, and 1,024 in all");
+    }
+    if (pattern.len > PATTERN_MAX &&
+        !dkv_has(dkv_redis_now_of(s).feature_level, DKV_FEATURE_LONG_PATTERNS))
+        return dkv_redis_fail(s,
+                              "ERR this pattern has at most 64 bytes until `dkv upgrade finish`");
     dkv_slice start = {pattern.data, dkv_glob_prefix(pattern)};
     if (!only_counts && !dkv_redis_may(s, DKV_REDIS_SUBSCRIBES, start, why))
         return dkv_redis_fail(s, "NOPERM %s", why);

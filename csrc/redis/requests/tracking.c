@@ -81,6 +81,7 @@ static void withdraw(entry *e) {
     dkv_timers_cancel(&all->timers, &e->timer);
     move(e, NULL);
     all->bytes -= bytes_of(e);
+    all->outdated_bytes += bytes_of(e);
     e->s->tracker.bytes += bytes_of(e);
     if (--all->n_entries) return;
     dkv_map_free(&all->by_token);
@@ -92,6 +93,7 @@ static void entry_del(entry *e) {
     if (is_valid(e)) withdraw(e);
     move(e, NULL);
     tracker->bytes -= bytes_of(e);
+    e->s->redis->tracking.outdated_bytes -= bytes_of(e);
     dkv_map_remove(&tracker->entries, e->hash.token);
     if (!tracker->entries.len) dkv_map_free(&tracker->entries);
     free(e);
@@ -132,10 +134,20 @@ static entry *entry_new(session *s, dkv_key_hash hash, dkv_slice key) {
 }
 
 /* Rule 7. */
-static void make_room(dkv_redis_tracking *all) {
-    while (all->bytes > (all->bytes_max ? all->bytes_max : DKV_TRACKED_BYTES_MAX)) {
+static void make_room(dkv_redis *redis) {
+    dkv_redis_tracking *all = &redis->tracking;
+    size_t pool = dkv_redis_tracking_bytes(&redis->limits);
+    while (all->bytes > (all->bytes_max ? all->bytes_max : pool / 4 * 3)) {
         (DKV_PLANTED(DROP_ENTRY_SILENTLY) ? withdraw : outdate)(all->valid.first);
     }
+    if (all->bytes + all->outdated_bytes <= pool) return;
+    session *slowest = redis->sessions;
+    for (session *s = slowest->next; s; s = s->next) {
+        if (s->tracker.bytes > slowest->tracker.bytes) slowest = s;
+    }
+    redis->channels.n_slow += !slowest->is_broken;
+    slowest->is_broken = true;
+    dkv_redis_wake(slowest);
 }
 
 /* ---- requests ---- */
@@ -203,7 +215,7 @@ void dkv_redis_tracking_submit(session *s, uint64_t id, dkv_request *request) {
         dkv_redis_check(s, visit_key(&v, &named));
     }
     if (!v.found.entries) return;
-    make_room(&s->redis->tracking);
+    make_room(s->redis);
     reading *r = malloc(sizeof *r);
     if (!r || dkv_map_set(&s->tracker.reads, id, r)) {
         free(r);

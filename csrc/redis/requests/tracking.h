@@ -13,8 +13,9 @@
  *    runs, reports wait for a moment. So it causes one notice at most, and the next run none.
  *    Otherwise rueidis's lock, which renews itself at each notice, would never rest.
  * 6. A reply without version and end, like that of a transaction, is outdated after a second.
- * 7. Beyond DKV_TRACKED_BYTES_MAX, the entries that were read longest ago become outdated. Outdated
- *    entries count as memory of their session, which begins no command while notices are due.
+ * 7. Valid entries may take three quarters of `limits.tracking_memory`. Beyond that, those that
+ * were read longest ago become outdated. A session begins no command while notices are due. If
+ *    outdated entries overfill the memory, the session with the most of them ends.
  * 8. A notice names one key, because Lettuce fails on the null that means "all". It overtakes
  *    answers, but interrupts none. So the session withholds the answer of an EXEC until it is
  *    complete: any of its commands may wait for long. */
@@ -25,8 +26,8 @@
 #include "base/map.h"
 #include "base/timers.h"
 
-#define DKV_TRACKED_BYTES_MAX 25165824u /* of all entries ... */
-#define DKV_TRACKED_ENTRY_BYTES 256u    /* ... each of which counts with its key and so many */
+#define DKV_TRACKED_ENTRY_BYTES 256u /* an entry counts with its key and so many, ... */
+#define DKV_TRACKED_ENTRY_SLOTS 4u   /* ... which include these slots in the map of its session */
 
 struct dkv_redis;
 
@@ -41,7 +42,8 @@ typedef struct dkv_redis_tracking {
     dkv_tracked_list valid;
     dkv_timers timers;
     size_t bytes;
-    size_t bytes_max; /* for the simulator; 0: DKV_TRACKED_BYTES_MAX */
+    size_t bytes_max;      /* for the simulator; 0: see rule 7 */
+    size_t outdated_bytes; /* of the other entries */
     uint64_t n_entries;
     uint64_t n_clients;
     uint64_t n_notices, n_resets; /* since the start */
