@@ -251,14 +251,18 @@ typedef enum dkv_redis_wait {
 typedef struct dkv_redis_watched {
     dkv_buf key;
     uint8_t database;
+    uint16_t next;  /* in its chain: 1 + the place in `keys`; 0: none */
     bool is_unread; /* the latest WATCH has found it without `seen` */
     dkv_watch seen; /* all zero: its WATCH has failed, or is unanswered */
 } dkv_redis_watched;
+
+#define DKV_REDIS_WATCH_CHAINS 64u
 
 /* The keys that WATCH has named. */
 typedef struct dkv_redis_watch {
     dkv_redis_watched *keys;
     size_t n, cap;
+    uint16_t chains[DKV_REDIS_WATCH_CHAINS]; /* by the checksum of the key */
     size_t memory;
     unsigned n_asked;    /* keys that await a reply; no further command begins */
     size_t next;         /* those from this place on have no request yet */

@@ -162,14 +162,15 @@ def test_exec_notices_that_an_absent_key_was_set_and_deleted(client, other, comm
     assert client.get("k") is None
 
 
-def test_watch_takes_1024_keys(client, other):
+@pytest.mark.parametrize("n", [1024, pytest.param(9999, marks=pytest.mark.slow)])
+def test_watch_takes_as_many_keys_as_a_transaction(client, other, n):
     with client.pipeline() as pipe:
-        pipe.watch(*range(1024))
-        other.set("1023", "theirs")
+        pipe.watch(*range(n), "k")
+        other.set(n - 1, "theirs")
         pipe.multi()
         with pytest.raises(redis.WatchError):
             pipe.set("k", "first").execute()
-        pipe.watch(*range(1024))
+        pipe.watch(*range(n), "k")
         pipe.multi()
         assert pipe.setnx("k", "second").execute() == [True]
 
@@ -177,7 +178,7 @@ def test_watch_takes_1024_keys(client, other):
 @pytest.mark.parametrize(
     ("watched", "command", "reason"),
     [
-        (range(1025), ("SET", "b", 1), "watch at most 1,024 keys"),
+        (range(10_001), ("SET", "b", 1), "watch at most 10,000 keys"),
         (["a"], ("DEL", *range(10000)), "after WATCH it must be atomic"),
         (["a"], ("DBSIZE",), "after WATCH it must be atomic"),
     ],

@@ -10,8 +10,6 @@
 #include "redis/commands/internal.h"
 #include "redis/requests/internal.h"
 
-#define WATCHED_MAX 1024u /* keys */
-
 typedef dkv_redis_session session;
 
 void dkv_redis_watch_free(dkv_redis_watch *watch) {
@@ -111,13 +109,15 @@ bool dkv_redis_execute(session *s, dkv_args args) {
 
 /* ---- WATCH ---- */
 
+_Static_assert(DKV_TRANSACTION_KEYS_MAX <= UINT16_MAX, "the links of chains have 16 bits");
+
 /* The entry of the key, or NULL if it can have none. */
 static dkv_redis_watched *enter(session *s, dkv_slice key) {
     dkv_redis_watch *watch = &s->watch;
     dkv_redis_watched *entry = dkv_redis_watched_of(s, key);
     if (entry) return entry;
-    if (watch->n == WATCHED_MAX) {
-        watch->refusal = "dkv can watch at most 1,024 keys";
+    if (watch->n == DKV_TRANSACTION_KEYS_MAX) {
+        watch->refusal = "dkv can watch at most 10,000 keys";
         return NULL;
     }
     dkv_redis_watched *grown = dkv_grow(watch->keys, watch->n, &watch->cap, sizeof *grown);
@@ -125,7 +125,9 @@ static dkv_redis_watched *enter(session *s, dkv_slice key) {
     if (!grown) return NULL;
     watch->keys = grown;
     entry = &watch->keys[watch->n++];
-    *entry = (dkv_redis_watched){.database = s->database};
+    uint16_t *chain = &watch->chains[dkv_checksum(key, 0) % DKV_REDIS_WATCH_CHAINS];
+    *entry = (dkv_redis_watched){.database = s->database, .next = *chain};
+    *chain = (uint16_t)watch->n;
     dkv_redis_check(s, dkv_buf_append(&entry->key, key));
     watch->memory += sizeof *entry + entry->key.cap;
     return entry;

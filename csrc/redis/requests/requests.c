@@ -512,8 +512,9 @@ static int put_head(session *s, dkv_redis_slot *slot, const dkv_reply *reply, dk
 }
 
 dkv_redis_watched *dkv_redis_watched_of(const session *s, dkv_slice key) {
-    for (size_t i = 0; i < s->watch.n; i++) {
-        dkv_redis_watched *each = &s->watch.keys[i];
+    for (size_t i = s->watch.chains[dkv_checksum(key, 0) % DKV_REDIS_WATCH_CHAINS]; i;) {
+        dkv_redis_watched *each = &s->watch.keys[i - 1];
+        i = each->next;
         if (each->database == s->database && dkv_slice_eq(dkv_buf_slice(&each->key), key))
             return each;
     }
