@@ -101,14 +101,36 @@ static int open_source(dkv_plain *plain, const char *address, dkv_plain_source *
 
 /* ---- listings ---- */
 
-/* Returns NULL if too many are running. */
+/* NULL if there is no memory. */
 static listing *begin(dkv_plain_connection *c, dkv_redis_pages *pages) {
-    listing *l = c->plain->n_listings < DKV_PLAIN_LISTINGS_MAX ? malloc(sizeof *l) : NULL;
+    listing *l = malloc(sizeof *l);
     if (!l) return NULL;
     *l = (listing){.c = c, .pages = pages};
     c->plain->n_listings++;
     c->plain->hangs_up_ns = 0;
     return pages->owners = l;
+}
+
+/* Too many listings are running. To the session, the wait looks like a slow page. */
+static void enqueue(dkv_plain_connection *c, dkv_redis_pages *pages) {
+    pages->is_asking = c->plain->has_queued_pages = true;
+    c->queued_pages = pages;
+    c->queued_ns = c->plain->host->now_ns;
+}
+
+/* Gives a free place to the listing that has waited longest. Its session then asks again. */
+static void admit_next(dkv_plain *plain) {
+    dkv_plain_connection *first = NULL;
+    for (dkv_plain_connection *c = plain->connections; c; c = c->next) {
+        if (!c->queued_pages || c->socket.fd < 0) continue;
+        if (!first || c->queued_ns <= first->queued_ns) first = c;
+    }
+    plain->has_queued_pages = first;
+    if (!first) return;
+    (void)begin(first, first->queued_pages);
+    first->queued_pages->is_asking = false;
+    first->queued_pages = NULL;
+    dkv_plain_activate(first);
 }
 
 static void forget_own_gaps(listing *l) {
@@ -123,7 +145,9 @@ void dkv_plain_end_pages(dkv_redis_session *s, dkv_redis_pages *pages) {
     forget_own_gaps(l);
     dkv_page_union_free(&l->united);
     free(l);
-    if (--plain->n_listings > 0) return;
+    plain->n_listings--;
+    if (plain->has_queued_pages) admit_next(plain);
+    if (plain->n_listings) return;
     plain->hangs_up_ns = plain->host->now_ns + dkv_ns_of_ms(LINGER_MS);
     /* After a failure, gRPC would wait before it connects again. */
     for (unsigned i = 0; i < DKV_PLAIN_LISTINGS_MAX; i++) {
@@ -349,11 +373,13 @@ void dkv_plain_next_page(dkv_redis_session *s, dkv_redis_pages *pages) {
     static const dkv_caller node_itself;
     dkv_plain_connection *c = dkv_plain_of(s);
     dkv_host *host = c->plain->host;
+    if (!pages->owners && c->plain->n_listings == DKV_PLAIN_LISTINGS_MAX) {
+        enqueue(c, pages);
+        return;
+    }
     listing *l = pages->owners ? pages->owners : begin(c, pages);
     if (!l) {
-        pages->err = DKV_ERR_BUSY;
-        snprintf(pages->why, sizeof pages->why, "too many clients of this node are listing keys");
-        dkv_trouble_refused(host, DKV_CAUSE_BUSY, pages->why);
+        pages->err = DKV_ERR_NO_MEMORY;
         return;
     }
     const dkv_placement *placement = dkv_node_placement(host->node);

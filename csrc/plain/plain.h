@@ -168,6 +168,9 @@ typedef struct dkv_plain_connection {
     bool awaits_master; /* see dkv_plain_master.waits_ns */
     dkv_timer alarm;    /* in plain->alarms */
 
+    dkv_redis_pages *queued_pages; /* of a listing that waits for its turn (pages.c), or NULL */
+    int64_t queued_ns;             /* since when */
+
     int64_t samples_till_ns; /* its INFO waits until then, see expiring.c; 0: none waits */
 
     int64_t passed_ns; /* when its latest request was passed to the node */
@@ -232,7 +235,8 @@ struct dkv_plain {
     size_t n_taken;
     size_t cap_taken;
     unsigned n_strangers;
-    unsigned n_listings; /* commands such as SCAN that are running */
+    unsigned n_listings;   /* commands such as SCAN that are running */
+    bool has_queued_pages; /* further ones may wait */
     dkv_plain_source sources[DKV_PLAIN_LISTINGS_MAX];
     unsigned next_source;
     int64_t hangs_up_ns;           /* when to close the sources; 0: never */
