@@ -234,6 +234,9 @@
     X(RESUME_SILENTLY)      /* a new feed causes no reset */                                       \
     X(NEVER_BLIND)          /* a follower relies on a minority of the replicas */                  \
     X(DROP_REPEAT)          /* a follower passes on only the first report of a version */          \
+    X(ONLY_FIRST_REPORT)    /* the same for names */                                               \
+    X(WIDEN_SILENTLY)       /* a client with a new prefix does not wait for the members */         \
+    X(ONLY_NEW_ENDS)        /* keys that are older than a feed expire without a name */            \
     X(TRACK_AT_ONE)         /* a tracked read asks one replica */                                  \
     X(TRACK_AFTER_READ)     /* an entry hears no report before its answer */                       \
     X(RAISE_ENTRY)          /* a second read gives an entry its version */                         \

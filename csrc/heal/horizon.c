@@ -49,7 +49,7 @@ int dkv_horizon_apply(dkv_replica *replica, const dkv_record *record, dkv_late l
     if (!err && replica->promises) dkv_promises_check(replica->promises, record->version, out);
     bool is_silent =
         DKV_PLANTED(SILENT_REPAIR) || (DKV_PLANTED(REPORT_NO_REPAIR) && replica->feeds);
-    if (!err && !is_silent) dkv_replica_note_stored(replica, hash);
+    if (!err && !is_silent) dkv_replica_note_stored(replica, hash, out->is_stored ? record : NULL);
     if (!err && *verdict == DKV_TAKE_ALSO) {
         dkv_trust_mark_lost(replica->options.trust, hash.token);
         dkv_heal_doubt(replica->heal, hash.token);

@@ -818,8 +818,11 @@ static void erase(work *w, const dkv_moment *at, const dkv_record *record) {
     bool is_old = dkv_horizon_is_old(replica, token, record->version);
     if (may && is_old && record->kind == DKV_KIND_VALUE) {
         dkv_record tombstone = dkv_horizon_tombstone(record);
-        err = dkv_store_apply(store_of(rep), &tombstone, w->task.id, NULL);
-        if (!err) dkv_replica_note_stored(replica_of(rep), w->transfer.hash);
+        dkv_store_applied applied;
+        err = dkv_store_apply(store_of(rep), &tombstone, w->task.id, &applied);
+        if (!err)
+            dkv_replica_note_stored(replica_of(rep), w->transfer.hash,
+                                    applied.is_stored ? &tombstone : NULL);
     }
     if (err) transfer_failed(w, at, err);
 }

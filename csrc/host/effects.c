@@ -56,6 +56,16 @@ static bool has_trackers(void *user) {
     return host->redis && host->redis->tracking.n_clients;
 }
 
+static void on_names(void *user, dkv_slice names) {
+    const dkv_host *host = user;
+    if (host->redis) dkv_redis_tracking_names(host->redis, names);
+}
+
+static bool has_prefixes(void *user) {
+    const dkv_host *host = user;
+    return host->redis && host->redis->tracking.with_prefixes;
+}
+
 /* ---- disk jobs ---- */
 
 /* Keeps a job that is done until the next call of dkv_host_finish_jobs. */
@@ -137,6 +147,8 @@ dkv_effects dkv_host_effects(dkv_host *host) {
         .report = on_report,
         .reset = on_reset,
         .has_trackers = has_trackers,
+        .report_names = on_names,
+        .has_prefixes = has_prefixes,
         .deliver = on_deliver,
         .miss = on_miss,
         .has_subscribers = has_subscribers,

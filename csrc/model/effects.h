@@ -69,6 +69,10 @@ typedef struct dkv_effects {
     /* Reports may be missing: all that these clients have cached is outdated. */
     void (*reset)(void *user);
     bool (*has_trackers)(void *user);
+    /* Pass names to the clients that track prefixes. This function and the next one are required
+     * only after a DKV_EVENT_FOLLOW with a prefix. */
+    void (*report_names)(void *user, dkv_slice names);
+    bool (*has_prefixes)(void *user);
     /* Pass a publication to the subscribers of this node, and return their number. */
     uint32_t (*deliver)(void *user, const dkv_publication *publication);
     /* They may have missed one: close the connections of all whose subscription is confirmed. */

@@ -60,6 +60,7 @@
  *                     `publishes` in Forward (node/outbox.h); stamps (model/publication.h)
  *                     `number`, `passed`, `turns` and `former_publisher` in Broadcast; the
  *                     publisher in META
+ *                     `wants_names`, `stem` and `names` in Feed; longer patterns in questions
  *                     locks above DKV_UNFINISHED_FORMER
  *                     `last_write` in Terms and FetchReply (coordinator/round/unchanged.h)
  *
@@ -134,6 +135,7 @@ typedef enum dkv_feature {
     DKV_FEATURE_MARKED_TICKETS = 5,
     DKV_FEATURE_STAMPS = 5, /* of notifications */
     DKV_FEATURE_NUMBERED_MESSAGES = 5,
+    DKV_FEATURE_NAMES = 5,         /* in feeds */
     DKV_FEATURE_LONG_PATTERNS = 5, /* in questions of PUBSUB */
     DKV_FEATURE_WIDE_LOCKS = 5,
     DKV_FEATURE_LAST_WRITES = 5,

@@ -29,15 +29,19 @@
 #include "value/request.h"
 #include "value/transaction.h"
 #include "watch/feed.h"
+#include "watch/feed_ends.h"
 #include "watch/follower.h"
 #include "watch/waits.h"
 
 static void try_again(dkv_replica *replica, const dkv_moment *at, reply_to to,
                       const dkv_request *next);
 
-static void stored(dkv_replica *replica, dkv_key_hash hash) {
+static void stored(dkv_replica *replica, dkv_key_hash hash, const dkv_record *newest) {
     if (replica->waits) dkv_waits_stored(replica, hash);
     if (replica->feeds) dkv_feeds_stored(replica, hash);
+    if (!newest || newest->database >= DKV_DATABASES) return;
+    dkv_feeds_name(replica, (dkv_key_name){.database = newest->database, .key = newest->key});
+    if (replica->feed_ends) dkv_feed_ends_note(replica, hash, newest);
 }
 
 static void root_has_ended(dkv_replica *replica, const dkv_moment *at, const dkv_record *record) {
@@ -326,7 +330,10 @@ void dkv_replica_message(dkv_replica *replica, const dkv_moment *at, dkv_link li
     case DKV_MSG_CUT: dkv_witness_serve(replica, at, link, message); break;
     case DKV_MSG_WATCH:
     case DKV_MSG_CHANGED: dkv_waits_message(replica, at, link, peer, message); break;
-    case DKV_MSG_FOLLOW: dkv_feeds_ask(replica, at, link, peer, message); break;
+    case DKV_MSG_FOLLOW:
+        dkv_feeds_ask(replica, at, link, peer, message);
+        if (message->feed.wants_names) dkv_feed_ends_keep(replica, at, message->feed.stem);
+        break;
     case DKV_MSG_REPORTS: dkv_follower_message(replica, at, peer, message); break;
     case DKV_MSG_CONFIRM: dkv_transactions_confirmed(replica, at, link, message); break;
     case DKV_MSG_FORWARD:

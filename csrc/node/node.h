@@ -115,6 +115,7 @@ typedef struct dkv_event {
             bool cancels;
         } upgrade;
         dkv_registry_answer registry;
+        const dkv_slice *prefix; /* FOLLOW: the client needs the names of these keys; or NULL */
     };
 } dkv_event;
 

@@ -16,10 +16,10 @@ void dkv_plain_wake_session(dkv_redis_session *s) {
 
 /* ---- tracking ---- */
 
-int dkv_plain_follow(dkv_redis_session *s) {
+int dkv_plain_follow(dkv_redis_session *s, const dkv_slice *prefix) {
     dkv_plain *plain = dkv_plain_of(s)->plain;
     plain->requests++;
-    dkv_host_step(plain->host, (dkv_event){.kind = DKV_EVENT_FOLLOW});
+    dkv_host_step(plain->host, (dkv_event){.kind = DKV_EVENT_FOLLOW, .prefix = prefix});
     return dkv_node_follows(plain->host->node);
 }
 

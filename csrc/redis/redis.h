@@ -188,7 +188,7 @@ typedef struct dkv_redis_port {
     void (*set_alarm)(dkv_redis_session *s, uint64_t ms);
     /* Passes a DKV_EVENT_FOLLOW to the node, and returns dkv_node_follows. NULL, with the next
      * one: there is no tracking. */
-    int (*follow)(dkv_redis_session *s);
+    int (*follow)(dkv_redis_session *s, const dkv_slice *prefix);
     int64_t (*clock_ns)(dkv_redis_session *s); /* monotonic */
     /* Whether the client has closed its side, or the node stops. NULL: no. */
     bool (*is_ending)(dkv_redis_session *s);

@@ -406,7 +406,7 @@ static bool step_commands(session *s, dkv_slice *in) {
     if (!dkv_redis_has_room(s) || !dkv_redis_may_go_on(s)) return false;
     if (s->exec) return dkv_redis_exec_step(s);
     if (dkv_inbox_has_any(s)) return false;
-    if (s->tracker.due.first) return !dkv_redis_has_due(s) && !s->n_pooled;
+    if (s->tracker.due.first || s->tracker.owes_null) return !dkv_redis_has_due(s) && !s->n_pooled;
     if (s->replies == DKV_REDIS_SKIPS) {
         if (dkv_redis_has_due(s)) return false;
         s->replies = DKV_REDIS_REPLIES_ON;
@@ -418,7 +418,7 @@ static bool step_commands(session *s, dkv_slice *in) {
 
 /* Returns false if the session must wait, see `waits`. */
 static bool step(session *s, dkv_slice *in) {
-    if (s->tracker.bytes && !dkv_redis_send_notices(s)) return false;
+    if (dkv_redis_tracker_has_news(&s->tracker) && !dkv_redis_send_notices(s)) return false;
     size_t len = s->out.len;
     s->waits = DKV_REDIS_AWAITS_ANSWER;
     if (s->n_pooled && (dkv_inbox_is_moving(s) || dkv_redis_has_long(s))) {
@@ -451,7 +451,8 @@ size_t dkv_redis_run(session *s, dkv_slice in) {
         dkv_redis_hold_last(s);
         dkv_redis_release_array(s);
     }
-    if (s->tracker.bytes) dkv_redis_send_notices(s); /* the last step may have got a reply */
+    /* The last step may have got a reply. */
+    if (dkv_redis_tracker_has_news(&s->tracker)) dkv_redis_send_notices(s);
     dkv_resp_trim(&s->redis->reader);
     s->has_more = left.len || dkv_redis_is_skipping(s);
     if (!s->has_more && dkv_redis_is_idle(s)) s->n_writes = 0;

@@ -90,7 +90,7 @@ int dkv_replica_apply(dkv_replica *replica, const dkv_moment *at, const dkv_reco
     if (!err && replica->promises) dkv_promises_check(replica->promises, record->version, out);
     if (!err && replica->expirer) replica->hooks.set_end_timer(replica, out->hash, record);
     if (!err) dkv_replica_note_end(replica, at, record);
-    if (!err) dkv_replica_note_stored(replica, out->hash);
+    if (!err) dkv_replica_note_stored(replica, out->hash, out->is_stored ? record : NULL);
     return err;
 }
 

@@ -20,7 +20,7 @@
 /* The calls that go to a higher layer. node/dispatch.c sets them. */
 typedef struct dkv_replica_hooks {
     /* The own store has got a record of this key, and watches or feeds exist. */
-    void (*stored)(dkv_replica *replica, dkv_key_hash hash);
+    void (*stored)(dkv_replica *replica, dkv_key_hash hash, const dkv_record *newest);
     /* An update has waited too long for the lock that the attempt `id` has on this key. */
     void (*lock_is_stale)(dkv_replica *replica, const dkv_moment *at, dkv_version id,
                           uint8_t database, dkv_slice key);
@@ -79,10 +79,11 @@ struct dkv_replica {
     struct dkv_coordinator *coordinator;
     struct dkv_expirer *expirer; /* NULL: the notification `expired` has never been on */
     struct dkv_transactions *transactions;
-    struct dkv_waits *waits;       /* NULL: nobody waits for a key here */
-    struct dkv_feed *feeds;        /* a list; NULL: no node follows this one */
-    struct dkv_follower *follower; /* NULL: this node is none */
-    struct dkv_witness *witness;   /* NULL: this node has never held for a snapshot */
+    struct dkv_waits *waits;         /* NULL: nobody waits for a key here */
+    struct dkv_feed *feeds;          /* a list; NULL: no node follows this one */
+    struct dkv_feed_ends *feed_ends; /* NULL: no follower wants names */
+    struct dkv_follower *follower;   /* NULL: this node is none */
+    struct dkv_witness *witness;     /* NULL: this node has never held for a snapshot */
 };
 
 /* Until when a request waits for a node that is starting, or for the clocks of other nodes. */
@@ -173,10 +174,13 @@ static inline bool dkv_replica_disk_hangs(const dkv_replica *replica, const dkv_
 int dkv_replica_apply(dkv_replica *replica, const dkv_moment *at, const dkv_record *record,
                       uint64_t cookie, dkv_store_applied *out);
 
-/* Every dkv_store_apply that succeeds must be followed by this call (watch/waits.h, rule 5). */
-static inline void dkv_replica_note_stored(dkv_replica *replica, dkv_key_hash hash) {
+/* Every dkv_store_apply that succeeds must be followed by this call (watch/waits.h, rule 5).
+ * `newest` is the record, or NULL if the store had this one or a newer one already. */
+static inline void dkv_replica_note_stored(dkv_replica *replica, dkv_key_hash hash,
+                                           const dkv_record *newest) {
     replica->settings.has_stored = true;
-    if (replica->waits || replica->feeds) replica->hooks.stored(replica, hash);
+    if (replica->waits || replica->feeds || replica->feed_ends)
+        replica->hooks.stored(replica, hash, newest);
 }
 
 /* Whether a record with this version counts as this replica's vote, see promises.h. */

@@ -138,6 +138,7 @@ static uint8_t level_of(const dkv_message *message) {
     if (message->kind == DKV_MSG_PING && message->ping.is_slow) return DKV_FEATURE_SUSPICION;
     if (message->kind == DKV_MSG_FORWARD && message->forward.publishes)
         return DKV_FEATURE_COMMIT_ORDER;
+    if (message->kind == DKV_MSG_FOLLOW && message->feed.wants_names) return DKV_FEATURE_NAMES;
     if (is_numbered(message)) return DKV_FEATURE_NUMBERED_MESSAGES;
     bool is_fetched = message->kind == DKV_MSG_FETCH_REPLY;
     if (!dkv_version_is_none(is_fetched ? message->fetch_reply.last_write

@@ -393,10 +393,10 @@ void dkv_world_set_trackers(dkv_world *world, dkv_sim_trackers trackers) {
     world->trackers = trackers;
 }
 
-int dkv_world_follow(dkv_world *world, uint16_t node) {
+int dkv_world_follow(dkv_world *world, uint16_t node, const dkv_slice *prefix) {
     dkv_sim_node *sn = &world->nodes[node];
     if (!sn->node || sn->paused || sn->own_disk) return DKV_ERR_UNAVAILABLE;
-    dkv_sim_step(sn, &(dkv_event){.kind = DKV_EVENT_FOLLOW});
+    dkv_sim_step(sn, &(dkv_event){.kind = DKV_EVENT_FOLLOW, .prefix = prefix});
     dkv_sim_end_step(sn);
     return sn->node ? dkv_node_follows(sn->node) : DKV_ERR_UNAVAILABLE;
 }

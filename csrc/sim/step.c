@@ -136,6 +136,16 @@ static void on_reset(void *user) {
     if (on_has_trackers(user)) sn->world->trackers.reset(sn->world->trackers.user);
 }
 
+static bool on_has_prefixes(void *user) {
+    const dkv_sim_node *sn = user;
+    return on_has_trackers(user) && sn->world->trackers.report_names;
+}
+
+static void on_names(void *user, dkv_slice names) {
+    const dkv_sim_node *sn = user;
+    if (on_has_prefixes(user)) sn->world->trackers.report_names(sn->world->trackers.user, names);
+}
+
 static bool on_has_subscribers(void *user) {
     const dkv_sim_node *sn = user;
     const dkv_sim_observer *observer = &sn->world->observer;
@@ -215,6 +225,8 @@ void dkv_sim_step(dkv_sim_node *sn, dkv_event *event) {
                                  .report = on_report,
                                  .reset = on_reset,
                                  .has_trackers = on_has_trackers,
+                                 .report_names = on_names,
+                                 .has_prefixes = on_has_prefixes,
                                  .fatal = on_fatal,
                                  .deliver = on_deliver,
                                  .miss = on_miss,

@@ -317,13 +317,14 @@ typedef struct dkv_sim_trackers {
     void *user;
     void (*report)(void *user, dkv_slice reports);
     void (*reset)(void *user);
+    void (*report_names)(void *user, dkv_slice names); /* NULL: they track no prefixes */
 } dkv_sim_trackers;
 
 void dkv_world_set_trackers(dkv_world *world, dkv_sim_trackers trackers);
 
 /* Gives `node` a DKV_EVENT_FOLLOW, and returns dkv_node_follows. UNAVAILABLE if the node does not
  * run, or is paused. */
-int dkv_world_follow(dkv_world *world, uint16_t node);
+int dkv_world_follow(dkv_world *world, uint16_t node, const dkv_slice *prefix);
 
 /* SIGSTOP and SIGCONT. A paused process does nothing, but its machine still receives messages. */
 void dkv_world_pause(dkv_world *world, uint16_t node);

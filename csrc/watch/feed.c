@@ -17,19 +17,25 @@ typedef struct dkv_feed {
     bool is_asked; /* that FOLLOW has no answer yet; the own feed always is */
     bool has_gap;
     int64_t pauses_until_ns;
-    dkv_buf reports;
+    dkv_buf reports, names;
+    dkv_stem stem;
 } feed;
+
+static void clear(feed *f) {
+    dkv_buf_free(&f->names);
+    dkv_buf_free(&f->reports);
+}
 
 static void feed_del(dkv_replica *replica, task *t) {
     feed *f = (feed *)t, **link = &replica->feeds;
     while (*link != f) link = &(*link)->next;
     *link = f->next;
-    dkv_buf_free(&f->reports);
+    clear(f);
     free(f);
 }
 
 static bool has_news(const feed *f) {
-    return f->has_gap || f->reports.len;
+    return f->has_gap || f->reports.len || f->names.len;
 }
 
 static void schedule(dkv_replica *replica, feed *f) {
@@ -41,7 +47,9 @@ static void schedule(dkv_replica *replica, feed *f) {
 
 static void pass_on(const dkv_moment *at, feed *f) {
     const dkv_effects *effects = at->effects;
-    dkv_feed_body body = {f->has_gap ? 0 : f->after, dkv_buf_slice(&f->reports)};
+    dkv_feed_body body = {.after = f->has_gap ? 0 : f->after,
+                          .reports = dkv_buf_slice(&f->reports),
+                          .names = dkv_buf_slice(&f->names)};
     if (f->link) {
         effects->send(effects->user, f->link,
                       &(dkv_message){.kind = DKV_MSG_REPORTS, .id = f->id, .feed = body});
@@ -51,9 +59,10 @@ static void pass_on(const dkv_moment *at, feed *f) {
         effects->reset(effects->user);
     } else {
         effects->report(effects->user, body.reports);
+        if (body.names.len) effects->report_names(effects->user, body.names);
     }
     f->has_gap = false;
-    dkv_buf_free(&f->reports);
+    clear(f);
 }
 
 static void feed_due(dkv_replica *replica, const dkv_moment *at, task *t) {
@@ -85,6 +94,8 @@ void dkv_feeds_ask(dkv_replica *replica, const dkv_moment *at, dkv_link link, ui
     feed *f = feed_for(replica, peer);
     if (!f || (link == f->link && message->id <= f->id)) return; /* the network has repeated it */
     f->has_gap |= link != f->link || message->feed.after != f->id;
+    f->stem = (dkv_stem){0};
+    if (message->feed.wants_names) dkv_stem_widen(&f->stem, message->feed.stem);
     f->link = link;
     f->id = message->id;
     f->after = message->feed.after;
@@ -93,23 +104,39 @@ void dkv_feeds_ask(dkv_replica *replica, const dkv_moment *at, dkv_link link, ui
     schedule(replica, f);
 }
 
-bool dkv_feeds_keep_own(dkv_replica *replica, const dkv_moment *at) {
+bool dkv_feeds_keep_own(dkv_replica *replica, const dkv_moment *at, const dkv_stem *stem) {
     feed *f = feed_for(replica, replica->options.placement->self);
     if (!f) return false;
     bool has_existed = f->is_asked;
+    f->stem = *stem;
     f->asked_ns = at->now_ns;
     f->is_asked = true;
     schedule(replica, f);
     return has_existed;
 }
 
+static bool has_room(const feed *f, size_t len) {
+    return f->reports.len + f->names.len + len <= DKV_FEED_BYTES_MAX;
+}
+
 void dkv_feeds_stored(dkv_replica *replica, dkv_key_hash hash) {
     dkv_report report = {hash, dkv_subscriptions_version(replica->options.store, hash)};
     for (feed *f = replica->feeds; f; f = f->next) {
         if (f->has_gap) continue;
-        bool is_first = !f->reports.len;
-        f->has_gap = f->reports.len >= DKV_FEED_BYTES_MAX || dkv_reports_add(&f->reports, report);
-        if (f->has_gap) dkv_buf_free(&f->reports);
+        bool is_first = !has_news(f);
+        f->has_gap = !has_room(f, DKV_REPORT_BYTES) || dkv_reports_add(&f->reports, report);
+        if (f->has_gap) clear(f);
+        if (is_first) schedule(replica, f);
+    }
+}
+
+void dkv_feeds_name(dkv_replica *replica, dkv_key_name name) {
+    for (feed *f = replica->feeds; f; f = f->next) {
+        if (f->has_gap || !dkv_stem_covers(&f->stem, name.key)) continue;
+        bool is_first = !has_news(f);
+        f->has_gap =
+            !has_room(f, DKV_KEY_NAME_HEAD + name.key.len) || dkv_key_names_add(&f->names, name);
+        if (f->has_gap) clear(f);
         if (is_first) schedule(replica, f);
     }
 }

@@ -4,6 +4,7 @@
 
 #include "base/err.h"
 #include "watch/feed.h"
+#include "watch/feed_ends.h"
 
 #define LOOK_MS 100u     /* from one look at all members to the next */
 #define BLIND_MS 1000u   /* rule 4 */
@@ -26,6 +27,8 @@ typedef struct dkv_follower {
     uint64_t epoch; /* of the map at the latest look */
     bool starts, is_blind;
     int64_t begun_ns, needed_ns, reset_ns;
+    dkv_stem stem; /* rule 7 */
+    int64_t stem_needed_ns;
     dkv_version planted_seen;
 } follower;
 
@@ -38,9 +41,15 @@ static void reset(follower *f, const dkv_moment *at) {
 static void ask(dkv_replica *replica, const dkv_moment *at, uint16_t peer) {
     dkv_peers *peers = replica->options.peers;
     source *from = &replica->follower->sources[peer];
-    if (!dkv_has(dkv_peers_highest_level(peers, peer), DKV_FEATURE_TRACKING)) return;
+    const dkv_stem *stem = &replica->follower->stem;
+    dkv_feature needed = DKV_FEATURE_TRACKING;
+    if (stem->is_set) needed = DKV_FEATURE_NAMES;
+    if (!dkv_has(dkv_peers_highest_level(peers, peer), needed)) return;
     dkv_message message = {
-        .kind = DKV_MSG_FOLLOW, .id = ++replica->last_id, .feed.after = from->answered_id};
+        .kind = DKV_MSG_FOLLOW,
+        .id = ++replica->last_id,
+        .feed = {
+            .after = from->answered_id, .wants_names = stem->is_set, .stem = dkv_stem_slice(stem)}};
     from->asked_id = dkv_peers_send(peers, at, peer, &message) ? message.id : 0;
     from->asked_ns = at->now_ns;
 }
@@ -83,7 +92,8 @@ static bool look(dkv_replica *replica, const dkv_moment *at, follower *f) {
     const dkv_placement *placement = replica->options.placement;
     if (!add_sources(f, at, placement->map->n_numbers)) return true;
     bool has_changed = f->epoch != placement->map->epoch, awaits = false;
-    bool resets = !dkv_feeds_keep_own(replica, at) || has_changed;
+    bool resets = !dkv_feeds_keep_own(replica, at, &f->stem) || has_changed;
+    if (f->stem.is_set) dkv_feed_ends_keep(replica, at, dkv_stem_slice(&f->stem));
     f->epoch = placement->map->epoch;
     DKV_EACH_MEMBER(m, placement->map) {
         if (m == placement->self) continue;
@@ -117,11 +127,25 @@ static void follower_due(dkv_replica *replica, const dkv_moment *at, task *t) {
         follower_del(replica, t);
         return;
     }
+    if (f->stem.is_set && at->effects->has_prefixes(at->effects->user))
+        f->stem_needed_ns = at->now_ns;
+    if (at->now_ns >= f->stem_needed_ns + dkv_ns_of_ms(LINGER_MS)) f->stem = (dkv_stem){0};
     dkv_replica_task_wake(replica, t, at->now_ns + dkv_ns_of_ms(LOOK_MS));
     if (look(replica, at, f)) reset(f, at);
 }
 
-void dkv_follower_begin(dkv_replica *replica, const dkv_moment *at) {
+/* Rule 7. Without `answered_id`, each feed counts as new, so a late answer causes a reset. */
+static void cover(dkv_replica *replica, const dkv_moment *at, follower *f, dkv_slice prefix) {
+    f->stem_needed_ns = at->now_ns;
+    if (!dkv_stem_widen(&f->stem, prefix) || DKV_PLANTED(WIDEN_SILENTLY)) return;
+    for (uint16_t m = 0; m < f->n_sources; m++)
+        f->sources[m].asked_id = f->sources[m].answered_id = 0;
+    if (!f->starts) f->begun_ns = at->now_ns;
+    f->starts = true;
+    dkv_replica_task_wake(replica, &f->task, at->now_ns);
+}
+
+void dkv_follower_begin(dkv_replica *replica, const dkv_moment *at, const dkv_slice *prefix) {
     static const dkv_task_kind kind = {.due = follower_due, .del = follower_del};
     if (!replica->follower) {
         follower *f = malloc(sizeof *f);
@@ -133,6 +157,7 @@ void dkv_follower_begin(dkv_replica *replica, const dkv_moment *at) {
         replica->follower = f;
     }
     replica->follower->needed_ns = at->now_ns;
+    if (prefix) cover(replica, at, replica->follower, *prefix);
 }
 
 int dkv_follower_state(const dkv_replica *replica) {
@@ -158,6 +183,10 @@ void dkv_follower_message(dkv_replica *replica, const dkv_moment *at, uint16_t p
         if (!DKV_PLANTED(RESUME_SILENTLY)) reset(f, at);
     } else if (!(DKV_PLANTED(DROP_REPEAT) && plant_is_repeated(f, message->feed.reports))) {
         at->effects->report(at->effects->user, message->feed.reports);
+        if (f->stem.is_set && message->feed.names.len &&
+            !(DKV_PLANTED(ONLY_FIRST_REPORT) && message->feed.reports.len &&
+              plant_is_repeated(f, message->feed.reports)))
+            at->effects->report_names(at->effects->user, message->feed.names);
     }
     if (f->starts) dkv_replica_task_wake(replica, &f->task, at->now_ns);
     ask(replica, at, peer);

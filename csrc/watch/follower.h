@@ -11,7 +11,12 @@
  *    it resets every second. Otherwise it hears of each write that a majority has.
  * 5. All feeds are new at first. So the follower *starts*: it lets its clients wait until the
  *    members have answered, or for a moment. One reset ends the start.
- * 6. It ends a minute after its last tracking client. */
+ * 6. It ends a minute after its last tracking client.
+ * 7. For clients that track prefixes, it asks for names, until a minute after the last of them. It
+ *    sends only the stem of all prefixes, so their number costs the members nothing. A prefix that
+ *    the stem does not cover makes it start again.
+ * 8. It passes on the names of every replica: after the first notice, a client may have read one
+ *    that was behind. */
 #ifndef DKV_WATCH_FOLLOWER_H
 #define DKV_WATCH_FOLLOWER_H
 
@@ -20,7 +25,7 @@
 #define DKV_SILENT_MS 2000u
 
 /* See DKV_EVENT_FOLLOW. */
-void dkv_follower_begin(dkv_replica *replica, const dkv_moment *at);
+void dkv_follower_begin(dkv_replica *replica, const dkv_moment *at, const dkv_slice *prefix);
 
 /* See dkv_node_follows. */
 int dkv_follower_state(const dkv_replica *replica);

@@ -355,6 +355,9 @@ static void fill_feed(const dkv_feed_body *from, parts *to) {
     dkv__v1__feed__init(&to->feed);
     to->feed.after = from->after;
     to->feed.reports = dkv_wire_fill_bytes(from->reports);
+    to->feed.names = dkv_wire_fill_bytes(from->names);
+    to->feed.wants_names = from->wants_names;
+    to->feed.stem = dkv_wire_fill_bytes(from->stem);
     to->message.follow = &to->feed;
 }
 

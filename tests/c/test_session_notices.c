@@ -6,7 +6,8 @@
 #define NOTICE(key) ">2\r\n$10\r\ninvalidate\r\n*1\r\n$1\r\n" key "\r\n"
 #define QUEUED "+OK\r\n+QUEUED\r\n+QUEUED\r\n"
 
-static int follow(dkv_redis_session *s) {
+static int follow(dkv_redis_session *s, const dkv_slice *prefix) {
+    (void)prefix;
     (void)s;
     return DKV_OK;
 }

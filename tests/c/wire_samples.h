@@ -352,8 +352,13 @@ static inline dkv_lease any_lease(void) {
 
 static inline dkv_feed_body any_feed(void) {
     static const uint8_t reports[2 * DKV_REPORT_BYTES] = {1, 2, [40] = 3};
+    static const uint8_t name[] = {15, 1, 0, 'k'};
     uint64_t after = any_version().origin;
-    return (dkv_feed_body){after, {reports, after % 3 * DKV_REPORT_BYTES}};
+    return (dkv_feed_body){after,
+                           {reports, after % 3 * DKV_REPORT_BYTES},
+                           {name, after % 2 * sizeof name},
+                           after % 5 != 0,
+                           {reports, after % 5}};
 }
 
 static inline dkv_subscription any_subscription(void) {
@@ -587,7 +592,8 @@ static inline bool same_lease(const dkv_lease *a, const dkv_lease *b) {
 }
 
 static inline bool same_feed(dkv_feed_body a, dkv_feed_body b) {
-    return a.after == b.after && dkv_slice_eq(a.reports, b.reports);
+    return dkv_slice_eq(a.names, b.names) && a.wants_names == b.wants_names &&
+           dkv_slice_eq(a.stem, b.stem) && a.after == b.after && dkv_slice_eq(a.reports, b.reports);
 }
 
 static inline bool same_subscription(const dkv_subscription *a, const dkv_subscription *b) {

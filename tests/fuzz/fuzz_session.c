@@ -48,7 +48,8 @@ static void run_in_pieces(redis_owner *o, dkv_slice in, dkv_rand *rand, bool dis
     FUZZ_CHECK(!o->session.tracker.reads.len && !o->session.tracker.bytes);
 }
 
-static int follow(dkv_redis_session *s) {
+static int follow(dkv_redis_session *s, const dkv_slice *prefix) {
+    (void)prefix;
     (void)s;
     return DKV_OK;
 }

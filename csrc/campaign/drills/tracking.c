@@ -1,6 +1,9 @@
 /* Drills with a client that caches the key x (redis/requests/tracking.h, watch/follower.h). The
  * values of x are "v1", "v2" and so on. Like rueidis, the client keeps one answer for each way to
- * read the key, and a notice drops only the answers that have come before it. */
+ * read the key, and a notice drops only the answers that have come before it.
+ *
+ * A client that tracks a prefix reads on another connection, like cashews. So only names help it.
+ */
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -25,6 +28,7 @@ typedef struct cache {
     dkv_drill_client who;
     dkv_redis_session *session;
     char x[DKV_DRILL_KEY_BYTES], y[DKV_DRILL_KEY_BYTES];
+    bool has_prefix;
     way reading;
     int values[WAYS];
     unsigned n_notices;
@@ -46,6 +50,11 @@ static void on_reset(void *user) {
     dkv_redis_tracking_reset(c->session->redis);
 }
 
+static void on_names(void *user, dkv_slice names) {
+    const cache *c = user;
+    dkv_redis_tracking_names(c->session->redis, names);
+}
+
 static void forget(cache *c) {
     for (way w = 0; w < WAYS; w++) c->values[w] = NOT_CACHED;
 }
@@ -56,7 +65,8 @@ static void take_lines(cache *c) {
     for (size_t at = 0, len; at < out->len; at += len + 2) {
         const char *text = (const char *)out->data + at;
         len = (size_t)((const char *)memchr(text, '\r', out->len - at) - text);
-        if (dkv_slice_eq((dkv_slice){out->data + at, len}, dkv_slice_of(c->x))) {
+        bool is_for_all = c->has_prefix && *text == '_';
+        if (is_for_all || dkv_slice_eq((dkv_slice){out->data + at, len}, dkv_slice_of(c->x))) {
             forget(c);
             c->n_notices++;
         } else if (!len || *text == '_' || *text == 'v') {
@@ -108,6 +118,10 @@ static void begin_read(cache *c, way how) {
 }
 
 static void read_key(cache *c, way how) {
+    if (c->has_prefix) {
+        c->values[how] = c->n_writes;
+        return;
+    }
     begin_read(c, how);
     await_answers(c);
 }
@@ -125,7 +139,8 @@ static void play(dkv_drill *s, uint16_t via, void (*steps)(cache *c)) {
         forget(&c);
         c.session = dkv_connection_session(c.who.c);
         c.session->protocol = 3; /* as after HELLO */
-        dkv_world_set_trackers(s->world, (dkv_sim_trackers){via, &c, on_report, on_reset});
+        dkv_world_set_trackers(s->world,
+                               (dkv_sim_trackers){via, &c, on_report, on_reset, on_names});
         DKV_SEND(c.who.c, "CLIENT", "TRACKING", "ON", "OPTIN");
         await_answers(&c);
         steps(&c);
@@ -326,6 +341,63 @@ static void repair_late(cache *c) {
     }
 }
 
+/* ---- prefixes ---- */
+
+/* Returns false below feature level 5. */
+static bool track_prefix(cache *c) {
+    DKV_SEND(c->who.c, "CLIENT", "TRACKING", "OFF");
+    DKV_SEND(c->who.c, "CLIENT", "TRACKING", "ON", "BCAST", "PREFIX", c->x);
+    await_answers(c);
+    c->has_prefix = c->session->tracker.prefixes.n;
+    return c->has_prefix;
+}
+
+static void write_with_prefix(cache *c) {
+    if (!track_prefix(c)) return;
+    read_key(c, BY_GET);
+    if (write_somehow(c, dkv_drill_member(c->s))) expect(c, c->n_writes, "a new prefix");
+}
+
+/* The key may be older than the prefix. */
+static void expire_with_prefix(cache *c) {
+    bool is_older = dkv_drill_roll(c->s, 2);
+    if (!is_older && !track_prefix(c)) return;
+    int64_t lives_until_ns = dkv_world_now(c->s->world) + 1000 * MS;
+    if (!write_key(c, c->via, (dkv_request){.op = DKV_OP_PUT, .ttl_ms = 1500})) return;
+    if (is_older && !track_prefix(c)) return;
+    pass(c, 300 * MS);
+    if (dkv_world_now(c->s->world) < lives_until_ns) read_key(c, BY_GET);
+    pass(c, 1200 * MS);
+    if (dkv_world_clocks_agreed(c->s->world)) expect(c, ABSENT, "its end");
+}
+
+static void lose_node_with_prefix(cache *c) {
+    if (track_prefix(c)) lose_node(c);
+}
+
+static bool has_latest_write(const cache *c, uint16_t node) {
+    dkv_store_entry found = {0};
+    dkv_store_peek(dkv_node_store(dkv_world_node(c->s->world, node)),
+                   dkv_hash_key(0, dkv_slice_of(c->x)), &found);
+    return dkv_version_cmp(found.version, dkv_drill_op(c->s, c->write_op)->result.version) >= 0;
+}
+
+/* After the first notices, the client reads a replica that is behind. */
+static void read_behind_with_prefix(cache *c) {
+    uint16_t writer = replica_at(c, 0), behind = replica_at(c, 2);
+    if (!track_prefix(c) || !put(c, writer, DKV_LEVEL_ALL)) return;
+    cut(c, writer, behind);
+    if (!put(c, writer, DKV_LEVEL_QUORUM)) return;
+    pass(c, 100 * MS);
+    if (!has_latest_write(c, behind)) c->values[BY_GET] = c->n_writes - 1;
+    dkv_world_heal(c->s->world);
+    for (int64_t ns = 0; ns < PATIENCE_NS && step(c); ns += STEP_NS) {
+        if (!has_latest_write(c, behind)) continue;
+        expect(c, c->n_writes, "a late replica");
+        return;
+    }
+}
+
 /* ---- choosing ---- */
 
 static void without_faults(dkv_drill *s) {
@@ -349,7 +421,19 @@ static void with_fault(dkv_drill *s) {
     }
 }
 
+static void with_prefix(dkv_drill *s) {
+    static void (*const all[])(cache * c) = {write_with_prefix, expire_with_prefix,
+                                             lose_node_with_prefix};
+    uint64_t roll = dkv_drill_roll(s, dkv_ring_replication(dkv_world_ring(s->world)) >= 3 ? 4 : 3);
+    if (roll == 3) {
+        play(s, dkv_drill_replicas(s, "x")[1], read_behind_with_prefix);
+    } else {
+        play(s, dkv_drill_member(s), all[roll]);
+    }
+}
+
 void dkv_drills_tracking(dkv_drill *s) {
     for (unsigned i = 0; i < ROUNDS; i++) dkv_drill_play(s, without_faults);
     for (unsigned i = 0; i < ROUNDS; i++) dkv_drill_play(s, with_fault);
+    for (unsigned i = 0; i < ROUNDS; i++) dkv_drill_play(s, with_prefix);
 }

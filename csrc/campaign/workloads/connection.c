@@ -132,9 +132,9 @@ static void set_alarm(dkv_redis_session *s, uint64_t ms) {
     c->alarm_ns = ms ? dkv_world_now(c->node->world) + dkv_ns_of_ms(ms) : 0;
 }
 
-static int follow(dkv_redis_session *s) {
+static int follow(dkv_redis_session *s, const dkv_slice *prefix) {
     const dkv_entry_node *node = ((dkv_connection *)s)->node;
-    return dkv_world_follow(node->world, (uint16_t)node->via);
+    return dkv_world_follow(node->world, (uint16_t)node->via, prefix);
 }
 
 static int64_t clock_ns(dkv_redis_session *s) {

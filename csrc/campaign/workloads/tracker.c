@@ -66,7 +66,7 @@ static int connect(dkv_tracker *t) {
     dkv_redis_session *session = dkv_connection_session(t->connection);
     session->protocol = 3; /* as after HELLO */
     dkv_world_set_trackers(t->world,
-                           (dkv_sim_trackers){t->via, session->redis, on_report, on_reset});
+                           (dkv_sim_trackers){t->via, session->redis, on_report, on_reset, NULL});
     DKV_SEND(t->connection, "CLIENT", "TRACKING", "ON");
     t->is_busy = true;
     return DKV_OK;

@@ -16,7 +16,7 @@ typedef dkv_redis_session session;
 static size_t memory_of_tracker(const dkv_redis_tracker *tracker) {
     size_t n_paid = tracker->entries.len * DKV_TRACKED_ENTRY_SLOTS;
     size_t n_spare = tracker->entries.cap > n_paid ? tracker->entries.cap - n_paid : 0;
-    return n_spare * sizeof(dkv_map_slot);
+    return n_spare * sizeof(dkv_map_slot) + tracker->prefixes.bytes;
 }
 
 size_t dkv_redis_memory(const session *s) {

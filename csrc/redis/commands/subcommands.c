@@ -36,7 +36,7 @@ const subcommand dkv_redis_subcommands[] = {
     {"client", "setinfo", dkv_redis_client_set_info, 4, 0, "LIB-NAME|LIB-VER text"},
     {"client", "setname", dkv_redis_client_set_name, 3, 0, "name"},
     {"client", "tracking", dkv_redis_client_tracking, -3, IMMEDIATE,
-     "ON|OFF [REDIRECT id] [OPTIN|OPTOUT] [NOLOOP]"},
+     "ON|OFF [REDIRECT id] [BCAST [PREFIX prefix]...] [OPTIN|OPTOUT] [NOLOOP]"},
     {"client", "trackinginfo", dkv_redis_client_tracking_info, 2, 0, ""},
     {"client", "unblock", dkv_redis_client_unblock, -3, ADMIN, "id [TIMEOUT|ERROR]"},
     HELP("client"),

@@ -1,4 +1,6 @@
 /* What a client sees of tracking (tracking.h): CLIENT TRACKING, its relatives, and the notices. */
+#include <stdlib.h>
+
 #include "redis/answers/inbox.h"
 #include "redis/answers/internal.h"
 #include "redis/commands/internal.h"
@@ -7,6 +9,7 @@
 #define CHANNEL "__redis__:invalidate"
 #define NOTICE_BYTES 64u     /* without its key */
 #define UNASKED_BYTES 65536u /* of `out`: up to here, notices need no leave of the owner */
+#define HOW_TO_UPGRADE "start all nodes of a new cluster, or run `dkv upgrade finish`"
 
 typedef dkv_redis_session session;
 
@@ -24,19 +27,26 @@ static bool is_within_answer(const session *s) {
     return dkv_inbox_is_moving(s) || dkv_redis_is_within_answer(s);
 }
 
-static void put_notice(session *s, dkv_buf *to, dkv_slice key) {
-    const char *head = s->protocol == 3 ? ">2\r\n$10\r\ninvalidate\r\n*1\r\n"
-                                        : "*3\r\n$7\r\nmessage\r\n$20\r\n" CHANNEL "\r\n*1\r\n";
-    s->is_broken |= dkv_buf_append(to, dkv_slice_of(head)) || dkv_resp_put_string(to, key);
+/* `key` is NULL for all keys, here and below. */
+static size_t notice_bytes(const dkv_slice *key) {
+    return NOTICE_BYTES + (key ? key->len : 0);
+}
+
+static void put_notice(session *s, dkv_buf *to, const dkv_slice *key) {
+    const char *head = s->protocol == 3 ? ">2\r\n$10\r\ninvalidate\r\n"
+                                        : "*3\r\n$7\r\nmessage\r\n$20\r\n" CHANNEL "\r\n";
+    dkv_redis_check(s, dkv_buf_append(to, dkv_slice_of(head)));
+    if (key) dkv_redis_check(s, dkv_resp_put_number(to, '*', 1));
+    dkv_redis_check(s, key ? dkv_resp_put_string(to, *key) : dkv_resp_put_null(to, s->protocol));
     s->redis->tracking.n_notices++;
-    s->redis->work_bytes += NOTICE_BYTES + key.len;
+    s->redis->work_bytes += notice_bytes(key);
 }
 
 /* In RESP 2, only a subscriber can tell a notice from an answer. */
-static void redirect(session *target, dkv_slice key) {
+static void redirect(session *target, const dkv_slice *key) {
     const dkv_redis_port *port = target->redis->port;
     if (target->is_broken || (target->protocol == 2 && !dkv_redis_only_listens(target))) return;
-    if (port->may_push && !port->may_push(target, NOTICE_BYTES + key.len)) {
+    if (port->may_push && !port->may_push(target, notice_bytes(key))) {
         target->redis->channels.n_slow++;
         target->is_broken = true;
     } else {
@@ -57,19 +67,21 @@ static void lose_target(session *s) {
 bool dkv_redis_send_notices(session *s) {
     const dkv_slice *key = dkv_redis_tracking_next(s);
     s->tracker.awaits_out = false;
-    if (!key || is_within_answer(s)) return true;
+    if ((!key && !s->tracker.owes_null) || is_within_answer(s)) return true;
     session *target = s->tracker.target ? find_target(s, s->tracker.target) : NULL;
-    for (; key && !s->is_broken; key = dkv_redis_tracking_next(s)) {
+    for (; (key || s->tracker.owes_null) && !s->is_broken; key = dkv_redis_tracking_next(s)) {
         s->tracker.awaits_out = s->out.len > UNASKED_BYTES && !dkv_redis_may_go_on(s);
         if (s->tracker.awaits_out) return false;
+        if (s->tracker.owes_null) key = NULL;
+        s->tracker.owes_null = false;
         if (target) {
-            redirect(target, *key);
+            redirect(target, key);
         } else if (s->tracker.target) {
             lose_target(s);
         } else if (s->protocol == 3) {
-            put_notice(s, &s->out, *key);
+            put_notice(s, &s->out, key);
         }
-        dkv_redis_tracking_told(s);
+        if (key) dkv_redis_tracking_told(s);
     }
     return true;
 }
@@ -80,6 +92,9 @@ typedef struct options {
     dkv_tracking_mode mode;
     int64_t target;
     bool has_no_loop;
+    bool has_bcast;
+    dkv_slice *prefixes; /* has room for all arguments, and is zeroed */
+    size_t n_prefixes;
 } options;
 
 /* These return an error, or NULL. */
@@ -104,9 +119,10 @@ static const char *read_options(session *s, dkv_args args, options *out) {
             error = read_target(s, args.at[++i], out);
         } else if (dkv_redis_has(args, i, "NOLOOP")) {
             out->has_no_loop = true;
-        } else if (dkv_redis_has(args, i, "BCAST") || dkv_redis_has(args, i, "PREFIX")) {
-            error =
-                "ERR BCAST and PREFIX are not supported: dkv tracks the keys that a client reads";
+        } else if (dkv_redis_has(args, i, "BCAST")) {
+            out->has_bcast = true;
+        } else if (dkv_redis_has(args, i, "PREFIX") && i + 1 < args.n) {
+            out->prefixes[out->n_prefixes++] = args.at[++i];
         } else {
             error = DKV_REDIS_SYNTAX;
         }
@@ -114,19 +130,56 @@ static const char *read_options(session *s, dkv_args args, options *out) {
     return error;
 }
 
+static const char *check_options(session *s, const options *asked) {
+    const dkv_redis_tracker *tracker = &s->tracker;
+    uint8_t level = dkv_redis_now_of(s).feature_level;
+    if (!s->redis->port->follow) return "ERR this port has no client tracking";
+    if (!dkv_has(level, DKV_FEATURE_TRACKING))
+        return "ERR CLIENT TRACKING needs feature level 4: " HOW_TO_UPGRADE;
+    if (asked->has_bcast && !dkv_has(level, DKV_FEATURE_NAMES))
+        return "ERR BCAST needs feature level 5: " HOW_TO_UPGRADE;
+    if (asked->n_prefixes && !asked->has_bcast) return "ERR PREFIX needs BCAST";
+    if (asked->has_bcast && asked->mode != DKV_TRACKS_ALL)
+        return "ERR OPTIN and OPTOUT are not compatible with BCAST";
+    if (tracker->mode && asked->has_bcast != (tracker->prefixes.n > 0))
+        return "ERR turn tracking off before you switch BCAST on or off";
+    if (tracker->mode > DKV_TRACKS_ALL && asked->mode > DKV_TRACKS_ALL &&
+        asked->mode != tracker->mode)
+        return "ERR turn tracking off before you switch between OPTIN and OPTOUT";
+    if (tracker->prefixes.n + asked->n_prefixes > DKV_PREFIXES_MAX)
+        return "ERR a connection can track at most 65,536 prefixes";
+    return NULL;
+}
+
+/* Like dkv_redis_port.follow, and gives the session its prefixes on success. Without any, the empty
+ * prefix replaces all others. INVALID: two overlap. */
+static int follow_prefixes(session *s, const options *asked) {
+    dkv_prefix_set all, kept = asked->n_prefixes ? s->tracker.prefixes : (dkv_prefix_set){0};
+    int err = dkv_prefix_set_join(&kept, asked->prefixes, asked->n_prefixes ? asked->n_prefixes : 1,
+                                  &all);
+    if (err) return err;
+    s->redis->work_bytes += all.bytes;
+    dkv_slice stem = dkv_prefix_set_stem(&all);
+    err = s->redis->port->follow(s, &stem);
+    if (err) {
+        dkv_prefix_set_free(&all);
+    } else {
+        dkv_redis_tracking_set_prefixes(s, all);
+    }
+    return err;
+}
+
 static bool turn_on(session *s, options asked) {
     dkv_redis_tracker *tracker = &s->tracker;
-    if (!s->redis->port->follow) return dkv_redis_fail(s, "ERR this port has no client tracking");
-    if (!dkv_has(dkv_redis_now_of(s).feature_level, DKV_FEATURE_TRACKING)) {
-        return dkv_redis_fail(s,
-                              "ERR CLIENT TRACKING needs feature level 4: start all nodes of a "
-                              "new cluster, or run `dkv upgrade finish`");
-    }
-    if (tracker->mode > DKV_TRACKS_ALL && asked.mode > DKV_TRACKS_ALL &&
-        asked.mode != tracker->mode)
-        return dkv_redis_fail(s,
-                              "ERR turn tracking off before you switch between OPTIN and OPTOUT");
-    int err = s->redis->port->follow(s);
+    char why[DKV_DETAIL_MAX];
+    const char *error = check_options(s, &asked);
+    if (error) return dkv_redis_fail(s, "%s", error);
+    bool is_node = s->caller && s->caller->is_node; /* it has no user whose rights filter names */
+    if (asked.has_bcast && is_node && !dkv_redis_may(s, DKV_REDIS_LISTS, dkv_slice_of(""), why))
+        return dkv_redis_fail(s, "NOPERM %s", why);
+    int err = asked.has_bcast ? follow_prefixes(s, &asked) : s->redis->port->follow(s, NULL);
+    if (err == DKV_ERR_INVALID)
+        return dkv_redis_fail(s, "ERR Prefixes for a single client must not overlap");
     tracker->awaits_follower = err == DKV_ERR_BUSY;
     if (tracker->awaits_follower) return false;
     if (err) return dkv_redis_fail(s, "ERR tracking cannot begin: %s", dkv_err_sentence(err));
@@ -147,16 +200,23 @@ static bool refuse_in_queue(session *s) {
            dkv_redis_fail(s, "ERR Command not allowed inside a transaction: send it before MULTI");
 }
 
-bool dkv_redis_client_tracking(session *s, dkv_args args) {
-    options asked = {.mode = DKV_TRACKS_ALL};
-    if (refuse_in_queue(s)) return true;
-    if (dkv_redis_has_due(s)) return false;
+static bool turn_on_or_off(session *s, dkv_args args, options asked) {
     const char *error = read_options(s, args, &asked);
     if (error) return dkv_redis_fail(s, "%s", error);
     if (dkv_redis_has(args, 2, "ON")) return turn_on(s, asked);
     if (!dkv_redis_has(args, 2, "OFF")) return dkv_redis_fail(s, DKV_REDIS_SYNTAX);
     dkv_redis_tracking_end(s);
     return dkv_redis_say_ok(s);
+}
+
+bool dkv_redis_client_tracking(session *s, dkv_args args) {
+    if (refuse_in_queue(s)) return true;
+    if (dkv_redis_has_due(s)) return false;
+    options asked = {.mode = DKV_TRACKS_ALL, .prefixes = calloc(args.n, sizeof(dkv_slice))};
+    s->is_broken |= !asked.prefixes;
+    bool has_ended = !asked.prefixes || turn_on_or_off(s, args, asked);
+    free(asked.prefixes);
+    return has_ended;
 }
 
 /* ---- CLIENT CACHING ---- */
@@ -196,9 +256,10 @@ bool dkv_redis_client_get_redirection(session *s, dkv_args args) {
 bool dkv_redis_client_tracking_info(session *s, dkv_args args) {
     const dkv_redis_tracker *tracker = &s->tracker;
     bool is_in = tracker->mode == DKV_TRACKS_MARKED;
-    const char *flags[5] = {tracker->mode ? "on" : "off"};
+    const char *flags[6] = {tracker->mode ? "on" : "off"};
     size_t n = 1;
     (void)args;
+    if (tracker->prefixes.n) flags[n++] = "bcast";
     if (tracker->mode > DKV_TRACKS_ALL) flags[n++] = is_in ? "optin" : "optout";
     if (tracker->marks_next) flags[n++] = is_in ? "caching-yes" : "caching-no";
     if (tracker->has_no_loop) flags[n++] = "noloop";
@@ -211,6 +272,7 @@ bool dkv_redis_client_tracking_info(session *s, dkv_args args) {
     dkv_redis_text(s, "redirect");
     put_target(s);
     dkv_redis_text(s, "prefixes");
-    dkv_redis_array(s, 0);
+    dkv_redis_array(s, tracker->prefixes.n);
+    for (size_t i = 0; i < tracker->prefixes.n; i++) dkv_redis_bytes(s, tracker->prefixes.all[i]);
     return true;
 }

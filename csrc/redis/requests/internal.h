@@ -68,6 +68,9 @@ void dkv_redis_tracking_reply(dkv_redis_session *s, uint64_t id, const dkv_reply
 const dkv_slice *dkv_redis_tracking_next(dkv_redis_session *s);
 void dkv_redis_tracking_told(dkv_redis_session *s);
 
+/* Takes the prefixes, and frees the previous ones. */
+void dkv_redis_tracking_set_prefixes(dkv_redis_session *s, dkv_prefix_set prefixes);
+
 /* Turns tracking off, if it is on. */
 void dkv_redis_tracking_end(dkv_redis_session *s);
 

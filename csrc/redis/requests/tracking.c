@@ -6,7 +6,8 @@
  *   due -> end            dkv_redis_tracking_told: the client has all answers about the key
  *   due -> repeated       dkv_redis_tracking_told: it has not
  *   repeated -> due       dkv_redis_tracking_next: further answers have left
- *   none, repeated -> due settle */
+ *   none, repeated -> due settle
+ *   any -> due            hear_name */
 #include <stdlib.h>
 
 #include "base/grow.h"
@@ -165,7 +166,8 @@ static int visit_key(void *user, const dkv_named_key *named) {
     dkv_key_hash hash = dkv_hash_key(named->database, named->key);
     entry *e = dkv_map_get(&v->s->tracker.entries, hash.token);
     if (e && v->writes && named->writes) outdate(e);
-    if (!v->reads) return DKV_OK;
+    const dkv_prefix_set *prefixes = &v->s->tracker.prefixes;
+    if (!v->reads || (prefixes->n && !dkv_prefix_set_covers(prefixes, named->key))) return DKV_OK;
     if (e && e->hash.tag != hash.tag) return DKV_ERR_INTERNAL; /* two keys share 64 bits */
     entry **grown = dkv_grow(r->entries, r->n, &r->cap, sizeof(entry *));
     if (grown) r->entries = grown;
@@ -306,8 +308,23 @@ void dkv_redis_tracking_told(session *s) {
     }
 }
 
+void dkv_redis_tracking_set_prefixes(session *s, dkv_prefix_set prefixes) {
+    dkv_redis_tracker *tracker = &s->tracker;
+    session **link = &s->redis->tracking.with_prefixes;
+    if (tracker->prefixes.n) {
+        while (*link != s) link = &(*link)->tracker.next_with_prefixes;
+        *link = tracker->next_with_prefixes;
+    }
+    dkv_prefix_set_free(&tracker->prefixes);
+    tracker->prefixes = prefixes;
+    if (!prefixes.n) return;
+    tracker->next_with_prefixes = *link;
+    *link = s;
+}
+
 void dkv_redis_tracking_end(session *s) {
     dkv_redis_tracker *tracker = &s->tracker;
+    dkv_redis_tracking_set_prefixes(s, (dkv_prefix_set){0});
     dkv_map entries = tracker->entries;
     tracker->entries = (dkv_map){0};
     for (size_t i = 0; i < entries.cap; i++) {
@@ -344,11 +361,47 @@ void dkv_redis_tracking_report(dkv_redis *redis, dkv_slice reports) {
     }
 }
 
+/* Rule 10. */
+static void owe_null(session *s) {
+    s->tracker.owes_null = true;
+    while (s->tracker.due.first) dkv_redis_tracking_told(s);
+    dkv_redis_wake(s);
+}
+
+/* Rule 9. */
+static void hear_name(session *s, dkv_key_hash hash, dkv_slice key) {
+    const dkv_redis_tracking *all = &s->redis->tracking;
+    size_t most = dkv_redis_tracking_bytes(&s->redis->limits) / 8 * 7;
+    entry *e = dkv_map_get(&s->tracker.entries, hash.token);
+    if (!e && all->bytes + all->outdated_bytes < most) e = entry_new(s, hash, key);
+    if (!e || e->hash.tag != hash.tag) {
+        owe_null(s);
+        return;
+    }
+    if (is_valid(e)) withdraw(e);
+    e->is_answered = true; /* perhaps on another connection */
+    if (e->list != &s->tracker.due) move(e, &s->tracker.due);
+    dkv_redis_wake(s);
+}
+
+void dkv_redis_tracking_names(dkv_redis *redis, dkv_slice names) {
+    dkv_key_name name;
+    while (redis->tracking.with_prefixes && dkv_key_names_next(&names, &name)) {
+        dkv_key_hash hash = dkv_hash_key(name.database, name.key);
+        for (session *s = redis->tracking.with_prefixes; s; s = s->tracker.next_with_prefixes) {
+            if (!s->tracker.owes_null && dkv_prefix_set_covers(&s->tracker.prefixes, name.key) &&
+                dkv_redis_may_hear(s, name.database, name.key))
+                hear_name(s, hash, name.key);
+        }
+    }
+}
+
 void dkv_redis_tracking_reset(dkv_redis *redis) {
     dkv_redis_tracking *all = &redis->tracking;
     all->n_resets += all->n_clients != 0;
     while (all->valid.first) outdate(all->valid.first);
     for (session *s = redis->sessions; s; s = s->next) {
+        if (s->tracker.prefixes.n) owe_null(s);
         if (s->tracker.awaits_follower) dkv_redis_wake(s);
     }
 }

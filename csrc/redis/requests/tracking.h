@@ -18,13 +18,19 @@
  *    outdated entries overfill the memory, the session with the most of them ends.
  * 8. A notice names one key, because Lettuce fails on the null that means "all". It overtakes
  *    answers, but interrupts none. So the session withholds the answer of an EXEC until it is
- *    complete: any of its commands may wait for long. */
+ *    complete: any of its commands may wait for long.
+ * 9. With BCAST, a session has *prefixes*. The name of a matching key that its user may read makes
+ *    an outdated entry. Its own reads of such keys are tracked as above, because a name can
+ *    overtake an answer.
+ * 10. Nobody knows what such a client has cached, so a reset sends it the null. That also replaces
+ *    its notices if they would take the last eighth of the memory. */
 #ifndef DKV_REDIS_TRACKING_H
 #define DKV_REDIS_TRACKING_H
 
 #include "base/bytes.h"
 #include "base/map.h"
 #include "base/timers.h"
+#include "redis/requests/prefix_set.h"
 
 #define DKV_TRACKED_ENTRY_BYTES 256u /* an entry counts with its key and so many, ... */
 #define DKV_TRACKED_ENTRY_SLOTS 4u   /* ... which include these slots in the map of its session */
@@ -46,7 +52,8 @@ typedef struct dkv_redis_tracking {
     size_t outdated_bytes; /* of the other entries */
     uint64_t n_entries;
     uint64_t n_clients;
-    uint64_t n_notices, n_resets; /* since the start */
+    struct dkv_redis_session *with_prefixes; /* a list */
+    uint64_t n_notices, n_resets;            /* since the start */
 } dkv_redis_tracking;
 
 /* Which reads of a session are tracked. */
@@ -73,10 +80,19 @@ typedef struct dkv_redis_tracker {
     dkv_tracked_list repeated; /* ... or when further answers have left ... */
     uint64_t progress;         /* ... so that this number is another one */
     size_t bytes;              /* of outdated entries */
+    dkv_prefix_set prefixes;   /* empty without BCAST */
+    struct dkv_redis_session *next_with_prefixes;
+    bool owes_null; /* rule 10 */
 } dkv_redis_tracker;
 
-/* See dkv_effects.report and dkv_effects.reset. A step of the node may call them. */
+/* Whether notices may be due. */
+static inline bool dkv_redis_tracker_has_news(const dkv_redis_tracker *tracker) {
+    return tracker->bytes || tracker->owes_null;
+}
+
+/* See `report`, `report_names` and `reset` in dkv_effects. A step of the node may call them. */
 void dkv_redis_tracking_report(struct dkv_redis *redis, dkv_slice reports);
+void dkv_redis_tracking_names(struct dkv_redis *redis, dkv_slice names);
 void dkv_redis_tracking_reset(struct dkv_redis *redis);
 
 /* The owner calls it when the next of `timers` is due, by dkv_redis_port.clock_ns. */
