@@ -272,10 +272,13 @@ def test_only_some_clients_list_keys_at_once():
             cluster.pause(node)
         for connection in connections:
             connection.sendall(b"KEYS *\r\n")
-        answers = [connection.recv(1000) for connection in connections]
-        assert b"-TRYAGAIN too many clients of this node are listing keys\r\n" in answers
+        assert connections[0].recv(1000).startswith(b"-")
+        for _ in range(50):  # they leave while they wait for their turn
+            connections.pop().close()
         for node in others:
             cluster.resume(node)
+        answers = [connection.recv(1000) for connection in connections[1:]]
+        assert all(answers) and not any(b"too many" in answer for answer in answers)
 
         def lists_again() -> bool:
             connections[0].sendall(b"KEYS *\r\n")

@@ -552,7 +552,7 @@ static int copy_args(session *s, dkv_args args) {
         m->args[i] = (dkv_slice){m->text.data + m->text.len, args.at[i + 1].len};
         dkv_buf_append(&m->text, args.at[i + 1]); /* there is room */
     }
-    s->many_bytes = m->text.cap + m->n_args * sizeof *m->args;
+    s->many_bytes = sizeof *m + m->text.cap + m->n_args * sizeof *m->args;
     return DKV_OK;
 }
 
