@@ -68,6 +68,21 @@ def hears(cluster):
         yield subscriber
 
 
+@pytest.mark.parametrize("pattern", ["*", "*:wild", "*keyspace*", "?_k[a-e]y*", r"\__key*"])
+def test_each_matching_pattern_gets_events(cluster, r, pattern):
+    with Subscriber(cluster, pattern) as subscriber:
+        r.set("wild", 1)
+        assert subscriber.read() == "set wild"
+
+
+@pytest.mark.slow
+def test_a_gap_closes_the_subscribers_of_any_pattern_that_can_match(cluster, r):
+    with Subscriber(cluster, "*:never") as subscriber:
+        r.eval("for i = 1, 200 do redis.call('incr', KEYS[1]) end", 1, "h" * 16000)
+        with pytest.raises(redis.ConnectionError):
+            subscriber.read()
+
+
 @pytest.mark.slow
 def test_events_that_do_not_fit_beside_the_answer_are_a_gap(r, hears):
     script = "for i = 1, 200 do redis.call('incr', KEYS[1]) end return 1"
@@ -232,8 +247,8 @@ def test_a_death_and_a_gap_close_only_those_who_miss_events(tmp_path):
             r.sadd("its class is off", 1)
             assert hears.events(["n1"]) == [f"incrby k{i}" for i in range(len(done))]
 
-            assert r.publish("__keyspace@0__:own", "text") == 2
-            assert hears.read() == bystander.read() == "text own"
+            assert r.publish("__keyspace@0__:own", "text") == 1
+            assert hears.read() == "text own"
 
             too_many = "for i = 1, 600 do redis.call('incr', KEYS[1]) end return 1"
             assert r.eval(too_many, 1, "k" * 16000) == 1

@@ -124,7 +124,8 @@ def test_a_cluster_client_has_sharded_channels(cluster3, clients):
 
 
 def test_subscribers_that_do_not_read_are_closed_within_the_memory_of_the_node():
-    with dkv.Cluster(1, 1) as cluster, connect(cluster) as client:
+    limits = dkv.Limits(subscriber_memory=96 << 20)
+    with dkv.Cluster(1, 1, limits=limits) as cluster, connect(cluster) as client:
         deaf = [subscriber(cluster, "n1", "big") for _ in range(40)]
         with subscriber(cluster, "n1", "small") as reader:
             before = peak_mib(cluster.pid("n1"))

@@ -2,7 +2,6 @@
 
 import itertools
 import random
-import socket
 import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
@@ -12,67 +11,11 @@ import pytest
 import real_redis
 from processes import PATIENCE_S, wait_until
 from redis_clients import connect
+from tracking_client import Client
 
 import dkv
 
-
-class Push(list):
-    pass
-
-
-class Client:
-    """Sends commands with " ; " between them, and keeps the keys of all notices in `outdated`."""
-
-    def __init__(self, address, first="HELLO 3 ; CLIENT TRACKING ON"):
-        host, port = address.split(":")
-        with socket.create_connection((host, int(port)), PATIENCE_S) as raw:
-            self.file = raw.makefile("rwb")
-        self.outdated = set()
-        self.first = self(first)
-
-    def read(self):
-        line = self.file.readline().decode()
-        kind, text = line[0], line[1:-2]
-        if kind == "_" or line == "$-1\r\n":
-            return None
-        if kind in "$=":
-            return self.file.read(int(text) + 2)[:-2].decode()
-        if kind not in "*~%>":
-            return int(text) if kind == ":" else text
-        items = [self.read() for _ in range(int(text) * (1 + (kind == "%")))]
-        assert not any(isinstance(item, Push) for item in items), "a notice interrupts an answer"
-        return Push(items) if kind == ">" else items
-
-    def send(self, text):
-        self.file.write(text.replace(" ; ", "\r\n").encode() + b"\r\n")
-        self.file.flush()
-
-    def answer(self):
-        while isinstance(found := self.read(), Push):
-            assert found[0] == "invalidate"
-            self.outdated.update(found[1])
-        return found
-
-    def __call__(self, text):
-        self.send(text)
-        return [self.answer() for _ in text.split(" ; ")]
-
-    def cache(self, text):
-        """Repeats the commands until no needless notice follows."""
-
-        def lasts():
-            self.outdated.clear()
-            self(text)
-            return self("PING") and not self.outdated
-
-        wait_until(lasts, "the read causes no notice")
-
-    def expect(self, *keys):
-        """Sends nothing meanwhile."""
-        missing = set(keys) - self.outdated
-        while missing:
-            missing.difference_update(self.read()[1])
-        self.outdated.clear()
+SMALL = dkv.Limits(tracking_memory=32 << 20, subscriber_memory=64 << 20)
 
 
 @pytest.fixture(scope="module")
@@ -250,7 +193,7 @@ def test_pipelines_next_to_a_writer_leave_nothing_stale(cluster, writer):
 def test_the_oldest_keys_give_way_with_a_notice():
     keys = [f"{i:01000}" for i in range(21_000)]
     fit = 24 * 2**20 // 1256
-    with dkv.Cluster(1) as cluster:
+    with dkv.Cluster(1, limits=SMALL) as cluster:
         client = Client(cluster.plain_address("n1"))
         for at in range(0, len(keys), 50):
             client(" ; ".join(f"GET {key}" for key in keys[at : at + 50]))
@@ -270,7 +213,7 @@ def read_long_keys(client, n):
 
 @pytest.mark.slow
 def test_a_target_that_does_not_read_its_notices_is_closed():
-    with dkv.Cluster(1) as cluster:
+    with dkv.Cluster(1, limits=SMALL) as cluster:
         target = Client(cluster.plain_address("n1"), "CLIENT ID ; SUBSCRIBE __redis__:invalidate")
         on = f"CLIENT TRACKING ON REDIRECT {target.first[0]}"
         client = Client(cluster.plain_address("n1"), on)
@@ -280,7 +223,7 @@ def test_a_target_that_does_not_read_its_notices_is_closed():
 
 @pytest.mark.slow
 def test_clients_that_do_not_read_their_notices_are_closed_when_memory_is_short():
-    with dkv.Cluster(1) as cluster:
+    with dkv.Cluster(1, limits=SMALL) as cluster:
         clients = [Client(cluster.plain_address("n1")) for _ in range(16)]
         for client in clients:  # each one displaces the entries of the others
             read_long_keys(client, 1400)
@@ -342,6 +285,10 @@ def test_options_succeed_and_fail_as_in_redis(cluster, tmp_path):
     steps += ["TRACKING ON OPTIN OPTOUT", "TRACKING ON", "CACHING NO", "TRACKING ON OPTIN NOLOOP"]
     steps += ["CACHING NO", "CACHING x", "CACHING YES", "TRACKING ON OPTOUT", "TRACKING OFF"]
     steps += ["TRACKING ON OPTOUT", "CACHING NO", "GETREDIR x", "TRACKING ON"]
+    steps += ["TRACKING ON BCAST", "TRACKING OFF", "TRACKING ON BCAST OPTIN"]
+    for prefixes in "", "a PREFIX ab", "b PREFIX aa NOLOOP", "a", "ab", "b":
+        steps.append(f"TRACKING ON BCAST PREFIX {prefixes}")
+    steps += ["CACHING YES", "TRACKING ON", "TRACKING OFF", *["TRACKING ON BCAST"] * 2]
     text = " ; ".join(f"CLIENT {x} ; CLIENT TRACKINGINFO ; CLIENT GETREDIR ; PING" for x in steps)
     with real_redis.running(tmp_path) as port:
         assert outcome(cluster.plain_address("n1")) == outcome(f"127.0.0.1:{port}")
@@ -350,7 +297,7 @@ def test_options_succeed_and_fail_as_in_redis(cluster, tmp_path):
 def test_refusals_name_their_cause(cluster, level_3):
     assert "dkv upgrade finish" in Client(level_3.plain_address("n1")).first[1]
     client = Client(cluster.plain_address("n1"))
-    assert "BCAST and PREFIX are not supported" in client("CLIENT TRACKING ON BCAST")[0]
+    assert "turn tracking off before" in client("CLIENT TRACKING ON BCAST")[0]
     assert "before MULTI" in client("MULTI ; CLIENT CACHING YES")[1]
 
 
