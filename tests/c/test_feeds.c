@@ -1,12 +1,12 @@
 /* Feeds and their follower: csrc/watch/feed.c and follower.c. Node 0 follows. */
-#define FEATURE_LEVEL 4
+#define FEATURE_LEVEL 5
 
 #include "node/internal.h"
 #include "replica_world.h"
 #include "watch/feed.h"
 
-static size_t n_reports, n_resets;
-static bool is_tracking;
+static size_t n_reports, n_resets, n_names;
+static bool is_tracking, wants_names;
 
 static void on_report(void *user, dkv_slice reports) {
     (void)user;
@@ -100,11 +100,56 @@ static void all_ends_after_the_last_client(void) {
     teardown();
 }
 
+static void on_names(void *user, dkv_slice names) {
+    (void)user;
+    for (dkv_key_name name; dkv_key_names_next(&names, &name);) n_names++;
+}
+
+static bool has_prefixes(void *user) {
+    (void)user;
+    return wants_names;
+}
+
+/* Returns whether the client has had to wait. */
+static bool track(const char *text) {
+    dkv_slice prefix = dkv_slice_of(text);
+    nodes[0].effects.report_names = on_names;
+    nodes[0].effects.has_prefixes = has_prefixes;
+    wants_names = true;
+    step(0, (dkv_event){.kind = DKV_EVENT_FOLLOW, .prefix = &prefix});
+    bool waits = dkv_node_follows(nodes[0].node) == DKV_ERR_BUSY;
+    advance(50);
+    CHECK(dkv_node_follows(nodes[0].node) == DKV_OK);
+    return waits;
+}
+
+static size_t count_names(const char *key) {
+    n_names = 0;
+    CHECK(!put(1, key, "value", DKV_LEVEL_ALL)->err);
+    advance(20);
+    return n_names;
+}
+
+static void each_replica_names_the_keys_of_the_stem_while_clients_want_them(void) {
+    begin();
+    CHECK(track("app:a") && !track("app:ab") && n_resets == 1);
+    CHECK(count_names("app:a1") == 3 && count_names("app:b1") == 0);
+    CHECK(track("app:b") && n_resets == 2);
+    advance(70000);
+    CHECK(count_names("app:b1") == 3 && count_names("app") == 0);
+    wants_names = false;
+    advance(75000);
+    CHECK(count_names("app:b1") == 0 && n_resets == 2);
+    for (int i = 0; i < 3; i++) CHECK(!nodes[i].node->replica->feed_ends);
+    teardown();
+}
+
 static const check_test tests[] = {
     CHECK_TEST(each_replica_reports_and_nothing_else_resets),
     CHECK_TEST(one_dead_node_costs_one_reset_and_two_cost_one_each_second),
     CHECK_TEST(one_report_too_many_causes_a_reset),
     CHECK_TEST(feed_goes_on_after_a_lost_answer),
+    CHECK_TEST(each_replica_names_the_keys_of_the_stem_while_clients_want_them),
     CHECK_TEST(all_ends_after_the_last_client),
 };
 

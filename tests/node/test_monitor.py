@@ -150,6 +150,22 @@ def test_a_subscriber_gets_only_the_events_of_its_keys(launch, ports, tmp_path):
     assert shop("pubsub", "channels") == ["__keyspace@0__:secret"]
 
 
+@pytest.mark.slow
+def test_wildcards_and_prefixes_name_only_keys_that_the_user_may_read(launch, ports, tmp_path):
+    node = Node(launch, ports, tmp_path)
+    node.write(USERS | {"web": '{read: ["app:", "_"]}'})
+    node.running.process.send_signal(signal.SIGHUP)
+    node.running.await_log("the users were read again")
+    root, events, notices = node.connect("root"), node.connect("web"), node.connect("web")
+    assert root("config", "set", "notify-keyspace-events", "KA") == "OK"
+    assert events("psubscribe", "_*") == ["psubscribe", "_*", 1]
+    assert notices("client", "tracking", "on", "bcast", "redirect", notices("client", "id")) == "OK"
+    notices("subscribe", "__redis__:invalidate")
+    for line in "set secret 1", "copy secret app:a db 1", "set app:end 1":
+        root(*line.split())
+    assert heard(events) == [] and notices.read()[2] == ["app:end"]
+
+
 def test_notices_go_only_to_connections_of_the_same_user(node):
     root = node.connect("root")
     on = ("client", "tracking", "on", "redirect")
