@@ -122,6 +122,14 @@ def read(client: "Client", key: bytes) -> Record | None:
     return _read_once(client, key)
 
 
+def without_activity(record: Record) -> Record:
+    """Drops the rows of a stream that 0.4.0 would refuse to import."""
+    if record.type != Type.STREAM or not record.parts:
+        return record
+    rows = (row for part in record.parts for row in _streams.decode(part) if "active_ms" not in row)
+    return record._replace(parts=Parts.of(Type.STREAM, rows))
+
+
 # ---- writing ----
 
 

@@ -97,6 +97,9 @@ def _group(server: Connection, key: bytes, info: dict[bytes, Any]) -> Iterator[R
         yield group | {"consumer": text(owner)} | delivery | {"deliveries": deliveries}
     for consumer in map(_fields, server.one("XINFO", "CONSUMERS", key, name)):
         owners[consumer[b"name"]] = consumer[b"idle"]
+        if (inactive_ms := consumer.get(b"inactive")) is not None:
+            active_ms = None if inactive_ms < 0 else max(0, now_ms() - inactive_ms)
+            yield group | {"consumer": text(consumer[b"name"]), "active_ms": active_ms}
     for owner, idle_ms in owners.items():
         yield group | {"consumer": text(owner), "seen_ms": max(0, now_ms() - idle_ms)}
 

@@ -5,12 +5,14 @@ A stream is a series of *rows*, which are objects of JSON:
     {"id": "5-0", "fields": ["name", "value", ...]}
     {"group": "g", "last_id": "5-0", "entries_read": 1}
     {"group": "g", "consumer": "c", "seen_ms": 1700000000000}
+    {"group": "g", "consumer": "c", "active_ms": 1700000000000}
     {"group": "g", "consumer": "c", "id": "5-0", "delivered_ms": 1700000000000, "deliveries": 1}
     {"last_id": "5-0", "max_deleted_id": "0-0", "entries_added": 1}
 
 The entries ascend, and so do the pending entries of each group. Otherwise the order does not
-matter. "entries_read" may be null. Without the last row, the stream ends with its last entry. In
-this module and in compact files, names and values are text in Latin-1, one character for each byte.
+matter. "entries_read" and "active_ms" may be null. A consumer without "active_ms" was
+active when it was last seen. Without the last row, the stream ends with its last entry. In this
+module and in compact files, names and values are text in Latin-1, one character for each byte.
 """
 
 import json
@@ -30,8 +32,10 @@ ENTRY_MAX = 2 * LONG_MAX
 _ENTRY = frozenset(("id", "fields"))
 _GROUP = frozenset(("group", "last_id", "entries_read"))
 _CONSUMER = frozenset(("group", "consumer", "seen_ms"))
+_ACTIVITY = frozenset(("group", "consumer", "active_ms"))
 _PENDING = frozenset(("group", "consumer", "id", "delivered_ms", "deliveries"))
 _HEAD = frozenset(("last_id", "max_deleted_id", "entries_added"))
+_KINDS = (_ENTRY, _GROUP, _CONSUMER, _ACTIVITY, _PENDING, _HEAD)
 
 _ID_TEXT = re.compile(r"([0-9]{1,20})-([0-9]{1,20})")
 _ID = struct.Struct(">QQ")
@@ -97,7 +101,7 @@ def converted(rows: Any, convert: Callable[[Any], str]) -> list[Row]:
 
 
 def _converted(row: Any, convert: Callable[[Any], str]) -> Row:
-    if not isinstance(row, dict) or row.keys() not in (_ENTRY, _GROUP, _CONSUMER, _PENDING, _HEAD):
+    if not isinstance(row, dict) or row.keys() not in _KINDS:
         raise ValueError(f"an item that dkv does not know: {row!r:.80}")
     if "fields" not in row:
         return row | {name: convert(row[name]) for name in ("group", "consumer") if name in row}
@@ -137,9 +141,9 @@ class Check:
         if "id" in row:
             self._last_pending[group] = self._after(self._last_pending.get(group, b""), row["id"])
             self._owners.add((group, row["consumer"]))
-        elif "consumer" in row:
+        elif "seen_ms" in row:
             self._consumers.add((group, row["consumer"]))
-        else:
+        elif "consumer" not in row:
             self._groups.add(group)
 
     @staticmethod
@@ -171,6 +175,10 @@ def _number(row: Row, name: str) -> bytes:
     return _NUMBER.pack(number)
 
 
+def _optional(row: Row, name: str) -> bytes:
+    return _NUMBER.pack(_UNKNOWN) if row[name] is None else _number(row, name)
+
+
 def _counted(name: str) -> bytes:
     return len(name).to_bytes(2, "little") + raw(name)
 
@@ -183,10 +191,11 @@ def stored(row: Row) -> list[tuple[bytes, bytes]]:
     if "group" not in row:
         return []
     if "consumer" not in row:
-        is_known = row["entries_read"] is not None
-        read = _number(row, "entries_read") if is_known else _NUMBER.pack(_UNKNOWN)
+        read = _optional(row, "entries_read")
         return [(b"g" + raw(row["group"]), id_bytes(row["last_id"]) + read)]
     group, consumer = _counted(row["group"]), raw(row["consumer"])
+    if "active_ms" in row:
+        return [(b"q" + group + _counted(row["consumer"]), _optional(row, "active_ms"))]
     if "id" not in row:
         return [(b"c" + group + consumer, _number(row, "seen_ms"))]
     name, numbers = id_bytes(row["id"]), _number(row, "delivered_ms") + _number(row, "deliveries")
@@ -220,6 +229,10 @@ def _row_of_group(name: bytes, value: bytes) -> Row:
     group, rest = text(name[3:end]), name[end:]
     if name.startswith(b"c"):
         return {"group": group, "consumer": text(rest), "seen_ms": _NUMBER.unpack(value)[0]}
+    if name.startswith(b"q"):
+        (ms,) = _NUMBER.unpack(value)
+        active_ms = None if ms == _UNKNOWN else ms
+        return {"group": group, "consumer": text(rest[2:]), "active_ms": active_ms}
     delivered_ms, deliveries = struct.unpack_from("<QQ", value)
     row = {"group": group, "consumer": text(value[16:]), "id": _id_text(rest)}
     return row | {"delivered_ms": delivered_ms, "deliveries": deliveries}
@@ -230,7 +243,7 @@ def rows_of(
 ) -> Iterator[Row]:
     """All rows, given the head and the items of both sequences."""
     yield from (_entry(name, value) for name, value in entries)
-    yield from (_row_of_group(name, value) for name, value in others if not name.startswith(b"q"))
+    yield from (_row_of_group(name, value) for name, value in others if value)  # not the index
     yield {
         "last_id": _id_text(head[: _ID.size]),
         "max_deleted_id": _id_text(head[_ID.size : 2 * _ID.size]),

@@ -16,7 +16,7 @@ import click
 
 from dkv import errors
 from dkv._commands import connection_options, database_option
-from dkv._transfer import _exports, _libraries, _redis_connection, _tables, _to_redis
+from dkv._transfer import _exports, _large, _libraries, _redis_connection, _tables, _to_redis
 from dkv._transfer._exporting import BUSY_S, EXAMPLES, ClientOf, Export, Report
 from dkv._transfer._exports import Record
 from dkv._transfer._output import output
@@ -104,6 +104,8 @@ class _Backup:
         extent = None
         if self.with_extent and job.may_record_extent():
             extent = functools.partial(job.extent, self.prefix)
+        else:
+            records = map(_large.without_activity, records)
         writer = _exports.write_readable if self.form == "readable" else _exports.write_compact
         return writer(records, write, _exports.RECEIPTS_FORMAT if self.with_receipts else 2, extent)
 

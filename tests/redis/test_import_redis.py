@@ -154,6 +154,21 @@ def test_streams_are_copied_with_their_groups(source, address, load, cluster3):
         assert claimed["time_since_delivered"] >= 499_000 and 3000 < copy.ttl("events") < 3601
 
 
+@pytest.mark.slow
+@real_redis.needs_7_4
+def test_consumers_keep_the_time_of_their_last_entry(load, cluster3, tmp_path):
+    with real_redis.running(tmp_path, server=real_redis.REDIS_7_4) as port:
+        with redis.Redis("127.0.0.1", port) as source:
+            source.xadd("jobs", {"n": 1})
+            source.xgroup_create("jobs", "workers", 0)
+            for name in "busy", "idle":
+                source.xreadgroup("workers", name, {"jobs": ">"})
+        assert load(f"redis://127.0.0.1:{port}") == (0, "1 key imported\n")
+    with connect(cluster3, "n1") as copy:
+        busy, idle = copy.xinfo_consumers("jobs", "workers")
+    assert busy["inactive"] >= 0 and idle["inactive"] == -1
+
+
 def test_the_highest_id_may_be_pending(source, address, load, client3):
     highest = b"%d-%d" % (2**64 - 1, 2**64 - 1)
     for name in (b"1-%d" % (2**64 - 1), highest):

@@ -330,6 +330,37 @@ def test_collections_need_the_finished_upgrade_and_backups_go_back_without_them(
         assert run(old_tree, "import", file).returncode == 2
 
 
+@from_releases("0.4.0")
+def test_long_strings_and_consumers_suit_old_nodes_and_clients(machines, old_tree):
+    def run(tree, *words):
+        command = [sys.executable, "-m", "dkv", *words, "--connect", machines.addresses["n1"]]
+        done = subprocess.run(command, cwd=tree, capture_output=True, text=True)
+        assert done.returncode == 0, done.stderr
+
+    value = "".join(f"{i:01000}" for i in range(2500))
+    machines.start("new", "n1")
+    machines.write()
+    machines.redis("n1").set("long", value)
+    for node in NODES:
+        machines.redis(node).append("long", node)
+    machines.start("new", "n2", "n3")
+    machines.write()
+    upgrade.finish(machines.client)
+    machines.await_level(LEVEL)
+    client = machines.redis("n1")
+    assert client.getrange("long", -6, -1) == "n1n2n3" and client.append("long", "!")
+    client.xgroup_create("stream", "group", mkstream=True)
+    client.xreadgroup("group", "idle", {"stream": ">"})
+    assert client.xinfo_consumers("stream", "group")[0]["inactive"] == -1
+    run(old_tree, "export", machines.home / "by old")
+    run(support.ROOT, "export", machines.home / "by new", "--no-extent")
+    for file in "by old", "by new":
+        client.delete("long", "stream")
+        run(old_tree, "import", machines.home / file, "--restore")
+        assert client.get("long").partition(value)[2] == "n1n2n3!"
+        assert [one["name"] for one in client.xinfo_consumers("stream", "group")] == ["idle"]
+
+
 @from_0_2_0
 @pytest.mark.parametrize("form", [[], ["--json"]], ids=["compact", "readable"])
 def test_a_backup_with_receipts_is_refused_before_any_key(form, machines, old_tree, tmp_path):
