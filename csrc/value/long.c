@@ -1,6 +1,9 @@
 #include "value/long.h"
 
+#include "value/pages.h"
 #include "value/tree.h"
+
+#define PAGES_BEFORE_JOIN 8u /* for each chunk; a change makes two or three */
 
 static bool open_root(dkv_call *call, dkv_string *out) {
     dkv_shape shapes[DKV_SEQUENCES_MAX];
@@ -11,10 +14,16 @@ static bool open_root(dkv_call *call, dkv_string *out) {
            dkv_chunks_open(call, chunks, out);
 }
 
+/* Rule 5. */
+static bool is_worth_joining(const dkv_call *call, const dkv_string *s) {
+    return call->context->budget && call->command->writes && call->value->has_changed &&
+           dkv_pages_count_made(call->context->pages) > PAGES_BEFORE_JOIN * s->chunks->n;
+}
+
 bool dkv_string_open(dkv_call *call, dkv_string *out) {
     if (call->value->is_present && call->value->type == DKV_TYPE_LONG_STRING) {
         if (!open_root(call, out)) return false;
-        if (out->chunks->n > 1) return true;
+        if (out->chunks->n > 1 && !is_worth_joining(call, out)) return true;
     }
     if (!dkv_call_open_as(call, DKV_TYPE_STRING)) return false;
     *out = (dkv_string){call, .len = call->value->bytes.len};

@@ -7,6 +7,8 @@
  *    hash or stream, change the neighbours, and remove the item.
  * 4. A command that needs a long string as a flat one joins it. If the key changes, the run cuts
  *    the string again after its last command.
+ * 5. So does a heavy request that has made several changes for each chunk. Its next million SETBITs
+ *    then copy nothing.
  *
  * The functions fail as value/sequence.h says. */
 #ifndef DKV_VALUE_LONG_H

@@ -108,6 +108,11 @@ static inline size_t dkv_pages_leaf_bytes(const dkv_pages *pages) {
     return pages && pages->leaf_bytes ? pages->leaf_bytes : DKV_LEAF_BYTES;
 }
 
+/* How many pages the run has made, including those that it has replaced since. */
+static inline size_t dkv_pages_count_made(const dkv_pages *pages) {
+    return pages->made.len / 8;
+}
+
 /* Gets a page, or notes it: NOT_FOUND, or BUSY if it was wanted before. It counts as read only if
  * it is needed. NO_MEMORY. */
 int dkv_pages_get(dkv_pages *pages, dkv_wanted_page wanted, bool is_needed, dkv_slice *out);

@@ -70,6 +70,7 @@ def test_all_types_come_back(cluster3, client, r, url, tmp_path, way, size):
     fill(cluster3, size)
     save(client, url)
     r.lpop(f"list {size}", 50)
+    r.setrange(f"string {size}", 16_380, "in two chunks")
     r.delete("set 3")
     at, wanted = save(client, url), everything(cluster3)
     r.flushall()

@@ -96,6 +96,14 @@ def test_a_part_of_a_string_needs_no_large_request(cluster, clients):
 
 
 @pytest.mark.slow
+def test_a_script_fills_a_bitmap(clients):
+    clients[0].set("key", bytes(2 * MIB))
+    loop = "for i = 0, 65535 do redis.call('setbit', KEYS[1], i * 7919 % 65536 * 256, 1) end"
+    clients[1].eval(loop, 1, "key")
+    assert same(clients[2].get("key"), (b"\x80" + bytes(31)) * 65536)
+
+
+@pytest.mark.slow
 def test_a_watch_sees_one_bit_change(cluster, clients):
     clients[0].set("key", bytes(2 * MIB))
     with cluster.client(timeout=PATIENCE_S) as client, client.watch("key") as changes:
@@ -115,7 +123,8 @@ def test_a_replica_that_missed_changes_of_parts_catches_up_and_then_answers_alon
                 client.setrange("key", at, "new")
                 value[at : at + 3] = b"new"
         cluster.start("n3")
-        cluster.wait_converged()
+        with cluster.client(timeout=PATIENCE_S) as own:
+            wait_until(lambda: own.verify().converged, "n3 has the new chunks")
         cluster.kill("n1")
         cluster.kill("n2")
         with connect(cluster, "n3") as client:
