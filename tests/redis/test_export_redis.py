@@ -70,7 +70,7 @@ def stream(client, key):
     names = ("length", "last-generated-id", "max-deleted-entry-id", "entries-added")
     groups = [
         (
-            group,
+            group | {"lag": None},  # it follows from the rest; Redis 7.0 ignores trims in it
             [(one["name"], one["pending"]) for one in client.xinfo_consumers(key, group["name"])],
             [
                 (one["message_id"], one["consumer"], one["times_delivered"])

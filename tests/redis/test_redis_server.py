@@ -23,9 +23,9 @@ def port_of(cluster, node="n1"):
 
 @pytest.fixture(scope="module")
 def real_port(tmp_path_factory):
-    if not real_redis.SERVER:
-        pytest.skip("needs redis-tools")
-    with real_redis.running(tmp_path_factory.mktemp("redis")) as port:
+    if not real_redis.REDIS_7_4.is_available:
+        pytest.skip("needs micromamba for Redis 7.4")
+    with real_redis.running(tmp_path_factory.mktemp("redis"), server=real_redis.REDIS_7_4) as port:
         yield port
 
 
@@ -58,8 +58,11 @@ def ask(connection, *words):
 
 # ---- the same bytes as Redis ----
 
+# Redis 7.4 drops the reply to a wrong password unless it is the first of its pipeline.
 DIALOGUES = r"""
-AUTH pw ; AUTH default pw ; AUTH ada pw ; AUTH DEFAULT pw ; AUTH default "" ; RESET ; ACL WHOAMI
+AUTH pw ; AUTH default pw ; AUTH default "" ; RESET ; ACL WHOAMI
+AUTH ada pw ; ACL WHOAMI
+AUTH DEFAULT pw ; ACL WHOAMI
 HELLO 3 AUTH ada pw SETNAME a ; CLIENT GETNAME ; MULTI ; AUTH pw ; AUTH default pw ; EXEC
 ACL ; ACL WHOAMI x ; ACL HELP x ; CLIENT HELP x ; CLIENT ID x ; CLIENT KILL ; MONITOR x
 CLIENT LIST ID x ; CLIENT LIST TYPE x ; CLIENT REPLY ; CLIENT REPLY x ; CLIENT UNBLOCK
@@ -69,6 +72,7 @@ CLUSTER ; CLUSTER INFO x ; CLUSTER SLOTS x ; SLOWLOG LEN x ; SCRIPT KILL x ; PUB
 COMMAND x ; COMMAND COUNT x ; COMMAND LIST x ; COMMAND LIST FILTERBY x y ; COMMAND DOCS x
 COMMAND LIST FILTERBY MODULE m ; COMMAND LIST FILTERBY ACLCAT x ; COMMAND INFO get|x client|x |
 COMMAND LIST FILTERBY PATTERN XGROUP|CREAT? ; COMMAND LIST FILTERBY PATTERN ""
+COMMAND GETKEYS xgroup ; COMMAND GETKEYSANDFLAGS ping ; COMMAND GETKEYS eval
 COMMAND GETKEYS ; COMMAND GETKEYS get ; COMMAND GETKEYS ping a ; COMMAND GETKEYS spublish a b
 COMMAND GETKEYS eval s 0 ; COMMAND GETKEYS eval s 3 a ; COMMAND GETKEYS evalsha s 2 a b c
 COMMAND GETKEYS zunion 3 a ; COMMAND GETKEYS zunionstore a 2 b c ; COMMAND GETKEYS xread a b c
@@ -112,6 +116,7 @@ def test_hello_takes_any_password_of_the_default_user(cluster3):
         "command",
         "config",
         "latency",
+        "module",
         "pubsub",
         "script",
         "sentinel",
@@ -129,8 +134,8 @@ def test_help_lists_the_subcommands(cluster3, name):
 
 # ---- COMMAND ----
 
-ONLY_IN_DKV = re.compile(r"dkv\.|sentinel|xinfo\|unread|client\|setinfo|waitaof")
-WITH_WITHSCORE = {"zrank", "zrevrank"}
+ONLY_IN_DKV = re.compile(r"dkv\.|sentinel|xinfo\|unread|delex|delifeq")
+OTHER_FLAG = {"sort_ro": "movablekeys", "wait": "blocking", "waitaof": "blocking"}
 FLAGS = {"write", "readonly", "admin", "pubsub", "blocking", "no_auth", "movablekeys"}
 
 
@@ -153,8 +158,8 @@ def test_commands_are_described_as_in_redis(ports):
     for name in sorted(ours.keys() & theirs.keys()):
         seen = [
             (
-                -3 if name in WITH_WITHSCORE else entry[1],
-                FLAGS.intersection(entry[2]) - ({"movablekeys"} if name == "sort_ro" else set()),
+                entry[1],
+                FLAGS.intersection(entry[2]) - {OTHER_FLAG.get(name)},
                 entry[3:6],
             )
             for entry in (ours[name], theirs[name])
@@ -215,6 +220,7 @@ def test_info_has_the_names_and_forms_of_redis(ports):
         return {name: re.sub(r"[KMG]$", "K", re.sub(r"\d+", "0", text)) for name, text in lines}
 
     ours, theirs = map(forms, ports)
+    theirs["db0"] = theirs["db0"].removesuffix(",subexpiry=0")  # dkv does not count these hashes
     names = {name for name in ours if not name.startswith("dkv_")} - {"redis_mode", "run_id"}
     assert {name: ours[name] for name in names} == {name: theirs[name] for name in names}
 

@@ -167,7 +167,9 @@ def test_each_entry_reaches_all_readers_and_one_consumer(clients):
 
 def test_waiting_writes_nothing_and_outlasts_a_time_without_a_majority():
     with dkv.Cluster(3, 3) as cluster, connect(cluster) as client:
-        client.xgroup_create("s", "g", mkstream=True)
+        with client.pipeline() as multi:  # a read would create the consumer
+            multi.xgroup_create("s", "g", mkstream=True).xgroup_createconsumer("s", "g", "c")
+            multi.execute()
         wait_until(lambda: all(one and one.records for one in cluster.status().values()), "copies")
         before = sum(status["log_bytes"] for status in cluster.status().values())
         assert not client.xreadgroup("g", "c", {"s": ">"}, block=20)

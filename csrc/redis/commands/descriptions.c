@@ -527,11 +527,11 @@ static bool has_places(const entry *e, dkv_args args) {
     return dkv_slice_is_number(args.at[first - 1], &n) && n > 0 && (uint64_t)n <= args.n - first;
 }
 
-/* `args` are a command with at least one argument. */
+/* `args` are a command and its arguments. */
 static bool answer_keys(session *s, dkv_redis_owns owns, dkv_args args, bool has_flags) {
     entry e = find(owns, args.at[0]);
     if (strchr(e.name, '|')) e = (entry){0};
-    if (count_children(&e)) e = find_child(&e, args.at[1]);
+    if (args.n > 1 && count_children(&e)) e = find_child(&e, args.at[1]);
     if (!e.name[0]) return dkv_redis_fail(s, "ERR Invalid command specified");
     if (!e.key_at || e.flags & DKV_REDIS_IS_SHARDED)
         return dkv_redis_fail(s, "ERR The command has no key arguments");
