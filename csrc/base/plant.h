@@ -392,6 +392,9 @@
     X(CLIENT_WRITES_SETTINGS) /* any command may change the cluster's keys */                      \
     X(CONFIRM_EARLY)          /* a change is confirmed while earlier copies are fresh */           \
     X(LOSE_LIBRARY)           /* FUNCTION LOAD does not build on the present libraries */          \
+    X(LIBRARY_BY_NAME)        /* nodes recognise forwarded code by its first line */               \
+    X(RUN_WITHOUT_SOURCE)     /* a coordinator runs a request although it lacks a script */        \
+    X(RELOAD_EARLY)           /* loading the same code again overtakes the first load */           \
     X(KEEP_UPVALUES)          /* the variables of a library outlast a call */                      \
     X(FLUSH_LIBRARIES)        /* FLUSHALL deletes the libraries */                                 \
     X(CALL_OLD_CODE)          /* FCALL uses a copy of the libraries that is not fresh */           \

@@ -30,6 +30,7 @@
 #include "coordinator/write/forward.h"
 #include "coordinator/write/internal.h"
 #include "heal/sweeps.h"
+#include "replica/sources.h"
 
 #define SINGLE_GETS 8u /* so many overlapping queries of a key need not wait */
 
@@ -303,7 +304,7 @@ static void query_answered(dkv_replica *replica, const dkv_moment *at, task *t, 
     resume(replica, at, q);
     if (is_final && reply->outcome == DKV_OUTCOME_NONE && (reply->err || reply->has_answers)) {
         end(replica, at, q, reply);
-    } else {
+    } else if (!dkv_sources_take_refusal(&q->kept.asked, reply) || !forward(replica, at, q)) {
         line_up(replica, at, q);
     }
 }

@@ -58,6 +58,8 @@
  *                     DKV_TRACED_STORED (coordinator/outcome/hidden.h); notifications with stamps
  *                     Terms.is_ordered and Fetch.needs_no_vote (coordinator/outcome/poll.h)
  *                     `publishes` in Forward (node/outbox.h); stamps (model/publication.h)
+ *                     scripts: forwarded by hash (replica/sources.h), SCAN (value/listings.h),
+ *                     numbers as in Redis 7.4; stamps of libraries (value/functions.h)
  *                     `number`, `passed`, `turns` and `former_publisher` in Broadcast; the
  *                     publisher in META
  *                     `wants_names`, `stem` and `names` in Feed; longer patterns in questions
@@ -125,6 +127,9 @@ typedef enum dkv_feature {
     DKV_FEATURE_SPARE_NODES = 5,
     DKV_FEATURE_BACKUPS = 5,
     DKV_FEATURE_COMMIT_ORDER = 5,
+    DKV_FEATURE_SCRIPT_HASHES = 5,
+    DKV_FEATURE_SCRIPTS_7_4 = 5,
+    DKV_FEATURE_LOAD_STAMPS = 5,
     DKV_FEATURE_SUSPICION = 5,
     DKV_FEATURE_FRESH_READS = 5,
     DKV_FEATURE_TRACED_SETS = 5,

@@ -13,14 +13,17 @@ typedef enum dkv_reason {
     /* Only for light and heavy requests (model/weight.h), so no client gets these: */
     DKV_REASON_TOO_LARGE = 4, /* INVALID */
     DKV_REASON_HELD = 5,      /* BUSY */
+    /* Only between nodes, see replica/sources.h: */
+    DKV_REASON_LACKS_SCRIPT = 6, /* BUSY */
 } dkv_reason;
 
-#define DKV_REASON_LAST DKV_REASON_HELD
+#define DKV_REASON_LAST DKV_REASON_LACKS_SCRIPT
 
 /* NULL for DKV_REASON_NONE. */
 static inline const char *dkv_reason_name(dkv_reason reason) {
     static const char *const names[DKV_REASON_LAST + 1] = {
-        NULL, "NEEDS_TRANSACTION", "TOO_MUCH_WORK", "FEATURE_LEVEL", "TOO_LARGE", "HELD"};
+        NULL,   "NEEDS_TRANSACTION", "TOO_MUCH_WORK", "FEATURE_LEVEL", "TOO_LARGE",
+        "HELD", "LACKS_SCRIPT"};
     return names[reason];
 }
 

@@ -144,6 +144,8 @@ typedef struct dkv_request {
     bool is_strict;
     /* COMMAND, only between nodes: a step of a transaction (coordinator/edit/steps.h). */
     bool is_step;
+    /* See replica/sources.h. Only the first one travels, between nodes at feature level 5. */
+    bool has_script_hashes, sends_sources;
     /* Requests on which a majority decides, at feature level 3. See coordinator/outcome/doubt.h: */
     dkv_version ticket; /* names this try; none: the node gives it one. A client may choose it,
                            except for a TRANSACTION */

@@ -23,6 +23,7 @@
 #include "node/settings.h"
 #include "replica/loads.h"
 #include "replica/loans.h"
+#include "replica/sources.h"
 #include "snapshot/snapshot.h"
 #include "transaction/heavy.h"
 #include "transaction/transaction.h"
@@ -99,6 +100,7 @@ void dkv_replica_del(dkv_replica *replica) {
     dkv_transactions_del(replica);
     dkv_coordinator_del(replica);
     dkv_countdowns_free(&replica->countdowns);
+    dkv_lru_free(&replica->sources);
     free(replica->settings_reader);
     dkv_notifier_free(&replica->notifier);
     free(replica->promises);
@@ -272,6 +274,18 @@ static void begin_new(dkv_replica *replica, const dkv_moment *at, reply_to to,
     }
 }
 
+static void begin_forwarded(dkv_replica *replica, const dkv_moment *at, reply_to to,
+                            dkv_request asked) {
+    dkv_buf room = {0};
+    if (dkv_sources_restore(&replica->sources, &asked, &room)) {
+        begin_new(replica, at, to, &asked);
+    } else {
+        dkv_reply refusal = dkv_sources_refusal(asked.op);
+        dkv_replica_reply(replica, at, to, asked.op, &refusal);
+    }
+    dkv_buf_free(&room);
+}
+
 /* A put with a ticket, but no version, could be found only by its receipt. So it is an update. */
 static void begin_ticketed_put(dkv_replica *replica, const dkv_moment *at, reply_to to,
                                dkv_request asked) {
@@ -338,7 +352,7 @@ void dkv_replica_message(dkv_replica *replica, const dkv_moment *at, dkv_link li
     case DKV_MSG_CONFIRM: dkv_transactions_confirmed(replica, at, link, message); break;
     case DKV_MSG_FORWARD:
         dkv_meeting_note(replica, at, &message->forward);
-        begin_new(replica, at, (reply_to){.link = link, .id = message->id}, &message->forward);
+        begin_forwarded(replica, at, (reply_to){.link = link, .id = message->id}, message->forward);
         break;
     default:
         if (!dkv_coordinator_message(replica, at, link, peer, message)) {

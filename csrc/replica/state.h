@@ -3,6 +3,7 @@
 #ifndef DKV_REPLICA_STATE_H
 #define DKV_REPLICA_STATE_H
 
+#include "base/lru.h"
 #include "base/map.h"
 #include "base/plant.h"
 #include "base/rand.h"
@@ -53,6 +54,7 @@ struct dkv_replica {
     uint64_t last_id;  /* of a task or another message */
     size_t kept_bytes; /* values that reads and updates keep, see dkv_replica_keep */
     dkv_pool *pool;    /* of heavy requests */
+    dkv_lru sources;   /* of scripts, see replica/sources.h */
     dkv_clock clock;
     dkv_lender lender;
     dkv_notifier notifier;

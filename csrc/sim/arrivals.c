@@ -139,6 +139,8 @@ static uint8_t level_of(const dkv_message *message) {
     if (message->kind == DKV_MSG_FORWARD && message->forward.publishes)
         return DKV_FEATURE_COMMIT_ORDER;
     if (message->kind == DKV_MSG_FOLLOW && message->feed.wants_names) return DKV_FEATURE_NAMES;
+    if (message->kind == DKV_MSG_FORWARD && message->forward.has_script_hashes)
+        return DKV_FEATURE_SCRIPT_HASHES;
     if (is_numbered(message)) return DKV_FEATURE_NUMBERED_MESSAGES;
     bool is_fetched = message->kind == DKV_MSG_FETCH_REPLY;
     if (!dkv_version_is_none(is_fetched ? message->fetch_reply.last_write

@@ -8,6 +8,7 @@
 #include "coordinator/outcome/retry.h"
 #include "coordinator/request/meeting.h"
 #include "coordinator/write/forward.h"
+#include "replica/sources.h"
 #include "transaction/internal.h"
 #include "value/request.h"
 #include "value/transaction.h"
@@ -288,6 +289,8 @@ static void transaction_answered(dkv_replica *replica, const dkv_moment *at, tas
         end_forwarded(replica, at, t, DKV_ERR_PROTOCOL);
     } else if (reply->outcome == DKV_OUTCOME_UNKNOWN) {
         end_unknown(replica, at, t, reply);
+    } else if (dkv_sources_take_refusal(&t->kept.asked, reply)) {
+        if (!forward(replica, at, t)) line_up(replica, at, t);
     } else if (is_refused && !t->kept.to.link) {
         take_back(replica, at, t);
     } else {

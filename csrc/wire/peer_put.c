@@ -177,6 +177,7 @@ static void fill_forward(const dkv_message *from, parts *to) {
     to->forward.decides = from->forward.op == DKV_OP_GET && from->forward.condition;
     to->forward.grant = dkv_wire_fill_bytes(from->forward.grant);
     to->forward.is_step = from->forward.is_step;
+    to->forward.has_script_hashes = from->forward.has_script_hashes;
     to->forward.ticket = dkv_wire_fill_version(from->forward.ticket, &to->ticket);
     to->forward.passes = from->forward.passes;
     to->forward.avoids = from->forward.avoids;

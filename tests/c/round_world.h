@@ -58,7 +58,7 @@ static inline const answer *send_with(int i, const char *text, dkv_request asked
         CHECK(!dkv_commands_add(&list, (dkv_args){args, n}));
         n = 0;
     }
-    if (asked.op == DKV_OP_COMMAND || asked.op == DKV_OP_QUERY) asked.key = args[1];
+    if (dkv_op_has_commands(asked.op) && !asked.key.len) asked.key = args[1];
     if (!asked.timeout_ms) asked.timeout_ms = LONG_MS;
     asked.commands = dkv_buf_slice(&list);
     const answer *a = ask(i, &asked);

@@ -114,6 +114,7 @@ static inline dkv_request any_forwarded(void) {
     request.publishes = below(2);
     request.may_park = below(2);
     if (request.op == DKV_OP_PUT || request.op == DKV_OP_DELETE) request.awaits_all = below(2);
+    request.has_script_hashes = below(2);
     request.awaits_briefly = below(2);
     request.is_ordered = below(2);
     return request;
@@ -518,11 +519,12 @@ static inline bool same_request(const dkv_request *a, const dkv_request *b) {
            a->wants_previous == b->wants_previous && a->appends == b->appends &&
            dkv_slice_eq(a->value, b->value) && a->ttl_ms == b->ttl_ms &&
            a->expires_ms == b->expires_ms && a->any_type == b->any_type &&
-           a->is_fresh == b->is_fresh && a->awaits_briefly == b->awaits_briefly &&
-           a->is_ordered == b->is_ordered && a->awaits_all == b->awaits_all &&
-           a->may_stop == b->may_stop && same_watch(&a->watch, &b->watch) &&
-           a->database == b->database && a->weight == b->weight && a->waits_long == b->waits_long &&
-           a->is_group == b->is_group && a->publishes == b->publishes && a->may_park == b->may_park;
+           a->has_script_hashes == b->has_script_hashes && a->is_fresh == b->is_fresh &&
+           a->awaits_briefly == b->awaits_briefly && a->is_ordered == b->is_ordered &&
+           a->awaits_all == b->awaits_all && a->may_stop == b->may_stop &&
+           same_watch(&a->watch, &b->watch) && a->database == b->database &&
+           a->weight == b->weight && a->waits_long == b->waits_long && a->is_group == b->is_group &&
+           a->publishes == b->publishes && a->may_park == b->may_park;
 }
 
 static inline bool same_names(const dkv_node_names *a, const dkv_node_names *b) {

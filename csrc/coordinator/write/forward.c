@@ -29,6 +29,7 @@
 #include "coordinator/request/relay.h"
 #include "coordinator/request/restart.h"
 #include "coordinator/write/internal.h"
+#include "replica/sources.h"
 
 void dkv_forward_kept(dkv_replica *replica, const dkv_moment *at, const dkv_kept_request *kept,
                       uint64_t id, const dkv_way *way) {
@@ -49,7 +50,13 @@ void dkv_forward_kept(dkv_replica *replica, const dkv_moment *at, const dkv_kept
     asked->avoids = way->avoids;
     asked->borrows = false; /* this node lends the versions */
     asked->any_type &= dkv_has(replica->options.features->level, DKV_FEATURE_TYPES);
+    dkv_buf room = {0};
+    if (dkv_has(replica->options.features->level, DKV_FEATURE_SCRIPT_HASHES) &&
+        dkv_has(dkv_peers_highest_level(replica->options.peers, way->member),
+                DKV_FEATURE_SCRIPT_HASHES))
+        dkv_sources_abridge(&replica->sources, asked, &room);
     dkv_peers_send(replica->options.peers, at, way->member, &message);
+    dkv_buf_free(&room);
 }
 
 /* ---- queries ---- */
@@ -328,6 +335,10 @@ static bool is_full_alone(const dkv_replica *replica, const dkv_moment *at, cons
 
 bool dkv_forward_goes_on(dkv_replica *replica, const dkv_moment *at, write_request *w, unsigned i,
                          const dkv_reply *reply) {
+    if (w->update && !w->value_lost && dkv_sources_take_refusal(&w->asked, reply)) {
+        if (w->update->short_tickets) w->update->short_tickets--; /* that try did no work */
+        return dkv_forward_take_back(replica, w);
+    }
     if (!reply->err && depends_on_pace(w) && w->asked.value.len <= DKV_PACE_VALUE_MAX) {
         note_pace(replica, at, w, i);
     }
