@@ -13,6 +13,7 @@
 #include "value/request.h"
 
 #define READ_TIMEOUT_MS 3000u
+#define STAMP_TIMEOUT_MS 500u
 #define TRIES_MAX 10u          /* of a read for which nobody asks again */
 #define LONG_PAUSE_MS 30000u   /* rule 1: the pause is one to two times this */
 #define BACKUP_PAUSE_MS 30000u /* rule 6 */
@@ -28,7 +29,7 @@ typedef struct dkv_settings_reader {
     int64_t pauses_until_ns; /* rule 1; 0: no pause has begun */
     dkv_cluster_settings found;
     unsigned n_failures; /* in a row */
-    unsigned n_changes;  /* in flight */
+    unsigned n_changes;  /* of settings, in flight */
 } reader;
 
 /* A read has ended, and replica->settings says how. The modules may begin requests. */
@@ -153,15 +154,17 @@ typedef struct change {
     dkv_map nudged; /* by the number of the member */
     int64_t confirms_ns;
     dkv_buf answers;
+    dkv_buf confirmation; /* the command that removes the stamp of a library, or empty */
 } change;
 
 static void change_del(dkv_replica *replica, task *t) {
     change *c = (change *)t;
-    replica->settings_reader->n_changes--;
+    replica->settings_reader->n_changes -= c->nudges;
     replica->counts.requests--;
     dkv_replica_task_remove(replica, t);
     dkv_map_free(&c->nudged);
     dkv_buf_free(&c->answers);
+    dkv_buf_free(&c->confirmation);
     free(c);
 }
 
@@ -185,6 +188,35 @@ static void nudge(dkv_replica *replica, const dkv_moment *at, change *c) {
     }
 }
 
+static void end_change(dkv_replica *replica, const dkv_moment *at, change *c) {
+    dkv_reply reply = {
+        .outcome = DKV_OUTCOME_APPLIED, .has_answers = true, .answers = dkv_buf_slice(&c->answers)};
+    if (!c->is_report) dkv_replica_reply(replica, at, c->to, DKV_OP_COMMAND, &reply);
+    change_del(replica, &c->task);
+}
+
+/* A stamp that stays only makes the next load wait, so errors don't matter. */
+static void stamp_removed(dkv_replica *replica, const dkv_moment *at, dkv_callee *callee,
+                          const dkv_reply *reply) {
+    (void)reply;
+    change *c = DKV_OWNER(callee, change, callee);
+    c->confirmation.len = 0;
+    dkv_replica_task_wake(replica, &c->task, at->now_ns);
+}
+
+static void remove_stamp(dkv_replica *replica, const dkv_moment *at, change *c) {
+    dkv_request asked = {.op = DKV_OP_COMMAND,
+                         .level = DKV_LEVEL_QUORUM,
+                         .timeout_ms = STAMP_TIMEOUT_MS,
+                         .paid = DKV_PAID_ANY,
+                         .database = DKV_DATABASE_RESERVED,
+                         .key = dkv_slice_of(DKV_LIBRARIES_KEY),
+                         .commands = dkv_buf_slice(&c->confirmation)};
+    c->callee = (dkv_callee){.reply = stamp_removed};
+    replica->hooks.try_again(replica, at, (reply_to){.callee = &c->callee, .begun_ns = at->now_ns},
+                             &asked);
+}
+
 static void change_due(dkv_replica *replica, const dkv_moment *at, task *t) {
     change *c = (change *)t;
     if (c->nudges) nudge(replica, at, c);
@@ -192,13 +224,26 @@ static void change_due(dkv_replica *replica, const dkv_moment *at, task *t) {
         dkv_replica_task_wake(replica, t, at->now_ns + dkv_ns_of_ms(NUDGE_MS));
         return;
     }
-    dkv_reply reply = {
-        .outcome = DKV_OUTCOME_APPLIED, .has_answers = true, .answers = dkv_buf_slice(&c->answers)};
-    if (!c->is_report) dkv_replica_reply(replica, at, c->to, DKV_OP_COMMAND, &reply);
-    change_del(replica, t);
+    if (c->confirmation.len) {
+        remove_stamp(replica, at, c);
+    } else {
+        end_change(replica, at, c);
+    }
 }
 
 static const dkv_task_kind change_kind = {.due = change_due, .del = change_del};
+
+/* A load may answer with a name and a stamp. Its client gets only the name. NO_MEMORY. */
+static int keep_answer(change *c, dkv_slice answers, bool *is_confirmed) {
+    dkv_slice left = answers;
+    if (dkv_answers_next(&left).n != 2) return dkv_buf_append(&c->answers, answers);
+    dkv_slice name = dkv_answers_next(&left).bytes, stamp = dkv_answers_next(&left).bytes;
+    dkv_slice words[] = {dkv_slice_of(DKV_FUNCTION_COMMAND), dkv_slice_of(DKV_LIBRARIES_KEY),
+                         dkv_slice_of("confirm"), stamp};
+    *is_confirmed = !stamp.len;
+    int err = dkv_answers_put_first(&c->answers, DKV_ANSWER_BYTES, name);
+    return err || *is_confirmed ? err : dkv_commands_add(&c->confirmation, (dkv_args){words, 4});
+}
 
 /* Rule 4. */
 static void changed(dkv_replica *replica, const dkv_moment *at, dkv_callee *callee,
@@ -207,25 +252,28 @@ static void changed(dkv_replica *replica, const dkv_moment *at, dkv_callee *call
     change *c = DKV_OWNER(callee, change, callee);
     bool has_failed =
         reply->err || !reply->answers.len || reply->answers.data[0] == DKV_ANSWER_ERROR;
-    if (has_failed || dkv_buf_append(&c->answers, reply->answers)) {
+    bool is_confirmed = false;
+    if (has_failed || keep_answer(c, reply->answers, &is_confirmed)) {
         dkv_replica_reply(replica, at, c->to, DKV_OP_COMMAND, has_failed ? reply : &lost);
         change_del(replica, &c->task);
         return;
     }
     if (c->is_report) dkv_replica_reply(replica, at, c->to, DKV_OP_COMMAND, reply);
-    c->confirms_ns = at->now_ns + dkv_ns_of_ms(DKV_PLANTED(CONFIRM_EARLY) ? 0 : DKV_CONFIRM_MS);
+    if (!is_confirmed && !DKV_PLANTED(CONFIRM_EARLY))
+        c->confirms_ns = at->now_ns + dkv_ns_of_ms(DKV_CONFIRM_MS);
     dkv_replica_task_wake(replica, &c->task, at->now_ns);
 }
 
 /* NULL if there is no room. */
 static change *change_new(dkv_replica *replica, reply_to to, bool nudges) {
-    change *c = replica->settings_reader->n_changes < DKV_CHANGES_MAX ? malloc(sizeof *c) : NULL;
+    if (nudges && replica->settings_reader->n_changes == DKV_CHANGES_MAX) return NULL;
+    change *c = malloc(sizeof *c);
     if (!c) return NULL;
     *c = (change){.task.kind = &change_kind,
                   .callee = {changed, .stands_for_client = true},
                   .to = to,
                   .nudges = nudges};
-    replica->settings_reader->n_changes++;
+    replica->settings_reader->n_changes += nudges;
     replica->counts.requests++;
     if (!dkv_replica_task_set_timer(replica, &c->task, INT64_MAX)) return c;
     change_del(replica, &c->task);
@@ -284,7 +332,7 @@ bool dkv_settings_admit(dkv_replica *replica, const dkv_moment *at, reply_to *to
     }
     dkv_reply busy = {.err = DKV_ERR_BUSY,
                       .outcome = asked->is_repeated ? DKV_OUTCOME_UNKNOWN : DKV_OUTCOME_NOT_APPLIED,
-                      .detail = dkv_slice_of("too many changes of settings and libraries are in "
+                      .detail = dkv_slice_of("too many changes of settings are in "
                                              "flight in this node: try again later")};
     dkv_replica_reply(replica, at, *to, asked->op, &busy);
     return false;

@@ -9,7 +9,8 @@
  *    again whenever a peer comes up.
  * 3. A change is a command on which a majority decides. It may use the reserve of a full store,
  *    because that is when operators declare a cache.
- * 4. Its answer waits for DKV_CONFIRM_MS, until no earlier copy is fresh.
+ * 4. Its answer waits for DKV_CONFIRM_MS, until no earlier copy is fresh. A load of a library that
+ *    is confirmed already does not wait (value/functions.h).
  * 5. Meanwhile, the node *nudges* all members that it can reach, so that idle ones read the new
  *    settings too: they may have keys to evict, or keys that will expire. A nudge is a FETCH of a
  *    key that never exists. A member that misses it learns of the change by rule 1.
@@ -21,7 +22,7 @@
 
 #include "replica/state.h"
 
-#define DKV_CHANGES_MAX 256u /* of the cluster's keys, in flight in one node; more are BUSY */
+#define DKV_CHANGES_MAX 256u /* of the settings, in flight in one node; more are BUSY */
 
 /* Sets replica->settings_reader, which the caller frees after all tasks. NO_MEMORY. */
 int dkv_settings_new(dkv_replica *replica);

@@ -5,7 +5,10 @@
 
 #include "base/err.h"
 #include "base/plant.h"
+#include "model/features.h"
 #include "value/call.h"
+
+#define STAMP_BYTES 8u
 
 const char *const dkv_function_flags[] = {"no-writes", "allow-oom", "allow-stale", "no-cluster",
                                           "allow-cross-slot-keys"};
@@ -28,7 +31,9 @@ bool dkv_libraries_next(dkv_slice *all, dkv_library *out) {
     out->functions = after(*all, 4);
     out->name = take_argument(&out->functions);
     out->code = take_argument(&out->functions);
+    size_t stamp_len = dkv_le32(all->data) % 3 == 0 ? STAMP_BYTES : 0;
     dkv_commands_skip(all);
+    out->stamp = (dkv_slice){all->data - stamp_len, stamp_len};
     return true;
 }
 
@@ -136,36 +141,35 @@ static bool read_name(dkv_call *call, dkv_slice code, dkv_slice *name) {
 
 /* ---- the command ---- */
 
-/* Copies the libraries with other names. Returns whether one has this name. */
-static bool copy_others(dkv_call *call, dkv_slice name, dkv_buf *to) {
+/* Copies the libraries with other names. Returns the one with this name, or all zero. */
+static dkv_library copy_others(dkv_call *call, dkv_slice name, dkv_buf *to) {
     dkv_slice left = call->value->bytes;
-    dkv_library library;
-    bool is_found = false;
+    dkv_library library, found = {0};
     for (dkv_slice entry = left; dkv_libraries_next(&left, &library); entry = left) {
         entry.len -= left.len;
         if (dkv_slice_eq(library.name, name)) {
-            is_found = true;
+            found = library;
         } else if (!DKV_PLANTED(LOSE_LIBRARY) && dkv_buf_append(to, entry)) {
             dkv_fail_memory(call);
         }
     }
-    return is_found;
+    return found;
 }
 
 /* `found`: the answers of the interpreter. */
-static bool add_entry(dkv_call *call, dkv_slice name, dkv_slice code, dkv_slice found,
-                      dkv_buf *to) {
+static bool add_entry(dkv_call *call, const dkv_library *library, dkv_slice found, dkv_buf *to) {
     if (!found.len) return dkv_fail(call, "ERR No functions registered");
     if (found.data[0] == DKV_ANSWER_ERROR) {
         dkv_slice error = dkv_answers_next(&found).bytes;
         return dkv_fail(call, "%.*s", (int)error.len, (const char *)error.data);
     }
     size_t n = 2 + (size_t)dkv_answers_check(found);
-    dkv_slice *at = dkv_call_room(call, n, sizeof *at);
+    dkv_slice *at = dkv_call_room(call, n + 1, sizeof *at);
     if (!at) return false;
-    at[0] = name;
-    at[1] = code;
+    at[0] = library->name;
+    at[1] = library->code;
     for (size_t i = 2; i < n; i++) at[i] = dkv_answers_next(&found).bytes;
+    if (library->stamp.len) at[n++] = library->stamp;
     if (dkv_commands_add(to, (dkv_args){at, n})) return dkv_fail_memory(call);
     return to->len <= DKV_VALUE_MAX ||
            dkv_fail(
@@ -186,31 +190,74 @@ static bool has_unique_names(dkv_call *call, dkv_slice all) {
     return !call->has_failed;
 }
 
+static bool has_stamps(const dkv_call *call) {
+    return dkv_has(call->context->feature_level, DKV_FEATURE_LOAD_STAMPS);
+}
+
+static void say_loaded(dkv_call *call, const dkv_library *library) {
+    if (has_stamps(call))
+        dkv_answers_add(call->answers, (dkv_answer){.kind = DKV_ANSWER_ARRAY, .n = 2});
+    dkv_say_bytes(call, library->name);
+    if (has_stamps(call)) dkv_say_bytes(call, library->stamp);
+}
+
+/* `all` has the other libraries. */
+static void store(dkv_call *call, dkv_slice name, dkv_slice code, dkv_buf *all) {
+    uint8_t stamp[STAMP_BYTES];
+    dkv_put_le64(stamp, dkv_rand_next(call->context->rand));
+    dkv_library library = {name, code, .stamp = {stamp, has_stamps(call) ? sizeof stamp : 0}};
+    dkv_answers found = {0};
+    dkv_slice words[] = {call->arg[0], code};
+    call->context->run_script(call->context, (dkv_args){words, 2}, call->value, &found);
+    if (found.lacks_memory) {
+        dkv_fail_memory(call);
+    } else if (add_entry(call, &library, dkv_buf_slice(&found.encoded), all) &&
+               has_unique_names(call, dkv_buf_slice(all)) &&
+               dkv_call_put(call, dkv_buf_slice(all))) {
+        say_loaded(call, &library);
+    }
+    dkv_buf_free(&found.encoded);
+}
+
 static void load(dkv_call *call, dkv_buf *all) {
     dkv_slice name = {0}, code = call->arg[call->n - 1];
-    dkv_answers found = {0};
     for (size_t i = 3; i + 1 < call->n; i++) {
         if (!dkv_call_has(call, i, "replace"))
             dkv_fail(call, "ERR Unknown option given: %.*s", DKV_QUOTED(call->arg[i]));
     }
     if (!call->context->run_script) dkv_fail(call, "ERR this build of dkv cannot run scripts");
-    if (read_name(call, code, &name) && copy_others(call, name, all) && call->n == 4)
+    if (!read_name(call, code, &name)) return;
+    dkv_library previous = copy_others(call, name, all);
+    if (previous.name.len && call->n == 4)
         dkv_fail(call, "ERR Library '%.*s' already exists", DKV_QUOTED(name));
     if (call->has_failed || !call->context->run_script) return;
-    dkv_slice words[] = {call->arg[0], code};
-    call->context->run_script(call->context, (dkv_args){words, 2}, call->value, &found);
-    if (found.lacks_memory) {
-        dkv_fail_memory(call);
-    } else if (add_entry(call, name, code, dkv_buf_slice(&found.encoded), all) &&
-               has_unique_names(call, dkv_buf_slice(all)) &&
-               dkv_call_put(call, dkv_buf_slice(all))) {
-        dkv_say_bytes(call, name);
+    if (dkv_slice_eq(previous.code, code)) {
+        if (DKV_PLANTED(RELOAD_EARLY)) previous.stamp.len = 0;
+        say_loaded(call, &previous);
+    } else {
+        store(call, name, code, all);
     }
-    dkv_buf_free(&found.encoded);
+}
+
+/* Changes nothing if the library has been replaced since. */
+static void confirm(dkv_call *call, dkv_buf *all) {
+    dkv_slice whole = call->value->bytes, left = whole;
+    dkv_library library;
+    for (size_t at = 0; dkv_libraries_next(&left, &library); at = whole.len - left.len) {
+        if (!library.stamp.len || !dkv_slice_eq(library.stamp, call->arg[3])) continue;
+        dkv_slice before = {whole.data, whole.len - left.len - 4 - STAMP_BYTES};
+        if (dkv_buf_append(all, before) || dkv_buf_append(all, left)) {
+            dkv_fail_memory(call);
+            return;
+        }
+        dkv_put_le32(all->data + at, dkv_le32(all->data + at) - 1);
+        break;
+    }
+    if (!all->len || dkv_call_put(call, dkv_buf_slice(all))) dkv_say_ok(call);
 }
 
 static void delete_one(dkv_call *call, dkv_buf *all) {
-    if (!copy_others(call, call->arg[3], all)) dkv_fail(call, "ERR Library not found");
+    if (!copy_others(call, call->arg[3], all).name.len) dkv_fail(call, "ERR Library not found");
     if (dkv_call_put(call, dkv_buf_slice(all))) dkv_say_ok(call);
 }
 
@@ -236,6 +283,8 @@ void dkv_run_function(dkv_call *call) {
         load(call, &all);
     } else if (dkv_call_has(call, 2, "delete") && call->n == 4) {
         delete_one(call, &all);
+    } else if (dkv_call_has(call, 2, "confirm") && call->n == 4) {
+        confirm(call, &all);
     } else {
         dkv_fail_syntax(call);
     }

@@ -12,8 +12,18 @@
  * It runs in a round like any other command, so two loads cannot undo each other, and nobody has to
  * repeat one. LOAD runs the code in the sandbox, to learn its functions (script/script.h).
  *
+ * A load is confirmed only when no node uses the previous code (node/settings.h). Loading the same
+ * code again need not wait, unless it would overtake the first load. So from feature level 5 on, a
+ * new entry has a random *stamp* as its last argument, and LOAD answers with an array of the name
+ * and the stamp. After the wait, the client's node removes the stamp:
+ *
+ *     DKV.FUNCTION libraries CONFIRM stamp
+ *
+ * A load that finds the same code changes nothing, and waits only if the stamp is still there.
+ *
  * A call travels as an EVAL whose source is DKV_CALL_MARK, the function's name, a line break, and
- * the code of its library. So other nodes need no copy, and a repeated run has the same code. */
+ * the code of its library. So other nodes need no copy, and a repeated run has the same code.
+ * Between nodes, a hash usually stands for that code (replica/sources.h). */
 #ifndef DKV_VALUE_FUNCTIONS_H
 #define DKV_VALUE_FUNCTIONS_H
 
@@ -37,6 +47,7 @@ typedef struct dkv_function {
 
 typedef struct dkv_library {
     dkv_slice name, code;
+    dkv_slice stamp;     /* empty once its load is confirmed */
     dkv_slice functions; /* for dkv_library_next */
     size_t n_functions;
 } dkv_library;
