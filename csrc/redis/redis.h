@@ -366,7 +366,7 @@ struct dkv_redis_session {
     unsigned n_holding;              /* batches for whose reply all later commands wait */
     unsigned n_deferred;             /* batches that wait for earlier writes, see order.c */
     bool has_news;                   /* a reply has come since the latest look at them */
-    size_t many_bytes;               /* the memory of `many` */
+    size_t many_bytes;               /* the memory of `many` or `listing` */
 
     dkv_redis_subscriber subscriber;
     dkv_redis_tracker tracker;

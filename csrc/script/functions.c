@@ -134,9 +134,16 @@ static void close_table(lua_State *lua) {
 }
 
 static void push_first_globals(lua_State *lua, int functions, int redis) {
-    static const char *const shared[] = {
-        "log",         "LOG_DEBUG",     "LOG_VERBOSE",      "LOG_NOTICE",
-        "LOG_WARNING", "REDIS_VERSION", "REDIS_VERSION_NUM"};
+    static const char *const shared[] = {"log",
+                                         "LOG_DEBUG",
+                                         "LOG_VERBOSE",
+                                         "LOG_NOTICE",
+                                         "LOG_WARNING",
+                                         "REDIS_VERSION",
+                                         "REDIS_VERSION_NUM",
+                                         "SERVER_NAME",
+                                         "VALKEY_VERSION",
+                                         "VALKEY_VERSION_NUM"};
     lua_newtable(lua);
     lua_newtable(lua);
     for (size_t i = 0; i < sizeof shared / sizeof *shared; i++) {
@@ -147,6 +154,8 @@ static void push_first_globals(lua_State *lua, int functions, int redis) {
     lua_pushcclosure(lua, register_function, 1);
     lua_setfield(lua, -2, "register_function");
     close_table(lua);
+    lua_pushvalue(lua, -1);
+    lua_setfield(lua, -3, "server");
     lua_setfield(lua, -2, "redis");
     close_table(lua);
 }

@@ -41,9 +41,13 @@ void dkv_lua_open_cmsgpack(lua_State *lua);
 void dkv_lua_open_struct(lua_State *lua);
 void dkv_lua_open_bit(lua_State *lua);
 
-/* Runs KEYS, and adds its answer to machine->answers. Returns an error instead, or NULL. Stops the
- * machine if run.listings lacks the pattern, and leaves the pattern in machine->answers. */
-const char *dkv_script_list_keys(dkv_machine *machine, dkv_slice pattern);
+/* Sets redis.REDIS_VERSION and redis.REDIS_VERSION_NUM. */
+void dkv_lua_set_version(lua_State *lua, uint32_t version);
+
+/* These run KEYS and SCAN, and add the answer to machine->answers. The second returns an error
+ * instead, or NULL. Both stop the machine if run.listings lacks the keys. */
+void dkv_script_list_keys(dkv_machine *machine, dkv_slice pattern);
+const char *dkv_script_scan(dkv_machine *machine, dkv_args args);
 
 /* Adds the answer of a script that has stopped for this reason. */
 void dkv_script_ask_for_listing(const dkv_machine *machine, dkv_answers *answers);

@@ -184,6 +184,10 @@ static void *allocate(void *owner, void *old, size_t old_len, size_t len) {
     return block;
 }
 
+void *dkv_machine_allocate(dkv_machine *machine, size_t len) {
+    return allocate(machine, NULL, 0, len);
+}
+
 dkv_machine *dkv_machine_new(const dkv_limits *limits, dkv_budget *budget) {
     dkv_machine *machine = calloc(1, sizeof *machine);
     if (!machine) return NULL;
@@ -212,6 +216,7 @@ void dkv_machine_free(dkv_machine *machine) {
     dkv_buf_free(&machine->args);
     dkv_buf_free(&machine->answers.encoded);
     dkv_buf_free(&machine->libraries);
+    dkv_lru_free(&machine->programs);
     dkv_crowds_clear(&machine->crowds);
     free(machine);
 }

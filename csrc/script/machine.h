@@ -16,7 +16,7 @@
 #include <lua.h>
 #include <setjmp.h>
 
-#include "base/map.h"
+#include "base/lru.h"
 #include "script/crowds.h"
 #include "script/script.h"
 #include "value/keyspace.h"
@@ -37,7 +37,8 @@ typedef struct dkv_run {
     bool is_seeded;
     uint64_t random; /* of math.random, if is_seeded */
     int error_line;
-    dkv_slice listings; /* see value/listings.h */
+    dkv_slice listings;                       /* see value/listings.h */
+    struct dkv_script_listing *first_listing; /* NULL until keys.c has decoded them */
     bool needs_listing;
     bool lacks_command; /* Redis allows its latest command in scripts, but dkv does not */
     bool is_at_limit;   /* the machine has stopped for that reason */
@@ -50,6 +51,7 @@ typedef struct dkv_machine {
     size_t arena_bytes;
     size_t used;      /* bytes of the arena */
     size_t most_used; /* ever; only for the address sanitizer */
+    uint32_t version; /* of Redis, as in redis.REDIS_VERSION_NUM */
 
     const dkv_limits *limits; /* their `script_bytes` fit into the arena */
     dkv_budget *budget;       /* NULL: the run never pauses */
@@ -73,18 +75,19 @@ typedef struct dkv_machine {
     dkv_answers answers; /* of redis.call */
 
     dkv_buf libraries; /* the image without a script */
-    dkv_map programs;  /* by the hash of the source, see program.c */
-    size_t programs_bytes;
+    dkv_lru programs;  /* by the hash of the source, see program.c */
 } dkv_machine;
 
 /* A machine without a state of Lua, or NULL if there is no memory. `budget` may be NULL. */
 dkv_machine *dkv_machine_new(const dkv_limits *limits, dkv_budget *budget);
 
-/* The caller has emptied `programs`. */
 void dkv_machine_free(dkv_machine *machine);
 
 /* Makes a state of Lua without libraries. Its instructions and calls count as steps. */
 void dkv_machine_open(dkv_machine *machine);
+
+/* Memory that lasts until the run ends. `len` is not 0. Stops the run if there is none. */
+void *dkv_machine_allocate(dkv_machine *machine, size_t len);
 
 /* The image of the present state. Borrows until Lua runs again. */
 dkv_slice dkv_machine_image(dkv_machine *machine);

@@ -1,15 +1,12 @@
 #include "script/program.h"
 
-#include <stdlib.h>
-
 #include "base/hash.h"
 #include "base/plant.h"
 #include "script/functions.h"
 #include "script/libraries.h"
 
-/* For all images together. Beyond it, all are forgotten: compiling takes only microseconds. */
-#define PROGRAMS_BYTES_MAX (8u << 20)
-#define PIECE_BYTES 256u /* that the compiler reads between two checks of the time */
+#define PROGRAMS_BYTES_MAX (64u << 20) /* of all images together */
+#define PIECE_BYTES 256u               /* that the compiler reads between two checks of the time */
 #define QUOTED(word) (int)((word).len < 100 ? (word).len : 100), (const char *)(word).data
 
 typedef struct program {
@@ -60,7 +57,7 @@ static dkv_declared read_first_line(dkv_machine *machine, dkv_slice *source) {
     dkv_slice line = {source->data, (size_t)(end - source->data)};
     *source = (dkv_slice){end, source->len - line.len};
     dkv_slice word = take_word(&line, " \t\r");
-    if (!is_text(word, "#!lua")) {
+    if (!dkv_slice_is_word(word, "#!lua")) {
         dkv_machine_stop(machine, "ERR Unexpected engine in script shebang: %.*s", QUOTED(word));
     }
     dkv_declared declared = DKV_DECLARES_WRITES;
@@ -122,69 +119,82 @@ static const char *read_piece(lua_State *lua, void *state, size_t *len) {
     return (const char *)r->rest.data - *len;
 }
 
-static dkv_declared compile(dkv_machine *machine, dkv_slice source) {
-    dkv_declared declared = read_first_line(machine, &source);
-    dkv_machine_refill(machine);
+static void compile_text(dkv_machine *machine, dkv_slice source, bool is_library) {
     restore_libraries(machine);
-    if (lua_load(machine->lua, read_piece, &(reader){source, false}, "@user_script") != 0) {
-        dkv_machine_stop(machine, "ERR Error compiling script (new function): %s",
-                         lua_tostring(machine->lua, -1));
-    }
+    const char *name = is_library ? "@user_function" : "@user_script";
+    if (lua_load(machine->lua, read_piece, &(reader){source, false}, name) == 0) return;
+    dkv_machine_stop(machine, "ERR Error compiling %s: %s",
+                     is_library ? "function" : "script (new function)",
+                     lua_tostring(machine->lua, -1));
+}
+
+static int write_piece(lua_State *lua, const void *bytes, size_t len, void *to) {
+    if (dkv_buf_append(to, (dkv_slice){bytes, len}))
+        dkv_machine_stop_without_memory(dkv_machine_of(lua));
+    return 0;
+}
+
+/* Most of the arena is now the compiler's garbage, which every run would have to copy. So this
+ * moves the function to a fresh state, as bytecode. Returns false if Lua's loader refuses it. */
+static bool drop_garbage(dkv_machine *machine) {
+    dkv_buf *bytecode = &machine->texts;
+    bytecode->len = 0;
+    lua_dump(machine->lua, write_piece, bytecode);
+    restore_libraries(machine);
+    int status = luaL_loadbuffer(machine->lua, (const char *)bytecode->data, bytecode->len, "");
+    bytecode->len = 0;
+    return status == 0;
+}
+
+static void compile(dkv_machine *machine, dkv_slice source, bool is_library) {
+    dkv_machine_refill(machine);
+    compile_text(machine, source, is_library);
+    if (!drop_garbage(machine)) compile_text(machine, source, is_library);
+    dkv_lua_set_version(machine->lua, machine->version);
+}
+
+static dkv_declared compile_script(dkv_machine *machine, dkv_slice source) {
+    dkv_declared declared = read_first_line(machine, &source);
+    compile(machine, source, false);
     return declared;
 }
 
 /* value/functions.c reads its first line. */
 static dkv_declared compile_library(dkv_machine *machine, dkv_slice code) {
     while (code.len && code.data[0] != '\n') code = (dkv_slice){code.data + 1, code.len - 1};
-    dkv_machine_refill(machine);
-    restore_libraries(machine);
-    if (lua_load(machine->lua, read_piece, &(reader){code, false}, "@user_function") != 0) {
-        dkv_machine_stop(machine, "ERR Error compiling function: %s",
-                         lua_tostring(machine->lua, -1));
-    }
+    compile(machine, code, true);
     dkv_lua_register_functions(machine->lua);
     return DKV_DECLARES_NOTHING;
 }
 
 /* ---- images ---- */
 
-void dkv_programs_forget(dkv_machine *machine) {
-    for (size_t i = 0; i < machine->programs.cap; i++) free(machine->programs.slots[i].value);
-    dkv_map_free(&machine->programs);
-    machine->programs_bytes = 0;
-}
-
 /* Does nothing if there is no room. */
 static void keep(dkv_machine *machine, uint64_t hash, dkv_slice source, dkv_declared declared) {
     dkv_slice image = dkv_machine_image(machine);
     size_t bytes = sizeof(program) + image.len + source.len;
-    if (bytes > PROGRAMS_BYTES_MAX / 4) return;
-    if (machine->programs_bytes + bytes > PROGRAMS_BYTES_MAX) dkv_programs_forget(machine);
-    program *kept = malloc(bytes);
-    if (!kept || dkv_map_set(&machine->programs, hash, kept)) {
-        free(kept);
-        return;
-    }
+    program *kept = dkv_lru_add(&machine->programs, hash, bytes, PROGRAMS_BYTES_MAX);
+    if (!kept) return;
     *kept = (program){declared, source.len, image.len};
     memcpy(kept->bytes, image.data, image.len);
     if (source.len) memcpy(kept->bytes + image.len, source.data, source.len);
-    machine->programs_bytes += bytes;
 }
 
 static dkv_declared load(dkv_machine *machine, dkv_slice source, bool is_library) {
     if (source.len > DKV_SCRIPT_SOURCE_MAX) {
         dkv_machine_stop_at_limit(machine, DKV_SCRIPT_SOURCE_MAX, "bytes of source");
     }
-    uint64_t hash = dkv_checksum(source, 0) ^ is_library;
-    const program *known = dkv_map_get(&machine->programs, hash);
+    uint64_t hash = dkv_checksum(source, 0) ^ (machine->version << 1 | is_library);
+    const program *known = dkv_lru_get(&machine->programs, hash);
     dkv_declared declared;
     if (known &&
         dkv_slice_eq(source, (dkv_slice){known->bytes + known->image_len, known->source_len})) {
         dkv_machine_restore(machine, (dkv_slice){known->bytes, known->image_len});
         declared = known->declared;
     } else {
-        declared = is_library ? compile_library(machine, source) : compile(machine, source);
-        if (!known) keep(machine, hash, source, declared);
+        declared = is_library ? compile_library(machine, source) : compile_script(machine, source);
+        /* A heavy run's machine ends with it. */
+        if (!machine->budget) keep(machine, hash, source, declared);
     }
     dkv_machine_refill(machine);
     return declared;

@@ -19,7 +19,4 @@ dkv_declared dkv_program_load(dkv_machine *machine, dkv_slice source);
 /* The same for the code of a library, with the table of its functions (functions.h). */
 void dkv_program_load_library(dkv_machine *machine, dkv_slice code);
 
-/* Frees the images of all scripts. */
-void dkv_programs_forget(dkv_machine *machine);
-
 #endif

@@ -1,4 +1,4 @@
-/* The table `redis` of scripts. */
+/* The table `redis` of scripts, which Valkey also calls `server`. */
 #include <inttypes.h>
 #include <stdio.h>
 
@@ -13,6 +13,7 @@
 #define COMMAND_STEPS 10u /* besides the work that the command counts */
 #define PUBLISHED_MAX (2u << 20)
 #define KEPT_ANSWER_BYTES (4u << 20)
+#define VALKEY_VERSION 0x070205 /* later releases have commands that dkv lacks */
 
 #define WRONG_COUNT "ERR Wrong number of args calling Redis command from script"
 #define READ_ONLY "ERR Write commands are not allowed from read-only scripts."
@@ -47,11 +48,13 @@ static const char *read_args(lua_State *lua, dkv_machine *machine, dkv_args *arg
     dkv_slice *at = (dkv_slice *)machine->args.data;
     for (int i = 1; i <= n; i++) {
         if (lua_type(lua, i) == LUA_TNUMBER) { /* Lua itself would keep only 14 digits */
-            char text[32];
+            char text[DKV_DOUBLE_TEXT];
             double number = lua_tonumber(lua, i);
             int64_t whole = dkv_lua_truncate(number);
             if (whole > 0 && whole < INT64_C(1) << 53 && (double)whole == number) {
                 snprintf(text, sizeof text, "%" PRId64, whole); /* the same, but faster */
+            } else if (dkv_has(machine->run.feature_level, DKV_FEATURE_SCRIPTS_7_4)) {
+                dkv_double_text(number == 0 ? 0 : number, false, text); /* never "-0" */
             } else {
                 snprintf(text, sizeof text, "%.17g", number);
             }
@@ -98,7 +101,32 @@ static const char *ping(dkv_machine *machine, dkv_args args) {
 }
 
 static const char *list_keys(dkv_machine *machine, dkv_args args) {
-    return args.n == 2 ? dkv_script_list_keys(machine, args.at[1]) : WRONG_COUNT;
+    if (args.n != 2) return WRONG_COUNT;
+    dkv_script_list_keys(machine, args.at[1]);
+    return NULL;
+}
+
+static const char *scan(dkv_machine *machine, dkv_args args) {
+    if (args.n < 2) return WRONG_COUNT;
+    if (!dkv_has(machine->run.feature_level, DKV_FEATURE_SCRIPTS_7_4))
+        return lack(machine, NEEDS_LEVEL);
+    return dkv_script_scan(machine, args);
+}
+
+/* WAIT and WAITAOF. No replica has the script's writes before the commit, so all counts are 0. */
+static const char *count_copies(dkv_machine *machine, dkv_args args) {
+    uint32_t n = dkv_slice_is_word(args.at[0], "wait") ? 1 : 2;
+    int64_t number = 0;
+    if (args.n != n + 2) return WRONG_COUNT;
+    for (size_t i = 1; i < args.n; i++) {
+        if (dkv_slice_is_number(args.at[i], &number)) continue;
+        return i <= n ? "ERR value is not an integer or out of range"
+                      : "ERR timeout is not an integer or out of range";
+    }
+    if (number < 0) return "ERR timeout is negative";
+    if (n > 1) dkv_answers_add(&machine->answers, (dkv_answer){.kind = DKV_ANSWER_ARRAY, .n = n});
+    while (n--) dkv_answers_add(&machine->answers, (dkv_answer){.kind = DKV_ANSWER_INTEGER});
+    return NULL;
 }
 
 /* Nobody gets the publication before the commit, so the answer is 0. */
@@ -188,7 +216,7 @@ static const keyless keyless_commands[] = {
     {"readonly", NULL, NOT_IN_DKV},
     {"readwrite", NULL, NOT_IN_DKV},
     {"reset", NULL, AS_IN_REDIS},
-    {"scan", NULL, NOT_IN_DKV},
+    {"scan", scan, NULL},
     {"script", NULL, AS_IN_REDIS},
     {"select", NULL, NOT_IN_DKV},
     {"spublish", publish, NULL},
@@ -198,8 +226,8 @@ static const keyless keyless_commands[] = {
     {"time", tell_time, NULL},
     {"unsubscribe", NULL, AS_IN_REDIS},
     {"unwatch", NULL, AS_IN_REDIS},
-    {"wait", NULL, AS_IN_REDIS},
-    {"waitaof", NULL, AS_IN_REDIS},
+    {"wait", count_copies, NULL},
+    {"waitaof", count_copies, NULL},
     {"watch", NULL, AS_IN_REDIS},
 };
 
@@ -383,7 +411,7 @@ static int log_line(lua_State *lua) {
         return raise_error(lua, "ERR First argument must be a number (log level).");
     }
     int64_t level = dkv_lua_truncate(lua_tonumber(lua, 1));
-    return level < 0 || level > 3 ? raise_error(lua, "ERR Invalid debug level.") : 0;
+    return level < 0 || level > 3 ? raise_error(lua, "ERR Invalid log level.") : 0;
 }
 
 static int set_resp(lua_State *lua) {
@@ -417,6 +445,21 @@ static int debug(lua_State *lua) {
     return 0;
 }
 
+/* Sets NAME and NAME_NUM in the table on top of the stack. */
+static void set_version(lua_State *lua, const char *name, int version) {
+    lua_pushfstring(lua, "%d.%d.%d", version >> 16, version >> 8 & 255, version & 255);
+    lua_setfield(lua, -2, name);
+    lua_pushfstring(lua, "%s_NUM", name);
+    lua_pushinteger(lua, version);
+    lua_rawset(lua, -3);
+}
+
+void dkv_lua_set_version(lua_State *lua, uint32_t version) {
+    lua_getglobal(lua, "redis");
+    set_version(lua, "REDIS_VERSION", (int)version);
+    lua_pop(lua, 1);
+}
+
 void dkv_lua_open_redis(lua_State *lua) {
     static const luaL_Reg functions[] = {
         {"call", call},
@@ -437,11 +480,9 @@ void dkv_lua_open_redis(lua_State *lua) {
         const char *name;
         int number;
     } constants[] = {
-        {"LOG_DEBUG", 0},  {"LOG_VERBOSE", 1},
-        {"LOG_NOTICE", 2}, {"LOG_WARNING", 3},
-        {"REPL_NONE", 0},  {"REPL_AOF", 1},
-        {"REPL_SLAVE", 2}, {"REPL_REPLICA", 2},
-        {"REPL_ALL", 3},   {"REDIS_VERSION_NUM", 0x070000},
+        {"LOG_DEBUG", 0},   {"LOG_VERBOSE", 1},  {"LOG_NOTICE", 2},
+        {"LOG_WARNING", 3}, {"REPL_NONE", 0},    {"REPL_AOF", 1},
+        {"REPL_SLAVE", 2},  {"REPL_REPLICA", 2}, {"REPL_ALL", 3},
     };
     lua_createtable(lua, 0, 32);
     luaL_register(lua, NULL, functions);
@@ -449,7 +490,10 @@ void dkv_lua_open_redis(lua_State *lua) {
         lua_pushinteger(lua, constants[i].number);
         lua_setfield(lua, -2, constants[i].name);
     }
-    lua_pushliteral(lua, "7.0.0");
-    lua_setfield(lua, -2, "REDIS_VERSION");
+    set_version(lua, "VALKEY_VERSION", VALKEY_VERSION);
+    lua_pushliteral(lua, "dkv");
+    lua_setfield(lua, -2, "SERVER_NAME");
+    lua_pushvalue(lua, -1);
+    lua_setglobal(lua, "server");
     lua_setglobal(lua, "redis");
 }

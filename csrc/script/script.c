@@ -2,8 +2,10 @@
 
 #include <stdatomic.h>
 #include <stdio.h>
+#include <stdlib.h>
 
 #include "base/hash.h"
+#include "model/features.h"
 #include "script/convert.h"
 #include "script/functions.h"
 #include "script/libraries.h"
@@ -16,9 +18,27 @@
  * of its own. */
 static _Atomic(dkv_machine *) idle;
 static _Atomic(dkv_script_clock *) cpu_clock;
+static _Atomic(uint32_t) claimed_version; /* 0: none */
 
 void dkv_script_use_clock(dkv_script_clock *clock) {
     cpu_clock = clock;
+}
+
+void dkv_script_claim_version(const char *version) {
+    uint32_t number = 0;
+    for (int i = 0; version && i < 3; i++) {
+        char *end;
+        number = number << 8 | (uint8_t)strtoul(version, &end, 10);
+        version = end + (*end == '.');
+    }
+    claimed_version = number;
+}
+
+/* The same as INFO reports. */
+static uint32_t version_of(const dkv_context *context) {
+    uint8_t level = context->known_level ? context->known_level : context->feature_level;
+    if (claimed_version) return claimed_version;
+    return dkv_has(level, DKV_FEATURE_SCRIPTS_7_4) ? 0x070400 : 0x070000;
 }
 
 static bool fail(dkv_answers *answers, const char *error) {
@@ -39,6 +59,7 @@ static dkv_machine *take_machine(const dkv_context *context, dkv_answers *answer
         machine->limits = dkv_limits_of(context);
         if (context->budget) context->budget->call_answer = &machine->answers.encoded;
         machine->clock = cpu_clock;
+        machine->version = version_of(context);
     } else {
         fail_memory(answers);
     }
@@ -54,7 +75,6 @@ static void return_machine(dkv_machine *machine) {
         dkv_machine_trim(machine);
         if (atomic_compare_exchange_strong(&idle, &none, machine)) return;
     }
-    dkv_programs_forget(machine);
     dkv_machine_free(machine);
 }
 
@@ -340,7 +360,8 @@ static bool compiles(dkv_machine *machine, dkv_slice source) {
 }
 
 bool dkv_script_check(dkv_slice source, dkv_answers *answers) {
-    dkv_machine *machine = take_machine(&(dkv_context){0}, answers);
+    dkv_machine *machine =
+        take_machine(&(dkv_context){.feature_level = DKV_FEATURE_LEVEL_MAX}, answers);
     if (!machine) return false;
     bool is_valid = compiles(machine, source) || fail(answers, machine->why);
     return_machine(machine);

@@ -1,4 +1,4 @@
-/* Lua scripts on the values of keys, as in Redis 7.0. No I/O.
+/* Lua scripts on the values of keys, as in Redis 7.4. No I/O.
  *
  * A script is one more pure function of its arguments, the value and the context, so a round may
  * run it again. Callers keep no state for it, and any thread may call these functions. The page has
@@ -40,5 +40,9 @@ typedef uint64_t dkv_script_clock(void);
  * instruction can compare two long strings or walk a long chain of a hash table. The simulator has
  * no such clock, so its runs repeat exactly. */
 void dkv_script_use_clock(dkv_script_clock *clock);
+
+/* Sets redis.REDIS_VERSION in this process, such as "7.2.4". With NULL or "", it follows the
+ * feature level. */
+void dkv_script_claim_version(const char *version);
 
 #endif

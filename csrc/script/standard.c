@@ -183,6 +183,12 @@ static int used_kib(lua_State *lua) {
     return 1;
 }
 
+/* os.clock. It counts steps, so that a repeated run gets the same results. */
+static int used_seconds(lua_State *lua) {
+    lua_pushnumber(lua, (double)dkv_machine_of(lua)->steps * DKV_WORK_PER_STEP / 1e9);
+    return 1;
+}
+
 /* Collects nothing, see machine.h. */
 static int collect_garbage(lua_State *lua) {
     static const char *const options[] = {"count",   "step",     "collect",    "stop",
@@ -237,6 +243,7 @@ static const struct {
     {"_G", "unpack", unpack},
     {"math", "random", draw_random},
     {"math", "randomseed", seed_random},
+    {"os", "clock", used_seconds},
     {"string", "byte", by_results},
     {"string", "char", by_results},
     {"string", "dump", NULL},
@@ -272,6 +279,8 @@ void dkv_lua_open_standard(lua_State *lua) {
         lua_pushnil(lua);
         lua_rawset(lua, LUA_GLOBALSINDEX);
     }
+    lua_newtable(lua);
+    lua_setglobal(lua, "os");
     for (size_t i = 0; i < sizeof changes / sizeof *changes; i++) {
         lua_getglobal(lua, changes[i].library);
         if (changes[i].function) {

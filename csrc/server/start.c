@@ -317,6 +317,7 @@ static int make_node(dkv_host *host, const dkv_host_options *options, dkv_store_
     uint32_t halvings = number_for_tests("DKV_TEST_HALVE_LIMITS", 1, 14);
     if (halvings) dkv_limits_halve(halvings);
     dkv_script_use_clock(script_clock);
+    dkv_script_claim_version(options->plain_version);
     err = dkv_node_new(&node_options, &host->node);
     if (!err) return DKV_OK;
     dkv_store_del(store);

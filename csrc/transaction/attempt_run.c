@@ -215,6 +215,11 @@ static dkv_value *find_stray(dkv_strays *strays, uint8_t database, dkv_slice key
     return &slot->stray->value;
 }
 
+static const dkv_value *peek_stray(dkv_strays *strays, uint8_t database, dkv_slice key) {
+    const dkv_slot *slot = dkv_attempt_find(((run *)strays)->attempt, dkv_hash_key(database, key));
+    return slot && slot->stray ? &slot->stray->value : NULL;
+}
+
 static void free_strays(run *r) {
     for (stray *s = r->first_stray, *next; s; s = next) {
         next = s->next;
@@ -576,7 +581,10 @@ static bool depends_only_on_states(const run *r) {
 }
 
 bool dkv_attempt_run(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) {
-    run r = {.strays.find = find_stray, .replica = replica, .at = at, .attempt = a};
+    run r = {.strays = {.find = find_stray, .peek = peek_stray},
+             .replica = replica,
+             .at = at,
+             .attempt = a};
     bool is_final = true;
     size_t n_slots = a->n_slots;
     dkv_workspace_begin_run(replica, &a->workspace);

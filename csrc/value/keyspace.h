@@ -64,6 +64,8 @@ void dkv_copies_index_make(dkv_copies_index *index, const dkv_copy *copies, size
 typedef struct dkv_strays {
     /* The same value for each call with this key; NULL: the command stops for lack of it. */
     dkv_value *(*find)(struct dkv_strays *strays, uint8_t database, dkv_slice key);
+    /* The value that `find` has given for this key, or NULL. */
+    const dkv_value *(*peek)(struct dkv_strays *strays, uint8_t database, dkv_slice key);
     size_t n; /* values that it has given */
     /* A script has stopped or listed keys. Neither its rollback nor its list covers these values,
      * so the caller must run the commands again with copies. */

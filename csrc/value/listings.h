@@ -1,10 +1,14 @@
-/* KEYS in a script, which dramatiq needs to clean up after dead workers.
+/* KEYS and SCAN in a script.
  *
  * A script is a pure function of its arguments and of some values, so it cannot list keys. Instead,
- * it stops without a change, and answers DKV_NEEDS_LISTING, a NUL and the pattern. The session
- * lists these keys (redis/requests/listing.c), and sends the script again with one more argument:
- * DKV_LISTINGS, and then a list of commands (model/commands.h). Each of them is a pattern, an error
- * or "", and the keys. In a MULTI, the session lists nothing, so that answer counts as a limit.
+ * it stops without a change, and answers DKV_NEEDS_LISTING, a NUL and a *search*. The session lists
+ * these keys (redis/requests/listing.c), and sends the script again with one more argument:
+ * DKV_LISTINGS, and then a list of commands (model/commands.h). Each of them is a search, an error
+ * or "", and the keys in the order of their tokens. In a MULTI, the session lists nothing, so that
+ * answer counts as a limit.
+ *
+ * The search of KEYS is just its pattern. That of SCAN needs feature level 5. It is a mark, the
+ * three numbers of dkv_key_search in decimal, each followed by a space, and the pattern.
  *
  * A client could send such an argument itself, but would only get its own keys back. */
 #ifndef DKV_VALUE_LISTINGS_H
@@ -16,8 +20,21 @@
     "ERR a script can call KEYS only through the Redis port, and not in a MULTI; the pattern is"
 #define DKV_LISTINGS "\xff\xfe listings for KEYS"
 
-#define DKV_LISTINGS_MAX 100           /* patterns of one script */
-#define DKV_LISTINGS_BYTES_MAX 262144u /* of their keys */
+/* A cursor is the top 46 bits of a token, so that it survives Lua's 14-digit format of numbers. */
+#define DKV_CURSOR_SHIFT 18
+
+typedef struct dkv_key_search {
+    dkv_slice pattern; /* borrows */
+    uint64_t cursor;   /* at which the listing begins */
+    uint64_t most;     /* it ends after so many keys; 0: at the end of the ring */
+    uint64_t type;     /* 1 + the dkv_type of the keys; 0: any */
+} dkv_key_search;
+
+/* Appends the encoded search. NO_MEMORY. */
+int dkv_key_search_write(const dkv_key_search *search, dkv_buf *to);
+
+/* Accepts any bytes. */
+dkv_key_search dkv_key_search_read(dkv_slice bytes);
 
 /* Whether the bytes begin with the text and a NUL. If so, sets *rest to what follows. */
 static inline bool dkv_is_marked(dkv_slice bytes, const char *text, dkv_slice *rest) {

@@ -120,12 +120,13 @@ struct dkv_context {
     uint8_t database;            /* of the key */
     dkv_keyspace *keyspace;      /* the other keys, see value/keyspace.h; NULL: there are none */
     uint8_t feature_level;       /* of the cluster: scripts cannot call later commands */
-    dkv_lack *lack;              /* commands write it; NULL: the caller would not run them again */
-    struct dkv_pages *pages;     /* see value/pages.h; NULL: all collections stay flat */
-    dkv_buf *publications; /* of scripts, see model/publication.h; only in a transaction, ... */
-    dkv_slice grant;       /* ... which has the rights of its user */
-    dkv_stop *stop;        /* scripts read and write it; NULL: each run is the first one */
-    dkv_writes *writes;    /* all commands add themselves; may be NULL */
+    uint8_t known_level;     /* not 0: the real one, if the caller leaves that check to others */
+    dkv_lack *lack;          /* commands write it; NULL: the caller would not run them again */
+    struct dkv_pages *pages; /* see value/pages.h; NULL: all collections stay flat */
+    dkv_buf *publications;   /* of scripts, see model/publication.h; only in a transaction, ... */
+    dkv_slice grant;         /* ... which has the rights of its user */
+    dkv_stop *stop;          /* scripts read and write it; NULL: each run is the first one */
+    dkv_writes *writes;      /* all commands add themselves; may be NULL */
     dkv_notifications *notifications; /* commands add theirs; NULL: nobody wants them */
     uint8_t weight;                   /* a dkv_weight */
     dkv_budget *budget;               /* only for a heavy request */

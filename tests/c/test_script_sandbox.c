@@ -5,11 +5,13 @@
 
 /* CVE-2022-0543, and the collector's hooks of CVE-2024-46981 and CVE-2025-49844. */
 static void only_the_listed_globals_exist(void) {
-    CHECK(is(eval("local names = {} for name in pairs(_G) do names[#names + 1] = name end "
-                  "table.sort(names) return table.concat(names, ' ')"),
-             "'ARGV KEYS _G _VERSION assert bit cjson cmsgpack collectgarbage coroutine error "
-             "gcinfo getmetatable ipairs math next pairs pcall rawequal rawget rawset redis select "
-             "setmetatable string struct table tonumber tostring type unpack xpcall'"));
+    CHECK(
+        is(eval("local names = {} for name in pairs(_G) do names[#names + 1] = name end "
+                "table.sort(names) return table.concat(names, ' ')"),
+           "'ARGV KEYS _G _VERSION assert bit cjson cmsgpack collectgarbage coroutine error "
+           "gcinfo getmetatable ipairs math next os pairs pcall rawequal rawget rawset redis "
+           "select server setmetatable string struct table tonumber tostring type unpack xpcall'"));
+    CHECK(is(eval("return {next(os), (next(os, 'clock'))}"), "['clock']"));
     CHECK(is(eval("return package"), "-nonexistent global variable 'package'"));
 }
 

@@ -54,6 +54,62 @@ def test_answers_and_errors_are_those_of_redis(shop, tmp_path, protocol):
     assert [row for row in zip(commands, found, expected, strict=True) if row[1] != row[2]] == []
 
 
+@pytest.mark.slow
+def test_hundreds_of_processes_load_their_library_at_once():
+    with dkv.Cluster(3) as cluster:
+        port = int(cluster.plain_address("n1").rsplit(":")[1])
+        links = [
+            redis.Connection(host="127.0.0.1", port=port, socket_timeout=PATIENCE_S)
+            for _ in range(400)
+        ]
+        for link in links:
+            link.connect()
+        for link in links:
+            link.send_command("FUNCTION", "LOAD", "REPLACE", SHOP)
+        for link in links:
+            assert link.read_response() == b"shop"
+            link.disconnect()
+
+
+VERSIONS = """#!lua name=versions
+local at_load = server.REDIS_VERSION
+server.register_function('versions', function() return {at_load, redis.REDIS_VERSION_NUM} end)
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("listen", [{}, {"plain_version": "7.2.10"}], ids=["default", "claimed"])
+def test_lua_sees_the_version_that_info_reports(listen):
+    with dkv.Cluster(1, listen=listen) as cluster, connect(cluster) as client:
+        version = client.info()["redis_version"]
+        number = int.from_bytes(bytes(map(int, version.split("."))), "big")
+        client.function_load(VERSIONS)
+        for keys in [], ["a"], ["a", "b"]:
+            assert client.fcall("versions", len(keys), *keys) == [version, number]
+            assert client.eval("return redis.REDIS_VERSION", len(keys), *keys) == version
+
+
+@pytest.mark.slow
+def test_scripts_keep_to_redis_7_0_until_the_upgrade_is_finished(lower_to_level_3):
+    with dkv.Cluster(1) as cluster:
+        lower_to_level_3(cluster)
+        client = connect(cluster)
+        for keys in [], ["a"]:
+            assert client.eval("return redis.REDIS_VERSION", len(keys), *keys) == "7.0.0"
+            with pytest.raises(redis.ResponseError, match="needs a higher feature level"):
+                client.eval("return redis.call('SCAN', 0)", len(keys), *keys)
+        assert client.eval("return redis.call('ECHO', .1)", 1, "a") == "0.10000000000000001"
+
+
+def test_a_run_does_not_copy_the_garbage_of_the_compiler(shop):
+    unused = "f = function(keys) local v = server.call('GET', keys[1]) return v and v + 1 end "
+    empty_kib, full_kib = (
+        connect(shop).eval(f"local f if f then {unused * n} end return gcinfo()", 0)
+        for n in (0, 1000)
+    )
+    assert full_kib - empty_kib < 500
+
+
 def test_calls_work_in_pipelines_and_as_large_requests(shop):
     client = connect(shop, "n2")
     pipe = client.pipeline(transaction=False)

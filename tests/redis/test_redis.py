@@ -449,6 +449,24 @@ def test_fastapi_cache(cluster3):
     assert asyncio.run(ask()) == [{"square": 49}] * 3 and calls == [7]
 
 
+@pytest.mark.slow
+def test_fastapi_cache_clears_a_large_namespace(cluster3):
+    from fastapi_cache import FastAPICache
+    from fastapi_cache.backends.redis import RedisBackend
+
+    async def fill_and_clear():
+        async with redis.asyncio.Redis(port=port_of(cluster3), socket_timeout=60) as client:
+            await client.mset({f"shop:products:{i:064x}": "cached" for i in range(5000)})
+            await client.set("shop:users:1", "cached")
+            FastAPICache.reset()
+            FastAPICache.init(RedisBackend(client), prefix="shop")
+            await FastAPICache.clear("products")
+            FastAPICache.reset()
+            return await client.keys("shop:*")
+
+    assert asyncio.run(fill_and_clear()) == [b"shop:users:1"]
+
+
 # ---- clusters ----
 
 

@@ -206,7 +206,7 @@ def test_a_script_is_told_which_command_it_cannot_call(client):
     with pytest.raises(redis.ResponseError, match=r"Unknown Redis command .*: 'hexpire\?'"):
         client.eval("redis.call('hexpire\\n', 'key')", 0)
     with pytest.raises(redis.ResponseError, match="not allow this command in a script"):
-        client.eval("redis.call('scan', 0)", 0)
+        client.eval("redis.call('flushdb')", 0)
     assert client.pipeline().eval("return 7", 0).publish("channel", "text").execute() == [7, 0]
 
 

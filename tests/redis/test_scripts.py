@@ -1,18 +1,15 @@
-"""Scripts give the same answers in dkv as in a real Redis 7.0."""
+"""Scripts give the same answers in dkv as in a real Redis 7.4, or in Valkey."""
 
-import shutil
-import subprocess
+import contextlib
 
 import pytest
+import real_redis
 import redis
-from processes import wait_until
 from redis._parsers import _RESP2Parser
 
 import dkv
 
-SERVER = shutil.which("redis-server") or shutil.which("redis-check-rdb")
-
-pytestmark = pytest.mark.skipif(not SERVER, reason="needs redis-tools")
+pytestmark = [pytest.mark.slow, real_redis.needs_7_4]
 
 # One script in each line; "¶" is a line break.
 CONVERSIONS = r"""
@@ -23,7 +20,7 @@ return {{double=1.5}, {map={a=1}}, {set={a=1}}, {big_number='12\n3'}, {double='1
 return {verbatim_string={format='txt', string='hi'}}
 return {{err=1}, {ok=1}, setmetatable({}, {__index=function(_, k) return k == 'ok' and 'y' end})}
 return {KEYS, ARGV, ...}
-local r = {} for i, n in ipairs{1, -7, .1, 1e15, 1e17, 2^53, 1/0, 1/3} do ¶
+local r = {} for i, n in ipairs{1, -7, .1, 1e15, 1e17, 2^53, 1/0, 1/3, 0, -#"", 2^63, 1.5e-7} do ¶
   r[i] = redis.call('echo', n) end return r
 return {redis.call('get', 'k'), redis.call('set', 'k', 5), redis.call('incr', 'k')}
 return {redis.call('ping'), redis.call('ping', 'a'), #redis.call('time')}
@@ -34,6 +31,10 @@ redis.setresp(3) redis.call('hset', 'k', 'a', 1) return cjson.encode(redis.call(
 redis.setresp(3) redis.call('sadd', 'k', 'a') return cjson.encode(redis.call('smembers', 'k'))
 redis.setresp(3) return {true, false}
 return {redis.call('lpop', 'k', 2), redis.call('hmget', 'k', 'a'), redis.call('type', 'k')}
+return {redis.call('wait', 1, 0), redis.call('waitaof', 0, 1, 0), redis.call('blpop', 'k', 0)}
+return redis.call('xread', 'block', 0, 'streams', 'k', '$')
+redis.call('sadd', 'k', 1) local r = {} for i, type in ipairs{'SET', 'list', 'none', 'x'} do ¶
+  r[i] = redis.call('scan', 0, 'match', 'k', 'type', type, 'count', 99) end return r
 """
 
 ERRORS = r"""
@@ -44,7 +45,12 @@ error('a')
 error('a', 0)
 error()
 error(true)
-error({err='MY a\r\nb'})
+error({})
+return {redis.pcall('wait', 1), redis.pcall('wait', 'x', 0), redis.pcall('wait', 0, -1)}
+return {redis.pcall('scan'), redis.pcall('scan', 'x'), redis.pcall('scan', -1)}
+return {redis.pcall('scan', 0, 'count', 0), redis.pcall('scan', 0, 'count', 'x')}
+return {redis.pcall('scan', 0, 'match'), redis.pcall('scan', 0, 'x', 'y')}
+error({err='MY a b'})
 local a = nil ¶ return a.b
 local function f() return 1 + f() end return f()
 redis.call('set', 'k', 'a') ¶ return redis.call('incr', 'k')
@@ -73,6 +79,7 @@ return {{pcall(redis.setresp)}, {pcall(redis.setresp, 4)}, redis.acl_check_cmd('
 LIBRARIES = r"""
 math.randomseed(5) return {math.random(1000000), math.random(5, 99), tostring(math.random())}
 return math.random(3, 2)
+local began = os.clock() while os.clock() < began + .001 do end return {os.time == nil}
 return {tostring(1e15), tostring(.1), 10 / 2 .. '', tonumber('0x10'), tostring(cjson.null)}
 return {table.concat({1, 'a', 2.5}, '-'), table.concat({1, 2, 3}, '', 2)}
 return {('ab'):rep(5), ('a'):rep(-1), ('%5.2f %q'):format(1, 'a\n')}
@@ -167,27 +174,23 @@ class WholeErrors(_RESP2Parser):
 OPTIONS = {"parser_class": WholeErrors, "protocol": 2, "socket_timeout": 60}
 
 
-@pytest.fixture(scope="module")
-def servers(cluster3, tmp_path_factory):
-    """Connections to dkv and to Redis."""
-    directory = tmp_path_factory.mktemp("redis")
-    path = directory / "socket"
-    command = ["redis-server", "--port", "0", "--unixsocket", path, "--save", ""]
-    host, _, port = cluster3.plain_address("n1").rpartition(":")
-    with subprocess.Popen(
-        command, executable=SERVER, cwd=directory, stdout=subprocess.DEVNULL
-    ) as process:
-        both = [
-            redis.Connection(host=host, port=int(port), **OPTIONS),
-            redis.UnixDomainSocketConnection(str(path), **OPTIONS),
-        ]
+@contextlib.contextmanager
+def beside(cluster, directory, server):
+    """Connections to dkv and to the real server."""
+    with real_redis.running(directory, server=server) as theirs:
+        ours = int(cluster.plain_address("n1").rpartition(":")[2])
+        both = [redis.Connection(host="127.0.0.1", port=port, **OPTIONS) for port in (ours, theirs)]
         try:
-            wait_until(path.exists, "Redis listens")
             yield both
         finally:
             for connection in both:
                 connection.disconnect()
-            process.kill()
+
+
+@pytest.fixture(scope="module")
+def servers(cluster3, tmp_path_factory):
+    with beside(cluster3, tmp_path_factory.mktemp("redis"), real_redis.REDIS_7_4) as both:
+        yield both
 
 
 def ask(connection, *words):
@@ -220,6 +223,40 @@ def test_conversions_errors_and_libraries_are_those_of_redis(servers):
     assert not wrong, "\n".join(wrong)
 
 
+NAMES = """
+local names = {}
+for global, value in pairs(_G) do
+    names[#names + 1] = global
+    for name, member in pairs(value ~= _G and type(value) == 'table' and value or {}) do
+        names[#names + 1] = global .. '.' .. name .. ' ' .. type(member)
+    end
+end
+return names
+"""
+FOR_VALKEY = """#!lua name=limiter
+local is_new = server.SERVER_NAME and server.VALKEY_VERSION and server.VALKEY_VERSION_NUM > 0x070200
+server.register_function('take', function(keys) return {is_new, server.call('INCR', keys[1])} end)
+"""
+
+
+@real_redis.needs_valkey
+def test_scripts_and_functions_for_valkey_work(tmp_path):
+    commands = [("FUNCTION", "LOAD", FOR_VALKEY), ("FCALL", "take", 1, "k")]
+    commands += [("EVAL", "#!LUA\nreturn server == redis", 0)]
+    commands += [
+        ("EVAL", source.replace("redis.", "server."), 1, "k")
+        for source in SCRIPTS
+        if source.split("\n")[0] in CONVERSIONS and "'scan'" not in source
+    ]
+    with dkv.Cluster(1) as cluster, beside(cluster, tmp_path, real_redis.VALKEY) as both:
+        for words in commands:
+            ours, theirs = answers(both, *words)
+            assert ours == theirs, words
+        ours, theirs = (set(ask(server, "EVAL", NAMES, 0)) for server in both)
+    missing = {name for name in theirs - ours if not name.startswith((b"__", b"cmsgpack._"))}
+    assert missing == {b"load", b"loadstring", b"string.dump function"}
+
+
 @pytest.mark.parametrize(
     "words",
     [
@@ -239,7 +276,6 @@ def test_commands_answer_as_in_redis(servers, words):
     assert ours == theirs
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("name", BODIES)
 def test_libraries_treat_random_input_as_in_redis(servers, name):
     (ours, *_), (theirs, *_) = answers(servers, "EVAL", RANDOM % BODIES[name], 1, "k")
@@ -247,7 +283,6 @@ def test_libraries_treat_random_input_as_in_redis(servers, name):
     assert ours == theirs
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("keys", [["k"], ["k", "other"]], ids=["command", "transaction"])
 @pytest.mark.parametrize(
     ("level", "ms"),

@@ -1,5 +1,6 @@
-/* Lists the keys for a script that calls KEYS, see value/listings.h. The script is the first
- * command of a batch that has stopped. */
+/* Lists the keys for a script that calls KEYS or SCAN, see value/listings.h. The script is the
+ * first command of a batch that has stopped. With many keys, it becomes a heavy request like any
+ * other long command. */
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -16,7 +17,8 @@ typedef struct dkv_redis_listing {
     dkv_buf keys;          /* that match, each encoded as an argument */
     uint32_t n_keys;
     char error[DKV_REDIS_ERROR_MAX]; /* "": none */
-    dkv_slice pattern;               /* its bytes follow the struct */
+    dkv_key_search search;
+    dkv_slice encoded; /* that search; its bytes follow the struct */
 } listing;
 
 void dkv_redis_pages_choose(dkv_redis_pages *pages, uint8_t database, dkv_slice pattern) {
@@ -29,15 +31,17 @@ void dkv_redis_pages_choose(dkv_redis_pages *pages, uint8_t database, dkv_slice 
 
 bool dkv_redis_listing_begin(session *s, const dkv_redis_batch *batch, const dkv_reply *reply) {
     char why[DKV_DETAIL_MAX];
-    dkv_slice answers = reply->answers, pattern;
+    dkv_slice answers = reply->answers, encoded;
     if (reply->err || !answers.len || answers.data[0] != DKV_ANSWER_ERROR) return false;
     if (s->exec || !s->redis->port->next_page || dkv_answers_check(answers) != 1) return false;
-    if (!dkv_is_marked(dkv_answers_next(&answers).bytes, DKV_NEEDS_LISTING, &pattern)) return false;
-    listing *l = s->listing = calloc(1, sizeof *l + pattern.len);
+    if (!dkv_is_marked(dkv_answers_next(&answers).bytes, DKV_NEEDS_LISTING, &encoded)) return false;
+    listing *l = s->listing = calloc(1, sizeof *l + encoded.len);
     if (!l) return false;
-    memcpy(l + 1, pattern.data, pattern.len);
-    l->pattern = (dkv_slice){(uint8_t *)(l + 1), pattern.len};
-    dkv_redis_pages_choose(&l->pages, batch->database, pattern);
+    memcpy(l + 1, encoded.data, encoded.len);
+    l->encoded = (dkv_slice){(uint8_t *)(l + 1), encoded.len};
+    l->search = dkv_key_search_read(l->encoded);
+    dkv_redis_pages_choose(&l->pages, batch->database, l->search.pattern);
+    l->pages.request.from.token = l->search.cursor << DKV_CURSOR_SHIFT;
     if (!dkv_redis_may_in(s, batch->database, DKV_REDIS_LISTS, l->pages.request.prefix, why))
         snprintf(l->error, sizeof l->error, "NOPERM %s", why);
     return true;
@@ -51,6 +55,7 @@ void dkv_redis_listing_end(session *s) {
     dkv_buf_free(&l->keys);
     free(l);
     s->listing = NULL;
+    s->many_bytes = 0;
 }
 
 static void put_count(session *s, dkv_buf *to, size_t n) {
@@ -70,9 +75,16 @@ static void compare_key(session *s) {
     dkv_slice key = {head + DKV_REDIS_KEY_HEAD, dkv_le16(head)};
     l->compared_bytes += DKV_REDIS_KEY_HEAD + key.len;
     s->redis->work_bytes += 4 * key.len * l->pages.wild_len;
-    if (!dkv_glob_matches(l->pattern, key)) return;
+    if (l->search.type && l->search.type != 1u + head[2]) return;
+    if (!dkv_glob_matches(l->search.pattern, key)) return;
     put_arg(s, &l->keys, key);
     l->n_keys++;
+    s->many_bytes = l->keys.len;
+}
+
+/* The listings are one argument of the script. */
+static size_t bytes_max(session *s) {
+    return dkv_redis_has_heavy(s) ? DKV_LONG_MAX : DKV_VALUE_MAX;
 }
 
 /* Adds the result to the last argument of the script. */
@@ -85,14 +97,19 @@ static void attach(session *s, dkv_redis_batch *batch) {
     dkv_args args = {0};
     dkv_redis_check(s, dkv_commands_next(&later, &room, &args) || dkv_mark(&last, DKV_LISTINGS));
     if (args.n > 3) args.n -= dkv_is_marked(args.at[args.n - 1], DKV_LISTINGS, &earlier);
-    if (earlier.len + l->keys.len > DKV_LISTINGS_BYTES_MAX)
-        snprintf(l->error, sizeof l->error, "ERR KEYS has found more than 256 KiB for a script");
+    if (earlier.len + l->keys.len > bytes_max(s)) {
+        snprintf(l->error, sizeof l->error,
+                 "ERR the listed keys exceed the %zu MiB of an argument: run one SCAN step in each "
+                 "call of the script",
+                 bytes_max(s) >> 20);
+    }
     if (l->error[0]) l->keys.len = l->n_keys = 0;
     dkv_redis_check(s, dkv_buf_append(&last, earlier));
     put_count(s, &last, 2u + l->n_keys);
-    put_arg(s, &last, l->pattern);
+    put_arg(s, &last, l->encoded);
     put_arg(s, &last, dkv_slice_of(l->error));
     dkv_redis_check(s, dkv_buf_append(&last, dkv_buf_slice(&l->keys)));
+    dkv_buf_free(&l->keys);
     put_count(s, &commands, args.n + 1);
     for (size_t i = 0; i < args.n; i++) put_arg(s, &commands, args.at[i]);
     put_arg(s, &commands, dkv_buf_slice(&last));
@@ -108,7 +125,8 @@ static void attach(session *s, dkv_redis_batch *batch) {
 bool dkv_redis_listing_continue(session *s, dkv_redis_batch *batch) {
     listing *l = s->listing;
     dkv_redis_pages *pages = &l->pages;
-    while (!l->error[0] && l->keys.len <= DKV_LISTINGS_BYTES_MAX) {
+    size_t room = bytes_max(s);
+    while (!l->error[0] && l->keys.len <= room && (!l->search.most || l->n_keys < l->search.most)) {
         if (pages->is_asking || s->is_broken || !dkv_redis_may_go_on(s)) return false;
         if (pages->err) {
             dkv_reply failure = {.err = pages->err, .detail = dkv_slice_of(pages->why)};

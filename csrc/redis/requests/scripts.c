@@ -263,6 +263,7 @@ bool dkv_redis_script_run(session *s, const dkv_redis_command *command) {
         uint64_t time_us = dkv_redis_give_time_us(s);
         /* A command with a key makes it a transaction, whose coordinator checks the level. */
         dkv_context context = {.feature_level = DKV_FEATURE_LEVEL_MAX,
+                               .known_level = dkv_redis_now_of(s).feature_level,
                                .now_ms = dkv_redis_now_of(s).ms,
                                .time_us = &time_us,
                                .rand = &s->redis->rand,
