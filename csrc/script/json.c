@@ -407,6 +407,10 @@ static int new_library(lua_State *lua) {
     lua_pop(lua, 1);
     lua_pushlightuserdata(lua, NULL);
     lua_setfield(lua, -2, "null");
+    lua_pushliteral(lua, "cjson");
+    lua_setfield(lua, -2, "_NAME");
+    lua_pushliteral(lua, "2.1.0"); /* of the library in Redis */
+    lua_setfield(lua, -2, "_VERSION");
     return 1;
 }
 

@@ -242,5 +242,9 @@ void dkv_lua_open_cmsgpack(lua_State *lua) {
                                          {"unpack_limit", unpack_limit},
                                          {NULL, NULL}};
     luaL_register(lua, "cmsgpack", functions);
+    lua_pushliteral(lua, "cmsgpack");
+    lua_setfield(lua, -2, "_NAME");
+    lua_pushliteral(lua, "lua-cmsgpack 0.4.0"); /* of the library in Redis */
+    lua_setfield(lua, -2, "_VERSION");
     lua_pop(lua, 1);
 }

@@ -253,7 +253,8 @@ def test_scripts_and_functions_for_valkey_work(tmp_path):
             ours, theirs = answers(both, *words)
             assert ours == theirs, words
         ours, theirs = (set(ask(server, "EVAL", NAMES, 0)) for server in both)
-    missing = {name for name in theirs - ours if not name.startswith((b"__", b"cmsgpack._"))}
+    private = (b"__", b"cmsgpack._COPYRIGHT", b"cmsgpack._DESCRIPTION")
+    missing = {name for name in theirs - ours if not name.startswith(private)}
     assert missing == {b"load", b"loadstring", b"string.dump function"}
 
 

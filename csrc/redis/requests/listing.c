@@ -38,6 +38,7 @@ bool dkv_redis_listing_begin(session *s, const dkv_redis_batch *batch, const dkv
     listing *l = s->listing = calloc(1, sizeof *l + encoded.len);
     if (!l) return false;
     memcpy(l + 1, encoded.data, encoded.len);
+    s->many_bytes = sizeof *l + encoded.len;
     l->encoded = (dkv_slice){(uint8_t *)(l + 1), encoded.len};
     l->search = dkv_key_search_read(l->encoded);
     dkv_redis_pages_choose(&l->pages, batch->database, l->search.pattern);
@@ -79,7 +80,7 @@ static void compare_key(session *s) {
     if (!dkv_glob_matches(l->search.pattern, key)) return;
     put_arg(s, &l->keys, key);
     l->n_keys++;
-    s->many_bytes = l->keys.len;
+    s->many_bytes += 4 + key.len;
 }
 
 /* The listings are one argument of the script. */
