@@ -24,10 +24,12 @@ bool dkv_string_open(dkv_call *call, dkv_string *out) {
     if (call->value->is_present && call->value->type == DKV_TYPE_LONG_STRING) {
         if (!open_root(call, out)) return false;
         if (out->chunks->n > 1 && !is_worth_joining(call, out)) return true;
+        dkv_long_open_string(call);
+    } else if (call->value->is_present && call->value->type != DKV_TYPE_STRING) {
+        dkv_fail_type(call);
     }
-    if (!dkv_call_open_as(call, DKV_TYPE_STRING)) return false;
     *out = (dkv_string){call, .len = call->value->bytes.len};
-    return true;
+    return !call->has_failed;
 }
 
 uint64_t dkv_long_string_len(dkv_call *call) {

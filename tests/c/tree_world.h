@@ -128,6 +128,12 @@ static inline dkv_answer tree_world_run(tree_world *w, dkv_slice commands) {
         w->work += keyspace.work;
     } while (dkv_pages_lack(&pages));
     for (size_t i = 0; i < TREE_KEYS; i++) {
+        if (!drafts[i].has_changed &&
+            drafts[i].type != w->values[i].type) { /* it was only joined */
+            dkv_value_free(&drafts[i]);
+            w->values[i].has_changed = false;
+            continue;
+        }
         dkv_buf *kept = drafts[i].own.data ? &w->values[i].own : &drafts[i].own;
         dkv_buf_free(kept);
         if (!drafts[i].own.data) drafts[i].own = w->values[i].own;
