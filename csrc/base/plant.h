@@ -380,6 +380,14 @@
     X(EVICT_NEWEST)           /* a node evicts the newest value of its sample */                   \
     X(EVICT_BY_OLD_SETTINGS)  /* a node does not read the settings after its choice */             \
     X(EVICT_ANY_VERSION)      /* an eviction deletes a later value of its key */                   \
+    X(EVICT_AFTER_PERSIST)    /* a volatile cache evicts a key that once had an end */             \
+    X(EVICT_AFTER_READ)       /* a key goes although it was read after its choice */               \
+    X(EVICT_AFTER_START)      /* a node that knows no reads yet evicts like the others */          \
+    X(TELL_ONE_REPLICA)       /* only the owner of a cached key learns of its reads */             \
+    X(TRUST_HINTED_END)       /* a victim that had expired goes without a condition */             \
+    X(LEARN_NO_ENDS)          /* a cache knows only the ends of newly stored keys */               \
+    X(HOLD_JOBS_BACK)         /* all writes to a volatile cache wait and fail like others */       \
+    X(GIVE_UP_ON_EVICTION)    /* a write stops waiting although evictions make progress */         \
     X(EVICT_LOCALLY)          /* a node evicts from its own store alone */                         \
     X(EVICT_WHEN_BEHIND)      /* a node evicts although it has missed evictions */                 \
     X(OUTRUN_EVICTION)        /* writes to a cache never wait */                                   \

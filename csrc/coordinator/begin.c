@@ -12,6 +12,7 @@
 #include "coordinator/request/internal.h"
 #include "coordinator/request/relay.h"
 #include "coordinator/write/internal.h"
+#include "replica/touches.h"
 
 /* Countdowns delete at most DELETES_MAX keys every DELETES_MS milliseconds. */
 #define DELETES_MAX 32u
@@ -113,6 +114,9 @@ void dkv_coordinator_begin(dkv_replica *replica, const dkv_moment *at, reply_to 
     }
     if (!dkv_is_settings_key(asked->database, asked->key)) replica->served_ns = at->now_ns;
     dkv_key_hash hash = dkv_request_hash(asked);
+    bool may_touch = replica->caches && asked->op == DKV_OP_GET && !to.link && !to.callee;
+    if (may_touch && dkv_touches_apply_to(replica, asked))
+        dkv_touches_add(replica, at, asked->database, hash.token);
     if (dkv_read_at_once(replica, at, to, asked, hash)) return;
     request *r = request_new(replica, at, to, asked, hash);
     if (r) replica->coordinator->forwarded_bytes += r->forwarded_bytes = forwarded_bytes;

@@ -75,8 +75,10 @@ typedef struct dkv_coordinator {
     struct dkv_evictor *evictor;
     struct dkv_cache_line *cache_lines[DKV_DATABASES];
     uint64_t cache_refusals[DKV_DATABASES];
+    int64_t cache_moved_ns[DKV_DATABASES]; /* the latest eviction, or release of a waiting write */
     uint32_t needs_room;       /* the bits of DKV_PRESSURE_SHORT for which it is not spare */
     bool ignores_budgets;      /* this node may have missed evictions */
+    bool learns_ends;          /* a pass fills age tables */
     bool makes_room;           /* evictions, merge or sweeps will free a part of its disk */
     uint16_t replaces;         /* a home, as in dkv_request.avoids, for which this node stands in */
     int64_t replaces_until_ns; /* see meeting.h, rule 2 */

@@ -3,6 +3,7 @@
 #include "base/err.h"
 #include "base/plant.h"
 #include "heal/internal.h"
+#include "replica/ages.h"
 
 dkv_late dkv_horizon_late(const dkv_replica *replica, uint64_t token) {
     const dkv_trust *trust = replica->options.trust;
@@ -46,6 +47,7 @@ int dkv_horizon_apply(dkv_replica *replica, const dkv_record *record, dkv_late l
     int err = dkv_store_apply(replica->options.store, record, cookie, out);
     if (!err && replica->expirer && !DKV_PLANTED(NO_TIMER_FOR_REPAIR))
         replica->hooks.set_end_timer(replica, hash, record);
+    if (!err && replica->caches) dkv_ages_note_record(replica, hash, record);
     if (!err && replica->promises) dkv_promises_check(replica->promises, record->version, out);
     bool is_silent =
         DKV_PLANTED(SILENT_REPAIR) || (DKV_PLANTED(REPORT_NO_REPAIR) && replica->feeds);

@@ -291,7 +291,7 @@ static bool may_set_budgets(dkv_host *host, const dkv_caller *caller, dkv_slice 
         dkv_settings_set(&asked, args.at[i], args.at[i + 1]);
     dkv_buf_free(&room);
     for (uint8_t i = 0; may && i < DKV_DATABASES; i++) {
-        may = !asked.budget_bytes[i] ||
+        may = (!asked.budget_bytes[i] && !asked.policies[i]) ||
               dkv_host_may(host, caller, DKV_ACTION_DECLARE_CACHE, i, (dkv_slice){0}, why);
     }
     return may;

@@ -96,6 +96,8 @@ static void fill_caches(const dkv_host *host, status_reply *r) {
         to->used = from.used_bytes;
         to->evicted = from.evicted;
         to->refused = from.refused;
+        to->is_volatile = from.is_volatile;
+        to->persistent = from.persistent_bytes;
     }
 }
 

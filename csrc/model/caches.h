@@ -18,11 +18,14 @@
 
 /* One database at one node, or the sum of all. */
 typedef struct dkv_cache_status {
-    uint64_t budget_bytes; /* 0: it is no cache */
-    uint64_t used_bytes;   /* 0 then, too */
-    uint64_t evicted;      /* keys, by this node since its start */
-    uint64_t refused;      /* writes, likewise */
-    bool is_ignored;       /* the budget is, because the node may have missed evictions */
+    uint64_t budget_bytes;     /* 0: it is no cache */
+    uint64_t used_bytes;       /* 0 then, too */
+    uint64_t persistent_bytes; /* of these, what a volatile cache cannot evict; 0: not known yet */
+    uint64_t evicted;          /* keys, by this node since its start */
+    uint64_t refused;          /* writes, likewise */
+    bool is_volatile;          /* only keys with a time to live are evicted */
+    bool counts_reads;         /* the cluster has DKV_FEATURE_LRU */
+    bool is_ignored;           /* the budget is, because the node may have missed evictions */
 } dkv_cache_status;
 
 #endif

@@ -49,6 +49,7 @@
  *   5       0.5.0     META 7
  *                     the questions of backups (model/backup.h)
  *                     DKV_USE_READ as `first_use`; DKV_PRESSURE_SHORT (model/caches.h)
+ *                     TOUCH and Forward.no_touch (replica/touches.h); the policies of caches
  *                     Ping.is_slow (member/suspicion.c); tickets with a short fence
  *                     long strings in chunks (value/chunks.h); SET with IFEQ or IFNE; XREAD with +
  *                     the times at which consumers were active (value/stream.h)
@@ -125,6 +126,7 @@ typedef enum dkv_feature {
     DKV_FEATURE_AWAITED_PUTS = 4,
     DKV_FEATURE_READ_USE = 5,
     DKV_FEATURE_SPARE_NODES = 5,
+    DKV_FEATURE_LRU = 5, /* and volatile caches */
     DKV_FEATURE_BACKUPS = 5,
     DKV_FEATURE_COMMIT_ORDER = 5,
     DKV_FEATURE_SCRIPT_HASHES = 5,

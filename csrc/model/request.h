@@ -159,6 +159,7 @@ typedef struct dkv_request {
     uint8_t paid; /* a dkv_paid */
     /* Only between nodes, at feature level 5: */
     bool awaits_briefly; /* `awaits_all` spares slow replicas (coordinator/lease/leases.h) */
+    bool no_touch;       /* after CLIENT NO-TOUCH, see replica/touches.h */
     bool is_ordered;     /* with `resent`: see rule 4 of coordinator/request/relay.h */
     /* See model/weight.h. Of this, only LIGHT travels, and only between nodes: */
     uint8_t weight;     /* a dkv_weight */

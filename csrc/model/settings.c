@@ -2,9 +2,9 @@
 
 #include "model/commands.h"
 
-static bool names_cache(dkv_slice field, int64_t *database) {
-    const size_t len = sizeof DKV_SETTING_CACHE - 1;
-    return field.len > len && memcmp(field.data, DKV_SETTING_CACHE, len) == 0 &&
+static bool names_database(dkv_slice field, const char *prefix, int64_t *database) {
+    const size_t len = strlen(prefix);
+    return field.len > len && memcmp(field.data, prefix, len) == 0 &&
            dkv_slice_is_number((dkv_slice){field.data + len, field.len - len}, database) &&
            *database >= 0 && *database < DKV_DATABASES;
 }
@@ -45,12 +45,23 @@ static const char *add_backup(dkv_cluster_settings *settings, dkv_slice value) {
     return NULL;
 }
 
+static const char *set_policy(uint8_t *policy, dkv_slice value) {
+    bool is_volatile = dkv_slice_eq(value, dkv_slice_of("volatile-lru"));
+    if (!is_volatile && !dkv_slice_eq(value, dkv_slice_of("allkeys-lru")))
+        return "the policy of a cache must be allkeys-lru or volatile-lru";
+    *policy = is_volatile ? DKV_POLICY_VOLATILE : DKV_POLICY_ALL_KEYS;
+    return NULL;
+}
+
 const char *dkv_settings_set(dkv_cluster_settings *settings, dkv_slice field, dkv_slice value) {
     int64_t database, bytes;
     if (dkv_slice_eq(field, dkv_slice_of(DKV_SETTING_EVENTS)))
         return dkv_classes_parse(value, &settings->classes);
     if (dkv_settings_names_backup(field)) return add_backup(settings, value);
-    if (!names_cache(field, &database)) return "the cluster has no such setting";
+    if (names_database(field, DKV_SETTING_POLICY, &database))
+        return set_policy(&settings->policies[database], value);
+    if (!names_database(field, DKV_SETTING_CACHE, &database))
+        return "the cluster has no such setting";
     if (!dkv_slice_is_number(value, &bytes) || bytes < 0)
         return "the budget of a cache must be a number of bytes, or 0";
     settings->budget_bytes[database] = (uint64_t)bytes;

@@ -15,6 +15,7 @@
  *
  *     notify-keyspace-events      the letters of the classes of events that are on
  *     cache-0 ... cache-15        the budget of the database in bytes; 0: it is no cache
+ *     policy-0 ... policy-15      "allkeys-lru", the default, or "volatile-lru"; feature level 5
  *     backup:URL                  "TIME DUE KIND", with times in ms since 1970. KIND is "moment" if
  *                                 that archive can restore TIME, or "start" if its first copy began
  *                                 then. The backup is late if no other value has come by DUE */
@@ -30,6 +31,7 @@
 
 #define DKV_SETTING_EVENTS "notify-keyspace-events"
 #define DKV_SETTING_CACHE "cache-"
+#define DKV_SETTING_POLICY "policy-"
 #define DKV_SETTING_BACKUP "backup:"
 
 /* A copy of such a key is *fresh* for so long from the start of its read. A change is confirmed
@@ -37,10 +39,18 @@
 #define DKV_FRESH_MS 1000u
 #define DKV_CONFIRM_MS 1100u
 
+/* Which keys a cache may evict. */
+typedef enum dkv_cache_policy {
+    DKV_POLICY_UNSET, /* the same as the next one */
+    DKV_POLICY_ALL_KEYS,
+    DKV_POLICY_VOLATILE, /* those with a time to live */
+} dkv_cache_policy;
+
 /* All zero: the defaults. */
 typedef struct dkv_cluster_settings {
     dkv_classes classes; /* of notifications */
     uint64_t budget_bytes[DKV_DATABASES];
+    uint8_t policies[DKV_DATABASES];   /* each a dkv_cache_policy */
     uint64_t backup_ms, backup_due_ms; /* of the backup that is due first; 0: there is none */
 } dkv_cluster_settings;
 

@@ -24,6 +24,7 @@
 #include "replica/loads.h"
 #include "replica/loans.h"
 #include "replica/sources.h"
+#include "replica/touches.h"
 #include "snapshot/snapshot.h"
 #include "transaction/heavy.h"
 #include "transaction/transaction.h"
@@ -172,6 +173,10 @@ static bool repeats_heavy(const dkv_replica *replica, const dkv_moment *at, repl
            dkv_heavy_awaits(replica, at, asked);
 }
 
+static bool is_flat_get(const dkv_request *asked) {
+    return asked->op == DKV_OP_GET && (asked->any_type || asked->any_size);
+}
+
 /* Checks a request, and begins it. A peer that forwards one may know of a later feature level. */
 static void admit(dkv_replica *replica, const dkv_moment *at, reply_to to,
                   const dkv_request *asked) {
@@ -203,8 +208,7 @@ static void admit(dkv_replica *replica, const dkv_moment *at, reply_to to,
         dkv_query_begin(replica, at, to, asked);
     } else if (asked->op == DKV_OP_COMMAND && !dkv_has(level, DKV_FEATURE_COMMANDS)) {
         dkv_former_begin(replica, at, to, asked);
-    } else if (asked->op == DKV_OP_GET && (asked->any_type || asked->any_size) && !to.link &&
-               !to.callee) {
+    } else if (is_flat_get(asked) && !to.link && !to.callee) {
         dkv_flat_get(replica, at, to, asked);
     } else {
         dkv_coordinator_begin(replica, at, to, asked);
@@ -252,6 +256,11 @@ static void begin_new(dkv_replica *replica, const dkv_moment *at, reply_to to,
     if ((asked->is_fresh || asked->awaits_briefly) && !has_fresh_reads(replica)) {
         if (asked != &sorted) sorted = *asked;
         sorted.is_fresh = sorted.awaits_briefly = false;
+        asked = &sorted;
+    }
+    if (asked->no_touch && !dkv_has(replica->options.features->level, DKV_FEATURE_LRU)) {
+        if (asked != &sorted) sorted = *asked;
+        sorted.no_touch = false;
         asked = &sorted;
     }
     dkv_classes notifies = to.link ? 0 : dkv_notifier_classes_for(replica, at, asked);
@@ -305,10 +314,19 @@ static bool awaits_by_default(const dkv_replica *replica, const dkv_request *ask
            (asked->op == DKV_OP_INCREMENT || asked->condition) && has_fresh_reads(replica);
 }
 
+/* Other gets, and transactions, touch their keys where these are hashed anyway. */
+static void touch_key(dkv_replica *replica, const dkv_moment *at, const dkv_request *asked) {
+    if (!dkv_op_has_commands(asked->op) && !is_flat_get(asked)) return;
+    bool is_cached = asked->database < DKV_DATABASES && replica->ages[asked->database];
+    if (is_cached && dkv_touches_apply_to(replica, asked))
+        dkv_touches_add(replica, at, asked->database, dkv_request_hash(asked).token);
+}
+
 void dkv_replica_request(dkv_replica *replica, const dkv_moment *at, uint64_t handle,
                          const dkv_request *asked) {
     reply_to to = {.id = handle};
     if (dkv_op_writes(asked->op)) dkv_settings_want(&replica->settings);
+    if (replica->caches) touch_key(replica, at, asked);
     if (dkv_is_cluster_key(asked->database, asked->key)) {
         dkv_request checked = *asked;
         if (dkv_settings_admit(replica, at, &to, &checked)) begin_new(replica, at, to, &checked);
@@ -339,6 +357,7 @@ void dkv_replica_message(dkv_replica *replica, const dkv_moment *at, dkv_link li
     if (message->kind == DKV_MSG_FETCH) dkv_settings_note_fetch(replica, message);
     switch (message->kind) {
     case DKV_MSG_MISSED: dkv_heal_missed(replica->heal, peer, &message->missed); break;
+    case DKV_MSG_TOUCH: dkv_touches_receive(replica, at, message->touched); break;
     case DKV_MSG_PAGES: dkv_arrivals_take_pages(replica, &message->page_batch); break;
     case DKV_MSG_FETCH_PAGES: dkv_load_serve(replica, at, link, message); break;
     case DKV_MSG_CUT: dkv_witness_serve(replica, at, link, message); break;

@@ -78,6 +78,7 @@ static void end_read(dkv_replica *replica, const dkv_moment *at, reader *r) {
     copy->has_failed = r->n_failures;
     if (!copy->has_failed) {
         copy->values = r->found;
+        copy->is_first = !copy->is_known;
         copy->is_known = true;
         copy->begun_ns = r->begun_ns;
     } else if (r->n_failures < TRIES_MAX) {
@@ -280,8 +281,7 @@ static change *change_new(dkv_replica *replica, reply_to to, bool nudges) {
     return NULL;
 }
 
-static const char *why_no_command_of_settings(dkv_args args) {
-    dkv_cluster_settings trial = {0};
+static const char *why_no_command_of_settings(dkv_args args, dkv_cluster_settings *named) {
     const char *why = NULL;
     if (dkv_slice_is_word(args.at[0], "hgetall")) return NULL;
     if (dkv_slice_is_word(args.at[0], "hdel") && args.n == 3 &&
@@ -289,11 +289,12 @@ static const char *why_no_command_of_settings(dkv_args args) {
         return NULL;
     if (!dkv_slice_is_word(args.at[0], "hmset")) return DKV_NO_SUCH_DATABASE;
     for (size_t i = 2; !why && i + 1 < args.n; i += 2)
-        why = dkv_settings_set(&trial, args.at[i], args.at[i + 1]);
+        why = dkv_settings_set(named, args.at[i], args.at[i + 1]);
     return why;
 }
 
-static const char *why_refused(const dkv_request *asked) {
+/* *named gets the settings that the request changes. */
+static const char *why_refused(const dkv_request *asked, dkv_cluster_settings *named) {
     dkv_slice list = asked->commands;
     dkv_buf room = {0};
     dkv_args args;
@@ -303,7 +304,7 @@ static const char *why_refused(const dkv_request *asked) {
     if (dkv_commands_next(&list, &room, &args)) {
         why = "the node is out of memory";
     } else if (dkv_is_settings_key(asked->database, asked->key)) {
-        why = why_no_command_of_settings(args);
+        why = why_no_command_of_settings(args, named);
     } else if (dkv_slice_is_word(args.at[0], "get") || dkv_slice_is_word(args.at[0], "strlen") ||
                dkv_slice_is_word(args.at[0], DKV_FUNCTION_COMMAND)) {
         why = NULL;
@@ -314,10 +315,14 @@ static const char *why_refused(const dkv_request *asked) {
 
 bool dkv_settings_admit(dkv_replica *replica, const dkv_moment *at, reply_to *to,
                         dkv_request *asked) {
-    const char *why = DKV_PLANTED(CLIENT_WRITES_SETTINGS) ? NULL : why_refused(asked);
+    dkv_cluster_settings named = {0};
+    const char *why = DKV_PLANTED(CLIENT_WRITES_SETTINGS) ? NULL : why_refused(asked, &named);
     if (why) {
         dkv_replica_refuse(replica, at, *to, asked->op, DKV_ERR_INVALID, why);
         return false;
+    }
+    for (uint8_t i = 0; i < DKV_DATABASES; i++) {
+        if (named.policies[i]) asked->feature_level = DKV_FEATURE_LRU;
     }
     asked->level = DKV_LEVEL_QUORUM;
     asked->weight = DKV_WEIGHT_FIXED;

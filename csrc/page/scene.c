@@ -191,6 +191,7 @@ static flight describe_request(const dkv_scene *s, const dkv_message *m) {
     case DKV_MSG_NOTICE:
     case DKV_MSG_CONFIRM:
     case DKV_MSG_MISSED:
+    case DKV_MSG_TOUCH:
     case DKV_MSG_FOLLOW:
     case DKV_MSG_REPORTS:
     case DKV_MSG_WATCH:

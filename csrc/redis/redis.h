@@ -329,6 +329,7 @@ struct dkv_redis_session {
     uint64_t sender;                        /* see dkv_request; 0: it must be computed again */
     uint8_t protocol;                       /* of RESP: 2 or 3 */
     uint8_t database;                       /* the selected one */
+    bool no_touch;                          /* see dkv_request */
     bool has_logged_in;                     /* with a password */
     dkv_version last_seen;                  /* the newest version in a reply */
     unsigned fewest_copies;                 /* of a command's write since WAIT; 0: there was none */

@@ -10,6 +10,7 @@ typedef struct dkv_settings_copy {
     dkv_cluster_settings values; /* of the latest read that has succeeded; the defaults before it */
     bool is_known;               /* there was such a read, ... */
     int64_t begun_ns;            /* ... which began then */
+    bool is_first;               /* no earlier one has succeeded since the node's start */
     /* Reads are numbered from 1 on, and run one at a time. So a read with a number above the
      * present `n_begun` begins later than now. */
     uint64_t n_begun, n_ended;

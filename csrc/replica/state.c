@@ -5,6 +5,7 @@
 #include <stdlib.h>
 
 #include "base/err.h"
+#include "replica/ages.h"
 #include "store/log.h"
 
 void dkv_replica_give_up(dkv_replica *replica) {
@@ -89,6 +90,7 @@ int dkv_replica_apply(dkv_replica *replica, const dkv_moment *at, const dkv_reco
     if (!err && out->held == DKV_NOT_HELD && was_before) out->held = DKV_NOT_HELD_SINCE_START;
     if (!err && replica->promises) dkv_promises_check(replica->promises, record->version, out);
     if (!err && replica->expirer) replica->hooks.set_end_timer(replica, out->hash, record);
+    if (!err && replica->caches) dkv_ages_note_record(replica, out->hash, record);
     if (!err) dkv_replica_note_end(replica, at, record);
     if (!err) dkv_replica_note_stored(replica, out->hash, out->is_stored ? record : NULL);
     return err;

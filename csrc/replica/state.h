@@ -79,7 +79,9 @@ struct dkv_replica {
     struct dkv_sweeps *sweeps;
     struct dkv_settings_reader *settings_reader;
     struct dkv_coordinator *coordinator;
-    struct dkv_expirer *expirer; /* NULL: the notification `expired` has never been on */
+    struct dkv_expirer *expirer;          /* NULL: the notification `expired` has never been on */
+    struct dkv_ages *ages[DKV_DATABASES]; /* NULL: the database is no cache */
+    struct dkv_touches *touches;          /* NULL: no client has read from a cache */
     struct dkv_transactions *transactions;
     struct dkv_waits *waits;         /* NULL: nobody waits for a key here */
     struct dkv_feed *feeds;          /* a list; NULL: no node follows this one */

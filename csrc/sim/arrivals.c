@@ -46,6 +46,7 @@ static const char *name_of(const dkv_message *message) {
         [DKV_MSG_RETURNED] = "returned",
         [DKV_MSG_RETURNED_REPLY] = "returned_reply",
         [DKV_MSG_MISSED] = "missed",
+        [DKV_MSG_TOUCH] = "touch",
         [DKV_MSG_WATCH] = "watch",
         [DKV_MSG_CHANGED] = "changed",
         [DKV_MSG_FOLLOW] = "follow",
@@ -141,6 +142,7 @@ static uint8_t level_of(const dkv_message *message) {
     if (message->kind == DKV_MSG_FOLLOW && message->feed.wants_names) return DKV_FEATURE_NAMES;
     if (message->kind == DKV_MSG_FORWARD && message->forward.has_script_hashes)
         return DKV_FEATURE_SCRIPT_HASHES;
+    if (message->kind == DKV_MSG_FORWARD && message->forward.no_touch) return DKV_FEATURE_LRU;
     if (is_numbered(message)) return DKV_FEATURE_NUMBERED_MESSAGES;
     bool is_fetched = message->kind == DKV_MSG_FETCH_REPLY;
     if (!dkv_version_is_none(is_fetched ? message->fetch_reply.last_write

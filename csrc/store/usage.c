@@ -3,8 +3,6 @@
 #include "base/plant.h"
 #include "store/store_impl.h"
 
-#define SAMPLE_ENTRIES 16u /* are copied from the index at once */
-
 static uint64_t without(uint64_t from, uint64_t part) {
     return from > part ? from - part : 0;
 }
@@ -71,18 +69,15 @@ dkv_usage dkv_store_shortage(const dkv_store *store, bool *is_freeing) {
     return (dkv_usage){without(lacks, comes), surplus_entries(store)};
 }
 
-dkv_usage dkv_store_beyond_quarter(const dkv_store *store, uint32_t databases) {
-    dkv_usage all = {0};
-    for (uint8_t i = 0; databases >> i; i++) {
-        if (!(databases >> i & 1)) continue;
-        dkv_usage used = dkv_store_usage(store, i);
-        all.bytes += used.bytes;
-        all.entries += used.entries;
-    }
+dkv_usage dkv_store_beyond_quarter(const dkv_store *store, dkv_usage all) {
     uint64_t bytes = store->space.used_bytes / 4 + store->space.free_bytes / 4;
     uint64_t entries = store->index_max_bytes / 4 / DKV_INDEX_ENTRY_BYTES_MAX;
     return (dkv_usage){without(all.bytes, bytes),
                        store->index_max_bytes ? without(all.entries, entries) : 0};
+}
+
+uint64_t dkv_store_index_limit(const dkv_store *store) {
+    return store->index_max_bytes;
 }
 
 bool dkv_store_merge_lags(const dkv_store *store) {
@@ -93,20 +88,11 @@ bool dkv_store_syncs_lag(const dkv_store *store) {
     return dkv_append_unconfirmed(&store->append) > store->unsynced_max_bytes / 4;
 }
 
-/* ---- finding old values ---- */
-
-bool dkv_store_sample(const dkv_store *store, uint8_t database, unsigned size, unsigned *leaves,
-                      dkv_sample *sample) {
-    dkv_index_entry found[SAMPLE_ENTRIES];
-    for (; *leaves && sample->n < size; --*leaves) {
-        size_t most = size - sample->n < SAMPLE_ENTRIES ? size - sample->n : SAMPLE_ENTRIES;
-        size_t n = dkv_index_values(&store->index, database, &sample->next, found, most);
-        for (size_t i = 0; i < n; i++) {
-            bool is_older = dkv_version_cmp(found[i].version, sample->version) < 0;
-            if (sample->n++ && is_older == DKV_PLANTED(EVICT_NEWEST)) continue;
-            sample->oldest = found[i].hash;
-            sample->version = found[i].version;
-        }
-    }
-    return sample->n >= size;
+bool dkv_store_next_value(const dkv_store *store, uint8_t database, dkv_key_hash *cursor,
+                          dkv_key_hash *hash, dkv_version *version) {
+    dkv_index_entry found;
+    if (!dkv_index_values(&store->index, database, cursor, &found, 1)) return false;
+    *hash = found.hash;
+    *version = found.version;
+    return true;
 }

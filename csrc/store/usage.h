@@ -56,26 +56,19 @@ dkv_cache_room dkv_store_index_for_caches(const dkv_store *store);
  * at all segments unless the disk's row is FIT. */
 dkv_usage dkv_store_shortage(const dkv_store *store, bool *is_freeing);
 
-/* By how much these databases together exceed a quarter of the whole disk, and of the index. */
-dkv_usage dkv_store_beyond_quarter(const dkv_store *store, uint32_t databases);
+/* By how much this exceeds a quarter of the whole disk, and of the index. */
+dkv_usage dkv_store_beyond_quarter(const dkv_store *store, dkv_usage all);
+
+/* See dkv_store_limit_index. */
+uint64_t dkv_store_index_limit(const dkv_store *store);
 
 /* Whether all writes will soon get BUSY, because merge is behind, or because the syncs are. */
 bool dkv_store_merge_lags(const dkv_store *store);
 bool dkv_store_syncs_lag(const dkv_store *store);
 
-/* ---- finding old values ---- */
-
-/* A place in the index, and the oldest one of the values that came before it. */
-typedef struct dkv_sample {
-    dkv_key_hash next;
-    unsigned n; /* values so far; the caller sets it to 0 for a new sample */
-    dkv_key_hash oldest;
-    dkv_version version; /* of that value */
-} dkv_sample;
-
-/* Goes around the index until the sample has `size` values of the database, and returns true then.
- * Reduces *leaves by the leaves of the index that it visits, and returns false at 0. */
-bool dkv_store_sample(const dkv_store *store, uint8_t database, unsigned size, unsigned *leaves,
-                      dkv_sample *sample);
+/* Looks for a value of the database in one leaf of the index, at or after *cursor. Moves the cursor
+ * on, and from the end back to the beginning. */
+bool dkv_store_next_value(const dkv_store *store, uint8_t database, dkv_key_hash *cursor,
+                          dkv_key_hash *hash, dkv_version *version);
 
 #endif

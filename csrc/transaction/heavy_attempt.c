@@ -304,6 +304,7 @@ static void answer(dkv_heavy *h) {
     }
     /* Its duration says nothing about the node. */
     if (!reply.err) t->kept.to.begun_ns = 0;
+    dkv_transaction_touch(h->replica, &h->at, t);
     dkv_retry_or_reply(h->replica, &h->at, &t->kept, (dkv_ended_try){.reply = &reply});
     dkv_pooled_release(pooled);
     h->is_answered = true;

@@ -324,6 +324,9 @@ void dkv_transaction_refuse(dkv_replica *replica, const dkv_moment *at, dkv_tran
                             const char *why);
 void dkv_transaction_refuse_large(dkv_replica *replica, const dkv_moment *at, dkv_transaction *t);
 
+/* Counts its keys as read (replica/touches.h). */
+void dkv_transaction_touch(dkv_replica *replica, const dkv_moment *at, const dkv_transaction *t);
+
 #define DKV_TRANSACTION_INDEX_FULL \
     ("the transaction has changed nothing: the index is full; " DKV_CURE_INDEX)
 

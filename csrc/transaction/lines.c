@@ -6,6 +6,7 @@
 #include "base/grow.h"
 #include "coordinator/outcome/doubt.h"
 #include "coordinator/outcome/retry.h"
+#include "replica/touches.h"
 #include "transaction/internal.h"
 #include "value/request.h"
 
@@ -111,6 +112,12 @@ static const char *reached_limit(const dkv_transaction *t) {
     return t->is_too_large ? t->why : dkv_stop_why(&t->stop);
 }
 
+void dkv_transaction_touch(dkv_replica *replica, const dkv_moment *at, const dkv_transaction *t) {
+    if (!dkv_touches_apply_to(replica, &t->kept.asked)) return;
+    for (size_t i = 0; i < t->n_keys; i++)
+        dkv_touches_add(replica, at, t->keys[i].database, t->keys[i].hash.token);
+}
+
 void dkv_transaction_end(dkv_replica *replica, const dkv_moment *at, dkv_transaction *t,
                          const dkv_reply *reply) {
     dkv_reply blamed;
@@ -119,6 +126,7 @@ void dkv_transaction_end(dkv_replica *replica, const dkv_moment *at, dkv_transac
         reply = &blamed;
     }
     if (t->attempt && !DKV_PLANTED(KEEP_WITHOUT_MEMBER)) t->attempt->has_results = false;
+    dkv_transaction_touch(replica, at, t);
     dkv_retry_or_reply(replica, at, &t->kept, (dkv_ended_try){reply, t->is_in_doubt, t->noticed});
     dkv_transaction_move(t, NULL);
     dkv_transaction_del(replica, &t->task);

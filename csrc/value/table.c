@@ -30,6 +30,8 @@ enum {
     REGISTERS = 65536,
     SETS = 131072,
     EXPIRES = 262144,
+    TOUCHES = 4194304,
+    PEEKS = 8388608,
 };
 enum {
     ANY = DKV_ANY_TYPE,
@@ -65,16 +67,16 @@ enum {
     X("del", del, ANY, -2, 1, REST, RW | SHORT | DELETES | N(DEL), 0, LEVEL(1))                   \
     X("delex", delex, ANY, -2, 1, ONE, RW | SHORT | DELETES | N(DEL), 0, LEVEL(5))                \
     X("delifeq", delifeq, ANY, 3, 1, ONE, RW | SHORT | DELETES | N(DEL), 0, LEVEL(5))             \
-    X("dkv.dump", dump, ANY, -2, 1, ONE, R, 0, LEVEL(3))                                          \
+    X("dkv.dump", dump, ANY, -2, 1, ONE, R | PEEKS, 0, LEVEL(3))                                  \
     X("dkv.function", function, STRING, -3, 1, ONE, RW | SHORT, 0, LEVEL(4))                      \
     X("dkv.load", load, ANY, -6, 1, ONE, RW | SHORT, 0, LEVEL(3))                                 \
     X("eval", eval, ANY, -3, 3, COUNTED, RW | SCRIPT, 0, LEVEL(2))                                \
     X("eval_ro", eval, ANY, -3, 3, COUNTED, R | SCRIPT, 0, LEVEL(1))                              \
-    X("exists", exists, ANY, -2, 1, REST, R | SHORT | ONE_REPLICA, 0, LEVEL(1))                   \
+    X("exists", exists, ANY, -2, 1, REST, R | PEEKS | SHORT | ONE_REPLICA, 0, LEVEL(1))           \
     X("expire", expire, ANY, -3, 1, ONE, RW | SHORT | EXPIRES | N(EXPIRE), 0, LEVEL(1))           \
     X("expireat", expire, ANY, -3, 1, ONE, RW | SHORT | EXPIRES | N(EXPIRE), DKV_ABSOLUTE,        \
       LEVEL(1))                                                                                   \
-    X("expiretime", ttl, ANY, 2, 1, ONE, R | SHORT | ONE_REPLICA, DKV_ABSOLUTE, LEVEL(1))         \
+    X("expiretime", ttl, ANY, 2, 1, ONE, R | PEEKS | SHORT | ONE_REPLICA, DKV_ABSOLUTE, LEVEL(1)) \
     X("geoadd", geoadd, ZSET, -5, 1, ONE, RW | SHORT | ADDS | N(ZADD), 0, LEVEL(3))               \
     X("geodist", geodist, ZSET, -4, 1, ONE, R | SHORT, 0, LEVEL(3))                               \
     X("geohash", geohash, ZSET, -2, 1, ONE, R, 0, LEVEL(3))                                       \
@@ -129,23 +131,23 @@ enum {
     X("lrem", lrem, LIST, 4, 1, ONE, RW | SHORT | REMOVES | N(LREM), 0, LEVEL(2))                 \
     X("lset", lset, LIST, 4, 1, ONE, RW | SHORT | ADDS | N(LSET), 0, LEVEL(2))                    \
     X("ltrim", ltrim, LIST, 4, 1, ONE, RW | SHORT | TRIMS | N(LTRIM), 0, LEVEL(2))                \
-    X("memory", subcommand, ANY, -3, 2, ONE, R | HAS_SUBCOMMANDS, 0, LEVEL(1))                    \
+    X("memory", subcommand, ANY, -3, 2, ONE, R | PEEKS | HAS_SUBCOMMANDS, 0, LEVEL(1))            \
     X("mget", mget, ANY, -2, 1, REST, R | ONE_REPLICA, 0, LEVEL(1))                               \
     X("move", move, ANY, 3, 1, MOVE, RW | SHORT, 0, LEVEL(2))                                     \
     X("mset", mset, ANY, -3, 1, PAIRS, W | ALWAYS | FILLS | N(SET), 0, LEVEL(2))                  \
     X("msetnx", setnx, ANY, -3, 1, PAIRS, RW | SHORT | FILLS | N(SET), 0, LEVEL(2))               \
-    X("object", subcommand, ANY, -3, 2, ONE, R | HAS_SUBCOMMANDS, 0, LEVEL(1))                    \
+    X("object", subcommand, ANY, -3, 2, ONE, R | PEEKS | HAS_SUBCOMMANDS, 0, LEVEL(1))            \
     X("persist", persist, ANY, 2, 1, ONE, RW | SHORT | EXPIRES | N(PERSIST), 0, LEVEL(1))         \
     X("pexpire", expire, ANY, -3, 1, ONE, RW | SHORT | EXPIRES | N(EXPIRE), DKV_IN_MS, LEVEL(1))  \
     X("pexpireat", expire, ANY, -3, 1, ONE, RW | SHORT | EXPIRES | N(EXPIRE),                     \
       DKV_ABSOLUTE | DKV_IN_MS, LEVEL(1))                                                         \
-    X("pexpiretime", ttl, ANY, 2, 1, ONE, R | SHORT | ONE_REPLICA, DKV_ABSOLUTE | DKV_IN_MS,      \
-      LEVEL(1))                                                                                   \
+    X("pexpiretime", ttl, ANY, 2, 1, ONE, R | PEEKS | SHORT | ONE_REPLICA,                        \
+      DKV_ABSOLUTE | DKV_IN_MS, LEVEL(1))                                                         \
     X("pfadd", pfadd, STRING, -2, 1, ONE, RW | SHORT | N(PFADD), 0, LEVEL(3))                     \
     X("pfcount", pfcount, STRING, -2, 1, REST, R | SHORT, 0, LEVEL(3))                            \
     X("pfmerge", pfmerge, STRING, -2, 1, REST, RW | SHORT | N(PFADD), DKV_STORES, LEVEL(3))       \
     X("psetex", setex, ANY, 4, 1, ONE, W | ALWAYS | FILLS | NOTES | N(SET), DKV_IN_MS, LEVEL(1))  \
-    X("pttl", ttl, ANY, 2, 1, ONE, R | SHORT | ONE_REPLICA, DKV_IN_MS, LEVEL(1))                  \
+    X("pttl", ttl, ANY, 2, 1, ONE, R | PEEKS | SHORT | ONE_REPLICA, DKV_IN_MS, LEVEL(1))          \
     X("rename", rename, ANY, 3, 1, TWO, RW | SHORT, 0, LEVEL(2))                                  \
     X("renamenx", renamenx, ANY, 3, 1, TWO, RW | SHORT, 0, LEVEL(2))                              \
     X("rpop", pop, LIST, -2, 1, ONE, RW | TAKES | N(RPOP), DKV_REVERSE, LEVEL(2))                 \
@@ -180,9 +182,9 @@ enum {
     X("substr", getrange, STRING, 4, 1, ONE, R, 0, LEVEL(1))                                      \
     X("sunion", sunion, SET, -2, 1, REST, R, 0, LEVEL(1))                                         \
     X("sunionstore", sunion, SET, -3, 1, REST, RW | N(SUNIONSTORE), DKV_STORES, LEVEL(2))         \
-    X("touch", exists, ANY, -2, 1, REST, R | SHORT | ONE_REPLICA, 0, LEVEL(1))                    \
-    X("ttl", ttl, ANY, 2, 1, ONE, R | SHORT | ONE_REPLICA, 0, LEVEL(1))                           \
-    X("type", type, ANY, 2, 1, ONE, R | SHORT | ONE_REPLICA, 0, LEVEL(1))                         \
+    X("touch", exists, ANY, -2, 1, REST, R | TOUCHES | SHORT | ONE_REPLICA, 0, LEVEL(1))          \
+    X("ttl", ttl, ANY, 2, 1, ONE, R | PEEKS | SHORT | ONE_REPLICA, 0, LEVEL(1))                   \
+    X("type", type, ANY, 2, 1, ONE, R | PEEKS | SHORT | ONE_REPLICA, 0, LEVEL(1))                 \
     X("unlink", del, ANY, -2, 1, REST, RW | SHORT | DELETES | N(DEL), 0, LEVEL(1))                \
     X("xack", xack, STREAM, -4, 1, ONE, RW | SHORT | REMOVES, 0, LEVEL(3))                        \
     X("xadd", xadd, STREAM, -5, 1, ONE, RW | SHORT | ALWAYS | ADDS | N(XADD), 0, LEVEL(3))        \
@@ -269,6 +271,8 @@ COMMANDS(DECLARE)
      ((flags)&BLOCKS) != 0,                                                   \
      ((flags)&ONE_REPLICA) != 0,                                              \
      ((flags)&HAS_SUBCOMMANDS) != 0,                                          \
+     ((flags)&PEEKS) != 0,                                                    \
+     ((flags)&TOUCHES) != 0,                                                  \
      ((flags)&ALWAYS) != 0,                                                   \
      ((flags)&ADDS) != 0,                                                     \
      ((flags)&FILLS) || ((flags)&W && ((type) == STRING || (type) == HASH)),  \

@@ -178,6 +178,8 @@ typedef struct dkv_command {
     bool blocks;     /* it has a timeout, and a Redis session waits; see redis/blocking/pops.h */
     bool trusts_one; /* one replica may answer a Redis session, as it does a get */
     bool has_subcommands; /* the first argument names one, see value/subcommands.h */
+    bool never_touches;   /* it does not keep its key in a cache (replica/touches.h) */
+    bool always_touches;  /* it does, even after CLIENT NO-TOUCH */
     bool always_changes;  /* all its keys, unless it fails or has a condition such as NX */
     bool adds;            /* an item to a list, set or sorted set: perhaps the name of a key */
     bool fills;           /* it writes a string or a hash, for which such a name may stand */

@@ -53,6 +53,7 @@ typedef struct parts {
         Dkv__V1__List list;
         Dkv__V1__ListReply list_reply;
         Dkv__V1__Missed missed;
+        Dkv__V1__Touch touch;
         Dkv__V1__PageBatch page_batch;
         struct {
             Dkv__V1__Subscription subscription;
@@ -186,6 +187,7 @@ static void fill_forward(const dkv_message *from, parts *to) {
     to->forward.is_light = from->forward.weight == DKV_WEIGHT_LIGHT;
     to->forward.is_group = from->forward.is_group;
     to->forward.publishes = from->forward.publishes;
+    to->forward.no_touch = from->forward.no_touch;
     to->forward.wants_end = from->forward.wants_end;
     to->forward.may_park = from->forward.may_park;
     to->forward.notifies = from->forward.notifies;
@@ -309,6 +311,13 @@ static void fill_missed(const dkv_missed *from, parts *to) {
     to->missed.n_tokens = from->n;
     to->missed.tokens = UNCONST(uint64_t, from->tokens);
     to->message.missed = &to->missed;
+}
+
+static void fill_touch(const dkv_touched *from, parts *to) {
+    dkv__v1__touch__init(&to->touch);
+    to->touch.n_tokens = from->n;
+    to->touch.tokens = UNCONST(uint64_t, from->tokens);
+    to->message.touch = &to->touch;
 }
 
 static void fill_page_batch(const dkv_page_batch *from, parts *to) {
@@ -507,6 +516,7 @@ static void fill_message(const dkv_message *from, parts *to) {
     case DKV_MSG_PAGES_REPLY: fill_page_batch(&from->page_batch, to); break;
     case DKV_MSG_CUT:
     case DKV_MSG_CUT_REPLY: fill_cut(&from->cut, to); break;
+    case DKV_MSG_TOUCH: fill_touch(&from->touched, to); break;
     case DKV_MSG_MISSED: fill_missed(&from->missed, to); break;
     case DKV_MSG_BROADCAST:
     case DKV_MSG_BROADCAST_REPLY: fill_broadcast(&from->broadcast, to); break;

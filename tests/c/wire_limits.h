@@ -101,6 +101,7 @@ static inline void each_message_within_limits(void *user, const dkv_message *m) 
         CHECK(m->page_batch.n_ids <= DKV_FETCH_PAGES_MAX &&
               dkv_page_list_is_valid(m->page_batch.list));
         return;
+    case DKV_MSG_TOUCH: CHECK(m->touched.n <= DKV_TOUCHED_MAX); return;
     case DKV_MSG_MISSED:
         CHECK(m->missed.member < DKV_NUMBERS_MAX && m->missed.n <= DKV_MISSED_MAX);
         touched = touch((dkv_slice){(const void *)m->missed.tokens, 8u * m->missed.n});

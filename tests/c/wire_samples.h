@@ -112,6 +112,7 @@ static inline dkv_request any_forwarded(void) {
     request.weight = below(2) ? DKV_WEIGHT_LIGHT : DKV_WEIGHT_FIXED;
     request.is_group = below(2);
     request.publishes = below(2);
+    request.no_touch = below(2);
     request.may_park = below(2);
     if (request.op == DKV_OP_PUT || request.op == DKV_OP_DELETE) request.awaits_all = below(2);
     request.has_script_hashes = below(2);
@@ -299,6 +300,11 @@ static inline dkv_missed any_missed(void) {
     return (dkv_missed){(uint16_t)below(DKV_NUMBERS_MAX), list.n, list.tokens};
 }
 
+static inline dkv_touched any_touched(void) {
+    dkv_missed missed = any_missed();
+    return (dkv_touched){missed.n, missed.tokens};
+}
+
 static inline dkv_slice any_page_list(void) {
     static const uint8_t two[] = {7, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0,  8,
                                   0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 'x'};
@@ -464,6 +470,7 @@ static inline dkv_message any_message(dkv_message_kind kind) {
     case DKV_MSG_PAGES_REPLY: m.page_batch = any_page_batch(); break;
     case DKV_MSG_CUT:
     case DKV_MSG_CUT_REPLY: m.cut = any_cut(); break;
+    case DKV_MSG_TOUCH: m.touched = any_touched(); break;
     case DKV_MSG_MISSED: m.missed = any_missed(); break;
     case DKV_MSG_LEAVING: m.leaving = below(2) ? DKV_LEAVING_STOPS : DKV_LEAVING_RESTARTS; break;
     case DKV_MSG_LEAVING_REPLY:
@@ -524,7 +531,7 @@ static inline bool same_request(const dkv_request *a, const dkv_request *b) {
            a->awaits_all == b->awaits_all && a->may_stop == b->may_stop &&
            same_watch(&a->watch, &b->watch) && a->database == b->database &&
            a->weight == b->weight && a->waits_long == b->waits_long && a->is_group == b->is_group &&
-           a->publishes == b->publishes && a->may_park == b->may_park;
+           a->publishes == b->publishes && a->may_park == b->may_park && a->no_touch == b->no_touch;
 }
 
 static inline bool same_names(const dkv_node_names *a, const dkv_node_names *b) {
@@ -694,6 +701,9 @@ static inline bool same_message(const dkv_message *a, const dkv_message *b) {
     case DKV_MSG_PAGES:
     case DKV_MSG_FETCH_PAGES:
     case DKV_MSG_PAGES_REPLY: return same_page_batch(&a->page_batch, &b->page_batch);
+    case DKV_MSG_TOUCH:
+        return a->touched.n == b->touched.n &&
+               (!a->touched.n || !memcmp(a->touched.tokens, b->touched.tokens, 8u * a->touched.n));
     case DKV_MSG_MISSED:
         return a->missed.member == b->missed.member && a->missed.n == b->missed.n &&
                (!a->missed.n || !memcmp(a->missed.tokens, b->missed.tokens, 8u * a->missed.n));

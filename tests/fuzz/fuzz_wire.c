@@ -85,6 +85,7 @@ static void check_message(const dkv_message *message) {
         FUZZ_CHECK(message->page_batch.n_ids <= DKV_FETCH_PAGES_MAX);
         FUZZ_CHECK(dkv_page_list_is_valid(message->page_batch.list));
         return;
+    case DKV_MSG_TOUCH: FUZZ_CHECK(message->touched.n <= DKV_TOUCHED_MAX); return;
     case DKV_MSG_MISSED: FUZZ_CHECK(message->missed.n <= DKV_MISSED_MAX); return;
     case DKV_MSG_CUT:
     case DKV_MSG_CUT_REPLY:

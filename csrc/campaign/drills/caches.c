@@ -70,6 +70,10 @@ static bool has_spare_nodes(const cache *c) {
     return copies(c->s) >= 3 && dkv_has(dkv_node_feature_level(node), DKV_FEATURE_SPARE_NODES);
 }
 
+static bool has_lru(const cache *c) {
+    return dkv_has(dkv_node_feature_level(dkv_world_node(c->s->world, c->node)), DKV_FEATURE_LRU);
+}
+
 /* ---- requests ---- */
 
 static uint64_t send_budget(const cache *c, uint64_t bytes) {
@@ -224,7 +228,7 @@ static void turn_over(cache *c) {
     if (!settle(c, fit)) return;
     check_kept(&other, 0, BURST, BURST, "in a database that is no cache");
     check_kept(c, all - fit, all, fit / 2, "of the latest ones");
-    check_policy(c, c->database, "allkeys-lrm");
+    check_policy(c, c->database, has_lru(c) ? "allkeys-lru" : "allkeys-lrm");
     check_policy(c, 0, "noeviction");
 }
 

@@ -12,8 +12,10 @@ typedef struct dkv_admin {
     dkv_classes classes;   /* of notifications */
     uint8_t database;      /* of the cache */
     uint32_t budget_bytes; /* 0: there is no cache */
-    uint64_t busy;         /* 1 + the operation in flight; 0: none */
-    int64_t next_ns;       /* of the next try */
+    bool is_volatile;      /* the cache, unless ... */
+    bool lacks_level; /* ... the cluster has refused that, so that the admin has done without */
+    uint64_t busy;    /* 1 + the operation in flight; 0: none */
+    int64_t next_ns;  /* of the next try */
     bool is_confirmed;
 } dkv_admin;
 

@@ -11,6 +11,9 @@
 #define SALT 0xCAC4E
 #define FIRST_CLIENT 7200000u
 #define KEYS 16u
+#define MIXED_KEYS 3u /* of these; see cache.h */
+#define TTL_MS 864000000u
+#define TTL_TEXT "864000000"
 #define NAME_BYTES 24u
 #define VALUE_BYTES 500u /* a value begins with the number of its operation */
 #define OPS 120u         /* about so many in a campaign */
@@ -28,6 +31,7 @@ void dkv_cache_clients_init(dkv_cache_clients *cache, dkv_admin *admin, uint64_t
                             int64_t length_ns, bool is_safe) {
     *cache = (dkv_cache_clients){admin, {seed ^ SALT}, length_ns, .is_safe = is_safe};
     admin->budget_bytes = KEYS / 4 * VALUE_BYTES;
+    admin->is_volatile = below(cache, 2);
 }
 
 /* ---- the clients ---- */
@@ -35,9 +39,10 @@ void dkv_cache_clients_init(dkv_cache_clients *cache, dkv_admin *admin, uint64_t
 /* A transaction also reads a second key, so that it needs locks. */
 static int encode(dkv_cache_clients *cache, const dkv_request *request, dkv_buf *list) {
     char other[NAME_BYTES];
-    dkv_slice set[] = {dkv_slice_of("SET"), request->key, request->value};
+    dkv_slice set[] = {dkv_slice_of("SET"), request->key, request->value, dkv_slice_of("PX"),
+                       dkv_slice_of(TTL_TEXT)};
     dkv_slice read[] = {dkv_slice_of("STRLEN"), name_key(below(cache, KEYS), other)};
-    int err = dkv_commands_add(list, (dkv_args){set, 3});
+    int err = dkv_commands_add(list, (dkv_args){set, request->ttl_ms ? 5 : 3});
     return err || request->op != DKV_OP_TRANSACTION ? err
                                                     : dkv_commands_add(list, (dkv_args){read, 2});
 }
@@ -52,11 +57,18 @@ static int submit(dkv_cache_clients *cache, unsigned client) {
     dkv_request request = {.op = ops[below(cache, sizeof ops / sizeof *ops)],
                            .level = DKV_LEVEL_QUORUM,
                            .database = cache->admin->database};
-    request.key = name_key(below(cache, KEYS), name);
+    bool is_volatile = cache->admin->is_volatile;
+    uint64_t number = below(cache, is_volatile && below(cache, 2) ? MIXED_KEYS : KEYS);
+    request.key = name_key(number, name);
+    if (is_volatile && request.op != DKV_OP_GET && (number >= MIXED_KEYS || below(cache, 2)))
+        request.ttl_ms = TTL_MS;
     if (request.op != DKV_OP_GET) request.value = (dkv_slice){value, sizeof value};
     dkv_buf list = {0};
     int err = dkv_op_has_answers(request.op) ? encode(cache, &request, &list) : DKV_OK;
-    if (list.len) request.commands = dkv_buf_slice(&list);
+    if (list.len) {
+        request.commands = dkv_buf_slice(&list);
+        request.ttl_ms = 0;
+    }
     /* Only a Redis client's put is sure of its outcome if it meets an eviction. */
     bool is_set = cache->is_safe && request.op == DKV_OP_PUT;
     bool is_routed = cache->is_safe ? !is_set : below(cache, 2);
@@ -114,6 +126,39 @@ static bool check_read(const dkv_world *world, const key_facts *key, uint64_t nu
     return true;
 }
 
+static bool gives_ttl(const dkv_sim_op *op) {
+    const dkv_request *asked = &op->request;
+    if (!dkv_op_has_answers(asked->op)) return asked->ttl_ms || asked->expires_ms;
+    return dkv_commands_have_option(asked->commands, 3, "px");
+}
+
+/* Whether a value with a time to live can have replaced that of `write` before `read` ended. */
+static bool may_be_volatile(const dkv_world *world, const key_facts *key, const dkv_sim_op *write,
+                            const dkv_sim_op *read) {
+    for (size_t i = 0; i < key->ops.n; i++) {
+        const dkv_sim_op *op = dkv_world_op(world, key->ops.at[i]);
+        bool is_earlier = !op->result.err && op->answered_ns < write->invoked_ns;
+        if (gives_ttl(op) && op->result.outcome != DKV_OUTCOME_NOT_APPLIED && !is_earlier &&
+            op->invoked_ns <= read->answered_ns)
+            return true;
+    }
+    return false;
+}
+
+static bool check_miss(const dkv_world *world, const key_facts *key, uint64_t number,
+                       dkv_violation *out) {
+    const dkv_sim_op *read = dkv_world_op(world, number);
+    for (size_t i = 0; i < key->ops.n; i++) {
+        const dkv_sim_op *op = dkv_world_op(world, key->ops.at[i]);
+        if (dkv_op_writes(op->request.op) && !op->result.err &&
+            op->answered_ns < read->invoked_ns && !may_be_volatile(world, key, op, read)) {
+            return dkv_check_fail(out, DKV_RULE_WRONG_EVICTION, number, key->ops.at[i],
+                                  "a volatile cache has lost a key without a time to live");
+        }
+    }
+    return true;
+}
+
 bool dkv_cache_clients_check(const dkv_cache_clients *cache, const dkv_check *check,
                              dkv_violation *out) {
     const dkv_admin *admin = cache->admin;
@@ -124,11 +169,14 @@ bool dkv_cache_clients_check(const dkv_cache_clients *cache, const dkv_check *ch
         int64_t kept_ns = dkv_check_kept_until(check, admin->world, admin->database, name);
         for (size_t i = 0; key && i < key->ops.n; i++) {
             const dkv_sim_op *op = dkv_world_op(admin->world, key->ops.at[i]);
-            if (op->request.op != DKV_OP_GET || op->result.err) continue;
+            bool misses =
+                op->result.err == DKV_ERR_NOT_FOUND && admin->is_volatile && !admin->lacks_level;
+            if (op->request.op != DKV_OP_GET || (op->result.err && !misses)) continue;
             if (dkv_excused_note(&key->excused, DKV_EXCUSE_LOST_MAJORITY,
                                  op->answered_ns > kept_ns))
                 continue;
-            if (!check_read(admin->world, key, key->ops.at[i], out)) return false;
+            if (!(misses ? check_miss : check_read)(admin->world, key, key->ops.at[i], out))
+                return false;
         }
     }
     return true;

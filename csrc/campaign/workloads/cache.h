@@ -4,7 +4,12 @@
  *
  *     STALE_READ          A read finds nothing, or a value that was neither replaced nor evicted.
  *     FALSE_NOT_APPLIED   It never finds the value of a write that was refused.
- *     OVERFULL            After the faults, each node is within the budget. */
+ *     OVERFULL            After the faults, each node is within the budget.
+ *
+ * Half of these caches are volatile. There the clients give most values a long time to live, but
+ * write a few keys sometimes with one and sometimes without. These keys alone fit the budget.
+ *
+ *     WRONG_EVICTION      A read finds such a key if its latest write had no time to live. */
 #ifndef DKV_CAMPAIGN_CACHE_H
 #define DKV_CAMPAIGN_CACHE_H
 

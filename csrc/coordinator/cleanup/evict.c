@@ -4,32 +4,31 @@
 #include "base/err.h"
 #include "base/owner.h"
 #include "coordinator/cleanup/spare.h"
+#include "coordinator/cleanup/victims.h"
 #include "coordinator/internal.h"
 #include "coordinator/outcome/caches.h"
 #include "heal/heal.h"
 #include "model/caches.h"
-#include "store/usage.h"
+#include "replica/ages.h"
 
-#define STEP_LEAVES 1024u /* of the index, for each cache in one step */
-#define REST_MS 1u        /* between two steps, so that evictions share messages and syncs */
-#define SETBACK_MS 20u    /* the same after an eviction has failed */
-#define LOOK_MS 250u      /* while room is short, and nothing happens */
-#define LOCK_TRIES 10u    /* then another key goes instead of a locked one */
-
-typedef struct victim {
-    dkv_key_hash hash;
-    dkv_version version;
-} victim;
+#define REST_MS 1u     /* between two steps, so that evictions share messages and syncs */
+#define SETBACK_MS 20u /* the same after an eviction has failed */
+#define LOOK_MS 250u   /* while room is short, and nothing happens */
+#define CHOICE_MS                                                                                  \
+    2000u                 /* victims are chosen again after so long, since others may have expired \
+                           */
+#define RELEARN_MS 5000u  /* between the starts of two passes for a table without room */
+#define WARM_UP_MS 60000u /* rule 4 */
+#define WARM_UP_PART 10u
 
 typedef struct cache {
-    dkv_sample sample;
     dkv_usage in_flight;
     uint64_t evicted;     /* keys so far */
-    uint64_t needed_read; /* of the settings, before the chosen keys may go; 0: it has ended */
-    dkv_version lock;     /* the latest one that an eviction has met ... */
-    unsigned lock_tries;  /* ... and how often */
-    unsigned n_chosen;
-    victim chosen[DKV_EVICT_CHOSEN_MAX];
+    uint64_t needed_read; /* of the settings, before the victims may go; 0: it has ended ... */
+    int64_t read_ns;      /* ... at this time */
+    int64_t warms_until_ns;
+    int64_t relearns_ns; /* not earlier */
+    dkv_victims victims;
 } cache;
 
 /* Exists from the first cache on. */
@@ -38,6 +37,7 @@ typedef struct dkv_evictor {
     int64_t rests_until_ns;
     int64_t asks_disk_ns;
     dkv_spare spare;
+    uint32_t unlearned;  /* the caches that wait for a pass (victims.h, rule 4) */
     dkv_map evictions;   /* in flight, by token */
     size_t record_bytes; /* of these */
     cache caches[DKV_DATABASES];
@@ -46,7 +46,7 @@ typedef struct dkv_evictor {
 typedef struct eviction {
     task task; /* first. Its id is that of the read */
     dkv_callee callee;
-    victim victim;
+    dkv_victim victim;
     uint8_t database;
     uint32_t record_bytes;
     dkv_usage usage;
@@ -75,21 +75,37 @@ static void deleted(dkv_replica *replica, const dkv_moment *at, dkv_callee *call
                     const dkv_reply *reply) {
     eviction *e = DKV_OWNER(callee, eviction, callee);
     replica->coordinator->evictor->caches[e->database].evicted += !reply->err && reply->was_present;
+    if (!reply->err) replica->coordinator->cache_moved_ns[e->database] = at->now_ns;
     end(replica, at, e, reply->err && reply->err != DKV_ERR_CONDITION);
 }
 
-static void note_lock(cache *c, dkv_version lock) {
-    c->lock_tries = dkv_version_cmp(c->lock, lock) ? 1 : c->lock_tries + 1;
-    c->lock = lock;
+/* Rule 3. The table that has led to this key may be outdated, so its record decides. */
+static bool set_condition(dkv_replica *replica, const dkv_moment *at, const eviction *e,
+                          const dkv_record *record, dkv_request *asked) {
+    uint64_t end_ms = dkv_end_ms(record->expires_ms);
+    if (e->victim.is_expired || (end_ms && end_ms <= dkv_victims_now_ms(replica, at))) {
+        /* For conditions, such a key has no version. */
+        asked->condition = DKV_PLANTED(TRUST_HINTED_END) ? DKV_IF_ANY : DKV_IF_ABSENT;
+        asked->announces = DKV_NOTIFY_EXPIRED;
+        return true;
+    }
+    asked->condition = DKV_PLANTED(EVICT_ANY_VERSION) ? DKV_IF_PRESENT : DKV_IF_VERSION;
+    if (asked->condition == DKV_IF_VERSION) asked->if_version = e->victim.version;
+    asked->announces = DKV_NOTIFY_EVICTED;
+    if (!replica->ages[e->database]) return false;
+    if (!dkv_ages_is_volatile(replica, e->database) || DKV_PLANTED(EVICT_AFTER_PERSIST))
+        return true;
+    return dkv_ages_end_ms(record) && !dkv_version_cmp(record->version, e->victim.version);
 }
 
 static void record_read(dkv_replica *replica, const dkv_moment *at, task *t,
                         const dkv_store_event *event) {
     eviction *e = (eviction *)t;
+    cache *c = &replica->coordinator->evictor->caches[e->database];
     const dkv_record *record = &event->record;
     bool is_locked = !event->err && dkv_type_is_unfinished(record->type);
-    if (is_locked)
-        note_lock(&replica->coordinator->evictor->caches[e->database], e->victim.version);
+    if (is_locked) dkv_victims_note_lock(&c->victims, e->victim.version);
+    if (!event->err) dkv_ages_note_record(replica, e->victim.hash, record);
     if (event->err || is_locked || replica->is_stopping) {
         end(replica, at, e, true);
         return;
@@ -98,27 +114,24 @@ static void record_read(dkv_replica *replica, const dkv_moment *at, task *t,
                          .level = DKV_LEVEL_QUORUM,
                          .database = record->database,
                          .key = record->key};
-    uint64_t end_ms = dkv_end_ms(record->expires_ms);
-    if (end_ms && end_ms <= at->wall_ms) { /* for conditions, such a key has no version */
-        asked.condition = DKV_IF_ABSENT;
-        asked.announces = DKV_NOTIFY_EXPIRED;
+    if (set_condition(replica, at, e, record, &asked)) {
+        dkv_coordinator_begin(replica, at, (reply_to){.callee = &e->callee}, &asked);
     } else {
-        asked.condition = DKV_PLANTED(EVICT_ANY_VERSION) ? DKV_IF_PRESENT : DKV_IF_VERSION;
-        if (asked.condition == DKV_IF_VERSION) asked.if_version = e->victim.version;
-        asked.announces = DKV_NOTIFY_EVICTED;
+        end(replica, at, e, false);
     }
-    dkv_coordinator_begin(replica, at, (reply_to){.callee = &e->callee}, &asked);
 }
 
 static const dkv_task_kind eviction_kind = {.stored = record_read};
 
-/* Reads the record for its key, unless the key has changed since it was chosen. */
-static void begin(dkv_replica *replica, const dkv_moment *at, uint8_t database, victim v) {
+/* Takes the next victim, and reads the record for its key. */
+static void begin(dkv_replica *replica, const dkv_moment *at, uint8_t database) {
     evictor *self = replica->coordinator->evictor;
     dkv_store *store = replica->options.store;
     dkv_store_entry entry;
-    if (DKV_PLANTED(EVICT_LOCALLY)) dkv_store_forget(store, v.hash.token, v.hash.token, 1);
-    if (dkv_store_peek(store, v.hash, &entry) || dkv_version_cmp(entry.version, v.version)) return;
+    dkv_victim v;
+    if (!dkv_victims_take(replica, &self->caches[database].victims, &v, &entry)) return;
+    if (DKV_PLANTED(EVICT_LOCALLY) && dkv_store_forget(store, v.hash.token, v.hash.token, 1))
+        return;
     eviction *e = dkv_map_get(&self->evictions, v.hash.token) ? NULL : malloc(sizeof *e);
     if (!e) return;
     *e = (eviction){.callee.reply = deleted,
@@ -138,33 +151,17 @@ static void begin(dkv_replica *replica, const dkv_moment *at, uint8_t database, 
 
 /* ---- one cache ---- */
 
-/* In a cache with few keys, all samples have the same oldest one. If that stays locked, as after
- * the death of a coordinator, the key at the cursor takes its place. */
-static bool take_sample(const dkv_store *store, cache *c, uint8_t database, unsigned size,
-                        unsigned *leaves) {
-    if (!dkv_store_sample(store, database, size, leaves, &c->sample)) return false;
-    if (c->lock_tries < LOCK_TRIES || dkv_version_cmp(c->sample.version, c->lock)) return true;
-    c->sample.n = 0;
-    return dkv_store_sample(store, database, 1, leaves, &c->sample);
-}
-
-/* Rules 2 and 3. Goes around the index once at most. */
-static void choose(dkv_replica *replica, uint8_t database) {
-    evictor *self = replica->coordinator->evictor;
-    cache *c = &self->caches[database];
-    uint64_t values = dkv_store_values(replica->options.store, database);
-    unsigned size = values < DKV_EVICT_SAMPLE ? (unsigned)values : DKV_EVICT_SAMPLE;
-    unsigned leaves = STEP_LEAVES;
-    for (; size && values >= size && c->n_chosen < DKV_EVICT_CHOSEN_MAX; values -= size) {
-        if (!take_sample(replica->options.store, c, database, size, &leaves)) break;
-        c->sample.n = 0;
-        if (dkv_map_get(&self->evictions, c->sample.oldest.token)) continue;
-        c->chosen[c->n_chosen++] = (victim){c->sample.oldest, c->sample.version};
-    }
-    if (c->n_chosen && !DKV_PLANTED(EVICT_BY_OLD_SETTINGS)) {
+/* Rules 2 and 3. */
+static void choose(dkv_replica *replica, const dkv_moment *at, cache *c) {
+    const evictor *self = replica->coordinator->evictor;
+    dkv_victims *v = &c->victims;
+    bool has_paused = !dkv_victims_choose(replica, at, v);
+    while (v->n && dkv_map_get(&self->evictions, v->chosen[v->n - 1].hash.token)) v->n--;
+    c->read_ns = at->now_ns;
+    if (v->n && !DKV_PLANTED(EVICT_BY_OLD_SETTINGS)) {
         c->needed_read = replica->settings.n_begun + 1;
         dkv_settings_want_now(&replica->settings);
-    } else if (c->n_chosen || !leaves) {
+    } else if (v->n || has_paused) {
         step_soon(replica);
     }
 }
@@ -182,27 +179,44 @@ static void shrink(dkv_replica *replica, const dkv_moment *at, uint8_t database,
     cache *c = &replica->coordinator->evictor->caches[database];
     bool is_fresh = dkv_settings_are_fresh(&replica->settings, at->now_ns) ||
                     DKV_PLANTED(EVICT_BY_OLD_SETTINGS);
-    if (c->n_chosen && (c->needed_read || !is_fresh)) {
+    if (!c->needed_read && at->now_ns >= c->read_ns + dkv_ns_of_ms(CHOICE_MS)) c->victims.n = 0;
+    if (c->victims.n && (c->needed_read || !is_fresh)) {
         bool is_read = replica->settings.n_begun > replica->settings.n_ended;
         if (!is_read) dkv_settings_want_now(&replica->settings);
         return;
     }
-    while (c->n_chosen && needs_more(replica, c, excess)) {
-        begin(replica, at, database, c->chosen[--c->n_chosen]);
-    }
-    if (!c->n_chosen) choose(replica, database);
+    while (c->victims.n && needs_more(replica, c, excess)) begin(replica, at, database);
+    if (!c->victims.n) choose(replica, at, c);
+}
+
+/* What this node evicts for the budget. */
+static uint64_t excess_bytes(const dkv_replica *replica, const dkv_moment *at, uint8_t database) {
+    uint64_t excess = dkv_caches_excess_bytes(replica, database);
+    if (at->now_ns >= replica->coordinator->evictor->caches[database].warms_until_ns) return excess;
+    uint64_t tolerated = replica->settings.values.budget_bytes[database] / WARM_UP_PART;
+    return excess > tolerated ? excess - tolerated : 0;
+}
+
+/* Rule 4 of victims.h, while room is short. */
+static void consider_relearning(dkv_replica *replica, const dkv_moment *at, uint8_t database) {
+    evictor *self = replica->coordinator->evictor;
+    const dkv_ages *ages = replica->ages[database];
+    if (!ages || !ages->lacks_ends || !dkv_ages_is_volatile(replica, database)) return;
+    if (ages->expiring.entries > ages->cap / 4 || at->now_ns < self->caches[database].relearns_ns)
+        return;
+    self->caches[database].relearns_ns = at->now_ns + dkv_ns_of_ms(RELEARN_MS);
+    self->unlearned |= 1u << database;
 }
 
 /* ---- all caches ---- */
 
-/* Adds what the store lacks to the excess of its largest cache. */
+/* Adds what the store lacks to the excess of the cache that can evict most. */
 static void add_shortage(dkv_replica *replica, dkv_usage excess[DKV_DATABASES]) {
     dkv_usage lacks = dkv_store_shortage(replica->options.store, &replica->coordinator->makes_room),
               most = {0};
     uint8_t on_disk = 0, in_index = 0;
     for (uint8_t i = 0; i < DKV_DATABASES; i++) {
-        if (!(replica->caches >> i & 1)) continue;
-        dkv_usage used = dkv_store_usage(replica->options.store, i);
+        dkv_usage used = dkv_ages_evictable(replica, i);
         if (used.bytes > most.bytes) most.bytes = used.bytes, on_disk = i;
         if (used.entries > most.entries) most.entries = used.entries, in_index = i;
     }
@@ -225,6 +239,8 @@ void dkv_evict_tick(dkv_replica *replica, const dkv_moment *at) {
     evictor *self = replica->coordinator->evictor;
     dkv_store *store = replica->options.store;
     if (replica->is_stopping) return;
+    if (self->unlearned && dkv_victims_learn_ends(replica, at, self->unlearned))
+        self->unlearned = 0;
     if (!has_work(replica)) {
         replica->coordinator->needs_room = 0;
         return;
@@ -243,7 +259,7 @@ void dkv_evict_tick(dkv_replica *replica, const dkv_moment *at) {
         dkv_heal_may_lack_writes(replica->heal, at) && !DKV_PLANTED(EVICT_WHEN_BEHIND);
     dkv_usage excess[DKV_DATABASES] = {0};
     for (uint8_t i = 0; i < DKV_DATABASES && !replica->coordinator->ignores_budgets; i++) {
-        excess[i].bytes = dkv_caches_excess_bytes(replica, i);
+        excess[i].bytes = excess_bytes(replica, at, i);
     }
     dkv_spare_look(replica, at, &self->spare);
     add_shortage(replica, excess);
@@ -251,6 +267,7 @@ void dkv_evict_tick(dkv_replica *replica, const dkv_moment *at) {
     uint64_t first = dkv_rand_below(&replica->rand, DKV_DATABASES); /* so that none starves */
     for (unsigned k = 0; k < DKV_DATABASES; k++) {
         uint8_t i = (uint8_t)((first + k) % DKV_DATABASES);
+        consider_relearning(replica, at, i);
         if (excess[i].bytes || excess[i].entries) shrink(replica, at, i, excess[i]);
     }
 }
@@ -259,9 +276,15 @@ dkv_cache_status dkv_evict_status(const dkv_replica *replica, uint8_t database) 
     const evictor *self = replica->coordinator->evictor;
     if (!self) return (dkv_cache_status){0};
     uint64_t budget = replica->settings.values.budget_bytes[database];
+    uint64_t used = budget ? dkv_store_usage(replica->options.store, database).bytes : 0;
+    const dkv_ages *ages = replica->ages[database];
+    bool knows_ends = ages && !ages->lacks_ends && !ages->is_filling;
     return (dkv_cache_status){
         .budget_bytes = budget,
-        .used_bytes = budget ? dkv_store_usage(replica->options.store, database).bytes : 0,
+        .used_bytes = used,
+        .persistent_bytes = knows_ends ? used - dkv_ages_evictable(replica, database).bytes : 0,
+        .is_volatile = dkv_ages_is_volatile(replica, database),
+        .counts_reads = dkv_has(replica->options.features->level, DKV_FEATURE_LRU),
         .evicted = self->caches[database].evicted,
         .refused = replica->coordinator->cache_refusals[database],
         .is_ignored = replica->coordinator->ignores_budgets};
@@ -270,7 +293,8 @@ dkv_cache_status dkv_evict_status(const dkv_replica *replica, uint8_t database) 
 /* ---- the settings ---- */
 
 static void evictor_del(dkv_replica *replica, task *t) {
-    (void)replica;
+    for (uint8_t i = 0; i < DKV_DATABASES; i++) dkv_ages_close(replica, i);
+    replica->caches = 0;
     dkv_map_free(&((evictor *)t)->evictions);
     free(t);
 }
@@ -283,27 +307,47 @@ static evictor *evictor_new(dkv_replica *replica) {
     if (!self) return NULL;
     self->task.kind = &evictor_kind;
     for (uint8_t i = 0; i < DKV_DATABASES; i++) {
-        self->caches[i].sample.next.token = dkv_rand_next(&replica->rand);
+        self->caches[i].victims.database = i;
+        self->caches[i].victims.next.token = dkv_rand_next(&replica->rand);
     }
     if (!dkv_replica_task_set_timer(replica, &self->task, INT64_MAX)) return self;
     free(self);
     return NULL;
 }
 
-void dkv_evict_settings_read(dkv_replica *replica, const dkv_moment *at) {
+/* Returns whether the database is a cache. Without memory for its table, it is none for now. */
+static bool follow_budget(dkv_replica *replica, const dkv_moment *at, uint8_t database) {
     const dkv_settings_copy *copy = &replica->settings;
+    evictor *self = replica->coordinator->evictor;
+    cache *c = &self->caches[database];
+    if (c->needed_read && copy->n_ended >= c->needed_read) {
+        c->needed_read = 0;
+        c->read_ns = at->now_ns;
+    }
+    if (!copy->values.budget_bytes[database]) {
+        c->victims.n = c->victims.n_sampled = 0;
+        dkv_ages_close(replica, database);
+        return false;
+    }
+    if (replica->ages[database]) return true;
+    bool has_missed_reads = copy->is_first && dkv_store_values(replica->options.store, database) &&
+                            dkv_has(replica->options.features->level, DKV_FEATURE_LRU);
+    bool warms_up = has_missed_reads && !DKV_PLANTED(EVICT_AFTER_START);
+    c->warms_until_ns = warms_up ? at->now_ns + dkv_ns_of_ms(WARM_UP_MS) : 0;
+    self->unlearned |= 1u << database;
+    return !dkv_ages_open(replica, database);
+}
+
+void dkv_evict_settings_read(dkv_replica *replica, const dkv_moment *at) {
     evictor **self = &replica->coordinator->evictor;
+    for (uint8_t i = 0; !*self && i < DKV_DATABASES; i++) {
+        if (replica->settings.values.budget_bytes[i]) *self = evictor_new(replica);
+    }
+    if (!*self || replica->settings.has_failed) return;
     unsigned caches = 0;
     for (uint8_t i = 0; i < DKV_DATABASES; i++)
-        caches |= copy->values.budget_bytes[i] ? 1u << i : 0;
-    if (caches && !*self) *self = evictor_new(replica);
-    if (!*self || copy->has_failed) return;
+        caches |= follow_budget(replica, at, i) ? 1u << i : 0;
     replica->caches = (uint16_t)caches;
     dkv_store_set_has_caches(replica->options.store, caches != 0);
-    for (uint8_t i = 0; i < DKV_DATABASES; i++) {
-        cache *c = &(*self)->caches[i];
-        if (!(caches >> i & 1)) c->n_chosen = c->sample.n = 0;
-        if (copy->n_ended >= c->needed_read) c->needed_read = 0;
-    }
     if (caches) dkv_evict_tick(replica, at);
 }

@@ -3,6 +3,7 @@
 #include "base/err.h"
 #include "coordinator/internal.h"
 #include "coordinator/outcome/caches.h"
+#include "replica/ages.h"
 
 #define ASK_MS 250u
 
@@ -37,12 +38,22 @@ void dkv_spare_look(dkv_replica *replica, const dkv_moment *at, dkv_spare *spare
     replica->coordinator->needs_room = looks ? shortage_of_peers(replica, at, spare) : 0;
 }
 
+static dkv_usage all_evictable(const dkv_replica *replica) {
+    dkv_usage all = {0};
+    for (uint8_t i = 0; replica->caches >> i; i++) {
+        dkv_usage one = dkv_ages_evictable(replica, i);
+        all.bytes += one.bytes;
+        all.entries += one.entries;
+    }
+    return all;
+}
+
 dkv_usage dkv_spare_limit(const dkv_replica *replica, dkv_usage shortage) {
     const dkv_store *store = replica->options.store;
     dkv_usage most = {0};
     /* A store that takes no tombstones would never see its caches shrink. */
     if (dkv_store_first_use(store) <= DKV_USE_DELETE)
-        most = dkv_store_beyond_quarter(store, replica->caches);
+        most = dkv_store_beyond_quarter(store, all_evictable(replica));
     if (dkv_caches_is_spare(replica, DKV_PRESSURE_SHORT_DISK) && most.bytes < shortage.bytes)
         shortage.bytes = most.bytes;
     if (dkv_caches_is_spare(replica, DKV_PRESSURE_SHORT_INDEX) && most.entries < shortage.entries)

@@ -1,4 +1,4 @@
-/* Rules 5 and 6 of caches.h. */
+/* Rules 5, 6 and 10 of caches.h. */
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -8,12 +8,13 @@
 #include "coordinator/outcome/caches.h"
 #include "coordinator/outcome/waiter.h"
 #include "model/caches.h"
-#include "store/usage.h"
+#include "replica/ages.h"
 #include "value/request.h"
 #include "value/transaction.h"
 
 #define SLACK_PART 4u /* of the budget */
 #define POLL_MS 2u
+#define STUCK_MS 3000u   /* without an eviction or a release; then writes stop waiting */
 #define RELEASE_MAX 256u /* requests in one step ... */
 #define RELEASE_BYTES \
     DKV_VALUE_MAX             /* ... and their bytes: commands count only when they have run */
@@ -31,7 +32,8 @@ typedef struct dkv_cache_line {
 
 uint64_t dkv_caches_excess_bytes(const dkv_replica *replica, uint8_t database) {
     uint64_t budget = replica->settings.values.budget_bytes[database];
-    uint64_t used = budget ? dkv_store_usage(replica->options.store, database).bytes : 0;
+    if (!replica->ages[database]) return 0;
+    uint64_t used = dkv_store_usage(replica->options.store, database).bytes;
     return used > budget ? used - budget : 0;
 }
 
@@ -51,6 +53,12 @@ bool dkv_caches_is_spare(const dkv_replica *replica, uint32_t shortage) {
     return may_be_spare(replica) && !(replica->coordinator->needs_room & shortage);
 }
 
+/* Whether waiting for this cache is worthwhile: a volatile one must have so much to evict. */
+static bool can_free(const dkv_replica *replica, uint8_t database, uint64_t bytes) {
+    return !dkv_ages_is_volatile(replica, database) || DKV_PLANTED(HOLD_JOBS_BACK) ||
+           dkv_ages_evictable(replica, database).bytes > bytes;
+}
+
 /* The bits of the own pressure that hold writes back. */
 static uint32_t own_obstacles(const dkv_replica *replica) {
     dkv_cache_room disk = dkv_store_disk_for_caches(replica->options.store, 0);
@@ -62,12 +70,15 @@ static uint32_t own_obstacles(const dkv_replica *replica) {
                         (index == DKV_CACHES_FAIL ? DKV_PRESSURE_INDEX : 0);
     /* A disk that is full for all databases will not have room for caches soon. */
     if (is_full) return pressure;
-    if ((disk >= DKV_CACHES_WAIT && replica->coordinator->makes_room) || index == DKV_CACHES_WAIT) {
-        return pressure | replica->caches;
-    }
-    for (uint8_t i = 0; replica->caches >> i && !replica->coordinator->ignores_budgets; i++) {
+    bool makes_room =
+        (disk >= DKV_CACHES_WAIT && replica->coordinator->makes_room) || index == DKV_CACHES_WAIT;
+    for (uint8_t i = 0; replica->caches >> i; i++) {
+        if (!(replica->caches >> i & 1)) continue;
         uint64_t slack = replica->settings.values.budget_bytes[i] / SLACK_PART;
-        if (dkv_caches_excess_bytes(replica, i) > slack) pressure |= 1u << i;
+        bool is_over =
+            !replica->coordinator->ignores_budgets && dkv_caches_excess_bytes(replica, i) > slack;
+        if (is_over && can_free(replica, i, slack)) pressure |= 1u << i;
+        if (makes_room && can_free(replica, i, DKV_VALUE_MAX)) pressure |= 1u << i;
     }
     return pressure;
 }
@@ -113,6 +124,18 @@ static uint32_t databases_of(const dkv_request *asked) {
     uint32_t mask = 0;
     if (asked->op == DKV_OP_TRANSACTION) dkv_transaction_keys(asked, note_database, &mask);
     return mask ? mask : 1u << asked->database;
+}
+
+/* Rule 10: those of these caches in which everything that the request stores is expendable. */
+static uint32_t expendable_in(const dkv_replica *replica, const dkv_request *asked,
+                              uint32_t caches) {
+    bool is_set = asked->op == DKV_OP_PUT && (!asked->condition || asked->condition == DKV_IF_ANY);
+    if ((is_set && (asked->ttl_ms || asked->expires_ms)) || DKV_PLANTED(HOLD_JOBS_BACK))
+        return caches;
+    for (uint8_t i = 0; caches >> i; i++) {
+        if (dkv_ages_is_volatile(replica, i)) caches &= ~(1u << i);
+    }
+    return caches;
 }
 
 /* Any script counts as one that adds. */
@@ -188,7 +211,8 @@ static bool refuse_if_full(dkv_replica *replica, const dkv_moment *at, reply_to 
 bool dkv_caches_refuse_step(dkv_replica *replica, const dkv_moment *at, reply_to to,
                             const dkv_request *asked) {
     dkv_step step;
-    if (!(replica->caches >> asked->database & 1) || asked->use >= DKV_USE_FINISH) return false;
+    uint32_t cache = replica->caches & 1u << asked->database;
+    if (!expendable_in(replica, asked, cache) || asked->use >= DKV_USE_FINISH) return false;
     if (!dkv_step_of(asked, &step) || step.kind != DKV_STEP_STAGE || !step.has_state) return false;
     return refuse_if_full(replica, at, to, asked, asked->database, pressure_of_all(replica, at));
 }
@@ -199,35 +223,70 @@ bool dkv_caches_need_replica(const dkv_replica *replica, const dkv_moment *at, u
 
 /* ---- waiting ---- */
 
-static int64_t gives_up_ns(const dkv_moment *at, const dkv_waiter *w) {
-    return at->now_ns + (w->kept.deadline_ns - at->now_ns) / 4 * 3;
+static bool waits_briefly(const dkv_replica *replica, const line *l, const dkv_waiter *w) {
+    return !expendable_in(replica, &w->kept.asked, 1u << l->database);
 }
 
-static void waiter_due(dkv_replica *replica, const dkv_moment *at, task *t) {
-    dkv_waiter *w = (dkv_waiter *)t;
-    if (dkv_waiter_outlast_stall(replica, &w->kept)) {
-        dkv_replica_task_wake(replica, t, gives_up_ns(at, w));
-        return;
-    }
-    const line *l = DKV_OWNER(w->queue, line, waiters);
+static int64_t gives_up_ns(const dkv_replica *replica, const dkv_moment *at, const line *l,
+                           const dkv_waiter *w) {
+    int64_t quarter_ns = (w->kept.deadline_ns - at->now_ns) / 4;
+    int64_t brief_ns = dkv_ns_of_ms(DKV_VOLATILE_WAIT_MS);
+    if (!waits_briefly(replica, l, w)) return at->now_ns + 3 * quarter_ns;
+    return at->now_ns + (quarter_ns < brief_ns ? quarter_ns : brief_ns);
+}
+
+/* A Redis client has set no deadline, so its write gets the whole timeout again, within
+ * DKV_HEAVY_MS in all. Returns whether it has. */
+static bool prolong(const dkv_moment *at, dkv_waiter *w) {
+    dkv_kept_request *kept = &w->kept;
+    int64_t until_ns = dkv_kept_deadline_ns(at, &kept->asked);
+    if (!kept->asked.waits_long || !kept->waits_until_ns || DKV_PLANTED(GIVE_UP_ON_EVICTION))
+        return false;
+    if (until_ns <= kept->deadline_ns || until_ns > dkv_kept_long_deadline_ns(kept)) return false;
+    kept->waits_until_ns += until_ns - kept->deadline_ns;
+    kept->deadline_ns = until_ns;
+    return true;
+}
+
+static void give_up(dkv_replica *replica, const dkv_moment *at, const line *l, dkv_waiter *w) {
     char why[DKV_DETAIL_MAX];
     note_refusal(replica, l->database,
                  "the nodes have not made room in time: try again, and see `dkv status`", why);
     dkv_waiter_refuse(replica, at, w, DKV_ERR_NO_SPACE, why);
 }
 
-static const dkv_task_kind waiter_kind = {.due = waiter_due};
-
-static void release_first(dkv_replica *replica, const dkv_moment *at, line *l) {
-    dkv_waiter *w = l->waiters.first;
+static void release(dkv_replica *replica, const dkv_moment *at, line *l, dkv_waiter *w) {
+    prolong(at, w);
     if (!dkv_waiter_has_time(replica, at, w)) {
-        waiter_due(replica, at, &w->task);
+        give_up(replica, at, l, w);
         return;
     }
     l->is_releasing = true;
     dkv_waiter_resume(replica, at, w);
     l->is_releasing = false;
 }
+
+static bool waits_on(const dkv_replica *replica, const dkv_moment *at, const line *l,
+                     dkv_waiter *w) {
+    if (dkv_waiter_outlast_stall(replica, &w->kept)) return true;
+    int64_t moved_ns = replica->coordinator->cache_moved_ns[l->database];
+    if (!moved_ns || at->now_ns - moved_ns >= dkv_ns_of_ms(STUCK_MS)) return false;
+    return (w->kept.asked.is_unanswered || dkv_waiter_is_awaited(at, w)) && prolong(at, w);
+}
+
+static void waiter_due(dkv_replica *replica, const dkv_moment *at, task *t) {
+    dkv_waiter *w = (dkv_waiter *)t;
+    line *l = DKV_OWNER(w->queue, line, waiters);
+    if (waits_briefly(replica, l, w)) {
+        release(replica, at, l, w);
+    } else if (waits_on(replica, at, l, w)) {
+        dkv_replica_task_wake(replica, t, gives_up_ns(replica, at, l, w));
+    } else {
+        give_up(replica, at, l, w);
+    }
+}
+
+static const dkv_task_kind waiter_kind = {.due = waiter_due};
 
 static void line_due(dkv_replica *replica, const dkv_moment *at, task *t) {
     line *l = (line *)t;
@@ -236,7 +295,8 @@ static void line_due(dkv_replica *replica, const dkv_moment *at, task *t) {
         bool waits = waiting_caches(replica, at, pressure_of_all(replica, at)) >> l->database & 1;
         if (waits && !replica->is_stopping) break;
         bytes += dkv_request_bytes(&l->waiters.first->kept.asked);
-        release_first(replica, at, l);
+        replica->coordinator->cache_moved_ns[l->database] = at->now_ns;
+        release(replica, at, l, l->waiters.first);
     }
     if (l->waiters.first) dkv_replica_task_wake(replica, t, at->now_ns + dkv_ns_of_ms(POLL_MS));
 }
@@ -266,7 +326,7 @@ static bool line_up(dkv_replica *replica, const dkv_moment *at, reply_to to,
     dkv_waiter *w = l ? dkv_waiter_new(replica, at, &kept, DKV_WAITS_FOR_EVICTION) : NULL;
     if (!w) return false;
     w->task.kind = &waiter_kind;
-    if (dkv_replica_task_set_timer(replica, &w->task, gives_up_ns(at, w))) {
+    if (dkv_replica_task_set_timer(replica, &w->task, gives_up_ns(replica, at, l, w))) {
         dkv_waiter_del(replica, w);
         return false;
     }
@@ -274,6 +334,16 @@ static bool line_up(dkv_replica *replica, const dkv_moment *at, reply_to to,
         dkv_replica_task_wake(replica, &l->task, at->now_ns + dkv_ns_of_ms(POLL_MS));
     dkv_waiters_add(&l->waiters, w);
     return true;
+}
+
+bool dkv_caches_have_waiter(const dkv_replica *replica, uint64_t handle) {
+    for (uint8_t i = 0; i < DKV_DATABASES; i++) {
+        const line *l = replica->coordinator->cache_lines[i];
+        for (const dkv_waiter *w = l ? l->waiters.first : NULL; w; w = w->next) {
+            if (w->kept.to.id == handle) return true;
+        }
+    }
+    return false;
 }
 
 /* Rule 5. Returns the cache for which a new write of these caches waits, or -1. */
@@ -290,6 +360,13 @@ static int awaited_cache(dkv_replica *replica, const dkv_moment *at, uint32_t ca
     return awaited;
 }
 
+/* Rule 10. Returns whether the request waits. */
+static bool slow_down(dkv_replica *replica, const dkv_moment *at, reply_to to,
+                      const dkv_request *asked, uint32_t pressed) {
+    int awaited = pressed ? awaited_cache(replica, at, pressed, pressed) : -1;
+    return awaited >= 0 && line_up(replica, at, to, asked, (uint8_t)awaited);
+}
+
 bool dkv_caches_hold(dkv_replica *replica, const dkv_moment *at, reply_to to,
                      const dkv_request *asked) {
     bool has_begun = asked->resent || asked->condition == DKV_IF_WRITTEN;
@@ -300,8 +377,14 @@ bool dkv_caches_hold(dkv_replica *replica, const dkv_moment *at, reply_to to,
     uint32_t pressure = pressure_of_all(replica, at);
     bool adds = use < DKV_USE_TAKE;
     if (!adds) pressure &= DKV_PRESSURE_DISK;
-    int awaited =
-        adds && !to.link && !to.callee ? awaited_cache(replica, at, caches, pressure) : -1;
+    bool may_wait = adds && !to.link && !to.callee;
+    uint32_t pressed = caches & pressure;
+    caches = expendable_in(replica, asked, caches);
+    if (!caches) {
+        bool may_expire = dkv_op_has_answers(asked->op) || asked->ttl_ms || asked->expires_ms;
+        return may_wait && may_expire && slow_down(replica, at, to, asked, pressed);
+    }
+    int awaited = may_wait ? awaited_cache(replica, at, caches, pressure) : -1;
     if (awaited < 0) {
         return refuse_if_full(replica, at, to, asked, (uint8_t)__builtin_ctz(caches), pressure);
     }

@@ -5,20 +5,22 @@
  * 1. A node evicts from a cache that is above its budget, and from its largest cache while its disk
  *    or its index is short (store/usage.h). A node that may have missed writes ignores the budgets,
  *    because it still counts values that the others have evicted.
- * 2. A cursor goes around the index, from a random place. Of every DKV_EVICT_SAMPLE values of the
- *    cache, the node chooses the one with the oldest version. That needs no memory for each key.
+ * 2. It chooses expired keys, and otherwise those that were not written or read for the longest
+ *    time (coordinator/cleanup/victims.h).
  * 3. The node chooses first, and reads the settings afterwards. If they still name the cache, it
  *    deletes each chosen key on the condition that the key still has its version, or has expired.
  *    So even a paused node cannot evict what was written after the cache was turned off, whatever
  *    the clocks do. It skips locks.
  * 4. Every replica evicts, so nobody has to take over from a dead one. Each has only its part of
- *    the excess in flight.
+ *    the excess in flight. A node that has just started knows no reads, so for a minute it leaves
+ *    the first tenth above the budget to the others.
  *
  * Holding writes back (cache_writes.c):
  * 5. A write that adds to a cache waits while any live node has a quarter more than the budget, or
  *    is making room. It also waits before the own store would answer BUSY to all databases. It
  *    waits at its entry node, before it begins: later it would hold locks, delay the transactions
  *    that share its attempt, and outlast its ticket. After three quarters of its timeout, it fails.
+ *    But a Redis client's write goes on waiting while evictions make progress.
  * 6. A cache gets no values if the disk of one live replica has no room for caches, because repairs
  *    would bring them there. The same holds for the index, and writes that need entries. So caches
  *    never reach the reserve from which queues drain (model/use.h). Deletions always pass.
@@ -30,7 +32,15 @@
  *    within a round trip, so a majority keeps its room for queues.
  * 8. Rules 1, 5 and 6 ignore the shortage of a spare node. It may fill up, and then counts as any
  *    full replica. But it still evicts while caches take over a quarter of its disk or index, or
- *    else a cache could keep the smallest node full for ever. */
+ *    else a cache could keep the smallest node full for ever.
+ *
+ * A *volatile* cache shares its database with data that must stay, such as jobs:
+ * 9. Only keys with a time to live are evicted. The policy is read after the choice, like the
+ *    budget, and the record with the version of rule 3 must have that time to live. The other keys
+ *    count for the budget, and may exceed it.
+ * 10. Writes wait only while there is much to evict. Rules 5 and 6 fully apply only to a plain SET
+ *    with a time to live. Other writes that may store such keys wait DKV_VOLATILE_WAIT_MS at most,
+ *    and are never refused: a worker's script looks like any other, and must drain its queue. */
 #ifndef DKV_COORDINATOR_CACHES_H
 #define DKV_COORDINATOR_CACHES_H
 
@@ -38,6 +48,7 @@
 #include "replica/state.h"
 
 #define DKV_EVICT_SAMPLE 16u
+#define DKV_VOLATILE_WAIT_MS 250u
 #define DKV_EVICT_CHOSEN_MAX 512u                     /* keys of one cache */
 #define DKV_EVICTIONS_MAX 256u                        /* in flight in one node ... */
 #define DKV_EVICTION_BYTES_MAX (4 * DKV_VALUE_MAX)    /* ... and their records, which are read */
@@ -71,6 +82,9 @@ uint32_t dkv_caches_pressure(const dkv_replica *replica);
  * request, or has kept a copy, which it later gives to the hook `try_again`. */
 bool dkv_caches_hold(dkv_replica *replica, const dkv_moment *at, reply_to to,
                      const dkv_request *asked);
+
+/* Whether the client's request with this handle waits. It looks at all that do. */
+bool dkv_caches_have_waiter(const dkv_replica *replica, uint64_t handle);
 
 /* Applies rule 6 to a step: heavy transactions store much, and long after they have begun. Returns
  * true if it has refused the step. */

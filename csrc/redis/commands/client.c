@@ -63,6 +63,7 @@ bool dkv_redis_reset(session *s, dkv_args args) {
     dkv_redis_channels_end(s);
     s->database = 0;
     s->protocol = 2;
+    s->no_touch = false;
     s->levels = (dkv_redis_levels){0};
     set_name(s, (dkv_slice){0});
     dkv_redis_begin(s);
@@ -212,6 +213,22 @@ bool dkv_redis_client_set_info(session *s, dkv_args args) {
     dkv_slice text = is_name(args.at[3]) ? args.at[3] : (dkv_slice){0};
     set_text(s, is_library ? &s->library : &s->library_version, text);
     return dkv_redis_say_ok(s);
+}
+
+static bool is_on_or_off(dkv_args args) {
+    return dkv_redis_has(args, 2, "ON") || dkv_redis_has(args, 2, "OFF");
+}
+
+bool dkv_redis_client_no_touch(session *s, dkv_args args) {
+    if (!is_on_or_off(args)) return dkv_redis_fail(s, DKV_REDIS_SYNTAX);
+    s->no_touch = dkv_redis_has(args, 2, "ON");
+    return dkv_redis_say_ok(s);
+}
+
+/* In Redis, it exempts a connection from `maxmemory-clients`. dkv has no such setting, and the
+ * limits that bound a node's memory allow no exceptions. */
+bool dkv_redis_client_no_evict(session *s, dkv_args args) {
+    return is_on_or_off(args) ? dkv_redis_say_ok(s) : dkv_redis_fail(s, DKV_REDIS_SYNTAX);
 }
 
 /* The session drops the answers, see session.c. */

@@ -88,7 +88,7 @@ static bool matches(session *s, dkv_viewer viewer, const filter *f, client one) 
 
 static const char *flag_of(const session *s) {
     if (s->is_monitor) return "O";
-    const char *usual = s->tracker.mode ? "t" : "N";
+    const char *usual = s->tracker.mode ? "t" : s->no_touch ? "T" : "N";
     if (s->tracker.prefixes.n) usual = "tB";
     return s->queue.is_open ? "x" : s->sleeper ? "b" : s->subscriber.bytes ? "P" : usual;
 }

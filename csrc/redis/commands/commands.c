@@ -102,7 +102,7 @@ static const dkv_redis_own owns[] = {
     {"sunsubscribe", dkv_redis_unsubscribe, -1, 0, IMMEDIATE | SUBSCRIBERS | SHARDED | NAMES,
      NO_RIGHT},
     {"time", dkv_redis_time, 1, 0, 0, NO_RIGHT},
-    {"touch", dkv_redis_exists, -2, 1, BARRIER | ANY_NUMBER, NO_RIGHT},
+    {"touch", dkv_redis_touch, -2, 1, BARRIER | ANY_NUMBER, NO_RIGHT},
     {"unlink", dkv_redis_del, -2, 1, WRITE | BARRIER | ANY_NUMBER, NO_RIGHT},
     {"unsubscribe", dkv_redis_unsubscribe, -1, 0, IMMEDIATE | SUBSCRIBERS | NAMES, NO_RIGHT},
     {"unwatch", dkv_redis_unwatch, 1, 0, 0, NO_RIGHT},

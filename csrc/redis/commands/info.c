@@ -78,11 +78,11 @@ static void print_clients(session *s, dkv_buf *text, const dkv_redis_facts *fact
     print_number(s, text, "tracking_clients", redis->tracking.n_clients);
 }
 
-/* Task queues warn unless it is "noeviction". Redis 8.6 has this name for evicting the least
- * recently modified key. */
+/* Task queues warn unless it is "noeviction". In Redis 8.6, "lrm" means least recently modified. */
 static const char *policy_of(const dkv_redis_facts *facts) {
-    bool evicts = facts->cache.budget_bytes || DKV_PLANTED(POLICY_OF_ANY_DATABASE);
-    return evicts ? "allkeys-lrm" : "noeviction";
+    if (!facts->cache.budget_bytes && !DKV_PLANTED(POLICY_OF_ANY_DATABASE)) return "noeviction";
+    if (facts->cache.is_volatile) return "volatile-lru";
+    return facts->cache.counts_reads ? "allkeys-lru" : "allkeys-lrm";
 }
 
 /* A node counts its resident memory as used, so the ratio of the two is always 1. But in a cache,

@@ -24,8 +24,8 @@ dkv_redis_begin_command dkv_redis_no_function, dkv_redis_function_change, dkv_re
 /* ---- many.c ---- */
 
 dkv_redis_begin_command dkv_redis_mget, dkv_redis_mset, dkv_redis_del, dkv_redis_exists,
-    dkv_redis_scan, dkv_redis_keys, dkv_redis_dbsize, dkv_redis_random_key, dkv_redis_flush,
-    dkv_redis_flush_all;
+    dkv_redis_touch, dkv_redis_scan, dkv_redis_keys, dkv_redis_dbsize, dkv_redis_random_key,
+    dkv_redis_flush, dkv_redis_flush_all;
 
 /* Sends the next requests of s->many, and answers when it is complete. Returns true if it is. */
 bool dkv_redis_many_continue(dkv_redis_session *s);
@@ -81,7 +81,7 @@ dkv_redis_begin_command dkv_redis_slow_log, dkv_redis_frequency;
 dkv_redis_begin_command dkv_redis_ping, dkv_redis_echo, dkv_redis_quit, dkv_redis_select,
     dkv_redis_reset, dkv_redis_auth, dkv_redis_hello, dkv_redis_who_am_i, dkv_redis_client_id,
     dkv_redis_client_get_name, dkv_redis_client_set_name, dkv_redis_client_set_info,
-    dkv_redis_client_reply;
+    dkv_redis_client_reply, dkv_redis_client_no_touch, dkv_redis_client_no_evict;
 
 /* Answers a command that needs a login. Returns true. */
 bool dkv_redis_refuse_stranger(dkv_redis_session *s);

@@ -3,6 +3,7 @@
  *
  *   MGET, MSET     gets or puts each key
  *   DEL, EXISTS    runs this command for each key, and adds the answers
+ *   TOUCH          likewise
  *   SCAN, KEYS     fetches one page of keys, or all
  *   DBSIZE         fetches pages, and counts their keys
  *   RANDOMKEY      fetches pages from a random place of the ring on, and draws one of their keys
@@ -48,7 +49,7 @@ static const struct {
 
 typedef dkv_redis_session session;
 
-typedef enum many_kind { MGET, MSET, DEL, EXISTS, SCAN, KEYS, COUNT, DRAW, CLEAR } many_kind;
+typedef enum many_kind { MGET, MSET, DEL, EXISTS, TOUCH, SCAN, KEYS, COUNT, DRAW, CLEAR } many_kind;
 
 typedef struct dkv_redis_many {
     many_kind kind;
@@ -274,7 +275,8 @@ static void begin_item(session *s) {
     many *m = s->many;
     dkv_request request = request_of(s, m->begun);
     if (dkv_op_has_commands(m->op)) {
-        dkv_slice args[] = {dkv_slice_of(m->kind == DEL ? "del" : "exists"), request.key};
+        const char *name = m->kind == DEL ? "del" : m->kind == TOUCH ? "touch" : "exists";
+        dkv_slice args[] = {dkv_slice_of(name), request.key};
         m->command.len = 0;
         dkv_redis_check(s, dkv_commands_add(&m->command, (dkv_args){args, 2}));
         request.commands = dkv_buf_slice(&m->command);
@@ -296,7 +298,8 @@ static void answer_success(session *s) {
     if (m->kind == DRAW && m->found) dkv_redis_bytes(s, dkv_buf_slice(&m->matching));
     if (m->kind == DRAW && !m->found) dkv_redis_null(s);
     if (m->kind == MSET || m->kind == CLEAR) dkv_redis_status(s, "OK");
-    if (m->kind == DEL || m->kind == EXISTS || m->kind == COUNT) dkv_redis_number(s, m->found);
+    if (m->kind == DEL || m->kind == EXISTS || m->kind == TOUCH || m->kind == COUNT)
+        dkv_redis_number(s, m->found);
     dkv_redis_many_end(s);
 }
 
@@ -667,6 +670,10 @@ bool dkv_redis_del(session *s, dkv_args args) {
 
 bool dkv_redis_exists(session *s, dkv_args args) {
     return begin(s, args, EXISTS, DKV_OP_QUERY);
+}
+
+bool dkv_redis_touch(session *s, dkv_args args) {
+    return begin(s, args, TOUCH, DKV_OP_QUERY);
 }
 
 bool dkv_redis_scan(session *s, dkv_args args) {
