@@ -796,12 +796,15 @@ class Client(AsyncCollections):
         database: int,
         size: int | str | None,
         *,
+        volatile: bool | None = None,
         force: bool = False,
         timeout: Seconds | None = None,
     ) -> None:
         """Makes a database a cache, or turns eviction off; see `dkv.Client.set_cache`."""
         await _in_thread(
-            lambda: self._client.set_cache(database, size, force=force, timeout=timeout)
+            lambda: self._client.set_cache(
+                database, size, volatile=volatile, force=force, timeout=timeout
+            )
         )
 
     async def caches(self, *, timeout: Seconds | None = None) -> Rows[Cache]:

@@ -3,7 +3,7 @@
 import operator
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from dkv._admin.cluster_keys import change_settings, read_settings
 from dkv._sizes import in_bytes
@@ -20,6 +20,7 @@ if TYPE_CHECKING:
     _Answers = Mapping[str, NodeStatus | None]
 
 _DATABASES = range(16)
+_ALL_KEYS, _VOLATILE = "allkeys-lru", "volatile-lru"
 _SIZES = range(1 << 20, (1 << 50) + 1)  # a smaller number has probably lost its unit
 
 
@@ -40,6 +41,17 @@ class Cache:
     refused: int
     """Writes for which there was no room, likewise."""
 
+    volatile: bool = False
+    """Whether only keys with a time to live are evicted."""
+
+    persistent: int = 0
+    """In a volatile cache: the bytes of the other keys, at the node that has the most."""
+
+
+class _Budget(NamedTuple):
+    size: int
+    volatile: bool
+
 
 def _bytes_of(size: int | str) -> int:
     n_bytes = in_bytes(size)
@@ -56,14 +68,22 @@ def _size_text(n_bytes: int) -> str:
     return f"{round(n_bytes / 1024**power, 2):g} {('B', 'KiB', 'MiB', 'GiB', 'TiB')[power]}"
 
 
-def _budgets(client: "Admin", timeout: Seconds | None) -> dict[int, int]:
+def _declared(client: "Admin", timeout: Seconds | None) -> list[_Budget]:
+    """One for each database."""
     fields = read_settings(client, timeout)
-    return {one: size for one in _DATABASES if (size := int(fields.get(f"cache-{one}", 0)))}
+    return [
+        _Budget(int(fields.get(f"cache-{one}", 0)), fields.get(f"policy-{one}") == _VOLATILE)
+        for one in _DATABASES
+    ]
 
 
-def _summed(answers: "_Answers", budgets: Mapping[int, int]) -> Iterator[Cache]:
+def _budgets(client: "Admin", timeout: Seconds | None) -> dict[int, _Budget]:
+    return {database: one for database, one in enumerate(_declared(client, timeout)) if one.size}
+
+
+def _summed(answers: "_Answers", budgets: Mapping[int, _Budget]) -> Iterator[Cache]:
     stated = [one for answer in answers.values() if answer for one in answer.get("caches", ())]
-    for database, size in sorted(budgets.items()):
+    for database, (size, volatile) in sorted(budgets.items()):
         parts = [one for one in stated if one.database == database]
         yield Cache(
             database,
@@ -71,6 +91,8 @@ def _summed(answers: "_Answers", budgets: Mapping[int, int]) -> Iterator[Cache]:
             max((one.used for one in parts), default=0),
             sum(one.evicted for one in parts),
             sum(one.refused for one in parts),
+            volatile,
+            max((one.persistent for one in parts), default=0),
         )
 
 
@@ -79,6 +101,7 @@ def _list(client: "Admin", timeout: Seconds | None) -> Rows[Cache]:
     columns = (
         Column("database", "database", display.number),
         Column("size", "size", _size_text),
+        Column("policy", "volatile", lambda volatile: _VOLATILE if volatile else _ALL_KEYS),
         Column("used", "used", _size_text),
         Column("evicted keys", "evicted", display.number),
         Column("refused writes", "refused", display.number),
@@ -88,20 +111,34 @@ def _list(client: "Admin", timeout: Seconds | None) -> Rows[Cache]:
 
 
 def _sentence(one: Cache) -> str:
-    return (
-        f"cache in database {one.database}: {_size_text(one.used)} of {_size_text(one.size)}; "
+    text = (
+        f"{'volatile ' * one.volatile}cache in database {one.database}: "
+        f"{_size_text(one.used)} of {_size_text(one.size)}; "
         f"evicted keys: {one.evicted:,}; refused writes: {one.refused:,}"
     )
+    if one.persistent > one.size:
+        text += (
+            f". Warning: keys without a time to live take {_size_text(one.persistent)} and exceed "
+            "the budget, so all other keys are evicted at once. Raise it with "
+            f"`dkv cache {one.database} --size`."
+        )
+    return text
 
 
 def _sentences(answers: "_Answers") -> Iterator[str]:
     """One for each cache that the nodes know."""
     answering = filter(None, answers.values())
-    budgets = {one.database: one.size for answer in answering for one in answer.get("caches", ())}
+    budgets = {
+        one.database: _Budget(one.size, one.volatile)
+        for answer in answering
+        for one in answer.get("caches", ())
+    }
     return map(_sentence, _summed(answers, budgets))
 
 
-def _check_empty(answers: "_Answers", database: int, copies: int, consent: str) -> None:
+def _check_empty(
+    answers: "_Answers", database: int, copies: int, consent: str, *, volatile: bool
+) -> None:
     silent = [node for node, answer in answers.items() if not answer]
     if any(database in answer.databases for answer in answers.values() if answer):
         state = "has keys"
@@ -109,8 +146,9 @@ def _check_empty(answers: "_Answers", database: int, copies: int, consent: str) 
         state = f"may have keys at nodes that do not answer ({display.listed(silent)})"
     else:
         return
+    risk = "those with a time to live" if volatile else "any of them"
     raise PreconditionError(
-        f"database {database} {state}, and a cache may lose any of them: if none is needed, "
+        f"database {database} {state}, and a cache may lose {risk}: if none is needed, "
         f"repeat this with {consent}"
     )
 
@@ -138,18 +176,35 @@ def _set(
     size: int | str | None,
     missing_consent: str | None,
     timeout: Seconds | None,
+    *,
+    volatile: bool | None,
 ) -> str | None:
     """Returns a warning, if any. `missing_consent` names the option that gives up existing keys."""
     database = operator.index(database)
     if database not in _DATABASES:
         raise InvalidArgumentError(f"there is no database {database}: the databases are 0 to 15")
-    budget, warning = 0, None
-    if size is not None:
-        budget = _bytes_of(size)
-        budgets = _budgets(client, timeout)
+    if not isinstance(volatile, bool | None):
+        raise TypeError(f"volatile must be True, False or None, not {volatile!r}")
+    if size is None and volatile:
+        raise InvalidArgumentError("a volatile cache needs a size: None turns eviction off")
+    n_bytes, warning = 0 if size is None else _bytes_of(size), None
+    declared = _declared(client, timeout)
+    old = declared[database]
+    if volatile is None:
+        volatile = old.volatile and bool(old.size and n_bytes)
+    if n_bytes:
         answers = client.status(timeout=timeout)
-        if missing_consent and database not in budgets:
-            _check_empty(answers, database, client.ring.replication, missing_consent)
-        warning = _warning(answers, sum((budgets | {database: budget}).values()))
-    change_settings(client, {f"cache-{database:d}": str(budget)}, timeout)
+        if missing_consent and not old.size:
+            copies = client.ring.replication
+            _check_empty(answers, database, copies, missing_consent, volatile=volatile)
+        elif missing_consent and old.volatile and not volatile:
+            raise PreconditionError(
+                f"database {database} would also lose keys without a time to live, such as jobs: "
+                f"if none is needed, repeat this with {missing_consent}"
+            )
+        warning = _warning(answers, sum(one.size for one in declared) - old.size + n_bytes)
+    fields = {f"cache-{database:d}": str(n_bytes)}
+    if volatile or old.volatile:  # earlier feature levels have no policies
+        fields[f"policy-{database:d}"] = _VOLATILE if volatile else _ALL_KEYS
+    change_settings(client, fields, timeout)
     return warning

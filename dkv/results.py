@@ -289,7 +289,9 @@ class NodeStatus(display.Tabular, Mapping[str, Any]):
         reply["databases"] = tuple(bit for bit in range(used.bit_length()) if used >> bit & 1)
         reply["peers"] = tuple(PeerStatus(**peer) for peer in reply["peers"])
         reply["refusals"] = tuple(Refusals(**one) for one in reply["refusals"])
-        reply["caches"] = tuple(Cache(**one) for one in reply["caches"])
+        reply["caches"] = tuple(
+            Cache(volatile=one.pop("is_volatile"), **one) for one in reply["caches"]
+        )
         reply["settings"] = {one["name"]: one["value"] for one in reply["settings"]}
         return cls(reply | {metric["name"]: _value_of(metric) for metric in metrics})
 

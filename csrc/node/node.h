@@ -270,7 +270,7 @@ uint32_t dkv_node_heavy_requests(const dkv_node *node);
 uint32_t dkv_node_heavy_commits(const dkv_node *node); /* those that have sent their commit */
 dkv_pool *dkv_node_pool(dkv_node *node);
 
-/* Whether the request with this handle waits for the locks of a heavy one. */
+/* Whether the request with this handle waits for the locks of a heavy one, or for evictions. */
 bool dkv_node_holds(const dkv_node *node, uint64_t handle);
 
 /* This node's shares and which of them are in sync; borrows from the node. */

@@ -161,7 +161,7 @@ uint32_t dkv_node_heavy_commits(const dkv_node *node) {
 }
 
 bool dkv_node_holds(const dkv_node *node, uint64_t handle) {
-    return dkv_held_has(node->replica, handle);
+    return dkv_held_has(node->replica, handle) || dkv_caches_have_waiter(node->replica, handle);
 }
 
 uint64_t dkv_node_misses_alone(const dkv_node *node) {

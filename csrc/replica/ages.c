@@ -5,6 +5,7 @@
 #include "base/err.h"
 
 #define TICK_MS 16u  /* the unit of dkv_ages_row.read, which wraps after two years */
+#define IS_BUSY 1u   /* its lowest bit: the previous read was shortly before */
 #define SHARD_MIN 4u /* places. Every shard can have these, so that no cache starves another */
 
 typedef dkv_ages_row row;
@@ -196,11 +197,15 @@ void dkv_ages_note_record(dkv_replica *replica, dkv_key_hash hash, const dkv_rec
 
 static uint32_t tick_of(const dkv_moment *at) {
     uint32_t tick = (uint32_t)(at->now_ns / dkv_ns_of_ms(TICK_MS));
-    return tick ? tick : 1;
+    return tick > IS_BUSY ? tick & ~IS_BUSY : IS_BUSY + 1; /* never 0 */
 }
 
-uint64_t dkv_ages_idle_ms(const dkv_moment *at, uint32_t read) {
-    return (uint64_t)(tick_of(at) - read) * TICK_MS;
+static uint64_t idle_ms(const dkv_moment *at, uint32_t read) {
+    return (uint64_t)(tick_of(at) - (read & ~IS_BUSY)) * TICK_MS;
+}
+
+uint64_t dkv_ages_read_ms(const dkv_moment *at, uint32_t read) {
+    return at->wall_ms - idle_ms(at, read) + (read & IS_BUSY ? DKV_TOUCH_MS : 0);
 }
 
 /* Whether a key without a known time to live may be evicted, or may turn out to have one. */
@@ -218,7 +223,9 @@ void dkv_ages_note_read(dkv_replica *replica, const dkv_moment *at, uint64_t tok
         dkv_ages *ages = table_of(replica, entry.database);
         if (ages && needs_all_reads(replica, ages)) r = add(replica, ages, token);
     }
-    if (r) r->read = tick_of(at);
+    if (!r) return;
+    bool is_busy = r->read && idle_ms(at, r->read) / 2 <= DKV_TOUCH_MS;
+    r->read = tick_of(at) | (is_busy ? IS_BUSY : 0);
 }
 
 /* ---- for evictions ---- */

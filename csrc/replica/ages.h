@@ -14,13 +14,14 @@
 #include "replica/state.h"
 #include "store/usage.h"
 
+#define DKV_TOUCH_MS 250u      /* between two batches of reads from one node */
 #define DKV_AGES_INDEX_PART 4u /* rule 3 */
 #define DKV_AGES_SHARDS 512u
 
 /* A free place has neither `read` nor `end_s`. */
 typedef struct dkv_ages_row {
     uint8_t token[8]; /* as bytes, to avoid padding */
-    uint32_t read;    /* see dkv_ages_idle_ms; 0: no read is known */
+    uint32_t read;    /* see dkv_ages_read_ms; 0: no read is known */
     uint32_t end_s;   /* since 1970, rounded up; 0: no time to live is known */
     uint32_t bytes;   /* of a key with `end_s`, see dkv_store_usage_of */
 } dkv_ages_row;
@@ -60,8 +61,10 @@ void dkv_ages_note_read(dkv_replica *replica, const dkv_moment *at, uint64_t tok
 /* A copy of the key's row, or a free one. */
 dkv_ages_row dkv_ages_get(const dkv_ages *ages, uint64_t token);
 
-/* The time since dkv_ages_row.read, which is not 0. */
-uint64_t dkv_ages_idle_ms(const dkv_moment *at, uint32_t read);
+/* The wall time of a dkv_ages_row.read that is not 0. Reads arrive in batches (replica/touches.h).
+ * A key that was in two batches in a row counts as read until the next one is due, or else a
+ * burst of writes in between would displace it. */
+uint64_t dkv_ages_read_ms(const dkv_moment *at, uint32_t read);
 
 /* Moves a cursor to the next row of the table, or to the next shard. Returns true if it has found a
  * key with a time to live, and removes the rows of other keys. */

@@ -101,7 +101,8 @@ bool dkv_touches_apply_to(const dkv_replica *replica, const dkv_request *asked) 
     if (!dkv_op_has_answers(asked->op) || dkv_commands_check(asked->commands) < 0) return false;
     for (dkv_slice list = asked->commands; list.len;) {
         const dkv_command *row = dkv_command_find(dkv_commands_skip(&list));
-        if (row && (asked->no_touch ? row->always_touches : !row->never_touches)) return true;
+        if (!row || row->never_touches || row->always_changes) continue;
+        if (row->always_touches || !asked->no_touch) return true;
     }
     return false;
 }

@@ -6,13 +6,11 @@
  * 2. Every DKV_TOUCH_MS, it sends each token once to all replicas of the key. They don't confirm
  *    it: a lost touch costs a cache miss at most.
  * 3. As in Redis, EXISTS, TTL and the like touch nothing, and TOUCH always does. Listings,
- *    snapshots and repairs never do. */
+ *    snapshots and repairs never do. A command that is sure to write needs no touch. */
 #ifndef DKV_REPLICA_TOUCHES_H
 #define DKV_REPLICA_TOUCHES_H
 
 #include "replica/state.h"
-
-#define DKV_TOUCH_MS 250u
 
 /* Whether a client's request touches those of its keys that are in caches. It may be invalid. */
 bool dkv_touches_apply_to(const dkv_replica *replica, const dkv_request *asked);

@@ -449,9 +449,10 @@ void dkv_sim_clients_note_long(dkv_sim_node *sn) {
     const dkv_world *world = sn->world;
     for (size_t i = 0; i < world->n_unanswered; i++) {
         dkv_sim_attempt *attempt = attempt_at(world, world->unanswered[i]);
-        if (attempt->node != sn->index || !attempt->request.waits_long) continue;
-        attempt->has_long_limit |= attempt->request.weight == DKV_WEIGHT_HEAVY ||
-                                   dkv_node_holds(sn->node, world->unanswered[i]);
+        if (attempt->node != sn->index || !attempt->request.waits_long || attempt->has_long_limit)
+            continue;
+        attempt->has_long_limit = attempt->request.weight == DKV_WEIGHT_HEAVY ||
+                                  dkv_node_holds(sn->node, world->unanswered[i]);
     }
 }
 

@@ -80,8 +80,9 @@ typedef struct dkv_sim_loss {
 typedef struct dkv_sim_node {
     dkv_world *world;
     uint16_t index;
-    dkv_node *node; /* NULL: the process does not run */
-    uint64_t steps; /* see dkv_world_steps */
+    dkv_node *node;       /* NULL: the process does not run */
+    uint64_t steps;       /* see dkv_world_steps */
+    bool may_await_cache; /* it has got a request with `waits_long` while it had a cache */
     dkv_sim_disk *disk;
     dkv_sim_disk *disk_copy; /* of an earlier time, or NULL */
     int64_t copied_at;

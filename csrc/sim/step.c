@@ -6,6 +6,7 @@
 #include "base/err.h"
 #include "base/hash.h"
 #include "sim/state.h"
+#include "store/usage.h"
 
 #define TICK_PAUSE_NS 1000 /* time passes even if a node's timer stays overdue */
 
@@ -238,7 +239,9 @@ void dkv_sim_step(dkv_sim_node *sn, dkv_event *event) {
     sn->steps++;
     dkv_node_step(sn->node, event, &effects);
     if (sn->world->options.leaf_bytes) dkv_sim_check_trees(sn);
-    if (sn->world->options.has_heavy) dkv_sim_clients_note_long(sn);
+    if (event->kind == DKV_EVENT_REQUEST && event->request.request->waits_long)
+        sn->may_await_cache |= dkv_store_has_caches(dkv_node_store(sn->node));
+    if (sn->world->options.has_heavy || sn->may_await_cache) dkv_sim_clients_note_long(sn);
 }
 
 void dkv_sim_end_step(dkv_sim_node *sn) {

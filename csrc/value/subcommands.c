@@ -28,7 +28,7 @@ const dkv_subcommand dkv_subcommands[] = {
     {"memory", "help", 2, help, "MEMORY HELP"},
     {"object", "encoding", 3, dkv_run_object_encoding, "OBJECT ENCODING key"},
     {"object", "freq", 3, NULL, "only a Redis client can send it, and not in a script"},
-    {"object", "idletime", 3, NULL, "dkv does not note when a key was read"},
+    {"object", "idletime", 3, NULL, "only caches note reads, and only for eviction"},
     {"object", "refcount", 3, NULL, "keys never share a value"},
     {"object", "help", 2, help, "OBJECT HELP"},
     {"xgroup", "create", -5, dkv_run_xgroup_create,

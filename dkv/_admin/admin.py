@@ -166,17 +166,22 @@ class Admin(Keys):
         database: int,
         size: int | str | None,
         *,
+        volatile: bool | None = None,
         force: bool = False,
         timeout: Seconds | None = None,
     ) -> None:
-        """Makes a database a cache, from which the nodes evict the keys written longest ago.
+        """Makes a database a cache, from which the nodes evict the least recently used keys.
 
         `size` is its budget on the disk of each node: bytes, or a text such as "4GiB". None turns
-        eviction off. A database that has keys becomes a cache only with `force`. The call needs an
-        admin, and returns after about a second, when the change holds for all nodes. It gives a
-        RuntimeWarning if a disk lacks room for twice the budget.
+        eviction off. With `volatile=True`, only keys with a time to live are evicted. By default,
+        a cache keeps its policy, and a new one may evict any key.
+
+        You need `force` to make a cache of a database that has keys, and to switch a volatile cache
+        to all keys. The call needs an admin, and returns after about a second, when the change
+        holds for all nodes. It gives a RuntimeWarning if a disk lacks room for twice the budget.
         """
-        if warning := _set(self, database, size, None if force else "force=True", timeout):
+        consent = None if force else "force=True"
+        if warning := _set(self, database, size, consent, timeout, volatile=volatile):
             warnings.warn(warning, RuntimeWarning, stacklevel=2)
 
     def caches(self, *, timeout: Seconds | None = None) -> Rows[Cache]:

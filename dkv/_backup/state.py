@@ -9,7 +9,11 @@ from dkv._client.addresses import DATABASES
 if TYPE_CHECKING:
     from dkv.client import Client
 
-DEFAULTS = {"notify-keyspace-events": ""} | {f"cache-{one}": "0" for one in range(DATABASES)}
+DEFAULTS = {
+    "notify-keyspace-events": "",
+    **{f"cache-{one}": "0" for one in range(DATABASES)},
+    **{f"policy-{one}": "allkeys-lru" for one in range(DATABASES)},
+}
 """The settings that a backup saves; see csrc/model/settings.h."""
 
 

@@ -7,7 +7,8 @@ from dkv._transfer._redis_connection import Connection
 _NAMES = """
 acl acl|help acl|whoami append auth bitcount bitfield bitfield_ro bitop bitpos blmove blmpop blpop
 brpop brpoplpush bzmpop bzpopmax bzpopmin client client|caching client|getname client|getredir
-client|help client|id client|info client|kill client|list client|reply client|setinfo client|setname
+client|help client|id client|info client|kill client|list
+client|no-evict client|no-touch client|reply client|setinfo client|setname
 client|tracking client|trackinginfo client|unblock cluster cluster|help cluster|info cluster|myid
 cluster|nodes cluster|shards cluster|slots command command|count command|docs command|getkeys
 command|getkeysandflags command|help command|info command|list config config|get config|help

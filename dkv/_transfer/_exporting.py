@@ -6,8 +6,8 @@ after the last key. Both kinds of listing have the same order.
 
 import contextlib
 import time
-from collections.abc import Callable, Collection, Iterator
-from typing import TYPE_CHECKING, Any
+from collections.abc import Callable, Iterator
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from dkv import errors
 from dkv._admin.cluster_keys import read_libraries
@@ -44,6 +44,22 @@ _FAILURES = (
     errors.DataLossError,
     errors.OutOfMemoryError,
 )
+
+
+class Caches(NamedTuple):
+    """The databases that evict keys."""
+
+    all: frozenset[int] = frozenset()
+    volatile: frozenset[int] = frozenset()
+
+    def may_evict(self, record: Record) -> bool:
+        """If so, a copy of the cluster can do without this key."""
+        if record.database in self.volatile:
+            return bool(record.expires_ms)
+        return record.database in self.all
+
+
+NO_CACHES = Caches()
 
 
 class Export:
@@ -166,28 +182,34 @@ class Export:
                     found.append(database)
         return found
 
-    def caches(self) -> set[int]:
-        """The databases that evict keys; none if the cluster does not tell."""
+    def caches(self) -> Caches:
+        """There are none if the cluster does not tell."""
         with contextlib.suppress(errors.Error):
-            return set(_budgets(self._client, None))
-        return set()
+            budgets = _budgets(self._client, None)
+            volatile = (database for database, one in budgets.items() if one.volatile)
+            return Caches(frozenset(budgets), frozenset(volatile))
+        return NO_CACHES
 
-    def records(
-        self, prefix: bytes, report: Report, last: Collection[int] = ()
-    ) -> Iterator[Record]:
-        """Lists the databases in `last` after all others.
+    def records(self, prefix: bytes, report: Report, last: Caches = NO_CACHES) -> Iterator[Record]:
+        """The keys that `last` may evict come after all others. It lists volatile caches twice.
 
         Raises `PermissionDeniedError` only if the user may read none of the databases.
         """
         refusals: list[errors.PermissionDeniedError] = []
         tried, self._done, self.denied, self.unfinished = 0, 0, [], []
-        for database in sorted(range(DATABASES), key=last.__contains__):
-            if database not in self._databases:
+        # Without a snapshot, a key can gain or lose its time to live between the two listings.
+        early: dict[int, set[bytes]] = {database: set() for database in last.volatile}
+        for database, is_late in self._listings(last):
+            if database in self.denied:
                 continue
             before = self._done
+            n_listings = len(self._databases) + len(last.volatile.intersection(self._databases))
+            records = self._of_database(database, (tried, n_listings), prefix, report)
+            if database in early:
+                records = self._half(records, early[database], is_late=is_late)
             tried += 1
             try:
-                yield from self._of_database(database, tried - 1, prefix, report)
+                yield from records
             except errors.PermissionDeniedError as error:
                 if self._done > before:
                     raise
@@ -197,13 +219,33 @@ class Export:
         if len(refusals) == tried:
             raise self._explained(refusals)
 
-    def _of_database(
-        self, database: int, n_earlier: int, prefix: bytes, report: Report
+    def _listings(self, last: Caches) -> Iterator[tuple[int, bool]]:
+        """It is lazy, because the databases can change when the snapshot fails."""
+        first = [one for one in range(DATABASES) if one not in last.all - last.volatile]
+        for databases, is_late in (first, False), (sorted(last.all), True):
+            yield from ((one, is_late) for one in databases if one in self._databases)
+
+    def _half(
+        self, records: Iterator[Record], early: set[bytes], *, is_late: bool
     ) -> Iterator[Record]:
+        """The first listing gives the keys without a time to live, and the second all others."""
+        for record in records:
+            if record.key in early or (record.expires_ms and not is_late):
+                self._done -= 1
+                continue
+            if not is_late:
+                early.add(record.key)
+            yield record
+
+    def _of_database(
+        self, database: int, turn: tuple[int, int], prefix: bytes, report: Report
+    ) -> Iterator[Record]:
+        n_earlier, n_listings = turn
+
         def note(items: list[Any], following: Place | None) -> None:
             self._done += len(items)
             part = following.token / CIRCLE if following else 1.0
-            report("exporting", min(1.0, (n_earlier + part) / len(self._databases)), self._done)
+            report("exporting", min(1.0, (n_earlier + part) / n_listings), self._done)
 
         place: Place | None = START
         if self._snapshot:
@@ -235,7 +277,8 @@ class Export:
                 elif record := _large.read(self._client_of(database), key):
                     yield record
             except _large.UnfinishedError:
-                self.unfinished.append((database, key))
+                if (database, key) not in self.unfinished:
+                    self.unfinished.append((database, key))
 
     def _explained(self, refusals: list[errors.PermissionDeniedError]) -> errors.Error:
         """The refusal in one of the user's own databases says most."""

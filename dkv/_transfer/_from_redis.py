@@ -458,10 +458,11 @@ def _note_settings(server: Connection, reading: Reading) -> None:
     """Names those that programs may depend on, if this user may read them."""
     policy = server.info.get("maxmemory_policy", "noeviction")
     if policy != "noeviction" and server.info.get("maxmemory", "0") != "0":
+        option = " --volatile" if policy.startswith("volatile") else ""
         reading.note(
             "eviction",
             f"this Redis evicts keys ({policy}), and the import copies no settings: give each "
-            "cache a budget with `dkv cache`",
+            f"cache a budget with `dkv cache DATABASE --size SIZE{option}`",
         )
     match server.ask([("CONFIG", "GET", "notify-keyspace-events")]):
         case [[_, bytes(letters)]] if letters:

@@ -11,7 +11,7 @@ import itertools
 import re
 import secrets
 from collections import Counter, defaultdict
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from typing import TYPE_CHECKING
 
 from dkv import errors
@@ -196,19 +196,21 @@ class Target:
 
     # ---- writing ----
 
-    def write(self, records: Iterable[Record], caches: Collection[int], *, replaces: bool) -> int:
+    def write(
+        self, records: Iterable[Record], is_cached: Callable[[Record], bool], *, replaces: bool
+    ) -> int:
         """Returns the number of written keys. Raises an error if the target refuses or evicts one.
 
-        The records of the databases in `caches` must come last.
+        The cached records must come last.
         """
-        count, database = 0, None
+        count, database, was_cached = 0, -1, False
         for record in records:
-            if record.database != database:
+            if (record.database, is_cached(record)) != (database, was_cached):
                 self._send()
-                database = record.database
+                database, was_cached = record.database, is_cached(record)
                 self._server.select(self._place(database))
                 self._measure(database)
-            if database in caches and not self._reserve(record):
+            if was_cached and not self._reserve(record):
                 self.left_out[database] += 1
                 if replaces:  # a cache may lack a key, but must not have an outdated value
                     self._add(record.key, Step(("DEL", record.key)))

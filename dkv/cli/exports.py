@@ -134,16 +134,17 @@ class _Copy:
             click.echo("dkv: without INFO, the export may not notice evictions there", err=True)
 
     def _write(self, job: Export, target: _to_redis.Target, report: Report) -> int:
-        if caches := job.caches():
+        caches = job.caches()
+        if caches.all:
             target.consider_trial()
         records = functools.partial(job.records, self.prefix, report, last=caches)
         try:
-            return target.write(records(), caches, replaces=self.replaces)
+            return target.write(records(), caches.may_evict, replaces=self.replaces)
         except errors.PreconditionError:
             if not target.has_failed_trial:
                 raise
-        target.end_trial(record for record in records() if record.database in caches)
-        return target.write(records(), caches, replaces=False)
+        target.end_trial(filter(caches.may_evict, records()))
+        return target.write(records(), caches.may_evict, replaces=False)
 
     def run(self, client_of: ClientOf, database: int | None, report: Report) -> tuple[Export, int]:
         """Writes the keys. Also returns their number."""

@@ -97,7 +97,8 @@ def status(as_json: bool, connect: str | None, timeout: float) -> None:
       databases            those in which it holds keys
       peers                id, address, reach (up, down, connecting or unknown), declared_lost
       refusals             for each cause: cause, requests, and age_ms and message of the latest
-      caches               for each cache: database, size, used, evicted, refused
+      caches               for each cache: database, size, used, evicted, refused, volatile,
+                           persistent
       settings             those that Redis clients notice; empty values are defaults
     """
     with connected(connect, timeout) as client:

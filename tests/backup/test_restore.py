@@ -297,7 +297,7 @@ def test_only_a_full_rewind_frees_the_ids_of_undone_transactions(url):
 def test_only_a_full_restore_changes_settings_and_functions(url):
     with dkv.Cluster(1) as cluster, cluster.client() as client, redis_clients.connect(cluster) as r:
         r.function_load(LIBRARY % ("kept", "f", 1))
-        client.set_cache(2, "8MiB")
+        client.set_cache(2, "8MiB", volatile=True)
         at, before = save(client, url), State.of(client)
         r.function_load(LIBRARY % ("kept", "f", 2), replace=True)
         r.function_load(LIBRARY % ("later", "g", 3))
@@ -315,6 +315,7 @@ def test_only_a_full_restore_changes_settings_and_functions(url):
     with dkv.Cluster(1) as new, new.client() as client:
         backup.restore(client, url)
         assert State.of(client) == after
+        assert [one.volatile for one in client.caches()] == [True, False]
 
 
 @pytest.mark.slow

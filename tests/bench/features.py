@@ -95,6 +95,19 @@ class Eviction(Work):
         wait_until(lambda: 0 < self.admin.caches()[0].used <= BUDGET, "the cache does not shrink")
 
 
+class CachedReads(Work):
+    """Each key is read so seldom that every read is passed on to its replicas."""
+
+    def turn_on(self) -> None:
+        self.admin.set_cache(0, 100 * BUDGET, force=True)
+
+    def command(self, number: int) -> tuple[Any, ...]:
+        return "GET", number % KEYS
+
+    def await_effects(self, operations: int) -> None:
+        assert self.admin.caches()
+
+
 class WritesWhileTracking(Work):
     """Each node has a client that tracks another key."""
 
@@ -149,6 +162,7 @@ class Expired(Events):
 
 ROWS: dict[str, Callable[..., Work]] = {
     "eviction: SET of a new key in a full cache": Eviction,
+    "eviction: GET in a cache": CachedReads,
     "tracking: SET while each node has a tracking client": WritesWhileTracking,
     "tracking: GET of such a client": TrackedReads,
     "events: SET": Events,

@@ -75,3 +75,41 @@ def test_the_command_declares_lists_and_ends_a_cache(own):
     wait_until(lambda: "B of 1000 TiB" in run_dkv(own, "status")[1], "the status lacks the cache")
     assert run_dkv(own, "cache", "2", "--off")[0] == 0
     assert run_dkv(own, "cache")[1].strip() == "no cache"
+
+
+def test_a_volatile_cache_needs_consent_to_evict_all_keys():
+    with dkv.Cluster(1) as cluster, cluster.client() as client:
+        with pytest.raises(dkv.InvalidArgumentError, match="needs a size"):
+            client.set_cache(0, None, volatile=True)
+        with pytest.raises(TypeError, match="True, False or None"):
+            client.set_cache(0, MIB, volatile="no")
+        client.set_cache(0, MIB, volatile=True)
+        with pytest.raises(dkv.PreconditionError, match=r"such as jobs.*force=True"):
+            client.set_cache(0, MIB, volatile=False)
+        assert "volatile-lru" in repr(client.caches())
+        assert client.status()["n1"].caches[0].volatile
+
+
+@pytest.mark.slow
+def test_the_policy_changes_only_on_request(own):
+    def policies():
+        listed = json.loads(run_dkv(own, "cache", "4", "--json")[1])
+        return [(one["size"] // MIB, one["volatile"]) for one in listed]
+
+    async def declare():
+        async with await dkv.aio.connect(own.plain_address("n2")) as client:
+            await client.set_cache(4, MIB, volatile=True)
+
+    assert "add --size" in run_dkv(own, "cache", "4", "--volatile")[1]
+    assert run_dkv(own, "cache", "4", "--volatile", "--off")[0] == 2
+    asyncio.run(declare())
+    assert "only keys with a time" in run_dkv(own, "cache", "4", "--size", "2MiB", "--yes")[1]
+    status, output = run_dkv(own, "cache", "4", "--all-keys")
+    assert status and "--yes" in output and policies() == [(2, True)]
+    for options, expected in [
+        ("--all-keys --yes", [(2, False)]),
+        ("--volatile", [(2, True)]),
+        ("--off", []),
+    ]:
+        assert run_dkv(own, "cache", "4", *options.split())[0] == 0
+        assert policies() == expected

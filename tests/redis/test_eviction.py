@@ -3,12 +3,13 @@
 import contextlib
 import itertools
 import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 import redis
 import small_disks
-from processes import PATIENCE_S, wait_until
+from processes import PATIENCE_S, run_dkv, wait_until
 from redis_clients import connect
 
 import dkv
@@ -125,7 +126,7 @@ def test_clients_see_the_selected_database():
         declare(cluster, MIB)
         burst(cluster, ["n1"], strings, 2 * MIB)
         wait_until(lambda: cache.info()["used_memory"] <= MIB, "the cache does not shrink")
-        for client, size, policy in (cache, MIB, "allkeys-lrm"), (other, 0, "noeviction"):
+        for client, size, policy in (cache, MIB, "allkeys-lru"), (other, 0, "noeviction"):
             info = client.info()
             assert (info["maxmemory"], info["maxmemory_policy"]) == (size, policy)
             assert bool(info["evicted_keys"]) == bool(size)
@@ -136,6 +137,74 @@ def test_clients_see_the_selected_database():
                 cache.config_set(name, value)
         status = cluster.status()["n1"]
         assert status.cache_size_bytes == MIB and status.evicted_keys > 400
+
+
+@pytest.mark.slow
+def test_the_reads_of_redis_clients_keep_keys():
+    hidden = "return redis.call('get', ARGV[1])"
+    with (
+        dkv.Cluster(4) as cluster,
+        connect(cluster, db=1) as cache,
+        connect(cluster, "n2", db=1, single_connection_client=True) as quiet,
+        cluster.client(database=1, timeout=PATIENCE_S) as own,
+    ):
+        keeping = {
+            "get": cache.get,
+            "mget": lambda key: cache.mget(key, "absent"),
+            "getrange": lambda key: cache.getrange(key, 0, 1),
+            "script": lambda key: cache.eval(hidden, 0, key),
+            "touch": quiet.touch,
+            "touch two": lambda key: quiet.touch(key, "absent"),
+            "python": own.get,
+        }
+        others = {
+            "exists": lambda key: cache.exists(key, "absent"),
+            "ttl": cache.ttl,
+            "keys": cache.keys,
+            "quiet get": quiet.get,
+            "quiet script": lambda key: quiet.eval(hidden, 0, key),
+        }
+        declare(cluster, MIB)
+        assert quiet.client_no_touch("on") and quiet.client_no_evict("on")
+        assert quiet.client_info()["flags"] == "T"
+        with pytest.raises(redis.ResponseError, match="syntax"):
+            quiet.client_no_touch("perhaps")
+        cache.mset(dict.fromkeys(keeping | others, "value"))
+        for turn in range(30):
+            for key, read in (keeping | others).items():
+                read(key)
+            strings(cache, turn)
+            time.sleep(0.1)  # nodes pass reads on four times a second
+        assert {key for key in keeping | others if cache.exists(key)} == set(keeping)
+
+
+@pytest.mark.slow
+def test_jobs_survive_in_a_volatile_cache_and_drain_above_its_budget():
+    with dkv.Cluster(3) as cluster, connect(cluster) as port, cluster.client() as admin:
+        admin.set_cache(0, MIB, volatile=True)
+        assert port.info()["maxmemory_policy"] == "volatile-lru"
+        assert port.config_get("maxmemory-policy") == {"maxmemory-policy": "volatile-lru"}
+        for turn in range(20):
+            port.rpush("jobs", *[VALUE] * 50)
+            port.set(f"page:{turn}", VALUE * 100, ex=3600)
+        wait_until(lambda: not port.keys("page:*"), "the pages do not give way")
+        assert "exceed the budget" in " ".join(run_dkv(cluster, "status")[1].split())
+        take = "redis.call('incr', KEYS[2]) return #redis.call('lpop', KEYS[1], 100)"
+        assert sum(port.eval(take, 2, "jobs", "taken") for _ in range(10)) == 1000
+        (cache,) = admin.caches()
+        assert cache.volatile and cache.persistent < MIB and not cache.refused
+
+
+@pytest.mark.release
+def test_a_crowd_that_floods_a_tiny_cache_gets_no_error():
+    def flood(number):
+        with connect(cluster, cluster.nodes[number % 3], db=1) as client:
+            strings(client, number, VALUE * 25)
+
+    with dkv.Cluster(3) as cluster, ThreadPoolExecutor(60) as pool:
+        declare(cluster, MIB)
+        list(pool.map(flood, range(60)))
+        assert not any(one.cache_refused_writes for one in cluster.status().values())
 
 
 @pytest.mark.long

@@ -265,6 +265,25 @@ def test_a_cache_gets_only_the_room_that_is_left(policy, cached, target, address
     assert all(target.zcard(key) == 1000 for key in target.scan_iter("ranks:*"))
 
 
+@pytest.mark.slow
+def test_keys_without_expiry_in_a_volatile_cache_are_never_left_out(target, address, export):
+    with dkv.Cluster(1) as cluster, cluster.client(timeout=PATIENCE_S) as client:
+        client.set_cache(0, "64MiB", volatile=True)
+        client.put_many({f"page:{number}": bytes(10_000) for number in range(400)}, ttl=3600)
+        client.put_many({f"job:{number}": bytes(10_000) for number in range(150)})
+        arguments = f"redis://{address}", "--connect", cluster.address("n1")
+        empty = target.info()["used_memory"]
+        target.config_set("maxmemory", empty + 3_000_000)
+        status, output = export(*arguments)
+        pages = len(target.keys("page:*"))
+        assert status == 0 and len(target.keys("job:*")) == 150 and pages, output
+        assert f"left out {400 - pages} keys" in output and f"{150 + pages} keys exported" in output
+        target.delete(*target.keys())
+        target.config_set("maxmemory", empty + 1_000_000)
+        status, output = export(*arguments)
+        assert status == 5 and "is incomplete" in output
+
+
 @pytest.mark.parametrize("user", ["", "limited:word@"])
 def test_a_cache_that_fits_arrives_whole(user, cached, target, address, export):
     assert export(f"redis://{user}{address}", *cached) == (0, "405 keys exported\n")

@@ -73,6 +73,9 @@ def test_settings_that_are_not_copied_are_named(load, tmp_path):
         status, output = load(url)
         assert status == 0 and "evicts keys (allkeys-lru)" in output
         assert "notify-keyspace-events" in output and "xE" in output
+        assert "--volatile" not in output
+        real.config_set("maxmemory-policy", "volatile-ttl")
+        assert "--volatile" in load(url)[1]
         real.execute_command("ACL SETUSER default -config")
         status, output = load(url)
         assert status == 0 and "evicts keys" in output and "notify" not in output

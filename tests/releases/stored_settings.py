@@ -1,5 +1,6 @@
 """Caches, settings, functions and long values, for stored.py. Releases from 0.4.0 on."""
 
+import math
 import time
 from typing import Any
 
@@ -29,9 +30,9 @@ def connect(member: "dkv.Member", database: int = 0) -> redis.Redis:
     return redis.Redis.from_url(url, protocol=2, decode_responses=True, socket_timeout=PATIENCE_S)
 
 
-def overfill_cache(port: redis.Redis, prefix: str) -> None:
+def overfill_cache(port: redis.Redis, prefix: str, tolerance: float = 1) -> None:
     """Writes more than the budget, and waits until the nodes have evicted the excess."""
-    fitting = BUDGETS[CACHE] // len(CACHED)
+    fitting = math.ceil(BUDGETS[CACHE] // len(CACHED) * tolerance)
     for i in range(fitting + 2):
         port.set(f"{prefix} {i}", CACHED)
     deadline = time.monotonic() + PATIENCE_S
@@ -79,7 +80,7 @@ def compare_settings(client: "dkv.Client", expected: dict[str, Any]) -> None:
         events = port.config_get(EVENTS)[EVENTS]
         if (caches, events) != (expected["caches"], expected["events"]):
             raise BrokenError(f"the settings have the caches {caches} and the events {events!r}")
-        overfill_cache(port, "new")
+        overfill_cache(port, "new", 1.1)  # the nodes have just started
         subscriber.subscribe(f"__keyspace@{CACHE}__:list")
         subscriber.get_message(timeout=PATIENCE_S)
         port.rpush("list", "item")

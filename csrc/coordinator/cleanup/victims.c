@@ -3,7 +3,6 @@
 #include "coordinator/cleanup/pass.h"
 #include "coordinator/internal.h"
 #include "replica/ages.h"
-#include "replica/touches.h"
 
 #define STEP_MISSES 1024u /* moves of the cursor that find no key, for each cache in one step */
 #define LOCK_TRIES 10u    /* then another key goes instead of a locked one */
@@ -44,12 +43,8 @@ static bool next_key(search *s, dkv_victim *out) {
     return false;
 }
 
-/* Later reads may be on their way, so a read counts until the next TOUCH is due. Otherwise a burst
- * of writes within that time would displace keys that are read constantly. */
 static dkv_hlc last_use(const search *s, const dkv_victim *key) {
-    if (!key->read) return key->version.hlc;
-    dkv_hlc read =
-        dkv_hlc_of_ms(s->at->wall_ms + DKV_TOUCH_MS - dkv_ages_idle_ms(s->at, key->read));
+    dkv_hlc read = key->read ? dkv_hlc_of_ms(dkv_ages_read_ms(s->at, key->read)) : 0;
     return read > key->version.hlc ? read : key->version.hlc;
 }
 
