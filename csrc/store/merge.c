@@ -148,6 +148,13 @@ static bool is_possible(const dkv_segment *segment, to_copy bytes, uint64_t room
     return segment->live_bytes > 0 || (bytes.most > 0 && !segment->copied);
 }
 
+/* A copied segment is removed only after some syncs, and only a unit of copies counts as free
+ * (space.h). So hurrying on for caches could make the disk full for all other databases. */
+static bool awaits_removals(const dkv_store *store) {
+    return caches_lack_space(store) && store->space.lent_bytes > store->space.unit_bytes &&
+           !dkv_store_space_is_low(store) && !is_behind(store);
+}
+
 static dkv_segment *choose_victim(const dkv_store *store, const dkv_guards *guards) {
     const dkv_segments *segments = &store->segments;
     uint64_t room = dkv_space_for_merge(&store->space, store->append.appended);
@@ -155,6 +162,7 @@ static dkv_segment *choose_victim(const dkv_store *store, const dkv_guards *guar
     bool is_hurried = store->merge.at_once || store->merge.due_ns < INT64_MAX;
     bool is_needed = is_pressed(store) || segments->guard_bytes > 0;
     bool may_wait = !is_hurried && !is_needed;
+    if (awaits_removals(store)) return NULL;
     candidate best = {0};
     for (uint32_t i = 0; i < segments->slots; i++) {
         dkv_segment *segment = segments->by_slot[i];
