@@ -41,7 +41,9 @@ void dkv_lua_open_cmsgpack(lua_State *lua);
 void dkv_lua_open_struct(lua_State *lua);
 void dkv_lua_open_bit(lua_State *lua);
 
-/* Sets redis.REDIS_VERSION and redis.REDIS_VERSION_NUM. */
+#define DKV_LUA_REDIS_VERSION 0x070400 /* of a new state */
+
+/* Replaces that version in redis.REDIS_VERSION and redis.REDIS_VERSION_NUM. */
 void dkv_lua_set_version(lua_State *lua, uint32_t version);
 
 /* These run KEYS and SCAN, and add the answer to machine->answers. The second returns an error

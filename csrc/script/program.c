@@ -150,7 +150,6 @@ static void compile(dkv_machine *machine, dkv_slice source, bool is_library) {
     dkv_machine_refill(machine);
     compile_text(machine, source, is_library);
     if (!drop_garbage(machine)) compile_text(machine, source, is_library);
-    dkv_lua_set_version(machine->lua, machine->version);
 }
 
 static dkv_declared compile_script(dkv_machine *machine, dkv_slice source) {
@@ -163,6 +162,7 @@ static dkv_declared compile_script(dkv_machine *machine, dkv_slice source) {
 static dkv_declared compile_library(dkv_machine *machine, dkv_slice code) {
     while (code.len && code.data[0] != '\n') code = (dkv_slice){code.data + 1, code.len - 1};
     compile(machine, code, true);
+    dkv_lua_set_version(machine->lua, machine->version);
     dkv_lua_register_functions(machine->lua);
     return DKV_DECLARES_NOTHING;
 }
@@ -184,7 +184,8 @@ static dkv_declared load(dkv_machine *machine, dkv_slice source, bool is_library
     if (source.len > DKV_SCRIPT_SOURCE_MAX) {
         dkv_machine_stop_at_limit(machine, DKV_SCRIPT_SOURCE_MAX, "bytes of source");
     }
-    uint64_t hash = dkv_checksum(source, 0) ^ (machine->version << 1 | is_library);
+    /* The code of a library has run in its image, and may have read the version. */
+    uint64_t hash = dkv_checksum(source, 0) ^ (is_library ? machine->version : 0);
     const program *known = dkv_lru_get(&machine->programs, hash);
     dkv_declared declared;
     if (known &&
@@ -201,7 +202,9 @@ static dkv_declared load(dkv_machine *machine, dkv_slice source, bool is_library
 }
 
 dkv_declared dkv_program_load(dkv_machine *machine, dkv_slice source) {
-    return load(machine, source, false);
+    dkv_declared declared = load(machine, source, false);
+    dkv_lua_set_version(machine->lua, machine->version);
+    return declared;
 }
 
 void dkv_program_load_library(dkv_machine *machine, dkv_slice code) {

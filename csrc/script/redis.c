@@ -455,6 +455,7 @@ static void set_version(lua_State *lua, const char *name, int version) {
 }
 
 void dkv_lua_set_version(lua_State *lua, uint32_t version) {
+    if (version == DKV_LUA_REDIS_VERSION) return;
     lua_getglobal(lua, "redis");
     set_version(lua, "REDIS_VERSION", (int)version);
     lua_pop(lua, 1);
@@ -490,6 +491,7 @@ void dkv_lua_open_redis(lua_State *lua) {
         lua_pushinteger(lua, constants[i].number);
         lua_setfield(lua, -2, constants[i].name);
     }
+    set_version(lua, "REDIS_VERSION", DKV_LUA_REDIS_VERSION);
     set_version(lua, "VALKEY_VERSION", VALKEY_VERSION);
     lua_pushliteral(lua, "dkv");
     lua_setfield(lua, -2, "SERVER_NAME");

@@ -38,7 +38,7 @@ void dkv_script_claim_version(const char *version) {
 static uint32_t version_of(const dkv_context *context) {
     uint8_t level = context->known_level ? context->known_level : context->feature_level;
     if (claimed_version) return claimed_version;
-    return dkv_has(level, DKV_FEATURE_SCRIPTS_7_4) ? 0x070400 : 0x070000;
+    return dkv_has(level, DKV_FEATURE_SCRIPTS_7_4) ? DKV_LUA_REDIS_VERSION : 0x070000;
 }
 
 static bool fail(dkv_answers *answers, const char *error) {
@@ -360,8 +360,7 @@ static bool compiles(dkv_machine *machine, dkv_slice source) {
 }
 
 bool dkv_script_check(dkv_slice source, dkv_answers *answers) {
-    dkv_machine *machine =
-        take_machine(&(dkv_context){.feature_level = DKV_FEATURE_LEVEL_MAX}, answers);
+    dkv_machine *machine = take_machine(&(dkv_context){0}, answers);
     if (!machine) return false;
     bool is_valid = compiles(machine, source) || fail(answers, machine->why);
     return_machine(machine);
