@@ -60,6 +60,7 @@ PLANTS = {
     "EVICT_NEWEST": Plant("WRONG_EVICTION", "", 26, part="cache_drills"),
     "EVICT_BY_OLD_SETTINGS": Plant("WRONG_EVICTION", "", 34, part="cache_drills"),
     "EVICT_ANY_VERSION": Plant("WRONG_EVICTION", "", 26, part="cache_drills"),
+    "EVICT_AFTER_PERSIST": Plant("WRONG_EVICTION", "", 1, "volatile", part="cache"),
     "EVICT_WHEN_BEHIND": Plant("WRONG_EVICTION", "", 26, part="cache_drills"),
     "POLICY_OF_ANY_DATABASE": Plant("WRONG_EVICTION", "", 26, part="cache_drills"),
     "BELIEVE_OLDER": Plant("STALE_READ FALSE_NOT_FOUND READ_ORDER", None, 98),
