@@ -528,6 +528,7 @@ pytestmark = pytest.mark.release
         ("IGNORE_OLD_HINT", "test_hot_keys", "only_hints_up_to_the_closed_time_delay_the_horizon"),
         # Campaigns find these very rarely.
         ("BLAME_ACCEPTING", "test_member", "slow_node_keeps_a_peer_that_accepts_its_links"),
+        ("JOIN_TOO_EARLY", "test_rare_losses", "a_new_replica_waits_for_each_former_one"),
         ("FILL_LOST", "test_deaths", "keys_do_not_move_to_a_lost_member"),
         ("END_ON_LOST", "test_deaths", "keys_do_not_move_to_a_lost_member"),
         ("RETURN_TO_LOST", "test_deaths", "keys_do_not_return_to_a_lost_member"),

@@ -153,10 +153,82 @@ static void an_account_is_lost_with_its_last_replica_that_is_no_lost_member(void
     CHECK(!outlives_lost_members(2));
 }
 
+/* ---- writes that miss a new replica ---- */
+
+/* Node 3 joins. */
+static void begin_filling(void) {
+    dkv_cluster_map *map = copy_map();
+    add(map, 3);
+    change(0, map);
+    dkv_cluster_map_del(map);
+    CHECK(dkv_world_start(world, 3) == DKV_OK);
+    await_step(DKV_MOVE_FILLS);
+}
+
+static void put_at_one(uint16_t via) {
+    uint64_t puts[KEYS];
+    for (unsigned key = 0; key < KEYS; key++) {
+        char name[16];
+        snprintf(name, sizeof name, "key%u", key);
+        dkv_request put = {.op = DKV_OP_PUT, .level = DKV_LEVEL_ONE, .key = dkv_slice_of(name)};
+        put.value = dkv_slice_of("1");
+        puts[key] = submit(via, put);
+        written[key] = 1;
+    }
+    for (unsigned key = 0; key < KEYS; key++) CHECK(await(puts[key]) == DKV_OK);
+    advance(50);
+}
+
+static void heal_and_read(void) {
+    dkv_world_heal(world);
+    await_step(DKV_MOVE_NONE);
+    advance(10000); /* until all nodes have found each other again */
+    for (unsigned key = 0; key < KEYS; key++) check_key(key, DKV_LEVEL_ONE);
+    end();
+}
+
+/* Of the keys that nodes 1 and 2 share, only one of them has a record. */
+static void a_new_replica_waits_for_each_former_one(void) {
+    for (uint16_t holder = 1; holder <= 2; holder++) {
+        begin(4, 1, 2);
+        dkv_world_cut(world, 1, 2);
+        dkv_world_cut(world, 2, 1);
+        put_at_one(holder);
+        advance(5000);
+        begin_filling();
+        dkv_world_cut(world, holder, 3);
+        for (int i = 0; i < 5000; i++) { /* the check must see the fill, however short it is */
+            dkv_violation violation;
+            CHECK(dkv_world_run_for(world, MS / 10) == DKV_OK);
+            expect(dkv_check_running(judge, world, &violation), &violation);
+        }
+        heal_and_read();
+    }
+}
+
+/* Node 3 has compared with all but node 1 when new keys are written on the other side
+ * of a partition. It is complete without them, and gets them later. */
+static void a_new_replica_may_lack_a_key_that_was_created_while_it_filled(void) {
+    begin(4, 1, 3);
+    begin_filling();
+    dkv_world_cut(world, 1, 3);
+    advance(500);
+    CHECK(dkv_world_map(world)->move == DKV_MOVE_FILLS);
+    for (uint16_t from = 0; from < 4; from += 2) {
+        for (uint16_t to = 1; to < 4; to += 2) dkv_world_cut(world, from, to);
+    }
+    put_at_one(0);
+    dkv_world_uncut(world, 1, 3);
+    advance(1000);
+    heal_and_read();
+}
+
 static const check_test tests[] = {
     CHECK_TEST(replicas_compare_what_a_coordinator_wrote_just_before_it_left),
     CHECK_TEST(a_member_that_was_lost_before_a_write_is_a_lost_copy_of_the_key_that_it_gets),
     CHECK_TEST(an_account_is_lost_with_its_last_replica_that_is_no_lost_member),
+    CHECK_TEST(a_new_replica_waits_for_each_former_one),
+    CHECK_TEST(a_new_replica_may_lack_a_key_that_was_created_while_it_filled),
 };
 
 CHECK_MAIN(tests)

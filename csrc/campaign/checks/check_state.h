@@ -104,6 +104,7 @@ typedef struct sight {
     bool in_sync;
     uint64_t checked; /* a hash of `state` and the check's facts when its keys were checked */
     int64_t looked_ns;
+    uint64_t epoch; /* of its map at that time, plus 1 */
 } sight;
 
 struct dkv_check {

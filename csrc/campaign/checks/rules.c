@@ -124,6 +124,7 @@ static bool check_running_node(const dkv_check *check, const dkv_world *world, u
         confirmation *p = &key->confirmed[node];
         bool fills = key->arrivals[node].fills;
         role *own = &key->roles[node];
+        bool is_younger_than_map = !own->epoch && seen->epoch == map->epoch + 1;
         if (own->epoch && !own->is_replica) own->outside_ns = seen->looked_ns;
         if (!is_replica(key, node, running, map)) {
             *p = (confirmation){0}; /* others have the key now */
@@ -132,7 +133,9 @@ static bool check_running_node(const dkv_check *check, const dkv_world *world, u
         }
         /* It may have confirmed and forgotten a write before it knew that it gets the key. */
         if (is_moving && dkv_node_is_filling(running, key->hash.token)) {
-            if (!fills) begin_arrival(world, key, node);
+            /* A write during the fill only has to reach its level, so it may miss this node. */
+            if (!fills && !is_younger_than_map) begin_arrival(world, key, node);
+            key->arrivals[node].fills = true;
             continue;
         }
         /* Likewise if the change was cancelled before the node has begun to fill. */
@@ -199,6 +202,7 @@ bool dkv_check_running(dkv_check *check, dkv_world *world, dkv_violation *out) {
             seen->checked = seen->state ^ facts;
             has_changed = true;
         }
+        seen->epoch = dkv_node_map(running)->epoch + 1;
         seen->looked_ns = dkv_world_now(world);
     }
     if (!has_changed) return true;
