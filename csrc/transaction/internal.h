@@ -31,6 +31,7 @@
 /* How often transactions have lately named a key. */
 typedef struct dkv_heat {
     uint64_t token;
+    uint64_t rank; /* the key with the lowest one becomes the meeting key */
     uint32_t uses;
     uint32_t period; /* of the latest one */
     uint64_t meets;  /* the token of their meeting key, once it was hot */
@@ -113,6 +114,7 @@ typedef struct dkv_transaction {
     bool is_cautious; /* it peeks before it locks */
     bool is_alone;    /* it shares no attempt */
     uint8_t use;      /* a dkv_use: by its commands, or by its latest run that has changed a key */
+    bool has_hot;     /* other transactions have lately named one of its keys */
     bool is_large;    /* see rule 19 */
     bool is_apart;    /* it belongs in the line of its meeting key */
     bool has_tried;   /* an attempt has failed for it, so it waits for its keys without guesses */

@@ -38,10 +38,10 @@
  *    a watch in the next attempt (coordinator/round/unchanged.h). So watched keys are locked last,
  *    and a transaction with a watch shares no attempt.
  * 11. Transactions meet at the home of their *meeting key* (coordinator/request/meeting.h): the
- *     lowest hot
- *    key, or else the lowest key. One stays at its entry node if no other node uses its keys. With
- *    more nodes than copies, that cannot be seen, so one with a hot key always goes home. Hot
- *    keys that transactions use together also get one meeting key, as far as the node sees them.
+ *    shortest of their hottest keys. One stays at its entry node if no other node uses its keys.
+ *    With more nodes than copies, that cannot be seen. Then one with a hot key always goes home,
+ *    and so does a script that names several keys. Hot keys that transactions use together also
+ *    get one meeting key, as far as the node sees them.
  * 12. Those that wait in the same *line* share an attempt, in which they run one after the other. A
  *    coordinator has one line for each set of replicas. Its attempts yield to any lock. Then the
  *    members with that key move to a line of their meeting key, so that other keys notice nothing.

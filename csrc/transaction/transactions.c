@@ -1,6 +1,6 @@
 /* Takes the transactions of clients, and brings each to its line: at this node, or at the home of
  * its meeting key (transaction.h, rules 11 and 12). Any node can coordinate any transaction, so
- * this one does it itself if it has no link to the home, or if the home has refused. */
+ * this one does it itself if it gets no link to the home, or if the home has refused. */
 #include <stdlib.h>
 
 #include "base/err.h"
@@ -15,7 +15,10 @@
 
 #define WARM_USES 2u
 #define HOT_USES 8u
+#define HEAT_WAYS 8u    /* places that a key may have in the table */
 #define PERIOD_MS 8000u /* each one halves the uses */
+
+#define LINK_POLL_MS 2u
 
 #define NO_MEMORY_TEXT "the node is out of memory; nothing was changed"
 
@@ -112,12 +115,19 @@ static void line_up(dkv_replica *replica, const dkv_moment *at, dkv_transaction 
 
 typedef enum warmth { COLD, WARM, HOT } warmth;
 
+/* The entry of the key, or else the one that it would replace. With only one place for each key,
+ * the keys of a queue would get different counts, and nodes would choose different meeting keys. */
 static dkv_heat *heat_at(dkv_heat *heats, const dkv_moment *at, uint64_t token) {
-    dkv_heat *heat = &heats[token % DKV_HEATS];
     uint32_t period = (uint32_t)(at->now_ns / dkv_ns_of_ms(PERIOD_MS));
-    if (heat->period != period) heat->uses = period - heat->period == 1 ? heat->uses / 2 : 0;
-    heat->period = period;
-    return heat;
+    dkv_heat *coldest = &heats[token % DKV_HEATS];
+    for (unsigned i = 0; i < HEAT_WAYS; i++) {
+        dkv_heat *heat = &heats[(token + i) % DKV_HEATS];
+        if (heat->period != period) heat->uses = period - heat->period == 1 ? heat->uses / 2 : 0;
+        heat->period = period;
+        if (heat->token == token) return heat;
+        if (heat->uses < coldest->uses) coldest = heat;
+    }
+    return coldest;
 }
 
 /* NULL unless the key is hot. */
@@ -126,23 +136,35 @@ static dkv_heat *find_hot(dkv_heat *heats, const dkv_moment *at, uint64_t token)
     return heat->token == token && heat->uses >= HOT_USES ? heat : NULL;
 }
 
+/* Keys that many transactions share tend to have shorter names than those of one job. So nodes
+ * usually agree on a meeting key before they have counted anything. */
+static uint64_t rank_of(const dkv_replica *replica, const dkv_used_key *key) {
+    if (!dkv_has_suspicion(replica)) return key->hash.token; /* as older nodes do */
+    return (uint64_t)key->key.len << 40 | key->hash.token >> 24;
+}
+
 /* Counts a use of the key. One that is used once or twice, like that of a job, cannot drive a hot
  * one out of the table. */
-static warmth count_use(dkv_heat *heats, const dkv_moment *at, uint64_t token) {
+static warmth count_use(dkv_heat *heats, const dkv_moment *at, uint64_t token, uint64_t rank) {
     dkv_heat *heat = heat_at(heats, at, token);
     if (heat->token != token && heat->uses) heat->uses--;
     if (!heat->uses) heat->token = heat->meets = token;
-    if (heat->token != token || ++heat->uses < WARM_USES) return COLD;
+    if (heat->token != token) return COLD;
+    heat->rank = rank;
+    if (++heat->uses < WARM_USES) return COLD;
     return heat->uses < HOT_USES ? WARM : HOT;
 }
 
 /* The transactions of a queue use different parts of its hot keys. Each hot key passes the lowest
  * meeting key on to the others, so all of them soon have the same one. */
-static void meet_with_neighbours(dkv_heat *heats, const dkv_moment *at, dkv_transaction *t) {
+static void meet_with_neighbours(dkv_heat *heats, const dkv_moment *at, dkv_transaction *t,
+                                 uint64_t rank) {
     for (size_t i = 0; i < t->n_keys; i++) {
         const dkv_heat *heat = find_hot(heats, at, t->keys[i].hash.token);
-        if (heat && heat->meets < t->token && find_hot(heats, at, heat->meets))
-            t->token = heat->meets;
+        const dkv_heat *met = heat ? find_hot(heats, at, heat->meets) : NULL;
+        if (!met || met->rank >= rank) continue;
+        rank = met->rank;
+        t->token = met->token;
     }
     for (size_t i = 0; i < t->n_keys; i++) {
         dkv_heat *heat = find_hot(heats, at, t->keys[i].hash.token);
@@ -150,30 +172,35 @@ static void meet_with_neighbours(dkv_heat *heats, const dkv_moment *at, dkv_tran
     }
 }
 
-/* Makes the lowest hot key the meeting key, or else the lowest warm one. Transactions that scatter
+/* Makes the lowest of the warmest keys the meeting key. Transactions that scatter
  * fight for locks, and become so slow that their keys would never get hot. Returns false if all
  * keys are cold. */
 static bool meet_at_hot_key(dkv_replica *replica, const dkv_moment *at, dkv_transaction *t) {
     dkv_transactions *self = replica->transactions;
     warmth most = COLD;
+    uint64_t lowest = UINT64_MAX;
     if (!self->heats) self->heats = calloc(DKV_HEATS, sizeof *self->heats);
     for (size_t i = 0; self->heats && i < t->n_keys; i++) {
-        uint64_t token = t->keys[i].hash.token;
-        warmth found = count_use(self->heats, at, token);
-        if (found == COLD || found < most || (found == most && token > t->token)) continue;
+        uint64_t token = t->keys[i].hash.token, rank = rank_of(replica, &t->keys[i]);
+        warmth found = count_use(self->heats, at, token, rank);
+        if (t->keys[i].database == DKV_DATABASE_RESERVED && found == COLD) continue;
+        if (found < most || (found == most && rank > lowest)) continue;
+        lowest = rank;
         most = found;
         if (!DKV_PLANTED(MEET_AT_JOB)) t->token = token;
     }
-    if (most == HOT && !DKV_PLANTED(MEET_APART)) meet_with_neighbours(self->heats, at, t);
+    if (most == HOT && !DKV_PLANTED(MEET_APART)) meet_with_neighbours(self->heats, at, t, lowest);
     return most != COLD;
 }
 
 /* Rule 11. Transactions with watches always meet, or they would break each other's watches. */
 static bool stays(dkv_replica *replica, const dkv_moment *at, const dkv_transaction *t,
-                  const dkv_homes *homes, bool has_hot) {
+                  const dkv_homes *homes) {
     const dkv_placement *placement = replica->options.placement;
     if (!dkv_has_homes(replica)) return t->kept.asked.stays;
-    if ((t->is_alone && !t->is_large) || (has_hot && placement->map->n_members > homes->n))
+    bool is_script = t->is_cautious && t->n_keys > 1 && !t->is_large;
+    bool may_compete = t->has_hot || (is_script && dkv_has_suspicion(replica));
+    if ((t->is_alone && !t->is_large) || (may_compete && placement->map->n_members > homes->n))
         return false;
     for (size_t i = 0; i < t->n_keys; i++) {
         if (dkv_meeting_is_contended(replica, at, t->keys[i].hash)) return false;
@@ -184,10 +211,9 @@ static bool stays(dkv_replica *replica, const dkv_moment *at, const dkv_transact
 
 static dkv_way find_way(dkv_replica *replica, const dkv_moment *at, dkv_transaction *t) {
     const dkv_way here = {.kind = DKV_WAY_HERE};
-    bool has_hot = !t->is_apart && meet_at_hot_key(replica, at, t);
     if (replica->options.scatters_updates || t->kept.asked.passes >= DKV_PASSES_MAX) return here;
     dkv_homes homes = dkv_homes_at(replica, t->token);
-    if (!t->kept.to.link && stays(replica, at, t, &homes, has_hot)) return here;
+    if (!t->kept.to.link && stays(replica, at, t, &homes)) return here;
     if (t->kept.to.link && !t->kept.asked.avoids) {
         return dkv_meeting_way_if_unfit(replica, at, &homes, t->token, 0);
     }
@@ -198,8 +224,7 @@ static bool may_change(const dkv_transaction *t) {
     return dkv_commands_needs(t->kept.asked.commands).writes || t->kept.asked.transaction_id.len;
 }
 
-static bool forward(dkv_replica *replica, const dkv_moment *at, dkv_transaction *t) {
-    dkv_way way = find_way(replica, at, t);
+static bool forward(dkv_replica *replica, const dkv_moment *at, dkv_transaction *t, dkv_way way) {
     if (way.kind != DKV_WAY_THERE) return false;
     if (t->task.id ? dkv_replica_task_renew(replica, &t->task)
                    : dkv_replica_task_add(replica, &t->task, t->task.kind))
@@ -215,6 +240,19 @@ static bool forward(dkv_replica *replica, const dkv_moment *at, dkv_transaction 
     return true;
 }
 
+/* Idle nodes have no links. If each one coordinated until it had them, a burst of transactions
+ * would begin with a fight for locks. The steps would need this link too. */
+static void set_out(dkv_replica *replica, const dkv_moment *at, dkv_transaction *t) {
+    const dkv_cluster_map *map = replica->options.placement->map;
+    dkv_way way = find_way(replica, at, t);
+    int64_t next_ns = at->now_ns + dkv_ns_of_ms(LINK_POLL_MS);
+    bool is_early = 3 * (next_ns - t->kept.to.begun_ns) < t->kept.deadline_ns - next_ns;
+    bool waits = way.kind == DKV_WAY_WAITS && is_early && map->n_members > map->replication &&
+                 dkv_has_suspicion(replica);
+    dkv_replica_task_wake(replica, &t->task, waits ? next_ns : t->kept.deadline_ns);
+    if (!waits && !forward(replica, at, t, way)) line_up(replica, at, t);
+}
+
 /* Its coordinator will not commit the transaction. If that one has failed, all other nodes take
  * theirs back too, and would fight for locks unless they met at the next home. */
 static void take_back(dkv_replica *replica, const dkv_moment *at, dkv_transaction *t) {
@@ -224,7 +262,7 @@ static void take_back(dkv_replica *replica, const dkv_moment *at, dkv_transactio
         dkv_peers_is_avoided(peers, at, peer) || dkv_peers_reach(peers, peer) == DKV_REACH_DOWN;
     bool meets = has_failed && !t->has_left && dkv_has_suspicion(replica);
     t->has_left = true;
-    if (!meets || !forward(replica, at, t)) line_up(replica, at, t);
+    if (!meets || !forward(replica, at, t, find_way(replica, at, t))) line_up(replica, at, t);
 }
 
 static void resolve(dkv_replica *replica, const dkv_moment *at, const dkv_transaction *t,
@@ -304,6 +342,8 @@ static void transaction_due(dkv_replica *replica, const dkv_moment *at, task *se
         end_forwarded(replica, at, t, DKV_ERR_DEADLINE);
     } else if (t->attempt) {
         dkv_attempt_time_out(replica, at, t);
+    } else if (!t->queue && at->now_ns < t->kept.deadline_ns) {
+        set_out(replica, at, t);
     } else {
         dkv_transaction_refuse_late(
             replica, at, t,
@@ -487,7 +527,8 @@ void dkv_transaction_begin(dkv_replica *replica, const dkv_moment *at, reply_to 
                                          .outcome = DKV_OUTCOME_NOT_APPLIED,
                                          .detail = dkv_slice_of(why),
                                          .stale = true});
-    } else if (!forward(replica, at, t)) {
-        line_up(replica, at, t);
+    } else {
+        t->has_hot = !t->is_apart && meet_at_hot_key(replica, at, t);
+        set_out(replica, at, t);
     }
 }
