@@ -21,7 +21,7 @@
 
 #include "client/bench.h"
 
-#define LOAD_SERVERS_MAX 4u
+#define LOAD_SERVERS_MAX 12u
 #define LOAD_CONNECTIONS_MAX 1024u
 #define LOAD_DEPTH_MAX 4096u /* operations in flight on one connection */
 

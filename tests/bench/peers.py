@@ -18,6 +18,7 @@ import urllib.request
 from collections import Counter
 from dataclasses import dataclass
 from pathlib import Path
+from unittest import mock
 
 from dkv import bench, tls
 from dkv.cluster import Cluster
@@ -37,6 +38,7 @@ COMMANDS = {
     "INCR": ("counter", "put"),
     "MULTI": ("multi", "put"),
     "job": ("job", "put"),
+    "queues": ("queues", "put"),
     "undeclared": ("undeclared", "put"),
 }
 
@@ -266,7 +268,7 @@ class Peer:
                 if load.stdout.readline() != "measuring\n":
                     raise RuntimeError(f"{self.name}: the load program ended too early")
             before = self.cpu_seconds()
-            results = [json.loads(load.stdout.readline()) for load in loads]
+            lines = [load.stdout.readline() for load in loads]
             cpu_s, busiest = self.cpu_since(before)
             if any(load.wait() != 0 for load in loads):
                 raise RuntimeError(f"{self.name}: the load program failed")
@@ -274,6 +276,7 @@ class Peer:
             for load in loads:
                 load.kill()
                 load.wait()
+        results = [json.loads(line) for line in lines]
         counts = Counter()
         for result in results:
             counts += Counter({int(k): n for k, n in result["times_ns"].items()})
@@ -304,18 +307,20 @@ class Peer:
 
 class DkvPlain(Peer):
     """A dkv cluster that is used like Redis. Clients connect to the first `entries` nodes. A
-    put waits for all replicas anyway."""
+    put waits for all replicas anyway. `node` is another program than that of the package."""
 
     protocol = "redis"
 
-    def __init__(self, name, directory, nodes, encrypted=False, entries=1):
+    def __init__(self, name, directory, nodes, encrypted=False, entries=1, node=None):
         super().__init__(name, directory)
         self._nodes = nodes
         self._entries = entries
+        self._environment = {"DKV_NODE": str(node)} if node else {}
         self._encrypted = encrypted
 
     def start(self):
-        self._cluster = Cluster(self._nodes, 3, directory=self.directory, tls=self._encrypted)
+        with mock.patch.dict(os.environ, self._environment):
+            self._cluster = Cluster(self._nodes, 3, directory=self.directory, tls=self._encrypted)
         self.tls = self._cluster.tls
         entries = self._cluster.nodes[: self._entries]
         self.addresses = [self._cluster.plain_address(node) for node in entries]

@@ -20,12 +20,15 @@
  *   counter    INCR. With one key and one connection, each answer is the one before plus 1.
  *   multi      a MULTI that changes two counters
  *   job        a script that adds a job: it changes three keys of the queue, and a new one
+ *   queues     the same for one of QUEUES queues, which depends on the job
  *   undeclared a script that changes eight counters, and declares only one of them */
 #include <sys/epoll.h>
 
+#include "base/hash.h"
 #include "load_socket.h"
 
 #define ITEMS 10u
+#define QUEUES 48u
 #define STAMP_LEN 16u /* see item_of */
 #define SHA_LEN 40u
 #define TOKEN "0123456789abcdef0123456789abcdef"
@@ -113,7 +116,7 @@ static size_t line_len(dkv_slice in) {
 
 static void expect(dkv_slice in, const char *text) {
     if (in.len >= strlen(text) && memcmp(in.data, text, strlen(text)) == 0) return;
-    fprintf(stderr, "expected %s, got %.*s\n", text, (int)(in.len < 80 ? in.len : 80),
+    fprintf(stderr, "expected %s, got %.*s\n", text, (int)(in.len < 300 ? in.len : 300),
             (const char *)in.data);
     exit(1);
 }
@@ -345,13 +348,24 @@ static size_t multi_stored(dkv_slice in) {
     return total;
 }
 
-static void job_put(dkv_buf *out, dkv_slice key, dkv_slice value) {
+static void add_job(dkv_buf *out, unsigned queue, dkv_slice key, dkv_slice value) {
+    static const char *const parts[] = {"id", "meta", "wait"};
     begin_script(out, 4, 1);
-    append_key(out, dkv_slice_of("id"));
-    append_key(out, dkv_slice_of("meta"));
-    append_key(out, dkv_slice_of("wait"));
+    for (size_t i = 0; i < sizeof parts / sizeof *parts; i++) {
+        char name[32];
+        snprintf(name, sizeof name, "%u:%s", queue, parts[i]);
+        append_key(out, dkv_slice_of(name));
+    }
     append_key(out, key);
     append_bulk(out, value);
+}
+
+static void job_put(dkv_buf *out, dkv_slice key, dkv_slice value) {
+    add_job(out, 0, key, value);
+}
+
+static void queues_put(dkv_buf *out, dkv_slice key, dkv_slice value) {
+    add_job(out, (unsigned)(dkv_checksum(key, 0) % QUEUES), key, value);
 }
 
 static void undeclared_put(dkv_buf *out, dkv_slice key, dkv_slice value) {
@@ -375,6 +389,7 @@ static const protocol protocols[] = {
     {"counter", false, true, counter_put, NULL, counter_stored, NULL, NULL, NULL},
     {"multi", false, true, multi_put, NULL, multi_stored, NULL, NULL, NULL},
     {"job", false, true, job_put, NULL, script_stored, NULL, NULL, JOB},
+    {"queues", false, true, queues_put, NULL, script_stored, NULL, NULL, JOB},
     {"undeclared", false, true, undeclared_put, NULL, script_stored, NULL, NULL, UNDECLARED},
 };
 

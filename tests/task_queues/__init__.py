@@ -167,13 +167,19 @@ class Queue:
             self.refused.add(int(line))
         return len(self.refused) - before
 
+    def read_finished(self, seconds):
+        """Counts the jobs that have run meanwhile. Returns false if none does for so long."""
+        if not select.select([self._pipe], [], [], seconds)[0]:
+            return False
+        *lines, self._rest = (self._rest + os.read(self._pipe, 1 << 16)).split(b"\n")
+        self.finished.update(map(int, lines))
+        return True
+
     def wait_finished(self, count=None):
         """Waits until so many different jobs have run; by default, all."""
         deadline = time.monotonic() + PATIENCE_S
         while len(self.finished) < (self.added - len(self.refused) if count is None else count):
-            if select.select([self._pipe], [], [], 0.2)[0]:
-                *lines, self._rest = (self._rest + os.read(self._pipe, 1 << 16)).split(b"\n")
-                self.finished.update(map(int, lines))
+            if self.read_finished(0.2):
                 deadline = time.monotonic() + PATIENCE_S
                 continue
             self.check_running()
