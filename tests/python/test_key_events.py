@@ -60,7 +60,8 @@ def test_a_long_key_comes_whole(client):
 
 @pytest.mark.slow
 def test_a_subscriber_that_does_not_read_gets_a_gap():
-    with dkv.Cluster(1) as cluster, cluster.client(timeout=60) as client:
+    limits = dkv.Limits(subscriber_memory=64 << 20)
+    with dkv.Cluster(1, limits=limits) as cluster, cluster.client(timeout=60) as client:
         client.enable_events()
         with client.events("k", timeout=60) as events:
             client.put_many({f"k{i:016000}": "" for i in range(2500)})

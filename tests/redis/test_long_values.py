@@ -309,8 +309,9 @@ def test_many_clients_write_long_values_at_once_within_a_small_pool():
 @pytest.mark.slow
 def test_all_subscribers_share_one_copy_and_those_that_fall_behind_are_closed():
     message = noise("shared", 6 * MIB)
+    limits = dkv.Limits(heavy_memory=64 * MIB, subscriber_memory=128 * MIB)
     with contextlib.ExitStack() as stack:
-        cluster = stack.enter_context(dkv.Cluster(1, limits=dkv.Limits(heavy_memory=64 * MIB)))
+        cluster = stack.enter_context(dkv.Cluster(1, limits=limits))
         client = stack.enter_context(connect(cluster))
         subscribers = [stack.enter_context(client.pubsub()) for _ in range(60)]
         for one in subscribers:

@@ -27,6 +27,8 @@ def test_subscribers_outlast_the_faults_of_a_silent_node():
             heard = [listener.get_message(timeout=60)["data"] for _ in range(502)]
             assert heard == [b"%d" % i for i in range(502)]
 
+        listener.psubscribe("*:news")  # it could match events, but they are off
+        listener.get_message(timeout=60)
         listener.subscribe("room")
         listener.get_message(timeout=60)
         publish()
