@@ -186,6 +186,12 @@ static void expect(cache *c, int value, const char *after) {
     }
 }
 
+/* Leaves no expired value: replicas forget it at different times, and later drills compare them. */
+static void expect_end(cache *c) {
+    if (dkv_world_clocks_agreed(c->s->world)) expect(c, ABSENT, "its end");
+    put(c, c->via, DKV_LEVEL_QUORUM);
+}
+
 static void cut(const cache *c, uint16_t a, uint16_t b) {
     if (a == b) return;
     dkv_world_cut(c->s->world, a, b);
@@ -227,7 +233,7 @@ static void expire(cache *c) {
     dkv_entry_node_hold_replies(c->who.node, false);
     await_answers(c);
     pass(c, 300 * MS);
-    if (dkv_world_clocks_agreed(c->s->world)) expect(c, ABSENT, "its end");
+    expect_end(c);
 }
 
 static void crowd(cache *c) {
@@ -358,17 +364,17 @@ static void write_with_prefix(cache *c) {
     if (write_somehow(c, dkv_drill_member(c->s))) expect(c, c->n_writes, "a new prefix");
 }
 
-/* The key may be older than the prefix. */
+/* In the first of these drills, the key is older than the replicas' timers. */
 static void expire_with_prefix(cache *c) {
-    bool is_older = dkv_drill_roll(c->s, 2);
-    if (!is_older && !track_prefix(c)) return;
     int64_t lives_until_ns = dkv_world_now(c->s->world) + 1000 * MS;
-    if (!write_key(c, c->via, (dkv_request){.op = DKV_OP_PUT, .ttl_ms = 1500})) return;
-    if (is_older && !track_prefix(c)) return;
+    bool is_ready =
+        write_key(c, c->via,
+                  (dkv_request){.op = DKV_OP_PUT, .level = DKV_LEVEL_ALL, .ttl_ms = 1500}) &&
+        track_prefix(c);
     pass(c, 300 * MS);
-    if (dkv_world_now(c->s->world) < lives_until_ns) read_key(c, BY_GET);
+    if (is_ready && dkv_world_now(c->s->world) < lives_until_ns) read_key(c, BY_GET);
     pass(c, 1200 * MS);
-    if (dkv_world_clocks_agreed(c->s->world)) expect(c, ABSENT, "its end");
+    expect_end(c);
 }
 
 static void lose_node_with_prefix(cache *c) {
@@ -421,6 +427,10 @@ static void with_fault(dkv_drill *s) {
     }
 }
 
+static void with_first_prefix(dkv_drill *s) {
+    play(s, dkv_drill_member(s), expire_with_prefix);
+}
+
 static void with_prefix(dkv_drill *s) {
     static void (*const all[])(cache * c) = {write_with_prefix, expire_with_prefix,
                                              lose_node_with_prefix};
@@ -435,5 +445,5 @@ static void with_prefix(dkv_drill *s) {
 void dkv_drills_tracking(dkv_drill *s) {
     for (unsigned i = 0; i < ROUNDS; i++) dkv_drill_play(s, without_faults);
     for (unsigned i = 0; i < ROUNDS; i++) dkv_drill_play(s, with_fault);
-    for (unsigned i = 0; i < ROUNDS; i++) dkv_drill_play(s, with_prefix);
+    for (unsigned i = 0; i < ROUNDS; i++) dkv_drill_play(s, i ? with_prefix : with_first_prefix);
 }
