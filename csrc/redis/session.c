@@ -386,7 +386,8 @@ static bool read_next(session *s, dkv_slice *in) {
         return end_with_error(s, "NOAUTH ",
                               "this command is too long for a client that has not logged in");
     }
-    if (s->refuses && is_long) result = DKV_RESP_TOO_LONG; /* skipping needs no buffer */
+    /* Skipping needs no buffer, but works only for arrays. */
+    if (s->refuses && is_long && in->data[0] == '*') result = DKV_RESP_TOO_LONG;
     switch (result) {
     case DKV_RESP_COMMAND: return use_command(s, in);
     case DKV_RESP_INCOMPLETE: s->needed = reader->len; return false;

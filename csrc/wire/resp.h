@@ -23,11 +23,11 @@
 /* For so many arguments, the reader believes the head of an array, and keeps its room. */
 #define DKV_RESP_ARGS_USUAL 65536u
 #define DKV_RESP_SKIP_ARGS_MAX 2147483647u /* an array that claims to be longer is INVALID */
-#define DKV_RESP_LINE_MAX 4096u
-#define DKV_RESP_STRING_MAX 1048576u   /* bytes in an argument: the longest value */
-#define DKV_RESP_COMMAND_MAX 16777216u /* bytes in a command */
-#define DKV_RESP_LONG_MAX (129u << 20) /* with `allows_long`: of both */
-#define DKV_RESP_SKIP_MAX 536870912u   /* a string that claims to be longer is INVALID */
+#define DKV_RESP_LINE_MAX 65536u           /* as in Redis */
+#define DKV_RESP_STRING_MAX 1048576u       /* bytes in an argument: the longest value */
+#define DKV_RESP_COMMAND_MAX 16777216u     /* bytes in a command */
+#define DKV_RESP_LONG_MAX (129u << 20)     /* with `allows_long`: of both */
+#define DKV_RESP_SKIP_MAX 536870912u       /* a string that claims to be longer is INVALID */
 
 typedef enum dkv_resp_result {
     DKV_RESP_COMMAND,    /* a command was found; `n` is 0 if there is nothing to do */

@@ -44,6 +44,12 @@ def test_a_connection_has_many_subscriptions(cluster, command, n):
     assert client.read()[-1] == "hello"
 
 
+def test_an_inline_command_can_have_64_kib(cluster):
+    client, text = Client(cluster.plain_address("n1"), "PING"), "x" * (2**16 - len("ECHO \r\n"))
+    assert client(f"ECHO {text}") == [text]
+    assert "too big inline request" in client(f"ECHO {text}x")[0]
+
+
 def test_pubsub_takes_a_pattern_with_a_long_prefix(cluster):
     address, name = cluster.plain_address("n1"), "n" * 200
     subscriber, client = Client(address, f"SUBSCRIBE {name}:1"), Client(address, "PING")
