@@ -43,7 +43,7 @@ static void run_in_pieces(redis_owner *o, dkv_slice in, dkv_rand *rand, bool dis
     FUZZ_CHECK(dkv_redis_is_idle(&o->session) && !o->session.batches && !o->session.n_holding);
     FUZZ_CHECK(!o->session.batch_bytes && !o->session.held_bytes && !o->session.values_due);
     FUZZ_CHECK(!o->redis.sleepers.bytes && !o->redis.pops.n_taking &&
-               !o->redis.sleepers.rosters.name_bytes);
+               !o->redis.sleepers.rosters.by_sum.len);
     FUZZ_CHECK(o->redis.channels.bytes == o->session.subscriber.bytes && !o->session.listing);
     FUZZ_CHECK(!o->session.tracker.reads.len && !o->session.tracker.bytes);
 }
