@@ -328,7 +328,7 @@ static void transaction_answered(dkv_replica *replica, const dkv_moment *at, tas
     } else if (reply->outcome == DKV_OUTCOME_UNKNOWN) {
         end_unknown(replica, at, t, reply);
     } else if (dkv_sources_take_refusal(&t->kept.asked, reply)) {
-        if (!forward(replica, at, t)) line_up(replica, at, t);
+        if (!forward(replica, at, t, find_way(replica, at, t))) line_up(replica, at, t);
     } else if (is_refused && !t->kept.to.link) {
         take_back(replica, at, t);
     } else {
