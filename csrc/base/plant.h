@@ -293,6 +293,21 @@
     X(OFFER_OUT_OF_SYNC)    /* a replica that has lost records makes or takes an offer */          \
     X(OFFER_UNCOVERED)      /* a replica takes an offer whose promise it could forget */           \
     X(OFFER_WHILE_MOVING)   /* a round makes an offer while its key moves */                       \
+    X(BUNDLE_UNPROMISED)    /* the coordinator of a bundle promises nothing to itself */           \
+    X(BUNDLE_ON_NEWER)      /* a replica takes a bundle although it has a newer record */          \
+    X(BUNDLE_ON_OLDER)      /* or although it has an older one */                                  \
+    X(BUNDLE_PAST_PROMISE)  /* or although it has promised a later ballot */                       \
+    X(BUNDLE_UNVOTED)       /* it vouches for a record that is no vote */                          \
+    X(BUNDLE_UNSYNCED)      /* it answers a bundle before its sync */                              \
+    X(BUNDLE_OF_TWO)        /* a bundle counts although only one peer has taken it */              \
+    X(BUNDLE_OWN_FIRST)     /* the own store gets a bundle that no peer has taken */               \
+    X(BUNDLE_UNCHECKED)     /* a bundle is the check although the own store has changed */         \
+    X(BUNDLE_EXPIRED)       /* a bundle ignores that a key has expired */                          \
+    X(BUNDLE_AWAITS_SLOW)   /* a bundle waits for a slow replica */                                \
+    X(BUNDLE_PAST_MAP)      /* a change of the cluster does not wait for bundles */                \
+    X(FOLLOW_PAST_OWN)      /* a bundle builds on an offer although the own store is newer */      \
+    X(KEEP_OLD_STAGE)       /* what a LOCK has staged counts after another run */                  \
+    X(KEEP_OLD_MOMENT)      /* a bundle is the check for a run that came after it */               \
     X(COUNT_UNSYNCED)       /* the own store votes for an offer before its sync */                 \
     X(AWAIT_UNLOCK)         /* the answer to a transaction waits until its keys are unlocked */    \
     X(ADOPT_STOPPED)        /* a stopped script keeps its changes of undeclared keys */            \

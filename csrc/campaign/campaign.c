@@ -338,6 +338,7 @@ static void report_world(const campaign *c, dkv_campaign_report *report) {
     report->n_faults[DKV_FAULT_UPGRADE] = c->upgrades.n_actions;
     report->n_faults[DKV_FAULT_RESTART] = c->restarts.count;
     report->messages = counts.messages;
+    report->bundles = counts.bundles;
     report->misses_alone = counts.misses_alone;
     report->events = counts.events;
     report->snapshots = dkv_ledgers_checked(c->ledgers);

@@ -103,6 +103,7 @@ typedef struct dkv_campaign_report {
     uint64_t applied;       /* successful writes */
     uint64_t found;         /* reads that returned a value */
     uint64_t misses_alone;  /* see dkv_sim_counts */
+    uint64_t bundles;       /* likewise */
     uint64_t snapshots;     /* that were read and checked */
     uint64_t moments;       /* of a backup, likewise */
     uint64_t evictions;     /* during step 1, by the nodes that run at its end */

@@ -19,10 +19,7 @@
 #define DELETES_MS 2u
 
 static void list_request(dkv_replica *replica, request *r) {
-    r->next = replica->coordinator->requests;
-    r->link = &replica->coordinator->requests;
-    if (r->next) r->next->link = &r->next;
-    replica->coordinator->requests = r;
+    dkv_request_enlist(&replica->coordinator->requests, r);
     replica->counts.requests++;
 }
 

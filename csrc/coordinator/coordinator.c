@@ -8,6 +8,7 @@
 #include "coordinator/read/internal.h"
 #include "coordinator/request/internal.h"
 #include "coordinator/request/restart.h"
+#include "coordinator/round/bundle.h"
 #include "coordinator/round/internal.h"
 #include "coordinator/round/parking.h"
 #include "coordinator/write/internal.h"
@@ -27,6 +28,9 @@ void dkv_coordinator_del(dkv_replica *replica) {
     if (!self) return;
     dkv_leases_drop(replica);
     dkv_map_free(&self->current_rounds);
+    dkv_map_free(&self->bundled);
+    dkv_map_free(&self->batches);
+    dkv_map_free(&self->gathered);
     dkv_map_free(&self->blocked);
     dkv_map_free(&self->parked);
     dkv_map_free(&self->leaders);
@@ -87,7 +91,8 @@ static bool are_current(const dkv_replica *replica, const request *r) {
 
 bool dkv_replica_is_drained(const dkv_replica *replica) {
     return are_current(replica, replica->coordinator->requests) &&
-           are_current(replica, replica->coordinator->rounds);
+           are_current(replica, replica->coordinator->rounds) &&
+           (are_current(replica, replica->coordinator->bundles) || DKV_PLANTED(BUNDLE_PAST_MAP));
 }
 
 /* ---- peers ---- */
@@ -107,6 +112,7 @@ bool dkv_coordinator_message(dkv_replica *replica, const dkv_moment *at, dkv_lin
                              uint16_t peer, const dkv_message *message) {
     switch (message->kind) {
     case DKV_MSG_APPLY: dkv_serve_apply(replica, at, link, peer, message); break;
+    case DKV_MSG_BUNDLE: dkv_bundle_serve(replica, at, link, peer, message); break;
     case DKV_MSG_FETCH: dkv_serve_fetch(replica, at, link, message); break;
     case DKV_MSG_SUMS: dkv_serve_sums(replica, at, link, message); break;
     case DKV_MSG_LIST: dkv_serve_list(replica, at, link, message); break;
@@ -162,4 +168,5 @@ void dkv_coordinator_peer_changed(dkv_replica *replica, const dkv_moment *at, ui
         }
     }
     dkv_rounds_peer_changed(replica, at, peer);
+    dkv_bundles_peer_changed(replica, at, peer);
 }

@@ -42,6 +42,11 @@ typedef struct dkv_grants {
     bool has_settled; /* no member works under an earlier map */
 } dkv_grants;
 
+/* A key whose steps wait for their bundle, see gather.h. */
+typedef struct dkv_gathered_key {
+    task *batch; /* sends them when its timer is due */
+} dkv_gathered_key;
+
 typedef struct dkv_coordinator {
     struct request *requests; /* all reads and writes, as a list in no particular order */
     size_t forwarded_bytes;   /* keys and values of the requests that peers forwarded */
@@ -71,6 +76,13 @@ typedef struct dkv_coordinator {
     dkv_contest contests[CONTESTS_MAX]; /* by token; a later one replaces an earlier one */
     dkv_lanes lanes;
     dkv_unchanged unchanged;
+    /* See bundle.h and gather.h: */
+    struct request *bundles; /* in flight, as a list */
+    dkv_map bundled;         /* by token: the bundle that writes this key */
+    dkv_map batches;         /* by set of replicas */
+    dkv_map gathered;        /* by token: a dkv_gathered_key */
+    int64_t bundles_ns;      /* none is sent before this time */
+    unsigned failed_bundles; /* in a row */
     /* See caches.h. The first two are tasks, or NULL: */
     struct dkv_evictor *evictor;
     struct dkv_cache_line *cache_lines[DKV_DATABASES];
@@ -177,6 +189,13 @@ typedef struct request {
     uint16_t list[DKV_REPLICAS_MAX];
     uint8_t progress[DKV_REPLICAS_MAX]; /* by place in `list` */
 } request;
+
+static inline void dkv_request_enlist(request **list, request *r) {
+    r->next = *list;
+    r->link = list;
+    if (r->next) r->next->link = &r->next;
+    *list = r;
+}
 
 /* A read or a write, as it is forwarded or repeated. Borrows the slices of `asked`. */
 static inline dkv_kept_request dkv_request_kept(const request *r, const dkv_request *asked) {

@@ -152,6 +152,7 @@ static const char *trouble_of(const char *detail) {
 static bool is_urgent(dkv_host *host, const dkv_message *message) {
     bool reads;
     switch (message->kind) {
+    case DKV_MSG_BUNDLE:
     case DKV_MSG_APPLY: reads = false; break;
     case DKV_MSG_FETCH:
         if (message->fetch.is_first) return true;

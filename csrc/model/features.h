@@ -54,6 +54,7 @@
  *                     long strings in chunks (value/chunks.h); SET with IFEQ or IFNE; XREAD with +
  *                     the times at which consumers were active (value/stream.h)
  *                     clients' marked tickets (model/ticket.h)
+ *                     the message BUNDLE (coordinator/round/bundle.h)
  *                     fresh gets and brief waits (coordinator/lease/leases.h): Fetch.is_fresh,
  *                     `awaits_briefly` and `is_ordered` in Forward
  *                     DKV_TRACED_STORED (coordinator/outcome/hidden.h); notifications with stamps
@@ -133,6 +134,7 @@ typedef enum dkv_feature {
     DKV_FEATURE_SCRIPTS_7_4 = 5,
     DKV_FEATURE_LOAD_STAMPS = 5,
     DKV_FEATURE_SUSPICION = 5,
+    DKV_FEATURE_BUNDLES = 5,
     DKV_FEATURE_FRESH_READS = 5,
     DKV_FEATURE_TRACED_SETS = 5,
     DKV_FEATURE_CHUNKS = 5,

@@ -592,7 +592,8 @@ static void handle_message(dkv_node *node, const dkv_moment *at, dkv_link link,
         dkv_message_is_about_lease(message->kind) || dkv_message_is_about_restart(message->kind) ||
         dkv_message_is_about_waits(message->kind) || dkv_message_is_about_pages(message->kind) ||
         dkv_message_is_about_doubts(message->kind) || dkv_message_is_about_cuts(message->kind) ||
-        dkv_message_is_about_feeds(message->kind) || message->kind == DKV_MSG_TOUCH) {
+        dkv_message_is_about_feeds(message->kind) || message->kind == DKV_MSG_TOUCH ||
+        message->kind == DKV_MSG_BUNDLE) {
         dkv_replica_message(node->replica, at, link, (uint16_t)peer, message);
     } else if (message->kind >= DKV_MSG_UPGRADE) {
         dkv_upgrade_message(node, at, link, (uint16_t)peer, message);

@@ -178,6 +178,7 @@ static flight describe_request(const dkv_scene *s, const dkv_message *m) {
         }
         break;
     case DKV_MSG_FORWARD: key = m->forward.key; break;
+    case DKV_MSG_BUNDLE:
     case DKV_MSG_PAGES: break;
     case DKV_MSG_FETCH_PAGES:
     case DKV_MSG_SUMS:

@@ -598,7 +598,7 @@ static PyObject *excuses_new(const dkv_excuses *counts) {
 
 static PyObject *report_new(const dkv_campaign_report *report) {
     return Py_BuildValue(
-        "{s:N,s:I,s:N,s:i,s:i,s:K,s:K,s:K,s:K,s:K,s:K,s:K,s:K,s:L,s:N,s:K,s:K,s:K,s:K}",
+        "{s:N,s:I,s:N,s:i,s:i,s:K,s:K,s:K,s:K,s:K,s:K,s:K,s:K,s:L,s:N,s:K,s:K,s:K,s:K,s:K}",
         "violation", report->ok ? Py_NewRef(Py_None) : violation_new(&report->violation), "faults",
         (unsigned)report->faults, "n_faults", fault_counts_new(report), "n_nodes",
         (int)report->n_nodes, "replication", (int)report->replication, "ops",
@@ -610,7 +610,7 @@ static PyObject *report_new(const dkv_campaign_report *report) {
         "excuses", excuses_new(&report->excuses), "evictions",
         (unsigned long long)report->evictions, "notices", (unsigned long long)report->notices,
         "notifications", (unsigned long long)report->notifications, "moments",
-        (unsigned long long)report->moments);
+        (unsigned long long)report->moments, "bundles", (unsigned long long)report->bundles);
 }
 
 static PyObject *world_campaign(PyObject *class, PyObject *args) {

@@ -67,4 +67,9 @@ uint64_t dkv_replica_time_when(const dkv_moment *at, dkv_time now, int64_t asked
 life dkv_replica_life(dkv_replica *replica, const dkv_moment *at, int64_t asked_ns,
                       int64_t until_ns, uint64_t expires_ms);
 
+/* Whether a value with this end is known to live now. */
+static inline bool dkv_replica_lives_now(dkv_replica *replica, const dkv_moment *at, uint64_t end) {
+    return dkv_replica_life(replica, at, at->now_ns, INT64_MAX, end) == LIVES;
+}
+
 #endif

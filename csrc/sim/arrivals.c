@@ -23,6 +23,7 @@ static const char *name_of(const dkv_message *message) {
         [DKV_MSG_PONG] = "pong",
         [DKV_MSG_APPLY] = "apply",
         [DKV_MSG_APPLY_REPLY] = "apply_reply",
+        [DKV_MSG_BUNDLE] = "bundle",
         [DKV_MSG_FETCH] = "fetch",
         [DKV_MSG_FETCH_REPLY] = "fetch_reply",
         [DKV_MSG_FORWARD] = "forward",
@@ -207,6 +208,7 @@ static void deliver_one(void *user, const dkv_message *message) {
     /* An earlier message of the batch may have made the node close the link or stop. */
     if (d->to->must_stop || !d->link->ends[d->to_side].open) return;
     d->to->world->n_messages++;
+    d->to->world->n_bundles += message->kind == DKV_MSG_BUNDLE;
     note_message(d, message);
     if (d->to->highest_level < DKV_FEATURE_LEVEL_MAX && level_of(message) > d->to->highest_level) {
         d->to->received_above_level = name_of(message);

@@ -175,7 +175,8 @@ struct dkv_world {
     dkv_trace trace;
     dkv_sim_observer observer;
     uint64_t n_messages, n_events, n_broken, n_disturbed;
-    char torn_tree[160];     /* see dkv_world_torn_tree */
+    char torn_tree[160]; /* see dkv_world_torn_tree */
+    uint64_t n_bundles;
     uint64_t n_misses_alone; /* of the processes that have ended */
     uint64_t n_cut_heavy;    /* likewise */
 

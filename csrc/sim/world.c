@@ -137,5 +137,6 @@ dkv_sim_counts dkv_world_counts(const dkv_world *world) {
         if (world->nodes[m].node) alone += dkv_node_misses_alone(world->nodes[m].node);
     }
     return (dkv_sim_counts){world->n_messages,  world->n_events, world->n_broken,
-                            world->n_disturbed, alone,           world->n_cut_heavy};
+                            world->n_disturbed, alone,           world->n_bundles,
+                            world->n_cut_heavy};
 }

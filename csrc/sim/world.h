@@ -638,6 +638,7 @@ typedef struct dkv_sim_counts {
     uint64_t disturbed; /* batches that were lost, duplicated or overtaken */
     /* Reads that one replica answered with a miss (coordinator/lease/leases.h). */
     uint64_t misses_alone;
+    uint64_t bundles;   /* of the messages */
     uint64_t cut_heavy; /* heavy requests whose process ended during their commit */
 } dkv_sim_counts;
 

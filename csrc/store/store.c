@@ -168,6 +168,12 @@ int dkv_store_apply(dkv_store *store, const dkv_record *record, uint64_t cookie,
     return DKV_OK;
 }
 
+int dkv_store_await(dkv_store *store, uint64_t cookie) {
+    int err = dkv_append_reserve_waiter(&store->append);
+    if (!err) dkv_append_wait(&store->append, cookie);
+    return err;
+}
+
 void dkv_store_keep_in_cache(dkv_store *store, dkv_key_hash hash) {
     dkv_index_entry entry;
     if (dkv_index_get(&store->index, hash, &entry)) dkv_store_cache_appended(store, &entry);

@@ -148,6 +148,10 @@ typedef struct dkv_store_applied {
 int dkv_store_apply(dkv_store *store, const dkv_record *record, uint64_t cookie,
                     dkv_store_applied *out);
 
+/* The event DKV_STORE_DURABLE with `cookie` follows when all records so far are confirmed. BUSY,
+ * NO_MEMORY. */
+int dkv_store_await(dkv_store *store, uint64_t cookie);
+
 /* The record of this key was just applied, and will soon be read. */
 void dkv_store_keep_in_cache(dkv_store *store, dkv_key_hash hash);
 

@@ -136,6 +136,11 @@ static bool is_young(const dkv_moment *at, const dkv_attempt *a) {
     return !a->is_large && at->wall_ms < a->age + YOUNG_MS;
 }
 
+/* Rule 22. Only a round hears from the other replicas when a watched key was last written. */
+static bool may_bundle(const dkv_attempt *a, const dkv_slot *slot) {
+    return a->awaits_all && a->guesses && !(slot->is_watched && slot->step == DKV_STEP_PEEK);
+}
+
 static void send(dkv_replica *replica, const dkv_moment *at, dkv_slot *slot, dkv_step step) {
     dkv_attempt *a = slot->attempt;
     assert_step(a, slot, &step);
@@ -160,7 +165,11 @@ static void send(dkv_replica *replica, const dkv_moment *at, dkv_slot *slot, dkv
                              .database = slot->database,
                              .key = slot->key,
                              .commands = dkv_buf_slice(&commands)};
-        dkv_coordinator_begin(replica, at, (reply_to){.callee = &slot->callee}, &asked);
+        if (may_bundle(a, slot)) {
+            dkv_slot_gather(replica, at, slot, &asked);
+        } else {
+            dkv_coordinator_begin(replica, at, (reply_to){.callee = &slot->callee}, &asked);
+        }
     }
     dkv_buf_free(&commands);
 }
@@ -548,7 +557,7 @@ static void check(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) {
     bool is_first = a->phase == DKV_ATTEMPT_READS; /* otherwise an offer has failed to check */
     a->phase = DKV_ATTEMPT_CHECKS;
     if (is_first) dkv_attempt_choose_staged(replica, a);
-    a->folds = is_first && may_fold(replica, at, a);
+    a->folds = is_first && !dkv_attempt_check_by_bundle(a) && may_fold(replica, at, a);
     send_checks(replica, at, a);
     dkv_replica_task_wake(replica, &a->task, at->now_ns);
 }

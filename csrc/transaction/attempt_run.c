@@ -68,6 +68,8 @@ static void reset(dkv_slot *slot) {
                          .kind = state->is_present ? DKV_KIND_VALUE : DKV_KIND_TOMBSTONE,
                          .type = state->type,
                          .expires_ms = state->end};
+    if (!DKV_PLANTED(KEEP_OLD_STAGE)) slot->bundled.has_staged = false;
+    if (!DKV_PLANTED(KEEP_OLD_MOMENT)) slot->bundled.moment = 0;
     dkv_edit_free(&slot->edit);
     slot->edit = dkv_edit_begin(&record, false);
     if (!dkv_version_is_none(slot->found.id)) slot->edit.last_write = slot->found.id;

@@ -1,6 +1,7 @@
 /* Guesses: the states of keys in the own store, without a round (transaction.h, rule 3). A run
  * on them counts only after steps have found the same states. */
 #include "coordinator/request/meeting.h"
+#include "coordinator/round/offer.h"
 #include "heal/horizon.h"
 #include "transaction/internal.h"
 
@@ -54,7 +55,11 @@ static size_t guess_from_memory(dkv_replica *replica, const dkv_moment *at, dkv_
     dkv_store_entry entry = {.kind = DKV_KIND_TOMBSTONE};
     dkv_store_peek(store, slot->hash, &entry);
     dkv_record record = {.kind = DKV_KIND_TOMBSTONE, .version = entry.version};
-    if (entry.kind == DKV_KIND_VALUE && !dkv_store_fetch(store, slot->key, slot->hash, &record)) {
+    const dkv_message *offer = dkv_offer_to_follow(replica, slot->hash);
+    if (offer) {
+        record = offer->apply;
+    } else if (entry.kind == DKV_KIND_VALUE &&
+               !dkv_store_fetch(store, slot->key, slot->hash, &record)) {
         return entry.len_bytes;
     }
     slot->was_guessed = true;

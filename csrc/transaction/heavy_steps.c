@@ -196,6 +196,8 @@ static void send_at_once(dkv_heavy *h, dkv_slot *slot, dkv_step step) {
     reply_to to = {.callee = &slot->callee};
     if (err) {
         dkv_replica_refuse(h->replica, &h->at, to, asked.op, err, "the node is out of memory");
+    } else if (a->awaits_all && !h->tries) {
+        dkv_slot_gather(h->replica, &h->at, slot, &asked);
     } else {
         dkv_coordinator_begin(h->replica, &h->at, to, &asked);
     }

@@ -6,6 +6,7 @@
  * - attempt_run.c: runs the commands
  * - members.c: chooses the transactions of an attempt
  * - slots.c: the keys of an attempt
+ * - bundles.c: lets steps share messages
  * - guess.c: takes states from the own store
  * - lookahead.c: lets a heavy run find many keys
  * - stage.c: loads pages; brings new ones, and large values, to their keys
@@ -17,6 +18,7 @@
 
 #include "coordinator/coordinator.h"
 #include "coordinator/edit/steps.h"
+#include "coordinator/gather.h"
 #include "model/transaction.h"
 #include "replica/kept.h"
 #include "transaction/transaction.h"
@@ -66,6 +68,7 @@ typedef struct dkv_slot {
     bool is_guess, was_guessed; /* `found` is a guess; it has had its one chance for that */
     bool only_reads;            /* no member can change it */
     bool is_checked;
+    dkv_bundled bundled;     /* since the latest run */
     bool is_staged;          /* its new value is in the lock, not in the decision */
     bool holds_pages;        /* in the own store, for its STAGE */
     struct dkv_stray *stray; /* during a run that has found the key, see attempt_run.c */
@@ -245,6 +248,15 @@ dkv_transaction *dkv_notices_find_unconfirmed(const dkv_attempt *a);
 /* A NOTICE has come for a transaction that this node has forwarded. */
 void dkv_notices_receive(dkv_replica *replica, const dkv_moment *at, dkv_transaction *t,
                          uint16_t peer, dkv_version attempt);
+
+/* ---- bundles.c ---- */
+
+/* Begins the step of the slot, in a bundle if possible (rule 22). */
+void dkv_slot_gather(dkv_replica *replica, const dkv_moment *at, dkv_slot *slot,
+                     const dkv_request *asked);
+
+/* Marks all slots as checked if a bundle has done that. Returns whether it has. */
+bool dkv_attempt_check_by_bundle(dkv_attempt *a);
 
 /* ---- guess.c ---- */
 

@@ -53,7 +53,7 @@ void dkv_attempt_choose_staged(const dkv_replica *replica, dkv_attempt *a) {
 }
 
 bool dkv_slot_needs_stage(const dkv_slot *slot) {
-    return slot->is_staged || has_new_pages(slot);
+    return !slot->bundled.has_staged && (slot->is_staged || has_new_pages(slot));
 }
 
 /* Nothing reaches these pages in the own store, so a sweep frees them after the STAGE, unless the

@@ -71,7 +71,13 @@
  * 20. The steps of an attempt have the first use (model/use.h) of its members. If a full store
  *    refuses one, the members with later uses try again alone.
  * 21. An attempt yields at once to a heavy one (heavy.h). Its light members with that key end, and
- *    the others try again after a pause. */
+ *    the others try again after a pause.
+ * 22. An attempt with `awaits_all` waits for the slowest replica anyway, so its steps may travel in
+ *    bundles (coordinator/gather.h). A retry uses none. If the attempt has its results before it
+ *    locks, each LOCK also stages its key's new pages.
+ * 23. An atomic bundle that has read or locked all keys is also their check. Another run voids
+ * that, and what the LOCKs have staged: it may have other members, another time and other results.
+ */
 #ifndef DKV_TRANSACTION_TRANSACTION_H
 #define DKV_TRANSACTION_TRANSACTION_H
 

@@ -499,6 +499,7 @@ static void fill_message(const dkv_message *from, parts *to) {
         to->message.apply = &to->record;
         break;
     case DKV_MSG_APPLY_REPLY: fill_apply_reply(from, to); break;
+    case DKV_MSG_BUNDLE: to->message.bundle = dkv_wire_fill_bytes(from->bundle); break;
     case DKV_MSG_FETCH: fill_fetch(from, to); break;
     case DKV_MSG_FETCH_REPLY: fill_fetch_reply(from, to); break;
     case DKV_MSG_FORWARD: fill_forward(from, to); break;

@@ -112,6 +112,9 @@ class Campaign:
     moments: int = 0
     """Moments of a continuous backup that were compared with their snapshots."""
 
+    bundles: int = 0
+    """Messages that carried the steps of several keys of transactions."""
+
 
 def _mask_of(faults: Collection[str]) -> int:
     unknown = sorted(set(faults) - set(FAULTS))
@@ -168,6 +171,7 @@ def campaign(seed: int, *, faults: Collection[str] = FAULTS, trace: bool = False
         found=report["found"],
         misses_alone=report["misses_alone"],
         snapshots=report["snapshots"],
+        bundles=report["bundles"],
         moments=report["moments"],
         parts=parts_of(seed, faults),
         evictions=report["evictions"],

@@ -91,6 +91,11 @@ static inline void park_everywhere(dkv_message_kind kind, bool on) {
     for (int i = 0; i < n_nodes; i++) park_all_to(i, kind, on);
 }
 
+static inline void stop_repairs(void) {
+    park_everywhere(DKV_MSG_SUMS, true);
+    park_everywhere(DKV_MSG_LIST, true);
+}
+
 static inline void hold_all(void) {
     memset(parks, true, sizeof parks);
 }

@@ -56,6 +56,15 @@ static void a_job_script_runs_about_once(void) {
     teardown();
 }
 
+static void a_job_takes_at_most_90_messages(void) {
+    unsigned n = 0;
+    run_jobs();
+    for (int kind = 0; kind < KINDS; kind++) n += arrived((dkv_message_kind)kind);
+    printf("%u messages for %u jobs\n", n, JOBS);
+    CHECK(n <= 90 * JOBS);
+    teardown();
+}
+
 static void a_deletion_takes_two_round_trips(void) {
     begin_with_lua();
     CHECK(number(command(H, "INCR x")) == 1);
@@ -65,10 +74,11 @@ static void a_deletion_takes_two_round_trips(void) {
     teardown();
 }
 
+/* They are too many for a bundle, so they need a STAGE of their own. */
 static void new_pages_need_no_checks_of_other_keys(void) {
     const char *source =
         "redis.call('incr', 'x')\n"
-        "for i = 1, 500 do redis.call('rpush', 'list', ('a'):rep(100)) end";
+        "for i = 1, 500 do redis.call('rpush', 'list', ('a'):rep(600)) end";
     begin_with_lua();
     hold_all();
     CHECK(count_round_trips(eval(H, source, "2 x list")) <= 3 && !arrived(DKV_MSG_FETCH));
@@ -92,6 +102,7 @@ static void the_scripts_of_a_queue_have_one_meeting_key(void) {
 
 static const check_test tests[] = {
     CHECK_TEST(a_job_script_runs_about_once),
+    CHECK_TEST(a_job_takes_at_most_90_messages),
     CHECK_TEST(a_deletion_takes_two_round_trips),
     CHECK_TEST(new_pages_need_no_checks_of_other_keys),
     CHECK_TEST(the_scripts_of_a_queue_have_one_meeting_key),

@@ -16,11 +16,6 @@ static const answer *increment(int i) {
     return a;
 }
 
-static void stop_repairs(void) {
-    park_everywhere(DKV_MSG_SUMS, true);
-    park_everywhere(DKV_MSG_LIST, true);
-}
-
 static void an_increment_takes_one_round_trip(void) {
     begin();
     for (int i = 0; i < 3; i++) {

@@ -118,7 +118,7 @@ static void the_oldest_key_is_forgotten_first(void) {
     dkv_unchanged all = {0};
     dkv_message apply = {.terms = {DKV_TERMS_ROUND, .last_write = {4, 1}}, .apply.version = {8, 1}};
     for (uint64_t token = 0; token <= DKV_UNCHANGED_MAX; token++)
-        dkv_unchanged_note(&all, token, &apply);
+        dkv_unchanged_note(&all, token, apply.apply.version, &apply.terms);
     CHECK(all.by_token.len == DKV_UNCHANGED_MAX);
     CHECK(dkv_unchanged_since(&all, 0, apply.apply.version).hlc == 0);
     CHECK(dkv_unchanged_since(&all, 1, apply.apply.version).hlc == 4);

@@ -55,6 +55,7 @@ static const dkv_message_kind kinds[] = {
     DKV_MSG_CONFIRM,
     DKV_MSG_CUT,
     DKV_MSG_CUT_REPLY,
+    DKV_MSG_BUNDLE,
 };
 #define N_KINDS (sizeof kinds / sizeof *kinds)
 
@@ -549,10 +550,10 @@ static void batches_are_cut_between_items(void) {
 static void only_handshakes_may_have_unknown_fields(void) {
     seed_dice();
     static const uint8_t unknown[] = {
-        0xF8, 0x03, 0x96, 0x01,                       /* field 63, varint */
-        0xF9, 0x03, 1,    2,    3,   4,   5, 6, 7, 8, /* field 63, fixed64 */
-        0xFA, 0x03, 3,    'a',  'b', 'c',             /* field 63, bytes */
-        0xFD, 0x03, 1,    2,    3,   4,               /* field 63, fixed32 */
+        0xF8, 0x07, 0x96, 0x01,                       /* field 127, varint */
+        0xF9, 0x07, 1,    2,    3,   4,   5, 6, 7, 8, /* field 127, fixed64 */
+        0xFA, 0x07, 3,    'a',  'b', 'c',             /* field 127, bytes */
+        0xFD, 0x07, 1,    2,    3,   4,               /* field 127, fixed32 */
     };
     for (size_t i = 0; i < N_KINDS; i++) {
         expected want = {.n = 1};
@@ -574,7 +575,7 @@ static void only_handshakes_may_have_unknown_fields(void) {
         } else {
             char why[DKV_DETAIL_MAX];
             dkv_wire_explain_messages(dkv_buf_slice(&bytes), why);
-            CHECK(err == DKV_ERR_PROTOCOL && want.at == 0 && strstr(why, "field 63 of"));
+            CHECK(err == DKV_ERR_PROTOCOL && want.at == 0 && strstr(why, "field 127 of"));
         }
         dkv_buf_free(&newer);
         dkv_buf_free(&bytes);

@@ -115,6 +115,7 @@ static inline void each_message_within_limits(void *user, const dkv_message *m) 
         return;
     case DKV_MSG_NOTICE:
     case DKV_MSG_CONFIRM:
+    case DKV_MSG_BUNDLE:
     case DKV_MSG_FOLLOW:
     case DKV_MSG_REPORTS:
     case DKV_MSG_WATCH:

@@ -357,6 +357,11 @@ static inline dkv_lease any_lease(void) {
                        dkv_rand_next(&dice), dkv_rand_next(&dice),       {below(9), below(9)}};
 }
 
+static inline dkv_slice bundle_of_one_read(void) {
+    static const uint8_t item[50] = {1, 2, [32] = 4, [46] = 0xff, 0xff};
+    return (dkv_slice){item, sizeof item};
+}
+
 static inline dkv_feed_body any_feed(void) {
     static const uint8_t reports[2 * DKV_REPORT_BYTES] = {1, 2, [40] = 3};
     static const uint8_t name[] = {15, 1, 0, 'k'};
@@ -437,6 +442,7 @@ static inline dkv_message any_message(dkv_message_kind kind) {
     case DKV_MSG_TRACE_REPLY: m.trace = any_trace(); break;
     case DKV_MSG_NOTICE:
     case DKV_MSG_CONFIRM: m.attempt = any_version(); break;
+    case DKV_MSG_BUNDLE: m.bundle = bundle_of_one_read(); break;
     case DKV_MSG_APPLY: fill_apply(&m); break;
     case DKV_MSG_APPLY_REPLY: fill_apply_reply(&m); break;
     case DKV_MSG_FETCH: fill_fetch(&m); break;
@@ -674,6 +680,7 @@ static inline bool same_message(const dkv_message *a, const dkv_message *b) {
     case DKV_MSG_CONFIRM: return same_version(a->attempt, b->attempt);
     case DKV_MSG_CUT:
     case DKV_MSG_CUT_REPLY: return same_cut(&a->cut, &b->cut);
+    case DKV_MSG_BUNDLE: return dkv_slice_eq(a->bundle, b->bundle);
     case DKV_MSG_APPLY: return same_apply(a, b);
     case DKV_MSG_APPLY_REPLY: return same_apply_reply(a, b);
     case DKV_MSG_FETCH: return same_fetch(a, b);

@@ -96,6 +96,7 @@ static void check_message(const dkv_message *message) {
     case DKV_MSG_TRACE_REPLY: FUZZ_CHECK(message->trace.traced <= DKV_TRACED_UNSURE); return;
     case DKV_MSG_NOTICE:
     case DKV_MSG_CONFIRM:
+    case DKV_MSG_BUNDLE:
     case DKV_MSG_FOLLOW:
     case DKV_MSG_REPORTS:
     case DKV_MSG_WATCH:

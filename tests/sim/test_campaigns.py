@@ -143,6 +143,7 @@ def test_campaigns_keep_all_promises_and_cover_all_faults_sizes_and_outcomes() -
     assert sum(run.applied for run in runs) > 5000
     assert sum(run.found for run in runs) > 5000
     assert sum(run.misses_alone > 20 for run in runs if run.replication > 1) >= 5
+    assert sum(run.bundles for run in runs) > 200
     assert all("snapshots" in run.parts for run in runs if run.snapshots)
     assert sum(run.snapshots for run in runs) > 20
     outcomes = {operation.outcome for run in runs for operation in run.world.history}

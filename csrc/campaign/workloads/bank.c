@@ -96,7 +96,7 @@ static int submit_transaction(dkv_bank *b, unsigned client, const bank_branch *b
                            .conditions = dkv_buf_slice(&conditions),
                            .conflicts = b->clients[client].conflicts,
                            .wants_previous = true,
-                           .awaits_all = below(b, 4) == 0};
+                           .awaits_all = below(b, 2) == 0};
     if (e->id) request.transaction_id = text_of(e->id, id);
     if (!err) err = submit(b, client, e, request);
     dkv_buf_free(&commands);

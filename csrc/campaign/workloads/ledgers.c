@@ -287,6 +287,7 @@ static int submit(dkv_ledgers *l, ledger *to, unsigned client) {
     int err = opens ? DKV_OK : add_entry(l, to, &commands);
     dkv_request request = {.op = opens ? DKV_OP_GET : DKV_OP_TRANSACTION,
                            .level = DKV_LEVEL_QUORUM,
+                           .awaits_all = !opens && client % 2,
                            .database = l->options.database,
                            .key = dkv_slice_of(to->names[key]),
                            .commands = dkv_buf_slice(&commands)};

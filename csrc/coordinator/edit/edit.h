@@ -34,6 +34,13 @@ static inline uint32_t dkv_edit_written(const dkv_edit *edit) {
     return edit->changes == edit->kept_to ? edit->kept_from : edit->changes;
 }
 
+/* Rule 1 of unchanged.h. Each change in a round has a version of its own (update.c). */
+static inline dkv_version dkv_edit_last_write(const dkv_edit *edit) {
+    uint32_t written = dkv_edit_written(edit), later = edit->changes - written;
+    if (!written) return edit->last_write;
+    return later ? (dkv_version){edit->ballot.hlc, edit->ballot.origin - later} : (dkv_version){0};
+}
+
 /* In the place of a version that is not known, or not issued yet. It fits no watch. */
 #define DKV_VERSION_UNKNOWN ((dkv_version){UINT64_MAX, 0})
 

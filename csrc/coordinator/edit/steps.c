@@ -557,3 +557,38 @@ bool dkv_steps_intercept(dkv_replica *replica, const dkv_moment *at, dkv_edit *e
     u->change = edit->changes;
     return true;
 }
+
+/* ---- bundles ---- */
+
+static bool is_simple(const dkv_replica *replica, const dkv_edit *edit, uint64_t token,
+                      const dkv_step *step, const dkv_step *holder) {
+    bool is_own = holder && !dkv_version_cmp(holder->id, step->id);
+    switch (step->kind) {
+    case DKV_STEP_PEEK:
+    case DKV_STEP_LOCK: return !holder;
+    case DKV_STEP_CHECK: return is_intact(replica, edit, token, step, holder);
+    case DKV_STEP_UNLOCK: return is_own;
+    case DKV_STEP_STAGE:
+        if (step->source || step->watch.since || step->state.is_staged) return false;
+        return is_own && !(step->has_state && count_parts(edit));
+    default: return false;
+    }
+}
+
+bool dkv_step_run_simply(dkv_replica *replica, const dkv_moment *at, dkv_edit *edit, uint64_t token,
+                         const dkv_step *step, dkv_buf *answers) {
+    uint8_t head[ANSWER_HEAD + STEP_HEAD] = {DKV_ANSWER_BYTES};
+    dkv_step holder = {0}, result = {.kind = DKV_STEP_DONE};
+    bool is_locked =
+        edit->value.is_present && dkv_lock_read(edit->value.type, edit->value.bytes, &holder);
+    if (edit->may_have_ended && !dkv_replica_lives_now(replica, at, edit->end)) return false;
+    edit->may_have_ended = false;
+    if (!is_simple(replica, edit, token, step, is_locked ? &holder : NULL)) return false;
+    if (step->kind == DKV_STEP_PEEK || step->kind == DKV_STEP_LOCK)
+        result = found(replica, edit, token);
+    if (answers && append_step(answers, head, ANSWER_HEAD, &result)) return false;
+    if (step->kind == DKV_STEP_LOCK) return !lock(edit, step, result.state, NULL);
+    if (step->kind == DKV_STEP_STAGE) return !lock(edit, &holder, holder.state, &step->state);
+    if (step->kind == DKV_STEP_UNLOCK) unlock(edit, step, &holder);
+    return true;
+}

@@ -163,6 +163,17 @@ static inline bool dkv_record_is_abort(const dkv_record *record) {
 
 dkv_state dkv_state_of(const dkv_edit *edit);
 
+static inline bool dkv_state_eq(dkv_state a, dkv_state b) {
+    return a.is_present == b.is_present && a.type == b.type && a.end == b.end &&
+           dkv_slice_eq(a.bytes, b.bytes);
+}
+
+/* Performs a step of a key outside a round, and appends its result to `answers`, which may be NULL.
+ * The record must not have expired, and the caller brings the pages of a STAGE. Returns false if
+ * the step would wait, fail, or need pages that it lacks. Then the edit is of no further use. */
+bool dkv_step_run_simply(dkv_replica *replica, const dkv_moment *at, dkv_edit *edit, uint64_t token,
+                         const dkv_step *step, dkv_buf *answers);
+
 /* One key in the changes of a commit. The slices borrow. */
 typedef struct dkv_key_change {
     uint8_t database;

@@ -11,7 +11,6 @@
 #define PAUSE_MS 1000u /* rule 11 */
 #define DOUBLINGS_MAX 3u
 #define SOON_MS 5000u /* after the end of a pause */
-#define OVERSLEPT_MS 25u
 
 static_assert(PAUSE_MS > DKV_GRANT_FORMER_MS,
               "rule 11: a revoked lease is over before the next one");
@@ -129,16 +128,16 @@ static void leave_behind(dkv_replica *replica, const dkv_moment *at, uint16_t me
     g->delay_ns = dkv_ns_of_ms(DKV_REVOKE_MS / 2);
 }
 
-static void note_confirmed(dkv_replica *replica, const dkv_moment *at, const write_request *w,
-                           uint16_t member) {
+void dkv_grants_note_confirmed(dkv_replica *replica, const dkv_moment *at, uint16_t member,
+                               int64_t in_time_ns, bool is_brief) {
     grant *g = &replica->coordinator->grants.to[member];
-    if (at->now_ns > w->in_time_ns) {
+    if (at->now_ns > in_time_ns) {
         if (DKV_PLANTED(AWAIT_SLOW)) return;
-        bool is_new_delay = w->in_time_ns > g->counted_ns;
+        bool is_new_delay = in_time_ns > g->counted_ns;
         /* A single delay may be due to a stall of this node. */
-        if (is_new_delay && w->asked.awaits_briefly && g->delay_ns >= dkv_ns_of_ms(DKV_REVOKE_MS))
+        if (is_new_delay && is_brief && g->delay_ns >= dkv_ns_of_ms(DKV_REVOKE_MS))
             leave_behind(replica, at, member);
-        g->delay_ns += at->now_ns - (is_new_delay ? w->in_time_ns : g->counted_ns);
+        g->delay_ns += at->now_ns - (is_new_delay ? in_time_ns : g->counted_ns);
         g->counted_ns = at->now_ns;
         return;
     }
@@ -147,9 +146,8 @@ static void note_confirmed(dkv_replica *replica, const dkv_moment *at, const wri
         g->pause_ends_ns = at->now_ns;
 }
 
-/* When this node's patience with a member ends. 0: it has. */
-static int64_t patient_until(dkv_replica *replica, const dkv_moment *at, uint16_t member,
-                             int64_t in_time_ns) {
+int64_t dkv_grants_patient_until(dkv_replica *replica, const dkv_moment *at, uint16_t member,
+                                 int64_t in_time_ns) {
     grant *g = &replica->coordinator->grants.to[member];
     int64_t left_ns = dkv_ns_of_ms(DKV_REVOKE_MS) - g->delay_ns;
     int64_t until_ns = in_time_ns + (left_ns > 0 ? left_ns : 0);
@@ -169,16 +167,21 @@ static void note_answers(dkv_replica *replica, const dkv_moment *at, write_reque
     for (unsigned i = 0; i < sent->n; i++) {
         if (!(w->awaited >> i & 1) || lacks(sent, i)) continue;
         w->awaited &= (uint16_t) ~(1u << i);
-        note_confirmed(replica, at, w, sent->list[i]);
+        dkv_grants_note_confirmed(replica, at, sent->list[i], w->in_time_ns,
+                                  w->asked.awaits_briefly);
     }
+}
+
+int64_t dkv_grants_in_time_until(const dkv_moment *at, int64_t begun_ns) {
+    int64_t grace_ns = 2 * (at->now_ns - begun_ns);
+    if (grace_ns < dkv_ns_of_ms(DKV_GRACE_MS)) grace_ns = dkv_ns_of_ms(DKV_GRACE_MS);
+    if (grace_ns > dkv_ns_of_ms(DKV_REVOKE_MS)) grace_ns = dkv_ns_of_ms(DKV_REVOKE_MS);
+    return at->now_ns + grace_ns;
 }
 
 void dkv_grants_measure(dkv_replica *replica, const dkv_moment *at, write_request *w,
                         const request *sent) {
-    int64_t grace_ns = 2 * (at->now_ns - (w->update ? w->update->joined_ns : w->begun_ns));
-    if (grace_ns < dkv_ns_of_ms(DKV_GRACE_MS)) grace_ns = dkv_ns_of_ms(DKV_GRACE_MS);
-    if (grace_ns > dkv_ns_of_ms(DKV_REVOKE_MS)) grace_ns = dkv_ns_of_ms(DKV_REVOKE_MS);
-    w->in_time_ns = at->now_ns + grace_ns;
+    w->in_time_ns = dkv_grants_in_time_until(at, w->update ? w->update->joined_ns : w->begun_ns);
     w->awaited = w->r.level == DKV_LEVEL_ALL ? 0 : UINT16_MAX; /* ALL shows nobody's speed */
     note_answers(replica, at, w, sent);
 }
@@ -203,7 +206,7 @@ static int64_t await_replica(dkv_replica *replica, const dkv_moment *at, const w
     bool awaits = is_asked && w->asked.awaits_all && at->now_ns < w->r.deadline_ns;
     if (!w->update && DKV_PLANTED(SET_AT_MAJORITY)) awaits = false;
     if (is_asked && (holds || (awaits && w->asked.awaits_briefly))) {
-        int64_t until_ns = patient_until(replica, at, member, w->in_time_ns);
+        int64_t until_ns = dkv_grants_patient_until(replica, at, member, w->in_time_ns);
         if (until_ns) return until_ns;
     } else if (holds) {
         revoke(replica, at, member);
@@ -231,7 +234,7 @@ bool dkv_grants_hold_up(dkv_replica *replica, const dkv_moment *at, write_reques
     bool was_held = w->held_ns;
     /* If this node has stalled, the answers may be in its queue. */
     bool oversleeps =
-        was_held && !w->has_overslept && at->now_ns - w->looks_ns > dkv_ns_of_ms(OVERSLEPT_MS);
+        was_held && !w->has_overslept && at->now_ns - w->looks_ns > dkv_ns_of_ms(DKV_OVERSLEPT_MS);
     w->has_overslept |= oversleeps;
     if (!was_held) w->held_ns = at->now_ns;
     if (!w->in_time_ns || oversleeps) dkv_grants_measure(replica, at, w, sent);

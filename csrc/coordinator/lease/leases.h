@@ -70,6 +70,7 @@
 #define DKV_GRACE_MS 5u /* a confirmation that follows the level so soon is always in time */
 #define DKV_REVOKE_MS 200u
 #define DKV_WARN_MS 100u
+#define DKV_OVERSLEPT_MS 25u /* a timer that is so late shows a stall of this node */
 
 struct request;
 struct write_request;
@@ -113,6 +114,18 @@ void dkv_grants_measure(dkv_replica *replica, const dkv_moment *at, struct write
  * it up. */
 bool dkv_grants_hold_up(dkv_replica *replica, const dkv_moment *at, struct write_request *w,
                         const struct request *sent);
+
+/* The parts of rule 11, which bundles use too. A write that began at `begun_ns` has just reached
+ * its level. Returns until when further confirmations are in time. */
+int64_t dkv_grants_in_time_until(const dkv_moment *at, int64_t begun_ns);
+
+/* `is_brief`: the write has `awaits_briefly`. */
+void dkv_grants_note_confirmed(dkv_replica *replica, const dkv_moment *at, uint16_t member,
+                               int64_t in_time_ns, bool is_brief);
+
+/* When this node's patience with a member ends. 0: it has, and the member counts as slow. */
+int64_t dkv_grants_patient_until(dkv_replica *replica, const dkv_moment *at, uint16_t member,
+                                 int64_t in_time_ns);
 
 /* Whether the member is in the pause of a slow replica, or suspected (rule 11). */
 bool dkv_grants_is_slow(const dkv_replica *replica, const dkv_moment *at, uint16_t member);

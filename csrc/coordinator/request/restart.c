@@ -220,6 +220,9 @@ static bool is_needed(const dkv_replica *replica, uint16_t peer, int64_t heard_n
         bool may_send_more = r->phase != WRITE_FORWARDED && r->phase != WRITE_LINGERING;
         if (may_send_more || r->progress[i] == ASKED) return !DKV_PLANTED(RELEASE_AT_ONCE);
     }
+    for (const request *r = replica->coordinator->bundles; r; r = r->next) {
+        if (dkv_replica_place(r, peer) >= 0) return !DKV_PLANTED(RELEASE_AT_ONCE);
+    }
     return replica->hooks.awaits_transaction(replica, peer) && !DKV_PLANTED(RELEASE_AT_ONCE);
 }
 

@@ -92,7 +92,9 @@ int dkv_base_apply_here(dkv_replica *replica, const dkv_moment *at, dkv_round *r
                                                          round->proposer.accepted, apply->pages)
                                  : DKV_OK;
     if (!err) err = dkv_replica_apply(replica, at, record, round->r.task.id, &round->own_applied);
-    if (!err) dkv_unchanged_note(&replica->coordinator->unchanged, round->r.hash.token, apply);
+    if (!err)
+        dkv_unchanged_note(&replica->coordinator->unchanged, round->r.hash.token, record->version,
+                           &apply->terms);
     return err == DKV_LACKS_PAGES ? DKV_ERR_BUSY : err;
 }
 

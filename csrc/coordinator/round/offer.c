@@ -12,7 +12,7 @@
 #define ALL_THREE 7u    /* a mask of places */
 #define PAUSE_MS 10000u /* rule 6 */
 
-static bool is_in_sync(const dkv_replica *replica, uint64_t token) {
+bool dkv_offer_is_in_sync(const dkv_replica *replica, uint64_t token) {
     return dkv_trust_proves_absence(replica->options.trust, token) ||
            DKV_PLANTED(OFFER_OUT_OF_SYNC);
 }
@@ -30,7 +30,7 @@ bool dkv_offer_take(dkv_replica *replica, dkv_key_hash hash, const dkv_message *
     dkv_promises *promises = replica->promises;
     dkv_version ballot = message->apply.version;
     dkv_store_entry stored = {0};
-    if (!promises || !is_in_sync(replica, hash.token)) return false;
+    if (!promises || !dkv_offer_is_in_sync(replica, hash.token)) return false;
     if (!dkv_promises_cover(promises, ballot) && !DKV_PLANTED(OFFER_UNCOVERED)) return false;
     dkv_store_peek(replica->options.store, hash, &stored);
     dkv_version obstacle = dkv_promises_obstacle(promises, hash.token, stored.version, ballot);
@@ -91,7 +91,7 @@ bool dkv_offer_is_possible(dkv_replica *replica, const dkv_moment *at, const dkv
     }
     while (w && !may_change(w)) w = w->update->next;
     return w && may_offer_to(replica, at, r->list, r->quotas[0].places, r->quotas[1].places) &&
-           is_in_sync(replica, r->hash.token);
+           dkv_offer_is_in_sync(replica, r->hash.token);
 }
 
 /* Rule 7: whether nobody gains from the own vote, as long as both others answer. */
@@ -102,6 +102,17 @@ static bool needs_no_own_vote(const dkv_round *round) {
         if (!is_patient || w->r.level == DKV_LEVEL_ALL) return false;
     }
     return true;
+}
+
+const dkv_message *dkv_offer_to_follow(const dkv_replica *replica, dkv_key_hash hash) {
+    const dkv_round *round = dkv_map_get(&replica->coordinator->current_rounds, hash.token);
+    if (!round || round->offer != OFFER_OPEN || round->declined || round->later ||
+        round->r.hash.tag != hash.tag || round->offered.pages.proof || !needs_no_own_vote(round))
+        return NULL;
+    dkv_store_entry own = {0};
+    dkv_store_peek(replica->options.store, hash, &own);
+    bool is_newest = dkv_version_cmp(own.version, round->offered.apply.version) <= 0;
+    return is_newest || DKV_PLANTED(FOLLOW_PAST_OWN) ? &round->offered : NULL;
 }
 
 /* Returns false if the own store refuses the record. */

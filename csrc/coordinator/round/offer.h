@@ -35,6 +35,9 @@
 
 struct dkv_round;
 
+/* Rule 5. */
+bool dkv_offer_is_in_sync(const dkv_replica *replica, uint64_t token);
+
 /* ---- the receiver ---- */
 
 /* Rule 2. If it returns true, the promise is given, and the caller stores the record. */
@@ -58,6 +61,10 @@ bool dkv_offer_send(dkv_replica *replica, const dkv_moment *at, struct dkv_round
  * caller notes as in any round. */
 bool dkv_offer_answered(dkv_replica *replica, const dkv_moment *at, struct dkv_round *round,
                         unsigned i, int err);
+
+/* The offer in flight on which guesses and bundles may build (bundle.h, rule 3), or NULL. Its
+ * record names no pages. */
+const dkv_message *dkv_offer_to_follow(const dkv_replica *replica, dkv_key_hash hash);
 
 typedef enum dkv_offer_fate {
     DKV_OFFER_WAITS,

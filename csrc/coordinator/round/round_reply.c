@@ -107,13 +107,10 @@ static int make_receipts(dkv_round *round, const dkv_edit *edit) {
     return err;
 }
 
-/* Rule 1 of unchanged.h. Each change in a round has a version of its own (update.c). */
 static dkv_version last_write_of(const dkv_replica *replica, const dkv_edit *edit) {
     if (!dkv_has(replica->options.features->level, DKV_FEATURE_LAST_WRITES))
         return (dkv_version){0};
-    uint32_t written = dkv_edit_written(edit), later = edit->changes - written;
-    if (!written) return edit->last_write;
-    return later ? (dkv_version){edit->ballot.hlc, edit->ballot.origin - later} : (dkv_version){0};
+    return dkv_edit_last_write(edit);
 }
 
 int dkv_round_make_apply(dkv_replica *replica, const dkv_moment *at, dkv_round *round,

@@ -52,8 +52,8 @@ static void reply_to_link(dkv_replica *replica, const dkv_moment *at, dkv_link l
     }
 }
 
-static void reply_apply(dkv_replica *replica, const dkv_moment *at, dkv_link link,
-                        uint64_t message_id, int err, const dkv_store_applied *applied) {
+void dkv_serve_reply_apply(dkv_replica *replica, const dkv_moment *at, dkv_link link,
+                           uint64_t message_id, int err, const dkv_store_applied *applied) {
     dkv_message reply = {.kind = DKV_MSG_APPLY_REPLY, .id = message_id};
     if (applied->held == DKV_FORGOTTEN) reply.horizon = replica->options.trust->horizons.least;
     reply.log_end = dkv_store_position(replica->options.store).end;
@@ -157,14 +157,14 @@ static void erase_decisions(dkv_store *store, const dkv_record *record) {
 
 /* Coordinators with more memory than this node send it keys for which it has no room. It takes an
  * abort in any case, because keys would stay locked without it. */
-static bool overflows(const dkv_store *store, dkv_key_hash hash, const dkv_record *record) {
+bool dkv_serve_overflows(const dkv_store *store, dkv_key_hash hash, const dkv_record *record) {
     return !dkv_store_has_reserve(store, DKV_RESERVE_STARTED) &&
            dkv_store_admits_key(store, hash) && !dkv_record_is_abort(record);
 }
 
-/* Whether the ballot is ahead of the cluster's time. A node without links does not know this time
- * yet, and asks its peers for it before the coordinator tries again. */
-static bool is_from_future(dkv_replica *replica, const dkv_moment *at, dkv_version ballot) {
+/* A node without links does not know the cluster's time yet, and asks its peers for it before the
+ * coordinator tries again. */
+bool dkv_serve_is_from_future(dkv_replica *replica, const dkv_moment *at, dkv_version ballot) {
     dkv_time now;
     if (ballot.hlc & DKV_HLC_FAR) return false;
     if (!dkv_hlc_is_ahead(ballot.hlc, at->wall_ms + DKV_DRIFT_MAX_MS)) return false;
@@ -179,15 +179,17 @@ static int apply(dkv_replica *replica, const dkv_moment *at, const dkv_message *
     dkv_verdict verdict = DKV_TAKE;
     *needs = true;
     if (dkv_relay_declines(replica, message)) return DKV_RELAY_DECLINED;
-    if (overflows(replica->options.store, hash, &message->apply)) return DKV_ERR_NO_MEMORY;
+    if (dkv_serve_overflows(replica->options.store, hash, &message->apply))
+        return DKV_ERR_NO_MEMORY;
     if (message->terms.kind == DKV_TERMS_OFFER &&
-        (is_from_future(replica, at, message->apply.version) ||
+        (dkv_serve_is_from_future(replica, at, message->apply.version) ||
          !dkv_offer_take(replica, hash, message))) {
         return DKV_OFFER_DECLINED;
     }
     dkv_journal_add(&replica->coordinator->journal, at->now_ns, hash.token, message->apply.version,
                     &message->terms);
-    dkv_unchanged_note(&replica->coordinator->unchanged, hash.token, message);
+    dkv_unchanged_note(&replica->coordinator->unchanged, hash.token, message->apply.version,
+                       &message->terms);
     /* An UNLOCK may have run at another node. */
     if (message->terms.kind && !dkv_type_is_unfinished(message->apply.type)) {
         dkv_blocked_wake(replica, at, hash.token);
@@ -209,7 +211,7 @@ static int apply(dkv_replica *replica, const dkv_moment *at, const dkv_message *
 void dkv_serve_held(dkv_replica *replica, const dkv_moment *at, dkv_link link, uint16_t peer,
                     const dkv_message *message, int err) {
     if (err) {
-        reply_apply(replica, at, link, message->id, err, &(dkv_store_applied){0});
+        dkv_serve_reply_apply(replica, at, link, message->id, err, &(dkv_store_applied){0});
         return;
     }
     dkv_message again = *message;
@@ -236,7 +238,7 @@ void dkv_serve_apply(dkv_replica *replica, const dkv_moment *at, dkv_link link, 
     bool needs = true;
     if (!err) err = apply(replica, at, message, s, &needs);
     if (!err && !needs) {
-        reply_apply(replica, at, link, message->id, DKV_OK, &s->applied);
+        dkv_serve_reply_apply(replica, at, link, message->id, DKV_OK, &s->applied);
         serve_end(replica, s);
         return;
     }
@@ -258,7 +260,7 @@ void dkv_serve_apply(dkv_replica *replica, const dkv_moment *at, dkv_link link, 
         if (!err) return;
     }
     if (err == DKV_ERR_DATA_LOSS) dkv_replica_log_conflict(at, message->apply.version);
-    reply_apply(replica, at, link, message->id, err, &(dkv_store_applied){0});
+    dkv_serve_reply_apply(replica, at, link, message->id, err, &(dkv_store_applied){0});
 }
 
 static dkv_version last_write_of(const dkv_replica *replica, dkv_key_hash hash,
@@ -305,7 +307,7 @@ static void promise(dkv_replica *replica, const dkv_moment *at, serve *s, dkv_sl
 static void serve_promise(dkv_replica *replica, const dkv_moment *at, dkv_link link,
                           const dkv_message *message, dkv_key_hash hash) {
     dkv_version ballot = message->fetch.ballot;
-    if (is_from_future(replica, at, ballot)) {
+    if (dkv_serve_is_from_future(replica, at, ballot)) {
         reply_fetch_error(replica, at, link, message->id, hash, DKV_ERR_CLOCK);
         return;
     }
@@ -468,7 +470,7 @@ static void serve_stored(dkv_replica *replica, const dkv_moment *at, task *t,
         if (done.shows) note_shown(replica, done.hash, &fetched);
         reply_read(replica, at, done.link, done.message_id, done.hash, done.proves, fetched);
     } else {
-        reply_apply(replica, at, done.link, done.message_id, event->err, &done.applied);
+        dkv_serve_reply_apply(replica, at, done.link, done.message_id, event->err, &done.applied);
     }
 }
 

@@ -17,19 +17,20 @@ static void forget(dkv_unchanged *all, uint64_t token) {
     free(e);
 }
 
-void dkv_unchanged_note(dkv_unchanged *all, uint64_t token, const dkv_message *apply) {
-    if (!apply->terms.kind) return;
+void dkv_unchanged_note(dkv_unchanged *all, uint64_t token, dkv_version version,
+                        const dkv_terms *terms) {
+    if (!terms->kind) return;
     const entry *known = dkv_map_get(&all->by_token, token);
-    if (known && dkv_version_cmp(known->version, apply->apply.version) >= 0) return;
+    if (known && dkv_version_cmp(known->version, version) >= 0) return;
     if (known) forget(all, token);
-    if (dkv_version_is_none(apply->terms.last_write)) return;
+    if (dkv_version_is_none(terms->last_write)) return;
     if (all->by_token.len == DKV_UNCHANGED_MAX) forget(all, all->oldest->token);
     entry *e = malloc(sizeof *e);
     if (!e || dkv_map_set(&all->by_token, token, e)) {
         free(e);
         return;
     }
-    *e = (entry){token, apply->apply.version, apply->terms.last_write, .older = all->newest};
+    *e = (entry){token, version, terms->last_write, .older = all->newest};
     *(e->older ? &e->older->newer : &all->oldest) = e;
     all->newest = e;
 }

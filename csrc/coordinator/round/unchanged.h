@@ -29,8 +29,9 @@ typedef struct dkv_unchanged {
     struct dkv_unchanged_key *oldest, *newest;
 } dkv_unchanged;
 
-/* Takes note of an APPLY for the key with this token. Without memory it forgets the key. */
-void dkv_unchanged_note(dkv_unchanged *all, uint64_t token, const dkv_message *apply);
+/* Takes note of a record of the key with this token. Without memory it forgets the key. */
+void dkv_unchanged_note(dkv_unchanged *all, uint64_t token, dkv_version version,
+                        const dkv_terms *terms);
 
 /* The last write of the record with this version; none if it has no entry. */
 dkv_version dkv_unchanged_since(const dkv_unchanged *all, uint64_t token, dkv_version version);

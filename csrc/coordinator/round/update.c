@@ -50,6 +50,7 @@
  * The phases of a round, and the functions that change them:
  *
  *   new -> PAUSES     dkv_update_begin: it will make an offer, which other updates can still join
+ *                     ask_all: a bundle in flight writes the key (bundle.h)
  *   ASKS -> PAUSES    pause: a later promise is in the way, too few replicas can answer, votes
  *                     may be in flight (rule e), or the record has just expired
  *   PAUSES -> ASKS    round_due; it also asks again if replicas do not answer
@@ -82,7 +83,6 @@
 #include "store/pages.h"
 
 #define PAUSE_MAX_MS 64u /* before the next attempt */
-#define IDLE_MS 2u       /* a round for which nobody waits may wait so long for company */
 #define ANSWER_MS 1000u  /* how long a round waits for a replica that is up and does not answer */
 
 static const dkv_task_kind round_kind;
@@ -131,10 +131,7 @@ static dkv_round *round_new(dkv_replica *replica, const write_request *w, bool *
     r->level = DKV_LEVEL_QUORUM;
     r->deadline_ns = INT64_MAX;
     dkv_replica_place_request(replica, r);
-    r->next = replica->coordinator->rounds;
-    r->link = &replica->coordinator->rounds;
-    if (r->next) r->next->link = &r->next;
-    replica->coordinator->rounds = r;
+    dkv_request_enlist(&replica->coordinator->rounds, r);
     replica->coordinator->n_rounds++;
     *has_moved = r->own_place < 0;
     if (*has_moved || dkv_replica_task_set_timer(replica, &r->task, INT64_MAX) ||
@@ -220,6 +217,11 @@ static void ask_others(dkv_replica *replica, const dkv_moment *at, dkv_round *ro
 
 /* Begins round 1. May end the round. */
 static void ask_all(dkv_replica *replica, const dkv_moment *at, dkv_round *round) {
+    if (dkv_map_get(&replica->coordinator->bundled, round->r.hash.token)) {
+        round->r.phase = ROUND_PAUSES;
+        dkv_replica_set_timer(replica, &round->r, at->now_ns + dkv_ns_of_ms(PAUSE_MAX_MS));
+        return;
+    }
     bool can_ask = issue_ballot(replica, at, round);
     if (!can_ask || dkv_replica_task_renew(replica, &round->r.task)) {
         refuse_all(replica, at, round, can_ask ? DKV_ERR_NO_MEMORY : DKV_ERR_CLOCK,
@@ -694,9 +696,18 @@ static void settle(dkv_replica *replica, const dkv_moment *at, dkv_round *round)
 
 /* ---- events ---- */
 
-/* The last steps of transactions leave with the next round of any key, and share its messages and
- * syncs. A request that needs their key begins such a round. */
-static void wake_idle_rounds(dkv_replica *replica, const dkv_moment *at) {
+bool dkv_rounds_will_write(const dkv_replica *replica, uint64_t token) {
+    const dkv_round *round = dkv_map_get(&replica->coordinator->current_rounds, token);
+    return round && (round->offer != OFFER_TAKEN || round->later);
+}
+
+void dkv_rounds_resume(dkv_replica *replica, const dkv_moment *at, uint64_t token) {
+    dkv_round *round = dkv_map_get(&replica->coordinator->current_rounds, token);
+    if (round && round->r.phase == ROUND_PAUSES)
+        dkv_replica_set_timer(replica, &round->r, at->now_ns);
+}
+
+void dkv_rounds_wake_idle(dkv_replica *replica, const dkv_moment *at) {
     if (!replica->coordinator->has_idle_rounds) return;
     replica->coordinator->has_idle_rounds = false;
     for (request *r = replica->coordinator->rounds; r; r = r->next) {
@@ -729,13 +740,16 @@ void dkv_update_begin(dkv_replica *replica, const dkv_moment *at, write_request 
     bool is_idle = dkv_step_only_tidies(w->update->step) && !w->asked.awaits_all &&
                    !dkv_map_get(&replica->coordinator->blocked, w->r.hash.token) &&
                    !dkv_map_get(&replica->coordinator->parked, w->r.hash.token);
-    if (!is_idle) wake_idle_rounds(replica, at);
+    if (!is_idle) dkv_rounds_wake_idle(replica, at);
+    /* An UNLOCK that waits for a bundle joins this round instead, before it runs. */
+    const dkv_gathered_key *key = dkv_map_get(&replica->coordinator->gathered, w->r.hash.token);
+    if (key) dkv_replica_task_wake(replica, key->batch, at->now_ns - 1);
     if (is_new && dkv_offer_is_possible(replica, at, round)) { /* others of this moment can join */
         round->r.phase = ROUND_PAUSES;
         round->is_idle = is_idle;
         replica->coordinator->has_idle_rounds |= is_idle;
         dkv_replica_set_timer(replica, &round->r,
-                              at->now_ns + (is_idle ? dkv_ns_of_ms(IDLE_MS) : 0));
+                              at->now_ns + (is_idle ? dkv_ns_of_ms(DKV_IDLE_MS) : 0));
     } else if (is_new) {
         ask_all(replica, at, round);
     }

@@ -1,0 +1,41 @@
+/* Gathers the steps of transactions (edit/steps.h) into bundles (round/bundle.h). A step that no
+ * bundle can take *goes alone*, as an ordinary update. Its sender gets the same reply either way.
+ *
+ * Rules:
+ * 1. A *batch* has the steps of one moment for one set of replicas. It waits while a bundle in
+ *    flight writes one of its keys.
+ * 2. A batch of UNLOCKs waits briefly for company, unless an update needs one of its keys. An
+ * UNLOCK and the next step of its key make one record. An UNLOCK that may feed a parked pop goes
+ * alone.
+ * 3. A step runs on the own record. It goes alone unless it simply succeeds there.
+ * 4. A LOCK may bring a STAGE, which runs too if the key has the state that the attempt has
+ * guessed.
+ * 5. If a bundle fails, the outcome of its LOCKs is unknown. They are not repeated, because a
+ * second lock could hide an ordinary write that has replaced the first. All other steps go alone.
+ */
+#ifndef DKV_COORDINATOR_GATHER_H
+#define DKV_COORDINATOR_GATHER_H
+
+#include "coordinator/edit/steps.h"
+
+/* What a bundle has done for a step, beyond its reply. */
+typedef struct dkv_bundled {
+    uint64_t moment; /* equal for the steps of one atomic bundle; 0: it was in none */
+    bool has_staged; /* rule 4 */
+} dkv_bundled;
+
+typedef struct dkv_gathered_step {
+    const dkv_request *asked;
+    dkv_key_hash hash;
+    dkv_callee *callee;
+    dkv_bundled *bundled; /* set before the reply if a bundle has performed the step */
+    /* Rule 4: */
+    const dkv_step *stage; /* NULL: none */
+    dkv_state guess;
+} dkv_gathered_step;
+
+/* Like dkv_coordinator_begin for a step, but may put it into a bundle. Borrows `callee` and
+ * `bundled` until the reply, and copies the rest. */
+void dkv_gather(dkv_replica *replica, const dkv_moment *at, const dkv_gathered_step *step);
+
+#endif
