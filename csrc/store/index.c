@@ -133,7 +133,8 @@ size_t dkv_index_values(const dkv_index *index, uint8_t database, dkv_key_hash *
     for (; i < leaf->len && found < max; i++) {
         dkv_index_entry brief = {.hash.tag = leaf->tag[i], .location = leaf->location[i]};
         if (dkv_index_is_tombstone(&brief)) continue;
-        if (dkv_index_database(&brief) != database && !DKV_PLANTED(EVICT_ANY_DATABASE)) continue;
+        bool takes_any = DKV_PLANTED(EVICT_ANY_DATABASE) && dkv_index_is_saved(&brief);
+        if (dkv_index_database(&brief) != database && !takes_any) continue;
         dkv_row row = dkv_leaf_row(leaf, i);
         out[found++] = dkv_row_entry(index, &row);
     }

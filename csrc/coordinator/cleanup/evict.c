@@ -92,7 +92,7 @@ static bool set_condition(dkv_replica *replica, const dkv_moment *at, const evic
     asked->condition = DKV_PLANTED(EVICT_ANY_VERSION) ? DKV_IF_PRESENT : DKV_IF_VERSION;
     if (asked->condition == DKV_IF_VERSION) asked->if_version = e->victim.version;
     asked->announces = DKV_NOTIFY_EVICTED;
-    if (!replica->ages[e->database]) return false;
+    if (!replica->ages[e->database]) return DKV_PLANTED(EVICT_BY_OLD_SETTINGS);
     if (!dkv_ages_is_volatile(replica, e->database) || DKV_PLANTED(EVICT_AFTER_PERSIST))
         return true;
     return dkv_ages_end_ms(record) && !dkv_version_cmp(record->version, e->victim.version);
