@@ -266,6 +266,7 @@
     X(HOME_BY_RING)         /* the updates of a key meet at its first replica */                   \
     X(TWO_HOMES)            /* a replica that cannot reach the home stands in at once */           \
     X(UNFIT_HOME)           /* a home coordinates although it is unfit */                          \
+    X(REPORT_ONCE)          /* a request that cannot leave a suspect at once never does */         \
     X(AWAIT_SUSPECT)        /* each node finds out by itself that a home hangs */                  \
     X(SUSPECT_LATE)         /* a silent peer is trusted until it is DOWN */                        \
     X(REFUSE_ON_SUSPICION)  /* requests avoid suspects even if no majority is left */              \
@@ -340,6 +341,8 @@
     X(ADOPT_LATECOMER)      /* an update counts as earlier than a write confirmed before it */     \
     X(BREAK_TIE_ALONE)      /* polls that hear different replicas do not agree on one path */      \
     X(REPEAT_READ_SET)      /* a SET is repeated although a quorum read has returned it */         \
+    X(FORGET_OWN_READ)      /* the same if a surviving replica has coordinated that read */        \
+    X(RETURN_DENIED_SET)    /* a replica returns a SET that it has reported as unread */           \
     X(SHOW_DENIED_SET)      /* a read gets the vote for a SET that counts as unread */             \
     X(BELIEVE_CUT_OFF)      /* replicas count as missing if a cut-off one reports them */          \
     X(RECALL_EARLY)         /* a replica says what it has replaced before it has done so */        \
@@ -429,6 +432,8 @@
     X(CUT_PIPELINE)         /* a node that stops closes connections within their pipelines */      \
     X(WAIT_PER_COMMAND)     /* each write of a pipeline waits again for a restart */               \
     X(PASS_REFUSED)         /* a write runs although an earlier one has waited too long */         \
+    X(KEEP_OUTDATED_READ)   /* a pipelined read returns an older state than the one before */      \
+    X(READ_PAST_FORGOTTEN)  /* the same after a read whose tombstone was forgotten */              \
     X(OVERTAKE_WRITE)       /* a push does not wait for the SET before it */                       \
     X(WAKE_NO_NEXT)         /* a sleeper that leaves does not wake the next one */                 \
     X(LOOK_ONCE)            /* a lookout whose wait has ended without news is not renewed */       \
@@ -556,6 +561,7 @@
     X(PARK_BESIDE_WORK)     /* a worker parks at its first key while a later one has items */      \
     X(WRITE_CLOSED_BALLOT)  /* a slow round stores a record from the closed time */                \
     X(REFUSE_MOVED)         /* an update fails if its key leaves the node while it waits */        \
+    X(REFUSE_IN_DRAIN)      /* updates wait for as long as their stopping home drains */           \
     X(STOP_UNANNOUNCED)     /* a request that waits for a lock fails in a planned restart */       \
     X(SET_AT_MAJORITY)      /* a plain SET does not wait for the other live replicas */            \
     X(RELAY_CONFIRMS)       /* a relay confirms a write that a holder of leases may lack */        \

@@ -145,7 +145,8 @@ typedef struct dkv_redis_long {
 /* A state of a key, as a read has found it. All zero is the oldest. */
 typedef struct dkv_redis_state {
     dkv_version version;
-    bool is_absent; /* a key that expires keeps its version */
+    bool is_absent;        /* a key that expires keeps its version */
+    bool may_be_forgotten; /* a read found no record, so any value may be older than its deletion */
 } dkv_redis_state;
 
 /* Commands that travel as one request, and then their answers. One slot waits for the

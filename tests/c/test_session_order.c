@@ -156,7 +156,7 @@ static void find(redis_owner *o, size_t at, uint64_t version, bool is_present, u
         dkv_answers_add(&answers,
                         (dkv_answer){.kind = DKV_ANSWER_INTEGER, .number = (int64_t)version});
     dkv_reply reply = {.answers = dkv_buf_slice(&answers.encoded),
-                       .watch = {{version, 1}, 1, is_present}};
+                       .watch = {{version, version != 0}, 1, is_present}};
     dkv_redis_reply(&o->session, taken.id, &reply);
     dkv_buf_free(&answers.encoded);
     dkv_buf_free(&taken.bytes);
@@ -193,6 +193,21 @@ static void an_outdated_read_is_repeated_before_a_write(void) {
     }
 }
 
+static void no_old_value_follows_a_forgotten_tombstone(void) {
+    for (unsigned overtakes = 0; overtakes < 2; overtakes++) {
+        redis_owner *o = begin("LLEN q\nLLEN r\nLLEN q\nLLEN r\n");
+        find(o, 3, 0, false, 1);
+        find(o, 1, 0, false, 1);
+        if (!overtakes) find(o, 0, 0, false, 1);
+        find(o, overtakes, 5, true, 1);
+        if (overtakes) find(o, 0, 0, false, 1);
+        CHECK(asks_for(o, "q"));
+        find(o, 0, 7, true, 1);
+        CHECK(said(o, ":0\r\n:0\r\n:7\r\n:0\r\n") && o->submits == 5);
+        owner_del(o);
+    }
+}
+
 static void reads_in_order_are_not_repeated(void) {
     redis_owner *o = begin("LLEN q\nLLEN r\nLLEN q\nLLEN r\n");
     find(o, 3, 2, true, 1);
@@ -211,6 +226,7 @@ static const check_test tests[] = {
     CHECK_SLOW_TEST(no_job_is_announced_before_it_exists),
     CHECK_TEST(a_stop_answers_a_pop_that_follows_a_write),
     CHECK_TEST(an_outdated_read_is_repeated_before_a_write),
+    CHECK_TEST(no_old_value_follows_a_forgotten_tombstone),
     CHECK_TEST(reads_in_order_are_not_repeated),
 };
 CHECK_MAIN(tests)

@@ -4,6 +4,13 @@
 
 #include "redis/internal.h"
 
+/* The commands of the batch that have no answers yet. */
+static inline dkv_slice dkv_redis_unrun_of(const dkv_redis_batch *batch) {
+    if (!batch->n_unrun) return (dkv_slice){0};
+    return (dkv_slice){batch->commands.data + batch->commands_at,
+                       batch->commands.len - batch->commands_at};
+}
+
 /* ---- scripts.c ---- */
 
 /* The source of the script with this name; without data if neither the node nor the MULTI of this
@@ -56,6 +63,15 @@ bool dkv_redis_is_early(const dkv_redis_session *s, const dkv_redis_batch *batch
 /* The deferred batch that the command can join as far as the order is concerned, or NULL. */
 dkv_redis_batch *dkv_redis_deferred_for(const dkv_redis_session *s,
                                         const dkv_redis_command *command);
+
+/* Lets the rest of the slot's batch be sent again when its turn comes. */
+void dkv_redis_send_again(dkv_redis_session *s, dkv_redis_slot *slot);
+
+/* Whether one replica may answer each of these commands, as it does a get. */
+bool dkv_redis_all_trust_one(dkv_slice commands);
+
+/* Repeats the reads that this reply shows to be too old. Returns whether its own is one. */
+bool dkv_redis_reads_again(dkv_redis_session *s, uint64_t id, const dkv_reply *reply);
 
 /* ---- tracking.c ---- */
 

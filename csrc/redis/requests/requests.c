@@ -17,25 +17,17 @@
 
 typedef dkv_redis_session session;
 
-static bool all_trust_one(dkv_slice commands) {
-    while (commands.len) {
-        const dkv_command *row = dkv_command_find(dkv_commands_skip(&commands));
-        if (!row || !row->trusts_one) return false;
-    }
-    return true;
-}
-
 /* Whether the request has only commands that one replica may answer, as it does a get. Programs
  * written for release 0.1.0 rely on that while two of three replicas are down. */
 static bool is_like_get(const session *s, const dkv_request *request) {
     if (request->op != DKV_OP_QUERY || !request->commands.len || request->watch.since) return false;
-    return (s->redis->policy.trusts_one && !s->pop) || all_trust_one(request->commands);
+    return (s->redis->policy.trusts_one && !s->pop) || dkv_redis_all_trust_one(request->commands);
 }
 
 /* The same for a GET or MGET that has become a transaction only because its values are long. */
 static bool is_long_get(const session *s, const dkv_request *request) {
     return request->weight == DKV_WEIGHT_HEAVY && !s->exec && !s->watch.n && !s->tracker.mode &&
-           all_trust_one(request->commands);
+           dkv_redis_all_trust_one(request->commands);
 }
 
 /* A client that reconnects keeps its user, its host and its name, but not its port. dkv's own
@@ -192,14 +184,8 @@ void dkv_redis_batch_add(session *s, dkv_redis_batch *batch, const dkv_redis_com
     dkv_redis_batch_count(s, batch);
 }
 
-static dkv_slice unrun_of(const dkv_redis_batch *batch) {
-    if (!batch->n_unrun) return (dkv_slice){0};
-    return (dkv_slice){batch->commands.data + batch->commands_at,
-                       batch->commands.len - batch->commands_at};
-}
-
 static dkv_request request_of(const dkv_redis_batch *batch) {
-    dkv_request request = {.database = batch->database, .commands = unrun_of(batch)};
+    dkv_request request = {.database = batch->database, .commands = dkv_redis_unrun_of(batch)};
     if (!batch->is_transaction) {
         request.op = dkv_commands_op(request.commands);
         request.may_stop = batch->may_stop;
@@ -339,22 +325,16 @@ static int put_ok(session *s, const dkv_redis_slot *slot, const dkv_reply *reply
     return dkv_buf_append(to, dkv_slice_of("+OK\r\n"));
 }
 
-static void stop(session *s, dkv_redis_slot *slot) {
-    slot->batch->is_stopped = true;
-    s->n_stopped++;
-    slot->done = false;
-}
-
 /* Lets the batch be sent again if the node asks for a transaction. Returns whether it does. */
 static bool becomes_transaction(session *s, dkv_redis_slot *slot, const dkv_reply *reply) {
     dkv_redis_batch *batch = slot->batch;
     if (!batch || batch->is_transaction || !batch->n_unrun || !dkv_reply_needs_transaction(reply))
         return false;
     size_t n = batch->may_stop ? 1 : batch->n_unrun;
-    dkv_redis_scripts_learn(s, unrun_of(batch), n, DKV_REDIS_STRAYS);
+    dkv_redis_scripts_learn(s, dkv_redis_unrun_of(batch), n, DKV_REDIS_STRAYS);
     batch->is_transaction = true;
     s->n_writes -= slot->writes;
-    stop(s, slot);
+    dkv_redis_send_again(s, slot);
     return true;
 }
 
@@ -385,7 +365,7 @@ static bool changes_weight(session *s, dkv_redis_slot *slot, const dkv_reply *re
     batch->is_heavy = !batch->is_heavy;
     batch->is_transaction = true;
     s->n_writes -= slot->writes;
-    stop(s, slot);
+    dkv_redis_send_again(s, slot);
     return true;
 }
 
@@ -397,7 +377,7 @@ static bool checks_watch_again(session *s, dkv_redis_slot *slot, const dkv_reply
         !dkv_has(dkv_redis_now_of(s).feature_level, DKV_FEATURE_LAST_WRITES))
         return false;
     slot->batch->is_transaction = true;
-    stop(s, slot);
+    dkv_redis_send_again(s, slot);
     return true;
 }
 
@@ -407,7 +387,7 @@ static bool awaits_listing(session *s, dkv_redis_slot *slot, const dkv_reply *re
         !dkv_redis_listing_begin(s, slot->batch, reply))
         return false;
     s->n_writes -= slot->writes;
-    stop(s, slot);
+    dkv_redis_send_again(s, slot);
     return true;
 }
 
@@ -420,7 +400,7 @@ static bool divides(session *s, dkv_redis_slot *slot, const dkv_reply *reply) {
     if (batch->is_whole_multi && s->redis->port->count_batch) s->redis->port->count_batch(s);
     batch->may_stop = batch->is_divided = true;
     s->n_writes -= slot->writes;
-    stop(s, slot);
+    dkv_redis_send_again(s, slot);
     return true;
 }
 
@@ -461,17 +441,17 @@ static int keep_answers(session *s, dkv_redis_slot *slot, const dkv_reply *reply
     bool has_stopped = batch->may_stop && n > 0 && (uint32_t)n < batch->n_unrun;
     if (n != (int)batch->n_unrun && !has_stopped) return DKV_ERR_PROTOCOL;
     if (batch->has_untried && !batch->is_transaction)
-        dkv_redis_scripts_learn(s, unrun_of(batch), (size_t)n, DKV_REDIS_STAYS);
+        dkv_redis_scripts_learn(s, dkv_redis_unrun_of(batch), (size_t)n, DKV_REDIS_STAYS);
     const char *error = has_stopped ? why_rest_fails(slot, reply->answers) : NULL;
     if (error) {
         batch->error = strdup(error);
         if (!batch->error) return DKV_ERR_NO_MEMORY;
     } else if (has_stopped) {
-        dkv_slice left = unrun_of(batch);
+        dkv_slice left = dkv_redis_unrun_of(batch);
         for (int i = 0; i < n; i++) dkv_commands_skip(&left);
         batch->commands_at = batch->commands.len - left.len;
         batch->is_transaction = batch->is_heavy = batch->is_fixed = false;
-        stop(s, slot);
+        dkv_redis_send_again(s, slot);
     }
     batch->n_unrun -= (uint32_t)n;
     if (slot->writes) dkv_redis_note_copies(s, reply);
@@ -557,53 +537,6 @@ static int put_reply(session *s, dkv_redis_slot *slot, const dkv_reply *reply, d
     return DKV_ERR_INTERNAL;
 }
 
-/* Reads of one key run concurrently, so a later one may find an older state. Then it is sent again.
- * No later write of the key has begun, because one of the two reads has always been unanswered. */
-
-#define NEWEST ((dkv_redis_state){{UINT64_MAX, UINT64_MAX}, true})
-
-static bool is_older(dkv_redis_state a, dkv_redis_state b) {
-    int order = dkv_version_cmp(a.version, b.version);
-    return order ? order < 0 : a.is_absent < b.is_absent;
-}
-
-static bool only_reads(const dkv_redis_slot *slot) {
-    return slot->kind == DKV_REDIS_ANSWERS && !slot->writes;
-}
-
-static void outdate_later_reads(session *s, uint64_t id, dkv_redis_state found) {
-    uint64_t key_sum = dkv_redis_slot_at(s, id)->key_sum;
-    while (++id < s->next_slot) {
-        dkv_redis_slot *slot = dkv_redis_slot_at(s, id);
-        if (slot->key_sum != key_sum || !only_reads(slot)) continue;
-        dkv_redis_batch *batch = slot->batch;
-        if (id != batch->before) continue; /* another slot waits for the reply */
-        if (is_older(batch->floor, found)) batch->floor = found;
-        bool has_answers = batch->answers.len || batch->long_answers;
-        if (!has_answers || !is_older(batch->found, found)) continue;
-        dkv_redis_batch_rewind(s, batch);
-        batch->floor = NEWEST; /* its rest may be in flight */
-        if (slot->done) stop(s, slot);
-    }
-}
-
-/* Stops the reads that this reply shows to be too old. Returns whether its own is one. */
-static bool reads_again(session *s, uint64_t id, const dkv_reply *reply) {
-    dkv_redis_slot *slot = dkv_redis_slot_at(s, id);
-    if (!only_reads(slot) || reply->err) return false;
-    dkv_redis_batch *batch = slot->batch;
-    dkv_redis_state found = {reply->watch.version, !reply->watch.was_present};
-    if (batch->is_transaction) found = (dkv_redis_state){0}; /* it may have found any state */
-    if (is_older(found, batch->floor)) {
-        stop(s, slot);
-        return true;
-    }
-    if (!batch->commands_at) batch->found = found;
-    if (batch->is_transaction && !all_trust_one(unrun_of(batch))) found = NEWEST;
-    outdate_later_reads(s, id, found);
-    return false;
-}
-
 void dkv_redis_slot_reply(session *s, uint64_t id, const dkv_reply *reply) {
     dkv_redis_slot *slot = dkv_redis_slot_at(s, id);
     bool is_next = id == s->first_slot;
@@ -613,13 +546,13 @@ void dkv_redis_slot_reply(session *s, uint64_t id, const dkv_reply *reply) {
     s->n_holding -= slot->holds;
     if (DKV_PLANTED(REPEAT_TRANSACTION) && reply->outcome == DKV_OUTCOME_UNKNOWN && slot->batch &&
         slot->batch->is_transaction) {
-        stop(s, slot);
+        dkv_redis_send_again(s, slot);
         return;
     }
     if (slot->kind == DKV_REDIS_VALUE) end_get(s, slot, reply);
     if (becomes_transaction(s, slot, reply) || changes_weight(s, slot, reply) ||
         checks_watch_again(s, slot, reply) || awaits_listing(s, slot, reply) ||
-        divides(s, slot, reply) || reads_again(s, id, reply))
+        divides(s, slot, reply) || dkv_redis_reads_again(s, id, reply))
         return;
     slot->done = true;
     if (slot->kind == DKV_REDIS_HEAD && !reply->err) dkv_redis_open_array(s);
