@@ -113,7 +113,7 @@ bool dkv_coordinator_message(dkv_replica *replica, const dkv_moment *at, dkv_lin
     switch (message->kind) {
     case DKV_MSG_APPLY: dkv_serve_apply(replica, at, link, peer, message); break;
     case DKV_MSG_BUNDLE: dkv_bundle_serve(replica, at, link, peer, message); break;
-    case DKV_MSG_FETCH: dkv_serve_fetch(replica, at, link, message); break;
+    case DKV_MSG_FETCH: dkv_serve_fetch(replica, at, link, peer, message); break;
     case DKV_MSG_SUMS: dkv_serve_sums(replica, at, link, message); break;
     case DKV_MSG_LIST: dkv_serve_list(replica, at, link, message); break;
     case DKV_MSG_CANCEL:

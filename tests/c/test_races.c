@@ -1,6 +1,7 @@
 /* Plain SETs race other writes, and all learn their outcomes (coordinator/outcome/poll.h). */
 #define FEATURE_LEVEL 5
 #include "campaign/checks/linear.h"
+#include "coordinator/internal.h"
 #include "coordinator/outcome/poll.h"
 #include "coordinator/outcome/shown.h"
 #include "redis/commands/renewals.h"
@@ -240,10 +241,12 @@ static void four_rivals_have_one_order_although_a_replica_fails(void) {
     choose_plant();
     for (uint64_t seed = check_seed; seed < check_seed + check_runs; seed++) {
         dice = (dkv_rand){seed};
-        ties += !race_into_fault(RIVALS, (fault)roll(FAULTS));
+        if (race_into_fault(RIVALS, (fault)roll(FAULTS))) continue;
+        printf("seed %d is late\n", (int)seed);
+        ties++;
     }
     printf("%d of %d races were late or unknown\n", (int)ties, (int)check_runs);
-    CHECK(ties <= 2 + check_runs / 25);
+    CHECK(ties <= 2 + check_runs / 200);
 }
 
 /* ---- single cases ---- */
@@ -272,8 +275,8 @@ static void sets_that_keep_meeting_outlast_a_replica(void) {
         const answer *a = set(B, "x", 1);
         advance(5);
         const answer *b = set(C, "x", 2);
-        get(B, "x", DKV_LEVEL_QUORUM); /* so the first SET cannot be repeated */
-        flow();
+        get(H, "x", DKV_LEVEL_QUORUM); /* so the first SET cannot be repeated */
+        serve(H, B);
         if (dies) kill(H);
         go_on();
         CHECK(!await(a)->err && !await(b)->err);
@@ -322,33 +325,104 @@ static void a_tied_set_that_nobody_has_read_is_repeated(void) {
     teardown();
 }
 
+/* B reads its own SET, with a get or in a round. H has voted for it, but B hasn't heard that. */
+static const answer *read_own_set(bool is_round, const answer **written) {
+    begin();
+    hold_all();
+    const answer *a = *written = set(B, "x", 1);
+    pass(B, H);
+    advance(5);
+    drop_parked(); /* C never gets the SET, and the confirmation is lost */
+    const answer *read = is_round ? send_with(B, "SET x 9 NX GET", like_redis(DKV_OP_COMMAND))
+                                  : get(B, "x", DKV_LEVEL_QUORUM);
+    pass(B, H);
+    advance(5);
+    CHECK(!a->times && !read->times);
+    return read;
+}
+
+/* B loses the links that its SET waits for, and C hides that SET with another one. */
+static void tie_with_own_read(void) {
+    set(C, "x", 2);
+    lose_home();
+    break_link(B, C);
+}
+
+static void a_tied_set_that_a_survivor_has_returned_is_not_repeated(void) {
+    for (int is_round = 0; is_round < 2; is_round++) {
+        const answer *a, *read = read_own_set(is_round, &a);
+        pass(H, B);
+        CHECK(read->times && !read->err);
+        tie_with_own_read();
+        advance(3000);
+        go_on();
+        CHECK(!await(a)->err && finds(C, "x", "2"));
+        teardown();
+    }
+}
+
+static void a_tied_set_that_a_survivor_is_still_reading_is_repeated(void) {
+    for (int is_round = 0; is_round < 2; is_round++) {
+        begin();
+        hold_all();
+        const answer *a = set(B, "x", 1);
+        const answer *read = is_round ? send_with(B, "SETNX x 9", like_redis(DKV_OP_COMMAND))
+                                      : get(B, "x", DKV_LEVEL_QUORUM);
+        advance(5);
+        set(C, "x", 2);
+        lose_home();
+        advance(800);
+        CHECK(a->times && !a->err && !await(read)->err && finds(C, "x", "1"));
+        teardown();
+    }
+}
+
+static void a_reader_does_not_return_a_set_that_it_has_denied(void) {
+    for (int is_round = 0; is_round < 2; is_round++) {
+        const answer *a, *read = read_own_set(is_round, &a);
+        dkv_store_entry first;
+        CHECK(!dkv_store_peek(store_of(B), hash_of("x"), &first));
+        set(C, "x", 2);
+        serve(C, B);
+        dkv_shown *shown = &nodes[B].node->replica->coordinator->shown;
+        CHECK(!dkv_shown_close(shown, hash_of("x").token, first.version));
+        pass(H, B);
+        go_on();
+        CHECK(!await(read)->err && read->value[read->len - 1] == '2');
+        teardown();
+    }
+}
+
 static void a_denied_set_gets_no_vote_for_a_read(void) {
     begin();
-    dkv_shown shown = {0};
+    dkv_replica *home = nodes[H].node->replica;
+    dkv_shown *shown = &home->coordinator->shown;
     dkv_version first = await(set(H, "x", 1))->version, next = await(set(H, "x", 2))->version;
     dkv_store_applied repair = {.hash = hash_of("x"), .held = DKV_HELD};
     await(set(H, "x", 3));
-    CHECK(dkv_shown_deny(&shown, repair.hash.token, first));
-    dkv_shown_note_repair(&shown, store_of(H), next, &repair);
-    CHECK(repair.held == DKV_HELD && !dkv_shown_deny(&shown, repair.hash.token, next));
-    dkv_shown_note_repair(&shown, store_of(H), first, &repair);
+    CHECK(!dkv_shown_close(shown, repair.hash.token, first));
+    dkv_shown_note_repair(home, next, (uint16_t)B, &repair);
+    CHECK(repair.held == DKV_HELD && dkv_shown_close(shown, repair.hash.token, next));
+    dkv_shown_note_repair(home, first, (uint16_t)B, &repair);
     CHECK(repair.held != DKV_HELD);
-    dkv_shown_free(&shown);
     teardown();
 }
 
 /* One in a hundred records is not read. Each millisecond has a hundred. */
 static void reads_of_other_keys_do_not_count_for_a_set(void) {
     for (uint64_t n = 50000; n <= 500000; n *= 10) {
-        dkv_shown shown = {0};
+        begin();
+        dkv_replica *home = nodes[H].node->replica;
         for (uint64_t i = 0; i < n; i++) {
-            if (i % 100) dkv_shown_note(&shown, i, (dkv_version){dkv_hlc_of_ms(1 + i / 100), 1});
+            dkv_version version = {dkv_hlc_of_ms(1 + i / 100), 1};
+            if (i % 100) dkv_shown_note(home, i, version, (uint16_t)B);
         }
         for (uint64_t i = 0; i < n; i++) {
-            bool denies = dkv_shown_deny(&shown, i, (dkv_version){dkv_hlc_of_ms(1 + i / 100), 1});
+            dkv_version version = {dkv_hlc_of_ms(1 + i / 100), 1};
+            bool denies = !dkv_shown_close(&home->coordinator->shown, i, version);
             CHECK(i % 100 ? !denies : denies || n - i > 50000);
         }
-        dkv_shown_free(&shown);
+        teardown();
     }
 }
 
@@ -533,6 +607,9 @@ static const check_test tests[] = {
     CHECK_TEST(two_rivals_have_prompt_outcomes_although_a_replica_fails),
     CHECK_TEST(four_rivals_have_one_order_although_a_replica_fails),
     CHECK_TEST(a_tied_set_that_nobody_has_read_is_repeated),
+    CHECK_TEST(a_tied_set_that_a_survivor_has_returned_is_not_repeated),
+    CHECK_TEST(a_tied_set_that_a_survivor_is_still_reading_is_repeated),
+    CHECK_TEST(a_reader_does_not_return_a_set_that_it_has_denied),
     CHECK_TEST(a_denied_set_gets_no_vote_for_a_read),
     CHECK_TEST(reads_of_other_keys_do_not_count_for_a_set),
     CHECK_TEST(a_late_set_hears_of_a_promise_that_was_overtaken_and_forgotten),

@@ -24,7 +24,7 @@ dkv_slice dkv_testimony_write(const dkv_testimony *from, uint8_t bytes[DKV_TESTI
     bytes[64] = from->vote.turn.is_on_path;
     bytes[65] = from->is_ordered;
     bytes[66] = from->had_write;
-    bytes[67] = from->has_shown_write;
+    bytes[67] = from->readers;
     return (dkv_slice){bytes, DKV_TESTIMONY_BYTES};
 }
 
@@ -36,7 +36,7 @@ bool dkv_testimony_read(dkv_slice bytes, dkv_testimony *out) {
                            .stored = dkv_version_at(bytes.data + 48),
                            .is_ordered = bytes.data[65],
                            .had_write = bytes.data[66],
-                           .has_shown_write = bytes.data[67]};
+                           .readers = bytes.data[67]};
     return true;
 }
 
@@ -140,7 +140,7 @@ static bool testify(dkv_replica *replica, const dkv_trace_body *asked, dkv_testi
         return false;
     out->is_ordered = dkv_journal_is_ordered(&self->journal, asked->token, out->stored);
     out->had_write = !dkv_version_cmp(found, write);
-    out->has_shown_write = out->had_write && !dkv_shown_deny(&self->shown, asked->token, write);
+    out->readers = dkv_shown_close(&self->shown, asked->token, write);
     return true;
 }
 

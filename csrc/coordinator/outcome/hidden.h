@@ -5,7 +5,7 @@
  * Rules:
  * 1. A replica names the latest ballot that it has stored below a *bound* (store/replaced.h), and
  *    whether that round was ordered (dkv_terms.is_ordered). If the write in doubt is an ordinary
- *    one, it also tells whether it has stored that, and whether it has shown it (shown.h).
+ *    one, it also tells whether it has stored that, and to whom it has shown it (shown.h).
  * 2. It answers only if its record has reached the bound. From then on it stores nothing earlier.
  * 3. For each bound, it is a voter (model/paxos.h) on how the path goes on. Votes are in memory.
  * 4. It neither answers nor votes for the time before its start, its cluster map or a vote that it
@@ -15,7 +15,7 @@
  *
  * Questions and answers have a dkv_testimony in the place of the receipt:
  *
- *   promised 16, accepted 16, turn 16, stored 16, a byte for each of the four flags */
+ *   promised 16, accepted 16, turn 16, stored 16, a byte for each of the three flags, readers 1 */
 #ifndef DKV_COORDINATOR_HIDDEN_H
 #define DKV_COORDINATOR_HIDDEN_H
 
@@ -41,7 +41,8 @@ typedef struct dkv_testimony {
     /* Rule 1, in an answer: */
     dkv_version stored; /* none: it has stored no ballot since the start of the trace */
     bool is_ordered;
-    bool had_write, has_shown_write;
+    bool had_write;
+    uint8_t readers; /* of that write, see shown.h */
 } dkv_testimony;
 
 /* The result borrows from `bytes`. */

@@ -150,12 +150,20 @@ static dkv_poll_state propose(const dkv_moment *at, dkv_poll *poll, const dkv_tr
     return DKV_POLL_PROPOSES;
 }
 
+/* The readers that have returned the write in doubt, or may have. */
+static unsigned possible_readers(const dkv_poll *poll) {
+    unsigned places = ~(unsigned)poll->answered;
+    for (unsigned i = 0; i < poll->replicas.n; i++) places |= poll->answers[i].readers & 1u << i;
+    return places;
+}
+
 /* Rule 4. */
 static dkv_poll_state weigh_write(const dkv_moment *at, const dkv_poll *poll) {
-    unsigned holders = 0, shown = 0;
+    unsigned holders = 0, shown = 0, readers = possible_readers(poll);
     for (unsigned i = 0; i < poll->replicas.n; i++) {
-        if (poll->answers[i].had_write) holders |= 1u << i;
-        if (poll->answers[i].has_shown_write) shown |= 1u << i;
+        if (!poll->answers[i].had_write) continue;
+        holders |= 1u << i;
+        if (poll->answers[i].readers & readers) shown |= 1u << i;
     }
     if (is_majority(poll, holders) || (holders && DKV_PLANTED(TRACE_MINORITY)))
         return DKV_POLL_APPLIED;

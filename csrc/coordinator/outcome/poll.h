@@ -13,9 +13,9 @@
  *    and the replicas agree on one by Paxos (model/paxos.h). An outbid poll listens for a while
  *    before it bids again, because the winner's result serves it too.
  * 4. If the path passes an ordinary write in doubt, that write is applied if a majority has stored
- *    it. It is absent if a majority has not, or in a tie, if a majority has never shown it
- *    (shown.h). No other request depends on this choice, so it needs no agreement. But a client
- *    that has asked several nodes must act on one answer only.
+ *    it. It is absent if a majority has not, or in a tie, if a majority has shown it to no
+ *    reader that may have returned it (shown.h). No other request depends on this choice, so it
+ *    needs no agreement. But a client that has asked several nodes must act on one answer only.
  * 5. Any other tie waits for the missing answers. */
 #ifndef DKV_COORDINATOR_POLL_H
 #define DKV_COORDINATOR_POLL_H

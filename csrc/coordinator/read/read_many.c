@@ -74,8 +74,6 @@ static void repair_one(dkv_replica *replica, const dkv_moment *at, read_request 
         if (err == DKV_LACKS_PAGES) { /* the answer comes like that of a peer */
             err = dkv_arrivals_hold(replica, at, 0, q->r.list[i], apply, dkv_serve_held);
         } else if (!err) {
-            dkv_shown_note_repair(&replica->coordinator->shown, replica->options.store,
-                                  apply->apply.version, &applied);
             q->own_held = applied.held;
         }
         if (err || !dkv_verdict_takes(verdict)) return;

@@ -189,7 +189,10 @@ static bool decide_life(dkv_replica *replica, const dkv_moment *at, read_request
 
 void dkv_read_conclude(dkv_replica *replica, const dkv_moment *at, read_request *q, int err) {
     if (!check_membership(replica, at, q) || !decide_life(replica, at, q)) return;
-    if (dkv_read_has_found_value(q)) {
+    if (dkv_read_asks_many(q) && q->r.own_place >= 0 &&
+        !dkv_shown_return(replica, q->r.hash, q->version)) {
+        dkv_read_let_decide(replica, at, q);
+    } else if (dkv_read_has_found_value(q)) {
         reply_value(replica, at, q, dkv_buf_slice(&q->value));
     } else if (q->damaged && !dkv_read_has_found(q)) {
         dkv_read_fail(replica, at, q, DKV_ERR_DATA_LOSS,
@@ -283,8 +286,6 @@ static bool is_enough(const read_request *q, const dkv_fetched *answer, bool is_
 
 bool dkv_read_note_record(dkv_replica *replica, const dkv_moment *at, read_request *q, unsigned i,
                           const dkv_fetched *answer) {
-    if (dkv_read_asks_many(q) && dkv_replica_is_own(&q->r, i) && answer->durable)
-        dkv_shown_note(&replica->coordinator->shown, q->r.hash.token, answer->record.version);
     bool doubts =
         dkv_horizon_is_doubtful(replica, q->r.hash.token, answer) && !is_only_copy(q, answer);
     bool is_gone =

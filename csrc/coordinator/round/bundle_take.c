@@ -93,7 +93,7 @@ static void note_shown(dkv_replica *replica, const dkv_bundle_item *item) {
     if (!item->previous.origin || dkv_version_is_ballot(item->previous)) return;
     if (!dkv_store_peek(replica->options.store, item->hash, &stored) &&
         !dkv_version_cmp(stored.version, item->previous))
-        dkv_shown_note(&replica->coordinator->shown, item->hash.token, item->previous);
+        dkv_shown_note(replica, item->hash.token, item->previous, DKV_UNKNOWN_READER);
 }
 
 int dkv_bundle_store(dkv_replica *replica, const dkv_moment *at, dkv_slice items, uint16_t sender) {

@@ -42,7 +42,7 @@ void dkv_serve_apply(dkv_replica *replica, const dkv_moment *at, dkv_link link, 
 /* Goes on with an APPLY that has waited for pages (heal/arrivals.h). Link 0: from this node. */
 void dkv_serve_held(dkv_replica *replica, const dkv_moment *at, dkv_link link, uint16_t peer,
                     const dkv_message *message, int err);
-void dkv_serve_fetch(dkv_replica *replica, const dkv_moment *at, dkv_link link,
+void dkv_serve_fetch(dkv_replica *replica, const dkv_moment *at, dkv_link link, uint16_t peer,
                      const dkv_message *message);
 void dkv_serve_sums(dkv_replica *replica, const dkv_moment *at, dkv_link link,
                     const dkv_message *message);

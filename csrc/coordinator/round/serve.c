@@ -30,6 +30,7 @@ typedef struct serve {
     bool is_fetch;
     proof proves;
     bool shows;     /* a FETCH whose sender may count the vote (outcome/shown.h) */
+    uint16_t peer;  /* that sender */
     bool sends_key; /* a fetch by hash: the peer does not know the key, so the answer contains it */
     dkv_key_hash hash;         /* FETCH only */
     dkv_version ballot;        /* the peer asks for this promise too; none: it does not */
@@ -106,9 +107,9 @@ static bool shows(const dkv_message *message) {
     return message->fetch.key.len && !message->fetch.is_first && !message->fetch.needs_no_vote;
 }
 
-static void note_shown(dkv_replica *replica, dkv_key_hash hash, const dkv_fetched *fetched) {
-    if (fetched->durable)
-        dkv_shown_note(&replica->coordinator->shown, hash.token, fetched->record.version);
+static void note_shown(dkv_replica *replica, dkv_key_hash hash, const dkv_fetched *fetched,
+                       uint16_t peer) {
+    if (fetched->durable) dkv_shown_note(replica, hash.token, fetched->record.version, peer);
 }
 
 /* Answers a read or a repair. */
@@ -244,8 +245,7 @@ void dkv_serve_apply(dkv_replica *replica, const dkv_moment *at, dkv_link link, 
     }
     if (!err) { /* serve_stored answers when the record is durable */
         if (message->is_awaited)
-            dkv_shown_note_repair(&replica->coordinator->shown, replica->options.store,
-                                  message->apply.version, &s->applied);
+            dkv_shown_note_repair(replica, message->apply.version, peer, &s->applied);
         dkv_parked_wake(replica, at, s->applied.hash.token);
         if (link) dkv_heal_note_sender(replica->heal, at, peer, s->applied.hash.token);
         if (message->late && s->applied.held == DKV_HELD &&
@@ -292,7 +292,7 @@ static void promise(dkv_replica *replica, const dkv_moment *at, serve *s, dkv_sl
         } else if (!is_absent) {
             answer = dkv_replica_fetched_entry(replica, s->hash, &entry);
             answer.durable = entry.durable && s->is_vote;
-            note_shown(replica, s->hash, &answer);
+            note_shown(replica, s->hash, &answer, s->peer);
             answer.last_write = last_write_of(replica, s->hash, entry.version);
         }
     }
@@ -304,7 +304,7 @@ static void promise(dkv_replica *replica, const dkv_moment *at, serve *s, dkv_sl
 }
 
 /* Prepares the store for the promise if necessary. */
-static void serve_promise(dkv_replica *replica, const dkv_moment *at, dkv_link link,
+static void serve_promise(dkv_replica *replica, const dkv_moment *at, dkv_link link, uint16_t peer,
                           const dkv_message *message, dkv_key_hash hash) {
     dkv_version ballot = message->fetch.ballot;
     if (dkv_serve_is_from_future(replica, at, ballot)) {
@@ -318,6 +318,7 @@ static void serve_promise(dkv_replica *replica, const dkv_moment *at, dkv_link l
         return;
     }
     s->hash = hash;
+    s->peer = peer;
     s->ballot = ballot;
     s->shows = shows(message);
     s->version_only = message->fetch.version_only;
@@ -332,7 +333,7 @@ static void serve_promise(dkv_replica *replica, const dkv_moment *at, dkv_link l
     reply_fetch_error(replica, at, link, message->id, hash, err);
 }
 
-void dkv_serve_fetch(dkv_replica *replica, const dkv_moment *at, dkv_link link,
+void dkv_serve_fetch(dkv_replica *replica, const dkv_moment *at, dkv_link link, uint16_t peer,
                      const dkv_message *message) {
     bool named = message->fetch.key.len > 0; /* not for a repair */
     if (named && !dkv_is_settings_key(message->fetch.database, message->fetch.key))
@@ -341,7 +342,7 @@ void dkv_serve_fetch(dkv_replica *replica, const dkv_moment *at, dkv_link link,
         named ? dkv_hash_key(message->fetch.database, message->fetch.key) : message->fetch.hash;
     if (!dkv_version_is_none(message->fetch.ballot)) {
         dkv_clock_observe(&replica->clock, at->wall_ms, message->fetch.ballot.hlc);
-        serve_promise(replica, at, link, message, hash);
+        serve_promise(replica, at, link, peer, message, hash);
         return;
     }
     dkv_store_entry entry;
@@ -353,12 +354,13 @@ void dkv_serve_fetch(dkv_replica *replica, const dkv_moment *at, dkv_link link,
     bool is_short = entry.kind == DKV_KIND_TOMBSTONE || message->fetch.version_only;
     if (named && is_short) {
         dkv_fetched fetched = dkv_replica_fetched_entry(replica, hash, &entry);
-        if (shows(message)) note_shown(replica, hash, &fetched);
+        if (shows(message)) note_shown(replica, hash, &fetched, peer);
         reply_read(replica, at, link, message->id, hash, proof_for(replica, message), fetched);
         return;
     }
     serve *s = serve_new(replica, link, message->id, true);
     if (s) s->hash = hash;
+    if (s) s->peer = peer;
     if (s) s->shows = shows(message);
     if (s) s->sends_key = !named;
     if (s) s->proves = proof_for(replica, message);
@@ -467,7 +469,7 @@ static void serve_stored(dkv_replica *replica, const dkv_moment *at, task *t,
             fetched.durable = is_same && entry.durable && done.is_vote;
             fetched.last_write = last_write_of(replica, done.hash, event->record.version);
         }
-        if (done.shows) note_shown(replica, done.hash, &fetched);
+        if (done.shows) note_shown(replica, done.hash, &fetched, done.peer);
         reply_read(replica, at, done.link, done.message_id, done.hash, done.proves, fetched);
     } else {
         dkv_serve_reply_apply(replica, at, done.link, done.message_id, event->err, &done.applied);

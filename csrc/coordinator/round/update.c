@@ -248,7 +248,8 @@ static void ask_all(dkv_replica *replica, const dkv_moment *at, dkv_round *round
     own.fetch.needs_no_vote = needs_no_vote(replica, round);
     if (!round->offer || !DKV_PLANTED(NO_OWN_PROMISE)) own.fetch.ballot = round->proposer.ballot;
     round->r.progress[round->r.own_place] = ASKED;
-    dkv_serve_fetch(replica, at, 0, &own); /* last, because its answer may end the round */
+    /* Last, because its answer may end the round. */
+    dkv_serve_fetch(replica, at, 0, replica->options.placement->self, &own);
 }
 
 /* Tries again later. Refuses updates that have waited for too long because too few replicas can
@@ -580,7 +581,11 @@ static void run(dkv_replica *replica, const dkv_moment *at, dkv_round *round, bo
             consider_promises(replica, at, round);
         }
     } else if (!must_write && dkv_round_is_chosen(round, 0)) {
-        end_unchanged(replica, at, round);
+        if (dkv_shown_return(replica, round->r.hash, newest)) {
+            end_unchanged(replica, at, round);
+        } else {
+            pause(replica, at, round, false); /* the own store has a newer record by now */
+        }
     } else if (must_write || !await_votes(replica, at, round)) {
         if (!await_base(replica, at, round, &now)) write_record(replica, at, round, &now);
     }
