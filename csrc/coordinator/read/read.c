@@ -178,7 +178,9 @@ static int find_partner(dkv_replica *replica, const dkv_moment *at, const read_r
     unsigned k = dkv_replica_is_own(r, homes.places[0]);
     bool is_up = dkv_restart_want(replica, at, homes.members[k]) == DKV_REACH_UP &&
                  !dkv_reader_is_avoided(replica, at, homes.members[k]);
-    return is_up ? homes.places[k] : -1;
+    /* A full replica misses writes, and would refuse the read's repair. */
+    bool is_full = dkv_err_is_full(dkv_peers_write_err(replica->options.peers, homes.members[k]));
+    return is_up && !is_full ? homes.places[k] : -1;
 }
 
 void dkv_read_begin(dkv_replica *replica, const dkv_moment *at, read_request *q) {
