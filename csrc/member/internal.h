@@ -150,6 +150,7 @@ struct dkv_peers {
     bool clock_off;            /* our wall clock is known to be wrong */
     int64_t round_trip_ns;     /* to the nearest peer; 0: unknown */
     int64_t troubled_until_ns; /* see dkv_peers_are_troubled */
+    int64_t reports_ns;        /* when dkv_peers_report_again is due */
     int64_t slow_until_ns;     /* until then, this node believes that it is slow */
     resumption resume;
     company company;
@@ -365,6 +366,9 @@ void dkv_peers_open_links(dkv_peers *peers, const dkv_moment *at);
 
 /* Whether the feature level allows all rules. */
 bool dkv_peers_suspects_early(const dkv_peers *peers);
+
+/* Rule 6. */
+void dkv_peers_report_again(dkv_peers *peers, const dkv_moment *at);
 
 /* Rule 1: after which silence dkv_peers_note_silent is due; 0: never. */
 int64_t dkv_peers_allowed_silence_ns(const dkv_peers *peers, const peer *p);

@@ -14,7 +14,9 @@
  *    half the time that rule 3 allows. It is pinged often meanwhile. One late PONG is enough if
  *    another member already avoids it.
  * 5. A node with slow links cannot tell that from a distant cluster, so PING tells it. It believes
- *    two peers, because one may just have a bad link. */
+ *    two peers, because one may just have a bad link.
+ * 6. Requests leave such a peer only while the others are healthy, and one of these may be slow
+ *    for a moment. So a new verdict is reported repeatedly for `silence_ms`. */
 #include "base/plant.h"
 #include "member/internal.h"
 
@@ -48,6 +50,20 @@ bool dkv_peers_are_troubled(const dkv_peers *peers, const dkv_moment *at) {
 static void report(dkv_peers *peers, const dkv_moment *at, uint16_t index) {
     dkv_peers_note_trouble(peers, at);
     if (peers->options.avoided) peers->options.avoided(peers->options.user, at, index);
+}
+
+void dkv_peers_report_again(dkv_peers *peers, const dkv_moment *at) {
+    if (!dkv_peers_are_troubled(peers, at) || !peers->options.avoided || DKV_PLANTED(REPORT_ONCE))
+        return;
+    bool is_due = at->now_ns >= peers->reports_ns;
+    if (is_due) peers->reports_ns = at->now_ns + least_ns(peers) / 4;
+    DKV_EACH_ACTIVE(i, peers) {
+        const peer *p = &peers->all[i];
+        if (p->reach == DKV_REACH_DOWN || !(p->suspicion.is_silent || p->suspicion.is_slow))
+            continue;
+        if (is_due) peers->options.avoided(peers->options.user, at, (uint16_t)i);
+        dkv_peers_wake_at(peers, at, peers->reports_ns);
+    }
 }
 
 /* ---- silent peers ---- */

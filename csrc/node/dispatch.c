@@ -231,6 +231,16 @@ static bool has_fresh_reads(const dkv_replica *replica) {
             DKV_PLANTED(FRESH_AT_ANY_LEVEL));
 }
 
+/* Rule 1 of restart.h. The requests that a node still has may wait for an UNLOCK. */
+static bool is_taken(const dkv_replica *replica, const dkv_moment *at, reply_to to,
+                     const dkv_request *asked) {
+    dkv_leave_phase phase = dkv_replica_leave_phase(replica);
+    if (phase != DKV_LEAVE_DRAINS) return phase == DKV_LEAVE_STAYS;
+    if (dkv_step_kind_of(asked) == DKV_STEP_UNLOCK) return true;
+    return to.link && dkv_request_is_decided(asked) && dkv_request_level(asked) != DKV_LEVEL_ALL &&
+           dkv_meeting_drain_drags(replica, at);
+}
+
 static void begin_new(dkv_replica *replica, const dkv_moment *at, reply_to to,
                       const dkv_request *asked) {
     dkv_request sorted;
@@ -269,14 +279,10 @@ static void begin_new(dkv_replica *replica, const dkv_moment *at, reply_to to,
         sorted.notifies = notifies;
         asked = &sorted;
     }
-    /* The requests that a node still has may wait for an UNLOCK. */
-    bool is_taken = dkv_replica_leave_phase(replica) == DKV_LEAVE_STAYS ||
-                    (dkv_replica_leave_phase(replica) == DKV_LEAVE_DRAINS &&
-                     dkv_step_kind_of(asked) == DKV_STEP_UNLOCK);
     if (asked->is_repeated && !dkv_request_check(asked, NULL)) {
         /* No refusal may say that the first try has failed. */
         dkv_doubt_ask(replica, at, to, asked);
-    } else if (is_taken) {
+    } else if (is_taken(replica, at, to, asked)) {
         admit(replica, at, to, asked);
     } else {
         dkv_coordinator_refuse_leaving(replica, at, to, asked->op);

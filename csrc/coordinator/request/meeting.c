@@ -7,6 +7,7 @@
 #define CONTENDED_MS 1000u       /* rule 5 */
 #define STAND_IN_MS 1000u        /* rule 2 */
 #define STAND_IN_BRIEFLY_MS 100u /* rule 6 */
+#define DRAGS_MS 300u            /* rule 1 of restart.h */
 
 /* ---- homes ---- */
 
@@ -66,9 +67,18 @@ uint64_t dkv_set_at(const dkv_replica *replica, uint64_t token) {
 
 /* ---- avoiding ---- */
 
+bool dkv_meeting_drain_drags(const dkv_replica *replica, const dkv_moment *at) {
+    const dkv_restart *restart = &replica->coordinator->restart;
+    return restart->phase == DKV_LEAVE_DRAINS && dkv_has_suspicion(replica) &&
+           at->now_ns >= restart->begun_ns + dkv_ns_of_ms(DRAGS_MS) &&
+           dkv_ring_replication(replica->options.placement->ring) >= 3 &&
+           !DKV_PLANTED(REFUSE_IN_DRAIN);
+}
+
 bool dkv_meeting_is_slow_here(const dkv_replica *replica, const dkv_moment *at) {
     if (!dkv_has_suspicion(replica)) return false;
     return dkv_replica_disk_stands_still(replica, at) || at->now_ns < replica->disk_slow_until_ns ||
+           dkv_meeting_drain_drags(replica, at) ||
            dkv_peers_is_avoided(replica->options.peers, at, replica->options.placement->self);
 }
 

@@ -56,6 +56,9 @@ uint64_t dkv_set_at(const dkv_replica *replica, uint64_t token);
 /* Rule 6: whether this node's own links or disk are slow. */
 bool dkv_meeting_is_slow_here(const dkv_replica *replica, const dkv_moment *at);
 
+/* Rule 1 of restart.h. */
+bool dkv_meeting_drain_drags(const dkv_replica *replica, const dkv_moment *at);
+
 /* Rule 6: whether the replicas at these places of `list` have a healthy majority. */
 bool dkv_meeting_can_avoid(const dkv_replica *replica, const dkv_moment *at, const uint16_t *list,
                            unsigned places);

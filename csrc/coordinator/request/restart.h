@@ -12,7 +12,8 @@
  *
  * Rules:
  * 1. A node that drains refuses new requests with dkv_reply.restarting. It still serves as a
- *    replica.
+ *    replica. Its peers retry their updates at it meanwhile. So if the drain *drags*, it takes
+ *    those that can do without it again, and passes them on like a slow node (meeting.h).
  * 2. Then it sends LEAVING to the peers that have a link to it, and repeats it in each handshake.
  * If it will return, it tells all members. In a large cluster that would take too long, so it tells
  * the other replicas of its keys, which coordinate the writes that need it. Until a peer has heard

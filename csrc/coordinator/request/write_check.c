@@ -73,7 +73,7 @@ static bool passes_full_index(const dkv_replica *replica, const write_request *w
 /* Whether the write does without replica `i`, instead of waiting for its link. */
 static bool is_spared(const dkv_replica *replica, const dkv_moment *at, const write_request *w,
                       unsigned i) {
-    return (w->update || w->asked.awaits_all || w->asked.ticket.hlc) &&
+    return (w->update || w->asked.awaits_all || w->asked.awaits_briefly || w->asked.ticket.hlc) &&
            w->r.level != DKV_LEVEL_ALL &&
            dkv_peers_is_suspected(replica->options.peers, at, w->r.list[i]) &&
            dkv_request_can_avoid(replica, at, &w->r);

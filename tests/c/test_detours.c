@@ -1,0 +1,83 @@
+/* Requests get around a node that hangs or stops, even at an awkward moment. */
+#define FEATURE_LEVEL 5
+#include "round_world.h"
+
+#define PROMPT_MS 800u
+
+static const dkv_op ops[] = {DKV_OP_COMMAND, DKV_OP_TRANSACTION};
+
+static dkv_request like_redis(dkv_op op) {
+    return (dkv_request){op,
+                         DKV_LEVEL_QUORUM,
+                         .timeout_ms = 2800,
+                         .wait_ms = 4000,
+                         .waits_long = true,
+                         .awaits_all = true,
+                         .awaits_briefly = true};
+}
+
+static const answer *increment(int via, dkv_op op) {
+    return send_with(via, op == DKV_OP_COMMAND ? "INCR x" : "INCR x; INCR y", like_redis(op));
+}
+
+/* The disk of C stands still just when C begins to suspect H. */
+static void a_suspect_is_left_as_soon_as_the_others_are_healthy(void) {
+    for (size_t i = 0; i < sizeof ops / sizeof *ops; i++) {
+        begin();
+        CHECK(number(increment(H, ops[i])) == 1);
+        advance(10);
+        cut(H, B);
+        cut(H, C);
+        const answer *a = increment(C, ops[i]);
+        nodes[C].node->replica->disk_slow_until_ns = now_ns + dkv_ns_of_ms(300);
+        advance(PROMPT_MS);
+        CHECK(a->times && number(a) == 2);
+        teardown();
+    }
+}
+
+/* The replica that takes the SET over from its relay has no link to the hung one yet. */
+static void a_relayed_set_does_not_wait_for_a_link_to_a_suspect(void) {
+    choose_plant();
+    setup(4, 3);
+    advance(1000);
+    find_homes("x");
+    int relay = 0 + 1 + 2 + 3 - H - B - C;
+    dkv_request set = like_redis(DKV_OP_PUT);
+    set.key = set.value = dkv_slice_of("x");
+    set.in_bulk = true;
+    CHECK(!await(ask(relay, &set))->err);
+    for (int i = 0; i < n_nodes; i++) cut(i, H);
+    break_link(B, H);
+    break_link(C, H);
+    const answer *a = ask(relay, &set);
+    advance(PROMPT_MS);
+    CHECK(a->times && !a->err);
+    teardown();
+}
+
+/* A read that lacks an answer keeps H draining. */
+static void updates_do_not_wait_for_a_long_drain(void) {
+    for (size_t i = 0; i < sizeof ops / sizeof *ops; i++) {
+        begin();
+        CHECK(number(increment(H, ops[i])) == 1);
+        advance(10);
+        park(H, C, DKV_MSG_FETCH, true);
+        const answer *read = get(H, "other", DKV_LEVEL_ALL);
+        step(H, (dkv_event){.kind = DKV_EVENT_STOP, .returns = true});
+        for (int n = 2; dkv_node_leave_phase(nodes[H].node) != DKV_LEAVE_LEFT; n++, advance(20)) {
+            int64_t late_ns = now_ns + dkv_ns_of_ms(PROMPT_MS / 2);
+            CHECK(number(increment(n % 2 ? B : C, ops[i])) == n && now_ns < late_ns);
+        }
+        CHECK(!read->times);
+        teardown();
+    }
+}
+
+static const check_test tests[] = {
+    CHECK_TEST(a_suspect_is_left_as_soon_as_the_others_are_healthy),
+    CHECK_TEST(a_relayed_set_does_not_wait_for_a_link_to_a_suspect),
+    CHECK_TEST(updates_do_not_wait_for_a_long_drain),
+};
+
+CHECK_MAIN(tests)
