@@ -108,6 +108,12 @@ static void leave(dkv_node *node, const dkv_moment *at, const dkv_cluster_map *m
               "again, start it with an empty directory and --join");
 }
 
+bool dkv_change_stop_if_lost(dkv_node *node, const dkv_moment *at) {
+    bool is_lost = dkv_map_of(node)->members[node->placement->self].lost;
+    if (is_lost) leave(node, at, dkv_map_of(node));
+    return is_lost;
+}
+
 bool dkv_change_is_ours(const dkv_cluster_map *own, const dkv_cluster_map *other) {
     return dkv_cluster_map_same_cluster(own, other) && !other->registry == !own->registry;
 }

@@ -340,6 +340,7 @@ void dkv_change_tick(dkv_node *node, const dkv_moment *at) {
     dkv_change *change = &node->change;
     if (at->now_ns < change->next_ns) return;
     change->next_ns = INT64_MAX;
+    if (dkv_change_stop_if_lost(node, at)) return;
     if (change->asked.len && change->awaits_level) await_level(node, at);
     if (node->registry.proposed.len) return; /* the registry decides */
     if (!dkv_votes_tick(node, at) && dkv_map_of(node)->epoch > 1) dkv_steps_follow(node, at);

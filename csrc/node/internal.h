@@ -234,6 +234,9 @@ bool dkv_change_is_ours(const dkv_cluster_map *own, const dkv_cluster_map *other
 bool dkv_change_decode(dkv_node *node, const dkv_moment *at, dkv_slice encoded,
                        dkv_cluster_map **out);
 
+/* Stops a node that has started with a map in which it is lost. Returns whether it has. */
+bool dkv_change_stop_if_lost(dkv_node *node, const dkv_moment *at);
+
 /* Adopts a map if it is a later one of this cluster. */
 void dkv_change_adopt(dkv_node *node, const dkv_moment *at, dkv_slice encoded);
 

@@ -428,7 +428,24 @@ static void dead_node_behind_an_idle_link_can_be_declared_lost(void) {
     dkv_world_del(world);
 }
 
+/* It gets no writes, and would not hear of its removal. */
+static void a_lost_member_does_not_run_on_a_new_disk(void) {
+    start(MEMBERS, 3);
+    join(SPARE);
+    await_step(DKV_MOVE_LEAVES);
+    die(SPARE);
+    declare(SPARE);
+    await_end();
+    CHECK(dkv_world_map(world)->members[SPARE].lost);
+    dkv_world_wipe(world, SPARE);
+    CHECK(dkv_world_start(world, SPARE) == DKV_OK);
+    pass_ms(3000);
+    CHECK(!dkv_world_is_running(world, SPARE) && remove_dead());
+    check_and_end();
+}
+
 static const check_test tests[] = {
+    CHECK_TEST(a_lost_member_does_not_run_on_a_new_disk),
     CHECK_TEST(two_dead_members_are_removed_together),
     CHECK_TEST(two_members_die_during_a_join),
     CHECK_TEST(keys_do_not_move_to_a_lost_member),
