@@ -194,13 +194,12 @@ static void note_message(const delivery *d, const dkv_message *message) {
                   d->link->ends[d->to_side].number, more);
 }
 
-static void note_offer(const dkv_sim_node *sn, const dkv_record *offered) {
-    const dkv_sim_observer *observer = &sn->world->observer;
+static void note_taken(const dkv_sim_node *sn, const dkv_record *record) {
+    const dkv_sim_observer *observer = &sn->world->auditor;
     dkv_store_entry stored = {0};
     if (!observer->taken || !sn->node || sn->own_disk) return;
-    dkv_store_peek(dkv_node_store(sn->node), dkv_record_hash(offered), &stored);
-    if (!dkv_version_cmp(stored.version, offered->version))
-        observer->taken(observer->user, offered);
+    dkv_store_peek(dkv_node_store(sn->node), dkv_record_hash(record), &stored);
+    if (!dkv_version_cmp(stored.version, record->version)) observer->taken(observer->user, record);
 }
 
 static void deliver_one(void *user, const dkv_message *message) {
@@ -217,8 +216,7 @@ static void deliver_one(void *user, const dkv_message *message) {
     event.message.link = d->link->ends[d->to_side].number;
     event.message.message = message;
     dkv_sim_step(d->to, &event);
-    bool may_decline = message->terms.kind == DKV_TERMS_OFFER || message->is_tentative;
-    if (may_decline) note_offer(d->to, &message->apply);
+    if (message->kind == DKV_MSG_APPLY) note_taken(d->to, &message->apply);
 }
 
 static void notify(dkv_sim_node *sn, dkv_event_kind kind, dkv_link number) {

@@ -174,6 +174,7 @@ struct dkv_world {
     dkv_sim_queue queue;
     dkv_trace trace;
     dkv_sim_observer observer;
+    dkv_sim_observer auditor; /* the latest one with `taken` */
     uint64_t n_messages, n_events, n_broken, n_disturbed;
     char torn_tree[160]; /* see dkv_world_torn_tree */
     uint64_t n_bundles;

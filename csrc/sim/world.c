@@ -58,6 +58,7 @@ void dkv_sim_wake(dkv_sim_node *sn, int64_t at) {
 dkv_sim_observer dkv_world_observe(dkv_world *world, const dkv_sim_observer *observer) {
     dkv_sim_observer former = world->observer;
     world->observer = observer ? *observer : (dkv_sim_observer){0};
+    if (!observer || observer->taken) world->auditor = world->observer;
     return former;
 }
 

@@ -42,7 +42,7 @@ typedef struct dkv_sim_observer {
     /* A node sends a message to another one. Not called for a foreign process (see
      * dkv_world_start_foreign). */
     void (*message)(void *user, uint16_t from, uint16_t to, const dkv_message *message);
-    /* A node has taken an offer (coordinator/round/offer.h) or a tentative record (relay.h). */
+    /* A node has stored the record of an APPLY. It may decline an offer or a tentative record. */
     void (*taken)(void *user, const dkv_record *record);
     /* All messages that `from` has sent to `to` on one link in this step leave now, or a link is
      * being opened or closed. `blocked`: the path is cut or the other machine is off, so that they
@@ -110,7 +110,9 @@ void dkv_world_del(dkv_world *world);
 /* See dkv_world_options. */
 bool dkv_world_has_heavy(const dkv_world *world);
 
-/* Informs `observer`, which is copied, from now on; NULL: nobody. Returns the former observer. */
+/* Informs `observer`, which is copied, from now on; NULL: nobody. Returns the former observer.
+ * Its `taken` stays in effect if the new one has none, so a drill hides no record from the check.
+ */
 dkv_sim_observer dkv_world_observe(dkv_world *world, const dkv_sim_observer *observer);
 
 /* ---- time ---- */

@@ -1,5 +1,6 @@
 /* Cases that campaigns rarely meet. The nodes must get them right, and so must the check of
  * campaigns (csrc/campaign/checks/check.h). */
+#include "campaign/checks/check_state.h"
 #include "checked_world.h"
 #include "coordinator/request/meeting.h"
 #include "heal/heal.h"
@@ -524,7 +525,17 @@ static void a_node_blames_a_peer_only_if_it_is_too_far_behind_for_the_pong(void)
     CHECK(blames_peer(2750));
 }
 
+static void the_observer_of_a_drill_hides_no_record_from_the_check(void) {
+    begin(3, 0, 3);
+    dkv_sim_observer former = dkv_world_observe(world, &(dkv_sim_observer){0});
+    dkv_request put = {.op = DKV_OP_PUT, .value = dkv_slice_of("value")};
+    CHECK(dkv_check_seen(judge, run_request(DKV_SIM_ANY, put)->version));
+    dkv_world_observe(world, &former);
+    end();
+}
+
 static const check_test tests[] = {
+    CHECK_TEST(the_observer_of_a_drill_hides_no_record_from_the_check),
     CHECK_TEST(the_only_member_ends_a_key_by_its_fast_clock),
     CHECK_TEST(the_only_member_writes_by_a_slow_clock_before_another_one_joins),
     CHECK_TEST(a_round_writes_a_value_with_an_end_again),
