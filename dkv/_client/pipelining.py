@@ -54,7 +54,7 @@ async def _as_transactions(client: Any, commands: Commands, timeout: Seconds | N
             if any(map(may_write, _names(part))):
                 answers += await own_ids.once(send, Proposal(part))
             else:
-                answers += await client._port.read(part, client._read, timeout)
+                answers += await client._port.read(part, client._read, timeout, is_brief=True)
         except Error as error:
             if error.outcome == "unknown":  # later writes could overtake these
                 answers += (type(error)(error.message, outcome="unknown") for _ in part)
@@ -69,7 +69,7 @@ async def run(
     """An answer or an error for each command. Raises an error only if it has sent nothing."""
     names, levels = _names(commands), levels_of(client, write, client._read)
     if not any(map(may_write, names)):
-        return list(await client._port.read(commands, client._read, timeout))
+        return list(await client._port.read(commands, client._read, timeout, is_brief=True))
     answers: list[Any] = []
     needs_all = ALL in (levels.read, levels.write)
     if own_ids.are_wanted(client) and not needs_all and names.isdisjoint(_NEED_PORT):

@@ -6,6 +6,8 @@ that the node responds, so a call moves past a dead or hung node before it has s
 
 A node that hangs during a call is as silent as one that works on a large request. So a call that is
 safe to retry sends a PING over a second connection, and leaves if that gets no reply either.
+A node that is cut off from its peers does reply to PING. So a client at quorum gives a *brief* read
+to another node after the same silence, without asking.
 """
 
 import contextlib
@@ -80,6 +82,8 @@ class _Patience(NamedTuple):
     probe_s: float
     """0: it sends no probes."""
     trusted_s: float
+    is_brief: bool = False
+    """It leaves after a silence of `probe_s`."""
 
 
 def levels_of(client: Any, write: Level | None, read: int = QUORUM) -> Levels:
@@ -133,18 +137,23 @@ class Port:
             connection.interrupt()
 
     async def read(
-        self, commands: Sequence[Sequence[bytes]], level: int, timeout: Seconds | None
+        self,
+        commands: Sequence[Sequence[bytes]],
+        level: int,
+        timeout: Seconds | None,
+        *,
+        is_brief: bool = False,
     ) -> list[Any]:
         """Like `run`, for reads at the level of a get.
 
         A node that is cut off would answer a fresh read alone. So such reads try a majority first.
         """
         if level not in (ONE, QUORUM, ALL):
-            replies = await self.read(commands, QUORUM, timeout)
+            replies = await self.read(commands, QUORUM, timeout, is_brief=is_brief)
             if _OUTAGES.isdisjoint(map(type, replies)):
                 return replies
         levels = levels_of(self._client, None, level)
-        return await self.run(commands, levels, timeout, may_repeat=True)
+        return await self.run(commands, levels, timeout, may_repeat=True, is_brief=is_brief)
 
     async def run(
         self,
@@ -155,6 +164,7 @@ class Port:
         may_repeat: bool,
         is_atomic: bool = False,
         sweeps: bool = False,
+        is_brief: bool = False,
         node: str | None = None,
     ) -> list[Any]:
         """A reply or an error for each command. Raises an error only if it has sent nothing.
@@ -173,6 +183,7 @@ class Port:
         if sweeps and timeout is None:
             usual = usual._replace(silence_s=SWEEP_S, probe_s=seconds)
         hasty = usual._replace(probe_s=min(seconds, ALIVE_S + len(data) / BUSY_BYTES_PER_S))
+        hasty = hasty._replace(is_brief=is_brief and own_ids.are_wanted(self._client))
         for attempt in range(1 if node else ATTEMPTS):
             patience = hasty if may_repeat and not (attempt or node) else usual
             try:
@@ -208,7 +219,9 @@ class Port:
                 raise errors.PreconditionError("this client is closed")
             connection = None if node else await self._reuse(levels, patience)
             connection = connection or await self._open(levels, patience.connect_s, node)
-            if patience.probe_s:
+            if patience.is_brief:
+                patience_s = patience.probe_s
+            elif patience.probe_s:
                 connection.on_silence = functools.partial(
                     self._ports.responds, connection.node, patience.probe_s
                 )

@@ -82,6 +82,7 @@ async def run(
             may_repeat=may_repeat,
             is_atomic=True,
             sweeps=name in _SWEEPS,
+            is_brief=name in (b"EVALSHA_RO", b"FCALL_RO"),
             node=node,
         )
         return reply

@@ -281,6 +281,20 @@ def test_reads_at_the_port_stay_fresh_if_their_node_is_cut_off():
         assert fresh.value == alone.value == b"new"
 
 
+def test_a_reading_pipeline_leaves_a_node_before_that_knows_it_is_cut_off(monkeypatch):
+    cluster = dkv.Cluster(3, faults=True, timing={"silence_ms": 5000})
+    with cluster, cluster.client(write="quorum", timeout=60) as client:
+        client.put("k", "value", write="all"), client.command("PING")
+        monkeypatch.setattr(port, "TRUSTED_S", 600)
+        refusals, error_of = [], port._error_of
+        connection = client._port._idle[-1][0]
+        connection.reader.error_of = lambda text: refusals.append(text) or error_of(text)
+        cluster.partition([connection.node], sorted(set(cluster.nodes) - {connection.node}))
+        with client.pipeline(timeout=60) as pipe:
+            found = pipe.get("k")
+        assert found.value == b"value" and not refusals
+
+
 def test_memoize_keeps_a_large_table(run):
     table, runs = pandas.DataFrame(numpy.arange(625_000.0).reshape(-1, 5)), []
 
