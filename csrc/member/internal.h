@@ -367,8 +367,8 @@ void dkv_peers_open_links(dkv_peers *peers, const dkv_moment *at);
 /* Whether the feature level allows all rules. */
 bool dkv_peers_suspects_early(const dkv_peers *peers);
 
-/* Rule 6. */
-void dkv_peers_report_again(dkv_peers *peers, const dkv_moment *at);
+/* Rule 6. Returns whether it needs another call at `reports_ns`. */
+bool dkv_peers_report_again(dkv_peers *peers, const dkv_moment *at);
 
 /* Rule 1: after which silence dkv_peers_note_silent is due; 0: never. */
 int64_t dkv_peers_allowed_silence_ns(const dkv_peers *peers, const peer *p);

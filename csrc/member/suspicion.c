@@ -52,18 +52,19 @@ static void report(dkv_peers *peers, const dkv_moment *at, uint16_t index) {
     if (peers->options.avoided) peers->options.avoided(peers->options.user, at, index);
 }
 
-void dkv_peers_report_again(dkv_peers *peers, const dkv_moment *at) {
+bool dkv_peers_report_again(dkv_peers *peers, const dkv_moment *at) {
     if (!dkv_peers_are_troubled(peers, at) || !peers->options.avoided || DKV_PLANTED(REPORT_ONCE))
-        return;
-    bool is_due = at->now_ns >= peers->reports_ns;
+        return false;
+    bool is_due = at->now_ns >= peers->reports_ns, goes_on = false;
     if (is_due) peers->reports_ns = at->now_ns + least_ns(peers) / 4;
     DKV_EACH_ACTIVE(i, peers) {
         const peer *p = &peers->all[i];
         if (p->reach == DKV_REACH_DOWN || !(p->suspicion.is_silent || p->suspicion.is_slow))
             continue;
         if (is_due) peers->options.avoided(peers->options.user, at, (uint16_t)i);
-        dkv_peers_wake_at(peers, at, peers->reports_ns);
+        goes_on = true;
     }
+    return goes_on;
 }
 
 /* ---- silent peers ---- */

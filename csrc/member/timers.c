@@ -52,7 +52,7 @@ void dkv_peers_tick(dkv_peers *peers, const dkv_moment *at, bool is_behind) {
         }
     }
     peers->next_ns = INT64_MAX;
-    dkv_peers_report_again(peers, at);
+    if (dkv_peers_report_again(peers, at)) dkv_peers_wake_at(peers, at, peers->reports_ns);
     dkv_peers_go_on_resuming(peers, at);
     dkv_peers_open_links(peers, at);
     DKV_EACH_ACTIVE(i, peers) {
