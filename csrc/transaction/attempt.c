@@ -687,7 +687,7 @@ static void read_keys(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a
         divide(replica, at, a);
         return;
     }
-    if (!has_pages(replica, at, a)) return;
+    if (!has_pages(replica, at, a) || dkv_attempt_yields_to_offer(replica, at, a)) return;
     for (uint64_t work = 0; work <= DKV_EDIT_TURN_WORK && a->members.first;
          work += RUN_WORK + a->work) {
         if (!prepare_run(replica, at, a)) return;

@@ -1,5 +1,20 @@
 /* How attempts use bundles (transaction.h, rules 22 and 23). */
+#include "coordinator/round/offer.h"
 #include "transaction/internal.h"
+
+#define YIELDS_MAX 3u
+
+bool dkv_attempt_yields_to_offer(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) {
+    bool has_begun = a->n_read || a->n_in_flight || a->n_guessing;
+    if (has_begun || !a->awaits_all || !a->guesses || a->n_yields == YIELDS_MAX) return false;
+    for (size_t i = 0; i < a->n_slots; i++) {
+        if (!dkv_offer_is_due(replica, a->slots[i]->hash.token)) continue;
+        a->n_yields++;
+        dkv_replica_task_wake(replica, &a->task, at->now_ns + 1);
+        return true;
+    }
+    return false;
+}
 
 void dkv_slot_gather(dkv_replica *replica, const dkv_moment *at, dkv_slot *slot,
                      const dkv_request *asked) {

@@ -200,6 +200,7 @@ typedef struct dkv_attempt {
     int64_t pauses_ns; /* ... not before this time */
     int64_t notices_until_ns; /* see notices.c, rule 2; 0: it does not wait yet */
     unsigned n_in_flight;
+    unsigned n_yields;        /* to offers */
     unsigned n_guessing;      /* reads of the own store */
     int64_t guesses_until_ns; /* it waits no longer for them */
     size_t read_bytes, expected_bytes;
@@ -254,6 +255,10 @@ void dkv_notices_receive(dkv_replica *replica, const dkv_moment *at, dkv_transac
 /* Begins the step of the slot, in a bundle if possible (rule 22). */
 void dkv_slot_gather(dkv_replica *replica, const dkv_moment *at, dkv_slot *slot,
                      const dkv_request *asked);
+
+/* An offer that is about to leave would spoil the guess of its key. Returns true if the attempt
+ * lets it go first, and goes on in the node's next step. */
+bool dkv_attempt_yields_to_offer(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a);
 
 /* Marks all slots as checked if a bundle has done that. Returns whether it has. */
 bool dkv_attempt_check_by_bundle(dkv_attempt *a);

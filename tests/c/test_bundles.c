@@ -180,6 +180,14 @@ static void a_bundle_follows_an_offer_in_flight(void) {
     teardown();
 }
 
+static void a_script_lets_an_offer_of_the_same_moment_go_first(void) {
+    prepare();
+    const answer *first = send_with(H, "INCR x", (dkv_request){DKV_OP_COMMAND, .awaits_all = true});
+    const answer *a = eval(H, "return redis.call('incr', 'x')", "2 x y");
+    CHECK(number(first) == 11 && number(a) == 12 && n_runs == 1);
+    teardown();
+}
+
 static void a_bundle_follows_no_offer_that_a_write_has_overtaken(void) {
     prepare();
     hold_all();
@@ -390,6 +398,7 @@ static const check_test tests[] = {
     CHECK_TEST(a_write_between_the_two_replicas_fails_the_check),
     CHECK_TEST(a_bundle_checks_nothing_for_a_later_script),
     CHECK_TEST(a_bundle_follows_an_offer_in_flight),
+    CHECK_TEST(a_script_lets_an_offer_of_the_same_moment_go_first),
     CHECK_TEST(a_bundle_follows_no_offer_that_a_write_has_overtaken),
     CHECK_TEST(an_update_waits_for_the_bundle_of_its_key),
     CHECK_TEST(a_lock_brings_the_new_pages),

@@ -104,6 +104,12 @@ static bool needs_no_own_vote(const dkv_round *round) {
     return true;
 }
 
+bool dkv_offer_is_due(const dkv_replica *replica, uint64_t token) {
+    const dkv_round *round = dkv_map_get(&replica->coordinator->current_rounds, token);
+    if (!round || round->is_idle || round->tries) return false;
+    return round->offer == OFFER_PREPARED || round->r.phase == ROUND_PAUSES;
+}
+
 const dkv_message *dkv_offer_to_follow(const dkv_replica *replica, dkv_key_hash hash) {
     const dkv_round *round = dkv_map_get(&replica->coordinator->current_rounds, hash.token);
     if (!round || round->offer != OFFER_OPEN || round->declined || round->later ||

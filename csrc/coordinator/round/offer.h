@@ -62,6 +62,9 @@ bool dkv_offer_send(dkv_replica *replica, const dkv_moment *at, struct dkv_round
 bool dkv_offer_answered(dkv_replica *replica, const dkv_moment *at, struct dkv_round *round,
                         unsigned i, int err);
 
+/* Whether a round of this key is about to make an offer. */
+bool dkv_offer_is_due(const dkv_replica *replica, uint64_t token);
+
 /* The offer in flight on which guesses and bundles may build (bundle.h, rule 3), or NULL. Its
  * record names no pages. */
 const dkv_message *dkv_offer_to_follow(const dkv_replica *replica, dkv_key_hash hash);
