@@ -30,6 +30,26 @@ static void put_with_ttl(void) {
     CHECK(run_request(DKV_SIM_ANY, put)->err == DKV_OK);
 }
 
+/* Stores drop an expired value at different moments. During drills, the check learns no keys. */
+static void replicas_may_differ_only_in_the_expired_keys_of_a_drill(void) {
+    for (int expires = 0; expires < 2; expires++) {
+        dkv_request put = {
+            .op = DKV_OP_PUT, .level = DKV_LEVEL_ALL, .ttl_ms = expires ? 500 : TTL_MS};
+        dkv_violation violation;
+        uint64_t n_different;
+        begin(3, 0, 3);
+        CHECK(run_request(DKV_SIM_ANY, put)->err == DKV_OK);
+        CHECK(dkv_world_run_for(world, 5000 * MS) == DKV_OK);
+        die(0);
+        CHECK(dkv_world_start(world, 0) == DKV_OK);
+        if (expires) CHECK(dkv_world_run_for(world, 10000 * MS) == DKV_OK);
+        CHECK(dkv_world_learn_horizons(world, &judge->horizons) == DKV_OK);
+        CHECK(dkv_world_differences(world, NULL, NULL, &n_different) == DKV_OK && n_different);
+        CHECK(dkv_check_converged(judge, world, &violation) == expires);
+        discard();
+    }
+}
+
 /* The only member cannot find out that its clock has jumped. The check counts the early expiry. */
 static void the_only_member_ends_a_key_by_its_fast_clock(void) {
     begin(1, 0, 1);
@@ -546,6 +566,7 @@ static const check_test tests[] = {
     CHECK_TEST(a_relay_writes_again_if_its_clock_is_behind),
     CHECK_TEST(a_relay_forwards_what_all_replicas_decline),
     CHECK_TEST(a_relay_keeps_a_version_that_one_replica_has_taken),
+    CHECK_TEST(replicas_may_differ_only_in_the_expired_keys_of_a_drill),
     CHECK_TEST(the_check_believes_no_tombstone_without_a_cause),
     CHECK_TEST(a_replica_may_forget_a_key_with_commands_only_after_a_deletion),
     CHECK_TEST(the_check_counts_a_key_with_commands_that_the_only_replica_forgets),

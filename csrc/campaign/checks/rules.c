@@ -466,9 +466,11 @@ static bool is_passing(const first_difference *d, const dkv_sim_difference *what
         const dkv_store_entry *held = &what->held[i];
         if (dkv_version_is_none(held->version)) continue;
         bool is_reserved = held->database == DKV_DATABASE_RESERVED;
-        if (held->version.hlc > horizon || (!key && !is_reserved)) return false;
-        if (held->kind == DKV_KIND_TOMBSTONE) continue;
-        if (is_reserved && dkv_check_ends_by(d->check, held->version, dkv_hlc_ms(horizon)))
+        if (held->version.hlc > horizon) return false;
+        if (held->kind == DKV_KIND_TOMBSTONE && (key || is_reserved)) continue;
+        /* The check knows no operations on the keys of drills, but has seen their records. */
+        if ((is_reserved || !key) &&
+            dkv_check_ends_by(d->check, held->version, dkv_hlc_ms(horizon)))
             continue;
         if (!key) return false;
         if (!dkv_check_is_expired(d->check, d->world, key, held->version)) return false;

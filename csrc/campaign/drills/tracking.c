@@ -186,10 +186,8 @@ static void expect(cache *c, int value, const char *after) {
     }
 }
 
-/* Leaves no expired value: replicas forget it at different times, and later drills compare them. */
 static void expect_end(cache *c) {
     if (dkv_world_clocks_agreed(c->s->world)) expect(c, ABSENT, "its end");
-    put(c, c->via, DKV_LEVEL_QUORUM);
 }
 
 static void cut(const cache *c, uint16_t a, uint16_t b) {
