@@ -235,11 +235,8 @@ uint64_t dkv_consumer_active_ms(dkv_stream *s, dkv_slice group, dkv_consumer con
     return 0;
 }
 
-bool dkv_consumer_is_due(dkv_stream *s, dkv_slice group, dkv_slice name) {
-    dkv_consumer found;
-    return dkv_stream_is_as_in_7_2(s->call) &&
-           (!find_consumer(s, group, name, &found) ||
-            dkv_idle_ms(s->call, found.seen_ms) >= DKV_SEEN_EVERY_MS);
+bool dkv_consumer_is_new(dkv_stream *s, dkv_slice group, dkv_slice name) {
+    return dkv_stream_is_as_in_7_2(s->call) && !dkv_consumer_exists(s, group, name);
 }
 
 static void note_time(dkv_stream *s, dkv_slice name, uint64_t ms) {

@@ -7,7 +7,6 @@
 
 #define DKV_READ_UNKNOWN UINT64_MAX
 #define DKV_NEVER_ACTIVE UINT64_MAX
-#define DKV_SEEN_EVERY_MS 10000 /* see dkv_consumer_is_due */
 
 typedef struct dkv_group {
     dkv_slice name;
@@ -17,7 +16,7 @@ typedef struct dkv_group {
 
 typedef struct dkv_consumer {
     dkv_slice name;
-    uint64_t seen_ms; /* when it last tried to read or claim */
+    uint64_t seen_ms; /* when it was created, got an entry, or read its pending ones */
 } dkv_consumer;
 
 typedef struct dkv_pending {
@@ -60,9 +59,9 @@ bool dkv_consumer_exists(dkv_stream *s, dkv_slice group, dkv_slice name);
 /* When an entry last became pending for it, or DKV_NEVER_ACTIVE. */
 uint64_t dkv_consumer_active_ms(dkv_stream *s, dkv_slice group, dkv_consumer consumer);
 
-/* Whether a read or claim that finds nothing touches the consumer all the same: it is new, or was
- * not seen for DKV_SEEN_EVERY_MS. So a worker that polls shows as alive, but seldom writes. */
-bool dkv_consumer_is_due(dkv_stream *s, dkv_slice group, dkv_slice name);
+/* Whether a read or claim that finds nothing must still create the consumer. Unlike Redis, it
+ * leaves a known one alone: each poll would be a durable write, and would break a WATCH. */
+bool dkv_consumer_is_new(dkv_stream *s, dkv_slice group, dkv_slice name);
 
 /* Creates the consumer if necessary, and notes that it was seen now, and perhaps active. */
 void dkv_consumer_touch(dkv_stream *s, dkv_slice group, dkv_slice name, bool is_active);

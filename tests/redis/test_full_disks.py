@@ -50,6 +50,24 @@ def take_every_byte(directory):
             os.posix_fallocate(log.fileno(), log.tell(), free)
 
 
+@pytest.mark.slow
+def test_consumers_wait_without_a_free_byte(tmp_path):
+    poll = "return redis.call('XREADGROUP', 'GROUP', 'g', 'known', 'STREAMS', KEYS[1], '>')"
+    with cluster_on(tmp_path / "nodes", [24], 4) as (cluster, r):
+        for key in "s", "t":
+            r.xgroup_create(key, "g", mkstream=True)
+            r.xgroup_createconsumer(key, "g", "known")
+        cluster.kill("n1")
+        take_every_byte(cluster.directory / "n1")
+        cluster.start("n1", wait=False)
+        wait_until(lambda: succeeds(lambda: r.xlen("s")), "the node does not start")
+        assert not r.eval(poll, 1, "s")
+        for consumer in "known", "new":
+            assert not r.xreadgroup("g", consumer, {"s": ">"}, block=20)
+            assert not r.xreadgroup("g", consumer, {"s": ">", "t": ">"}, block=20)
+        assert [one["name"] for one in r.xinfo_consumers("s", "g")] == [b"known"]
+
+
 def test_killed_nodes_serve_reads_without_a_free_byte(tmp_path):
     items = [b"%100d" % i for i in range(500)]
     with cluster_on(tmp_path / "nodes", [24] * 3, 4) as (cluster, r):

@@ -165,6 +165,19 @@ def test_each_entry_reaches_all_readers_and_one_consumer(clients):
         assert sorted(n for part in consumers for n in part) == list(range(1, count + 1))
 
 
+def test_a_consumer_that_finds_nothing_breaks_no_watch(clients):
+    worker = clients[0]
+    worker.xgroup_create("s", "g", mkstream=True)
+    worker.xgroup_createconsumer("s", "g", "c")
+    with worker.pipeline() as multi:
+        multi.watch("s")
+        assert not worker.xreadgroup("g", "c", {"s": ">"})
+        assert not worker.xreadgroup("g", "c", {"s": ">"}, block=1)
+        assert worker.xautoclaim("s", "g", "c", 0) == ["0-0", [], []]
+        multi.multi()
+        assert multi.xadd("s", {"v": 1}, id=1).execute() == ["1-0"]
+
+
 def test_waiting_writes_nothing_and_outlasts_a_time_without_a_majority():
     with dkv.Cluster(3, 3) as cluster, connect(cluster) as client:
         with client.pipeline() as multi:  # a read would create the consumer
