@@ -31,6 +31,7 @@ typedef struct suspicion {
     int64_t latest_ns;          /* the latest round trip of a PING; 0: none */
     int64_t round_trip_ns;      /* the shorter of the last two */
     int64_t late_ns;            /* the sum of the late ones in a row */
+    int64_t lags_until_ns;      /* a PONG has recently taken longer than `attempt_ms` */
 } suspicion;
 
 typedef struct peer {

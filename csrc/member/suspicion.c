@@ -10,6 +10,8 @@
  * 3. A PONG is *late* if it takes longer than `attempt_ms`, and DKV_PACE_FACTOR times as long as
  *    those of most other peers. So nobody is late if all are distant or overloaded. Answers on a
  *    slow link can come without a pause, so the ping of rule 1 does not wait for a silence.
+ *    Overload delays different peers in turn. So no PONG is late if two other peers have each
+ *    needed more than `attempt_ms` within the last `silence_ms`.
  * 4. A peer is *slow* once its PONGs have been late for the time of rule 1, and until one comes in
  *    half the time that rule 3 allows. It is pinged often meanwhile. One late PONG is enough if
  *    another member already avoids it.
@@ -21,7 +23,7 @@
 #include "member/internal.h"
 
 #define ROUND_TRIPS 4
-#define WITNESSES 2u /* rule 5 */
+#define WITNESSES 2u /* rules 3 and 5 */
 
 bool dkv_peers_suspects_early(const dkv_peers *peers) {
     return dkv_has(peers->options.features(peers->options.user).level, DKV_FEATURE_SUSPICION);
@@ -106,15 +108,17 @@ bool dkv_peers_are_all_silent(const dkv_peers *peers, const dkv_moment *at) {
 /* ---- slow peers ---- */
 
 /* Rule 3. */
-static bool is_late(const dkv_peers *peers, uint16_t index, int64_t took_ns) {
-    unsigned others = 0, quicker = 0;
+static bool is_late(const dkv_peers *peers, const dkv_moment *at, uint16_t index, int64_t took_ns) {
+    unsigned others = 0, quicker = 0, lagging = 0;
     if (took_ns <= dkv_ns_of_ms(peers->options.timing.attempt_ms)) return false;
     DKV_EACH_ACTIVE(i, peers) {
         int64_t usual_ns = peers->all[i].suspicion.round_trip_ns;
         if (i == index || !usual_ns) continue;
         others++;
+        lagging += at->now_ns < peers->all[i].suspicion.lags_until_ns;
         quicker += DKV_PACE_FACTOR * usual_ns < took_ns || DKV_PLANTED(AVOID_DISTANT);
     }
+    if (lagging >= WITNESSES && !DKV_PLANTED(AVOID_DISTANT)) return false;
     return quicker && 4 * quicker >= 3 * others && !DKV_PLANTED(KEEP_SLOW_HOME);
 }
 
@@ -140,7 +144,10 @@ bool dkv_peers_judge_pong(dkv_peers *peers, const dkv_moment *at, uint16_t index
     s->owes_since_ns = dkv_peers_listened(peers, at);
     if (took_ns < 0) return false; /* this node has stalled */
     note_round_trip(peers, s, took_ns + 1);
-    s->late_ns = is_late(peers, index, was_slow ? 2 * took_ns : took_ns) ? s->late_ns + took_ns : 0;
+    if (took_ns > dkv_ns_of_ms(peers->options.timing.attempt_ms))
+        s->lags_until_ns = at->now_ns + silence_ns(peers);
+    s->late_ns =
+        is_late(peers, at, index, was_slow ? 2 * took_ns : took_ns) ? s->late_ns + took_ns : 0;
     s->is_slow = s->late_ns >= least_ns(peers);
     if (s->is_slow && !was_slow) report(peers, at, index);
     return s->is_slow != s->is_told || (s->late_ns && !s->is_slow);
@@ -151,7 +158,7 @@ bool dkv_peers_note_rumour(dkv_peers *peers, const dkv_moment *at, uint16_t inde
     suspicion *s = &p->suspicion;
     int64_t waited_ns = p->pinged ? dkv_peers_listened(peers, at) - s->pinged_listened_ns : 0;
     if (p->reach == DKV_REACH_UP && !s->is_slow &&
-        (s->late_ns || is_late(peers, index, waited_ns))) {
+        (s->late_ns || is_late(peers, at, index, waited_ns))) {
         s->is_slow = true;
         s->late_ns = least_ns(peers);
         report(peers, at, index);

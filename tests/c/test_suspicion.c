@@ -178,6 +178,24 @@ static void nobody_is_slow_if_all_are_distant(void) {
     teardown();
 }
 
+/* Node 1 is always late. Two others are late once, as on a machine without spare CPU. */
+static void nobody_is_slow_while_several_peers_lag(void) {
+    choose_plant();
+    setup(5, 5);
+    advance(1000);
+    for (int turn = 0; turn < 120; turn++) {
+        bool is_overloaded = turn < 25;
+        memset(parks, 0, sizeof parks);
+        for (int i = 1; i <= (turn >= 2 && turn < 5 ? 3 : 1); i++) cut(0, i);
+        get(0, "x", DKV_LEVEL_ALL);
+        advance(50);
+        hop();
+        CHECK(!is_overloaded || !avoids(0, 1));
+    }
+    CHECK(avoids(0, 1));
+    teardown();
+}
+
 /* A partition ends link by link, so an entry node can reach a replica that is still alone. */
 static void requests_leave_a_replica_that_reaches_no_other(void) {
     choose_plant();
@@ -218,6 +236,7 @@ static const check_test tests[] = {
     CHECK_TEST(an_ordinary_write_just_before_hides_nothing),
     CHECK_TEST(a_refusal_teaches_the_time),
     CHECK_TEST(a_node_learns_that_its_links_are_slow),
+    CHECK_TEST(nobody_is_slow_while_several_peers_lag),
     CHECK_TEST(nobody_is_slow_if_all_are_distant),
 };
 
