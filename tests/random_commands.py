@@ -66,6 +66,7 @@ WORDS = {
 }
 ENDS = "EX,seconds|PX,ms|EXAT,at|PXAT,atms"
 SCAN = "key cursor COUNT,1000 MATCH,pattern|MATCH,pattern|COUNT,all*"
+FIELDS = "FIELDS 1,member|3,member,member,member|one,member"
 PAGE = "WITHSCORES|LIMIT,index,index*"
 # How many entries a trim with ~ removes depends on the encoding, unless it is none or all.
 TRIM = "MAXLEN,index|MAXLEN,=,7|MINID,id|MAXLEN,~,1000|MINID,~,0,LIMIT,index|MAXLEN,5,LIMIT,index"
@@ -127,6 +128,13 @@ FAMILIES = {
         "HINCRBYFLOAT key member real",
         "!HRANDFIELD key all WITHVALUES|WITHVALUES|X?",
         f"HSCAN {SCAN}",
+        f"HSCAN {SCAN} NOVALUES",
+        "!HSET key member,value+ member,value+",
+        f"HEXPIRE,key,seconds|HEXPIREAT,key,at NX|XX|GT|LT? {FIELDS}",
+        f"HPEXPIRE,key,ms|HPEXPIREAT,key,atms NX|XX|GT|LT? {FIELDS}",
+        f"!HEXPIRE|HPEXPIREAT key {MOST}|{2**46}|{2**46 - 1} {FIELDS}",
+        f"HTTL|HPTTL|HEXPIRETIME|HPEXPIRETIME key {FIELDS}",
+        f"HPERSIST key {FIELDS}",
     ],
     "sets": [
         "SADD key member+ member*",
@@ -234,6 +242,16 @@ FAMILIES = {
         f"GEORADIUSBYMEMBER|GEORADIUSBYMEMBER_RO key place length unit {DETAILS}*",
     ],
 }
+# Redis 7.4 lacks these, so tests/redis/test_field_ttls.py compares them with later servers.
+FIELD_ENDS = "PXAT,9000000000700|EXAT,8000000000|PXAT,1000"
+LATER_FIELDS = [
+    *[f"!HSETEX key FNX|FXX? KEEPTTL|{FIELD_ENDS}? FIELDS 1,F,digit|2,G,1,H,digit"] * 3,
+    f"!HGETEX key PERSIST|{FIELD_ENDS}? FIELDS 1,F|2,G,H|2,F",
+    "!HGETDEL key FIELDS 1,F|3,G,H,G|0,F",
+    "!HSETEX key FNX,FXX|KEEPTTL,EX,1|EX,-1|EX,x|PERSIST FIELDS 1 F 1",
+    "!HPEXPIRETIME key FIELDS 3 F G H",
+    "!HGETALL|HGETALL|TTL|DEL key",
+]
 # The episodes of these families begin with more than one command could build.
 BEGINNINGS = {
     "places": ["!GEOADD key longitude,latitude,place+"] * 8,
@@ -245,6 +263,12 @@ BEGINNINGS = {
     ],
 }
 SEVERAL = {
+    "hashes": [
+        *["!HSET any bit value", "!HEXPIRE any seconds FIELDS 1,bit|2,0,1"] * 2,
+        "!HTTL|HTTL|HPERSIST any FIELDS 2 0 1",
+        "!RENAME,any,any|COPY,any,any,REPLACE",
+        "!PERSIST,any|TTL,any|HDEL,any,bit|SET,any,1,KEEPTTL",
+    ],
     "keys": [
         f"!SET any value {ENDS}?",
         "!HSET,any,member,value|RPUSH,any,member",

@@ -212,6 +212,16 @@
     X(RENEW_WITHOUT_TYPE)   /* a round that changes nothing writes a collection as a string */     \
     X(QUERY_ONE_REPLICA)    /* commands that only read ask one replica */                          \
     X(REVIVE_ITEMS)         /* a round finds the items of a collection that has expired */         \
+    X(FIELD_END_AS_OWN)     /* a hash takes the end of its last field for its own */               \
+    X(KEEP_FIELD_END)       /* a change of its fields leaves that end in the record */             \
+    X(END_LASTING_FIELDS)   /* a hash ends although a field has no end */                          \
+    X(KEEP_EXPIRED_FIELDS)  /* changes remove no expired fields */                                 \
+    X(JUDGE_FIELDS_LATE)    /* a slow read hides a field that was renewed meanwhile */             \
+    X(EXPIRE_UNVOTED)       /* so does a slow round */                                             \
+    X(FIELDS_BY_OWN_CLOCK)  /* a read of fields does not wait for other clocks */                  \
+    X(FIELDS_BY_GUESS)      /* fields get ends from a clock that is only a guess */                \
+    X(FIELDS_END_EARLY)     /* of two clocks, the earlier one gives fields their ends */           \
+    X(OUTLIVE_FIELD)        /* trackers and watchers do not learn when a field ends */             \
     X(LOCK_UNCHANGED)       /* a transaction locks every key that its commands could change */     \
     X(WATCH_PAST_LOCK)      /* a watch of an absent key holds if its get has met a lock */         \
     X(WATCH_PAST_PUT)       /* a watch misses an ordinary write after a lock */                    \

@@ -16,6 +16,7 @@ typedef struct flattening {
     dkv_workspace workspace;
     reply_to to;
     bool any_size;
+    int64_t asked_ns; /* when the get began */
     dkv_kept_get root;
     uint8_t database;
     dkv_slice key; /* stored after the struct */
@@ -57,19 +58,32 @@ static void fail(dkv_replica *replica, const dkv_moment *at, flattening *f, int 
     end(replica, at, f, &reply);
 }
 
+/* Replaces the end of a root's record with that of its key. */
+static void tell_own_end(dkv_reply *reply) {
+    uint64_t own_ms = dkv_own_end(reply->type, reply->value, reply->expires_ms);
+    reply->ttl_ms = own_ms ? reply->ttl_ms + own_ms - reply->expires_ms : 0;
+    reply->expires_ms = own_ms;
+}
+
 static void run(dkv_replica *replica, const dkv_moment *at, dkv_workspace *workspace) {
     flattening *f = DKV_OWNER(workspace, flattening, workspace);
     dkv_reply reply = f->root.reply;
     dkv_record record = {
         .database = f->database, .key = f->key, .type = reply.type, .value = reply.value};
     dkv_buf flat = {0};
+    dkv_time now = {0};
+    if (dkv_has_field_ends(reply.type, reply.value))
+        dkv_replica_time(replica, at, at->now_ns, &now);
+    dkv_field_clock clock = {.read_ms = dkv_replica_time_when(at, now, f->asked_ns)};
     int err = workspace->err;
     if (!err) {
         dkv_workspace_begin_run(replica, workspace);
-        err = dkv_flat_write(&record, &workspace->pages, &flat);
+        err = dkv_flat_show(&record, &clock, &workspace->pages, &flat);
         if (err == DKV_ERR_NOT_FOUND && !(err = dkv_workspace_load(replica, at, workspace, run)))
             return;
     }
+    tell_own_end(&reply);
+    reply.field_ttl_ms = dkv_field_clock_left_ms(&clock, now.earliest_ms);
     reply.type = (uint8_t)dkv_type_plain(reply.type);
     reply.value = dkv_buf_slice(&flat);
     if (err) {
@@ -90,9 +104,11 @@ static void flatten(dkv_replica *replica, const dkv_moment *at, flattening *f,
 }
 
 void dkv_flat_reply(dkv_replica *replica, const dkv_moment *at, reply_to to, uint8_t database,
-                    dkv_slice key, const dkv_reply *got) {
+                    dkv_slice key, int64_t asked_ns, const dkv_reply *got) {
     flattening *f = flattening_new(replica, at, to, database, key);
-    if (f) flatten(replica, at, f, got);
+    if (!f) return;
+    f->asked_ns = asked_ns;
+    flatten(replica, at, f, got);
 }
 
 void dkv_flat_omit(dkv_reply *reply, bool any_size) {
@@ -101,6 +117,7 @@ void dkv_flat_omit(dkv_reply *reply, bool any_size) {
         *reply = dkv_long_reply(DKV_OP_GET);
         return;
     }
+    tell_own_end(reply);
     reply->type = (uint8_t)dkv_type_plain(reply->type);
     reply->value = (dkv_slice){0};
     if (any_size) return;
@@ -110,7 +127,7 @@ void dkv_flat_omit(dkv_reply *reply, bool any_size) {
 static void get_ended(dkv_replica *replica, const dkv_moment *at, dkv_callee *callee,
                       const dkv_reply *got) {
     flattening *f = DKV_OWNER(callee, flattening, callee);
-    if (!got->err && dkv_flat_bytes(got->type, got->value)) {
+    if (!got->err && dkv_flat_can_show(got->type, got->value)) {
         flatten(replica, at, f, got);
         return;
     }
@@ -125,6 +142,7 @@ void dkv_flat_get(dkv_replica *replica, const dkv_moment *at, reply_to to,
     if (!f) return;
     dkv_request get = *asked;
     get.any_size = false; /* peers do not know it */
+    f->asked_ns = at->now_ns;
     f->any_size = asked->any_size;
     f->callee.reply = get_ended;
     to.callee = &f->callee;

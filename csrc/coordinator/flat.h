@@ -5,7 +5,10 @@
  *
  * No client may take a long string (value/long.h) for an empty one. So a get or watch of its value
  * is an error, and DKV.DUMP, snapshots and listings with values give it the type
- * DKV_TYPE_LONG_STRING. */
+ * DKV_TYPE_LONG_STRING.
+ *
+ * Of a hash with fields that expire, gets and watches give the living fields, and the key's own
+ * end. Listings give no bytes, because exports must not lose the ends. */
 #ifndef DKV_COORDINATOR_FLAT_H
 #define DKV_COORDINATOR_FLAT_H
 
@@ -16,9 +19,10 @@
     "client knows none of these: upgrade it, or read that key with commands"
 
 /* Takes the reply to a get of this key, whose value is a root with a flat form (value/dump.h).
- * Sends it on to `to` with that form, or an error. This may happen before the function returns. */
+ * Sends it on to `to` with that form, or an error. This may happen before the function returns.
+ * The get began at `asked_ns`. */
 void dkv_flat_reply(dkv_replica *replica, const dkv_moment *at, reply_to to, uint8_t database,
-                    dkv_slice key, const dkv_reply *got);
+                    dkv_slice key, int64_t asked_ns, const dkv_reply *got);
 
 /* Begins a client's GET with `any_type`. */
 void dkv_flat_get(dkv_replica *replica, const dkv_moment *at, reply_to to,

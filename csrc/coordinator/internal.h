@@ -332,6 +332,7 @@ typedef struct read_request {
     dkv_kind kind;
     uint64_t expires_ms; /* of this record, once its value is known, like the type */
     uint8_t type;
+    bool has_field_ends;
     bool has_expired;   /* this record has expired, so it counts as a deletion */
     bool waits;         /* the timer is set to conclude again, when more peers have answered */
     uint32_t len_bytes; /* size of the whole record in the log */

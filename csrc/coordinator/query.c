@@ -55,6 +55,7 @@ typedef struct dkv_query {
     unsigned ahead;        /* overlapping gets of the key before its own, up to SINGLE_GETS */
     uint64_t successor_id; /* of the query that waits for its get; 0: none */
     struct dkv_query *next, *previous; /* a ring of a leader and its riders, in their order */
+    int64_t asked_ns;                  /* when the get began whose result it uses */
     dkv_rerun rerun;
     loading *loading; /* NULL: it has lacked no page of its root */
     unsigned gone;
@@ -122,6 +123,7 @@ static void get(dkv_replica *replica, const dkv_moment *at, dkv_query *q) {
     if (DKV_PLANTED(QUERY_ONE_REPLICA)) next.level = DKV_LEVEL_ONE, next.failover = true;
     reply_to to = q->kept.to;
     to.callee = &q->callee;
+    q->asked_ns = at->now_ns;
     dkv_coordinator_begin(replica, at, to, &next);
 }
 
@@ -211,6 +213,10 @@ static void answer_query(dkv_replica *replica, const dkv_moment *at, dkv_query *
     }
     uint64_t now_ms = got->expires_ms ? got->expires_ms - got->ttl_ms : at->wall_ms;
     dkv_time now = {.earliest_ms = now_ms, .latest_ms = now_ms};
+    if (dkv_has_field_ends(got->type, got->value)) {
+        dkv_replica_time(replica, at, at->now_ns, &now);
+        q->rerun.field_clock.read_ms = dkv_replica_time_when(at, now, q->asked_ns);
+    }
     dkv_buf answers = {0};
     const char *why = "";
     dkv_reply reply = {.version = got->version, .holding = got->holding};
@@ -227,7 +233,8 @@ static void answer_query(dkv_replica *replica, const dkv_moment *at, dkv_query *
     reply.answers = dkv_buf_slice(&answers);
     reply.has_answers = !reply.err;
     reply.tells_end = !reply.err && q->kept.asked.wants_end;
-    if (reply.tells_end) reply.ttl_ms = got->ttl_ms;
+    uint64_t field_ttl_ms = dkv_field_clock_left_ms(&q->rerun.field_clock, now.earliest_ms);
+    if (reply.tells_end) reply.ttl_ms = dkv_sooner_ms(got->ttl_ms, field_ttl_ms);
     if (!dkv_workspace_lacks(edit->workspace)) {
         end(replica, at, q, &reply);
     } else if (!load_pages(replica, at, q, got, edit->workspace)) {
@@ -268,6 +275,7 @@ static void get_ended(dkv_replica *replica, const dkv_moment *at, dkv_callee *ca
     make_way(replica, at, leader);
     for (dkv_query *q = leader->next, *next; q != leader; q = next) {
         next = q->next;
+        q->asked_ns = leader->asked_ns;
         resume(replica, at, q);
         if (concerns_leader || edit.work > DKV_EDIT_TURN_WORK) {
             q->ahead = SINGLE_GETS;

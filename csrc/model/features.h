@@ -48,6 +48,7 @@
  *                     ordinary writes that await all replicas: Forward.awaits_all, Message.missing
  *   5       0.5.0     META 7
  *                     the questions of backups (model/backup.h)
+ *                     hashes with fields that expire (value/fields.h), and their notifications
  *                     DKV_USE_READ as `first_use`; DKV_PRESSURE_SHORT (model/caches.h)
  *                     TOUCH and Forward.no_touch (replica/touches.h); the policies of caches
  *                     Ping.is_slow (member/suspicion.c); tickets with a short fence
@@ -129,6 +130,7 @@ typedef enum dkv_feature {
     DKV_FEATURE_SPARE_NODES = 5,
     DKV_FEATURE_LRU = 5, /* and volatile caches */
     DKV_FEATURE_BACKUPS = 5,
+    DKV_FEATURE_FIELD_ENDS = 5,
     DKV_FEATURE_COMMIT_ORDER = 5,
     DKV_FEATURE_SCRIPT_HASHES = 5,
     DKV_FEATURE_SCRIPTS_7_4 = 5,

@@ -114,7 +114,10 @@ static inline dkv_classes dkv_classes_on(dkv_classes setting) {
     X(XGROUP_DESTROY, "xgroup-destroy", STREAM)               \
     X(XGROUP_SETID, "xgroup-setid", STREAM)                   \
     X(EXPIRED, "expired", EXPIRED)                            \
-    X(EVICTED, "evicted", EVICTED)
+    X(EVICTED, "evicted", EVICTED)                            \
+    X(HEXPIRE, "hexpire", HASH)                               \
+    X(HPERSIST, "hpersist", HASH)                             \
+    X(HEXPIRED, "hexpired", HASH)
 
 typedef enum dkv_notification_kind {
     DKV_NOTIFY_NOTHING,

@@ -264,6 +264,7 @@ typedef struct dkv_reply {
     };
     uint64_t expires_ms;    /* GET with err 0: see dkv_record */
     uint64_t ttl_ms;        /* the time that is left until then; 0: it never ends */
+    uint64_t field_ttl_ms;  /* not on the wire. Of a flat form: until its next field ends, or 0 */
     dkv_node_names holding; /* replicas that confirmed the write or returned the value */
     dkv_node_names missing; /* replicas that prevented success; with NOT_FOUND, those that were not
                                asked or did not answer; after a successful write with `awaits_all`,

@@ -3,6 +3,7 @@
 #include <stdlib.h>
 
 #include "base/err.h"
+#include "model/field_ends.h"
 
 #define TICK_MS 16u  /* the unit of dkv_ages_row.read, which wraps after two years */
 #define IS_BUSY 1u   /* its lowest bit: the previous read was shortly before */
@@ -169,7 +170,7 @@ static dkv_ages *table_of(const dkv_replica *replica, uint8_t database) {
 }
 
 uint64_t dkv_ages_end_ms(const dkv_record *record) {
-    return dkv_end_ms(record->expires_ms);
+    return dkv_record_own_end(record) ? dkv_end_ms(record->expires_ms) : 0;
 }
 
 void dkv_ages_note_record(dkv_replica *replica, dkv_key_hash hash, const dkv_record *record) {

@@ -18,6 +18,14 @@ uint64_t dkv_replica_time_when(const dkv_moment *at, dkv_time now, int64_t asked
     return now.earliest_ms > since_ms ? now.earliest_ms - since_ms : 0;
 }
 
+uint64_t dkv_replica_end_to_judge(uint64_t end, bool has_field_ends) {
+    return !end && has_field_ends && !DKV_PLANTED(FIELDS_BY_OWN_CLOCK) ? DKV_EXPIRES_MAX_MS : end;
+}
+
+bool dkv_replica_has_guessed(dkv_time now, const dkv_field_clock *clock) {
+    return now.is_guess && clock->is_used && !DKV_PLANTED(FIELDS_BY_GUESS);
+}
+
 life dkv_replica_life(dkv_replica *replica, const dkv_moment *at, int64_t asked_ns,
                       int64_t until_ns, uint64_t expires_ms) {
     dkv_time now;

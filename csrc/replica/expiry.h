@@ -24,6 +24,7 @@
 #ifndef DKV_REPLICA_EXPIRY_H
 #define DKV_REPLICA_EXPIRY_H
 
+#include "model/field_ends.h"
 #include "replica/replica.h"
 
 /* How often a request that waits for clocks checks whether they are known. */
@@ -62,6 +63,18 @@ void dkv_replica_note_end(dkv_replica *replica, const dkv_moment *at, const dkv_
 
 /* The earliest that the time can have been at `asked_ns`, given that it is `now`. */
 uint64_t dkv_replica_time_when(const dkv_moment *at, dkv_time now, int64_t asked_ns);
+
+/* The end to give dkv_replica_life for a value. A hash with fields that expire needs the clocks
+ * even if its record has no end (value/fields.h, rule 5). */
+uint64_t dkv_replica_end_to_judge(uint64_t end, bool has_field_ends);
+
+/* For a run of commands at this time. */
+static inline dkv_field_clock dkv_field_clock_at(dkv_time now, uint64_t read_ms) {
+    return (dkv_field_clock){.read_ms = read_ms, .doubt_ms = now.latest_ms - now.earliest_ms};
+}
+
+/* Whether such a run must fail with TIME_IS_UNKNOWN. */
+bool dkv_replica_has_guessed(dkv_time now, const dkv_field_clock *clock);
 
 /* Whether a record with this end had expired at `asked_ns`. UNDECIDED only before `until_ns`. */
 life dkv_replica_life(dkv_replica *replica, const dkv_moment *at, int64_t asked_ns,

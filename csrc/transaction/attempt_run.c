@@ -52,9 +52,11 @@ typedef struct run {
     dkv_notifications noted; /* likewise */
     dkv_answers answers;
     dkv_writes writes;
+    dkv_field_clock field_clock;
     /* Of all members so far: */
     uint64_t work;
     uint32_t n_publishers;
+    bool has_field_ends; /* see dkv_field_clock.is_used */
     size_t changed_bytes, receipts_len;
 } run;
 
@@ -321,6 +323,7 @@ static fate run_commands(run *r) {
     lack.kind = DKV_LACKS_NOTHING;
     dkv_context context = {.now_ms = r->attempt->now.earliest_ms,
                            .time_us = &time_us,
+                           .field_clock = &r->field_clock,
                            .rand = &rand,
                            .run_script = replica->options.run_script,
                            .feature_level = replica->options.features->level,
@@ -335,6 +338,7 @@ static fate run_commands(run *r) {
                            .budget = budget};
     const dkv_limits *limits = dkv_limits_of(&context);
     r->writes = (dkv_writes){0};
+    r->field_clock = dkv_field_clock_at(r->attempt->now, r->attempt->read_ms);
     size_t lacks = pages->lacks;
     r->strayed = HAS_RESULT;
     r->ahead = dkv_lookahead_begin(t);
@@ -346,6 +350,7 @@ static fate run_commands(run *r) {
     if (has_ended) adopt_strays(r);
     free_strays(r);
     r->work += keyspace.work;
+    r->has_field_ends |= r->field_clock.is_used;
     if (pages->lacks != lacks && !budget) t->lost_work += keyspace.work;
     if (r->answers.is_too_large || (r->ahead.is_ahead && count_blind_run(r))) return NEEDS_HEAVY;
     if (r->strayed || t->err) return r->strayed;
@@ -497,6 +502,8 @@ static void attach_notifications(run *r) {
 static fate check_result(run *r) {
     dkv_transaction *t = r->t;
     dkv_slice answers = dkv_buf_slice(&r->answers.encoded);
+    if (dkv_replica_has_guessed(r->attempt->now, &r->field_clock))
+        return fail(t, DKV_ERR_UNAVAILABLE, TIME_IS_UNKNOWN "; nothing was changed");
     if (t->kept.asked.is_strict) check_answers(r->replica, t, answers);
     if (t->err) return HAS_RESULT;
     bool is_kept = !r->attempt->budget || t->kept.asked.transaction_id.len;
@@ -573,13 +580,13 @@ void dkv_attempt_give_times(dkv_replica *replica, const dkv_moment *at, dkv_atte
 }
 
 /* Rule 3. Watches and the stamps of publications depend on versions, which locks change. An error
- * may have a passing cause. */
+ * may have a passing cause. No state shows that a field has expired. */
 static bool depends_only_on_states(const run *r) {
     const dkv_attempt *a = r->attempt;
     for (const dkv_transaction *t = a->members.first; t; t = t->next) {
         if (t->err || t->kept.asked.conditions.len) return false;
     }
-    return !a->now.is_guess && !r->n_publishers;
+    return !a->now.is_guess && !r->n_publishers && !r->has_field_ends;
 }
 
 bool dkv_attempt_run(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) {

@@ -121,8 +121,11 @@ static bool load_pages(dkv_heavy *h) {
 
 /* Returns when the results are final. */
 static bool run(dkv_heavy *h) {
+    int64_t asked_ns = h->at.now_ns;
     if (!name_keys(h) || !read_keys(h) || !learn_time(h)) return false;
+    uint64_t asked_ms = dkv_replica_time_when(&h->at, h->attempt.now, asked_ns);
     for (;;) {
+        h->attempt.read_ms = h->attempt.n_slots == 1 && !h->has_decision ? asked_ms : 0;
         h->budget.values_bytes = 0;
         bool is_final = dkv_attempt_run(h->replica, &h->at, &h->attempt);
         if (!dkv_heavy_find_room(h)) return false;

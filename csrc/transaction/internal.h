@@ -194,6 +194,7 @@ typedef struct dkv_attempt {
     bool is_resolver;
     bool is_of_heavy;  /* it resolves some keys of a heavy attempt, and must not finish that */
     bool is_listed;    /* in dkv_transactions.finishers */
+    uint64_t read_ms;  /* see dkv_field_clock; only a heavy attempt may lack a check */
     dkv_time now;      /* for all runs */
     int64_t run_ns;    /* when `now` was taken */
     int64_t until_ns;  /* failed steps are repeated until then, but ... */

@@ -6,6 +6,8 @@
 #include <stdio.h>
 #include <stdlib.h>
 
+#include "base/err.h"
+#include "base/plant.h"
 #include "base/text.h"
 #include "model/features.h"
 #include "value/keyspace.h"
@@ -338,6 +340,7 @@ bool dkv_call_turn_to(dkv_call *call, uint8_t database, dkv_slice key) {
     call->database = database;
     call->items.n = 0;
     call->tree = NULL;
+    call->fields = (dkv_opened_fields){0};
     call->edits.len = 0;
     return true;
 }
@@ -425,9 +428,48 @@ void dkv_call_delete(dkv_call *call) {
     *value = (dkv_value){.has_changed = true, .has_new_end = true, .own = value->own};
 }
 
-void dkv_call_persist(dkv_call *call) {
+int dkv_value_set_own_end(dkv_value *value, uint64_t end) {
+    dkv_field_ends ends = {0};
+    dkv_root root;
+    if (dkv_field_ends_read(value->type, value->bytes, &ends) && ends.last_ms) {
+        if (value->bytes.data != value->own.data) {
+            dkv_buf copy = {0};
+            if (dkv_buf_append(&copy, value->bytes)) return DKV_ERR_NO_MEMORY;
+            dkv_buf_free(&value->own);
+            value->own = copy;
+            value->bytes = dkv_buf_slice(&copy);
+        }
+        ends.ends_record = !end || ends.last_ms < dkv_end_ms(end);
+        ends.own_ms = ends.ends_record ? dkv_end_ms(end) : 0;
+        dkv_root_read(value->bytes, &root);
+        dkv_field_ends_write(value->own.data + (root.head.data - value->bytes.data), ends);
+    }
+    value->expires_ms = ends.ends_record ? ends.last_ms : end;
+    return DKV_OK;
+}
+
+uint64_t dkv_call_doubt_ms(const dkv_call *call) {
+    const dkv_field_clock *clock = call->context->field_clock;
+    return clock && !DKV_PLANTED(FIELDS_END_EARLY) ? clock->doubt_ms : 0;
+}
+
+void dkv_call_set_end(dkv_call *call, uint64_t end_ms, uint64_t ttl_ms) {
     dkv_value *value = call->value;
     if (call->has_failed || !value->is_present) return;
-    value->expires_ms = value->ttl_ms = 0;
+    dkv_field_ends ends = {0};
+    dkv_field_ends_read(value->type, value->bytes, &ends);
+    if (ttl_ms && ends.last_ms && ends.last_ms < end_ms + dkv_call_doubt_ms(call)) {
+        end_ms += dkv_call_doubt_ms(call); /* it goes into the head */
+        ttl_ms = 0;
+    }
+    if (dkv_value_set_own_end(value, end_ms)) {
+        dkv_fail_memory(call);
+        return;
+    }
+    value->ttl_ms = ttl_ms;
     value->has_changed = value->has_new_end = call->has_written = true;
+}
+
+void dkv_call_persist(dkv_call *call) {
+    dkv_call_set_end(call, 0, 0);
 }

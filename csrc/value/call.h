@@ -33,6 +33,14 @@ enum {
 #define DKV_WORK_SORT 500u     /* sorting an item, or converting its number */
 #define DKV_BYTES_PER_WORK 16u /* copying or comparing */
 
+/* All zero unless the opened value is a hash with fields that expire (value/fields.h). */
+typedef struct dkv_opened_fields {
+    bool have_ends;
+    size_t n_expired;       /* that are still stored */
+    uint64_t now_ms;        /* by which they have expired */
+    const uint32_t *living; /* NULL, or the places of the others, for random choices */
+} dkv_opened_fields;
+
 struct dkv_call {
     const dkv_context *context;
     const dkv_command *command;
@@ -43,6 +51,7 @@ struct dkv_call {
     dkv_value *value;
     dkv_items items; /* private; see "the items" below. Of a tree, it has only type and count */
     struct dkv_sequence *tree; /* private: NULL, or the sequences of value/tree.h */
+    dkv_opened_fields fields;
     dkv_answers *answers;
     size_t answer_at; /* where the answer of this command begins */
     bool has_failed;
@@ -210,6 +219,12 @@ void dkv_call_assign(dkv_call *call, const dkv_value *other);
 
 void dkv_call_delete(dkv_call *call);
 
+/* Gives a present key its own end; 0: none. See dkv_value for `ttl_ms`. */
+void dkv_call_set_end(dkv_call *call, uint64_t end_ms, uint64_t ttl_ms);
+
+/* What an end without a countdown needs in addition, if it comes from a time to live. */
+uint64_t dkv_call_doubt_ms(const dkv_call *call);
+
 /* Lets the key live for ever. */
 void dkv_call_persist(dkv_call *call);
 
@@ -227,6 +242,11 @@ static inline dkv_type dkv_call_type(const dkv_call *call) {
 
 static inline size_t dkv_call_count(const dkv_call *call) {
     return call->items.n;
+}
+
+/* The same without expired fields. */
+static inline size_t dkv_call_count_living(const dkv_call *call) {
+    return call->items.n - call->fields.n_expired;
 }
 
 /* The bytes of the whole collection in the format of value/items.h. */
@@ -258,14 +278,14 @@ bool dkv_call_can_list(dkv_call *call);
 /* Fills `to` with all items, in the order of value/items.h. */
 bool dkv_call_list(dkv_call *call, dkv_item *to);
 
-/* Both, with memory from dkv_call_room. NULL after a failure. */
+/* Both, with memory from dkv_call_room, and without expired fields. NULL after a failure. */
 dkv_item *dkv_call_all(dkv_call *call);
 
 /* Whether Redis would give the collection its compact encoding: it has few items, no name or value
  * is longer than 64 bytes, and the members of a set above 128 are integers. */
 bool dkv_call_is_compact(dkv_call *call);
 
-/* The searches are those of value/items.h. */
+/* The searches are those of value/items.h. They find no expired field. */
 bool dkv_call_find(dkv_call *call, dkv_slice name, size_t *at);
 void dkv_call_find_all(dkv_call *call, dkv_named *names, size_t n);
 size_t dkv_call_place(dkv_call *call, dkv_item item);

@@ -3,10 +3,14 @@
 #include <stdlib.h>
 
 #include "base/map.h"
+#include "value/fields.h"
 #include "value/numbers.h"
 
 /* A larger hash or set answers in the order of its pages. */
 #define SORTED_BYTES_MAX (16u << 20)
+
+/* With more expired fields for each living one, drawing again after each miss takes too long. */
+#define MOSTLY_EXPIRED 16u
 
 dkv_span dkv_span_of(int64_t first, int64_t last, size_t n) {
     int64_t len = (int64_t)n;
@@ -64,17 +68,22 @@ void dkv_say_span(dkv_call *call, dkv_answer_kind kind, dkv_span span, bool is_r
 }
 
 void dkv_say_all(dkv_call *call, dkv_answer_kind kind, bool only_values) {
-    if (!dkv_call_open(call) || !may_answer(call, kind, dkv_call_count(call))) return;
+    if (!dkv_call_open(call) || !may_answer(call, kind, dkv_call_count_living(call))) return;
     bool is_many = call->context->budget && dkv_call_size(call) > SORTED_BYTES_MAX;
     bool sorts = dkv_call_is_large(call) && !is_many;
     const dkv_item *sorted = sorts ? dkv_call_all(call) : NULL;
     if (!sorts) dkv_call_want(call, 0, dkv_call_count(call));
-    dkv_say_many(call, kind, dkv_call_count(call) << has_pairs(kind));
-    for (size_t i = 0; i < dkv_call_count(call) && !call->has_failed; i++) {
+    if (!sorts) dkv_fields_want_all(call);
+    size_t n = sorts ? dkv_call_count_living(call) : dkv_call_count(call);
+    size_t place = dkv_say_many(call, kind, 0), said = 0;
+    for (size_t i = 0; i < n && !call->has_failed; i++) {
         dkv_item item = sorted ? sorted[i] : dkv_call_item(call, i);
+        if (!sorted && dkv_fields_hide(call, item.name)) continue;
         if (only_values) item.name = item.value;
         dkv_say_item(call, item, has_pairs(kind));
+        said++;
     }
+    dkv_say_count(call, place, said << has_pairs(kind));
 }
 
 static int by_name(const void *left, const void *right) {
@@ -124,10 +133,35 @@ size_t dkv_collection_add(dkv_call *call) {
 
 /* In a large collection, the place changes little if earlier commands have lacked pages, and so
  * have left more items. The next run then needs nearly the same pages. */
-size_t dkv_collection_random_place(dkv_call *call) {
+static size_t any_place(dkv_call *call) {
     size_t n = dkv_call_count(call);
     if (!dkv_call_is_large(call)) return (size_t)dkv_rand_below(call->context->rand, n);
     return (size_t)(dkv_rand_unit(call->context->rand) * (double)n);
+}
+
+static bool is_hidden_at(dkv_call *call, size_t at) {
+    return call->fields.n_expired && dkv_fields_hide(call, dkv_call_name(call, at));
+}
+
+static void list_living(dkv_call *call) {
+    size_t n = dkv_call_count(call), wanted = dkv_call_count_living(call), found = 0;
+    uint32_t *places = dkv_call_room(call, wanted, sizeof *places);
+    dkv_call_want(call, 0, n);
+    dkv_fields_want_all(call);
+    for (uint32_t at = 0; places && at < n && found < wanted && !call->has_failed; at++) {
+        if (!is_hidden_at(call, at)) places[found++] = at;
+    }
+    if (found < wanted) dkv_fail_invalid(call);
+    call->fields.living = places;
+}
+
+size_t dkv_collection_random_place(dkv_call *call) {
+    if (call->fields.living)
+        return call->fields
+            .living[dkv_rand_below(call->context->rand, dkv_call_count_living(call))];
+    size_t at = any_place(call);
+    while (is_hidden_at(call, at) && dkv_call_has_time_for(call, "use HSCAN")) at = any_place(call);
+    return at;
 }
 
 static void take_drawn(dkv_call *call, dkv_answer_kind kind, size_t at, bool removes) {
@@ -152,18 +186,20 @@ static void draw_few(dkv_call *call, dkv_answer_kind kind, size_t wanted, bool r
 
 /* Knuth's selection sampling: each item is taken with the probability wanted / left. */
 static void draw_many(dkv_call *call, dkv_answer_kind kind, size_t wanted, bool removes) {
-    size_t n = dkv_call_count(call);
+    size_t n = dkv_call_count(call), left = dkv_call_count_living(call);
     dkv_call_want(call, 0, n);
+    dkv_fields_want_all(call);
     for (size_t at = 0; wanted && !call->has_failed; at++) {
         call->work += DKV_WORK_ITEM;
-        if (dkv_rand_below(call->context->rand, n - at) >= wanted) continue;
+        if (is_hidden_at(call, at) || dkv_rand_below(call->context->rand, left--) >= wanted)
+            continue;
         wanted--;
         take_drawn(call, kind, at, removes);
     }
 }
 
 void dkv_collection_draw(dkv_call *call, dkv_answer_kind kind, int64_t count, bool removes) {
-    size_t n = dkv_call_count(call), wanted = dkv_span_at_side(false, count, n).n;
+    size_t n = dkv_call_count_living(call), wanted = dkv_span_at_side(false, count, n).n;
     if (!may_answer(call, kind, wanted)) return;
     dkv_say_many(call, kind, wanted << has_pairs(kind));
     (dkv_call_is_large(call) && wanted < n / 2 ? draw_few : draw_many)(call, kind, wanted, removes);
@@ -236,7 +272,7 @@ void dkv_run_bpop(dkv_call *call) {
 }
 
 void dkv_run_count(dkv_call *call) {
-    if (dkv_call_open(call)) dkv_say_size(call, dkv_call_count(call));
+    if (dkv_call_open(call)) dkv_say_size(call, dkv_call_count_living(call));
 }
 
 void dkv_run_has_name(dkv_call *call) {
@@ -270,6 +306,8 @@ void dkv_run_random(dkv_call *call) {
     if (is_whole && (call->n > 4 || !dkv_call_has(call, 3, option))) dkv_fail_syntax(call);
     if (is_whole && llabs(count) > INT64_MAX / 2) dkv_fail(call, "ERR value is out of range");
     if (!dkv_call_open(call)) return;
+    if (dkv_call_count_living(call) < call->fields.n_expired / MOSTLY_EXPIRED) list_living(call);
+    if (call->has_failed) return;
     dkv_answer_kind kind = is_whole ? DKV_ANSWER_PAIRS : DKV_ANSWER_ARRAY;
     if (call->n == 2 && !dkv_call_count(call)) {
         dkv_say_nil(call);

@@ -44,7 +44,10 @@ dkv_named *dkv_collection_look_up_each(dkv_call *call);
  * Returns how many names are new. */
 size_t dkv_collection_add(dkv_call *call);
 
-/* The opened collection has items. */
+/* SREM and ZREM, and HDEL if no field expires. */
+void dkv_run_remove_names(dkv_call *call);
+
+/* The place of a living item. The opened collection has some. */
 size_t dkv_collection_random_place(dkv_call *call);
 
 /* Answers with `count` different random items, or with all if there are fewer. */

@@ -6,6 +6,7 @@
 #include "model/features.h"
 #include "value/chunks.h"
 #include "value/ends.h"
+#include "value/fields.h"
 #include "value/paths.h"
 #include "value/stream.h"
 #include "value/tree.h"
@@ -35,8 +36,18 @@ static void tree_empty(dkv_call *call, dkv_type type, tree *t) {
     for (size_t i = 0; i < t->n; i++) dkv_sequence_empty(call, shapes[i], &t->sequences[i]);
 }
 
+static void add_field_rows(dkv_call *call, tree *t) {
+    dkv_sequence_empty(call, dkv_field_rows_shape, &t->sequences[1]);
+    t->n = 2;
+}
+
+static bool has_field_rows(const tree *t) {
+    return t->type == DKV_TYPE_HASH && t->n == 2;
+}
+
 static bool tree_open(dkv_call *call, dkv_type type, const dkv_root *root, tree *t) {
     tree_empty(call, type, t);
+    if (type == DKV_TYPE_HASH && root->parts_n == 2) add_field_rows(call, t);
     if (root->parts_n != t->n) dkv_fail_invalid(call);
     for (size_t i = 0; i < t->n && !call->has_failed; i++)
         dkv_sequence_begin(call, &t->sequences[i], root->parts[i]);
@@ -46,14 +57,16 @@ static bool tree_open(dkv_call *call, dkv_type type, const dkv_root *root, tree 
 /* The sequence that the argument names, or NULL after a failure. */
 static dkv_sequence *sequence_in(dkv_call *call, size_t at, tree *t) {
     if (dkv_call_has(call, at, "0")) return &t->sequences[0];
-    if (dkv_call_has(call, at, "1") && t->type == DKV_TYPE_STREAM) return &t->sequences[1];
+    if (dkv_call_has(call, at, "1") && (t->type == DKV_TYPE_STREAM || has_field_rows(t)))
+        return &t->sequences[1];
+    if (dkv_call_has(call, at, "2") && has_field_rows(t)) return &t->sequences[0];
     dkv_fail_syntax(call);
     return NULL;
 }
 
 /* ---- reading ---- */
 
-size_t dkv_flat_bytes(uint32_t type, dkv_slice root) {
+static size_t flat_bytes(uint32_t type, dkv_slice root) {
     dkv_root read;
     if (!dkv_type_is_root(type) || dkv_type_plain(type) == DKV_TYPE_STREAM) return 0;
     if (type == DKV_TYPE_LONG_STRING) return 0;
@@ -69,15 +82,33 @@ size_t dkv_flat_bytes(uint32_t type, dkv_slice root) {
     return len <= DKV_VALUE_MAX ? (size_t)len : 0;
 }
 
+size_t dkv_flat_bytes(uint32_t type, dkv_slice root) {
+    return dkv_has_field_ends(type, root) ? 0 : flat_bytes(type, root);
+}
+
+bool dkv_flat_can_show(uint32_t type, dkv_slice root) {
+    return flat_bytes(type, root);
+}
+
 static bool write_flat(dkv_call *call, dkv_buf *out) {
     dkv_type type = dkv_type_plain(call->value->type);
     dkv_item *items = dkv_call_open_as(call, type) ? dkv_call_all(call) : NULL;
-    if (items && dkv_items_encode(type, items, dkv_call_count(call), out)) dkv_fail_memory(call);
+    if (items && dkv_items_encode(type, items, dkv_call_count_living(call), out))
+        dkv_fail_memory(call);
     return !call->has_failed;
 }
 
 int dkv_flat_write(const dkv_record *record, dkv_pages *pages, dkv_buf *out) {
-    dkv_context context = {.key = record->key, .database = record->database, .pages = pages};
+    return dkv_flat_show(record, &(dkv_field_clock){0}, pages, out);
+}
+
+int dkv_flat_show(const dkv_record *record, dkv_field_clock *clock, dkv_pages *pages,
+                  dkv_buf *out) {
+    dkv_context context = {.key = record->key,
+                           .now_ms = clock->read_ms,
+                           .field_clock = clock,
+                           .database = record->database,
+                           .pages = pages};
     dkv_value value = {.is_present = true, .type = record->type, .bytes = record->value};
     dkv_answers answers = {0};
     dkv_call call = {.context = &context,
@@ -94,6 +125,15 @@ int dkv_flat_write(const dkv_record *record, dkv_pages *pages, dkv_buf *out) {
     return is_done ? DKV_OK : call.lacks_page ? DKV_ERR_NOT_FOUND : DKV_ERR_INVALID;
 }
 
+/* Rule 9. */
+static dkv_slice head_with_time(dkv_call *call, dkv_slice head) {
+    uint8_t *both = dkv_fields_open(call) ? dkv_call_room(call, head.len + 8, 1) : NULL;
+    if (!both) return head;
+    memcpy(both, head.data, head.len);
+    dkv_put_le64(both + head.len, call->fields.now_ms);
+    return (dkv_slice){both, head.len + 8};
+}
+
 /* A handle is the type and the root. */
 static void say_value(dkv_call *call) {
     const dkv_value *value = call->value;
@@ -107,7 +147,7 @@ static void say_value(dkv_call *call) {
     } else if (dkv_type_is_root(value->type) && !(dkv_root_read(bytes, &root) && root.flags)) {
         if (dkv_buf_append(&handle, (dkv_slice){&type, 1}) || dkv_buf_append(&handle, bytes))
             dkv_fail_memory(call);
-        bytes = root.head;
+        bytes = dkv_value_has_field_ends(value) ? head_with_time(call, root.head) : root.head;
     } else if (dkv_type_is_root(value->type)) {
         bytes.len = 0;
     }
@@ -209,6 +249,10 @@ void dkv_run_dump(dkv_call *call) {
     } else if (call->n != 5 && call->n != 6) {
         dkv_fail_arity(call);
     } else if (open_handle(call, call->arg[2], &t)) {
+        if (has_field_rows(&t) && dkv_call_has(call, 3, "0")) {
+            dkv_fail(call, "ERR this hash has fields that expire: read it with dkv 0.5 or later");
+            return;
+        }
         dkv_sequence *s = sequence_in(call, 3, &t);
         if (!s || !dkv_arg_at_least(call, 4, 0, "ERR invalid place", &place)) return;
         if (call->n == 6 && !dkv_arg_at_least(call, 5, 0, "ERR invalid piece", &piece)) return;
@@ -239,6 +283,9 @@ static void begin(dkv_call *call) {
     int64_t type;
     tree t;
     if (!dkv_arg_integer(call, 5, &type)) return;
+    bool has_ends = type == DKV_LOAD_EXPIRING_HASH;
+    if (has_ends && !dkv_call_needs(call, DKV_FEATURE_FIELD_ENDS, "a field that expires")) return;
+    if (has_ends) type = DKV_TYPE_HASH;
     if (type < DKV_TYPE_STRING || type > DKV_TYPE_LAST) {
         dkv_fail_syntax(call);
         return;
@@ -246,6 +293,7 @@ static void begin(dkv_call *call) {
     if (!type && !dkv_has(call->context->feature_level, DKV_FEATURE_LONG_VALUES))
         dkv_long_is_allowed(call); /* names the level */
     tree_empty(call, (dkv_type)type, &t);
+    if (has_ends) add_field_rows(call, &t);
     store_unfinished(call, &t, 0);
     dkv_call_persist(call);
 }
@@ -289,10 +337,28 @@ static void add_scores(dkv_call *call, tree *t, const dkv_items *items, dkv_spli
     if (!call->has_failed) dkv_sequence_splice(call, scores, splices, (size_t)(next - splices));
 }
 
+/* Rule 10. */
+static void add_field_ends(dkv_call *call, tree *t, const dkv_items *items) {
+    dkv_field *fields = dkv_call_room(call, items->n, sizeof *fields);
+    for (size_t i = 0; fields && i < items->n; i++) {
+        dkv_item item = dkv_items_at(items, i);
+        uint64_t end_ms = item.value.len == DKV_FIELD_END_BYTES ? dkv_le64(item.value.data) : 0;
+        if (!end_ms || end_ms > DKV_EXPIRES_MAX_MS)
+            dkv_fail(call, "ERR invalid expiry time of a field");
+        fields[i] =
+            (dkv_field){item.name, .is_present = true, .end_ms = end_ms, .has_changed = true};
+    }
+    dkv_fields_splice(call, t->sequences, fields, items->n);
+}
+
 static void add_items(dkv_call *call, tree *t, dkv_sequence *s, const dkv_items *items) {
     if (t->type == DKV_TYPE_STRING) {
         if (s->n || items->n != 1) dkv_fail(call, "ERR a string has one part with one item");
         dkv_chunks_cut(call, s, dkv_items_name(items, 0));
+        return;
+    }
+    if (has_field_rows(t) && s == &t->sequences[1]) {
+        add_field_ends(call, t, items);
         return;
     }
     dkv_splice *splices = dkv_call_room(call, 2 * (size_t)items->n, sizeof *splices);
@@ -355,7 +421,11 @@ static void end(dkv_call *call, uint64_t before) {
     if (given != before) dkv_fail(call, LACKS_PART);
     if (!is_complete(call, &t, call->arg[5]))
         dkv_fail(call, "ERR the parts and the head make no %s", dkv_types[t.type].noun);
-    dkv_root_store(call, t.type, t.sequences, t.n, call->arg[5]);
+    if (has_field_rows(&t)) {
+        dkv_fields_store(call, t.sequences);
+    } else {
+        dkv_root_store(call, t.type, t.sequences, t.n, call->arg[5]);
+    }
     if (key_end.at_ms) dkv_end_set(call, key_end);
 }
 

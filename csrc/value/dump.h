@@ -26,19 +26,34 @@
  * 6. That root has the 8 bytes of `id`, and the number of items that were given so far. So two
  *    imports never mix, no part is left out, and an ADD that is repeated changes nothing.
  * 7. An item replaces an earlier one with its name, except in a list.
- * 8. An ADD with a long item is heavy, so it comes through the Redis port. */
+ * 8. An ADD with a long item is heavy, so it comes through the Redis port.
+ *
+ * A hash with fields that expire (value/fields.h) always travels in parts:
+ *
+ * 9. DKV.DUMP appends the node's time to its head, in 8 bytes. The sequence 1 has its rows, and
+ *    the sequence 2 all stored fields. The sequence 0 is an error, because a client that asks for
+ *    it would lose the ends.
+ * 10. DKV.LOAD takes DKV_LOAD_EXPIRING_HASH as its type, and no head. A part of the sequence 1 has
+ *    names of fields that were added before, and their ends in 8 bytes. */
 #ifndef DKV_VALUE_DUMP_H
 #define DKV_VALUE_DUMP_H
 
 #include "value/pages.h"
 #include "value/value.h"
 
-/* The length of the flat form of a root. 0 if it has none: it is a stream, unfinished, or above
- * DKV_VALUE_MAX. Also 0 for other values. */
+#define DKV_LOAD_EXPIRING_HASH 6
+
+/* The length of the flat form of a root. 0 if it has none: it is a stream, unfinished, above
+ * DKV_VALUE_MAX, or has fields that expire. Also 0 for other values. */
 size_t dkv_flat_bytes(uint32_t type, dkv_slice root);
 
 /* Appends the flat form of the record's root, which has one. NOT_FOUND: it has noted the pages that
  * it lacks. INVALID: they are malformed, or there is no memory. */
 int dkv_flat_write(const dkv_record *record, dkv_pages *pages, dkv_buf *out);
+
+/* The same two for readers that make no copy, and so can do without the ends of fields. Their flat
+ * form has the fields that live at clock->read_ms. */
+bool dkv_flat_can_show(uint32_t type, dkv_slice root);
+int dkv_flat_show(const dkv_record *record, dkv_field_clock *clock, dkv_pages *pages, dkv_buf *out);
 
 #endif

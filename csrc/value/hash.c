@@ -2,6 +2,7 @@
 #include <math.h>
 
 #include "value/collection.h"
+#include "value/fields.h"
 #include "value/numbers.h"
 
 typedef struct field {
@@ -17,17 +18,44 @@ static field find(dkv_call *call, size_t arg) {
     return f;
 }
 
-/* Sets the field that argument 2 names. */
+/* Sets the field that argument 2 names. It keeps its end. */
 static void put(dkv_call *call, field f, dkv_slice value) {
+    if (call->fields.have_ends) {
+        dkv_fields one = dkv_fields_look_up(call, 2, 2);
+        if (one.n) dkv_field_put(one.all, value);
+        dkv_fields_apply(call, one);
+        return;
+    }
     dkv_items_edit_insert(call, f.at, (dkv_item){.name = call->arg[2], .value = value});
     dkv_items_edit_remove(call, f.at, f.is_present);
     dkv_items_edit_apply(call);
 }
 
+/* The fields lose their ends. Returns how many are new. */
 static size_t put_pairs(dkv_call *call) {
-    if (call->n % 2 == 0) return dkv_collection_add(call);
-    dkv_fail_arity(call);
-    return 0;
+    if (call->n % 2) dkv_fail_arity(call);
+    if (!dkv_value_has_field_ends(call->value)) return dkv_collection_add(call);
+    dkv_fields fields = dkv_fields_look_up(call, 2, 2);
+    size_t added = 0;
+    for (size_t i = 0; i < fields.n_named; i++) {
+        added += !fields.named[i]->is_present;
+        dkv_field_put(fields.named[i], call->arg[3 + 2 * i]);
+        fields.named[i]->end_ms = 0;
+    }
+    dkv_fields_apply(call, fields);
+    return added;
+}
+
+void dkv_run_hdel(dkv_call *call) {
+    if (!dkv_value_has_field_ends(call->value)) {
+        dkv_run_remove_names(call);
+        return;
+    }
+    dkv_fields fields = dkv_fields_look_up(call, 2, 1);
+    size_t removed = 0;
+    for (size_t i = 0; i < fields.n; i++) removed += dkv_field_remove(&fields.all[i]);
+    dkv_say_size(call, removed);
+    dkv_fields_apply(call, fields);
 }
 
 void dkv_run_hset(dkv_call *call) {

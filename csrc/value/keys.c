@@ -33,10 +33,7 @@ void dkv_end_set(dkv_call *call, dkv_end end) {
         dkv_call_delete(call);
         return;
     }
-    dkv_value *value = call->value;
-    value->expires_ms = (uint64_t)end.at_ms;
-    value->ttl_ms = (uint64_t)end.ttl_ms;
-    value->has_changed = value->has_new_end = call->has_written = true;
+    dkv_call_set_end(call, (uint64_t)end.at_ms, (uint64_t)end.ttl_ms);
 }
 
 typedef struct conditions {
@@ -67,7 +64,7 @@ void dkv_run_expire(dkv_call *call) {
     dkv_end end;
     if (!read_conditions(call, &c)) return;
     if (!dkv_end_read(call, 2, call->command->variant, INT64_MIN, &end)) return;
-    int64_t former_ms = (int64_t)dkv_end_ms(call->value->expires_ms);
+    int64_t former_ms = (int64_t)dkv_end_ms(dkv_value_own_end(call->value));
     bool is_refused =
         former_ms ? c.nx || (c.gt && end.at_ms <= former_ms) || (c.lt && end.at_ms >= former_ms)
                   : c.xx || c.gt;
@@ -77,7 +74,7 @@ void dkv_run_expire(dkv_call *call) {
 }
 
 void dkv_run_ttl(dkv_call *call) {
-    uint64_t end_ms = dkv_end_ms(call->value->expires_ms);
+    uint64_t end_ms = dkv_end_ms(dkv_value_own_end(call->value));
     if (!call->value->is_present || !end_ms) {
         dkv_say_integer(call, call->value->is_present ? -1 : -2);
         return;
@@ -88,7 +85,7 @@ void dkv_run_ttl(dkv_call *call) {
 }
 
 void dkv_run_persist(dkv_call *call) {
-    bool has_end = call->value->is_present && call->value->expires_ms;
+    bool has_end = call->value->is_present && dkv_value_own_end(call->value);
     dkv_say_integer(call, has_end);
     if (has_end) dkv_call_persist(call);
 }
@@ -226,6 +223,7 @@ static const char *encoding(dkv_call *call) {
     if (dkv_call_type(call) == DKV_TYPE_LIST)
         return dkv_call_size(call) <= COMPACT_LIST_BYTES ? type->compact : type->loose;
     if (!dkv_call_is_compact(call)) return type->loose;
+    if (call->fields.have_ends) return "listpackex";
     return dkv_call_type(call) == DKV_TYPE_SET && has_only_integers(call) ? "intset"
                                                                           : type->compact;
 }

@@ -1,4 +1,5 @@
 /* The part of value/call.h that opens a value and reads its items, be it flat or a tree. */
+#include "value/fields.h"
 #include "value/long.h"
 #include "value/paths.h"
 #include "value/tree.h"
@@ -10,9 +11,11 @@ bool dkv_call_open_as(dkv_call *call, dkv_type type) {
     dkv_value *value = call->value;
     call->items = dkv_items_of(type, (dkv_slice){0});
     call->tree = NULL;
+    call->fields = (dkv_opened_fields){0};
     if (call->has_failed || !value->is_present) return !call->has_failed;
     if (dkv_type_plain(value->type) != type) return dkv_fail_type(call);
     if (type == DKV_TYPE_STRING) return value->type == type || dkv_long_open_string(call);
+    if (dkv_value_has_field_ends(value)) return dkv_fields_open(call);
     if (dkv_type_is_root(value->type)) return dkv_tree_open(call, type);
     bool is_checked = value->checked.len && value->checked.data == value->bytes.data &&
                       value->checked.len == value->bytes.len;
@@ -82,7 +85,8 @@ bool dkv_call_can_list(dkv_call *call) {
 dkv_item *dkv_call_all(dkv_call *call) {
     if (!dkv_call_can_list(call)) return NULL;
     dkv_item *items = dkv_call_room(call, dkv_call_count(call), sizeof *items);
-    return items && dkv_call_list(call, items) ? items : NULL;
+    return items && dkv_call_list(call, items) && dkv_fields_drop_expired(call, items) ? items
+                                                                                       : NULL;
 }
 
 bool dkv_call_is_compact(dkv_call *call) {
@@ -106,7 +110,8 @@ bool dkv_call_is_compact(dkv_call *call) {
 
 bool dkv_call_find(dkv_call *call, dkv_slice name, size_t *at) {
     if (!call->tree) return dkv_items_find(&call->items, name, at);
-    return dkv_sequence_find(call, call->tree, (dkv_item){.name = name}, at);
+    return dkv_sequence_find(call, call->tree, (dkv_item){.name = name}, at) &&
+           !dkv_fields_hide(call, name);
 }
 
 static void find_member(dkv_call *call, dkv_named *named) {

@@ -113,6 +113,11 @@ static inline size_t dkv_pages_count_made(const dkv_pages *pages) {
     return pages->made.len / 8;
 }
 
+/* What counts against the limit of the request so far. */
+static inline size_t dkv_pages_read_bytes(const dkv_pages *pages) {
+    return pages->read_bytes;
+}
+
 /* Gets a page, or notes it: NOT_FOUND, or BUSY if it was wanted before. It counts as read only if
  * it is needed. NO_MEMORY. */
 int dkv_pages_get(dkv_pages *pages, dkv_wanted_page wanted, bool is_needed, dkv_slice *out);

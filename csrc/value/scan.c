@@ -10,6 +10,7 @@
 
 #include "base/glob.h"
 #include "base/plant.h"
+#include "value/fields.h"
 #include "value/paths.h"
 #include "value/tree.h"
 
@@ -63,6 +64,7 @@ static dkv_item *part_of_tree(dkv_call *call, part *p) {
     if (DKV_PLANTED(SCAN_BY_PLACE) && p->cursor) p->cursor = from + p->n;
     dkv_item *items = call->has_failed ? NULL : dkv_call_room(call, p->n, sizeof *items);
     for (size_t i = 0; items && i < p->n; i++) items[i] = dkv_sequence_at(call, s, from + i);
+    if (!call->has_failed) p->n = dkv_fields_keep_living(call, items, p->n);
     return call->has_failed ? NULL : items;
 }
 
@@ -116,7 +118,7 @@ static dkv_item *next_part(dkv_call *call, part *p) {
     }
     if (call->has_failed) return NULL;
     if (is_whole) {
-        *p = (part){.n = dkv_call_count(call)};
+        *p = (part){.n = dkv_call_count_living(call)};
         return dkv_call_all(call);
     }
     if (p->count > ITEMS_MAX) p->count = ITEMS_MAX;
@@ -138,8 +140,15 @@ static bool read_cursor(dkv_slice text, uint64_t *cursor) {
     return true;
 }
 
-static bool read_options(dkv_call *call, dkv_slice *pattern, int64_t *count) {
+static bool read_options(dkv_call *call, dkv_slice *pattern, int64_t *count, bool *only_names) {
     for (size_t i = 3; i < call->n; i += 2) {
+        for (; dkv_call_has(call, i, "novalues"); i++) {
+            if (dkv_call_type(call) != DKV_TYPE_HASH)
+                return dkv_fail(call, "ERR NOVALUES option can only be used in HSCAN");
+            if (!dkv_call_needs(call, DKV_FEATURE_FIELD_ENDS, "NOVALUES")) return false;
+            *only_names = true;
+        }
+        if (i == call->n) break;
         if (i + 1 == call->n) return dkv_fail_syntax(call);
         if (dkv_call_has(call, i, "match")) {
             *pattern = call->arg[i + 1];
@@ -161,9 +170,9 @@ static bool can_match(dkv_call *call, dkv_slice pattern, const dkv_item *items, 
 }
 
 /* Returns the number of answers. */
-static size_t say_item(dkv_call *call, dkv_item item) {
+static size_t say_item(dkv_call *call, dkv_item item, bool only_name) {
     dkv_say_bytes(call, item.name);
-    if (dkv_call_type(call) == DKV_TYPE_SET) return 1;
+    if (only_name) return 1;
     char score[32];
     if (dkv_call_type(call) == DKV_TYPE_SORTED_SET) {
         dkv_double_text(item.score, false, score);
@@ -178,8 +187,10 @@ void dkv_run_scan(dkv_call *call) {
     dkv_slice pattern = dkv_slice_of("*");
     uint64_t cursor = 0;
     int64_t count = DEFAULT_COUNT;
+    bool only_names = call->command->type == DKV_TYPE_SET;
     if (!read_cursor(call->arg[2], &cursor)) dkv_fail(call, "ERR invalid cursor");
-    if (!dkv_call_open(call) || (dkv_call_count(call) && !read_options(call, &pattern, &count)))
+    if (!dkv_call_open(call) ||
+        (dkv_call_count(call) && !read_options(call, &pattern, &count, &only_names)))
         return;
     part p = {.cursor = cursor, .count = (uint64_t)count};
     const dkv_item *items = next_part(call, &p);
@@ -190,7 +201,7 @@ void dkv_run_scan(dkv_call *call) {
     dkv_say_bytes(call, dkv_slice_of(next));
     size_t place = dkv_say_many(call, DKV_ANSWER_ARRAY, 0), said = 0;
     for (size_t i = 0; i < p.n; i++) {
-        if (dkv_glob_matches(pattern, items[i].name)) said += say_item(call, items[i]);
+        if (dkv_glob_matches(pattern, items[i].name)) said += say_item(call, items[i], only_names);
     }
     dkv_say_count(call, place, said);
 }

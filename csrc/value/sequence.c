@@ -317,6 +317,13 @@ bool dkv_sequence_search(dkv_call *call, dkv_sequence *s, dkv_sort_key key, size
     return search_leaf(call, order, &s->leaf, key, at);
 }
 
+uint64_t dkv_sequence_leaf_bytes(dkv_call *call, const dkv_sequence *s, dkv_item item) {
+    dkv_child leaf = {0};
+    if (s->part.top.len)
+        descend(call, s, dkv_sort_key_of(s->shape.order, &item), &leaf, &(size_t){0});
+    return leaf.bytes;
+}
+
 bool dkv_sequence_find(dkv_call *call, dkv_sequence *s, dkv_item item, size_t *at) {
     return dkv_sequence_search(call, s, dkv_sort_key_of(s->shape.order, &item), at);
 }

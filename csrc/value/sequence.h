@@ -72,6 +72,9 @@ dkv_item dkv_sequence_at(dkv_call *call, dkv_sequence *s, size_t at);
  * with a lower key. */
 bool dkv_sequence_find(dkv_call *call, dkv_sequence *s, dkv_item item, size_t *at);
 
+/* The size of the leaf that such a search would read, in a sequence without ends. */
+uint64_t dkv_sequence_leaf_bytes(dkv_call *call, const dkv_sequence *s, dkv_item item);
+
 /* The place of the first item in the leaf, or the end, that has the place `at`, which is below
  * s->n. Does not read that leaf. */
 size_t dkv_sequence_leaf_start(dkv_call *call, dkv_sequence *s, size_t at);

@@ -101,7 +101,9 @@ static void set(dkv_call *call, dkv_slice bytes, options o) {
         return;
     }
     if (!o.get) dkv_say_ok(call);
+    uint64_t own_ms = call->value->is_present ? dkv_value_own_end(call->value) : 0;
     if (!dkv_end_fits(call, end) || !dkv_call_put(call, bytes)) return;
+    if (own_ms != call->value->expires_ms) dkv_call_set_end(call, own_ms, 0); /* for KEEPTTL */
     if (o.time_at) dkv_end_set(call, end);
     if (!o.end) dkv_call_persist(call);
     dkv_notify(call, DKV_NOTIFY_SET);

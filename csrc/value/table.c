@@ -95,10 +95,15 @@ enum {
     X("getex", getex, STRING, -2, 1, ONE, RW | EXPIRES | N(EXPIRE), 0, LEVEL(1))                  \
     X("getrange", getrange, STRING, 4, 1, ONE, R, 0, LEVEL(1))                                    \
     X("getset", getset, STRING, 3, 1, ONE, RW | ALWAYS | N(SET), 0, LEVEL(1))                     \
-    X("hdel", remove_names, HASH, -3, 1, ONE, RW | SHORT | REMOVES | N(HDEL), 0, LEVEL(2))        \
+    X("hdel", hdel, HASH, -3, 1, ONE, RW | SHORT | REMOVES | N(HDEL), 0, LEVEL(2))                \
     X("hexists", has_name, HASH, 3, 1, ONE, R, 0, LEVEL(1))                                       \
+    X("hexpire", hexpire, HASH, -6, 1, ONE, RW | EXPIRES, 0, LEVEL(5))                            \
+    X("hexpireat", hexpire, HASH, -6, 1, ONE, RW | EXPIRES, DKV_ABSOLUTE, LEVEL(5))               \
+    X("hexpiretime", httl, HASH, -5, 1, ONE, R, DKV_ABSOLUTE, LEVEL(5))                           \
     X("hget", hget, HASH, 3, 1, ONE, R, 0, LEVEL(1))                                              \
     X("hgetall", hgetall, HASH, 2, 1, ONE, R, 0, LEVEL(1))                                        \
+    X("hgetdel", hgetdel, HASH, -5, 1, ONE, RW | REMOVES | N(HDEL), 0, LEVEL(5))                  \
+    X("hgetex", hgetex, HASH, -5, 1, ONE, RW | EXPIRES, 0, LEVEL(5))                              \
     X("hincrby", hincrby, HASH, 4, 1, ONE, RW | SHORT | ALWAYS | NOTES | N(HINCRBY), 0, LEVEL(2)) \
     X("hincrbyfloat", hincrbyfloat, HASH, 4, 1, ONE, RW | ALWAYS | NOTES | N(HINCRBYFLOAT), 0,    \
       LEVEL(2))                                                                                   \
@@ -106,11 +111,18 @@ enum {
     X("hlen", count, HASH, 2, 1, ONE, R, 0, LEVEL(1))                                             \
     X("hmget", hmget, HASH, -3, 1, ONE, R, 0, LEVEL(1))                                           \
     X("hmset", hmset, HASH, -4, 1, ONE, RW | SHORT | ALWAYS | NOTES | N(HSET), 0, LEVEL(2))       \
+    X("hpersist", hpersist, HASH, -5, 1, ONE, RW | EXPIRES, 0, LEVEL(5))                          \
+    X("hpexpire", hexpire, HASH, -6, 1, ONE, RW | EXPIRES, DKV_IN_MS, LEVEL(5))                   \
+    X("hpexpireat", hexpire, HASH, -6, 1, ONE, RW | EXPIRES, DKV_ABSOLUTE | DKV_IN_MS, LEVEL(5))  \
+    X("hpexpiretime", httl, HASH, -5, 1, ONE, R, DKV_ABSOLUTE | DKV_IN_MS, LEVEL(5))              \
+    X("hpttl", httl, HASH, -5, 1, ONE, R, DKV_IN_MS, LEVEL(5))                                    \
     X("hrandfield", random, HASH, -2, 1, ONE, R, 0, LEVEL(1))                                     \
     X("hscan", scan, HASH, -3, 1, ONE, R, 0, LEVEL(1))                                            \
     X("hset", hset, HASH, -4, 1, ONE, RW | SHORT | ALWAYS | NOTES | N(HSET), 0, LEVEL(2))         \
+    X("hsetex", hsetex, HASH, -6, 1, ONE, RW | SHORT | NOTES, 0, LEVEL(5))                        \
     X("hsetnx", hsetnx, HASH, 4, 1, ONE, RW | SHORT | NOTES | N(HSET), 0, LEVEL(2))               \
     X("hstrlen", hstrlen, HASH, 3, 1, ONE, R, 0, LEVEL(1))                                        \
+    X("httl", httl, HASH, -5, 1, ONE, R, 0, LEVEL(5))                                             \
     X("hvals", hvals, HASH, 2, 1, ONE, R, 0, LEVEL(1))                                            \
     X("incr", incr, STRING, 2, 1, ONE, RW | SHORT | ALWAYS | N(INCRBY), 0, LEVEL(1))              \
     X("incrby", incr, STRING, 3, 1, ONE, RW | SHORT | ALWAYS | N(INCRBY), 0, LEVEL(1))            \

@@ -63,8 +63,7 @@ static void splice_names(dkv_call *call, const dkv_splice *splices, size_t n) {
     dkv_sequence_splice(call, dkv_tree_names(call), names, (size_t)(next - names));
 }
 
-static void flatten(dkv_call *call) {
-    dkv_sequence *s = call->tree;
+static void flatten(dkv_call *call, dkv_sequence *s) {
     dkv_item *items = dkv_call_room(call, s->n, sizeof *items);
     if (!items || !dkv_sequence_want(call, s, 0, s->n)) return;
     for (size_t i = 0; i < s->n; i++) items[i] = dkv_sequence_at(call, s, i);
@@ -90,11 +89,15 @@ void dkv_tree_apply(dkv_call *call, dkv_splice *splices, size_t n) {
         return;
     }
     if (type == DKV_TYPE_SORTED_SET) splice_names(call, splices, n);
-    if (!dkv_sequence_splice(call, s, splices, n)) return;
+    if (dkv_sequence_splice(call, s, splices, n)) dkv_tree_store(call, s);
+}
+
+void dkv_tree_store(dkv_call *call, dkv_sequence *s) {
+    dkv_type type = dkv_call_type(call);
     size_t leaf_bytes = dkv_pages_leaf_bytes(call->context->pages);
     bool is_small = s->n == 1 || (s->bytes + 4 <= leaf_bytes && s->n <= leaf_bytes);
     if (is_small && !dkv_is_long(call->context, s->bytes + 4)) {
-        flatten(call);
+        flatten(call, s);
     } else {
         dkv_root_store(call, type, s, type == DKV_TYPE_SORTED_SET ? 2 : 1, (dkv_slice){0});
     }
@@ -112,17 +115,22 @@ bool dkv_tree_is_due(const dkv_call *call, size_t n, uint64_t len) {
     return len > 4 * (uint64_t)dkv_pages_leaf_bytes(call->context->pages);
 }
 
-void dkv_tree_cut(dkv_call *call, const dkv_items *items) {
+size_t dkv_tree_make(dkv_call *call, const dkv_items *items, dkv_sequence *tree) {
     dkv_shape shapes[DKV_SEQUENCES_MAX];
-    dkv_sequence tree[DKV_SEQUENCES_MAX];
     size_t n = dkv_tree_shapes(items->type, shapes);
     dkv_splice *splices = dkv_call_room(call, items->n, sizeof *splices);
-    if (!splices) return;
+    if (!splices) return 0;
     for (size_t i = 0; i < items->n; i++) splices[i].item = dkv_items_at(items, i);
     for (size_t i = 0; i < n; i++) {
         dkv_sequence_empty(call, shapes[i], &tree[i]);
         dkv_sequence_splice(call, &tree[i], splices, items->n);
     }
+    return n;
+}
+
+void dkv_tree_cut(dkv_call *call, const dkv_items *items) {
+    dkv_sequence tree[DKV_SEQUENCES_MAX] = {0};
+    size_t n = dkv_tree_make(call, items, tree);
     dkv_root_store(call, items->type, tree, n, (dkv_slice){0});
 }
 

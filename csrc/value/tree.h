@@ -7,7 +7,7 @@
  * Their roots have no head. From feature level 3 on, a change cuts a collection into pages if it
  * has more than four leaves' worth of bytes, and more than one item. It makes a tree flat again if
  * one leaf could hold it. A long item is never flat (value/long.h). Flat values of up to
- * DKV_VALUE_MAX stay valid. */
+ * DKV_VALUE_MAX stay valid. A hash with fields that expire has its own rules (value/fields.h). */
 #ifndef DKV_VALUE_TREE_H
 #define DKV_VALUE_TREE_H
 
@@ -24,11 +24,17 @@ static inline dkv_sequence *dkv_tree_names(const dkv_call *call) {
 /* Changes the opened tree, and stores it. */
 void dkv_tree_apply(dkv_call *call, dkv_splice *splices, size_t n);
 
+/* Stores sequences of the opened type, which have items. Makes them flat if they are small. */
+void dkv_tree_store(dkv_call *call, dkv_sequence *s);
+
 /* Whether collections may become trees. */
 bool dkv_tree_is_allowed(const dkv_call *call);
 
 /* Whether a flat collection with so many items and bytes becomes one. */
 bool dkv_tree_is_due(const dkv_call *call, size_t n, uint64_t len);
+
+/* Fills the sequences for these items, and returns their number. */
+size_t dkv_tree_make(dkv_call *call, const dkv_items *items, dkv_sequence *tree);
 
 /* Gives the key a tree with these items. */
 void dkv_tree_cut(dkv_call *call, const dkv_items *items);

@@ -12,6 +12,7 @@
 
 #include "base/rand.h"
 #include "model/commands.h"
+#include "model/field_ends.h"
 #include "model/notification.h"
 #include "model/record.h"
 #include "value/limits.h"
@@ -35,6 +36,15 @@ void dkv_value_free(dkv_value *value);
 
 /* Takes `result`, a copy of the value whose bytes are its own ones or still those of `value`. */
 void dkv_value_adopt(dkv_value *value, dkv_value *result);
+
+/* The end of the key as clients know it. That of a hash's record may be earlier (value/fields.h).
+ */
+static inline uint64_t dkv_value_own_end(const dkv_value *value) {
+    return dkv_own_end(value->type, value->bytes, value->expires_ms);
+}
+
+/* Sets that end for a present key, and expires_ms to the end of its record. NO_MEMORY. */
+int dkv_value_set_own_end(dkv_value *value, uint64_t end);
 
 /* Whether the bytes are a value of this type, see value/items.h. Values from clients must pass
  * before they are stored. */
@@ -114,7 +124,8 @@ typedef void dkv_command_run(const dkv_context *context, dkv_args args, dkv_valu
 struct dkv_context {
     dkv_slice key; /* whose value this is */
     uint64_t now_ms;
-    uint64_t *time_us; /* the TIME of the next script, which adds one; NULL: now_ms */
+    uint64_t *time_us;            /* the TIME of the next script, which adds one; NULL: now_ms */
+    dkv_field_clock *field_clock; /* NULL: fields expire by now_ms */
     dkv_rand *rand;
     dkv_command_run *run_script; /* for EVAL and EVAL_RO; NULL: this build has no interpreter */
     uint8_t database;            /* of the key */

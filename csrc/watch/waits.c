@@ -46,6 +46,7 @@ typedef struct dkv_waited {
     dkv_callee callee; /* gets the replies to its gets */
     struct dkv_waited *next, *same_token, *next_queued;
     waiter *waiters, **last; /* the oldest one first */
+    int64_t asked_ns;        /* when the latest get began */
     int64_t used_ns;         /* when its latest wait ended */
     key_phase phase;
     bool is_dirty;
@@ -327,8 +328,9 @@ static void get_ended(dkv_replica *replica, const dkv_moment *at, dkv_callee *ca
     waited *k = DKV_OWNER(callee, waited, callee);
     dkv_waits *all = replica->waits;
     assert(k->phase == READS && "rule 2");
-    if (!got->err && dkv_flat_bytes(got->type, got->value)) { /* a state is the content */
-        dkv_flat_reply(replica, at, (reply_to){.callee = callee}, k->database, k->key, got);
+    if (!got->err && dkv_flat_can_show(got->type, got->value)) { /* a state is the content */
+        dkv_flat_reply(replica, at, (reply_to){.callee = callee}, k->database, k->key, k->asked_ns,
+                       got);
         return;
     }
     all->n_gets--;
@@ -342,7 +344,8 @@ static void get_ended(dkv_replica *replica, const dkv_moment *at, dkv_callee *ca
     } else {
         k->state = (dkv_seen){got->err ? got->watch.version : got->version,
                               got->err ? 0 : dkv_seen_digest(got->type, got->value), true};
-        uint64_t left_ms = got->err || !got->ttl_ms ? UINT64_MAX : got->ttl_ms;
+        uint64_t ttl_ms = dkv_sooner_ms(got->ttl_ms, got->field_ttl_ms);
+        uint64_t left_ms = got->err || !ttl_ms ? UINT64_MAX : ttl_ms;
         k->ends_soon = left_ms <= SKEW_MS;
         if (left_ms > DKV_REFRESH_MS || DKV_PLANTED(WAIT_PAST_END)) left_ms = DKV_REFRESH_MS;
         make_dirty_at(all, k, at->now_ns + dkv_ns_of_ms(left_ms));
@@ -365,6 +368,7 @@ static void begin_gets(dkv_replica *replica, const dkv_moment *at) {
         k->is_dirty = false;
         k->heard = (dkv_version){0};
         k->gets++;
+        k->asked_ns = at->now_ns;
         all->n_gets++;
         dkv_request get = {.op = DKV_OP_GET,
                            .level = DKV_LEVEL_QUORUM,

@@ -18,8 +18,9 @@ evalsha evalsha_ro exec exists expire expireat expiretime fcall fcall_ro flushal
 function|delete function|flush function|help function|kill function|list function|load
 function|stats geoadd geodist geohash geopos georadius georadius_ro georadiusbymember
 georadiusbymember_ro geosearch geosearchstore get getbit getdel getex getrange getset hdel hello
-hexists hget hgetall hincrby hincrbyfloat hkeys hlen hmget hmset hrandfield hscan hset hsetnx
-hstrlen hvals incr incrby incrbyfloat info keys latency latency|help latency|latest lcs lindex
+hexists hexpire hexpireat hexpiretime hget hgetall hgetdel hgetex hincrby hincrbyfloat hkeys hlen
+hmget hmset hpersist hpexpire hpexpireat hpexpiretime hpttl hrandfield hscan hset hsetex hsetnx
+hstrlen httl hvals incr incrby incrbyfloat info keys latency latency|help latency|latest lcs lindex
 linsert llen lmove lmpop lpop lpos lpush lpushx lrange lrem lset ltrim memory memory|help
 memory|usage mget monitor move mset msetnx multi object object|encoding object|freq object|help
 persist pexpire pexpireat pexpiretime pfadd pfcount pfmerge ping psetex psubscribe pttl publish
@@ -43,8 +44,8 @@ zrevrangebyscore zrevrank zscan zscore zunion zunionstore
 SUPPORTED = frozenset(_NAMES.split())
 """A node's answer to COMMAND LIST, which dkv's own protocol cannot ask. A test compares the two."""
 
-_NOT_FROM_APPLICATIONS = frozenset(("psync", "replconf", "replicaof", "slaveof", "sync", "httl"))
-"""Those of replication, and the one with which the import looks for fields that expire."""
+_NOT_FROM_APPLICATIONS = frozenset(("psync", "replconf", "replicaof", "slaveof", "sync"))
+"""Those of replication."""
 
 _CALLS = re.compile(rb"^cmdstat_([!-9;-~]+):calls=(\d+)(?:.*failed_calls=(\d+))?", re.MULTILINE)
 

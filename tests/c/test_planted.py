@@ -18,6 +18,17 @@ pytestmark = pytest.mark.release
         ("RENAME_ROOT_ONLY", "test_trees", "commands_do_to_trees_what_they_do_to_flat_values"),
         ("SCAN_BY_PLACE", "test_trees", "a_scan_misses_no_item_that_stays"),
         ("CUT_TOO_EARLY", "test_trees", "nothing_is_cut_below_level_3"),
+        # Hash fields that expire.
+        ("FIELD_END_AS_OWN", "test_fields", "expired_fields_are_like_deleted_ones"),
+        ("KEEP_FIELD_END", "test_fields", "expired_fields_are_like_deleted_ones"),
+        ("END_LASTING_FIELDS", "test_fields", "expired_fields_are_like_deleted_ones"),
+        ("KEEP_EXPIRED_FIELDS", "test_fields", "each_write_removes_some_expired_fields"),
+        ("JUDGE_FIELDS_LATE", "test_field_clocks", "a_slow_read_hides_no_renewed_field"),
+        ("EXPIRE_UNVOTED", "test_field_clocks", "nor_does_a_slow_round"),
+        ("FIELDS_BY_OWN_CLOCK", "test_field_clocks", "a_guessed_time_decides_nothing"),
+        ("FIELDS_BY_GUESS", "test_field_clocks", "a_guessed_time_decides_nothing"),
+        ("FIELDS_END_EARLY", "test_field_clocks", "no_field_ends_early_by_one_of_two_clocks"),
+        ("OUTLIVE_FIELD", "test_field_clocks", "a_watch_sees_each_field_end"),
         # In campaigns, nearly all pages are in memory.
         ("BELIEVE_PARTIAL_RUN", "test_tree_runs", "a_run_that_lacks_pages_has_no_effect"),
         ("DRAW_AGAIN", "test_tree_runs", "each_run_has_the_same_time_and_random_numbers"),

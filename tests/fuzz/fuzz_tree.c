@@ -6,17 +6,24 @@
  * place in the table, the number of further arguments, and these arguments. */
 #include "fuzz.h"
 #include "model/features.h"
+#include "value/dump.h"
 #include "value/keyspace.h"
 #include "value/pages.h"
 
 #define PAGES_MAX 2000u
 #define ARGS_MAX 16u
 
-static const char *const words[] = {"k",  "j",  "0",    "1",     "2",      "-1",    "-3",
-                                    "7",  "20", "-20",  "100",   "inf",    "-",     "+",
-                                    "[3", "(5", "left", "right", "before", "count", "withscores"};
+static const char *const words[] = {
+    "k",      "j",     "0",          "1",      "2",  "-1",      "-3",      "7",       "20",
+    "-20",    "100",   "inf",        "-",      "+",  "[3",      "(5",      "left",    "right",
+    "before", "count", "withscores", "fields", "px", "keepttl", "persist", "novalues"};
 
 #define WORDS (sizeof words / sizeof *words)
+
+#define EXPIRING 4u /* a maker: hashes with fields that expire */
+
+static uint64_t now_ms;
+static uint8_t level;
 
 /* The ids count from 1. The last place has the root. */
 static dkv_buf stored[PAGES_MAX + 1];
@@ -30,10 +37,10 @@ static dkv_slice find(void *user, uint64_t token, uint64_t id) {
 static uint8_t run(dkv_pages *pages, dkv_value values[2], dkv_args args) {
     dkv_copy copies[] = {{0, dkv_slice_of("k"), &values[0]}, {0, dkv_slice_of("j"), &values[1]}};
     dkv_keyspace keyspace = {.copies = copies, .n = 2};
-    dkv_context context = {.now_ms = 1700000000000,
+    dkv_context context = {.now_ms = now_ms,
                            .rand = &(dkv_rand){1},
                            .keyspace = &keyspace,
-                           .feature_level = DKV_FEATURE_PAGES,
+                           .feature_level = level,
                            .pages = pages};
     dkv_answers answers = {0};
     values[0].has_changed = values[1].has_changed = false;
@@ -47,7 +54,7 @@ static uint8_t run(dkv_pages *pages, dkv_value values[2], dkv_args args) {
 
 /* Returns the type of the record. */
 static dkv_type make_tree(dkv_pages *pages, unsigned maker, unsigned n) {
-    static const char *const makers[] = {"hset", "sadd", "zadd", "rpush"};
+    static const char *const makers[] = {"hset", "sadd", "zadd", "rpush", "hset"};
     dkv_value values[2] = {0};
     for (unsigned i = 0; i < n; i++) {
         char text[8];
@@ -55,6 +62,9 @@ static dkv_type make_tree(dkv_pages *pages, unsigned maker, unsigned n) {
         dkv_slice at[] = {dkv_slice_of(makers[maker]), dkv_slice_of("k"), dkv_slice_of(text),
                           dkv_slice_of(text)};
         run(pages, values, (dkv_args){at, 4});
+        dkv_slice end[] = {dkv_slice_of("hpexpire"), at[1], at[2], dkv_slice_of("fields"),
+                           dkv_slice_of("1"),        at[2]};
+        if (maker == EXPIRING && (i || n % 4 == 2)) run(pages, values, (dkv_args){end, 6});
     }
     dkv_buf list = {0};
     FUZZ_CHECK(!dkv_pages_list_new(pages, values->type, values->bytes, &list));
@@ -85,6 +95,10 @@ static int walk(void *visits, const dkv_child *child) {
     return dkv_children_visit(child->height, find(NULL, 0, child->id), walk, visits);
 }
 
+static dkv_slice any_sequence(dkv_slice *in) {
+    return (dkv_slice){&((const uint8_t *)"0012")[fuzz_below(in, 4)], 1};
+}
+
 /* A client can make up a handle, and the parts of an import. */
 static void transfer(dkv_slice *in, dkv_pages *pages, dkv_value values[2]) {
     dkv_buf handle = {0};
@@ -93,16 +107,18 @@ static void transfer(dkv_slice *in, dkv_pages *pages, dkv_value values[2]) {
     FUZZ_CHECK(!dkv_buf_append(&handle, values->bytes));
     dkv_slice key = dkv_slice_of("k"), id = dkv_slice_of("12345678"), zero = dkv_slice_of("0");
     dkv_slice place = dkv_slice_of(words[fuzz_below(in, WORDS)]), load = dkv_slice_of("dkv.load");
-    dkv_slice dump[] = {dkv_slice_of("dkv.dump"), key, dkv_buf_slice(&handle), zero, place};
+    dkv_slice dump[] = {dkv_slice_of("dkv.dump"), key, dkv_buf_slice(&handle), any_sequence(in),
+                        place};
     pages->is_for_query = true;
     run(pages, values, (dkv_args){dump, 5});
     dkv_buf_free(&handle);
-    char digit = (char)('1' + fuzz_below(in, DKV_TYPE_LAST)), given[12] = "0";
+    char digit = (char)('1' + fuzz_below(in, DKV_LOAD_EXPIRING_HASH)), given[12] = "0";
     dkv_slice begin[] = {load, key, id, zero, dkv_slice_of("begin"), {(uint8_t *)&digit, 1}};
     run(pages, values, (dkv_args){begin, 6});
     for (uint32_t n = 0, left = fuzz_below(in, 5); left; left--) {
         dkv_slice part = dkv_buf_slice(&stored[1 + fuzz_below(in, 8)]);
-        dkv_slice add[] = {load, key, id, dkv_slice_of(given), dkv_slice_of("add"), zero, part};
+        dkv_slice add[] = {
+            load, key, id, dkv_slice_of(given), dkv_slice_of("add"), any_sequence(in), part};
         if (run(pages, values, (dkv_args){add, 7}) != DKV_ANSWER_ERROR) n += dkv_le32(part.data);
         snprintf(given, sizeof given, "%u", n);
     }
@@ -121,6 +137,7 @@ static void step(dkv_slice *in, dkv_pages *pages, dkv_value values[2]) {
         at[i] = choice < WORDS ? dkv_slice_of(words[choice]) : fuzz_slice(in, choice - WORDS);
         FUZZ_TRACE(" '%.*s'", (int)at[i].len, at[i].len ? (const char *)at[i].data : "");
     }
+    now_ms += 5;
     bool has_failed = run(pages, values, (dkv_args){at, n}) == DKV_ANSWER_ERROR;
     if (!command->writes || (has_failed && command->keys == DKV_KEYS_ONE))
         FUZZ_CHECK(!values[0].has_changed && !values[1].has_changed);
@@ -132,8 +149,10 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
     dkv_pages pages = {find, NULL, &next_id, .leaf_bytes = 32};
     dkv_roots_visit(DKV_TYPE_ROOT_LOCK, in, walk, &(size_t){0});
     dkv_roots_items(DKV_TYPE_ROOT_LOCK, in);
-    unsigned maker = fuzz_below(&in, 4);
-    dkv_type type = make_tree(&pages, maker, 1 + fuzz_below(&in, 80));
+    unsigned maker = fuzz_below(&in, EXPIRING + 1);
+    now_ms = 1700000000000;
+    level = maker == EXPIRING ? DKV_FEATURE_FIELD_ENDS : DKV_FEATURE_PAGES;
+    dkv_type type = make_tree(&pages, maker, 1 + fuzz_below(&in, maker == EXPIRING ? 48 : 80));
     for (unsigned n = fuzz_below(&in, 6); n; n--) damage(&in);
 
     /* Without spare bytes, so that the sanitizer sees every read beyond them. */
@@ -156,8 +175,35 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
     return 0;
 }
 
+/* Each line has the fewest arguments that its command takes, and lacks the key. */
+static void seed_fields(void) {
+    static const char *const lines[] = {"hpexpire 7 fields 1 20",
+                                        "hsetex fields 1 7 j",
+                                        "httl fields 1 20",
+                                        "hgetex fields 1 20",
+                                        "hpersist fields 1 20",
+                                        "hgetdel fields 1 20",
+                                        "hscan 0",
+                                        "hrandfield",
+                                        "hdel 20",
+                                        "expire 7"};
+    for (size_t i = 0; i < sizeof lines / sizeof *lines; i++) {
+        char text[32];
+        snprintf(text, sizeof text, "%s", lines[i]);
+        const dkv_command *command = dkv_command_find(dkv_slice_of(strtok(text, " ")));
+        uint8_t seed[16] = {
+            EXPIRING, (uint8_t)(30 + i), 1, 0, 0, 9, 9, (uint8_t)(command - dkv_commands)};
+        size_t len = 9;
+        for (const char *word; (word = strtok(NULL, " ")); len++) {
+            while (strcmp(words[seed[len]], word) != 0) seed[len]++;
+        }
+        fuzz_seed((dkv_slice){seed, len});
+    }
+}
+
 /* Each command, on a tree of its type with one damage. */
 static void seeds(void) {
+    seed_fields();
     dkv_rand rand = {1};
     for (size_t i = 0; i < dkv_commands_n; i++) {
         int8_t type = dkv_commands[i].type;

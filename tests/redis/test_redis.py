@@ -335,7 +335,7 @@ def test_redis_py_speaks_version_3_of_the_protocol(cluster3):
     ) as client:
         assert client.client_getname() == "me"
         assert client.get("missing") is None
-        assert client.info()["redis_version"] == "7.0.0"
+        assert client.info()["redis_version"] == "7.4.0"
         assert client.config_get("appendonly") == {"appendonly": "yes"}
 
 

@@ -90,7 +90,8 @@ def normal(words, reply):
     if not isinstance(items, list) or not items:
         return reply
     if name.endswith("SCAN"):
-        return items[0], in_order(items[1][1], 1 if name == "SSCAN" else 2)
+        only_names = name == "SSCAN" or "NOVALUES" in map(str.upper, words)
+        return items[0], in_order(items[1][1], 1 if only_names else 2)
     has_pairs = (name == "HGETALL" or words[-1].upper().startswith("WITH")) and items[0][0] == "$"
     return (kind, in_order(items, 1 + has_pairs)) if name in UNORDERED else reply
 
@@ -118,6 +119,8 @@ def agree(words, ours, theirs):
         words = words[3 + int(words[2]) :]
     if (name := words[0].upper()) in ("XINFO", "XPENDING"):
         return without_moments(name, ours) == without_moments(name, theirs)
+    if name[1:] in TOLERANCE and ours[0] == theirs[0] == "*":  # for the fields of a hash
+        return all(agree([name[1:]], *pair) for pair in zip(ours[1], theirs[1], strict=True))
     if ours[0] == theirs[0] == ":" and min(int(ours[1]), int(theirs[1])) > 0:
         return abs(int(ours[1]) - int(theirs[1])) <= TOLERANCE.get(words[0].upper(), 0)
     return normal(words, ours) == normal(words, theirs)
@@ -291,7 +294,7 @@ def test_so_are_those_for_damaged_hyperloglogs(cluster3, redis_port):
     assert errors == {"WRONGTYPE", "INVALIDOBJ"}
 
 
-LATER = {"delex", "delifeq"}  # than Redis 7.4
+LATER = {"delex", "delifeq", "hgetdel", "hgetex", "hsetex"}  # than Redis 7.4
 
 
 def names_in_the_table():
@@ -383,7 +386,7 @@ def test_so_are_the_events_of_every_command_that_writes(is_tiny, redis_port, tmp
         name.upper() for name in names_in_the_table() if {"W", "RW"} & {*rows[name]["flags"]}
     }
     header = (support.ROOT / "csrc/model/notification.h").read_text()
-    kinds = set(re.findall(r'X\(\w+, "(.+)"', header)) - {"expired", "evicted"}
+    kinds = set(re.findall(r'X\(\w+, "(.+)"', header)) - {"expired", "evicted", "hexpired"}
     assert len(writers) > 80 and len(kinds) > 50
     left = (writers - NO_EVENTS - {name.upper() for name in LATER}) | kinds
     if is_tiny:
@@ -611,7 +614,7 @@ def needs_later_level(words):
     name, *rest = map(str.upper, words)
     if name.startswith("XREAD"):
         return "+" in rest or (len(rest) - rest.index("STREAMS")) % 2 == 0
-    return "WITHSCORE" in rest
+    return not {"WITHSCORE", "FIELDS", "NOVALUES"}.isdisjoint(rest)
 
 
 @pytest.fixture

@@ -134,7 +134,7 @@ def test_help_lists_the_subcommands(cluster3, name):
 
 # ---- COMMAND ----
 
-ONLY_IN_DKV = re.compile(r"dkv\.|sentinel|xinfo\|unread|delex|delifeq")
+ONLY_IN_DKV = re.compile(r"dkv\.|sentinel|xinfo\|unread|delex|delifeq|hgetdel|h[gs]etex")
 OTHER_FLAG = {"sort_ro": "movablekeys", "wait": "blocking", "waitaof": "blocking"}
 FLAGS = {"write", "readonly", "admin", "pubsub", "blocking", "no_auth", "movablekeys"}
 
@@ -254,7 +254,7 @@ def test_info_has_true_values():
 
 def test_an_operator_can_claim_a_version(cluster3):
     with dkv.Cluster(1, listen={"plain_version": "7.2"}) as claiming:
-        for cluster, version in (cluster3, "7.0.0"), (claiming, "7.2.0"):
+        for cluster, version in (cluster3, "7.4.0"), (claiming, "7.2.0"):
             with connect(cluster, protocol=3) as client:
                 assert client.info()["redis_version"] == version
                 assert client.execute_command("HELLO", 3)["version"] == version

@@ -82,7 +82,7 @@ def test_all_nodes_name_the_same_master_under_any_name(cluster3, protocol):
         ("SENTINEL MASTER", "wrong number of arguments for 'sentinel.master'"),
         ("SENTINEL MASTER " + "x" * 257, "at most 256 bytes"),
         ("FUNCTION DUMP", "`dkv import` copy libraries"),
-        ("HEXPIRE key 1 FIELDS 1 field", "dkv has no fields that expire"),
+        ("SWAPDB 0 1", "dkv cannot swap databases"),
     ],
     ids=lambda text: text[:24],
 )

@@ -313,7 +313,7 @@ for key in sys.stdin:
 
 
 def test_the_cache_of_redis_py_follows_writes_while_a_node_dies():
-    client_caches.check([sys.executable, "-c", REDIS_PY], {"plain_version": "7.4"})
+    client_caches.check([sys.executable, "-c", REDIS_PY])
 
 
 @pytest.mark.release

@@ -221,6 +221,7 @@ static int run_request(dkv_replica *replica, dkv_edit *edit, const dkv_request *
     dkv_context context = {.key = edit->before.key,
                            .now_ms = rerun->now.earliest_ms,
                            .time_us = &time_us,
+                           .field_clock = &rerun->field_clock,
                            .rand = rerun->has_run ? &rand : &replica->commands_rand,
                            .run_script = replica->options.run_script,
                            .database = edit->before.database,
@@ -232,10 +233,13 @@ static int run_request(dkv_replica *replica, dkv_edit *edit, const dkv_request *
                            .notifications = noted->wanted ? noted : NULL,
                            .weight = dkv_replica_weight(replica, asked)};
     rerun->writes = (dkv_writes){0};
+    rerun->field_clock = dkv_field_clock_at(rerun->now, rerun->field_clock.read_ms);
     size_t lacks = pages->lacks;
     dkv_pages_begin_request(pages);
     int err = run_list(&context, asked, edit->work, value, made, why, reason);
     dkv_writes_end(&rerun->writes, dkv_buf_slice(&made->encoded));
+    if (rerun->field_clock.passed_ms > edit->field_passed_ms)
+        edit->field_passed_ms = rerun->field_clock.passed_ms;
     if (pages->lacks != lacks) rerun->lost_work += value->work;
     if (!rerun->has_run && (pages->lacks || edit->work + value->work > DKV_EDIT_TURN_WORK)) {
         time_us = rerun->time_us + count_scripts(asked->commands);
@@ -285,7 +289,8 @@ int dkv_edit_commands(dkv_replica *replica, const dkv_moment *at, dkv_edit *edit
     if (expired_len && !value.has_changed) noted.list.len = 0;
     edit->work += value.work;
     if (!value.has_changed) edit->value.checked = value.checked;
-    if (!err && now.is_guess && value.has_new_end && value.expires_ms) {
+    bool guesses_end = now.is_guess && value.has_new_end && value.expires_ms;
+    if (!err && (guesses_end || dkv_replica_has_guessed(now, &rerun->field_clock))) {
         err = DKV_ERR_UNAVAILABLE;
         *why = TIME_IS_UNKNOWN "; nothing was written";
     }
@@ -375,9 +380,15 @@ static void increment(dkv_edit *edit, const write_request *w) {
                       : "the value is not a whole number of 64 bits; nothing was written");
 }
 
+static uint64_t own_end(const dkv_edit *edit) {
+    return dkv_own_end(edit->value.type, edit->value.bytes, edit->end);
+}
+
 static void put(dkv_edit *edit, const write_request *w) {
     dkv_update *u = w->update;
     dkv_value *value = &edit->value;
+    bool keeps_end = w->asked.keeps_end || (DKV_PLANTED(KEEP_FORMER_END) && w->asked.keeps_value);
+    uint64_t end = keeps_end ? own_end(edit) : w->asked.expires_ms;
     if (w->asked.appends) {
         compute(edit, u, "append", w->asked.value,
                 "the value would have more than 1,048,576 bytes; nothing was written");
@@ -386,10 +397,14 @@ static void put(dkv_edit *edit, const write_request *w) {
         if (!w->asked.keeps_value) {
             *value = (dkv_value){.is_present = true, .bytes = w->asked.value, .own = value->own};
         }
+        if (dkv_value_set_own_end(value, end)) {
+            fail(u, DKV_ERR_BUSY, TOO_MANY_VALUES);
+            return;
+        }
+        end = value->expires_ms;
         edit->changes++;
     }
-    bool keeps_end = w->asked.keeps_end || (DKV_PLANTED(KEEP_FORMER_END) && w->asked.keeps_value);
-    if (!keeps_end) edit->end = w->asked.expires_ms;
+    edit->end = end;
 }
 
 static bool holds(const write_request *w, const dkv_edit *edit) {
@@ -450,17 +465,24 @@ static void run_fields(dkv_replica *replica, dkv_edit *edit, write_request *w) {
     }
 }
 
+/* When the answers of the commands cease to be true. */
+static uint64_t end_of_answers(const dkv_edit *edit, const dkv_rerun *rerun) {
+    uint64_t next_ms = rerun->field_clock.next_ms;
+    return dkv_sooner_ms(told_end_ms(edit->end, rerun->now), next_ms) == next_ms ? next_ms
+                                                                                 : edit->end;
+}
+
 void dkv_edit_update(dkv_replica *replica, const dkv_moment *at, dkv_edit *edit, write_request *w) {
     dkv_update *u = w->update;
     uint32_t changes = edit->changes;
     u->err = DKV_OK;
     u->was_present = edit->value.is_present;
     u->type = u->was_present ? (uint8_t)edit->value.type : 0;
-    u->expires_ms = edit->end;
+    u->expires_ms = w->r.op == DKV_OP_GET ? edit->end : own_end(edit);
     u->was_expired = w->asked.notifies && dkv_edit_hides_expired(edit);
     if (w->r.op == DKV_OP_COMMAND) {
         run_commands(replica, at, edit, w);
-        if (w->asked.wants_end) u->expires_ms = edit->end;
+        if (w->asked.wants_end) u->expires_ms = end_of_answers(edit, &u->rerun);
     } else {
         run_fields(replica, edit, w);
     }

@@ -24,6 +24,7 @@ typedef struct dkv_edit {
     bool may_have_ended; /* an UNLOCK has set the end, so only the next round can judge the value */
     bool has_expired;    /* `before` has a value, and `value` began as absent because of its end */
     bool keeps_expired;  /* the notification `expired` may be on, so only a change removes it */
+    uint64_t field_passed_ms; /* the latest dkv_field_clock.passed_ms of its commands */
     /* See coordinator/round/unchanged.h: */
     dkv_version last_write;      /* of `before` */
     uint32_t kept_from, kept_to; /* between these two counts of changes, there was no write */
@@ -80,7 +81,8 @@ typedef struct dkv_rerun {
     dkv_version version; /* of the key */
     dkv_rand rand;
     dkv_time now;
-    uint64_t time_us; /* of its first script */
+    uint64_t time_us;            /* of its first script */
+    dkv_field_clock field_clock; /* of the latest run. A query sets its read_ms */
     uint64_t lost_work;
     dkv_stop stop;
     dkv_writes writes; /* of the latest run */

@@ -151,7 +151,9 @@ bool dkv_read_at_once(dkv_replica *replica, const dkv_moment *at, reply_to to,
     dkv_replica_note_end(replica, at, &record);
     bool may_be_gone = dkv_horizon_is_old(replica, hash.token, record.version);
     if (may_be_gone && !dkv_trust_proves_absence(trust, hash.token)) return false;
-    life found = dkv_replica_life(replica, at, at->now_ns, INT64_MAX, record.expires_ms);
+    uint64_t end =
+        dkv_replica_end_to_judge(record.expires_ms, dkv_has_field_ends(record.type, record.value));
+    life found = dkv_replica_life(replica, at, at->now_ns, INT64_MAX, end);
     if (found == EXPIRED)
         return miss_at_once(replica, at, to, hash.token, record.version, asked->is_fresh);
     if (found != LIVES) return false;

@@ -150,7 +150,8 @@ void dkv_read_fail(dkv_replica *replica, const dkv_moment *at, read_request *q, 
 
 static life life_of(dkv_replica *replica, const dkv_moment *at, const read_request *q) {
     int64_t until_ns = q->asks_until_ns < q->r.deadline_ns ? q->asks_until_ns : q->r.deadline_ns;
-    return dkv_replica_life(replica, at, q->begun_ns, until_ns, q->expires_ms);
+    uint64_t end = dkv_replica_end_to_judge(q->expires_ms, q->has_field_ends);
+    return dkv_replica_life(replica, at, q->begun_ns, until_ns, end);
 }
 
 static void conclude_later(dkv_replica *replica, const dkv_moment *at, read_request *q) {
@@ -313,6 +314,7 @@ bool dkv_read_note_record(dkv_replica *replica, const dkv_moment *at, read_reque
     if (is_same && !answer->version_only) {
         q->expires_ms = answer->record.expires_ms;
         q->type = answer->record.type;
+        q->has_field_ends = dkv_has_field_ends(q->type, answer->record.value);
     }
     bool may_end = is_same && !doubts && is_enough(q, answer, newer > 0);
     if (newer > 0 || !answer->is_behind) q->may_be_old = answer->is_behind;

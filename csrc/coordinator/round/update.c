@@ -527,6 +527,15 @@ static dkv_version last_write_of(const dkv_replica *replica, const dkv_round *ro
     return (dkv_version){dkv_horizon_at(replica, round->r.hash.token), UINT64_MAX};
 }
 
+/* Whether commands have hidden a field that another round may have renewed since the promises. Only
+ * votes can rule that out. Asking again, as for a key, might never end in a hash with many ends. */
+static bool has_field_just_expired(dkv_replica *replica, const dkv_moment *at,
+                                   const dkv_round *round, const dkv_edit *edit) {
+    return edit->field_passed_ms && !DKV_PLANTED(EXPIRE_UNVOTED) &&
+           dkv_replica_life(replica, at, round->asked_ns, at->now_ns, edit->field_passed_ms) ==
+               LIVES;
+}
+
 /* Runs all updates of the round on the newest record. If rule (e) makes the round wait, they run
  * again after the next answer. */
 static void run(dkv_replica *replica, const dkv_moment *at, dkv_round *round, bool has_expired) {
@@ -567,8 +576,9 @@ static void run(dkv_replica *replica, const dkv_moment *at, dkv_round *round, bo
             w->update->has_changed = false;
         now.changes = 0;
     }
-    bool must_write =
-        now.changes || now.seals || (DKV_PLANTED(ALWAYS_RENEW) && now.value.is_present);
+    bool must_write = now.changes || now.seals ||
+                      has_field_just_expired(replica, at, round, &now) ||
+                      (DKV_PLANTED(ALWAYS_RENEW) && now.value.is_present);
     if (!round->first) {
         round_free(replica, round);
     } else if (dkv_workspace_lacks(now.workspace)) {

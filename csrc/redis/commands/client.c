@@ -134,7 +134,8 @@ static bool is_name(dkv_slice name) {
 /* redis-py's cache demands the name as well as the version. */
 static bool greet(session *s) {
     const dkv_redis_port *port = s->redis->port;
-    bool claims = port->claim_version && port->claim_version(s)[0];
+    bool claims = (port->claim_version && port->claim_version(s)[0]) ||
+                  dkv_has(dkv_redis_now_of(s).feature_level, DKV_FEATURE_FIELD_ENDS);
     dkv_redis_begin(s);
     dkv_redis_map(s, 7);
     dkv_redis_pair(s, "server", claims ? "redis" : "dkv");

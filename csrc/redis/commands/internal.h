@@ -98,7 +98,8 @@ static inline const char *dkv_redis_mode(const dkv_redis_session *s) {
 /* The release of Redis whose protocol this is: some clients refuse old servers. */
 static inline const char *dkv_redis_version(dkv_redis_session *s) {
     const char *claimed = s->redis->port->claim_version ? s->redis->port->claim_version(s) : "";
-    return claimed[0] ? claimed : "7.0.0";
+    if (claimed[0]) return claimed;
+    return dkv_has(dkv_redis_now_of(s).feature_level, DKV_FEATURE_FIELD_ENDS) ? "7.4.0" : "7.0.0";
 }
 
 #define DKV_REDIS_ID_DIGITS 40

@@ -9,9 +9,6 @@ static const struct {
     const char *names; /* between spaces */
     const char *why;
 } refused[] = {
-    {" HEXPIRE HPEXPIRE HEXPIREAT HPEXPIREAT HPERSIST HTTL HPTTL HEXPIRETIME HPEXPIRETIME HGETEX "
-     "HSETEX ",
-     "dkv has no fields that expire: use a key for each of them"},
     {" SWAPDB ", "dkv cannot swap databases: let the clients SELECT the other database"},
     {" DUMP RESTORE MIGRATE ",
      "dkv lacks Redis's binary format: use COPY, or `dkv export` and `dkv import`"},
