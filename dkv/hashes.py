@@ -22,6 +22,7 @@ from dkv._client.collection import (
     one_by_one,
 )
 from dkv._client.drivers import complete
+from dkv._timeout import Seconds, ttl_milliseconds
 from dkv.errors import NotFoundError
 
 Item = TypeVar("Item")
@@ -35,6 +36,31 @@ def _field(name: str) -> bytes:
 
 def _name(field: bytes) -> str:
     return field.decode(errors="surrogateescape")
+
+
+_NO_FIELD = -2
+"""What HPTTL, HPEXPIRE and HPERSIST answer for a missing field."""
+
+
+def _putting(key: str, stored: bytes, ttl: Seconds | None) -> list[bytes]:
+    """The command for `put`, without the key of the hash."""
+    if ttl is None:
+        return [b"HSET", _field(key), stored]
+    return [b"HSETEX", b"PX", b"%d" % ttl_milliseconds(ttl), b"FIELDS", b"1", _field(key), stored]
+
+
+def _expiring(key: str, ttl: Seconds | None) -> list[bytes]:
+    """The same for `expire`."""
+    first = [b"HPERSIST"] if ttl is None else [b"HPEXPIRE", b"%d" % ttl_milliseconds(ttl)]
+    return [*first, b"FIELDS", b"1", _field(key)]
+
+
+def _has_found(answers: list[int]) -> bool:
+    return answers[0] != _NO_FIELD
+
+
+def _seconds_left(answers: list[int]) -> float | None:
+    return answers[0] / 1000 if answers[0] >= 0 else None
 
 
 class AsyncHash(AsyncCollection[Item]):
@@ -61,9 +87,19 @@ class AsyncHash(AsyncCollection[Item]):
         found = await self._ask("HMGET", *fields) if fields else []
         return [default if stored is None else self._item(stored) for stored in found]
 
-    async def put(self, key: str, value: Item) -> None:
-        """Sets a field."""
-        await self._ask("HSET", _field(key), self._stored(value))
+    async def put(self, key: str, value: Item, *, ttl: Seconds | None = None) -> None:
+        """Sets a field, which expires after `ttl` seconds, or never."""
+        await self._ask(*_putting(key, self._stored(value), ttl))
+
+    async def expire(self, key: str, ttl: Seconds | None) -> bool:
+        """Lets a field expire after `ttl` seconds, or never. Returns whether it exists."""
+        return _has_found(await self._ask(*_expiring(key, ttl)))
+
+    async def ttl(self, key: str) -> float | None:
+        """The seconds until a field expires, or None. Raises `NotFoundError` if it is missing."""
+        if not _has_found(answers := await self._ask("HPTTL", "FIELDS", 1, _field(key))):
+            self._or_raise(key)
+        return _seconds_left(answers)
 
     async def delete(self, key: str) -> bool:
         """Deletes a field, and returns whether it existed."""
@@ -193,6 +229,27 @@ class Hash(Collection, MutableMapping[str, Item]):
     def get_many(self, keys: Iterable[str], default: Any = None) -> list[Any]:
         """The values of several fields at one moment, and `default` for those that do not exist."""
         return complete(self._async.get_many(keys, default))
+
+    def put(self, key: str, value: Item, *, ttl: Seconds | None = None) -> None:
+        """Sets a field, which expires after `ttl` seconds, or never.
+
+        >>> codes = client.hash("login-codes", codec="str")
+        >>> codes.put("ada", "417 902", ttl=600)
+        >>> 500 < codes.ttl("ada") <= 600
+        True
+        """
+        complete(self._async.put(key, value, ttl=ttl))
+
+    def expire(self, key: str, ttl: Seconds | None) -> bool:
+        """Lets a field expire after `ttl` seconds, or with None never. Returns whether it exists.
+
+        Setting the field removes its expiry time, but `increment` keeps it.
+        """
+        return complete(self._async.expire(key, ttl))
+
+    def ttl(self, key: str) -> float | None:
+        """The seconds until a field expires, or None. Raises `NotFoundError` if it is missing."""
+        return complete(self._async.ttl(key))
 
     def delete(self, key: str) -> bool:
         """Deletes a field, and returns whether it existed."""

@@ -7,9 +7,10 @@ from typing import Any, Generic, TypeVar, overload
 from dkv._client.calls import as_list, as_pairs, key_bytes
 from dkv._client.collection import first_and_last, position
 from dkv._client.requests import argument
+from dkv._timeout import Seconds
 from dkv.codecs import AnyCodec, codec_of, decoded
 from dkv.errors import Error, PreconditionError
-from dkv.hashes import _field, _name
+from dkv.hashes import _expiring, _field, _has_found, _name, _putting, _seconds_left
 from dkv.lists import _span
 from dkv.ring import Key
 from dkv.sorted_sets import Inclusive, _ends, _score, _scored
@@ -112,11 +113,19 @@ class PipelineHash(_Queued[Item]):
         """All fields."""
         return self._ask(lambda all: {_name(k): self._item(v) for k, v in all.items()}, b"HGETALL")
 
-    def put(self, key: str, value: Item) -> Reply[None]:
-        """Sets a field."""
-        return self._ask(nothing, b"HSET", _field(key), self._stored(value))
+    def put(self, key: str, value: Item, *, ttl: Seconds | None = None) -> Reply[None]:
+        """Sets a field, which expires after `ttl` seconds, or never."""
+        return self._ask(nothing, *_putting(key, self._stored(value), ttl))
 
     __setitem__ = put
+
+    def expire(self, key: str, ttl: Seconds | None) -> Reply[bool]:
+        """Lets a field expire after `ttl` seconds, or never. Tells whether it exists."""
+        return self._ask(_has_found, *_expiring(key, ttl))
+
+    def ttl(self, key: str) -> Reply[float | None]:
+        """The seconds until a field expires. None if it never does, or is missing."""
+        return self._ask(_seconds_left, b"HPTTL", b"FIELDS", b"1", _field(key))
 
     def update(self, other: Any = (), /, **more: Item) -> Reply[None]:
         """Sets many fields at once."""
