@@ -155,6 +155,7 @@ class Snapshot(Closing):
         self._handle = _take(client, self._timeout_ms, _waits_on)
         self._nodes = client._map().nodes
         _, _, time_ms, used = _HANDLE.unpack_from(self._handle)
+        self._time_ms: int = time_ms
         self.time = time_ms / 1000
         self._databases = {number for number in range(DATABASES) if used >> number & 1}
         self._ended = threading.Event()
@@ -211,6 +212,8 @@ class Snapshot(Closing):
             return record.value
         parts = record.parts or [record.value]
         items = (one for part in parts for one in _parts.items_in(record.type, part))
+        if record.type == _parts.EXPIRING_HASH:
+            return {name: value for name, value, _ in items}
         if record.type != Type.STREAM:
             kinds: dict[int, Any] = {Type.SET: set, Type.LIST: list}
             return kinds.get(record.type, dict)(items)
@@ -292,9 +295,8 @@ class Snapshot(Closing):
             client._failed_to_list,
         )
 
-    @staticmethod
-    def _record(client: "Client", item: Any) -> Record:
+    def _record(self, client: "Client", item: Any) -> Record:
         """Reads the parts of a stream or a large collection in the database of the client."""
         key, value, version, expires_ms, kind, dump = item
         record = Record(key, value, version, expires_ms, kind, client.database)
-        return _large.completed(client, record, dump)
+        return _large.completed(client, record, dump, self._time_ms)

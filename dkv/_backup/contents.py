@@ -164,7 +164,7 @@ class Contents(Closing):
         if record.type < saved.ROOT:
             return record
         try:
-            return saved.completed(record, self._page)
+            return saved.completed(record, self._page, self.head.time_ms)
         except UnfinishedError:
             return None
         except ValueError as error:

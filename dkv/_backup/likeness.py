@@ -8,6 +8,7 @@ import hashlib
 
 from dkv._backup.destination import Destination
 from dkv._backup.saved import ROOT
+from dkv._client.encoding import Type
 from dkv._transfer import _large, _storing
 from dkv._transfer._exports import Record
 
@@ -19,6 +20,8 @@ def digest(record: Record) -> bytes:
     """Covers everything but the version. For roots, equal digests are only a hint."""
     key, value, _, expires_ms, kind, database = record[:6]
     content = value[:ROOT_SUMMARY] if kind >= ROOT else value
+    if kind == ROOT + Type.HASH and value[1:2] == b"\2":  # its number includes expired fields
+        content = b""
     text = b"%d %d %d %d %b%b" % (database, kind, expires_ms, len(key), key, content)
     return hashlib.blake2b(text, digest_size=16).digest()
 
@@ -33,4 +36,8 @@ def is_in_cluster(saved: Record, whole: Record, digests: set[bytes], to: Destina
         live = _large.read(to.client_of(saved.database), saved.key)
     except _large.UnfinishedError:
         return False
-    return live is not None and _storing.is_same_value(live, whole)
+    return (
+        live is not None
+        and live.expires_ms == whole.expires_ms
+        and _storing.is_same_value(live, whole)
+    )

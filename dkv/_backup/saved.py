@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator
 from dkv import _core
 from dkv._client.calls import key_text
 from dkv._client.encoding import LONG_STRING, VALUE_MAX, Type
-from dkv._transfer import _large, _parts, _streams
+from dkv._transfer import _fields, _large, _parts, _streams
 from dkv._transfer._exports import DamagedError, Record
 from dkv._transfer._parts import Parts
 from dkv.version import Version
@@ -54,7 +54,8 @@ class _Tree:
         self.type = Type(record.type - ROOT)
         self.leaf_type = Type.HASH if self.type == Type.STREAM else self.type or Type.LIST
         self.is_unfinished, self.head, self._sequences = _core.read_root(record.value)
-        self.numbers = (0, 1) if self.type == Type.STREAM else (0,)
+        self.has_field_ends = self.type == Type.HASH and len(self._sequences) == 2
+        self.numbers = (0, 1) if self.type == Type.STREAM or self.has_field_ends else (0,)
         """Of the sequences that a backup has."""
 
         self._token = _core.key_hash(record.key, record.database)[0]
@@ -118,8 +119,11 @@ def _opened(record: Record, page_of: PageOf) -> Iterator[_Tree]:
         raise DamagedError(f"the backup of the key {name} is damaged: {error}") from error
 
 
-def completed(record: Record, page_of: PageOf) -> Record:
-    """The record as an export has it. Raises `DamagedError` or `_large.UnfinishedError`."""
+def completed(record: Record, page_of: PageOf, time_ms: int = 0) -> Record:
+    """The record as an export at `time_ms` has it.
+
+    Raises `DamagedError` or `_large.UnfinishedError`.
+    """
     if record.type < ROOT:
         return record
     with _opened(record, page_of) as tree:
@@ -135,6 +139,8 @@ def completed(record: Record, page_of: PageOf) -> Record:
             entries, others = (_large._pairs(tree.parts(number)) for number in tree.numbers)
             rows = _streams.rows_of(tree.head, entries, others)
             return record._replace(parts=Parts.of(Type.STREAM, rows))
+        if tree.has_field_ends:
+            return _fields.completed(record, tree.head, tree.parts(0), tree.parts(1), time_ms)
         if tree.flat_size() <= VALUE_MAX:
             return record._replace(value=_core.join_leaves(tree.type, list(tree.leaves(0))))
         parts = Parts(tree.type)

@@ -26,6 +26,9 @@ Format 7 adds the extent (_extent.py), and is named in the first line. What an e
 is known only at its end, so this is the last record: the string "extent" in database 16. Its value
 is {"records": ..., "extent": ...}, with the number of records before it, to expose a lost block.
 
+A hash with fields that expire has a type of its own (_parts.py), which earlier releases refuse.
+It always comes in parts. In JSON, each of its values is a pair of the value and its end, or null.
+
 The readable form has one JSON object per line: {"key": ..., "value": ..., "version": [..., ...]}.
 Keys that expire have "expires_ms", too, and those outside database 0 have "database". A collection
 has "type" and "items" instead of "value". Bytes that are not UTF-8 are in "key_base64",
@@ -55,7 +58,7 @@ from dkv._client.calls import key_text
 from dkv._client.encoding import LONG_MAX, VALUE_MAX, Type
 from dkv._transfer import _streams
 from dkv._transfer._extent import Ending, Extent
-from dkv._transfer._parts import Parts, content_of
+from dkv._transfer._parts import EXPIRING_HASH, NAMES, Parts, content_of, items_in
 from dkv._version import __version__
 from dkv._views.report import text_fields
 from dkv.errors import InvalidArgumentError
@@ -124,9 +127,16 @@ class Record(NamedTuple):
         """The lowest format that can hold this record of a file."""
         if self.database == RECEIPTS:
             return LIBRARIES_FORMAT if self.is_library else RECEIPTS_FORMAT
-        if self.has_more or self.type == Type.STREAM:
+        if self.has_more or self.type in (Type.STREAM, EXPIRING_HASH):
             return 4
         return 3 if self.type or self.database else 2
+
+    @property
+    def vanishes_ms(self) -> int:
+        """When the key or its last field expires; 0: never."""
+        if not self.parts or self.parts.has_lasting:
+            return self.expires_ms
+        return min(self.expires_ms or self.parts.last_ms, self.parts.last_ms)
 
     @property
     def is_receipt(self) -> bool:
@@ -190,7 +200,7 @@ def joined(records: Iterator[Record]) -> Iterator[Record]:
         except (errors.Error, UnicodeError):
             raise
         except ValueError as error:
-            name = f"{encoding.NAMES[record.type]} {key_text(record.key)}"
+            name = f"{NAMES[record.type]} {key_text(record.key)}"
             raise DamagedError(f"the {name} has {error}") from None
         yield whole
 
@@ -297,7 +307,8 @@ def _records_of(block: bytes, magic: bytes) -> Iterator[Record]:
         if magic >= PARTS_MAGIC and found.type > _MORE:
             found = found._replace(type=found.type - _MORE, has_more=True)
         is_stream = magic >= PARTS_MAGIC and found.type == Type.STREAM
-        is_known = not found.type or is_stream or encoding.is_valid(found.type, found.value)
+        kind = Type.HASH if magic >= PARTS_MAGIC and found.type == EXPIRING_HASH else found.type
+        is_known = not kind or is_stream or encoding.is_valid(kind, found.value)
         is_placed = found.database < DATABASES or (magic >= RECEIPTS_MAGIC and found.is_receipt)
         is_placed = is_placed or (magic >= LIBRARIES_MAGIC and found.is_library)
         is_placed = is_placed or (magic >= EXTENT_MAGIC and _is_extent(found))
@@ -363,6 +374,9 @@ def items_of(record: Record, text: Callable[[bytes], str]) -> Any:
     """The items of a collection for JSON: an object for a hash or a sorted set, or an array."""
     if record.type == Type.STREAM:
         return _streams.converted(json.loads(record.value), lambda name: text(_streams.raw(name)))
+    if record.type == EXPIRING_HASH:
+        fields = items_in(record.type, record.value)
+        return {text(name): [text(value), end_ms or None] for name, value, end_ms in fields}
     content = content_of(record.type, record.value)
     if isinstance(content, list):
         return list(map(text, content))
@@ -375,7 +389,7 @@ def value_fields(record: Record) -> dict[str, Any]:
     """The fields of JSON for a value of any type."""
     if not record.type:
         return text_fields("value", record.value)
-    fields = {"type": encoding.NAMES[record.type]}
+    fields = {"type": NAMES[record.type]}
     more = {"more": True} if record.has_more else {}
     try:
         return fields | {"items": items_of(record, bytes.decode)} | more

@@ -16,7 +16,7 @@ from dkv._transfer import _redis_parts
 from dkv._transfer._exports import Record
 from dkv._transfer._left_out import LeftOut
 from dkv._transfer._libraries import are_hidden
-from dkv._transfer._parts import Parts, in_tree_order, items_in
+from dkv._transfer._parts import EXPIRING_HASH, Field, Parts, in_tree_order, items_in
 from dkv._transfer._redis_connection import Command, Connection, connected
 from dkv._transfer._rows import (
     EXPIRES_MAX_MS,
@@ -42,7 +42,7 @@ MEMORY_MAX = 32 << 20
 """Redis needs less memory than this for each collection of up to 1 MiB."""
 
 _GONE, _NO_END = -2, -1
-"""Answers to PTTL and HTTL."""
+"""Answers to PTTL and HPTTL."""
 
 _UNKNOWN_COMMAND = re.compile(r"(unknown|unsupported) command|not supported", re.IGNORECASE)
 
@@ -66,14 +66,9 @@ _KINDS = {
 _STRING = _KINDS[b"string"]
 
 _TOO_LARGE = f"with a value of more than {LONG_MAX:,} bytes"
-_FIELDS_EXPIRE = "with hash fields that expire, which dkv would keep for ever"
 
 Found = tuple[bytes, _Kind]
 """A key, and how to read it."""
-
-
-class _FieldsExpireError(Exception):
-    """A large hash has a field that expires."""
 
 
 def _command(words: str, key: bytes) -> Command:
@@ -90,6 +85,15 @@ def _value(kind: _Kind, answer: Any) -> bytes | None:
     elif kind.type == Type.HASH:
         answer = dict(zip(answer[::2], answer[1::2], strict=True))
     return encode(kind.type, answer)
+
+
+def _living(pairs: list[bytes], ends: list[int]) -> Iterator[Field]:
+    """Leaves out the fields that have expired or were deleted since they were read."""
+    for at, end in enumerate(ends or [_NO_END] * (len(pairs) // 2)):
+        if end > EXPIRES_MAX_MS:
+            raise ValueError("a field expires after the year 10889")
+        if end != _GONE:
+            yield pairs[2 * at], pairs[2 * at + 1], max(end, 0)
 
 
 def is_url(source: str) -> bool:
@@ -208,20 +212,29 @@ class Source:
         yield group
 
     def _ends_of_fields(self, hashes: dict[bytes, list[bytes]]) -> dict[bytes, Any]:
-        """The answers to HTTL for these fields. Empty for a Redis before 7.4, which lacks it."""
+        """For each key, an error, or the ends of these fields: a time, _NO_END or _GONE.
+
+        Empty for a Redis before 7.4.
+        """
         if hashes and self._fields_can_expire is None:
-            (answer,) = self._ask([("HTTL", next(iter(hashes)), "FIELDS", 1, "field")])
+            (answer,) = self._ask([("HPTTL", next(iter(hashes)), "FIELDS", 1, "field")])
             is_unknown = isinstance(answer, Exception) and _UNKNOWN_COMMAND.search(str(answer))
             self._fields_can_expire = not is_unknown
         if not self._fields_can_expire:
             return {}
+        asked_ms = now_ms()
         answers = self._ask(
-            ("HTTL", key, "FIELDS", len(names), *names) for key, names in hashes.items()
+            ("HPTTL", key, "FIELDS", len(names), *names) for key, names in hashes.items()
         )
-        return dict(zip(hashes, answers, strict=True))
+        return {
+            key: answer
+            if isinstance(answer, Exception)
+            else [ms if ms < 0 else asked_ms + ms for ms in answer]
+            for key, answer in zip(hashes, answers, strict=True)
+        }
 
-    def _read(self, group: list[Found]) -> Iterator[tuple[Found, Any, int]]:
-        """The answers to `kind.read` and to PTTL, for the keys in which no field expires."""
+    def _read(self, group: list[Found]) -> Iterator[tuple[Found, Any, int, list[int]]]:
+        """The answers to `kind.read` and to PTTL, and any `_ends_of_fields`."""
         answers = self._ask(
             _command(one, key) for key, kind in group for one in (kind.read, "PTTL")
         )
@@ -237,23 +250,21 @@ class Source:
             ends = ends_of.get(key, [])
             if failed := [one for one in (answer, left_ms, ends) if isinstance(one, Exception)]:
                 self._refuse_for(key, failed[0])
-            elif any(end >= 0 for end in ends):
-                self._refuse(key, _FIELDS_EXPIRE)
-            elif _GONE in ends:  # these fields have expired or were deleted since HGETALL
-                kept = [part for at, part in enumerate(answer) if ends[at // 2] != _GONE]
-                yield (key, kind), kept, left_ms
             else:
-                yield (key, kind), answer, left_ms
+                yield (key, kind), answer, left_ms, ends
 
     def _fetch(self, group: list[Found], database: int) -> Iterator[Record]:
         asked_ms = now_ms()
-        for (key, kind), answer, left_ms in self._read(group):
-            if (value := _value(kind, answer)) is None or left_ms == _GONE:
+        for (key, kind), answer, left_ms, ends in self._read(group):
+            if any(end != _NO_END for end in ends):
+                fields = _living(answer, ends)
+                yield from self._in_parts(key, EXPIRING_HASH, fields, database)
+            elif (value := _value(kind, answer)) is None or left_ms == _GONE:
                 self._note_gone(key)
             elif len(value) > LONG_MAX and kind is _STRING:
                 self._refuse(key, _TOO_LARGE)
             elif len(value) > VALUE_MAX and kind is not _STRING:
-                yield from self._in_parts(key, kind, items_in(kind.type, value), database)
+                yield from self._in_parts(key, kind.type, items_in(kind.type, value), database)
             else:
                 record = Record(key, value, NEW, 0, kind.type, database)
                 yield from self._ending(record, asked_ms, left_ms)
@@ -265,25 +276,21 @@ class Source:
         else:
             yield record._replace(expires_ms=0 if left_ms == _NO_END else asked_ms + left_ms)
 
-    def _lasting_fields(self, key: bytes) -> Iterator[tuple[bytes, bytes]]:
+    def _scanned_fields(self, key: bytes) -> Iterator[Field]:
         for pairs in _redis_parts.scanned(self.server, "HSCAN", key):
             asked = {key: pairs[::2]} if pairs else {}
             if isinstance(ends := self._ends_of_fields(asked).get(key, []), Exception):
                 raise ends
-            if any(end >= 0 for end in ends):
-                raise _FieldsExpireError
-            for at in range(0, len(pairs), 2):
-                if not ends or ends[at // 2] != _GONE:
-                    yield pairs[at], pairs[at + 1]
+            yield from _living(pairs, ends)
 
     def _in_parts(
-        self, key: bytes, kind: _Kind, items: Iterable[Any], database: int
+        self, key: bytes, kind: int, items: Iterable[Any], database: int
     ) -> Iterator[Record]:
         """The record with these items, which may still come from Redis, unless it is refused."""
         import redis
 
         try:
-            parts = in_tree_order(Parts.of(kind.type, items))
+            parts = in_tree_order(Parts.of(kind, items))
             asked_ms, left_ms = now_ms(), self.server.one("PTTL", key)
         except errors.Error:
             raise
@@ -292,25 +299,23 @@ class Source:
                 self._note_gone(key)
             else:
                 self._refuse_for(key, error)
-        except _FieldsExpireError:
-            self._refuse(key, _FIELDS_EXPIRE)
         except ValueError:
-            self._refuse(key, f"with an item in a {NAMES[kind.type]} that is beyond dkv's limits")
+            name = NAMES[Type.HASH if kind == EXPIRING_HASH else kind]
+            self._refuse(key, f"with an item in a {name} that is beyond dkv's limits")
         else:
             if left_ms == _GONE or not parts.count:
                 self._note_gone(key)
             else:
-                record = Record(key, b"", NEW, 0, kind.type, database, parts)
+                record = Record(key, b"", NEW, 0, parts.type, database, parts)
                 yield from self._ending(record, asked_ms, left_ms)
 
     def _fetch_large(self, key: bytes, kind: _Kind, database: int) -> Iterator[Record]:
         before = self._ask([(kind.length, key)])
-        items: Iterable[Any] = (
-            self._lasting_fields(key)
-            if kind.type == Type.HASH
-            else _redis_parts.items(self.server, kind.type, key)
-        )
-        records = list(self._in_parts(key, kind, items, database))
+        if kind.type == Type.HASH:
+            records = list(self._in_parts(key, EXPIRING_HASH, self._scanned_fields(key), database))
+        else:
+            items = _redis_parts.items(self.server, kind.type, key)
+            records = list(self._in_parts(key, kind.type, items, database))
         if records and kind.type == Type.LIST and self._ask([(kind.length, key)]) != before:
             self._reading.note(
                 "changed",

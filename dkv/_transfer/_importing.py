@@ -18,7 +18,6 @@ from typing import BinaryIO, TypeAlias
 import dkv
 from dkv import errors
 from dkv._client.calls import Level
-from dkv._client.encoding import NAMES
 from dkv._transfer import _exports, _from_redis, _imports, _libraries, _storing
 from dkv._transfer._batches import BATCH_RECORDS, batches, repeating
 from dkv._transfer._continuity import Continuity
@@ -26,6 +25,7 @@ from dkv._transfer._exporting import ClientOf, Report
 from dkv._transfer._exports import RECEIPTS, Record
 from dkv._transfer._extent import Extent
 from dkv._transfer._mirror import Mirror, mixing
+from dkv._transfer._parts import NAMES
 from dkv._transfer._rows import KEY_MAX, NEW, Reading, now_ms, shown
 from dkv._transfer._surplus import Surplus
 from dkv._views.report import counted
@@ -62,7 +62,9 @@ class Mode(enum.Enum):
 def _without_parts(ended: Record) -> Record:
     """The value of an expired key does not matter. Parts would make it a new write, which would
     outrank a later backup in which the key is alive."""
-    return ended._replace(parts=None, type=0) if ended.parts else ended
+    return (
+        ended._replace(parts=None, type=0, expires_ms=ended.vanishes_ms) if ended.parts else ended
+    )
 
 
 class Job:
@@ -90,7 +92,7 @@ class Job:
             ended: list[Record] = []
             for record in batch:
                 is_new = self.mode != Mode.KEEP_NEWER or record.version == NEW
-                if 0 < record.expires_ms <= now:
+                if 0 < record.vanishes_ms <= now:
                     self._count_expired(record)
                     # From a backup, it replaces older values of its key.
                     if record.version != NEW and self.mode != Mode.MISSING:
@@ -139,7 +141,7 @@ class Job:
 
     def _count_expired(self, record: Record) -> None:
         if not self.expired:
-            when = time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(record.expires_ms // 1000))
+            when = time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(record.vanishes_ms // 1000))
             self.reading.note("expired", f"the key {shown(record.key)} expired at {when}")
         self.expired += 1
 

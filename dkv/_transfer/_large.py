@@ -12,9 +12,9 @@ from dkv._client.client_port import Connection, Ports
 from dkv._client.drivers import BLOCKING, complete
 from dkv._client.encoding import LONG_STRING, VALUE_MAX, Type, is_about_long
 from dkv._client.requests import NO_WATCH, Watch, checked
-from dkv._transfer import _parts, _streams
+from dkv._transfer import _fields, _parts, _streams
 from dkv._transfer._exports import Record
-from dkv._transfer._parts import Parts
+from dkv._transfer._parts import END_BYTES, EXPIRING_HASH, Parts
 from dkv._transfer._rows import NEW
 from dkv.version import Version
 
@@ -90,8 +90,11 @@ def _read_once(client: "Client", key: bytes) -> Record | None:
     return completed(client, record, handle)
 
 
-def completed(client: "Client", record: Record, handle: bytes) -> Record:
-    """The record with its parts, given the value and the handle that DKV.DUMP answers."""
+def completed(client: "Client", record: Record, handle: bytes, time_ms: int = 0) -> Record:
+    """The record with its parts, given the value and the handle that DKV.DUMP answers.
+
+    A snapshot passes its time, which decides what fields have expired.
+    """
     key, value, kind = record.key, record.value, record.type
     if is_unfinished([kind, value, handle]):
         raise UnfinishedError(
@@ -102,6 +105,10 @@ def completed(client: "Client", record: Record, handle: bytes) -> Record:
     if kind == LONG_STRING:
         (value,) = _parts.items_in(Type.LIST, next(_sequence(client, key, handle, 0)))
         return record._replace(value=value, type=Type.STRING)
+    if kind == Type.HASH and value:
+        time_ms = time_ms or int.from_bytes(value[_fields.HEAD.size :], "little")
+        fields, rows = (_sequence(client, key, handle, number) for number in (2, 1))
+        return _fields.completed(record, value, fields, rows, time_ms)
     if kind == Type.STREAM:
         entries, others = (_pairs(_sequence(client, key, handle, number)) for number in (0, 1))
         parts = Parts.of(kind, _streams.rows_of(value, entries, others))
@@ -137,6 +144,14 @@ def _portions(parts: Parts) -> Iterator[tuple[int, list[Any]]]:
     """The number of a sequence, and as many items for it as a request should add."""
     for part in parts:
         items = _parts.items_in(parts.type, part)
+        if parts.type == EXPIRING_HASH:
+            for some in _parts.divided(parts.type, items):
+                yield 0, [(name, value) for name, value, _ in some]
+                if ends := [
+                    (one, end.to_bytes(END_BYTES, "little")) for one, _, end in some if end
+                ]:
+                    yield 1, ends
+            continue
         if parts.type != Type.STREAM:
             yield from ((0, some) for some in _parts.divided(parts.type, items))
             continue
@@ -168,7 +183,8 @@ class _Load:
 
     def __init__(self, client: "Client", record: Record, write: Level) -> None:
         self._client, self._record, self._write = client, record, write
-        self._kind = Type.HASH if record.type == Type.STREAM else record.type or Type.LIST
+        has_pairs = record.type in (Type.STREAM, EXPIRING_HASH)
+        self._kind = Type.HASH if has_pairs else record.type or Type.LIST
         self._id = os.urandom(8)
         self._given = 0
         self.has_begun = False

@@ -190,7 +190,7 @@ class Mirror:
         return (
             found is not None
             and abs(found.expires_ms - record.expires_ms) <= SLACK_MS
-            and _storing.is_same_value(found, record)
+            and _storing.is_same_value(found, record, SLACK_MS)
         )
 
     def is_ending(self, database: int, key: bytes) -> bool:

@@ -26,6 +26,20 @@ PART_BYTES = 256 << 10
 SORT_BYTES = 4 << 20
 """Items of up to this size in all are sorted in memory."""
 
+EXPIRING_HASH = 6
+"""The type of a hash with fields that expire (_fields.py); DKV_LOAD_EXPIRING_HASH. Each of its
+parts is a hash whose values begin with the end of their field."""
+
+END_BYTES = 8
+END_MAX_MS = (1 << 48) - 1
+EXPIRING_NAME_MAX = 64 << 10
+
+NAMES = (*encoding.NAMES, "hash_with_ttls")
+"""What files call each type."""
+
+Field = tuple[bytes, bytes, int]
+"""An item of that type: its name, its value, and its end in milliseconds since 1970, or 0."""
+
 
 def content_of(kind: int, part: bytes) -> encoding.Content:
     """Like `encoding.decode`, also for the result of `encode` if it is above 1 MiB."""
@@ -40,16 +54,28 @@ def content_of(kind: int, part: bytes) -> encoding.Content:
     return dict(zip(items[::2], items[1::2], strict=True)) if kind == Type.HASH else items
 
 
+def _field(name: bytes, stored: bytes) -> Field:
+    end_ms = int.from_bytes(stored[:END_BYTES], "little")
+    if len(stored) < END_BYTES or end_ms > END_MAX_MS:
+        raise ValueError("a field with an invalid expiry time")
+    return name, stored[END_BYTES:], end_ms
+
+
 def items_in(kind: int, part: bytes) -> list[Any]:
     """The members, pairs or rows of a part."""
     if kind == Type.STREAM:
         return _streams.decode(part)
+    if kind == EXPIRING_HASH:
+        return [_field(name, stored) for name, stored in items_in(Type.HASH, part)]
     content = content_of(kind, part)
     return content if isinstance(content, list) else list(content.items())
 
 
 def encode(kind: int, items: list[Any]) -> bytes:
     """The opposite of `items_in`."""
+    if kind == EXPIRING_HASH:
+        pairs = [(name, end.to_bytes(END_BYTES, "little") + value) for name, value, end in items]
+        return encoding.encode(Type.HASH, pairs)
     return _streams.encode(items) if kind == Type.STREAM else encoding.encode(kind, items)
 
 
@@ -59,6 +85,7 @@ _SIZES: dict[int, Callable[[Any], int]] = {
     Type.ZSET: lambda pair: 12 + len(pair[0]),
     Type.LIST: lambda item: 4 + len(item),
     Type.STREAM: _streams.size,
+    EXPIRING_HASH: lambda field: 8 + END_BYTES + len(field[0]) + len(field[1]),
 }
 
 
@@ -107,6 +134,12 @@ class Parts:
         self.head = b""
         """Of a stream, after `end`."""
 
+        self.last_ms = 0
+        """Of an EXPIRING_HASH: the latest end of a field."""
+
+        self.has_lasting = kind != EXPIRING_HASH
+        """Whether some item never expires."""
+
         self._check = _streams.Check()
         self._file = tempfile.SpooledTemporaryFile(VALUE_MAX)  # noqa: SIM115
         weakref.finalize(self, self._file.close)
@@ -121,12 +154,19 @@ class Parts:
 
     def add(self, part: bytes) -> None:
         """Appends a part."""
-        self._add(part, _streams.decode(part) if self.type == Type.STREAM else [])
+        needs_items = self.type in (Type.STREAM, EXPIRING_HASH)
+        self._add(part, items_in(self.type, part) if needs_items else [])
 
     def _add(self, part: bytes, items: list[Any]) -> None:
         check_sizes(self.type, part)
         for row in items if self.type == Type.STREAM else ():
             self._check.add(row)
+        if self.type == EXPIRING_HASH:
+            if any(end and len(name) > EXPIRING_NAME_MAX for name, _, end in items):
+                raise ValueError("a field that expires, and whose name has more than 64 KiB")
+            ends = [end for _, _, end in items]
+            self.last_ms = max([self.last_ms, *ends])
+            self.has_lasting |= not all(ends)
         try:
             self._file.write(len(part).to_bytes(4, "little") + part)
             self._file.flush()
@@ -153,8 +193,11 @@ def in_tree_order(parts: Parts) -> Parts:
     """The same items. Those of a hash or set get the order that they have in dkv's tree.
 
     In another order, nearly every item would make the nodes write a leaf and its path again.
+    An EXPIRING_HASH in which no field expires becomes an ordinary hash.
     """
-    if parts.type not in (Type.HASH, Type.SET):
+    if parts.type == EXPIRING_HASH and not parts.last_ms:
+        return Parts.of(Type.HASH, (field[:2] for field in _by_hash(parts, 60)))
+    if parts.type not in (Type.HASH, Type.SET, EXPIRING_HASH):
         return parts
     return Parts.of(parts.type, _by_hash(parts, 60))
 

@@ -59,9 +59,22 @@ def _collection(record: Record) -> Iterator[Step]:
             yield Step(("SADD", key, *items))
         elif record.type == Type.HASH:
             yield Step(("HSET", key, *itertools.chain.from_iterable(items)))
+        elif record.type == _parts.EXPIRING_HASH:
+            yield from _fields(key, items)
         else:
             pairs = ((repr(score), member) for member, score in items)
             yield Step(("ZADD", key, *itertools.chain.from_iterable(pairs)))
+
+
+def _fields(key: bytes, fields: list[_parts.Field]) -> Iterator[Step]:
+    """Redis 7.4 has no HSETEX."""
+    yield Step(("HSET", key, *(word for name, value, _ in fields for word in (name, value))))
+    by_end: dict[int, list[bytes]] = {}
+    for name, _, end_ms in fields:
+        by_end.setdefault(end_ms, []).append(name)
+    for end_ms, names in by_end.items():
+        if end_ms:
+            yield Step(("HPEXPIREAT", key, end_ms, "FIELDS", len(names), *names))
 
 
 def _order(row: Row) -> bytes:

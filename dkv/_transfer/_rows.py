@@ -189,6 +189,8 @@ def type_error(cause: object) -> LineError:
 
 def type_of(name: Any) -> int:
     """The number of the type of a collection."""
+    if name == _parts.NAMES[_parts.EXPIRING_HASH]:
+        return _parts.EXPIRING_HASH
     if not (kind := _encoding.Type.STREAM if name == "stream" else type_named(name)):
         raise LineError(f'needs a "type" for its items: {", ".join(_encoding.NAMES[1:])}')
     return kind
@@ -217,11 +219,27 @@ def collection(kind: int, items: Any, stored: Callable[[Any], bytes]) -> bytes:
             return _streams.encode(
                 _streams.converted(items, lambda name: _streams.text(stored(name)))
             )
-        value = _flat(kind, items, stored)
+        has_ends = kind == _parts.EXPIRING_HASH
+        value = _with_ends(items, stored) if has_ends else _flat(kind, items, stored)
         _parts.check_sizes(kind, value)
     except ValueError as error:
-        raise LineError(f"has a {_encoding.NAMES[kind]} with {error}") from None
+        raise LineError(f"has a {_parts.NAMES[kind]} with {error}") from None
     return value
+
+
+def _is_value_and_end(item: Any) -> bool:
+    if not isinstance(item, list) or len(item) != 2 or item[0] is None:
+        return False
+    return item[1] is None or (type(item[1]) is int and 0 < item[1] <= EXPIRES_MAX_MS)
+
+
+def _with_ends(items: Any, stored: Callable[[Any], bytes]) -> bytes:
+    if not isinstance(items, dict) or not items or not all(map(_is_value_and_end, items.values())):
+        raise ValueError('items other than {"name": [value, milliseconds since 1970 or null]}')
+    fields = [(stored(name), stored(value), end or 0) for name, (value, end) in items.items()]
+    if len({name for name, _, _ in fields}) < len(fields):
+        raise LineError("has two items with the same name")
+    return _parts.encode(_parts.EXPIRING_HASH, fields)
 
 
 def _flat(kind: int, items: Any, stored: Callable[[Any], bytes]) -> bytes:

@@ -12,10 +12,10 @@ from dkv._client import encoding
 from dkv._client.calls import Level, key_text, level_number
 from dkv._client.encoding import Type
 from dkv._client.requests import NO_WATCH, Watch, checked
-from dkv._transfer import _large
+from dkv._transfer import _fields, _large
 from dkv._transfer._batches import repeating
 from dkv._transfer._exports import RECEIPTS, Record
-from dkv._transfer._parts import Parts, items_in
+from dkv._transfer._parts import EXPIRING_HASH, Parts, items_in
 from dkv._transfer._rows import NEW, now_ms
 from dkv.errors import BusyError, ConditionError, Error
 from dkv.version import Version
@@ -205,8 +205,10 @@ def _checksum(record: Record) -> int:
     return sum(map(hash, map(repr, enumerate(items)) if record.type == Type.LIST else items))
 
 
-def is_same_value(one: Record, other: Record) -> bool:
-    """Whether both have the same type and content."""
+def is_same_value(one: Record, other: Record, slack_ms: int = 0) -> bool:
+    """Whether both have the same type and content. The ends of fields may differ by `slack_ms`."""
+    if EXPIRING_HASH in (types := {one.type, other.type}):
+        return types.issubset(_fields.HASHES) and _fields.are_same(one, other, slack_ms)
     return (one.type, _checksum(one)) == (other.type, _checksum(other))
 
 

@@ -20,9 +20,9 @@ import unicodedata
 from collections.abc import Iterable, Iterator
 from urllib.parse import unquote_to_bytes
 
-from dkv._client.encoding import NAMES
 from dkv._transfer._exports import DamagedError, Record, Write, items_of, joined, split
 from dkv._transfer._json_lines import collection_in
+from dkv._transfer._parts import NAMES
 from dkv._transfer._rows import (
     LINE_MAX,
     NEW,

@@ -51,6 +51,7 @@ class Target:
         self._evicted = server.info.get("evicted_keys")
         self._batch: list[tuple[bytes, Step]] = []
         self._batch_bytes = 0
+        self._expires_fields = False
         self._ends: dict[int, array.array[int]] = defaultdict(lambda: array.array("Q"))
         """Only without INFO: the ends of the written keys, for each database."""
 
@@ -218,13 +219,25 @@ class Target:
             for step in self._steps(record):
                 self._add(record.key, step)
             if not self.reports_evictions:
-                self._ends[self._place(database)].append(record.expires_ms)
+                self._ends[self._place(database)].append(record.vanishes_ms)
             count += 1
         self._send()
         self._check_numbers()
         return count
 
+    def _check_field_ends(self, key: bytes) -> None:
+        """The version does not tell: Valkey 9 claims to be Redis 7.2."""
+        (answer,) = self._server.ask([("HPTTL", key, "FIELDS", 1, "field")])
+        if isinstance(answer, Exception) and "unknown command" in str(answer):
+            raise self._refusal(
+                f"would keep the expiring fields of the hash {shown(key)} for ever: export to "
+                "Redis 7.4, Valkey 9 or later, or remove their expiry times with HPERSIST"
+            )
+        self._expires_fields = True
+
     def _steps(self, record: Record) -> Iterator[Step]:
+        if record.parts and record.parts.last_ms and not self._expires_fields:
+            self._check_field_ends(record.key)
         return _redis_commands.steps(record, counts_entries=self._version >= (7, 0))
 
     def _measure(self, database: int) -> None:

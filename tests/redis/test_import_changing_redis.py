@@ -8,8 +8,8 @@ import pytest
 import redis
 
 from dkv import errors
-from dkv._client.encoding import decode
 from dkv._transfer import _from_redis, _storing
+from dkv._transfer._parts import items_in
 from dkv._transfer._rows import Reading
 
 HASHES = {b"one": [b"name", b"Ada", b"code", b"1234"], b"two": [b"code", b"5"]}
@@ -52,7 +52,7 @@ class Imitation(socketserver.ThreadingTCPServer):
         """Whether the next command ends its connection."""
 
         self.code_ttl = -1
-        """What HTTL answers for the field "code"."""
+        """What HPTTL answers for the field "code"."""
 
     def answer(self, name, words):
         match name:
@@ -62,9 +62,9 @@ class Imitation(socketserver.ThreadingTCPServer):
                 return [b"1", [b"one"]] if words[0] == b"0" else [b"0", [b"two"]]
             case "HGETALL":
                 return HASHES[words[0]]
-            case "HTTL" if isinstance(self.code_ttl, Exception):
+            case "HPTTL" if isinstance(self.code_ttl, Exception):
                 return self.code_ttl
-            case "HTTL":
+            case "HPTTL":
                 return [self.code_ttl if field == b"code" else -1 for field in words[3:]]
         fixed = {"PING": b"PONG", "TYPE": b"hash", "DBSIZE": 2, "HLEN": 2, "PTTL": -1}
         return fixed.get(name, b"OK")
@@ -118,6 +118,12 @@ def test_a_replica_must_keep_its_history(server):
             list(source.records())
 
 
+def lasting_fields(record):
+    parts = record.parts or [record.value]
+    items = (item for part in parts for item in items_in(record.type, part))
+    return sorted(name for name, _, *end in items if not any(end))
+
+
 ALL = {b"one": [b"code", b"name"], b"two": [b"code"]}
 
 
@@ -125,18 +131,18 @@ ALL = {b"one": [b"code", b"name"], b"two": [b"code"]}
     ("code_ttl", "fields", "reason"),
     [
         (-1, ALL, None),
-        (redis.ResponseError("ERR unknown command 'HTTL'"), ALL, None),
+        (redis.ResponseError("ERR unknown command 'HPTTL'"), ALL, None),
         (redis.ResponseError("not supported: dkv has no fields that expire"), ALL, None),
         (-2, {b"one": [b"name"]}, None),  # it has expired between two commands
-        (0, {}, "with hash fields that expire"),
-        (60, {}, "with hash fields that expire"),
+        (0, {b"one": [b"name"], b"two": []}, None),
+        (60, {b"one": [b"name"], b"two": []}, None),
         (redis.ResponseError("NOPERM this user may not"), {}, "that Redis did not return"),
     ],
 )
 def test_no_field_that_expires_becomes_permanent(code_ttl, fields, reason, server):
     server.code_ttl = code_ttl
     with _from_redis.opened(server.url, 60, Reading()) as source:
-        read = {one.key: sorted(decode(one.type, one.value)) for one in source.records()}
+        read = {one.key: lasting_fields(one) for one in source.records()}
     assert read == fields
     refusals = list(source.left_out.lines())
     assert refusals[0].startswith(f"2 {reason}") if reason else not refusals

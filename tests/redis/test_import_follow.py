@@ -217,6 +217,30 @@ def during_the_last_step(monkeypatch, action):
     monkeypatch.setattr(_following._Follower, "_finish", finish_with_action)
 
 
+# ---- hash fields that expire ----
+
+
+@pytest.mark.slow
+@real_redis.needs_7_4
+def test_the_expiry_times_of_fields_are_followed(follow, target, stack, tmp_path, monkeypatch):
+    """A field that expires during the last step is no late write, but a new expiry time is."""
+    port = stack.enter_context(real_redis.running(tmp_path, server=real_redis.REDIS_7_4))
+    source = Server(stack, f"127.0.0.1:{port}")
+    source(HOSTED, "HSET h a 1 b 2 c 3", "HEXPIRE h 9000 FIELDS 1 a")
+    changes = "HPERSIST h FIELDS 1 a", "HEXPIRE h 9000 FIELDS 1 b", "HPEXPIRE h 800 FIELDS 1 c"
+
+    def await_expiry():
+        wait_until(lambda: not source("HEXISTS h c"), "the field expires")
+
+    with monkeypatch.context() as patch:
+        during_the_last_step(patch, await_expiry)
+        follow(User(step(source, *changes)), source=source)
+    assert target("HTTL h FIELDS 3 a b c") == [-1, pytest.approx(9000, abs=300), -2]
+    during_the_last_step(monkeypatch, step(source, "HEXPIRE h 5000 FIELDS 1 b"))
+    with pytest.raises(errors.Error, match='"h"'):
+        follow(User(), source=source)
+
+
 # ---- --delete ----
 
 

@@ -350,19 +350,6 @@ def test_a_replica_must_have_synchronised(source, address, load, client3, tmp_pa
         assert status == 0 and "lost its primary" in output
 
 
-def test_hashes_with_fields_that_expire_are_reported(source, address, load, client3):
-    """A Redis before 7.4 has no such fields, and refuses the question about them."""
-    for key in ("user", "plain"):
-        source.hset(key, mapping={"name": "Ada", "code": 1})
-    try:
-        source.execute_command("HEXPIRE user 3600 FIELDS 1 code")
-        expected = 5, True, [b"plain"]
-    except redis.ResponseError:
-        expected = 0, False, [b"plain", b"user"]
-    status, output = load(f"redis://{address}")
-    assert (status, "1 with hash fields that expire" in output, sorted(client3.keys())) == expected
-
-
 def test_errors_name_the_cause_but_not_the_password(source, address, load, monkeypatch):
     with free_ports(1) as (closed,):
         for url, expected, said in (
