@@ -45,6 +45,7 @@ LANGUAGES = {
     "docs/upgrades.md": {"sh", "text"},
     "docs/reference/configuration.md": {"yaml"},
     "docs/reference/faults.md": {"python"},
+    "docs/reference/field-expiry.md": {"python"},
     "docs/reference/grpc.md": {"sh", "python"},  # tests/foreign/test_grpcio.py
     "docs/reference/notifications.md": {"text"},  # tests/redis/test_notifications.py
     "docs/reference/python.md": {"python"},
@@ -83,6 +84,7 @@ def test_no_example_is_left_out():
         "docs/failed-writes.md",
         "docs/failures.md",
         "docs/reference/faults.md",
+        "docs/reference/field-expiry.md",
         "docs/reference/scripts.md",
     ],
 )
