@@ -23,6 +23,9 @@ from dkv._transfer._exports import DamagedError
 DATABASES = 4096
 """A server refuses a file that has keys in a database that it lacks."""
 
+PASSWORD = "dkv"
+"""No secret. It only overrides REDISCLI_AUTH, which a server without a password would refuse."""
+
 SOCKET_DIRECTORY_MAX = 70
 """The whole path of a Unix socket must fit into about 100 bytes."""
 
@@ -57,7 +60,7 @@ def _no_server(start: bytes, tried: list[str]) -> errors.Error:
 @contextlib.contextmanager
 def _started(program: str, folder: Path, socket: Path) -> Iterator["subprocess.Popen[bytes]"]:
     command = ["redis-server", "--port", "0", "--unixsocket", str(socket), "--save", ""]
-    command += ["--databases", str(DATABASES)]
+    command += ["--databases", str(DATABASES), "--requirepass", PASSWORD]
     with (
         (folder / "log").open("wb") as log,
         subprocess.Popen(
@@ -121,6 +124,6 @@ def served(file: BinaryIO, path: str, start: bytes, server: str | None) -> Itera
         for program in programs:
             with _started(program, folder, socket) as process:
                 if _has_loaded(program, process, folder / "log"):
-                    yield f"unix://{quote(str(socket))}"
+                    yield f"unix://:{PASSWORD}@{quote(str(socket))}"
                     return
     raise _no_server(start, programs)

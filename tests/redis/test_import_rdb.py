@@ -65,6 +65,11 @@ def test_all_keys_arrive_and_the_file_stays(form, dump, load, client3, tmp_path)
     assert dump.read_bytes() == data
 
 
+def test_the_password_of_another_redis_does_not_matter(dump, load, environment):
+    environment["REDISCLI_AUTH"] = "secret"
+    assert load(dump) == (0, "3 keys imported; 1 key had already expired\n")
+
+
 @pytest.mark.parametrize(
     ("spoil", "said"),
     [
