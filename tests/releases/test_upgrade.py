@@ -222,6 +222,34 @@ def test_the_doctor_sees_the_certificates_and_users_of_old_nodes(old_tree, monke
         )
 
 
+@since_0_4_0
+def test_scripts_and_functions_run_once_at_each_stage_of_an_upgrade(machines):
+    """Their source is long enough to be forwarded by hash, which a restarted node lacks."""
+    body = f"for _, key in ipairs(KEYS) do redis.call('INCR', key) end --{'-' * 200}\n"
+    library = f"#!lua name=counts\nredis.register_function('add', function(KEYS) {body} end)"
+    keys = [f"count {i}" for i in range(10)]
+
+    def check():
+        machines.write()
+        for client in map(machines.redis, NODES):
+            assert client.function_load(library, replace=True) == "counts"
+            for key in keys:
+                client.eval(body, 1, key)
+                client.fcall("add", 2, key, "total")
+            assert sorted(client.eval("return redis.call('KEYS', 'count *')", 0)) == keys
+        assert [client.getdel(key) for key in keys] == ["6"] * len(keys)
+
+    machines.start("new", "n1", "n2")
+    check()
+    machines.start("new", "n3")
+    machines.write()
+    machines.dkv("upgrade", "finish")
+    machines.await_level(LEVEL)
+    check()
+    machines.start("new", "n3")
+    check()
+
+
 @since_0_2_0
 def test_an_old_node_understands_all_replies_while_a_replica_is_away(machines):
     """It would close its link at an unknown field, and so make these outcomes unknown."""
