@@ -7,6 +7,7 @@
 #include "transaction/internal.h"
 #include "transaction/lookahead.h"
 #include "value/keyspace.h"
+#include "value/listings.h"
 #include "value/request.h"
 
 #define FEW_KEYS 16u
@@ -292,6 +293,26 @@ static fate fail_at_limit(run *r) {
     return HAS_RESULT;
 }
 
+/* Fails the member if a script needs a listing, and cannot just answer so (value/listings.h). */
+static bool fails_for_listing(run *r) {
+    dkv_transaction *t = r->t;
+    const dkv_request *asked = &t->kept.asked;
+    uint32_t place;
+    dkv_slice search;
+    if (r->answers.lacks_memory ||
+        !dkv_has(r->replica->options.features->level, DKV_FEATURE_SCRIPTS_7_4) ||
+        !dkv_listing_find_need(dkv_buf_slice(&r->answers.encoded), &place, &search))
+        return false;
+    bool does_more = asked->is_strict || asked->transaction_id.len || asked->publishes ||
+                     dkv_commands_check(asked->commands) > 1;
+    if (!does_more) return false;
+    t->stop = (dkv_stop){0};
+    dkv_listing_detail_write(place, search, t->stop.message);
+    t->why = t->stop.message;
+    t->err = DKV_ERR_INVALID;
+    return true;
+}
+
 /* Counts a run that has met an unread key. Returns whether the member should go on as a heavy one.
  */
 static bool count_blind_run(const run *r) {
@@ -347,6 +368,7 @@ static fate run_commands(run *r) {
     bool has_ended = dkv_keyspace_run(&keyspace, &context, t->kept.asked.database,
                                       t->kept.asked.commands, limits->request_work, &r->answers);
     dkv_map_free(&index.by_checksum);
+    bool may_need_listing = r->strays.is_spoiled;
     if (has_ended) adopt_strays(r);
     free_strays(r);
     r->work += keyspace.work;
@@ -354,6 +376,7 @@ static fate run_commands(run *r) {
     if (pages->lacks != lacks && !budget) t->lost_work += keyspace.work;
     if (r->answers.is_too_large || (r->ahead.is_ahead && count_blind_run(r))) return NEEDS_HEAVY;
     if (r->strayed || t->err) return r->strayed;
+    if (may_need_listing && fails_for_listing(r)) return HAS_RESULT;
     if (r->answers.is_at_limit && !r->answers.lacks_memory) return fail_at_limit(r);
     if (r->publications.len || t->kept.asked.publishes) put_publications_first(r);
     if (r->answers.lacks_memory) return lack_memory(t);

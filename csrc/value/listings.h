@@ -4,8 +4,11 @@
  * it stops without a change, and answers DKV_NEEDS_LISTING, a NUL and a *search*. The session lists
  * these keys (redis/requests/listing.c), and sends the script again with one more argument:
  * DKV_LISTINGS, and then a list of commands (model/commands.h). Each of them is a search, an error
- * or "", and the keys in the order of their tokens. In a MULTI, the session lists nothing, so that
- * answer counts as a limit.
+ * or "", and the keys in the order of their tokens.
+ *
+ * A transaction that does more than run this script must have no effect either. So it fails whole,
+ * and the detail of its error names the script and the search. Below feature level 5, the answer
+ * counts as a limit there, and the session lists nothing.
  *
  * The search of KEYS is just its pattern. That of SCAN needs feature level 5. It is a mark, the
  * three numbers of dkv_key_search in decimal, each followed by a space, and the pattern.
@@ -15,7 +18,9 @@
 #define DKV_VALUE_LISTINGS_H
 
 #include "model/commands.h"
+#include "model/request.h"
 
+/* Nodes of earlier releases look for these words, so they never change. */
 #define DKV_NEEDS_LISTING \
     "ERR a script can call KEYS only through the Redis port, and not in a MULTI; the pattern is"
 #define DKV_LISTINGS "\xff\xfe listings for KEYS"
@@ -35,6 +40,17 @@ int dkv_key_search_write(const dkv_key_search *search, dkv_buf *to);
 
 /* Accepts any bytes. */
 dkv_key_search dkv_key_search_read(dkv_slice bytes);
+
+/* Writes the detail of a transaction whose command at `place` needs this encoded search. If the
+ * pattern is too long for that, the detail asks for all keys with its beginning. */
+void dkv_listing_detail_write(uint32_t place, dkv_slice search, char detail[DKV_DETAIL_MAX]);
+
+/* Returns false for any other detail. *search borrows from `room`. */
+bool dkv_listing_detail_read(dkv_slice detail, uint32_t *place, dkv_slice *search,
+                             uint8_t room[DKV_DETAIL_MAX]);
+
+/* Finds the first of these valid answers that is DKV_NEEDS_LISTING. */
+bool dkv_listing_find_need(dkv_slice answers, uint32_t *place, dkv_slice *search);
 
 /* Whether the bytes begin with the text and a NUL. If so, sets *rest to what follows. */
 static inline bool dkv_is_marked(dkv_slice bytes, const char *text, dkv_slice *rest) {

@@ -2,7 +2,8 @@
 
 A request that was refused as too large has changed nothing. So it is sent again through the client
 port (port.py), with the same level, conditions and id, and runs there as a large request.
-long_strings.py builds gets and puts on this.
+long_strings.py builds gets and puts on this. A script that calls KEYS or SCAN takes the same way,
+because only the client port can list keys for it.
 """
 
 import functools
@@ -28,6 +29,7 @@ BYTES_MAX = 2 * LONG_MAX
 """Of the commands of a large request."""
 
 _AT_LIMIT = " (a limit of dkv)"  # DKV_AT_LIMIT
+_NEEDS_LISTING = "and not in a MULTI; the pattern is"  # the end of DKV_NEEDS_LISTING
 
 # The limits that a large request lacks. An error among the answers has nothing but its text.
 _TOO_LARGE = re.compile(
@@ -38,6 +40,7 @@ _TOO_LARGE = re.compile(
     "|would keep the node busy"
     "|the script exceeds the limit"
     "|a transaction('s keys)? can have at most"
+    "|^(ERR )?a script can call KEYS (or SCAN )?only through the Redis port"
 )
 
 
@@ -51,7 +54,7 @@ def is_too_large(error: object) -> bool:
 def _refusal_among(answers: list[Any]) -> Error | None:
     """A limit is an answer only if its request has written nothing; see csrc/value/request.h."""
     for answer in answers:
-        if isinstance(answer, Error) and answer.message.endswith(_AT_LIMIT):
+        if isinstance(answer, Error) and answer.message.endswith((_AT_LIMIT, _NEEDS_LISTING)):
             return answer if is_too_large(answer) else None
     return None
 

@@ -202,6 +202,7 @@ def test_a_script_changes_nothing_at_a_limit_of_a_library(client, call):
         client.eval(f"redis.call('lpop', KEYS[1]) pcall({call})", 1, "list")
 
 
+@at_level_3
 @pytest.mark.parametrize("key", ["list", "text"], ids=["one", "several"])
 def test_a_script_that_lists_keys_fails_its_multi(client, key):
     script = ["EVAL", "return redis.call('keys', 'l*')", 1, "list"]

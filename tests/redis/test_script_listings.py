@@ -1,7 +1,7 @@
 """KEYS and SCAN in scripts, with more nodes than copies."""
 
 import pytest
-import redis
+from processes import PATIENCE_S
 from redis_clients import connect
 
 import dkv
@@ -95,7 +95,66 @@ def test_a_script_has_any_number_of_patterns(client, call):
     assert client.eval(f"local p = 'user:' .. math.random() return redis.call{call}", 0) == []
 
 
-def test_a_multi_is_told_why_it_cannot_scan(client):
-    with pytest.raises(redis.ResponseError, match=r"not in a MULTI.*SCAN"):
-        client.pipeline().set("key", 1).eval(STEP, 0, 0).execute()
-    assert not client.exists("key")
+def test_the_scripts_of_a_multi_see_its_earlier_commands(client):
+    client.mset({"a:old": 1, "a:gone": 1, "b:old": 1})
+    multi = client.pipeline().incr("count").set("a:new", 1).delete("a:gone").mget("x", "y")
+    multi.eval(CLEAR_BY_KEYS, 0, "a:*").eval(CLEAR_BY_SCAN, 0, "?:*").set("a:later", 1)
+    assert multi.execute() == [1, True, 1, [None, None], 2, 1, True]
+    assert sorted(client.keys()) == ["a:later", "count"]
+
+
+@pytest.mark.parametrize("name", ["EVAL", "EVAL_RO"])
+@pytest.mark.parametrize("keys", [[], ["key"]], ids=["no key", "one key"])
+@pytest.mark.parametrize("other", ["", "GET key", "DBSIZE", "WATCH key"])
+def test_each_kind_of_multi_can_list(client, name, keys, other):
+    client.set("key", 1)
+    with client.pipeline() as multi:
+        if other:
+            multi.execute_command(*other.split())
+        if multi.watching:
+            multi.multi()
+        assert multi.execute_command(name, STEP, len(keys), *keys, 0).execute()[-1][1] == ["key"]
+
+
+def test_a_multi_lists_the_database_that_it_has_selected(client):
+    client.set("moved", 1)
+    client.move("moved", 3)
+    multi = client.pipeline().select(3).eval(CLEAR_BY_KEYS, 0, "*").select(2)
+    assert multi.execute() == [True, 1, True]
+
+
+@pytest.mark.parametrize("start", ["%1 \0\té", "é" * 400], ids=["odd", "long"])
+def test_a_multi_takes_any_pattern(client, start):
+    client.mset({f"{start}{end}": 1 for end in "abc"})
+    multi = client.pipeline().eval(CLEAR_BY_KEYS, 0, f"{start}[a]")
+    assert multi.eval(CLEAR_BY_SCAN, 0, f"{start}b*", "TYPE", "string").execute() == [1, 1]
+
+
+@pytest.mark.parametrize("by_script", [False, True])
+def test_a_multi_that_lists_publishes_once(client, by_script):
+    with client.pubsub() as subscriber, client.pipeline() as multi:
+        subscriber.subscribe("news")
+        assert subscriber.get_message(timeout=PATIENCE_S)
+        if by_script:
+            multi.eval("redis.call('PUBLISH', 'news', 'first')", 0)
+        else:
+            multi.publish("news", "first")
+        multi.eval_ro(STEP, 0, 0).execute()
+        client.publish("news", "last")
+        for text in ("first", "last"):
+            assert subscriber.get_message(timeout=PATIENCE_S)["data"] == text
+
+
+@pytest.mark.parametrize("write", ["one", "quorum"])
+@pytest.mark.parametrize("keys", [[], ["key"]], ids=["no key", "one key"])
+def test_scripts_of_dkvs_client_can_list(cluster, client, write, keys):
+    client.mset(dict.fromkeys("abcd", 1))
+    clear = ("EVAL", CLEAR_BY_SCAN, len(keys), *keys)
+    with cluster.client(database=2, write=write) as own:
+        assert own.command("EVAL_RO", STEP, len(keys), *keys, 0, "MATCH", "a") == [b"0", [b"a"]]
+        assert own.command(*clear, "a*") == 1
+        with own.pipeline() as pipeline:
+            pipeline.increment("n")
+            pipeline.command(*clear, "b*")
+        own.transaction(lambda tx: tx.command("EVAL", CLEAR_BY_SCAN, 1, "key", "c*"))
+    assert sorted(client.keys()) == ["d", "n"] and client.get("n") == "1"

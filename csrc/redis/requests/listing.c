@@ -1,6 +1,5 @@
-/* Lists the keys for a script that calls KEYS or SCAN, see value/listings.h. The script is the
- * first command of a batch that has stopped. With many keys, it becomes a heavy request like any
- * other long command. */
+/* Lists the keys for a script that calls KEYS or SCAN, see value/listings.h. The script is in a
+ * batch that has stopped. With many keys, that becomes a heavy request like any other long one. */
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -17,6 +16,7 @@ typedef struct dkv_redis_listing {
     dkv_buf keys;          /* that match, each encoded as an argument */
     uint32_t n_keys;
     char error[DKV_REDIS_ERROR_MAX]; /* "": none */
+    size_t script_at;                /* in the commands of the batch */
     dkv_key_search search;
     dkv_slice encoded; /* that search; its bytes follow the struct */
 } listing;
@@ -29,21 +29,54 @@ void dkv_redis_pages_choose(dkv_redis_pages *pages, uint8_t database, dkv_slice 
     pages->request.database = database;
 }
 
+static bool read_need(const session *s, const dkv_reply *reply, uint32_t *place, dkv_slice *search,
+                      uint8_t room[DKV_DETAIL_MAX]) {
+    if (reply->err) {
+        return reply->outcome != DKV_OUTCOME_UNKNOWN &&
+               dkv_listing_detail_read(reply->detail, place, search, room);
+    }
+    dkv_slice answers = reply->answers;
+    if (!answers.len || answers.data[0] != DKV_ANSWER_ERROR) return false;
+    /* Below feature level 5, such a request has had an effect. */
+    if (reply->receivers.len || (s->exec && s->exec->terms.id.len)) return false;
+    return dkv_answers_check(answers) == 1 && dkv_listing_find_need(answers, place, search);
+}
+
+/* Sets `script_at`, and returns the database that the commands before the script have selected. */
+static uint8_t find_script(session *s, const dkv_redis_batch *batch, uint32_t place) {
+    uint8_t database = batch->database;
+    dkv_slice left = {batch->commands.data + batch->commands_at,
+                      batch->commands.len - batch->commands_at};
+    dkv_buf room = {0};
+    dkv_args args = {0};
+    for (; place && !s->is_broken; place--) {
+        dkv_redis_check(s, dkv_commands_next(&left, &room, &args));
+        if (!s->is_broken && args.n == 2 && dkv_slice_is_word(args.at[0], "select"))
+            dkv_database_read(args.at[1], &database);
+    }
+    dkv_buf_free(&room);
+    s->listing->script_at = batch->commands.len - left.len;
+    return database;
+}
+
 bool dkv_redis_listing_begin(session *s, const dkv_redis_batch *batch, const dkv_reply *reply) {
     char why[DKV_DETAIL_MAX];
-    dkv_slice answers = reply->answers, encoded;
-    if (reply->err || !answers.len || answers.data[0] != DKV_ANSWER_ERROR) return false;
-    if (s->exec || !s->redis->port->next_page || dkv_answers_check(answers) != 1) return false;
-    if (!dkv_is_marked(dkv_answers_next(&answers).bytes, DKV_NEEDS_LISTING, &encoded)) return false;
+    uint8_t room[DKV_DETAIL_MAX];
+    uint32_t place;
+    dkv_slice encoded;
+    if (!s->redis->port->next_page || !read_need(s, reply, &place, &encoded, room) ||
+        place >= batch->n_unrun)
+        return false;
     listing *l = s->listing = calloc(1, sizeof *l + encoded.len);
     if (!l) return false;
     memcpy(l + 1, encoded.data, encoded.len);
     s->many_bytes = sizeof *l + encoded.len;
     l->encoded = (dkv_slice){(uint8_t *)(l + 1), encoded.len};
     l->search = dkv_key_search_read(l->encoded);
-    dkv_redis_pages_choose(&l->pages, batch->database, l->search.pattern);
+    uint8_t database = find_script(s, batch, place);
+    dkv_redis_pages_choose(&l->pages, database, l->search.pattern);
     l->pages.request.from.token = l->search.cursor << DKV_CURSOR_SHIFT;
-    if (!dkv_redis_may_in(s, batch->database, DKV_REDIS_LISTS, l->pages.request.prefix, why))
+    if (!dkv_redis_may_in(s, database, DKV_REDIS_LISTS, l->pages.request.prefix, why))
         snprintf(l->error, sizeof l->error, "NOPERM %s", why);
     return true;
 }
@@ -91,8 +124,9 @@ static size_t bytes_max(session *s) {
 /* Adds the result to the last argument of the script. */
 static void attach(session *s, dkv_redis_batch *batch) {
     listing *l = s->listing;
-    dkv_slice later = {batch->commands.data + batch->commands_at,
-                       batch->commands.len - batch->commands_at},
+    dkv_slice before = {batch->commands.data + batch->commands_at,
+                        l->script_at - batch->commands_at};
+    dkv_slice later = {batch->commands.data + l->script_at, batch->commands.len - l->script_at},
               earlier = {0};
     dkv_buf room = {0}, last = {0}, commands = {0};
     dkv_args args = {0};
@@ -111,6 +145,7 @@ static void attach(session *s, dkv_redis_batch *batch) {
     put_arg(s, &last, dkv_slice_of(l->error));
     dkv_redis_check(s, dkv_buf_append(&last, dkv_buf_slice(&l->keys)));
     dkv_buf_free(&l->keys);
+    dkv_redis_check(s, dkv_buf_append(&commands, before));
     put_count(s, &commands, args.n + 1);
     for (size_t i = 0; i < args.n; i++) put_arg(s, &commands, args.at[i]);
     put_arg(s, &commands, dkv_buf_slice(&last));
@@ -118,6 +153,7 @@ static void attach(session *s, dkv_redis_batch *batch) {
     dkv_buf_free(&batch->commands);
     batch->commands = commands;
     batch->commands_at = 0;
+    s->redis->work_bytes += commands.len;
     dkv_redis_batch_count(s, batch);
     dkv_buf_free(&room);
     dkv_buf_free(&last);

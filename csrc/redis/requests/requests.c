@@ -383,7 +383,7 @@ static bool checks_watch_again(session *s, dkv_redis_slot *slot, const dkv_reply
 
 /* The same if a script needs a listing. A transaction leaves only from the first slot. */
 static bool awaits_listing(session *s, dkv_redis_slot *slot, const dkv_reply *reply) {
-    if (slot->kind != DKV_REDIS_ANSWERS || !slot->batch->is_transaction ||
+    if (!slot->batch || !slot->batch->is_transaction ||
         !dkv_redis_listing_begin(s, slot->batch, reply))
         return false;
     s->n_writes -= slot->writes;
