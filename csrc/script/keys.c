@@ -191,17 +191,20 @@ static void say_array(dkv_machine *machine, uint32_t n) {
     if (machine->answers.lacks_memory) dkv_machine_stop_without_memory(machine);
 }
 
-/* Adds the keys that the script has created, and returns their number. */
+/* Adds the keys that the script has created, also in a trial run, and returns their number. */
 static uint32_t say_created(const walk *w) {
     const dkv_context *context = w->machine->run.context;
     uint32_t n = 0;
-    dkv_machine_charge(w->machine, context->keyspace->n / 2);
-    for (size_t i = 0; i < context->keyspace->n; i++) {
-        const dkv_copy *copy = &context->keyspace->copies[i];
-        if (!copy->value->has_changed || copy->database != context->database) continue;
-        if (!has_wanted_type(w, copy->value) || !matches(w, copy->key)) continue;
-        if (is_listed(w, copy->key)) continue;
-        say(w, copy->key);
+    dkv_strays *strays = context->keyspace->strays;
+    size_t n_copies = context->keyspace->n, n_keys = n_copies + (strays ? strays->n : 0);
+    dkv_machine_charge(w->machine, n_keys / 2);
+    for (size_t i = 0; i < n_keys; i++) {
+        dkv_copy copy =
+            i < n_copies ? context->keyspace->copies[i] : strays->at(strays, i - n_copies);
+        if (!copy.value || !copy.value->has_changed || copy.database != context->database) continue;
+        if (!has_wanted_type(w, copy.value) || !matches(w, copy.key)) continue;
+        if (is_listed(w, copy.key)) continue;
+        say(w, copy.key);
         n++;
     }
     return n;

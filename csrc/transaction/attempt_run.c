@@ -225,6 +225,12 @@ static const dkv_value *peek_stray(dkv_strays *strays, uint8_t database, dkv_sli
     return slot && slot->stray ? &slot->stray->value : NULL;
 }
 
+static dkv_copy stray_at(dkv_strays *strays, size_t i) {
+    const run *r = (run *)strays;
+    const dkv_slot *slot = r->t->keys[r->n_values + i].slot;
+    return (dkv_copy){slot->database, slot->key, slot->stray ? &slot->stray->value : NULL};
+}
+
 static void free_strays(run *r) {
     for (stray *s = r->first_stray, *next; s; s = next) {
         next = s->next;
@@ -613,7 +619,7 @@ static bool depends_only_on_states(const run *r) {
 }
 
 bool dkv_attempt_run(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) {
-    run r = {.strays = {.find = find_stray, .peek = peek_stray},
+    run r = {.strays = {.find = find_stray, .peek = peek_stray, .at = stray_at},
              .replica = replica,
              .at = at,
              .attempt = a};

@@ -66,6 +66,8 @@ typedef struct dkv_strays {
     dkv_value *(*find)(struct dkv_strays *strays, uint8_t database, dkv_slice key);
     /* The value that `find` has given for this key, or NULL. */
     const dkv_value *(*peek)(struct dkv_strays *strays, uint8_t database, dkv_slice key);
+    /* Each of the `n` keys. Its value is NULL if there was no memory. */
+    dkv_copy (*at)(struct dkv_strays *strays, size_t i);
     size_t n; /* values that it has given */
     /* A script has stopped or listed keys. Neither its rollback nor its list covers these values,
      * so the caller must run the commands again with copies. */

@@ -95,6 +95,13 @@ def test_a_script_has_any_number_of_patterns(client, call):
     assert client.eval(f"local p = 'user:' .. math.random() return redis.call{call}", 0) == []
 
 
+def test_a_script_creates_keys_until_it_lists_enough(client):
+    script = """local n = 0
+        while #redis.call('KEYS', 'seat:*') < 3 do n = n + 1 redis.call('SET', 'seat:' .. n, 1) end
+        return n"""
+    assert client.eval(script, 1, "declared") == 3
+
+
 def test_the_scripts_of_a_multi_see_its_earlier_commands(client):
     client.mset({"a:old": 1, "a:gone": 1, "b:old": 1})
     multi = client.pipeline().incr("count").set("a:new", 1).delete("a:gone").mget("x", "y")
