@@ -475,8 +475,8 @@ static void a_script_lists_keys_with_its_own_changes_and_runs_once(void) {
     CHECK(said(a, "*3\r\n*2\r\n$2\r\na2\r\n$2\r\na3\r\n*1\r\n$2\r\nb1\r\n:1\r\n$1\r\n1\r\n"));
     send_text(a, "EVAL \"for i = 1, 300 do redis.call('keys', i) end return 7\" 0\n");
     CHECK(said(a, ":7\r\n"));
-    send_text(a, "MULTI\nEVAL \"return redis.call('keys', '*')\" 0\nEXEC\n");
-    CHECK(begins(a, "+OK\r\n+QUEUED\r\n*1\r\n-ERR a script can call KEYS only", false));
+    send_text(a, "MULTI\nEVAL \"return #redis.call('keys', '*')\" 0\nEXEC\n");
+    CHECK(said(a, "+OK\r\n+QUEUED\r\n*1\r\n:3\r\n"));
     for (int i = 0; i < 300; i++) send_names(a, "SET", 1, 1000, "v");
     send_text(a, "EVAL \"return #redis.call('keys', '*')\" 0\n");
     CHECK(said(a, "+OK\r\n:303\r\n"));

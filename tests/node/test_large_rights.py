@@ -76,3 +76,13 @@ def test_a_watch_needs_no_permission_to_write(users):
         pipe.watch("a")
         pipe.multi()
         assert pipe.get("a").execute() == [b"1"]
+
+
+@pytest.mark.parametrize("length", [1, 500])
+def test_a_multi_fails_whole_if_its_script_may_not_list(users, length):
+    writer, _ = users
+    script, key = "return redis.call('KEYS', ARGV[1])", "own:" + "l" * length
+    assert writer.pipeline().set(key, 1).eval(script, 0, key).execute()[1] == [key.encode()]
+    with pytest.raises(redis.ResponseError, match="may not"):
+        writer.pipeline().delete(key).eval(script, 0, "l" * length).execute()
+    assert writer.delete(key) == 1

@@ -228,7 +228,7 @@ def test_in_a_batch_the_key_with_the_limit_stays_as_it_is(client, cause):
         ("current", ["MSET", "list", "new", "k" * 16385, "v"]),
         ("former", ["EVAL", "return redis.call('lrange', 'list', 0, -1)", 0]),
         ("current", ["EVAL", "return string.rep('x', 2^26)", 1, "list"]),
-        ("current", ["EVAL", "return redis.call('keys', 'l*')", 0]),
+        ("current", ["EVAL", "return redis.call('keys', ('?'):rep(2000))", 0]),
     ],
     ids=["read", "write", "two keys", "patterns", "MSET", "script", "pool", "listing"],
     indirect=["client"],
