@@ -462,6 +462,20 @@ static void subscriptions_have_limits(void) {
     end();
 }
 
+static void a_message_tries_only_the_patterns_that_begin_like_its_channel(void) {
+    const dkv_publication message = {.channel = dkv_slice_of("news")};
+    begin();
+    send_names(b, "PSUBSCRIBE", 10000, 16, NULL);
+    send_text(a, "PSUBSCRIBE * n* n?ws n*x ne[vw]s new\\s news news* newsy\n");
+    send_text(c, "PSUBSCRIBE n* ne*\nPUNSUBSCRIBE\n");
+    a->redis.work_bytes = 0;
+    CHECK(dkv_redis_deliver(&a->redis, &message) == 7 && a->redis.work_bytes < 10000);
+    send_text(a, "PUNSUBSCRIBE\n");
+    dkv_redis_session_end(&b->session);
+    CHECK(!dkv_redis_deliver(&a->redis, &message) && !a->redis.channels.bytes);
+    end();
+}
+
 /* ---- KEYS in scripts ---- */
 
 static void a_script_lists_keys_with_its_own_changes_and_runs_once(void) {
@@ -725,6 +739,7 @@ static const check_test tests[] = {
     CHECK_TEST(a_publication_interrupts_no_answer),
     CHECK_TEST(after_a_loss_only_subscribers_are_closed),
     CHECK_TEST(subscriptions_have_limits),
+    CHECK_TEST(a_message_tries_only_the_patterns_that_begin_like_its_channel),
     CHECK_TEST(a_script_lists_keys_with_its_own_changes_and_runs_once),
     CHECK_TEST(after_parking_a_pop_reads_all_lengths),
     CHECK_TEST(a_worker_with_work_at_a_later_key_does_not_park),

@@ -129,10 +129,19 @@ static dkv_roster_entry *find(const session *s, dkv_channel_kind kind, dkv_slice
     return roster ? dkv_map_get(&s->subscriber.entries[kind], roster->number) : NULL;
 }
 
-/* The subscribers of a pattern share its cost. */
-static size_t own_cost(dkv_channel_kind kind, const dkv_roster_entry *entry) {
-    bool is_alone = kind == DKV_CHANNEL_PATTERN && entry->roster->n == 1;
-    return is_alone ? dkv_glob_cost(entry->roster->name) : 0;
+/* The subscribers of a pattern share its cost and its place in the index. */
+static void add_pattern(session *s, const dkv_roster *pattern) {
+    dkv_redis_channels *all = &s->redis->channels;
+    all->patterns_cost += dkv_glob_cost(pattern->name);
+    all->bytes += dkv_pattern_index_bytes(pattern->name);
+    dkv_redis_check(s, dkv_pattern_index_add(&all->patterns, pattern, s->redis->rand));
+}
+
+static void drop_pattern(session *s, const dkv_roster *pattern) {
+    dkv_redis_channels *all = &s->redis->channels;
+    all->patterns_cost -= dkv_glob_cost(pattern->name);
+    all->bytes -= dkv_pattern_index_bytes(pattern->name);
+    dkv_pattern_index_remove(&all->patterns, pattern);
 }
 
 static void add(session *s, dkv_channel_kind kind, dkv_slice name) {
@@ -145,7 +154,7 @@ static void add(session *s, dkv_channel_kind kind, dkv_slice name) {
         return;
     }
     entry->session = s;
-    s->redis->channels.patterns_cost += own_cost(kind, entry);
+    if (kind == DKV_CHANNEL_PATTERN && entry->roster->n == 1) add_pattern(s, entry->roster);
     s->subscriber.bytes += DKV_ROSTER_ENTRY_BYTES + name.len;
     s->redis->channels.bytes += DKV_ROSTER_ENTRY_BYTES + name.len;
     s->redis->channels.n_subscriptions++;
@@ -158,7 +167,7 @@ static void add(session *s, dkv_channel_kind kind, dkv_slice name) {
 
 static void drop(session *s, dkv_channel_kind kind, dkv_roster_entry *entry) {
     dkv_map *entries = &s->subscriber.entries[kind];
-    s->redis->channels.patterns_cost -= own_cost(kind, entry);
+    if (kind == DKV_CHANNEL_PATTERN && entry->roster->n == 1) drop_pattern(s, entry->roster);
     s->subscriber.bytes -= DKV_ROSTER_ENTRY_BYTES + entry->roster->name.len;
     s->redis->channels.bytes -= DKV_ROSTER_ENTRY_BYTES + entry->roster->name.len;
     s->redis->channels.n_subscriptions--;
@@ -219,6 +228,7 @@ static bool refuse(session *s, dkv_channel_kind kind, dkv_args args) {
         if (!find(s, kind, *name)) bytes += DKV_ROSTER_ENTRY_BYTES + name->len;
         if (kind == DKV_CHANNEL_PATTERN && !dkv_rosters_find(table_of(s, kind), *name)) {
             cost += dkv_glob_cost(*name);
+            bytes += dkv_pattern_index_bytes(*name);
         }
     }
     const char *excess = NULL;
@@ -420,12 +430,14 @@ static uint32_t push_to_all(const dkv_roster *roster, dkv_channel_kind kind,
 
 static uint32_t deliver(dkv_redis *redis, const dkv_publication *publication,
                         const dkv_slice *key) {
-    const dkv_rosters *tables = redis->channels.tables, *patterns = &tables[DKV_CHANNEL_PATTERN];
+    const dkv_rosters *tables = redis->channels.tables;
+    const dkv_pattern_index *patterns = &redis->channels.patterns;
     dkv_channel_kind kind = publication->is_sharded ? DKV_CHANNEL_SHARDED : DKV_CHANNEL;
     dkv_slice channel = publication->channel;
     uint32_t n = push_to_all(dkv_rosters_find(&tables[kind], channel), kind, publication, key);
-    const dkv_roster *one = NULL;
-    for (size_t at = 0; kind == DKV_CHANNEL && (one = dkv_rosters_next(patterns, one, &at));) {
+    dkv_pattern_search search = {.channel = channel};
+    const dkv_roster *one;
+    while (kind == DKV_CHANNEL && (one = dkv_pattern_index_next(patterns, &search))) {
         redis->work_bytes += one->name.len + dkv_glob_cost(one->name) * channel.len;
         if (dkv_glob_matches(one->name, channel)) {
             n += push_to_all(one, DKV_CHANNEL_PATTERN, publication, key);

@@ -16,9 +16,10 @@
 
 #include "model/publication.h"
 #include "redis/answers/roster.h"
+#include "redis/commands/pattern_index.h"
 #include "redis/commands/renewals.h"
 
-/* The dkv_glob_cost of all different patterns: each publication tries them. */
+/* The dkv_glob_cost of all different patterns: a publication may have to try them all. */
 #define DKV_PATTERNS_COST_MAX 65536u
 
 struct dkv_redis;
@@ -33,7 +34,8 @@ typedef enum dkv_channel_kind {
 /* The subscriptions of all sessions. */
 typedef struct dkv_redis_channels {
     dkv_rosters tables[DKV_CHANNEL_KINDS];
-    size_t bytes; /* their names, and DKV_ROSTER_ENTRY_BYTES each; at most half of the pool */
+    dkv_pattern_index patterns;
+    size_t bytes; /* names, DKV_ROSTER_ENTRY_BYTES each, and the index; at most half of the pool */
     size_t patterns_cost;
     dkv_renewals renewals;
     bool has_notifications; /* one has come, or the owner has seen that they are on */
