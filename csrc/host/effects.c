@@ -19,9 +19,12 @@ static void on_log(void *user, const dkv_notice *notice) {
 
 static uint32_t on_deliver(void *user, const dkv_publication *publication) {
     const dkv_host *host = user;
-    if (host->redis && publication->kind == DKV_PUBLICATION_GAP)
-        host->redis->channels.has_notifications |= dkv_node_has_notifications(host->node);
-    return host->redis ? dkv_redis_deliver(host->redis, publication) : 0;
+    if (!host->redis) return 0;
+    dkv_redis_channels *channels = &host->redis->channels;
+    if (publication->kind == DKV_PUBLICATION_NOTIFIES) channels->notified_ns = host->now_ns;
+    if (publication->kind == DKV_PUBLICATION_GAP)
+        channels->has_notifications = dkv_node_has_notifications(host->node, channels->notified_ns);
+    return dkv_redis_deliver(host->redis, publication);
 }
 
 static void on_miss(void *user) {

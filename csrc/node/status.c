@@ -172,8 +172,9 @@ const dkv_trust *dkv_node_trust(const dkv_node *node) {
     return &node->trust;
 }
 
-bool dkv_node_has_notifications(const dkv_node *node) {
-    return dkv_classes_on(node->replica->settings.values.classes) != 0;
+bool dkv_node_has_notifications(const dkv_node *node, int64_t notified_ns) {
+    const dkv_settings_copy *copy = &node->replica->settings;
+    return dkv_classes_on(copy->values.classes) || notified_ns > copy->begun_ns;
 }
 
 int dkv_node_follows(const dkv_node *node) {

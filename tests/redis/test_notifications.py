@@ -258,6 +258,24 @@ def test_a_death_and_a_gap_close_only_those_who_miss_events(tmp_path):
             assert bystander.read() == "more news"
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("earlier", ["", "KA"])
+def test_a_crash_spares_wildcard_patterns_while_events_are_off(tmp_path, earlier):
+    with dkv.Cluster(3, directory=tmp_path) as cluster, connect(cluster, "n2") as r:
+        if earlier:
+            with Subscriber(cluster) as hears:
+                r.config_set("notify-keyspace-events", earlier)
+                hears.events(["n2"])
+                r.config_set("notify-keyspace-events", "")
+        with Subscriber(cluster) as hears, Subscriber(cluster, "*") as bystander:
+            cluster.kill("n3")
+            cluster.start("n3")
+            with pytest.raises(redis.ConnectionError):
+                hears.read()
+            assert r.publish("news", "more") == 1
+            assert bystander.read() == "more news"
+
+
 @pytest.mark.parametrize("page", ["events.md", "reference/notifications.md"])
 def test_the_commands_of_the_manual_bring_events(page):
     (block,) = re.findall(r"(?s)```text\n(.*?)```", (support.ROOT / "docs" / page).read_text())

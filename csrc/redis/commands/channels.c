@@ -468,7 +468,6 @@ static void notify(dkv_redis *redis, const dkv_notification *one) {
 
 static void notify_all(dkv_redis *redis, dkv_slice list) {
     dkv_notification one;
-    redis->channels.has_notifications = true;
     while (redis->channels.n_hearing_keys && dkv_notifications_next(&list, &one)) {
         if (dkv_renewals_admit(&redis->channels.renewals, &one)) notify(redis, &one);
     }

@@ -38,7 +38,8 @@ typedef struct dkv_redis_channels {
     size_t bytes; /* names, DKV_ROSTER_ENTRY_BYTES each, and the index; at most half of the pool */
     size_t patterns_cost;
     dkv_renewals renewals;
-    bool has_notifications; /* one has come, or the owner has seen that they are on */
+    bool has_notifications; /* they are on; the owner sets it before it delivers a gap */
+    int64_t notified_ns;    /* for the owner: when the latest one has come */
     uint64_t n_subscriptions;
     uint64_t n_hearing_keys; /* those of them that can get notifications */
     uint64_t n_delivered;    /* since the start, like the next two */
