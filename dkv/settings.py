@@ -52,9 +52,9 @@ class Limits(TypedDict, total=False):
     client_memory: int
     """Buffers for the commands and replies of Redis clients: 128 MiB (the default) to 64 GiB."""
     subscriber_memory: int
-    """Subscriptions and unread messages: 16 MiB to 64 GiB. Default: 512 MiB."""
+    """Subscriptions and unread messages: 16 MiB to 64 GiB. Default: up to 512 MiB."""
     tracking_memory: int
-    """Keys that Redis clients have cached: 16 MiB to 64 GiB. Default: 384 MiB."""
+    """Keys that Redis clients have cached: 16 MiB to 64 GiB. Default: up to 384 MiB."""
     segment: int
     """Size of one file of the log: 4 MiB to 1 GiB. Default: 64 MiB."""
     scrub: int

@@ -200,6 +200,26 @@ static unsigned connections_max(void) {
                                                           : DKV_PLAIN_CONNECTIONS_MAX;
 }
 
+static size_t clamp(uint64_t bytes, size_t least, size_t most) {
+    return bytes < least ? least : bytes > most ? most : (size_t)bytes;
+}
+
+/* Ordinary clients can fill the pools for subscribers and tracking. So by default each takes at
+ * most an eighth of the node's memory, but has as much room as in release 0.4.0. */
+static dkv_redis_limits limits_of(const dkv_host_options *options) {
+    const dkv_cluster_map *map = options->map;
+    const dkv_member *self = &map->members[dkv_cluster_map_find(map, options->id)];
+    uint64_t eighth = dkv_index_bytes_default(map, self) / 4;
+    dkv_redis_limits limits = {.client_bytes = options->limits.client_bytes,
+                               .subscriber_bytes = options->limits.subscriber_bytes,
+                               .tracking_bytes = options->limits.tracking_bytes};
+    if (!limits.subscriber_bytes)
+        limits.subscriber_bytes = clamp(eighth, 128u << 20, dkv_redis_subscriber_bytes(&limits));
+    if (!limits.tracking_bytes)
+        limits.tracking_bytes = clamp(eighth, 32u << 20, dkv_redis_tracking_bytes(&limits));
+    return limits;
+}
+
 static int watch(dkv_plain *plain, int fd) {
     struct epoll_event event = {.events = EPOLLIN | EPOLLET, .data.ptr = plain};
     return epoll_ctl(plain->epoll, EPOLL_CTL_ADD, fd, &event) ? DKV_ERR_NO_MEMORY : DKV_OK;
@@ -247,10 +267,7 @@ int dkv_plain_new(dkv_host *host, const char *address, const dkv_host_options *o
         plain->redis.policy.write_level = options->plain_level;
         plain->redis.policy.sets_need_all = options->plain_sets_all;
         plain->redis.policy.read_level = options->plain_read_level;
-        plain->redis.limits =
-            (dkv_redis_limits){.client_bytes = options->limits.client_bytes,
-                               .subscriber_bytes = options->limits.subscriber_bytes,
-                               .tracking_bytes = options->limits.tracking_bytes};
+        plain->redis.limits = limits_of(options);
         plain->connections_max = connections_max();
         plain->backlog_bytes_max = options->limits.pipeline_bytes;
         if (!plain->backlog_bytes_max) plain->backlog_bytes_max = DKV_PLAIN_BACKLOGS_DEFAULT;

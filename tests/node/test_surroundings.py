@@ -79,6 +79,24 @@ def test_the_index_keeps_to_the_memory_limit_of_its_group(launch, machine, tmp_p
 
 
 @pytest.mark.slow
+def test_subscribers_and_tracking_get_less_memory_in_a_small_container(launch, machine, tmp_path):
+    (tmp_path / "dkv.yaml").write_text(f"{CONFIG}data: data\ndurability: memory\n")
+    machine.shell(f"mount -t tmpfs none /sys/fs/cgroup; echo {2**28} > /sys/fs/cgroup/memory.max")
+    launch("--config", "dkv.yaml", enter=machine.enter).await_log("listening")
+    machine.python("""
+        import redis
+        with redis.Redis("127.0.0.1", 8001, protocol=2, socket_timeout=60) as r, r.pubsub() as slow:
+            slow.subscribe("news")
+            slow.get_message(timeout=60)
+            assert 16 <= sum(r.publish("news", bytes(10**6)) for _ in range(40)) < 40
+            r.client_tracking_on()
+            for i in range(2000):
+                r.get(f"{i:016000}")
+            assert r.info()["tracking_total_keys"] == (24 << 20) // (16000 + 256)
+    """)
+
+
+@pytest.mark.slow
 def test_client_ports_of_a_local_cluster_follow_its_port_if_they_are_free(machine):
     machine.python("""
         import socket
