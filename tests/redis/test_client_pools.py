@@ -1,6 +1,7 @@
 """Default nodes take the loads that a default Redis takes, and settings move the limits."""
 
 import pytest
+from processes import wait_until
 from redis_clients import connect
 from tracking_client import Client
 
@@ -68,6 +69,19 @@ def test_workers_keep_their_caches_and_outlast_a_reset(cluster):
     Client(cluster.plain_address("n1"), "CLIENT TRACKING ON BCAST")  # causes the reset
     for client in clients:
         client.expect(*keys)
+
+
+@pytest.mark.slow
+def test_clients_wait_for_ten_thousand_keys():
+    with dkv.Cluster(3) as cluster, connect(cluster, "n1") as r:
+        *clients, extra = [Client(cluster.plain_address("n1"), "PING") for _ in range(11)]
+        for i, client in enumerate(clients):
+            client.send(" ".join(["BLPOP", *(f"{i}:{k}" for k in range(1000)), "0"]))
+        wait_until(lambda: r.info("clients")["blocked_clients"] == 10, "all clients wait")
+        assert extra("BLPOP more 0")[0].startswith("TRYAGAIN")
+        for i, client in enumerate(clients):
+            r.rpush(f"{i}:999", "job")
+            assert client.read() == [f"{i}:999", "job"]
 
 
 def test_many_clients_list_keys_at_once(cluster3):
