@@ -51,6 +51,12 @@ static inline void check_hello(const dkv_message *m) {
     check_err(m->hello.write_err);
 }
 
+static inline void check_sums_reply(const dkv_sums *sums) {
+    CHECK(sums->n <= DKV_SUMS_RANGES_MAX * DKV_SUMS_PARTS_MAX);
+    touched = touch((dkv_slice){(const void *)sums->counts, 8u * sums->n}) ^
+              touch((dkv_slice){(const void *)sums->digests, 8u * sums->n});
+}
+
 static inline void check_sums(const dkv_message *m) {
     CHECK(m->sums.n >= 1 && m->sums.n <= DKV_SUMS_RANGES_MAX);
     CHECK(m->sums.parts >= 1 && m->sums.parts <= DKV_SUMS_PARTS_MAX);
@@ -85,11 +91,7 @@ static inline void each_message_within_limits(void *user, const dkv_message *m) 
     case DKV_MSG_FORWARD: check_forward(m); return;
     case DKV_MSG_FORWARD_REPLY: check_reply(&m->forward_reply); return;
     case DKV_MSG_SUMS: check_sums(m); return;
-    case DKV_MSG_SUMS_REPLY:
-        CHECK(m->sums_reply.n <= DKV_SUMS_RANGES_MAX * DKV_SUMS_PARTS_MAX);
-        touched = touch((dkv_slice){(const void *)m->sums_reply.counts, 8u * m->sums_reply.n}) ^
-                  touch((dkv_slice){(const void *)m->sums_reply.digests, 8u * m->sums_reply.n});
-        return;
+    case DKV_MSG_SUMS_REPLY: check_sums_reply(&m->sums_reply); return;
     case DKV_MSG_BROADCAST:
     case DKV_MSG_BROADCAST_REPLY:
         check_bytes(m->broadcast.publication.channel, 0, DKV_CHANNEL_MAX);

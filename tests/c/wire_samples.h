@@ -321,6 +321,12 @@ static inline dkv_page_batch any_page_batch(void) {
     return batch;
 }
 
+static inline dkv_sums_request any_sums(void) {
+    fill_numbers();
+    return (dkv_sums_request){1 + (uint32_t)below(DKV_SUMS_RANGES_MAX),
+                              1 + (uint32_t)below(DKV_SUMS_PARTS_MAX), numbers[0]};
+}
+
 static inline dkv_sums any_sums_reply(void) {
     fill_numbers();
     dkv_sums sums = {.counts = numbers[1], .digests = numbers[2], .horizons = numbers[3]};
@@ -449,11 +455,7 @@ static inline dkv_message any_message(dkv_message_kind kind) {
     case DKV_MSG_FETCH_REPLY: m.fetch_reply = any_fetched(); break;
     case DKV_MSG_FORWARD: m.forward = any_forwarded(); break;
     case DKV_MSG_FORWARD_REPLY: m.forward_reply = any_reply((dkv_op)(1 + below(3))); break;
-    case DKV_MSG_SUMS:
-        fill_numbers();
-        m.sums = (dkv_sums_request){1 + (uint32_t)below(DKV_SUMS_RANGES_MAX),
-                                    1 + (uint32_t)below(DKV_SUMS_PARTS_MAX), numbers[0]};
-        break;
+    case DKV_MSG_SUMS: m.sums = any_sums(); break;
     case DKV_MSG_SUMS_REPLY: m.sums_reply = any_sums_reply(); break;
     case DKV_MSG_LIST:
         m.list.from = (dkv_key_hash){dkv_rand_next(&dice), dkv_rand_next(&dice)};
@@ -665,6 +667,12 @@ static inline bool same_apply_reply(const dkv_message *a, const dkv_message *b) 
            dkv_version_cmp(a->apply_reply.newer, b->apply_reply.newer) == 0;
 }
 
+static inline bool same_sums(const dkv_sums *a, const dkv_sums *b) {
+    return a->n == b->n && same_numbers(a->counts, b->counts, a->n) &&
+           same_numbers(a->digests, b->digests, a->n) && a->n_ranges == b->n_ranges &&
+           same_numbers(a->horizons, b->horizons, a->n_ranges);
+}
+
 static inline bool same_message(const dkv_message *a, const dkv_message *b) {
     if (!same_head(a, b)) return false;
     switch (a->kind) {
@@ -690,12 +698,7 @@ static inline bool same_message(const dkv_message *a, const dkv_message *b) {
     case DKV_MSG_SUMS:
         return a->sums.n == b->sums.n && a->sums.parts == b->sums.parts &&
                same_numbers(a->sums.bounds, b->sums.bounds, 2u * a->sums.n);
-    case DKV_MSG_SUMS_REPLY:
-        return a->sums_reply.n == b->sums_reply.n &&
-               same_numbers(a->sums_reply.counts, b->sums_reply.counts, a->sums_reply.n) &&
-               same_numbers(a->sums_reply.digests, b->sums_reply.digests, a->sums_reply.n) &&
-               a->sums_reply.n_ranges == b->sums_reply.n_ranges &&
-               same_numbers(a->sums_reply.horizons, b->sums_reply.horizons, a->sums_reply.n_ranges);
+    case DKV_MSG_SUMS_REPLY: return same_sums(&a->sums_reply, &b->sums_reply);
     case DKV_MSG_LIST:
         return dkv_key_hash_cmp(a->list.from, b->list.from) == 0 && a->list.last == b->list.last;
     case DKV_MSG_LIST_REPLY: return same_list(&a->list_reply, &b->list_reply);
