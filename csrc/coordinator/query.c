@@ -341,7 +341,8 @@ static dkv_query *query_new(dkv_replica *replica, const dkv_moment *at, reply_to
     if (replica->kept_bytes + len > KEPT_BYTES_MAX) return NULL;
     dkv_query *q = malloc(sizeof *q + key_len + len);
     if (!q) return NULL;
-    *q = (dkv_query){.callee = {get_ended, .stands_for_client = true},
+    bool has_client = !to.callee || to.callee->stands_for_client;
+    *q = (dkv_query){.callee = {get_ended, .stands_for_client = has_client},
                      .kept = dkv_kept_of(at, to, asked)};
     q->next = q->previous = q;
     uint8_t *bytes = (uint8_t *)(q + 1);

@@ -4,6 +4,9 @@
 
 #include "coordinator/cleanup/end_timers.h"
 #include "coordinator/cleanup/pass.h"
+#include "coordinator/coordinator.h"
+#include "model/commands.h"
+#include "model/field_ends.h"
 #include "watch/feed.h"
 
 #define DELAY_MS 100u /* after the end, so that it has come for the other nodes too */
@@ -14,6 +17,14 @@
 #define RECORDS_PER_MS 10u /* that a pass is expected to read */
 #define UNASKED_MS 10000u  /* longer than a feed lasts */
 #define INDEX_PART 4u      /* rule 3 */
+#define QUESTIONS_MAX 64u  /* rule 4: in flight */
+#define QUESTION_MS 1000u  /* their timeout, and the pause after a failure */
+
+typedef struct question {
+    dkv_callee callee; /* first: it is cast to this struct. All zero: the question is unused */
+    uint64_t token;
+    dkv_version version;
+} question;
 
 typedef struct dkv_feed_ends {
     task task; /* first: a task is cast to this struct */
@@ -22,6 +33,8 @@ typedef struct dkv_feed_ends {
     int64_t asked_ns;
     uint64_t pass_from_ms; /* the running pass ignores earlier timers; 0: none runs */
     int64_t rests_until_ns;
+    question questions[QUESTIONS_MAX];
+    unsigned n_questions;
 } ends;
 
 static uint64_t due_ms_of(const dkv_record *record) {
@@ -34,12 +47,67 @@ static uint64_t cluster_ms(dkv_replica *replica, const dkv_moment *at) {
     return now.earliest_ms;
 }
 
-void dkv_feed_ends_note(dkv_replica *replica, dkv_key_hash hash, const dkv_record *record) {
-    ends *e = replica->feed_ends;
+/* An idle hash keeps its expired fields. Its timer rings no earlier than `from_ms`. */
+static void note(ends *e, dkv_key_hash hash, const dkv_record *record, uint64_t from_ms) {
     if (!dkv_stem_covers(&e->stem, record->key)) return;
     dkv_end_timer *t = dkv_end_timers_find(&e->timers, hash.token);
     if (t) dkv_end_timers_remove(&e->timers, t);
-    if (record->expires_ms) dkv_end_timers_add(&e->timers, hash, record, due_ms_of(record));
+    dkv_field_ends fields;
+    if (dkv_field_ends_read(record->type, record->value, &fields)) {
+        uint64_t due_ms = dkv_sooner_ms(fields.first_ms, dkv_end_ms(record->expires_ms));
+        dkv_end_timers_add(&e->timers, hash, record, due_ms > from_ms ? due_ms : from_ms);
+        t = dkv_end_timers_find(&e->timers, hash.token);
+        if (t) t->must_ask = true;
+    } else if (record->expires_ms) {
+        dkv_end_timers_add(&e->timers, hash, record, due_ms_of(record));
+    }
+}
+
+void dkv_feed_ends_note(dkv_replica *replica, dkv_key_hash hash, const dkv_record *record) {
+    note(replica->feed_ends, hash, record, 0);
+}
+
+/* ---- rule 4 ---- */
+
+static void answered(dkv_replica *replica, const dkv_moment *at, dkv_callee *callee,
+                     const dkv_reply *reply) {
+    ends *e = replica->feed_ends;
+    question *q = (question *)callee;
+    q->callee.reply = NULL;
+    e->n_questions--;
+    dkv_end_timer *t = dkv_end_timers_find(&e->timers, q->token);
+    if (!t || dkv_version_cmp(t->version, q->version)) return;
+    bool is_older =
+        !dkv_version_is_none(reply->version) && dkv_version_cmp(reply->version, t->version) < 0;
+    uint64_t left_ms = reply->tells_end && !is_older ? reply->ttl_ms : QUESTION_MS;
+    uint64_t now_ms = cluster_ms(replica, at);
+    t->must_ask = false;
+    t->next_ms = left_ms ? now_ms + left_ms : 0;
+    dkv_end_timers_move(&e->timers, t, now_ms + DELAY_MS);
+}
+
+/* Returns false if it must wait. May free the timer. */
+static bool ask(dkv_replica *replica, const dkv_moment *at, ends *e, dkv_end_timer *t) {
+    dkv_slice args[] = {dkv_slice_of("HLEN"), {t->key, t->key_len}};
+    dkv_buf commands = {0};
+    if (e->n_questions == QUESTIONS_MAX || dkv_commands_add(&commands, (dkv_args){args, 2}))
+        return false;
+    question *q = e->questions;
+    while (q->callee.reply) q++;
+    *q = (question){.callee.reply = answered, .token = t->hash.token, .version = t->version};
+    e->n_questions++;
+    dkv_end_timers_move(&e->timers, t, INT64_MAX);
+    dkv_request asked = {.op = DKV_OP_QUERY,
+                         .level = DKV_LEVEL_QUORUM,
+                         .timeout_ms = QUESTION_MS,
+                         .wants_end = true,
+                         .no_touch = true,
+                         .database = t->database,
+                         .key = args[1],
+                         .commands = dkv_buf_slice(&commands)};
+    dkv_query_begin(replica, at, (reply_to){.callee = &q->callee}, &asked);
+    dkv_buf_free(&commands);
+    return true;
 }
 
 /* ---- passes ---- */
@@ -52,12 +120,15 @@ static bool lacks_timer(const dkv_replica *replica, dkv_key_hash hash,
 
 static bool set_timer(dkv_replica *replica, const dkv_moment *at, const dkv_record *record) {
     (void)at;
-    if (!record->expires_ms || due_ms_of(record) < replica->feed_ends->pass_from_ms) return false;
+    ends *e = replica->feed_ends;
+    bool may_end = record->expires_ms ? due_ms_of(record) >= e->pass_from_ms
+                                      : dkv_has_field_ends(record->type, record->value);
+    if (!may_end) return false;
     dkv_key_hash hash = dkv_record_hash(record);
     dkv_store_entry entry;
     bool is_newest = !dkv_store_peek(replica->options.store, hash, &entry) &&
                      !dkv_version_cmp(entry.version, record->version);
-    if (is_newest) dkv_feed_ends_note(replica, hash, record);
+    if (is_newest) note(e, hash, record, e->pass_from_ms);
     return is_newest;
 }
 
@@ -88,21 +159,35 @@ static void ends_del(dkv_replica *replica, task *t) {
     replica->feed_ends = NULL;
 }
 
+static void name(dkv_replica *replica, ends *e, dkv_end_timer *t) {
+    dkv_feeds_name(replica, (dkv_key_name){.database = t->database, .key = {t->key, t->key_len}});
+    if (!t->next_ms) {
+        dkv_end_timers_remove(&e->timers, t);
+        return;
+    }
+    t->must_ask = true;
+    t->due_ms = t->next_ms;
+    dkv_end_timers_move(&e->timers, t, t->due_ms);
+}
+
 /* Returns whether further timers may be ringing. */
-static bool ring_some(dkv_replica *replica, ends *e, uint64_t now_ms) {
+static bool ring_some(dkv_replica *replica, const dkv_moment *at, ends *e, uint64_t now_ms) {
     for (unsigned i = 0; i < STEP_TIMERS; i++) {
         dkv_end_timer *t = dkv_end_timers_ringing(&e->timers, now_ms);
         if (!t) return false;
-        dkv_feeds_name(replica,
-                       (dkv_key_name){.database = t->database, .key = {t->key, t->key_len}});
-        dkv_end_timers_remove(&e->timers, t);
+        if (!t->must_ask) {
+            name(replica, e, t);
+        } else if (!ask(replica, at, e, t)) {
+            break;
+        }
     }
     return true;
 }
 
 static void step(dkv_replica *replica, const dkv_moment *at, task *t) {
     ends *e = (ends *)t;
-    if (!e->pass_from_ms && at->now_ns >= e->asked_ns + dkv_ns_of_ms(UNASKED_MS)) {
+    if (!e->pass_from_ms && !e->n_questions &&
+        at->now_ns >= e->asked_ns + dkv_ns_of_ms(UNASKED_MS)) {
         dkv_replica_task_remove(replica, t);
         ends_del(replica, t);
         return;
@@ -111,7 +196,7 @@ static void step(dkv_replica *replica, const dkv_moment *at, task *t) {
     if (!replica->is_stopping && (e->timers.heap.len || e->timers.left_out_ms)) {
         uint64_t now_ms = cluster_ms(replica, at);
         consider_pass(replica, at, e, now_ms);
-        if (ring_some(replica, e, now_ms)) pause_ms = BUSY_MS;
+        if (ring_some(replica, at, e, now_ms)) pause_ms = BUSY_MS;
     }
     dkv_replica_task_wake(replica, t, at->now_ns + dkv_ns_of_ms(pause_ms));
 }
@@ -135,6 +220,5 @@ void dkv_feed_ends_keep(dkv_replica *replica, const dkv_moment *at, dkv_slice st
     if (!e || replica->is_stopping) return;
     e->asked_ns = at->now_ns;
     if (!dkv_stem_widen(&e->stem, stem) || DKV_PLANTED(ONLY_NEW_ENDS)) return;
-    if (dkv_store_expires_after(replica->options.store, 0))
-        dkv_end_timers_leave_out(&e->timers, cluster_ms(replica, at));
+    dkv_end_timers_leave_out(&e->timers, cluster_ms(replica, at));
 }

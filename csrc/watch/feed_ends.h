@@ -4,7 +4,10 @@
  * 1. While followers ask for names, the replica has a timer for each matching key with an end.
  * 2. When their stems cover more keys than before, a pass finds those that are stored already.
  * 3. Timers may take a quarter of the index's limit, in addition. Beyond that, the earliest ones
- *    stay, and another pass begins in time for the first one that is missing. */
+ *    stay, and another pass begins in time for the first one that is missing.
+ * 4. The record of a hash tells only when its first field ends; the other ends may be in pages. So
+ *    at each end the replica *asks* for the next one, with a query like that of a tracking client.
+ *    It names the key after the reply, which covers the fields that have ended meanwhile. */
 #ifndef DKV_WATCH_FEED_ENDS_H
 #define DKV_WATCH_FEED_ENDS_H
 

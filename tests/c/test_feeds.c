@@ -144,12 +144,54 @@ static void each_replica_names_the_keys_of_the_stem_while_clients_want_them(void
     teardown();
 }
 
+static void set_field(const char *name, const char *ms) {
+    const char *words[] = {"HSETEX", "hash", "PX", ms, "FIELDS", "1", name, "value"};
+    dkv_slice args[8];
+    dkv_buf list = {0};
+    for (size_t i = 0; i < 8; i++) args[i] = dkv_slice_of(words[i]);
+    CHECK(!dkv_commands_add(&list, (dkv_args){args, 8}));
+    const answer *a = ask(1, &(dkv_request){.op = DKV_OP_COMMAND,
+                                            .level = DKV_LEVEL_ALL,
+                                            .key = args[1],
+                                            .commands = dkv_buf_slice(&list)});
+    advance(20);
+    CHECK(!a->err);
+    dkv_buf_free(&list);
+}
+
+static size_t count_names_within(unsigned ms) {
+    n_names = 0;
+    advance(ms);
+    return n_names;
+}
+
+static void each_end_of_a_field_is_named_even_after_a_question_has_failed(void) {
+    begin();
+    track("hash");
+    set_field("a", "1000");
+    set_field("b", "3000");
+    set_field("c", "9000");
+    set_field("d", "11000");
+    CHECK(count_names_within(800) == 0 && count_names_within(700) == 3);
+    CHECK(count_names_within(1300) == 0);
+    for (int i = 0; i < 3; i++) park_all_to(i, DKV_MSG_FETCH, true);
+    CHECK(count_names_within(2000) == 3);
+    for (int i = 0; i < 3; i++) park_all_to(i, DKV_MSG_FETCH, false);
+    release_parked();
+    advance(3000);
+    kill(2);
+    CHECK(count_names_within(1000) == 0 && count_names_within(1000) == 2);
+    CHECK(count_names_within(2000) == 2 && count_names_within(5000) == 0);
+    teardown();
+}
+
 static const check_test tests[] = {
     CHECK_TEST(each_replica_reports_and_nothing_else_resets),
     CHECK_TEST(one_dead_node_costs_one_reset_and_two_cost_one_each_second),
     CHECK_TEST(one_report_too_many_causes_a_reset),
     CHECK_TEST(feed_goes_on_after_a_lost_answer),
     CHECK_TEST(each_replica_names_the_keys_of_the_stem_while_clients_want_them),
+    CHECK_TEST(each_end_of_a_field_is_named_even_after_a_question_has_failed),
     CHECK_TEST(all_ends_after_the_last_client),
 };
 

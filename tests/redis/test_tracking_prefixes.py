@@ -86,6 +86,27 @@ def test_older_keys_are_named_when_they_expire_even_if_their_timers_do_not_fit()
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize(("n_lasting", "is_older"), [(1, True), (0, False), (3000, False)])
+def test_a_cache_follows_each_field_that_expires(n_lasting, is_older):
+    """It reads on another connection, and only after a notice."""
+    keys = [f"h{i}" for i in range(1 if n_lasting > 1 else 100)]
+    lasting = [f"f{i}" for i in range(n_lasting)]
+    with dkv.Cluster(4) as cluster, connect(cluster) as r:
+        client = None if is_older else track(cluster, "n1", "h")
+        for key in keys:
+            write = r.pipeline().hset(key, mapping=dict.fromkeys([*"abcd", *lasting], "value"))
+            if lasting[1:]:
+                write.hexpire(key, 3600, *lasting[1:])
+            for field, ms in zip("abcd", [1, 1000, 1010, 2000], strict=True):
+                write.hpexpire(key, ms, field)
+            write.execute()
+        client = client or track(cluster, "n1", "h")
+        waiting = {key for key in keys if r.hlen(key) > n_lasting}
+        while waiting:
+            waiting -= {key for key in client.read()[1] or keys if r.hlen(key) == n_lasting}
+
+
+@pytest.mark.slow
 def test_a_client_that_falls_behind_gets_one_notice_for_all_keys():
     with dkv.Cluster(1, limits={"tracking_memory": 16 << 20}) as cluster, connect(cluster) as r:
         client = track(cluster, "n1")
