@@ -283,8 +283,8 @@ dkv_reach dkv_node_reach(const dkv_node *node, uint16_t peer);
  * dkv_effects.reset (watch/follower.h). NO_MEMORY. */
 int dkv_node_follows(const dkv_node *node);
 
-/* Whether keyspace notifications are on: the node's copy of the settings says so, or is older than
- * the latest one, which has arrived at `notified_ns` (0: never). */
+/* Whether keyspace notifications are on in the node's copy of the settings, or one has come since
+ * that copy was read. The latest came at `notified_ns` (0: never). */
 bool dkv_node_has_notifications(const dkv_node *node, int64_t notified_ns);
 
 /* See dkv_peers_lags. */
