@@ -5,14 +5,12 @@
  * 1. A *batch* has the steps of one moment for one set of replicas. It waits while a bundle in
  *    flight writes one of its keys.
  * 2. A batch of UNLOCKs waits briefly for company, unless an update needs one of its keys. An
- * UNLOCK and the next step of its key make one record. An UNLOCK that may feed a parked pop goes
- * alone.
+ *    UNLOCK and the next step of its key make one record. An UNLOCK that may feed a parked pop goes
+ *    alone.
  * 3. A step runs on the own record. It goes alone unless it simply succeeds there.
- * 4. A LOCK may bring a STAGE, which runs too if the key has the state that the attempt has
- * guessed.
+ * 4. A LOCK may bring a STAGE, which runs too if the key has the state that the attempt guessed.
  * 5. If a bundle fails, the outcome of its LOCKs is unknown. They are not repeated, because a
- * second lock could hide an ordinary write that has replaced the first. All other steps go alone.
- */
+ *    second lock could hide an ordinary write that has replaced the first. Other steps go alone. */
 #ifndef DKV_COORDINATOR_GATHER_H
 #define DKV_COORDINATOR_GATHER_H
 

@@ -85,17 +85,24 @@ void dkv_base_add_pages(const dkv_round *round, const dkv_edit *edit, dkv_messag
     }
 }
 
+int dkv_base_store_own(dkv_replica *replica, const dkv_moment *at, const dkv_message *apply,
+                       dkv_version base, uint64_t cookie, dkv_store_applied *out) {
+    dkv_store *store = replica->options.store;
+    const dkv_record *record = &apply->apply;
+    int err =
+        apply->pages.proof ? dkv_store_bring_pages(store, record, base, apply->pages) : DKV_OK;
+    if (!err) err = dkv_replica_apply(replica, at, record, cookie, out);
+    if (err) return err == DKV_LACKS_PAGES ? DKV_ERR_BUSY : err;
+    dkv_unchanged_note(&replica->coordinator->unchanged, out->hash.token, record->version,
+                       &apply->terms);
+    dkv_store_keep_in_cache(store, out->hash); /* for the next round */
+    return DKV_OK;
+}
+
 int dkv_base_apply_here(dkv_replica *replica, const dkv_moment *at, dkv_round *round,
                         const dkv_message *apply) {
-    const dkv_record *record = &apply->apply;
-    int err = apply->pages.proof ? dkv_store_bring_pages(replica->options.store, record,
-                                                         round->proposer.accepted, apply->pages)
-                                 : DKV_OK;
-    if (!err) err = dkv_replica_apply(replica, at, record, round->r.task.id, &round->own_applied);
-    if (!err)
-        dkv_unchanged_note(&replica->coordinator->unchanged, round->r.hash.token, record->version,
-                           &apply->terms);
-    return err == DKV_LACKS_PAGES ? DKV_ERR_BUSY : err;
+    return dkv_base_store_own(replica, at, apply, round->proposer.accepted, round->r.task.id,
+                              &round->own_applied);
 }
 
 /* Takes pages from the front of the list: at least one, up to about `most` bytes, and only until

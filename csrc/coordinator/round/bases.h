@@ -43,7 +43,11 @@ bool dkv_base_pages_fit(const dkv_replica *replica, const struct dkv_round *roun
 /* Adds these pages to the round's message, and applies rule 5. */
 void dkv_base_add_pages(const struct dkv_round *round, const dkv_edit *edit, dkv_message *apply);
 
-/* dkv_replica_apply for the round's message, with its pages. */
+/* dkv_replica_apply for a record that this node has made from `base`, with its pages. */
+int dkv_base_store_own(dkv_replica *replica, const dkv_moment *at, const dkv_message *apply,
+                       dkv_version base, uint64_t cookie, dkv_store_applied *out);
+
+/* The same for the round's message. */
 int dkv_base_apply_here(dkv_replica *replica, const dkv_moment *at, struct dkv_round *round,
                         const dkv_message *apply);
 

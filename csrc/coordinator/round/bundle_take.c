@@ -2,11 +2,10 @@
 #include <stdlib.h>
 
 #include "coordinator/edit/internal.h"
+#include "coordinator/round/bases.h"
 #include "coordinator/round/bundle.h"
 #include "coordinator/round/internal.h"
 #include "coordinator/round/offer.h"
-#include "coordinator/round/parking.h"
-#include "heal/heal.h"
 #include "heal/horizon.h"
 #include "store/pages.h"
 
@@ -62,28 +61,28 @@ dkv_terms dkv_bundle_terms(const dkv_bundle_item *item) {
                        .is_ordered = true};
 }
 
+static int store_own(dkv_replica *replica, const dkv_moment *at, dkv_key_hash hash,
+                     const dkv_message *apply) {
+    dkv_store_applied applied;
+    if (dkv_serve_overflows(replica->options.store, hash, &apply->apply)) return DKV_ERR_NO_MEMORY;
+    if (dkv_horizon_is_closed(replica, hash, apply->apply.version)) return DKV_ERR_CLOCK;
+    int err = dkv_base_store_own(replica, at, apply, apply->terms.previous, 0, &applied);
+    if (!err && !dkv_type_is_lock(apply->apply.type)) dkv_blocked_wake(replica, at, hash.token);
+    return err;
+}
+
+/* The record goes the same way as that of a round. */
 static int store_record(dkv_replica *replica, const dkv_moment *at, const dkv_bundle_item *item,
                         uint16_t sender) {
-    dkv_store *store = replica->options.store;
-    const dkv_record *record = &item->record;
-    uint64_t token = item->hash.token;
-    dkv_terms terms = dkv_bundle_terms(item);
+    dkv_message apply = {.kind = DKV_MSG_APPLY,
+                         .apply = item->record,
+                         .terms = dkv_bundle_terms(item),
+                         .pages = item->pages};
+    if (sender == replica->options.placement->self)
+        return store_own(replica, at, item->hash, &apply);
     dkv_store_applied applied;
-    if (dkv_serve_overflows(store, item->hash, record)) return DKV_ERR_NO_MEMORY;
-    if (dkv_horizon_is_closed(replica, item->hash, record->version)) return DKV_ERR_CLOCK;
-    int err = DKV_OK;
-    if (item->pages.proof) err = dkv_store_bring_pages(store, record, item->previous, item->pages);
-    if (!err) err = dkv_replica_apply(replica, at, record, 0, &applied);
+    int err = dkv_serve_store(replica, at, sender, &apply, 0, &applied, &(bool){true});
     if (err) return err;
-    dkv_unchanged_note(&replica->coordinator->unchanged, token, record->version, &terms);
-    if (!dkv_type_is_lock(record->type)) dkv_blocked_wake(replica, at, token);
-    if (sender == replica->options.placement->self) {
-        dkv_store_keep_in_cache(store, item->hash); /* for the next step */
-        return DKV_OK;
-    }
-    dkv_journal_add(&replica->coordinator->journal, at->now_ns, token, record->version, &terms);
-    dkv_parked_wake(replica, at, token);
-    dkv_heal_note_sender(replica->heal, at, sender, token);
     /* The table of promises may have overflowed since the comparison. */
     return applied.held == DKV_HELD || DKV_PLANTED(BUNDLE_PAST_PROMISE) ? DKV_OK : DKV_ERR_BUSY;
 }

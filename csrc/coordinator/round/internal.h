@@ -34,6 +34,12 @@ bool dkv_serve_overflows(const dkv_store *store, dkv_key_hash hash, const dkv_re
 /* Whether the ballot is ahead of the cluster's time. */
 bool dkv_serve_is_from_future(dkv_replica *replica, const dkv_moment *at, dkv_version ballot);
 
+/* Stores the record of an APPLY or of a peer's bundle, and tells whom it concerns. `cookie` is for
+ * dkv_store_apply. *needs is false if the record is late, and this node has forgotten its key. */
+int dkv_serve_store(dkv_replica *replica, const dkv_moment *at, uint16_t peer,
+                    const dkv_message *message, uint64_t cookie, dkv_store_applied *out,
+                    bool *needs);
+
 void dkv_serve_reply_apply(dkv_replica *replica, const dkv_moment *at, dkv_link link,
                            uint64_t message_id, int err, const dkv_store_applied *applied);
 

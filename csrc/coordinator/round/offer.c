@@ -129,7 +129,6 @@ static bool apply_here(dkv_replica *replica, const dkv_moment *at, dkv_round *ro
     int err = dkv_base_apply_here(replica, at, round, &round->offered);
     dkv_store_let_wait(replica->options.store, false);
     if (err) return false;
-    dkv_store_keep_in_cache(replica->options.store, round->r.hash); /* for the next offer */
     if (DKV_PLANTED(VOTE_LATE)) round->own_applied.held = DKV_HELD;
     if (DKV_PLANTED(COUNT_UNSYNCED)) round->r.progress[round->r.own_place] = HAS;
     return true;

@@ -173,9 +173,8 @@ bool dkv_serve_is_from_future(dkv_replica *replica, const dkv_moment *at, dkv_ve
     return dkv_hlc_is_ahead(ballot.hlc, now.earliest_ms + DKV_DRIFT_MAX_MS);
 }
 
-/* Gives the record to the store, unless this node has forgotten its key: then *needs is false. */
-static int apply(dkv_replica *replica, const dkv_moment *at, const dkv_message *message, serve *s,
-                 bool *needs) {
+static int apply(dkv_replica *replica, const dkv_moment *at, const dkv_message *message,
+                 uint64_t cookie, dkv_store_applied *out, bool *needs) {
     dkv_key_hash hash = dkv_record_hash(&message->apply);
     dkv_verdict verdict = DKV_TAKE;
     *needs = true;
@@ -200,13 +199,28 @@ static int apply(dkv_replica *replica, const dkv_moment *at, const dkv_message *
     if (err) return err;
     if (!message->late) {
         if (dkv_horizon_is_closed(replica, hash, message->apply.version)) return DKV_ERR_CLOCK;
-        return dkv_replica_apply(replica, at, &message->apply, s->task.id, &s->applied);
+        return dkv_replica_apply(replica, at, &message->apply, cookie, out);
     }
     dkv_late late =
         message->horizon < replica->options.trust->horizons.least ? DKV_LATE_UNSURE : message->late;
-    err = dkv_horizon_apply(replica, &message->apply, late, s->task.id, &verdict, &s->applied);
+    err = dkv_horizon_apply(replica, &message->apply, late, cookie, &verdict, out);
     *needs = dkv_verdict_takes(verdict);
     return err;
+}
+
+int dkv_serve_store(dkv_replica *replica, const dkv_moment *at, uint16_t peer,
+                    const dkv_message *message, uint64_t cookie, dkv_store_applied *out,
+                    bool *needs) {
+    int err = apply(replica, at, message, cookie, out, needs);
+    if (err || !*needs) return err;
+    if (message->is_awaited) dkv_shown_note_repair(replica, message->apply.version, peer, out);
+    dkv_parked_wake(replica, at, out->hash.token);
+    if (peer != replica->options.placement->self)
+        dkv_heal_note_sender(replica->heal, at, peer, out->hash.token);
+    if (message->late && out->held == DKV_HELD && dkv_heal_peer_repairs(replica->heal, at, peer)) {
+        dkv_heal_note_repaired(replica->heal, at, out->hash.token);
+    }
+    return DKV_OK;
 }
 
 void dkv_serve_held(dkv_replica *replica, const dkv_moment *at, dkv_link link, uint16_t peer,
@@ -237,23 +251,13 @@ void dkv_serve_apply(dkv_replica *replica, const dkv_moment *at, dkv_link link, 
         err = dkv_store_admits_key(replica->options.store, dkv_record_hash(&message->apply));
     }
     bool needs = true;
-    if (!err) err = apply(replica, at, message, s, &needs);
+    if (!err) err = dkv_serve_store(replica, at, peer, message, s->task.id, &s->applied, &needs);
     if (!err && !needs) {
         dkv_serve_reply_apply(replica, at, link, message->id, DKV_OK, &s->applied);
         serve_end(replica, s);
         return;
     }
-    if (!err) { /* serve_stored answers when the record is durable */
-        if (message->is_awaited)
-            dkv_shown_note_repair(replica, message->apply.version, peer, &s->applied);
-        dkv_parked_wake(replica, at, s->applied.hash.token);
-        if (link) dkv_heal_note_sender(replica->heal, at, peer, s->applied.hash.token);
-        if (message->late && s->applied.held == DKV_HELD &&
-            dkv_heal_peer_repairs(replica->heal, at, peer)) {
-            dkv_heal_note_repaired(replica->heal, at, s->applied.hash.token);
-        }
-        return;
-    }
+    if (!err) return; /* serve_stored answers when the record is durable */
     if (s) serve_end(replica, s);
     if (err == DKV_LACKS_PAGES) {
         err = dkv_arrivals_hold(replica, at, link, peer, message, dkv_serve_held);

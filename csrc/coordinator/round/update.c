@@ -392,7 +392,6 @@ static void write_record(dkv_replica *replica, const dkv_moment *at, dkv_round *
         refuse_all(replica, at, round, err, NULL);
         return;
     }
-    dkv_store_keep_in_cache(replica->options.store, round->r.hash); /* for the next round */
     dkv_store_entry own = {0};
     dkv_store_peek(replica->options.store, round->r.hash, &own);
     assert(round->r.own_place >= 0 && dkv_version_cmp(own.version, apply.apply.version) >= 0 &&
