@@ -5,6 +5,7 @@
 
 #include "base/err.h"
 #include "base/hash.h"
+#include "model/bundle.h"
 #include "sim/state.h"
 #include "wire/wire.h"
 
@@ -202,6 +203,15 @@ static void note_taken(const dkv_sim_node *sn, const dkv_record *record) {
     if (!dkv_version_cmp(stored.version, record->version)) observer->taken(observer->user, record);
 }
 
+/* A replica may store these records long after their arrival, so all of them count as taken. */
+static void note_bundled(const dkv_sim_node *sn, dkv_slice items) {
+    const dkv_sim_observer *observer = &sn->world->auditor;
+    if (!observer->taken || sn->own_disk) return;
+    for (dkv_bundle_item item; dkv_bundle_items_next(&items, &item);) {
+        if (dkv_bundle_item_writes(&item)) observer->taken(observer->user, &item.record);
+    }
+}
+
 static void deliver_one(void *user, const dkv_message *message) {
     delivery *d = user;
     /* An earlier message of the batch may have made the node close the link or stop. */
@@ -217,6 +227,7 @@ static void deliver_one(void *user, const dkv_message *message) {
     event.message.message = message;
     dkv_sim_step(d->to, &event);
     if (message->kind == DKV_MSG_APPLY) note_taken(d->to, &message->apply);
+    if (message->kind == DKV_MSG_BUNDLE) note_bundled(d->to, message->bundle);
 }
 
 static void notify(dkv_sim_node *sn, dkv_event_kind kind, dkv_link number) {

@@ -12,7 +12,6 @@
 #include "campaign/workloads/cache.h"
 #include "campaign/workloads/queues.h"
 #include "campaign/workloads/typed.h"
-#include "model/bundle.h"
 
 const char *dkv_rule_name(dkv_rule rule) {
     static const char *const names[] = {
@@ -244,12 +243,6 @@ void dkv_check_on_message(void *user, uint16_t from, uint16_t to, const dkv_mess
     bool is_record = message->kind == DKV_MSG_APPLY && message->terms.kind != DKV_TERMS_OFFER &&
                      !message->is_tentative;
     if (is_record) dkv_check_on_record(user, &message->apply);
-    if (message->kind != DKV_MSG_BUNDLE) return;
-    /* A replica may store these long after their arrival. They are only locks and their removal. */
-    dkv_bundle_item item;
-    for (dkv_slice items = message->bundle; dkv_bundle_items_next(&items, &item);) {
-        if (dkv_bundle_item_writes(&item)) dkv_check_on_record(user, &item.record);
-    }
 }
 
 dkv_forwards dkv_check_forwards(const dkv_check *check) {
