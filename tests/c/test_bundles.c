@@ -1,6 +1,5 @@
 /* Bundles (coordinator/round/bundle.h). In most tests, H runs a script that adds `y` to `x`. So its
  * bundle locks `x`, which is 10, and reads `y`, which is 1. */
-#include "coordinator/coordinator.h"
 #include "coordinator/round/bundle.h"
 #include "lua_world.h"
 
@@ -76,19 +75,25 @@ static void a_script_takes_one_bundle_and_a_commit(void) {
     teardown();
 }
 
-static void a_large_request_takes_few_messages(void) {
+static const answer *count_600_keys(void) {
     dkv_buf list = {0};
     dkv_slice args[] = {dkv_slice_of("EVAL"),
-                        dkv_slice_of("for i = 1, 600 do redis.call('set', i, i) end return 1"),
+                        dkv_slice_of("for i = 1, 600 do redis.call('incrby', i, i) end return 1"),
                         dkv_slice_of("0")};
-    prepare();
     CHECK(!dkv_commands_add(&list, (dkv_args){args, 3}));
-    CHECK(number(ask(H, &(dkv_request){DKV_OP_TRANSACTION, .commands = dkv_buf_slice(&list),
-                                       .weight = DKV_WEIGHT_HEAVY, .awaits_all = true})) == 1);
+    const answer *a = ask(
+        H, &(dkv_request){DKV_OP_TRANSACTION, .commands = dkv_buf_slice(&list),
+                          .weight = DKV_WEIGHT_HEAVY, .awaits_all = true, .awaits_briefly = true});
+    dkv_buf_free(&list);
+    return a;
+}
+
+static void a_large_request_takes_few_messages(void) {
+    prepare();
+    CHECK(number(count_600_keys()) == 1);
     advance(100);
     CHECK(arrived(DKV_MSG_APPLY_REPLY) + arrived(DKV_MSG_FETCH_REPLY) < 100);
     CHECK(finds(B, "1", "1") && finds(C, "600", "600"));
-    dkv_buf_free(&list);
     teardown();
 }
 
@@ -336,16 +341,63 @@ static void a_replica_with_a_new_disk_proves_no_absence(void) {
     teardown();
 }
 
+/* C dies after each round trip in turn: during the locks, the stages and the unlocks. */
+static void a_large_request_outlives_a_replica(void) {
+    bool is_done = false;
+    for (int trips = 0; !is_done; trips++) {
+        prepare();
+        hold_all();
+        const answer *a = count_600_keys();
+        flow();
+        for (int i = 0; i < 2 * trips; i++) hop();
+        is_done = a->times;
+        kill(C);
+        go_on();
+        CHECK(number(a) == 1 && finds(B, "1", "1") && finds(B, "600", "600"));
+        teardown();
+    }
+}
+
+static void pages_survive_a_failed_bundle_and_a_lost_disk(void) {
+    prepare();
+    CHECK(!await(fill_list())->err);
+    advance(5);
+    park(H, C, DKV_MSG_BUNDLE, true);
+    CHECK(!await(fill_list())->err && aborts() == 1);
+    replace_disk(B);
+    go_on();
+    advance(5000);
+    kill(H);
+    CHECK(number(command(B, "LREM list 0 b")) == 0 && number(command(B, "RPUSH list b")) == 603);
+    teardown();
+}
+
+/* ---- changes of the cluster ---- */
+
+static void change_cluster(dkv_cluster_map *wanted) {
+    wanted->epoch = dkv_node_map(nodes[B].node)->epoch + 1;
+    const answer *a = &answers[++n_asked];
+    step(B, (dkv_event){.kind = DKV_EVENT_CHANGE, .change = {n_asked, wanted}});
+    dkv_cluster_map_del(wanted);
+    CHECK(!await(a)->err);
+}
+
+/* Otherwise H could store its records after the replicas have been compared for the last time. */
 static void a_change_of_the_cluster_waits_for_bundles(void) {
+    dkv_cluster_map *wanted;
     prepare();
     park_everywhere(DKV_MSG_BUNDLE, true);
     const answer *a = add();
-    dkv_replica changed = *nodes[H].node->replica;
-    changed.options.placement = nodes[B].node->replica->options.placement;
-    CHECK(!dkv_replica_is_drained(&changed));
+    CHECK(!dkv_cluster_map_clone(map, &wanted));
+    wanted->replication = 1;
+    change_cluster(wanted);
+    advance(1500);
+    dkv_move move = dkv_node_map(nodes[B].node)->move;
+    CHECK(!a->times && (move == DKV_MOVE_JOINS || move == DKV_MOVE_FILLS));
     go_on();
-    advance(100);
-    CHECK(number(a) == 11 && dkv_replica_is_drained(&changed));
+    CHECK(number(a) == 11);
+    advance(5000);
+    CHECK(dkv_node_map(nodes[B].node)->move == DKV_MOVE_NONE && finds(C, "x", "11"));
     teardown();
 }
 
@@ -410,6 +462,8 @@ static const check_test tests[] = {
     CHECK_TEST(a_replica_without_the_bundle_has_lost_its_lease),
     CHECK_TEST(the_answer_of_a_lost_disk_is_void),
     CHECK_TEST(a_replica_with_a_new_disk_proves_no_absence),
+    CHECK_TEST(a_large_request_outlives_a_replica),
+    CHECK_TEST(pages_survive_a_failed_bundle_and_a_lost_disk),
     CHECK_TEST(a_change_of_the_cluster_waits_for_bundles),
     CHECK_TEST(malformed_bundles_are_refused),
 };
