@@ -1,7 +1,9 @@
 /* The store on a full simulated disk: merge does not loop without progress, and it frees what it
  * can without extra space. */
 #include "base/plant.h"
+#include "base/units.h"
 #include "store/store_impl.h"
+#include "store/usage.h"
 #include "store_world.h"
 
 static world *new_world(uint64_t seed) {
@@ -94,6 +96,35 @@ static void deletions_free_a_full_disk(void) {
         settle_counting_reads(w);
     }
     CHECK(admits_value(w) == DKV_OK && world_stats(w).log_bytes < 1 << 20);
+}
+
+/* Copied segments stay until the next sync. Meanwhile, merge must not take the room that it is
+ * making, from the caches or from other databases. */
+static void merging_for_caches_takes_no_room(void) {
+    world *w = world_new(check_seed);
+    w->options.durability = DKV_DURABILITY_INTERVAL;
+    w->options.interval_ms = 1000;
+    w->options.boot_id = 1;
+    CHECK(world_open(w) == DKV_OK);
+    dkv_sim_disk_tell_space(w->disk, true);
+    dkv_sim_disk_limit(w->disk, 2 << 20);
+    const dkv_space *space = &w->store->space;
+    uint64_t number = 0, margin = space->unit_bytes / 2;
+    while (!dkv_space_is_low(space, w->store->append.appended + margin, DKV_SPACE_CACHE_AT_ONCE)) {
+        number += 20;
+        CHECK(churn(w, number, number) == DKV_OK);
+        dkv_store_tick(w->store, w->now_ns += 1000 * DKV_NS_PER_MS);
+        settle_counting_reads(w);
+    }
+    for (uint64_t kept = 20; kept <= number; kept += 60)
+        CHECK(delete_kept(w, kept, number + kept) == DKV_OK);
+    dkv_store_set_has_caches(w->store, true);
+    for (int step = 0; dkv_store_disk_for_caches(w->store, 0); step++) {
+        CHECK(step < 10000 && dkv_store_disk_for_caches(w->store, 0) == DKV_CACHES_SHRINK);
+        dkv_store_tick(w->store, w->now_ns += DKV_NS_PER_MS);
+        run_jobs(w, 1);
+    }
+    CHECK(world_stats(w).merged_bytes > 0);
 }
 
 /* While the disk stays almost full, the store does not search all segments each time that it is
@@ -642,6 +673,7 @@ static const check_test tests[] = {
     CHECK_TEST(small_segments_are_united),
     CHECK_TEST(deletions_free_old_large_segments),
     CHECK_TEST(full_store_stops_and_starts),
+    CHECK_TEST(merging_for_caches_takes_no_room),
     CHECK_TEST(merge_searches_rarely),
     CHECK_TEST(started_writes_are_accepted),
     CHECK_TEST(merge_frees_a_full_disk),
