@@ -187,7 +187,9 @@ void dkv_ages_note_record(dkv_replica *replica, dkv_key_hash hash, const dkv_rec
         if (r && r->end_s) r->end_s = UINT32_MAX; /* the UNLOCK brings its end back */
     } else if (end_s) {
         if (!r) r = add(replica, ages, hash.token);
-        if (r) set_end(ages, r, end_s, capped(dkv_store_usage_of(store, hash, &entry).bytes));
+        /* After a start, the store may not have measured the pages yet. */
+        uint64_t paged_bytes = dkv_roots_size(record->type, record->value).paged_bytes;
+        if (r) set_end(ages, r, end_s, capped(entry.len_bytes + paged_bytes));
         ages->lacks_ends |= !r;
     } else if (record->kind == DKV_KIND_VALUE && r->read) {
         set_end(ages, r, 0, 0);

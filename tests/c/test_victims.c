@@ -240,6 +240,23 @@ static void only_keys_with_a_time_to_live_go(void) {
     dkv_world_del(world);
 }
 
+/* The pass that learns the ends may be ahead of the sweeps that measure the pages. */
+static void large_collections_count_as_evictable_after_a_start(void) {
+    static char item[20000];
+    memset(item, 'i', sizeof item - 1);
+    begin(1);
+    declare("1000000000", "volatile-lru");
+    for (unsigned key = 0; key < 200; key++) {
+        for (int i = 0; i < 3; i++) CHECK(!run(0, request_for(DKV_OP_COMMAND, key), "RPUSH", item));
+        CHECK(!run(0, request_for(DKV_OP_COMMAND, key), "EXPIRE", "9999"));
+    }
+    CHECK(!status().persistent_bytes);
+    restart_all();
+    pass(60000);
+    CHECK(status().used_bytes > 600 * sizeof item && !status().persistent_bytes);
+    dkv_world_del(world);
+}
+
 static void earlier_victims_stay_after_a_switch_to_volatile(void) {
     begin(1);
     declare("300000", "allkeys-lru");
@@ -346,6 +363,7 @@ static const check_test tests[] = {
     CHECK_TEST(expired_keys_go_before_older_ones),
     CHECK_TEST(an_expired_victim_that_is_written_again_stays),
     CHECK_TEST(only_keys_with_a_time_to_live_go),
+    CHECK_TEST(large_collections_count_as_evictable_after_a_start),
     CHECK_TEST(earlier_victims_stay_after_a_switch_to_volatile),
     CHECK_TEST(no_write_waits_while_jobs_exceed_the_budget),
     CHECK_TEST(only_sets_with_a_time_to_live_lack_the_last_third_of_the_index),
