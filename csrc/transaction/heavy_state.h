@@ -63,7 +63,8 @@ typedef struct dkv_heavy {
     bool uses_gets; /* instead of PEEKs: the request has `trusts_one`, and has found no majority */
 
     /* The steps in flight: */
-    dkv_kept_error failure; /* the first one since the pass began */
+    dkv_kept_error failure;      /* the first one since the pass began */
+    const dkv_slot *crowded_out; /* its key, if that has found no room in a cache */
     unsigned n_failed, n_done;
     bool is_held;      /* a younger heavy attempt has locked a key */
     bool has_decision; /* it may be stored */

@@ -4,6 +4,7 @@
 
 #include "base/err.h"
 #include "base/owner.h"
+#include "coordinator/outcome/caches.h"
 #include "coordinator/outcome/held.h"
 #include "transaction/heavy_state.h"
 
@@ -130,7 +131,6 @@ static void on_reply(dkv_replica *replica, const dkv_moment *at, dkv_callee *cal
     dkv_heavy *h = end_step(at, slot);
     dkv_step result = {0};
     const dkv_reply malformed = {.err = DKV_ERR_PROTOCOL, .outcome = DKV_OUTCOME_UNKNOWN};
-    (void)replica;
     if (!reply->err && !dkv_step_read_result(reply->answers, &result)) reply = &malformed;
     if (step == DKV_STEP_RENEW) {
         if (!reply->err && result.kind != DKV_STEP_RUNNING)
@@ -146,6 +146,9 @@ static void on_reply(dkv_replica *replica, const dkv_moment *at, dkv_callee *cal
         note_result(h, slot, step, reply, result);
         return;
     }
+    bool lacks_room = step == DKV_STEP_STAGE && dkv_err_is_full(reply->err);
+    if (lacks_room && !h->n_failed && dkv_caches_limit_steps(replica, slot->database))
+        h->crowded_out = slot;
     note_failure(h, reply);
     h->uses_gets |= h->t.kept.asked.trusts_one && reply->err == DKV_ERR_UNAVAILABLE;
     if (step == DKV_STEP_LOCK && slot->is_locked) try_again(h, h->failure.why); /* rule 7 */
@@ -249,10 +252,13 @@ static bool repeats(dkv_heavy *h, int64_t *since_ns) {
     bool persists = h->phase == DKV_HEAVY_TIDIES && (h->attempt.is_committed || h->is_in_doubt) &&
                     h->at.now_ns < *since_ns + dkv_ns_of_ms(DKV_HEAVY_MS);
     bool is_over = (is_slow && !persists) || dkv_replica_leave_phase(h->replica) > DKV_LEAVE_DRAINS;
-    /* Such a step has waited for room already. */
-    is_over |= h->phase == DKV_HEAVY_WORKS && dkv_err_is_full(h->failure.reply.err);
+    /* A full store has let the step wait for room already. A cache refuses it at once, although
+     * eviction and merge may free the disk in a moment. */
+    bool awaits_room = h->crowded_out && h->failure.reply.err == DKV_ERR_NO_SPACE;
+    is_over |= h->phase == DKV_HEAVY_WORKS && dkv_err_is_full(h->failure.reply.err) && !awaits_room;
     uint32_t pause_ms = is_slow ? RENEW_MS : h->is_held ? DKV_HELD_POLL_MS : PAUSE_MS;
     if (!h->n_failed || !is_over) return dkv_heavy_sleep(h, pause_ms);
+    if (h->crowded_out) dkv_caches_count_refusal(h->replica, h->crowded_out->database);
     dkv_reply reply = h->failure.reply;
     reply.detail = dkv_slice_of(h->failure.why);
     dkv_heavy_stop(h, DKV_FAILS, &reply);
@@ -262,6 +268,7 @@ static bool repeats(dkv_heavy *h, int64_t *since_ns) {
 static void begin_pass(dkv_heavy *h) {
     h->n_failed = h->n_done = 0;
     h->is_held = false;
+    h->crowded_out = NULL;
 }
 
 /* One key that cannot be unlocked must not keep the others locked. */

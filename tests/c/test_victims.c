@@ -4,6 +4,7 @@
 #include "coordinator/outcome/caches.h"
 #include "node/internal.h"
 #include "replica/ages.h"
+#include "store/store_impl.h"
 
 #define CACHE 1
 #define DAY_MS 86400000u
@@ -355,6 +356,37 @@ static void a_burst_waits_for_as_long_as_evictions_go_on(void) {
     dkv_world_del(world);
 }
 
+static void leave_free_units(uint64_t units) {
+    dkv_store *store = replica_at(0)->options.store;
+    dkv_world_tell_space(world, 0, true);
+    dkv_world_capacity(world, 0, dkv_world_disk_bytes(world, 0) + units * store->space.unit_bytes);
+    dkv_store_ask_space(store);
+}
+
+static void a_heavy_write_that_has_begun_waits_for_room(void) {
+    for (unsigned stays_full = 0; stays_full <= 1; stays_full++) {
+        begin(1);
+        declare("1000000", "allkeys-lru");
+        dkv_request set = request_for(DKV_OP_TRANSACTION, PAGES);
+        dkv_slice words[] = {dkv_slice_of("SET"), set.key, dkv_slice_of("value")};
+        dkv_buf list = {0};
+        CHECK(dkv_commands_add(&list, (dkv_args){words, 3}) == DKV_OK);
+        set.commands = dkv_buf_slice(&list);
+        set.weight = DKV_WEIGHT_HEAVY;
+        set.timeout_ms = 10000;
+        uint64_t op = submit(0, set);
+        for (int i = 0; !replica_at(0)->counts.heavy; i++)
+            CHECK(i < 100000 && dkv_world_run_for(world, MS / 100) == DKV_OK);
+        leave_free_units(5);
+        pass(500);
+        if (!stays_full) leave_free_units(100);
+        CHECK(await(op) == (stays_full ? DKV_ERR_NO_SPACE : DKV_OK));
+        CHECK(status().refused == stays_full);
+        dkv_buf_free(&list);
+        dkv_world_del(world);
+    }
+}
+
 static const check_test tests[] = {
     CHECK_TEST(keys_that_are_read_outlast_two_turnovers),
     CHECK_TEST(all_replicas_learn_of_the_reads_that_count),
@@ -371,6 +403,7 @@ static const check_test tests[] = {
     CHECK_TEST(keys_without_a_row_are_found_later),
     CHECK_TEST(the_rows_of_forgotten_keys_do_not_pile_up),
     CHECK_TEST(a_burst_waits_for_as_long_as_evictions_go_on),
+    CHECK_TEST(a_heavy_write_that_has_begun_waits_for_room),
 };
 
 CHECK_MAIN(tests)

@@ -156,19 +156,21 @@ static bool needs_entry(const dkv_replica *replica, const dkv_request *asked, dk
 
 /* ---- refusing ---- */
 
-/* Counts a refusal, and writes its message to `why`. */
-static void note_refusal(dkv_replica *replica, uint8_t database, const char *cause,
-                         char why[DKV_DETAIL_MAX]) {
-    snprintf(why, DKV_DETAIL_MAX, "database %u is a cache, and %s; nothing was written", database,
-             cause);
+void dkv_caches_count_refusal(dkv_replica *replica, uint8_t database) {
     replica->coordinator->cache_refusals[database]++;
 }
 
-static void refuse(dkv_replica *replica, const dkv_moment *at, reply_to to, dkv_op op,
-                   uint8_t database, int err, const char *cause) {
+static void explain(uint8_t database, const char *cause, char why[DKV_DETAIL_MAX]) {
+    snprintf(why, DKV_DETAIL_MAX, "database %u is a cache, and %s; nothing was written", database,
+             cause);
+}
+
+static void refuse(dkv_replica *replica, const dkv_moment *at, reply_to to,
+                   const dkv_request *asked, uint8_t database, int err, const char *cause) {
     char why[DKV_DETAIL_MAX];
-    note_refusal(replica, database, cause, why);
-    dkv_replica_refuse(replica, at, to, op, err, why);
+    explain(database, cause, why);
+    if (!asked->is_step) dkv_caches_count_refusal(replica, database);
+    dkv_replica_refuse(replica, at, to, asked->op, err, why);
 }
 
 /* The pressure that concerns a write of one key. A node that is no replica leaves the index to the
@@ -197,10 +199,10 @@ static bool refuse_if_full(dkv_replica *replica, const dkv_moment *at, reply_to 
     if (!pressure || DKV_PLANTED(CACHE_TAKES_RESERVE)) return false;
     dkv_settings_want(&replica->settings);
     if (pressure & DKV_PRESSURE_DISK) {
-        refuse(replica, at, to, asked->op, database, DKV_ERR_NO_SPACE,
+        refuse(replica, at, to, asked, database, DKV_ERR_NO_SPACE,
                "a node keeps the rest of its disk for other databases: " DKV_CURE_DISK);
     } else {
-        refuse(replica, at, to, asked->op, database, DKV_ERR_NO_MEMORY,
+        refuse(replica, at, to, asked, database, DKV_ERR_NO_MEMORY,
                "a node keeps the last third of its index for other databases: raise "
                "limits.index_memory, or wait some minutes with all nodes up, until evicted keys "
                "are forgotten");
@@ -208,11 +210,16 @@ static bool refuse_if_full(dkv_replica *replica, const dkv_moment *at, reply_to 
     return true;
 }
 
+bool dkv_caches_limit_steps(const dkv_replica *replica, uint8_t database) {
+    const dkv_request step = {.op = DKV_OP_COMMAND};
+    return expendable_in(replica, &step, replica->caches & 1u << database);
+}
+
 bool dkv_caches_refuse_step(dkv_replica *replica, const dkv_moment *at, reply_to to,
                             const dkv_request *asked) {
     dkv_step step;
-    uint32_t cache = replica->caches & 1u << asked->database;
-    if (!expendable_in(replica, asked, cache) || asked->use >= DKV_USE_FINISH) return false;
+    if (!dkv_caches_limit_steps(replica, asked->database) || asked->use >= DKV_USE_FINISH)
+        return false;
     if (!dkv_step_of(asked, &step) || step.kind != DKV_STEP_STAGE || !step.has_state) return false;
     return refuse_if_full(replica, at, to, asked, asked->database, pressure_of_all(replica, at));
 }
@@ -250,8 +257,9 @@ static bool prolong(const dkv_moment *at, dkv_waiter *w) {
 
 static void give_up(dkv_replica *replica, const dkv_moment *at, const line *l, dkv_waiter *w) {
     char why[DKV_DETAIL_MAX];
-    note_refusal(replica, l->database,
-                 "the nodes have not made room in time: try again, and see `dkv status`", why);
+    dkv_caches_count_refusal(replica, l->database);
+    explain(l->database, "the nodes have not made room in time: try again, and see `dkv status`",
+            why);
     dkv_waiter_refuse(replica, at, w, DKV_ERR_NO_SPACE, why);
 }
 
@@ -389,7 +397,7 @@ bool dkv_caches_hold(dkv_replica *replica, const dkv_moment *at, reply_to to,
         return refuse_if_full(replica, at, to, asked, (uint8_t)__builtin_ctz(caches), pressure);
     }
     if (!line_up(replica, at, to, asked, (uint8_t)awaited)) {
-        refuse(replica, at, to, asked->op, (uint8_t)awaited, DKV_ERR_BUSY,
+        refuse(replica, at, to, asked, (uint8_t)awaited, DKV_ERR_BUSY,
                "too many writes wait for evictions: try again later");
     }
     return true;

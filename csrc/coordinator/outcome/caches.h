@@ -91,6 +91,12 @@ bool dkv_caches_have_waiter(const dkv_replica *replica, uint64_t handle);
 bool dkv_caches_refuse_step(dkv_replica *replica, const dkv_moment *at, reply_to to,
                             const dkv_request *asked);
 
+/* Whether that can happen in this database. */
+bool dkv_caches_limit_steps(const dkv_replica *replica, uint8_t database);
+
+/* A refused step may be repeated, so it counts only when its transaction gives up. */
+void dkv_caches_count_refusal(dkv_replica *replica, uint8_t database);
+
 /* Whether only a replica can apply rule 6 to a put, so that it must not have a relay. */
 bool dkv_caches_need_replica(const dkv_replica *replica, const dkv_moment *at, uint8_t database);
 
