@@ -229,11 +229,13 @@ static void a_value_out_of_reach_is_no_error(void) {
 /* The victim gets each record `ms` late. Returns whether the write has waited for that. */
 static bool is_awaited(const way *w, unsigned ms) {
     park_all_to(victim, DKV_MSG_APPLY, true);
+    park_all_to(victim, DKV_MSG_BUNDLE, true);
     const answer *a = begin_write(w, true);
     advance(ms);
     bool has_waited = !a->times;
     for (release_parked(); !a->times; release_parked()) advance(ms);
     park_all_to(victim, DKV_MSG_APPLY, false);
+    park_all_to(victim, DKV_MSG_BUNDLE, false);
     CHECK(!a->err);
     return has_waited;
 }
