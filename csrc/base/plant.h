@@ -281,6 +281,7 @@
     X(SUSPECT_LATE)         /* a silent peer is trusted until it is DOWN */                        \
     X(REFUSE_ON_SUSPICION)  /* requests avoid suspects even if no majority is left */              \
     X(KEEP_SLOW_HOME)       /* a peer with slow links is not avoided */                            \
+    X(IGNORE_JITTER)        /* a busy peer counts as slow or silent although all are busy */       \
     X(AVOID_DISTANT)        /* a peer counts as slow although all others are, too */               \
     X(FORWARD_TO_FULL)      /* a write is forwarded to a full or suspected replica */              \
     X(UNEQUAL_FENCES)       /* a coordinator gives a short ticket the long fence */                \

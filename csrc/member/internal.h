@@ -22,6 +22,11 @@
 #include "base/map.h"
 #include "member/peers.h"
 
+/* A duration that shrinks to nothing within `silence_ms`. */
+typedef struct fading {
+    int64_t first_ns, since_ns;
+} fading;
+
 /* What this node has seen on its own link to a peer (suspicion.c), in listening time. */
 typedef struct suspicion {
     bool is_silent, is_slow;
@@ -30,8 +35,8 @@ typedef struct suspicion {
     int64_t owes_since_ns;      /* it has owed some answer ever since, and sent no PONG */
     int64_t latest_ns;          /* the latest round trip of a PING; 0: none */
     int64_t round_trip_ns;      /* the shorter of the last two */
+    fading longest;             /* of the recent ones */
     int64_t late_ns;            /* the sum of the late ones in a row */
-    int64_t lags_until_ns;      /* a PONG has recently taken longer than `attempt_ms` */
 } suspicion;
 
 typedef struct peer {
@@ -149,7 +154,8 @@ struct dkv_peers {
     bool has_compared;         /* this node knows a time of the cluster ... */
     int64_t correct_ms;        /* ... which is so far ahead of our monotonic clock */
     bool clock_off;            /* our wall clock is known to be wrong */
-    int64_t round_trip_ns;     /* to the nearest peer; 0: unknown */
+    fading jitter;         /* by how much the round trips of all peers have lately exceeded ... */
+    int64_t round_trip_ns; /* ... that to the nearest peer; 0: unknown */
     int64_t troubled_until_ns; /* see dkv_peers_are_troubled */
     int64_t reports_ns;        /* when dkv_peers_report_again is due */
     int64_t slow_until_ns;     /* until then, this node believes that it is slow */

@@ -190,6 +190,9 @@ bool dkv_peers_are_troubled(const dkv_peers *peers, const dkv_moment *at);
 /* How long to wait for a peer if there is another way: 250 ms by default, plus four round trips. */
 int64_t dkv_peers_patience_ns(const dkv_peers *peers);
 
+/* What a short wait for a peer must add while the cluster is overloaded: at most 400 ms. */
+int64_t dkv_peers_margin_ns(const dkv_peers *peers);
+
 /* Pings the peer with this run (dkv_peers_run), if any, so that its silence will be noticed. */
 void dkv_peers_probe(dkv_peers *peers, const dkv_moment *at, uint64_t run);
 

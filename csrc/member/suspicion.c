@@ -2,6 +2,10 @@
  * change where a request goes and whom it waits for, but must never make one fail. All rules but
  * the second need feature level 5.
  *
+ * Under overload, the round trips of every peer vary tenfold, and each false verdict makes two
+ * coordinators fight for locks. So a new verdict must stand out from the longest recent round
+ * trips: rule 3 compares with these, and rule 1 adds a *margin* if all peers have had long ones.
+ *
  * 1. A peer that owes an answer or a handshake is *suspected* after a silence of 2/15 of
  *    `silence_ms` (200 ms) plus four round trips, in listening time. It is pinged well before that,
  *    and stays suspected until it answers the ping.
@@ -10,8 +14,6 @@
  * 3. A PONG is *late* if it takes longer than `attempt_ms`, and DKV_PACE_FACTOR times as long as
  *    those of most other peers. So nobody is late if all are distant or overloaded. Answers on a
  *    slow link can come without a pause, so the ping of rule 1 does not wait for a silence.
- *    Overload delays different peers in turn. So no PONG is late if two other peers have each
- *    needed more than `attempt_ms` within the last `silence_ms`.
  * 4. A peer is *slow* once its PONGs have been late for the time of rule 1, and until one comes in
  *    half the time that rule 3 allows. It is pinged often meanwhile. One late PONG is enough if
  *    another member already avoids it.
@@ -23,7 +25,7 @@
 #include "member/internal.h"
 
 #define ROUND_TRIPS 4
-#define WITNESSES 2u /* rules 3 and 5 */
+#define WITNESSES 2u /* rule 5 */
 
 bool dkv_peers_suspects_early(const dkv_peers *peers) {
     return dkv_has(peers->options.features(peers->options.user).level, DKV_FEATURE_SUSPICION);
@@ -35,6 +37,17 @@ static int64_t silence_ns(const dkv_peers *peers) {
 
 static int64_t least_ns(const dkv_peers *peers) {
     return dkv_timing_suspect_ns(&peers->options.timing);
+}
+
+static int64_t left_of(const dkv_peers *peers, fading f, int64_t now_ns) {
+    int64_t percent = 100 - (now_ns - f.since_ns) / (silence_ns(peers) / 100);
+    if (percent <= 0 || DKV_PLANTED(IGNORE_JITTER)) return 0;
+    return percent < 100 ? f.first_ns / 100 * percent : f.first_ns;
+}
+
+int64_t dkv_peers_margin_ns(const dkv_peers *peers) {
+    int64_t margin_ns = ROUND_TRIPS * left_of(peers, peers->jitter, peers->ticked_ns);
+    return margin_ns < 2 * least_ns(peers) ? margin_ns : 2 * least_ns(peers);
 }
 
 int64_t dkv_peers_patience_ns(const dkv_peers *peers) {
@@ -78,7 +91,8 @@ int64_t dkv_peers_allowed_silence_ns(const dkv_peers *peers, const peer *p) {
     if (!owes || p->suspicion.is_silent || !dkv_peers_suspects_early(peers)) return 0;
     if (DKV_PLANTED(SUSPECT_LATE)) return 0;
     int64_t own_ns = p->suspicion.round_trip_ns;
-    return least_ns(peers) + ROUND_TRIPS * (own_ns ? own_ns : peers->round_trip_ns);
+    return least_ns(peers) + ROUND_TRIPS * (own_ns ? own_ns : peers->round_trip_ns) +
+           dkv_peers_margin_ns(peers);
 }
 
 void dkv_peers_note_silent(dkv_peers *peers, const dkv_moment *at, uint16_t index) {
@@ -107,29 +121,40 @@ bool dkv_peers_are_all_silent(const dkv_peers *peers, const dkv_moment *at) {
 
 /* ---- slow peers ---- */
 
+static int64_t longest_ns(const dkv_peers *peers, const dkv_moment *at, const suspicion *s) {
+    int64_t left_ns = left_of(peers, s->longest, at->now_ns);
+    return left_ns > s->round_trip_ns ? left_ns : s->round_trip_ns;
+}
+
 /* Rule 3. */
 static bool is_late(const dkv_peers *peers, const dkv_moment *at, uint16_t index, int64_t took_ns) {
-    unsigned others = 0, quicker = 0, lagging = 0;
+    bool is_new = !peers->all[index].suspicion.is_slow;
+    unsigned others = 0, quicker = 0;
     if (took_ns <= dkv_ns_of_ms(peers->options.timing.attempt_ms)) return false;
     DKV_EACH_ACTIVE(i, peers) {
-        int64_t usual_ns = peers->all[i].suspicion.round_trip_ns;
+        const suspicion *other = &peers->all[i].suspicion;
+        int64_t usual_ns = is_new ? longest_ns(peers, at, other) : other->round_trip_ns;
         if (i == index || !usual_ns) continue;
         others++;
-        lagging += at->now_ns < peers->all[i].suspicion.lags_until_ns;
         quicker += DKV_PACE_FACTOR * usual_ns < took_ns || DKV_PLANTED(AVOID_DISTANT);
     }
-    if (lagging >= WITNESSES && !DKV_PLANTED(AVOID_DISTANT)) return false;
     return quicker && 4 * quicker >= 3 * others && !DKV_PLANTED(KEEP_SLOW_HOME);
 }
 
-static void note_round_trip(dkv_peers *peers, suspicion *s, int64_t took_ns) {
+static void note_round_trip(dkv_peers *peers, const dkv_moment *at, suspicion *s, int64_t took_ns) {
+    if (took_ns >= longest_ns(peers, at, s)) s->longest = (fading){took_ns, at->now_ns};
     s->round_trip_ns = s->latest_ns && s->latest_ns < took_ns ? s->latest_ns : took_ns;
     s->latest_ns = took_ns;
     peers->round_trip_ns = s->round_trip_ns;
+    int64_t calmest_ns = longest_ns(peers, at, s);
     DKV_EACH_ACTIVE(i, peers) {
-        int64_t usual_ns = peers->all[i].suspicion.round_trip_ns;
-        if (usual_ns && usual_ns < peers->round_trip_ns) peers->round_trip_ns = usual_ns;
+        const suspicion *other = &peers->all[i].suspicion;
+        if (!other->round_trip_ns) continue;
+        if (other->round_trip_ns < peers->round_trip_ns)
+            peers->round_trip_ns = other->round_trip_ns;
+        if (longest_ns(peers, at, other) < calmest_ns) calmest_ns = longest_ns(peers, at, other);
     }
+    peers->jitter = (fading){calmest_ns - peers->round_trip_ns, at->now_ns};
 }
 
 bool dkv_peers_judge_pong(dkv_peers *peers, const dkv_moment *at, uint16_t index) {
@@ -143,9 +168,7 @@ bool dkv_peers_judge_pong(dkv_peers *peers, const dkv_moment *at, uint16_t index
     }
     s->owes_since_ns = dkv_peers_listened(peers, at);
     if (took_ns < 0) return false; /* this node has stalled */
-    note_round_trip(peers, s, took_ns + 1);
-    if (took_ns > dkv_ns_of_ms(peers->options.timing.attempt_ms))
-        s->lags_until_ns = at->now_ns + silence_ns(peers);
+    note_round_trip(peers, at, s, took_ns + 1);
     s->late_ns =
         is_late(peers, at, index, was_slow ? 2 * took_ns : took_ns) ? s->late_ns + took_ns : 0;
     s->is_slow = s->late_ns >= least_ns(peers);

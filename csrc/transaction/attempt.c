@@ -606,7 +606,8 @@ static void send_reads(dkv_replica *replica, const dkv_moment *at, dkv_attempt *
 static bool settle_notices(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) {
     dkv_transaction *t = DKV_PLANTED(COMMIT_UNNOTICED) ? NULL : dkv_notices_find_unconfirmed(a);
     if (t && !a->notices_until_ns) {
-        a->notices_until_ns = at->now_ns + dkv_ns_of_ms(replica->options.timing.attempt_ms);
+        a->notices_until_ns = at->now_ns + dkv_ns_of_ms(replica->options.timing.attempt_ms) +
+                              dkv_peers_margin_ns(replica->options.peers);
     }
     bool waits = t && at->now_ns < a->notices_until_ns;
     for (; t && !waits; t = dkv_notices_find_unconfirmed(a)) {

@@ -5,6 +5,7 @@
  *    id. The notice travels beside the LOCKs, and goes back by the way that the transaction came.
  * 2. If the confirmation is not there `attempt_ms` after the keys were read, the member is dropped,
  *    and its entry node coordinates it. So a node that hangs delays the others only once.
+ *    Under overload the wait is longer (dkv_peers_margin_ns).
  * 3. An entry node in doubt confirms no more notices. If it has confirmed none, it repeats the
  *    transaction at once. Otherwise it resolves the latest attempt, and traces its decision.
  *    Earlier attempts have ended without the transaction.

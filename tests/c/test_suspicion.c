@@ -150,9 +150,9 @@ static void a_refusal_teaches_the_time(void) {
     teardown();
 }
 
-/* All nodes use their links for three seconds. Parked messages take 50 ms. */
-static void talk_slowly(void) {
-    for (int turn = 0; turn < 60; turn++) {
+/* All nodes use their links for so many turns. Parked messages take one turn of 50 ms. */
+static void talk_slowly(int turns) {
+    for (int turn = 0; turn < turns; turn++) {
         for (int i = 0; i < n_nodes; i++) get(i, "x", DKV_LEVEL_ALL);
         advance(50);
         hop();
@@ -162,7 +162,7 @@ static void talk_slowly(void) {
 static void a_node_learns_that_its_links_are_slow(void) {
     begin();
     cut_off(H);
-    talk_slowly();
+    talk_slowly(60);
     CHECK(avoids(B, H) && avoids(C, H) && avoids(H, H) && !avoids(H, B) && !avoids(B, C));
     go_on();
     advance(300);
@@ -173,8 +173,26 @@ static void a_node_learns_that_its_links_are_slow(void) {
 static void nobody_is_slow_if_all_are_distant(void) {
     begin();
     hold_all();
-    talk_slowly();
+    talk_slowly(60);
     for (int i = 0; i < 9; i++) CHECK(!avoids(i / 3, i % 3));
+    teardown();
+}
+
+/* A round trip takes 60 ms, but to node 1 360 ms. */
+static void a_slow_node_among_distant_ones_is_avoided(void) {
+    choose_plant();
+    setup(5, 5);
+    advance(1000);
+    hold_all();
+    for (int turn = 0; turn < 150; turn++) {
+        get(0, "x", DKV_LEVEL_ALL);
+        advance(30);
+        for (int at = 0; at < n_parked; at++) {
+            if (turn % 6 == 0 || parked[at].link->acceptor != 1) push(unpark(at--));
+        }
+        flow();
+        CHECK(turn < 100 || (avoids(0, 1) && !avoids(0, 2)));
+    }
     teardown();
 }
 
@@ -194,6 +212,54 @@ static void nobody_is_slow_while_several_peers_lag(void) {
     }
     CHECK(avoids(0, 1));
     teardown();
+}
+
+/* As under overload: the node gets a quick PONG from each peer, and then a late one. */
+static void jitter(int i) {
+    get(i, "x", DKV_LEVEL_ALL);
+    advance(1100); /* a link in use is pinged once a second */
+    cut_off(i);
+    get(i, "x", DKV_LEVEL_ALL);
+    advance(170);
+    go_on();
+}
+
+static void a_busy_node_among_busy_ones_is_not_slow(void) {
+    begin();
+    jitter(B);
+    cut(B, H);
+    for (int turn = 0; turn < 12; turn++) {
+        talk_slowly(1);
+        CHECK(!avoids(B, H));
+    }
+    talk_slowly(24); /* C has calmed down */
+    CHECK(avoids(B, H) && !avoids(B, C));
+    teardown();
+}
+
+static void a_busy_node_among_busy_ones_may_be_silent_for_longer(void) {
+    begin();
+    jitter(B);
+    cut(B, H);
+    get(B, "x", DKV_LEVEL_ALL);
+    advance(300);
+    CHECK(!avoids(B, H));
+    advance(310);
+    CHECK(avoids(B, H));
+    teardown();
+}
+
+/* Otherwise C would coordinate its transaction itself, and compete with H for the locks. */
+static void a_busy_home_waits_longer_for_a_confirmation(void) {
+    begin();
+    jitter(H);
+    CHECK(number(transact(H, BOTH)) == 1);
+    park(C, H, DKV_MSG_CONFIRM, true);
+    const answer *a = as_redis(C, DKV_OP_TRANSACTION, BOTH);
+    advance(150);
+    CHECK(!a->times);
+    go_on();
+    expect_once_within(a, 10);
 }
 
 /* A partition ends link by link, so an entry node can reach a replica that is still alone. */
@@ -236,8 +302,12 @@ static const check_test tests[] = {
     CHECK_TEST(an_ordinary_write_just_before_hides_nothing),
     CHECK_TEST(a_refusal_teaches_the_time),
     CHECK_TEST(a_node_learns_that_its_links_are_slow),
+    CHECK_TEST(a_slow_node_among_distant_ones_is_avoided),
     CHECK_TEST(nobody_is_slow_while_several_peers_lag),
     CHECK_TEST(nobody_is_slow_if_all_are_distant),
+    CHECK_TEST(a_busy_node_among_busy_ones_is_not_slow),
+    CHECK_TEST(a_busy_node_among_busy_ones_may_be_silent_for_longer),
+    CHECK_TEST(a_busy_home_waits_longer_for_a_confirmation),
 };
 
 CHECK_MAIN(tests)
