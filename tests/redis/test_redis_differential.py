@@ -28,8 +28,6 @@ UNORDERED = {"HKEYS", "HVALS", "HGETALL", "SMEMBERS", "SINTER", "SUNION", "SDIFF
 UNORDERED |= {"HRANDFIELD", "SRANDMEMBER", "ZRANDMEMBER"}
 TOLERANCE = {"TTL": 120, "EXPIRETIME": 120, "PTTL": 120_000, "PEXPIRETIME": 120_000}
 
-pytestmark = real_redis.needs_7_4
-
 
 class Connection:
     """Returns replies as they are: pairs of the type's character and the content."""
@@ -139,7 +137,21 @@ def first_difference(commands, ours, theirs):
 
 
 @pytest.fixture(scope="module")
+def former_port(tmp_path_factory):
+    """Of Debian's Redis 7.0."""
+    if not real_redis.SERVER:
+        pytest.skip("needs redis-tools")
+    with real_redis.running(tmp_path_factory.mktemp("former")) as port:
+        with Connection(port, 2) as connection:
+            if "redis_version:7.0." not in connection.run([["INFO"]])[0][1]:
+                pytest.skip("needs Redis 7.0")
+        yield port
+
+
+@pytest.fixture(scope="module")
 def redis_port(tmp_path_factory):
+    if not real_redis.REDIS_7_4.is_available:
+        pytest.skip("needs micromamba for Redis 7.4")
     with real_redis.running(tmp_path_factory.mktemp("redis"), server=real_redis.REDIS_7_4) as port:
         yield port
 
@@ -157,6 +169,25 @@ def test_the_answers_are_those_of_redis(family, protocol, cluster3, redis_port):
             batches = [commands] if number % 12 else [[words] for words in commands]
             ours = [reply for batch in batches for reply in dkv.run(batch)]
             difference = first_difference(commands, ours, redis.run(commands))
+            assert not difference, difference
+
+
+# Commands and arguments that Redis 7.0 lacks, or checks differently.
+CHANGED = re.compile(
+    r"BIT(COUNT|POS)|LREM|Z(REV)?RANK|NOVALUES|HP?(EXPIRE.*|TTL)|HPERSIST| 0", re.I
+)
+
+
+@pytest.mark.parametrize("family", [one for one in FAMILIES if one not in ("streams", "groups")])
+def test_most_are_also_those_of_redis_7_0(family, cluster3, former_port):
+    """So a machine without micromamba still compares something."""
+    port = int(cluster3.plain_address("n1").rpartition(":")[2])
+    with Connection(port, 2) as dkv, Connection(former_port, 2) as redis:
+        for number in range(EPISODES):
+            key = f"{SEED}/former {family}/{number}"
+            commands = Episode(random.Random(key), key).commands(family, LENGTH)
+            commands = [words for words in commands if not any(map(CHANGED.fullmatch, words))]
+            difference = first_difference(commands, dkv.run(commands), redis.run(commands))
             assert not difference, difference
 
 
@@ -618,16 +649,13 @@ def needs_later_level(words):
 
 
 @pytest.fixture
-def originals(level, redis_port, tmp_path_factory):
+def originals(level, redis_port, request):
     """A connection for each family. Below feature level 5, streams are those of Redis 7.0."""
     with contextlib.ExitStack() as stack:
         redis = former = stack.enter_context(Connection(redis_port, 2))
         redis.run([["SELECT", str(level)]])  # both levels use the same keys
         if level < 5:
-            port = stack.enter_context(real_redis.running(tmp_path_factory.mktemp("former")))
-            former = stack.enter_context(Connection(port, 2))
-            if "redis_version:7.0." not in former.run([["INFO"]])[0][1]:
-                pytest.skip("needs Redis 7.0")
+            former = stack.enter_context(Connection(request.getfixturevalue("former_port"), 2))
         yield dict.fromkeys(FAMILIES, redis) | {"streams": former, "groups": former}
 
 
@@ -661,7 +689,7 @@ def send_one_request(episode, family, dkv, redis):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("level", [pytest.param(3, marks=[pytest.mark.long, real_redis.needed]), 5])
+@pytest.mark.parametrize("level", [pytest.param(3, marks=pytest.mark.long), 5])
 def test_with_tiny_limits_a_request_is_as_in_redis_or_changes_nothing(
     level, lower_to_level_3, originals, tmp_path, monkeypatch
 ):
