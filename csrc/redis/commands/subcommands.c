@@ -32,7 +32,7 @@ const subcommand dkv_redis_subcommands[] = {
     {"client", "kill", dkv_redis_client_kill, -3, ADMIN,
      "address | [ID id] [ADDR address] [USER name] [TYPE type] [MAXAGE seconds] [SKIPME yes|no]"},
     {"client", "list", dkv_redis_client_list, -2, ADMIN, "[TYPE type | ID id ...]"},
-    {"client", "no-evict", dkv_redis_client_no_evict, 3, 0, "ON|OFF"},
+    {"client", "no-evict", dkv_redis_client_no_evict, 3, ADMIN, "ON|OFF"},
     {"client", "no-touch", dkv_redis_client_no_touch, 3, 0, "ON|OFF"},
     {"client", "reply", dkv_redis_client_reply, 3, IMMEDIATE, "ON|OFF|SKIP"},
     {"client", "setinfo", dkv_redis_client_set_info, 4, 0, "LIB-NAME|LIB-VER text"},
