@@ -145,7 +145,8 @@ def commands(group, before=""):
         if isinstance(command, click.Group):
             yield from commands(command, f"{before}{name} ")
         else:
-            options = {word for option in command.params for word in option.opts if "--" in word}
+            words = (word for one in command.params for word in (*one.opts, *one.secondary_opts))
+            options = {word for word in words if "--" in word}
             shared = {"--connect", "--timeout", "--directory"} if "--connect" in options else set()
             yield before + name, options - shared
 
