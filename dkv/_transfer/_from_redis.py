@@ -17,7 +17,7 @@ from dkv._transfer._exports import Record
 from dkv._transfer._left_out import LeftOut
 from dkv._transfer._libraries import are_hidden
 from dkv._transfer._parts import EXPIRING_HASH, Field, Parts, in_tree_order, items_in
-from dkv._transfer._redis_connection import Command, Connection, connected
+from dkv._transfer._redis_connection import Command, Connection, connected, lacks_command
 from dkv._transfer._rows import (
     EXPIRES_MAX_MS,
     KEY_MAX,
@@ -43,8 +43,6 @@ MEMORY_MAX = 32 << 20
 
 _GONE, _NO_END = -2, -1
 """Answers to PTTL and HPTTL."""
-
-_UNKNOWN_COMMAND = re.compile(r"(unknown|unsupported) command|not supported", re.IGNORECASE)
 
 
 class _Kind(NamedTuple):
@@ -218,8 +216,7 @@ class Source:
         """
         if hashes and self._fields_can_expire is None:
             (answer,) = self._ask([("HPTTL", next(iter(hashes)), "FIELDS", 1, "field")])
-            is_unknown = isinstance(answer, Exception) and _UNKNOWN_COMMAND.search(str(answer))
-            self._fields_can_expire = not is_unknown
+            self._fields_can_expire = not lacks_command(answer)
         if not self._fields_can_expire:
             return {}
         asked_ms = now_ms()

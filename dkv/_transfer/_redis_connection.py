@@ -159,6 +159,12 @@ class Connection:
             self._take_info(*self.ask([("INFO",)]))
 
 
+def lacks_command(answer: Any) -> bool:
+    """Whether a Redis, a proxy or an older dkv has answered that it lacks the command."""
+    words = r"(unknown|unsupported) command|not supported|dkv upgrade finish"
+    return isinstance(answer, Exception) and bool(re.search(words, str(answer), re.IGNORECASE))
+
+
 def _connection_to(url: str, timeout: float, job: str) -> Connection:
     import redis
 

@@ -18,7 +18,7 @@ from dkv import errors
 from dkv._transfer import _redis_commands, _room
 from dkv._transfer._exports import Record
 from dkv._transfer._redis_commands import Step
-from dkv._transfer._redis_connection import Connection
+from dkv._transfer._redis_connection import Connection, lacks_command
 from dkv._transfer._rows import now_ms, shown
 
 if TYPE_CHECKING:
@@ -228,7 +228,7 @@ class Target:
     def _check_field_ends(self, key: bytes) -> None:
         """The version does not tell: Valkey 9 claims to be Redis 7.2."""
         (answer,) = self._server.ask([("HPTTL", key, "FIELDS", 1, "field")])
-        if isinstance(answer, Exception) and "unknown command" in str(answer):
+        if lacks_command(answer):
             raise self._refusal(
                 f"would keep the expiring fields of the hash {shown(key)} for ever: export to "
                 "Redis 7.4, Valkey 9 or later, or remove their expiry times with HPERSIST"
