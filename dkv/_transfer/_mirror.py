@@ -157,7 +157,8 @@ class Mirror:
     def _check_clock(self, stored: Record) -> None:
         """Raises an error if the cluster gives this key less time to live than was meant."""
         left_ms: int = self._client_of(stored.database).command("PTTL", stored.key)
-        early_ms = stored.expires_ms - now_ms() - max(left_ms, 0)
+        meant_ms = stored.expires_ms if left_ms >= 0 else stored.vanishes_ms
+        early_ms = meant_ms - now_ms() - max(left_ms, 0)
         if early_ms > CLOCKS_MS and (left_ms >= 0 or stored.database not in self.caches()):
             raise errors.PreconditionError(
                 f"the key {shown(stored.key)} expires {early_ms / 1000:,.0f} s too early in dkv: "
@@ -195,5 +196,5 @@ class Mirror:
 
     def is_ending(self, database: int, key: bytes) -> bool:
         """Whether the key has expired in dkv, or is about to."""
-        end_ms: int = self._client(database).command("PEXPIRETIME", self.prefix + key)
-        return end_ms != -1 and end_ms <= now_ms() + SLACK_MS
+        found = _large.read(self._client(database), self.prefix + key)
+        return found is None or 0 < found.vanishes_ms <= now_ms() + SLACK_MS

@@ -1,6 +1,7 @@
 """The expiry times of hash fields survive exports, backups, and the ways from and to Redis."""
 
 import json
+from types import SimpleNamespace
 
 import pytest
 import real_redis
@@ -10,7 +11,10 @@ from processes import wait_until
 from redis_clients import connect
 
 from dkv import backup
-from dkv._transfer import _from_redis
+from dkv._transfer import _from_redis, _mirror
+from dkv._transfer._exports import Record
+from dkv._transfer._parts import EXPIRING_HASH, Parts
+from dkv._transfer._rows import NEW, now_ms
 
 pytestmark = pytest.mark.slow
 
@@ -107,6 +111,38 @@ def test_an_older_redis_gets_no_field_that_it_would_keep(client, cluster3, tmp_p
     ):
         status, output = command(cluster3, "export", f"redis://127.0.0.1:{port}")
         assert status and "Redis 7.4, Valkey 9 or later" in output and not real.dbsize()
+
+
+def test_a_dkv_with_an_unfinished_upgrade_is_like_an_older_redis(client, cluster3, level_3):
+    url = f"redis://{level_3.plain_address('n1')}"
+    with connect(level_3) as older:
+        older.flushall()
+        older.hset("h", "f", 1)
+        run(cluster3, "import", url)
+        assert client.hexpire("h", 3600, "f") == [1]
+        older.flushall()
+        status, output = command(cluster3, "export", url)
+        assert status and "for ever" in output and not older.exists("h")
+
+
+@pytest.fixture
+def mirror(client3):
+    return _mirror.Mirror(SimpleNamespace(databases=[0]), lambda _: client3, "all", 0, b"", None)
+
+
+def test_a_last_field_that_expires_first_in_redis_is_no_late_write(client, mirror, monkeypatch):
+    client.hsetex("h", "f", 1, pxat=LATE_MS)
+    assert not mirror.is_ending(0, b"h")
+    monkeypatch.setattr(_mirror, "now_ms", lambda: LATE_MS - 1)
+    assert mirror.is_ending(0, b"h")
+    client.hset("h", "stays", 1)
+    assert not mirror.is_ending(0, b"h")
+
+
+def test_a_last_field_that_expires_in_transit_is_no_sign_of_a_wrong_clock(client, mirror):
+    parts = Parts.of(EXPIRING_HASH, [(b"f", b"v", now_ms() - 1000)])
+    mirror.store([Record(b"h", b"", NEW, LATE_MS, EXPIRING_HASH, 0, parts)])
+    assert not client.exists("h")
 
 
 def test_files_that_people_write(client, cluster3, tmp_path):
