@@ -54,7 +54,7 @@ PLANTS = {
     "FILL_BY_QUORUM": aimed("OVERFULL", "cache_drills", 26),
     "ALL_ARE_SPARE": aimed("OVERFULL", "cache_drills", 26),
     "EVICT_ANY_DATABASE": Plant("WRONG_EVICTION OVERFULL", "", 26, part="cache_drills"),
-    "EVICT_LOCALLY": Plant("WRONG_EVICTION NOT_CONVERGED", "", 26, part="cache_drills"),
+    "EVICT_LOCALLY": Plant("WRONG_EVICTION NOT_CONVERGED", "", 71, part="cache_drills"),
     "COUNT_DEAD_PAGES": Plant("WRONG_EVICTION", "", 129, part="cache_drills"),
     "COUNT_TOMBSTONES": Plant("WRONG_EVICTION", "", 26, part="cache_drills"),
     "EVICT_NEWEST": Plant("WRONG_EVICTION", "", 26, part="cache_drills"),
