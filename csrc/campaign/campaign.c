@@ -194,6 +194,7 @@ static void choose_variants(campaign *c, dkv_world_options *options) {
     options->is_cramped = options->has_heavy || (has_transactions && below(c, 3) == 0);
     c->single.is_timed = c->single.is_on && !options->scatters_updates && !options->is_cramped &&
                          !options->is_crowded;
+    options->all_cache = c->single.is_timed; /* a drill compares the latencies of two homes */
     if (c->parts & DKV_PARTS_WITH_PAGES) dkv_large_init(c, options);
     dkv_longs_init(c, options);
 }

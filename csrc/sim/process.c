@@ -69,6 +69,7 @@ void dkv_world_power_cut(dkv_world *world, uint16_t node) {
 dkv_store_options dkv_sim_store_options(const dkv_sim_node *sn, uint64_t new_store_id,
                                         uint64_t run_id) {
     const dkv_world *world = sn->world;
+    bool has_cache = world->options.all_cache || sn->index % 2;
     return (dkv_store_options){.cluster = world->map->cluster,
                                .cluster_id = world->map->cluster_id + (sn->own_disk != NULL),
                                .node_id = world->map->members[sn->index].id,
@@ -79,7 +80,7 @@ dkv_store_options dkv_sim_store_options(const dkv_sim_node *sn, uint64_t new_sto
                                .unsynced_max_bytes = world->options.unsynced_max_bytes,
                                .durability = world->options.durability,
                                .interval_ms = world->options.interval_ms,
-                               .cache_bytes = sn->index % 2 ? CACHE_BYTES : 0,
+                               .cache_bytes = has_cache ? CACHE_BYTES : 0,
                                .read_jobs_max = sn->index % 2 ? 0 : 1,
                                .scrub_bytes_per_s = world->options.scrub_bytes_per_s,
                                .scrub_interval_ms = world->options.scrub_interval_ms,

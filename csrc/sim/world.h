@@ -89,6 +89,9 @@ typedef struct dkv_world_options {
     /* Sessions send light and heavy requests (model/weight.h). So does every second transaction
      * that a client sends to a node of its choice: it is heavy. */
     bool has_heavy;
+    /* Every store has a cache of records, as on real nodes. Otherwise every second one has none,
+     * which tests the reads from disk, but makes it a much slower coordinator. */
+    bool all_cache;
     uint64_t repair_bytes_per_s;
     uint64_t scrub_bytes_per_s;
     uint32_t scrub_interval_ms;

@@ -41,6 +41,15 @@ static void a_broken_link_makes_no_second_home(void) {
     }
 }
 
+/* The next home can send no bundles. If its rounds read the disk, the latency may triple. */
+static void a_hung_home_goes_unnoticed_with_slow_disks(void) {
+    for (unsigned run = 0; run < 4; run += check_stride()) {
+        setup_with(3, 3,
+                   (dkv_world_options){.seed = 15 + run, .disk_max_us = 5000, .all_cache = true});
+        survive((dkv_outage){.kind = DKV_OUTAGE_HUNG});
+    }
+}
+
 /* In this world, a replica that has never coordinated takes over from one end of the link. */
 static void a_first_round_does_not_wait_for_a_broken_link(void) {
     setup_with(5, 4,
@@ -81,6 +90,7 @@ static const check_test tests[] = {
     CHECK_SLOW_TEST(a_home_on_slightly_slow_links_is_left_in_time),
     CHECK_SLOW_TEST(a_home_may_lose_its_links_one_by_one),
     CHECK_SLOW_TEST(a_broken_link_makes_no_second_home),
+    CHECK_SLOW_TEST(a_hung_home_goes_unnoticed_with_slow_disks),
     CHECK_SLOW_TEST(a_first_round_does_not_wait_for_a_broken_link),
     CHECK_SLOW_TEST(overload_causes_no_error),
     CHECK_SLOW_TEST(round_trips_of_40_ms_cause_no_error),
