@@ -85,6 +85,25 @@ static void a_request_has_the_time_to_load_its_pages_and_no_more(void) {
     CHECK(!may_time_out_with_pages(2 * BUDGET_MS));
 }
 
+static bool may_transaction_time_out(uint16_t n_nodes, unsigned after_ms) {
+    begin(n_nodes, 0, 3);
+    CHECK(run_command("INCR", command)->err == DKV_OK);
+    dkv_buf list = {0};
+    dkv_slice args[] = {dkv_slice_of("GET"), dkv_slice_of(ACCOUNT)};
+    CHECK(dkv_commands_add(&list, (dkv_args){args, 2}) == DKV_OK);
+    follow(0, (dkv_request){
+                  .op = DKV_OP_TRANSACTION, .key = args[1], .commands = dkv_buf_slice(&list)});
+    dkv_buf_free(&list);
+    look_for(followed->invoked_ns + after_ms * MS - dkv_world_now(world), MS / 10);
+    return may_end_unknown();
+}
+
+static void a_transaction_has_more_time_with_more_nodes_than_copies(void) {
+    CHECK(may_transaction_time_out(5, 2 * BUDGET_MS - 1));
+    CHECK(!may_transaction_time_out(5, 2 * BUDGET_MS + 1));
+    CHECK(!may_transaction_time_out(3, 2 * BUDGET_MS - 1));
+}
+
 /* An increment takes four seconds, which is too long for one failure. Meanwhile the link between
  * two nodes fails twice, or one node if they are the same. Places 0 to 2 are those of the key's
  * replicas, and 3 and 4 those of other nodes. */
@@ -187,6 +206,7 @@ static void only_a_round_that_overlaps_an_update_and_loses_may_miss_it(void) {
 static const check_test tests[] = {
     CHECK_TEST(only_a_round_that_overlaps_an_update_and_loses_may_miss_it),
     CHECK_TEST(a_request_has_the_time_to_load_its_pages_and_no_more),
+    CHECK_TEST(a_transaction_has_more_time_with_more_nodes_than_copies),
     CHECK_TEST(only_a_request_that_needs_a_node_or_link_has_time_for_its_relapse),
     CHECK_TEST(a_refused_delete_explains_only_a_tombstone_that_no_majority_had),
 };

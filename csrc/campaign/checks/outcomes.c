@@ -24,6 +24,7 @@ void dkv_outcomes_init(dkv_outcomes *o, const dkv_world_options *options, bool f
     *o = (dkv_outcomes){.is_on = true,
                         .forbids_errors = forbids_errors,
                         .step_ns = 2 * way_ns * (is_even ? 1 : 2) + US * options->disk_max_us,
+                        .write_ns = US * options->disk_max_us,
                         .silence_ns = dkv_ns_of_ms(options->timing.silence_ms)};
     o->failures.has_delays = 2 * longest_ns > o->silence_ns;
 }
@@ -100,9 +101,12 @@ static int64_t timeout_ns_of(const dkv_sim_op *op) {
 /* Cause 5. After a failure, the nodes must notice it, and wait for a fence, a lease or a lock. If
  * one of the request's `nodes`, or a link between them, recovers and fails again during the
  * request, they must do so twice. The locks of a heavy attempt outlast its node by longer. */
-static bool is_too_short(const dkv_outcomes *o, const dkv_sim_op *op, int64_t sent_ns,
-                         const dkv_followed *one, uint32_t nodes) {
+static bool is_too_short(const dkv_outcomes *o, const dkv_world *world, const dkv_sim_op *op,
+                         int64_t sent_ns, const dkv_followed *one, uint32_t nodes) {
     int64_t second_ns = dkv_ns_of_ms(DKV_BEGIN_MS), needed_ns = STEPS * o->step_ns + one->load_ns;
+    const dkv_cluster_map *map = dkv_world_map(world);
+    if (op->request.op == DKV_OP_TRANSACTION && map->n_members > map->replication)
+        needed_ns += STEPS * o->write_ns;
     int64_t failure_ns = second_ns + (o->silence_ns > second_ns ? o->silence_ns : second_ns);
     if (dkv_failures_count(&o->failures, UINT32_MAX, sent_ns - o->silence_ns))
         needed_ns += failure_ns;
@@ -179,7 +183,8 @@ static verdict find_cause(const dkv_outcomes *o, const dkv_check *check, const d
     if (is_unknown && n_failures && precedes_journals(o, op, nodes)) return LISTED;
     bool has_timed_out = op->answered_ns - op->invoked_ns >= timeout_ns_of(op) / 16 * HOPS_SHARE;
     bool lacks_time = has_timed_out || ends_wait_for_restart(op);
-    if (lacks_time && !had_time && is_too_short(o, op, last->sent_ns, one, nodes)) return LISTED;
+    if (lacks_time && !had_time && is_too_short(o, world, op, last->sent_ns, one, nodes))
+        return LISTED;
     if (f->lossy_ns >= last->sent_ns) return EXCUSED;
     return has_timed_out && (f->slow_ns >= last->sent_ns || f->has_delays) ? EXCUSED : NEEDLESS;
 }

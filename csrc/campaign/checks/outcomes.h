@@ -11,6 +11,8 @@
  *    before that the trace meets rounds which no journal has.
  * 5. The request has lasted until its deadline, and that was too short. For a large collection,
  *    the time in which a replica reads its disk does not count: it loads pages, level by level.
+ *    With more nodes than copies, a transaction may wait for one rival after the other, so it also
+ *    gets the time for the disk writes of their steps.
  *
  * For a Redis client that still waits, neither a pause of its entry node nor the deadline is a
  * cause (coordinator/outcome/patience.h).
@@ -41,6 +43,7 @@ typedef struct dkv_outcomes {
     uint32_t have_heavy;  /* nodes with heavy requests at the last check */
     int64_t cut_heavy_ns; /* when such a node had failed last; 0: never */
     int64_t step_ns;      /* a round trip with a sync takes at most so long, without faults */
+    int64_t write_ns;     /* and so long the write before that sync */
     int64_t silence_ns;   /* then a silent peer counts as dead */
     dkv_failures failures;
     int64_t former_ns[DKV_FAILURES_NODES]; /* when the node was last below level 3, or alone */
