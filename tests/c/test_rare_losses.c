@@ -223,10 +223,35 @@ static void a_new_replica_may_lack_a_key_that_was_created_while_it_filled(void) 
     heal_and_read();
 }
 
+/* ---- counters that lose most replicas ---- */
+
+/* Increments a counter before and after `n_wiped` of its three replicas lose their disks. */
+static bool needs_excuse(uint16_t n_wiped, int64_t expected) {
+    begin(3, 0, 3);
+    dkv_request request = increment_by_one;
+    request.key = dkv_slice_of(DKV_UPDATES_PREFIX "0");
+    request.level = DKV_LEVEL_ALL;
+    CHECK(run_for_client_0(request)->number == 1);
+    advance(100);
+    for (uint16_t i = 0; i < n_wiped; i++) die(i);
+    for (uint16_t i = 0; i < n_wiped; i++) CHECK(dkv_world_start(world, i) == DKV_OK);
+    advance(5000);
+    CHECK(run_for_client_0(request)->number == expected);
+    bool is_excused = count_excuses(DKV_EXCUSE_LOST_MAJORITY) > 0;
+    discard();
+    return is_excused;
+}
+
+static void a_lost_majority_is_an_excuse_only_if_the_answers_show_it(void) {
+    CHECK(!needs_excuse(2, 2));
+    CHECK(needs_excuse(3, 1));
+}
+
 static const check_test tests[] = {
     CHECK_TEST(replicas_compare_what_a_coordinator_wrote_just_before_it_left),
     CHECK_TEST(a_member_that_was_lost_before_a_write_is_a_lost_copy_of_the_key_that_it_gets),
     CHECK_TEST(an_account_is_lost_with_its_last_replica_that_is_no_lost_member),
+    CHECK_TEST(a_lost_majority_is_an_excuse_only_if_the_answers_show_it),
     CHECK_TEST(a_new_replica_waits_for_each_former_one),
     CHECK_TEST(a_new_replica_may_lack_a_key_that_was_created_while_it_filled),
 };

@@ -361,7 +361,8 @@ bool dkv_check_end_of_write(const dkv_check *check, const dkv_world *world, uint
 
 /* ---- updates_check.c ---- */
 
-/* Checks the rule NOT_LINEAR for a key with conditional writes, up to `kept_ns`. */
+/* Checks the rule NOT_LINEAR for a key with conditional writes, up to `kept_ns`. If later
+ * answers break it, that counts as an excuse. */
 bool dkv_check_linear(const dkv_check *check, const dkv_world *world, key_facts *key,
                       dkv_violation *out);
 

@@ -49,10 +49,8 @@ static bool convert(const dkv_check *check, const dkv_world *world, const dkv_si
     return !result->err || to->has_failed || (is_get && result->err == DKV_ERR_NOT_FOUND);
 }
 
-bool dkv_check_linear(const dkv_check *check, const dkv_world *world, key_facts *key,
-                      dkv_violation *out) {
-    const dkv_sim_op *last = dkv_world_op(world, key->ops.at[key->ops.n - 1]);
-    dkv_excused_note(&key->excused, DKV_EXCUSE_LOST_MAJORITY, last->answered_ns > key->kept_ns);
+static dkv_linear_verdict find_order(const dkv_check *check, const dkv_world *world,
+                                     const key_facts *key, int64_t upto_ns) {
     dkv_linear_op history[DKV_LINEAR_MAX];
     size_t n = 0;
     bool may_renew = !check->options.is_calm;
@@ -60,12 +58,22 @@ bool dkv_check_linear(const dkv_check *check, const dkv_world *world, key_facts 
     for (size_t i = 0; i < key->ops.n; i++) {
         const dkv_sim_op *op = dkv_world_op(world, key->ops.at[i]);
         may_renew |= is_ordinary_write(&op->request);
-        n += convert(check, world, op, key->kept_ns, &history[n]);
+        n += convert(check, world, op, upto_ns, &history[n]);
     }
-    dkv_linear_verdict verdict = dkv_linear_check(history, n, may_renew);
+    return dkv_linear_check(history, n, may_renew);
+}
+
+static bool has_order(dkv_linear_verdict verdict) {
+    return verdict == DKV_LINEAR_YES || verdict == DKV_LINEAR_RENEWED;
+}
+
+bool dkv_check_linear(const dkv_check *check, const dkv_world *world, key_facts *key,
+                      dkv_violation *out) {
+    dkv_linear_verdict verdict = find_order(check, world, key, key->kept_ns);
+    dkv_excused_note(&key->excused, DKV_EXCUSE_LOST_MAJORITY,
+                     key->is_lost && !has_order(find_order(check, world, key, INT64_MAX)));
     dkv_excused_note(&key->excused, DKV_EXCUSE_NEW_VERSION, verdict == DKV_LINEAR_RENEWED);
-    if (verdict == DKV_LINEAR_YES || verdict == DKV_LINEAR_RENEWED) return true;
-    return dkv_check_fail_linear(key, verdict, out);
+    return has_order(verdict) || dkv_check_fail_linear(key, verdict, out);
 }
 
 bool dkv_check_fail_linear(const key_facts *key, dkv_linear_verdict verdict, dkv_violation *out) {

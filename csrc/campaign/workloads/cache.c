@@ -172,11 +172,15 @@ bool dkv_cache_clients_check(const dkv_cache_clients *cache, const dkv_check *ch
             bool misses =
                 op->result.err == DKV_ERR_NOT_FOUND && admin->is_volatile && !admin->lacks_level;
             if (op->request.op != DKV_OP_GET || (op->result.err && !misses)) continue;
-            if (dkv_excused_note(&key->excused, DKV_EXCUSE_LOST_MAJORITY,
-                                 op->answered_ns > kept_ns))
+            dkv_violation found;
+            bool fits =
+                (misses ? check_miss : check_read)(admin->world, key, key->ops.at[i], &found);
+            bool is_excused =
+                !fits && op->answered_ns > kept_ns && found.rule != DKV_RULE_INVENTED_VALUE;
+            if (dkv_excused_note(&key->excused, DKV_EXCUSE_LOST_MAJORITY, is_excused) || fits)
                 continue;
-            if (!(misses ? check_miss : check_read)(admin->world, key, key->ops.at[i], out))
-                return false;
+            *out = found;
+            return false;
         }
     }
     return true;

@@ -12,15 +12,14 @@ static dkv_lifetime lifetime_of(const dkv_check *check, const dkv_world *world,
     return dkv_check_lifetime(check, world, &put);
 }
 
-static bool check_key(const dkv_check *check, const dkv_world *world, const typed_key *key,
-                      key_facts *facts, dkv_violation *out) {
+/* An answer after `upto_ns` counts as none. */
+static dkv_linear_verdict find_order(const dkv_check *check, const dkv_world *world,
+                                     const typed_key *key, int64_t upto_ns) {
     dkv_linear_op history[TYPED_ROOM];
     size_t n = 0;
-    bool is_lost = false;
     for (const typed_entry *e = key->entries; e < key->entries + key->n; e++) {
-        is_lost |= e->upto_ns > facts->kept_ns;
-        if (e->fate == DKV_FATE_REFUSED || e->from_ns > facts->kept_ns) continue;
-        bool is_known = e->fate == DKV_FATE_ANSWERED && e->upto_ns <= facts->kept_ns;
+        if (e->fate == DKV_FATE_REFUSED || e->from_ns > upto_ns) continue;
+        bool is_known = e->fate == DKV_FATE_ANSWERED && e->upto_ns <= upto_ns;
         history[n++] = (dkv_linear_op){.from_ns = e->from_ns,
                                        .upto_ns = is_known ? e->upto_ns : INT64_MAX,
                                        .is_optional = !is_known,
@@ -28,8 +27,14 @@ static bool check_key(const dkv_check *check, const dkv_world *world, const type
                                        .typed = &e->op,
                                        .lifetime = lifetime_of(check, world, e, is_known)};
     }
-    dkv_excused_note(&facts->excused, DKV_EXCUSE_LOST_MAJORITY, is_lost);
-    dkv_linear_verdict verdict = dkv_linear_check(history, n, false);
+    return dkv_linear_check(history, n, false);
+}
+
+static bool check_key(const dkv_check *check, const dkv_world *world, const typed_key *key,
+                      key_facts *facts, dkv_violation *out) {
+    dkv_linear_verdict verdict = find_order(check, world, key, facts->kept_ns);
+    dkv_excused_note(&facts->excused, DKV_EXCUSE_LOST_MAJORITY,
+                     facts->is_lost && find_order(check, world, key, INT64_MAX) != DKV_LINEAR_YES);
     return verdict == DKV_LINEAR_YES || dkv_check_fail_linear(facts, verdict, out);
 }
 
