@@ -92,7 +92,7 @@ static const char help[] =
     "                             # {grpc: 0.0.0.0:7001, plain: 0.0.0.0:8001,\n"
     "                             #  plain_write: quorum, plain_read: quorum, plain_multi: batch,\n"
     "                             #  plain_query: one, plain_mode: standalone,\n"
-    "                             #  plain_masters: [NAME, ...], plain_version: 7.2,\n"
+    "                             #  plain_masters: [NAME, ...], plain_version: 8.0,\n"
     "                             #  plain_tls: false}\n"
     "  durability: always         # confirm writes when they are on disk; or memory; or\n"
     "                             # {interval: 100}: confirm first, sync within 100 ms\n"

@@ -71,7 +71,7 @@ def set_keys(pairs: tuple[str, ...]) -> None:
     """Change settings on all nodes, with a rolling restart.
 
     \b
-    dkv config set limits.index_memory=8GiB listen.plain_version=7.2
+    dkv config set limits.index_memory=8GiB limits.heavy_memory=2GiB
     """
     values = {key: text for key, _, text in (pair.partition("=") for pair in pairs)}
     if not all(values.values()):
