@@ -16,7 +16,8 @@ If it had pages, there are large collections of each type, streams and HyperLogL
 If it had settings, the first cluster has long keys, and a cache, events, a library of functions and
 long values (stored_settings.py); a fifth one was killed during large requests (stored_requests.py),
 and a sixth one ran on machines (stored_machines.py). If it had continuous backups, an encrypted
-archive follows the first cluster through its changes.
+archive follows the first cluster through its changes. If fields could expire, that cluster has such
+hashes, a string in chunks and a volatile cache (stored_fields.py).
 Prints the number of failures last.
 
 The nodes need the ports in their stored files, so the check runs in a network namespace if it can.
@@ -41,6 +42,7 @@ from typing import Any, NamedTuple
 import isolation
 import redis
 import stored_crash
+import stored_fields
 import stored_log
 import stored_machines
 import stored_requests
@@ -268,6 +270,8 @@ def make(archive: Path, home: Path) -> None:
             write_all_kinds(writer, b"early")
             write_databases(cluster, b"early", databases)
             settings = stored_settings.write(client) if HAS_SETTINGS else None
+            if stored_fields.HAS_FIELD_ENDS:
+                settings |= stored_fields.write(client)
             if HAS_ARCHIVES:
                 back_up(client, top / "continuous")
             if changes:
@@ -299,6 +303,7 @@ def make(archive: Path, home: Path) -> None:
             "keys": writer.keys,
             "databases": databases,
             "settings": settings,
+            "has field ends": stored_fields.HAS_FIELD_ENDS,
         }
     if tls:
         expected["secured"] = make_secured(top / "secured")
@@ -411,6 +416,8 @@ def check_cluster(
         stored_settings.compare_cache(client, settings)
         if not is_new:  # a backup has no settings
             stored_settings.compare_settings(client, settings)
+    if expected.get("has field ends"):
+        stored_fields.compare(client)
     for node in () if is_new else expected["addresses"]:
         check_status(client, node, expected)
     if hasattr(client, "increment"):
@@ -495,6 +502,8 @@ def restored(top: Path, expected: dict[str, Any]) -> None:
     with dkv.Cluster(1) as cluster, cluster.client(timeout=PATIENCE_S) as client:
         dkv.backup.restore(client, url, identity=key)
         stored_settings.compare_settings(client, expected["settings"])
+        if expected.get("has field ends"):
+            stored_fields.compare(client)
         for other, own in each_database(client, expected):
             stored_types.compare_collections(other, own["collections"])
 

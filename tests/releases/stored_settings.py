@@ -76,6 +76,9 @@ def compare_cache(client: "dkv.Client", expected: dict[str, Any]) -> None:
 def compare_settings(client: "dkv.Client", expected: dict[str, Any]) -> None:
     """The cluster has the stored budgets and classes of events, and obeys them."""
     caches = [[one.database, one.size] for one in client.caches()]
+    volatile = [one.database for one in client.caches() if getattr(one, "volatile", False)]
+    if volatile != expected.get("volatile", []):
+        raise BrokenError(f"the settings have the volatile caches {volatile}")
     with connect(client.ring.members[0], CACHE) as port, port.pubsub() as subscriber:
         events = port.config_get(EVENTS)[EVENTS]
         if (caches, events) != (expected["caches"], expected["events"]):
