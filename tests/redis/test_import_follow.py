@@ -648,12 +648,10 @@ def test_the_import_knows_the_commands_of_the_nodes(target):
 
 @pytest.mark.slow
 def test_missing_commands_and_other_databases_are_named_early_and_once(source, start):
-    source(
-        "CONFIG RESETSTAT", "SET a 1", "DUMP a", "DUMP a", "CLIENT NO-EVICT off", "COPY a a DB 1"
-    )
+    source("CONFIG RESETSTAT", "SET a 1", "DUMP a", "DUMP a", "CLIENT UNPAUSE", "COPY a a DB 1")
     program = start(source.url + "/0")
     early = program.log.read_text()
-    assert "lacks: CLIENT NO-EVICT (1 call), CONFIG RESETSTAT (1 call), DUMP (2 calls);" in early
+    assert "lacks: CLIENT UNPAUSE (1 call), CONFIG RESETSTAT (1 call), DUMP (2 calls);" in early
     assert "have keys, too: 1" in early
     source("DUMP a", "LASTSAVE")
     program.wait_for("lacks: LASTSAVE (1 call);")
