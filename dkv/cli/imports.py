@@ -210,9 +210,9 @@ def import_command(
     --missing, no source changes a key that exists, or that a client writes during the import.
 
     A file with an error is refused before anything is written. From a pipe, the keys before that
-    place may have been imported. If Redis has keys that dkv cannot take as they are, such as hashes
-    with fields that expire, the others are imported, and the exit status is 5. If Redis restarts or
-    fails over meanwhile, the import fails.
+    place may have been imported. If Redis has keys that dkv cannot store, such as those of modules,
+    the others are imported, and the exit status is 5. If Redis restarts or fails over meanwhile,
+    the import fails.
     """
     reading = Reading(key, value, encoding, keep_spaces)
     options = click.get_current_context().params
