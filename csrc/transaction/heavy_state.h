@@ -66,6 +66,7 @@ typedef struct dkv_heavy {
     dkv_kept_error failure;      /* the first one since the pass began */
     const dkv_slot *crowded_out; /* its key, if that has found no room in a cache */
     unsigned n_failed, n_done;
+    bool was_bundled;  /* the step that ended last */
     bool is_held;      /* a younger heavy attempt has locked a key */
     bool has_decision; /* it may be stored */
     bool is_in_doubt;  /* the outcome of its commit was unknown */

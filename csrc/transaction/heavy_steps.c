@@ -12,6 +12,9 @@
 #define IN_FLIGHT_CRAMPED 2u
 #define IN_FLIGHT_BYTES (8u << 20)
 #define STEP_WORK 20000u /* of sending one */
+/* Bundled steps cost far less. So a slice fills a larger bundle, and two of those are in flight. */
+#define IN_FLIGHT_BUNDLED 512u
+#define BUNDLED_STEP_WORK 8000u
 #define VISIT_WORK 50u
 #define RENEW_MS 1000u
 #define PAUSE_MS 20u    /* after a failure */
@@ -103,6 +106,8 @@ static dkv_heavy *end_step(const dkv_moment *at, dkv_slot *slot) {
     a->n_in_flight -= slot != a->decision;
     a->expected_bytes -= slot->expected_bytes;
     slot->expected_bytes = 0;
+    h->was_bundled = slot->bundled.moment != 0;
+    slot->bundled.moment = 0;
     wake(h, at);
     return h;
 }
@@ -210,7 +215,8 @@ static void send_at_once(dkv_heavy *h, dkv_slot *slot, dkv_step step) {
 void dkv_heavy_send(dkv_heavy *h, dkv_slot *slot, dkv_step step) {
     if (!dkv_heavy_goes_on(h)) return;
     send_at_once(h, slot, step);
-    dkv_budget_spend(&h->budget, STEP_WORK + step.pages.len + step.state.bytes.len);
+    uint64_t work = h->was_bundled ? BUNDLED_STEP_WORK : STEP_WORK;
+    dkv_budget_spend(&h->budget, work + step.pages.len + step.state.bytes.len);
 }
 
 void dkv_heavy_renew(dkv_heavy *h) {
@@ -276,15 +282,19 @@ static bool has_failed_enough(const dkv_heavy *h) {
     return h->phase == DKV_HEAVY_TIDIES ? h->n_failed >= IN_FLIGHT_MAX : h->n_failed || h->is_held;
 }
 
+static unsigned most_in_flight(const dkv_heavy *h) {
+    if (h->replica->options.is_cramped) return IN_FLIGHT_CRAMPED;
+    return h->was_bundled ? IN_FLIGHT_BUNDLED : IN_FLIGHT_MAX;
+}
+
 bool dkv_heavy_pass(dkv_heavy *h, dkv_heavy_visit *visit) {
     const dkv_attempt *a = &h->attempt;
-    unsigned most = h->replica->options.is_cramped ? IN_FLIGHT_CRAMPED : IN_FLIGHT_MAX;
     int64_t since_ns = 0;
     do {
         begin_pass(h);
         for (size_t i = 0; i < a->n_slots && !has_failed_enough(h); i++) {
             while (dkv_budget_spend(&h->budget, VISIT_WORK) &&
-                   (a->n_in_flight >= most || a->expected_bytes >= IN_FLIGHT_BYTES)) {
+                   (a->n_in_flight >= most_in_flight(h) || a->expected_bytes >= IN_FLIGHT_BYTES)) {
                 dkv_heavy_wait(h, INT64_MAX);
             }
             if (dkv_heavy_goes_on(h)) visit(h, a->slots[i]);

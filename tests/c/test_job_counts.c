@@ -65,6 +65,28 @@ static void a_job_takes_at_most_90_messages(void) {
     teardown();
 }
 
+/* Like RQ's empty(), it names many absent keys. Each needs a PEEK and a CHECK at two replicas. */
+static void a_heavy_script_fills_large_bundles(void) {
+    const char *source = "for i = 1, 5000 do redis.call('del', 'job:' .. i) end return 1";
+    dkv_slice args[] = {dkv_slice_of("EVAL"), dkv_slice_of(source), dkv_slice_of("0")};
+    dkv_buf list = {0};
+    CHECK(!dkv_commands_add(&list, (dkv_args){args, 3}));
+    begin_with_lua();
+    CHECK(number(command(H, "INCR x")) == 1);
+    memset(delivered, 0, sizeof delivered);
+    dkv_request asked = {.op = DKV_OP_TRANSACTION,
+                         .weight = DKV_WEIGHT_HEAVY,
+                         .commands = dkv_buf_slice(&list),
+                         .awaits_all = true,
+                         .timeout_ms = LONG_MS};
+    CHECK(number(ask(H, &asked)) == 1);
+    unsigned n_bundles = arrived(DKV_MSG_BUNDLE), n_alone = arrived(DKV_MSG_FETCH);
+    printf("%u bundles, and %u steps alone\n", n_bundles, n_alone);
+    CHECK(n_bundles <= 4 * 5000 / 200 && n_alone <= 4 * 5000 / 10);
+    dkv_buf_free(&list);
+    teardown();
+}
+
 static void a_deletion_takes_two_round_trips(void) {
     begin_with_lua();
     CHECK(number(command(H, "INCR x")) == 1);
@@ -103,6 +125,7 @@ static void the_scripts_of_a_queue_have_one_meeting_key(void) {
 static const check_test tests[] = {
     CHECK_TEST(a_job_script_runs_about_once),
     CHECK_TEST(a_job_takes_at_most_90_messages),
+    CHECK_TEST(a_heavy_script_fills_large_bundles),
     CHECK_TEST(a_deletion_takes_two_round_trips),
     CHECK_TEST(new_pages_need_no_checks_of_other_keys),
     CHECK_TEST(the_scripts_of_a_queue_have_one_meeting_key),
