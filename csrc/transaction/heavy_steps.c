@@ -187,12 +187,13 @@ static void send_at_once(dkv_heavy *h, dkv_slot *slot, dkv_step step) {
     int err = dkv_step_write(&commands, &step);
     if (stages) slot->expected_bytes = commands.len;
     a->expected_bytes += slot->expected_bytes;
-    /* A part waits for all replicas, so that the slowest one is not left behind. */
+    /* A part waits for all replicas, so that a healthy one is not left behind. */
+    bool awaits_all = locks ? a->awaits_all : stages && slot->sends_part;
     dkv_request asked = {.op = DKV_OP_COMMAND,
                          .is_step = true,
                          .level = needs_level ? a->level : DKV_LEVEL_QUORUM,
-                         .awaits_all = locks ? a->awaits_all : stages && slot->sends_part,
-                         .awaits_briefly = locks && h->t.kept.asked.awaits_briefly,
+                         .awaits_all = awaits_all,
+                         .awaits_briefly = awaits_all && h->t.kept.asked.awaits_briefly,
                          .use = needs_room ? dkv_attempt_use(h->replica, a) : 0,
                          .database = slot->database,
                          .key = slot->key,
