@@ -119,7 +119,7 @@ def _sentence(one: Cache) -> str:
     if one.persistent > one.size:
         text += (
             f". Warning: keys without a time to live take {_size_text(one.persistent)} and exceed "
-            "the budget, so all other keys are evicted at once. Raise it with "
+            "the budget, so the other keys get only a tenth of it. Raise it with "
             f"`dkv cache {one.database} --size`."
         )
     return text

@@ -231,7 +231,7 @@ static void only_keys_with_a_time_to_live_go(void) {
     for (unsigned key = PAGES + 40; key < PAGES + 60; key++)
         CHECK(!run(0, request_for(key % 2 ? DKV_OP_COMMAND : DKV_OP_TRANSACTION, key), "EXPIRE",
                    "9999"));
-    declare("10000", "volatile-lru");
+    declare("5000", "volatile-lru"); /* no key fits into a tenth of this */
     pass(5000);
     CHECK(count(JOBS, 40) == 40 && count(PAGES, 60) == 0);
     CHECK(status().is_volatile && status().persistent_bytes == status().used_bytes);
@@ -268,6 +268,21 @@ static void earlier_victims_stay_after_a_switch_to_volatile(void) {
     put(SESSIONS, 50, DAY_MS);
     pass(1000);
     CHECK(count(JOBS, 100) == left && status().used_bytes <= 300000);
+    dkv_world_del(world);
+}
+
+static void recent_keys_keep_a_tenth_while_jobs_exceed_the_budget(void) {
+    begin(3);
+    declare("200000", "volatile-lru");
+    put(PAGES, 100, DAY_MS);
+    put(JOBS, 250, 0);
+    put(SESSIONS, 5, DAY_MS);
+    pass(5000);
+    CHECK(count(JOBS, 250) == 250 && count(SESSIONS, 5) == 5);
+    CHECK(status().used_bytes - status().persistent_bytes <= 20000);
+    restart_all();
+    pass(70000);
+    CHECK(count(SESSIONS, 5) == 5);
     dkv_world_del(world);
 }
 
@@ -397,6 +412,7 @@ static const check_test tests[] = {
     CHECK_TEST(only_keys_with_a_time_to_live_go),
     CHECK_TEST(large_collections_count_as_evictable_after_a_start),
     CHECK_TEST(earlier_victims_stay_after_a_switch_to_volatile),
+    CHECK_TEST(recent_keys_keep_a_tenth_while_jobs_exceed_the_budget),
     CHECK_TEST(no_write_waits_while_jobs_exceed_the_budget),
     CHECK_TEST(only_sets_with_a_time_to_live_lack_the_last_third_of_the_index),
     CHECK_TEST(no_policy_and_no_touch_below_level_5),

@@ -127,7 +127,7 @@ def test_a_volatile_cache_spares_a_hash_in_which_only_fields_expire():
     with dkv.Cluster(1) as cluster, connect(cluster) as client, cluster.client() as admin:
         admin.set_cache(0, "1MiB", volatile=True)
         for key in "stays", "goes":
-            client.hsetex(key, "f", 1, ex=3600)
+            client.hsetex(key, "f", bytes(200_000), ex=3600)  # over a tenth of the budget
         client.expire("goes", 7200)
         client.rpush("jobs", *["job" * 1000] * 500)
         wait_until(lambda: not client.exists("goes"), "the cache evicts")

@@ -12,7 +12,8 @@
 #include "value/request.h"
 #include "value/transaction.h"
 
-#define SLACK_PART 4u /* of the budget */
+#define SLACK_PART 4u  /* of the budget */
+#define FLOOR_PART 10u /* likewise; rule 9 */
 #define POLL_MS 2u
 #define STUCK_MS 3000u   /* without an eviction or a release; then writes stop waiting */
 #define RELEASE_MAX 256u /* requests in one step ... */
@@ -34,6 +35,11 @@ uint64_t dkv_caches_excess_bytes(const dkv_replica *replica, uint8_t database) {
     uint64_t budget = replica->settings.values.budget_bytes[database];
     if (!replica->ages[database]) return 0;
     uint64_t used = dkv_store_usage(replica->options.store, database).bytes;
+    if (used <= budget) return 0;
+    /* An incomplete table may know only a small part of what can be evicted. */
+    if (replica->ages[database]->lacks_ends) return used - budget;
+    uint64_t persistent = used - dkv_ages_evictable(replica, database).bytes;
+    if (budget < persistent + budget / FLOOR_PART) budget = persistent + budget / FLOOR_PART;
     return used > budget ? used - budget : 0;
 }
 

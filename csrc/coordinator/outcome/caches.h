@@ -37,7 +37,8 @@
  * A *volatile* cache shares its database with data that must stay, such as jobs:
  * 9. Only keys with a time to live are evicted. The policy is read after the choice, like the
  *    budget, and the record with the version of rule 3 must have that time to live. The other keys
- *    count for the budget, and may exceed it.
+ *    count for the budget, and may exceed it. But the keys with a time to live keep a tenth of it:
+ *    workers need their locks to drain a backlog.
  * 10. Writes wait only while there is much to evict. Rules 5 and 6 fully apply only to a plain SET
  *    with a time to live. Other writes that may store such keys wait DKV_VOLATILE_WAIT_MS at most,
  *    and are never refused: a worker's script looks like any other, and must drain its queue. */
@@ -66,7 +67,7 @@ dkv_cache_status dkv_evict_status(const dkv_replica *replica, uint8_t database);
 
 /* ---- cache_writes.c ---- */
 
-/* By how much the database is above its budget in the own store; 0 if it is no cache. */
+/* What the database's budget requires the own store to lose (rules 1 and 9); 0 if no cache. */
 uint64_t dkv_caches_excess_bytes(const dkv_replica *replica, uint8_t database);
 
 /* The own bits of DKV_PRESSURE_SHORT; 0 in a cluster in which no node can be spare. */
