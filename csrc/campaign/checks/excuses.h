@@ -16,7 +16,7 @@
       "a replica has lost data, so it may lack a record that the horizon has passed")           \
     X(RENEWED_COPY, 5, "keys with copies",                                                      \
       "a replica has lost the value, and a copy of it has become a new write")                  \
-    X(LOST_MAJORITY, 80, "keys with conditional writes",                                        \
+    X(LOST_MAJORITY, 30, "keys with conditional writes",                                        \
       "most replicas have lost data, or one unnoticed, and later answers do not fit")           \
     X(LOST_ACCOUNTS, 360, "branches with transactions",                                         \
       "most replicas of an account or a decision may have lost data; later answers are not "    \
