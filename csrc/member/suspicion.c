@@ -5,6 +5,7 @@
  * Under overload, the round trips of every peer vary tenfold, and each false verdict makes two
  * coordinators fight for locks. So a new verdict must stand out from the longest recent round
  * trips: rule 3 compares with these, and rule 1 adds a *margin* if all peers have had long ones.
+ * The first PONG after this node was cut off does not count, so an outage leaves no margin.
  *
  * 1. A peer that owes an answer or a handshake is *suspected* after a silence of 2/15 of
  *    `silence_ms` (200 ms) plus four round trips, in listening time. It is pinged well before that,
@@ -142,7 +143,6 @@ static bool is_late(const dkv_peers *peers, const dkv_moment *at, uint16_t index
 }
 
 static void note_round_trip(dkv_peers *peers, const dkv_moment *at, suspicion *s, int64_t took_ns) {
-    if (took_ns >= longest_ns(peers, at, s)) s->longest = (fading){took_ns, at->now_ns};
     s->round_trip_ns = s->latest_ns && s->latest_ns < took_ns ? s->latest_ns : took_ns;
     s->latest_ns = took_ns;
     peers->round_trip_ns = s->round_trip_ns;
@@ -161,6 +161,7 @@ bool dkv_peers_judge_pong(dkv_peers *peers, const dkv_moment *at, uint16_t index
     suspicion *s = &peers->all[index].suspicion;
     int64_t took_ns = dkv_peers_listened(peers, at) - s->pinged_listened_ns;
     bool was_slow = s->is_slow;
+    bool was_cut_off = s->is_silent && dkv_peers_are_all_silent(peers, at);
     s->is_silent = false;
     if (!dkv_peers_suspects_early(peers)) { /* the level of a new cluster can fall */
         *s = (suspicion){0};
@@ -168,6 +169,8 @@ bool dkv_peers_judge_pong(dkv_peers *peers, const dkv_moment *at, uint16_t index
     }
     s->owes_since_ns = dkv_peers_listened(peers, at);
     if (took_ns < 0) return false; /* this node has stalled */
+    if (!was_cut_off && took_ns >= longest_ns(peers, at, s))
+        s->longest = (fading){took_ns, at->now_ns};
     note_round_trip(peers, at, s, took_ns + 1);
     s->late_ns =
         is_late(peers, at, index, was_slow ? 2 * took_ns : took_ns) ? s->late_ns + took_ns : 0;

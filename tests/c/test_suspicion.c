@@ -249,6 +249,22 @@ static void a_busy_node_among_busy_ones_may_be_silent_for_longer(void) {
     teardown();
 }
 
+static void a_node_that_was_cut_off_sees_no_overload(void) {
+    begin();
+    get(B, "x", DKV_LEVEL_ALL);
+    advance(1100);
+    cut_off(B);
+    get(B, "x", DKV_LEVEL_ALL);
+    advance(700);
+    go_on();
+    cut(B, H);
+    get(B, "x", DKV_LEVEL_ALL);
+    CHECK(!avoids(B, H));
+    advance(250);
+    CHECK(avoids(B, H));
+    teardown();
+}
+
 /* Otherwise C would coordinate its transaction itself, and compete with H for the locks. */
 static void a_busy_home_waits_longer_for_a_confirmation(void) {
     begin();
@@ -307,6 +323,7 @@ static const check_test tests[] = {
     CHECK_TEST(nobody_is_slow_if_all_are_distant),
     CHECK_TEST(a_busy_node_among_busy_ones_is_not_slow),
     CHECK_TEST(a_busy_node_among_busy_ones_may_be_silent_for_longer),
+    CHECK_TEST(a_node_that_was_cut_off_sees_no_overload),
     CHECK_TEST(a_busy_home_waits_longer_for_a_confirmation),
 };
 
