@@ -292,4 +292,7 @@ def test_the_manual_lists_all_events():
     header = (support.ROOT / "csrc/model/notification.h").read_text()
     page = (support.ROOT / "docs/reference/notifications.md").read_text()
     rows = re.findall(r"^\| `[a-z$]` \|(.*)", page, re.M)
-    assert re.findall("`(.+?)`", "".join(rows)) == re.findall(r'X\(\w+, "(.+)"', header)
+    by_class = {}
+    for event, its_class in re.findall(r'X\(\w+, "(.+)", (\w+)\)', header):
+        by_class.setdefault(its_class, []).append(event)
+    assert [re.findall("`(.+?)`", row) for row in rows] == list(by_class.values())
