@@ -207,7 +207,7 @@ static void a_consumer_that_finds_nothing_writes_only_if_it_is_new(void) {
     paged.level = DKV_FEATURE_REDIS_7_2;
     for (int64_t ms = 0; ms < 35000; ms += 1000, paged.later_ms += 1000) {
         RUN(ms % 4000 ? "XAUTOCLAIM x g c 99999 0" : "XREADGROUP GROUP g c STREAMS x >");
-        CHECK(!value_of(&paged, "x")->has_changed);
+        CHECK(value_of(&paged, "x")->has_changed == (ms == 0)); /* that read gets the entry */
         CHECK(consumer_field("idle") == ms && consumer_field("inactive") == ms);
     }
     RUN("XREADGROUP GROUP g c STREAMS x 0");
