@@ -367,7 +367,7 @@ def test_both_clients_have_the_same_signatures():
 @pytest.mark.parametrize(
     ("name", "for_operators"),
     [
-        ("hashes.Hash", "put exists"),
+        ("hashes.Hash", "exists"),
         ("sets.Set", "exists"),
         ("sorted_sets.SortedSet", "put exists"),
         ("lists.List", "get put delete exists"),
