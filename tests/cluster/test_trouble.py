@@ -240,7 +240,7 @@ def test_limits_of_redis_sessions_count(cluster3, client3):
     before = client3.status()["n1"].refused_busy
     other = redis.from_url(f"redis://{cluster3.plain_address('n1')}")
     with other, pytest.raises(redis.OutOfMemoryError):
-        other.execute_command("PSUBSCRIBE", *(f"{i:01000}" for i in range(100)))
+        other.execute_command("PSUBSCRIBE", *(f"*{i:01000}" for i in range(100)))
     assert client3.status()["n1"].refused_busy == before + 1
 
 
