@@ -6,6 +6,7 @@
 #include "script/libraries.h"
 
 #define PROGRAMS_BYTES_MAX (64u << 20) /* of all images together */
+#define HEAVY_BYTES_MAX (2u << 20)     /* the same in the machine of a heavy run */
 #define PIECE_BYTES 256u               /* that the compiler reads between two checks of the time */
 #define QUOTED(word) (int)((word).len < 100 ? (word).len : 100), (const char *)(word).data
 
@@ -173,7 +174,8 @@ static dkv_declared compile_library(dkv_machine *machine, dkv_slice code) {
 static void keep(dkv_machine *machine, uint64_t hash, dkv_slice source, dkv_declared declared) {
     dkv_slice image = dkv_machine_image(machine);
     size_t bytes = sizeof(program) + image.len + source.len;
-    program *kept = dkv_lru_add(&machine->programs, hash, bytes, PROGRAMS_BYTES_MAX);
+    size_t most = machine->budget ? HEAVY_BYTES_MAX : PROGRAMS_BYTES_MAX;
+    program *kept = dkv_lru_add(&machine->programs, hash, bytes, most);
     if (!kept) return;
     *kept = (program){declared, source.len, image.len};
     memcpy(kept->bytes, image.data, image.len);
@@ -194,8 +196,8 @@ static dkv_declared load(dkv_machine *machine, dkv_slice source, bool is_library
         declared = known->declared;
     } else {
         declared = is_library ? compile_library(machine, source) : compile_script(machine, source);
-        /* A heavy run's machine ends with it. */
-        if (!machine->budget) keep(machine, hash, source, declared);
+        /* An image cannot have indexed strings (crowds.h). */
+        if (!machine->crowds.by_hash.len) keep(machine, hash, source, declared);
     }
     dkv_machine_refill(machine);
     return declared;

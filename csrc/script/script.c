@@ -13,9 +13,11 @@
 #include "value/listings.h"
 #include "value/pages.h"
 
+#define SHARED_BYTES_MAX (1u << 20) /* of a heavy run's arena; no budget counts an idle one */
+
 /* The machine that waits for the next script. A thread that finds none makes another one. As a run
  * does not depend on earlier ones, all nodes of a process can share it. A heavy run has a machine
- * of its own. */
+ * of its own, which the scripts of one MULTI share. */
 static _Atomic(dkv_machine *) idle;
 static _Atomic(dkv_script_clock *) cpu_clock;
 static _Atomic(uint32_t) claimed_version; /* 0: none */
@@ -54,6 +56,10 @@ static void fail_memory(dkv_answers *answers) {
 /* NULL after an error. */
 static dkv_machine *take_machine(const dkv_context *context, dkv_answers *answers) {
     dkv_machine *machine = context->budget ? NULL : atomic_exchange(&idle, NULL);
+    if (context->budget && context->keyspace) {
+        machine = context->keyspace->machine;
+        context->keyspace->machine = NULL;
+    }
     if (!machine) machine = dkv_machine_new(dkv_limits_of(context), context->budget);
     if (machine) {
         machine->limits = dkv_limits_of(context);
@@ -66,11 +72,18 @@ static dkv_machine *take_machine(const dkv_context *context, dkv_answers *answer
     return machine;
 }
 
-static void return_machine(dkv_machine *machine) {
+/* `keyspace` may be NULL. */
+static void return_machine(dkv_machine *machine, dkv_keyspace *keyspace) {
     dkv_machine *none = NULL;
     if (machine->budget) {
         machine->budget->script_bytes = 0;
         machine->budget->call_answer = NULL;
+        if (keyspace && keyspace->keeps_machine && machine->used <= SHARED_BYTES_MAX) {
+            dkv_machine_trim(machine);
+            keyspace->machine = machine;
+            keyspace->free_machine = dkv_machine_free;
+            return;
+        }
     } else {
         dkv_machine_trim(machine);
         if (atomic_compare_exchange_strong(&idle, &none, machine)) return;
@@ -321,7 +334,7 @@ static void list_functions(const dkv_context *context, dkv_slice code, dkv_answe
         answers->encoded.len = answer_at;
         fail(answers, machine->why);
     }
-    return_machine(machine);
+    return_machine(machine, NULL);
 }
 
 /* ---- the interface ---- */
@@ -350,7 +363,7 @@ void dkv_script_run(const dkv_context *context, dkv_args args, dkv_value *value,
     answers->is_at_limit |= machine->run.needs_listing && context->keyspace;
     if (machine->run.needs_listing && !context->keyspace)
         dkv_lack_note(context->lack, DKV_LACKS_KEYSPACE, context->database, (dkv_slice){0});
-    return_machine(machine);
+    return_machine(machine, context->keyspace);
 }
 
 static bool compiles(dkv_machine *machine, dkv_slice source) {
@@ -363,6 +376,6 @@ bool dkv_script_check(dkv_slice source, dkv_answers *answers) {
     dkv_machine *machine = take_machine(&(dkv_context){0}, answers);
     if (!machine) return false;
     bool is_valid = compiles(machine, source) || fail(answers, machine->why);
-    return_machine(machine);
+    return_machine(machine, NULL);
     return is_valid;
 }

@@ -179,6 +179,7 @@ bool dkv_keyspace_run(dkv_keyspace *keyspace, const dkv_context *context, uint8_
     size_t before = answers->encoded.len;
     const dkv_slice all = commands;
     bool passes_limits = false;
+    keyspace->keeps_machine = true;
     while (commands.len && !context->lack->kind && !answers->lacks_memory &&
            !answers->is_at_limit && !dkv_keyspace_is_full(keyspace, limits) &&
            keyspace->work <= work_max && answers->encoded.len - before <= limits->answers_bytes &&
@@ -199,6 +200,9 @@ bool dkv_keyspace_run(dkv_keyspace *keyspace, const dkv_context *context, uint8_
         if (answers->is_at_limit && passes_limits) dkv_pass_limit(answers, answer_at);
     }
     dkv_buf_free(&room);
+    if (keyspace->machine) keyspace->free_machine(keyspace->machine);
+    keyspace->machine = NULL;
+    keyspace->keeps_machine = false;
     if (context->budget && !context->lack->kind && !dkv_pages_lack(context->pages))
         close_strings(&inner, answers);
     return !commands.len && !context->lack->kind && !answers->lacks_memory && !answers->is_at_limit;

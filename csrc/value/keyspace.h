@@ -85,6 +85,10 @@ struct dkv_keyspace {
     size_t grown_bytes;      /* what commands may have allocated, except in ... */
     const dkv_value *latest; /* ... the value that was found last, which had ... */
     size_t latest_bytes;     /* ... so many then */
+    /* In dkv_keyspace_run, a heavy script leaves its interpreter here for the next one: */
+    bool keeps_machine;
+    struct dkv_machine *machine;
+    void (*free_machine)(struct dkv_machine *machine);
 };
 
 /* The copy of a key, or NULL. */

@@ -2,6 +2,7 @@
 #include <pthread.h>
 
 #include "script_world.h"
+#include "value/keyspace.h"
 
 /* CVE-2022-0543, and the collector's hooks of CVE-2024-46981 and CVE-2025-49844. */
 static void only_the_listed_globals_exist(void) {
@@ -195,6 +196,47 @@ static void a_clock_stops_slow_scripts_and_slow_compiling(void) {
     dkv_script_use_clock(NULL);
 }
 
+static unsigned n_looks;
+
+static uint64_t count_look(void) {
+    n_looks++;
+    return 0;
+}
+
+/* Runs a long script `n` times in one heavy request. Returns the number of looks at the clock,
+ * nearly all of which are the compiler's. */
+static unsigned looks_for_heavy_calls(unsigned n) {
+    static char source[50000];
+    snprintf(source, sizeof source, "%40000s",
+             "local seen = rawget(_G, 'left') or 7 rawset(_G, 'left', 1) return seen");
+    dkv_slice words[] = {dkv_slice_of("EVAL"), dkv_slice_of(source), dkv_slice_of("0")};
+    dkv_buf list = {0};
+    for (unsigned i = 0; i < n; i++) CHECK(!dkv_commands_add(&list, (dkv_args){words, 3}));
+    dkv_budget budget = {.pause = go_on, .slice_work = 1000, .max_bytes = 1u << 26};
+    dkv_context context = {.rand = &(dkv_rand){0},
+                           .lack = &(dkv_lack){0},
+                           .run_script = dkv_script_run,
+                           .weight = DKV_WEIGHT_HEAVY,
+                           .budget = &budget};
+    dkv_keyspace keyspace = {.budget = &budget};
+    dkv_answers answers = {0};
+    n_looks = 0;
+    dkv_script_use_clock(count_look);
+    CHECK(dkv_keyspace_run(&keyspace, &context, 0, dkv_buf_slice(&list), UINT64_MAX, &answers));
+    dkv_script_use_clock(NULL);
+    dkv_slice said = dkv_buf_slice(&answers.encoded);
+    for (unsigned i = 0; i < n; i++) CHECK(dkv_answers_next(&said).number == 7);
+    dkv_buf_free(&answers.encoded);
+    dkv_buf_free(&list);
+    return n_looks;
+}
+
+static void a_heavy_request_compiles_once_and_its_calls_share_no_state(void) {
+    unsigned for_one = looks_for_heavy_calls(1);
+    CHECK(looks_for_heavy_calls(20) < 2 * for_one);
+    CHECK(looks_for_heavy_calls(1) == for_one);
+}
+
 static void *recurse(void *wrong) {
     static const script_case cases[] = {
         {"local function f() return 1 + f() end f()", "-stack overflow"},
@@ -241,6 +283,7 @@ static const check_test tests[] = {
     CHECK_SLOW_TEST(endless_work_stops_and_changes_nothing),
     CHECK_SLOW_TEST(too_much_memory_stops_and_changes_nothing),
     CHECK_TEST(a_clock_stops_slow_scripts_and_slow_compiling),
+    CHECK_TEST(a_heavy_request_compiles_once_and_its_calls_share_no_state),
     CHECK_TEST(recursion_ends_within_a_stack_of_one_mib),
 };
 

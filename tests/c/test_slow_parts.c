@@ -34,7 +34,7 @@ static void a_slow_disk_catches_up_after_the_reply(void) {
 }
 
 static void a_replica_on_slow_links_catches_up_after_the_reply(void) {
-    const dkv_path path = {.latency = {DELAY_US, DELAY_US}};
+    const dkv_path path = {.latency = {.low_us = DELAY_US, .high_us = DELAY_US}};
     setup(3, 0, 3);
     for (uint16_t i = 0; i < SLOW; i++) {
         dkv_world_slow_path(world, i, SLOW, &path);
