@@ -125,3 +125,13 @@ def test_a_script_sums_undeclared_keys_over_slow_links(cluster, client, n):
         assert client.get("runs") == "1"
     finally:
         cluster.heal()
+
+
+@pytest.mark.slow
+def test_a_short_multi_may_name_100_mb_of_script_source(client):
+    """As a BullMQ flow with 5,000 children does."""
+    name = client.script_load("return redis.call('incr', KEYS[1]) --" + "x" * 100_000)
+    multi = client.pipeline()
+    for i in range(1000):
+        multi.evalsha(name, 1, f"runs:{i % 2}")
+    assert multi.execute() == [i // 2 + 1 for i in range(1000)]
