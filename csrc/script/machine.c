@@ -24,8 +24,8 @@
 #define CALL_STEPS 4u         /* so loops in C that call functions are counted, too */
 #define KEPT_BYTES (4u << 20) /* of the arena, between runs; a quarter of it for each buffer */
 #define GUARD_BYTES 65536u    /* after the arena; a multiple of every size of pages */
-/* A budget is not charged for the first work, so a short script pauses where its imitation does
- * (campaign/workloads/scripts.h). */
+/* Without a clock, a budget is not charged for the first work, so a short script pauses where its
+ * imitation does (campaign/workloads/scripts.h). */
 #define FREE_WORK 200000u
 #define LARGE_BYTES 65536u /* before it allocates so many, a run asks its budget */
 
@@ -74,7 +74,7 @@ void dkv_machine_stop_without_memory(dkv_machine *machine) {
 
 void dkv_machine_refill(dkv_machine *machine) {
     machine->steps = machine->used_us = 0;
-    machine->spent_work = FREE_WORK;
+    machine->spent_work = machine->clock ? 0 : FREE_WORK;
     machine->next_check = CHECK_STEPS;
     machine->is_timed = false;
 }

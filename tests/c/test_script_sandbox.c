@@ -46,6 +46,7 @@ static void no_change_outlasts_a_script(void) {
 
 static void go_on(dkv_budget *budget) {
     budget->work = 0;
+    budget->n_pauses++;
 }
 
 /* See script/crowds.h. `..` makes its strings without the index, and short ones grow Lua's table.
@@ -208,7 +209,8 @@ static uint64_t count_look(void) {
 static unsigned looks_for_heavy_calls(unsigned n) {
     static char source[50000];
     snprintf(source, sizeof source, "%40000s",
-             "local seen = rawget(_G, 'left') or 7 rawset(_G, 'left', 1) return seen");
+             "for i = 1, 40 do end local seen = rawget(_G, 'left') or 7 rawset(_G, 'left', 1) "
+             "return seen");
     dkv_slice words[] = {dkv_slice_of("EVAL"), dkv_slice_of(source), dkv_slice_of("0")};
     dkv_buf list = {0};
     for (unsigned i = 0; i < n; i++) CHECK(!dkv_commands_add(&list, (dkv_args){words, 3}));
@@ -224,6 +226,7 @@ static unsigned looks_for_heavy_calls(unsigned n) {
     dkv_script_use_clock(count_look);
     CHECK(dkv_keyspace_run(&keyspace, &context, 0, dkv_buf_slice(&list), UINT64_MAX, &answers));
     dkv_script_use_clock(NULL);
+    CHECK(budget.n_pauses >= n);
     dkv_slice said = dkv_buf_slice(&answers.encoded);
     for (unsigned i = 0; i < n; i++) CHECK(dkv_answers_next(&said).number == 7);
     dkv_buf_free(&answers.encoded);
