@@ -37,7 +37,7 @@ uint64_t dkv_caches_excess_bytes(const dkv_replica *replica, uint8_t database) {
     uint64_t used = dkv_store_usage(replica->options.store, database).bytes;
     if (used <= budget) return 0;
     /* An incomplete table may know only a small part of what can be evicted. */
-    if (replica->ages[database]->lacks_ends) return used - budget;
+    if (replica->ages[database]->lacks_ends || DKV_PLANTED(HOLD_JOBS_BACK)) return used - budget;
     uint64_t persistent = used - dkv_ages_evictable(replica, database).bytes;
     if (budget < persistent + budget / FLOOR_PART) budget = persistent + budget / FLOOR_PART;
     return used > budget ? used - budget : 0;
