@@ -4,7 +4,7 @@
 #include "store/usage.h"
 
 #define SLOW 2
-#define DELAY_US 150000u
+#define DELAY_US 75000u /* too short to make it a suspect */
 
 /* Stores 12 MB, as the Redis port would. A wait for each part would take several seconds. */
 static void check_long_write(void) {
@@ -29,7 +29,7 @@ static void check_long_write(void) {
 
 static void a_slow_disk_catches_up_after_the_reply(void) {
     setup(3, 0, 3);
-    dkv_world_slow_disk(world, SLOW, 2 * DELAY_US, 0);
+    dkv_world_slow_disk(world, SLOW, 4 * DELAY_US, 0);
     check_long_write();
 }
 
