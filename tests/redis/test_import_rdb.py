@@ -73,7 +73,7 @@ def test_the_password_of_another_redis_does_not_matter(dump, load, environment):
 @pytest.mark.parametrize(
     ("spoil", "said"),
     [
-        (lambda data: data[:-20], "cannot load this RDB file: 'Short read"),
+        (lambda data: data[:-4], "cannot load this RDB file: 'Short read"),
         (lambda data: data.replace(b"Ada", b"Eve"), "Wrong RDB checksum"),
         (lambda data: gzip.compress(data)[:-9], "the compressed file ends too early"),
         (lambda data: b"REDIS0070\xfa\x09redis-ver\x0642.1.0", "needs redis-server 42.1 or later"),
