@@ -70,16 +70,22 @@ class Chain:
         except FileNotFoundError:
             return None
 
+    def _read_group(self, names: list[str]) -> Iterator[bytes | None]:
+        """The threads end before this returns. A generator must not own them: if its reader fails,
+        the garbage collector would join them, which can deadlock."""
+        with ThreadPoolExecutor(THREADS) as threads:
+            futures = [threads.submit(self.read, name) for name in names]
+        return (one.result() for one in futures)
+
     def _read_many(self, sizes: Iterable[tuple[str, int]]) -> Iterator[bytes | None]:
         names, total = [], 0
-        with ThreadPoolExecutor(THREADS) as threads:
-            for name, size in sizes:
-                names.append(name)
-                total += size
-                if len(names) == AHEAD_FILES or total >= AHEAD_BYTES:
-                    yield from threads.map(self.read, names)
-                    names, total = [], 0
-            yield from threads.map(self.read, names)
+        for name, size in sizes:
+            names.append(name)
+            total += size
+            if len(names) == AHEAD_FILES or total >= AHEAD_BYTES:
+                yield from self._read_group(names)
+                names, total = [], 0
+        yield from self._read_group(names)
 
     @contextlib.contextmanager
     def checking(self, name: str, whole_ms: int) -> Iterator[None]:

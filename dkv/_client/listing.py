@@ -174,15 +174,17 @@ class Pages:
         # still import this module then.
         from concurrent.futures import ThreadPoolExecutor
 
-        with ThreadPoolExecutor(1) as thread:
-            coming: Future[Page] | None = thread.submit(self.page, place) if place else None
-            try:
-                while coming:
-                    page = coming.result()
-                    coming = thread.submit(self.page, page.next) if page.next else None
-                    yield page
-            finally:
-                self._left = True  # ends the attempt to fetch another page
+        thread = ThreadPoolExecutor(1)
+        coming: Future[Page] | None = thread.submit(self.page, place) if place else None
+        try:
+            while coming:
+                page = coming.result()
+                coming = thread.submit(self.page, page.next) if page.next else None
+                yield page
+        finally:
+            self._left = True  # ends the attempt to fetch another page
+            # The garbage collector may end an abandoned listing, and a join there can deadlock.
+            thread.shutdown(wait=coming is None)
 
     def items(self, place: Place | None) -> Generator[Any, None, None]:
         """All items from `place` on."""

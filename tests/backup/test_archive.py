@@ -90,6 +90,15 @@ def test_damage_is_found_before_any_write_and_spares_earlier_moments(client, url
     assert dict(client.scan()) == {b"n": b"1"}
 
 
+def test_damage_leaves_no_threads_for_the_garbage_collector_to_join(client, url):
+    moments(client, url, 2)
+    flip_a_bit(step_files(url, 2)["data"])
+    before = set(threading.enumerate())
+    with pytest.raises(dkv.DataLossError) as kept:  # its traceback keeps the readers alive
+        backup.verify(url)
+    assert set(threading.enumerate()) <= before, kept
+
+
 def test_status_does_not_take_a_lost_first_list_for_a_first_copy(client, url):
     moments(client, url, 1)
     step_files(url, 1)["list"].unlink()
