@@ -607,7 +607,7 @@ static bool settle_notices(dkv_replica *replica, const dkv_moment *at, dkv_attem
     dkv_transaction *t = DKV_PLANTED(COMMIT_UNNOTICED) ? NULL : dkv_notices_find_unconfirmed(a);
     if (t && !a->notices_until_ns) {
         a->notices_until_ns = at->now_ns + dkv_ns_of_ms(replica->options.timing.attempt_ms) +
-                              dkv_peers_margin_ns(replica->options.peers);
+                              dkv_peers_margin_ns(replica->options.peers) / 2;
     }
     bool waits = t && at->now_ns < a->notices_until_ns;
     for (; t && !waits; t = dkv_notices_find_unconfirmed(a)) {
