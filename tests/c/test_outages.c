@@ -50,6 +50,14 @@ static void a_hung_home_goes_unnoticed_with_slow_disks(void) {
     }
 }
 
+/* In these worlds, the home waits twice for transactions that their entry nodes have taken back. */
+static void a_home_that_returns_does_not_wait_long_for_confirmations(void) {
+    setup_with(3, 3, (dkv_world_options){.seed = 168, .all_cache = true});
+    survive((dkv_outage){.kind = DKV_OUTAGE_SLOW_LINKS});
+    setup_with(5, 3, (dkv_world_options){.seed = 383, .all_cache = true});
+    survive((dkv_outage){.kind = DKV_OUTAGE_CUT_OFF});
+}
+
 /* In this world, a replica that has never coordinated takes over from one end of the link. */
 static void a_first_round_does_not_wait_for_a_broken_link(void) {
     setup_with(5, 4,
@@ -91,6 +99,7 @@ static const check_test tests[] = {
     CHECK_SLOW_TEST(a_home_may_lose_its_links_one_by_one),
     CHECK_SLOW_TEST(a_broken_link_makes_no_second_home),
     CHECK_SLOW_TEST(a_hung_home_goes_unnoticed_with_slow_disks),
+    CHECK_SLOW_TEST(a_home_that_returns_does_not_wait_long_for_confirmations),
     CHECK_SLOW_TEST(a_first_round_does_not_wait_for_a_broken_link),
     CHECK_SLOW_TEST(overload_causes_no_error),
     CHECK_SLOW_TEST(round_trips_of_40_ms_cause_no_error),
