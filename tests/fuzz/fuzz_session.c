@@ -24,6 +24,15 @@ static void disturb(redis_owner *o, dkv_rand *rand) {
     if (!dkv_rand_below(rand, 4)) dkv_redis_tracking_reset(&o->redis);
 }
 
+/* What the only session's subscriptions take, with the index of its patterns. */
+static size_t subscribed_bytes(const redis_owner *o) {
+    const dkv_rosters *patterns = &o->redis.channels.tables[DKV_CHANNEL_PATTERN];
+    size_t bytes = o->session.subscriber.bytes, at = 0;
+    for (const dkv_roster *one = NULL; (one = dkv_rosters_next(patterns, one, &at));)
+        bytes += dkv_pattern_index_bytes(one->name);
+    return bytes;
+}
+
 static void run_in_pieces(redis_owner *o, dkv_slice in, dkv_rand *rand, bool disturbs) {
     o->runs = (unsigned)dkv_rand_below(rand, 3);
     while ((in.len || o->n_waiting) && !o->session.is_broken) {
@@ -44,7 +53,7 @@ static void run_in_pieces(redis_owner *o, dkv_slice in, dkv_rand *rand, bool dis
     FUZZ_CHECK(!o->session.batch_bytes && !o->session.held_bytes && !o->session.values_due);
     FUZZ_CHECK(!o->redis.sleepers.bytes && !o->redis.pops.n_taking &&
                !o->redis.sleepers.rosters.by_sum.len);
-    FUZZ_CHECK(o->redis.channels.bytes == o->session.subscriber.bytes && !o->session.listing);
+    FUZZ_CHECK(o->redis.channels.bytes == subscribed_bytes(o) && !o->session.listing);
     FUZZ_CHECK(!o->session.tracker.reads.len && !o->session.tracker.bytes);
 }
 
