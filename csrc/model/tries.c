@@ -223,6 +223,14 @@ static bool drop_version(dkv_tries *tries, const dkv_request *request, const dkv
     return true;
 }
 
+/* Without a loan, the node chooses the end of the key, and the client does not learn it. If a get
+ * may have seen that try, another one would extend the life of the value, or bring it back.
+ * A put that only contention has left without a version goes on: one failure must not end it. */
+static bool has_lost_end(const dkv_tries *tries, const dkv_request *request) {
+    return tries->was_stored && request->ttl_ms && !request->expires_ms && !tries->expires_ms &&
+           tries->n_versions < DKV_VERSIONS_MAX;
+}
+
 dkv_try_next dkv_tries_answered(dkv_tries *tries, const dkv_request *request,
                                 const dkv_reply *reply) {
     if (tries->only_borrows) {
@@ -232,7 +240,7 @@ dkv_try_next dkv_tries_answered(dkv_tries *tries, const dkv_request *request,
     if (!reply->err) return DKV_TRY_ENDS;
     if (reply->stale && (tries->ticket.hlc ? drop_ticket(tries, request, reply)
                                            : drop_version(tries, request, reply))) {
-        return DKV_TRY_SAME_NODE;
+        return has_lost_end(tries, request) ? DKV_TRY_ENDS : DKV_TRY_SAME_NODE;
     }
     if (DKV_PLANTED(BELIEVE_REFUSAL) && reply->outcome == DKV_OUTCOME_NOT_APPLIED) {
         tries->is_in_doubt = false;

@@ -69,6 +69,26 @@ static void a_stale_write_loses_its_version_and_then_its_time_limit(void) {
     CHECK(dkv_tries_answered(&tries, &put, &stale) == DKV_TRY_ENDS);
 }
 
+/* A put at QUORUM is interrupted, and replicas may have it. */
+static dkv_try_next interrupt(const dkv_request *request, bool lends) {
+    const dkv_reply interrupted = {
+        .err = DKV_ERR_UNAVAILABLE, .outcome = DKV_OUTCOME_UNKNOWN, .stale = true};
+    begin(request, lends);
+    writer.takes_marked = tries.has_borrowed = true;
+    CHECK(next_try(request).ticket.hlc);
+    return dkv_tries_answered(&tries, request, &interrupted);
+}
+
+static void an_interrupted_put_without_a_loan_gets_no_second_end(void) {
+    dkv_request request = {.op = DKV_OP_PUT, .level = DKV_LEVEL_QUORUM};
+    CHECK(interrupt(&request, false) == DKV_TRY_SAME_NODE);
+    request.ttl_ms = 1000;
+    CHECK(interrupt(&request, true) == DKV_TRY_SAME_NODE);
+    CHECK(next_try(&request).expires_ms == CLUSTER_MS + 1000);
+    CHECK(interrupt(&request, false) == DKV_TRY_ENDS);
+    CHECK(dkv_tries_outcome(&tries, &request, false) == DKV_OUTCOME_UNKNOWN);
+}
+
 static void only_stale_ends_the_doubt_about_a_ticket(void) {
     begin(&increment, false);
     dkv_request first = next_try(&increment);
@@ -195,6 +215,7 @@ static const check_test tests[] = {
     CHECK_TEST(a_write_in_doubt_keeps_its_version_and_its_end),
     CHECK_TEST(a_write_in_doubt_without_a_version_or_a_ticket_ends_as_unknown),
     CHECK_TEST(a_stale_write_loses_its_version_and_then_its_time_limit),
+    CHECK_TEST(an_interrupted_put_without_a_loan_gets_no_second_end),
     CHECK_TEST(only_stale_ends_the_doubt_about_a_ticket),
     CHECK_TEST(the_try_after_three_stale_tickets_has_none),
     CHECK_SLOW_TEST(an_increment_runs_once_although_its_node_is_killed),
