@@ -49,6 +49,8 @@ typedef struct doubt {
     int64_t missing_ns;  /* since then it lacks replicas; 0: it does not */
     uint16_t lacking;    /* mask of places: has answered that its journal lacks this round */
     unsigned turn, gaps; /* replicas that were asked: in all, and for this round */
+    dkv_replicas first;  /* of the key, at the first seal */
+    unsigned first_turn; /* the next of them to ask for this round, if it has lost the key */
     dkv_kept_names holding, missing; /* of the seal, or of `reply` before that */
     dkv_reply reply;                 /* if the doubt remains; without slices */
     char detail[DKV_DETAIL_MAX];
@@ -220,7 +222,7 @@ static bool awaits_missing(const dkv_moment *at, doubt *d) {
 static void reach_round(doubt *d, dkv_version version) {
     d->trace.from = version;
     d->trace.traced = DKV_TRACED_GAP;
-    d->gaps = d->lacking = 0;
+    d->gaps = d->first_turn = d->lacking = 0;
     d->missing_ns = 0;
 }
 
@@ -286,6 +288,7 @@ static void seal(dkv_replica *replica, const dkv_moment *at, doubt *d, uint32_t 
     }
     asked.commands = dkv_buf_slice(&commands);
     d->trace.token = dkv_request_hash(&asked).token;
+    if (!d->first.n) dkv_placement_find(replica->options.placement, d->trace.token, &d->first);
     replica->hooks.try_again(replica, at, (reply_to){.callee = &d->callee}, &asked);
     dkv_buf_free(&commands);
 }
@@ -412,13 +415,32 @@ static void traced(dkv_replica *replica, const dkv_moment *at, doubt *d, uint16_
     }
 }
 
+/* Journals do not move with their keys. So a node that has given the key away during the doubt may
+ * be the only one that knows a round. Returns false if no such node is left to ask. */
+static bool next_former(const dkv_replica *replica, doubt *d, const dkv_replicas *replicas,
+                        uint16_t *out) {
+    while (d->first_turn < d->first.n) {
+        uint16_t member = d->first.list[d->first_turn++];
+        bool is_replica = false;
+        for (unsigned i = 0; i < replicas->n; i++) is_replica |= replicas->list[i] == member;
+        if (is_replica) continue;
+        if (member == replica->options.placement->self ||
+            dkv_peers_reach(replica->options.peers, member) == DKV_REACH_UP) {
+            *out = member;
+            return true;
+        }
+    }
+    return false;
+}
+
 static void trace(dkv_replica *replica, const dkv_moment *at, doubt *d) {
     dkv_peers *peers = replica->options.peers;
     dkv_replicas replicas;
     dkv_placement_find(replica->options.placement, d->trace.token, &replicas);
     uint16_t peer = replicas.list[d->turn++ % replicas.n];
     bool has_asked_all = d->gaps++ >= GAP_TURNS * replicas.n;
-    bool is_over = has_asked_all && !awaits_journal(replica, at, d, &replicas);
+    bool is_former = has_asked_all && next_former(replica, d, &replicas, &peer);
+    bool is_over = has_asked_all && !is_former && !awaits_journal(replica, at, d, &replicas);
     if (is_over && DKV_PLANTED(GAP_IS_NO)) {
         traced_absence(replica, at, d);
     } else if (is_over) {
