@@ -173,7 +173,7 @@ static bool is_awaited(const dkv_moment *at, reply_to to) {
 /* The try was not applied, and never will be. */
 static void repeat(dkv_replica *replica, const dkv_moment *at, doubt *d, uint32_t left_ms) {
     dkv_request next = d->kept.asked;
-    d->kept.to.was_stored |= (is_ordinary(d) && d->kept.gives_tickets) ||
+    d->kept.to.was_stored |= ((is_ordinary(d) || next.is_plain) && d->kept.gives_tickets) ||
                              (next.is_plain && dkv_request_is_patient(&next));
     if (!d->kept.gives_tickets || !left_ms || !is_awaited(at, d->kept.to)) {
         const char *why = "a failure has interrupted the request; nothing was written, try again";
