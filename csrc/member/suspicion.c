@@ -160,7 +160,7 @@ static void note_round_trip(dkv_peers *peers, const dkv_moment *at, suspicion *s
 bool dkv_peers_judge_pong(dkv_peers *peers, const dkv_moment *at, uint16_t index) {
     suspicion *s = &peers->all[index].suspicion;
     int64_t took_ns = dkv_peers_listened(peers, at) - s->pinged_listened_ns;
-    bool was_slow = s->is_slow;
+    bool was_slow = s->is_slow, was_silent = s->is_silent;
     bool was_cut_off = s->is_silent && dkv_peers_are_all_silent(peers, at);
     s->is_silent = false;
     if (!dkv_peers_suspects_early(peers)) { /* the level of a new cluster can fall */
@@ -176,6 +176,8 @@ bool dkv_peers_judge_pong(dkv_peers *peers, const dkv_moment *at, uint16_t index
         is_late(peers, at, index, was_slow ? 2 * took_ns : took_ns) ? s->late_ns + took_ns : 0;
     s->is_slow = s->late_ns >= least_ns(peers);
     if (s->is_slow && !was_slow) report(peers, at, index);
+    /* Two outages in a row look like a long round trip, which would delay the next suspicion. */
+    if (was_silent && !s->is_slow && s->round_trip_ns >= least_ns(peers) / 2) return true;
     return s->is_slow != s->is_told || (s->late_ns && !s->is_slow);
 }
 
