@@ -265,6 +265,32 @@ static void a_node_that_was_cut_off_sees_no_overload(void) {
     teardown();
 }
 
+/* Each outage delays one PONG. Neither counts as late if the peer is the last to answer. */
+static void two_outages_do_not_delay_the_next_suspicion(void) {
+    choose_plant();
+    for (int peer = 1; peer < 4; peer++) {
+        setup(4, 4);
+        advance(1000);
+        get(0, "x", DKV_LEVEL_ALL);
+        advance(1100);
+        cut_off(0);
+        get(0, "x", DKV_LEVEL_ALL);
+        advance(700);
+        go_on();
+        cut(0, peer);
+        get(0, "x", DKV_LEVEL_ALL);
+        advance(450);
+        go_on();
+        advance(3000); /* the margin fades */
+        cut(0, peer);
+        get(0, "x", DKV_LEVEL_ALL);
+        CHECK(!avoids(0, peer));
+        advance(250);
+        CHECK(avoids(0, peer));
+        teardown();
+    }
+}
+
 /* Otherwise C would coordinate its transaction itself, and compete with H for the locks. */
 static void a_busy_home_waits_longer_for_a_confirmation(void) {
     begin();
@@ -324,6 +350,7 @@ static const check_test tests[] = {
     CHECK_TEST(a_busy_node_among_busy_ones_is_not_slow),
     CHECK_TEST(a_busy_node_among_busy_ones_may_be_silent_for_longer),
     CHECK_TEST(a_node_that_was_cut_off_sees_no_overload),
+    CHECK_TEST(two_outages_do_not_delay_the_next_suspicion),
     CHECK_TEST(a_busy_home_waits_longer_for_a_confirmation),
 };
 
