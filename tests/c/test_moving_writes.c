@@ -89,7 +89,46 @@ static void a_member_that_was_declared_lost_cannot_write(void) {
     dkv_world_del(world);
 }
 
+/* A client asks about updates that never arrived. Some keys move between the two seals, so only
+ * their former replica has the first seal in its journal. */
+static void an_outcome_stays_known_when_its_key_moves(void) {
+    dkv_world *world = new_world(3, 1);
+    dkv_cluster_map *map;
+    char name[16], why[DKV_DETAIL_MAX];
+    uint64_t numbers[KEYS], first_attempts[KEYS]; /* the client may ask again */
+    for (unsigned key = 0; key < KEYS; key++) CHECK(!put(world, 0, DKV_LEVEL_QUORUM, key)->err);
+    CHECK(dkv_world_run_for(world, 500 * MS) == DKV_OK);
+    dkv_version now = put(world, 0, DKV_LEVEL_QUORUM, KEYS)->version;
+    for (unsigned key = 0; key < KEYS; key++) {
+        snprintf(name, sizeof name, "key%u", key);
+        dkv_request request = {.op = DKV_OP_INCREMENT,
+                               .key = dkv_slice_of(name),
+                               .timeout_ms = 5000,
+                               .ticket = {now.hlc & ~DKV_HLC_FLAGS, key + 1},
+                               .is_repeated = true};
+        CHECK(dkv_world_submit(world, key, 0, &request, &numbers[key]) == DKV_OK);
+        first_attempts[key] = dkv_world_op(world, numbers[key])->last_attempt;
+    }
+    CHECK(dkv_world_run_for(world, 100 * MS) == DKV_OK);
+    CHECK(dkv_cluster_map_clone(dkv_world_map(world), &map) == DKV_OK);
+    map->epoch++;
+    CHECK(dkv_cluster_map_add(map, &(dkv_member){.id = "n3"}) == DKV_OK);
+    CHECK(dkv_world_change(world, 0, map, why) == DKV_OK);
+    CHECK(dkv_world_start(world, 2) == DKV_OK);
+    CHECK(dkv_world_run_for(world, 800 * MS) == DKV_OK);
+    CHECK(dkv_world_map(world)->n_members == 3 && dkv_world_map(world)->move == DKV_MOVE_NONE);
+    CHECK(!dkv_world_op(world, numbers[0])->result_attempt);
+    for (unsigned key = 0; key < KEYS; key++) {
+        CHECK(dkv_world_run_until_done(world, numbers[key]) == DKV_OK);
+        CHECK(dkv_world_attempt(world, first_attempts[key])->result.outcome ==
+              DKV_OUTCOME_NOT_APPLIED);
+    }
+    dkv_cluster_map_del(map);
+    dkv_world_del(world);
+}
+
 static const check_test tests[] = {
+    CHECK_TEST(an_outcome_stays_known_when_its_key_moves),
     CHECK_TEST(they_wait_for_the_new_node),
     CHECK_TEST(a_member_that_was_declared_lost_cannot_write),
 };
