@@ -74,10 +74,28 @@ static void updates_do_not_wait_for_a_long_drain(void) {
     }
 }
 
+/* B reports the newest version from its index and answers all else, so nobody suspects it. */
+static void a_get_does_not_wait_for_a_disk_that_only_holds_up_reads(void) {
+    begin();
+    plant(H, "x", "old", 1);
+    plant(B, "x", "new", 2);
+    plant(C, "x", "new", 2);
+    nodes[B].slow_reads = true;
+    dkv_request read = like_redis(DKV_OP_GET);
+    read.key = dkv_slice_of("x");
+    const answer *a = ask(H, &read);
+    settle();
+    CHECK(!a->times);
+    advance(PROMPT_MS);
+    CHECK(a->times && !a->err && !strcmp(a->value, "new"));
+    teardown();
+}
+
 static const check_test tests[] = {
     CHECK_TEST(a_suspect_is_left_as_soon_as_the_others_are_healthy),
     CHECK_TEST(a_relayed_set_does_not_wait_for_a_link_to_a_suspect),
     CHECK_TEST(updates_do_not_wait_for_a_long_drain),
+    CHECK_TEST(a_get_does_not_wait_for_a_disk_that_only_holds_up_reads),
 };
 
 CHECK_MAIN(tests)
