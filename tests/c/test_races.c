@@ -462,6 +462,34 @@ static void a_set_joins_the_rounds_after_a_promise(void) {
     teardown();
 }
 
+/* The put joins a round, which only H stores. A round of B and C wins against it. */
+static void a_put_that_was_read_and_is_repeated_in_vain_is_unknown(void) {
+    begin_with_cut();
+    number(command(H, "INCR x"));
+    next_step();
+    hold_all();
+    const answer *a = ask(H, &(dkv_request){DKV_OP_PUT, DKV_LEVEL_QUORUM, .key = dkv_slice_of("x"),
+                                            .value = dkv_slice_of("100"), .timeout_ms = 1500});
+    pass(H, C);
+    pass(C, H);
+    CHECK(!strcmp(await(get(H, "x", DKV_LEVEL_ONE))->value, "100"));
+    advance(5);
+    const answer *rival = send_with(B, "INCR x", like_redis(DKV_OP_COMMAND));
+    for (; !rival->times; advance(1)) {
+        serve(B, C);
+        serve(C, B);
+    }
+    CHECK(number(rival) == 2);
+    while (!nodes[H].node->replica->counts.repeated) {
+        CHECK(!a->times);
+        pass(H, C);
+        pass(C, H);
+        advance(1);
+    }
+    CHECK(await(a)->outcome == DKV_OUTCOME_UNKNOWN);
+    teardown();
+}
+
 static void a_tied_round_that_was_read_does_not_run_again(void) {
     const answer *a = ask_home_for_promise();
     pass(H, B);
@@ -614,6 +642,7 @@ static const check_test tests[] = {
     CHECK_TEST(reads_of_other_keys_do_not_count_for_a_set),
     CHECK_TEST(a_late_set_hears_of_a_promise_that_was_overtaken_and_forgotten),
     CHECK_TEST(a_set_joins_the_rounds_after_a_promise),
+    CHECK_TEST(a_put_that_was_read_and_is_repeated_in_vain_is_unknown),
     CHECK_TEST(a_tied_round_that_was_read_does_not_run_again),
     CHECK_TEST(an_update_that_joins_after_a_confirmed_write_sees_it),
     CHECK_TEST(all_polls_find_the_same_path),
