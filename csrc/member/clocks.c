@@ -121,6 +121,13 @@ static dkv_clocks choose(const dkv_peers *peers, const dkv_moment *at, const pee
     return both;
 }
 
+/* A peer may come back with a handshake that is too slow for comparing clocks. Its former clock
+ * then keeps rule 4 in force: the ends of new keys must not follow from the earlier time. */
+static bool is_remembered(const dkv_peers *peers, const peer *p) {
+    if (dkv_peers_has_clock(p)) return true;
+    return peers->n_undecided && p->clock_known && p->reach == DKV_REACH_UP;
+}
+
 /* Sorts this node's clock and those of its peers into `clocks`, and returns their number. *other
  * becomes one of these peers. */
 static unsigned collect(const dkv_peers *peers, const dkv_moment *at, bool with_dead,
@@ -130,7 +137,7 @@ static unsigned collect(const dkv_peers *peers, const dkv_moment *at, bool with_
     DKV_EACH_ACTIVE(i, peers) {
         const peer *p = &peers->all[i];
         if (n == CLOCKS_MAX) break;
-        bool counts = with_dead ? dkv_peers_has_clock(p) : p->sampled;
+        bool counts = with_dead ? is_remembered(peers, p) : p->sampled;
         if (!counts || dkv_peers_is_outdated(p, at)) continue;
         add_clock(clocks, &n, p->clock_ms);
         *other = p;
