@@ -86,6 +86,39 @@ static void no_field_ends_early_by_one_of_two_clocks(void) {
     teardown();
 }
 
+/* The node with the slow clock restarts, and its handshake takes too long for comparing clocks. */
+static void no_key_ends_early_after_a_slow_handshake(void) {
+    choose_plant();
+    setup(2, 2);
+    for (int i = 0; i < 2; i++) kill(i);
+    now_ns += dkv_ns_of_ms(4 * HOUR_MS);
+    nodes[0].skew_ms = -3 * HOUR_MS;
+    start(0);
+    start(1);
+    advance(2000);
+    kill(0);
+    advance(100);
+    parks[0][1][DKV_MSG_HELLO_REPLY] = parks[0][1][DKV_MSG_PONG] = true;
+    start(0);
+    ask(1, &(dkv_request){.op = DKV_OP_GET, .key = dkv_slice_of("x")}); /* opens the link */
+    ADVANCE_UNTIL(n_parked);
+    advance(260);
+    parks[0][1][DKV_MSG_HELLO_REPLY] = false;
+    release_parked();
+    flow();
+    CHECK(dkv_node_reach(nodes[1].node, 0) == DKV_REACH_UP);
+    CHECK(!dkv_node_peer_activity(nodes[1].node, 0).clock_known);
+    dkv_request request = {
+        .op = DKV_OP_PUT, .level = DKV_LEVEL_ONE, .key = dkv_slice_of("x"), .ttl_ms = HOUR_MS};
+    const answer *written = ask(1, &request);
+    go_on();
+    CHECK(!await(written)->err);
+    nodes[0].skew_ms = 0;
+    advance(15000);
+    CHECK(!await(ask(1, &(dkv_request){.op = DKV_OP_GET, .key = request.key}))->err);
+    teardown();
+}
+
 /* What another round would store for HPERSIST and HDEL: the flat hash {"f": "1"}. */
 static void store_renewed(int i) {
     static const uint8_t flat[] = {1, 0, 0, 0, 1, 0, 0, 0, 2, 0, 0, 0, 'f', '1'};
@@ -140,6 +173,7 @@ static const check_test tests[] = {
     CHECK_TEST(a_wrong_clock_does_not_matter),
     CHECK_TEST(a_guessed_time_decides_nothing),
     CHECK_TEST(no_field_ends_early_by_one_of_two_clocks),
+    CHECK_TEST(no_key_ends_early_after_a_slow_handshake),
     CHECK_TEST(a_slow_read_hides_no_renewed_field),
     CHECK_TEST(nor_does_a_slow_round),
     CHECK_TEST(a_watch_sees_each_field_end),
