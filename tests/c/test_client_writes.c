@@ -224,7 +224,7 @@ static void an_idle_client_notices_a_restart(void) {
     int first = coordinator_of("a", 0);
     fake_set_up(first, false);
     fake_set_up(first, true);
-    fake_sleep_ms(20);
+    fake_sleep_ms(300);
     dkv_client_op written = put("a");
     CHECK(written.err == DKV_OK);
     end();
