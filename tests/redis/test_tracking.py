@@ -77,7 +77,7 @@ def test_an_eviction_causes_a_notice_at_each_node():
 
         def is_evicted():
             own.put_many({f"later {next(numbers)}": bytes(10_000) for _ in range(20)})
-            return not own.exists("k")
+            return not list(own.keys("k"))  # a read would keep the key
 
         wait_until(is_evicted, "the oldest key is evicted")
         for client in clients:
