@@ -3,7 +3,6 @@
 import asyncio
 import random
 
-import huey
 import pytest
 import real_redis
 import redis
@@ -136,6 +135,8 @@ def test_a_volatile_cache_spares_a_hash_in_which_only_fields_expire():
 
 @pytest.mark.slow
 def test_a_lock_of_huey_outlasts_its_worker_only_by_its_time_to_live(cluster3):
+    import huey  # `make test` does not install it
+
     queue = huey.RedisHuey("shop", url=f"redis://{cluster3.plain_address('n1')}")
     queue.lock_task("long", ttl=3600).acquire()
     queue.lock_task("short", ttl=1).acquire()
