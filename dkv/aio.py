@@ -19,26 +19,20 @@ With the wheels for Linux, reads and writes use no threads. Other calls, such as
 import asyncio
 import contextlib
 import functools
-import itertools
-from collections.abc import (
-    AsyncIterator,
-    Awaitable,
-    Callable,
-    Coroutine,
-    Generator,
-    Iterable,
-    Iterator,
-)
-from concurrent.futures import ThreadPoolExecutor
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Generator, Iterable
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Literal, TypeVar, overload
 
 from dkv import _net, transactions
 from dkv import client as blocking
+from dkv._admin.aio_admin import AsyncAdmin
 from dkv._client import gevent as _gevent
-from dkv._client import large as _large
 from dkv._client import long_strings as _long
 from dkv._client import requests as _requests
+from dkv._client.aio_call import Call as Call
+from dkv._client.aio_snapshot import Snapshot
+from dkv._client.aio_threads import PAGE as PAGE
+from dkv._client.aio_threads import in_thread, listing
 from dkv._client.calls import (
     DELETE_NAME,
     GET_NAME,
@@ -67,20 +61,15 @@ from dkv._client.typed import AsyncCollections
 from dkv._client.values import Bytes, Value, storable
 from dkv._client.waiting import AsyncWaits
 from dkv._timeout import Seconds, milliseconds, ttl_milliseconds
-from dkv._views.report import Rows
-from dkv.caches import Cache
-from dkv.certificate import Certificate
 from dkv.channels import AsyncSubscription, _Channels
 from dkv.codecs import AnyCodec, Codec, Item, codec_of
-from dkv.doctor import Diagnosis
 from dkv.errors import Error, WrongTypeError
 from dkv.events import AsyncEvents, EventClass, _disable, _enable
 from dkv.mappings import AsyncTypedMapping
 from dkv.pipelines import AsyncPipeline
-from dkv.results import ClientStats, ClusterStatus, GetResult, PutResult
-from dkv.ring import Key, Ring
+from dkv.results import GetResult, PutResult
+from dkv.ring import Key
 from dkv.tls import Tls
-from dkv.top import Top
 from dkv.updates import (
     DELETE,
     INCREMENT,
@@ -93,12 +82,10 @@ from dkv.updates import (
     increment_with_ttl,
     step,
 )
-from dkv.usage import KeySize, Usage
 from dkv.version import Version
 from dkv.watches import AsyncWatch, _decoder
 
 if TYPE_CHECKING:
-    from dkv import snapshots
     from dkv.cluster import Cluster
 
 __all__ = ["Client", "Snapshot", "connect"]
@@ -113,21 +100,9 @@ Result = TypeVar("Result")
 AT_ONCE = 1024
 """Operations of one call in flight."""
 
-PAGE = 1000
-"""Keys that a thread lists at once."""
-
 _OPS = {GET_NAME: 1, PUT_NAME: 2, DELETE_NAME: 3}
 _VALUE, _DETAILED, _TTL = 0, 1, 2
 _ANSWER, _NOTICE, _TIMER = 0, 1, 2
-
-
-async def _in_thread(function: Callable[[], Result]) -> Result:
-    """With `asyncio.to_thread`, a call would wait behind others, however short its timeout is."""
-    executor = ThreadPoolExecutor(1, "dkv")
-    try:
-        return await asyncio.get_running_loop().run_in_executor(executor, function)
-    finally:
-        executor.shutdown(wait=False)
 
 
 class Connecting:
@@ -141,7 +116,7 @@ class Connecting:
         return self._open().__await__()
 
     async def _open(self) -> "Client":
-        return Client(await _in_thread(self._connect))
+        return Client(await in_thread(self._connect))
 
     async def __aenter__(self) -> "Client":
         self._client = await self._open()
@@ -195,82 +170,7 @@ def connect(
     return Connecting(open_client)
 
 
-if TYPE_CHECKING:  # at run time, its methods alone make a `Call` a coroutine
-
-    class _Future(asyncio.Future[Result], Coroutine[Any, Any, Result]): ...
-
-else:
-    _Future = asyncio.Future
-
-
-class Call(_Future[Result]):
-    """A call that has begun: await it, or pass it to `asyncio.gather` and the like.
-
-    It is a future, because `asyncio.gather` needs a third of the time for futures. It is also a
-    coroutine, so that `asyncio.create_task` accepts it.
-    """
-
-    __slots__ = ("_fallback",)
-
-    _turns: _net.Turns
-    _fallback: tuple[Any, ...]
-    """If set: a function of dkv._client.long_strings, the client, and the call's arguments."""
-
-    def set_exception(self, exception: type | BaseException, /) -> None:
-        """Ends the call, unless it can go on as a large request."""
-        if _large.is_too_large(exception):  # this may happen before `_fallback` is set
-            self.get_loop().call_soon(self._fall_back, exception)
-        else:
-            super().set_exception(exception)
-
-    def _fall_back(self, refusal: Any) -> None:
-        if self.done():
-            return
-        if not hasattr(self, "_fallback"):
-            super().set_exception(refusal)
-            return
-        work, client, *arguments = self._fallback
-        del self._fallback
-        self._follow(work(client, refusal, *arguments))
-
-    def _follow(self, work: Coroutine[Any, Any, Result]) -> None:
-        """Runs `work` as a task, and ends with it."""
-        task = self.get_loop().create_task(work)
-
-        def finish(_: object) -> None:
-            if task.cancelled():
-                self.cancel()
-            elif (error := task.exception()) and not self.done():
-                self.set_exception(error)
-            elif not self.done():
-                self.set_result(task.result())
-
-        task.add_done_callback(finish)
-        self.add_done_callback(lambda _: task.cancel())
-
-    def cancel(self, msg: Any | None = None) -> bool:
-        """Cancels the call, also at the node."""
-        if not self.done():
-            self._turns.abandon(self)
-        return super().cancel(msg)
-
-    def send(self, value: None) -> "Call[Result]":
-        """Continues the coroutine."""
-        if self.done():
-            raise StopIteration(self.result())
-        self._asyncio_future_blocking = True
-        return self
-
-    def throw(self, error: BaseException | type[BaseException], *_: object) -> None:
-        """Ends the coroutine with this error."""
-        raise error
-
-    def close(self) -> None:
-        """Ends the coroutine."""
-        self.cancel()
-
-
-class Client(AsyncCollections):
+class Client(AsyncAdmin, AsyncCollections):
     """A connection to a cluster, made by `dkv.aio.connect`. It belongs to one event loop.
 
     `dkv.Client` describes the calls and their errors.
@@ -760,7 +660,7 @@ class Client(AsyncCollections):
         timeout: Seconds | None = None,
     ) -> AsyncIterator[bytes]:
         """All keys, or those that begin with `prefix`: `async for key in db.keys()`."""
-        return _listing(self._client.keys(prefix, match=match, after=after, timeout=timeout))
+        return listing(self._client.keys(prefix, match=match, after=after, timeout=timeout))
 
     def scan(
         self,
@@ -771,118 +671,19 @@ class Client(AsyncCollections):
         timeout: Seconds | None = None,
     ) -> AsyncIterator[tuple[bytes, bytes]]:
         """Like `keys`, but returns pairs of key and value, and leaves out collections."""
-        return _listing(self._client.scan(prefix, match=match, after=after, timeout=timeout))
+        return listing(self._client.scan(prefix, match=match, after=after, timeout=timeout))
 
     def _listed(self, form: Form, prefix: bytes) -> AsyncIterator[Any]:
-        return _listing(self._client._listed(form, prefix))
+        return listing(self._client._listed(form, prefix))
 
     @contextlib.asynccontextmanager
     async def snapshot(self, *, timeout: Seconds | None = None) -> AsyncIterator["Snapshot"]:
         """The keys as they are now, for `async with`; see `dkv.Client.snapshot`."""
-        taken = await _in_thread(lambda: self._client.snapshot(timeout=timeout))
+        taken = await in_thread(lambda: self._client.snapshot(timeout=timeout))
         try:
             yield Snapshot(taken)
         finally:
-            await _in_thread(taken.close)
-
-    # ---- the cluster ----
-
-    async def status(self, *, timeout: Seconds | None = None) -> ClusterStatus:
-        """The status of each node. None for a node that does not answer in time."""
-        return await _in_thread(lambda: self._client.status(timeout=timeout))
-
-    async def set_cache(
-        self,
-        database: int,
-        size: int | str | None,
-        *,
-        volatile: bool | None = None,
-        force: bool = False,
-        timeout: Seconds | None = None,
-    ) -> None:
-        """Makes a database a cache, or turns eviction off; see `dkv.Client.set_cache`."""
-        await _in_thread(
-            lambda: self._client.set_cache(
-                database, size, volatile=volatile, force=force, timeout=timeout
-            )
-        )
-
-    async def caches(self, *, timeout: Seconds | None = None) -> Rows[Cache]:
-        """The databases that are caches, with their budgets, use and evictions."""
-        return await _in_thread(lambda: self._client.caches(timeout=timeout))
-
-    async def usage(
-        self,
-        prefix: Key = b"",
-        *,
-        match: Key | None = None,
-        separator: Key = ":",
-        depth: int = 1,
-        largest: int = 10,
-        timeout: Seconds | None = None,
-    ) -> Usage:
-        """Counts keys and bytes by prefix, type and node; see `dkv.Client.usage`."""
-        return await _in_thread(
-            lambda: self._client.usage(
-                prefix,
-                match=match,
-                separator=separator,
-                depth=depth,
-                largest=largest,
-                timeout=timeout,
-            )
-        )
-
-    def sizes(
-        self,
-        prefix: Key = b"",
-        *,
-        match: Key | None = None,
-        after: Key | None = None,
-        timeout: Seconds | None = None,
-    ) -> AsyncIterator[KeySize]:
-        """Like `keys`, with the type, size and time to live of each."""
-        return _listing(self._client.sizes(prefix, match=match, after=after, timeout=timeout))
-
-    async def top(
-        self, seconds: float = 1, *, since: "Top | None" = None, timeout: Seconds | None = None
-    ) -> "Top":
-        """Watches the cluster for `seconds`: its load, hot keys, slow requests and clients."""
-        return await _in_thread(lambda: self._client.top(seconds, since=since, timeout=timeout))
-
-    async def doctor(
-        self, *, skip: Iterable[str] = (), timeout: Seconds | None = None
-    ) -> Diagnosis:
-        """Runs the checks of `dkv doctor`, except those in `skip`. They change nothing."""
-        return await _in_thread(lambda: self._client.doctor(skip=skip, timeout=timeout))
-
-    async def verify(self, *, timeout: Seconds | None = None) -> Certificate:
-        """Checks whether all replicas of all keys are identical, by comparing digests."""
-        return await _in_thread(lambda: self._client.verify(timeout=timeout))
-
-    @property
-    def ring(self) -> Ring:
-        """Which nodes hold which key."""
-        return self._client.ring
-
-    @property
-    def database(self) -> int:
-        """The number of the database whose keys this client uses."""
-        return self._client.database
-
-    @property
-    def nodes(self) -> tuple[str, ...]:
-        """The ids of the cluster's nodes, running or not."""
-        return self._client.nodes
-
-    @property
-    def last_seen(self) -> Version:
-        """The newest version that this client has read or written."""
-        return self._client.last_seen
-
-    def stats(self) -> ClientStats:
-        """Counts of reads since this client was connected."""
-        return self._client.stats()
+            await in_thread(taken.close)
 
     # ---- closing ----
 
@@ -896,7 +697,7 @@ class Client(AsyncCollections):
         self._turns.close()
         self._channels.close()
         self._port.close()
-        await _in_thread(self._client.close)
+        await in_thread(self._client.close)
 
     async def __aenter__(self) -> "Client":
         return self
@@ -911,66 +712,3 @@ class Client(AsyncCollections):
 
     def __repr__(self) -> str:
         return repr(self._client).replace("dkv.Client", "dkv.aio.Client", 1)
-
-
-class Snapshot:
-    """The keys at one moment, made by `Client.snapshot`. `dkv.Snapshot` describes the calls."""
-
-    time: float
-    """The moment, in seconds since 1970 by the clocks of the nodes."""
-
-    def __init__(self, taken: "snapshots.Snapshot") -> None:
-        self._taken = taken
-        self.time = taken.time
-
-    @overload
-    async def get(self, key: Key) -> bytes: ...
-    @overload
-    async def get(self, key: Key, default: Default) -> bytes | Default: ...
-    async def get(self, key: Key, default: Any = Missing.MISSING) -> Any:
-        """The value of `key`, or `default` if it did not exist."""
-        return await _in_thread(lambda: self._taken.get(key, default))
-
-    async def get_many(self, keys: Iterable[Key]) -> list[bytes | None]:
-        """The values of `keys`. None for a key that did not exist."""
-        return await _in_thread(lambda: self._taken.get_many(keys))
-
-    async def read(self, key: Key, default: Any = Missing.MISSING) -> Any:
-        """The whole value of a key of any type, or `default` if it did not exist."""
-        return await _in_thread(lambda: self._taken.read(key, default))
-
-    async def exists(self, key: Key) -> bool:
-        """Whether `key` existed."""
-        return await _in_thread(lambda: self._taken.exists(key))
-
-    def keys(self, prefix: Key = b"", *, match: Key | None = None) -> AsyncIterator[bytes]:
-        """All keys, or those with the prefix or the pattern."""
-        return _listing(self._taken.keys(prefix, match=match))
-
-    def scan(
-        self, prefix: Key = b"", *, match: Key | None = None
-    ) -> AsyncIterator[tuple[bytes, bytes]]:
-        """Like `keys`, but returns pairs of key and value, and leaves out collections."""
-        return _listing(self._taken.scan(prefix, match=match))
-
-
-def _page_of(items: Iterator[Any]) -> list[Any]:
-    """The next items. A pair with a long value is the last one, so memory stays bounded."""
-    page = []
-    for item in itertools.islice(items, PAGE):
-        page.append(item)
-        if type(item) is tuple and isinstance(item[1], bytes) and len(item[1]) > VALUE_MAX:
-            break
-    return page
-
-
-async def _listing(items: Iterator[Result]) -> AsyncIterator[Result]:
-    """The same items, for `async for`. A thread waits for the nodes, also if the caller stops."""
-    try:
-        while some := await _in_thread(lambda: _page_of(items)):
-            for item in some:
-                yield item
-    finally:
-        if isinstance(items, Generator):
-            with contextlib.suppress(ValueError):  # after a cancellation, a thread still uses it
-                await _in_thread(items.close)

@@ -100,7 +100,7 @@ class Collections:
 
 
 class AsyncCollections:
-    """The base class of `dkv.aio.Client`."""
+    """A base class of `dkv.aio.Client`."""
 
     @overload
     def hash(self, key: Key, *, codec: Literal["bytes"] = ...) -> AsyncHash[bytes]: ...

@@ -10,6 +10,7 @@ import pytest
 
 import dkv
 import dkv.aio
+from dkv._client import aio_threads
 
 Test = Callable[[dkv.aio.Client], Coroutine[Any, Any, None]]
 
@@ -33,7 +34,7 @@ def test_a_listing_that_is_left_early_does_not_stop_the_event_loop() -> None:
             ended_in.append(threading.current_thread())
 
     async def test() -> None:
-        async for _ in dkv.aio._listing(items()):
+        async for _ in aio_threads.listing(items()):
             break
 
     asyncio.run(test())

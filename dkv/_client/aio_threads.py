@@ -1,0 +1,46 @@
+"""Runs calls of the blocking client in threads, for `dkv.aio`."""
+
+import asyncio
+import contextlib
+import itertools
+from collections.abc import AsyncIterator, Callable, Generator, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any, TypeVar
+
+from dkv._client.encoding import VALUE_MAX
+
+Result = TypeVar("Result")
+
+PAGE = 1000
+"""Keys that a thread lists at once."""
+
+
+async def in_thread(function: Callable[[], Result]) -> Result:
+    """With `asyncio.to_thread`, a call would wait behind others, however short its timeout is."""
+    executor = ThreadPoolExecutor(1, "dkv")
+    try:
+        return await asyncio.get_running_loop().run_in_executor(executor, function)
+    finally:
+        executor.shutdown(wait=False)
+
+
+def _page_of(items: Iterator[Any]) -> list[Any]:
+    """The next items. A pair with a long value is the last one, so memory stays bounded."""
+    page = []
+    for item in itertools.islice(items, PAGE):
+        page.append(item)
+        if type(item) is tuple and isinstance(item[1], bytes) and len(item[1]) > VALUE_MAX:
+            break
+    return page
+
+
+async def listing(items: Iterator[Result]) -> AsyncIterator[Result]:
+    """The same items, for `async for`. A thread waits for the nodes, also if the caller stops."""
+    try:
+        while some := await in_thread(lambda: _page_of(items)):
+            for item in some:
+                yield item
+    finally:
+        if isinstance(items, Generator):
+            with contextlib.suppress(ValueError):  # after a cancellation, a thread still uses it
+                await in_thread(items.close)
