@@ -73,8 +73,14 @@ class Chain:
     def _read_group(self, names: list[str]) -> Iterator[bytes | None]:
         """The threads end before this returns. A generator must not own them: if its reader fails,
         the garbage collector would join them, which can deadlock."""
-        with ThreadPoolExecutor(THREADS) as threads:
+        threads = ThreadPoolExecutor(THREADS)
+        try:
             futures = [threads.submit(self.read, name) for name in names]
+            for one in futures:
+                if one.exception():  # the reader gets the earlier files, and then this error
+                    break
+        finally:
+            threads.shutdown(cancel_futures=True)  # each could wait for a hung server
         return (one.result() for one in futures)
 
     def _read_many(self, sizes: Iterable[tuple[str, int]]) -> Iterator[bytes | None]:

@@ -5,16 +5,18 @@ import logging
 import os
 import shutil
 import threading
+from concurrent.futures import ThreadPoolExecutor
 from datetime import timedelta
 
 import pytest
 from archives import command, flip_a_bit, new_key, next_moment, running, save, strings
-from processes import wait_until
+from processes import PATIENCE_S, wait_until
 
 import dkv
 from dkv import backup
 from dkv._admin import backup_watch
 from dkv._backup import files, process, retention, spool, writer
+from dkv._backup.chains import AHEAD_FILES, THREADS, Chain
 from dkv._backup.history import History, time_text
 from dkv._backup.state import State
 from dkv._backup.targets import Directory
@@ -97,6 +99,34 @@ def test_damage_leaves_no_threads_for_the_garbage_collector_to_join(client, url)
     with pytest.raises(dkv.DataLossError) as kept:  # its traceback keeps the readers alive
         backup.verify(url)
     assert set(threading.enumerate()) <= before, kept
+
+
+def test_a_failed_read_cancels_the_queued_ones(tmp_path, monkeypatch):
+    """Otherwise, each of them would wait for a hung server."""
+    asked, ending = [], threading.Event()
+
+    class Threads(ThreadPoolExecutor):
+        def shutdown(self, wait=True, **options):
+            super().shutdown(wait=False, **options)
+            ending.set()
+            super().shutdown(wait)
+
+    def read(_, name):
+        asked.append(name)
+        if name == "0":
+            return b"first"
+        if name != "1":
+            ending.wait(PATIENCE_S)
+        raise TimeoutError
+
+    monkeypatch.setattr("dkv._backup.chains.ThreadPoolExecutor", Threads)
+    monkeypatch.setattr(Chain, "read", read)
+    sizes = [(str(number), 1) for number in range(AHEAD_FILES)]
+    contents = Chain(Directory(tmp_path), 1)._read_many(sizes)
+    assert next(contents) == b"first"
+    with pytest.raises(TimeoutError):
+        next(contents)
+    assert len(asked) <= 2 + THREADS
 
 
 def test_status_does_not_take_a_lost_first_list_for_a_first_copy(client, url):
