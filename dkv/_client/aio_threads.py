@@ -35,7 +35,7 @@ def _page_of(items: Iterator[Any]) -> list[Any]:
 
 
 async def listing(items: Iterator[Result]) -> AsyncIterator[Result]:
-    """The same items, for `async for`. A thread waits for the nodes, also if the caller stops."""
+    """The same items, for `async for`. A thread waits for the nodes."""
     try:
         while some := await in_thread(lambda: _page_of(items)):
             for item in some:

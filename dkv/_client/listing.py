@@ -180,11 +180,13 @@ class Pages:
             while coming:
                 page = coming.result()
                 coming = thread.submit(self.page, page.next) if page.next else None
+                if not coming:
+                    thread.shutdown()
                 yield page
         finally:
             self._left = True  # ends the attempt to fetch another page
             # The garbage collector may end an abandoned listing, and a join there can deadlock.
-            thread.shutdown(wait=coming is None)
+            thread.shutdown(wait=False)
 
     def items(self, place: Place | None) -> Generator[Any, None, None]:
         """All items from `place` on."""

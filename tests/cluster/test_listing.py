@@ -12,7 +12,7 @@ import pytest
 import redis
 
 import dkv
-from dkv._client.listing import START, Form
+from dkv._client.listing import START, Form, Page, Pages, Place
 
 
 def numbered(count: int, value: bytes = b"value") -> dict[bytes, bytes]:
@@ -95,6 +95,18 @@ def test_a_listing_may_be_left_early(client):
     client.put_many(numbered(10_000))
     assert len(list(itertools.islice(client.keys(), 3))) == 3
     assert len(set(client.keys())) == 10_000
+
+
+@pytest.mark.parametrize("following", [None, Place(1, 0)], ids=["last page", "earlier page"])
+def test_closing_a_listing_joins_no_thread(following, monkeypatch):
+    """The garbage collector may close it while the threading module holds a lock."""
+    items = Pages(lambda *_: Page([b"key"], following), lambda _: ["n1"], 1, {}).items(START)
+    assert next(items) == b"key"
+    joined = []
+    with monkeypatch.context() as patch:
+        patch.setattr(threading.Thread, "join", lambda thread: joined.append(thread))
+        items.close()
+    assert not joined
 
 
 @pytest.mark.slow

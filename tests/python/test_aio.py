@@ -24,7 +24,7 @@ def run(cluster: dkv.Cluster, test: Test, **options: Any) -> None:
 
 
 def test_a_listing_that_is_left_early_does_not_stop_the_event_loop() -> None:
-    """Its end waits for a page, so another thread must do that."""
+    """Like all work of the blocking client, its end runs in another thread."""
     ended_in = []
 
     def items() -> Iterator[int]:
