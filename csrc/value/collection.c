@@ -4,6 +4,7 @@
 
 #include "base/map.h"
 #include "value/fields.h"
+#include "value/living.h"
 #include "value/numbers.h"
 
 /* A larger hash or set answers in the order of its pages. */
@@ -70,7 +71,7 @@ void dkv_say_span(dkv_call *call, dkv_answer_kind kind, dkv_span span, bool is_r
 void dkv_say_all(dkv_call *call, dkv_answer_kind kind, bool only_values) {
     if (!dkv_call_open(call) || !may_answer(call, kind, dkv_call_count_living(call))) return;
     bool is_many = call->context->budget && dkv_call_size(call) > SORTED_BYTES_MAX;
-    bool sorts = dkv_call_is_large(call) && !is_many;
+    bool sorts = dkv_call_is_large(call) && (!is_many || dkv_living_are_few(call));
     const dkv_item *sorted = sorts ? dkv_call_all(call) : NULL;
     if (!sorts) dkv_call_want(call, 0, dkv_call_count(call));
     if (!sorts) dkv_fields_want_all(call);
@@ -143,18 +144,6 @@ static bool is_hidden_at(dkv_call *call, size_t at) {
     return call->fields.n_expired && dkv_fields_hide(call, dkv_call_name(call, at));
 }
 
-static void list_living(dkv_call *call) {
-    size_t n = dkv_call_count(call), wanted = dkv_call_count_living(call), found = 0;
-    uint32_t *places = dkv_call_room(call, wanted, sizeof *places);
-    dkv_call_want(call, 0, n);
-    dkv_fields_want_all(call);
-    for (uint32_t at = 0; places && at < n && found < wanted && !call->has_failed; at++) {
-        if (!is_hidden_at(call, at)) places[found++] = at;
-    }
-    if (found < wanted) dkv_fail_invalid(call);
-    call->fields.living = places;
-}
-
 size_t dkv_collection_random_place(dkv_call *call) {
     if (call->fields.living)
         return call->fields
@@ -187,11 +176,14 @@ static void draw_few(dkv_call *call, dkv_answer_kind kind, size_t wanted, bool r
 /* Knuth's selection sampling: each item is taken with the probability wanted / left. */
 static void draw_many(dkv_call *call, dkv_answer_kind kind, size_t wanted, bool removes) {
     size_t n = dkv_call_count(call), left = dkv_call_count_living(call);
-    dkv_call_want(call, 0, n);
-    dkv_fields_want_all(call);
-    for (size_t at = 0; wanted && !call->has_failed; at++) {
+    const uint32_t *living = call->fields.living;
+    if (!living) dkv_call_want(call, 0, n);
+    if (!living) dkv_fields_want_all(call);
+    for (size_t i = 0; wanted && !call->has_failed; i++) {
+        size_t at = living ? living[i] : i;
         call->work += DKV_WORK_ITEM;
-        if (is_hidden_at(call, at) || dkv_rand_below(call->context->rand, left--) >= wanted)
+        if ((!living && is_hidden_at(call, at)) ||
+            dkv_rand_below(call->context->rand, left--) >= wanted)
             continue;
         wanted--;
         take_drawn(call, kind, at, removes);
@@ -306,7 +298,8 @@ void dkv_run_random(dkv_call *call) {
     if (is_whole && (call->n > 4 || !dkv_call_has(call, 3, option))) dkv_fail_syntax(call);
     if (is_whole && llabs(count) > INT64_MAX / 2) dkv_fail(call, "ERR value is out of range");
     if (!dkv_call_open(call)) return;
-    if (dkv_call_count_living(call) < call->fields.n_expired / MOSTLY_EXPIRED) list_living(call);
+    if (dkv_call_count_living(call) < call->fields.n_expired / MOSTLY_EXPIRED)
+        call->fields.living = dkv_living_find_all(call).places;
     if (call->has_failed) return;
     dkv_answer_kind kind = is_whole ? DKV_ANSWER_PAIRS : DKV_ANSWER_ARRAY;
     if (call->n == 2 && !dkv_call_count(call)) {

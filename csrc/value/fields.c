@@ -37,10 +37,28 @@ uint64_t dkv_fields_end_of(dkv_call *call, dkv_sequence *rows, dkv_slice name) {
                        : dkv_fields_row(call, DKV_ROW_BY_NAME, name, 0);
     size_t at;
     if (!dkv_sequence_find(call, rows, row, &at)) return 0;
-    dkv_slice end = dkv_sequence_at(call, rows, at).value;
-    if (end.len == DKV_FIELD_END_BYTES) return dkv_end_ms(dkv_le64(end.data));
-    dkv_fail_invalid(call);
-    return 0;
+    return dkv_fields_end_in_row(call, rows, at, name);
+}
+
+uint64_t dkv_fields_end_in_row(dkv_call *call, dkv_sequence *rows, size_t at, dkv_slice name) {
+    dkv_item row = dkv_sequence_at(call, rows, at);
+    if (row.name.len < PREFIX_BYTES || row.value.len != DKV_FIELD_END_BYTES) {
+        dkv_fail_invalid(call);
+        return 0;
+    }
+    dkv_slice field = {row.name.data + PREFIX_BYTES, row.name.len - PREFIX_BYTES};
+    return dkv_slice_eq(field, name) ? dkv_end_ms(dkv_le64(row.value.data)) : 0;
+}
+
+size_t dkv_fields_rows_below(dkv_call *call, dkv_sequence *rows, dkv_slice separator) {
+    uint8_t room[SHORT_ROW_BYTES];
+    size_t len = 1 + separator.len, at;
+    uint8_t *name = len <= sizeof room ? room : dkv_call_room(call, len, 1);
+    if (!name) return 0;
+    name[0] = DKV_ROW_BY_NAME;
+    if (separator.len) memcpy(name + 1, separator.data, separator.len);
+    dkv_sequence_find(call, rows, (dkv_item){.name = {name, len}}, &at);
+    return at;
 }
 
 uint64_t dkv_fields_end_at(dkv_call *call, dkv_sequence *rows, size_t rank, dkv_slice *name) {

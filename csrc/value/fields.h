@@ -13,7 +13,8 @@
  *
  * Rules:
  * 1. Reads hide expired fields, and never write. They still count in dkv_call_count, and have
- *    places. Before the first end, a read needs no row.
+ *    places. Before the first end, a read needs no row. If most fields have expired, it searches
+ *    for the others (value/living.h).
  * 2. Each change also removes the fields that have expired first, and notifies `hexpired`. Its
  *    share is bounded, but exceeds what it can add. An idle hash keeps its space.
  * 3. If all fields have ends, the record gets the latest, unless the key's own end is earlier. So
@@ -69,6 +70,12 @@ typedef enum dkv_field_row { DKV_ROW_BY_NAME, DKV_ROW_BY_END } dkv_field_row;
 
 /* One of the two rows of a field. It lasts until the command ends. */
 dkv_item dkv_fields_row(dkv_call *call, dkv_field_row kind, dkv_slice name, uint64_t end_ms);
+
+/* The end in the row by name at this place; 0 if that row is another field's. */
+uint64_t dkv_fields_end_in_row(dkv_call *call, dkv_sequence *rows, size_t at, dkv_slice name);
+
+/* How many fields below this separator of the first sequence have ends; 0 if a page is lacking. */
+size_t dkv_fields_rows_below(dkv_call *call, dkv_sequence *rows, dkv_slice separator);
 
 /* The end with this rank, counted from the earliest. Sets the name of its field, unless NULL. */
 uint64_t dkv_fields_end_at(dkv_call *call, dkv_sequence *rows, size_t rank, dkv_slice *name);

@@ -1,5 +1,6 @@
 /* The part of value/call.h that opens a value and reads its items, be it flat or a tree. */
 #include "value/fields.h"
+#include "value/living.h"
 #include "value/long.h"
 #include "value/paths.h"
 #include "value/tree.h"
@@ -82,7 +83,15 @@ bool dkv_call_can_list(dkv_call *call) {
     return !call->has_failed;
 }
 
+static dkv_item *all_living(dkv_call *call) {
+    dkv_living living = dkv_living_find_all(call);
+    if (living.fields) dkv_call_sort_items(call, living.fields, living.n);
+    call->work += living.n * DKV_WORK_SORT;
+    return call->has_failed ? NULL : living.fields;
+}
+
 dkv_item *dkv_call_all(dkv_call *call) {
+    if (dkv_living_are_few(call)) return all_living(call);
     if (!dkv_call_can_list(call)) return NULL;
     dkv_item *items = dkv_call_room(call, dkv_call_count(call), sizeof *items);
     return items && dkv_call_list(call, items) && dkv_fields_drop_expired(call, items) ? items

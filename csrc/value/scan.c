@@ -11,6 +11,7 @@
 #include "base/glob.h"
 #include "base/plant.h"
 #include "value/fields.h"
+#include "value/living.h"
 #include "value/paths.h"
 #include "value/tree.h"
 
@@ -20,6 +21,8 @@
 #define FORMER_ITEMS_MIN 1000u
 #define ITEMS_MAX 20000u    /* so the answer is not much longer than the items */
 #define FLAT_PARTS_MAX 256u /* each call reads a flat collection whole */
+#define LIVING_MAX 512u     /* fields among expired ones: each may need a dozen pages */
+#define ENDING_PARTS 8u     /* each call reads the rows of all living fields with an end */
 
 /* The limit of the bytes of the pattern times those of all names, and so of the time to match. */
 #define MATCH_STEPS_MAX (UINT64_C(128) * DKV_VALUE_MAX)
@@ -66,6 +69,23 @@ static dkv_item *part_of_tree(dkv_call *call, part *p) {
     for (size_t i = 0; items && i < p->n; i++) items[i] = dkv_sequence_at(call, s, from + i);
     if (!call->has_failed) p->n = dkv_fields_keep_living(call, items, p->n);
     return call->has_failed ? NULL : items;
+}
+
+static bool skips_expired(const dkv_call *call, const part *p) {
+    if (!dkv_living_are_few(call)) return false;
+    const dkv_sequence *rows = &call->tree[1];
+    return dkv_living_count_ending(call) * (rows->bytes / rows->n) <= p->bytes_max;
+}
+
+static dkv_item *part_of_living(dkv_call *call, part *p) {
+    size_t fewest = dkv_living_count_ending(call) / ENDING_PARTS;
+    if (p->count < fewest) p->count = fewest;
+    if (p->count > LIVING_MAX) p->count = LIVING_MAX;
+    dkv_living living =
+        dkv_living_find(call, (dkv_living_part){p->cursor, CURSOR_SHIFT, p->count, p->bytes_max});
+    p->n = living.n;
+    p->cursor = living.cursor;
+    return living.fields;
 }
 
 typedef struct hashed {
@@ -121,6 +141,7 @@ static dkv_item *next_part(dkv_call *call, part *p) {
         *p = (part){.n = dkv_call_count_living(call)};
         return dkv_call_all(call);
     }
+    if (skips_expired(call, p)) return part_of_living(call, p);
     if (p->count > ITEMS_MAX) p->count = ITEMS_MAX;
     return dkv_call_is_large(call) ? part_of_tree(call, p) : part_of_flat(call, p);
 }

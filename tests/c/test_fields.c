@@ -184,10 +184,80 @@ static void the_first_end_rewrites_no_field_and_costs_reads_nothing(void) {
     CHECK(w.pages_read == path);
 }
 
+/* ---- few living fields (csrc/value/living.h) ---- */
+
+/* The fields are the numbers from 0 on: first those that last, then those that end later, and then
+ * the expired ones. H gets the living ones. */
+static void fill(uint32_t leaf_bytes, unsigned lasting, unsigned ending, unsigned expired) {
+    begin(leaf_bytes);
+    w.is_cached = true;
+    for (unsigned i = 0; i < lasting + ending + expired; i++) {
+        bool lives = i < lasting + ending;
+        if (i < lasting) run("HSET h %u %020u", i, i);
+        if (i >= lasting) run("HSETEX h PX %d FIELDS 1 %u %020u", lives ? 6 : 5, i, i);
+        if (lives) run("HSET H %u %020u", i, i);
+    }
+    w.is_cached = false;
+    w.later_ms += 5;
+}
+
+/* Marks the fields in the array at this place of the answer, and returns their number. */
+static size_t mark_once(size_t place, bool *seen, unsigned living) {
+    size_t n = answer_at(place).n;
+    for (size_t i = 1; i <= n; i++) {
+        int64_t field;
+        CHECK(dkv_slice_is_number(answer_at(place + i).bytes, &field));
+        CHECK(field < living && !seen[field]);
+        seen[field] = true;
+    }
+    return n;
+}
+
+static void check_scan(unsigned living, unsigned count) {
+    bool seen[FIELDS_MAX] = {0};
+    int64_t cursor = 0;
+    size_t found = 0, calls = 0;
+    do {
+        run("HSCAN h %" PRId64 " COUNT %u NOVALUES", cursor, count);
+        CHECK(dkv_slice_is_number(answer_at(1).bytes, &cursor) && calls++ <= living / count);
+        found += mark_once(2, seen, living);
+    } while (cursor);
+    CHECK(found == living);
+}
+
+static void reads_find_each_living_field_among_expired_ones(void) {
+    static const unsigned counts[] = {0, 1, 9, 70};
+    for (unsigned i = 2; i < 32; i++) {
+        unsigned lasting = counts[i / 8], ending = counts[i / 2 % 4], living = lasting + ending;
+        fill(i % 2 ? 64 : DKV_LEAF_BYTES, lasting, ending, 600);
+        run_on_both("HGETALL", "");
+        check_scan(living, 1);
+        check_scan(living, 10);
+        run("HRANDFIELD h 999");
+        CHECK(mark_once(0, (bool[FIELDS_MAX]){0}, living) == living);
+        run("HSCAN h 18446744073709551615");
+        CHECK(!answer_at(2).n);
+    }
+}
+
+static void reads_skip_the_pages_of_expired_fields(void) {
+    static const char *const reads[] = {"HGETALL h",      "HKEYS h",      "HVALS h",
+                                        "HSCAN h 0",      "HRANDFIELD h", "HRANDFIELD h 5",
+                                        "HRANDFIELD h -5"};
+    fill(DKV_LEAF_BYTES, 1, 1, 10000); /* over 1,000 pages */
+    for (size_t i = 0; i < sizeof reads / sizeof *reads; i++) {
+        run("%s", reads[i]);
+        CHECK(w.pages_read < 40 && w.runs < 30 && !value_of(&w, "h")->has_changed);
+    }
+    check_scan(2, 10);
+}
+
 static const check_test tests[] = {
     CHECK_TEST(expired_fields_are_like_deleted_ones),
     CHECK_TEST(each_write_removes_some_expired_fields),
     CHECK_TEST(large_expired_values_fail_no_write),
     CHECK_TEST(the_first_end_rewrites_no_field_and_costs_reads_nothing),
+    CHECK_TEST(reads_find_each_living_field_among_expired_ones),
+    CHECK_TEST(reads_skip_the_pages_of_expired_fields),
 };
 CHECK_MAIN(tests)

@@ -211,7 +211,7 @@ def test_the_core_uses_no_clock_thread_socket_or_file():
 def test_commands_reach_items_only_through_the_call():
     """So another way to store collections changes no command."""
     modules = ("call", "dump", "edit", "items", "open", "paths", "sequence", "splice", "tree")
-    modules += ("fields", "field_changes")
+    modules += ("fields", "field_changes", "living")
     owners = {f"csrc/value/{name}.{kind}" for name in modules for kind in "ch"}
     private = re.compile(r"(?:->|\.)items\b|\bdkv_items(?!_edit_|_are_valid)\w*")
     wrong = [

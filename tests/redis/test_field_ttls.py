@@ -42,6 +42,25 @@ def test_every_reader_misses_an_expired_field(client, client3):
         assert snapshot.read("h") == {b"stays": b"1"}
 
 
+@pytest.mark.slow
+def test_readers_find_a_few_fields_among_many_expired_ones(client, client3):
+    living = {"stays": "1", "long": "v" * 1_500_000, "ends later": "2"}
+    expired = dict.fromkeys(map(str, range(5000)), "v" * 4000)
+    client.hset("h", mapping=living | expired)
+    client.hexpire("h", 3600, "ends later")
+    expire_now(client, *expired)
+    assert client.hgetall("h") == client3.hash("h", codec="str").copy() == living
+    assert client.eval_ro("return redis.call('hkeys', 'h')", 0) == sorted(living)
+    assert sorted(client.hrandfield("h", 9)) == sorted(living)
+    with client3.snapshot() as snapshot:
+        assert len(snapshot.read("h")) == len(living)
+    cursor, found = client.hscan("h")
+    if cursor:  # the long value has filled a part
+        cursor, rest = client.hscan("h", cursor)
+        found |= rest
+    assert (cursor, found) == (0, living)
+
+
 def test_the_key_vanishes_with_its_last_field(client):
     client.hset("h", "f", 1)
     expire_now(client, "f")
