@@ -138,6 +138,46 @@ static void only_a_request_that_needs_a_node_or_link_has_time_for_its_relapse(vo
     CHECK(!may_time_out_after_relapse(0, 4));
 }
 
+/* ---- links of a node that is catching up ---- */
+
+static void watch_failures(dkv_failures *failures, unsigned ms) {
+    for (unsigned passed = 0; passed < ms; passed += 10) {
+        CHECK(dkv_world_run_for(world, 10 * MS) == DKV_OK);
+        dkv_failures_look(failures, world);
+    }
+}
+
+/* Node 0 has a new disk, and cannot get in sync without node 2. Its link to node 1 works for
+ * `up_ms`, and then delays make it seem dead. Returns whether that counts as the link's failure. */
+static bool counts_delayed_link(bool has_delays, unsigned up_ms, bool is_paused) {
+    dkv_failures failures = {.has_delays = has_delays, .silence_ns = 1500 * MS};
+    begin(3, 0, 3);
+    CHECK(run_op(DKV_OP_PUT, 0, 1, DKV_LEVEL_ALL)->err == DKV_OK);
+    die(0);
+    dkv_world_kill(world, 2);
+    watch_failures(&failures, 100);
+    CHECK(dkv_world_start(world, 0) == DKV_OK);
+    watch_failures(&failures, up_ms);
+    CHECK(!failures.link_ns[0][1]);
+    if (is_paused) dkv_world_pause(world, 0);
+    dkv_world_set_net(world,
+                      &(dkv_net_options){.latency = {.low_us = 9000000, .high_us = 9000000}});
+    watch_failures(&failures, 3000);
+    dkv_world_resume(world, 0);
+    watch_failures(&failures, 3000);
+    CHECK(dkv_node_reach(dkv_world_node(world, 0), 1) == DKV_REACH_DOWN);
+    CHECK(failures.node_ns[0] == dkv_world_now(world));
+    discard();
+    return failures.link_ns[0][1] > 0;
+}
+
+static void a_recovering_node_can_lose_a_working_link_to_delays(void) {
+    CHECK(counts_delayed_link(true, 1000, false));
+    CHECK(!counts_delayed_link(false, 1000, false));
+    CHECK(!counts_delayed_link(true, 0, false));
+    CHECK(!counts_delayed_link(true, 1000, true));
+}
+
 /* ---- tombstones of refused deletes ---- */
 
 /* The check sees the tombstone of a conditional delete on node 0, and on `n_others` more. Then the
@@ -208,6 +248,7 @@ static const check_test tests[] = {
     CHECK_TEST(a_request_has_the_time_to_load_its_pages_and_no_more),
     CHECK_TEST(a_transaction_has_more_time_with_more_nodes_than_copies),
     CHECK_TEST(only_a_request_that_needs_a_node_or_link_has_time_for_its_relapse),
+    CHECK_TEST(a_recovering_node_can_lose_a_working_link_to_delays),
     CHECK_TEST(a_refused_delete_explains_only_a_tombstone_that_no_majority_had),
 };
 

@@ -4,10 +4,13 @@
 
 #define CLOCK_LASTS_NS (DKV_BEGIN_MS * 1000000LL) /* versions of a wrong clock stay ahead */
 
-static bool is_taken_for_dead(const dkv_world *world, uint16_t by, uint16_t peer) {
+static bool has_reach(const dkv_world *world, uint16_t by, uint16_t peer, dkv_reach reach) {
     const dkv_node *node = dkv_world_node(world, by);
-    return node && peer < dkv_node_map(node)->n_numbers &&
-           dkv_node_reach(node, peer) == DKV_REACH_DOWN;
+    return node && peer < dkv_node_map(node)->n_numbers && dkv_node_reach(node, peer) == reach;
+}
+
+static bool is_taken_for_dead(const dkv_world *world, uint16_t by, uint16_t peer) {
+    return has_reach(world, by, peer, DKV_REACH_DOWN);
 }
 
 static bool has_recovered(const dkv_failures *f, const dkv_world *world, uint16_t node) {
@@ -56,14 +59,24 @@ static void look_at_node(dkv_failures *f, const dkv_world *world, uint16_t node)
     }
 }
 
+/* Whether the link has worked so long after the last faults of its ends that these cannot explain
+ * a silence. */
+static bool has_outlasted_faults(const dkv_failures *f, uint16_t a, uint16_t b) {
+    int64_t heard_ns = f->up_ns[a][b] - f->silence_ns;
+    return heard_ns > f->faulty_ns[a] && heard_ns > f->faulty_ns[b];
+}
+
 static void look_at_link(dkv_failures *f, const dkv_world *world, uint16_t a, uint16_t b) {
     int64_t now = dkv_world_now(world), *link_ns = &f->link_ns[a][b];
     dkv_sim_fault fault = dkv_world_link_fault(world, a, b);
     if (fault == DKV_SIM_SLOW) f->slow_ns = now;
     if (fault) note_relapse(f, a, b, *link_ns);
+    if (has_reach(world, a, b, DKV_REACH_UP) && has_reach(world, b, a, DKV_REACH_UP))
+        f->up_ns[a][b] = now;
     bool may_seem_dead =
         f->has_delays || *link_ns == f->looked_ns || f->broken_ns[0] >= f->looked_ns || f->lossy_ns;
-    if (f->node_ns[a] == now || f->node_ns[b] == now) may_seem_dead = false;
+    if (f->node_ns[a] == now || f->node_ns[b] == now)
+        may_seem_dead = f->has_delays && has_outlasted_faults(f, a, b);
     if (fault ||
         (may_seem_dead && (is_taken_for_dead(world, a, b) || is_taken_for_dead(world, b, a)))) {
         *link_ns = now;

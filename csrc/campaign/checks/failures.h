@@ -11,13 +11,15 @@
 
 /* All times are the latest ones at which something was so; 0: never. */
 typedef struct dkv_failures {
-    bool has_delays; /* a message of this world may take so long that its node seems dead */
+    bool has_delays;    /* a message of this world may take so long that its node seems dead */
+    int64_t silence_ns; /* then a silent peer counts as dead */
     int64_t looked_ns;
     int64_t faulty_ns[DKV_FAILURES_NODES];  /* the node had a fault */
     int64_t node_ns[DKV_FAILURES_NODES];    /* ... or had not recovered from it */
     int64_t unsound_ns[DKV_FAILURES_NODES]; /* it had a fault, and not just a delay */
     int64_t clock_ns[DKV_FAILURES_NODES];   /* its clock was wrong */
     int64_t link_ns[DKV_FAILURES_NODES][DKV_FAILURES_NODES]; /* [lower node][higher node] */
+    int64_t up_ns[DKV_FAILURES_NODES][DKV_FAILURES_NODES];   /* the two reached each other */
     /* Likewise, with [node][node] for a node: the end of a failure after which it failed again. */
     int64_t relapsed_ns[DKV_FAILURES_NODES][DKV_FAILURES_NODES];
     int64_t broken_ns[2]; /* any connection broke; the latest one first */

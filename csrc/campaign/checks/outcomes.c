@@ -25,8 +25,8 @@ void dkv_outcomes_init(dkv_outcomes *o, const dkv_world_options *options, bool f
                         .forbids_errors = forbids_errors,
                         .step_ns = 2 * way_ns * (is_even ? 1 : 2) + US * options->disk_max_us,
                         .write_ns = US * options->disk_max_us,
-                        .silence_ns = dkv_ns_of_ms(options->timing.silence_ms)};
-    o->failures.has_delays = 2 * longest_ns > o->silence_ns;
+                        .failures.silence_ns = dkv_ns_of_ms(options->timing.silence_ms)};
+    o->failures.has_delays = 2 * longest_ns > o->failures.silence_ns;
 }
 
 void dkv_outcomes_free(dkv_outcomes *o) {
@@ -107,9 +107,9 @@ static bool is_too_short(const dkv_outcomes *o, const dkv_world *world, const dk
     const dkv_cluster_map *map = dkv_world_map(world);
     if (op->request.op == DKV_OP_TRANSACTION && map->n_members > map->replication)
         needed_ns += STEPS * o->write_ns;
-    int64_t failure_ns = second_ns + (o->silence_ns > second_ns ? o->silence_ns : second_ns);
-    if (dkv_failures_count(&o->failures, UINT32_MAX, sent_ns - o->silence_ns))
-        needed_ns += failure_ns;
+    int64_t silence_ns = o->failures.silence_ns;
+    int64_t failure_ns = second_ns + (silence_ns > second_ns ? silence_ns : second_ns);
+    if (dkv_failures_count(&o->failures, UINT32_MAX, sent_ns - silence_ns)) needed_ns += failure_ns;
     if (dkv_failures_relapsed(&o->failures, nodes, sent_ns)) needed_ns += failure_ns;
     int64_t held_ns = dkv_ns_of_ms(DKV_RUNNING_MS);
     const char *why = op->result.detail ? op->result.detail : "";

@@ -44,7 +44,6 @@ typedef struct dkv_outcomes {
     int64_t cut_heavy_ns; /* when such a node had failed last; 0: never */
     int64_t step_ns;      /* a round trip with a sync takes at most so long, without faults */
     int64_t write_ns;     /* and so long the write before that sync */
-    int64_t silence_ns;   /* then a silent peer counts as dead */
     dkv_failures failures;
     int64_t former_ns[DKV_FAILURES_NODES]; /* when the node was last below level 3, or alone */
     int64_t below_ns[DKV_FAILURES_NODES];  /* only the first of these */
