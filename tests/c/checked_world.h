@@ -70,6 +70,12 @@ static inline void die(uint16_t node) {
     CHECK(dkv_world_wipe(world, node) == DKV_OK);
 }
 
+/* Lets the horizon pass all writes so far. It moves only while there is something to forget. */
+static inline void move_horizon(void) {
+    CHECK(run_op(DKV_OP_DELETE, 1, 0, DKV_LEVEL_ALL)->err == DKV_OK);
+    advance(3000);
+}
+
 #define ACCOUNT DKV_BANK_PREFIX "1a"
 
 /* Adds one command for ACCOUNT to the request, and runs it. */

@@ -107,12 +107,6 @@ static void a_round_writes_a_value_with_an_end_again(void) {
     end();
 }
 
-/* Lets the horizon pass all writes so far. It moves only while there is something to forget. */
-static void move_horizon(void) {
-    CHECK(run_op(DKV_OP_DELETE, 1, 0, DKV_LEVEL_ALL)->err == DKV_OK);
-    advance(3000);
-}
-
 /* Removes the key from the store of node 0, as a merge does with an expired value behind the
  * horizon. Returns whether the check accepts that. */
 static bool may_drop(const char *key) {

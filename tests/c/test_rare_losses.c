@@ -247,11 +247,36 @@ static void a_lost_majority_is_an_excuse_only_if_the_answers_show_it(void) {
     CHECK(needs_excuse(3, 1));
 }
 
+/* ---- records behind the horizon ---- */
+
+/* A replica loses its disk and is rebuilt, before or after the horizon passes a put. */
+static bool needs_horizon_excuse(bool has_passed) {
+    begin(3, 0, 3);
+    CHECK(run_op(DKV_OP_PUT, 0, 1, DKV_LEVEL_ALL)->err == DKV_OK);
+    if (has_passed) move_horizon();
+    die(0);
+    CHECK(dkv_world_start(world, 0) == DKV_OK);
+    dkv_violation violation;
+    expect(dkv_check_running(judge, world, &violation), &violation);
+    advance(5000);
+    move_horizon();
+    bool is_excused = count_excuses(DKV_EXCUSE_UNPROVEN_HORIZON) > 0;
+    CHECK(dkv_check_excuses(judge).cases[DKV_EXCUSE_UNPROVEN_HORIZON] > 0);
+    discard();
+    return is_excused;
+}
+
+static void a_lost_disk_is_an_excuse_only_if_a_record_behind_the_horizon_is_missing(void) {
+    CHECK(!needs_horizon_excuse(false));
+    CHECK(needs_horizon_excuse(true));
+}
+
 static const check_test tests[] = {
     CHECK_TEST(replicas_compare_what_a_coordinator_wrote_just_before_it_left),
     CHECK_TEST(a_member_that_was_lost_before_a_write_is_a_lost_copy_of_the_key_that_it_gets),
     CHECK_TEST(an_account_is_lost_with_its_last_replica_that_is_no_lost_member),
     CHECK_TEST(a_lost_majority_is_an_excuse_only_if_the_answers_show_it),
+    CHECK_TEST(a_lost_disk_is_an_excuse_only_if_a_record_behind_the_horizon_is_missing),
     CHECK_TEST(a_new_replica_waits_for_each_former_one),
     CHECK_TEST(a_new_replica_may_lack_a_key_that_was_created_while_it_filled),
 };

@@ -303,7 +303,7 @@ static bool settle(dkv_check *check, dkv_world *world, key_facts *key, uint16_t 
         if (p->had_newer || dkv_version_cmp(p->version, held->version)) continue;
         key->settled_ns = p->invoked_ns;
     }
-    may_lack_settled(world, key);
+    dkv_excused_note(&key->excused, DKV_EXCUSE_UNPROVEN_HORIZON, false);
     if (held->kind == DKV_KIND_VALUE) {
         /* Only its disk says which value the only replica has stored with a ballot. */
         sighting s = {check, out, true};
