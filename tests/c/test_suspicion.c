@@ -333,8 +333,36 @@ static void requests_leave_a_replica_that_reaches_no_other(void) {
     }
 }
 
+/* The reader has missed a write. The disk of another replica finishes writes, but no reads. */
+static void read_past_stuck_disk(int reader_place, int stuck_place, size_t len, unsigned ms) {
+    static char value[100000];
+    begin();
+    int reader = place("x", reader_place), stuck = place("x", stuck_place);
+    memset(value, 'v', len);
+    value[len] = 0;
+    for (int i = 0; i < 3; i++) plant(i, "x", i == reader ? "old" : value, i == reader ? 4 : 8);
+    nodes[stuck].slow_reads = true;
+    const answer *a = send_with(reader, "STRLEN x",
+                                (dkv_request){DKV_OP_QUERY, DKV_LEVEL_QUORUM, .timeout_ms = 2800,
+                                              .wait_ms = 4000, .waits_long = true});
+    advance(ms);
+    CHECK(a->times == 1 && number(a) == (int64_t)len);
+    teardown();
+}
+
+static void a_read_leaves_a_disk_that_nobody_suspects(void) {
+    for (int reader = 0; reader < 3; reader++) {
+        for (int stuck = 0; stuck < 3; stuck++) {
+            if (stuck == reader) continue;
+            read_past_stuck_disk(reader, stuck, 100, 800);
+            read_past_stuck_disk(reader, stuck, 80000, 1600);
+        }
+    }
+}
+
 static const check_test tests[] = {
     CHECK_TEST(requests_leave_a_replica_that_reaches_no_other),
+    CHECK_TEST(a_read_leaves_a_disk_that_nobody_suspects),
     CHECK_TEST(a_silent_home_is_left_early),
     CHECK_TEST(the_reply_of_a_suspect_still_counts),
     CHECK_TEST(an_early_doubt_confirms_no_notice),

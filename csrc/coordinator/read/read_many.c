@@ -12,8 +12,8 @@
  *    not on disk yet. If one of them has got a newer record meanwhile, the coordinator asks for
  *    that one and goes on with it.
  * 5. Steps 3 and 4 can depend on a single replica. If they take long while a replica is suspected
- *    or slow, a Redis client's read lets a round decide instead. So it does if a small value takes
- *    that long without a suspect: nobody suspects a disk that only holds up reads.
+ *    or slow, a Redis client's read lets a round decide instead. So it does if the value takes
+ *    too long without a suspect: nobody suspects a disk that only holds up reads.
  *
  * So when a read has returned a value, no later read at these levels returns an older one, even if
  * the outcome of the write was "unknown". (This is the write-back of Attiya, Bar-Noy, Dolev,
@@ -29,6 +29,7 @@
 #include "store/pages.h"
 
 #define SMALL_BYTES (64u << 10) /* the size of such a record does not explain a long wait */
+#define LARGE_PATIENCE 4        /* a larger one gets so many times as long */
 
 /* The newest record that was reported is out of reach, for example because it had expired, or its
  * only replica has stopped: forgets it, and asks the replicas for theirs again. */
@@ -148,7 +149,9 @@ static bool turns_to_round(dkv_replica *replica, const dkv_moment *at, read_requ
     int64_t patience_ns = dkv_peers_patience_ns(peers), look_ns = at->now_ns + patience_ns / 4;
     if (look_ns < q->r.task.timer.at_ns) dkv_replica_set_timer(replica, &q->r, look_ns);
     if (q->r.phase == READ_COLLECTING || at->now_ns < q->begun_ns + patience_ns) return false;
-    bool is_stuck = q->r.phase == READ_FETCHING && !q->has_value && q->len_bytes <= SMALL_BYTES;
+    bool is_late =
+        q->len_bytes <= SMALL_BYTES || at->now_ns >= q->begun_ns + LARGE_PATIENCE * patience_ns;
+    bool is_stuck = q->r.phase == READ_FETCHING && !q->has_value && is_late;
     for (unsigned i = 0; i < q->r.n; i++) is_stuck |= dkv_peers_is_avoided(peers, at, q->r.list[i]);
     if (!is_stuck || !dkv_request_can_avoid(replica, at, &q->r)) return false;
     dkv_read_let_decide(replica, at, q);
