@@ -125,6 +125,7 @@ typedef struct dkv_redis_command {
     dkv_slice key;
     dkv_slice source; /* EVALSHA: of its script, until the next one is remembered; `row` is EVAL */
     const dkv_function *function; /* FCALL: likewise, and `source` is its code; or NULL */
+    uint32_t source_at; /* 1 + the index of a command in its batch with this `source`; or 0 */
 } dkv_redis_command;
 
 /* Whether the session has a row of its own for the command, with one of these flags. */
@@ -248,6 +249,8 @@ typedef struct dkv_redis_exec {
     dkv_redis_terms terms;
     dkv_redis_way way;
     dkv_slice key;             /* see dkv_redis_survey */
+    bool shares_sources;       /* the request that is sent first does, see survey.c, ... */
+    bool stays_heavy;          /* ... and may have no other weight */
     bool has_calls;            /* of functions */
     bool has_head;             /* EXEC's own answer has a slot */
     bool is_cancelled;         /* by the reply to the request that was sent first */

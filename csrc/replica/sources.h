@@ -14,7 +14,10 @@
  *     its XXH3 (8 bytes) and SHA-256 (32)        1 (1 byte)
  *
  * The first line of a function call comes before that, so a library is cached only once. XXH3 finds
- * the entry quickly. SHA-256 keeps one user's script from posing as another's. Feature level 5. */
+ * the entry quickly. SHA-256 keeps one user's script from posing as another's. Feature level 5.
+ *
+ * That level also lets a forwarded transaction have references (value/references.h). This module
+ * treats them like any other source. */
 #ifndef DKV_REPLICA_SOURCES_H
 #define DKV_REPLICA_SOURCES_H
 

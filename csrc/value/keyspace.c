@@ -6,8 +6,11 @@
 #include "value/call.h"
 #include "value/long.h"
 #include "value/pages.h"
+#include "value/references.h"
 #include "value/request.h"
 #include "value/stream_reads.h"
+
+#define SOURCE_BYTES_PER_WORK 4u /* to find the compiled script */
 
 /* ---- the keys that commands name ---- */
 
@@ -153,6 +156,20 @@ void dkv_keyspace_run_one(const dkv_context *context, dkv_args args, dkv_answers
     context->keyspace->work += none.work;
 }
 
+/* The size of the request does not bound the sources of references, so they count as work. */
+static void run_resolved(const dkv_context *context, dkv_references *references, dkv_args args,
+                         dkv_answers *answers) {
+    int64_t len = dkv_references_resolve(references, &args);
+    if (len < 0) {
+        answers->lacks_memory = true;
+        return;
+    }
+    dkv_keyspace_run_one(context, args, answers);
+    uint64_t work = (uint64_t)len / SOURCE_BYTES_PER_WORK;
+    context->keyspace->work += work;
+    if (context->budget) context->budget->work += work;
+}
+
 static void run_select(dkv_context *context, dkv_slice number, dkv_answers *answers) {
     const char *error = dkv_database_read(number, &context->database);
     dkv_answers_add(answers, (dkv_answer){.kind = error ? DKV_ANSWER_ERROR : DKV_ANSWER_STATUS,
@@ -178,6 +195,7 @@ bool dkv_keyspace_run(dkv_keyspace *keyspace, const dkv_context *context, uint8_
     dkv_args args;
     size_t before = answers->encoded.len;
     const dkv_slice all = commands;
+    dkv_references references = {.commands = all};
     bool passes_limits = false;
     keyspace->keeps_machine = true;
     while (commands.len && !context->lack->kind && !answers->lacks_memory &&
@@ -192,7 +210,7 @@ bool dkv_keyspace_run(dkv_keyspace *keyspace, const dkv_context *context, uint8_
         } else if (args.n == 2 && dkv_slice_is_word(args.at[0], "echo")) {
             dkv_answers_add(answers, (dkv_answer){.kind = DKV_ANSWER_BYTES, .bytes = args.at[1]});
         } else {
-            dkv_keyspace_run_one(&inner, args, answers);
+            run_resolved(&inner, &references, args, answers);
         }
         if (answers->is_too_large) break;
         if (answers->is_at_limit && !passes_limits)
@@ -200,6 +218,7 @@ bool dkv_keyspace_run(dkv_keyspace *keyspace, const dkv_context *context, uint8_
         if (answers->is_at_limit && passes_limits) dkv_pass_limit(answers, answer_at);
     }
     dkv_buf_free(&room);
+    dkv_references_free(&references);
     if (keyspace->machine) keyspace->free_machine(keyspace->machine);
     keyspace->machine = NULL;
     keyspace->keeps_machine = false;

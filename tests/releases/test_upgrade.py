@@ -238,6 +238,13 @@ def test_scripts_and_functions_run_once_at_each_stage_of_an_upgrade(machines):
                 client.fcall("add", 2, key, "total")
             assert sorted(client.eval("return redis.call('KEYS', 'count *')", 0)) == keys
         assert [client.getdel(key) for key in keys] == ["6"] * len(keys)
+        for client in map(machines.redis, NODES):
+            name = client.script_load(body + " " * 25_000)
+            for key, calls in zip(keys, [100] + [5] * 9, strict=True):  # these may share the source
+                multi = client.pipeline()
+                for _ in range(calls):
+                    multi.evalsha(name, 2, key, f"other {key}")
+                assert multi.getdel(key).execute() == [None] * calls + [str(calls)]
 
     machines.start("new", "n1", "n2")
     check()

@@ -134,15 +134,20 @@ static void plan_first(session *s, dkv_redis_batch *batch) {
     dkv_redis_exec *exec = s->exec;
     dkv_redis_command command;
     uint8_t database = s->database;
+    dkv_lru sources = {0};
     bool attaches = !exec->terms.are_given && !DKV_PLANTED(PUBLISH_WHEN_SESSION_RUNS);
     for (dkv_slice left = exec->left; left.len && take_command(s, &left, &command);) {
         bool is_sent = exec->terms.are_given || dkv_redis_is_sent(&command);
+        if (exec->shares_sources)
+            command.source_at =
+                dkv_redis_find_earlier_source(s, &sources, &command, batch->n_unrun);
         plan_command(s, is_sent ? batch : NULL, &command);
         if (dkv_redis_is(&command, DKV_REDIS_SELECTS))
             dkv_database_read(command.args.at[1], &database);
         if (attaches && publishes(&command))
             attaches = dkv_redis_add_publication(s, &command, database, &exec->publications);
     }
+    dkv_lru_free(&sources);
     if (!attaches) dkv_buf_free(&exec->publications);
 }
 
@@ -156,8 +161,8 @@ static void send_first(session *s, dkv_slice key) {
     dkv_redis_exec *exec = s->exec;
     dkv_redis_batch *batch = dkv_redis_batch_new(s, key);
     if (!batch) return;
-    batch->is_transaction = exec->way == DKV_REDIS_TRANSACTION;
-    batch->is_heavy = exec->terms.are_given;
+    batch->is_transaction = exec->way == DKV_REDIS_TRANSACTION || exec->shares_sources;
+    batch->is_heavy = exec->terms.are_given || exec->stays_heavy;
     dkv_redis_check(s, dkv_buf_append(&batch->conditions, dkv_buf_slice(&exec->terms.conditions)));
     for (size_t i = 0; i < exec->watch.n; i++) {
         const dkv_redis_watched *each = &exec->watch.keys[i];

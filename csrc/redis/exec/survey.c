@@ -1,4 +1,8 @@
-/* Looks at the commands after EXEC, and chooses the cheapest way that makes them atomic. */
+/* Looks at the commands after EXEC, and chooses the cheapest way that makes them atomic.
+ *
+ * If its calls would repeat much source, the request *shares* sources (value/references.h), which
+ * makes it a transaction even for one key. Its weight is that of the request without sharing. A
+ * heavy request never leaves this node, so it can share below feature level 5, too. */
 #include "base/hash.h"
 #include "base/map.h"
 #include "model/transaction.h"
@@ -7,6 +11,8 @@
 #include "redis/requests/internal.h"
 
 #define CONDITION_BYTES 64u /* at most, besides the key */
+#define REPEATED_MAX 65536u /* bytes of source that are cheaper to repeat than to share */
+#define CALL_BYTES 40u      /* at most, that an FCALL grows by, besides its code */
 
 typedef dkv_redis_session session;
 
@@ -16,7 +22,9 @@ typedef struct survey {
     dkv_named_key first; /* its key is empty if there is none */
     dkv_map others;      /* the checksums of all other keys */
     size_t keys_max, bytes_max;
-    size_t bytes;           /* of the request */
+    size_t bytes;            /* of the request, without ... */
+    uint64_t repeated_bytes; /* ... the sources that an earlier command has */
+    dkv_lru sources;
     size_t n_sent;          /* commands with keys, and scripts */
     bool needs_transaction; /* even for one key */
     bool must_wait;         /* a command may begin only after the request has succeeded */
@@ -63,6 +71,28 @@ static void note_command(survey *found, const dkv_redis_command *command) {
     }
 }
 
+static void note_bytes(survey *found, const dkv_redis_command *command, size_t len) {
+    found->bytes += len;
+    if (dkv_redis_find_earlier_source(found->s, &found->sources, command, 0)) {
+        found->repeated_bytes += command->source.len;
+        if (command->function) found->bytes += CALL_BYTES;
+    } else {
+        found->bytes += command->source.len;
+    }
+}
+
+static void choose_sharing(survey *found, dkv_redis_exec *exec) {
+    uint64_t unshared = found->bytes + found->repeated_bytes;
+    bool is_long = unshared > DKV_COMMANDS_BYTES_MAX;
+    if (found->repeated_bytes > REPEATED_MAX) {
+        uint8_t level = dkv_redis_now_of(found->s).feature_level;
+        exec->stays_heavy = is_long && dkv_redis_has_heavy(found->s);
+        exec->shares_sources = exec->stays_heavy || dkv_has(level, DKV_FEATURE_SCRIPT_HASHES);
+    }
+    found->must_wait |= is_long || exec->shares_sources;
+    found->is_divided |= !exec->shares_sources && unshared > found->bytes_max;
+}
+
 static void look(survey *found, dkv_redis_exec *exec) {
     session *s = found->s;
     for (size_t i = 0; i < exec->watch.n; i++) {
@@ -80,8 +110,7 @@ static void look(survey *found, dkv_redis_exec *exec) {
         if (s->is_broken) return;
         dkv_redis_command command = dkv_redis_find(s, args);
         note_command(found, &command);
-        if (dkv_redis_is_sent(&command)) found->bytes += before - left.len + command.source.len;
-        if (found->bytes > DKV_COMMANDS_BYTES_MAX) found->must_wait = true;
+        if (dkv_redis_is_sent(&command)) note_bytes(found, &command, before - left.len);
         found->is_divided |= found->bytes > found->bytes_max;
         s->redis->work_bytes += DKV_REDIS_COMMAND_BYTES / 8;
     }
@@ -92,6 +121,8 @@ dkv_redis_way dkv_redis_survey(session *s, dkv_slice *key) {
     found.keys_max = dkv_transaction_keys_max(dkv_redis_now_of(s).feature_level);
     found.bytes_max = dkv_redis_has_heavy(s) ? DKV_RESP_LONG_MAX : DKV_COMMANDS_BYTES_MAX;
     look(&found, s->exec);
+    choose_sharing(&found, s->exec);
+    dkv_lru_free(&found.sources);
     bool has_several = found.others.len || found.needs_transaction, is_watched = s->exec->watch.n;
     dkv_map_free(&found.others);
     *key = found.first.key;

@@ -2,6 +2,7 @@
 #ifndef DKV_REDIS_REQUESTS_INTERNAL_H
 #define DKV_REDIS_REQUESTS_INTERNAL_H
 
+#include "base/lru.h"
 #include "redis/internal.h"
 
 /* The commands of the batch that have no answers yet. */
@@ -25,6 +26,11 @@ dkv_redis_habit dkv_redis_script_habit(dkv_redis_session *s, const dkv_redis_com
 
 /* Notes the habit of the scripts among the first `n` commands of a list. */
 void dkv_redis_scripts_learn(dkv_redis_session *s, dkv_slice list, size_t n, dkv_redis_habit habit);
+
+/* Returns `source_at` for the command with this index in the batch of an EXEC. `seen` starts as all
+ * zero, and the caller frees it. */
+uint32_t dkv_redis_find_earlier_source(dkv_redis_session *s, dkv_lru *seen,
+                                       const dkv_redis_command *command, uint32_t index);
 
 /* Appends the command to a list. EVALSHA becomes EVAL, and the script of EVAL is remembered. */
 void dkv_redis_encode(dkv_redis_session *s, const dkv_redis_command *command, dkv_buf *list);

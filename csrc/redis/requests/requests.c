@@ -359,7 +359,8 @@ static void end_get(session *s, dkv_redis_slot *slot, const dkv_reply *reply) {
 static bool changes_weight(session *s, dkv_redis_slot *slot, const dkv_reply *reply) {
     dkv_redis_batch *batch = slot->batch;
     if (!batch || !batch->n_unrun || reply->outcome == DKV_OUTCOME_UNKNOWN) return false;
-    if (slot->kind == DKV_REDIS_HEAD && s->exec->terms.are_given) return false;
+    if (slot->kind == DKV_REDIS_HEAD && (s->exec->terms.are_given || s->exec->stays_heavy))
+        return false;
     if (batch->is_heavy ? !reply->is_too_large : !dkv_reply_needs_heavy(reply)) return false;
     batch->is_fixed = batch->is_heavy;
     batch->is_heavy = !batch->is_heavy;

@@ -11,12 +11,15 @@
  *
  * Only a run shows whether a script keeps to the one key that it declares. If it does not, the run
  * changes nothing, and is repeated as a transaction. The node remembers that as a habit. */
+#include <ctype.h>
 #include <stdlib.h>
 #include <strings.h>
 
+#include "base/hash.h"
 #include "model/features.h"
 #include "redis/answers/internal.h"
 #include "redis/requests/internal.h"
+#include "value/references.h"
 
 #define SCRIPTS_MAX 1000u   /* of each kind, and in one MULTI */
 #define BYTES_MAX 16777216u /* likewise */
@@ -215,11 +218,17 @@ static void note(session *s, dkv_slice source) {
 
 /* ---- EVAL, EVALSHA and FCALL ---- */
 
-static dkv_slice source_of_call(session *s, const dkv_function *function, dkv_buf *room) {
-    dkv_slice parts[] = {dkv_slice_of(DKV_CALL_MARK), function->name, dkv_slice_of("\n"),
-                         function->code};
-    for (size_t i = 0; i < sizeof parts / sizeof *parts; i++)
-        dkv_redis_check(s, dkv_buf_append(room, parts[i]));
+/* The source argument of the EVAL that an EVALSHA or FCALL becomes. */
+static dkv_slice source_of(session *s, const dkv_redis_command *command, dkv_buf *room) {
+    if (!command->function && !command->source_at) return command->source;
+    if (command->source_at) dkv_redis_check(s, dkv_reference_write(command->source_at - 1, room));
+    if (command->function) {
+        dkv_slice line[] = {dkv_slice_of(DKV_CALL_MARK), command->function->name,
+                            dkv_slice_of("\n")};
+        for (size_t i = 0; i < sizeof line / sizeof *line; i++)
+            dkv_redis_check(s, dkv_buf_append(room, line[i]));
+    }
+    if (!command->source_at) dkv_redis_check(s, dkv_buf_append(room, command->source));
     return dkv_buf_slice(room);
 }
 
@@ -236,7 +245,7 @@ void dkv_redis_encode(session *s, const dkv_redis_command *command, dkv_buf *lis
     memcpy(at, args.at, args.n * sizeof *at);
     at[0] = dkv_slice_of(command->row->name);
     dkv_buf room = {0};
-    at[1] = command->function ? source_of_call(s, command->function, &room) : command->source;
+    at[1] = source_of(s, command, &room);
     dkv_redis_check(s, dkv_commands_add(list, (dkv_args){at, args.n}));
     dkv_buf_free(&room);
     free(at);
@@ -328,6 +337,31 @@ bool dkv_redis_script_enqueue(session *s, const dkv_redis_command *command) {
         dkv_redis_has(args, 1, "LOAD"))
         note(s, args.at[2]);
     return false;
+}
+
+/* Identifies a source without reading it. An EXEC pins the libraries, so their code stays put. */
+typedef struct seen_source {
+    char id[NAME_LEN]; /* the name of a script, or the address of a library's code */
+    uint32_t index;
+} seen_source;
+
+uint32_t dkv_redis_find_earlier_source(session *s, dkv_lru *seen, const dkv_redis_command *command,
+                                       uint32_t index) {
+    if (command->source.len <= NAME_LEN) return 0;
+    seen_source own = {.index = index};
+    if (command->function) {
+        memcpy(own.id, &command->source.data, sizeof command->source.data);
+    } else {
+        for (size_t i = 0; i < NAME_LEN; i++)
+            own.id[i] = (char)tolower(command->args.at[1].data[i]);
+    }
+    uint64_t sum = dkv_checksum((dkv_slice){(const uint8_t *)own.id, NAME_LEN}, 0);
+    seen_source *entry = dkv_lru_get(seen, sum);
+    if (entry) return memcmp(entry->id, own.id, NAME_LEN) == 0 ? 1 + entry->index : 0;
+    entry = dkv_lru_add(seen, sum, sizeof own, BYTES_MAX);
+    s->is_broken |= !entry;
+    if (entry) *entry = own;
+    return 0;
 }
 
 /* ---- SCRIPT ---- */
