@@ -1,13 +1,11 @@
-/* The memory of *long* connections: those with a command or a MULTI that needs the long limits of
- * wire/resp.h, or that finds no room among the others (memory.c). It is counted apart from theirs,
- * and may reach half of `limits.heavy_memory`.
+/* The memory of *long* connections: those with a MULTI above 1 MiB, or with a command that needs
+ * the long limits of wire/resp.h or finds no room among the others (memory.c). It is counted apart
+ * from theirs, and may reach half of `limits.heavy_memory`.
  *
  * 1. A command counts three times: it is received, perhaps queued, and sent on.
  * 2. If there is no room, the rest of the command stays unread. The connection that has been long
  *    for the longest time goes on in any case, so there is no deadlock.
  * 3. Meanwhile, a long connection ends that has neither sent nor read for ten seconds (memory.c).
- * 4. A short MULTI can make a long request, which has the source of each EVALSHA. That memory
- *    exists already, so it moves here only if there is room.
  */
 #include "plain/plain.h"
 
@@ -44,12 +42,6 @@ void dkv_plain_end_long(dkv_plain_connection *c) {
 
 bool dkv_plain_count_long(dkv_plain_connection *c, size_t memory) {
     const dkv_redis_session *s = &c->session;
-    if (!s->is_long) { /* rule 4 */
-        size_t others = c->plain->long_memory - c->long_memory;
-        if (s->batch_bytes <= DKV_RESP_COMMAND_MAX || c->socket.fd < 0) return false;
-        if (others && others + memory > room_of(c->plain)) return false;
-        c->session.is_long = true;
-    }
     size_t much = dkv_plain_is_scarce(c->plain) ? DKV_SOCKET_LARGE : DKV_VALUE_MAX;
     if (memory < much && s->needed < much && !c->lacks_room && !dkv_redis_is_publishing(s)) {
         dkv_plain_end_long(c);

@@ -38,7 +38,7 @@ void dkv_plain_count(dkv_plain_connection *c) {
     size_t in = c->socket.needed > c->socket.in.cap ? c->socket.needed : c->socket.in.cap;
     size_t memory = in + dkv_redis_memory(&c->session) - count_subscriber(c);
     if (c->socket.fd < 0) dkv_plain_end_long(c);
-    if (dkv_plain_count_long(c, memory)) memory = 0;
+    if (c->session.is_long && dkv_plain_count_long(c, memory)) memory = 0;
     c->plain->memory += memory - c->memory;
     c->memory = memory;
     size_t expected = c->socket.fd < 0 ? 0 : c->requests * c->expected_len;

@@ -379,7 +379,7 @@ void dkv_plain_count(dkv_plain_connection *c);
 /* The same, and applies the rules; call it between commands. May end any connection. */
 void dkv_plain_account(dkv_plain_connection *c);
 
-/* long.c: counts the memory of a long connection. Returns false for any other. */
+/* long.c: counts the memory of a long connection. Returns false if it no longer is one. */
 bool dkv_plain_count_long(dkv_plain_connection *c, size_t memory);
 
 bool dkv_plain_may_receive_long(dkv_plain_connection *c);

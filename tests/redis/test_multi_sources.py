@@ -101,6 +101,7 @@ def test_a_later_call_stays_read_only_and_its_error_names_the_script(client):
     assert "read-only" in str(error) and name in str(error)
 
 
+@pytest.mark.slow
 def test_calls_may_list_keys(client):
     name = client.script_load(
         "redis.call('incr', KEYS[1]) return redis.call('keys', 'a*')" + PADDING

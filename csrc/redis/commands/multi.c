@@ -46,7 +46,7 @@ bool dkv_redis_enqueue(session *s, const dkv_redis_command *command) {
     size_t len = s->queue.commands.len;
     for (size_t i = 0; i < args.n; i++) len += 4 + args.at[i].len;
     bool is_long = len > DKV_RESP_COMMAND_MAX && dkv_redis_has_heavy(s);
-    s->is_long |= is_long;
+    s->is_long |= len + s->queue.scripts.len > DKV_VALUE_MAX && dkv_redis_has_heavy(s);
     if (len > (is_long ? DKV_RESP_LONG_MAX : DKV_RESP_COMMAND_MAX)) {
         return dkv_redis_fail(s,
                               "ERR more than %d MiB of commands since MULTI: use several batches",
