@@ -38,6 +38,10 @@ def test_rights_for_settings_and_functions(launch, ports, tmp_path):
         guest.mset({"news:1": "hello", "secret": 7})
         assert app.fcall("run", 1, "app:n", "incr", "app:n") == 1
         assert app.pipeline().fcall("look", 1, "news:1", "get", "news:1").execute() == ["hello"]
+        name = app.script_load("return redis.call('get', ARGV[1])" + " " * 70_000)
+        shared = app.pipeline().evalsha(name, 1, "app:n", "app:n")
+        with pytest.raises(redis.ResponseError, match="may not"):
+            shared.evalsha(name, 1, "app:n", "secret").execute()
         refused = {
             app: "function flush; function delete own; function load x; fcall look 0 get secret;"
             "fcall look 1 secret ping; fcall run 1 news:1; config set notify-keyspace-events A",
