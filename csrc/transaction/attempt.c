@@ -642,6 +642,14 @@ static bool awaits_guesses(dkv_replica *replica, const dkv_moment *at, dkv_attem
     return false;
 }
 
+/* Without scripts, another run costs much less than another attempt for those who came late. */
+static bool is_cheap_to_run(const dkv_attempt *a) {
+    for (const dkv_transaction *t = a->members.first; t; t = t->next) {
+        if (t->is_cautious) return false;
+    }
+    return true;
+}
+
 /* Guesses or reads the keys. Returns true if the members can run, or already have their results. */
 static bool prepare_run(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) {
     if (awaits_guesses(replica, at, a)) return false;
@@ -656,6 +664,7 @@ static bool prepare_run(dkv_replica *replica, const dkv_moment *at, dkv_attempt 
     if (!a->has_guesses && !settle_notices(replica, at, a)) return false;
     if (at->now_ns > a->run_ns + dkv_ns_of_ms(RESULTS_MS) && !DKV_PLANTED(KEEP_OLD_TIME))
         a->has_results = false;
+    if (a->has_results && is_cheap_to_run(a)) dkv_attempt_take_members(replica, at, a, 0);
     if (a->has_results) return true;
     a->run_ns = at->now_ns;
     if (!dkv_replica_time(replica, at, a->until_ns, &a->now)) {

@@ -39,6 +39,7 @@ static void join(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a, dkv
     t->attempt = a;
     t->blind_runs = 0;
     t->seed = dkv_rand_next(&replica->commands_rand);
+    a->has_results = false;
     a->awaits_all |= t->kept.asked.awaits_all;
     a->awaits_long |= t->kept.asked.awaits_all && !t->kept.asked.awaits_briefly;
     a->locks_all |= t->losses >= LOSSES_MAX;

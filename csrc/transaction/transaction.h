@@ -13,6 +13,7 @@
  *    it runs on the records of the own store. The results count only when steps have read all keys,
  *    and have found the states that the run saw. Otherwise the commands run again. They also do if
  *    a member has conditions, publishes, has failed or has left, or if the guesses are 100 ms old.
+ *    A member that joins late costs a run too, so none may if that would repeat a script.
  * 4. Check: after the last read, each key must still have its lock, or be unwritten since then. So
  *    all keys had these states when the check began: the transactions take effect at that moment.
  *    The check is necessary because an ordinary write may replace a lock without knowing of it. If

@@ -96,6 +96,46 @@ static void a_deletion_takes_two_round_trips(void) {
     teardown();
 }
 
+static const answer *multi(int i, const char *text) {
+    return send_with(i, text, (dkv_request){.op = DKV_OP_TRANSACTION, .awaits_all = true});
+}
+
+/* Celery's workers send such MULTIs. The first has run on guesses when the second arrives. */
+static unsigned round_trips_of_late_multi(const char *key_and_fields) {
+    const char *fill = "for i = 1, ARGV[1] do redis.call('hset', KEYS[1], i, ('a'):rep(600)) end";
+    begin_with_lua();
+    CHECK(!await(eval(H, fill, key_and_fields))->err);
+    advance(5);
+    hold_all();
+    const answer *first = multi(H, "HDEL unacked 1");
+    flow();
+    const answer *late = multi(H, "HDEL unacked 1 2 3");
+    unsigned n = count_round_trips(late);
+    CHECK(number(first) == 1 && number(late) == 2);
+    CHECK(number(command(C, "HDEL unacked 1 2 3 4")) == 1);
+    teardown();
+    return n;
+}
+
+static void a_late_multi_shares_the_commit(void) {
+    CHECK(round_trips_of_late_multi("1 unacked 4") == 2);
+}
+
+static void a_late_multi_adds_only_a_stage_for_its_pages(void) {
+    CHECK(round_trips_of_late_multi("1 unacked 100") == 3);
+}
+
+static void a_late_multi_makes_no_script_run_again(void) {
+    begin_with_lua();
+    hold_all();
+    const answer *first = eval(H, "return redis.call('incr', 'x')", "1 x");
+    flow();
+    const answer *late = multi(H, "INCR x");
+    go_on();
+    CHECK(number(first) == 1 && number(late) == 2 && n_runs == 1);
+    teardown();
+}
+
 /* They are too many for a bundle, so they need a STAGE of their own. */
 static void new_pages_need_no_checks_of_other_keys(void) {
     const char *source =
@@ -127,6 +167,9 @@ static const check_test tests[] = {
     CHECK_TEST(a_job_takes_at_most_90_messages),
     CHECK_TEST(a_heavy_script_fills_large_bundles),
     CHECK_TEST(a_deletion_takes_two_round_trips),
+    CHECK_TEST(a_late_multi_shares_the_commit),
+    CHECK_TEST(a_late_multi_adds_only_a_stage_for_its_pages),
+    CHECK_TEST(a_late_multi_makes_no_script_run_again),
     CHECK_TEST(new_pages_need_no_checks_of_other_keys),
     CHECK_TEST(the_scripts_of_a_queue_have_one_meeting_key),
 };
