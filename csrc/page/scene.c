@@ -580,12 +580,8 @@ static void say_key(dkv_scene *s) {
 
 /* ---- the functions of the header ---- */
 
-/* The next five only keep the former observer informed, which may be a campaign. */
-static void pass_record(void *user, const dkv_record *record) {
-    const dkv_sim_observer *to = &((dkv_scene *)user)->former;
-    if (to->taken) to->taken(to->user, record);
-}
-
+/* The next four only keep the former observer informed, which may be a campaign. A scene must have
+ * no `taken`, because that callback would outlive it. */
 static uint32_t pass_publication(void *user, uint16_t node, const dkv_publication *publication) {
     const dkv_sim_observer *to = &((dkv_scene *)user)->former;
     return to->deliver ? to->deliver(to->user, node, publication) : 0;
@@ -622,7 +618,6 @@ int dkv_scene_new(dkv_world *world, int64_t start_ns, dkv_scene **out) {
                                        .answered = on_answered,
                                        .finished = on_finished,
                                        .noticed = on_notice,
-                                       .taken = pass_record,
                                        .deliver = pass_publication,
                                        .miss = pass_miss,
                                        .has_subscribers = has_subscribers,

@@ -918,3 +918,16 @@ def test_the_ring_is_not_read_while_another_thread_runs_the_world() -> None:
         if refusals:
             break
     assert refusals == {"another thread is using this world"}
+
+
+def test_a_world_runs_on_unchanged_after_it_was_drawn() -> None:
+    drawn, other = World(3, seed=1), World(3, seed=1)
+    for number in range(10):
+        assert "<svg" in drawn._repr_svg_()
+        litter = [b"\xff" * size for size in range(500, 5000, 16)]  # reuses freed memory
+        for world in (drawn, other):
+            world.kill("n3")
+            world.put(f"key {number}", litter[0], level="quorum", via="n1")
+            world.start("n3")
+            world.run(seconds=3)
+    assert drawn.converged() and drawn.trace == other.trace
