@@ -927,7 +927,7 @@ def test_a_world_runs_on_unchanged_after_it_was_drawn() -> None:
         litter = [b"\xff" * size for size in range(500, 5000, 16)]  # reuses freed memory
         for world in (drawn, other):
             world.kill("n3")
-            world.put(f"key {number}", litter[0], level="quorum", via="n1")
+            world.wait(world.submit("put", f"key {number}", litter[0], level="quorum", via="n1"))
             world.start("n3")
             world.run(seconds=3)
     assert drawn.converged() and drawn.trace == other.trace
