@@ -100,6 +100,7 @@ static member add_multi(session *s, gathering *g) {
 }
 
 static bool opens_multi(const session *s, const dkv_redis_command *command) {
+    if (DKV_PLANTED(SPLIT_MULTI)) return false;
     return dkv_redis_is(command, DKV_REDIS_OPENS_QUEUE) && !s->redis->prefers_batches;
 }
 
