@@ -569,6 +569,8 @@ pytestmark = pytest.mark.release
         ("AWAIT_HOT_HINT", "test_hot_keys", "only_hints_up_to_the_closed_time_delay_the_horizon"),
         ("IGNORE_OLD_HINT", "test_hot_keys", "only_hints_up_to_the_closed_time_delay_the_horizon"),
         # Campaigns find these very rarely.
+        ("IGNORE_ACCEPTED", "test_register", "members_never_decide_on_two_values"),
+        ("SPLIT_AFTER_UNKNOWN", "test_session_groups", "an_unknown_outcome_is_that_of_all_members"),
         ("BLAME_ACCEPTING", "test_member", "slow_node_keeps_a_peer_that_accepts_its_links"),
         ("JOIN_TOO_EARLY", "test_rare_losses", "a_new_replica_waits_for_each_former_one"),
         ("FILL_LOST", "test_deaths", "keys_do_not_move_to_a_lost_member"),

@@ -2,7 +2,10 @@
  * repeated. */
 #include "node/register.h"
 
+#include <stdlib.h>
+
 #include "base/err.h"
+#include "base/plant.h"
 #include "check.h"
 
 #define VOTERS_MAX 7u
@@ -81,6 +84,7 @@ static void finish(void) {
 }
 
 static void members_never_decide_on_two_values(void) {
+    CHECK(dkv_plant_choose(getenv("DKV_PLANT")) == DKV_OK); /* see test_planted.py */
     unsigned early = 0;
     for (uint64_t run = 0; run < 20 * check_runs; run++) {
         dice.state = check_seed + run;
