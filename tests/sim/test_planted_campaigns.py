@@ -102,7 +102,7 @@ PLANTS = {
     "SHORT_COUNTDOWN": Plant("FALSE_NOT_FOUND LOST_WRITE", "skew", 6),
     "RENEW_END": Plant("WRONG_END", "kill power_cut", 771),
     "BLAME_PEERS": Plant("FALSE_DOWN", "pause", 428),
-    "IGNORE_QUEUE": Plant("FALSE_DOWN", "slow_cpu", 44),
+    "IGNORE_QUEUE": Plant("FALSE_DOWN", "slow_cpu", 67),
     "TRY_ONCE": Plant("FALSE_DOWN", "power_cut", 54),
     "SKIP_BARRIER": Plant("NOT_CONVERGED", "change", 3),
     "READ_TOO_EARLY": Plant("FALSE_NOT_FOUND READ_ORDER", "change", 400),
