@@ -16,7 +16,10 @@ _spec.loader.exec_module(_native)
 globals().update({{name: getattr(_native, name) for name in {names!r}}})
 """
 # What tests need to prepare their clusters, and to compare with.
-LENT = {_core: ("World", "plant"), _net: ("issue_certificate", "certificate_hosts")}
+LENT = {
+    _core: ("World", "plant", "campaign_parts"),
+    _net: ("issue_certificate", "certificate_hosts"),
+}
 
 
 def build(directory: Path, *, like_windows: bool, runs_nodes: bool) -> dict[str, str]:

@@ -37,7 +37,6 @@ CANNOT_APPLY = {
     "python/test_client.py::test_close_ends_calls": "it expects two threads on one connection",
     "python/test_closed.py::test_a_stopped_node": IN_PROCESS,
     "python/test_doctests.py::test_examples_work[dkv.node]": IN_PROCESS,
-    "python/test_doctests.py::test_examples_work[dkv.sim.campaign]": "this wheel has no simulator",
     "python/test_ending.py::test_python_exits_cleanly_with[an open node]": IN_PROCESS,
     "python/test_ending.py::test_python_exits_cleanly_with[a node and its": IN_PROCESS,
     "python/test_ending.py::test_python_exits_cleanly_with[an open cluster": OWN_NODES,
