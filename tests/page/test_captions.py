@@ -110,7 +110,6 @@ SENTENCES: dict[str, Check] = {
     ),
     r"(some )?(reads|writes|reads and writes) have failed( in the last 5 s)?": has_failed,
     r"every key can still be read": lambda facts, _: facts.can_read_all(),
-    rf"writes that are sent to {NODES} get no answer": lambda facts, _: not facts.can_write_all(),
     rf"writes to the keys of {NODES} fail at the default level “all”, which needs all 3 copies": (
         lambda facts, text: (
             named(text) == refusing(facts) and facts.writes_fail("all", named(text), 1)

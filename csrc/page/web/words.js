@@ -149,10 +149,6 @@ function writeService(ring, state) {
   if (!hasQuorum(ring, state)) {
     return `${atAll} Level “quorum” fails too where fewer than ${quorumOf(copies)} are left.`;
   }
-  const paused = members(state, (node) => !ring.live && node.state === 'paused');
-  if (paused.length) {
-    return `${atAll} Writes that are sent to ${some(named(ring, paused))} get no answer.`;
-  }
   return state.cuts.length ? atAll : `${atAll} Level “quorum” still works.`;
 }
 
