@@ -1,5 +1,6 @@
 """Each chapter of the guided stories says what is true when it ends."""
 
+import json
 from collections.abc import Callable
 
 import pytest
@@ -42,16 +43,20 @@ def balances(world: World) -> list[bytes | None]:
     return [world.get(key) for key in ("savings", "wallet")]
 
 
-def is_locked(world: World, key: str) -> bool:
-    """Each transfer stores two records of a key after its put: the lock, and then a value."""
-    applied = world.trace.filter("message", text=f" {key} version ")
-    return len({entry.text.split()[-1] for entry in applied if "apply " in entry.text}) % 2 == 0
+def locks(world: World) -> set[bool]:
+    """Whether the copies of savings and wallet in the stores of running nodes are locked."""
+    return {
+        copy["locked"]
+        for key in ("savings", "wallet")
+        for copy in json.loads(world._native.scene(key)[1])["key"]["replicas"]
+        if world.state(world.nodes[copy["node"]]) == "running"
+    }
 
 
 def is_interrupted(world: World) -> bool:
     """Whether the coordinator of a transfer is dead, and has left both keys locked."""
     kind, _, outcome, *_ = last(world)
-    are_locked = is_locked(world, "savings") and is_locked(world, "wallet")
+    are_locked = locks(world) == {True}
     return (kind, outcome, world.state("n5")) == ("transaction", "unknown", "ended") and are_locked
 
 
@@ -89,9 +94,9 @@ CHECKS: dict[str, list[Callable[[World], bool]]] = {
     "All or nothing": [
         lambda w: balances(w) == [b"100", b"0"] and len(replicas(w, "savings", "wallet")) > 3,
         lambda w: is_interrupted(w) and balances(w) == [b"100", b"0"],
-        lambda w: last(w)[:4] == ("get", None, None, b"100") and not is_locked(w, "wallet"),
+        lambda w: last(w)[:4] == ("get", None, None, b"100") and locks(w) == {False},
         lambda w: is_interrupted(w) and balances(w) == [b"90", b"10"],
-        lambda w: last(w)[:4] == ("get", None, None, b"90") and not is_locked(w, "wallet"),
+        lambda w: last(w)[:4] == ("get", None, None, b"90") and locks(w) == {False},
         lambda w: last(w)[:4] == ("get", None, None, b"10"),
     ],
 }

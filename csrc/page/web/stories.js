@@ -155,7 +155,7 @@ export const STORIES = [
       [3.5, 'get,savings,one'],
       [8, 'start,5'],
       [10, 'transfer,savings,wallet,10,5'],
-      [11.84, 'kill,5'],
+      [11.72, 'kill,5'],
       [13, 'get,savings,one'],
       [16, 'get,wallet,one'],
     ),
