@@ -406,6 +406,60 @@ static void a_failed_watch_needs_a_write_or_an_excuse(void) {
     discard();
 }
 
+/* Increments a key through node 0, and then through `second`. Returns whether the check of a calm
+ * world accepts a read whose recorded version is changed to a later one. */
+static bool accepts_new_version(int second, int64_t pause_ns) {
+    is_calm = true;
+    begin(3, 0, 3);
+    dkv_request add = increment_by_one;
+    uint64_t number;
+    add.key = dkv_slice_of("sum0");
+    for (int via = 0; via < 3; via++) { /* opens all links */
+        CHECK(dkv_world_submit(world, 0, via, &add, &number) == DKV_OK);
+        advance(1100);
+    }
+    CHECK(dkv_world_submit(world, 0, 0, &add, &number) == DKV_OK);
+    CHECK(dkv_world_run_for(world, pause_ns) == DKV_OK);
+    CHECK(dkv_world_submit(world, 1, second, &add, &number) == DKV_OK);
+    advance(2000);
+    dkv_request get = {.op = DKV_OP_GET, .key = add.key, .level = DKV_LEVEL_QUORUM};
+    ((dkv_sim_result *)run_for_client_0(get))->version.hlc++;
+    advance(50);
+    dkv_violation violation;
+    bool accepts = dkv_check_history(judge, world, &violation);
+    CHECK(accepts || violation.rule == DKV_RULE_NOT_LINEAR);
+    discard();
+    return accepts;
+}
+
+/* In a calm world, all replicas try to create a key at once, and then a client reads it. */
+static uint32_t count_renewals_in_races(void) {
+    is_calm = true;
+    begin(3, 0, 3);
+    for (unsigned i = 0; i < 10; i++) {
+        char name[16];
+        snprintf(name, sizeof name, "sum%u", i);
+        dkv_slice key = dkv_slice_of(name), one = dkv_slice_of("1");
+        dkv_request put = {.op = DKV_OP_PUT, .key = key, .value = one, .condition = DKV_IF_ABSENT};
+        uint64_t number;
+        for (uint16_t via = 0; via < 3; via++)
+            CHECK(dkv_world_submit(world, via, via, &put, &number) == DKV_OK);
+        advance(100);
+        dkv_request get = {.op = DKV_OP_GET, .key = key, .level = DKV_LEVEL_QUORUM};
+        CHECK(run_for_client_0(get)->err == DKV_OK);
+    }
+    advance(2000);
+    uint32_t renewals = count_excuses(DKV_EXCUSE_NEW_VERSION);
+    discard();
+    return renewals;
+}
+
+static void a_new_version_needs_a_fault_or_a_race_of_two_coordinators(void) {
+    CHECK(count_renewals_in_races() > 0);
+    CHECK(!accepts_new_version(0, 0));
+    CHECK(!accepts_new_version(1, 1100 * MS));
+}
+
 /* Runs one transaction, and then two machines lose their disks. Returns for how many of all pairs
  * the check gives up the account. */
 static unsigned count_fatal_pairs(const char *id) {
@@ -539,6 +593,30 @@ static void a_node_blames_a_peer_only_if_it_is_too_far_behind_for_the_pong(void)
     CHECK(blames_peer(2750));
 }
 
+static void a_peer_may_be_blamed_only_until_it_has_caught_up(void) {
+    uint32_t silence_ms = dkv_timing_or_default((dkv_timing){0}).silence_ms;
+    begin(2, 0, 2);
+    dkv_world_slow_cpu(world, 0, 2000);
+    keep_busy(3 * silence_ms);
+    advance(50);
+    dkv_world_slow_cpu(world, 0, 0);
+    dkv_request put = {.op = DKV_OP_PUT, .key = dkv_slice_of("key0"), .timeout_ms = 10000};
+    uint64_t number;
+    CHECK(dkv_world_submit(world, 0, 1, &put, &number) == DKV_OK);
+    advance(silence_ms + 500);
+    CHECK(dkv_node_reach(dkv_world_node(world, 1), 0) == DKV_REACH_DOWN);
+    dkv_world_pause(world, 1); /* so it keeps its verdict */
+    while (!dkv_world_runs_well(world, 0, 2 * dkv_ns_of_ms(silence_ms)))
+        CHECK(dkv_world_run_for(world, MS) == DKV_OK);
+    dkv_violation violation;
+    expect(dkv_check_reach(judge, world, silence_ms, &violation), &violation);
+    advance(100);
+    judge->down[judge->n_nodes] = false; /* as if the verdict were new */
+    CHECK(!dkv_check_reach(judge, world, silence_ms, &violation));
+    CHECK(violation.rule == DKV_RULE_FALSE_DOWN);
+    discard();
+}
+
 static void the_observer_of_a_drill_hides_no_record_from_the_check(void) {
     begin(3, 0, 3);
     dkv_sim_observer former = dkv_world_observe(world, &(dkv_sim_observer){0});
@@ -566,10 +644,12 @@ static const check_test tests[] = {
     CHECK_TEST(the_check_counts_a_key_with_commands_that_the_only_replica_forgets),
     CHECK_TEST(the_check_counts_a_tombstone_that_only_a_command_explains),
     CHECK_TEST(a_failed_watch_needs_a_write_or_an_excuse),
+    CHECK_TEST(a_new_version_needs_a_fault_or_a_race_of_two_coordinators),
     CHECK_SLOW_TEST(only_the_replicas_of_an_account_a_decision_or_a_receipt_can_lose_it),
     CHECK_TEST(a_node_names_no_gap_where_it_may_have_lost_a_key),
     CHECK_TEST(a_node_may_hold_a_key_that_only_a_transaction_has_named),
     CHECK_TEST(a_node_blames_a_peer_only_if_it_is_too_far_behind_for_the_pong),
+    CHECK_TEST(a_peer_may_be_blamed_only_until_it_has_caught_up),
 };
 
 CHECK_MAIN(tests)

@@ -289,8 +289,10 @@ bool dkv_check_reach(dkv_check *check, const dkv_world *world, uint32_t silence_
         bool was_down = check->down[i];
         bool knows = running && peer < dkv_node_map(running)->n_numbers;
         check->down[i] = knows && dkv_node_reach(running, peer) == DKV_REACH_DOWN;
+        /* A peer's backlog can outlast its lack of CPU time, and then it really is silent. */
         bool is_false = check->down[i] && !was_down && takes_part(world, node) &&
                         takes_part(world, peer) && !dkv_world_is_overwhelmed(world, node) &&
+                        !dkv_world_is_overwhelmed(world, peer) &&
                         dkv_world_runs_well(world, peer, 2 * silence_ns);
         if (is_false) {
             return dkv_check_fail(out, DKV_RULE_FALSE_DOWN, NONE, NONE, "%s considers %s dead",
