@@ -131,7 +131,7 @@ static void choose_deletions(campaign *c) {
     if (c->length_ns < 6000 * MS) c->length_ns = 6000 * MS;
 }
 
-/* Whether nothing fails or is slow, and the conditional writes of a key meet at one node. */
+/* Whether nothing fails or is slow, and the world does not scatter conditional writes. */
 static bool is_calm(const campaign *c, const dkv_world_options *options) {
     const dkv_net_options *net = &options->net;
     bool is_even = !net->slow_ppm && !net->latency.heavy_tail;
@@ -251,8 +251,9 @@ static int make_world(campaign *c, uint64_t seed, bool keep_trace) {
         dkv_check_options assumed = {.clocks_known = !(c->faults & ~(1u << DKV_FAULT_SKEW)),
                                      .is_calm = is_calm(c, &options)};
         c->is_calm = assumed.is_calm;
-        err = dkv_check_new(&assumed, &c->check);
-        if (!err) err = dkv_world_new(&options, &c->world);
+        err = dkv_world_new(&options, &c->world);
+        assumed.world = c->world;
+        if (!err) err = dkv_check_new(&assumed, &c->check);
     }
     const dkv_sim_observer observer = {.user = c,
                                        .message = on_message,

@@ -15,7 +15,8 @@ static inline void begin(uint16_t machines, uint16_t spares, uint8_t replication
     CHECK(dkv_plant_choose(getenv("DKV_PLANT")) == DKV_OK); /* see test_planted.py */
     forget_ms = 200;
     setup(machines, spares, replication);
-    CHECK(dkv_check_new(&(dkv_check_options){.is_calm = is_calm}, &judge) == DKV_OK);
+    CHECK(dkv_check_new(&(dkv_check_options){.is_calm = is_calm, .world = world}, &judge) ==
+          DKV_OK);
     is_calm = false;
     dkv_world_observe(
         world, &(dkv_sim_observer){

@@ -406,9 +406,9 @@ static void a_failed_watch_needs_a_write_or_an_excuse(void) {
     discard();
 }
 
-/* Increments a key through node 0, and then through `second`. Returns whether the check of a calm
- * world accepts a read whose recorded version is changed to a later one. */
-static bool accepts_new_version(int second, int64_t pause_ns) {
+/* Increments a key through node 0, and then through `second`. After `later_ms`, node 0 adds zero.
+ * Returns whether the check of a calm world accepts that version if this write had failed. */
+static bool accepts_new_version(int second, unsigned pause_ms, unsigned later_ms) {
     is_calm = true;
     begin(3, 0, 3);
     dkv_request add = increment_by_one;
@@ -419,45 +419,65 @@ static bool accepts_new_version(int second, int64_t pause_ns) {
         advance(1100);
     }
     CHECK(dkv_world_submit(world, 0, 0, &add, &number) == DKV_OK);
-    CHECK(dkv_world_run_for(world, pause_ns) == DKV_OK);
+    advance(pause_ms);
     CHECK(dkv_world_submit(world, 1, second, &add, &number) == DKV_OK);
+    advance(later_ms);
+    add.by = 0;
+    CHECK(dkv_world_submit(world, 2, 0, &add, &number) == DKV_OK);
     advance(2000);
-    dkv_request get = {.op = DKV_OP_GET, .key = add.key, .level = DKV_LEVEL_QUORUM};
-    ((dkv_sim_result *)run_for_client_0(get))->version.hlc++;
-    advance(50);
     dkv_violation violation;
-    bool accepts = dkv_check_history(judge, world, &violation);
+    expect(dkv_check_history(judge, world, &violation), &violation);
+    dkv_sim_op *last = (dkv_sim_op *)dkv_world_op(world, number);
+    last->request.condition = DKV_IF_ABSENT;
+    last->result.err = DKV_ERR_CONDITION;
+    bool accepts = dkv_check_linear(judge, world, judge->first_key, &violation);
     CHECK(accepts || violation.rule == DKV_RULE_NOT_LINEAR);
     discard();
     return accepts;
 }
 
-/* In a calm world, all replicas try to create a key at once, and then a client reads it. */
-static uint32_t count_renewals_in_races(void) {
-    is_calm = true;
-    begin(3, 0, 3);
-    for (unsigned i = 0; i < 10; i++) {
-        char name[16];
-        snprintf(name, sizeof name, "sum%u", i);
-        dkv_slice key = dkv_slice_of(name), one = dkv_slice_of("1");
-        dkv_request put = {.op = DKV_OP_PUT, .key = key, .value = one, .condition = DKV_IF_ABSENT};
-        uint64_t number;
-        for (uint16_t via = 0; via < 3; via++)
-            CHECK(dkv_world_submit(world, via, via, &put, &number) == DKV_OK);
-        advance(100);
-        dkv_request get = {.op = DKV_OP_GET, .key = key, .level = DKV_LEVEL_QUORUM};
-        CHECK(run_for_client_0(get)->err == DKV_OK);
-    }
-    advance(2000);
-    uint32_t renewals = count_excuses(DKV_EXCUSE_NEW_VERSION);
-    discard();
-    return renewals;
+static void a_new_version_needs_a_fault_or_a_race_of_two_coordinators(void) {
+    CHECK(!accepts_new_version(0, 0, 0));       /* a race at one coordinator */
+    CHECK(!accepts_new_version(1, 1100, 1100)); /* two coordinators, but no race */
+    CHECK(!accepts_new_version(1, 0, 200));     /* their race is over */
 }
 
-static void a_new_version_needs_a_fault_or_a_race_of_two_coordinators(void) {
-    CHECK(count_renewals_in_races() > 0);
-    CHECK(!accepts_new_version(0, 0));
-    CHECK(!accepts_new_version(1, 1100 * MS));
+/* All replicas try to create the key at once. One wins, and a read finds its value. Returns whether
+ * the value has another version by then. */
+static bool race_renews(dkv_slice key) {
+    static const char *const values[] = {"1", "2", "3"};
+    uint64_t numbers[3];
+    for (uint16_t via = 0; via < 3; via++) {
+        dkv_request put = {.op = DKV_OP_PUT, .key = key, .condition = DKV_IF_ABSENT};
+        put.value = dkv_slice_of(values[via]);
+        CHECK(dkv_world_submit(world, via, via, &put, &numbers[via]) == DKV_OK);
+    }
+    advance(100);
+    for (unsigned i = 0; i < 3; i++) await(numbers[i]);
+    dkv_request get = {.op = DKV_OP_GET, .key = key, .level = DKV_LEVEL_QUORUM};
+    const dkv_sim_result *found = run_for_client_0(get), *won = NULL;
+    for (unsigned i = 0; i < 3; i++) {
+        const dkv_sim_op *put = dkv_world_op(world, numbers[i]);
+        bool has_won = dkv_slice_eq(found->value, put->request.value);
+        CHECK(put->result.err == (has_won ? DKV_OK : DKV_ERR_CONDITION));
+        if (has_won) won = &put->result;
+    }
+    CHECK(found->err == DKV_OK && won);
+    return dkv_version_cmp(found->version, won->version) != 0;
+}
+
+static void a_race_of_coordinators_may_change_the_version_but_not_the_value(void) {
+    uint32_t renewals = 0;
+    is_calm = true;
+    begin(3, 0, 3);
+    for (unsigned i = 0; i < 200; i++) {
+        char name[16];
+        snprintf(name, sizeof name, "sum%u", i);
+        renewals += race_renews(dkv_slice_of(name));
+    }
+    advance(2000);
+    CHECK(renewals > 0 && count_excuses(DKV_EXCUSE_NEW_VERSION) == renewals);
+    discard();
 }
 
 /* Runs one transaction, and then two machines lose their disks. Returns for how many of all pairs
@@ -645,6 +665,7 @@ static const check_test tests[] = {
     CHECK_TEST(the_check_counts_a_tombstone_that_only_a_command_explains),
     CHECK_TEST(a_failed_watch_needs_a_write_or_an_excuse),
     CHECK_TEST(a_new_version_needs_a_fault_or_a_race_of_two_coordinators),
+    CHECK_TEST(a_race_of_coordinators_may_change_the_version_but_not_the_value),
     CHECK_SLOW_TEST(only_the_replicas_of_an_account_a_decision_or_a_receipt_can_lose_it),
     CHECK_TEST(a_node_names_no_gap_where_it_may_have_lost_a_key),
     CHECK_TEST(a_node_may_hold_a_key_that_only_a_transaction_has_named),

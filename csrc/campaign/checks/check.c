@@ -66,6 +66,7 @@ void dkv_check_del(dkv_check *check) {
     for (size_t i = 0; i < check->ends.cap; i++) free(check->ends.slots[i].value);
     dkv_map_free(&check->ends);
     free(check->open);
+    free(check->ballots);
     dkv_horizons_free(&check->horizons);
     free(check->down);
     free(check->epochs);
@@ -239,6 +240,7 @@ void dkv_check_on_message(void *user, uint16_t from, uint16_t to, const dkv_mess
     dkv_check *check = user;
     if (message->kind == DKV_MSG_FORWARD && dkv_request_is_decided(&message->forward))
         check->forwards = (dkv_forwards){check->forwards.n + 1, from, to};
+    dkv_check_see_ballot(check, from, message);
     /* All replicas may decline an offer or a tentative record. They count once one takes them. */
     bool is_record = message->kind == DKV_MSG_APPLY && message->terms.kind != DKV_TERMS_OFFER &&
                      !message->is_tentative;

@@ -128,9 +128,10 @@ typedef struct dkv_check_options {
     /* No fault keeps nodes from knowing each other's clocks. So keys must end in time although one
      * clock is wrong. Otherwise this is checked only if all clocks agreed. */
     bool clocks_known;
-    /* Nothing fails or is slow, and the conditional writes of a key meet at one node. So a key
-     * without ordinary writes gets a new version only when it is written. */
+    /* Nothing fails or is slow. So a key without ordinary writes gets a new version only when it
+     * is written, or when the rounds of two nodes collide (collisions.c). */
     bool is_calm;
+    const dkv_world *world; /* tells when a message is sent */
 } dkv_check_options;
 
 /* *out is owned by the caller. NO_MEMORY. */

@@ -1,7 +1,7 @@
 /* The internals of a check, shared by check.c (collects facts), rules.c (applies the rules for what
  * nodes hold), history.c (those for operations), deletions.c (for tombstones and horizons),
- * updates_check.c (for keys with conditional writes), conflicts.c (for failed watches), decisions.c
- * (for what transactions store) and lifetimes.c (for expiry). */
+ * updates_check.c (for keys with conditional writes), collisions.c (for their rounds), conflicts.c
+ * (for failed watches), decisions.c (for what transactions store) and lifetimes.c (for expiry). */
 #ifndef DKV_CAMPAIGN_CHECK_STATE_H
 #define DKV_CAMPAIGN_CHECK_STATE_H
 
@@ -96,6 +96,15 @@ typedef struct seen_version {
     uint64_t op;     /* the operation whose result has the version; DKV_CHECK_NO_OP: none */
 } seen_version;
 
+/* A message of a round. */
+typedef struct sent_ballot {
+    uint64_t token;
+    dkv_version ballot;
+    int64_t sent_ns;
+    uint16_t node;
+    bool has_record; /* otherwise it asks for a promise */
+} sent_ballot;
+
 /* What dkv_check_running has last seen of a node. Most steps change no record, and checking all
  * keys again after them would take a third of a campaign's time. */
 typedef struct sight {
@@ -129,6 +138,8 @@ struct dkv_check {
     uint64_t *epochs;  /* [node]: of the latest cluster map that it has ever had */
     sight *sights;     /* [node] */
     uint64_t n_confirmed; /* rises with each reply to a write, and each dkv_check_whole */
+    sent_ballot *ballots; /* oldest first; only in a calm world */
+    size_t n_ballots, ballots_cap;
     seen_version *seen_versions;
     uint64_t ops_known;      /* operations already in `keys` and `contents` */
     uint64_t attempts_known; /* attempts already considered for `open` */
@@ -310,6 +321,14 @@ bool dkv_check_tombstone(const dkv_check *check, const dkv_world *world, key_fac
 /* Checks EARLY_HORIZON for the running replicas of the key. `epoch` is that of dkv_world_map. */
 bool dkv_check_settled(dkv_check *check, dkv_world *world, uint64_t epoch, key_facts *key,
                        dkv_violation *out);
+
+/* ---- collisions.c ---- */
+
+/* Notes the message if it belongs to a round. */
+void dkv_check_see_ballot(dkv_check *check, uint16_t from, const dkv_message *message);
+
+/* Whether a round has sent the record with this version in a race with another coordinator. */
+bool dkv_check_has_collided(const dkv_check *check, const key_facts *key, dkv_version version);
 
 /* ---- conflicts.c ---- */
 

@@ -35,11 +35,13 @@ typedef struct search {
 /* ---- one operation ---- */
 
 /* Whether the key can have this version now. From then on it has. */
-static bool finds_version(const search *s, dkv_version version, state *key) {
+static bool finds_version(const search *s, const dkv_linear_op *op, dkv_version version,
+                          state *key) {
     int order = dkv_version_cmp(version, key->version);
     bool renews = !key->is_later && order != 0;
+    bool may_renew = s->may_renew || op->may_find_renewal;
     if (key->is_later && order <= 0) return false;
-    if (renews && (order < 0 || !s->may_renew || !dkv_version_is_ballot(version))) return false;
+    if (renews && (order < 0 || !may_renew || !dkv_version_is_ballot(version))) return false;
     key->version = version;
     key->is_later = false;
     key->renewed |= renews;
@@ -50,7 +52,7 @@ static bool holds(const search *s, const dkv_linear_op *op, bool is_present, sta
     switch (op->condition) {
     case DKV_IF_ABSENT: return !is_present;
     case DKV_IF_PRESENT: return is_present;
-    case DKV_IF_VERSION: return is_present && finds_version(s, op->if_version, key);
+    case DKV_IF_VERSION: return is_present && finds_version(s, op, op->if_version, key);
     default: return true;
     }
 }
@@ -106,7 +108,7 @@ static bool apply(const search *s, const dkv_linear_op *op, bool is_present, sta
     if (op->tells_value && is_present && op->found != key->value) return false;
     if (op->has_failed && !fails(op, is_present)) return false;
     if (op->has_failed || op->op == DKV_OP_GET) {
-        return !is_present || finds_version(s, op->version, key);
+        return !is_present || finds_version(s, op, op->version, key);
     }
     return holds(s, op, is_present, key) && change(op, is_present, key);
 }

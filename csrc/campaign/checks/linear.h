@@ -52,6 +52,8 @@ typedef struct dkv_linear_op {
     int64_t found;       /* the value before the operation */
     int64_t result;      /* INCREMENT: the new value; a put that appends: its number of digits */
     dkv_version version; /* of the key after the operation; none: not known */
+    /* The key may have got the version that the operation finds without a write. */
+    bool may_find_renewal;
 } dkv_linear_op;
 
 typedef enum dkv_linear_verdict {

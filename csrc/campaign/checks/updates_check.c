@@ -49,53 +49,21 @@ static bool convert(const dkv_check *check, const dkv_world *world, const dkv_si
     return !result->err || to->has_failed || (is_get && result->err == DKV_ERR_NOT_FOUND);
 }
 
-static uint64_t distance(uint64_t a, uint64_t b) {
-    return a > b ? a - b : b - a;
-}
-
-/* Whether another coordinator has sent a record of the key within `ns` of this ballot. The origins
- * of one coordinator differ only by the places of the updates in their round. */
-static bool has_rival(const dkv_check *check, const key_facts *key, dkv_version ballot,
-                      int64_t ns) {
-    for (const seen_version *seen = check->seen_versions; seen; seen = seen->next) {
-        if (seen->token != key->hash.token || !dkv_version_is_ballot(seen->version)) continue;
-        if (distance(seen->version.origin, ballot.origin) <= DKV_LINEAR_MAX) continue;
-        if (dkv_ns_of_ms(dkv_hlc_ms(distance(seen->version.hlc, ballot.hlc))) <= ns) return true;
-    }
-    return false;
-}
-
-/* Whether two nodes have coordinated concurrent writes of the key. That needs no fault (rule 5 of
- * meeting.h), and the loser's seal gives the value a new version (rule 3 of doubt.h). A rival
- * that has only asked for promises, or whose offer all have declined, goes unnoticed. */
-static bool has_collision(const dkv_check *check, const dkv_world *world, const key_facts *key) {
-    for (size_t i = 0; i < key->ops.n; i++) {
-        const dkv_sim_op *won = dkv_world_op(world, key->ops.at[i]);
-        if (!dkv_op_writes(won->request.op) || won->result.err) continue;
-        if (!dkv_version_is_ballot(won->result.version)) continue;
-        for (size_t k = 0; k < key->ops.n; k++) {
-            const dkv_sim_op *other = dkv_world_op(world, key->ops.at[k]);
-            int64_t before_ns = won->answered_ns - other->invoked_ns;
-            int64_t after_ns = other->answered_ns - won->invoked_ns;
-            if (k == i || !dkv_op_writes(other->request.op) || before_ns <= 0 || after_ns <= 0)
-                continue;
-            int64_t ns = before_ns > after_ns ? before_ns : after_ns;
-            if (has_rival(check, key, won->result.version, ns)) return true;
-        }
-    }
-    return false;
-}
-
 static dkv_linear_verdict find_order(const dkv_check *check, const dkv_world *world,
                                      const key_facts *key, int64_t upto_ns) {
     dkv_linear_op history[DKV_LINEAR_MAX];
     size_t n = 0;
-    bool may_renew = !check->options.is_calm || has_collision(check, world, key);
+    bool may_renew = !check->options.is_calm;
     assert(key->ops.n <= DKV_LINEAR_MAX);
     for (size_t i = 0; i < key->ops.n; i++) {
         const dkv_sim_op *op = dkv_world_op(world, key->ops.at[i]);
         may_renew |= is_ordinary_write(&op->request);
         n += convert(check, world, op, upto_ns, &history[n]);
+    }
+    for (dkv_linear_op *op = history; !may_renew && op < history + n; op++) {
+        bool only_reads = op->op == DKV_OP_GET || op->has_failed;
+        op->may_find_renewal =
+            dkv_check_has_collided(check, key, only_reads ? op->version : op->if_version);
     }
     return dkv_linear_check(history, n, may_renew);
 }
