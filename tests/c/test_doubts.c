@@ -2,6 +2,7 @@
 #include "coordinator/outcome/journal.h"
 #include "heal/horizon.h"
 #include "round_world.h"
+#include "store/store_impl.h"
 
 /* After this increment, the other nodes forward the updates of `x`. */
 static void begin_at_home(void) {
@@ -153,6 +154,30 @@ static void any_node_tells_the_outcome_of_a_ticket(void) {
     teardown();
 }
 
+/* The node refuses writes until its disk is no longer slow. */
+static void make_busy(int i) {
+    nodes[i].slow_disk = true;
+    plant(i, "backlog", "1", dkv_hlc_of_ms(wall_ms(H)));
+    store_of(i)->unsynced_max_bytes = 1;
+}
+
+static void a_doubt_waits_for_busy_replicas_until_its_deadline(void) {
+    begin_at_home();
+    dkv_request sent = with_ticket();
+    CHECK(number(send_with(H, "INCR x", sent)) == 2);
+    for (int i = 0; i < 3; i++) make_busy(i);
+    CHECK(await(command(C, "INCR x"))->err == DKV_ERR_BUSY);
+    const answer *a = ask_outcome(C, "INCR x", sent);
+    sent.timeout_ms = 300;
+    const answer *hurried = ask_outcome(B, "INCR x", sent);
+    advance(400);
+    CHECK(hurried->times && hurried->outcome == DKV_OUTCOME_UNKNOWN);
+    CHECK(!a->times);
+    for (int i = 0; i < 3; i++) nodes[i].slow_disk = false;
+    CHECK(number(a) == 2 && finds(B, "x", "2"));
+    teardown();
+}
+
 /* Only the dead coordinator has the record. */
 static void an_update_that_was_not_applied_never_wins(void) {
     begin_at_home();
@@ -226,6 +251,7 @@ static const check_test tests[] = {
     CHECK_TEST(the_fourth_try_has_no_ticket),
     CHECK_TEST(a_refusal_that_arrives_twice_causes_one_more_try),
     CHECK_TEST(any_node_tells_the_outcome_of_a_ticket),
+    CHECK_TEST(a_doubt_waits_for_busy_replicas_until_its_deadline),
     CHECK_TEST(an_update_that_was_not_applied_never_wins),
     CHECK_TEST(a_traced_answer_waits_for_leases),
     CHECK_TEST(a_forgotten_deletion_hides_the_outcome),

@@ -240,6 +240,9 @@ static bool seals_again(const dkv_moment *at, doubt *d, const dkv_reply *reply) 
     bool is_slow = reply->err == DKV_ERR_DEADLINE || reply->err == DKV_ERR_BUSY;
     if (reply->outcome != DKV_OUTCOME_NOT_APPLIED || reply->restarting) return true;
     if (d->is_patient && is_slow) return true;
+    /* Busy replicas are not missing, so they have until the deadline. An early doubt spares them,
+     * because its request goes on without it. */
+    if (reply->err == DKV_ERR_BUSY && !d->forwarder.id) return true;
     d->refusals++;
     return awaits_missing(at, d) || d->refusals < REFUSALS_MAX;
 }
