@@ -158,7 +158,8 @@ broker_transport_options = {{
     "unacked_restore_throttle": 1,
 }}
 {security}
-# Uncomment the next line if you need the results of tasks.
+# Uncomment the next line if you need the results of tasks. Give result.get() a timeout:
+# a job that is being fetched when its worker's node fails can be lost.
 # result_backend = broker_url
 result_backend_transport_options = {{"master_name": "mymaster", "sentinel_kwargs": _sentinel}}
 result_backend_always_retry = True
@@ -168,7 +169,11 @@ override_backends = {{"sentinel": f"{{__name__}}:_Results"}}
 
 class _Results(SentinelBackend):
     class ResultConsumer(SentinelBackend.ResultConsumer):
-        checked = 0
+        checked, moved = 0, False
+
+        def _reconnect_pubsub(self):
+            super()._reconnect_pubsub()
+            self.checked, self.moved = time.monotonic(), True
 
         def drain_events(self, timeout=None):  # without this, result.get() stays at a hung node
             super().drain_events(timeout)
@@ -177,6 +182,11 @@ class _Results(SentinelBackend):
                 with self.reconnect_on_error():
                     if (link.host, link.port) != link.connection_pool.get_master_address():
                         raise redis.ConnectionError("another node is the master now")
+                    if self.moved and (keys := list(self.subscribed_to)):
+                        # Celery misses results that are stored while it resubscribes.
+                        for meta in filter(None, self.backend.mget(keys)):
+                            self.on_state_change(self.backend.decode_result(meta), None)
+                    self.moved = False
                 self.checked = time.monotonic()
 """
 

@@ -52,6 +52,10 @@ def files(cluster, *words):
     return CliRunner().invoke(cli.main, words, env={"DKV_TLS": certs})
 
 
+def with_results(text):
+    return text.replace("# result_backend =", "result_backend =")
+
+
 @contextlib.contextmanager
 def running(command, directory):
     shutil.copytree(Path(__file__).with_name("applications"), directory, dirs_exist_ok=True)
@@ -119,10 +123,19 @@ def test_a_library_goes_on(tmp_path, library, security, fault):
 @pytest.mark.release
 @pytest.mark.parametrize("fault", FAULTS)
 def test_celery_goes_on_with_results(tmp_path, fault):
-    def uncomment(text):
-        return text.replace("# result_backend =", "result_backend =")
+    log, _ = fail_over(tmp_path, "celery", "password", fault, with_results, "results")
+    lost = set(re.findall(r"job ([\d.]+) has not run", log))
+    lost -= set((tmp_path / "turns").read_text().split())
+    assert len(lost) <= 1  # the one being fetched
 
-    fail_over(tmp_path, "celery", "password", fault, uncomment, "results")
+
+@pytest.mark.slow
+def test_celery_finds_a_result_that_is_stored_while_it_reconnects(tmp_path):
+    with dkv.Cluster(1) as cluster:
+        (tmp_path / "celeryconfig.py").write_text(with_results(files(cluster, "celery").stdout))
+        with running([sys.executable, "celery_late_result.py"], tmp_path) as process:
+            assert process.wait(PATIENCE_S) == 0, (tmp_path / "log").read_text()
+    assert (tmp_path / "results").read_text() == "42\n"
 
 
 @pytest.mark.release
