@@ -5,6 +5,7 @@
 #include "coordinator/request/meeting.h"
 #include "heal/heal.h"
 #include "node/internal.h"
+#include "store/store_impl.h"
 
 #define NODES 6
 #define KEYS_TRIED 12
@@ -646,7 +647,45 @@ static void the_observer_of_a_drill_hides_no_record_from_the_check(void) {
     end();
 }
 
+static void leave_room_for_deletions(uint16_t node) {
+    dkv_space *space = &store_of(node)->space;
+    uint64_t room_bytes = space->unit_bytes / 16 * (DKV_SPACE_NEW_VALUE - 1);
+    dkv_world_tell_space(world, node, true);
+    dkv_world_capacity(world, node, dkv_world_disk_bytes(world, node) + room_bytes);
+    dkv_space_ask(space);
+}
+
+/* Two full replicas have an expired value. The third has a newer one, and answers last. */
+static void full_disks_reclaim_no_key_that_another_replica_has_renewed(void) {
+    static const uint8_t bytes[4096];
+    for (uint16_t roomy = 0; roomy < 3; roomy++) {
+        begin(3, 0, 3);
+        dkv_request put = {.op = DKV_OP_PUT, .level = DKV_LEVEL_ALL, .ttl_ms = 2000};
+        CHECK(run_request(roomy, put)->err == DKV_OK);
+        for (uint16_t node = 0; node < 3; node++) {
+            if (node == roomy) continue;
+            leave_room_for_deletions(node);
+            dkv_world_slow_path(world, roomy, node, &(dkv_path){.latency = {5000, 6000, false}});
+        }
+        advance(1500);
+        put =
+            (dkv_request){.op = DKV_OP_PUT, .level = DKV_LEVEL_ONE, .value = {bytes, sizeof bytes}};
+        CHECK(run_request(roomy, put)->err == DKV_OK);
+        advance(5000);
+        for (uint16_t node = 0; node < 3; node++) {
+            int err = dkv_store_admits(store_of(node), DKV_KIND_VALUE, 0);
+            CHECK(err == (node == roomy ? DKV_OK : DKV_ERR_NO_SPACE));
+            dkv_world_capacity(world, node, 0);
+        }
+        advance(5000);
+        const dkv_sim_result *found = run_op(DKV_OP_GET, 0, 0, DKV_LEVEL_ALL);
+        CHECK(found->err == DKV_OK && dkv_slice_eq(found->value, put.value));
+        end();
+    }
+}
+
 static const check_test tests[] = {
+    CHECK_TEST(full_disks_reclaim_no_key_that_another_replica_has_renewed),
     CHECK_TEST(the_observer_of_a_drill_hides_no_record_from_the_check),
     CHECK_TEST(the_only_member_ends_a_key_by_its_fast_clock),
     CHECK_TEST(the_only_member_writes_by_a_slow_clock_before_another_one_joins),

@@ -10,7 +10,9 @@
  * absent. Then merge frees the value's space. The pass goes on when the disk has room again,
  * because healing soon fills it with the missed values.
  *
- * Limit: such a deletion replaces a write at level ONE that the majority has not got yet. */
+ * Any replica may have a newer write at level ONE, so the round waits for all (round/update.c).
+ * Limit: the deletion replaces that write if its replicas are down, or give no promise in a second.
+ */
 #include "base/err.h"
 #include "base/plant.h"
 #include "coordinator/cleanup/pass.h"

@@ -296,6 +296,18 @@ static void consider_life(dkv_replica *replica, const dkv_moment *at, dkv_round 
     }
 }
 
+/* Whether the round deletes an expired value to free its space, and still waits for all answers.
+ * Full disks refuse repairs, so a majority may lack a newer write of level ONE for a long time. */
+static bool must_hear_all(const dkv_replica *replica, const dkv_moment *at,
+                          const dkv_round *round) {
+    const write_request *w = round->first;
+    while (w && !(w->asked.condition == DKV_IF_ABSENT && w->update->if_end_ms)) w = w->update->next;
+    if (!w || at->now_ns >= w->begun_ns + dkv_ns_of_ms(ANSWER_MS)) return false;
+    bool was_full = replica->coordinator->reclaims_ns != 0; /* cleanup/reclaim.c */
+    return was_full ||
+           dkv_store_admits(replica->options.store, DKV_KIND_VALUE, 0) == DKV_ERR_NO_SPACE;
+}
+
 static void consider_promises(dkv_replica *replica, const dkv_moment *at, dkv_round *round) {
     if (round->lacks_memory) {
         refuse_all(replica, at, round, DKV_ERR_BUSY, TOO_MANY_VALUES);
@@ -303,7 +315,9 @@ static void consider_promises(dkv_replica *replica, const dkv_moment *at, dkv_ro
     }
     progress own = round->r.progress[round->r.own_place];
     bool is_sure = own == HAS || (own == NOT_IN_SYNC && DKV_PLANTED(OFFER_OUT_OF_SYNC));
-    if (round->offer && is_sure && (round->has_value || !dkv_round_has_record(round))) {
+    bool hears_all = must_hear_all(replica, at, round);
+    if (round->offer && is_sure && !hears_all &&
+        (round->has_value || !dkv_round_has_record(round))) {
         consider_life(replica, at, round);
         return;
     }
@@ -317,6 +331,10 @@ static void consider_promises(dkv_replica *replica, const dkv_moment *at, dkv_ro
         } else if (is_refused) {
             dkv_round_hurry(replica, at, round);
         }
+    } else if (hears_all && dkv_proposer_is_refused(&round->proposer)) {
+        pause(replica, at, round, false); /* a refusal hides that replica's record */
+    } else if (hears_all && dkv_replica_count(&round->r, PENDING)) {
+        return;
     } else if (dkv_round_has_record(round) && !round->has_value) {
         if (round->r.progress[round->r.own_place] == ASKED) { /* it may have the value */
             dkv_round_hurry_own_read(replica, at, round);
