@@ -27,9 +27,8 @@ static uint64_t ask_paused_lost_node(unsigned key) {
 
 /* The get must not find the old value, even if the node can reach only the last member that it
  * asks, and is stopped again before the answer. */
-static void a_lost_node_that_was_paused_answers_no_read(void) {
-    CHECK(dkv_plant_choose(getenv("DKV_PLANT")) == DKV_OK); /* see test_planted.py */
-    setup(6, 1, 3);
+static void wake_lost_node(uint8_t replication) {
+    setup(6, 1, replication);
     CHECK(dkv_world_run_for(world, 70000 * MS) == DKV_OK); /* closes all links */
     uint64_t get = ask_paused_lost_node(6);
     dkv_world_resume(world, 0);
@@ -41,6 +40,14 @@ static void a_lost_node_that_was_paused_answers_no_read(void) {
     CHECK(dkv_world_run_until_done(world, get) == DKV_OK);
     CHECK(dkv_world_op(world, get)->result.err == DKV_ERR_UNAVAILABLE);
     dkv_world_del(world);
+}
+
+/* With three copies, a woken node also doubts its own copy and waits for the other replicas. With
+ * two, only dkv_replica_may_be_lost holds the old value back. */
+static void a_lost_node_that_was_paused_answers_no_read(void) {
+    CHECK(dkv_plant_choose(getenv("DKV_PLANT")) == DKV_OK); /* see test_planted.py */
+    wake_lost_node(3);
+    wake_lost_node(2);
 }
 
 /* A join takes a long time, and a former replica starts again meanwhile, so that it wants to
