@@ -257,7 +257,7 @@ void dkv_run_dump(dkv_call *call) {
         if (!s || !dkv_arg_at_least(call, 4, 0, "ERR invalid place", &place)) return;
         if (call->n == 6 && !dkv_arg_at_least(call, 5, 0, "ERR invalid piece", &piece)) return;
         bool has_chunks = t.type == DKV_TYPE_STRING && s->n > 1;
-        if ((uint64_t)place >= (has_chunks ? 1 : s->n)) {
+        if (!s->n || (uint64_t)place >= (has_chunks ? 1 : s->n)) {
             dkv_say_nil(call);
         } else if (has_chunks) {
             say_chunks(call, s, (uint64_t)piece);
