@@ -4,6 +4,7 @@ import re
 import struct
 import sys
 import xml.etree.ElementTree as ET
+from pathlib import Path
 
 import matplotlib
 
@@ -133,6 +134,6 @@ def test_all_pictures_take_their_colours_from_the_palette_of_the_page() -> None:
     names |= {name: name.upper() for name in ("ink", "soft", "faint", "line", "wash")}
     for in_page, in_python in names.items():
         assert f"--{in_page}: {getattr(palette, in_python)};" in light
-    files = (support.ROOT / "dkv").rglob("*.py")
+    files = Path(viz.__file__).parent.rglob("*.py")
     with_colours = [one.name for one in files if re.search(r'"#[0-9a-f]{3,6}"', one.read_text())]
     assert with_colours == ["palette.py"]
