@@ -451,11 +451,18 @@ class Admin(Keys):
 
         known = self._map()
         status = ask(known)
-        epochs = {one.epoch: node for node, one in status.items() if one}
-        if epochs and max(epochs) > known.epoch:
-            self._native.update(epochs[max(epochs)], timeout_ms)
+        epochs = [(one.epoch, node) for node, one in status.items() if one]
+        for epoch, node in sorted(epochs, reverse=True):
+            if epoch <= known.epoch:
+                break
+            try:
+                self._native.update(node, timeout_ms)
+            except (UnavailableError, DkvTimeoutError, NotFoundError):
+                status[node] = None  # it has failed since it answered
+                continue
             known = self._map()
             status = ask(known)
+            break
         return known, ClusterStatus(status)
 
 

@@ -761,3 +761,20 @@ def test_ctrl_c_ends_the_waiting_and_not_the_change(cluster: dkv.Cluster) -> Non
     assert status == 0 and json.loads(output)["change"] is None
     status, output = run_dkv(cluster, "apply")
     assert status == 5 and "dkv plan" in output
+
+
+@pytest.mark.slow
+def test_status_gets_a_new_map_although_nodes_fail_just_after_they_answer(monkeypatch):
+    with dkv.Cluster(3) as cluster, cluster.client() as client:
+        cluster.add("n4")
+        assert "n4" not in client._map().nodes
+        ask, victims = dkv.Client._status, ["n1", "n3"]
+
+        def ask_and_kill(*arguments):
+            answers = ask(*arguments)
+            while victims:
+                cluster.kill(victims.pop())
+            return answers
+
+        monkeypatch.setattr(dkv.Client, "_status", ask_and_kill)
+        assert [node for node, status in client.status().items() if status] == ["n2", "n4"]
