@@ -113,14 +113,19 @@ def _take(client: "Client", timeout_ms: int, waits_on: Callable[[], bool]) -> by
     failures: dict[str, errors.Error] = {}
     for node in sorted(client.nodes, key=lambda node: failed.get(node, 0.0))[:STARTERS]:
         answer = _ask(client, node, timeout_ms, waits_on)
+        if not isinstance(answer, errors.Error):
+            try:
+                if _HANDLE.unpack_from(answer[4])[1] != client._map().epoch:
+                    client._native.update(node, timeout_ms)
+            except errors.Error as error:  # the node has failed since it answered
+                _tell(client._native, client._map().nodes, _Action.END, bytes(answer[4]))
+                answer = error
         if isinstance(answer, (*_TRY_ANOTHER, errors.NotFoundError)):
             failures[node] = answer
             failed[node] = time.monotonic()
         elif isinstance(answer, errors.Error):
             raise answer
         else:
-            if _HANDLE.unpack_from(answer[4])[1] != client._map().epoch:
-                client._native.update(node, timeout_ms)
             return bytes(answer[4])
     raise _why_not(client, failures)
 

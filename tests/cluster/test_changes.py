@@ -25,7 +25,7 @@ from processes import (
 
 import dkv
 import support
-from dkv import errors
+from dkv import errors, snapshots
 from dkv.plan import Change, Plan, begin, changed_ring
 
 KEYS = {f"key {i}": b"value %d" % i for i in range(500)}
@@ -764,11 +764,16 @@ def test_ctrl_c_ends_the_waiting_and_not_the_change(cluster: dkv.Cluster) -> Non
 
 
 @pytest.mark.slow
-def test_status_gets_a_new_map_although_nodes_fail_just_after_they_answer(monkeypatch):
-    with dkv.Cluster(3) as cluster, cluster.client() as client:
+@pytest.mark.parametrize("call", ["status", "snapshot"])
+def test_a_client_gets_a_new_map_although_nodes_fail_just_after_they_answer(call, monkeypatch):
+    with dkv.Cluster(3) as cluster, cluster.client(timeout=30) as client:
         cluster.add("n4")
-        assert "n4" not in client._map().nodes
-        ask, victims = dkv.Client._status, ["n1", "n3"]
+        assert "n4" not in client._map().nodes  # an idle client does not hear of changes
+        owner, name, victims = {
+            "status": (dkv.Client, "_status", ["n1", "n3"]),
+            "snapshot": (snapshots, "_ask", ["n1"]),
+        }[call]
+        ask = getattr(owner, name)
 
         def ask_and_kill(*arguments):
             answers = ask(*arguments)
@@ -776,5 +781,9 @@ def test_status_gets_a_new_map_although_nodes_fail_just_after_they_answer(monkey
                 cluster.kill(victims.pop())
             return answers
 
-        monkeypatch.setattr(dkv.Client, "_status", ask_and_kill)
-        assert [node for node, status in client.status().items() if status] == ["n2", "n4"]
+        monkeypatch.setattr(owner, name, ask_and_kill)
+        if call == "status":
+            assert [node for node, status in client.status().items() if status] == ["n2", "n4"]
+        else:
+            with client.snapshot():
+                assert "n4" in client._map().nodes
