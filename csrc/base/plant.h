@@ -578,6 +578,8 @@
     X(RELAY_CONFIRMS)       /* a relay confirms a write that a holder of leases may lack */        \
     X(READ_WHILE_FULL)      /* a replica with a full disk serves the values that it still has */   \
     X(RENEW_PAST_WEAK)      /* a read renews an old record without waiting for a newer one */      \
+    X(RECLAIM_PAST_WEAK)    /* a sweep deletes an expired key without waiting for a newer one */   \
+    X(RECLAIM_HOLDS_UP)     /* clients of the key wait as long as that deletion does */            \
     X(LIST_WHILE_BEHIND)    /* FLUSHDB trusts the keys of a node that has missed writes */         \
     X(MERGE_CLIENTS)        /* the equal request of another client takes a heavy one over */       \
     X(TAKE_ONE_HEIR)        /* a heavy request commits at once when its second client has gone */  \

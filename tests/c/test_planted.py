@@ -315,6 +315,8 @@ pytestmark = pytest.mark.release
         ("SWEEP_LATE", "test_pages", "a_store_that_gets_full_sweeps_its_quiet_keys"),
         ("KEEP_ORPHANS", "test_pages", "the_pages_of_a_deleted_key_go"),
         ("KEEP_EXPIRED_PAGES", "test_pages", "the_pages_of_an_expired_key_go"),
+        ("RECLAIM_PAST_WEAK", "test_reclaim", "a_newer_value_on_one_replica_survives"),
+        ("RECLAIM_HOLDS_UP", "test_reclaim", "a_client_of_the_key_does_not_wait_that_long"),
         ("SYNC_WITH_HOLE", "test_pages", "a_damaged_page_is_fetched_again"),
         ("NEVER_GIVE_UP", "test_pages", "a_root_whose_page_nobody_has_is_given_up"),
         ("SWEEP_NEWCOMERS", "test_store_pages", "a_page_outlasts_the_sweep_during_which_it_comes"),

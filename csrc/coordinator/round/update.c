@@ -296,16 +296,25 @@ static void consider_life(dkv_replica *replica, const dkv_moment *at, dkv_round 
     }
 }
 
-/* Whether the round deletes an expired value to free its space, and still waits for all answers.
- * Full disks refuse repairs, so a majority may lack a newer write of level ONE for a long time. */
-static bool must_hear_all(const dkv_replica *replica, const dkv_moment *at,
-                          const dkv_round *round) {
+/* Whether the update deletes an expired value only to free its space. Nobody waits for that. */
+static bool reclaims(const write_request *w) {
+    return w->asked.condition == DKV_IF_ABSENT && w->update->if_end_ms;
+}
+
+static bool only_reclaims(const dkv_round *round) {
     const write_request *w = round->first;
-    while (w && !(w->asked.condition == DKV_IF_ABSENT && w->update->if_end_ms)) w = w->update->next;
-    if (!w || at->now_ns >= w->begun_ns + dkv_ns_of_ms(ANSWER_MS)) return false;
-    bool was_full = replica->coordinator->reclaims_ns != 0; /* cleanup/reclaim.c */
-    return was_full ||
-           dkv_store_admits(replica->options.store, DKV_KIND_VALUE, 0) == DKV_ERR_NO_SPACE;
+    while (w && reclaims(w)) w = w->update->next;
+    return !w || DKV_PLANTED(RECLAIM_HOLDS_UP);
+}
+
+/* Such a deletion waits for all answers, because any replica may have a newer write of level ONE.
+ * It waits only briefly if it shares the round with other updates. */
+static bool must_hear_all(const dkv_moment *at, const dkv_round *round) {
+    const write_request *w = round->first;
+    while (w && !reclaims(w)) w = w->update->next;
+    if (!w || DKV_PLANTED(RECLAIM_PAST_WEAK)) return false;
+    if (round->is_impatient && !only_reclaims(round)) return false;
+    return at->now_ns < w->begun_ns + dkv_ns_of_ms(ANSWER_MS);
 }
 
 static void consider_promises(dkv_replica *replica, const dkv_moment *at, dkv_round *round) {
@@ -315,7 +324,7 @@ static void consider_promises(dkv_replica *replica, const dkv_moment *at, dkv_ro
     }
     progress own = round->r.progress[round->r.own_place];
     bool is_sure = own == HAS || (own == NOT_IN_SYNC && DKV_PLANTED(OFFER_OUT_OF_SYNC));
-    bool hears_all = must_hear_all(replica, at, round);
+    bool hears_all = must_hear_all(at, round);
     if (round->offer && is_sure && !hears_all &&
         (round->has_value || !dkv_round_has_record(round))) {
         consider_life(replica, at, round);
@@ -334,7 +343,7 @@ static void consider_promises(dkv_replica *replica, const dkv_moment *at, dkv_ro
     } else if (hears_all && dkv_proposer_is_refused(&round->proposer)) {
         pause(replica, at, round, false); /* a refusal hides that replica's record */
     } else if (hears_all && dkv_replica_count(&round->r, PENDING)) {
-        return;
+        if (!only_reclaims(round)) dkv_round_hurry(replica, at, round);
     } else if (dkv_round_has_record(round) && !round->has_value) {
         if (round->r.progress[round->r.own_place] == ASKED) { /* it may have the value */
             dkv_round_hurry_own_read(replica, at, round);
@@ -765,7 +774,9 @@ void dkv_update_begin(dkv_replica *replica, const dkv_moment *at, write_request 
     w->update->round = round;
     w->update->joined_ns = at->now_ns;
     if (w->update->step == DKV_STEP_UNLOCK) dkv_blocked_wake(replica, at, w->r.hash.token);
+    bool had_time = !is_new && round->r.phase == ROUND_ASKS && only_reclaims(round);
     dkv_round_line_up(round, w);
+    if (had_time && !only_reclaims(round)) dkv_round_hurry(replica, at, round);
     dkv_clock_observe(&replica->clock, at->wall_ms, w->asked.ticket.hlc);
     dkv_hlc seen = dkv_hlc_bounded(w->asked.last_seen.hlc, at->wall_ms); /* only a hint */
     if (w->update->step == DKV_STEP_SEAL) dkv_clock_observe(&replica->clock, at->wall_ms, seen);
