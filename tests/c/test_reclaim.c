@@ -1,5 +1,6 @@
 /* A node deletes an expired value to free its space, while another replica answers late. */
-#define FEATURE_LEVEL 5
+static unsigned char feature_level = 5;
+#define FEATURE_LEVEL feature_level
 #include "coordinator/coordinator.h"
 #include "round_world.h"
 
@@ -38,11 +39,29 @@ static void a_newer_value_on_one_replica_survives(void) {
     teardown();
 }
 
+/* C reports its version in time, and its value much later. */
+static void a_newer_value_that_was_reported_survives(void) {
+    begin();
+    let_expire();
+    plant(C, "x", "new", dkv_hlc_of_ms(wall_ms(C) - 1));
+    reclaim();
+    advance(900);
+    hop();
+    advance(2000);
+    CHECK(!is_deleted());
+    go_on();
+    advance(100);
+    CHECK(finds(B, "x", "new"));
+    teardown();
+}
+
 static void a_silent_replica_delays_the_deletion_by_a_second(void) {
     begin();
     let_expire();
     reclaim();
-    advance(1100);
+    advance(900);
+    CHECK(!is_deleted());
+    advance(200);
     CHECK(is_deleted());
     go_on();
     teardown();
@@ -50,7 +69,9 @@ static void a_silent_replica_delays_the_deletion_by_a_second(void) {
 
 /* The client arrives before or after the majority has promised. */
 static void a_client_of_the_key_does_not_wait_that_long(void) {
-    for (int is_early = 0; is_early < 2; is_early++) {
+    for (int variant = 0; variant < 4; variant++) {
+        bool is_early = variant % 2;
+        feature_level = variant < 2 ? 4 : 5;
         begin();
         let_expire();
         park(B, H, DKV_MSG_FETCH_REPLY, is_early);
@@ -68,6 +89,7 @@ static void a_client_of_the_key_does_not_wait_that_long(void) {
 
 static const check_test tests[] = {
     CHECK_TEST(a_newer_value_on_one_replica_survives),
+    CHECK_TEST(a_newer_value_that_was_reported_survives),
     CHECK_TEST(a_silent_replica_delays_the_deletion_by_a_second),
     CHECK_TEST(a_client_of_the_key_does_not_wait_that_long),
 };

@@ -11,7 +11,7 @@
  * because healing soon fills it with the missed values.
  *
  * Any replica may have a newer write at level ONE, so the round waits for all (round/update.c).
- * Limit: the deletion replaces that write if its replicas are down, or answer too late. */
+ * Limit: the deletion replaces that write if its replicas fail, or answer too late. */
 #include "base/err.h"
 #include "base/plant.h"
 #include "coordinator/cleanup/pass.h"

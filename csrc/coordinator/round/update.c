@@ -314,7 +314,15 @@ static bool must_hear_all(const dkv_moment *at, const dkv_round *round) {
     while (w && !reclaims(w)) w = w->update->next;
     if (!w || DKV_PLANTED(RECLAIM_PAST_WEAK)) return false;
     if (round->is_impatient && !only_reclaims(round)) return false;
+    if (round->fetches_all) return true; /* such a write may have been reported already */
     return at->now_ns < w->begun_ns + dkv_ns_of_ms(ANSWER_MS);
+}
+
+/* Unlike dkv_round_hurry, this works at every feature level and for updates of every level. */
+static void hurry_if_shared(dkv_replica *replica, const dkv_moment *at, dkv_round *round) {
+    if (only_reclaims(round) || !dkv_round_has_majority(&round->r, DKV_SET(HAS))) return;
+    int64_t due_ns = at->now_ns + dkv_peers_patience_ns(replica->options.peers);
+    if (due_ns < round->r.task.timer.at_ns) dkv_replica_set_timer(replica, &round->r, due_ns);
 }
 
 static void consider_promises(dkv_replica *replica, const dkv_moment *at, dkv_round *round) {
@@ -343,7 +351,7 @@ static void consider_promises(dkv_replica *replica, const dkv_moment *at, dkv_ro
     } else if (hears_all && dkv_proposer_is_refused(&round->proposer)) {
         pause(replica, at, round, false); /* a refusal hides that replica's record */
     } else if (hears_all && dkv_replica_count(&round->r, PENDING)) {
-        if (!only_reclaims(round)) dkv_round_hurry(replica, at, round);
+        hurry_if_shared(replica, at, round);
     } else if (dkv_round_has_record(round) && !round->has_value) {
         if (round->r.progress[round->r.own_place] == ASKED) { /* it may have the value */
             dkv_round_hurry_own_read(replica, at, round);
@@ -774,9 +782,9 @@ void dkv_update_begin(dkv_replica *replica, const dkv_moment *at, write_request 
     w->update->round = round;
     w->update->joined_ns = at->now_ns;
     if (w->update->step == DKV_STEP_UNLOCK) dkv_blocked_wake(replica, at, w->r.hash.token);
-    bool had_time = !is_new && round->r.phase == ROUND_ASKS && only_reclaims(round);
+    bool had_time = round->first && round->r.phase == ROUND_ASKS && only_reclaims(round);
     dkv_round_line_up(round, w);
-    if (had_time && !only_reclaims(round)) dkv_round_hurry(replica, at, round);
+    if (had_time) hurry_if_shared(replica, at, round);
     dkv_clock_observe(&replica->clock, at->wall_ms, w->asked.ticket.hlc);
     dkv_hlc seen = dkv_hlc_bounded(w->asked.last_seen.hlc, at->wall_ms); /* only a hint */
     if (w->update->step == DKV_STEP_SEAL) dkv_clock_observe(&replica->clock, at->wall_ms, seen);
