@@ -20,11 +20,8 @@ bool dkv_end_read(dkv_call *call, size_t at, unsigned unit, int64_t least, dkv_e
 }
 
 bool dkv_end_fits(dkv_call *call, dkv_end end) {
-    const char *limit = end.ttl_ms > (int64_t)DKV_TTL_MAX_MS      ? "100 years"
-                        : end.at_ms > (int64_t)DKV_EXPIRES_MAX_MS ? "the year 10889"
-                                                                  : NULL;
-    return !limit ||
-           dkv_fail_limit(call, INVALID_TIME ": the limit is %s", call->command->name, limit);
+    return end.at_ms <= (int64_t)DKV_EXPIRES_MAX_MS ||
+           dkv_fail_limit(call, INVALID_TIME ": the limit is the year 10889", call->command->name);
 }
 
 void dkv_end_set(dkv_call *call, dkv_end end) {
@@ -33,6 +30,7 @@ void dkv_end_set(dkv_call *call, dkv_end end) {
         dkv_call_delete(call);
         return;
     }
+    if (end.ttl_ms > (int64_t)DKV_TTL_MAX_MS) end.ttl_ms = 0; /* too long for dkv_end_in_doubt */
     dkv_call_set_end(call, (uint64_t)end.at_ms, (uint64_t)end.ttl_ms);
 }
 

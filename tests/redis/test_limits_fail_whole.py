@@ -21,7 +21,7 @@ LIMITS = {
     "string": (["SETRANGE", "text", 1 << 26, "x"], "maximum allowed size"),
     "bits": (["SETBIT", "text", 1 << 29, 1], "maximum allowed size"),
     "key": (["SET", "k" * 16385, "v"], "16,384 bytes"),
-    "time to live": (["EXPIRE", "text", 10**10], "100 years"),
+    "time to live": (["EXPIRE", "text", 10**12], "year 10889"),
     "group": (["XGROUP", "CREATE", "log", "g" * 1025, "$", "MKSTREAM"], "1,024 bytes"),
     "LCS": (["LCS", "text", "text"], "too long for LCS"),
 }

@@ -119,8 +119,8 @@ def test_the_writes_of_python_are_announced(cluster, hears):
 @pytest.mark.slow
 def test_a_flush_and_requests_that_change_nothing_are_silent(r, hears):
     r.set("f", 1)
-    with pytest.raises(redis.ResponseError, match="100 years"):
-        r.eval("redis.call('incr', KEYS[1]) redis.call('expire', KEYS[1], 9000000000)", 1, "f")
+    with pytest.raises(redis.ResponseError, match="year 10889"):
+        r.eval("redis.call('incr', KEYS[1]) redis.call('expire', KEYS[1], 900000000000)", 1, "f")
     with r.pipeline() as watching, pytest.raises(redis.WatchError):
         watching.watch("f")
         r.append("f", "0")

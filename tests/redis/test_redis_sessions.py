@@ -473,3 +473,13 @@ def test_version_3_of_the_protocol_has_the_types_of_redis(cluster3, real_port):
         exchange(port, text).partition("begin")[2] for port in (port_of(cluster3), real_port)
     )
     assert ours == theirs and ",inf" in ours
+
+
+def test_a_time_to_live_may_be_centuries(client):
+    seconds = 9_999_999_999
+    assert client.set("set", 1, ex=seconds) and client.set("getex", 1)
+    assert client.getex("getex", px=1000 * seconds) == "1"
+    multi = client.pipeline().sadd("expire", 1).expire("expire", seconds)
+    assert all(multi.set("multi", 1, ex=seconds).execute())
+    for key in "set", "getex", "expire", "multi":
+        assert seconds - 3600 < client.ttl(key) <= seconds + 1
