@@ -28,7 +28,7 @@
 
 /* What the functions of the libraries know of the current run. */
 typedef struct dkv_run {
-    const dkv_context *context; /* its keyspace has drafts, which replace the values at the end */
+    const dkv_context *context; /* its keyspace is from dkv_drafts_begin */
     uint64_t time_us;           /* the answer to TIME */
     bool is_read_only;
     bool is_registering;   /* the code of a library runs, see functions.h */
@@ -69,7 +69,7 @@ typedef struct dkv_machine {
     char why[400]; /* the error after a jump to `stop` */
 
     dkv_run run;
-    dkv_buf drafts;      /* of the values, see script.c */
+    dkv_buf drafts;      /* the room for dkv_drafts_begin */
     dkv_buf texts;       /* see dkv_text */
     dkv_buf args;        /* of redis.call */
     dkv_answers answers; /* of redis.call */

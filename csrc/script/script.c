@@ -206,30 +206,10 @@ static uint64_t work_of(const dkv_machine *machine) {
     return counted > timed ? counted : timed;
 }
 
-/* A keyspace with the same keys, whose values the script can change without harm. */
-static bool make_drafts(dkv_machine *machine, const dkv_keyspace *real, dkv_keyspace *drafts) {
-    if (dkv_buf_reserve(&machine->drafts, (real->n + 1) * (sizeof(dkv_value) + sizeof(dkv_copy))))
-        return false;
-    dkv_value *values = (dkv_value *)machine->drafts.data;
-    dkv_copy *copies = (dkv_copy *)(values + real->n);
-    for (size_t i = 0; i < real->n; i++) {
-        values[i] = *real->copies[i].value;
-        values[i].own = (dkv_buf){0}; /* so the first change copies the bytes */
-        copies[i] = real->copies[i];
-        copies[i].value = &values[i];
-    }
-    *drafts = (dkv_keyspace){.copies = copies,
-                             .n = real->n,
-                             .index = real->index,
-                             .strays = real->strays,
-                             .budget = real->budget};
-    return true;
-}
-
 static void run_on(dkv_machine *machine, const dkv_context *context, dkv_args args, size_t n_keys,
                    dkv_answers *answers) {
     dkv_keyspace *real = context->keyspace, drafts;
-    if (!make_drafts(machine, real, &drafts)) {
+    if (!dkv_drafts_begin(&drafts, real, &machine->drafts)) {
         fail_memory(answers);
         return;
     }
@@ -244,10 +224,7 @@ static void run_on(dkv_machine *machine, const dkv_context *context, dkv_args ar
     if (args.n > 3 + n_keys)
         args.n -= dkv_is_marked(args.at[args.n - 1], DKV_LISTINGS, &machine->run.listings);
     bool has_ended = try_to_execute(machine, args, n_keys, answers);
-    for (size_t i = 0; i < real->n; i++) {
-        if (has_ended) dkv_value_adopt(real->copies[i].value, drafts.copies[i].value);
-        if (!has_ended) dkv_value_free(drafts.copies[i].value);
-    }
+    dkv_drafts_end(&drafts, has_ended);
     if (real->strays) real->strays->is_spoiled |= !has_ended || machine->run.listings.len;
     if (!has_ended) answers->encoded.len = answer_at;
     if (!has_ended && context->publications) context->publications->len = published;

@@ -45,6 +45,14 @@ const dkv_copy *dkv_keyspace_copy(dkv_keyspace *keyspace, uint8_t database, dkv_
     return NULL;
 }
 
+static void save_original(dkv_keyspace *drafts, const dkv_copy *copy) {
+    bool *is_saved = &drafts->has_original[copy - drafts->copies];
+    if (*is_saved) return;
+    *is_saved = true;
+    drafts->originals[drafts->n_originals++] = (dkv_original){copy->value, *copy->value};
+    copy->value->own = (dkv_buf){0}; /* so the first change copies the bytes */
+}
+
 /* Commands change only the value to which they have turned last. */
 static void turn_to(dkv_keyspace *keyspace, const dkv_value *next) {
     size_t bytes = keyspace->latest ? keyspace->latest->own.cap : 0;
@@ -57,6 +65,7 @@ static void turn_to(dkv_keyspace *keyspace, const dkv_value *next) {
 dkv_value *dkv_keyspace_find(dkv_keyspace *keyspace, uint8_t database, dkv_slice key) {
     const dkv_copy *copy = dkv_keyspace_copy(keyspace, database, key);
     dkv_value *value = copy ? copy->value : NULL;
+    if (copy && keyspace->originals) save_original(keyspace, copy);
     if (!copy && keyspace->strays) {
         value = keyspace->strays->find(keyspace->strays, database, key);
         keyspace->work += DKV_WORK_SORT;
@@ -71,6 +80,7 @@ bool dkv_keyspace_is_full(dkv_keyspace *keyspace, const dkv_limits *limits) {
     if (!may_be_full || (keyspace->strays && keyspace->strays->n)) return may_be_full;
     keyspace->grown_bytes = 0; /* some of it may be free again */
     for (size_t i = 0; i < keyspace->n; i++) {
+        if (keyspace->originals && !keyspace->has_original[i]) continue;
         keyspace->grown_bytes += keyspace->copies[i].value->own.cap;
     }
     keyspace->work += keyspace->n * DKV_WORK_VISIT;

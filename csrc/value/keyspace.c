@@ -148,6 +148,31 @@ int dkv_commands_keys(uint8_t database, dkv_slice commands, dkv_key_visit *visit
     return result;
 }
 
+/* ---- drafts ---- */
+
+bool dkv_drafts_begin(dkv_keyspace *drafts, const dkv_keyspace *real, dkv_buf *room) {
+    if (dkv_buf_reserve(room, (real->n + 1) * (sizeof(dkv_original) + sizeof(bool)))) return false;
+    dkv_original *originals = (dkv_original *)room->data;
+    *drafts = (dkv_keyspace){.copies = real->copies,
+                             .n = real->n,
+                             .index = real->index,
+                             .strays = real->strays,
+                             .budget = real->budget,
+                             .originals = originals,
+                             .has_original = (bool *)(originals + real->n)};
+    memset(drafts->has_original, 0, real->n * sizeof(bool));
+    return true;
+}
+
+void dkv_drafts_end(dkv_keyspace *drafts, bool keeps) {
+    for (size_t i = 0; i < drafts->n_originals; i++) {
+        dkv_original *original = &drafts->originals[i];
+        if (keeps) dkv_value_adopt(&original->value, original->draft);
+        if (!keeps) dkv_value_free(original->draft);
+        *original->draft = original->value;
+    }
+}
+
 /* ---- running ---- */
 
 void dkv_keyspace_run_one(const dkv_context *context, dkv_args args, dkv_answers *answers) {

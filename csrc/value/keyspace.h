@@ -74,6 +74,12 @@ typedef struct dkv_strays {
     bool is_spoiled;
 } dkv_strays;
 
+/* What the value of a copy was before a script changed it. */
+typedef struct dkv_original {
+    dkv_value *draft;
+    dkv_value value;
+} dkv_original;
+
 struct dkv_keyspace {
     const dkv_copy *copies; /* of different keys */
     size_t n;
@@ -89,7 +95,19 @@ struct dkv_keyspace {
     bool keeps_machine;
     struct dkv_machine *machine;
     void (*free_machine)(struct dkv_machine *machine);
+    /* Only after dkv_drafts_begin: */
+    dkv_original *originals; /* of the copies that commands have found */
+    size_t n_originals;
+    bool *has_original; /* for each copy */
 };
+
+/* Makes a keyspace on the copies of `real`, whose changes can be undone. It saves a value only when
+ * a command finds it, because a MULTI may have thousands of scripts with a few keys each. Until
+ * dkv_drafts_end, nothing else may use `real` or `room`. False if there is no memory. */
+bool dkv_drafts_begin(dkv_keyspace *drafts, const dkv_keyspace *real, dkv_buf *room);
+
+/* Keeps or undoes the changes to the copies. Those to strays always stay. */
+void dkv_drafts_end(dkv_keyspace *drafts, bool keeps);
 
 /* The copy of a key, or NULL. */
 const dkv_copy *dkv_keyspace_copy(dkv_keyspace *keyspace, uint8_t database, dkv_slice key);

@@ -1,5 +1,6 @@
 /* What scripts do. tests/redis/test_scripts.py compares many more of them with Redis. */
 #include "script_world.h"
+#include "value/keyspace.h"
 
 static void answers_and_values_of_lua_are_converted(void) {
     static const script_case cases[] = {
@@ -117,6 +118,29 @@ static void a_run_depends_only_on_its_input(void) {
     CHECK(strcmp(eval(source), first) != 0);
 }
 
+/* The other key has no value, so a script that looked at it would crash. */
+static const char *eval_beside_another_key(const char *source) {
+    dkv_copy copies[] = {{0, dkv_slice_of("other"), NULL}, {0, dkv_slice_of("k"), &stored}};
+    dkv_slice at[] = {dkv_slice_of("EVAL"), dkv_slice_of(source), dkv_slice_of("0")};
+    dkv_context context = {.keyspace = &(dkv_keyspace){.copies = copies, .n = 2},
+                           .now_ms = NOW_MS,
+                           .rand = &(dkv_rand){script_seed},
+                           .run_script = dkv_script_run};
+    dkv_answers answers = {0};
+    dkv_keyspace_run_one(&context, (dkv_args){at, 3}, &answers);
+    return show_one(&answers);
+}
+
+static void a_script_saves_and_restores_only_the_values_that_it_uses(void) {
+    dkv_value_free(&stored);
+    CHECK(is(eval_beside_another_key("return redis.call('append', 'k', 'a')"), "1"));
+    const char *stops =
+        "redis.call('setrange', 'k', 0, 'b') redis.call('append', 'k', 'c') "
+        "redis.call('expire', 'k', 1e12)";
+    CHECK(is(eval_beside_another_key(stops), "-year 10889"));
+    CHECK(is(RUN("GET", "k"), "'a'"));
+}
+
 static const check_test tests[] = {
     CHECK_TEST(answers_and_values_of_lua_are_converted),
     CHECK_TEST(libraries_work),
@@ -126,6 +150,7 @@ static const check_test tests[] = {
     CHECK_TEST(read_only_scripts_cannot_write),
     CHECK_TEST(sources_are_checked_and_named),
     CHECK_TEST(a_run_depends_only_on_its_input),
+    CHECK_TEST(a_script_saves_and_restores_only_the_values_that_it_uses),
 };
 
 CHECK_MAIN(tests)

@@ -59,6 +59,16 @@ def test_thousands_of_calls_are_atomic(cluster, client, calls, keys):
 
 
 @pytest.mark.slow
+def test_undeclared_keys_do_not_make_a_batch(cluster, client):
+    name = client.script_load("for i = 1, 101 do redis.call('set', ARGV[1] .. i, 1) end" + PADDING)
+    multi, before = client.pipeline(), batches(cluster)
+    for i in range(100):
+        multi.evalsha(name, 1, "queue", f"job:{i}:")
+    multi.execute()
+    assert client.dbsize() == 10_100 and batches(cluster) == before
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize(("clients", "calls", "size"), [(8, 5000, 1), (24, 100, 45_000)])
 def test_large_multis_at_once_keep_their_connections(cluster, client, clients, calls, size):
     name, before = client.script_load(COUNT), batches(cluster)
