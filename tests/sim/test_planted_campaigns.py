@@ -199,7 +199,7 @@ PLANTS = {
     "REPAIR_IN_DATABASE_0": Plant(
         "REUSED_VERSION INVENTED_VALUE", "partition", 15, part="databases"
     ),
-    "RENEW_WITHOUT_TYPE": Plant("NOT_LINEAR", "partition", 343, part="commands"),
+    "RENEW_WITHOUT_TYPE": Plant("NOT_LINEAR", "kill power_cut", 13, part="commands"),
     "QUERY_ONE_REPLICA": Plant("NOT_LINEAR", "partition", 343, part="commands"),
     "COMMIT_PAST_LIMIT": Plant("NOT_LINEAR", "", 1062, part="commands"),
     "KEEP_HALF_CHANGE": Plant("NOT_LINEAR", "", 307, part="commands"),
