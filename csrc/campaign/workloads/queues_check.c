@@ -161,9 +161,8 @@ static int64_t kept_until(const dkv_queues *qs, const dkv_check *check, const jo
 
 static bool check_queue(history *h, dkv_excuses *excuses) {
     const job_queue *q = h->queue;
-    const queue_entry *e = q->entries, *end = q->entries + q->n_entries;
-    for (; e < end && e->upto_ns <= h->kept_ns; e++) {
-        if (!check_entry(h, e)) return false;
+    for (size_t i = 0; i < q->n_entries && q->entries[i].upto_ns <= h->kept_ns; i++) {
+        if (!check_entry(h, &q->entries[i])) return false;
     }
     if (q->overslept.upto_ns && q->overslept.upto_ns <= h->kept_ns) {
         return dkv_check_fail(h->out, DKV_RULE_NOT_WOKEN, q->overslept.op, NONE,
