@@ -187,6 +187,12 @@ def test_parallel_campaigns_give_the_same_totals(count: int) -> None:
     assert one.operations == sum(sim.campaign(seed).operations for seed in range(1, count + 1))
 
 
+@pytest.mark.slow
+def test_a_put_that_fails_with_an_earlier_round_raises_no_alarm() -> None:
+    run = sim.campaign(7624, faults=["read_error"])
+    assert run.violation is None, failing(run, "--fault", "read_error")
+
+
 def test_the_benchmark_counts_operations_and_messages() -> None:
     speed = bench.load(3, 8, 400)
     assert speed.operations == 400

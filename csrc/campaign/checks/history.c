@@ -313,7 +313,8 @@ static bool was_relayed(const dkv_world *world, const key_facts *key, const dkv_
 
 /* The write `first_number` was confirmed before the write `second_number` began. If that one is
  * confirmed too, and the levels overlap, it must be newer. So must every later version of a key
- * that all replicas have, unless a relay has sent it, which does not know their versions. */
+ * that all replicas have, unless a relay has sent it, which does not know their versions. A
+ * write may also join a round whose ballot is older than the first write. That round must fail. */
 static bool check_write_after(const dkv_world *world, const key_facts *key, uint64_t first_number,
                               uint64_t second_number, dkv_violation *out) {
     const dkv_sim_op *first = dkv_world_op(world, first_number);
@@ -322,7 +323,8 @@ static bool check_write_after(const dkv_world *world, const key_facts *key, uint
     unsigned all = dkv_ring_replication(dkv_world_ring(world));
     bool overlap = needs(world, first) + needs(world, second) > all;
     bool knows_first = needs(world, first) == all && !was_relayed(world, key, second);
-    bool is_bound = knows_first || (second->result.err == DKV_OK && overlap);
+    bool may_be_older = dkv_version_is_ballot(version) && second->result.err != DKV_OK;
+    bool is_bound = (knows_first && !may_be_older) || (second->result.err == DKV_OK && overlap);
     if (!is_bound || dkv_version_is_none(version)) return true;
     if (dkv_version_cmp(version, first->result.version) > 0) return true;
     if (count_lost(world, key, lost_at, first->result.version, first->invoked_ns) > 0) return true;
