@@ -421,6 +421,8 @@
     X(EVICT_WHEN_BEHIND)      /* a node evicts although it has missed evictions */                 \
     X(OUTRUN_EVICTION)        /* writes to a cache never wait */                                   \
     X(CACHE_TAKES_RESERVE)    /* a cache fills a store as far as any database */                   \
+    X(OUTRUN_GIVING_WAY)      /* other databases never wait for caches to free the disk */         \
+    X(AWAIT_STUCK_CACHE)      /* they wait although no eviction succeeds */                        \
     X(ALL_ARE_SPARE)          /* a node that is short of room ignores that others are too */       \
     X(NONE_IS_SPARE)          /* caches give way to a single node that is short of room */         \
     X(FULL_COORDINATES)       /* the only full replica keeps updates that others could run */      \

@@ -51,7 +51,8 @@ int64_t dkv_peers_ping_due(const dkv_peers *peers, const peer *p) {
         due = earlier(due, exactly_at(peers, since_ns + early_ns + peers->round_trip_ns));
     }
     if (p->suspicion.is_slow) due = earlier(due, p->sampled_ns + dkv_ns_of_ms(ping_ms));
-    if (p->pressure & DKV_PRESSURE_WAITS) ping_ms = peers->options.timing.attempt_ms;
+    if (p->pressure & (DKV_PRESSURE_WAITS | DKV_PRESSURE_GIVES_WAY))
+        ping_ms = peers->options.timing.attempt_ms;
     if (p->write_err || p->pressure) due = earlier(due, p->sampled_ns + dkv_ns_of_ms(ping_ms));
     if (p->wanted_ns > p->sampled_ns || dkv_peers_is_off(p)) {
         due = earlier(due, p->sampled_ns + dkv_ns_of_ms(CLOCK_SAMPLE_MS));

@@ -50,6 +50,7 @@
  *                     the questions of backups (model/backup.h)
  *                     hashes with fields that expire (value/fields.h), and their notifications
  *                     DKV_USE_READ as `first_use`; DKV_PRESSURE_SHORT (model/caches.h)
+ *                     DKV_PRESSURE_GIVES_WAY
  *                     TOUCH and Forward.no_touch (replica/touches.h); the policies of caches
  *                     Ping.is_slow (member/suspicion.c); tickets with a short fence
  *                     long strings in chunks (value/chunks.h); SET with IFEQ or IFNE; XREAD with +
@@ -128,6 +129,7 @@ typedef enum dkv_feature {
     DKV_FEATURE_AWAITED_PUTS = 4,
     DKV_FEATURE_READ_USE = 5,
     DKV_FEATURE_SPARE_NODES = 5,
+    DKV_FEATURE_GIVING_WAY = 5,
     DKV_FEATURE_LRU = 5, /* and volatile caches */
     DKV_FEATURE_BACKUPS = 5,
     DKV_FEATURE_FIELD_ENDS = 5,

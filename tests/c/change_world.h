@@ -17,7 +17,8 @@ static dkv_rand dice;
 static uint64_t written[KEYS]; /* the newest confirmed value of each key; 0: none */
 static uint64_t last_value;
 static uint64_t repair_bytes_per_s;
-static uint32_t forget_ms; /* 0: the default */
+static uint32_t forget_ms;           /* 0: the default */
+static uint32_t world_segment_bytes; /* likewise */
 static bool relays, scatters_updates;
 static uint32_t earlier_release; /* a bit for each machine that runs it */
 static uint8_t earlier_level;    /* its highest feature level; 0 = 1 */
@@ -37,6 +38,7 @@ static inline void setup(uint16_t machines, uint16_t spares, uint8_t replication
     dkv_world_options options = {.seed = check_seed, .map = map, .spares = spares, .in_sync = true};
     options.repair_bytes_per_s = repair_bytes_per_s;
     options.timing.forget_ms = forget_ms;
+    options.segment_bytes = world_segment_bytes;
     options.relays = relays;
     options.scatters_updates = scatters_updates;
     options.old_machines = earlier_release;

@@ -273,21 +273,38 @@ def test_a_queue_beside_a_burst_with_a_small_index():
         assert any(one.evicted_keys for one in answers)
 
 
+@contextlib.contextmanager
+def cache_on_small_disks(directory):
+    """A cluster in which two disks are far smaller than the budget."""
+    with (
+        small_disks.mounted(directory / "n2", 64),
+        small_disks.mounted(directory / "n3", 64),
+        dkv.Cluster(3, directory=directory, limits={"segment": 4 * MIB}) as cluster,
+    ):
+        with pytest.warns(RuntimeWarning, match="lacks? room"):
+            declare(cluster, 100 * MIB)
+        yield cluster
+
+
+@pytest.mark.release
+def test_fast_producers_wait_for_a_cache_to_free_the_disks(tmp_path):
+    def produce(node):
+        with connect(cluster, node) as producer:
+            return [producer.lpush(node, *[VALUE] * 200) for _ in range(28)][-1]
+
+    with cache_on_small_disks(tmp_path) as cluster, ThreadPoolExecutor() as pool:
+        burst(cluster, cluster.nodes, long_values, 100 * MIB)
+        assert list(pool.map(produce, cluster.nodes)) == [28 * 200] * 3
+
+
 @pytest.mark.long
 @pytest.mark.parametrize(
     "write",
     [long_values, *(pytest.param(one, marks=pytest.mark.release) for one in (strings, hashes))],
 )
 def test_a_queue_beside_a_burst_with_small_disks(write, tmp_path):
-    """Two disks are far smaller than the budget. Afterwards, the cache yields to a backlog."""
-    with (
-        small_disks.mounted(tmp_path / "n2", 64),
-        small_disks.mounted(tmp_path / "n3", 64),
-        dkv.Cluster(3, directory=tmp_path, limits={"segment": 4 * MIB}) as cluster,
-        connect(cluster) as producer,
-    ):
-        with pytest.warns(RuntimeWarning, match="lacks? room"):
-            declare(cluster, 100 * MIB)
+    """Afterwards, the cache yields to a backlog."""
+    with cache_on_small_disks(tmp_path) as cluster, connect(cluster) as producer:
         with queue_beside(cluster):
             assert burst(cluster, cluster.nodes, write, 100 * MIB) > 10 * MIB
         for _ in range(340):

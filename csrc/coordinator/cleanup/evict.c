@@ -1,4 +1,4 @@
-/* Rules 1 to 4 of caches.h. */
+/* Rules 1 to 4 of caches.h, and when a node gives way (rule 11). */
 #include <stdlib.h>
 
 #include "base/err.h"
@@ -36,6 +36,7 @@ typedef struct dkv_evictor {
     task task; /* first. It has only a timer, which causes a tick */
     int64_t rests_until_ns;
     int64_t asks_disk_ns;
+    int64_t stuck_ns; /* from then on, unless another eviction ends well */
     dkv_spare spare;
     uint32_t unlearned;  /* the caches that wait for a pass (victims.h, rule 4) */
     dkv_map evictions;   /* in flight, by token */
@@ -68,6 +69,7 @@ static void end(dkv_replica *replica, const dkv_moment *at, eviction *e, bool ha
     dkv_replica_task_remove(replica, &e->task);
     free(e);
     if (has_failed) self->rests_until_ns = at->now_ns + dkv_ns_of_ms(SETBACK_MS);
+    if (!has_failed) self->stuck_ns = at->now_ns + dkv_ns_of_ms(DKV_EVICT_STUCK_MS);
     step_soon(replica);
 }
 
@@ -210,19 +212,32 @@ static void consider_relearning(dkv_replica *replica, const dkv_moment *at, uint
 
 /* ---- all caches ---- */
 
+/* Rule 11. `largest` is the cache that can evict most. */
+static bool gives_way(const dkv_replica *replica, const dkv_moment *at, uint8_t largest,
+                      bool is_freeing) {
+    const dkv_coordinator *coordinator = replica->coordinator;
+    bool has_more = dkv_ages_evictable(replica, largest).bytes &&
+                    dkv_caches_can_free(replica, largest, DKV_VALUE_MAX);
+    if (!has_more) return coordinator->gives_way && is_freeing;
+    return is_freeing || at->now_ns < coordinator->evictor->stuck_ns ||
+           DKV_PLANTED(AWAIT_STUCK_CACHE);
+}
+
 /* Adds what the store lacks to the excess of the cache that can evict most. */
-static void add_shortage(dkv_replica *replica, dkv_usage excess[DKV_DATABASES]) {
-    dkv_usage lacks = dkv_store_shortage(replica->options.store, &replica->coordinator->makes_room),
-              most = {0};
+static void add_shortage(dkv_replica *replica, const dkv_moment *at,
+                         dkv_usage excess[DKV_DATABASES]) {
+    bool is_freeing;
+    dkv_usage lacks = dkv_store_shortage(replica->options.store, &is_freeing), most = {0};
     uint8_t on_disk = 0, in_index = 0;
     for (uint8_t i = 0; i < DKV_DATABASES; i++) {
         dkv_usage used = dkv_ages_evictable(replica, i);
         if (used.bytes > most.bytes) most.bytes = used.bytes, on_disk = i;
         if (used.entries > most.entries) most.entries = used.entries, in_index = i;
     }
+    replica->coordinator->makes_room = is_freeing || most.entries;
+    replica->coordinator->gives_way = gives_way(replica, at, on_disk, is_freeing);
     if (!most.entries) return;
     lacks = dkv_spare_limit(replica, lacks);
-    replica->coordinator->makes_room = true;
     if (excess[on_disk].bytes < lacks.bytes) excess[on_disk].bytes = lacks.bytes;
     excess[in_index].entries = lacks.entries;
 }
@@ -243,6 +258,7 @@ void dkv_evict_tick(dkv_replica *replica, const dkv_moment *at) {
         self->unlearned = 0;
     if (!has_work(replica)) {
         replica->coordinator->needs_room = 0;
+        replica->coordinator->gives_way = false;
         return;
     }
     if (at->now_ns < self->rests_until_ns) {
@@ -262,7 +278,7 @@ void dkv_evict_tick(dkv_replica *replica, const dkv_moment *at) {
         excess[i].bytes = excess_bytes(replica, at, i);
     }
     dkv_spare_look(replica, at, &self->spare);
-    add_shortage(replica, excess);
+    add_shortage(replica, at, excess);
     if (dkv_store_merge_lags(store)) return; /* more dead records would hold all writes up */
     uint64_t first = dkv_rand_below(&replica->rand, DKV_DATABASES); /* so that none starves */
     for (unsigned k = 0; k < DKV_DATABASES; k++) {

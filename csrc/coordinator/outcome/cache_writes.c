@@ -1,4 +1,4 @@
-/* Rules 5, 6 and 10 of caches.h. */
+/* Rules 5, 6, 10 and 11 of caches.h. */
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -15,13 +15,12 @@
 #define SLACK_PART 4u  /* of the budget */
 #define FLOOR_PART 10u /* likewise; rule 9 */
 #define POLL_MS 2u
-#define STUCK_MS 3000u   /* without an eviction or a release; then writes stop waiting */
 #define RELEASE_MAX 256u /* requests in one step ... */
 #define RELEASE_BYTES \
     DKV_VALUE_MAX             /* ... and their bytes: commands count only when they have run */
 #define FEW_PAGES_BYTES 4096u /* shorter commands add no pages worth mentioning */
 
-/* The writes that wait for one cache, in the order in which they came. */
+/* The waiting writes of one database, in the order in which they came. */
 typedef struct dkv_cache_line {
     task task; /* first. It has only a timer */
     uint8_t database;
@@ -59,10 +58,17 @@ bool dkv_caches_is_spare(const dkv_replica *replica, uint32_t shortage) {
     return may_be_spare(replica) && !(replica->coordinator->needs_room & shortage);
 }
 
-/* Whether waiting for this cache is worthwhile: a volatile one must have so much to evict. */
-static bool can_free(const dkv_replica *replica, uint8_t database, uint64_t bytes) {
+bool dkv_caches_can_free(const dkv_replica *replica, uint8_t database, uint64_t bytes) {
     return !dkv_ages_is_volatile(replica, database) || DKV_PLANTED(HOLD_JOBS_BACK) ||
            dkv_ages_evictable(replica, database).bytes > bytes;
+}
+
+/* Rule 11. A store that takes no tombstones cannot follow the evictions. */
+static bool gives_way(const dkv_replica *replica) {
+    return replica->coordinator->gives_way &&
+           dkv_store_first_use(replica->options.store) <= DKV_USE_DELETE &&
+           dkv_has(replica->options.features->level, DKV_FEATURE_GIVING_WAY) &&
+           !DKV_PLANTED(OUTRUN_GIVING_WAY);
 }
 
 /* The bits of the own pressure that hold writes back. */
@@ -74,7 +80,8 @@ static uint32_t own_obstacles(const dkv_replica *replica) {
     if (index && dkv_caches_is_spare(replica, DKV_PRESSURE_SHORT_INDEX)) index = DKV_CACHES_FIT;
     uint32_t pressure = (disk == DKV_CACHES_FAIL ? DKV_PRESSURE_DISK : 0) |
                         (index == DKV_CACHES_FAIL ? DKV_PRESSURE_INDEX : 0);
-    /* A disk that is full for all databases will not have room for caches soon. */
+    if (disk == DKV_CACHES_FAIL && gives_way(replica)) pressure |= DKV_PRESSURE_GIVES_WAY;
+    /* Otherwise, a disk that is full for all databases will not have room for caches soon. */
     if (is_full) return pressure;
     bool makes_room =
         (disk >= DKV_CACHES_WAIT && replica->coordinator->makes_room) || index == DKV_CACHES_WAIT;
@@ -83,8 +90,8 @@ static uint32_t own_obstacles(const dkv_replica *replica) {
         uint64_t slack = replica->settings.values.budget_bytes[i] / SLACK_PART;
         bool is_over =
             !replica->coordinator->ignores_budgets && dkv_caches_excess_bytes(replica, i) > slack;
-        if (is_over && can_free(replica, i, slack)) pressure |= 1u << i;
-        if (makes_room && can_free(replica, i, DKV_VALUE_MAX)) pressure |= 1u << i;
+        if (is_over && dkv_caches_can_free(replica, i, slack)) pressure |= 1u << i;
+        if (makes_room && dkv_caches_can_free(replica, i, DKV_VALUE_MAX)) pressure |= 1u << i;
     }
     return pressure;
 }
@@ -105,10 +112,11 @@ static uint32_t pressure_of_all(const dkv_replica *replica, const dkv_moment *at
     return all;
 }
 
-/* The caches whose writes wait. None is refused by settings that may be outdated. */
-static uint32_t waiting_caches(dkv_replica *replica, const dkv_moment *at, uint32_t pressure) {
+/* The databases whose writes wait. None is refused by settings that may be outdated. */
+static uint32_t waiting_databases(dkv_replica *replica, const dkv_moment *at, uint32_t pressure) {
     const dkv_store *store = replica->options.store;
     if (DKV_PLANTED(OUTRUN_EVICTION)) return 0;
+    if (pressure & DKV_PRESSURE_GIVES_WAY) return DKV_PRESSURE_WAITS;
     if (pressure && !dkv_settings_are_fresh(&replica->settings, at->now_ns)) {
         dkv_settings_want(&replica->settings);
         return replica->caches;
@@ -237,13 +245,13 @@ bool dkv_caches_need_replica(const dkv_replica *replica, const dkv_moment *at, u
 /* ---- waiting ---- */
 
 static bool waits_briefly(const dkv_replica *replica, const line *l, const dkv_waiter *w) {
-    return !expendable_in(replica, &w->kept.asked, 1u << l->database);
+    return !expendable_in(replica, &w->kept.asked, replica->caches & 1u << l->database);
 }
 
 static int64_t gives_up_ns(const dkv_replica *replica, const dkv_moment *at, const line *l,
                            const dkv_waiter *w) {
     int64_t quarter_ns = (w->kept.deadline_ns - at->now_ns) / 4;
-    int64_t brief_ns = dkv_ns_of_ms(DKV_VOLATILE_WAIT_MS);
+    int64_t brief_ns = dkv_ns_of_ms(DKV_BRIEF_WAIT_MS);
     if (!waits_briefly(replica, l, w)) return at->now_ns + 3 * quarter_ns;
     return at->now_ns + (quarter_ns < brief_ns ? quarter_ns : brief_ns);
 }
@@ -262,10 +270,14 @@ static bool prolong(const dkv_moment *at, dkv_waiter *w) {
 }
 
 static void give_up(dkv_replica *replica, const dkv_moment *at, const line *l, dkv_waiter *w) {
+    const char *cause = "the nodes have not made room in time: try again, and see `dkv status`";
     char why[DKV_DETAIL_MAX];
-    dkv_caches_count_refusal(replica, l->database);
-    explain(l->database, "the nodes have not made room in time: try again, and see `dkv status`",
-            why);
+    if (replica->caches >> l->database & 1) {
+        dkv_caches_count_refusal(replica, l->database);
+        explain(l->database, cause, why);
+    } else {
+        snprintf(why, sizeof why, "%s; nothing was written", cause);
+    }
     dkv_waiter_refuse(replica, at, w, DKV_ERR_NO_SPACE, why);
 }
 
@@ -284,7 +296,7 @@ static bool waits_on(const dkv_replica *replica, const dkv_moment *at, const lin
                      dkv_waiter *w) {
     if (dkv_waiter_outlast_stall(replica, &w->kept)) return true;
     int64_t moved_ns = replica->coordinator->cache_moved_ns[l->database];
-    if (!moved_ns || at->now_ns - moved_ns >= dkv_ns_of_ms(STUCK_MS)) return false;
+    if (!moved_ns || at->now_ns - moved_ns >= dkv_ns_of_ms(DKV_EVICT_STUCK_MS)) return false;
     return (w->kept.asked.is_unanswered || dkv_waiter_is_awaited(at, w)) && prolong(at, w);
 }
 
@@ -306,7 +318,8 @@ static void line_due(dkv_replica *replica, const dkv_moment *at, task *t) {
     line *l = (line *)t;
     size_t bytes = 0;
     for (unsigned n = 0; l->waiters.first && n < RELEASE_MAX && bytes < RELEASE_BYTES; n++) {
-        bool waits = waiting_caches(replica, at, pressure_of_all(replica, at)) >> l->database & 1;
+        bool waits =
+            waiting_databases(replica, at, pressure_of_all(replica, at)) >> l->database & 1;
         if (waits && !replica->is_stopping) break;
         bytes += dkv_request_bytes(&l->waiters.first->kept.asked);
         replica->coordinator->cache_moved_ns[l->database] = at->now_ns;
@@ -360,24 +373,28 @@ bool dkv_caches_have_waiter(const dkv_replica *replica, uint64_t handle) {
     return false;
 }
 
-/* Rule 5. Returns the cache for which a new write of these caches waits, or -1. */
-static int awaited_cache(dkv_replica *replica, const dkv_moment *at, uint32_t caches,
-                         uint32_t pressure) {
-    uint32_t waiting = waiting_caches(replica, at, pressure);
+/* Rule 5. Returns the one of these databases in whose line a new write waits, or -1. */
+static int awaited_line(dkv_replica *replica, const dkv_moment *at, uint32_t databases,
+                        uint32_t pressure) {
+    uint32_t waiting = waiting_databases(replica, at, pressure);
     int awaited = -1;
-    for (int i = 0; caches >> i; i++) {
+    for (int i = 0; databases >> i; i++) {
         const line *l = replica->coordinator->cache_lines[i];
-        if (!(caches >> i & 1)) continue;
+        if (!(databases >> i & 1)) continue;
         if (l && l->is_releasing) return -1;
         if (waiting >> i & 1 || (l && l->waiters.first)) awaited = i;
     }
     return awaited;
 }
 
-/* Rule 10. Returns whether the request waits. */
+/* Rules 10 and 11. Returns whether the request waits. */
 static bool slow_down(dkv_replica *replica, const dkv_moment *at, reply_to to,
-                      const dkv_request *asked, uint32_t pressed) {
-    int awaited = pressed ? awaited_cache(replica, at, pressed, pressed) : -1;
+                      const dkv_request *asked, uint32_t databases, uint32_t pressure) {
+    if (!(pressure & DKV_PRESSURE_GIVES_WAY)) {
+        bool may_expire = dkv_op_has_answers(asked->op) || asked->ttl_ms || asked->expires_ms;
+        databases &= may_expire ? replica->caches & pressure : 0;
+    }
+    int awaited = databases ? awaited_line(replica, at, databases, pressure) : -1;
     return awaited >= 0 && line_up(replica, at, to, asked, (uint8_t)awaited);
 }
 
@@ -385,20 +402,17 @@ bool dkv_caches_hold(dkv_replica *replica, const dkv_moment *at, reply_to to,
                      const dkv_request *asked) {
     bool has_begun = asked->resent || asked->condition == DKV_IF_WRITTEN;
     if (!dkv_op_writes(asked->op) || has_begun) return false;
-    uint32_t caches = databases_of(asked) & replica->caches;
-    dkv_use use = caches ? use_of(asked) : DKV_USE_DELETE;
+    uint32_t databases = databases_of(asked) & ~(1u << DKV_DATABASE_RESERVED);
+    uint32_t caches = databases & replica->caches, pressure = pressure_of_all(replica, at);
+    if (!caches && !(pressure & DKV_PRESSURE_GIVES_WAY)) return false;
+    dkv_use use = use_of(asked);
     if (use == DKV_USE_DELETE) return false;
-    uint32_t pressure = pressure_of_all(replica, at);
     bool adds = use < DKV_USE_TAKE;
     if (!adds) pressure &= DKV_PRESSURE_DISK;
     bool may_wait = adds && !to.link && !to.callee;
-    uint32_t pressed = caches & pressure;
     caches = expendable_in(replica, asked, caches);
-    if (!caches) {
-        bool may_expire = dkv_op_has_answers(asked->op) || asked->ttl_ms || asked->expires_ms;
-        return may_wait && may_expire && slow_down(replica, at, to, asked, pressed);
-    }
-    int awaited = may_wait ? awaited_cache(replica, at, caches, pressure) : -1;
+    if (!caches) return may_wait && slow_down(replica, at, to, asked, databases, pressure);
+    int awaited = may_wait ? awaited_line(replica, at, caches, pressure) : -1;
     if (awaited < 0) {
         return refuse_if_full(replica, at, to, asked, (uint8_t)__builtin_ctz(caches), pressure);
     }

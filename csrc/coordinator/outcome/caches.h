@@ -40,8 +40,13 @@
  *    count for the budget, and may exceed it. But the keys with a time to live keep a tenth of it:
  *    workers need their locks to drain a backlog.
  * 10. Writes wait only while there is much to evict. Rules 5 and 6 fully apply only to a plain SET
- *    with a time to live. Other writes that may store such keys wait DKV_VOLATILE_WAIT_MS at most,
- *    and are never refused: a worker's script looks like any other, and must drain its queue. */
+ *    with a time to live. Other writes that may store such keys wait DKV_BRIEF_WAIT_MS at most,
+ *    and are never refused: a worker's script looks like any other, and must drain its queue.
+ *
+ * Producers can fill a disk faster than a cache frees it:
+ * 11. A node *gives way* while it evicts for its disk, and until merge has freed that room. If the
+ *    disk has no room for caches meanwhile, writes that add to any database wait as briefly as in
+ *    rule 10. Nobody waits for a spare node, or for evictions that are stuck. */
 #ifndef DKV_COORDINATOR_CACHES_H
 #define DKV_COORDINATOR_CACHES_H
 
@@ -49,10 +54,11 @@
 #include "replica/state.h"
 
 #define DKV_EVICT_SAMPLE 16u
-#define DKV_VOLATILE_WAIT_MS 250u
-#define DKV_EVICT_CHOSEN_MAX 512u                     /* keys of one cache */
-#define DKV_EVICTIONS_MAX 256u                        /* in flight in one node ... */
-#define DKV_EVICTION_BYTES_MAX (4 * DKV_VALUE_MAX)    /* ... and their records, which are read */
+#define DKV_BRIEF_WAIT_MS 250u
+#define DKV_EVICT_STUCK_MS 3000u                   /* without progress; then nobody waits for it */
+#define DKV_EVICT_CHOSEN_MAX 512u                  /* keys of one cache */
+#define DKV_EVICTIONS_MAX 256u                     /* in flight in one node ... */
+#define DKV_EVICTION_BYTES_MAX (4 * DKV_VALUE_MAX) /* ... and their records, which are read */
 #define DKV_CACHE_WAITERS_MAX (DKV_REQUESTS_MAX / 2u) /* in one node; more are BUSY */
 
 /* ---- evict.c ---- */
@@ -70,6 +76,9 @@ dkv_cache_status dkv_evict_status(const dkv_replica *replica, uint8_t database);
 /* What the database's budget requires the own store to lose (rules 1 and 9); 0 if no cache. */
 uint64_t dkv_caches_excess_bytes(const dkv_replica *replica, uint8_t database);
 
+/* Whether waiting for this cache is worthwhile: a volatile one must have so much to evict. */
+bool dkv_caches_can_free(const dkv_replica *replica, uint8_t database, uint64_t bytes);
+
 /* The own bits of DKV_PRESSURE_SHORT; 0 in a cluster in which no node can be spare. */
 uint32_t dkv_caches_shortage(const dkv_replica *replica);
 
@@ -79,8 +88,8 @@ bool dkv_caches_is_spare(const dkv_replica *replica, uint32_t shortage);
 /* That of this node, see model/caches.h. */
 uint32_t dkv_caches_pressure(const dkv_replica *replica);
 
-/* Applies rules 5 and 6 to a valid request that is no step. Returns true if it has refused the
- * request, or has kept a copy, which it later gives to the hook `try_again`. */
+/* Applies rules 5, 6, 10 and 11 to a valid request that is no step. Returns true if it has refused
+ * the request, or has kept a copy, which it later gives to the hook `try_again`. */
 bool dkv_caches_hold(dkv_replica *replica, const dkv_moment *at, reply_to to,
                      const dkv_request *asked);
 
