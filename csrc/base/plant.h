@@ -423,6 +423,7 @@
     X(CACHE_TAKES_RESERVE)    /* a cache fills a store as far as any database */                   \
     X(OUTRUN_GIVING_WAY)      /* other databases never wait for caches to free the disk */         \
     X(AWAIT_STUCK_CACHE)      /* they wait although no eviction succeeds */                        \
+    X(THROTTLE_EACH_ALONE)    /* their wait ignores how many others wait */                        \
     X(ALL_ARE_SPARE)          /* a node that is short of room ignores that others are too */       \
     X(NONE_IS_SPARE)          /* caches give way to a single node that is short of room */         \
     X(FULL_COORDINATES)       /* the only full replica keeps updates that others could run */      \

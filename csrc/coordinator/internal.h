@@ -92,7 +92,7 @@ typedef struct dkv_coordinator {
     bool ignores_budgets;      /* this node may have missed evictions */
     bool learns_ends;          /* a pass fills age tables */
     bool makes_room;           /* evictions, merge or sweeps will free a part of its disk */
-    bool gives_way;            /* that room comes from caches, and they make progress */
+    bool gives_way;            /* rule 11 */
     uint16_t replaces;         /* a home, as in dkv_request.avoids, for which this node stands in */
     int64_t replaces_until_ns; /* see meeting.h, rule 2 */
     /* Reads that would ask only this member ask others too, until that time: */

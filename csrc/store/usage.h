@@ -12,6 +12,7 @@
  *        caches shrink             under 8                 1/2, without tombstones
  *        their writes wait         under 7                 2/3, if dead pages will go
  *        their writes fail         under 6                 2/3
+ *        other writes slow down    under 6
  *        other writes fail         under 4                 all
  *
  * 4. Room that merge and sweeps are about to free counts as free when caches shrink. Writes wait

@@ -10,15 +10,19 @@
 #define CACHED_BYTES 500u
 #define JOB_BYTES 16000u
 
-static int put(uint8_t database, unsigned i, size_t bytes, dkv_level level) {
+static uint64_t send_put(uint8_t database, unsigned i, size_t bytes, dkv_level level) {
     static const uint8_t zeros[JOB_BYTES];
     char key[16];
     snprintf(key, sizeof key, "%u", i);
-    return await(submit(0, (dkv_request){.op = DKV_OP_PUT,
-                                         .level = level,
-                                         .database = database,
-                                         .key = dkv_slice_of(key),
-                                         .value = {zeros, bytes}}));
+    return submit(0, (dkv_request){.op = DKV_OP_PUT,
+                                   .level = level,
+                                   .database = database,
+                                   .key = dkv_slice_of(key),
+                                   .value = {zeros, bytes}});
+}
+
+static int put(uint8_t database, unsigned i, size_t bytes, dkv_level level) {
+    return await(send_put(database, i, bytes, level));
 }
 
 static dkv_store *store_at(uint16_t node) {
@@ -52,11 +56,31 @@ static void a_producer_does_not_outrun_the_cache(void) {
     }
 }
 
+static uint32_t n_waiting(void) {
+    dkv_node_status status;
+    dkv_node_status_get(dkv_world_node(world, 0), &status);
+    return status.cache_waiters;
+}
+
+/* The pipeline takes two units, and only one is free for it. */
+static void a_pipeline_waits_and_a_small_write_passes(void) {
+    setup_cache(1);
+    leave_free(0, 5);
+    for (unsigned i = 0; i < 3; i++) CHECK(!put(0, 0, 1, DKV_LEVEL_ALL));
+    uint64_t ops[2 * UNIT_BYTES / 1000];
+    const unsigned n = sizeof ops / sizeof *ops;
+    for (unsigned i = 0; i < n; i++) ops[i] = send_put(0, i, 1000, DKV_LEVEL_ALL);
+    CHECK(dkv_world_run_for(world, 2 * MS) == DKV_OK);
+    CHECK(!put(0, n, 1, DKV_LEVEL_ALL) && n_waiting() > n / 2);
+    for (unsigned i = 0; i < n; i++) CHECK(!await(ops[i]));
+    dkv_world_del(world);
+}
+
 static void check_that_no_put_waits(dkv_level level) {
-    for (unsigned i = 0; i < 50; i++) {
-        int64_t begun_ns = dkv_world_now(world);
-        CHECK(!put(0, i, 1, level));
-        CHECK(dkv_world_now(world) - begun_ns < DKV_BRIEF_WAIT_MS * MS / 10);
+    for (unsigned i = 0; i < 20; i++) {
+        uint64_t op = send_put(0, i, 4000, level);
+        CHECK(dkv_world_run_for(world, 2 * MS) == DKV_OK);
+        CHECK(!n_waiting() && !await(op));
     }
 }
 
@@ -73,6 +97,8 @@ static void nobody_waits_for_evictions_without_a_majority(void) {
     dkv_world_kill(world, 1);
     CHECK(!put(0, 0, 1, DKV_LEVEL_ONE));
     leave_free(0, 5);
+    CHECK(!put(0, 0, 1, DKV_LEVEL_ONE)); /* wakes the node */
+    CHECK(dkv_world_run_for(world, 2 * MS * DKV_EVICT_STUCK_MS) == DKV_OK);
     check_that_no_put_waits(DKV_LEVEL_ONE);
     CHECK(dkv_store_disk_for_caches(store_at(0), 0) == DKV_CACHES_FAIL);
     dkv_world_del(world);
@@ -80,6 +106,7 @@ static void nobody_waits_for_evictions_without_a_majority(void) {
 
 static const check_test tests[] = {
     CHECK_TEST(a_producer_does_not_outrun_the_cache),
+    CHECK_TEST(a_pipeline_waits_and_a_small_write_passes),
     CHECK_TEST(nobody_waits_for_a_spare_node),
     CHECK_TEST(nobody_waits_for_evictions_without_a_majority),
 };

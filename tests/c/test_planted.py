@@ -45,6 +45,7 @@ pytestmark = pytest.mark.release
         ("HOLD_JOBS_BACK", "test_victims", "no_write_waits_while_jobs_exceed_the_budget"),
         ("GIVE_UP_ON_EVICTION", "test_victims", "a_burst_waits_for_as_long_as_evictions_go_on"),
         ("OUTRUN_GIVING_WAY", "test_giving_way", "a_producer_does_not_outrun_the_cache"),
+        ("THROTTLE_EACH_ALONE", "test_giving_way", "a_pipeline_waits_and_a_small_write_passes"),
         ("AWAIT_STUCK_CACHE", "test_giving_way", "nobody_waits_for_evictions_without_a_majority"),
         ("ALL_ARE_SPARE", "test_spare", "caches_give_way_to_a_second_short_node"),
         ("NONE_IS_SPARE", "test_spare", "one_full_node_costs_no_key_and_no_write"),

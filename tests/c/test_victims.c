@@ -293,7 +293,7 @@ static void no_write_waits_while_jobs_exceed_the_budget(void) {
     int64_t begun_ns = dkv_world_now(world);
     CHECK(!run(1, request_for(DKV_OP_TRANSACTION, 0), "RPUSH", "job"));
     put(PAGES, 1, DAY_MS);
-    CHECK(dkv_world_now(world) - begun_ns < DKV_BRIEF_WAIT_MS * MS);
+    CHECK(dkv_world_now(world) - begun_ns < DKV_VOLATILE_WAIT_MS * MS);
     dkv_world_del(world);
 }
 

@@ -36,7 +36,7 @@ typedef struct dkv_evictor {
     task task; /* first. It has only a timer, which causes a tick */
     int64_t rests_until_ns;
     int64_t asks_disk_ns;
-    int64_t stuck_ns; /* from then on, unless another eviction ends well */
+    int64_t stuck_ns; /* evictions count as stuck from then on, unless one succeeds */
     dkv_spare spare;
     uint32_t unlearned;  /* the caches that wait for a pass (victims.h, rule 4) */
     dkv_map evictions;   /* in flight, by token */
@@ -259,6 +259,7 @@ void dkv_evict_tick(dkv_replica *replica, const dkv_moment *at) {
     if (!has_work(replica)) {
         replica->coordinator->needs_room = 0;
         replica->coordinator->gives_way = false;
+        self->stuck_ns = at->now_ns + dkv_ns_of_ms(DKV_EVICT_STUCK_MS);
         return;
     }
     if (at->now_ns < self->rests_until_ns) {

@@ -15,7 +15,8 @@
 #define SLACK_PART 4u  /* of the budget */
 #define FLOOR_PART 10u /* likewise; rule 9 */
 #define POLL_MS 2u
-#define RELEASE_MAX 256u /* requests in one step ... */
+#define THROTTLE_NS_PER_BYTE 1000u /* rule 11: a line passes about 1 MB a second */
+#define RELEASE_MAX 256u           /* requests in one step ... */
 #define RELEASE_BYTES \
     DKV_VALUE_MAX             /* ... and their bytes: commands count only when they have run */
 #define FEW_PAGES_BYTES 4096u /* shorter commands add no pages worth mentioning */
@@ -81,7 +82,7 @@ static uint32_t own_obstacles(const dkv_replica *replica) {
     uint32_t pressure = (disk == DKV_CACHES_FAIL ? DKV_PRESSURE_DISK : 0) |
                         (index == DKV_CACHES_FAIL ? DKV_PRESSURE_INDEX : 0);
     if (disk == DKV_CACHES_FAIL && gives_way(replica)) pressure |= DKV_PRESSURE_GIVES_WAY;
-    /* Otherwise, a disk that is full for all databases will not have room for caches soon. */
+    /* A disk that is full for all databases will not have room for caches soon. */
     if (is_full) return pressure;
     bool makes_room =
         (disk >= DKV_CACHES_WAIT && replica->coordinator->makes_room) || index == DKV_CACHES_WAIT;
@@ -248,11 +249,10 @@ static bool waits_briefly(const dkv_replica *replica, const line *l, const dkv_w
     return !expendable_in(replica, &w->kept.asked, replica->caches & 1u << l->database);
 }
 
-static int64_t gives_up_ns(const dkv_replica *replica, const dkv_moment *at, const line *l,
-                           const dkv_waiter *w) {
+/* `brief_ns` is the longest wait by rules 10 and 11, or 0 for rule 5. */
+static int64_t gives_up_ns(const dkv_moment *at, const dkv_waiter *w, int64_t brief_ns) {
     int64_t quarter_ns = (w->kept.deadline_ns - at->now_ns) / 4;
-    int64_t brief_ns = dkv_ns_of_ms(DKV_BRIEF_WAIT_MS);
-    if (!waits_briefly(replica, l, w)) return at->now_ns + 3 * quarter_ns;
+    if (!brief_ns) return at->now_ns + 3 * quarter_ns;
     return at->now_ns + (quarter_ns < brief_ns ? quarter_ns : brief_ns);
 }
 
@@ -306,7 +306,7 @@ static void waiter_due(dkv_replica *replica, const dkv_moment *at, task *t) {
     if (waits_briefly(replica, l, w)) {
         release(replica, at, l, w);
     } else if (waits_on(replica, at, l, w)) {
-        dkv_replica_task_wake(replica, t, gives_up_ns(replica, at, l, w));
+        dkv_replica_task_wake(replica, t, gives_up_ns(at, w, 0));
     } else {
         give_up(replica, at, l, w);
     }
@@ -318,8 +318,9 @@ static void line_due(dkv_replica *replica, const dkv_moment *at, task *t) {
     line *l = (line *)t;
     size_t bytes = 0;
     for (unsigned n = 0; l->waiters.first && n < RELEASE_MAX && bytes < RELEASE_BYTES; n++) {
-        bool waits =
-            waiting_databases(replica, at, pressure_of_all(replica, at)) >> l->database & 1;
+        uint32_t pressure = pressure_of_all(replica, at);
+        if (!waits_briefly(replica, l, l->waiters.first)) pressure &= ~DKV_PRESSURE_GIVES_WAY;
+        bool waits = waiting_databases(replica, at, pressure) >> l->database & 1;
         if (waits && !replica->is_stopping) break;
         bytes += dkv_request_bytes(&l->waiters.first->kept.asked);
         replica->coordinator->cache_moved_ns[l->database] = at->now_ns;
@@ -346,14 +347,14 @@ static line *line_of(dkv_replica *replica, uint8_t database) {
 
 /* Returns false if there is no room. */
 static bool line_up(dkv_replica *replica, const dkv_moment *at, reply_to to,
-                    const dkv_request *asked, uint8_t database) {
+                    const dkv_request *asked, uint8_t database, int64_t brief_ns) {
     if (replica->counts.cache_waiters >= DKV_CACHE_WAITERS_MAX) return false;
     line *l = line_of(replica, database);
     dkv_kept_request kept = dkv_kept_of(at, to, asked);
     dkv_waiter *w = l ? dkv_waiter_new(replica, at, &kept, DKV_WAITS_FOR_EVICTION) : NULL;
     if (!w) return false;
     w->task.kind = &waiter_kind;
-    if (dkv_replica_task_set_timer(replica, &w->task, gives_up_ns(replica, at, l, w))) {
+    if (dkv_replica_task_set_timer(replica, &w->task, gives_up_ns(at, w, brief_ns))) {
         dkv_waiter_del(replica, w);
         return false;
     }
@@ -373,7 +374,7 @@ bool dkv_caches_have_waiter(const dkv_replica *replica, uint64_t handle) {
     return false;
 }
 
-/* Rule 5. Returns the one of these databases in whose line a new write waits, or -1. */
+/* Returns the one of these databases in whose line a new write waits, or -1. */
 static int awaited_line(dkv_replica *replica, const dkv_moment *at, uint32_t databases,
                         uint32_t pressure) {
     uint32_t waiting = waiting_databases(replica, at, pressure);
@@ -387,15 +388,27 @@ static int awaited_line(dkv_replica *replica, const dkv_moment *at, uint32_t dat
     return awaited;
 }
 
+/* Rule 11. */
+static int64_t throttle_ns(const dkv_replica *replica, const dkv_request *asked, int database) {
+    const line *l = replica->coordinator->cache_lines[database];
+    uint64_t sharers = 1 + (l && !DKV_PLANTED(THROTTLE_EACH_ALONE) ? l->waiters.n : 0);
+    int64_t ns = (int64_t)(sharers * dkv_request_bytes(asked) * THROTTLE_NS_PER_BYTE);
+    return ns < dkv_ns_of_ms(DKV_THROTTLE_MAX_MS) ? ns : dkv_ns_of_ms(DKV_THROTTLE_MAX_MS);
+}
+
 /* Rules 10 and 11. Returns whether the request waits. */
 static bool slow_down(dkv_replica *replica, const dkv_moment *at, reply_to to,
                       const dkv_request *asked, uint32_t databases, uint32_t pressure) {
-    if (!(pressure & DKV_PRESSURE_GIVES_WAY)) {
-        bool may_expire = dkv_op_has_answers(asked->op) || asked->ttl_ms || asked->expires_ms;
-        databases &= may_expire ? replica->caches & pressure : 0;
-    }
-    int awaited = databases ? awaited_line(replica, at, databases, pressure) : -1;
-    return awaited >= 0 && line_up(replica, at, to, asked, (uint8_t)awaited);
+    bool may_expire = dkv_op_has_answers(asked->op) || asked->ttl_ms || asked->expires_ms;
+    bool throttles = pressure & DKV_PRESSURE_GIVES_WAY;
+    uint32_t lagging = may_expire ? databases & replica->caches & pressure : 0;
+    if (!throttles && !lagging) return false;
+    int awaited = awaited_line(replica, at, throttles ? databases : lagging, pressure);
+    if (awaited < 0) return false;
+    int64_t brief_ns = throttles ? throttle_ns(replica, asked, awaited) : 0;
+    if (lagging && brief_ns < dkv_ns_of_ms(DKV_VOLATILE_WAIT_MS))
+        brief_ns = dkv_ns_of_ms(DKV_VOLATILE_WAIT_MS);
+    return brief_ns && line_up(replica, at, to, asked, (uint8_t)awaited, brief_ns);
 }
 
 bool dkv_caches_hold(dkv_replica *replica, const dkv_moment *at, reply_to to,
@@ -412,11 +425,12 @@ bool dkv_caches_hold(dkv_replica *replica, const dkv_moment *at, reply_to to,
     bool may_wait = adds && !to.link && !to.callee;
     caches = expendable_in(replica, asked, caches);
     if (!caches) return may_wait && slow_down(replica, at, to, asked, databases, pressure);
+    pressure &= ~DKV_PRESSURE_GIVES_WAY;
     int awaited = may_wait ? awaited_line(replica, at, caches, pressure) : -1;
     if (awaited < 0) {
         return refuse_if_full(replica, at, to, asked, (uint8_t)__builtin_ctz(caches), pressure);
     }
-    if (!line_up(replica, at, to, asked, (uint8_t)awaited)) {
+    if (!line_up(replica, at, to, asked, (uint8_t)awaited, 0)) {
         refuse(replica, at, to, asked, (uint8_t)awaited, DKV_ERR_BUSY,
                "too many writes wait for evictions: try again later");
     }

@@ -40,13 +40,15 @@
  *    count for the budget, and may exceed it. But the keys with a time to live keep a tenth of it:
  *    workers need their locks to drain a backlog.
  * 10. Writes wait only while there is much to evict. Rules 5 and 6 fully apply only to a plain SET
- *    with a time to live. Other writes that may store such keys wait DKV_BRIEF_WAIT_MS at most,
+ *    with a time to live. Other writes that may store such keys wait DKV_VOLATILE_WAIT_MS at most,
  *    and are never refused: a worker's script looks like any other, and must drain its queue.
  *
  * Producers can fill a disk faster than a cache frees it:
- * 11. A node *gives way* while it evicts for its disk, and until merge has freed that room. If the
- *    disk has no room for caches meanwhile, writes that add to any database wait as briefly as in
- *    rule 10. Nobody waits for a spare node, or for evictions that are stuck. */
+ * 11. A node *gives way* while evictions or merge shrink what its caches take on disk, and
+ *    until merge has caught up with the last eviction. If its disk has no room for caches
+ *    meanwhile, and it is not spare, all other writes that add are throttled. Each waits in
+ *    proportion to its size and to the length of its line, up to DKV_THROTTLE_MAX_MS. So producers
+ *    share a low rate, while the small writes of workers hardly wait. */
 #ifndef DKV_COORDINATOR_CACHES_H
 #define DKV_COORDINATOR_CACHES_H
 
@@ -54,7 +56,8 @@
 #include "replica/state.h"
 
 #define DKV_EVICT_SAMPLE 16u
-#define DKV_BRIEF_WAIT_MS 250u
+#define DKV_VOLATILE_WAIT_MS 250u
+#define DKV_THROTTLE_MAX_MS 1000u
 #define DKV_EVICT_STUCK_MS 3000u                   /* without progress; then nobody waits for it */
 #define DKV_EVICT_CHOSEN_MAX 512u                  /* keys of one cache */
 #define DKV_EVICTIONS_MAX 256u                     /* in flight in one node ... */

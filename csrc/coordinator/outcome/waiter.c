@@ -113,6 +113,7 @@ void dkv_waiters_add(dkv_waiters *queue, dkv_waiter *w) {
     w->previous = queue->last;
     *(queue->last ? &queue->last->next : &queue->first) = w;
     queue->last = w;
+    queue->n++;
 }
 
 /* The node forgets the waiter. The caller frees it. */
@@ -120,6 +121,7 @@ static void forget(dkv_replica *replica, dkv_waiter *w) {
     if (w->queue) {
         *(w->previous ? &w->previous->next : &w->queue->first) = w->next;
         *(w->next ? &w->next->previous : &w->queue->last) = w->previous;
+        w->queue->n--;
     }
     dkv_replica_task_remove(replica, &w->task);
     replica->counts.requests--;

@@ -16,12 +16,13 @@ typedef enum dkv_wait_cause {
     DKV_WAITS_FOR_RESTART,   /* of a replica, or for the move of its key: retry.h, rule 2 */
     DKV_WAITS_AFTER_SETBACK, /* retry.h, rule 4 */
     DKV_WAITS_FOR_LOCK,      /* of a heavy request: held.h */
-    DKV_WAITS_FOR_EVICTION,  /* caches.h, rule 5 */
+    DKV_WAITS_FOR_EVICTION,  /* caches.h, rules 5, 10 and 11 */
 } dkv_wait_cause;
 
 /* Waiters in the order of their arrival. All zero: empty. */
 typedef struct dkv_waiters {
     struct dkv_waiter *first, *last;
+    unsigned n;
 } dkv_waiters;
 
 typedef struct dkv_waiter {
