@@ -16,7 +16,7 @@
 #define DKV_PRESSURE_SHORT_INDEX 0x80000u /* its index is */
 #define DKV_PRESSURE_SHORT (DKV_PRESSURE_SHORT_DISK | DKV_PRESSURE_SHORT_INDEX)
 
-/* Also from level 5 on: its caches lag in freeing the disk, so all writes that add should wait. */
+/* Also from level 5 on: its caches lag in freeing the disk, so producers should slow down. */
 #define DKV_PRESSURE_GIVES_WAY 0x100000u
 
 /* One database at one node, or the sum of all. */

@@ -62,12 +62,12 @@ static uint32_t n_waiting(void) {
     return status.cache_waiters;
 }
 
-/* The pipeline takes two units, and only one is free for it. */
+/* The pipeline takes three units, and comes when throttling begins, with two left for it. */
 static void a_pipeline_waits_and_a_small_write_passes(void) {
     setup_cache(1);
-    leave_free(0, 5);
-    for (unsigned i = 0; i < 3; i++) CHECK(!put(0, 0, 1, DKV_LEVEL_ALL));
-    uint64_t ops[2 * UNIT_BYTES / 1000];
+    leave_free(0, 6);
+    for (unsigned i = 0; i < 3; i++) CHECK(!put(0, 0, 1000, DKV_LEVEL_ALL));
+    uint64_t ops[3 * UNIT_BYTES / 1000];
     const unsigned n = sizeof ops / sizeof *ops;
     for (unsigned i = 0; i < n; i++) ops[i] = send_put(0, i, 1000, DKV_LEVEL_ALL);
     CHECK(dkv_world_run_for(world, 2 * MS) == DKV_OK);

@@ -15,7 +15,7 @@
 #define SLACK_PART 4u  /* of the budget */
 #define FLOOR_PART 10u /* likewise; rule 9 */
 #define POLL_MS 2u
-#define THROTTLE_NS_PER_BYTE 1000u /* rule 11: a line passes about 1 MB a second */
+#define THROTTLE_NS_PER_BYTE 1000u /* rule 11: a line aims at 1 MB a second */
 #define RELEASE_MAX 256u           /* requests in one step ... */
 #define RELEASE_BYTES \
     DKV_VALUE_MAX             /* ... and their bytes: commands count only when they have run */

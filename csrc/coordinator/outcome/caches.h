@@ -44,11 +44,11 @@
  *    and are never refused: a worker's script looks like any other, and must drain its queue.
  *
  * Producers can fill a disk faster than a cache frees it:
- * 11. A node *gives way* while evictions or merge shrink what its caches take on disk, and
- *    until merge has caught up with the last eviction. If its disk has no room for caches
- *    meanwhile, and it is not spare, all other writes that add are throttled. Each waits in
+ * 11. A node *gives way* while it has something to evict, and evictions, sweeps or merge make room.
+ *    After the last eviction, that lasts until merge has caught up. If it is not spare and its disk
+ *    has no room for caches, additions that rule 6 does not refuse are throttled. Each waits in
  *    proportion to its size and to the length of its line, up to DKV_THROTTLE_MAX_MS. So producers
- *    share a low rate, while the small writes of workers hardly wait. */
+ *    share a low rate, and the small writes of workers overtake them. */
 #ifndef DKV_COORDINATOR_CACHES_H
 #define DKV_COORDINATOR_CACHES_H
 
@@ -57,12 +57,12 @@
 
 #define DKV_EVICT_SAMPLE 16u
 #define DKV_VOLATILE_WAIT_MS 250u
-#define DKV_THROTTLE_MAX_MS 1000u
-#define DKV_EVICT_STUCK_MS 3000u                   /* without progress; then nobody waits for it */
-#define DKV_EVICT_CHOSEN_MAX 512u                  /* keys of one cache */
-#define DKV_EVICTIONS_MAX 256u                     /* in flight in one node ... */
-#define DKV_EVICTION_BYTES_MAX (4 * DKV_VALUE_MAX) /* ... and their records, which are read */
-#define DKV_CACHE_WAITERS_MAX (DKV_REQUESTS_MAX / 2u) /* in one node; more are BUSY */
+#define DKV_THROTTLE_MAX_MS 700u  /* below DKV_BEGIN_MS, or tickets would be stale */
+#define DKV_EVICT_STUCK_MS 3000u  /* without progress */
+#define DKV_EVICT_CHOSEN_MAX 512u /* keys of one cache */
+#define DKV_EVICTIONS_MAX 256u    /* in flight in one node ... */
+#define DKV_EVICTION_BYTES_MAX (4 * DKV_VALUE_MAX)    /* ... and their records, which are read */
+#define DKV_CACHE_WAITERS_MAX (DKV_REQUESTS_MAX / 2u) /* in one node; then rule 5 says BUSY */
 
 /* ---- evict.c ---- */
 
