@@ -184,9 +184,20 @@ class Runner(ABC):
         """A node opens this port a moment after the other one, unless its file was edited."""
         deadline = time.monotonic() + 1
         while self.plain_port and self.pid is not None and time.monotonic() < deadline:
-            if self._accepts(self.plain_port):
+            if self._serves(self.plain_port):
                 return
             time.sleep(POLL_S)
+
+    def _serves(self, port: int) -> bool:
+        """The kernel accepts connections before the node is ready for them."""
+        with (
+            contextlib.suppress(OSError),
+            socket.create_connection((self.host, port), timeout=1) as connection,
+        ):
+            connection.shutdown(socket.SHUT_WR)
+            connection.recv(1)
+            return True
+        return False
 
     def _accepts(self, port: int) -> bool:
         with contextlib.suppress(OSError):
