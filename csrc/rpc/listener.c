@@ -132,13 +132,14 @@ struct dkv_rpc_listener {
 /* ---- the beginning of a connection ---- */
 
 #define PREFACE "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
+#define ALPN_HTTP2 "\x02h2"
 #define FRAME_HEADER 9u
 #define SETTING 6u
 #define SETTINGS_MAX 128u   /* nodes send fewer bytes of settings */
 #define BEGINNING_MAX 2048u /* ... and of a TLS handshake */
 
 enum { FRAME_SETTINGS = 4, MAX_HEADER_LIST_SIZE = 6 };
-enum { TLS_HANDSHAKE = 22, TLS_HEADER = 5 };
+enum { TLS_HANDSHAKE = 22, TLS_HEADER = 5, TLS_SESSION_ID_AT = 43, TLS_ALPN = 16 };
 
 /* FOREIGN: TLS, but another protocol than HTTP/2. */
 typedef enum beginning { INCOMPLETE, OF_CLIENT, OF_NODE, FOREIGN, UNKNOWN } beginning;
@@ -167,6 +168,34 @@ static beginning read_beginning(const uint8_t *bytes, size_t len) {
     return OF_CLIENT;
 }
 
+/* The big-endian number of `width` bytes at `at`; 0 if the `len` bytes end before it does. */
+static size_t number_at(const uint8_t *bytes, size_t len, size_t at, size_t width) {
+    size_t number = 0;
+    if (at + width > len) return 0;
+    for (size_t i = 0; i < width; i++) number = number << 8 | bytes[at + i];
+    return number;
+}
+
+/* Searches only the ALPN extension, because the random parts of a ClientHello can match too. The
+ * rare one that spans several records is searched as a whole. */
+static bool offers_http2(const uint8_t *bytes, size_t len) {
+    size_t record_len = number_at(bytes, len, TLS_HEADER - 2, 2);
+    size_t hello_len = 4 + number_at(bytes, len, TLS_HEADER + 1, 3);
+    if (hello_len > record_len) return memmem(bytes, len, ALPN_HTTP2, 3);
+    size_t at = TLS_SESSION_ID_AT;
+    at += 1 + number_at(bytes, len, at, 1);
+    at += 2 + number_at(bytes, len, at, 2); /* cipher suites */
+    at += 1 + number_at(bytes, len, at, 1); /* compression methods */
+    at += 2;                                /* the length of all extensions */
+    while (at + 4 <= len) {
+        size_t type = number_at(bytes, len, at, 2), size = number_at(bytes, len, at + 2, 2);
+        at += 4;
+        if (type == TLS_ALPN) return at + size <= len && memmem(bytes + at, size, ALPN_HTTP2, 3);
+        at += size;
+    }
+    return false;
+}
+
 /* TLS begins with a record: its type, the version in 2 bytes, the length in 2 bytes, and a message
  * that contains the server's name as 0, its length in 2 bytes, and its characters. It also contains
  * the names of the protocols that the client wants to speak, each after its length. */
@@ -175,7 +204,7 @@ static beginning read_tls(const uint8_t *bytes, size_t len) {
     _Static_assert(sizeof name == 3 + 8 + 1, "the length of the name");
     size_t end = len < TLS_HEADER ? TLS_HEADER : TLS_HEADER + ((size_t)bytes[3] << 8 | bytes[4]);
     if (len < end && len < BEGINNING_MAX) return INCOMPLETE;
-    if (len >= end && !memmem(bytes, len, "\x02h2", 3)) return FOREIGN;
+    if (len >= end && !offers_http2(bytes, len)) return FOREIGN;
     return memmem(bytes, len, name, sizeof name - 1) ? OF_NODE : OF_CLIENT;
 }
 
