@@ -2,6 +2,7 @@
 
 import contextlib
 import re
+import time
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 
@@ -189,6 +190,8 @@ def test_the_write_that_replaces_an_expired_value_announces_that_once(form, clus
             r.set(key, 5, px=1)
             while r.exists(key):
                 pass
+            # The coordinator's estimate of the time can lag n1's. The expirer waits for 100 ms.
+            time.sleep(0.03)
             if form == "after a lock":
                 r.pipeline().incrby(key, "x").incr("other").execute(raise_on_error=False)
             if form == "transaction":
