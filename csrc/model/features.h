@@ -69,6 +69,7 @@
  *                     `wants_names`, `stem` and `names` in Feed; longer patterns in questions
  *                     locks above DKV_UNFINISHED_FORMER
  *                     `last_write` in Terms and FetchReply (coordinator/round/unchanged.h)
+ *   6       0.6.0     META 8
  *
  * The level of a released version is closed: only the highest level can grow, until its release.
  *
@@ -84,7 +85,7 @@
 #include <stdbool.h>
 #include <stdint.h>
 
-#define DKV_FEATURE_LEVEL_MAX 5u /* the highest one of this build */
+#define DKV_FEATURE_LEVEL_MAX 6u /* the highest one of this build */
 
 /* What the levels add. The value of each is its level. */
 typedef enum dkv_feature {

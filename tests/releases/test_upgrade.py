@@ -37,8 +37,9 @@ RELEASES = {
     "0.2.0": ("97e031d", 2),
     "0.3.0": ("906b2a3", 3),
     "0.4.0": ("303f35c", 4),
+    "0.5.0": ("e9d06e5", 5),
 }
-LEVEL = 5
+LEVEL = 6
 
 
 def as_parameters(versions):
