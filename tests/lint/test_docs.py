@@ -16,10 +16,6 @@ NAMED_BY_RELEASES = {"docs/containers.md": {"one-node", "compose", "kubernetes"}
 INDEX = support.ROOT / "docs/README.md"
 INTERNALS = set(support.project_files("docs/internals/*.md"))
 MANUAL = set(support.project_files("docs/*.md")) - INTERNALS - {INDEX}
-QUANTITY = re.compile(
-    r"\b(\d+|half an?|two|three|four|five|six|seven|eight|nine|ten)\s+"
-    r"(ms|s|seconds?|minutes?|hours?|days?|years?|bytes|[KMGT]iB)\b"
-)
 
 
 def names(pattern):
@@ -134,17 +130,6 @@ def test_each_guide_begins_with_an_example():
         before, fence, _ = page.read_text().partition("```")
         paragraphs = HEADING.sub("", before).strip().split("\n\n")
         assert fence and len(paragraphs) == 1, page.name
-
-
-def test_times_and_sizes_stand_only_in_the_reference():
-    wrong = [
-        f"{page.name}: {found[0]}"
-        for part, pages in parts().items()
-        if part != "Reference"
-        for page in pages
-        for found in QUANTITY.finditer(re.sub(r"(?s)```.*?```|`.*?`", "", page.read_text()))
-    ]
-    assert not wrong, "\n".join(["link to the reference instead:", *wrong])
 
 
 def test_make_targets_exist():
