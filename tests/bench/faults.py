@@ -4,8 +4,45 @@
     python tests/bench/faults.py --faults hung --nodes 3 --victims n2  # one run
     python tests/bench/faults.py --faults none --with distant --base main
 
-docs/reference/benchmarks.md#one-failing-node describes the method and the exit status. The table
-goes to the standard output, and the findings of each run to the standard error.
+docs/reference/benchmarks.md#one-failing-node describes the method. The table goes to the standard
+output, and the findings of each run to the standard error. `make` takes options in BENCH_ARGS.
+
+Each run has a new cluster, and lasts at least 1 s before the fault, 2.5 s during it, and 1.5 s
+after the nodes have reconnected. Clients of one kind begin their turns together, so they contend
+for shared keys. One more client reads at the victim, so that it holds leases, and is not checked.
+
+The work of a turn, and what counts as lost or doubled:
+
+  sessions   SET of 200 bytes, or every third time 20 KB; another client sets 1.1 MB every 0.8 s.
+             A key lacks its last value.
+  deletions  DEL of an older key, and SET of a new one.
+             DEL misses its key, or the key comes back.
+  counters   INCR of a shared key.
+             Two replies are equal, or the total is wrong.
+  locks      SET NX of a shared key, and a script that releases it.
+             A lock has two holders or none, or is lost.
+  pops       RPUSH to a list on which workers wait with BLPOP.
+             A job disappears or arrives twice.
+  scripts    A script changes two shared counters.
+             As for counters, or the two disagree.
+  cache      SET of 1 KB in a cache that is far below its budget.
+             Any key is evicted.
+  messages   Four pipelined PUBLISHes, with a subscriber at each of the clients' nodes.
+             A message arrives twice or out of order.
+
+An open subscription must get every message, and none may be closed. The exception is the victim's
+subscriber behind a broken link: it can really miss messages, so it may be closed before it gets a
+later one, and its waits don't count. Nobody publishes at the victim.
+
+Harsh conditions, for --with:
+
+  busy       runs eight busy processes next to the nodes
+  distant    delays all links by 40 ms in each direction
+  clocks     sets the clock of every second node 400 ms ahead
+
+The exit status is 1 if any of dkv's counts is above zero; times don't affect it. With --base,
+errors and closed subscriptions count only if this tree has more of them, or if one of its nodes
+crashes. To compare errors under overload, use `--faults none --seconds 30 --with busy --base main`.
 """
 
 import argparse
@@ -28,7 +65,9 @@ say = partial(print, file=sys.stderr, flush=True)
 
 
 def parse():
-    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     add = parser.add_argument
     add("--faults", nargs="+", choices=("none", *nodes.FAULTS), default=("none", *nodes.FAULTS))
     add("--nodes", nargs="+", type=int, default=(3, 5), help="sizes of clusters")

@@ -323,7 +323,9 @@ def node_in(path: Path, directory: Path) -> Path:
 
 def main():
     """Measures the build of this tree."""
-    parser = argparse.ArgumentParser()
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("--seconds", type=float, default=1.0, help="length of each run")
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--only", default="", help="the row with this title, or all with this text")
