@@ -28,7 +28,7 @@ LANGUAGES = {
     "docs/failed-writes.md": {"python"},
     "docs/failures.md": {"sh", "python"},
     "docs/first-steps.md": {"sh"},
-    "docs/import.md": {"sh", "text"},
+    "docs/import.md": {"sh"},
     "docs/install.md": {"sh"},
     "docs/locks.md": {"python"},
     "docs/manual-setup.md": {"sh", "yaml"},
