@@ -309,7 +309,10 @@ def test_a_timeout_error_has_the_outcome_of_the_write(paused: dkv.Client) -> Non
 def test_if_the_coordinator_dies_the_write_is_unknown_and_the_error_gives_advice() -> None:
     with dkv.Cluster(3, 3) as cluster, cluster.client(write="quorum") as client:
         client.put("key", b"before", write="all")  # which borrows no versions
-        owner = cluster.ring.owner("key")  # coordinates writes at this level
+        owner = cluster.ring.owner("key")  # coordinates writes at level one
+        # The machine's boot id chose the first put's coordinator. Without a connection to the
+        # owner, the client would not send the next put to that paused node, but to another one.
+        wait_until(lambda: client.get_versioned("key").replicas == (owner,), "the owner answers")
         with (
             killing_after_request(cluster, owner) as value,
             pytest.raises(errors.UnavailableError) as caught,
