@@ -35,6 +35,30 @@ COUNT_SUBSCRIBERS = (
     "tests/redis/test_standalone.py",
 )
 
+# Tests of libraries, scripts and transactions. On three nodes, every node has every key, so the
+# release tier repeats them on five. They must use the fixture `n_nodes` or `cluster3`.
+ALSO_ON_FIVE_NODES = (
+    "tests/foreign/test_go.py",
+    "tests/python/test_locks.py",
+    "tests/python/test_pipelines.py",
+    "tests/python/test_transactions.py",
+    "tests/redis/test_backlogs.py",
+    "tests/redis/test_busy_queues.py",
+    "tests/redis/test_functions.py",
+    "tests/redis/test_langchain.py",
+    "tests/redis/test_large_requests.py",
+    "tests/redis/test_libraries.py",
+    "tests/redis/test_library_settings.py",
+    "tests/redis/test_limits_fail_whole.py",
+    "tests/redis/test_listeners.py",
+    "tests/redis/test_no_lost_job.py",
+    "tests/redis/test_node_js.py",
+    "tests/redis/test_queues.py",
+    "tests/redis/test_redis.py::test_django",
+    "tests/redis/test_redis_transactions.py",
+    "tests/redis/test_scripts.py",
+)
+
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption(
@@ -105,6 +129,13 @@ def pytest_collection() -> Generator[None, Any, Any]:
         gc.enable()
 
 
+def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
+    is_listed = metafunc.definition.nodeid.startswith(ALSO_ON_FIVE_NODES)
+    if is_listed and "n_nodes" in metafunc.fixturenames:
+        sizes = [3, pytest.param(5, marks=pytest.mark.release)]
+        metafunc.parametrize("n_nodes", sizes, ids=["3_nodes", "5_nodes"], indirect=True)
+
+
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """Orders a parallel run. It ends with the many short C tests, so all workers end together."""
 
@@ -125,9 +156,15 @@ def patient_publishers(request: pytest.FixtureRequest) -> Iterator[None]:
 
 
 @pytest.fixture(scope="module")
-def cluster3(tmp_path_factory: pytest.TempPathFactory) -> Iterator[dkv.Cluster]:
-    """Three nodes, each with a replica of every key; logs are in pytest's temporary directory."""
-    with dkv.Cluster(3, 3, directory=tmp_path_factory.mktemp("cluster3")) as cluster:
+def n_nodes(request: pytest.FixtureRequest) -> int:
+    """The size of a test's cluster: three, unless it is a repetition of ALSO_ON_FIVE_NODES."""
+    return getattr(request, "param", 3)
+
+
+@pytest.fixture(scope="module")
+def cluster3(tmp_path_factory: pytest.TempPathFactory, n_nodes: int) -> Iterator[dkv.Cluster]:
+    """A cluster with three replicas of every key; logs are in pytest's temporary directory."""
+    with dkv.Cluster(n_nodes, 3, directory=tmp_path_factory.mktemp("cluster3")) as cluster:
         yield cluster
 
 

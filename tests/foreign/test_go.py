@@ -162,13 +162,13 @@ def count_with_redis_py(address, sizes, keys, stop):
     return confirmed
 
 
-def test_planned_restarts_repeat_no_pipeline(go):
+def test_planned_restarts_repeat_no_pipeline(go, n_nodes):
     """Two of three restarts are of the clients' node. Each begins when a counter has changed."""
     directory, run = go
     build = run("build", "-o", "bin/counters", "./counters")
     assert build.returncode == 0, build.stdout
     sizes, keys, stop = [1, 30_000, 30, 3000, 300, 10_000], 3000, threading.Event()
-    with dkv.Cluster(3) as cluster, cluster.client(read="quorum") as client:
+    with dkv.Cluster(n_nodes) as cluster, cluster.client(read="quorum") as client:
 
         def counters(prefix, n=keys):
             return [int(value or 0) for value in client.get_many(f"{prefix}{i}" for i in range(n))]
@@ -227,7 +227,7 @@ def test_the_cache_of_rueidis_follows_writes_while_a_node_dies(rueidis, mode):
     client_caches.check([rueidis, "cache"], {"plain_mode": mode})
 
 
-def test_the_lock_of_rueidis_rests_and_is_handed_over(rueidis):
+def test_the_lock_of_rueidis_rests_and_is_handed_over(rueidis, n_nodes):
     def scripts():
         counts = [connect(cluster, node).info("commandstats") for node in ("n1", "n2")]
         return [each.get("cmdstat_eval", {"calls": 0})["calls"] for each in counts]
@@ -237,7 +237,7 @@ def test_the_lock_of_rueidis_rests_and_is_handed_over(rueidis):
         time.sleep(0.3)
         return min(before) > 9 and scripts() == before  # both have seen renewals
 
-    with dkv.Cluster(3, standalone=True) as cluster:
+    with dkv.Cluster(n_nodes, standalone=True) as cluster:
         command = [rueidis, "lock", cluster.plain_address("n1"), cluster.plain_address("n2")]
         with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as program:
             try:

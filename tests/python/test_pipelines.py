@@ -248,9 +248,9 @@ def test_flushdb_outlasts_the_timeout_of_its_client():
 
 @pytest.mark.slow
 @pytest.mark.parametrize("fault", ["cut off", "hung"])
-def test_a_write_without_an_id_leaves_a_node_that_has_failed_before(fault, monkeypatch):
+def test_a_write_without_an_id_leaves_a_node_that_has_failed_before(fault, monkeypatch, n_nodes):
     monkeypatch.setattr(port, "TRUSTED_S", 600)
-    with dkv.Cluster(3) as cluster, cluster.client(write="quorum", timeout=60) as client:
+    with dkv.Cluster(n_nodes) as cluster, cluster.client(write="quorum", timeout=60) as client:
         sha = client.command("SCRIPT", "LOAD", "return redis.call('incr', KEYS[1])")
         client._scripts.sources.clear()
         node = client._port._idle[-1][0].node

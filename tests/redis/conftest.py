@@ -30,9 +30,9 @@ def lower_to_level_3():
 
 
 @pytest.fixture(scope="module")
-def level_3(tmp_path_factory, lower_to_level_3):
+def level_3(tmp_path_factory, n_nodes, lower_to_level_3):
     """Like `cluster3`, at feature level 3."""
-    with dkv.Cluster(3, 3, directory=tmp_path_factory.mktemp("level_3")) as cluster:
+    with dkv.Cluster(n_nodes, 3, directory=tmp_path_factory.mktemp("level_3")) as cluster:
         lower_to_level_3(cluster)
         yield cluster
 

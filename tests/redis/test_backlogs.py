@@ -20,8 +20,8 @@ pytestmark = [pytest.mark.long, pytest.mark.timeout(600 + BACKLOG // 10)]
 @pytest.mark.parametrize(
     "library", ["Celery", "Sidekiq", pytest.param("RQ", marks=pytest.mark.release), "BullMQ"]
 )
-def test_a_backlog_outlasts_a_lost_disk(library, tmp_path):
-    with dkv.Cluster(3, 3, directory=tmp_path / "nodes") as cluster:
+def test_a_backlog_outlasts_a_lost_disk(library, tmp_path, n_nodes):
+    with dkv.Cluster(n_nodes, 3, directory=tmp_path / "nodes") as cluster:
         addresses = [cluster.plain_address(node) for node in ("n1", "n2")]
         with task_queues.Queue(library, tmp_path / "queue", addresses[0]) as queue:
             queue.add(BACKLOG)

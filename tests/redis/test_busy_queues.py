@@ -15,8 +15,8 @@ ADD = "redis.call('rpush', KEYS[1], ARGV[1]) return redis.call('incr', KEYS[2])"
 
 
 @pytest.fixture(scope="module")
-def cluster(tmp_path_factory):
-    with dkv.Cluster(3, 3, directory=tmp_path_factory.mktemp("busy")) as cluster:
+def cluster(tmp_path_factory, n_nodes):
+    with dkv.Cluster(n_nodes, 3, directory=tmp_path_factory.mktemp("busy")) as cluster:
         yield cluster
 
 

@@ -55,8 +55,8 @@ def test_answers_and_errors_are_those_of_redis(shop, tmp_path, protocol):
 
 
 @pytest.mark.slow
-def test_hundreds_of_processes_load_their_library_at_once():
-    with dkv.Cluster(3) as cluster:
+def test_hundreds_of_processes_load_their_library_at_once(n_nodes):
+    with dkv.Cluster(n_nodes) as cluster:
         port = int(cluster.plain_address("n1").rsplit(":")[1])
         links = [
             redis.Connection(host="127.0.0.1", port=port, socket_timeout=PATIENCE_S)

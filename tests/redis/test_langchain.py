@@ -48,7 +48,7 @@ def langchain():
 
 
 def test_langchain_asks_the_model_once_for_each_prompt(langchain, cluster3):
-    urls = [f"redis://{cluster3.plain_address(node)}" for node in cluster3.nodes]
+    urls = [f"redis://{cluster3.plain_address(node)}" for node in cluster3.nodes[:3]]
     command = [sys.executable, "-c", PROGRAM, *urls]
     done = subprocess.run(command, env=langchain, capture_output=True, text=True)
     assert done.stdout == "first first second second\nthird third\n", done.stderr

@@ -67,22 +67,26 @@ def connect_patiently(cluster, node):
 
 
 @pytest.fixture(scope="module")
-def cluster(tmp_path_factory):
+def cluster(tmp_path_factory, n_nodes):
     """The pool has the size that machines with enough memory get by default."""
     limits = dkv.Limits(heavy_memory=1 << 30)
-    with dkv.Cluster(3, 3, directory=tmp_path_factory.mktemp("large"), limits=limits) as cluster:
+    with dkv.Cluster(
+        n_nodes, 3, directory=tmp_path_factory.mktemp("large"), limits=limits
+    ) as cluster:
         yield cluster
 
 
 @pytest.fixture
 def clients(cluster):
-    """One for each node. The test must cause a heavy request."""
+    """Those of three different nodes. The test must cause a heavy request."""
 
     def begun():
         return sum(status["large_requests"] for status in cluster.status().values())
 
     with contextlib.ExitStack() as stack:
-        clients = [stack.enter_context(connect_patiently(cluster, node)) for node in cluster.nodes]
+        clients = [
+            stack.enter_context(connect_patiently(cluster, node)) for node in cluster.nodes[:3]
+        ]
         clients[0].flushall()
         before = begun()
         yield clients

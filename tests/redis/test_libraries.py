@@ -1,4 +1,4 @@
-"""Python libraries that were written for Redis work unchanged, through all nodes of a cluster."""
+"""Python libraries that were written for Redis work unchanged, through different nodes."""
 
 import datetime
 import http.server
@@ -17,12 +17,12 @@ HOUR_S = 3600
 
 @pytest.fixture
 def urls(cluster3):
-    return [f"redis://{cluster3.plain_address(node)}" for node in cluster3.nodes]
+    return [f"redis://{cluster3.plain_address(node)}" for node in cluster3.nodes[:3]]
 
 
 @pytest.fixture
 def clients(urls):
-    """A client of each node. The cluster is empty."""
+    """Clients of three different nodes. The cluster is empty."""
     clients = [redis.Redis.from_url(url) for url in urls]
     clients[0].flushall()
     yield clients

@@ -72,7 +72,7 @@ def running(command, directory):
                 os.killpg(process.pid, signal.SIGKILL)
 
 
-def fail_over(directory, library, security, fault, edit=str, watched="turns"):
+def fail_over(directory, n_nodes, library, security, fault, edit=str, watched="turns"):
     """Returns the application's log, and the address of the master that has failed."""
     assert task_queues.prepare({"sidekiq": "Sidekiq", "bullmq": "BullMQ"}.get(library))
     name, command = APPLICATIONS[library]
@@ -90,7 +90,8 @@ def fail_over(directory, library, security, fault, edit=str, watched="turns"):
         wait_until(have_run, log.read_text, 2 * PATIENCE_S)
         return time.time() - began
 
-    with dkv.Cluster(3, directory=directory / "it's #{odd} é", **SECURITY[security]) as cluster:
+    odd_path = directory / "it's #{odd} é"
+    with dkv.Cluster(n_nodes, directory=odd_path, **SECURITY[security]) as cluster:
         done = files(cluster, library, "--database=2", *["--user=shop"] * (security == "password"))
         assert done.exit_code == 0, done.output
         (directory / name).write_text(edit(done.stdout), encoding="utf-8")
@@ -113,8 +114,8 @@ def fail_over(directory, library, security, fault, edit=str, watched="turns"):
         for case in itertools.product(APPLICATIONS, SECURITY, FAULTS)
     ],
 )
-def test_a_library_goes_on(tmp_path, library, security, fault):
-    log, master = fail_over(tmp_path, library, security, fault)
+def test_a_library_goes_on(tmp_path, n_nodes, library, security, fault):
+    log, master = fail_over(tmp_path, n_nodes, library, security, fault)
     if library == "celery":  # each question to the lost master would cost a timeout
         asked = set(re.findall(r"asks (\S+) first", log))
         assert asked and master not in asked
@@ -122,8 +123,8 @@ def test_a_library_goes_on(tmp_path, library, security, fault):
 
 @pytest.mark.release
 @pytest.mark.parametrize("fault", FAULTS)
-def test_celery_goes_on_with_results(tmp_path, fault):
-    log, _ = fail_over(tmp_path, "celery", "password", fault, with_results, "results")
+def test_celery_goes_on_with_results(tmp_path, n_nodes, fault):
+    log, _ = fail_over(tmp_path, n_nodes, "celery", "password", fault, with_results, "results")
     lost = set(re.findall(r"job ([\d.]+) has not run", log))
     lost -= set((tmp_path / "turns").read_text().split())
     assert len(lost) <= 1  # the one being fetched

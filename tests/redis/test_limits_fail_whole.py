@@ -57,9 +57,12 @@ def fill(client):
 
 
 @pytest.fixture(scope="module")
-def current(tmp_path_factory):
+def current(tmp_path_factory, n_nodes):
     directory, limits = tmp_path_factory.mktemp("current"), dkv.Limits(heavy_memory=32 << 20)
-    with dkv.Cluster(3, directory=directory, limits=limits) as cluster, connect(cluster) as client:
+    with (
+        dkv.Cluster(n_nodes, directory=directory, limits=limits) as cluster,
+        connect(cluster) as client,
+    ):
         yield fill(client)
 
 
@@ -74,7 +77,7 @@ def state(client):
 
 
 @pytest.fixture
-def client(request):
+def client(request, n_nodes):
     """The test must not change anything."""
     filled = request.getfixturevalue(getattr(request, "param", "current"))
     yield filled

@@ -28,13 +28,13 @@ def java(tmp_path_factory):
 
 
 @pytest.fixture(params=["dkv", pytest.param("redis", marks=real_redis.needed)])
-def server(request, tmp_path):
+def server(request, tmp_path, n_nodes):
     """A port, and a function that kills another node."""
     if request.param == "redis":
         with real_redis.running(tmp_path) as port:
             yield port, lambda: None
     else:
-        with dkv.Cluster(3, directory=tmp_path / "cluster") as cluster:
+        with dkv.Cluster(n_nodes, directory=tmp_path / "cluster") as cluster:
             yield int(cluster.plain_address("n2").rpartition(":")[2]), lambda: cluster.kill("n1")
 
 

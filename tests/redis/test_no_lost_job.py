@@ -150,8 +150,8 @@ def work_through(cluster, queue, fault, victim, seconds, jobs):
         ),
     ],
 )
-def test_no_job_is_lost_or_delivered_twice(jobs, pauses):
-    with dkv.Cluster(3) as cluster:
+def test_no_job_is_lost_or_delivered_twice(jobs, pauses, n_nodes):
+    with dkv.Cluster(n_nodes) as cluster:
         queue = Queue(cluster)
         for turn, victim in enumerate(itertools.cycle(random.sample(list(cluster.nodes), 3))):
             if turn >= len(pauses) and len(queue.taken) >= jobs:

@@ -40,7 +40,7 @@ def project(tmp_path_factory):
     ],
 )
 def test_a_library_works_through_all_nodes(project, cluster3, library):
-    command = ["node", "libraries.js", library, *map(cluster3.plain_address, cluster3.nodes)]
+    command = ["node", "libraries.js", library, *map(cluster3.plain_address, cluster3.nodes[:3])]
     done = subprocess.run(
         command, cwd=project, capture_output=True, text=True, timeout=5 * PATIENCE_S
     )
@@ -48,8 +48,8 @@ def test_a_library_works_through_all_nodes(project, cluster3, library):
 
 
 @pytest.mark.parametrize("adapter", ["redis", "sharded", "streams"])
-def test_socket_io_finds_the_servers_at_all_nodes(project, adapter):
-    with dkv.Cluster(3, listen={"plain_mode": "standalone"}) as cluster:
+def test_socket_io_finds_the_servers_at_all_nodes(project, adapter, n_nodes):
+    with dkv.Cluster(n_nodes, listen={"plain_mode": "standalone"}) as cluster:
         command = ["node", "socket-io.js", adapter, *map(cluster.plain_address, cluster.nodes)]
         done = subprocess.run(command, cwd=project, capture_output=True, timeout=PATIENCE_S)
     assert (done.returncode, done.stdout.decode()) == (0, f"ok {adapter}\n"), done.stderr.decode()

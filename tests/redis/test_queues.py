@@ -127,8 +127,8 @@ def test_celery_as_broker_and_result_backend(cluster3, client, tmp_path):
 
 
 @pytest.mark.long
-def test_a_celery_worker_finishes_all_jobs_during_a_rolling_restart(tmp_path):
-    with dkv.Cluster(3, 3, directory=tmp_path / "cluster") as cluster:
+def test_a_celery_worker_finishes_all_jobs_during_a_rolling_restart(tmp_path, n_nodes):
+    with dkv.Cluster(n_nodes, 3, directory=tmp_path / "cluster") as cluster:
         application = Application(cluster, tmp_path, CELERY)
         application.run("n2", "for i in range(500): note.delay(i, '.' if i < 490 else 'restarted')")
         with application.worker("n1", CELERY_WORKER):

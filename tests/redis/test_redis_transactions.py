@@ -31,7 +31,7 @@ def batches(cluster):
 
 
 @pytest.fixture
-def cluster(request):
+def cluster(request, n_nodes):
     return request.getfixturevalue(getattr(request, "param", "cluster3"))
 
 
@@ -181,9 +181,9 @@ def test_a_batch_holds_few_answers_back(client):
 
 
 @pytest.mark.slow
-def test_a_multi_outlasts_each_other_node_that_hangs():
+def test_a_multi_outlasts_each_other_node_that_hangs(n_nodes):
     """Each node is the first replica of the keys of one MULTI. Celery ends after any error."""
-    with dkv.Cluster(3, 3) as cluster, cluster.client() as own, connect(cluster) as client:
+    with dkv.Cluster(n_nodes, 3) as cluster, cluster.client() as own, connect(cluster) as client:
         for node in "n2", "n3":
             keys = (key for key in map(str, itertools.count()) if own.ring.replicas(key)[0] == node)
             a, b = itertools.islice(keys, 2)
