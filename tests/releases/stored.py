@@ -17,8 +17,9 @@ If it had settings, the first cluster has long keys, and a cache, events, a libr
 long values (stored_settings.py); a fifth one was killed during large requests (stored_requests.py),
 and a sixth one ran on machines (stored_machines.py). If it had continuous backups, an encrypted
 archive follows the first cluster through its changes. If fields could expire, that cluster has such
-hashes, a string in chunks and a volatile cache (stored_fields.py).
-Prints the number of failures last.
+hashes, a string in chunks and a volatile cache (stored_fields.py). From 0.5.0 on, there are also
+five nodes with backups of several moments (stored_moments.py), and what `dkv deploy` has set up
+(stored_deployment.py). Prints the number of failures last.
 
 The nodes need the ports in their stored files, so the check runs in a network namespace if it can.
 """
@@ -42,9 +43,11 @@ from typing import Any, NamedTuple
 import isolation
 import redis
 import stored_crash
+import stored_deployment
 import stored_fields
 import stored_log
 import stored_machines
+import stored_moments
 import stored_requests
 import stored_settings
 import stored_streams
@@ -314,6 +317,9 @@ def make(archive: Path, home: Path) -> None:
     if HAS_SETTINGS:
         expected["requests"] = stored_requests.make(top / "requests")
         expected["machines"] = stored_machines.make(top / "machines")
+    if HAS_ARCHIVES:
+        expected["moments"] = stored_moments.make(top / "moments")
+        expected["deployment"] = stored_deployment.make(top / "deployment")
     (top / "expected.json").write_text(json.dumps(expected, indent=0))
     with tarfile.open(archive, "w:xz", preset=9) as tar:
         for path in sorted(top.rglob("*")):
@@ -524,11 +530,6 @@ def crashed_in_requests(top: Path, expected: dict[str, Any]) -> None:
         stored_requests.check(client)
 
 
-def on_machines(top: Path, expected: dict[str, Any]) -> None:
-    """The cluster on machines."""
-    stored_machines.check(top / "machines", expected["machines"])
-
-
 def format_of(backup: Path) -> int:
     """The highest format that a backup names."""
     lines = re.findall(rb'(?:dkv export |\{"format": )(\d+)\}?\n', backup.read_bytes())
@@ -601,6 +602,15 @@ class Step(NamedTuple):
     is_quick: bool = False  # `make test` has time for only a few
 
 
+def step_in(
+    folder: str, title: str, run: Callable[[Path, Any], None], *, is_quick: bool = False
+) -> Step:
+    """A check that gets only one folder, and the entry of that name in expected.json."""
+    return Step(
+        title, lambda top, expected: run(top / folder, expected[folder]), [folder], is_quick
+    )
+
+
 def steps_of(expected: dict[str, Any], names: Collection[str]) -> Iterator[Step]:
     """The checks for an archive whose files have these names."""
     for node in expected["addresses"]:
@@ -621,7 +631,12 @@ def steps_of(expected: dict[str, Any], names: Collection[str]) -> Iterator[Step]
             yield Step(f"killed during {work}", partial(crashed, name), [name])
     if "requests" in expected:
         yield Step("killed during large requests", crashed_in_requests, ["requests"], is_quick=True)
-        yield Step("on machines", on_machines, ["machines"], is_quick=True)
+        yield step_in("machines", "on machines", stored_machines.check, is_quick=True)
+    if "moments" in expected:
+        yield step_in("moments", "five nodes", stored_moments.check_cluster)
+        yield step_in("moments", "restoring each moment", stored_moments.check_restores)
+        yield step_in("moments", "continuing the backups", stored_moments.check_continuing)
+        yield step_in("deployment", "dkv deploy", stored_deployment.check)
     if "crashed large" in expected:
         needs = ["cluster", "crashed large", *EXPORTS]
         yield Step("large data in the files", has_large_data, needs)
@@ -633,7 +648,7 @@ def check(archive: Path, home: Path, only: str | None) -> int:
         files = {one.name: tar.extractfile(one).read() for one in tar if one.isfile()}
     expected = json.loads(files["expected.json"])
     addresses = [*expected["addresses"].values()]
-    for name in ("secured", *CRASHED, "requests", "machines"):
+    for name in ("secured", *CRASHED, "requests", "machines", "moments"):
         addresses += expected.get(name, {}).get("addresses", {}).values()
     for address in addresses:  # never talk to another program's port
         isolation.reserve(int(address.rpartition(":")[2])).close()
