@@ -1,4 +1,4 @@
-"""Encodes an archive's lists and data files. docs/reference/archives.md defines their bytes.
+"""Encodes an archive's lists and data files. docs/internals/archive-format.md has their bytes.
 
 Decoders raise `ValueError` for damage; the caller knows which file it was.
 """
