@@ -13,7 +13,10 @@
 #define KEYS_MAX 12u
 #define FORGOTTEN_KEYS 60u /* if deletions are soon forgotten */
 #define NODES_MAX 12u
-#define FEW_EACH 5u /* each fifth campaign has two or three kinds of faults */
+#define FEW_EACH 5u    /* of so many seeds, ... */
+#define FEW_AT 0u      /* ... this one has two or three kinds of faults, */
+#define LONE_AT 4u     /* and this one has one kind or none */
+#define NONE_ONE_IN 4u /* of the latter */
 #define FEW_SALT 0xFE12
 #define CLOCK_SALT 0xC10C
 #define TTL_SALT 0x5EED
@@ -277,15 +280,19 @@ static void choose_wrong_clock(campaign *c) {
     c->has_two_nodes = dkv_rand_below(&other, 2);
 }
 
-/* Faults come at the same rate, however many kinds there are. So only few kinds meet often. */
+/* Faults come at the same rate, however many kinds there are. So only few kinds meet often. And
+ * many kinds excuse so much that they can hide a bug which needs one fault, or none. */
 static bool has_few_faults(uint64_t seed, uint32_t allowed) {
-    return allowed == DKV_FAULTS_ALL && seed % FEW_EACH == 0;
+    return allowed == DKV_FAULTS_ALL && (seed % FEW_EACH == FEW_AT || seed % FEW_EACH == LONE_AT);
 }
 
 static uint32_t choose_faults(dkv_rand *rand, uint64_t seed, uint32_t allowed) {
     uint32_t faults = dkv_chaos_choose(rand, allowed);
+    if (!has_few_faults(seed, allowed)) return faults;
     dkv_rand other = {seed ^ FEW_SALT}; /* the rest is as if the caller had chosen them */
-    return has_few_faults(seed, allowed) ? dkv_chaos_choose_few(&other) : faults;
+    if (seed % FEW_EACH == FEW_AT)
+        return dkv_chaos_choose_few(&other, 2 + dkv_rand_below(&other, 2));
+    return dkv_rand_below(&other, NONE_ONE_IN) ? dkv_chaos_choose_few(&other, 1) : 0;
 }
 
 uint32_t dkv_campaign_parts(uint64_t seed, uint32_t faults) {

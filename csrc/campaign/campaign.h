@@ -23,10 +23,10 @@
  * with snapshots also make a slow backup if no disk was damaged (campaign/drills/backup.c), and try
  * to keep a snapshot on a full disk. The drills come last (campaign/drills/drill.h).
  *
- * If all kinds of faults are allowed, each fifth seed has only two or three of them. In a third of
- * the other campaigns with majority decisions, faults come one at a time
- * (campaign/faults/single.c). If planned restarts are the only kind of fault, no request of step 1
- * may fail.
+ * If all kinds of faults are allowed, a fifth of the seeds have only two or three of them, and
+ * another fifth have one or none. In a third of the other campaigns with majority decisions, faults
+ * come one at a time (campaign/faults/single.c). If planned restarts are the only kind of fault, no
+ * request of step 1 may fail.
  *
  * If lost disks have stopped a change of the cluster, only the disks are checked after step 1. */
 #ifndef DKV_CAMPAIGN_CAMPAIGN_H

@@ -146,7 +146,8 @@ def seeds_with(*parts: str, faults: Collection[str] = FAULTS, first: int = 1) ->
 
 def campaign(seed: int, *, faults: Collection[str] = FAULTS, trace: bool = False) -> Campaign:
     """Runs the campaign of `seed`. The seed chooses some of the kinds in `faults`, and at least
-    one unless these are all kinds. Of all kinds, each fifth seed chooses two or three.
+    one unless these are all kinds. Of all kinds, a fifth of the seeds choose two or three, and
+    another fifth one or none.
 
     After all faults have ended, the replicas must become identical.
 

@@ -1,4 +1,4 @@
-"""Each fifth seed of the mixed campaigns has only two or three kinds of faults."""
+"""A fifth of the mixed campaigns have two or three kinds of faults, and a fifth one or none."""
 
 import pytest
 
@@ -41,6 +41,16 @@ def test_these_kinds_are_as_intense_as_chosen_ones(runs):
     assert same > 0
 
 
+def test_another_fifth_has_one_kind_or_none():
+    lone = [sim.campaign(seed) for seed in range(EACH - 1, 12 * EACH, EACH)]
+    assert [run.seed for run in lone if run.violation] == []
+    assert {len(run.faults) for run in lone} == {0, 1}
+    assert len(set().union(*(run.faults for run in lone))) >= 5
+    calm = next(run for run in lone if not run.faults)
+    assert sim.campaign(calm.seed, faults=[]).trace_hash == calm.trace_hash
+
+
 def test_other_seeds_and_chosen_kinds_are_not_limited():
-    assert max(len(sim.campaign(seed).faults) for seed in range(1, EACH)) > 3
-    assert sim.campaign(EACH, faults=["kill"]).faults.keys() == {"kill"}
+    assert max(len(sim.campaign(seed).faults) for seed in range(1, EACH - 1)) > 3
+    for seed in (EACH - 1, EACH):
+        assert sim.campaign(seed, faults=["kill"]).faults.keys() == {"kill"}

@@ -44,9 +44,9 @@ uint32_t dkv_chaos_choose(dkv_rand *rand, uint32_t allowed) {
     return chosen || allowed == DKV_FAULTS_ALL ? chosen : allowed;
 }
 
-uint32_t dkv_chaos_choose_few(dkv_rand *rand) {
+uint32_t dkv_chaos_choose_few(dkv_rand *rand, uint64_t n) {
     uint32_t chosen = 0;
-    for (uint64_t left = 2 + dkv_rand_below(rand, 2); left > 0;) {
+    for (uint64_t left = n; left > 0;) {
         uint64_t kind = dkv_rand_below(rand, DKV_FAULTS);
         bool excuses = kind >= DKV_FAULT_FLIP && kind < DKV_FAULT_CHANGE;
         if (chosen >> kind & 1 || (excuses && dkv_rand_below(rand, 2))) continue;

@@ -43,9 +43,9 @@ void dkv_chaos_skew_first(dkv_chaos *chaos, int64_t ms, int64_t ns);
  * picks none of them, chooses all of them. */
 uint32_t dkv_chaos_choose(dkv_rand *rand, uint32_t allowed);
 
-/* Chooses two or three of all kinds of faults. Those that damage disks are half as likely as the
+/* Chooses `n` of all kinds of faults. Those that damage disks are half as likely as the
  * others, because they excuse losses. */
-uint32_t dkv_chaos_choose_few(dkv_rand *rand);
+uint32_t dkv_chaos_choose_few(dkv_rand *rand, uint64_t n);
 
 /* Starts and ends the faults that are due and restarts dead processes. Returns false if a process
  * does not start although its disk was never damaged. */
