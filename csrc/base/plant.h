@@ -345,6 +345,7 @@
     X(PUT_WITHOUT_TICKET)   /* a client's put at quorum has only its version */                    \
     X(MISS_RECEIPT_OF_PUT)  /* the question for such a put looks only for a version */             \
     X(STAY_WITH_AILING)     /* a client keeps waiting for a node that is cut off or slow */        \
+    X(SKIP_POLLS)           /* a trace gives up at an ordinary record */                           \
     X(CONFIRM_SKIPPED_SET)  /* a SET is confirmed although the rounds have passed it by */         \
     X(REPEAT_SEEN_SET)      /* a SET is repeated although a round has built on it */               \
     X(TRACE_MINORITY)       /* a trace goes on at a record that only a minority has stored */      \

@@ -5,7 +5,6 @@
 #include <string.h>
 
 #include "base/err.h"
-#include "base/plant.h"
 #include "campaign/campaign_state.h"
 #include "campaign/workloads/scripts.h"
 #include "sim/operator.h"
@@ -154,12 +153,6 @@ static void make_healthy(dkv_world_options *options) {
     options->in_sync = true;
 }
 
-/* These bugs show only with many unknown outcomes, or with collections that stay flat. */
-static bool plant_needs_level_2(void) {
-    return DKV_PLANTED(DOUBT_UPDATES) || DKV_PLANTED(POP_AGAIN) || DKV_PLANTED(HIDE_UNKNOWN) ||
-           DKV_PLANTED(REPEAT_TRANSACTION) || DKV_PLANTED(KEEP_HALF_CHANGE);
-}
-
 static void on_message(void *user, uint16_t from, uint16_t to, const dkv_message *message) {
     campaign *c = user;
     dkv_check_on_message(c->check, from, to, message);
@@ -233,10 +226,6 @@ static int make_world(campaign *c, uint64_t seed, bool keep_trace) {
             options.old_machines = dkv_upgrades_choose(c->seed);
             options.old_level = dkv_upgrades_old_level(c->seed);
         }
-        if (plant_needs_level_2()) {
-            options.old_machines = UINT32_MAX;
-            options.old_level = DKV_FEATURE_TICKETS - 1;
-        }
         if (only_restarts(c) || c->single.is_on) make_healthy(&options);
         options.relays = below(c, 2);
         c->has_sets = has_part(c, DKV_PART_SETS);
@@ -248,7 +237,7 @@ static int make_world(campaign *c, uint64_t seed, bool keep_trace) {
                       !options.scatters_updates && !options.is_crowded;
         options.timing = dkv_timing_or_default(options.timing);
         if (judges_reach(c, &options)) c->silence_ms = options.timing.silence_ms;
-        if (has_rounds(c)) dkv_outcomes_init(&c->outcomes, &options, c->single.is_on);
+        dkv_outcomes_init(&c->outcomes, &options, c->single.is_on);
         c->segment_bytes = options.segment_bytes;
         c->starts_empty = options.durability == DKV_DURABILITY_MEMORY;
         dkv_check_options assumed = {.clocks_known = !(c->faults & ~(1u << DKV_FAULT_SKEW)),

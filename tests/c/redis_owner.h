@@ -44,6 +44,7 @@ typedef struct redis_owner {
     bool defers;        /* requests wait for owner_answer */
     unsigned runs;      /* not 0: so many commands of a request with `may_stop` run */
     int err;            /* of all further replies */
+    bool is_unknown;    /* their outcome */
     unsigned submits;   /* since the start */
     unsigned batches;   /* MULTIs that were not atomic */
     size_t keys_max;    /* of a transaction */
@@ -203,6 +204,7 @@ static inline void owner_run_plain(owner_key *key, const dkv_request *request, d
 static inline void owner_perform(redis_owner *o, uint64_t id, const dkv_request *request) {
     dkv_reply reply = {.err = o->err};
     if (dkv_err_is_full(o->err)) reply.outcome = DKV_OUTCOME_NOT_APPLIED;
+    if (o->is_unknown) reply.outcome = DKV_OUTCOME_UNKNOWN;
     if (!request->op) { /* see owner_broadcast */
         reply.number = request->by;
         dkv_redis_reply(&o->session, id, &reply);

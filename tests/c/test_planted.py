@@ -575,6 +575,10 @@ pytestmark = pytest.mark.release
         ("IGNORE_OLD_HINT", "test_hot_keys", "only_hints_up_to_the_closed_time_delay_the_horizon"),
         # Campaigns find these very rarely.
         ("IGNORE_ACCEPTED", "test_register", "members_never_decide_on_two_values"),
+        ("DOUBT_UPDATES", "test_rare_outcomes", "many_increments_have_an_order"),
+        ("POP_AGAIN", "test_session_waiting", "an_unknown_pop_is_reported_and_not_retried"),
+        ("HIDE_UNKNOWN", "test_session_waiting", "an_unknown_pop_is_reported_and_not_retried"),
+        ("REPEAT_TRANSACTION", "test_session_groups", "an_unknown_transaction_is_not_retried"),
         ("SPLIT_AFTER_UNKNOWN", "test_session_groups", "an_unknown_outcome_is_that_of_all_members"),
         ("BLAME_ACCEPTING", "test_member", "slow_node_keeps_a_peer_that_accepts_its_links"),
         ("JOIN_TOO_EARLY", "test_rare_losses", "a_new_replica_waits_for_each_former_one"),

@@ -138,6 +138,61 @@ static void only_a_request_that_needs_a_node_or_link_has_time_for_its_relapse(vo
     CHECK(!may_time_out_after_relapse(0, 4));
 }
 
+/* ---- races ---- */
+
+#define NO_EXCUSE DKV_EXCUSES
+
+static const dkv_request plain_set = {
+    .op = DKV_OP_PUT, .level = DKV_LEVEL_QUORUM, .wait_ms = 4000, .waits_long = true};
+
+/* The request meets `n_puts` ordinary writes, and then `n_killed` other replicas die. Returns the
+ * excuse that the check has for an unknown outcome, long before the deadline. */
+static dkv_excuse excuse_for_race(dkv_request request, unsigned n_puts, uint16_t n_killed) {
+    begin(3, 0, 3);
+    dkv_request put = {
+        .op = DKV_OP_PUT, .key = dkv_slice_of(DKV_UPDATES_PREFIX "0"), .value = dkv_slice_of("1")};
+    request.key = put.key;
+    CHECK(run_for_client_0(put)->err == DKV_OK);
+    follow(0, request);
+    uint64_t number = dkv_world_ops(world) - 1;
+    for (unsigned i = 0; i < n_puts; i++) CHECK(run_for_client_0(put)->err == DKV_OK);
+    followed = (dkv_sim_op *)dkv_world_op(world, number); /* it may have moved */
+    for (uint16_t node = 1; node <= n_killed; node++) dkv_world_kill(world, node);
+    look_for(MS, MS);
+    followed->answered_ns = dkv_world_now(world);
+    followed->result.outcome = DKV_OUTCOME_UNKNOWN;
+    dkv_violation violation;
+    bool is_accepted = dkv_outcomes_check(&outcomes, judge, world, &violation);
+    dkv_excuse found = 0;
+    while (found < NO_EXCUSE && !judge->of_outcomes.excused[found]) found++;
+    CHECK(is_accepted == (found != NO_EXCUSE));
+    dkv_outcomes_free(&outcomes);
+    discard();
+    return found;
+}
+
+static void a_race_is_an_excuse_only_with_a_third_request_and_a_failure(void) {
+    for (int is_set = 0; is_set < 2; is_set++) {
+        dkv_request request = is_set ? plain_set : increment_by_one;
+        CHECK(excuse_for_race(request, 0, 1) == NO_EXCUSE);
+        CHECK(excuse_for_race(request, 1, 1) == NO_EXCUSE);
+        CHECK(excuse_for_race(request, 2, 0) == NO_EXCUSE);
+        CHECK(excuse_for_race(request, 2, 1) == DKV_EXCUSE_RACE_OF_THREE);
+        CHECK(excuse_for_race(request, 0, 2) == DKV_EXCUSE_SECOND_FAILURE);
+    }
+}
+
+/* With the bug DOUBT_UPDATES, the search for an order gives up. The check must not accept that. */
+static void many_increments_have_an_order(void) {
+    begin(3, 0, 3);
+    dkv_request request = {
+        .op = DKV_OP_INCREMENT, .key = dkv_slice_of(DKV_UPDATES_PREFIX "0"), .timeout_ms = 5000};
+    for (request.by = -80; request.by < 0; request.by += 2) run_for_client_0(request);
+    request.level = DKV_LEVEL_ALL;
+    CHECK(run_for_client_0(request)->err == DKV_OK);
+    end();
+}
+
 /* ---- links of a node that is catching up ---- */
 
 static void watch_failures(dkv_failures *failures, unsigned ms) {
@@ -244,6 +299,8 @@ static void only_a_round_that_overlaps_an_update_and_loses_may_miss_it(void) {
 }
 
 static const check_test tests[] = {
+    CHECK_TEST(a_race_is_an_excuse_only_with_a_third_request_and_a_failure),
+    CHECK_TEST(many_increments_have_an_order),
     CHECK_TEST(only_a_round_that_overlaps_an_update_and_loses_may_miss_it),
     CHECK_TEST(a_request_has_the_time_to_load_its_pages_and_no_more),
     CHECK_TEST(a_transaction_has_more_time_with_more_nodes_than_copies),

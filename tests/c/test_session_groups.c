@@ -123,6 +123,18 @@ static void an_unknown_outcome_is_that_of_all_members(void) {
     owner_del(o);
 }
 
+static void an_unknown_transaction_is_not_retried(void) {
+    for (int is_script = 0; is_script < 2; is_script++) {
+        redis_owner *o = begin();
+        o->defers = o->is_unknown = true;
+        o->err = DKV_ERR_UNAVAILABLE;
+        send_text(o, is_script ? SCRIPT : BOTH);
+        owner_answer(o, 0);
+        CHECK(o->submits == 1 && begins(o, is_script ? "-UNKNOWN" : QUEUED "-UNKNOWN", false));
+        owner_del(o);
+    }
+}
+
 static void the_members_of_a_running_group_are_not_refused(void) {
     redis_owner *o = begin();
     o->defers = true;
@@ -149,6 +161,7 @@ static void only_a_pipeline_that_shares_requests_is_received_in_long_pieces(void
 }
 
 static const check_test tests[] = {
+    CHECK_TEST(an_unknown_transaction_is_not_retried),
     CHECK_TEST(scripts_multis_and_the_commands_between_them_share_a_request),
     CHECK_TEST(a_member_that_fails_stops_no_other),
     CHECK_TEST(conditions_waits_and_changes_of_state_end_a_group),

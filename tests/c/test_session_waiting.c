@@ -296,6 +296,19 @@ static void a_pop_that_has_begun_is_answered_and_not_repeated(void) {
     end();
 }
 
+static void an_unknown_pop_is_reported_and_not_retried(void) {
+    begin();
+    send_text(a, "BLPOP k 30\n");
+    a->defers = true;
+    send_text(b, "RPUSH k x y\n");
+    CHECK(a->n_waiting == 1 && a->latest.op == DKV_OP_COMMAND);
+    a->err = DKV_ERR_DEADLINE;
+    a->is_unknown = true;
+    owner_answer(a, 0);
+    CHECK(begins(a, "-UNKNOWN", false) && !a->n_waiting && dkv_redis_is_idle(&a->session));
+    end();
+}
+
 static void a_pop_outlasts_the_deadlines_of_its_requests_until_its_timeout(void) {
     begin();
     send_text(b, "RPUSH k x y\n");
@@ -710,6 +723,7 @@ static void a_pop_that_is_unblocked_while_it_reads_takes_nothing(void) {
 }
 
 static const check_test tests[] = {
+    CHECK_TEST(an_unknown_pop_is_reported_and_not_retried),
     CHECK_TEST(unblocking_loses_no_item_that_a_pop_takes),
     CHECK_TEST(unblocking_ends_a_pop_whose_request_finds_nothing),
     CHECK_TEST(unblocking_outlasts_either_client),

@@ -41,7 +41,20 @@
       "a node could not find out that its clock is wrong, so the key may expire early")         \
     X(LATE_EXPIRY, 350, "keys with a time to live",                                             \
       "nodes may have had too few clocks to tell the wrong one, so the key may expire late")    \
-    X(SLOW_OUTCOME, 1, "updates, queries and transactions",                                     \
+    X(FAILED_ENTRY, 25, "requests at quorum",                                                   \
+      "the client's own node has failed, or has only just started")                             \
+    X(SECOND_FAILURE, 4, "requests at quorum",                                                  \
+      "a second node or link has failed, or the first one has left no majority")                \
+    X(RACE_IN_CHANGE, 1, "requests at quorum",                                                  \
+      "the outcome is unknown after a race with an ordinary write during a membership change")  \
+    X(RACE_OF_THREE, 1, "requests at quorum",                                                   \
+      "the outcome is unknown after a race of three requests beside a failed replica")          \
+    X(PURGED_OUTCOME, 1, "requests at quorum",                                                  \
+      "the outcome is unknown because the tombstones of its time have been purged")             \
+    X(SHORT_TIMEOUT, 3, "requests at quorum", "the client's timeout was too short")             \
+    X(OLD_LEVEL, 4, "requests at quorum",                                                       \
+      "a node or the client was at a feature level that does not promise the outcome")          \
+    X(SLOW_OUTCOME, 1, "requests at quorum",                                                    \
       "the outcome is unknown after lost messages, or something slow has used up the time")     \
     X(SKIPPED_DRILLS, 120, "campaigns with drills",                                             \
       "the cluster has lost data for good, or is stuck in a change or at an old feature level") \
@@ -56,6 +69,8 @@ typedef enum dkv_excuse {
 #undef DKV_EXCUSE_ENUM
         DKV_EXCUSES
 } dkv_excuse;
+
+_Static_assert(DKV_EXCUSES <= 32, "dkv_excused has a bit for each kind");
 
 typedef struct dkv_excuses {
     uint32_t cases[DKV_EXCUSES];

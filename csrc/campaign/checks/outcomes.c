@@ -15,6 +15,10 @@
 #define STEPS 50       /* that a request may need, with those of its rivals */
 #define SLOW_FACTOR 40 /* see dkv_net_options */
 #define HOPS_SHARE 13  /* in sixteenths: what three forwards leave of a timeout */
+#define RECALL_MS                                                                   \
+    (2 * DKV_DRIFT_MAX_MS) /* after a start or a change, a replica answers no polls \
+                            */
+#define NO_CAUSE DKV_EXCUSES
 
 void dkv_outcomes_init(dkv_outcomes *o, const dkv_world_options *options, bool forbids_errors) {
     const dkv_net_options *net = &options->net;
@@ -51,16 +55,66 @@ static uint32_t concerned_nodes(const dkv_world *world, const dkv_sim_op *op) {
     return nodes;
 }
 
-/* A write that was given up may still begin later. */
-static bool meets_ordinary_write(const dkv_world *world, const op_list *list, int64_t since_ns) {
-    for (size_t i = 0; i < list->n; i++) {
-        const dkv_sim_op *op = dkv_world_op(world, list->at[i]);
-        if (!dkv_op_writes(op->request.op) || dkv_request_is_decided(&op->request)) continue;
-        if (dkv_check_is_not_applied(world, list->at[i])) continue;
-        int64_t late_ns = op->result.outcome == DKV_OUTCOME_UNKNOWN ? GIVEN_UP_NS : 0;
-        if (op->answered_ns < 0 || op->answered_ns + late_ns >= since_ns) return true;
+/* Those of the `nodes` whose time is `since_ns` or later. */
+static uint32_t nodes_since(const int64_t ns[DKV_FAILURES_NODES], uint32_t nodes,
+                            int64_t since_ns) {
+    uint32_t found = 0;
+    for (unsigned m = 0; m < DKV_FAILURES_NODES; m++) {
+        if (ns[m] && ns[m] >= since_ns) found |= 1u << m;
     }
-    return false;
+    return found & nodes;
+}
+
+/* A trace goes back to this time. */
+static int64_t start_of(const dkv_sim_op *op) {
+    return op->invoked_ns - dkv_ns_of_ms(DKV_TICKET_EARLY_MS);
+}
+
+static unsigned tolerated_failures(const dkv_world *world) {
+    return dkv_world_map(world)->replication >= 3 ? 1 : 0;
+}
+
+/* The other writes and linearizable reads of a request's key, at the same time. */
+typedef struct rivals {
+    unsigned n;
+    bool has_ordinary; /* write */
+} rivals;
+
+static rivals find_rivals(const dkv_check *check, const dkv_world *world, const dkv_sim_op *op) {
+    const key_facts *key = dkv_map_get(&check->keys, dkv_request_hash(&op->request).token);
+    rivals found = {0};
+    for (size_t i = 0; i < key->ops.n; i++) {
+        const dkv_sim_op *other = dkv_world_op(world, key->ops.at[i]);
+        bool writes = dkv_op_writes(other->request.op);
+        if (other == op || (!writes && dkv_request_level(&other->request) == DKV_LEVEL_ONE))
+            continue;
+        /* A write that was given up may still begin later. */
+        int64_t late_ns = other->result.outcome == DKV_OUTCOME_UNKNOWN ? GIVEN_UP_NS : 0;
+        if (other->answered_ns >= 0 && other->answered_ns + late_ns < start_of(op)) continue;
+        bool is_ordinary = writes && !dkv_request_is_decided(&other->request);
+        if (is_ordinary && dkv_check_is_not_applied(world, key->ops.at[i])) continue;
+        found.n++;
+        found.has_ordinary |= is_ordinary;
+    }
+    return found;
+}
+
+/* Cause 3, for a try that was sent at `sent_ns`. */
+static dkv_excuse find_race(const dkv_outcomes *o, const dkv_check *check, const dkv_world *world,
+                            const dkv_sim_op *op, uint32_t nodes, int64_t sent_ns) {
+    rivals met = find_rivals(check, world, op);
+    if (!met.has_ordinary) return NO_CAUSE;
+    int64_t recall_ns = start_of(op) - dkv_ns_of_ms(RECALL_MS);
+    uint32_t adopters = nodes_since(o->adopted_ns, nodes, recall_ns);
+    if (nodes_since(o->untraced_ns, nodes, op->invoked_ns) ||
+        nodes_since(o->untraced_ns, adopters, recall_ns))
+        return DKV_EXCUSE_OLD_LEVEL;
+    if (nodes_since(o->changing_ns, nodes, recall_ns)) return DKV_EXCUSE_RACE_IN_CHANGE;
+    uint32_t started = nodes_since(o->starting_ns, nodes, recall_ns);
+    unsigned n_failures = (unsigned)__builtin_popcount(started) +
+                          dkv_failures_count(&o->failures, nodes & ~started, sent_ns);
+    if (n_failures > tolerated_failures(world)) return DKV_EXCUSE_SECOND_FAILURE;
+    return n_failures && met.n >= 2 ? DKV_EXCUSE_RACE_OF_THREE : NO_CAUSE;
 }
 
 static bool may_lack_decision(const dkv_world *world, const dkv_sim_op *op) {
@@ -73,24 +127,22 @@ static bool may_lack_decision(const dkv_world *world, const dkv_sim_op *op) {
     return false;
 }
 
-/* Causes 3 and 4. */
-static bool leaves_gap(const dkv_check *check, const dkv_world *world, const dkv_sim_op *op) {
+/* Cause 4. */
+static bool is_purged(const dkv_check *check, const dkv_world *world, const dkv_sim_op *op) {
     if (op->request.op == DKV_OP_TRANSACTION) return may_lack_decision(world, op);
-    uint64_t token = dkv_request_hash(&op->request).token;
-    const key_facts *key = dkv_map_get(&check->keys, token);
-    int64_t since_ns = op->invoked_ns - dkv_ns_of_ms(DKV_TICKET_EARLY_MS);
-    return meets_ordinary_write(world, &key->ops, since_ns) ||
-           dkv_hlc_ms(dkv_check_horizon(check, token)) + DKV_TICKET_EARLY_MS >=
-               dkv_sim_true_ms(op->invoked_ns);
+    dkv_hlc horizon = dkv_check_horizon(check, dkv_request_hash(&op->request).token);
+    return dkv_hlc_ms(horizon) + DKV_TICKET_EARLY_MS >= dkv_sim_true_ms(op->invoked_ns);
 }
 
-/* The second part of cause 4. */
-static bool precedes_journals(const dkv_outcomes *o, const dkv_sim_op *op, uint32_t nodes) {
-    int64_t since_ns = op->invoked_ns - dkv_ns_of_ms(DKV_TICKET_EARLY_MS);
-    for (uint16_t m = 0; op->request.op != DKV_OP_TRANSACTION && m < DKV_FAILURES_NODES; m++) {
-        if (nodes >> m & 1 && o->below_ns[m] && o->below_ns[m] >= since_ns) return true;
+/* Cause 6 for an ordinary write. dkv's client learns of level 5 with its next loan. */
+static bool is_untraced(const dkv_outcomes *o, const dkv_world *world, const dkv_sim_op *op,
+                        uint32_t nodes) {
+    if (!dkv_request_is_quorum_put(&op->request)) return false;
+    if (nodes_since(o->untraced_ns, nodes, op->invoked_ns)) return true;
+    for (uint64_t a = op->last_attempt; a; a = dkv_world_attempt(world, a)->previous) {
+        if (dkv_ticket_is_marked(dkv_world_attempt(world, a)->request.ticket)) return false;
     }
-    return false;
+    return !dkv_request_is_patient(&op->request);
 }
 
 static int64_t timeout_ns_of(const dkv_sim_op *op) {
@@ -134,7 +186,8 @@ static const dkv_sim_attempt *last_visit(const dkv_world *world, const dkv_sim_o
 
 /* The attempt that has sent the try. An attempt may only ask for the outcome of an earlier one. */
 static const dkv_sim_attempt *try_of(const dkv_world *world, const dkv_sim_attempt *attempt) {
-    while (attempt->request.is_repeated) attempt = dkv_world_attempt(world, attempt->previous);
+    while (attempt->request.is_repeated && !dkv_request_only_borrows(&attempt->request))
+        attempt = dkv_world_attempt(world, attempt->previous);
     return attempt;
 }
 
@@ -149,7 +202,8 @@ static bool was_killed_at_removal(const dkv_outcomes *o, const dkv_world *world,
 /* Whether the node has answered UNKNOWN to a client that would have waited longer. */
 static bool was_impatient(const dkv_sim_op *op, const dkv_sim_attempt *last) {
     return op->result.outcome == DKV_OUTCOME_UNKNOWN && dkv_request_is_patient(&op->request) &&
-           last->has_long_limit && last->replies && !op->has_hung_up;
+           (last->has_long_limit || dkv_request_is_quorum_put(&op->request)) && last->replies &&
+           !op->has_hung_up;
 }
 
 /* A client that waits for a restart begins no try shortly before its deadline (model/retry.h). */
@@ -158,17 +212,18 @@ static bool ends_wait_for_restart(const dkv_sim_op *op) {
     return op->result.restarting && left_ns <= dkv_ns_of_ms(DKV_RETRY_LAST_MS + DKV_RETRY_MAX_MS);
 }
 
-typedef enum verdict { NEEDLESS, EXCUSED, LISTED } verdict;
-
-static verdict find_cause(const dkv_outcomes *o, const dkv_check *check, const dkv_world *world,
-                          const dkv_followed *one) {
+static dkv_excuse find_cause(const dkv_outcomes *o, const dkv_check *check, const dkv_world *world,
+                             const dkv_followed *one) {
     const dkv_failures *f = &o->failures;
     const dkv_sim_op *op = dkv_world_op(world, one->op);
     const dkv_sim_attempt *last = last_visit(world, op);
     bool is_unknown = op->result.outcome == DKV_OUTCOME_UNKNOWN;
     bool had_time = was_impatient(op, last);
-    if ((had_time ? f->unsound_ns : f->faulty_ns)[last->node] >= last->sent_ns) return LISTED;
-    if (!is_unknown && f->node_ns[last->node] >= last->sent_ns) return LISTED;
+    if (o->below_ns[last->node] >= last->sent_ns) return DKV_EXCUSE_OLD_LEVEL;
+    if (o->alone_ns[last->node] >= last->sent_ns) return DKV_EXCUSE_FAILED_ENTRY;
+    if ((had_time ? f->unsound_ns : f->faulty_ns)[last->node] >= last->sent_ns)
+        return DKV_EXCUSE_FAILED_ENTRY;
+    if (!is_unknown && f->node_ns[last->node] >= last->sent_ns) return DKV_EXCUSE_FAILED_ENTRY;
     uint32_t nodes = one->nodes | concerned_nodes(world, op) | 1u << last->node;
     const dkv_sim_attempt *tried = try_of(world, last);
     unsigned n_failures =
@@ -178,15 +233,21 @@ static verdict find_cause(const dkv_outcomes *o, const dkv_check *check, const d
         int64_t link_ns = m < last->node ? f->link_ns[m][last->node] : f->link_ns[last->node][m];
         n_failures += nodes >> m & 1 && link_ns >= last->sent_ns;
     }
-    if (n_failures > (dkv_world_map(world)->replication >= 3 ? 1 : 0)) return LISTED;
-    if (is_unknown && leaves_gap(check, world, op)) return LISTED;
-    if (is_unknown && n_failures && precedes_journals(o, op, nodes)) return LISTED;
+    if (n_failures > tolerated_failures(world)) return DKV_EXCUSE_SECOND_FAILURE;
+    if (is_untraced(o, world, op, nodes)) return DKV_EXCUSE_OLD_LEVEL;
     bool has_timed_out = op->answered_ns - op->invoked_ns >= timeout_ns_of(op) / 16 * HOPS_SHARE;
     bool lacks_time = has_timed_out || ends_wait_for_restart(op);
     if (lacks_time && !had_time && is_too_short(o, world, op, last->sent_ns, one, nodes))
-        return LISTED;
-    if (f->lossy_ns >= last->sent_ns) return EXCUSED;
-    return has_timed_out && (f->slow_ns >= last->sent_ns || f->has_delays) ? EXCUSED : NEEDLESS;
+        return DKV_EXCUSE_SHORT_TIMEOUT;
+    if (is_unknown && is_purged(check, world, op)) return DKV_EXCUSE_PURGED_OUTCOME;
+    if (is_unknown && op->request.op != DKV_OP_TRANSACTION) {
+        if (n_failures && nodes_since(o->below_ns, nodes, start_of(op)))
+            return DKV_EXCUSE_OLD_LEVEL;
+        dkv_excuse race = find_race(o, check, world, op, nodes, tried->sent_ns);
+        if (race != NO_CAUSE) return race;
+    }
+    bool is_slow = has_timed_out && (f->slow_ns >= last->sent_ns || f->has_delays);
+    return is_slow || f->lossy_ns >= last->sent_ns ? DKV_EXCUSE_SLOW_OUTCOME : NO_CAUSE;
 }
 
 /* ---- pages ---- */
@@ -246,23 +307,35 @@ static bool judge(const dkv_outcomes *o, dkv_check *check, const dkv_world *worl
     const dkv_sim_op *op = dkv_world_op(world, one->op);
     const dkv_sim_attempt *last = last_visit(world, op);
     bool is_unknown = op->result.outcome == DKV_OUTCOME_UNKNOWN;
-    if (o->former_ns[last->node] >= last->sent_ns) return true;
     if (op->result.err == DKV_ERR_CONDITION) is_unknown = false; /* model/tries.h, rule 7 */
     bool needs_cause = is_unknown || (o->forbids_errors && is_failure(op->result.err));
-    verdict found = needs_cause ? find_cause(o, check, world, one) : LISTED;
+    dkv_excuse cause = needs_cause ? find_cause(o, check, world, one) : NO_CAUSE;
     dkv_excused excused = {0};
-    dkv_excused_note(&excused, DKV_EXCUSE_SLOW_OUTCOME, found == EXCUSED);
+    for (dkv_excuse kind = DKV_EXCUSE_FAILED_ENTRY; kind <= DKV_EXCUSE_SLOW_OUTCOME; kind++)
+        dkv_excused_note(&excused, kind, kind == cause);
     dkv_excuses_add(&check->of_outcomes, excused);
-    return found != NEEDLESS ||
+    return !needs_cause || cause != NO_CAUSE ||
            dkv_check_fail(out, is_unknown ? DKV_RULE_NEEDLESS_UNKNOWN : DKV_RULE_NEEDLESS_ERROR,
                           one->op, NONE, "%s has answered %s: %s", node_id(world, last->node),
                           dkv_err_name(op->result.err), op->result.detail);
 }
 
+/* Whether the manual promises the request a known outcome. An ordinary write that is bound to one
+ * node, and comes from no Redis client, stands for a single gRPC call. */
+static bool is_promised(const dkv_world *world, const dkv_sim_op *op) {
+    const dkv_request *request = &op->request;
+    if (dkv_request_is_quorum_put(request)) {
+        unsigned copies = dkv_world_map(world)->replication;
+        return dkv_request_is_patient(request) ? copies >= 2
+                                               : op->via == DKV_SIM_ANY && copies >= 3;
+    }
+    bool needs_majority = dkv_request_is_decided(request) || request->op == DKV_OP_QUERY;
+    return needs_majority && dkv_request_level(request) == DKV_LEVEL_QUORUM;
+}
+
 static bool follow(dkv_outcomes *o, const dkv_world *world, uint64_t number) {
     const dkv_sim_op *op = dkv_world_op(world, number);
-    bool needs_majority = dkv_request_is_decided(&op->request) || op->request.op == DKV_OP_QUERY;
-    if (!needs_majority || dkv_request_level(&op->request) != DKV_LEVEL_QUORUM) return true;
+    if (!is_promised(world, op)) return true;
     dkv_followed *grown = dkv_grow(o->open, o->n_open, &o->open_cap, sizeof *grown);
     if (!grown) return false;
     o->open = grown;
@@ -278,6 +351,38 @@ static bool reaches_another(const dkv_node *node, uint16_t self) {
         if (m != self && dkv_node_reach(node, m) == DKV_REACH_UP) return true;
     }
     return dkv_node_map(node)->n_members == 1;
+}
+
+/* To declare a member lost is a membership change too. */
+static void look_at_map(dkv_outcomes *o, const dkv_cluster_map *map, uint16_t m, int64_t now_ns) {
+    if (map->former) o->changing_ns[m] = now_ns;
+    if (o->epochs[m] && map->epoch != o->epochs[m]) {
+        o->adopted_ns[m] = now_ns;
+        if (map->epoch != o->epochs[m] + 1) o->changing_ns[m] = now_ns; /* it has missed one */
+        DKV_EACH_MEMBER(other, map) {
+            if (map->members[other].lost) o->changing_ns[m] = now_ns;
+        }
+    }
+    o->epochs[m] = map->epoch;
+}
+
+static void look_at_node(dkv_outcomes *o, const dkv_world *world, uint16_t m) {
+    const dkv_node *node = dkv_world_node(world, m);
+    int64_t now_ns = dkv_world_now(world);
+    uint32_t bit = 1u << m;
+    if (!node) o->are_starting |= bit;
+    if (o->failures.node_ns[m] < now_ns) o->are_starting &= ~bit;
+    if (o->are_starting & bit) o->starting_ns[m] = now_ns;
+    if (!node) {
+        o->have_met &= ~bit;
+        return;
+    }
+    if (!(o->have_met & bit) && reaches_another(node, m)) o->have_met |= bit;
+    if (!(o->have_met & bit)) o->alone_ns[m] = now_ns;
+    unsigned level = dkv_node_feature_level(node);
+    if (!dkv_has(level, DKV_FEATURE_TICKETS)) o->below_ns[m] = now_ns;
+    if (!dkv_has(level, DKV_FEATURE_TRACED_SETS)) o->untraced_ns[m] = now_ns;
+    look_at_map(o, dkv_node_map(node), m, now_ns);
 }
 
 /* Notes if a node with heavy requests, or one of its links, has failed since the last check. */
@@ -316,15 +421,7 @@ bool dkv_outcomes_check(dkv_outcomes *o, dkv_check *check, const dkv_world *worl
     count_holds(o, world);
     dkv_failures_look(&o->failures, world);
     look_at_heavy(o, world);
-    DKV_EACH_MEMBER(m, dkv_world_machines(world)) {
-        const dkv_node *node = dkv_world_node(world, m);
-        if (!node) o->have_met &= ~(1u << m);
-        if (node && !(o->have_met >> m & 1) && reaches_another(node, m)) o->have_met |= 1u << m;
-        if (!node) continue;
-        bool is_below = !dkv_has(dkv_node_feature_level(node), DKV_FEATURE_TICKETS);
-        if (is_below) o->below_ns[m] = dkv_world_now(world);
-        if (is_below || !(o->have_met >> m & 1)) o->former_ns[m] = dkv_world_now(world);
-    }
+    DKV_EACH_MEMBER(m, dkv_world_machines(world)) look_at_node(o, world, m);
     while (o->ops_known < dkv_world_ops(world)) {
         if (!follow(o, world, o->ops_known++)) check->no_memory = true;
     }

@@ -1,24 +1,29 @@
-/* The rules NEEDLESS_UNKNOWN and NEEDLESS_ERROR, for updates and transactions at level QUORUM and
- * feature level 3. docs/reference/guarantees.md lists why such a request can end as unknown:
+/* The rules NEEDLESS_UNKNOWN and NEEDLESS_ERROR, for requests at level QUORUM: updates,
+ * transactions, plain SETs, and the puts and deletes of dkv's client. docs/reference/guarantees.md
+ * lists why such a request can end as unknown. Each cause is counted as an excuse, from
+ * FAILED_ENTRY to SLOW_OUTCOME in excuses.h:
  *
  * 1. Its entry node has failed or was slow, or had reached no other node since its start. If the
  *    client has asked another node for the outcome, this concerns only that node.
  * 2. There was a second failure (campaign/checks/failures.h), or one that leaves no majority. For
  *    an update only the entry node, the key's replicas and the links between these count. For a
  *    transaction all members do, because any of them may keep its decision.
- * 3. An ordinary write of the update's key took place at the same time.
- * 4. The horizon has passed the update's ticket. Or one of its nodes has reached level 3 so shortly
- *    before that the trace meets rounds which no journal has.
+ * 3. An ordinary write of its key took place at the same time, during a membership change. Or a
+ *    third request did too, and a replica has failed. For such a race, a change or a restart lasts
+ * a second longer (coordinator/outcome/hidden.h, rule 4).
+ * 4. The horizon has passed its ticket.
  * 5. The request has lasted until its deadline, and that was too short. For a large collection,
  *    the time in which a replica reads its disk does not count: it loads pages, level by level.
  *    With more nodes than copies, a transaction may wait for one rival after the other, so it also
  *    gets the time for the disk writes of their steps.
+ * 6. One of its nodes was below feature level 3, or so shortly before that the trace meets rounds
+ *    which no journal has. For an ordinary write, or a race with one, the same holds for level 5.
  *
  * For a Redis client that still waits, neither a pause of its entry node nor the deadline is a
  * cause (coordinator/outcome/patience.h).
  *
  * If faults come one at a time, these requests and the queries must not even fail, except for the
- * causes 1, 2 and 5. The check cannot tell how long a request needs with a slow node or link, or
+ * causes 1, 2, 5 and 6. The check cannot tell how long a request needs with a slow node or link, or
  * with lost messages. That is the excuse SLOW_OUTCOME. */
 #ifndef DKV_CAMPAIGN_OUTCOMES_H
 #define DKV_CAMPAIGN_OUTCOMES_H
@@ -45,10 +50,16 @@ typedef struct dkv_outcomes {
     int64_t step_ns;      /* a round trip with a sync takes at most so long, without faults */
     int64_t write_ns;     /* and so long the write before that sync */
     dkv_failures failures;
-    int64_t former_ns[DKV_FAILURES_NODES]; /* when the node was last below level 3, or alone */
-    int64_t below_ns[DKV_FAILURES_NODES];  /* only the first of these */
-    int64_t read_ns[DKV_FAILURES_NODES];   /* dkv_world_read_ns at the last check */
-    uint32_t have_met; /* nodes that have reached another one since their start */
+    int64_t alone_ns[DKV_FAILURES_NODES];    /* when the node was last missing from `have_met` */
+    int64_t below_ns[DKV_FAILURES_NODES];    /* when it was last below level 3 */
+    int64_t untraced_ns[DKV_FAILURES_NODES]; /* when it was last below level 5 */
+    int64_t starting_ns[DKV_FAILURES_NODES]; /* when it was last down, or recovering from that */
+    int64_t changing_ns[DKV_FAILURES_NODES]; /* when it last knew of a membership change */
+    int64_t adopted_ns[DKV_FAILURES_NODES];  /* when it last got another cluster map */
+    uint64_t epochs[DKV_FAILURES_NODES];     /* of its map */
+    int64_t read_ns[DKV_FAILURES_NODES];     /* dkv_world_read_ns at the last check */
+    uint32_t have_met;     /* nodes that have reached another one since their start */
+    uint32_t are_starting; /* see `starting_ns` */
     uint64_t ops_known;
     dkv_followed *open;
     size_t n_open, open_cap;

@@ -337,7 +337,7 @@ static void note_gap(const dkv_replica *replica, doubt *d, uint16_t peer, dkv_ve
     dkv_replicas replicas;
     dkv_placement_find(replica->options.placement, d->trace.token, &replicas);
     int order = dkv_version_cmp(from, d->trace.from);
-    bool hides = !dkv_version_is_ballot(from) && !is_transaction(d) &&
+    bool hides = !dkv_version_is_ballot(from) && !is_transaction(d) && !DKV_PLANTED(SKIP_POLLS) &&
                  dkv_has(replica->options.features->level, DKV_FEATURE_TRACED_SETS);
     if (order < 0) (hides ? poll_before : reach_round)(d, from);
     for (unsigned i = 0; !order && i < replicas.n; i++) {
