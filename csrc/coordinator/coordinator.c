@@ -18,9 +18,8 @@
 int dkv_coordinator_new(dkv_replica *replica) {
     replica->coordinator = calloc(1, sizeof *replica->coordinator);
     if (!replica->coordinator) return DKV_ERR_NO_MEMORY;
-    int err = dkv_coordinator_adopt(replica);
     replica->coordinator->recall.is_first = !dkv_store_newest(replica->options.store);
-    return err;
+    return dkv_coordinator_adopt(replica);
 }
 
 void dkv_coordinator_del(dkv_replica *replica) {
@@ -74,7 +73,6 @@ dkv_leave_phase dkv_replica_leave_phase(const dkv_replica *replica) {
 
 int dkv_coordinator_adopt(dkv_replica *replica) {
     dkv_leases_drop(replica);
-    replica->coordinator->recall.is_first = false;
     int err = dkv_restart_grow(replica);
     return err ? err : dkv_grants_adopt(replica);
 }

@@ -418,7 +418,6 @@ int dkv_replica_adopt(dkv_replica *replica, const dkv_moment *at, dkv_placement 
     replica->options.placement = placement;
     dkv_waits_adopt(replica);
     if (!DKV_PLANTED(KEEP_OVER_MAP)) dkv_witness_drop_all(replica);
-    dkv_hidden_begin(replica, at);
     int err = dkv_coordinator_adopt(replica);
     if (err) return err;
     replica->heal = NULL; /* so that dkv_replica_del does not free `former` again */

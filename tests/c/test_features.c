@@ -136,7 +136,40 @@ static void a_few_campaigns_upgrade_from_each_earlier_level(void) {
     CHECK(seen == (1u << DKV_FEATURE_LEVEL_MAX) - 2);
 }
 
+/* A plain SET and an increment reach two nodes at once. Both must succeed. */
+static void race_for_new_key(unsigned number) {
+    char key[16];
+    snprintf(key, sizeof key, "race%u", number);
+    dkv_request request = {.op = DKV_OP_INCREMENT,
+                           .level = DKV_LEVEL_QUORUM,
+                           .key = dkv_slice_of(key),
+                           .wait_ms = 4000,
+                           .waits_long = true};
+    uint64_t increment = submit((uint16_t)(number % 3), request);
+    CHECK(dkv_world_run_for(world, (int64_t)dkv_rand_below(&dice, MS)) == DKV_OK);
+    request.op = DKV_OP_PUT;
+    request.value = dkv_slice_of("1");
+    uint64_t set = submit((uint16_t)((number + 1) % 3), request);
+    CHECK(await(increment) == DKV_OK && await(set) == DKV_OK);
+}
+
+static void races_have_outcomes_while_an_upgrade_finishes(void) {
+    earlier_release = 1;
+    earlier_level = DKV_FEATURE_TRACED_SETS;
+    setup(3, 0, 3);
+    earlier_release = earlier_level = 0;
+    dkv_world_install(world, 0, DKV_FEATURE_LEVEL_MAX);
+    CHECK(dkv_world_start(world, 0) == DKV_OK);
+    CHECK(dkv_world_run_for(world, 5000 * MS) == DKV_OK);
+    CHECK(level_of(0) == DKV_FEATURE_TRACED_SETS);
+    CHECK(dkv_world_ask_upgrade(world, 0, false) == DKV_OK);
+    for (unsigned i = 0; i < 300; i++) race_for_new_key(i);
+    CHECK(level_of(0) == DKV_FEATURE_LEVEL_MAX);
+    dkv_world_del(world);
+}
+
 static const check_test tests[] = {
+    CHECK_TEST(races_have_outcomes_while_an_upgrade_finishes),
     CHECK_TEST(a_new_cluster_begins_at_the_highest_level),
     CHECK_TEST(a_new_cluster_waits_for_its_last_node),
     CHECK_TEST(an_early_change_keeps_the_level),

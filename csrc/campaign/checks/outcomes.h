@@ -1,5 +1,5 @@
 /* The rules NEEDLESS_UNKNOWN and NEEDLESS_ERROR, for requests at level QUORUM: updates,
- * transactions, plain SETs, and the puts and deletes of dkv's client. docs/reference/guarantees.md
+ * transactions, plain SETs, and the puts and deletes of dkv's client. docs/reference/gaps.md
  * lists why such a request can end as unknown. Each cause is counted as an excuse, from
  * FAILED_ENTRY to SLOW_OUTCOME in excuses.h:
  *

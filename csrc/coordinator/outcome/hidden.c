@@ -91,6 +91,22 @@ void dkv_hidden_begin(dkv_replica *replica, const dkv_moment *at) {
     replica->coordinator->recall.after = issued > stored ? issued : stored;
 }
 
+/* True for the map that finishes or cancels an upgrade, for example. */
+static bool keeps_replicas(const dkv_cluster_map *map, const dkv_cluster_map *next) {
+    DKV_EACH_MEMBER(m, next) {
+        if (next->members[m].lost) return false;
+    }
+    return next->epoch == map->epoch + 1 && !map->former && !next->former;
+}
+
+void dkv_hidden_adopt(dkv_replica *replica, const dkv_moment *at, const dkv_cluster_map *next) {
+    if (dkv_has(replica->options.features->level, DKV_FEATURE_TRACED_SETS) &&
+        keeps_replicas(replica->options.placement->map, next))
+        return;
+    replica->coordinator->recall.is_first = false;
+    dkv_hidden_begin(replica, at);
+}
+
 void dkv_hidden_peer_changed(dkv_replica *replica, const dkv_moment *at, uint16_t peer) {
     if (dkv_peers_reach(replica->options.peers, peer) != DKV_REACH_DOWN) return;
     replica->coordinator->recall.grows_until_ns = at->now_ns + dkv_ns_of_ms(DKV_HEAVY_MS);

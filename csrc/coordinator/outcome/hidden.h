@@ -8,8 +8,8 @@
  *    one, it also tells whether it has stored that, and to whom it has shown it (shown.h).
  * 2. It answers only if its record has reached the bound. From then on it stores nothing earlier.
  * 3. For each bound, it is a voter (model/paxos.h) on how the path goes on. Votes are in memory.
- * 4. It neither answers nor votes for the time before its start, its cluster map or a vote that it
- *    has forgotten, or while the key moves.
+ * 4. It neither answers nor votes for the time before its start, a membership change, feature
+ *    level 5 or a vote that it has forgotten, or while the key moves.
  * 5. A peer that falls silent may have stalled, and will ask when it wakes. So the store remembers
  *    more versions for as long as a request can wait.
  *
@@ -53,16 +53,19 @@ bool dkv_testimony_read(dkv_slice bytes, dkv_testimony *out);
 
 /* What a replica keeps for polls. */
 typedef struct dkv_recall {
-    dkv_hlc after;          /* rule 4 */
-    bool is_first;          /* the store was empty at the start, and the map is still the same */
+    dkv_hlc after; /* rule 4 */
+    bool is_first; /* the store was empty at the start, and the members are still the same */
     int64_t grows_until_ns; /* rule 5 */
     dkv_map votes;          /* by token and bound */
     struct dkv_kept_vote *oldest, *newest;
     dkv_hlc forgotten[2]; /* the latest bound whose vote has made room; [1] for DKV_HLC_FAR */
 } dkv_recall;
 
-/* Rule 4: the node has become ready, or has another map. */
+/* Rule 4: the node has become ready. */
 void dkv_hidden_begin(dkv_replica *replica, const dkv_moment *at);
+
+/* Rule 4: the node is about to adopt this map, and its feature level. */
+void dkv_hidden_adopt(dkv_replica *replica, const dkv_moment *at, const dkv_cluster_map *next);
 
 /* Rule 5. */
 void dkv_hidden_peer_changed(dkv_replica *replica, const dkv_moment *at, uint16_t peer);
