@@ -1,15 +1,16 @@
 """The tables of the manual have a row for everything that the product has, and for nothing else."""
 
+import pkgutil
 import re
 import subprocess
+import sys
 import urllib.request
 
-import click
 import redis
 
 import dkv
 import support
-from dkv import cli, new_config, node_program
+from dkv import new_config, node_program
 from dkv.cli import common
 
 # The tables of keys in node/config.c and listen.c, and where their keys are in the file.
@@ -48,6 +49,10 @@ def run_node(*arguments):
     return subprocess.run([node_program.path(), *arguments], capture_output=True, text=True)
 
 
+def test_regenerating_the_man_page_and_the_tables_changes_nothing():
+    subprocess.run([sys.executable, support.ROOT / "docs/site/generate.py", "--check"], check=True)
+
+
 # ---- dkv-node ----
 
 
@@ -60,8 +65,7 @@ def test_options_of_the_node():
 def test_variables_of_the_node():
     read = set(re.findall(r'"(DKV_NODE_\w+)"', (support.ROOT / "node/environment.c").read_text()))
     assert set(by_name("reference/configuration.md", "Variable")) == read
-    for text in (run_node("--help").stdout, (support.ROOT / "node/dkv-node.8").read_text()):
-        assert set(re.findall(r"DKV_NODE_\w+", text)) == read
+    assert set(re.findall(r"DKV_NODE_\w+", run_node("--help").stdout)) == read
 
 
 def test_keys_of_the_configuration():
@@ -71,12 +75,14 @@ def test_keys_of_the_configuration():
     assert {*by_name("reference/configuration.md", "Key"), "limits", "timing"} == keys
 
 
-def test_defaults_of_limits_and_times_are_those_of_the_help():
+def test_defaults_are_those_of_the_help():
     shown = run_node("--help").stdout
     for key, (default, *_) in by_name("reference/configuration.md", "Key").items():
         group, _, name = key.partition(".")
         if group in ("limits", "timing") and name not in ("index_memory", "repair"):  # they adapt
             assert re.search(rf"\b{name}: {default}\b", shown), key
+        if name.startswith("plain_"):
+            assert set(re.findall(rf"#.* {name}: ([\w.]+)", shown)) <= {default.strip("`")}, key
 
 
 def test_ranges_of_limits_are_those_that_the_node_accepts(tmp_path):
@@ -119,7 +125,7 @@ def test_events_of_the_log_and_their_levels():
     assert {(name, cells[0]) for name, cells in listed.items()} == logged
 
 
-def test_metrics_and_their_types(cluster3):
+def test_the_generator_names_metrics_as_a_node_does(cluster3):
     direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
     with direct.open(f"http://{cluster3.plain_address('n1')}/metrics") as answer:
         served = dict(re.findall(r"^# TYPE (\w+) (\w+)$", answer.read().decode(), re.MULTILINE))
@@ -139,26 +145,6 @@ def test_commands_of_redis(cluster3):
     assert sorted(listed) == sorted(served)
 
 
-def commands(group, before=""):
-    """Yields the name and the options of each command, without those that many of them share."""
-    for name, command in group.commands.items():
-        if isinstance(command, click.Group):
-            yield from commands(command, f"{before}{name} ")
-        else:
-            words = (word for one in command.params for word in (*one.opts, *one.secondary_opts))
-            options = {word for word in words if "--" in word}
-            shared = {"--connect", "--timeout", "--directory"} if "--connect" in options else set()
-            yield before + name, options - shared
-
-
-def test_commands_of_the_shell_and_their_options():
-    listed = {
-        re.match(r"[a-z -]+", usage)[0].strip(): set(names(cells[1]))
-        for usage, cells in by_name("reference/cli.md", "Command").items()
-    }
-    assert listed == dict(commands(cli.main))
-
-
 def test_exit_statuses_of_the_shell():
     statuses = {value for name, value in vars(common).items() if name.startswith("EXIT_")}
     listed = {
@@ -169,10 +155,10 @@ def test_exit_statuses_of_the_shell():
     assert listed == {0, *statuses}
 
 
-def test_the_named_errors_and_methods_exist():
-    for name, (also, _) in by_name("reference/python.md", "Error").items():
-        bases = [base.__name__ for base in getattr(dkv, name).__bases__ if base is not dkv.Error]
-        assert bases == names(also)
+def test_the_named_classes_and_methods_exist():
+    for page in support.project_files("docs/reference/python*.md"):
+        for name in re.findall(r"`(dkv\.[\w.]+)`", page.read_text()):
+            assert pkgutil.resolve_name(name).__doc__, name
     for name in by_name("failures.md", "Method"):
         assert hasattr(dkv.Cluster, name), name
     for name in (name for cells in rows("failures.md", "Part") for name in names(cells[1])):

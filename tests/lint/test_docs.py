@@ -87,7 +87,7 @@ def test_the_architecture_leads_to_every_page_of_the_internals():
 
 
 def test_every_picture_is_used():
-    assert set(support.project_files("docs/*")) - set(PAGES) <= linked_from(*PAGES)
+    assert set(support.project_files("docs/*", ":!docs/site")) - set(PAGES) <= linked_from(*PAGES)
 
 
 def test_other_files_name_pages_that_exist():

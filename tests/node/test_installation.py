@@ -63,15 +63,6 @@ def test_manual_and_help_describe_the_same_options_keys_and_statuses():
         assert re.search(rf"^ +{status} +[A-Z]", written, re.MULTILINE)
 
 
-def test_the_manual_lists_all_events_of_the_log():
-    events = r'DKV_LOG_[A-Z]+\b[^;"=]*[,?]\s*"([a-z_]+)"(?:\s*:\s*"([a-z_]+)")?'
-    files = support.project_files("csrc/*.c", "node/*.c")
-    found = re.findall(events, "\n".join(path.read_text() for path in files))
-    logged = {name for names in found for name in names if name}
-    section = MANUAL.read_text().split(".Ss Events")[1].split(".Sh")[0]
-    assert sorted(re.findall(r"^\.It Cm (\w+)$", section, re.MULTILINE)) == sorted(logged)
-
-
 def test_lines_of_help_fit_a_terminal():
     assert max(map(len, run(node_program.path(), "--help").stdout.splitlines())) <= 100
 
