@@ -71,6 +71,7 @@ def connect(
 
     URLs work too: "dkv://user:password@host:port,host:port", "redis://host:port/0", and
     "rediss://...", which needs `tls`. Or pass `host` (default 127.0.0.1) and `port` (default 7001).
+    A Redis URL names a client port, by default 6379. A password alone logs in as "default".
 
     `database` is 0 (the default) to 15. The same key has another value in each. A URL can name it,
     too: "redis://host:port/1".

@@ -137,7 +137,7 @@ class BusyError(Error):
 
 
 class NoSpaceError(Error):
-    """A disk is full."""
+    """A disk is full, or a cache has no room."""
 
     code = "NO_SPACE"
     grpc_status = "RESOURCE_EXHAUSTED"
@@ -172,7 +172,7 @@ class DataLossError(Error):
 
 
 class OutOfMemoryError(Error, MemoryError):
-    """This process or the node has run out of memory."""
+    """A node's index is full, or this process or the node has run out of memory."""
 
     code = "NO_MEMORY"
     grpc_status = "RESOURCE_EXHAUSTED"

@@ -240,8 +240,9 @@ class Pipeline(_Shared):
     def execute(self, *, errors: _Errors = "raise") -> list[Any]:
         """Sends the queued calls, and returns their results. The pipeline is empty afterwards.
 
-        If some calls fail, the others still run, and this raises one of the errors. With
-        `errors="return"`, the list contains them instead.
+        If some calls fail, the others still run, and this raises the first error with an unknown
+        outcome, or else the first one. That `outcome` describes only its own call. With
+        `errors="return"`, the list contains the errors instead.
         """
         return complete(self._execute(errors))
 

@@ -142,7 +142,7 @@ class Set(Collection, MutableSet[Item]):
         complete(self._async.intersection_update(other))
 
     def symmetric_difference_update(self, other: Iterable[Item]) -> None:
-        """Removes the members that `other` has, too, and adds its other ones. Likewise."""
+        """Removes the members that `other` has, too, and adds the rest. Rewrites the whole set."""
         complete(self._async.symmetric_difference_update(other))
 
     def copy(self) -> set[Item]:

@@ -291,7 +291,8 @@ class Stream(Collection, Generic[Item]):
     True
 
     Each method is atomic. An iteration reads one part after the other, so it also finds entries
-    that are added meanwhile. A timeout of None waits for ever.
+    that are added meanwhile. A timeout of None waits for ever. Unlike other collections, a stream
+    still exists when it is empty.
     """
 
     _async: AsyncStream[Item]

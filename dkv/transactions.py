@@ -358,6 +358,9 @@ class Transaction(_Writes):
 
         One that only reads returns its answer. One that may write returns None, and runs when the
         transaction commits; if it fails then, so does the whole transaction.
+
+        Do your reads first. A read-only command can touch only one key, which the transaction must
+        not have written, and nothing can read a key after a command has written it.
         """
         return complete(self._run.command((name, *arguments)))
 

@@ -486,6 +486,10 @@ class Keys(Collections):
         program that was paused notices this too late. So send `lock.token` with each request to the
         thing that the lock protects. Each owner has a higher token than all before it: refuse
         requests with a lower one.
+
+        After 0.25 s, the longest waiter claims the next turn in the key `NAME.dkv-waiter`. If it
+        dies, the others proceed after 1 s. A single attempt ignores such claims. Waiting for a key
+        that holds unrelated data gives a `RuntimeWarning`.
         """
         return Lock(self, name, ttl, timeout, renew)
 
@@ -502,7 +506,15 @@ class Keys(Collections):
         of nodes. It may skip states. `codec` is as for `mapping`.
 
         The loop runs until `close` is called. If `timeout` seconds pass without a change, it raises
-        `TimeoutError`. After any error, the watch can go on. It needs feature level 2.
+        `TimeoutError`. After any error, the watch can go on.
+
+        The watch starts with the first iteration, uses no thread, and continues in both processes
+        after a fork. Each change reads the whole value; see `dkv.watches.Change`.
+
+        It raises the errors of `get` if an initial state cannot be read within the client's
+        timeout, but not for later outages. It raises `BusyError` if the nodes stay at a limit for
+        that long, `PermissionDeniedError` if the user loses access, `PreconditionError` if the
+        client is closed, and `InvalidArgumentError` if the codec cannot decode a value.
         """
         return Watch(self, keys, _decoder(codec_of(codec)), timeout)
 
@@ -548,6 +560,9 @@ class Keys(Collections):
         """Turns classes of events on, for the whole cluster and for good; by default all of them.
 
         Classes that are on already stay on. A change needs an admin, and takes about a second.
+
+        This adds `K` and the classes to `notify-keyspace-events`. Like `disable_events`, it reads
+        the setting and then writes it, so concurrent changes can overwrite each other.
         """
         complete(_enable(self._channels, classes, self._ms(timeout)))
 
@@ -565,9 +580,12 @@ class Keys(Collections):
         Event(name='expired', key=b'session:7')
         >>> client.disable_events()
 
-        Raises `PreconditionError` if all events are off. If the subscription may have missed some,
-        it subscribes again, and then gives an event with the name "gap". `timeout` and `close`
-        work as for `subscribe`.
+        The prefix can have about 1,000 bytes. Users get events only for keys that they can read.
+        Raises `PreconditionError` if all events are off, or the setting lacks `K`. If they are
+        turned off later, they simply stop coming.
+
+        If the subscription may have missed some, it subscribes again, and then gives an event with
+        the name "gap". `timeout` and `close` work as for `subscribe`.
         """
         events = Events(self._channels, prefix, timeout)
         complete(events._subscribe())
@@ -668,6 +686,8 @@ class Keys(Collections):
         Arguments may be numbers, text, bytes, dates, paths, UUIDs, enums, and collections and
         dataclasses of these. For others, such as `self`, pass `key`: a function that gets the same
         arguments, and returns what matters of them.
+
+        The results' keys begin with `memoize:NAME:`. Change `name` when the function changes.
         """
         return Memoizer(self, BLOCKING, ttl, codec, name, key)
 
@@ -751,8 +771,9 @@ class Keys(Collections):
     ) -> list[PutResult] | list[PutResult | Error]:
         """Stores many values: a mapping, a pandas Series, or pairs of key and value.
 
-        Returns a result for each. If an item has a wrong type, nothing is written. `ttl` is one
-        time for all keys, a mapping from some keys to theirs, or a list with one for each item.
+        Returns a result for each. If an item is not a pair, or has a wrong type, nothing is
+        written. `ttl` is one time for all keys, a mapping from some keys to theirs, or a list with
+        one for each item.
         The puts run at the same time, so a key that occurs twice may keep either value.
 
         If some puts fail, the others are still carried out. Then this raises the first error whose
@@ -823,7 +844,8 @@ class Keys(Collections):
         need not exist any more. `timeout` limits the wait for each replica.
 
         `match` is a pattern for the whole key, as in Redis: * stands for any bytes, ? for one byte,
-        [a-c] for one of these, and a backslash escapes the next byte. A prefix is no pattern.
+        [a-c] for one of these, and a backslash escapes the next byte. A prefix is no pattern, and
+        gives a warning if it ends in `*` and finds nothing.
 
         Every key with the prefix, or with the fixed beginning of the pattern, costs the cluster a
         read. Without either, all keys do.
