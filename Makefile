@@ -3,6 +3,8 @@
 #   make          installs what dkv needs (Debian packages, .venv) and builds it
 #   make demo     a five-node cluster, the whole standard library as data, a killed node
 #   make page     the page of `dkv play`, build/page/dkv.html
+#   make docs     the manual as a site with a search and the Python API, build/docs/index.html
+#   make generate the man page, and the manual's tables of metrics and commands
 #   make test     quick tests of every feature, on real nodes
 #   make test-long       slow tests, mypy, sanitizers, campaigns, fuzzers, etcd, chaos
 #   make test-release    the tests before a release: wheel, planted bugs, browser, old releases
@@ -95,10 +97,9 @@ environment:
 
 # with-NAME builds dkv, and installs the extra NAME of pyproject.toml into .venv.
 # Python compiles the few modules that are imported, which is much faster than compiling all.
-.PHONY: with-backup with-bench with-dev with-format with-quick with-redis with-test \
-    with-viz with-wheel
-with-backup with-bench with-dev with-format with-quick with-redis with-test with-viz with-wheel: \
-    with-%: build
+EXTRAS := $(addprefix with-,backup bench dev docs format quick redis test viz wheel)
+.PHONY: $(EXTRAS)
+$(EXTRAS): with-%: build
 	@test -e $(STAMP)-$* || { echo "installing the Python packages of dkv[$*] into .venv" && \
 	    $(PY) tests/extras.py $* >$(STAMP)-$*.txt && \
 	    $(PY) -m pip install -q --no-compile -r $(STAMP)-$*.txt && touch $(STAMP)-$*; }
@@ -115,6 +116,14 @@ page: build
 	@$(MAKE) -s --no-print-directory -f csrc/page/page.mk -j$$(nproc) PYTHON=$(CURDIR)/$(PY)
 	@$(PY) setup.py -q build_ext --inplace
 	@ls -sh build/page/dkv.html
+
+.PHONY: docs generate
+docs: with-docs
+	@NO_MKDOCS_2_WARNING=1 $(PY) -m mkdocs build --config-file docs/site/mkdocs.yml
+	@echo "open $(CURDIR)/build/docs/index.html"
+
+generate: build
+	@$(PY) docs/site/generate.py
 
 # pip uses only one core, so the C tests compile meanwhile.
 .PHONY: quick-setup test-bytecode test-programs
