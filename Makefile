@@ -97,9 +97,10 @@ environment:
 
 # with-NAME builds dkv, and installs the extra NAME of pyproject.toml into .venv.
 # Python compiles the few modules that are imported, which is much faster than compiling all.
-EXTRAS := $(addprefix with-,backup bench dev docs format quick redis test viz wheel)
-.PHONY: $(EXTRAS)
-$(EXTRAS): with-%: build
+.PHONY: with-backup with-bench with-dev with-docs with-format with-quick with-redis with-test \
+    with-viz with-wheel
+with-backup with-bench with-dev with-docs with-format with-quick with-redis with-test with-viz \
+    with-wheel: with-%: build
 	@test -e $(STAMP)-$* || { echo "installing the Python packages of dkv[$*] into .venv" && \
 	    $(PY) tests/extras.py $* >$(STAMP)-$*.txt && \
 	    $(PY) -m pip install -q --no-compile -r $(STAMP)-$*.txt && touch $(STAMP)-$*; }

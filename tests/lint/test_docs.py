@@ -133,7 +133,7 @@ def test_each_guide_begins_with_an_example():
 
 
 def test_make_targets_exist():
-    makefile = (support.ROOT / "Makefile").read_text()
+    makefile = (support.ROOT / "Makefile").read_text().replace("\\\n", "")
     rules = re.findall(r"^([\w -]+):", makefile, re.MULTILINE)
     targets = {target for rule in rules for target in rule.split()}
     named = re.compile(r"(?:^    |`)make ([a-z][\w-]*)", re.MULTILINE)
