@@ -14,9 +14,10 @@
 
 #include "replica/reply.h"
 
-#define DKV_NO_FLAT_FORM                                                                       \
-    "a key holds a collection of more than 1 MiB, a stream or an unfinished import, and this " \
-    "client knows none of these: upgrade it, or read that key with commands"
+#define DKV_NO_FLAT_FORM                                                                         \
+    "a key holds a collection of more than 1 MiB, a hash with expiring fields, a stream or an "  \
+    "unfinished import, and this client knows none of these: upgrade it, or read that key with " \
+    "commands"
 
 /* Takes the reply to a get of this key, whose value is a root with a flat form (value/dump.h).
  * Sends it on to `to` with that form, or an error. This may happen before the function returns.
