@@ -292,7 +292,8 @@ static void begin_new(dkv_replica *replica, const dkv_moment *at, reply_to to,
 static void begin_forwarded(dkv_replica *replica, const dkv_moment *at, reply_to to,
                             dkv_request asked) {
     dkv_buf room = {0};
-    if (dkv_sources_restore(&replica->sources, &asked, &room)) {
+    dkv_sources cache = {&replica->sources, replica->options.is_cramped};
+    if (dkv_sources_restore(cache, &asked, &room)) {
         begin_new(replica, at, to, &asked);
     } else {
         dkv_reply refusal = dkv_sources_refusal(asked.op);

@@ -5,6 +5,7 @@
 #include "value/request.h"
 
 #define CACHE_BYTES (16u << 20)
+#define CRAMPED_BYTES 600u
 #define SOURCE_MIN 100u /* bytes; a shorter source always travels as it is */
 #define HASH_BYTES (8u + DKV_SHA256_BYTES)
 
@@ -23,13 +24,14 @@ static dkv_slice text_of(const cached *entry) {
 }
 
 /* Returns the entry if the text was cached already. Otherwise caches it, and returns NULL. */
-static const cached *remember(dkv_lru *cache, dkv_slice text) {
+static const cached *remember(dkv_sources cache, dkv_slice text) {
     if (text.len < SOURCE_MIN) return NULL;
     bool is_by_name = DKV_PLANTED(LIBRARY_BY_NAME);
     uint64_t sum = dkv_checksum((dkv_slice){text.data, is_by_name ? 12 : text.len}, 0);
-    cached *entry = dkv_lru_get(cache, sum);
+    cached *entry = dkv_lru_get(cache.lru, sum);
     if (entry && (is_by_name || dkv_slice_eq(text_of(entry), text))) return entry;
-    entry = dkv_lru_add(cache, sum, sizeof *entry + text.len, CACHE_BYTES);
+    entry = dkv_lru_add(cache.lru, sum, sizeof *entry + text.len,
+                        cache.is_cramped ? CRAMPED_BYTES : CACHE_BYTES);
     if (!entry) return NULL;
     dkv_put_le64(entry->hash, sum);
     dkv_hash_bytes(text, entry->hash + 8);
@@ -46,9 +48,9 @@ static dkv_slice code_of(dkv_slice source) {
 
 /* ---- one source argument; each function appends its new form, or returns false ---- */
 
-typedef bool rewriter(dkv_lru *cache, dkv_slice source, dkv_buf *to);
+typedef bool rewriter(dkv_sources cache, dkv_slice source, dkv_buf *to);
 
-static bool abridge(dkv_lru *cache, dkv_slice source, dkv_buf *to) {
+static bool abridge(dkv_sources cache, dkv_slice source, dkv_buf *to) {
     dkv_slice code = code_of(source);
     const cached *entry = remember(cache, code);
     uint8_t form = entry ? IS_HASH : IS_TEXT;
@@ -57,18 +59,18 @@ static bool abridge(dkv_lru *cache, dkv_slice source, dkv_buf *to) {
            !dkv_buf_append(to, (dkv_slice){&form, 1});
 }
 
-static bool learn(dkv_lru *cache, dkv_slice source, dkv_buf *to) {
+static bool learn(dkv_sources cache, dkv_slice source, dkv_buf *to) {
     remember(cache, code_of(source));
     return !dkv_buf_append(to, source);
 }
 
-static bool restore(dkv_lru *cache, dkv_slice source, dkv_buf *to) {
+static bool restore(dkv_sources cache, dkv_slice source, dkv_buf *to) {
     if (!source.len) return false;
     if (source.data[--source.len] == IS_TEXT) return learn(cache, source, to);
     if (source.len < HASH_BYTES) return false;
     source.len -= HASH_BYTES;
     const uint8_t *hash = source.data + source.len;
-    const cached *entry = dkv_lru_get(cache, dkv_le64(hash));
+    const cached *entry = dkv_lru_get(cache.lru, dkv_le64(hash));
     if (!entry || memcmp(entry->hash, hash, HASH_BYTES) != 0)
         return DKV_PLANTED(RUN_WITHOUT_SOURCE);
     return !dkv_buf_append(to, source) && !dkv_buf_append(to, text_of(entry));
@@ -83,7 +85,7 @@ static bool may_have_sources(const dkv_request *asked) {
 }
 
 /* Copies a list of commands, with new source arguments. */
-static bool rewrite(dkv_lru *cache, dkv_slice list, rewriter *change, dkv_buf *to) {
+static bool rewrite(dkv_sources cache, dkv_slice list, rewriter *change, dkv_buf *to) {
     const uint8_t *copied = list.data;
     while (list.len) {
         uint32_t n_args = dkv_le32(list.data);
@@ -100,14 +102,14 @@ static bool rewrite(dkv_lru *cache, dkv_slice list, rewriter *change, dkv_buf *t
     return !dkv_buf_append(to, (dkv_slice){copied, (size_t)(list.data - copied)});
 }
 
-void dkv_sources_abridge(dkv_lru *cache, dkv_request *asked, dkv_buf *room) {
+void dkv_sources_abridge(dkv_sources cache, dkv_request *asked, dkv_buf *room) {
     if (asked->sends_sources || !may_have_sources(asked)) return;
     if (!rewrite(cache, asked->commands, abridge, room) || room->len >= asked->commands.len) return;
     asked->commands = dkv_buf_slice(room);
     asked->has_script_hashes = true;
 }
 
-bool dkv_sources_restore(dkv_lru *cache, dkv_request *asked, dkv_buf *room) {
+bool dkv_sources_restore(dkv_sources cache, dkv_request *asked, dkv_buf *room) {
     bool has_hashes = asked->has_script_hashes;
     if (!may_have_sources(asked) ||
         !rewrite(cache, asked->commands, has_hashes ? restore : learn, room))

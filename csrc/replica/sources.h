@@ -24,12 +24,18 @@
 #include "base/lru.h"
 #include "model/request.h"
 
+/* A node's cache of sources. */
+typedef struct dkv_sources {
+    dkv_lru *lru;    /* borrows */
+    bool is_cramped; /* for tests: it has room for only two short scripts */
+} dkv_sources;
+
 /* Rule 1. If that shortens the request, its commands then borrow from `room`, an empty buffer that
  * the caller frees. */
-void dkv_sources_abridge(dkv_lru *cache, dkv_request *asked, dkv_buf *room);
+void dkv_sources_abridge(dkv_sources cache, dkv_request *asked, dkv_buf *room);
 
 /* Rule 2, with `room` as above. Returns false if rule 3 applies, or memory is short. */
-bool dkv_sources_restore(dkv_lru *cache, dkv_request *asked, dkv_buf *room);
+bool dkv_sources_restore(dkv_sources cache, dkv_request *asked, dkv_buf *room);
 
 /* Rule 3. */
 dkv_reply dkv_sources_refusal(dkv_op op);

@@ -131,7 +131,7 @@ static bool restores(dkv_lru *cache, dkv_slice command, unsigned times) {
     while (times--) CHECK(!dkv_buf_append(&list, command));
     dkv_request asked = {DKV_OP_COMMAND, .commands = dkv_buf_slice(&list),
                          .has_script_hashes = true};
-    bool does = dkv_sources_restore(cache, &asked, &room);
+    bool does = dkv_sources_restore((dkv_sources){.lru = cache}, &asked, &room);
     dkv_buf_free(&list);
     dkv_buf_free(&room);
     return does;
@@ -143,7 +143,8 @@ static void wrong_hashes_and_oversized_requests_are_refused(void) {
     dkv_lru cache = {0};
     CHECK(!dkv_commands_add(&list, (dkv_args){words, 2}));
     dkv_request asked = {DKV_OP_COMMAND, .commands = dkv_buf_slice(&list)};
-    for (int i = 0; i < 2; i++, room.len = 0) dkv_sources_abridge(&cache, &asked, &room);
+    for (int i = 0; i < 2; i++, room.len = 0)
+        dkv_sources_abridge((dkv_sources){.lru = &cache}, &asked, &room);
     CHECK(restores(&cache, asked.commands, 1000) && !restores(&cache, asked.commands, 20000));
     for (size_t at = 0; at < asked.commands.len - 1; at++) {
         room.data[at] ^= 1;

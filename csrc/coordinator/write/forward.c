@@ -54,7 +54,8 @@ void dkv_forward_kept(dkv_replica *replica, const dkv_moment *at, const dkv_kept
     if (dkv_has(replica->options.features->level, DKV_FEATURE_SCRIPT_HASHES) &&
         dkv_has(dkv_peers_highest_level(replica->options.peers, way->member),
                 DKV_FEATURE_SCRIPT_HASHES))
-        dkv_sources_abridge(&replica->sources, asked, &room);
+        dkv_sources_abridge((dkv_sources){&replica->sources, replica->options.is_cramped}, asked,
+                            &room);
     dkv_peers_send(replica->options.peers, at, way->member, &message);
     dkv_buf_free(&room);
 }
