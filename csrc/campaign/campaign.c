@@ -382,7 +382,8 @@ static int open_workloads(campaign *c) {
         if (c->has_sets) c->updates.policy = &c->policy;
     }
     if (has_part(c, DKV_PART_COMMANDS)) {
-        c->typed = dkv_typed_new(c->world, c->seed, c->length_ns, c->uses_ttl, c->database);
+        c->typed = dkv_typed_new(c->world, c->seed, c->length_ns, c->uses_ttl, c->longs.short_bytes,
+                                 c->database);
         if (!c->typed) return DKV_ERR_NO_MEMORY;
     }
     if (has_part(c, DKV_PART_QUEUES)) {

@@ -148,7 +148,8 @@ static bool check_prefix(campaign *c, uint16_t node, dkv_keys_request request,
 static bool check_listing(campaign *c, uint8_t database, int *err, dkv_violation *out) {
     const dkv_ring *ring = dkv_world_ring(c->world);
     dkv_keys_request request = {.with_values = below(c, 2), .any_type = true, .database = database};
-    request.any_size = c->longs.is_on; /* long values have no flat form */
+    /* Long values have no flat form, and neither have hashes with fields that expire. */
+    request.any_size = c->longs.is_on || (c->large.is_on && c->uses_ttl);
     unsigned n_pages = 0;
     for (bool ends = false; !ends;) {
         const uint16_t *list = dkv_ring_replicas(ring, request.from.token);
@@ -236,6 +237,28 @@ static bool wait_for_scrub(campaign *c, int *err, dkv_violation *out) {
             }
             if (!dkv_campaign_advance(c, 500 * MS, false, err, out)) return false;
         }
+    }
+    return true;
+}
+
+/* Whether a session's heavy request is running, and still within its time limit. */
+static bool has_heavy_in_flight(const campaign *c) {
+    int64_t since_ns = dkv_world_now(c->world) - dkv_ns_of_ms(DKV_HEAVY_MS);
+    for (uint64_t i = 0; i < dkv_world_ops(c->world); i++) {
+        const dkv_sim_op *op = dkv_world_op(c->world, i);
+        bool is_heavy = op->request.weight == DKV_WEIGHT_HEAVY && op->request.waits_long;
+        if (is_heavy && op->answered_ns < 0 && op->invoked_ns > since_ns) return true;
+    }
+    return false;
+}
+
+/* Lets the last requests end. With tiny pages and slow disks, a heavy one can take longer than
+ * QUIET_NS to store a long string. Those that wait for it then begin again. */
+static bool wait_for_quiet(campaign *c, int *err, dkv_violation *out) {
+    for (bool goes_on = true; goes_on;) {
+        goes_on = has_heavy_in_flight(c);
+        if (!dkv_campaign_advance(c, QUIET_NS, false, err, out)) return false;
+        goes_on |= has_heavy_in_flight(c);
     }
     return true;
 }
@@ -347,7 +370,7 @@ static bool run_with_faults(campaign *c, int *err, dkv_violation *out) {
     count_evictions(c);
     dkv_chaos_end(&c->chaos);
     dkv_upgrades_end(&c->upgrades);
-    if (!dkv_campaign_advance(c, QUIET_NS, false, err, out)) return false;
+    if (!wait_for_quiet(c, err, out)) return false;
     if (!dkv_queues_wait_for_quiet(c, err, out)) return false;
     dkv_outcomes_free(&c->outcomes);
     /* Now, because the next steps may lose data on purpose, which would excuse earlier answers. */

@@ -17,7 +17,17 @@ typedef struct state {
     uint32_t is_later; /* the version is not known, but it is later than `version` */
     uint32_t renewed;  /* the version has changed without a write on the way here */
     dkv_typed_state typed;
+    dkv_lifetime fields[DKV_TYPED_FIELDS]; /* zero unless `typed.expiring` has the field */
 } state;
+
+/* How an operation finds the key. */
+typedef struct view {
+    bool is_present;
+    uint8_t expired_fields; /* a bit for each */
+} view;
+
+static const view views[] = {{false, 0}, {true, 0}, {true, 1}, {true, 2}, {true, 3}};
+#define N_VIEWS (sizeof views / sizeof *views)
 
 typedef struct search {
     const dkv_linear_op *ops;
@@ -90,20 +100,33 @@ static bool change(const dkv_linear_op *op, bool is_present, state *key) {
     return op->is_optional || !op->appends || count_digits(key->value) == op->result;
 }
 
-static bool apply_typed(const dkv_linear_op *op, bool is_present, state *key) {
-    dkv_typed_effect effect = dkv_typed_apply(op->typed, !op->is_optional, is_present, &key->typed);
+static bool can_find(const dkv_linear_op *op, dkv_lifetime life, bool is_alive) {
+    return is_alive ? op->from_ns <= life.gone_ns : op->upto_ns >= life.sure_ns;
+}
+
+static bool apply_typed(const dkv_linear_op *op, view seen, state *key) {
+    dkv_typed_fields fields = {.expired = seen.expired_fields};
+    for (unsigned i = 0; seen.is_present && i < DKV_TYPED_FIELDS; i++) {
+        dkv_lifetime life = key->typed.expiring >> i & 1 ? key->fields[i] : DKV_FOREVER;
+        if (!can_find(op, life, !(fields.expired >> i & 1))) return false;
+    }
+    dkv_typed_effect effect =
+        dkv_typed_apply(op->typed, !op->is_optional, seen.is_present, &fields, &key->typed);
+    for (unsigned i = 0; i < DKV_TYPED_FIELDS; i++) {
+        if (fields.renewed >> i & 1) key->fields[i] = op->lifetime;
+        if (!(key->typed.expiring >> i & 1)) key->fields[i] = (dkv_lifetime){0};
+    }
     if (effect == DKV_TYPED_LOSES_END) key->lifetime = DKV_FOREVER;
     if (effect == DKV_TYPED_SETS_END) key->lifetime = op->lifetime;
     return effect != DKV_TYPED_MISFIT;
 }
 
-/* Whether the operation can take effect now, and find the key present or not. May change the
- * key. */
-static bool apply(const search *s, const dkv_linear_op *op, bool is_present, state *key) {
+/* Whether the operation can take effect now, with this view. May change the key. */
+static bool apply(const search *s, const dkv_linear_op *op, view seen, state *key) {
+    bool is_present = seen.is_present;
     bool has_value = key->value != DKV_LINEAR_ABSENT || key->typed.type;
-    if (is_present && (!has_value || op->from_ns > key->lifetime.gone_ns)) return false;
-    if (!is_present && has_value && op->upto_ns < key->lifetime.sure_ns) return false;
-    if (op->typed) return apply_typed(op, is_present, key);
+    if (has_value ? !can_find(op, key->lifetime, is_present) : is_present) return false;
+    if (op->typed) return apply_typed(op, seen, key);
     if (op->tells_presence && op->was_present != is_present) return false;
     if (op->tells_value && is_present && op->found != key->value) return false;
     if (op->has_failed && !fails(op, is_present)) return false;
@@ -162,13 +185,15 @@ static bool finish(search *s, state key) {
         bool waits = !is_done(s, i) && !s->ops[i].is_optional;
         if (waits && s->ops[i].upto_ns < first_end) first_end = s->ops[i].upto_ns;
     }
-    for (unsigned pass = 0; pass < 4; pass++) {
-        bool is_optional = pass / 2, is_present = pass % 2;
+    for (unsigned pass = 0; pass < 2 * N_VIEWS; pass++) {
+        bool is_optional = pass / N_VIEWS;
+        view seen = views[pass % N_VIEWS];
+        if (seen.expired_fields & ~key.typed.expiring) continue;
         for (size_t i = 0; i < s->n && s->ops[i].from_ns <= first_end; i++) {
             const dkv_linear_op *op = &s->ops[i];
-            state next = key;
             if (op->is_optional != is_optional || is_done(s, i)) continue;
-            if (!apply(s, op, is_present, &next)) continue;
+            state next = key;
+            if (!apply(s, op, seen, &next)) continue;
             set_done(s, i, true);
             if (finish(s, next)) return true;
             set_done(s, i, false);

@@ -7,7 +7,7 @@
  *
  * The key has a number with a version, or a value of campaign/checks/typed_model.h. And it has a
  * lifetime. Nodes know the time only roughly, so while the value may or may not have expired, each
- * operation can find either. */
+ * operation can find either. The same holds for each field of a hash. */
 #ifndef DKV_CAMPAIGN_LINEAR_H
 #define DKV_CAMPAIGN_LINEAR_H
 

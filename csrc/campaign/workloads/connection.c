@@ -364,15 +364,22 @@ static dkv_answer take_one(dkv_connection *c) {
     }
 }
 
+static bool has_code(dkv_answer answer, const char *code) {
+    size_t len = strlen(code);
+    return answer.kind == DKV_ANSWER_ERROR && answer.bytes.len > len &&
+           memcmp(answer.bytes.data, code, len) == 0;
+}
+
 dkv_fate dkv_connection_take(dkv_connection *c, dkv_slice *list) {
     bool is_refused = false, is_unknown = false;
     c->answer.encoded.len = 0;
     for (uint32_t left = 1; left; left--) {
         dkv_answer one = take_one(c);
-        bool is_error = one.kind == DKV_ANSWER_ERROR;
+        /* A command with WRONGTYPE has run, perhaps after its first request was too large. */
+        bool is_error = one.kind == DKV_ANSWER_ERROR && !has_code(one, "WRONGTYPE");
         left += one.n;
         is_refused |= c->has_failed && (is_error || one.kind == DKV_ANSWER_NIL_ARRAY);
-        is_unknown |= is_error && one.bytes.len > 7 && memcmp(one.bytes.data, "UNKNOWN", 7) == 0;
+        is_unknown |= has_code(one, "UNKNOWN");
         dkv_answers_add(&c->answer, one);
     }
     c->n_due--;

@@ -1,7 +1,8 @@
 /* Campaigns with commands also have two hashes that are deep trees, because pages are tiny. A few
  * clients move amounts between the fields of a hash, some in transactions, delete the hashes, and
- * let them expire. The sum of a hash stays 0 whatever is lost, so a read that mixes the pages of
- * different roots is noticed. The other workloads check the order of the roots. */
+ * let them or pairs of their fields expire. The sum of a hash stays 0 whatever is lost, so a read
+ * that mixes the pages of different roots is noticed. The other workloads check the order of the
+ * roots. */
 #include <inttypes.h>
 #include <stdio.h>
 
@@ -11,6 +12,7 @@
 #define FIRST_CLIENT 6000000u /* the other clients of a campaign have lower numbers */
 #define SALT 0x1A26E
 #define OPS 100u /* about so many in a campaign */
+#define PAIRS 8u /* of fields that expire, in a hash */
 #define SWEPT_NS (30000 * MS)
 #define ATTEMPTS_MAX 150u /* of a read that must succeed, half a second apart */
 
@@ -48,6 +50,20 @@ static int add_moves(campaign *c, dkv_buf *list, const char *key, unsigned field
     return err;
 }
 
+/* Sets two fields that cancel each other out, and expire together. */
+static int add_pair(campaign *c, dkv_buf *list, const char *key) {
+    char name[8], amount[8], ttl_ms[8];
+    snprintf(name, sizeof name, "-p%u", (unsigned)dice(c, PAIRS));
+    snprintf(amount, sizeof amount, "-%u", 1 + (unsigned)dice(c, 1000));
+    snprintf(ttl_ms, sizeof ttl_ms, "%u", 10u << dice(c, 12));
+    const char *words[] = {"HSETEX", key,  "PX",   ttl_ms,   "FIELDS",
+                           "2",      name, amount, name + 1, amount + 1};
+    dkv_slice at[sizeof words / sizeof *words];
+    size_t n = sizeof at / sizeof *at;
+    for (size_t i = 0; i < n; i++) at[i] = dkv_slice_of(words[i]);
+    return dkv_commands_add(list, (dkv_args){at, n});
+}
+
 static int choose(campaign *c, const char *key, dkv_request *request, dkv_buf *list) {
     uint64_t what = dice(c, 40);
     request->op = what < 8 ? DKV_OP_QUERY : what < 13 ? DKV_OP_TRANSACTION : DKV_OP_COMMAND;
@@ -58,6 +74,7 @@ static int choose(campaign *c, const char *key, dkv_request *request, dkv_buf *l
     }
     if (what == 13) return add(list, "DEL", key, NULL, NULL);
     if (what == 14 && c->uses_ttl) return add(list, "PEXPIRE", key, "300", NULL);
+    if (what < 20 && c->uses_ttl) return add_pair(c, list, key);
     return add_moves(c, list, key, LARGE_FIELDS);
 }
 

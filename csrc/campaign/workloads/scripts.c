@@ -6,6 +6,25 @@
 #include "value/keyspace.h"
 #include "value/pages.h"
 
+#define DIGIT_AT (sizeof DKV_VARIANT - 1)
+
+dkv_slice dkv_scripts_vary(const char *script, uint8_t digit, char room[DKV_SCRIPT_BYTES_MAX]) {
+    assert(strlen(script) < DKV_SCRIPT_BYTES_MAX);
+    memcpy(room, script, strlen(script) + 1);
+    room[DIGIT_AT] = (char)('0' + digit);
+    return dkv_slice_of(room);
+}
+
+static uint8_t variant_of(dkv_slice source) {
+    return (uint8_t)(source.data[DIGIT_AT] - '0');
+}
+
+static bool is_variant(dkv_slice source, const char *script) {
+    char room[DKV_SCRIPT_BYTES_MAX];
+    return source.len > DIGIT_AT &&
+           dkv_slice_eq(source, dkv_scripts_vary(script, variant_of(source), room));
+}
+
 /* A script that runs. */
 typedef struct run {
     const dkv_context *context;
@@ -33,10 +52,10 @@ static dkv_answer call(run *r, dkv_args args) {
     call((r), (dkv_args){(dkv_slice[]){dkv_slice_of(name), __VA_ARGS__}, \
                          1 + sizeof((dkv_slice[]){__VA_ARGS__}) / sizeof(dkv_slice)})
 
-static void imitate_typed(run *r) {
+static void imitate_typed(run *r, uint8_t variant) {
     dkv_answer n = CALL(r, "RPUSH", r->keys[0], r->argv[0]);
     dkv_answers_add(r->answers, n);
-    if (n.number > 2) CALL(r, "LPOP", r->keys[0]);
+    if (n.number > variant) CALL(r, "LPOP", r->keys[0]);
 }
 
 static void imitate_add(run *r) {
@@ -88,8 +107,11 @@ void dkv_scripts_imitate(const dkv_context *context, dkv_args args, dkv_value *v
     if (has_draft && context->pages) dkv_pages_keep(context->pages);
     run r = {context, has_draft ? &draft : value, args.at + 3, args.at + 3 + n_keys,
              .answers = answers};
-    if (dkv_slice_eq(args.at[1], dkv_slice_of(DKV_TYPED_SCRIPT))) {
-        imitate_typed(&r);
+    if (is_variant(args.at[1], DKV_TYPED_SCRIPT)) {
+        imitate_typed(&r, variant_of(args.at[1]));
+    } else if (is_variant(args.at[1], DKV_READ_SCRIPT)) {
+        dkv_slice index = {args.at[1].data + DIGIT_AT, 1};
+        dkv_answers_add(answers, CALL(&r, "LINDEX", r.keys[0], index));
     } else if (dkv_slice_eq(args.at[1], dkv_slice_of(DKV_ADD_SCRIPT))) {
         imitate_add(&r);
     } else {

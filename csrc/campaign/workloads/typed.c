@@ -9,6 +9,28 @@
 #define SALT 0x7E9ED
 #define DOUBTS_MAX 4u    /* no write begins while a key has so many, those in flight included */
 #define ATTEMPTS_MAX 20u /* of an operation that must succeed */
+#define SCRIPT_VARIANTS 4u
+#define CHUNK_BYTES 512u /* a multiple of the length of chunks, with any size of tiny pages */
+#define FOCUS_VERBS 8u
+
+static const struct {
+    dkv_typed_verb first_verb;
+    unsigned percent; /* of the key's commands come from `verbs` */
+    dkv_typed_verb verbs[FOCUS_VERBS];
+} focuses[] = {
+    [TYPED_SOURCES] = {DKV_DO_RPUSH,
+                       60,
+                       {DKV_DO_SCRIPT, DKV_DO_SCRIPT, DKV_DO_SCRIPT, DKV_DO_SCRIPT, DKV_DO_SCRIPT,
+                        DKV_DO_READ_SCRIPT, DKV_DO_READ_SCRIPT, DKV_DO_READ_SCRIPT}},
+    [TYPED_FIELDS] = {DKV_DO_HSET,
+                      60,
+                      {DKV_DO_HSETEX, DKV_DO_HSETEX, DKV_DO_HPEXPIRE, DKV_DO_HPEXPIRE,
+                       DKV_DO_HPERSIST, DKV_DO_HSET, DKV_DO_HGETALL, DKV_DO_HGETALL}},
+    [TYPED_CHUNKS] = {DKV_DO_APPEND,
+                      85,
+                      {DKV_DO_SETRANGE, DKV_DO_SETRANGE, DKV_DO_SETBIT, DKV_DO_APPEND,
+                       DKV_DO_APPEND, DKV_DO_GET_PART, DKV_DO_GET_PART, DKV_DO_GETRANGE}},
+};
 
 static uint64_t below(dkv_typed *t, uint64_t bound) {
     return dkv_rand_below(&t->rand, bound);
@@ -20,11 +42,18 @@ static dkv_typed_verb choose_type(dkv_typed *t) {
     return firsts[below(t, 5)];
 }
 
+static typed_focus choose_focus(dkv_typed *t) {
+    if (dkv_world_has_heavy(t->world) && below(t, 2) == 0) return TYPED_CHUNKS;
+    if (t->uses_ttl && below(t, 3) == 0) return TYPED_FIELDS;
+    return below(t, 5) ? TYPED_NO_FOCUS : TYPED_SOURCES;
+}
+
 static typed_key *key_new(dkv_typed *t) {
     if (t->n_keys == TYPED_KEYS_MAX) return NULL;
     typed_key *key = &t->keys[t->n_keys++];
     snprintf(key->name, sizeof key->name, DKV_TYPED_PREFIX "%u", t->n_keys);
-    key->first_verb = choose_type(t);
+    key->focus = choose_focus(t);
+    key->first_verb = key->focus ? focuses[key->focus].first_verb : choose_type(t);
     return key;
 }
 
@@ -35,13 +64,14 @@ static void choose_policy(uint64_t seed, dkv_redis_policy *policy) {
 }
 
 dkv_typed *dkv_typed_new(dkv_world *world, uint64_t seed, int64_t length_ns, bool uses_ttl,
-                         uint8_t database) {
+                         size_t short_bytes, uint8_t database) {
     dkv_typed *t = calloc(1, sizeof *t);
     if (!t) return NULL;
     t->world = world;
     t->database = database;
     t->rand.state = seed ^ SALT;
     t->uses_ttl = uses_ttl;
+    t->short_bytes = short_bytes;
     t->pause_ns = length_ns * DKV_TYPED_CLIENTS / 200;
     for (unsigned i = 0; i < TYPED_SLOTS; i++) t->slots[i] = key_new(t);
     for (uint8_t i = 0; i < DKV_TYPED_CLIENTS; i++) {
@@ -67,6 +97,8 @@ void dkv_typed_del(dkv_typed *t) {
 
 /* For each type, the verbs are in this order: adds, removes, reads. */
 static dkv_typed_verb choose_verb(dkv_typed *t, const typed_key *key) {
+    if (below(t, 100) < focuses[key->focus].percent)
+        return focuses[key->focus].verbs[below(t, FOCUS_VERBS)];
     dkv_typed_verb first = below(t, 10) ? key->first_verb : choose_type(t);
     uint64_t dice = below(t, 20);
     if (dice < 5) return first;
@@ -79,8 +111,19 @@ static dkv_typed_verb choose_verb(dkv_typed *t, const typed_key *key) {
     return dice % 2 ? DKV_DO_DEL : DKV_DO_TYPE;
 }
 
-static void add_command(typed_key *key, dkv_typed_op *op, dkv_typed_verb verb) {
-    op->commands[op->n++] = (dkv_typed_command){verb, (char)('A' + key->n_items++ % 58)};
+/* Two bytes at this offset end a chunk or the longest flat string, or cross such a border. */
+static uint16_t choose_offset(dkv_typed *t) {
+    size_t borders[] = {CHUNK_BYTES, t->short_bytes, t->short_bytes + CHUNK_BYTES,
+                        t->short_bytes + 2 * (size_t)CHUNK_BYTES};
+    size_t border = borders[below(t, 4)];
+    return (uint16_t)(border - 1 - below(t, 2));
+}
+
+static void add_command(dkv_typed *t, typed_key *key, dkv_typed_op *op, dkv_typed_verb verb) {
+    dkv_typed_command *command = &op->commands[op->n++];
+    *command = (dkv_typed_command){verb, .item = (char)('A' + key->n_items++ % 58)};
+    command->variant = (uint8_t)below(t, SCRIPT_VARIANTS);
+    if (key->focus == TYPED_CHUNKS) command->offset = choose_offset(t);
 }
 
 static bool writes(const dkv_typed_op *op) {
@@ -90,7 +133,8 @@ static bool writes(const dkv_typed_op *op) {
     return false;
 }
 
-/* Adds an operation with `n` commands. The last of three reads the whole value. */
+/* Adds an operation with `n` commands. The last of three reads the whole value, unless that would
+ * make the request heavy. */
 static void add_entry(dkv_typed *t, typed_client *c, unsigned n) {
     typed_key *key = c->key;
     typed_entry *entry = &key->entries[key->n++];
@@ -98,10 +142,12 @@ static void add_entry(dkv_typed *t, typed_client *c, unsigned n) {
         .op = {.client = c->number, .turn = (uint8_t)key->n, .is_watched = c->is_watching},
         .ttl_ms = below(t, 4) ? 30 : 3600000,
         .from_ns = dkv_world_now(t->world)};
+    dkv_typed_verb read =
+        key->focus == TYPED_CHUNKS ? DKV_DO_GET_PART : (dkv_typed_verb)(key->first_verb + 2);
     for (unsigned i = 0; i < n; i++) {
-        dkv_typed_verb verb = i == 2 ? (dkv_typed_verb)(key->first_verb + 2) : choose_verb(t, key);
+        dkv_typed_verb verb = i == 2 ? read : choose_verb(t, key);
         if (i && verb == DKV_DO_HSET_TOO_MUCH) verb = DKV_DO_DEL; /* two would be too long */
-        add_command(key, &entry->op, verb);
+        add_command(t, key, &entry->op, verb);
     }
     key->n_doubts += writes(&entry->op);
     if (!c->n++) c->first = entry;
@@ -135,6 +181,12 @@ static int submit(dkv_typed *t, typed_client *c, int via) {
                            .commands = dkv_buf_slice(&list)};
     request.level = below(t, 8) ? DKV_LEVEL_QUORUM : DKV_LEVEL_ALL;
     request.awaits_all = below(t, 4) == 0;
+    /* As a session does. With fixed limits, a string would stay flat up to 1 MiB. */
+    if (c->key->focus == TYPED_CHUNKS) {
+        request.weight = DKV_WEIGHT_LIGHT;
+        request.wait_ms = DKV_REDIS_WAIT_MS;
+        request.waits_long = true;
+    }
     if (c->first->op.is_watched) request.watch = c->watch;
     if (!err)
         err =

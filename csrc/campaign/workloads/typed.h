@@ -3,6 +3,9 @@
  * sessions, also with pipelines. The history of each key
  * must be linearizable (linear.h, typed_model.h).
  *
+ * Some keys focus on a feature: scripts that nodes forward by hash, fields that expire, or partial
+ * writes of a long string.
+ *
  * A key is replaced by a new one after some operations, and when some outcomes are unknown. So the
  * search stays short, and many operations find no record. */
 #ifndef DKV_CAMPAIGN_TYPED_H
@@ -14,9 +17,10 @@
 
 typedef struct dkv_typed dkv_typed;
 
-/* `length_ns`: how long clients will work. NULL if there is no memory. */
+/* `length_ns`: how long clients will work. `short_bytes`: a longer string has chunks, if the
+ * world has heavy requests. NULL if there is no memory. */
 dkv_typed *dkv_typed_new(dkv_world *world, uint64_t seed, int64_t length_ns, bool uses_ttl,
-                         uint8_t database);
+                         size_t short_bytes, uint8_t database);
 
 /* All further functions accept NULL. */
 void dkv_typed_del(dkv_typed *typed);

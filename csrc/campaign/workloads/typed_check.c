@@ -2,7 +2,7 @@
 #include "campaign/checks/check_state.h"
 #include "campaign/workloads/typed_state.h"
 
-/* A PEXPIRE gives the same lifetime as a put. */
+/* A key or field gets the same lifetime as from a put. */
 static dkv_lifetime lifetime_of(const dkv_check *check, const dkv_world *world,
                                 const typed_entry *entry, bool is_known) {
     dkv_sim_op put = {.request = {.op = DKV_OP_PUT, .ttl_ms = entry->ttl_ms},

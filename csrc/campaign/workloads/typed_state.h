@@ -16,14 +16,23 @@
 /* An operation as its client sees it. */
 typedef struct typed_entry {
     dkv_typed_op op;
-    uint32_t ttl_ms; /* of its PEXPIRE */
+    uint32_t ttl_ms; /* that it gives the key or a field */
     dkv_fate fate;
     int64_t from_ns, upto_ns;
 } typed_entry;
 
+/* A feature at which most commands of a key aim. */
+typedef enum typed_focus {
+    TYPED_NO_FOCUS,
+    TYPED_SOURCES, /* replica/sources.h */
+    TYPED_FIELDS,  /* value/fields.h */
+    TYPED_CHUNKS,  /* value/chunks.h */
+} typed_focus;
+
 typedef struct typed_key {
     char name[32];
     dkv_typed_verb first_verb; /* of those for its usual type */
+    typed_focus focus;
     unsigned n_items;
     unsigned n_doubts; /* writes whose outcome is unknown */
     unsigned n;
@@ -48,7 +57,8 @@ struct dkv_typed {
     uint8_t database; /* of all keys */
     dkv_rand rand;
     bool uses_ttl;
-    int64_t pause_ns; /* mean time between two operations of a client */
+    size_t short_bytes; /* see dkv_typed_new */
+    int64_t pause_ns;   /* mean time between two operations of a client */
     typed_client clients[DKV_TYPED_CLIENTS];
     typed_key *slots[TYPED_SLOTS]; /* NULL: all keys are used up */
     unsigned n_keys;
