@@ -102,6 +102,12 @@ static to_copy to_copy_of(const dkv_store *store, const dkv_guards *guards,
                      without(segment->live_bytes, without(expired, dead)) + held};
 }
 
+/* What a new segment needs for itself, with a margin. */
+static uint64_t overhead_bytes(const dkv_store *store) {
+    uint64_t list_bytes = (uint64_t)store->segments.count * DKV_LOG_PRESENT_BYTES;
+    return 2 * (DKV_LOG_HEADER_BYTES + DKV_LOG_RECORD_HEADER_BYTES + list_bytes);
+}
+
 /* True if merging the segment is worth copying `kept` bytes. Usually more than half of it must be
  * dead. While space is low, less is enough, if it is more than what a new segment needs for
  * itself. While the log can have few more segments, merge also unites small ones, although nothing
@@ -109,8 +115,7 @@ static to_copy to_copy_of(const dkv_store *store, const dkv_guards *guards,
 static bool is_worth(const dkv_store *store, const dkv_segment *segment, uint64_t kept,
                      bool space_is_low) {
     uint64_t dead = segment->end - kept;
-    uint64_t list_bytes = (uint64_t)store->segments.count * DKV_LOG_PRESENT_BYTES;
-    uint64_t own = 2 * (DKV_LOG_HEADER_BYTES + DKV_LOG_RECORD_HEADER_BYTES + list_bytes);
+    uint64_t own = overhead_bytes(store);
     bool is_small = kept < without(store->append.segment_bytes, own) / DKV_MERGE_SMALL_PART;
     if (segment->damaged || dead > kept) return true;
     if (is_small && dkv_segments_left(&store->segments) < DKV_SPACE_SLOTS_FEW) return true;
@@ -533,6 +538,14 @@ static bool append_removed(dkv_store *store, dkv_segment *segment) {
     return true;
 }
 
+/* The exception of rule 1. The durable log may end in the last sealed segment. Then peers take
+ * the shorter log for an old copy after a crash, and the node distrusts its votes. So that segment
+ * goes early only if this frees more than its successor takes. */
+static bool may_remove_early(const dkv_store *store, const dkv_segment *segment) {
+    bool is_last = store->append.synced_end >> 32 == segment->number;
+    return store->append.full && (!is_last || segment->end > overhead_bytes(store));
+}
+
 /* Whether the segment can be removed now. If so, its removal is already in the log, so that a
  * restart does not miss it. */
 static bool prepare_removal(dkv_store *store, dkv_segment *segment) {
@@ -543,7 +556,7 @@ static bool prepare_removal(dkv_store *store, dkv_segment *segment) {
     if (segment->unremovable || dkv_cuts_spare(store, segment)) return false;
     dkv_cuts_give_up(store, segment);
     if (!segment->removed_at && !append_removed(store, segment)) return false;
-    if (segment->removed_at > append->durable && !append->full) return false;
+    if (segment->removed_at > append->durable && !may_remove_early(store, segment)) return false;
     if (dkv_catalogs_is_busy(&store->catalogs, segment)) return false;
     dkv_catalogs_forget(&store->catalogs, segment);
     return true;

@@ -379,6 +379,26 @@ static void empty_last_segment_is_no_damage(void) {
     CHECK(w->report.records == 1);
 }
 
+/* The last segment has no live record, and the disk has no room for the next one. Without that
+ * segment, peers would take the log for an old copy. */
+static void full_store_keeps_its_tiny_last_segment(void) {
+    world *w = new_world(check_seed);
+    for (uint64_t hlc = 1; hlc <= 2; hlc++) {
+        CHECK(churn(w, 20, hlc) == DKV_OK);
+        CHECK(dkv_append_open_next(&w->store->append) == DKV_OK);
+    }
+    settle_counting_reads(w); /* segment 3 notes the removal of segment 1 */
+    dkv_sim_disk_limit(w->disk, 1);
+    reopen(w, STOP_KILL);
+    settle_counting_reads(w);
+    dkv_position told = dkv_store_position(w->store);
+    CHECK(w->store->append.full && told.end >> 32 == 3);
+    dkv_sim_disk_limit(w->disk, 0);
+    world_stop(w, STOP_KILL);
+    CHECK(world_open(w) == DKV_OK && dkv_store_has_reached(w->store, told));
+    CHECK(w->report.damaged_records == 0);
+}
+
 /* Values of other keys have used up an overdraft, and the pages that caused it are gone. */
 static void overdrawn_store_takes_deletions_after_a_restart(void) {
     world *w = new_world(check_seed);
@@ -682,6 +702,7 @@ static const check_test tests[] = {
     CHECK_TEST(overdrawn_store_takes_deletions_after_a_restart),
     CHECK_TEST(kept_tail_survives_a_power_cut),
     CHECK_TEST(torn_tail_needs_space),
+    CHECK_TEST(full_store_keeps_its_tiny_last_segment),
     CHECK_TEST(merge_frees_anything_before_deletions_stop),
     CHECK_TEST(records_are_written_without_zeros_if_space_is_short),
     CHECK_TEST(store_starts_without_space_for_zeros),
