@@ -165,7 +165,8 @@ static bool is_too_short(const dkv_outcomes *o, const dkv_world *world, const dk
     if (dkv_failures_relapsed(&o->failures, nodes, sent_ns)) needed_ns += failure_ns;
     int64_t held_ns = dkv_ns_of_ms(DKV_RUNNING_MS);
     const char *why = op->result.detail ? op->result.detail : "";
-    bool has_waited = strstr(why, "had locked") || strstr(why, "others with the same keys");
+    bool has_waited = strstr(why, "had locked") || strstr(why, "others with the same keys") ||
+                      strstr(why, "could be read and locked");
     /* A heavy request may get its locks just too late. */
     if (strstr(why, "within its time limit")) needed_ns += one->held_ns;
     if (has_waited && o->cut_heavy_ns && o->cut_heavy_ns >= sent_ns - held_ns) needed_ns += held_ns;
