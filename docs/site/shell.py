@@ -61,9 +61,13 @@ def table() -> Iterator[str]:
                 yield f"| `{usage(context)}` | {effect} | {listed} |"
 
 
-def anchor(command: str) -> str:
-    """The anchor for a command such as `dkv plan add`."""
-    return command.replace(" ", "_")
+def anchor(line: str) -> str:
+    """The anchor for a command such as `dkv plan add`, which may be followed by arguments."""
+    command, words = cli.main, ["dkv"]
+    for word in line.split()[1:]:
+        if command := getattr(command, "commands", {}).get(word):
+            words.append(word)
+    return "_".join(words)
 
 
 def section(context: click.Context) -> Iterator[str]:
