@@ -286,8 +286,8 @@ void dkv_run_xinfo_unread(dkv_call *call) {
         if (is_known && is_last) id = has_group ? group.last_id : s.last_id;
         n = is_known ? (int64_t)(s.entries.n - dkv_stream_after(&s, id)) : DKV_STREAM_NO_GROUP;
         if (wants_one) n = n > 0;
-        if (!n && call->n == 6 && dkv_consumer_is_new(&s, call->arg[4], call->arg[5]))
-            n = DKV_STREAM_NO_CONSUMER;
+        if (!n && call->n == 6 && dkv_consumer_is_due(&s, call->arg[4], call->arg[5]))
+            n = DKV_STREAM_CONSUMER_DUE;
     }
     dkv_say_many(call, DKV_ANSWER_ARRAY, 2);
     dkv_say_id(call, id);

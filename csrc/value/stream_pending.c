@@ -148,7 +148,7 @@ static bool try_claim(claim *c, dkv_id id, const dkv_pending *former) {
 static void end_claim(claim *c) {
     dkv_stream *s = &c->stream;
     dkv_slice consumer = s->call->arg[3];
-    bool is_seen = c->n_claimed || dkv_consumer_is_new(s, c->group.name, consumer);
+    bool is_seen = c->n_claimed || dkv_consumer_is_due(s, c->group.name, consumer);
     if (is_seen) dkv_consumer_touch(s, c->group.name, consumer, c->n_claimed > 0);
     if (is_seen || c->has_changed) dkv_stream_store(s);
 }

@@ -232,7 +232,7 @@ static bool read_one(dkv_call *call, reading *r, size_t i) {
                       is_again ? say_again(&s, r, found.name, id) : say_new(&s, r, group, at));
     }
     dkv_slice consumer = call->arg[r->wanted.group_at + 1];
-    if (!group || !(answers || dkv_consumer_is_new(&s, group->name, consumer))) return answers;
+    if (!group || !(answers || dkv_consumer_is_due(&s, group->name, consumer))) return answers;
     dkv_consumer_touch(&s, group->name, consumer, answers && !is_again && !r->needs_no_ack);
     return dkv_stream_store(&s) && answers;
 }

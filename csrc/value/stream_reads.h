@@ -18,8 +18,8 @@
 #define DKV_STREAM_NO_GROUP (-1)
 #define DKV_STREAM_NO_STREAM (-2) /* the key has another type, or a group's key is absent */
 
-/* In place of 0, if the read would create its consumer (dkv_consumer_is_new). */
-#define DKV_STREAM_NO_CONSUMER (-3)
+/* In place of 0, if the read would touch its consumer (dkv_consumer_is_due). */
+#define DKV_STREAM_CONSUMER_DUE (-3)
 
 typedef struct dkv_stream_unread {
     char id[DKV_STREAM_ID_TEXT];

@@ -3,7 +3,8 @@
 #include "value/notify.h"
 
 #define GROUP_BYTES (DKV_ID_BYTES + 8)
-#define PENDING_HEAD 16u /* before the name of the consumer */
+#define PENDING_HEAD 16u  /* before the name of the consumer */
+#define SEEN_LAG_MS 9000u /* the manual allows ten seconds, and clocks differ a little */
 
 enum { CONSUMER = 'c', GROUP = 'g', PENDING = 'p', OWNED = 'q' };
 
@@ -235,8 +236,11 @@ uint64_t dkv_consumer_active_ms(dkv_stream *s, dkv_slice group, dkv_consumer con
     return 0;
 }
 
-bool dkv_consumer_is_new(dkv_stream *s, dkv_slice group, dkv_slice name) {
-    return dkv_stream_is_as_in_7_2(s->call) && !dkv_consumer_exists(s, group, name);
+bool dkv_consumer_is_due(dkv_stream *s, dkv_slice group, dkv_slice name) {
+    dkv_consumer found;
+    if (!dkv_stream_is_as_in_7_2(s->call)) return false;
+    return !find_consumer(s, group, name, &found) ||
+           s->call->context->now_ms >= found.seen_ms + SEEN_LAG_MS;
 }
 
 static void note_time(dkv_stream *s, dkv_slice name, uint64_t ms) {

@@ -59,9 +59,9 @@ bool dkv_consumer_exists(dkv_stream *s, dkv_slice group, dkv_slice name);
 /* When an entry last became pending for it, or DKV_NEVER_ACTIVE. */
 uint64_t dkv_consumer_active_ms(dkv_stream *s, dkv_slice group, dkv_consumer consumer);
 
-/* Whether a read or claim that finds nothing must still create the consumer. Unlike Redis, it
- * leaves a known one alone: each poll would be a durable write, and would break a WATCH. */
-bool dkv_consumer_is_new(dkv_stream *s, dkv_slice group, dkv_slice name);
+/* Whether a read or claim that finds nothing must still touch the consumer: it is new, or was last
+ * seen some seconds ago. Redis always does, but here each poll would be a durable write. */
+bool dkv_consumer_is_due(dkv_stream *s, dkv_slice group, dkv_slice name);
 
 /* Creates the consumer if necessary, and notes that it was seen now, and perhaps active. */
 void dkv_consumer_touch(dkv_stream *s, dkv_slice group, dkv_slice name, bool is_active);

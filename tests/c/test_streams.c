@@ -202,13 +202,13 @@ static int64_t consumer_field(const char *name) {
     return dkv_answers_next(&list).number;
 }
 
-static void a_consumer_that_finds_nothing_writes_only_if_it_is_new(void) {
+static void a_consumer_that_finds_nothing_writes_every_nine_seconds(void) {
     begin(1, 1);
     paged.level = DKV_FEATURE_REDIS_7_2;
     for (int64_t ms = 0; ms < 35000; ms += 1000, paged.later_ms += 1000) {
         RUN(ms % 4000 ? "XAUTOCLAIM x g c 99999 0" : "XREADGROUP GROUP g c STREAMS x >");
-        CHECK(value_of(&paged, "x")->has_changed == (ms == 0)); /* that read gets the entry */
-        CHECK(consumer_field("idle") == ms && consumer_field("inactive") == ms);
+        CHECK(value_of(&paged, "x")->has_changed == (ms % 9000 == 0)); /* first, the entry */
+        CHECK(consumer_field("idle") == ms % 9000 && consumer_field("inactive") == ms);
     }
     RUN("XREADGROUP GROUP g c STREAMS x 0");
     CHECK(consumer_field("idle") == 0 && consumer_field("inactive") == 35000);
@@ -219,7 +219,7 @@ static void a_consumer_that_finds_nothing_writes_only_if_it_is_new(void) {
 }
 
 static const check_test tests[] = {
-    CHECK_TEST(a_consumer_that_finds_nothing_writes_only_if_it_is_new),
+    CHECK_TEST(a_consumer_that_finds_nothing_writes_every_nine_seconds),
     CHECK_SLOW_TEST(pages_change_no_answer),
     CHECK_TEST(a_small_stream_needs_no_page),
     CHECK_SLOW_TEST(work_at_the_ends_of_a_long_stream_stores_little),

@@ -198,3 +198,22 @@ def test_waiting_writes_nothing_and_outlasts_a_time_without_a_majority():
             with connect(cluster, "n2") as other:
                 other.xadd("s", {"v": 1}, id=1)
             assert [read.result() for read in reads] == [[["s", [("1-0", {"v": "1"})]]]] * 2
+
+
+@pytest.mark.slow
+def test_consumers_that_poll_a_quiet_stream_do_not_look_dead():
+    def seen():
+        [group] = client.xinfo_stream("s", full=True)["groups"]
+        return [consumer["seen-time"] for consumer in group["consumers"]]
+
+    def poll():
+        assert not client.xreadgroup("g", "blocks", {"s": ">"}, block=200)
+        assert not client.xreadgroup("g", "reads", {"s": ">"})
+        assert not client.xautoclaim("s", "g", "claims", 0, justid=True)
+        return seen()
+
+    with dkv.Cluster(5, 3) as cluster, connect(cluster) as client:
+        client.xgroup_create("s", "g", 0, mkstream=True)
+        first = poll()
+        wait_until(lambda: min(poll()) > max(first), "all consumers are seen again")
+        assert [each["inactive"] for each in client.xinfo_consumers("s", "g")] == [-1] * 3

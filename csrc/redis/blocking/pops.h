@@ -12,7 +12,7 @@
  *    after its timeout.
  * 5. For a stream, the length is the number of unread entries. The first such read also replaces
  *    the id `$`. The command then runs for all its streams that have some, that make it fail, or
- *    that lack its consumer (DKV_STREAM_NO_CONSUMER). It does not wait for sleepers.
+ *    whose consumer is due (DKV_STREAM_CONSUMER_DUE). It does not wait for sleepers.
  * 6. A busy worker saves the reads: if its previous pop has got an item from its first key without
  *    sleeping, the next one with that first key tries it at once. If it is empty, rule 1
  *    follows.
