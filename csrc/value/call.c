@@ -13,6 +13,7 @@
 #include "value/keyspace.h"
 #include "value/pages.h"
 
+#define INVALID_KEY "ERR a key must have 1 to 16,384 bytes"
 #define VALUE_TOO_LARGE "ERR the value would exceed the maximum allowed size of 1,048,576 bytes"
 
 typedef struct dkv_room {
@@ -315,7 +316,7 @@ void dkv_say_count(dkv_call *call, size_t place, size_t n) {
 }
 
 const char *dkv_key_error(dkv_slice key, unsigned feature_level) {
-    if (!dkv_key_is_valid(key)) return "ERR a key must have 1 to 16,384 bytes";
+    if (!dkv_key_is_valid(key)) return INVALID_KEY;
     if (key.len <= DKV_SHORT_KEY_MAX || dkv_has(feature_level, DKV_FEATURE_LONG_KEYS)) return NULL;
     return "ERR a key with over 1,024 bytes needs feature level 4: upgrade all nodes, and run "
            "`dkv upgrade finish`";
@@ -326,14 +327,23 @@ bool dkv_call_turn_to(dkv_call *call, uint8_t database, dkv_slice key) {
     if (call->has_failed) return false;
     /* The node has checked the level for the keys that a request names, but not for a script's. */
     unsigned level = context->keyspace ? context->feature_level : DKV_FEATURE_LEVEL_MAX;
-    const char *error = key.len && key.len <= DKV_SHORT_KEY_MAX ? NULL : dkv_key_error(key, level);
+    const char *error = key.len <= DKV_SHORT_KEY_MAX ? NULL : dkv_key_error(key, level);
     if (error) return dkv_fail_limit(call, "%s", error);
-    if (context->keyspace) {
+    if (!call->only) call->only = call->value;
+    if (!key.len) {
+        /* A script without keys runs in its session, which checks no levels and has no pages. */
+        if (context->known_level) return lack_key(call, database, key);
+        dkv_value *absent = dkv_call_room(call, 1, sizeof *absent);
+        if (!absent) return false;
+        call->value = absent;
+    } else if (context->keyspace) {
         dkv_value *value = dkv_keyspace_find(context->keyspace, database, key);
         if (!value) return lack_key(call, database, key);
         call->value = value;
     } else if (database != context->database || !dkv_slice_eq(key, context->key)) {
         return lack_key(call, database, key);
+    } else {
+        call->value = call->only;
     }
     if (!call->value->is_present) call->value->bytes = (dkv_slice){0};
     call->key = key;
@@ -353,8 +363,16 @@ uint64_t dkv_call_token(const dkv_call *call) {
     return dkv_hash_key(call->database, call->key).token;
 }
 
+bool dkv_call_can_store(dkv_call *call, dkv_slice key) {
+    return key.len || dkv_fail_limit(call, INVALID_KEY);
+}
+
 void dkv_call_changed(dkv_call *call, dkv_type type) {
     dkv_value *value = call->value;
+    if (!dkv_call_can_store(call, call->key)) {
+        dkv_buf_free(&value->own);
+        return;
+    }
     if (!value->is_present) value->expires_ms = value->ttl_ms = 0;
     value->is_present = value->has_changed = call->has_changed = call->has_written = true;
     value->type = type;
@@ -373,7 +391,7 @@ bool dkv_call_take(dkv_call *call, dkv_type type, dkv_buf *bytes) {
     value->own = *bytes;
     dkv_call_changed(call, type);
     value->checked = (dkv_slice){0};
-    return true;
+    return !call->has_failed;
 }
 
 /* Makes value->own a string of `len` bytes that begins with the first `kept` bytes of the value. */

@@ -49,6 +49,7 @@ struct dkv_call {
     dkv_slice key;        /* whose value this is: the first one, until dkv_call_turn */
     uint8_t database;     /* of that key */
     dkv_value *value;
+    dkv_value *only; /* private: that of context->key, if the context has no keyspace */
     dkv_items items; /* private; see "the items" below. Of a tree, it has only type and count */
     struct dkv_sequence *tree; /* private: NULL, or the sequences of value/tree.h */
     dkv_opened_fields fields;
@@ -199,6 +200,10 @@ uint64_t dkv_call_token(const dkv_call *call);
  * returns false if the command has failed before. */
 bool dkv_call_open(dkv_call *call);
 bool dkv_call_open_as(dkv_call *call, dkv_type type);
+
+/* Fails for the empty key. Commands can turn to it, but it is always absent. Each change checks
+ * this, so only a command that stores several keys needs to ask. */
+bool dkv_call_can_store(dkv_call *call, dkv_slice key);
 
 /* Declares that value->own has the new value. The key keeps its end. */
 void dkv_call_changed(dkv_call *call, dkv_type type);

@@ -28,7 +28,7 @@ typedef int dkv_key_visit(void *user, const dkv_named_key *key);
 int dkv_commands_keys(uint8_t database, dkv_slice commands, dkv_key_visit *visit, void *user);
 
 /* The same for one command, which fits its row. Like dkv_commands_keys, it leaves out keys that
- * cannot exist: the command fails if it touches them. */
+ * cannot exist: the empty one is absent, and the command fails if it touches a long one. */
 int dkv_command_keys(const dkv_command *command, uint8_t database, dkv_args args,
                      dkv_key_visit *visit, void *user);
 

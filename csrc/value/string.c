@@ -137,6 +137,7 @@ void dkv_run_getset(dkv_call *call) {
 static bool has_pairs(dkv_call *call) {
     if (call->n % 2 == 0) return dkv_fail_arity(call);
     for (size_t i = 2; i < call->n; i += 2) {
+        if (!dkv_call_can_store(call, call->arg[i - 1])) return false;
         if (call->arg[i].len > DKV_LONG_MAX) return dkv_fail_size(call);
         if (call->arg[i].len > DKV_VALUE_MAX && !dkv_long_is_allowed(call)) return false;
     }

@@ -311,7 +311,7 @@ def test_counters(client):
         client.set("text", wrong)
         with pytest.raises(redis.ResponseError, match=r"^value is not an integer"):
             client.incr("text")
-    for key, reason in (("", "the key is empty"), ("k" * 16385, "the key has 16,385 bytes")):
+    for key, reason in (("", "a key must have 1"), ("k" * 16385, "the key has 16,385 bytes")):
         with pytest.raises(redis.ResponseError, match=f"^{reason}"):
             client.incr(key)
 

@@ -122,7 +122,7 @@ def test_an_option_of_a_malformed_read_is_not_taken_for_a_key(clients):
     with pytest.raises(redis.ResponseError, match="not an integer"):
         a.execute_command("XREAD", "COUNT", "", "STREAMS", "s", "3-0", 0)
     with pytest.raises(redis.ResponseError, match="key"):
-        a.execute_command("XREAD", "STREAMS", "", 0)
+        a.execute_command("XREAD", "STREAMS", "k" * 16385, 0)
 
 
 def test_a_script_does_not_wait(clients):

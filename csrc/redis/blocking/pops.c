@@ -144,6 +144,7 @@ static void submit(session *s, size_t i, dkv_op op, dkv_args args) {
                            .database = s->database,
                            .key = key_of(s->pop, i),
                            .commands = dkv_buf_slice(&list)};
+    if (!request.key.len) request.op = DKV_OP_TRANSACTION; /* the empty key has no replicas */
     if (s->pop->is_taking && s->pop->takes_much) {
         request.op = DKV_OP_TRANSACTION;
         request.weight = DKV_WEIGHT_HEAVY;
@@ -578,6 +579,7 @@ static bool refuse_keys(session *s, const dkv_redis_command *command, const dkv_
         return dkv_redis_fail(s, "ERR a blocking %s has at most 1,024 keys",
                               has_streams(command->row) ? "read" : "pop");
     for (size_t i = 0; i < n_keys + (command->row->keys == DKV_KEYS_TWO); i++) {
+        if (i < n_keys && !keys[i].len) continue; /* it is absent */
         const char *error = dkv_redis_key_error(s, keys[i]);
         if (error) return dkv_redis_fail(s, "%s", error);
         if (!dkv_redis_may(s, dkv_redis_rights_of(command->row), keys[i], why)) {

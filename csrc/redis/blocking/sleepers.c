@@ -173,7 +173,7 @@ dkv_redis_sight dkv_redis_sleeper_look(session *s, size_t *i) {
     bool parks = false;
     for (size_t at = 0; at < self->n_keys; at++) {
         dkv_redis_lookout *lookout = lookout_of(self->entries[at].roster);
-        if (!is_first(&self->entries[at])) continue;
+        if (!self->keys[at].len || !is_first(&self->entries[at])) continue;
         if (self->marks ? has_news(self, &self->marks[at], lookout) : lookout->has_key) {
             *i = at;
             return DKV_REDIS_SEES_KEY;

@@ -141,6 +141,8 @@ static void find_keys(session *s, dkv_redis_command *found) {
         found->has_several_keys = dkv_command_keys(row, s->database, found->args, note_key, &first);
         if (first.key.len) found->key = first.key;
     }
+    /* The empty key has no replicas, so its commands are transactions without a key. */
+    found->has_several_keys |= !row->is_script && !found->key.len;
     if (row->is_script && !found->has_several_keys) {
         found->habit = dkv_redis_script_habit(s, found);
         found->has_several_keys = found->habit == DKV_REDIS_STRAYS;

@@ -274,6 +274,10 @@ static dkv_request request_of(const session *s, size_t i) {
 static void begin_item(session *s) {
     many *m = s->many;
     dkv_request request = request_of(s, m->begun);
+    if (!request.key.len) {
+        m->begun++; /* the empty key is absent */
+        return;
+    }
     if (dkv_op_has_commands(m->op)) {
         const char *name = m->kind == DEL ? "del" : m->kind == TOUCH ? "touch" : "exists";
         dkv_slice args[] = {dkv_slice_of(name), request.key};
@@ -628,6 +632,7 @@ static bool prepare_items(session *s) {
     }
     for (size_t i = 0; writes(m) && i < m->n; i++) {
         dkv_request request = request_of(s, i);
+        if (m->kind == DEL && !request.key.len) continue;
         request.op = DKV_OP_PUT;
         bool is_invalid = dkv_request_check(&request, why);
         const char *error = dkv_redis_key_error(s, request.key);

@@ -141,6 +141,7 @@ bool dkv_redis_watch_key(session *s, dkv_args args) {
         return false;
     for (size_t i = 0; i < watch->n; i++) watch->keys[i].is_unread = false;
     for (size_t i = 1; i < args.n && !watch->refusal; i++) {
+        if (!args.at[i].len) continue; /* the empty key never changes */
         const char *error = dkv_redis_key_error(s, args.at[i]);
         if (error) {
             watch->refusal = DKV_REDIS_WATCH_FAILED;

@@ -63,7 +63,8 @@ static bool add_command(session *s, gathering *g, const dkv_redis_command *comma
     size_t len = s->redis->reader.len + command->source.len;
     if (!command->row || command->args.n > DKV_RESP_ARGS_USUAL || g->n_commands == COMMANDS_MAX ||
         g->commands.len + len > BYTES_MAX || !dkv_redis_may_run(s, command, why) ||
-        (command->has_one_key && dkv_redis_key_error(s, command->key)))
+        ((command->has_one_key || !command->row->is_script) &&
+         dkv_redis_key_error(s, command->key)))
         return false;
     dkv_redis_encode(s, command, &g->commands);
     s->redis->work_bytes += len + DKV_REDIS_COMMAND_BYTES / 8;

@@ -108,7 +108,7 @@ bool dkv_redis_is_plain(dkv_args args, dkv_request *request) {
     if (args.n > 2 && arg[args.n == 4 ? 3 : 2].len > DKV_VALUE_MAX) return false;
     if (args.n == 2 && dkv_slice_is_word(arg[0], "GET")) {
         *request = (dkv_request){.op = DKV_OP_GET, .key = arg[1]};
-        return true;
+        return arg[1].len;
     }
     if ((args.n == 3 || args.n == 5) && dkv_slice_is_word(arg[0], "SET")) {
         *request = (dkv_request){.op = DKV_OP_PUT, .key = arg[1], .value = arg[2]};
