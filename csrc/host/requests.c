@@ -339,7 +339,7 @@ void dkv_host_request(dkv_host *host, dkv_running running, const dkv_caller *cal
         return;
     }
     if (dkv_host_serves_grpc(host)) dkv_host_use_helper(host, DKV_HOST_QUIET_NS);
-    if (dkv_request_only_borrows(request)) {
+    if (running.is_uncounted) {
         dkv_host_step(host, (dkv_event){.kind = DKV_EVENT_REQUEST, .request = {handle, request}});
     } else {
         dkv_counting_step(host, handle, caller, request);

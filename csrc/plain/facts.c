@@ -18,7 +18,7 @@ dkv_redis_now dkv_plain_now(dkv_redis_session *s) {
     unsigned replication = dkv_node_map(host->node)->replication;
     return (dkv_redis_now){
         dkv_node_time(host->node, host->now_ns, host->wall_ms), dkv_node_feature_level(host->node),
-        dkv_level_needs(plain->redis.policy.write_level, DKV_OP_PUT, replication)};
+        dkv_level_needs(plain->redis.policy.write_level, DKV_OP_PUT, replication), replication};
 }
 
 uint64_t dkv_plain_give_time_us(dkv_redis_session *s) {
@@ -123,6 +123,7 @@ void dkv_plain_describe(dkv_redis_session *s, dkv_redis_facts *facts) {
         .cache = dkv_node_cache(host->node, s->database),
         .is_operator = dkv_host_is_operator(host, &c->caller),
     };
+    for (size_t i = 0; i < map->n_members; i++) facts->lost_members += map->members[i].lost;
     facts->run = dkv_checksum(dkv_slice_of(facts->node), (uint64_t)host->started_ns);
     describe_process(facts);
     count_keys(host, facts->keys);

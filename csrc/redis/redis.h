@@ -27,6 +27,7 @@
 #include "redis/limits.h"
 #include "redis/requests/libraries.h"
 #include "redis/requests/policy.h"
+#include "redis/requests/replication.h"
 #include "redis/requests/tracking.h"
 #include "stats/stats.h"
 #include "value/value.h"
@@ -71,7 +72,8 @@ typedef enum dkv_redis_login {
 typedef struct dkv_redis_now {
     uint64_t ms; /* since 1970, by the clock that decides when keys expire */
     uint8_t feature_level;
-    unsigned copies; /* replicas that confirm a put */
+    unsigned copies;   /* replicas that confirm a put */
+    unsigned replicas; /* of each key */
 } dkv_redis_now;
 
 /* For INFO and CLIENT LIST: costs system calls. The texts borrow. */
@@ -90,6 +92,7 @@ typedef struct dkv_redis_facts {
     uint64_t process_id;
     char system[200]; /* its name, release and processor */
     int port;
+    unsigned lost_members; /* that the operator has declared lost */
     unsigned connections_max;
     uint64_t refused_connections;
     bool is_volatile; /* the node keeps its data only in memory ... */
@@ -236,6 +239,7 @@ typedef struct dkv_redis {
     dkv_redis_sleepers sleepers;
     dkv_redis_tracking tracking;
     dkv_redis_sentinel sentinel;
+    size_t tally_bytes;   /* see replication.h */
     dkv_buf hot;          /* the hot keys of all nodes, see load.c ... */
     int64_t hot_until_ns; /* ... which count until then */
 } dkv_redis;
@@ -332,9 +336,7 @@ struct dkv_redis_session {
     bool no_touch;                          /* see dkv_request */
     bool has_logged_in;                     /* with a password */
     dkv_version last_seen;                  /* the newest version in a reply */
-    unsigned fewest_copies;                 /* of a command's write since WAIT; 0: there was none */
-    unsigned fewest_confirmed; /* likewise since WAITAOF, without copies that are only in memory */
-    bool has_told_copies, has_told_confirmed; /* so the next write begins that count again */
+    dkv_redis_replication replication;
 
     dkv_redis_replies replies;
     dkv_redis_unblocking unblocking;

@@ -63,6 +63,7 @@ void dkv_redis_session_end(session *s) {
     if (s->many) dkv_redis_many_give_up(s);
     dkv_redis_pop_end(s);
     dkv_redis_group_end(s);
+    dkv_replication_end(s);
     dkv_redis_tracking_end(s);
     dkv_redis_monitor_end(s);
     dkv_redis_channels_end(s);
@@ -102,16 +103,6 @@ static void mute(session *s, size_t len) {
     if (s->replies != DKV_REDIS_REPLIES_ON && len < s->out.len) s->out.len = len;
 }
 
-/* For WAIT and WAITAOF. A reply that names no replicas, like that of a transaction, stands for a
- * majority. */
-static void note_write(session *s, const dkv_reply *reply) {
-    if (s->has_told_copies) s->fewest_copies = 0;
-    if (s->has_told_confirmed) s->fewest_confirmed = 0;
-    s->has_told_copies = s->has_told_confirmed = false;
-    unsigned n = reply->holding.n ? reply->holding.n : dkv_redis_now_of(s).copies / 2 + 1;
-    if (!s->fewest_confirmed || n < s->fewest_confirmed) s->fewest_confirmed = n;
-}
-
 void dkv_redis_reply(session *s, uint64_t id, const dkv_reply *reply) {
     size_t len = s->out.len;
     assert(s->in_flight);
@@ -123,7 +114,8 @@ void dkv_redis_reply(session *s, uint64_t id, const dkv_reply *reply) {
     if (s->has_ended) return;
     s->redis->work_bytes += reply->value.len;
     if (dkv_version_cmp(reply->version, s->last_seen) > 0) s->last_seen = reply->version;
-    if (reply->outcome == DKV_OUTCOME_APPLIED) note_write(s, reply);
+    dkv_replication_note_reply(s, id, reply);
+    if (id & DKV_REDIS_CHECKS) return;
     if (s->tracker.reads.len) dkv_redis_tracking_reply(s, id, reply);
     if (id & DKV_REDIS_LISTENS) {
         dkv_redis_listen_reply(s, id, reply);

@@ -90,7 +90,8 @@ static const char *flag_of(const session *s) {
     if (s->is_monitor) return "O";
     const char *usual = s->tracker.mode ? "t" : s->no_touch ? "T" : "N";
     if (s->tracker.prefixes.n) usual = "tB";
-    return s->queue.is_open ? "x" : s->sleeper ? "b" : s->subscriber.bytes ? "P" : usual;
+    bool is_blocked = s->sleeper || s->replication.wait.is_active;
+    return s->queue.is_open ? "x" : is_blocked ? "b" : s->subscriber.bytes ? "P" : usual;
 }
 
 #define WHOLE(buf) (int)(buf).len, (buf).len ? (const char *)(buf).data : ""
@@ -255,6 +256,8 @@ bool dkv_redis_client_unblock(session *s, dkv_args args) {
         session *other = dkv_redis_session_of(s->redis, (uint64_t)id);
         if (other && refuse_unblock(s, other)) return true;
         if (other) dkv_redis_pop_unblock(s, other, with_error);
+        if (other && dkv_replication_unblock(other, with_error))
+            s->unblocking = DKV_REDIS_HAS_UNBLOCKED;
     }
     if (s->unblocking == DKV_REDIS_UNBLOCK_WAITS) return false;
     dkv_redis_begin(s);

@@ -312,42 +312,44 @@ bool dkv_redis_time(session *s, dkv_args args) {
 }
 
 /* Answers with an error, and returns true, unless the argument is a timeout. */
-static bool refuse_timeout(session *s, dkv_slice text) {
-    int64_t ms;
-    if (!dkv_slice_is_number(text, &ms))
+static bool refuse_timeout(session *s, dkv_slice text, int64_t *ms) {
+    if (!dkv_slice_is_number(text, ms))
         return dkv_redis_fail(s, "ERR timeout is not an integer or out of range");
-    return ms < 0 && dkv_redis_fail(s, "ERR timeout is negative");
+    return *ms < 0 && dkv_redis_fail(s, "ERR timeout is negative");
 }
 
-/* The node never learns of later copies, so a client that asks again gets the same number. */
-static unsigned copies_of(session *s, unsigned fewest) {
-    unsigned copies = dkv_redis_now_of(s).copies;
-    return fewest && fewest < copies ? fewest : copies;
+/* The same if CLIENT UNBLOCK has ended the wait with an error. */
+static bool refuse_unblocked(session *s) {
+    bool fails = s->replication.wait.fails;
+    s->replication.wait.fails = false;
+    return fails && dkv_redis_fail(s, "UNBLOCKED client unblocked via CLIENT UNBLOCK");
 }
 
-/* When all earlier writes of this connection are answered, this many replicas besides one have
- * them. */
+/* WAIT replicas timeout. One copy stands for Redis's primary, and does not count. */
 bool dkv_redis_wait_for(session *s, dkv_args args) {
-    int64_t number;
+    int64_t number, ms;
     if (!dkv_slice_is_number(args.at[1], &number)) return dkv_redis_fail(s, DKV_REDIS_NO_INTEGER);
-    if (refuse_timeout(s, args.at[2])) return true;
+    if (refuse_timeout(s, args.at[2], &ms)) return true;
     if (dkv_redis_has_due(s)) return false;
-    s->has_told_copies = true;
+    uint64_t goal = number < 0 ? 0 : (uint64_t)number + 1;
+    unsigned copies = dkv_replication_await(s, DKV_COPIES_HELD, goal, ms);
+    if (!copies) return false;
+    if (refuse_unblocked(s)) return true;
     dkv_redis_begin(s);
-    dkv_redis_number(s, (int64_t)copies_of(s, s->fewest_copies) - 1);
+    dkv_redis_number(s, copies - 1);
     return true;
 }
 
 /* WAITAOF local replicas timeout. The same for synced copies, of which one counts as the local one.
  * If replicas confirm a write without a sync, the node never learns of one. */
 bool dkv_redis_wait_for_disks(session *s, dkv_args args) {
-    int64_t local, others;
+    int64_t local, others, ms;
     if (!dkv_slice_is_number(args.at[1], &local)) return dkv_redis_fail(s, DKV_REDIS_NO_INTEGER);
     if (local < 0 || local > 1)
         return dkv_redis_fail(s, "ERR value is out of range, value must between 0 and 1");
     if (!dkv_slice_is_number(args.at[2], &others) || others < 0)
         return dkv_redis_fail(s, "ERR value is out of range, must be positive");
-    if (refuse_timeout(s, args.at[3])) return true;
+    if (refuse_timeout(s, args.at[3], &ms)) return true;
     if (dkv_redis_has_due(s)) return false;
     dkv_redis_facts facts = dkv_redis_facts_of(s);
     if (local && facts.is_volatile) {
@@ -355,12 +357,14 @@ bool dkv_redis_wait_for_disks(session *s, dkv_args args) {
                               "ERR WAITAOF cannot be used when numlocal is set but appendonly is "
                               "disabled: this node has `durability: memory`");
     }
-    unsigned copies = copies_of(s, s->fewest_confirmed);
-    s->has_told_confirmed = true;
-    if (facts.is_volatile || facts.syncs_later) copies = 0;
+    bool syncs = !facts.is_volatile && !facts.syncs_later;
+    unsigned copies =
+        dkv_replication_await(s, DKV_COPIES_SYNCED, syncs ? (uint64_t)others + 1 : 0, ms);
+    if (!copies) return false;
+    if (refuse_unblocked(s)) return true;
     dkv_redis_begin(s);
     dkv_redis_array(s, 2);
-    dkv_redis_number(s, copies > 0);
-    dkv_redis_number(s, copies ? copies - 1 : 0);
+    dkv_redis_number(s, syncs);
+    dkv_redis_number(s, syncs ? copies - 1 : 0);
     return true;
 }

@@ -243,7 +243,6 @@ static void take_refused(many *m) {
 void dkv_redis_many_reply(session *s, uint64_t id, const dkv_reply *reply) {
     many *m = s->many;
     bool is_nil = reply->err == DKV_ERR_NOT_FOUND || reply->err == DKV_ERR_WRONGTYPE;
-    if (reply->has_awaited) dkv_redis_note_copies(s, reply);
     m->is_heavy |= m->kind == MGET && dkv_reply_needs_heavy(reply);
     if (awaits_room(s, reply)) {
         m->n_refused++;
@@ -339,7 +338,7 @@ static bool go_on_with_items(session *s) {
     if (m->begun < m->n && !m->has_failed) {
         if (s->in_flight >= IN_FLIGHT_MAX || !dkv_redis_may_go_on(s)) return false;
         begin_item(s);
-    } else if (s->in_flight) {
+    } else if (s->in_flight > s->replication.n_checks) {
         return false;
     } else if (m->is_heavy) {
         get_as_transaction(s);

@@ -183,7 +183,6 @@ void dkv_redis_group_reply(session *s, const dkv_reply *reply) {
     } else {
         g->phase = HAS_ANSWERS;
         dkv_redis_check(s, dkv_buf_append(&g->bytes, reply->answers));
-        if (g->writes) dkv_redis_note_copies(s, reply);
     }
 }
 

@@ -137,9 +137,6 @@ bool dkv_redis_transact(dkv_redis_session *s, const dkv_redis_command *command);
  */
 bool dkv_redis_resend(dkv_redis_session *s);
 
-/* For WAIT: a write has succeeded with this reply. */
-void dkv_redis_note_copies(dkv_redis_session *s, const dkv_reply *reply);
-
 /* The entry of a key in s->watch, or NULL. */
 dkv_redis_watched *dkv_redis_watched_of(const dkv_redis_session *s, dkv_slice key);
 

@@ -49,6 +49,7 @@ static bool submit_as_it_is(session *s, uint64_t id, dkv_request *request) {
         request->level = DKV_LEVEL_ONE;
     request->trusts_one = is_long_get(s, request);
     if (s->tracker.mode) dkv_redis_tracking_submit(s, id, request);
+    dkv_replication_note_request(s, id, request);
     request->no_touch = s->no_touch;
     request->last_seen = s->last_seen;
     request->is_unanswered = s->replies != DKV_REDIS_REPLIES_ON;
@@ -321,7 +322,6 @@ static int put_value(session *s, const dkv_redis_slot *slot, const dkv_reply *re
 
 static int put_ok(session *s, const dkv_redis_slot *slot, const dkv_reply *reply, dkv_buf *to) {
     if (reply->err) return put_failure(s, slot, reply, to);
-    if (reply->has_awaited) dkv_redis_note_copies(s, reply);
     return dkv_buf_append(to, dkv_slice_of("+OK\r\n"));
 }
 
@@ -422,14 +422,6 @@ static const char *why_rest_fails(const dkv_redis_slot *slot, dkv_slice answers)
            "use a pipeline without MULTI";
 }
 
-/* A coordinator that has the write in memory is neither holding nor missing. */
-void dkv_redis_note_copies(session *s, const dkv_reply *reply) {
-    bool has_all =
-        !reply->missing.n && dkv_has(s->redis->port->now(s).feature_level, DKV_FEATURE_OWN_WRITES);
-    unsigned copies = has_all ? 0 : reply->holding.n;
-    if (copies && (!s->fewest_copies || copies < s->fewest_copies)) s->fewest_copies = copies;
-}
-
 static int keep_answers(session *s, dkv_redis_slot *slot, const dkv_reply *reply) {
     dkv_redis_batch *batch = slot->batch;
     char text[DKV_REDIS_ERROR_MAX];
@@ -455,7 +447,6 @@ static int keep_answers(session *s, dkv_redis_slot *slot, const dkv_reply *reply
         dkv_redis_send_again(s, slot);
     }
     batch->n_unrun -= (uint32_t)n;
-    if (slot->writes) dkv_redis_note_copies(s, reply);
     return dkv_redis_batch_keep(s, batch, reply);
 }
 
