@@ -70,6 +70,7 @@
  *                     locks above DKV_UNFINISHED_FORMER
  *                     `last_write` in Terms and FetchReply (coordinator/round/unchanged.h)
  *   6       0.6.0     META 8
+ *                     DUMP and RESTORE (value/payload.c); the notification `restore`
  *
  * The level of a released version is closed: only the highest level can grow, until its release.
  *

@@ -117,7 +117,8 @@ static inline dkv_classes dkv_classes_on(dkv_classes setting) {
     X(EVICTED, "evicted", EVICTED)                            \
     X(HEXPIRE, "hexpire", HASH)                               \
     X(HPERSIST, "hpersist", HASH)                             \
-    X(HEXPIRED, "hexpired", HASH)
+    X(HEXPIRED, "hexpired", HASH)                             \
+    X(RESTORE, "restore", GENERIC)
 
 typedef enum dkv_notification_kind {
     DKV_NOTIFY_NOTHING,

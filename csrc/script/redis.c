@@ -239,8 +239,7 @@ static const keyless *find_keyless(dkv_slice name) {
 }
 
 static bool is_only_in_redis(dkv_slice name) {
-    static const char *const names[] = {"dump",    "lastsave", "lolwut", "migrate",
-                                        "restore", "slowlog",  "swapdb"};
+    static const char *const names[] = {"lastsave", "lolwut", "migrate", "slowlog", "swapdb"};
     for (size_t i = 0; i < sizeof names / sizeof *names; i++) {
         if (dkv_slice_is_word(name, names[i])) return true;
     }

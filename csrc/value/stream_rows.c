@@ -1,5 +1,7 @@
 #include "value/stream_rows.h"
 
+#include <stdlib.h>
+
 #include "value/notify.h"
 
 #define GROUP_BYTES (DKV_ID_BYTES + 8)
@@ -338,4 +340,53 @@ void dkv_pending_remove(dkv_stream *s, dkv_slice group, const dkv_pending *pendi
     text row;
     dkv_stream_note(s, pending_name(&row, group, NULL, pending->id), NULL);
     dkv_stream_note(s, pending_name(&row, group, &pending->consumer, pending->id), NULL);
+}
+
+/* ---- rows from a client ---- */
+
+static const dkv_item *look_up(const dkv_item *rows, size_t n, dkv_slice name) {
+    return bsearch(&(dkv_item){.name = name}, rows, n, sizeof *rows, dkv_item_order);
+}
+
+static dkv_slice after(dkv_slice bytes, size_t len) {
+    return (dkv_slice){bytes.data + len, bytes.len - len};
+}
+
+static bool take_counted(dkv_slice *rest, dkv_slice *name) {
+    if (rest->len < 2) return false;
+    *name = (dkv_slice){rest->data + 2, dkv_le16(rest->data)};
+    if (name->len > DKV_STREAM_NAME_MAX || name->len > rest->len - 2) return false;
+    *rest = after(*rest, 2 + name->len);
+    return true;
+}
+
+/* From the value of a 'p'. */
+static bool read_owner(dkv_slice value, dkv_slice *consumer) {
+    if (value.len < PENDING_HEAD) return false;
+    *consumer = after(value, PENDING_HEAD);
+    return consumer->len <= DKV_STREAM_NAME_MAX;
+}
+
+bool dkv_stream_row_is_valid(const dkv_item *rows, size_t n, size_t at) {
+    text other;
+    dkv_slice value = rows[at].value, group, consumer, owner;
+    if (!rows[at].name.len) return false;
+    uint8_t kind = rows[at].name.data[0];
+    dkv_slice rest = after(rows[at].name, 1);
+    if (kind == GROUP) return rest.len <= DKV_STREAM_NAME_MAX && value.len == GROUP_BYTES;
+    if (!take_counted(&rest, &group) || !look_up(rows, n, add(begin(&other, GROUP), group)))
+        return false;
+    if (kind == CONSUMER) return rest.len <= DKV_STREAM_NAME_MAX && value.len == 8;
+    if (kind == PENDING) {
+        return rest.len == DKV_ID_BYTES && read_owner(value, &owner) &&
+               look_up(rows, n, pending_name(&other, group, &owner, dkv_id_read(rest.data)));
+    }
+    if (kind != OWNED || !take_counted(&rest, &consumer) ||
+        !look_up(rows, n, add(begin_in(&other, CONSUMER, group), consumer)))
+        return false;
+    if (!rest.len) return value.len == 8;
+    if (rest.len != DKV_ID_BYTES || value.len) return false;
+    const dkv_item *pending =
+        look_up(rows, n, pending_name(&other, group, NULL, dkv_id_read(rest.data)));
+    return pending && read_owner(pending->value, &owner) && dkv_slice_eq(owner, consumer);
 }

@@ -97,4 +97,9 @@ void dkv_pending_put(dkv_stream *s, dkv_slice group, const dkv_pending *former,
 
 void dkv_pending_remove(dkv_stream *s, dkv_slice group, const dkv_pending *pending);
 
+/* ---- rows from a client ---- */
+
+/* Whether one of these rows, which ascend by name, follows the rules of value/stream.h. */
+bool dkv_stream_row_is_valid(const dkv_item *rows, size_t n, size_t at);
+
 #endif

@@ -70,6 +70,7 @@ enum {
     X("dkv.dump", dump, ANY, -2, 1, ONE, R | PEEKS, 0, LEVEL(3))                                  \
     X("dkv.function", function, STRING, -3, 1, ONE, RW | SHORT, 0, LEVEL(4))                      \
     X("dkv.load", load, ANY, -6, 1, ONE, RW | SHORT, 0, LEVEL(3))                                 \
+    X("dump", dump_payload, ANY, 2, 1, ONE, R, 0, LEVEL(6))                                       \
     X("eval", eval, ANY, -3, 3, COUNTED, RW | SCRIPT, 0, LEVEL(2))                                \
     X("eval_ro", eval, ANY, -3, 3, COUNTED, R | SCRIPT, 0, LEVEL(1))                              \
     X("exists", exists, ANY, -2, 1, REST, R | PEEKS | SHORT | ONE_REPLICA, 0, LEVEL(1))           \
@@ -162,6 +163,7 @@ enum {
     X("pttl", ttl, ANY, 2, 1, ONE, R | PEEKS | SHORT | ONE_REPLICA, DKV_IN_MS, LEVEL(1))          \
     X("rename", rename, ANY, 3, 1, TWO, RW | SHORT, 0, LEVEL(2))                                  \
     X("renamenx", renamenx, ANY, 3, 1, TWO, RW | SHORT, 0, LEVEL(2))                              \
+    X("restore", restore, ANY, -4, 1, ONE, RW | SHORT | FILLS | N(RESTORE), 0, LEVEL(6))          \
     X("rpop", pop, LIST, -2, 1, ONE, RW | TAKES | N(RPOP), DKV_REVERSE, LEVEL(2))                 \
     X("rpoplpush", rpoplpush, LIST, 3, 1, TWO, RW | TAKES, 0, LEVEL(2))                           \
     X("rpush", push, LIST, -3, 1, ONE, RW | SHORT | ALWAYS | ADDS | PUSHES | N(RPUSH),            \

@@ -13,7 +13,7 @@ client|tracking client|trackinginfo client|unblock cluster cluster|help cluster|
 cluster|nodes cluster|shards cluster|slots command command|count command|docs command|getkeys
 command|getkeysandflags command|help command|info command|list config config|get config|help
 config|set copy dbsize decr decrby del discard dkv.dump dkv.exec dkv.function dkv.levels dkv.load
-delex delifeq echo eval eval_ro module module|help module|list
+delex delifeq dump echo eval eval_ro module module|help module|list
 evalsha evalsha_ro exec exists expire expireat expiretime fcall fcall_ro flushall flushdb function
 function|delete function|flush function|help function|kill function|list function|load
 function|stats geoadd geodist geohash geopos georadius georadius_ro georadiusbymember
@@ -25,7 +25,8 @@ linsert llen lmove lmpop lpop lpos lpush lpushx lrange lrem lset ltrim memory me
 memory|usage mget monitor move mset msetnx multi object object|encoding object|freq object|help
 persist pexpire pexpireat pexpiretime pfadd pfcount pfmerge ping psetex psubscribe pttl publish
 pubsub pubsub|channels pubsub|help pubsub|numpat pubsub|numsub pubsub|shardchannels
-pubsub|shardnumsub punsubscribe quit randomkey readonly readwrite rename renamenx reset role rpop
+pubsub|shardnumsub punsubscribe quit randomkey readonly readwrite rename renamenx reset restore
+role rpop
 rpoplpush rpush rpushx sadd scan scard script script|exists script|flush script|help script|kill
 script|load sdiff sdiffstore select sentinel sentinel|get-master-addr-by-name sentinel|help
 sentinel|master sentinel|masters sentinel|myid sentinel|replicas sentinel|sentinels sentinel|slaves

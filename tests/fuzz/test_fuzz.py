@@ -15,6 +15,7 @@ RUNS = {
     "fuzz_native": 5000,
     "fuzz_node": 500,
     "fuzz_resp": 100_000,
+    "fuzz_restore": 20_000,
     "fuzz_ring": 2000,
     "fuzz_session": 10_000,
     "fuzz_script": 20_000,

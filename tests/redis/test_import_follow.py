@@ -648,15 +648,15 @@ def test_the_import_knows_the_commands_of_the_nodes(target):
 
 @pytest.mark.slow
 def test_missing_commands_and_other_databases_are_named_early_and_once(source, start):
-    source("CONFIG RESETSTAT", "SET a 1", "DUMP a", "DUMP a", "CLIENT UNPAUSE", "COPY a a DB 1")
+    source("CONFIG RESETSTAT", "SET a 1", "LOLWUT", "LOLWUT", "CLIENT UNPAUSE", "COPY a a DB 1")
     program = start(source.url + "/0")
     early = program.log.read_text()
-    assert "lacks: CLIENT UNPAUSE (1 call), CONFIG RESETSTAT (1 call), DUMP (2 calls);" in early
+    assert "lacks: CLIENT UNPAUSE (1 call), CONFIG RESETSTAT (1 call), LOLWUT (2 calls);" in early
     assert "have keys, too: 1" in early
-    source("DUMP a", "LASTSAVE")
+    source("LOLWUT", "LASTSAVE")
     program.wait_for("lacks: LASTSAVE (1 call);")
     status, output = program.end()
-    assert status == 0 and output.count("DUMP") == output.count("have keys, too") == 1
+    assert status == 0 and output.count("LOLWUT") == output.count("have keys, too") == 1
 
 
 def test_an_unknown_command_may_have_changed_a_stream(source, target, follow, monkeypatch):
@@ -733,10 +733,10 @@ def test_a_replica_that_lacks_writes_fails_the_end(
 @pytest.mark.slow
 def test_the_end_waits_for_a_replica_that_trails(source, target, replica_of, follow):
     replica = replica_of(source)
-    user = User(lambda: (replica("CLIENT PAUSE 1000 WRITE"), source("RPUSH jobs a", "DUMP jobs")))
+    user = User(lambda: (replica("CLIENT PAUSE 1000 WRITE"), source("RPUSH jobs a", "LOLWUT")))
     follow(user, source=replica)
     assert target.content() == source.content()
-    assert "dump" in user.missing and "psync" not in user.missing
+    assert "lolwut" in user.missing and "psync" not in user.missing
 
 
 @pytest.mark.slow

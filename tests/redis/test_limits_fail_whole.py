@@ -182,7 +182,7 @@ def test_a_multi_changes_nothing_if_its_channel_is_too_long(client):
     [
         ("redis.call, 'dbsize'", "does not allow"),
         ("redis.call, 'select', 1", "does not allow"),
-        ("redis.call, 'dump', 'text'", "Unknown Redis command"),
+        ("redis.call, 'swapdb', 0, 1", "Unknown Redis command"),
         ("redis.set_repl, redis.REPL_NONE", "only redis.REPL_ALL"),
     ],
 )

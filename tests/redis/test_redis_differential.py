@@ -336,7 +336,8 @@ def names_in_the_table():
 def test_every_command_of_the_table_has_a_template():
     names = {name.upper() for name in names_in_the_table() if name not in LATER}
     words = set(re.findall(r"[A-Z_]+", str([FAMILIES, SEVERAL, ANY_TYPE])))
-    assert names - words == {"EVAL", "EVAL_RO", "MEMORY", "OBJECT"}  # these have their own tests
+    with_own_tests = {"DUMP", "EVAL", "EVAL_RO", "MEMORY", "OBJECT", "RESTORE"}
+    assert names - words == with_own_tests
 
 
 # ---- keyspace notifications ----
@@ -420,6 +421,7 @@ def test_so_are_the_events_of_every_command_that_writes(is_tiny, redis_port, tmp
     kinds = set(re.findall(r'X\(\w+, "(.+)"', header)) - {"expired", "evicted", "hexpired"}
     assert len(writers) > 80 and len(kinds) > 50
     left = (writers - NO_EVENTS - {name.upper() for name in LATER}) | kinds
+    left -= {"RESTORE", "restore"}  # payloads differ, so test_dump.py compares these
     if is_tiny:
         monkeypatch.setenv("DKV_TEST_LEAF_BYTES", "24")
         monkeypatch.setenv("DKV_TEST_HALVE_LIMITS", "13")

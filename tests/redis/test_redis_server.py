@@ -433,12 +433,11 @@ def test_a_subcommand_that_dkv_lacks_leaves_the_rest_of_a_multi_alone():
     [
         ("json.set k $ 1", "unknown command 'json.set': dkv has no JSON module"),
         ("FT._LIST", "unknown command 'FT._LIST': dkv has no search module"),
-        ("DUMP k", "DUMP not supported: .*dkv export"),
-        ("RESTORE k 0 x", "RESTORE not supported: .*dkv import"),
+        ("MIGRATE host 1 k 0 1", "MIGRATE not supported: .*dkv export"),
         ("MODULE LOAD x", "MODULE has only LIST: dkv cannot load modules"),
     ],
 )
-def test_there_are_no_modules_and_no_dumps(command, error, cluster3):
+def test_there_are_no_modules_and_no_migration(command, error, cluster3):
     with redis.Redis.from_url(f"redis://{cluster3.plain_address('n1')}") as client:
         assert client.module_list() == []
         with pytest.raises(redis.ResponseError, match=error):

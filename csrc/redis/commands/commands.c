@@ -289,10 +289,13 @@ static bool has_limits_of_row(const dkv_redis_command *found) {
     return found->row || dkv_redis_is(found, SCRIPT);
 }
 
-/* Only values, items and publications may be long. A part of an import may have two of them. */
+/* Only values, items and publications may be long. A part of an import or a payload may have
+ * several. */
 static bool is_too_long(const dkv_redis_command *found) {
     if (found->row && found->row->is_script && found->args.at[1].len > DKV_VALUE_MAX) return true;
-    if (dkv_slice_is_word(found->args.at[0], "dkv.load")) return false;
+    if (dkv_slice_is_word(found->args.at[0], "dkv.load") ||
+        dkv_slice_is_word(found->args.at[0], "restore"))
+        return false;
     bool takes_long = has_limits_of_row(found) || found->own->begin == dkv_redis_publish;
     return longest_of(found->args) > (takes_long ? DKV_LONG_MAX : DKV_VALUE_MAX);
 }

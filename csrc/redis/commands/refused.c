@@ -10,8 +10,7 @@ static const struct {
     const char *why;
 } refused[] = {
     {" SWAPDB ", "dkv cannot swap databases: let the clients SELECT the other database"},
-    {" DUMP RESTORE MIGRATE ",
-     "dkv lacks Redis's binary format: use COPY, or `dkv export` and `dkv import`"},
+    {" MIGRATE ", "use DUMP and RESTORE, or `dkv export` and `dkv import`"},
     {" DIGEST ", "compare the value itself, with IFEQ or IFNE"},
 };
 
