@@ -15,9 +15,8 @@
 #define STEPS 50       /* that a request may need, with those of its rivals */
 #define SLOW_FACTOR 40 /* see dkv_net_options */
 #define HOPS_SHARE 13  /* in sixteenths: what three forwards leave of a timeout */
-#define RECALL_MS                                                                   \
-    (2 * DKV_DRIFT_MAX_MS) /* after a start or a change, a replica answers no polls \
-                            */
+/* After a start or a membership change, a replica answers no polls for this long. */
+#define RECALL_MS (2 * DKV_DRIFT_MAX_MS)
 #define NO_CAUSE DKV_EXCUSES
 
 void dkv_outcomes_init(dkv_outcomes *o, const dkv_world_options *options, bool forbids_errors) {

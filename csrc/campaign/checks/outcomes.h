@@ -9,8 +9,8 @@
  *    an update only the entry node, the key's replicas and the links between these count. For a
  *    transaction all members do, because any of them may keep its decision.
  * 3. An ordinary write of its key took place at the same time, during a membership change. Or a
- *    third request did too, and a replica has failed. For such a race, a change or a restart lasts
- * a second longer (coordinator/outcome/hidden.h, rule 4).
+ *    third request did too, and a replica has failed. For such a race, a change or a restart
+ *    lasts a second longer (coordinator/outcome/hidden.h, rule 4).
  * 4. The horizon has passed its ticket.
  * 5. The request has lasted until its deadline, and that was too short. For a large collection,
  *    the time in which a replica reads its disk does not count: it loads pages, level by level.
