@@ -434,6 +434,7 @@
     X(CONFIRM_EARLY)          /* a change is confirmed while earlier copies are fresh */           \
     X(LOSE_LIBRARY)           /* FUNCTION LOAD does not build on the present libraries */          \
     X(LIBRARY_BY_NAME)        /* nodes recognise forwarded code by its first line */               \
+    X(SHARE_FIRST_SOURCE)     /* each reference in a MULTI gets the source of its first call */    \
     X(RUN_WITHOUT_SOURCE)     /* a coordinator runs a request although it lacks a script */        \
     X(RELOAD_EARLY)           /* loading the same code again overtakes the first load */           \
     X(KEEP_UPVALUES)          /* the variables of a library outlast a call */                      \

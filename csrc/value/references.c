@@ -1,6 +1,7 @@
 #include "value/references.h"
 
 #include "base/err.h"
+#include "base/plant.h"
 #include "value/functions.h"
 #include "value/listings.h"
 #include "value/value.h"
@@ -37,7 +38,7 @@ int64_t dkv_references_resolve(dkv_references *r, dkv_args *args) {
     if (args->n < 2 || !dkv_is_marked(args->at[1], MARK, &rest)) return 0;
     if (rest.len < INDEX_BYTES || !is_script(*args)) return 0;
     if (!r->codes.len && list_codes(r)) return DKV_ERR_NO_MEMORY;
-    size_t index = dkv_le32(rest.data);
+    size_t index = DKV_PLANTED(SHARE_FIRST_SOURCE) ? 0 : dkv_le32(rest.data);
     if (index >= r->codes.len / sizeof(dkv_slice)) return 0;
     dkv_slice source = ((const dkv_slice *)r->codes.data)[index];
     if (!source.len) return 0;

@@ -207,6 +207,7 @@ PLANTS = {
     "SHORT_MIDDLE_ITEM": Plant("NOT_LINEAR", "", 18, part="commands heavy"),
     "LIBRARY_BY_NAME": Plant("NOT_LINEAR", "", 13, "EVAL", part="commands"),
     "RUN_WITHOUT_SOURCE": Plant("NOT_LINEAR", "", 15, "EVAL", part="commands heavy"),
+    "SHARE_FIRST_SOURCE": Plant("NOT_LINEAR", "", 20, "EVAL", part="commands"),
     "KEEP_EMPTY": Plant("NOT_LINEAR", "", 233, part="commands"),
     "WATCH_ONLY_VALUES": Plant("NOT_LINEAR", "", 60, part="commands"),
     "WATCH_NO_TOMBSTONE": Plant("FALSE_CONFLICT", "", 745, part="commands"),

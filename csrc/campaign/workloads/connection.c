@@ -331,6 +331,12 @@ void dkv_connection_send_words(dkv_connection *c, const char *const *words) {
     dkv_connection_send(c, (dkv_args){at, n});
 }
 
+void dkv_connection_load(dkv_connection *c, dkv_slice source, char *name) {
+    dkv_slice at[] = {dkv_slice_of("SCRIPT"), dkv_slice_of("LOAD"), source};
+    dkv_connection_send(c, (dkv_args){at, 3});
+    name_script(source, name);
+}
+
 unsigned dkv_connection_answers(const dkv_connection *c) {
     return !c->node->err && c->used == c->in.len && dkv_redis_is_idle(&c->s) ? c->n_due : 0;
 }

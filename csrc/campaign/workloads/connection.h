@@ -63,6 +63,10 @@ void dkv_connection_send_words(dkv_connection *c, const char *const *words);
 
 #define DKV_SEND(c, ...) dkv_connection_send_words((c), (const char *const[]){__VA_ARGS__, NULL})
 
+/* Sends SCRIPT LOAD, and sets the name by which EVALSHA calls the script. `name` needs room for
+ * DKV_REDIS_SCRIPT_NAME_LEN + 1 bytes. */
+void dkv_connection_load(dkv_connection *c, dkv_slice source, char *name);
+
 /* The number of answers that the client can take. It is 0 until the whole pipeline is answered. */
 unsigned dkv_connection_answers(const dkv_connection *c);
 

@@ -133,6 +133,17 @@ static bool writes(const dkv_typed_op *op) {
     return false;
 }
 
+/* Turns the commands into scripts, the last of which has the source of an earlier one. */
+static void share_sources(dkv_typed *t, typed_entry *entry) {
+    dkv_typed_op *op = &entry->op;
+    entry->shares_sources = true;
+    for (unsigned i = 0; i + 1 < op->n; i++)
+        op->commands[i].verb = focuses[TYPED_SOURCES].verbs[below(t, FOCUS_VERBS)];
+    dkv_typed_command earlier = op->commands[below(t, op->n - 1)];
+    op->commands[op->n - 1].verb = earlier.verb;
+    op->commands[op->n - 1].variant = earlier.variant;
+}
+
 /* Adds an operation with `n` commands. The last of three reads the whole value, unless that would
  * make the request heavy. */
 static void add_entry(dkv_typed *t, typed_client *c, unsigned n) {
@@ -149,6 +160,7 @@ static void add_entry(dkv_typed *t, typed_client *c, unsigned n) {
         if (i && verb == DKV_DO_HSET_TOO_MUCH) verb = DKV_DO_DEL; /* two would be too long */
         add_command(t, key, &entry->op, verb);
     }
+    if (key->focus == TYPED_SOURCES && c->node && n > 1) share_sources(t, entry);
     key->n_doubts += writes(&entry->op);
     if (!c->n++) c->first = entry;
 }

@@ -3,8 +3,8 @@
  * sessions, also with pipelines. The history of each key
  * must be linearizable (linear.h, typed_model.h).
  *
- * Some keys focus on a feature: scripts that nodes forward by hash, fields that expire, or partial
- * writes of a long string.
+ * Some keys focus on a feature: scripts that nodes forward by hash or that share a source, fields
+ * that expire, or partial writes of a long string.
  *
  * A key is replaced by a new one after some operations, and when some outcomes are unknown. So the
  * search stays short, and many operations find no record. */

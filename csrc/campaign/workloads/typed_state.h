@@ -16,7 +16,8 @@
 /* An operation as its client sees it. */
 typedef struct typed_entry {
     dkv_typed_op op;
-    uint32_t ttl_ms; /* that it gives the key or a field */
+    uint32_t ttl_ms;     /* that it gives the key or a field */
+    bool shares_sources; /* it is a MULTI that calls a long script twice (value/references.h) */
     dkv_fate fate;
     int64_t from_ns, upto_ns;
 } typed_entry;
@@ -24,7 +25,7 @@ typedef struct typed_entry {
 /* A feature at which most commands of a key aim. */
 typedef enum typed_focus {
     TYPED_NO_FOCUS,
-    TYPED_SOURCES, /* replica/sources.h */
+    TYPED_SOURCES, /* replica/sources.h, value/references.h */
     TYPED_FIELDS,  /* value/fields.h */
     TYPED_CHUNKS,  /* value/chunks.h */
 } typed_focus;
