@@ -3,17 +3,21 @@
 They usually stream through the client port, where a write without a reply has an unknown outcome.
 A client with write="quorum" must survive the failure of any node. So it sends them as transactions
 with an id, in which each command still fails on its own.
+
+The receipt of such a transaction stores all its answers. So reads run before or after it, unless
+the order of the pipeline keeps them between two writes.
 """
 
 import functools
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Any
 
+from dkv import _net
 from dkv._client import large, own_ids, server
 from dkv._client.calls import Level
-from dkv._client.port import ALL, levels_of
+from dkv._client.port import ALL, QUORUM, levels_of
 from dkv._client.proposals import Proposal
-from dkv._client.requests import may_write
+from dkv._client.requests import may_write, row_of
 from dkv._timeout import Seconds
 from dkv.errors import Error, UnavailableError
 
@@ -24,6 +28,8 @@ PART_BYTES = 256 << 10
 _NEED_PORT = server.NAMES - {b"ECHO"}
 
 Commands = list[list[bytes]]
+Answers = dict[int, Any]
+"""By the place of their command."""
 
 
 def _names(commands: Commands) -> set[bytes]:
@@ -45,14 +51,61 @@ def _unsent(cause: Error, n: int) -> list[Error]:
     return [UnavailableError(f"not sent: {cause.message}", outcome="not applied") for _ in range(n)]
 
 
+def _free_reads(part: Commands, places: Iterable[int], database: int) -> list[int]:
+    """The reads that can pass everything else that precedes them in `places`.
+
+    Commands keep their order if they share a key, or if one is a script or has several keys.
+    """
+    free = []
+    held: set[tuple[int, bytes]] = set()
+    for at in places:
+        command = part[at]
+        keys, _ = _net.command_keys([command], database)
+        is_barrier = len(keys) > 1 or row_of(command).is_script
+        if not may_write(command[0]) and (not held if is_barrier else held.isdisjoint(keys)):
+            free.append(at)
+        elif is_barrier:
+            break
+        else:
+            held.update(keys)
+    return sorted(free)
+
+
+async def _read(client: Any, part: Commands, places: list[int], timeout: Seconds | None) -> Answers:
+    """Reads from a majority, as the transaction would, and so sees its writes."""
+    if not places:
+        return {}
+    try:
+        found = await client._port.read([part[at] for at in places], QUORUM, timeout, is_brief=True)
+    except Error as error:
+        found = _unsent(error, len(places))
+    return dict(zip(places, found, strict=True))
+
+
+async def _write(client: Any, part: Commands, timeout: Seconds | None) -> list[Any]:
+    """Runs a part that has writes. Raises only the error of their transaction."""
+    send = functools.partial(large.transaction, client, write=None, timeout=timeout)
+    if all(map(may_write, _names(part))):
+        return await own_ids.once(send, Proposal(part))
+    places = range(len(part))
+    first_write = next(at for at in places if may_write(part[at][0]))
+    after = _free_reads(part, reversed(places[first_write:]), client.database)
+    before = _free_reads(part, sorted(set(places).difference(after)), client.database)
+    inside = sorted(set(places).difference(before, after))
+    answers = await _read(client, part, before, timeout)
+    written = await own_ids.once(send, Proposal([part[at] for at in inside]))
+    answers.update(zip(inside, written, strict=True))
+    answers.update(await _read(client, part, after, timeout))
+    return [answers[at] for at in places]
+
+
 async def _as_transactions(client: Any, commands: Commands, timeout: Seconds | None) -> list[Any]:
     """The first answers. Stops at a part that is refused whole, perhaps because of one key."""
-    send = functools.partial(large.transaction, client, write=None, timeout=timeout)
     answers: list[Any] = []
     for part in _parts(commands):
         try:
             if any(map(may_write, _names(part))):
-                answers += await own_ids.once(send, Proposal(part))
+                answers += await _write(client, part, timeout)
             else:
                 answers += await client._port.read(part, client._read, timeout, is_brief=True)
         except Error as error:

@@ -2,6 +2,7 @@
 
 import asyncio
 import errno
+import random
 import socket
 import subprocess
 import sys
@@ -156,6 +157,54 @@ def test_at_quorum_each_call_counts_once_whichever_node_fails(dkv_cluster, fault
             assert results == [number // 10 + 1 for number in range(5000)]
             (dkv_cluster.resume if fault == "pause" else dkv_cluster.start)(node)
             dkv_cluster.wait_ready()
+
+
+def test_at_quorum_a_receipt_has_no_reads_that_can_run_again():
+    def written():
+        return sum(node["log_bytes"] for node in client.status().values())
+
+    page = random.randbytes(100_000)
+    with dkv.Cluster(5) as cluster, cluster.client(write="quorum", timeout=60) as client:
+        client.put("page", page, write="all")
+        before = written()
+        for visit in range(1, 11):
+            pipe = client.pipeline()
+            pipe.get("page"), pipe.increment("a"), pipe.get("page"), pipe.increment("b")
+            pipe.command("MGET", "page", "a")
+            assert pipe.execute() == [page, visit, page, visit, [page, b"%d" % visit]]
+        assert written() - before < 10 * len(page)  # the reads would take 90 pages or more
+
+
+def test_at_quorum_reads_see_exactly_the_earlier_writes_of_their_pipeline():
+    scripts = [
+        ("EVAL", "return redis.call('incr', 'b')", 1, "a"),
+        ("EVAL_RO", "return redis.call('get', 'c')", 1, "a"),
+    ]
+    others = [("MGET", "a", "b"), ("DEL", "b", "c"), ("ECHO", "a"), *scripts]
+    choices = [(name, key) for name in ("GET", "GET", "INCR") for key in "abc"] + others
+    with (
+        dkv.Cluster(5) as cluster,
+        cluster.client(write="quorum", read="one", timeout=60) as client,
+        cluster.client(database=1, read="quorum", timeout=60) as serial,
+    ):
+        for seed in range(30):
+            commands = random.Random(seed).choices(choices, k=8)
+            commands.insert(seed % 9, ("INCR", "a"))
+            pipe = client.pipeline()
+            for command in commands:
+                pipe.command(*command)
+            assert pipe.execute() == [serial.command(*one) for one in commands], commands
+
+
+def test_at_quorum_a_failed_read_does_not_repeat_the_writes(cluster3, monkeypatch):
+    async def fail(*_, **__):
+        raise dkv.UnavailableError("no node", outcome="not applied")
+
+    with cluster3.client(write="quorum", timeout=60) as client, client.pipeline() as pipe:
+        monkeypatch.setattr(type(client._port), "read", fail)
+        pipe.increment("once"), pipe.get("once")
+        count, error = pipe.execute(errors="return")
+        assert (count, error.outcome, client.increment("once")) == (1, "not applied", 2)
 
 
 def test_at_quorum_nothing_follows_an_unknown_part(cluster3, monkeypatch):
