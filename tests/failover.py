@@ -11,11 +11,24 @@ import time
 
 import redis
 from processes import PATIENCE_S, wait_until
+from redis.backoff import NoBackoff
+from redis.retry import Retry
 
 import dkv
 
 FAULTS = ["kill", "pause"]
+SENTINEL_FAULTS = [*FAULTS, "cut"]
+RECONNECT = Retry(NoBackoff(), 3)  # a node that is cut off closes its connections
 LISTEN = {"plain_masters": ["shop"]}
+
+
+def cause(cluster, fault, *victims):
+    """`fault` is one of SENTINEL_FAULTS. Victims that are cut off still reach each other."""
+    if fault == "cut":
+        cluster.partition(victims, set(cluster.nodes) - set(victims))
+    else:
+        for victim in victims:
+            getattr(cluster, fault)(victim)
 
 
 def connect(cluster, node, **options):
@@ -28,9 +41,10 @@ def node_at(cluster, host, port):
 
 
 def master_of(cluster, node):
-    """The node that this one names as a Sentinel."""
-    with connect(cluster, node) as client:
-        return node_at(cluster, *client.execute_command("SENTINEL", "GET-MASTER-ADDR-BY-NAME", "x"))
+    """The node that this one names as a Sentinel, or None."""
+    with connect(cluster, node, retry=RECONNECT) as client:
+        place = client.execute_command("SENTINEL", "GET-MASTER-ADDR-BY-NAME", "x")
+        return place and node_at(cluster, *place)
 
 
 def primary_of(cluster, node):
@@ -66,7 +80,7 @@ def wait_for_turns(cluster, node, log):
 
 
 def check(directory, fault, command, named_by=master_of, victim=None, **options):
-    """`fault` is one of FAULTS. The address of its victim is the first one that the client gets."""
+    """The address of the fault's victim is the first one that the client gets."""
     log = directory / "client.log"
     with dkv.Cluster(3, directory=directory / "cluster", listen=LISTEN) as cluster:
         named = wait_for_agreement(cluster, named_by)
@@ -78,7 +92,7 @@ def check(directory, fault, command, named_by=master_of, victim=None, **options)
         try:
             wait_for_turns(cluster, others[0], log)
             began = time.monotonic()
-            getattr(cluster, fault)(victim)
+            cause(cluster, fault, victim)
             wait_for_turns(cluster, others[0], log)
             print(f"{fault}: the client goes on after {time.monotonic() - began:.1f} s")
         finally:

@@ -309,6 +309,7 @@ static void send_answers(dkv_plain_connection *c) {
 static bool is_over(dkv_plain_connection *c) {
     if (c->socket.is_finished && !c->backlog.first && !c->waits && !c->is_delayed) return true;
     if (c->session.refuses && !c->socket.is_blocked && dkv_plain_has_answered_all(c)) return true;
+    if (c->is_dismissed && dkv_plain_has_answered_all(c)) return true;
     return c->plain->is_finishing && dkv_plain_may_close(c);
 }
 

@@ -2,10 +2,12 @@
  *
  * The *master* is the first member of the map that is there. So all nodes name the same one without
  * a vote. Every node serves every key, so two opinions do no harm while both have a majority.
+ * For a node without one, see cut_off.c.
  *
  * Rules:
- * 1. A node *observes* members only while it has subscribers of events, and for LINGER_MS
- *    after a client has asked for the nodes. Otherwise idle nodes stay without links.
+ * 1. A node *observes* members only while it has subscribers of events or may have Sentinel
+ *    clients, and for LINGER_MS after that, or after a client has asked for the nodes. Otherwise
+ *    idle nodes stay without links.
  * 2. It observes the others in the order of the map, until it has found CANDIDATES that are not
  *    gone. For cluster clients and readers, it observes all members of a small cluster.
  * 3. A member becomes the master only if it was heard lately, and stays that until it is gone.
@@ -37,6 +39,7 @@ dkv_presence dkv_plain_presence(const dkv_plain *plain, uint16_t member) {
     const dkv_host *host = plain->host;
     const dkv_member *one = &dkv_node_map(host->node)->members[member];
     if (!one->plain[0]) return DKV_PRESENCE_GONE;
+    if (member != self_of(plain) && dkv_plain_says_cut_off(plain, member)) return DKV_PRESENCE_GONE;
     if (member != self_of(plain)) return dkv_node_presence(host->node, host->now_ns, member);
     return plain->master.stops || one->leaves ? DKV_PRESENCE_GONE : DKV_PRESENCE_THERE;
 }
@@ -59,7 +62,7 @@ static bool go_through_observed(dkv_plain *plain, bool observes) {
     return is_unsure;
 }
 
-/* Rule 3. If no member is there, clients stay at this node. */
+/* Rule 3. If no member is there, cluster clients stay at this node. */
 static uint16_t choose(const dkv_plain *plain) {
     DKV_EACH_MEMBER(i, dkv_node_map(plain->host->node)) {
         dkv_presence presence = dkv_plain_presence(plain, i);
@@ -75,22 +78,10 @@ static void write_place(const char *address, char place[DKV_ADDRESS_MAX + 1]) {
     snprintf(place + len, DKV_ADDRESS_MAX + 1 - len, " %s", strrchr(address, ':') + 1);
 }
 
-/* Rule 6. A member that is about to stop counts while it has a link. */
+/* Rule 6. */
 static bool hears_majority(dkv_plain *plain, bool observes) {
-    dkv_host *host = plain->host;
-    const dkv_cluster_map *map = dkv_node_map(host->node);
-    unsigned needed = map->n_members / 2u, n_possible = 0, n_heard = 0; /* beside this node */
-    DKV_EACH_MEMBER(i, map) {
-        if (i == self_of(plain)) continue;
-        if (observes && n_possible < needed) {
-            dkv_host_step(host, (dkv_event){.kind = DKV_EVENT_OBSERVE, .observed = i});
-        }
-        dkv_reach reach = dkv_node_reach(host->node, i);
-        n_possible += reach != DKV_REACH_DOWN;
-        n_heard += reach == DKV_REACH_UP &&
-                   dkv_node_presence(host->node, host->now_ns, i) != DKV_PRESENCE_UNSURE;
-    }
-    return n_heard >= needed;
+    dkv_plain_census census = dkv_plain_take_census(plain, observes);
+    return 2 * census.n_heard > census.n;
 }
 
 static void announce_if_new(dkv_plain *plain, bool observes) {
@@ -103,6 +94,7 @@ static void announce_if_new(dkv_plain *plain, bool observes) {
         write_place(master->announced, from);
         write_place(address, to);
         dkv_redis_announce(&plain->redis, from, to);
+        master->is_sentinel |= plain->redis.sentinel.names[0].len > 0;
     }
     snprintf(master->announced, sizeof master->announced, "%s", address);
 }
@@ -144,6 +136,7 @@ static void keep_observing(dkv_plain *plain, bool wants_all) {
 
 static void end_waiting(dkv_plain *plain) {
     plain->master.waits_ns = 0;
+    plain->master.holds_clients = false;
     for (dkv_plain_connection *c = plain->connections; c; c = c->next) {
         if (c->awaits_master) dkv_plain_activate(c);
         c->awaits_master = false;
@@ -155,25 +148,42 @@ static void update(dkv_plain *plain) {
     int64_t now_ns = plain->host->now_ns;
     bool observes = false, has_readers = plain->redis.sentinel.n_readers > 0;
     if (now_ns >= master->next_ns) {
+        bool has_guests = dkv_plain_may_have_guests(plain);
         if (dkv_redis_has_followers(&plain->redis)) keep_observing(plain, has_readers);
+        if (has_guests) keep_observing(plain, false);
         master->next_ns = now_ns < master->until_ns ? now_ns + dkv_ns_of_ms(OBSERVE_MS) : 0;
         observes = master->next_ns && !plain->is_finishing;
         if (observes) go_through_observed(plain, true);
+        if (observes && (has_guests || master->is_sentinel)) {
+            dkv_plain_judge(plain);
+        } else if (!plain->is_finishing) {
+            dkv_plain_forget_verdict(plain);
+        }
     }
     if (master->waits_ns) {
         if (now_ns < master->waits_ns && go_through_observed(plain, false)) return;
         end_waiting(plain);
     }
     master->member = choose(plain);
+    if (master->is_sentinel && master->next_ns) {
+        if (master->holds_clients && dkv_plain_has_verdict(plain)) end_waiting(plain);
+        dkv_plain_call_roll(plain, master->member);
+    }
     announce_if_new(plain, observes);
     if (observes && has_readers) announce_members(plain);
 }
 
 bool dkv_plain_observe(dkv_redis_session *s, bool wants_all) {
     dkv_plain_connection *c = dkv_plain_of(s);
+    dkv_plain_master *master = &c->plain->master;
+    bool needs_verdict = s->redis->sentinel.is_asked;
     keep_observing(c->plain, wants_all);
+    if (needs_verdict && !master->is_sentinel) master->next_ns = c->plain->host->now_ns;
+    master->is_sentinel |= needs_verdict;
     update(c->plain);
-    c->awaits_master = c->plain->master.waits_ns;
+    c->awaits_master =
+        master->waits_ns || (needs_verdict && !master->stops && !dkv_plain_has_verdict(c->plain));
+    master->holds_clients |= c->awaits_master;
     return !c->awaits_master;
 }
 
@@ -212,6 +222,8 @@ static void tell_of_readers(dkv_plain *plain) {
 
 void dkv_plain_tend_master(dkv_plain *plain) {
     static const dkv_front_end front_end = {.reply = on_names};
+    plain->redis.sentinel.self = self_of(plain);
+    if (!plain->master.next_ns && dkv_plain_may_have_guests(plain)) keep_observing(plain, false);
     if (plain->redis.sentinel.tells_of_readers) tell_of_readers(plain);
     if (plain->redis.sentinel.lacks_names && !plain->master.is_asking) {
         plain->redis.sentinel.lacks_names = false;
@@ -228,7 +240,7 @@ int64_t dkv_plain_master_due_ns(const dkv_plain *plain) {
     const dkv_plain_master *master = &plain->master;
     if (plain->redis.sentinel.tells_of_readers) return plain->host->now_ns;
     if (plain->redis.sentinel.lacks_names && !master->is_asking) return plain->host->now_ns;
-    if (!master->next_ns) return INT64_MAX;
+    if (!master->next_ns) return dkv_plain_may_have_guests(plain) ? plain->host->now_ns : INT64_MAX;
     return master->waits_ns && master->waits_ns < master->next_ns ? master->waits_ns
                                                                   : master->next_ns;
 }
@@ -245,6 +257,7 @@ void dkv_plain_resign(dkv_plain *plain) {
     for (const dkv_plain_connection *c = plain->connections; c; c = c->next)
         has_clients |= c->has_begun;
     plain->master.stops = true;
+    if (!plain->master.waits_ns) end_waiting(plain);
     plain->master.is_warning = has_clients;
     dkv_plain_tend_master(plain);
     if (has_clients)

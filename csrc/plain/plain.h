@@ -15,6 +15,7 @@
  *   facts.c        what sessions ask about the node and the cluster
  *   expiring.c     how many keys expire
  *   master.c       the node that Sentinel clients use, and which nodes answer
+ *   cut_off.c      sends those clients away from a node without a majority
  *   http.c         GET /health and GET /metrics
  *   gather.c       lets the requests of many connections wait for each other
  *   native.c       dkv's own protocol
@@ -96,7 +97,18 @@ typedef struct dkv_plain_master {
     bool is_asking;     /* the members for the names of the master */
     bool stops;         /* this node is no candidate any more */
     bool is_warning;    /* it is telling the others so */
+    bool is_sentinel;   /* a client has used this node as one, since its start */
+    bool holds_clients; /* some connection may have `awaits_master` */
 } dkv_plain_master;
+
+/* See cut_off.c. All zero: this node cannot tell yet. */
+typedef struct dkv_plain_cut_off {
+    bool is_confirmed; /* it has heard enough members, and has not lost the majority since */
+    uint64_t n_ticks;  /* for which most members have been DOWN */
+    uint16_t named;    /* the master in its latest roll call */
+    int64_t calls_ns;  /* when the next one is due */
+    uint8_t members[DKV_NUMBERS_MAX / 8 + 1]; /* a bit for each that has said it is cut off */
+} dkv_plain_cut_off;
 
 /* Some keys of one database, see expiring.c. */
 typedef struct dkv_plain_sample {
@@ -165,7 +177,8 @@ typedef struct dkv_plain_connection {
     dkv_plain_group *group; /* whose epoll has its socket; NULL: none */
 
     bool has_begun;     /* it speaks the Redis protocol */
-    bool awaits_master; /* see dkv_plain_master.waits_ns */
+    bool awaits_master; /* see dkv_plain_master.waits_ns, and rule 2 of cut_off.c */
+    bool is_dismissed;  /* see rule 3 there */
     dkv_timer alarm;    /* in plain->alarms */
 
     dkv_redis_pages *queued_pages; /* of a listing that waits for its turn (pages.c), or NULL */
@@ -260,6 +273,7 @@ struct dkv_plain {
     dkv_plain_group writers, fetchers;
     dkv_allowance allowances[DKV_ALLOWANCES];
     dkv_plain_master master;
+    dkv_plain_cut_off cut_off;
     dkv_plain_expiring expiring;
     dkv_timers alarms;      /* the timeouts of blocking pops */
     uint64_t n_taken_items; /* by these pops, at the latest look */
@@ -539,6 +553,34 @@ bool dkv_plain_sample_expiring(dkv_redis_session *s);
 
 /* Sets `expiring` and `mean_ttl_ms` from `keys`. */
 void dkv_plain_count_expiring(const dkv_plain *plain, dkv_redis_facts *facts);
+
+/* ---- cut_off.c ---- */
+
+typedef struct dkv_plain_census {
+    unsigned n;       /* members that are not lost, including this node */
+    unsigned n_heard; /* lately; one that is about to stop counts while it has a link */
+    unsigned n_down;
+} dkv_plain_census;
+
+/* With `observes`, it also observes enough members for a majority. */
+dkv_plain_census dkv_plain_take_census(dkv_plain *plain, bool observes);
+
+/* Whether a Sentinel may have sent some of this node's clients here. */
+bool dkv_plain_may_have_guests(const dkv_plain *plain);
+
+/* Sets dkv_redis_sentinel.is_cut_off, and sends clients away. Call it four times a second, and
+ * dkv_plain_forget_verdict when that ends. */
+void dkv_plain_judge(dkv_plain *plain);
+void dkv_plain_forget_verdict(dkv_plain *plain);
+
+/* Whether this node knows by now if it is cut off. */
+bool dkv_plain_has_verdict(dkv_plain *plain);
+
+/* Begins a roll call if one is due, or if the master is new. */
+void dkv_plain_call_roll(dkv_plain *plain, uint16_t master);
+
+/* What the member has answered to the latest one. */
+bool dkv_plain_says_cut_off(const dkv_plain *plain, uint16_t member);
 
 /* ---- master.c ---- */
 

@@ -50,7 +50,8 @@ void dkv_plain_look_out(dkv_redis_session *s, dkv_redis_lookout *lookout,
 
 bool dkv_plain_is_ending(dkv_redis_session *s) {
     const dkv_plain_connection *c = dkv_plain_of(s);
-    return c->plain->is_finishing || c->socket.fd < 0 || dkv_socket_has_hung_up(&c->socket);
+    return c->plain->is_finishing || c->is_dismissed || c->socket.fd < 0 ||
+           dkv_socket_has_hung_up(&c->socket);
 }
 
 void dkv_plain_set_alarm(dkv_redis_session *s, uint64_t ms) {

@@ -193,7 +193,7 @@ typedef struct dkv_redis_port {
      * one: there is no tracking. */
     int (*follow)(dkv_redis_session *s, const dkv_slice *prefix);
     int64_t (*clock_ns)(dkv_redis_session *s); /* monotonic */
-    /* Whether the client has closed its side, or the node stops. NULL: no. */
+    /* Whether the client has closed its side, or the node stops or sends it away. NULL: no. */
     bool (*is_ending)(dkv_redis_session *s);
 } dkv_redis_port;
 

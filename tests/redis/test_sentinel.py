@@ -264,7 +264,7 @@ def test_a_node_without_a_majority_announces_no_master():
         ask(client, "MASTER", "shop")
         cluster.kill("n2")
         cluster.kill("n1")
-        wait_until(lambda: master_of(cluster, "n3") == "n3", "n3 finds no other node")
+        wait_until(lambda: master_of(cluster, "n3") is None, "n3 finds no other node")
         cluster.start("n2")
         heard = []
         while place(cluster, "n2") not in heard:
@@ -325,7 +325,7 @@ while True:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("fault", failover.FAULTS)
+@pytest.mark.parametrize("fault", failover.SENTINEL_FAULTS)
 def test_redis_py_goes_on(tmp_path, fault):
     failover.check(tmp_path, fault, [sys.executable, "-c", REDIS_PY])
 

@@ -510,6 +510,10 @@ static bool hears_other_nodes(const session *s) {
            s->subscriber.entries[DKV_CHANNEL_SHARDED].len;
 }
 
+bool dkv_redis_only_follows(const session *s) {
+    return s->subscriber.bytes && !hears_other_nodes(s);
+}
+
 void dkv_redis_miss(dkv_redis *redis) {
     for (session *s = redis->sessions; s && redis->channels.bytes; s = s->next) {
         if (!s->closes && hears_other_nodes(s)) close_for_loss(s);

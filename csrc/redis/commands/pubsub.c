@@ -22,11 +22,12 @@
 typedef dkv_redis_session session;
 
 typedef enum topic {
-    COUNTS,   /* the answer has 4 bytes for each name: its subscribers */
-    CHANNELS, /* a list of the names with subscribers that match the one pattern */
-    MASTERS,  /* a list of the names of the master, see sentinel.h */
-    HOT_KEYS, /* see load.c */
-    READERS,  /* the names are readers of 8 bytes, see sentinel.h; the answer is empty */
+    COUNTS,    /* the answer has 4 bytes for each name: its subscribers */
+    CHANNELS,  /* a list of the names with subscribers that match the one pattern */
+    MASTERS,   /* a list of the names of the master, see sentinel.h */
+    HOT_KEYS,  /* see load.c */
+    READERS,   /* the names are readers of 8 bytes, see sentinel.h; the answer is empty */
+    ROLL_CALL, /* has the number of a member instead of names, see sentinel.h */
 } topic;
 
 _Static_assert(DKV_DATABASES <= 16, "a question has a bit for each database");
@@ -68,6 +69,13 @@ static int add_hot_keys(dkv_stats *stats, dkv_buf *to) {
     return err;
 }
 
+static int answer_roll_call(dkv_redis_sentinel *sentinel, uint16_t master, dkv_buf *to) {
+    uint8_t self[2];
+    if (master == sentinel->self) sentinel->was_named = sentinel->is_named = true;
+    dkv_put_le16(self, sentinel->self);
+    return sentinel->is_cut_off ? dkv_buf_append(to, (dkv_slice){self, sizeof self}) : DKV_OK;
+}
+
 int dkv_redis_answer_question(dkv_redis *redis, dkv_slice question, dkv_buf *to) {
     if (question.len < HEAD || question.data[1] >= DKV_CHANNEL_KINDS) return DKV_OK;
     const dkv_rosters *table = &redis->channels.tables[question.data[1]];
@@ -85,6 +93,8 @@ int dkv_redis_answer_question(dkv_redis *redis, dkv_slice question, dkv_buf *to)
     } else if (question.data[0] == READERS) {
         while (dkv_redis_next_name(&names, &name) && name.len == 8)
             dkv_redis_learn_reader(&redis->sentinel, dkv_le64(name.data));
+    } else if (question.data[0] == ROLL_CALL && question.len == DKV_REDIS_ROLL_CALL_BYTES) {
+        err = answer_roll_call(&redis->sentinel, dkv_le16(names.data), to);
     } else if (question.data[0] == MASTERS) {
         for (size_t i = DKV_REDIS_NAMES_MAX; !err && i--;) {
             name = dkv_buf_slice(&redis->sentinel.names[i]);
@@ -119,6 +129,12 @@ int dkv_redis_question_for_readers(const dkv_redis_sentinel *sentinel, dkv_buf *
         err = add_name(to, (dkv_slice){reader, sizeof reader});
     }
     return err;
+}
+
+void dkv_redis_question_for_roll_call(uint16_t master, uint8_t to[DKV_REDIS_ROLL_CALL_BYTES]) {
+    static const uint8_t head[HEAD] = {ROLL_CALL};
+    memcpy(to, head, HEAD);
+    dkv_put_le16(to + HEAD, master);
 }
 
 dkv_slice dkv_redis_question_for_hot_keys(void) {

@@ -220,11 +220,33 @@ static dkv_redis_put_servers *answer_to(dkv_args args) {
     return put_replicas; /* REPLICAS or SLAVES */
 }
 
+/* A node that is cut off answers like a Sentinel that does not know the master. */
+static void put_unless_cut_off(session *s, server *all, unsigned n, dkv_args args) {
+    dkv_redis_put_servers *put = answer_to(args);
+    if (!s->redis->sentinel.is_cut_off) {
+        put(s, all, n, args);
+    } else if (put == put_masters) {
+        dkv_redis_array(s, 0);
+    } else if (put == put_address) {
+        dkv_answers none = {0};
+        dkv_answers_add(&none, (dkv_answer){.kind = DKV_ANSWER_NIL_ARRAY});
+        dkv_redis_answer(s, &none);
+        dkv_buf_free(&none.encoded);
+    } else {
+        dkv_redis_error(s, "ERR No such master with that name: this node reaches no majority");
+    }
+}
+
 bool dkv_redis_sentinel_command(session *s, dkv_args args) {
     dkv_redis_put_servers *put = answer_to(args);
     if (args.n == 3 && !is_valid_name(args.at[2]))
         return dkv_redis_fail(s, "ERR the name of a master is one word of at most 256 bytes");
-    return dkv_redis_with_servers(s, put == put_replicas, put, args);
+    if (put == put_sentinels || put == dkv_redis_put_own_id)
+        return dkv_redis_with_servers(s, false, put, args);
+    s->redis->sentinel.is_asked = true;
+    bool has_begun = dkv_redis_with_servers(s, put == put_replicas, put_unless_cut_off, args);
+    s->redis->sentinel.is_asked = false;
+    return has_begun;
 }
 
 static void put_master_role(session *s) {

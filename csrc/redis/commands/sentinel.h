@@ -20,8 +20,10 @@
 #define DKV_REDIS_LISTED_MAX 256u  /* bytes of `listed` */
 #define DKV_REDIS_READERS_MAX 256u /* readers that a node remembers ... */
 #define DKV_REDIS_READERS_TOLD 64u /* ... and the latest ones, which it tells the others */
+#define DKV_REDIS_ROLL_CALL_BYTES 6u
 
 struct dkv_redis;
+struct dkv_redis_session;
 
 typedef struct dkv_redis_sentinel {
     /* SENTINEL MASTERS gets no name, so the operator must give those that its clients look for.
@@ -33,10 +35,20 @@ typedef struct dkv_redis_sentinel {
     size_t n_readers;
     bool tells_of_readers; /* one has just asked; the owner clears it, and tells the others ... */
     bool has_new_reader;   /* ... at once, and clears this too */
+
+    /* See plain/cut_off.c. The owner sets the first two. */
+    uint16_t self;   /* this node's number in the map */
+    bool is_cut_off; /* so it names no master */
+    bool is_asked;   /* the current call of dkv_redis_port.observe is for SENTINEL */
+    bool was_named;  /* as the master, since its start ... */
+    bool is_named;   /* ... and since the owner has cleared this */
 } dkv_redis_sentinel;
 
 /* Whether a client has subscribed to +switch-master or +sdown, also by a pattern. */
 bool dkv_redis_has_followers(const struct dkv_redis *redis);
+
+/* Whether the session has subscribed to events, and to nothing else. */
+bool dkv_redis_only_follows(const struct dkv_redis_session *s);
 
 /* Publishes +switch-master at this node. `from` and `to` are a host, a space and a port. */
 void dkv_redis_announce(struct dkv_redis *redis, const char *from, const char *to);
@@ -47,6 +59,10 @@ void dkv_redis_announce_node(struct dkv_redis *redis, const char *id, const char
 
 /* Appends the question that tells a node of the latest readers. Its answer is empty. */
 int dkv_redis_question_for_readers(const dkv_redis_sentinel *sentinel, dkv_buf *to);
+
+/* Writes the question that tells a node which member this one names as the master. A node that is
+ * cut off answers with its own number, in 2 bytes. */
+void dkv_redis_question_for_roll_call(uint16_t master, uint8_t to[DKV_REDIS_ROLL_CALL_BYTES]);
 
 /* Makes it the latest one. Without room, the last one is forgotten. */
 void dkv_redis_learn_reader(dkv_redis_sentinel *sentinel, uint64_t reader);
