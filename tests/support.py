@@ -3,6 +3,7 @@
 import fcntl
 import os
 import shlex
+import shutil
 import subprocess
 import sys
 import time
@@ -119,3 +120,16 @@ def project_files(*patterns: str) -> list[Path]:
     )
     paths = [ROOT / name for name in listed.stdout.split("\0") if name]
     return [path for path in paths if path.is_file()]
+
+
+def installed(name: str, *requirements: str) -> Path:
+    """A directory for PYTHONPATH, with packages that don't fit into the tests' own environment."""
+    home, partial = ROOT / "build" / name, ROOT / "build" / f"{name}.partial"
+    with (ROOT / "build" / f"{name}.lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        if not home.exists():
+            shutil.rmtree(partial, ignore_errors=True)
+            pip = [sys.executable, "-m", "pip", "install", "--quiet", "--no-compile"]
+            subprocess.run([*pip, "--target", partial, *requirements], check=True)
+            partial.rename(home)
+    return home

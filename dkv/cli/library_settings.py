@@ -14,6 +14,7 @@ from pathlib import Path, PurePosixPath
 
 import dkv
 from dkv import errors, tls
+from dkv.cli import celery_transport
 
 SENTINELS_MAX = 5
 
@@ -133,14 +134,24 @@ _master = {{
 
 def celery(access: Access) -> str:
     """A configuration module, for the broker and the result backend."""
-    imports, prefix = "import time\n", ""
+    imports, prefix = "import contextlib\nimport selectors\nimport socket\nimport time\n", ""
     urls = [_quoted(f"sentinel://{address}/{access.database}") for address in access.addresses]
     security = "broker_use_ssl = redis_backend_use_ssl = _tls\n" if access.has_tls else ""
     if access.user:  # kombu forgets `broker_password` when it switches to the next URL
         imports += "import urllib.parse\n"
         prefix = '_auth = ":".join(urllib.parse.quote(one, safe="") for one in _login.values())\n'
         urls = ["f" + url.replace("//", "//{_auth}@") for url in urls]
-    imports += "\nimport redis\nfrom celery.backends.redis import SentinelBackend\n\n"
+    imports += """\
+import uuid
+from queue import Empty
+
+import redis
+from celery.backends.redis import SentinelBackend
+from kombu.transport import redis as kombu_redis
+from kombu.transport import virtual
+from kombu.utils.json import dumps, loads
+
+"""
     return f"""\
 # Save as celeryconfig.py, and call app.config_from_object("celeryconfig").
 # Start workers with --without-heartbeat, under a supervisor that restarts them.
@@ -155,11 +166,13 @@ broker_transport_options = {{
     "socket_connect_timeout": 3,
     "health_check_interval": 1,
     "unacked_restore_interval": 1,
-    "unacked_restore_throttle": 1,
+    "unacked_mutex_expire": 10,
+    "visibility_timeout": 3600,  # must exceed your longest countdown plus your longest job
 }}
+broker_channel_error_retry = True
+task_acks_late = True  # the job of a worker that dies runs again after visibility_timeout
 {security}
-# Uncomment the next line if you need the results of tasks. Give result.get() a timeout:
-# a job that is being fetched when its worker's node fails can be lost.
+# Uncomment the next line if you need the results of tasks.
 # result_backend = broker_url
 result_backend_transport_options = {{"master_name": "mymaster", "sentinel_kwargs": _sentinel}}
 result_backend_always_retry = True
@@ -188,7 +201,9 @@ class _Results(SentinelBackend):
                             self.on_state_change(self.backend.decode_result(meta), None)
                     self.moved = False
                 self.checked = time.monotonic()
-"""
+
+
+{celery_transport.TEXT}"""
 
 
 def rq(access: Access) -> str:

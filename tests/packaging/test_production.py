@@ -114,7 +114,7 @@ def run_a_shop(network, option):
 
 
 def replace_the_master(servers):
-    """The worker is busy with a backlog. Celery may lose a job that it is just fetching."""
+    """The worker is busy with a backlog."""
     Path("hold").touch()
     await_more("queued", 50)
     servers["db1"].power_off()

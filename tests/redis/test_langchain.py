@@ -5,7 +5,6 @@ of .venv, and runs in its own process. Delete that folder to get a newer version
 """
 
 import os
-import shutil
 import subprocess
 import sys
 
@@ -16,7 +15,6 @@ import support
 
 pytestmark = pytest.mark.release
 
-HOME = support.ROOT / "build/langchain"
 PROGRAM = """
 import sys
 import redis
@@ -37,14 +35,9 @@ print(a.invoke("one?"), c.invoke("one?"))
 @pytest.fixture(scope="module")
 def langchain():
     """The environment of a process that can import LangChain."""
-    if not HOME.exists():
-        partial = HOME.with_suffix(".partial")
-        shutil.rmtree(partial, ignore_errors=True)
-        pip = [sys.executable, "-m", "pip", "install", "--quiet", "--no-compile"]
-        subprocess.run([*pip, "--target", partial, "langchain-community"], check=True)
-        partial.rename(HOME)
+    home = support.installed("langchain", "langchain-community")
     ours = {k: v for k, v in os.environ.items() if not k.startswith(("LANGCHAIN_", "LANGSMITH_"))}
-    return ours | {"PYTHONPATH": str(HOME)}
+    return ours | {"PYTHONPATH": str(home)}
 
 
 def test_langchain_asks_the_model_once_for_each_prompt(langchain, cluster3):

@@ -20,10 +20,11 @@ import real_haproxy
 import redis
 import task_queues
 from click.testing import CliRunner
-from failover import FAULTS
+from failover import FAULTS, SENTINEL_FAULTS, cause, wait_for_agreement
 from processes import PATIENCE_S, free_ports, wait_until
 
 import dkv
+import support
 from dkv import cli
 from dkv.cli import library_settings
 
@@ -43,6 +44,7 @@ APPLICATIONS = {
     "bullmq": ("connection.cjs", ["node", "bullmq_app.js"]),
 }
 IN_CI = {("celery", "password", "pause"), *((one, "password", "kill") for one in APPLICATIONS)}
+IN_CI |= {(one, "password", "cut") for one in ("celery", "django", "sidekiq", "bullmq")}
 
 
 def files(cluster, *words):
@@ -101,7 +103,7 @@ def fail_over(directory, n_nodes, library, security, fault, edit=str, watched="t
             wait_for_new_jobs()
             status = cluster.status()["n1"]
             assert status.databases == (2,) and status.redis_clients
-            getattr(cluster, fault)("n1")
+            cause(cluster, fault, "n1")
             print(f"{library}, {security}, {fault}: goes on after {wait_for_new_jobs():.1f} s")
         assert "sesame" not in done.output + log.read_text()
         return log.read_text(), cluster.plain_address("n1")
@@ -111,7 +113,7 @@ def fail_over(directory, n_nodes, library, security, fault, edit=str, watched="t
     ("library", "security", "fault"),
     [
         pytest.param(*case, marks=pytest.mark.long if case in IN_CI else pytest.mark.release)
-        for case in itertools.product(APPLICATIONS, SECURITY, FAULTS)
+        for case in itertools.product(APPLICATIONS, SECURITY, SENTINEL_FAULTS)
     ],
 )
 def test_a_library_goes_on(tmp_path, n_nodes, library, security, fault):
@@ -126,8 +128,7 @@ def test_a_library_goes_on(tmp_path, n_nodes, library, security, fault):
 def test_celery_goes_on_with_results(tmp_path, n_nodes, fault):
     log, _ = fail_over(tmp_path, n_nodes, "celery", "password", fault, with_results, "results")
     lost = set(re.findall(r"job ([\d.]+) has not run", log))
-    lost -= set((tmp_path / "turns").read_text().split())
-    assert len(lost) <= 1  # the one being fetched
+    assert lost <= set((tmp_path / "turns").read_text().split())
 
 
 @pytest.mark.slow
@@ -147,7 +148,56 @@ def test_celery_goes_on_with_the_master_first(tmp_path, fault):
     )
 
 
-def test_the_settings_name_all_nodes_with_the_master_last(cluster3):
+@pytest.fixture(params=["latest", pytest.param("5.6", marks=pytest.mark.release)])
+def celery_version(request, monkeypatch):
+    if request.param != "latest":
+        home = support.installed(
+            f"celery-{request.param}",
+            f"celery[redis]=={request.param}.*",
+            f"kombu=={request.param}.*",
+        )
+        monkeypatch.setenv("PYTHONPATH", str(home), prepend=os.pathsep)
+
+
+@pytest.mark.parametrize(
+    ("size", "prefix"), [(1, ""), pytest.param(5, "shop:", marks=pytest.mark.slow)]
+)
+def test_celery_keeps_a_job_whichever_step_fails(tmp_path, celery_version, size, prefix):
+    with dkv.Cluster(size) as cluster:
+        (tmp_path / "celeryconfig.py").write_text(files(cluster, "celery").stdout)
+        with running([sys.executable, "celery_transport.py", prefix], tmp_path) as process:
+            assert process.wait(2 * PATIENCE_S) == 0, (tmp_path / "log").read_text()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("fault", SENTINEL_FAULTS)
+def test_celery_runs_every_confirmed_job(tmp_path, celery_version, fault):
+    def jobs(name):
+        assert process.poll() is None, log()
+        (tmp_path / name).touch()
+        return set(map(float, (tmp_path / name).read_text().split()))
+
+    def wait_for_new_jobs():
+        began = time.time()
+        wait_until(lambda: max(jobs("turns"), default=0) > began + 2, log, 2 * PATIENCE_S)
+        wait_until(lambda: len(jobs("turns")) > 20, log)
+        return time.time() - began
+
+    log = (tmp_path / "log").read_text
+    with dkv.Cluster(5) as cluster:
+        (tmp_path / "celeryconfig.py").write_text(files(cluster, "celery").stdout)
+        with running([sys.executable, "celery_routes.py"], tmp_path) as process:
+            wait_for_new_jobs()
+            cause(cluster, fault, wait_for_agreement(cluster))
+            print(f"{fault}: goes on after {wait_for_new_jobs():.1f} s")
+            (tmp_path / "stop").touch()
+            wait_until((tmp_path / "stopped").exists, log)
+            wait_until(lambda: jobs("confirmed") <= jobs("turns"), log, 2 * PATIENCE_S)
+            assert not jobs("early")
+
+
+def test_the_settings_name_all_nodes_with_the_master_last(cluster3, monkeypatch):
+    monkeypatch.setattr("kombu.transport.redis.SentinelTransport.Channel", None)  # restores it
     settings = {}
     exec(files(cluster3, "celery").stdout, settings)
     urls = [f"sentinel://{cluster3.plain_address(node)}/0" for node in ("n3", "n2", "n1")]

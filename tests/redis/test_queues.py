@@ -7,7 +7,6 @@ arq needs an older redis-py than the other libraries. So it is installed into bu
 import contextlib
 import os
 import re
-import shutil
 import subprocess
 import sys
 import textwrap
@@ -400,13 +399,7 @@ def test_rq_empties_a_queue_of_6500_jobs(cluster3, client, tmp_path, has_large_r
 
 @pytest.mark.long
 def test_arq(cluster3, client, tmp_path):
-    home = support.ROOT / "build/arq"
-    if not home.exists():
-        partial = home.with_suffix(".partial")
-        shutil.rmtree(partial, ignore_errors=True)
-        pip = [sys.executable, "-m", "pip", "install", "--quiet", "--no-compile"]
-        subprocess.run([*pip, "--target", partial, "arq"], check=True)
-        partial.rename(home)
+    home = support.installed("arq", "arq")
     source = """
         import asyncio
         import arq

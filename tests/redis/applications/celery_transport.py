@@ -1,0 +1,79 @@
+"""Checks the printed transport without a worker, with a failure at each step of a fetch."""
+
+import contextlib
+import sys
+import time
+from unittest import mock
+
+import celery
+import celeryconfig
+import kombu
+import redis
+
+app = celery.Celery()
+app.config_from_object(celeryconfig)
+celeryconfig._sentinel.update(socket_timeout=60, socket_connect_timeout=60)
+app.conf.broker_transport_options.update(
+    global_keyprefix=sys.argv[1], socket_timeout=60, health_check_interval=60
+)
+celeryconfig._Channel.leave_hung_node = lambda _: None  # the machine may be busy
+celeryconfig._CLAIM_S = 0
+EXCHANGE = kombu.Exchange("shop")
+QUEUES = [kombu.Queue(name, EXCHANGE, name) for name in ("mail", 'say "é"')]
+
+
+def send(body, queue=QUEUES[0], priority=0):
+    with app.connection() as connection:
+        route = {"exchange": EXCHANGE, "routing_key": queue.name, "declare": QUEUES}
+        connection.Producer().publish(body, priority=priority, **route)
+
+
+def fetch(connection, n, **options):
+    got, deadline = [], time.monotonic() + 60
+    with connection.Consumer(QUEUES, on_message=got.append, **options):
+        while len(got) < n:
+            assert time.monotonic() < deadline, f"only {len(got)} of {n} jobs have come"
+            connection.default_channel.qos.restore_visible()
+            with contextlib.suppress(TimeoutError):
+                connection.drain_events(timeout=0.2)
+    return got
+
+
+def finish(n, **options):
+    with app.connection() as connection:
+        jobs = fetch(connection, n, **options)
+        for job in jobs:
+            job.ack()
+        assert not connection.default_channel._create_client().hlen("unacked")
+        return [job.payload for job in jobs]
+
+
+def failing(target, name):
+    return mock.patch.object(target, name, side_effect=redis.ResponseError("NOREPLICAS"))
+
+
+# Priorities come first, and queues take turns.
+for body, queue, priority in ("z", 0, 9), ("a", 0, 0), ("a", 0, 0), ("b", 1, 0), ("y", 1, 3):
+    send(body, QUEUES[queue], priority)
+assert "".join(finish(5)) in ("abayz", "baayz")
+
+send("no ack")
+assert finish(1, no_ack=True) == ["no ack"]
+
+send("the reply is lost", QUEUES[1], 6)
+with app.connection() as one, failing(celeryconfig, "loads") as reading:
+    with contextlib.suppress(redis.ResponseError):
+        fetch(one, 1)
+    assert reading.called
+assert finish(1) == ["the reply is lost"]
+
+send("the renewal fails")
+with failing(celeryconfig.kombu_redis.QoS, "append"):
+    assert finish(1) == ["the renewal fails"]
+
+send("the return to the queue fails")
+with app.connection() as one:
+    fetch(one, 1)
+    with failing(celeryconfig._Channel, "get_table"):
+        one.close()
+assert finish(1) == ["the return to the queue fails"]
