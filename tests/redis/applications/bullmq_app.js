@@ -11,7 +11,11 @@ new Worker('jobs', finish, { connection }).on('error', console.error);
 
 async function produce() {
   const queue = new Queue('jobs', { connection }).on('error', console.error);
-  for (; ; await sleep(200)) await queue.add('finish', { sent: Date.now() / 1000 });
+  for (; ; await sleep(200)) {
+    await queue.add('finish', { sent: Date.now() / 1000 }).catch((error) => {
+      if (!/NOREPLICAS|UNKNOWN/.test(error.message)) throw error; // its node may be cut off
+    });
+  }
 }
 
 produce();

@@ -32,5 +32,6 @@ else:
             finish(due, "confirmed")
         except Exception:
             traceback.print_exc()
-        time.sleep(0.1)
+        waiting = i - len(Path("turns").read_text().split())
+        time.sleep(0.1 if waiting < 30 else 1)  # a busy machine must work the backlog off
     Path("stop").rename("stopped")

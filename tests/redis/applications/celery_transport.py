@@ -17,7 +17,7 @@ app.conf.broker_transport_options.update(
     global_keyprefix=sys.argv[1], socket_timeout=60, health_check_interval=60
 )
 celeryconfig._Channel.leave_hung_node = lambda _: None  # the machine may be busy
-celeryconfig._CLAIM_S = 0
+celeryconfig._CLAIM_S = 600
 EXCHANGE = kombu.Exchange("shop")
 QUEUES = [kombu.Queue(name, EXCHANGE, name) for name in ("mail", 'say "é"')]
 
@@ -62,7 +62,7 @@ assert finish(1, no_ack=True) == ["no ack"]
 
 send("the reply is lost", QUEUES[1], 6)
 with app.connection() as one, failing(celeryconfig, "loads") as reading:
-    with contextlib.suppress(redis.ResponseError):
+    with contextlib.suppress(redis.ResponseError), mock.patch("celeryconfig._CLAIM_S", 0):
         fetch(one, 1)
     assert reading.called
 assert finish(1) == ["the reply is lost"]

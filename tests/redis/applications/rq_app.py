@@ -3,6 +3,7 @@
 import re
 import subprocess
 import sys
+import threading
 from pathlib import Path
 
 import rq
@@ -10,6 +11,16 @@ import rq_settings
 from turns import finish, produce
 
 words = re.search("rq (worker .*)", Path("rq_settings.py").read_text())[1].split()
-subprocess.Popen([sys.executable, "-m", "rq.cli", *words, "--with-scheduler"])
+
+
+def supervise():
+    """RQ quits after an error reply. No other failure may need a restart."""
+    while True:
+        subprocess.run([sys.executable, "-m", "rq.cli", *words, "--with-scheduler"], check=False)
+        if not re.search("NOREPLICAS|UNKNOWN", Path("log").read_text()):
+            return
+
+
+threading.Thread(target=supervise, daemon=True).start()
 queue = rq.Queue(connection=rq_settings.connection)
 produce(lambda sent: queue.enqueue(finish, sent))
