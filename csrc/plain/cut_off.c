@@ -15,7 +15,7 @@
  * 5. The others may notice the failure later, and name this node meanwhile. So it closes its
  *    connections again at two later times, and whenever it hears that it is still named.
  * 6. A node that serves as a Sentinel holds a *roll call* each second. It tells the members which
- *    of them it names, and those that are cut off say so. It may well reach one of those. */
+ *    of them it names, and learns which are cut off: it may well reach one of those. */
 #include "plain/plain.h"
 
 /* A tick is a call of dkv_plain_judge, four times a second. */
