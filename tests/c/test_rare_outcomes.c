@@ -1,7 +1,9 @@
 /* Which unknown outcomes and refusals the check of campaigns accepts, in cases that campaigns
  * rarely meet. */
+#include "campaign/checks/events.h"
 #include "campaign/checks/outcomes.h"
 #include "checked_world.h"
+#include "model/notification.h"
 
 /* ---- causes of unknown outcomes (csrc/campaign/checks/outcomes.h) ---- */
 
@@ -298,7 +300,36 @@ static void only_a_round_that_overlaps_an_update_and_loses_may_miss_it(void) {
     CHECK(!may_rival(100, false));
 }
 
+/* ---- events of scripts ---- */
+
+/* Whether the check accepts so many events `lpop` from one call whose outcome is still open. */
+static bool may_announce_pops(const char *name, unsigned n) {
+    begin(1, 0, 1);
+    dkv_buf list = {0};
+    dkv_slice key = dkv_slice_of("list");
+    dkv_slice args[] = {dkv_slice_of(name), dkv_slice_of("source"), dkv_slice_of("1"), key};
+    CHECK(dkv_commands_add(&list, (dkv_args){args, 4}) == DKV_OK);
+    submit(0, (dkv_request){.op = DKV_OP_COMMAND, .key = key, .commands = dkv_buf_slice(&list)});
+    dkv_buf_free(&list);
+    dkv_notifications heard = {.wanted = dkv_notification_class(DKV_NOTIFY_LPOP)};
+    while (n--) dkv_notifications_add(&heard, (dkv_notification){DKV_NOTIFY_LPOP, .key = key});
+    dkv_events events = {0};
+    dkv_events_hear(&events, dkv_buf_slice(&heard.list));
+    dkv_violation violation;
+    bool may = dkv_events_check(&events, world, 0, &(uint64_t){0}, &violation);
+    dkv_events_free(&events);
+    dkv_buf_free(&heard.list);
+    discard();
+    return may;
+}
+
+static void a_script_explains_one_event_however_it_is_called(void) {
+    CHECK(may_announce_pops("EVAL", 1) && may_announce_pops("eval", 1));
+    CHECK(!may_announce_pops("eval", 2) && !may_announce_pops("eval_ro", 1));
+}
+
 static const check_test tests[] = {
+    CHECK_TEST(a_script_explains_one_event_however_it_is_called),
     CHECK_TEST(a_race_is_an_excuse_only_with_a_third_request_and_a_failure),
     CHECK_TEST(many_increments_have_an_order),
     CHECK_TEST(only_a_round_that_overlaps_an_update_and_loses_may_miss_it),

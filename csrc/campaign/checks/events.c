@@ -104,8 +104,10 @@ static dkv_answer_kind take_answer(dkv_slice *answers) {
 
 static void expect_command(const source *w, dkv_args args, dkv_answer_kind answer) {
     bool is_nil = answer == DKV_ANSWER_NIL || answer == DKV_ANSWER_NIL_ARRAY;
+    /* A session turns EVALSHA into `eval`. */
+    dkv_slice name = dkv_slice_is_word(args.at[0], "eval") ? dkv_slice_of("EVAL") : args.at[0];
     EACH_CAUSE(one) {
-        if (!dkv_slice_eq(args.at[0], dkv_slice_of(one->command))) continue;
+        if (!dkv_slice_eq(name, dkv_slice_of(one->command))) continue;
         if (one->when == UNLESS_NIL && is_nil) continue;
         if (one->when == ALWAYS || (one->when == UNLESS_NIL && args.n <= 3)) {
             expect(w, one->kind, args.at[1], answer != DKV_ANSWER_ERROR);
