@@ -22,7 +22,7 @@ static uint8_t variant_of(dkv_slice source) {
 /* Spaces may follow the script. */
 static bool is_variant(dkv_slice source, const char *script) {
     char room[DKV_SCRIPT_BYTES_MAX];
-    if (source.len > strlen(script)) source.len = strlen(script);
+    while (source.len && source.data[source.len - 1] == ' ') source.len--;
     return source.len > DIGIT_AT &&
            dkv_slice_eq(source, dkv_scripts_vary(script, variant_of(source), room));
 }
