@@ -12,7 +12,7 @@ from redis_clients import connect
 import dkv
 
 
-def check(command, listen=None, cwd=None):
+def check(n_nodes, command, listen=None, cwd=None):
     """Reads come from the cache, and follow writes through another node, also if a third dies."""
 
     def read():
@@ -32,7 +32,7 @@ def check(command, listen=None, cwd=None):
     def expect(value):
         wait_until(lambda: is_cached(value), f"the cache answers {value}")
 
-    with dkv.Cluster(3, listen=listen or {}) as cluster:
+    with dkv.Cluster(n_nodes, listen=listen or {}) as cluster:
         clients = {node: connect(cluster, node) for node in cluster.nodes}
         clients["n1"].set("key", "first")
         pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
@@ -40,7 +40,7 @@ def check(command, listen=None, cwd=None):
             try:
                 expect("first")
                 # A cluster client chooses its node.
-                victim, other, _ = sorted(
+                victim, other, *_ = sorted(
                     clients, key=lambda node: "cmdstat_get" in clients[node].info("commandstats")
                 )
                 clients[victim].set("key", "second")

@@ -57,6 +57,11 @@ ALSO_ON_FIVE_NODES = (
     "tests/redis/test_redis.py::test_django",
     "tests/redis/test_redis_transactions.py",
     "tests/redis/test_scripts.py",
+    "tests/redis/test_sentinel.py::test_jedis",
+    "tests/redis/test_sentinel.py::test_lettuce",
+    "tests/redis/test_sentinel.py::test_redis_py_goes_on",
+    "tests/redis/test_tracking.py::test_the_cache_of",
+    "tests/redis/test_tracking_prefixes.py::test_the_cache_of",
 )
 
 

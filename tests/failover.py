@@ -79,10 +79,10 @@ def wait_for_turns(cluster, node, log):
         wait_until(lambda: turns() > before + 3, log.read_text)
 
 
-def check(directory, fault, command, named_by=master_of, victim=None, **options):
+def check(directory, n_nodes, fault, command, named_by=master_of, victim=None, **options):
     """The address of the fault's victim is the first one that the client gets."""
     log = directory / "client.log"
-    with dkv.Cluster(3, directory=directory / "cluster", listen=LISTEN) as cluster:
+    with dkv.Cluster(n_nodes, directory=directory / "cluster", listen=LISTEN) as cluster:
         named = wait_for_agreement(cluster, named_by)
         victim = victim or named
         others = [node for node in cluster.nodes if node != victim]

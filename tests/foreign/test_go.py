@@ -131,11 +131,13 @@ def test_go_redis_repeats_no_increment_while_a_node_is_down(go_redis):
 
 @pytest.mark.parametrize("fault", failover.FAULTS)
 @pytest.mark.parametrize("kind", failover.KINDS)
-def test_go_redis_goes_on_without_its_node(go, tmp_path, kind, fault):
+def test_go_redis_goes_on_without_its_node(n_nodes, go, tmp_path, kind, fault):
     directory, run = go
     build = run("build", "-o", "bin/failover", "./failover")
     assert build.returncode == 0, build.stdout
-    failover.check(tmp_path, fault, [directory / "bin/failover", kind], failover.KINDS[kind])
+    failover.check(
+        tmp_path, n_nodes, fault, [directory / "bin/failover", kind], failover.KINDS[kind]
+    )
 
 
 def test_redsync_excludes_clients_of_all_nodes(go, cluster3):
@@ -223,8 +225,8 @@ def rueidis(go) -> Path:
 
 
 @pytest.mark.parametrize("mode", ["cluster", "standalone"])
-def test_the_cache_of_rueidis_follows_writes_while_a_node_dies(rueidis, mode):
-    client_caches.check([rueidis, "cache"], {"plain_mode": mode})
+def test_the_cache_of_rueidis_follows_writes_while_a_node_dies(n_nodes, rueidis, mode):
+    client_caches.check(n_nodes, [rueidis, "cache"], {"plain_mode": mode})
 
 
 def test_the_lock_of_rueidis_rests_and_is_handed_over(rueidis, n_nodes):

@@ -50,11 +50,11 @@ def test_busy_workers_on_all_nodes_get_each_job_once(cluster):
             return list(iter(lambda: client.blpop(["busy", "later"], 0)[1], "end"))
 
     jobs = [str(i) for i in range(600)]
-    with ThreadPoolExecutor(6) as pool, connect(cluster, "n2") as client:
+    with ThreadPoolExecutor(2 * len(cluster.nodes)) as pool, connect(cluster, "n2") as client:
         workers = [pool.submit(work, node) for node in [*cluster.nodes] * 2]
         for job in jobs:
             client.rpush("busy" if int(job) % 50 else "later", job)
-        client.rpush("later", *["end"] * 6)
+        client.rpush("later", *["end"] * len(workers))
         assert sorted(job for worker in workers for job in worker.result()) == sorted(jobs)
 
 

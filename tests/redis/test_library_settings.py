@@ -200,7 +200,7 @@ def test_the_settings_name_all_nodes_with_the_master_last(cluster3, monkeypatch)
     monkeypatch.setattr("kombu.transport.redis.SentinelTransport.Channel", None)  # restores it
     settings = {}
     exec(files(cluster3, "celery").stdout, settings)
-    urls = [f"sentinel://{cluster3.plain_address(node)}/0" for node in ("n3", "n2", "n1")]
+    urls = [f"sentinel://{cluster3.plain_address(node)}/0" for node in reversed(cluster3.nodes)]
     assert settings["broker_url"] == ";".join(urls)
 
 

@@ -58,10 +58,10 @@ def test_socket_io_finds_the_servers_at_all_nodes(project, adapter, n_nodes):
 @pytest.mark.parametrize("fault", failover.FAULTS)
 @pytest.mark.parametrize("kind", failover.KINDS)
 @pytest.mark.parametrize("library", ["ioredis", "node-redis"])
-def test_a_client_goes_on_without_its_node(project, tmp_path, library, kind, fault):
+def test_a_client_goes_on_without_its_node(n_nodes, project, tmp_path, library, kind, fault):
     command = ["node", "failover.js", library, kind]
-    failover.check(tmp_path, fault, command, failover.KINDS[kind], cwd=project)
+    failover.check(tmp_path, n_nodes, fault, command, failover.KINDS[kind], cwd=project)
 
 
-def test_the_cache_of_node_redis_follows_writes_while_a_node_dies(project):
-    client_caches.check(["node", "cache.js"], cwd=project)
+def test_the_cache_of_node_redis_follows_writes_while_a_node_dies(n_nodes, project):
+    client_caches.check(n_nodes, ["node", "cache.js"], cwd=project)

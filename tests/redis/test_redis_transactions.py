@@ -213,7 +213,7 @@ def test_a_script_is_told_which_command_it_cannot_call(client):
 @pytest.mark.slow
 def test_a_command_may_change_more_than_10000_keys_at_once(client):
     assert client.msetnx(dict.fromkeys(range(10_001), 1))
-    assert client.dbsize() == 10_001
+    assert len(client.keys()) == 10_001  # DBSIZE estimates if counting takes a second
 
 
 @at_level_3

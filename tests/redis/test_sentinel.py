@@ -326,22 +326,22 @@ while True:
 
 @pytest.mark.long
 @pytest.mark.parametrize("fault", failover.SENTINEL_FAULTS)
-def test_redis_py_goes_on(tmp_path, fault):
-    failover.check(tmp_path, fault, [sys.executable, "-c", REDIS_PY])
+def test_redis_py_goes_on(n_nodes, tmp_path, fault):
+    failover.check(tmp_path, n_nodes, fault, [sys.executable, "-c", REDIS_PY])
 
 
 @pytest.mark.release
 @pytest.mark.xdist_group("java")
 @pytest.mark.parametrize("fault", failover.FAULTS)
-def test_jedis_goes_on(tmp_path, java, fault):
+def test_jedis_goes_on(n_nodes, tmp_path, java, fault):
     command = ["java", "-XX:TieredStopAtLevel=1", "-cp", "lib/*", "Failover.java"]
-    failover.check(tmp_path, fault, command, cwd=java)
+    failover.check(tmp_path, n_nodes, fault, command, cwd=java)
 
 
 @pytest.mark.release
 @pytest.mark.xdist_group("java")
 @pytest.mark.parametrize("fault", failover.FAULTS)
 @pytest.mark.parametrize("victim", ["n1", "n2"], ids=["master", "replica"])
-def test_lettuce_goes_on_reading_from_replicas(tmp_path, java, victim, fault):
+def test_lettuce_goes_on_reading_from_replicas(n_nodes, tmp_path, java, victim, fault):
     command = ["java", "-XX:TieredStopAtLevel=1", "-cp", "lib/*", "Readers.java"]
-    failover.check(tmp_path, fault, command, victim=victim, cwd=java)
+    failover.check(tmp_path, n_nodes, fault, command, victim=victim, cwd=java)

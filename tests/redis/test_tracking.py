@@ -312,14 +312,16 @@ for key in sys.stdin:
 """
 
 
-def test_the_cache_of_redis_py_follows_writes_while_a_node_dies():
-    client_caches.check([sys.executable, "-c", REDIS_PY])
+def test_the_cache_of_redis_py_follows_writes_while_a_node_dies(n_nodes):
+    client_caches.check(n_nodes, [sys.executable, "-c", REDIS_PY])
 
 
 @pytest.mark.release
 @pytest.mark.xdist_group("java")
-def test_the_cache_of_lettuce_follows_writes_while_a_node_dies(java):
-    client_caches.check(["java", "-XX:TieredStopAtLevel=1", "-cp", "lib/*", "Cache.java"], cwd=java)
+def test_the_cache_of_lettuce_follows_writes_while_a_node_dies(n_nodes, java):
+    client_caches.check(
+        n_nodes, ["java", "-XX:TieredStopAtLevel=1", "-cp", "lib/*", "Cache.java"], cwd=java
+    )
 
 
 def test_a_client_tracks_the_same_name_in_two_databases(cluster, writer):

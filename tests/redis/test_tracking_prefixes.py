@@ -133,5 +133,5 @@ for key in sys.stdin:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", ["GlideClient", "GlideClusterClient"])
-def test_the_cache_of_valkey_glide_follows_writes_while_a_node_dies(kind):
-    client_caches.check([sys.executable, "-c", GLIDE, kind])
+def test_the_cache_of_valkey_glide_follows_writes_while_a_node_dies(n_nodes, kind):
+    client_caches.check(n_nodes, [sys.executable, "-c", GLIDE, kind])

@@ -55,7 +55,7 @@ func main() {
 	counters.Wait()
 	other := clients[2]
 	total := other.Get(ctx, "count").Val()
-	check(total == "30", "the count", total)
+	check(total == fmt.Sprint(10*len(clients)), "the count", total)
 
 	first, second := mutex(clients[0], time.Hour), mutex(clients[1], time.Hour)
 	err := first.TryLock()
