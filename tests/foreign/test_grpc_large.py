@@ -34,7 +34,7 @@ def test_other_values_need_any_size(key, kv, stubs, client3):
         client3.command("XADD", key, "*", "a", 1)
     kind = d.TYPE_LIST if key == b"large" else d.TYPE_STREAM
     for read in reads(kv, d, key):
-        with pytest.raises(grpc.RpcError, match="more than 1 MiB, a stream") as caught:
+        with pytest.raises(grpc.RpcError, match=r"1 MiB, a hash with .*, a stream") as caught:
             read()
         assert caught.value.code() == grpc.StatusCode.INVALID_ARGUMENT
     for read in reads(kv, d, key, any_size=True):
