@@ -30,7 +30,7 @@ static const char *const programs[][2] = {
 /* All pages are new ones. */
 static dkv_slice find(void *user, uint64_t token, uint64_t id) {
     (void)user, (void)token, (void)id;
-    FUZZ_CHECK(!"a page is lacking");
+    FUZZ_CHECK(false && "a page is lacking");
     return (dkv_slice){0};
 }
 

@@ -278,7 +278,7 @@ static bool knows_types(const dkv_world *world) {
 int dkv_typed_check_serving(dkv_typed *t, bool *good, dkv_violation *out) {
     if (!t || !knows_types(t->world)) return DKV_OK;
     dkv_buf list = {0};
-    typed_entry push = {.op = {.n = 1, .commands = {{DKV_DO_RPUSH, 'A'}}}};
+    typed_entry push = {.op = {.n = 1, .commands = {{DKV_DO_RPUSH, .item = 'A'}}}};
     int err = dkv_typed_encode(t->keys, &push, &list);
     for (unsigned left = ATTEMPTS_MAX; !err; left--) {
         dkv_request request = {.database = t->database, .key = dkv_slice_of(t->keys->name)};
