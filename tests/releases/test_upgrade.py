@@ -209,14 +209,16 @@ def test_the_doctor_follows_an_upgrade(machines):
 
 @since_0_4_0
 @pytest.mark.parametrize("users", [None, {"web": {"read": [""]}}], ids=["no users", "users"])
-def test_the_doctor_sees_the_certificates_and_users_of_old_nodes(old_tree, monkeypatch, users):
+def test_the_doctor_sees_the_certificates_and_users_of_old_nodes(
+    old_tree, old_level, monkeypatch, users
+):
     monkeypatch.setenv("DKV_NODE", str(old_tree / "dkv/bin/dkv-node"))
     with (
         dkv.Cluster(1, tls=True, users=users) as cluster,
         cluster.client(timeout=PATIENCE_S) as client,
     ):
         dkv.tls.issue(Path(client._files[2]).parent, {"n1": []}, [], valid_days=3)
-        expected = ["certificates", *["access"] * (not users)]
+        expected = ["certificates", *["backups"] * (old_level >= 5), *["access"] * (not users)]
         wait_until(
             lambda: [one.check for one in client.doctor(skip=["copies", "disk"])] == expected,
             lambda: repr(client.doctor()),
