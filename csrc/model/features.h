@@ -154,6 +154,13 @@ typedef enum dkv_feature {
     DKV_FEATURE_LONG_PATTERNS = 5, /* in questions of PUBSUB */
     DKV_FEATURE_WIDE_LOCKS = 5,
     DKV_FEATURE_LAST_WRITES = 5,
+    DKV_FEATURE_ROLL_CALLS = 6,
+    DKV_FEATURE_ONE_TIME = 6, /* for all keys of a transaction */
+    DKV_FEATURE_TRACED_PUTS = 6,
+    DKV_FEATURE_LISTENERS = 6, /* PUBLISH in scripts counts them */
+    DKV_FEATURE_TEAMS = 6,
+    DKV_FEATURE_STEMS = 6,       /* as meeting keys */
+    DKV_FEATURE_GUEST_STEPS = 6, /* forwarded steps in bundles */
 } dkv_feature;
 
 /* Whether a cluster, a store or a build with this level has the feature. */

@@ -23,8 +23,7 @@
 #define SECOND_TICKS (VERDICT_TICKS + 8u)
 #define LAST_TICKS (VERDICT_TICKS + 40u)
 #define ROLL_CALL_MS 1000
-#define ROLL_CALL_LEVEL 6u /* the feature level */
-#define WITNESSES_MAX 10u  /* clients cannot wait for links to half of a large cluster */
+#define WITNESSES_MAX 10u /* clients cannot wait for links to half of a large cluster */
 
 dkv_plain_census dkv_plain_take_census(dkv_plain *plain, bool observes) {
     dkv_host *host = plain->host;
@@ -120,7 +119,7 @@ void dkv_plain_call_roll(dkv_plain *plain, uint16_t master) {
     self->named = master;
     self->calls_ns = host->now_ns + dkv_ns_of_ms(ROLL_CALL_MS);
     plain->redis.sentinel.was_named |= master == plain->redis.sentinel.self;
-    if (dkv_node_feature_level(host->node) < ROLL_CALL_LEVEL) return;
+    if (!dkv_has(dkv_node_feature_level(host->node), DKV_FEATURE_ROLL_CALLS)) return;
     dkv_redis_question_for_roll_call(master, question);
     plain->requests++;
     dkv_host_broadcast(
