@@ -1,4 +1,4 @@
-"""The C tests find bugs that are planted for them (csrc/base/plant.h)."""
+"""The C tests find bugs that are planted for them (csrc/base/plant.c)."""
 
 import os
 import subprocess

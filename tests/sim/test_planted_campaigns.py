@@ -1,4 +1,4 @@
-"""Campaigns find the bugs that are planted for them (csrc/base/plant.h)."""
+"""Campaigns find the bugs that are planted for them (csrc/base/plant.c)."""
 
 import os
 import re
@@ -376,7 +376,7 @@ def test_the_build_with_planted_bugs_passes_while_none_is_active(planted):
 
 
 def test_every_planted_bug_has_a_test():
-    listed = re.findall(r"^    X\((\w+)\)", (support.ROOT / "csrc/base/plant.h").read_text(), re.M)
+    listed = re.findall(r"^    X\((\w+)\)", (support.ROOT / "csrc/base/plant.c").read_text(), re.M)
     in_c = re.findall(r'"([A-Z_]+)"', (support.ROOT / "tests/c/test_planted.py").read_text())
     assert len(listed) > 70
     assert set(listed) - set(in_c) - set(PLANTS) == set()
