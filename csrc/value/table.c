@@ -30,6 +30,7 @@ enum {
     REGISTERS = 65536,
     SETS = 131072,
     EXPIRES = 262144,
+    PACKED = 524288,
     TOUCHES = 4194304,
     PEEKS = 8388608,
 };
@@ -69,7 +70,7 @@ enum {
     X("delifeq", delifeq, ANY, 3, 1, ONE, RW | SHORT | DELETES | N(DEL), 0, LEVEL(5))             \
     X("dkv.dump", dump, ANY, -2, 1, ONE, R | PEEKS, 0, LEVEL(3))                                  \
     X("dkv.function", function, STRING, -3, 1, ONE, RW | SHORT, 0, LEVEL(4))                      \
-    X("dkv.load", load, ANY, -6, 1, ONE, RW | SHORT, 0, LEVEL(3))                                 \
+    X("dkv.load", load, ANY, -6, 1, ONE, RW | SHORT | PACKED, 0, LEVEL(3))                        \
     X("dump", dump_payload, ANY, 2, 1, ONE, R, 0, LEVEL(6))                                       \
     X("eval", eval, ANY, -3, 3, COUNTED, RW | SCRIPT, 0, LEVEL(2))                                \
     X("eval_ro", eval, ANY, -3, 3, COUNTED, R | SCRIPT, 0, LEVEL(1))                              \
@@ -163,7 +164,7 @@ enum {
     X("pttl", ttl, ANY, 2, 1, ONE, R | PEEKS | SHORT | ONE_REPLICA, DKV_IN_MS, LEVEL(1))          \
     X("rename", rename, ANY, 3, 1, TWO, RW | SHORT, 0, LEVEL(2))                                  \
     X("renamenx", renamenx, ANY, 3, 1, TWO, RW | SHORT, 0, LEVEL(2))                              \
-    X("restore", restore, ANY, -4, 1, ONE, RW | SHORT | FILLS | N(RESTORE), 0, LEVEL(6))          \
+    X("restore", restore, ANY, -4, 1, ONE, RW | SHORT | FILLS | PACKED | N(RESTORE), 0, LEVEL(6)) \
     X("rpop", pop, LIST, -2, 1, ONE, RW | TAKES | N(RPOP), DKV_REVERSE, LEVEL(2))                 \
     X("rpoplpush", rpoplpush, LIST, 3, 1, TWO, RW | TAKES, 0, LEVEL(2))                           \
     X("rpush", push, LIST, -3, 1, ONE, RW | SHORT | ALWAYS | ADDS | PUSHES | N(RPUSH),            \
@@ -290,6 +291,7 @@ COMMANDS(DECLARE)
      ((flags)&ALWAYS) != 0,                                                   \
      ((flags)&ADDS) != 0,                                                     \
      ((flags)&FILLS) || ((flags)&W && ((type) == STRING || (type) == HASH)),  \
+     ((flags)&PACKED) != 0,                                                   \
      (flags) >> N_SHIFT},
 const dkv_command dkv_commands[] = {COMMANDS(ROW)};
 const size_t dkv_commands_n = sizeof dkv_commands / sizeof *dkv_commands;

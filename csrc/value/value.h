@@ -194,6 +194,7 @@ typedef struct dkv_command {
     bool always_changes;  /* all its keys, unless it fails or has a condition such as NX */
     bool adds;            /* an item to a list, set or sorted set: perhaps the name of a key */
     bool fills;           /* it writes a string or a hash, for which such a name may stand */
+    bool takes_packed;    /* an argument packs many items, so it may be longer than any one */
     uint8_t notification; /* private: a dkv_notification_kind, see value/notify.h */
 } dkv_command;
 

@@ -293,9 +293,7 @@ static bool has_limits_of_row(const dkv_redis_command *found) {
  * several. */
 static bool is_too_long(const dkv_redis_command *found) {
     if (found->row && found->row->is_script && found->args.at[1].len > DKV_VALUE_MAX) return true;
-    if (dkv_slice_is_word(found->args.at[0], "dkv.load") ||
-        dkv_slice_is_word(found->args.at[0], "restore"))
-        return false;
+    if (found->row && found->row->takes_packed) return false;
     bool takes_long = has_limits_of_row(found) || found->own->begin == dkv_redis_publish;
     return longest_of(found->args) > (takes_long ? DKV_LONG_MAX : DKV_VALUE_MAX);
 }
