@@ -73,6 +73,7 @@ typedef struct peer {
     int64_t suspected_until_ns; /* see dkv_peers_suspect */
     int64_t wanted_ns;          /* when a request last needed it */
     int64_t retry_ns;           /* DOWN and without a link: when to try again */
+    bool was_refused;           /* see dkv_peers_is_dead */
     uint32_t failures;          /* in a row */
     const char
         /* Why it went DOWN while it was not needed; NULL: already logged. */

@@ -243,6 +243,9 @@ int64_t dkv_peers_resumed_ns(const dkv_peers *peers);
 /* From now on, each handshake of this node contains the announcement. */
 void dkv_peers_leave(dkv_peers *peers, dkv_leaving leaving);
 
+/* True if the peer is DOWN, and not merely silent: its latest link has failed at once. */
+bool dkv_peers_is_dead(const dkv_peers *peers, uint16_t peer);
+
 /* True if the peer has announced a restart, and has not been UP again since it stopped. */
 bool dkv_peers_is_restarting(const dkv_peers *peers, const dkv_moment *at, uint16_t peer);
 

@@ -15,6 +15,7 @@ static void measure_new_links(dkv_peers *peers, const dkv_moment *at) {
 static void tick_up(dkv_peers *peers, const dkv_moment *at, uint16_t index) {
     peer *p = &peers->all[index];
     if (p->outstanding && at->now_ns >= dkv_peers_silence_due(peers, p)) {
+        p->was_refused = false;
         dkv_peers_go_down(peers, at, index, "is down: it does not answer");
     } else if (dkv_peers_is_needed(p) && at->now_ns >= dkv_peers_ping_due(peers, p)) {
         dkv_peers_ping(peers, at, index);
@@ -31,6 +32,7 @@ static void tick_peer(dkv_peers *peers, const dkv_moment *at, uint16_t index) {
     } else if (p->reach == DKV_REACH_UP) {
         tick_up(peers, at, index);
     } else if (p->link) {
+        p->was_refused = false;
         dkv_peers_go_down(peers, at, index, "is down: it accepts connections but does not answer");
     } else {
         dkv_peers_close_unneeded(peers, at, index);

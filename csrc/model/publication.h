@@ -17,6 +17,7 @@ typedef enum dkv_publication_kind {
     DKV_PUBLICATION_ASKS,     /* the payload is a question for dkv_effects.answer, or its answer */
     DKV_PUBLICATION_WARNS,    /* the sender is about to close its client port */
     DKV_PUBLICATION_NOTIFIES, /* the payload is a list of model/notification.h. Feature level 4 */
+    DKV_PUBLICATION_BARRIER,  /* a question of node/barrier.h, or its answer. Feature level 6 */
     DKV_PUBLICATION_GAP,      /* never sent: subscribers of notifications may have missed some */
 } dkv_publication_kind;
 

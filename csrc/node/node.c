@@ -680,6 +680,7 @@ void dkv_node_step(dkv_node *node, const dkv_event *event, const dkv_effects *ef
     case DKV_EVENT_PROBE: dkv_readiness_probe(node, &at); break;
     case DKV_EVENT_OBSERVE: dkv_peers_observe(node->peers, &at, event->observed); break;
     case DKV_EVENT_FOLLOW: dkv_follower_begin(node->replica, &at, event->prefix); break;
+    case DKV_EVENT_BARRIER: break;
     case DKV_EVENT_REGISTRY: dkv_registry_answered(node, &at, &event->registry); break;
     case DKV_EVENT_STOP: stop(node, &at, event->returns); break;
     }

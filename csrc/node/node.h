@@ -56,6 +56,7 @@ typedef enum dkv_event_kind {
     DKV_EVENT_STOP,     /* the node is stopping: see dkv_node_leave_phase */
     DKV_EVENT_SNAPSHOT, /* a client takes or reads a snapshot; answered like LIST */
     DKV_EVENT_FOLLOW,   /* a client turns tracking on: see dkv_node_follows */
+    DKV_EVENT_BARRIER,  /* a client waits for copies of its writes: see node/barrier.h */
 } dkv_event_kind;
 
 /* What the registry has answered. All slices borrow for the step. */
@@ -96,10 +97,11 @@ typedef struct dkv_event {
             dkv_link link;
             const dkv_message *message; /* borrows for the step */
         } message;
-        dkv_disk_job *job; /* DISK_DONE: returned to the node */
-        bool is_behind;    /* TICK: other events have happened already and follow soon */
-        uint16_t observed; /* OBSERVE: see dkv_peers_observe */
-        bool returns;      /* STOP: the node will start again at once */
+        dkv_disk_job *job;            /* DISK_DONE: returned to the node */
+        bool is_behind;               /* TICK: other events have happened already and follow soon */
+        uint16_t observed;            /* OBSERVE: see dkv_peers_observe */
+        struct dkv_copies_poll *poll; /* BARRIER: the step fills in its results */
+        bool returns;                 /* STOP: the node will start again at once */
         struct {
             uint64_t handle;  /* as for a request */
             dkv_slice member; /* id of the lost member; borrows for the step */

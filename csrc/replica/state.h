@@ -39,6 +39,10 @@ typedef struct dkv_replica_hooks {
     /* Publishes a list (model/publication.h), and then gives a client the reply, if any. */
     void (*publish)(dkv_replica *replica, const dkv_moment *at, dkv_slice list, uint64_t handle,
                     const dkv_reply *reply);
+    /* Asks all members that are not suspected (node/broadcast.h). Unless it returns NO_MEMORY, the
+     * task gets one BROADCAST_REPLY with all answers as its payload, perhaps at once. */
+    int (*ask_members)(dkv_replica *replica, const dkv_moment *at, const task *asker,
+                       dkv_slice question);
 } dkv_replica_hooks;
 
 struct dkv_replica {
@@ -87,6 +91,7 @@ struct dkv_replica {
     struct dkv_feed *feeds;          /* a list; NULL: no node follows this one */
     struct dkv_feed_ends *feed_ends; /* NULL: no follower wants names */
     struct dkv_follower *follower;   /* NULL: this node is none */
+    struct dkv_barriers *barriers;   /* NULL: no WAIT has concerned this node */
     struct dkv_witness *witness;     /* NULL: this node has never held for a snapshot */
 };
 

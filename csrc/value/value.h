@@ -141,6 +141,7 @@ struct dkv_context {
     dkv_notifications *notifications; /* commands add theirs; NULL: nobody wants them */
     uint8_t weight;                   /* a dkv_weight */
     dkv_budget *budget;               /* only for a heavy request */
+    struct dkv_audience *audience;    /* for PUBLISH in scripts; NULL: it returns 0 */
 };
 
 static inline const dkv_limits *dkv_limits_of(const dkv_context *context) {
