@@ -27,6 +27,11 @@
 #define LINKS_MAX 256
 #endif
 
+/* The entry of node `i` in the map. */
+#ifndef MEMBER
+#define MEMBER(i, name) ((dkv_member){.id = (name)})
+#endif
+
 /* Room for the value in an answer. */
 #ifndef VALUE_BYTES
 #define VALUE_BYTES 16
@@ -462,7 +467,7 @@ static inline void setup_without(int count, uint8_t replication, unsigned absent
     CHECK(dkv_cluster_map_new("test", replication, &map) == DKV_OK);
     for (int i = 0; i < count; i++) {
         char id[] = {'n', (char)('1' + i), 0};
-        CHECK(dkv_cluster_map_add(map, &(dkv_member){.id = id}) == DKV_OK);
+        CHECK(dkv_cluster_map_add(map, &MEMBER(i, id)) == DKV_OK);
     }
     CHECK(dkv_ring_new(map, &ring) == DKV_OK);
     for (int i = 0; i < count; i++) {
