@@ -87,6 +87,8 @@
     X(WRITE_BY_OWN_CLOCK)   /* a node that is alone issues versions by its own clock */            \
     X(IGNORE_RECORDS)       /* of two clocks, one that is behind the stored records may count */   \
     X(FOLLOW_JUMP)          /* a node works with its own clock right after this has jumped */      \
+    X(TRUST_SLOW_PING)      /* a node takes each comparison of clocks for exact */                 \
+    X(FORGET_FAST_PING)     /* ... or lets a slow one replace a better one */                      \
     X(READ_WHEN_WOKEN)      /* a node that was stopped answers reads without asking a peer */      \
     X(TRUST_SLOW_CLOCK)     /* a node that is alone serves keys that live by its own clock */      \
     X(TRUST_FAR_CLOCK)      /* a clock that is a little slow makes a very fast one count */        \
@@ -329,6 +331,11 @@
     X(KEEP_WRONG_GUESS)     /* results count although a read has found another state */            \
     X(KEEP_WITHOUT_MEMBER)  /* ... or although an earlier member has left the attempt */           \
     X(KEEP_OLD_TIME)        /* ... or although the reads have taken long */                        \
+    X(PROLONG_READ_KEY)     /* a key that was read alive outlives the time of its attempt */       \
+    X(EXPIRE_UNCHECKED)     /* an attempt without a check ends a key that it has read alive */     \
+    X(TIME_BEFORE_END)      /* an attempt's time stays before the end of an expired key */         \
+    X(TIME_BEFORE_READS)    /* ... or before that of a key which ended during its reads */         \
+    X(TIME_BEFORE_FIELD)    /* ... or before that of such a field */                               \
     X(FOLD_BEFORE_STAGE)    /* a commit checks a staged key against the version of its LOCK */     \
     X(READ_UNCHECKED)       /* bytes from the kernel's cache are kept without a check */           \
     X(TRUST_GUESS)          /* a transaction does not read a key that it has guessed */            \
@@ -448,6 +455,8 @@
     X(REPEAT_TRANSACTION)   /* a session repeats a MULTI or a script whose outcome is unknown */   \
     X(HIDE_UNKNOWN)         /* a session reports an unknown outcome like a refusal */              \
     X(SPLIT_MULTI)          /* a MULTI for several keys runs as one request for each */            \
+    X(SPLIT_LATE_MULTI)     /* a MULTI becomes a batch if an older node calls it late and large */ \
+    X(LATE_IS_LARGE)        /* a transaction that misses its deadline counts as too large */       \
     X(CUT_PIPELINE)         /* a node that stops closes connections within their pipelines */      \
     X(WAIT_PER_COMMAND)     /* each write of a pipeline waits again for a restart */               \
     X(PASS_REFUSED)         /* a write runs although an earlier one has waited too long */         \

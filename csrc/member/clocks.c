@@ -18,6 +18,10 @@
  *    keys from the later one. So no key ends early; replica/countdown.h ends them on time.
  * 5. A single clock that never had a verdict is only a guess. It decides nothing about keys with an
  *    end, and gives no versions.
+ * 6. A peer has read its clock at some moment of a round trip, so a comparison can be wrong by half
+ *    of that. Within this error, the clocks count as equal, or keep the offset that a faster round
+ *    trip has shown. Otherwise congestion in one direction would move the time, and end locks
+ * early.
  *
  * Whenever this node's own clock differs from the latest result, the node works with the result
  * instead, also while it has no links. So a jump of its clock has no effect before the peers have
@@ -222,6 +226,23 @@ static int64_t limited(uint64_t time_ms) {
     return (int64_t)(time_ms < TIME_MAX_MS ? time_ms : TIME_MAX_MS);
 }
 
+/* Rule 6. An offset just beyond the error counts only with its excess. */
+static void estimate_offset(peer *p, int64_t measured_ms, int64_t round_trip_ms) {
+    int64_t error_ms = (round_trip_ms + 1) / 2 + 1; /* both clocks are rounded */
+    bool knows_better = p->clock_known && p->error_ms < error_ms && !DKV_PLANTED(FORGET_FAST_PING);
+    int64_t expected_ms = knows_better ? p->offset_ms : 0;
+    int64_t excess_ms = llabs(measured_ms - expected_ms) - error_ms;
+    if (excess_ms > error_ms || DKV_PLANTED(TRUST_SLOW_PING)) {
+        p->offset_ms = measured_ms;
+    } else if (excess_ms > 0) {
+        p->offset_ms = expected_ms + (measured_ms > expected_ms ? excess_ms : -excess_ms);
+    } else {
+        p->offset_ms = expected_ms;
+    }
+    /* Clocks drift, so the better comparison ages. */
+    p->error_ms = knows_better && excess_ms <= 0 ? p->error_ms + 1 : error_ms;
+}
+
 void dkv_peers_sample_clock(dkv_peers *peers, const dkv_moment *at, uint16_t index,
                             dkv_told_time told, int64_t asked_ns) {
     peer *p = &peers->all[index];
@@ -232,7 +253,8 @@ void dkv_peers_sample_clock(dkv_peers *peers, const dkv_moment *at, uint16_t ind
     if (round_trip_ms > DKV_DRIFT_MAX_MS / 2) return;
     int64_t wall_ms = limited(told.wall_ms);
     p->sampled = true;
-    p->offset_ms = wall_ms - (int64_t)dkv_moment_machine_ms(at) + round_trip_ms / 2;
+    estimate_offset(p, wall_ms - (int64_t)dkv_moment_machine_ms(at) + round_trip_ms / 2,
+                    round_trip_ms);
     p->clock_known = true;
     p->verdict = told.verdict;
     p->clock_ms = p->corrected_ms = p->own_clock_ms + p->offset_ms;

@@ -87,6 +87,7 @@ typedef struct peer {
     bool sampled;           /* offset_ms is valid: the peer has sent its time on this `link` */
     int64_t sampled_ns;     /* when it last sent its time, in a HELLO_REPLY or PONG */
     int64_t offset_ms;      /* its wall clock minus ours */
+    int64_t error_ms;       /* by how much that may be wrong */
     bool clock_known;       /* it has sent its time since this node was started */
     dkv_clock_verdict verdict; /* then: see rule 2 of clocks.c */
     int64_t clock_ms;          /* then: its wall clock minus our monotonic clock */
