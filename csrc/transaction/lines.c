@@ -164,11 +164,9 @@ void dkv_transaction_answer(dkv_replica *replica, const dkv_moment *at, dkv_tran
 void dkv_transaction_refuse(dkv_replica *replica, const dkv_moment *at, dkv_transaction *t, int err,
                             const char *why) {
     assert((!t->attempt || t->attempt->phase < DKV_ATTEMPT_COMMITS) && "rule 9");
-    bool is_much = t->n_named > DKV_TRANSACTION_KEYS_FORMER &&
-                   (err == DKV_ERR_DEADLINE || err == DKV_ERR_BUSY);
     dkv_reply reply = {.err = err,
                        .outcome = DKV_OUTCOME_NOT_APPLIED,
-                       .is_too_large = err == DKV_ERR_INVALID || is_much,
+                       .is_too_large = err == DKV_ERR_INVALID || DKV_PLANTED(LATE_IS_LARGE),
                        .detail = dkv_slice_of(why)};
     dkv_transaction_end(replica, at, t, &reply);
 }

@@ -215,6 +215,19 @@ def backups(facts: Examination, fixes: Fixes) -> Findings:
         yield Finding("backups", [], "the cluster has no continuous backup.", fix, "advice")
 
 
+def transactions(facts: Examination, fixes: Fixes) -> Findings:
+    """MULTIs that were not atomic. A bulk load may not care, so this is only advice."""
+    if at := facts.having("redis_batches"):
+        n = sum(facts.answers[node].redis_batches for node in at)
+        message = f"{n:,} MULTI{'s' * (n != 1)} at {listed(at)} ran as a batch, not atomically."
+        fix = (
+            "If atomicity matters, stay within 10,000 keys and 65,536 commands, leave out commands "
+            "such as SCAN and FLUSHDB, and don't set `listen.plain_multi` to batch. "
+            "After a WATCH, such a MULTI fails instead."
+        )
+        yield Finding("transactions", at, message, fix, "advice")
+
+
 # ---- how a cluster is set up ----
 
 
@@ -331,6 +344,7 @@ CHECKS: dict[str, Callable[[Examination, Fixes], Findings]] = {
         disk,
         index,
         backups,
+        transactions,
         copies,
         settings,
         versions,

@@ -54,6 +54,17 @@ static void keys_of_other_nodes_are_read(void) {
     teardown();
 }
 
+static void a_late_transaction_is_not_too_large(void) {
+    char text[4096] = "INCR x";
+    for (unsigned i = 0; i < 200; i++)
+        snprintf(text + strlen(text), sizeof text - strlen(text), "; INCR k%u", i);
+    begin_with_three();
+    hold_all();
+    const answer *a = send_with(H, text, (dkv_request){.op = DKV_OP_TRANSACTION, .timeout_ms = 50});
+    CHECK(await(a)->err == DKV_ERR_DEADLINE && !a->is_too_large);
+    teardown();
+}
+
 static void a_transaction_has_at_most_ten_thousand_keys(void) {
     begin_with_three();
     const answer *a = await(transact(H, COUNT_UP(10001)));
@@ -132,6 +143,7 @@ static void below_level_4_no_key_is_long(void) {
 static const check_test tests[] = {
     CHECK_TEST(independent_keys_share_a_run),
     CHECK_TEST(keys_of_other_nodes_are_read),
+    CHECK_TEST(a_late_transaction_is_not_too_large),
     CHECK_SLOW_TEST(a_transaction_has_at_most_ten_thousand_keys),
     CHECK_SLOW_TEST(a_large_attempt_has_few_steps_in_flight),
     CHECK_TEST(a_large_attempt_may_take_three_seconds),

@@ -213,6 +213,23 @@ static void a_multi_that_the_node_finds_too_large_is_a_batch_unless_it_is_watche
     owner_del(o);
 }
 
+static void a_late_multi_is_no_batch(void) {
+    CHECK(dkv_plant_choose(getenv("DKV_PLANT")) == DKV_OK);
+    redis_owner *o = owner_new();
+    o->defers = true;
+    send_text(o, "MULTI\nINCR a\nINCR b\nEXEC\n");
+    owner_request sent = o->waiting[--o->n_waiting];
+    dkv_reply of_older_node = {.err = DKV_ERR_DEADLINE,
+                               .outcome = DKV_OUTCOME_NOT_APPLIED,
+                               .is_too_large = true,
+                               .detail = dkv_slice_of("late")};
+    dkv_redis_reply(&o->session, sent.id, &of_older_node);
+    dkv_buf_free(&sent.bytes);
+    send_text(o, "");
+    CHECK(begins(o, "+OK\r\n+QUEUED\r\n+QUEUED\r\n-", false) && o->submits == 1 && !o->batches);
+    owner_del(o);
+}
+
 static void a_script_that_touches_another_key_keeps_its_place_in_a_pipeline(void) {
     redis_owner *o = owner_new();
     o->defers = true;
@@ -388,6 +405,7 @@ static const check_test tests[] = {
     CHECK_SLOW_TEST(only_their_bytes_limit_the_keys_of_mset_mget_and_del),
     CHECK_TEST(commands_without_keys_run_only_after_the_commit),
     CHECK_TEST(a_multi_that_the_node_finds_too_large_is_a_batch_unless_it_is_watched),
+    CHECK_TEST(a_late_multi_is_no_batch),
     CHECK_TEST(a_script_that_touches_another_key_keeps_its_place_in_a_pipeline),
     CHECK_TEST(scripts_that_keep_to_their_key_run_at_the_same_time),
     CHECK_TEST(exec_needs_a_successful_watch_of_each_key),

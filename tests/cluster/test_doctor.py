@@ -16,6 +16,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 from processes import PATIENCE_S, free_ports, wait_until
+from redis_clients import connect
 
 import dkv
 import support
@@ -240,3 +241,11 @@ def test_an_unfinished_restore_is_a_problem():
         assert not any("restore" in one.message for one in of(client, "backups"))
         client.put(backup_watch.MARKER, b"")
         assert "dkv restore" in fires(client, "backups", "restore has not finished").fix
+
+
+def test_a_multi_that_ran_as_a_batch_is_reported():
+    with started(1) as (cluster, client), connect(cluster) as redis:
+        redis.pipeline().incr("a").incr("b").execute()
+        assert not of(client, "transactions")
+        redis.pipeline().incr("a").dbsize().execute()
+        assert fires(client, "transactions", "1 MULTI at n1").nodes == ["n1"]

@@ -61,9 +61,8 @@ static bool is_setback(const dkv_replica *replica, const dkv_moment *at,
         return false;
     if (dkv_op_writes(asked->op) && reply->outcome != DKV_OUTCOME_NOT_APPLIED) return false;
     if (at->now_ns < dkv_waiter_grace_ns(replica, kept)) return true;
-    /* A session splits the first two kinds, and a heavy request waits for memory by itself. */
-    return may_pass && !asked->is_group && !reply->is_too_large &&
-           asked->weight != DKV_WEIGHT_HEAVY;
+    /* A session splits a group, and a heavy request waits for memory by itself. */
+    return may_pass && !asked->is_group && asked->weight != DKV_WEIGHT_HEAVY;
 }
 
 bool dkv_retry_after_setback(dkv_replica *replica, const dkv_moment *at,
