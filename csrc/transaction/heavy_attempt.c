@@ -127,6 +127,7 @@ static bool run(dkv_heavy *h) {
     for (;;) {
         h->attempt.read_ms = h->attempt.n_slots == 1 && !h->has_decision ? asked_ms : 0;
         h->budget.values_bytes = 0;
+        dkv_attempt_settle_time(h->replica, &h->at, &h->attempt);
         bool is_final = dkv_attempt_run(h->replica, &h->at, &h->attempt);
         if (!dkv_heavy_find_room(h)) return false;
         if (is_final) return true;

@@ -6,8 +6,8 @@
  * Rules:
  * 1. Each attempt has a new version as its *id*. Its *fence* is DKV_FENCE_MS after the id.
  * 2. Read: the attempt locks the keys that its commands always change, and peeks at the others. A
- *    lock is a record without an end that contains the key's state. Expiry is judged when the key
- *    is read. A needless lock would cost two writes, and give the key a new version.
+ *    lock is a record without an end that contains the key's state. All keys expire by one time
+ *    (one_time.c). A needless lock would cost two writes, and give the key a new version.
  * 3. Run: the commands run on copies. If they touch or change a further key, the attempt reads or
  *    locks that one. With scripts or watches, it first only peeks. If it can, it *guesses* instead:
  *    it runs on the records of the own store. The results count only when steps have read all keys,

@@ -29,6 +29,16 @@ pytestmark = pytest.mark.release
         ("FIELDS_BY_GUESS", "test_field_clocks", "a_guessed_time_decides_nothing"),
         ("FIELDS_END_EARLY", "test_field_clocks", "no_field_ends_early_by_one_of_two_clocks"),
         ("OUTLIVE_FIELD", "test_field_clocks", "a_watch_sees_each_field_end"),
+        # Transactions and time.
+        ("PROLONG_READ_KEY", "test_one_time", "a_locked_key_ends_with_one_that_is_read_later"),
+        ("EXPIRE_UNCHECKED", "test_one_time", "a_slow_heavy_read_finds_a_renewed_key"),
+        ("TIME_BEFORE_END", "test_one_time", "the_time_is_after_a_missing_keys_end"),
+        ("TIME_BEFORE_READS", "test_one_time", "and_with_one_that_has_left_no_trace"),
+        ("TIME_BEFORE_FIELD", "test_one_time", "fields_end_together"),
+        ("TRUST_SLOW_PING", "test_one_time", "slow_pings_do_not_move_a_right_clock"),
+        ("FORGET_FAST_PING", "test_one_time", "nor_do_they_undo_a_correction"),
+        ("LATE_IS_LARGE", "test_many_keys", "a_late_transaction_is_not_too_large"),
+        ("SPLIT_LATE_MULTI", "test_session", "a_late_multi_is_no_batch"),
         # In campaigns, nearly all pages are in memory.
         ("BELIEVE_PARTIAL_RUN", "test_tree_runs", "a_run_that_lacks_pages_has_no_effect"),
         ("DRAW_AGAIN", "test_tree_runs", "each_run_has_the_same_time_and_random_numbers"),

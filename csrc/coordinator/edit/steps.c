@@ -472,16 +472,21 @@ static int run_stage(dkv_replica *replica, dkv_edit *edit, write_request *w, con
 }
 
 /* PEEK and LOCK of a key without a lock. If somebody may have to announce an expired value, the
- * lock keeps it, because the attempt may change nothing (replica/notifier.h, rule 6). */
+ * lock keeps it, because the attempt may change nothing (replica/notifier.h, rule 6). It also keeps
+ * one that may still live by other clocks: the next attempt needs its end (transaction/one_time.c).
+ */
 static int run_read(dkv_replica *replica, dkv_edit *edit, write_request *w, const dkv_step *step) {
     dkv_step result = found(replica, edit, w->r.hash.token);
     dkv_state kept = result.state;
-    if (dkv_edit_hides_expired(edit) && edit->keeps_expired) {
+    bool tells = dkv_has(replica->options.features->level, DKV_FEATURE_ONE_TIME);
+    if (dkv_edit_hides_expired(edit) && (edit->keeps_expired || tells)) {
         dkv_record stored = edit->before;
-        if (dkv_record_names_pages(&stored)) stored = dkv_record_remains(&stored);
-        if (!DKV_PLANTED(LOCK_DROPS_EXPIRED))
-            kept = (dkv_state){true, stored.type, stored.expires_ms, .bytes = stored.value};
+        bool is_recent =
+            dkv_hlc_ms(edit->ballot.hlc) < dkv_end_ms(stored.expires_ms) + 2 * DKV_DRIFT_MAX_MS;
         result.state.end = stored.expires_ms;
+        if (dkv_record_names_pages(&stored)) stored = dkv_record_remains(&stored);
+        if ((edit->keeps_expired || is_recent) && !DKV_PLANTED(LOCK_DROPS_EXPIRED))
+            kept = (dkv_state){true, stored.type, stored.expires_ms, .bytes = stored.value};
     }
     int err = keep_result(replica, w->update, &result);
     return err || step->kind == DKV_STEP_PEEK ? err : lock(edit, step, kept, NULL);
