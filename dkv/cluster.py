@@ -62,6 +62,8 @@ class Cluster(Faults, Operations, Closing, display.Tabular):
       `directory` was last used with, or one for each machine, or 5.
     - `replication`: the number of copies of each value. Default: 3, or the number of nodes if that
       is less.
+    - `teams`: whether a new cluster places its keys on teams, see `dkv.Ring`. One that exists in
+      `directory` keeps its placement; `Client.plan` can regroup it.
     - `directory`: where data, configuration and logs are kept. If an earlier cluster of the same
       nodes used it, the new one continues with its data, and with weights and a replication that
       were changed while it ran. Default: a temporary directory, which is removed at the end unless
@@ -118,6 +120,7 @@ class Cluster(Faults, Operations, Closing, display.Tabular):
         nodes: int | Nodes | None = None,
         replication: int | None = None,
         *,
+        teams: bool = False,
         directory: str | os.PathLike[str] | None = None,
         keep: bool = False,
         port: int = 0,
@@ -159,7 +162,7 @@ class Cluster(Faults, Operations, Closing, display.Tabular):
         )
         self._site: Site[Any]
         if machines is not None or recorded:
-            wish = Wish(machines, nodes, replication, port, ssh_config, wheel)
+            wish = Wish(machines, nodes, replication, port, ssh_config, wheel, teams=teams)
             ending: Ending = "stay" if directory is not None else "stop" if keep else "remove"
             self._site = Machines(setup, wish, ending)
         elif systemd or remote_directory or ssh_config or wheel:
@@ -167,7 +170,7 @@ class Cluster(Faults, Operations, Closing, display.Tabular):
                 "systemd, remote_directory, ssh_config and wheel need machines"
             )
         else:
-            self._site = LocalSite(setup, nodes, replication, directory, port)
+            self._site = LocalSite(setup, nodes, replication, directory, port, teams)
         self._open(directory, keep)
 
     @classmethod

@@ -13,6 +13,7 @@ from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any, SupportsIndex
 
 from dkv import _core
+from dkv._teams import team_of
 from dkv._views import balance as _balance
 from dkv._views import display
 from dkv.errors import InvalidArgumentError
@@ -216,6 +217,12 @@ class Ring:
     over as many zones as possible, then over as many hosts as possible. Nodes without a zone are
     spread over hosts only.
 
+    With `teams=True`, groups of N nodes hold the same keys, which makes large clusters faster.
+    Teams need equal weights; otherwise the argument has no effect.
+
+    >>> Ring(7, teams=True).teams
+    (('n1', 'n2', 'n3'), ('n4', 'n5', 'n6'), ('n7',))
+
     Iterating yields a row for each node, so `pandas.DataFrame(ring)` works. `nodes` has their ids.
 
     Raises `InvalidArgumentError` if `replication` is not 1 to 5 or exceeds the number of nodes, and
@@ -227,12 +234,12 @@ class Ring:
     _members: tuple[Member, ...]
     _native: _core.Ring
 
-    def __init__(self, nodes: int | Nodes, replication: int = 3) -> None:
+    def __init__(self, nodes: int | Nodes, replication: int = 3, *, teams: bool = False) -> None:
         if _is_count(nodes):
             nodes = _free_ids(nodes, ())
         members = sorted(_members_of(nodes), key=lambda member: member.id)
-        self._members = tuple(members)
-        self._native = _core.Ring(replication, [_fields_of(member) for member in members])
+        self._members = tuple(_in_teams(members, replication) if teams else members)
+        self._native = _core.Ring(replication, [_fields_of(member) for member in self._members])
 
     # ---- the nodes of one key ----
 
@@ -308,6 +315,18 @@ class Ring:
     def replication(self) -> int:
         """N: how many nodes hold each key."""
         return self._native.replication
+
+    @property
+    def teams(self) -> tuple[tuple[str, ...], ...]:
+        """The groups of up to N nodes that hold the same keys. Empty if the ring has no teams.
+
+        Nodes of other teams stand in for the members that an incomplete team lacks.
+        """
+        teams: dict[int, list[str]] = {}
+        for member in self._members:
+            if (number := team_of(member.token_name, member.token_indices)) is not None:
+                teams.setdefault(number, []).append(member.id)
+        return tuple(tuple(sorted(teams[number], key=len)) for number in sorted(teams))
 
     @property
     def intervals(self) -> int:
@@ -397,8 +416,8 @@ class Ring:
         if isinstance(node, Member):
             if fields:
                 raise TypeError("fields cannot be given together with a Member")
-            return Ring((*self._members, node), self.replication)
-        return Ring((*self._members, Member(node, **fields)), self.replication)
+            return self._followed_by((*self._members, node), self.replication)
+        return self._followed_by((*self._members, Member(node, **fields)), self.replication)
 
     def without_node(self, node: str) -> "Ring":
         """A ring without `node`.
@@ -406,7 +425,7 @@ class Ring:
         >>> Ring(["n1", "n2"], replication=1).without_node("n2").nodes
         ('n1',)
         """
-        return Ring(self._members_without(self._chosen([node])), self.replication)
+        return self._followed_by(self._members_without(self._chosen([node])), self.replication)
 
     def what_if(
         self,
@@ -417,6 +436,7 @@ class Ring:
         remove_zones: str | Iterable[str] = (),
         weights: Mapping[str, int] | None = None,
         replication: int | None = None,
+        regroup: bool = False,
     ) -> WhatIf:
         """Shows which fraction of the data would move, and how even the ring would be afterwards.
 
@@ -426,8 +446,10 @@ class Ring:
         - `remove`, `remove_zones`: nodes, and whole zones, that leave.
         - `weights`: new weights, by node.
         - `replication`: another number of copies.
+        - `regroup`: forms as many complete teams as possible.
 
-        The new tokens are hashed. `Client.plan` chooses them, and so gives a more even ring.
+        Without teams, the new tokens are hashed. `Client.plan` chooses them, and so gives a more
+        even ring.
 
         >>> ring = Ring(5)
         >>> round(ring.what_if(add=1).moved, 3)  # about 1 of 6
@@ -453,15 +475,20 @@ class Ring:
         for node in set(weights).difference(one.id for one in members):
             raise InvalidArgumentError(f"there is no node {node!r} in the ring after the change")
         members = [_weighted(one, weights[one.id]) if one.id in weights else one for one in members]
-        return self._change_to(
-            Ring(members, self.replication if replication is None else replication)
-        )
+        copies = self.replication if replication is None else replication
+        return self._change_to(self._followed_by(members, copies, regroup))
+
+    def _followed_by(self, members: Iterable[Member], copies: int, regroup: bool = False) -> "Ring":
+        """The ring after a change, which keeps the teams if there are any."""
+        if regroup or self.teams:
+            members = _in_teams(members, copies, self, regroup)
+        return Ring(members, copies)
 
     def _newcomers(self, count: int, staying: Sequence[Member], zone: str | None) -> list[Member]:
         """Nodes of weight 1, with as many tokens as the others have for each unit of weight."""
         tokens = sum(len(one.token_indices or range(_TOKENS * one.weight)) for one in self._members)
         each = max(1, round(tokens / sum(one.weight for one in self._members)))
-        indices = None if each == _TOKENS else range(each)
+        indices = None if each == _TOKENS or self.teams else range(each)
         zones: Counter[str] = Counter()
         for one in staying:
             if one.zone and zone is None:
@@ -576,6 +603,16 @@ def _members_of(nodes: Nodes) -> list[Member]:
     return [node if isinstance(node, Member) else Member(node) for node in nodes]
 
 
+def _in_teams(
+    members: Iterable[Member], copies: int, before: Ring | None = None, regroup: bool = False
+) -> list[Member]:
+    """The members with the tokens of their teams, or without teams if their weights differ."""
+    wanted = [_fields_of(member) for member in members]
+    former = [_fields_of(member) for member in before.members] if before else None
+    placed = _core.plan_teams(copies, wanted, before.replication if before else 0, former, regroup)
+    return [Member(*fields) for fields in placed]
+
+
 def _is_count(nodes: object) -> "TypeIs[int]":
     """NumPy's integers are numbers of nodes too, but its arrays are lists."""
     return isinstance(nodes, SupportsIndex) and not isinstance(nodes, bool | Iterable)
@@ -600,7 +637,7 @@ def _in_zone(member: Member, zone: str) -> Member:
 def _weighted(member: Member, weight: int) -> Member:
     """A node whose tokens were chosen loses the last of them, or gets hashed ones."""
     changed = replace(member, weight=weight)
-    if member.token_indices is None:
+    if member.token_indices is None or team_of(member.token_name, member.token_indices) is not None:
         return changed
     Ring([replace(changed, token_indices=None)], 1)  # checks the weight
     own = dict.fromkeys(member.token_indices)

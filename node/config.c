@@ -13,6 +13,7 @@
 #include "base/err.h"
 #include "listen.h"
 #include "replica/replica.h"
+#include "ring/team_plan.h"
 
 #define TIMING_MAX_MS 600000u
 #define MIB (UINT64_C(1) << 20)
@@ -26,6 +27,7 @@ typedef struct reading {
     const yaml_node_t *ping_or_silence; /* whichever comes last in the file */
     bool replication_ok;                /* `replication` was read without errors */
     bool nodes_ok;
+    bool has_teams;
     dkv_member *member; /* the member being read */
 } reading;
 
@@ -598,6 +600,11 @@ static int read_replication(dkv_fields_file *file, const char *key, const yaml_n
     return err;
 }
 
+static int read_teams(dkv_fields_file *file, const char *key, const yaml_node_t *value, void *to) {
+    (void)to;
+    return dkv_fields_bool(file, key, value, &reading_of(file)->has_teams);
+}
+
 static int read_registry(dkv_fields_file *file, const char *key, const yaml_node_t *value,
                          void *to) {
     (void)to;
@@ -621,6 +628,7 @@ static const dkv_field file_fields[] = {
     {"cluster", DKV_REQUIRED, read_cluster, 0},
     {"cluster_id", DKV_EXPLICIT, read_cluster_id, 0}, /* the first release had none */
     {"replication", DKV_REQUIRED, read_replication, 0},
+    {"teams", DKV_OPTIONAL, read_teams, 0},
     {"registry", DKV_OPTIONAL, read_registry, 0},
     {"node", DKV_EXPLICIT, read_own_id, offsetof(dkv_config, node)},
     {"data", DKV_REQUIRED, read_data, offsetof(dkv_config, data)},
@@ -721,6 +729,9 @@ static int read_document(dkv_fields_file *file, const yaml_node_t *root) {
     int replication_err = check_replication(file, config);
     int node_err = resolve_node(file, config);
     if (!err) err = replication_err;
+    if (!err && reading_of(file)->has_teams && dkv_teams_plan(config->map, (dkv_team_options){0})) {
+        return dkv_fields_no_memory(file);
+    }
     return err ? err : node_err;
 }
 

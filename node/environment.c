@@ -7,6 +7,7 @@
 #include <string.h>
 
 #include "base/err.h"
+#include "ring/team_plan.h"
 #include "rpc/address.h"
 
 #define PLAIN_DISTANCE 1000u /* from the gRPC port to the client port, as in `dkv new-config` */
@@ -103,6 +104,13 @@ static int read_replication(dkv_cluster_map *map, dkv_fields_errors *errors) {
                   text, most);
 }
 
+static int read_teams(dkv_cluster_map *map, dkv_fields_errors *errors) {
+    const char *text = variable("DKV_NODE_TEAMS");
+    if (!text || strcmp(text, "false") == 0) return DKV_OK;
+    if (strcmp(text, "true") == 0) return dkv_teams_plan(map, (dkv_team_options){0});
+    return refuse(errors, "DKV_NODE_TEAMS: \"%.80s\" is neither true nor false", text);
+}
+
 static int read_cluster_id(dkv_cluster_map *map, dkv_fields_errors *errors) {
     const char *text = variable("DKV_NODE_CLUSTER_ID");
     map->cluster_id = text ? dkv_config_cluster_id_of(text) : 0;
@@ -138,6 +146,7 @@ static int read_cluster(dkv_config *config, const char *nodes, dkv_fields_errors
     err = nodes ? add_nodes(map, nodes, errors)
                 : add_node(map, config->node, "127.0.0.1:7001", errors);
     if (!err) err = read_replication(map, errors);
+    if (!err) err = read_teams(map, errors);
     if (!err) err = read_cluster_id(map, errors);
     return err || dkv_cluster_map_find(map, config->node) >= 0 ? err : join_members(config);
 }

@@ -67,6 +67,9 @@
     X(END_ON_LOST)          /* a change ends although only former replicas of a key are left */    \
     X(RETURN_TO_LOST)       /* a cancelled change gives keys back to lost members only */          \
     X(PLAN_FOR_LOST)        /* a change begins that moves keys to lost members only */             \
+    X(TEAM_IN_ONE_ZONE)     /* a team has two members in one zone */                               \
+    X(BALANCE_TEAMS)        /* balancing changes the tokens of a team's member */                  \
+    X(TEAMS_TOO_EARLY)      /* teams form below their feature level */                             \
     X(IGNORE_HEIRS)         /* a new replica ignores what another one has from a lost member */    \
     X(LOSE_RUNNING)         /* a change gives up a member that can be reached */                   \
     X(LOSE_AT_ANY_LEVEL)    /* a change gives up a member below feature level 2 */                 \

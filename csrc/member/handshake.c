@@ -6,6 +6,7 @@
 #include "base/err.h"
 #include "base/plant.h"
 #include "member/internal.h"
+#include "ring/teams.h"
 
 #define OTHER_MAPS_MAX 16u /* replies with another map on one link; then the maps do not fit */
 
@@ -48,11 +49,18 @@ bool dkv_peers_is_of_other_cluster(const dkv_peers *peers, const dkv_hello *hell
            hello->cluster_id != map->cluster_id;
 }
 
+/* A new cluster can have teams before it has their level. */
+static unsigned needed_level(const dkv_peers *peers) {
+    unsigned level = peers->options.features(peers->options.user).level;
+    bool is_early = !dkv_has(level, DKV_FEATURE_TEAMS) && dkv_map_has_teams(peers->options.map);
+    return is_early ? DKV_FEATURE_TEAMS : level;
+}
+
 /* Whether the sender's build does not support the feature level of this node. The level of a node
  * with the earlier map does not count (node/features.c, rule 5). */
 static bool is_too_old(const dkv_peers *peers, const dkv_hello *hello) {
     return hello->epoch <= peers->options.map->epoch && !DKV_PLANTED(MEET_ANY_BUILD) &&
-           hello->features.highest < peers->options.features(peers->options.user).level;
+           hello->features.highest < needed_level(peers);
 }
 
 /* The same the other way round. */
@@ -193,7 +201,7 @@ static void explain_mismatch(const dkv_peers *peers, uint16_t index, const dkv_h
         snprintf(why, DKV_PEERS_WHY_MAX,
                  "cannot be used: its version of dkv does not support feature level %u, which the "
                  "cluster has; upgrade it",
-                 (unsigned)peers->options.features(peers->options.user).level);
+                 needed_level(peers));
     } else if (is_too_new(peers, hello)) {
         snprintf(why, DKV_PEERS_WHY_MAX,
                  "cannot be used: it has feature level %u, which this version of dkv does not "

@@ -28,6 +28,7 @@
 #include "base/plant.h"
 #include "node/internal.h"
 #include "ring/map_change.h"
+#include "ring/roster.h"
 #include "wire/wire.h"
 
 /* The largest encoded map. The facts of a node contain its map and the next one, and need some room
@@ -134,6 +135,11 @@ static int next_map(const dkv_node *node, const dkv_moment *at, const dkv_cluste
         "some keys would be left only on nodes that were declared lost: remove or replace these "
         "nodes first, or in the same plan";
     if (dkv_map_may_strand_keys(wanted) && !DKV_PLANTED(PLAN_FOR_LOST)) return DKV_ERR_PRECONDITION;
+    /* Earlier releases plan without regard to teams. */
+    *why = "this change would break the cluster's teams: plan it with dkv 0.6 or later";
+    err = dkv_teams_check(wanted);
+    if (err == DKV_ERR_NO_MEMORY) *why = dkv_err_sentence(err);
+    if (err) return err;
     *why = "the new cluster map is not valid";
     return dkv_map_begin(map, wanted, out);
 }
@@ -180,6 +186,15 @@ static void recover(dkv_node *node, const dkv_moment *at, uint64_t handle,
     dkv_buf_free(&encoded);
 }
 
+/* A cluster that has begun in teams keeps them at any level (member/handshake.c). */
+static bool forms_teams_too_early(dkv_node *node, const dkv_moment *at,
+                                  const dkv_cluster_map *next) {
+    const dkv_cluster_map *map = dkv_map_of(node);
+    bool forms = !map->former && !dkv_map_has_teams(map) && dkv_map_has_teams(next);
+    return forms && !dkv_has(node->feature.kept.level, DKV_FEATURE_TEAMS) &&
+           !dkv_features_are_pending(node, at) && !DKV_PLANTED(TEAMS_TOO_EARLY);
+}
+
 void dkv_change_request(dkv_node *node, const dkv_moment *at, uint64_t handle,
                         const dkv_cluster_map *next, bool cancels) {
     dkv_change *change = &node->change;
@@ -189,6 +204,10 @@ void dkv_change_request(dkv_node *node, const dkv_moment *at, uint64_t handle,
         err = DKV_ERR_INVALID;
         why =
             "the new cluster map is too large: use lower weights, so that nodes have fewer tokens";
+    }
+    if (!err && forms_teams_too_early(node, at, next)) {
+        err = DKV_ERR_PRECONDITION;
+        why = "teams need feature level 6: upgrade all nodes, and run `dkv upgrade finish`";
     }
     if (err) {
         dkv_buf_free(&change->asked);

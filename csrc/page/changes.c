@@ -5,6 +5,8 @@
 #include "base/err.h"
 #include "base/grow.h"
 #include "ring/balance.h"
+#include "ring/team_plan.h"
+#include "ring/teams.h"
 
 #define PAUSE_NS INT64_C(100000000) /* between two looks */
 #define AGAIN_NS \
@@ -67,6 +69,9 @@ static int edit(const dkv_world *world, dkv_wanted_change wanted, const dkv_clus
         err = put_new(world, map, wanted.adds, removes ? &now->members[wanted.removes] : NULL);
     }
     if (!err) err = dkv_cluster_map_check(map, NULL, 0);
+    if (!err && dkv_map_has_teams(now)) {
+        err = dkv_teams_plan(map, (dkv_team_options){.before = dkv_world_ring(world)});
+    }
     if (!err) err = balance(map, removes ? DKV_CHANGE_NOBODY : wanted.adds);
     DKV_EACH_MEMBER(m, lost) {
         dkv_member member = lost->members[m];

@@ -1,9 +1,11 @@
-/* dkv._core.balance chooses tokens for the nodes that join a ring. */
+/* dkv._core.balance and dkv._core.plan_teams choose the tokens of nodes. */
 #include <stdlib.h>
 
+#include "base/err.h"
 #include "py/args.h"
 #include "py/core_module.h"
 #include "ring/balance.h"
+#include "ring/team_plan.h"
 
 static PyObject *result_new(const dkv_cluster_map *map, const double *fair) {
     PyObject *indices = PyTuple_New(map->n_members), *shares = PyTuple_New(map->n_members);
@@ -49,7 +51,45 @@ static PyObject *module_balance(PyObject *module, PyObject *args) {
     return result;
 }
 
+static PyObject *members_new(const dkv_cluster_map *map) {
+    PyObject *members = PyList_New(map->n_members);
+    for (uint16_t m = 0; members && m < map->n_members; m++) {
+        PyObject *one = dkv_py_member_new(&map->members[m]);
+        if (!one || PyList_SetItem(members, m, one)) Py_CLEAR(members);
+    }
+    return members;
+}
+
+static PyObject *module_plan_teams(PyObject *module, PyObject *args) {
+    const dkv_py_errors *errors = &((const dkv_core_state *)PyModule_GetState(module))->errors;
+    PyObject *n, *members, *former_n, *former_members, *result = NULL;
+    dkv_cluster_map *map, *former = NULL;
+    int regroups;
+    if (!PyArg_ParseTuple(args, "OOOOp:plan_teams", &n, &members, &former_n, &former_members,
+                          &regroups) ||
+        dkv_py_map_new(errors, "ring", n, members, &map)) {
+        return NULL;
+    }
+    if (former_members == Py_None ||
+        !dkv_py_map_new(errors, "ring", former_n, former_members, &former)) {
+        dkv_ring *before = NULL;
+        int err;
+        Py_BEGIN_ALLOW_THREADS;
+        err = former ? dkv_ring_new(former, &before) : DKV_OK;
+        if (!err) err = dkv_teams_plan(map, (dkv_team_options){before, .regroups = regroups});
+        Py_END_ALLOW_THREADS;
+        result = err ? dkv_py_raise(errors, err, NULL) : members_new(map);
+        dkv_ring_del(before);
+        dkv_cluster_map_del(former);
+    }
+    dkv_cluster_map_del(map);
+    return result;
+}
+
 static PyMethodDef functions[] = {
+    {"plan_teams", module_plan_teams, METH_VARARGS,
+     "plan_teams(replication, members, former_replication, former, regroups, /)\n--\n\nReturns the "
+     "members with the tokens of their teams."},
     {"balance", module_balance, METH_VARARGS,
      "balance(replication, members, n_tokens, /)\n--\n\nReturns the token indices and the fair "
      "share of each member."},

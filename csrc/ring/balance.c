@@ -5,6 +5,9 @@
 #include <string.h>
 
 #include "base/err.h"
+#include "base/plant.h"
+#include "ring/domains.h"
+#include "ring/teams.h"
 
 #define OWNERS 0.25       /* how much the shares of owners count, compared with those of replicas */
 #define GOOD_ENOUGH 1.045 /* no member holds more than this, relative to its fair share */
@@ -64,15 +67,6 @@ static void fill(double total, const double *weights, const double *least, const
     }
 }
 
-static bool same_domain(const dkv_member *a, const dkv_member *b) {
-    if (*a->zone || *b->zone) return strcmp(a->zone, b->zone) == 0;
-    return strcmp(a->host, b->host) == 0;
-}
-
-static bool same_host(const dkv_member *a, const dkv_member *b) {
-    return strcmp(a->host, b->host) == 0;
-}
-
 /* Numbers the groups of members that are the same. Returns how many there are. */
 static unsigned group(const dkv_cluster_map *map,
                       bool (*same)(const dkv_member *, const dkv_member *), uint16_t *out) {
@@ -127,7 +121,7 @@ int dkv_balance_fair_shares(const dkv_cluster_map *map, double *out) {
     memset(out, 0, n * sizeof *out);
     if (domain && room) {
         double *tables[5] = {room, room + n, room + 2 * n, room + 3 * n, room + 4 * n};
-        fair_shares(map, domain, group(map, same_domain, domain), tables, out);
+        fair_shares(map, domain, group(map, dkv_same_domain, domain), tables, out);
     }
     int err = domain && room ? DKV_OK : DKV_ERR_NO_MEMORY;
     free(domain);
@@ -519,8 +513,8 @@ static int balance_init(balance *b, const dkv_cluster_map *map, const uint32_t *
     b->more = b->owned + n;
     b->more_owned = b->more + n;
     b->goal = b->more_owned + n;
-    b->n_domains = group(map, same_domain, b->domain);
-    b->n_hosts = group(map, same_host, b->host);
+    b->n_domains = group(map, dkv_same_domain, b->domain);
+    b->n_hosts = group(map, dkv_same_host, b->host);
     int err = dkv_balance_fair_shares(map, b->fair);
     memcpy(b->goal, b->fair, n * sizeof *b->goal);
     DKV_EACH_MEMBER(m, map) {
@@ -557,6 +551,7 @@ static int resize_all(balance *b, const uint32_t *n_tokens, token *candidates) {
 }
 
 int dkv_balance(dkv_cluster_map *map, const uint32_t *n_tokens) {
+    if (dkv_map_has_teams(map) && !DKV_PLANTED(BALANCE_TEAMS)) return DKV_OK;
     balance b;
     token *candidates = calloc(DKV_CANDIDATES, sizeof *candidates);
     int err = balance_init(&b, map, n_tokens);

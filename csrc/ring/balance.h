@@ -26,7 +26,8 @@ int dkv_balance_fair_shares(const dkv_cluster_map *map, double *out);
 /* Chooses tokens until each member has as many as `n_tokens` says, by number. A new member has no
  * token_indices; other members keep most of their tokens. 0: nothing is chosen for this member.
  * If some member holds too much then, the new members get or lose more tokens, and at last the
- * others do. The map must be valid. NO_MEMORY: the map has changed, but is still valid. */
+ * others do. A map with teams stays as it is. The map must be valid. NO_MEMORY: the map has
+ * changed, but is still valid. */
 int dkv_balance(dkv_cluster_map *map, const uint32_t *n_tokens);
 
 #endif

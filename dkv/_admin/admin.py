@@ -348,6 +348,7 @@ class Admin(Keys):
         weights: Mapping[str, int] | None = None,
         addresses: Mapping[str, str] | None = None,
         replication: int | None = None,
+        regroup: bool = False,
     ) -> Plan:
         """Plans a change of the cluster, without beginning it: `Plan.apply` does.
 
@@ -357,6 +358,8 @@ class Admin(Keys):
         - `weights`, `addresses`: new values for existing nodes. The plain address of a node moves
           to the same machine, with the same port.
         - `replication`: another number of copies.
+        - `regroup`: forms as many complete teams as possible (see `Ring.teams`). With N nodes, no
+          key moves. A cluster with teams keeps them in any plan, unless the weights differ.
 
         If the plain addresses of all nodes have the same port, new nodes get one with this port.
 
@@ -377,8 +380,9 @@ class Admin(Keys):
             weights=weights,
             addresses=addresses,
             replication=replication,
+            regroup=regroup,
         )
-        return make_plan(self, known, after, status)
+        return make_plan(self, known, after, status, regroup)
 
     def change(self) -> Change | None:
         """The change of the cluster that is running, or None.

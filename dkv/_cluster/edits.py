@@ -12,7 +12,7 @@ from typing import Any
 from dkv._warn import warn
 from dkv.errors import PreconditionError
 
-_OF_THE_CLUSTER = ("cluster", "cluster_id", "replication", "registry", "nodes", "join")
+_OF_THE_CLUSTER = ("cluster", "cluster_id", "replication", "teams", "registry", "nodes", "join")
 
 
 def _find(text: str, key: str) -> re.Match[str] | None:

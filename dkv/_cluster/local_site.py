@@ -52,12 +52,13 @@ class LocalSite(Site[Process]):
         replication: int | None,
         directory: Directory | None,
         port: int,
+        teams: bool = False,
     ) -> None:
         super().__init__(setup)
         self._program = node_program.path()
         self._members, self._replication = _wanted_members(nodes, replication, directory)
         self.ring = Ring(self._members, min(self._replication, len(self._members)))
-        self._port = port
+        self._port, self._teams = port, teams
 
     def open(self) -> Sequence[Process]:
         given = self._members
@@ -85,7 +86,7 @@ class LocalSite(Site[Process]):
         wanted = described(self._members)
         former = self._read()
         if former is None:
-            former = {"nodes": wanted, "replication": self._replication}
+            former = {"nodes": wanted, "replication": self._replication, "teams": self._teams}
         nodes = former.get("nodes", {})
         if self.was_changed and nodes.keys() == wanted.keys():
             self._members, self._replication = members_in(nodes), former["replication"]
@@ -113,7 +114,8 @@ class LocalSite(Site[Process]):
             self._add_process(id, reserved, plain_port)
         # After a change, some nodes may belong to other programs.
         copies = min(self._replication, len(self._members))
-        self.ring = Ring([self.processes[m.id].described(m) for m in self._members], copies)
+        members = [self.processes[m.id].described(m) for m in self._members]
+        self.ring = Ring(members, copies, teams=former.get("teams", False))
 
     def _check_data(self, program: Path) -> None:
         """Asks dkv-node whether each node would start on its data, before any file is written."""

@@ -71,6 +71,8 @@ class Wish:
     wheel: Directory | None = None
     starts: bool = True
     """Whether opening the directory may start nodes."""
+    teams: bool = False
+    """Whether a new cluster has teams."""
 
 
 class Machines(Site[Remote]):
@@ -154,7 +156,7 @@ class Machines(Site[Remote]):
             self._place(member, machine, surveys[machine], self._wish.port)
             for member, machine in zip(members, itertools.cycle(self._wish.machines))
         ]
-        self.ring = Ring(placed, self.ring.replication)
+        self.ring = Ring(placed, self.ring.replication, teams=self._wish.teams)
         self._first = self._asked()
         return []
 
@@ -200,7 +202,8 @@ class Machines(Site[Remote]):
         for id, place in record["places"].items():
             self._add_process(id, Place(**place))
         members = [Runner.described(self.processes[m.id], m) for m in members_in(former["nodes"])]
-        self.ring = Ring(members, min(former["replication"], len(members)))
+        copies = min(former["replication"], len(members))
+        self.ring = Ring(members, copies, teams=former.get("teams", False))
 
     def _attach(self, former: dict[str, Any]) -> list[str]:
         """Returns the names of the settings that the arguments change."""

@@ -110,6 +110,7 @@ def read(
     if interval_ms:
         arguments["interval"] = int(interval_ms) / 1000
     replication = values.pop("replication", "")
+    teams = values.pop("teams", "") == "true"
     if values.get("tls") == "false":
         del values["tls"]
     has_port = any(member.id == id and member.plain for member in members)
@@ -117,4 +118,4 @@ def read(
         values.pop("listen.plain", None)  # `listen: 0.0.0.0` is for both ports
     if values:
         raise InvalidArgumentError(f"only dkv-node supports {', '.join(values)}")
-    return arguments | {"ring": Ring(members, int(replication))}
+    return arguments | {"ring": Ring(members, int(replication), teams=teams)}

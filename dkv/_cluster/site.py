@@ -174,6 +174,7 @@ class Site(ABC, Generic[_Runner]):
             "cluster_id": self.cluster_id,
             "replication": self.ring.replication,
             "nodes": described([one for one in self.ring.members if one.id in self.processes]),
+            "teams": bool(self.ring.teams),
             "ports": {id: process.port for id, process in self.processes.items()},
             "plain_ports": {id: process.plain_port for id, process in self.processes.items()},
             "was_changed": self.was_changed,
@@ -238,6 +239,7 @@ class Site(ABC, Generic[_Runner]):
             f"cluster: {_yaml(self.setup.name)}",
             *([f"cluster_id: {_yaml(self.cluster_id)}"] if self.cluster_id else []),
             f"replication: {self.ring.replication}",
+            *(["teams: true"] if self.ring.teams else []),
             *([f"registry: {_yaml(self.setup.registry)}"] if self.setup.registry else []),
             "nodes:",
         ]

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from dkv._portable.arguments import TOKENS_MAX, Member, members_of
-from dkv._portable.ring import CIRCLE, Rule, indices_of, lists_of, token_of, walk_from
+from dkv._portable.ring import CIRCLE, Rule, has_team, indices_of, lists_of, token_of, walk_from
 
 OWNERS = 0.25
 GOOD_ENOUGH = 1.045
@@ -172,6 +172,9 @@ def balance(
 ) -> tuple[tuple[tuple[int, ...] | None, ...], tuple[float, ...]]:
     """The token indices and the fair share of each member; see dkv_balance."""
     checked = members_of(replication, members)
+    if has_team(checked[0]):
+        fair = _fair_shares(replication, checked, Rule(replication, checked))
+        return tuple(tuple(indices_of(one)) for one in checked), tuple(fair)
     wanted = {m: min(n, TOKENS_MAX) for m, n in enumerate(n_tokens) if n}
     new = [m for m in wanted if checked[m].token_indices is None]
     search = _Search(replication, checked, new)

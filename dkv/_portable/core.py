@@ -10,6 +10,7 @@ from dkv._portable.ring import Ring as Ring
 from dkv._portable.ring import key_hash as key_hash
 from dkv._portable.ring import position as position
 from dkv._portable.tables import ALL, C
+from dkv._portable.team_plan import plan_teams as plan_teams
 from dkv.errors import InvalidArgumentError
 from dkv.node_program import needs_linux
 

@@ -9,6 +9,7 @@ from typing import Any
 
 from dkv._portable.arguments import Member, bytes_of, key_of, members_of, number_of
 from dkv._portable.tables import C
+from dkv._teams import team_of
 from dkv.errors import InvalidArgumentError
 
 CIRCLE = 2**64
@@ -39,13 +40,18 @@ def indices_of(member: Member) -> Sequence[int]:
     return member.token_indices or range(C["TOKENS_PER_WEIGHT"] * member.weight)
 
 
+def has_team(member: Member) -> bool:
+    """Whether it has the tokens of a team."""
+    return team_of(member.token_name, member.token_indices) is not None
+
+
 class Rule:
     """Chooses preference lists. Members are numbers."""
 
     def __init__(self, replication: int, members: Sequence[Member]) -> None:
         self.domains = [("zone", one.zone) if one.zone else ("host", one.host) for one in members]
         kinds: list[Sequence[Any]] = [self.domains, [m.host for m in members], range(len(members))]
-        self._passes = [(groups, len(set(groups))) for groups in kinds]
+        self.passes = [(groups, len(set(groups))) for groups in kinds]
         self._replication = replication
 
     def choose(self, walk: Iterable[int]) -> list[int]:
@@ -60,7 +66,7 @@ class Rule:
                 met[member] = None
                 yield member
 
-        for groups, n_groups in self._passes:
+        for groups, n_groups in self.passes:
             if len(taken := {groups[member] for member in chosen}) < n_groups:
                 for member in from_start():
                     if groups[member] not in taken:
@@ -88,18 +94,33 @@ def lists_of(rule: Rule, marks: Sequence[tuple[int, ...]]) -> list[list[int]]:
     return lists[::-1]
 
 
+def _divided(ends: list[int], lists: list[list[int]]) -> Iterator[tuple[int, list[int]]]:
+    """With teams, each replica owns a part of each interval; see add_parts in csrc/ring/ring.c."""
+    for i, end in enumerate(ends):
+        order, dice = list(lists[i]), end
+        for left in range(len(order), 1, -1):
+            dice, drawn = divmod(dice, left)
+            order[drawn], order[left - 1] = order[left - 1], order[drawn]
+        step = (end - ends[i - 1]) % CIRCLE // len(order)
+        for part in range(len(order) if step else 1):
+            yield (end - part * step) % CIRCLE, order[part:] + order[:part]
+
+
 class Ring:
     """See dkv/_core.pyi."""
 
     def __init__(self, replication: int, members: Sequence[Any]) -> None:
-        checked = members_of(replication, members)
+        self.members = checked = members_of(replication, members)
         self.replication, self.nodes = replication, tuple(member.id for member in checked)
         self._tokens = [sorted(token_of(one, i) for i in indices_of(one)) for one in checked]
         marks = sorted((token, m) for m, tokens in enumerate(self._tokens) for token in tokens)
         lists = lists_of(Rule(replication, checked), marks)
         firsts = [i for i, mark in enumerate(marks) if i == 0 or mark[0] != marks[i - 1][0]]
         self._ends, self._lists = [marks[i][0] for i in firsts], [lists[i] for i in firsts]
-        self.intervals = len(firsts)
+        if has_team(checked[0]):
+            parts = dict(sorted(_divided(self._ends, self._lists)))
+            self._ends, self._lists = list(parts), list(parts.values())
+        self.intervals = len(self._ends)
 
     def _find(self, token: int) -> list[int]:
         return self._lists[bisect.bisect_left(self._ends, token) % self.intervals]

@@ -84,6 +84,7 @@ def test_variables_describe_the_node(check, options, variables, summary):
         ({"NODES": "n1=db1:7001,n2=db1:8001"}, "the same address, db1:8001"),
         ({"NODES": THREE, "REPLICATION": "4"}, "from 1 to 3"),
         ({"REPLICATION": "10"}, "DKV_NODE_REPLICATION"),
+        ({"TEAMS": "3"}, "DKV_NODE_TEAMS"),
         ({"REPLICATION": "-"}, "DKV_NODE_REPLICATION"),
         ({"CLUSTER": "a b"}, "DKV_NODE_CLUSTER:"),
         ({"CLUSTER_ID": "12"}, "DKV_NODE_CLUSTER_ID:"),
