@@ -32,6 +32,7 @@
 #   make bench-faults    what Redis clients notice of one failing node, next to Redis with Sentinel
 #   make bench-backups   continuous backups against their targets; BENCH_ARGS="--keys 100000"
 #   make bench-moves     how long joins and removals take, and what other requests notice
+#   make bench-scale     how capacity grows from 3 to 24 nodes, next to Redis Cluster
 #   make bench-thousand  how clusters of up to 1,000 simulated nodes change (some minutes)
 #   make bench-wear      how many bytes dkv and Redis write to the disk, and why (as root)
 #   make bench-check BASE=rev    this tree beside another commit: fails if it costs more CPU
@@ -205,15 +206,23 @@ test-grpc: test-packages with-test
 
 .PHONY: bench bench-check bench-cold bench-heal bench-micro bench-moves bench-open bench-stages \
     bench-backlog bench-large bench-queues bench-report bench-restarts bench-thousand bench-wear \
-    bench-backups bench-faults bench-features bench-worst-day
+    bench-backups bench-faults bench-features bench-scale bench-wheel bench-worst-day
 # Measures what people install: the wheel, and clients that are linked with the same libraries.
-bench: with-bench
-	@csrc/apt.sh install bench
+bench-wheel: with-bench
 	@$(MAKE) --no-print-directory wheel DIST=build/bench WITH=loads
 	@cp -r build/wheels/$(NATIVE)/dkv/loads build/bench
 	@$(PY) -m pip install -q --no-deps --no-index --find-links build/bench --upgrade \
 	    --target build/bench/site dkv
+
+bench: bench-wheel
+	@csrc/apt.sh install bench
 	@PYTHONPATH=build/bench/site $(PY) tests/bench/compare.py $(BENCH_ARGS)
+
+bench-scale: test-packages with-redis with-viz $(if $(DKV_NODE),,bench-wheel)
+	@$(MAKE) -s --no-print-directory -f csrc/build.mk \
+	    build/release/loads/scale_load build/release/loads/slow_motion.so
+	@$(if $(DKV_NODE),,PYTHONPATH=build/bench/site) $(PY) tests/bench/scale.py \
+	    --chart build/bench/scaling.svg $(BENCH_ARGS)
 
 bench-report: with-viz
 	@$(PY) tests/bench/report.py

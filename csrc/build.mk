@@ -99,7 +99,7 @@ EXT := $(addprefix $(OUT)/py/,_core.abi3.so _net.abi3.so _grpc.so)
 CTESTS := $(CTEST_SRCS:tests/c/%.c=$(OUT)/ctests/%)
 FUZZERS := $(patsubst tests/fuzz/%.c,$(OUT)/fuzz/%,$(wildcard tests/fuzz/*.c))
 LOADS := $(patsubst tests/bench/%.c,$(OUT)/loads/%,\
-    $(filter-out %/slow_disk.c,$(wildcard tests/bench/*.c)))
+    $(filter-out %/slow_disk.c %/slow_motion.c,$(wildcard tests/bench/*.c)))
 
 # Prints its text when the first recipe of a stage runs.
 stage_id = stage-$(subst $() ,-,$(1))
@@ -207,6 +207,10 @@ $(OUT)/ctests/%: $(OUT)/obj/tests/c/%.o $(LIBNET) $(LIBCORE)
 $(OUT)/loads/%: $(OUT)/obj/tests/bench/%.o $(LIBNET) $(LIBCORE)
 	@mkdir -p $(@D)
 	@$(call link,,$(NET_LIBS))
+
+$(OUT)/loads/slow_motion.so: tests/bench/slow_motion.c
+	@mkdir -p $(@D)
+	@$(CC) -O2 -D_GNU_SOURCE -shared -fPIC -o $@ $< -ldl
 
 FUZZED := $(addprefix $(OUT)/obj/,node/config.o node/fields.o node/listen.o) \
     $(addprefix $(OUT)/obj/csrc/rpc/,address.o kinds.o native.o native_server.o socket.o)

@@ -311,16 +311,16 @@ class DkvPlain(Peer):
 
     protocol = "redis"
 
-    def __init__(self, name, directory, nodes, encrypted=False, entries=1, node=None):
+    def __init__(self, name, directory, nodes, encrypted=False, entries=1, node=None, **options):
         super().__init__(name, directory)
         self._nodes = nodes
         self._entries = entries
         self._environment = {"DKV_NODE": str(node)} if node else {}
-        self._encrypted = encrypted
+        self._options = {"tls": encrypted, **options}
 
     def start(self):
         with mock.patch.dict(os.environ, self._environment):
-            self._cluster = Cluster(self._nodes, 3, directory=self.directory, tls=self._encrypted)
+            self._cluster = Cluster(self._nodes, 3, directory=self.directory, **self._options)
         self.tls = self._cluster.tls
         entries = self._cluster.nodes[: self._entries]
         self.addresses = [self._cluster.plain_address(node) for node in entries]

@@ -1,0 +1,242 @@
+/* Gives each server a core and a disk of its own on a small machine, by slowing time down.
+ *
+ * slow_motion.py preloads this library into servers and clients. Their clocks run `factor` times
+ * slower, and their timeouts last that much longer. A server sleeps whenever it has used more CPU
+ * time than has passed on its clock. So it has exactly one core, and queues and batches grow as on
+ * a busy machine. Clients have no such limit. The environment has:
+ *
+ *   SLOW_MOTION          the directory of the files "clock" and "used.PID"
+ *   SLOW_MOTION_CLIENT   set in clients
+ *   SLOW_MOTION_BOOT     the boot id of the machine that a client stands for */
+#include <dlfcn.h>
+#include <errno.h>
+#include <fcntl.h>
+#include <limits.h>
+#include <linux/futex.h>
+#include <pthread.h>
+#include <stdarg.h>
+#include <stdbool.h>
+#include <stdint.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/epoll.h>
+#include <sys/mman.h>
+#include <sys/socket.h>
+#include <sys/syscall.h>
+#include <sys/time.h>
+#include <sys/timerfd.h>
+#include <unistd.h>
+
+#define SYNC_NS 200000    /* how long a simulated sync takes */
+#define SYNC_CPU_NS 30000 /* the CPU time that it is charged */
+#define DEBT_NS 100000    /* a server sleeps when it is so far ahead of its clock */
+#define CREDIT_NS 100000  /* it may catch up by so much after the scheduler has delayed it */
+#define LOOK_NS 50000     /* real time between two looks at its CPU time */
+#define WAIT_MAX_MS 200   /* longer waits end early, because the factor may change */
+#define ERAS_MAX 1024
+#define SECOND INT64_C(1000000000)
+#define WALL_MIN_S 1000000000 /* a later deadline is one of the wall clock */
+#define NEVER_S (4 * SECOND)
+
+/* The C library's function of this name. */
+#define REAL(name)                                   \
+    __extension__({                                  \
+        static __typeof__(name) *found;              \
+        if (!found) found = dlsym(RTLD_NEXT, #name); \
+        found;                                       \
+    })
+
+/* A period with one factor, and its beginning by both clocks. */
+typedef struct era {
+    int64_t real_ns, slow_ns, factor;
+} era;
+
+static volatile struct {
+    int64_t wall_gap_ns; /* from the monotonic clock to the wall clock */
+    int64_t has_real_syncs;
+    int64_t latest; /* of the eras */
+    era eras[ERAS_MAX];
+} * shared;
+
+static struct {
+    _Atomic int64_t extra_ns; /* CPU time charged for syncs, minus that of this library's sleeps */
+    _Atomic int64_t syncs, packets;
+    _Atomic int64_t pauses; /* sleeps that a real server would not have */
+} * used;                   /* NULL in a client */
+
+static void *map_file(const char *name, size_t len) {
+    char path[PATH_MAX];
+    snprintf(path, sizeof path, "%s/%s", getenv("SLOW_MOTION"), name);
+    int fd = open(path, O_RDWR | O_CREAT, 0600);
+    if (fd < 0 || ftruncate(fd, (off_t)len)) abort();
+    void *mapped = mmap(NULL, len, PROT_READ | PROT_WRITE, MAP_SHARED, fd, 0);
+    if (mapped == MAP_FAILED) abort();
+    close(fd);
+    return mapped;
+}
+
+__attribute__((constructor)) static void begin(void) {
+    char name[32];
+    shared = map_file("clock", sizeof *shared);
+    snprintf(name, sizeof name, "used.%d", getpid());
+    if (!getenv("SLOW_MOTION_CLIENT")) used = map_file(name, sizeof *used);
+}
+
+/* ---- clocks ---- */
+
+static int64_t ns_of(const struct timespec *t) {
+    return t->tv_sec * SECOND + t->tv_nsec;
+}
+
+static struct timespec spec_of(int64_t ns) {
+    return (struct timespec){ns / SECOND, ns % SECOND};
+}
+
+static int64_t real_ns(clockid_t id) {
+    struct timespec t;
+    REAL(clock_gettime)(id, &t);
+    return ns_of(&t);
+}
+
+static int64_t factor(void) {
+    return shared ? shared->eras[shared->latest].factor : 1;
+}
+
+static int64_t slow_ns(void) {
+    int64_t ns = real_ns(CLOCK_MONOTONIC);
+    volatile era *e = &shared->eras[shared->latest];
+    while (ns < e->real_ns) e--; /* an era is announced before it begins */
+    return e->slow_ns + (ns - e->real_ns) / e->factor;
+}
+
+int clock_gettime(clockid_t id, struct timespec *t) {
+    bool is_wall = id == CLOCK_REALTIME || id == CLOCK_REALTIME_COARSE;
+    if (!shared || (!is_wall && id != CLOCK_MONOTONIC)) return REAL(clock_gettime)(id, t);
+    *t = spec_of(slow_ns() + (is_wall ? shared->wall_gap_ns : 0));
+    return 0;
+}
+
+int gettimeofday(struct timeval *out, void *zone) {
+    (void)zone;
+    struct timespec t;
+    clock_gettime(CLOCK_REALTIME, &t);
+    *out = (struct timeval){t.tv_sec, t.tv_nsec / 1000};
+    return 0;
+}
+
+/* ---- one core, one disk ---- */
+
+static void sleep_for(int64_t ns) {
+    int64_t before_ns = real_ns(CLOCK_THREAD_CPUTIME_ID);
+    struct timespec t = spec_of(ns * factor());
+    nanosleep(&t, NULL);
+    used->extra_ns -= real_ns(CLOCK_THREAD_CPUTIME_ID) - before_ns;
+}
+
+/* Sleeps until one core would have done the server's work so far. Call it before anything that
+ * other processes can notice. */
+static void keep_pace(void) {
+    static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
+    static _Atomic int64_t looked_ns;
+    static int64_t counted_ns, free_ns, counted_era;
+    if (!used || factor() == 1 || real_ns(CLOCK_MONOTONIC) - looked_ns < LOOK_NS) return;
+    int error = errno;
+    pthread_mutex_lock(&lock);
+    int64_t cpu_ns = real_ns(CLOCK_PROCESS_CPUTIME_ID) + used->extra_ns, now_ns = slow_ns();
+    if (free_ns < now_ns - CREDIT_NS) free_ns = now_ns - CREDIT_NS;
+    if (counted_era == shared->latest) free_ns += cpu_ns - counted_ns;
+    counted_era = shared->latest;
+    counted_ns = cpu_ns;
+    int64_t debt_ns = free_ns - now_ns;
+    looked_ns = real_ns(CLOCK_MONOTONIC);
+    pthread_mutex_unlock(&lock);
+    if (debt_ns > DEBT_NS) {
+        sleep_for(debt_ns);
+        used->pauses++;
+    }
+    errno = error;
+}
+
+int fdatasync(int fd) {
+    if (used) used->syncs++;
+    if (!used || shared->has_real_syncs) return REAL(fdatasync)(fd);
+    used->extra_ns += SYNC_CPU_NS;
+    sleep_for(SYNC_NS);
+    return 0;
+}
+
+ssize_t send(int fd, const void *bytes, size_t len, int flags) {
+    keep_pace();
+    return REAL(send)(fd, bytes, len, flags);
+}
+
+/* Nodes use this function for peers and for dkv's own clients, but not for Redis clients. */
+ssize_t sendmsg(int fd, const struct msghdr *message, int flags) {
+    keep_pace();
+    if (used) used->packets++;
+    return REAL(sendmsg)(fd, message, flags);
+}
+
+ssize_t write(int fd, const void *bytes, size_t len) {
+    if (len != sizeof(uint64_t)) keep_pace(); /* these mostly wake a thread, under a lock */
+    return REAL(write)(fd, bytes, len);
+}
+
+/* ---- timeouts ---- */
+
+int epoll_wait(int fd, struct epoll_event *events, int n, int ms) {
+    int64_t before_ns = ms > 0 ? slow_ns() : 0;
+    keep_pace();
+    if (ms > 0) {
+        int64_t left_ms = (ms - (slow_ns() - before_ns) / 1000000) * factor();
+        ms = left_ms < 0 ? 0 : left_ms > WAIT_MAX_MS ? WAIT_MAX_MS : (int)left_ms;
+    }
+    return REAL(epoll_wait)(fd, events, n, ms);
+}
+
+/* dkv sets only relative timers that ring once. */
+int timerfd_settime(int fd, int flags, const struct itimerspec *slow, struct itimerspec *old) {
+    struct itimerspec t = {.it_value = spec_of(ns_of(&slow->it_value) * factor())};
+    return REAL(timerfd_settime)(fd, flags, &t, old);
+}
+
+static struct timespec real_deadline(const struct timespec *t) {
+    if (!shared || t->tv_sec > NEVER_S) return *t;
+    int64_t gap_ns = t->tv_sec > WALL_MIN_S ? shared->wall_gap_ns : 0;
+    int64_t left_ns = ns_of(t) - gap_ns - slow_ns();
+    if (left_ns < 0) left_ns = 0;
+    if (left_ns <= SECOND) left_ns *= factor();
+    return spec_of(real_ns(CLOCK_MONOTONIC) + gap_ns + left_ns);
+}
+
+int pthread_cond_timedwait(pthread_cond_t *cond, pthread_mutex_t *mutex,
+                           const struct timespec *until) {
+    struct timespec t = real_deadline(until);
+    return REAL(pthread_cond_timedwait)(cond, mutex, &t);
+}
+
+/* gRPC's threads wait for futexes. The fourth argument is their deadline. */
+long syscall(long number, ...) {
+    void *args[6];
+    struct timespec t;
+    va_list list;
+    va_start(list, number);
+    for (int i = 0; i < 6; i++) args[i] = va_arg(list, void *);
+    va_end(list);
+    if (number == SYS_futex && ((int)(intptr_t)args[1] & FUTEX_CMD_MASK) == FUTEX_WAIT_BITSET &&
+        args[3]) {
+        t = real_deadline(args[3]);
+        args[3] = &t;
+    }
+    return REAL(syscall)(number, args[0], args[1], args[2], args[3], args[4], args[5]);
+}
+
+/* ---- machines ---- */
+
+/* dkv's client chooses its coordinators by the boot id (ring/route.c). */
+FILE *fopen(const char *path, const char *mode) {
+    char *id = getenv("SLOW_MOTION_BOOT");
+    if (id && strstr(path, "random/boot_id")) return fmemopen(id, strlen(id), "r");
+    return REAL(fopen)(path, mode);
+}
