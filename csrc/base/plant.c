@@ -411,6 +411,7 @@
     X(PUBLISH_BY_ARRIVAL)        /* they leave before those of an earlier round for the key */     \
     X(PUBLISH_PAST_SCRIPT)       /* ... or of a script that has not named the key */               \
     X(PUBLISH_BESIDE_LARGE)      /* they leave while a large message is in flight */               \
+    X(GUESS_SUBSCRIBERS)         /* a script commits with a guess for the result of PUBLISH */     \
     X(PUBLISH_IN_RUN)            /* each run of a script sends what it publishes */                \
     X(PUBLISH_AT_COORDINATOR)    /* the coordinator sends that, not the node of the client */      \
     X(SWEEP_STAGED)           /* the pages that a STAGE names are swept while it is in flight */   \

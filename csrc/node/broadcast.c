@@ -14,6 +14,7 @@
 #include "base/plant.h"
 #include "node/assembly.h"
 #include "node/fanout.h"
+#include "replica/state.h"
 #include "value/request.h"
 
 #define POLL_MS 1000u           /* rule 4: from one question to the next ... */
@@ -30,7 +31,8 @@ typedef struct flight {
     struct flight *next, *prev; /* by their deadlines */
     uint64_t id;
     purpose purpose;
-    uint64_t handle; /* of a request */
+    uint64_t handle;    /* of a request, or the id of a task of ... */
+    dkv_replica *asker; /* ... this replica; may be NULL */
     int64_t deadline_ns;
     dkv_publication publication; /* if it carries one; its bytes follow `progress` */
     dkv_buf answers;             /* ASKS */
@@ -245,7 +247,11 @@ static void end_if_settled(dkv_broadcast *b, const dkv_moment *at, flight *f) {
     if (f == b->awaited_batch) pass_late_members(b, at);
     if (f->n_unsettled) return;
     unlist(b, f);
-    if (f->lacks_room) {
+    if (f->asker) {
+        dkv_message all = {.kind = DKV_MSG_BROADCAST_REPLY, .id = f->handle};
+        all.broadcast.publication.payload = dkv_buf_slice(&f->answers);
+        dkv_replica_tasks_answered(f->asker, at, b->options.self, &all);
+    } else if (f->lacks_room) {
         reply(at, f->handle, DKV_ERR_INVALID,
               "the answer would have more than 1 MiB from one node, or 8 MiB from all");
     } else if ((carries_publication(f) && f->purpose != NOTIFIES) || f->purpose == LISTENS) {
@@ -431,6 +437,22 @@ void dkv_broadcast_request(dkv_broadcast *b, const dkv_moment *at, uint64_t hand
     }
     f->handle = handle;
     go_on(b, at, f);
+}
+
+int dkv_broadcast_ask(dkv_replica *replica, const dkv_moment *at, const task *asker,
+                      dkv_slice question) {
+    dkv_broadcast *b = replica->options.broadcast;
+    dkv_publication asked = {.payload = question, .kind = DKV_PUBLICATION_ASKS};
+    flight *f = begin_publication(b, at, &asked);
+    if (!f) return DKV_ERR_NO_MEMORY;
+    f->asker = replica;
+    f->handle = asker->id;
+    for (uint16_t m = 0; m < f->n_numbers; m++) {
+        if (f->progress[m] == UNSENT && dkv_peers_is_suspected(b->options.peers, at, m))
+            settle(b, f, m, false);
+    }
+    go_on(b, at, f);
+    return DKV_OK;
 }
 
 void dkv_broadcast_attach(dkv_broadcast *b, const dkv_moment *at, uint64_t handle,

@@ -55,6 +55,7 @@
 #define DKV_NODE_BROADCAST_H
 
 #include "member/peers.h"
+#include "replica/task.h"
 #include "store/store.h"
 
 #define DKV_BROADCAST_ANSWERS_MAX 8388608u /* bytes that all questions in flight have collected */
@@ -83,6 +84,10 @@ int dkv_broadcast_adopt(dkv_broadcast *b, const dkv_moment *at, const dkv_cluste
 /* See DKV_EVENT_BROADCAST. */
 void dkv_broadcast_request(dkv_broadcast *b, const dkv_moment *at, uint64_t handle,
                            const dkv_publication *publication);
+
+/* See dkv_replica_hooks.ask_members. */
+int dkv_broadcast_ask(dkv_replica *replica, const dkv_moment *at, const task *asker,
+                      dkv_slice question);
 
 /* Keeps track of a request that has publications or scripts, until dkv_broadcast_series gets its
  * reply. It declines if the node stops, or has no memory. The request need not be valid. */

@@ -1,8 +1,7 @@
 #include "script/crowds.h"
 
 #include "base/hash.h"
-
-_Static_assert(LUA_VERSION_NUM == 501, "this file knows the structs of Lua 5.1");
+#include "script/layout.h"
 
 #define SAMPLED_MIN 32u /* bytes; of a shorter string, Lua hashes all */
 #define CROWD_MIN 16u   /* strings in a chain */
@@ -25,14 +24,6 @@ typedef struct table {
     uint32_t n_strings;
     int n_chains; /* a power of two */
 } table;
-
-/* The beginning of a lua_State. */
-typedef struct state {
-    void *next;
-    uint8_t type, marked, status;
-    void *top, *base;
-    table *strings;
-} state;
 
 static dkv_slice bytes_of(const string *s) {
     return (dkv_slice){(const uint8_t *)(s + 1), s->len};
@@ -83,7 +74,7 @@ static bool catch_up(dkv_crowds *crowds, const table *strings, string *chain) {
 }
 
 void dkv_crowds_push(dkv_crowds *crowds, lua_State *lua, dkv_slice bytes) {
-    table *strings = ((state *)(void *)lua)->strings;
+    table *strings = ((dkv_lua_state *)(void *)lua)->global;
     string **chain = bytes.len >= SAMPLED_MIN ? chain_of(strings, bytes) : NULL;
     bool is_indexed = chain && is_crowded(*chain) && catch_up(crowds, strings, *chain);
     string *equal = is_indexed ? dkv_map_get(&crowds->by_hash, dkv_checksum(bytes, 0)) : NULL;

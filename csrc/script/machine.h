@@ -30,6 +30,7 @@
 typedef struct dkv_run {
     const dkv_context *context; /* its keyspace is from dkv_drafts_begin */
     uint64_t time_us;           /* the answer to TIME */
+    bool discards_answer;       /* of the command that runs */
     bool is_read_only;
     bool is_registering;   /* the code of a library runs, see functions.h */
     uint8_t feature_level; /* the script may call the commands up to this one */

@@ -6,7 +6,9 @@
 #include "model/publication.h"
 #include "model/transaction.h"
 #include "script/convert.h"
+#include "script/layout.h"
 #include "script/libraries.h"
+#include "value/audience.h"
 #include "value/pages.h"
 #include "value/subcommands.h"
 
@@ -129,7 +131,18 @@ static const char *count_copies(dkv_machine *machine, dkv_args args) {
     return NULL;
 }
 
-/* Nobody gets the publication before the commit, so the answer is 0. */
+/* A count costs a round trip and another run, so only a script that takes it gets one. */
+static void count_subscribers(dkv_machine *machine, dkv_publication publication) {
+    const dkv_run *run = &machine->run;
+    dkv_answer count = {.kind = DKV_ANSWER_INTEGER};
+    if (run->context->audience && !run->discards_answer &&
+        dkv_has(run->feature_level, DKV_FEATURE_LISTENERS))
+        count.number = dkv_audience_count(run->context->audience, publication);
+    if (count.number < 0) dkv_machine_stop_without_memory(machine);
+    dkv_answers_add(&machine->answers, count);
+}
+
+/* Nobody gets the publication before the commit. */
 static const char *publish(dkv_machine *machine, dkv_args args) {
     const dkv_context *context = machine->run.context;
     if (args.n != 3) return WRONG_COUNT;
@@ -168,7 +181,7 @@ static const char *publish(dkv_machine *machine, dkv_args args) {
     }
     if (context->publications->len > 2 * DKV_LONG_MAX)
         dkv_machine_stop_at_limit(machine, 2 * DKV_LONG_MAX, "bytes for what it publishes");
-    dkv_answers_add(&machine->answers, (dkv_answer){.kind = DKV_ANSWER_INTEGER});
+    count_subscribers(machine, publication);
     return NULL;
 }
 
@@ -317,6 +330,7 @@ static bool push_result(lua_State *lua) {
     machine->answers.encoded.len = 0;
     machine->answers.is_at_limit = machine->answers.is_too_large = false;
     machine->run.lacks_command = false;
+    machine->run.discards_answer = dkv_lua_discards_results(lua);
     dkv_args args;
     const char *error = read_args(lua, machine, &args);
     if (!error) error = run_command(machine, args);

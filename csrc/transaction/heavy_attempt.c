@@ -133,6 +133,9 @@ static bool run(dkv_heavy *h) {
         if (is_final) return true;
         dkv_buf_free(&h->t.long_answers);
         if (!read_keys(h) || !load_pages(h)) return false;
+        while (dkv_census_await(h->replica, &h->at, &h->attempt)) {
+            if (!dkv_heavy_sleep(h, 1)) return false;
+        }
     }
 }
 
@@ -349,6 +352,7 @@ static void free_attempt(dkv_heavy *h) {
     dkv_attempt *a = &h->attempt;
     dkv_workspace_clear(h->replica, &a->workspace);
     dkv_attempt_free_slots(h->replica, a);
+    dkv_census_end(h->replica, &h->t);
     *a = (dkv_attempt){0};
     dkv_buf_free(&h->t.long_answers);
     dkv_replica_drop(h->replica, &h->t.answers);

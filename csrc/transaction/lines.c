@@ -97,6 +97,7 @@ void dkv_transaction_del(dkv_replica *replica, task *self) {
     dkv_transaction *t = (dkv_transaction *)self;
     dkv_replica_task_remove(replica, self);
     dkv_notices_forget(replica, t);
+    dkv_census_end(replica, t);
     dkv_ticket_release(replica, t->kept.lane);
     *t->link = t->next_of_all;
     if (t->next_of_all) t->next_of_all->link = t->link;

@@ -380,26 +380,42 @@ bool dkv_redis_is_publishing(const session *s) {
 
 /* ---- delivering ---- */
 
-/* Returns false if the session does not get the publication. `key`: that of a notification, or
- * NULL; likewise below. */
+typedef enum hearing { HEARS, IS_LEFT_OUT, HAS_LOST_RIGHT } hearing;
+
+/* `key`: that of a notification, or NULL; likewise below. */
+static hearing hearing_of(session *s, dkv_channel_kind kind, dkv_slice name,
+                          const dkv_publication *p, const dkv_slice *key) {
+    char why[DKV_DETAIL_MAX];
+    bool is_event = is_like_event(s->redis, p); /* only the node itself gets so far with one */
+    if (s->closes || s->is_broken) return IS_LEFT_OUT;
+    if (!is_event && !dkv_redis_has_database(s, p->database)) return IS_LEFT_OUT;
+    const dkv_user *reader = reader_of(s, kind, name);
+    if (reader && !key && !dkv_prefixes_cover(&reader->read, start_of(kind, name)))
+        return IS_LEFT_OUT;
+    bool is_hidden =
+        key && !dkv_redis_may_hear(s, p->database, *key) && !DKV_PLANTED(LEAK_KEY_NAME);
+    if (is_event || reader || dkv_redis_may(s, DKV_REDIS_SUBSCRIBES, start_of(kind, name), why))
+        return is_hidden ? IS_LEFT_OUT : HEARS;
+    return is_for_events(kind, name) ? IS_LEFT_OUT : HAS_LOST_RIGHT; /* events need no right */
+}
+
+/* Returns whether the session counts as a receiver. */
+typedef bool visitor(session *s, dkv_channel_kind kind, dkv_slice name, const dkv_publication *p,
+                     const dkv_slice *key);
+
+static bool would_hear(session *s, dkv_channel_kind kind, dkv_slice name, const dkv_publication *p,
+                       const dkv_slice *key) {
+    return hearing_of(s, kind, name, p, key) == HEARS;
+}
+
 static bool push(session *s, dkv_channel_kind kind, dkv_slice name, const dkv_publication *p,
                  const dkv_slice *key) {
     const dkv_redis_port *port = s->redis->port;
-    char why[DKV_DETAIL_MAX];
     size_t len = PUSH_BYTES + name.len + p->channel.len + (p->pooled ? 0 : p->payload.len);
-    bool is_event = is_like_event(s->redis, p); /* only the node itself gets so far with one */
-    if (s->closes || s->is_broken) return false;
-    if (!is_event && !dkv_redis_has_database(s, p->database)) return false;
-    const dkv_user *reader = reader_of(s, kind, name);
-    if (reader && !key && !dkv_prefixes_cover(&reader->read, start_of(kind, name))) return false;
-    bool is_hidden =
-        key && !dkv_redis_may_hear(s, p->database, *key) && !DKV_PLANTED(LEAK_KEY_NAME);
-    if (!is_event && !reader &&
-        !dkv_redis_may(s, DKV_REDIS_SUBSCRIBES, start_of(kind, name), why)) {
-        if (is_for_events(kind, name)) return false; /* it has needed no right to subscribe */
+    hearing verdict = hearing_of(s, kind, name, p, key);
+    if (verdict == IS_LEFT_OUT) return false;
+    if (verdict == HAS_LOST_RIGHT) {
         s->closes = true;
-    } else if (is_hidden) {
-        return false;
     } else if ((port->may_push && !port->may_push(s, len)) ||
                (p->pooled && !dkv_inbox_has_room(s, p->pooled))) {
         s->redis->channels.n_slow++;
@@ -418,31 +434,43 @@ static bool push(session *s, dkv_channel_kind kind, dkv_slice name, const dkv_pu
     return !s->closes && !s->is_broken;
 }
 
-static uint32_t push_to_all(const dkv_roster *roster, dkv_channel_kind kind,
-                            const dkv_publication *publication, const dkv_slice *key) {
+static uint32_t visit_roster(visitor *visit, const dkv_roster *roster, dkv_channel_kind kind,
+                             const dkv_publication *publication, const dkv_slice *key) {
     uint32_t n = 0;
     for (const dkv_roster_entry *entry = roster ? roster->first : NULL; entry;
          entry = entry->next) {
-        n += push(entry->session, kind, roster->name, publication, key);
+        n += visit(entry->session, kind, roster->name, publication, key);
     }
     return n;
 }
 
-static uint32_t deliver(dkv_redis *redis, const dkv_publication *publication,
-                        const dkv_slice *key) {
+static uint32_t visit_subscribers(visitor *visit, dkv_redis *redis,
+                                  const dkv_publication *publication, const dkv_slice *key) {
     const dkv_rosters *tables = redis->channels.tables;
     const dkv_pattern_index *patterns = &redis->channels.patterns;
     dkv_channel_kind kind = publication->is_sharded ? DKV_CHANNEL_SHARDED : DKV_CHANNEL;
     dkv_slice channel = publication->channel;
-    uint32_t n = push_to_all(dkv_rosters_find(&tables[kind], channel), kind, publication, key);
+    uint32_t n =
+        visit_roster(visit, dkv_rosters_find(&tables[kind], channel), kind, publication, key);
     dkv_pattern_search search = {.channel = channel};
     const dkv_roster *one;
     while (kind == DKV_CHANNEL && (one = dkv_pattern_index_next(patterns, &search))) {
         redis->work_bytes += one->name.len + dkv_glob_cost(one->name) * channel.len;
         if (dkv_glob_matches(one->name, channel)) {
-            n += push_to_all(one, DKV_CHANNEL_PATTERN, publication, key);
+            n += visit_roster(visit, one, DKV_CHANNEL_PATTERN, publication, key);
         }
     }
+    return n;
+}
+
+uint32_t dkv_redis_count_receivers(dkv_redis *redis, const dkv_publication *publication) {
+    if (is_like_event(redis, publication)) return 0;
+    return visit_subscribers(would_hear, redis, publication, NULL);
+}
+
+static uint32_t deliver(dkv_redis *redis, const dkv_publication *publication,
+                        const dkv_slice *key) {
+    uint32_t n = visit_subscribers(push, redis, publication, key);
     redis->channels.n_delivered += n;
     return n;
 }

@@ -65,6 +65,9 @@ typedef struct dkv_redis_subscriber {
 uint32_t dkv_redis_deliver(struct dkv_redis *redis, const dkv_publication *publication);
 void dkv_redis_miss(struct dkv_redis *redis);
 
+/* How many subscribers of this node would get the publication. */
+uint32_t dkv_redis_count_receivers(struct dkv_redis *redis, const dkv_publication *publication);
+
 /* See dkv_effects.answer, and pubsub.c for the format. */
 int dkv_redis_answer_question(struct dkv_redis *redis, dkv_slice question, dkv_buf *to);
 

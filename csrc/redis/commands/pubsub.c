@@ -14,6 +14,7 @@
 #include "base/glob.h"
 #include "redis/answers/internal.h"
 #include "redis/commands/internal.h"
+#include "value/audience.h"
 #include "value/items.h"
 
 #define HEAD 4u
@@ -28,6 +29,7 @@ typedef enum topic {
     HOT_KEYS,  /* see load.c */
     READERS,   /* the names are readers of 8 bytes, see sentinel.h; the answer is empty */
     ROLL_CALL, /* has the number of a member instead of names, see sentinel.h */
+    AUDIENCE = DKV_AUDIENCE_TOPIC, /* has a format of its own */
 } topic;
 
 _Static_assert(DKV_DATABASES <= 16, "a question has a bit for each database");
@@ -76,7 +78,22 @@ static int answer_roll_call(dkv_redis_sentinel *sentinel, uint16_t master, dkv_b
     return sentinel->is_cut_off ? dkv_buf_append(to, (dkv_slice){self, sizeof self}) : DKV_OK;
 }
 
+static int count_audience(dkv_redis *redis, dkv_slice list, dkv_buf *to) {
+    dkv_publication publication;
+    int err = DKV_OK;
+    for (uint32_t place = 0; !err && dkv_publications_next(&list, &publication); place++) {
+        uint8_t answer[DKV_AUDIENCE_ANSWER_BYTES];
+        uint32_t n = dkv_redis_count_receivers(redis, &publication);
+        dkv_put_le32(answer, place);
+        dkv_put_le32(answer + 4, n);
+        if (n) err = dkv_buf_append(to, (dkv_slice){answer, sizeof answer});
+    }
+    return err;
+}
+
 int dkv_redis_answer_question(dkv_redis *redis, dkv_slice question, dkv_buf *to) {
+    if (question.len && question.data[0] == AUDIENCE)
+        return count_audience(redis, (dkv_slice){question.data + 1, question.len - 1}, to);
     if (question.len < HEAD || question.data[1] >= DKV_CHANNEL_KINDS) return DKV_OK;
     const dkv_rosters *table = &redis->channels.tables[question.data[1]];
     unsigned databases = dkv_le16(question.data + 2);
