@@ -186,6 +186,11 @@
     X(RETRY_WHEN_GONE)      /* a write that waits is tried again after its client has gone */      \
     X(DECIDE_AT_ONCE)       /* a node that returns coordinates updates at once */                  \
     X(LOCK_WATCHED_FIRST)   /* an attempt that yields breaks its own watch */                      \
+    X(PASS_UNCOMPARED)      /* a member passes a barrier without the writes it has missed */       \
+    X(PASS_LOCKED)          /* ... while a transaction has yet to unlock its keys */               \
+    X(PASS_UNSYNCED)        /* ... before its sync */                                              \
+    X(JOIN_BEGUN_BARRIER)   /* a barrier counts for writes after its beginning */                  \
+    X(SKIP_ONLY_COPY)       /* ... or although it has skipped their only holder */                 \
     X(PUBLISH_AGAIN)        /* a publication is sent again after its link has broken */            \
     X(COUNT_NO_LOSS)        /* a node does not count the publications that a member has missed */  \
     X(DELIVER_OVERTAKEN)    /* a publication is delivered after a later one */                     \

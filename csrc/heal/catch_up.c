@@ -51,19 +51,23 @@ static void check_share(dkv_heal *heal, uint32_t i) {
 void dkv_heal_fall_behind(dkv_heal *heal, uint32_t share) {
     if (heal->shares->all[share].joins) return;
     heal->n_behind += !heal->lags[share].is_behind;
-    heal->lags[share] = (dkv_lag){.is_behind = true};
+    heal->lags[share] = (dkv_lag){.is_behind = true, .unpulled = heal->lags[share].unpulled};
     check_share(heal, share);
 }
 
 void dkv_heal_catch_up(dkv_heal *heal, uint16_t peer, uint32_t share) {
-    heal->lags[share].compared |= (uint16_t)(1u << dkv_share_place(heal->shares, share, peer));
+    unsigned place = 1u << dkv_share_place(heal->shares, share, peer);
+    heal->lags[share].compared |= (uint16_t)place;
+    heal->lags[share].unpulled &= (uint16_t)~place;
     check_share(heal, share);
 }
 
 bool dkv_heal_lags_behind(const dkv_heal *heal, uint16_t peer) {
-    for (uint32_t i = 0; heal->n_behind && i < heal->shares->n; i++) {
-        int place = heal->lags[i].is_behind ? dkv_share_place(heal->shares, i, peer) : -1;
-        if (place >= 0 && !(heal->lags[i].compared >> place & 1)) return true;
+    for (uint32_t i = 0; (heal->n_behind || heal->has_pull) && i < heal->shares->n; i++) {
+        const dkv_lag *lag = &heal->lags[i];
+        unsigned awaited = lag->unpulled | (lag->is_behind ? ~(unsigned)lag->compared : 0);
+        int place = awaited ? dkv_share_place(heal->shares, i, peer) : -1;
+        if (place >= 0 && awaited >> place & 1) return true;
     }
     return false;
 }

@@ -2,6 +2,7 @@
  *
  * - moves.c: what changes with the cluster map
  * - heal.c: decides when a repair runs
+ * - pull.c: fetches all that the other replicas have now
  * - missed.c: lets others heal a peer that cannot be reached
  * - repair.c: works with one peer
  * - sweeps.c, arrivals.c, and then walk.c: fetch and free the pages of large collections
@@ -67,6 +68,7 @@ typedef struct heal_peer {
 typedef struct dkv_lag {
     bool is_behind;
     uint16_t compared; /* mask of the places with which it was compared since it fell behind */
+    uint16_t unpulled; /* mask of those with which it was not compared since dkv_pull_begin */
 } dkv_lag;
 
 struct dkv_heal {
@@ -85,6 +87,7 @@ struct dkv_heal {
     uint8_t *doubted;   /* by share: see dkv_heal_doubt; it must not be in sync before that */
     bool has_doubts;
     dkv_lag *lags; /* by share */
+    bool has_pull; /* one has begun under this map */
     uint32_t n_behind;
     bool is_urgent;            /* a share that is behind has no complete copy to spare */
     int64_t full_until_ns;     /* rule 5 of catch_up.c */
@@ -126,7 +129,7 @@ void dkv_heal_fall_behind(dkv_heal *heal, uint32_t share);
 /* This node has all records of the share that `peer` had when their comparison began. */
 void dkv_heal_catch_up(dkv_heal *heal, uint16_t peer, uint32_t share);
 
-/* Whether a share that is behind has not been compared with `peer` yet. */
+/* Whether a share that is behind, or in a pull, has not been compared with `peer` yet. */
 bool dkv_heal_lags_behind(const dkv_heal *heal, uint16_t peer);
 
 /* Looks at the shares that are behind again, because peers have changed. */
@@ -163,7 +166,7 @@ bool dkv_heal_has_room(const dkv_heal *heal);
 /* Marks the share as dirty: it may differ from the peer's. */
 void dkv_heal_mark_dirty(dkv_heal *heal, uint16_t peer, uint32_t share);
 
-/* The same, because another node has named it in MISSED. */
+/* The same, because another node has named it in MISSED, or for a pull. */
 void dkv_heal_mark_told(dkv_heal *heal, uint16_t peer, uint32_t share);
 
 /* Allocates the peer's `news`. Returns false without memory: then only repairs heal the peer. */

@@ -7,6 +7,7 @@
 #include "base/err.h"
 #include "base/plant.h"
 #include "coordinator/outcome/caches.h"
+#include "node/barrier.h"
 #include "node/internal.h"
 #include "node/readiness.h"
 #include "node/settings.h"
@@ -584,7 +585,11 @@ static void handle_message(dkv_node *node, const dkv_moment *at, dkv_link link,
     }
     if (peer < 0) return;
     if (message->kind == DKV_MSG_BROADCAST || message->kind == DKV_MSG_BROADCAST_REPLY) {
-        dkv_broadcast_message(node->broadcast, at, link, (uint16_t)peer, message);
+        if (message->broadcast.publication.kind == DKV_PUBLICATION_BARRIER) {
+            dkv_barriers_message(node->replica, at, link, (uint16_t)peer, message);
+        } else {
+            dkv_broadcast_message(node->broadcast, at, link, (uint16_t)peer, message);
+        }
         return;
     }
     dkv_trust_learn_horizon(&node->trust, 0, UINT64_MAX, message->horizon);
@@ -680,7 +685,7 @@ void dkv_node_step(dkv_node *node, const dkv_event *event, const dkv_effects *ef
     case DKV_EVENT_PROBE: dkv_readiness_probe(node, &at); break;
     case DKV_EVENT_OBSERVE: dkv_peers_observe(node->peers, &at, event->observed); break;
     case DKV_EVENT_FOLLOW: dkv_follower_begin(node->replica, &at, event->prefix); break;
-    case DKV_EVENT_BARRIER: break;
+    case DKV_EVENT_BARRIER: dkv_barriers_poll(node->replica, &at, event->poll); break;
     case DKV_EVENT_REGISTRY: dkv_registry_answered(node, &at, &event->registry); break;
     case DKV_EVENT_STOP: stop(node, &at, event->returns); break;
     }

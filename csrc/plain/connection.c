@@ -203,6 +203,7 @@ const dkv_redis_port dkv_plain_port = {
     .wake = dkv_plain_wake_session,
     .look_out = dkv_plain_look_out,
     .set_alarm = dkv_plain_set_alarm,
+    .poll_copies = dkv_plain_poll_copies,
     .follow = dkv_plain_follow,
     .clock_ns = dkv_plain_clock_ns,
     .is_ending = dkv_plain_is_ending,

@@ -123,7 +123,6 @@ void dkv_plain_describe(dkv_redis_session *s, dkv_redis_facts *facts) {
         .cache = dkv_node_cache(host->node, s->database),
         .is_operator = dkv_host_is_operator(host, &c->caller),
     };
-    DKV_EACH_MEMBER(m, map) facts->lost_members += map->members[m].lost;
     facts->run = dkv_checksum(dkv_slice_of(facts->node), (uint64_t)host->started_ns);
     describe_process(facts);
     count_keys(host, facts->keys);

@@ -539,6 +539,7 @@ void dkv_plain_wake_session(dkv_redis_session *s);
 void dkv_plain_look_out(dkv_redis_session *s, dkv_redis_lookout *lookout,
                         const dkv_request *request);
 void dkv_plain_set_alarm(dkv_redis_session *s, uint64_t ms);
+void dkv_plain_poll_copies(dkv_redis_session *s, dkv_copies_poll *poll);
 int dkv_plain_follow(dkv_redis_session *s, const dkv_slice *prefix);
 int64_t dkv_plain_clock_ns(dkv_redis_session *s);
 bool dkv_plain_is_ending(dkv_redis_session *s);

@@ -104,33 +104,10 @@ static bool joins_long_readers(dkv_plain_connection *c) {
     return true;
 }
 
-static void on_checked(dkv_host *host, const dkv_running *request, const dkv_reply *reply) {
-    dkv_plain_connection *c = request->client;
-    (void)host;
-    c->requests--;
-    dkv_plain_activate(c);
-    dkv_redis_reply(&c->session, request->id, reply);
-}
-
-/* A check of WAIT keeps its level, waits for no restart, and counts as no command. */
-static void submit_check(dkv_plain_connection *c, uint64_t id, dkv_request request) {
-    static const dkv_front_end front_end = {on_checked, is_awaited, .is_paced = true};
-    static const dkv_caller nobody;
-    dkv_running running = {.front_end = &front_end, .client = c, .id = id, .is_uncounted = true};
-    request.timeout_ms = DKV_REDIS_TIMEOUT_MS;
-    c->requests++;
-    c->plain->requests++;
-    dkv_host_request(c->plain->host, running, &nobody, &request);
-}
-
 bool dkv_plain_submit(dkv_redis_session *s, uint64_t id, const dkv_request *asked) {
     static const dkv_front_end front_end = {on_reply, is_awaited, note_waiting, .is_paced = true};
     dkv_plain_connection *c = dkv_plain_of(s);
     dkv_plain *plain = c->plain;
-    if (id & DKV_REDIS_CHECKS) {
-        submit_check(c, id, *asked);
-        return true;
-    }
     bool writes = dkv_op_writes(asked->op), is_remote = !s->many && is_remote_get(plain, asked);
     /* Without leases, a get of this node's own copy also waits for other nodes. */
     bool fetches = c->recent_len > DKV_SOCKET_LARGE && asked->op == DKV_OP_GET && !s->many &&

@@ -23,6 +23,12 @@ int dkv_plain_follow(dkv_redis_session *s, const dkv_slice *prefix) {
     return dkv_node_follows(plain->host->node);
 }
 
+void dkv_plain_poll_copies(dkv_redis_session *s, dkv_copies_poll *poll) {
+    dkv_plain *plain = dkv_plain_of(s)->plain;
+    plain->requests++;
+    dkv_host_step(plain->host, (dkv_event){.kind = DKV_EVENT_BARRIER, .poll = poll});
+}
+
 int64_t dkv_plain_clock_ns(dkv_redis_session *s) {
     return dkv_plain_of(s)->plain->host->now_ns;
 }

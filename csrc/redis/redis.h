@@ -92,7 +92,6 @@ typedef struct dkv_redis_facts {
     uint64_t process_id;
     char system[200]; /* its name, release and processor */
     int port;
-    unsigned lost_members; /* that the operator has declared lost */
     unsigned connections_max;
     uint64_t refused_connections;
     bool is_volatile; /* the node keeps its data only in memory ... */
@@ -195,6 +194,8 @@ typedef struct dkv_redis_port {
     int64_t (*clock_ns)(dkv_redis_session *s); /* monotonic */
     /* Whether the client has closed its side, or the node stops or sends it away. NULL: no. */
     bool (*is_ending)(dkv_redis_session *s);
+    /* Passes a DKV_EVENT_BARRIER to the node. NULL: WAIT replies at once. */
+    void (*poll_copies)(dkv_redis_session *s, dkv_copies_poll *poll);
 } dkv_redis_port;
 
 /* The functions of script/script.h. The page is built without them. */
@@ -239,7 +240,7 @@ typedef struct dkv_redis {
     dkv_redis_sleepers sleepers;
     dkv_redis_tracking tracking;
     dkv_redis_sentinel sentinel;
-    size_t tally_bytes;   /* see replication.h */
+    uint64_t last_write;  /* its number, see model/copies.h */
     dkv_buf hot;          /* the hot keys of all nodes, see load.c ... */
     int64_t hot_until_ns; /* ... which count until then */
 } dkv_redis;

@@ -114,8 +114,7 @@ void dkv_redis_reply(session *s, uint64_t id, const dkv_reply *reply) {
     if (s->has_ended) return;
     s->redis->work_bytes += reply->value.len;
     if (dkv_version_cmp(reply->version, s->last_seen) > 0) s->last_seen = reply->version;
-    dkv_replication_note_reply(s, id, reply);
-    if (id & DKV_REDIS_CHECKS) return;
+    if (reply->outcome == DKV_OUTCOME_APPLIED) dkv_replication_note_write(s, reply);
     if (s->tracker.reads.len) dkv_redis_tracking_reply(s, id, reply);
     if (id & DKV_REDIS_LISTENS) {
         dkv_redis_listen_reply(s, id, reply);

@@ -80,3 +80,45 @@ void dkv_leftovers_tick(dkv_replica *replica, const dkv_moment *at) {
     replica->transactions->leftovers = p;
     if (dkv_replica_task_add(replica, &p->task, &pass_kind)) pass_del(replica, &p->task);
 }
+
+/* ---- for barriers ---- */
+
+static bool is_newest(const dkv_replica *replica, const dkv_unfinished *one,
+                      dkv_store_entry *entry) {
+    return !dkv_store_peek(replica->options.store, one->hash, entry) &&
+           !dkv_version_cmp(entry->version, one->version);
+}
+
+/* Drops the replaced records from place `first` on, so that frequent barriers stay cheap. */
+static void drop_replaced(const dkv_replica *replica, dkv_buf *list, size_t first) {
+    dkv_unfinished *all = (dkv_unfinished *)(void *)list->data;
+    dkv_store_entry entry;
+    size_t kept = first;
+    for (size_t i = first; i < list->len / sizeof *all; i++) {
+        if (is_newest(replica, &all[i], &entry)) all[kept++] = all[i];
+    }
+    list->len = kept * sizeof *all;
+}
+
+int dkv_leftovers_list_locks(dkv_replica *replica, dkv_buf *list) {
+    pass *p = replica->transactions->leftovers;
+    if (p) drop_replaced(replica, &p->list, p->next);
+    int err = p ? dkv_buf_append(list, dkv_buf_slice(&p->list)) : DKV_OK;
+    dkv_buf recent = dkv_store_take_unfinished(replica->options.store);
+    const dkv_unfinished *all = (const dkv_unfinished *)(const void *)recent.data;
+    for (size_t i = 0; i < recent.len / sizeof *all; i++) {
+        if (dkv_store_note_unfinished(replica->options.store, all[i]) && !err)
+            err = dkv_buf_append(list, (dkv_slice){(const uint8_t *)&all[i], sizeof *all});
+    }
+    dkv_buf_free(&recent);
+    return err;
+}
+
+bool dkv_leftovers_have_lock(const dkv_replica *replica, dkv_buf *list) {
+    const dkv_unfinished *all = (const dkv_unfinished *)(const void *)list->data;
+    for (dkv_store_entry entry; list->len; list->len -= sizeof *all) {
+        const dkv_unfinished *last = &all[list->len / sizeof *all - 1];
+        if (is_newest(replica, last, &entry) && entry.database < DKV_DATABASES) return true;
+    }
+    return false;
+}

@@ -115,4 +115,10 @@ void dkv_attempt_resolve(dkv_replica *replica, const dkv_moment *at, dkv_version
 void dkv_leftovers_tick(dkv_replica *replica, const dkv_moment *at);
 bool dkv_leftovers_are_due(const dkv_replica *replica);
 
+/* Appends a dkv_unfinished for each lock in the own store, among others. NO_MEMORY. */
+int dkv_leftovers_list_locks(dkv_replica *replica, dkv_buf *list);
+
+/* Whether a key still has its lock from that list. Shortens the list. */
+bool dkv_leftovers_have_lock(const dkv_replica *replica, dkv_buf *list);
+
 #endif

@@ -60,6 +60,13 @@ pytestmark = pytest.mark.release
         ("ALL_ARE_SPARE", "test_spare", "caches_give_way_to_a_second_short_node"),
         ("NONE_IS_SPARE", "test_spare", "one_full_node_costs_no_key_and_no_write"),
         ("FULL_COORDINATES", "test_spare", "one_full_node_costs_no_key_and_no_write"),
+        # WAIT, and PUBLISH in scripts.
+        ("PASS_UNCOMPARED", "test_barriers", "a_member_fetches_what_it_has_missed"),
+        ("PASS_LOCKED", "test_barriers", "a_lock_is_no_copy"),
+        ("PASS_UNSYNCED", "test_barriers", "a_member_syncs"),
+        ("JOIN_BEGUN_BARRIER", "test_barriers", "a_later_write_needs_a_later_barrier"),
+        ("SKIP_ONLY_COPY", "test_barriers", "a_dead_holder_matters_without_a_majority"),
+        ("GUESS_SUBSCRIBERS", "test_census", "one_question_counts_all_channels"),
         # Heavy requests.
         ("STARVE_LAST_STREAM", "test_streams", "a_light_or_heavy_read_has_all_streams"),
         ("COMMIT_AT_DEADLINE", "test_late_requests", "no_commit_begins_in_the_last_second"),

@@ -1,4 +1,4 @@
-"""WAIT and WAITAOF wait for a slow replica, but not for one that is down."""
+"""WAIT and WAITAOF wait for a slow or hung replica, but not for a dead one."""
 
 import contextlib
 from concurrent.futures import ThreadPoolExecutor
@@ -55,6 +55,7 @@ WRITES = {
     "del": [("DEL", *KEYS)],
     "multi": [("MULTI",), *(("INCR", key) for key in KEYS), ("EXEC",)],
     "script": [("EVAL", SCRIPT, len(KEYS), *KEYS)],
+    "undeclared": [("EVAL", SCRIPT.replace("KEYS", "ARGV"), 0, *KEYS)],
 }
 
 
@@ -111,12 +112,40 @@ def test_the_syncs_of_a_transaction_are_awaited(client):
 
 
 @pytest.mark.slow
-def test_writes_beyond_the_budget_are_never_counted_too_high(cluster):
-    with connect(cluster, single_connection_client=True) as client:
-        keys = [f"{i:16000}" for i in range(40)]
-        assert client.msetnx(dict.fromkeys(keys, 1)) and client.waitaof(1, 2, 0) == [1, 1]
-        client.eval(SCRIPT, len(keys), *keys)  # a client that has waited gets more room
-        wait_until(lambda: client.waitaof(1, 2, 0) == [1, 2], "all syncs are known")
+def test_no_number_of_writes_or_idle_connections_lowers_the_count(cluster, client):
+    keys = [f"{i:16000}" for i in range(40)]
+    with connect(cluster, single_connection_client=True) as idle:
+        assert idle.msetnx(dict.fromkeys(keys, 1))
+        client.eval(SCRIPT, len(keys), *keys)
+        assert client.waitaof(1, 2, 0) == idle.waitaof(1, 2, 0) == [1, 2]
+
+
+@pytest.mark.slow
+def test_a_hung_replica_is_awaited_until_the_timeout(cluster, client):
+    with connect(cluster) as other, ThreadPoolExecutor() as pool:
+        cluster.pause("n3")
+        try:
+            fall_behind(client)
+            assert client.wait(2, 0) == 1  # so n3 counts as down
+            waiting = pool.submit(client.wait, 2, 600_000)
+            wait_until(lambda: "b" in {c["flags"] for c in other.client_list()}, "WAIT blocks")
+        finally:
+            cluster.resume("n3")
+        assert waiting.result() == 2
+
+
+@pytest.mark.slow
+def test_a_dead_node_without_the_key_does_not_matter_to_a_set(cluster, client):
+    with cluster.client() as own:
+        key = next(k for k in map(str, range(99)) if "n3" not in own.put(k, "").replicas)
+    cluster.kill("n3")
+    try:
+        assert client.set(key, 1) and client.wait(2, 0) == 2
+        fall_behind(client)
+        assert client.wait(2, 600_000) == 1
+    finally:
+        cluster.start("n3")
+    cluster.wait_ready()
 
 
 @pytest.mark.slow

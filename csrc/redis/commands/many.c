@@ -338,7 +338,7 @@ static bool go_on_with_items(session *s) {
     if (m->begun < m->n && !m->has_failed) {
         if (s->in_flight >= IN_FLIGHT_MAX || !dkv_redis_may_go_on(s)) return false;
         begin_item(s);
-    } else if (s->in_flight > s->replication.n_checks) {
+    } else if (s->in_flight) {
         return false;
     } else if (m->is_heavy) {
         get_as_transaction(s);

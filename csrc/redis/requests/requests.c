@@ -49,7 +49,6 @@ static bool submit_as_it_is(session *s, uint64_t id, dkv_request *request) {
         request->level = DKV_LEVEL_ONE;
     request->trusts_one = is_long_get(s, request);
     if (s->tracker.mode) dkv_redis_tracking_submit(s, id, request);
-    dkv_replication_note_request(s, id, request);
     request->no_touch = s->no_touch;
     request->last_seen = s->last_seen;
     request->is_unanswered = s->replies != DKV_REDIS_REPLIES_ON;

@@ -1,0 +1,111 @@
+/* The rules of csrc/node/barrier.h. H asks, and C lacks something. */
+#define FEATURE_LEVEL 6
+
+#include "model/copies.h"
+#include "round_world.h"
+
+static dkv_member_bits bit_of(int i) {
+    return dkv_member_bit(dkv_slice_of(dkv_node_map(nodes[H].node)->members[i].id));
+}
+
+static dkv_shortfall missed_by_c(uint64_t number) {
+    return (dkv_shortfall){.missed = number, .missing = bit_of(C), .most = 1};
+}
+
+/* Polls for up to 100 ms. Returns how many members are left. */
+static unsigned lacking(dkv_shortfall owed) {
+    dkv_copies_poll poll = {owed, owed.missed + owed.unsettled, .n_lacking = 1};
+    for (int ms = 0; ms < 100 && poll.n_lacking; ms++) {
+        advance(1);
+        step(H, (dkv_event){.kind = DKV_EVENT_BARRIER, .poll = &poll});
+    }
+    return poll.n_lacking;
+}
+
+/* No hint tells of this record. */
+static void write_only_to_b(const char *key) {
+    plant(B, key, "1", await(put(H, "time", "", DKV_LEVEL_QUORUM))->reply.version.hlc);
+}
+
+static void a_member_fetches_what_it_has_missed(void) {
+    begin();
+    write_only_to_b("x");
+    stop_repairs();
+    CHECK(lacking(missed_by_c(1)) == 1 && dkv_heal_has_caught_up(nodes[C].node->replica->heal));
+    go_on();
+    CHECK(!lacking(missed_by_c(1)) && holds(C, "x") && !delivered[B][DKV_MSG_BROADCAST]);
+    teardown();
+}
+
+static void a_member_syncs(void) {
+    begin();
+    nodes[C].slow_disk = true;
+    await(put(H, "x", "1", DKV_LEVEL_QUORUM));
+    CHECK(lacking((dkv_shortfall){.unsettled = 1}) == 1);
+    nodes[C].slow_disk = false;
+    CHECK(!lacking((dkv_shortfall){.unsettled = 1}) && !arrived(DKV_MSG_SUMS));
+    teardown();
+}
+
+static void a_lock_is_no_copy(void) {
+    begin();
+    hold_all();
+    const answer *a = transact(H, "INCR x; INCR y");
+    for (int i = 0; i < 20 && !a->times; i++) hop();
+    park_everywhere(DKV_MSG_BROADCAST, false);
+    park_everywhere(DKV_MSG_BROADCAST_REPLY, false);
+    CHECK(a->times && lacking((dkv_shortfall){.unsettled = 1}) >= 2);
+    go_on();
+    CHECK(!lacking((dkv_shortfall){.unsettled = 1}));
+    teardown();
+}
+
+/* C has compared for write 1, and syncs. Then it misses "y". */
+static void miss_a_write_during_a_barrier(void) {
+    begin();
+    nodes[C].slow_disk = true;
+    await(put(H, "x", "1", DKV_LEVEL_QUORUM));
+    CHECK(lacking(missed_by_c(1)) == 1);
+    write_only_to_b("y");
+    nodes[C].slow_disk = false;
+}
+
+static void a_later_write_needs_a_later_barrier(void) {
+    miss_a_write_during_a_barrier();
+    CHECK(!lacking(missed_by_c(2)) && holds(C, "y"));
+    teardown();
+}
+
+static void a_restarted_member_gives_a_new_ticket(void) {
+    miss_a_write_during_a_barrier();
+    kill(C);
+    CHECK(lacking(missed_by_c(2)) == 1);
+    start(C);
+    CHECK(!lacking(missed_by_c(2)) && holds(C, "x") && holds(C, "y"));
+    teardown();
+}
+
+static void a_dead_holder_matters_without_a_majority(void) {
+    begin();
+    write_only_to_b("x");
+    kill(B);
+    dkv_shortfall owed = missed_by_c(1);
+    CHECK(!lacking(owed));
+    owed.sources = bit_of(B);
+    CHECK(lacking(owed) == 1);
+    start(B);
+    advance(1000);
+    CHECK(!lacking(owed) && holds(C, "x"));
+    teardown();
+}
+
+static const check_test tests[] = {
+    CHECK_TEST(a_member_fetches_what_it_has_missed),
+    CHECK_TEST(a_member_syncs),
+    CHECK_TEST(a_lock_is_no_copy),
+    CHECK_TEST(a_later_write_needs_a_later_barrier),
+    CHECK_TEST(a_restarted_member_gives_a_new_ticket),
+    CHECK_TEST(a_dead_holder_matters_without_a_majority),
+};
+
+CHECK_MAIN(tests)
