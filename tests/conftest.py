@@ -27,10 +27,12 @@ COUNT_SUBSCRIBERS = (
     "tests/node/test_monitor.py",
     "tests/node/test_plain_",
     "tests/python/test_channels.py",
+    "tests/redis/test_listeners.py",
     "tests/redis/test_long_values.py",
     "tests/redis/test_message_order.py",
     "tests/redis/test_notifications.py",
     "tests/redis/test_redis_",
+    "tests/redis/test_script_subscribers.py",
     "tests/redis/test_sentinel.py",
     "tests/redis/test_standalone.py",
 )

@@ -24,7 +24,7 @@ static unsigned lacking(dkv_shortfall owed) {
 
 /* No hint tells of this record. */
 static void write_only_to_b(const char *key) {
-    plant(B, key, "1", await(put(H, "time", "", DKV_LEVEL_QUORUM))->reply.version.hlc);
+    plant(B, key, "1", await(put(H, "time", "", DKV_LEVEL_QUORUM))->version.hlc);
 }
 
 static void a_member_fetches_what_it_has_missed(void) {

@@ -347,10 +347,10 @@ def test_channels_and_blocking_pops_need_the_rights_of_keys(secured):
     assert node("select", "3") == "OK" and node("publish", "app:news", "of database 3") == 1
     assert cache.read() == ["message", "app:news", "of database 3"]
     script = "return redis.call('publish', ARGV[1], 'of a script')"
-    assert node("eval", script, "0", "app:news") == 0
+    assert node("eval", script, "0", "app:news") == 1
     assert cache.read() == ["message", "app:news", "of a script"]
     jobs = secured.connect("jobs")
-    assert jobs("eval", script, "0", "app:news") == 0
+    assert jobs("eval", script, "0", "app:news") == jobs("publish", "app:news", "plain")
     assert jobs("eval", script, "0", "other").startswith("NOPERM the user may not publish")
 
 

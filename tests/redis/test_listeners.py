@@ -101,3 +101,14 @@ def test_redisson_calls_its_listeners(java, server):
             if user == "bo":
                 kill_other()
             visit(user, [f"{e} {user}:{name}" for name in events for e in events[name].split()])
+
+
+def test_redisson_announces_all_expired_entries_and_restores_dumps(java, server):
+    """Its script stops announcing entries as soon as PUBLISH returns 0."""
+    port, kill_other = server
+    with running(java, "Expiry.java", port) as visit:
+        for user in "ada", "bo":
+            if user == "bo":
+                kill_other()
+            expired = [f"expired {user}:{i}" for i in range(50)]
+            visit(user, [*expired, f"restored {user}", "replaced 36 true"])

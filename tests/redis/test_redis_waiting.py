@@ -288,7 +288,7 @@ def test_a_script_publishes_after_its_writes(cluster3, clients):
     a, b, _ = clients
     add = "redis.call('lpush', KEYS[1], 'job') return redis.call(ARGV[1], 'added', ARGV[2])"
     with subscriber(cluster3, "n3", "added") as listener:
-        assert a.eval(add, 1, "told", "publish", "one") == 0
+        assert a.eval(add, 1, "told", "publish", "one") == 1
         listener.expect(array("message", "added", "one"))
         assert b.llen("told") == 1
         with pytest.raises(redis.ResponseError, match="read-only"):
@@ -299,9 +299,9 @@ def test_a_script_publishes_after_its_writes(cluster3, clients):
             a.eval("redis.call('publish', 'added', 'two') error('broken')", 0)
         assert a.eval(add, 1, "told", "spublish", "sharded") == 0
         both = b.pipeline().eval(add, 1, "told", "publish", "three").publish("added", "four")
-        assert both.execute() == [0, 1]
+        assert both.execute() == [1, 1]
         with cluster3.client() as client:
-            assert client.command("EVAL", add, 1, "told", "publish", "five") == 0
+            assert client.command("EVAL", add, 1, "told", "publish", "five") == 1
         a.eval("for i = 1, 300 do redis.call('publish', 'added', i) end", 0)
         for text in ("two", "three", "four", "five", *map(str, range(1, 301))):
             listener.expect(array("message", "added", text))
