@@ -161,10 +161,18 @@ static void poll_member(dkv_replica *replica, const dkv_moment *at, dkv_copies_p
         is_lost || is_stuck || is_gone(replica->options.peers, at, member, poll->awaits_silent);
 }
 
+/* Whether the member is new, and the former replicas still hold all copies. */
+static bool is_joining(const dkv_cluster_map *map, uint16_t member) {
+    return map->former && map->move < DKV_MOVE_LEAVES && member >= map->former->n_numbers;
+}
+
 void dkv_barriers_poll(dkv_replica *replica, const dkv_moment *at, dkv_copies_poll *poll) {
     bool is_able =
         dkv_has(replica->options.features->level, DKV_FEATURE_BARRIERS) && barriers_of(replica);
     poll->n_lacking = poll->n_hopeless = is_able ? 0 : poll->shortfall.most;
     if (!is_able) return;
-    DKV_EACH_MEMBER(m, replica->options.placement->map) poll_member(replica, at, poll, m);
+    const dkv_cluster_map *map = replica->options.placement->map;
+    DKV_EACH_MEMBER(m, map) {
+        if (!is_joining(map, m)) poll_member(replica, at, poll, m);
+    }
 }

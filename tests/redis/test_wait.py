@@ -161,3 +161,16 @@ def test_it_waits_for_more_replicas_than_the_write_level(level):
             wait_until(lambda: client.wait(2, 0) == 2, "all replicas have the writes")
             cluster.kill("n3")
             assert client.set("a", 2) and client.wait(2, 0) == 1
+
+
+@pytest.mark.slow
+def test_a_joining_node_is_no_missing_copy():
+    with (
+        dkv.Cluster(3) as cluster,
+        connect(cluster, single_connection_client=True) as client,
+        ThreadPoolExecutor() as pool,
+    ):
+        joining = pool.submit(cluster.add)
+        while not joining.done():
+            assert pipeline(client, *WRITES["script"], ("WAIT", 2, 600_000))[-1] == 2
+        joining.result()
