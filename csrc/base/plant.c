@@ -103,6 +103,8 @@
     X(EXPIRE_RENEWED)       /* a timer deletes a key that has not expired */                       \
     X(NO_TIMER_FOR_REPAIR)  /* a repaired record gets no timer for `expired` */                    \
     X(FORGET_TIMERS)        /* nor do the records that a store has already */                      \
+    X(LAST_FIELD_AS_KEY)    /* the end of the last field is announced as `expired` */              \
+    X(NO_FIELD_TIMERS)      /* only a write announces that fields have expired */                  \
     X(SEAL_DROPS_EXPIRED)   /* a round without a change deletes an expired root */                 \
     X(LOCK_DROPS_EXPIRED)   /* a lock does not keep the expired value */                           \
     X(END_BY_EARLIER)       /* the end of a key is computed from a clock that may be slow */       \
@@ -464,6 +466,7 @@
     X(REPEAT_TRANSACTION)   /* a session repeats a MULTI or a script whose outcome is unknown */   \
     X(HIDE_UNKNOWN)         /* a session reports an unknown outcome like a refusal */              \
     X(SPLIT_MULTI)          /* a MULTI for several keys runs as one request for each */            \
+    X(SPLIT_EARLY_MULTI)    /* a MULTI is a batch until a new store knows its feature level */     \
     X(SPLIT_LATE_MULTI)     /* a MULTI becomes a batch if an older node calls it late and large */ \
     X(LATE_IS_LARGE)        /* a transaction that misses its deadline counts as too large */       \
     X(CUT_PIPELINE)         /* a node that stops closes connections within their pipelines */      \

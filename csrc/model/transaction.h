@@ -25,8 +25,8 @@
  *
  *     CONDITION        a condition does not hold
  *     INVALID          with `is_too_large`: the transaction is beyond the limits below, or those of
- *                      a request with commands. Its commands may succeed one by one. A DEADLINE or
- *                      BUSY has this flag too, if it has more than DKV_TRANSACTION_KEYS_FORMER keys
+ *                      a request with commands. Its commands may succeed one by one. Up to 0.5.0,
+ *                      DEADLINE and BUSY could have this flag too; it means nothing there
  *     PERMISSION       also if a script touches a key that the user may not use
  *     PRECONDITION     the feature level is below 2, see value/request.h
  *

@@ -197,6 +197,7 @@ const dkv_redis_port dkv_plain_port = {
     .list_servers = dkv_plain_list_servers,
     .give_time_us = dkv_plain_give_time_us,
     .count_batch = dkv_plain_count_batch,
+    .is_founding = dkv_plain_is_founding,
     .count_busy = dkv_plain_count_busy,
     .broadcast = dkv_plain_broadcast,
     .may_push = dkv_plain_may_push,

@@ -55,6 +55,12 @@ void dkv_plain_count_busy(dkv_redis_session *s, const char *why) {
     dkv_trouble_refused(dkv_plain_of(s)->plain->host, DKV_CAUSE_BUSY, why);
 }
 
+bool dkv_plain_is_founding(dkv_redis_session *s) {
+    dkv_node_status status;
+    dkv_node_status_get(dkv_plain_of(s)->plain->host->node, &status);
+    return status.features.founds && dkv_has(status.features.promised, DKV_FEATURE_TRANSACTIONS);
+}
+
 void dkv_plain_count_batch(dkv_redis_session *s) {
     dkv_plain_of(s)->plain->host->plain_batches++;
 }

@@ -609,6 +609,7 @@ bool dkv_plain_may(dkv_redis_session *s, unsigned rights, dkv_slice start, char 
 void dkv_plain_describe(dkv_redis_session *s, dkv_redis_facts *facts);
 dkv_redis_server *dkv_plain_list_servers(dkv_redis_session *s, unsigned *n);
 void dkv_plain_count_batch(dkv_redis_session *s);
+bool dkv_plain_is_founding(dkv_redis_session *s);
 void dkv_plain_count_busy(dkv_redis_session *s, const char *why);
 
 /* Each page comes from a node that holds that part of the ring, this one if possible. When it has

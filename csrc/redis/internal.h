@@ -251,6 +251,7 @@ typedef struct dkv_redis_exec {
     dkv_slice key;             /* see dkv_redis_survey */
     bool shares_sources;       /* the request that is sent first does, see survey.c, ... */
     bool stays_heavy;          /* ... and may have no other weight */
+    bool is_early;             /* it has lower limits only because the node was founding */
     bool has_calls;            /* of functions */
     bool has_head;             /* EXEC's own answer has a slot */
     bool is_cancelled;         /* by the reply to the request that was sent first */

@@ -171,6 +171,8 @@ typedef struct dkv_redis_port {
     dkv_redis_server *(*list_servers)(dkv_redis_session *s, unsigned *n);
     /* Counts a MULTI that is not atomic. NULL: nobody does. */
     void (*count_batch)(dkv_redis_session *s);
+    /* Whether the node's store is new, and has yet to learn its feature level. NULL: never. */
+    bool (*is_founding)(dkv_redis_session *s);
     /* Counts a command that the session has refused at a limit of the node. NULL: nobody does. */
     void (*count_busy)(dkv_redis_session *s, const char *why);
     /* An answer to TIME that the node gives only once. NULL: the time of `now` will do. */

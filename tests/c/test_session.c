@@ -230,6 +230,23 @@ static void a_late_multi_is_no_batch(void) {
     owner_del(o);
 }
 
+static bool is_founding(dkv_redis_session *s) {
+    return s != NULL;
+}
+
+static void a_multi_at_a_new_store_is_no_batch(void) {
+    CHECK(dkv_plant_choose(getenv("DKV_PLANT")) == DKV_OK);
+    redis_owner *o = owner_new();
+    dkv_redis_port port = *o->session.redis->port;
+    port.is_founding = is_founding;
+    o->session.redis->port = &port;
+    o->feature_level = 1;
+    o->keys_max = 1;
+    send_text(o, "MULTI\nSET a 1\nSET b 1\nEXEC\n");
+    CHECK(o->submits == 1 && o->latest.op == DKV_OP_TRANSACTION && !o->batches);
+    owner_del(o);
+}
+
 static void a_script_that_touches_another_key_keeps_its_place_in_a_pipeline(void) {
     redis_owner *o = owner_new();
     o->defers = true;
@@ -406,6 +423,7 @@ static const check_test tests[] = {
     CHECK_TEST(commands_without_keys_run_only_after_the_commit),
     CHECK_TEST(a_multi_that_the_node_finds_too_large_is_a_batch_unless_it_is_watched),
     CHECK_TEST(a_late_multi_is_no_batch),
+    CHECK_TEST(a_multi_at_a_new_store_is_no_batch),
     CHECK_TEST(a_script_that_touches_another_key_keeps_its_place_in_a_pipeline),
     CHECK_TEST(scripts_that_keep_to_their_key_run_at_the_same_time),
     CHECK_TEST(exec_needs_a_successful_watch_of_each_key),

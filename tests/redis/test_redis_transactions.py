@@ -246,3 +246,21 @@ def test_a_single_node_locks_a_watched_key_after_a_read_that_ends_at_once():
                 pipe.watch("watched")
                 pipe.multi()
                 assert pipe.get("absent").incr("watched").execute() == [None, count]
+
+
+@pytest.mark.slow
+def test_a_node_with_a_new_disk_runs_no_multi_as_a_batch():
+    with dkv.Cluster(3) as cluster:
+        for node in cluster.nodes:
+            cluster.kill(node)
+        cluster.wipe("n1")
+        cluster.start("n1", wait=False)
+
+        def listens():
+            with contextlib.suppress(OSError):
+                return batches(cluster) == 0
+
+        wait_until(listens, "n1 listens")
+        with connect(cluster) as client, pytest.raises(redis.ResponseError, match="feature level"):
+            client.pipeline().set("a", 1).set("b", 1).execute()
+        assert batches(cluster) == 0

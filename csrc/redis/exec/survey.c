@@ -2,7 +2,10 @@
  *
  * If its calls would repeat much source, the request *shares* sources (value/references.h), which
  * makes it a transaction even for one key. Its weight is that of the request without sharing. A
- * heavy request never leaves this node, so it can share below feature level 5, too. */
+ * heavy request never leaves this node, so it can share below feature level 5, too.
+ *
+ * A node with a new disk has feature level 1 until it has met its peers. That is no reason for a
+ * batch, so it sends a transaction, which waits for the level or fails. */
 #include "base/hash.h"
 #include "base/map.h"
 #include "model/transaction.h"
@@ -118,8 +121,14 @@ static void look(survey *found, dkv_redis_exec *exec) {
 
 dkv_redis_way dkv_redis_survey(session *s, dkv_slice *key) {
     survey found = {.s = s, .database = s->database};
-    found.keys_max = dkv_transaction_keys_max(dkv_redis_now_of(s).feature_level);
-    found.bytes_max = dkv_redis_has_heavy(s) ? DKV_RESP_LONG_MAX : DKV_COMMANDS_BYTES_MAX;
+    const dkv_redis_port *port = s->redis->port;
+    bool is_early = !dkv_redis_has_batches(s) && port->is_founding && port->is_founding(s) &&
+                    !DKV_PLANTED(SPLIT_EARLY_MULTI);
+    s->exec->is_early = is_early;
+    found.keys_max = is_early ? DKV_TRANSACTION_KEYS_MAX
+                              : dkv_transaction_keys_max(dkv_redis_now_of(s).feature_level);
+    found.bytes_max =
+        is_early || dkv_redis_has_heavy(s) ? DKV_RESP_LONG_MAX : DKV_COMMANDS_BYTES_MAX;
     look(&found, s->exec);
     choose_sharing(&found, s->exec);
     dkv_lru_free(&found.sources);
@@ -130,7 +139,7 @@ dkv_redis_way dkv_redis_survey(session *s, dkv_slice *key) {
         return DKV_REDIS_IN_PARTS;
     if (is_watched) return has_several ? DKV_REDIS_TRANSACTION : DKV_REDIS_FIRST;
     if (!found.n_sent || (s->exec->n == 1 && !has_several)) return DKV_REDIS_ALONG;
-    if (!dkv_redis_has_batches(s)) return DKV_REDIS_IN_PARTS;
+    if (!dkv_redis_has_batches(s)) return is_early ? DKV_REDIS_TRANSACTION : DKV_REDIS_IN_PARTS;
     if (has_several && DKV_PLANTED(SPLIT_MULTI)) return DKV_REDIS_IN_PARTS;
     if (has_several) return s->redis->prefers_batches ? DKV_REDIS_IN_PARTS : DKV_REDIS_TRANSACTION;
     return found.must_wait ? DKV_REDIS_FIRST : DKV_REDIS_ALONG;

@@ -475,7 +475,8 @@ static int put_head(session *s, dkv_redis_slot *slot, const dkv_reply *reply, dk
     /* Coordinators up to 0.5.0 also call a transaction too large after DEADLINE or BUSY. */
     bool is_at_limit = reply->err == DKV_ERR_INVALID || DKV_PLANTED(SPLIT_LATE_MULTI);
     bool is_too_large = is_at_limit && (reply->is_too_large || dkv_reply_is_too_much_work(reply));
-    if (is_too_large && reply->outcome != DKV_OUTCOME_UNKNOWN && !exec->watch.n) {
+    if (is_too_large && reply->outcome != DKV_OUTCOME_UNKNOWN && !exec->watch.n &&
+        !exec->is_early) {
         exec->way = DKV_REDIS_IN_PARTS;
         exec->has_head = false;
         return DKV_OK;
