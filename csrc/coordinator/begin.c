@@ -4,6 +4,7 @@
 #include <string.h>
 
 #include "base/err.h"
+#include "coordinator/edit/ended.h"
 #include "coordinator/edit/internal.h"
 #include "coordinator/edit/steps.h"
 #include "coordinator/outcome/caches.h"
@@ -60,8 +61,7 @@ static request *request_new(dkv_replica *replica, const dkv_moment *at, reply_to
     own->is_fresh &= reads && r->level <= DKV_LEVEL_ONE;
     own->is_spelled_out = false;
     if (asked->announces)
-        own->notifies =
-            dkv_notifier_classes(replica, at) & dkv_notification_class(asked->announces);
+        own->notifies = dkv_notifier_classes(replica, at) & dkv_ended_classes(asked->announces);
     if (asked->op != DKV_OP_PUT && asked->op != DKV_OP_COMMAND) own->value = (dkv_slice){0};
     own->conditions = own->transaction_id = own->grant = (dkv_slice){0}; /* of transactions */
     dkv_replica_place_request(replica, r);
@@ -134,7 +134,7 @@ void dkv_coordinator_delete_ended(dkv_replica *replica, const dkv_moment *at,
                                   const dkv_record *record, dkv_condition condition) {
     dkv_request asked = {.op = DKV_OP_DELETE,
                          .condition = condition,
-                         .announces = DKV_NOTIFY_EXPIRED,
+                         .announces = (uint8_t)dkv_ended_kind(record),
                          .database = record->database,
                          .key = record->key};
     request *r =

@@ -183,6 +183,10 @@ static void note_write(dkv_replica *replica, const dkv_moment *at, const dkv_req
     dkv_notification_kind kinds[] = {reply->was_expired ? DKV_NOTIFY_EXPIRED : DKV_NOTIFY_NOTHING,
                                      kind_of(asked, reply),
                                      has_end(asked) ? DKV_NOTIFY_EXPIRE : DKV_NOTIFY_NOTHING};
+    if (asked->announces == DKV_NOTIFY_HEXPIRED && (kinds[0] || kinds[1])) { /* the last field */
+        kinds[0] = DKV_NOTIFY_HEXPIRED;
+        kinds[1] = DKV_NOTIFY_DEL;
+    }
     for (size_t i = 0; i < sizeof kinds / sizeof *kinds; i++) {
         if (dkv_notification_class(kinds[i]) & asked->notifies)
             add(replica, at,

@@ -180,3 +180,20 @@ void dkv_fields_apply(dkv_call *call, dkv_fields fields) {
     dkv_fields_splice(call, tree, fields.all, fields.n);
     dkv_fields_store(call, tree);
 }
+
+/* DKV.PURGE key: rule 2 without another change. Answers how many fields it has removed. */
+void dkv_run_purge(dkv_call *call) {
+    dkv_sequence tree[2] = {0};
+    size_t removed = 0;
+    if (!dkv_call_open(call)) return;
+    if (call->fields.n_expired) {
+        make_tree(call, tree);
+        size_t before = tree->n;
+        purge(call, tree);
+        removed = before - tree->n;
+    }
+    dkv_say_size(call, removed);
+    if (!removed) return;
+    dkv_fields_store(call, tree);
+    if (!call->value->is_present) dkv_notify(call, DKV_NOTIFY_DEL);
+}

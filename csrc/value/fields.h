@@ -16,7 +16,7 @@
  *    places. Before the first end, a read needs no row. If most fields have expired, it searches
  *    for the others (value/living.h).
  * 2. Each change also removes the fields that have expired first, and notifies `hexpired`. Its
- *    share is bounded, but exceeds what it can add. An idle hash keeps its space.
+ *    share is bounded, but exceeds what it can add. For idle hashes, see cleanup/expirer.h.
  * 3. If all fields have ends, the record gets the latest, unless the key's own end is earlier. So
  *    the key vanishes with its last field, and stores, listings and the horizon need no rule of
  *    their own. The head then keeps the key's own end, for TTL and for later changes.

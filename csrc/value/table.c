@@ -71,6 +71,7 @@ enum {
     X("dkv.dump", dump, ANY, -2, 1, ONE, R | PEEKS, 0, LEVEL(3))                                  \
     X("dkv.function", function, STRING, -3, 1, ONE, RW | SHORT, 0, LEVEL(4))                      \
     X("dkv.load", load, ANY, -6, 1, ONE, RW | SHORT | PACKED, 0, LEVEL(3))                        \
+    X("dkv.purge", purge, HASH, 2, 1, ONE, RW | SHORT | REMOVES, 0, LEVEL(6))                     \
     X("dump", dump_payload, ANY, 2, 1, ONE, R, 0, LEVEL(6))                                       \
     X("eval", eval, ANY, -3, 3, COUNTED, RW | SCRIPT, 0, LEVEL(2))                                \
     X("eval_ro", eval, ANY, -3, 3, COUNTED, R | SCRIPT, 0, LEVEL(1))                              \

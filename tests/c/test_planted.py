@@ -39,6 +39,9 @@ pytestmark = pytest.mark.release
         ("FORGET_FAST_PING", "test_one_time", "nor_do_they_undo_a_correction"),
         ("LATE_IS_LARGE", "test_many_keys", "a_late_transaction_is_not_too_large"),
         ("SPLIT_LATE_MULTI", "test_session", "a_late_multi_is_no_batch"),
+        ("SPLIT_EARLY_MULTI", "test_session", "a_multi_at_a_new_store_is_no_batch"),
+        ("NO_FIELD_TIMERS", "test_field_events", "each_end_is_announced_once"),
+        ("LAST_FIELD_AS_KEY", "test_field_events", "so_is_one_that_a_write_finds_first"),
         # In campaigns, nearly all pages are in memory.
         ("BELIEVE_PARTIAL_RUN", "test_tree_runs", "a_run_that_lacks_pages_has_no_effect"),
         ("DRAW_AGAIN", "test_tree_runs", "each_run_has_the_same_time_and_random_numbers"),

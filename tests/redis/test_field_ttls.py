@@ -131,6 +131,24 @@ def test_the_next_write_announces_expired_fields():
 
 
 @pytest.mark.slow
+def test_an_idle_hash_announces_its_fields_and_frees_them():
+    with dkv.Cluster(5) as cluster, connect(cluster) as client, client.pubsub() as listener:
+        client.hset("h", mapping={"stays": 1} | dict.fromkeys(map(str, range(300)), 1))
+        expire_now(client, *map(str, range(300)))
+        listener.subscribe("__keyspace@0__:h")
+        assert listener.get_message(timeout=PATIENCE_S)["type"] == "subscribe"
+
+        def hears(*expected):
+            return all(listener.get_message(timeout=PATIENCE_S)["data"] == x for x in expected)
+
+        client.config_set("notify-keyspace-events", "KA")
+        assert hears("hexpired", "hexpired", "hexpired")
+        assert client.execute_command("DKV.PURGE", "h") == 0
+        client.hpexpire("h", 1000, "stays")
+        assert hears("hexpire", "hexpired", "del")
+
+
+@pytest.mark.slow
 def test_the_cache_of_redis_py_drops_expired_fields(client, cluster3):
     with connect(cluster3, "n2", protocol=3, cache_config=redis.cache.CacheConfig()) as cached:
         client.hset("h", "stays", 1)

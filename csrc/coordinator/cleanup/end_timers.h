@@ -18,13 +18,17 @@ typedef struct dkv_end_timer {
     dkv_timer timer; /* first: it is cast to this struct. Its time is in ms */
     dkv_key_hash hash;
     dkv_version version;
-    uint64_t due_ms;  /* when the first replica should act */
-    uint64_t next_ms; /* for watch/feed_ends.h: the end of the next field, or 0 */
+    uint64_t due_ms; /* when the first replica should act */
+    union {
+        uint64_t next_ms;         /* for watch/feed_ends.h: the end of the next field, or 0 */
+        uint64_t purges_until_ms; /* for expirer.h: before this time, only fields are removed */
+    };
     uint16_t key_len;
     uint8_t database;
     bool has_rung;
-    bool is_tried; /* this node has begun to delete the key */
-    bool must_ask; /* for `next_ms`, when it rings */
+    uint8_t announces; /* for expirer.h: what the end of the record does */
+    bool is_tried;     /* this node has begun to delete the key */
+    bool must_ask;     /* for `next_ms`, when it rings */
     uint8_t key[];
 } dkv_end_timer;
 

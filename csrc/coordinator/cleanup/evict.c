@@ -5,6 +5,7 @@
 #include "base/owner.h"
 #include "coordinator/cleanup/spare.h"
 #include "coordinator/cleanup/victims.h"
+#include "coordinator/edit/ended.h"
 #include "coordinator/internal.h"
 #include "coordinator/outcome/caches.h"
 #include "heal/heal.h"
@@ -88,7 +89,7 @@ static bool set_condition(dkv_replica *replica, const dkv_moment *at, const evic
     if (e->victim.is_expired || (end_ms && end_ms <= dkv_victims_now_ms(replica, at))) {
         /* For conditions, such a key has no version. */
         asked->condition = DKV_PLANTED(TRUST_HINTED_END) ? DKV_IF_ANY : DKV_IF_ABSENT;
-        asked->announces = DKV_NOTIFY_EXPIRED;
+        asked->announces = (uint8_t)dkv_ended_kind(record);
         return true;
     }
     asked->condition = DKV_PLANTED(EVICT_ANY_VERSION) ? DKV_IF_PRESENT : DKV_IF_VERSION;

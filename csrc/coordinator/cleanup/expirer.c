@@ -6,7 +6,10 @@
 #include "coordinator/cleanup/end_timers.h"
 #include "coordinator/cleanup/pass.h"
 #include "coordinator/coordinator.h"
+#include "coordinator/edit/ended.h"
 #include "coordinator/request/meeting.h"
+#include "model/commands.h"
+#include "value/value.h"
 
 /* A step looks at so many timers and begins so many deletions. Then clients come first. */
 #define STEP_TIMERS 512u
@@ -20,11 +23,13 @@
 #define SAME_MS 200u   /* ... and takes timers that are so close for simultaneous */
 #define NEVER UINT64_MAX
 #define AT_ONCE 1u
+#define PURGE "dkv.purge"
 
 typedef struct dkv_expirer {
     task task; /* first: a task is cast to its expirer. It has only a timer */
     dkv_end_timers timers;
-    bool is_on;
+    dkv_classes classes; /* those that are on, and need timers */
+    bool purges;         /* rule 7 */
     int64_t stepped_ns;  /* the latest step, ... */
     uint64_t stepped_ms; /* ... and the time of the cluster then */
     dkv_callee callee;   /* of all deletions */
@@ -57,10 +62,25 @@ static bool is_newest(const dkv_replica *replica, dkv_key_hash hash, dkv_version
            !dkv_version_cmp(entry->version, version);
 }
 
+/* Rule 7: the end of the first field; 0 if there is none, or the key's deletion will cover it. */
+static uint64_t purge_ms_of(const expirer *e, const dkv_record *record) {
+    dkv_field_ends fields;
+    uint64_t end_ms = dkv_end_ms(record->expires_ms);
+    if (!e->purges || !dkv_field_ends_read(record->type, record->value, &fields)) return 0;
+    uint64_t margin_ms = fields.ends_record ? 2 * DKV_EXPIRER_DELAY_MS : DKV_EXPIRER_DELAY_MS;
+    return !end_ms || fields.first_ms + margin_ms < end_ms ? fields.first_ms : 0;
+}
+
+/* The next end in the record that needs a notification, or 0. */
+static uint64_t next_end_ms(const expirer *e, const dkv_record *record) {
+    bool is_wanted = record->expires_ms && e->classes & dkv_ended_classes(dkv_ended_kind(record));
+    return dkv_sooner_ms(purge_ms_of(e, record), is_wanted ? dkv_end_ms(record->expires_ms) : 0);
+}
+
 void dkv_expirer_note(dkv_replica *replica, dkv_key_hash hash, const dkv_record *record) {
     expirer *e = replica->expirer;
-    if (!e->is_on || record->database >= DKV_DATABASES) return;
-    uint64_t end_ms = dkv_end_ms(record->expires_ms);
+    if (!e->classes || record->database >= DKV_DATABASES) return;
+    uint64_t end_ms = next_end_ms(e, record);
     dkv_end_timer *t = dkv_end_timers_find(&e->timers, hash.token);
     if (t ? !dkv_version_cmp(t->version, record->version) : !end_ms) return;
     if (!is_newest(replica, hash, record->version, &(dkv_store_entry){0})) return;
@@ -69,19 +89,26 @@ void dkv_expirer_note(dkv_replica *replica, dkv_key_hash hash, const dkv_record 
     if (!end_ms) return;
     dkv_end_timers_add(&e->timers, hash, record, end_ms + DKV_EXPIRER_DELAY_MS);
     wake_by(replica, e, end_ms + DKV_EXPIRER_DELAY_MS);
+    t = dkv_end_timers_find(&e->timers, hash.token);
+    if (!t) return;
+    t->announces = (uint8_t)dkv_ended_kind(record);
+    if (purge_ms_of(e, record))
+        t->purges_until_ms = dkv_sooner_ms(dkv_end_ms(record->expires_ms), NEVER);
 }
 
 static bool lacks_timer(const dkv_replica *replica, dkv_key_hash hash,
                         const dkv_store_entry *entry) {
     const expirer *e = replica->expirer;
-    return e->is_on && entry->database < DKV_DATABASES &&
+    bool may_end = entry->names_pages ? e->classes : e->classes & DKV_CLASS_EXPIRED;
+    return may_end && entry->database < DKV_DATABASES &&
            !dkv_end_timers_find(&e->timers, hash.token);
 }
 
 static bool set_timer(dkv_replica *replica, const dkv_moment *at, const dkv_record *record) {
     (void)at;
-    if (record->expires_ms) dkv_expirer_note(replica, dkv_record_hash(record), record);
-    return record->expires_ms;
+    bool ends = next_end_ms(replica->expirer, record);
+    if (ends) dkv_expirer_note(replica, dkv_record_hash(record), record);
+    return ends;
 }
 
 static void end_pass(dkv_replica *replica, const dkv_moment *at, const dkv_pass *pass) {
@@ -89,7 +116,7 @@ static void end_pass(dkv_replica *replica, const dkv_moment *at, const dkv_pass 
     e->is_passing = false;
     e->pass_ms = (uint64_t)((at->now_ns - e->pass_ns) / DKV_NS_PER_MS);
     e->pass_ns = at->now_ns;
-    if (pass->has_skipped && e->is_on) dkv_end_timers_leave_out(&e->timers, AT_ONCE);
+    if (pass->has_skipped && e->classes) dkv_end_timers_leave_out(&e->timers, AT_ONCE);
     wake_by(replica, e, AT_ONCE);
 }
 
@@ -124,6 +151,21 @@ static void deleted(dkv_replica *replica, const dkv_moment *at, dkv_callee *call
     e->has_failed |= reply->err && reply->err != DKV_ERR_CONDITION;
 }
 
+/* Rule 7: turns the deletion of a key into that of its expired fields. Borrows `commands`. */
+static int make_purge(dkv_request *asked, dkv_buf *commands) {
+    dkv_slice args[] = {dkv_slice_of(PURGE), asked->key};
+    int err = dkv_commands_add(commands, (dkv_args){args, 2});
+    if (err) return err;
+    *asked = (dkv_request){.op = DKV_OP_COMMAND,
+                           .level = asked->level,
+                           .announces = DKV_NOTIFY_HEXPIRED,
+                           .no_touch = true,
+                           .database = asked->database,
+                           .key = asked->key,
+                           .commands = dkv_buf_slice(commands)};
+    return DKV_OK;
+}
+
 /* Rule 4. May free the timer. */
 static void delete_key(dkv_replica *replica, const dkv_moment *at, dkv_end_timer *t,
                        uint32_t len_bytes) {
@@ -131,14 +173,17 @@ static void delete_key(dkv_replica *replica, const dkv_moment *at, dkv_end_timer
     dkv_request asked = {.op = DKV_OP_DELETE,
                          .level = DKV_LEVEL_QUORUM,
                          .condition = DKV_PLANTED(EXPIRE_RENEWED) ? DKV_IF_ANY : DKV_IF_ABSENT,
-                         .announces = DKV_NOTIFY_EXPIRED,
+                         .announces = t->announces,
                          .database = t->database,
                          .key = {t->key, t->key_len}};
     t->is_tried = true;
     dkv_end_timers_move(&e->timers, t, e->stepped_ms + DKV_EXPIRER_TURN_MS);
+    dkv_buf commands = {0};
+    if (e->stepped_ms < t->purges_until_ms && make_purge(&asked, &commands)) return;
     e->n_deletions++;
     e->deletion_bytes += len_bytes;
     dkv_coordinator_begin(replica, at, (reply_to){.callee = &e->callee}, &asked);
+    dkv_buf_free(&commands);
 }
 
 /* Rules 3 and 5: when this node should act, or look again. */
@@ -253,18 +298,22 @@ static expirer *expirer_new(dkv_replica *replica) {
 }
 
 void dkv_expirer_follow_settings(dkv_replica *replica, const dkv_moment *at) {
-    bool is_on = dkv_classes_on(replica->settings.values.classes) & DKV_CLASS_EXPIRED;
-    if (is_on && !replica->expirer) replica->expirer = expirer_new(replica);
+    dkv_classes classes = dkv_classes_on(replica->settings.values.classes) &
+                          (DKV_CLASS_EXPIRED | DKV_CLASSES_OF_FIELDS);
+    bool purges = classes & DKV_CLASS_HASH && !DKV_PLANTED(NO_FIELD_TIMERS) &&
+                  replica->options.features->level >= dkv_command_find(dkv_slice_of(PURGE))->level;
+    if (classes && !replica->expirer) replica->expirer = expirer_new(replica);
     expirer *e = replica->expirer;
-    if (is_on && !e) dkv_settings_want(&replica->settings);
-    if (!e || is_on == e->is_on) return;
+    if (classes && !e) dkv_settings_want(&replica->settings);
+    if (!e || (classes == e->classes && purges == e->purges)) return;
     dkv_store_stats stats;
     dkv_store_stats_get(replica->options.store, &stats);
-    e->is_on = is_on;
+    e->classes = classes;
+    e->purges = purges;
     dkv_end_timers_clear(&e->timers);
     e->timers.max_bytes =
         stats.index_limit_bytes ? stats.index_limit_bytes / DKV_EXPIRER_INDEX_PART : UINT64_MAX;
-    if (is_on && dkv_store_expires_after(replica->options.store, 0) && !DKV_PLANTED(FORGET_TIMERS))
-        dkv_end_timers_leave_out(&e->timers, AT_ONCE);
+    bool has_ends = purges || (classes && dkv_store_expires_after(replica->options.store, 0));
+    if (has_ends && !DKV_PLANTED(FORGET_TIMERS)) dkv_end_timers_leave_out(&e->timers, AT_ONCE);
     dkv_replica_task_wake(replica, &e->task, at->now_ns);
 }

@@ -4,6 +4,7 @@
 #include <stdio.h>
 
 #include "base/err.h"
+#include "coordinator/edit/ended.h"
 #include "coordinator/edit/internal.h"
 #include "coordinator/request/internal.h"
 #include "heal/horizon.h"
@@ -280,10 +281,7 @@ int dkv_edit_commands(dkv_replica *replica, const dkv_moment *at, dkv_edit *edit
     dkv_value value = dkv_edit_copy(edit, now);
     dkv_answers made = {0};
     dkv_notifications noted = {.wanted = asked->notifies};
-    if (dkv_edit_hides_expired(edit))
-        dkv_notifications_add(
-            &noted,
-            (dkv_notification){DKV_NOTIFY_EXPIRED, .database = asked->database, .key = asked->key});
+    if (dkv_edit_hides_expired(edit)) dkv_ended_notify(&noted, &edit->before);
     size_t expired_len = noted.list.len;
     int err = run_request(replica, edit, asked, rerun, &value, &made, &noted, why, reason);
     if (expired_len && !value.has_changed) noted.list.len = 0;

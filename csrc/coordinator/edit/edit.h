@@ -56,16 +56,6 @@ static inline bool dkv_edit_hides_expired(const dkv_edit *edit) {
     return edit->has_expired && !edit->changes && !DKV_PLANTED(SWALLOW_EXPIRED);
 }
 
-/* What stays of an expired root until an update announces it: an empty string that has ended by any
- * clock. The root itself cannot be written again (bases.h, rule 5). */
-static inline dkv_record dkv_record_remains(const dkv_record *root) {
-    return (dkv_record){.database = root->database,
-                        .key = root->key,
-                        .version = root->version,
-                        .kind = DKV_KIND_VALUE,
-                        .expires_ms = 1};
-}
-
 /* The result, still with the former version. Without changes it is the record as it was, even if it
  * has expired. Borrows from the edit and from its updates. */
 dkv_record dkv_edit_record(const dkv_edit *edit);

@@ -3,6 +3,7 @@
 #include <assert.h>
 
 #include "base/err.h"
+#include "coordinator/edit/ended.h"
 #include "coordinator/edit/internal.h"
 #include "coordinator/edit/offer_checks.h"
 #include "heal/horizon.h"
@@ -483,7 +484,7 @@ static int run_read(dkv_replica *replica, dkv_edit *edit, write_request *w, cons
         dkv_record stored = edit->before;
         bool is_recent =
             dkv_hlc_ms(edit->ballot.hlc) < dkv_end_ms(stored.expires_ms) + 2 * DKV_DRIFT_MAX_MS;
-        result.state.end = stored.expires_ms;
+        result.state = dkv_ended_state(&stored);
         if (dkv_record_names_pages(&stored)) stored = dkv_record_remains(&stored);
         if ((edit->keeps_expired || is_recent) && !DKV_PLANTED(LOCK_DROPS_EXPIRED))
             kept = (dkv_state){true, stored.type, stored.expires_ms, .bytes = stored.value};

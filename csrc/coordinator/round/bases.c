@@ -1,5 +1,6 @@
 #include "coordinator/round/bases.h"
 
+#include "coordinator/edit/ended.h"
 #include "coordinator/round/round.h"
 #include "store/pages.h"
 
