@@ -469,6 +469,7 @@
     X(SPLIT_EARLY_MULTI)    /* a MULTI is a batch until a new store knows its feature level */     \
     X(SPLIT_LATE_MULTI)     /* a MULTI becomes a batch if an older node calls it late and large */ \
     X(LATE_IS_LARGE)        /* a transaction that misses its deadline counts as too large */       \
+    X(LATE_STAYS_LIGHT)     /* ... or fails, although it has many keys and could become heavy */   \
     X(CUT_PIPELINE)         /* a node that stops closes connections within their pipelines */      \
     X(WAIT_PER_COMMAND)     /* each write of a pipeline waits again for a restart */               \
     X(PASS_REFUSED)         /* a write runs although an earlier one has waited too long */         \

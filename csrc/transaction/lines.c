@@ -10,6 +10,8 @@
 #include "transaction/internal.h"
 #include "value/request.h"
 
+#define MANY_KEYS 100u
+
 /* ---- queues ---- */
 
 static bool comes_before(const dkv_transaction *a, const dkv_transaction *b) {
@@ -162,6 +164,14 @@ void dkv_transaction_answer(dkv_replica *replica, const dkv_moment *at, dkv_tran
     dkv_transaction_end(replica, at, t, &reply);
 }
 
+/* On a busy cluster, hundreds of keys can take longer than a light request has. A heavy one is just
+ * as atomic, and has minutes. */
+static bool needs_more_time(const dkv_transaction *t, int err) {
+    return t->kept.asked.weight == DKV_WEIGHT_LIGHT && t->n_named > MANY_KEYS &&
+           (err == DKV_ERR_DEADLINE || err == DKV_ERR_BUSY) && !reached_limit(t) &&
+           !DKV_PLANTED(LATE_STAYS_LIGHT);
+}
+
 void dkv_transaction_refuse(dkv_replica *replica, const dkv_moment *at, dkv_transaction *t, int err,
                             const char *why) {
     assert((!t->attempt || t->attempt->phase < DKV_ATTEMPT_COMMITS) && "rule 9");
@@ -169,6 +179,7 @@ void dkv_transaction_refuse(dkv_replica *replica, const dkv_moment *at, dkv_tran
                        .outcome = DKV_OUTCOME_NOT_APPLIED,
                        .is_too_large = err == DKV_ERR_INVALID || DKV_PLANTED(LATE_IS_LARGE),
                        .detail = dkv_slice_of(why)};
+    if (needs_more_time(t, err)) reply = dkv_too_large_reply(DKV_OP_TRANSACTION);
     dkv_transaction_end(replica, at, t, &reply);
 }
 

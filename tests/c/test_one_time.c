@@ -97,6 +97,20 @@ static void a_slow_heavy_read_finds_a_renewed_key(void) {
     end();
 }
 
+static void many_keys_get_more_time(void) {
+    char text[4096] = "INCR x";
+    for (unsigned i = 0; i < 200; i++)
+        snprintf(text + strlen(text), sizeof text - strlen(text), "; INCR k%u", i);
+    begin_roomy();
+    hold_all();
+    dkv_request hasty = {DKV_OP_TRANSACTION, .timeout_ms = 50, .weight = DKV_WEIGHT_LIGHT};
+    const answer *a = await(send_with(H, text, hasty));
+    CHECK(a->reason == DKV_REASON_TOO_LARGE && !a->is_too_large);
+    go_on();
+    CHECK(!await(heavy(H, text))->err && count_in(B, "x") == 1 && count_in(B, "k199") == 1);
+    end();
+}
+
 /* H compares clocks, and the replies take 200 ms. */
 static void congest(void) {
     park_all_to(H, DKV_MSG_PONG, true);
@@ -134,6 +148,7 @@ static const check_test tests[] = {
     CHECK_TEST(fields_end_together),
     CHECK_TEST(the_time_is_after_a_missing_keys_end),
     CHECK_TEST(a_slow_heavy_read_finds_a_renewed_key),
+    CHECK_TEST(many_keys_get_more_time),
     CHECK_TEST(slow_pings_do_not_move_a_right_clock),
     CHECK_TEST(nor_do_they_undo_a_correction),
 };

@@ -38,6 +38,7 @@ pytestmark = pytest.mark.release
         ("TRUST_SLOW_PING", "test_one_time", "slow_pings_do_not_move_a_right_clock"),
         ("FORGET_FAST_PING", "test_one_time", "nor_do_they_undo_a_correction"),
         ("LATE_IS_LARGE", "test_many_keys", "a_late_transaction_is_not_too_large"),
+        ("LATE_STAYS_LIGHT", "test_one_time", "many_keys_get_more_time"),
         ("SPLIT_LATE_MULTI", "test_session", "a_late_multi_is_no_batch"),
         ("SPLIT_EARLY_MULTI", "test_session", "a_multi_at_a_new_store_is_no_batch"),
         ("NO_FIELD_TIMERS", "test_field_events", "each_end_is_announced_once"),
