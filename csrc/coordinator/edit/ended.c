@@ -23,7 +23,8 @@ dkv_classes dkv_ended_classes(dkv_notification_kind kind) {
 }
 
 void dkv_ended_notify(dkv_notifications *to, const dkv_record *record) {
-    dkv_notification one = {dkv_ended_kind(record), record->database, .key = record->key};
+    dkv_notification one = {dkv_ended_kind(record), .database = record->database,
+                            .key = record->key};
     dkv_notifications_add(to, one);
     if (one.kind != DKV_NOTIFY_HEXPIRED) return;
     one.kind = DKV_NOTIFY_DEL;
