@@ -8,9 +8,49 @@ queues and its record of unacknowledged jobs, so programs with and without it ca
 - A script cannot block, and no command waits for several lists without popping. So an idle worker
   pops from a *bell* next to each queue, and runs the script after a second even if none rings.
 - A closed channel restores its jobs, but fails if its node has. The process's next one then does.
+- A failed acknowledgement is retried. kombu would count the job against the prefetch limit forever.
+- A connection whose reply is late asks the Sentinels. If they name another master, the process
+  shuts down all its sockets to the old one, so that a hung node looks like a dead one. An idle
+  worker notices because it looks for abandoned jobs every second.
 """
 
 TEXT = '''\
+class _Failover:  # without this, each connection to a hung node would time out in turn
+    links = weakref.WeakValueDictionary()
+
+    def connect_to(self, address):
+        self.links[id(self)] = self
+        super().connect_to(address)
+
+    def read_response(self, *args, **options):
+        try:
+            for _ in range(12):  # socket_timeout begins after these three seconds
+                if not self._sock or self.can_read(0.25):
+                    break
+                self.leave_old_master()
+        except BaseException:  # the next command must not get this reply
+            self.disconnect()
+            raise
+        return super().read_response(*args, **options)
+
+    def leave_old_master(self):
+        pool, node = self.connection_pool, (self.host, self.port)
+        with contextlib.suppress(redis.RedisError):
+            if pool.sentinel_manager.discover_master(pool.service_name) != node:
+                for link in (ref() for ref in self.links.valuerefs()):
+                    with contextlib.suppress(OSError, AttributeError, TypeError):  # it is closed
+                        if (link.host, link.port) == node and link.pid == os.getpid():
+                            link._sock.shutdown(socket.SHUT_RDWR)
+
+
+class _Connection(_Failover, redis.sentinel.SentinelManagedConnection):
+    pass
+
+
+class _TLSConnection(_Failover, redis.sentinel.SentinelManagedSSLConnection):
+    pass
+
+
 # kombu pops a job before it records it, and loses it if a node fails in between. These classes
 # do both in one step. If that step's reply is lost, the job returns to its queue after _CLAIM_S.
 _CLAIM_S = 10
@@ -23,27 +63,59 @@ for i = 3, #KEYS do
         return {ARGV[i], job}
     end
 end"""
+_RENEW = """
+redis.call('ZREM', KEYS[1], ARGV[1])
+redis.call('ZADD', KEYS[1], ARGV[2], ARGV[1])
+redis.call('LPUSH', KEYS[2], ARGV[1])"""
 _abandoned = set()  # the delivery tags of closed channels
+_finished = set()  # those whose acknowledgement has failed
 
 
 class _QoS(kombu_redis.QoS):
     def append(self, message, delivery_tag):
         try:
             super().append(message, delivery_tag)
-        except redis.RedisError:  # the script has recorded the job already
+        except redis.RedisError as error:  # the script has recorded the job already
             virtual.QoS.append(self, message, delivery_tag)
+            if not isinstance(error, redis.OutOfMemoryError):
+                return
+            # A full store accepts a script that first removes, and results only after a plain pop.
+            index = self.channel.global_keyprefix + self.unacked_index_key
+            client = redis.Redis(connection_pool=self.channel.pool)
+            with contextlib.suppress(redis.RedisError):
+                client.eval(_RENEW, 2, index, f"{index}.renewed", delivery_tag, time.time())
+                client.rpop(f"{index}.renewed")
+
+    def ack(self, delivery_tag):
+        try:
+            super().ack(delivery_tag)
+        except redis.RedisError:
+            _finished.add(delivery_tag)
+            virtual.QoS.ack(self, delivery_tag)
+
+    def reject(self, delivery_tag, requeue=False):
+        try:
+            super().reject(delivery_tag, requeue)
+        except redis.RedisError:
+            (_abandoned if requeue else _finished).add(delivery_tag)
+            virtual.QoS.ack(self, delivery_tag)
 
     def restore_visible(self, start=0, num=10, interval=None):
-        self.channel.leave_hung_node()
         with contextlib.suppress(redis.RedisError):  # the next call tries again
+            for tag in list(_finished):
+                self._remove_from_indices(tag).execute()
+                _finished.discard(tag)
             for tag in list(_abandoned):
                 self.restore_by_tag(tag)
                 _abandoned.discard(tag)
-            super().restore_visible(start, num, 1)
+            index = self.channel.global_keyprefix + self.unacked_index_key
+            client = redis.Redis(connection_pool=self.channel.pool)
+            if client.zcount(index, 0, time.time() - self.visibility_timeout):
+                super().restore_visible(start, num, 1)
 
 
 class _Channel(kombu_redis.SentinelChannel):
-    QoS = _QoS
+    QoS, connection_class, connection_class_ssl = _QoS, _Connection, _TLSConnection
     acked_queues, is_idle, ticket = frozenset(), False, None
 
     def bell(self, queue):  # a list that wakes idle workers
@@ -51,6 +123,8 @@ class _Channel(kombu_redis.SentinelChannel):
 
     def _put(self, queue, message, **options):
         super()._put(queue, message, **options)
+        if options.get("_publish_batch"):  # the job has not been sent yet
+            return
         bell, pipe = self.bell(queue), redis.Redis(connection_pool=self.pool).pipeline(False)
         with contextlib.suppress(redis.RedisError):  # workers also look once a second
             pipe.lpush(bell, "").ltrim(bell, 0, 15).expire(bell, 2).execute()
@@ -81,6 +155,9 @@ class _Channel(kombu_redis.SentinelChannel):
             return super()._brpop_read(**options)
         try:
             reply = self.client.connection.read_response()
+        except redis.RedisError:
+            _abandoned.add(self.ticket)
+            raise
         finally:
             self._in_poll = None
         if self.is_idle or not reply:
@@ -102,13 +179,6 @@ class _Channel(kombu_redis.SentinelChannel):
         for queue in self._lookup(exchange, routing_key):  # kombu drops the job if this fails
             super()._do_restore_message(payload, "", queue, pipe, leftmost)
 
-    def leave_hung_node(self):  # kombu 5.6 would wait forever
-        if self.ticket and self._in_poll and time.monotonic() > self._brpop_sent_at + 4:
-            with contextlib.suppress(OSError, AttributeError), selectors.DefaultSelector() as poll:
-                poll.register(self._in_poll._sock.fileno(), selectors.EVENT_READ)
-                if not poll.select(0):
-                    self._in_poll._sock.shutdown(socket.SHUT_RDWR)
-
     def close(self):
         try:
             with contextlib.suppress(redis.RedisError):
@@ -118,5 +188,12 @@ class _Channel(kombu_redis.SentinelChannel):
                 _abandoned.update(self._qos._delivered.keys() - self._qos._dirty)
 
 
+def _register(transport, connection, loop):
+    kombu_redis.Transport.register_with_event_loop(transport, connection, loop)
+    loop.call_repeatedly(1, transport.cycle.maybe_restore_messages)
+
+
 kombu_redis.SentinelTransport.Channel = _Channel
+if not hasattr(_Channel, "unacked_restore_interval"):  # kombu 5.6
+    kombu_redis.SentinelTransport.register_with_event_loop = _register
 '''

@@ -14,7 +14,7 @@ from pathlib import Path, PurePosixPath
 
 import dkv
 from dkv import errors, tls
-from dkv.cli import celery_transport
+from dkv.cli import celery_transport, sidekiq_fetch
 
 SENTINELS_MAX = 5
 
@@ -93,7 +93,7 @@ def _redis_py(access: Access, imports: str) -> str:
     """Defines `_login`, `_tls` and `_sentinel`, which are arguments for redis-py."""
     login, files = [], []
     if access.user:
-        imports = f"import os\n{imports}"
+        imports = imports if "import os\n" in imports else f"import os\n{imports}"
         login = [f'"username": {_quoted(access.user)}', '"password": os.environ["DKV_PASSWORD"]']
     if access.has_tls:
         names = ("ssl_certfile", "ssl_keyfile", "ssl_ca_certs")
@@ -102,8 +102,14 @@ def _redis_py(access: Access, imports: str) -> str:
     return f"""\
 {imports}_login = {_block("{}", login, 4)}
 _tls = {_block("{}", files, 4)}
-_sentinel = {{"socket_timeout": 0.5, "socket_connect_timeout": 0.5, "ssl": {access.has_tls}, \
-**_tls, **_login}}"""
+_sentinel = {{
+    "socket_timeout": 0.5,
+    "socket_connect_timeout": 0.5,
+    "retry": None,
+    "ssl": {access.has_tls},
+    **_tls,
+    **_login,
+}}"""
 
 
 def _with_retries(access: Access) -> str:
@@ -134,7 +140,7 @@ _master = {{
 
 def celery(access: Access) -> str:
     """A configuration module, for the broker and the result backend."""
-    imports, prefix = "import contextlib\nimport selectors\nimport socket\nimport time\n", ""
+    imports, prefix = "import contextlib\nimport os\nimport socket\nimport time\n", ""
     urls = [_quoted(f"sentinel://{address}/{access.database}") for address in access.addresses]
     security = "broker_use_ssl = redis_backend_use_ssl = _tls\n" if access.has_tls else ""
     if access.user:  # kombu forgets `broker_password` when it switches to the next URL
@@ -143,9 +149,10 @@ def celery(access: Access) -> str:
         urls = ["f" + url.replace("//", "//{_auth}@") for url in urls]
     imports += """\
 import uuid
+import weakref
 from queue import Empty
 
-import redis
+import redis.sentinel
 from celery.backends.redis import SentinelBackend
 from kombu.transport import redis as kombu_redis
 from kombu.transport import virtual
@@ -154,7 +161,7 @@ from kombu.utils.json import dumps, loads
 """
     return f"""\
 # Save as celeryconfig.py, and call app.config_from_object("celeryconfig").
-# Start workers with --without-heartbeat, under a supervisor that restarts them.
+# Start workers under a supervisor that restarts them.
 {_redis_py(access, imports)}
 {prefix}_urls = {_block("[]", urls, 4)}
 
@@ -163,8 +170,7 @@ broker_transport_options = {{
     "master_name": "mymaster",
     "sentinel_kwargs": _sentinel,
     "socket_timeout": 3,
-    "socket_connect_timeout": 3,
-    "health_check_interval": 1,
+    "socket_connect_timeout": 1,
     "unacked_restore_interval": 1,
     "unacked_mutex_expire": 10,
     "visibility_timeout": 3600,  # must exceed your longest countdown plus your longest job
@@ -176,11 +182,17 @@ task_acks_late = True  # the job of a worker that dies runs again after visibili
 # result_backend = broker_url
 result_backend_transport_options = {{"master_name": "mymaster", "sentinel_kwargs": _sentinel}}
 result_backend_always_retry = True
-redis_socket_timeout = redis_socket_connect_timeout = 3
+redis_socket_timeout = 3
+redis_socket_connect_timeout = 1
 override_backends = {{"sentinel": f"{{__name__}}:_Results"}}
 
 
 class _Results(SentinelBackend):
+    def _get_pool(self, **params):
+        pool = super()._get_pool(**params)
+        pool.connection_class = _TLSConnection if _tls else _Connection
+        return pool
+
     class ResultConsumer(SentinelBackend.ResultConsumer):
         checked, moved = 0, False
 
@@ -284,7 +296,18 @@ redis = {{
 }}
 Sidekiq.configure_server {{ |config| config.redis = redis }}
 Sidekiq.configure_client {{ |config| config.redis = redis }}
-"""
+
+# After a timeout, Sidekiq 7 would try the hung node once more before it asks the Sentinels.
+if defined?(RedisClient::SentinelConfig)
+  RedisClient::SentinelConfig.prepend(Module.new do
+    def retry_connecting?(*)
+      reset
+      super
+    end
+  end)
+end
+
+{sidekiq_fetch.TEXT}"""
 
 
 def bullmq(access: Access) -> str:
@@ -294,6 +317,7 @@ def bullmq(access: Access) -> str:
     options += [
         "sentinelCommandTimeout: 2000",
         "connectTimeout: 2000",
+        "disconnectTimeout: 500",
         "maxRetriesPerRequest: null",
     ]
     head = ""

@@ -97,7 +97,7 @@ def run_a_shop(network, option):
     url = sh("dkv user add shop --directory prod")
     os.environ["DKV_PASSWORD"] = re.match("rediss://shop:(.*)@", url)[1]
     sh("dkv files celery --user shop --directory prod > celeryconfig.py")
-    worker = "celery -A shop worker --without-heartbeat --concurrency 1 >worker.log 2>&1"
+    worker = "celery -A shop worker --concurrency 1 >worker.log 2>&1"
     with in_background(worker), in_background("python shop.py") as producer:
         for step in (replace_the_master, bring_machines_back, renew):
             await_more("done")

@@ -8,9 +8,6 @@ import contextlib
 import itertools
 import os
 import re
-import shutil
-import signal
-import subprocess
 import sys
 import time
 from pathlib import Path
@@ -18,6 +15,7 @@ from pathlib import Path
 import pytest
 import real_haproxy
 import redis
+import small_disks
 import task_queues
 from click.testing import CliRunner
 from failover import FAULTS, SENTINEL_FAULTS, cause, wait_for_agreement
@@ -58,20 +56,8 @@ def with_results(text):
     return text.replace("# result_backend =", "result_backend =")
 
 
-@contextlib.contextmanager
 def running(command, directory):
-    shutil.copytree(Path(__file__).with_name("applications"), directory, dirs_exist_ok=True)
-    variables = {"DKV_PASSWORD": PASSWORD, "NODE_PATH": task_queues.NODE_JS / "node_modules"}
-    options = {"cwd": directory, "env": os.environ | variables, "start_new_session": True}
-    with (
-        (directory / "log").open("w") as log,
-        subprocess.Popen(command, stdout=log, stderr=log, **options) as process,
-    ):
-        try:
-            yield process
-        finally:
-            with contextlib.suppress(ProcessLookupError):
-                os.killpg(process.pid, signal.SIGKILL)
+    return task_queues.application(command, directory, DKV_PASSWORD=PASSWORD)
 
 
 def fail_over(directory, n_nodes, library, security, fault, edit=str, watched="turns"):
@@ -142,9 +128,14 @@ def test_celery_finds_a_result_that_is_stored_while_it_reconnects(tmp_path):
 
 @pytest.mark.release
 @pytest.mark.parametrize("fault", FAULTS)
-def test_celery_goes_on_with_the_master_first(tmp_path, fault):
+def test_celery_goes_on_with_the_master_first(tmp_path, n_nodes, fault):
     fail_over(
-        tmp_path, "celery", "open", fault, lambda text: text.replace("_urls)", "_urls[::-1])")
+        tmp_path,
+        n_nodes,
+        "celery",
+        "open",
+        fault,
+        lambda text: text.replace("_urls)", "_urls[::-1])"),
     )
 
 
@@ -194,6 +185,25 @@ def test_celery_runs_every_confirmed_job(tmp_path, celery_version, fault):
             wait_until((tmp_path / "stopped").exists, log)
             wait_until(lambda: jobs("confirmed") <= jobs("turns"), log, 2 * PATIENCE_S)
             assert not jobs("early")
+
+
+@pytest.mark.long
+def test_celery_records_jobs_and_results_on_a_full_disk(tmp_path):
+    with (
+        small_disks.mounted(tmp_path / "nodes/n1", 24),
+        dkv.Cluster(1, directory=tmp_path / "nodes", limits={"segment": 4 << 20}) as cluster,
+    ):
+        (tmp_path / "celeryconfig.py").write_text(files(cluster, "celery").stdout)
+        with running([sys.executable, "celery_full_disk.py"], tmp_path) as process:
+            assert process.wait(2 * PATIENCE_S) == 0, (tmp_path / "log").read_text()
+
+
+@pytest.mark.long
+def test_sidekiq_keeps_a_job_whose_reply_is_lost(tmp_path, n_nodes):
+    with dkv.Cluster(n_nodes) as cluster:
+        (tmp_path / "initializer.rb").write_text(files(cluster, "sidekiq").stdout)
+        with running(["ruby", "sidekiq_fetch.rb"], tmp_path) as process:
+            assert process.wait(PATIENCE_S) == 0, (tmp_path / "log").read_text()
 
 
 def test_the_settings_name_all_nodes_with_the_master_last(cluster3, monkeypatch):

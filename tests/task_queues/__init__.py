@@ -75,6 +75,23 @@ def prepare(library):
     return True
 
 
+@contextlib.contextmanager
+def application(command, directory, **variables):
+    """Runs a program of tests/redis/applications in this directory, with its output in `log`."""
+    shutil.copytree(HERE.parent / "redis/applications", directory, dirs_exist_ok=True)
+    variables["NODE_PATH"] = NODE_JS / "node_modules"
+    options = {"cwd": directory, "env": os.environ | variables, "start_new_session": True}
+    with (
+        (directory / "log").open("w") as log,
+        subprocess.Popen(command, stdout=log, stderr=log, **options) as process,
+    ):
+        try:
+            yield process
+        finally:
+            with contextlib.suppress(ProcessLookupError):
+                os.killpg(process.pid, signal.SIGKILL)
+
+
 class Queue:
     """A producer that uses the server at `address`, and any workers; a context manager.
 

@@ -12,7 +12,9 @@ new Worker('jobs', finish, { connection }).on('error', console.error);
 async function produce() {
   const queue = new Queue('jobs', { connection }).on('error', console.error);
   for (; ; await sleep(200)) {
-    await queue.add('finish', { sent: Date.now() / 1000 }).catch((error) => {
+    const sent = Date.now() / 1000;
+    const confirm = () => fs.appendFileSync('confirmed', `${sent}\n`);
+    await queue.add('finish', { sent }).then(confirm, (error) => {
       if (!/NOREPLICAS|UNKNOWN/.test(error.message)) throw error; // its node may be cut off
     });
   }

@@ -45,4 +45,4 @@ def send(sent):
 redis.sentinel.Sentinel.discover_master = discover_and_log
 app.finalize()
 threading.Thread(target=produce, args=[send], daemon=True).start()
-app.worker_main(["worker", "--loglevel=info", "--pool=solo", "--without-heartbeat"])
+app.worker_main(["worker", "--loglevel=info", "--pool=solo"])

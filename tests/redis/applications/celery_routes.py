@@ -22,7 +22,7 @@ def job(due):
 
 
 if os.fork():
-    app.worker_main(["worker", "--concurrency=2", "--queues=q0,q1", "--without-heartbeat"])
+    app.worker_main(["worker", "--concurrency=2", "--queues=q0,q1"])
 else:
     for i in itertools.takewhile(lambda _: not Path("stop").exists(), itertools.count()):
         countdown = 0 if i % 3 else 2

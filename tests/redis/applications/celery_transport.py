@@ -16,7 +16,6 @@ celeryconfig._sentinel.update(socket_timeout=60, socket_connect_timeout=60)
 app.conf.broker_transport_options.update(
     global_keyprefix=sys.argv[1], socket_timeout=60, health_check_interval=60
 )
-celeryconfig._Channel.leave_hung_node = lambda _: None  # the machine may be busy
 celeryconfig._CLAIM_S = 600
 EXCHANGE = kombu.Exchange("shop")
 QUEUES = [kombu.Queue(name, EXCHANGE, name) for name in ("mail", 'say "é"')]
@@ -77,3 +76,27 @@ with app.connection() as one:
     with failing(celeryconfig._Channel, "get_table"):
         one.close()
 assert finish(1) == ["the return to the queue fails"]
+
+for step, returning in ("ack", 0), ("reject", 0), ("requeue", 1):
+    send(f"{step} fails")
+    with app.connection() as one:
+        (job,), qos = fetch(one, 1, prefetch_count=1), one.default_channel.qos
+        with failing(celeryconfig._QoS, "_remove_from_indices"):
+            getattr(job, step)()
+        assert qos.can_consume()
+        qos.restore_visible()
+        assert one.default_channel._size("mail") == returning
+        assert finish(returning) == [f"{step} fails"] * returning
+
+# A late reply closes connections only if another node is the master, and then all of them.
+with app.connection() as one, app.connection() as other:
+    waiting, idle = (each.default_channel._create_client() for each in (one, other))
+    number = idle.client_id()
+    assert waiting.brpop("nothing", 1) is None and idle.client_id() == number
+    sentinels = waiting.connection_pool.sentinel_manager
+    with (
+        mock.patch.object(sentinels, "discover_master", return_value=None),
+        contextlib.suppress(redis.ConnectionError),
+    ):
+        waiting.brpop("nothing", 30)
+    assert idle.client_id() != number

@@ -12,7 +12,8 @@ end
 Thread.new do
   loop do
     sleep 0.2
-    Finish.perform_async(Time.now.to_f)
+    Finish.perform_async(sent = Time.now.to_f)
+    File.write("confirmed", "#{sent}\n", mode: "a")
   rescue StandardError => error
     warn error.inspect
   end

@@ -15,7 +15,8 @@ def produce(send):
     n_sent = 0
     while True:
         try:
-            send(time.time())
+            send(sent := time.time())
+            finish(sent, "confirmed")
             n_sent += 1
         except Exception:
             traceback.print_exc()
