@@ -29,7 +29,7 @@
 #   make bench-heal      how long replicas take to become identical again, and the bytes moved
 #   make bench-cold      gets from a slow disk, and how they affect gets of cached keys
 #   make bench-restarts  what clients notice of planned restarts
-#   make bench-faults    what Redis clients notice of one failing node, next to Redis with Sentinel
+#   make bench-faults    what clients notice of one failing node, next to Redis with Sentinel
 #   make bench-backups   continuous backups against their targets; BENCH_ARGS="--keys 100000"
 #   make bench-moves     how long joins and removals take, and what other requests notice
 #   make bench-scale     how capacity grows from 3 to 24 nodes, next to Redis Cluster
@@ -273,7 +273,7 @@ bench-moves: build
 bench-restarts: with-redis
 	@$(PY) tests/bench/restarts.py $(BENCH_ARGS)
 
-bench-faults: test-packages with-quick
+bench-faults: long-packages with-quick
 	@$(PY) tests/bench/faults.py $(BENCH_ARGS)
 
 bench-backups: with-backup

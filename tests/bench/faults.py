@@ -1,11 +1,18 @@
-"""Measures what Redis clients notice of one failing node: `make bench-faults`.
+"""Measures what clients notice of one failing node: `make bench-faults`.
 
     python tests/bench/faults.py                                       # the whole matrix
     python tests/bench/faults.py --faults hung --nodes 3 --victims n2  # one run
     python tests/bench/faults.py --faults none --with distant --base main
+    python tests/bench/faults.py --tables own --clients Celery --nodes 6 --teams
 
-docs/reference/benchmarks.md#one-failing-node describes the method. The table goes to the standard
+docs/reference/benchmarks.md#one-failing-node describes the method. The tables go to the standard
 output, and the findings of each run to the standard error. `make` takes options in BENCH_ARGS.
+
+In the table `own`, the clients' own node dies, hangs or is cut off. That is n1 for Sentinel
+clients, and each node in turn for dkv's client. The exit status is 1 if a confirmed job is lost,
+a worker exits, or work does not resume during the fault. A pause above its target is marked.
+
+The rest of this text describes the table `other`, whose clients use healthy nodes.
 
 Each run has a new cluster, and lasts at least 1 s before the fault, 2.5 s during it, and 1.5 s
 after the nodes have reconnected. Clients of one kind begin their turns together, so they contend
@@ -47,6 +54,7 @@ crashes. To compare errors under overload, use `--faults none --seconds 30 --wit
 
 import argparse
 import itertools
+import shutil
 import sys
 import tempfile
 from collections import defaultdict
@@ -57,10 +65,11 @@ sys.path.insert(0, str(Path(__file__).parents[1]))
 
 import real_redis
 from bench import check
-from fault_matrix import nodes, run, sentinel
+from fault_matrix import nodes, own_node, run, sentinel
 from fault_matrix.record import CHECKS, CLOSED, ERROR, MISSED, STALE, WRONG
 
 WAIT_MAX_S, RATIO_MAX = 0.8, 3
+PAUSE_MAX_S, DKV_PAUSE_MAX_S = 6, 1
 say = partial(print, file=sys.stderr, flush=True)
 
 
@@ -69,8 +78,11 @@ def parse():
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     add = parser.add_argument
+    add("--tables", nargs="+", choices=("other", "own"), help="whose node fails; default: both")
+    add("--clients", nargs="+", choices=own_node.CLIENTS, help="only these rows of the table `own`")
     add("--faults", nargs="+", choices=("none", *nodes.FAULTS), default=("none", *nodes.FAULTS))
     add("--nodes", nargs="+", type=int, default=(3, 5), help="sizes of clusters")
+    add("--teams", action="store_true", help="places keys on teams of nodes")
     add("--victims", nargs="+", metavar="NODE", help="such as n2; default: each node in turn")
     add("--seconds", type=float, default=run.DURING_S, help="least duration of each fault")
     add("--with", nargs="+", choices=nodes.CONDITIONS, default=(), dest="conditions")
@@ -80,6 +92,7 @@ def parse():
     add("--keep", type=Path, metavar="DIRECTORY", help="keeps the nodes' logs and data there")
     options = parser.parse_args()
     options.stores = options.stores or (["dkv"] if sys.argv[1:] else ["dkv", "redis"])
+    options.tables = options.tables or (["own"] if options.clients else ["other", "own"])
     if min(options.nodes) < 3:
         parser.error("a cluster needs three nodes to survive a fault")
     if unknown := set(options.victims or ()).difference(names(max(options.nodes))):
@@ -117,7 +130,7 @@ def dkv_runs(options):
                     prefix = f"{name}-{size}-{fault}-{victim}-"
                     directory = tempfile.mkdtemp(prefix=prefix, dir=options.keep)
                 starting = nodes.running(
-                    size, fault, victim, options.conditions, program, directory
+                    size, fault, victim, options.conditions, program, directory, teams=options.teams
                 )
                 yield name, size, fault, victim, starting
 
@@ -151,17 +164,22 @@ def say_times(record):
         say(f"    {request:20} median {usual:6.1f} -> {during:6.1f} ms, longest {longest:.2f} s")
 
 
+def print_markdown(heads, lines):
+    for line in [heads, ["---"] * len(heads), *lines]:
+        print(f"| {' | '.join(map(str, line))} |")
+    print(flush=True)
+
+
 def print_table(rows):
     heads = ["fault", "store", "nodes", *CHECKS, "longest wait, s", "median ratio"]
-    lines = [heads, ["---"] * len(heads)]
+    lines = []
     for (name, size, fault), records in rows.items():
         counts = [f"{sum(one.count(kind) for one in records):,}" for kind in CHECKS]
         wait, ratio = times(records)
         if name.startswith("Redis"):  # most requests during its fault fail
             ratio = "–"
         lines.append([fault.replace("-", " "), name, str(size), *counts, wait, ratio])
-    for line in lines:
-        print(f"| {' | '.join(line)} |")
+    print_markdown(heads, lines)
 
 
 def has_failed(rows):
@@ -173,11 +191,10 @@ def has_failed(rows):
     return is_worse or has_crashed or total("dkv", STALE, WRONG, MISSED) > 0
 
 
-def main():
-    options = parse()
+def other_node_fails(options, runs):
+    """Prints the table `other`, and returns whether a check has failed."""
     rows = defaultdict(list)
-    runs = ({"dkv": dkv_runs, "redis": redis_runs}[store](options) for store in options.stores)
-    for name, size, fault, victim, starting in itertools.chain(*runs):
+    for name, size, fault, victim, starting in runs:
         with starting as store:
             record = run.run(store, during_s=options.seconds)
         rows[name, size, fault].append(record)
@@ -189,7 +206,59 @@ def main():
         if options.times:
             say_times(record)
     print_table(rows)
-    return int(has_failed(rows))
+    return has_failed(rows)
+
+
+def print_own_table(rows):
+    lines = []
+    for (name, client), by_fault in rows.items():
+        target = DKV_PAUSE_MAX_S if client == "dkv" else PAUSE_MAX_S
+        pauses = [
+            worst([{"too long": one.pause_s} for one in by_fault[fault]], ".1f", target)
+            for fault in own_node.FAULTS
+        ]
+        runs = itertools.chain(*by_fault.values())
+        counts = [(len(one.runs), len(one.lost), one.repeated, one.has_exited) for one in runs]
+        lines.append(
+            [client, name, *pauses, *(f"{sum(one):,}" for one in zip(*counts, strict=True))]
+        )
+    faults = [f"{fault.replace('-', ' ')}, s" for fault in own_node.FAULTS]
+    print_markdown(["client", "store", *faults, "jobs", "lost", "extra runs", "exits"], lines)
+
+
+def own_node_fails(options, runs):
+    """Prints the table `own`, and returns whether a check has failed."""
+    rows, failed = defaultdict(lambda: defaultdict(list)), False
+    for name, size, fault, victim, starting in runs:
+        affected = {own_node.MASTER: own_node.CLIENTS, "primary": own_node.CLIENTS.keys() - {"dkv"}}
+        chosen = dict.fromkeys(options.clients or own_node.CLIENTS)
+        clients = [one for one in chosen if one in affected.get(victim, ["dkv"])]
+        if fault not in own_node.FAULTS or not clients:
+            continue
+        with starting as store, tempfile.TemporaryDirectory() as directory:
+            for one in own_node.run(store, clients, directory, options.seconds):
+                rows[name, one.name][fault].append(one)
+                say(
+                    f"{name}, {size} nodes, {victim} {fault}: {one.name} pauses {one.pause_s:.1f} s"
+                )
+                if one.has_failed:
+                    say(f"    lost {sorted(one.lost)}, exit {one.has_exited}\n{one.log()[-3000:]}")
+                    failed |= name == "dkv"
+            if options.keep:
+                kept = options.keep / f"{name}-{size}-{fault}-{victim}-clients"
+                shutil.copytree(directory, kept, dirs_exist_ok=True)
+    if rows:
+        print_own_table(rows)
+    return failed
+
+
+def main():
+    options, failed = parse(), False
+    for table in options.tables:
+        runs = ({"dkv": dkv_runs, "redis": redis_runs}[store](options) for store in options.stores)
+        measure = {"other": other_node_fails, "own": own_node_fails}[table]
+        failed |= measure(options, itertools.chain(*runs))
+    return int(failed)
 
 
 if __name__ == "__main__":

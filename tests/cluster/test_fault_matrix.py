@@ -9,7 +9,7 @@ import contextlib
 
 import pytest
 import redis
-from fault_matrix import nodes
+from fault_matrix import nodes, own_node
 from fault_matrix.record import CLOSED, ERROR, MISSED, STALE, WRONG, Record
 from fault_matrix.run import run
 from fault_matrix.work import CACHE_DATABASE, KINDS, Messages, Subscription
@@ -34,6 +34,14 @@ def test_clients_get_no_error_or_stale_value_and_lose_no_work_or_message(tmp_pat
     with nodes.running(size, fault, VICTIM, directory=tmp_path) as store:
         record = run(store, before_s=0.3, during_s=2)
     assert not record.findings, "\n".join(record.lines())
+
+
+@pytest.mark.release
+@pytest.mark.parametrize("fault", own_node.FAULTS)
+def test_applications_outlast_their_own_node_and_lose_no_job(tmp_path, fault):
+    with nodes.running(5, fault, own_node.MASTER, directory=tmp_path / "nodes") as store:
+        for one in own_node.run(store, own_node.CLIENTS, tmp_path, during_s=1):
+            assert not one.has_failed, f"{one.name} has lost {one.lost}\n{one.log()}"
 
 
 class Strangers:

@@ -12,6 +12,7 @@ from unittest import mock
 
 import dkv
 from dkv import node_program
+from dkv.cli import library_settings
 from fault_matrix.work import CACHE_DATABASE
 
 FAULTS = ("dead", "hung", "cut-off", "broken-link", "slow-link", "slow-disk", "full")
@@ -41,6 +42,10 @@ class Nodes:
     def address(self, node):
         host, port = self.cluster.plain_address(node).split(":")
         return host, int(port)
+
+    @property
+    def sentinels(self):
+        return library_settings.sentinels(self.cluster.ring)
 
     def crashed(self):
         return [node for node in self.cluster.nodes if not self.cluster.alive(node)]
@@ -112,14 +117,14 @@ def busy_process():
 
 
 @contextlib.contextmanager
-def running(size, fault, victim, conditions=(), program=None, directory=None):
+def running(size, fault, victim, conditions=(), program=None, directory=None, **options):
     """Yields the `Nodes` of a new cluster. `program` is another dkv-node than this tree's."""
     with contextlib.ExitStack() as stack:
         program = program or node_program.path()
         if "clocks" in conditions:
             program = stack.enter_context(clocks_apart(program))
         with mock.patch.dict(os.environ, DKV_NODE=str(program)):
-            cluster = stack.enter_context(dkv.Cluster(size, directory=directory))
+            cluster = stack.enter_context(dkv.Cluster(size, directory=directory, **options))
         if "clocks" in conditions:
             libraries = Path(f"/proc/{cluster.pid('n2')}/maps").read_text()
             assert "clock_ahead.so" in libraries, "the clock of n2 was not set ahead"

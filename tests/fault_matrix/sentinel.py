@@ -37,11 +37,12 @@ class Servers:
             "the replicas are in sync",
         )
         settings = [
-            f"sentinel monitor shop {HOST} {self._primary} 2",
-            f"sentinel down-after-milliseconds shop {DOWN_AFTER_MS}",
-            "sentinel failover-timeout shop 5000",  # limits the pause after a split vote
+            f"sentinel monitor mymaster {HOST} {self._primary} 2",
+            f"sentinel down-after-milliseconds mymaster {DOWN_AFTER_MS}",
+            "sentinel failover-timeout mymaster 5000",  # limits the pause after a split vote
         ]
         self._sentinels = [self._start(port, settings, "--sentinel") for port in ports[2:]]
+        self.sentinels = [f"{HOST}:{port}" for port in ports[2:]]
         wait_until(self._have_met, "the Sentinels know all servers and each other")
 
     def _start(self, port, settings, *options):
@@ -68,7 +69,9 @@ class Servers:
         return all((one["slaves"], one["sentinels"]) == (2, 3) for one in known)
 
     def address(self, node=None):
-        _, port = self._sentinels[0].execute_command("SENTINEL", "GET-MASTER-ADDR-BY-NAME", "shop")
+        _, port = self._sentinels[0].execute_command(
+            "SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster"
+        )
         return HOST, int(port)
 
     def crashed(self):
