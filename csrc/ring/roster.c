@@ -78,17 +78,16 @@ unsigned dkv_roster_count_old(const dkv_roster *roster, const dkv_node_set *set)
 
 /* ---- teams ---- */
 
-/* Whether the team, with `node`, has room for the domains and hosts that a key needs. */
-static bool fits(const dkv_roster *r, const dkv_node_set *team, uint16_t node) {
-    if (team->n == r->replication) return false;
+bool dkv_roster_fits(const dkv_roster *roster, const dkv_node_set *set, uint16_t node) {
+    if (set->n == roster->replication) return false;
     for (dkv_spread by = DKV_PLANTED(TEAM_IN_ONE_ZONE) ? DKV_BY_HOST : DKV_BY_DOMAIN;
          by < DKV_BY_NODE; by++) {
-        unsigned repeats = dkv_roster_shares(r, team, node, by);
-        dkv_node_set earlier = *team;
-        for (earlier.n = 1; earlier.n < team->n; earlier.n++) {
-            repeats += dkv_roster_shares(r, &earlier, team->nodes[earlier.n], by);
+        unsigned repeats = dkv_roster_shares(roster, set, node, by);
+        dkv_node_set earlier = *set;
+        for (earlier.n = 1; earlier.n < set->n; earlier.n++) {
+            repeats += dkv_roster_shares(roster, &earlier, set->nodes[earlier.n], by);
         }
-        if (repeats && repeats + r->n_groups[by] > r->replication) return false;
+        if (repeats && repeats + roster->n_groups[by] > roster->replication) return false;
     }
     return true;
 }
@@ -103,7 +102,7 @@ static void follow_badges(dkv_roster *r, bool of_heirs) {
     for (uint16_t i = 0; i < r->n_nodes; i++) {
         int team = dkv_member_team(r->nodes[i].member);
         if (team == DKV_NO_TEAM || r->nodes[i].is_heir != of_heirs) continue;
-        if (fits(r, &r->teams[team], i)) join(r, (uint16_t)team, i);
+        if (dkv_roster_fits(r, &r->teams[team], i)) join(r, (uint16_t)team, i);
     }
 }
 
@@ -130,7 +129,7 @@ static uint16_t choose(const dkv_roster *r, const dkv_node_set *team, bool regro
         if (node->team != NONE || (node->former != NONE && !takes_old)) continue;
         uint32_t waiting = (uint32_t)in_domain[node->group[DKV_BY_DOMAIN]] << 16 |
                            on_host[node->group[DKV_BY_HOST]];
-        if (waiting <= most || !fits(r, team, i)) continue;
+        if (waiting <= most || !dkv_roster_fits(r, team, i)) continue;
         most = waiting;
         best = i;
     }

@@ -47,6 +47,9 @@ void dkv_roster_init(dkv_roster *roster, const dkv_cluster_map *map, const dkv_c
 bool dkv_roster_shares(const dkv_roster *roster, const dkv_node_set *set, uint16_t node,
                        dkv_spread by);
 
+/* Whether `set` can take `node`, and still has room for the domains and hosts that a key needs. */
+bool dkv_roster_fits(const dkv_roster *roster, const dkv_node_set *set, uint16_t node);
+
 /* How many nodes of `set` are not new. */
 unsigned dkv_roster_count_old(const dkv_roster *roster, const dkv_node_set *set);
 

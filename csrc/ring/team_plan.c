@@ -31,7 +31,7 @@ typedef struct plan {
     uint32_t n;
     token tokens[TOKENS_MAX];       /* in steps 2 to 4 the widest first, otherwise by position */
     int64_t parts[DKV_MEMBERS_MAX]; /* by team: the width of its tokens */
-    int64_t loads[DKV_MEMBERS_MAX]; /* by node: the width of the tokens that it holds */
+    int64_t loads[DKV_MEMBERS_MAX]; /* by node: mostly the width that it stands in for */
 } plan;
 
 #define EACH_TOKEN(t, p) for (token *t = (p)->tokens; t < (p)->tokens + (p)->n; t++)
@@ -131,12 +131,23 @@ static void keep(plan *p, token *t, bool if_several) {
     if (best != NONE) give(p, t, best);
 }
 
+/* Whether a member of the team would take the place of a replica. Only new nodes may do that. */
+static bool displaces(const plan *p, const token *t, const dkv_node_set *team) {
+    dkv_node_set all = t->holders;
+    for (unsigned i = 0; i < team->n; i++) {
+        uint16_t node = team->nodes[i];
+        if (p->roster.nodes[node].former == NONE || holds(p, t, node)) continue;
+        if (!dkv_roster_fits(&p->roster, &all, node)) return true;
+        all.nodes[all.n++] = node;
+    }
+    return false;
+}
+
 static void adopt(plan *p, token *t) {
     uint16_t best = NONE;
     unsigned most = 0;
     for (uint16_t team = 0; team < p->roster.n_teams; team++) {
-        bool displaces = t->holders.n + count_lacking(p, t, team) > p->roster.replication;
-        if (displaces && !p->regroups && p->parts[team]) continue;
+        if (!p->regroups && p->parts[team] && displaces(p, t, &p->roster.teams[team])) continue;
         unsigned kept = p->regroups ? count_in_team(p, &t->holders, team) : 0;
         if (p->regroups && team && !kept && !is_complete(p, team)) continue; /* waits for step 3 */
         if (best == NONE || kept > most || (kept == most && p->parts[team] < p->parts[best])) {
@@ -221,7 +232,11 @@ static uint16_t find_stand_in(const plan *p, const token *t, const dkv_node_set 
 
 static void choose_holders(plan *p) {
     const dkv_roster *roster = &p->roster;
-    for (uint16_t i = 0; i < roster->n_nodes; i++) p->loads[i] = p->parts[roster->nodes[i].team];
+    /* A team may later adopt what each of its members stands in for. So they share its part here:
+     * otherwise a poor team would get N times what it lacks. */
+    for (uint16_t i = 0; i < roster->n_nodes; i++) {
+        p->loads[i] = p->parts[roster->nodes[i].team] / roster->replication;
+    }
     EACH_TOKEN(t, p) {
         if (members_of(p, t).n == roster->replication) t->holders.n = 0;
         count_stand_ins(p, t, t->width);

@@ -36,10 +36,11 @@ class Roster:
                     break
         return found
 
-    def _fits(self, team: list[int], node: int) -> bool:
-        room = self.replication - len(team) - 1
+    def fits(self, *nodes: int) -> bool:
+        """Whether a key can have these nodes among its replicas."""
+        room = self.replication - len(nodes)
         return room >= 0 and all(
-            len({groups[one] for one in (*team, node)}) + room >= min(n, self.replication)
+            len({groups[one] for one in nodes}) + room >= min(n, self.replication)
             for groups, n in self.spreads
         )
 
@@ -54,14 +55,14 @@ class Roster:
         takes_old = self._regroups or self.old.isdisjoint(team)
         allowed = [node for node in waiting if takes_old or node not in self.old]
         allowed.sort(key=lambda node: (-in_domain[domains[node]], -on_host[hosts[node]]))
-        return next((node for node in allowed if self._fits(team, node)), None)
+        return next((node for node in allowed if self.fits(*team, node)), None)
 
     def _form(self, up_to_size: int) -> dict[int, list[int]]:
         teams: list[list[int]] = [[] for _ in range(TEAMS_MAX)]
         nodes = range(len(self.members))
         for node in sorted(nodes, key=self._is_heir):
             number = team_of(self.members[node].token_name, self.members[node].token_indices)
-            if number is not None and self._fits(teams[number], node):
+            if number is not None and self.fits(*teams[number], node):
                 teams[number].append(node)
         teams = [team if len(team) > up_to_size else [] for team in teams]
         waiting = sorted(set(nodes).difference(*teams))

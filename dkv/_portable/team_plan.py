@@ -70,7 +70,7 @@ class _Plan:
         return [
             team
             for team, old in self.old.items()
-            if len(old.union(token.holders)) <= self.roster.replication or not self.parts[team]
+            if not old or not self.parts[team] or self.roster.fits(*old.union(token.holders))
         ]
 
     def deal(self) -> None:
@@ -120,7 +120,8 @@ class _Plan:
 
     def choose_holders(self) -> None:
         """Step 4."""
-        loads = [self.parts[team] for _, team in sorted(self.roster.team_of.items())]
+        n = self.roster.replication
+        loads = [self.parts[team] // n for _, team in sorted(self.roster.team_of.items())]
 
         def count_stand_ins(token: _Token, width: int) -> None:
             if len(members := self._members(token)) < self.roster.replication:

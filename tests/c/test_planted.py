@@ -605,6 +605,7 @@ pytestmark = pytest.mark.release
         ("JOIN_TOO_EARLY", "test_rare_losses", "a_new_replica_waits_for_each_former_one"),
         ("FILL_LOST", "test_deaths", "keys_do_not_move_to_a_lost_member"),
         ("END_ON_LOST", "test_deaths", "keys_do_not_move_to_a_lost_member"),
+        ("BALANCE_TEAMS", "test_teams", "balancing_leaves_teams_alone"),
         ("RETURN_TO_LOST", "test_deaths", "keys_do_not_return_to_a_lost_member"),
         ("IGNORE_HEIRS", "test_deaths", "new_replicas_share_what_a_lost_member_has_sent"),
         ("PLAN_FOR_LOST", "test_deaths", "no_change_leaves_keys_to_a_lost_member"),
