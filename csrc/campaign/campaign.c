@@ -18,6 +18,7 @@
 #define NONE_ONE_IN 4u /* of the latter */
 #define FEW_SALT 0xFE12
 #define CLOCK_SALT 0xC10C
+#define TEAM_SALT 0x7EA5
 #define TTL_SALT 0x5EED
 #define RESTART_SALT 0xBAC4
 
@@ -195,6 +196,14 @@ static void choose_variants(campaign *c, dkv_world_options *options) {
     dkv_longs_init(c, options);
 }
 
+/* Half of the clusters that change get their teams only when the operator regroups them. */
+static void choose_teams(const campaign *c, dkv_world_options *options) {
+    dkv_rand other = {c->seed ^ TEAM_SALT}; /* so that other campaigns stay the same */
+    options->team_tokens = (uint8_t)(2 + dkv_rand_below(&other, 10));
+    bool waits = has_operator(c) && dkv_rand_below(&other, 2);
+    options->begins_in_teams = !waits && !has_fault(c, DKV_FAULT_UPGRADE);
+}
+
 static int make_world(campaign *c, uint64_t seed, bool keep_trace) {
     dkv_cluster_map *map = NULL;
     int err = make_map(c, &map);
@@ -227,6 +236,7 @@ static int make_world(campaign *c, uint64_t seed, bool keep_trace) {
             options.old_level = dkv_upgrades_old_level(c->seed);
         }
         if (only_restarts(c) || c->single.is_on) make_healthy(&options);
+        if (has_part(c, DKV_PART_TEAMS)) choose_teams(c, &options);
         options.relays = below(c, 2);
         c->has_sets = has_part(c, DKV_PART_SETS);
         choose_variants(c, &options);

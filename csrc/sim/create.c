@@ -3,6 +3,7 @@
 #include <string.h>
 
 #include "base/err.h"
+#include "ring/team_plan.h"
 #include "sim/state.h"
 
 static void set_defaults(dkv_world_options *options) {
@@ -24,7 +25,10 @@ static int make_ring(dkv_world *world, const dkv_world_options *options) {
         const char *id = world->map->members[world->map->n_members - 1 - i].id;
         dkv_cluster_map_remove(cluster, id);
     }
-    err = dkv_ring_new(cluster, &world->first_ring);
+    if (options->begins_in_teams) {
+        err = dkv_teams_plan(cluster, (dkv_team_options){.tokens = options->team_tokens});
+    }
+    if (!err) err = dkv_ring_new(cluster, &world->first_ring);
     world->ring = world->first_ring;
     dkv_cluster_map_del(cluster);
     return err;

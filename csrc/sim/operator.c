@@ -1,6 +1,9 @@
 #include "sim/operator.h"
 
 #include "base/err.h"
+#include "ring/team_plan.h"
+#include "ring/teams.h"
+#include "sim/state.h"
 
 static bool one_in(dkv_rand *rand, uint64_t n) {
     return dkv_rand_below(rand, n) == 0;
@@ -39,6 +42,12 @@ static bool edit(dkv_world *world, dkv_cluster_map *map, dkv_rand *rand, bool ma
     return true;
 }
 
+void dkv_operator_apply(dkv_world *world, uint16_t via, dkv_cluster_map *map, bool regroups) {
+    dkv_team_options options = {dkv_world_ring(world), regroups, world->options.team_tokens};
+    bool has_teams = regroups || dkv_map_has_teams(dkv_world_map(world));
+    if (!has_teams || !dkv_teams_plan(map, options)) dkv_world_ask_change(world, via, map);
+}
+
 /* Asks a member for a random change, or to cancel the one that is running. */
 static void ask(dkv_world *world, dkv_rand *rand, bool may_lose) {
     const dkv_cluster_map *now = dkv_world_map(world);
@@ -49,8 +58,10 @@ static void ask(dkv_world *world, dkv_rand *rand, bool may_lose) {
     map->feature_level = 1; /* like the clients of release 0.1.0 */
     if (now->move != DKV_MOVE_NONE) {
         if (one_in(rand, 3)) dkv_world_ask_change(world, via, NULL);
-    } else if (edit(world, map, rand, may_lose)) {
-        dkv_world_ask_change(world, via, map);
+    } else {
+        bool regroups = world->options.team_tokens && one_in(rand, dkv_map_has_teams(now) ? 4 : 2);
+        if (edit(world, map, rand, may_lose) || regroups)
+            dkv_operator_apply(world, via, map, regroups);
     }
     dkv_cluster_map_del(map);
 }
@@ -72,7 +83,7 @@ bool dkv_operator_remove_lost(dkv_world *world, dkv_rand *rand) {
     map->epoch++;
     if (map->replication > n_stay) map->replication = (uint8_t)n_stay;
     DKV_EACH_MEMBER(m, map) map->members[m].leaves = map->members[m].lost;
-    dkv_world_ask_change(world, via, map);
+    dkv_operator_apply(world, via, map, false);
     dkv_cluster_map_del(map);
     return true;
 }

@@ -34,6 +34,7 @@ typedef enum tokens {
     DRAWN,  /* 64, at random, as in the clusters below */
     CHOSEN, /* 64, as `dkv plan` chooses them for each node that joins */
     HASHED, /* 256, as in a new cluster */
+    TEAMS,
 } tokens;
 
 static void set_tokens(dkv_cluster_map *map, tokens kind) {
@@ -46,6 +47,7 @@ static void set_tokens(dkv_cluster_map *map, tokens kind) {
         n_tokens[m] = DKV_CHOSEN_TOKENS;
     }
     if (kind == CHOSEN) check(dkv_balance(map, n_tokens), "choosing tokens");
+    if (kind == TEAMS) check(dkv_teams_plan(map, (dkv_team_options){0}), "forming teams");
     free(n_tokens);
 }
 
@@ -85,7 +87,7 @@ static double find_fullest(const dkv_ring *ring, uint16_t n) {
 }
 
 static void measure_ring(uint16_t n, tokens kind) {
-    static const char *const names[] = {"64 drawn", "64 chosen", "256 hashed"};
+    static const char *const names[] = {"64 drawn", "64 chosen", "256 hashed", "teams"};
     dkv_cluster_map *map;
     dkv_ring *ring = NULL;
     dkv_buf encoded = {0};
@@ -124,10 +126,10 @@ static void report(large_cluster *c, uint16_t n, const char *what, double began)
     fflush(stdout);
 }
 
-static void measure_changes(uint16_t n) {
+static void measure_changes(uint16_t n, bool in_teams) {
     large_cluster c;
     uint16_t dead = 7;
-    check(large_new(&c, n, 1), "making a cluster");
+    check(large_new(&c, n, in_teams, 1), "making a cluster");
     large_begin(&c);
     double began = cpu_s();
     check(large_change(&c, n, -1), "join");
@@ -170,13 +172,17 @@ int main(int argc, char **argv) {
         measure_ring(sizes[i], DRAWN);
         if (sizes[i] <= CHOSEN_MAX) measure_ring(sizes[i], CHOSEN);
         measure_ring(sizes[i], HASHED);
+        measure_ring(sizes[i], TEAMS);
     }
     printf(
         "\n                    known   over                   MB  largest  facts   links      "
         "    failed  slowest    CPU\n"
         "nodes change           ms      s  messages     MB   maps       kB     kB   mean   most "
         "    ops    op ms      s\n");
-    for (int i = 0; i < n; i++) measure_changes(sizes[i]);
+    printf("with teams:\n");
+    for (int i = 0; i < n; i++) measure_changes(sizes[i], true);
+    printf("without teams:\n");
+    for (int i = 0; i < n; i++) measure_changes(sizes[i], false);
     struct rusage usage;
     getrusage(RUSAGE_SELF, &usage);
     printf("\nmemory: %.1f GB\n", (double)usage.ru_maxrss / 1e6);

@@ -10,6 +10,7 @@
 
 #include "base/err.h"
 #include "ring/balance.h"
+#include "ring/team_plan.h"
 #include "sim/state.h"
 #include "wire/wire.h"
 
@@ -194,7 +195,7 @@ static inline void large_end(large_cluster *c) {
 }
 
 /* Makes a cluster of n nodes, and runs it for a second. */
-static inline int large_new(large_cluster *c, uint16_t n, uint64_t seed) {
+static inline int large_new(large_cluster *c, uint16_t n, bool in_teams, uint64_t seed) {
     dkv_cluster_map *map;
     *c = (large_cluster){0};
     int err = large_map(n + LARGE_SPARES, &map);
@@ -202,6 +203,7 @@ static inline int large_new(large_cluster *c, uint16_t n, uint64_t seed) {
     dkv_world_options options = {.seed = seed,
                                  .map = map,
                                  .spares = LARGE_SPARES,
+                                 .begins_in_teams = in_teams,
                                  .loop_max_us = LARGE_LOOP_US,
                                  .in_sync = true,
                                  .sends_last_seen = true};
@@ -231,6 +233,9 @@ static inline int large_change(large_cluster *c, uint16_t joins, int lost) {
     map->epoch++; /* so that the members keep their numbers */
     err = large_put_member(map, joins);
     if (lost >= 0) map->members[lost].leaves = map->members[lost].lost = true;
+    if (!err && c->world->options.begins_in_teams) {
+        err = dkv_teams_plan(map, (dkv_team_options){.before = dkv_world_ring(c->world)});
+    }
     if (!err) err = dkv_world_change(c->world, 0, map, why);
     for (int i = 0; err == DKV_ERR_BUSY && i < 10; i++) { /* n1 is not sure that `lost` is dead */
         large_run(c, 500, true);

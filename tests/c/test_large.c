@@ -23,10 +23,10 @@ static void check_end(large_cluster *c) {
 }
 
 /* A node joins. Later one loses its machine, and another one takes its place. */
-static void nodes_join_and_are_replaced(void) {
+static void join_and_replace(bool in_teams) {
     large_cluster c;
     uint16_t n = NODES, dead = 7;
-    CHECK(large_new(&c, n, check_seed) == DKV_OK);
+    CHECK(large_new(&c, n, in_teams, check_seed) == DKV_OK);
     large_begin(&c);
     CHECK(large_change(&c, n, -1) == DKV_OK && dkv_world_map(c.world)->n_members == n + 1);
     check_change(&c);
@@ -47,5 +47,16 @@ static void nodes_join_and_are_replaced(void) {
     large_del(&c);
 }
 
-static const check_test tests[] = {CHECK_SLOW_TEST(nodes_join_and_are_replaced)};
+static void nodes_join_and_are_replaced(void) {
+    join_and_replace(false);
+}
+
+static void members_of_teams_join_and_are_replaced(void) {
+    join_and_replace(true);
+}
+
+static const check_test tests[] = {
+    CHECK_SLOW_TEST(nodes_join_and_are_replaced),
+    CHECK_SLOW_TEST(members_of_teams_join_and_are_replaced),
+};
 CHECK_MAIN(tests)

@@ -44,10 +44,12 @@ def test_many_nodes_serve_with_little_memory_and_few_connections() -> None:
 
 @pytest.mark.long
 @pytest.mark.alone
-def test_a_hundred_new_nodes_take_many_writes_at_once_with_default_settings() -> None:
+@pytest.mark.parametrize("teams", [False, True], ids=["own_tokens", "teams"])
+def test_a_hundred_new_nodes_take_many_writes_at_once_with_default_settings(teams: bool) -> None:
     """The relay opens a link to each node. A link between each two would take too long."""
     nodes, values = 100, values_of(10_000)
-    with dkv.Cluster(nodes) as cluster, cluster.client() as client:
+    with dkv.Cluster(nodes, teams=teams) as cluster, cluster.client() as client:
+        assert len(client.ring.teams) == 34 * teams
         pids = pids_of(cluster)
         client.put_many(values)
         links = (sum(map(count_files, pids)) - nodes * OWN_FILES_MAX) // 2

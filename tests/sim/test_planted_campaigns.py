@@ -159,6 +159,8 @@ PLANTS = {
     "KEEP_PROMISE": Plant("WRONG_LEVEL", "upgrade", 1178, "cannot go back"),
     "FOUND_WITH_ANYBODY": Plant("WRONG_LEVEL", "upgrade", 13, "without the operator"),
     "MEET_ANY_BUILD": Plant("ABOVE_LEVEL", "upgrade wipe", 560),
+    "TEAMS_TOO_EARLY": Plant("ABOVE_LEVEL", "upgrade change", 11, "teams have formed", "teams"),
+    "TEAM_IN_ONE_ZONE": Plant("WRONG_TEAM", "", 15, part="teams"),
     "DROP_LEVEL": Plant("WRONG_LEVEL", "upgrade change", 1, "has fallen"),
     "SKIP_TOMBSTONE": Plant("NOT_CONVERGED", None, 24, "holds tombstone"),
     "RENEW_LIVE_COPY": Plant("REPEATED_WRITE", "pause", 66),
@@ -297,7 +299,7 @@ PLANTS = {
 
 # With these rules and bugs, a violation may concern no key.
 RULES_WITHOUT_KEY = ("FALSE_DOWN", "ABOVE_LEVEL", "WRONG_LEVEL", "WRONG_SNAPSHOT", "KEEPS_SNAPSHOT")
-RULES_WITHOUT_KEY += ("WRONG_EVICTION", "OVERFULL", "WRONG_BACKUP")
+RULES_WITHOUT_KEY += ("WRONG_EVICTION", "OVERFULL", "WRONG_BACKUP", "WRONG_TEAM")
 CONCERN_NO_KEY = {"DROP_WANTED", "SKIP_BARRIER", "IGNORE_REGISTRY"}
 CONCERN_NO_KEY |= {"NOTICE_OWN_RENEWAL", "KEEP_UPVALUES", "FLUSH_LIBRARIES"}
 CONCERN_NO_KEY |= {"CONFIRM_EARLY", "LOSE_LIBRARY", "CALL_OLD_CODE", "EVICT_LOCALLY"}

@@ -26,7 +26,7 @@
  *   P6  WRITE_ORDER, LATE_WRITE, STALE_READ, READ_ORDER, REUSED_VERSION
  *   P7  STALE_READ, READ_ORDER, LOST_WRITE, EARLY_HORIZON
  *   P8  LOST_WRITE, FALSE_ALARM, UNREADABLE_RECORD
- *   --  HELD_UP, FALSE_DOWN, NOT_LINEAR, ABOVE_LEVEL, WRONG_LEVEL, NOTICED_RESTART
+ *   --  HELD_UP, FALSE_DOWN, NOT_LINEAR, ABOVE_LEVEL, WRONG_LEVEL, NOTICED_RESTART, WRONG_TEAM
  *
  * A write is *confirmed* if its outcome is APPLIED. A node has *confirmed* a write if a reply
  * names it among the nodes that hold the record. Damage (a new disk, a lost file, a record hit by
@@ -83,6 +83,7 @@
     X(JOINS_EARLY,                                                                                 \
       "a new replica is complete only when it has what each former replica had confirmed")         \
     X(TWO_MAPS, "nodes with the same epoch have the same cluster map")                             \
+    X(WRONG_TEAM, "with N zones or more, the members of a team are in different ones")             \
     X(SERVES_OLD, "a node that was away serves no old value, and says when it has caught up")      \
     X(ABOVE_LEVEL, "no node receives or stores anything that its release does not support")        \
     X(WRONG_LEVEL, "only `finish` raises the feature level, and ends the chance to go back")       \

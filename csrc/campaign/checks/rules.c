@@ -6,7 +6,9 @@
 
 #include "base/err.h"
 #include "campaign/checks/check_state.h"
+#include "ring/domains.h"
 #include "ring/map_change.h"
+#include "ring/teams.h"
 #include "value/transaction.h"
 
 /* ---- promises ---- */
@@ -221,6 +223,25 @@ static bool takes_part(const dkv_world *world, uint16_t node) {
     return dkv_world_is_member(world, node) && !dkv_world_map(world)->members[node].lost;
 }
 
+static bool check_teams(const dkv_cluster_map *map, dkv_violation *out) {
+    unsigned n_domains = 0;
+    const char *crowded = NULL;
+    DKV_EACH_MEMBER(m, map) {
+        const dkv_member *member = &map->members[m];
+        if (member->leaves) continue;
+        bool is_first = true;
+        for (const dkv_member *other = map->members; other < member; other++) {
+            if (!other->id || other->leaves || !dkv_same_domain(member, other)) continue;
+            is_first = false;
+            if (dkv_member_team(member) == dkv_member_team(other)) crowded = member->id;
+        }
+        n_domains += is_first;
+    }
+    return !crowded || n_domains < map->replication ||
+           dkv_check_fail(out, DKV_RULE_WRONG_TEAM, DKV_CHECK_NO_OP, DKV_CHECK_NO_OP,
+                          "%s shares its zone or host with a member of its team", crowded);
+}
+
 bool dkv_check_maps(dkv_check *check, const dkv_world *world, dkv_violation *out) {
     const dkv_cluster_map *latest = NULL;
     for (uint16_t i = 0; i < dkv_world_machines(world)->n_numbers; i++) {
@@ -236,7 +257,7 @@ bool dkv_check_maps(dkv_check *check, const dkv_world *world, dkv_violation *out
         }
         latest = map;
     }
-    return true;
+    return !latest || !dkv_map_has_teams(latest) || check_teams(latest, out);
 }
 
 /* Whether a change has to stop for good: more than half of those who decide about its next step

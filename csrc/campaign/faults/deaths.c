@@ -74,7 +74,7 @@ static void remove_all(dkv_deaths *deaths, uint16_t via) {
         n_stay += !map->members[m].leaves;
     }
     if (map->replication > n_stay) map->replication = (uint8_t)n_stay;
-    dkv_world_ask_change(deaths->world, via, map);
+    dkv_operator_apply(deaths->world, via, map, false);
     dkv_cluster_map_del(map);
 }
 

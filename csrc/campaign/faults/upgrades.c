@@ -1,6 +1,7 @@
 #include "campaign/faults/upgrades.h"
 
 #include "base/err.h"
+#include "ring/teams.h"
 
 #define MS 1000000LL
 #define NEW DKV_FEATURE_LEVEL_MAX
@@ -91,6 +92,9 @@ static bool check(dkv_upgrades *u, dkv_violation *out) {
     /* After a power cut, nodes may have an earlier map until they decide on the same one again. */
     if (map->feature_level < u->level && map->epoch >= u->level_epoch && !is_any_damaged(u)) {
         return dkv_check_fail(out, DKV_RULE_WRONG_LEVEL, NO_OP, NO_OP, "the level has fallen");
+    }
+    if (dkv_map_has_teams(map) && !dkv_has(map->feature_level, DKV_FEATURE_TEAMS)) {
+        return dkv_check_fail(out, DKV_RULE_ABOVE_LEVEL, NO_OP, NO_OP, "teams have formed early");
     }
     if (map->feature_level > u->level) {
         u->level = map->feature_level;
