@@ -160,7 +160,7 @@ async def _run_once(
     declares_none = not places and (row.is_script or is_help)
     key = places[0][1] if places else b"" if declares_none else key_of(command)
     answers = None
-    if len(set(places)) <= 1 and not declares_none:
+    if len(set(places)) <= 1 and key:  # the empty key has no replicas
         try:
             answers, _ = await large.commands(client, key, [command], NO_WATCH, write, timeout)
         except InvalidArgumentError as error:

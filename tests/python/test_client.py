@@ -103,6 +103,13 @@ def test_a_bad_key_is_refused(client3: dkv.Client, key: str | bytes) -> None:
         assert isinstance(caught.value, errors.InvalidArgumentError)
 
 
+def test_commands_treat_the_empty_key_as_absent(client3: dkv.Client) -> None:
+    answers = {"GET": None, "DEL": 0, "EXISTS": 0, "TTL": -2, "LPOP": None, "MGET": [None]}
+    assert {name: client3.command(name, "") for name in answers} == answers
+    with pytest.raises(dkv.InvalidArgumentError, match="key"):
+        client3.command("SET", "", "value")
+
+
 def test_a_value_above_the_limit_is_refused_and_changes_nothing(client3: dkv.Client) -> None:
     client3.put("limit", b"old")
     with pytest.raises(errors.InvalidArgumentError, match="1,048,577") as caught:
