@@ -39,7 +39,6 @@ from dkv.errors import (
     InvalidArgumentError,
     NotFoundError,
     PreconditionError,
-    UnavailableError,
     WrongTypeError,
 )
 from dkv.mappings import Item, _Coded
@@ -508,14 +507,6 @@ def _checked_id(id: Key | None) -> bytes:
     return name
 
 
-def _still_in_doubt() -> UnavailableError:
-    return UnavailableError(
-        "the outcome of the transaction is unknown: a node has failed with an earlier run, which "
-        "may still commit; if it has an id, repeat the transaction with the same id",
-        outcome="unknown",
-    )
-
-
 async def perform(
     client: Any,
     driver: Driver,
@@ -561,15 +552,15 @@ async def perform(
                 conflict.message = f"other clients have changed its keys in all {conflicts} runs"
                 conflict.outcome = "not applied"
                 if is_in_doubt:
-                    raise _still_in_doubt() from conflict
+                    return await own.give_up(conflict)
                 raise
             except Error as error:
                 if is_in_doubt and error.outcome != "unknown":
-                    raise _still_in_doubt() from error
+                    return await own.give_up(error)
                 raise
             turn.leave_values(run.values_afterwards())
             if failure and is_in_doubt:
-                raise _still_in_doubt() from failure
+                return await own.give_up(failure)
             if failure:
                 raise failure
             return result

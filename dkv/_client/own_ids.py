@@ -30,7 +30,7 @@ DOUBT_S = 55
 Reply = tuple[list[Any], bool]
 Send = Callable[[Proposal], Awaitable[Reply]]
 
-_DONE, _VOID = b"1", b"0"
+_DONE, _VOID = b"1", b"void"
 
 
 def are_wanted(client: Any) -> bool:
@@ -44,6 +44,13 @@ def _blames_receipt(error: Error) -> bool:
         isinstance(error, NoSpaceError | OutOfMemoryError)
         or error.message.startswith("a transaction with an id can have at most")
     )
+
+
+async def _settle(send: Send, id: bytes) -> list[Any] | None:
+    """The answers of the try that has committed. None: there is none, and a void receipt now
+    keeps all tries with this id from committing."""
+    answers, _ = await send(Proposal([[b"ECHO", _VOID]], id=id, ttl_ms=RECEIPT_MS))
+    return None if answers[-1] == _VOID else answers
 
 
 async def once(send: Send, proposal: Proposal) -> list[Any]:
@@ -61,9 +68,8 @@ async def once(send: Send, proposal: Proposal) -> list[Any]:
     except Error as error:
         if error.outcome == "unknown" and time.monotonic() < began + DOUBT_S:
             with contextlib.suppress(Error):
-                answers, _ = await send(Proposal([[b"ECHO", _VOID]], id=id, ttl_ms=RECEIPT_MS))
-                if answers[-1] == _DONE:
-                    return answers[:-1]
+                if committed := await _settle(send, id):
+                    return committed[:-1]
                 error.outcome = "not applied"
         if error.outcome == "unknown":  # after a ConditionError, callers would write again
             raise UnavailableError(
@@ -73,6 +79,14 @@ async def once(send: Send, proposal: Proposal) -> list[Any]:
         if not _blames_receipt(error):
             raise
     return (await send(proposal))[0]
+
+
+def _still_in_doubt() -> UnavailableError:
+    return UnavailableError(
+        "the outcome of the transaction is unknown: a node has failed with an earlier run, which "
+        "may still commit; if it has an id, repeat the transaction with the same id",
+        outcome="unknown",
+    )
 
 
 class OwnId:
@@ -98,16 +112,27 @@ class OwnId:
         """That of the run with these answers."""
         return self._results[int(answers[-1])]
 
+    async def give_up(self, cause: Exception) -> Any:
+        """Ends a call with a run in doubt: returns that run's result if it has committed, and
+        raises `cause` if it never will. The caller's id gets no void receipt, which would make a
+        later call with that id do nothing."""
+        if self._doubted is None or time.monotonic() > self._doubted + DOUBT_S:
+            raise _still_in_doubt() from cause
+        try:
+            committed = await _settle(self._send, self.id)
+        except Error:
+            raise _still_in_doubt() from cause
+        if not committed:
+            raise cause
+        return self.result(committed)
+
     async def send(self, proposal: Any, writes: bool) -> Reply:
         """Returns the answers, and whether they come from a receipt."""
         if proposal.id or not self.id or (not writes and self._doubted is None):
             return await self._send(proposal)
         sent = time.monotonic()
         if self._doubted is not None and sent > self._doubted + DOUBT_S:
-            raise UnavailableError(
-                "the outcome of the transaction is unknown: a node has failed with an earlier run",
-                outcome="unknown",
-            )
+            raise _still_in_doubt()
         try:
             return await self._send(proposal._replace(id=self.id, ttl_ms=RECEIPT_MS))
         except ConditionError as conflict:

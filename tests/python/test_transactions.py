@@ -347,3 +347,39 @@ def test_the_outcome_stays_unknown_while_an_earlier_run_may_commit(bank, monkeyp
     assert raised.value.outcome == "unknown"
     causes = {"exception": ValueError, "refusal": dkv.BusyError, "timeout": dkv.ConditionError}
     assert isinstance(raised.value.__cause__, causes[end])
+
+
+@pytest.mark.parametrize("commits", [False, True])
+@pytest.mark.parametrize("end", [ValueError, dkv.BusyError, dkv.ConditionError])
+def test_at_quorum_a_call_that_gives_up_settles_its_earlier_run(
+    cluster3, bank, monkeypatch, end, commits
+):
+    """The first run arrives just before the client's last request, or after the call."""
+    sent = []
+
+    def pay(tx):
+        left = transfer(tx)
+        if sent and end is ValueError:
+            raise ValueError("not enough money")
+        return left
+
+    def delay_first(proposal, *rest):
+        sent.append((proposal, *rest))
+        if len(sent) == 1:
+            raise dkv.ConditionError("a conflict", outcome="unknown")
+        if proposal.conditions and end is dkv.BusyError:
+            raise dkv.BusyError("too busy", outcome="not applied")
+        if commits and not proposal.conditions:
+            bank._transaction(*sent[0])
+        return bank._transaction(proposal, *rest)
+
+    timeout = 0 if end is dkv.ConditionError else None
+    with cluster3.client(write="quorum") as client:
+        monkeypatch.setattr(client, "_transaction", delay_first)
+        if commits:
+            assert client.transaction(pay, timeout=timeout) == 990
+        else:
+            with pytest.raises(end):
+                client.transaction(pay, timeout=timeout)
+    bank._transaction(*sent[0])
+    assert balances(bank) == ([990, 10] if commits else [1000, 0])
