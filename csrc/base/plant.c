@@ -364,9 +364,13 @@
     X(GAP_IS_NO)            /* an update is repeated although its trace has a gap */               \
     X(PUT_WITHOUT_TICKET)   /* a client's put at quorum has only its version */                    \
     X(MISS_RECEIPT_OF_PUT)  /* the question for such a put looks only for a version */             \
+    X(OUTWAIT_DEADLINE)     /* a large write waits for a hung node until its deadline */           \
     X(STAY_WITH_AILING)     /* a client keeps waiting for a node that is cut off or slow */        \
     X(SKIP_POLLS)           /* a trace gives up at an ordinary record */                           \
     X(CONFIRM_SKIPPED_SET)  /* a SET is confirmed although the rounds have passed it by */         \
+    X(LEAVE_PUT_UNTRACED)   /* a put at ALL that a round has overtaken ends as UNKNOWN */          \
+    X(RETRY_AT_QUORUM)      /* the retry of such a put needs only a majority */                    \
+    X(TRACE_PAST_WEAK)      /* such a put is confirmed although an earlier one at ONE wins */      \
     X(REPEAT_SEEN_SET)      /* a SET is repeated although a round has built on it */               \
     X(TRACE_MINORITY)       /* a trace goes on at a record that only a minority has stored */      \
     X(DROP_TIED_ROUND)      /* a round is lost although a missing replica may have stored it */    \

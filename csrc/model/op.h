@@ -35,9 +35,8 @@ typedef enum dkv_condition {
     DKV_IF_ABSENT = 2,
     DKV_IF_PRESENT = 3,
     DKV_IF_VERSION = 4, /* the key has a value with this version */
-    DKV_IF_WRITTEN =
-        5, /* between nodes: the newest write of the key has this version. It is this
-              same write, for which too few replicas have voted, so it stays as it is */
+    DKV_IF_WRITTEN = 5, /* always refused. Before 0.6.0, a node used it to ask a peer whether an
+                           ordinary write with this version was still the newest one */
 } dkv_condition;
 
 #define DKV_CONDITION_LAST DKV_IF_WRITTEN

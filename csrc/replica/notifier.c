@@ -150,7 +150,7 @@ bool dkv_notifier_is_busy(const dkv_replica *replica) {
 
 /* Whether the client has sent the write without a condition, even if it has got one since. */
 static bool is_ordinary(const dkv_request *asked) {
-    return !dkv_request_is_decided(asked) || asked->is_plain || asked->condition == DKV_IF_WRITTEN;
+    return !dkv_request_is_decided(asked) || asked->is_plain;
 }
 
 static bool has_end(const dkv_request *asked) {
@@ -200,6 +200,7 @@ void dkv_notifier_note_reply(dkv_replica *replica, const dkv_moment *at, reply_t
     bool is_unknown = reply->outcome == DKV_OUTCOME_UNKNOWN;
     if ((to.link && to.link != NOBODY) || asked->database >= DKV_DATABASES) return;
     if ((reply->outcome != DKV_OUTCOME_APPLIED && !is_unknown) || reply->is_repeated) return;
+    if (reply->stale) return; /* this try has lost, and the client sends another one */
     if (DKV_PLANTED(NOTIFY_ONLY_AWAITED) && !asked->announces &&
         !at->effects->is_awaited(at->effects->user, to.id))
         return;

@@ -1,4 +1,5 @@
-/* Plain SETs race other writes, and all learn their outcomes (coordinator/outcome/poll.h). */
+/* Plain SETs and puts race other writes, and all learn their outcomes
+ * (coordinator/outcome/poll.h). */
 #define FEATURE_LEVEL 5
 #include "campaign/checks/linear.h"
 #include "coordinator/internal.h"
@@ -13,6 +14,8 @@
 static dkv_rand dice;
 static int stalls, stalls_left;            /* in each race; in this one */
 static int64_t silent_until_ns[NODES_MAX]; /* the links of a node stand still until then */
+
+static const dkv_request *put_form; /* of SETs; NULL: they come from a Redis client */
 
 static int roll(int bound) {
     return (int)dkv_rand_below(&dice, (uint64_t)bound);
@@ -32,7 +35,7 @@ static dkv_request like_redis(dkv_op op) {
 static const answer *set(int via, const char *key, int64_t value) {
     char text[24];
     snprintf(text, sizeof text, "%d", (int)value);
-    dkv_request asked = like_redis(DKV_OP_PUT);
+    dkv_request asked = put_form ? *put_form : like_redis(DKV_OP_PUT);
     asked.key = dkv_slice_of(key);
     asked.value = dkv_slice_of(text);
     return ask(via, &asked);
@@ -91,6 +94,8 @@ static void note_answer(const race *r, const answer *a, dkv_linear_op *op) {
     bool has_failed = a->err && a->err != DKV_ERR_NOT_FOUND && !op->is_optional;
     if (has_failed) printf("%s: %s\n", r->key, last_detail);
     CHECK(!has_failed);
+    if (op->op == DKV_OP_PUT && put_form && !put_form->level)
+        CHECK(__builtin_popcount(a->holding) == map->replication);
     if (op->op == DKV_OP_INCREMENT && !a->err) op->result = number(a);
     if (op->op != DKV_OP_GET) return;
     op->tells_presence = op->tells_value = true;
@@ -161,6 +166,22 @@ static void races_have_outcomes_with_relays_and_any_number_of_copies(void) {
         advance(1000);
         run_races(RACES / 3);
     }
+}
+
+/* As single gRPC calls and the portable client send them. The default level is ALL. */
+static void puts_without_versions_have_outcomes_at_their_level(void) {
+    static const dkv_request forms[] = {
+        {.op = DKV_OP_PUT}, {DKV_OP_PUT, .level = DKV_LEVEL_QUORUM}, {DKV_OP_PUT, .in_bulk = true}};
+    for (put_form = forms; put_form < forms + 3; put_form++) {
+        for (uint8_t copies = 2; copies <= 5; copies++) {
+            choose_plant();
+            setup(5, copies);
+            nodes[1].skew_ms = 3;
+            advance(1000);
+            run_races(RACES / 8);
+        }
+    }
+    put_form = NULL;
 }
 
 static void races_have_outcomes_while_a_replica_is_down(void) {
@@ -462,6 +483,66 @@ static void a_set_joins_the_rounds_after_a_promise(void) {
     teardown();
 }
 
+/* H stores the put, and then gives a promise. A round of B and C passes the put by. */
+static const answer *skip_put(int via, dkv_request asked) {
+    asked.key = dkv_slice_of("x");
+    asked.value = dkv_slice_of("100");
+    hold_all();
+    const answer *a = ask(via, &asked);
+    pass(via, H);
+    advance(5);
+    dkv_version ballot = {dkv_hlc_of_ms(wall_ms(H) - 1), DKV_BALLOT_ORIGIN | 1};
+    dkv_promises_give(nodes[H].node->replica->promises, hash_of("x"), ballot);
+    const answer *rival = send_with(B, "INCR x", (dkv_request){.op = DKV_OP_COMMAND});
+    for (pass(B, H); !rival->times; advance(1)) serve(B, C);
+    CHECK(number(rival) == 1);
+    go_on();
+    return await(a);
+}
+
+/* A get may have seen the first try, so the client must not report *not applied* later. */
+static void a_skipped_put_with_a_chosen_version_goes_back_to_its_client(void) {
+    for (int is_forwarded = 0; is_forwarded < 2; is_forwarded++) {
+        choose_plant();
+        setup(4, 3);
+        advance(1000);
+        find_homes("x");
+        await(command(H, "SET x 0 XX")); /* H keeps promises from now on */
+        advance(2000);
+        dkv_request asked = {DKV_OP_PUT, is_forwarded ? DKV_LEVEL_QUORUM : DKV_LEVEL_ALL,
+                             .version = {dkv_hlc_of_ms(wall_ms(H)), 77}};
+        const answer *a = skip_put(is_forwarded ? 0 + 1 + 2 + 3 - H - B - C : H, asked);
+        CHECK(a->err == DKV_ERR_UNAVAILABLE && a->stale && a->outcome == DKV_OUTCOME_UNKNOWN);
+        CHECK(finds(H, "x", "1"));
+        teardown();
+    }
+}
+
+/* Only C has the earlier put, whose clock is ahead. B has promised a ballot between the two. */
+static void a_put_at_all_is_not_confirmed_behind_an_earlier_one(void) {
+    begin();
+    nodes[C].skew_ms = 100;
+    hold_all();
+    CHECK(!await(put(C, "x", "earlier", DKV_LEVEL_ONE))->err);
+    const answer *a = put(H, "x", "later", DKV_LEVEL_ALL);
+    dkv_version ballot = {dkv_hlc_of_ms(wall_ms(B) + 50), DKV_BALLOT_ORIGIN | 1};
+    dkv_promises_give(nodes[B].node->replica->promises, hash_of("x"), ballot);
+    pass(H, B);
+    go_on();
+    CHECK(await(a)->outcome == DKV_OUTCOME_UNKNOWN || finds(H, "x", "later"));
+    teardown();
+}
+
+static void the_retry_of_a_skipped_put_keeps_its_end(void) {
+    begin();
+    uint64_t end_ms = wall_ms(H) + 60000;
+    const answer *a = skip_put(H, (dkv_request){DKV_OP_PUT, .ttl_ms = 60000});
+    const answer *read = await(get(B, "x", DKV_LEVEL_ONE));
+    CHECK(!a->err && a->holding == 7 && !strcmp(read->value, "100"));
+    CHECK(read->expires_ms + 2 >= end_ms && read->expires_ms <= end_ms + 2);
+    teardown();
+}
+
 /* The put joins a round, which only H stores. A round of B and C wins against it. */
 static void a_put_that_was_read_and_is_repeated_in_vain_is_unknown(void) {
     begin_with_cut();
@@ -630,6 +711,10 @@ static const check_test tests[] = {
     CHECK_TEST(races_have_outcomes_in_one_order),
     CHECK_TEST(races_have_outcomes_with_different_clocks),
     CHECK_TEST(races_have_outcomes_with_relays_and_any_number_of_copies),
+    CHECK_TEST(puts_without_versions_have_outcomes_at_their_level),
+    CHECK_TEST(the_retry_of_a_skipped_put_keeps_its_end),
+    CHECK_TEST(a_skipped_put_with_a_chosen_version_goes_back_to_its_client),
+    CHECK_TEST(a_put_at_all_is_not_confirmed_behind_an_earlier_one),
     CHECK_TEST(races_have_outcomes_while_a_replica_is_down),
     CHECK_TEST(races_have_outcomes_despite_false_suspicions),
     CHECK_TEST(two_rivals_have_prompt_outcomes_although_a_replica_fails),

@@ -4,7 +4,16 @@
 
 #include "base/plant.h"
 #include "replica/promises.h"
+
+static uint8_t first_level = 1;
+#define FEATURE_LEVEL first_level
 #include "replica_world.h"
+
+static void setup_with_traces(void) {
+    first_level = DKV_FEATURE_TRACED_SETS;
+    setup_replicas();
+    first_level = 1;
+}
 
 static const answer *put_if(int i, dkv_condition condition, dkv_version version,
                             const char *value) {
@@ -402,10 +411,10 @@ static void ask_for_promises(void) {
     send_request_as(owner, third, &ask_promise);
 }
 
-/* An ordinary write meets promises for later versions, and one replica confirms it late. A majority
- * decides that it counts: it must not be sent again, because somebody may have deleted the key. */
+/* An ordinary write meets promises for later versions, and one replica confirms it late. A trace
+ * finds that it counts: it must not be sent again, because somebody may have deleted the key. */
 static void slow_write_is_not_sent_again(void) {
-    setup_replicas();
+    setup_with_traces();
     ask_for_promises();
     settle();
     nodes[third].slow_disk = true;
@@ -422,10 +431,10 @@ static void slow_write_is_not_sent_again(void) {
     teardown();
 }
 
-/* A put meets promises, so a majority decides on it in the same round as another client's write,
+/* A put meets promises, so its key is sealed in the same round as another client's write,
  * which replaces it. The put then has its own version, not that of the other write. */
 static void replaced_put_keeps_its_version(void) {
-    setup_replicas();
+    setup_with_traces();
     ask_for_promises();
     park_all_to(second, DKV_MSG_FETCH, true);
     park_all_to(third, DKV_MSG_FETCH, true);
@@ -567,16 +576,18 @@ static void tombstone_of_an_expired_value_counts(void) {
     teardown();
 }
 
-/* The replicas have voted for another record, so the answer must not name them as holders. */
-static void nobody_holds_a_write_that_a_majority_lacks(void) {
+/* An older node then tells its client that the outcome is unknown. */
+static void the_question_of_older_nodes_changes_nothing(void) {
     setup_replicas();
-    dkv_version version = {dkv_hlc_of_ms(wall_ms(owner)), 1};
+    const answer *stored = put(owner, KEY, "1", DKV_LEVEL_ALL);
+    ADVANCE_UNTIL(stored->times);
+    dkv_version version = stored->version;
     const answer *a = ask(owner, &(dkv_request){.op = DKV_OP_DELETE,
                                                 .condition = DKV_IF_WRITTEN,
                                                 .if_version = version,
                                                 .key = dkv_slice_of(KEY)});
     ADVANCE_UNTIL(a->times);
-    CHECK(a->outcome == DKV_OUTCOME_UNKNOWN && !dkv_version_cmp(a->version, version));
+    CHECK(a->err == DKV_ERR_UNAVAILABLE && a->outcome == DKV_OUTCOME_NOT_APPLIED);
     CHECK(!a->holding);
     teardown();
 }
@@ -607,7 +618,7 @@ static const check_test tests[] = {
     CHECK_TEST(slow_write_is_not_sent_again),
     CHECK_TEST(write_that_was_given_up_does_not_join),
     CHECK_TEST(replaced_put_keeps_its_version),
-    CHECK_TEST(nobody_holds_a_write_that_a_majority_lacks),
+    CHECK_TEST(the_question_of_older_nodes_changes_nothing),
 };
 
 CHECK_MAIN(tests)

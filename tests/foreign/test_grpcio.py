@@ -21,6 +21,7 @@ from grpc_reflection.v1alpha.proto_reflection_descriptor_database import (
     ProtoReflectionDescriptorDatabase,
 )
 from processes import wait_for_success
+from racing import delay_links, race
 
 import dkv
 import support
@@ -68,6 +69,16 @@ def test_every_node_returns_what_any_node_stored(cluster3, stubs, d):
             with grpc.insecure_channel(cluster3.address(other)) as channel:
                 got = stubs.dkv_grpc.KVStub(channel).Get(d.GetRequest(key=b"from " + node.encode()))
             assert (got.value, got.version) == (b"\x00\xff" + node.encode(), put.version)
+
+
+@pytest.mark.slow
+def test_a_put_that_races_an_increment_reaches_all_replicas(stubs, d):
+    with dkv.Cluster(4) as cluster:
+        delay_links(cluster)
+        with cluster.client() as rival, grpc.insecure_channel(cluster.address("n1")) as channel:
+            put, keys = stubs.dkv_grpc.KVStub(channel).Put, [b"%d" % i for i in range(100)]
+            replies = race(rival, keys, lambda key: put(d.PutRequest(key=key, value=b"7")), 7)
+    assert {len(reply.replicas) for reply in replies} == {3}
 
 
 def test_versions_of_a_key_grow(kv, d):

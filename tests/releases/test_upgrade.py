@@ -13,6 +13,7 @@ import shutil
 import signal
 import subprocess
 import sys
+import types
 from pathlib import Path
 
 import isolation
@@ -23,6 +24,7 @@ import stored_requests
 import stored_settings
 from click.testing import CliRunner
 from processes import PATIENCE_S, free_ports, wait_for_success, wait_until
+from racing import race
 from rolling import JSON_LOG, NODES, configure
 
 import dkv
@@ -271,6 +273,20 @@ def test_an_old_node_understands_all_replies_while_a_replica_is_away(machines):
     for number in range(20):
         assert old.incr(f"counter {number}") == 1
         assert old.eval(touches_another_key, 1, f"counter {number}", "total") == number + 1
+
+
+@from_releases("0.5.0")
+def test_a_new_node_traces_its_puts_through_old_replicas(machines):
+    machines.start("new", "n1")
+    machines.write()
+    client = machines.client
+    rival = types.SimpleNamespace(increment=machines.redis("n2").incr, get=client.get)
+    for key in (key for key in map(str, range(30_000)) if client.ring.owner(key) == "n1"):
+        (result,) = race(rival, [key], lambda key: client.put(key, 100), 100)
+        assert len(result.replicas) == 3
+        if client.status()["n1"]["doubts_applied"] >= 2:
+            return
+    pytest.fail("no put had to be traced")
 
 
 @from_0_2_0

@@ -437,12 +437,6 @@ static void run_fields(dkv_replica *replica, dkv_edit *edit, write_request *w) {
         fail(u, DKV_ERR_WRONGTYPE, dkv_edit_why_wrong(u->type));
     } else if (wants_value && dkv_replica_keep(replica, &u->value, previous)) {
         fail(u, DKV_ERR_BUSY, TOO_MANY_VALUES);
-    } else if (w->asked.condition == DKV_IF_WRITTEN) {
-        if (dkv_version_cmp(edit->before.version, w->asked.if_version)) {
-            fail(u, DKV_ERR_UNAVAILABLE,
-                 "the outcome of the write is unknown: another write of this key took place at the "
-                 "same time, and may have replaced it; " DKV_ADVICE_UNKNOWN);
-        }
     } else if (!holds(w, edit)) {
         fail(u, DKV_ERR_CONDITION,
              !u->was_present ? "the key does not exist; nothing was changed"

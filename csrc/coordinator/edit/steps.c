@@ -547,10 +547,8 @@ bool dkv_steps_intercept(dkv_replica *replica, const dkv_moment *at, dkv_edit *e
         edit->value.is_present && dkv_lock_read(edit->value.type, edit->value.bytes, &lock);
     u->is_blocked = false;
     if (!w->asked.is_step) {
-        bool needs_state = w->asked.condition != DKV_IF_WRITTEN;
         if (DKV_PLANTED(HAND_IN_LOCK) && u->parked_ns) return false;
-        if (needs_state && (is_locked || edit->may_have_ended))
-            block(at, u, is_locked ? &lock : NULL);
+        if (is_locked || edit->may_have_ended) block(at, u, is_locked ? &lock : NULL);
         return u->is_blocked;
     }
     uint32_t changes = edit->changes;

@@ -413,8 +413,7 @@ static bool slow_down(dkv_replica *replica, const dkv_moment *at, reply_to to,
 
 bool dkv_caches_hold(dkv_replica *replica, const dkv_moment *at, reply_to to,
                      const dkv_request *asked) {
-    bool has_begun = asked->resent || asked->condition == DKV_IF_WRITTEN;
-    if (!dkv_op_writes(asked->op) || has_begun) return false;
+    if (!dkv_op_writes(asked->op) || asked->resent) return false;
     uint32_t databases = databases_of(asked) & ~(1u << DKV_DATABASE_RESERVED);
     uint32_t caches = databases & replica->caches, pressure = pressure_of_all(replica, at);
     if (!caches && !(pressure & DKV_PRESSURE_GIVES_WAY)) return false;

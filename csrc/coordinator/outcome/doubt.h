@@ -27,9 +27,11 @@
  * 9. The doubt of a patient request (patience.h) outlasts its deadline. Slow answers do not end it,
  *    and missing replicas do so only after two seconds: after a stall, nodes may take each other
  *    for dead for a moment. A silent replica that alone can decide a poll (poll.h) gets 40.
- * 10. At feature level 5, a patient ordinary write can be in doubt too. Its version is its ticket
- *    and its fence. If the path reaches that version, the write was applied. If the path jumps over
- *    it, nothing depends on the write, and it is repeated as an update.
+ * 10. At feature level 5, an ordinary write can be in doubt too, if it is patient or a round has
+ *    overtaken it. Its version is its ticket and its fence. If the path reaches that version, the
+ *    write was applied. If the path jumps over it, nothing depends on the write, and it is repeated
+ *    as an update. The seal and the update have the write's level. If the client has chosen the
+ *    version, it gets `stale` and *unknown* instead, and repeats the write itself (model/tries.h).
  * 11. If such a write has inquired (write/inquiry.c), a later ordinary write on the path settles it
  *    too. Unless it has taken effect earlier, it does so just before that one.
  *

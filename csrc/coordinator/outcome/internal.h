@@ -35,7 +35,7 @@ void dkv_write_end_unknown(dkv_replica *replica, const dkv_moment *at, write_req
 
 /* ---- write_try.c ---- */
 
-/* Whether this is an ordinary write that goes into doubt instead of ending as UNKNOWN. */
+/* Whether this is an ordinary write that goes into doubt after a failure, not only a race. */
 bool dkv_write_is_traceable(const dkv_replica *replica, const write_request *w);
 
 /* Sets dkv_update.is_on_time for a new update. */

@@ -54,8 +54,7 @@ static void assert_outcome(const write_request *w, int err, dkv_outcome outcome)
     bool is_starting = w->r.phase == WRITE_STARTING;
     assert(w->r.phase != WRITE_LINGERING && !err == (outcome == DKV_OUTCOME_APPLIED));
     if (outcome == DKV_OUTCOME_NOT_APPLIED) {
-        bool asks_majority = w->update && w->asked.condition == DKV_IF_WRITTEN;
-        assert(is_starting && (dkv_version_is_none(w->version) || asks_majority));
+        assert(is_starting && dkv_version_is_none(w->version));
     } else if (outcome == DKV_OUTCOME_APPLIED) {
         assert(!is_starting && dkv_replica_reaches(&w->r, CONFIRMED));
     } else {

@@ -5,6 +5,7 @@
 #include "coordinator/outcome/internal.h"
 #include "coordinator/outcome/patience.h"
 #include "coordinator/outcome/retry.h"
+#include "coordinator/request/internal.h"
 
 #define REFUSALS_MAX 3u /* doubt.h, rule 1 */
 #define SHORT_TICKETS_MAX 2u
@@ -59,6 +60,17 @@ bool dkv_write_is_traceable(const dkv_replica *replica, const write_request *w) 
            dkv_has(replica->options.features->level, DKV_FEATURE_TRACED_SETS);
 }
 
+/* Whether only a round keeps this ordinary write from being confirmed. A resent write may have run
+ * under another version. Level ALL must also beat writes at ONE, which no trace orders. */
+static bool is_overtaken(const dkv_replica *replica, const write_request *w) {
+    const quota *q = w->r.quotas;
+    if (w->update || !w->met_ballot || w->stale || w->value_lost) return false;
+    if (w->asked.resent || w->asked.copies || q->needs < dkv_quota_majority(q)) return false;
+    if (w->met_weak && q->needs == q->n && !DKV_PLANTED(TRACE_PAST_WEAK)) return false;
+    return dkv_replica_reaches(&w->r, CONFIRMED) && !DKV_PLANTED(LEAVE_PUT_UNTRACED) &&
+           dkv_has(replica->options.features->level, DKV_FEATURE_TRACED_SETS);
+}
+
 /* Rule 10 of doubt.h. Returns whether a doubt has taken the write over. Stores that are too full
  * for the write would refuse its seal too. */
 static bool doubt_ordinary(dkv_replica *replica, const dkv_moment *at, const write_request *w,
@@ -67,9 +79,13 @@ static bool doubt_ordinary(dkv_replica *replica, const dkv_moment *at, const wri
     if (reply->stale && w->asked.ticket.hlc) return false; /* the client tries again */
     dkv_reply unknown = *reply;
     unknown.version = w->was_relayed ? w->asked.version : w->version;
-    if (!dkv_write_is_traceable(replica, w) || dkv_version_is_none(unknown.version)) return false;
+    if (!dkv_write_is_traceable(replica, w) && !is_overtaken(replica, w)) return false;
+    if (dkv_version_is_none(unknown.version)) return false;
     dkv_kept_request kept = dkv_request_kept(&w->r, &w->asked);
-    kept.gives_tickets = !w->asked.ticket.hlc;
+    /* The retry has a condition, and so another default level. */
+    if (!DKV_PLANTED(RETRY_AT_QUORUM)) kept.asked.level = dkv_request_level(&w->asked);
+    bool is_chosen = !dkv_version_is_none(w->asked.version) && !w->was_relayed;
+    kept.gives_tickets = !w->asked.ticket.hlc && !is_chosen;
     if (!kept.gives_tickets) kept.asked.value = (dkv_slice){0}; /* only the client has kept it */
     kept.is_ordered = w->inquiry.is_complete || w->asked.is_ordered;
     kept.asked.ticket = unknown.version;

@@ -37,8 +37,8 @@ bool dkv_write_let_decide(write_request *w) {
     }
     w->update->use = (uint8_t)use;
     w->update->needs_space = use != DKV_USE_DELETE;
-    w->update->gives_tickets = dkv_op_writes(w->r.op) && !asked->ticket.hlc && !asked->is_step &&
-                               asked->condition != DKV_IF_WRITTEN && w->r.to.link != NOBODY;
+    w->update->gives_tickets =
+        dkv_op_writes(w->r.op) && !asked->ticket.hlc && !asked->is_step && w->r.to.link != NOBODY;
     asked->version = (dkv_version){0};
     /* Other nodes may know another default. */
     asked->level = w->r.level = dkv_op_level(w->r.op, w->r.level);
@@ -47,8 +47,7 @@ bool dkv_write_let_decide(write_request *w) {
 
 dkv_outcome dkv_write_outcome(const write_request *w, dkv_outcome outcome, dkv_slice *detail) {
     if (!dkv_op_writes(w->r.op)) return DKV_OUTCOME_NONE; /* see dkv_read_let_decide */
-    bool was_sent = w->was_relayed || (w->update && w->asked.condition == DKV_IF_WRITTEN);
-    if (!was_sent || outcome != DKV_OUTCOME_NOT_APPLIED) return outcome;
+    if (!w->was_relayed || outcome != DKV_OUTCOME_NOT_APPLIED) return outcome;
     *detail = dkv_slice_of(
         "the outcome of the write is unknown: replicas have got it, but a "
         "majority could not confirm it; " DKV_ADVICE_UNKNOWN);

@@ -79,8 +79,8 @@ bool dkv_offer_fits(dkv_replica *replica, const dkv_moment *at, uint64_t token) 
 
 static bool may_change(const write_request *w) {
     const dkv_update *u = w->update;
-    return dkv_op_writes(w->r.op) && w->asked.condition != DKV_IF_WRITTEN &&
-           u->step != DKV_STEP_PEEK && u->step != DKV_STEP_CHECK && u->step != DKV_STEP_SEAL;
+    return dkv_op_writes(w->r.op) && u->step != DKV_STEP_PEEK && u->step != DKV_STEP_CHECK &&
+           u->step != DKV_STEP_SEAL;
 }
 
 bool dkv_offer_is_possible(dkv_replica *replica, const dkv_moment *at, const dkv_round *round) {

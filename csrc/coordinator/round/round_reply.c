@@ -40,8 +40,6 @@ void dkv_round_answer(dkv_replica *replica, const dkv_moment *at, write_request 
             if (!(round->votes >> i & 1)) seen.progress[i] = FAILED;
         }
         reply.holding = dkv_replica_names(&seen, CONFIRMED);
-        /* The votes are for another record than the write with this version. */
-        if (u->err && w->asked.condition == DKV_IF_WRITTEN) reply.holding.n = 0;
         /* WAIT of Redis counts these copies, but only of writes. */
         bool writes = u->has_changed || w->r.op != DKV_OP_COMMAND;
         if (!err && w->asked.awaits_all && !writes) reply.holding.n = 0;

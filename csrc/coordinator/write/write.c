@@ -14,8 +14,6 @@
  *   STARTING -> IN_ROUND     let_majority_decide: the write has a condition; see update.c
  *   SENT -> STARTING         dkv_relay_withdraws: all replicas have declined the record
  *   SENT -> SENT_LATER       write_later: replicas have a newer version, see below
- *   SENT, SENT_LATER         ask_majority: it decides whether this is still the newest write
- *     -> STARTING
  *   SENT, SENT_LATER         settle_as_relay: a replica has to confirm the write (relay.h)
  *     -> STARTING
  *   SENT, SENT_LATER         settle
@@ -73,8 +71,7 @@
  * has missed the latter, or is a relay. Then replicas answer that they have promised to vote for
  * later versions only, or that they have a newer one with a ballot, which may depend on this write
  * if somebody has seen it. So a later version is issued only if nobody can have seen the first one.
- * Otherwise a majority decides whether this write is still the newest one, and confirms it
- * (ask_majority). For a Redis client, the node finds out whether somebody has seen it (doubt.h).
+ * Otherwise the node finds out whether somebody has (doubt.h, rule 10).
  *
  * A plain SET of a Redis client has level QUORUM and `awaits_all`. It succeeds without one replica,
  * but its answer waits for all that are not slow (leases.h), so that any get at level ONE finds it.
@@ -87,9 +84,9 @@
  * relay (relay.h).
  *
  * Invariants:
- * 1. In the phase STARTING an error means NOT_APPLIED, because nothing was written anywhere. After
- *    ask_majority it means UNKNOWN (dkv_write_outcome), and so it may for a write that was sent
- *    to another coordinator before (join_updates).
+ * 1. In the phase STARTING an error means NOT_APPLIED, because nothing was written anywhere. It may
+ *    mean UNKNOWN for a write that was relayed (dkv_write_outcome), or sent to another coordinator
+ *    before (join_updates).
  * 2. A version is issued after all known obstacles were checked, in the same step in which the
  *    record is sent; a second one at most once, and never after the client has its answer. One that
  *    all replicas have declined does not count.
@@ -427,25 +424,9 @@ static void write_later(dkv_replica *replica, const dkv_moment *at, write_reques
     }
 }
 
-/* Replicas have promised to vote for later versions only. If the write is the newest one of its key
- * nevertheless, a majority can confirm it. Returns false if there is no memory. */
-static bool ask_majority(dkv_replica *replica, const dkv_moment *at, write_request *w) {
-    if (w->update) return false;
-    w->asked.condition = DKV_IF_WRITTEN;
-    w->asked.if_version = w->version;
-    if (!dkv_write_let_decide(w)) return false;
-    dkv_write_leave_hints(replica, &w->r);
-    w->r.phase = WRITE_STARTING;
-    w->asked.value = (dkv_slice){0};
-    dkv_patient_extend(replica, at, w);
-    attempt(replica, at, w);
-    return true;
-}
-
-/* Enough replicas have confirmed the write, but it cannot be proved to be the later one. */
+/* Enough replicas have confirmed the write, but it cannot be proved to be the later one. The client
+ * gets this reply only if no trace finds the outcome (outcome/write_try.c). */
 static void end_overtaken(dkv_replica *replica, const dkv_moment *at, write_request *w) {
-    if (w->met_ballot && !dkv_write_is_traceable(replica, w) && ask_majority(replica, at, w))
-        return;
     char detail[DKV_DETAIL_MAX];
     snprintf(
         detail, sizeof detail,
@@ -603,7 +584,7 @@ static void settle(dkv_replica *replica, const dkv_moment *at, write_request *w)
         confirm(replica, at, w);
     } else if ((dkv_relay_awaits(w) && settle_as_relay(replica, at, w)) ||
                (!dkv_replica_count(&w->r, DKV_SET(ASKED)) && is_held_up(replica, at, w))) {
-        return; /* ask_majority may confirm the write too, and does not wait for leases */
+        return;
     } else if (w->r.phase == WRITE_SENT) {
         settle_first_version(replica, at, w);
     } else if (dkv_replica_reaches(&w->r, CONFIRMED) && is_proved(w)) {
@@ -617,9 +598,8 @@ static void settle(dkv_replica *replica, const dkv_moment *at, write_request *w)
 }
 
 static void let_majority_decide(dkv_replica *replica, const dkv_moment *at, write_request *w) {
-    bool has_begun = w->asked.condition == DKV_IF_WRITTEN;
     dkv_write_begin_try(replica, at, w, false);
-    if (!has_begun && is_late(at, w)) {
+    if (is_late(at, w)) {
         w->stale = true;
         dkv_write_refuse(
             replica, at, w, DKV_ERR_DEADLINE,
@@ -700,6 +680,11 @@ static void attempt(dkv_replica *replica, const dkv_moment *at, write_request *w
 
 void dkv_write_begin(dkv_replica *replica, const dkv_moment *at, write_request *w) {
     if (!w->begun_ns) w->begun_ns = at->now_ns;
+    if (w->asked.condition == DKV_IF_WRITTEN) { /* the sender tells its client UNKNOWN */
+        dkv_write_refuse(replica, at, w, DKV_ERR_UNAVAILABLE,
+                         "only releases before 0.6.0 support this condition");
+        return;
+    }
     attempt(replica, at, w);
 }
 
