@@ -56,6 +56,8 @@
       "a node or the client was at a feature level that does not promise the outcome")          \
     X(SLOW_OUTCOME, 1, "requests at quorum",                                                    \
       "the outcome is unknown after lost messages, or something slow has used up the time")     \
+    X(DISTURBED_PUT, 100, "puts at all, or in single calls",                                    \
+      "the outcome is unknown after a fault, a change, an old feature level or a put at one")   \
     X(SKIPPED_DRILLS, 120, "campaigns with drills",                                             \
       "the cluster has lost data for good, or is stuck in a change or at an old feature level") \
     X(UNFIT_DRILL, 90, "drills",                                                                \

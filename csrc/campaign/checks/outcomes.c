@@ -77,6 +77,7 @@ static unsigned tolerated_failures(const dkv_world *world) {
 typedef struct rivals {
     unsigned n;
     bool has_ordinary; /* write */
+    bool has_weak;     /* write, at level ONE. Its clock may be ahead, so it can also be earlier */
 } rivals;
 
 static rivals find_rivals(const dkv_check *check, const dkv_world *world, const dkv_sim_op *op) {
@@ -87,6 +88,10 @@ static rivals find_rivals(const dkv_check *check, const dkv_world *world, const 
         bool writes = dkv_op_writes(other->request.op);
         if (other == op || (!writes && dkv_request_level(&other->request) == DKV_LEVEL_ONE))
             continue;
+        found.has_weak |= dkv_request_level(&other->request) == DKV_LEVEL_ONE &&
+                          (other->result.err || other->answered_ns < 0 ||
+                           dkv_hlc_ms(other->result.version.hlc) + DKV_DRIFT_MAX_MS >=
+                               dkv_sim_true_ms(op->invoked_ns));
         /* A write that was given up may still begin later. */
         int64_t late_ns = other->result.outcome == DKV_OUTCOME_UNKNOWN ? GIVEN_UP_NS : 0;
         if (other->answered_ns >= 0 && other->answered_ns + late_ns < start_of(op)) continue;
@@ -250,6 +255,32 @@ static dkv_excuse find_cause(const dkv_outcomes *o, const dkv_check *check, cons
     return is_slow || f->lossy_ns >= last->sent_ns ? DKV_EXCUSE_SLOW_OUTCOME : NO_CAUSE;
 }
 
+/* Whether the unknown outcome of a fragile put has a cause. */
+static bool is_disturbed(const dkv_outcomes *o, const dkv_check *check, const dkv_world *world,
+                         const dkv_followed *one) {
+    const dkv_failures *f = &o->failures;
+    const dkv_sim_op *op = dkv_world_op(world, one->op);
+    uint32_t nodes = one->nodes | concerned_nodes(world, op);
+    for (uint64_t a = op->last_attempt; a; a = dkv_world_attempt(world, a)->previous) {
+        if (dkv_world_attempt(world, a)->cut_off) return true;
+        nodes |= 1u << dkv_world_attempt(world, a)->node;
+    }
+    int64_t recall_ns = start_of(op) - dkv_ns_of_ms(RECALL_MS);
+    if (dkv_failures_count(f, nodes, op->invoked_ns) || f->lossy_ns >= op->invoked_ns ||
+        nodes_since(o->starting_ns, nodes, recall_ns) ||
+        nodes_since(o->changing_ns, nodes, recall_ns) ||
+        nodes_since(o->untraced_ns, nodes, recall_ns) || is_purged(check, world, op))
+        return true;
+    if (dkv_request_level(&op->request) == DKV_LEVEL_ALL && find_rivals(check, world, op).has_weak)
+        return true;
+    /* A retry must begin within DKV_BEGIN_MS. */
+    int64_t limit_ns = timeout_ns_of(op) / 16 * HOPS_SHARE;
+    if (limit_ns > dkv_ns_of_ms(DKV_BEGIN_MS)) limit_ns = dkv_ns_of_ms(DKV_BEGIN_MS);
+    return op->answered_ns - op->invoked_ns >= limit_ns &&
+           (f->slow_ns >= op->invoked_ns || f->has_delays || limit_ns < STEPS * o->step_ns ||
+            is_too_short(o, world, op, op->invoked_ns, one, nodes));
+}
+
 /* ---- pages ---- */
 
 typedef struct loader_search {
@@ -302,24 +333,6 @@ static bool is_failure(int err) {
            err != DKV_ERR_WRONGTYPE && err != DKV_ERR_INVALID;
 }
 
-static bool judge(const dkv_outcomes *o, dkv_check *check, const dkv_world *world,
-                  const dkv_followed *one, dkv_violation *out) {
-    const dkv_sim_op *op = dkv_world_op(world, one->op);
-    const dkv_sim_attempt *last = last_visit(world, op);
-    bool is_unknown = op->result.outcome == DKV_OUTCOME_UNKNOWN;
-    if (op->result.err == DKV_ERR_CONDITION) is_unknown = false; /* model/tries.h, rule 7 */
-    bool needs_cause = is_unknown || (o->forbids_errors && is_failure(op->result.err));
-    dkv_excuse cause = needs_cause ? find_cause(o, check, world, one) : NO_CAUSE;
-    dkv_excused excused = {0};
-    for (dkv_excuse kind = DKV_EXCUSE_FAILED_ENTRY; kind <= DKV_EXCUSE_SLOW_OUTCOME; kind++)
-        dkv_excused_note(&excused, kind, kind == cause);
-    dkv_excuses_add(&check->of_outcomes, excused);
-    return !needs_cause || cause != NO_CAUSE ||
-           dkv_check_fail(out, is_unknown ? DKV_RULE_NEEDLESS_UNKNOWN : DKV_RULE_NEEDLESS_ERROR,
-                          one->op, NONE, "%s has answered %s: %s", node_id(world, last->node),
-                          dkv_err_name(op->result.err), op->result.detail);
-}
-
 /* Whether the manual promises the request a known outcome. An ordinary write that is bound to one
  * node, and comes from no Redis client, stands for a single gRPC call. */
 static bool is_promised(const dkv_world *world, const dkv_sim_op *op) {
@@ -333,9 +346,39 @@ static bool is_promised(const dkv_world *world, const dkv_sim_op *op) {
     return needs_majority && dkv_request_level(request) == DKV_LEVEL_QUORUM;
 }
 
+static bool is_fragile(const dkv_world *world, const dkv_sim_op *op) {
+    const dkv_request *request = &op->request;
+    return dkv_op_writes(request->op) && !dkv_request_is_decided(request) && !request->copies &&
+           dkv_request_level(request) != DKV_LEVEL_ONE && !is_promised(world, op);
+}
+
+static bool judge(const dkv_outcomes *o, dkv_check *check, const dkv_world *world,
+                  const dkv_followed *one, dkv_violation *out) {
+    const dkv_sim_op *op = dkv_world_op(world, one->op);
+    const dkv_sim_attempt *last = last_visit(world, op);
+    bool is_unknown = op->result.outcome == DKV_OUTCOME_UNKNOWN;
+    if (op->result.err == DKV_ERR_CONDITION) is_unknown = false; /* model/tries.h, rule 7 */
+    bool needs_cause = is_unknown;
+    dkv_excused excused = {0};
+    if (is_fragile(world, op)) {
+        dkv_excused_note(&excused, DKV_EXCUSE_DISTURBED_PUT,
+                         needs_cause && is_disturbed(o, check, world, one));
+    } else {
+        needs_cause |= o->forbids_errors && is_failure(op->result.err);
+        dkv_excuse cause = needs_cause ? find_cause(o, check, world, one) : NO_CAUSE;
+        for (dkv_excuse kind = DKV_EXCUSE_FAILED_ENTRY; kind <= DKV_EXCUSE_SLOW_OUTCOME; kind++)
+            dkv_excused_note(&excused, kind, kind == cause);
+    }
+    dkv_excuses_add(&check->of_outcomes, excused);
+    return !needs_cause || excused.excused ||
+           dkv_check_fail(out, is_unknown ? DKV_RULE_NEEDLESS_UNKNOWN : DKV_RULE_NEEDLESS_ERROR,
+                          one->op, NONE, "%s has answered %s: %s", node_id(world, last->node),
+                          dkv_err_name(op->result.err), op->result.detail);
+}
+
 static bool follow(dkv_outcomes *o, const dkv_world *world, uint64_t number) {
     const dkv_sim_op *op = dkv_world_op(world, number);
-    if (!is_promised(world, op)) return true;
+    if (!is_promised(world, op) && !is_fragile(world, op)) return true;
     dkv_followed *grown = dkv_grow(o->open, o->n_open, &o->open_cap, sizeof *grown);
     if (!grown) return false;
     o->open = grown;

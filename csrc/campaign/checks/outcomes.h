@@ -24,7 +24,11 @@
  *
  * If faults come one at a time, these requests and the queries must not even fail, except for the
  * causes 1, 2, 5 and 6. The check cannot tell how long a request needs with a slow node or link, or
- * with lost messages. That is the excuse SLOW_OUTCOME. */
+ * with lost messages. That is the excuse SLOW_OUTCOME.
+ *
+ * Puts and deletes at ALL, and the remaining ones at QUORUM, are *fragile*: a race must not leave
+ * them unknown, but the first failure may, and so may a rival at level ONE. All their causes count
+ * as the excuse DISTURBED_PUT. */
 #ifndef DKV_CAMPAIGN_OUTCOMES_H
 #define DKV_CAMPAIGN_OUTCOMES_H
 
