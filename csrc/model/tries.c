@@ -297,9 +297,13 @@ int64_t dkv_tries_patience_ns(const dkv_tries *tries, const dkv_request *request
                               int64_t silence_ns, int64_t time_ns) {
     int64_t sending_ns = (int64_t)(dkv_request_bytes(request) / BYTES_PER_MS) * DKV_NS_PER_MS;
     if (tries->is_hasty) return silence_ns - dkv_tries_hasty_ns(silence_ns) + sending_ns / 4;
-    if (tries->is_repeatable) return silence_ns + sending_ns;
-    int64_t usual_ns = PATIENCE * silence_ns + sending_ns;
-    int64_t share_ns = dkv_tries_can_move(tries) ? 0 : time_ns / 4;
+    int64_t least_ns = tries->is_repeatable ? silence_ns : PATIENCE * silence_ns;
+    int64_t usual_ns = least_ns + sending_ns;
+    if (dkv_tries_can_move(tries)) { /* however large it is, the next node needs time too */
+        int64_t most_ns = time_ns / 2 > least_ns ? time_ns / 2 : least_ns;
+        return usual_ns < most_ns || DKV_PLANTED(OUTWAIT_DEADLINE) ? usual_ns : most_ns;
+    }
+    int64_t share_ns = time_ns / 4;
     if (share_ns > PATIENCE_MAX * silence_ns) share_ns = PATIENCE_MAX * silence_ns;
     return usual_ns > share_ns ? usual_ns : share_ns;
 }

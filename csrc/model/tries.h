@@ -31,7 +31,8 @@
  * 9. If a node hangs with a write on which a majority decides, the answer counts as lost. A
  *    repeatable transaction has little patience, because a mistake costs only work. Other writes
  *    have more, because their outcome may become unknown. If that is certain, because they have no
- *    ticket, they wait for up to a quarter of their time: the node may be busy.
+ *    ticket, they wait for up to a quarter of their time: the node may be busy. A large write
+ *    gets time to cross a slow link, but keeps half of its time for the next node.
  *
  * A cluster that takes marked tickets (ticket.h) lets a client get past one failing node quickly:
  * 10. An ordinary write at QUORUM follows rules 4 and 9 instead of 2 and 3. Each try also has a new

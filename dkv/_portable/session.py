@@ -374,7 +374,7 @@ class Session:
             self._lagging.update(dict.fromkeys(body.get("missing", ()), time.monotonic() + AVOID_S))
             return request.convert(body)
 
-    def _vigil(self, request: Request, tries: Tries, visit: _Visit) -> Vigil | None:
+    def _vigil(self, request: Request, tries: Tries, visit: _Visit, end: float) -> Vigil | None:
         """Rules 9 and 12."""
         if visit.is_last_hope:
             return LAST_HOPE
@@ -387,7 +387,9 @@ class Session:
         if hurries and (tries.only_borrows or tries.is_short or (has_id and tries.may_hurry)):
             return HASTY
         if tries.only_borrows or tries.ticket or has_id:
-            return Vigil(PATIENCE_S, 4 * PATIENCE_S + request.size / BYTES_PER_S, False)
+            least_s = 4 * PATIENCE_S
+            most_s = max(least_s, (end - time.monotonic()) / 2)  # the next node needs time too
+            return Vigil(PATIENCE_S, min(least_s + request.size / BYTES_PER_S, most_s), False)
         return None
 
     def _ask(self, request: Request, tries: Tries, visit: _Visit, end: float) -> Flight:
@@ -406,7 +408,7 @@ class Session:
             ttl_ms = request.fields.get("ttl_ms", 0)
             tries.prepare(writer if has_ticket else None, self.last_seen.hlc, ttl_ms)
             body = self._encode(request, writer, tries, end, visit.is_owner)
-            vigil = self._vigil(request, tries, visit)
+            vigil = self._vigil(request, tries, visit, end)
             ask = Ask(deadline, visit.address, SESSION, body, visit.patience_s, is_prompt, vigil)
             reply = yield ask
             if isinstance(reply, Lost) or not self._learn(writer, tries, reply, ask.since):

@@ -466,6 +466,10 @@ pytestmark = pytest.mark.release
         ("UNKNOWN_AT_DEADLINE", "test_stalls", "a_command_has_an_outcome_after_a_stall"),
         ("REFUSE_AFTER_STALL", "test_stalls", "a_transaction_has_an_outcome_after_a_stall"),
         ("CONFIRM_SKIPPED_SET", "test_races", "races_have_outcomes_in_one_order"),
+        ("LEAVE_PUT_UNTRACED", "test_races", "puts_without_versions_have_outcomes_at_their_level"),
+        ("RETRY_AT_QUORUM", "test_races", "puts_without_versions_have_outcomes_at_their_level"),
+        ("TRACE_PAST_WEAK", "test_races", "a_put_at_all_is_not_confirmed_behind_an_earlier_one"),
+        ("OUTWAIT_DEADLINE", "test_tries", "a_large_write_keeps_half_of_its_time_for_another_node"),
         ("PUT_WITHOUT_TICKET", "test_quorum_clients", "a_hung_node_goes_unnoticed"),
         ("STAY_WITH_AILING", "test_quorum_clients", "a_node_that_is_cut_off_goes_unnoticed"),
         (

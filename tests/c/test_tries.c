@@ -1,4 +1,5 @@
 /* When a client sends a request again (model/tries.h): the rules alone, and in the simulator. */
+#include "base/plant.h"
 #include "change_world.h"
 #include "model/commands.h"
 #include "model/transaction.h"
@@ -43,6 +44,17 @@ static void a_write_in_doubt_keeps_its_version_and_its_end(void) {
     CHECK(first.version.hlc && !dkv_version_cmp(first.version, again.version));
     CHECK(first.expires_ms && again.expires_ms == first.expires_ms);
     CHECK(!first.resent && again.resent);
+}
+
+static void a_large_write_keeps_half_of_its_time_for_another_node(void) {
+    CHECK(dkv_plant_choose(getenv("DKV_PLANT")) == DKV_OK); /* see test_planted.py */
+    const dkv_request large = {.op = DKV_OP_PUT, .value.len = 1000000};
+    const dkv_tries movable[] = {{.ticket = {1, 1}}, {.is_repeatable = true}};
+    for (size_t i = 0; i < 2; i++) {
+        CHECK(dkv_tries_patience_ns(&movable[i], &large, 250 * MS, 5000 * MS) == 2500 * MS);
+        CHECK(dkv_tries_patience_ns(&movable[i], &large, 250 * MS, 60000 * MS) > 10000 * MS);
+    }
+    CHECK(dkv_tries_patience_ns(&(dkv_tries){0}, &large, 250 * MS, 5000 * MS) > 5000 * MS);
 }
 
 static void a_write_in_doubt_without_a_version_or_a_ticket_ends_as_unknown(void) {
@@ -213,6 +225,7 @@ static void a_conflict_of_a_repeated_transaction_leaves_its_outcome_unknown(void
 
 static const check_test tests[] = {
     CHECK_TEST(a_write_in_doubt_keeps_its_version_and_its_end),
+    CHECK_TEST(a_large_write_keeps_half_of_its_time_for_another_node),
     CHECK_TEST(a_write_in_doubt_without_a_version_or_a_ticket_ends_as_unknown),
     CHECK_TEST(a_stale_write_loses_its_version_and_then_its_time_limit),
     CHECK_TEST(an_interrupted_put_without_a_loan_gets_no_second_end),

@@ -77,7 +77,7 @@ CLUSTER_FILES = [
 ]
 
 
-def run(directory, name, like_windows):
+def run(directory, name, like_windows, tiers="not long and not release"):
     environment = portable_site.build(directory, like_windows=like_windows, runs_nodes=True)
     left_out = [*CANNOT_APPLY, *(FORKS if like_windows else ())]
     command = [
@@ -89,7 +89,7 @@ def run(directory, name, like_windows):
         "no:cacheprovider",
         ROOT / "tests" / name,
     ]
-    command += ["-m", "not long and not release", f"--basetemp={directory / 'tmp'}"]
+    command += ["-m", tiers, f"--basetemp={directory / 'tmp'}"]
     command += [f"--deselect=tests/{one}" for one in left_out]
     done = subprocess.run(command, cwd=directory, env=environment, capture_output=True, text=True)
     assert done.returncode == 0 and re.search(r"\d+ passed", done.stdout), done.stdout + done.stderr
@@ -99,6 +99,11 @@ def test_the_exceptions_name_tests_that_exist():
     for name in (*CANNOT_APPLY, *FORKS, *(f"python/{file}" for file in OTHER_FILES)):
         file, _, test = name.partition("::")
         assert test.partition("[")[0] in (ROOT / "tests" / file).read_text(), name
+
+
+@pytest.mark.long
+def test_every_write_succeeds_beside_a_hung_node(tmp_path):
+    run(tmp_path, "python/test_hung_node.py", like_windows=False, tiers="long")
 
 
 @pytest.mark.release
