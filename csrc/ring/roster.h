@@ -17,9 +17,8 @@ typedef struct dkv_roster_node {
     const dkv_member *member;    /* borrows from the map */
     uint16_t group[DKV_SPREADS]; /* the first node with the same domain, the same host; itself */
     uint16_t team;               /* index in `teams`, or DKV_ROSTER_NONE */
-    uint16_t
-        former;   /* the member of the former map whose keys it has; DKV_ROSTER_NONE: it is new */
-    bool is_heir; /* that is another member, which it replaces */
+    uint16_t former;             /* its number in the former map; DKV_ROSTER_NONE: it is new */
+    bool is_heir;                /* `former` is the member that it replaces */
 } dkv_roster_node;
 
 /* A team, or the replicas of a token. */
