@@ -67,6 +67,7 @@ static const char help[] =
     "  cluster: demo              # name of the cluster\n"
     "  cluster_id: XXXXXXXXXXXXXXXX  # random, 16 hexadecimal digits; --check suggests one\n"
     "  replication: 3             # N: the number of replicas of each key, 1 to 5\n"
+    "  teams: false               # true: in a new cluster, groups of N nodes hold the same keys\n"
     "  node: n1                   # which of the nodes below this is\n"
     "  data: /var/lib/dkv/n1      # directory, relative to the file; created if its parent "
     "exists.\n"

@@ -143,7 +143,7 @@ BAD = [
     ("node: n1", "node: n7", 3, "node", '"n7" is not one of the nodes'),
     ("node: n1", "node: n1\nregistry: 10.0.0.9:2379", 4, "registry", "etcd://host:port"),
     ("data: n1", "data: ''", 4, "data", "missing"),
-    ("data: n1", "date: n1", 4, "date", "allowed keys: cluster, cluster_id, replication, registry"),
+    ("data: n1", "date: n1", 4, "date", "allowed keys: cluster, cluster_id, replication, teams"),
     ("data: n1", "data: d\nlisten: []", 5, "listen", "single value"),
     ("weight: 2", "weight: 17", 6, "weight", "1 to 16"),
     ("weight: 2", "weight: -1", 6, "weight", "1 to 16"),
