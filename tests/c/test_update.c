@@ -428,6 +428,7 @@ static void slow_write_is_not_sent_again(void) {
     advance(100);
     CHECK(is_applied(a) && !a->stale);
     CHECK(!strcmp(get(second, KEY, DKV_LEVEL_QUORUM)->value, "a"));
+    CHECK(is_applied(put_if(owner, DKV_IF_VERSION, a->version, "b")));
     teardown();
 }
 

@@ -533,6 +533,9 @@ static int run_step(dkv_replica *replica, const dkv_moment *at, dkv_edit *edit, 
         edit->seals = !DKV_PLANTED(SEAL_BY_READ);
         if (!dkv_version_is_none(step.id)) return run_decision(replica, at, edit, w, &step);
         result.id = edit->seals ? edit->ballot : edit->before.version;
+        /* Names the write whose value gets a new version by this seal. */
+        if (edit->value.is_present && !holder && !edit->changes)
+            result.watch.version = edit->last_write;
         break;
     default: return DKV_ERR_PROTOCOL;
     }

@@ -39,6 +39,7 @@ typedef struct doubt {
     dkv_kept_request kept; /* its slices are stored after the struct */
     phase phase;           /* what it does next, or waits for */
     dkv_version attempt, seal;
+    dkv_version renewed; /* the key's version, if the seal has found the ordinary write's value */
     dkv_hlc fence;
     uint64_t fence_ms;       /* when a seal may pass the fence, by this node's clock */
     dkv_forwarder forwarder; /* of an early doubt; otherwise its id is 0 */
@@ -148,7 +149,7 @@ static void answer(dkv_replica *replica, const dkv_moment *at, doubt *d, dkv_sli
     dkv_reply reply = {.outcome = DKV_OUTCOME_APPLIED,
                        .has_answers = dkv_op_has_answers(d->kept.asked.op)};
     if (is_ordinary(d)) {
-        reply.version = d->trace.ticket;
+        reply.version = d->renewed.hlc ? d->renewed : d->trace.ticket;
     } else if (!dkv_receipt_read(result, &reply) ||
                (reply.has_answers && dkv_answers_check(reply.answers) < 0)) {
         snprintf(d->detail, sizeof d->detail,
@@ -258,6 +259,7 @@ static void sealed(dkv_replica *replica, const dkv_moment *at, dkv_callee *calle
     dkv_kept_names_set(&d->holding, &reply->holding);
     dkv_kept_names_set(&d->missing, &reply->missing);
     d->seal = result.id;
+    if (!dkv_version_cmp(result.watch.version, d->trace.ticket)) d->renewed = reply->version;
     reach_round(d, d->seal);
     bool is_aborted = result.kind == DKV_STEP_ABORTED;
     go_to(replica, at, d,
