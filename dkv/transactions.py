@@ -522,6 +522,8 @@ async def perform(
     known, is_snapshot, conflicts = None, False, 0
     is_in_doubt = False  # an earlier run may commit until this id has a receipt
     own = OwnId(client, lambda one: _large.transaction(client, one, write, None))
+    result_of = _from_receipt if name else own.result
+    marks = [[b"ECHO", own.mark]] if own.id else []
     with Turn(client, driver) as turn:
         while True:
             run = _Run(client, driver, known, is_snapshot)
@@ -532,7 +534,7 @@ async def perform(
                     known, is_snapshot = turn.guesses, False
                     continue
             if name and not failure:
-                run.commands.append([b"ECHO", _as_json(result)])
+                run.commands += [*marks, [b"ECHO", _as_json(result)]]
             elif own.id and not failure and (run.commands or is_in_doubt):
                 run.commands.append(own.note(result))
             conditions = run.conditions()
@@ -541,7 +543,7 @@ async def perform(
                 if asked.commands or ((conditions or name) and not run.has_read_a_snapshot()):
                     answers, is_repeated = await own.send(asked, bool(asked.commands))
                     if is_repeated:
-                        return _from_receipt(answers) if name else own.result(answers)
+                        return result_of(answers)
             except ConditionError as conflict:
                 conflicts += 1
                 is_in_doubt |= bool(asked.commands) and conflict.outcome == "unknown"
@@ -552,15 +554,15 @@ async def perform(
                 conflict.message = f"other clients have changed its keys in all {conflicts} runs"
                 conflict.outcome = "not applied"
                 if is_in_doubt:
-                    return await own.give_up(conflict)
+                    return result_of(await own.give_up(conflict, name))
                 raise
             except Error as error:
                 if is_in_doubt and error.outcome != "unknown":
-                    return await own.give_up(error)
+                    return result_of(await own.give_up(error, name))
                 raise
             turn.leave_values(run.values_afterwards())
             if failure and is_in_doubt:
-                return await own.give_up(failure)
+                return result_of(await own.give_up(failure, name))
             if failure:
                 raise failure
             return result

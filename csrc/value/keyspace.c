@@ -9,6 +9,7 @@
 #include "value/references.h"
 #include "value/request.h"
 #include "value/stream_reads.h"
+#include "value/void.h"
 
 #define SOURCE_BYTES_PER_WORK 4u /* to find the compiled script */
 
@@ -234,6 +235,8 @@ bool dkv_keyspace_run(dkv_keyspace *keyspace, const dkv_context *context, uint8_
             run_select(&inner, args.at[1], answers);
         } else if (args.n == 2 && dkv_slice_is_word(args.at[0], "echo")) {
             dkv_answers_add(answers, (dkv_answer){.kind = DKV_ANSWER_BYTES, .bytes = args.at[1]});
+        } else if (dkv_void_is_command(context, args)) {
+            dkv_answers_add(answers, (dkv_answer){.kind = DKV_ANSWER_STATUS, .bytes = args.at[1]});
         } else {
             run_resolved(&inner, &references, args, answers);
         }

@@ -31,6 +31,7 @@ Reply = tuple[list[Any], bool]
 Send = Callable[[Proposal], Awaitable[Reply]]
 
 _DONE, _VOID = b"1", b"void"
+_MARK = "dkv.void:"
 
 
 def are_wanted(client: Any) -> bool:
@@ -98,6 +99,8 @@ class OwnId:
     def __init__(self, client: Any, send: Send) -> None:
         self._send = send
         self.id = os.urandom(16) if are_wanted(client) else b""
+        self.mark = (_MARK + self.id.hex()).encode()
+        """Identifies the runs of this call if the caller has named an id."""
         self._results: list[Any] = []
         self._doubted: float | None = None
 
@@ -112,34 +115,45 @@ class OwnId:
         """That of the run with these answers."""
         return self._results[int(answers[-1])]
 
-    async def give_up(self, cause: Exception) -> Any:
-        """Ends a call with a run in doubt: returns that run's result if it has committed, and
-        raises `cause` if it never will. The caller's id gets no void receipt, which would make a
-        later call with that id do nothing."""
+    async def give_up(self, cause: Exception, name: bytes) -> list[Any]:
+        """Ends a call with a run in doubt: returns that run's answers if it has committed, and
+        raises `cause` if it never will. `name` is the caller's id, if any."""
         if self._doubted is None or time.monotonic() > self._doubted + DOUBT_S:
             raise _still_in_doubt() from cause
         try:
-            committed = await _settle(self._send, self.id)
+            committed = await (self._void(name) if name else _settle(self._send, self.id))
         except Error:
             raise _still_in_doubt() from cause
         if not committed:
             raise cause
-        return self.result(committed)
+        return committed
+
+    async def _void(self, name: bytes) -> list[Any] | None:
+        """Like `_settle`, but a later call with this id can still run (csrc/value/void.h)."""
+        void = Proposal([[b"DKV.VOID", self.mark]], id=name, ttl_ms=RECEIPT_MS, is_strict=True)
+        answers, _ = await self._send(void)
+        if answers == [self.mark.decode()]:
+            return None
+        if isinstance(answers[0], str) and answers[0].startswith(_MARK):  # that of another call
+            raise _still_in_doubt()
+        return answers
 
     async def send(self, proposal: Any, writes: bool) -> Reply:
         """Returns the answers, and whether they come from a receipt."""
-        if proposal.id or not self.id or (not writes and self._doubted is None):
+        if not self.id or (not writes and self._doubted is None):
             return await self._send(proposal)
-        sent = time.monotonic()
-        if self._doubted is not None and sent > self._doubted + DOUBT_S:
-            raise _still_in_doubt()
+        sent, named = time.monotonic(), proposal
+        if not proposal.id:
+            if self._doubted is not None and sent > self._doubted + DOUBT_S:
+                raise _still_in_doubt()
+            named = proposal._replace(id=self.id, ttl_ms=RECEIPT_MS)
         try:
-            return await self._send(proposal._replace(id=self.id, ttl_ms=RECEIPT_MS))
+            return await self._send(named)
         except ConditionError as conflict:
             if conflict.outcome == "unknown" and self._doubted is None:
                 self._doubted = sent
             raise
         except Error as error:
-            if not _blames_receipt(error) or self._doubted is not None:
+            if proposal.id or not _blames_receipt(error) or self._doubted is not None:
                 raise
         return await self._send(proposal)

@@ -124,7 +124,7 @@ def swap(db, c, **options):
     return db.transaction(function, **options)
 
 
-def raise_in_second_run(db, c):
+def raise_in_second_run(db, c, id=None):
     def function(tx):
         if tx.get(c.other, None):
             raise LookupError("sold out")
@@ -132,7 +132,7 @@ def raise_in_second_run(db, c):
         c.rival.put(c.other, "taken")
 
     with pytest.raises(LookupError, match="sold out"):
-        db.transaction(function)
+        db.transaction(function, id=id)
 
 
 def queued(pipe, c):
@@ -188,6 +188,7 @@ TABLE = {
             "transaction": swap,
             "transaction id": lambda db, c: swap(db, c, id=c.key),
             "transaction raises": raise_in_second_run,
+            "transaction id raises": lambda db, c: raise_in_second_run(db, c, id=c.key),
             "memoize": memoize,
             "__setitem__": lambda db, c: operator.setitem(db, c.key, c.new),
             "__delitem__": lambda db, c: operator.delitem(db, c.key),

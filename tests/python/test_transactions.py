@@ -349,13 +349,14 @@ def test_the_outcome_stays_unknown_while_an_earlier_run_may_commit(bank, monkeyp
     assert isinstance(raised.value.__cause__, causes[end])
 
 
+@pytest.mark.parametrize("has_id", [False, True])
 @pytest.mark.parametrize("commits", [False, True])
 @pytest.mark.parametrize("end", [ValueError, dkv.BusyError, dkv.ConditionError])
 def test_at_quorum_a_call_that_gives_up_settles_its_earlier_run(
-    cluster3, bank, monkeypatch, end, commits
+    cluster3, bank, monkeypatch, end, commits, has_id
 ):
     """The first run arrives just before the client's last request, or after the call."""
-    sent = []
+    sent, id = [], f"settled:{end.__name__}:{commits}" if has_id else None
 
     def pay(tx):
         left = transfer(tx)
@@ -377,9 +378,12 @@ def test_at_quorum_a_call_that_gives_up_settles_its_earlier_run(
     with cluster3.client(write="quorum") as client:
         monkeypatch.setattr(client, "_transaction", delay_first)
         if commits:
-            assert client.transaction(pay, timeout=timeout) == 990
+            assert client.transaction(pay, id=id, timeout=timeout) == 990
         else:
             with pytest.raises(end):
-                client.transaction(pay, timeout=timeout)
+                client.transaction(pay, id=id, timeout=timeout)
     bank._transaction(*sent[0])
     assert balances(bank) == ([990, 10] if commits else [1000, 0])
+    if has_id:
+        assert [bank.transaction(transfer, id=id) for _ in range(2)] == [990, 990]
+        assert balances(bank) == [990, 10]
