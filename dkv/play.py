@@ -86,12 +86,17 @@ def serve(handler: type[Handler], port: int, rest: str) -> None:
 
 @click.command("play")
 @click.argument("link", default="")
+@click.option("--teams", is_flag=True, help="Begin with six nodes in two teams.")
 @port_option
-def play_command(link: str, port: int) -> None:
+def play_command(link: str, port: int, teams: bool = False) -> None:
     """Open a simulated cluster in the browser: break it, repair it, and see what happens.
 
     LINK is one that the page has copied; it leads to the same moment again.
     """
+    if teams and link:
+        raise click.UsageError("LINK already decides whether the cluster has teams.")
+    if teams:
+        link = "nodes=6&teams=1&do=0,load,12,quorum,one"
     serve(Handler, port, link and "#" + link.rpartition("#")[2])
 
 

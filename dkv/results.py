@@ -338,10 +338,17 @@ class ClusterStatus(display.Tabular, Mapping[str, NodeStatus | None]):
     (['n1', 'n2', 'n3'], True)
     """
 
-    __slots__ = ("_answers",)
+    __slots__ = ("_answers", "_teams")
 
-    def __init__(self, answers: Mapping[str, NodeStatus | None]) -> None:
-        self._answers = dict(answers)
+    def __init__(
+        self, answers: Mapping[str, NodeStatus | None], teams: tuple[tuple[str, ...], ...] = ()
+    ) -> None:
+        self._answers, self._teams = dict(answers), teams
+
+    @property
+    def teams(self) -> tuple[tuple[str, ...], ...]:
+        """As `Ring.teams`. During a membership change, these are the teams that it leads to."""
+        return self._teams
 
     def __getitem__(self, node: str) -> NodeStatus | None:
         return self._answers[node]
@@ -356,4 +363,4 @@ class ClusterStatus(display.Tabular, Mapping[str, NodeStatus | None]):
         return self._table().to_text()
 
     def _table(self) -> display.Table:
-        return display.status_table(self._answers)
+        return display.status_table(self._answers, teams=self._teams)

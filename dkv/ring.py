@@ -13,7 +13,7 @@ from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any, SupportsIndex
 
 from dkv import _core
-from dkv._teams import team_of
+from dkv._teams import team_of, teams_of
 from dkv._views import balance as _balance
 from dkv._views import display
 from dkv.errors import InvalidArgumentError
@@ -322,11 +322,7 @@ class Ring:
 
         Nodes of other teams stand in for the members that an incomplete team lacks.
         """
-        teams: dict[int, list[str]] = {}
-        for member in self._members:
-            if (number := team_of(member.token_name, member.token_indices)) is not None:
-                teams.setdefault(number, []).append(member.id)
-        return tuple(tuple(sorted(teams[number], key=len)) for number in sorted(teams))
+        return teams_of(self._members)
 
     @property
     def intervals(self) -> int:

@@ -8,7 +8,7 @@ from base64 import b64encode
 from collections.abc import Iterable
 from functools import partial
 
-from dkv._views.palette import BLUE, FAINT, INK, SERIES, SOFT, colours
+from dkv._views.palette import BLUE, FAINT, INK, SERIES, SOFT, node_colours
 from dkv._views.png import sharp_png
 from dkv.ring import Key, Ring, WhatIf
 
@@ -43,12 +43,17 @@ def plot_balance(ring: Ring, keys: Iterable[Key] | None = None, *, ax: Axes | No
     if ax is None:
         ax = _new_axes(width=min(max(6.0, 0.16 * len(ring.nodes)), 16.0), height=3.6)
     x = np.arange(len(ring.nodes))
-    ax.bar(x, list(ring.replica_shares().values()), color=colours(len(x)))
+    colour = node_colours(ring.nodes, ring.teams)
+    order = [ring.nodes.index(node) for node in colour]
+    holds, owns, even = (
+        [shares[node] for node in colour]
+        for shares in (ring.replica_shares(), ring.shares(), ring.even_shares())
+    )
+    ax.bar(x, holds, color=list(colour.values()))
     bars = [Patch(color=FAINT, label="holds")]
     if ring.replication > 1:
-        ax.bar(x, list(ring.shares().values()), color=INK, alpha=0.4)
+        ax.bar(x, owns, color=INK, alpha=0.4)
         bars.append(Patch(color=SOFT, label="owns"))
-    even = list(ring.even_shares().values())
     ax.step(
         [-0.5, *(x + 0.5)],
         [*even, even[-1]],
@@ -60,8 +65,8 @@ def plot_balance(ring: Ring, keys: Iterable[Key] | None = None, *, ax: Axes | No
     )
     if keys is not None and len(table := ring.replica_table(keys)):
         held = np.bincount(table.ravel(), minlength=len(x)) / len(table)
-        ax.plot(x, held, "o", color=INK, markersize=4, label=f"of {len(table):,} keys")
-    _name_nodes(ax, list(ring.nodes))
+        ax.plot(x, held[order], "o", color=INK, markersize=4, label=f"of {len(table):,} keys")
+    _name_nodes(ax, list(colour))
     ax.yaxis.set_major_formatter(PercentFormatter(1, symbol=" %"))
     ax.set_ylabel("share of all keys")
     ax.set_title(f"the fullest node holds {ring.balance:.2f} times an even share")

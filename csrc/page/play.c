@@ -12,6 +12,7 @@
 #include "dkv_version.h"
 #include "model/commands.h"
 #include "page/changes.h"
+#include "ring/team_plan.h"
 
 #define NODES_MIN 3u
 #define NODES_MAX 100u
@@ -40,6 +41,7 @@ struct dkv_play {
     bool keep;
     uint16_t n_nodes;
     unsigned copies;
+    bool has_teams;
     bool is_room; /* the network of one room */
     uint64_t seed;
     int64_t moment_us;
@@ -540,7 +542,7 @@ static int read_steps(dkv_play *play, dkv_slice text, char *why) {
 /* Reads everything except the steps, which depend on the number of nodes. */
 static int read_options(dkv_play *play, dkv_slice link, dkv_slice *steps, char *why) {
     dkv_slice one, name;
-    int64_t nodes = 5, copies = 0, seed = 1;
+    int64_t nodes = 5, copies = 0, teams = 0, seed = 1;
     while (cut_off(&link, '&', &one)) {
         dkv_slice value = one;
         cut_off(&value, '=', &name);
@@ -549,6 +551,7 @@ static int read_options(dkv_play *play, dkv_slice link, dkv_slice *steps, char *
         if (is_word(name, "copies")) {
             is_good = read_number(value, 1, DKV_REPLICATION_MAX, &copies);
         }
+        if (is_word(name, "teams")) is_good = read_number(value, 0, 1, &teams);
         if (is_word(name, "seed")) is_good = read_number(value, 0, TIME_MAX, &seed);
         if (is_word(name, "at")) is_good = read_number(value, 0, TIME_MAX, &play->moment_us);
         if (is_word(name, "trace")) is_good = read_hash(value, &play->moment_hash);
@@ -565,6 +568,7 @@ static int read_options(dkv_play *play, dkv_slice link, dkv_slice *steps, char *
     if (copies > nodes) return fail(why, "%d nodes cannot hold %d copies", (int)nodes, (int)copies);
     play->n_nodes = (uint16_t)nodes;
     play->copies = copies ? (unsigned)copies : 3;
+    play->has_teams = teams == 1;
     play->seed = (uint64_t)seed;
     return DKV_OK;
 }
@@ -580,6 +584,7 @@ static int make_map(const dkv_play *play, dkv_cluster_map **out) {
         name_node(play, i, id);
         err = dkv_cluster_map_add(map, &(dkv_member){.id = id});
     }
+    if (!err && play->has_teams) err = dkv_teams_plan(map, (dkv_team_options){0});
     if (err) {
         dkv_cluster_map_del(map);
     } else {
@@ -727,6 +732,7 @@ const char *dkv_play_link(dkv_play *play, bool all) {
         err = append(link, "v=" DKV_VERSION "&nodes=%u&copies=%u&net=%s", play->n_nodes,
                      play->copies, play->is_room ? "room" : "world");
     }
+    if (!err && play->has_teams) err = append(link, "&teams=1");
     if (!err) err = append(link, "&seed=%" PRIu64, play->seed);
     if (!err) err = append(link, "&at=%" PRId64, dkv_play_now_us(play));
     if (!err) err = append(link, "&trace=%016" PRIx64, dkv_world_trace(play->world)->hash);

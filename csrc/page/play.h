@@ -9,6 +9,7 @@
  *   v       the version of dkv that has made the link; another one may behave differently
  *   nodes   3 to 100
  *   copies  1 to 5, at most `nodes`
+ *   teams   1: the keys are placed on teams (ring/teams.h); 0 by default
  *   net     world: messages take 60 to 120 ms; room: 0.05 to 0.5 ms
  *   seed    decides everything that is random
  *   at      the moment that the link leads to, in microseconds since the beginning

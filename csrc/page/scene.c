@@ -11,6 +11,7 @@
 #include "base/map.h"
 #include "coordinator/edit/steps.h"
 #include "ring/map_change.h"
+#include "ring/teams.h"
 
 #define FIRST_CLIENT 1000u  /* clients are numbered from here */
 #define VALUE_MAX 240u      /* bytes: more than the page can write */
@@ -675,6 +676,23 @@ static void say_owners(dkv_scene *s, const dkv_ring *ring, uint32_t parts) {
     say(s, &s->text, "]");
 }
 
+static void say_teams(dkv_scene *s) {
+    const dkv_cluster_map *map = dkv_world_map(s->world);
+    const char *opening = "[";
+    say(s, &s->text, ",\"teams\":[");
+    for (int team = 0; team < (int)DKV_MEMBERS_MAX; team++) {
+        unsigned n = 0;
+        DKV_EACH_MEMBER(m, map) {
+            if (map->members[m].leaves || dkv_member_team(&map->members[m]) != team) continue;
+            say(s, &s->text, "%s%u", n++ ? "," : opening, m);
+        }
+        if (n == 0) continue;
+        say(s, &s->text, "]");
+        opening = ",[";
+    }
+    say(s, &s->text, "]");
+}
+
 const char *dkv_scene_ring(dkv_scene *s, uint32_t parts) {
     if (follow(s)) return NULL;
     const dkv_cluster_map *machines = dkv_world_machines(s->world);
@@ -698,6 +716,7 @@ const char *dkv_scene_ring(dkv_scene *s, uint32_t parts) {
     } else {
         say(s, out, "null");
     }
+    say_teams(s);
     say(s, out, "}");
     return finish(s);
 }

@@ -9,13 +9,14 @@
  * dkv_scene_ring, which changes only with the cluster map:
  *
  *   {"epoch": 1, "copies": 3, "nodes": ["n1", …], "shares": [0.21, …], "owners": [4, 0, …],
- *    "aim": null}
+ *    "aim": null, "teams": [[0, 1, 2], [3, 4]]}
  *
  *   epoch       of the cluster map
  *   nodes       all that were ever there; each of them keeps its number
  *   shares      the part of all positions that each node owns
  *   owners      the owner of the position in the middle of each of some equal parts of the circle
  *   aim         while keys move, the owners after that; otherwise null
+ *   teams       the nodes of each team, after any running change; empty without teams
  *
  * dkv_scene_look: the state now. Nodes are numbered from 0 here.
  *

@@ -16,6 +16,7 @@ from dkv._admin.spans import Range, Span, span_of
 from dkv._client.calls import key_bytes
 from dkv._client.keys import Keys
 from dkv._client.listing import Form
+from dkv._teams import teams_of
 from dkv._timeout import Seconds, milliseconds
 from dkv._views.report import Rows
 from dkv.caches import Cache, _list, _set
@@ -70,6 +71,11 @@ class ClusterMap:
     def target(self) -> Ring:
         """The ring after the running change. Most clients never need it."""
         return Ring(*self.after) if self.after else self.ring
+
+    @functools.cached_property
+    def teams(self) -> tuple[tuple[str, ...], ...]:
+        """The teams of `target`, without the cost of building that ring."""
+        return teams_of(self.after[0] if self.after else self.ring.members)
 
     @property
     def nodes(self) -> tuple[str, ...]:
@@ -467,7 +473,7 @@ class Admin(Keys):
             known = self._map()
             status = ask(known)
             break
-        return known, ClusterStatus(status)
+        return known, ClusterStatus(status, known.teams)
 
 
 def _answer_or_none(answer: dict[str, Any] | Error) -> dict[str, Any] | None:

@@ -12,6 +12,8 @@ from dataclasses import dataclass, make_dataclass
 from html import escape
 from typing import TYPE_CHECKING, Any, TypeAlias
 
+from dkv._teams import labels
+
 if TYPE_CHECKING:
     import numpy as np
     import numpy.typing as npt
@@ -76,7 +78,7 @@ class Table:
         if len(rows) > self.rows_max:
             rows = sorted(rows, key=self.rank)[: self.rows_max]
         texts = {
-            one: ["" if (value := row[one.name]) is None else one.text(value) for row in rows]
+            one: ["" if (value := row.get(one.name)) is None else one.text(value) for row in rows]
             for one in self.columns
         }
         columns = [one for one, column in texts.items() if any(column)]
@@ -216,7 +218,18 @@ def nodes_by(states: Iterable[str]) -> str:
 # ---- the tables ----
 
 
-def status_table(answers: Mapping[str, "NodeStatus | None"], title: str = "") -> Table:
+_TEAM = Column("team", "team")
+
+
+def _with_teams(rows: Sequence[Row], teams: Sequence[Sequence[str]]) -> Sequence[Row]:
+    """Adds the column "team", if there are teams."""
+    team = labels(teams)
+    return [{**row, "team": team.get(row["node"])} for row in rows] if teams else rows
+
+
+def status_table(
+    answers: Mapping[str, "NodeStatus | None"], title: str = "", teams: Sequence[Sequence[str]] = ()
+) -> Table:
     """The table for `Client.status`: the status of each node."""
     from dkv._views.trouble import sentences
 
@@ -238,9 +251,10 @@ def status_table(answers: Mapping[str, "NodeStatus | None"], title: str = "") ->
     ]
     return Table(
         title or nodes_by(row["state"] for row in rows),
-        rows,
+        _with_teams(rows, teams),
         (
             Column("node", "node", is_text=True),
+            _TEAM,
             Column("state", "state", is_text=True),
             Column("keys", "keys", number),
             Column("live data", "live_bytes", size),
@@ -355,15 +369,17 @@ def change_table(change: "WhatIf") -> Table:
         (after - before, node, before, after) for node, (before, after) in change.per_node.items()
     ]
     shares.sort(key=lambda row: abs(row[0]), reverse=True)
+    rows = [
+        {"node": node, "before": before, "after": after, "change": difference}
+        for difference, node, before, after in shares
+    ]
     return Table(
         f"{percent(change.moved)} of all replicas move "
         f"(the least possible: {percent(change.minimum)})",
-        [
-            {"node": node, "before": before, "after": after, "change": difference}
-            for difference, node, before, after in shares
-        ],
+        _with_teams(rows, change.ring.teams),
         (
             Column("node", "node", is_text=True),
+            _TEAM,
             Column("share of all keys before", "before", percent),
             Column("after", "after", percent),
             Column("change", "change", lambda share: f"{100 * share:+.1f} %".replace("-", "−")),
@@ -376,13 +392,14 @@ _MEMBER_COLUMNS = (
     Column("node", "node", is_text=True),
     Column("address", "address", is_text=True),
     Column("zone", "zone", is_text=True),
+    _TEAM,
     Column("share of all keys", "share", percent),
 )
 
 
-def _member_rows(ring: "Ring") -> list[dict[str, Any]]:
+def _member_rows(ring: "Ring") -> Sequence[Row]:
     shares = ring.replica_shares()
-    return [
+    rows = [
         {
             "node": member.id,
             "address": member.address,
@@ -393,6 +410,7 @@ def _member_rows(ring: "Ring") -> list[dict[str, Any]]:
         }
         for member in ring.members
     ]
+    return _with_teams(rows, ring.teams)
 
 
 def ring_rows(ring: "Ring") -> list[Row]:

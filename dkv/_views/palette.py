@@ -1,5 +1,7 @@
 """The colours of all pictures. The web page has the same ones, in csrc/page/web/colours.css."""
 
+from collections.abc import Sequence
+
 INK = "#17212c"
 SOFT = "#566473"
 """Secondary text."""
@@ -27,6 +29,17 @@ def colours(n: int) -> list[str]:
     """Returns `n` colours. Up to 50 of them are different."""
     different = [shaded(colour, shade) for shade in _SHADES for colour in SERIES]
     return [different[i % len(different)] for i in range(n)]
+
+
+def node_colours(nodes: Sequence[str], teams: Sequence[Sequence[str]]) -> dict[str, str]:
+    """Each node's colour, in the order for pictures. A team has shades of one colour."""
+    if not teams:
+        return dict(zip(nodes, colours(len(nodes)), strict=True))
+    return {
+        node: shaded(SERIES[i % len(SERIES)], 0.6 * place / len(team))
+        for i, team in enumerate(teams)
+        for place, node in enumerate(team)
+    }
 
 
 def shaded(colour: str, shade: float) -> str:

@@ -66,15 +66,22 @@ class Preview(NamedTuple):
     expires_ms: int = 0
 
 
-def describe_ring(ring: Ring, epoch: int = 0, nodes: Sequence[str] = ()) -> dict[str, Any]:
+def describe_ring(
+    ring: Ring,
+    epoch: int = 0,
+    nodes: Sequence[str] = (),
+    teams: Sequence[Sequence[str]] | None = None,
+) -> dict[str, Any]:
     """The ring as `dkv_scene_ring` returns it. It changes only with the cluster map.
 
     `nodes`: all nodes that were ever seen; by default those of the ring.
+    `teams`: those after the running change; by default those of the ring.
     """
     names = list(nodes or ring.nodes)
     index = {node: i for i, node in enumerate(names)}
     middles = ((2 * i + 1) * 2**63 // PARTS for i in range(PARTS))
     shares = ring.shares()
+    teams = ring.teams if teams is None else teams
     return {
         "epoch": epoch,
         "copies": ring.replication,
@@ -82,6 +89,7 @@ def describe_ring(ring: Ring, epoch: int = 0, nodes: Sequence[str] = ()) -> dict
         "shares": [shares.get(node, 0) for node in names],
         "owners": [index[ring.list_at(middle)[0]] for middle in middles],
         "aim": None,
+        "teams": [sorted(index[node] for node in team) for team in teams],
     }
 
 
@@ -129,7 +137,7 @@ class Watch:
 
     def ring(self) -> dict[str, Any]:
         """The ring of the last look, as `dkv_scene_ring` returns it."""
-        return describe_ring(self._known.ring, self._known.epoch, self.nodes)
+        return describe_ring(self._known.ring, self._known.epoch, self.nodes, self._known.teams)
 
     def look(self, name: str) -> dict[str, Any]:
         """The state now, as `dkv_scene_look` returns it, with the new messages.

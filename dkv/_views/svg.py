@@ -12,9 +12,10 @@ from math import ceil, cos, pi, sin
 from textwrap import wrap
 from typing import TYPE_CHECKING, NamedTuple
 
-from dkv._views import balance
+from dkv import _teams
+from dkv._views import balance, teams
 from dkv._views.display import NO_FORMULAS
-from dkv._views.palette import INK, SOFT, WHITE, colours
+from dkv._views.palette import INK, LINE, SOFT, WHITE, node_colours
 
 if TYPE_CHECKING:
     from dkv.ring import Ring
@@ -86,11 +87,12 @@ def ring_picture(ring: "Ring") -> Picture:
     The outer band shows which node owns each part of the circle, the inner band each node's part of
     all copies.
     """
-    colour = dict(zip(ring.nodes, colours(len(ring.nodes)), strict=True))
+    colour = node_colours(ring.nodes, ring.teams)
     rows, boxes, texts, width = _legend(ring, colour)
     height = max(_SIZE + 2 * _LABEL, rows * _ROW + 50)
     centre, top = (_SIZE / 2, height / 2), (height - rows * _ROW) / 2
-    copies = {node: share / ring.replication for node, share in ring.replica_shares().items()}
+    held = ring.replica_shares()
+    copies = {node: held[node] / ring.replication for node in colour}
     pointers, labels = _labels(*centre)
     letters = int((_SIZE + width - 20) / 6.4)
     verdict = [line for one in balance.sentences(ring) for line in wrap(one, letters)]
@@ -158,10 +160,11 @@ def _labels(x: float, y: float) -> tuple[list[Box], list[Text]]:
 
 def _caption(ring: "Ring", x: float, y: float) -> list[Text]:
     n = len(ring.nodes)
+    detail = teams.summary(ring) if ring.teams else f"{ring.intervals:,} intervals"
     return [
         Text(x, y - 8, f"{n} node" + "s" * (n > 1), INK, 18, "middle"),
         Text(x, y + 14, f"replication {ring.replication}", SOFT, 12, "middle"),
-        Text(x, y + 31, f"{ring.intervals:,} intervals", SOFT, 12, "middle"),
+        Text(x, y + 31, detail, SOFT, 12, "middle"),
     ]
 
 
@@ -171,11 +174,14 @@ def _legend(ring: "Ring", colour: dict[str, str]) -> tuple[int, list[Box], list[
     A bar is the share of all keys that a node holds, and the mark on it is its even share.
     """
     shares, even, owned = ring.replica_shares(), ring.even_shares(), ring.shares()
-    nodes = list(shares)[:_SHOWN]
+    nodes = list(colour)[:_SHOWN]
+    team = _teams.labels(ring.teams)
     lines = len(nodes) + (len(shares) > _SHOWN)
     columns = min(ceil(lines / _ROWS), _COLUMNS)
-    rows = ceil(lines / columns)
-    name_width = 30 + 7.2 * max(map(len, nodes))
+    together = ring.replication if team and columns > 1 else 1  # a column ends after a team
+    rows = ceil(lines / columns / together) * together
+    indent = 58 if team else 0
+    name_width = indent + 30 + 7.2 * max(map(len, nodes))
     column = name_width + 172
     scale = 50 / max(*shares.values(), *even.values())
     decimals = 1 if max(owned.values()) >= 0.01 else 2
@@ -188,10 +194,13 @@ def _legend(ring: "Ring", colour: dict[str, str]) -> tuple[int, list[Box], list[
     ]
     for i, node in enumerate(nodes):
         x, y = i // rows * column, i % rows * _ROW
-        boxes.append(Box(x + 4, y + 3, 11, 11, colour[node], corner=2))
+        if team and (y == 0 or team[node] != team[nodes[i - 1]]):
+            texts.append(Text(x + 4, y + 13, f"team {team[node]}", SOFT))
+            boxes.append(Box(x + 4, y - 1, column - 18, 1, LINE))
+        boxes.append(Box(x + indent + 4, y + 3, 11, 11, colour[node], corner=2))
         boxes.append(Box(x + name_width, y + 5, scale * shares[node], 7, colour[node]))
         boxes.append(Box(x + name_width + scale * even[node] - 0.5, y + 2, 1, 13, INK))
-        texts.append(Text(x + 21, y + 13, node))
+        texts.append(Text(x + indent + 21, y + 13, node))
         for _, values, right, ink in figures:
             share = f"{100 * values[node]:.{decimals}f} %"
             texts.append(Text(x + name_width + right, y + 13, share, ink, anchor="end"))

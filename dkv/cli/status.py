@@ -20,7 +20,8 @@ from dkv._views import balance, trouble
 from dkv._views.display import REGISTRY_TROUBLES, keys_of, state_of
 from dkv.certificate import Certificate
 from dkv.cli.common import EXIT_DIFFERENT, EXIT_NOT_DONE, console, counted
-from dkv.results import NodeStatus, PeerStatus
+from dkv.cli.node_table import NodeTable
+from dkv.results import ClusterStatus, NodeStatus, PeerStatus
 
 
 @click.command()
@@ -61,6 +62,7 @@ def status(as_json: bool, connect: str | None, timeout: float) -> None:
 
     \b
     The first table:
+      team                 nodes of one team hold the same keys; only in clusters with teams
       state                "good", or what is wrong with the node
       keys                 in its store, without deleted keys
       live data, log       size of the current records, and of the log files that contain them
@@ -84,8 +86,9 @@ def status(as_json: bool, connect: str | None, timeout: float) -> None:
     continuous backup. `dkv doctor` checks more, and says how to fix what it finds.
 
     \b
-    --json prints {"nodes": {"n1": {...}, ...}, "change": ...}. `change` describes the change of the
-    cluster that is running, or is null. The fields of each node:
+    --json prints {"nodes": {"n1": {...}, ...}, "change": ..., "teams": [["n1", ...], ...]}.
+    `change` describes the change of the cluster that is running, or is null. `teams` is empty in a
+    cluster without teams. The fields of each node:
       answers              false: no answer in time; the other fields are missing
       cluster, node_id     names of the cluster and of the node
       cluster_id           tells clusters with the same name apart
@@ -107,7 +110,8 @@ def status(as_json: bool, connect: str | None, timeout: float) -> None:
         backups = [] if as_json else backup_watch.sentences(client, answers)
     if as_json:
         nodes = {node: {"answers": bool(one), **(one or {})} for node, one in answers.items()}
-        click.echo(json.dumps({"nodes": nodes, "change": change}, indent=2, default=asdict))
+        report = {"nodes": nodes, "change": change, "teams": answers.teams}
+        click.echo(json.dumps(report, indent=2, default=asdict))
     else:
         if change:
             click.echo(f"The cluster is changing: {change}\n")
@@ -124,19 +128,18 @@ def status(as_json: bool, connect: str | None, timeout: float) -> None:
         raise SystemExit(EXIT_NOT_DONE)
 
 
-def status_table(answers: Mapping[str, NodeStatus | None]) -> Table:
+def status_table(answers: ClusterStatus) -> Table:
     """A table with one line for each node."""
-    table = Table(box=None, padding=(0, 2, 0, 0))
-    table.add_column("node")
+    table = NodeTable(answers.teams)
     table.add_column("state")
     for title in ("keys", "live data", "log", "puts", "gets", "failed", "up for"):
         table.add_column(title, justify="right")
     table.add_column("cannot reach")
     for node, answer in answers.items():
         if answer is None:
-            table.add_row(node, "no answer")
+            table.add_node(node, "no answer")
             continue
-        table.add_row(
+        table.add_node(
             node,
             state_of(answer),
             f"{keys_of(answer):,}",
@@ -204,6 +207,7 @@ def share_in_sync(answer: NodeStatus) -> str:
     show_default=True,
     help="Copies of each value, with --nodes.",
 )
+@click.option("--teams", is_flag=True, help="Place the keys on teams, with --nodes.")
 @database_option("The database of KEYS. [default: that in the URL of the cluster, or 0]")
 @connection_options
 def ring(
@@ -213,13 +217,16 @@ def ring(
     database: int | None,
     connect: str | None,
     timeout: float,
+    teams: bool = False,
 ) -> None:
     """Show each node's share of the keys, or the nodes of KEYS.
 
     With --nodes N, this needs no cluster: it computes the ring of the nodes n1 to nN.
     """
     if nodes:
-        shown = dkv.Ring(nodes, replication)
+        shown = dkv.Ring(nodes, replication, teams=teams)
+    elif teams:
+        raise click.UsageError("--teams needs --nodes. For a cluster, see `dkv plan regroup`.")
     else:
         with connected(connect, timeout, database) as client:
             shown, database = client.ring, client.database
@@ -231,13 +238,12 @@ def ring(
                 replicas = shown.list_at(_core.key_hash(name, database)[0])
             click.echo(f"{key}: {' '.join(replicas)}")
         return
-    table = Table(box=None, padding=(0, 2, 0, 0))
-    table.add_column("node")
+    table = NodeTable(shown.teams)
     table.add_column("owner of", justify="right")
     table.add_column("replica of", justify="right")
     owned, held = shown.shares(), shown.replica_shares()
     for node in shown.nodes:
-        table.add_row(node, f"{owned[node]:.2%}", f"{held[node]:.2%}")
+        table.add_node(node, f"{owned[node]:.2%}", f"{held[node]:.2%}")
     console().print(table)
     click.echo("\n" + "\n".join(balance.sentences(shown)))
 

@@ -264,3 +264,14 @@ def test_a_link_shows_a_campaign(open_page) -> None:
     wait_for_title(page, "are catching up")
     page.get_by_role("button", name="One copy is enough").click()
     assert page.locator("#try").is_visible()
+
+
+def test_teams_can_be_chosen_and_stay_in_the_link(open_page) -> None:
+    page = open_page()
+    expect(page.locator("#teams")).to_be_hidden()
+    page.get_by_text("Settings", exact=True).click()
+    page.select_option("#placement", label="teams")
+    expect(page.locator("#teams")).to_be_visible()
+    assert "&teams=1&" in page.evaluate("dkv.cluster.link()")
+    page.get_by_role("button", name="n2, running").click()
+    expect(page.locator("#menu")).to_contain_text("It is in a team with n1 and n3.")

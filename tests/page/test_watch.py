@@ -232,3 +232,20 @@ def test_the_headline_names_a_node_in_trouble_and_names_stay_text(browser, clust
         expect(page.locator("#verdict h2")).to_have_text("n1 needs attention.")
         expect(page.locator("h1")).to_have_text("<i>shop</i>")
         expect(page.locator("#roster")).to_contain_text("<i>a</i>")
+
+
+@pytest.mark.usefixtures("page_file")
+def test_the_table_follows_a_regrouping(browser, tmp_path):
+    with (
+        Cluster(3) as cluster,
+        watch(tmp_path, "--connect", cluster.address("n1")) as command,
+        browser.new_page() as page,
+    ):
+        page.goto(address(command))
+        rows = page.locator("#roster tbody tr")
+        expect(rows).to_have_count(3)
+        expect(page.get_by_role("columnheader", name="Team")).to_be_hidden()
+        cluster.add(regroup=True)
+        expect(page.locator("header")).to_contain_text("4 nodes in 2 teams")
+        expect(page.get_by_role("columnheader", name="Team")).to_be_visible()
+        expect(rows.filter(has_text=cluster.address("n4")).locator("td").nth(3)).to_have_text("2")

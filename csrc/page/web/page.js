@@ -54,7 +54,7 @@ let selected = 'visits',
   menuKey = '',
   story = null,
   chapter = 0;
-const setup = { nodes: 5, copies: 3, net: 'world', work: 4, writes: 'quorum' };
+const setup = { nodes: 5, copies: 3, teams: 0, net: 'world', work: 4, writes: 'quorum' };
 
 // ---- links and time ----
 
@@ -100,8 +100,8 @@ function open(link, us) {
   target = us;
   picture.show(cluster);
   if (!campaign) {
-    const { nodes, copies, net } = parts(cluster.link());
-    Object.assign(setup, { nodes: +nodes, copies: +copies, net });
+    const { nodes, copies, teams = 0, net } = parts(cluster.link());
+    Object.assign(setup, { nodes: +nodes, copies: +copies, teams: +teams, net });
   }
   look();
 }
@@ -112,11 +112,9 @@ function begin(seed = 1 + Math.floor(Math.random() * 1e6)) {
   leaveStory();
   end = 0;
   goods = [];
-  const { nodes, copies, net, work, writes } = setup;
-  open(
-    `nodes=${nodes}&copies=${copies}&net=${net}&seed=${seed}&do=0,load,${WORK[work]},${writes},one`,
-    0,
-  );
+  const { nodes, copies, teams, net, work, writes } = setup;
+  const load = `0,load,${WORK[work]},${writes},one`;
+  open(`nodes=${nodes}&copies=${copies}&teams=${teams}&net=${net}&seed=${seed}&do=${load}`, 0);
   speed = USUAL_SPEED[net];
   setPlaying(true);
 }
@@ -276,6 +274,7 @@ function showGuide() {
   );
   const name = selected.length > 18 ? `${selected.slice(0, 17)}…` : selected;
   for (const element of document.querySelectorAll('#legend .name')) show(element, name, 'name');
+  $('#teams').hidden = !cluster.teams.length;
   $('#counts').hidden = performance.now() >= picture.countsUntil;
   show($('#levels'), levelWords(cluster));
   const load = steps.findLast(({ verb, us }) => verb === 'load' && us <= cluster.now);
@@ -514,7 +513,11 @@ function openMenu(i) {
   const isSilent = cluster.live && node.state !== 'running'; // it cannot say what it holds
   const is = isSilent && node.state === 'paused' ? 'does not answer' : STATES[node.state];
   title.textContent = `${cluster.nodes[i]} ${is}`;
+  const partners = cluster.teams.find((team) => team.includes(i))?.filter((j) => j !== i) ?? [];
   facts.textContent =
+    (partners.length
+      ? `It is in a team with ${list(partners.map((j) => cluster.nodes[j]))}. `
+      : '') +
     (isSilent ? '' : `It holds ${counted(node.held, 'key')}. `) +
     `Keys in the blue parts of the ring (${Math.round(cluster.shares[i] * 100)} %) have their first copy here.` +
     (dead.length
@@ -758,6 +761,7 @@ function connectSetup() {
       $(`#${id}`).value = setup[name];
       $(`#${id}`).nextElementSibling.textContent = name === 'work' ? WORK[setup.work] : setup[name];
     }
+    $('#placement').value = setup.teams;
     $('#net').value = setup.net;
     $('#writes').value = setup.writes;
   };
@@ -769,6 +773,10 @@ function connectSetup() {
     };
   }
   $('#n').onchange = $('#copies').onchange = () => begin();
+  $('#placement').onchange = (event) => {
+    setup.teams = +event.target.value;
+    begin();
+  };
   $('#net').onchange = (event) => {
     setup.net = event.target.value;
     begin();

@@ -66,7 +66,8 @@ export class Picture {
 
   /** Makes room for the nodes that there are now. Returns whether that has moved the others. */
   follow({ nodes }) {
-    const here = nodes.flatMap((node, i) => (node.state === 'out' ? [] : [i]));
+    const inTeams = new Set([...this.ring.teams.flat(), ...nodes.keys()]); // partners side by side
+    const here = [...inTeams].filter((i) => nodes[i] && nodes[i].state !== 'out');
     if (here.join() === this.here.join()) return false;
     const before = this.spots,
       isFirst = !this.here.length;
@@ -180,6 +181,7 @@ export class Picture {
     g.setTransform(this.scale, 0, 0, this.scale, 0, 0);
     g.clearRect(0, 0, this.width, this.height);
     this.drawBand();
+    this.drawTeams();
     this.drawCuts();
     this.drawHub();
     const isHere = ({ from, to }) => [from, to].every((end) => end >= CLIENT || this.spots[end]);
@@ -305,6 +307,18 @@ export class Picture {
       }
     }
     this.context.drawImage(this.band, 0, 0, this.width, this.height);
+  }
+
+  /** A ribbon behind the nodes of each team. */
+  drawTeams() {
+    const width = 2 * this.radius + (this.radius < 13 ? 4 : 10);
+    for (const team of this.ring.teams) {
+      const spots = team.filter((i) => this.spots[i]).map((i) => this.spot(i));
+      spots.forEach((spot, at) => {
+        this.disc(spot.x, spot.y, width / 2, this.colour.line);
+        if (at) this.stroke([spots[at - 1], spot], this.colour.line, width * 0.6);
+      });
+    }
   }
 
   /** The two gaps between nodes through which a straight cut runs, or null. */

@@ -18,10 +18,11 @@ function room(use) {
 }
 
 /** In the order of the columns in index.html. */
-const cells = (row) => [
+const cells = (row, team) => [
   { text: row.node },
   { text: row.address },
   row.zone ? { text: row.zone } : UNKNOWN,
+  team ? { text: `${team}` } : UNKNOWN,
   { text: row.state, className: 'state' },
   rate(row.requests),
   { ...rate(row.failed), className: row.failed ? 'bad' : '' },
@@ -36,13 +37,14 @@ function write(element, text) {
   if (element.textContent !== text) element.textContent = text;
 }
 
-function showRows(rows) {
+function showRows(rows, teamOf) {
   const body = $('#roster tbody');
   while (body.rows.length > rows.length) body.deleteRow(-1);
   rows.forEach((row, i) => {
     const line = body.rows[i] ?? body.insertRow();
     line.className = row.mood;
-    cells(row).forEach(({ text, className = '', title = '', percent = 0 }, column) => {
+    const contents = cells(row, teamOf.get(row.node));
+    contents.forEach(({ text, className = '', title = '', percent = 0 }, column) => {
       const cell = line.cells[column] ?? line.insertCell();
       write(cell, text);
       Object.assign(cell, { className, title });
@@ -54,7 +56,7 @@ function showRows(rows) {
 let shown;
 
 /** Shows the latest look of a `Live` cluster, and its age if the next one is overdue. */
-export function showRoster({ state: { roster, us }, now, copies, problem }) {
+export function showRoster({ state: { roster, us }, now, copies, nodes, teams, problem }) {
   const age = Math.floor((now - us) / 1e6);
   $('#roster').classList.toggle('stale', !!problem);
   write($('#age'), age >= STALE_S ? `Last update ${age} s ago` : '');
@@ -62,9 +64,11 @@ export function showRoster({ state: { roster, us }, now, copies, problem }) {
   shown = roster;
   const { name, versions, rows } = roster;
   const facts = [counted(rows.length, 'node'), `${counted(copies, 'copy', 'copies')} of each key`];
+  if (teams.length) facts[0] += ` in ${counted(teams.length, 'team')}`;
   if (versions.length) facts.push(`dkv ${list(versions)}`);
   write($('title'), name ? `${name}: dkv watch` : 'dkv watch');
   write($('h1'), name || 'dkv');
   write($('header b'), facts.join(' · '));
-  showRows(rows);
+  $('#roster').classList.toggle('teams', teams.length > 0);
+  showRows(rows, new Map(teams.flatMap((team, at) => team.map((i) => [nodes[i], at + 1]))));
 }
