@@ -405,23 +405,30 @@ class Cluster(Faults, Operations, Closing, display.Tabular):
     # ---- growing and shrinking ----
 
     def add(
-        self, node: str | Member | None = None, *, machine: str | None = None, zone: str = ""
+        self,
+        node: str | Member | None = None,
+        *,
+        machine: str | None = None,
+        zone: str = "",
+        regroup: bool = False,
     ) -> str:
         """Adds a node while clients work, and returns its id when it has its share of the keys.
 
         Default: the next free id, such as "n6", and the machine with the fewest nodes. If this is
         interrupted, the change goes on, also when the cluster is started again in its directory.
         The same call then waits for its end. Raises `NoSpaceError` if the change waits for room on
-        the disk of the new node.
+        the disk of the new node. `regroup` forms teams in the same change, as in `Client.plan`.
 
         >>> cluster.add()
         'n4'
         >>> cluster.remove("n4")
         """
-        return self._join(node, None, machine, zone)
+        return self._join(node, None, machine, zone, regroup)
 
     def resize(self, nodes: int) -> None:
         """Adds or removes nodes, in one change, until there are `nodes`. The last ones leave.
+
+        With teams, the members of incomplete teams leave first, and then whole teams.
 
         >>> cluster.resize(5)
         >>> cluster.nodes
@@ -433,7 +440,9 @@ class Cluster(Faults, Operations, Closing, display.Tabular):
             self._check_open()
             self._membership.grow([None] * (nodes - len(self.nodes)))
         elif nodes < len(self.nodes):
-            self._membership.change(remove=self.nodes[nodes:])
+            teams = sorted(self.ring.teams, key=len, reverse=True) or [self.nodes]
+            own = [id for team in teams for id in team if id in self._processes]
+            self._membership.change(remove=own[nodes:])
             self._update_backup(only_if_moved=True)
 
     def replace(
@@ -452,10 +461,15 @@ class Cluster(Faults, Operations, Closing, display.Tabular):
         self._update_backup(only_if_moved=True)
 
     def _join(
-        self, node: str | Member | None, replaced: str | None, machine: str | None, zone: str = ""
+        self,
+        node: str | Member | None,
+        replaced: str | None,
+        machine: str | None,
+        zone: str = "",
+        regroup: bool = False,
     ) -> str:
         self._check_open()
-        id = self._membership.join(node, replaced, machine, zone)
+        id = self._membership.join(node, replaced, machine, zone, regroup)
         self._warn_of_full([self._processes[id]])
         self._update_backup(only_if_moved=True)
         return id

@@ -28,11 +28,12 @@ def text(
     data: str,
     *,
     standalone: bool = False,
+    teams: bool = False,
 ) -> str:
     """The content of the file, with a new cluster id. `nodes` maps ids to addresses.
 
     Plain addresses, for Redis clients and metrics, have ports that are higher by 1,000. With
-    `standalone`, the cluster looks like one server to Redis clients.
+    `standalone`, the cluster looks like one server to Redis clients. For `teams`, see `dkv.Ring`.
 
     >>> file = text("prod", {"n1": "10.0.0.1:7001"}, None, "/var/lib/dkv/data")
     >>> '  n1: {address: "10.0.0.1:7001", plain: "10.0.0.1:8001"}' in file.splitlines()
@@ -57,6 +58,8 @@ def text(
         (f"replication: {ring.replication}", "N: the number of replicas of each key, 1 to 5"),
         (f"data: {_word(data)}", "data directory; created if its parent exists"),
     ]
+    if teams:
+        settings_and_comments.append(("teams: true", "groups of N nodes hold the same keys"))
     if standalone:
         settings_and_comments.append(
             ("listen: {plain_mode: standalone}", "Redis clients see one server")

@@ -8,11 +8,12 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
-from dkv import upgrade
+from dkv import _teams, upgrade
 from dkv._admin.examination import Examination, expiries
 from dkv._views import differences, trouble
 from dkv._views.display import REGISTRY_TROUBLES, duration, listed, percent
 from dkv._views.report import printable
+from dkv._views.teams import incomplete, regrouped, summary
 from dkv.doctor import Diagnosis, Finding
 from dkv.errors import InvalidArgumentError, UnauthenticatedError
 from dkv.results import NodeStatus
@@ -262,6 +263,22 @@ def copies(facts: Examination, fixes: Fixes) -> Findings:
             yield Finding("copies", at, message, fix, "advice" if is_choice else "problem")
 
 
+def teams(facts: Examination, fixes: Fixes) -> Findings:
+    """A cluster that would serve more requests after regrouping."""
+    ring = facts.map.ring
+    if facts.level < _teams.FEATURE_LEVEL or facts.map.step or not (after := regrouped(ring)):
+        return
+    message = (
+        f"the cluster has {summary(ring)}, so many nodes stand in for missing members."
+        if ring.teams
+        else f"the {len(ring.nodes):,} nodes have no teams, so more nodes add little speed."
+    )
+    fix = f"{fixes.run('plan regroup')} shows how much data must move to form {summary(after)}. "
+    fix += f"Then run {fixes.run('apply')}."
+    at = [node for team in incomplete(ring) for node in team]
+    yield Finding("teams", at, message, fix, "advice")
+
+
 def _durability(answer: NodeStatus) -> str:
     if answer.sync_interval_ms:
         return f"an interval of {answer.sync_interval_ms} ms"
@@ -346,6 +363,7 @@ CHECKS: dict[str, Callable[[Examination, Fixes], Findings]] = {
         backups,
         transactions,
         copies,
+        teams,
         settings,
         versions,
         access,

@@ -64,7 +64,12 @@ class Membership:
             self._site.describe()
 
     def join(
-        self, node: str | Member | None, replaced: str | None, machine: str | None, zone: str = ""
+        self,
+        node: str | Member | None,
+        replaced: str | None,
+        machine: str | None,
+        zone: str = "",
+        regroup: bool = False,
     ) -> str:
         """Adds one node, or goes on with the same call if that has not returned."""
         call = Call(node.id if isinstance(node, Member) else node, replaced, machine)
@@ -74,12 +79,14 @@ class Membership:
                 self._site.find(replaced)
             new = node or id or self._free_id()
             member = new if isinstance(new, Member) else Member(new)
-            (id,) = self.grow([replace(member, zone=zone or member.zone)], call)
+            (id,) = self.grow([replace(member, zone=zone or member.zone)], call, regroup)
         self._site.unfinished.pop(id, None)
         self._site.describe()
         return id
 
-    def grow(self, nodes: Sequence[str | Member | None], call: Call | None = None) -> Sequence[str]:
+    def grow(
+        self, nodes: Sequence[str | Member | None], call: Call | None = None, regroup: bool = False
+    ) -> Sequence[str]:
         """Starts new nodes and makes them members; returns their ids."""
         _, replaced, machine = call or (None, None, None)
         self.end_joining()
@@ -96,7 +103,7 @@ class Membership:
             for id in ids:
                 self._note("add", id)
             if replaced is None:
-                self.change(add=members)
+                self.change(add=members, regroup=regroup)
             else:
                 self.change(replace={replaced: members[0]})
         except Error as error:

@@ -1,6 +1,7 @@
 """The commands of `dkv` that change a cluster: plan, apply, cancel, declare-lost and recover."""
 
 import json
+import shlex
 from collections.abc import Callable
 from dataclasses import astuple
 from pathlib import Path
@@ -10,7 +11,7 @@ import click
 
 import dkv
 from dkv import running
-from dkv._commands import connected, connection_options, leading_connection_options
+from dkv._commands import connected, connection_options, given_directory, leading_connection_options
 from dkv._views import differences
 from dkv.cli.common import EXIT_NOT_DONE
 from dkv.cli.help import Listing
@@ -43,6 +44,7 @@ def plan_command() -> None:
     dkv plan weight n3 2                       twice as many keys
     dkv plan address n3=10.0.0.9:7001          n3 moves to another machine
     dkv plan replication 3                     another number of copies
+    dkv plan regroup                           teams of nodes that hold the same keys
     """
 
 
@@ -81,7 +83,9 @@ def show(connect: str | None, timeout: float, make: Callable[["dkv.Client"], Pla
     if running:
         click.echo(f"\nPlan this again when the running change is over: {running}")
     else:
-        click.echo("\nNothing has changed yet. To carry this out: dkv apply")
+        found = given_directory()
+        option = f" --directory {shlex.quote(str(found.directory))}" if found else ""
+        click.echo(f"\nNothing has changed yet. To carry this out: dkv apply{option}")
 
 
 plain_port_option = click.option(
@@ -189,6 +193,17 @@ def address(node: tuple[str, str], connect: str | None, timeout: float) -> None:
 def replication(copies: int, connect: str | None, timeout: float) -> None:
     """Plan to keep another number of copies of each value."""
     show(connect, timeout, lambda client: client.plan(replication=copies))
+
+
+@plan_command.command("regroup")
+@connection_options
+def regroup(connect: str | None, timeout: float) -> None:
+    """Plan to form teams: groups of as many nodes as copies, which hold the same keys.
+
+    With teams, more nodes serve more requests. If every node holds all keys, nothing moves; in a
+    larger cluster, much of the data does. If the cluster has teams, this merges incomplete ones.
+    """
+    show(connect, timeout, lambda client: client.plan(regroup=True))
 
 
 @click.command("apply")

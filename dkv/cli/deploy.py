@@ -146,6 +146,8 @@ def _opened(
         nodes = [dkv.Member(f"n{i}", zone=zone) for i, zone in enumerate(named, 1)]
         name = re.sub("[^A-Za-z0-9._-]", "-", Path(directory).resolve().name)[:64]
         options = options | {"name": name, "systemd": True, "standalone": True}
+        # The servers of earlier releases would reject the configuration key.
+        options["teams"] = not re.match(r"dkv-0\.[1-5]\.", Path(options["wheel"] or "").name)
         return Cluster(nodes, directory=directory, machines=machines, **options)
     present = record.read(directory).machines
     if machines and set(machines) != set(present.values()):

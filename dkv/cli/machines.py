@@ -2,12 +2,15 @@
 
 import click
 
+from dkv import _teams, upgrade
 from dkv._commands import directory_option
+from dkv._views import teams
 from dkv.cli.deploy import attached
 from dkv.cli.help import Listing
 from dkv.cli.up import print_nodes
 from dkv.cluster import Cluster
 from dkv.errors import InvalidArgumentError
+from dkv.ring import Ring
 
 move_option = click.option(
     "--move-old-data",
@@ -51,8 +54,13 @@ def machine_command() -> None:
 @move_option
 @directory_option
 def add(machine: str, zone: str, moves: bool) -> None:
-    """Add a machine, or bring a repaired or reinstalled one back."""
+    """Add a machine, or bring a repaired or reinstalled one back.
+
+    A cluster without teams gets them now if all its nodes hold all keys, because then that moves no
+    extra data. See `dkv plan regroup`.
+    """
     with attached() as cluster:
+        before = cluster.ring
         if moves:
             _move_old_data(cluster, machine)
         site = cluster._machines()
@@ -62,8 +70,35 @@ def add(machine: str, zone: str, moves: bool) -> None:
             cluster._send_files()
             cluster._update_backup()
         else:
-            cluster.add(machine=machine, zone=zone)
+            cluster.add(machine=machine, zone=zone, regroup=_regroups_for_free(cluster))
         print_nodes(cluster)
+        _explain_teams(before, cluster.ring)
+
+
+def _regroups_for_free(cluster: Cluster) -> bool:
+    if cluster.ring.teams or len(cluster.ring.nodes) > cluster.ring.replication:
+        return False
+    with cluster.client() as client:
+        if upgrade.feature_level(client) >= _teams.FEATURE_LEVEL:
+            return True
+    click.echo(
+        "dkv: the cluster grows without teams, because they need dkv 0.6.0 and `dkv upgrade "
+        "finish`. `dkv plan regroup` can form them later, but will then move data",
+        err=True,
+    )
+    return False
+
+
+def _explain_teams(before: Ring, after: Ring) -> None:
+    if not after.teams:
+        return
+    if not before.teams:
+        click.echo(
+            "\nRegrouped the cluster into teams, which moved no extra data. The nodes of a team "
+            "hold the same keys."
+        )
+    for sentence in teams.advice(before, after):
+        click.echo(f"\n{sentence}")
 
 
 @machine_command.command("replace")
@@ -105,8 +140,10 @@ def remove(machine: str) -> None:
                 "machine replace`, or first `dkv machine add` or `dkv plan replication`"
             )
         _announce(cluster, node)
+        before = cluster.ring
         cluster.remove(node)
         print_nodes(cluster)
+        _explain_teams(before, cluster.ring)
 
 
 def _announce(cluster: Cluster, node: str) -> None:

@@ -3,7 +3,7 @@
 import click
 
 from dkv.cli.changes import address_of
-from dkv.cli.up import standalone_option
+from dkv.cli.up import standalone_option, teams_option
 
 
 @click.command("new-config")
@@ -12,12 +12,14 @@ from dkv.cli.up import standalone_option
 @click.option("--replication", type=click.IntRange(1, 5), help="Default: 3, or fewer nodes.")
 @click.option("--data", default="/var/lib/dkv/data", show_default=True, help="Data directory.")
 @standalone_option
+@teams_option
 def new_config(
     nodes: tuple[tuple[str, str], ...],
     cluster: str,
     replication: int | None,
     data: str,
     standalone: bool = False,
+    teams: bool = False,
 ) -> None:
     """Write the configuration of a new cluster of dkv-node to standard output.
 
@@ -34,4 +36,5 @@ def new_config(
 
     if len(dict(nodes)) < len(nodes):
         raise click.UsageError("each node needs an id of its own")
-    click.echo(file.text(cluster, dict(nodes), replication, data, standalone=standalone), nl=False)
+    text = file.text(cluster, dict(nodes), replication, data, standalone=standalone, teams=teams)
+    click.echo(text, nl=False)

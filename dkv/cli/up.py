@@ -22,6 +22,7 @@ from dkv.cli.common import (
     counted,
     interrupt_on_signals,
 )
+from dkv.cli.node_table import NodeTable
 from dkv.cluster import Cluster
 
 standalone_option = click.option(
@@ -29,6 +30,12 @@ standalone_option = click.option(
     is_flag=True,
     help="Look like one Redis server, not like a Redis Cluster: for programs that were set up "
     "for a single Redis.",
+)
+teams_option = click.option(
+    "--teams",
+    is_flag=True,
+    help="Let groups of as many nodes as copies hold the same keys, so that more nodes serve more "
+    "requests. Only for a new cluster.",
 )
 ssh_config_option = click.option(
     "--ssh-config",
@@ -65,6 +72,7 @@ ssh_config_option = click.option(
     "--tls", is_flag=True, help="Encrypt all connections, and authenticate nodes and clients."
 )
 @standalone_option
+@teams_option
 @click.option(
     "--machines",
     metavar="A,B,...",
@@ -125,6 +133,7 @@ def up(
         warnings_as_messages(),
         Cluster(nodes, replication, machines=named, **options) as cluster,
     ):
+        _mention_ignored_teams(cluster, options)
         if upgrade:
             cluster.upgrade()
         print_machines(cluster, stays=directory is not None, upgraded=upgrade)
@@ -132,6 +141,13 @@ def up(
             with contextlib.suppress(KeyboardInterrupt):
                 while True:
                     time.sleep(1)
+
+
+def _mention_ignored_teams(cluster: Cluster, options: dict[str, Any]) -> None:
+    if options.get("teams") and not cluster.ring.teams:
+        click.echo(
+            "dkv: --teams doesn't convert an existing cluster: use `dkv plan regroup`", err=True
+        )
 
 
 @contextlib.contextmanager
@@ -145,13 +161,13 @@ def warnings_as_messages() -> Iterator[None]:
 
 def print_nodes(cluster: Cluster) -> list[str]:
     """Prints the nodes on other machines. Returns those that have ended."""
-    table = Table(box=None, padding=(0, 2, 0, 0))
-    for title in ("node", "machine", "address", "client port", "state"):
+    table = NodeTable(cluster.ring.teams)
+    for title in ("machine", "address", "client port", "state"):
         table.add_column(title)
     states = {node: cluster.state(node) for node in cluster.nodes}
     for node in cluster.nodes:
         cells = cluster.machine(node), cluster.address(node), cluster.plain_address(node)
-        table.add_row(node, *(Text(str(cell)) for cell in cells), states[node])
+        table.add_node(node, *(Text(str(cell)) for cell in cells), states[node])
     console().print(table)
     return [node for node, state in states.items() if state == "ended"]
 
@@ -204,6 +220,7 @@ def up_here(nodes: int | None, replication: int | None, options: dict[str, Any])
         nodes = 3
     with contextlib.ExitStack() as stack:
         cluster = stack.enter_context(Cluster(nodes, replication, **options))
+        _mention_ignored_teams(cluster, options)
         addresses = ",".join(cluster.addresses.values())
         orders = None
         try:
@@ -236,12 +253,12 @@ def print_up(
     cluster: Cluster, addresses: str, others: list[running.Running], *, keeps: bool
 ) -> None:
     """Prints the nodes and how to use the cluster."""
-    table = Table(box=None, padding=(0, 2, 0, 0))
-    for title in ("node", "address", "process", "log"):
+    table = NodeTable(cluster.ring.teams)
+    for title in ("address", "process", "log"):
         table.add_column(title)
     for node in cluster.nodes:
         log = str(cluster.directory / f"{node}.log")
-        table.add_row(node, cluster.address(node), str(cluster.pid(node)), log)
+        table.add_node(node, cluster.address(node), str(cluster.pid(node)), log)
     console().print(table)
     if cluster.tls:
         click.echo(

@@ -5,7 +5,6 @@ tests/packaging/test_production.py has a real systemd, wheels and backups.
 
 import json
 import re
-import shlex
 import subprocess
 import sys
 import time
@@ -16,21 +15,13 @@ from pathlib import Path
 import pytest
 import redis
 from click.testing import CliRunner
+from deployments import login, run
 from machines import imitate_systemd, in_network, run_in_network
 from manual import blocks
-from processes import PATIENCE_S, wait_until
+from processes import wait_until
 
 import dkv
 from dkv import cli, node_program
-
-
-def run(line, status=0, input=None):
-    words = shlex.split(line, comments=True)
-    if words[0] != "deploy":
-        words = ["--directory", "prod", *words]
-    done = CliRunner().invoke(cli.main, words, input, catch_exceptions=False)
-    assert done.exit_code == status, f"{line}\n{done.output}"
-    return done.output
 
 
 def deploy(network, arguments):
@@ -44,12 +35,6 @@ def deploy(network, arguments):
 def pids():
     with dkv.Cluster.attach("prod") as cluster:
         return [cluster.pid(node) for node in cluster]
-
-
-def login(output, host="10.0.0.1"):
-    url = re.search(r"rediss://\S+", output)[0].replace("10.0.0.1", host)
-    options = {"socket_timeout": PATIENCE_S, "retry": None}
-    return redis.from_url(url, ssl_ca_certs="prod/tls/authority.pem", **options)
 
 
 def wheel(name, program):
@@ -80,11 +65,14 @@ def test_the_commands_of_the_guide(network):
             db2.power_off()
         if "add db2" in line:
             db2.power_on()
-        run(line.removeprefix("dkv ").partition(">")[0])
+        said = run(line.removeprefix("dkv ").partition(">")[0])
+        assert "Regrouped" not in said  # it has had teams from the start
     assert sorted(re.findall(r"(db\d) .* running", run("machine list"))) == [
         f"db{i}" for i in (1, 2, 3, 4)
     ]
     assert list(db2.directory.glob("state/dkv/old-*/data/*"))
+    assert [len(team) for team in json.loads(run("status --json"))["teams"]] == [3, 1]
+    assert re.search("(?s)nothing to regroup.*dkv apply --directory /", run("plan regroup"))
 
 
 @pytest.mark.release
