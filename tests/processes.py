@@ -276,3 +276,21 @@ def peak_mib(pid: int) -> int:
     found = re.search(r"VmHWM:\s+(\d+) kB", Path(f"/proc/{pid}/status").read_text())
     assert found
     return int(found[1]) >> 10
+
+
+@contextlib.contextmanager
+def repeating(work):
+    """Calls `work` again and again in another thread, and raises its error at the end."""
+    stop = threading.Event()
+
+    def loop():
+        while not stop.wait(0.01):
+            work()
+
+    with ThreadPoolExecutor(1) as thread:
+        future = thread.submit(loop)
+        try:
+            yield
+        finally:
+            stop.set()
+            future.result()

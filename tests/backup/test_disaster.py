@@ -4,14 +4,12 @@ import base64
 import contextlib
 import json
 import random
-import threading
-from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 import redis
 import redis_clients
 from archives import command, next_moment, process
-from processes import PATIENCE_S
+from processes import PATIENCE_S, repeating
 from task_queues import Queue
 
 import dkv
@@ -20,23 +18,6 @@ from dkv._backup import files
 from dkv._backup.history import as_time, time_text
 
 ACCOUNTS = [f"account:{n}" for n in range(20)]
-
-
-@contextlib.contextmanager
-def repeating(work):
-    stop = threading.Event()
-
-    def loop():
-        while not stop.wait(0.01):
-            work()
-
-    with ThreadPoolExecutor(1) as thread:
-        future = thread.submit(loop)
-        try:
-            yield
-        finally:
-            stop.set()
-            future.result()
 
 
 def transfer(r):
