@@ -200,7 +200,7 @@ typedef struct view {
     dkv_cluster_map *map;
     dkv_ring *ring;   /* where keys are now; while new nodes connect, that of the former map */
     target **targets; /* by member number */
-    target *relay;    /* see dkv_ring_relay */
+    target *relay;    /* see dkv_ring_relay; NULL with teams */
 } view;
 
 struct dkv_client {

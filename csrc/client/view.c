@@ -6,6 +6,7 @@
 #include "base/err.h"
 #include "client/internal.h"
 #include "ring/map_change.h"
+#include "ring/teams.h"
 #include "wire/wire.h"
 
 #define MAP_TIMEOUT_MS 2000u
@@ -74,7 +75,8 @@ int dkv_client_view_set(dkv_client *client, const dkv_cluster_map *map) {
     view *made;
     int err = view_new(client, map, &made);
     if (err) return err;
-    made->relay = made->targets[dkv_ring_first(made->ring, client->number)];
+    if (!dkv_map_has_teams(map))
+        made->relay = made->targets[dkv_ring_first(made->ring, client->number)];
     view *former = atomic_exchange(&client->view, made);
     if (former) former->next = client->former;
     if (former) client->former = former;

@@ -15,7 +15,8 @@
  * A client with many writes in flight sends all of them to the first member in its order, its
  * relay, also if that is not a replica of the key. The relay sends the records of many writes to
  * each replica in one message (coordinator/write/write.c). This costs one more message per write,
- * but with ten nodes it halves the CPU time.
+ * but with ten nodes it halves the CPU time. With teams, a client uses no relay: it has one
+ * coordinator in each team, and that one talks only to its own team.
  *
  * Each replica of a key comes first for equally many clients. So nodes coordinate writes in
  * proportion to the keys that they hold, and the clients of a dead node spread over the others.

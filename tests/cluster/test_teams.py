@@ -33,6 +33,16 @@ def test_a_cluster_begins_in_teams_and_keeps_them(tmp_path):
         check(client)
 
 
+@pytest.mark.slow
+def test_a_busy_client_has_a_coordinator_in_each_team_instead_of_a_relay():
+    with dkv.Cluster(6, teams=True) as cluster:
+        workload = dkv.bench.Workload(size=10, keys=2000, read_share=1)
+        dkv.bench.run(cluster, workload, seconds=0.1, warmup=0)  # writes all keys first
+        status = cluster.status()
+        for team in cluster.ring.teams:
+            assert sum(status[node].puts for node in team) > 800
+
+
 def test_regrouping_three_nodes_moves_nothing():
     with dkv.Cluster(3) as cluster, cluster.client() as client:
         fill(client)
