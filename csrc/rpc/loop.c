@@ -15,6 +15,8 @@
 #include "rpc/clock.h"
 #include "rpc/internal.h"
 
+#define EMPTY_LOOKS 4u /* see dkv_rpc_loop_drain */
+
 /* gRPC's threads inherit the signal mask, so that only the program's threads receive signals. */
 static void init_with_signals_blocked(void) {
     sigset_t all;
@@ -119,6 +121,16 @@ static void complete_early(dkv_rpc_loop *loop) {
     }
 }
 
+/* Returns false if the event is only a wake. */
+static bool complete(dkv_rpc_loop *loop, grpc_event event) {
+    dkv_rpc_tag *tag = event.tag;
+    bool is_wake = tag == &loop->wake;
+    if (is_wake) atomic_store(&loop->waking, false);
+    complete_early(loop); /* they came first */
+    if (!is_wake) tag->complete(tag, event.success);
+    return !is_wake;
+}
+
 unsigned dkv_rpc_loop_poll(dkv_rpc_loop *loop, int64_t until_ns, unsigned max) {
     unsigned handled = 0;
     dkv_rpc_streams_receive(&loop->to_receive);
@@ -129,17 +141,23 @@ unsigned dkv_rpc_loop_poll(dkv_rpc_loop *loop, int64_t until_ns, unsigned max) {
     grpc_event event = wait_first(loop, deadline_of(until_ns));
     dkv_rpc_pause_look(&loop->pause);
     while (event.type == GRPC_OP_COMPLETE) {
-        dkv_rpc_tag *tag = event.tag;
-        bool is_wake = tag == &loop->wake;
-        if (is_wake) atomic_store(&loop->waking, false);
-        complete_early(loop); /* they came first */
-        if (!is_wake) {
-            tag->complete(tag, event.success);
-            if (++handled == max) break;
-        }
+        if (complete(loop, event) && ++handled == max) break;
         event = grpc_completion_queue_next(loop->queue, no_wait, NULL);
     }
     return handled;
+}
+
+/* Each look lets gRPC read one socket. If that completes nothing, gRPC reports a timeout although
+ * other sockets are ready. So only several empty looks in a row show that no input is left. */
+bool dkv_rpc_loop_drain(dkv_rpc_loop *loop, int64_t until_ns) {
+    gpr_timespec no_wait = gpr_inf_past(GPR_CLOCK_MONOTONIC);
+    for (unsigned empty = 0; empty < EMPTY_LOOKS;) {
+        dkv_rpc_streams_receive(&loop->to_receive);
+        grpc_event event = grpc_completion_queue_next(loop->queue, no_wait, NULL);
+        empty = event.type == GRPC_OP_COMPLETE ? 0 : empty + 1;
+        if (!empty && complete(loop, event) && dkv_monotonic_ns() >= until_ns) return false;
+    }
+    return true;
 }
 
 void dkv_rpc_loop_del(dkv_rpc_loop *loop) {

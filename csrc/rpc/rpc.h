@@ -47,6 +47,11 @@ int dkv_rpc_loop_new(dkv_rpc_loop **out);
  * timeout or a wake. */
 unsigned dkv_rpc_loop_poll(dkv_rpc_loop *loop, int64_t until_ns, unsigned max);
 
+/* Continues a poll, which takes only one message from most streams and may overlook others. Handles
+ * completions until none is left, without waiting or releasing the lock. Returns false if it has
+ * stopped earlier, at `until_ns`. It costs some system calls, so it pays only under load. */
+bool dkv_rpc_loop_drain(dkv_rpc_loop *loop, int64_t until_ns);
+
 /* Makes the current poll return, or the next one if none is running. Any thread. */
 void dkv_rpc_loop_wake(dkv_rpc_loop *loop);
 

@@ -1,6 +1,10 @@
 /* The owner thread's main loop, and shutdown. Each round waits for a completion from gRPC, a timer
  * or a wake from the disk, handles a few completions, each of which may step the node, and ends as
- * round.c describes. */
+ * round.c describes.
+ *
+ * The end of a round costs a sync and a packet to each peer, however little the round has done. So
+ * a node that gets many messages first takes in all others that have arrived. It never waits for
+ * more. */
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -9,7 +13,9 @@
 #include "host/faults.h"
 #include "server/internal.h"
 
-#define COMPLETIONS_MAX 16u  /* gRPC completions in one round: their answers wait for its end */
+#define COMPLETIONS_MAX 16u  /* gRPC completions in one poll: their answers wait for its end */
+#define BUSY_MESSAGES 8u     /* from peers in one poll: the round takes in all other input, ... */
+#define DRAIN_MS 2u          /* ... for so long at most */
 #define WAIT_MS 1000u        /* the longest wait, so that a gap of DKV_STOPPED_MS shows a stop */
 #define LOOK_MS 20u          /* between two looks at the connections that a stop waits for */
 #define STOP_WARN_MS 250u    /* how long a stop waits until the others name another master, ... */
@@ -31,9 +37,13 @@ const char *dkv_host_plain(const dkv_host *host) {
 /* Returns true if the next round must not wait. */
 static bool run_round(dkv_host *host, int64_t until_ns) {
     host->waits_until_ns = until_ns;
+    host->n_messages = 0;
     unsigned handled = dkv_rpc_loop_poll(host->loop, until_ns, COMPLETIONS_MAX);
     host->waits_until_ns = 0;
     host->is_behind = handled == COMPLETIONS_MAX;
+    if (host->n_messages >= BUSY_MESSAGES) {
+        host->is_behind = !dkv_rpc_loop_drain(host->loop, host->now_ns + dkv_ns_of_ms(DRAIN_MS));
+    }
     dkv_host_adopt_users(host);
     return dkv_host_end_round(host);
 }

@@ -767,6 +767,31 @@ static void loops_may_be_created_and_deleted_repeatedly(void) {
     }
 }
 
+/* Unlike a single poll, a drain takes further messages from a stream, until its time is up. */
+static void a_drain_takes_all_messages_of_a_stream(void) {
+    enum { N = 5 };
+    static end e;
+    server *s = server_start();
+    client_open(s->port);
+    open_end(&e, ECHO_STREAM);
+    WAIT(e.opened);
+    dkv_rpc_stream_pause(e.stream, true);
+    for (uint32_t i = 0; i < N; i++) {
+        send_item(&e, i, 10);
+        dkv_rpc_stream_flush(e.stream);
+        for (int k = 0; k < 3; k++) { /* the echo arrives meanwhile, on the same connection */
+            answer a = call_and_wait(UNARY, (dkv_slice){0}, TIMEOUT_MS);
+            dkv_buf_free(&a.bytes);
+        }
+    }
+    dkv_rpc_stream_pause(e.stream, false);
+    CHECK(!dkv_rpc_loop_drain(loop, 0) && e.items < N);
+    CHECK(dkv_rpc_loop_drain(loop, INT64_MAX) && e.items == N && !e.damaged);
+    client_close();
+    server_stop(s);
+    server_del(s);
+}
+
 static const check_test tests[] = {
     CHECK_TEST(statuses_map_both_ways),
     CHECK_TEST(requests_wait_to_be_batched),
@@ -798,6 +823,7 @@ static const check_test tests[] = {
     CHECK_SLOW_TEST(a_waiting_poll_releases_its_lock),
     CHECK_TEST(polls_time_out),
     CHECK_TEST(loops_may_be_created_and_deleted_repeatedly),
+    CHECK_TEST(a_drain_takes_all_messages_of_a_stream),
 };
 
 CHECK_MAIN(tests)
