@@ -8,6 +8,9 @@
 #include <string.h>
 
 #include "base/err.h"
+#include "model/commands.h"
+#include "model/use.h"
+#include "model/weight.h"
 #include "wire/frame.h"
 
 typedef enum kind {
@@ -222,6 +225,87 @@ static const field miss_fields[] = {
 };
 #undef AT
 
+/* ---- forwarded commands ---- */
+
+/* A message, and the fields that it keeps in another form. */
+typedef struct command_item {
+    dkv_message message;
+    uint32_t has_command, has_watch;
+    bool is_light, is_write;
+} command_item;
+
+#define AT(member) offsetof(command_item, member)
+static const field command[] = {
+    FIELD(1, SLICE, message.forward.key, .max = UINT32_MAX),
+    FIELD(3, NUMBER, message.forward.level, .max = INT32_MAX),
+    FIELD(4, NUMBER, message.forward.timeout_ms, .max = INT32_MAX),
+    FIELD(5, PART, message.forward.last_seen, .fields = version),
+    FIELD(7, FLAG, message.forward.awaits_all),
+    FIELD(8, FLAG, message.forward.may_stop),
+    FIELD(9, SLICE, message.forward.commands, .max = UINT32_MAX),
+    {0},
+};
+static const field forwarded[] = {
+    FIELD(5, PART, message.forward.version, .fields = version),
+    FIELD(6, FLAG, message.forward.resent),
+    FIELD(7, FLAG, message.forward.borrows),
+    FIELD(8, FLAG, message.forward.copies),
+    FIELD(9, FIXED, message.forward.begin_by_ms),
+    FIELD(12, BODY, message, .which = AT(has_command), .max = true, .fields = command),
+    {0},
+};
+static const field forward[] = {
+    FIELD(1, PART, message, .fields = forwarded),
+    FIELD(3, SLICE, message.forward.grant, .max = UINT32_MAX),
+    FIELD(4, FLAG, message.forward.is_step),
+    FIELD(5, PART, message.forward.ticket, .fields = version),
+    FIELD(6, SMALL, message.forward.passes, .max = UINT8_MAX),
+    FIELD(8, SMALL, message.forward.use, .max = DKV_USE_DELETE),
+    FIELD(9, SMALL, message.forward.paid, .max = DKV_PAID_ANY),
+    FIELD(10, FLAG, is_light),
+    FIELD(11, FLAG, message.forward.is_group),
+    FIELD(12, FLAG, message.forward.may_park),
+    FIELD(20, FLAG, message.forward.wants_end),
+    FIELD(27, FLAG, message.forward.publishes),
+    FIELD(41, FLAG, message.forward.awaits_briefly),
+    FIELD(42, FLAG, message.forward.is_ordered),
+    FIELD(50, FLAG, message.forward.no_touch),
+    FIELD(60, FLAG, message.forward.has_script_hashes),
+    {0},
+};
+static const field watch[] = {
+    FIELD(1, PART, message.forward_reply.watch.version, .fields = version),
+    FIELD(2, FIXED, message.forward_reply.watch.since),
+    FIELD(3, FLAG, message.forward_reply.watch.was_present),
+    {0},
+};
+static const field command_reply[] = {
+    FIELD(2, PART, message.forward_reply.version, .fields = version),
+    FIELD(3, NAMES, message.forward_reply.holding),
+    FIELD(4, BODY, message, .which = AT(has_watch), .max = true, .fields = watch),
+    FIELD(5, FLAG, is_write),
+    FIELD(6, SLICE, message.forward_reply.answers, .max = DKV_ANSWERS_BYTES_MAX),
+    FIELD(7, FLAG, message.forward_reply.is_repeated),
+    {0},
+};
+static const field forward_reply[] = {
+    FIELD(6, PART, message.forward_reply.lent, .fields = version),
+    FIELD(7, BODY, message, .which = AT(has_command), .max = true, .fields = command_reply),
+    FIELD(10, FLAG, message.forward_reply.takes_tickets),
+    FIELD(11, FLAG, message.forward_reply.takes_marked),
+    {0},
+};
+#undef AT
+#define AT(member) offsetof(command_item, message.member)
+static const field command_fields[] = {
+    FIELD(1, FIXED, id),
+    FIELD(10, BODY, kind, .which = AT(kind), .max = DKV_MSG_FORWARD, .fields = forward),
+    FIELD(11, BODY, kind, .which = AT(kind), .max = DKV_MSG_FORWARD_REPLY, .fields = forward_reply),
+    MESSAGE_REST,
+    {0},
+};
+#undef AT
+
 /* ---- encoding ---- */
 
 static size_t varint_len(uint64_t value) {
@@ -379,7 +463,32 @@ static bool put_fetch_reply(dkv_buf *out, const dkv_message *message) {
     return !dkv_version_is_none(fetched->record.version) && append(out, message_fields, message);
 }
 
+static bool put_command_item(dkv_buf *out, const command_item *item) {
+    const dkv_message *m = &item->message;
+    if (m->terms.kind || m->pages.list.len || m->pages.proof || m->is_awaited) return false;
+    return append(out, command_fields, item);
+}
+
+static bool put_forward(dkv_buf *out, const dkv_message *message) {
+    const dkv_request *r = &message->forward;
+    if (r->op != DKV_OP_COMMAND && r->op != DKV_OP_QUERY) return false;
+    if (r->cancels || r->database || r->watch.since || r->avoids || r->notifies) return false;
+    command_item item = {*message, .has_command = true, .is_light = r->weight == DKV_WEIGHT_LIGHT};
+    return put_command_item(out, &item);
+}
+
+static bool put_forward_reply(dkv_buf *out, const dkv_message *message) {
+    const dkv_reply *r = &message->forward_reply;
+    if (r->err || !r->has_answers || r->is_spelled_out || r->missing.n) return false;
+    if (r->hands_over || r->was_expired || r->tells_end || r->parked_us) return false;
+    command_item item = {*message, .has_command = true, .has_watch = r->watch.since != 0,
+                         .is_write = r->outcome == DKV_OUTCOME_APPLIED};
+    return put_command_item(out, &item);
+}
+
 bool dkv_direct_put_message(dkv_buf *out, const dkv_message *message) {
+    if (message->kind == DKV_MSG_FORWARD) return put_forward(out, message);
+    if (message->kind == DKV_MSG_FORWARD_REPLY) return put_forward_reply(out, message);
     if (message->kind == DKV_MSG_APPLY) return append(out, message_fields, message);
     if (message->kind == DKV_MSG_FETCH_REPLY) return put_fetch_reply(out, message);
     if (message->kind == DKV_MSG_FETCH) {
@@ -493,10 +602,26 @@ static bool is_valid_record(const dkv_record *r) {
            (r->kind == DKV_KIND_VALUE || (r->value.len == 0 && r->expires_ms == 0 && r->type == 0));
 }
 
+static bool get_command_item(dkv_slice item, dkv_message *out) {
+    command_item found;
+    memset(&found, 0, sizeof found); /* an initializer need not clear a whole union */
+    if (!decode(command_fields, item, (uint8_t *)&found) || !found.has_command) return false;
+    *out = found.message;
+    if (out->kind == DKV_MSG_FORWARD) {
+        out->forward.op = DKV_OP_COMMAND;
+        out->forward.weight = found.is_light ? DKV_WEIGHT_LIGHT : DKV_WEIGHT_FIXED;
+        return !dkv_request_check(&out->forward, NULL);
+    }
+    dkv_reply *reply = &out->forward_reply;
+    reply->has_answers = true;
+    reply->outcome = found.is_write ? DKV_OUTCOME_APPLIED : DKV_OUTCOME_NONE;
+    return (!found.has_watch || reply->watch.since) && dkv_answers_check(reply->answers) >= 0;
+}
+
 bool dkv_direct_get_message(dkv_slice item, dkv_message *out) {
     *out = (dkv_message){0};
     if (!decode(message_fields, item, (uint8_t *)out)) {
-        if (out->kind != DKV_MSG_FETCH_REPLY) return false;
+        if (out->kind != DKV_MSG_FETCH_REPLY) return get_command_item(item, out);
         *out = (dkv_message){0};
         return decode(miss_fields, item, (uint8_t *)out) && out->fetch_reply.err;
     }

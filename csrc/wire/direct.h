@@ -1,7 +1,7 @@
 /* Encodes and decodes the most frequent items directly: requests to get and put, their successful
- * replies, and what replicas send each other for a write or a read. This takes a fraction of the
- * time that protobuf-c needs, and decoding does not copy the values. The bytes are the same as
- * protobuf-c's.
+ * replies, forwarded commands with their answers, and what replicas send each other for a write or
+ * a read. This takes a fraction of the time that protobuf-c needs, and decoding does not copy the
+ * values. The bytes are the same as protobuf-c's.
  *
  * Decoding gives up when an item contains anything unusual, such as an unknown field, a field
  * twice or in an unusual order, or a value outside its limits. protobuf-c then decodes the item and

@@ -1,6 +1,7 @@
 /* csrc/wire/direct.h: frequent items have the same bytes as with protobuf-c, and whatever is
  * decoded directly, protobuf-c decodes to the same. */
 #include "base/err.h"
+#include "model/use.h"
 #include "peer.pb-c.h"
 #include "wire/direct.h"
 #include "wire/parts.h"
@@ -146,6 +147,87 @@ static void damaged_items_are_decoded_alike(void) {
     dkv_buf_free(&batch);
 }
 
+static bool rarely(void) {
+    return below(16) == 0;
+}
+
+static dkv_request any_command(void) {
+    dkv_request r = any_forwarded();
+    while (r.op != DKV_OP_COMMAND) r = any_forwarded();
+    if (below(2)) r.op = DKV_OP_QUERY;
+    if (below(2)) r.ticket = any_version();
+    if (below(2)) r.last_seen = any_version();
+    if (below(2)) r.begin_by_ms = below(1000);
+    if (rarely()) r.version = any_version();
+    if (rarely()) r.grant = any_key();
+    r.passes = (uint8_t)below(3);
+    r.use = (uint8_t)below(DKV_USE_READ + 1);
+    r.paid = (uint8_t)below(DKV_PAID_ANY + 2);
+    r.avoids = rarely();
+    r.notifies = rarely();
+    bool *flags[] = {&r.resent, &r.borrows, &r.copies, &r.is_step, &r.wants_end, &r.cancels};
+    for (size_t i = 0; i < sizeof flags / sizeof *flags; i++) *flags[i] = rarely();
+    return r;
+}
+
+static dkv_reply any_answers(void) {
+    dkv_reply r = any_reply(DKV_OP_COMMAND);
+    r.parked_us = rarely();
+    bool *flags[] = {&r.is_repeated, &r.takes_tickets, &r.takes_marked, &r.has_awaited,
+                     &r.hands_over,  &r.was_expired,   &r.tells_end,    &r.is_spelled_out};
+    for (size_t i = 0; i < sizeof flags / sizeof *flags; i++) *flags[i] = rarely();
+    return r;
+}
+
+/* The field `awaited`, which leaves a forwarded command or its reply to protobuf-c. */
+#define AWAITED dkv_slice_of("\x90\x04\x01")
+
+static void put_by_protobuf(void *batch, const dkv_message *message) {
+    dkv_message marked = *message;
+    marked.is_awaited = true;
+    ((dkv_buf *)batch)->len = 0;
+    CHECK(!dkv_direct_put_message(batch, &marked) && !dkv_wire_put_message(batch, &marked));
+}
+
+/* Both codecs write the same bytes. They also read the same from them, even after damage. */
+static void forwarded_commands_are_like_protobuf(void) {
+    dkv_buf direct = {0}, general = {0}, expected = {0};
+    unsigned decoded[2] = {0};
+    seed_dice();
+    for (uint64_t run = 0; run < 200 * check_runs; run++) {
+        dkv_message message = {DKV_MSG_FORWARD, .id = run, .log_end = below(1000)}, back;
+        if (run % 2) {
+            message.forward = any_command();
+        } else {
+            message.kind = DKV_MSG_FORWARD_REPLY;
+            message.forward_reply = any_answers();
+        }
+        direct.len = 0;
+        if (!dkv_direct_put_message(&direct, &message)) continue;
+        put_by_protobuf(&general, &message);
+        dkv_slice item = only_item(&general);
+        item.len -= AWAITED.len;
+        CHECK(dkv_slice_eq(item, only_item(&direct)));
+        general.data[general.len - AWAITED.len - 1 - below(item.len)] ^= (uint8_t)(1u << below(16));
+        if (!dkv_direct_get_message(item, &back) || back.kind != message.kind) continue;
+        decoded[run % 2]++;
+        put_by_protobuf(&direct, &back);
+        CHECK(!dkv_wire_each_message(dkv_buf_slice(&general), put_by_protobuf, &expected));
+        CHECK(dkv_slice_eq(dkv_buf_slice(&direct), dkv_buf_slice(&expected)));
+    }
+    CHECK(decoded[0] && decoded[1]);
+    dkv_buf_free(&direct);
+    dkv_buf_free(&general);
+    dkv_buf_free(&expected);
+}
+
+/* A new field of these messages needs a row in direct.c, and a value in the samples above. */
+static void forwarded_commands_have_no_other_fields(void) {
+    CHECK(dkv__v1__forward__descriptor.n_fields == 20);
+    CHECK(dkv__v1__command_request__descriptor.n_fields == 9);
+    CHECK(dkv__v1__command_reply__descriptor.n_fields == 8);
+}
+
 static const check_test tests[] = {
     CHECK_TEST(requests_are_like_protobuf),
     CHECK_TEST(replies_are_like_protobuf),
@@ -153,6 +235,8 @@ static const check_test tests[] = {
     CHECK_TEST(fetches_are_like_protobuf),
     CHECK_TEST(unusual_fetch_replies_are_left_to_protobuf),
     CHECK_TEST(damaged_items_are_decoded_alike),
+    CHECK_TEST(forwarded_commands_are_like_protobuf),
+    CHECK_TEST(forwarded_commands_have_no_other_fields),
 };
 
 CHECK_MAIN(tests)
