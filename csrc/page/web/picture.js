@@ -68,7 +68,9 @@ export class Picture {
   follow({ nodes }) {
     const inTeams = new Set([...this.ring.teams.flat(), ...nodes.keys()]); // partners side by side
     const here = [...inTeams].filter((i) => nodes[i] && nodes[i].state !== 'out');
-    if (here.join() === this.here.join()) return false;
+    const layout = `${here} in ${this.ring.teams.length} teams`;
+    if (this.here.length && layout === this.layout) return false;
+    this.layout = layout;
     const before = this.spots,
       isFirst = !this.here.length;
     this.here = here;
@@ -99,11 +101,12 @@ export class Picture {
     const rows = n > 40 ? 2 : 1;
     const orbit = this.outer * (rows > 1 ? 0.84 : this.small ? 0.61 : 0.7);
     const most = this.small ? 22 : 30;
-    this.radius = Math.max(3.5, Math.min(most, (Math.PI * orbit * rows * 0.76) / n));
+    const fill = this.ring.teams.length ? (rows > 1 ? 0.45 : 0.62) : 0.76; // ribbons need room
+    this.radius = Math.max(3.5, Math.min(most, (Math.PI * orbit * rows * fill) / n));
     this.spots = []; // by the number of the node
     this.here.forEach((node, i) => {
       const angle = (i / n) * TURN - TURN / 4;
-      const far = orbit - (rows > 1 && i % 2 ? this.radius * 2.3 : 0);
+      const far = orbit - (rows > 1 && i % 2 ? (this.radius * 1.75) / fill : 0);
       this.spots[node] = { ...point(this.x, this.y, far, angle), angle };
     });
   }
