@@ -306,6 +306,12 @@
     X(AWAIT_DEAD_LOCK)      /* the lock of a failed node gets the full patience */                 \
     X(MEET_AT_JOB)          /* transactions meet at their lowest key, hot or not */                \
     X(MEET_APART)           /* transactions meet at their own hot keys only */                     \
+    X(MEET_WITHOUT_STEM)    /* scripts ignore the common beginning of their keys */                \
+    X(GO_HOME_AND_STAY)     /* a transaction goes home, and also stays in its line */              \
+    X(YIELD_ONE_BY_ONE)     /* each yield takes only one key out of the shared line */             \
+    X(STAY_APART)           /* a busy line of one meeting key never merges again */                \
+    X(RUN_TOO_LATE)         /* transactions join an attempt just before their deadline */          \
+    X(ONE_JOB_PER_RUN)      /* members miss the changes of one that met an unread key */           \
     X(STARVE_WAITER)        /* a new LOCK overtakes those that have waited for the key */          \
     X(BLOCK_LINE)           /* a locked key holds up the transactions of other keys */             \
     X(FEW_LOCKS)            /* an attempt has few steps in flight, however small */                \
@@ -327,6 +333,8 @@
     X(BUNDLE_UNVOTED)       /* it vouches for a record that is no vote */                          \
     X(BUNDLE_UNSYNCED)      /* it answers a bundle before its sync */                              \
     X(BUNDLE_OF_TWO)        /* a bundle counts although only one peer has taken it */              \
+    X(RESEND_GUEST_LOCK)    /* a forwarded lock is sent again after its bundle failed */           \
+    X(CHECK_BY_ANY_BUNDLE)  /* bundles of different sets count as one validation */                \
     X(BUNDLE_OWN_FIRST)     /* the own store gets a bundle that no peer has taken */               \
     X(BUNDLE_UNCHECKED)     /* a bundle is the check although the own store has changed */         \
     X(BUNDLE_EXPIRED)       /* a bundle ignores that a key has expired */                          \
@@ -349,6 +357,7 @@
     X(FOLD_BEFORE_STAGE)    /* a commit checks a staged key against the version of its LOCK */     \
     X(READ_UNCHECKED)       /* bytes from the kernel's cache are kept without a check */           \
     X(TRUST_GUESS)          /* a transaction does not read a key that it has guessed */            \
+    X(TRUST_MEMO)           /* a remembered state counts without its step */                       \
     X(SKIP_OWN_CHECK)       /* the coordinator of a commit ignores its checks */                   \
     X(SKIP_PEER_CHECK)      /* the receiver of an offer ignores its checks */                      \
     X(FOLD_ONLY_LOCKS)      /* the checks of a commit lack the keys that are only read */          \

@@ -10,9 +10,9 @@
 typedef struct entry {
     dkv_request asked;
     dkv_step step;
-    dkv_callee *callee;
-    dkv_bundled *bundled;
-    dkv_step stage; /* of the kind NONE if there is none, or the guess was wrong */
+    reply_to to;
+    dkv_bundled *bundled; /* NULL: it is a guest */
+    dkv_step stage;       /* of the kind NONE if there is none, or the guess was wrong */
     dkv_state guess;
     dkv_buf result;
     size_t len_bytes; /* with the struct */
@@ -43,6 +43,7 @@ static bool has_memory(const dkv_replica *replica) {
 
 static void entry_del(dkv_replica *replica, entry *e) {
     if (!e) return;
+    replica->counts.requests -= !e->bundled;
     replica->kept_bytes -= e->len_bytes;
     dkv_replica_drop(replica, &e->result);
     free(e);
@@ -67,7 +68,7 @@ static void batch_del(dkv_replica *replica, task *t) {
 /* ---- replies ---- */
 
 static void go_alone(dkv_replica *replica, const dkv_moment *at, const entry *e) {
-    if (e) dkv_coordinator_begin(replica, at, (reply_to){.callee = e->callee}, &e->asked);
+    if (e) dkv_coordinator_begin(replica, at, e->to, &e->asked);
 }
 
 static void end_step(dkv_replica *replica, const dkv_moment *at, const part *p, const entry *e,
@@ -77,12 +78,15 @@ static void end_step(dkv_replica *replica, const dkv_moment *at, const part *p, 
                            .version = p->version,
                            .has_answers = true,
                            .answers = dkv_buf_slice(&e->result)};
-        e->bundled->moment = moment;
-        e->bundled->has_staged |= e->stage.kind != DKV_STEP_NONE;
-        e->callee->reply(replica, at, e->callee, &reply);
-    } else if (fate == DKV_BUNDLE_FAILED && e->step.kind == DKV_STEP_LOCK) {
+        if (e->bundled) {
+            e->bundled->moment = moment;
+            e->bundled->has_staged |= e->stage.kind != DKV_STEP_NONE;
+        }
+        dkv_replica_reply(replica, at, e->to, DKV_OP_COMMAND, &reply);
+    } else if (fate == DKV_BUNDLE_FAILED && e->step.kind == DKV_STEP_LOCK &&
+               (e->bundled || !DKV_PLANTED(RESEND_GUEST_LOCK))) {
         dkv_reply reply = {.err = DKV_ERR_UNAVAILABLE, .outcome = DKV_OUTCOME_UNKNOWN};
-        e->callee->reply(replica, at, e->callee, &reply);
+        dkv_replica_reply(replica, at, e->to, DKV_OP_COMMAND, &reply);
     } else {
         go_alone(replica, at, e);
     }
@@ -208,7 +212,8 @@ static entry *entry_new(dkv_replica *replica, const dkv_gathered_step *from) {
     entry *e = malloc(len);
     if (!e) return NULL;
     uint8_t *room = (uint8_t *)(e + 1);
-    *e = (entry){*from->asked, .callee = from->callee, .bundled = from->bundled, .len_bytes = len};
+    *e = (entry){*from->asked, .to = from->to, .bundled = from->bundled, .len_bytes = len};
+    replica->counts.requests += !e->bundled;
     replica->kept_bytes += len;
     keep(&room, &e->asked.key);
     keep(&room, &e->asked.commands);
@@ -256,5 +261,19 @@ static bool join_batch(dkv_replica *replica, const dkv_moment *at, const dkv_gat
 
 void dkv_gather(dkv_replica *replica, const dkv_moment *at, const dkv_gathered_step *step) {
     if (!may_bundle(replica, step->asked, step->hash.token) || !join_batch(replica, at, step))
-        dkv_coordinator_begin(replica, at, (reply_to){.callee = step->callee}, step->asked);
+        dkv_coordinator_begin(replica, at, step->to, step->asked);
+}
+
+/* A step that is late, or names a home that its sender cannot reach, needs the rules of writes. */
+void dkv_gather_forwarded(dkv_replica *replica, const dkv_moment *at, reply_to to,
+                          const dkv_request *asked) {
+    dkv_step step;
+    bool is_guest = dkv_step_of(asked, &step) && step.may_bundle && !asked->avoids &&
+                    at->wall_ms <= asked->begin_by_ms &&
+                    replica->counts.requests < DKV_REQUESTS_MAX;
+    if (is_guest) {
+        dkv_gather(replica, at, &(dkv_gathered_step){asked, dkv_request_hash(asked), .to = to});
+    } else {
+        dkv_coordinator_begin(replica, at, to, asked);
+    }
 }

@@ -10,7 +10,11 @@
  * 3. A step runs on the own record. It goes alone unless it simply succeeds there.
  * 4. A LOCK may bring a STAGE, which runs too if the key has the state that the attempt guessed.
  * 5. If a bundle fails, the outcome of its LOCKs is unknown. They are not repeated, because a
- *    second lock could hide an ordinary write that has replaced the first. Other steps go alone. */
+ *    second lock could hide an ordinary write that has replaced the first. Other steps go alone.
+ * 6. A *guest* is a step that a peer has forwarded with `may_bundle`. It joins a batch like the
+ *    node's own steps, so the bundle still begins at a replica, and rests on that one's promise.
+ *    Its sender learns nothing of the bundle, and so checks and stages as after a round. A guest
+ *    counts as a request, so a node that leaves answers it first. */
 #ifndef DKV_COORDINATOR_GATHER_H
 #define DKV_COORDINATOR_GATHER_H
 
@@ -25,15 +29,19 @@ typedef struct dkv_bundled {
 typedef struct dkv_gathered_step {
     const dkv_request *asked;
     dkv_key_hash hash;
-    dkv_callee *callee;
-    dkv_bundled *bundled; /* set before the reply if a bundle has performed the step */
+    reply_to to;
+    dkv_bundled *bundled; /* set before the reply if a bundle has performed it; NULL: a guest */
     /* Rule 4: */
     const dkv_step *stage; /* NULL: none */
     dkv_state guess;
 } dkv_gathered_step;
 
-/* Like dkv_coordinator_begin for a step, but may put it into a bundle. Borrows `callee` and
+/* Like dkv_coordinator_begin for a step, but may put it into a bundle. Borrows the callee and
  * `bundled` until the reply, and copies the rest. */
 void dkv_gather(dkv_replica *replica, const dkv_moment *at, const dkv_gathered_step *step);
+
+/* Like dkv_coordinator_begin for a valid request with a step that a peer has forwarded (rule 6). */
+void dkv_gather_forwarded(dkv_replica *replica, const dkv_moment *at, reply_to to,
+                          const dkv_request *asked);
 
 #endif

@@ -5,6 +5,7 @@
 
 #include "base/err.h"
 #include "base/hash.h"
+#include "coordinator/edit/steps.h"
 #include "model/bundle.h"
 #include "sim/state.h"
 #include "wire/wire.h"
@@ -133,6 +134,10 @@ static bool needs_fresh_reads(const dkv_message *message) {
 /* The feature level that a program needs to understand the message. */
 static uint8_t level_of(const dkv_message *message) {
     uint8_t level = dkv_message_feature_level(message->kind);
+    dkv_step step;
+    if (message->kind == DKV_MSG_FORWARD && dkv_step_of(&message->forward, &step) &&
+        (step.may_bundle || step.goes_near))
+        return DKV_FEATURE_GUEST_STEPS;
     if (message->kind == DKV_MSG_TRACE && message->trace.traced == DKV_TRACED_STORED)
         return DKV_FEATURE_TRACED_SETS;
     if (message->kind == DKV_MSG_FETCH ? message->fetch.needs_no_vote : message->terms.is_ordered)

@@ -19,7 +19,8 @@ bool dkv_attempt_yields_to_offer(dkv_replica *replica, const dkv_moment *at, dkv
 void dkv_slot_gather(dkv_replica *replica, const dkv_moment *at, dkv_slot *slot,
                      const dkv_request *asked) {
     const dkv_attempt *a = slot->attempt;
-    dkv_gathered_step step = {asked, slot->hash, &slot->callee, .bundled = &slot->bundled};
+    dkv_gathered_step step = {
+        asked, slot->hash, {.callee = &slot->callee}, .bundled = &slot->bundled};
     dkv_step stage;
     dkv_buf pages = {0};
     if (slot->step == DKV_STEP_LOCK && a->has_results && dkv_slot_needs_stage(slot) &&
@@ -36,7 +37,8 @@ void dkv_slot_gather(dkv_replica *replica, const dkv_moment *at, dkv_slot *slot,
 bool dkv_attempt_check_by_bundle(dkv_attempt *a) {
     for (size_t i = 0; i < a->n_slots; i++) {
         uint64_t moment = a->slots[i]->bundled.moment;
-        if (!moment || moment != a->slots[0]->bundled.moment) return false;
+        bool is_same = moment == a->slots[0]->bundled.moment || DKV_PLANTED(CHECK_BY_ANY_BUNDLE);
+        if (!moment || !is_same) return false;
         if (dkv_slot_needs_stage(a->slots[i])) return false;
     }
     for (size_t i = 0; i < a->n_slots; i++) a->slots[i]->is_checked = true;

@@ -4,7 +4,6 @@
 #include "base/err.h"
 #include "transaction/internal.h"
 
-#define MEMBERS_MAX 256u
 #define LOSSES_MAX 2u /* of checks; then a transaction locks all its keys */
 
 /* The number of slots that the attempt lacks for a transaction, or would have to lock. */
@@ -38,11 +37,14 @@ static void join(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a, dkv
     dkv_transaction_move(t, &a->members);
     t->attempt = a;
     t->blind_runs = 0;
+    t->blind_for_ns = 0;
     t->seed = dkv_rand_next(&replica->commands_rand);
     a->has_results = false;
     a->awaits_all |= t->kept.asked.awaits_all;
     a->awaits_long |= t->kept.asked.awaits_all && !t->kept.asked.awaits_briefly;
     a->locks_all |= t->losses >= LOSSES_MAX;
+    a->has_stem |= t->has_stem;
+    a->recalls |= (t->has_hot || t->has_stem) && !t->is_large;
     a->guesses &= !t->has_tried;
     if (dkv_transaction_needs_notice(t)) dkv_notices_send(at, t, a->id);
 }
@@ -51,7 +53,8 @@ void dkv_attempt_take_members(dkv_replica *replica, const dkv_moment *at, dkv_at
                               size_t room) {
     dkv_transaction *t = a->line->waiting.first;
     bool is_late = !room;
-    for (unsigned i = 0; t && i < MEMBERS_MAX; i++) {
+    unsigned most = dkv_collisions_members_max(replica, a->line);
+    for (unsigned i = 0; t && i < most; i++) {
         dkv_transaction *next = t->next, *first = a->members.first;
         if (first && first->is_alone) return;
         size_t lacking = first && t->is_alone ? SIZE_MAX : count_lacking(a, t);

@@ -37,7 +37,7 @@ size_t dkv_slot_expect_bytes(const dkv_replica *replica, const dkv_slot *slot) {
     dkv_store_entry entry = {0};
     if (DKV_PLANTED(FEW_LOCKS)) return DKV_VALUE_MAX;
     if (!dkv_trust_proves_absence(replica->options.trust, slot->hash.token)) {
-        return a->largest_read + DKV_VALUE_MAX / (1 + a->n_read);
+        return a->largest_read + DKV_VALUE_MAX / (1 + a->n_read - a->n_unseen);
     }
     dkv_store_peek(replica->options.store, slot->hash, &entry);
     return entry.len_bytes;

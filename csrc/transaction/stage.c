@@ -3,13 +3,16 @@
 #include "base/owner.h"
 #include "store/pages.h"
 #include "transaction/internal.h"
+#include "transaction/memos.h"
 
 dkv_slice dkv_attempt_find_page(void *replica, uint64_t token, uint64_t id) {
-    return dkv_store_fetch_page(((dkv_replica *)replica)->options.store, token, id);
+    dkv_slice page = dkv_store_fetch_page(((dkv_replica *)replica)->options.store, token, id);
+    return page.len ? page : dkv_memos_find_page(replica, token, id);
 }
 
 static void pages_loaded(dkv_replica *replica, const dkv_moment *at, dkv_workspace *workspace) {
     dkv_attempt *a = DKV_OWNER(workspace, dkv_attempt, workspace);
+    if (a->recalls && !workspace->err) dkv_memos_note_loaded(replica, a);
     dkv_replica_task_wake(replica, &a->task, at->now_ns);
 }
 

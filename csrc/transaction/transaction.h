@@ -41,18 +41,18 @@
  * 11. Transactions meet at the home of their *meeting key* (coordinator/request/meeting.h): the
  *    shortest of their hottest keys. One stays at its entry node if no other node uses its keys.
  *    With more nodes than copies, that cannot be seen. Then one with a hot key always goes home,
- *    and so does a script that names several keys. Hot keys that transactions use together also
- *    get one meeting key, as far as the node sees them.
+ *    and so does a script that names several keys. Hot keys that transactions use together also get
+ *    one meeting key, as far as the node sees them. A script's stem comes first (meeting_key.c).
  * 12. Those that wait in the same *line* share an attempt, in which they run one after the other. A
- *    coordinator has one line for each set of replicas. Its attempts yield to any lock. Then the
- *    members with that key move to a line of their meeting key, so that other keys notice nothing.
- *    So do members whose step has failed. Transactions with conditions can hold a line up, so they
- *    begin in such a line, like all below feature level 3.
+ *    coordinator has one shared line, or below feature level 6, one for each set of replicas. Its
+ *    attempts yield to any lock. Then the members with that key move to a line of their meeting
+ *    key, so that other keys notice nothing. So do members whose step has failed. Transactions with
+ *    conditions can hold a line up, so they begin in such a line, like all below feature level 3.
  * 13. The receipt of an id is one more key of the transaction, in the reserved database.
  * 14. An entry node finds out the outcome if the coordinator fails (notices.c).
  * 15. A run that lacks pages of a large collection finds no keys and locks none. The attempt loads
  *    the pages (coordinator/edit/workspace.h). If one is gone, it begins again. If that takes long,
- *    the members with this key leave a line of a set, as in rule 12.
+ *    the members with this key leave the shared line, as in rule 12.
  * 16. A decision has no pages. If a key has new ones, its check is a STAGE: it brings them, and
  *    puts the new root into the lock, beside the old one. So the replicas keep the pages of both
  *    until the UNLOCK, which takes the root from the lock. If they have lost the STAGE, the key
@@ -62,6 +62,8 @@
  *    that depend on each other cost a run each. If it could guess all, it counts like any other
  *    run on guesses, unless a script has stopped or listed keys. A light transaction that keeps
  *    finding keys becomes a heavy one, which has more time and needs fewer runs (lookahead.h).
+ *    From level 6 on, later members see the changes of one that took a key for absent, so that
+ *    all find their keys in the same run. Such a run locks nothing, and its results never count.
  * 18. Values for which the decision has no room are staged too, and UNLOCK takes them from the
  *    lock. The decision still names their keys. Otherwise a resolver would finish it while locks
  *    remain.
@@ -78,6 +80,20 @@
  *    locks, each LOCK also stages its key's new pages.
  * 23. An atomic bundle that has read or locked all keys is also their check. Another run voids
  * that, and what the LOCKs have staged: it may have other members, another time and other results.
+ *
+ * From feature level 6 on:
+ * 24. An attempt with a hot key or a stem also guesses the keys that this node does not hold
+ *    (memos.h). Rule 3 verifies these guesses like any other, so a wrong one costs only a run, and
+ *    perhaps a needless lock. If the pages of a guessed root are gone, the attempt reads its keys.
+ * 25. After a collision (collisions.c), the transactions of the line choose their coordinator
+ *    again. One that goes home leaves the line first, so only one node can commit it. The line of a
+ *    meeting key merges into the shared one after a success, once nobody has needed it for 100 ms.
+ * 26. A member whose deadline passes costs all others a run, or their attempt. In an overload, each
+ *    attempt would have one. So the line refuses a transaction in the last quarter of its time, if
+ *    that is too short for two attempts like the latest one.
+ * 27. A step that may travel in a bundle has a flag, and the replica to which it is forwarded then
+ *    bundles it (coordinator/gather.h, rule 6). Rule 23 needs one bundle of this node: those of
+ *    different sets are atomic at different moments.
  */
 #ifndef DKV_TRANSACTION_TRANSACTION_H
 #define DKV_TRANSACTION_TRANSACTION_H

@@ -9,6 +9,7 @@
 #include "check.h"
 #include "node/node.h"
 #include "replica/replica.h"
+#include "ring/team_plan.h"
 #include "sim/disk.h"
 #include "wire/wire.h"
 
@@ -20,6 +21,10 @@
 /* How often `settle` may go round. */
 #ifndef ROUNDS_MAX
 #define ROUNDS_MAX 200
+#endif
+
+#ifndef NODES_MAX
+#define NODES_MAX 5
 #endif
 
 /* How many links all nodes may open. */
@@ -38,7 +43,6 @@
 #endif
 
 enum {
-    NODES_MAX = 5,
     JOBS_MAX = 256,
     QUEUE_MAX = 65536,
     ANSWERS_MAX = 70000,
@@ -98,6 +102,7 @@ typedef struct answer {
 } answer;
 
 static dkv_command_run *run_script; /* of the nodes; NULL: they have no interpreter */
+static bool has_teams;              /* for the next setup */
 static dkv_cluster_map *map;
 static dkv_ring *ring;
 static uint64_t runs; /* starts of all nodes */
@@ -469,6 +474,7 @@ static inline void setup_without(int count, uint8_t replication, unsigned absent
         char id[] = {'n', (char)('1' + i), 0};
         CHECK(dkv_cluster_map_add(map, &MEMBER(i, id)) == DKV_OK);
     }
+    if (has_teams) CHECK(dkv_teams_plan(map, (dkv_team_options){0}) == DKV_OK);
     CHECK(dkv_ring_new(map, &ring) == DKV_OK);
     for (int i = 0; i < count; i++) {
         nodes[i].index = i;

@@ -92,7 +92,9 @@ uint64_t dkv_drill_sum(const dkv_drill *s, size_t offset) {
 /* ---- keys ---- */
 
 dkv_slice dkv_drill_key(const dkv_drill *s, const char *name, char text[DKV_DRILL_KEY_BYTES]) {
-    snprintf(text, DKV_DRILL_KEY_BYTES, "drill%u-%.*s", s->number, (int)strcspn(name, " ;"), name);
+    char mark = s->number % 2 ? ':' : '-'; /* a colon gives scripts a stem */
+    snprintf(text, DKV_DRILL_KEY_BYTES, "drill%u%c%.*s", s->number, mark, (int)strcspn(name, " ;"),
+             name);
     return dkv_slice_of(text);
 }
 

@@ -59,9 +59,10 @@ job_queue *dkv_queues_open(dkv_queues *qs) {
     static const char *const names[] = {"urgent", "normal", "scored", "taken", "done", "counter"};
     assert(qs->n_queues <= QUEUES_MAX);
     job_queue *q = &qs->queues[qs->n_queues++];
-    q->number = qs->n_queues;
+    q->number = qs->n_queues; /* with an odd one, its scripts have a stem */
     for (unsigned key = 0; key < QUEUE_KEYS; key++) {
-        snprintf(q->names[key], QUEUE_NAME_MAX, DKV_QUEUES_PREFIX "%u-%s", q->number, names[key]);
+        snprintf(q->names[key], QUEUE_NAME_MAX, DKV_QUEUES_PREFIX "%u%c%s", q->number,
+                 q->number % 2 ? ':' : '-', names[key]);
         introduce(qs, q->names[key]);
     }
     return q;

@@ -4,7 +4,7 @@
 #include "campaign/workloads/queues_state.h"
 #include "campaign/workloads/scripts.h"
 
-#define BODIES DKV_QUEUES_PREFIX "%u-job" /* the id follows */
+#define BODIES DKV_QUEUES_PREFIX "%u:job" /* the id follows */
 
 const char *dkv_queue_name_body(const job_queue *queue, unsigned job, char name[QUEUE_NAME_MAX]) {
     snprintf(name, QUEUE_NAME_MAX, BODIES "%u", queue->number, job);

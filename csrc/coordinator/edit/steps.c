@@ -16,6 +16,10 @@
  * age, a COMMIT has the lengths of its checks and its receipts, which follow the state. A STAGE
  * has that of its pages. */
 #define STEP_HEAD 59u
+/* Flags in the byte of the kind, so that an older node refuses a step that has them. */
+#define MAY_BUNDLE 0x80u
+#define GOES_NEAR 0x40u
+#define KIND_MASK 0x3Fu
 #define COMMAND_HEAD 8u /* of a list with one command of one argument */
 #define ANSWER_HEAD 5u
 #define RUNNING_MARK 255u /* no list of changes begins with it */
@@ -54,7 +58,8 @@ static int append_step(dkv_buf *to, uint8_t *head, size_t at, const dkv_step *st
     size_t len = step->state.bytes.len + step->checks.len + step->receipts.len;
     uint64_t lengths = step->checks.len | (uint64_t)step->receipts.len << 32;
     dkv_put_le32(own - 4, (uint32_t)(STEP_HEAD + STATE_HEAD + len));
-    own[0] = (uint8_t)step->kind;
+    own[0] = (uint8_t)(step->kind | (step->may_bundle ? MAY_BUNDLE : 0) |
+                       (step->goes_near ? GOES_NEAR : 0));
     own[1] = step->has_state;
     own[2] = step->watch.was_present;
     dkv_put_version(own + 3, step->id);
@@ -75,14 +80,17 @@ static bool cut_end(dkv_slice *from, uint32_t len, dkv_slice *out) {
 }
 
 static bool read_step(dkv_slice from, size_t at, dkv_step *out) {
-    if (from.len < at + STEP_HEAD || from.data[at] > DKV_STEP_ALL_STAGED) return false;
+    if (from.len < at + STEP_HEAD || (from.data[at] & KIND_MASK) > DKV_STEP_ALL_STAGED)
+        return false;
     const uint8_t *own = from.data + at;
-    *out = (dkv_step){.kind = own[0],
+    *out = (dkv_step){.kind = own[0] & KIND_MASK,
                       .id = dkv_version_at(own + 3),
                       .age = dkv_le64(own + 19),
                       .watch = {dkv_version_at(own + 27), dkv_le64(own + 43), own[2] != 0},
                       .horizon = dkv_le64(own + 51),
-                      .has_state = own[1] != 0};
+                      .has_state = own[1] != 0,
+                      .may_bundle = own[0] & MAY_BUNDLE,
+                      .goes_near = own[0] & GOES_NEAR};
     if (!read_state(after(from, at + STEP_HEAD), &out->state)) return false;
     return !has_lengths(out->kind) ||
            (cut_end(&out->state.bytes, dkv_le32(own + 23), &out->receipts) &&
@@ -101,6 +109,11 @@ bool dkv_step_of(const dkv_request *asked, dkv_step *out) {
 dkv_step_kind dkv_step_kind_of(const dkv_request *asked) {
     dkv_step step;
     return dkv_step_of(asked, &step) ? step.kind : DKV_STEP_NONE;
+}
+
+bool dkv_step_goes_near(const dkv_request *asked) {
+    dkv_step step;
+    return dkv_step_of(asked, &step) && step.goes_near;
 }
 
 bool dkv_step_read_result(dkv_slice answers, dkv_step *out) {
@@ -233,21 +246,22 @@ static int lock(dkv_edit *edit, const dkv_step *step, dkv_state state, const dkv
     return DKV_OK;
 }
 
+static bool is_valid_stage(const dkv_step *step) {
+    if (!dkv_type_is_root(step->state.type)) return !step->pages.len && !step->state.is_staged;
+    return dkv_root_read(step->state.bytes, &(dkv_root){0}) && dkv_page_list_is_valid(step->pages);
+}
+
 /* The key has the lock `holder` of this step's attempt. */
 static int stage(dkv_replica *replica, dkv_edit *edit, uint64_t token, const dkv_step *step,
                  const dkv_step *holder) {
     dkv_pages *pages = &edit->workspace->pages;
     dkv_slice list = step->pages;
-    bool is_valid = dkv_type_is_root(step->state.type)
-                        ? dkv_root_read(step->state.bytes, &(dkv_root){0})
-                        : !list.len && !step->state.is_staged;
     dkv_state old = holder->state;
     /* The attempt knows nothing of an expired value that run_read has kept, so that gives way. */
     bool has_ended = old.end && dkv_end_ms(old.end) <= dkv_hlc_ms(edit->ballot.hlc) + DKV_BEGIN_MS;
     if (has_ended && old.bytes.len + step->state.bytes.len > dkv_staged_bytes_max(replica))
         old = (dkv_state){0};
-    if (!is_valid || !dkv_page_list_is_valid(list) ||
-        old.bytes.len + step->state.bytes.len > DKV_STAGED_BYTES_MAX) {
+    if (!is_valid_stage(step) || old.bytes.len + step->state.bytes.len > DKV_STAGED_BYTES_MAX) {
         return DKV_ERR_PROTOCOL;
     }
     if (!dkv_workspace_fits(replica, edit->workspace)) return DKV_ERR_BUSY;
@@ -577,7 +591,7 @@ static bool is_simple(const dkv_replica *replica, const dkv_edit *edit, uint64_t
     case DKV_STEP_UNLOCK: return is_own;
     case DKV_STEP_STAGE:
         if (step->source || step->watch.since || step->state.is_staged) return false;
-        return is_own && !(step->has_state && count_parts(edit));
+        return is_own && is_valid_stage(step) && !(step->has_state && count_parts(edit));
     default: return false;
     }
 }

@@ -134,6 +134,9 @@ typedef struct dkv_step {
         dkv_slice pages;  /* STAGE, see model/page_list.h */
     };
     dkv_slice receipts;
+    /* At feature level 6, for a step that is forwarded: */
+    bool may_bundle; /* the replica may put it into a bundle (coordinator/gather.h) */
+    bool goes_near;  /* to the replica that its sender reads from (write/forward.c) */
 } dkv_step;
 
 /* Appends a step as a list of commands. NO_MEMORY. */
@@ -144,6 +147,9 @@ bool dkv_step_of(const dkv_request *asked, dkv_step *out);
 
 /* Its kind; NONE if there is none. */
 dkv_step_kind dkv_step_kind_of(const dkv_request *asked);
+
+/* Whether the request is a step with `goes_near`. */
+bool dkv_step_goes_near(const dkv_request *asked);
 
 /* Reads the answers to a step. False if they are malformed. */
 bool dkv_step_read_result(dkv_slice answers, dkv_step *out);

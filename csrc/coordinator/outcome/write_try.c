@@ -1,6 +1,7 @@
 /* The tries of a write at its entry node: how one begins, and whether its end leaves a doubt
  * (doubt.h). retry.h decides what follows. */
 #include "base/err.h"
+#include "coordinator/edit/steps.h"
 #include "coordinator/outcome/doubt.h"
 #include "coordinator/outcome/internal.h"
 #include "coordinator/outcome/patience.h"
@@ -16,7 +17,7 @@ static bool may_leave(const dkv_replica *replica, const dkv_moment *at, const wr
     if (!dkv_has_suspicion(replica) || w->r.level == DKV_LEVEL_ALL ||
         asked->value.len > DKV_PACE_VALUE_MAX)
         return false;
-    if (w->update->step == DKV_STEP_SEAL) return true;
+    if (w->update->step == DKV_STEP_SEAL || dkv_step_goes_near(asked)) return true;
     if (asked->is_step && w->r.to.link) return asked->avoids == w->r.list[w->forwarding.place] + 1;
     if (asked->is_step) return w->r.to.callee && w->r.to.callee->is_hasty;
     int64_t age_ns = at->now_ns - w->r.to.begun_ns;
