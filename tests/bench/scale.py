@@ -28,6 +28,7 @@ from slow_motion import SlowMotion
 
 OUT = Path(__file__).resolve().parents[2] / "build/bench"
 WARM_TURNS = 20  # operations per client; a node treats one as a writer after 16 (plain/gather.c)
+LEASES_S = 0.8  # of GETs, until read leases cover all keys; before that, they cost half more
 MEASURED_TURNS = 6
 SAMPLE_S = 0.02  # real time, like the next one
 PHASE_MAX_S = 120
@@ -74,11 +75,12 @@ def measure(row: str, store: Store, motion: SlowMotion, options: argparse.Namesp
     pids = store.pids()
     factor = options.slower or max(12, 2 * len(pids))
     seconds = options.seconds or (1 if options.real else 0.08)
+    needs_leases = store.name != REDIS and ROWS[row].command.startswith("GET")
     load = Load(row, store, motion)
     try:
         motion.slow_down(max(1, factor // 3))  # the warm-up may use the whole machine
         watch(load, motion, [], 0, 1)
-        watch(load, motion, [], seconds, WARM_TURNS)
+        watch(load, motion, [], LEASES_S if needs_leases else seconds, WARM_TURNS)
         motion.slow_down(factor)
         watch(load, motion, [], seconds / 8, 1)
         before, began, done = motion.counts(pids), time.monotonic(), load.succeeded()
