@@ -33,6 +33,7 @@
 #   make bench-backups   continuous backups against their targets; BENCH_ARGS="--keys 100000"
 #   make bench-moves     how long joins and removals take, and what other requests notice
 #   make bench-scale     how capacity grows from 3 to 24 nodes, next to Redis Cluster
+#   make bench-overload  three times the capacity, and a stall: what succeeds, and how soon it ends
 #   make bench-thousand  how clusters of up to 1,000 simulated nodes change (some minutes)
 #   make bench-wear      how many bytes dkv and Redis write to the disk, and why (as root)
 #   make bench-check BASE=rev    this tree beside another commit: fails if it costs more CPU
@@ -206,7 +207,7 @@ test-grpc: test-packages with-test
 
 .PHONY: bench bench-check bench-cold bench-heal bench-micro bench-moves bench-open bench-stages \
     bench-backlog bench-large bench-queues bench-report bench-restarts bench-thousand bench-wear \
-    bench-backups bench-faults bench-features bench-scale bench-wheel bench-worst-day
+    bench-backups bench-faults bench-features bench-overload bench-scale bench-wheel bench-worst-day
 # Measures what people install: the wheel, and clients that are linked with the same libraries.
 bench-wheel: with-bench
 	@$(MAKE) --no-print-directory wheel DIST=build/bench WITH=loads
@@ -223,6 +224,11 @@ bench-scale: test-packages with-redis with-viz $(if $(DKV_NODE),,bench-wheel)
 	    build/release/loads/scale_load build/release/loads/slow_motion.so
 	@$(if $(DKV_NODE),,PYTHONPATH=build/bench/site) $(PY) tests/bench/scale.py \
 	    --chart build/bench/scaling.svg $(BENCH_ARGS)
+
+bench-overload: test-packages with-redis
+	@$(MAKE) -s --no-print-directory -f csrc/build.mk \
+	    build/release/loads/overload_load build/release/loads/slow_motion.so
+	@$(PY) tests/bench/overload.py $(BENCH_ARGS)
 
 bench-report: with-viz
 	@$(PY) tests/bench/report.py

@@ -41,11 +41,17 @@ static inline SSL *load_begin_tls(int fd, const char *directory) {
 }
 
 /* Only the port of `server` counts. */
-static inline load_socket load_connect(const char *server) {
-    const char *colon = strrchr(server, ':'), *directory = getenv("LOAD_TLS");
+static inline struct sockaddr_in load_address(const char *server) {
+    const char *colon = strrchr(server, ':');
     struct sockaddr_in address = {.sin_family = AF_INET};
     address.sin_addr.s_addr = htonl(INADDR_LOOPBACK);
     address.sin_port = htons((uint16_t)(colon ? strtoul(colon + 1, NULL, 10) : 0));
+    return address;
+}
+
+static inline load_socket load_connect(const char *server) {
+    const char *directory = getenv("LOAD_TLS");
+    struct sockaddr_in address = load_address(server);
     int one = 1, fd = socket(AF_INET, SOCK_STREAM, 0);
     if (connect(fd, (struct sockaddr *)&address, sizeof address))
         load_fail(server, strerror(errno));

@@ -34,6 +34,8 @@
 #define CREDIT_NS 100000  /* it may catch up by so much after the scheduler has delayed it */
 #define LOOK_NS 50000     /* real time between two looks at its CPU time */
 #define WAIT_MAX_MS 200   /* longer waits end early, because the factor may change */
+
+#define WEAK_CREDIT_NS 50000000 /* with a weight: real clocks do not shorten such delays */
 #define ERAS_MAX 1024
 #define SECOND INT64_C(1000000000)
 #define WALL_MIN_S 1000000000 /* a later deadline is one of the wall clock */
@@ -55,6 +57,7 @@ typedef struct era {
 static volatile struct {
     int64_t wall_gap_ns; /* from the monotonic clock to the wall clock */
     int64_t has_real_syncs;
+    int64_t weight; /* CPU time counts so many times, which leaves a server a part of a core */
     int64_t latest; /* of the eras */
     era eras[ERAS_MAX];
 } * shared;
@@ -140,18 +143,21 @@ static void keep_pace(void) {
     static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
     static _Atomic int64_t looked_ns;
     static int64_t counted_ns, free_ns, counted_era;
-    if (!used || factor() == 1 || real_ns(CLOCK_MONOTONIC) - looked_ns < LOOK_NS) return;
+    if (!used || factor() * shared->weight == 1) return;
+    if (real_ns(CLOCK_MONOTONIC) - looked_ns < LOOK_NS) return;
     int error = errno;
     pthread_mutex_lock(&lock);
     int64_t cpu_ns = real_ns(CLOCK_PROCESS_CPUTIME_ID) + used->extra_ns, now_ns = slow_ns();
-    if (free_ns < now_ns - CREDIT_NS) free_ns = now_ns - CREDIT_NS;
-    if (counted_era == shared->latest) free_ns += cpu_ns - counted_ns;
+    int64_t weight = shared->weight;
+    int64_t credit_ns = weight > 1 ? WEAK_CREDIT_NS : CREDIT_NS;
+    if (free_ns < now_ns - credit_ns) free_ns = now_ns - credit_ns;
+    if (counted_era == shared->latest) free_ns += (cpu_ns - counted_ns) * weight;
     counted_era = shared->latest;
     counted_ns = cpu_ns;
     int64_t debt_ns = free_ns - now_ns;
     looked_ns = real_ns(CLOCK_MONOTONIC);
     pthread_mutex_unlock(&lock);
-    if (debt_ns > DEBT_NS) {
+    if (debt_ns > DEBT_NS * weight) {
         sleep_for(debt_ns);
         used->pauses++;
     }

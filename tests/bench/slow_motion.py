@@ -12,7 +12,7 @@ from dkv import bench
 
 ERAS_MAX = 1024
 NOTICE_S = 0.05  # from the announcement of an era to its beginning
-WALL_GAP, HAS_REAL_SYNCS, LATEST, ERAS = range(4)  # the fields of the file "clock"
+WALL_GAP, HAS_REAL_SYNCS, WEIGHT, LATEST, ERAS = range(5)  # the fields of the file "clock"
 
 
 def shared_numbers(path: Path) -> memoryview:
@@ -35,6 +35,7 @@ class SlowMotion:
         self._clock = shared_numbers(directory / "clock")
         self._clock[WALL_GAP] = time.time_ns() - time.monotonic_ns()
         self._clock[HAS_REAL_SYNCS] = is_real
+        self._clock[WEIGHT] = 1
         self._announce(0, (0, 0, 1))
 
     def slow_down(self, factor: int) -> None:
@@ -44,6 +45,11 @@ class SlowMotion:
         begins_ns = time.monotonic_ns() + int(NOTICE_S * 1e9)
         self._announce(self._clock[LATEST] + 1, (begins_ns, self._slow_ns(begins_ns), factor))
         time.sleep(NOTICE_S)
+
+    def weaken(self, weight: int) -> None:
+        """From now on, a server has only one core divided by `weight`."""
+        self._announce(self._clock[LATEST] + 1, self._era)  # earlier CPU time does not count
+        self._clock[WEIGHT] = weight
 
     def seconds(self) -> float:
         """The time by this clock."""
