@@ -42,14 +42,13 @@
 #include <string.h>
 
 #include "base/err.h"
-#include "base/list.h"
 #include "base/map.h"
 #include "base/p99.h"
 #include "base/text.h"
-#include "base/throttle.h"
 #include "base/timers.h"
 #include "base/units.h"
 #include "client/client.h"
+#include "client/list.h"
 #include "client/transport.h"
 #include "model/pace.h"
 #include "model/tries.h"
@@ -91,9 +90,8 @@ typedef struct attempt {
     target *target; /* NULL: not in flight */
     uint64_t id;    /* the request's id on the wire */
     int64_t since_ns;
-    int64_t counted_ns; /* when the target's throttle counted it as a write; 0: it has not */
-    bool sent;          /* passed to the stream: a node may have received it */
-    bool sampled;       /* counted in the target's get_ns */
+    bool sent;    /* passed to the stream: a node may have received it */
+    bool sampled; /* counted in the target's get_ns */
     lane_kind lane;
 } attempt;
 
@@ -179,22 +177,20 @@ struct target {
     uint64_t pair_id; /* the random number that both lanes announce */
     bool answered;    /* the small lane has received something since it was opened */
     list sent;        /* attempts that were sent, on either lane */
-    dkv_throttle throttle;
     int64_t heard_ns;
-    int64_t pinged_ns;      /* when it was asked for a sign of life; 0: it owes none */
-    int64_t signed_ns;      /* when its latest sign of life came ... */
-    bool ails;              /* ... and whether that said that it is cut off or slow */
-    dkv_p99 get_ns;         /* time from a read's request to its answer */
-    int64_t opened_ns;      /* when it last accepted a session */
-    dkv_pace pace;          /* as the coordinator of writes that do not need all replicas */
-    int64_t refuses_ns;     /* writes that need all replicas avoid it until then */
-    int64_t fails_waits_ns; /* waiting reads avoid it until then, because one has failed */
-    int64_t lags_ns;        /* reads avoid it until then, because it may lack a write */
-    int64_t sheds_ns;       /* throttled writes fail early until then, because one has timed out */
-    int64_t probe_ns;       /* when to probe it again while it is suspect */
-    bool suspect;           /* it was silent for longer than a request should take */
-    int64_t retry_ns;       /* it counts as unreachable until then */
-    unsigned busy;          /* connections in a row that it has closed or not answered */
+    int64_t pinged_ns;        /* when it was asked for a sign of life; 0: it owes none */
+    int64_t signed_ns;        /* when its latest sign of life came ... */
+    bool ails;                /* ... and whether that said that it is cut off or slow */
+    dkv_p99 get_ns;           /* time from a read's request to its answer */
+    int64_t opened_ns;        /* when it last accepted a session */
+    dkv_pace pace;            /* as the coordinator of writes that do not need all replicas */
+    int64_t refuses_ns;       /* writes that need all replicas avoid it until then */
+    int64_t fails_waits_ns;   /* waiting reads avoid it until then, because one has failed */
+    int64_t lags_ns;          /* reads avoid it until then, because it may lack a write */
+    int64_t probe_ns;         /* when to probe it again while it is suspect */
+    bool suspect;             /* it was silent for longer than a request should take */
+    int64_t retry_ns;         /* it counts as unreachable until then */
+    unsigned busy;            /* connections in a row that it has closed or not answered */
     char why[DKV_DETAIL_MAX]; /* why it became unreachable */
 };
 
@@ -249,7 +245,7 @@ struct dkv_client {
     list batches;
     list unsettled; /* batches that may start an operation or are finished */
     list to_pump;   /* lanes that may have something to send */
-    list congested; /* lanes whose stream has too many bytes queued, or that are throttled */
+    list congested; /* lanes whose stream has too many bytes queued */
     list held;      /* lanes that wait to batch more requests, longest wait first */
 
     bool has_event_loop; /* somebody calls dkv_client_turn */

@@ -74,7 +74,6 @@ static void die(dkv_plain_connection *c) {
     } else {
         plain->connections = c->next;
     }
-    list_remove(&c->in_line);
     dkv_plain_release(c);
     dkv_redis_session_free(&c->session);
     free(c->refusal);
@@ -185,7 +184,6 @@ const dkv_redis_port dkv_plain_port = {
     .submit = dkv_plain_submit,
     .now = dkv_plain_now,
     .may_go_on = may_go_on,
-    .admit_write = dkv_plain_admit_write,
     .has_more = dkv_plain_has_arrived,
     .may = dkv_plain_may,
     .has_users = has_users,
@@ -375,13 +373,6 @@ static void take_postponed_turns(dkv_plain *plain) {
         c->has_waited = false;
         end_turn(c);
     }
-    while (dkv_plain_may_admit(plain) && !dkv_plain_is_round_full(plain)) {
-        dkv_plain_connection *c = dkv_plain_admit(plain);
-        c->has_waited = true;
-        run_commands(c);
-        c->has_waited = false;
-        end_turn(c);
-    }
 }
 
 /* Gives each active connection a turn. If the round is full, it only sends its answers. */
@@ -421,7 +412,6 @@ bool dkv_plain_flush(dkv_plain *plain) {
     unclog(plain);
     dkv_plain_ring_alarms(plain);
     dkv_plain_tend_master(plain);
-    dkv_plain_tend_line(plain);
     if (plain->hangs_up_ns && plain->host->now_ns >= plain->hangs_up_ns) dkv_plain_hang_up(plain);
     plain->redis.work_bytes = 0;
     take_postponed_turns(plain);
@@ -434,8 +424,7 @@ bool dkv_plain_flush(dkv_plain *plain) {
         dkv_host_step(plain->host, (dkv_event){.kind = DKV_EVENT_CLIENTS_LEFT});
     plain->has_lost_pop = false;
     plain->host->serves_plain = false;
-    bool some_wait =
-        plain->active || plain->postponed.first || ready_queue(plain) || dkv_plain_may_admit(plain);
+    bool some_wait = plain->active || plain->postponed.first || ready_queue(plain);
     return some_wait || plain->requests != before || has_run || looks > 1;
 }
 

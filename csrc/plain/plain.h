@@ -9,7 +9,6 @@
  *   login.c        passwords
  *   requests.c     passes the requests of sessions to the node
  *   pacing.c       delays commands while the node has many requests in flight
- *   admission.c    delays writes while an overload makes clients time out
  *   restarts.c     pipelines while this node stops, or another one is away
  *   waiting.c      subscribers and blocking pops
  *   pages.c        the keys of the whole cluster, page by page
@@ -33,8 +32,6 @@
 #include <stddef.h>
 #include <unistd.h>
 
-#include "base/list.h"
-#include "base/throttle.h"
 #include "base/timers.h"
 #include "host/internal.h"
 #include "redis/redis.h"
@@ -85,15 +82,6 @@ typedef struct dkv_plain_group {
     int64_t since_ns;    /* ... that began at this time or later */
     bool waits;          /* for these requests */
 } dkv_plain_group;
-
-/* See admission.c. */
-typedef struct dkv_plain_admission {
-    dkv_throttle throttle;
-    list fresh, overdue; /* the two parts of the line, each with its oldest connection first */
-    unsigned turns;
-    uint32_t timeout_ms; /* the shortest after which a client has left in this overload; or 0 */
-    uint32_t room;       /* writes that may still begin in this batch */
-} dkv_plain_admission;
 
 /* See master.c. */
 typedef struct dkv_plain_master {
@@ -170,12 +158,8 @@ typedef struct dkv_plain_connection {
     unsigned requests; /* unanswered by the node, and other uses of this connection */
     bool is_dead;      /* in plain->dead */
     bool is_postponed; /* in plain->postponed, plain->long_readers or plain->paced */
-    bool has_waited;   /* the connection has just left one of the last two, or the line below */
+    bool has_waited;   /* the connection has just left one of the last two */
     struct dkv_plain_connection *next_postponed;
-
-    list_node in_line;   /* of plain->admission ... */
-    int64_t lined_up_ns; /* ... since then */
-    bool has_lost_write; /* see dkv_plain_note_loss */
 
     int64_t since_ns; /* a stranger: when it came */
     char *refusal;    /* why its certificate does not help; NULL: there is none */
@@ -288,7 +272,6 @@ struct dkv_plain {
     dkv_plain_connection *dead;   /* the plain thread frees them after its events */
     dkv_plain_group writers, fetchers;
     dkv_allowance allowances[DKV_ALLOWANCES];
-    dkv_plain_admission admission;
     dkv_plain_master master;
     dkv_plain_cut_off cut_off;
     dkv_plain_expiring expiring;
@@ -438,24 +421,6 @@ bool dkv_plain_paces(dkv_plain_connection *c);
 
 /* Whether the first connection in plain->paced may go on. */
 bool dkv_plain_may_release(const dkv_plain *plain);
-
-/* ---- admission.c ---- */
-
-/* See dkv_redis_port. */
-dkv_redis_admission dkv_plain_admit_write(dkv_redis_session *s, bool may_refuse);
-
-/* Call it in each round. Activates the connections that have waited too long. */
-void dkv_plain_tend_line(dkv_plain *plain);
-
-/* Whether a connection may leave the line. If so, dkv_plain_admit removes and returns it. */
-bool dkv_plain_may_admit(dkv_plain *plain);
-dkv_plain_connection *dkv_plain_admit(dkv_plain *plain);
-
-/* A write that the throttle has counted has its reply. */
-void dkv_plain_note_write_end(dkv_plain_connection *c, int64_t began_ns, const dkv_reply *reply);
-
-/* The client has given up a write. Each connection counts once. */
-void dkv_plain_note_loss(dkv_plain_connection *c);
 
 /* ---- gather.c ---- */
 

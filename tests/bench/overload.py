@@ -67,7 +67,7 @@ class Rates(NamedTuple):
     unsent: float
 
     def are_normal(self) -> bool:
-        return self.failed + self.unsent < self.succeeded / 100 and self.slow < self.succeeded / 20
+        return self.failed + self.unsent + self.slow < self.succeeded / 100
 
 
 @dataclass(frozen=True)

@@ -1,7 +1,6 @@
-/* What writes cost in a burst, and the rules of base/throttle.h. */
+/* What writes cost in a burst. */
 #define FEATURE_LEVEL 6
 #define ROUNDS_MAX 2000
-#include "base/throttle.h"
 #include "redis/requests/policy.h"
 #include "round_world.h"
 
@@ -58,44 +57,8 @@ static void a_write_in_a_burst_costs_no_more_than_one_alone(void) {
     }
 }
 
-static dkv_throttle turned_on(void) {
-    dkv_throttle throttle = {0};
-    for (unsigned i = 0; i < DKV_THROTTLE_LATE; i++) dkv_throttle_note_late(&throttle, 0);
-    return throttle;
-}
-
-static void the_throttle_is_on_only_after_many_late_writes(void) {
-    dkv_throttle throttle = turned_on();
-    for (unsigned ms = 1000; ms < 20000; ms += 100) {
-        dkv_throttle_note_late(&throttle, dkv_ns_of_ms(ms));
-        uint32_t room = dkv_throttle_room(&throttle, dkv_ns_of_ms(ms));
-        CHECK(room == (ms < 10000 ? DKV_THROTTLE_LEAST : UINT32_MAX));
-    }
-}
-
-static void the_limit_follows_the_recent_successes(void) {
-    dkv_throttle throttle = turned_on();
-    for (int i = 0; i < 400; i++) dkv_throttle_note_success(&throttle, 0);
-    for (int i = 0; i < 301; i++) dkv_throttle_begin(&throttle, 0);
-    CHECK(dkv_throttle_room(&throttle, dkv_ns_of_ms(700)) == 0);
-    dkv_throttle_end(&throttle, 0);
-    CHECK(dkv_throttle_room(&throttle, dkv_ns_of_ms(700)) == 100);
-    CHECK(dkv_throttle_room(&throttle, dkv_ns_of_ms(800)) == 0);
-}
-
-static void writes_that_hang_stop_counting(void) {
-    dkv_throttle throttle = turned_on();
-    for (int i = 0; i < 100; i++) dkv_throttle_begin(&throttle, 0);
-    dkv_throttle_begin(&throttle, dkv_ns_of_ms(1000));
-    dkv_throttle_end(&throttle, 0);
-    CHECK(dkv_throttle_room(&throttle, dkv_ns_of_ms(1000)) == DKV_THROTTLE_LEAST - 1);
-}
-
 static const check_test tests[] = {
     CHECK_TEST(a_write_in_a_burst_costs_no_more_than_one_alone),
-    CHECK_TEST(the_throttle_is_on_only_after_many_late_writes),
-    CHECK_TEST(the_limit_follows_the_recent_successes),
-    CHECK_TEST(writes_that_hang_stop_counting),
 };
 
 CHECK_MAIN(tests)

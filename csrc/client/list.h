@@ -1,7 +1,7 @@
 /* Intrusive doubly linked lists: the links are inside the elements, so an element can leave its
  * list in constant time. */
-#ifndef DKV_BASE_LIST_H
-#define DKV_BASE_LIST_H
+#ifndef DKV_CLIENT_LIST_H
+#define DKV_CLIENT_LIST_H
 
 #include <stdbool.h>
 #include <stddef.h>
