@@ -521,7 +521,7 @@ async def perform(
     deadline = time.monotonic() + (math.inf if timeout is None else wait_seconds(timeout))
     known, is_snapshot, conflicts = None, False, 0
     is_in_doubt = False  # an earlier run may commit until this id has a receipt
-    own = OwnId(client, lambda one: _large.transaction(client, one, write, None))
+    own = OwnId(client, lambda one: _large.transaction(client, one, write, None), ttl_ms / 1000)
     result_of = _from_receipt if name else own.result
     marks = [[b"ECHO", own.mark]] if own.id else []
     with Turn(client, driver) as turn:
@@ -557,7 +557,8 @@ async def perform(
                     return result_of(await own.give_up(conflict, name))
                 raise
             except Error as error:
-                if is_in_doubt and error.outcome != "unknown":
+                is_refusal = isinstance(error, InvalidArgumentError | WrongTypeError)
+                if is_refusal if error.outcome == "unknown" else is_in_doubt:
                     return result_of(await own.give_up(error, name))
                 raise
             turn.leave_values(run.values_afterwards())

@@ -171,11 +171,14 @@ static bool is_own_refusal(const dkv_reply *reply) {
     return reply->err == DKV_ERR_UNAVAILABLE || reply->err == DKV_ERR_CLOCK;
 }
 
-/* Rule 7. */
+/* Rule 7. Like a CONDITION, an error in a transaction's commands would be the same at every node,
+ * and the caller needs it to go on, for example with a large request. */
 static bool is_unsettled(const dkv_tries *tries, const dkv_request *request,
                          const dkv_reply *reply) {
-    bool is_conflict = reply->err == DKV_ERR_CONDITION && request->op == DKV_OP_TRANSACTION;
-    return tries->is_in_doubt && reply->outcome == DKV_OUTCOME_NOT_APPLIED && !is_conflict;
+    bool is_final = request->op == DKV_OP_TRANSACTION &&
+                    (reply->err == DKV_ERR_CONDITION || reply->err == DKV_ERR_INVALID ||
+                     reply->err == DKV_ERR_WRONGTYPE);
+    return tries->is_in_doubt && reply->outcome == DKV_OUTCOME_NOT_APPLIED && !is_final;
 }
 
 /* The outcome is unknown. A node that names no missing replica may just be stopping. One that

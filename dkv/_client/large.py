@@ -125,17 +125,26 @@ async def resend(
 async def transaction(
     client: Any, proposal: Proposal, write: Level | None, timeout: Seconds | None
 ) -> tuple[list[Any], bool]:
-    """`client._transaction` at any size."""
+    """`client._transaction` at any size.
+
+    With an id, it goes on even if a failed node may have an earlier try, since only one can commit.
+    """
     try:
         call = client._transaction(proposal, write, timeout)
         answers, is_repeated = await client._port.driver.result(call)
         if is_repeated or not (refusal := _refusal_among(answers)):
             return answers, is_repeated
     except InvalidArgumentError as error:
-        if not is_too_large(error):
+        if not (_TOO_LARGE.search(error.message) if proposal.id else is_too_large(error)):
             raise
         refusal = error
-    return await _send_after(client, refusal, proposal, write, timeout)
+    is_in_doubt = refusal.outcome == "unknown"
+    try:
+        return await _send_after(client, refusal, proposal, write, timeout)
+    except Error as error:
+        if is_in_doubt:
+            error.outcome = "unknown"
+        raise
 
 
 async def state_of(client: Any, key: bytes, timeout: Seconds | None) -> Watch:

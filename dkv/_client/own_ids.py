@@ -96,8 +96,8 @@ class OwnId:
     Its receipt holds the number of the run that has committed, so any result is allowed.
     """
 
-    def __init__(self, client: Any, send: Send) -> None:
-        self._send = send
+    def __init__(self, client: Any, send: Send, remember_s: float) -> None:
+        self._send, self._remember_s = send, remember_s
         self.id = os.urandom(16) if are_wanted(client) else b""
         self.mark = (_MARK + self.id.hex()).encode()
         """Identifies the runs of this call if the caller has named an id."""
@@ -118,14 +118,19 @@ class OwnId:
     async def give_up(self, cause: Exception, name: bytes) -> list[Any]:
         """Ends a call with a run in doubt: returns that run's answers if it has committed, and
         raises `cause` if it never will. `name` is the caller's id, if any."""
+        if committed := await self._resolve(cause, name):
+            return committed
+        raise cause
+
+    async def _resolve(self, cause: Exception, name: bytes) -> list[Any] | None:
         if self._doubted is None or time.monotonic() > self._doubted + DOUBT_S:
             raise _still_in_doubt() from cause
         try:
             committed = await (self._void(name) if name else _settle(self._send, self.id))
         except Error:
             raise _still_in_doubt() from cause
-        if not committed:
-            raise cause
+        if name and not committed and time.monotonic() > self._doubted + self._remember_s:
+            raise _still_in_doubt() from cause  # its receipt may have expired
         return committed
 
     async def _void(self, name: bytes) -> list[Any] | None:
@@ -154,6 +159,14 @@ class OwnId:
                 self._doubted = sent
             raise
         except Error as error:
-            if proposal.id or not _blames_receipt(error) or self._doubted is not None:
+            was_in_doubt = self._doubted is not None
+            is_outage = isinstance(error, UnavailableError | TimeoutError)
+            if error.outcome == "unknown" and not is_outage:  # a retry was refused
+                self._doubted = self._doubted or sent
+                if committed := await self._resolve(error, proposal.id):
+                    return committed, True
+                error.outcome = "not applied"
+            if proposal.id or not _blames_receipt(error) or was_in_doubt:
                 raise
+        self.id, self._doubted = os.urandom(16), None  # the old id may have a void receipt
         return await self._send(proposal)

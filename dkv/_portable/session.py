@@ -503,7 +503,8 @@ class Session:
 def _other_may_know(request: Request, tries: Tries, error: errors.Error) -> bool:
     """Rules 6 and 7. The node may just be stopping, or be cut off."""
     if error.outcome != "unknown":
-        return tries.is_in_doubt and error.code != "CONDITION"
+        is_final = request.kind == "transaction" and error.code in ("INVALID", "WRONGTYPE")
+        return tries.is_in_doubt and error.code != "CONDITION" and not is_final
     if not tries.ticket:
         return request.writes and bool(request.fields.get("id"))
     may_be_alone = not error.nodes or request.fields["level"] != _LEVEL_ALL

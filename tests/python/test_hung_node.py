@@ -18,6 +18,10 @@ from dkv import hashes, lists, mappings, pipelines, sets, sorted_sets, streams, 
 
 HUNG = "n1"
 AT_ONCE = 8
+LIBRARY = """#!lua name=lists
+redis.register_function('push', function(keys, args)
+    return redis.call('RPUSH', keys[1], args[1])
+end)"""
 
 
 class Case:
@@ -135,10 +139,27 @@ def raise_in_second_run(db, c, id=None):
         db.transaction(function, id=id)
 
 
+def commit(c, *command, id=None):
+    c.db.transaction(lambda tx: tx.command(*command), id=id)
+
+
+def refuse_then_commit(c, id=None):
+    with pytest.raises(dkv.WrongTypeError) as raised:
+        commit(c, "HSET", c.key, "f", c.new, id=id)
+    commit(c, "RPUSH", c.key, c.new, id=id)
+    return raised.value.outcome
+
+
 def queued(pipe, c):
     pipe.put(c.key, c.new)
     pipe.increment(c.other)
     return pipe
+
+
+def push_in_pipeline(c):
+    pipe = c.db.pipeline()
+    pipe.command("RPUSH", c.key, c.new)
+    return pipe.execute()
 
 
 def memoize(db, c):
@@ -185,6 +206,7 @@ TABLE = {
             "command EVAL": lambda db, c: db.command(
                 "EVAL", "return redis.call('RPUSH', KEYS[1], ARGV[1])", 1, c.other, c.new
             ),
+            "command FCALL": lambda db, c: db.command("FCALL", "push", 1, c.other, c.new),
             "transaction": swap,
             "transaction id": lambda db, c: swap(db, c, id=c.key),
             "transaction raises": raise_in_second_run,
@@ -320,11 +342,24 @@ TABLE = {
     ),
 }
 
+# Calls of the client on a list. Only a node can tell whether they are large requests.
+ON_LISTS = {
+    "transaction RPUSH": lambda _, c: commit(c, "RPUSH", c.key, c.new),
+    "transaction id RPUSH": lambda _, c: commit(c, "RPUSH", c.key, c.new, id=c.key),
+    "transaction HSET": lambda _, c: commit(c, "HSET", c.other, "f", c.new),
+    "transaction LPOP": lambda _, c: commit(c, "LPOP", c.key),
+    "transaction refused": lambda _, c: refuse_then_commit(c),
+    "transaction id refused": lambda _, c: refuse_then_commit(c, id=c.key),
+    "command LMOVE": lambda _, c: c.db.command("LMOVE", c.key, c.other, "LEFT", "LEFT"),
+    "pipeline RPUSH": lambda _, c: push_in_pipeline(c),
+}
+
 READS = (
     "__contains__ __getitem__ __iter__ __len__ __reversed__ "
     "copy count get get_many items keys ttl values watch"
 )
-ROWS = [(kind, name) for kind, (_, _, calls) in TABLE.items() for name in calls]
+ROWS = [(lists.List, *row) for row in ON_LISTS.items()]
+ROWS += [(kind, *row) for kind, (_, _, calls) in TABLE.items() for row in calls.items()]
 
 
 @pytest.mark.parametrize("kind", TABLE)
@@ -341,21 +376,22 @@ def test_the_table_has_every_public_method(kind):
 def test_a_call_that_writes_takes_effect_once_beside_a_hung_node(size, first):
     with dkv.Cluster(4) as cluster, contextlib.ExitStack() as stack:
 
-        def prepare(kind, name, label):
-            make, _, calls = TABLE[kind]
+        def prepare(kind, write, label):
+            make, _, _ = TABLE[kind]
             case = Case(stack.enter_context(cluster.client(write="quorum")), label, size)
             case.rival, subject = rival, make(case)
-            return case, lambda: digest(calls[name](subject, case))
+            return case, lambda: digest(write(subject, case))
 
         rival = stack.enter_context(cluster.client(write="quorum"))
+        rival.command("FUNCTION", "LOAD", LIBRARY)
         expected, cases, calls = {}, {}, {}
-        for kind, name in ROWS[first : first + AT_ONCE]:
+        for kind, name, write in ROWS[first : first + AT_ONCE]:
             row = f"{kind.__name__}.{name}"
-            control, call = prepare(kind, name, f"{row} healthy")
+            control, call = prepare(kind, write, f"{row} healthy")
             before = control.data()
             expected[row] = call(), control.data()
             assert expected[row][1] != before, f"{row} writes nothing"
-            cases[row], calls[row] = prepare(kind, name, row)
+            cases[row], calls[row] = prepare(kind, write, row)
         cluster.pause(HUNG)
         with ThreadPoolExecutor(AT_ONCE) as pool:
             ended = {row: pool.submit(call) for row, call in calls.items()}

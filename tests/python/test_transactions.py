@@ -1,6 +1,7 @@
 """`client.transaction` changes several keys at once, all or nothing, and with an id only once."""
 
 import asyncio
+import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -387,3 +388,21 @@ def test_at_quorum_a_call_that_gives_up_settles_its_earlier_run(
     if has_id:
         assert [bank.transaction(transfer, id=id) for _ in range(2)] == [990, 990]
         assert balances(bank) == [990, 10]
+
+
+def test_an_expired_receipt_does_not_prove_that_a_run_has_failed(cluster3, bank, monkeypatch):
+    def pay(tx):
+        if transfer(tx) < 990:
+            raise ValueError("paid already")
+
+    def lose_reply(*arguments):
+        monkeypatch.undo()
+        bank._transaction(*arguments)
+        time.sleep(0.5)
+        raise dkv.ConditionError("a retry was refused", outcome="unknown")
+
+    with cluster3.client(write="quorum") as client:
+        monkeypatch.setattr(client, "_transaction", lose_reply)
+        with pytest.raises(dkv.UnavailableError) as raised:
+            client.transaction(pay, id="short-lived", remember=0.01)
+    assert raised.value.outcome == "unknown" and balances(bank) == [990, 10]
