@@ -8,6 +8,9 @@ queues and its record of unacknowledged jobs, so programs with and without it ca
 - A script cannot block, and no command waits for several lists without popping. So an idle worker
   pops from a *bell* next to each queue, and runs the script after a second even if none rings.
 - A closed channel restores its jobs, but fails if its node has. The process's next one then does.
+- Jobs are restored in batches. After a failure, those with a distant ETA return one batch a second,
+  at the back of their queues. Otherwise the worker would fetch them all before any new job.
+- kombu may use a channel that it has closed to reconnect. That raises an error which it retries.
 - A failed acknowledgement is retried. kombu would count the job against the prefetch limit forever.
 - A connection whose reply is late asks the Sentinels. If they name another master, the process
   shuts down all its sockets to the old one, so that a hung node looks like a dead one. An idle
@@ -67,11 +70,21 @@ _RENEW = """
 redis.call('ZREM', KEYS[1], ARGV[1])
 redis.call('ZADD', KEYS[1], ARGV[2], ARGV[1])
 redis.call('LPUSH', KEYS[2], ARGV[1])"""
-_abandoned = set()  # the delivery tags of closed channels
+_RESTORE = """
+for i, job in ipairs(cjson.decode(ARGV[1])) do
+    if job.lists and redis.call('HDEL', KEYS[1], job.tag) == 1 then
+        for _, list in ipairs(job.lists) do redis.call(ARGV[2], KEYS[list], ARGV[i + 2]) end
+    end
+    if redis.call('HEXISTS', KEYS[1], job.tag) == 0 then redis.call('ZREM', KEYS[2], job.tag) end
+end"""
+_BATCH = 50
+_abandoned = {}  # the delivery tags of closed channels, and when their jobs are due
 _finished = set()  # those whose acknowledgement has failed
 
 
 class _QoS(kombu_redis.QoS):
+    restored_at = 0
+
     def append(self, message, delivery_tag):
         try:
             super().append(message, delivery_tag)
@@ -97,26 +110,83 @@ class _QoS(kombu_redis.QoS):
         try:
             super().reject(delivery_tag, requeue)
         except redis.RedisError:
-            (_abandoned if requeue else _finished).add(delivery_tag)
+            if requeue:
+                _abandoned[delivery_tag] = 0
+            else:
+                _finished.add(delivery_tag)
             virtual.QoS.ack(self, delivery_tag)
+
+    def restore_unacked(self, client=None):
+        self._flush()
+        for tag, message in self._delivered.items():
+            try:
+                _abandoned[tag] = datetime.fromisoformat(message.headers["eta"]).timestamp()
+            except (LookupError, TypeError, ValueError):
+                _abandoned[tag] = 0
+        self._delivered.clear()
+
+    def restore_unacked_once(self, stderr=None):
+        takes_jobs = bool(self._delivered or self.channel.acked_queues)
+        super().restore_unacked_once(stderr)
+        if takes_jobs:
+            with contextlib.suppress(redis.RedisError):
+                self.restore_due(_CLAIM_S if self.channel.has_failed else float("inf"))
 
     def restore_visible(self, start=0, num=10, interval=None):
         with contextlib.suppress(redis.RedisError):  # the next call tries again
-            for tag in list(_finished):
-                self._remove_from_indices(tag).execute()
-                _finished.discard(tag)
-            for tag in list(_abandoned):
-                self.restore_by_tag(tag)
-                _abandoned.discard(tag)
+            self.restore_due(_CLAIM_S)
+            self.restore(list(_abandoned)[:_BATCH], "LPUSH")
             index = self.channel.global_keyprefix + self.unacked_index_key
             client = redis.Redis(connection_pool=self.channel.pool)
-            if client.zcount(index, 0, time.time() - self.visibility_timeout):
-                super().restore_visible(start, num, 1)
+            until = time.time() - self.visibility_timeout
+            late = client.zrangebyscore(index, 0, until, start, num or 10 * _BATCH)
+            self.restore([tag.decode() for tag in reversed(late)], "RPUSH")
+        self.restored_at = time.monotonic()
+
+    def restore_due(self, within_s):
+        for tag in list(_finished):
+            self._remove_from_indices(tag).execute()
+            _finished.discard(tag)
+        until = time.time() + within_s
+        self.restore([tag for tag, due in _abandoned.copy().items() if due < until][::-1], "RPUSH")
+
+    def restore(self, tags, push):
+        channel, queues_of = self.channel, functools.cache(self.channel._lookup)
+        for batch in (tags[at : at + _BATCH] for at in range(0, len(tags), _BATCH)):
+            client, prefix = redis.Redis(connection_pool=channel.pool), channel.global_keyprefix
+            keys = {self.unacked_key: 1, self.unacked_index_key: 2}
+            plan, jobs = [{"tag": tag} for tag in batch], [""] * len(batch)
+            for i, record in enumerate(client.hmget(prefix + self.unacked_key, batch)):
+                if record:
+                    job, *route = loads(record)
+                    with contextlib.suppress(KeyError, TypeError):
+                        job["headers"]["redelivered"] = True
+                        job["properties"]["delivery_info"]["redelivered"] = True
+                    priority = channel._get_message_priority(job)
+                    lists = (channel._q_for_pri(queue, priority) for queue in queues_of(*route))
+                    plan[i]["lists"] = [keys.setdefault(key, len(keys) + 1) for key in lists]
+                    jobs[i] = dumps(job)
+            names = [prefix + key for key in keys]
+            client.eval(_RESTORE, len(names), *names, dumps(plan), push, *jobs)
+            for tag in batch:
+                _abandoned.pop(tag, None)
 
 
 class _Channel(kombu_redis.SentinelChannel):
     QoS, connection_class, connection_class_ssl = _QoS, _Connection, _TLSConnection
-    acked_queues, is_idle, ticket = frozenset(), False, None
+    acked_queues, is_idle, has_failed, ticket = frozenset(), False, False, None
+
+    def check_open(self):
+        if not (self.connection and self.connection.client):
+            raise redis.ConnectionError("the channel was closed after a failure")
+
+    def _connparams(self, asynchronous=False):
+        self.check_open()
+        return super()._connparams(asynchronous)
+
+    def typeof(self, *args, **options):
+        self.check_open()
+        return super().typeof(*args, **options)
 
     def bell(self, queue):  # a list that wakes idle workers
         return f"{self.global_keyprefix}{queue}{self.sep}bell"
@@ -138,6 +208,8 @@ class _Channel(kombu_redis.SentinelChannel):
         queues, self.ticket = self._queue_cycle.consume(len(self.active_queues)), None
         if self.acked_queues.isdisjoint(queues):
             return super()._brpop_start(timeout)
+        if _abandoned and time.monotonic() > self.qos.restored_at + 2:  # gevent has no timer for it
+            self.qos.restore_visible(num=self.unacked_restore_limit)
         self.ticket = str(uuid.uuid4())
         if self.is_idle:
             command = ["BRPOP", *map(self.bell, queues), 1]
@@ -156,7 +228,7 @@ class _Channel(kombu_redis.SentinelChannel):
         try:
             reply = self.client.connection.read_response()
         except redis.RedisError:
-            _abandoned.add(self.ticket)
+            _abandoned[self.ticket] = 0
             raise
         finally:
             self._in_poll = None
@@ -185,7 +257,13 @@ class _Channel(kombu_redis.SentinelChannel):
                 super().close()
         finally:
             if self._qos:
-                _abandoned.update(self._qos._delivered.keys() - self._qos._dirty)
+                self._qos.restore_unacked()
+
+
+def _collect(transport, connection):  # kombu calls this to close a connection that has failed
+    for channel in transport.channels:
+        channel.has_failed = True
+    transport.client._do_close_self()
 
 
 def _register(transport, connection, loop):
@@ -194,6 +272,7 @@ def _register(transport, connection, loop):
 
 
 kombu_redis.SentinelTransport.Channel = _Channel
+kombu_redis.SentinelTransport._collect = _collect
 if not hasattr(_Channel, "unacked_restore_interval"):  # kombu 5.6
     kombu_redis.SentinelTransport.register_with_event_loop = _register
 '''

@@ -140,7 +140,8 @@ _master = {{
 
 def celery(access: Access) -> str:
     """A configuration module, for the broker and the result backend."""
-    imports, prefix = "import contextlib\nimport os\nimport socket\nimport time\n", ""
+    imports = "import contextlib\nimport functools\nimport os\nimport socket\nimport time\n"
+    prefix = ""
     urls = [_quoted(f"sentinel://{address}/{access.database}") for address in access.addresses]
     security = "broker_use_ssl = redis_backend_use_ssl = _tls\n" if access.has_tls else ""
     if access.user:  # kombu forgets `broker_password` when it switches to the next URL
@@ -150,6 +151,7 @@ def celery(access: Access) -> str:
     imports += """\
 import uuid
 import weakref
+from datetime import datetime
 from queue import Empty
 
 import redis.sentinel
@@ -172,7 +174,6 @@ broker_transport_options = {{
     "socket_timeout": 3,
     "socket_connect_timeout": 1,
     "unacked_restore_interval": 1,
-    "unacked_mutex_expire": 10,
     "visibility_timeout": 3600,  # must exceed your longest countdown plus your longest job
 }}
 broker_channel_error_retry = True

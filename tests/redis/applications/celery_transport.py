@@ -21,10 +21,10 @@ EXCHANGE = kombu.Exchange("shop")
 QUEUES = [kombu.Queue(name, EXCHANGE, name) for name in ("mail", 'say "é"')]
 
 
-def send(body, queue=QUEUES[0], priority=0):
+def send(body, queue=QUEUES[0], priority=0, **headers):
     with app.connection() as connection:
         route = {"exchange": EXCHANGE, "routing_key": queue.name, "declare": QUEUES}
-        connection.Producer().publish(body, priority=priority, **route)
+        connection.Producer().publish(body, priority=priority, headers=headers, **route)
 
 
 def fetch(connection, n, **options):
@@ -87,6 +87,39 @@ for step, returning in ("ack", 0), ("reject", 0), ("requeue", 1):
         qos.restore_visible()
         assert one.default_channel._size("mail") == returning
         assert finish(returning) == [f"{step} fails"] * returning
+
+# After a failure, countdown jobs return in batches, behind other jobs. A clean exit returns all.
+with mock.patch("celeryconfig._BATCH", 3):
+    for number in range(10):
+        send(number, priority=3, eta="2999-01-01T00:00:00+00:00")
+    send("due", priority=3)
+    with app.connection() as one:
+        fetch(one, 11)
+        one.collect()
+    send("new", priority=3)
+    with app.connection() as one:
+        assert one.default_channel._size("mail") == 2
+        one.default_channel.qos.restore_visible()
+        assert one.default_channel._size("mail") == 5
+        due, new = (one.default_channel.basic_get("mail") for _ in range(2))
+        assert (due.payload, new.payload) == ("due", "new") and due.delivery_info["redelivered"]
+        due.ack()
+        new.ack()
+    with app.connection() as one:
+        assert one.default_channel._size("mail") == 10
+    assert sorted(finish(10)) == list(range(10))
+
+# kombu reconnects while it declares a queue, and then publishes on the channel that it has closed.
+for exchange in "", EXCHANGE:
+    failures = [redis.ConnectionError(), None, None]
+    with (
+        app.connection() as one,
+        mock.patch.object(celeryconfig._Channel, "_queue_bind"),
+        mock.patch.object(celeryconfig._Channel, "_new_queue", side_effect=failures),
+    ):
+        route = {"exchange": exchange, "routing_key": "mail", "declare": QUEUES[:1]}
+        kombu.Producer(one).publish("declared twice", retry=True, **route)
+    assert finish(1) == ["declared twice"]
 
 # A late reply closes connections only if another node is the master, and then all of them.
 with app.connection() as one, app.connection() as other:
