@@ -5,7 +5,7 @@
 #include "node/passage.h"
 #include "replica/state.h"
 
-#define SLIP_BYTES 26u
+#define SLIP_BYTES 50u
 #define STUCK_MS 100u /* so long such an answer counts */
 
 /* A question or an answer. */
@@ -14,6 +14,7 @@ typedef struct slip {
     uint8_t state;
     uint64_t run, ticket; /* 0: the asker has no ticket */
     dkv_member_bits skipped;
+    dkv_heavy_set left;
 } slip;
 
 /* What this node knows about one member's barriers of one depth. */
@@ -23,6 +24,7 @@ typedef struct inquiry {
     uint64_t covers;         /* the latest write before the ticket was asked for */
     uint64_t passed;         /* the member has the writes up to this one, ... */
     dkv_member_bits skipped; /* ... unless only these members had them */
+    dkv_heavy_set left;      /* ... or they are among these */
     int64_t answered_ns;
     bool is_stuck;
 } inquiry;
@@ -64,6 +66,9 @@ static dkv_message message_of(dkv_message_kind kind, uint64_t id, slip s,
     dkv_put_le64(room + 2, s.run);
     dkv_put_le64(room + 10, s.ticket);
     dkv_put_le64(room + 18, s.skipped);
+    dkv_put_le64(room + 26, s.left.bits);
+    dkv_put_le64(room + 34, s.left.first);
+    dkv_put_le64(room + 42, s.left.last);
     dkv_publication body = {.payload = {room, SLIP_BYTES}, .kind = DKV_PUBLICATION_BARRIER};
     return (dkv_message){
         .kind = kind, .id = id, .broadcast = {.has_publication = true, .publication = body}};
@@ -73,8 +78,9 @@ static slip slip_of(const dkv_message *message) {
     dkv_slice payload = message->broadcast.publication.payload;
     const uint8_t *bytes = payload.data;
     if (payload.len != SLIP_BYTES) return (slip){.state = DKV_PASSAGE_STUCK};
-    return (slip){bytes[0] != 0, bytes[1], dkv_le64(bytes + 2), dkv_le64(bytes + 10),
-                  dkv_le64(bytes + 18)};
+    dkv_heavy_set left = {dkv_le64(bytes + 26), dkv_le64(bytes + 34), dkv_le64(bytes + 42)};
+    return (slip){bytes[0] != 0,        bytes[1], dkv_le64(bytes + 2), dkv_le64(bytes + 10),
+                  dkv_le64(bytes + 18), left};
 }
 
 static slip answer(dkv_replica *replica, const dkv_moment *at, slip asked) {
@@ -83,12 +89,12 @@ static slip answer(dkv_replica *replica, const dkv_moment *at, slip asked) {
     uint64_t run = dkv_store_position(replica->options.store).run;
     uint64_t ticket = asked.run == run ? asked.ticket : dkv_passage_ticket(&b->own, asked.is_deep);
     dkv_passage_state state = dkv_passage_go_on(replica, at, &b->own, ticket);
-    return (slip){asked.is_deep, (uint8_t)state, run, ticket, b->own.skipped};
+    return (slip){asked.is_deep, (uint8_t)state, run, ticket, b->own.skipped, b->own.left};
 }
 
 static void take_answer(inquiry *q, const dkv_moment *at, slip got) {
     if (got.state == DKV_PASSAGE_PASSED) {
-        *q = (inquiry){.passed = q->covers, .skipped = got.skipped};
+        *q = (inquiry){.passed = q->covers, .skipped = got.skipped, .left = got.left};
     } else {
         q->id = 0;
         q->run = got.run;
@@ -140,16 +146,21 @@ static bool is_gone(const dkv_peers *peers, const dkv_moment *at, uint16_t membe
                          : dkv_peers_reach(peers, member) == DKV_REACH_DOWN;
 }
 
+static bool covers(const inquiry *q, const dkv_shortfall *owed, uint64_t write) {
+    return q->passed >= write && !dkv_heavy_sets_meet(q->left, owed->heavy);
+}
+
 static void poll_member(dkv_replica *replica, const dkv_moment *at, dkv_copies_poll *poll,
                         uint16_t member) {
     const dkv_cluster_map *map = replica->options.placement->map;
     const dkv_shortfall *owed = &poll->shortfall;
     const inquiry *both = replica->barriers->members[member], *deep = &both[true];
-    bool has_passed = deep->passed >= owed->missed;
+    dkv_member_bits bit = dkv_member_bit(dkv_slice_of(map->members[member].id));
+    bool has_passed = covers(deep, owed, owed->missed);
     bool is_void = has_passed && deep->skipped & owed->sources && !DKV_PLANTED(SKIP_ONLY_COPY);
-    bool is_deep = (!has_passed || is_void) &&
-                   owed->missing & dkv_member_bit(dkv_slice_of(map->members[member].id));
-    bool is_settled = both[false].passed >= owed->unsettled || deep->passed >= owed->unsettled;
+    bool is_deep = (!has_passed || is_void) && owed->missing & bit;
+    bool is_settled = !(owed->pending & bit) || covers(&both[false], owed, owed->unsettled) ||
+                      covers(deep, owed, owed->unsettled);
     bool is_lost = map->members[member].lost;
     if (!is_deep && (is_settled || is_lost)) return;
     const inquiry *q = &both[is_deep];

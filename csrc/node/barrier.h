@@ -7,14 +7,16 @@
  *    questions show the ticket, until the member has passed. After a restart it gives a new one.
  * 2. A member answers at once, so waiting does not make it look slow. Nothing has a timer: the
  *    sessions poll their node, and that polls the members.
- * 3. Members that may have missed a write pass a *deep* barrier. No reply says which members have
- *    yet to unlock or sync a write, so then all others pass a shallow one.
+ * 3. Members that may have missed a write pass a *deep* barrier. Those that may have yet to unlock
+ *    or sync one pass a shallow one (model/footprint.h).
  * 4. A deep barrier may skip a minority of replicas that are DOWN. It does not count for a client
  *    whose writes may be only there.
+ * 5. A barrier leaves the locks of heavy attempts. It does not count for the clients of these.
  *
  * Questions and answers are the payloads of a BROADCAST and its reply, of the kind BARRIER:
  *
- *     is_deep 1, a dkv_passage_state 1, the member's run 8, ticket 8, the skipped members 8 */
+ *     is_deep 1, a dkv_passage_state 1, the member's run 8, ticket 8, the skipped members 8,
+ *     the dkv_heavy_set of rule 5 24 */
 #ifndef DKV_NODE_BARRIER_H
 #define DKV_NODE_BARRIER_H
 

@@ -299,7 +299,7 @@ static void commit(dkv_heavy *h) {
 
 static void answer(dkv_heavy *h) {
     dkv_transaction *t = &h->t;
-    dkv_reply reply = dkv_transaction_result(t);
+    dkv_reply reply = dkv_transaction_result(h->replica, t);
     dkv_pooled *pooled = NULL;
     if (h->verdict) {
         reply = h->error.reply;

@@ -114,11 +114,11 @@ int dkv_leftovers_list_locks(dkv_replica *replica, dkv_buf *list) {
     return err;
 }
 
-bool dkv_leftovers_have_lock(const dkv_replica *replica, dkv_buf *list) {
+const dkv_unfinished *dkv_leftovers_last_lock(const dkv_replica *replica, dkv_buf *list) {
     const dkv_unfinished *all = (const dkv_unfinished *)(const void *)list->data;
     for (dkv_store_entry entry; list->len; list->len -= sizeof *all) {
         const dkv_unfinished *last = &all[list->len / sizeof *all - 1];
-        if (is_newest(replica, last, &entry) && entry.database < DKV_DATABASES) return true;
+        if (is_newest(replica, last, &entry) && entry.database < DKV_DATABASES) return last;
     }
-    return false;
+    return NULL;
 }

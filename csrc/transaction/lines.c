@@ -6,6 +6,7 @@
 #include "base/grow.h"
 #include "coordinator/outcome/doubt.h"
 #include "coordinator/outcome/retry.h"
+#include "model/footprint.h"
 #include "replica/touches.h"
 #include "transaction/internal.h"
 #include "value/request.h"
@@ -135,7 +136,24 @@ void dkv_transaction_end(dkv_replica *replica, const dkv_moment *at, dkv_transac
     dkv_transaction_del(replica, &t->task);
 }
 
-dkv_reply dkv_transaction_result(const dkv_transaction *t) {
+static dkv_member_bits changed_members(const dkv_replica *replica, const dkv_transaction *t) {
+    const dkv_placement *placement = replica->options.placement;
+    if (t->is_repeated ||
+        !dkv_footprint_is_wanted(&t->kept.asked, replica->options.features->level))
+        return DKV_ALL_MEMBERS;
+    if (!t->has_changed) return 0;
+    if (t->n_keys > DKV_SHARED_KEYS_MAX) return DKV_ALL_MEMBERS; /* the loop cannot pause */
+    dkv_member_bits bits = 0;
+    for (size_t i = 0; i < t->n_keys; i++) {
+        if (t->keys[i].slot && !t->keys[i].slot->is_locked) continue;
+        dkv_replicas replicas;
+        dkv_placement_find(placement, t->keys[i].hash.token, &replicas);
+        bits |= dkv_bits_of_members(placement->map, replicas.list, replicas.n);
+    }
+    return bits;
+}
+
+dkv_reply dkv_transaction_result(const dkv_replica *replica, const dkv_transaction *t) {
     dkv_reply reply = {.err = t->err,
                        .outcome = t->err ? DKV_OUTCOME_NOT_APPLIED : DKV_OUTCOME_APPLIED,
                        .answers = dkv_buf_slice(&t->answers),
@@ -149,14 +167,20 @@ dkv_reply dkv_transaction_result(const dkv_transaction *t) {
         reply.detail = reply.answers;
         reply.answers = (dkv_slice){0};
     }
-    if (!t->err && t->has_changed) reply.missing = dkv_kept_names_get(&t->attempt->missing);
+    if (t->err) return reply;
+    dkv_footprint footprint = {.members = changed_members(replica, t)};
+    if (t->has_changed) {
+        reply.missing = dkv_kept_names_get(&t->attempt->missing);
+        if (t->attempt->budget) footprint.heavy = t->attempt->id;
+    }
+    dkv_footprint_set(&reply, footprint);
     return reply;
 }
 
 void dkv_transaction_answer(dkv_replica *replica, const dkv_moment *at, dkv_transaction *t) {
     assert(t->attempt->phase >= DKV_ATTEMPT_CHECKS && "rule 4");
     assert((t->attempt->is_committed || !t->has_changed) && "rule 5");
-    dkv_reply reply = dkv_transaction_result(t);
+    dkv_reply reply = dkv_transaction_result(replica, t);
     if (DKV_PLANTED(PUBLISH_AT_COORDINATOR) && !t->err) {
         dkv_slice answers = reply.answers;
         replica->hooks.publish(replica, at, dkv_publications_take(&answers), 0, NULL);

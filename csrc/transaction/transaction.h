@@ -134,7 +134,7 @@ bool dkv_leftovers_are_due(const dkv_replica *replica);
 /* Appends a dkv_unfinished for each lock in the own store, among others. NO_MEMORY. */
 int dkv_leftovers_list_locks(dkv_replica *replica, dkv_buf *list);
 
-/* Whether a key still has its lock from that list. Shortens the list. */
-bool dkv_leftovers_have_lock(const dkv_replica *replica, dkv_buf *list);
+/* Shortens that list until a key still has the last lock in it, and returns that one, or NULL. */
+const dkv_unfinished *dkv_leftovers_last_lock(const dkv_replica *replica, dkv_buf *list);
 
 #endif

@@ -1,8 +1,11 @@
 /* The rules of csrc/node/barrier.h. H asks, and C lacks something. */
 #define FEATURE_LEVEL 6
 
-#include "model/copies.h"
-#include "round_world.h"
+#include "model/footprint.h"
+/* Last, because parameters above would shadow its globals. */
+#include "heavy_world.h"
+
+static const dkv_shortfall unsettled = {.unsettled = 1, .pending = DKV_ALL_MEMBERS};
 
 static dkv_member_bits bit_of(int i) {
     return dkv_member_bit(dkv_slice_of(dkv_node_map(nodes[H].node)->members[i].id));
@@ -41,9 +44,9 @@ static void a_member_syncs(void) {
     begin();
     nodes[C].slow_disk = true;
     await(put(H, "x", "1", DKV_LEVEL_QUORUM));
-    CHECK(lacking((dkv_shortfall){.unsettled = 1}) == 1);
+    CHECK(lacking(unsettled) == 1);
     nodes[C].slow_disk = false;
-    CHECK(!lacking((dkv_shortfall){.unsettled = 1}) && !arrived(DKV_MSG_SUMS));
+    CHECK(!lacking(unsettled) && !arrived(DKV_MSG_SUMS));
     teardown();
 }
 
@@ -54,9 +57,48 @@ static void a_lock_is_no_copy(void) {
     for (int i = 0; i < 20 && !a->times; i++) hop();
     park_everywhere(DKV_MSG_BROADCAST, false);
     park_everywhere(DKV_MSG_BROADCAST_REPLY, false);
-    CHECK(a->times && lacking((dkv_shortfall){.unsettled = 1}) >= 2);
+    CHECK(a->times && lacking(unsettled) >= 2);
     go_on();
-    CHECK(!lacking((dkv_shortfall){.unsettled = 1}));
+    CHECK(!lacking(unsettled));
+    teardown();
+}
+
+static dkv_footprint footprint_of(const answer *a) {
+    CHECK(a->times && !a->err);
+    return dkv_footprint_of(&(dkv_reply){.watch = a->watch});
+}
+
+static dkv_member_bits concerned(dkv_op op, const char *text) {
+    dkv_request asked = patient(op, DKV_WEIGHT_LIGHT);
+    asked.awaits_all = asked.awaits_briefly = true;
+    return footprint_of(await(send_with(E, text, asked))).members;
+}
+
+static void only_the_replicas_of_changed_keys_are_asked(void) {
+    begin_roomy();
+    dkv_shortfall owed = {.unsettled = 1, .pending = concerned(DKV_OP_TRANSACTION, "INCR x")};
+    CHECK(owed.pending == (bit_of(H) | bit_of(B) | bit_of(C)));
+    CHECK(!concerned(DKV_OP_TRANSACTION, "SETNX x 1") && !concerned(DKV_OP_COMMAND, "SETNX x 1"));
+    kill(E);
+    CHECK(!lacking(owed) && lacking(unsettled) == 1);
+    teardown();
+}
+
+static void a_heavy_lock_delays_only_its_own_client(void) {
+    begin_roomy();
+    const answer *a = heavy_until(gates, E, "INCR x; INCR y;" GATE);
+    CHECK(!lacking(unsettled));
+    hold_all();
+    open_gates();
+    CREEP_UNTIL(a->times);
+    park_everywhere(DKV_MSG_BROADCAST, false);
+    park_everywhere(DKV_MSG_BROADCAST_REPLY, false);
+    dkv_shortfall owed = {.unsettled = 2, .pending = DKV_ALL_MEMBERS};
+    CHECK(!lacking(owed));
+    dkv_heavy_set_add(&owed.heavy, footprint_of(a).heavy.hlc);
+    CHECK(lacking(owed) >= 3);
+    go_on();
+    CHECK(!lacking(owed));
     teardown();
 }
 
@@ -103,6 +145,8 @@ static const check_test tests[] = {
     CHECK_TEST(a_member_fetches_what_it_has_missed),
     CHECK_TEST(a_member_syncs),
     CHECK_TEST(a_lock_is_no_copy),
+    CHECK_TEST(only_the_replicas_of_changed_keys_are_asked),
+    CHECK_TEST(a_heavy_lock_delays_only_its_own_client),
     CHECK_TEST(a_later_write_needs_a_later_barrier),
     CHECK_TEST(a_restarted_member_gives_a_new_ticket),
     CHECK_TEST(a_dead_holder_matters_without_a_majority),

@@ -135,12 +135,23 @@ def test_a_hung_replica_is_awaited_until_the_timeout(cluster, client):
 
 
 @pytest.mark.slow
-def test_a_dead_node_without_the_key_does_not_matter_to_a_set(cluster, client):
-    with cluster.client() as own:
-        key = next(k for k in map(str, range(99)) if "n3" not in own.put(k, "").replicas)
+def test_a_dead_node_without_the_key_does_not_matter(cluster, client):
+    key, other, *_ = (k for k in KEYS if "n3" not in cluster.ring.replicas(k))
+    writes = {
+        "multi": [("MULTI",), ("INCR", key), ("INCR", other), ("EXEC",)],
+        "incr": [("INCR", key)],
+        "undeclared": [("EVAL", SCRIPT.replace("KEYS", "ARGV"), 0, key, other)],
+        "large": [("SET", key, bytes(2 << 20))],
+        "no change": [("SET", key, 1), ("SETNX", key, 2), ("MSETNX", key, 2, other, 2)],
+        "conditional": [("SET", key, 1, "XX"), ("SET", key, 1, "NX"), ("DEL", key), ("DEL", key)],
+        "only reads": [("MULTI",), ("GET", key), ("GET", other), ("EXEC",)],
+    }
     cluster.kill("n3")
     try:
         assert client.set(key, 1) and client.wait(2, 0) == 2
+        for kind, commands in writes.items():
+            replies = pipeline(client, *commands, ("WAIT", 2, 0), ("WAITAOF", 1, 2, 0))
+            assert replies[-2:] == [2, [1, 2]], kind
         fall_behind(client)
         assert client.wait(2, 600_000) == 1
     finally:

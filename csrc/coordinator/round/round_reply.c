@@ -10,6 +10,7 @@
 #include "coordinator/round/bases.h"
 #include "coordinator/round/round.h"
 #include "heal/horizon.h"
+#include "model/footprint.h"
 
 void dkv_round_answer(dkv_replica *replica, const dkv_moment *at, write_request *w,
                       const dkv_round *round, int err, dkv_outcome outcome, const char *detail) {
@@ -47,6 +48,16 @@ void dkv_round_answer(dkv_replica *replica, const dkv_moment *at, write_request 
         if (!err && dkv_round_only_syncs(round)) seen.progress[seen.own_place] = HAS;
         if (err || is_awaited) reply.missing = dkv_replica_names(&seen, DKV_SET_ALL & ~CONFIRMED);
         reply.has_awaited = !err && is_awaited && !reply.has_answers;
+    }
+    if (!err && dkv_footprint_is_wanted(&w->asked, replica->options.features->level)) {
+        dkv_footprint footprint = {.members = DKV_ALL_MEMBERS};
+        if (reply.has_answers && !u->has_changed) {
+            footprint.members = 0;
+        } else if (round && dkv_round_only_syncs(round)) { /* neither list names this node */
+            footprint.members =
+                dkv_bits_of_members(round->r.placement->map, round->r.list, round->r.n);
+        }
+        dkv_footprint_set(&reply, footprint);
     }
     if (w->asked.borrows) reply.lent = dkv_replica_lend(replica, at);
     reply.stale = w->stale;

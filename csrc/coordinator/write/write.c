@@ -110,6 +110,7 @@
 #include "coordinator/write/internal.h"
 #include "heal/heal.h"
 #include "heal/horizon.h"
+#include "model/footprint.h"
 
 /* Every origin of versions takes a place in the index until the process ends. So clients can bring
  * new ones only while the store has fewer than BROUGHT_MAX. */
@@ -747,6 +748,11 @@ static void pass_on(dkv_replica *replica, const dkv_moment *at, write_request *w
         !reply->err && !reply->has_answers && (w->asked.awaits_all || w->was_relayed);
     relayed.stale &= !w->was_relayed;
     if (w->was_relayed && !reply->err) relayed.missing = dkv_relay_missing(w);
+    /* A put's reply has no footprint on the wire, but needs one if its coordinator still syncs. */
+    if (relayed.has_awaited && !relayed.missing.n && relayed.holding.n < w->r.n) {
+        dkv_member_bits members = dkv_bits_of_members(w->r.placement->map, w->r.list, w->r.n);
+        dkv_footprint_set(&relayed, (dkv_footprint){.members = members});
+    }
     if (w->asked.borrows) relayed.lent = dkv_replica_lend(replica, at);
     if (relayed.outcome == DKV_OUTCOME_UNKNOWN) relayed.reason = DKV_REASON_NONE;
     relayed.restarting &= relayed.outcome != DKV_OUTCOME_UNKNOWN;

@@ -1,6 +1,7 @@
 #include "redis/requests/replication.h"
 
 #include "base/units.h"
+#include "model/footprint.h"
 #include "redis/answers/internal.h"
 
 /* Between two polls, a command pauses for this part of the time that it has waited. */
@@ -37,21 +38,31 @@ static void add_write(dkv_shortfall *to, dkv_copies_kind kind, const dkv_reply *
     unsigned least = reply->has_answers ? majority : fewer(majority, now.copies);
     unsigned synced = n_holding ? n_holding : least;
     if (synced >= now.replicas) return;
+    dkv_footprint footprint = dkv_footprint_of(reply);
     unsigned lacking = now.replicas - synced;
     bool is_named = names_all_missing(reply, now);
     bool may_be_locked = !n_holding && dkv_has(now.feature_level, DKV_FEATURE_BARRIERS);
     if (is_named && kind == DKV_COPIES_HELD && !may_be_locked)
         lacking = fewer(lacking, reply->missing.n);
-    if (!is_named || reply->missing.n) {
+    /* Transactions that share an attempt also share its list. */
+    dkv_member_bits missing = footprint.members;
+    if (is_named) missing &= bits_of(&reply->missing);
+    if (missing) {
         to->missed = number;
-        to->missing |= is_named ? bits_of(&reply->missing) : DKV_ALL_MEMBERS;
+        to->missing |= missing;
     }
-    if (may_be_locked || lacking > reply->missing.n) to->unsettled = number;
+    if (may_be_locked || lacking > reply->missing.n) {
+        to->unsettled = number;
+        to->pending |= footprint.members;
+    }
+    if (footprint.heavy.hlc) dkv_heavy_set_add(&to->heavy, footprint.heavy.hlc);
+    if (reply->is_repeated) to->heavy = DKV_ALL_HEAVY;
     if (synced < majority) to->sources |= n_holding ? bits_of(&reply->holding) : DKV_ALL_MEMBERS;
     if (lacking > to->most) to->most = (uint8_t)lacking;
 }
 
 void dkv_replication_note_write(session *s, const dkv_reply *reply) {
+    if (!dkv_footprint_of(reply).members) return;
     dkv_redis_replication *r = &s->replication;
     dkv_redis_now now = dkv_redis_now_of(s);
     uint64_t number = ++s->redis->last_write;
