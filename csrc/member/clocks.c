@@ -21,7 +21,7 @@
  * 6. A peer has read its clock at some moment of a round trip, so a comparison can be wrong by half
  *    of that. Within this error, the clocks count as equal, or keep the offset that a faster round
  *    trip has shown. Otherwise congestion in one direction would move the time, and end locks
- * early.
+ *    early.
  *
  * Whenever this node's own clock differs from the latest result, the node works with the result
  * instead, also while it has no links. So a jump of its clock has no effect before the peers have

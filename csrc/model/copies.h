@@ -6,8 +6,6 @@
 #include "base/hash.h"
 #include "model/features.h"
 
-#define DKV_FEATURE_BARRIERS DKV_FEATURE_LISTENERS
-
 /* A set of members. Several may share a bit, which can only make a count of copies too low. */
 typedef uint64_t dkv_member_bits;
 

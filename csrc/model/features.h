@@ -71,6 +71,12 @@
  *                     `last_write` in Terms and FetchReply (coordinator/round/unchanged.h)
  *   6       0.6.0     META 8
  *                     DUMP and RESTORE (value/payload.c); the notification `restore`
+ *                     the roll call (plain/cut_off.c); the question of value/audience.h
+ *                     Broadcast.kind BARRIER (node/barrier.h)
+ *                     FOUND always has the end of an expired value (transaction/one_time.c)
+ *                     DKV.PURGE (coordinator/cleanup/expirer.h); DKV.VOID (value/void.h)
+ *                     maps with teams, whose replicas take turns as owners (ring/teams.h)
+ *                     stems (transaction/meeting_key.c); `may_bundle` and `goes_near` in steps
  *
  * The level of a released version is closed: only the highest level can grow, until its release.
  *
@@ -156,7 +162,8 @@ typedef enum dkv_feature {
     DKV_FEATURE_LAST_WRITES = 5,
     DKV_FEATURE_ROLL_CALLS = 6,
     DKV_FEATURE_ONE_TIME = 6, /* for all keys of a transaction */
-    DKV_FEATURE_TRACED_PUTS = 6,
+    DKV_FEATURE_VOID_RECEIPTS = 6,
+    DKV_FEATURE_BARRIERS = 6,
     DKV_FEATURE_LISTENERS = 6, /* PUBLISH in scripts counts them */
     DKV_FEATURE_TEAMS = 6,
     DKV_FEATURE_STEMS = 6,       /* as meeting keys */

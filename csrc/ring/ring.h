@@ -22,7 +22,9 @@
  * list spans min(N, domains) domains. A node that joins or leaves changes only the lists that
  * contain it.
  *
- * A ring is immutable and may be read from any thread. */
+ * A ring is immutable and may be read from any thread.
+ *
+ * With teams, owners and intervals differ: see teams.h. */
 #ifndef DKV_RING_RING_H
 #define DKV_RING_RING_H
 

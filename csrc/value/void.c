@@ -5,7 +5,6 @@
 #include "model/features.h"
 
 #define NAME "dkv.void"
-#define DKV_FEATURE_VOID_RECEIPTS DKV_FEATURE_TRACED_PUTS
 
 static bool is_mark(dkv_slice bytes) {
     dkv_slice start = dkv_slice_of(NAME ":");

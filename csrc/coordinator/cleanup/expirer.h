@@ -17,7 +17,7 @@
  *    stay, and another pass begins in time for the first one that is missing.
  * 7. While the class of `hexpired` is on, the timer of a hash rings for its first field.
  *    The replica then sends DKV.PURGE (value/fields.h, rule 2), which needs feature level 6, and
- * the new record sets the next timer. The last field goes with the key (coordinator/edit/ended.h).
+ *    the new record sets the next timer. The last field goes with the key (edit/ended.h).
  *
  * The horizon does not wait for timers. It forgets a value whose timer is late by `forget_ms`. */
 #ifndef DKV_COORDINATOR_EXPIRER_H
