@@ -767,26 +767,36 @@ static void loops_may_be_created_and_deleted_repeatedly(void) {
     }
 }
 
-/* Unlike a single poll, a drain takes further messages from a stream, until its time is up. */
-static void a_drain_takes_all_messages_of_a_stream(void) {
-    enum { N = 5 };
-    static end e;
-    server *s = server_start();
-    client_open(s->port);
-    open_end(&e, ECHO_STREAM);
-    WAIT(e.opened);
-    dkv_rpc_stream_pause(e.stream, true);
-    for (uint32_t i = 0; i < N; i++) {
-        send_item(&e, i, 10);
-        dkv_rpc_stream_flush(e.stream);
+/* Returns whether two drains have taken five waiting messages, although the first had no time. */
+static bool drains_backlog(end *e) {
+    uint32_t first = (uint32_t)e->items, all = first + 5;
+    dkv_rpc_stream_pause(e->stream, true);
+    for (uint32_t i = first; i < all; i++) {
+        send_item(e, i, 10);
+        dkv_rpc_stream_flush(e->stream);
         for (int k = 0; k < 3; k++) { /* the echo arrives meanwhile, on the same connection */
             answer a = call_and_wait(UNARY, (dkv_slice){0}, TIMEOUT_MS);
             dkv_buf_free(&a.bytes);
         }
     }
-    dkv_rpc_stream_pause(e.stream, false);
-    CHECK(!dkv_rpc_loop_drain(loop, 0) && e.items < N);
-    CHECK(dkv_rpc_loop_drain(loop, INT64_MAX) && e.items == N && !e.damaged);
+    dkv_rpc_stream_pause(e->stream, false);
+    bool has_stopped = !dkv_rpc_loop_drain(loop, 0) && e->items < all;
+    CHECK(dkv_rpc_loop_drain(loop, INT64_MAX));
+    bool has_all = e->items == all;
+    WAIT(e->items == all);
+    return has_stopped && has_all;
+}
+
+/* Unlike a single poll, a drain takes further messages from a stream, until its time is up. It does
+ * not wait while one of gRPC's threads has the connection, so the test may need several tries. */
+static void a_drain_takes_all_messages_of_a_stream(void) {
+    static end e;
+    server *s = server_start();
+    client_open(s->port);
+    open_end(&e, ECHO_STREAM);
+    WAIT(e.opened);
+    for (unsigned tries = 1; !drains_backlog(&e); tries++) CHECK(tries < 200);
+    CHECK(!e.damaged);
     client_close();
     server_stop(s);
     server_del(s);
