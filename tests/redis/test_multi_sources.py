@@ -65,7 +65,7 @@ def test_undeclared_keys_do_not_make_a_batch(cluster, client):
     for i in range(100):
         multi.evalsha(name, 1, "queue", f"job:{i}:")
     multi.execute()
-    assert client.dbsize() == 10_100 and batches(cluster) == before
+    assert len(client.keys()) == 10_100 and batches(cluster) == before
 
 
 @pytest.mark.slow
