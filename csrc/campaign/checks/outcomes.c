@@ -271,8 +271,9 @@ static bool is_disturbed(const dkv_outcomes *o, const dkv_check *check, const dk
         nodes_since(o->changing_ns, nodes, recall_ns) ||
         nodes_since(o->untraced_ns, nodes, recall_ns) || is_purged(check, world, op))
         return true;
-    if (dkv_request_level(&op->request) == DKV_LEVEL_ALL && find_rivals(check, world, op).has_weak)
-        return true;
+    bool needs_all =
+        dkv_request_level(&op->request) == DKV_LEVEL_ALL || dkv_world_map(world)->replication == 2;
+    if (needs_all && find_rivals(check, world, op).has_weak) return true;
     /* A retry must begin within DKV_BEGIN_MS. */
     int64_t limit_ns = timeout_ns_of(op) / 16 * HOPS_SHARE;
     if (limit_ns > dkv_ns_of_ms(DKV_BEGIN_MS)) limit_ns = dkv_ns_of_ms(DKV_BEGIN_MS);
