@@ -27,6 +27,7 @@ void dkv_outcomes_init(dkv_outcomes *o, const dkv_world_options *options, bool f
     *o = (dkv_outcomes){.is_on = true,
                         .forbids_errors = forbids_errors,
                         .step_ns = 2 * way_ns * (is_even ? 1 : 2) + US * options->disk_max_us,
+                        .forget_ns = dkv_ns_of_ms(options->timing.forget_ms),
                         .write_ns = US * options->disk_max_us,
                         .failures.silence_ns = dkv_ns_of_ms(options->timing.silence_ms)};
     o->failures.has_delays = 2 * longest_ns > o->failures.silence_ns;
@@ -266,11 +267,14 @@ static bool is_disturbed(const dkv_outcomes *o, const dkv_check *check, const dk
         nodes |= 1u << dkv_world_attempt(world, a)->node;
     }
     int64_t recall_ns = start_of(op) - dkv_ns_of_ms(RECALL_MS);
-    if (dkv_failures_count(f, nodes, op->invoked_ns) || f->lossy_ns >= op->invoked_ns ||
+    /* A put can be the first to meet the link to a rebooted node, or a store that was just full. */
+    if (dkv_failures_count(f, nodes, recall_ns) || f->lossy_ns >= op->invoked_ns ||
         nodes_since(o->starting_ns, nodes, recall_ns) ||
         nodes_since(o->changing_ns, nodes, recall_ns) ||
         nodes_since(o->untraced_ns, nodes, recall_ns) || is_purged(check, world, op))
         return true;
+    /* Replicas refuse a record that took so long, even before they purge anything. */
+    if (o->forget_ns && op->answered_ns - op->invoked_ns >= o->forget_ns) return true;
     bool needs_all =
         dkv_request_level(&op->request) == DKV_LEVEL_ALL || dkv_world_map(world)->replication == 2;
     if (needs_all && find_rivals(check, world, op).has_weak) return true;

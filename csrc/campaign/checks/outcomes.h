@@ -53,6 +53,7 @@ typedef struct dkv_outcomes {
     int64_t cut_heavy_ns; /* when such a node had failed last; 0: never */
     int64_t step_ns;      /* a round trip with a sync takes at most so long, without faults */
     int64_t write_ns;     /* and so long the write before that sync */
+    int64_t forget_ns;    /* the nodes' timing.forget_ms */
     dkv_failures failures;
     int64_t alone_ns[DKV_FAILURES_NODES];    /* when the node was last missing from `have_met` */
     int64_t below_ns[DKV_FAILURES_NODES];    /* when it was last below level 3 */
