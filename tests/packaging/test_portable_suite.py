@@ -101,7 +101,7 @@ def test_the_exceptions_name_tests_that_exist():
         assert test.partition("[")[0] in (ROOT / "tests" / file).read_text(), name
 
 
-@pytest.mark.long
+@pytest.mark.release
 def test_every_write_succeeds_beside_a_hung_node(tmp_path):
     run(tmp_path, "python/test_hung_node.py", like_windows=False, tiers="long")
 

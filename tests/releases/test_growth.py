@@ -17,7 +17,7 @@ from processes import PATIENCE_S, repeating, wait_until
 
 import dkv
 
-pytestmark = pytest.mark.long
+pytestmark = pytest.mark.release
 
 DKV = [sys.executable, "-m", "dkv"]
 WAITING = 50  # jobs that only the restored cluster runs
