@@ -263,8 +263,9 @@ static bool is_disturbed(const dkv_outcomes *o, const dkv_check *check, const dk
     const dkv_sim_op *op = dkv_world_op(world, one->op);
     uint32_t nodes = one->nodes | concerned_nodes(world, op);
     for (uint64_t a = op->last_attempt; a; a = dkv_world_attempt(world, a)->previous) {
-        if (dkv_world_attempt(world, a)->cut_off) return true;
-        nodes |= 1u << dkv_world_attempt(world, a)->node;
+        const dkv_sim_attempt *tried = dkv_world_attempt(world, a);
+        if (tried->cut_off || f->faulty_ns[tried->node] > tried->sent_ns) return true;
+        nodes |= 1u << tried->node;
     }
     int64_t recall_ns = start_of(op) - dkv_ns_of_ms(RECALL_MS);
     /* A put can be the first to meet the link to a rebooted node, or a store that was just full. */
