@@ -46,7 +46,7 @@ void dkv_collisions_note_abort(dkv_replica *replica, const dkv_moment *at, dkv_a
 }
 
 void dkv_collisions_release_line(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) {
-    dkv_line *line = dkv_map_get(&replica->transactions->lines, DKV_NODE_LINE);
+    dkv_line *line = dkv_map_get(&replica->transactions->lines, dkv_node_line(a->level));
     a->holds_line = false;
     if (!line) return;
     line->held_until_ns = 0;

@@ -83,6 +83,26 @@ static void a_job_in_a_burst_costs_no_more_than_one_alone(void) {
     compare_burst(6, true);
 }
 
+static void a_transaction_at_all_delays_no_other_keys(void) {
+    dkv_slice args[] = {dkv_slice_of("INCR"), dkv_slice_of("x")};
+    dkv_buf list = {0};
+    CHECK(!dkv_commands_add(&list, (dkv_args){args, 2}));
+    begin_with(3, false);
+    nodes[B].slow_disk = true;
+    const answer *at_all = ask(H, &(dkv_request){.op = DKV_OP_TRANSACTION,
+                                                 .level = DKV_LEVEL_ALL,
+                                                 .commands = dkv_buf_slice(&list),
+                                                 .timeout_ms = LONG_MS});
+    dkv_buf_free(&list);
+    advance(10);
+    const answer *job = add(H, 0);
+    advance(800);
+    CHECK(job->times && !job->err && !at_all->times);
+    nodes[B].slow_disk = false;
+    CHECK(!await(at_all)->err);
+    teardown();
+}
+
 /* H locks these queues, and cannot commit. */
 static void lock_queues(int count) {
     warm_up();
@@ -310,6 +330,7 @@ static void bundles_of_different_sets_are_no_check(void) {
 }
 
 static const check_test tests[] = {
+    CHECK_TEST(a_transaction_at_all_delays_no_other_keys),
     CHECK_TEST(a_job_in_a_burst_costs_no_more_than_one_alone),
     CHECK_TEST(a_burst_that_is_retried_needs_few_runs),
     CHECK_TEST(locked_queues_leave_the_shared_line_together),
