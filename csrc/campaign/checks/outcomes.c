@@ -268,7 +268,10 @@ static bool is_disturbed(const dkv_outcomes *o, const dkv_check *check, const dk
         nodes |= 1u << tried->node;
     }
     int64_t recall_ns = start_of(op) - dkv_ns_of_ms(RECALL_MS);
-    /* A put can be the first to meet the link to a rebooted node, or a store that was just full. */
+    /* An idle link to a rebooted machine seems to work until a request uses it. */
+    const char *why = op->result.detail ? op->result.detail : "";
+    if (strstr(why, "a node has failed") && nodes_since(f->node_ns, nodes, 1)) return true;
+    /* A store may still refuse a put just after its disk has got room. */
     if (dkv_failures_count(f, nodes, recall_ns) || f->lossy_ns >= op->invoked_ns ||
         nodes_since(o->starting_ns, nodes, recall_ns) ||
         nodes_since(o->changing_ns, nodes, recall_ns) ||
