@@ -9,15 +9,18 @@
 typedef struct dkv_footprint {
     dkv_member_bits members; /* include the replicas of the changed keys; 0: none has changed */
     dkv_version heavy;       /* the attempt, if it was a heavy one */
+    bool is_replicated;      /* its locks and its decision have N copies, with all changes */
 } dkv_footprint;
 
 /* The bits are inverted, so that a reply without a footprint concerns all members. */
 static inline void dkv_footprint_set(dkv_reply *reply, dkv_footprint footprint) {
-    reply->watch = (dkv_watch){.version = footprint.heavy, .since = ~footprint.members};
+    reply->watch = (dkv_watch){.version = footprint.heavy,
+                               .since = ~footprint.members,
+                               .was_present = footprint.is_replicated};
 }
 
 static inline dkv_footprint dkv_footprint_of(const dkv_reply *reply) {
-    return (dkv_footprint){~reply->watch.since, reply->watch.version};
+    return (dkv_footprint){~reply->watch.since, reply->watch.version, reply->watch.was_present};
 }
 
 /* Only replies to commands have a watch on the wire, and only Redis commands wait briefly. */

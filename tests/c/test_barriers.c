@@ -68,6 +68,23 @@ static dkv_footprint footprint_of(const answer *a) {
     return dkv_footprint_of(&(dkv_reply){.watch = a->watch});
 }
 
+static bool is_replicated(const char *text) {
+    dkv_request asked = patient(DKV_OP_TRANSACTION, DKV_WEIGHT_LIGHT);
+    asked.awaits_all = asked.awaits_briefly = true;
+    return footprint_of(await(send_with(H, text, asked))).is_replicated;
+}
+
+/* Only some of the decisions have this node among their replicas. */
+static void a_decision_with_all_its_copies_needs_no_barrier(void) {
+    unsigned n = 0;
+    begin();
+    for (int i = 0; i < 20; i++) n += is_replicated("INCR x; INCR y");
+    CHECK(n > 0);
+    nodes[C].slow_disk = true;
+    for (int i = 0; i < 20; i++) CHECK(!is_replicated("INCR x; INCR y"));
+    teardown();
+}
+
 static dkv_member_bits concerned(dkv_op op, const char *text) {
     dkv_request asked = patient(op, DKV_WEIGHT_LIGHT);
     asked.awaits_all = asked.awaits_briefly = true;
@@ -142,6 +159,7 @@ static void a_dead_holder_matters_without_a_majority(void) {
 }
 
 static const check_test tests[] = {
+    CHECK_TEST(a_decision_with_all_its_copies_needs_no_barrier),
     CHECK_TEST(a_member_fetches_what_it_has_missed),
     CHECK_TEST(a_member_syncs),
     CHECK_TEST(a_lock_is_no_copy),

@@ -41,6 +41,7 @@ static void add_write(dkv_shortfall *to, dkv_copies_kind kind, const dkv_reply *
     dkv_footprint footprint = dkv_footprint_of(reply);
     unsigned lacking = now.replicas - synced;
     bool is_named = names_all_missing(reply, now);
+    if (is_named && kind == DKV_COPIES_HELD && footprint.is_replicated) return;
     bool may_be_locked = !n_holding && dkv_has(now.feature_level, DKV_FEATURE_BARRIERS);
     if (is_named && kind == DKV_COPIES_HELD && !may_be_locked)
         lacking = fewer(lacking, reply->missing.n);
