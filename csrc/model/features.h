@@ -72,7 +72,7 @@
  *   6       0.6.0     META 8
  *                     DUMP and RESTORE (value/payload.c); the notification `restore`
  *                     the roll call (plain/cut_off.c); the question of value/audience.h
- *                     Broadcast.kind BARRIER (node/barrier.h)
+ *                     Broadcast.kind BARRIER (node/barrier.h); footprints (model/footprint.h)
  *                     FOUND always has the end of an expired value (transaction/one_time.c)
  *                     DKV.PURGE (coordinator/cleanup/expirer.h); DKV.VOID (value/void.h)
  *                     maps with teams, whose replicas take turns as owners (ring/teams.h)

@@ -25,7 +25,7 @@
  *    is unknown.
  * 7. A refusal does not end a doubt, because it says nothing about the earlier try. The CONDITION
  *    of a transaction ends the request, but with the outcome UNKNOWN: the earlier try may still
- *    commit when the condition holds again.
+ *    commit when the condition holds again. Its INVALID and WRONGTYPE do the same.
  * 8. If only a restart is in the way, the request begins again after a pause (retry.h). A write
  *    then gets a new version, unless it is in doubt.
  * 9. If a node hangs with a write on which a majority decides, the answer counts as lost. A

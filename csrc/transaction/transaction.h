@@ -48,6 +48,7 @@
  *    attempts yield to any lock. Then the members with that key move to a line of their meeting
  *    key, so that other keys notice nothing. So do members whose step has failed. Transactions with
  *    conditions can hold a line up, so they begin in such a line, like all below feature level 3.
+ *    From level 6 on, transactions at ALL have a second shared line.
  * 13. The receipt of an id is one more key of the transaction, in the reserved database.
  * 14. An entry node finds out the outcome if the coordinator fails (notices.c).
  * 15. A run that lacks pages of a large collection finds no keys and locks none. The attempt loads
