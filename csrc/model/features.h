@@ -168,6 +168,9 @@ typedef enum dkv_feature {
     DKV_FEATURE_TEAMS = 6,
     DKV_FEATURE_STEMS = 6,       /* as meeting keys */
     DKV_FEATURE_GUEST_STEPS = 6, /* forwarded steps in bundles */
+    DKV_FEATURE_FAREWELLS = 6,   /* of nodes that leave the cluster */
+    DKV_FEATURE_ORIGINS = 6,     /* of stores */
+    DKV_FEATURE_MOVED_USES = 6,
 } dkv_feature;
 
 /* Whether a cluster, a store or a build with this level has the feature. */
