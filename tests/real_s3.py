@@ -31,7 +31,6 @@ def point_at(patch, port):
         "AWS_CONFIG_FILE": os.devnull,
         "AWS_SHARED_CREDENTIALS_FILE": os.devnull,
         "BOTO_CONFIG": os.devnull,
-        "AWS_MAX_ATTEMPTS": "1",
         "no_proxy": "127.0.0.1",
     }.items():
         patch.setenv(name, value)

@@ -9,11 +9,11 @@
 import contextlib
 import re
 from collections.abc import Callable, Iterable, Iterator
-from concurrent.futures import ThreadPoolExecutor
 from typing import NamedTuple, TypeAlias
 
 from dkv._backup import files
 from dkv._backup.files import Head
+from dkv._backup.retrying import Threads
 from dkv._backup.targets import Target
 from dkv.errors import DataLossError
 
@@ -73,7 +73,7 @@ class Chain:
     def _read_group(self, names: list[str]) -> Iterator[bytes | None]:
         """The threads end before this returns. A generator must not own them: if its reader fails,
         the garbage collector would join them, which can deadlock."""
-        threads = ThreadPoolExecutor(THREADS)
+        threads = Threads(THREADS)
         try:
             futures = [threads.submit(self.read, name) for name in names]
             for one in futures:

@@ -6,7 +6,6 @@ calling thread then switches to it and writes its first moment.
 """
 
 import contextlib
-import errno
 import threading
 import time
 from collections.abc import Iterator
@@ -15,6 +14,7 @@ from typing import TYPE_CHECKING
 
 from dkv import errors
 from dkv._admin import backup_watch
+from dkv._backup import retrying
 from dkv._backup.chains import Chain, DamageError, Progress, chains_of
 from dkv._backup.files import Recipients
 from dkv._backup.history import time_text
@@ -37,7 +37,6 @@ REMIND_S = 60.0
 """How often the log repeats a warning."""
 
 _POLL_S = 0.1
-_FORBIDDEN = (errno.EACCES, errno.EPERM, errno.EROFS, errno.ENOTDIR)
 
 
 class _StoppedError(Exception):
@@ -79,7 +78,7 @@ class Process:
 
     def run(self) -> None:
         """Returns when `stop` is set or, with `once`, after one moment."""
-        with contextlib.suppress(_StoppedError):
+        with contextlib.suppress(_StoppedError), retrying.until(self._stop):
             self._writer = self._open()
             if self._once:
                 self._run_once(self._writer)
@@ -115,7 +114,7 @@ class Process:
 
     def _failed(self, error: Exception) -> None:
         self._failures += 1
-        is_misconfigured = getattr(error, "errno", 0) in _FORBIDDEN and not self.latest_ms
+        is_misconfigured = retrying.is_lasting(error) and not self.latest_ms
         if is_misconfigured or (self._once and self._failures >= ATTEMPTS):
             raise error
         self._warn("the backup is delayed, and will retry", error)
@@ -243,12 +242,12 @@ class Process:
 
     @contextlib.contextmanager
     def _second_thread(self) -> Iterator[ThreadPoolExecutor]:
-        thread = ThreadPoolExecutor(1, "dkv backup")
+        thread = retrying.Threads(1, "dkv backup")
         try:
             yield thread
         finally:
             self._is_ending = True
-            thread.shutdown()
+            thread.shutdown(cancel_futures=True)
             self._is_ending = False
 
     def _follow(self) -> None:

@@ -1,15 +1,17 @@
 """Where an archive lives. A target stores files that never change, under names like "a/b".
 
-Targets raise `OSError`, and `FileNotFoundError` for a missing file.
+Targets raise `OSError`, and `FileNotFoundError` for a missing file. retrying.py sorts the others.
 """
 
 import contextlib
+import errno
 import os
 import re
 import secrets
 from pathlib import Path
 from typing import NamedTuple, Protocol, TypeAlias
 
+from dkv._backup.retrying import retried
 from dkv.errors import InvalidArgumentError
 
 Url: TypeAlias = str | os.PathLike[str]
@@ -108,10 +110,12 @@ class Directory:
         except FileNotFoundError:
             return []
 
+    @retried
     def folders(self) -> list[str]:
         """Leaves out symbolic links, so that no deletion follows one."""
         return [one.name for one in self._entries("") if one.is_dir(follow_symlinks=False)]
 
+    @retried
     def files(self, folder: str) -> dict[str, int]:
         """Empty if the folder doesn't exist."""
         sizes = {}
@@ -121,10 +125,12 @@ class Directory:
                     sizes[entry.name] = entry.stat().st_size
         return sizes
 
+    @retried
     def read(self, name: str) -> bytes:
         """Reads a whole file."""
         return (self._path / name).read_bytes()
 
+    @retried
     def create(self, name: str, data: bytes) -> None:
         """Writes a temporary file and links it: unlike renaming, that never overwrites."""
         path = self._path / name
@@ -137,12 +143,16 @@ class Directory:
                 os.fsync(file.fileno())
             os.link(partial, path)
         except OSError as error:
+            if error.filename2 and error.errno in (errno.EPERM, errno.ENOTSUP, errno.ENOSYS):
+                why = "an archive needs a file system with hard links"
+                raise OSError(error.errno, why, str(self)) from None
             error.filename = error.filename or str(path)
             raise
         finally:
             partial.unlink(missing_ok=True)
             _sync(path.parent)  # even if the file existed: an earlier attempt may have failed here
 
+    @retried
     def delete(self, folder: str, names: list[str]) -> None:
         """Deletes in the given order."""
         for name in names:

@@ -119,7 +119,7 @@ def test_a_failed_read_cancels_the_queued_ones(tmp_path, monkeypatch):
             ending.wait(PATIENCE_S)
         raise TimeoutError
 
-    monkeypatch.setattr("dkv._backup.chains.ThreadPoolExecutor", Threads)
+    monkeypatch.setattr("dkv._backup.chains.Threads", Threads)
     monkeypatch.setattr(Chain, "read", read)
     sizes = [(str(number), 1) for number in range(AHEAD_FILES)]
     contents = Chain(Directory(tmp_path), 1)._read_many(sizes)

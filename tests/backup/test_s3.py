@@ -10,7 +10,7 @@ from processes import PATIENCE_S, free_ports, wait_until
 
 import dkv
 from dkv import backup
-from dkv._backup import s3
+from dkv._backup import retrying, s3
 from dkv._backup.targets import open_target
 
 pytestmark = [
@@ -27,6 +27,7 @@ def server(tmp_path_factory):
         real_s3.server(tmp_path_factory.mktemp("s3"), patch) as process,
     ):
         patch.setattr(s3, "SILENCE_S", PATIENCE_S)
+        patch.setattr(retrying, "FIRST_CONTACT_S", 0)
         yield process
 
 
