@@ -86,6 +86,7 @@
     X(TRUST_NEW_CLOCK)      /* a clock that has just jumped outweighs a corrected one */           \
     X(COUNT_DEAD_CLOCKS)    /* the last clocks of dead peers count like all others */              \
     X(KEEP_REMOVED_CLOCK)   /* the only member goes on with the slow time of a removed one */      \
+    X(AWAIT_NEW_CLOCK)      /* a single node needs the clock of one that has yet to join */        \
     X(TRUST_OWN_CLOCK)      /* a node that is alone since its start ends keys by its own clock */  \
     X(WRITE_BY_OWN_CLOCK)   /* a node that is alone issues versions by its own clock */            \
     X(IGNORE_RECORDS)       /* of two clocks, one that is behind the stored records may count */   \

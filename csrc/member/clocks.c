@@ -31,7 +31,7 @@
  * A node with a wrong clock does not refuse writes instead. That would lock out clients of Redis,
  * which know only this node, and conditional writes that need its vote. A node cannot tell a jump
  * of its clock from a suspended machine, so it asks its peers at once, and requests wait for the
- * answer. The only node of a cluster follows its clock.
+ * answer. The only node of a cluster follows its clock, even while it waits for new members.
  *
  * Rule 5 also holds for writes at level ONE. If the clock were two hours ahead, these writes would
  * replace all that the other nodes write in the next two hours, also deletions and locks. A node

@@ -3,13 +3,14 @@
 #include "member/company.h"
 
 #include "member/internal.h"
+#include "ring/newcomers.h"
 
 #define TRIED_MAX 8u /* links that one question opens */
 
 static bool is_other(const dkv_peers *peers, uint16_t index) {
     const dkv_member *member = &peers->options.map->members[index];
     return index != peers->options.self && member->id && !member->lost &&
-           !peers->options.trust->lost_ms[index];
+           !peers->options.trust->lost_ms[index] && !dkv_map_is_newcomer(peers->options.map, index);
 }
 
 bool dkv_peers_is_cut_off(const dkv_peers *peers) {

@@ -1,6 +1,7 @@
 /* The time of the cluster (clocks.c), for which this node may have to ask other members. */
 #include "base/plant.h"
 #include "member/internal.h"
+#include "ring/newcomers.h"
 
 #define CLOCKS_MIN 3u /* with so many clocks, the median ignores a wrong one */
 
@@ -31,17 +32,22 @@ static bool ask_again(dkv_peers *peers, const dkv_moment *at) {
     return is_coming;
 }
 
-/* Whether this node, which knows only its own clock, has to wait for another one. It does not if it
- * is the only member, or if its links are too slow for comparing clocks. */
+/* Whether this node, which knows only its own clock, has to wait for another one. It does not if
+ * its links are too slow for comparing clocks. */
 static bool is_unconfirmed(const dkv_peers *peers) {
     if (peers->verdict != DKV_CLOCK_UNKNOWN) return false;
-    bool has_others = false;
     DKV_EACH_MEMBER(m, peers->options.map) {
         if (m == peers->options.self || dkv_peers_is_gone(peers, m)) continue;
         if (peers->all[m].reach == DKV_REACH_UP && !peers->all[m].sampled) return false;
-        has_others = true;
     }
-    return has_others && !DKV_PLANTED(TRUST_OWN_CLOCK);
+    return !DKV_PLANTED(TRUST_OWN_CLOCK);
+}
+
+/* Whether nobody else's clock is needed. */
+static bool keeps_own_time(const dkv_peers *peers) {
+    const dkv_cluster_map *map = peers->options.map;
+    if (DKV_PLANTED(AWAIT_NEW_CLOCK) && map->move == DKV_MOVE_JOINS) return false;
+    return dkv_map_serves_alone(map, peers->options.self);
 }
 
 bool dkv_peers_time(dkv_peers *peers, const dkv_moment *at, dkv_time *out) {
@@ -51,10 +57,10 @@ bool dkv_peers_time(dkv_peers *peers, const dkv_moment *at, dkv_time *out) {
         clocks.earliest_ms = clocks.latest_ms = dkv_peers_own_clock(at);
     }
     bool is_coming = ask_again(peers, at);
-    if (clocks.n < CLOCKS_MIN && !is_coming)
-        is_coming = ask_others(peers, at, CLOCKS_MIN - clocks.n);
+    bool needs_more = clocks.n < CLOCKS_MIN && !keeps_own_time(peers);
+    if (needs_more && !is_coming) is_coming = ask_others(peers, at, CLOCKS_MIN - clocks.n);
     out->earliest_ms = (uint64_t)(at->now_ns / 1000000 + clocks.earliest_ms);
     out->latest_ms = (uint64_t)(at->now_ns / 1000000 + clocks.latest_ms);
-    out->is_guess = clocks.n == 1 && is_unconfirmed(peers);
+    out->is_guess = needs_more && clocks.n == 1 && is_unconfirmed(peers);
     return clocks.n >= CLOCKS_MIN || !is_coming;
 }

@@ -4,7 +4,7 @@
  * Rules:
  * 1. A node is *cut off* when more than half of the members have been DOWN for VERDICT_TICKS.
  *    Only listening time makes a peer DOWN (member/peers.h), so a node's own load or pause does
- *    not. With exactly half, there is no better side for clients.
+ *    not. With exactly half, there is no better side for clients. Newcomers do not count.
  * 2. Such a node answers like a Sentinel that knows no master, so clients ask the next one. While
  *    it cannot tell yet, their questions wait.
  * 3. It closes its Redis connections, as a Sentinel does with those of a demoted master: nothing
@@ -17,6 +17,7 @@
  * 6. A node that serves as a Sentinel holds a *roll call* each second. It tells the members which
  *    of them it names, and learns which are cut off: it may well reach one of those. */
 #include "plain/plain.h"
+#include "ring/newcomers.h"
 
 /* A tick is a call of dkv_plain_judge, four times a second. */
 #define VERDICT_TICKS 4u
@@ -30,7 +31,7 @@ dkv_plain_census dkv_plain_take_census(dkv_plain *plain, bool observes) {
     const dkv_cluster_map *map = dkv_node_map(host->node);
     dkv_plain_census census = {0};
     DKV_EACH_MEMBER(i, map) {
-        if (map->members[i].lost) continue;
+        if (map->members[i].lost || dkv_map_is_newcomer(map, i)) continue;
         bool is_self = i == dkv_node_trust(host->node)->self;
         if (observes && !is_self && census.n - census.n_down <= map->n_members / 2u)
             dkv_host_step(host, (dkv_event){.kind = DKV_EVENT_OBSERVE, .observed = i});

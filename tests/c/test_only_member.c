@@ -47,9 +47,42 @@ static void a_slow_clock_that_has_left_does_not_count(void) {
     dkv_world_del(world);
 }
 
+static void use_session(void) {
+    for (unsigned i = 0; i < 20; i++) {
+        int64_t begun_ns = dkv_world_now(world);
+        dkv_slice key = dkv_slice_of("session");
+        CHECK(!await(submit(0, (dkv_request){.op = DKV_OP_PUT, .key = key, .ttl_ms = HOUR_MS})));
+        CHECK(!await(submit(0, (dkv_request){.op = DKV_OP_GET, .key = key})));
+        CHECK(dkv_world_now(world) < begun_ns + 100 * MS);
+        CHECK(dkv_world_run_for(world, 200 * MS) == DKV_OK);
+    }
+}
+
+/* The machines of the new members are off, so connections to them hang. */
+static void keys_with_an_end_need_no_new_member(void) {
+    CHECK(dkv_plant_choose(getenv("DKV_PLANT")) == DKV_OK);
+    setup(3, 2, 1);
+    dkv_cluster_map *map = copy_map();
+    add(map, 1);
+    add(map, 2);
+    change(0, map);
+    use_session();
+    dkv_world_kill(world, 0);
+    CHECK(dkv_world_start(world, 0) == DKV_OK);
+    use_session();
+    for (uint16_t i = 1; i < 3; i++) {
+        CHECK(dkv_world_start(world, i) == DKV_OK);
+        use_session();
+    }
+    finish_change();
+    dkv_cluster_map_del(map);
+    dkv_world_del(world);
+}
+
 static const check_test tests[] = {
     CHECK_TEST(a_slow_clock_that_joins_does_not_count),
     CHECK_TEST(a_slow_clock_that_has_left_does_not_count),
+    CHECK_TEST(keys_with_an_end_need_no_new_member),
 };
 
 CHECK_MAIN(tests)

@@ -213,6 +213,7 @@ pytestmark = pytest.mark.release
         ("COUNT_DEAD_CLOCKS", "test_expiry", "a_dead_clock_does_not_divide_two_nodes"),
         ("COUNT_DEAD_CLOCKS", "test_expiry", "dead_clocks_do_not_outvote_the_last_node"),
         ("KEEP_REMOVED_CLOCK", "test_only_member", "a_slow_clock_that_has_left_does_not_count"),
+        ("AWAIT_NEW_CLOCK", "test_only_member", "keys_with_an_end_need_no_new_member"),
         ("IGNORE_RECORDS", "test_only_member", "a_slow_clock_that_joins_does_not_count"),
         ("TRUST_OWN_CLOCK", "test_expiry", "a_node_that_is_alone_ends_no_key"),
         ("TRUST_SLOW_CLOCK", "test_expiry", "a_node_that_is_alone_ends_no_key"),
