@@ -27,11 +27,12 @@ from typing import TYPE_CHECKING
 
 from dkv import errors
 from dkv._admin import backup_watch
-from dkv._backup import contents, files, restoring
-from dkv._backup.chains import DamageError, Progress, chains_of, no_progress
+from dkv._backup import contents, files, inspection, restoring
+from dkv._backup.chains import DamageError, Progress, chains_of, list_name, no_progress
 from dkv._backup.destination import Destination
-from dkv._backup.history import EPOCH, as_time
+from dkv._backup.history import EPOCH, History, as_time
 from dkv._backup.moment import Moment
+from dkv._backup.options import Options, recorded_notes
 from dkv._backup.planning import Mode, Scope
 from dkv._backup.process import Process
 from dkv._backup.reports import Fall, Restore, Status, Verification
@@ -92,10 +93,12 @@ def _scope(match: Key | None, database: int | None, prefix: Key) -> Scope:
     return Scope(None if match is None else key_bytes(match), database, key_bytes(prefix))
 
 
-def _load(url: Url, at: _At, identity: _File | None, progress: Progress) -> contents.Contents:
+def _load(
+    url: Url, at: _At, identity: _File | None, progress: Progress, scope: Scope
+) -> contents.Contents:
     identities = files.Identities(identity)
     found = contents.find(open_target(url), _time_ms(at), progress)
-    return contents.Contents(found, identities, progress)
+    return contents.Contents(found, identities, progress, scope.selection)
 
 
 def run(
@@ -103,7 +106,7 @@ def run(
     url: Url,
     *,
     every: Seconds = 10.0,
-    keep: Seconds = timedelta(days=7),
+    keep: Seconds | None = None,
     encrypt_to: str | Iterable[str] = (),
     once: bool = False,
     stop: threading.Event | None = None,
@@ -111,21 +114,26 @@ def run(
 ) -> datetime | None:
     """Saves a moment of all databases `every` few seconds, until `stop` is set.
 
-    Returns the last moment that it saved. With `once`, it returns after the first. Moments stay
-    restorable for at least `keep`. `encrypt_to` takes public age keys. The user must be an admin.
+    It then saves a last moment, and returns the time of the latest one that it saved. With `once`,
+    it returns after the first. The user must be an admin.
+
+    Moments stay restorable for at least `keep`, and `encrypt_to` takes public age keys. The archive
+    records both, so later calls can leave them out. A new archive keeps 7 days by default.
 
     Outages of the cluster and the archive are logged to the logger "dkv.backup", and retried.
     Raises `LockedError` if an earlier process still writes to the same archive.
     """
-    if keep is None or every is None:
-        raise TypeError("`every` and `keep` must be numbers of seconds, not None")
+    if every is None:
+        raise TypeError("`every` must be a number of seconds, not None")
     files.zstd()
     process = Process(
         client,
         open_target(url),
-        files.Recipients([encrypt_to] if isinstance(encrypt_to, str) else encrypt_to),
+        Options(
+            files.Recipients([encrypt_to] if isinstance(encrypt_to, str) else encrypt_to),
+            None if keep is None else ttl_milliseconds(keep, "keep") / 1000,
+        ),
         every_s=ttl_milliseconds(every, "every") / 1000,
-        keep_s=ttl_milliseconds(keep, "keep") / 1000,
         once=once,
         stop=stop or threading.Event(),
         progress=progress,
@@ -143,13 +151,23 @@ def end(client: "Client", url: Url) -> None:
 
 
 def status(url: Url) -> Status:
-    """The range of moments in an archive, and its lag. Quick, as it doesn't look for damage."""
+    """The range of moments in an archive, and its lag.
+
+    It is quick, because it relies on the backup process to look for missing files.
+    """
     target = open_target(url)
-    heads = [head for chain in chains_of(target) if (head := chain.last_head())]
-    if not heads:
-        heads = contents.find(target, None, no_progress).heads[-1:]  # its error names the cause
-    histories = [head.history for head in heads if head.history.first_ms] or [heads[0].history]
+    chains = {chain: head for chain in chains_of(target) if (head := chain.last_head())}
+    heads = [*chains.values()]
+    if not heads or [*chains][-1].read(list_name(1)) is None:
+        found = contents.find(target, None, no_progress)  # its error names the cause
+        heads = heads or found.heads[-1:]
+    notes = recorded_notes(heads, files.Notes())
+    damaged = max([notes.damaged, *(earlier.chain for earlier, _ in inspection.gaps(heads))])
+    begun = [head for head in heads if head.history.first_ms]
+    histories = [head.history for head in begun if head.chain > damaged] or [History()]
     oldest_ms, last = histories[0].first_ms, histories[-1]
+    doubtful = (as_time(head.history.first_ms) for head in begun if head.chain <= damaged)
+    packed = sum(size for chain in chains for size in chain.packs().values())
     return Status(
         url=str(target),
         cluster=heads[-1].cluster,
@@ -157,9 +175,11 @@ def status(url: Url) -> Status:
         latest=as_time(last.latest_ms) if oldest_ms else None,
         lag=max(0.0, time.time() - last.latest_ms / 1000) if oldest_ms else math.inf,
         keys=last.keys,
-        size=sum(head.history.size for head in heads),
+        size=packed + sum(head.history.size for head in heads),
         encrypted=bool(heads[-1].recipients),
         falls=tuple(Fall(as_time(ms), a, b) for ms, a, b in last.falls if ms >= oldest_ms),
+        keep=timedelta(seconds=notes.keep_s) or None,
+        damaged_since=next(doubtful, None),
     )
 
 
@@ -248,7 +268,7 @@ def export(
 ) -> Restore:
     """Writes a moment to a file that `dkv import` reads. The options are those of `restore`."""
     scope = _scope(match, database, prefix)
-    with _load(url, at, identity, progress) as loaded:
+    with _load(url, at, identity, progress, scope) as loaded:
         return restoring.export(loaded, scope, None if dry_run else os.fspath(file), progress)
 
 
@@ -256,13 +276,19 @@ def open(
     url: Url,
     *,
     at: _At = None,
+    match: Key | None = None,
     database: int = 0,
     identity: _File | None = None,
     progress: Progress = no_progress,
 ) -> Moment:
-    """Downloads a moment, to read its keys without a cluster. Close it afterwards."""
+    """Downloads a moment, to read its keys without a cluster. Close it afterwards.
+
+    With `match`, it holds only the keys with that pattern, and needs temporary space only for them.
+    """
     database = database_of("", database) or 0
-    return Moment(_load(url, at, identity, progress), database, progress)
+    return Moment(
+        _load(url, at, identity, progress, _scope(match, database, b"")), database, progress
+    )
 
 
 @dataclass(frozen=True)

@@ -31,7 +31,8 @@ class Request(BaseHTTPRequestHandler):
                     if slash
                     else f"<Contents><Key>{name}</Key><Size>{len(data)}</Size></Contents>"
                 )
-        names = [name for name in rows if name > query.get("continuation-token", "")]
+        after = query.get("continuation-token") or query.get("start-after", "")
+        names = [name for name in rows if name > after]
         page = names[: self.server.page_size]
         text = "".join(map(rows.get, page))
         if page != names:

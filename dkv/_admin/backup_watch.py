@@ -26,6 +26,10 @@ LATE_ROUNDS = 3
 MARKER = b"dkv:unfinished-restore"
 """The key that exists while a restore runs, after any prefix. It is never restored itself."""
 
+LOST, GAPS, UNDELETABLE = "lost", "gaps", "undeletable"
+"""Troubles that follow the kind of a report: the latest moment is gone, earlier ones are, and the
+target refuses deletions."""
+
 
 class Watched(NamedTuple):
     """The state of one backup. `url` is empty if only the nodes' metrics were available."""
@@ -35,17 +39,26 @@ class Watched(NamedTuple):
     is_late: bool
     has_moment: bool = True
     time_ms: int = 0
+    troubles: tuple[str, ...] = ()
+
+    @property
+    def name(self) -> str:
+        """The subject of a sentence."""
+        return f"the backup to {printable(os.fsencode(self.url))}" if self.url else "a backup"
 
     def __str__(self) -> str:
-        name = f"the backup to {printable(os.fsencode(self.url))}" if self.url else "a backup"
+        name = self.name
+        if LOST in self.troubles:
+            return f"{name} is late: its archive has vanished or lost files"
         state = f"can restore the data of {duration(self.age_s)} ago"
         if not self.has_moment:
             state = f"began {duration(self.age_s)} ago, and can restore nothing yet"
         return f"{name} lags or has died: it {state}" if self.is_late else f"{name} {state}"
 
 
-def _report(client: "Keys", url: str, time_ms: int, every_s: float, kind: str) -> None:
-    due_ms = time_ms + round(1000 * max(LATE_S, LATE_ROUNDS * every_s))
+def _report(client: "Keys", url: str, time_ms: int, every_s: float, *words: str) -> None:
+    patience_s = 0 if LOST in words else max(LATE_S, LATE_ROUNDS * every_s)
+    due_ms, kind = time_ms + round(1000 * patience_s), " ".join(words)
     _run(
         client, ["HMSET", "settings", BACKUP + os.fsencode(url), f"{time_ms} {due_ms} {kind}"], None
     )
@@ -57,9 +70,9 @@ def begin(client: "Keys", url: str, every_s: float) -> None:
         _report(client, url, int(time.time() * 1000), every_s, "start")
 
 
-def record(client: "Keys", url: str, time_ms: int, every_s: float) -> None:
-    """Reports that the moment `time_ms` is durable in the archive."""
-    _report(client, url, time_ms, every_s, "moment")
+def record(client: "Keys", url: str, time_ms: int, every_s: float, *troubles: str) -> None:
+    """Reports that the moment `time_ms` is durable in the archive or, with LOST, that it was."""
+    _report(client, url, time_ms, every_s, "moment", *troubles)
 
 
 def end(client: "Keys", url: str) -> None:
@@ -74,10 +87,10 @@ def read(client: "Keys", timeout: Seconds | None = None) -> list[Watched]:
     found = []
     for name, value in sorted(_run(client, ["HGETALL", "settings"], timeout).items()):
         if name.startswith(BACKUP):
-            time_ms, due_ms, kind = value.split(b" ", 2)
+            time_ms, due_ms, kind, *troubles = os.fsdecode(value).split(" ")
             url, now = os.fsdecode(name.removeprefix(BACKUP)), time.time()
-            age_s, is_late = now - int(time_ms) / 1000, now > int(due_ms) / 1000
-            found.append(Watched(url, age_s, is_late, kind != b"start", int(time_ms)))
+            age_s, is_late = now - int(time_ms) / 1000, now > int(due_ms) / 1000 or LOST in troubles
+            found.append(Watched(url, age_s, is_late, kind != "start", int(time_ms), (*troubles,)))
     return found
 
 

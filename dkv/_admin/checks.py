@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from dkv import _teams, upgrade
+from dkv._admin import backup_watch
 from dkv._admin.examination import Examination, expiries
 from dkv._views import differences, trouble
 from dkv._views.display import REGISTRY_TROUBLES, duration, listed, percent
@@ -211,6 +212,14 @@ def backups(facts: Examination, fixes: Fixes) -> Findings:
             end = fixes.run("backup end " + (url if one.url else "URL"))
             fix += f" If you ended the backup on purpose, run {end}."
             yield Finding("backups", [], f"{one}.", fix)
+        if backup_watch.UNDELETABLE in one.troubles:
+            message = f"{one.name} cannot delete old chains, so its archive keeps growing."
+            fix = "Allow it to delete files. The log of `dkv backup run` has the error."
+            yield Finding("backups", [], message, fix)
+        if backup_watch.GAPS in one.troubles:
+            message = f"{one.name} has lost files, so some earlier moments cannot be restored."
+            fix = "Make sure that no lifecycle rule or cleanup job deletes files there."
+            yield Finding("backups", [], message, fix, "advice")
     if facts.backups == []:
         fix = fixes.deploy(f"Keep {fixes.run('backup run URL')} running.", " --backup URL")
         yield Finding("backups", [], "the cluster has no continuous backup.", fix, "advice")

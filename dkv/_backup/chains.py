@@ -4,11 +4,14 @@
    and of the previous list, so any beginning of a chain can be checked on its own.
 2. A chain's first moment is later than all moments of the chains before it.
 3. Only files with the names below belong to the archive. Nothing else is ever deleted.
+4. Packs hold only copies. If one is missing or damaged, readers take the files themselves.
 """
 
+import collections
 import contextlib
+import itertools
 import re
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from typing import NamedTuple, TypeAlias
 
 from dkv._backup import files
@@ -22,6 +25,14 @@ AHEAD_FILES = 128
 AHEAD_BYTES = 8 << 20
 """Files are fetched in parallel, in groups of about this size."""
 
+SPAN = 128
+"""The number of steps in a pack."""
+
+UNLISTED = 256 << 10
+"""The assumed size of a list that was too large for its pack."""
+
+DATA = re.compile(r"[0-9a-f]{32}\.data")
+_PACK = re.compile(r"pack-[0-9]{10}\.(lists|data)")
 _FOLDER = re.compile(r"chain-([0-9]{8})")
 _LIST = re.compile(r"[0-9]{10}\.list")
 _OTHER = re.compile(r"[0-9a-f]{32}\.(data|part)")
@@ -50,10 +61,30 @@ class Step(NamedTuple):
     entries: bytes
     page_ids: bytes
 
+    def files(self) -> dict[str, int]:
+        """The names and sizes of its files."""
+        data = {self.head.data: self.head.data_size} if self.head.data else {}
+        return {list_name(self.head.step): self.size} | data
+
+
+def step_name(step: int) -> str:
+    """How the names of a step's files begin, except data files of 0.5.0. Steps count from 1."""
+    return f"{step:010}"
+
 
 def list_name(step: int) -> str:
-    """The file name of a step's list. Steps count from 1."""
-    return f"{step:010}.list"
+    """The file name of a step's list."""
+    return f"{step_name(step)}.list"
+
+
+def spans(steps: int) -> list[range]:
+    """The steps that share a pack. The last range can reach beyond `steps`."""
+    return [range(first, first + SPAN) for first in range(1, steps + 1, SPAN)]
+
+
+def pack_name(span: range, kind: str) -> str:
+    """The file name of the pack with these steps' "lists" or "data"."""
+    return f"pack-{step_name(span[-1])}.{kind}"
 
 
 class Chain:
@@ -62,6 +93,32 @@ class Chain:
     def __init__(self, target: Target, number: int) -> None:
         self.target, self.number = target, number
         self.folder = f"chain-{number:08}"
+        self.written: dict[str, bytes] = {}
+        """Small files that this process has just stored, so that packing need not download them."""
+
+    def files(self, after: str = "", before: str = "~") -> dict[str, int]:
+        """The sizes of the files whose names sort between the two."""
+        return self.target.files(self.folder, after, before)
+
+    def packs(self) -> dict[str, int]:
+        """The names and sizes of its packs."""
+        return self.files("pack-", "pack-~")
+
+    @staticmethod
+    def last_step(names: Collection[str]) -> int:
+        """The last step that these lists and packs prove to have existed, or 0."""
+        steps = [name[:10] for name in names if _LIST.fullmatch(name)]
+        steps += (name[5:15] for name in names if _PACK.fullmatch(name))
+        return int(max(steps, default=0))
+
+    def require(self, wanted: dict[str, int], listed: dict[str, int], whole_ms: int = 0) -> None:
+        """Raises `DamageError` unless files with these names and sizes exist."""
+        for name, size in wanted.items():
+            # A listing can miss a file that is created while it runs.
+            found = listed.get(name) or self.files(name[:-1], f"{name}~").get(name)
+            if found != size:
+                with self.checking(name, whole_ms):
+                    raise ValueError("is missing" if found is None else "has the wrong size")
 
     def read(self, name: str) -> bytes | None:
         """The content of one of its files, or None if it is missing."""
@@ -70,28 +127,51 @@ class Chain:
         except FileNotFoundError:
             return None
 
-    def _read_group(self, names: list[str]) -> Iterator[bytes | None]:
+    def _read_group(self, group: list[str | bytes]) -> Iterator[bytes | None]:
         """The threads end before this returns. A generator must not own them: if its reader fails,
         the garbage collector would join them, which can deadlock."""
         threads = Threads(THREADS)
         try:
-            futures = [threads.submit(self.read, name) for name in names]
+            futures = [threads.submit(self.read, one) for one in group if isinstance(one, str)]
             for one in futures:
                 if one.exception():  # the reader gets the earlier files, and then this error
                     break
         finally:
             threads.shutdown(cancel_futures=True)  # each could wait for a hung server
-        return (one.result() for one in futures)
+        results = (one.result() for one in futures)
+        return (next(results) if isinstance(one, str) else one for one in group)
 
-    def _read_many(self, sizes: Iterable[tuple[str, int]]) -> Iterator[bytes | None]:
-        names, total = [], 0
-        for name, size in sizes:
-            names.append(name)
-            total += size
-            if len(names) == AHEAD_FILES or total >= AHEAD_BYTES:
-                yield from self._read_group(names)
-                names, total = [], 0
-        yield from self._read_group(names)
+    def read_many(self, wanted: Iterable[tuple[str, int | bytes]]) -> Iterator[bytes | None]:
+        """Takes the name of each file with its size, or with its content if that is known."""
+        group: list[str | bytes] = []
+        count = total = 0
+        for name, known in wanted:
+            if isinstance(known, bytes):
+                group.append(known)
+                total += len(known)
+            else:
+                group.append(name)
+                count, total = count + 1, total + known
+            if count == AHEAD_FILES or total >= AHEAD_BYTES:
+                yield from self._read_group(group)
+                group, count, total = [], 0, 0
+        yield from self._read_group(group)
+
+    def _from_packs(
+        self, kind: str, packs: dict[str, int], wanted: list[tuple[int, str, int]]
+    ) -> Iterator[tuple[str, int | bytes]]:
+        """Prepares files for `read_many`. Takes the step, name and size of each, in order."""
+        names = [pack_name(span, kind) for span in spans(wanted[-1][0] if wanted else 0)]
+        groups = collections.defaultdict(list)
+        for step, name, size in wanted:
+            groups[names[(step - 1) // SPAN]].append((name, size))
+        fetched = self.read_many((pack, packs.get(pack, b"")) for pack in groups)
+        for group, data in zip(groups.values(), fetched, strict=True):
+            try:
+                members = files.decode_pack(data or b"")
+            except ValueError:
+                members = {}
+            yield from ((name, members.get(name, size)) for name, size in group)
 
     @contextlib.contextmanager
     def checking(self, name: str, whole_ms: int) -> Iterator[None]:
@@ -103,28 +183,41 @@ class Chain:
             error.whole_ms = whole_ms
             raise error from None
 
-    def steps(self, progress: Progress = no_progress) -> Iterator[Step]:
-        """All steps in order. Raises `DamageError` after the last good one."""
-        sizes = self.target.files(self.folder)
-        last = max((int(name[:10]) for name in sizes if _LIST.fullmatch(name)), default=0)
-        wanted = ((name, sizes.get(name, 0)) for name in map(list_name, range(1, last + 1)))
-        previous, whole_ms = "", 0
-        for number, data in enumerate(self._read_many(wanted), 1):
-            with self.checking(list_name(number), whole_ms):
-                if data is None:
-                    raise ValueError("is missing")
-                head, packed = files.decode_list(data)
-                if (head.chain, head.step, head.previous) != (self.number, number, previous):
-                    raise ValueError("belongs to another chain or archive")
-                entries, page_ids, _ = files.unpack(packed)
-            if head.data and sizes.get(head.data) != head.data_size:
-                # A listing can miss a file that is created while it runs.
-                self._checked(head, self.read(head.data), whole_ms)
-            previous, whole_ms = files.checksum(data), head.time_ms or whole_ms
-            progress("reading lists", number / last, head.history.keys)
-            yield Step(head, previous, len(data), entries, page_ids)
+    def decoded(self, name: str, data: bytes | None, whole_ms: int = 0) -> Step:
+        """Checks one list on its own. Raises `DamageError`."""
+        with self.checking(name, whole_ms):
+            if data is None:
+                raise ValueError("is missing")
+            head, entries, page_ids = files.decode_list(data)
+        return Step(head, files.checksum(data), len(data), entries, page_ids)
 
-    def _checked(self, head: Head, data: bytes | None, whole_ms: int) -> bytes:
+    def steps(self, progress: Progress = no_progress) -> Iterator[Step]:
+        """All steps in order. Raises `DamageError` after the last good one.
+
+        Listing a long chain is slow, so this looks only for the data files after the last pack.
+        """
+        packs = self.packs()
+        packed = self.last_step(packs)
+        sizes = self.files(step_name(packed), "pack-")
+        last = max(packed, self.last_step(sizes))
+        names = enumerate(map(list_name, range(1, last + 1)), 1)
+        wanted = [(number, name, sizes.get(name, UNLISTED)) for number, name in names]
+        fetched = self.read_many(self._from_packs("lists", packs, wanted))
+        previous, whole_ms = "", 0
+        for (number, name, _), data in zip(wanted, fetched, strict=True):
+            step = self.decoded(name, data, whole_ms)
+            head = step.head
+            if (head.chain, head.step, head.previous) != (self.number, number, previous):
+                with self.checking(name, whole_ms):
+                    raise ValueError("belongs to another chain or archive")
+            if number > packed:
+                self.require(step.files(), sizes, whole_ms)
+            previous, whole_ms = step.checksum, head.time_ms or whole_ms
+            progress("reading lists", number / last, head.history.keys)
+            yield step
+
+    def checked(self, head: Head, data: bytes | None, whole_ms: int = 0) -> bytes:
+        """Returns `data` if it is the data file of this step. Raises `DamageError`."""
         with self.checking(head.data, whole_ms):
             if data is None:
                 raise ValueError("is missing")
@@ -134,11 +227,12 @@ class Chain:
 
     def data(self, heads: list[Head]) -> Iterator[tuple[Head, bytes]]:
         """The data files of these steps, as they are stored. Raises `DamageError`."""
-        fetched = self._read_many((head.data, head.data_size) for head in heads if head.data)
+        wanted = [(head.step, head.data, head.data_size) for head in heads if head.data]
+        fetched = self.read_many(self._from_packs("data", self.packs(), wanted))
         whole_ms = 0
         for head in heads:
             if head.data:
-                yield head, self._checked(head, next(fetched), whole_ms)
+                yield head, self.checked(head, next(fetched), whole_ms)
             whole_ms = head.time_ms or whole_ms
 
     def check(self, progress: Progress, heads: list[Head] | None = None) -> None:
@@ -148,10 +242,7 @@ class Chain:
             progress("checking", head.step / len(heads), head.history.keys)
 
     def last_head(self) -> Head | None:
-        """The last readable header, by binary search: listing a long chain is slow on S3.
-
-        If lists are missing, this may be one before the gap.
-        """
+        """The last readable header, by binary search: listing a long chain is slow on S3."""
         present, absent = 0, 1
         while self.read(list_name(absent)) is not None:
             present, absent = absent, 2 * absent
@@ -160,9 +251,10 @@ class Chain:
                 absent = middle
             else:
                 present = middle
-        for number in range(present, 0, -1):
-            with contextlib.suppress(ValueError):
-                return files.decode_list(self.read(list_name(number)) or b"")[0]
+        after_gap = sorted(filter(_LIST.fullmatch, self.files(step_name(absent), "00~")))
+        for name in itertools.chain(reversed(after_gap), map(list_name, range(present, 0, -1))):
+            with contextlib.suppress(DamageError):
+                return self.decoded(name, self.read(name)).head
         return None
 
     def delete(self) -> bool:
@@ -170,11 +262,11 @@ class Chain:
 
         Returns whether there was anything to delete.
         """
-        names = sorted(self.target.files(self.folder), reverse=True)
-        lists, others = ([*filter(kind.fullmatch, names)] for kind in (_LIST, _OTHER))
-        self.target.delete(self.folder, lists)
-        self.target.delete(self.folder, others)
-        return bool(lists or others)
+        names = sorted(self.files(), reverse=True)
+        groups = [[*filter(kind.fullmatch, names)] for kind in (_PACK, _LIST, _OTHER)]
+        for group in groups:
+            self.target.delete(self.folder, group)
+        return any(groups)
 
 
 def chains_of(target: Target) -> list[Chain]:

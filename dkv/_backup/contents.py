@@ -3,9 +3,10 @@
 import contextlib
 import math
 import time
-from collections.abc import Iterator
-from typing import NamedTuple
+from collections.abc import Callable, Iterator
+from typing import NamedTuple, TypeAlias
 
+from dkv import _core
 from dkv._backup import files, saved
 from dkv._backup.chains import Chain, DamageError, Progress, chains_of
 from dkv._backup.files import Head, Identities
@@ -21,6 +22,9 @@ from dkv.errors import InvalidArgumentError, PreconditionError
 
 SKEW_MS = 60_000
 """A time that is further ahead of this machine's clock and of all moments is a mistake."""
+
+Selection: TypeAlias = Callable[[int, bytes], bool]
+"""Whether the key with this database and name is wanted."""
 
 
 class Found(NamedTuple):
@@ -71,9 +75,19 @@ def with_advice(error: DamageError, chain: Chain) -> DamageError:
     return error
 
 
+def _lost_moments(last: Head, later: Chain) -> DamageError | None:
+    """An error unless the chain `later` directly follows the moment `last`."""
+    if not (head := later.last_head()) or head.notes.follows_ms <= last.time_ms:
+        return None
+    return DamageError(
+        f"the archive has lost the moments before {time_text(head.history.first_ms)}; for the last "
+        f"moment before the damage, use --at {time_text(last.time_ms)}"
+    )
+
+
 def find(target: Target, at_ms: int | None, progress: Progress) -> Found:
     """The last moment at or before `at_ms`. Fails if damage may be hiding a later one."""
-    damage, oldest_ms = None, 0
+    damage, oldest_ms, later = None, 0, None
     for chain in reversed(chains_of(target)):
         try:
             found, next_ms = replay(chain, math.inf if at_ms is None else at_ms, progress)
@@ -84,6 +98,8 @@ def find(target: Target, at_ms: int | None, progress: Progress) -> Found:
             continue
         if next_ms:  # so all moments of the later chains are too late
             damage, oldest_ms = None, next_ms
+        elif later and found.heads:
+            damage = damage or _lost_moments(found.heads[-1], later)
         if found.heads and not damage:
             now_ms = max(time.time_ns() // 1_000_000, oldest_ms, found.heads[-1].time_ms)
             if at_ms is not None and at_ms > now_ms + SKEW_MS:
@@ -94,6 +110,7 @@ def find(target: Target, at_ms: int | None, progress: Progress) -> Found:
             return found
         if found.heads:
             break
+        later = chain if next_ms else later
     if oldest_ms and not damage:
         raise PreconditionError(
             f"{target} doesn't reach back that far: its oldest moment is {time_text(oldest_ms)}"
@@ -104,7 +121,15 @@ def find(target: Target, at_ms: int | None, progress: Progress) -> Found:
 class Contents(Closing):
     """The records of a moment. Their checksums and their sum have been checked."""
 
-    def __init__(self, found: Found, identities: Identities, progress: Progress) -> None:
+    def __init__(
+        self,
+        found: Found,
+        identities: Identities,
+        progress: Progress,
+        only: Selection | None = None,
+    ) -> None:
+        """With `only`, other keys take no temporary space. The ledger still has them."""
+        self._identities, self._only = identities, only
         self.head, self.ledger, self._chain = found.heads[-1], found.ledger, found.chain
         identities.check(self.head.recipients)
         self.state = State({}, {})
@@ -116,21 +141,40 @@ class Contents(Closing):
         with contextlib.ExitStack() as on_error:
             on_error.callback(self.close)
             try:
-                self._load(found.heads, identities, progress)
+                self._load(found.heads, progress)
             except DamageError as error:
                 raise with_advice(error, found.chain) from None
             on_error.pop_all()
 
-    def _load(self, heads: list[Head], identities: Identities, progress: Progress) -> None:
-        seen = Ledger()
+    def _sections(self, head: Head, data: bytes) -> tuple[bytes, bytes, bytes]:
+        return files.unpack(self._identities.decrypt(data) if head.recipients else data)
+
+    def _chosen(self, records: bytes, tokens: set[bytes]) -> bytes:
+        """The wanted records. Adds the tokens of those that have pages."""
+        if not self._only:
+            return records
+        chosen = Ledger()
+        for one in saved.records_in(records):
+            if self._only(one.database, one.key):
+                chosen.apply(self.ledger.entry(one.key, one.database) or b"")
+                if one.type >= saved.ROOT:
+                    tokens.add(_core.key_hash(one.key, one.database)[0].to_bytes(8, "little"))
+        return chosen.select(records, Ledger())
+
+    def _load(self, heads: list[Head], progress: Progress) -> None:
+        """Pages come before their key's name, so a selection reads their files a second time."""
+        seen, wanted = Ledger(), set[bytes]()
+        postponed: dict[int, set[bytes]] = {}
         for head, data in self._chain.data(heads):
             with self._chain.checking(head.data, 0):
-                plain = identities.decrypt(data) if head.recipients else data
-                records, pages, state = files.unpack(plain)
-                if current := self.ledger.select(records, seen):
+                records, pages, state = self._sections(head, data)
+                if current := self._chosen(self.ledger.select(records, seen), wanted):
                     self.chunks.add(current)
                 for page_id, page in saved.pages_in(pages):
-                    self._page_index[page_id] = self._pages.add(page)
+                    if self._only:
+                        postponed.setdefault(head.step, set()).add(page_id[:8])
+                    else:
+                        self._page_index[page_id] = self._pages.add(page)
                 if state:
                     self.state = State.decode(state)
             progress("reading data", head.history.size / self.head.history.size, len(seen))
@@ -139,6 +183,12 @@ class Contents(Closing):
                 f"the archive is damaged: the records in {self._chain.folder} don't add up to the "
                 f"moment {time_text(self.head.time_ms)}"
             )
+        again = [one for one in heads if not wanted.isdisjoint(postponed.get(one.step, ()))]
+        for number, (head, data) in enumerate(self._chain.data(again), 1):
+            for page_id, page in saved.pages_in(self._sections(head, data)[1]):
+                if page_id[:8] in wanted:
+                    self._page_index[page_id] = self._pages.add(page)
+            progress("reading large values", number / len(again), len(wanted))
 
     def close(self) -> None:
         """Deletes the temporary files."""
@@ -152,12 +202,12 @@ class Contents(Closing):
     def records(self, phase: str, progress: Progress) -> Iterator[Record]:
         """The keys that existed at the moment, as they were saved."""
         count, time_ms = 0, self.head.time_ms
-        for chunk in self.chunks:
+        for number, chunk in enumerate(self.chunks, 1):
             for record in saved.records_in(chunk):
                 count += 1
                 if not 0 < record.expires_ms <= time_ms:
                     yield record
-            progress(phase, count / len(self.ledger), count)
+            progress(phase, number / len(self.chunks), count)
 
     def completed(self, record: Record) -> Record | None:
         """The record with its whole value. None if an import had written only a part of it."""

@@ -4,6 +4,7 @@ Decoders raise `ValueError` for damage; the caller knows which file it was.
 """
 
 import hashlib
+import io
 import json
 import os
 import re
@@ -22,12 +23,43 @@ FORMAT = 1
 SIZE_MAX = 16 << 20
 """The limit of a file's content, before compression."""
 
+SMALL = 64 << 10
+"""Files up to this size are copied into packs."""
+
 _LENGTHS = struct.Struct("<II")
 _LIST = re.compile(rb"([0-9a-f]{64})\n(dkv backup (\d{1,9})\n(.*))", re.DOTALL)
 
 
+class Notes(NamedTuple):
+    """The third section of a list, which dkv 0.5.0 leaves empty and ignores."""
+
+    keep_s: float = 0
+    """The retention; 0 if none is recorded."""
+
+    caches: bool = True
+    """The extent: whether the keys of caches are saved."""
+
+    revision: int = 0
+    """Counts the changes of these two."""
+
+    damaged: int = 0
+    checked: int = 0
+    """The last chain that was found damaged, and the last that retention has read back."""
+
+    follows_ms: int = 0
+    """The last moment before this chain."""
+
+    tally: int = 0
+    """That of the chain's data files so far."""
+
+
+def tally(names: Iterable[str], start: int = 0) -> int:
+    """Sums up the names of data files, in any order."""
+    return sum((int(name[20:32], 16) for name in names if name), start) % 2**48
+
+
 class Head(NamedTuple):
-    """The JSON line of a list."""
+    """The JSON line of a list, and its notes."""
 
     cluster: str
     chain: int
@@ -42,6 +74,7 @@ class Head(NamedTuple):
     time_ms: int = 0
     sum: str = ""
     started_us: int = 0
+    notes: Notes = Notes()
 
 
 def checksum(data: bytes) -> str:
@@ -76,15 +109,17 @@ def unpack(data: bytes) -> tuple[bytes, bytes, bytes]:
     return joined[_LENGTHS.size : middle], joined[middle:end], joined[end:]
 
 
-def encode_list(head: Head, packed: bytes) -> bytes:
-    """`packed` holds the entries and the page ids."""
+def encode_list(head: Head, entries: bytes, page_ids: bytes) -> bytes:
+    """The content of a list."""
     fields = head._asdict() | {"history": head.history._asdict()}
+    notes = json.dumps(fields.pop("notes")._asdict(), separators=(",", ":"))
+    packed = pack(entries, page_ids, notes.encode())
     line = json.dumps(fields, separators=(",", ":")).encode()
     content = b"dkv backup %d\n%s\n%s" % (FORMAT, line, packed)
     return checksum(content).encode() + b"\n" + content
 
 
-def decode_list(data: bytes) -> tuple[Head, bytes]:
+def decode_list(data: bytes) -> tuple[Head, bytes, bytes]:
     """The opposite of `encode_list`."""
     if not (found := _LIST.match(data)) or checksum(found[2]).encode() != found[1]:
         raise ValueError("has the wrong checksum")
@@ -94,11 +129,30 @@ def decode_list(data: bytes) -> tuple[Head, bytes]:
             f"{FORMAT}; use the later version of dkv that wrote it"
         )
     line, _, packed = found[4].partition(b"\n")
+    entries, page_ids, third = unpack(packed)
     try:
-        fields = json.loads(line)
-        return Head(**fields | {"history": History(**fields["history"])}), packed
+        fields, notes = json.loads(line), json.loads(third or b"{}")
+        fields["notes"] = Notes(**{name: notes[name] for name in Notes._fields if name in notes})
+        return Head(**fields | {"history": History(**fields["history"])}), entries, page_ids
     except (ValueError, TypeError, KeyError):
         raise ValueError("has a malformed header") from None
+
+
+def encode_pack(members: dict[str, bytes]) -> bytes:
+    """Takes the names and contents of small files."""
+    index = json.dumps({name: len(content) for name, content in members.items()})
+    packed = pack(index.encode(), b"".join(members.values()))
+    return checksum(packed).encode() + b"\n" + packed
+
+
+def decode_pack(data: bytes) -> dict[str, bytes]:
+    """The opposite of `encode_pack`."""
+    wanted, _, packed = data.partition(b"\n")
+    if checksum(packed).encode() != wanted:
+        raise ValueError("has the wrong checksum")
+    index, joined, _ = unpack(packed)
+    contents = io.BytesIO(joined)
+    return {name: contents.read(size) for name, size in json.loads(index).items()}
 
 
 class Recipients:

@@ -9,7 +9,7 @@ from dkv import errors
 from dkv._admin.backup_watch import MARKER as MARKER
 from dkv._backup import likeness, saved
 from dkv._backup.chains import Progress
-from dkv._backup.contents import Contents
+from dkv._backup.contents import Contents, Selection
 from dkv._backup.destination import Columns, Destination
 from dkv._backup.reports import Restore
 from dkv._backup.rounds import Ledger, compare
@@ -56,6 +56,11 @@ class Scope:
     def has(self, database: int, name: bytes) -> bool:
         """Whether it covers the key that has this name in the archive."""
         return self.database in (None, database) and self._matches(name) and name != MARKER
+
+    @property
+    def selection(self) -> Selection | None:
+        """Which keys to load from the archive; None for all."""
+        return None if self.match is None and self.database is None else self.has
 
     def renamed(self, name: bytes) -> bytes:
         """The name with the prefix."""

@@ -2,13 +2,18 @@
 
 The calling thread saves moments to the current chain. A second thread does the long jobs, so that
 they add no lag: it deletes old chains, and fills the next chain until that has caught up. The
-calling thread then switches to it and writes its first moment.
+calling thread then switches to it and writes its first moment. A third thread watches the
+chain's oldest files, and a fourth looks for other missing files and writes packs.
+
+Whenever the archive is not as expected, these threads end, and the process opens it again.
 """
 
 import contextlib
+import math
+import shlex
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
 from typing import TYPE_CHECKING
 
@@ -16,12 +21,17 @@ from dkv import errors
 from dkv._admin import backup_watch
 from dkv._backup import retrying
 from dkv._backup.chains import Chain, DamageError, Progress, chains_of
-from dkv._backup.files import Recipients
-from dkv._backup.history import time_text
-from dkv._backup.retention import Retention, log
+from dkv._backup.files import Head, Notes, Recipients
+from dkv._backup.history import History, time_text
+from dkv._backup.inspection import Inspector, log
+from dkv._backup.options import Options, recorded_notes
+from dkv._backup.packing import Packer
+from dkv._backup.retention import Retention
 from dkv._backup.state import cluster_of
 from dkv._backup.targets import Target
-from dkv._backup.writer import Job, RivalError, Writer, rival
+from dkv._backup.writer import LASTING, Job, RivalError, Writer, rival
+from dkv._views.display import duration
+from dkv._views.report import counted
 
 if TYPE_CHECKING:
     from dkv.client import Client
@@ -36,11 +46,22 @@ RACES = 10
 REMIND_S = 60.0
 """How often the log repeats a warning."""
 
+BASE_S = 15.0
+INSPECTION_S = 1800.0
+"""How often the process looks for the current chain's oldest files, and for all files."""
+
+LAST_S = 20.0
+"""How long it tries to save a last moment. It also gives up after ATTEMPTS failures in a row."""
+
 _POLL_S = 0.1
 
 
 class _StoppedError(Exception):
-    """Unwinds a thread when the process is stopping."""
+    """Unwinds a thread when the process is stopping, or must open the archive again."""
+
+
+class VanishedError(OSError):
+    """An archive that had moments has no chain."""
 
 
 class Process:
@@ -50,21 +71,36 @@ class Process:
         self,
         client: "Client",
         target: Target,
-        recipients: Recipients,
+        options: Options,
         *,
         every_s: float,
-        keep_s: float,
         once: bool,
         stop: threading.Event,
         progress: Progress,
     ) -> None:
         self._target, self._once, self._stop, self._progress = target, once, stop, progress
         started_us = 0 if once else time.time_ns() // 1000
+        self._options, self._notes = options, Notes()
         self._job = Job(
-            client, recipients, every_s, self._is_stopped, self._retry_after, started_us
+            client,
+            options.recipients,
+            self._next_notes,
+            every_s,
+            self._is_stopped,
+            self._retry_after,
+            started_us,
         )
-        self._retention = Retention(target, keep_s)
-        self._is_ending = False
+        self._inspector = Inspector(target)
+        self._retention = Retention(target, self._inspector)
+        self._is_ending = self._is_watched = self._has_reported_loss = False
+        self._deadline = math.inf
+        self._inspection_due = 0.0
+        self._known_ms = 0
+        """The last moment that the archive is known to have had."""
+
+        self._numbers: set[int] = set()
+        """Of the chains that have, or had, moments and are still there."""
+
         self._highest = 0
         """The number of the last chain. If a later one appears, it is another process's."""
 
@@ -72,27 +108,36 @@ class Process:
         self._successor: Writer | None = None
         self._maintainer: threading.Thread | None = None
         self._failures = self._lost_races = 0
-        self._warned: dict[type, float] = {}
+        self._warned: dict[tuple[str, type], float] = {}
         self.latest_ms = 0
         """The last moment that this process has saved."""
 
     def run(self) -> None:
-        """Returns when `stop` is set or, with `once`, after one moment."""
-        with contextlib.suppress(_StoppedError), retrying.until(self._stop):
-            self._writer = self._open()
-            if self._once:
-                self._run_once(self._writer)
-                return
-            self._report(None)
-            while True:
-                self._follow()
-                del self._writer  # frees its ledger
-                self._writer = self._reopen()
+        """Returns after the first moment that began when `stop` was set; with `once`, after any."""
+        try:
+            with retrying.until(self._stop):
+                if self._once:
+                    self._run_once()
+                else:
+                    self._run_until_stopped()
+        except _StoppedError:
+            if not self._once:
+                since = f" since {time_text(self._known_ms)}" if self._known_ms else ""
+                log.warning("stopped without a last moment: the writes%s are not saved", since)
+
+    def _next_notes(self) -> Notes:
+        return self._notes._replace(
+            damaged=self._inspector.damaged, checked=self._retention.checked
+        )
 
     # ---- waiting and failing ----
 
     def _is_stopped(self) -> bool:
-        return self._is_ending or self._stop.is_set()
+        if self._is_ending or not self._stop.is_set():
+            return self._is_ending
+        if self._deadline == math.inf:
+            self._failures, self._deadline = 0, time.monotonic() + LAST_S
+        return self._once or self._failures >= ATTEMPTS or time.monotonic() > self._deadline
 
     def _check_stop(self, *_: object) -> None:
         if self._is_stopped():
@@ -102,14 +147,14 @@ class Process:
         self._check_stop()
         self._progress(phase, share, keys)
 
-    def _wait_until(self, due: float) -> None:
-        while not self._is_stopped() and (left := due - time.monotonic()) > 0:
+    def _wait_until(self, due: float, is_over: Callable[[], bool] = lambda: False) -> None:
+        while not (self._is_stopped() or is_over()) and (left := due - time.monotonic()) > 0:
             time.sleep(min(left, _POLL_S))
         self._check_stop()
 
     def _warn(self, what: str, error: Exception) -> None:
-        if (now := time.monotonic()) >= self._warned.get(type(error), now):
-            self._warned[type(error)] = now + REMIND_S
+        if (now := time.monotonic()) >= self._warned.get((what, type(error)), now):
+            self._warned[what, type(error)] = now + REMIND_S
             log.warning("%s: %s", what, error)
 
     def _failed(self, error: Exception) -> None:
@@ -136,35 +181,95 @@ class Process:
 
     # ---- choosing the chain ----
 
-    def _open(self) -> Writer:
-        """Continues the last chain that has a moment, if possible."""
-        chains, cluster = chains_of(self._target), cluster_of(self._job.client)
-        heads = {chain.number: head for chain in chains if (head := chain.last_head())}
-        for head in heads.values():
+    def _recall(self) -> None:
+        """Asks the cluster what the archive should hold, as a share may be missing after a boot."""
+        while True:
+            try:
+                reported_ms = backup_watch.latest_ms(self._job.client, str(self._target))
+                break
+            except LASTING:  # the first round explains these
+                return
+            except errors.Error as error:
+                self._job.client._native.epoch()  # raises if the client is closed
+                self._failed(error)
+                self._wait_until(time.monotonic() + min(RETRY_S, self._job.every_s))
+        if self._is_watched and not reported_ms:  # after `dkv backup end`
+            self._known_ms = 0
+        self._known_ms, self._is_watched = max(self._known_ms, reported_ms), bool(reported_ms)
+
+    def _chains(self) -> list[Chain]:
+        if (chains := chains_of(self._target)) or not self._known_ms:
+            return chains
+        raise VanishedError(
+            f"the archive at {self._target} has vanished; mount it again, or run `dkv backup end "
+            f"{shlex.quote(str(self._target))}` to begin a new one there"
+        )
+
+    def _adopt(self, heads: list[Head], *, is_new: bool) -> None:
+        """Takes over what the archive has recorded, unless an option says otherwise."""
+        cluster = cluster_of(self._job.client)
+        for head in heads:
             if head.cluster != cluster:
                 raise errors.PreconditionError(
                     f"{self._target} is the archive of another cluster ({head.cluster}, not "
                     f"{cluster}); give each cluster its own path"
                 )
-            if head.recipients and not self._job.recipients.names:
-                raise errors.PreconditionError(
-                    f"{self._target} is encrypted: pass --encrypt-to, or use another path"
-                )
-        self._highest, self._successor = chains[-1].number if chains else 0, None
-        usable: list[Writer] = []
+            if head.recipients and not self._options.recipients.names:
+                self._job = self._job._replace(recipients=Recipients(head.recipients))
+        old = recorded_notes(heads, self._next_notes())
+        new = self._notes = self._options.notes(old, may_default=is_new or not self._once)
+        self._retention.keep_s, self._retention.checked = new.keep_s, new.checked
+        self._inspector.damaged = new.damaged
+        if not new.keep_s:
+            log.info("the archive has recorded no retention, so nothing is deleted without --keep")
+        elif old.keep_s not in (0, new.keep_s):
+            log.info("--keep changes from %s to %s", duration(old.keep_s), duration(new.keep_s))
+
+    def _open(self) -> Writer:
+        """Continues the last chain that has a moment, if possible."""
+        self._recall()
+        try:
+            chains = self._chains()
+        except VanishedError:
+            self._report_loss()
+            raise
+        heads = {chain.number: head for chain in chains if (head := chain.last_head())}
+        self._adopt([*heads.values()], is_new=not heads)
+        self._numbers = {number for number, head in heads.items() if head.history.first_ms}
+        history = heads[max(self._numbers)].history if self._numbers else History()
+        if history.latest_ms < self._known_ms and self._chains():
+            why = f"{self._target} has lost its latest moment, {time_text(self._known_ms)}"
+            self._inspector.condemn(max(self._numbers, default=0), why)
+        self._known_ms = max(self._known_ms, history.latest_ms)
+        if self._once:
+            self._inspector.inspect_all(self._check_stop)
+        self._highest = max(self._highest, self._inspector.damaged, *(one.number for one in chains))
+        writer = self._resume(chains, heads)
+        if max(self._numbers, default=0) <= self._inspector.damaged:
+            self._report_loss()
+        writer = writer or self._new_chain()
+        if not writer.history.first_ms:
+            writer.succeed(history, self._known_ms)
+        return writer
+
+    def _resume(self, chains: list[Chain], heads: dict[int, Head]) -> Writer | None:
+        """The writer for moments. A later chain without any becomes its successor."""
+        self._successor = unfinished = None
         for chain in reversed(chains[-2:]):
-            head = heads.get(chain.number)
-            if head and head.recipients != self._job.recipients.names:
+            head, writer = heads.get(chain.number), None
+            has_same_keys = not head or head.recipients == self._job.recipients.names
+            if has_same_keys and chain.number > self._inspector.damaged:
+                with self._inspector.watching(chain):
+                    loaded = Writer(chain, self._job, self._show)
+                    loaded.check_base()
+                    writer = loaded
+            if not writer:
                 break
-            try:
-                usable.append(Writer(chain, self._job, self._show))
-            except DamageError as error:
-                log.warning("%s; a new chain replaces this one", error)
-                break
-            if usable[-1].history.first_ms:
-                self._successor = usable[0] if len(usable) > 1 else None
-                return usable[-1]
-        return usable[0] if usable else self._new_chain()
+            if writer.history.first_ms:
+                self._successor = unfinished
+                return writer
+            unfinished = unfinished or writer
+        return unfinished
 
     def _reopen(self) -> Writer:
         while True:
@@ -180,7 +285,9 @@ class Process:
         writer = Writer(chain, self._job, self._check_stop)
         if writer.history.size:
             raise rival(chain)
+        self._chains()  # raises if the archive has vanished
         self._highest = chain.number
+        self._target.make(chain.folder)
         log.info("copying all keys to %s/%s", self._target, chain.folder)
         return writer
 
@@ -188,9 +295,11 @@ class Process:
         """Also waits for an unreachable target, before a round would take a snapshot."""
         while True:
             try:
-                for chain in chains_of(self._target):
+                chains = chains_of(self._target)
+                for chain in chains:
                     if chain.number > self._highest:
                         raise rival(chain)
+                self._numbers &= {chain.number for chain in chains}
                 return writer.is_in_place()
             except OSError as error:
                 self._retry_after(error)
@@ -203,78 +312,154 @@ class Process:
         size = writer.history.size
         time_ms, error, covered = writer.save(self._progress)
         keys, was_delayed = len(writer.ledger), self._failures > 0
+        amount = counted(keys, "key", "keys")
         if writer.history.size > size:
             self._failures = self._lost_races = 0
         if time_ms:
-            self.latest_ms = time_ms
-            self._report(time_ms)
+            self.latest_ms = self._known_ms = time_ms
+            self._numbers.add(writer.chain.number)
+            self._report(time_ms, *self._troubles())
             if is_first or was_delayed:
-                log.info("saved the moment %s, with %s keys", time_text(time_ms), f"{keys:,}")
+                log.info("saved the moment %s, with %s", time_text(time_ms), amount)
         else:
             self._check_stop()
             if error:
                 self._failed(error)
             else:
-                log.info("copying: %.0f %%, %s keys", 100 * covered, f"{keys:,}")
+                log.info("copying: %.0f %%, %s", 100 * covered, amount)
         self._progress("saved" if time_ms else "copying", covered, keys)
         return bool(time_ms)
 
-    def _report(self, time_ms: int | None) -> None:
+    def _troubles(self) -> Iterator[str]:
+        if self._retention.is_refused:
+            yield backup_watch.UNDELETABLE
+        if max(self._numbers) <= self._inspector.damaged:
+            yield backup_watch.LOST
+        elif max(min(self._numbers), self._retention.oldest) <= self._inspector.damaged:
+            yield backup_watch.GAPS
+
+    def _report_loss(self) -> None:
+        if self._known_ms and not self._has_reported_loss:
+            self._report(self._known_ms, backup_watch.LOST)
+
+    def _report(self, time_ms: int | None, *troubles: str) -> None:
         """Tells the cluster about a durable moment or the start, so that it can raise an alert."""
         if self._once:
             return
         try:
             if time_ms:
-                backup_watch.record(self._job.client, str(self._target), time_ms, self._job.every_s)
+                backup_watch.record(
+                    self._job.client, str(self._target), time_ms, self._job.every_s, *troubles
+                )
+                self._is_watched, self._has_reported_loss = True, backup_watch.LOST in troubles
             else:
                 backup_watch.begin(self._job.client, str(self._target), self._job.every_s)
         except errors.Error as error:
             self._warn("cannot report the backup's progress to the cluster", error)
 
-    def _run_once(self, writer: Writer) -> None:
+    def _run_once(self) -> None:
+        writer = self._open()
         self._prune()
         if self._successor or self._retention.needs_successor(writer.chain, writer.history):
             successor = self._successor or self._new_chain()
-            successor.succeed(writer)
+            successor.succeed(writer.history)
             writer = successor
         while not self._save(writer):
             self._wait_until(writer.due)
+        with self._warning("cannot write packs"), self._inspector.watching(writer.chain):
+            Packer(writer.chain).catch_up(writer.steps, self._show)
+
+    def _run_until_stopped(self) -> None:
+        try:
+            self._writer = self._open()
+        except VanishedError:
+            self._writer = self._reopen()
+        self._report(None)
+        while not self._follow():
+            del self._writer  # frees its ledger
+            self._writer = self._reopen()
+        log.info("stopped after saving the last moment, %s", time_text(self.latest_ms))
 
     @contextlib.contextmanager
-    def _second_thread(self) -> Iterator[ThreadPoolExecutor]:
-        thread = retrying.Threads(1, "dkv backup")
+    def _other_threads(self) -> Iterator[ThreadPoolExecutor]:
+        threads = retrying.Threads(3, "dkv backup")
         try:
-            yield thread
+            yield threads
         finally:
             self._is_ending = True
-            thread.shutdown(cancel_futures=True)
+            threads.shutdown(cancel_futures=True)
             self._is_ending = False
 
-    def _follow(self) -> None:
-        """Saves moments. Returns if the ledger no longer matches the archive."""
+    def _follow(self) -> bool:
+        """Saves moments. Returns True after the last one, and False to open the archive again."""
         try:
-            with self._second_thread() as thread:
-                caught_up: Future[Writer] = thread.submit(self._maintain)
+            with self._other_threads() as threads:
+                caught_up: Future[Writer] = threads.submit(self._maintain)
+                watchers = threads.submit(self._watch_base), threads.submit(self._inspect_and_pack)
                 while self._is_in_place(self._writer):
                     if caught_up.done():
-                        caught_up.result().succeed(self._writer)
+                        caught_up.result().succeed(self._writer.history)
                         self._writer, self._successor = caught_up.result(), None
-                        caught_up = thread.submit(self._maintain)
-                    self._save(self._writer)
-                    self._wait_until(self._writer.due)
+                        caught_up = threads.submit(self._maintain)
+                    for failed in filter(Future.done, watchers):
+                        failed.result()
+                    if not self._stop.is_set():
+                        self._save(self._writer)
+                        self._wait_until(self._writer.due, self._stop.is_set)
+                    elif self._save(self._writer):
+                        self._writer.check_base()
+                        return True
+                    else:
+                        self._wait_until(self._writer.due)
+            self._inspection_due = 0.0
             log.warning("files have disappeared from %s; reading it again", self._target)
+        except (_StoppedError, DamageError):
+            self._check_stop()
         except RivalError as error:
             self._lost_race(error)
-        except OSError as error:  # of a temporary file
+        except OSError as error:  # of a temporary file, or a vanished folder
             self._retry_after(error)
+        return False
 
-    # ---- the second thread ----
+    # ---- the other threads ----
+
+    @contextlib.contextmanager
+    def _warning(self, what: str) -> Iterator[None]:
+        try:
+            yield
+        except OSError as error:
+            self._warn(what, error)
+
+    def _watch_base(self) -> None:
+        """Interrupts all threads when the current chain is gone, or any finds it damaged."""
+
+        def is_damaged() -> bool:
+            return self._writer.chain.number <= self._inspector.damaged
+
+        with contextlib.suppress(DamageError):  # `_open` finds it again
+            while not is_damaged():
+                self._wait_until(time.monotonic() + BASE_S, is_damaged)
+                with self._warning("cannot look for missing files"):
+                    self._writer.check_base()
+        self._is_ending = True
+
+    def _inspect_and_pack(self) -> None:
+        packer = None
+        while True:
+            if (now := time.monotonic()) >= self._inspection_due:
+                with self._warning("cannot look for missing files"):
+                    self._inspector.inspect_all(self._check_stop)
+                    self._inspection_due, packer = now + INSPECTION_S, None
+            writer = self._writer
+            with self._warning("cannot write packs"), self._inspector.watching(writer.chain):
+                if not packer or packer.chain is not writer.chain:
+                    packer = Packer(writer.chain)
+                packer.catch_up(writer.steps, self._check_stop)
+            self._wait_until(time.monotonic() + min(BASE_S, self._job.every_s))
 
     def _prune(self) -> None:
-        try:
+        with self._warning("cannot delete old chains"):
             self._retention.prune(self._check_stop)
-        except OSError as error:
-            self._warn("cannot delete old chains", error)
 
     def _maintain(self) -> Writer:
         """Deletes old chains until a new one is due. Returns that one when it has caught up."""

@@ -56,6 +56,11 @@ class Status:
 
     encrypted: bool
     falls: tuple[Fall, ...]
+    keep: timedelta | None = None
+    """The recorded retention. Archives of dkv 0.5.0 have none."""
+
+    damaged_since: datetime | None = None
+    """Set if files are lost: from this moment until `oldest`, only some can be restored."""
 
     def __str__(self) -> str:
         rows: list[tuple[str, object]] = [("archive", self.url), ("cluster", self.cluster)]
@@ -64,6 +69,10 @@ class Status:
             rows += [("latest moment", _with_age(self.latest)), ("keys", self.keys)]
         else:
             rows += [("latest moment", "none: the first copy is incomplete")]
+        if self.damaged_since:
+            since = time_text(self.damaged_since)
+            rows += [("earlier moments", f"since {since}, but some of them have lost files")]
+        rows += [("retention", str(self.keep or "not recorded").removesuffix(", 0:00:00"))]
         rows += [("size", display.size(self.size) + ", encrypted" * self.encrypted)]
         identity = " --identity FILE" * self.encrypted
         return _table(rows) + "".join(

@@ -90,7 +90,7 @@ class Restoration:
                 f"{target} is the archive of another cluster ({head.cluster}, not {cluster}); to "
                 "overwrite this cluster with it, add --other-cluster"
             )
-        with Contents(found, identities, self.progress) as contents:
+        with Contents(found, identities, self.progress, self.scope.selection) as contents:
             with self._planned(contents, resumed_ms) as first:
                 asked = time.monotonic()
                 if not approve(first.report):

@@ -1,29 +1,40 @@
-"""Decides when a new chain begins, and deletes old ones. Nothing is ever compacted."""
+"""Decides when a new chain begins, and deletes old ones."""
 
-import logging
 import time
 
-from dkv._backup.chains import Chain, DamageError, Progress, chains_of
+from dkv._backup.chains import Chain, Progress, chains_of
 from dkv._backup.history import History
+from dkv._backup.inspection import Inspector, log
 from dkv._backup.targets import Target
 
 CHANGES_MIN = 64 << 20
 """A chain is not replaced for its size until its changes take this many bytes."""
 
-log = logging.getLogger("dkv.backup")
+PAUSE_S = 1.0
+PAUSE_MAX_S = 3600.0
+"""The pause after a failed deletion doubles each time."""
 
 
 class Retention:
-    """Keeps every moment of the last `keep_s` seconds restorable."""
+    """Keeps every moment of the last `keep_s` seconds restorable; with 0, all moments."""
 
-    def __init__(self, target: Target, keep_s: float) -> None:
-        self._target, self._keep_s = target, keep_s
+    def __init__(self, target: Target, inspector: Inspector) -> None:
+        self._target, self._inspector = target, inspector
+        self.keep_s = 0.0
+        self.checked = 0
+        """The last chain whose checksums were found correct. It is not downloaded again."""
+
+        self.is_refused = False
+        """Whether the last deletion has failed."""
+
+        self._pause_s, self._due = PAUSE_S, 0.0
         self._first_ms: dict[int, int] = {}
         self._damaged: set[int] = set()
-        self._oldest = 0
+        self.oldest = 0
+        """The chains before this one have been deleted."""
 
     def _is_old(self, time_ms: int) -> bool:
-        return 0 < time_ms / 1000 < time.time() - self._keep_s
+        return self.keep_s > 0 and 0 < time_ms / 1000 < time.time() - self.keep_s
 
     def needs_successor(self, chain: Chain, history: History) -> bool:
         """Whether a new chain should replace this one."""
@@ -38,24 +49,39 @@ class Retention:
         return self._first_ms[chain.number]
 
     def _is_whole(self, chain: Chain, progress: Progress) -> bool:
-        try:
-            chain.check(progress)
-        except DamageError as error:
-            log.warning("%s; keeping the earlier chains", error)
+        with self._inspector.watching(chain):
+            self._inspector.inspect(chain, progress)
+            if chain.number != self.checked:
+                chain.check(progress)
+                self.checked = chain.number
+            return True
+        if chain.number <= self._inspector.damaged:
             self._damaged.add(chain.number)
-        return chain.number not in self._damaged
+        return False
+
+    def _delete(self, chains: list[Chain]) -> None:
+        try:
+            for chain in chains:
+                if chain.delete():
+                    log.info("deleted %s, which is older than --keep", chain.folder)
+        except OSError:
+            self.is_refused, self._due = True, time.monotonic() + self._pause_s
+            self._pause_s = min(2 * self._pause_s, PAUSE_MAX_S)
+            raise
+        self._pause_s = PAUSE_S
 
     def prune(self, progress: Progress) -> None:
         """Deletes the chains before the last one that reaches back far enough and is whole."""
-        chains = [one for one in chains_of(self._target) if one.number >= self._oldest]
+        if time.monotonic() < self._due:
+            return
+        chains = [one for one in chains_of(self._target) if one.number >= self.oldest]
         while len(chains) > 1:
             successor = chains.pop()
             if successor.number in self._damaged or not self._is_old(self._first_moment(successor)):
                 continue
             del self._first_ms[successor.number]  # its lists may have vanished since
             if self._is_whole(successor, progress) and self._is_old(self._first_moment(successor)):
-                for chain in chains:
-                    if chain.delete():
-                        log.info("deleted %s, which is older than --keep", chain.folder)
-                self._oldest = successor.number
-                return
+                self._delete(chains)
+                self.oldest = successor.number
+                break
+        self.is_refused = False

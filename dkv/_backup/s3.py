@@ -5,6 +5,8 @@ import contextlib
 import errno
 import functools
 import hashlib
+import itertools
+import os
 import threading
 from collections.abc import Iterator
 from typing import Any
@@ -187,11 +189,17 @@ class S3:
         listed = self._listed(self._prefix, "CommonPrefixes")
         return [one["Prefix"][len(self._prefix) : -1] for one in listed]
 
-    def files(self, folder: str) -> dict[str, int]:
+    def make(self, folder: str) -> None:
+        """A bucket needs no folders."""
+
+    def files(self, folder: str, after: str = "", before: str = "~") -> dict[str, int]:
         """Takes one request for each thousand files."""
         prefix = f"{self._prefix}{folder}/"
-        listed = self._listed(prefix, "Contents", is_bulk=True)
-        return {one["Key"][len(prefix) :]: one["Size"] for one in listed}
+        shared = prefix + os.path.commonprefix([after, before])  # noqa: RUF071
+        start = {"StartAfter": prefix + after} if prefix + after > shared else {}
+        listed = self._listed(shared, "Contents", is_bulk=True, **start)
+        pairs = ((one["Key"][len(prefix) :], one["Size"]) for one in listed)
+        return dict(itertools.takewhile(lambda pair: pair[0] < before, pairs))
 
     def read(self, name: str) -> bytes:
         """Downloads an object."""

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 
 from dkv import errors
 from dkv._admin import backup_watch
-from dkv._backup.retention import log
+from dkv._backup.inspection import log
 from dkv._backup.writer import LASTING
 
 if TYPE_CHECKING:

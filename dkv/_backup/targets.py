@@ -23,8 +23,11 @@ class Target(Protocol):
     def folders(self) -> list[str]:
         """The names of the folders at the top."""
 
-    def files(self, folder: str) -> dict[str, int]:
-        """The name and size of each file in a folder."""
+    def files(self, folder: str, after: str = "", before: str = "~") -> dict[str, int]:
+        """The name and size of each file in a folder whose name sorts between the two."""
+
+    def make(self, folder: str) -> None:
+        """Prepares a new folder. Nothing else does, so no file lands below an empty mount point."""
 
     def read(self, name: str) -> bytes:
         """The content of a file."""
@@ -116,10 +119,15 @@ class Directory:
         return [one.name for one in self._entries("") if one.is_dir(follow_symlinks=False)]
 
     @retried
-    def files(self, folder: str) -> dict[str, int]:
+    def make(self, folder: str) -> None:
+        """Creates its parents too."""
+        _make(self._path / folder)
+
+    @retried
+    def files(self, folder: str, after: str = "", before: str = "~") -> dict[str, int]:
         """Empty if the folder doesn't exist."""
         sizes = {}
-        for entry in self._entries(folder):
+        for entry in (one for one in self._entries(folder) if after < one.name < before):
             with contextlib.suppress(FileNotFoundError):  # a writer's temporary file
                 if entry.is_file():
                     sizes[entry.name] = entry.stat().st_size
@@ -134,7 +142,6 @@ class Directory:
     def create(self, name: str, data: bytes) -> None:
         """Writes a temporary file and links it: unlike renaming, that never overwrites."""
         path = self._path / name
-        _make(path.parent)
         partial = path.with_name(f"{secrets.token_hex(16)}.part")
         try:
             with partial.open("xb") as file:

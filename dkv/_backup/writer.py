@@ -17,8 +17,8 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from dkv import errors
 from dkv._backup import files
-from dkv._backup.chains import Chain, Progress, list_name, no_progress
-from dkv._backup.files import Head, Recipients
+from dkv._backup.chains import SPAN, Chain, Progress, Step, list_name, no_progress, step_name
+from dkv._backup.files import Head, Notes, Recipients
 from dkv._backup.history import History
 from dkv._backup.rounds import Batch, Ledger, Outcome, Pace, run_round
 from dkv._backup.spool import Spool
@@ -30,12 +30,21 @@ if TYPE_CHECKING:
 LASTING = (errors.PermissionDeniedError, errors.UnauthenticatedError, errors.PreconditionError)
 """Errors of the cluster that waiting doesn't cure."""
 
+BASE_STEPS = 400
+BASE_PROBES = 8
+"""`check_base` covers the steps that fit into one listing, and a few data files of 0.5.0, whose
+names are random."""
+
+_Encoded = tuple[bytes, bytes, bytes, str]
+"""A step's entries, page ids, data file, and the checksum of its state."""
+
 
 class Job(NamedTuple):
     """What the writers of one backup process share."""
 
     client: "Client"
     recipients: Recipients
+    notes: Callable[[], Notes]
     every_s: float
     is_stopped: Callable[[], bool]
     upload_failed: Callable[[OSError], None]
@@ -70,28 +79,46 @@ class Writer:
         """When the next round should begin, by `time.monotonic`."""
 
         self._pace = Pace(job.every_s)
-        self._steps, self._previous, self._state = 0, "", ""
+        self.steps, self._previous, self._state = 0, "", ""
         self._trusts_target = False
-        for head, checksum, size, entries, page_ids in chain.steps(progress):
-            self.ledger.apply(entries, page_ids)
-            self._advance(head, checksum, size)
-        self._witness = self._steps, self._previous
+        self._follows_ms = self._tally = 0
+        self._base: dict[str, int] = {}
+        for step in chain.steps(progress):
+            self.ledger.apply(step.entries, step.page_ids)
+            self._advance(step)
+        self._witness = self.steps, self._previous
 
-    def _advance(self, head: Head, checksum: str, size: int) -> None:
-        self._steps, self._previous = head.step, checksum
+    def _advance(self, step: Step) -> None:
+        head = step.head
+        if not self.history.first_ms and head.step <= BASE_STEPS:
+            self._base = self._base | step.files()  # another thread may be reading it
+        self.steps, self._previous = head.step, step.checksum
         self._state = head.state_sha256 or self._state
-        self.history = head.history._replace(size=head.history.size + size)
+        self._follows_ms = head.notes.follows_ms or self._follows_ms
+        self._tally = files.tally([head.data], self._tally)
+        self.history = head.history._replace(size=head.history.size + step.size)
 
-    def succeed(self, former: "Writer") -> None:
-        """Takes over the count of keys, so that a fall between two chains is noticed too."""
-        self.history = former.history._replace(size=self.history.size, first_size=0, first_ms=0)
+    def succeed(self, former: History, lost_ms: int = 0) -> None:
+        """Takes over the count of keys, so that a fall between two chains is noticed too.
+
+        `lost_ms` is the last moment that is known to have been saved, even if it is gone.
+        """
+        self.history = former._replace(size=self.history.size, first_size=0, first_ms=0)
+        self._follows_ms = max(self._follows_ms, former.latest_ms, lost_ms)
+
+    def check_base(self) -> None:
+        """Raises `DamageError` if the chain's oldest files are gone. Any thread may call it."""
+        base = self._base
+        listed = self.chain.files(step_name(0), step_name(Chain.last_step(base) + 1))
+        doubtful = [pair for pair in sorted(base.items()) if listed.get(pair[0]) != pair[1]]
+        self.chain.require(dict(doubtful[:BASE_PROBES]), listed)
 
     def is_in_place(self) -> bool:
         """Whether the chain has survived since the last call: someone may have removed it."""
-        step, checksum = self._witness
-        if step and files.checksum(self.chain.read(list_name(step)) or b"") != checksum:
-            return False
-        self._witness = self._steps, self._previous
+        for step, checksum in {self._witness, (self.steps, self._previous)}:
+            if step and files.checksum(self.chain.read(list_name(step)) or b"") != checksum:
+                return False
+        self._witness = self.steps, self._previous
         return True
 
     def save(self, progress: Progress = no_progress, *, makes_moment: bool = True) -> Outcome:
@@ -106,8 +133,8 @@ class Writer:
                 spool.add(self._encoded(Batch(b"", b"", b"", b""), state))
             elif time_ms and not spool:
                 spool.add(self._encoded(Batch(b"", b"", b"", b"")))
-            for number, (packed, data, state_sha256) in enumerate(spool, 1):
-                self._append(packed, data, state_sha256, time_ms if number == len(spool) else 0)
+            for number, encoded in enumerate(spool, 1):
+                self._append(encoded, time_ms if number == len(spool) else 0)
                 progress("uploading", number / len(spool), len(self.ledger))
         return outcome
 
@@ -135,38 +162,38 @@ class Writer:
         except errors.Error as error:
             return error
 
-    def _encoded(self, batch: Batch, state: bytes = b"") -> tuple[bytes, bytes, str]:
+    def _encoded(self, batch: Batch, state: bytes = b"") -> _Encoded:
         data = b""
         if batch.records or batch.pages or state:
             data = self._job.recipients.encrypt(files.pack(batch.records, batch.pages, state))
-        return (
-            files.pack(batch.entries, batch.page_ids),
-            data,
-            files.checksum(state) if state else "",
-        )
+        return batch.entries, batch.page_ids, data, files.checksum(state) if state else ""
 
-    def _append(self, packed: bytes, data: bytes, state_sha256: str, time_ms: int) -> None:
+    def _append(self, encoded: _Encoded, time_ms: int) -> None:
+        entries, page_ids, data, state_sha256 = encoded
+        data_name = f"{step_name(self.steps + 1)}{secrets.token_hex(11)}.data" if data else ""
+        tally = files.tally([data_name], self._tally)
         history = self.history._replace(size=self.history.size + len(data))
         head = Head(
             cluster=cluster_of(self._job.client),
             chain=self.chain.number,
-            step=self._steps + 1,
+            step=self.steps + 1,
             previous=self._previous,
             recipients=self._job.recipients.names,
             history=history.with_moment(time_ms, len(self.ledger)) if time_ms else history,
-            data=f"{secrets.token_hex(16)}.data" if data else "",
+            data=data_name,
             data_size=len(data),
             data_sha256=files.checksum(data) if data else "",
             state_sha256=state_sha256,
             time_ms=time_ms,
             sum=self.ledger.sum().hex() if time_ms else "",
             started_us=self._job.started_us,
+            notes=self._job.notes()._replace(follows_ms=self._follows_ms, tally=tally),
         )
-        listed = files.encode_list(head, packed)
+        listed = files.encode_list(head, entries, page_ids)
         for name, content in ((head.data, data), (list_name(head.step), listed)):
             if content:
                 self._upload(name, content)
-        self._advance(head, files.checksum(listed), len(listed))
+        self._advance(Step(head, files.checksum(listed), len(listed), entries, page_ids))
 
     def _upload(self, name: str, content: bytes) -> None:
         """Stores the first file twice, to see that the target refuses to overwrite files."""
@@ -176,6 +203,10 @@ class Writer:
                 "could damage the archive; use a server that supports conditional writes"
             )
         self._trusts_target = True
+        if len(self.chain.written) > 4 * SPAN:  # packing has fallen behind
+            self.chain.written.clear()
+        if len(content) <= files.SMALL:
+            self.chain.written[name] = content
 
     def _create(self, name: str, content: bytes) -> bool:
         """False if the file was already there, as after an attempt whose reply was lost."""
@@ -189,5 +220,7 @@ class Writer:
                         raise rival(self.chain) from None
                     return False
                 return True
+            except FileNotFoundError:  # the folder has vanished
+                raise
             except OSError as error:
                 self._job.upload_failed(error)

@@ -5,7 +5,9 @@ import functools
 import logging
 import os
 import re
+import signal
 import sys
+import threading
 from datetime import datetime, timedelta
 from pathlib import Path
 from typing import Any
@@ -13,6 +15,7 @@ from typing import Any
 import click
 
 import dkv
+from dkv._cluster import interrupts
 from dkv._commands import connected, connection_options, database_option
 from dkv._timeout import ttl_milliseconds
 from dkv.cli.common import EXIT_DIFFERENT, FILE, counted, interrupt_on_signals, progress
@@ -58,6 +61,28 @@ class _Log(logging.Handler):
             print(f"dkv: {record.getMessage()}", file=sys.stderr)
 
 
+def _back_up(client: "dkv.Client", url: str, **options: Any) -> None:
+    """Holds back the `KeyboardInterrupt` of a signal until the last moment is saved."""
+    stop = threading.Event()
+
+    def on_signal(number: int, _: object) -> None:
+        if options["once"] or (stop.is_set() and number == signal.SIGINT):
+            raise KeyboardInterrupt
+        stop.set()
+
+    with contextlib.ExitStack() as stack:
+        for number in (signal.SIGINT, *interrupts.SIGNALS):
+            if signal.getsignal(number) is signal.default_int_handler:
+                stack.callback(signal.signal, number, signal.signal(number, on_signal))
+        try:
+            dkv.backup.run(client, url, stop=stop, **options)
+        except dkv.LockedError:
+            if not stop.is_set():
+                raise
+    if stop.is_set():
+        raise KeyboardInterrupt
+
+
 @click.group("backup", cls=Listing)
 def backup_command() -> None:
     """Back up continuously to a directory or to S3.
@@ -80,16 +105,14 @@ def backup_command() -> None:
 @click.option(
     "--keep",
     type=_period,
-    default="7d",
-    show_default=True,
     metavar="TIME",
-    help="How long each moment stays restorable, at least.",
+    help="How long each moment stays restorable, at least. [default: as before, or 7d]",
 )
 @click.option(
     "--encrypt-to",
     multiple=True,
     metavar="AGE_KEY",
-    help="Encrypt for this public age key. May be repeated.",
+    help="Encrypt for this public age key. May be repeated. [default: as before]",
 )
 @click.option("--once", is_flag=True, help="Save one moment, and exit.")
 @click.option("--next-to", "node", hidden=True, help="For the services of `dkv deploy`.")
@@ -98,7 +121,8 @@ def run(url: str, node: str | None, connect: str | None, timeout: float, **optio
     """Save the cluster's changes to the archive at URL, until stopped.
 
     The first run copies all keys, and later runs continue where the last one ended. Outages of
-    nodes and of the archive only delay the backup. It needs an admin.
+    nodes and of the archive only delay the backup. It needs an admin. On SIGTERM or Ctrl-C, it
+    saves a last moment; another Ctrl-C skips that.
     """
     from dkv._backup import standby, targets
 
@@ -108,7 +132,7 @@ def run(url: str, node: str | None, connect: str | None, timeout: float, **optio
     log.addHandler(handler)
     try:
         with connected(connect, timeout) as client, progress("keys") as report:
-            back_up = functools.partial(dkv.backup.run, client, url, progress=report, **options)
+            back_up = functools.partial(_back_up, client, url, progress=report, **options)
             if node:
                 standby.take_turns(client, targets.name_of(url), node, options["every"], back_up)
                 raise SystemExit(standby.EXIT_LEFT)

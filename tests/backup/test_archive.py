@@ -1,7 +1,6 @@
 """An archive holds only real moments, whatever happens to its files and its writers."""
 
 import errno
-import logging
 import os
 import shutil
 import threading
@@ -122,7 +121,7 @@ def test_a_failed_read_cancels_the_queued_ones(tmp_path, monkeypatch):
     monkeypatch.setattr("dkv._backup.chains.Threads", Threads)
     monkeypatch.setattr(Chain, "read", read)
     sizes = [(str(number), 1) for number in range(AHEAD_FILES)]
-    contents = Chain(Directory(tmp_path), 1)._read_many(sizes)
+    contents = Chain(Directory(tmp_path), 1).read_many(sizes)
     assert next(contents) == b"first"
     with pytest.raises(TimeoutError):
         next(contents)
@@ -185,7 +184,7 @@ def test_encryption(client, url, tmp_path):
     right, second, wrong = (tmp_path / name for name in "abc")
     secret = os.urandom(64)
     client.put("k", secret)
-    first = save(client, url, encrypt_to=[new_key(right), new_key(second)])
+    save(client, url, encrypt_to=[new_key(right), new_key(second)])
     assert not any(secret in path.read_bytes() for path in url.glob("*/*"))
     assert strings(url, identity=right) == strings(url, identity=second) == {b"k": secret}
     assert (backup.verify(url).keys, backup.verify(url, identity=right).keys) == (None, 1)
@@ -193,8 +192,10 @@ def test_encryption(client, url, tmp_path):
     for identity, text in ((None, "pass --identity"), (wrong, "wrong key"), (__file__, "no line")):
         with pytest.raises(dkv.InvalidArgumentError, match=text):
             backup.restore(client, url, rewind=True, identity=identity)
-    with pytest.raises(dkv.PreconditionError, match="is encrypted"):
-        save(client, url)
+    client.put("k", secret)
+    save(client, url)
+    assert not any(secret in path.read_bytes() for path in url.glob("*/*"))
+    first = backup.verify(url, identity=second).time
     save(client, url, encrypt_to=other)
     assert strings(url, identity=wrong) == strings(url, at=first, identity=right)
     flip_a_bit(step_files(url, 1, chain=2)["data"])
@@ -309,17 +310,6 @@ def test_the_ledger_forgets_what_a_temporary_file_could_not_take(client, url, mo
     assert strings(url) == {b"k": b"v"}
 
 
-def test_an_archive_that_vanishes_is_written_again(client, url, tmp_path, caplog):
-    client.put("k", "v")
-    caplog.set_level(logging.INFO, "dkv.backup")
-    with running(client, url):
-        next_moment(url)
-        next_moment(url)
-        url.rename(tmp_path / "gone")
-        wait_until(lambda: "saved" in caplog.text.partition("disappeared")[2], "a new copy")
-    assert strings(url) == {b"k": b"v"}
-
-
 # ---- two processes ----
 
 
@@ -351,7 +341,7 @@ def test_a_single_backup_does_not_end_a_running_one(client, url, keep):
             singles.append(save(client, url, keep=keep))
             client.put("n", "last")
 
-    with running(client, url, progress=between_rounds) as first:
+    with running(client, url, keep=1000, progress=between_rounds) as first:
         wait_until(lambda: client.get("n") == b"last", "the single backup")
         next_moment(url)
         assert not first.done()

@@ -44,8 +44,8 @@ BUGS = {
     ),
     "the ledger keeps a failed round": (
         "process",
-        "                del self._writer",
-        "                continue",
+        "            del self._writer",
+        "            continue",
         "ledger_forgets",
     ),
     "the time is reported before the upload": (
