@@ -29,8 +29,8 @@ from dkv import errors
 from dkv._admin import backup_watch
 from dkv._backup import contents, files, inspection, restoring
 from dkv._backup.chains import DamageError, Progress, chains_of, list_name, no_progress
-from dkv._backup.destination import Destination
 from dkv._backup.history import EPOCH, History, as_time
+from dkv._backup.inspection import log
 from dkv._backup.moment import Moment
 from dkv._backup.options import Options, recorded_notes
 from dkv._backup.planning import Mode, Scope
@@ -42,6 +42,7 @@ from dkv._client.addresses import database_of
 from dkv._client.calls import Level, key_bytes
 from dkv._timeout import Seconds, ttl_milliseconds
 from dkv._transfer import _importing
+from dkv._transfer._destination import Destination, clients_like
 from dkv._transfer._rows import Reading
 from dkv.ring import Key
 
@@ -248,7 +249,8 @@ def restore(
         how = "" if callable(confirm) else f"; pass confirm=True to go ahead:\n{plan}"
         raise errors.CancelledError(f"the restore was not confirmed, so nothing was changed{how}")
 
-    with Destination(client) as to:
+    with clients_like(client) as client_of:
+        to = Destination(client_of, None, log.warning, is_urgent=True)
         options = str(target), mode.name, at if isinstance(at, timedelta) else at_ms
         job = restoring.Restoration(to, scope, mode, restoring.Marker(to, scope, options), progress)
         return job.run(target, at_ms, identities, approve, other_cluster=other_cluster)
@@ -314,7 +316,7 @@ def import_file(
     match: Key | None = None,
     database: int | None = None,
     prefix: Key = b"",
-    write: Level = "all",
+    write: Level | None = None,
     dry_run: bool = False,
     progress: Progress = no_progress,
 ) -> Import:
@@ -324,19 +326,17 @@ def import_file(
     it covers. This asks for no confirmation. An older file needs an `extent`, such as "all".
 
     `database`, or a client of a database other than 0, puts all keys into that database. A damaged
-    file raises `InvalidArgumentError` before anything changes.
+    file raises `InvalidArgumentError` before anything changes. Without `write`, it writes to all
+    replicas, and to a majority once that fails.
     """
     modes, reading = _importing.Mode, Reading()
     mode = modes.MISSING if missing else modes.RESTORE if restore else modes.KEEP_NEWER
     matches = None if match is None else patterns.compile(key_bytes(match))[1]
     target = (client.database or None) if database is None else database_of("", database)
     changes = _importing.Changes(target, key_bytes(prefix), 0, mode, reading, matches)
-    with Destination(client) as to, Path(file).open("rb") as data:
-
-        def client_of(number: int | None) -> "Client":
-            return client if number is None else to.client_of(number)
-
-        importer = _importing.Importer(client_of, changes, write, progress, dry_run)
+    with clients_like(client) as client_of, Path(file).open("rb") as data:
+        to = Destination(client_of, write, lambda text: reading.note("majority", text))
+        importer = _importing.Importer(to, changes, progress, dry_run)
         job = importer.from_file(data, delete=delete, extent=extent)
     notes = [*job.remarks(), *reading.notes.values()]
     if importer.loader:

@@ -6,10 +6,10 @@ one would still show differences.
 
 import hashlib
 
-from dkv._backup.destination import Destination
 from dkv._backup.saved import ROOT
 from dkv._client.encoding import Type
 from dkv._transfer import _large, _storing
+from dkv._transfer._destination import Destination
 from dkv._transfer._exports import Record
 
 ROOT_SUMMARY = 8

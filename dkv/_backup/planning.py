@@ -10,7 +10,6 @@ from dkv._admin.backup_watch import MARKER as MARKER
 from dkv._backup import likeness, saved
 from dkv._backup.chains import Progress
 from dkv._backup.contents import Contents, Selection
-from dkv._backup.destination import Columns, Destination
 from dkv._backup.reports import Restore
 from dkv._backup.rounds import Ledger, compare
 from dkv._backup.saved import ROOT
@@ -23,6 +22,7 @@ from dkv._client.listing import START
 from dkv._closing import Closing
 from dkv._transfer import _large
 from dkv._transfer._batches import BATCH_BYTES, BATCH_RECORDS, batches
+from dkv._transfer._destination import Columns, Destination
 from dkv._transfer._exports import RECEIPTS, Record
 from dkv._transfer._rows import KEY_MAX, NEW, shown
 from dkv.snapshots import Snapshot

@@ -17,7 +17,6 @@ from dkv._admin.cluster_keys import change_settings
 from dkv._backup import files
 from dkv._backup.chains import Progress
 from dkv._backup.contents import Contents, find
-from dkv._backup.destination import Columns, Destination
 from dkv._backup.history import as_time, time_text
 from dkv._backup.planning import MARKER, Mode, Plan, Scope
 from dkv._backup.reports import Restore
@@ -25,6 +24,7 @@ from dkv._backup.state import cluster_of
 from dkv._backup.targets import Target
 from dkv._transfer import _exports, _libraries
 from dkv._transfer._batches import batches
+from dkv._transfer._destination import Columns, Destination
 from dkv._transfer._exports import RECEIPTS, Record
 from dkv._transfer._extent import ALL, Extent
 from dkv._transfer._output import output
@@ -155,14 +155,14 @@ class Restoration:
             columns = Columns(*fields)
             if self.mode == Mode.MISSING:
                 records = [columns.record(i, database) for i in range(len(columns.keys))]
-                plan.report.created -= self.to.create(database, records)
+                plan.report.created -= len(self.to.create(database, records))
             else:
                 self.to.replace_small(database, columns, self.marker.write(contents.head.time_ms))
             yield len(columns.keys)
         roots = (Record(name, root, NEW, *rest) for name, root, *rest in plan.large)
         for batch in batches(_whole(roots, contents, self.scope, plan.report)):
             if self.mode == Mode.MISSING:
-                plan.report.created -= self.to.create(batch[0].database, batch)
+                plan.report.created -= len(self.to.create(batch[0].database, batch))
             else:
                 self.to.replace(batch[0].database, batch)
             yield len(batch)

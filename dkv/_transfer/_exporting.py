@@ -161,13 +161,13 @@ class Export:
     def _live_pages(self, database: int, prefix: bytes) -> Pages:
         return self._client._pages(Form.RECORDS, prefix, None, database)
 
-    def names(self, database: int, prefix: bytes) -> Iterator[bytes]:
+    def names(self, database: int, prefix: bytes, start: Place = START) -> Iterator[bytes]:
         """The keys without their values. Unlike `records`, this fails if the snapshot does."""
         if database not in self._databases:
             return iter(())
         if self._snapshot:
-            return (item[0] for item in self._snapshot._pages(database, prefix, False).items(START))
-        return self._client._pages(Form.KEYS, prefix, None, database).items(START)
+            return (item[0] for item in self._snapshot._pages(database, prefix, False).items(start))
+        return self._client._pages(Form.KEYS, prefix, None, database).items(start)
 
     def databases_with_keys(self, prefix: bytes) -> list[int]:
         """Those in which `records` will find keys."""

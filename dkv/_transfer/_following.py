@@ -160,7 +160,8 @@ class _Follower:
                 if self._user.wants_end:
                     raise
                 if not is_told:
-                    hint = " (--write quorum needs only a majority)" * (self._mirror.write == "all")
+                    needs_all = self._mirror.to.level == "all"
+                    hint = " (--write quorum needs only a majority)" * needs_all
                     self._user.tell(f"waiting for the cluster: {error}{hint}")
                 is_told = True
                 time.sleep(10 * PAUSE_S)

@@ -17,11 +17,11 @@ from typing import BinaryIO, TypeAlias
 
 import dkv
 from dkv import errors
-from dkv._client.calls import Level
 from dkv._transfer import _exports, _from_redis, _imports, _libraries, _storing
 from dkv._transfer._batches import BATCH_RECORDS, batches, repeating
 from dkv._transfer._continuity import Continuity
-from dkv._transfer._exporting import ClientOf, Report
+from dkv._transfer._destination import Destination
+from dkv._transfer._exporting import Report
 from dkv._transfer._exports import RECEIPTS, Record
 from dkv._transfer._extent import Extent
 from dkv._transfer._mirror import Mirror, mixing
@@ -372,27 +372,20 @@ def _check_nodes_know_receipts(client: "dkv.Client") -> None:
         )
 
 
-def _storer(
-    client_of: Callable[[int], "dkv.Client"], write: Level, mode: Mode, has_receipts: bool
-) -> Store:
+def _storer(to: Destination, mode: Mode, has_receipts: bool) -> Store:
     """The function with which an import stores its batches."""
-    check = functools.cache(lambda: _check_nodes_know_receipts(client_of(0)))
+    check = functools.cache(lambda: _check_nodes_know_receipts(to.client_of(0)))
     if has_receipts:
         check()
-    restorer = _storing.Restorer()
+    write = {Mode.KEEP_NEWER: to.copy, Mode.RESTORE: to.restore, Mode.MISSING: to.create}[mode]
 
-    def store(in_doubt: set[bytes], batch: list[Record]) -> list[bool | errors.Error]:
+    def store(batch: list[Record]) -> list[Record]:
         if batch[0].database == RECEIPTS:
             check()  # for a pipe
-            return _storing.store(client_of(0), batch, write, as_new=False)
-        client = client_of(batch[0].database)
-        if mode == Mode.MISSING:
-            return _storing.store_missing(client, batch, write, in_doubt=in_doubt)
-        if mode == Mode.RESTORE:
-            return restorer.store(client, batch, write)
-        return _storing.store(client, batch, write, as_new=False)
+            return to.copy(0, batch)
+        return write(batch[0].database, batch)
 
-    return lambda batch: repeating(functools.partial(store, set()), batch)
+    return store
 
 
 def _looker(client_of: Callable[[int], "dkv.Client"], mode: Mode) -> Store:
@@ -425,9 +418,8 @@ def _loss_check(source: _from_redis.Source) -> Callable[[], None]:
 class Importer:
     """Runs one import."""
 
-    client_of: ClientOf
+    to: Destination
     changes: Changes
-    write: Level
     report: Report
     dry_run: bool
     skipped: str | None = None
@@ -440,12 +432,12 @@ class Importer:
     def _job(self, *, has_receipts: bool) -> Iterator[Job]:
         mode, reading = self.changes.mode, self.changes.reading
         if mode == Mode.MISSING or not self.dry_run:
-            self.client_of(self.changes.database or 0)  # fails without a cluster, for any source
+            self.to.client_of(self.changes.database or 0)  # fails without a cluster, for any source
         with Path(self.skipped).open("wb") if self.skipped else contextlib.nullcontext() as log:
             if self.dry_run:
-                yield _DryRun(_looker(self.client_of, mode), mode, reading, log)
+                yield _DryRun(_looker(self.to.client_of, mode), mode, reading, log)
                 return
-            job = Job(_storer(self.client_of, self.write, mode, has_receipts), mode, reading, log)
+            job = Job(_storer(self.to, mode, has_receipts), mode, reading, log)
             try:
                 yield job
             except errors.Error as error:
@@ -463,7 +455,7 @@ class Importer:
             job.run(changes.apply(found), redis.share, self.report)
             if mirror:
                 job.delete_surplus(mirror, check, self.report)
-            self.loader = changes.loader(self.client_of, redis, mirror is not None)
+            self.loader = changes.loader(self.to.client_of, redis, mirror is not None)
             if self.loader:
                 job.load(self.loader, _libraries.of_redis(redis.server))
         return job
@@ -480,7 +472,7 @@ class Importer:
                 "with a file, --delete needs --restore, and excludes --missing"
             )
         named = None if extent is None else Extent.parse(extent)
-        surplus = Surplus(self.client_of, self.write, changes.database, changes.prefix, named)
+        surplus = Surplus(self.to, changes.database, changes.prefix, named)
         with surplus.opened():
             if file.seekable():
                 return self._load(file, surplus)
@@ -498,7 +490,7 @@ class Importer:
             if surplus:  # first, because it makes room
                 job.delete_surplus(surplus, lambda: None, self.report)
             job.run(records, share, self.report)
-            self.loader = changes.loader(self.client_of, None, surplus is not None)
+            self.loader = changes.loader(self.to.client_of, None, surplus is not None)
             if self.loader:
                 job.load(self.loader, changes.libraries)
         return job

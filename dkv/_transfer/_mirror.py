@@ -5,7 +5,6 @@ produce. The methods take databases and keys as the source has them.
 """
 
 import contextlib
-import functools
 import itertools
 import os
 from collections.abc import Callable, Iterator
@@ -15,8 +14,11 @@ from dkv import errors
 from dkv._client import patterns
 from dkv._client.addresses import DATABASES
 from dkv._client.calls import Level
+from dkv._client.listing import START, place_after
 from dkv._transfer import _large, _storing
-from dkv._transfer._batches import BATCH_RECORDS, repeating
+from dkv._transfer._batches import BATCH_RECORDS, TEMPORARY
+from dkv._transfer._destination import Destination
+from dkv._transfer._exporting import Export
 from dkv._transfer._exports import Record
 from dkv._transfer._from_redis import Source, is_shard
 from dkv._transfer._libraries import Loader
@@ -53,15 +55,14 @@ class Mirror:
     def __init__(
         self,
         source: Source,
-        client_of: Callable[[int], "Client"],
-        write: Level,
+        to: Destination,
         database: int | None,
         prefix: bytes,
         match: str | None,
     ) -> None:
         """`database` is the one for all keys. With None, each stays in its own."""
-        self.source, self.write, self.database, self.prefix = source, write, database, prefix
-        self._client_of = client_of
+        self.source, self.to, self.database, self.prefix = source, to, database, prefix
+        self._has_snapshots = True
         self._trusts_clock = False
         self.matches: Callable[[bytes], bool] | None
         self.start, self.matches = (
@@ -95,12 +96,12 @@ class Mirror:
     def caches(self) -> list[int]:
         """The databases of the target that evict keys; none if the cluster does not tell."""
         with contextlib.suppress(errors.Error):
-            budgets = _budgets(self._client_of(0), None)
+            budgets = _budgets(self.to.client_of(0), None)
             return sorted(budgets.keys() & map(self.target_of, self.databases))
         return []
 
     def _client(self, database: int) -> "Client":
-        return self._client_of(self.target_of(database))
+        return self.to.client_of(self.target_of(database))
 
     def check(self, *, may_delete: bool) -> None:
         """Raises an error if making both equal could delete keys that the user wants to keep."""
@@ -127,11 +128,21 @@ class Mirror:
         """The next keys that dkv has. Empty at the end."""
         if len(self.prefix + self.start) > KEY_MAX:
             return []
-        place = None if after is None else self.prefix + after
-        listed = self._client(database).keys(self.prefix + self.start, after=place)
-        keys = (key[len(self.prefix) :] for key in listed)
-        # No import writes the bare prefix, because it leaves out the empty key.
-        return list(itertools.islice(filter(self.matches, filter(None, keys)), count))
+        target = self.target_of(database)
+        place = START if after is None else place_after(self.prefix + after, target)
+        with contextlib.closing(Export(self.to.client_of, target, self._no_snapshot)) as cluster:
+            if self.to.level == "quorum" and self._has_snapshots:  # a single replica may lag
+                cluster.begin(lambda: None)
+            listed = cluster.names(target, self.prefix + self.start, place)
+            keys = (key[len(self.prefix) :] for key in listed)
+            # No import writes the bare prefix, because it leaves out the empty key.
+            return list(itertools.islice(filter(self.matches, filter(None, keys)), count))
+
+    def _no_snapshot(self, error: errors.Error) -> None:
+        if isinstance(error, TEMPORARY):
+            raise error
+        self._has_snapshots = False
+        self.to.tell(f"without a snapshot, --delete may miss recent keys: {error}")
 
     def surplus(self) -> Iterator[tuple[int, list[bytes]]]:
         """The keys that dkv has and the source lacks, some at a time."""
@@ -146,8 +157,7 @@ class Mirror:
         database = records[0].database
         target = self.target_of(database)
         moved = [one._replace(key=self.prefix + one.key, database=target) for one in records]
-        store = functools.partial(_storing.store, self._client(database), as_new=True)
-        repeating(lambda some: store(some, self.write), moved)
+        self.to.replace(target, moved)
         if (
             not self._trusts_clock
             and (last := max(moved, key=lambda one: one.expires_ms)).expires_ms
@@ -156,7 +166,7 @@ class Mirror:
 
     def _check_clock(self, stored: Record) -> None:
         """Raises an error if the cluster gives this key less time to live than was meant."""
-        left_ms: int = self._client_of(stored.database).command("PTTL", stored.key)
+        left_ms: int = self.to.client_of(stored.database).command("PTTL", stored.key)
         meant_ms = stored.expires_ms if left_ms >= 0 else stored.vanishes_ms
         early_ms = meant_ms - now_ms() - max(left_ms, 0)
         if early_ms > CLOCKS_MS and (left_ms >= 0 or stored.database not in self.caches()):
@@ -173,17 +183,17 @@ class Mirror:
         if not keys or database not in self.databases:
             return []
         get_many, names = self._client(database).get_many, [self.prefix + key for key in keys]
+        read = _SEES[self.to.level]
         found = (
             value
             for at in range(0, len(names), LOOKS)
-            for value in get_many(names[at : at + LOOKS], read=_SEES[self.write], errors="return")
+            for value in get_many(names[at : at + LOOKS], read=read, errors="return")
         )
         return [key for key, value in zip(keys, found, strict=True) if value is not None]
 
     def delete(self, database: int, keys: list[bytes]) -> None:
         """Deletes keys of any type."""
-        if keys:
-            _storing.delete(self._client(database), [self.prefix + key for key in keys], self.write)
+        self.to.delete(self.target_of(database), [self.prefix + key for key in keys])
 
     def has(self, record: Record) -> bool:
         """Whether dkv has the key with this value and this end."""

@@ -13,7 +13,6 @@ from dkv._client.calls import Level, key_text, level_number
 from dkv._client.encoding import Type
 from dkv._client.requests import NO_WATCH, Watch, checked
 from dkv._transfer import _fields, _large
-from dkv._transfer._batches import repeating
 from dkv._transfer._exports import RECEIPTS, Record
 from dkv._transfer._parts import EXPIRING_HASH, Parts, items_in
 from dkv._transfer._rows import NEW, now_ms
@@ -123,16 +122,6 @@ def store_missing(
     records = list(map(_large.with_parts, records))
     with ThreadPoolExecutor(THREADS) as threads:
         return list(threads.map(lambda record: _result(action, client, record, write), records))
-
-
-def delete(client: "Client", keys: list[bytes], write: Level) -> None:
-    """Deletes keys of any type, and retries after temporary errors."""
-
-    def attempt(some: list[bytes]) -> list[bool | Error]:
-        results = client.delete_many(some, write=write, errors="return")
-        return [result if isinstance(result, Error) else True for result in results]
-
-    repeating(attempt, keys)
 
 
 def _parts(record: Record) -> Iterator[list[bytes]]:

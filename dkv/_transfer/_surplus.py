@@ -8,10 +8,9 @@ from collections.abc import Callable, Iterable, Iterator
 
 from dkv import errors
 from dkv._client import patterns
-from dkv._client.calls import Level
-from dkv._transfer import _storing
 from dkv._transfer._batches import BATCH_RECORDS
-from dkv._transfer._exporting import ClientOf, Export, Report
+from dkv._transfer._destination import Destination
+from dkv._transfer._exporting import Export, Report
 from dkv._transfer._exports import RECEIPTS, Record
 from dkv._transfer._extent import Extent
 from dkv._transfer._rows import KEY_MAX, Reading, shown
@@ -24,15 +23,10 @@ class Surplus:
     """
 
     def __init__(
-        self,
-        client_of: ClientOf,
-        write: Level,
-        database: int | None,
-        prefix: bytes,
-        named: Extent | None,
+        self, to: Destination, database: int | None, prefix: bytes, named: Extent | None
     ) -> None:
         """`database` is the one for all keys, if any. `named` is the extent of an older file."""
-        self._client_of, self._write, self._database = client_of, write, database
+        self._to, self._database = to, database
         self.prefix, self._named = prefix, named
         self._databases: list[int] = []
 
@@ -112,7 +106,7 @@ class Surplus:
         start, (_, covers) = self.prefix + extent.prefix, patterns.compile(extent.match)
         if len(start) > KEY_MAX:
             return
-        with contextlib.closing(Export(self._client_of, self._database, failed)) as cluster:
+        with contextlib.closing(Export(self._to.client_of, self._database, failed)) as cluster:
             cluster.begin(lambda: None)
             for database in self._databases:
                 for key in cluster.names(database, start):
@@ -132,7 +126,7 @@ class Surplus:
 
     def delete(self, database: int, keys: list[bytes]) -> None:
         """Deletes keys of any type."""
-        _storing.delete(self._client_of(database), [self.prefix + key for key in keys], self._write)
+        self._to.delete(database, [self.prefix + key for key in keys])
 
 
 def _note_gaps(extent: Extent, reading: Reading) -> None:

@@ -142,6 +142,11 @@ def writing(client: "dkv.Client", write: Level) -> Iterator[None]:
 # ---- output ----
 
 
+def tell(text: str) -> None:
+    """Prints a remark, above any progress bar."""
+    print(f"dkv: {text}", file=sys.stderr, flush=True)
+
+
 class Tables(Console):
     """A console that lets `Commands` handle a closed output."""
 

@@ -9,12 +9,14 @@ from pathlib import Path
 from typing import Any, BinaryIO
 
 import click
+from click.core import ParameterSource
 
 from dkv._client import patterns
 from dkv._client.addresses import database_of
 from dkv._commands import connection_options, database_option
 from dkv._timeout import ttl_milliseconds
 from dkv._transfer import _from_redis, _imports, _rdb
+from dkv._transfer._destination import Destination
 from dkv._transfer._importing import Changes, Importer, Job, Mode
 from dkv._transfer._mirror import Mirror, mixing
 from dkv._transfer._rows import Reading
@@ -22,10 +24,11 @@ from dkv.cli.common import (
     FILE,
     LEVELS,
     Level,
-    chosen_level,
     clients,
     interrupt_on_signals,
     progress,
+    tell,
+    url_options,
 )
 from dkv.cli.follow import conclude, follow_source
 from dkv.cli.keys import seconds_of
@@ -36,6 +39,16 @@ def _target(connect: str | None, database: int | None) -> int | None:
     if database is not None:
         return database
     return database_of(connect or os.environ.get("DKV_CONNECT", "")) or None
+
+
+def _level(write: Level, connect: str | None, follow: bool) -> Level | None:
+    """The level that the user has chosen with --write or in the cluster's URL, if any."""
+    is_default = (
+        click.get_current_context().get_parameter_source("write") is ParameterSource.DEFAULT
+    )
+    level = url_options(connect).get("write") if is_default else write
+    # After the switch from Redis, a majority must not lack the last writes.
+    return "quorum" if follow and level == "one" else level
 
 
 def _encoding(name: str) -> str:
@@ -160,8 +173,7 @@ def _opened(file: str, reading: Reading, options: dict[str, Any]) -> Iterator[st
     "--write",
     type=LEVELS,
     default="all",
-    show_default=True,
-    help="How many replicas must confirm each value: quorum or all.",
+    help="How many replicas must confirm each value. [default: all, or a majority once that fails]",
 )
 @database_option("Store all keys in this database. [default: each in that of its source]")
 @connection_options
@@ -217,9 +229,6 @@ def import_command(
     reading = Reading(key, value, encoding, keep_spaces)
     options = click.get_current_context().params
     _check_options(file, reading, options)
-    write = chosen_level("write", write, connect)
-    if follow and write == "one":  # after the switch, a majority could lack the last writes
-        write = "quorum"
     database = _target(connect, database)
     mode = Mode.MISSING if missing else Mode.RESTORE if restore else Mode.KEEP_NEWER
     matches = None if match is None else patterns.compile(os.fsencode(match))[1]
@@ -228,7 +237,8 @@ def import_command(
     redis = mirror = None
     with progress("keys") as report, contextlib.ExitStack() as stack:
         client_of = clients(stack, connect, timeout)
-        importer = Importer(client_of, changes, write, report, dry_run, skipped)
+        to = Destination(client_of, _level(write, connect, follow), tell)
+        importer = Importer(to, changes, report, dry_run, skipped)
         source = stack.enter_context(_opened(file, reading, options))
         if isinstance(source, str):
             redis = stack.enter_context(
@@ -237,7 +247,7 @@ def import_command(
             if database is not None and len(redis.databases) > 1:
                 raise mixing(database)
             if follow or delete:
-                mirror = Mirror(redis, client_of, write, database, changes.prefix, match)
+                mirror = Mirror(redis, to, database, changes.prefix, match)
                 mirror.check(may_delete=delete)
             if follow and mirror:
                 mirror.loader = changes.loader(client_of, redis, delete)

@@ -13,10 +13,10 @@ from processes import PATIENCE_S, command_environment, wait_until
 
 import dkv
 from dkv import backup
-from dkv._backup import destination, planning, restoring
+from dkv._backup import planning, restoring
 from dkv._backup.history import as_time
 from dkv._backup.state import State
-from dkv._transfer import _large
+from dkv._transfer import _destination, _large
 
 WAYS = ("rewind", "new cluster", "missing", "file", "read")
 LIBRARY = "#!lua name=%s\nredis.register_function('%s', function() return %d end)"
@@ -345,11 +345,11 @@ def test_one_full_disk_does_not_stop_a_restore(cluster3, client, url, mode):
 
 
 def test_a_restore_stops_waiting_for_a_slow_replica(client, monkeypatch):
-    monkeypatch.setattr(destination, "SLOW_S", -1)
+    monkeypatch.setattr(_destination, "SLOW_S", -1)
     levels = []
-    with destination.Destination(client) as to:
-        for _ in range(2):
-            to._repeat(lambda some, level: levels.append(level) or some, [True])
+    to = _destination.Destination(lambda _: client, None, print, is_urgent=True)
+    for _ in range(2):
+        to._repeat(lambda some, level: levels.append(level) or some, [True])
     assert levels == ["all", "quorum"]
 
 

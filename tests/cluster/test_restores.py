@@ -18,6 +18,7 @@ from dkv._transfer._exports import RECEIPTS, Record
 from dkv._transfer._rows import NEW
 
 LARGE = [b"%0100000d" % i for i in range(12)]
+FALLBACK = "dkv: writing to a majority of the replicas from now on: "
 KINDS = {
     "string": (["SET", "old"], ["GET"]),
     "empty": (["SET", ""], ["GET"]),
@@ -151,7 +152,7 @@ def test_a_large_key_yields_to_a_write_and_survives_a_failure(client, run, monke
     assert client["large list"] == b"new"
     client.delete("large list")
     actions.append(fail)
-    assert run("import", "backup", "--missing") == "1 key imported\n"
+    assert run("import", "backup", "--missing") == f"{FALLBACK}a node is down\n1 key imported\n"
     assert list(client.list("large list")) == LARGE
 
 
@@ -194,9 +195,10 @@ def test_after_a_timeout_the_value_shows_who_has_written(writer, client, run, mo
     monkeypatch.setattr(_storing, "_create", create_and_time_out)
     said = run("import", "backup", "--missing")
     if writer == "the import":
-        assert said == f"{len(KINDS)} keys imported\n" and contents(client) == before
+        assert said == f"{FALLBACK}no answer\n{len(KINDS)} keys imported\n"
+        assert contents(client) == before
     else:
-        assert said.startswith(f"0 keys imported; {len(KINDS)} keys skipped")
+        assert said.startswith(f"{FALLBACK}no answer\n0 keys imported; {len(KINDS)} keys skipped")
 
 
 def test_a_sorted_set_that_needs_two_commands_is_created_whole(client, monkeypatch):

@@ -12,6 +12,7 @@ from redis_clients import connect
 
 from dkv import backup
 from dkv._transfer import _from_redis, _mirror
+from dkv._transfer._destination import Destination
 from dkv._transfer._exports import Record
 from dkv._transfer._parts import EXPIRING_HASH, Parts
 from dkv._transfer._rows import NEW, now_ms
@@ -127,7 +128,8 @@ def test_a_dkv_with_an_unfinished_upgrade_is_like_an_older_redis(client, cluster
 
 @pytest.fixture
 def mirror(client3):
-    return _mirror.Mirror(SimpleNamespace(databases=[0]), lambda _: client3, "all", 0, b"", None)
+    to = Destination(lambda _: client3, "all", print)
+    return _mirror.Mirror(SimpleNamespace(databases=[0]), to, 0, b"", None)
 
 
 def test_a_last_field_that_expires_first_in_redis_is_no_late_write(client, mirror, monkeypatch):

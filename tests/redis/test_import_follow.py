@@ -28,6 +28,7 @@ from dkv._transfer import (
     _replication,
     _tracking,
 )
+from dkv._transfer._destination import Destination
 from dkv._transfer._mirror import Mirror
 from dkv._transfer._rows import Reading, now_ms
 
@@ -191,7 +192,8 @@ def follow(cluster, source, target, stack, monkeypatch):
     def follow(user, path="", match=None, source=source):
         clients = cli.common.clients(stack, cluster.address("n1"), PATIENCE_S)
         with _from_redis.opened(source.url + path, PATIENCE_S, Reading()) as opened:
-            _following.follow(Mirror(opened, clients, "all", None, b"", match), user, is_empty=True)
+            to = Destination(clients, "all", user.tell)
+            _following.follow(Mirror(opened, to, None, b"", match), user, is_empty=True)
         return opened
 
     return follow
@@ -572,7 +574,7 @@ def test_random_writes_with_a_lost_connection_and_a_dead_node(
 ):
     source.clients[0].mset({f"key {i}": i for i in range(1500)})
     with writing(source, 1):
-        program = start(source.url)
+        program = start(source.url, "--write", "all")
         source(CUT)
         program.wait_for("caught up", 2)
         cluster.kill("n3")
@@ -584,6 +586,22 @@ def test_random_writes_with_a_lost_connection_and_a_dead_node(
     with writing(source, 2):
         status, output = start(source.url, "--delete").end()
     assert status == 5 and "still being written" in output
+
+
+@pytest.mark.long
+def test_it_finishes_while_a_node_is_down(cluster, source, target, start):
+    source.clients[0].mset({f"key {i}": i for i in range(100)})
+    program = start(source.url)
+    program.wait_for("caught up")
+    cluster.kill("n3")
+    try:
+        with writing(source, 3):
+            program.wait_for("writing to a majority")
+            source(CUT)
+            program.wait_for("caught up", 2)
+        assert program.end()[0] == 0 and target.content() == source.content()
+    finally:
+        cluster.start("n3")
 
 
 @pytest.mark.long
@@ -692,7 +710,9 @@ def test_a_clock_that_is_behind_fails_it(ttl, source, follow, monkeypatch):
 
 def test_it_writes_to_a_majority_at_least(source, target, load, monkeypatch):
     levels = []
-    monkeypatch.setattr(_following, "follow", lambda mirror, *_, **__: levels.append(mirror.write))
+    monkeypatch.setattr(
+        _following, "follow", lambda mirror, *_, **__: levels.append(mirror.to.level)
+    )
     assert load(source.url, "--follow", "--write", "one")[0] == 0 and levels == ["quorum"]
 
 
