@@ -88,7 +88,7 @@ class Destination:
 
     # ---- choosing the level ----
 
-    def _fall_back(self, why: object) -> None:
+    def _fall_back(self, why: str) -> None:
         if self._may_fall_back:
             self.level, self._may_fall_back = "quorum", False
             self._untold = f"writing to a majority of the replicas from now on: {why}"
@@ -97,7 +97,8 @@ class Destination:
         began, results = time.monotonic(), send(self.level)
         for one in results:  # any error may be that of a single replica
             if isinstance(one, errors.Error) and not isinstance(one, errors.BusyError):
-                self._fall_back(one.message)
+                nodes = ", ".join(one.nodes)
+                self._fall_back(f"a write to {nodes} has failed" if nodes else one.message)
         if self._is_urgent and time.monotonic() - began > SLOW_S:
             self._fall_back("waiting for all of them is slow")
         return results
