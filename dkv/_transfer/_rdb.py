@@ -6,6 +6,7 @@ private directory, and never saves.
 """
 
 import contextlib
+import os
 import re
 import shutil
 import subprocess
@@ -67,6 +68,7 @@ def _started(program: str, folder: Path, socket: Path) -> Iterator["subprocess.P
             command,
             executable=program,
             cwd=folder,
+            env=os.environ | {"LC_ALL": "C"},  # Redis 7.2 refuses to start with a missing locale
             stdin=subprocess.DEVNULL,
             stdout=log,
             stderr=log,

@@ -43,7 +43,7 @@ PERCENT = "percent"
 
 _OPTIONAL = ("ttl", "expires_ms", "escaped")
 _HINTS = ("type", "database", "db")
-_TOTALS = re.compile(r"(grand )?(totals?|sum):?", re.IGNORECASE)
+_TOTALS = re.compile(r"(grand |sub)?(totals?|sum)( \(.*\))? ?:?", re.IGNORECASE)
 _REDIS_COMMAND = re.compile(r"(?i)(select \d+\s*$|([hm]?set|hmset|setex|[sz]add|[lr]push) \S+ \S)")
 _RULE = re.compile(r":?-+:?")
 _ENCODER = json.JSONEncoder(ensure_ascii=False, separators=(",", ":"))
@@ -345,5 +345,6 @@ def _read_rows(head: list[str], rest: Iterable[str], reading: Reading) -> Iterat
                 yield columns.record(cells)
     except LineError as error:
         raise DamagedError(f"line {number:,} {error}") from None
-    if _TOTALS.fullmatch(cells[0]) and not all(cells[at] for at in range(columns.needed)):
+    labels = (next(filter(None, cells), ""), *cells[columns.key : columns.key + 1])
+    if number > above + 1 and not is_export and any(map(_TOTALS.fullmatch, labels)):
         reading.note("totals", f"line {number:,} looks like a row of totals, but was imported")

@@ -205,7 +205,14 @@ def test_doubtful_rows_are_named():
     assert "line 2 could be one, too" in notes("Customers,ID,2024\n" + TABLE[:-9], key="id")
     assert "line 2 looks like a comment" in notes("key,value\n# first, a\na,1\n")
     assert "lines 2 to 4 were read as one row" in notes('key\tvalue\na\t"x\nb\ty\nc\tz"\n')
-    assert "line 4 looks like a row of totals" in notes(TABLE + "Total,,2\n", key="id")
+
+
+def test_a_last_row_of_totals_is_named():
+    for row, key in (("Total,,2", "id"), ("TOTAL:,2,2", "id"), (",Grand Total,2", "name")):
+        assert "line 4 looks like a row of totals" in notes(f"{TABLE}{row}\n,,\n", key=key)
+    assert "totals" in notes("item,price\ntea,3\nTotal,3\n", key="item", value="price")
+    assert not notes("key,value\ntotal,3\nlabel,Total\n")
+    assert not notes("key,value,escaped\ntotal,3,\n")  # an export
 
 
 # ---- ambiguous and wrong files ----

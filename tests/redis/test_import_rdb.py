@@ -65,6 +65,12 @@ def test_all_keys_arrive_and_the_file_stays(form, dump, load, client3, tmp_path)
     assert dump.read_bytes() == data
 
 
+@real_redis.needs_7_4
+def test_a_missing_locale_does_not_matter(dump, load, environment):
+    environment["LANG"] = environment["LC_ALL"] = "xx_XX.UTF-8"
+    assert load(dump, "--server", real_redis.REDIS_7_4.install())[0] == 0
+
+
 def test_the_password_of_another_redis_does_not_matter(dump, load, environment):
     environment["REDISCLI_AUTH"] = "secret"
     assert load(dump) == (0, "3 keys imported; 1 key had already expired\n")
