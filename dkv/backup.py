@@ -29,6 +29,7 @@ from dkv import errors
 from dkv._admin import backup_watch
 from dkv._backup import contents, files, inspection, restoring
 from dkv._backup.chains import DamageError, Progress, chains_of, list_name, no_progress
+from dkv._backup.counting import is_mostly_caches
 from dkv._backup.history import EPOCH, History, as_time
 from dkv._backup.inspection import log
 from dkv._backup.moment import Moment
@@ -109,9 +110,11 @@ def run(
     every: Seconds = 10.0,
     keep: Seconds | None = None,
     encrypt_to: str | Iterable[str] = (),
+    caches: bool | None = None,
     once: bool = False,
     stop: threading.Event | None = None,
     progress: Progress = no_progress,
+    _new_caches: bool = True,
 ) -> datetime | None:
     """Saves a moment of all databases `every` few seconds, until `stop` is set.
 
@@ -120,6 +123,7 @@ def run(
 
     Moments stay restorable for at least `keep`, and `encrypt_to` takes public age keys. The archive
     records both, so later calls can leave them out. A new archive keeps 7 days by default.
+    It also records `caches=False`, which leaves out the databases that are caches as a whole.
 
     Outages of the cluster and the archive are logged to the logger "dkv.backup", and retried.
     Raises `LockedError` if an earlier process still writes to the same archive.
@@ -133,6 +137,8 @@ def run(
         Options(
             files.Recipients([encrypt_to] if isinstance(encrypt_to, str) else encrypt_to),
             None if keep is None else ttl_milliseconds(keep, "keep") / 1000,
+            caches,
+            _new_caches,
         ),
         every_s=ttl_milliseconds(every, "every") / 1000,
         once=once,
@@ -180,6 +186,8 @@ def status(url: Url) -> Status:
         encrypted=bool(heads[-1].recipients),
         falls=tuple(Fall(as_time(ms), a, b) for ms, a, b in last.falls if ms >= oldest_ms),
         keep=timedelta(seconds=notes.keep_s) or None,
+        caches=notes.caches,
+        mostly_caches=notes.caches and is_mostly_caches(*(head.history for head in heads)),
         damaged_since=next(doubtful, None),
     )
 

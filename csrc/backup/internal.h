@@ -55,7 +55,8 @@ struct dkv_backup_round {
     jobs waiting[DKV_SNAPSHOT_PAGES + 1]; /* a stack for each action */
     jobs wave;                            /* ascending */
     double covered;
-    dkv_buf entries, page_ids, records, pages; /* the next batch */
+    dkv_buf entries, page_ids, records, pages, labels; /* the next batch */
+    size_t cache_bytes;                                /* likewise */
     witness witnesses[];
 };
 

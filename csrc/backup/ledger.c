@@ -18,7 +18,7 @@ bool dkv_backup_ledger_has_page(const dkv_backup_ledger *ledger, dkv_key_hash na
     return dkv_index_get(&ledger->pages, name, &entry);
 }
 
-static int set(dkv_backup_ledger *ledger, dkv_key_hash hash, dkv_version version) {
+static int set(dkv_backup_ledger *ledger, dkv_key_hash hash, dkv_version version, uint64_t label) {
     if (dkv_version_is_none(version)) {
         dkv_index_remove(&ledger->keys, hash);
         return DKV_OK;
@@ -27,10 +27,25 @@ static int set(dkv_backup_ledger *ledger, dkv_key_hash hash, dkv_version version
         dkv_version_cmp(version, dkv_backup_ledger_version(ledger, hash)) < 0) {
         return DKV_OK;
     }
-    return dkv_index_put(&ledger->keys, &(dkv_index_entry){.hash = hash, .version = version});
+    ledger->has_expiry |= (uint32_t)label != 0;
+    return dkv_index_put(&ledger->keys, &(dkv_index_entry){hash, version, label << 1});
 }
 
 int dkv_backup_ledger_apply(dkv_backup_ledger *ledger, dkv_slice entries, dkv_slice page_ids) {
+    return dkv_backup_ledger_add(ledger,
+                                 &(dkv_backup_batch){.entries = entries, .page_ids = page_ids});
+}
+
+static uint64_t label_at(dkv_slice labels, size_t i) {
+    if (!labels.len) return 0;
+    const uint8_t *label = labels.data + i * DKV_BACKUP_LABEL_BYTES;
+    return dkv_le32(label) | (uint64_t)label[4] << 32;
+}
+
+int dkv_backup_ledger_add(dkv_backup_ledger *ledger, const dkv_backup_batch *batch) {
+    dkv_slice entries = batch->entries, page_ids = batch->page_ids, labels = batch->labels;
+    size_t n = entries.len / DKV_BACKUP_ENTRY_BYTES;
+    if (labels.len && labels.len != n * DKV_BACKUP_LABEL_BYTES) return DKV_ERR_INVALID;
     if (entries.len % DKV_BACKUP_ENTRY_BYTES || page_ids.len % DKV_BACKUP_ITEM_BYTES) {
         return DKV_ERR_INVALID;
     }
@@ -41,9 +56,10 @@ int dkv_backup_ledger_apply(dkv_backup_ledger *ledger, dkv_slice entries, dkv_sl
         page.hash = dkv_backup_item_at(page_ids, i).hash;
         err = dkv_index_put(&ledger->pages, &page);
     }
-    for (size_t at = 0; at < entries.len && !err; at += DKV_BACKUP_ENTRY_BYTES) {
-        const uint8_t *entry = entries.data + at;
-        err = set(ledger, dkv_backup_hash_at(entry), dkv_version_at(entry + 16));
+    for (size_t i = 0; i < n && !err; i++) {
+        const uint8_t *entry = entries.data + i * DKV_BACKUP_ENTRY_BYTES;
+        err =
+            set(ledger, dkv_backup_hash_at(entry), dkv_version_at(entry + 16), label_at(labels, i));
     }
     return err;
 }
@@ -66,7 +82,7 @@ int dkv_backup_ledger_select(const dkv_backup_ledger *ledger, dkv_slice records,
         dkv_key_hash hash = dkv_record_hash(&record);
         if (dkv_version_cmp(dkv_backup_ledger_version(ledger, hash), record.version)) continue;
         if (!dkv_version_is_none(dkv_backup_ledger_version(seen, hash))) continue;
-        err = set(seen, hash, record.version);
+        err = set(seen, hash, record.version, 0);
         if (!err) err = dkv_buf_append(out, bytes);
     }
     return err;
@@ -84,7 +100,7 @@ int dkv_backup_ledger_classify(const dkv_backup_ledger *ledger, dkv_slice entrie
         if (lives && !next_record(&records, &record, &bytes)) return DKV_ERR_INVALID;
         lives &= !record.expires_ms || record.expires_ms > to->time_ms;
         if (!dkv_version_is_none(saved)) {
-            err = set(lives ? to->changed : to->missing, hash, saved);
+            err = set(lives ? to->changed : to->missing, hash, saved, 0);
         } else if (lives) {
             err = dkv_buf_append(to->surplus, bytes);
         }

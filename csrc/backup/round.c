@@ -39,6 +39,7 @@ void dkv_backup_round_del(dkv_backup_round *round) {
     dkv_buf_free(&round->page_ids);
     dkv_buf_free(&round->records);
     dkv_buf_free(&round->pages);
+    dkv_buf_free(&round->labels);
     free(round);
 }
 

@@ -1,4 +1,5 @@
 /* Puts records and pages into batches, children before their parents (ledger.h, rule 2). */
+#include "backup/caches.h"
 #include "backup/internal.h"
 #include "model/page_list.h"
 
@@ -7,6 +8,7 @@ typedef struct parent {
     struct parent *above; /* holds a reference. NULL: this is the record of a root */
     size_t refs;
     dkv_key_hash name; /* the hash of the key, or the token and the id */
+    bool is_cached;    /* its key is in a cache */
     size_t len;
     uint8_t bytes[];
 } parent;
@@ -16,12 +18,14 @@ typedef struct parent {
 int dkv_backup_flush(dkv_backup_round *round) {
     const dkv_backup_options *options = &round->options;
     dkv_backup_batch batch = {dkv_buf_slice(&round->entries), dkv_buf_slice(&round->page_ids),
-                              dkv_buf_slice(&round->records), dkv_buf_slice(&round->pages)};
+                              dkv_buf_slice(&round->records), dkv_buf_slice(&round->pages),
+                              dkv_buf_slice(&round->labels),  round->cache_bytes};
     if (!batch.entries.len && !batch.page_ids.len) return DKV_OK;
     round->entries.len = round->page_ids.len = round->records.len = round->pages.len = 0;
+    round->labels.len = round->cache_bytes = 0;
     int err = options->emit(options->user, &batch);
     if (err || options->only_compares) return err;
-    return dkv_backup_ledger_apply(options->ledger, batch.entries, batch.page_ids);
+    return dkv_backup_ledger_add(options->ledger, &batch);
 }
 
 static int flush_if_full(dkv_backup_round *round) {
@@ -29,14 +33,36 @@ static int flush_if_full(dkv_backup_round *round) {
     return len < DKV_BACKUP_BATCH_BYTES ? DKV_OK : dkv_backup_flush(round);
 }
 
+static bool is_cached(const dkv_backup_round *round, const dkv_record *record) {
+    return record->database < DKV_DATABASES &&
+           (round->options.ledger->caches >> record->database & 1);
+}
+
+static int add_entry(dkv_backup_round *round, dkv_key_hash hash, dkv_version version,
+                     uint64_t label) {
+    uint8_t bytes[8];
+    dkv_put_le64(bytes, label);
+    int err = dkv_backup_add_entry(&round->entries, hash, version);
+    return err ? err : dkv_buf_append(&round->labels, (dkv_slice){bytes, DKV_BACKUP_LABEL_BYTES});
+}
+
 int dkv_backup_save_deletion(dkv_backup_round *round, dkv_key_hash hash) {
     if (DKV_PLANTED(BACKUP_NO_DELETION)) return DKV_OK;
-    int err = dkv_backup_add_entry(&round->entries, hash, (dkv_version){0});
+    dkv_backup_ledger *ledger = round->options.ledger;
+    if (dkv_backup_is_in(ledger, hash, ledger->caches)) {
+        if (ledger->omitted) return dkv_backup_omit(ledger, hash, NULL);
+        round->cache_bytes += DKV_BACKUP_ENTRY_BYTES;
+    }
+    int err = add_entry(round, hash, (dkv_version){0}, 0);
     return err ? err : flush_if_full(round);
 }
 
 static int save_record(dkv_backup_round *round, dkv_key_hash hash, dkv_slice bytes) {
-    int err = dkv_backup_add_entry(&round->entries, hash, dkv_version_at(bytes.data));
+    dkv_record record;
+    dkv_slice rest = bytes;
+    if (!dkv_backup_next_record(&rest, &record)) return DKV_ERR_PROTOCOL;
+    if (is_cached(round, &record)) round->cache_bytes += DKV_BACKUP_ENTRY_BYTES + bytes.len;
+    int err = add_entry(round, hash, record.version, dkv_backup_label_of(&record));
     if (!err) err = dkv_buf_append(&round->records, bytes);
     return err ? err : flush_if_full(round);
 }
@@ -101,6 +127,7 @@ static int descend(dkv_backup_round *round, job *j, dkv_slice bytes, const dkv_r
     parent *p = malloc(sizeof *p + bytes.len);
     if (!p) return DKV_ERR_NO_MEMORY;
     *p = (parent){.above = j->parent, .refs = 1, .name = j->item.hash, .len = bytes.len};
+    p->is_cached = root ? is_cached(round, root) : p->above->is_cached;
     memcpy(p->bytes, bytes.data, bytes.len);
     j->parent = NULL;
     if (DKV_PLANTED(BACKUP_PARENT_FIRST)) save_parent(round, p);
@@ -124,6 +151,7 @@ int dkv_backup_got_page(dkv_backup_round *round, job *j, results *got) {
     dkv_slice bytes = got->of[0];
     if (bytes.len > DKV_PAGE_MAX) return DKV_ERR_PROTOCOL;
     if (!bytes.len) return ask_another(round, j, got->from.nodes[0]);
+    if (j->parent->is_cached) round->cache_bytes += bytes.len;
     if (j->height) return descend(round, j, bytes, NULL);
     int err = release(round, j->parent, save_page(round, j->item.hash, bytes));
     j->parent = NULL;
@@ -146,6 +174,9 @@ int dkv_backup_got_record(dkv_backup_round *round, job *j, results *got) {
         if (!bytes.len) return dkv_backup_save_deletion(round, hash);
     } else if (!bytes.len || is_lock) {
         return dkv_backup_push(&round->waiting[DKV_SNAPSHOT_RESOLVE], *j);
+    }
+    if (round->options.ledger->omitted && is_cached(round, &record)) {
+        return dkv_backup_omit(round->options.ledger, hash, &record);
     }
     if (dkv_type_is_root(record.type) && !round->options.only_compares) {
         return descend(round, j, bytes, &record);

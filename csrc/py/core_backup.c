@@ -1,4 +1,5 @@
 /* The types dkv._core.Ledger and dkv._core.BackupRound (csrc/backup), for dkv/_backup/rounds.py. */
+#include "backup/caches.h"
 #include "backup/round.h"
 #include "base/err.h"
 #include "py/core_module.h"
@@ -48,22 +49,22 @@ static void ledger_dealloc(PyObject *self) {
 }
 
 static Py_ssize_t ledger_length(PyObject *self) {
-    return (Py_ssize_t)ledger_of(self)->keys.total.count;
+    return (Py_ssize_t)dkv_backup_saved_sum(ledger_of(self)).count;
 }
 
 static PyObject *ledger_apply(PyObject *self, PyObject *args) {
-    dkv_slice entries, ids = {0};
-    if (!PyArg_ParseTuple(args, "O&|O&:apply", dkv_core_to_slice, &entries, dkv_core_to_slice,
-                          &ids))
+    dkv_backup_batch batch = {0};
+    if (!PyArg_ParseTuple(args, "O&|O&O&:apply", dkv_core_to_slice, &batch.entries,
+                          dkv_core_to_slice, &batch.page_ids, dkv_core_to_slice, &batch.labels))
         return NULL;
-    int err = dkv_backup_ledger_apply(ledger_of(self), entries, ids);
+    int err = dkv_backup_ledger_add(ledger_of(self), &batch);
     return err ? raise_error(self, err) : Py_NewRef(Py_None);
 }
 
 static PyObject *ledger_sum(PyObject *self, PyObject *unused) {
     (void)unused;
     uint8_t bytes[DKV_BACKUP_SUM_BYTES];
-    dkv_index_sum sum = ledger_of(self)->keys.total;
+    dkv_saved_sum sum = dkv_backup_saved_sum(ledger_of(self));
     dkv_backup_put_sum(bytes, sum.count, sum.digest);
     return dkv_core_bytes_new((dkv_slice){bytes, sizeof bytes});
 }
@@ -105,9 +106,34 @@ static PyObject *ledger_classify(PyObject *self, PyObject *args) {
     return bytes_or_error(self, err, &surplus);
 }
 
+static PyObject *ledger_set_caches(PyObject *self, PyObject *args) {
+    uint16_t caches;
+    int omits;
+    dkv_buf deletions = {0};
+    if (!PyArg_ParseTuple(args, "Hp:set_caches", &caches, &omits)) return NULL;
+    int err = dkv_backup_set_caches(ledger_of(self), caches, omits, &deletions);
+    return bytes_or_error(self, err, &deletions);
+}
+
+static PyObject *ledger_count(PyObject *self, PyObject *args) {
+    dkv_backup_caches caches;
+    unsigned long long time_ms;
+    if (!PyArg_ParseTuple(args, "HHK:count", &caches.whole, &caches.expiring, &time_ms)) {
+        return NULL;
+    }
+    dkv_backup_census census = dkv_backup_count(ledger_of(self), caches, time_ms);
+    return Py_BuildValue("(nn)", (Py_ssize_t)census.alive, (Py_ssize_t)census.lasting);
+}
+
 static PyMethodDef ledger_methods[] = {
+    {"set_caches", ledger_set_caches, METH_VARARGS,
+     "set_caches($self, caches, omits, /)\n--\n\nReturns the deletions of newly omitted keys."},
+    {"count", ledger_count, METH_VARARGS,
+     "count($self, whole, expiring, time_ms, /)\n--\n\nReturns the numbers of living and of "
+     "lasting keys outside these caches."},
     {"apply", ledger_apply, METH_VARARGS,
-     "apply($self, entries, page_ids=b'', /)\n--\n\nAdds a batch. The later entry wins."},
+     "apply($self, entries, page_ids=b'', labels=b'', /)\n--\n\nAdds a batch. The later entry "
+     "wins."},
     {"sum", ledger_sum, METH_NOARGS,
      "sum($self, /)\n--\n\nReturns the number and the digest of the keys, in 24 bytes."},
     {"entry", ledger_entry, METH_VARARGS,
@@ -133,8 +159,9 @@ static PyType_Slot ledger_slots[] = {
 
 static int emit(void *user, const dkv_backup_batch *batch) {
     PyObject *one = Py_BuildValue(
-        "(NNNN)", dkv_core_bytes_new(batch->entries), dkv_core_bytes_new(batch->page_ids),
-        dkv_core_bytes_new(batch->records), dkv_core_bytes_new(batch->pages));
+        "(NNNNNn)", dkv_core_bytes_new(batch->entries), dkv_core_bytes_new(batch->page_ids),
+        dkv_core_bytes_new(batch->records), dkv_core_bytes_new(batch->pages),
+        dkv_core_bytes_new(batch->labels), (Py_ssize_t)batch->cache_bytes);
     bool has_failed = !one || PyList_Append(user, one);
     Py_XDECREF(one);
     return has_failed ? DKV_ERR_NO_MEMORY : DKV_OK;

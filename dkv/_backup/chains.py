@@ -60,6 +60,7 @@ class Step(NamedTuple):
     size: int
     entries: bytes
     page_ids: bytes
+    labels: bytes
 
     def files(self) -> dict[str, int]:
         """The names and sizes of its files."""
@@ -188,8 +189,8 @@ class Chain:
         with self.checking(name, whole_ms):
             if data is None:
                 raise ValueError("is missing")
-            head, entries, page_ids = files.decode_list(data)
-        return Step(head, files.checksum(data), len(data), entries, page_ids)
+            head, entries, page_ids, labels = files.decode_list(data)
+        return Step(head, files.checksum(data), len(data), entries, page_ids, labels)
 
     def steps(self, progress: Progress = no_progress) -> Iterator[Step]:
         """All steps in order. Raises `DamageError` after the last good one.

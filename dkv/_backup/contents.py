@@ -190,6 +190,11 @@ class Contents(Closing):
                     self._page_index[page_id] = self._pages.add(page)
             progress("reading large values", number / len(again), len(wanted))
 
+    @property
+    def omitted(self) -> list[int]:
+        """The caches whose keys the moment lacks."""
+        return [] if self.head.notes.caches else self.state.caches()
+
     def close(self) -> None:
         """Deletes the temporary files."""
         self.chunks.close()

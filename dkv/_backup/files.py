@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from dkv._backup.extra import library
-from dkv._backup.history import History
+from dkv._backup.history import NOTED, Census, History
 from dkv._version import __version__
 from dkv.errors import InvalidArgumentError, PreconditionError
 
@@ -109,17 +109,18 @@ def unpack(data: bytes) -> tuple[bytes, bytes, bytes]:
     return joined[_LENGTHS.size : middle], joined[middle:end], joined[end:]
 
 
-def encode_list(head: Head, entries: bytes, page_ids: bytes) -> bytes:
+def encode_list(head: Head, entries: bytes, page_ids: bytes, labels: bytes) -> bytes:
     """The content of a list."""
     fields = head._asdict() | {"history": head.history._asdict()}
-    notes = json.dumps(fields.pop("notes")._asdict(), separators=(",", ":"))
-    packed = pack(entries, page_ids, notes.encode())
+    noted = {name: value for name in NOTED if (value := fields["history"].pop(name))}
+    notes = json.dumps(fields.pop("notes")._asdict() | noted, separators=(",", ":"))
+    packed = pack(entries, page_ids, notes.encode() + b"\n" + labels)
     line = json.dumps(fields, separators=(",", ":")).encode()
     content = b"dkv backup %d\n%s\n%s" % (FORMAT, line, packed)
     return checksum(content).encode() + b"\n" + content
 
 
-def decode_list(data: bytes) -> tuple[Head, bytes, bytes]:
+def decode_list(data: bytes) -> tuple[Head, bytes, bytes, bytes]:
     """The opposite of `encode_list`."""
     if not (found := _LIST.match(data)) or checksum(found[2]).encode() != found[1]:
         raise ValueError("has the wrong checksum")
@@ -130,10 +131,15 @@ def decode_list(data: bytes) -> tuple[Head, bytes, bytes]:
         )
     line, _, packed = found[4].partition(b"\n")
     entries, page_ids, third = unpack(packed)
+    third, _, labels = third.partition(b"\n")
     try:
         fields, notes = json.loads(line), json.loads(third or b"{}")
         fields["notes"] = Notes(**{name: notes[name] for name in Notes._fields if name in notes})
-        return Head(**fields | {"history": History(**fields["history"])}), entries, page_ids
+        noted = {name: notes[name] for name in NOTED if name in notes}
+        if "census" in noted:
+            noted["census"] = Census(*noted["census"])
+        fields["history"] = History(**fields["history"], **noted)
+        return Head(**fields), entries, page_ids, labels
     except (ValueError, TypeError, KeyError):
         raise ValueError("has a malformed header") from None
 

@@ -9,7 +9,13 @@ STEEP = 0.99
 SHARP = 0.8
 LOST_MIN = 10
 """A *fall* is a run of moments that each keep at most STEEP of the keys, and together at most
-SHARP. Losing fewer than LOST_MIN keys doesn't count."""
+SHARP. Losing fewer than LOST_MIN keys doesn't count, and neither do expiry and the keys that a
+cache may evict."""
+
+EMPTY = 0.1
+REFILLED = 0.5
+"""A cluster counts as emptied when it keeps at most the first share of its keys, until it has more
+than the second again."""
 
 FALLS = 5
 """The number of recent falls that a history remembers."""
@@ -24,6 +30,20 @@ def time_text(time: int | datetime) -> str:
     """A time in the form that `--at` accepts."""
     when = as_time(time) if isinstance(time, int) else time
     return when.isoformat(timespec="milliseconds").replace("+00:00", "Z")
+
+
+class Census(NamedTuple):
+    """The keys of a moment that count for falls; see csrc/backup/caches.h."""
+
+    alive: int
+    lasting: int
+    caches: int
+    expiring_caches: int
+    """Each has a bit for every database."""
+
+
+NOTED = ("census", "emptied", "cache_size")
+"""The fields of `History` that are stored with a list's notes, because 0.5.0 would refuse them."""
 
 
 class History(NamedTuple):
@@ -45,18 +65,60 @@ class History(NamedTuple):
     falls: tuple[tuple[int, int, int], ...] = ()
     """The moment before each fall, its number of keys, and the number after the fall."""
 
+    census: Census | None = None
+    """None in a chain to which 0.5.0 has written keys. All keys count there."""
+
+    emptied: tuple[int, int] | None = None
+    """While the cluster is emptied: the moment before that, and its number of keys."""
+
+    cache_size: int = 0
+    """About so much of `size` belongs to databases that are caches as a whole."""
+
+    @property
+    def counted(self) -> int:
+        """The keys of the latest moment that count for falls."""
+        return self.census.alive if self.census else self.keys
+
     def lasting_fall(self) -> tuple[int, int, int] | None:
         """The last fall, unless the number of keys has recovered from it."""
-        return self.falls[-1] if self.falls and self.keys <= SHARP * self.falls[-1][1] else None
+        return self.falls[-1] if self.falls and self.counted <= SHARP * self.falls[-1][1] else None
 
-    def with_moment(self, time_ms: int, keys: int) -> "History":
-        """The history after one more moment."""
-        calm, falls = (self.calm_ms, self.calm_keys), self.falls
-        if keys >= self.keys:
-            calm = time_ms, keys
-        elif keys > STEEP * self.keys:  # a FLUSHALL may just have begun
-            calm = self.latest_ms, self.keys
-        elif keys <= min(SHARP * self.calm_keys, self.calm_keys - LOST_MIN):
-            falls = (*(one for one in falls if one[0] != self.calm_ms), (*calm, keys))[-FALLS:]
-        first = (self.first_size, self.first_ms) if self.first_ms else (self.size, time_ms)
-        return History(self.size, *first, time_ms, keys, *calm, falls)
+    def before_emptying(self) -> list[tuple[int, int]]:
+        """If the cluster is emptied, the moments that have its data, with their numbers of keys."""
+        if self.census and not self.emptied:
+            return []
+        steep = [(ms, keys) for ms, keys, _ in self.falls[::-1] if self.counted <= EMPTY * keys]
+        return [self.emptied, *steep] if self.emptied else steep
+
+    def with_moment(
+        self, time_ms: int, keys: int, census: Census | None = None, gain: int = 0
+    ) -> "History":
+        """The history after one more moment.
+
+        `gain` is how many of the census's keys were created since the last one, less those deleted.
+        """
+        now = census.alive if census else keys
+        before = now - gain if census else self.keys
+        calm_ms, calm = self.calm_ms, max(before, self.calm_keys + before - self.counted)
+        falls, emptied, has_fallen = self.falls, self.emptied, False
+        if now >= before:
+            calm_ms, calm = time_ms, now
+        elif now > STEEP * before:  # a FLUSHALL may just have begun
+            calm_ms, calm = self.latest_ms, before
+        elif has_fallen := now <= min(SHARP * calm, calm - LOST_MIN):
+            falls = (*(one for one in falls if one[0] != calm_ms), (calm_ms, calm, now))[-FALLS:]
+        if emptied and now > REFILLED * emptied[1]:
+            emptied = None
+        if (has_fallen and now <= EMPTY * calm) or now == 0 < before:
+            emptied = emptied or (calm_ms, calm)
+        return self._replace(
+            first_size=self.first_size if self.first_ms else self.size,
+            first_ms=self.first_ms or time_ms,
+            latest_ms=time_ms,
+            keys=keys,
+            calm_ms=calm_ms,
+            calm_keys=calm,
+            falls=falls,
+            census=census,
+            emptied=emptied,
+        )

@@ -31,6 +31,10 @@ class Moment(Closing):
         self.time = as_time(contents.head.time_ms)
         self._contents, self._database, self._values = contents, database, Spool()
         try:
+            if database in contents.omitted:
+                raise errors.PreconditionError(
+                    f"the backup has left out the cache in database {database}"
+                )
             self._index = {
                 one.key: self._values.add((one.value, one.type))
                 for one in contents.records("indexing", progress)

@@ -13,6 +13,8 @@ class Options(NamedTuple):
     recipients: Recipients
     keep_s: float | None = None
     caches: bool | None = None
+    new_caches: bool = True
+    """The default of `caches` for a new archive."""
 
     def notes(self, recorded: Notes, *, may_default: bool) -> Notes:
         """The notes for the next lists. Only with `may_default` is a retention made up."""

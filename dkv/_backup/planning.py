@@ -84,6 +84,7 @@ class Plan(Closing):
     def __init__(self, contents: Contents, to: Destination, scope: Scope, mode: Mode) -> None:
         self._contents, self._to, self._scope, self._mode = contents, to, scope, mode
         self.report = Restore._of(contents.head.history)
+        self.report.omitted_caches = contents.omitted
         databases = range(DATABASES) if scope.database is None else (0, scope.database)
         self.report.during_restore = any(contents.ledger.entry(MARKER, one) for one in databases)
         self.small = Spool()

@@ -21,6 +21,7 @@ from dkv import errors
 from dkv._admin import backup_watch
 from dkv._backup import retrying
 from dkv._backup.chains import Chain, DamageError, Progress, chains_of
+from dkv._backup.counting import CACHE_ADVICE, is_mostly_caches
 from dkv._backup.files import Head, Notes, Recipients
 from dkv._backup.history import History, time_text
 from dkv._backup.inspection import Inspector, log
@@ -81,6 +82,7 @@ class Process:
         self._target, self._once, self._stop, self._progress = target, once, stop, progress
         started_us = 0 if once else time.time_ns() // 1000
         self._options, self._notes = options, Notes()
+        self._has_advised = False
         self._job = Job(
             client,
             options.recipients,
@@ -217,6 +219,8 @@ class Process:
             if head.recipients and not self._options.recipients.names:
                 self._job = self._job._replace(recipients=Recipients(head.recipients))
         old = recorded_notes(heads, self._next_notes())
+        if is_new and not old.revision:
+            old = old._replace(caches=self._options.new_caches)
         new = self._notes = self._options.notes(old, may_default=is_new or not self._once)
         self._retention.keep_s, self._retention.checked = new.keep_s, new.checked
         self._inspector.damaged = new.damaged
@@ -263,7 +267,7 @@ class Process:
                     loaded = Writer(chain, self._job, self._show)
                     loaded.check_base()
                     writer = loaded
-            if not writer:
+            if not writer or not (writer.has_labels or self._notes.caches):
                 break
             if writer.history.first_ms:
                 self._successor = unfinished
@@ -321,6 +325,9 @@ class Process:
             self._report(time_ms, *self._troubles())
             if is_first or was_delayed:
                 log.info("saved the moment %s, with %s", time_text(time_ms), amount)
+            if self._notes.caches and not self._has_advised and is_mostly_caches(writer.history):
+                self._has_advised = True
+                log.warning(CACHE_ADVICE)
         else:
             self._check_stop()
             if error:
@@ -362,7 +369,7 @@ class Process:
         self._prune()
         if self._successor or self._retention.needs_successor(writer.chain, writer.history):
             successor = self._successor or self._new_chain()
-            successor.succeed(writer.history)
+            successor.succeed(writer.history, ledger=writer.ledger)
             writer = successor
         while not self._save(writer):
             self._wait_until(writer.due)
@@ -398,7 +405,7 @@ class Process:
                 watchers = threads.submit(self._watch_base), threads.submit(self._inspect_and_pack)
                 while self._is_in_place(self._writer):
                     if caught_up.done():
-                        caught_up.result().succeed(self._writer.history)
+                        caught_up.result().succeed(self._writer.history, ledger=self._writer.ledger)
                         self._writer, self._successor = caught_up.result(), None
                         caught_up = threads.submit(self._maintain)
                     for failed in filter(Future.done, watchers):

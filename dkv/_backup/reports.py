@@ -5,6 +5,7 @@ from dataclasses import dataclass, field
 from datetime import datetime, timedelta, timezone
 from typing import Literal
 
+from dkv._backup.counting import CACHE_ADVICE
 from dkv._backup.history import History, as_time, time_text
 from dkv._backup.state import DEFAULTS
 from dkv._transfer._rows import shown
@@ -62,6 +63,12 @@ class Status:
     damaged_since: datetime | None = None
     """Set if files are lost: from this moment until `oldest`, only some can be restored."""
 
+    caches: bool = True
+    """Whether the keys of caches are saved."""
+
+    mostly_caches: bool = False
+    """Whether they are saved, and fill most of the archive."""
+
     def __str__(self) -> str:
         rows: list[tuple[str, object]] = [("archive", self.url), ("cluster", self.cluster)]
         if self.latest and self.oldest:
@@ -74,6 +81,10 @@ class Status:
             rows += [("earlier moments", f"since {since}, but some of them have lost files")]
         rows += [("retention", str(self.keep or "not recorded").removesuffix(", 0:00:00"))]
         rows += [("size", display.size(self.size) + ", encrypted" * self.encrypted)]
+        if not self.caches:
+            rows += [("caches", "left out")]
+        if self.mostly_caches:
+            rows += [("advice", CACHE_ADVICE)]
         identity = " --identity FILE" * self.encrypted
         return _table(rows) + "".join(
             f"\n\nThe number of keys fell from {one.keys_before:,} to {one.keys_after:,}. "
@@ -140,6 +151,9 @@ class Restore:
     fall: Fall | None = None
     """Set if many keys had already disappeared at this moment, so it may be too late."""
 
+    omitted_caches: list[int] = field(default_factory=list)
+    """The databases whose keys the backup has left out. A rewind empties them."""
+
     @classmethod
     def _of(cls, history: History) -> "Restore":
         fall = history.lasting_fall()
@@ -167,6 +181,10 @@ class Restore:
         rare: list[tuple[str, object]] = [
             ("keys expired since", self.expired),
             ("half-imported keys left out", ", ".join(map(shown, self.unfinished[:NAMED]))),
+            (
+                "caches that the backup left out",
+                ", ".join(f"database {one}" for one in self.omitted_caches),
+            ),
             ("undone transactions that can run again", self.receipts),
             ("abandons an unfinished restore to", self.abandons and time_text(self.abandons)),
             ("warning", "this moment holds a half-finished restore" * self.during_restore),

@@ -182,7 +182,7 @@ def _whole(
 def export(contents: Contents, scope: Scope, path: str | None, progress: Progress) -> Restore:
     """Writes the moment in the format of `dkv export`. Without a path, only counts."""
     report = Restore._of(contents.head.history)
-    report.applied = path is not None
+    report.applied, report.omitted_caches = path is not None, contents.omitted
     libraries = contents.state.libraries if scope.is_whole else {}
     report.libraries = {name.decode(): "create" for name in libraries}
     unfinished: set[tuple[int, bytes]] = set()

@@ -25,6 +25,8 @@ if TYPE_CHECKING:
 Ledger = _core.Ledger
 
 FEATURE_LEVEL = 5
+ENTRY_BYTES = 32
+LABEL_BYTES = 5
 
 ROUND_S = 5.0
 ROUND_MAX_S = 300.0
@@ -49,10 +51,17 @@ PAUSE_S = 1.0
 class Batch(NamedTuple):
     """What a round adds to a backup, in less than 8 MiB; see csrc/backup/ledger.h."""
 
-    entries: bytes
-    page_ids: bytes
-    records: bytes
-    pages: bytes
+    entries: bytes = b""
+    page_ids: bytes = b""
+    records: bytes = b""
+    pages: bytes = b""
+    labels: bytes = b""
+    cache_bytes: int = 0
+
+    @classmethod
+    def deleting(cls, entries: bytes) -> "Batch":
+        """The batch for entries that are all deletions."""
+        return cls(entries, labels=bytes(len(entries) // ENTRY_BYTES * LABEL_BYTES))
 
 
 class Outcome(NamedTuple):
@@ -101,7 +110,7 @@ class _Round:
     ) -> None:
         self._snapshot, self._with_values = snapshot, with_values
         self._native, self._nodes = snapshot._client._native, snapshot._nodes
-        self._batches: list[tuple[bytes, bytes, bytes, bytes]] = []
+        self._batches: list[tuple[bytes, bytes, bytes, bytes, bytes, int]] = []
         self._failures: dict[str, errors.Error] = {}
         self.core = _core.BackupRound(ledger, len(self._nodes), only_compares, self._batches)
         self.time_ms = round(snapshot.time * 1000)
@@ -218,15 +227,18 @@ def run_round(
     *,
     stop: Callable[[], bool] = lambda: False,
     progress: Callable[[float], object] = lambda _: None,
+    begin: Callable[[int], object] = lambda _: None,
 ) -> Outcome:
     """Brings the ledger up to a new snapshot, and gives `emit` what it has added, in order.
 
     `emit` runs while the snapshot is open, so it should not wait for an upload. Failures that may
     pass are part of the outcome. After an exception, the ledger may be ahead of the batches.
+    `begin` gets the snapshot's time before the ledger changes.
     """
 
     def work(snapshot: Snapshot) -> Outcome:
         one = _Round(snapshot, ledger, only_compares=False)
+        begin(one.time_ms)
 
         def note(batch: Batch) -> None:
             emit(batch)

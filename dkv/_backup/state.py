@@ -36,6 +36,12 @@ class State(NamedTuple):
         settings = {name: value for name, value in fields if value != DEFAULTS.get(name, value)}
         return cls(settings, read_libraries(client))
 
+    def caches(self, policy: str = "allkeys-lru") -> list[int]:
+        """The databases that are caches as a whole, or those with another policy."""
+        settings = DEFAULTS | self.settings
+        budgeted = (one for one in range(DATABASES) if settings[f"cache-{one}"] != "0")
+        return [one for one in budgeted if settings[f"policy-{one}"] == policy]
+
     def encode(self) -> bytes:
         """Equal states have equal bytes."""
         libraries = {name.hex(): code.hex() for name, code in self.libraries.items()}

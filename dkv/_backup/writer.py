@@ -10,6 +10,7 @@
    the same before and after it.
 """
 
+import functools
 import secrets
 import time
 from collections.abc import Callable
@@ -18,6 +19,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from dkv import errors
 from dkv._backup import files
 from dkv._backup.chains import SPAN, Chain, Progress, Step, list_name, no_progress, step_name
+from dkv._backup.counting import Counter, mask_of
 from dkv._backup.files import Head, Notes, Recipients
 from dkv._backup.history import History
 from dkv._backup.rounds import Batch, Ledger, Outcome, Pace, run_round
@@ -35,8 +37,11 @@ BASE_PROBES = 8
 """`check_base` covers the steps that fit into one listing, and a few data files of 0.5.0, whose
 names are random."""
 
-_Encoded = tuple[bytes, bytes, bytes, str]
-"""A step's entries, page ids, data file, and the checksum of its state."""
+DELETION_BYTES = 4 << 20
+"""The entries in one step that drops a cache from the archive."""
+
+_Encoded = tuple[bytes, bytes, bytes, bytes, str, int]
+"""A step's entries, page ids, labels, data file, checksum of its state, and bytes of caches."""
 
 
 class Job(NamedTuple):
@@ -83,8 +88,13 @@ class Writer:
         self._trusts_target = False
         self._follows_ms = self._tally = 0
         self._base: dict[str, int] = {}
+        self._counter = Counter(self.ledger)
+        self.has_labels = True
+        """False if 0.5.0 has written keys to the chain."""
+
         for step in chain.steps(progress):
-            self.ledger.apply(step.entries, step.page_ids)
+            self.ledger.apply(step.entries, step.page_ids, step.labels)
+            self.has_labels &= bool(step.labels or not step.entries)
             self._advance(step)
         self._witness = self.steps, self._previous
 
@@ -98,12 +108,16 @@ class Writer:
         self._tally = files.tally([head.data], self._tally)
         self.history = head.history._replace(size=head.history.size + step.size)
 
-    def succeed(self, former: History, lost_ms: int = 0) -> None:
+    def succeed(self, former: History, lost_ms: int = 0, ledger: Ledger | None = None) -> None:
         """Takes over the count of keys, so that a fall between two chains is noticed too.
 
         `lost_ms` is the last moment that is known to have been saved, even if it is gone.
+        `ledger` is that of the previous chain.
         """
-        self.history = former._replace(size=self.history.size, first_size=0, first_ms=0)
+        self.history = former._replace(
+            size=self.history.size, cache_size=self.history.cache_size, first_size=0, first_ms=0
+        )
+        self._counter.former = ledger
         self._follows_ms = max(self._follows_ms, former.latest_ms, lost_ms)
 
     def check_base(self) -> None:
@@ -130,9 +144,9 @@ class Writer:
             self.due = ended + self._pace.after(outcome, ended - began)
             time_ms = (outcome.time_ms or 0) if makes_moment else 0
             if time_ms and files.checksum(state) != self._state:
-                spool.add(self._encoded(Batch(b"", b"", b"", b""), state))
+                spool.add(self._encoded(Batch(), state))
             elif time_ms and not spool:
-                spool.add(self._encoded(Batch(b"", b"", b"", b"")))
+                spool.add(self._encoded(Batch()))
             for number, encoded in enumerate(spool, 1):
                 self._append(encoded, time_ms if number == len(spool) else 0)
                 progress("uploading", number / len(spool), len(self.ledger))
@@ -141,6 +155,7 @@ class Writer:
     def _round(self, spool: Spool, progress: Progress) -> tuple[Outcome, bytes]:
         if isinstance(before := self._read_state(), errors.Error):
             return Outcome(None, before, 0.0), b""
+        self._set_caches(before, spool)
         outcome = run_round(
             self._job.client,
             self.ledger,
@@ -148,15 +163,21 @@ class Writer:
             self._pace.seconds,
             stop=self._job.is_stopped,
             progress=lambda share: progress("copying", share, len(self.ledger)),
+            begin=functools.partial(self._counter.begin_round, self.history, before),
         )
         if outcome.time_ms and (after := self._read_state()) != before:
             changed = errors.BusyError("settings or functions changed during the round")
             return Outcome(None, after if isinstance(after, errors.Error) else changed, 1.0), b""
-        return outcome, before
+        return outcome, before.encode()
 
-    def _read_state(self) -> bytes | errors.Error:
+    def _set_caches(self, state: State, spool: Spool) -> None:
+        deletions = self.ledger.set_caches(mask_of(state.caches()), not self._job.notes().caches)
+        for at in range(0, len(deletions), DELETION_BYTES):
+            spool.add(self._encoded(Batch.deleting(deletions[at : at + DELETION_BYTES])))
+
+    def _read_state(self) -> State | errors.Error:
         try:
-            return State.of(self._job.client).encode()
+            return State.of(self._job.client)
         except LASTING:
             raise
         except errors.Error as error:
@@ -166,20 +187,32 @@ class Writer:
         data = b""
         if batch.records or batch.pages or state:
             data = self._job.recipients.encrypt(files.pack(batch.records, batch.pages, state))
-        return batch.entries, batch.page_ids, data, files.checksum(state) if state else ""
+        share = batch.cache_bytes / (
+            len(batch.entries) + len(batch.records) + len(batch.pages) or 1
+        )
+        cache_size = round(share * (len(data) + len(batch.entries) / 2))  # hashes don't compress
+        state_sha256 = files.checksum(state) if state else ""
+        return batch.entries, batch.page_ids, batch.labels, data, state_sha256, cache_size
+
+    def _with_moment(self, history: History, time_ms: int) -> History:
+        if not self.has_labels:
+            return history.with_moment(time_ms, len(self.ledger))
+        return self._counter.with_moment(history, time_ms, omits=not self._job.notes().caches)
 
     def _append(self, encoded: _Encoded, time_ms: int) -> None:
-        entries, page_ids, data, state_sha256 = encoded
+        entries, page_ids, labels, data, state_sha256, cache_size = encoded
         data_name = f"{step_name(self.steps + 1)}{secrets.token_hex(11)}.data" if data else ""
         tally = files.tally([data_name], self._tally)
-        history = self.history._replace(size=self.history.size + len(data))
+        history = self.history._replace(
+            size=self.history.size + len(data), cache_size=self.history.cache_size + cache_size
+        )
         head = Head(
             cluster=cluster_of(self._job.client),
             chain=self.chain.number,
             step=self.steps + 1,
             previous=self._previous,
             recipients=self._job.recipients.names,
-            history=history.with_moment(time_ms, len(self.ledger)) if time_ms else history,
+            history=self._with_moment(history, time_ms) if time_ms else history,
             data=data_name,
             data_size=len(data),
             data_sha256=files.checksum(data) if data else "",
@@ -189,11 +222,11 @@ class Writer:
             started_us=self._job.started_us,
             notes=self._job.notes()._replace(follows_ms=self._follows_ms, tally=tally),
         )
-        listed = files.encode_list(head, entries, page_ids)
+        listed = files.encode_list(head, entries, page_ids, labels)
         for name, content in ((head.data, data), (list_name(head.step), listed)):
             if content:
                 self._upload(name, content)
-        self._advance(Step(head, files.checksum(listed), len(listed), entries, page_ids))
+        self._advance(Step(head, files.checksum(listed), len(listed), entries, page_ids, labels))
 
     def _upload(self, name: str, content: bytes) -> None:
         """Stores the first file twice, to see that the target refuses to overwrite files."""

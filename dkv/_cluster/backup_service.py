@@ -130,7 +130,9 @@ class Backup:
     nodes: list[str] = field(default_factory=list)
 
 
-def wanted(url: str, keep: str | None, encrypt_to: Sequence[str]) -> Backup:
+def wanted(
+    url: str, keep: str | None, encrypt_to: Sequence[str], caches: bool | None = None
+) -> Backup:
     """Checks the URL, and takes the credentials for S3 from the environment."""
     place, variables = targets.parse(url), {}
     if isinstance(place, Path):
@@ -148,6 +150,8 @@ def wanted(url: str, keep: str | None, encrypt_to: Sequence[str]) -> Backup:
     if not all(re.fullmatch("age1[a-z0-9]+", key) for key in encrypt_to):
         raise InvalidArgumentError("encryption needs a public age key, which begins with age1")
     options = {"--keep": [keep] if keep else [], "--encrypt-to": list(encrypt_to)}
+    if caches is not None:
+        options["--caches"] = ["yes" if caches else "no"]
     return Backup(url, {name: values for name, values in options.items() if values}, variables)
 
 
@@ -304,6 +308,8 @@ def _unit(backup: Backup, node: str, venv: str, folder: str) -> str:
     from dkv._backup.standby import EXIT_LEFT
 
     options = [f"{name}={value}" for name, values in backup.options.items() for value in values]
+    flags = {"--caches=yes": "--caches", "--caches=no": "--no-caches"}
+    options = [flags.get(one, one) for one in options]
     options.append(f"--next-to={node}")
     arguments = " ".join(map(_quoted, [*options, backup.url])).replace("$", "$$")
     unit = _UNIT.format(

@@ -114,6 +114,11 @@ def backup_command() -> None:
     metavar="AGE_KEY",
     help="Encrypt for this public age key. May be repeated. [default: as before]",
 )
+@click.option(
+    "--caches/--no-caches",
+    default=None,
+    help="Save or leave out databases that are caches as a whole. [default: as before, or save]",
+)
 @click.option("--once", is_flag=True, help="Save one moment, and exit.")
 @click.option("--next-to", "node", hidden=True, help="For the services of `dkv deploy`.")
 @connection_options
@@ -126,6 +131,7 @@ def run(url: str, node: str | None, connect: str | None, timeout: float, **optio
     """
     from dkv._backup import standby, targets
 
+    options["_new_caches"] = not node
     interrupt_on_signals()
     log, handler = logging.getLogger("dkv.backup"), _Log()
     log.setLevel(logging.INFO)

@@ -55,6 +55,11 @@ def attached() -> Iterator[Cluster]:
 )
 @click.option("--backup-keep", metavar="TIME", help="As --keep of `dkv backup run`.")
 @click.option("--backup-encrypt-to", metavar="AGE_KEY", multiple=True, help="As its --encrypt-to.")
+@click.option(
+    "--backup-caches/--backup-no-caches",
+    default=None,
+    help="Whether to save caches. [default: as before, or not]",
+)
 @click.option("--no-backup", is_flag=True, help="Remove the backup service. The archive stays.")
 @ssh_config_option
 def deploy_command(
@@ -105,15 +110,18 @@ def _check_is_no_machine(directory: str, machines: tuple[str, ...]) -> None:
 def _wanted_backup(options: dict[str, Any], no_backup: bool) -> backup_service.Backup | None:
     """Takes the options for backups out of `options`."""
     url, keep, keys = map(options.pop, ("backup", "backup_keep", "backup_encrypt_to"))
+    caches = options.pop("backup_caches")
     if url is None:
-        if keep or keys:
-            raise click.UsageError("--backup-keep and --backup-encrypt-to need --backup.")
+        if keep or keys or caches is not None:
+            raise click.UsageError(
+                "--backup-keep, --backup-encrypt-to and --backup-caches need --backup."
+            )
         return None
     if no_backup:
         raise click.UsageError("--backup contradicts --no-backup.")
     if keep is not None:
         _period(keep)
-    return backup_service.wanted(url, keep, keys)
+    return backup_service.wanted(url, keep, keys, caches)
 
 
 def _set_backup(cluster: Cluster, wanted: backup_service.Backup | None, no_backup: bool) -> None:
@@ -129,6 +137,8 @@ def _set_backup(cluster: Cluster, wanted: backup_service.Backup | None, no_backu
     if backup := service.backup:
         places = " or ".join(str(cluster.machine(node)) for node in backup.nodes)
         click.echo(f"The backup to {backup.url} runs on {places}.")
+        if wanted and "--caches" not in backup.options:
+            click.echo("A new archive leaves out caches, unless you add --backup-caches.")
         if backup.url.startswith("/"):
             click.echo("Unless that directory is on shared storage, it is lost with this machine.")
 

@@ -112,7 +112,7 @@ def test_a_moment_equals_an_export_for_every_type_and_size(cluster, backup):
         backup.client.put_many({f"wide{i}": bytes(1 << 20) for i in range(9)} | {"k" * 16384: ""})
         backup.catch_up()
         assert backup.content() == exported(cluster)
-        assert max(sum(map(len, batch)) for batch in backup.batches) < 8 << 20
+        assert max(sum(map(len, batch[:-1])) for batch in backup.batches) < 8 << 20
         assert backup.catch_up() == 0
         server.lpop("list2500", 5)
         server.zadd("zset2500", {"new": 7})
@@ -266,9 +266,10 @@ def test_damaged_and_unfinished_trees_are_reported(backup):
     for wrong in (None, page[:-1], b"\xff" * len(page)):
         with pytest.raises(DamagedError, match="list"):
             saved.completed(whole, (pages | {name: wrong}).get)
-    batch = rounds.Batch(*map(b"".join, zip(*backup.batches, strict=True)))
+    batch = rounds.Batch(*map(b"".join, zip(*(one[:-1] for one in backup.batches), strict=True)))
     for read in (
         lambda: Ledger().apply(batch.entries[:-1]),
+        lambda: Ledger().apply(batch.entries, b"", batch.labels[:-1]),
         lambda: Ledger().select(batch.records[:-1], Ledger()),
         lambda: list(saved.records_in(batch.records[:-1])),
         lambda: list(saved.pages_in(batch.pages[:-1])),
