@@ -3,6 +3,7 @@
 import contextlib
 import math
 import os
+import re
 import shlex
 from collections.abc import Callable, Iterator
 from typing import Any, TypeVar
@@ -46,6 +47,21 @@ def given_directory() -> record.Record | None:
     ctx = click.get_current_context(silent=True)
     directory = ctx.meta.get("dkv.directory") if ctx else None
     return None if directory is None else record.read(directory)
+
+
+def cluster_option() -> str:
+    """What a suggested command must end with to reach the same cluster. Never shows a password."""
+    meta = click.get_current_context().meta
+    if directory := meta.get("dkv.directory"):
+        return f" --directory {shlex.quote(directory)}"
+    connect = meta.get("dkv.connect")
+    return f" --connect {'URL' if '@' in connect else shlex.quote(connect)}" if connect else ""
+
+
+def completed(message: str, option: str) -> str:
+    """Adds a `cluster_option` to the commands that a message about a backup suggests."""
+    suggested = r"`dkv\s(doctor|status|backup end [^`]*)`"
+    return re.sub(suggested, lambda found: f"`dkv {found[1]}{option}`", message)
 
 
 def _addresses(ctx: click.Context, option: click.Parameter, value: str | None) -> Any:

@@ -7,8 +7,9 @@
 The calls share these arguments:
 
 - `url` is a directory or "s3://bucket/path".
-- `at` selects the last moment up to a time: a `datetime` with a time zone, or a `timedelta` before
-  now. The default is the latest moment.
+- `at` selects the last moment up to a time: a `datetime` with a time zone, a `timedelta` before
+  now, or text such as "10 minutes ago" or "yesterday 14:00". The default is the latest moment. If
+  the cluster had been emptied by then, `restore` and `export` take it only with `at="latest"`.
 - `identity` is the file with the secret age key of an encrypted archive.
 - `progress` is called with the name of a phase, the finished share of it, and a number of keys.
 
@@ -30,7 +31,7 @@ from dkv._admin import backup_watch
 from dkv._backup import contents, files, inspection, restoring
 from dkv._backup.chains import DamageError, Progress, chains_of, list_name, no_progress
 from dkv._backup.counting import is_mostly_caches
-from dkv._backup.history import EPOCH, History, as_time
+from dkv._backup.history import History, as_time
 from dkv._backup.inspection import log
 from dkv._backup.moment import Moment
 from dkv._backup.options import Options, recorded_notes
@@ -38,6 +39,7 @@ from dkv._backup.planning import Mode, Scope
 from dkv._backup.process import Process
 from dkv._backup.reports import Fall, Restore, Status, Verification
 from dkv._backup.targets import Url, name_of, open_target
+from dkv._backup.times import At
 from dkv._client import patterns
 from dkv._client.addresses import database_of
 from dkv._client.calls import Level, key_bytes
@@ -72,23 +74,8 @@ def __dir__() -> list[str]:
     return __all__
 
 
-_At = datetime | timedelta | None
+_At = datetime | timedelta | str | None
 _File = str | os.PathLike[str]
-_MS = timedelta(milliseconds=1)
-
-
-def _time_ms(at: _At) -> int | None:
-    if at is None:
-        return None
-    if isinstance(at, timedelta):
-        if at < timedelta(0):
-            raise errors.InvalidArgumentError("`at` counts back from now, so it cannot be negative")
-        return time.time_ns() // 1_000_000 - at // _MS
-    if not isinstance(at, datetime):
-        raise TypeError(f"`at` must be a datetime or a timedelta, not {at!r}")
-    if at.utcoffset() is None:
-        raise errors.InvalidArgumentError(f"the time {at} needs a time zone, such as Z or +02:00")
-    return (at - EPOCH) // _MS
 
 
 def _scope(match: Key | None, database: int | None, prefix: Key) -> Scope:
@@ -96,10 +83,12 @@ def _scope(match: Key | None, database: int | None, prefix: Key) -> Scope:
 
 
 def _load(
-    url: Url, at: _At, identity: _File | None, progress: Progress, scope: Scope
+    url: Url, at: At, identity: _File | None, progress: Progress, scope: Scope
 ) -> contents.Contents:
     identities = files.Identities(identity)
-    found = contents.find(open_target(url), _time_ms(at), progress)
+    found = contents.find(open_target(url), at.time_ms, progress)
+    if at.is_default:
+        contents.refuse_emptied(found)
     return contents.Contents(found, identities, progress, scope.selection)
 
 
@@ -200,7 +189,7 @@ def verify(
     For an encrypted archive without `identity`, it checks only the checksums.
     """
     target, identities = open_target(url), files.Identities(identity)
-    found = contents.find(target, _time_ms(at), progress)
+    found = contents.find(target, At.of(at).time_ms, progress)
     head, keys = found.heads[-1], None
     if identity is not None or not head.recipients:
         with contents.Contents(found, identities, progress) as loaded:
@@ -226,6 +215,7 @@ def restore(
     prefix: Key = b"",
     missing: bool = False,
     rewind: bool = False,
+    ttl: Seconds | None = None,
     other_cluster: bool = False,
     dry_run: bool = False,
     confirm: bool | Callable[[Restore], bool] = False,
@@ -236,6 +226,7 @@ def restore(
 
     `missing` creates only the keys that don't exist. `rewind` undoes all changes since the moment;
     for a cluster other than the archive's, it needs `other_cluster`. Stop the writers first.
+    Keys that have expired since the moment come back only with `ttl`, their new time to live.
 
     `match` and `database` select keys, and `prefix` is put before each. With any of them, no other
     key, setting, function or receipt changes. A client of a database other than 0 selects that one.
@@ -249,7 +240,8 @@ def restore(
         raise errors.InvalidArgumentError("choose either `missing` or `rewind`")
     mode = Mode.MISSING if missing else Mode.REWIND if rewind else Mode.EMPTY
     scope = _scope(match, (client.database or None) if database is None else database, prefix)
-    target, at_ms, identities = open_target(url), _time_ms(at), files.Identities(identity)
+    when, ttl_ms = At.of(at), ttl_milliseconds(ttl, "ttl")
+    target, identities = open_target(url), files.Identities(identity)
 
     def approve(plan: Restore) -> bool:
         if dry_run or (confirm(plan) if callable(confirm) else confirm or not plan.destructive):
@@ -259,9 +251,10 @@ def restore(
 
     with clients_like(client) as client_of:
         to = Destination(client_of, None, log.warning, is_urgent=True)
-        options = str(target), mode.name, at if isinstance(at, timedelta) else at_ms
-        job = restoring.Restoration(to, scope, mode, restoring.Marker(to, scope, options), progress)
-        return job.run(target, at_ms, identities, approve, other_cluster=other_cluster)
+        options = str(target), mode.name, when.name
+        marker = restoring.Marker(to, scope, options)
+        job = restoring.Restoration(to, scope, mode, marker, progress, ttl_ms)
+        return job.run(target, when, identities, approve, other_cluster=other_cluster)
 
 
 def export(
@@ -272,14 +265,17 @@ def export(
     match: Key | None = None,
     database: int | None = None,
     prefix: Key = b"",
+    ttl: Seconds | None = None,
     dry_run: bool = False,
     identity: _File | None = None,
     progress: Progress = no_progress,
 ) -> Restore:
     """Writes a moment to a file that `dkv import` reads. The options are those of `restore`."""
-    scope = _scope(match, database, prefix)
-    with _load(url, at, identity, progress, scope) as loaded:
-        return restoring.export(loaded, scope, None if dry_run else os.fspath(file), progress)
+    scope, ttl_ms = _scope(match, database, prefix), ttl_milliseconds(ttl, "ttl")
+    with _load(url, At.of(at), identity, progress, scope) as loaded:
+        return restoring.export(
+            loaded, scope, None if dry_run else os.fspath(file), progress, ttl_ms
+        )
 
 
 def open(
@@ -296,9 +292,8 @@ def open(
     With `match`, it holds only the keys with that pattern, and needs temporary space only for them.
     """
     database = database_of("", database) or 0
-    return Moment(
-        _load(url, at, identity, progress, _scope(match, database, b"")), database, progress
-    )
+    when, scope = At.of("latest" if at is None else at), _scope(match, database, b"")
+    return Moment(_load(url, when, identity, progress, scope), database, progress)
 
 
 @dataclass(frozen=True)

@@ -39,9 +39,12 @@ class Fixes:
     machines: Mapping[str, str] = field(default_factory=dict)
     """The machine of each node, if the directory manages them through ssh."""
 
+    connect: str = ""
+    """The option that selects a cluster without a directory."""
+
     def run(self, words: str) -> str:
         """A command for this cluster."""
-        option = f" --directory {shlex.quote(self.directory)}" if self.directory else ""
+        option = f" --directory {shlex.quote(self.directory)}" if self.directory else self.connect
         return f"`dkv {words}{option}`"
 
     def either(self, words: str, by_hand: str) -> str:

@@ -118,6 +118,22 @@ def find(target: Target, at_ms: int | None, progress: Progress) -> Found:
     raise damage or no_moment(target)
 
 
+def refuse_emptied(found: Found) -> None:
+    """For a restore that names no time: a backup faithfully saves nodes that have lost all data."""
+    history = found.heads[-1].history
+    if not (earlier := history.before_emptying()):
+        return
+    heads = filter(None, map(Chain.last_head, chains_of(found.chain.target)))
+    oldest_ms = min(head.history.first_ms or math.inf for head in heads)
+    for time_ms, keys in earlier:
+        if time_ms >= oldest_ms:
+            raise PreconditionError(
+                "the latest moment was saved after the cluster had been emptied, so it has "
+                f"{history.counted:,} of {keys:,} keys; for the last moment with the data, add "
+                f"--at {time_text(time_ms)}, or --at latest to restore this one anyway"
+            )
+
+
 class Contents(Closing):
     """The records of a moment. Their checksums and their sum have been checked."""
 

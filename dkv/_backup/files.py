@@ -111,7 +111,7 @@ def unpack(data: bytes) -> tuple[bytes, bytes, bytes]:
 
 def encode_list(head: Head, entries: bytes, page_ids: bytes, labels: bytes) -> bytes:
     """The content of a list."""
-    fields = head._asdict() | {"history": head.history._asdict()}
+    fields: dict[str, Any] = head._asdict() | {"history": head.history._asdict()}
     noted = {name: value for name in NOTED if (value := fields["history"].pop(name))}
     notes = json.dumps(fields.pop("notes")._asdict() | noted, separators=(",", ":"))
     packed = pack(entries, page_ids, notes.encode() + b"\n" + labels)

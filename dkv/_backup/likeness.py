@@ -32,8 +32,13 @@ def is_in_cluster(saved: Record, whole: Record, digests: set[bytes], to: Destina
         return True
     if saved.type < ROOT or digest(saved) not in digests:
         return False
+    return equals_live(whole, to)
+
+
+def equals_live(whole: Record, to: Destination) -> bool:
+    """Reads the key from the cluster, and compares its value and expiry time."""
     try:
-        live = _large.read(to.client_of(saved.database), saved.key)
+        live = _large.read(to.client_of(whole.database), whole.key)
     except _large.UnfinishedError:
         return False
     return (

@@ -11,7 +11,8 @@ from dkv._backup import likeness, saved
 from dkv._backup.chains import Progress
 from dkv._backup.contents import Contents, Selection
 from dkv._backup.reports import Restore
-from dkv._backup.rounds import Ledger, compare
+from dkv._backup.revival import revived
+from dkv._backup.rounds import Difference, Ledger, compare
 from dkv._backup.saved import ROOT
 from dkv._backup.spool import Spool
 from dkv._backup.state import DEFAULTS, State
@@ -81,7 +82,10 @@ class Scope:
 class Plan(Closing):
     """The writes of a restore, in temporary files, and their numbers in `report`."""
 
-    def __init__(self, contents: Contents, to: Destination, scope: Scope, mode: Mode) -> None:
+    def __init__(
+        self, contents: Contents, to: Destination, scope: Scope, mode: Mode, ttl_ms: int
+    ) -> None:
+        self._ttl_ms = ttl_ms
         self._contents, self._to, self._scope, self._mode = contents, to, scope, mode
         self.report = Restore._of(contents.head.history)
         self.report.omitted_caches = contents.omitted
@@ -100,6 +104,7 @@ class Plan(Closing):
         """Lists of keys with their values."""
 
         self._now_ms = 0
+        self._kept_strings: list[tuple[int, bytes]] = []
         self._digests: set[bytes] = set()
         self._open: dict[int, Columns] = {}
         self._open_bytes = 0
@@ -113,7 +118,7 @@ class Plan(Closing):
         """Compares the moment with the cluster."""
         scope, chunks = self._scope, self._contents.chunks
         with self._to.client.snapshot() as snapshot:
-            self._now_ms = round(snapshot.time * 1000)
+            self._now_ms = max(round(snapshot.time * 1000), self._contents.head.time_ms)
             existing = set(itertools.islice(scope.existing(snapshot), None if scope.prefix else 1))
             if scope.is_whole and self._mode != Mode.MISSING:
                 self._plan_receipts(snapshot)
@@ -130,24 +135,38 @@ class Plan(Closing):
             self._plan_changed(self._chosen(changed))
             progress("planning", number / len(chunks), self.report.created + self.report.replaced)
         self._flush()
+        self.report.kept += self._kept_strings
         if scope.is_whole:
             self._plan_state(State.of(self._to.client), self._contents.state)
+
+    def revived(self, whole: Record) -> Record:
+        """The record as it is to be written."""
+        return revived(whole, self._now_ms, self._ttl_ms)
 
     # ---- which keys differ: these yield the missing and the changed records of each chunk ----
 
     def _by_digest(self, progress: Progress) -> Iterator[tuple[Iterable[Record], Iterable[Record]]]:
         ledger = self._contents.ledger
-        digest = likeness.digest if self._mode == Mode.REWIND else None
+        digest = None if self._mode == Mode.EMPTY else likeness.digest
         found = compare(
             self._to.client, ledger, lambda at: progress("comparing", at, len(ledger)), digest
         )
         self._digests = found.digests
         for chunk in self._contents.chunks:
+            self._add_expired(chunk, found)
             yield (
                 saved.records_in(found.missing.select(chunk, Ledger())),
                 saved.records_in(found.changed.select(chunk, Ledger())),
             )
         self._delete(self._chosen(_named(found.surplus())))
+
+    def _add_expired(self, chunk: bytes, found: Difference) -> None:
+        """Stores keep an expired key for a while, so the comparison finds it unchanged."""
+        for one in saved.records_in(chunk):
+            if 0 < one.expires_ms <= self._now_ms and not found.changed.entry(
+                one.key, one.database
+            ):
+                found.missing.apply(self._contents.ledger.entry(one.key, one.database) or b"")
 
     def _by_name(
         self, existing: set[tuple[int, bytes]]
@@ -184,8 +203,22 @@ class Plan(Closing):
             records = list(records)
             self._delete(one for one in records if self._has_expired(one.expires_ms))
             self.report.replaced += self._write(records)
-        else:
-            self.report.created += self._write(filter(self._was_interrupted, records))
+            return
+        for one in records:
+            if self._was_interrupted(one):
+                self.report.created += self._write([one])
+            elif self._mode == Mode.MISSING and self._differs(one):
+                kept = self.report.kept if one.type % ROOT else self._kept_strings
+                kept.append((one.database, self._scope.renamed(one.key)))
+
+    def _differs(self, record: Record) -> bool:
+        """Whether a rewind would write this key, which the cluster has."""
+        if self._has_expired(record.expires_ms) or not (whole := self._contents.completed(record)):
+            return False
+        if self._scope.prefix:
+            renamed = whole._replace(key=self._scope.renamed(whole.key))
+            return not likeness.equals_live(renamed, self._to)
+        return not likeness.is_in_cluster(record, whole, self._digests, self._to)
 
     def _was_interrupted(self, record: Record) -> bool:
         """Whether the cluster has only the beginning of this key."""
@@ -195,7 +228,7 @@ class Plan(Closing):
         return _large.absence(client, key, is_large=True) is not None
 
     def _has_expired(self, expires_ms: int) -> bool:
-        return 0 < expires_ms <= max(self._now_ms, self._contents.head.time_ms)
+        return 0 < expires_ms <= (self._contents.head.time_ms if self._ttl_ms else self._now_ms)
 
     def _write(self, records: Iterable[Record]) -> int:
         """Plans to write those that are still alive and differ, and returns their number."""
@@ -211,6 +244,7 @@ class Plan(Closing):
                 continue
             if self._digests and likeness.is_in_cluster(record, whole, self._digests, self._to):
                 continue
+            self.report.revived += (is_revived := 0 < expires_ms <= self._now_ms)
             if kind >= ROOT:
                 if whole.parts or len(whole.value) > VALUE_MAX:
                     self.large.add((name, value, expires_ms, kind, database))
@@ -222,7 +256,7 @@ class Plan(Closing):
             keys, values, ends, types = self._open[database]
             keys.append(key)
             values.append(value)
-            ends.append(expires_ms)
+            ends.append(self._now_ms + self._ttl_ms if is_revived else expires_ms)
             types.append(kind)
             count += 1
             self._open_bytes += len(key) + len(value)

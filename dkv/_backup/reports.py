@@ -16,7 +16,9 @@ NAMED = 10
 
 def _with_age(time: datetime) -> str:
     seconds = max(0, round((datetime.now(timezone.utc) - time).total_seconds()))
-    return f"{time_text(time)} ({timedelta(seconds=seconds)} ago)"
+    here = time.astimezone()
+    local = f"{here:%Y-%m-%d %H:%M:%S}.{here.microsecond // 1000:03} {here:%Z}"
+    return f"{time_text(time)} (local time {local}, {timedelta(seconds=seconds)} ago)"
 
 
 def _table(rows: list[tuple[str, object]]) -> str:
@@ -70,6 +72,10 @@ class Status:
     """Whether they are saved, and fill most of the archive."""
 
     def __str__(self) -> str:
+        return self._text("", None)
+
+    def _text(self, cluster_option: str, identity: str | None) -> str:
+        """The arguments complete the commands that it suggests."""
         rows: list[tuple[str, object]] = [("archive", self.url), ("cluster", self.cluster)]
         if self.latest and self.oldest:
             rows += [("oldest moment", _with_age(self.oldest))]
@@ -85,11 +91,11 @@ class Status:
             rows += [("caches", "left out")]
         if self.mostly_caches:
             rows += [("advice", CACHE_ADVICE)]
-        identity = " --identity FILE" * self.encrypted
+        options = cluster_option + f" --identity {shlex.quote(identity or 'FILE')}" * self.encrypted
         return _table(rows) + "".join(
-            f"\n\nThe number of keys fell from {one.keys_before:,} to {one.keys_after:,}. "
-            f"To undo that:\n  dkv restore {shlex.quote(self.url)} "
-            f"--at {time_text(one.before)} --rewind{identity}"
+            f"\n\nThe number of keys fell from {one.keys_before:,} to {one.keys_after:,} after "
+            f"{_with_age(one.before)}.\nTo undo that:\n  dkv restore {shlex.quote(self.url)} "
+            f"--at {time_text(one.before)} --rewind{options}"
             for one in self.falls
         )
 
@@ -123,7 +129,7 @@ class Restore:
     created: int = 0
     replaced: int = 0
     deleted: int = 0
-    expired: int = 0
+    expired: int = field(default=0, compare=False)
     """Keys that don't come back, because they have expired since the moment."""
 
     receipts: int = 0
@@ -154,6 +160,18 @@ class Restore:
     omitted_caches: list[int] = field(default_factory=list)
     """The databases whose keys the backup has left out. A rewind empties them."""
 
+    revived: int = field(default=0, compare=False)
+    """The written keys that had expired since the moment, and get a new time to live."""
+
+    kept: list[tuple[int, bytes]] = field(default_factory=list)
+    """With `missing`: the database and name of each key that stays although it differs from the
+    backup. Collections come first, because they can hide the largest losses."""
+
+    def _kept_text(self) -> str:
+        names = [shown(key) + f" in database {one}" * bool(one) for one, key in self.kept[:NAMED]]
+        more = f" and {len(self.kept) - NAMED:,} more" * (len(self.kept) > NAMED)
+        return ", ".join(names) + more
+
     @classmethod
     def _of(cls, history: History) -> "Restore":
         fall = history.lasting_fall()
@@ -180,6 +198,8 @@ class Restore:
         ]
         rare: list[tuple[str, object]] = [
             ("keys expired since", self.expired),
+            ("expired keys with a new life", self.revived),
+            ("keys kept although they differ", self._kept_text()),
             ("half-imported keys left out", ", ".join(map(shown, self.unfinished[:NAMED]))),
             (
                 "caches that the backup left out",

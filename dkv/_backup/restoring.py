@@ -14,21 +14,23 @@ from dataclasses import dataclass
 
 from dkv import errors
 from dkv._admin.cluster_keys import change_settings
-from dkv._backup import files
+from dkv._backup import files, likeness
 from dkv._backup.chains import Progress
-from dkv._backup.contents import Contents, find
+from dkv._backup.contents import Contents, find, refuse_emptied
 from dkv._backup.history import as_time, time_text
 from dkv._backup.planning import MARKER, Mode, Plan, Scope
 from dkv._backup.reports import Restore
+from dkv._backup.revival import revived
 from dkv._backup.state import cluster_of
 from dkv._backup.targets import Target
+from dkv._backup.times import At
 from dkv._transfer import _exports, _libraries
 from dkv._transfer._batches import batches
 from dkv._transfer._destination import Columns, Destination
 from dkv._transfer._exports import RECEIPTS, Record
 from dkv._transfer._extent import ALL, Extent
 from dkv._transfer._output import output
-from dkv._transfer._rows import NEW
+from dkv._transfer._rows import NEW, now_ms
 from dkv.version import Version
 
 FRESH_S = 0.1
@@ -66,11 +68,12 @@ class Restoration:
     mode: Mode
     marker: Marker
     progress: Progress
+    ttl_ms: int
 
     def run(
         self,
         target: Target,
-        at_ms: int | None,
+        at: At,
         identities: files.Identities,
         approve: Callable[[Restore], bool],
         *,
@@ -78,7 +81,7 @@ class Restoration:
     ) -> Restore:
         """Writes only if `approve` accepts the plan."""
         resumed_ms = self.marker.moment_ms()
-        found = find(target, resumed_ms or at_ms, self.progress)
+        found = find(target, resumed_ms or at.time_ms, self.progress)
         head, cluster = found.heads[-1], cluster_of(self.to.client)
         if resumed_ms not in (None, head.time_ms):
             raise errors.PreconditionError(
@@ -90,6 +93,8 @@ class Restoration:
                 f"{target} is the archive of another cluster ({head.cluster}, not {cluster}); to "
                 "overwrite this cluster with it, add --other-cluster"
             )
+        if at.is_default and not resumed_ms:
+            refuse_emptied(found)
         with Contents(found, identities, self.progress, self.scope.selection) as contents:
             with self._planned(contents, resumed_ms) as first:
                 asked = time.monotonic()
@@ -104,7 +109,7 @@ class Restoration:
 
     @contextlib.contextmanager
     def _planned(self, contents: Contents, resumed_ms: int | None) -> Iterator[Plan]:
-        with Plan(contents, self.to, self.scope, self.mode) as plan:
+        with Plan(contents, self.to, self.scope, self.mode, self.ttl_ms) as plan:
             plan.report.resumed = resumed_ms is not None
             if other_ms := self.marker.moment_ms(is_own=False):
                 plan.report.abandons = as_time(other_ms)
@@ -155,17 +160,24 @@ class Restoration:
             columns = Columns(*fields)
             if self.mode == Mode.MISSING:
                 records = [columns.record(i, database) for i in range(len(columns.keys))]
-                plan.report.created -= len(self.to.create(database, records))
+                self._create(records, plan.report)
             else:
                 self.to.replace_small(database, columns, self.marker.write(contents.head.time_ms))
             yield len(columns.keys)
         roots = (Record(name, root, NEW, *rest) for name, root, *rest in plan.large)
-        for batch in batches(_whole(roots, contents, self.scope, plan.report)):
+        for batch in batches(map(plan.revived, _whole(roots, contents, self.scope, plan.report))):
             if self.mode == Mode.MISSING:
-                plan.report.created -= len(self.to.create(batch[0].database, batch))
+                self._create(batch, plan.report)
             else:
                 self.to.replace(batch[0].database, batch)
             yield len(batch)
+
+    def _create(self, records: list[Record], report: Restore) -> None:
+        """Clients may have written some of these keys since the plan was made."""
+        for one in self.to.create(records[0].database, records):
+            report.created -= 1
+            if not likeness.equals_live(one, self.to):
+                report.kept.append((one.database, one.key))
 
 
 def _whole(
@@ -179,7 +191,9 @@ def _whole(
             yield whole._replace(key=scope.renamed(whole.key)) if scope.prefix else whole
 
 
-def export(contents: Contents, scope: Scope, path: str | None, progress: Progress) -> Restore:
+def export(
+    contents: Contents, scope: Scope, path: str | None, progress: Progress, ttl_ms: int
+) -> Restore:
     """Writes the moment in the format of `dkv export`. Without a path, only counts."""
     report = Restore._of(contents.head.history)
     report.applied, report.omitted_caches = path is not None, contents.omitted
@@ -192,7 +206,9 @@ def export(contents: Contents, scope: Scope, path: str | None, progress: Progres
             if not scope.has(one.database, one.key):
                 continue
             if whole := next(_whole(iter([one]), contents, scope, report), None):
-                yield whole
+                living = revived(whole, now_ms(), ttl_ms)
+                report.revived += living is not whole
+                yield living
             else:
                 unfinished.add((one.database, scope.prefix + one.key))
 

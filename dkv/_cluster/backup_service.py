@@ -130,6 +130,12 @@ class Backup:
     nodes: list[str] = field(default_factory=list)
 
 
+def recorded(directory: Path) -> Backup | None:
+    """The backup of the deployment in this directory."""
+    file = directory / BACKUP_RECORD
+    return Backup(**json.loads(file.read_text())) if file.exists() else None
+
+
 def wanted(
     url: str, keep: str | None, encrypt_to: Sequence[str], caches: bool | None = None
 ) -> Backup:
@@ -161,7 +167,7 @@ class BackupService:
     def __init__(self, site: Machines, connect: Callable[[], "Client"]) -> None:
         self._site, self._connect = site, connect
         self._file = site.directory / BACKUP_RECORD
-        self.backup = Backup(**json.loads(self._file.read_text())) if self._file.exists() else None
+        self.backup = recorded(site.directory)
 
     def choose(self, new: Backup) -> None:
         """Records and starts a backup. If that fails, it goes back to the previous one."""

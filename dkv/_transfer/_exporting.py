@@ -161,7 +161,7 @@ class Export:
     def _live_pages(self, database: int, prefix: bytes) -> Pages:
         return self._client._pages(Form.RECORDS, prefix, None, database)
 
-    def names(self, database: int, prefix: bytes, start: Place = START) -> Iterator[bytes]:
+    def names(self, database: int, prefix: bytes, start: Place | None = START) -> Iterator[bytes]:
         """The keys without their values. Unlike `records`, this fails if the snapshot does."""
         if database not in self._databases:
             return iter(())

@@ -4,11 +4,9 @@ import contextlib
 import functools
 import logging
 import os
-import re
 import signal
 import sys
 import threading
-from datetime import datetime, timedelta
 from pathlib import Path
 from typing import Any
 
@@ -16,25 +14,12 @@ import click
 
 import dkv
 from dkv._cluster import interrupts
-from dkv._commands import connected, connection_options, database_option
+from dkv._commands import cluster_option, completed, connected, connection_options, database_option
 from dkv._timeout import ttl_milliseconds
-from dkv.cli.common import EXIT_DIFFERENT, FILE, counted, interrupt_on_signals, progress
+from dkv.cli.archives import archives
+from dkv.cli.common import EXIT_DIFFERENT, FILE, counted, interrupt_on_signals, progress, tell
 from dkv.cli.help import Listing
 from dkv.cli.keys import seconds_of
-
-
-def time_of(text: str) -> datetime | timedelta:
-    """A time ago, or one in ISO 8601. A bare number could be either, so it is refused.
-
-    >>> print(time_of("1h30m"), time_of("2027-01-31T14:05:00Z"))
-    1:30:00 2027-01-31 14:05:00+00:00
-    """
-    with contextlib.suppress(ValueError, OverflowError, click.BadParameter):
-        if re.match(r"\d{4}-", text):
-            return datetime.fromisoformat(re.sub(r"(?i) ?(Z|UTC)$", "+00:00", text))
-        if text[-1:].isalpha():
-            return timedelta(seconds=seconds_of(text.removesuffix(" ago")))
-    raise click.BadParameter(f"{text!r} is not a time such as 10m (ago) or 2027-01-31T14:05:00Z")
 
 
 def _period(text: str) -> float:
@@ -46,9 +31,9 @@ def _period(text: str) -> float:
 
 _at_option = click.option(
     "--at",
-    type=time_of,
     metavar="TIME",
-    help="The last moment up to this time: 10m (ago), or 2027-01-31T14:05:00Z. [default: latest]",
+    help="The last moment up to this time: '10 minutes ago', 10m, 'yesterday 14:00', a timestamp "
+    "from a log, or latest. Times without a zone are local. [default: latest]",
 )
 _identity_option = click.option(
     "--identity", metavar="FILE", help="The file with the secret age key of an encrypted archive."
@@ -56,9 +41,21 @@ _identity_option = click.option(
 
 
 class _Log(logging.Handler):
+    def __init__(self) -> None:
+        super().__init__()
+        self._cluster = cluster_option()
+
     def emit(self, record: logging.LogRecord) -> None:
         with contextlib.suppress(OSError):  # the log may share a full disk with the archive
-            print(f"dkv: {record.getMessage()}", file=sys.stderr)
+            tell(completed(record.getMessage(), self._cluster))
+
+
+def _show_log() -> None:
+    """Prints the log of backups and restores until the command ends."""
+    log, handler = logging.getLogger("dkv.backup"), _Log()
+    log.setLevel(logging.INFO)
+    log.addHandler(handler)
+    click.get_current_context().call_on_close(lambda: log.removeHandler(handler))
 
 
 def _back_up(client: "dkv.Client", url: str, **options: Any) -> None:
@@ -129,13 +126,11 @@ def run(url: str, node: str | None, connect: str | None, timeout: float, **optio
     nodes and of the archive only delay the backup. It needs an admin. On SIGTERM or Ctrl-C, it
     saves a last moment; another Ctrl-C skips that.
     """
-    from dkv._backup import standby, targets
+    from dkv._backup import process, standby, targets
 
     options["_new_caches"] = not node
     interrupt_on_signals()
-    log, handler = logging.getLogger("dkv.backup"), _Log()
-    log.setLevel(logging.INFO)
-    log.addHandler(handler)
+    _show_log()
     try:
         with connected(connect, timeout) as client, progress("keys") as report:
             back_up = functools.partial(_back_up, client, url, progress=report, **options)
@@ -146,12 +141,12 @@ def run(url: str, node: str | None, connect: str | None, timeout: float, **optio
     except KeyboardInterrupt:
         if options["once"]:
             raise
-    finally:
-        log.removeHandler(handler)
+    except process.VanishedError as error:
+        raise OSError(completed(str(error), cluster_option())) from None
 
 
 @backup_command.command()
-@click.argument("url")
+@click.argument("url", required=False)
 @click.option(
     "--max-lag",
     type=seconds_of,
@@ -160,25 +155,43 @@ def run(url: str, node: str | None, connect: str | None, timeout: float, **optio
     metavar="TIME",
     help="Exit with status 1 if the latest moment is older.",
 )
-def status(url: str, max_lag: float) -> None:
-    """Show which moments can be restored, and when many keys disappeared."""
+@_identity_option
+@connection_options
+def status(
+    url: str | None, max_lag: float, identity: str | None, connect: str | None, timeout: float
+) -> None:
+    """Show which moments can be restored, and when many keys disappeared.
+
+    Without URL, it shows the cluster's archives. The restore command that it suggests includes
+    your --directory or --connect, and your --identity.
+    """
     ttl_milliseconds(max_lag, "--max-lag")
-    found = dkv.backup.status(url)
-    click.echo(found)
-    if found.lag > max_lag:
+    _show_log()
+    lag = 0.0
+    for number, one in enumerate(archives(url, connect, timeout)):
+        found = dkv.backup.status(one)
+        click.echo("\n" * bool(number) + found._text(cluster_option(), identity))
+        lag = max(lag, found.lag)
+    if lag > max_lag:
         click.echo(f"dkv: the backup lags: it has no moment of the last {max_lag:g} s", err=True)
         raise SystemExit(EXIT_DIFFERENT)
 
 
 @backup_command.command()
-@click.argument("url")
+@click.argument("url", required=False)
 @_at_option
 @_identity_option
-def verify(url: str, **options: Any) -> None:
-    """Check that the archive can be restored, without a cluster."""
-    with progress("keys") as report:
-        found = dkv.backup.verify(url, progress=report, **options)
-    click.echo(found)
+@connection_options
+def verify(url: str | None, connect: str | None, timeout: float, **options: Any) -> None:
+    """Check that the archive can be restored, without a cluster.
+
+    Without URL, it checks the cluster's archives.
+    """
+    _show_log()
+    for one in archives(url, connect, timeout):
+        with progress("keys") as report:
+            found = dkv.backup.verify(one, progress=report, **options)
+        click.echo(found if url else f"{one}: {found}")
 
 
 def _ask(question: str) -> bool:
@@ -239,6 +252,18 @@ def end(url: str, connect: str | None, timeout: float) -> None:
     "--prefix", type=os.fsencode, default="", metavar="PREFIX", help="Put this before each key."
 )
 @click.option("--missing", is_flag=True, help="Create the missing keys, and change no others.")
+@click.option(
+    "--skipped",
+    type=click.File("wb", lazy=False),
+    metavar="FILE",
+    help="With --missing: list the keys that were kept although they differ, one on each line.",
+)
+@click.option(
+    "--ttl",
+    type=seconds_of,
+    metavar="TIME",
+    help="Bring back the keys that have expired since the moment, with this time to live.",
+)
 @click.option("--rewind", is_flag=True, help="Undo all changes since the moment.")
 @click.option("--to", type=FILE, metavar="FILE", help="Write an export file. Needs no cluster.")
 @click.option("--other-cluster", is_flag=True, help="Rewind a cluster that is not the archive's.")
@@ -267,7 +292,11 @@ def restore_command(
     modes = {name: options.pop(name) for name in ("missing", "rewind", "other_cluster")}
     if modes["missing"] + modes["rewind"] + (to is not None) > 1:
         raise click.UsageError("give only one of --missing, --rewind and --to")
+    if (skipped := options.pop("skipped")) and not modes["missing"]:
+        raise click.UsageError("--skipped needs --missing")
     interrupt_on_signals()
+    _show_log()
+    (url,) = archives(url, connect, timeout)
     if to is not None:
         done = _export(url, to, yes, options)
     else:
@@ -276,7 +305,23 @@ def restore_command(
             done = dkv.backup.restore(client, url, **options)
     if to is not None or not done.applied:
         click.echo(done, err=to == "-")
-    if options["match"] is not None and not (done.created or done.replaced or done.deleted):
+    if skipped:
+        skipped.writelines(key + b"\n" for _, key in done.kept)
+    _summarise(done, has_pattern=options["match"] is not None)
+
+
+def _summarise(done: "dkv.backup.Restore", *, has_pattern: bool) -> None:
+    if done.kept:
+        tell(
+            f"these keys differ from the backup, and stay as they are: {done._kept_text()}; to get "
+            "their saved values under other names, add --prefix old: and choose them with --match"
+        )
+    if done.expired:
+        expired = counted(done.expired, "key has", "keys have")
+        tell(f"{expired} expired since the moment; to restore them for an hour, add --ttl 1h")
+    if has_pattern and not any(
+        (done.created, done.replaced, done.deleted, done.kept, done.expired)
+    ):
         hint = "--match compares whole names, as in 'user:*'"
         click.echo(f"dkv: no matching key needs restoring; {hint}", err=True)
     written = counted(done.created + done.replaced, "key", "keys")

@@ -5,7 +5,7 @@ import json
 import click
 
 from dkv import errors
-from dkv._commands import connected, connection_options, given_directory
+from dkv._commands import cluster_option, connected, connection_options, given_directory
 from dkv._timeout import milliseconds
 from dkv.cli.common import EXIT_DIFFERENT, exit_status
 from dkv.doctor import Diagnosis, Finding
@@ -29,7 +29,9 @@ def doctor_command(
     from dkv._admin.checks import Fixes, diagnose
 
     found = given_directory()
-    fixes = Fixes(str(found.directory), found.machines) if found else Fixes()
+    fixes = (
+        Fixes(str(found.directory), found.machines) if found else Fixes(connect=cluster_option())
+    )
     status = EXIT_DIFFERENT
     try:
         with connected(connect, timeout) as client:

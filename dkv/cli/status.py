@@ -15,7 +15,7 @@ from rich.table import Table
 import dkv
 from dkv import _core, caches, upgrade
 from dkv._admin import backup_watch
-from dkv._commands import connected, connection_options, database_option
+from dkv._commands import cluster_option, completed, connected, connection_options, database_option
 from dkv._views import balance, trouble
 from dkv._views.display import REGISTRY_TROUBLES, keys_of, state_of
 from dkv.certificate import Certificate
@@ -118,7 +118,9 @@ def status(as_json: bool, connect: str | None, timeout: float) -> None:
         console().print(status_table(answers))
         click.echo()
         console().print(healing_table(answers))
-        for sentence in (*backups, *caches._sentences(answers), *trouble.sentences(answers)):
+        for sentence in backups:  # not wrapped, so that paths and commands can be copied
+            click.echo("\n" + completed(sentence, cluster_option()))
+        for sentence in (*caches._sentences(answers), *trouble.sentences(answers)):
             click.echo("\n" + fill(sentence, 90, break_long_words=False, break_on_hyphens=False))
         for number, line in enumerate(upgrade._describe(answers)):
             click.echo(fill(line, 90) if number else "\n" + fill(line, 90))

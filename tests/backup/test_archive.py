@@ -476,7 +476,10 @@ def test_status_prints_the_command_that_undoes_a_flush(cluster3, client, r, url)
     save(client, url, keep=0.001)
     status, text = command(None, "backup", "status", url)
     assert status == 0 and "fell from 50 to 0" in text
-    assert f"too, use --at {time_text(before)}" in command(cluster3, "restore", url)[1]
+    assert (
+        f"too, use --at {time_text(before)}"
+        in command(cluster3, "restore", url, "--at", "latest")[1]
+    )
     assert command(cluster3, *text.partition("that: dkv ")[2].split())[0] == 0
     assert len(r.keys()) == 50
     save(client, url)

@@ -69,7 +69,14 @@ BUGS = {
         "_named(found.surplus())",
         "pattern_limits",
     ),
-    "a resume takes another moment": ("restoring", "resumed_ms or at_ms", "at_ms", "resumes_with"),
+    "a resume takes another moment": (
+        "restoring",
+        "resumed_ms or at.time_ms",
+        "at.time_ms",
+        "resumes_with",
+    ),
+    "expiry is a mistake": ("counting", "caches, time_ms", "caches, 0", "count_as_a_mistake"),
+    "a new cache stays in the archive": ("writer", "0, len(deletions)", "0, 0", "becomes_a_cache"),
 }
 
 

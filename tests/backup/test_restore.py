@@ -216,7 +216,7 @@ def test_a_prefix_renames_keys_and_limits_a_rewind(client, url, mistake):
 def test_missing_spares_even_a_key_that_is_written_meanwhile(client, url, mistake):
     done = backup.restore(client, url, missing=True, confirm=lambda _: client.put("a:deleted", 1))
     assert dict(client.scan()) == mistake[0] | mistake[1] | {b"a:deleted": b"1"}
-    assert done.created == 1
+    assert done.created == 1 and (0, b"a:deleted") in done.kept
 
 
 @pytest.mark.slow
@@ -356,10 +356,11 @@ def test_a_restore_stops_waiting_for_a_slow_replica(client, monkeypatch):
 @pytest.mark.parametrize(
     ("words", "status", "text"),
     [
-        ("restore URL --at 2027-01-01T10:00", 2, "needs a time zone"),
-        ("restore URL --at 1700000000", 2, "is not a time"),
+        ("restore URL --at 1/2/2027T10:00", 2, "is ambiguous"),
+        ("restore URL --at 600", 2, "is not a time"),
         ("restore URL --at inf", 2, "is not a time"),
         ("restore URL --missing --rewind", 2, "only one of"),
+        ("restore URL --ttl 0", 2, "ttl must be"),
         ("restore URL", 5, "no backup archive"),
         ("restore URL --identity AGE-SECRET-KEY-1HUSH", 2, "name of a file"),
         ("backup run URL --encrypt-to AGE-SECRET-KEY-1HUSH", 2, "public age key"),

@@ -1,0 +1,56 @@
+"""Finds a cluster's backup archives, and the credentials that its deployment has for them."""
+
+import contextlib
+import os
+from collections.abc import Iterator
+from pathlib import Path
+
+import click
+
+from dkv import errors
+from dkv._admin import backup_watch
+from dkv._commands import add_hint, connected, given_directory
+
+_OWN_SETTINGS = ("AWS_ACCESS_KEY_ID", "AWS_PROFILE", "AWS_ENDPOINT_URL", "AWS_ENDPOINT_URL_S3")
+
+
+def archives(url: str | None, connect: str | None, timeout: float) -> list[str]:
+    """The given archive, or those of the cluster. A deployment knows its own even while down."""
+    from dkv._backup.targets import name_of
+    from dkv._cluster import backup_service
+
+    found = given_directory()
+    service = found and backup_service.recorded(found.directory)
+    if not (found and service and (url is None or name_of(url) == service.url)):
+        return _reported(connect, timeout) if url is None else [url]
+    if service.url.startswith("/") and not Path(service.url).exists():
+        places = ", ".join(found.machines.get(node, node) for node in service.nodes)
+        raise errors.PreconditionError(
+            f"the archive is {service.url} on {places}; mount it on this machine, or pass the path "
+            "of a copy"
+        )
+    if not any(name in os.environ for name in _OWN_SETTINGS):
+        click.get_current_context().with_resource(_with_defaults(service.variables))
+    return [service.url]
+
+
+@contextlib.contextmanager
+def _with_defaults(variables: dict[str, str]) -> Iterator[None]:
+    added = {name: value for name, value in variables.items() if name not in os.environ}
+    os.environ.update(added)
+    try:
+        yield
+    finally:
+        for name in added:
+            del os.environ[name]
+
+
+def _reported(connect: str | None, timeout: float) -> list[str]:
+    try:
+        with connected(connect, timeout) as client:
+            if urls := [one.url for one in backup_watch.read(client)]:
+                return urls
+        raise errors.NotFoundError("the cluster knows of no continuous backup")
+    except errors.Error as error:
+        add_hint(error, "with the archive's URL, this command needs no cluster")
+        raise
