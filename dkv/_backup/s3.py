@@ -117,7 +117,7 @@ class S3:
             advice = "backups need a server that supports conditional writes (If-None-Match)"
         elif code == "SignatureDoesNotMatch" and self._worked and operation not in self._worked:
             advice = "the key has worked for other requests, so check the server and any proxy"
-        elif code in _BAD_KEYS and self._worked:  # new credentials may be on their way
+        elif code in _BAD_KEYS and self._worked:  # new credentials may arrive soon
             number = errno.EAGAIN
         why = f"the S3 server replies {code} to {operation} for {self}"
         return OSError(number, f"{why}; {advice}" if advice else why)
