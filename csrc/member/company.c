@@ -37,6 +37,14 @@ void dkv_peers_look_for_company(dkv_peers *peers, const dkv_moment *at) {
     }
 }
 
+dkv_reach dkv_peers_greet(dkv_peers *peers, const dkv_moment *at, uint16_t index) {
+    peer *p = &peers->all[index];
+    bool is_only_reason = !p->wanted || p->is_greeted;
+    dkv_reach reach = dkv_peers_want(peers, at, index);
+    p->is_greeted = is_only_reason;
+    return reach;
+}
+
 /* Rule 1. Returns true if a member is missing. */
 static bool await_all(dkv_peers *peers) {
     bool is_missing = false;

@@ -25,4 +25,7 @@ bool dkv_company_awaits(const dkv_peers *peers, uint16_t peer);
 /* The result of the last check; true before the first one. */
 bool dkv_company_is_reached(const dkv_peers *peers);
 
+/* Like dkv_peers_want, but the link closes after its handshake, unless a request wants it too. */
+dkv_reach dkv_peers_greet(dkv_peers *peers, const dkv_moment *at, uint16_t peer);
+
 #endif

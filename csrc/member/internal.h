@@ -62,6 +62,7 @@ typedef struct peer {
     bool was_removed;     /* the member has gone, and requests may still wait for it */
     bool wanted;          /* a request needed it within the last idle_ms */
     bool held;            /* by dkv_peers_hold */
+    bool is_greeted;      /* it is wanted only until its handshake, see dkv_peers_greet */
     uint32_t outstanding; /* requests sent on `link` and not answered */
     bool pinged;          /* one of them is a PING */
     int64_t pinged_ns;    /* when the PING was sent */

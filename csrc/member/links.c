@@ -77,6 +77,7 @@ void dkv_peers_come_up(dkv_peers *peers, const dkv_moment *at, uint16_t index) {
     p->reach = DKV_REACH_UP;
     p->suspicion.is_silent = false;
     if (p->run != p->leaving_run) p->restarts_until_ns = 0;
+    if (p->is_greeted) p->wanted = p->is_greeted = false;
     p->mismatch_logged = false;
     p->unlogged_reason = NULL;
     p->failures = 0;

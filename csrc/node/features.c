@@ -24,6 +24,7 @@
 
 #include "base/err.h"
 #include "base/plant.h"
+#include "member/company.h"
 #include "node/internal.h"
 
 #define MEET_MS 250u /* between two looks for members that a founding store has not met */
@@ -142,7 +143,7 @@ bool dkv_features_are_pending(dkv_node *node, const dkv_moment *at) {
 }
 
 /* A new store meets the other replicas of its keys anyway (member/trust.h). The remaining members
- * follow after them. */
+ * follow after them. With teams these are nearly all, so their links must not stay open. */
 static bool looks_for_members(const dkv_node *node) {
     return node->feature.kept.founds && !dkv_trust_is_new(&node->trust);
 }
@@ -155,7 +156,7 @@ void dkv_features_tick(dkv_node *node, const dkv_moment *at) {
     unsigned opening = 0;
     for (uint16_t i = 1; i < n && opening < MEET_MAX; i++) {
         uint16_t m = (uint16_t)((self + i) % n);
-        if (!state->met[m]) opening += dkv_peers_want(node->peers, at, m) != DKV_REACH_DOWN;
+        if (!state->met[m]) opening += dkv_peers_greet(node->peers, at, m) != DKV_REACH_DOWN;
     }
 }
 

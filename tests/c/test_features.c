@@ -40,6 +40,26 @@ static void a_new_cluster_begins_at_the_highest_level(void) {
     }
 }
 
+static void teams_keep_no_links_from_meeting_each_other(void) {
+    dkv_cluster_map *map;
+    CHECK(dkv_cluster_map_new("test", 3, &map) == DKV_OK);
+    for (uint16_t i = 0; i < 24; i++) add(map, i);
+    dkv_world_options options = {
+        .seed = check_seed, .map = map, .begins_in_teams = true, .team_tokens = 2};
+    CHECK(dkv_world_new(&options, &world) == DKV_OK);
+    CHECK(dkv_world_run_for(world, 3000 * MS) == DKV_OK);
+    unsigned links = 0;
+    DKV_EACH_MEMBER(m, map) {
+        CHECK(level_of(m) == DKV_FEATURE_LEVEL_MAX);
+        DKV_EACH_MEMBER(to, map) {
+            links += to != m && dkv_node_reach(dkv_world_node(world, m), to) == DKV_REACH_UP;
+        }
+    }
+    CHECK(links <= map->n_members);
+    dkv_cluster_map_del(map);
+    dkv_world_del(world);
+}
+
 static void a_new_cluster_waits_for_its_last_node(void) {
     found(4, 0, 0);
     dkv_world_kill(world, 3);
@@ -171,6 +191,7 @@ static void races_have_outcomes_while_an_upgrade_finishes(void) {
 static const check_test tests[] = {
     CHECK_TEST(races_have_outcomes_while_an_upgrade_finishes),
     CHECK_TEST(a_new_cluster_begins_at_the_highest_level),
+    CHECK_TEST(teams_keep_no_links_from_meeting_each_other),
     CHECK_TEST(a_new_cluster_waits_for_its_last_node),
     CHECK_TEST(an_early_change_keeps_the_level),
     CHECK_TEST(an_early_change_does_not_wait_for_a_dead_node),

@@ -51,12 +51,6 @@ def test_a_hundred_new_nodes_take_many_writes_at_once_with_default_settings(team
     with dkv.Cluster(nodes, teams=teams) as cluster, cluster.client() as client:
         assert len(client.ring.teams) == 34 * teams
         pids = pids_of(cluster)
-        if teams:  # this cluster is ready while the links on which its nodes met are still open
-            wait_until(
-                lambda: sum(map(count_files, pids)) <= nodes * OWN_FILES_MAX,
-                "the first links should close",
-                timeout_s=300,
-            )
         client.put_many(values)
         links = (sum(map(count_files, pids)) - nodes * OWN_FILES_MAX) // 2
         assert links <= nodes + FORWARDED_LINKS_MAX
