@@ -62,6 +62,14 @@ def with_settings(
     return text
 
 
+def listed_hosts(text: str) -> set[str]:
+    """The hosts in the addresses of `nodes`."""
+    found = _find(text, "nodes")
+    return set(
+        re.findall(r"""address["']?: *["']?\[?([^\s"'\]]+)\]?:\d+""", found[1] if found else "")
+    )
+
+
 def with_join(text: str, line: str) -> str:
     """Puts the `join` line in the place of the keys that describe the cluster."""
     first, *others = [key for key in _OF_THE_CLUSTER if _find(text, key)] or ["join"]

@@ -351,9 +351,26 @@ class Machines(Site[Remote]):
                 process.sent_hash.unlink(missing_ok=True)  # the lost copy may have had edits
             super()._write_configuration(process)
         elif (self.was_changed or process.id in self.joining) and not process.has_data():
-            with contextlib.suppress(Error):  # the next start reports it
-                process.fetch_edits()
-            process.write_configuration(edits.with_join(file.read_text(), self._join_line()))
+            self._let_join(process)
+        elif self._could_found_again(process):
+            self._let_join(process)
+            with contextlib.suppress(Error):  # the next start sends it
+                process.send_files()
+
+    def _could_found_again(self, process: Remote) -> bool:
+        """Whether the cluster has outgrown the only machine that the node's file lists.
+
+        If that machine restarted with an empty disk, it would found a second cluster.
+        """
+        hosts = {self.processes[id].host for id in self.ring.nodes if id in self.processes}
+        listed = edits.listed_hosts(process.configuration.read_text())
+        return self.was_changed and not self.joining and len(listed) == 1 < len(hosts)
+
+    def _let_join(self, process: Remote) -> None:
+        with contextlib.suppress(Error):  # the next start reports it
+            process.fetch_edits()
+        text = process.configuration.read_text()
+        process.write_configuration(edits.with_join(text, self._join_line()))
 
     def check_restart(self, nodes: Iterable[str]) -> None:
         _each(Remote.edited_files, [self.processes[id] for id in nodes])

@@ -271,6 +271,19 @@ def test_an_interrupted_addition_goes_on(network):
 
 
 @pytest.mark.release
+@in_network(2)
+def test_the_first_machine_is_told_to_join_when_it_gets_a_second(network):
+    """Otherwise it would found another cluster if it restarted by itself with an empty disk."""
+    with dkv.Cluster(machines=["db1"], remote_directory="~") as cluster:
+        store(cluster)
+        cluster.add(machine="db2")
+        (file,) = network.servers["db1"].home.glob("dkv-*/n1/dkv.yaml")
+        assert "nodes:" not in file.read_text() and cluster.address("n2") in file.read_text()
+        cluster.restart("n1")
+        check_values(cluster)
+
+
+@pytest.mark.release
 @in_network(1)
 def test_a_new_node_gets_no_name_that_would_cost_other_files(network):
     with dkv.Cluster(machines=["db1"], remote_directory="~") as cluster:
