@@ -9,6 +9,7 @@
 #include "addresses.h"
 #include "base/err.h"
 #include "client/client.h"
+#include "rejoin.h"
 #include "server/server.h"
 
 #define TIMEOUT_MS 2000u
@@ -129,22 +130,79 @@ dkv_cluster_map *dkv_join_stored_map(const dkv_config *config, const dkv_host_op
     return NULL;
 }
 
+/* Warns if the loss of this node's disk would found a second cluster (node/origin.h). */
+static void advise_join(const dkv_config *config, const dkv_cluster_map *stored, const char *id,
+                        const dkv_log *log) {
+    char text[DKV_SEEDS_BYTES + DKV_DETAIL_MAX];
+    dkv_seeds seeds = dkv_rejoin_seeds(stored, id);
+    if (config->join || config->map->n_members > 1 || !seeds.text[0]) return;
+    snprintf(text, sizeof text,
+             "the configuration lists only this node, so after losing its disk it would found a "
+             "second cluster: set `join` or DKV_NODE_JOIN to %s",
+             seeds.text);
+    dkv_log_text(log, DKV_LOG_WARN, "join_advised", text);
+}
+
 static int check_stored(const dkv_config *config, const dkv_host_options *options,
                         const dkv_log *log, dkv_cluster_map *stored) {
     char why[DKV_DETAIL_MAX];
     int err = dkv_addresses_choose(config, stored, log, why);
     if (err) dkv_log_text(log, DKV_LOG_ERROR, "start_failed", why);
+    advise_join(config, stored, options->id, log);
     return err || !config->join ? err : check_cluster(config->join, options, stored, log);
+}
+
+/* A node that has stored the last step of its removal has handed over all keys. But the change may
+ * still wait for it, so it gives up its store only if a member says that the removal is over. After
+ * a recovery, the store may have the last copies of some keys. */
+static int clear_if_left(const dkv_config *config, const dkv_host_options *options,
+                         const dkv_cluster_map *stored, const dkv_log *log) {
+    char why[DKV_DETAIL_MAX];
+    int self = dkv_cluster_map_find(stored, options->id);
+    const dkv_member *member = &stored->members[self];
+    if (stored->move != DKV_MOVE_ENDS || !member->leaves || member->lost) return DKV_OK;
+    dkv_cluster_map *map;
+    dkv_seeds seeds = dkv_rejoin_seeds(stored, options->id);
+    int err = ask(seeds.text, options, TIMEOUT_MS, &map, why);
+    if (err && config->join) err = ask(config->join, options, TIMEOUT_MS, &map, why);
+    if (err) return DKV_OK;
+    if (dkv_cluster_map_same_cluster(map, stored) && map->epoch > stored->epoch &&
+        dkv_cluster_map_find(map, options->id) != self) {
+        bool was_recovered = map->epoch >> 32 > stored->epoch >> 32;
+        seeds = dkv_rejoin_seeds(map, options->id);
+        err = dkv_rejoin_begin(options->data_dir, &seeds, was_recovered, log);
+    }
+    dkv_cluster_map_del(map);
+    return err;
+}
+
+/* Nobody has told the node to join these addresses, and another cluster may have them by now. */
+static int rejoin(const dkv_config *config, const dkv_seeds *seeds, const dkv_host_options *options,
+                  const dkv_log *log, const atomic_bool *stop, dkv_cluster_map **out) {
+    int err = join(seeds->text, options, false, log, stop, out);
+    if (err || dkv_cluster_map_same_cluster(*out, config->map)) return err;
+    err = refuse_directory(options, config->map, "the addresses of another cluster", log);
+    dkv_cluster_map_del(*out);
+    return err;
 }
 
 int dkv_join_find_map(const dkv_config *config, const dkv_host_options *options, const dkv_log *log,
                       const atomic_bool *stop, dkv_cluster_map **out) {
     char why[DKV_DETAIL_MAX];
     dkv_host_directory found;
+    dkv_seeds seeds;
     *out = dkv_join_stored_map(config, options);
-    int err = *out ? check_stored(config, options, log, *out) : DKV_OK;
-    if (err) dkv_cluster_map_del(*out);
-    if (err || *out || !config->join) return err;
+    int err = *out ? clear_if_left(config, options, *out, log) : DKV_OK;
+    if (!err) err = dkv_rejoin_resume(options->data_dir, log, &seeds);
+    if (!err && *out && !seeds.text[0]) {
+        err = check_stored(config, options, log, *out);
+        if (!err) return DKV_OK;
+    }
+    dkv_cluster_map_del(*out);
+    *out = NULL;
+    if (err) return err;
+    if (!config->join)
+        return seeds.text[0] ? rejoin(config, &seeds, options, log, stop, out) : DKV_OK;
     err = dkv_host_inspect(options, &found, why); /* before it waits for the cluster */
     if (!err) return join(config->join, options, found.is_used, log, stop, out);
     dkv_log_text(log, DKV_LOG_ERROR, "start_failed", why);

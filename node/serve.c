@@ -11,7 +11,9 @@
 #include "addresses.h"
 #include "base/err.h"
 #include "join.h"
+#include "node/origin.h"
 #include "options.h"
+#include "rejoin.h"
 #include "reload.h"
 
 /* ---- signals ---- */
@@ -204,6 +206,22 @@ static int start_host(const dkv_serve_options *options, const atomic_bool *stop,
     return err;
 }
 
+/* Closes the data directory, and clears it if the node has asked for that. */
+static void end_host(const dkv_serve_options *options, dkv_host *host) {
+    const dkv_origin *origin = dkv_host_origin(host);
+    bool is_void = origin->is_void;
+    dkv_seeds seeds = origin->real ? dkv_rejoin_seeds(origin->real, options->id) : (dkv_seeds){""};
+    dkv_host_del(host);
+    if (is_void) dkv_rejoin_delete_store(options->data, options->log);
+    if (!seeds.text[0] || dkv_rejoin_begin(options->data, &seeds, true, options->log)) return;
+    char text[DKV_SEEDS_BYTES + DKV_DETAIL_MAX];
+    snprintf(text, sizeof text,
+             "start this node again, and it fetches its keys from the real cluster; so that this "
+             "cannot happen again, set `join` or DKV_NODE_JOIN to %s",
+             seeds.text);
+    dkv_log_text(options->log, DKV_LOG_WARN, "join_advised", text);
+}
+
 /* Keeps the memory of large values instead of returning it to the kernel each time. The kernel
  * would hand it out again page by page, zeroed, which costs a sixth more CPU time for values of 1
  * MiB. All threads share one heap, or each would keep memory that the others cannot use. */
@@ -224,12 +242,13 @@ int dkv_serve(const dkv_serve_options *options) {
         atomic_store(&self.host, host);
         if (atomic_load(&self.stop_requested)) stop_host(&self, host);
         reload_if_requested(&self);
-        err = dkv_host_run(host);
+        err = dkv_rejoin_end(options->data, options->log);
+        if (!err) err = dkv_host_run(host);
     }
     /* The node has stopped, so a second signal has nothing to do. */
     pthread_cancel(signals);
     pthread_join(signals, NULL);
-    if (atomic_load(&self.host)) dkv_host_del(host);
+    if (atomic_load(&self.host)) end_host(options, host);
     if (err == DKV_ERR_CANCELLED && atomic_load(&self.stop_requested)) return DKV_EXIT_OK;
     return dkv_serve_status_of(err);
 }

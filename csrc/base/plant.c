@@ -25,6 +25,7 @@
     X(REFUSE_FUTURE)        /* a write is refused if its client has seen a time far ahead */       \
     X(USE_ANY_DISK)         /* a store ignores the cluster id of its directory */                  \
     X(MEET_ANY_CLUSTER)     /* peers ignore each other's cluster id */                             \
+    X(MERGE_NEW_FOUNDER)    /* a store that has founded a second cluster is merged */              \
     X(SHARE_LAST_SPACE)     /* merge and recovery have no space of their own on a full disk */     \
     X(RENEW_RESENT)         /* a write that a client sends again gets another version */           \
     X(BEGIN_LATE)           /* a write begins although its client may have given up */             \

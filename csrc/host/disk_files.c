@@ -105,16 +105,21 @@ void dkv_disk_files_close(dkv_disk_files *files) {
     files->lock = files->dir = -1;
 }
 
+/* NULL with errno set on failure. */
+static DIR *open_entries(const dkv_disk_files *files) {
+    int fd = openat(files->dir, ".", O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+    DIR *dir = fd >= 0 ? fdopendir(fd) : NULL;
+    int error = errno;
+    if (!dir && fd >= 0) close(fd);
+    errno = error;
+    return dir;
+}
+
 /* Lists the store's files in the directory. */
 static int list_dir(const dkv_disk_files *files, dkv_disk_job *job) {
     dkv_disk_file *to = (dkv_disk_file *)(void *)job->data;
-    int fd = openat(files->dir, ".", O_RDONLY | O_DIRECTORY | O_CLOEXEC);
-    DIR *dir = fd >= 0 ? fdopendir(fd) : NULL;
-    if (!dir) {
-        int err = dkv_disk_err_of(errno);
-        if (fd >= 0) close(fd);
-        return err;
-    }
+    DIR *dir = open_entries(files);
+    if (!dir) return dkv_disk_err_of(errno);
     int err = DKV_OK;
     const struct dirent *entry;
     while (!err && (errno = 0, entry = readdir(dir))) {
@@ -129,6 +134,29 @@ static int list_dir(const dkv_disk_files *files, dkv_disk_job *job) {
     if (!err) err = dkv_disk_err_of(errno);
     closedir(dir);
     return err;
+}
+
+/* Clears away either META or all other files. */
+static int clear_some(const dkv_disk_files *files, int to, bool is_meta) {
+    DIR *dir = open_entries(files);
+    if (!dir) return dkv_disk_err_of(errno);
+    const struct dirent *entry;
+    while ((errno = 0, entry = readdir(dir))) {
+        const char *name = entry->d_name;
+        dkv_disk_file file;
+        bool is_ours = parse_name(name, &file) || strcmp(name, "index") == 0;
+        if (!is_ours || is_meta != (strcmp(name, "meta") == 0)) continue;
+        if (to < 0 ? unlinkat(files->dir, name, 0) : renameat(files->dir, name, to, name)) break;
+    }
+    bool has_failed = errno || (to >= 0 && fsync(to)) || fsync(files->dir);
+    int err = has_failed ? dkv_disk_err_of(errno) : DKV_OK;
+    closedir(dir);
+    return err;
+}
+
+int dkv_disk_files_clear(const dkv_disk_files *files, int to) {
+    int err = clear_some(files, to, false);
+    return err ? err : clear_some(files, to, true);
 }
 
 static int take_lock(const dkv_disk_files *files) {

@@ -60,6 +60,10 @@ int dkv_disk_files_job_done(dkv_open_file *file);
 
 int dkv_disk_files_list(const dkv_disk_files *files, dkv_disk_job *job);
 
+/* Durably moves the files of a closed store to the directory `to`, or removes them if that is −1.
+ * META goes last. */
+int dkv_disk_files_clear(const dkv_disk_files *files, int to);
+
 /* Sets job->offset to the free bytes that an unprivileged process can use. */
 int dkv_disk_files_space(const dkv_disk_files *files, dkv_disk_job *job);
 

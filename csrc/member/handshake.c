@@ -209,11 +209,12 @@ static void explain_mismatch(const dkv_peers *peers, uint16_t index, const dkv_h
                  (unsigned)hello->features.level);
     } else if (err == DKV_ERR_EPOCH) {
         compare_maps(map, hello, maps, sizeof maps);
-        snprintf(
-            why, DKV_PEERS_WHY_MAX,
-            "cannot be used: its cluster map differs from this node's (it has %s); set the same "
-            "`replication` and `nodes` in both configuration files, and restart the nodes",
-            maps);
+        snprintf(why, DKV_PEERS_WHY_MAX,
+                 "cannot be used: its cluster map differs from this node's (it has %s); both "
+                 "configuration files need the `replication` and `nodes` with which the cluster "
+                 "began: correct the one that differs, and start its node with an empty data "
+                 "directory; new nodes need --join and `dkv plan add` instead",
+                 maps);
     } else {
         snprintf(why, DKV_PEERS_WHY_MAX, "cannot be used: %s", dkv_err_sentence(err));
     }

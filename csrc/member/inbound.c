@@ -62,7 +62,7 @@ static void log_unknown_node(dkv_peers *peers, const dkv_moment *at, const dkv_h
     } else {
         snprintf(line, sizeof line,
                  "node %s was refused: it is not in this node's cluster map, which has %u nodes; "
-                 "set the same `nodes` in both configuration files (logged only once)",
+                 "to add it, start it with --join, and run `dkv plan add` (logged only once)",
                  id, peers->options.map->n_members);
     }
     dkv_notice_field field = {.key = "peer", .text = id};

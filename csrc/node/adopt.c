@@ -106,8 +106,8 @@ static void leave(dkv_node *node, const dkv_moment *at, const dkv_cluster_map *m
             ? "this node was declared lost, and the cluster goes on without it: what only this "
               "node had is still in its data directory; to use the machine again, start it with an "
               "empty directory and --join"
-            : "this node has left the cluster, and its keys are on other nodes: to use the machine "
-              "again, start it with an empty directory and --join");
+            : "this node has left the cluster, and its keys are on other nodes: if you start it "
+              "again, it deletes its data and waits to be added");
 }
 
 bool dkv_change_stop_if_lost(dkv_node *node, const dkv_moment *at) {
@@ -118,16 +118,6 @@ bool dkv_change_stop_if_lost(dkv_node *node, const dkv_moment *at) {
 
 bool dkv_change_is_ours(const dkv_cluster_map *own, const dkv_cluster_map *other) {
     return dkv_cluster_map_same_cluster(own, other) && !other->registry == !own->registry;
-}
-
-/* Whether this node's number belongs to another member of `map`. Members get their first numbers in
- * the order of their ids. So a new store that starts with an edited list of nodes, instead of the
- * one with which the cluster began, counts differently. */
-static bool is_misnumbered(const dkv_cluster_map *own, uint16_t self, const dkv_cluster_map *map) {
-    const char *id = own->members[self].id;
-    const char *holder = self < map->n_numbers ? map->members[self].id : NULL;
-    if (holder) return strcmp(holder, id) != 0;
-    return own->epoch == 1 && dkv_cluster_map_find(map, id) >= 0;
 }
 
 static void fail(dkv_node *node, const dkv_moment *at, int err, const char *why) {
@@ -173,13 +163,10 @@ void dkv_change_adopt(dkv_node *node, const dkv_moment *at, dkv_slice encoded) {
      * through this node. */
     bool lacks_numbers = map->n_numbers < own->n_numbers;
     bool knows_self = self < map->n_numbers;
-    if (is_later && is_misnumbered(own, self, map)) {
-        fail(node, at, DKV_ERR_PRECONDITION,
-             "the cluster has changed since the list of nodes was written with which this node "
-             "began: start it with an empty data directory and --join");
-    } else if (is_later && knows_self && (!map->members[self].id || map->members[self].lost)) {
+    bool counts = is_later && dkv_origin_check_map(node, at, map);
+    if (counts && knows_self && (!map->members[self].id || map->members[self].lost)) {
         leave(node, at, map);
-    } else if (is_later && !lacks_numbers) {
+    } else if (counts && !lacks_numbers) {
         go_on(node, at, map);
     }
     dkv_cluster_map_del(map);

@@ -8,6 +8,7 @@
  * - steps.c: the steps of a change
  * - votes.c: votes on the next map
  * - adopt.c: adopts it
+ * - origin.c: stops a node whose store has begun a second cluster
  * - features.c: the feature level as this node knows it, and the promise of its store
  * - questions.c: how often other members are asked
  * - registry.c: lets a registry decide on cluster maps
@@ -23,6 +24,7 @@
 #include "node/dispatch.h"
 #include "node/facts.h"
 #include "node/node.h"
+#include "node/origin.h"
 #include "node/register.h"
 
 #define DKV_AGAIN_MS 200u    /* until other members are asked the same again */
@@ -151,6 +153,7 @@ struct dkv_node {
     dkv_feature_state feature;
     dkv_upgrade upgrade;
     dkv_registry registry;
+    dkv_origin origin;
     dkv_surplus surplus;
     dkv_horizon horizon;
     uint64_t durable_changes; /* of the trust */

@@ -267,6 +267,7 @@ void dkv_node_del(dkv_node *node) {
     dkv_features_free(&node->feature);
     dkv_upgrade_free(&node->upgrade);
     dkv_horizon_free(&node->horizon);
+    dkv_cluster_map_del(node->origin.real);
     dkv_buf_free(&node->registry.proposed);
     dkv_buf_free(&node->map);
     free(node);
@@ -583,6 +584,7 @@ static void handle_message(dkv_node *node, const dkv_moment *at, dkv_link link,
                        "does not exist until it has been compared with all other replicas");
         dkv_heal_all_lost(node->replica->heal);
     }
+    if (message->kind == DKV_MSG_HELLO_REPLY) dkv_origin_check_reply(node, at, &message->hello);
     if (peer < 0) return;
     if (message->kind == DKV_MSG_BROADCAST || message->kind == DKV_MSG_BROADCAST_REPLY) {
         if (message->broadcast.publication.kind == DKV_PUBLICATION_BARRIER) {

@@ -44,6 +44,9 @@ const char *dkv_host_plain(const dkv_host *host);
  * node (IO: a sync failed). Call it once. */
 int dkv_host_run(dkv_host *host);
 
+/* After dkv_host_run: what must become of the store (node/origin.h). Borrows. */
+const struct dkv_origin *dkv_host_origin(const dkv_host *host);
+
 /* Makes dkv_host_run return. Any thread may call it, but no signal handler: block the signals and
  * wait for them in a thread. */
 void dkv_host_stop(dkv_host *host);

@@ -10,6 +10,7 @@
 #include "host/faults.h"
 #include "node/facts.h"
 #include "node/inspection.h"
+#include "node/origin.h"
 #include "replica/replica.h"
 #include "rpc/boot.h"
 #include "rpc/clock.h"
@@ -358,6 +359,10 @@ int dkv_host_inspect(const dkv_host_options *options, dkv_host_directory *found,
     dkv_inspection_free(&inspection);
     dkv_disk_del(disk);
     return err;
+}
+
+const dkv_origin *dkv_host_origin(const dkv_host *host) {
+    return dkv_node_origin(host->node);
 }
 
 /* ---- notices ---- */

@@ -170,7 +170,8 @@ int dkv_world_start(dkv_world *world, uint16_t node) {
 static void find_map(const dkv_sim_node *sn, dkv_node_options *options) {
     const dkv_world *world = sn->world;
     options->ring = sn->own_disk ? world->other_ring : world->first_ring;
-    if (dkv_cluster_map_find(dkv_ring_map(options->ring), options->id) >= 0) return;
+    bool is_listed = dkv_cluster_map_find(dkv_ring_map(options->ring), options->id) >= 0;
+    if (is_listed && (!sn->rejoins || sn->own_disk)) return;
     options->ring = NULL;
     options->map = dkv_world_map(world);
     if (dkv_cluster_map_find(options->map, options->id) < 0) options->map = NULL;

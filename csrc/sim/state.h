@@ -99,6 +99,7 @@ typedef struct dkv_sim_node {
     bool is_new;       /* see dkv_world_is_new */
     bool paused;
     bool must_stop;       /* reported a fatal error in this step */
+    bool rejoins;         /* its last process has set its store aside (node/origin.h) */
     bool stopping;        /* refuses new requests */
     bool leaves;          /* see dkv_world_leave */
     uint32_t incarnation; /* how often the process was started */

@@ -5,6 +5,7 @@
 
 #include "base/err.h"
 #include "base/hash.h"
+#include "node/origin.h"
 #include "sim/state.h"
 #include "store/usage.h"
 
@@ -177,6 +178,7 @@ void dkv_sim_process_died(dkv_sim_node *sn) {
     sn->world->n_misses_alone += dkv_node_misses_alone(sn->node);
     sn->world->n_cut_heavy += dkv_node_heavy_commits(sn->node);
     dkv_sim_forget_trees(sn);
+    if (!sn->own_disk) sn->rejoins = dkv_node_origin(sn->node)->real != NULL;
     dkv_node_del(sn->node);
     sn->node = NULL;
     sn->must_stop = false;
@@ -193,7 +195,7 @@ void dkv_sim_process_died(dkv_sim_node *sn) {
         dkv_sim_foreign_ended(sn);
         return;
     }
-    if (sn->world->options.durability == DKV_DURABILITY_MEMORY) {
+    if (sn->rejoins || sn->world->options.durability == DKV_DURABILITY_MEMORY) {
         dkv_sim_disk_wipe(sn->disk);
         sn->damaged_at = sn->lost_all_at = sn->wiped_at = sn->world->now;
     }

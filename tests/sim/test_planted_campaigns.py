@@ -90,6 +90,7 @@ PLANTS = {
     "REFUSE_FUTURE": Plant("UNAVAILABLE", "skew", 374),
     "USE_ANY_DISK": Plant("LOST_WRITE INVENTED_VALUE", "foreign"),
     "MEET_ANY_CLUSTER": Plant("LOST_WRITE INVENTED_VALUE", "foreign"),
+    "MERGE_NEW_FOUNDER": aimed("LOST_WRITE", "founder_drills", 3, "founder"),
     "SHARE_LAST_SPACE": Plant("STAYS_FULL", "capacity", 1),
     "BEGIN_LATE": Plant("LATE_WRITE", "pause", 10),
     "RENEW_COPY": Plant("REPEATED_WRITE", None, 2),

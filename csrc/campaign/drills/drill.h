@@ -153,6 +153,7 @@ bool dkv_drill_is_answered(dkv_drill *s, dkv_drill_client who, int64_t ns, dkv_a
 void dkv_drills_caches(dkv_drill *s);
 void dkv_drills_costs(dkv_drill *s);
 void dkv_drills_expired(dkv_drill *s);
+void dkv_drills_founder(dkv_drill *s);
 void dkv_drills_fresh(dkv_drill *s);
 void dkv_drills_heavy(dkv_drill *s);
 void dkv_drills_jobs(dkv_drill *s);

@@ -94,7 +94,8 @@ static bool start(dkv_drill *s, bool must_heal) {
 bool dkv_campaign_play_drills(campaign *c, bool must_heal, int *err, dkv_violation *out) {
     dkv_drill s = {.c = c, .world = c->world, .rand = {c->seed ^ SALT}, .out = out};
     s.err = err;
-    if (!has_drills(c)) return true;
+    if (has_part(c, DKV_PART_FOUNDER_DRILLS)) dkv_drills_founder(&s);
+    if (s.has_failed || !has_drills(c)) return !s.has_failed;
     bool has_started = start(&s, must_heal);
     count(c, !has_started);
     if (!has_started) return !s.has_failed;
