@@ -133,6 +133,11 @@ def test_ttl_revives_only_the_keys_that_have_expired_since(cluster3, client, r, 
     assert backup.export(url, tmp_path / "file", ttl=3600).revived == 4
     backup.import_file(client, tmp_path / "file", prefix="file ")
     check("file ")
+    backup.export(url, tmp_path / "file")
+    options = ("--restore", "--prefix", "import ", "--ttl", "1h")
+    assert "revives expired keys" in command(cluster3, "import", tmp_path / "file", *options)[1]
+    assert r.persist("import lasting")
+    check("import ")
 
 
 # ---- finding the archive and the cluster ----

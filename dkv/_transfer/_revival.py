@@ -1,11 +1,11 @@
-"""Gives a new life to keys that have expired since a moment, for `dkv restore --ttl`."""
+"""Gives a new life to keys that have expired since their backup, for the option --ttl."""
 
 from dkv._transfer._exports import Record
 from dkv._transfer._parts import EXPIRING_HASH, Parts, items_in
 
 
 def revived(whole: Record, now_ms: int, ttl_ms: int) -> Record:
-    """Takes a key that was alive at the moment. A hash also gets its expired fields back."""
+    """Takes a key that was alive in its backup. A hash also gets its expired fields back."""
     if not (ttl_ms and 0 < whole.vanishes_ms <= now_ms):
         return whole
 
