@@ -54,7 +54,7 @@ class Backup:
         """Returns the bytes that it has added."""
         before = len(self.batches)
         wait_until(lambda: self.run().time_ms, "no round is a moment")
-        return sum(len(part) for batch in self.batches[before:] for part in batch)
+        return sum(len(part) for batch in self.batches[before:] for part in batch[:-1])
 
     def pages(self):
         return dict(saved.pages_in(b"".join(batch.pages for batch in self.batches)))

@@ -602,6 +602,7 @@ def test_it_finishes_while_a_node_is_down(cluster, source, target, start):
         assert program.end()[0] == 0 and target.content() == source.content()
     finally:
         cluster.start("n3")
+        cluster.wait_ready()
 
 
 @pytest.mark.long
