@@ -11,11 +11,12 @@
 #include "base/err.h"
 #include "base/plant.h"
 #include "host/faults.h"
+#include "rpc/clock.h"
 #include "server/internal.h"
 
 #define COMPLETIONS_MAX 16u  /* gRPC completions in one poll: their answers wait for its end */
 #define BUSY_MESSAGES 8u     /* from peers in one poll: the round takes in all other input, ... */
-#define DRAIN_MS 2u          /* ... for so long at most */
+#define DRAIN_MS 4u          /* ... for so much CPU time at most */
 #define WAIT_MS 1000u        /* the longest wait, so that a gap of DKV_STOPPED_MS shows a stop */
 #define LOOK_MS 20u          /* between two looks at the connections that a stop waits for */
 #define STOP_WARN_MS 250u    /* how long a stop waits until the others name another master, ... */
@@ -34,6 +35,22 @@ const char *dkv_host_plain(const dkv_host *host) {
 
 /* ---- loop ---- */
 
+static int64_t cpu_ns(void) {
+    struct timespec used;
+    clock_gettime(CLOCK_THREAD_CPUTIME_ID, &used);
+    return (int64_t)used.tv_sec * 1000000000 + used.tv_nsec;
+}
+
+/* Returns false if input is left. The limit is CPU time, because a node that gets only a part of a
+ * core needs large batches most. */
+static bool drain(dkv_host *host) {
+    int64_t until_ns = cpu_ns() + dkv_ns_of_ms(DRAIN_MS);
+    for (int64_t left_ns = dkv_ns_of_ms(DRAIN_MS); left_ns > 0; left_ns = until_ns - cpu_ns()) {
+        if (dkv_rpc_loop_drain(host->loop, dkv_monotonic_ns() + left_ns)) return true;
+    }
+    return false;
+}
+
 /* Returns true if the next round must not wait. */
 static bool run_round(dkv_host *host, int64_t until_ns) {
     host->waits_until_ns = until_ns;
@@ -41,9 +58,7 @@ static bool run_round(dkv_host *host, int64_t until_ns) {
     unsigned handled = dkv_rpc_loop_poll(host->loop, until_ns, COMPLETIONS_MAX);
     host->waits_until_ns = 0;
     host->is_behind = handled == COMPLETIONS_MAX;
-    if (host->n_messages >= BUSY_MESSAGES) {
-        host->is_behind = !dkv_rpc_loop_drain(host->loop, host->now_ns + dkv_ns_of_ms(DRAIN_MS));
-    }
+    if (host->n_messages >= BUSY_MESSAGES) host->is_behind = !drain(host);
     dkv_host_adopt_users(host);
     return dkv_host_end_round(host);
 }
