@@ -18,7 +18,8 @@
 #define FRAMES_AT_ONCE 8
 #define ENCRYPTED_AT_ONCE 16384u /* the most that TLS sends in one record */
 #define COPIED_MAX 2048u         /* copying so many bytes costs less than sending them in parts */
-#define TURN_NS 300000           /* after this time, a run begins with no further message */
+#define TURN_NS 300000           /* after this time, a run begins with no further message, ... */
+#define TURN_BYTES 16384u        /* ... once it has handled so many bytes */
 #define TAG 1u /* added to a pointer, which is even: this event belongs to a connection */
 
 typedef dkv_native_connection connection;
@@ -339,8 +340,10 @@ static size_t read_frame(connection *c, dkv_slice bytes) {
     return DKV_NATIVE_HEAD + len;
 }
 
+/* Time alone would let a busy node take only a few short messages in each round, and fall behind
+ * for good. */
 static bool is_turn_over(const dkv_native *native) {
-    return dkv_monotonic_ns() >= native->turn_ends_ns;
+    return native->turn_bytes >= TURN_BYTES && dkv_monotonic_ns() >= native->turn_ends_ns;
 }
 
 static void read_all(connection *c) {
@@ -352,6 +355,7 @@ static void read_all(connection *c) {
         size_t used = c->phase == DKV_NATIVE_OPEN ? read_frame(c, left) : c->greet(c, left);
         if (!used) break;
         c->socket.in_at += used;
+        c->native->turn_bytes += used;
         c->is_delayed = c->socket.in_at < c->socket.in.len && is_turn_over(c->native);
         if (c->is_delayed) break;
     }
@@ -463,7 +467,8 @@ static void postpone(dkv_native *native, connection *first, connection *last) {
 
 bool dkv_native_run(dkv_native *native) {
     connection *next = native->active, *last = native->last_active;
-    if (next) native->turn_ends_ns = dkv_monotonic_ns() + TURN_NS;
+    if (next) native->turn_bytes = 0;
+    native->turn_ends_ns = dkv_monotonic_ns() + TURN_NS;
     native->active = NULL;
     while (next) {
         connection *c = next;

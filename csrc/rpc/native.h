@@ -63,6 +63,7 @@ typedef struct dkv_native {
     dkv_native_connection *last_active; /* they take turns in this order */
     dkv_native_connection *dead;        /* see dkv_native_bury */
     int64_t turn_ends_ns;               /* then dkv_native_run leaves the rest for the next call */
+    size_t turn_bytes;                  /* handled in this run */
     dkv_buf spare_in;                   /* buffers for the next connection that needs one */
     dkv_buf spare_out;
     struct dkv_native_frame *spare_frame;
