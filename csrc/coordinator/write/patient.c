@@ -13,7 +13,8 @@
  *    three replicas is down, every round needs that promise. So the two kinds of writes do not
  *    collide then, when each collision would be a tie (poll.h).
  * e. If it has its confirmations, but these leave its order open, it waits only briefly for more.
- */
+ *    The wait grows with the time that these took: on a busy cluster a search only adds load, and
+ *    its seal makes the next SETs of the key rounds. */
 #include "coordinator/outcome/internal.h"
 #include "coordinator/outcome/patience.h"
 #include "coordinator/request/internal.h"
@@ -21,6 +22,7 @@
 
 #define PROMISED_MS 1000u /* rule d */
 #define ORDER_MS 100u     /* rule e */
+#define ORDER_MORE_MS 500u
 
 bool dkv_patient_extend(const dkv_replica *replica, const dkv_moment *at, write_request *w) {
     if (replica->coordinator->restart.phase > DKV_LEAVE_DRAINS) return false;
@@ -50,7 +52,11 @@ bool dkv_patient_meets_round(const dkv_replica *replica, const dkv_moment *at,
 bool dkv_patient_stops_waiting(dkv_replica *replica, const dkv_moment *at, write_request *w) {
     if (!dkv_write_is_traceable(replica, w) || !dkv_replica_reaches(&w->r, CONFIRMED)) return false;
     if (dkv_version_is_none(w->newest)) return false;
-    if (!w->doubts_ns) w->doubts_ns = at->now_ns + dkv_ns_of_ms(ORDER_MS);
+    if (!w->doubts_ns) {
+        int64_t more_ns = 2 * (at->now_ns - w->begun_ns);
+        if (more_ns > dkv_ns_of_ms(ORDER_MORE_MS)) more_ns = dkv_ns_of_ms(ORDER_MORE_MS);
+        w->doubts_ns = at->now_ns + dkv_ns_of_ms(ORDER_MS) + more_ns;
+    }
     if (at->now_ns >= w->doubts_ns) return true;
     dkv_replica_set_timer(replica, &w->r, w->doubts_ns);
     return false;
