@@ -19,6 +19,7 @@
  *   hangs.c          whether the node that has a write hangs
  *   view.c           later cluster maps
  *   target.c         sessions with nodes
+ *   overload.c       whether a node gets more writes than it can finish
  *   transport.c      connections; grpc.c, registry.c: those that need gRPC
  *   followers.c      threads that sleep
  *
@@ -42,13 +43,14 @@
 #include <string.h>
 
 #include "base/err.h"
+#include "base/list.h"
 #include "base/map.h"
 #include "base/p99.h"
 #include "base/text.h"
+#include "base/throttle.h"
 #include "base/timers.h"
 #include "base/units.h"
 #include "client/client.h"
-#include "client/list.h"
 #include "client/transport.h"
 #include "model/pace.h"
 #include "model/tries.h"
@@ -93,6 +95,7 @@ typedef struct attempt {
     bool sent;    /* passed to the stream: a node may have received it */
     bool sampled; /* counted in the target's get_ns */
     lane_kind lane;
+    int64_t counted_ns; /* when the target's throttle counted it as a write; 0: it has not */
 } attempt;
 
 /* What a target reports. */
@@ -192,6 +195,9 @@ struct target {
     int64_t retry_ns;         /* it counts as unreachable until then */
     unsigned busy;            /* connections in a row that it has closed or not answered */
     char why[DKV_DETAIL_MAX]; /* why it became unreachable */
+
+    dkv_throttle throttle;
+    int64_t sheds_ns; /* throttled writes fail early until then */
 };
 
 /* The cluster, as the client sees it. A view never changes; a new cluster map means a new view. */
@@ -245,7 +251,7 @@ struct dkv_client {
     list batches;
     list unsettled; /* batches that may start an operation or are finished */
     list to_pump;   /* lanes that may have something to send */
-    list congested; /* lanes whose stream has too many bytes queued */
+    list congested; /* lanes whose stream has too many bytes queued, or that are throttled */
     list held;      /* lanes that wait to batch more requests, longest wait first */
 
     bool has_event_loop; /* somebody calls dkv_client_turn */
@@ -346,6 +352,17 @@ void dkv_client_note_applied(const dkv_client *client, const flight *f, const at
 /* Whether the target of `a`, which was sent, hangs or ails. *again_ns: when to call this again. */
 bool dkv_client_hangs(const dkv_client *client, const attempt *a, int64_t now_ns,
                       int64_t *again_ns);
+
+/* ---- overload.c: the attempts are those of writes ---- */
+
+void dkv_client_judge_write(const attempt *a, const dkv_reply *reply);
+void dkv_client_note_timeout(const attempt *a, int64_t now_ns);
+
+/* Such a node answers in bursts. Its waiting writes stay, or they would flood the next replica. */
+bool dkv_client_is_overloaded(const target *t, int64_t now_ns);
+
+/* Whether the write must fail now, without being sent. */
+bool dkv_client_sheds(const attempt *a, int64_t now_ns);
 
 /* ---- target.c ---- */
 

@@ -74,6 +74,7 @@ static void die(dkv_plain_connection *c) {
     } else {
         plain->connections = c->next;
     }
+    list_remove(&c->in_line);
     dkv_plain_release(c);
     dkv_redis_session_free(&c->session);
     free(c->refusal);
@@ -184,6 +185,7 @@ const dkv_redis_port dkv_plain_port = {
     .submit = dkv_plain_submit,
     .now = dkv_plain_now,
     .may_go_on = may_go_on,
+    .admit_write = dkv_plain_admit_write,
     .has_more = dkv_plain_has_arrived,
     .may = dkv_plain_may,
     .has_users = has_users,
@@ -317,6 +319,7 @@ static bool is_over(dkv_plain_connection *c) {
 
 static void run_commands(dkv_plain_connection *c) {
     c->is_delayed = false;
+    dkv_plain_check_timeout(c);
     if (c->is_shut && c->socket.is_readable && c->socket.fd >= 0) {
         receive(c, DKV_REDIS_PORTION_BYTES);
         c->socket.in.len = 0;
@@ -360,19 +363,28 @@ static void end_turn(dkv_plain_connection *c) {
     if (c->socket.fd < 0 && !c->requests && !c->is_active) die(c);
 }
 
+static void take_awaited_turn(dkv_plain_connection *c) {
+    c->has_waited = true;
+    run_commands(c);
+    c->has_waited = false;
+    end_turn(c);
+}
+
+static void admit_writers(dkv_plain *plain) {
+    if (!dkv_plain_may_admit(plain)) return;
+    plain->redis.work_bytes = 0;
+    while (dkv_plain_may_admit(plain) && !dkv_plain_is_round_full(plain))
+        take_awaited_turn(dkv_plain_admit(plain));
+}
+
 static void take_postponed_turns(dkv_plain *plain) {
     while (plain->postponed.first && !dkv_plain_is_round_full(plain)) {
         dkv_plain_connection *c = take_first(&plain->postponed);
         run_commands(c);
         end_turn(c);
     }
-    for (dkv_plain_queue *queue; (queue = ready_queue(plain)) && !dkv_plain_is_round_full(plain);) {
-        dkv_plain_connection *c = take_first(queue);
-        c->has_waited = true;
-        run_commands(c);
-        c->has_waited = false;
-        end_turn(c);
-    }
+    for (dkv_plain_queue *queue; (queue = ready_queue(plain)) && !dkv_plain_is_round_full(plain);)
+        take_awaited_turn(take_first(queue));
 }
 
 /* Gives each active connection a turn. If the round is full, it only sends its answers. */
@@ -412,6 +424,7 @@ bool dkv_plain_flush(dkv_plain *plain) {
     unclog(plain);
     dkv_plain_ring_alarms(plain);
     dkv_plain_tend_master(plain);
+    dkv_plain_tend_line(plain);
     if (plain->hangs_up_ns && plain->host->now_ns >= plain->hangs_up_ns) dkv_plain_hang_up(plain);
     plain->redis.work_bytes = 0;
     take_postponed_turns(plain);
@@ -420,11 +433,13 @@ bool dkv_plain_flush(dkv_plain *plain) {
     do {
         take_turns(plain);
     } while (dkv_plain_groups_poll(plain, looks++));
+    admit_writers(plain);
     if (plain->has_lost_pop)
         dkv_host_step(plain->host, (dkv_event){.kind = DKV_EVENT_CLIENTS_LEFT});
     plain->has_lost_pop = false;
     plain->host->serves_plain = false;
-    bool some_wait = plain->active || plain->postponed.first || ready_queue(plain);
+    bool some_wait =
+        plain->active || plain->postponed.first || ready_queue(plain) || dkv_plain_may_admit(plain);
     return some_wait || plain->requests != before || has_run || looks > 1;
 }
 

@@ -9,6 +9,7 @@
  *   login.c        passwords
  *   requests.c     passes the requests of sessions to the node
  *   pacing.c       delays commands while the node has many requests in flight
+ *   admission.c    delays writes while an overload makes clients time out
  *   restarts.c     pipelines while this node stops, or another one is away
  *   waiting.c      subscribers and blocking pops
  *   pages.c        the keys of the whole cluster, page by page
@@ -32,6 +33,8 @@
 #include <stddef.h>
 #include <unistd.h>
 
+#include "base/list.h"
+#include "base/throttle.h"
 #include "base/timers.h"
 #include "host/internal.h"
 #include "redis/redis.h"
@@ -82,6 +85,16 @@ typedef struct dkv_plain_group {
     int64_t since_ns;    /* ... that began at this time or later */
     bool waits;          /* for these requests */
 } dkv_plain_group;
+
+/* See admission.c. */
+typedef struct dkv_plain_admission {
+    dkv_throttle throttle;
+    list fresh, overdue; /* the two parts of the line, each with its oldest connection first */
+    unsigned turns;
+    unsigned turn_writes; /* that the connection may still begin whose turn it is */
+    uint32_t timeout_ms;  /* the shortest after which a client has left in this overload */
+    uint32_t room;        /* writes that may still begin in this batch */
+} dkv_plain_admission;
 
 /* See master.c. */
 typedef struct dkv_plain_master {
@@ -158,8 +171,13 @@ typedef struct dkv_plain_connection {
     unsigned requests; /* unanswered by the node, and other uses of this connection */
     bool is_dead;      /* in plain->dead */
     bool is_postponed; /* in plain->postponed, plain->long_readers or plain->paced */
-    bool has_waited;   /* the connection has just left one of the last two */
+    bool has_waited;   /* the connection has just left one of the last two, or the line below */
     struct dkv_plain_connection *next_postponed;
+
+    list_node in_line;      /* of plain->admission ... */
+    int64_t lined_up_ns;    /* ... since then */
+    int64_t write_began_ns; /* of its latest write; 0: that has ended */
+    bool has_left;          /* the client has hung up during a write */
 
     int64_t since_ns; /* a stranger: when it came */
     char *refusal;    /* why its certificate does not help; NULL: there is none */
@@ -272,6 +290,7 @@ struct dkv_plain {
     dkv_plain_connection *dead;   /* the plain thread frees them after its events */
     dkv_plain_group writers, fetchers;
     dkv_allowance allowances[DKV_ALLOWANCES];
+    dkv_plain_admission admission;
     dkv_plain_master master;
     dkv_plain_cut_off cut_off;
     dkv_plain_expiring expiring;
@@ -421,6 +440,27 @@ bool dkv_plain_paces(dkv_plain_connection *c);
 
 /* Whether the first connection in plain->paced may go on. */
 bool dkv_plain_may_release(const dkv_plain *plain);
+
+/* ---- admission.c ---- */
+
+/* See dkv_redis_port. */
+dkv_redis_admission dkv_plain_admit_write(dkv_redis_session *s, bool may_refuse);
+
+/* Activates the connections that have waited too long. Call it in each round, and at the latest at
+ * dkv_plain_line_due_ns. */
+void dkv_plain_tend_line(dkv_plain *plain);
+int64_t dkv_plain_line_due_ns(const dkv_plain *plain);
+
+/* Whether a connection may leave the line. If so, dkv_plain_admit removes and returns it. */
+bool dkv_plain_may_admit(dkv_plain *plain);
+dkv_plain_connection *dkv_plain_admit(dkv_plain *plain);
+
+/* A write begins, or has its reply. */
+void dkv_plain_note_write(dkv_plain_connection *c);
+void dkv_plain_note_write_end(dkv_plain_connection *c, int64_t began_ns, const dkv_reply *reply);
+
+/* Notices if the client has given up a write. Each connection counts once. */
+void dkv_plain_check_timeout(dkv_plain_connection *c);
 
 /* ---- gather.c ---- */
 

@@ -48,6 +48,7 @@ static void on_reply(dkv_host *host, const dkv_running *request, const dkv_reply
     c->may_park = false; /* a pop is the only request of its connection */
     dkv_redis_policy_note_reply(&c->account, host->now_ns, request->id & PAYS, reply);
     if (request->id & IS_GATHERED) dkv_plain_group_answered(&c->plain->writers, request->began_ns);
+    if (request->id & IS_GATHERED) dkv_plain_note_write_end(c, request->began_ns, reply);
     if (request->id & IS_REMOTE) dkv_plain_group_answered(&c->plain->fetchers, request->began_ns);
     c->fetches_due -= (request->id & FETCHES) != 0;
     bool was_late = c->gives_up_ns && reply->err == DKV_ERR_DEADLINE;
@@ -127,6 +128,7 @@ bool dkv_plain_submit(dkv_redis_session *s, uint64_t id, const dkv_request *aske
     c->may_park |= request.may_park;
     if (writes && !s->many && !request.may_park) {
         id |= IS_GATHERED;
+        dkv_plain_note_write(c);
         awaited = &plain->writers;
     } else if (is_remote && !fetches) {
         id |= IS_REMOTE;

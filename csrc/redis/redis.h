@@ -131,6 +131,12 @@ typedef struct dkv_redis_pages {
     uint8_t prefix[DKV_KEY_MAX]; /* of `request` */
 } dkv_redis_pages;
 
+typedef enum dkv_redis_admission {
+    DKV_REDIS_ADMITTED,
+    DKV_REDIS_LINED_UP, /* the owner runs the session again later */
+    DKV_REDIS_SHED,     /* the command gets an error */
+} dkv_redis_admission;
+
 /* All that sessions need from their owner. Only the first two functions are required. */
 typedef struct dkv_redis_port {
     /* Passes a request to the node; the slices borrow until it returns. The owner completes it with
@@ -141,6 +147,8 @@ typedef struct dkv_redis_port {
 
     /* Whether the session may begin more work now. NULL: always. */
     bool (*may_go_on)(dkv_redis_session *s);
+    /* Decides on a command that may write keys. */
+    dkv_redis_admission (*admit_write)(dkv_redis_session *s, bool may_refuse);
     /* Whether bytes of the client have arrived that the session has not got yet. NULL: no. */
     bool (*has_more)(dkv_redis_session *s);
     /* `rights` are bits of dkv_redis_right; `why` has DKV_DETAIL_MAX bytes. The owner also checks

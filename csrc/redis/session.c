@@ -215,20 +215,48 @@ static void show_once(session *s, dkv_args args) {
     s->is_shown = true;
 }
 
+#define OVERLOADED "the node is overloaded; nothing was changed: try again later, or add nodes"
+
+/* Only a lone command is shed. Otherwise its pipeline would have a hole. */
+static dkv_redis_admission admit_write(session *s, bool may_refuse) {
+    if (!s->redis->port->admit_write) return DKV_REDIS_ADMITTED;
+    may_refuse &= !s->has_more && !dkv_redis_has_due(s) && s->replies == DKV_REDIS_REPLIES_ON;
+    dkv_redis_admission admission = s->redis->port->admit_write(s, may_refuse);
+    if (admission == DKV_REDIS_SHED) {
+        dkv_redis_count_busy(s, OVERLOADED);
+        dkv_redis_fail(s, "TRYAGAIN " OVERLOADED);
+    }
+    return admission;
+}
+
+/* A MULTI counts as a write. If it were shed, its commands would run one by one. Blocking pops
+ * are not held back, because queues must drain. */
+static dkv_redis_admission admit(session *s, const dkv_redis_command *command) {
+    if (command->row ? command->row->writes : dkv_redis_is(command, DKV_REDIS_IS_WRITE))
+        return dkv_redis_blocks(command) ? DKV_REDIS_ADMITTED : admit_write(s, true);
+    bool is_multi = command->own && dkv_slice_is_word(command->args.at[0], "multi");
+    return is_multi ? admit_write(s, false) : DKV_REDIS_ADMITTED;
+}
+
 /* Returns false if the command must wait. `in` begins with it, and `rest` follows it. Afterwards,
  * `rest` is what the session has not used. */
 static bool begin_command(session *s, dkv_args args, dkv_slice in, dkv_slice *rest) {
     dkv_request request;
+    dkv_redis_admission admission = DKV_REDIS_ADMITTED;
     s->has_more = rest->len;
     bool is_free = !s->is_stranger && !s->queue.is_open && !dkv_redis_only_listens(s);
     if (is_free && dkv_redis_is_plain(args, &request)) {
         dkv_stats *stats = s->redis->stats;
+        if (dkv_op_writes(request.op)) admission = admit_write(s, true);
+        if (admission) return admission == DKV_REDIS_SHED;
         if (s->redis->monitors) show_once(s, args);
         if (!dkv_redis_send_plain(s, &request)) return false;
         if (stats) dkv_stats_count(stats, &s->client, stats->of_op[request.op]);
         return true;
     }
     dkv_redis_command command = dkv_redis_find(s, args);
+    if (is_free && command.fits) admission = admit(s, &command);
+    if (admission) return admission == DKV_REDIS_SHED;
     if (dkv_redis_is(&command, DKV_REDIS_NAMES_FUNCTION) && command.fits && !s->is_stranger &&
         !dkv_redis_find_function(s, &command))
         return false;

@@ -18,10 +18,15 @@
 #include "script/script.h"
 #include "server/internal.h"
 
-#define EVENTS_MAX 64
-#define ACCEPTED_AT_ONCE 16
+/* Rounds are long under load. With few events in each, clients would time out unseen. */
+#define EVENTS_MAX 1024
+#define ACCEPTED_AT_ONCE 512
 #define FULL_TEXT "-ERR max number of clients reached\r\n" /* clients know it */
 #define PAUSE_MS 50 /* before accepting again without free descriptors */
+
+/* Between two rounds while writes are in line (plain/admission.c). Otherwise each new command would
+ * cost a round, and take the node from the owner thread, which finishes the writes in flight. */
+#define REST_MS 20
 
 /* ---- accepting ---- */
 
@@ -184,7 +189,9 @@ static void *run(void *user) {
             dkv_rpc_loop_wake(host->loop);
             if (host->failure) wait_ms = -1;
         }
+        bool rests = !list_is_empty(&plain->admission.fresh) && n < EVENTS_MAX && pause_ms != 0;
         dkv_lock_release(&host->lock);
+        if (rests) poll(NULL, 0, REST_MS);
     }
     dkv_lock_release(&host->lock);
     return NULL;
@@ -271,6 +278,8 @@ int dkv_plain_new(dkv_host *host, const char *address, const dkv_host_options *o
         plain->connections_max = connections_max();
         plain->backlog_bytes_max = options->limits.pipeline_bytes;
         if (!plain->backlog_bytes_max) plain->backlog_bytes_max = DKV_PLAIN_BACKLOGS_DEFAULT;
+        list_init(&plain->admission.fresh);
+        list_init(&plain->admission.overdue);
         plain->last_arrived = &plain->arrived;
         plain->epoll = plain->wakes = plain->writers.epoll = plain->fetchers.epoll = -1;
         err = open_all(plain, address);

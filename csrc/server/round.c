@@ -78,5 +78,7 @@ int64_t dkv_host_next_timer(const dkv_host *host) {
     if (notice_ns < alarm_ns) alarm_ns = notice_ns;
     int64_t master_ns = dkv_plain_master_due_ns(host->plain);
     if (master_ns < alarm_ns) alarm_ns = master_ns;
+    int64_t line_ns = dkv_plain_line_due_ns(host->plain);
+    if (line_ns < alarm_ns) alarm_ns = line_ns;
     return alarm_ns < node_ns ? alarm_ns : node_ns;
 }

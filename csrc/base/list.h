@@ -1,7 +1,7 @@
 /* Intrusive doubly linked lists: the links are inside the elements, so an element can leave its
  * list in constant time. */
-#ifndef DKV_CLIENT_LIST_H
-#define DKV_CLIENT_LIST_H
+#ifndef DKV_BASE_LIST_H
+#define DKV_BASE_LIST_H
 
 #include <stdbool.h>
 #include <stddef.h>
@@ -36,6 +36,13 @@ static inline void list_add(list *l, list_node *node) {
     l->head.prev = node;
 }
 
+/* Prepends `node`, which is in no list. */
+static inline void list_add_first(list *l, list_node *node) {
+    *node = (list_node){&l->head, l->head.next};
+    l->head.next->prev = node;
+    l->head.next = node;
+}
+
 /* Removes `node` from its list, if it is in one. */
 static inline void list_remove(list_node *node) {
     if (!node->next) return;
@@ -47,6 +54,10 @@ static inline void list_remove(list_node *node) {
 /* The first node, or NULL. It stays in the list. */
 static inline list_node *list_first(const list *l) {
     return list_is_empty(l) ? NULL : l->head.next;
+}
+
+static inline list_node *list_last(const list *l) {
+    return list_is_empty(l) ? NULL : l->head.prev;
 }
 
 /* Removes and returns the first node, or returns NULL. */

@@ -1,0 +1,38 @@
+/* A target is overloaded if it keeps answering, but many writes time out or expire in its socket.
+ * Further writes then wait in the client (base/throttle.h), because one that was sent cannot be
+ * taken back. Once writes time out, those that wait fail early. Otherwise each would be sent just
+ * before its deadline. */
+#include "client/internal.h"
+
+#define SHEDS_NS (1000 * DKV_NS_PER_MS) /* after the latest write has timed out or was shed */
+#define SHED_DIVISOR 8                  /* a write waits for this part of its time */
+
+void dkv_client_judge_write(const attempt *a, const dkv_reply *reply) {
+    target *t = a->target;
+    if (!reply->err || reply->err == DKV_ERR_CONDITION) {
+        dkv_throttle_note_success(&t->throttle, a->counted_ns, t->heard_ns);
+    } else if (reply->stale && t->heard_ns - a->counted_ns >= dkv_ns_of_ms(DKV_BEGIN_MS)) {
+        dkv_throttle_note_loss(&t->throttle, a->counted_ns, t->heard_ns);
+    }
+}
+
+void dkv_client_note_timeout(const attempt *a, int64_t now_ns) {
+    target *t = a->target;
+    if (!t || t->heard_ns <= a->since_ns) return;
+    dkv_throttle_note_loss(&t->throttle, a->sent ? a->counted_ns : now_ns, now_ns);
+    t->sheds_ns = now_ns + SHEDS_NS;
+}
+
+bool dkv_client_is_overloaded(const target *t, int64_t now_ns) {
+    return dkv_throttle_is_on(&t->throttle, now_ns) && t->lanes[SMALL].accepted &&
+           now_ns - t->heard_ns < dkv_ns_of_ms(DKV_BEGIN_MS);
+}
+
+bool dkv_client_sheds(const attempt *a, int64_t now_ns) {
+    target *t = a->target;
+    if (a->sent || a->flight->tries.is_in_doubt || now_ns >= t->sheds_ns) return false;
+    if (!dkv_client_is_overloaded(t, now_ns)) return false;
+    if (now_ns - a->since_ns <= (a->flight->deadline_ns - a->since_ns) / SHED_DIVISOR) return false;
+    t->sheds_ns = now_ns + SHEDS_NS;
+    return true;
+}
