@@ -14,11 +14,26 @@ from processes import command_environment, wait_until
 
 import dkv
 from dkv import backup, cli
+from dkv._backup import files
 
 
 def save(client, url, **options):
     """Saves one moment, and returns its time."""
     return backup.run(client, url, once=True, every=0.05, **options)
+
+
+def moments(client, url, count, **options):
+    """In the nth moment, the key "n" is n."""
+    return [client.put("n", n) and save(client, url, **options) for n in range(count)]
+
+
+def step_files(url, step, chain=1):
+    listed = url / f"chain-{chain:08}/{step:010}.list"
+    return {"list": listed, "data": listed.parent / files.decode_list(listed.read_bytes())[0].data}
+
+
+def chains(url):
+    return sorted({int(path.parent.name[6:]) for path in url.glob("chain-*/0*.list")})
 
 
 def strings(url, **options):
@@ -40,11 +55,11 @@ def next_moment(url):
 
 
 @contextlib.contextmanager
-def running(client, url, **options):
+def running(client, url, every=0.05, **options):
     """Backs up in a thread, whose future it yields. Raises its errors, except that of a rival."""
     stop = threading.Event()
     with ThreadPoolExecutor(1) as thread:
-        future = thread.submit(backup.run, client, url, every=0.05, stop=stop, **options)
+        future = thread.submit(backup.run, client, url, every=every, stop=stop, **options)
         try:
             yield future
         finally:

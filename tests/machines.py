@@ -198,6 +198,7 @@ SYSTEMCTL = """
     [ "$(id -u)" = 0 ] || exit 4
     pid=$(cat /run/pid 2>/dev/null) && [ -e "/proc/$pid" ] || pid=0
     case $* in
+    *dkv-backup) exec backup-service "$@" ;;
     *MainPID*) echo "$pid" ;;
     *ExecMainCode*) echo 0 ;;
     *enable*) ln -sf "$unit" /etc/enabled ;;

@@ -63,8 +63,8 @@ ExecStart={python} -m dkv backup run {arguments}
 Restart=always
 RestartSec=2
 RestartPreventExitStatus={has_left}
-# Killing a backup does not harm its archive.
-TimeoutStopSec=1
+# Enough for a last moment. Killing a backup does not harm its archive.
+TimeoutStopSec=30
 User=dkv
 UMask=0077
 CapabilityBoundingSet=
@@ -247,7 +247,7 @@ class BackupService:
         return chosen
 
     def _start(self, backup: Backup) -> None:
-        backup.nodes = self._places(backup)
+        former, backup.nodes = backup.nodes, self._places(backup)
         if self.backup:
             self._uninstall({*self.backup.nodes} & {*self._site.ring.nodes} - {*backup.nodes})
         unfinished = self._file.with_suffix(".new")
@@ -258,6 +258,8 @@ class BackupService:
 
         processes = [self._site.processes[id] for id in backup.nodes]
         venv = self._install(processes)
+        if backup.url.startswith("/") and former and backup.nodes[0] not in former:
+            self._forget(backup.url)  # or it would wait for the previous machine's directory
         self._site.each(lambda process: self._launch(process, backup, venv), processes)
         self._await_moment(processes, backup.url)
 

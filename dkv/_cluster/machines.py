@@ -16,17 +16,20 @@ operator's edits stay.
 import contextlib
 import dataclasses
 import itertools
+import json
 import re
 import shutil
+import signal
 import subprocess
 import threading
 import time
 from collections import Counter, deque
 from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path, PurePosixPath
-from typing import Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from dkv import tls
+from dkv._admin import backup_watch
 from dkv._cluster import edits, service, wheels
 from dkv._cluster import machine as _machine
 from dkv._cluster.machine import Survey
@@ -49,6 +52,9 @@ from dkv._warn import warn
 from dkv.errors import Error, InvalidArgumentError, PreconditionError, UnavailableError
 from dkv.new_config import PLAIN_DISTANCE
 from dkv.ring import Member, Nodes, Ring
+
+if TYPE_CHECKING:
+    from dkv.client import Client
 
 FIRST_PORT = 7001
 BASE = ".local/state/dkv/nodes"  # below the home directory
@@ -510,8 +516,27 @@ class Machines(Site[Remote]):
 
         _each(try_to_end, self.processes.values())
 
+    def stop_backup(self) -> None:
+        """Lets the backup service save its last moment, for which it needs the nodes."""
+        if not (record := self.directory / service.BACKUP_RECORD).exists():
+            return
+        url, were_running = json.loads(record.read_text())["url"], []
+
+        def latest_ms() -> int:
+            return _ask(self, lambda client: backup_watch.latest_ms(client, url)) or 0
+
+        def stop(process: Remote) -> None:
+            with contextlib.suppress(UnavailableError):  # reported when its node is stopped
+                were_running.append(process.stop_backup())
+
+        before_ms = latest_ms()
+        _each(stop, self.processes.values())
+        if (before_ms or any(were_running)) and latest_ms() <= before_ms:
+            warn(f"the backup has saved no last moment, so {url} may lack the latest writes")
+
     def destroy(self) -> None:
         """Removes all nodes with their data, and then the files of the cluster on this computer."""
+        self.stop_backup()
         self.end_all(lambda process: process.remove(keep=False))
         for id in self.processes:
             self.processes[id].configuration.unlink(missing_ok=True)
@@ -555,26 +580,27 @@ def take_down(directory: Directory, ssh_config: Directory | None, *, delete: boo
     try:
         site.load(description_in(directory) or {})
         names = [str(site.processes[id]) for id in site.ring.nodes]
-        site.warn_of_others(_members(site))
+        site.warn_of_others(_ask(site, lambda client: client.nodes) or ())
         if delete:
             site.destroy()
         else:
-            site.end_all(lambda process: process.shut_down())
+            site.stop_backup()
+            site.end_all(lambda process: process.end(signal.SIGINT))
     finally:
         site.close()
     return names
 
 
-def _members(site: Machines) -> Sequence[str]:
-    """The nodes that the running cluster has; none if it does not answer soon."""
+def _ask(site: Machines, question: Callable[["Client"], _Result]) -> _Result | None:
+    """What the running cluster says; None if it does not answer soon."""
     from dkv.client import connect
 
     seeds = [one.address for one in site.processes.values()]
     try:
         with connect(seeds[:SEEDS_MAX], tls=site.tls or "", user="") as client:
-            return client.nodes
+            return question(client)
     except (Error, OSError):
-        return ()
+        return None
 
 
 def _port_of(address: str) -> int:

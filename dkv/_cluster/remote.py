@@ -509,9 +509,9 @@ class Remote(Runner):
             self._wait_while("running", "paused")
         return in_time
 
-    def shut_down(self) -> None:
-        """Stops all that the cluster runs for this node."""
-        self.end(signal.SIGINT)
+    def stop_backup(self) -> bool:
+        """Waits for the end of the machine's backup service. Returns whether one was running."""
+        return False
 
     def remove(self, *, keep: bool) -> None:
         """Like `discard`, but raises an error if the machine does not answer."""

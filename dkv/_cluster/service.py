@@ -134,6 +134,13 @@ fi
 [ "${found#* }" = "$stays" ] || remove
 """
 
+_STOP_BACKUP = """
+if is_mine && [ -e "$backup_unit" ]; then
+    if systemctl --quiet is-active dkv-backup; then echo was running; fi
+    systemctl stop dkv-backup
+fi
+"""
+
 
 class Service(Remote):
     """`owner` is the id of the cluster."""
@@ -157,10 +164,9 @@ class Service(Remote):
         moved = re.search("(?m)^moved (.*)", said)
         return moved[1] if moved else None
 
-    def shut_down(self) -> None:
+    def stop_backup(self) -> bool:
         """The backup starts again with the node."""
-        self._run('if is_mine && [ -e "$backup_unit" ]; then systemctl stop dkv-backup; fi')
-        super().shut_down()
+        return "was running" in self._run(_STOP_BACKUP)
 
     def _require(self, script: str, **values: str) -> str:
         try:

@@ -8,7 +8,18 @@ from concurrent.futures import ThreadPoolExecutor
 from datetime import timedelta
 
 import pytest
-from archives import command, flip_a_bit, new_key, next_moment, running, save, strings
+from archives import (
+    chains,
+    command,
+    flip_a_bit,
+    moments,
+    new_key,
+    next_moment,
+    running,
+    save,
+    step_files,
+    strings,
+)
 from processes import PATIENCE_S, wait_until
 
 import dkv
@@ -23,20 +34,6 @@ from dkv._backup.targets import Directory
 pytestmark = pytest.mark.slow
 
 MS = timedelta(milliseconds=1)
-
-
-def moments(client, url, count, **options):
-    """In the nth moment, the key "n" is n."""
-    return [client.put("n", n) and save(client, url, **options) for n in range(count)]
-
-
-def step_files(url, step, chain=1):
-    listed = url / f"chain-{chain:08}/{step:010}.list"
-    return {"list": listed, "data": listed.parent / files.decode_list(listed.read_bytes())[0].data}
-
-
-def chains(url):
-    return sorted({int(path.parent.name[6:]) for path in url.glob("chain-*/0*.list")})
 
 
 def test_a_time_selects_the_last_moment_up_to_it(client, url):

@@ -9,9 +9,11 @@ import subprocess
 import sys
 import time
 import zipfile
+from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime, timezone
 from pathlib import Path
 
+import archives
 import pytest
 import redis
 from click.testing import CliRunner
@@ -317,3 +319,33 @@ def test_mistakes_are_refused_before_ssh_starts(line, status, text, tmp_path, mo
     zipfile.ZipFile("empty.whl", "w").close()
     assert text in run(line, status)
     assert not list(tmp_path.glob("prod/*"))
+
+
+@pytest.mark.long
+@in_network(2)
+def test_down_keeps_all_nodes_running_until_the_backup_has_saved_a_last_moment(network):
+    _, db2 = deploy(network, "db1 db2")
+    url, asked = Path("archive").absolute(), db2.directory / "run/stopping"
+    (db2.etc / "systemd/system/dkv-backup.service").touch()
+    wait = "while [ -e /run/stopping ]; do sleep 1; done"
+    db2.install("backup-service", f'[ "$1" = stop ] || exit 0; echo >/run/stopping; {wait}')
+    record = {"url": str(url), "options": {}, "variables": {}, "nodes": ["n2"]}
+    with dkv.Cluster.attach("prod") as cluster:
+        addresses = [*cluster.addresses.values()]
+    Path("prod/backup.json").write_text(json.dumps(record))
+
+    def serve(client):
+        try:
+            with archives.running(client, url, every=3600):
+                wait_until(asked.exists, "systemctl stop")
+                client.put("last", "saved")
+        finally:
+            asked.unlink()
+
+    with dkv.connect(addresses, tls="prod/tls", timeout=60) as client, ThreadPoolExecutor() as pool:
+        service = pool.submit(serve, client)
+        assert "no last moment" not in run("down")
+        service.result()
+    assert archives.strings(url)[b"last"] == b"saved"
+    db2.install("backup-service", "exit 0")
+    assert "saved no last moment" in run("down --delete")

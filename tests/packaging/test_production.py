@@ -250,7 +250,9 @@ def keep_a_backup(servers):
     await_saved("moved", 'shared/a "b" $HOME %n')
     assert "s3://" not in sh("dkv status --directory prod")
     (other,) = {"db2", "db3"} - {writer}
-    sh("dkv down --directory prod")
+    sh("dkv put last saved --directory prod; dkv down --directory prod")
+    with dkv.backup.open('shared/a "b" $HOME %n', identity="age.key") as moment:
+        assert moment.get("last") == b"saved"
     sh(f"ssh {other} sudo systemctl is-active dkv-backup", 3)
     sh(f"dkv up --directory prod; ssh {other} sudo systemctl is-active dkv-backup")
     sh("dkv deploy prod --no-backup")
