@@ -282,7 +282,7 @@ bench-restarts: with-redis
 bench-faults: long-packages with-quick
 	@$(PY) tests/bench/faults.py $(BENCH_ARGS)
 
-bench-backups: with-backup
+bench-backups: with-quick
 	@$(PY) tests/bench/continuous.py $(BENCH_ARGS)
 
 bench-cold: build

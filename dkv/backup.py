@@ -154,11 +154,14 @@ def status(url: Url) -> Status:
     target = open_target(url)
     chains = {chain: head for chain in chains_of(target) if (head := chain.last_head())}
     heads = [*chains.values()]
-    if not heads or [*chains][-1].read(list_name(1)) is None:
+    baseless = [one.number for one in chains if one.size_of(list_name(1)) is None]
+    if not heads or heads[-1].chain in baseless:
         found = contents.find(target, None, no_progress)  # its error names the cause
         heads = heads or found.heads[-1:]
     notes = recorded_notes(heads, files.Notes())
-    damaged = max([notes.damaged, *(earlier.chain for earlier, _ in inspection.gaps(heads))])
+    damaged = max(
+        [notes.damaged, *baseless, *(earlier.chain for earlier, _ in inspection.gaps(heads))]
+    )
     begun = [head for head in heads if head.history.first_ms]
     histories = [head.history for head in begun if head.chain > damaged] or [History()]
     oldest_ms, last = histories[0].first_ms, histories[-1]

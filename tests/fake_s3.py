@@ -23,15 +23,19 @@ class Request(BaseHTTPRequestHandler):
 
     def _listing(self, query):
         prefix, rows = query["prefix"], {}
-        for name, data in sorted(self.server.objects.items()):
+        after = query.get("continuation-token") or query.get("start-after", "")
+        objects, end = self.server.objects.copy(), prefix + "\uffff"
+        start = max(prefix, after)
+        for name in sorted(one for one in objects if start <= one < end):
+            if len(rows) > self.server.page_size + 1:
+                break
             folder, slash, _ = name[len(prefix) :].partition("/")
-            if name.startswith(prefix):
+            if prefix + folder not in rows:
                 rows[prefix + folder] = (
                     f"<CommonPrefixes><Prefix>{prefix}{folder}/</Prefix></CommonPrefixes>"
                     if slash
-                    else f"<Contents><Key>{name}</Key><Size>{len(data)}</Size></Contents>"
+                    else f"<Contents><Key>{name}</Key><Size>{len(objects[name])}</Size></Contents>"
                 )
-        after = query.get("continuation-token") or query.get("start-after", "")
         names = [name for name in rows if name > after]
         page = names[: self.server.page_size]
         text = "".join(map(rows.get, page))

@@ -101,6 +101,10 @@ class Chain:
         """The sizes of the files whose names sort between the two."""
         return self.target.files(self.folder, after, before)
 
+    def size_of(self, name: str) -> int | None:
+        """The size of one file, or None if it is missing."""
+        return self.files(name[:-1], f"{name}~").get(name)
+
     def packs(self) -> dict[str, int]:
         """The names and sizes of its packs."""
         return self.files("pack-", "pack-~")
@@ -116,7 +120,7 @@ class Chain:
         """Raises `DamageError` unless files with these names and sizes exist."""
         for name, size in wanted.items():
             # A listing can miss a file that is created while it runs.
-            found = listed.get(name) or self.files(name[:-1], f"{name}~").get(name)
+            found = listed.get(name) or self.size_of(name)
             if found != size:
                 with self.checking(name, whole_ms):
                     raise ValueError("is missing" if found is None else "has the wrong size")

@@ -44,5 +44,5 @@ class Packer:
 
     def _fetch(self, sizes: dict[str, int]) -> dict[str, bytes | None]:
         small = [name for name, size in sizes.items() if size <= files.SMALL]
-        wanted = ((name, self.chain.written.pop(name, sizes[name])) for name in small)
+        wanted = ((name, self.chain.written.get(name, sizes[name])) for name in small)
         return dict(zip(small, self.chain.read_many(wanted), strict=True))

@@ -236,8 +236,8 @@ class Writer:
                 "could damage the archive; use a server that supports conditional writes"
             )
         self._trusts_target = True
-        if len(self.chain.written) > 4 * SPAN:  # packing has fallen behind
-            self.chain.written.clear()
+        if len(self.chain.written) > 3 * SPAN:
+            del self.chain.written[next(iter(self.chain.written))]
         if len(content) <= files.SMALL:
             self.chain.written[name] = content
 

@@ -20,6 +20,7 @@ from pathlib import Path
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 import archives
+import backup_week
 from processes import peak_mib, run_dkv, wait_until
 
 import dkv
@@ -29,7 +30,7 @@ from dkv._bench.cpu_time import cpu_seconds
 CHANGES = 1000
 ROUNDS = 7
 RECOVERY_S = 30
-PARTS = ("list", "changes", "restore", "lag")
+PARTS = ("list", "changes", "restore", "lag", "week")
 
 
 def value():
@@ -79,7 +80,7 @@ def round_ms(cluster, client, url, keys):
                 stop.set()
 
     backup.run(client, url, every=0.2, stop=stop, progress=between_rounds)
-    return 1000 * statistics.median(b[0] - a[1] for a, b in itertools.pairwise(marks))
+    return 1000 * statistics.median(b[0] - a[1] for a, b in itertools.pairwise(marks[:-1]))
 
 
 def loading_s(*words):
@@ -145,6 +146,13 @@ def lag(cluster, url, keys):
 def figures(home, keys, parts):
     if "list" in parts:
         yield from queue(home, keys)
+    if "week" in parts:
+        with dkv.Cluster(3) as cluster, cluster.client(timeout=60) as client:
+            fill(client, 0, backup_week.KEYS)
+            for identity in (None, home / "identity"):
+                yield from backup_week.figures(cluster, client, identity)
+    if {"list", "week"}.issuperset(parts):
+        return
     with dkv.Cluster(3) as cluster, cluster.client(timeout=60) as client:
         fill(client, 0, keys // 10)
         if "changes" in parts:
