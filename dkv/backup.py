@@ -86,7 +86,7 @@ def _load(
     url: Url, at: At, identity: _File | None, progress: Progress, scope: Scope
 ) -> contents.Contents:
     identities = files.Identities(identity)
-    found = contents.find(open_target(url), at.time_ms, progress)
+    found = contents.find(open_target(url), at.time_ms, progress, scope.only_name)
     if at.is_default:
         contents.refuse_emptied(found)
     return contents.Contents(found, identities, progress, scope.selection)
@@ -152,8 +152,9 @@ def status(url: Url) -> Status:
     It is quick, because it relies on the backup process to look for missing files.
     """
     target = open_target(url)
-    chains = {chain: head for chain in chains_of(target) if (head := chain.last_head())}
-    heads = [*chains.values()]
+    # Newest first: a chain that ends meanwhile must not look as if it had lost moments.
+    chains = {chain: head for chain in reversed(chains_of(target)) if (head := chain.last_head())}
+    heads = [*reversed(chains.values())]
     baseless = [one.number for one in chains if one.size_of(list_name(1)) is None]
     if not heads or heads[-1].chain in baseless:
         found = contents.find(target, None, no_progress)  # its error names the cause

@@ -2,7 +2,8 @@
 
 1. A step exists once its list does. The list has the checksums of itself, of the step's data file
    and of the previous list, so any beginning of a chain can be checked on its own.
-2. A chain's first moment is later than all moments of the chains before it.
+2. A chain's first moment is later than all moments of the chains before it, except for one
+   that another process saved at the same time.
 3. Only files with the names below belong to the archive. Nothing else is ever deleted.
 4. Packs hold only copies. If one is missing or damaged, readers take the files themselves.
 """
@@ -230,13 +231,14 @@ class Chain:
                 raise ValueError("has the wrong checksum")
         return data
 
-    def data(self, heads: list[Head]) -> Iterator[tuple[Head, bytes]]:
-        """The data files of these steps, as they are stored. Raises `DamageError`."""
-        wanted = [(head.step, head.data, head.data_size) for head in heads if head.data]
+    def data(self, heads: list[Head], only: set[int] | None = None) -> Iterator[tuple[Head, bytes]]:
+        """The stored data files of these steps, or `only` of some. Raises `DamageError`."""
+        chosen = {one.step: one for one in heads if one.data and (only is None or one.step in only)}
+        wanted = [(step, head.data, head.data_size) for step, head in chosen.items()]
         fetched = self.read_many(self._from_packs("data", self.packs(), wanted))
         whole_ms = 0
         for head in heads:
-            if head.data:
+            if head.step in chosen:
                 yield head, self.checked(head, next(fetched), whole_ms)
             whole_ms = head.time_ms or whole_ms
 

@@ -1,6 +1,7 @@
 """Finds a moment in an archive, and loads its records into temporary files."""
 
 import contextlib
+import functools
 import math
 import time
 from collections.abc import Callable, Iterator
@@ -15,6 +16,7 @@ from dkv._backup.rounds import Ledger
 from dkv._backup.spool import Spool
 from dkv._backup.state import State
 from dkv._backup.targets import Target
+from dkv._backup.trail import Trail
 from dkv._closing import Closing
 from dkv._transfer._exports import Record
 from dkv._transfer._large import UnfinishedError
@@ -33,6 +35,8 @@ class Found(NamedTuple):
     chain: Chain
     heads: list[Head]
     ledger: Ledger
+    trail: Trail | None
+    """Set if only the keys of one name are wanted."""
 
 
 def no_moment(target: Target) -> PreconditionError:
@@ -42,18 +46,20 @@ def no_moment(target: Target) -> PreconditionError:
     return PreconditionError(f"there is no backup archive at {target}")
 
 
-def replay(chain: Chain, at_ms: float, progress: Progress) -> tuple[Found, int]:
+def replay(chain: Chain, at_ms: float, progress: Progress, name: bytes) -> tuple[Found, int]:
     """Reads the lists up to the last moment at or before `at_ms`; `heads` is empty without one.
 
     Also returns the time of the first moment at or after `at_ms`, or 0.
     """
-    found, waiting = Found(chain, [], Ledger()), []
+    found, waiting = Found(chain, [], Ledger(), Trail(name) if name else None), []
     for step in chain.steps(progress):
         waiting.append(step)
         if 0 < step.head.time_ms <= at_ms:
             for one in waiting:
                 found.ledger.apply(one.entries)
                 found.heads.append(one.head)
+                if found.trail:
+                    found.trail.follow(one)
             waiting.clear()
         if step.head.time_ms and step.head.time_ms >= at_ms:
             return found, step.head.time_ms
@@ -85,12 +91,30 @@ def _lost_moments(last: Head, later: Chain) -> DamageError | None:
     )
 
 
-def find(target: Target, at_ms: int | None, progress: Progress) -> Found:
-    """The last moment at or before `at_ms`. Fails if damage may be hiding a later one."""
+def _overlapping(found: Found, read: Callable[[Chain], tuple[Found, int]]) -> Found | None:
+    """A better moment in the previous chain, saved while another process began this chain."""
+    last, chain = found.heads[-1], Chain(found.chain.target, found.chain.number - 1)
+    if last.time_ms != last.history.first_ms or not chain.number:
+        return None
+    if (head := chain.last_head()) and head.history.latest_ms > last.time_ms:
+        with contextlib.suppress(DamageError):
+            other, _ = read(chain)
+            if other.heads and other.heads[-1].time_ms > last.time_ms:
+                return other
+    return None
+
+
+def find(target: Target, at_ms: int | None, progress: Progress, name: bytes = b"") -> Found:
+    """The last moment at or before `at_ms`. Fails if damage may be hiding a later one.
+
+    With a `name`, `Contents` reads only the files that the keys of this name need.
+    """
+    until_ms = math.inf if at_ms is None else at_ms
+    read = functools.partial(replay, at_ms=until_ms, progress=progress, name=name)
     damage, oldest_ms, later = None, 0, None
     for chain in reversed(chains_of(target)):
         try:
-            found, next_ms = replay(chain, math.inf if at_ms is None else at_ms, progress)
+            found, next_ms = read(chain)
         except DamageError as error:
             damage = with_advice(error, chain)
             if error.whole_ms:
@@ -107,7 +131,7 @@ def find(target: Target, at_ms: int | None, progress: Progress) -> Found:
                     f"that time is in the future: it is now {time_text(now_ms)}; check the time "
                     "zone, or leave out --at for the latest moment"
                 )
-            return found
+            return _overlapping(found, read) or found
         if found.heads:
             break
         later = chain if next_ms else later
@@ -157,7 +181,7 @@ class Contents(Closing):
         with contextlib.ExitStack() as on_error:
             on_error.callback(self.close)
             try:
-                self._load(found.heads, progress)
+                self._load(found.heads, found.trail, progress)
             except DamageError as error:
                 raise with_advice(error, found.chain) from None
             on_error.pop_all()
@@ -177,11 +201,11 @@ class Contents(Closing):
                     tokens.add(_core.key_hash(one.key, one.database)[0].to_bytes(8, "little"))
         return chosen.select(records, Ledger())
 
-    def _load(self, heads: list[Head], progress: Progress) -> None:
+    def _load(self, heads: list[Head], trail: Trail | None, progress: Progress) -> None:
         """Pages come before their key's name, so a selection reads their files a second time."""
         seen, wanted = Ledger(), set[bytes]()
         postponed: dict[int, set[bytes]] = {}
-        for head, data in self._chain.data(heads):
+        for head, data in self._chain.data(heads, trail.steps() if trail else None):
             with self._chain.checking(head.data, 0):
                 records, pages, state = self._sections(head, data)
                 if current := self._chosen(self.ledger.select(records, seen), wanted):
@@ -194,13 +218,14 @@ class Contents(Closing):
                 if state:
                     self.state = State.decode(state)
             progress("reading data", head.history.size / self.head.history.size, len(seen))
-        if not seen.sum().hex() == self.ledger.sum().hex() == self.head.sum:
+        summary = trail.entries if trail else Ledger.sum
+        if summary(seen) != summary(self.ledger) or self.ledger.sum().hex() != self.head.sum:
             raise DamageError(
                 f"the archive is damaged: the records in {self._chain.folder} don't add up to the "
                 f"moment {time_text(self.head.time_ms)}"
             )
-        again = [one for one in heads if not wanted.isdisjoint(postponed.get(one.step, ()))]
-        for number, (head, data) in enumerate(self._chain.data(again), 1):
+        again = {step for step, tokens in postponed.items() if tokens & wanted}
+        for number, (head, data) in enumerate(self._chain.data(heads, again), 1):
             for page_id, page in saved.pages_in(self._sections(head, data)[1]):
                 if page_id[:8] in wanted:
                     self._page_index[page_id] = self._pages.add(page)

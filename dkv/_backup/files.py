@@ -3,6 +3,7 @@
 Decoders raise `ValueError` for damage; the caller knows which file it was.
 """
 
+import functools
 import hashlib
 import io
 import json
@@ -82,6 +83,7 @@ def checksum(data: bytes) -> str:
     return hashlib.sha256(data).hexdigest()
 
 
+@functools.cache
 def zstd() -> Any:
     """The module, which joined the standard library in Python 3.14."""
     return library("compression.zstd" if sys.version_info >= (3, 14) else "backports.zstd")

@@ -63,6 +63,11 @@ class Scope:
         """Which keys to load from the archive; None for all."""
         return None if self.match is None and self.database is None else self.has
 
+    @property
+    def only_name(self) -> bytes:
+        """The pattern if it has no wildcards; otherwise empty."""
+        return self.start if self.start == self.match and len(self.start) <= KEY_MAX else b""
+
     def renamed(self, name: bytes) -> bytes:
         """The name with the prefix."""
         if len(self.prefix) + len(name) > KEY_MAX:

@@ -241,10 +241,11 @@ class Process:
         self._adopt([*heads.values()], is_new=not heads)
         self._numbers = {number for number, head in heads.items() if head.history.first_ms}
         history = heads[max(self._numbers)].history if self._numbers else History()
-        if history.latest_ms < self._known_ms and self._chains():
+        latest_ms = max((heads[one].history.latest_ms for one in self._numbers), default=0)
+        if latest_ms < self._known_ms and self._chains():
             why = f"{self._target} has lost its latest moment, {time_text(self._known_ms)}"
             self._inspector.condemn(max(self._numbers, default=0), why)
-        self._known_ms = max(self._known_ms, history.latest_ms)
+        self._known_ms = max(self._known_ms, latest_ms)
         if self._once:
             self._inspector.inspect_all(self._check_stop)
         self._highest = max(self._highest, self._inspector.damaged, *(one.number for one in chains))
@@ -451,6 +452,7 @@ class Process:
         self._is_ending = True
 
     def _inspect_and_pack(self) -> None:
+        self._wait_until(math.inf, lambda: self.latest_ms > 0)  # a takeover comes first
         packer = None
         while True:
             if (now := time.monotonic()) >= self._inspection_due:

@@ -81,7 +81,7 @@ class Restoration:
     ) -> Restore:
         """Writes only if `approve` accepts the plan."""
         resumed_ms = self.marker.moment_ms()
-        found = find(target, resumed_ms or at.time_ms, self.progress)
+        found = find(target, resumed_ms or at.time_ms, self.progress, self.scope.only_name)
         head, cluster = found.heads[-1], cluster_of(self.to.client)
         if resumed_ms not in (None, head.time_ms):
             raise errors.PreconditionError(

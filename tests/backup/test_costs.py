@@ -51,6 +51,25 @@ def test_packs_are_only_copies_and_go_with_their_chain(client, url, damage):
     assert not (url / "chain-00000001").exists()
 
 
+@pytest.mark.slow
+def test_one_key_needs_only_its_own_data_files(cluster3, client, url, reads, monkeypatch):
+    monkeypatch.setattr("dkv._backup.chains.SPAN", 100)
+    items = [os.urandom(100) for _ in range(400)]
+    with cluster3.client(database=1) as other:
+        for half in (items[:200], items[200:]):
+            other.list("k").extend(half)
+            client.put("k", half[0])
+            times = moments(client, url, 3)
+        reads.clear()
+        assert strings(url, match="n", at=times[1]) == {b"n": b"1"}
+        assert sum(name.endswith(".data") for name in reads) == 2  # with that of the settings
+        assert strings(url, match="absent") == {}
+        for one in (client, other):
+            one.delete("k")
+        assert backup.restore(client, url, match="k").created == 2
+        assert (client.get("k"), list(other.list("k"))) == (items[200], items)
+
+
 def test_some_keys_need_temporary_space_only_for_themselves(client, url, tmp_path, monkeypatch):
     items = [os.urandom(100) for _ in range(400)]
     client.put_many({f"other:{n}": os.urandom(1000) for n in range(500)})

@@ -4,6 +4,7 @@ import errno
 import fnmatch
 import logging
 import shutil
+import threading
 import time
 from datetime import timedelta
 
@@ -188,6 +189,25 @@ def test_an_earlier_moment_never_stands_in_for_a_lost_one(client, url):
     with pytest.raises(dkv.DataLossError, match="has lost the moments"):
         strings(url, at=future.result())
     assert strings(url, at=first) == {b"n": b"0"}
+
+
+@slow
+def test_a_moment_that_overlaps_the_next_chain_is_not_lost(client, url, monkeypatch):
+    save(client, url)
+    save_round, stop = writer.Writer.save, threading.Event()
+
+    def overtaken(*arguments):
+        monkeypatch.undo()
+        save(client, url, keep=0.001)
+        client.put("k", "later")
+        return save_round(*arguments)
+
+    monkeypatch.setattr(writer.Writer, "save", overtaken)
+    stop.set()
+    later = backup.run(client, url, stop=stop)
+    assert strings(url) == strings(url, at=later) == {b"k": b"later"}
+    save(client, url, keep=1000)
+    assert (chains(url), backup.status(url).damaged_since) == ([1, 2], None)
 
 
 @slow

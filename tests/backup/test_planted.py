@@ -61,6 +61,19 @@ BUGS = {
         "reaches_back_far_enough",
     ),
     "a damaged successor counts": ("retention", "chain.check(progress)", "pass", "whole_chain"),
+    "only the base is watched": (
+        "inspection",
+        "chain.require(step.files(), sizes)",
+        "pass",
+        "every_offered_moment",
+    ),
+    "a stray file hides a lost one": (
+        "inspection",
+        "head.notes.tally not in",
+        "0 not in",
+        "stray_file",
+    ),
+    "a run forgets the retention": ("options", " or recorded.keep_s", "", "every_offered_moment"),
     "a rival's list counts": ("writer", "read(path) != content", "read(path) is None", "a_race"),
     "functions of another time": ("writer", "!= before", "is None", "functions_change"),
     "a rewind ignores --match": (

@@ -87,7 +87,14 @@ class Story(contextlib.ExitStack):
 
     def _await_moment(self):
         now_ms = 1000 * time.time()
-        wait_until(lambda: self.backup.done() or self._reported_ms() > now_ms, "a moment")
+
+        def is_healthy():
+            return any(
+                one.has_moment and one.time_ms > now_ms and not one.is_late
+                for one in backup_watch.read(self.client)
+            )
+
+        wait_until(lambda: self.backup.done() or is_healthy(), "a moment")
         assert not self.backup.done(), self.backup.result()
 
     # ---- actions ----
@@ -141,6 +148,7 @@ class Story(contextlib.ExitStack):
             wait_until(lambda: backup_watch.read(self.client)[0].is_late, "the backup is late")
             assert not self.url.exists()
             away.rename(self.url)
+            self._await_moment()
 
     def lose_files(self):
         kind, share = self.random.choice(["any", "any", "oldest", "last"]), self.random.random()
@@ -163,7 +171,6 @@ class Story(contextlib.ExitStack):
             now = time.time()
             wait_until(lambda: self.inspected > now or self.backup.done(), "an inspection")
             self._await_moment()
-            assert not backup_watch.read(self.client)[0].is_late
         else:
             save(self.client, self.url)
         with self.lock:

@@ -24,11 +24,13 @@ from dkv._backup.packing import Packer
 from dkv._backup.rounds import Batch
 from dkv._backup.state import State
 from dkv._backup.writer import Job, Writer
+from dkv._bench.cpu_time import cpu_seconds
 
 KEYS = 100_000
 EVERY_S = 10
 MOMENTS = 7 * 86400 // EVERY_S
 DELAY_S = 0.02
+LABEL = struct.pack("<IB", 0, 1)  # no expiry time, database 0
 READ = """import sys, dkv
 url, key, *identity = sys.argv[1:]
 with dkv.backup.open(url, match=key, identity="".join(identity) or None) as moment:
@@ -68,8 +70,8 @@ def write_week(client, objects, recipients):
         key, value, version = b"key:%d" % (n % 1000), os.urandom(16).hex().encode(), os.urandom(16)
         entry = struct.pack("<QQ", *_core.key_hash(key, 0)) + version
         record = version + struct.pack("<QIHBB", 0, len(value), len(key), 0, 0) + key + value
-        writer.ledger.apply(entry)
-        encoded = writer._encoded(Batch(entry, b"", record, b""), b"" if n else state)
+        writer.ledger.apply(entry, b"", LABEL)
+        encoded = writer._encoded(Batch(entry, b"", record, b"", LABEL), b"" if n else state)
         writer._append(encoded, 1000 * (start_s + n * EVERY_S))
     Packer(writer.chain).catch_up(writer.steps, no_progress)
     return key, value
@@ -91,20 +93,23 @@ def figures(cluster, client, identity):
         key, value = write_week(client, server.objects, recipients)
         former = sum(map(former_size, server.objects, server.objects.values()))
         yield f"{week}: MB", sum(map(len, server.objects.values())) / 1e6, 2 * former / 1e6
+        server.handle_error = lambda *_: None  # the backup is killed at the end
         server.fault = lambda request: requests.append(request.key) or time.sleep(DELAY_S)
 
-        began = time.monotonic()
+        began, cpu_s = time.monotonic(), sum(os.times()[2:4])
         words = [sys.executable, "-c", READ, fake_s3.URL, key, identity or ""]
         assert subprocess.check_output(words) == value
         yield f"{week}: s to read one key", time.monotonic() - began, 30
+        yield f"{week}: CPU s for that", sum(os.times()[2:4]) - cpu_s, None
         yield f"{week}: requests for that", len(requests), MOMENTS / 40
 
         began = time.monotonic() - standby.PATIENCE * EVERY_S
-        with archives.process(cluster, fake_s3.URL, "--next-to=n1"):
+        with archives.process(cluster, fake_s3.URL, "--next-to=n1") as process:
             wait_until(
                 lambda: time.sleep(0.2) or backup_watch.latest_ms(client, fake_s3.URL),
                 "a moment",
                 3600,
             )
             yield f"{week}: s of a takeover with its wait", time.monotonic() - began, 30
+            yield f"{week}: CPU s for that", cpu_seconds([process.pid]), None
         backup_watch.end(client, fake_s3.URL)
