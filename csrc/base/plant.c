@@ -215,6 +215,7 @@
     X(SKIP_WITHOUT_LOSS)    /* an idle node is not told what it was not sent */                    \
     X(ENDLESS_BACKLOG)      /* the queue for a late node has no limit */                           \
     X(SAY_NO_FAREWELL)      /* a planned restart closes the subscribers of other nodes */          \
+    X(DEPART_AT_ONCE)       /* a removed node is cut off with requests in flight */                \
     X(LISTEN_AT_ONCE)       /* losses from before a subscription close its connection */           \
     X(UPGRADE_ANY_BUILD)    /* a node asks a member with an earlier release for a promise */       \
     X(SKIP_PROMISES)        /* the feature level rises although no member has promised it */       \
@@ -532,6 +533,8 @@
     X(VOTE_AT_ARRIVAL)      /* a promise during a walk does not void the vote for its root */      \
     X(READ_IN_WALK)         /* a replica that fetches the pages of a newer root answers alone */   \
     X(SEND_TO_FEW)          /* a round changes a tree although only a minority has its base */     \
+    X(NEVER_PLEDGE)         /* writes wait until new replicas have fetched a whole tree */         \
+    X(FORGET_PLEDGE)        /* a new replica gets in sync without a root that it pledged */        \
     X(OMIT_PREVIOUS)        /* a round whose pages go ahead does not name its base */              \
     X(RETURN_EXPIRED_ROOT)  /* merge forgets an expired root without a guard */                    \
     X(TAKE_WITHOUT_BASE)    /* a replica takes the offer of a root if it has nothing newer */      \

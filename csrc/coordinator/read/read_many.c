@@ -26,6 +26,7 @@
 #include "coordinator/round/internal.h"
 #include "heal/arrivals.h"
 #include "heal/horizon.h"
+#include "heal/pledge.h"
 #include "store/pages.h"
 
 #define SMALL_BYTES (64u << 10) /* the size of such a record does not explain a long wait */
@@ -75,7 +76,9 @@ static void repair_one(dkv_replica *replica, const dkv_moment *at, read_request 
         dkv_verdict verdict;
         int err = dkv_horizon_apply(replica, &apply->apply, apply->late, q->r.task.id, &verdict,
                                     &applied);
-        if (err == DKV_LACKS_PAGES) { /* the answer comes like that of a peer */
+        if (err == DKV_LACKS_PAGES && dkv_pledge(replica, apply)) {
+            q->r.progress[i] = HAS;
+        } else if (err == DKV_LACKS_PAGES) { /* the answer comes like that of a peer */
             err = dkv_arrivals_hold(replica, at, 0, q->r.list[i], apply, dkv_serve_held);
         } else if (!err) {
             q->own_held = applied.held;

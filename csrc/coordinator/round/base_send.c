@@ -19,10 +19,11 @@ void dkv_base_send(dkv_replica *replica, const dkv_moment *at, dkv_round *round)
                                .type = round->type,
                                .expires_ms = round->expires_ms};
     if (replica->options.trust->closed) apply.late = DKV_LATE_UNSURE;
+    unsigned spared = round->holders | dkv_round_pledgers(r);
     for (unsigned i = 0; i < r->n; i++) {
         if (dkv_replica_is_own(r, i)) {
             dkv_serve_apply(replica, at, 0, r->list[i], &apply);
-        } else if (DKV_SET(r->progress[i]) & CONFIRMED && !(round->holders >> i & 1)) {
+        } else if (DKV_SET(r->progress[i]) & CONFIRMED && !(spared >> i & 1)) {
             dkv_peers_send(replica->options.peers, at, r->list[i], &apply);
         }
     }

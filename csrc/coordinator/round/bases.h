@@ -7,7 +7,8 @@
  *    base, or a search for an outcome (journal.h) would end there.
  * 3. A round sends a record that needs pages of its base only if the own store has the base, and a
  *    majority has reported it. Otherwise it sends the base first, and its updates wait. So a
- *    replica that is far behind makes no outcome unknown.
+ *    replica that is far behind makes no outcome unknown. New replicas that are still filling
+ *    count as having the base (heal/pledge.h).
  * 4. A replica takes the offer of such a record (offer.h) only if it has exactly the base. An offer
  *    has all its new pages with it. The own store gets them together with the root.
  * 5. A round that would write an expired root again writes a tombstone: other replicas may have

@@ -117,6 +117,9 @@ void dkv_round_note_vote(dkv_round *round, unsigned i, int err, dkv_held held, b
 /* Whether a majority has a progress in `set`. */
 bool dkv_round_has_majority(const request *r, unsigned set);
 
+/* The places of the new replicas that need no base, because they are filling (heal/pledge.h). */
+unsigned dkv_round_pledgers(const request *r);
+
 /* Asserts the rules (c) and (d) for a decision that rests on the replicas at these places. */
 void dkv_round_assert_majority(const request *r, unsigned places);
 

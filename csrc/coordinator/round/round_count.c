@@ -5,6 +5,7 @@
 #include "coordinator/request/internal.h"
 #include "coordinator/round/round.h"
 #include "heal/horizon.h"
+#include "heal/pledge.h"
 
 /* ---- noting ---- */
 
@@ -147,8 +148,15 @@ bool dkv_round_is_chosen(const dkv_round *round, unsigned assumed) {
     return is_enough;
 }
 
+unsigned dkv_round_pledgers(const request *r) {
+    unsigned places = 0;
+    if (!dkv_pledges_are_given(r->placement->map)) return 0;
+    for (unsigned i = 0; i < r->n; i++) places |= (unsigned)(r->progress[i] == NOT_IN_SYNC) << i;
+    return places & ~(unsigned)r->quotas[0].places;
+}
+
 bool dkv_round_is_held_by_majority(const dkv_round *round, unsigned assumed) {
-    request holders = narrowed(&round->r, round->holders, assumed);
+    request holders = narrowed(&round->r, round->holders | dkv_round_pledgers(&round->r), assumed);
     return dkv_round_has_majority(&holders, DKV_SET(HAS));
 }
 

@@ -12,6 +12,17 @@
 #include "heal/horizon.h"
 #include "model/footprint.h"
 
+/* A pledge is no copy. */
+static dkv_node_names name_holders(const request *r) {
+    unsigned pledgers = dkv_round_pledgers(r);
+    if (!pledgers) return dkv_replica_names(r, CONFIRMED);
+    request holders = *r;
+    for (unsigned i = 0; i < r->n; i++) {
+        if (pledgers >> i & 1) holders.progress[i] = FAILED;
+    }
+    return dkv_replica_names(&holders, CONFIRMED);
+}
+
 void dkv_round_answer(dkv_replica *replica, const dkv_moment *at, write_request *w,
                       const dkv_round *round, int err, dkv_outcome outcome, const char *detail) {
     const dkv_update *u = w->update;
@@ -40,7 +51,7 @@ void dkv_round_answer(dkv_replica *replica, const dkv_moment *at, write_request 
         for (unsigned i = 0; round->r.phase != ROUND_WRITES && i < seen.n; i++) {
             if (!(round->votes >> i & 1)) seen.progress[i] = FAILED;
         }
-        reply.holding = dkv_replica_names(&seen, CONFIRMED);
+        reply.holding = name_holders(&seen);
         /* WAIT of Redis counts these copies, but only of writes. */
         bool writes = u->has_changed || w->r.op != DKV_OP_COMMAND;
         if (!err && w->asked.awaits_all && !writes) reply.holding.n = 0;

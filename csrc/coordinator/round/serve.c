@@ -18,6 +18,7 @@
 #include "heal/arrivals.h"
 #include "heal/heal.h"
 #include "heal/horizon.h"
+#include "heal/pledge.h"
 #include "store/pages.h"
 
 /* Which answers to a FETCH are final if this node holds leases; see dkv_message.fetch. */
@@ -241,6 +242,18 @@ void dkv_serve_held(dkv_replica *replica, const dkv_moment *at, dkv_link link, u
     dkv_serve_apply(replica, at, link, peer, &again);
 }
 
+/* A round's root is still held, with nobody waiting, so that the walk follows a busy key. */
+static void confirm_pledge(dkv_replica *replica, const dkv_moment *at, dkv_link link, uint16_t peer,
+                           const dkv_message *message) {
+    dkv_store_applied pledged = {.hash = dkv_record_hash(&message->apply), .held = DKV_HELD};
+    dkv_message unawaited = *message;
+    unawaited.id = 0;
+    unawaited.is_awaited = false;
+    if (message->pages.proof && dkv_pledges_are_given(replica->options.placement->map))
+        (void)dkv_arrivals_hold(replica, at, 0, peer, &unawaited, dkv_serve_held);
+    dkv_serve_reply_apply(replica, at, link, message->id, DKV_OK, &pledged);
+}
+
 void dkv_serve_apply(dkv_replica *replica, const dkv_moment *at, dkv_link link, uint16_t peer,
                      const dkv_message *message) {
     dkv_clock_observe(&replica->clock, at->wall_ms, message->apply.version.hlc);
@@ -259,6 +272,10 @@ void dkv_serve_apply(dkv_replica *replica, const dkv_moment *at, dkv_link link, 
     }
     if (!err) return; /* serve_stored answers when the record is durable */
     if (s) serve_end(replica, s);
+    if (err == DKV_LACKS_PAGES && dkv_pledge(replica, message)) {
+        confirm_pledge(replica, at, link, peer, message);
+        return;
+    }
     if (err == DKV_LACKS_PAGES) {
         err = dkv_arrivals_hold(replica, at, link, peer, message, dkv_serve_held);
         if (!err) return;
