@@ -43,9 +43,10 @@ typedef struct flight {
 } flight;
 
 typedef struct member {
-    bool is_member;  /* of the map, and not lost */
-    bool has_asked;  /* it may listen */
-    uint64_t warned; /* its latest run that has sent a warning */
+    bool is_member;    /* of the map, and not lost */
+    bool has_asked;    /* it may listen */
+    bool has_departed; /* it leaves the cluster, and has sent its last ledger */
+    uint64_t warned;   /* its latest run that has sent a warning */
 } member;
 
 struct dkv_broadcast {
@@ -178,8 +179,10 @@ static flight *flight_new(dkv_broadcast *b, const dkv_moment *at, purpose why, s
     b->n_awaited += why != POLLS;
     for (uint16_t m = 0; m < b->n_numbers; m++) {
         const member *other = &b->members[m];
+        /* A join may be cancelled before anybody has asked. */
+        bool may_listen = other->has_asked || b->options.map->returns;
         bool is_meant =
-            other->is_member && m != b->options.self && (why != SAYS_FAREWELL || other->has_asked);
+            other->is_member && m != b->options.self && (why != SAYS_FAREWELL || may_listen);
         if (why == WARNS) is_meant = is_meant && dkv_peers_may_ask(b->options.peers, m);
         f->progress[m] = is_meant ? UNSENT : SETTLED;
         f->n_unsettled += is_meant;
@@ -297,6 +300,17 @@ static void drain_outbox(dkv_broadcast *b, const dkv_moment *at) {
 
 /* ---- life ---- */
 
+static bool departs(const dkv_cluster_map *map, uint16_t m) {
+    return map->move == DKV_MOVE_ENDS && map->members[m].leaves;
+}
+
+/* Rule 6. The final ledger of a member that is DOWN may be that of an earlier restart. */
+static void note_departure(dkv_broadcast *b, uint16_t m, bool is_running) {
+    const dkv_ledger *heard = &b->losses.accounts[m].heard;
+    b->members[m].has_departed = departs(b->options.map, m) && is_running && heard->is_final &&
+                                 heard->run && heard->run == dkv_peers_run(b->options.peers, m);
+}
+
 static int note_members(dkv_broadcast *b, const dkv_cluster_map *map) {
     if (dkv_losses_grow(&b->losses, map->n_numbers) ||
         dkv_fanout_adopt(&b->fanout, map, b->options.self))
@@ -307,13 +321,16 @@ static int note_members(dkv_broadcast *b, const dkv_cluster_map *map) {
         members[m] = (member){0};
     }
     for (uint16_t m = 0; m < map->n_numbers; m++) {
+        members[m].has_departed = false;
         members[m].is_member = map->members[m].id && !map->members[m].lost;
     }
     b->members = members;
     b->n_numbers = map->n_numbers;
     b->options.map = map;
-    /* This step cannot be cancelled. After it, the others no longer ask this node. */
-    b->is_ending |= map->move == DKV_MOVE_ENDS && map->members[b->options.self].leaves;
+    DKV_EACH_MEMBER(m, map) {
+        if (departs(map, m))
+            note_departure(b, m, dkv_peers_reach(b->options.peers, m) != DKV_REACH_DOWN);
+    }
     return DKV_OK;
 }
 
@@ -330,6 +347,8 @@ int dkv_broadcast_new(const dkv_broadcast_options *options, dkv_broadcast **out)
         (dkv_fanout){options->peers, options->store,
                      options->pool,  &b->losses,
                      &b->outbox,     .late_ms = options->late_ms ? options->late_ms : DKV_LATE_MS};
+    /* The others may have the final ledger of an earlier run, and will not ask this one. */
+    b->is_ending = departs(options->map, options->self);
     if (note_members(b, options->map)) {
         dkv_broadcast_del(b);
         return DKV_ERR_NO_MEMORY;
@@ -357,9 +376,10 @@ int dkv_broadcast_adopt(dkv_broadcast *b, const dkv_moment *at, const dkv_cluste
     bool has_missed = false;
     for (uint16_t m = 0; m < map->n_numbers; m++) {
         if (map->members[m].id && !map->members[m].lost) continue;
-        has_missed |= m >= b->n_numbers || b->members[m].is_member;
+        has_missed |= m >= b->n_numbers || (b->members[m].is_member && !b->members[m].has_departed);
     }
     if (has_missed && !DKV_PLANTED(TRUST_GONE_MEMBER)) dkv_close_subscribers(at);
+    if (map->move != DKV_MOVE_NONE) b->poll_ns = at->now_ns; /* to get the final ledgers */
     return note_members(b, map);
 }
 
@@ -570,6 +590,7 @@ void dkv_broadcast_message(dkv_broadcast *b, const dkv_moment *at, dkv_link link
     } else {
         on_reply(b, at, peer, message);
     }
+    note_departure(b, peer, true);
     drain_outbox(b, at);
 }
 

@@ -107,6 +107,16 @@ int dkv_change_may_begin(const dkv_node *node, const char **why) {
     return check_request(node, true, why);
 }
 
+/* The new members of a cancelled change leave in order, unless they are dead or have not come. */
+static void give_up_absent(const dkv_node *node, dkv_cluster_map *back) {
+    bool have_all_come = dkv_map_of(node)->move != DKV_MOVE_JOINS;
+    DKV_EACH_MEMBER(m, back) {
+        dkv_reach reach = dkv_peers_reach(node->peers, m);
+        bool is_absent = have_all_come ? reach == DKV_REACH_DOWN : reach != DKV_REACH_UP;
+        back->members[m].lost |= back->members[m].leaves && is_absent;
+    }
+}
+
 /* Makes the next map out of what an operator wants. On an error, *why is a sentence. */
 static int next_map(const dkv_node *node, const dkv_moment *at, const dkv_cluster_map *wanted,
                     dkv_cluster_map **out, const char **why) {
@@ -121,7 +131,9 @@ static int next_map(const dkv_node *node, const dkv_moment *at, const dkv_cluste
                 ? "the change can no longer be cancelled, because the nodes that leave do not get "
                   "all writes any more"
                 : "the change cannot be cancelled, because too many of the former nodes are lost";
-        return dkv_map_cancel(map, out);
+        err = dkv_map_cancel(map, out);
+        if (!err && (*out)->move == DKV_MOVE_ENDS) give_up_absent(node, *out);
+        return err;
     }
     if (wanted->epoch != map->epoch + 1) {
         *why = "the cluster has changed since this change was planned: plan it again";

@@ -9,6 +9,7 @@
  * - votes.c: votes on the next map
  * - adopt.c: adopts it
  * - origin.c: stops a node whose store has begun a second cluster
+ * - departure.c: drains a node that is removed
  * - features.c: the feature level as this node knows it, and the promise of its store
  * - questions.c: how often other members are asked
  * - registry.c: lets a registry decide on cluster maps
@@ -145,11 +146,19 @@ typedef struct dkv_horizon {
     int64_t next_ns;
 } dkv_horizon;
 
+/* How far this node is with leaving the cluster (departure.h). */
+typedef enum dkv_departure {
+    DKV_DEPARTURE_SERVES,
+    DKV_DEPARTURE_DRAINS,  /* it refuses the requests of clients */
+    DKV_DEPARTURE_DRAINED, /* ... and has ended those that it had */
+} dkv_departure;
+
 struct dkv_node {
     dkv_rings *rings, own_rings;
     dkv_placement *placement;
     dkv_buf map; /* the cluster map, encoded; empty until it is needed */
     dkv_change change;
+    dkv_departure departure;
     dkv_feature_state feature;
     dkv_upgrade upgrade;
     dkv_registry registry;

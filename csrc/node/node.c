@@ -8,6 +8,7 @@
 #include "base/plant.h"
 #include "coordinator/outcome/caches.h"
 #include "node/barrier.h"
+#include "node/departure.h"
 #include "node/internal.h"
 #include "node/readiness.h"
 #include "node/settings.h"
@@ -566,6 +567,7 @@ static void tick(dkv_node *node, const dkv_moment *at, bool is_behind) {
     retry_when_full(node, at);
     take_store_events(node, at); /* a timer may have begun a round whose read has ended at once */
     notify(node, at);
+    dkv_departure_tick(node, at);
     dkv_store_tick(node->store, at->now_ns);
     submit_jobs(node, at);
 }
@@ -625,6 +627,10 @@ static void stop(dkv_node *node, const dkv_moment *at, bool returns) {
 static void begin_request(dkv_node *node, const dkv_moment *at, uint64_t handle,
                           const dkv_request *asked) {
     dkv_request bare;
+    if (node->departure != DKV_DEPARTURE_SERVES && !asked->is_repeated) {
+        dkv_coordinator_refuse_leaving(node->replica, at, (reply_to){.id = handle}, asked->op);
+        return;
+    }
     if (asked->publications.len || asked->op == DKV_OP_TRANSACTION)
         dkv_broadcast_attach(node->broadcast, at, handle, asked);
     if (asked->publications.len) {
@@ -689,6 +695,7 @@ void dkv_node_step(dkv_node *node, const dkv_event *event, const dkv_effects *ef
     case DKV_EVENT_FOLLOW: dkv_follower_begin(node->replica, &at, event->prefix); break;
     case DKV_EVENT_BARRIER: dkv_barriers_poll(node->replica, &at, event->poll); break;
     case DKV_EVENT_REGISTRY: dkv_registry_answered(node, &at, &event->registry); break;
+    case DKV_EVENT_DISMISSED: dkv_departure_dismissed(node, &at); break;
     case DKV_EVENT_STOP: stop(node, &at, event->returns); break;
     }
     take_store_events(node, &at);

@@ -50,13 +50,14 @@ typedef enum dkv_event_kind {
     DKV_EVENT_UPGRADE,       /* the operator finishes or cancels an upgrade; answered like CHANGE */
     DKV_EVENT_COMPARE,       /* somebody has seen that replicas differ: compares all shares now */
     DKV_EVENT_CLIENTS_LEFT,  /* requests with `may_park` may no longer be awaited */
-    DKV_EVENT_PROBE,    /* somebody asks whether the node is ready: it looks for another member */
-    DKV_EVENT_OBSERVE,  /* somebody needs the dkv_node_presence of member `observed` */
-    DKV_EVENT_REGISTRY, /* the answer to dkv_effects.ask_registry, or an error */
-    DKV_EVENT_STOP,     /* the node is stopping: see dkv_node_leave_phase */
-    DKV_EVENT_SNAPSHOT, /* a client takes or reads a snapshot; answered like LIST */
-    DKV_EVENT_FOLLOW,   /* a client turns tracking on: see dkv_node_follows */
-    DKV_EVENT_BARRIER,  /* a client waits for copies of its writes: see node/barrier.h */
+    DKV_EVENT_PROBE,     /* somebody asks whether the node is ready: it looks for another member */
+    DKV_EVENT_OBSERVE,   /* somebody needs the dkv_node_presence of member `observed` */
+    DKV_EVENT_REGISTRY,  /* the answer to dkv_effects.ask_registry, or an error */
+    DKV_EVENT_STOP,      /* the node is stopping: see dkv_node_leave_phase */
+    DKV_EVENT_SNAPSHOT,  /* a client takes or reads a snapshot; answered like LIST */
+    DKV_EVENT_FOLLOW,    /* a client turns tracking on: see dkv_node_follows */
+    DKV_EVENT_BARRIER,   /* a client waits for copies of its writes: see node/barrier.h */
+    DKV_EVENT_DISMISSED, /* the host has sent its clients away: see node/departure.h */
 } dkv_event_kind;
 
 /* What the registry has answered. All slices borrow for the step. */

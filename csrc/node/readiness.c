@@ -2,6 +2,7 @@
 
 #include "coordinator/request/restart.h"
 #include "member/company.h"
+#include "node/departure.h"
 #include "node/internal.h"
 
 void dkv_readiness_probe(dkv_node *node, const dkv_moment *at) {
@@ -21,6 +22,7 @@ void dkv_readiness_peer_changed(dkv_node *node, const dkv_moment *at, uint16_t p
 }
 
 const char *dkv_readiness_obstacle(const dkv_node *node) {
+    if (dkv_node_departs(node)) return "leaving the cluster\n";
     if (dkv_peers_is_cut_off(node->peers)) return "this node reaches no other one\n";
     if (!dkv_heal_has_caught_up(node->replica->heal)) return "catching up\n";
     return dkv_company_is_reached(node->peers) ? NULL : "waiting for other nodes to connect\n";

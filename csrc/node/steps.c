@@ -14,6 +14,7 @@
 #include <stdlib.h>
 
 #include "base/plant.h"
+#include "node/departure.h"
 #include "node/internal.h"
 #include "ring/map_change.h"
 
@@ -49,11 +50,20 @@ static bool has_all_records(const dkv_node *node) {
     return is_filled && dkv_heal_has_compared(node->replica->heal);
 }
 
+/* Whether the member leaves because its join was cancelled. Operators cancel a change to get rid
+ * of a new node that is dead or full, so the last step needs neither its answer nor its disk. All
+ * writes that it can still begin reach their level among the replicas that stay. */
+static bool is_turned_away(const dkv_cluster_map *map, uint16_t member) {
+    return map->returns && map->move == DKV_MOVE_ENDS && map->members[member].leaves;
+}
+
 static dkv_progress own_progress(const dkv_node *node) {
     const dkv_cluster_map *map = dkv_map_of(node);
-    bool is_durable = node->durable_changes >= node->change.adopted_changes;
+    bool is_durable = node->durable_changes >= node->change.adopted_changes ||
+                      is_turned_away(map, node->placement->self);
+    bool is_drained = dkv_replica_is_drained(node->replica) && !dkv_departure_is_pending(node);
     return (dkv_progress){.epoch = map->epoch,
-                          .drained = is_durable && dkv_replica_is_drained(node->replica),
+                          .drained = is_durable && is_drained,
                           .complete = is_durable && has_all_records(node)};
 }
 
@@ -99,8 +109,9 @@ static bool has_come(dkv_node *node, const dkv_moment *at, uint16_t member, arri
     if (DKV_PLANTED(SKIP_BARRIER) && wanted == SETTLED) return true;
     dkv_message message = {.kind = DKV_MSG_MOVE,
                            .move = {.epoch = map->epoch, .drained = change->has_settled}};
-    bool is_up = dkv_peers_want(node->peers, at, member) == DKV_REACH_UP;
-    if (is_up && dkv_change_may_ask(node, at, member, has ? REMIND_MS : pause_ms)) {
+    dkv_reach reach = dkv_peers_want(node->peers, at, member);
+    if (reach == DKV_REACH_DOWN && is_turned_away(map, member)) return true;
+    if (reach == DKV_REACH_UP && dkv_change_may_ask(node, at, member, has ? REMIND_MS : pause_ms)) {
         dkv_peers_send(node->peers, at, member, &message);
     }
     return has;

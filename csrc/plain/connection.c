@@ -212,6 +212,11 @@ const dkv_redis_port dkv_plain_port = {
     .is_ending = dkv_plain_is_ending,
 };
 
+/* A node that leaves the cluster still listens while it finishes (node/departure.h). */
+static bool turns_clients_away(const dkv_plain *plain) {
+    return plain->host->stopping || (plain->is_finishing && plain->n_sockets);
+}
+
 /* Looks at the first byte. Later ones may belong to a value, which must not become a command of
  * dkv's own protocol. Returns true if the client speaks that of Redis. */
 static bool begin(dkv_plain_connection *c) {
@@ -219,7 +224,7 @@ static bool begin(dkv_plain_connection *c) {
     uint8_t first = c->socket.in.data[c->socket.in_at];
     if (first == DKV_NATIVE_MAGIC) {
         if (!dkv_plain_hand_over(c)) dkv_plain_end(c);
-    } else if (c->plain->host->stopping && first == '*') {
+    } else if (turns_clients_away(c->plain) && first == '*') {
         c->session.closes = true; /* a Redis client connects again, but would pass an error on */
     } else {
         c->has_begun = true;

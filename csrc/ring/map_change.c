@@ -125,7 +125,8 @@ static bool can_turn(const dkv_cluster_map *map) {
     return map->move != DKV_MOVE_NONE && map->move != DKV_MOVE_ENDS && !map->former->former;
 }
 
-static int turn(const dkv_cluster_map *map, dkv_cluster_map **out) {
+/* `is_direct`: see can_end_directly. */
+static int turn(const dkv_cluster_map *map, bool is_direct, dkv_cluster_map **out) {
     static const dkv_move turned[] = {[DKV_MOVE_JOINS] = DKV_MOVE_ENDS,
                                       [DKV_MOVE_FILLS] = DKV_MOVE_LEAVES,
                                       [DKV_MOVE_LEAVES] = DKV_MOVE_FILLS};
@@ -133,7 +134,7 @@ static int turn(const dkv_cluster_map *map, dkv_cluster_map **out) {
     int err = dkv_cluster_map_clone(map->former, &back);
     if (err) return err;
     back->epoch = map->epoch + 1;
-    back->move = turned[map->move];
+    back->move = is_direct ? DKV_MOVE_ENDS : turned[map->move];
     back->returns = true;
     DKV_EACH_MEMBER(m, back) back->members[m].lost |= map->members[m].lost;
     err = dkv_cluster_map_clone(map, &back->former);
@@ -143,9 +144,17 @@ static int turn(const dkv_cluster_map *map, dkv_cluster_map **out) {
         back->former->move = DKV_MOVE_NONE;
         back->former->returns = false;
         /* No read has asked the new members yet, so nobody needs to wait for them. */
-        err = add_leaving(back, map, map->move != DKV_MOVE_LEAVES);
+        err = add_leaving(back, map, map->move != DKV_MOVE_LEAVES && !is_direct);
     }
     return finish(back, err, out);
+}
+
+/* While no read has asked the new replicas, and none of the former ones is lost, these have every
+ * confirmed write. So the change can go straight to its last step. Writes need the half-filled
+ * replicas no longer, and new members keep their links until the requests in flight have ended. */
+static bool can_end_directly(const dkv_cluster_map *map) {
+    return map->move != DKV_MOVE_LEAVES && !map->returns && count_former_lost(map) == 0 &&
+           dkv_has(map->feature_level, DKV_FEATURE_FAREWELLS);
 }
 
 int dkv_map_cancel(const dkv_cluster_map *map, dkv_cluster_map **out) {
@@ -156,7 +165,7 @@ int dkv_map_cancel(const dkv_cluster_map *map, dkv_cluster_map **out) {
     /* Below level 2, only a cancellation ends the wait for a new member that has died. */
     may_strand &= dkv_has(map->feature_level, DKV_FEATURE_LOSS_IN_CHANGE);
     if (DKV_PLANTED(RETURN_TO_LOST)) may_strand = false;
-    return is_recovery || may_strand ? DKV_ERR_PRECONDITION : turn(map, out);
+    return is_recovery || may_strand ? DKV_ERR_PRECONDITION : turn(map, can_end_directly(map), out);
 }
 
 /* ---- a member is lost during a change ---- */
@@ -209,7 +218,7 @@ int dkv_map_lose(const dkv_cluster_map *map, uint16_t lost, dkv_cluster_map **ou
     next->members[lost].lost = !DKV_PLANTED(AWAIT_LOST);
     if (must_turn(next)) {
         dkv_cluster_map *ahead = next;
-        err = turn(ahead, &next);
+        err = turn(ahead, false, &next);
         dkv_cluster_map_del(ahead);
         if (err) return err;
         next->returns = !map->returns;

@@ -11,6 +11,7 @@
 #include "base/err.h"
 #include "base/plant.h"
 #include "host/faults.h"
+#include "node/departure.h"
 #include "rpc/clock.h"
 #include "server/internal.h"
 
@@ -128,6 +129,25 @@ static void end_pipelines(dkv_host *host) {
     serve_redis(host, DKV_PLANTED(CUT_PIPELINE) ? 0 : STOP_REFUSE_MS);
 }
 
+static bool stops_or_departs(const dkv_host *host) {
+    return is_stop_requested(host) || dkv_node_awaits_dismissal(host->node);
+}
+
+static bool stops_or_stays(const dkv_host *host) {
+    return stops_or_departs(host) || !dkv_node_departs(host->node);
+}
+
+/* See node/departure.h. Usually the node then leaves, but a recovery can keep it in the cluster. */
+static void dismiss_clients(dkv_host *host) {
+    dkv_plain *plain = host->plain;
+    if (plain) end_pipelines(host);
+    dkv_host_step(host, (dkv_event){.kind = DKV_EVENT_DISMISSED});
+    run_until(host, stops_or_stays, INT64_MAX);
+    if (!plain || is_stop_requested(host)) return;
+    plain->is_finishing = plain->refuses = plain->master.stops = false;
+    host->redis->pops.is_paused = false;
+}
+
 static bool may_close_links(const dkv_host *host) {
     dkv_leave_phase phase = dkv_node_leave_phase(host->node);
     return phase == DKV_LEAVE_STAYS ? is_idle(host) : phase == DKV_LEAVE_LEFT && !host->paused;
@@ -189,7 +209,9 @@ int dkv_host_run(dkv_host *host) {
     dkv_host_refresh_clock(host);
     host->was_stopped = false; /* opening the store may have taken long */
     start_plain(host);
-    run_until(host, is_stop_requested, INT64_MAX);
+    while (run_until(host, stops_or_departs, INT64_MAX) && !is_stop_requested(host)) {
+        dismiss_clients(host);
+    }
     if (!host->failure) shut_down(host);
     host->halted = true;
     if (host->plain) dkv_plain_stop(host->plain);

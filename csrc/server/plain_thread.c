@@ -14,6 +14,7 @@
 
 #include "base/err.h"
 #include "base/grow.h"
+#include "node/departure.h"
 #include "rpc/thread.h"
 #include "script/script.h"
 #include "server/internal.h"
@@ -185,7 +186,7 @@ static void *run(void *user) {
         wait_ms = more || plain->arrived ? 0 : timer_ms(host);
         if (pause_ms >= 0 && (wait_ms < 0 || pause_ms < wait_ms)) wait_ms = pause_ms;
         /* The owner thread may wait in gRPC, but must check now whether it can stop. */
-        if (host->stopping || host->failure || atomic_load(&host->stop_requested)) {
+        if (!dkv_host_serves(host) || dkv_node_awaits_dismissal(host->node)) {
             dkv_rpc_loop_wake(host->loop);
             if (host->failure) wait_ms = -1;
         }
@@ -304,10 +305,15 @@ int dkv_plain_start(dkv_plain *plain) {
     return plain->host->plain_runs ? DKV_OK : DKV_ERR_NO_MEMORY;
 }
 
-void dkv_plain_finish(dkv_plain *plain) {
+static void stop_listening(dkv_plain *plain) {
     for (size_t i = 0; i < plain->n_sockets; i++) dkv_socket_close(plain->sockets[i], plain->epoll);
     for (size_t i = 0; i < plain->n_taken; i++) dkv_socket_close(plain->taken[i], plain->epoll);
     plain->n_sockets = plain->n_taken = 0;
+}
+
+/* A node that only departs keeps its port, on which operators ask for its status. */
+void dkv_plain_finish(dkv_plain *plain) {
+    if (!dkv_host_serves(plain->host)) stop_listening(plain);
     if (!plain->is_finishing) plain->finish_ns = plain->host->now_ns;
     plain->is_finishing = true;
     for (dkv_plain_connection *c = plain->connections; c; c = c->next) {
@@ -326,6 +332,7 @@ void dkv_plain_stop(dkv_plain *plain) {
 
 void dkv_plain_del(dkv_plain *plain) {
     if (!plain) return;
+    stop_listening(plain);
     dkv_plain_finish(plain);
     dkv_plain_close_all(plain);
     if (plain->epoll >= 0) close(plain->epoll);

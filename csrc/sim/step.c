@@ -5,6 +5,7 @@
 
 #include "base/err.h"
 #include "base/hash.h"
+#include "node/departure.h"
 #include "node/origin.h"
 #include "sim/state.h"
 #include "store/usage.h"
@@ -262,6 +263,8 @@ void dkv_sim_tick(dkv_sim_node *sn) {
     dkv_trace_entry entry = {world->now, sn->index, DKV_TRACE_NOBODY, DKV_TRACE_TICK, 0, 0, NULL};
     dkv_trace_add(&world->trace, &entry, "tick");
     sn->tick_at = INT64_MAX;
+    if (dkv_node_awaits_dismissal(sn->node))
+        dkv_sim_step(sn, &(dkv_event){.kind = DKV_EVENT_DISMISSED});
     dkv_event event = {.kind = DKV_EVENT_TICK, .is_behind = sn->n_queued > 0};
     dkv_sim_step(sn, &event);
     dkv_sim_links_flush(world);

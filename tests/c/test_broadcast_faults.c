@@ -233,6 +233,20 @@ static void a_rolling_restart_and_a_join_close_no_other_subscriber(void) {
     dkv_world_del(world);
 }
 
+/* Rule 6. */
+static void a_removal_closes_nobody(void) {
+    begin();
+    run_clients(300, UINT64_MAX);
+    dkv_cluster_map *map = copy_map();
+    map->members[0].leaves = true;
+    change(1, map);
+    dkv_cluster_map_del(map);
+    run_clients(3000, UINT64_MAX);
+    CHECK(!dkv_world_is_member(world, 0) && n_closed == 0);
+    check_complete();
+    dkv_world_del(world);
+}
+
 /* Rule 5. */
 static void a_member_that_has_gone_hides_no_loss(void) {
     begin();
@@ -288,6 +302,7 @@ static void nobody_waits_for_a_slow_listener(void) {
 static const check_test tests[] = {
     CHECK_SLOW_TEST(subscribers_get_everything_or_are_closed),
     CHECK_TEST(a_rolling_restart_and_a_join_close_no_other_subscriber),
+    CHECK_TEST(a_removal_closes_nobody),
     CHECK_TEST(a_member_that_has_gone_hides_no_loss),
     CHECK_TEST(a_node_with_a_full_disk_publishes),
     CHECK_TEST(nothing_is_sent_below_feature_level_2),

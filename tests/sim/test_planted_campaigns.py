@@ -63,6 +63,7 @@ PLANTS = {
     "EVICT_AFTER_PERSIST": Plant("WRONG_EVICTION", "", 1049, "volatile", part="cache"),
     "EVICT_WHEN_BEHIND": Plant("WRONG_EVICTION", "", 436, part="cache_drills"),
     "POLICY_OF_ANY_DATABASE": Plant("WRONG_EVICTION", "", 156, part="cache_drills"),
+    "DEPART_AT_ONCE": Plant("NEEDLESS_ERROR", "change", 2, "without answering"),
     "BELIEVE_OLDER": Plant("STALE_READ FALSE_NOT_FOUND READ_ORDER", None, 98),
     "REPORT_NO_REPAIR": Plant("STALE_CACHE", "", 5089, part="tracking_drills"),
     "RESUME_SILENTLY": Plant("STALE_CACHE", "", 2326, part="tracking_drills"),

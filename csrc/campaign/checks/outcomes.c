@@ -197,8 +197,8 @@ static const dkv_sim_attempt *try_of(const dkv_world *world, const dkv_sim_attem
     return attempt;
 }
 
-/* A real node that has left the cluster first finishes its requests. The simulator kills it at
- * once, which is a failure for these requests, and for no others. */
+/* A node ends when it hears that it is no member. If it still has requests, because it was
+ * declared lost, that is a failure for these, and for no others. */
 static bool was_killed_at_removal(const dkv_outcomes *o, const dkv_world *world,
                                   const dkv_sim_attempt *attempt) {
     return attempt->cut_off && !dkv_world_is_member(world, attempt->node) &&
@@ -361,6 +361,22 @@ static bool is_fragile(const dkv_world *world, const dkv_sim_op *op) {
            dkv_request_level(request) != DKV_LEVEL_ONE && !is_promised(world, op);
 }
 
+/* A node that is removed in order answers all requests that it has begun. */
+static bool check_drained(const dkv_outcomes *o, const dkv_world *world, uint64_t op,
+                          dkv_violation *out) {
+    for (uint64_t a = dkv_world_op(world, op)->last_attempt; a;
+         a = dkv_world_attempt(world, a)->previous) {
+        const dkv_sim_attempt *tried = dkv_world_attempt(world, a);
+        if (!(o->depart >> tried->node & 1) || tried->request.is_repeated ||
+            !was_killed_at_removal(o, world, tried))
+            continue;
+        return dkv_check_fail(out, DKV_RULE_NEEDLESS_ERROR, op, NONE,
+                              "%s has left the cluster without answering",
+                              node_id(world, tried->node));
+    }
+    return true;
+}
+
 static bool judge(const dkv_outcomes *o, dkv_check *check, const dkv_world *world,
                   const dkv_followed *one, dkv_violation *out) {
     const dkv_sim_op *op = dkv_world_op(world, one->op);
@@ -437,6 +453,20 @@ static void look_at_node(dkv_outcomes *o, const dkv_world *world, uint16_t m) {
     look_at_map(o, dkv_node_map(node), m, now_ns);
 }
 
+/* A cancellation does not wait for new members that seem to be dead. */
+static void look_at_departures(dkv_outcomes *o, const dkv_world *world) {
+    const dkv_cluster_map *map = dkv_world_map(world);
+    int64_t since_ns = dkv_world_now(world) - o->failures.silence_ns;
+    DKV_EACH_MEMBER(m, map) {
+        bool departs =
+            map->move == DKV_MOVE_ENDS && map->members[m].leaves && !map->members[m].lost;
+        if (departs && map->returns)
+            departs = o->failures.faulty_ns[m] < since_ns &&
+                      !dkv_failures_count(&o->failures, UINT32_MAX, since_ns);
+        o->depart = (o->depart & ~(1u << m)) | (uint32_t)departs << m;
+    }
+}
+
 /* Notes if a node with heavy requests, or one of its links, has failed since the last check. */
 static void look_at_heavy(dkv_outcomes *o, const dkv_world *world) {
     const dkv_failures *f = &o->failures;
@@ -473,6 +503,7 @@ bool dkv_outcomes_check(dkv_outcomes *o, dkv_check *check, const dkv_world *worl
     count_holds(o, world);
     dkv_failures_look(&o->failures, world);
     look_at_heavy(o, world);
+    look_at_departures(o, world);
     DKV_EACH_MEMBER(m, dkv_world_machines(world)) look_at_node(o, world, m);
     while (o->ops_known < dkv_world_ops(world)) {
         if (!follow(o, world, o->ops_known++)) check->no_memory = true;
@@ -481,7 +512,8 @@ bool dkv_outcomes_check(dkv_outcomes *o, dkv_check *check, const dkv_world *worl
         dkv_followed one = o->open[i];
         if (dkv_world_op(world, one.op)->answered_ns < 0) continue;
         o->open[i] = o->open[--o->n_open];
-        if (!judge(o, check, world, &one, out)) return false;
+        if (!check_drained(o, world, one.op, out) || !judge(o, check, world, &one, out))
+            return false;
     }
     return true;
 }
