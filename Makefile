@@ -30,6 +30,7 @@
 #   make bench-cold      gets from a slow disk, and how they affect gets of cached keys
 #   make bench-restarts  what clients notice of planned restarts
 #   make bench-faults    what clients notice of one failing node, next to Redis with Sentinel
+#   make bench-changes   what clients notice when the cluster grows, shrinks or regroups
 #   make bench-backups   continuous backups against their targets; BENCH_ARGS="--keys 100000"
 #   make bench-moves     how long joins and removals take, and what other requests notice
 #   make bench-scale     how capacity grows from 3 to 24 nodes, next to Redis Cluster
@@ -207,7 +208,8 @@ test-grpc: test-packages with-test
 
 .PHONY: bench bench-check bench-cold bench-heal bench-micro bench-moves bench-open bench-stages \
     bench-backlog bench-large bench-queues bench-report bench-restarts bench-thousand bench-wear \
-    bench-backups bench-faults bench-features bench-overload bench-scale bench-wheel bench-worst-day
+    bench-backups bench-changes bench-faults \
+    bench-features bench-overload bench-scale bench-wheel bench-worst-day
 # Measures what people install: the wheel, and clients that are linked with the same libraries.
 bench-wheel: with-bench
 	@$(MAKE) --no-print-directory wheel DIST=build/bench WITH=loads
@@ -281,6 +283,9 @@ bench-restarts: with-redis
 
 bench-faults: long-packages with-quick
 	@$(PY) tests/bench/faults.py $(BENCH_ARGS)
+
+bench-changes: long-packages with-quick
+	@$(PY) tests/bench/planned_changes.py $(BENCH_ARGS)
 
 bench-backups: with-quick
 	@$(PY) tests/bench/continuous.py $(BENCH_ARGS)

@@ -18,9 +18,12 @@ class Client:
         self._connections = {}
         self._waits_since = None
 
+    def address(self, node):
+        return self.store.address(node)
+
     def connection(self, node):
         if node not in self._connections:
-            host, port = self.store.address(node)
+            host, port = self.address(node)
             connection = redis.Connection(
                 host=host,
                 port=port,
@@ -34,6 +37,12 @@ class Client:
             self._connections[node] = connection
         return self._connections[node]
 
+    def send(self, commands, node):
+        """Returns the connection on which the replies arrive."""
+        connection = self.connection(node)
+        connection.send_packed_command(connection.pack_commands(commands))
+        return connection
+
     def call(self, *command, **options):
         return self.pipeline([command], **options)[0]
 
@@ -42,8 +51,7 @@ class Client:
         node, name = node or self.node, commands[0][0]
         self._waits_since = self._waits_since or time.monotonic()
         try:
-            connection = self.connection(node)
-            connection.send_packed_command(connection.pack_commands(commands))
+            connection = self.send(commands, node)
             replies = [connection.read_response() for _ in commands]
         except redis.RedisError as error:
             self.record.note(ERROR, self.work, f"{name} at {node}: {type(error).__name__}: {error}")

@@ -1,6 +1,6 @@
 """Runs all kinds of work at once: before a fault, during it, and after it.
 
-A *store* is a `nodes.Nodes` or a `sentinel.Servers`. It has:
+A *store* is a `nodes.Nodes`, a `changes.ChangingNodes` or a `sentinel.Servers`. It has:
 
 - `entries`: the nodes that clients use, `address(node)`, and `timeout_s` for a request;
 - `victim`: the node that fails, or None; `crashed()`: the nodes that are not running;
@@ -23,15 +23,17 @@ from fault_matrix.work import KINDS, POLL_S, Work
 BEFORE_S = 1.0
 DURING_S = 2.5  # nodes count a silent peer as dead after 1.5 s
 AFTER_S = 1.5  # they close subscribers about a second after they reconnect
-THREADS_MAX = 64
+THREADS_MAX = 128
 
 
 class Load:
     """The clients and their threads, which end with `stack`."""
 
+    client_type, kinds = Client, KINDS
+
     def __init__(self, store, stack):
         self.store, self.record = store, Record()
-        self.works = [kind(store, self.record) for kind in KINDS]
+        self.works = [kind(store, self.record) for kind in self.kinds]
         self.clients = stack.enter_context(contextlib.ExitStack())
         self.pool = stack.enter_context(ThreadPoolExecutor(THREADS_MAX))
         self.stopping = threading.Event()
@@ -41,7 +43,7 @@ class Load:
         self.last_turns = {}  # for each client, when its latest finished turn began
 
     def client(self, work, node, record=None):
-        client = Client(self.store, record or self.record, work.name, node, work.database)
+        client = self.client_type(self.store, record or self.record, work.name, node, work.database)
         return self.clients.enter_context(contextlib.closing(client))
 
     def start(self):
@@ -99,10 +101,10 @@ class Load:
                     getattr(work, step)(client)
 
 
-def run(store, before_s=BEFORE_S, during_s=DURING_S, after_s=AFTER_S):
+def run(store, before_s=BEFORE_S, during_s=DURING_S, after_s=AFTER_S, load_type=Load):
     """Returns the `Record`. Each phase lasts at least until every client has had a whole turn."""
     with contextlib.ExitStack() as stack:
-        load = Load(store, stack)
+        load = load_type(store, stack)
         load.start()
         load.await_turns(0)
         wait_until(lambda: all(work.is_ready() for work in load.works), "the listeners are ready")

@@ -53,6 +53,12 @@ class Work:
     def note(self, check, text, count=1):
         self.record.note(check, self.name, text, count)
 
+    def end_when(self, has_all_arrived):
+        deadline = time.monotonic() + self.store.timeout_s
+        while not has_all_arrived() and time.monotonic() < deadline:
+            time.sleep(POLL_S)
+        self.ending.set()
+
     def elsewhere(self, client, number):
         others = [node for node in self.store.entries if node != client.node]
         return others[number % len(others)]
@@ -303,18 +309,23 @@ class Messages(Work):
     def is_ready(self):
         return len(self.subscriptions) == len(self.listening_nodes)
 
+    def may_close(self, client, address):
+        return client.node == self.store.victim
+
     def follow(self, client):
         node, connection = client.node, client.connection(client.node)
-        address = self.store.address(node)
+        address = connection.host, connection.port
         self.subscriptions[node] = Subscription(time.monotonic())
         try:
             while not self.ending.is_set():
                 if connection.can_read(2 * self.pace_s):
                     self.receive(node, connection.read_response()[2])
-                elif self.store.address(node) != address:
+                    if not self.may_close(client, address):
+                        continue
+                if client.address(node) != address:
                     raise redis.ConnectionError("Sentinel names another server")
         except redis.RedisError as error:
-            if node != self.store.victim:
+            if not self.may_close(client, address):
                 self.note(CLOSED, f"at {node}: {error}")
             self.closed.append(self.subscriptions.pop(node))
             client.close()
@@ -345,10 +356,7 @@ class Messages(Work):
         )
 
     def drain(self, client):
-        deadline = time.monotonic() + self.store.timeout_s
-        while self.missing() and time.monotonic() < deadline:
-            time.sleep(POLL_S)
-        self.ending.set()
+        self.end_when(lambda: not self.missing())
 
     def check(self, client):
         for node, count in self.missing().items():
