@@ -61,6 +61,10 @@
     X(JOIN_TOO_EARLY)       /* a new replica compares its records with one former replica only */  \
     X(WRITE_FORMER)         /* writes do not wait for new replicas */                              \
     X(KEEP_SURPLUS)         /* records of keys that have moved away return after a crash */        \
+    X(NEVER_COMPACT)        /* the space of keys that have moved away stays in use */              \
+    X(MOVE_INTO_MARGIN)     /* a move fills the store of a new replica */                          \
+    X(PUSH_INTO_MARGIN)     /* new replicas fill each other's stores */                            \
+    X(MARGIN_DESPITE_LOSS)  /* the margin keeps a dead node from being replaced */                 \
     X(RETURN_DROPPED)       /* a range of keys that was dropped returns after a crash */           \
     X(DROP_GUARDS)          /* the log forgets a deletion while it still has an older value */     \
     X(AWAIT_LOST)           /* a change goes on waiting for a member that was declared lost */     \
@@ -450,6 +454,10 @@
     X(EVICT_AFTER_PERSIST)    /* a volatile cache evicts a key that once had an end */             \
     X(EVICT_AFTER_READ)       /* a key goes although it was read after its choice */               \
     X(EVICT_AFTER_START)      /* a node that knows no reads yet evicts like the others */          \
+    X(SAVE_NO_READ_TIMES)     /* a clean stop forgets when keys were read */                       \
+    X(ASK_NO_READ_TIMES)      /* a node does not ask its peers when keys were read */              \
+    X(ASK_READ_TIMES_LATE)    /* a new replica asks only when it has all records */                \
+    X(LEAVE_WITH_READ_TIMES)  /* a change does not wait for these questions */                     \
     X(TELL_ONE_REPLICA)       /* only the owner of a cached key learns of its reads */             \
     X(TRUST_HINTED_END)       /* a victim that had expired goes without a condition */             \
     X(LEARN_NO_ENDS)          /* a cache knows only the ends of newly stored keys */               \

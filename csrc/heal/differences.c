@@ -172,9 +172,12 @@ bool dkv_heal_is_due(const dkv_heal *heal, uint16_t peer, uint32_t share) {
     const uint8_t *dirty = heal->peers[peer].dirty;
     if (!dirty || dirty[share] == IS_CLEAN) return false;
     const dkv_share *with = &heal->shares->all[share];
-    if (heal->map->move != DKV_MOVE_FILLS || with->joins) return true;
-    return dkv_share_place(heal->shares, share, peer) < with->n_former ||
-           heal->replica->options.trust->states[share] != DKV_SHARE_IN_SYNC;
+    if (heal->map->move != DKV_MOVE_FILLS) return true;
+    const dkv_trust *trust = heal->replica->options.trust;
+    int place = dkv_share_place(heal->shares, share, peer);
+    if (place < with->n_former) return true;
+    if (!with->joins) return trust->states[share] != DKV_SHARE_IN_SYNC;
+    return dkv_trust_needs(trust, share, (unsigned)place) || DKV_PLANTED(PUSH_INTO_MARGIN);
 }
 
 void dkv_heal_peer_asked(dkv_heal *heal, const dkv_moment *at, uint16_t peer) {

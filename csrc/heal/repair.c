@@ -17,6 +17,7 @@
 #include "heal/arrivals.h"
 #include "heal/horizon.h"
 #include "heal/internal.h"
+#include "heal/margin.h"
 #include "store/pages.h"
 
 #define ASKS_MAX 32u                /* requests for sums and lists in flight */
@@ -623,6 +624,10 @@ static bool may_free_space(const repair *rep, const transfer *t) {
            (own.names_pages || t->len_bytes < own.len_bytes) && !DKV_PLANTED(REFUSE_SMALLER);
 }
 
+static bool takes_margin(const repair *rep, const transfer *t) {
+    return t->fetch && t->is_new && dkv_margin_check(replica_of(rep), t->hash.token, t->len_bytes);
+}
+
 /* True if the receiver has no room for the record. The disk space that it has left is for writes
  * that have started, and for deletions: tombstones are transferred nevertheless. A full disk also
  * fetches values that free space, and a full index new keys into its reserve. It is not sent any,
@@ -684,7 +689,7 @@ static void pause_briefly(repair *rep, const dkv_moment *at) {
 static bool transfer_begin(repair *rep, const dkv_moment *at) {
     transfer next = rep->transfers[rep->transfers_len - 1];
     bool needless = is_needless(rep, &next);
-    if (needless || receiver_is_full(rep, &next)) {
+    if (needless || receiver_is_full(rep, &next) || takes_margin(rep, &next)) {
         rep->transfers_len--;
         if (!needless) leave_out(rep, &next);
         if (needless && next.fetch) rep->marks[next.share] |= MARK_LACKS;
@@ -767,8 +772,9 @@ static void fetched(work *w, const dkv_moment *at, const dkv_message *message) {
     if (!err && dkv_key_hash_cmp(dkv_record_hash(record), w->transfer.hash)) {
         err = DKV_ERR_PROTOCOL;
     }
-    if (!err && w->transfer.is_new && !dkv_store_has_reserve(store_of(rep), DKV_RESERVE_REPAIR)) {
-        leave_out(rep, &w->transfer); /* the records before it have used up the reserve */
+    bool has_reserve = dkv_store_has_reserve(store_of(rep), DKV_RESERVE_REPAIR);
+    if (!err && w->transfer.is_new && (!has_reserve || takes_margin(rep, &w->transfer))) {
+        leave_out(rep, &w->transfer); /* the records before it have used up the room */
         transfer_end(w, at, false);
         return;
     }

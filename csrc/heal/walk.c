@@ -4,6 +4,7 @@
 
 #include "base/grow.h"
 #include "heal/internal.h"
+#include "heal/margin.h"
 #include "replica/loads.h"
 #include "store/pages.h"
 
@@ -182,8 +183,10 @@ static int keep(dkv_replica *replica, const dkv_moment *at, const dkv_walk *walk
     if (dkv_store_peek_page(store, token, page.id).len_bytes) return DKV_OK;
     /* What is left of a full disk is for writes that have started, and for deletions. */
     if (!uses_reserve && dkv_heal_is_full(replica->heal)) return DKV_ERR_NO_SPACE;
-    int err = dkv_store_add_page(store, token, page, is_leaf,
-                                 uses_reserve ? DKV_RESERVE_STARTED : DKV_RESERVE_REPAIR);
+    int err = uses_reserve ? DKV_OK : dkv_margin_check(replica, token, page.bytes.len);
+    if (err) return err;
+    err = dkv_store_add_page(store, token, page, is_leaf,
+                             uses_reserve ? DKV_RESERVE_STARTED : DKV_RESERVE_REPAIR);
     if (err) return err;
     replica->counts.fetched_pages++;
     dkv_speed_note_move(&replica->speed, at->now_ns);

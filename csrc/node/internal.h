@@ -114,8 +114,9 @@ typedef struct dkv_registry {
 typedef struct dkv_surplus {
     int64_t next_ns;
     int64_t pause_ns;
-    bool is_current; /* another node has the same map. A store that has lost its latest map begins
-                        with an earlier one, and would remove the wrong records */
+    bool is_current;  /* another node has the same map. A store that has lost its latest map begins
+                         with an earlier one, and would remove the wrong records */
+    bool has_removed; /* some records, since the last compaction */
 } dkv_surplus;
 
 /* How far a member is with closing a time, as the driver knows it. Both times are the latest ones
@@ -164,6 +165,7 @@ struct dkv_node {
     dkv_registry registry;
     dkv_origin origin;
     dkv_surplus surplus;
+    struct dkv_read_times *read_times; /* a task of the replica, or NULL */
     dkv_horizon horizon;
     uint64_t durable_changes; /* of the trust */
     dkv_store *store;

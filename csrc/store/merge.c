@@ -15,12 +15,19 @@ void dkv_merge_add_credit(dkv_merge *merge, uint64_t bytes) {
     if (merge->credit > DKV_MERGE_CREDIT_MAX) merge->credit = DKV_MERGE_CREDIT_MAX;
 }
 
+/* Whether rule 4 applies to the segment, which may be NULL. */
+static bool is_compacted(const dkv_merge *merge, const dkv_segment *segment) {
+    return segment && merge->compacts_part && segment->number <= merge->compacts_upto;
+}
+
 /* Adds credit for the next piece if it is due. */
 static void add_timed_credit(dkv_store *store) {
     dkv_merge *merge = &store->merge;
     int64_t now_ns = store->append.now_ns;
     if (now_ns < merge->due_ns) return;
-    merge->due_ns = now_ns + DKV_MERGE_REST_MS * DKV_NS_PER_MS;
+    unsigned rest_ms =
+        is_compacted(merge, merge->victim) ? DKV_MERGE_COMPACT_REST_MS : DKV_MERGE_REST_MS;
+    merge->due_ns = now_ns + rest_ms * DKV_NS_PER_MS;
     merge->search_at = 0;
     if (store->append.full) merge->due_ns = INT64_MAX;
     if (merge->credit < DKV_MERGE_PIECE_BYTES) merge->credit = DKV_MERGE_PIECE_BYTES;
@@ -120,6 +127,9 @@ static bool is_worth(const dkv_store *store, const dkv_segment *segment, uint64_
     if (segment->damaged || dead > kept) return true;
     if (is_small && dkv_segments_left(&store->segments) < DKV_SPACE_SLOTS_FEW) return true;
     if (caches_lack_space(store) && dead > own + segment->end / DKV_MERGE_CACHES_PART) return true;
+    const dkv_merge *merge = &store->merge;
+    if (is_compacted(merge, segment) && dead > own + segment->end / merge->compacts_part)
+        return true;
     if (!space_is_low) return false;
     /* In a long log, deletions use up their reserve before any segment has that least part. */
     bool takes_any = dkv_space_is_low(&store->space, store->append.appended, DKV_SPACE_FINISH);
@@ -268,6 +278,24 @@ static void seal_active(dkv_store *store) {
     if (fits && dead > store->append.segment_bytes / part) dkv_append_open_next(&store->append);
 }
 
+/* Rule 4 for the end of the log: seals the active segment if that is worth it. Returns whether
+ * merge must search again, because a segment is not durable yet. */
+static bool compacts_tail(dkv_store *store) {
+    const dkv_merge *merge = &store->merge;
+    const dkv_segment *active = store->append.active;
+    if (is_compacted(merge, active) && !active->sealed) {
+        uint64_t few = overhead_bytes(store) + store->append.segment_bytes / merge->compacts_part;
+        if (active->end > active->live_bytes + active->guard_bytes + few &&
+            active->live_bytes <= dkv_space_for_merge(&store->space, store->append.appended))
+            dkv_append_open_next(&store->append);
+    }
+    for (uint32_t i = 0; merge->compacts_part && i < store->segments.slots; i++) {
+        const dkv_segment *segment = store->segments.by_slot[i];
+        if (is_compacted(merge, segment) && segment->sealed && !is_settled(segment)) return true;
+    }
+    return false;
+}
+
 /* Chooses the next segment to read. */
 static void choose(dkv_store *store) {
     dkv_merge *merge = &store->merge;
@@ -295,7 +323,7 @@ static void begin(dkv_store *store) {
             store->append.appended + (uint64_t)store->segments.slots * DKV_MERGE_SEARCH_BYTES;
         merge->search_ns = store->append.now_ns + DKV_MERGE_REST_MS * DKV_NS_PER_MS +
                            store->segments.slots * DKV_MERGE_SEARCH_NS;
-        merge->due_ns = INT64_MAX;
+        merge->due_ns = compacts_tail(store) ? merge->search_ns : INT64_MAX;
         return;
     }
     merge->oldest = dkv_guards_survey(&store->segments).oldest;

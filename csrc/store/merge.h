@@ -26,7 +26,10 @@
  * 3. If clients write the same keys again and again, a segment soon has no live records, and is
  *    removed without being read. So merge leaves one of the newest segments alone if only a small
  *    part of it is still live. It does not wait if it is behind, if the disk has little space,
- *    after dkv_merge_hurry, or while the log has guards, which dead values hold back. */
+ *    after dkv_merge_hurry, or while the log has guards, which dead values hold back.
+ * 4. When keys move to other nodes, a little of every segment dies, and operators expect that space
+ *    back. So after dkv_store_compact (moves.h), a small dead part is enough in the segments that
+ *    existed then. Merge reads them about as fast as keys move, without waiting for writes. */
 #ifndef DKV_STORE_MERGE_H
 #define DKV_STORE_MERGE_H
 
@@ -50,6 +53,9 @@
 #define DKV_MERGE_LEAST_PART 256u
 #define DKV_MERGE_CACHES_PART 4u /* the same while only caches lack space (usage.h) */
 #define DKV_MERGE_EXPIRED_PART 8u
+#define DKV_MERGE_COMPACT_PART 16u /* rule 4: 1 / this of a segment must be dead ... */
+#define DKV_MERGE_FILLING_PART 64u /* ... or 1 / this, if the disk is filling */
+#define DKV_MERGE_COMPACT_REST_MS 2u
 /* Segments smaller than this part of a new one are united while there are almost too many. The new
  * ones are fuller than that, so merge does not copy them again. */
 #define DKV_MERGE_SMALL_PART 4u
@@ -79,6 +85,8 @@ typedef struct dkv_merge {
     int64_t due_ns;         /* when it may read another piece; INT64_MAX: it needs credit */
     uint64_t merged_bytes;  /* copied since the store was opened */
     uint64_t excused_bytes; /* of the log: a sweep has just removed these pages (pages.h) */
+    uint32_t compacts_upto; /* rule 4 applies to the segments up to this number ... */
+    uint32_t compacts_part; /* ... of which 1 / this is dead */
     dkv_disk_job read_job;
     uint32_t read_asked;
     bool read_in_flight;

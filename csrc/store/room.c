@@ -1,6 +1,7 @@
 /* Whether the log has room for a record or a page. */
 #include "base/err.h"
 #include "base/plant.h"
+#include "store/moves.h"
 #include "store/store_impl.h"
 
 /* A write that dkv_store_admits has admitted must not fail because others started since then. */
@@ -62,4 +63,32 @@ int dkv_store_check_started(dkv_store *store, dkv_kind kind, size_t record_bytes
 bool dkv_store_is_almost_full(const dkv_store *store) {
     uint64_t end = store->append.appended + DKV_LOG_RECORD_MAX;
     return store->append.full || dkv_space_is_low(&store->space, end, DKV_SPACE_NEW_VALUE);
+}
+
+/* ---- moves.h ---- */
+
+int dkv_store_check_margin(dkv_store *store, size_t record_bytes, unsigned percent) {
+    uint64_t index_max = store->index_max_bytes, base = dkv_space_limit(&store->space);
+    if (index_max && dkv_store_index_used_bytes(store) >= index_max - index_max / 100 * percent)
+        return DKV_ERR_NO_MEMORY;
+    if (base > DKV_MARGIN_BASE_MAX) base = DKV_MARGIN_BASE_MAX;
+    uint64_t end = store->append.appended + record_bytes + store->append.prealloc_bytes;
+    if (!dkv_space_is_low(&store->space, end + base / 100 * percent, DKV_SPACE_NEW_VALUE))
+        return DKV_OK;
+    dkv_space_ask(&store->space);
+    dkv_store_compact(store);
+    return DKV_ERR_NO_SPACE;
+}
+
+void dkv_store_compact(dkv_store *store) {
+    if (DKV_PLANTED(NEVER_COMPACT)) return;
+    store->merge.compacts_upto = store->segments.last_number;
+    store->merge.compacts_part =
+        dkv_store_is_filling(store) ? DKV_MERGE_FILLING_PART : DKV_MERGE_COMPACT_PART;
+    dkv_merge_hurry(&store->merge);
+}
+
+bool dkv_store_is_filling(const dkv_store *store) {
+    uint64_t limit = dkv_space_limit(&store->space);
+    return limit && store->space.used_bytes >= limit / 5 * 4;
 }

@@ -2,9 +2,10 @@
 
 import contextlib
 import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import TYPE_CHECKING
 
+from dkv._admin import room
 from dkv._views.display import REGISTRY_TROUBLES, listed
 
 if TYPE_CHECKING:
@@ -36,10 +37,29 @@ def lacks_majority(known: "ClusterMap", status: Answers) -> bool:
     return 2 * sum(status[node] is None for node in known.voters) >= len(known.voters)
 
 
+def lacking_room(
+    known: "ClusterMap", status: Answers, nodes: Iterable[str], part: str
+) -> tuple[str, ...]:
+    """Those of the nodes whose "disk" or "index" takes no more of the keys that move."""
+    heirs = {member.id for member in known.adds if known.lost}
+
+    def lacks(node: str, one: "NodeStatus") -> bool:
+        fetches = known.step == 2 and one.shares_in_sync < one.shares
+        has_margin = fetches and not known.is_cancelled and node not in heirs
+        is_full = part == "disk" and one.full
+        return is_full or (has_margin and room.is_exhausted(one, part, bool(known.lost)))
+
+    return tuple(node for node in nodes if (one := status[node]) and lacks(node, one))
+
+
 def advice(known: "ClusterMap", status: Answers, waits_for: Mapping[str, str]) -> Iterator[str]:
     """Sentences that say which commands end the wait for these nodes."""
     silent = tuple(node for node in waits_for if status[node] is None)
-    full = tuple(node for node in waits_for if (one := status[node]) and one.full)
+    full = [
+        f"The {part} of {listed(nodes)} is full: {cure}, or run `dkv cancel`."
+        for part, cure in room.CURES.items()
+        if (nodes := lacking_room(known, status, waits_for, part))
+    ]
     registries = {one.registry: one.registry_state for one in status.values() if one}
     troubles = [
         f"The registry {registry} {REGISTRY_TROUBLES[state]}"
@@ -55,7 +75,7 @@ def advice(known: "ClusterMap", status: Answers, waits_for: Mapping[str, str]) -
     elif silent:
         yield from _about_silent(known, status, silent)
     elif full:
-        yield f"The disk of {listed(full)} is full: free some space, or run `dkv cancel`."
+        yield from full
     elif waits_for:
         yield "This goes on by itself" + (", until `dkv cancel`." if known.step == 2 else ".")
         if can_lose(status):

@@ -12,11 +12,12 @@ from collections.abc import Callable, Collection, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
+from dkv._admin import room
 from dkv._cluster.machines import Machines
 from dkv._cluster.runner import Runner
 from dkv._cluster.site import Call, Site
 from dkv._warn import warn
-from dkv.errors import Error, NoSpaceError, PreconditionError, UnavailableError
+from dkv.errors import Error, NoSpaceError, OutOfMemoryError, PreconditionError, UnavailableError
 from dkv.plan import Change, Plan
 from dkv.plan import wait as wait_for_change
 from dkv.ring import Member
@@ -26,8 +27,13 @@ if TYPE_CHECKING:
 
 STATUS_TIMEOUT_S = 2.0
 ENDED_S = 10.0  # after a new node has been down for this long, the cluster stops waiting for it
-FULL_S = 10.0  # the same for a full disk
+FULL_S = 10.0  # the same for a full disk or index
+SEGMENT_BYTES = 64 << 20  # by default
 ROOM = "a node needs 4.5 segments of free space, by default 288 MiB"
+_FULL = {
+    "disk": (NoSpaceError, f"{ROOM}, and a move leaves a margin for clients"),
+    "index": (OutOfMemoryError, "see limits.index_memory"),
+}
 
 
 class Membership:
@@ -135,11 +141,14 @@ class Membership:
         """Carries out `edits`, which `Client.plan` takes, and ends the nodes that have left."""
         with self._connect() as client:
             plan = client.plan(**edits)
+            new = set(plan.ring.nodes).difference(plan.before.nodes)
+            if not plan.lost and not client._map().step:
+                self._check_room(plan, new)
             self._site.was_changed = True
             self._site.leaving = set(plan.before.nodes).difference(plan.ring.nodes)
             # Before the change begins, because it may be interrupted.
             self._site.describe()
-            self._apply(plan, set(plan.ring.nodes).difference(plan.before.nodes))
+            self._apply(plan, new)
             self._site.ring = client.ring
         self._site.joining.difference_update(self._site.ring.nodes)
         for id in set(plan.before.nodes).difference(self._site.ring.nodes):
@@ -231,28 +240,40 @@ class Membership:
     def _free_id(self) -> str:
         return next(filter(self._site.is_free, (f"n{i}" for i in itertools.count(1))))
 
+    def _check_room(self, plan: Plan, new: Collection[str]) -> None:
+        """Like `Plan.apply`, but also for the disks of new nodes, which don't answer yet."""
+        setup, disk = self._site.setup, dict(plan.disk)
+        reserve = (setup.limits.get("segment") or SEGMENT_BYTES) * 9 // 2
+        for id in new if setup.durability != "memory" else ():
+            if (free := self._processes[id].free_bytes()) is not None:
+                disk[id] = replace(disk[id], limit=free - reserve)
+        room.check({"disk": disk, "index": plan.index})
+
     def _apply(self, plan: Plan, new: Collection[str]) -> None:
-        plan.apply(progress=self._watcher(new))
+        plan.apply(progress=self._watcher(new), force=True)  # after `_check_room`
 
     def _watcher(self, new: Collection[str]) -> Callable[[Change], None]:
         """Follows a change. Gives up if a new node stays down or full; warns of other full ones."""
         ended_at: dict[str, float] = {}
-        full_at: dict[str, float] = {}
+        full_at: dict[tuple[str, str], float] = {}
 
         def check_nodes(change: Change) -> None:
             nonlocal ended_at, full_at
             now = time.monotonic()
-            full_at = {id: full_at.get(id, now) for id in change.full}
-            for id in [id for id, since in full_at.items() if now > since + FULL_S]:
+            full = [("disk", id) for id in change.full]
+            full += [("index", id) for id in change.index_full]
+            full_at = {one: full_at.get(one, now) for one in full}
+            for part, id in [one for one, since in full_at.items() if now > since + FULL_S]:
+                error, hint = _FULL[part]
                 text = (
-                    f"the disk of {self._processes.get(id, id)} is full, and the change of the "
-                    f"cluster waits for it ({ROOM})"
+                    f"the {part} of {self._processes.get(id, id)} is full, and the change of the "
+                    f"cluster waits for it ({hint})"
                 )
                 if id in new:
                     advice = "make room and repeat the call, or cancel the change"
-                    raise NoSpaceError(f"{text}: {advice}", outcome="unknown", nodes=(id,))
+                    raise error(f"{text}: {advice}", outcome="unknown", nodes=(id,))
                 warn(text)  # this node may make room by itself
-                full_at[id] = math.inf
+                full_at[part, id] = math.inf
             ended_at = {id: ended_at.get(id, now) for id in new if self._is_down(id)}
             for id, since in ended_at.items():
                 if now > since + ENDED_S:

@@ -207,8 +207,9 @@ def regroup(connect: str | None, timeout: float) -> None:
 
 
 @click.command("apply")
+@click.option("--force", is_flag=True, help="Begin even if the keys seem not to fit.")
 @connection_options
-def apply_command(connect: str | None, timeout: float) -> None:
+def apply_command(force: bool, connect: str | None, timeout: float) -> None:
     """Carry out the last plan of `dkv plan`, and wait until all keys have moved.
 
     Ctrl-C ends only the waiting: the cluster goes on, and `dkv status` shows how far it is. `dkv
@@ -226,7 +227,7 @@ def apply_command(connect: str | None, timeout: float) -> None:
             )
         ring = _ring(kept["after"])
         if not kept.get("begun"):
-            begin(client, kept["epoch"], ring, kept["lost"], round(timeout * 1000))
+            begin(client, kept["epoch"], ring, kept["lost"], round(timeout * 1000), force)
             plan_file().write_text(json.dumps(kept | {"begun": True}))
             click.echo("the change has begun; Ctrl-C ends the waiting, not the change")
         wait(client, progress=True, timeout=None)
