@@ -49,6 +49,7 @@ static void name_of(dkv_disk_file file, char name[NAME_BYTES]) {
     case DKV_FILE_META: snprintf(name, NAME_BYTES, "meta"); return;
     case DKV_FILE_CATALOG: snprintf(name, NAME_BYTES, "%08" PRIu32 ".cat", file.number); return;
     case DKV_FILE_INDEX: snprintf(name, NAME_BYTES, "index"); return; /* never listed */
+    case DKV_FILE_READS: snprintf(name, NAME_BYTES, "reads"); return; /* likewise */
     }
 }
 

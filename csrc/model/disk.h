@@ -35,6 +35,7 @@ typedef enum dkv_file_kind {
     DKV_FILE_META,    /* "meta": the store's identity and other small durable data */
     DKV_FILE_CATALOG, /* "NNNNNNNN.cat": a list of the records in a segment (store/catalogs.h) */
     DKV_FILE_INDEX,   /* "index": only in directories that need a migration (node/migration.h) */
+    DKV_FILE_READS,   /* "reads": when cached keys were read (node/read_times.h); never listed */
 } dkv_file_kind;
 
 /* A file of the data directory. `number` is that of the segment; it is 0 for other files. */

@@ -10,6 +10,7 @@
 #include "node/barrier.h"
 #include "node/departure.h"
 #include "node/internal.h"
+#include "node/read_times.h"
 #include "node/readiness.h"
 #include "node/settings.h"
 #include "ring/map_change.h"
@@ -252,7 +253,9 @@ fail:
 int dkv_node_close(dkv_node *node, dkv_disk_run run, void *disk) {
     node->failed = true;
     dkv_replica_end(node->replica);
-    return dkv_store_close_clean(node->store, run, disk);
+    int err = dkv_store_close_clean(node->store, run, disk);
+    if (!err) dkv_read_times_save(node, run, disk);
+    return err;
 }
 
 void dkv_node_del(dkv_node *node) {
@@ -557,6 +560,7 @@ static void tick(dkv_node *node, const dkv_moment *at, bool is_behind) {
     dkv_peers_tick(node->peers, at, is_behind);
     dkv_broadcast_tick(node->broadcast, at);
     dkv_replica_tick(node->replica, at);
+    dkv_read_times_tick(node, at);
     dkv_features_tick(node, at);
     dkv_upgrade_tick(node, at);
     dkv_change_tick(node, at);
@@ -604,6 +608,8 @@ static void handle_message(dkv_node *node, const dkv_moment *at, dkv_link link,
         dkv_message_is_about_feeds(message->kind) || message->kind == DKV_MSG_TOUCH ||
         message->kind == DKV_MSG_BUNDLE) {
         dkv_replica_message(node->replica, at, link, (uint16_t)peer, message);
+    } else if (dkv_message_is_about_read_times(message->kind)) {
+        dkv_read_times_message(node, at, link, (uint16_t)peer, message);
     } else if (message->kind >= DKV_MSG_UPGRADE) {
         dkv_upgrade_message(node, at, link, (uint16_t)peer, message);
     } else if (message->kind >= DKV_MSG_CLOSE) {

@@ -16,6 +16,7 @@
 #include "base/plant.h"
 #include "node/departure.h"
 #include "node/internal.h"
+#include "node/read_times.h"
 #include "ring/map_change.h"
 
 #define STEP_MS 20u    /* between two questions to a member that is not ready */
@@ -47,7 +48,8 @@ static bool copies(const dkv_cluster_map *map) {
  * they compare them once more: a write that ended halfway may have reached only them. */
 static bool has_all_records(const dkv_node *node) {
     bool is_filled = dkv_map_of(node)->move != DKV_MOVE_FILLS || dkv_trust_is_filled(&node->trust);
-    return is_filled && dkv_heal_has_compared(node->replica->heal);
+    return is_filled && dkv_heal_has_compared(node->replica->heal) &&
+           !dkv_read_times_are_awaited(node);
 }
 
 /* Whether the member leaves because its join was cancelled. Operators cancel a change to get rid

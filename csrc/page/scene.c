@@ -193,6 +193,8 @@ static flight describe_request(const dkv_scene *s, const dkv_message *m) {
     case DKV_MSG_NOTICE:
     case DKV_MSG_CONFIRM:
     case DKV_MSG_MISSED:
+    case DKV_MSG_READ_TIMES:
+    case DKV_MSG_READ_TIMES_REPLY:
     case DKV_MSG_TOUCH:
     case DKV_MSG_FOLLOW:
     case DKV_MSG_REPORTS:

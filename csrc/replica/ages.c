@@ -9,6 +9,9 @@
 #define IS_BUSY 1u   /* its lowest bit: the previous read was shortly before */
 #define SHARD_MIN 4u /* places. Every shard can have these, so that no cache starves another */
 
+#define EXPORT_PLACES 8192u                    /* that one call looks at */
+#define IDLE_MAX_MS (UINT64_C(365) * 86400000) /* earlier reads are not imported */
+
 typedef dkv_ages_row row;
 typedef dkv_ages_shard shard;
 
@@ -92,11 +95,19 @@ static bool find_value(const dkv_replica *replica, uint64_t token, dkv_key_hash 
            hash->token == token && entry->kind == DKV_KIND_VALUE;
 }
 
+/* Whether the store is still being filled at this token, by a move or after a loss. */
+static bool may_arrive(const dkv_replica *replica, uint64_t token) {
+    const dkv_trust *trust = replica->options.trust;
+    if (dkv_trust_in_sync(trust)) return false;
+    int64_t share = dkv_shares_find(trust->shares, token);
+    return share >= 0 && trust->states[share] != DKV_SHARE_IN_SYNC;
+}
+
 /* Rule 2. */
 static void remove_orphans(const dkv_replica *replica, dkv_ages *ages, const shard *s) {
     for (uint32_t i = 0; i < s->cap;) {
         row *r = &s->rows[i];
-        if (is_free(r) ||
+        if (is_free(r) || (!r->end_s && may_arrive(replica, dkv_le64(r->token))) ||
             find_value(replica, dkv_le64(r->token), &(dkv_key_hash){0}, &(dkv_store_entry){0})) {
             i++;
         } else {
@@ -216,19 +227,70 @@ static bool needs_all_reads(const dkv_replica *replica, const dkv_ages *ages) {
     return ages->is_filling || !dkv_ages_is_volatile(replica, ages->database);
 }
 
-void dkv_ages_note_read(dkv_replica *replica, const dkv_moment *at, uint64_t token) {
-    row *r = NULL;
-    for (uint8_t i = 0; !r && replica->caches >> i; i++) {
-        if (replica->ages[i]) r = find(replica->ages[i], token);
-    }
+/* Finds or adds the row for a read, which the caller must note. NULL if the table needs none. */
+static row *row_for_read(const dkv_replica *replica, dkv_ages *ages, uint64_t token) {
+    row *r = find(ages, token);
+    if (r) return r;
     dkv_store_entry entry;
-    if (!r && find_value(replica, token, &(dkv_key_hash){0}, &entry)) {
-        dkv_ages *ages = table_of(replica, entry.database);
-        if (ages && needs_all_reads(replica, ages)) r = add(replica, ages, token);
+    bool is_needed = find_value(replica, token, &(dkv_key_hash){0}, &entry)
+                         ? entry.database == ages->database && needs_all_reads(replica, ages)
+                         : may_arrive(replica, token);
+    return is_needed ? add(replica, ages, token) : NULL;
+}
+
+void dkv_ages_note_read(dkv_replica *replica, const dkv_moment *at, uint64_t token) {
+    for (uint8_t i = 0; replica->caches >> i; i++) {
+        row *r = replica->ages[i] ? row_for_read(replica, replica->ages[i], token) : NULL;
+        if (!r) continue;
+        bool is_busy = r->read && idle_ms(at, r->read) / 2 <= DKV_TOUCH_MS;
+        r->read = tick_of(at) | (is_busy ? IS_BUSY : 0);
     }
-    if (!r) return;
-    bool is_busy = r->read && idle_ms(at, r->read) / 2 <= DKV_TOUCH_MS;
-    r->read = tick_of(at) | (is_busy ? IS_BUSY : 0);
+}
+
+/* ---- for other nodes, and later runs ---- */
+
+static bool is_replica(const dkv_placement *placement, uint16_t member, uint64_t token) {
+    dkv_replicas replicas;
+    dkv_placement_find(placement, token, &replicas);
+    for (unsigned k = 0; k < replicas.n; k++) {
+        if (replicas.list[k] == member) return true;
+    }
+    return false;
+}
+
+/* The upper half of a cursor counts the shards of all databases. The lower one is a place. */
+uint64_t dkv_ages_export(const dkv_replica *replica, const dkv_moment *at, uint16_t member,
+                         uint64_t cursor, dkv_buf *rows) {
+    size_t end = rows->len + DKV_READ_TIMES_MAX, left = EXPORT_PLACES;
+    uint32_t place = (uint32_t)cursor;
+    for (uint64_t i = cursor >> 32; i / DKV_AGES_SHARDS < DKV_DATABASES; i++, place = 0) {
+        const dkv_ages *ages = replica->ages[i / DKV_AGES_SHARDS];
+        if (!ages) continue;
+        for (const shard *s = &ages->shards[i % DKV_AGES_SHARDS]; place < s->cap; place++, left--) {
+            if (!left || rows->len == end) return i << 32 | place;
+            const row *r = &s->rows[place];
+            uint64_t token = dkv_le64(r->token);
+            if (!r->read || !is_replica(replica->options.placement, member, token)) continue;
+            uint8_t bytes[DKV_AGES_EXPORTED_BYTES];
+            dkv_put_le64(bytes, token);
+            dkv_put_le64(bytes + 8, dkv_ages_read_ms(at, r->read) << 8 | ages->database);
+            if (dkv_buf_append(rows, (dkv_slice){bytes, sizeof bytes})) return 0;
+        }
+    }
+    return 0;
+}
+
+void dkv_ages_import(dkv_replica *replica, const dkv_moment *at, dkv_slice rows) {
+    for (size_t i = 0; i + DKV_AGES_EXPORTED_BYTES <= rows.len; i += DKV_AGES_EXPORTED_BYTES) {
+        dkv_ages *ages = table_of(replica, rows.data[i + 8]);
+        uint64_t read_ms = dkv_le64(rows.data + i + 8) >> 8;
+        uint64_t ago_ms = read_ms < at->wall_ms ? at->wall_ms - read_ms : 0;
+        if (!ages || ago_ms > IDLE_MAX_MS) continue;
+        row *r = row_for_read(replica, ages, dkv_le64(rows.data + i));
+        if (!r || (r->read && idle_ms(at, r->read) <= ago_ms)) continue;
+        uint32_t read = tick_of(at) - ((uint32_t)(ago_ms / TICK_MS) & ~IS_BUSY);
+        r->read = read ? read : IS_BUSY + 1;
+    }
 }
 
 /* ---- for evictions ---- */
@@ -250,7 +312,9 @@ bool dkv_ages_next(dkv_replica *replica, dkv_ages *ages, dkv_key_hash *hash,
     row *r = &s->rows[ages->next_place];
     bool exists =
         find_value(replica, dkv_le64(r->token), hash, entry) && entry->database == ages->database;
-    if (!exists || (!r->end_s && !needs_all_reads(replica, ages))) {
+    bool stays = exists ? r->end_s || needs_all_reads(replica, ages)
+                        : !r->end_s && may_arrive(replica, dkv_le64(r->token));
+    if (!stays) {
         remove_row(ages, r);
         return false;
     }

@@ -4,7 +4,8 @@
  *
  * 1. Rows only guide the choice of victims. They may be missing or outdated.
  * 2. Storing a record updates its row. A store also drops keys by itself, so a table that has
- *    clearly more rows than keys checks them before it grows.
+ *    clearly more rows than keys checks them before it grows. It keeps the rows of keys that
+ *    may still arrive from other replicas.
  * 3. All tables together may take a quarter of the index's limit, in addition to it. Beyond that,
  *    new keys get no row.
  * 4. A table consists of many hash tables with linear probing, so no resize stalls the node. */
@@ -17,6 +18,7 @@
 #define DKV_TOUCH_MS 250u      /* between two batches of reads from one node */
 #define DKV_AGES_INDEX_PART 4u /* rule 3 */
 #define DKV_AGES_SHARDS 512u
+#define DKV_AGES_EXPORTED_BYTES 16u /* of a row, see dkv_ages_export */
 
 /* A free place has neither `read` nor `end_s`. */
 typedef struct dkv_ages_row {
@@ -36,6 +38,7 @@ typedef struct dkv_ages {
     uint8_t database;
     bool lacks_ends;                 /* some keys with a time to live may have no row */
     bool is_filling;                 /* a pass adds these (coordinator/cleanup/victims.h) */
+    bool awaits_reads;               /* earlier reads are on their way (node/read_times.h) */
     uint64_t salt;                   /* so that clients cannot choose keys that collide */
     uint64_t len, cap;               /* of all shards */
     dkv_usage expiring;              /* the rows with `end_s`, and their bytes */
@@ -57,6 +60,16 @@ void dkv_ages_note_record(dkv_replica *replica, dkv_key_hash hash, const dkv_rec
 
 /* A client has read the key with this token, which need not exist. */
 void dkv_ages_note_read(dkv_replica *replica, const dkv_moment *at, uint64_t token);
+
+/* Appends up to DKV_READ_TIMES_MAX bytes about the keys of all caches that were read, and of which
+ * `member` is a replica. Each has its token (8 bytes, little-endian), its database (1), and the
+ * time of the read in ms since 1970 (7). `cursor` is 0 at first. Returns the next one, or 0 at the
+ * end. A table that changes between two calls may hide a few rows. */
+uint64_t dkv_ages_export(const dkv_replica *replica, const dkv_moment *at, uint16_t member,
+                         uint64_t cursor, dkv_buf *rows);
+
+/* Takes those of these reads that are later than the known ones. Accepts any bytes. */
+void dkv_ages_import(dkv_replica *replica, const dkv_moment *at, dkv_slice rows);
 
 /* A copy of the key's row, or a free one. */
 dkv_ages_row dkv_ages_get(const dkv_ages *ages, uint64_t token);

@@ -75,6 +75,10 @@ static void send_all(dkv_replica *replica, const dkv_moment *at, task *t) {
     }
 }
 
+void dkv_touches_flush(dkv_replica *replica, const dkv_moment *at) {
+    if (replica->touches) send_all(replica, at, &replica->touches->task);
+}
+
 /* ---- collecting ---- */
 
 static void touches_del(dkv_replica *replica, task *t) {

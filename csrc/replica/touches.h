@@ -18,6 +18,9 @@ bool dkv_touches_apply_to(const dkv_replica *replica, const dkv_request *asked);
 /* Collects a key of such a request, if it is in a cache. */
 void dkv_touches_add(dkv_replica *replica, const dkv_moment *at, uint8_t database, uint64_t token);
 
+/* Sends the collected tokens now, because the node is about to stop. */
+void dkv_touches_flush(dkv_replica *replica, const dkv_moment *at);
+
 /* Takes the body of a TOUCH. */
 void dkv_touches_receive(dkv_replica *replica, const dkv_moment *at, dkv_touched touched);
 

@@ -11,6 +11,7 @@
 #include "node/facts.h"
 #include "node/inspection.h"
 #include "node/origin.h"
+#include "node/read_times.h"
 #include "replica/replica.h"
 #include "rpc/boot.h"
 #include "rpc/clock.h"
@@ -320,7 +321,10 @@ static int make_node(dkv_host *host, const dkv_host_options *options, dkv_store_
     dkv_script_use_clock(script_clock);
     dkv_script_claim_version(options->plain_version);
     err = dkv_node_new(&node_options, &host->node);
-    if (!err) return DKV_OK;
+    if (!err) {
+        dkv_read_times_load(host->node, dkv_disk_run_now, host->disk);
+        return DKV_OK;
+    }
     dkv_store_del(store);
     return refuse_store(host->disk, options, err, why);
 }

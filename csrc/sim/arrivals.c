@@ -50,6 +50,8 @@ static const char *name_of(const dkv_message *message) {
         [DKV_MSG_RETURNED_REPLY] = "returned_reply",
         [DKV_MSG_MISSED] = "missed",
         [DKV_MSG_TOUCH] = "touch",
+        [DKV_MSG_READ_TIMES] = "read_times",
+        [DKV_MSG_READ_TIMES_REPLY] = "read_times_reply",
         [DKV_MSG_WATCH] = "watch",
         [DKV_MSG_CHANGED] = "changed",
         [DKV_MSG_FOLLOW] = "follow",

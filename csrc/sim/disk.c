@@ -343,7 +343,7 @@ static int do_truncate(dkv_sim_disk *disk, const dkv_disk_job *job) {
 static int do_list(const dkv_sim_disk *disk, dkv_disk_job *job) {
     dkv_disk_file *to = (dkv_disk_file *)(void *)job->data;
     for (const sim_file *file = disk->files; file; file = file->next) {
-        if (file->removed) continue;
+        if (file->removed || file->name.kind == DKV_FILE_READS) continue;
         if (job->done_bytes == job->len_bytes) return DKV_ERR_INVALID;
         to[job->done_bytes] = file->name;
         to[job->done_bytes++].size_bytes = file->len_bytes;

@@ -5,6 +5,7 @@
 
 #include "base/err.h"
 #include "node/facts.h"
+#include "node/read_times.h"
 #include "sim/state.h"
 
 #define STOP_MAX_NS (30 * 1000000000LL)
@@ -209,6 +210,7 @@ int dkv_sim_start(dkv_sim_node *sn) {
         dkv_store_del(store);
         return err;
     }
+    dkv_read_times_load(sn->node, dkv_sim_disk_look, sn->disk);
     sn->incarnation++;
     sn->steps++;
     sn->is_new = false;

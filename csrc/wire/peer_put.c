@@ -54,6 +54,7 @@ typedef struct parts {
         Dkv__V1__ListReply list_reply;
         Dkv__V1__Missed missed;
         Dkv__V1__Touch touch;
+        Dkv__V1__ReadTimes read_times;
         Dkv__V1__PageBatch page_batch;
         struct {
             Dkv__V1__Subscription subscription;
@@ -313,6 +314,14 @@ static void fill_missed(const dkv_missed *from, parts *to) {
     to->message.missed = &to->missed;
 }
 
+static void fill_read_times(const dkv_read_times_body *from, parts *to) {
+    dkv__v1__read_times__init(&to->read_times);
+    to->read_times.cursor = from->cursor;
+    to->read_times.epoch = from->epoch;
+    to->read_times.rows = (ProtobufCBinaryData){from->rows.len, UNCONST(uint8_t, from->rows.data)};
+    to->message.read_times = &to->read_times;
+}
+
 static void fill_touch(const dkv_touched *from, parts *to) {
     dkv__v1__touch__init(&to->touch);
     to->touch.n_tokens = from->n;
@@ -517,6 +526,8 @@ static void fill_message(const dkv_message *from, parts *to) {
     case DKV_MSG_PAGES_REPLY: fill_page_batch(&from->page_batch, to); break;
     case DKV_MSG_CUT:
     case DKV_MSG_CUT_REPLY: fill_cut(&from->cut, to); break;
+    case DKV_MSG_READ_TIMES:
+    case DKV_MSG_READ_TIMES_REPLY: fill_read_times(&from->read_times, to); break;
     case DKV_MSG_TOUCH: fill_touch(&from->touched, to); break;
     case DKV_MSG_MISSED: fill_missed(&from->missed, to); break;
     case DKV_MSG_BROADCAST:

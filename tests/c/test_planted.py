@@ -53,6 +53,10 @@ pytestmark = pytest.mark.release
         ("TELL_ONE_REPLICA", "test_victims", "keys_that_are_read_outlast_two_turnovers"),
         ("EVICT_AFTER_READ", "test_victims", "a_victim_that_is_read_stays"),
         ("EVICT_AFTER_START", "test_victims", "a_started_node_tolerates_a_tenth_for_a_minute"),
+        ("SAVE_NO_READ_TIMES", "test_victims", "reads_survive_a_stop_of_all_nodes"),
+        ("ASK_NO_READ_TIMES", "test_victims", "reads_survive_one_crash_or_lost_disk_after_another"),
+        ("LEAVE_WITH_READ_TIMES", "test_victims", "reads_move_with_all_replicas"),
+        ("ASK_READ_TIMES_LATE", "test_victims", "reads_survive_shrinking_and_regrouping"),
         ("LEARN_NO_ENDS", "test_victims", "expired_keys_go_before_older_ones"),
         ("TRUST_HINTED_END", "test_victims", "an_expired_victim_that_is_written_again_stays"),
         ("EVICT_AFTER_PERSIST", "test_victims", "only_keys_with_a_time_to_live_go"),
@@ -196,6 +200,15 @@ pytestmark = pytest.mark.release
         # Campaigns check the ends of keys by wrong clocks only while no node fails.
         ("KEEP_WRONG_CLOCK", "test_expiry", "a_wrong_clock_locks_nobody_out"),
         ("PRODUCER_IN_RESERVE", "test_reserve", "a_script_is_judged_by_its_run"),
+        ("MOVE_INTO_MARGIN", "test_margins", "a_move_waits_and_leaves_room_for_clients"),
+        ("PUSH_INTO_MARGIN", "test_margins", "new_replicas_do_not_fill_each_other"),
+        (
+            "MARGIN_DESPITE_LOSS",
+            "test_margins",
+            "a_dead_node_is_removed_or_replaced_with_little_room",
+        ),
+        ("NEVER_COMPACT", "test_margins", "old_nodes_give_their_space_back"),
+        ("NEVER_COMPACT", "test_margins", "dead_records_make_way_for_a_move"),
         ("POP_WITHOUT_ROOM", "test_reserve", "on_a_full_disk_pops_stop_before_notes"),
         ("POP_WITHOUT_ROOM", "test_reserve", "with_a_full_index_pops_stop_before_notes"),
         (

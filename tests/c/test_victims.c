@@ -4,6 +4,7 @@
 #include "coordinator/outcome/caches.h"
 #include "node/internal.h"
 #include "replica/ages.h"
+#include "ring/team_plan.h"
 #include "store/store_impl.h"
 
 #define CACHE 1
@@ -75,8 +76,10 @@ static dkv_key_hash hash_of(unsigned key) {
 /* How many of these keys their owners have. */
 static unsigned count(unsigned first, unsigned n) {
     unsigned found = 0;
+    uint16_t member = dkv_cluster_map_next(dkv_world_map(world), 0);
+    const dkv_ring *ring = replica_at(member)->options.placement->ring;
     for (unsigned key = first; key < first + n; key++) {
-        uint16_t owner = dkv_ring_replicas(dkv_world_ring(world), hash_of(key).token)[0];
+        uint16_t owner = dkv_ring_replicas(ring, hash_of(key).token)[0];
         dkv_store_entry entry;
         found += !dkv_store_peek(replica_at(owner)->options.store, hash_of(key), &entry) &&
                  entry.kind == DKV_KIND_VALUE;
@@ -180,6 +183,101 @@ static void a_started_node_tolerates_a_tenth_for_a_minute(void) {
     pass(60000);
     CHECK(status().used_bytes <= 100000);
     dkv_world_del(world);
+}
+
+/* ---- restarts and changes (csrc/node/read_times.h) ---- */
+
+/* Nearly fills a cache whose oldest keys are the only ones that were read. */
+static void read_old_sessions(const char *policy) {
+    declare("400000", policy);
+    put(SESSIONS, 50, DAY_MS);
+    put(PAGES, n_nodes > 5 ? 550 : 350, DAY_MS);
+    pass(1000);
+    get(SESSIONS, 50);
+}
+
+/* New pages replace a good part of the old ones, through all members. */
+static void check_sessions_stay(void) {
+    unsigned before = count(PAGES, 550);
+    for (unsigned key = JOBS; count(PAGES, 550) > before * 3 / 4;) {
+        DKV_EACH_MEMBER(m, dkv_world_map(world)) {
+            dkv_request request = request_for(DKV_OP_PUT, key++);
+            request.ttl_ms = DAY_MS;
+            CHECK(key < JOBS + 3000 && !await(submit(m, request)));
+        }
+        pass(20);
+    }
+    CHECK(count(SESSIONS, 50) >= 48);
+    dkv_world_del(world);
+}
+
+static void reads_survive_a_stop_of_all_nodes(void) {
+    for (uint16_t nodes = 1; nodes <= 3; nodes += 2) {
+        begin(nodes);
+        read_old_sessions(nodes == 1 ? "volatile-lru" : "allkeys-lru");
+        for (uint16_t i = 0; i < nodes; i++) CHECK(dkv_world_leave(world, i, false) == DKV_OK);
+        pass(60000);
+        for (uint16_t i = 0; i < nodes; i++) CHECK(dkv_world_start(world, i) == DKV_OK);
+        pass(2 * DKV_LAGS_MS);
+        check_sessions_stay();
+    }
+}
+
+static void reads_survive_one_crash_or_lost_disk_after_another(void) {
+    begin(5);
+    read_old_sessions("allkeys-lru");
+    pass(1000);
+    for (uint16_t i = 0; i < n_nodes; i++) {
+        dkv_world_kill(world, i);
+        if (i % 2) CHECK(dkv_world_wipe(world, i) == DKV_OK);
+        CHECK(dkv_world_start(world, i) == DKV_OK);
+        pass(2 * DKV_LAGS_MS);
+    }
+    check_sessions_stay();
+}
+
+static void carry_out(dkv_cluster_map *map) {
+    pass(1000);
+    change(0, map);
+    DKV_EACH_MEMBER(m, map) {
+        if (!dkv_world_is_running(world, m)) CHECK(dkv_world_start(world, m) == DKV_OK);
+    }
+    dkv_cluster_map_del(map);
+    for (unsigned i = 0; dkv_world_map(world)->move != DKV_MOVE_NONE; i++) {
+        CHECK(i < 1000);
+        pass(100);
+    }
+    pass(2 * DKV_LAGS_MS);
+}
+
+/* All nodes are replaced. With a table this large, the times take longer than the records. */
+static void reads_move_with_all_replicas(void) {
+    CHECK(dkv_plant_choose(getenv("DKV_PLANT")) == DKV_OK);
+    setup(2, n_nodes = 1, 1);
+    read_old_sessions("allkeys-lru");
+    dkv_ages_shard *empty = replica_at(0)->ages[CACHE]->shards;
+    while (empty->cap) empty++;
+    empty->cap = 1u << 22;
+    CHECK((empty->rows = calloc(empty->cap, sizeof *empty->rows)));
+    dkv_cluster_map *map = copy_map();
+    add(map, 1);
+    map->members[0].leaves = true;
+    carry_out(map);
+    check_sessions_stay();
+}
+
+/* The nodes that gain keys exceed the budget, and evict while the keys are still moving. */
+static void reads_survive_shrinking_and_regrouping(void) {
+    for (unsigned kind = 0; kind < 4; kind++) {
+        begin(6);
+        read_old_sessions(kind % 2 ? "volatile-lru" : "allkeys-lru");
+        dkv_cluster_map *map = copy_map();
+        for (uint16_t m = 3; kind < 2 && m < 6; m++) map->members[m].leaves = true;
+        dkv_team_options teams = {.before = dkv_world_ring(world), .tokens = 8};
+        if (kind >= 2) CHECK(dkv_teams_plan(map, teams) == DKV_OK);
+        carry_out(map);
+        check_sessions_stay();
+    }
 }
 
 /* ---- expired keys ---- */
@@ -407,6 +505,10 @@ static const check_test tests[] = {
     CHECK_TEST(all_replicas_learn_of_the_reads_that_count),
     CHECK_TEST(a_victim_that_is_read_stays),
     CHECK_TEST(a_started_node_tolerates_a_tenth_for_a_minute),
+    CHECK_TEST(reads_survive_a_stop_of_all_nodes),
+    CHECK_TEST(reads_survive_one_crash_or_lost_disk_after_another),
+    CHECK_TEST(reads_move_with_all_replicas),
+    CHECK_TEST(reads_survive_shrinking_and_regrouping),
     CHECK_TEST(expired_keys_go_before_older_ones),
     CHECK_TEST(an_expired_victim_that_is_written_again_stays),
     CHECK_TEST(only_keys_with_a_time_to_live_go),

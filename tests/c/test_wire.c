@@ -36,6 +36,8 @@ static const dkv_message_kind kinds[] = {
     DKV_MSG_RETURNED_REPLY,
     DKV_MSG_MISSED,
     DKV_MSG_TOUCH,
+    DKV_MSG_READ_TIMES,
+    DKV_MSG_READ_TIMES_REPLY,
     DKV_MSG_WATCH,
     DKV_MSG_CHANGED,
     DKV_MSG_FOLLOW,

@@ -103,6 +103,8 @@ static inline void each_message_within_limits(void *user, const dkv_message *m) 
         CHECK(m->page_batch.n_ids <= DKV_FETCH_PAGES_MAX &&
               dkv_page_list_is_valid(m->page_batch.list));
         return;
+    case DKV_MSG_READ_TIMES:
+    case DKV_MSG_READ_TIMES_REPLY: CHECK(m->read_times.rows.len <= DKV_READ_TIMES_MAX); return;
     case DKV_MSG_TOUCH: CHECK(m->touched.n <= DKV_TOUCHED_MAX); return;
     case DKV_MSG_MISSED:
         CHECK(m->missed.member < DKV_NUMBERS_MAX && m->missed.n <= DKV_MISSED_MAX);

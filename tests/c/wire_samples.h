@@ -300,6 +300,16 @@ static inline dkv_missed any_missed(void) {
     return (dkv_missed){(uint16_t)below(DKV_NUMBERS_MAX), list.n, list.tokens};
 }
 
+static inline dkv_read_times_body any_read_times(void) {
+    dkv_missed missed = any_missed();
+    dkv_slice rows = {(const uint8_t *)missed.tokens, sizeof *missed.tokens * missed.n};
+    return (dkv_read_times_body){below(UINT32_MAX), missed.member, rows};
+}
+
+static inline bool same_read_times(const dkv_read_times_body *a, const dkv_read_times_body *b) {
+    return a->cursor == b->cursor && a->epoch == b->epoch && dkv_slice_eq(a->rows, b->rows);
+}
+
 static inline dkv_touched any_touched(void) {
     dkv_missed missed = any_missed();
     return (dkv_touched){missed.n, missed.tokens};
@@ -478,6 +488,8 @@ static inline dkv_message any_message(dkv_message_kind kind) {
     case DKV_MSG_PAGES_REPLY: m.page_batch = any_page_batch(); break;
     case DKV_MSG_CUT:
     case DKV_MSG_CUT_REPLY: m.cut = any_cut(); break;
+    case DKV_MSG_READ_TIMES:
+    case DKV_MSG_READ_TIMES_REPLY: m.read_times = any_read_times(); break;
     case DKV_MSG_TOUCH: m.touched = any_touched(); break;
     case DKV_MSG_MISSED: m.missed = any_missed(); break;
     case DKV_MSG_LEAVING: m.leaving = below(2) ? DKV_LEAVING_STOPS : DKV_LEAVING_RESTARTS; break;
@@ -711,6 +723,8 @@ static inline bool same_message(const dkv_message *a, const dkv_message *b) {
     case DKV_MSG_PAGES:
     case DKV_MSG_FETCH_PAGES:
     case DKV_MSG_PAGES_REPLY: return same_page_batch(&a->page_batch, &b->page_batch);
+    case DKV_MSG_READ_TIMES:
+    case DKV_MSG_READ_TIMES_REPLY: return same_read_times(&a->read_times, &b->read_times);
     case DKV_MSG_TOUCH:
         return a->touched.n == b->touched.n &&
                (!a->touched.n || !memcmp(a->touched.tokens, b->touched.tokens, 8u * a->touched.n));

@@ -47,6 +47,17 @@ static void check_hello(const dkv_hello *hello) {
     check_err(hello->write_err);
 }
 
+static void check_page_batch(const dkv_page_batch *batch) {
+    check_err(batch->err);
+    FUZZ_CHECK(batch->n_ids <= DKV_FETCH_PAGES_MAX);
+    FUZZ_CHECK(dkv_page_list_is_valid(batch->list));
+}
+
+static void check_list_reply(const dkv_list *list) {
+    FUZZ_CHECK(list->n <= DKV_LIST_MAX);
+    FUZZ_CHECK(list->n > 0 || !list->more);
+}
+
 static void check_message(const dkv_message *message) {
     switch (message->kind) {
     case DKV_MSG_HELLO:
@@ -80,10 +91,10 @@ static void check_message(const dkv_message *message) {
         return;
     case DKV_MSG_PAGES:
     case DKV_MSG_FETCH_PAGES:
-    case DKV_MSG_PAGES_REPLY:
-        check_err(message->page_batch.err);
-        FUZZ_CHECK(message->page_batch.n_ids <= DKV_FETCH_PAGES_MAX);
-        FUZZ_CHECK(dkv_page_list_is_valid(message->page_batch.list));
+    case DKV_MSG_PAGES_REPLY: check_page_batch(&message->page_batch); return;
+    case DKV_MSG_READ_TIMES:
+    case DKV_MSG_READ_TIMES_REPLY:
+        FUZZ_CHECK(message->read_times.rows.len <= DKV_READ_TIMES_MAX);
         return;
     case DKV_MSG_TOUCH: FUZZ_CHECK(message->touched.n <= DKV_TOUCHED_MAX); return;
     case DKV_MSG_MISSED: FUZZ_CHECK(message->missed.n <= DKV_MISSED_MAX); return;
@@ -120,10 +131,7 @@ static void check_message(const dkv_message *message) {
     case DKV_MSG_RETURNED_REPLY:
     case DKV_MSG_CLOSE:
     case DKV_MSG_CLOSE_REPLY: return;
-    case DKV_MSG_LIST_REPLY:
-        FUZZ_CHECK(message->list_reply.n <= DKV_LIST_MAX);
-        FUZZ_CHECK(message->list_reply.n > 0 || !message->list_reply.more);
-        return;
+    case DKV_MSG_LIST_REPLY: check_list_reply(&message->list_reply); return;
     }
     FUZZ_CHECK(false);
 }

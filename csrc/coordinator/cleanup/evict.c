@@ -251,6 +251,22 @@ static bool has_work(const dkv_replica *replica) {
     return dkv_store_disk_for_caches(store, 0) || dkv_store_index_for_caches(store);
 }
 
+/* Rule 4 of node/read_times.h. Forgets the victims that were chosen without these times. */
+static bool pause_for_reads(dkv_replica *replica) {
+    const dkv_store *store = replica->options.store;
+    if (dkv_store_disk_for_caches(store, 0) > DKV_CACHES_SHRINK ||
+        dkv_store_index_for_caches(store) > DKV_CACHES_SHRINK)
+        return false;
+    bool pauses = false;
+    for (uint8_t i = 0; replica->caches >> i; i++) {
+        if (!replica->ages[i] || !replica->ages[i]->awaits_reads) continue;
+        dkv_victims *victims = &replica->coordinator->evictor->caches[i].victims;
+        victims->n = victims->n_sampled = 0;
+        pauses = true;
+    }
+    return pauses;
+}
+
 void dkv_evict_tick(dkv_replica *replica, const dkv_moment *at) {
     evictor *self = replica->coordinator->evictor;
     dkv_store *store = replica->options.store;
@@ -273,14 +289,16 @@ void dkv_evict_tick(dkv_replica *replica, const dkv_moment *at) {
         self->asks_disk_ns = at->now_ns + dkv_ns_of_ms(LOOK_MS);
         dkv_store_ask_space(store); /* other programs may have freed some */
     }
+    bool pauses = pause_for_reads(replica);
     replica->coordinator->ignores_budgets =
-        dkv_heal_may_lack_writes(replica->heal, at) && !DKV_PLANTED(EVICT_WHEN_BEHIND);
+        pauses || (dkv_heal_may_lack_writes(replica->heal, at) && !DKV_PLANTED(EVICT_WHEN_BEHIND));
     dkv_usage excess[DKV_DATABASES] = {0};
     for (uint8_t i = 0; i < DKV_DATABASES && !replica->coordinator->ignores_budgets; i++) {
         excess[i].bytes = excess_bytes(replica, at, i);
     }
     dkv_spare_look(replica, at, &self->spare);
     add_shortage(replica, at, excess);
+    if (pauses) return;
     if (dkv_store_merge_lags(store)) return; /* more dead records would hold all writes up */
     uint64_t first = dkv_rand_below(&replica->rand, DKV_DATABASES); /* so that none starves */
     for (unsigned k = 0; k < DKV_DATABASES; k++) {

@@ -12,8 +12,8 @@
  *    So even a paused node cannot evict what was written after the cache was turned off, whatever
  *    the clocks do. It skips locks.
  * 4. Every replica evicts, so nobody has to take over from a dead one. Each has only its part of
- *    the excess in flight. A node that has just started knows no reads, so for a minute it leaves
- *    the first tenth above the budget to the others.
+ *    the excess in flight. A node that has just started may not know all reads (node/read_times.h),
+ *    so for a minute it leaves the first tenth above the budget to the others.
  *
  * Holding writes back (cache_writes.c):
  * 5. A write that adds to a cache waits while any live node has a quarter more than the budget, or
