@@ -210,7 +210,8 @@ def test_a_change_that_waits_for_a_full_member_warns_and_goes_on(monkeypatch):
     monkeypatch.setattr("dkv._cluster.membership.warn", make_room)
     with dkv.Cluster(2, 1) as cluster:
         await_health(cluster)
-        cluster.fill_disk("n1")
+        # A disk that is full before this check would get the change refused.
+        monkeypatch.setattr("dkv._admin.room.check", lambda uses: cluster.fill_disk("n1"))
         cluster.remove("n2")
     assert len(heard) == 1 and "the disk of node n1 is full" in heard[0]
 
