@@ -145,7 +145,8 @@ static int clear_some(const dkv_disk_files *files, int to, bool is_meta) {
     while ((errno = 0, entry = readdir(dir))) {
         const char *name = entry->d_name;
         dkv_disk_file file;
-        bool is_ours = parse_name(name, &file) || strcmp(name, "index") == 0;
+        bool is_ours =
+            parse_name(name, &file) || strcmp(name, "index") == 0 || strcmp(name, "reads") == 0;
         if (!is_ours || is_meta != (strcmp(name, "meta") == 0)) continue;
         if (to < 0 ? unlinkat(files->dir, name, 0) : renameat(files->dir, name, to, name)) break;
     }
