@@ -27,6 +27,7 @@ from dkv._client.calls import level_number, read_level
 from dkv._client.drivers import BLOCKING
 from dkv._client.encoding import LONG_MAX, VALUE_MAX
 from dkv._client.port import Port
+from dkv._client.routes import Routes
 from dkv._client.server import Scripts
 from dkv._client.values import Value as Value
 from dkv._closing import Closing
@@ -196,6 +197,9 @@ class Client(Admin, Closing, display.Tabular):
         self._failed_to_list = {}
         self._known = None
         self._files, self._login = files, login
+        _, _, _, members, *_, cluster_id = self._native.map()
+        given = [] if "://" in joined else [seed.strip(" ") for seed in joined.split(",")]
+        self._routes = Routes(given, cluster_id, members)
         self._channels = _Channels(self, BLOCKING)
         self._port, self._scripts = Port(self, BLOCKING), Scripts()
 

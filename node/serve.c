@@ -15,6 +15,7 @@
 #include "options.h"
 #include "rejoin.h"
 #include "reload.h"
+#include "rpc/names.h"
 
 /* ---- signals ---- */
 
@@ -192,6 +193,7 @@ static int start_host(const dkv_serve_options *options, const atomic_bool *stop,
     int err = dkv_join_find_map(options->config, &host_options, options->log, stop, &found);
     if (err) return err;
     if (found) host_options.map = found;
+    dkv_names_keep(host_options.data_dir);
     err = dkv_host_new(&host_options, out, why);
     if (err) {
         char text[2 * DKV_DETAIL_MAX];

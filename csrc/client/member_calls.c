@@ -251,6 +251,24 @@ static int use_map(dkv_client *client, const seed *from, char *why) {
     return err;
 }
 
+/* Keeps the seeds as gateways, and the one that has answered as the address of a single node. */
+static int keep_seeds(dkv_client *client, const seeds *s, const seed *first) {
+    const dkv_cluster_map *map = dkv_client_view(client)->map;
+    dkv_gateways *to = &client->transport.gateways;
+    to->addresses = calloc(s->n, sizeof *to->addresses);
+    if (!to->addresses) return DKV_ERR_NO_MEMORY;
+    for (; to->n < s->n; to->n++) {
+        memcpy(to->addresses[to->n], s->all[to->n].address, sizeof *to->addresses);
+    }
+    to->first = (size_t)(first - s->all);
+    to->cluster_id = map->cluster_id;
+    dkv_gateways_compare(to, map);
+    dkv_endpoint *only = &client->targets->endpoint;
+    if (map->n_members == 1 && only->uses_grpc == first->endpoint.uses_grpc)
+        only->given = to->addresses[to->first];
+    return DKV_OK;
+}
+
 /* Whether the seed accepted the connection, but had no time for it: thousands of clients may be
  * connecting. */
 static bool is_crowded(const seed *one) {
@@ -370,6 +388,7 @@ static int ask_seeds(dkv_client *client, seeds *s, waiter *w, char *why) {
         const seed *found = find_answer(client, s, w);
         if (found) {
             int err = use_map(client, found, why);
+            if (!err) err = keep_seeds(client, s, found);
             return err ? err : check_other_seeds(client, s, found, deadline_ns, why);
         }
     }

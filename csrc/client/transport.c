@@ -33,6 +33,7 @@ void dkv_transport_free(dkv_transport *transport) {
     if (transport->password) explicit_bzero(transport->password, strlen(transport->password));
     free(transport->password);
     free(transport->user);
+    free(transport->gateways.addresses);
 }
 
 void dkv_transport_spare_grpc(dkv_transport *transport) {
@@ -100,7 +101,21 @@ bool dkv_endpoint_locate(dkv_endpoint *endpoint, dkv_transport *transport,
     if (is_same) return false;
     if (endpoint->transport) dkv_endpoint_close(endpoint);
     dkv_endpoint_init(endpoint, transport, address, uses_grpc);
+    endpoint->route.gateways = &transport->gateways;
+    snprintf(endpoint->route.id, sizeof endpoint->route.id, "%s", member->id);
     return true;
+}
+
+static bool keeps_given(const dkv_endpoint *endpoint) {
+    return endpoint->given && endpoint->transport->has_one_member;
+}
+
+static const char *address_of(const dkv_endpoint *endpoint) {
+    return keeps_given(endpoint) ? endpoint->given : endpoint->address;
+}
+
+static dkv_route *route_of(dkv_endpoint *endpoint) {
+    return keeps_given(endpoint) ? NULL : &endpoint->route;
 }
 
 /* The first use of gRPC. A thread that polls only dkv's own connections must notice it. */
@@ -142,7 +157,8 @@ static int connect_grpc(dkv_endpoint *endpoint) {
     if (endpoint->channel) return DKV_OK;
     int err = transport->grpc_loop ? DKV_OK : start_grpc(transport);
     if (err) return err;
-    err = transport->grpc->channel_new(transport->grpc_loop, endpoint->address, &endpoint->channel);
+    err = transport->grpc->channel_new(transport->grpc_loop, address_of(endpoint),
+                                       &endpoint->channel);
     transport->n_channels += !err;
     return err;
 }
@@ -157,7 +173,8 @@ int dkv_endpoint_open(dkv_endpoint *endpoint, const char *method,
                       const dkv_rpc_stream_events *events, void *user, dkv_rpc_stream **out) {
     dkv_transport *transport = endpoint->transport;
     if (!endpoint->uses_grpc) {
-        int err = dkv_native_open(transport->native, endpoint->address, method, events, user, out);
+        int err = dkv_native_open(transport->native, route_of(endpoint), address_of(endpoint),
+                                  method, events, user, out);
         return notice_native(transport, err);
     }
     int err = connect_grpc(endpoint);
@@ -168,8 +185,8 @@ int dkv_endpoint_call(dkv_endpoint *endpoint, const char *method, dkv_slice requ
                       uint32_t timeout_ms, dkv_rpc_unary_done done, void *user) {
     dkv_transport *transport = endpoint->transport;
     if (!endpoint->uses_grpc) {
-        int err = dkv_native_call(transport->native, endpoint->address, method, request, timeout_ms,
-                                  done, user);
+        int err = dkv_native_call(transport->native, route_of(endpoint), address_of(endpoint),
+                                  method, request, timeout_ms, done, user);
         return notice_native(transport, err);
     }
     int err = connect_grpc(endpoint);

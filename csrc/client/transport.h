@@ -2,6 +2,9 @@
  * address is known, otherwise through gRPC. A port for gRPC serves dkv's own protocol, too, if the
  * node has a plain address. So a seed may name either port.
  *
+ * The only node of a cluster is reached at the seed that has answered, whatever it advertises: that
+ * may be the port of another container, and such clusters often have no id to tell them apart.
+ *
  * Threads and callbacks are as in rpc.h: the caller holds the lock, and callbacks run only inside
  * dkv_transport_poll and dkv_transport_free. */
 #ifndef DKV_CLIENT_TRANSPORT_H
@@ -10,6 +13,7 @@
 #include "client/grpc.h"
 #include "ring/cluster_map.h"
 #include "rpc/native.h"
+#include "rpc/route.h"
 
 typedef struct dkv_transport {
     dkv_lock *lock; /* borrows; released while a poll waits */
@@ -21,6 +25,8 @@ typedef struct dkv_transport {
     dkv_tls *tls;   /* NULL: connections are not encrypted */
     char *user;     /* NULL: the client has no password */
     char *password; /* likewise */
+    dkv_gateways gateways;
+    bool has_one_member; /* in the latest map */
 } dkv_transport;
 
 int dkv_transport_init(dkv_transport *transport, dkv_lock *lock);
@@ -56,6 +62,8 @@ typedef struct dkv_endpoint {
     char address[DKV_ADDRESS_MAX + 1];
     bool uses_grpc;
     dkv_rpc_channel *channel; /* of gRPC; NULL until its first use */
+    dkv_route route;
+    const char *given; /* borrows; replaces `address` while there is one member. May be NULL */
 } dkv_endpoint;
 
 void dkv_endpoint_init(dkv_endpoint *endpoint, dkv_transport *transport, const char *address,

@@ -82,6 +82,8 @@ int dkv_client_view_set(dkv_client *client, const dkv_cluster_map *map) {
     if (former) client->former = former;
     client->epoch = map->epoch;
     client->cluster_id = map->cluster_id;
+    client->transport.has_one_member = map->n_members == 1;
+    client->transport.gateways.has_one_copy = map->replication == 1;
     if (client->latest_epoch < map->epoch) client->latest_epoch = map->epoch;
     /* A thread that begins to read now gets the new view. */
     while (client->former && !atomic_load(&client->readers)) {

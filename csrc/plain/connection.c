@@ -25,6 +25,7 @@
 
 #include "base/err.h"
 #include "plain/plain.h"
+#include "rpc/gateway.h"
 
 #define KEEP_BYTES 131072u /* a larger buffer is freed as soon as it is empty */
 #define SHORT_BYTES 8192u  /* longer answers leave at once, while the processor has them cached */
@@ -222,7 +223,11 @@ static bool turns_clients_away(const dkv_plain *plain) {
 static bool begin(dkv_plain_connection *c) {
     if (c->session.closes || !unread_len(c) || unread_len(c) < c->socket.needed) return false;
     uint8_t first = c->socket.in.data[c->socket.in_at];
-    if (first == DKV_NATIVE_MAGIC) {
+    if (dkv_gateway_begins(dkv_socket_left(&c->socket))) {
+        int own = -1;
+        if (!dkv_plain_serve_gateway(c, &own)) dkv_plain_end(c);
+        if (own >= 0) dkv_plain_connection_new(c->plain, own, c->caller.address);
+    } else if (first == DKV_NATIVE_MAGIC) {
         if (!dkv_plain_hand_over(c)) dkv_plain_end(c);
     } else if (turns_clients_away(c->plain) && first == '*') {
         c->session.closes = true; /* a Redis client connects again, but would pass an error on */
@@ -469,6 +474,7 @@ bool dkv_plain_is_flushed(const dkv_plain *plain) {
 }
 
 void dkv_plain_close_all(dkv_plain *plain) {
+    dkv_plain_end_passages(plain);
     dkv_native_close(&plain->native);
     while (plain->connections) {
         dkv_plain_end(plain->connections);

@@ -21,6 +21,7 @@
 
 #include "base/err.h"
 #include "plain/plain.h"
+#include "rpc/gateway.h"
 
 #define GREETED_AT_ONCE 4u
 #define STRANGERS_MAX 1024u
@@ -87,12 +88,22 @@ static void send_elsewhere(connection *c) {
     refuse(c, error);
 }
 
+/* Such a request comes before TLS. No command and no login can begin with these bytes. */
+static bool asks_for_member(const connection *c) {
+    uint8_t first[4];
+    ssize_t n = recv(c->socket.fd, first, sizeof first, MSG_PEEK);
+    return n > 0 && dkv_gateway_begins((dkv_slice){first, (size_t)n});
+}
+
 /* The handshake has ended. */
 static void begin(connection *c) {
     c->is_greeting = false;
     c->socket.is_readable = true;
     if (c->progress == DKV_TLS_FAILED) {
         dkv_plain_end(c);
+    } else if (c->progress == DKV_TLS_UNENCRYPTED && asks_for_member(c)) {
+        dkv_tls_socket_del(c->socket.tls);
+        c->socket.tls = NULL;
     } else if (c->progress == DKV_TLS_UNENCRYPTED) {
         refuse(c, "-ERR this port accepts only encrypted connections: connect with TLS\r\n");
     } else if (c->wants_tls) {
@@ -126,7 +137,8 @@ static connection *oldest_stranger(const dkv_plain *plain) {
 }
 
 bool dkv_plain_is_full(const dkv_plain *plain) {
-    return plain->host->plain_connections + plain->native.n_connections >= plain->connections_max;
+    size_t others = plain->native.n_connections + dkv_plain_passage_sockets(plain);
+    return plain->host->plain_connections + others >= plain->connections_max;
 }
 
 bool dkv_plain_has_room(const dkv_plain *plain) {

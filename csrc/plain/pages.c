@@ -318,6 +318,7 @@ static int ask_other(listing *l, const char *address) {
     uint8_t bytes[DKV_KEY_MAX + 64];
     Dkv__V1__ListKeysRequest request;
     dkv__v1__list_keys_request__init(&request);
+    request.cluster_id = dkv_node_map(l->c->plain->host->node)->cluster_id;
     request.database = l->pages->request.database;
     request.token = l->pages->request.from.token;
     request.any_type = l->pages->request.any_type;

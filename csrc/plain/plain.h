@@ -20,6 +20,7 @@
  *   http.c         GET /health and GET /metrics
  *   gather.c       lets the requests of many connections wait for each other
  *   native.c       dkv's own protocol
+ *   gateway.c      connections that are meant for a certain member
  *
  * The Redis protocol has its own port, thread and parser because a get through gRPC costs three
  * times as much CPU time as in Redis. Through this port it costs about the same.
@@ -302,6 +303,7 @@ struct dkv_plain {
     dkv_native native;      /* connections with dkv's own protocol */
     const dkv_rpc_method *methods;
     size_t n_methods;
+    struct dkv_plain_passages *passages; /* see gateway.c; NULL before the first one */
 };
 
 /* Wakes the plain thread, which then handles the active connections. */
@@ -538,6 +540,18 @@ void dkv_plain_serve(dkv_plain *plain, const dkv_rpc_method *methods, size_t n_m
  * waits for more bytes or for the check of its password. False: the connection must end, because
  * there is no memory, or because no method of this protocol was called. */
 bool dkv_plain_hand_over(dkv_plain_connection *c);
+
+/* ---- gateway.c ---- */
+
+/* The client has begun a request of rpc/gateway.h. Waits for the rest, or takes the socket away. If
+ * it is meant for this node, the caller gets it in *own. False: the connection must end. */
+bool dkv_plain_serve_gateway(dkv_plain_connection *c, int *own);
+
+/* How many sockets the connections have that are passed on to other members. */
+unsigned dkv_plain_passage_sockets(const dkv_plain *plain);
+
+/* Tells their threads to close them. */
+void dkv_plain_end_passages(dkv_plain *plain);
 
 /* ---- http.c ---- */
 

@@ -7,6 +7,7 @@
 #include <grpc/byte_buffer.h>
 #include <grpc/slice.h>
 #include <grpc/support/time.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -15,6 +16,7 @@
 #include "rpc/clock.h"
 #include "rpc/internal.h"
 #include "rpc/lookup.h"
+#include "rpc/names.h"
 
 #define NODE_RACE_MS 2000u
 #define CLIENT_RACE_MS 5000u
@@ -27,10 +29,11 @@ struct dkv_rpc_channel {
     grpc_channel *channel; /* NULL: the IP address is not known */
     dkv_rpc_link streams;
     dkv_rpc_link calls;
-    dkv_rpc_link waiting;    /* calls that wait for `lookup` */
-    dkv_lookup *lookup;      /* NULL: none is running */
-    dkv_rpc_link looking_up; /* in the loop's list of the same name */
-    bool has_name;           /* `address` needs lookups */
+    dkv_rpc_link waiting;            /* calls that wait for `lookup` */
+    dkv_lookup *lookup;              /* NULL: none is running */
+    dkv_rpc_link looking_up;         /* in the loop's list of the same name */
+    bool has_name;                   /* `address` needs lookups */
+    char chosen[DKV_CALLER_MAX + 1]; /* by the last of them */
     const char *id; /* the node that is expected, stored after `address`; NULL: this is a client */
     char address[];
 };
@@ -146,6 +149,10 @@ void dkv_rpc_channel_del(dkv_rpc_channel *channel) {
 
 void dkv_rpc_channel_retry_now(dkv_rpc_channel *channel) {
     if (channel->channel) grpc_channel_reset_connect_backoff(channel->channel);
+}
+
+void dkv_rpc_channel_doubt(const dkv_rpc_channel *channel) {
+    dkv_names_doubt(channel->address, channel->chosen);
 }
 
 /* Starts a lookup if the channel has a name and no connection. */
@@ -295,6 +302,7 @@ static void take_result(dkv_rpc_channel *channel) {
     const char *address, *failure;
     if (!dkv_lookup_result(channel->lookup, &address, &failure)) return;
     if (address) connect_to(channel, address);
+    snprintf(channel->chosen, sizeof channel->chosen, "%s", address ? address : "");
     dkv_rpc_streams_start(&channel->streams, channel->channel, failure);
     for (unary_call *call; (call = first_waiting(channel));) {
         if (address) {

@@ -1,6 +1,5 @@
 #include "rpc/lookup.h"
 
-#include <errno.h>
 #include <netinet/in.h>
 #include <pthread.h>
 #include <stdlib.h>
@@ -8,7 +7,7 @@
 #include <unistd.h>
 
 #include "rpc/address.h"
-#include "rpc/race.h"
+#include "rpc/names.h"
 #include "rpc/thread.h"
 
 #define HOST_MAX 256u
@@ -33,45 +32,25 @@ bool dkv_lookup_is_needed(const char *address) {
            !strchr(host, ':') && !dkv_address_is_ip(host);
 }
 
-static const char *sentence_of(int error) {
-    switch (error) {
-    case ECONNREFUSED: return DKV_RPC_REFUSED;
-    case EHOSTUNREACH: return DKV_RPC_NO_ROUTE;
-    case ENETUNREACH: return DKV_RPC_NO_NETWORK;
-    case ETIMEDOUT: return "no answer in time";
-    case EMFILE: return "too many open files";
-    default: return "the connection failed";
+static void choose(dkv_lookup *lookup) {
+    dkv_place winner;
+    const char *failure;
+    int fd = dkv_names_connect(lookup->address, lookup->race_ms, &winner, &failure);
+    if (fd < 0) {
+        lookup->failure = failure;
+        return;
     }
-}
-
-static void choose(dkv_lookup *lookup, const struct addrinfo *found) {
-    const struct addrinfo *winner = found;
-    if (found->ai_next) {
-        int fd = dkv_race_connect(found, lookup->race_ms, &winner);
-        if (fd < 0) {
-            lookup->failure = sentence_of(errno);
-            return;
-        }
-        close(fd);
-    }
-    struct sockaddr_storage chosen = {0};
-    memcpy(&chosen, winner->ai_addr, winner->ai_addrlen);
-    dkv_address_write(&chosen, lookup->chosen, sizeof lookup->chosen);
+    close(fd);
     /* The text lacks the interface of a link-local address, so gRPC gets the name instead. */
-    const struct sockaddr_in6 *v6 = (const void *)winner->ai_addr;
-    if (winner->ai_family == AF_INET6 && v6->sin6_scope_id) lookup->chosen[0] = 0;
+    if (winner.any.sa_family == AF_INET6 && winner.v6.sin6_scope_id) return;
+    struct sockaddr_storage chosen = {0};
+    memcpy(&chosen, &winner, sizeof winner);
+    dkv_address_write(&chosen, lookup->chosen, sizeof lookup->chosen);
 }
 
 static void *run(void *user) {
     dkv_lookup *lookup = user;
-    struct addrinfo *found;
-    int failed = dkv_address_resolve(lookup->address, &found);
-    if (failed) {
-        lookup->failure = failed == EAI_AGAIN ? DKV_RPC_NO_RESOLVER : DKV_RPC_NO_NAME;
-    } else {
-        choose(lookup, found);
-        freeaddrinfo(found);
-    }
+    choose(lookup);
     pthread_mutex_lock(&mutex);
     n_threads--;
     lookup->is_running = false;

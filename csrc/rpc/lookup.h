@@ -1,8 +1,8 @@
 /* Chooses the IP address of a host name for a gRPC channel, on a short-lived thread.
  *
  * gRPC 1.51 tries the addresses of a name one after the other, and waits for a silent one about as
- * long as nodes and clients wait in all. So if a name has several addresses, dkv races connections
- * to them (race.h), closes the winner, and gives gRPC its address. */
+ * long as nodes and clients wait in all. So dkv connects by itself (names.h), closes that
+ * connection, and gives gRPC its address. */
 #ifndef DKV_RPC_LOOKUP_H
 #define DKV_RPC_LOOKUP_H
 
@@ -23,5 +23,8 @@ bool dkv_lookup_result(const dkv_lookup *lookup, const char **address, const cha
 
 /* Does not wait for the thread, which no longer touches the loop afterwards. Accepts NULL. */
 void dkv_lookup_del(dkv_lookup *lookup);
+
+/* channel.c: the wrong node has answered at the address that the channel's lookup chose. */
+void dkv_rpc_channel_doubt(const dkv_rpc_channel *channel);
 
 #endif

@@ -145,10 +145,14 @@ int64_t dkv_native_loop_due(const dkv_native_loop *loop);
  * callbacks then. */
 void dkv_native_loop_abandon(dkv_native_loop *loop);
 
-/* As dkv_rpc_stream_open and dkv_rpc_unary. They connect to `address`, "host:port". */
-int dkv_native_open(dkv_native_loop *loop, const char *address, const char *method,
-                    const dkv_rpc_stream_events *events, void *user, dkv_rpc_stream **out);
-int dkv_native_call(dkv_native_loop *loop, const char *address, const char *method,
-                    dkv_slice request, uint32_t timeout_ms, dkv_rpc_unary_done done, void *user);
+/* As dkv_rpc_stream_open and dkv_rpc_unary. They connect to `address`, "host:port", or take a
+ * detour (route.h). `route` may be NULL, and must outlive the loop. */
+struct dkv_route;
+int dkv_native_open(dkv_native_loop *loop, struct dkv_route *route, const char *address,
+                    const char *method, const dkv_rpc_stream_events *events, void *user,
+                    dkv_rpc_stream **out);
+int dkv_native_call(dkv_native_loop *loop, struct dkv_route *route, const char *address,
+                    const char *method, dkv_slice request, uint32_t timeout_ms,
+                    dkv_rpc_unary_done done, void *user);
 
 #endif

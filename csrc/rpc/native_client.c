@@ -2,9 +2,8 @@
  *
  * Finding the address of a host name can take seconds. So a short-lived thread does that (`dial`),
  * and connects, too. IP addresses need no thread, and neither do names to which there is a
- * connection already. */
+ * connection already. A detour through a gateway (route.h) runs beside that direct attempt. */
 #include <errno.h>
-#include <fcntl.h>
 #include <poll.h>
 #include <stdatomic.h>
 #include <stdio.h>
@@ -19,13 +18,13 @@
 #include "rpc/address.h"
 #include "rpc/alarm.h"
 #include "rpc/clock.h"
+#include "rpc/dial.h"
 #include "rpc/native_internal.h"
 #include "rpc/race.h"
-#include "rpc/thread.h"
 
 #define EVENTS_MAX 64
-#define CONNECT_MS 5000u /* until the welcome; a client may be one of thousands */
-#define IDLE_S 10        /* until a silent node is asked whether it is still there */
+#define CONNECT_MS DKV_DIAL_MS /* until the welcome */
+#define IDLE_S 10              /* until a silent node is asked whether it is still there */
 
 typedef dkv_native_connection connection;
 
@@ -40,65 +39,18 @@ struct dkv_native_loop {
     dkv_tls *tls;     /* NULL: connections are not encrypted */
     const char *user; /* may be NULL, like `password` */
     const char *password;
-    size_t n_dialing; /* connections in the phase CONNECTING */
+    size_t n_dialing; /* dials and detours that connections wait for */
     int64_t due_ns;   /* when to look for connections whose deadline has passed, at the latest */
 };
 
-/* ---- host names ----------------------------------------------------------------------------- */
-
-/* The thread and the connection share it; the last one frees it. */
-typedef struct dkv_native_dial {
-    atomic_int refs;
-    atomic_bool done;
-    int fd; /* −1: failed */
-    const char *detail;
-    int wake; /* a copy of the loop's descriptor; the thread closes it */
-    char address[];
-} dial;
-
-static void dial_release(dial *d) {
-    if (atomic_fetch_sub(&d->refs, 1) > 1) return;
-    if (d->fd >= 0) close(d->fd);
-    free(d);
-}
-
-static void *run_dial(void *user) {
-    dial *d = user;
-    struct addrinfo *found;
-    uint64_t one = 1;
-    if (dkv_address_resolve(d->address, &found) == 0) {
-        const struct addrinfo *winner;
-        d->fd = dkv_race_connect(found, CONNECT_MS, &winner);
-        d->detail = d->fd < 0 && errno == ECONNREFUSED ? DKV_RPC_REFUSED : "the connection failed";
-        freeaddrinfo(found);
-    }
-    atomic_store(&d->done, true);
-    ssize_t written = write(d->wake, &one, sizeof one);
-    (void)written;
-    close(d->wake);
-    dial_release(d);
-    return NULL;
-}
-
-static int start_dial(const dkv_native_loop *loop, const char *address, dial **out) {
-    size_t len = strlen(address) + 1;
-    dial *d = calloc(1, sizeof *d + len);
-    if (!d) return DKV_ERR_NO_MEMORY;
-    memcpy(d->address, address, len);
-    d->fd = -1;
-    d->detail = DKV_RPC_NO_NAME;
-    d->refs = 2;
-    d->wake = fcntl(loop->wake, F_DUPFD_CLOEXEC, 0);
-    pthread_t thread;
-    if (d->wake < 0 || !dkv_thread_start(&thread, run_dial, d)) {
-        if (d->wake >= 0) close(d->wake);
-        free(d);
-        return DKV_ERR_NO_MEMORY;
-    }
-    pthread_detach(thread);
-    *out = d;
-    return DKV_OK;
-}
+typedef struct dkv_native_detour {
+    dkv_route *route;
+    bool is_session;
+    int64_t begins_ns;   /* DKV_ROUTE_FIRST: the direct attempt waits for it */
+    dkv_dial *dial;      /* NULL: it has not begun */
+    const char *failure; /* of the direct attempt; NULL: none yet */
+    char address[DKV_ADDRESS_MAX + 1];
+} detour;
 
 /* ---- connecting ----------------------------------------------------------------------------- */
 
@@ -130,7 +82,7 @@ static int connect_like_another(const dkv_native_loop *loop, const char *address
         struct sockaddr_storage peer = {0};
         socklen_t len = sizeof peer;
         bool is_same = c->dial && c->phase == DKV_NATIVE_OPEN &&
-                       strcmp(c->dial->address, address) == 0 &&
+                       strcmp(c->dial->addresses[0], address) == 0 &&
                        getpeername(c->socket.fd, (struct sockaddr *)&peer, &len) == 0;
         if (is_same) return connect_to((struct sockaddr *)&peer, len);
     }
@@ -152,6 +104,15 @@ static int connect_to_number(const char *address) {
     return fd;
 }
 
+/* The member's own address has failed. `detail` is a constant. */
+static void fail_direct(connection *c, const char *detail) {
+    if (c->detour) {
+        c->detour->failure = detail;
+    } else {
+        dkv_native_end(c, DKV_ERR_UNAVAILABLE, detail);
+    }
+}
+
 static int begin(dkv_native_loop *loop, connection *c, const char *address) {
     c->socket.is_blocked = true; /* until the socket is connected */
     c->socket.fd = connect_to_number(address);
@@ -159,22 +120,30 @@ static int begin(dkv_native_loop *loop, connection *c, const char *address) {
     if (c->socket.fd >= 0) return watch(loop, c, address);
     if (c->socket.fd == -2) {
         c->socket.fd = -1;
-        bool is_refused = errno == ECONNREFUSED;
-        dkv_native_end(c, DKV_ERR_UNAVAILABLE, is_refused ? DKV_RPC_REFUSED : strerror(errno));
+        fail_direct(c, dkv_race_sentence(errno));
         return DKV_OK;
     }
     c->phase = DKV_NATIVE_CONNECTING;
-    int err = start_dial(loop, address, &c->dial);
-    c->is_dialing = !err;
-    loop->n_dialing += !err;
-    return err;
+    c->dial = dkv_dial_name(address, loop->wake);
+    if (!c->dial) return DKV_ERR_NO_MEMORY;
+    c->is_dialing = true;
+    loop->n_dialing++;
+    return DKV_OK;
 }
 
 static void forget_dial(connection *c) {
-    if (!c->dial) return;
     if (c->is_dialing) ((dkv_native_loop *)(void *)c->native)->n_dialing--;
-    dial_release(c->dial);
+    dkv_dial_release(c->dial);
     c->dial = NULL;
+    c->is_dialing = false;
+}
+
+/* Gives up a socket that has carried nothing yet, or the dial for it. */
+static void hang_up(const dkv_native_loop *loop, connection *c) {
+    if (c->socket.tls) loop->native.tls->del(c->socket.tls);
+    if (c->socket.fd >= 0) dkv_socket_close(c->socket.fd, loop->native.epoll);
+    c->socket = (dkv_socket){.fd = -1, .is_blocked = true}; /* it has no buffer yet */
+    forget_dial(c);
 }
 
 /* Invariant 4. The text is short, and so arrives at once. */
@@ -187,32 +156,111 @@ static bool move(connection *c) {
     if (!end || memcmp(text, DKV_NATIVE_ELSEWHERE, len) != 0) return false;
     *end = 0;
     if (!strchr(text + len, ':')) return false;
-    loop->native.tls->del(c->socket.tls);
-    dkv_socket_close(c->socket.fd, loop->native.epoll);
-    c->socket = (dkv_socket){.fd = -1}; /* it has no buffer yet */
+    hang_up(loop, c);
     c->move = NULL;
-    forget_dial(c);
     int err = begin(loop, c, text + len);
     if (err) dkv_native_end(c, err, dkv_err_sentence(err));
     return true;
 }
 
-/* The thread has connected, or has failed to. */
-static void finish_dial(dkv_native_loop *loop, connection *c) {
-    dial *d = c->dial;
-    c->is_dialing = false;
-    loop->n_dialing--;
-    if (d->fd < 0) {
-        dkv_native_end(c, DKV_ERR_UNAVAILABLE, d->detail);
-        return;
-    }
-    c->socket.fd = d->fd;
-    d->fd = -1;
+static void take_socket(const dkv_native_loop *loop, connection *c, dkv_dial *from,
+                        const char *address) {
+    c->socket.fd = from->fd;
+    from->fd = -1;
     c->phase = DKV_NATIVE_GREETING;
-    if (watch(loop, c, d->address)) {
+    if (watch(loop, c, address)) {
         dkv_native_end(c, DKV_ERR_NO_MEMORY, dkv_err_sentence(DKV_ERR_NO_MEMORY));
     }
 }
+
+/* The thread has connected, or has failed to. */
+static void finish_dial(dkv_native_loop *loop, connection *c) {
+    c->is_dialing = false;
+    loop->n_dialing--;
+    if (c->dial->fd < 0) {
+        fail_direct(c, c->dial->detail);
+    } else {
+        take_socket(loop, c, c->dial, c->dial->addresses[0]);
+    }
+}
+
+/* ---- detours -------------------------------------------------------------------------------- */
+
+static int begin_by(dkv_native_loop *loop, connection *c, dkv_route *route, const char *address,
+                    bool is_session) {
+    int64_t begins_ns = dkv_route_plan(route, address, is_session);
+    if (begins_ns == DKV_ROUTE_NEVER) return begin(loop, c, address);
+    c->detour = malloc(sizeof *c->detour);
+    if (!c->detour) return DKV_ERR_NO_MEMORY;
+    *c->detour = (detour){.route = route, .is_session = is_session, .begins_ns = begins_ns};
+    snprintf(c->detour->address, sizeof c->detour->address, "%s", address);
+    loop->n_dialing++;
+    return begins_ns == DKV_ROUTE_FIRST ? DKV_OK : begin(loop, c, address);
+}
+
+static void forget_detour(connection *c) {
+    detour *d = c->detour;
+    if (!d) return;
+    ((dkv_native_loop *)(void *)c->native)->n_dialing--;
+    if (d->dial) d->route->gateways->first = d->dial->turn;
+    dkv_dial_release(d->dial);
+    free(d);
+    c->detour = NULL;
+}
+
+static void leave(connection *c) {
+    forget_detour(c);
+    forget_dial(c);
+}
+
+/* Whether the direct attempt has connected. Notices its failure before native.c would. */
+static bool is_direct(const dkv_native_loop *loop, connection *c) {
+    if (c->socket.fd < 0) return false;
+    if (!c->socket.has_hung_up) return c->dial || !c->socket.is_blocked;
+    int error = ECONNRESET;
+    socklen_t len = sizeof error;
+    getsockopt(c->socket.fd, SOL_SOCKET, SO_ERROR, &error, &len);
+    if (!error || error == ECONNRESET || error == EPIPE) return true; /* the node has closed it */
+    hang_up(loop, c);
+    c->detour->failure = dkv_race_sentence(error);
+    return false;
+}
+
+static void finish_detour(dkv_native_loop *loop, connection *c) {
+    detour d = *c->detour;
+    bool has_worked = d.dial && d.dial->fd >= 0;
+    bool is_down = d.dial && d.dial->fd == DKV_GATEWAY_NO_MEMBER && !d.route->was_direct &&
+                   (d.route->gateways->have_worked || d.begins_ns == DKV_ROUTE_FIRST);
+    if (is_down) d.failure = "the gateway cannot reach it"; /* rule 7 */
+    dkv_route_note(d.route, has_worked, d.is_session);
+    if (has_worked) {
+        c->is_kept = !d.route->was_direct; /* rule 6 */
+        hang_up(loop, c);
+        take_socket(loop, c, d.dial, d.address);
+    }
+    forget_detour(c);
+    if (has_worked) return;
+    if (d.failure) dkv_native_end(c, DKV_ERR_UNAVAILABLE, d.failure);
+    int err = d.begins_ns == DKV_ROUTE_FIRST && !is_down ? begin(loop, c, d.address) : DKV_OK;
+    if (err) dkv_native_end(c, err, dkv_err_sentence(err));
+}
+
+static void advance_detour(dkv_native_loop *loop, connection *c) {
+    detour *d = c->detour;
+    if (is_direct(loop, c)) {
+        d->route->was_direct = true;
+        forget_detour(c);
+    } else if (d->dial) {
+        if (atomic_load(&d->dial->done)) finish_detour(loop, c);
+    } else if (d->failure || dkv_monotonic_ns() >= d->begins_ns) {
+        d->dial = dkv_dial_detour(d->route, loop->wake);
+        if (!d->dial) finish_detour(loop, c);
+    } else if (d->begins_ns < loop->due_ns) {
+        loop->due_ns = d->begins_ns;
+    }
+}
+
+/* ---- the hello ------------------------------------------------------------------------------ */
 
 /* The welcome must come within CONNECT_MS. */
 static void set_deadlines(dkv_native_loop *loop, connection *c, uint32_t timeout_ms) {
@@ -261,18 +309,18 @@ static int say_hello(const dkv_native_loop *loop, connection *c, const char *met
     return dkv_native_queue(c, 0, 0, (dkv_slice){hello, len});
 }
 
-static int open_connection(dkv_native_loop *loop, const char *address, const char *method,
-                           uint32_t timeout_ms, const dkv_rpc_stream_events *events, void *user,
-                           connection **out) {
+static int open_connection(dkv_native_loop *loop, dkv_route *route, const char *address,
+                           const char *method, uint32_t timeout_ms,
+                           const dkv_rpc_stream_events *events, void *user, connection **out) {
     if (!address[0]) return DKV_ERR_INVALID;
     connection *c = dkv_native_connection_new(&loop->native, DKV_NATIVE_GREETING);
     if (!c) return DKV_ERR_NO_MEMORY;
     c->is_client = true;
     c->greet = read_welcome;
     c->move = move;
-    c->leave = forget_dial;
+    c->leave = leave;
     int err = say_hello(loop, c, method, timeout_ms);
-    if (!err) err = begin(loop, c, address);
+    if (!err) err = begin_by(loop, c, route, address, timeout_ms == DKV_RPC_NO_TIMEOUT);
     if (err) {
         dkv_native_end(c, err, dkv_err_sentence(err));
         return err;
@@ -283,10 +331,11 @@ static int open_connection(dkv_native_loop *loop, const char *address, const cha
     return DKV_OK;
 }
 
-int dkv_native_open(dkv_native_loop *loop, const char *address, const char *method,
-                    const dkv_rpc_stream_events *events, void *user, dkv_rpc_stream **out) {
+int dkv_native_open(dkv_native_loop *loop, dkv_route *route, const char *address,
+                    const char *method, const dkv_rpc_stream_events *events, void *user,
+                    dkv_rpc_stream **out) {
     connection *c;
-    int err = open_connection(loop, address, method, DKV_RPC_NO_TIMEOUT, events, user, &c);
+    int err = open_connection(loop, route, address, method, DKV_RPC_NO_TIMEOUT, events, user, &c);
     if (err) return err;
     set_deadlines(loop, c, DKV_RPC_NO_TIMEOUT);
     *out = (dkv_rpc_stream *)(void *)c;
@@ -306,8 +355,9 @@ static void on_reply(void *user, dkv_rpc_stream *stream, dkv_slice bytes) {
     unary_call *call = user;
     dkv_rpc_unary_done done = call->done;
     connection *c = (connection *)(void *)stream;
-    bool stays = done && c->may_call_again &&
-                 ((const dkv_native_loop *)(const void *)c->native)->keeps_connections;
+    bool stays =
+        done && c->may_call_again &&
+        (c->is_kept || ((const dkv_native_loop *)(const void *)c->native)->keeps_connections);
     if (done) done(call->user, DKV_OK, "", bytes);
     call->done = NULL; /* only now, so that `done` does not find this connection idle */
     c->calls_again = stays;
@@ -364,10 +414,11 @@ static int call_again(dkv_native_loop *loop, connection *c, dkv_slice request, u
     return DKV_OK;
 }
 
-int dkv_native_call(dkv_native_loop *loop, const char *address, const char *method,
-                    dkv_slice request, uint32_t timeout_ms, dkv_rpc_unary_done done, void *user) {
+int dkv_native_call(dkv_native_loop *loop, dkv_route *route, const char *address,
+                    const char *method, dkv_slice request, uint32_t timeout_ms,
+                    dkv_rpc_unary_done done, void *user) {
     if (request.len > DKV_RPC_MESSAGE_MAX) return DKV_ERR_INVALID;
-    bool may_reuse = loop->keeps_connections && request.len + 4 <= DKV_RPC_MESSAGE_MAX;
+    bool may_reuse = request.len + 4 <= DKV_RPC_MESSAGE_MAX;
     connection *c = may_reuse ? find_kept(loop, address, method) : NULL;
     if (c) return call_again(loop, c, request, timeout_ms, done, user);
     size_t address_size = strlen(address) + 1, method_size = strlen(method) + 1;
@@ -377,7 +428,7 @@ int dkv_native_call(dkv_native_loop *loop, const char *address, const char *meth
     call->user = user;
     memcpy(call->place, address, address_size);
     memcpy(call->place + address_size, method, method_size);
-    int err = open_connection(loop, address, method, timeout_ms, &call_events, call, &c);
+    int err = open_connection(loop, route, address, method, timeout_ms, &call_events, call, &c);
     if (err) {
         free(call);
         return err;
@@ -452,8 +503,9 @@ static void check_deadlines(dkv_native_loop *loop) {
         if (!c->deadline_ns || c->phase >= DKV_NATIVE_ENDED) continue;
         if (c->deadline_ns <= now_ns) {
             bool is_open = c->phase == DKV_NATIVE_OPEN; /* the node may have begun to work */
+            const char *failure = c->detour ? c->detour->failure : NULL;
             dkv_native_end(c, is_open ? DKV_ERR_DEADLINE : DKV_ERR_UNAVAILABLE,
-                           "no answer in time");
+                           failure ? failure : "no answer in time");
         } else if (c->deadline_ns < loop->due_ns) {
             loop->due_ns = c->deadline_ns;
         }
@@ -462,8 +514,9 @@ static void check_deadlines(dkv_native_loop *loop) {
 
 static void check_dials(dkv_native_loop *loop) {
     for (connection *c = loop->native.connections; c && loop->n_dialing; c = c->next) {
-        bool is_done = c->phase == DKV_NATIVE_CONNECTING && atomic_load(&c->dial->done);
-        if (is_done) finish_dial(loop, c);
+        if (c->phase >= DKV_NATIVE_ENDED) continue;
+        if (c->is_dialing && atomic_load(&c->dial->done)) finish_dial(loop, c);
+        if (c->detour && c->phase < DKV_NATIVE_ENDED) advance_detour(loop, c);
     }
 }
 
@@ -479,8 +532,8 @@ unsigned dkv_native_loop_poll(dkv_native_loop *loop, int64_t until_ns) {
     for (int i = 0; i < n; i++) {
         if (!dkv_native_note(&events[i])) atomic_store(&loop->waking, false);
     }
-    if (loop->n_dialing) check_dials(loop);
     if (loop->due_ns != INT64_MAX) check_deadlines(loop);
+    if (loop->n_dialing) check_dials(loop);
     dkv_native_run(&loop->native);
     dkv_native_bury(&loop->native);
     return n > 0 ? (unsigned)n : 0;

@@ -82,13 +82,15 @@ struct dkv_native_connection {
     bool is_client;
     bool calls_again;             /* a call has succeeded, and the connection awaits further ones */
     bool may_call_again;          /* client: the welcome allows that */
+    bool is_kept;                 /* client: for further calls, even if the loop keeps no others */
     bool is_dialing;              /* client: `dial` has not connected yet */
     int64_t deadline_ns;          /* client: 0: none */
     int64_t answer_by_ns;         /* client: the deadline after the welcome */
     const dkv_rpc_method *method; /* node */
     uint32_t timeout_ms;          /* node: of a unary call */
     struct dkv_native_call *call; /* node: unanswered */
-    struct dkv_native_dial *dial; /* client: connects, or has connected, on another thread */
+    struct dkv_dial *dial;        /* client: connects, or has connected, on another thread */
+    struct dkv_native_detour *detour; /* client: while it may still take one (route.h) */
 };
 
 /* ---- native.c ---- */

@@ -6,13 +6,13 @@
 #include <sys/socket.h>
 #include <unistd.h>
 
-#include "base/units.h"
 #include "rpc/clock.h"
+#include "rpc/rpc.h"
 
 #define TURN_MS 100
 
 typedef struct race {
-    const struct addrinfo *addresses[DKV_RACE_ADDRESSES_MAX];
+    const dkv_place *places;
     struct pollfd attempts[DKV_RACE_ADDRESSES_MAX]; /* fd −1: none is pending */
     bool has_failed[DKV_RACE_ADDRESSES_MAX];
     size_t n;
@@ -29,6 +29,17 @@ int dkv_race_begin(const struct sockaddr *to, socklen_t len) {
     return -1;
 }
 
+const char *dkv_race_sentence(int error) {
+    switch (error) {
+    case ECONNREFUSED: return DKV_RPC_REFUSED;
+    case EHOSTUNREACH: return DKV_RPC_NO_ROUTE;
+    case ENETUNREACH: return DKV_RPC_NO_NETWORK;
+    case ETIMEDOUT: return "no answer in time";
+    case EMFILE: return "too many open files";
+    default: return "the connection failed";
+    }
+}
+
 static void note_failure(race *r, size_t i, int error) {
     if (!r->has_failed[i]) r->n_failed++;
     r->has_failed[i] = true;
@@ -38,7 +49,7 @@ static void note_failure(race *r, size_t i, int error) {
 /* Returns whether an attempt for this address is pending now. */
 static bool attempt(race *r, size_t i) {
     if (r->attempts[i].fd >= 0) return true;
-    r->attempts[i].fd = dkv_race_begin(r->addresses[i]->ai_addr, r->addresses[i]->ai_addrlen);
+    r->attempts[i].fd = dkv_race_begin(&r->places[i].any, sizeof r->places[i]);
     if (r->attempts[i].fd < 0) {
         note_failure(r, i, errno);
         return false;
@@ -62,18 +73,16 @@ static size_t await_winner(race *r) {
     return r->n;
 }
 
-int dkv_race_connect(const struct addrinfo *found, uint32_t timeout_ms,
-                     const struct addrinfo **winner) {
-    race r = {.error = ETIMEDOUT};
-    for (; found && r.n < DKV_RACE_ADDRESSES_MAX; found = found->ai_next) {
-        r.addresses[r.n] = found;
+int dkv_race_connect(const dkv_place *places, size_t n, int64_t deadline_ns,
+                     bool (*gives_up)(const void *user), const void *user, dkv_place *winner) {
+    race r = {.places = places, .error = ETIMEDOUT};
+    while (r.n < n && r.n < DKV_RACE_ADDRESSES_MAX) {
         r.attempts[r.n++] = (struct pollfd){.fd = -1, .events = POLLOUT};
     }
-    int64_t deadline_ns = dkv_monotonic_ns() + timeout_ms * DKV_NS_PER_MS;
     size_t won = r.n;
     for (size_t turn = 0; won == r.n && r.n_failed < r.n; turn++) {
         if (attempt(&r, turn % r.n)) won = await_winner(&r);
-        if (dkv_monotonic_ns() >= deadline_ns) break;
+        if (dkv_monotonic_ns() >= deadline_ns || (gives_up && gives_up(user))) break;
     }
     for (size_t i = 0; i < r.n; i++) {
         if (i != won && r.attempts[i].fd >= 0) close(r.attempts[i].fd);
@@ -82,6 +91,6 @@ int dkv_race_connect(const struct addrinfo *found, uint32_t timeout_ms,
         errno = r.error;
         return -1;
     }
-    *winner = r.addresses[won];
+    *winner = places[won];
     return r.attempts[won].fd;
 }

@@ -7,18 +7,28 @@
 #ifndef DKV_RPC_RACE_H
 #define DKV_RPC_RACE_H
 
-#include <netdb.h>
+#include <netinet/in.h>
+#include <stdbool.h>
 #include <stdint.h>
 
 #define DKV_RACE_ADDRESSES_MAX 16u /* further addresses of a host are ignored */
 
+/* An IP address with a port. */
+typedef union dkv_place {
+    struct sockaddr_in6 v6; /* large enough for IPv4, too */
+    struct sockaddr any;
+} dkv_place;
+
 /* Begins to connect. Returns an owned non-blocking socket, or −1 with errno. */
 int dkv_race_begin(const struct sockaddr *to, socklen_t len);
 
-/* Blocks for up to `timeout_ms`. Returns an owned, connected, non-blocking socket, and sets *winner
- * to its entry in `found`. Or returns −1 with errno, which is ECONNREFUSED if any address refused.
- */
-int dkv_race_connect(const struct addrinfo *found, uint32_t timeout_ms,
-                     const struct addrinfo **winner);
+/* Blocks until `deadline_ns` at most, or until `gives_up`, which may be NULL, returns true after a
+ * turn. Returns an owned, connected, non-blocking socket, and sets *winner. Or returns −1 with
+ * errno, which is ECONNREFUSED if any address refused. */
+int dkv_race_connect(const dkv_place *places, size_t n, int64_t deadline_ns,
+                     bool (*gives_up)(const void *user), const void *user, dkv_place *winner);
+
+/* A constant sentence for the errno of a failed attempt. */
+const char *dkv_race_sentence(int error);
 
 #endif

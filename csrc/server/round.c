@@ -8,6 +8,8 @@
 #include <malloc.h>
 
 #include "host/faults.h"
+#include "node/readiness.h"
+#include "rpc/lookup.h"
 #include "server/internal.h"
 
 #define DISK_MAX_NS 2000000   /* in one round: merges and large reads must not delay other events */
@@ -52,9 +54,22 @@ static void return_memory(dkv_host *host) {
     if (has_index_shrunk(host) || has_pool_turned_over(host)) malloc_trim(0);
 }
 
+/* A node with a host name may have come back at another IP address, which members learn from its
+ * HELLO (rpc/names.h). Those that share keys with it get one while it catches up. A probe reaches
+ * all others. */
+static void announce_address(dkv_host *host) {
+    const dkv_trust *trust = dkv_node_trust(host->node);
+    const char *address = dkv_node_map(host->node)->members[trust->self].address;
+    bool may_have_moved = trust->restarted && address && dkv_lookup_is_needed(address);
+    if (may_have_moved && dkv_readiness_obstacle(host->node)) return;
+    if (may_have_moved) dkv_host_step(host, (dkv_event){.kind = DKV_EVENT_PROBE});
+    host->has_announced = true;
+}
+
 bool dkv_host_end_round(dkv_host *host) {
     bool jobs_left = run_disk(host);
     if (host->failure) return false;
+    if (!host->has_announced) announce_address(host);
     dkv_host_check_disk(host);
     return_memory(host);
     dkv_watches_check(host);

@@ -17,8 +17,8 @@ from typing import Any
 
 from dkv import errors
 from dkv._client.drivers import Driver
-from dkv._client.race import Race
 from dkv._client.resp import Reader, encoded
+from dkv._client.routes import Dial
 from dkv._client.sockets import NODE_NAME, OTHER_NAME, tls_context
 
 GREETING_S = 1.0
@@ -178,22 +178,28 @@ class Ports:
         self._failed[connection.node] = time.monotonic()
         connection.close()
 
-    async def _dial(self, host: str, port: int, deadline: float) -> socket.socket:
-        with contextlib.closing(Race(await self._driver.resolve(host, port))) as race:
-            while not (connected := race.advance()):
+    async def _finish(self, dial: Dial, deadline: float) -> socket.socket:
+        with contextlib.closing(dial):
+            while not (connected := dial.advance()):
                 if (now := time.monotonic()) >= deadline:
                     raise TimeoutError("no answer in time")
-                *_, latest = race.pending  # an earlier one is noticed at the end of the turn
-                await self._driver.ready(latest.fileno(), True, min(race.due, deadline) - now)
+                seconds = max(0, min(dial.due, deadline) - now)
+                if dial.pending:  # an earlier one is noticed at the end of the turn
+                    await self._driver.ready(dial.pending[-1].fileno(), True, seconds)
+                else:
+                    await self._driver.sleep(seconds)
             return connected
 
     async def _connect(self, node: str, plain: str, name: str, deadline: float) -> Connection:
-        host, _, port = plain.rpartition(":")
-        host = host.strip("[]")
-        connection = Connection(self._driver, node, await self._dial(host, int(port), deadline))
+        routes, ring = self._client._routes, self._client.ring
+        routes.follow(len(ring.members), ring.replication)
+        dial = Dial(routes, node, plain, is_session=True, is_redis=True)
+        connection = Connection(self._driver, node, await self._finish(dial, deadline))
         try:
             if self._client._files[2]:  # they may have changed since the last connection
-                await connection.encrypt(tls_context(self._client._files), name or host, deadline)
+                await connection.encrypt(
+                    tls_context(self._client._files), name or dial.host, deadline
+                )
         except BaseException as error:
             connection.close()
             if name and getattr(error, "verify_code", None) in OTHER_NAME:

@@ -8,7 +8,6 @@ runs it without an event loop.
 import asyncio
 import contextlib
 import selectors
-import socket
 import threading
 import time
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
@@ -86,10 +85,6 @@ class Driver:
         """Takes the lock, if it gets free within `seconds`."""
         return bool(lock.acquire(timeout=seconds))
 
-    async def resolve(self, host: str, port: int) -> list[Any]:
-        """The results of `getaddrinfo` for TCP."""
-        return socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
-
     async def ready(self, descriptor: int, writes: bool, seconds: float) -> bool:
         """Whether a socket can be read, or written, within `seconds`."""
         deadline = time.monotonic() + seconds
@@ -152,12 +147,6 @@ class _AsyncDriver(Driver):
             return bool(await asyncio.wait_for(lock.acquire(), seconds))
         except asyncio.TimeoutError:
             return False
-
-    async def resolve(self, host: str, port: int) -> list[Any]:
-        with contextlib.suppress(socket.gaierror):  # a number needs no thread
-            flags = socket.AI_NUMERICHOST
-            return socket.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=flags)
-        return await asyncio.get_running_loop().getaddrinfo(host, port, type=socket.SOCK_STREAM)
 
     async def ready(self, descriptor: int, writes: bool, seconds: float) -> bool:
         loop, signal, times = asyncio.get_running_loop(), asyncio.Event(), []

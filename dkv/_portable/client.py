@@ -6,6 +6,7 @@ from collections.abc import Iterable, Sequence
 from typing import Any
 
 from dkv import errors
+from dkv._client.routes import Routes
 from dkv._portable import proto
 from dkv._portable.arguments import is_address, key_of, members_of
 from dkv._portable.exchange import Exchange, Flight, Job, Pool
@@ -21,7 +22,7 @@ from dkv._portable.operations import (
     window_for,
 )
 from dkv._portable.proto import Message
-from dkv._portable.session import PATIENCE_S, Session, members_in, version_in
+from dkv._portable.session import PATIENCE_S, Session, member_in, members_in, version_in
 from dkv._portable.tables import C
 from dkv.node_program import needs_linux
 
@@ -54,8 +55,8 @@ def _login(files: Any, user: str | None, password: str | None) -> bytes:
     raise errors.InvalidArgumentError(problem)
 
 
-def _first_map(session: Session, seeds: list[str], timeout_ms: int) -> Message:
-    """Asks one seed after the other, but waits only briefly for each before it asks the next."""
+def _first_map(session: Session, seeds: list[str], timeout_ms: int) -> tuple[str, Message]:
+    """Returns a seed and its map. Waits only briefly for each seed before it asks the next."""
     answers: dict[str, Any] = {}
     exchange, end = Exchange(session.pool), time.monotonic() + timeout_ms / 1000
 
@@ -90,7 +91,7 @@ def _first_map(session: Session, seeds: list[str], timeout_ms: int) -> Message:
             raise errors.InvalidArgumentError(
                 f"{first} and {seed} belong to different clusters; name only nodes of one cluster"
             )
-    return found
+    return first, found
 
 
 def _page(reply: Message, names: Sequence[str]) -> tuple[list[Any], int, int, bool]:
@@ -119,7 +120,11 @@ class Client:
                     "65,535"
                 )
         self.session = Session(Pool(tls, _login(tls, *login)))
-        self.session.use(_first_map(self.session, listed, timeout_ms))
+        first, found = _first_map(self.session, listed, timeout_ms)
+        listed.sort(key=lambda seed: seed != first)
+        members = [member_in(one) for one in found["members"]]
+        self.session.pool.routes = Routes(listed, found.get("cluster_id", 0), members)
+        self.session.use(found)
         self.ops = Operations(self.session, database)
         self._run = self.session.run
 

@@ -17,6 +17,7 @@ from typing import Any, NamedTuple
 
 from dkv import errors
 from dkv._client import sockets
+from dkv._client.routes import Routes
 from dkv._portable import proto
 from dkv._portable.arguments import error_of
 from dkv._portable.link import SESSION, Link, failure
@@ -88,6 +89,9 @@ class Pool:
         self.is_closed = self.keeps_calls = False
         self.cluster_id = self.latest_epoch = 0
         self.idle: dict[tuple[str, str], list[Link]] = {}
+        self.routes = Routes((), 0, ())
+        self.nodes: dict[str, str] = {}
+        """The ids of the members, by their addresses."""
         self._files, self._login = files, login
         self._stamps: list[Any] = []
         self._context: Any = None
@@ -118,11 +122,12 @@ class Pool:
                 link = idle.pop()
             except IndexError:
                 timeout_ms = 2**32 - 1 if ask.method == SESSION else _left_ms(ask)
-                return Link(ask.address, ask.method, self._login, self._tls(), timeout_ms)
+                place = self.nodes.get(ask.address, ""), ask.address, ask.method
+                return Link(self.routes, *place, self._login, self._tls(), timeout_ms)
             try:
                 while link.pid == os.getpid() and link.advance() is not None:
                     pass  # replies for which nobody waits any more
-                if link.pid == os.getpid() and not _hangs(link):
+                if link.pid == os.getpid() and not _is_spent(link):
                     return link
             except (OSError, ValueError, EOFError, errors.Error):
                 pass
@@ -130,7 +135,9 @@ class Pool:
 
     def give_back(self, link: Link) -> None:
         """Keeps or closes a connection that no request waits for."""
-        keeps = link.method == SESSION or (self.keeps_calls and link.takes_more_calls)
+        needs_gateway = link.renews < math.inf and link.address not in self.routes.direct
+        keeps_calls = self.keeps_calls or needs_gateway
+        keeps = link.method == SESSION or (keeps_calls and link.takes_more_calls)
         if keeps and link.is_open and not link.has_output and not self.is_closed:
             self.idle.setdefault((link.address, link.method), []).append(link)
         else:
@@ -141,8 +148,10 @@ def _left_ms(ask: Ask) -> int:
     return max(1, round((ask.deadline - time.monotonic()) * 1000))
 
 
-def _hangs(link: Link) -> bool:
-    return 0 < link.owes_since < time.monotonic() - HUNG_S
+def _is_spent(link: Link) -> bool:
+    """Whether it hangs, or has used a gateway for long enough."""
+    now = time.monotonic()
+    return 0 < link.owes_since < now - HUNG_S or now >= link.renews
 
 
 class _Line:
@@ -259,7 +268,7 @@ class Exchange:
     def _enqueue(self, ask: Ask) -> None:
         name = ask.address if ask.method == SESSION else ask
         line = self._lines.get(name)
-        if line and not line.asks and _hangs(line.link):
+        if line and not line.asks and _is_spent(line.link):
             self._lines.pop(name).link.close()
         try:
             if name not in self._lines:
@@ -303,9 +312,6 @@ class Exchange:
     # ---- connections ----
 
     def _select(self, seconds: float, alarm: Any) -> list[object]:
-        if not self._lines and not alarm:  # Windows cannot select nothing
-            time.sleep(seconds)
-            return []
         races = {name: line.link.race for name, line in self._lines.items() if line.link.race}
         with sockets.selector() as selector:
             if alarm:
@@ -316,7 +322,11 @@ class Exchange:
                     selector.register(one, selectors.EVENT_READ | writes, name)
             for race in races.values():
                 seconds = max(0, min(seconds, race.due - time.monotonic()))
-            ready = [key.data for key, _ in selector.select(seconds) if key.data]
+            if selector.get_map():
+                ready = [key.data for key, _ in selector.select(seconds) if key.data]
+            else:  # Windows cannot select nothing
+                ready = []
+                time.sleep(seconds)
         due = [name for name, race in races.items() if race.due <= time.monotonic()]
         return list(dict.fromkeys(ready + due))
 

@@ -1,6 +1,7 @@
 """One connection in dkv's own protocol (csrc/rpc/native.h). It never waits for its socket."""
 
 import contextlib
+import math
 import os
 import socket
 import ssl
@@ -10,7 +11,7 @@ from typing import Any
 
 from dkv import errors
 from dkv._client import sockets
-from dkv._client.race import Race
+from dkv._client.routes import Dial, Routes
 from dkv._portable.arguments import error_of, is_address
 from dkv._portable.tables import C
 
@@ -51,10 +52,19 @@ def failure(error: Exception) -> errors.Error:
 class Link:
     """Its methods raise `OSError`, `ValueError` or `dkv.Error`; then it must be closed."""
 
-    def __init__(self, address: str, method: str, login: bytes, tls: Any, timeout_ms: int) -> None:
+    def __init__(
+        self,
+        routes: Routes,
+        node: str,
+        address: str,
+        method: str,
+        login: bytes,
+        tls: Any,
+        timeout_ms: int,
+    ) -> None:
         self.address, self.method, self.pid = address, method, os.getpid()
         self.socket: Any = None
-        self.race: Race | None = None
+        self.race: Dial | None = None
         """Takes the place of `socket` until that is connected."""
         self.is_open = self.takes_more_calls = False
         self.heard = 0.0
@@ -70,7 +80,10 @@ class Link:
         path = f"/dkv.v1.{method}".encode()
         self._hello = _BEGIN + struct.pack("<BHI", len(path), len(login), timeout_ms) + path + login
         self._context, self._name, self._may_move = tls, sockets.NODE_NAME, True
-        self._dial(address)
+        self._routes, self._node = routes, node
+        self.renews = math.inf
+        """See `Dial.renews`."""
+        self._host = self._dial(address).host
 
     def close(self) -> None:
         """In the child of a fork, the parent's connection stays."""
@@ -81,13 +94,13 @@ class Link:
 
     __del__ = close
 
-    def _dial(self, address: str) -> None:
-        host, _, port = address.rpartition(":")
+    def _dial(self, address: str) -> Dial:
         self._dialled = address
         self.close()
         self._is_secure = self._speaks_tls = False
         self._in, self._out = bytearray(), bytearray()
-        self.race = Race(socket.getaddrinfo(host.strip("[]"), int(port), type=socket.SOCK_STREAM))
+        self.race = Dial(self._routes, self._node, address, is_session=self.method == SESSION)
+        return self.race
 
     @property
     def has_output(self) -> bool:
@@ -116,7 +129,7 @@ class Link:
         At the orderly end of a call or session it raises `EOFError`.
         """
         if self.race and (connected := self.race.advance()):
-            self.socket, self.race = connected, None
+            self.socket, self.renews, self.race = connected, self.race.renews, None
             self._greet()
         while not self.race and (message := self._next_message()) is None:
             try:
@@ -159,7 +172,7 @@ class Link:
         except (ssl.SSLWantReadError, ssl.SSLZeroReturnError):
             pass
         except ssl.SSLCertVerificationError as error:
-            host = self.address.rpartition(":")[0].strip("[]")
+            host = self._host
             if error.verify_code not in sockets.OTHER_NAME:
                 raise
             if self._name == host:
@@ -173,7 +186,7 @@ class Link:
         elsewhere = text.removeprefix(C["NATIVE_ELSEWHERE"])
         if not self._may_move or elsewhere == text or not is_address(elsewhere):
             raise errors.UnauthenticatedError("it does not encrypt: connect without `tls`")
-        self._may_move = False
+        self._may_move, self._node = False, ""
         self._dial(elsewhere)
 
     def _next_message(self) -> bytes | None:

@@ -260,7 +260,10 @@ class Session:
 
     def use(self, found: Message) -> None:
         """Works with this map from now on."""
-        self.view = View(found)
+        view = View(found)
+        self.pool.nodes = {address: node for node, address in view.addresses.items()}
+        self.pool.routes.follow(len(found["members"]), found["replication"])
+        self.view = view
         self.writer = Writer(self.view.clock_ahead_ms)
         self.takes_marked = found.get("takes_tickets", 0) > 1
         self.pool.cluster_id = found.get("cluster_id", 0)

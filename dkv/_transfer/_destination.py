@@ -47,8 +47,9 @@ def clients_like(like: Client) -> Iterator[ClientOf]:
                 return like
             files = zip(("certificate", "key", "authority"), like._files, strict=True)
             user, password = like._login
+            advertised = [one.plain or one.address for one in like.ring.members]
             client = Client(
-                [one.plain or one.address for one in like.ring.members[:SEEDS]],
+                like._routes.for_another_client(advertised)[:SEEDS],
                 timeout=like._timeout,
                 tls={name: path for name, path in files if path} or "",
                 user=user if password else user or "",

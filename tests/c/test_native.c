@@ -414,7 +414,7 @@ static void a_name_is_looked_up_once(void) {
     snprintf(named, sizeof named, "localhost%s", strrchr(c->map->members[0].address, ':'));
     CHECK(dkv_native_loop_new(NULL, &loop) == DKV_OK);
     for (int i = 0; i < 2; i++) {
-        CHECK(dkv_native_open(loop, named, SESSION, &events, &n_open, &streams[i]) == DKV_OK);
+        CHECK(dkv_native_open(loop, NULL, named, SESSION, &events, &n_open, &streams[i]) == DKV_OK);
         CHECK((((dkv_native_connection *)(void *)streams[i])->dial == NULL) == (i == 1));
         while (n_open == i) dkv_native_loop_poll(loop, INT64_MAX);
     }
@@ -436,8 +436,8 @@ static void a_call_may_fail_at_once(void) {
     CHECK(getrlimit(RLIMIT_NOFILE, &usual) == 0);
     none = (struct rlimit){0, usual.rlim_max};
     CHECK(setrlimit(RLIMIT_NOFILE, &none) == 0);
-    CHECK(dkv_native_call(loop, "127.0.0.1:1", "/dkv.v1.KV/Map", dkv_slice_of("request"), 60000,
-                          keep_error, &err) == DKV_OK);
+    CHECK(dkv_native_call(loop, NULL, "127.0.0.1:1", "/dkv.v1.KV/Map", dkv_slice_of("request"),
+                          60000, keep_error, &err) == DKV_OK);
     while (!err) dkv_native_loop_poll(loop, INT64_MAX);
     CHECK(err == DKV_ERR_UNAVAILABLE);
     CHECK(setrlimit(RLIMIT_NOFILE, &usual) == 0);
