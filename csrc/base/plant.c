@@ -304,6 +304,7 @@
     X(REFUSE_ON_SUSPICION)  /* requests avoid suspects even if no majority is left */              \
     X(KEEP_SLOW_HOME)       /* a peer with slow links is not avoided */                            \
     X(IGNORE_JITTER)        /* a busy peer counts as slow or silent although all are busy */       \
+    X(BUSY_IS_SLOW)         /* a node does not notice that it lacks CPU time */                    \
     X(AVOID_DISTANT)        /* a peer counts as slow although all others are, too */               \
     X(FORWARD_TO_FULL)      /* a write is forwarded to a full or suspected replica */              \
     X(UNEQUAL_FENCES)       /* a coordinator gives a short ticket the long fence */                \
@@ -318,6 +319,7 @@
     X(YIELD_ONE_BY_ONE)     /* each yield takes only one key out of the shared line */             \
     X(STAY_APART)           /* a busy line of one meeting key never merges again */                \
     X(RUN_TOO_LATE)         /* transactions join an attempt just before their deadline */          \
+    X(QUEUE_TOO_LONG)       /* an overloaded gate runs what clients have given up */               \
     X(ONE_JOB_PER_RUN)      /* members miss the changes of one that met an unread key */           \
     X(STARVE_WAITER)        /* a new LOCK overtakes those that have waited for the key */          \
     X(BLOCK_LINE)           /* a locked key holds up the transactions of other keys */             \

@@ -5,6 +5,9 @@
 #include "base/err.h"
 #include "coordinator/round/bundle.h"
 #include "coordinator/round/internal.h"
+#include "member/busy.h"
+
+#define MANY_PARTS 8u /* rule 7 */
 
 /* The copy of a step. Its slices are stored after the struct. */
 typedef struct entry {
@@ -34,7 +37,9 @@ typedef struct batch {
     uint64_t epoch;
     part *first, **end;
     size_t n_parts;
-    bool waits; /* rule 1 */
+    bool waits;         /* rule 1 */
+    dkv_version ballot; /* rule 7: for which the store prepares; none: it has not had to */
+    int64_t prepares_until_ns;
 } batch;
 
 static bool has_memory(const dkv_replica *replica) {
@@ -135,6 +140,32 @@ static bool add_part(dkv_replica *replica, const dkv_moment *at, dkv_bundle *bun
     return is_added;
 }
 
+/* Rule 7. Returns whether the batch waits. */
+static bool prepares(dkv_replica *replica, const dkv_moment *at, batch *b) {
+    bool is_busy = dkv_peers_busy_ns(replica->options.peers, replica->options.placement->self) > 0;
+    if ((b->n_parts >= MANY_PARTS || is_busy) && dkv_version_is_none(b->ballot)) {
+        dkv_version ballot = {dkv_replica_issue(replica, at, 0), DKV_BALLOT_ORIGIN};
+        if (dkv_promises_cover(replica->promises, ballot)) return false;
+        b->ballot = ballot;
+        if (dkv_replica_task_add(replica, &b->task, b->task.kind) ||
+            dkv_promises_prepare(replica->promises, ballot, b->task.id))
+            return false;
+        b->prepares_until_ns = at->now_ns + dkv_peers_patience_ns(replica->options.peers) / 2;
+    }
+    if (at->now_ns >= b->prepares_until_ns) return false;
+    dkv_replica_task_wake(replica, &b->task, b->prepares_until_ns);
+    return true;
+}
+
+static void batch_prepared(dkv_replica *replica, const dkv_moment *at, task *t,
+                           const dkv_store_event *event) {
+    batch *b = (batch *)t;
+    if (!event->err) dkv_promises_covered(replica->promises, b->ballot);
+    b->prepares_until_ns = 0;
+    if (dkv_map_get(&replica->coordinator->batches, b->set) == b)
+        dkv_replica_task_wake(replica, t, at->now_ns);
+}
+
 static void batch_due(dkv_replica *replica, const dkv_moment *at, task *t) {
     dkv_coordinator *self = replica->coordinator;
     batch *b = (batch *)t;
@@ -142,6 +173,7 @@ static void batch_due(dkv_replica *replica, const dkv_moment *at, task *t) {
         b->waits = dkv_map_get(&self->bundled, p->hash.token) != NULL;
         if (b->waits) return;
     }
+    if (prepares(replica, at, b)) return;
     dkv_map_remove(&self->batches, b->set);
     bool is_current = b->first && b->epoch == replica->options.placement->map->epoch;
     dkv_bundle *bundle = is_current ? dkv_bundle_new(replica, at, b->first->hash.token) : NULL;
@@ -159,7 +191,8 @@ static void batch_due(dkv_replica *replica, const dkv_moment *at, task *t) {
     if (!is_sent) batch_del(replica, t);
 }
 
-static const dkv_task_kind batch_kind = {.due = batch_due, .del = batch_del};
+static const dkv_task_kind batch_kind = {
+    .stored = batch_prepared, .due = batch_due, .del = batch_del};
 
 /* ---- gathering ---- */
 

@@ -14,7 +14,11 @@
  * 6. A *guest* is a step that a peer has forwarded with `may_bundle`. It joins a batch like the
  *    node's own steps, so the bundle still begins at a replica, and rests on that one's promise.
  *    Its sender learns nothing of the bundle, and so checks and stages as after a round. A guest
- *    counts as a request, so a node that leaves answers it first. */
+ *    counts as a request, so a node that leaves answers it first.
+ * 7. If the time on the own disk does not cover new promises (replica/promises.h), a large batch
+ *    waits briefly until it does. Otherwise a node whose attempts take as long as a step of that
+ *    time would send no bundles. A few steps go alone, which is quicker, unless the node is busy.
+ */
 #ifndef DKV_COORDINATOR_GATHER_H
 #define DKV_COORDINATOR_GATHER_H
 

@@ -22,6 +22,7 @@
 #include "base/err.h"
 #include "base/plant.h"
 #include "heal/internal.h"
+#include "member/stalls.h"
 #include "store/pages.h"
 
 static bool counts(const dkv_heal *heal, const dkv_share *share, unsigned place) {
@@ -119,7 +120,9 @@ bool dkv_heal_is_outrun(const dkv_heal *heal, const dkv_moment *at) {
 
 bool dkv_heal_is_behind(const dkv_heal *heal, const dkv_moment *at, uint64_t token) {
     if (DKV_PLANTED(READ_WHILE_BEHIND)) return false;
+    const dkv_replica_options *options = &heal->replica->options;
     if (dkv_heal_is_outrun(heal, at)) return true;
+    if (dkv_peers_lags(options->peers, at, options->placement->self)) return true;
     return at->now_ns < heal->repaired_until_ns || dkv_heal_was_away(heal, at, token) ||
            at->now_ns < heal->full_until_ns || misses_writes(heal) == DKV_ERR_NO_SPACE;
 }
@@ -128,7 +131,9 @@ bool dkv_heal_was_away(const dkv_heal *heal, const dkv_moment *at, uint64_t toke
     const dkv_replica_options *options = &heal->replica->options;
     const dkv_anchor *anchor = dkv_anchors_find(dkv_store_anchors(options->store), token);
     if (anchor && anchor->walks && !DKV_PLANTED(READ_IN_WALK)) return true;
-    if (dkv_peers_lags(options->peers, at, options->placement->self)) return true;
+    if (dkv_peers_lags(options->peers, at, options->placement->self) &&
+        !dkv_peers_stalled_unnoticed(options->peers))
+        return true;
     int64_t share = heal->n_behind ? dkv_shares_find(heal->shares, token) : -1;
     return share >= 0 && heal->lags[share].is_behind;
 }

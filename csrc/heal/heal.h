@@ -147,7 +147,7 @@ void dkv_heal_note_repaired(dkv_heal *heal, const dkv_moment *at, uint64_t token
 /* Whether this node has reason to think that it has missed writes at `token`. */
 bool dkv_heal_is_behind(const dkv_heal *heal, const dkv_moment *at, uint64_t token);
 
-/* The same, but not merely because repairs bring some records. */
+/* The same, but not merely because repairs bring some records, or after an unnoticed stall. */
 bool dkv_heal_was_away(const dkv_heal *heal, const dkv_moment *at, uint64_t token);
 
 /* Whether it has reason to think that it has missed writes anywhere. */

@@ -186,6 +186,9 @@ static void on_ping(dkv_peers *peers, const dkv_moment *at, const inbound *in,
     pong.pong.write_err = peers->options.write_err(peers->options.user);
     pong.pong.first_use = peers->options.first_use(peers->options.user);
     if (peers->options.pressure) pong.pong.pressure = peers->options.pressure(peers->options.user);
+    if (dkv_has(peers->options.features(peers->options.user).level, DKV_FEATURE_STEMS))
+        pong.pong.busy_ms =
+            (uint32_t)(dkv_peers_busy_ns(peers, peers->options.self) / DKV_NS_PER_MS);
     at->effects->send(at->effects->user, in->link, &pong);
     dkv_peers_note_verdict(peers, at, (uint16_t)in->peer, ping->ping.is_slow);
     if (ping->ping.remembers) {
@@ -226,6 +229,7 @@ bool dkv_peers_has_accepted(const dkv_peers *peers, dkv_link link) {
 void dkv_peers_inbound_closed(dkv_peers *peers, dkv_link link) {
     inbound *in = dkv_map_remove(&peers->inbound, link);
     if (!in) return;
+    peers->resume.has_lost_link = true;
     if (in->peer < 0) peers->n_unknown--;
     if (in->peer >= 0 && peers->all[in->peer].inbound == in) peers->all[in->peer].inbound = NULL;
     free(in);

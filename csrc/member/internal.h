@@ -20,6 +20,7 @@
 #define DKV_MEMBER_INTERNAL_H
 
 #include "base/map.h"
+#include "member/busy.h"
 #include "member/peers.h"
 
 /* A duration that shrinks to nothing within `silence_ms`. */
@@ -37,6 +38,7 @@ typedef struct suspicion {
     int64_t round_trip_ns;      /* the shorter of the last two */
     fading longest;             /* of the recent ones */
     int64_t late_ns;            /* the sum of the late ones in a row */
+    fading busy;                /* see busy.h; this node has one too */
 } suspicion;
 
 typedef struct peer {
@@ -122,9 +124,10 @@ typedef struct inbound {
 
 /* See resume.c. */
 typedef struct resumption {
-    unsigned asks;    /* so many members are asked; 0: this node is not resuming */
-    int64_t since_ns; /* only answers to later questions count */
-    int64_t due_ns;   /* of the next round */
+    unsigned asks;      /* so many members are asked; 0: this node is not resuming */
+    int64_t since_ns;   /* only answers to later questions count */
+    int64_t due_ns;     /* of the next round */
+    bool has_lost_link; /* since then */
 } resumption;
 
 /* See the rules of company.h. */
@@ -159,6 +162,7 @@ struct dkv_peers {
     bool clock_off;            /* our wall clock is known to be wrong */
     fading jitter;         /* by how much the round trips of all peers have lately exceeded ... */
     int64_t round_trip_ns; /* ... that to the nearest peer; 0: unknown */
+    fading overslept;      /* the longest recent delay of a tick */
     int64_t troubled_until_ns; /* see dkv_peers_are_troubled */
     int64_t reports_ns;        /* when dkv_peers_report_again is due */
     int64_t slow_until_ns;     /* until then, this node believes that it is slow */
@@ -401,6 +405,9 @@ void dkv_peers_note_trouble(dkv_peers *peers, const dkv_moment *at);
 static inline int64_t dkv_peers_tick_ns(const dkv_peers *peers) {
     return dkv_ns_of_ms(peers->options.timing.ping_ms) / 4;
 }
+
+/* Measures how busy this node is. Call it in a tick whose time has come. */
+void dkv_peers_note_tick(dkv_peers *peers, const dkv_moment *at);
 
 /* Measures the listening time. Call it at the beginning of a tick. */
 void dkv_peers_listen(dkv_peers *peers, const dkv_moment *at, bool is_behind);

@@ -8,6 +8,7 @@
  * idle node wakes once a second (server/owner_thread.c). */
 #include "base/plant.h"
 #include "member/internal.h"
+#include "member/stalls.h"
 
 #define ROUNDS 8u
 
@@ -30,6 +31,12 @@ void dkv_peers_resume(dkv_peers *peers, const dkv_moment *at) {
     if (peers->options.map->replication >= 3 && !DKV_PLANTED(TRUST_WOKEN)) {
         peers->all[peers->options.self].lags_until_ns = at->now_ns + dkv_ns_of_ms(DKV_LAGS_MS);
     }
+    /* The peers may have stalled too, and have had no time to report their backlogs (busy.h). */
+    DKV_EACH_MEMBER(m, peers->options.map) {
+        if (m == peers->options.self) continue;
+        peers->all[m].suspicion.busy =
+            (fading){dkv_timing_suspect_ns(&peers->options.timing), at->now_ns};
+    }
     dkv_peers_wake_at(peers, at, at->now_ns);
 }
 
@@ -39,6 +46,16 @@ bool dkv_peers_is_resuming(const dkv_peers *peers) {
 
 int64_t dkv_peers_resumed_ns(const dkv_peers *peers) {
     return peers->resume.since_ns;
+}
+
+bool dkv_peers_has_just_resumed(const dkv_peers *peers, const dkv_moment *at) {
+    return peers->resume.since_ns &&
+           at->now_ns - peers->resume.since_ns < dkv_ns_of_ms(peers->options.timing.silence_ms);
+}
+
+bool dkv_peers_stalled_unnoticed(const dkv_peers *peers) {
+    return !peers->resume.has_lost_link && peers->all[peers->options.self].lags_until_ns ==
+                                               peers->resume.since_ns + dkv_ns_of_ms(DKV_LAGS_MS);
 }
 
 void dkv_peers_go_on_resuming(dkv_peers *peers, const dkv_moment *at) {

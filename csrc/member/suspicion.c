@@ -21,12 +21,16 @@
  * 5. A node with slow links cannot tell that from a distant cluster, so PING tells it. It believes
  *    two peers, because one may just have a bad link.
  * 6. Requests leave such a peer only while the others are healthy, and one of these may be slow
- *    for a moment. So a new verdict is reported repeatedly for `silence_ms`. */
+ *    for a moment. So a new verdict is reported repeatedly for `silence_ms`.
+ * 7. The home of a hot queue can be the only busy node, and its successor would be just as busy.
+ *    So the delay that a peer reports (busy.h) counts like a long round trip in rules 1 and 3. */
 #include "base/plant.h"
 #include "member/internal.h"
 
 #define ROUND_TRIPS 4
-#define WITNESSES 2u /* rule 5 */
+#define BUSY_MIN_MS 5u /* timers can be so late on an idle node */
+#define BUSY_GROWTH 4  /* a delay counts up to so many times the longest one before it */
+#define WITNESSES 2u   /* rule 5 */
 
 bool dkv_peers_suspects_early(const dkv_peers *peers) {
     return dkv_has(peers->options.features(peers->options.user).level, DKV_FEATURE_SUSPICION);
@@ -46,13 +50,42 @@ static int64_t left_of(const dkv_peers *peers, fading f, int64_t now_ns) {
     return percent < 100 ? f.first_ns / 100 * percent : f.first_ns;
 }
 
-int64_t dkv_peers_margin_ns(const dkv_peers *peers) {
-    int64_t margin_ns = ROUND_TRIPS * left_of(peers, peers->jitter, peers->ticked_ns);
+int64_t dkv_peers_busy_ns(const dkv_peers *peers, uint16_t member) {
+    return left_of(peers, peers->all[member].suspicion.busy, peers->ticked_ns);
+}
+
+void dkv_peers_note_tick(dkv_peers *peers, const dkv_moment *at) {
+    int64_t late_ns = at->now_ns - peers->next_ns;
+    if (!peers->next_ns || late_ns <= dkv_ns_of_ms(BUSY_MIN_MS) || late_ns > silence_ns(peers))
+        return;
+    int64_t before_ns = left_of(peers, peers->overslept, peers->next_ns);
+    if (late_ns > before_ns) peers->overslept = (fading){late_ns, at->now_ns};
+    if (late_ns > BUSY_GROWTH * before_ns) late_ns = BUSY_GROWTH * before_ns;
+    if (late_ns > dkv_peers_busy_ns(peers, peers->options.self) && !DKV_PLANTED(BUSY_IS_SLOW))
+        peers->all[peers->options.self].suspicion.busy = (fading){late_ns, at->now_ns};
+}
+
+static int64_t margin_of(const dkv_peers *peers, int64_t delay_ns) {
+    int64_t margin_ns = ROUND_TRIPS * delay_ns;
     return margin_ns < 2 * least_ns(peers) ? margin_ns : 2 * least_ns(peers);
 }
 
+int64_t dkv_peers_busy_margin_ns(const dkv_peers *peers, uint16_t member) {
+    return margin_of(peers, dkv_peers_busy_ns(peers, member));
+}
+
+static int64_t margin_for(const dkv_peers *peers, const suspicion *s) {
+    return margin_of(peers, left_of(peers, peers->jitter, peers->ticked_ns) +
+                                left_of(peers, s->busy, peers->ticked_ns));
+}
+
+int64_t dkv_peers_margin_ns(const dkv_peers *peers) {
+    return margin_for(peers, &peers->all[peers->options.self].suspicion);
+}
+
 int64_t dkv_peers_patience_ns(const dkv_peers *peers) {
-    return least_ns(peers) * 5 / 4 + ROUND_TRIPS * peers->round_trip_ns;
+    return least_ns(peers) * 5 / 4 + ROUND_TRIPS * peers->round_trip_ns +
+           dkv_peers_busy_margin_ns(peers, peers->options.self);
 }
 
 void dkv_peers_note_trouble(dkv_peers *peers, const dkv_moment *at) {
@@ -93,7 +126,7 @@ int64_t dkv_peers_allowed_silence_ns(const dkv_peers *peers, const peer *p) {
     if (DKV_PLANTED(SUSPECT_LATE)) return 0;
     int64_t own_ns = p->suspicion.round_trip_ns;
     return least_ns(peers) + ROUND_TRIPS * (own_ns ? own_ns : peers->round_trip_ns) +
-           dkv_peers_margin_ns(peers);
+           margin_for(peers, &p->suspicion);
 }
 
 void dkv_peers_note_silent(dkv_peers *peers, const dkv_moment *at, uint16_t index) {
@@ -131,6 +164,7 @@ static int64_t longest_ns(const dkv_peers *peers, const dkv_moment *at, const su
 static bool is_late(const dkv_peers *peers, const dkv_moment *at, uint16_t index, int64_t took_ns) {
     bool is_new = !peers->all[index].suspicion.is_slow;
     unsigned others = 0, quicker = 0;
+    if (is_new) took_ns -= DKV_BUSY_TURNS * dkv_peers_busy_ns(peers, index);
     if (took_ns <= dkv_ns_of_ms(peers->options.timing.attempt_ms)) return false;
     DKV_EACH_ACTIVE(i, peers) {
         const suspicion *other = &peers->all[i].suspicion;

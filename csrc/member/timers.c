@@ -48,6 +48,7 @@ void dkv_peers_tick(dkv_peers *peers, const dkv_moment *at, bool is_behind) {
     dkv_peers_listen(peers, at, is_behind);
     dkv_peers_check_own_clock(peers, at);
     if (at->now_ns < peers->next_ns) return;
+    dkv_peers_note_tick(peers, at);
     DKV_EACH_ACTIVE(i, peers) {
         if (i != peers->options.self && dkv_peers_due(peers, (uint16_t)i) <= at->now_ns) {
             tick_peer(peers, at, (uint16_t)i);

@@ -7,6 +7,7 @@
 #include "base/map.h"
 #include "base/plant.h"
 #include "base/rand.h"
+#include "member/busy.h"
 #include "model/hlc.h"
 #include "replica/countdown.h"
 #include "replica/expiry.h"
@@ -148,8 +149,11 @@ static inline dkv_use dkv_replica_granted_use(const dkv_replica *replica, dkv_us
 uint8_t dkv_replica_stated_use(const dkv_replica *replica);
 
 static inline bool dkv_replica_disk_stands_still(const dkv_replica *replica, const dkv_moment *at) {
-    return replica->disk_writes &&
-           at->now_ns - replica->disk_moved_ns >= dkv_timing_suspect_ns(&replica->options.timing);
+    int64_t over_ns =
+        at->now_ns - replica->disk_moved_ns - dkv_timing_suspect_ns(&replica->options.timing);
+    return replica->disk_writes && over_ns >= 0 &&
+           over_ns >=
+               dkv_peers_busy_margin_ns(replica->options.peers, replica->options.placement->self);
 }
 
 /* One stall may be an accident. After a second one, the disk counts as slow for a while. */

@@ -144,6 +144,7 @@ static uint8_t level_of(const dkv_message *message) {
         return DKV_FEATURE_TRACED_SETS;
     if (message->kind == DKV_MSG_FETCH ? message->fetch.needs_no_vote : message->terms.is_ordered)
         return DKV_FEATURE_TRACED_SETS;
+    if (message->kind == DKV_MSG_PONG && message->pong.busy_ms) return DKV_FEATURE_STEMS;
     if (refuses_deletions(message)) return DKV_FEATURE_READ_USE;
     if (message->kind == DKV_MSG_PING && message->ping.is_slow) return DKV_FEATURE_SUSPICION;
     if (message->kind == DKV_MSG_FORWARD && message->forward.publishes)

@@ -8,13 +8,15 @@
  *    no other coordinator on their keys for MEET_MS: its next queue is probably shared too.
  * 2. The shared line waits briefly for the attempt's UNLOCKs, or its next one would yield to these
  *    locks.
- * 3. Its next attempt has few members. Each full one that succeeds allows more.
+ * 3. Its next attempt has few members. Each full one that succeeds allows more. A very busy node
+ *    always takes the middle number: longer runs would silence it, and shorter ones cost too much.
  * 4. Members that keep colliding move to the lines of their meeting keys, where they can wait.
  *    Otherwise each abort would take only one locked queue out of the shared line. */
 #include "transaction/internal.h"
 
 #define MEET_MS 2000u
 #define HOLD_MAX_MS 250u
+#define BUSY_MS 40u
 #define COLLISIONS_MAX 3u
 #define MEMBERS_MAX 256u
 #define NARROWINGS 2u /* each leaves a quarter of the members */
@@ -62,7 +64,9 @@ void dkv_collisions_note_success(dkv_replica *replica, const dkv_attempt *a) {
 }
 
 unsigned dkv_collisions_members_max(const dkv_replica *replica, const dkv_line *line) {
-    return line->is_shared ? MEMBERS_MAX >> 2 * replica->transactions->narrowings : MEMBERS_MAX;
+    unsigned narrowings = line->is_shared ? replica->transactions->narrowings : 0;
+    if (dkv_own_busy_ns(replica) > dkv_ns_of_ms(BUSY_MS)) narrowings = 1;
+    return MEMBERS_MAX >> 2 * narrowings;
 }
 
 bool dkv_collisions_are_expected(const dkv_replica *replica, const dkv_moment *at) {

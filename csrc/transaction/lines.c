@@ -131,6 +131,7 @@ void dkv_transaction_end(dkv_replica *replica, const dkv_moment *at, dkv_transac
     }
     if (t->attempt && !DKV_PLANTED(KEEP_WITHOUT_MEMBER)) t->attempt->has_results = false;
     dkv_transaction_touch(replica, at, t);
+    dkv_gate_leave(replica, at, t);
     dkv_retry_or_reply(replica, at, &t->kept, (dkv_ended_try){reply, t->is_in_doubt, t->noticed});
     dkv_transaction_move(t, NULL);
     dkv_transaction_del(replica, &t->task);

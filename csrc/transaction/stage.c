@@ -22,7 +22,8 @@ void dkv_attempt_load(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a
         dkv_map_get(&a->slots_by_token, dkv_pages_wanted(&a->workspace.pages, &n)->token);
     a->loads_until_ns = INT64_MAX;
     if (a->line->is_shared)
-        a->loads_until_ns = at->now_ns + dkv_ns_of_ms(replica->options.timing.attempt_ms);
+        a->loads_until_ns = at->now_ns + dkv_ns_of_ms(replica->options.timing.attempt_ms) +
+                            dkv_peers_margin_ns(replica->options.peers);
     a->workspace.err = dkv_workspace_load(replica, at, &a->workspace, pages_loaded);
     dkv_replica_task_wake(replica, &a->task, a->workspace.err ? at->now_ns : a->loads_until_ns);
 }

@@ -91,10 +91,12 @@
  *    meeting key merges into the shared one after a success, once nobody has needed it for 100 ms.
  * 26. A member whose deadline passes costs all others a run, or their attempt. In an overload, each
  *    attempt would have one. So the line refuses a transaction in the last quarter of its time, if
- *    that is too short for two attempts like the latest one.
+ *    that is too short for two attempts like the latest one. A busy node (member/busy.h) does so
+ *    in the last half. It also keeps the results of a run on guesses for longer (rule 3).
  * 27. A step that may travel in a bundle has a flag, and the replica to which it is forwarded then
  *    bundles it (coordinator/gather.h, rule 6). Rule 23 needs one bundle of this node: those of
  *    different sets are atomic at different moments.
+ * 28. While their coordinator is busy, scripts with a stem wait at their entry nodes (gate.c).
  */
 #ifndef DKV_TRANSACTION_TRANSACTION_H
 #define DKV_TRANSACTION_TRANSACTION_H

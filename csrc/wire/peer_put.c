@@ -473,6 +473,7 @@ static void fill_ping(const dkv_message *from, parts *to) {
     to->pong.write_err = from->pong.write_err;
     to->pong.first_use = from->pong.first_use;
     to->pong.pressure = from->pong.pressure;
+    to->pong.busy_ms = from->pong.busy_ms;
     to->message.pong = &to->pong;
 }
 

@@ -594,6 +594,8 @@ pytestmark = pytest.mark.release
         ("YIELD_ONE_BY_ONE", "test_queue_growth", "locked_queues_leave_the_shared_line_together"),
         ("STAY_APART", "test_queue_growth", "a_busy_queue_returns_to_the_shared_line"),
         ("RUN_TOO_LATE", "test_queue_growth", "an_overload_aborts_no_attempts"),
+        ("QUEUE_TOO_LONG", "test_busy", "an_overloaded_gate_answers_in_time"),
+        ("BUSY_IS_SLOW", "test_busy", "the_only_busy_node_is_not_slow"),
         ("ONE_JOB_PER_RUN", "test_queue_growth", "a_burst_that_is_retried_needs_few_runs"),
         ("TRUST_MEMO", "test_queue_growth", "a_memo_is_no_read"),
         (

@@ -7,6 +7,7 @@
 #include "base/err.h"
 #include "coordinator/lease/leases.h"
 #include "coordinator/request/internal.h"
+#include "member/busy.h"
 
 #define PAUSE_MS 1000u /* rule 11 */
 #define DOUBLINGS_MAX 3u
@@ -131,6 +132,7 @@ static void leave_behind(dkv_replica *replica, const dkv_moment *at, uint16_t me
 void dkv_grants_note_confirmed(dkv_replica *replica, const dkv_moment *at, uint16_t member,
                                int64_t in_time_ns, bool is_brief) {
     grant *g = &replica->coordinator->grants.to[member];
+    in_time_ns += dkv_peers_busy_margin_ns(replica->options.peers, member);
     if (at->now_ns > in_time_ns) {
         if (DKV_PLANTED(AWAIT_SLOW)) return;
         bool is_new_delay = in_time_ns > g->counted_ns;
@@ -149,6 +151,7 @@ void dkv_grants_note_confirmed(dkv_replica *replica, const dkv_moment *at, uint1
 int64_t dkv_grants_patient_until(dkv_replica *replica, const dkv_moment *at, uint16_t member,
                                  int64_t in_time_ns) {
     grant *g = &replica->coordinator->grants.to[member];
+    in_time_ns += dkv_peers_busy_margin_ns(replica->options.peers, member);
     int64_t left_ns = dkv_ns_of_ms(DKV_REVOKE_MS) - g->delay_ns;
     int64_t until_ns = in_time_ns + (left_ns > 0 ? left_ns : 0);
     if (at->now_ns < until_ns && !dkv_grants_is_slow(replica, at, member)) return until_ns;

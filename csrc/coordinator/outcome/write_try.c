@@ -23,6 +23,10 @@ static bool may_leave(const dkv_replica *replica, const dkv_moment *at, const wr
     int64_t age_ns = at->now_ns - w->r.to.begun_ns;
     if (!dkv_op_writes(w->r.op)) return age_ns < dkv_ns_of_ms(DKV_BEGIN_MS);
     if (!w->update->gives_tickets) return dkv_ticket_is_short(asked->ticket);
+    /* A busy home would refuse a short ticket as too late. */
+    if (dkv_peers_busy_margin_ns(replica->options.peers, w->r.list[w->forwarding.place]) >=
+        dkv_ns_of_ms(DKV_SHORT_FENCE_MS))
+        return false;
     return (asked->waits_long || (asked->is_plain && asked->awaits_all)) &&
            age_ns < dkv_ns_of_ms(DKV_SHORT_FENCE_MS) &&
            w->update->short_tickets < SHORT_TICKETS_MAX &&

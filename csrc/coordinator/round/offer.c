@@ -8,6 +8,7 @@
 #include "coordinator/round/bases.h"
 #include "coordinator/round/round.h"
 #include "heal/horizon.h"
+#include "member/stalls.h"
 
 #define ALL_THREE 7u    /* a mask of places */
 #define PAUSE_MS 10000u /* rule 6 */
@@ -68,6 +69,7 @@ static bool may_offer_to(dkv_replica *replica, const dkv_moment *at, const uint1
 }
 
 void dkv_offers_pause(dkv_replica *replica, const dkv_moment *at) {
+    if (dkv_peers_has_just_resumed(replica->options.peers, at)) return; /* no peer is to blame */
     replica->coordinator->offers_ns = at->now_ns + dkv_ns_of_ms(PAUSE_MS);
 }
 

@@ -5,7 +5,7 @@
  * b. One that only reads begins again.
  * c. A seal, or a step with a hasty callee, ends as unknown. Its sender recovers as from a crash.
  *    So does a step that this node has passed on to a peer which the sender already avoids,
- *    and one with `goes_near`, which only hasty callees send.
+ *    and one with `goes_near`, whose sender has time for another attempt.
  * d. All others stay. So do long requests and later tries, because the work itself may be what
  *    silences a node. */
 #include "base/err.h"
