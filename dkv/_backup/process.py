@@ -290,9 +290,10 @@ class Process:
         writer = Writer(chain, self._job, self._check_stop)
         if writer.history.size:
             raise rival(chain)
-        self._chains()  # raises if the archive has vanished
+        writer.begins_archive = not self._chains()  # raises if the archive has vanished
         self._highest = chain.number
-        self._target.make(chain.folder)
+        if not writer.begins_archive:
+            self._target.make(chain.folder)
         log.info("copying all keys to %s/%s", self._target, chain.folder)
         return writer
 

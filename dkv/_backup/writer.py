@@ -83,6 +83,9 @@ class Writer:
         self.due = 0.0
         """When the next round should begin, by `time.monotonic`."""
 
+        self.begins_archive = False
+        """Whether the first upload makes the folder, so that a refused backup leaves nothing."""
+
         self._pace = Pace(job.every_s)
         self.steps, self._previous, self._state = 0, "", ""
         self._trusts_target = False
@@ -246,6 +249,9 @@ class Writer:
         path = f"{self.chain.folder}/{name}"
         while True:
             try:
+                if self.begins_archive:
+                    self.chain.target.make(self.chain.folder)
+                    self.begins_archive = False
                 try:
                     self.chain.target.create(path, content)
                 except FileExistsError:

@@ -65,7 +65,7 @@ BUGS = {
         "inspection",
         "chain.require(step.files(), sizes)",
         "pass",
-        "every_offered_moment",
+        "stray_file",
     ),
     "a stray file hides a lost one": (
         "inspection",
@@ -73,7 +73,7 @@ BUGS = {
         "0 not in",
         "stray_file",
     ),
-    "a run forgets the retention": ("options", " or recorded.keep_s", "", "every_offered_moment"),
+    "a run forgets the retention": ("options", " or recorded.keep_s", "", "explicit_option"),
     "a rival's list counts": ("writer", "read(path) != content", "read(path) is None", "a_race"),
     "functions of another time": ("writer", "!= before", "is None", "functions_change"),
     "a rewind ignores --match": (
