@@ -10,6 +10,7 @@
 #include "base/err.h"
 #include "client/client.h"
 #include "rejoin.h"
+#include "ring/map_change.h"
 #include "server/server.h"
 
 #define TIMEOUT_MS 2000u
@@ -152,15 +153,22 @@ static int check_stored(const dkv_config *config, const dkv_host_options *option
     return err || !config->join ? err : check_cluster(config->join, options, stored, log);
 }
 
-/* A node that has stored the last step of its removal has handed over all keys. But the change may
- * still wait for it, so it gives up its store only if a member says that the removal is over. After
- * a recovery, the store may have the last copies of some keys. */
+/* Whether the member has handed over all its keys, or is so new that its change can be cancelled
+ * without it. */
+static bool may_have_left(const dkv_cluster_map *map, const dkv_member *member) {
+    if (member->lost) return false;
+    if (map->move == DKV_MOVE_ENDS) return member->leaves;
+    return dkv_cluster_map_find(dkv_map_for_reads(map), member->id) < 0;
+}
+
+/* The change may still wait for such a node, so it gives up its store only if a member says that it
+ * has left. The store may have the last copies of some keys after a recovery, or if it was being
+ * filled: then the node may have been declared lost in the next step. */
 static int clear_if_left(const dkv_config *config, const dkv_host_options *options,
                          const dkv_cluster_map *stored, const dkv_log *log) {
     char why[DKV_DETAIL_MAX];
     int self = dkv_cluster_map_find(stored, options->id);
-    const dkv_member *member = &stored->members[self];
-    if (stored->move != DKV_MOVE_ENDS || !member->leaves || member->lost) return DKV_OK;
+    if (!may_have_left(stored, &stored->members[self])) return DKV_OK;
     dkv_cluster_map *map;
     dkv_seeds seeds = dkv_rejoin_seeds(stored, options->id);
     int err = ask(seeds.text, options, TIMEOUT_MS, &map, why);
@@ -168,9 +176,9 @@ static int clear_if_left(const dkv_config *config, const dkv_host_options *optio
     if (err) return DKV_OK;
     if (dkv_cluster_map_same_cluster(map, stored) && map->epoch > stored->epoch &&
         dkv_cluster_map_find(map, options->id) != self) {
-        bool was_recovered = map->epoch >> 32 > stored->epoch >> 32;
+        bool keeps = stored->move == DKV_MOVE_FILLS || map->epoch >> 32 > stored->epoch >> 32;
         seeds = dkv_rejoin_seeds(map, options->id);
-        err = dkv_rejoin_begin(options->data_dir, &seeds, was_recovered, log);
+        err = dkv_rejoin_begin(options->data_dir, &seeds, keeps, log);
     }
     dkv_cluster_map_del(map);
     return err;

@@ -107,7 +107,7 @@ static void leave(dkv_node *node, const dkv_moment *at, const dkv_cluster_map *m
               "node had is still in its data directory; to use the machine again, start it with an "
               "empty directory and --join"
             : "this node has left the cluster, and its keys are on other nodes: if you start it "
-              "again, it deletes its data and waits to be added");
+              "again, it gives up its data and waits to be added");
 }
 
 bool dkv_change_stop_if_lost(dkv_node *node, const dkv_moment *at) {

@@ -164,3 +164,21 @@ def test_a_node_that_has_left_joins_again_without_its_old_keys(nodes, tmp_path, 
             client.plan(add=nodes.members(id)).apply()
     node.await_log("0 records (new)", "all keys are where they belong")
     nodes.check(id, kept)
+
+
+@pytest.mark.slow
+def test_a_new_node_keeps_its_store_until_its_change_is_cancelled(nodes):
+    nodes.found(1)
+    with nodes.connect("n1") as client:
+        node = nodes.start("n2", joins="n1")
+        with pytest.raises(dkv.Error, match="goes on"):
+            client.plan(add=nodes.members("n2", "n3")).apply(timeout=1)
+        node.await_log("listening")
+        assert node.stop(signal.SIGTERM) == 0
+        node = nodes.start("n2", joins="n1")
+        assert "(new)" not in node.await_log("listening")
+        client.cancel_change()
+        assert node.process.wait(PATIENCE_S) == 0
+        nodes.start("n2", joins="n1").await_log("waits to join")
+        client.plan(add=nodes.members("n2")).apply()
+    nodes.check("n2")
