@@ -4,6 +4,7 @@ import contextlib
 import os
 import subprocess
 import sys
+from concurrent.futures import ThreadPoolExecutor
 
 import portable_site
 import pytest
@@ -13,6 +14,7 @@ from pods import NameServer, Pod, forward, programs
 from processes import wait_for_success
 
 import dkv
+import dkv.backup
 from dkv import node_program
 
 CONNECT = "client = dkv.connect(seed := {!r}, timeout=20)"  # a silent name server takes 60 s
@@ -98,6 +100,10 @@ def run_commands(seed, portable):
         run("import", file, "--restore")
         assert run("get", "key7") == seed
         run("status")
+    with dkv.connect(seed, timeout=20) as client:  # this opens a client of the other database
+        dkv.backup.import_file(client, file, database=1)
+    with dkv.connect(seed, timeout=20, database=1) as client:
+        assert client.get("key7") == seed.encode()
 
 
 def new_address(network, portable, tls, replication="3"):
@@ -187,6 +193,20 @@ def two_containers(network, portable):
             assert first.keys() == []
 
 
+def single_node_grows(network, portable):
+    """Its clients came through a forwarded port, which now leads to only one of the nodes."""
+    with pods(network, 1, host="10.0.0.{}") as (n1,), programs(portable) as run:
+        forward(27001, n1.ip, 7001)
+        run(CONNECT.format("127.0.0.1:27001") + USE)
+        with dkv.connect("10.0.0.1:7001", timeout=20) as client:
+            change = client.plan(add=dkv.Member("n2", "10.0.0.2:7001"))
+            with ThreadPoolExecutor(1) as thread:
+                applied = thread.submit(change.apply)
+                with Pod(network, "10.0.0.2", ID="n2", JOIN="10.0.0.1:7001"):
+                    applied.result()
+                    run(USE + "assert len(client.nodes) == 2")
+
+
 def tunnel(network, portable, tls, host, port):
     """One forwarded port leads to four nodes with two copies. The client finds no other."""
     NameServer(network, {})
@@ -245,6 +265,7 @@ def case(tier, function, *arguments):
         case("release", dns_is_down, "fails"),
         case("release", dns_catches_up),
         case("long", two_containers),
+        case("release", single_node_grows),
         case("long", tunnel, "tls", "n{}.test", "7001"),
         case("release", same_ports_as_here),
         case("release", tunnel, "", "10.0.0.{}", "8001"),
