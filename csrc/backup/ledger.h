@@ -8,8 +8,8 @@
  *     page_ids    for each page: token 8, id 8
  *     records
  *     pages       for each page: token 8, id 8, length 4, bytes
- *     labels      for each entry: expiry time in seconds since 1970 or 0 (4), database plus one
- * (1). They are zero for a deletion, and archives of 0.5.0 have none
+ *     labels      for each entry: expiry time in seconds since 1970 or 0 (4), database plus
+ *                 one (1). They are zero for a deletion, and archives of 0.5.0 have none
  *
  * 1. The later entry wins, whatever the versions: an import can bring an older one back.
  * 2. A page or root comes only after all pages below it. So any beginning of a series of batches is

@@ -77,6 +77,8 @@
  *                     DKV.PURGE (coordinator/cleanup/expirer.h); DKV.VOID (value/void.h)
  *                     maps with teams, whose replicas take turns as owners (ring/teams.h)
  *                     stems (transaction/meeting_key.c); `may_bundle` and `goes_near` in steps
+ *                     Pong.busy_ms (member/busy.h); READ_TIMES and its reply (node/read_times.h)
+ *                     pledges (heal/pledge.h); a cancelled change goes straight to ENDS
  *
  * The level of a released version is closed: only the highest level can grow, until its release.
  *
@@ -169,7 +171,6 @@ typedef enum dkv_feature {
     DKV_FEATURE_STEMS = 6,       /* as meeting keys */
     DKV_FEATURE_GUEST_STEPS = 6, /* forwarded steps in bundles */
     DKV_FEATURE_FAREWELLS = 6,   /* of nodes that leave the cluster */
-    DKV_FEATURE_ORIGINS = 6,     /* of stores */
     DKV_FEATURE_MOVED_USES = 6,
 } dkv_feature;
 

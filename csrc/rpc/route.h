@@ -13,8 +13,8 @@
  *    then belong to another program here, so it is tried only after the detour has failed.
  * 5. A session with a detour is replaced when it is idle and a minute old: the direct way may work
  *    by then.
- * 6. A detour takes several round trips, and a listing makes hundreds of calls. So its connection
- * is kept for the next call, unless the client has ever reached the member directly.
+ * 6. A detour takes several round trips, and a listing makes hundreds of calls. So its
+ *    connection is kept for the next call, unless the client has ever reached the member directly.
  * 7. If the client depends on gateways, and one cannot reach the member, the connection fails at
  *    once. The direct attempt would probably only time out.
  *
