@@ -197,10 +197,12 @@ class Chain:
             head, entries, page_ids, labels = files.decode_list(data)
         return Step(head, files.checksum(data), len(data), entries, page_ids, labels)
 
-    def steps(self, progress: Progress = no_progress) -> Iterator[Step]:
+    def steps(self, progress: Progress = no_progress, *, skims: bool = False) -> Iterator[Step]:
         """All steps in order. Raises `DamageError` after the last good one.
 
         Listing a long chain is slow, so this looks only for the data files after the last pack.
+        With `skims`, most packed steps after the first moment repeat an earlier step's `head`, and
+        damage may show one step late.
         """
         packs = self.packs()
         packed = self.last_step(packs)
@@ -209,8 +211,13 @@ class Chain:
         names = enumerate(map(list_name, range(1, last + 1)), 1)
         wanted = [(number, name, sizes.get(name, UNLISTED)) for number, name in names]
         fetched = self.read_many(self._from_packs("lists", packs, wanted))
-        previous, whole_ms = "", 0
+        previous, whole_ms, head = "", 0, None
         for (number, name, _), data in zip(wanted, fetched, strict=True):
+            may_skim = skims and whole_ms and number < packed and number % SPAN
+            if may_skim and head and data and (sections := files.skim_list(data, previous)):
+                previous = files.checksum(data)
+                yield Step(head, previous, len(data), *sections)
+                continue
             step = self.decoded(name, data, whole_ms)
             head = step.head
             if (head.chain, head.step, head.previous) != (self.number, number, previous):

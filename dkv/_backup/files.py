@@ -146,6 +146,22 @@ def decode_list(data: bytes) -> tuple[Head, bytes, bytes, bytes]:
         raise ValueError("has a malformed header") from None
 
 
+def skim_list(data: bytes, previous: str) -> tuple[bytes, bytes, bytes] | None:
+    """A list's entries, page ids and labels, without the cost of decoding its header.
+
+    None unless it follows `previous`, has notes and changes no state. Only the next list's
+    `previous` shows that it is undamaged.
+    """
+    try:
+        _, _, line, packed = data.split(b"\n", 3)
+        entries, page_ids, third = unpack(packed)
+    except ValueError:
+        return None
+    if third and b'"previous":"%s"' % previous.encode() in line and b'"state_sha256":""' in line:
+        return entries, page_ids, third.partition(b"\n")[2]
+    return None
+
+
 def encode_pack(members: dict[str, bytes]) -> bytes:
     """Takes the names and contents of small files."""
     index = json.dumps({name: len(content) for name, content in members.items()})

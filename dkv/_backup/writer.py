@@ -95,10 +95,11 @@ class Writer:
         self.has_labels = True
         """False if 0.5.0 has written keys to the chain."""
 
-        for step in chain.steps(progress):
+        for step in chain.steps(progress, skims=True):
             self.ledger.apply(step.entries, step.page_ids, step.labels)
             self.has_labels &= bool(step.labels or not step.entries)
-            self._advance(step)
+            if step.head.step > self.steps:
+                self._advance(step)
         self._witness = self.steps, self._previous
 
     def _advance(self, step: Step) -> None:
@@ -108,7 +109,7 @@ class Writer:
         self.steps, self._previous = head.step, step.checksum
         self._state = head.state_sha256 or self._state
         self._follows_ms = head.notes.follows_ms or self._follows_ms
-        self._tally = files.tally([head.data], self._tally)
+        self._tally = head.notes.tally or files.tally([head.data], self._tally)
         self.history = head.history._replace(size=head.history.size + step.size)
 
     def succeed(self, former: History, lost_ms: int = 0, ledger: Ledger | None = None) -> None:

@@ -3,7 +3,7 @@
 import os
 
 import pytest
-from archives import chains, flip_a_bit, moments, new_key, running, save, strings
+from archives import chains, flip_a_bit, moments, new_key, running, save, step_files, strings
 from processes import wait_until
 
 from dkv import backup
@@ -28,6 +28,7 @@ def test_readers_and_a_new_process_take_packs_instead_of_small_files(client, url
     reads.clear()
     save(client, url)
     assert "chain-00000001/0000000003.list" not in reads
+    assert chains(url) == [1] and not [*url.glob("*/0000000010*.data")]  # its ledger was complete
 
 
 @pytest.mark.slow
@@ -49,6 +50,14 @@ def test_packs_are_only_copies_and_go_with_their_chain(client, url, damage):
     assert (chains(url), {*url.glob("*/pack-*")}) == ([1], packs)
     moments(client, url, 2, keep=0.001)
     assert not (url / "chain-00000001").exists()
+
+
+@pytest.mark.slow
+def test_a_lost_file_is_noticed_despite_its_pack(client, url):
+    moments(client, url, SPAN)
+    step_files(url, 3)["data"].unlink()
+    save(client, url)
+    assert chains(url) == [1, 2]
 
 
 @pytest.mark.slow

@@ -61,11 +61,11 @@ BUGS = {
         "reaches_back_far_enough",
     ),
     "a damaged successor counts": ("retention", "chain.check(progress)", "pass", "whole_chain"),
-    "only the base is watched": (
+    "a pack hides a lost file": (
         "inspection",
         "chain.require(step.files(), sizes)",
         "pass",
-        "stray_file",
+        "despite_its_pack",
     ),
     "a stray file hides a lost one": (
         "inspection",
