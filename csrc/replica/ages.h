@@ -38,7 +38,7 @@ typedef struct dkv_ages {
     uint8_t database;
     bool lacks_ends;                 /* some keys with a time to live may have no row */
     bool is_filling;                 /* a pass adds these (coordinator/cleanup/victims.h) */
-    bool awaits_reads;               /* earlier reads are on their way (node/read_times.h) */
+    bool awaits_reads;               /* earlier reads are being fetched (node/read_times.h) */
     uint64_t salt;                   /* so that clients cannot choose keys that collide */
     uint64_t len, cap;               /* of all shards */
     dkv_usage expiring;              /* the rows with `end_s`, and their bytes */
