@@ -92,7 +92,10 @@ static void a_move_waits_and_leaves_room_for_clients(void) {
 
 static void so_it_does_in_an_index_and_can_be_cancelled(void) {
     begin(6, 0, STRINGS);
-    dkv_world_limit_index(world, 0, (uint64_t)N_VALUES * 40);
+    /* An index grows by whole leaves, so the margin must have room for several. */
+    for (unsigned key = 100; key < 6100; key++)
+        CHECK(!run_op(DKV_OP_PUT, key, 1, DKV_LEVEL_ALL)->err);
+    dkv_world_limit_index(world, 0, 230000);
     begin_change(3, 0);
     check_waits();
     change(0, NULL);
