@@ -64,7 +64,7 @@ def test_the_doctor_leads_to_teams_that_survive_a_restart(tmp_path, monkeypatch)
             plan = client.plan(regroup=True)
             # The shares hardly change, but the estimate counts all that a node receives.
             assert plan.seconds >= plan.bytes / 6 / client.status()["n1"].repair_speed
-        assert "`dkv plan regroup`" in command(cluster, *doctor.split())[1]
+        assert "`dkv plan regroup --connect" in command(cluster, *doctor.split())[1]
         said = run(cluster, "plan regroup")
         assert re.match(r"4\d\.\d % of all replicas move.*has 2 teams.*extra disk space", said)
         run(cluster, "apply")
