@@ -9,6 +9,7 @@
 #include "coordinator/outcome/doubt.h"
 #include "coordinator/outcome/patience.h"
 #include "model/retry.h"
+#include "node/departure.h"
 #include "value/transaction.h"
 
 #define US 1000LL
@@ -218,6 +219,14 @@ static bool ends_wait_for_restart(const dkv_sim_op *op) {
     return op->result.restarting && left_ns <= dkv_ns_of_ms(DKV_RETRY_LAST_MS + DKV_RETRY_MAX_MS);
 }
 
+/* Whether the last node that the client could reach is leaving, and has refused to begin the
+ * request. A real client finds its connection closed, and goes elsewhere. */
+static bool was_sent_away(const dkv_world *world, const dkv_sim_op *op) {
+    const dkv_sim_attempt *last = last_visit(world, op);
+    const dkv_node *node = dkv_world_node(world, last->node);
+    return op->via != DKV_SIM_ANY && last->result.restarting && node && dkv_node_departs(node);
+}
+
 static dkv_excuse find_cause(const dkv_outcomes *o, const dkv_check *check, const dkv_world *world,
                              const dkv_followed *one) {
     const dkv_failures *f = &o->failures;
@@ -229,6 +238,7 @@ static dkv_excuse find_cause(const dkv_outcomes *o, const dkv_check *check, cons
     if (o->alone_ns[last->node] >= last->sent_ns) return DKV_EXCUSE_FAILED_ENTRY;
     if ((had_time ? f->unsound_ns : f->faulty_ns)[last->node] >= last->sent_ns)
         return DKV_EXCUSE_FAILED_ENTRY;
+    if (!is_unknown && was_sent_away(world, op)) return DKV_EXCUSE_FAILED_ENTRY;
     if (!is_unknown && f->node_ns[last->node] >= last->sent_ns) return DKV_EXCUSE_FAILED_ENTRY;
     uint32_t nodes = one->nodes | concerned_nodes(world, op) | 1u << last->node;
     const dkv_sim_attempt *tried = try_of(world, last);
