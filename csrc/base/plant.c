@@ -60,6 +60,7 @@
     X(FORGET_TOO_EARLY)     /* former replicas forget records that new ones lack */                \
     X(JOIN_TOO_EARLY)       /* a new replica compares its records with one former replica only */  \
     X(WRITE_FORMER)         /* writes do not wait for new replicas */                              \
+    X(NEW_MEMBER_DOWN)      /* a member that was tried before its start stays DOWN */              \
     X(KEEP_SURPLUS)         /* records of keys that have moved away return after a crash */        \
     X(NEVER_COMPACT)        /* the space of keys that have moved away stays in use */              \
     X(MOVE_INTO_MARGIN)     /* a move fills the store of a new replica */                          \

@@ -62,6 +62,41 @@ static void they_wait_for_the_new_node(void) {
     dkv_world_del(world);
 }
 
+static void on_subscribed(void *user, uint32_t id, const dkv_reply *reply) {
+    (void)user, (void)id;
+    CHECK(!reply->err);
+}
+
+/* n2 tries n3 before that has started, and the driver reaches it sooner than n2 does. */
+static void a_late_new_node_does_not_count_as_dead(void) {
+    dkv_world *world = new_world(3, 2);
+    dkv_cluster_map *map;
+    char why[DKV_DETAIL_MAX];
+    CHECK(dkv_cluster_map_clone(dkv_world_map(world), &map) == DKV_OK);
+    map->epoch++;
+    map->replication = 3;
+    CHECK(dkv_cluster_map_add(map, &(dkv_member){.id = "n3"}) == DKV_OK);
+    CHECK(dkv_world_change(world, 0, map, why) == DKV_OK);
+    CHECK(dkv_world_run_for(world, 100 * MS) == DKV_OK);
+    dkv_world_observe(world, &(dkv_sim_observer){.broadcast_ended = on_subscribed});
+    CHECK(dkv_world_broadcast(world, 1, 1, NULL));
+    CHECK(dkv_world_run_for(world, 3000 * MS) == DKV_OK);
+    const dkv_node *second = dkv_world_node(world, 1);
+    CHECK(dkv_node_reach(second, 2) == DKV_REACH_DOWN);
+    dkv_world_cut(world, 1, 2);
+    dkv_world_cut(world, 2, 1);
+    CHECK(dkv_world_start(world, 2) == DKV_OK);
+    for (unsigned ms = 0; dkv_node_map(second)->move != DKV_MOVE_FILLS; ms++) {
+        CHECK(ms < 10000 && dkv_world_run_for(world, MS) == DKV_OK);
+    }
+    CHECK(dkv_node_reach(second, 2) != DKV_REACH_DOWN);
+    dkv_world_heal(world);
+    CHECK(dkv_world_run_for(world, 5000 * MS) == DKV_OK);
+    CHECK(dkv_world_map(world)->move == DKV_MOVE_NONE && !put(world, 1, DKV_LEVEL_ALL, 0)->err);
+    dkv_cluster_map_del(map);
+    dkv_world_del(world);
+}
+
 /* Only the node that an operator asks must have lost contact with a member to declare it lost. The
  * change does not wait for this member, so it may go on writing under the former map, and the new
  * replica would miss these writes. */
@@ -129,6 +164,7 @@ static void an_outcome_stays_known_when_its_key_moves(void) {
 
 static const check_test tests[] = {
     CHECK_TEST(an_outcome_stays_known_when_its_key_moves),
+    CHECK_TEST(a_late_new_node_does_not_count_as_dead),
     CHECK_TEST(they_wait_for_the_new_node),
     CHECK_TEST(a_member_that_was_declared_lost_cannot_write),
 };
