@@ -6,7 +6,7 @@ A failure can be repeated with, for example:
 """
 
 import pytest
-from fault_matrix import changes
+from fault_matrix import changes, own_node
 from fault_matrix.change_work import ChangeLoad
 from fault_matrix.run import run
 
@@ -25,3 +25,10 @@ def test_clients_of_all_nodes_get_no_error_and_lose_nothing(tmp_path, change, te
     with changes.running(change, teams, hash_mb, tmp_path) as store:
         record = run(store, before_s=0, during_s=0, after_s=1, load_type=ChangeLoad)
     assert not record.findings, "\n".join(record.lines())
+
+
+@pytest.mark.release
+def test_a_celery_worker_outlasts_the_replacement_of_its_node(tmp_path):
+    with changes.running("replace", False, 0, tmp_path / "nodes") as store:
+        (celery,) = own_node.run(store, ["Celery"], tmp_path, during_s=1)
+    assert not celery.has_failed, f"lost {celery.lost}\n{celery.log()}"

@@ -9,6 +9,7 @@ from typing import NamedTuple
 import redis
 
 import dkv
+from dkv.cli import library_settings
 from dkv.plan import changed_ring, wait
 from fault_matrix.work import CACHE_DATABASE, POLL_S
 
@@ -69,6 +70,10 @@ class ChangingNodes:
         """Where a client goes when this address has closed its connection. None: it must not."""
         leaves = self._has_begun and address in map(self._addresses.get, self.leaving)
         return self.address(self._substitute) if leaves else None
+
+    @property
+    def sentinels(self):
+        return library_settings.sentinels(self.cluster.ring)
 
     def crashed(self):
         staying = (node for node in self.entries if node not in self.leaving)
@@ -145,4 +150,5 @@ def running(name, teams, hash_mb, directory=None):
     ) as cluster:
         with cluster.client(timeout=ChangingNodes.timeout_s) as client:
             client.set_cache(CACHE_DATABASE, "32MiB")
+            client.plan(weights={"n1": 2})  # its imports would hold up the clients' threads
         yield ChangingNodes(cluster, change, hash_mb)
