@@ -3,7 +3,9 @@
 #include <string.h>
 
 #include "base/err.h"
+#include "ring/balance.h"
 #include "ring/team_plan.h"
+#include "ring/teams.h"
 #include "sim/state.h"
 
 static void set_defaults(dkv_world_options *options) {
@@ -13,6 +15,13 @@ static void set_defaults(dkv_world_options *options) {
     if (!options->loop_max_us) options->loop_max_us = 20;
     if (!options->hedge_ms) options->hedge_ms = 40;
     if (!options->interval_ms) options->interval_ms = 100;
+}
+
+/* Like every real plan, it ends with the balancing. */
+static int form_teams(dkv_cluster_map *map, uint8_t tokens) {
+    static const uint32_t no_new_tokens[DKV_MEMBERS_MAX];
+    int err = dkv_teams_plan(map, (dkv_team_options){.tokens = tokens});
+    return err || !dkv_map_has_teams(map) ? err : dkv_balance(map, no_new_tokens);
 }
 
 /* The first cluster map has the numbers of the machines. */
@@ -25,9 +34,7 @@ static int make_ring(dkv_world *world, const dkv_world_options *options) {
         const char *id = world->map->members[world->map->n_members - 1 - i].id;
         dkv_cluster_map_remove(cluster, id);
     }
-    if (options->begins_in_teams) {
-        err = dkv_teams_plan(cluster, (dkv_team_options){.tokens = options->team_tokens});
-    }
+    if (options->begins_in_teams) err = form_teams(cluster, options->team_tokens);
     if (!err) err = dkv_ring_new(cluster, &world->first_ring);
     world->ring = world->first_ring;
     dkv_cluster_map_del(cluster);

@@ -83,7 +83,7 @@
     X(JOINS_EARLY,                                                                                 \
       "a new replica is complete only when it has what each former replica had confirmed")         \
     X(TWO_MAPS, "nodes with the same epoch have the same cluster map")                             \
-    X(WRONG_TEAM, "with N zones or more, the members of a team are in different ones")             \
+    X(WRONG_TEAM, "a team shares its tokens, and is spread over the zones if there are enough")    \
     X(SERVES_OLD, "a node that was away serves no old value, and says when it has caught up")      \
     X(ABOVE_LEVEL, "no node receives or stores anything that its release does not support")        \
     X(WRONG_LEVEL, "only `finish` raises the feature level, and ends the chance to go back")       \

@@ -8,6 +8,7 @@
 #include "campaign/checks/check_state.h"
 #include "ring/domains.h"
 #include "ring/map_change.h"
+#include "ring/roster.h"
 #include "ring/teams.h"
 #include "value/transaction.h"
 
@@ -247,6 +248,12 @@ bool dkv_check_maps(dkv_check *check, const dkv_world *world, dkv_violation *out
     for (uint16_t i = 0; i < dkv_world_machines(world)->n_numbers; i++) {
         const dkv_node *node = dkv_world_node(world, i);
         const dkv_cluster_map *map = node ? dkv_node_map(node) : NULL;
+        /* Nodes check the later maps themselves, and a loss may break their teams. */
+        if (map && map->epoch == 1 && !check->epochs[i] &&
+            dkv_teams_check(map) == DKV_ERR_INVALID) {
+            return dkv_check_fail(out, DKV_RULE_WRONG_TEAM, DKV_CHECK_NO_OP, DKV_CHECK_NO_OP,
+                                  "the first map breaks the rules of teams");
+        }
         if (map && map->epoch > check->epochs[i]) check->epochs[i] = map->epoch;
         if (!map || (latest && map->epoch < latest->epoch)) continue;
         if (latest && map->epoch == latest->epoch &&

@@ -167,6 +167,7 @@ void dkv_drills_reserve(dkv_drill *s);
 void dkv_drills_sets(dkv_drill *s);
 void dkv_drills_settings(dkv_drill *s);
 void dkv_drills_sizes(dkv_drill *s);
+void dkv_drills_spread(dkv_drill *s);
 void dkv_drills_suspicion(dkv_drill *s);
 void dkv_drills_tracking(dkv_drill *s);
 

@@ -20,6 +20,7 @@ static const struct {
     {DKV_PART_HEAVY, dkv_drills_heavy},
     {DKV_PART_QUEUES, dkv_drills_reserve},
     {DKV_PART_QUEUES, dkv_drills_jobs},
+    {DKV_PART_TRANSACTIONS, dkv_drills_spread},
     {DKV_PART_NOTIFICATION_DRILLS, dkv_drills_notifications},
     {DKV_PART_EXPIRY_DRILLS, dkv_drills_expired},
     {DKV_PART_TRACKING_DRILLS, dkv_drills_tracking},
