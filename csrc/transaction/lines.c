@@ -8,6 +8,7 @@
 #include "coordinator/outcome/retry.h"
 #include "model/footprint.h"
 #include "replica/touches.h"
+#include "transaction/gate_state.h"
 #include "transaction/internal.h"
 #include "value/request.h"
 
