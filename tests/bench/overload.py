@@ -35,6 +35,7 @@ SHARE_MIN = 0.7  # of the capacity, which must succeed then
 RECOVERY_MAX_S = 5
 TIMEOUT_S = 2
 STALL_S = 3
+SETTLE_S = 4  # after the nodes have suddenly become weak
 SAMPLE_S = 0.5
 WARM_TURNS = 8  # operations per client at full speed, while links and connections open
 PATIENCE_S = 15  # for a recovery, or the warm-up
@@ -172,7 +173,7 @@ def stall(pids: list[int]) -> None:
 
 def run_phases(clients: Clients, pids: list[int]) -> tuple[float, ...]:
     """The figures of a `Result`. The clients already saturate the nodes."""
-    clients.watch(1)
+    clients.watch(SETTLE_S)
     capacity = clients.watch(3).succeeded
     if not capacity:
         raise RuntimeError("the cluster serves no requests")
