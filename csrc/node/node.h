@@ -182,6 +182,9 @@ bool dkv_node_refuses_ticket(const dkv_node *node, const dkv_request *request);
  */
 bool dkv_node_ails(const dkv_node *node, int64_t now_ns);
 
+/* Whether the node holds back the scripts of a busy queue by itself (transaction/gate.c). */
+bool dkv_node_has_gates(const dkv_node *node);
+
 /* Its copy of the cluster's settings. Borrows. */
 const dkv_settings_copy *dkv_node_settings(const dkv_node *node);
 

@@ -8,6 +8,7 @@
 #include "node/settings.h"
 #include "replica/given_time.h"
 #include "transaction/heavy.h"
+#include "transaction/transaction.h"
 #include "watch/follower.h"
 
 const dkv_cluster_map *dkv_node_map(const dkv_node *node) {
@@ -34,6 +35,10 @@ bool dkv_node_ails(const dkv_node *node, int64_t now_ns) {
     dkv_moment at = {.now_ns = now_ns};
     return dkv_node_takes_marked(node) && (dkv_meeting_is_slow_here(node->replica, &at) ||
                                            dkv_peers_are_all_silent(node->peers, &at));
+}
+
+bool dkv_node_has_gates(const dkv_node *node) {
+    return dkv_gates_exist(node->replica);
 }
 
 uint64_t dkv_node_time(const dkv_node *node, int64_t now_ns, uint64_t wall_ms) {

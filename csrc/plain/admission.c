@@ -9,7 +9,8 @@
  * 4. A pipeline is never refused. Overdue connections get one turn in OVERDUE_TURN, and so does the
  *    rest of a pipeline that has had a turn.
  * 5. A client that disconnects leaves the line, and requests.c drops its writes if they are late.
- */
+ * 6. Transactions do not count while the node holds scripts back at a gate (transaction/gate.c).
+ *    The two waits would add up to a timeout. */
 #include "base/err.h"
 #include "plain/plain.h"
 
@@ -99,10 +100,12 @@ dkv_plain_connection *dkv_plain_admit(dkv_plain *plain) {
 
 /* ---- what becomes of writes ---- */
 
-void dkv_plain_note_write(dkv_plain_connection *c) {
+bool dkv_plain_count_write(dkv_plain_connection *c, dkv_op op) {
+    if (op == DKV_OP_TRANSACTION && dkv_node_has_gates(c->plain->host->node)) return false;
     c->write_began_ns = c->plain->host->now_ns;
     dkv_throttle_begin(&c->plain->admission.throttle, c->write_began_ns);
     dkv_plain_check_timeout(c);
+    return true;
 }
 
 void dkv_plain_check_timeout(dkv_plain_connection *c) {

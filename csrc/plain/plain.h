@@ -457,8 +457,8 @@ int64_t dkv_plain_line_due_ns(const dkv_plain *plain);
 bool dkv_plain_may_admit(dkv_plain *plain);
 dkv_plain_connection *dkv_plain_admit(dkv_plain *plain);
 
-/* A write begins, or has its reply. */
-void dkv_plain_note_write(dkv_plain_connection *c);
+/* A write begins. If this returns true, call the next function with its reply. */
+bool dkv_plain_count_write(dkv_plain_connection *c, dkv_op op);
 void dkv_plain_note_write_end(dkv_plain_connection *c, int64_t began_ns, const dkv_reply *reply);
 
 /* Notices if the client has given up a write. Each connection counts once. */

@@ -10,6 +10,8 @@
 #define FETCHES (UINT64_C(1) << 62)     /* counted in fetches_due */
 #define IS_REMOTE (UINT64_C(1) << 61)   /* counted in fetchers.unanswered */
 #define PAYS (UINT64_C(1) << 60)        /* it is a pop, see redis/requests/policy.h */
+#define IS_ADMITTED (UINT64_C(1) << 59) /* counted by admission.c */
+#define OWN_BITS (IS_GATHERED | FETCHES | IS_REMOTE | PAYS | IS_ADMITTED)
 
 static void note_len(dkv_plain_connection *c, size_t len) {
     c->expected_len -= c->expected_len / 8;
@@ -48,14 +50,14 @@ static void on_reply(dkv_host *host, const dkv_running *request, const dkv_reply
     c->may_park = false; /* a pop is the only request of its connection */
     dkv_redis_policy_note_reply(&c->account, host->now_ns, request->id & PAYS, reply);
     if (request->id & IS_GATHERED) dkv_plain_group_answered(&c->plain->writers, request->began_ns);
-    if (request->id & IS_GATHERED) dkv_plain_note_write_end(c, request->began_ns, reply);
+    if (request->id & IS_ADMITTED) dkv_plain_note_write_end(c, request->began_ns, reply);
     if (request->id & IS_REMOTE) dkv_plain_group_answered(&c->plain->fetchers, request->began_ns);
     c->fetches_due -= (request->id & FETCHES) != 0;
     bool was_late = c->gives_up_ns && reply->err == DKV_ERR_DEADLINE;
     if (was_late || (reply->err && reply->restarting)) dkv_plain_give_up(c);
     if (!reply->pooled) note_len(c, reply->value.len);
     dkv_plain_activate(c);
-    pass_reply(c, request->id & ~(IS_GATHERED | FETCHES | IS_REMOTE | PAYS), request->op, reply);
+    pass_reply(c, request->id & ~OWN_BITS, request->op, reply);
 }
 
 static void note_waiting(const dkv_running *request) {
@@ -128,7 +130,7 @@ bool dkv_plain_submit(dkv_redis_session *s, uint64_t id, const dkv_request *aske
     c->may_park |= request.may_park;
     if (writes && !s->many && !request.may_park) {
         id |= IS_GATHERED;
-        dkv_plain_note_write(c);
+        if (dkv_plain_count_write(c, request.op)) id |= IS_ADMITTED;
         awaited = &plain->writers;
     } else if (is_remote && !fetches) {
         id |= IS_REMOTE;

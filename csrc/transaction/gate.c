@@ -101,3 +101,7 @@ bool dkv_gate_holds(dkv_replica *replica, const dkv_moment *at, dkv_transaction 
     dkv_transaction_move(t, &g->waiting);
     return true;
 }
+
+bool dkv_gates_exist(const dkv_replica *replica) {
+    return replica->transactions && replica->transactions->gates.len;
+}

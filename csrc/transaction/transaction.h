@@ -140,4 +140,7 @@ int dkv_leftovers_list_locks(dkv_replica *replica, dkv_buf *list);
 /* Shortens that list until a key still has the last lock in it, and returns that one, or NULL. */
 const dkv_unfinished *dkv_leftovers_last_lock(const dkv_replica *replica, dkv_buf *list);
 
+/* Whether scripts are passing a gate at this node (gate.c). */
+bool dkv_gates_exist(const dkv_replica *replica);
+
 #endif
