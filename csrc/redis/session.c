@@ -217,14 +217,21 @@ static void show_once(session *s, dkv_args args) {
 
 #define OVERLOADED "the node is overloaded; nothing was changed: try again later, or add nodes"
 
-/* Only a lone command is shed. Otherwise its pipeline would have a hole. */
+/* A write is shed only if nothing follows it, and its pipeline has not written. Otherwise the
+ * pipeline would have a hole, and go-redis would retry the writes that have succeeded. */
 static dkv_redis_admission admit_write(session *s, bool may_refuse) {
     if (!s->redis->port->admit_write) return DKV_REDIS_ADMITTED;
-    may_refuse &= !s->has_more && !dkv_redis_has_due(s) && s->replies == DKV_REDIS_REPLIES_ON;
+    may_refuse &=
+        !s->has_more && !s->n_writes && !dkv_redis_has_due(s) && s->replies == DKV_REDIS_REPLIES_ON;
     dkv_redis_admission admission = s->redis->port->admit_write(s, may_refuse);
     if (admission == DKV_REDIS_SHED) {
+        char text[DKV_REDIS_ERROR_MAX];
+        dkv_reply refusal = {.err = DKV_ERR_BUSY,
+                             .outcome = DKV_OUTCOME_NOT_APPLIED,
+                             .detail = dkv_slice_of(OVERLOADED)};
+        dkv_redis_describe(s, &refusal, false, text);
         dkv_redis_count_busy(s, OVERLOADED);
-        dkv_redis_fail(s, "TRYAGAIN " OVERLOADED);
+        dkv_redis_fail(s, "%s", text);
     }
     return admission;
 }

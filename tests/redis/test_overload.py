@@ -14,6 +14,7 @@ from processes import PATIENCE_S, wait_until
 import dkv
 import dkv.aio
 import support
+from dkv._client.port import _error_of
 
 SHED = b"-TRYAGAIN the node is overloaded"
 
@@ -53,16 +54,23 @@ def replies_after_a_stall(cluster, requests):
 @pytest.mark.slow
 def test_only_lone_writes_are_shed_and_they_change_nothing(cluster):
     kept = ["INCR a\r\nINCR b\r\n", "MULTI\r\n", "GET a\r\n", "PING\r\n"]
+    # Once the earlier commands have their replies, the last one is all that is left of a pipeline.
+    tails = [f"PUBLISH c 1\r\nINCR c{i}\r\n" for i in range(30)]
+    own = [f"DKV.LEVELS 2 2 0\r\nINCR d{i}\r\n" for i in range(30)]
 
     def sheds():
         keys = [f"{time.monotonic_ns()}:{i}" for i in range(600)]
         lone = [f"INCR {key}\r\n" if i % 2 else f"SET {key} 1\r\n" for i, key in enumerate(keys)]
         requests = lone[:100] + kept + lone[100:]
+        for i, pair in enumerate(zip(tails, own, strict=True)):
+            requests[20 * i : 20 * i] = pair
         replies = dict(zip(requests, replies_after_a_stall(cluster, requests), strict=True))
-        assert not any(line.startswith(SHED) for text in kept for line in replies[text])
+        assert not any(b"overloaded" in line for text in kept + tails for line in replies[text])
+        refusals = [replies[text][1] for text in own if b"overloaded" in replies[text][1]]
+        assert all(_error_of(line[1:-2].decode()).outcome == "not applied" for line in refusals)
         shed = [text.split()[1] for text in lone if replies[text][0].startswith(SHED)]
         wait_until(lambda: is_absent("gone", *shed), "the refused writes have left no key")
-        return shed
+        return shed and refusals
 
     def is_absent(*keys):
         with contextlib.suppress(redis.ResponseError):  # the peers may still count as down
