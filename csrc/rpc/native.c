@@ -467,8 +467,8 @@ static void postpone(dkv_native *native, connection *first, connection *last) {
 
 bool dkv_native_run(dkv_native *native) {
     connection *next = native->active, *last = native->last_active;
-    if (next) native->turn_bytes = 0;
-    native->turn_ends_ns = dkv_monotonic_ns() + TURN_NS;
+    native->turn_bytes = 0;
+    if (next) native->turn_ends_ns = dkv_monotonic_ns() + TURN_NS;
     native->active = NULL;
     while (next) {
         connection *c = next;
