@@ -251,7 +251,7 @@ class Cluster(Faults, Operations, Closing, display.Tabular):
 
     @property
     def ring(self) -> Ring:
-        """The nodes and their keys."""
+        """The nodes and their keys. After a change by a client or `dkv apply`, ask the client."""
         return self._site.ring
 
     @ring.setter
@@ -440,6 +440,8 @@ class Cluster(Faults, Operations, Closing, display.Tabular):
             self._check_open()
             self._membership.grow([None] * (nodes - len(self.nodes)))
         elif nodes < len(self.nodes):
+            self._check_open()
+            self._membership.learn_ring()  # a client may have regrouped the cluster
             teams = sorted(self.ring.teams, key=len, reverse=True) or [self.nodes]
             own = [id for team in teams for id in team if id in self._processes]
             self._membership.change(remove=own[nodes:])

@@ -52,6 +52,16 @@ def test_up_begins_in_teams(tmp_path):
 
 
 @pytest.mark.slow
+def test_resize_keeps_a_team_that_a_client_has_formed():
+    nodes = {f"n{i}": {"zone": zone} for i, zone in enumerate("aabb", 1)}
+    with dkv.Cluster(nodes, 2) as cluster, cluster.client(timeout=PATIENCE_S) as client:
+        plan = client.plan(regroup=True)
+        plan.apply()
+        cluster.resize(2)
+        assert cluster.nodes in plan.ring.teams
+
+
+@pytest.mark.slow
 def test_the_doctor_leads_to_teams_that_survive_a_restart(tmp_path, monkeypatch):
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
     values, doctor = (
