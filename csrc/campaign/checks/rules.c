@@ -125,8 +125,10 @@ static bool check_running_node(const dkv_check *check, const dkv_world *world, u
     bool is_moving = map->move != DKV_MOVE_NONE;
     for (key_facts *key = check->first_key; key; key = key->next) {
         confirmation *p = &key->confirmed[node];
-        bool fills = key->arrivals[node].fills;
         role *own = &key->roles[node];
+        /* A disk from before the change knows nothing of the fill, which will begin again. */
+        if (map->epoch + 1 < own->epoch) key->arrivals[node].fills = false;
+        bool fills = key->arrivals[node].fills;
         bool is_younger_than_map = !own->epoch && seen->epoch == map->epoch + 1;
         if (own->epoch && !own->is_replica) own->outside_ns = seen->looked_ns;
         if (!is_replica(key, node, running, map)) {
