@@ -144,6 +144,7 @@
     X(STORE_ALL_PAGES)      /* new pages that the final root does not reach are stored */          \
     X(EMPTY_IF_GONE)        /* a query whose page is gone takes the key for absent */              \
     X(HIDE_STAGED)          /* a lock does not name the pages of its staged root */                \
+    X(PASS_LARGE_STAGE)     /* a STAGE goes to a home that cannot fetch its pages */               \
     X(COMMIT_UNSTAGED)      /* a transaction commits although a STAGE has failed */                \
     X(RENAME_ROOT_ONLY)     /* RENAME and COPY leave the pages with the former key */              \
     X(SCAN_BY_PLACE)        /* the cursor of a scan is a place, which removals shift */            \

@@ -48,6 +48,7 @@ pytestmark = pytest.mark.release
         ("DRAW_AGAIN", "test_tree_runs", "each_run_has_the_same_time_and_random_numbers"),
         ("EMPTY_IF_GONE", "test_tree_runs", "a_reader_begins_again_if_a_page_is_gone"),
         ("HIDE_STAGED", "test_tree_runs", "a_lock_keeps_the_pages_of_both_roots"),
+        ("PASS_LARGE_STAGE", "test_tree_runs", "a_large_stage_gets_around_a_broken_link"),
         ("COMMIT_UNSTAGED", "test_tree_runs", "a_transaction_commits_only_after_its_stages"),
         ("CACHE_BELOW_LEVEL", "test_caches", "no_cache_is_declared_below_level_4"),
         ("TELL_ONE_REPLICA", "test_victims", "keys_that_are_read_outlast_two_turnovers"),

@@ -2,7 +2,8 @@
  * the STAGE of a transaction (transaction/transaction.h, rule 16).
  *
  * There are four nodes with tiny pages. The node `outsider` is no replica of the key. */
-#define FEATURE_LEVEL 3
+static unsigned char test_level = 3;
+#define FEATURE_LEVEL test_level
 #define VALUE_BYTES 128
 #include "base/plant.h"
 #include "coordinator/edit/steps.h"
@@ -334,6 +335,23 @@ static void the_pages_of_a_stage_outlast_sweeps(void) {
     teardown();
 }
 
+static void a_large_stage_gets_around_a_broken_link(void) {
+    for (int i = 0; i < 3; i++) { /* one of the replicas is the home */
+        test_level = DKV_FEATURE_SUSPICION;
+        begin("RPUSH K a%d");
+        test_level = 3;
+        meet();
+        for (int kind = 0; kind < KINDS; kind++)
+            parks[outsider][place(KEY, i)][kind] = parks[place(KEY, i)][outsider][kind] = true;
+        const answer *a = send(outsider, DKV_OP_TRANSACTION, "RPUSH K b%d");
+        advance(800); /* neither end counts the other as down yet */
+        CHECK(a->times && result_of(a).number == ITEMS + ITEMS);
+        CHECK(delivered[outsider][DKV_MSG_FETCH_PAGES]);
+        check_whole(true);
+        teardown();
+    }
+}
+
 static const check_test tests[] = {
     CHECK_TEST(a_run_that_lacks_pages_has_no_effect),
     CHECK_TEST(each_run_has_the_same_time_and_random_numbers),
@@ -345,5 +363,6 @@ static const check_test tests[] = {
     CHECK_TEST(a_collection_outlasts_the_loss_of_its_stage),
     CHECK_TEST(a_transaction_commits_only_after_its_stages),
     CHECK_TEST(the_pages_of_a_stage_outlast_sweeps),
+    CHECK_TEST(a_large_stage_gets_around_a_broken_link),
 };
 CHECK_MAIN(tests)
