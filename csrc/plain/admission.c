@@ -6,8 +6,9 @@
  * 2. The newest connection goes first. Otherwise each write would begin just before its timeout.
  * 3. A connection is *overdue* after a good part of the time after which clients have been leaving.
  *    Its write is then refused, which costs less than a timeout and a new connection.
- * 4. A pipeline is never refused. Overdue connections get one turn in OVERDUE_TURN, and so does the
- *    rest of a pipeline that has had a turn.
+ * 4. A pipeline is never refused. Neither is a connection that is older than the overload: its
+ *    client may have no timeout, and otherwise soon comes back on a new one. Overdue connections
+ *    get one turn in OVERDUE_TURN, and so does the rest of a pipeline that has had a turn.
  * 5. A client that disconnects leaves the line, and requests.c drops its writes if they are late.
  * 6. Transactions do not count while the node holds scripts back at a gate (transaction/gate.c).
  *    The two waits would add up to a timeout. */
@@ -64,8 +65,8 @@ dkv_redis_admission dkv_plain_admit_write(dkv_redis_session *s, bool may_refuse)
         c->lined_up_ns = now_ns;
         list_add(c->has_waited ? &admission->overdue : &admission->fresh, &c->in_line);
     }
-    if (!may_refuse || !is_overdue(c) || c->socket.is_readable || c->backlog.first)
-        return DKV_REDIS_LINED_UP;
+    may_refuse &= c->since_ns >= admission->since_ns && !c->socket.is_readable && !c->backlog.first;
+    if (!may_refuse || !is_overdue(c)) return DKV_REDIS_LINED_UP;
     list_remove(&c->in_line);
     return DKV_REDIS_SHED;
 }
@@ -115,8 +116,9 @@ void dkv_plain_check_timeout(dkv_plain_connection *c) {
     c->has_left = true;
     uint32_t waited_ms = dkv_socket_silence_ms(&c->socket);
     if (waited_ms < TIMEOUT_MIN_MS) return;
-    if (waited_ms < admission->timeout_ms || !dkv_throttle_is_on(&admission->throttle, now_ns))
-        admission->timeout_ms = waited_ms;
+    bool is_on = dkv_throttle_is_on(&admission->throttle, now_ns);
+    if (!is_on) admission->since_ns = now_ns - dkv_ns_of_ms(waited_ms);
+    if (!is_on || waited_ms < admission->timeout_ms) admission->timeout_ms = waited_ms;
     dkv_throttle_note_loss(&admission->throttle, c->write_began_ns, now_ns);
 }
 

@@ -34,7 +34,6 @@
 static bool encrypt(dkv_plain_connection *c) {
     c->socket.tls = dkv_tls_socket_new(c->plain->host->tls, c->socket.fd);
     if (!c->socket.tls) return false;
-    c->since_ns = c->plain->host->now_ns;
     c->is_greeting = c->session.is_stranger = true;
     c->plain->n_strangers++;
     return true;
@@ -51,6 +50,7 @@ void dkv_plain_connection_new(dkv_plain *plain, int fd, const char *peer) {
     dkv_address_allow_pauses(fd);
     c->plain = plain;
     c->socket.fd = fd;
+    c->since_ns = plain->host->now_ns;
     dkv_redis_session_init(&c->session, &plain->redis, &c->caller);
     c->expected_len = DKV_VALUE_MAX;
     snprintf(c->caller.address, sizeof c->caller.address, "%s", peer);

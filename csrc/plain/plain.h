@@ -91,6 +91,7 @@ typedef struct dkv_plain_group {
 typedef struct dkv_plain_admission {
     dkv_throttle throttle;
     list fresh, overdue; /* the two parts of the line, each with its oldest connection first */
+    int64_t since_ns;    /* when the writes were sent whose timeouts began this overload */
     unsigned turns;
     unsigned turn_writes; /* that the connection may still begin whose turn it is */
     uint32_t timeout_ms;  /* the shortest after which a client has left in this overload */
@@ -180,7 +181,7 @@ typedef struct dkv_plain_connection {
     int64_t write_began_ns; /* of its latest write; 0: that has ended */
     bool has_left;          /* the client has hung up during a write */
 
-    int64_t since_ns; /* a stranger: when it came */
+    int64_t since_ns; /* when it came */
     char *refusal;    /* why its certificate does not help; NULL: there is none */
     bool is_greeting; /* in the handshake; then only the plain thread uses the connection */
     bool has_arrived; /* in plain->arrived */

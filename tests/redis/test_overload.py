@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import importlib
+import itertools
 import math
 import socket
 import time
@@ -28,7 +29,7 @@ def cluster():
         yield started
 
 
-def replies_after_a_stall(cluster, requests):
+def replies_after_a_stall(cluster, requests, is_first):
     """Clients give up during a stall. Then n1 gets the requests."""
     host, port = cluster.plain_address("n1").split(":")
     with contextlib.ExitStack() as stack:
@@ -38,6 +39,9 @@ def replies_after_a_stall(cluster, requests):
             client.sendall(text.encode())
             return client
 
+        patient = [send("PING\r\n") for _ in range(20)]
+        assert all(client.recv(1000) == b"+PONG\r\n" for client in patient)
+        time.sleep(0.1)  # the kernel tells the age of a write in ticks
         cluster.pause("n1")
         gone = [send("SET gone 1\r\n") for _ in range(32)]
         for client in gone:
@@ -45,7 +49,12 @@ def replies_after_a_stall(cluster, requests):
         time.sleep(1.1)  # DKV_PLAIN_LATE_MS
         cluster.resume("n1")
         assert all(b"held up" in client.recv(1000) for client in gone)
-        clients = list(map(send, requests))
+        clients = list(map(send, requests[:100]))
+        for i, client in enumerate(patient):
+            client.sendall(b"SET patient:%d 1\r\n" % i)
+        clients += map(send, requests[100:])
+        if is_first:  # later ones have connected during an overload
+            assert not any(client.recv(1000).startswith(SHED) for client in patient)
         files = [stack.enter_context(client.makefile("rb")) for client in clients]
         pairs = zip(files, requests, strict=True)
         return [[file.readline() for _ in text.splitlines()] for file, text in pairs]
@@ -57,6 +66,7 @@ def test_only_lone_writes_are_shed_and_they_change_nothing(cluster):
     # Once the earlier commands have their replies, the last one is all that is left of a pipeline.
     tails = [f"PUBLISH c 1\r\nINCR c{i}\r\n" for i in range(30)]
     own = [f"DKV.LEVELS 2 2 0\r\nINCR d{i}\r\n" for i in range(30)]
+    tries = itertools.count()
 
     def sheds():
         keys = [f"{time.monotonic_ns()}:{i}" for i in range(600)]
@@ -64,7 +74,8 @@ def test_only_lone_writes_are_shed_and_they_change_nothing(cluster):
         requests = lone[:100] + kept + lone[100:]
         for i, pair in enumerate(zip(tails, own, strict=True)):
             requests[20 * i : 20 * i] = pair
-        replies = dict(zip(requests, replies_after_a_stall(cluster, requests), strict=True))
+        lines = replies_after_a_stall(cluster, requests, is_first=next(tries) == 0)
+        replies = dict(zip(requests, lines, strict=True))
         assert not any(b"overloaded" in line for text in kept + tails for line in replies[text])
         refusals = [replies[text][1] for text in own if b"overloaded" in replies[text][1]]
         assert all(_error_of(line[1:-2].decode()).outcome == "not applied" for line in refusals)
