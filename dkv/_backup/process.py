@@ -117,7 +117,7 @@ class Process:
     def run(self) -> None:
         """Returns after the first moment that began when `stop` was set; with `once`, after any."""
         try:
-            with retrying.until(self._stop):
+            with retrying.until(self._is_stopped):
                 if self._once:
                     self._run_once()
                 else:

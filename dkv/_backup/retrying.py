@@ -54,7 +54,7 @@ _LASTING = {
     NEVER_REACHED,
 }
 
-_stops: ContextVar[tuple[threading.Event, ...]] = ContextVar("stops", default=())
+_stops: ContextVar[tuple[Callable[[], bool], ...]] = ContextVar("stops", default=())
 _P = ParamSpec("_P")
 _T = TypeVar("_T")
 
@@ -97,7 +97,7 @@ def _warn(why: str, period: float) -> None:
 def _pause(seconds: float) -> bool:
     """False if the retries were stopped."""
     due = time.monotonic() + seconds
-    while not any(stop.is_set() for stop in _stops.get()):
+    while not any(is_stopped() for is_stopped in _stops.get()):
         if (left := due - time.monotonic()) <= 0:
             return True
         time.sleep(min(left, PAUSE_S))
@@ -105,9 +105,9 @@ def _pause(seconds: float) -> bool:
 
 
 @contextlib.contextmanager
-def until(stop: threading.Event) -> Iterator[None]:
-    """Once `stop` is set, this thread and its `Threads` no longer retry."""
-    token = _stops.set((*_stops.get(), stop))
+def until(is_stopped: Callable[[], bool]) -> Iterator[None]:
+    """Once that is true, this thread and its `Threads` no longer retry."""
+    token = _stops.set((*_stops.get(), is_stopped))
     try:
         yield
     finally:
@@ -119,7 +119,7 @@ class Threads(ThreadPoolExecutor):
 
     def __init__(self, count: int, name: str = "") -> None:
         self._cancelled = threading.Event()
-        super().__init__(count, name, _stops.set, ((*_stops.get(), self._cancelled),))
+        super().__init__(count, name, _stops.set, ((*_stops.get(), self._cancelled.is_set),))
 
     def shutdown(self, wait: bool = True, *, cancel_futures: bool = False) -> None:
         """`cancel_futures` also ends the retries of running requests."""

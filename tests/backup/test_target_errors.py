@@ -1,6 +1,7 @@
 """Passing errors of a target are retried, and lasting ones are reported with their cause."""
 
 import errno
+import itertools
 import os
 import threading
 from pathlib import Path
@@ -13,7 +14,7 @@ from fake_s3 import URL
 from processes import PATIENCE_S, free_ports
 
 from dkv import backup
-from dkv._backup import retrying
+from dkv._backup import process, retrying
 from dkv._backup.targets import open_target
 
 
@@ -55,6 +56,20 @@ def test_backups_checks_and_restores_survive_failures_of_every_request(s3, clien
     assert client.get("k") == b"v"
 
 
+@pytest.mark.slow
+def test_the_requests_of_a_last_moment_are_retried(s3, client, monkeypatch):
+    def stop_during_trouble(phase, *_):
+        if phase == "saved" and not stop.is_set():
+            client.put("k", "last")
+            s3.fault = lambda request: next(fails) and request.reply(503, "SlowDown")
+            stop.set()
+
+    monkeypatch.setattr(process, "LAST_S", PATIENCE_S)
+    stop, fails = threading.Event(), itertools.cycle([True, False])
+    backup.run(client, URL, stop=stop, progress=stop_during_trouble)
+    assert strings(URL) == {b"k": b"last"}
+
+
 def test_a_directory_is_retried_too(client, url, monkeypatch):
     client.put("k", "v")
     save(client, url)
@@ -92,7 +107,7 @@ def test_stopping_ends_the_retries_of_other_threads(monkeypatch, cancels):
         failed.set()
         raise OSError(errno.EIO, "no reply")
 
-    with retrying.until(threading.Event() if cancels else failed):
+    with retrying.until(lambda: failed.is_set() and not cancels):
         threads = retrying.Threads(1)
     future = threads.submit(fail)
     assert failed.wait(PATIENCE_S)
@@ -137,8 +152,8 @@ def test_rotated_credentials_are_picked_up_even_if_they_come_late(s3, tmp_path, 
 )
 def test_a_server_that_can_never_work_ends_the_first_start(s3, client, reply, cause):
     s3.fault = lambda request: request.command == "PUT" and request.reply(*reply)
-    with pytest.raises(Exception, match=cause), running(client, URL) as process:
-        process.result(PATIENCE_S)
+    with pytest.raises(Exception, match=cause), running(client, URL) as future:
+        future.result(PATIENCE_S)
 
 
 @pytest.mark.slow
@@ -156,5 +171,5 @@ def test_a_file_system_without_hard_links_ends_the_first_start(client, url, monk
         raise OSError(errno.ENOTSUP, "Operation not supported", source, None, target)
 
     monkeypatch.setattr(os, "link", refuse)
-    with pytest.raises(OSError, match="with hard links"), running(client, url) as process:
-        process.result(PATIENCE_S)
+    with pytest.raises(OSError, match="with hard links"), running(client, url) as future:
+        future.result(PATIENCE_S)
