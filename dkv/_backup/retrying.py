@@ -28,6 +28,8 @@ FIRST_CONTACT_S = 3.0
 
 PAUSE_S = 0.1
 PAUSE_MAX_S = 4.0
+COUNTED_STRETCH = 5
+"""Counted attempts have longer pauses, so that they last about as long as those of boto3."""
 
 _PASSING = {
     errno.EAGAIN,
@@ -64,24 +66,29 @@ def is_lasting(error: Exception) -> bool:
     return isinstance(error, OSError) and error.errno in _LASTING
 
 
-def retried(request: Callable[_P, _T]) -> Callable[_P, _T]:
-    """Retries a target's method after passing errors, with growing pauses."""
+def retried(request: Callable[_P, _T], attempts: int = 0) -> Callable[_P, _T]:
+    """Retries a target's method after passing errors, with growing pauses.
+
+    A number of `attempts` replaces the time limit.
+    """
+    stretch = COUNTED_STRETCH if attempts else 1
 
     @functools.wraps(request)
     def patient(*arguments: _P.args, **options: _P.kwargs) -> _T:
-        failed_at, pause_s = 0.0, PAUSE_S
+        failures, failed_at, pause_s = 0, 0.0, PAUSE_S
         while True:
             try:
                 return request(*arguments, **options)
             except OSError as error:
                 now = time.monotonic()
-                failed_at = failed_at or now
+                failures, failed_at = failures + 1, failed_at or now
                 patience_s = FIRST_CONTACT_S if error.errno == NEVER_REACHED else PATIENCE_S
-                if error.errno not in _PASSING or now >= failed_at + patience_s:
+                is_over = failures >= attempts if attempts else now >= failed_at + patience_s
+                if error.errno not in _PASSING or is_over:
                     raise
                 if now >= failed_at + FIRST_CONTACT_S:
                     _warn(error.strerror, now // PATIENCE_S)
-                if not _pause(random.uniform(pause_s / 2, pause_s)):
+                if not _pause(stretch * random.uniform(pause_s / 2, pause_s)):
                     raise
                 pause_s = min(2 * pause_s, PAUSE_MAX_S)
 

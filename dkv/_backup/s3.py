@@ -80,6 +80,8 @@ class S3:
         self._worked: set[str] = set()
         """The operations that have succeeded."""
 
+        attempts = os.environ.get("AWS_MAX_ATTEMPTS", "")
+        self._attempts = int(attempts) if attempts.isdecimal() else 0
         self._connect()
 
     def __str__(self) -> str:
@@ -163,8 +165,7 @@ class S3:
         self._worked.add(operation)
         return reply
 
-    @retried
-    def _request(self, method: str, *, is_bulk: bool = False, **arguments: Any) -> Any:
+    def _send(self, method: str, *, is_bulk: bool = False, **arguments: Any) -> Any:
         """Calls a method of boto3, and downloads the whole reply."""
         clients = self._clients
         try:
@@ -175,6 +176,9 @@ class S3:
             if self._clients is clients:
                 raise
         return self._attempt(self._clients[is_bulk], method, arguments)
+
+    def _request(self, method: str, **arguments: Any) -> Any:
+        return retried(self._send, self._attempts)(method, **arguments)
 
     def _listed(self, prefix: str, field: str, **options: Any) -> Iterator[Any]:
         while True:

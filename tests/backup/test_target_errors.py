@@ -97,6 +97,18 @@ def test_retries_are_announced_and_end(s3, monkeypatch, caplog):
     assert "waiting for the archive: the S3 server replies SlowDown" in caplog.text
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize(("attempts", "patience_s"), [(1, PATIENCE_S), (4, 0)])
+def test_aws_max_attempts_replaces_the_time_limit(s3, monkeypatch, attempts, patience_s):
+    monkeypatch.setenv("AWS_MAX_ATTEMPTS", str(attempts))
+    monkeypatch.setattr(retrying, "PATIENCE_S", patience_s)
+    requests = []
+    s3.fault = lambda request: requests.append(request) or request.reply(503, "SlowDown")
+    with pytest.raises(OSError, match="SlowDown"):
+        backup.status(URL)
+    assert len(requests) == attempts
+
+
 @pytest.mark.parametrize("cancels", [False, True])
 def test_stopping_ends_the_retries_of_other_threads(monkeypatch, cancels):
     monkeypatch.setattr(retrying, "PATIENCE_S", 100 * PATIENCE_S)
