@@ -11,7 +11,7 @@ from dkv import _core
 from dkv._backup import files, saved
 from dkv._backup.chains import Chain, DamageError, Progress, chains_of
 from dkv._backup.files import Head, Identities
-from dkv._backup.history import time_text
+from dkv._backup.history import as_time, time_text, with_age
 from dkv._backup.rounds import Ledger
 from dkv._backup.spool import Spool
 from dkv._backup.state import State
@@ -137,7 +137,8 @@ def find(target: Target, at_ms: int | None, progress: Progress, name: bytes = b"
         later = chain if next_ms else later
     if oldest_ms and not damage:
         raise PreconditionError(
-            f"{target} doesn't reach back that far: its oldest moment is {time_text(oldest_ms)}"
+            f"{target} doesn't reach back that far: its oldest moment is "
+            f"{with_age(as_time(oldest_ms))}"
         )
     raise damage or no_moment(target)
 

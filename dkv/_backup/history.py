@@ -32,6 +32,14 @@ def time_text(time: int | datetime) -> str:
     return when.isoformat(timespec="milliseconds").replace("+00:00", "Z")
 
 
+def with_age(time: datetime) -> str:
+    """A moment for people to read: in UTC, in local time, and as an age."""
+    seconds = max(0, round((datetime.now(timezone.utc) - time).total_seconds()))
+    here = time.astimezone()
+    local = f"{here:%Y-%m-%d %H:%M:%S}.{here.microsecond // 1000:03} {here:%Z}"
+    return f"{time_text(time)} (local time {local}, {timedelta(seconds=seconds)} ago)"
+
+
 class Census(NamedTuple):
     """The keys of a moment that count for falls; see csrc/backup/caches.h."""
 

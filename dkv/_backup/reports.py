@@ -2,23 +2,16 @@
 
 import shlex
 from dataclasses import dataclass, field
-from datetime import datetime, timedelta, timezone
+from datetime import datetime, timedelta
 from typing import Literal
 
 from dkv._backup.counting import CACHE_ADVICE
-from dkv._backup.history import History, as_time, time_text
+from dkv._backup.history import History, as_time, time_text, with_age
 from dkv._backup.state import DEFAULTS
 from dkv._transfer._rows import shown
 from dkv._views import display
 
 NAMED = 10
-
-
-def _with_age(time: datetime) -> str:
-    seconds = max(0, round((datetime.now(timezone.utc) - time).total_seconds()))
-    here = time.astimezone()
-    local = f"{here:%Y-%m-%d %H:%M:%S}.{here.microsecond // 1000:03} {here:%Z}"
-    return f"{time_text(time)} (local time {local}, {timedelta(seconds=seconds)} ago)"
 
 
 def _table(rows: list[tuple[str, object]]) -> str:
@@ -78,8 +71,8 @@ class Status:
         """The arguments complete the commands that it suggests."""
         rows: list[tuple[str, object]] = [("archive", self.url), ("cluster", self.cluster)]
         if self.latest and self.oldest:
-            rows += [("oldest moment", _with_age(self.oldest))]
-            rows += [("latest moment", _with_age(self.latest)), ("keys", self.keys)]
+            rows += [("oldest moment", with_age(self.oldest))]
+            rows += [("latest moment", with_age(self.latest)), ("keys", self.keys)]
         else:
             rows += [("latest moment", "none: the first copy is incomplete")]
         if self.damaged_since:
@@ -94,7 +87,7 @@ class Status:
         options = cluster_option + f" --identity {shlex.quote(identity or 'FILE')}" * self.encrypted
         return _table(rows) + "".join(
             f"\n\nThe number of keys fell from {one.keys_before:,} to {one.keys_after:,} after "
-            f"{_with_age(one.before)}.\nTo undo that:\n  dkv restore {shlex.quote(self.url)} "
+            f"{with_age(one.before)}.\nTo undo that:\n  dkv restore {shlex.quote(self.url)} "
             f"--at {time_text(one.before)} --rewind{options}"
             for one in self.falls
         )
@@ -113,10 +106,10 @@ class Verification:
     def __str__(self) -> str:
         if self.keys is None:
             return (
-                f"all checksums up to the moment {_with_age(self.time)} are correct; add "
+                f"all checksums up to the moment {with_age(self.time)} are correct; add "
                 "--identity FILE to decrypt and check the keys too"
             )
-        return f"the moment {_with_age(self.time)} is restorable; keys checked: {self.keys:,}"
+        return f"the moment {with_age(self.time)} is restorable; keys checked: {self.keys:,}"
 
 
 @dataclass
@@ -191,7 +184,7 @@ class Restore:
             return f"{verb}d" if self.applied else f"to {verb}"
 
         rows: list[tuple[str, object]] = [
-            ("moment", _with_age(self.time) + ", resuming an interrupted restore" * self.resumed),
+            ("moment", with_age(self.time) + ", resuming an interrupted restore" * self.resumed),
             (f"keys {doing('create')}", self.created),
             (f"keys {doing('replace')}", self.replaced),
             (f"keys {doing('delete')}", self.deleted),

@@ -38,10 +38,12 @@ _REWRITES = {
     r"^(\d+)/([A-Z]{3})/(\d{4}):": r"\1 \2 \3 ",  # access logs
     r"([-+]\d{4}) (\(.*\)|[A-Z]+)$": r"\1",  # JavaScript and Go
     r"(GMT|UTC) ?(?=[-+]\d)": " ",  # dateutil would reverse the sign
+    r"^(\d{4}-\d\d-\d\d)[_ ](?=\d\d(:|\d*[-+Z]))": r"\1T",
+    r"(?<![\d:.])(\d\d?)\.(\d\d ?[AP]M)": r"\1:\2",  # dateutil would drop the minutes
     r"\bNOON\b": "12:00",
 }
 _WEEKDAY = re.compile(r"\b(MON|TUE|WED|THU|FRI|SAT|SUN)")
-_NUMBERS = re.compile(r"(?<![\d:./-])\d\d?([-/.])\d\d?(\1(\d+))?")
+_NUMBERS = re.compile(r"(?<![\d:./-])\d\d?[-/.]\d")
 _CLOCK = re.compile(r"\d:\d\d|\d ?[AP]M\b|\dT\d\d")
 
 
@@ -142,10 +144,9 @@ def _calendar(text: str, now: datetime) -> datetime:
         return datetime.combine(now.date() - timedelta(days_back), found.timetz())
     if is_relative or (found.month, found.day) != (other.month, other.day):
         raise ValueError
-    if numbers := _NUMBERS.search(text):
-        has_short_year = numbers[3] and len(numbers[3]) < 4
-        if has_short_year or _read(text, found, dayfirst=True) != found:
-            raise _UnclearError("is ambiguous: write the date as YEAR-MONTH-DAY")
+    has_short_year = found.year == other.year and str(found.year) not in text
+    if has_short_year or (_NUMBERS.search(text) and _read(text, found, dayfirst=True) != found):
+        raise _UnclearError("is ambiguous: write the date as YEAR-MONTH-DAY")
     if found.year != other.year:  # as in syslog
         return found.replace(year=now.year - (found.month > now.month))
     return found

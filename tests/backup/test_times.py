@@ -43,11 +43,12 @@ TIMESTAMPS = {
         2027/01/02 14:00:00 | Jan  2 14:00:00 | January 2nd, 2027 2:00 PM | 2027-01-02 05:00 PST
         Sat Jan  2 13:00:00 UTC 2027 | Sat 2027-01-02 14:00:00 CET | Sat, 02 Jan 2027 13:00:00 GMT
         [02/Jan/2027:08:00:00 -0500] | 2027-01-02 14:00:00 +0100 CET | @1798894800 | 1798894800
+        2027-01-02_13:00:00Z | 2027-01-02 1400+0100 | 2027-01-02 2:00 pm
         Sat Jan 02 2027 14:00:00 GMT+0100 (Central European Standard Time)""",
     "2027-01-02T13:00:00.123Z": """
         2027-01-02 14:00:00,123 | 2027-01-02T13:00:00.123456789Z | 7:M 02 Jan 2027 14:00:00.123
         1798894800.123 | 1798894800123 | 1798894800123456 | 2027-01-02 13:00:00.123 UTC""",
-    "2027-01-02T23:10:00.000Z": "0:10 | today 00:10",
+    "2027-01-02T23:10:00.000Z": "0:10 | today 00:10 | 12.10am",
     "2026-12-31T11:00:00.000Z": "Dec 31 12:00:00 | 31.12.2026 12:00 | 12/31/2026 noon",
     "2026-07-01T10:00:00.000Z": "2026-07-01 12:00 | 2026-07-01 12:00 CEST",
 }
@@ -63,6 +64,7 @@ def test_timestamps():
     ("texts", "advice"),
     [
         ("01/02/2027 14:00|02.01.2027 14:00|26-12-25 14:00|14:00 1/2", "YEAR-MONTH-DAY"),
+        ("270102 14:00:00|26-Dec-25 14:00", "YEAR-MONTH-DAY"),
         ("yesterday|2027-01-02|friday", "add a time of day"),
         ("2027-01-02 14:00 IST", "replace IST with an offset"),
         ("2027-01-02 14:00 CET+1", "two time zones"),
@@ -85,6 +87,7 @@ def test_a_moment_is_printed_in_utc_and_local_time_and_either_selects_it(cluster
         (None, "backup", "status", url),
         (None, "backup", "verify", url, "--at", local),
         (cluster3, "restore", url, "--at", time_text(first)),
+        (cluster3, "restore", url, "--at", "1d"),
     ):
         assert f"{time_text(first)} (local time {local}, " in command(where, *words)[1]
     assert [backup.verify(url, at=at).time for at in (local, "latest")] == [first, latest]
