@@ -150,13 +150,19 @@ def refuse_emptied(found: Found) -> None:
         return
     heads = filter(None, map(Chain.last_head, chains_of(found.chain.target)))
     oldest_ms = min(head.history.first_ms or math.inf for head in heads)
-    for time_ms, keys in earlier:
-        if time_ms >= oldest_ms:
-            raise PreconditionError(
-                "the latest moment was saved after the cluster had been emptied, so it has "
-                f"{history.counted:,} of {keys:,} keys; for the last moment with the data, add "
-                f"--at {time_text(time_ms)}, or --at latest to restore this one anyway"
-            )
+    if not (earlier := [one for one in earlier if one[0] >= oldest_ms]):
+        return
+    time_ms, keys = earlier[0]
+    again = "".join(
+        f"\nIt was refilled and emptied again: --at {time_text(later_ms)} has {count:,} keys."
+        for later_ms, count in reversed(earlier)
+        if later_ms > time_ms
+    )
+    raise PreconditionError(
+        "the latest moment was saved after the cluster had been emptied, so it has "
+        f"{history.counted:,} of {keys:,} keys; for the last moment with the data, add "
+        f"--at {time_text(time_ms)}, or --at latest to restore this one anyway{again}"
+    )
 
 
 class Contents(Closing):

@@ -53,6 +53,9 @@ class Counter:
         census, keys = Census(*self._ledger.count(*self._terms), *self._caches), len(self._ledger)
         if history.first_ms:
             gain = self._gain + census.alive - (self._before or 0)
+            if history.census and history.census.caches == self._terms[0]:
+                # An earlier process may have saved deletions, and died before their moment.
+                gain = min(gain, census.alive - history.census.lasting)
         elif not history.census:
             gain = 0 if omits and census.caches else min(0, keys - history.keys)
         elif self.former is not None:

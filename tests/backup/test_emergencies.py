@@ -15,6 +15,7 @@ import dkv
 from dkv import backup
 from dkv._admin import backup_watch
 from dkv._backup.history import Census, History, time_text
+from dkv._backup.writer import Writer
 
 KEYS = {b"%d" % n: b"v" for n in range(50)}
 
@@ -42,6 +43,37 @@ def test_an_emptied_moment_is_restored_only_on_request(cluster3, client, r, url,
     for advice, keys in ((r"or (--at \S+)", {}), (r"add (--at \S+),", wanted)):
         assert command(cluster3, "restore", url, *printed(advice, text))[0] == 0
         assert dict(client.scan()) == keys
+
+
+@pytest.mark.slow
+def test_an_earlier_flush_does_not_hide_the_latest_data(cluster3, client, r, url):
+    for keys in (KEYS, wanted := {b"real %d" % n: b"v" for n in range(20)}):
+        client.put_many(keys)
+        save(client, url)
+        r.flushall()
+        save(client, url)
+    _, text = command(cluster3, "restore", url)
+    assert command(cluster3, "restore", url, *printed(r"(--at \S+) has 20 keys", text))[0] == 0
+    assert dict(client.scan()) == wanted
+
+
+@pytest.mark.slow
+def test_a_backup_that_dies_between_a_flush_and_its_moment_notices_it(client, r, url, monkeypatch):
+    def die(writer, _):
+        monkeypatch.undo()
+        wait_until(lambda: writer.save(makes_moment=False).time_ms, "the deletions are saved")
+        raise KeyboardInterrupt
+
+    client.put_many(KEYS)
+    before = save(client, url)
+    r.flushall()
+    monkeypatch.setattr(Writer, "save", die)
+    with pytest.raises(KeyboardInterrupt):
+        save(client, url)
+    save(client, url)
+    assert backup.status(url).falls == (backup.Fall(before, 50, 0),)
+    with pytest.raises(dkv.PreconditionError, match=time_text(before)):
+        backup.restore(client, url)
 
 
 @pytest.mark.slow
