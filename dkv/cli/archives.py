@@ -2,7 +2,7 @@
 
 import contextlib
 import os
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import click
@@ -10,6 +10,7 @@ import click
 from dkv import errors
 from dkv._admin import backup_watch
 from dkv._commands import add_hint, connected, given_directory
+from dkv.cli.common import EXIT_OTHER, tell
 
 _OWN_SETTINGS = ("AWS_ACCESS_KEY_ID", "AWS_PROFILE", "AWS_ENDPOINT_URL", "AWS_ENDPOINT_URL_S3")
 
@@ -32,6 +33,21 @@ def archives(url: str | None, connect: str | None, timeout: float) -> list[str]:
     if not any(name in os.environ for name in _OWN_SETTINGS):
         click.get_current_context().with_resource(_with_defaults(service.variables))
     return [service.url]
+
+
+def for_each(urls: list[str], action: Callable[[str], None]) -> None:
+    """Fails only at the end, so that a broken archive cannot hide the one that still works."""
+    has_failed = False
+    for url in urls:
+        try:
+            action(url)
+        except (errors.Error, OSError) as error:
+            if len(urls) == 1 or isinstance(error, BrokenPipeError):
+                raise
+            tell(f"{url}: {error}")
+            has_failed = True
+    if has_failed:
+        raise SystemExit(EXIT_OTHER)
 
 
 @contextlib.contextmanager

@@ -16,7 +16,7 @@ import dkv
 from dkv._cluster import interrupts
 from dkv._commands import cluster_option, completed, connected, connection_options, database_option
 from dkv._timeout import ttl_milliseconds
-from dkv.cli.archives import archives
+from dkv.cli.archives import archives, for_each
 from dkv.cli.common import EXIT_DIFFERENT, FILE, counted, interrupt_on_signals, progress, tell
 from dkv.cli.help import Listing
 from dkv.cli.keys import seconds_of
@@ -167,12 +167,15 @@ def status(
     """
     ttl_milliseconds(max_lag, "--max-lag")
     _show_log()
-    lag = 0.0
-    for number, one in enumerate(archives(url, connect, timeout)):
+    lags: list[float] = []
+
+    def show(one: str) -> None:
         found = dkv.backup.status(one)
-        click.echo("\n" * bool(number) + found._text(cluster_option(), identity))
-        lag = max(lag, found.lag)
-    if lag > max_lag:
+        click.echo("\n" * bool(lags) + found._text(cluster_option(), identity))
+        lags.append(found.lag)
+
+    for_each(archives(url, connect, timeout), show)
+    if max(lags) > max_lag:
         click.echo(f"dkv: the backup lags: it has no moment of the last {max_lag:g} s", err=True)
         raise SystemExit(EXIT_DIFFERENT)
 
@@ -188,10 +191,13 @@ def verify(url: str | None, connect: str | None, timeout: float, **options: Any)
     Without URL, it checks the cluster's archives.
     """
     _show_log()
-    for one in archives(url, connect, timeout):
+
+    def check(one: str) -> None:
         with progress("keys") as report:
             found = dkv.backup.verify(one, progress=report, **options)
         click.echo(found if url else f"{one}: {found}")
+
+    for_each(archives(url, connect, timeout), check)
 
 
 def _ask(question: str) -> bool:

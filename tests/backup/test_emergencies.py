@@ -217,6 +217,18 @@ def test_every_suggested_command_works(prod, tmp_path, by_address):
     assert obey("`dkv (backup end .*?)`", text)[0] == 0 and not backup_watch.read(client)
 
 
+@pytest.mark.slow
+def test_a_vanished_archive_does_not_hide_another(prod, tmp_path):
+    _, client, where = prod
+    moment = save(client, tmp_path / "b")
+    for name in "ab":
+        backup_watch.record(client, str(tmp_path / name), round(1000 * moment.timestamp()), 10)
+    for check in ("status", "verify"):
+        status, text = command(None, "backup", check, *where)
+        assert status == 5 and f"no backup archive at {tmp_path / 'a'}" in text
+        assert time_text(moment) in text
+
+
 def test_a_suggested_command_shows_no_password(cluster3, client, url):
     client.put_many(KEYS)
     save(client, url)
