@@ -67,6 +67,7 @@ def test_the_requests_of_a_last_moment_are_retried(s3, client, monkeypatch):
     monkeypatch.setattr(process, "LAST_S", PATIENCE_S)
     stop, fails = threading.Event(), itertools.cycle([True, False])
     backup.run(client, URL, stop=stop, progress=stop_during_trouble)
+    backup.end(client, URL)  # or the next test would wait for this archive
     assert strings(URL) == {b"k": b"last"}
 
 
