@@ -5,6 +5,8 @@
 #include "base/units.h"
 #include "store/store_impl.h"
 
+#define COMPACT_AHEAD_BYTES (UINT64_C(2) * DKV_MERGE_PIECE_BYTES)
+
 void dkv_merge_free(dkv_merge *merge) {
     dkv_scan_free(&merge->scan);
     *merge = (dkv_merge){0};
@@ -20,16 +22,18 @@ static bool is_compacted(const dkv_merge *merge, const dkv_segment *segment) {
     return segment && merge->compacts_part && segment->number <= merge->compacts_upto;
 }
 
-/* Adds credit for the next piece if it is due. */
+/* Adds credit for the next piece if it is due. A compaction also waits for the disk, because the
+ * writes of clients queue behind its copies. */
 static void add_timed_credit(dkv_store *store) {
     dkv_merge *merge = &store->merge;
     int64_t now_ns = store->append.now_ns;
     if (now_ns < merge->due_ns) return;
-    unsigned rest_ms =
-        is_compacted(merge, merge->victim) ? DKV_MERGE_COMPACT_REST_MS : DKV_MERGE_REST_MS;
+    bool compacts = is_compacted(merge, merge->victim);
+    unsigned rest_ms = compacts ? DKV_MERGE_COMPACT_REST_MS : DKV_MERGE_REST_MS;
     merge->due_ns = now_ns + rest_ms * DKV_NS_PER_MS;
     merge->search_at = 0;
     if (store->append.full) merge->due_ns = INT64_MAX;
+    if (compacts && dkv_append_unconfirmed(&store->append) > COMPACT_AHEAD_BYTES) return;
     if (merge->credit < DKV_MERGE_PIECE_BYTES) merge->credit = DKV_MERGE_PIECE_BYTES;
 }
 

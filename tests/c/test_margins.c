@@ -153,6 +153,20 @@ static void old_nodes_give_their_space_back(void) {
     }
 }
 
+/* Every write of a client waits until the copies before it in the log are on the disk. */
+static void compaction_does_not_run_ahead_of_a_slow_disk(void) {
+    begin(3, 1, STRINGS);
+    dkv_world_slow_disk(world, 0, 20000, 2000000);
+    begin_change(0, 1);
+    const dkv_store *store = dkv_world_node(world, 0)->store;
+    for (unsigned ms = 0; ms < 30000; ms += 10) {
+        pass(10);
+        CHECK(dkv_append_unconfirmed(&store->append) < UINT64_C(5) * DKV_MERGE_PIECE_BYTES);
+    }
+    CHECK(store->merge.merged_bytes > ALL_BYTES / 2);
+    dkv_world_del(world);
+}
+
 static const check_test tests[] = {
     CHECK_TEST(a_move_waits_and_leaves_room_for_clients),
     CHECK_TEST(so_it_does_in_an_index_and_can_be_cancelled),
@@ -160,6 +174,7 @@ static const check_test tests[] = {
     CHECK_TEST(dead_records_make_way_for_a_move),
     CHECK_TEST(a_dead_node_is_removed_or_replaced_with_little_room),
     CHECK_TEST(old_nodes_give_their_space_back),
+    CHECK_TEST(compaction_does_not_run_ahead_of_a_slow_disk),
 };
 
 CHECK_MAIN(tests)
