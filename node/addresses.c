@@ -44,8 +44,8 @@ int dkv_addresses_choose(const dkv_config *config, dkv_cluster_map *stored, cons
         if (!config->new_addresses || member->lost || find_listed(config, member->id)) continue;
         snprintf(why, DKV_DETAIL_MAX,
                  "--new-addresses needs a configuration file with all nodes of the cluster in "
-                 "`nodes`, also those that have joined later: %s is missing",
-                 member->id);
+                 "`nodes`, also those that have joined later: %s %s",
+                 config->join ? "remove" : member->id, config->join ? "`join`" : "is missing");
         return DKV_ERR_INVALID;
     }
     DKV_EACH_MEMBER(m, stored) {

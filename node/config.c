@@ -639,6 +639,7 @@ static const dkv_field file_fields[] = {
     {"timing", DKV_OPTIONAL, read_timing, offsetof(dkv_config, timing)},
     {"tls", DKV_EXPLICIT, read_tls, offsetof(dkv_config, tls)},
     {"users", DKV_EXPLICIT, read_users, offsetof(dkv_config, users)},
+    {"join", DKV_EXPLICIT, read_join, offsetof(dkv_config, join)},
 };
 
 /* A node that joins a cluster learns the rest from it. The keys from FIRST_SETTING on are also
@@ -721,7 +722,7 @@ static int read_joining(dkv_fields_file *file, const yaml_node_t *root) {
 
 static int read_document(dkv_fields_file *file, const yaml_node_t *root) {
     dkv_config *config = reading_of(file)->config;
-    if (find(file, root, "join")) return read_joining(file, root);
+    if (find(file, root, "join") && !find(file, root, "nodes")) return read_joining(file, root);
     int err =
         dkv_fields_mapping(file, root, "configuration", file_fields, COUNT(file_fields), config);
     if (root->type != YAML_MAPPING_NODE || err == DKV_ERR_NO_MEMORY) return err;

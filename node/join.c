@@ -131,15 +131,26 @@ dkv_cluster_map *dkv_join_stored_map(const dkv_config *config, const dkv_host_op
     return NULL;
 }
 
+/* Whether the listed nodes share one host, and the cluster has got others since. */
+static bool has_outgrown(const dkv_cluster_map *listed, const dkv_cluster_map *stored) {
+    DKV_EACH_MEMBER(m, listed) {
+        if (strcmp(listed->members[m].host, listed->members[0].host) != 0) return false;
+    }
+    DKV_EACH_MEMBER(m, stored) {
+        if (dkv_cluster_map_find(listed, stored->members[m].id) < 0) return true;
+    }
+    return false;
+}
+
 /* Warns if the loss of this node's disk would found a second cluster (node/origin.h). */
 static void advise_join(const dkv_config *config, const dkv_cluster_map *stored, const char *id,
                         const dkv_log *log) {
     char text[DKV_SEEDS_BYTES + DKV_DETAIL_MAX];
     dkv_seeds seeds = dkv_rejoin_seeds(stored, id);
-    if (config->join || config->map->n_members > 1 || !seeds.text[0]) return;
+    if (config->join || !has_outgrown(config->map, stored) || !seeds.text[0]) return;
     snprintf(text, sizeof text,
-             "the configuration lists only this node, so after losing its disk it would found a "
-             "second cluster: set `join` or DKV_NODE_JOIN to %s",
+             "the configuration lists only this machine, so after losing its disk it would found "
+             "a second cluster: set `join` or DKV_NODE_JOIN to %s",
              seeds.text);
     dkv_log_text(log, DKV_LOG_WARN, "join_advised", text);
 }

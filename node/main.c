@@ -119,9 +119,9 @@ static int read_config(const dkv_options *options, dkv_config *out) {
     return DKV_OK;
 }
 
-/* --members needs a file that lists all nodes. */
+/* --members needs a file that lists the nodes of this host, even if they join. */
 static bool check_joining(const dkv_config *config, const dkv_options *options) {
-    if (!options->members || (options->config && !config->join)) return true;
+    if (!options->members || (options->config && config->map->n_members)) return true;
     fprintf(stderr,
             "dkv-node: --members needs a configuration file with the nodes of the cluster\n");
     return false;

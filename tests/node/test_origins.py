@@ -92,13 +92,41 @@ def test_a_store_that_has_founded_again_is_set_aside(nodes, tmp_path, is_interru
 def test_a_founder_that_follows_the_advice_survives_the_loss_of_its_disk(nodes, tmp_path, how):
     nodes.grow_from_one()[0].close()
     first = nodes.start("n1", lists=1)
-    first.await_log("lists only this node", nodes.addresses["n2"])
+    first.await_log("lists only this machine", nodes.addresses["n2"])
     for is_emptied in (False, True):
         first.close()
         if is_emptied:
             shutil.rmtree(tmp_path / "n1")
         first = nodes.start("n1", **how)
         first.await_log("map has epoch" if is_emptied and "lists" in how else "listening")
+        nodes.check("n1")
+        assert "second cluster" not in first.log
+
+
+@pytest.mark.slow
+def test_a_first_machine_with_several_members_only_needs_a_line_with_join(nodes, launch, tmp_path):
+    file, seed = tmp_path / "first.yaml", nodes.addresses["n3"]
+    listed = {id: {"address": nodes.addresses[id], "host": "first"} for id in ("n1", "n2")}
+    file.write_text(f"cluster: c\nreplication: 2\nnodes: {listed}\nnode: n1\ndata: first\n")
+
+    def start(*texts):
+        running = launch("--config", file, "--members", "2")
+        running.await_log("n1: listening", "n2: listening", *texts)
+        return running
+
+    first = start("n1: the cluster has feature level", "n2: the cluster has feature level")
+    nodes.start("n3", joins="n1")
+    with nodes.connect("n1") as client:
+        wait_for_success(lambda: client.put_many(KEYS))
+        client.plan(add=nodes.members("n3")).apply()
+    assert first.stop(signal.SIGTERM) == 0
+    first = start(f"set `join` or DKV_NODE_JOIN to {seed}")
+    file.write_text(f"{file.read_text()}join: {seed}\n")
+    for is_emptied in (False, True):
+        assert first.stop(signal.SIGTERM) == 0
+        if is_emptied:
+            shutil.rmtree(tmp_path / "first")
+        first = start("3 nodes")
         nodes.check("n1")
         assert "second cluster" not in first.log
 
