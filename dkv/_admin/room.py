@@ -25,6 +25,7 @@ STEP_BYTES = 3 << 19
 CATALOG_ENTRY_BYTES = 56
 """What a record takes on the disk beside the log, with a key of typical length."""
 INDEX_ENTRY_BYTES = 42
+SEGMENT_BYTES = 64 << 20  # by default
 
 CURES = {"disk": "free some space", "index": "raise limits.index_memory"}
 
@@ -141,6 +142,11 @@ def _summed(uses: Mapping[str, Use], answers: Mapping[str, "NodeStatus"]) -> dic
 # ---- judging ----
 
 
+def reserve(segment: int | None = None) -> int:
+    """The free space at which a node refuses writes."""
+    return (segment or SEGMENT_BYTES) * 9 // 2
+
+
 def _most(part: str, limit: int, is_urgent: bool) -> float:
     """The use at which a move waits."""
     margin = URGENT_MARGIN if is_urgent else MARGIN
@@ -201,6 +207,18 @@ def is_exhausted(answer: "NodeStatus", part: str, is_urgent: bool) -> bool:
 
 
 # ---- showing ----
+
+
+def unchecked(disk: Mapping[str, Use], members: Sequence[str]) -> Iterator[str]:
+    """A sentence about the nodes that are not `members` yet, and so cannot report their room."""
+    if new := [node for node in disk if node not in members]:
+        used = max(disk[node].peak for node in new) + STEP_BYTES
+        limit = min(used / (1 - MARGIN), used + MARGIN * MARGIN_BASE_MAX)
+        yield (
+            f"The plan cannot check new nodes. Make sure that the disk of {display.listed(new)} "
+            f"has over {display.size(math.ceil(limit) + reserve())} free, which includes the "
+            "default reserve."
+        )
 
 
 def with_columns(table: display.Table, uses: Uses) -> display.Table:

@@ -28,7 +28,6 @@ if TYPE_CHECKING:
 STATUS_TIMEOUT_S = 2.0
 ENDED_S = 10.0  # after a new node has been down for this long, the cluster stops waiting for it
 FULL_S = 10.0  # the same for a full disk or index
-SEGMENT_BYTES = 64 << 20  # by default
 ROOM = "a node needs 4.5 segments of free space, by default 288 MiB"
 _FULL = {
     "disk": (NoSpaceError, f"{ROOM}, and a move leaves a margin for clients"),
@@ -243,7 +242,7 @@ class Membership:
     def _check_room(self, plan: Plan, new: Collection[str]) -> None:
         """Like `Plan.apply`, but also for the disks of new nodes, which don't answer yet."""
         setup, disk = self._site.setup, dict(plan.disk)
-        reserve = (setup.limits.get("segment") or SEGMENT_BYTES) * 9 // 2
+        reserve = room.reserve(setup.limits.get("segment"))
         for id in new if setup.durability != "memory" else ():
             if (free := self._processes[id].free_bytes()) is not None:
                 disk[id] = replace(disk[id], limit=free - reserve)

@@ -56,6 +56,19 @@ def test_a_forced_change_waits_while_clients_write(tmp_path):
 
 
 @pytest.mark.slow
+def test_a_plan_says_how_much_free_space_a_new_node_needs(tmp_path):
+    with (
+        dkv.Cluster(1, directory=tmp_path) as cluster,
+        cluster.client(timeout=PATIENCE_S) as client,
+    ):
+        client.put_many({f"file:{i}": bytes(50_000) for i in range(200)})
+        assert "cannot check" not in str(client.plan())
+        said = str(client.plan(replace={"n1": dkv.Member("n2", "127.0.0.1:1")}))
+    megabytes = float(re.search(r"disk of n2 has over ([\d.]+) MB free", said)[1])
+    assert 10 / 0.95 < megabytes - (288 << 20) / 1e6 < 13
+
+
+@pytest.mark.slow
 def test_the_index_counts_too():
     with (
         dkv.Cluster(2, 1, limits={"index_memory": 1 << 20}) as cluster,
