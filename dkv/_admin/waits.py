@@ -67,7 +67,12 @@ def advice(known: "ClusterMap", status: Answers, waits_for: Mapping[str, str]) -
         if state in REGISTRY_TROUBLES
     ]
     yield from troubles
-    if lacks_majority(known, status):
+    if not any(status.values()):
+        yield (
+            "No node answers. Check that they run, and that this client can reach them: a tunnel "
+            "to a node that has left must move to another node."
+        )
+    elif lacks_majority(known, status):
         yield (
             f"Start {listed(silent)}: no majority is left. If that is impossible, "
             "see `dkv recover`."

@@ -93,7 +93,8 @@ class Routes:
 
     def for_another_client(self, advertised: list[str]) -> list[str]:
         """The seeds for a further client of this cluster. Some of the given ones may have left."""
-        return self.seeds if self._only or self.have_other_ports else self.seeds + advertised
+        is_still_alone = set(advertised).issubset(self._only)
+        return self.seeds if is_still_alone or self.have_other_ports else self.seeds + advertised
 
     def head_start_s(self, node: str, address: str, is_session: bool) -> float:
         """How long the direct attempt runs alone. 0: it waits until the detour has failed."""
