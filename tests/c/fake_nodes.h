@@ -17,6 +17,7 @@
 #include "base/hash.h"
 #include "check.h"
 #include "client/client.h"
+#include "rpc/gateway.h"
 #include "rpc/native.h"
 #include "tsan_quiet.h"
 #include "wire/wire.h"
@@ -317,6 +318,10 @@ static inline void fake_take(void *user, int fd) {
             return;
         }
         len += (size_t)n;
+        if (dkv_gateway_begins((dkv_slice){bytes, len})) { /* these nodes are no gateways */
+            close(fd);
+            return;
+        }
         MUST(dkv_native_read_hello((dkv_slice){bytes, len}, &hello));
     }
     dkv_native_client client = {
