@@ -47,6 +47,7 @@ LANGUAGES = {
     "docs/reference/faults.md": {"python"},
     "docs/reference/field-expiry.md": {"python"},
     "docs/reference/grpc.md": {"sh", "python"},  # tests/foreign/test_grpcio.py
+    "docs/reference/addresses.md": {"text"},  # tests/cluster/test_addresses.py
     "docs/reference/notifications.md": {"text"},  # tests/redis/test_notifications.py
     "docs/reference/python.md": {"python"},
     "docs/reference/redis-queues.md": {"python"},  # tests/redis/test_redis.py
