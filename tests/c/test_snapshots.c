@@ -1,7 +1,22 @@
 /* Snapshots step by step (snapshot/snapshot.h), and with messages in random order. */
+#include "ring/map_change.h"
 #include "snapshot_world.h"
+#include "wire/wire.h"
 
 /* ---- content ---- */
+
+/* Gives the first node its next map, from which on the clock of a new member counts. */
+static void end_the_join(void) {
+    dkv_cluster_map *filling;
+    dkv_buf bytes = {0};
+    CHECK(!dkv_map_advance(dkv_node_map(nodes[0].node), &filling));
+    CHECK(!dkv_wire_put_map(&bytes, filling));
+    dkv_message message = {.kind = DKV_MSG_MAP, .map = dkv_buf_slice(&bytes)};
+    step(0, (dkv_event){.kind = DKV_EVENT_MESSAGE, .message = {0, &message}});
+    dkv_buf_free(&bytes);
+    dkv_cluster_map_del(filling);
+    ADVANCE_UNTIL(dkv_node_map(nodes[0].node)->move == DKV_MOVE_FILLS);
+}
 
 static void a_snapshot_shows_its_moment(void) {
     prepare();
@@ -63,6 +78,7 @@ static void no_snapshot_has_a_time_that_is_a_guess(void) {
     step(0, (dkv_event){.kind = DKV_EVENT_CHANGE, .change = {++n_asked, wanted}});
     dkv_cluster_map_del(wanted);
     ADVANCE_UNTIL(dkv_node_map(nodes[0].node)->n_members == 2);
+    end_the_join();
     nodes[0].skew_ms = 3600000;
     advance(1000);
     const answer *taking = await(begin_taking(0));
