@@ -96,7 +96,10 @@ class Destination:
 
     def _try(self, send: Callable[[Level], list[Any]]) -> list[Any]:
         began, results = time.monotonic(), send(self.level)
-        for one in results:  # any error may be that of a single replica
+        for one in results:
+            if isinstance(one, errors.PermissionDeniedError):
+                raise one
+            # Any other error may be that of a single replica.
             if isinstance(one, errors.Error) and not isinstance(one, errors.BusyError):
                 nodes = ", ".join(one.nodes)
                 self._fall_back(f"a write to {nodes} has failed" if nodes else one.message)
