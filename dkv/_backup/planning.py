@@ -11,7 +11,6 @@ from dkv._backup import likeness, saved
 from dkv._backup.chains import Progress
 from dkv._backup.contents import Contents, Selection
 from dkv._backup.reports import Restore
-from dkv._backup.revival import revived
 from dkv._backup.rounds import Difference, Ledger, compare
 from dkv._backup.saved import ROOT
 from dkv._backup.spool import Spool
@@ -25,6 +24,7 @@ from dkv._transfer import _large
 from dkv._transfer._batches import BATCH_BYTES, BATCH_RECORDS, batches
 from dkv._transfer._destination import Columns, Destination
 from dkv._transfer._exports import RECEIPTS, Record
+from dkv._transfer._revival import revived
 from dkv._transfer._rows import KEY_MAX, NEW, shown
 from dkv.snapshots import Snapshot
 

@@ -20,7 +20,6 @@ from dkv._backup.contents import Contents, find, refuse_emptied
 from dkv._backup.history import as_time, time_text
 from dkv._backup.planning import MARKER, Mode, Plan, Scope
 from dkv._backup.reports import Restore
-from dkv._backup.revival import revived
 from dkv._backup.state import cluster_of
 from dkv._backup.targets import Target
 from dkv._backup.times import At
@@ -30,6 +29,7 @@ from dkv._transfer._destination import Columns, Destination
 from dkv._transfer._exports import RECEIPTS, Record
 from dkv._transfer._extent import ALL, Extent
 from dkv._transfer._output import output
+from dkv._transfer._revival import revived
 from dkv._transfer._rows import NEW, now_ms
 from dkv.version import Version
 

@@ -26,6 +26,7 @@ from dkv._transfer._exports import RECEIPTS, Record
 from dkv._transfer._extent import Extent
 from dkv._transfer._mirror import Mirror, mixing
 from dkv._transfer._parts import NAMES
+from dkv._transfer._revival import revived
 from dkv._transfer._rows import KEY_MAX, NEW, Reading, now_ms, shown
 from dkv._transfer._surplus import Surplus
 from dkv._views.report import counted
@@ -330,6 +331,10 @@ class Changes:
                 "--ttl changes the keys of a backup, so they become new writes: add --restore "
                 "or --missing"
             )
+        revives = self.ttl_ms and self.mode == Mode.RESTORE and record.version != NEW
+        if revives and 0 < record.vanishes_ms <= now_ms():
+            self.reading.note("revived", f"--ttl revives expired keys such as {shown(record.key)}")
+            record = revived(record, now_ms(), self.ttl_ms)
         end_ms = record.expires_ms or (now_ms() + self.ttl_ms if self.ttl_ms else 0)
         return record._replace(key=key, expires_ms=end_ms)
 

@@ -125,7 +125,8 @@ def _opened(file: str, reading: Reading, options: dict[str, Any]) -> Iterator[st
     "--ttl",
     type=seconds_of,
     metavar="TIME",
-    help="Keys without an expiry of their own expire after this time: seconds, or 10m, 1h30m, 7d.",
+    help="Keys without an expiry of their own expire after this time: seconds, or 10m, 1h30m, 7d. "
+    "With --restore, so do the keys of a backup that have expired since.",
 )
 @click.option(
     "--dry-run",

@@ -167,8 +167,12 @@ def test_ttl_revives_only_the_keys_that_have_expired_since(cluster3, client, r, 
     check("file ")
     backup.export(url, tmp_path / "file")
     options = ("--restore", "--prefix", "import ", "--ttl", "1h")
+    assert "revives expired keys" in command(cluster3, "import", tmp_path / "file", *options)[1]
+    assert r.persist("import lasting")
+    check("import ")
+    options = ("--missing", "--prefix", "missing ", "--ttl", "1h")
     assert command(cluster3, "import", tmp_path / "file", *options)[0] == 0
-    assert sorted(r.keys("import *")) == ["import lasting", "import later"]  # as in 0.5.0
+    assert sorted(r.keys("missing *")) == ["missing lasting", "missing later"]
 
 
 # ---- finding the archive and the cluster ----
