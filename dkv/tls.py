@@ -22,7 +22,8 @@ from dkv.errors import InvalidArgumentError
 
 PathText: TypeAlias = str | os.PathLike[str]
 Tls: TypeAlias = PathText | Mapping[str, PathText]
-"""A directory of `dkv certificates`, or the files "certificate", "key" and "authority"."""
+"""A directory of `dkv certificates`, the CA's file, or the files "certificate", "key" and
+"authority"."""
 
 Files: TypeAlias = tuple[str | None, str | None, str | None]
 """Certificate, key and authority, as dkv._net takes them. All None: no encryption."""
@@ -45,15 +46,18 @@ def files(tls: Tls | None, seeds: str) -> Files:
     if tls is None or tls == "":
         return None, None, None
     if not isinstance(tls, Mapping):
+        path = Path(tls)
+        if not path.is_dir() and (path.exists() or path.suffix in (".pem", ".crt")):
+            return None, None, str(path)
         names = (f"{CLIENT}.pem", f"{CLIENT}.key", f"{AUTHORITY}.pem")
-        certificate, key, authority = (str(Path(tls) / name) for name in names)
+        certificate, key, authority = (str(path / name) for name in names)
         if not Path(certificate).exists() and Path(authority).exists():
             return None, None, authority  # a user with a password needs no certificate
         return certificate, key, authority
     if not {"authority"} <= set(tls) <= {"certificate", "key", "authority"}:
         raise InvalidArgumentError(
-            "tls must be a directory that `dkv certificates` has made, or name the files "
-            f"certificate, key and authority, not {', '.join(tls) or 'nothing'}"
+            "tls must be a directory that `dkv certificates` has made, the CA's file, or name "
+            f"the files certificate, key and authority, not {', '.join(tls) or 'nothing'}"
         )
     if ("certificate" in tls) != ("key" in tls):
         raise InvalidArgumentError("tls needs both files, certificate and key, or neither")

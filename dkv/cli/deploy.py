@@ -17,6 +17,7 @@ from dkv._commands import directory_option, given_directory
 from dkv.cli.backup import _period
 from dkv.cli.common import interrupt_on_signals
 from dkv.cli.up import print_nodes, ssh_config_option, warnings_as_messages
+from dkv.cli.urls import application_url
 from dkv.cluster import Cluster
 from dkv.errors import PreconditionError
 
@@ -95,6 +96,9 @@ def deploy_command(
         if not cluster.users:
             click.echo(f"To get a URL for your application:  dkv user add NAME {option}")
         click.echo(f"To see what needs attention:        dkv doctor {option}")
+        click.echo(f"For dkv's Python client:            {application_url(cluster)}")
+        if cluster.tls:
+            click.echo(f"{'':36}with a user's login, or with tls={str(cluster.tls)!r}")
 
 
 def _check_is_no_machine(directory: str, machines: tuple[str, ...]) -> None:

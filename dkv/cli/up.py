@@ -23,6 +23,7 @@ from dkv.cli.common import (
     interrupt_on_signals,
 )
 from dkv.cli.node_table import NodeTable
+from dkv.cli.urls import application_url
 from dkv.cluster import Cluster
 
 standalone_option = click.option(
@@ -179,7 +180,8 @@ def print_machines(cluster: Cluster, *, stays: bool, upgraded: bool) -> None:
     addresses = ",".join(map(cluster.address, cluster.nodes))
     variables = {"DKV_CONNECT": addresses, "DKV_TLS": cluster.tls}
     words = [f"{name}={shlex.quote(str(value))}" for name, value in variables.items() if value]
-    click.echo(f"\nTo use the cluster:  export {' '.join(words)}\n{'':21}dkv status\n")
+    click.echo(f"\nTo use the cluster:  export {' '.join(words)}\n{'':21}dkv status")
+    click.echo(f"For applications:    {application_url(cluster)}\n")
     if upgraded:
         click.echo("When you trust the new version, run `dkv upgrade finish`.")
     elif stays:
@@ -285,7 +287,8 @@ def print_up(
         f"In Python:            client = dkv.connect({repr(addresses) if others else ''})\n"
         f"{redis_hint(cluster)}"
         f"To kill a node:       kill -9 {cluster.pid(cluster.nodes[-1])}\n"
-        f"To start it again:    {start_command(cluster, cluster.nodes[-1])}\n\n"
+        f"To start it again:    {start_command(cluster, cluster.nodes[-1])}\n"
+        f"For applications:     {application_url(cluster)}\n\n"
         "Ctrl-C stops the cluster."
     )
 

@@ -11,6 +11,7 @@ from dkv import tls
 from dkv._commands import directory_option
 from dkv.cli.deploy import attached
 from dkv.cli.help import Listing
+from dkv.cli.urls import application_url
 from dkv.cluster import Cluster
 from dkv.errors import PreconditionError
 
@@ -51,6 +52,9 @@ def add(
     By default the user may read and write all keys, and run scripts. You can repeat --prefix and
     --database. Only a hash of the password is stored, so save the URL.
 
+    Standard output has only the URL for Redis clients. A dkv:// URL for dkv's Python client, which
+    keeps working while a node is down, goes to standard error.
+
     The first user causes a rolling restart.
     """
     password = tls.read_password(sys.stdin.buffer) if password_stdin else secrets.token_hex(16)
@@ -60,7 +64,9 @@ def add(
             raise PreconditionError(
                 f"the user {name!r} exists: --replace gives it a new password and permissions"
             )
-        stored, url = tls.stored_password(password), _url(cluster, name, password, databases)
+        stored, database = tls.stored_password(password), min(databases, default=0)
+        login = f"{quote(name, safe='')}:{quote(password, safe='')}"
+        url, own = _url(cluster, login, database), application_url(cluster, login, database)
         try:
             cluster.set_user(
                 name,
@@ -73,20 +79,20 @@ def add(
         finally:  # the password must not get lost if only some machines have the user
             if cluster._site.setup.users.get(name, {}).get("password") == stored:
                 click.echo(url)
+                click.echo(f"For dkv's Python client: {own}", err=True)
         click.echo(
-            f"Save this URL: its password is not stored. Clients also need the CA certificate,\n"
+            f"Save these URLs: the password is not stored. Clients also need the CA certificate,\n"
             f"{cluster.tls}/authority.pem. For failover settings, see `dkv files --help`.",
             err=True,
         )
 
 
-def _url(cluster: Cluster, name: str, password: str, databases: tuple[int, ...]) -> str:
+def _url(cluster: Cluster, login: str, database: int) -> str:
     node = min(cluster.nodes, key=lambda id: not cluster.alive(id))
     address = cluster.plain_address(node)
     is_encrypted = str(cluster._site.setup.listen.get("plain_tls")).lower() != "false"
     scheme = "dkv" if not address else "rediss" if is_encrypted else "redis"
-    login = f"{quote(name, safe='')}:{quote(password, safe='')}"
-    return f"{scheme}://{login}@{address or cluster.address(node)}/{min(databases, default=0)}"
+    return f"{scheme}://{login}@{address or cluster.address(node)}/{database}"
 
 
 @user_command.command("remove")

@@ -69,6 +69,8 @@ def test_the_commands_of_the_guide(network):
             db2.power_on()
         said = run(line.removeprefix("dkv ").partition(">")[0])
         assert "Regrouped" not in said  # it has had teams from the start
+        if line.startswith(("dkv deploy", "dkv user add")):
+            assert re.search(r"dkv://\S+:7001,\S+:7001\?write=quorum\n", said)
     assert sorted(re.findall(r"(db\d) .* running", run("machine list"))) == [
         f"db{i}" for i in (1, 2, 3, 4)
     ]
@@ -90,6 +92,8 @@ def test_users_change_without_restarts_and_reach_a_machine_that_was_down(network
     assert "cluster's own" in run("user remove client", 2)
     assert "reserved" in run("user add n7", 2)
     odd = run("user add web --prefix app: --database 2 --password-stdin", input="p@ss/$(x) '%\n")
+    with dkv.connect(re.search(r"dkv://\S+", odd)[0], tls="prod/tls/authority.pem") as own:
+        assert own.database == 2 and own.put("app:0", "x", timeout=60)
     with login(odd, "10.0.0.2") as web:
         assert web.set("app:1", "x") and web.info()["redis_mode"] == "standalone"
         with pytest.raises(redis.exceptions.NoPermissionError):
