@@ -84,6 +84,7 @@
     X(VOTE_TOO_EARLY)       /* a replica that has lost its disk votes before it was compared */    \
     X(BREAK_PROMISE)        /* a plain write counts in spite of a promise */                       \
     X(FORGET_PROMISES)      /* a replica forgets its promises in a restart */                      \
+    X(VOTE_FOR_RESENT)      /* a restarted replica votes for a SET that it had no vote for */      \
     X(RUN_AGAIN)            /* a conditional write runs again after its record was sent */         \
     X(JUDGE_LATE)           /* a record is compared with a later time than that of its read */     \
     X(EXPIRE_ALONE)         /* a node tells by its own clock whether a key has expired */          \

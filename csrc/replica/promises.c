@@ -165,11 +165,18 @@ static void note_unvoted(dkv_promises *promises, dkv_key_hash hash, dkv_version 
     own->unvoted = version;
 }
 
+/* Whether the replica has voted for the stored record before it gave any later promise. A restart
+ * forgets that, and the coordinator of an ordinary write may send its record again afterwards. */
+static bool has_voted(const dkv_promises *promises, uint64_t token, dkv_version version) {
+    bool is_forgotten = !dkv_version_is_ballot(version) &&
+                        is_shortly_before(version, promises->before[is_far(version)]);
+    if (is_forgotten && !DKV_PLANTED(VOTE_FOR_RESENT)) return false;
+    return dkv_promises_is_vote(promises, token, version);
+}
+
 void dkv_promises_check(dkv_promises *promises, dkv_version version, dkv_store_applied *applied) {
     uint64_t token = applied->hash.token;
-    if (applied->is_same && dkv_promises_is_vote(promises, token, version)) {
-        return; /* it has voted before it gave the promise */
-    }
+    if (applied->is_same && has_voted(promises, token, version)) return;
     dkv_version promised = dkv_promises_find(promises, token);
     dkv_hlc before = promises->before[is_far(version)];
     bool is_present = applied->is_stored || applied->is_same;

@@ -13,9 +13,9 @@
  * the time back to its last promise. Versions far ahead of all clocks (DKV_HLC_FAR) have a time of
  * their own, so that one of them does not affect all other keys.
  *
- * Limit: a restart also forgets which stored records are no votes, and if there are many of them,
- * the table forgets some. From then on these records count. It would be safe to count no record of
- * the last seconds before a restart. But then a majority would have to decide on each key that was
+ * Limit: a restart also forgets which stored records are no votes, and a full table forgets some.
+ * An ordinary record of the last seconds gets no vote if it is sent again, but reads count it. It
+ * would be safe for them not to. But then a majority would have to decide on each key that was
  * written in these seconds, and ordinary writes would get in its way.
  *
  * The table has a fixed size, and the oldest promise makes room for a new one. Usually its key has

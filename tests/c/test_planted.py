@@ -667,6 +667,7 @@ pytestmark = pytest.mark.release
         ("GIVE_UP_ALL", "test_trust", "only_the_lost_peer_is_given_up"),
         ("VOUCH_BLINDLY", "test_trust", "store_without_facts_does_not_vouch"),
         ("FORGET_PROMISES", "test_update", "promises_survive_a_restart"),
+        ("VOTE_FOR_RESENT", "test_update", "a_restart_turns_no_refusal_into_a_vote"),
         ("HIDE_PROMISE", "test_links", "a_write_is_not_confirmed_behind_an_increment"),
         ("NEW_MEMBER_DOWN", "test_moving_writes", "a_late_new_node_does_not_count_as_dead"),
         ("WRITE_FORMER", "test_moving_writes", "they_wait_for_the_new_node"),

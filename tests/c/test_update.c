@@ -593,6 +593,31 @@ static void the_question_of_older_nodes_changes_nothing(void) {
     teardown();
 }
 
+/* A relay hands its SET over when a replica dies, so that replica may get the record twice. */
+static void a_restart_turns_no_refusal_into_a_vote(void) {
+    CHECK(dkv_plant_choose(getenv("DKV_PLANT")) == DKV_OK); /* see test_planted.py */
+    setup_replicas();
+    dkv_hlc now = dkv_hlc_of_ms(wall_ms(second));
+    dkv_message prepare = {.kind = DKV_MSG_FETCH, .id = 1u << 30}, reply;
+    prepare.fetch.key = dkv_slice_of("other");
+    prepare.fetch.ballot = (dkv_version){now, DKV_BALLOT_ORIGIN | 7};
+    dkv_message set = {.kind = DKV_MSG_APPLY, .id = prepare.id + 1};
+    set.apply = (dkv_record){.key = prepare.fetch.key, .version = {now, 5}};
+    get(owner, KEY, DKV_LEVEL_ALL); /* opens the link */
+    send_request_as(owner, second, &prepare);
+    for (int run = 0; run < 2; run++) {
+        park(second, owner, DKV_MSG_APPLY_REPLY, true);
+        send_request_as(owner, second, &set);
+        CHECK(take_parked(DKV_MSG_APPLY_REPLY, &reply) && holds(second, "other"));
+        CHECK(reply.apply_reply.err == DKV_OK && reply.apply_reply.held == DKV_PROMISED);
+        kill(second);
+        start(second);
+        settle();
+        get(owner, KEY, DKV_LEVEL_ALL);
+    }
+    teardown();
+}
+
 static const check_test tests[] = {
     CHECK_TEST(one_write_of_an_absent_key_succeeds),
     CHECK_TEST(version_fits_only_once),
@@ -620,6 +645,7 @@ static const check_test tests[] = {
     CHECK_TEST(write_that_was_given_up_does_not_join),
     CHECK_TEST(replaced_put_keeps_its_version),
     CHECK_TEST(the_question_of_older_nodes_changes_nothing),
+    CHECK_TEST(a_restart_turns_no_refusal_into_a_vote),
 };
 
 CHECK_MAIN(tests)
