@@ -271,6 +271,23 @@ static void a_lost_disk_is_an_excuse_only_if_a_record_behind_the_horizon_is_miss
     CHECK(needs_horizon_excuse(true));
 }
 
+/* Another program fills the disk of node 2, which then has a tombstone in memory only. */
+static void the_horizon_waits_for_an_unwritten_deletion(void) {
+    begin(3, 0, 3);
+    CHECK(run_op(DKV_OP_PUT, 0, 1, DKV_LEVEL_ALL)->err == DKV_OK);
+    CHECK(dkv_world_stop(world, 2) == DKV_OK); /* its log has no spare room now */
+    CHECK(dkv_world_start(world, 2) == DKV_OK);
+    dkv_world_capacity(world, 2, dkv_world_disk_bytes(world, 2));
+    CHECK(run_op(DKV_OP_DELETE, 0, 0, DKV_LEVEL_QUORUM)->err == DKV_OK);
+    advance(10000);
+    dkv_world_kill(world, 2);
+    dkv_world_capacity(world, 2, 0);
+    CHECK(dkv_world_start(world, 2) == DKV_OK);
+    CHECK(dkv_world_run_for(world, 5000 * MS) == DKV_OK);
+    check_key(0, DKV_LEVEL_ALL);
+    end();
+}
+
 static const check_test tests[] = {
     CHECK_TEST(replicas_compare_what_a_coordinator_wrote_just_before_it_left),
     CHECK_TEST(a_member_that_was_lost_before_a_write_is_a_lost_copy_of_the_key_that_it_gets),
@@ -279,6 +296,7 @@ static const check_test tests[] = {
     CHECK_TEST(a_lost_disk_is_an_excuse_only_if_a_record_behind_the_horizon_is_missing),
     CHECK_TEST(a_new_replica_waits_for_each_former_one),
     CHECK_TEST(a_new_replica_may_lack_a_key_that_was_created_while_it_filled),
+    CHECK_TEST(the_horizon_waits_for_an_unwritten_deletion),
 };
 
 CHECK_MAIN(tests)
