@@ -91,11 +91,33 @@ static void a_get_does_not_wait_for_a_disk_that_only_holds_up_reads(void) {
     teardown();
 }
 
+/* B declines the offer of a commit, and C takes it but never syncs. H gives up, and a repair brings
+ * it the commit while it resolves the attempt. */
+static void a_commit_waits_only_once_for_a_slow_disk(void) {
+    begin();
+    advance(20);
+    park_everywhere(DKV_MSG_APPLY, true);
+    const answer *a = increment(H, DKV_OP_TRANSACTION);
+    flow();
+    CHECK(n_parked == 2);
+    nodes[B].node->replica->promises->upto[0] = 0;
+    nodes[C].slow_disk = nodes[H].slow_disk = true;
+    go_on();
+    advance(280);
+    CHECK(!a->times);
+    nodes[H].slow_disk = false;
+    advance(150);
+    CHECK(a->times && number(a) == 1);
+    nodes[C].slow_disk = false;
+    teardown();
+}
+
 static const check_test tests[] = {
     CHECK_TEST(a_suspect_is_left_as_soon_as_the_others_are_healthy),
     CHECK_TEST(a_relayed_set_does_not_wait_for_a_link_to_a_suspect),
     CHECK_TEST(updates_do_not_wait_for_a_long_drain),
     CHECK_TEST(a_get_does_not_wait_for_a_disk_that_only_holds_up_reads),
+    CHECK_TEST(a_commit_waits_only_once_for_a_slow_disk),
 };
 
 CHECK_MAIN(tests)
