@@ -288,6 +288,57 @@ static void the_horizon_waits_for_an_unwritten_deletion(void) {
     end();
 }
 
+/* ---- records that an answer names, but has not confirmed ---- */
+
+/* Only a failed condition names node 2 as a holder of the key, which it then drops. */
+static bool may_drop_named_record(bool is_damaged) {
+    begin(3, 0, 3);
+    dkv_request put = {.op = DKV_OP_PUT, .level = DKV_LEVEL_QUORUM, .condition = DKV_IF_ABSENT};
+    put.key = dkv_slice_of(DKV_UPDATES_PREFIX "0");
+    put.value = dkv_slice_of("1");
+    dkv_world_pause(world, 2);
+    CHECK(await(submit(0, put)) == DKV_OK);
+    dkv_world_resume(world, 2);
+    advance(3000);
+    uint64_t token = dkv_request_hash(&put).token;
+    while (is_damaged && dkv_world_lost_at(world, 2, token, (dkv_version){1, 1}) < 0)
+        CHECK(dkv_world_flip_bit(world, 2) == DKV_OK);
+    advance(50);
+    put.level = DKV_LEVEL_ALL;
+    uint64_t refused = submit(0, put);
+    CHECK(await(refused) == DKV_ERR_CONDITION &&
+          dkv_world_op(world, refused)->result.holding.n == 3);
+    dkv_store_forget(dkv_node_store(dkv_world_node(world, 2)), token, token, 1);
+    dkv_violation violation;
+    bool may = dkv_check_running(judge, world, &violation);
+    CHECK(may || violation.rule == DKV_RULE_LOST_WRITE);
+    discard();
+    return may;
+}
+
+static void a_failed_condition_does_not_vouch_for_a_damaged_record(void) {
+    CHECK(may_drop_named_record(true));
+    CHECK(!may_drop_named_record(false));
+}
+
+/* The recorded answer is changed, as if the client had asked another node for the outcome, whose
+ * seal had missed the put. */
+static void a_seal_may_delete_a_put_whose_client_never_heard_its_version(void) {
+    begin(3, 0, 3);
+    dkv_version version = run_op(DKV_OP_PUT, 0, 1, DKV_LEVEL_QUORUM)->version;
+    move_horizon();
+    dkv_sim_result *result = &((dkv_sim_op *)dkv_world_op(world, 0))->result;
+    key_facts *key = judge->first_key;
+    key->passing = (dkv_version){version.hlc + 4, DKV_BALLOT_ORIGIN | 1};
+    CHECK(!dkv_check_may_be_forgotten(judge, world, key, version));
+    result->outcome = DKV_OUTCOME_UNKNOWN;
+    result->version = (dkv_version){0};
+    CHECK(dkv_check_may_be_forgotten(judge, world, key, version));
+    key->passing = (dkv_version){0};
+    CHECK(!dkv_check_may_be_forgotten(judge, world, key, version));
+    discard();
+}
+
 static const check_test tests[] = {
     CHECK_TEST(replicas_compare_what_a_coordinator_wrote_just_before_it_left),
     CHECK_TEST(a_member_that_was_lost_before_a_write_is_a_lost_copy_of_the_key_that_it_gets),
@@ -297,6 +348,8 @@ static const check_test tests[] = {
     CHECK_TEST(a_new_replica_waits_for_each_former_one),
     CHECK_TEST(a_new_replica_may_lack_a_key_that_was_created_while_it_filled),
     CHECK_TEST(the_horizon_waits_for_an_unwritten_deletion),
+    CHECK_TEST(a_failed_condition_does_not_vouch_for_a_damaged_record),
+    CHECK_TEST(a_seal_may_delete_a_put_whose_client_never_heard_its_version),
 };
 
 CHECK_MAIN(tests)

@@ -350,6 +350,17 @@ static void learn_versions(dkv_check *check, const dkv_world *world) {
     }
 }
 
+/* From when on damage to the node's disk explains the loss of the record that the answer names. A
+ * failed condition names an earlier record, for which a replica votes without reading its disk. */
+static int64_t exposed_since(const dkv_check *check, const dkv_world *world, const key_facts *key,
+                             const dkv_sim_attempt *attempt, uint16_t node) {
+    int64_t invoked_ns = dkv_world_op(world, attempt->op)->invoked_ns;
+    const seen_version *seen = dkv_check_seen(check, attempt->result.version);
+    if (attempt->result.err != DKV_ERR_CONDITION || !seen || seen->seen_ns >= invoked_ns)
+        return invoked_ns;
+    return lost_at(world, key, node, seen->version) >= seen->seen_ns ? seen->seen_ns : invoked_ns;
+}
+
 /* Records which nodes have confirmed the write, according to the answer. */
 static void learn_confirmed(dkv_check *check, const dkv_world *world,
                             const dkv_sim_attempt *attempt) {
@@ -359,7 +370,9 @@ static void learn_confirmed(dkv_check *check, const dkv_world *world,
     for (uint8_t i = 0; i < attempt->result.holding.n; i++) {
         confirmation *p = &key->confirmed[attempt->result.holding.nodes[i]];
         if (dkv_version_cmp(p->version, attempt->result.version) >= 0) continue;
-        *p = (confirmation){attempt->result.version, attempt->op, op->invoked_ns, false,
+        int64_t since_ns =
+            exposed_since(check, world, key, attempt, attempt->result.holding.nodes[i]);
+        *p = (confirmation){attempt->result.version, attempt->op, since_ns, false,
                             op->request.copies};
     }
 }

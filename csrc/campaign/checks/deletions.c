@@ -56,7 +56,7 @@ static bool has_cause_to_forget(const dkv_check *check, const dkv_world *world,
         /* A round that has not seen an unconfirmed put may write the key's absence again. */
         bool is_unconfirmed = op->request.op == DKV_OP_PUT &&
                               op->result.outcome == DKV_OUTCOME_UNKNOWN &&
-                              !dkv_version_cmp(op->result.version, version);
+                              !dkv_version_cmp(dkv_check_version(world, key->ops.at[i]), version);
         if (is_unconfirmed && is_covered) return true;
         if (op->request.op != DKV_OP_DELETE && !dkv_check_has_passed(check, world, op, token))
             continue;
