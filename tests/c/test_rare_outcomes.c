@@ -147,6 +147,8 @@ static void only_a_request_that_needs_a_node_or_link_has_time_for_its_relapse(vo
 static const dkv_request plain_set = {
     .op = DKV_OP_PUT, .level = DKV_LEVEL_QUORUM, .wait_ms = 4000, .waits_long = true};
 
+static bool has_started, lacks_link; /* the entry node of the next race */
+
 /* The request meets `n_puts` ordinary writes, and then `n_killed` other replicas die. Returns the
  * excuse that the check has for an unknown outcome, long before the deadline. */
 static dkv_excuse excuse_for_race(dkv_request request, unsigned n_puts, uint16_t n_killed) {
@@ -160,6 +162,8 @@ static dkv_excuse excuse_for_race(dkv_request request, unsigned n_puts, uint16_t
     for (unsigned i = 0; i < n_puts; i++) CHECK(run_for_client_0(put)->err == DKV_OK);
     followed = (dkv_sim_op *)dkv_world_op(world, number); /* it may have moved */
     for (uint16_t node = 1; node <= n_killed; node++) dkv_world_kill(world, node);
+    if (has_started) outcomes.starting_ns[0] = followed->invoked_ns - 700 * MS;
+    if (lacks_link) dkv_world_cut(world, 0, 2);
     look_for(MS, MS);
     followed->answered_ns = dkv_world_now(world);
     followed->result.outcome = DKV_OUTCOME_UNKNOWN;
@@ -181,6 +185,16 @@ static void a_race_is_an_excuse_only_with_a_third_request_and_a_failure(void) {
         CHECK(excuse_for_race(request, 2, 0) == NO_EXCUSE);
         CHECK(excuse_for_race(request, 2, 1) == DKV_EXCUSE_RACE_OF_THREE);
         CHECK(excuse_for_race(request, 0, 2) == DKV_EXCUSE_SECOND_FAILURE);
+    }
+}
+
+static void a_restart_and_a_broken_link_of_the_entry_node_are_two_failures(void) {
+    for (int faults = 3; faults >= 0; faults--) {
+        has_started = faults & 1;
+        lacks_link = faults & 2;
+        CHECK(excuse_for_race(increment_by_one, 0, 0) == NO_EXCUSE);
+        CHECK(excuse_for_race(increment_by_one, 1, 0) ==
+              (faults == 3 ? DKV_EXCUSE_SECOND_FAILURE : NO_EXCUSE));
     }
 }
 
@@ -331,6 +345,7 @@ static void a_script_explains_one_event_however_it_is_called(void) {
 static const check_test tests[] = {
     CHECK_TEST(a_script_explains_one_event_however_it_is_called),
     CHECK_TEST(a_race_is_an_excuse_only_with_a_third_request_and_a_failure),
+    CHECK_TEST(a_restart_and_a_broken_link_of_the_entry_node_are_two_failures),
     CHECK_TEST(many_increments_have_an_order),
     CHECK_TEST(only_a_round_that_overlaps_an_update_and_loses_may_miss_it),
     CHECK_TEST(a_request_has_the_time_to_load_its_pages_and_no_more),

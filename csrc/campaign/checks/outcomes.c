@@ -105,9 +105,20 @@ static rivals find_rivals(const dkv_check *check, const dkv_world *world, const 
     return found;
 }
 
-/* Cause 3, for a try that was sent at `sent_ns`. */
+/* How many links from `entry` to the `nodes` have failed since then. */
+static unsigned count_failed_links(const dkv_failures *f, uint16_t entry, uint32_t nodes,
+                                   int64_t since_ns) {
+    unsigned n = 0;
+    for (uint16_t m = 0; m < DKV_FAILURES_NODES; m++) {
+        int64_t link_ns = m < entry ? f->link_ns[m][entry] : f->link_ns[entry][m];
+        n += nodes >> m & 1 && link_ns >= since_ns;
+    }
+    return n;
+}
+
+/* Cause 3, for a try that was sent at `sent_ns`, and that `entry` has traced. */
 static dkv_excuse find_race(const dkv_outcomes *o, const dkv_check *check, const dkv_world *world,
-                            const dkv_sim_op *op, uint32_t nodes, int64_t sent_ns) {
+                            const dkv_sim_op *op, uint32_t nodes, uint16_t entry, int64_t sent_ns) {
     rivals met = find_rivals(check, world, op);
     if (!met.has_ordinary) return NO_CAUSE;
     int64_t recall_ns = start_of(op) - dkv_ns_of_ms(RECALL_MS);
@@ -119,6 +130,9 @@ static dkv_excuse find_race(const dkv_outcomes *o, const dkv_check *check, const
     uint32_t started = nodes_since(o->starting_ns, nodes, recall_ns);
     unsigned n_failures = (unsigned)__builtin_popcount(started) +
                           dkv_failures_count(&o->failures, nodes & ~started, sent_ns);
+    /* A replica that has just started cannot answer its own poll, so it needs its links. */
+    if ((started & concerned_nodes(world, op)) >> entry & 1)
+        n_failures += count_failed_links(&o->failures, entry, nodes, sent_ns);
     if (n_failures > tolerated_failures(world)) return DKV_EXCUSE_SECOND_FAILURE;
     return n_failures && met.n >= 2 ? DKV_EXCUSE_RACE_OF_THREE : NO_CAUSE;
 }
@@ -245,10 +259,8 @@ static dkv_excuse find_cause(const dkv_outcomes *o, const dkv_check *check, cons
     unsigned n_failures =
         dkv_failures_count(f, nodes, tried->sent_ns) + was_killed_at_removal(o, world, tried);
     /* An entry node that has not caught up still runs, so its links can fail as well. */
-    for (uint16_t m = 0; f->node_ns[last->node] >= last->sent_ns && m < DKV_FAILURES_NODES; m++) {
-        int64_t link_ns = m < last->node ? f->link_ns[m][last->node] : f->link_ns[last->node][m];
-        n_failures += nodes >> m & 1 && link_ns >= last->sent_ns;
-    }
+    if (f->node_ns[last->node] >= last->sent_ns)
+        n_failures += count_failed_links(f, last->node, nodes, last->sent_ns);
     if (n_failures > tolerated_failures(world)) return DKV_EXCUSE_SECOND_FAILURE;
     if (is_untraced(o, world, op, nodes)) return DKV_EXCUSE_OLD_LEVEL;
     bool has_timed_out = op->answered_ns - op->invoked_ns >= timeout_ns_of(op) / 16 * HOPS_SHARE;
@@ -259,7 +271,7 @@ static dkv_excuse find_cause(const dkv_outcomes *o, const dkv_check *check, cons
     if (is_unknown && op->request.op != DKV_OP_TRANSACTION) {
         if (n_failures && nodes_since(o->below_ns, nodes, start_of(op)))
             return DKV_EXCUSE_OLD_LEVEL;
-        dkv_excuse race = find_race(o, check, world, op, nodes, tried->sent_ns);
+        dkv_excuse race = find_race(o, check, world, op, nodes, last->node, tried->sent_ns);
         if (race != NO_CAUSE) return race;
     }
     bool is_slow = has_timed_out && (f->slow_ns >= last->sent_ns || f->has_delays);
