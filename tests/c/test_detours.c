@@ -101,9 +101,11 @@ static void a_commit_waits_only_once_for_a_slow_disk(void) {
     flow();
     CHECK(n_parked == 2);
     nodes[B].node->replica->promises->upto[0] = 0;
-    nodes[C].slow_disk = nodes[H].slow_disk = true;
+    nodes[C].slow_disk = true;
     go_on();
-    advance(280);
+    advance(240);
+    nodes[H].slow_disk = true; /* so the repair comes before its promise */
+    advance(40);
     CHECK(!a->times);
     nodes[H].slow_disk = false;
     advance(150);
