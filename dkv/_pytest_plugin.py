@@ -10,18 +10,23 @@ DKV_TEST_ALLOWS lifts that, because the original value may name the fixture's ow
 
 A `dkv.connect()` at such a time sets `dkv_cluster` up early. Where pytest cannot do that, it gets
 a scratch cluster that lasts for the session. Other processes get an error.
+
+Clients without an address may be older than the test. They are disconnected whenever a fixture's
+cluster comes or goes (dkv/_redirect.py), and their next call acts like a new `dkv.connect()`.
 """
 
+import contextlib
 import os
-import re
+import threading
 import time
-import warnings
 from collections.abc import Generator, Iterator
 from typing import Any
+from urllib.parse import urlencode
 
 import pytest
 
 import dkv
+from dkv import _redirect
 
 _VARIABLES = (
     "DKV_CONNECT",
@@ -37,6 +42,17 @@ _Environment = dict[str, str | None]
 _environments: dict[object, _Environment] = {}
 """One for each `dkv_cluster` that exists, after the original under None. The last is in effect."""
 
+_stages: dict[object, _redirect.Stage] = {}
+"""One for each `dkv_cluster` that has been set up."""
+
+_NO_CLUSTER = _redirect.Stage()
+
+_definitions: dict[str, Any] = {}
+"""The fixtures of the running test, if `dkv_cluster` is among them."""
+
+_bars: list[object] = []
+"""One for each `_barred` that is in effect."""
+
 _SCOPES = ("function", "class", "module", "package", "session")
 
 _requests: list[Any] = []
@@ -44,6 +60,8 @@ _requests: list[Any] = []
 
 _scratch: list["dkv.Cluster"] = []
 """The scratch cluster, once a test has needed it."""
+
+_scratch_mutex = threading.Lock()
 
 
 def _present() -> _Environment:
@@ -58,31 +76,56 @@ def _apply(environment: _Environment) -> None:
             os.environ[name] = value
 
 
-def _names_only(cluster: "dkv.Cluster", seeds: str) -> bool:
-    addresses = re.sub(r"^\w+://(.*@)?|[/?].*|\s", "", seeds).replace("localhost:", "127.0.0.1:")
-    return set(addresses.split(",")) <= set(cluster.addresses.values())
-
-
-def _redirect(cluster: object, before: _Environment) -> None:
+def _point_to(cluster: "dkv.Cluster", before: _Environment) -> None:
     """Keeps what the fixture has set itself, and an environment that already names `cluster`."""
-    if not isinstance(cluster, dkv.Cluster):
-        return
+    from dkv._client import addresses
+    from dkv._cluster.site import SEEDS_MAX
+
     untouched = [name for name, value in _present().items() if value == before[name]]
-    if _names_only(cluster, named := os.environ.get("DKV_CONNECT", "")):
+    if addresses.belong_to(cluster, named := os.environ.get("DKV_CONNECT", "")):
         os.environ["DKV_TEST_ALLOWS"] = named
     elif "DKV_CONNECT" in untouched:
-        from dkv._cluster.site import SEEDS_MAX
-
         seeds = ",".join(map(cluster.address, cluster.nodes[:SEEDS_MAX]))
+        with contextlib.suppress(dkv.InvalidArgumentError):
+            if options := addresses.options_of(named):  # the application relies on its levels
+                seeds = f"dkv://{seeds}?{urlencode(options)}"
         own = {"DKV_CONNECT": seeds, "DKV_TLS": str(cluster.tls) if cluster.tls else None}
         _apply({name: own.get(name) for name in untouched})
 
 
+def _move_clients(holds: bool | None = None) -> None:
+    """Lets the existing clients follow the environment."""
+    latest = next(reversed(_environments), None)
+    stage = _stages.get(latest, _NO_CLUSTER if latest or _bars else None)
+    _redirect.announce(stage, _redirect.is_holding if holds is None else holds)
+
+
+@contextlib.contextmanager
+def _barred() -> Iterator[None]:
+    """Keeps all clients without an address away from the original cluster."""
+    with pytest.MonkeyPatch.context() as patch:
+        original = _environments.get(None, _present())["DKV_CONNECT"]
+        if not _bars:
+            patch.setenv("DKV_TEST_AVOIDS", f"({original or ''})")  # Windows has no empty values
+        _bars.append(patch)
+        _move_clients()
+        try:
+            yield
+        finally:
+            _bars.pop()
+            _move_clients()
+
+
 def _leave(fixture: object) -> None:
     del _environments[fixture]
-    _apply(next(reversed(_environments.values())))
+    _stages.pop(fixture, None)
     if len(_environments) == 1:
-        _environments.clear()
+        original = _environments.pop(None)
+        _move_clients()  # first, so that no thread takes the original for the fixture's
+        _apply(original)
+    else:
+        _apply(next(reversed(_environments.values())))
+        _move_clients()
 
 
 def _can_set_up(definitions: dict[str, Any]) -> bool:
@@ -95,23 +138,61 @@ def _can_set_up(definitions: dict[str, Any]) -> bool:
     return _SCOPES.index(_requests[-1].scope) <= _SCOPES.index(definitions["dkv_cluster"][-1].scope)
 
 
-def _substitute(config: pytest.Config, definitions: dict[str, Any]) -> "dkv.Cluster | None":
-    """What `dkv.connect()` gets instead of the barred cluster. None: the new environment."""
+def _substitute() -> "dkv.Cluster | None":
+    """What a client gets instead of the barred cluster. None: the new environment."""
     from dkv import running
+    from dkv._warn import warn
 
-    if _can_set_up(definitions):
+    if _definitions and _can_set_up(_definitions):
         _requests[-1].getfixturevalue("dkv_cluster")
         if not running.is_barred():
             return None
-    if not _scratch:
-        _scratch.append(dkv.Cluster(3))
-        config.add_cleanup(lambda: _scratch.pop().close())
-    warnings.warn(
-        "this test uses the fixture dkv_cluster, which has no dkv.Cluster here, so dkv.connect() "
-        "gets a scratch cluster: let the fixture that connects depend on dkv_cluster",
-        stacklevel=4,
+    with _scratch_mutex:
+        if not _scratch:
+            _scratch.append(dkv.Cluster(3))
+    warn(
+        "this client belongs to a test with the fixture dkv_cluster, which has no dkv.Cluster "
+        "here, so it gets a scratch cluster: let the test or fixture that uses the client depend "
+        "on dkv_cluster",
+        UserWarning,
     )
     return _scratch[0]
+
+
+@contextlib.contextmanager
+def _collecting() -> Iterator[None]:
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(_redirect, "is_collecting", True)
+        yield
+
+
+@pytest.hookimpl(hookwrapper=True)
+def pytest_load_initial_conftests() -> Iterator[None]:
+    """A conftest.py may import the application before the collection proper."""
+    with _collecting():
+        yield
+
+
+@pytest.hookimpl(hookwrapper=True)
+def pytest_collection() -> Iterator[None]:
+    """Lets modules create their clients without a cluster."""
+    with _collecting():
+        yield
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    """Offers substitutes for as long as the outermost session runs."""
+
+    def end() -> None:
+        _redirect.substitute = None
+        if _scratch:
+            _redirect.announce(_NO_CLUSTER, _redirect.is_holding)  # disconnects its clients
+            _move_clients()
+            _scratch.pop().close()
+
+    if not _redirect.substitute:
+        _redirect.substitute = _substitute
+        config.add_cleanup(end)
 
 
 @pytest.hookimpl(hookwrapper=True)
@@ -121,6 +202,12 @@ def pytest_fixture_setup(fixturedef: Any, request: Any) -> Generator[None, Any, 
     try:
         if fixturedef.argname == "dkv_cluster":
             yield from _set_up_cluster(fixturedef, request)
+        elif _definitions and request.scope != "function":
+            # Its teardown may come in a later test, which is free to use the real cluster.
+            teardown = contextlib.ExitStack()
+            request.addfinalizer(teardown.close)
+            yield
+            request.addfinalizer(lambda: teardown.enter_context(_barred()))
         else:
             yield
     finally:
@@ -140,28 +227,31 @@ def _set_up_cluster(fixturedef: Any, request: Any) -> Generator[None, Any, None]
     request.addfinalizer(lambda: _leave(fixturedef))  # runs after the fixture's own teardown
     outcome = yield
     if not outcome.excinfo:
-        _redirect(outcome.get_result(), before)
-        _environments[fixturedef] = _present()
+        cluster = result if isinstance(result := outcome.get_result(), dkv.Cluster) else None
+        if cluster is not None:
+            _point_to(cluster, before)
+        _environments[fixturedef], _stages[fixturedef] = _present(), _redirect.Stage(cluster)
+        _move_clients(holds=True)
 
 
 @pytest.hookimpl(hookwrapper=True)
 def pytest_runtest_protocol(item: Any) -> Iterator[None]:
     """Bars the original cluster, and returns to a `dkv_cluster` that an earlier test has set up."""
-    with pytest.MonkeyPatch.context() as patch:
-        definitions = getattr(getattr(item, "_fixtureinfo", None), "name2fixturedefs", {})
-        if overrides := definitions.get("dkv_cluster"):
-            original = _environments.get(None, _present())["DKV_CONNECT"]
-            patch.setenv("DKV_TEST_AVOIDS", f"({original or ''})")  # Windows has no empty values
-            patch.setattr("dkv.running.substitute", lambda: _substitute(item.config, definitions))
-            if (fixture := overrides[-1]) in list(_environments)[:-1]:
-                _environments[fixture] = _environments.pop(fixture)
-                _apply(_environments[fixture])
+    definitions = getattr(getattr(item, "_fixtureinfo", None), "name2fixturedefs", {})
+    if overrides := definitions.get("dkv_cluster"):
+        _definitions.update(definitions)
+        if (fixture := overrides[-1]) in list(_environments)[:-1]:
+            _environments[fixture] = _environments.pop(fixture)
+            _apply(_environments[fixture])
+    with _barred() if overrides else contextlib.nullcontext():
+        _move_clients(holds=bool(overrides))
         yield
+        _definitions.clear()
 
 
 @pytest.fixture
 def dkv_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator["dkv.Cluster"]:
-    """A new, empty `dkv.Cluster` of three nodes. During the test, `dkv.connect()` finds it."""
+    """A new, empty `dkv.Cluster` of three nodes. All clients without an address use it."""
     with dkv.Cluster(3, directory=tmp_path_factory.mktemp("dkv")) as cluster:
         yield cluster
 

@@ -8,7 +8,8 @@ Calls that run at the same time share messages, so many of them cost little more
 is cancelled, so is its call. A cancelled write may or may not take effect.
 
 A read or a write of one key begins when you call it, not when you await it. `exists`, `expire`,
-`command`, `transaction`, `publish` and `increment` with `ttl` begin with the loop's next turn.
+`command`, `transaction`, `publish` and `increment` with `ttl` begin with the loop's next turn. If
+the client has not connected yet, they all wait for that.
 
 Methods take the place of operators: `get`, `put`, `delete` and `exists`.
 
@@ -20,16 +21,18 @@ import asyncio
 import contextlib
 import functools
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Generator, Iterable
+from operator import attrgetter
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Literal, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Literal, ParamSpec, TypeVar, cast, overload
 
-from dkv import _net, transactions
+from dkv import _redirect, transactions
 from dkv import client as blocking
 from dkv._admin.aio_admin import AsyncAdmin
-from dkv._client import gevent as _gevent
+from dkv._client import addresses
 from dkv._client import long_strings as _long
 from dkv._client import requests as _requests
 from dkv._client.aio_call import Call as Call
+from dkv._client.aio_link import Links
 from dkv._client.aio_snapshot import Snapshot
 from dkv._client.aio_threads import PAGE as PAGE
 from dkv._client.aio_threads import in_thread, listing
@@ -48,7 +51,6 @@ from dkv._client.calls import (
     keys_and_values,
     level_number,
     level_or,
-    no_such_key,
     raise_failures,
     ttls_milliseconds,
 )
@@ -56,10 +58,11 @@ from dkv._client.drivers import ASYNC
 from dkv._client.encoding import VALUE_MAX, is_about_long
 from dkv._client.listing import Form
 from dkv._client.memoize import AsyncDecorator, Memoizer
+from dkv._client.origin import Origin
 from dkv._client.port import Port
 from dkv._client.typed import AsyncCollections
 from dkv._client.values import Bytes, Value, storable
-from dkv._client.waiting import AsyncWaits
+from dkv._client.waiting import AsyncWaits, Options
 from dkv._timeout import Seconds, milliseconds, ttl_milliseconds
 from dkv.channels import AsyncSubscription, _Channels
 from dkv.codecs import AnyCodec, Codec, Item, codec_of
@@ -95,6 +98,7 @@ def __dir__() -> list[str]:
     return __all__
 
 
+Arguments = ParamSpec("Arguments")
 Result = TypeVar("Result")
 
 AT_ONCE = 1024
@@ -102,34 +106,6 @@ AT_ONCE = 1024
 
 _OPS = {GET_NAME: 1, PUT_NAME: 2, DELETE_NAME: 3}
 _VALUE, _DETAILED, _TTL = 0, 1, 2
-_ANSWER, _NOTICE, _TIMER = 0, 1, 2
-
-
-class Connecting:
-    """What `connect` returns: use it in `async with`, or await it."""
-
-    def __init__(self, connect: Callable[[], blocking.Client]) -> None:
-        self._connect = connect
-        self._client: Client | None = None
-
-    def __await__(self) -> Generator[Any, None, "Client"]:
-        return self._open().__await__()
-
-    async def _open(self) -> "Client":
-        return Client(await in_thread(self._connect))
-
-    async def __aenter__(self) -> "Client":
-        self._client = await self._open()
-        return self._client
-
-    async def __aexit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        trace: TracebackType | None,
-    ) -> None:
-        if self._client:
-            await self._client.close()
 
 
 def connect(
@@ -145,67 +121,78 @@ def connect(
     port: int | None = None,
     database: int | None = None,
     max_value: int | str | None = None,
-) -> Connecting:
-    """Connects to a running cluster. Arguments and errors are those of `dkv.connect`.
+    lazy: bool = False,
+) -> "Connecting":
+    """A client of a cluster. Arguments and errors are those of `dkv.connect`.
 
+    db = dkv.aio.connect()  # anywhere, even at module level; connects at its first call
+    db = await dkv.aio.connect("127.0.0.1:7001")  # connects now; later: await db.close()
     async with dkv.aio.connect("127.0.0.1:7001") as db: ...
-    db = await dkv.aio.connect("127.0.0.1:7001")  # and later: await db.close()
+
+    With `lazy=True`, `await` and `async with` don't connect either.
     """
-
-    def open_client() -> blocking.Client:
-        return blocking.connect(
-            seeds,
-            write=write,
-            read=read,
-            timeout=timeout,
-            tls=tls,
-            user=user,
-            password=password,
-            host=host,
-            port=port,
-            database=database,
-            max_value=max_value,
-        )
-
-    return Connecting(open_client)
+    seeds = addresses.of_host(seeds, host, port)
+    origin = Origin(seeds, write, read, timeout, tls, user, password, database, max_value)
+    client = Connecting(blocking.Client._unconnected(origin))
+    client._is_lazy = lazy
+    return client
 
 
 class Client(AsyncAdmin, AsyncCollections):
-    """A connection to a cluster, made by `dkv.aio.connect`. It belongs to one event loop.
+    """A client of a cluster, made by `dkv.aio.connect`. Each event loop that uses it gets its own
+    connections. `ring`, `nodes`, `last_seen` and `stats` block if they have to connect first.
 
     `dkv.Client` describes the calls and their errors.
     """
 
     def __init__(self, client: blocking.Client) -> None:
-        self._client = client
-        self._read, self._write = client._read, client._write
-        self._has_default_write = client._has_default_write
-        self._timeout_ms = client._ms(None)
-        self._channels = _Channels(client, ASYNC)
-        self._port, self._scripts = Port(client, ASYNC), client._scripts
-        self._max_value = client._max_value
-        self._loop = asyncio.get_running_loop()
-        self._timer: asyncio.TimerHandle | None = None
-        kind: type[Call[Any]] = type("Call", (Call,), {"__slots__": (), "__doc__": Call.__doc__})
-        create_call = functools.partial(kind, loop=self._loop)
-        native = _gevent.unwrapped(client._native)
-        self._turns = _net.Turns(native, create_call, self._schedule, no_such_key)
-        self._create_call = create_call
-        kind._turns = self._turns
-        self._descriptors: tuple[int, ...] = self._turns.descriptors()  # none without compiled code
-        for reason, descriptor in zip((_ANSWER, _NOTICE), self._descriptors, strict=False):
-            self._loop.add_reader(descriptor, self._turns.turn, reason)
+        self._links, self._is_lazy = Links(client), False
+        self._timeout_ms, self._scripts = client._ms(None), client._scripts
+        if client._is_connected:
+            self._links.current().attach()
 
-    def _schedule(self, seconds: float) -> None:
-        if self._timer:
-            self._timer.cancel()
-        self._timer = self._loop.call_later(seconds, self._turns.turn, _TIMER)
+    # For the code that both kinds of clients share.
+    _read = property(attrgetter("_client._read"))
+    _write = property(attrgetter("_client._write"))
+    _has_default_write = property(attrgetter("_client._has_default_write"))
+    _max_value = property(attrgetter("_client._max_value"))
+
+    @property
+    def _channels(self) -> _Channels:
+        return self._links.current().channels
+
+    @property
+    def _port(self) -> Port:
+        return self._links.current().port
+
+    def _later(
+        self,
+        method: Callable[Arguments, Awaitable[Result]],
+        *arguments: Arguments.args,
+        **options: Arguments.kwargs,
+    ) -> "Call[Result]":
+        """Calls a method again when the client has connected."""
+        start = functools.partial(method, *arguments, **options)
+        if (link := self._links.current()).loop:
+            return link.when_open(start)
+        return self._in_next_loop(start)
 
     def _begin(self, work: Coroutine[Any, Any, Result]) -> "Call[Result]":
         """Runs a call of several steps as a task, so that it goes on before it is awaited."""
-        call = self._create_call()
+        if not (loop := self._links.current().loop):
+            return self._in_next_loop(lambda: self._begin(work))
+        call: Call[Result] = Call(loop=loop)
         call._follow(work)
         return call
+
+    @staticmethod
+    def _in_next_loop(start: Callable[[], Awaitable[Result]]) -> "Call[Result]":
+        """For `asyncio.run(db.get(key))`. Without a loop, a call is only a coroutine."""
+
+        async def call() -> Result:
+            return await start()
+
+        return cast("Call[Result]", call())
 
     # ---- one key ----
 
@@ -226,12 +213,14 @@ class Client(AsyncAdmin, AsyncCollections):
         timeout: Seconds | None = None,
     ) -> Any:
         """The value of `key`, or `default` if the key does not exist."""
-        level = self._read if read is None else level_number(read)
+        if not (link := self._links.current()).turns:
+            return self._later(self.get, key, default, read=read, timeout=timeout)
+        level = link.client._read if read is None else level_number(read)
         timeout_ms = self._timeout_ms if timeout is None else milliseconds(timeout)
         if default is Missing.MISSING:
-            call = self._turns.start(1, key, None, level, timeout_ms, _VALUE)
+            call = link.turns.start(1, key, None, level, timeout_ms, _VALUE)
         else:
-            call = self._turns.start(1, key, None, level, timeout_ms, _VALUE, default)
+            call = link.turns.start(1, key, None, level, timeout_ms, _VALUE, default)
         call._fallback = _long.get, self, key, default, level, timeout
         return call
 
@@ -244,8 +233,10 @@ class Client(AsyncAdmin, AsyncCollections):
         self, key: Key, *, read: Level | None = None, timeout: Seconds | None = None
     ) -> "Call[GetResult]":
         """Like `get`, but also returns the value's version and the nodes that returned it."""
-        level, timeout_ms = level_or(read, self._read), self._client._ms(timeout)
-        call: Call[GetResult] = self._turns.start(1, key, None, level, timeout_ms, _DETAILED)
+        if not (link := self._links.current()).turns:
+            return self._later(self.get_versioned, key, read=read, timeout=timeout)
+        level, timeout_ms = level_or(read, link.client._read), self._ms(timeout)
+        call: Call[GetResult] = link.turns.start(1, key, None, level, timeout_ms, _DETAILED)
         call._fallback = _long.get_versioned, self, key, timeout
         return call
 
@@ -253,8 +244,10 @@ class Client(AsyncAdmin, AsyncCollections):
         self, key: Key, *, read: Level | None = None, timeout: Seconds | None = None
     ) -> "Call[float | None]":
         """The seconds until `key` expires, or None if it never does."""
-        level, timeout_ms = level_or(read, self._read), self._client._ms(timeout)
-        call: Call[float | None] = self._turns.start(1, key, None, level, timeout_ms, _TTL)
+        if not (link := self._links.current()).turns:
+            return self._later(self.ttl, key, read=read, timeout=timeout)
+        level, timeout_ms = level_or(read, link.client._read), self._ms(timeout)
+        call: Call[float | None] = link.turns.start(1, key, None, level, timeout_ms, _TTL)
         call._fallback = _long.ttl, self, key, level, timeout
         return call
 
@@ -282,9 +275,11 @@ class Client(AsyncAdmin, AsyncCollections):
             asked := condition(if_absent, if_version, ttl)
         ):
             return self._update(PUT, key, value, asked, write, timeout)
-        level, timeout_ms = level_or(write, self._write), self._client._ms(timeout)
+        if not (link := self._links.current()).turns:
+            return self._later(self.put, key, value, ttl=ttl, write=write, timeout=timeout)
+        level, timeout_ms = level_or(write, link.client._write), self._ms(timeout)
         ttl_ms = ttl_milliseconds(ttl)
-        call: Call[PutResult] = self._turns.start(
+        call: Call[PutResult] = link.turns.start(
             2, key, value, level, timeout_ms, _DETAILED, ttl_ms
         )
         call._fallback = _long.put, self, key, value, _long.unconditional(ttl_ms), level, timeout
@@ -301,8 +296,10 @@ class Client(AsyncAdmin, AsyncCollections):
         """Deletes `key`. Deleting a key that does not exist succeeds."""
         if asked := condition(False, if_version):
             return self._update(DELETE, key, None, asked, write, timeout)
-        level, timeout_ms = level_or(write, self._write), self._client._ms(timeout)
-        call: Call[PutResult] = self._turns.start(3, key, None, level, timeout_ms, _DETAILED)
+        if not (link := self._links.current()).turns:
+            return self._later(self.delete, key, write=write, timeout=timeout)
+        level, timeout_ms = level_or(write, link.client._write), self._ms(timeout)
+        call: Call[PutResult] = link.turns.start(3, key, None, level, timeout_ms, _DETAILED)
         return call
 
     def _update(
@@ -314,8 +311,10 @@ class Client(AsyncAdmin, AsyncCollections):
         write: Level | None,
         timeout: Seconds | None,
     ) -> "Call[Any]":
-        level, timeout_ms = level_or(write, 0), self._client._ms(timeout)
-        call: Call[Any] = self._turns.write(op, key, value, asked, level, timeout_ms)
+        if not (link := self._links.current()).turns:
+            return self._later(self._update, op, key, value, asked, write, timeout)
+        level, timeout_ms = level_or(write, 0), self._ms(timeout)
+        call: Call[Any] = link.turns.write(op, key, value, asked, level, timeout_ms)
         if _long.is_put(op, asked):
             call._fallback = _long.put, self, key, value, asked, level, timeout
         elif op == INCREMENT:
@@ -381,9 +380,11 @@ class Client(AsyncAdmin, AsyncCollections):
         write: Level | None,
         timeout: Seconds | None,
     ) -> "asyncio.Future[Any]":
-        level, timeout_ms = level_or(write, 0), self._client._ms(timeout)
-        options = (awaits_all(write, self._write), watch)
-        return self._turns.command(key, commands, level, timeout_ms, options)
+        if not (link := self._links.current()).turns:
+            return self._later(self._commands, key, commands, watch, write, timeout)
+        level, timeout_ms = level_or(write, 0), self._ms(timeout)
+        options = (awaits_all(write, link.client._write), watch)
+        return link.turns.command(key, commands, level, timeout_ms, options)
 
     def pipeline(
         self, *, write: Level | None = None, timeout: Seconds | None = None
@@ -407,8 +408,10 @@ class Client(AsyncAdmin, AsyncCollections):
     def _transaction(
         self, proposal: _requests.Proposal, write: Level | None, timeout: Seconds | None
     ) -> "asyncio.Future[Any]":
-        level, waits = level_or(write, 0), awaits_all(write, self._write)
-        return self._turns.transaction(proposal, level, self._client._ms(timeout), waits)
+        if not (link := self._links.current()).turns:
+            return self._later(self._transaction, proposal, write, timeout)
+        level, waits = level_or(write, 0), awaits_all(write, link.client._write)
+        return link.turns.transaction(proposal, level, self._ms(timeout), waits)
 
     def counter(self, key: Key) -> AsyncCounter:
         """The number under `key`, with the methods `add` and `value`."""
@@ -469,10 +472,15 @@ class Client(AsyncAdmin, AsyncCollections):
         return AsyncEvents(self._channels, prefix, timeout)
 
     def _waits(self, keys: tuple[bytes, ...]) -> AsyncWaits:
-        return AsyncWaits(self._turns, keys)
+        return AsyncWaits(self._wait, keys)
+
+    def _wait(self, key: bytes, options: Options) -> "asyncio.Future[Any]":
+        if not (link := self._links.current()).turns:
+            return self._later(self._wait, key, options)
+        return link.turns.wait(key, options)
 
     def _ms(self, timeout: Seconds | None) -> int:
-        return self._client._ms(timeout)
+        return self._timeout_ms if timeout is None else milliseconds(timeout)
 
     # ---- objects ----
 
@@ -521,9 +529,11 @@ class Client(AsyncAdmin, AsyncCollections):
         ttls_ms: list[int] | None = None,
     ) -> list[Any]:
         """Keeps one part of the keys in flight while it waits for the part before."""
-        self._turns.check(keys, "a key")  # all of them, before the first one is sent
+        if not (turns := self._links.current().turns):
+            return await self._later(self._many, done, keys, values, level, timeout_ms, ttls_ms)
+        turns.check(keys, "a key")  # all of them, before the first one is sent
         if values is not None:
-            self._turns.check(values, "a value")
+            turns.check(values, "a value")
         results: list[Any] = []
         waiting: list[asyncio.Future[list[Any]]] = []
         try:
@@ -532,7 +542,7 @@ class Client(AsyncAdmin, AsyncCollections):
                 part = None if values is None else values[some]
                 ttls = None if ttls_ms is None else ttls_ms[some]
                 waiting.append(
-                    self._turns.start_many(_OPS[done], keys[some], part, level, timeout_ms, ttls)
+                    turns.start_many(_OPS[done], keys[some], part, level, timeout_ms, ttls)
                 )
                 if len(waiting) == 2:
                     results += await waiting[0]
@@ -610,7 +620,7 @@ class Client(AsyncAdmin, AsyncCollections):
         """Stores many values: a mapping, or pairs of key and value. Returns a result for each."""
         check_errors(errors)
         keys, values = keys_and_values(items)
-        level, timeout_ms = level_or(write, self._write), self._client._ms(timeout)
+        level, timeout_ms = level_or(write, self._write), self._ms(timeout)
         ttls_ms = ttls_milliseconds(ttl, keys)
         results = await self._many(PUT_NAME, keys, values, level, timeout_ms, ttls_ms)
         await _long.complete_many(self, results, keys, level, timeout, values, ttls_ms)
@@ -645,7 +655,7 @@ class Client(AsyncAdmin, AsyncCollections):
         """Deletes many keys. Results and errors are like those of `put_many`."""
         check_errors(errors)
         listed = as_list(keys, "keys")
-        level, timeout_ms = level_or(write, self._write), self._client._ms(timeout)
+        level, timeout_ms = level_or(write, self._write), self._ms(timeout)
         results = await self._many(DELETE_NAME, listed, None, level, timeout_ms)
         return results if errors == "return" else raise_failures(DELETE_NAME, listed, results)
 
@@ -679,27 +689,37 @@ class Client(AsyncAdmin, AsyncCollections):
     @contextlib.asynccontextmanager
     async def snapshot(self, *, timeout: Seconds | None = None) -> AsyncIterator["Snapshot"]:
         """The keys as they are now, for `async with`; see `dkv.Client.snapshot`."""
-        taken = await in_thread(lambda: self._client.snapshot(timeout=timeout))
+        taken = await in_thread(functools.partial(self._client.snapshot, timeout=timeout))
         try:
             yield Snapshot(taken)
         finally:
             await in_thread(taken.close)
 
-    # ---- closing ----
+    # ---- opening and closing ----
+
+    async def _open(self) -> "Client":
+        link = self._links.reopened()
+        link.was_awaited = True
+        is_collected = _redirect.is_collecting and link.client._origin.follows
+        if not (link.turns or self._is_lazy or is_collected):
+            try:
+                await link.when_open(lambda: asyncio.sleep(0))
+            except Error as error:
+                error.outcome = None  # this was no write
+                raise
+        return self
 
     async def close(self) -> None:
-        """Closes all connections. Calls in progress end with an error."""
-        if self._timer:
-            self._timer.cancel()
-        for descriptor in self._descriptors:
-            self._loop.remove_reader(descriptor)
-        self._descriptors = ()
-        self._turns.close()
-        self._channels.close()
-        self._port.close()
-        await in_thread(self._client.close)
+        """Closes the connections of this event loop. Calls in progress end with an error, and so
+        do later ones in this loop, until `async with` opens the client again."""
+        link = self._links.current()
+        link.client._refuse_calls()
+        link.detach()
+        await in_thread(link.client.close)
 
     async def __aenter__(self) -> "Client":
+        await self._open()
+        self._links.current().blocks += 1
         return self
 
     async def __aexit__(
@@ -708,7 +728,17 @@ class Client(AsyncAdmin, AsyncCollections):
         error: BaseException | None,
         trace: TracebackType | None,
     ) -> None:
-        await self.close()
+        link = self._links.current()
+        link.blocks -= 1
+        if link.blocks <= 0:
+            await self.close()
 
     def __repr__(self) -> str:
         return repr(self._client).replace("dkv.Client", "dkv.aio.Client", 1)
+
+
+class Connecting(Client):
+    """What `connect` returns: a `Client` that you can also await, to connect at once."""
+
+    def __await__(self) -> Generator[Any, None, Client]:
+        return self._open().__await__()

@@ -67,11 +67,14 @@ class _Channels:
         """`client` is a blocking one. A circle of references would delay its end."""
         self.driver, self.ports = driver, Ports(weakref.proxy(client), driver)
         self.client = weakref.ref(client)
-        self.database: int = client.database
         self.timeout_s = client._ms(None) / 1000
         self._is_closed = False
         self._idle: list[Connection] = []
         self._gate: tuple[int, Any] | None = None  # the process, and its lock
+
+    @property
+    def database(self) -> int:
+        return int(self.ports._client.database)
 
     def close(self) -> None:
         self._is_closed = True

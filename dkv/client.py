@@ -14,29 +14,21 @@ import warnings
 from collections.abc import Iterable, Iterator
 from typing import TYPE_CHECKING
 
-from dkv import _net, running
+from dkv import _net
 from dkv._admin.admin import Admin
 from dkv._admin.admin import ClusterMap as ClusterMap
 from dkv._client import addresses
-from dkv._client import gevent as _gevent
 from dkv._client.calls import KEY_TEXT_MAX as KEY_TEXT_MAX
 from dkv._client.calls import Default as Default
 from dkv._client.calls import Items as Items
 from dkv._client.calls import Level as Level
-from dkv._client.calls import level_number, read_level
-from dkv._client.drivers import BLOCKING
-from dkv._client.encoding import LONG_MAX, VALUE_MAX
-from dkv._client.port import Port
-from dkv._client.routes import Routes
-from dkv._client.server import Scripts
+from dkv._client.on_demand import OnDemand
+from dkv._client.origin import Origin
 from dkv._client.values import Value as Value
 from dkv._closing import Closing
-from dkv._sizes import in_bytes
-from dkv._timeout import Seconds, milliseconds
+from dkv._timeout import Seconds
 from dkv._views import display
-from dkv.channels import _Channels
 from dkv.errors import (
-    InvalidArgumentError,
     PreconditionError,
 )
 from dkv.tls import Tls
@@ -61,6 +53,7 @@ def connect(
     port: int | None = None,
     database: int | None = None,
     max_value: int | str | None = None,
+    lazy: bool = False,
 ) -> "Client":
     """Connects to a running cluster.
 
@@ -78,8 +71,8 @@ def connect(
     too: "redis://host:port/1".
 
     `write`, `read` and `timeout` (seconds, up to 60) are the defaults for all calls of this client.
-    Without `write`, puts and deletes need all replicas, while `del` and a mapping's conditional
-    writes need a majority. With `write="all"`, those need all replicas too.
+    Without `write`, puts and deletes need all replicas, while `del`, `memoize`, and a mapping's
+    `clear` and conditional writes need a majority. With `write="all"`, those need all replicas too.
     With `write="quorum"`, puts succeed while fewer than half of a key's replicas are down.
     Unless you name a `read` level, gets then still see every confirmed write, and settle for one
     replica's copy only if no other replica is left. With other writes, the default is "one".
@@ -91,14 +84,18 @@ def connect(
     A URL, also in DKV_CONNECT, can set `write`, `read` and `max_value` unless you pass them here:
     "dkv://host:port?write=quorum&read=quorum".
 
-    `tls` encrypts the connections. It names a directory that `dkv certificates` has made, or the
-    files: {"certificate": ..., "key": ..., "authority": ...}. Default: the directory that the
-    environment variable DKV_TLS names, or else that of `dkv up --tls` on this machine. Files that
-    change are used for the next connection.
+    `tls` encrypts the connections. It names a directory that `dkv certificates` has made, the CA's
+    file, or the files: {"certificate": ..., "key": ..., "authority": ...}. Default: what the
+    environment variable DKV_TLS names, or else the directory of `dkv up --tls` on this machine.
+    Files that change are used for the next connection.
 
     If the cluster has users, the client needs `user` and `password`, or a certificate with the name
     of a user. Default: the environment variables DKV_USER and DKV_PASSWORD, or the file that
     DKV_PASSWORD_FILE names.
+
+    With `lazy=True`, the first call reads the environment and connects. If that fails, it raises
+    the errors below, and the next call tries again. Under pytest, a client without `seeds` uses
+    the cluster of each test's `dkv_cluster` fixture, and is lazy if it is created at collection.
 
     Raises `InvalidArgumentError` for a malformed address, for TLS files that cannot be used, and if
     several clusters are running and none is named; `UnauthenticatedError` if client and nodes do
@@ -106,34 +103,16 @@ def connect(
     `UnavailableError` if no cluster is running or no seed answers in time.
     """
     seeds = addresses.of_host(seeds, host, port)
-    if seeds is None and running.substitute and running.is_barred():
-        seeds = running.substitute()
-    if addresses.is_cluster(seeds):
-        options = {
-            "tls": tls,
-            "user": user,
-            "password": password,
-            "database": database,
-            "max_value": max_value,
-        }
-        given = {name: value for name, value in options.items() if value is not None}
-        return seeds.client(write=write, read=read, timeout=timeout, **given)
-    if seeds is None:
-        seeds = running.addresses()
-    return Client(
-        seeds,
-        write=write,
-        read=read,
-        timeout=timeout,
-        tls=tls,
-        user=user,
-        password=password,
-        database=database,
-        max_value=max_value,
-    )
+    origin = Origin(seeds, write, read, timeout, tls, user, password, database, max_value)
+    client = Client._unconnected(origin)
+    if not lazy:
+        origin.pin()
+        if not origin.is_collected:
+            client._connect()
+    return client
 
 
-class Client(Admin, Closing, display.Tabular):
+class Client(Admin, OnDemand, Closing, display.Tabular):
     """A connection to a cluster, made by `dkv.connect`. Any number of threads may share it.
 
     Keys have 1 to 16,384 bytes, and `put` takes values of up to 1,048,576 by default; a str stands
@@ -177,31 +156,20 @@ class Client(Admin, Closing, display.Tabular):
         max_value: int | str | None = None,
     ) -> None:
         seeds = addresses.joined(seeds)
-        options = addresses.options_of(seeds, write=write, read=read, max_value=max_value)
-        write, read = options.get("write"), options.get("read")
-        self._max_value = in_bytes(options.get("max_value", VALUE_MAX))
-        if not VALUE_MAX <= self._max_value <= LONG_MAX:
-            raise InvalidArgumentError(
-                f"max_value must be 1 MiB to 64 MiB, not {self._max_value:,} bytes"
-            )
-        self._write = level_number("all" if write is None else write)
-        self._has_default_write = write is None
-        self._read = read_level(read, write)
-        joined, files, login, self._database = addresses.target(
-            seeds, tls, user, password, database
-        )
-        self._native = _gevent.connect(
-            joined, milliseconds(timeout), 0, files, login, self._database
-        )
-        self._timeout = timeout
-        self._failed_to_list = {}
-        self._known = None
-        self._files, self._login = files, login
-        _, _, _, members, *_, cluster_id = self._native.map()
-        given = [] if "://" in joined else [seed.strip(" ") for seed in joined.split(",")]
-        self._routes = Routes(given, cluster_id, members)
-        self._channels = _Channels(self, BLOCKING)
-        self._port, self._scripts = Port(self, BLOCKING), Scripts()
+        self._prepare(Origin(seeds, write, read, timeout, tls, user, password, database, max_value))
+        self._connect()
+
+    @classmethod
+    def _unconnected(cls, origin: Origin) -> "Client":
+        client = cls.__new__(cls)
+        client._prepare(origin)
+        return client
+
+    def _twin(self) -> "Client":
+        """A lazy client with the same arguments and scripts."""
+        twin = Client._unconnected(self._origin)
+        twin._scripts = self._scripts
+        return twin
 
     def snapshot(self, *, timeout: Seconds | None = None) -> "Snapshot":
         """The keys as they are now, to read them while they change. For reports, not requests:
@@ -224,11 +192,12 @@ class Client(Admin, Closing, display.Tabular):
 
     def close(self) -> None:
         """Closes all connections. Calls in progress in other threads end with an error."""
-        self._channels.close()
-        self._port.close()
-        self._native.close()
+        self._refuse_calls()
+        self._disconnect()
 
     def __repr__(self) -> str:
+        if not (self._is_connected or self._is_closed):
+            return "<dkv.Client: not connected yet>"
         try:
             cluster, _, replication, members, *_ = self._native.map()
         except PreconditionError as error:
@@ -246,6 +215,8 @@ class Client(Admin, Closing, display.Tabular):
         return iter(self.nodes)
 
     def _table(self) -> display.Table:
+        if not (self._is_connected or self._is_closed):
+            return display.Table("not connected yet", [], ())
         try:
             return display.client_table(self._native.map()[0], self.ring, self.stats())
         except PreconditionError as error:

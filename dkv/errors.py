@@ -61,7 +61,8 @@ class Error(Exception):
     """The name of the gRPC status that a node returns for this error."""
 
     outcome: Outcome | None
-    """Whether a write took effect: "applied", "not applied" or "unknown". None for other calls."""
+    """Whether a write took effect: "applied", "not applied" or "unknown". None for other calls,
+    except that any call is "not applied" if a lazy client cannot connect."""
 
     reason: Reason | None = None
     """Why a node has refused the request, or None. Test this attribute, and never the message."""

@@ -9,15 +9,12 @@ import json
 import os
 import select
 import socket
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from dataclasses import asdict, dataclass, replace
 from pathlib import Path
-from typing import Any, TextIO
+from typing import TextIO
 
 from dkv.errors import InvalidArgumentError, UnavailableError
-
-substitute: Callable[[], Any] | None = None
-"""Set during a test. Gives `dkv.connect` other seeds while the environment's cluster is barred."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -4,8 +4,10 @@ Each one wraps a call of dkv/_admin/admin.py.
 """
 
 from collections.abc import AsyncIterator, Iterable
+from functools import partial
 
 from dkv import client as blocking
+from dkv._client.aio_link import Links
 from dkv._client.aio_threads import in_thread, listing
 from dkv._timeout import Seconds
 from dkv._views.report import Rows
@@ -22,11 +24,15 @@ from dkv.version import Version
 class AsyncAdmin:
     """A base class of `dkv.aio.Client`, which sets the attribute."""
 
-    _client: blocking.Client
+    _links: Links
+
+    @property
+    def _client(self) -> blocking.Client:
+        return self._links.client()
 
     async def status(self, *, timeout: Seconds | None = None) -> ClusterStatus:
         """The status of each node. None for a node that does not answer in time."""
-        return await in_thread(lambda: self._client.status(timeout=timeout))
+        return await in_thread(partial(self._client.status, timeout=timeout))
 
     async def set_cache(
         self,
@@ -39,14 +45,19 @@ class AsyncAdmin:
     ) -> None:
         """Makes a database a cache, or turns eviction off; see `dkv.Client.set_cache`."""
         await in_thread(
-            lambda: self._client.set_cache(
-                database, size, volatile=volatile, force=force, timeout=timeout
+            partial(
+                self._client.set_cache,
+                database,
+                size,
+                volatile=volatile,
+                force=force,
+                timeout=timeout,
             )
         )
 
     async def caches(self, *, timeout: Seconds | None = None) -> Rows[Cache]:
         """The databases that are caches, with their budgets, use and evictions."""
-        return await in_thread(lambda: self._client.caches(timeout=timeout))
+        return await in_thread(partial(self._client.caches, timeout=timeout))
 
     async def usage(
         self,
@@ -60,7 +71,8 @@ class AsyncAdmin:
     ) -> Usage:
         """Counts keys and bytes by prefix, type and node; see `dkv.Client.usage`."""
         return await in_thread(
-            lambda: self._client.usage(
+            partial(
+                self._client.usage,
                 prefix,
                 match=match,
                 separator=separator,
@@ -85,17 +97,17 @@ class AsyncAdmin:
         self, seconds: float = 1, *, since: "Top | None" = None, timeout: Seconds | None = None
     ) -> "Top":
         """Watches the cluster for `seconds`: its load, hot keys, slow requests and clients."""
-        return await in_thread(lambda: self._client.top(seconds, since=since, timeout=timeout))
+        return await in_thread(partial(self._client.top, seconds, since=since, timeout=timeout))
 
     async def doctor(
         self, *, skip: Iterable[str] = (), timeout: Seconds | None = None
     ) -> Diagnosis:
         """Runs the checks of `dkv doctor`, except those in `skip`. They change nothing."""
-        return await in_thread(lambda: self._client.doctor(skip=skip, timeout=timeout))
+        return await in_thread(partial(self._client.doctor, skip=skip, timeout=timeout))
 
     async def verify(self, *, timeout: Seconds | None = None) -> Certificate:
         """Checks whether all replicas of all keys are identical, by comparing digests."""
-        return await in_thread(lambda: self._client.verify(timeout=timeout))
+        return await in_thread(partial(self._client.verify, timeout=timeout))
 
     @property
     def ring(self) -> Ring:

@@ -46,6 +46,12 @@ def is_cluster(seeds: object) -> "TypeIs[Cluster]":
     return isinstance(seeds, getattr(sys.modules.get("dkv.cluster"), "Cluster", ()))
 
 
+def belong_to(cluster: "Cluster", seeds: str) -> bool:
+    """Whether these addresses, or this URL, name only nodes of `cluster`."""
+    named = re.sub(r"^\w+://(.*@)?|[/?].*|\s", "", seeds).replace("localhost:", "127.0.0.1:")
+    return set(named.split(",")) <= set(cluster.addresses.values())
+
+
 def of_host(seeds: Seeds | None, host: str | None, port: int | None) -> Seeds | None:
     """The address that `host` and `port` name; `seeds` if both are None."""
     if host is None and port is None:

@@ -1,8 +1,8 @@
 """The future that the reads and writes of `dkv.aio.Client` return."""
 
 import asyncio
-from collections.abc import Coroutine
-from typing import TYPE_CHECKING, Any, TypeVar
+from collections.abc import Awaitable, Coroutine
+from typing import TYPE_CHECKING, Any, ClassVar, TypeVar
 
 from dkv import _net
 from dkv._client import large as _large
@@ -27,7 +27,7 @@ class Call(_Future[Result]):
     __module__ = "dkv.aio"  # its public name
     __slots__ = ("_fallback",)
 
-    _turns: _net.Turns
+    _turns: ClassVar[_net.Turns | None] = None
     _fallback: tuple[Any, ...]
     """If set: a function of dkv._client.long_strings, the client, and the call's arguments."""
 
@@ -48,9 +48,9 @@ class Call(_Future[Result]):
         del self._fallback
         self._follow(work(client, refusal, *arguments))
 
-    def _follow(self, work: Coroutine[Any, Any, Result]) -> None:
+    def _follow(self, work: Awaitable[Result]) -> None:
         """Runs `work` as a task, and ends with it."""
-        task = self.get_loop().create_task(work)
+        task = asyncio.ensure_future(work, loop=self.get_loop())
 
         def finish(_: object) -> None:
             if task.cancelled():
@@ -65,7 +65,7 @@ class Call(_Future[Result]):
 
     def cancel(self, msg: Any | None = None) -> bool:
         """Cancels the call, also at the node."""
-        if not self.done():
+        if self._turns and not self.done():
             self._turns.abandon(self)
         return super().cancel(msg)
 

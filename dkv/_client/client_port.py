@@ -254,6 +254,8 @@ class Ports:
         After an `OSError` or a refusal it asks the next node. A missing right, or an error
         with an unknown outcome, ends the search. With `node`, it tries only that one, and once.
         """
+        if not self._client._is_connected:
+            await self._driver.blocking(self._client._connect_for_call)
         for rounds in itertools.count():
             failures: dict[str, Exception] = {}
             for member in self._members(node):

@@ -15,6 +15,7 @@ from typing import Any, TypeVar
 
 from dkv._client import gevent as _gevent
 from dkv._client import sockets as _sockets
+from dkv._client.aio_threads import in_thread
 
 Result = TypeVar("Result")
 
@@ -60,6 +61,10 @@ class Driver:
     async def finished(self, call: Any) -> Any:
         """Like `result`. If the task is cancelled, this still waits for the end of the call."""
         return call
+
+    async def blocking(self, function: Callable[[], object]) -> None:
+        """Calls a function that blocks its thread."""
+        function()
 
     async def sleep(self, seconds: float) -> None:
         """Waits."""
@@ -120,6 +125,9 @@ class _AsyncDriver(Driver):
             with contextlib.suppress(Exception):
                 await asyncio.shield(running)
             raise
+
+    async def blocking(self, function: Callable[[], object]) -> None:
+        await in_thread(function)
 
     async def sleep(self, seconds: float) -> None:
         await asyncio.sleep(seconds)

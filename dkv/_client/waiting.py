@@ -3,6 +3,7 @@
 import asyncio
 import functools
 import math
+from collections.abc import Callable
 from typing import Any, Protocol, TypeAlias
 
 from dkv import _net
@@ -67,8 +68,10 @@ class BlockingWaits:
 class AsyncWaits:
     """`Waits` for asyncio."""
 
-    def __init__(self, turns: _net.Turns, keys: tuple[bytes, ...]) -> None:
-        self._turns, self._keys = turns, keys
+    def __init__(
+        self, wait: Callable[[bytes, Options], "asyncio.Future[Any]"], keys: tuple[bytes, ...]
+    ) -> None:
+        self._wait, self._keys = wait, keys
         self._running: dict[int, asyncio.Future[Any]] = {}
         self._ended: dict[int, Any] = {}
         self._wakes = asyncio.Event()
@@ -77,7 +80,7 @@ class AsyncWaits:
         """See `Waits`."""
         if index in self._running or index in self._ended:
             return
-        call = self._running[index] = self._turns.wait(self._keys[index], options)
+        call = self._running[index] = self._wait(self._keys[index], options)
         call.add_done_callback(functools.partial(self._note, index))
 
     def _note(self, index: int, call: asyncio.Future[Any]) -> None:

@@ -156,7 +156,8 @@ import sys
 
 def test_without_the_fixtures_nothing_is_loaded():
     loaded = {name for name in sys.modules if name.startswith("dkv.")}
-    assert loaded == {"dkv._pytest_plugin", "dkv._version", "dkv.errors", "dkv.version"}
+    plugin = {"dkv._pytest_plugin", "dkv._redirect"}
+    assert loaded == plugin | {"dkv._version", "dkv.errors", "dkv.version"}
 
 %s
 
