@@ -286,7 +286,7 @@ class TypedMapping(_Shared[Item], MutableMapping[str, Item]):
         """Deletes all keys with the prefix, except collections."""
         keys = self._listed(Form.STRING_KEYS)
         while some := list(itertools.islice(keys, BATCH)):
-            self._client.delete_many(some)
+            complete(conditional.clear(self._client, BLOCKING, some))
 
 
 class _Items(ItemsView[str, Item]):
@@ -405,6 +405,6 @@ class AsyncTypedMapping(_Shared[Item]):
         async for key in self._client._listed(Form.STRING_KEYS, self._prefix):
             some.append(key)
             if len(some) == BATCH:
-                await self._client.delete_many(some)
+                await conditional.clear(self._client, ASYNC, some)
                 some = []
-        await self._client.delete_many(some)
+        await conditional.clear(self._client, ASYNC, some)

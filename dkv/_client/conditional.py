@@ -30,6 +30,17 @@ async def writes(
     return True
 
 
+async def clear(client: Any, driver: Driver, keys: list[bytes]) -> None:
+    """Deletes a batch for a mapping's `clear`. A command for each key would be slow, so this tries
+    all replicas, and by default settles for a majority where that fails."""
+    try:
+        await driver.result(client.delete_many(keys))
+    except (errors.UnavailableError, errors.TimeoutError) as error:
+        if not (client._has_default_write and error.failures):
+            raise
+        await driver.result(client.delete_many(list(error.failures), write="quorum"))
+
+
 async def _as_command(client: Any, op: int, name: Key, value: Any, asked: Condition) -> bool | None:
     """None if no command can do it: the cluster has feature level 1, or the write is invalid."""
     try:

@@ -681,6 +681,9 @@ class Keys(Collections):
         gets the result as `codec` returns it, so with "json" a tuple is a list. If the cluster
         cannot store a result, each caller computes it, and gets a `RuntimeWarning`.
 
+        Unless the client names its levels, calls and `forget` need a majority of the replicas.
+        After `forget`, no new call gets the old result, nor one whose computation had begun.
+
         Functions with the same `name` share results. Default: the names of module and function,
         and for a closure the values that it has captured by now, as far as they could be arguments.
         Arguments may be numbers, text, bytes, dates, paths, UUIDs, enums, and collections and

@@ -1,4 +1,11 @@
-"""Keeps the results of functions in the cluster; see `dkv.Client.memoize`."""
+"""Keeps the results of functions in the cluster; see `dkv.Client.memoize`.
+
+By default, all reads and writes use a majority, so no caller can miss a `forget`.
+
+The caller that computes a result holds the lock KEY.lock. It may have read its inputs before a
+`forget`, so `forget` leaves a *veto* for that owner of the lock, and then deletes KEY. The owner
+stores its result in a transaction that checks for the veto.
+"""
 
 import contextlib
 import dataclasses
@@ -16,18 +23,14 @@ from pathlib import Path, PurePath
 from typing import Any, ParamSpec, Protocol, TypeVar, cast
 from uuid import UUID
 
-from dkv._client import large
-from dkv._client.calls import like_a_put
+from dkv._client import conditional
+from dkv._client.calls import level_number, like_a_put
 from dkv._client.drivers import ASYNC, Driver, complete
-from dkv._client.encoding import VALUE_MAX
-from dkv._client.long_strings import set_command
 from dkv._client.lookout import Lookout
-from dkv._client.proposals import (
-    Proposal,
-)
 from dkv._timeout import Seconds, ttl_milliseconds
 from dkv.codecs import AnyCodec, codec_of, decoded
 from dkv.errors import Error, InvalidArgumentError, PreconditionError, UnauthenticatedError
+from dkv.updates import DELETE, IF_PRESENT
 
 Arguments = ParamSpec("Arguments")
 Result = TypeVar("Result")
@@ -36,6 +39,9 @@ Done_co = TypeVar("Done_co", covariant=True)
 
 LOCK_S = 5.0
 """If a caller dies while it computes, another one takes over after this time."""
+
+VETO_S = 86_400
+"""The time to live of a veto, in case its computation never ends."""
 
 PAUSE_MIN_S, PAUSE_MAX_S = 0.005, 0.1
 """Between two looks for the result of another caller, if the cluster has no watches."""
@@ -120,6 +126,10 @@ def _captured(function: Callable[..., Any]) -> list[Any]:
     return found
 
 
+def _veto_key(key: str, owner: bytes) -> str:
+    return f"{key}.veto.{owner.hex()}"
+
+
 class Memoizer:
     """The decorator, for both kinds of clients."""
 
@@ -148,14 +158,16 @@ class Memoizer:
             return decoded(self._codec, key, stored)
 
         async def forget(*args: Any, **kwargs: Any) -> None:
-            await self._driver.result(self._client.delete(key_of(*args, **kwargs)))
+            await self._forget(key_of(*args, **kwargs))
 
-        def offered(work: Callable[..., Coroutine[Any, Any, Any]]) -> Callable[..., Any]:
-            return work if is_async else lambda *args, **kwargs: complete(work(*args, **kwargs))
-
-        wrapper = cast(Any, functools.wraps(function)(offered(call)))
-        wrapper.forget = offered(forget)
+        wrapper = cast(Any, functools.wraps(function)(self._offered(call)))
+        wrapper.forget = self._offered(forget)
         return wrapper
+
+    def _offered(self, work: Callable[..., Coroutine[Any, Any, Any]]) -> Callable[..., Any]:
+        if self._driver is ASYNC:
+            return work
+        return lambda *args, **kwargs: complete(work(*args, **kwargs))
 
     def _keys_for(self, function: Callable[..., Any]) -> Callable[..., str]:
         prefix = f"memoize:{self._name or _name_of(function)}:"
@@ -200,28 +212,51 @@ class Memoizer:
             computed = value.encode() if isinstance(value, str) else bytes(value)
             if has_lock:
                 with self._optional(key):
-                    await self._keep(key, computed)
+                    await self._keep(key, computed, lock._owner)
             return computed
         finally:
             if has_lock:
                 with contextlib.suppress(Error):  # the lock expires
                     await result(lock.release())
 
-    async def _keep(self, key: str, value: bytes) -> None:
+    def _get(self, key: str) -> Any:
+        client = self._client._client if self._driver is ASYNC else self._client
+        is_named = not client._has_default_read or client._write == level_number("one")
+        # A majority of two copies is both, so either one knows of every `forget`.
+        is_any_enough = client._is_connected and client.ring.replication <= 2
+        return self._client.get(key, None, read=None if is_named or is_any_enough else "quorum")
+
+    async def _forget(self, key: str) -> None:
+        client, result = self._client, self._driver.result
+        if owner := await result(self._get(f"{key}.lock")):
+            await result(client.put(_veto_key(key, owner), b"", ttl=VETO_S, write="quorum"))
+        if client._has_default_write:
+            await conditional.writes(client, self._driver, DELETE, key, None, IF_PRESENT)
+        else:
+            await result(client.delete(key))
+
+    async def _keep(self, key: str, value: bytes, owner: bytes) -> None:
         """The client's `max_value` does not apply."""
-        if len(value) <= VALUE_MAX:
-            await self._driver.result(self._client.put(key, value, ttl=self._ttl))
-            return
-        command = set_command(key.encode(), value, ttl_milliseconds(self._ttl))
-        asked = Proposal([command], is_strict=True)
-        refusal = InvalidArgumentError("the result has more than 1 MiB")
-        await large.resend(self._client, refusal, asked, like_a_put(self._client._write), None)
+        client, result, veto = self._client, self._driver.result, _veto_key(key, owner)
+        write = None if client._has_default_write else like_a_put(client._write)
+
+        async def store(tx: Any) -> None:
+            if await result(tx.get(veto, None)) is None:
+                tx.put(key, value, ttl=self._ttl)
+            else:
+                tx.delete(veto)
+
+        try:
+            await result(client.transaction(self._offered(store), write=write))
+        except PreconditionError:  # the cluster is too old for transactions
+            if await result(client.get(veto, None, read="quorum")) is None:
+                await result(client.put(key, value, ttl=self._ttl, write=write or "quorum"))
 
     async def _result_or_lock(self, key: str, lock: Any) -> bytes | None:
         """None: the caller has the lock. Waiters look for the result, so they need not get it."""
         result, pause = self._driver.result, PAUSE_MIN_S
         lookout = Lookout(self._client, self._driver)
-        while (stored := await result(self._client.get(key, None))) is None:
+        while (stored := await result(self._get(key))) is None:
             if await result(lock.acquire()):
                 return None
             await lookout.wait({key.encode(): True, f"{key}.lock".encode(): False}, LOCK_S, pause)
