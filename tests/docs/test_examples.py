@@ -14,6 +14,7 @@ from processes import PATIENCE_S, Running, Up, wait_for_success, wait_until
 import dkv
 import support
 from dkv import cli, tls
+from dkv.cli.urls import application_url
 
 # Each page with the languages of its examples. A test here runs all of them, unless a comment names
 # another file. A console block shows output.
@@ -34,7 +35,7 @@ LANGUAGES = {
     "docs/manual-setup.md": {"sh", "yaml"},
     "docs/monitoring.md": {"sh", "yaml", "console", "text", "python"},
     "docs/operations.md": {"sh"},
-    "docs/python.md": {"python"},
+    "docs/python.md": {"sh", "python"},  # sh and the service: test_application.py
     "docs/queues.md": {"sh", "python"},  # sh: tests/redis/test_library_settings.py
     "docs/recovery.md": {"sh", "text"},
     "docs/redis.md": {"sh", "python"},  # Python: tests/redis/test_redis.py
@@ -107,32 +108,27 @@ def test_the_readme_shows_the_picture_that_a_notebook_draws():
 
 
 @pytest.mark.slow
-def test_the_page_for_python(monkeypatch):
-    from fastapi.testclient import TestClient
-
-    names = {}
-    with dkv.Cluster(3) as cluster:
-        monkeypatch.setenv("DKV_CONNECT", cluster.address("n1"))
-        for example in blocks("docs/python.md", "python"):
-            exec(example, names)
-        names["client"].close()
-        with TestClient(names["app"]) as service:
-            assert service.get("/notes/todo").status_code == 404
-            assert len(service.put("/notes/todo", content="write tests").json()["nodes"]) == 3
-            assert service.get("/notes/todo").json() == {"text": "write tests"}
-            assert service.get("/notes").json() == ["todo"]
-
-
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "page",
-    ["caches", "events", "locks", "monitoring", "queues", "transactions", "reference/python"],
+    [
+        "caches",
+        "events",
+        "locks",
+        "monitoring",
+        "python",
+        "queues",
+        "transactions",
+        "reference/python",
+    ],
 )
-def test_the_python_of_a_page(page, monkeypatch):
+@pytest.mark.parametrize(
+    "seeds", [application_url, lambda cluster: cluster.address("n1")], ids=["URL", "address"]
+)
+def test_the_python_of_a_page(page, seeds, monkeypatch):
     """tests/redis also uses the settings for Celery and Django."""
     names = {}
     with dkv.Cluster(3) as cluster:
-        monkeypatch.setenv("DKV_CONNECT", cluster.address("n1"))
+        monkeypatch.setenv("DKV_CONNECT", seeds(cluster))
         for example in blocks(f"docs/{page}.md", "python"):
             exec(example, names)
         names["client"].close()
