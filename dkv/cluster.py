@@ -418,6 +418,7 @@ class Cluster(Faults, Operations, Closing, display.Tabular):
         interrupted, the change goes on, also when the cluster is started again in its directory.
         The same call then waits for its end. Raises `NoSpaceError` if the change waits for room on
         the disk of the new node. `regroup` forms teams in the same change, as in `Client.plan`.
+        In a local cluster with zones, a node without an id or zone joins the lightest zone.
 
         >>> cluster.add()
         'n4'

@@ -13,7 +13,8 @@ from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any, SupportsIndex
 
 from dkv import _core
-from dkv._teams import team_of, teams_of
+from dkv._sequences import refuse_table
+from dkv._teams import teams_of
 from dkv._views import balance as _balance
 from dkv._views import display
 from dkv.errors import InvalidArgumentError
@@ -406,6 +407,8 @@ class Ring:
     def with_node(self, node: str | Member, **fields: Any) -> "Ring":
         """A ring with one more node, given as a `Member`, or as an id and fields of `Member`.
 
+        Its tokens are hashed, as in a new cluster. To predict a join, use `what_if`.
+
         >>> Ring(["n1", "n2"], replication=2).with_node("n3", zone="west").nodes
         ('n1', 'n2', 'n3')
         """
@@ -430,6 +433,7 @@ class Ring:
         zone: str | None = None,
         remove: str | Iterable[str] = (),
         remove_zones: str | Iterable[str] = (),
+        replace: Mapping[str, str | Member] | None = None,
         weights: Mapping[str, int] | None = None,
         replication: int | None = None,
         regroup: bool = False,
@@ -440,12 +444,13 @@ class Ring:
           into the zone that has the least weight, if there are zones.
         - `zone`: the zone of the new nodes, which may be a new one.
         - `remove`, `remove_zones`: nodes, and whole zones, that leave.
+        - `replace`: maps nodes to new ones, which take over their keys.
         - `weights`: new weights, by node.
         - `replication`: another number of copies.
         - `regroup`: forms as many complete teams as possible.
 
-        Without teams, the new tokens are hashed. `Client.plan` chooses them, and so gives a more
-        even ring.
+        `Client.plan` and `Cluster` move exactly these keys, if they make the change in one step,
+        and the new nodes have the same ids, zones and hosts.
 
         >>> ring = Ring(5)
         >>> round(ring.what_if(add=1).moved, 3)  # about 1 of 6
@@ -457,22 +462,31 @@ class Ring:
         >>> change.per_node["n6"][1] == ring.replica_shares()["n5"]
         True
         """
-        members = self._members_without(self._chosen(remove, remove_zones, "remove_zones"))
+        from dkv.plan import changed_ring
+
+        leaving = self._chosen(remove, remove_zones, "remove_zones")
         if _is_count(add):
-            added = self._newcomers(add, members, zone)
+            added = self._newcomers(add, self._members_without(leaving), zone)
         else:
             added = _members_of([add] if isinstance(add, str | Member) else add)
         if zone is not None and not added:
             raise InvalidArgumentError(
                 "zone is the zone of the nodes in add, but there are none; remove_zones removes one"
             )
-        members += (one if zone is None else _in_zone(one, zone) for one in added)
         weights = {} if weights is None else dict(weights.items())  # also a Series of pandas
-        for node in set(weights).difference(one.id for one in members):
-            raise InvalidArgumentError(f"there is no node {node!r} in the ring after the change")
-        members = [_weighted(one, weights[one.id]) if one.id in weights else one for one in members]
-        copies = self.replication if replication is None else replication
-        return self._change_to(self._followed_by(members, copies, regroup))
+        if not (added or leaving or replace or weights or regroup) and replication is None:
+            return self._change_to(self)
+        ring, _ = changed_ring(
+            self,
+            add=[one if zone is None else _in_zone(one, zone) for one in added],
+            remove=leaving,
+            replace_nodes=replace,
+            weights=weights,
+            replication=replication,
+            regroup=regroup,
+            needs_addresses=False,
+        )
+        return self._change_to(ring)
 
     def _followed_by(self, members: Iterable[Member], copies: int, regroup: bool = False) -> "Ring":
         """The ring after a change, which keeps the teams if there are any."""
@@ -481,20 +495,16 @@ class Ring:
         return Ring(members, copies)
 
     def _newcomers(self, count: int, staying: Sequence[Member], zone: str | None) -> list[Member]:
-        """Nodes of weight 1, with as many tokens as the others have for each unit of weight."""
-        tokens = sum(len(one.token_indices or range(_TOKENS * one.weight)) for one in self._members)
-        each = max(1, round(tokens / sum(one.weight for one in self._members)))
-        indices = None if each == _TOKENS or self.teams else range(each)
-        zones: Counter[str] = Counter()
-        for one in staying:
-            if one.zone and zone is None:
-                zones[one.zone] += one.weight
-        taken = {name for one in self._members for name in (one.id, one.token_name, one.host)}
-        added = []
-        for node in _free_ids(count, taken, first=len(self._members) + 1):
-            lightest = min(zones, key=zones.__getitem__, default="")
-            zones[lightest] += 1
-            added.append(Member(node, zone=lightest, token_indices=indices))
+        """Nodes of weight 1. In a running cluster's ring, they get the ids of `Cluster.add`."""
+        if any(one.address for one in self._members):
+            ids = _free_ids(count, self.nodes)
+        else:
+            taken = {name for one in self._members for name in (one.id, one.token_name, one.host)}
+            ids = _free_ids(count, taken, first=len(self._members) + 1)
+        added: list[Member] = []
+        for node in ids:
+            own = _lightest_zone([*staying, *added]) if zone is None else zone
+            added.append(Member(node, zone=own))
         return added
 
     def _change_to(self, ring: "Ring") -> WhatIf:
@@ -531,6 +541,8 @@ class Ring:
         """These nodes, and those of these zones. `argument` is the caller's name for `zones`."""
         if not isinstance(nodes, Iterable) or not isinstance(zones, Iterable):
             raise TypeError('name the nodes or zones, such as "n1" or ["n1", "n2"]')
+        refuse_table(nodes, "nodes", 'table["node"]')
+        refuse_table(zones, "zones", 'table["zone"]')
         nodes, zones = ({one} if isinstance(one, str) else set(one) for one in (nodes, zones))
         known = {member.zone for member in self._members if member.zone}
         for node in nodes.difference(self.nodes):
@@ -587,6 +599,7 @@ class Ring:
 def _members_of(nodes: Nodes) -> list[Member]:
     if isinstance(nodes, str | bytes):
         raise TypeError("nodes must be a sequence of ids or members, not a single text")
+    refuse_table(nodes, "nodes", 'table.set_index("node").to_dict("index")')
     if isinstance(nodes, float):
         raise TypeError(f"a number of nodes must be an integer, not {nodes!r}")
     if isinstance(nodes, Ring):
@@ -630,17 +643,13 @@ def _in_zone(member: Member, zone: str) -> Member:
     return replace(member, zone=zone)
 
 
-def _weighted(member: Member, weight: int) -> Member:
-    """A node whose tokens were chosen loses the last of them, or gets hashed ones."""
-    changed = replace(member, weight=weight)
-    if member.token_indices is None or team_of(member.token_name, member.token_indices) is not None:
-        return changed
-    Ring([replace(changed, token_indices=None)], 1)  # checks the weight
-    own = dict.fromkeys(member.token_indices)
-    more = (index for index in itertools.count() if index not in own)
-    wanted = max(1, len(own) * weight // member.weight)
-    indices = itertools.islice(itertools.chain(own, more), wanted)
-    return replace(changed, token_indices=sorted(indices))
+def _lightest_zone(members: Iterable[Member]) -> str:
+    """The zone with the least weight, or "" if there are no zones."""
+    zones: Counter[str] = Counter()
+    for one in members:
+        if one.zone:
+            zones[one.zone] += one.weight
+    return min(zones, key=zones.__getitem__, default="")
 
 
 def _usual_replication(members: Sequence[Member]) -> int:

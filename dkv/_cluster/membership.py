@@ -20,7 +20,7 @@ from dkv._warn import warn
 from dkv.errors import Error, NoSpaceError, OutOfMemoryError, PreconditionError, UnavailableError
 from dkv.plan import Change, Plan
 from dkv.plan import wait as wait_for_change
-from dkv.ring import Member
+from dkv.ring import Member, _lightest_zone
 
 if TYPE_CHECKING:
     from dkv.client import Client
@@ -83,6 +83,8 @@ class Membership:
             if replaced is not None:
                 self._site.find(replaced)
             new = node or id or self._free_id()
+            if not node and replaced is None:
+                zone = zone or self._usual_zone()
             member = new if isinstance(new, Member) else Member(new)
             (id,) = self.grow([replace(member, zone=zone or member.zone)], call, regroup)
         self._site.unfinished.pop(id, None)
@@ -221,9 +223,10 @@ class Membership:
 
         A node whose change was interrupted keeps its process.
         """
-        members = []
+        members: list[Member] = []
         for node in nodes:
-            named = node if isinstance(node, Member) else Member(node or self._free_id())
+            new = node or Member(self._free_id(), zone=self._usual_zone(members))
+            named = new if isinstance(new, Member) else Member(new)
             if process := self._processes.get(named.id):
                 if named.id not in self._site.joining:
                     raise PreconditionError(f"there is already a node {named.id} in this cluster")
@@ -235,6 +238,11 @@ class Membership:
             members.append(self._site.add(named, machine, replaced))
         self._site.write_configurations()
         return members
+
+    def _usual_zone(self, joining: Sequence[Member] = ()) -> str:
+        """For an unnamed node, as in `Ring.what_if`. A real machine's zone cannot be guessed."""
+        is_local = not isinstance(self._site, Machines)
+        return _lightest_zone([*self._site.ring.members, *joining]) if is_local else ""
 
     def _free_id(self) -> str:
         return next(filter(self._site.is_free, (f"n{i}" for i in itertools.count(1))))

@@ -12,6 +12,7 @@ from hypothesis import strategies as st
 
 import dkv
 from dkv import Member, Ring
+from dkv.plan import changed_ring
 
 CIRCLE = 2**64
 few = settings(max_examples=60, deadline=None)
@@ -48,9 +49,8 @@ def replicas_that_move(old: Ring, new: Ring) -> Fraction:
 @given(changes())
 def test_moved_and_minimum_follow_their_definitions(change: Any) -> None:
     ring, added, removed = change
-    answer = ring.what_if(add=added, remove=removed)
     rest = [member for member in ring.members if member.id not in removed]
-    assert answer.ring == Ring([*rest, *added], ring.replication)
+    answer = ring._change_to(Ring([*rest, *added], ring.replication))
     assert answer.moved == float(replicas_that_move(ring, answer.ring))
     before, after = ring.replica_shares(), answer.ring.replica_shares()
     assert answer.per_node == {
@@ -66,10 +66,10 @@ def test_moved_and_minimum_follow_their_definitions(change: Any) -> None:
 @given(st.integers(1, 12), st.integers(1, 5))
 def test_without_zones_a_join_moves_the_minimum(n: int, replication: int) -> None:
     ring = Ring([f"n{i}" for i in range(n)], min(n, replication))
-    answer = ring.what_if(add="newcomer")
+    answer = ring._change_to(ring.with_node("newcomer"))
     assert answer.moved == answer.minimum
     assert answer.moved == pytest.approx(answer.per_node["newcomer"][1] / ring.replication)
-    back = answer.ring.what_if(remove="newcomer")
+    back = answer.ring._change_to(answer.ring.without_node("newcomer"))
     assert back.ring == ring and back.moved == back.minimum == answer.moved
 
 
@@ -79,6 +79,16 @@ def test_a_replacement_takes_over_exactly_the_keys_of_the_old_node() -> None:
     share = ring.replica_shares()["n3"]
     assert answer.per_node["n5"] == (0.0, share) and answer.per_node["n3"] == (share, 0.0)
     assert answer.moved == answer.minimum == pytest.approx(share / 2)
+
+
+@pytest.mark.parametrize("teams", [False, True])
+def test_previews_and_plans_choose_the_same_tokens(teams: bool) -> None:
+    ring = Ring(4, teams=teams)
+    for edits in {"add": "x"}, {"remove": "n2"}, {"regroup": True}:
+        planned, _ = changed_ring(ring, **edits)
+        assert ring.what_if(**edits).ring == planned
+        ring = planned
+    assert ring.what_if(replace={"x": "y"}).ring == changed_ring(ring, replace_nodes={"x": "y"})[0]
 
 
 def test_nothing_changes_when_nothing_is_added_or_removed() -> None:
@@ -99,7 +109,7 @@ def test_impossible_changes_are_refused() -> None:
     ring = Ring(["a", "b", "c"], replication=2)
     for arguments, sentence in [
         ({"remove": "x"}, "there is no node 'x'"),
-        ({"add": "a"}, "node a occurs twice"),
+        ({"add": "a"}, "there is already a node 'a'"),
         ({"remove": ["a", "b"]}, "replication 2 needs at least 2 nodes, not 1"),
         ({"add": -1}, "-1 is no number of nodes"),
         ({"add": 10**12}, "1 to 1,024"),
@@ -141,7 +151,7 @@ def test_a_number_stands_for_nodes_with_the_next_free_ids() -> None:
         ring.what_if(remove=2)
 
 
-def test_counted_nodes_fill_the_smallest_zones_and_get_as_many_tokens_as_the_others() -> None:
+def test_counted_nodes_fill_the_smallest_zones_and_get_the_tokens_of_a_plan() -> None:
     change = zoned(a=3, b=2, c=1).what_if(add=3)
     assert sorted(one.zone for one in change.ring.members) == list("aaabbbccc")
     assert change.ring.balance < 1.15
@@ -167,11 +177,12 @@ def test_weights_may_be_a_column_of_pandas() -> None:
 
 
 @pytest.mark.parametrize("indices", [None, range(0, 512, 2)])
-def test_a_weight_moves_only_the_keys_of_its_node(indices: range | None) -> None:
+def test_a_weight_moves_little_more_than_the_keys_of_its_node(indices: range | None) -> None:
     ring = Ring([Member(f"n{i}", token_indices=indices) for i in range(4)], 1)
     change = ring.what_if(weights={"n0": 2})
     before, after = change.per_node["n0"]
-    assert after == pytest.approx(2 / 5, abs=0.04) and change.moved == pytest.approx(after - before)
+    assert after == pytest.approx(2 / 5, abs=0.04)
+    assert change.moved == pytest.approx(after - before, rel=0.05)  # a plan also evens out others
     assert len(change.ring.what_if(weights={"n0": 1}).ring.tokens("n0")) == 256
     with pytest.raises(dkv.InvalidArgumentError, match="weight must be"):
         ring.what_if(weights={"n0": 10**12})
@@ -180,7 +191,8 @@ def test_a_weight_moves_only_the_keys_of_its_node(indices: range | None) -> None
 def test_another_copy_moves_and_a_dropped_one_does_not() -> None:
     more, fewer = Ring(5).what_if(replication=4), Ring(5).what_if(replication=2)
     assert (more.ring, more.moved) == (Ring(5, 4), 1 / 4)
-    assert (fewer.ring, fewer.moved) == (Ring(5, 2), 0)
+    assert Ring(5)._change_to(Ring(5, 2)).moved == 0
+    assert fewer.ring == changed_ring(Ring(5), replication=2)[0] and fewer.moved < 0.01
 
 
 def test_a_number_of_nodes_is_an_integer():

@@ -1,0 +1,49 @@
+"""The arguments and results of calls that take many keys."""
+
+from typing import Any, TypeVar
+
+Item = TypeVar("Item")
+
+_WHOLE_MAX = 10  # results that are displayed in full
+_SHOWN, _WIDTH = 3, 120
+
+
+def is_table(data: object) -> bool:
+    """Whether it is a table of pandas, Polars or Arrow. A loop over one yields its columns."""
+    return hasattr(type(data), "columns")
+
+
+def refuse_table(data: object, what: str, example: str = 'table["key"]') -> None:
+    """Raises `TypeError` for a table. `what` names the argument."""
+    if is_table(data):
+        raise TypeError(f"{what} cannot be a whole table: pass something like {example}")
+
+
+class Results(list[Item]):
+    """A long list that prompts and notebooks abbreviate. `print` shows all of it."""
+
+    __slots__ = ()
+
+    def __repr__(self) -> str:
+        if len(self) <= _WHOLE_MAX:
+            return str(self)
+        texts = map(repr, self[:_SHOWN])
+        first = [text if len(text) <= _WIDTH else f"{text[:_WIDTH]}…" for text in texts]
+        counts = {
+            "in all": len(self),
+            "None": sum(one is None for one in self),
+            "failed": sum(isinstance(one, Exception) for one in self),
+        }
+        summary = ", ".join(f"{n:,} {what}" for what, n in counts.items() if n)
+        return "[" + ",\n ".join([*first, f"... {summary}"]) + "]"
+
+    def __str__(self) -> str:
+        return super().__repr__()
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return list, (list(self),)  # programs without this class may read the pickle
+
+
+def abbreviated(results: list[Item]) -> list[Item]:
+    """The same results, in a list that displays in a few lines."""
+    return Results(results) if len(results) > _WHOLE_MAX else results
