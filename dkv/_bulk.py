@@ -3,6 +3,7 @@
 from collections.abc import Iterable
 
 from dkv import _core
+from dkv._sequences import refuse_table
 
 try:
     import numpy as np
@@ -17,6 +18,7 @@ def locate(
     """Returns one row for each key: the indices of its first `count` nodes."""
     if isinstance(keys, str | bytes | bytearray | memoryview):
         raise TypeError("keys must be a sequence of keys, not a single key")
+    refuse_table(keys, "keys")
     if isinstance(keys, np.ndarray) and keys.ndim != 1:
         raise ValueError(f"an array of keys must have one dimension, not {keys.ndim}")
     if isinstance(keys, np.ndarray) and keys.dtype.kind == "S" and keys.itemsize:

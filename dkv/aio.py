@@ -47,11 +47,11 @@ from dkv._client.calls import (
     Ttls,
     as_list,
     awaits_all,
+    bulk_results,
     check_errors,
     keys_and_values,
     level_number,
     level_or,
-    raise_failures,
     ttls_milliseconds,
 )
 from dkv._client.drivers import ASYNC
@@ -586,7 +586,7 @@ class Client(AsyncAdmin, AsyncCollections):
         listed = as_list(keys, "keys")
         results = await self._get_short(listed, read, timeout)
         await _long.complete_many(self, results, listed, level_or(read, self._read), timeout)
-        return results if errors == "return" else raise_failures(GET_NAME, listed, results)
+        return bulk_results(GET_NAME, listed, results, errors)
 
     @overload
     async def put_many(
@@ -624,7 +624,7 @@ class Client(AsyncAdmin, AsyncCollections):
         ttls_ms = ttls_milliseconds(ttl, keys)
         results = await self._many(PUT_NAME, keys, values, level, timeout_ms, ttls_ms)
         await _long.complete_many(self, results, keys, level, timeout, values, ttls_ms)
-        return results if errors == "return" else raise_failures(PUT_NAME, keys, results)
+        return bulk_results(PUT_NAME, keys, results, errors)
 
     @overload
     async def delete_many(
@@ -657,7 +657,7 @@ class Client(AsyncAdmin, AsyncCollections):
         listed = as_list(keys, "keys")
         level, timeout_ms = level_or(write, self._write), self._ms(timeout)
         results = await self._many(DELETE_NAME, listed, None, level, timeout_ms)
-        return results if errors == "return" else raise_failures(DELETE_NAME, listed, results)
+        return bulk_results(DELETE_NAME, listed, results, errors)
 
     # ---- all keys ----
 

@@ -22,6 +22,7 @@ from dkv._client.drivers import BLOCKING, Driver, complete
 from dkv._client.encoding import LONG_MAX
 from dkv._client.requests import argument
 from dkv._closing import Closing
+from dkv._sequences import refuse_table
 from dkv._timeout import Seconds, wait_seconds
 from dkv.codecs import AnyCodec, codec_of, decoded
 from dkv.ring import Key
@@ -156,6 +157,7 @@ class _Shared(Generic[_Item]):
         codec: AnyCodec,
         timeout: Seconds | None,
     ) -> None:
+        refuse_table(patterns, "patterns")
         listed = [patterns] if isinstance(patterns, str | bytes) else list(patterns)
         self._names = {
             b"SUBSCRIBE": [_name(channel) for channel in channels],

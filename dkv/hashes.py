@@ -22,6 +22,7 @@ from dkv._client.collection import (
     one_by_one,
 )
 from dkv._client.drivers import complete
+from dkv._sequences import abbreviated
 from dkv._timeout import Seconds, ttl_milliseconds
 from dkv.errors import NotFoundError
 
@@ -85,7 +86,7 @@ class AsyncHash(AsyncCollection[Item]):
         """The values of several fields at one moment, and `default` for those that do not exist."""
         fields = list(map(_field, as_list(keys, "keys")))
         found = await self._ask("HMGET", *fields) if fields else []
-        return [default if stored is None else self._item(stored) for stored in found]
+        return abbreviated([default if stored is None else self._item(stored) for stored in found])
 
     async def put(self, key: str, value: Item, *, ttl: Seconds | None = None) -> None:
         """Sets a field, which expires after `ttl` seconds, or never."""

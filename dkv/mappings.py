@@ -27,6 +27,7 @@ from dkv._client.drivers import ASYNC, BLOCKING, Driver, complete
 from dkv._client.encoding import is_about_long
 from dkv._client.listing import Form
 from dkv._client.values import Bytes
+from dkv._sequences import abbreviated
 from dkv._timeout import Seconds, ttl_milliseconds
 from dkv.codecs import AnyCodec, codec_of, decoded
 from dkv.errors import Error, NotFoundError, WrongTypeError
@@ -91,7 +92,8 @@ class _Shared(_Coded[Item]):
 
     async def _get_many(self, names: Iterable[str], default: Any) -> list[Any]:
         keys = self._keys(names)
-        return self._items(keys, await self._driver.result(self._client.get_many(keys)), default)
+        found = await self._driver.result(self._client.get_many(keys))
+        return abbreviated(self._items(keys, found, default))
 
     async def _expire(self, name: str, ttl: Seconds | None) -> bool:
         return bool(await self._driver.result(self._client.expire(self._key(name), ttl)))

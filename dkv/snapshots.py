@@ -22,6 +22,7 @@ from dkv._client.calls import Default, Missing, as_list, key_bytes, key_text, no
 from dkv._client.encoding import Type
 from dkv._client.listing import START, Page, Pages, Place
 from dkv._closing import Closing
+from dkv._sequences import abbreviated
 from dkv._timeout import Seconds
 from dkv._transfer import _large, _parts, _streams
 from dkv._transfer._exports import Record
@@ -199,7 +200,7 @@ class Snapshot(Closing):
 
     def get_many(self, keys: Iterable[Key]) -> list[bytes | None]:
         """The values of `keys`, one after the other. None for a key that did not exist."""
-        return [self.get(key, None) for key in as_list(keys, "keys")]
+        return abbreviated([self.get(key, None) for key in as_list(keys, "keys")])
 
     def read(self, key: Key, default: Any = Missing.MISSING) -> Any:
         """The whole value of a key of any type, or `default` if it did not exist.

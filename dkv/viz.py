@@ -35,11 +35,13 @@ def plot_balance(ring: Ring, keys: Iterable[Key] | None = None, *, ax: Axes | No
     """Shows the share of all keys that each node holds as a bar, and its even share as a line.
 
     If keys have several copies, the dark part of a bar is the share that the node owns. With
-    `keys`, points show the fraction of these keys that each node holds.
+    `keys`, the bars and the title describe these keys, and points show the shares of the hash
+    space. A repeated key counts each time, so a log of reads shows which node serves them.
 
-    >>> plot_balance(Ring(5), keys=["a", "b", "c"]).get_title()
+    >>> plot_balance(Ring(5)).get_title()
     'the fullest node holds 1.03 times an even share'
     """
+    table = ring.replica_table(() if keys is None else keys)
     if ax is None:
         ax = _new_axes(width=min(max(6.0, 0.16 * len(ring.nodes)), 16.0), height=3.6)
     x = np.arange(len(ring.nodes))
@@ -49,6 +51,18 @@ def plot_balance(ring: Ring, keys: Iterable[Key] | None = None, *, ax: Axes | No
         [shares[node] for node in colour]
         for shares in (ring.replica_shares(), ring.shares(), ring.even_shares())
     )
+    title = f"the fullest node holds {ring.balance:.2f} times an even share"
+    space = holds
+    if len(table):
+        holds, owns = (
+            list(np.bincount(nodes, minlength=len(x))[order] / len(table))
+            for nodes in (table.ravel(), table[:, 0])
+        )
+        weights = np.array([member.weight for member in ring.members])[order]
+        title = (
+            f"the fullest node holds {max(np.divide(holds, even)):.2f} times an even share,\n"
+            f"and the busiest owns {max(owns / weights) * weights.sum():.2f} times"
+        )
     ax.bar(x, holds, color=list(colour.values()))
     bars = [Patch(color=FAINT, label="holds")]
     if ring.replication > 1:
@@ -63,13 +77,12 @@ def plot_balance(ring: Ring, keys: Iterable[Key] | None = None, *, ax: Axes | No
         linestyle="--",
         label="even share",
     )
-    if keys is not None and len(table := ring.replica_table(keys)):
-        held = np.bincount(table.ravel(), minlength=len(x)) / len(table)
-        ax.plot(x, held[order], "o", color=INK, markersize=4, label=f"of {len(table):,} keys")
+    if len(table):
+        ax.plot(x, space, "o", color=INK, markersize=4, label="hash space")
     _name_nodes(ax, list(colour))
     ax.yaxis.set_major_formatter(PercentFormatter(1, symbol=" %"))
-    ax.set_ylabel("share of all keys")
-    ax.set_title(f"the fullest node holds {ring.balance:.2f} times an even share")
+    ax.set_ylabel(f"share of {len(table):,} keys" if len(table) else "share of all keys")
+    ax.set_title(title)
     ax.margins(y=0.25)  # room for the legend above the bars
     if (top := ax.get_ylim()[1]) > 1:  # no node holds more than all keys
         ax.set_yticks(np.linspace(0, 1, 5))

@@ -6,6 +6,7 @@ from enum import Enum
 from typing import Any, Literal, Protocol, TypeVar
 
 from dkv._client.values import Bytes, Value, storable, warn_if_number
+from dkv._sequences import abbreviated, is_table, refuse_table
 from dkv._timeout import Seconds, ttl_milliseconds
 from dkv.errors import Error, InvalidArgumentError
 from dkv.ring import Key
@@ -93,16 +94,17 @@ Item = TypeVar("Item")
 
 
 def as_list(items: Iterable[Item], what: str) -> list[Item]:
-    """`items` as a list. Refuses a text, which would fall into its characters."""
+    """`items` as a list. Refuses a text or table, which would fall into characters or columns."""
     if isinstance(items, str | bytes | bytearray | memoryview):
         raise TypeError(f"{what} must be a sequence, not a single {type(items).__name__}")
+    refuse_table(items, what)
     return list(items)
 
 
 def as_pairs(items: Any) -> list[tuple[Any, Any]]:
     """The pairs of key and value. Refuses other things with two parts, like the rows of a table."""
-    if hasattr(items, "items"):
-        if getattr(items, "ndim", 1) != 1:
+    if hasattr(items, "items") or is_table(items):
+        if is_table(items) or getattr(items, "ndim", 1) != 1:
             raise TypeError(
                 "a table has no pairs of key and value: choose two columns, as in "
                 'table.set_index("key")["value"]'
@@ -168,8 +170,12 @@ def ttls_milliseconds(ttl: Any, keys: list[Key]) -> list[int] | None:
 # ---- failures ----
 
 
-def raise_failures(done: str, keys: Sequence[Key], results: list[Result | Error]) -> list[Result]:
-    """Returns `results`, or raises one error for all errors among them."""
+def bulk_results(
+    done: str, keys: Sequence[Key], results: list[Result | Error], errors: str
+) -> list[Result] | list[Result | Error]:
+    """Returns `results`. Unless `errors` is "return", raises one error for all among them."""
+    if errors == "return":
+        return abbreviated(results)
     failures: dict[Key, Error] = {}
     good: list[Result] = []
     for key, result in zip(keys, results, strict=True):
@@ -178,7 +184,7 @@ def raise_failures(done: str, keys: Sequence[Key], results: list[Result | Error]
         else:
             good.append(result)
     if not failures:
-        return good
+        return abbreviated(good)
     unknown = (key for key, error in failures.items() if error.outcome == "unknown")
     key = next(unknown, next(iter(failures)))
     first = failures[key]

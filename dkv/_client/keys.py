@@ -23,12 +23,12 @@ from dkv._client.calls import (
     Ttls,
     as_list,
     awaits_all,
+    bulk_results,
     check_errors,
     key_bytes,
     keys_and_values,
     level_or,
     no_such_key,
-    raise_failures,
     ttls_milliseconds,
 )
 from dkv._client.drivers import BLOCKING, complete
@@ -741,7 +741,7 @@ class Keys(Collections):
         listed = as_list(keys, "keys")
         results, level = self._get_short(listed, read, timeout), level_or(read, self._read)
         complete(long_strings.complete_many(self, results, listed, level, timeout))
-        return results if errors == "return" else raise_failures(GET_NAME, listed, results)
+        return bulk_results(GET_NAME, listed, results, errors)
 
     @overload
     def put_many(
@@ -792,7 +792,7 @@ class Keys(Collections):
         level, ttls_ms = level_or(write, self._write), ttls_milliseconds(ttl, listed)
         results = self._native.put_many(listed, values, level, self._ms(timeout), ttls_ms)
         complete(long_strings.complete_many(self, results, listed, level, timeout, values, ttls_ms))
-        return results if errors == "return" else raise_failures(PUT_NAME, listed, results)
+        return bulk_results(PUT_NAME, listed, results, errors)
 
     @overload
     def delete_many(
@@ -824,7 +824,7 @@ class Keys(Collections):
         check_errors(errors)
         listed = as_list(keys, "keys")
         results = self._native.delete_many(listed, level_or(write, self._write), self._ms(timeout))
-        return results if errors == "return" else raise_failures(DELETE_NAME, listed, results)
+        return bulk_results(DELETE_NAME, listed, results, errors)
 
     # ---- all keys ----
 

@@ -106,13 +106,18 @@ def test_plot_balance_shows_shares_and_keys() -> None:
     ring = Ring({"a": {}, "b": {"weight": 2}}, replication=1)
     keys = [f"key{i}" for i in range(1000)]
     ax = viz.plot_balance(ring, keys)
-    assert [bar.get_height() for bar in ax.patches] == list(ring.shares().values())
+    assert ax.patches[1].get_height() == (ring.owners(keys) == 1).mean()
     fair, points = ax.lines
     assert fair.get_ydata()[:2] == pytest.approx([1 / 3, 2 / 3])
-    assert points.get_ydata()[1] == (ring.owners(keys) == 1).mean()
+    assert list(points.get_ydata()) == list(ring.shares().values())
     assert [text.get_text() for text in ax.get_legend().get_texts()] == [
-        *("holds", "even share", "of 1,000 keys"),
+        *("holds", "even share", "hash space"),
     ]
+
+
+def test_the_title_of_plot_balance_describes_the_given_keys() -> None:
+    title = viz.plot_balance(Ring(6), ["hot"] * 10).get_title()
+    assert "holds 2.00 times" in title and "owns 6.00 times" in title
 
 
 def test_plot_movement_draws_before_and_after_into_the_given_axes() -> None:
