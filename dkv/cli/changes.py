@@ -82,6 +82,8 @@ def show(connect: str | None, timeout: float, make: Callable[["dkv.Client"], Pla
     plan_file().write_text(json.dumps(kept))
     if running:
         click.echo(f"\nPlan this again when the running change is over: {running}")
+    elif plan.ring == plan.before:
+        click.echo("\nThis plan changes nothing.")
     else:
         found = given_directory()
         option = f" --directory {shlex.quote(str(found.directory))}" if found else ""

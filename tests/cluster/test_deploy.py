@@ -76,7 +76,8 @@ def test_the_commands_of_the_guide(network):
     ]
     assert list(db2.directory.glob("state/dkv/old-*/data/*"))
     assert [len(team) for team in json.loads(run("status --json"))["teams"]] == [3, 1]
-    assert re.search("(?s)nothing to regroup.*dkv apply --directory /", run("plan regroup"))
+    assert re.search("(?s)nothing to regroup.*changes nothing", run("plan regroup"))
+    assert "dkv apply --directory /" in run("plan replication 2")
 
 
 @pytest.mark.release
