@@ -38,6 +38,7 @@ from dkv.version import Version
 
 if TYPE_CHECKING:
     from dkv import aio as aio
+    from dkv import analysis as analysis
     from dkv import backup as backup
     from dkv import bench as bench
     from dkv import caches as caches
@@ -78,6 +79,7 @@ if TYPE_CHECKING:
     from dkv import version as version
     from dkv import viz as viz
     from dkv import watches as watches
+    from dkv.analysis import Analysis
     from dkv.certificate import Certificate, Difference
     from dkv.client import Client, connect
     from dkv.cluster import Cluster
@@ -91,6 +93,7 @@ if TYPE_CHECKING:
     from dkv.usage import Usage
 
 __all__ = [
+    "Analysis",
     "AsyncTransaction",
     "BusyError",
     "CancelledError",
@@ -151,6 +154,7 @@ if importlib.util.find_spec("dkv._core") is None:
     )
 
 _LAZY = {
+    "analysis": ("Analysis",),
     "certificate": ("Certificate", "Difference"),
     "client": ("Client", "connect"),
     "cluster": ("Cluster",),

@@ -9,7 +9,7 @@ import itertools
 import operator
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Any, SupportsIndex
 
 from dkv import _core
@@ -23,6 +23,8 @@ if TYPE_CHECKING:
     import numpy as np
     import numpy.typing as npt
     from typing_extensions import TypeIs
+
+    from dkv.analysis import Analysis
 
 Key = str | bytes | bytearray | memoryview
 """A key: 1 to 16,384 bytes. A str stands for its UTF-8."""
@@ -106,13 +108,13 @@ class WhatIf(display.Tabular):
     """The effect of a change of the ring: the result of `Ring.what_if`.
 
     >>> Ring(["n1", "n2", "n3", "n4"], replication=2).what_if(add="n5")
-    WhatIf: 20.1 % of all replicas move (the least possible: 20.1 %)
-      n5   0.0 % -> 40.1 %
-      n4  51.8 % -> 38.8 %
-      n3  48.1 % -> 37.7 %
-      n1  51.1 % -> 41.9 %
-      n2  48.9 % -> 41.5 %
-    Afterwards the fullest node, n1, holds 41.9 % of all keys: 1.05 times an even share.
+    WhatIf: 17.4 % of all replicas move (the least possible: 17.4 %)
+      n5   0.0 % -> 34.9 %
+      n4  51.8 % -> 41.2 %
+      n1  51.1 % -> 40.9 %
+      n2  48.9 % -> 41.7 %
+      n3  48.1 % -> 41.3 %
+    Afterwards the fullest node, n2, holds 41.7 % of all keys: 1.04 times an even share.
     """
 
     ring: "Ring"
@@ -128,10 +130,13 @@ class WhatIf(display.Tabular):
     per_node: Mapping[str, tuple[float, float]]
     """The fraction of all keys that each node holds, before and after the change."""
 
+    _regroups: bool = field(default=False, compare=False)
+    """Forming teams takes swaps, which `minimum` does not count. So displays leave it out."""
+
     def __repr__(self) -> str:
         width = max(map(len, self.per_node))
-        least = f"(the least possible: {self.minimum:.1%})"
-        lines = [f"WhatIf: {self.moved:.1%} of all replicas move {least}"]
+        least = f" (the least possible: {self.minimum:.1%})" * (not self._regroups)
+        lines = [f"WhatIf: {self.moved:.1%} of all replicas move{least}"]
         nodes = sorted(self.per_node.items(), key=_change_of_share, reverse=True)
         for node, (before, after) in nodes[:20]:
             lines.append(f"  {node:{width}}  {before:5.1%} -> {after:5.1%}")
@@ -300,6 +305,57 @@ class Ring:
 
         return _bulk.locate(self._native, keys, count)
 
+    def analyze(
+        self,
+        data: Any,
+        *,
+        key: Any = None,
+        size: Any = None,
+        value: Any = None,
+        reads: Any = None,
+        writes: Any = None,
+        database: Any = None,
+        separator: Key = ":",
+        depth: int = 1,
+        largest: int = 10,
+        encoding: str | None = None,
+    ) -> "Analysis":
+        """Shows how your own keys would be spread, and answers further questions. Needs NumPy.
+
+        `data` is a list of keys, a dict of keys and values, a pandas or Polars table, a `Client`,
+        a `Cluster`, a `dkv.backup.Moment`, or the path of a CSV file, an export or a backup.
+
+        The next six arguments name columns, and default to columns with their own names. You can
+        also pass a list with an item for each row or, except for `key` and `value`, one number.
+
+        - `size`: the bytes of the value, as a number or as text such as "1.5kB". Or pass `value`.
+        - `reads`, `writes`: counts or rates. The rows of a repeated key add up, so `reads=1`
+          analyzes a log of requests.
+        - `database`: where the keys belong. For a cluster, export or backup, it selects one.
+
+        `separator`, `depth` and `largest` are those of `Client.usage`. `encoding` is a file's.
+        A missing or invalid cell raises `InvalidArgumentError`, which names its column and row.
+
+        >>> log = [f"user:{i}" for i in range(1000)] + ["home"] * 1000
+        >>> report = Ring(5).analyze(log, reads=1)
+        >>> report.balance[-1].cause, report.causes[0].name
+        ('hot keys', b'home')
+        """
+        from dkv import _bulk  # noqa: F401 (it explains how to install NumPy)
+        from dkv._analysis import footprint, keyset, sources, spread
+        from dkv._client.calls import key_bytes
+        from dkv.usage import _check
+
+        _check(key_bytes(separator), depth, largest)
+        given = {"key": key, "size": size, "value": value}
+        given |= {"reads": reads, "writes": writes, "database": database}
+        wanted = {role: one for role, one in given.items() if one is not None}
+        notes: list[str] = []
+        batches = sources.batches(data, wanted, encoding, notes)
+        keys = keyset.collect(batches, key_bytes(separator), depth, notes)
+        footprint.add_footprints(keys)
+        return spread.spread(keys, self, largest)
+
     # ---- nodes and tokens ----
 
     @property
@@ -453,8 +509,8 @@ class Ring:
         and the new nodes have the same ids, zones and hosts.
 
         >>> ring = Ring(5)
-        >>> round(ring.what_if(add=1).moved, 3)  # about 1 of 6
-        0.17
+        >>> round(ring.what_if(add=1).moved, 2)  # about 1 of 6
+        0.15
 
         A node that takes over the tokens of another takes over its keys, and no others move:
 
@@ -486,7 +542,7 @@ class Ring:
             regroup=regroup,
             needs_addresses=False,
         )
-        return self._change_to(ring)
+        return self._change_to(ring, regroup)
 
     def _followed_by(self, members: Iterable[Member], copies: int, regroup: bool = False) -> "Ring":
         """The ring after a change, which keeps the teams if there are any."""
@@ -507,7 +563,7 @@ class Ring:
             added.append(Member(node, zone=own))
         return added
 
-    def _change_to(self, ring: "Ring") -> WhatIf:
+    def _change_to(self, ring: "Ring", regroups: bool = False) -> WhatIf:
         moved, net_gain = 0, dict.fromkeys((*self.nodes, *ring.nodes), 0)
         for change in self.diff(ring):
             positions = (change.upto - change.after) % CIRCLE or CIRCLE
@@ -520,7 +576,7 @@ class Ring:
         before, after = self.replica_shares(), ring.replica_shares()
         per_node = {node: (before.get(node, 0.0), after.get(node, 0.0)) for node in net_gain}
         everything = CIRCLE * max(self.replication, ring.replication)
-        return WhatIf(ring, moved / everything, minimum / everything, per_node)
+        return WhatIf(ring, moved / everything, minimum / everything, per_node, regroups)
 
     def diff(self, other: "Ring") -> list[RingChange]:
         """The ranges of positions whose nodes differ in `other`, the newer ring.

@@ -146,11 +146,11 @@ class Usage(Report):
 # ---- counting ----
 
 
+@dataclass(slots=True)
 class _Sum:
-    __slots__ = ("expiring", "keys", "size")
-
-    def __init__(self) -> None:
-        self.keys = self.size = self.expiring = 0
+    keys: int = 0
+    size: int = 0
+    expiring: int = 0
 
 
 def _prefix_of(key: bytes, start: int, separator: bytes, depth: int) -> bytes:
@@ -244,7 +244,7 @@ def _prefix_rows(
     prefixes: dict[bytes, _Sum], n: int, size: int, is_exact: bool
 ) -> Rows[PrefixUsage]:
     rows = (
-        PrefixUsage(prefix, one.keys, one.size, one.size / size, one.expiring)
+        PrefixUsage(prefix, one.keys, one.size, one.size / (size or 1), one.expiring)
         for prefix, one in sorted(prefixes.items())
     )
     note = f"There are over {PREFIXES_MAX:,} prefixes, so these figures may be too low."
@@ -259,7 +259,7 @@ def _prefix_rows(
 
 def _type_rows(types: Sequence[_Sum], size: int) -> Rows[TypeUsage]:
     rows = (
-        TypeUsage(name, one.keys, one.size, one.size / size, one.expiring)
+        TypeUsage(name, one.keys, one.size, one.size / (size or 1), one.expiring)
         for name, one in zip(NAMES, types, strict=True)
         if one.keys
     )

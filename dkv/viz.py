@@ -10,6 +10,7 @@ from functools import partial
 
 from dkv._views.palette import BLUE, FAINT, INK, SERIES, SOFT, node_colours
 from dkv._views.png import sharp_png
+from dkv.analysis import Movement
 from dkv.ring import Key, Ring, WhatIf
 
 try:
@@ -92,13 +93,16 @@ def plot_balance(ring: Ring, keys: Iterable[Key] | None = None, *, ax: Axes | No
     return ax
 
 
-def plot_movement(change: WhatIf, *, ax: Axes | None = None) -> Axes:
+def plot_movement(change: WhatIf | Movement, *, ax: Axes | None = None) -> Axes:
     """Shows how much each node holds before a change (circle) and after it (dot).
+
+    With the result of `Analysis.what_if`, the shares are those of your own keys.
 
     >>> ring = Ring(["n1", "n2", "n3", "n4"], replication=2)
     >>> plot_movement(ring.what_if(add="n5")).get_title()
-    '20.1 % of all replicas move'
+    '17.4 % of all replicas move'
     """
+    change = change.effect if isinstance(change, Movement) else change
     nodes = list(change.per_node)
     if ax is None:
         ax = _new_axes(width=6.0, height=0.9 + 0.28 * len(nodes))

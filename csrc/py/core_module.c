@@ -10,8 +10,9 @@ static int core_exec(PyObject *module) {
     dkv_core_state *state = PyModule_GetState(module);
     if (dkv_py_errors_init(&state->errors)) return -1;
     return dkv_core_ring_exec(module) || dkv_core_balance_exec(module) ||
-                   dkv_core_items_exec(module) || dkv_core_backup_exec(module) ||
-                   dkv_core_saved_exec(module) || dkv_core_sim_exec(module)
+                   dkv_core_keys_exec(module) || dkv_core_items_exec(module) ||
+                   dkv_core_backup_exec(module) || dkv_core_saved_exec(module) ||
+                   dkv_core_sim_exec(module)
                ? -1
                : 0;
 }

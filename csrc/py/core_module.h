@@ -35,6 +35,9 @@ static inline PyObject *dkv_core_bytes_new(dkv_slice bytes) {
 /* core_ring.c: the type Ring and the function position. 0, or -1 with an exception set. */
 int dkv_core_ring_exec(PyObject *module);
 
+/* core_keys.c: the function hash_keys. */
+int dkv_core_keys_exec(PyObject *module);
+
 /* core_balance.c: the function balance. */
 int dkv_core_balance_exec(PyObject *module);
 

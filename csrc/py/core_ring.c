@@ -5,6 +5,7 @@
 #include <math.h>
 #include <stdbool.h>
 #include <stdlib.h>
+#include <string.h>
 
 #include "base/hash.h"
 #include "model/record.h"
@@ -294,6 +295,22 @@ static PyObject *ring_tokens(PyObject *object, PyObject *node) {
     return tuple;
 }
 
+static PyObject *ring_table(PyObject *object, PyObject *unused) {
+    (void)unused;
+    const dkv_ring *ring = ((ring_object *)object)->ring;
+    uint32_t n = dkv_ring_intervals(ring);
+    size_t list_bytes = dkv_ring_replication(ring) * sizeof(uint16_t);
+    size_t row_bytes = sizeof(uint64_t) + list_bytes;
+    PyObject *rows = PyBytes_FromStringAndSize(NULL, (Py_ssize_t)(n * row_bytes));
+    for (uint32_t i = 0; rows && i < n; i++) {
+        char *row = PyBytes_AsString(rows) + i * row_bytes;
+        uint64_t end = dkv_ring_end(ring, i);
+        memcpy(row, &end, sizeof end);
+        memcpy(row + sizeof end, dkv_ring_list(ring, i), list_bytes);
+    }
+    return rows;
+}
+
 typedef struct portion {
     uint64_t positions; /* modulo 2^64, the size of the whole ring */
     bool some;          /* distinguishes the whole ring from nothing */
@@ -408,6 +425,9 @@ static PyMethodDef ring_methods[] = {
      "in fields of `width` bytes padded with NULs."},
     {"tokens", ring_tokens, METH_O,
      "tokens($self, node, /)\n--\n\nReturns the tokens of a node in ascending order."},
+    {"table", ring_table, METH_NOARGS,
+     "table($self, /)\n--\n\nReturns, for each interval, its end as uint64 and the indices of its "
+     "nodes as uint16."},
     {"shares", ring_shares, METH_O,
      "shares($self, places, /)\n--\n\nReturns, for each node, the fraction of the ring on which it "
      "is among the first `places` nodes."},

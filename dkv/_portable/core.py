@@ -7,6 +7,7 @@ from typing import Any, NoReturn
 
 from dkv._portable.balance import balance as balance
 from dkv._portable.ring import Ring as Ring
+from dkv._portable.ring import hash_keys as hash_keys
 from dkv._portable.ring import key_hash as key_hash
 from dkv._portable.ring import position as position
 from dkv._portable.tables import ALL, C

@@ -30,6 +30,15 @@ def position(key: Any, /) -> int:
     return key_hash(key_of(key), 0)[0]
 
 
+def hash_keys(keys: list[Any], separator: bytes, depth: int, /) -> bytes:
+    """For each key: its position, its length, and a hash of its prefix."""
+    rows = bytearray()
+    for key in map(key_of, keys):
+        prefix = key.removesuffix(key.split(separator, depth)[-1])
+        rows += struct.pack("=3Q", position(key), len(key), key_hash(prefix, 0)[0])
+    return bytes(rows)
+
+
 def token_of(member: Member, index: int) -> int:
     """The position of one of its possible tokens."""
     return key_hash(f"{member.token_name}:{index}".encode(), 0)[0]
@@ -156,6 +165,11 @@ class Ring:
         if node not in self.nodes:
             raise InvalidArgumentError(f"there is no node {node!r} in this ring")
         return tuple(self._tokens[self.nodes.index(node)])
+
+    def table(self) -> bytes:
+        """The end and the nodes of each interval."""
+        row = struct.Struct(f"=Q{self.replication}H")
+        return b"".join(row.pack(end, *self._lists[i]) for i, end in enumerate(self._ends))
 
     def shares(self, places: int, /) -> tuple[float, ...]:
         """For each node, the part of the ring on which it is among the first nodes."""

@@ -7,12 +7,14 @@ import io
 import itertools
 import re
 import zlib
-from collections.abc import Iterator
+from collections.abc import Callable, Iterable, Iterator
 from typing import Any, BinaryIO, cast
 
 from dkv._transfer import _exports, _json_lines, _tables
 from dkv._transfer._exports import DamagedError, Record
 from dkv._transfer._rows import LINE_MAX, Reading
+
+TableReader = Callable[[list[str], Iterable[str], Reading], Iterator[Any]]
 
 HEAD_LINES = 100
 HEAD_CHARACTERS = 1 << 20
@@ -50,6 +52,7 @@ _BYTE_ORDER_MARKS = {
     codecs.BOM_UTF16_BE: "utf-16",
 }
 _ARRAY = re.compile(r'\s*\[\s*([\[\]{"]|\Z)')
+_HASH_TAG = re.compile(r"\{[\w.:-]+\}")
 _AOF = re.compile(r"(#[^\n]*\n)*\s*(\*\d+\s+\$\d+\s|file \S.* seq \d+ type [bhi]\b)")
 """The first command of an append-only file, or the first line of their manifest."""
 
@@ -140,7 +143,7 @@ def _lines(file: BinaryIO, encoding: str) -> Iterator[str]:
         yield line
 
 
-def _read_text(lines: Iterator[str], reading: Reading) -> Iterator[Record]:
+def _read_text(lines: Iterator[str], reading: Reading, table: TableReader) -> Iterator[Record]:
     head: list[str] = []
     size = 0
     for line in itertools.islice(lines, HEAD_LINES):
@@ -156,16 +159,16 @@ def _read_text(lines: Iterator[str], reading: Reading) -> Iterator[Record]:
             "this file is a JSON array, but each line must be one object; "
             "convert it: jq -c '.[]' FILE | dkv import -"
         )
-    if first.lstrip().startswith("{"):
+    if first.lstrip().startswith("{") and not _HASH_TAG.match(first):
         return _json_lines.read(itertools.chain(head, lines), reading)
-    return _tables.read(head, lines, reading)
+    return table(head, lines, reading)
 
 
-def read(file: BinaryIO, reading: Reading) -> Iterator[Record]:
+def read(file: BinaryIO, reading: Reading, table: TableReader = _tables.read) -> Iterator[Record]:
     """The records of an export, of JSON lines or of a table, which gzip may have compressed.
 
     Raises `DamagedError` where the file is damaged, ends too early or cannot be understood, after
-    the records before.
+    the records before. For a table, it yields whatever `table` does.
     """
     try:
         with unpacked(file) as (start, content):
@@ -176,7 +179,7 @@ def read(file: BinaryIO, reading: Reading) -> Iterator[Record]:
                 encoding = _encoding_of(start, reading.encoding)
                 if _AOF.match(start.decode(encoding, "dkv.mark")):  # its values need not be text
                     raise DamagedError(f"this file belongs to an AOF of Redis: {_START_REDIS}")
-                yield from _read_text(_lines(content, encoding), reading)
+                yield from _read_text(_lines(content, encoding), reading, table)
             elif reading.is_standard:
                 yield from _exports.read_compact(content, reading.ending)
             else:

@@ -17,7 +17,8 @@ import itertools
 import json
 import re
 import unicodedata
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
+from typing import TypeVar
 from urllib.parse import unquote_to_bytes
 
 from dkv._transfer._exports import DamagedError, Record, Write, items_of, joined, split
@@ -37,6 +38,8 @@ from dkv._transfer._rows import (
     type_named,
     type_of,
 )
+
+Item = TypeVar("Item")
 
 SEPARATORS = ",;\t|"
 PERCENT = "percent"
@@ -156,6 +159,16 @@ def _find_header(head: list[str], reading: Reading) -> tuple[int, str]:
     )
 
 
+def header(head: list[str], key: str) -> list[str]:
+    """The names in the header with the column `key`, or else in the likeliest header."""
+    try:
+        index, separator = _find_header(head, Reading(key))
+        names = _cells_of(head[index], separator)
+    except DamagedError:
+        names = max((_cells_of(line, one) for line in head[:3] for one in SEPARATORS), key=len)
+    return [name.strip() for name in names]
+
+
 class _Columns:
     """Knows from the header which cells of a row make a record."""
 
@@ -203,8 +216,10 @@ class _Columns:
             and list(map(_folded, cells)) == self.folded
         )
 
-    def record(self, cells: list[str]) -> Record:
-        """The record of a row."""
+    def checked(self, cells: list[str]) -> list[str]:
+        """The row with a cell for each column."""
+        if len(cells) == len(self.named) == len(self.names):
+            return cells
         if len(cells) < self.needed:
             raise LineError(f"has only {len(cells)} of the {len(self.names)} cells of the header")
         cells = cells + [""] * (len(self.names) - len(cells))
@@ -216,6 +231,11 @@ class _Columns:
                 )
         if cells[0] and not self.names[0]:
             self.reading.note("unnamed", "the first column has no name and was left out")
+        return cells
+
+    def record(self, cells: list[str]) -> Record:
+        """The record of a row."""
+        cells = self.checked(cells)
         key = cells[self.key]
         if self.value is None:
             row = {self.names[at]: cells[at] for at in self.named}
@@ -292,7 +312,9 @@ def _rows(
         for cells in csv.reader(take(), delimiter=separator, skipinitialspace=trims, strict=True):
             text = "".join(taken)
             is_fence = len(cells) == 1 and text.strip() == "```"
-            if "".join(cells).strip() and not is_fence:
+            if len(taken) == 1 and " " not in text and text[0].isalnum():  # needs no more checks
+                yield number, cells
+            elif "".join(cells).strip() and not is_fence:
                 kept = [cell.strip(" ") for cell in cells] if trims else cells
                 if trims and (
                     kept != cells
@@ -323,10 +345,22 @@ def _is_rule(cells: list[str]) -> bool:
 
 def read(head: list[str], rest: Iterable[str], reading: Reading) -> Iterator[Record]:
     """The records of a table whose header is among the lines in `head`."""
-    return joined(_read_rows(head, rest, reading))
+    return joined(one for _, one in _read_rows(head, rest, reading, _Columns.record))
 
 
-def _read_rows(head: list[str], rest: Iterable[str], reading: Reading) -> Iterator[Record]:
+def cells(
+    head: list[str], rest: Iterable[str], reading: Reading
+) -> Iterator[tuple[int, list[str]]]:
+    """Like `read`, but yields the line number and the cells of each row."""
+    return _read_rows(head, rest, reading, _Columns.checked)
+
+
+def _read_rows(
+    head: list[str],
+    rest: Iterable[str],
+    reading: Reading,
+    convert: Callable[[_Columns, list[str]], Item],
+) -> Iterator[tuple[int, Item]]:
     csv.field_size_limit(LINE_MAX)
     above, separator = _find_header(head, reading)
     if any(line.strip() for line in head[:above]):
@@ -342,7 +376,7 @@ def _read_rows(head: list[str], rest: Iterable[str], reading: Reading) -> Iterat
             elif separator == "|" and number == above + 2 and _is_rule(cells):
                 reading.note("rule", f"line {number:,} underlines the header and was left out")
             else:
-                yield columns.record(cells)
+                yield number, convert(columns, cells)
     except LineError as error:
         raise DamagedError(f"line {number:,} {error}") from None
     labels = (next(filter(None, cells), ""), *cells[columns.key : columns.key + 1])

@@ -374,8 +374,8 @@ def change_table(change: "WhatIf") -> Table:
         for difference, node, before, after in shares
     ]
     return Table(
-        f"{percent(change.moved)} of all replicas move "
-        f"(the least possible: {percent(change.minimum)})",
+        f"{percent(change.moved)} of all replicas move"
+        + f" (the least possible: {percent(change.minimum)})" * (not change._regroups),
         _with_teams(rows, change.ring.teams),
         (
             Column("node", "node", is_text=True),

@@ -4,13 +4,14 @@ A `Report` has attributes that are `Rows`. Both print as text, notebooks show th
 `pandas.DataFrame` accepts them. Keys can have any bytes, so each column of keys uses `printable`.
 """
 
+import importlib
 import re
 from base64 import b64encode
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import asdict, fields, replace
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
-from dkv._views.display import Column, Table, Tabular
+from dkv._views.display import ROWS_MAX, Column, Table, Tabular
 
 if TYPE_CHECKING:
     from _typeshed import DataclassInstance
@@ -80,7 +81,7 @@ def json_fields(row: "DataclassInstance") -> dict[str, Any]:
 class Rows(Tabular, Sequence[Item_co]):
     """A table: a sequence of dataclasses, which `pandas.DataFrame` accepts."""
 
-    __slots__ = ("_items", "_layout")
+    __slots__ = ("_items", "_kind", "_layout")
 
     def __init__(
         self,
@@ -89,9 +90,16 @@ class Rows(Tabular, Sequence[Item_co]):
         columns: Iterable[Column],
         things: str = "rows",
         notes: Iterable[str] = (),
+        *,
+        rows_max: int = ROWS_MAX,
+        kind: type[Item_co] | None = None,
     ) -> None:
+        """`kind` gives an empty table its columns."""
         self._items = tuple(items)
-        self._layout = Table(title, (), tuple(columns), notes=tuple(notes), things=things)
+        self._kind = type(self._items[0]) if self._items else kind
+        self._layout = Table(
+            title, (), tuple(columns), notes=tuple(notes), things=things, rows_max=rows_max
+        )
 
     @overload
     def __getitem__(self, index: int) -> Item_co: ...
@@ -106,6 +114,14 @@ class Rows(Tabular, Sequence[Item_co]):
     def __repr__(self) -> str:
         return self._table().to_text()
 
+    def to_pandas(self) -> Any:
+        """The whole table as a `pandas.DataFrame`. Faster than passing it to pandas."""
+        return importlib.import_module("pandas").DataFrame(self._columns())
+
+    def _columns(self) -> dict[str, Any]:
+        names = [one.name for one in fields(self._kind)] if self._kind else []
+        return {name: [getattr(item, name) for item in self._items] for name in names}
+
     def _table(self) -> Table:
         rows = [{one.name: getattr(item, one.name) for one in fields(item)} for item in self._items]
         return replace(self._layout, rows=rows)
@@ -115,6 +131,10 @@ class Report(Tabular):
     """Several tables, and perhaps a picture. pandas and loops get the rows of the first table."""
 
     __slots__ = ()
+
+    def to_pandas(self) -> Any:
+        """The first table as a `pandas.DataFrame`."""
+        return self._parts()[0].to_pandas()
 
     def _parts(self) -> Sequence[Rows[Any]]:
         raise NotImplementedError

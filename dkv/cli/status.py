@@ -7,6 +7,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import asdict
 from pathlib import Path
 from textwrap import fill
+from typing import Any
 
 import click
 from rich.filesize import decimal
@@ -21,6 +22,7 @@ from dkv._views.display import REGISTRY_TROUBLES, keys_of, state_of
 from dkv.certificate import Certificate
 from dkv.cli.common import EXIT_DIFFERENT, EXIT_NOT_DONE, console, counted
 from dkv.cli.node_table import NodeTable
+from dkv.cli.ring_report import given_options, print_report, report_options
 from dkv.results import ClusterStatus, NodeStatus, PeerStatus
 
 
@@ -210,6 +212,7 @@ def share_in_sync(answer: NodeStatus) -> str:
     help="Copies of each value, with --nodes.",
 )
 @click.option("--teams", is_flag=True, help="Place the keys on teams, with --nodes.")
+@report_options
 @database_option("The database of KEYS. [default: that in the URL of the cluster, or 0]")
 @connection_options
 def ring(
@@ -220,18 +223,30 @@ def ring(
     connect: str | None,
     timeout: float,
     teams: bool = False,
+    **options: Any,
 ) -> None:
     """Show each node's share of the keys, or the nodes of KEYS.
 
     With --nodes N, this needs no cluster: it computes the ring of the nodes n1 to nN.
+
+    With --keys FILE or --stored, it shows how your own keys, bytes and requests are spread. Further
+    options predict a change or an outage, size a cluster, or compare placements. This needs NumPy.
     """
+    given = given_options(options, bool(keys))
     if nodes:
         shown = dkv.Ring(nodes, replication, teams=teams)
     elif teams:
         raise click.UsageError("--teams needs --nodes. For a cluster, see `dkv plan regroup`.")
     else:
         with connected(connect, timeout, database) as client:
-            shown, database = client.ring, client.database
+            shown, database = client.ring, client.database or database
+    if "stored" in given:
+        with connected(connect, timeout, database) as client:
+            print_report(shown, client, database, given)
+        return
+    if "file" in given:
+        print_report(shown, given["file"], database, given)
+        return
     if keys:
         for key in keys:
             name = os.fsencode(key)

@@ -79,7 +79,8 @@ def test_the_doctor_leads_to_teams_that_survive_a_restart(tmp_path, monkeypatch)
         assert re.match(r"4\d\.\d % of all replicas move.*has 2 teams.*extra disk space", said)
         run(cluster, "apply")
         assert "regroup" not in command(cluster, *doctor.split())[1]
-        assert "nothing to regroup" in run(cluster, "plan regroup")
+        said = run(cluster, "plan regroup")
+        assert "nothing to regroup" in said and "dkv apply" not in said and "least" not in said
     with dkv.Cluster(directory=tmp_path / "c") as cluster:
         assert cluster.ring.teams == plan.ring.teams
         cluster.replace("n2")

@@ -14,12 +14,14 @@ from processes import PATIENCE_S, Running, Up, wait_for_success, wait_until
 import dkv
 import support
 from dkv import cli, tls
+from dkv._views.svg import to_svg
 from dkv.cli.urls import application_url
 
 # Each page with the languages of its examples. A test here runs all of them, unless a comment names
 # another file. A console block shows output.
 LANGUAGES = {
     "README.md": {"sh", "python"},
+    "docs/analyze.md": {"pycon", "sh"},
     "docs/backups.md": {"sh", "python"},  # test_backups.py
     "docs/caches.md": {"python"},
     "docs/containers.md": {"sh"},  # test_containers.py
@@ -95,9 +97,12 @@ def test_examples_with_their_own_cluster(page):
         exec(example, {})
 
 
-def test_the_ring_gives_the_output_that_is_shown():
-    examples = "\n".join(blocks("docs/ring.md", "pycon"))
-    test = doctest.DocTestParser().get_doctest(examples, {"dkv": dkv}, "ring.md", None, 0)
+@pytest.mark.parametrize(
+    "page", ["docs/ring.md", pytest.param("docs/analyze.md", marks=pytest.mark.slow)]
+)
+def test_the_ring_gives_the_output_that_is_shown(page):
+    examples = "\n".join(blocks(page, "pycon"))
+    test = doctest.DocTestParser().get_doctest(examples, {"dkv": dkv}, page, None, 0)
     assert test.examples
     assert doctest.DocTestRunner().run(test).failed == 0
 
@@ -105,6 +110,10 @@ def test_the_ring_gives_the_output_that_is_shown():
 def test_the_readme_shows_the_picture_that_a_notebook_draws():
     ring = eval(blocks("README.md", "python")[1].splitlines()[-1])
     assert (support.ROOT / "docs/ring.svg").read_text() == ring._repr_svg_() + "\n"
+    names = {}
+    exec(blocks("README.md", "python")[2].partition("report.")[0], names)
+    picture = to_svg(names["report"]._picture())
+    assert (support.ROOT / "docs/analysis.svg").read_text() == picture + "\n"
 
 
 @pytest.mark.slow
@@ -138,7 +147,9 @@ def test_the_python_of_a_page(page, seeds, monkeypatch):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("page", ["docs/install.md", "docs/failures.md", "docs/monitoring.md"])
+@pytest.mark.parametrize(
+    "page", ["docs/analyze.md", "docs/install.md", "docs/failures.md", "docs/monitoring.md"]
+)
 def test_commands_that_need_no_cluster(page, shell):
     for example in blocks(page, "sh"):
         shell.run(example)

@@ -14,6 +14,7 @@ ORDER = (
     "_admin",
     "_transfer",
     "_backup",
+    "_analysis",
     "sim",
     "_cluster",
     "_bench",

@@ -85,6 +85,23 @@ def test_key_distribution(monkeypatch: Any, tmp_path: Path) -> None:
 
 
 @pytest.mark.release
+def test_your_own_keys(monkeypatch: Any, tmp_path: Path) -> None:
+    numbers = {
+        "times": "{one.measure: one.times for one in report.balance}",
+        "moved": "move.size / (3 * report.size)",
+        "failure": "[failure.without_copy, failure.without_majority]",
+        "disk_first": "needed.resources[0].full > needed.resources[1].full",
+        "risky": "[round(66 * one.risky_pairs) for one in options]",
+        "files": "[sorted(predicted), sorted(arrived)]",
+    }
+    found = run("your_own_keys.ipynb", numbers, monkeypatch, tmp_path)
+    assert found["times"]["keys"] < found["times"]["reads"] and found["disk_first"]
+    assert found["moved"] == pytest.approx(1 / 7, rel=0.25)
+    assert found["failure"][0] == 0 < found["failure"][1] and found["risky"][-2:] == [66, 12]
+    assert found["files"][0] == found["files"][1] != []
+
+
+@pytest.mark.release
 def test_breaking_a_live_cluster(monkeypatch: Any, tmp_path: Path) -> None:
     """Users see the failures that the text describes. The limits allow for a slow machine."""
     numbers = {

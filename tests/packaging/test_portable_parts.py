@@ -72,7 +72,8 @@ def test_random_rings_are_the_same(seed):
             assert own.shares(places) == native.shares(places), cluster
         key, database = draw.randbytes(draw.randint(1, 80)), draw.randrange(17) % 16
         assert core.key_hash(key, database) == _core.key_hash(key, database)
-        assert own.replicas(key) == native.replicas(key)
+        assert own.replicas(key) == native.replicas(key) and own.table() == native.table()
+        assert core.hash_keys([key], b":", 1)[:16] == _core.hash_keys([key], b":", 1)[:16]
         if former:
             assert own.diff(former[0]) == native.diff(former[1]), cluster
         former = own, native

@@ -42,11 +42,12 @@ def test_the_pictures_show_that_a_node_alone_in_its_zone_holds_every_key() -> No
     inner = ET.fromstring(ring._repr_svg_()).findall(f".//{SVG}path")[-1]
     assert length_of_arcs(inner.attrib["d"]) == pytest.approx(1 / 3, abs=0.002)
 
-    ax = viz.plot_balance(ring, ["one", "two"], ax=matplotlib.figure.Figure().subplots())
+    ax = viz.plot_balance(ring, ax=matplotlib.figure.Figure().subplots())
     heights = [bar.get_height() for bar in ax.patches]
     assert heights == [*ring.replica_shares().values(), *ring.shares().values()]
-    even, points = ax.lines
-    assert set(even.get_ydata()) == {0.5} and points.get_ydata()[-1] == 1
+    assert set(ax.lines[0].get_ydata()) == {0.5} and "2.00 times" in ax.get_title()
+    ax = viz.plot_balance(ring, ["one", "two"], ax=matplotlib.figure.Figure().subplots())
+    assert ax.patches[5].get_height() == ax.lines[1].get_ydata()[-1] == 1
     assert "2.00 times" in ax.get_title()
 
 

@@ -1,0 +1,1 @@
+"""The work behind `Ring.analyze`. Needs NumPy."""

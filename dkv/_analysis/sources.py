@@ -1,0 +1,141 @@
+"""Finds out what the argument of `Ring.analyze` is, and reads tables and lists in batches."""
+
+import itertools
+import os
+from collections.abc import Iterable, Iterator, Mapping, Set
+from dataclasses import fields
+from typing import Any
+
+import numpy as np
+
+from dkv._analysis.columns import Choice, Wanted, as_list
+from dkv._analysis.keyset import BATCH_ROWS, Batch
+from dkv._sequences import is_table
+from dkv.errors import InvalidArgumentError
+from dkv.usage import KeySize
+
+_TEXT = str | bytes | bytearray | memoryview
+_LISTING = [one.name for one in fields(KeySize)]
+_Columns = list[tuple[Any, Any]]
+
+
+def batches(data: Any, wanted: Wanted, encoding: str | None, notes: list[str]) -> Iterator[Batch]:
+    """Appends to `notes` what the user should know about the way it was read."""
+    if "size" in wanted and "value" in wanted:
+        raise InvalidArgumentError("give either the size or the value, not both")
+    if not is_table(data) and not isinstance(data, list | dict):
+        from dkv._analysis import files, stored  # they load most of dkv
+
+        if isinstance(data, (str, os.PathLike, stored.Store)):
+            for role in filter(lambda role: _is_column(wanted[role]), wanted):
+                raise TypeError(f"{role} can be a list only if the keys are in a list or table")
+            if isinstance(data, stored.Store):
+                return stored.from_store(data, wanted, notes)
+            return files.from_path(os.fspath(data), wanted, encoding, notes)
+    return _from_columns(_columns_of(data), dict(wanted), notes)
+
+
+def _is_column(given: object) -> bool:
+    return isinstance(given, Iterable) and not isinstance(given, _TEXT)
+
+
+def _columns_of(data: Any) -> _Columns:
+    if is_table(data):
+        return _of_table(data)
+    if isinstance(data, Mapping):
+        if all(isinstance(value, _TEXT) for value in data.values()):
+            return [("key", list(data)), ("value", list(data.values()))]
+        if all(map(_is_column, data.values())):
+            return list(data.items())
+        raise TypeError(
+            "a dict must map keys to values, or names to columns; for counts or sizes, write "
+            "analyze(list(counts), reads=list(counts.values()))"
+        )
+    if not _is_column(data) or hasattr(data, "readline"):
+        raise TypeError(
+            "expected a list of keys, a table, a path, a blocking client or a backup, not "
+            + type(data).__name__
+        )
+    if getattr(data, "ndim", 1) != 1:
+        raise InvalidArgumentError(f"an array of keys must have one dimension, not {data.ndim}")
+    if hasattr(data, "iloc") and _is_labelled(data):
+        raise TypeError(
+            "the keys of this Series could be its index or its values: pass series.values, or "
+            "something like analyze(series.index, reads=series)"
+        )
+    if isinstance(data, np.ndarray) and data.dtype.names:
+        return [(name, data[name]) for name in data.dtype.names]
+    if hasattr(data, "dtype"):
+        return [(getattr(data, "name", None) or "key", data)]
+    rows = list(data)
+    if rows and all(isinstance(row, KeySize) for row in rows):
+        return [(name, [getattr(row, name) for row in rows]) for name in _LISTING]
+    if rows and all(isinstance(row, Mapping) for row in rows):
+        names = dict.fromkeys(itertools.chain.from_iterable(rows))
+        return [(name, [row.get(name) for row in rows]) for name in names]
+    return [("key", rows)]
+
+
+def _is_labelled(series: Any) -> bool:
+    """Whether its index may have the keys, as after `value_counts`."""
+    return bool(series.index.dtype.kind == "O" or (series.index.name and series.dtype.kind != "O"))
+
+
+def _of_table(table: Any) -> _Columns:
+    if hasattr(type(table), "iloc"):  # pandas
+        levels = [name for name in table.index.names if name is not None and name not in table]
+        columns = [*table.items(), *((name, table.index.get_level_values(name)) for name in levels)]
+        if table.index.name is None and table.index.inferred_type in ("string", "bytes"):
+            columns.append(("index", table.index))
+        return columns
+    if hasattr(table, "collect"):  # a lazy table of Polars
+        table = table.collect()
+    return [(name, table[name]) for name in getattr(table, "column_names", table.columns)]
+
+
+def _cells(column: Any, start: int) -> Any:
+    """A batch of a column: an array if it has plain numbers, and otherwise a list."""
+    part = getattr(column, "iloc", column)[start : start + BATCH_ROWS]
+    if isinstance(part, list):
+        return part
+    if str(getattr(part, "dtype", "")) == "String":  # NumPy would pad the texts of Polars
+        return part.to_list()
+    array = np.asarray(part)
+    if array.dtype.kind in "mM":  # `tolist` may turn times into integers
+        return list(array)
+    return array if array.dtype.kind in "iuf" else array.tolist()
+
+
+def _from_columns(columns: _Columns, wanted: dict[str, Any], notes: list[str]) -> Iterator[Batch]:
+    if len(columns) == 1:
+        wanted.setdefault("key", columns[0][0])
+    for role, given in wanted.items():
+        if isinstance(given, Mapping | Set) or is_table(given):
+            raise TypeError(
+                f"{role} must be a column's name, a number, or a list in the keys' order"
+            )
+        if _is_column(given):
+            columns, wanted[role] = [*columns, (f"{role}=", given)], f"{role}="
+    names = [name for name, _ in columns]
+    cells = [one if hasattr(one, "__array__") else list(one) for _, one in columns]
+    choice = Choice(names, wanted, notes)
+    n = len(cells[choice.places["key"]])
+    for at in choice.places.values():
+        if len(cells[at]) != n:
+            raise InvalidArgumentError(
+                f"the column {names[at]!r} has {len(cells[at]):,} values for {n:,} keys"
+            )
+    is_listing = set(_LISTING) <= set(names) and choice.places.get("size") == names.index("size")
+
+    def batch_at(start: int) -> Batch:
+        batch = choice.batch(
+            lambda at: _cells(cells[at], start), lambda row: f"row {start + row:,}"
+        )
+        if is_listing:
+            from dkv._analysis import stored
+
+            more = (_cells(cells[names.index(name)], start) for name in ("type", "items", "ttl"))
+            stored.complete_listing(batch, *map(as_list, more))
+        return batch
+
+    return map(batch_at, range(0, n, BATCH_ROWS))
