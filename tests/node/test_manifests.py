@@ -16,7 +16,7 @@ def test_the_pod_has_a_temporary_directory_on_a_disk():
     assert not mount.get("readOnly") and {"name": mount["name"], "emptyDir": {}} in pod["volumes"]
 
 
-def test_the_image_can_import_from_redis():
+def test_the_image_can_back_up_and_import_from_redis():
     (install,) = re.findall("pip install.*", (support.ROOT / "node/Containerfile").read_text())
-    assert install.endswith('[redis]"')
+    assert install.endswith('[backup,redis]"')
     assert '\nredis = ["redis' in (support.ROOT / "pyproject.toml").read_text()
