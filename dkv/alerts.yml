@@ -32,6 +32,12 @@ groups:
         annotations:
           summary: "The clock of {{ $labels.node }} is wrong"
           description: Check NTP on its machine.
+      - alert: DkvCertificateExpires
+        expr: (dkv_certificate_expires_seconds > 0) - time() < 30 * 86400
+        labels: {severity: warning}
+        annotations:
+          summary: "The certificate of {{ $labels.node }}, or its CA, expires within 30 days"
+          description: New connections will fail. dkv doctor names the date, and how to renew it.
       - alert: DkvDeletionsNotForgotten
         expr: max by (cluster) (dkv_deletions_delay_seconds) > 1800
         labels: {severity: warning}

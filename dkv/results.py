@@ -185,6 +185,7 @@ class NodeStatus(display.Tabular, Mapping[str, Any]):
         backup_age_ms: int
         backup_late: bool
         insecure: bool
+        certificate_expires_ms: int
         users_checksum: int
         sync_interval_ms: int
         unreachable: int

@@ -28,6 +28,7 @@ typedef struct dkv_metric_facts {
     uint64_t backup_age_ms;
     bool backup_late;
     bool insecure;
+    uint64_t certificate_expires_ms;
     uint32_t users_checksum;
     uint32_t sync_interval_ms;
     uint64_t internal_records;

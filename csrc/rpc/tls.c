@@ -132,6 +132,10 @@ dkv_identity *dkv_tls_identity(dkv_tls *tls) {
     return tls->identity;
 }
 
+int64_t dkv_tls_expires_s(dkv_tls *tls) {
+    return dkv_tls_identity(tls)->expires_s;
+}
+
 static bool copy_text(const char *from, char **to) {
     *to = from ? strdup(from) : NULL;
     return *to || !from;

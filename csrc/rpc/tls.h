@@ -21,6 +21,9 @@ int dkv_tls_new(const dkv_tls_files *files, dkv_tls **out, char *why);
 /* From now on, new files and problems with them are logged. */
 void dkv_tls_set_log(dkv_tls *tls, void (*log)(void *user, const dkv_notice *notice), void *user);
 
+/* When the current certificate or its authority expires, in seconds since 1970. */
+int64_t dkv_tls_expires_s(dkv_tls *tls);
+
 /* Accepts NULL. */
 void dkv_tls_del(dkv_tls *tls);
 

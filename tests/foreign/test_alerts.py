@@ -26,6 +26,7 @@ CASES = [
     ({"dkv_unreachable": "1+0x70"}, "DkvNodeUnreachable", 4, 5),
     ({"dkv_in_sync": "0+0x70"}, "DkvNodeNotInSync", 59, 60),
     ({"dkv_clock_off": "1+0x70"}, "DkvClockOff", 4, 5),
+    ({"dkv_certificate_expires_seconds": f"{30 * 86400 + 90}+0x70"}, "DkvCertificateExpires", 1, 2),
     ({"dkv_deletions_delay_seconds": "0+60x70"}, "DkvDeletionsNotForgotten", 30, 31),
     ({"dkv_index_used_bytes": "79+0x9 80+0x60"}, "DkvIndexFills", 14, 15),
     ({"dkv_index_used_bytes": "0 100+0x69", "dkv_index_full": "0 1+0x69"}, "DkvIndexFull", 0, 9),
