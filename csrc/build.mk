@@ -212,7 +212,8 @@ $(OUT)/loads/slow_motion.so: tests/bench/slow_motion.c
 	@mkdir -p $(@D)
 	@$(CC) -O2 -D_GNU_SOURCE -shared -fPIC -o $@ $< -ldl
 
-FUZZED := $(addprefix $(OUT)/obj/,node/config.o node/fields.o node/listen.o) \
+FUZZED := $(addprefix $(OUT)/obj/,node/config.o node/fields.o node/listen.o \
+                                  node/password_file.o node/sources.o) \
     $(addprefix $(OUT)/obj/csrc/rpc/,address.o kinds.o native.o native_server.o socket.o)
 $(OUT)/fuzz/%: $(OUT)/obj/tests/fuzz/%.o $(FUZZED) $(LIBCORE)
 	@mkdir -p $(@D)

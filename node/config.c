@@ -12,6 +12,7 @@
 
 #include "base/err.h"
 #include "listen.h"
+#include "password_file.h"
 #include "replica/replica.h"
 #include "ring/team_plan.h"
 
@@ -28,7 +29,8 @@ typedef struct reading {
     bool replication_ok;                /* `replication` was read without errors */
     bool nodes_ok;
     bool has_teams;
-    dkv_member *member; /* the member being read */
+    dkv_member *member;   /* the member being read */
+    dkv_sources *sources; /* may be NULL */
 } reading;
 
 static reading *reading_of(const dkv_fields_file *file) {
@@ -474,14 +476,39 @@ static int read_databases(dkv_fields_file *file, const char *key, const yaml_nod
                             key);
 }
 
+static int check_no_password(dkv_fields_file *file, const yaml_node_t *at, const dkv_user *user) {
+    if (!user->password) return DKV_OK;
+    return dkv_fields_error(file, at, "user %s: has both password and password_file", user->name);
+}
+
+static int note_source(dkv_fields_file *file, const char *path) {
+    dkv_sources *sources = reading_of(file)->sources;
+    return sources && dkv_sources_add(sources, path) ? dkv_fields_no_memory(file) : DKV_OK;
+}
+
+static int read_password_file(dkv_fields_file *file, const char *key, const yaml_node_t *value,
+                              void *to) {
+    dkv_user *user = to;
+    char *path = NULL, hash[DKV_PASSWORD_HASH_BYTES] = "";
+    int err = check_no_password(file, value, user);
+    if (!err) err = dkv_fields_path(file, key, value, exists, &path);
+    if (!err) err = note_source(file, path);
+    const char *fault = err ? NULL : dkv_password_file_hash(path, user->name, hash);
+    if (fault) err = dkv_fields_error(file, value, "%s: %.160s: %s", key, path, fault);
+    free(path);
+    if (err) return err;
+    user->password = strdup(hash);
+    return user->password ? DKV_OK : dkv_fields_no_memory(file);
+}
+
 static int read_password(dkv_fields_file *file, const char *key, const yaml_node_t *value,
                          void *to) {
-    int err = dkv_fields_string(file, key, value, to);
+    dkv_user *user = to;
+    int err = check_no_password(file, value, user);
+    if (!err) err = dkv_fields_string(file, key, value, &user->password);
     if (err) return err;
-    char *stored;
-    memcpy(&stored, to, sizeof stored);
     dkv_password parsed;
-    if (dkv_password_parse(stored, &parsed)) return DKV_OK;
+    if (dkv_password_parse(user->password, &parsed)) return DKV_OK;
     return dkv_fields_error(file, value,
                             "%s: expected the text \"scrypt:...\" that `dkv password` prints, not "
                             "the password itself",
@@ -489,7 +516,8 @@ static int read_password(dkv_fields_file *file, const char *key, const yaml_node
 }
 
 static const dkv_field user_fields[] = {
-    {"password", DKV_OPTIONAL, read_password, offsetof(dkv_user, password)},
+    {"password", DKV_OPTIONAL, read_password, 0},
+    {"password_file", DKV_OPTIONAL, read_password_file, 0},
     {"read", DKV_OPTIONAL, read_prefixes, offsetof(dkv_user, read)},
     {"write", DKV_OPTIONAL, read_prefixes, offsetof(dkv_user, write)},
     {"databases", DKV_OPTIONAL, read_databases, offsetof(dkv_user, databases)},
@@ -765,12 +793,13 @@ static int read_only_users(dkv_fields_file *file, const yaml_node_t *root) {
 
 /* ---- loading ---- */
 
-static int load(const char *path, const char *node,
+static int load(const char *path, reading r,
                 int (*read)(dkv_fields_file *file, const yaml_node_t *root), dkv_config *out,
                 dkv_fields_errors *errors) {
     dkv_config config = {.file = path};
-    reading r = {.config = &config, .node_option = node};
-    int err = dkv_cluster_map_new("unnamed", 1, &config.map);
+    r.config = &config;
+    int err = r.sources ? dkv_sources_add(r.sources, path) : DKV_OK;
+    if (!err) err = dkv_cluster_map_new("unnamed", 1, &config.map);
     if (err) {
         *errors = (dkv_fields_errors){.n = 1, .text = {"out of memory"}};
         return err;
@@ -787,19 +816,20 @@ static int load(const char *path, const char *node,
 
 int dkv_config_load(const char *path, const char *node, dkv_config *out,
                     dkv_fields_errors *errors) {
-    return load(path, node, read_document, out, errors);
+    return load(path, (reading){.node_option = node}, read_document, out, errors);
 }
 
 int dkv_config_load_settings(const char *path, dkv_config *out, dkv_fields_errors *errors) {
-    return load(path, NULL, read_settings, out, errors);
+    return load(path, (reading){0}, read_settings, out, errors);
 }
 
 int dkv_config_load_nodes(const char *path, dkv_config *out, dkv_fields_errors *errors) {
-    return load(path, NULL, read_only_nodes, out, errors);
+    return load(path, (reading){0}, read_only_nodes, out, errors);
 }
 
-int dkv_config_load_users(const char *path, dkv_config *out, dkv_fields_errors *errors) {
-    return load(path, NULL, read_only_users, out, errors);
+int dkv_config_load_users(const char *path, dkv_sources *sources, dkv_config *out,
+                          dkv_fields_errors *errors) {
+    return load(path, (reading){.sources = sources}, read_only_users, out, errors);
 }
 
 void dkv_config_free(dkv_config *config) {

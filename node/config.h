@@ -1,4 +1,4 @@
-/* The configuration file of dkv-node: YAML, read at the start. SIGHUP reloads only `users`.
+/* The configuration file of dkv-node: YAML, read at the start. Only `users` is reloaded.
  *
  *   cluster: demo               # nodes and stores of other clusters are refused
  *   cluster_id: "6f1c2e07d3b9a845"  # optional, random: refuses other clusters of this name
@@ -31,6 +31,7 @@
 #include "fields.h"
 #include "redis/commands/sentinel.h"
 #include "server/server.h"
+#include "sources.h"
 
 /* All NULL: connections are not encrypted. The paths are relative to the working directory, or
  * absolute. */
@@ -74,9 +75,11 @@ int dkv_config_load(const char *path, const char *node, dkv_config *out, dkv_fie
 /* Like dkv_config_load, for a file that says nothing about the cluster, the id and the data. */
 int dkv_config_load_settings(const char *path, dkv_config *out, dkv_fields_errors *errors);
 
-/* Like dkv_config_load, but read only `nodes` or only `users`, and ignore the other keys. */
+/* Like dkv_config_load, but read only `nodes` or only `users`, and ignore the other keys. The
+ * files that the users come from are added to `sources`, even after an error. */
 int dkv_config_load_nodes(const char *path, dkv_config *out, dkv_fields_errors *errors);
-int dkv_config_load_users(const char *path, dkv_config *out, dkv_fields_errors *errors);
+int dkv_config_load_users(const char *path, dkv_sources *sources, dkv_config *out,
+                          dkv_fields_errors *errors);
 
 /* Why no machine can have this "host:port"; NULL if one can. Looks up no name. */
 const char *dkv_config_address_fault(const char *address);

@@ -122,7 +122,7 @@ static const char help[] =
     "disk.\n"
     "After SIGTERM, requests that need it wait for its restart; after SIGINT they fail at once.\n"
     "A second signal, some seconds later, ends it immediately: no confirmed write is lost (with\n"
-    "durability always), but the next start takes longer. SIGHUP reads `users` again; all other\n"
+    "durability always), but the next start takes longer. Edits and SIGHUP reload `users`; other\n"
     "keys are read at the start only. The log goes to standard error.\n"
     "\n"
     "Exit status (with --members: the highest status of a member):\n"

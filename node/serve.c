@@ -42,6 +42,8 @@ typedef struct stopper {
     atomic_bool stop_requested;
     atomic_bool reload_requested;
     bool returns; /* valid with stop_requested */
+    pthread_mutex_t reload_lock;
+    dkv_reload reload;
 } stopper;
 
 static void stop_host(const stopper *self, dkv_host *host) {
@@ -52,31 +54,38 @@ static void stop_host(const stopper *self, dkv_host *host) {
     }
 }
 
-/* A request that comes while the node starts is kept until it has started. */
-static void reload_if_requested(stopper *self) {
+/* A request that comes while the node starts is kept until it has started. A supervisor watches
+ * the files for its members. */
+static void reload_if_due(stopper *self) {
     dkv_host *host = atomic_load(&self->host);
     dkv_users users = {0};
     int cancel_state;
-    if (!host || !atomic_exchange(&self->reload_requested, false)) return;
+    if (!host) return;
     pthread_setcancelstate(PTHREAD_CANCEL_DISABLE, &cancel_state);
-    const dkv_log *log = self->options->log;
-    if (dkv_reload_users(self->options->config, log, &users) && dkv_host_set_users(host, &users)) {
-        dkv_log_text(log, DKV_LOG_ERROR, "users_not_loaded",
+    pthread_mutex_lock(&self->reload_lock);
+    bool is_loaded = atomic_exchange(&self->reload_requested, false)
+                         ? dkv_reload_users(&self->reload, &users)
+                         : !self->options->supervised && dkv_reload_poll(&self->reload, &users);
+    if (is_loaded && dkv_host_set_users(host, &users)) {
+        dkv_log_text(self->options->log, DKV_LOG_ERROR, "users_not_loaded",
                      "out of memory; the former users stay");
     }
+    pthread_mutex_unlock(&self->reload_lock);
     dkv_users_free(&users);
     pthread_setcancelstate(cancel_state, NULL);
 }
 
 /* Waits for a signal that stops the node. Returns true if it announces a restart. */
 static bool await_stop(stopper *self) {
+    const struct timespec second = {.tv_sec = 1};
+    bool polls = self->options->config->users.n;
     for (;;) {
         siginfo_t info;
-        int number = sigwaitinfo(&self->options->signals, &info);
-        if (number == SIGHUP) {
-            atomic_store(&self->reload_requested, true);
-            reload_if_requested(self);
-        } else if (number > 0) {
+        int number = sigtimedwait(&self->options->signals, &info, polls ? &second : NULL);
+        if (number == SIGHUP) atomic_store(&self->reload_requested, true);
+        if (number == SIGHUP || number < 0) {
+            reload_if_due(self);
+        } else {
             bool is_passed_on = self->options->supervised && info.si_code == SI_QUEUE;
             return (is_passed_on ? info.si_value.sival_int : number) == SIGTERM;
         }
@@ -235,7 +244,9 @@ static void keep_memory(void) {
 
 int dkv_serve(const dkv_serve_options *options) {
     keep_memory();
-    stopper self = {.options = options};
+    stopper self = {.options = options,
+                    .reload_lock = PTHREAD_MUTEX_INITIALIZER,
+                    .reload = dkv_reload_of(options->config, options->log)};
     pthread_t signals;
     if (pthread_create(&signals, NULL, wait_for_signals, &self)) return DKV_EXIT_FAILURE;
     dkv_host *host = NULL;
@@ -243,13 +254,14 @@ int dkv_serve(const dkv_serve_options *options) {
     if (!err) {
         atomic_store(&self.host, host);
         if (atomic_load(&self.stop_requested)) stop_host(&self, host);
-        reload_if_requested(&self);
+        reload_if_due(&self);
         err = dkv_rejoin_end(options->data, options->log);
         if (!err) err = dkv_host_run(host);
     }
     /* The node has stopped, so a second signal has nothing to do. */
     pthread_cancel(signals);
     pthread_join(signals, NULL);
+    dkv_reload_free(&self.reload);
     if (atomic_load(&self.host)) end_host(options, host);
     if (err == DKV_ERR_CANCELLED && atomic_load(&self.stop_requested)) return DKV_EXIT_OK;
     return dkv_serve_status_of(err);

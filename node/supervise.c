@@ -35,7 +35,8 @@ typedef struct member {
 typedef struct supervisor {
     const dkv_config *config;
     const dkv_options *options;
-    dkv_users users; /* since the latest SIGHUP; empty: those of `config` count */
+    dkv_users users; /* since the latest reload; empty: those of `config` count */
+    dkv_reload reload;
     dkv_log log;
     sigset_t signals; /* the signals that stop it, and SIGCHLD */
     bool stopping;
@@ -174,9 +175,11 @@ static void stop_all(supervisor *self, int number) {
 }
 
 /* Running members read the users themselves. The supervisor keeps them for those that it starts. */
-static void reload(supervisor *self) {
+static void reload(supervisor *self, bool is_requested) {
     dkv_users users;
-    if (!dkv_reload_users(self->config, &self->log, &users)) return;
+    bool is_loaded = is_requested ? dkv_reload_users(&self->reload, &users)
+                                  : dkv_reload_poll(&self->reload, &users);
+    if (!is_loaded) return;
     dkv_users_free(&self->users);
     self->users = users;
     signal_all(self, SIGHUP);
@@ -248,13 +251,15 @@ static bool waits_for_a_start(const supervisor *self) {
     return false;
 }
 
-/* Waits for a signal; if a member is due to be restarted, for one second at most. */
+/* Waits for a signal; for a second at most if a member is due to restart, or users may change. */
 static void await_signal(supervisor *self) {
     const struct timespec second = {.tv_sec = 1};
-    int number = sigtimedwait(&self->signals, NULL, waits_for_a_start(self) ? &second : NULL);
+    bool polls = self->config->users.n || waits_for_a_start(self);
+    int number = sigtimedwait(&self->signals, NULL, polls ? &second : NULL);
+    if (number < 0) reload(self, false);
     if (number <= 0 || number == SIGCHLD) return;
     if (number == SIGHUP) {
-        reload(self);
+        reload(self, true);
     } else if (!self->stop_s) {
         self->stop_s = dkv_serve_now_s();
         stop_all(self, number);
@@ -320,11 +325,13 @@ int dkv_supervise(const dkv_config *config, const dkv_options *options, sigset_t
         .log = {.node = "supervisor", .least = options->log_level, .json = options->json},
         .signals = signals,
     };
+    self.reload = dkv_reload_of(config, &self.log);
     sigaddset(&self.signals, SIGCHLD);
     sigprocmask(SIG_BLOCK, &self.signals, NULL);
     int status = add_members(&self) ? DKV_EXIT_FAILURE : supervise(&self);
     free_members(&self);
     dkv_users_free(&self.users);
+    dkv_reload_free(&self.reload);
     return status;
 }
 

@@ -1,10 +1,11 @@
-"""SIGHUP reloads the users, also for connections that are open."""
+"""Changed files and SIGHUP reload the users, also for connections that are open."""
 
 import contextlib
 import hashlib
 import os
 import signal
 import subprocess
+import time
 from pathlib import Path
 
 import pytest
@@ -154,6 +155,63 @@ def test_after_a_mistake_the_former_users_stay(node):
     node.reload("web: {}}\nusers: {new: {}", "the key users occurs twice")
     node.reload("", "only a restart adds or removes the key `users`; the former users stay")
     assert node.accepts("web", "one") and not node.accepts("reports")
+
+
+@pytest.mark.parametrize("options", [(), pytest.param(("--members", "1"), marks=pytest.mark.slow)])
+def test_a_changed_file_needs_no_signal(node, options):
+    node.start(f"web: {user('one')}", *options)
+    (node.directory / "password").write_text("two words\r\n")
+    node.write("web: {password_file: password}")
+    node.running.await_log("the users were read again")
+    assert node.accepts("web", "two words") and not node.accepts("web", "one")
+
+
+@pytest.mark.slow
+def test_a_password_follows_its_secret_unless_that_is_broken(node, tmp_path):
+    def mount(version, password):
+        """Swaps a link, as Kubernetes does."""
+        (tmp_path / version).mkdir()
+        (tmp_path / version / "password").write_text(password)
+        (tmp_path / "link").symlink_to(version)
+        (tmp_path / "link").replace(tmp_path / "secret")
+
+    mount("first", "one")
+    node.start("web: {password_file: secret/password}")
+    mount("second", "")
+    node.running.await_log("printable ASCII characters; the former users stay")
+    assert node.accepts("web", "one")
+    mount("third", "two")
+    node.running.await_log("the users were read again")
+    assert node.accepts("web", "two") and not node.accepts("web", "one")
+    assert node.running.log.count("the former users stay") == 1
+
+
+def test_a_password_file_is_checked_and_always_gives_the_same_checksum(node, tmp_path):
+    (tmp_path / "good").write_text("x" * 256 + "\n")
+    node.start("web: {password_file: good}")
+    with node.connect("web", "x" * 256) as client:
+        before = client.status()["n1"].users_checksum
+        for content in (b"\n", b"x" * 257, b"a\nb", b"a\0b", "é".encode()):
+            (tmp_path / "bad").write_bytes(content)
+            node.reload("web: {password_file: bad}", "bad: expected one line of 1 to 256")
+        node.reload("web: {password_file: absent}", "absent: No such file")
+        node.reload("web: {password_file: certs}", "certs: not a regular file")
+        node.reload(f"web: {user('one', 'password_file: good')}", "has both")
+        node.reload("web: {password_file: good, password: x}", "has both")
+        node.reload("web: {password_file: good}")
+        assert client.status()["n1"].users_checksum == before
+
+
+def test_a_metric_follows_the_certificate(node, tmp_path):
+    node.start("")
+    with node.connect("reports") as client:
+
+        def days_left():
+            return round((client.status()["n1"].certificate_expires_ms / 1e3 - time.time()) / 86400)
+
+        assert days_left() == tls.VALID_DAYS
+        tls.issue(tmp_path / "certs", {"n1": ()}, valid_days=3)
+        wait_until(lambda: days_left() == 3, "the metric shows the new certificate")
 
 
 def test_the_first_users_need_a_restart(node):
