@@ -81,7 +81,7 @@ def test_a_broken_cluster_is_shown_without_waiting(
     cluster, client = broken
     native = Recorder(client._native)
     monkeypatch.setattr(client, "_native", native)
-    monkeypatch.setattr(dkv.Client, "__init__", lambda *_, **__: pytest.fail("it has connected"))
+    monkeypatch.setattr(dkv.Client, "_connect", lambda *_, **__: pytest.fail("it has connected"))
     frame = pd.DataFrame(cluster)
     shown = texts(cluster)
     assert len(pd.DataFrame(client)) == 3 and len(texts(client)) == 5

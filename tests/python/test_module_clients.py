@@ -11,7 +11,7 @@ import dkv
 APP = """
 import atexit, os, dkv
 
-login = {"tls": os.environ["CA"], "user": "shop", "password": "secret"}
+login = {"tls": os.environ["CA"], "user": "shop", "password": "secret", "timeout": 60}
 client, db = dkv.connect(**login), dkv.aio.connect(**login)
 sessions = client.mapping("session:")
 atexit.register(client.delete, "session:real")
