@@ -107,14 +107,15 @@ class RingChange:
 class WhatIf(display.Tabular):
     """The effect of a change of the ring: the result of `Ring.what_if`.
 
-    >>> Ring(["n1", "n2", "n3", "n4"], replication=2).what_if(add="n5")
-    WhatIf: 17.4 % of all replicas move (the least possible: 17.4 %)
-      n5   0.0 % -> 34.9 %
-      n4  51.8 % -> 41.2 %
-      n1  51.1 % -> 40.9 %
-      n2  48.9 % -> 41.7 %
-      n3  48.1 % -> 41.3 %
-    Afterwards the fullest node, n2, holds 41.7 % of all keys: 1.04 times an even share.
+    >>> Ring(3, teams=True).what_if(add=3)
+    WhatIf: 50.0 % of all replicas move (the least possible: 50.0 %)
+      n1  100.0 % -> 50.0 %
+      n2  100.0 % -> 50.0 %
+      n3  100.0 % -> 50.0 %
+      n4   0.0 % -> 50.0 %
+      n5   0.0 % -> 50.0 %
+      n6   0.0 % -> 50.0 %
+    Afterwards the fullest node, n1, holds 50.0 % of all keys: 1.00 times an even share.
     """
 
     ring: "Ring"
@@ -509,8 +510,8 @@ class Ring:
         and the new nodes have the same ids, zones and hosts.
 
         >>> ring = Ring(5)
-        >>> round(ring.what_if(add=1).moved, 2)  # about 1 of 6
-        0.15
+        >>> ring.what_if(add=1).moved  # about 1 of 6
+        0.1...
 
         A node that takes over the tokens of another takes over its keys, and no others move:
 

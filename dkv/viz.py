@@ -98,9 +98,8 @@ def plot_movement(change: WhatIf | Movement, *, ax: Axes | None = None) -> Axes:
 
     With the result of `Analysis.what_if`, the shares are those of your own keys.
 
-    >>> ring = Ring(["n1", "n2", "n3", "n4"], replication=2)
-    >>> plot_movement(ring.what_if(add="n5")).get_title()
-    '17.4 % of all replicas move'
+    >>> plot_movement(Ring(3, teams=True).what_if(add=3)).get_title()
+    '50.0 % of all replicas move'
     """
     change = change.effect if isinstance(change, Movement) else change
     nodes = list(change.per_node)

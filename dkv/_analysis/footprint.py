@@ -22,6 +22,7 @@ _LIST_KEYS = 8192
 _LEAF, _CHUNK = 1024, 16 << 10
 _CHILD = 16  # a page's entry in its parent
 _INNER = 1.04  # all pages for each leaf
+_PAGE_ENTRY = 48  # in the index, which pages fill less densely than keys
 _ANCHOR = 130  # in the index, for each key with pages
 
 
@@ -34,7 +35,7 @@ def add_footprints(keys: KeySet) -> None:
     paged = np.flatnonzero(size > np.where(kind, FLAT_MAX, VALUE_MAX))
     pages = _pages(size[paged], kind[paged], keys["items"][paged])
     disk[paged] += (pages * (_RECORD + _CHILD)).astype(int)
-    index[paged] += (pages * INDEX_ENTRY_BYTES).astype(int) + _ANCHOR
+    index[paged] += (pages * _PAGE_ENTRY).astype(int) + _ANCHOR
     keys.columns |= {"disk": disk, "index": index}
 
 
