@@ -236,8 +236,8 @@ PLANTS = {
     "LOOK_ONCE": Plant("NOT_WOKEN", "", 895, part="queues"),
     "STAY_IN_DOUBT": Plant("NEEDLESS_UNKNOWN", "kill pause", 6),
     # Only the check of the random workloads says "has answered". It ends before any drill begins.
-    "SKIP_POLLS": Plant("NEEDLESS_UNKNOWN", "", 8, "has answered", part="updates"),
-    "LEAVE_PUT_UNTRACED": Plant("NEEDLESS_UNKNOWN", "", 9, "has answered", part="updates"),
+    "SKIP_POLLS": Plant("NEEDLESS_UNKNOWN", "", 36, "has answered", part="updates"),
+    "LEAVE_PUT_UNTRACED": Plant("NEEDLESS_UNKNOWN", "", 58, "has answered", part="updates"),
     "NEW_TICKET_IN_DOUBT": Plant("NOT_LINEAR", "kill", 848, part="updates"),
     "REPEAT_BLINDLY": Plant("REPEATED_WRITE NOT_LINEAR NOT_SERIAL", "kill", 1001, part="updates"),
     "BELIEVE_REFUSAL": Plant("FALSE_NOT_APPLIED", "kill", 179, part="updates"),
