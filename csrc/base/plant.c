@@ -484,6 +484,7 @@
     X(POLICY_OF_ANY_DATABASE) /* a database that is no cache claims to evict */                    \
     X(CLIENT_WRITES_SETTINGS) /* any command may change the cluster's keys */                      \
     X(CONFIRM_EARLY)          /* a change is confirmed while earlier copies are fresh */           \
+    X(ECHO_SETTINGS)          /* a read of the settings causes the next one */                     \
     X(LOSE_LIBRARY)           /* FUNCTION LOAD does not build on the present libraries */          \
     X(LIBRARY_BY_NAME)        /* nodes recognise forwarded code by its first line */               \
     X(SHARE_FIRST_SOURCE)     /* each reference in a MULTI gets the source of its first call */    \

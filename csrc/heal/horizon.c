@@ -27,6 +27,14 @@ dkv_verdict dkv_horizon_judge(const dkv_replica *replica, dkv_key_hash hash,
     return may_know ? DKV_ASK_LATER : DKV_TAKE_ALSO;
 }
 
+/* Each read of the settings writes them back to a replica that has them without a vote. If that
+ * counted as a stored record, it would cause the next read (node/settings.h, rule 1). */
+static bool echoes_settings(const dkv_record *record, const dkv_store_applied *applied) {
+    return applied->is_same && applied->held == DKV_PROMISED &&
+           record->database == DKV_DATABASE_RESERVED &&
+           dkv_slice_eq(record->key, dkv_slice_of(DKV_SETTINGS_KEY)) && !DKV_PLANTED(ECHO_SETTINGS);
+}
+
 int dkv_horizon_apply(dkv_replica *replica, const dkv_record *record, dkv_late late,
                       uint64_t cookie, dkv_verdict *verdict, dkv_store_applied *out) {
     dkv_key_hash hash = dkv_record_hash(record);
@@ -51,7 +59,8 @@ int dkv_horizon_apply(dkv_replica *replica, const dkv_record *record, dkv_late l
     if (!err && replica->promises) dkv_promises_check(replica->promises, record->version, out);
     bool is_silent =
         DKV_PLANTED(SILENT_REPAIR) || (DKV_PLANTED(REPORT_NO_REPAIR) && replica->feeds);
-    if (!err && !is_silent) dkv_replica_note_stored(replica, hash, out->is_stored ? record : NULL);
+    if (!err && !is_silent && !echoes_settings(record, out))
+        dkv_replica_note_stored(replica, hash, out->is_stored ? record : NULL);
     if (!err && *verdict == DKV_TAKE_ALSO) {
         dkv_trust_mark_lost(replica->options.trust, hash.token);
         dkv_heal_doubt(replica->heal, hash.token);

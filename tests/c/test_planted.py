@@ -664,6 +664,7 @@ pytestmark = pytest.mark.release
         ("LIBRARY_BY_NAME", "test_sources", "new_code_with_the_same_name_is_sent"),
         ("RUN_WITHOUT_SOURCE", "test_sources", "a_coordinator_without_the_source_runs_it_once"),
         ("RELOAD_EARLY", "test_library_loads", "the_same_code_waits_only_until_it_is_confirmed"),
+        ("ECHO_SETTINGS", "test_settings", "a_read_of_the_settings_causes_no_other"),
         ("KEEP_DIGEST", "test_index", "agrees_with_a_sorted_array"),
         ("GIVE_UP_ALL", "test_trust", "only_the_lost_peer_is_given_up"),
         ("VOUCH_BLINDLY", "test_trust", "store_without_facts_does_not_vouch"),

@@ -1,6 +1,8 @@
 /* How the members of a large cluster learn its settings (csrc/node/settings.h). */
+#include "base/plant.h"
 #include "change_world.h"
 #include "coordinator/request/relay.h"
+#include "node/internal.h"
 
 #define NODES (DKV_SMALL_CLUSTER_MAX + 1)
 #define BUDGET 4000000u
@@ -77,9 +79,33 @@ static void an_idle_member_that_has_missed_the_report_of_a_backup_learns_it(void
     dkv_world_del(world);
 }
 
+/* Rule 1. The node has stored the settings after a later promise, so its reads try to repair it. */
+static void a_read_of_the_settings_causes_no_other(void) {
+    CHECK(dkv_plant_choose(getenv("DKV_PLANT")) == DKV_OK); /* see test_planted.py */
+    setup(3, 0, 3);
+    set_budget(0, 0);
+    CHECK(dkv_world_run_for(world, 3000 * MS) == DKV_OK);
+    dkv_key_hash hash = dkv_hash_key(DKV_DATABASE_RESERVED, dkv_slice_of(DKV_SETTINGS_KEY));
+    uint16_t node = dkv_ring_replicas(dkv_world_ring(world), hash.token)[0];
+    dkv_replica *replica = dkv_world_node(world, node)->replica;
+    dkv_store_entry stored;
+    CHECK(dkv_store_peek(replica->options.store, hash, &stored) == DKV_OK);
+    dkv_promises_give(replica->promises, hash,
+                      (dkv_version){stored.version.hlc + 4, DKV_BALLOT_ORIGIN});
+    dkv_store_applied applied = {.hash = hash, .is_stored = true, .held = DKV_HELD};
+    dkv_promises_check(replica->promises, stored.version, &applied);
+    run(node, (dkv_request){.op = DKV_OP_PUT, .key = dkv_slice_of("other")});
+    CHECK(dkv_world_run_for(world, 3000 * MS) == DKV_OK);
+    uint64_t reads = replica->settings.n_begun;
+    CHECK(dkv_world_run_for(world, 3000 * MS) == DKV_OK);
+    CHECK(replica->settings.n_begun == reads && !replica->settings.has_failed);
+    dkv_world_del(world);
+}
+
 static const check_test tests[] = {
     CHECK_TEST(a_member_that_has_missed_a_change_learns_it_after_its_pause),
     CHECK_TEST(an_idle_member_that_has_missed_the_report_of_a_backup_learns_it),
+    CHECK_TEST(a_read_of_the_settings_causes_no_other),
 };
 
 CHECK_MAIN(tests)
