@@ -1,6 +1,7 @@
 """Chooses and checks the columns of a user's table. Each error names the column and the row."""
 
 import contextlib
+import functools
 import math
 import re
 from collections.abc import Callable, Mapping, Sequence
@@ -144,8 +145,7 @@ def _is_missing(cell: Any) -> bool:
 def _each(convert: Callable[[Any], Any], cells: list[Any]) -> list[Any]:
     converted: list[Any] = []
     try:
-        for cell in cells:
-            converted.append(convert(cell))
+        converted.extend(map(convert, cells))  # keeps the items before an error
     except (TypeError, ValueError, OverflowError):
         raise _CellError(len(converted)) from None
     return converted
@@ -163,13 +163,18 @@ def _key(cell: Any) -> str | bytes:
     return key
 
 
+@functools.lru_cache(1 << 14)
+def _written_size(cell: str) -> float:
+    if _GROUPED.fullmatch(cell):  # the point may separate thousands
+        raise ValueError
+    text = re.sub(r"(?i)bytes?$", "b", cell.strip())
+    return in_bytes(text) if text.endswith(("b", "B")) else float(text)
+
+
 def _size(cell: Any) -> float:
     if isinstance(cell, str):
-        if _GROUPED.fullmatch(cell):  # the point may separate thousands
-            raise ValueError
-        if (text := re.sub(r"(?i)bytes?$", "b", cell.strip())).endswith(("b", "B")):
-            return in_bytes(text)
-    elif isinstance(cell, bool) or not isinstance(cell, Number):
+        return _written_size(cell)
+    if isinstance(cell, bool) or not isinstance(cell, Number):
         raise TypeError
     return float(str(cell))
 
@@ -180,13 +185,24 @@ def _length(cell: Any) -> float:
     )
 
 
+def _only_digits(cells: list[Any]) -> bytes:
+    """The cells with spaces between them, if each is a text of digits."""
+    try:
+        text = " ".join(cells).encode()
+    except (TypeError, UnicodeError):
+        return b""
+    others = text.translate(None, b"0123456789")
+    return text if len(others) == len(cells) - 1 and all(cells) else b""
+
+
 def _numbers(role: str, cells: Any) -> Array:
     if role == "value":
         cells = _each(_length, as_list(cells))
+    elif isinstance(cells, list) and (digits := _only_digits(cells)):
+        cells = np.fromstring(digits, np.uint64, sep=" ")  # an overflow gives the highest number
     elif isinstance(cells, list):
-        kinds = set(map(type, cells))
-        is_plain = kinds <= {int, float} or (kinds == {str} and "".join(cells).isdigit())
-        cells = _each(_size if role == "size" and not is_plain else float, cells)
+        is_plain = role != "size" or set(map(type, cells)) <= {int, float}
+        cells = _each(float if is_plain else _size, cells)
     numbers = np.asarray(cells, np.float64)
     is_valid = (numbers >= 0) & (numbers <= _NUMBER_MAX)
     if role == "database":

@@ -74,7 +74,7 @@ def _from_table(
             "key column."
         )
         lines = enumerate(itertools.chain(head, rest), 1)
-        rows = ((number, [line.rstrip("\r\n")]) for number, line in lines if line.strip())
+        rows = ((number, 1, [line.rstrip("\r\n")]) for number, line in lines if line.strip())
         return _batches(rows, Choice([key], wanted, notes))
     reading.key = key
     return _batches(_tables.cells(head, rest, reading), Choice(names, wanted, notes))
@@ -89,7 +89,7 @@ def _is_for_import(names: set[str], wanted: Wanted) -> bool:
     return {"key", "value"} <= names and bool(theirs) and not ours
 
 
-def _batches(rows: Iterator[tuple[int, list[str]]], choice: Choice) -> Iterator[Batch]:
+def _batches(rows: Iterator[tuple[int, int, list[str]]], choice: Choice) -> Iterator[Batch]:
     """Keeps only the chosen cells, and few of them at a time, because values can be long."""
     numbers: list[int] = []
     columns: dict[int, list[str]] = {at: [] for at in choice.places.values()}
@@ -98,11 +98,11 @@ def _batches(rows: Iterator[tuple[int, list[str]]], choice: Choice) -> Iterator[
     def batch() -> Batch:
         return choice.batch(columns.__getitem__, lambda row: f"line {numbers[row]:,}")
 
-    for number, cells in rows:
-        numbers.append(number)
+    for number, count, cells in rows:
+        numbers += range(number, number + count)
         for at, column in columns.items():
-            column.append(cells[at])
-            characters += 1 + len(cells[at])
+            column += (part := cells[at :: len(cells) // count])
+            characters += count + len("".join(part))
         if characters > _BATCH_CHARACTERS:
             yield batch()
             numbers, columns, characters = [], {at: [] for at in columns}, 0

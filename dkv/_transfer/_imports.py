@@ -123,24 +123,46 @@ def _encoding_of(start: bytes, given: str | None) -> str:
 def _lines(file: BinaryIO, encoding: str) -> Iterator[str]:
     """The lines with their ends, which may be LF, CRLF or CR."""
     text = io.TextIOWrapper(file, encoding, "dkv.mark", newline="")
+    return itertools.chain.from_iterable(_checked(_blocks(text), encoding))
+
+
+def _blocks(text: io.TextIOWrapper) -> Iterator[list[str]]:
+    """Several lines at a time, for speed. Only the last of each block can be long."""
     first = text.readline(HEADER_MAX + 1)
     if len(first) > HEADER_MAX and not first.lstrip().startswith("{"):
         raise DamagedError(f"line 1 is no JSON, and has more than {HEADER_MAX:,} characters")
     if len(first) > HEADER_MAX and not first.endswith(("\n", "\r")):
         first += text.readline(LINE_MAX + 1 - len(first))
-    others = iter(lambda: text.readline(LINE_MAX + 1), "")
-    for number, line in enumerate(itertools.chain([first] if first else [], others), 1):
-        if len(line) > LINE_MAX:
-            raise DamagedError(
-                f"line {number:,} has more than {LINE_MAX:,} characters, which is the limit; "
-                "each key needs a line of its own"
-            )
-        if _MARK in line:
+    if first:
+        yield [first]
+    while block := text.read(io.DEFAULT_BUFFER_SIZE):
+        lines = io.StringIO(block, newline="").readlines()
+        if not block.endswith("\n") and (rest := text.readline(LINE_MAX + 1)):
+            if rest == "\n" or not block.endswith("\r"):
+                rest = lines.pop() + rest
+            lines.append(rest)
+        yield lines
+
+
+def _checked(blocks: Iterator[list[str]], encoding: str) -> Iterator[list[str]]:
+    """Raises `DamagedError` for a bad line, after the lines before it."""
+    count = 0
+    for lines in blocks:
+        if len(lines[-1]) > LINE_MAX or _MARK in lines[-1] or _MARK in "".join(lines[:-1]):
+            at = next(at for at, one in enumerate(lines) if len(one) > LINE_MAX or _MARK in one)
+            yield lines[:at]
+            number = count + at + 1
+            if len(lines[at]) > LINE_MAX:
+                raise DamagedError(
+                    f"line {number:,} has more than {LINE_MAX:,} characters, which is the limit; "
+                    "each key needs a line of its own"
+                )
             raise DamagedError(
                 f"line {number:,} is damaged, or not {encoding.removesuffix('-sig').upper()}; name "
                 "the encoding of the file, such as --encoding cp1252 for Excel in Western Europe"
             )
-        yield line
+        yield lines
+        count += len(lines)
 
 
 def _read_text(lines: Iterator[str], reading: Reading, table: TableReader) -> Iterator[Record]:

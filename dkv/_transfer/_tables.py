@@ -17,6 +17,7 @@ import itertools
 import json
 import re
 import unicodedata
+from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from typing import TypeVar
 from urllib.parse import unquote_to_bytes
@@ -44,6 +45,7 @@ Item = TypeVar("Item")
 SEPARATORS = ",;\t|"
 PERCENT = "percent"
 
+_RUN_LINES, _RUN_CHARACTERS = 256, 1 << 20
 _OPTIONAL = ("ttl", "expires_ms", "escaped")
 _HINTS = ("type", "database", "db")
 _TOTALS = re.compile(r"(grand |sub)?(totals?|sum)( \(.*\))? ?:?", re.IGNORECASE)
@@ -233,6 +235,24 @@ class _Columns:
             self.reading.note("unnamed", "the first column has no name and was left out")
         return cells
 
+    def run(self, lines: list[str], text: str, separator: str) -> list[str]:
+        """All cells of these lines, if each is a row that needs no repair or note. Else none."""
+        width = len(self.names)
+        if self.unnamed or not (self.names[0] or "unnamed" in self.reading.notes):
+            return []
+        cells = _split(lines, text, separator, width)
+        if " " in text:
+            framed = "\n".join(["", *cells, ""])
+            if any(doubt in framed for doubt in (" \n", "\n ", "\n# ")):
+                return []
+        is_plain = (
+            all(map(str.strip, cells[self.key :: width]))
+            and self.names[-1] not in cells[width - 1 :: width]
+            and "```" not in text
+            and not _is_rule(cells[:width])
+        )
+        return cells if is_plain else []
+
     def record(self, cells: list[str]) -> Record:
         """The record of a row."""
         cells = self.checked(cells)
@@ -291,16 +311,42 @@ def _note_doubts(number: int, lines: list[str], separator: str, reading: Reading
         )
 
 
+def _split(lines: list[str], text: str, separator: str, width: int) -> list[str]:
+    """The cells of the `lines` that make up `text`, or none unless each line has `width`."""
+    if '"' in text:
+        try:
+            rows = list(csv.reader(lines, delimiter=separator, strict=True))
+        except csv.Error:
+            return []
+        is_even = len(rows) == len(lines) and set(map(len, rows)) == {width}
+        return list(itertools.chain.from_iterable(rows)) if is_even else []
+    if set(map(str.count, lines, itertools.repeat(separator))) != {width - 1}:
+        return []
+    if "\r" in text:
+        text = text.replace("\r\n", "\n").replace("\r", "\n")
+    return text.removesuffix("\n").replace("\n", separator).split(separator)
+
+
 def _rows(
-    lines: Iterator[str], number: int, separator: str, reading: Reading, is_export: bool
-) -> Iterator[tuple[int, list[str]]]:
-    """Yields the rows that are not blank, each with the number of its first line."""
+    lines: Iterator[str],
+    number: int,
+    separator: str,
+    reading: Reading,
+    is_export: bool,
+    run: Callable[[list[str], str], list[str]] | None,
+) -> Iterator[tuple[int, int, list[str]]]:
+    """Yields the rows that are not blank: the number of the first line, a count, and the cells.
+
+    The count is 1, except where `run` has split several lines at once, which is much faster.
+    """
     taken: list[str] = []
+    declined: deque[str] = deque()
+    at_once = 2
     size = 0
 
     def take() -> Iterator[str]:
         nonlocal size
-        for line in lines:
+        while line := declined.popleft() if declined else next(lines, ""):
             size += len(line)
             if size > LINE_MAX:
                 raise csv.Error(f"it has more than {LINE_MAX:,} characters")
@@ -313,7 +359,7 @@ def _rows(
             text = "".join(taken)
             is_fence = len(cells) == 1 and text.strip() == "```"
             if len(taken) == 1 and " " not in text and text[0].isalnum():  # needs no more checks
-                yield number, cells
+                yield number, 1, cells
             elif "".join(cells).strip() and not is_fence:
                 kept = [cell.strip(" ") for cell in cells] if trims else cells
                 if trims and (
@@ -328,9 +374,17 @@ def _rows(
                     )
                 if not is_export:
                     _note_doubts(number, taken, separator, reading)
-                yield number, kept
+                yield number, 1, kept
             number, size = number + len(taken), 0
             taken.clear()
+            while run and not declined and (some := list(itertools.islice(lines, at_once))):
+                text = "".join(some)
+                at_once = min(_RUN_LINES, 2 + len(some) * _RUN_CHARACTERS // len(text))
+                if len(some) > 1 and (cells := run(some, text)):
+                    yield number, len(some), cells
+                    number += len(some)
+                else:
+                    declined.extend(some)
     except csv.Error as error:
         raise DamagedError(
             f"line {number:,} begins a row that cannot be read ({error}): a cell that begins with "
@@ -345,14 +399,14 @@ def _is_rule(cells: list[str]) -> bool:
 
 def read(head: list[str], rest: Iterable[str], reading: Reading) -> Iterator[Record]:
     """The records of a table whose header is among the lines in `head`."""
-    return joined(one for _, one in _read_rows(head, rest, reading, _Columns.record))
+    return joined(one for _, _, one in _read_rows(head, rest, reading, _Columns.record))
 
 
 def cells(
     head: list[str], rest: Iterable[str], reading: Reading
-) -> Iterator[tuple[int, list[str]]]:
-    """Like `read`, but yields the line number and the cells of each row."""
-    return _read_rows(head, rest, reading, _Columns.checked)
+) -> Iterator[tuple[int, int, list[str]]]:
+    """Like `read`, but yields runs of rows: the first line's number, a count, and all the cells."""
+    return _read_rows(head, rest, reading, _Columns.checked, convert_run=list)
 
 
 def _read_rows(
@@ -360,23 +414,31 @@ def _read_rows(
     rest: Iterable[str],
     reading: Reading,
     convert: Callable[[_Columns, list[str]], Item],
-) -> Iterator[tuple[int, Item]]:
+    convert_run: Callable[[list[str]], Item] | None = None,
+) -> Iterator[tuple[int, int, Item]]:
+    def run(lines: list[str], text: str) -> list[str]:
+        return columns.run(lines, text, separator)
+
     csv.field_size_limit(LINE_MAX)
     above, separator = _find_header(head, reading)
     if any(line.strip() for line in head[:above]):
         reading.note("title", f"the header is line {above + 1}; the lines above it were left out")
     is_export = "escaped" in map(_folded, _cells_of(head[above], separator))
-    rows = _rows(itertools.chain(head[above:], rest), above + 1, separator, reading, is_export)
-    number, cells = next(rows, (above + 1, []))
+    lines = itertools.chain(head[above:], rest)
+    rows = _rows(lines, above + 1, separator, reading, is_export, run if convert_run else None)
+    number, _, cells = next(rows, (above + 1, 1, []))
     try:
         columns = _Columns(cells, reading)
-        for number, cells in rows:
-            if columns.is_header(cells):
+        for number, count, cells in rows:
+            if convert_run and count > 1:
+                yield number, count, convert_run(cells)
+                number, cells = number + count - 1, cells[-len(columns.names) :]
+            elif columns.is_header(cells):
                 reading.note("header", f"line {number:,} repeats the header and was left out")
             elif separator == "|" and number == above + 2 and _is_rule(cells):
                 reading.note("rule", f"line {number:,} underlines the header and was left out")
             else:
-                yield number, convert(columns, cells)
+                yield number, 1, convert(columns, cells)
     except LineError as error:
         raise DamagedError(f"line {number:,} {error}") from None
     labels = (next(filter(None, cells), ""), *cells[columns.key : columns.key + 1])

@@ -1,6 +1,8 @@
 """What `Ring.analyze` and `dkv ring --keys` make of tables, lists and files."""
 
 import gzip
+import io
+import random
 from collections import Counter
 
 import numpy as np
@@ -11,6 +13,9 @@ from click.testing import CliRunner
 import dkv
 from dkv import cli, usage
 from dkv._analysis import files, sources
+from dkv._transfer import _imports, _tables
+from dkv._transfer._exports import DamagedError
+from dkv._transfer._rows import Reading
 
 RING = dkv.Ring(6, teams=True)
 COLUMNS = {"key": ["a:1", "a:2", "ü"], "size": [1500, 0, 2048], "reads": [1, 2, 3]}
@@ -79,7 +84,7 @@ def test_a_repeated_key_has_its_last_size_and_all_its_requests():
     [
         *(("key", one) for one in (None, np.nan, pd.NA, "", 1.5, True, "é" * 8193, "\ud800", ())),
         *(("size", one) for one in (None, -1, np.inf, 10**400, "", "big", "1,200", "1.200", True)),
-        *(("reads", one) for one in (pd.NA, -1, "often")),
+        *(("reads", one) for one in (pd.NA, -1, "often", "1 2", str(2**64 + 1), "9" * 400)),
         *(("database", one) for one in (16, 0.5)),
     ],
     ids=lambda one: ascii(one)[:12],
@@ -142,6 +147,37 @@ def test_of_countless_prefixes_the_large_ones_stay(monkeypatch):
 def test_files_are_read_as_by_import(tmp_path, content):
     (tmp_path / "file").write_bytes(content)
     assert is_the_table(RING.analyze(tmp_path / "file"))
+
+
+@pytest.mark.slow
+def test_runs_of_lines_give_the_same_rows_notes_and_errors_as_single_lines(monkeypatch):
+    def outcome(text):
+        reading, rows = Reading("key"), []
+        try:
+            for number, n, cells in _imports.read(io.BytesIO(text), reading, _tables.cells):
+                width = len(cells) // n
+                rows += [(number + i, cells[i * width : (i + 1) * width]) for i in range(n)]
+                counts.add(n)
+        except DamagedError as error:
+            rows.append(str(error))
+        return rows, reading.notes
+
+    odd = ["", " ", "\xa0", " a", "a ", "a b", "# a", "```", "--", "Total", "a,b", "\n", "\r"]
+    odd += ['"a,b"', '"a\nb"', '" a"', ' "a"', '"a""b"', '"', 'a"b', "a\x0cb"]
+    draw, texts, counts = random.Random(1), [], set()
+    for _ in range(600):
+        header = draw.choice(["key", "key,n", "n,key", ",key,n", "key,n,"])
+        lines, width = [header], header.count(",") + 1
+        for i in range(9):
+            cells = [draw.choice(odd) if draw.random() < 0.06 else str(i) for _ in range(width)]
+            rows = ",".join(cells), ",".join([draw.choice(odd)] * width), header
+            lines += draw.choices(rows, [30, 3, 1])
+        text = draw.choice(["\n", "\r\n", "\r"]).join(lines + [""] * draw.randrange(2))
+        texts.append(text.replace(",", draw.choice(_tables.SEPARATORS)).encode())
+    monkeypatch.setattr(_tables, "_RUN_LINES", 4)
+    in_runs = list(map(outcome, texts))
+    monkeypatch.setattr(_tables._Columns, "run", lambda *_: [])
+    assert in_runs == list(map(outcome, texts)) and counts == {1, 2, 3, 4}
 
 
 def run(words, text=CSV):
