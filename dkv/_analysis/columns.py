@@ -51,6 +51,11 @@ class Choice:
                 self.places[role] = place
             elif role in ("key", "value") or (is_name and not given[:1].isdigit()):
                 raise self._lacks(given, role)
+            elif isinstance(given, int) and given in self._names:
+                raise InvalidArgumentError(
+                    f'{role}={given} is ambiguous: write "{given}" for the column, or {given}.0 '
+                    "for the number"
+                )
             else:
                 self.constants[role] = constant(role, given)
         for role in ROLES:

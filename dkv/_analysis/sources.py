@@ -45,11 +45,11 @@ def _columns_of(data: Any) -> _Columns:
     if isinstance(data, Mapping):
         if all(isinstance(value, _TEXT) for value in data.values()):
             return [("key", list(data)), ("value", list(data.values()))]
-        if all(map(_is_column, data.values())):
+        if all(_is_column(one) and not isinstance(one, Mapping) for one in data.values()):
             return list(data.items())
         raise TypeError(
-            "a dict must map keys to values, or names to columns; for counts or sizes, write "
-            "analyze(list(counts), reads=list(counts.values()))"
+            "a dict must map keys to text or bytes, or names to lists; for counts or sizes, "
+            "write analyze(list(counts), reads=list(counts.values()))"
         )
     if not _is_column(data) or hasattr(data, "readline"):
         raise TypeError(
@@ -106,6 +106,19 @@ def _cells(column: Any, start: int) -> Any:
     return array if array.dtype.kind in "iuf" else array.tolist()
 
 
+def _is_aligned(column: Any, keys: Any) -> bool:
+    """Rows are paired by position. False if the index of a Series would pair them otherwise."""
+    if not hasattr(column, "iloc"):
+        return True
+    has_index = hasattr(keys, "iloc")
+    if column.index.equals(keys.index if has_index else keys):
+        return True
+    if not _is_labelled(column):
+        return not has_index
+    labels, listed = list(column.index), list(keys)
+    return labels == listed or (not has_index and set(labels).isdisjoint(listed))
+
+
 def _from_columns(columns: _Columns, wanted: dict[str, Any], notes: list[str]) -> Iterator[Batch]:
     if len(columns) == 1:
         wanted.setdefault("key", columns[0][0])
@@ -120,10 +133,20 @@ def _from_columns(columns: _Columns, wanted: dict[str, Any], notes: list[str]) -
     cells = [one if hasattr(one, "__array__") else list(one) for _, one in columns]
     choice = Choice(names, wanted, notes)
     n = len(cells[choice.places["key"]])
+    if wanted.get("key") == "key=" and n != len(cells[0]):
+        raise InvalidArgumentError(
+            f"key has {n:,} values for {len(cells[0]):,} rows: name one column, or build the keys, "
+            'as in key=table["kind"] + ":" + table["id"]'
+        )
     for at in choice.places.values():
         if len(cells[at]) != n:
             raise InvalidArgumentError(
                 f"the column {names[at]!r} has {len(cells[at]):,} values for {n:,} keys"
+            )
+        if not _is_aligned(cells[at], cells[choice.places["key"]]):
+            raise InvalidArgumentError(
+                f"the index of the column {names[at]!r} doesn't match the keys: join it to them "
+                "first, or pass series.values if the order is right"
             )
     is_listing = set(_LISTING) <= set(names) and choice.places.get("size") == names.index("size")
 

@@ -20,6 +20,8 @@ from dkv._transfer._rows import Reading
 RING = dkv.Ring(6, teams=True)
 COLUMNS = {"key": ["a:1", "a:2", "ü"], "size": [1500, 0, 2048], "reads": [1, 2, 3]}
 TABLE = pd.DataFrame(COLUMNS)
+BY_KEY = TABLE.set_index("key")["reads"]
+NUMBERED = TABLE.set_axis(range(3), axis=1)
 CSV = TABLE.to_csv(index=False)
 
 
@@ -38,6 +40,9 @@ def is_the_table(report):
     ("data", "options"),
     [
         (COLUMNS, {}),
+        (TABLE, {"reads": BY_KEY}),
+        (BY_KEY.index, {"size": TABLE["size"], "reads": BY_KEY}),
+        (NUMBERED, {"key": 0, "size": "1", "reads": "2"}),
         (TABLE.to_dict("records"), {}),
         (TABLE.to_records(), {}),
         (TABLE.set_index("key"), {}),
@@ -111,6 +116,12 @@ def test_a_bad_cell_names_its_column_and_row(column, cell):
         (pd.Series([7, 7, 8], name="id").value_counts(), {}, "index or its values"),
         (pd.DataFrame({"id": [1, 2, 3, None]}), {}, "'id' has no value in row 3"),
         (pd.date_range("2020", periods=2, unit="ns"), {}, "a key is text"),
+        (TABLE, {"key": ["key", "size"]}, "2 values for 3 rows"),
+        (TABLE, {"reads": TABLE["reads"][::-1]}, "index of the column 'reads='"),
+        (TABLE, {"reads": BY_KEY[::-1]}, "index of the column 'reads='"),
+        (COLUMNS["key"], {"reads": BY_KEY[::-1]}, "index of the column 'reads='"),
+        (NUMBERED, {"key": 0, "size": 1}, "size=1 is ambiguous"),
+        (TABLE.to_dict(), {}, "names to lists"),
         (Counter("ab"), {}, "for counts"),
         (TABLE.to_numpy(), {}, "one dimension"),
     ],
