@@ -353,9 +353,13 @@ class Ring:
         wanted = {role: one for role, one in given.items() if one is not None}
         notes: list[str] = []
         batches = sources.batches(data, wanted, encoding, notes)
+        is_of_client = sources.known_ring(data) is self
         keys = keyset.collect(batches, key_bytes(separator), depth, notes)
+        ring = (is_of_client and sources.known_ring(data)) or self
+        if ring != self:  # an idle client hears of changes only now
+            notes.append("The cluster has changed, so this report uses its new ring.")
         footprint.add_footprints(keys)
-        return spread.spread(keys, self, largest)
+        return spread.spread(keys, ring, largest)
 
     # ---- nodes and tokens ----
 

@@ -12,6 +12,7 @@ from dkv._analysis.columns import Choice, Wanted, as_list
 from dkv._analysis.keyset import BATCH_ROWS, Batch
 from dkv._sequences import is_table
 from dkv.errors import InvalidArgumentError
+from dkv.ring import Ring
 from dkv.usage import KeySize
 
 _TEXT = str | bytes | bytearray | memoryview
@@ -26,13 +27,21 @@ def batches(data: Any, wanted: Wanted, encoding: str | None, notes: list[str]) -
     if not is_table(data) and not isinstance(data, list | dict):
         from dkv._analysis import files, stored  # they load most of dkv
 
-        if isinstance(data, (str, os.PathLike, stored.Store)):
+        if isinstance(data, (str, os.PathLike, stored.STORES)):
             for role in filter(lambda role: _is_column(wanted[role]), wanted):
                 raise TypeError(f"{role} can be a list only if the keys are in a list or table")
-            if isinstance(data, stored.Store):
+            if isinstance(data, stored.STORES):
                 return stored.from_store(data, wanted, notes)
             return files.from_path(os.fspath(data), wanted, encoding, notes)
     return _from_columns(_columns_of(data), dict(wanted), notes)
+
+
+def known_ring(data: Any) -> Ring | None:
+    """For a client or its mapping, the ring that it has last heard of."""
+    if type(data).__module__ not in ("dkv.client", "dkv.mappings"):  # without importing them
+        return None
+    ring: Ring = getattr(data, "_client", data).ring
+    return ring
 
 
 def _is_column(given: object) -> bool:

@@ -23,9 +23,10 @@ from dkv._transfer._parts import EXPIRING_HASH
 from dkv._views.report import counted
 from dkv.client import Client
 from dkv.cluster import Cluster
-from dkv.errors import InvalidArgumentError
+from dkv.errors import InvalidArgumentError, PermissionDeniedError
+from dkv.mappings import TypedMapping
 
-Store = Cluster | Client | Moment
+STORES = Cluster, Client, TypedMapping, Moment
 Item = TypeVar("Item")
 _Row = tuple[bytes, int, int, int, int, int]
 _AFTER_KEY = ("type", "size", "items", "ttl_ms", "database")
@@ -56,29 +57,43 @@ def _only(wanted: Wanted) -> list[int]:
     return [int(constant("database", wanted["database"]))] if "database" in wanted else []
 
 
-def from_store(store: Store, wanted: Wanted, notes: list[str]) -> Iterator[Batch]:
+def from_store(
+    store: Cluster | Client | TypedMapping[Any] | Moment, wanted: Wanted, notes: list[str]
+) -> Iterator[Batch]:
     if isinstance(store, Cluster):
         with store.client() as client:
-            yield from _from_client(client, wanted)
+            yield from _from_client(client, wanted, notes)
     elif isinstance(store, Client):
-        yield from _from_client(store, wanted)
+        yield from _from_client(store, wanted, notes)
+    elif isinstance(store, TypedMapping):
+        own = {"database": store._client.database, **wanted}
+        yield from _from_client(store._client, own, notes, store._prefix)
     else:
         yield from from_contents(store._contents, wanted, notes)
 
 
-def _from_client(client: Client, wanted: Wanted) -> Iterator[Batch]:
+def _from_client(
+    client: Client, wanted: Wanted, notes: list[str], prefix: bytes = b""
+) -> Iterator[Batch]:
     """All databases, unless `wanted` or the client has chosen one."""
     databases = _only(wanted) or [client.database]
+    status = client.status()  # also brings the client's ring up to date
     if not client.database and "database" not in wanted:
-        used = {n for one in client.status().values() if one for n in one.databases}
+        used = {n for one in status.values() if one for n in one.databases}
         databases += sorted(used.intersection(range(1, DATABASES)))
+
+    def rows() -> Iterator[Any]:
+        for database in databases:
+            try:
+                for listed in client_of(database)._chosen(Form.SIZES, prefix, None, None, None):
+                    yield *listed, database
+            except PermissionDeniedError:
+                if database == databases[0]:
+                    raise
+                notes.append(f"Database {database} was left out: this user may not list it.")
+
     with clients_like(client) as client_of:
-        rows: Iterator[Any] = (
-            (*listed, database)
-            for database in databases
-            for listed in client_of(database)._chosen(Form.SIZES, b"", None, None, None)
-        )
-        yield from _batches(rows, wanted)
+        yield from _batches(rows(), wanted)
 
 
 def complete_listing(batch: Batch, types: list[Any], items: list[Any], ttls: list[Any]) -> None:

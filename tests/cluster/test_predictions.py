@@ -110,6 +110,37 @@ def test_a_cluster_its_exports_and_its_backup_give_the_same_report(tmp_path):
         assert tables(ring.analyze(moment)) == first
 
 
+@pytest.mark.slow
+def test_an_idle_client_and_its_mapping_report_what_the_nodes_hold():
+    with dkv.Cluster(3, 2) as cluster, cluster.client(timeout=PATIENCE_S, database=3) as client:
+        client.put_many(ITEMS)
+        cluster.add()
+        expected = list(cluster.ring.analyze(ITEMS, database=3))
+        assert list(client.ring.analyze(client)) == expected
+        client.put("other", "key")
+        assert list(client.ring.analyze(client.mapping("{tag}:", codec="json"))) == expected
+        assert dkv.Ring(7).analyze(client).ring == dkv.Ring(7)
+
+
+@pytest.mark.slow
+def test_a_user_gets_the_databases_that_it_may_list():
+    hashed = CliRunner().invoke(cli.main, "password", input="secret").stdout.strip()
+    web = {"password": hashed, "read": [""], "write": [""], "databases": [0, 2]}
+    with dkv.Cluster(1, tls=True, users={"web": web}) as cluster:
+        for database in range(3):
+            with cluster.client(timeout=PATIENCE_S, database=database) as client:
+                client.put("key", "value")
+        url, ca = (
+            f"dkv://web:secret@{cluster.address('n1')}",
+            cluster.directory / "tls/authority.pem",
+        )
+        with dkv.connect(url, tls=ca, timeout=PATIENCE_S) as client:
+            report = client.ring.analyze(client)
+            assert report.keys == 2 and "Database 1 was left out" in str(report)
+            with pytest.raises(dkv.PermissionDeniedError):
+                client.ring.analyze(client, database=1)
+
+
 def name(i):
     return hashlib.sha1(b"%d" % i).hexdigest()
 
