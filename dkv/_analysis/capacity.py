@@ -10,7 +10,7 @@ from typing import Any
 import numpy as np
 
 from dkv._admin import room
-from dkv._analysis import tables
+from dkv._analysis import spread, tables
 from dkv._analysis.columns import constant
 from dkv._analysis.keyset import REQUESTS, Array, KeySet, Layout, highest
 from dkv._views.charts import Chart, Series
@@ -196,6 +196,7 @@ def _take_oversized(
 def _notes(
     keys: KeySet, ring: Ring, limits: Mapping[str, float], growth: float, overwrites: bool
 ) -> Iterator[str]:
+    yield from spread.too_long(keys)
     grown = f", with {growth:,.10g} times the data" * (growth != 1)
     yield f"No node may be over {WARNING_PERCENT} % full after one is lost{grown}."
     if "disk" in limits and overwrites:

@@ -27,7 +27,7 @@ def spread(keys: KeySet, ring: Ring, largest: int) -> Analysis:
     by_type = (np.bincount(keys["type"], one, len(NAMES)) for one in _summands(keys))
     ends = [(i * CIRCLE - 1) // usage.SECTORS for i in range(1, usage.SECTORS + 1)]
     sectors = Ranges(keys, np.array(ends, np.uint64))
-    notes = (*keys.notes, *_warnings(keys))
+    notes = (*keys.notes, *too_long(keys))
     nodes = _nodes(layout, size, notes)
     balance, causes = imbalance.explain(layout)
     return Analysis(
@@ -48,7 +48,8 @@ def spread(keys: KeySet, ring: Ring, largest: int) -> Analysis:
     )
 
 
-def _warnings(keys: KeySet) -> Iterator[str]:
+def too_long(keys: KeySet) -> Iterator[str]:
+    """A warning about values that no cluster would accept."""
     long = np.flatnonzero((keys["size"] > LONG_MAX) & (keys["type"] == 0)).tolist()
     if rows := [row for row in long if keys["size"][row] - len(keys.name(row)) > LONG_MAX]:
         yield (

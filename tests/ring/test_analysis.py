@@ -195,3 +195,8 @@ def test_keys_stay_text(monkeypatch):
     for answer in *answers(report)[:4], report.capacity(reads=500):
         html = answer._repr_html_()
         assert "<script" not in html and "&lt;script&gt;" in html and "\x1b" not in str(answer)
+
+
+def test_sizing_names_a_value_that_no_cluster_accepts():
+    answer = dkv.Ring(3).analyze(["film"], size="1GB").capacity(disk="1TB")
+    assert "limit of 64 MiB for a string, such as that of film" in str(answer)
