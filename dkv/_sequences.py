@@ -1,5 +1,6 @@
 """The arguments and results of calls that take many keys."""
 
+import sys
 from typing import Any, TypeVar
 
 Item = TypeVar("Item")
@@ -44,6 +45,11 @@ class Results(list[Item]):
         return list, (list(self),)  # programs without this class may read the pickle
 
 
-def abbreviated(results: list[Item]) -> list[Item]:
-    """The same results, in a list that displays in a few lines."""
-    return Results(results) if len(results) > _WHOLE_MAX else results
+def abbreviated(results: list[Item], are_values: bool = True) -> list[Item]:
+    """The same results, in a list that displays in a few lines.
+
+    Values stay in a plain list except at a prompt or in a notebook. Programs pass them on to
+    `repr`, and to serializers such as YAML's that refuse subclasses.
+    """
+    is_for_display = not are_values or hasattr(sys, "ps1")
+    return Results(results) if is_for_display and len(results) > _WHOLE_MAX else results

@@ -175,7 +175,7 @@ def bulk_results(
 ) -> list[Result] | list[Result | Error]:
     """Returns `results`. Unless `errors` is "return", raises one error for all among them."""
     if errors == "return":
-        return abbreviated(results)
+        return abbreviated(results, done == GET_NAME)
     failures: dict[Key, Error] = {}
     good: list[Result] = []
     for key, result in zip(keys, results, strict=True):
@@ -184,7 +184,7 @@ def bulk_results(
         else:
             good.append(result)
     if not failures:
-        return abbreviated(good)
+        return abbreviated(good, done == GET_NAME)
     unknown = (key for key, error in failures.items() if error.outcome == "unknown")
     key = next(unknown, next(iter(failures)))
     first = failures[key]

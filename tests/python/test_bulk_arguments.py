@@ -23,7 +23,15 @@ def test_a_table_or_text_is_not_a_list(client3, kind):
             call(wrong)
 
 
-def test_long_results_display_in_a_few_lines_and_stay_lists(client3):
+def test_programs_get_their_values_in_plain_lists(client3, monkeypatch):
+    monkeypatch.delattr("sys.ps1", raising=False)
+    for source in client3, client3.mapping("none:"), client3.hash("none"):
+        values = source.get_many([f"none {i}" for i in range(20)])
+        assert type(values) is list and str({"values": values}).count("None") == 20
+
+
+def test_long_results_display_in_a_few_lines_and_stay_lists(client3, monkeypatch):
+    monkeypatch.setattr("sys.ps1", "In : ", raising=False)  # as IPython does
     items = {f"key {i}": b"x" * 1000 for i in range(100)}
     puts = client3.put_many(items)
     gets = client3.get_many([*items, "none", ""], errors="return")
