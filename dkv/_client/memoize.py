@@ -27,6 +27,7 @@ from dkv._client import conditional
 from dkv._client.calls import level_number, like_a_put
 from dkv._client.drivers import ASYNC, Driver, complete
 from dkv._client.lookout import Lookout
+from dkv._sequences import Results
 from dkv._timeout import Seconds, ttl_milliseconds
 from dkv.codecs import AnyCodec, codec_of, decoded
 from dkv.errors import Error, InvalidArgumentError, PreconditionError, UnauthenticatedError
@@ -84,7 +85,7 @@ class AsyncDecorator(Protocol):
 
 def _described(value: Any) -> Any:
     """JSON that is the same for equal arguments in every process, unlike `repr` and pickle."""
-    kind = type(value).__qualname__
+    kind = "list" if isinstance(value, Results) else type(value).__qualname__
     if isinstance(value, Enum):
         return [kind, _described(value.value)]
     if value is None or isinstance(value, str | int | float):

@@ -41,3 +41,13 @@ def test_long_results_display_in_a_few_lines_and_stay_lists(client3, monkeypatch
     assert gets[:100] == list(items.values()) and len(pd.DataFrame(puts)) == 100
     assert type(pickle.loads(pickle.dumps(puts))) is list
     assert json.dumps(client3.get_many(items)) == json.dumps([None] * 100)
+
+
+def test_memoize_takes_abbreviated_results_for_a_list(client3, monkeypatch):
+    monkeypatch.setattr("sys.ps1", "In : ", raising=False)
+    values, calls = client3.get_many(["none"] * 20), []
+    function = client3.memoize(ttl=600, name="abbreviated")(lambda some: calls.append(some))
+    function(values)
+    function.forget(list(values))
+    function(values)
+    assert len(calls) == 2
