@@ -27,6 +27,7 @@ RDB = re.compile(rb"REDIS\d{4}|VALKEY\d{3}")
 _AOF_BASE = re.compile(rb"(?s)(REDIS|VALKEY)\d.*\xfa.aof-(base|preamble)\xc0\x01")
 """An append-only file may begin with an RDB file, which lacks all later writes."""
 
+_BLOCK_CHARACTERS = 2048
 _START_BYTES = 512
 _GZIP = b"\x1f\x8b"
 _UNPACK = "unpack it into `dkv import -`"
@@ -135,7 +136,7 @@ def _blocks(text: io.TextIOWrapper) -> Iterator[list[str]]:
         first += text.readline(LINE_MAX + 1 - len(first))
     if first:
         yield [first]
-    while block := text.read(io.DEFAULT_BUFFER_SIZE):
+    while block := text.read(_BLOCK_CHARACTERS):
         lines = io.StringIO(block, newline="").readlines()
         if not block.endswith("\n") and (rest := text.readline(LINE_MAX + 1)):
             if rest == "\n" or not block.endswith("\r"):

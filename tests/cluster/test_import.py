@@ -332,7 +332,7 @@ def test_an_endless_line_is_refused_at_the_limit(start, text, line, limit, monke
 @pytest.mark.parametrize("end", ["\n", "\r\n", "\r"])
 def test_a_block_of_text_can_end_anywhere_in_a_line(end):
     for shift in range(12):
-        texts = "key", "x" * (io.DEFAULT_BUFFER_SIZE - shift), "", "é\x0c", "b"
+        texts = "key", "x" * (_imports._BLOCK_CHARACTERS - shift), "", "é\x0c", "b"
         lines, found = [text + end for text in texts], []
         with pytest.raises(DamagedError, match="line 6 is damaged"):
             found += _imports._lines(io.BytesIO("".join(lines).encode() + b"\xff\nc"), "utf-8")
