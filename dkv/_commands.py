@@ -14,7 +14,7 @@ from click.core import ParameterSource
 import dkv
 from dkv import errors, running
 from dkv._client.addresses import DATABASES, without_database
-from dkv._cluster import record
+from dkv._cluster import record, visits
 
 Command = TypeVar("Command", bound=Callable[..., Any])
 
@@ -42,10 +42,12 @@ def _latest_timeout(ctx: click.Context, option: click.Parameter, value: float) -
     return latest(ctx, option, value)
 
 
-def given_directory() -> record.Record | None:
-    """The cluster that --directory names for the running command."""
+def given_directory(*, fresh: bool = False) -> record.Record | None:
+    """The cluster that --directory names for the running command. `fresh` asks its machines."""
     ctx = click.get_current_context(silent=True)
     directory = ctx.meta.get("dkv.directory") if ctx else None
+    if directory is not None and fresh:
+        visits.refresh(directory)
     return None if directory is None else record.read(directory)
 
 
@@ -141,6 +143,17 @@ def database_option(
     return click.option("--database", type=click.IntRange(0, DATABASES - 1), metavar="N", help=text)
 
 
+def _connect(addresses: str, found: record.Record | None, **options: Any) -> "dkv.Client":
+    """Another operator may have given the nodes a CA that the directory doesn't know yet."""
+    try:
+        return dkv.connect(addresses, **options)
+    except errors.UnauthenticatedError:
+        if not (found and found.machines):
+            raise
+    visits.refresh(found.directory)
+    return dkv.connect(record.read(found.directory).seeds, **options)
+
+
 def connected(connect: str | None, timeout: float, database: int | None = None) -> "dkv.Client":
     """Connects a client according to the options. `database` replaces that of a URL."""
     addresses = connect or running.addresses(CONNECT_EXAMPLE)
@@ -148,7 +161,7 @@ def connected(connect: str | None, timeout: float, database: int | None = None) 
         addresses = without_database(addresses)
     found = given_directory()
     try:
-        client = dkv.connect(addresses, timeout=timeout, database=database)
+        client = _connect(addresses, found, timeout=timeout, database=database)
     except errors.UnavailableError as error:
         advice = "`dkv up` starts one, --connect selects another"
         if found:

@@ -22,13 +22,13 @@ from typing import TYPE_CHECKING, Any, cast
 
 from dkv._admin import restart as _restart
 from dkv._closing import Closing
-from dkv._cluster import interrupts, record, wheels
+from dkv._cluster import interrupts, programs, record, visits, wheels
 from dkv._cluster import setup as _setup
 from dkv._cluster.faults import Faults
 from dkv._cluster.local_site import LocalSite
 from dkv._cluster.machines import Machines, Wish
 from dkv._cluster.membership import ROOM, STATUS_TIMEOUT_S, Membership
-from dkv._cluster.operations import RESTART_S, Operations
+from dkv._cluster.operations import RESTART_S, Operations, exclusive
 from dkv._cluster.remote import Ending, Remote
 from dkv._cluster.runner import POLL_S, Runner, State, wait_listening
 from dkv._cluster.site import SEEDS_MAX, Site, description_in
@@ -145,24 +145,36 @@ class Cluster(Faults, Operations, Closing, display.Tabular):
         if users is not None and tls is False:
             raise InvalidArgumentError("users need TLS: leave tls=False out")
         recorded = (description_in(directory) or {}).get("machines")
-        former = recorded["setup"] if recorded else {}
-        setup = _setup.Setup(
-            name=name,
-            registry=registry,
-            tls=True if users else None if tls is None else bool(tls),
-            plain=plain,
-            durability=_setup.durability_field(durability, interval, former.get("durability")),
-            limits=_setup.limits_field(limits, attaches=bool(recorded)),
-            timing=dict(timing or {}),
-            listen=_setup.listen_field(listen, standalone),
-            users=_setup.users_field(users, former.get("users", {})),
-            faults=faults,
-            systemd=systemd,
-            remote_directory=os.fspath(remote_directory or ""),
-        )
+
+        def setup_after(former: Mapping[str, Any]) -> _setup.Setup:
+            return _setup.Setup(
+                name=name,
+                registry=registry,
+                tls=True if users else None if tls is None else bool(tls),
+                plain=plain,
+                durability=_setup.durability_field(durability, interval, former.get("durability")),
+                limits=_setup.limits_field(limits, attaches=bool(recorded)),
+                timing=dict(timing or {}),
+                listen=_setup.listen_field(listen, standalone),
+                users=_setup.users_field(users, former.get("users", {})),
+                faults=faults,
+                systemd=systemd,
+                remote_directory=os.fspath(remote_directory or ""),
+            )
+
+        setup = setup_after({})
         self._site: Site[Any]
         if machines is not None or recorded:
-            wish = Wish(machines, nodes, replication, port, ssh_config, wheel, teams=teams)
+            wish = Wish(
+                machines,
+                nodes,
+                replication,
+                port,
+                ssh_config,
+                wheel,
+                teams=teams,
+                setup=setup_after,
+            )
             ending: Ending = "stay" if directory is not None else "stop" if keep else "remove"
             self._site = Machines(setup, wish, ending)
         elif systemd or remote_directory or ssh_config or wheel:
@@ -175,13 +187,24 @@ class Cluster(Faults, Operations, Closing, display.Tabular):
 
     @classmethod
     def attach(
-        cls, directory: str | os.PathLike[str], *, ssh_config: str | os.PathLike[str] | None = None
+        cls,
+        directory: str | os.PathLike[str],
+        *,
+        ssh_config: str | os.PathLike[str] | None = None,
+        machines: Sequence[str] | None = None,
+        remote_directory: str | os.PathLike[str] | None = None,
     ) -> "Cluster":
         """Attaches to the cluster that `dkv deploy` or `machines` has set up in `directory`.
 
         Unlike `Cluster(directory=...)`, it never creates a cluster and starts no node. The nodes
         keep running after `close`. Raises `PreconditionError` if there is no such cluster.
+
+        With one or more of the cluster's `machines`, it rebuilds a lost directory, like
+        `dkv attach`. If tls/authority.key is missing, the nodes then also trust a new CA. Pass
+        `remote_directory` if the cluster was started with one.
         """
+        if machines is not None:
+            visits.rebuild(directory, machines, ssh_config, os.fspath(remote_directory or ""))
         found = record.read(directory)
         if not found.machines:
             raise PreconditionError(
@@ -220,19 +243,23 @@ class Cluster(Faults, Operations, Closing, display.Tabular):
             self.tls = self._site.tls
             self._begin_faults(isinstance(self._site, LocalSite) or self._site.setup.faults)
             if processes:
-                self._start(processes)
-                self.wait_ready()
-                self._membership.learn_ring()
-                self._site.opened()
-                self._warn_of_full(processes)
+                self._begin(processes)
             else:  # a program must be able to attach to a cluster that is in trouble
                 with contextlib.suppress(Error):
                     self._membership.learn_ring()
             if isinstance(self._site, Machines):
-                self._site.warn_of_others(self.ring.nodes)
+                self._site.warn_of_others()
         except BaseException:
             self.close()
             raise
+
+    @exclusive
+    def _begin(self, processes: Sequence[Runner]) -> None:
+        self._start([one for one in processes if one in self._processes.values()])
+        self.wait_ready()
+        self._membership.learn_ring()
+        self._site.opened()
+        self._warn_of_full(processes)
 
     def _start(self, processes: Sequence[Runner]) -> None:
         """Every start of a node goes through here."""
@@ -316,7 +343,7 @@ class Cluster(Faults, Operations, Closing, display.Tabular):
     def configuration(self, node: str) -> Path:
         """The configuration file of `node`, with which `dkv-node --config` can start it, too.
 
-        With `machines` it is a copy, which goes to the machine at a start if it has changed.
+        With `machines` it is a copy, whose edits reach the machine by the next start.
         A local cluster rewrites the file when it opens its directory or changes its members.
         """
         return self._find(node).configuration
@@ -426,6 +453,7 @@ class Cluster(Faults, Operations, Closing, display.Tabular):
         """
         return self._join(node, None, machine, zone, regroup)
 
+    @exclusive
     def resize(self, nodes: int) -> None:
         """Adds or removes nodes, in one change, until there are `nodes`. The last ones leave.
 
@@ -438,10 +466,8 @@ class Cluster(Faults, Operations, Closing, display.Tabular):
         """
         self._membership.end_joining()
         if nodes > len(self.nodes):
-            self._check_open()
             self._membership.grow([None] * (nodes - len(self.nodes)))
         elif nodes < len(self.nodes):
-            self._check_open()
             self._membership.learn_ring()  # a client may have regrouped the cluster
             teams = sorted(self.ring.teams, key=len, reverse=True) or [self.nodes]
             own = [id for team in teams for id in team if id in self._processes]
@@ -457,12 +483,14 @@ class Cluster(Faults, Operations, Closing, display.Tabular):
         """
         return self._join(new, node, machine)
 
+    @exclusive
     def remove(self, node: str) -> None:
         """Removes `node`, running or dead, when its keys are on other nodes. Its process ends."""
         self._find(node)
         self._membership.remove(node)
         self._update_backup(only_if_moved=True)
 
+    @exclusive
     def _join(
         self,
         node: str | Member | None,
@@ -471,7 +499,6 @@ class Cluster(Faults, Operations, Closing, display.Tabular):
         zone: str = "",
         regroup: bool = False,
     ) -> str:
-        self._check_open()
         id = self._membership.join(node, replaced, machine, zone, regroup)
         self._warn_of_full([self._processes[id]])
         self._update_backup(only_if_moved=True)
@@ -496,6 +523,7 @@ class Cluster(Faults, Operations, Closing, display.Tabular):
         """
         self._running(node, "stop").end(signal.SIGINT)
 
+    @exclusive
     def restart(self, node: str, *, timeout: float = 300.0) -> None:
         """Restarts `node` (SIGTERM). Requests that need it wait meanwhile, and none fails.
 
@@ -513,6 +541,7 @@ class Cluster(Faults, Operations, Closing, display.Tabular):
         with self.client() as client:
             _restart.wait(client, timeout, node)
 
+    @exclusive
     def rolling_restart(self, *, timeout: float = 300.0) -> None:
         """Restarts all nodes, one after the other, each when all others have caught up.
 
@@ -520,7 +549,9 @@ class Cluster(Faults, Operations, Closing, display.Tabular):
         `PreconditionError` if a node is not running. Then it stops no further node.
         """
         self._restart_each(self.nodes, wait_seconds(timeout))
+        self._site.check_complete()
 
+    @exclusive
     def upgrade(
         self,
         program: str | os.PathLike[str] | None = None,
@@ -537,13 +568,15 @@ class Cluster(Faults, Operations, Closing, display.Tabular):
 
         `finish` then turns the new formats on, see `dkv.upgrade.finish`. After that, the nodes
         cannot go back. Raises `PreconditionError`, before any restart, if the program cannot run on
-        a machine.
+        a machine. On `machines`, it installs an older version only if you name the `program`.
         """
         from dkv import upgrade
 
-        self._check_open()
         timeout = wait_seconds(timeout)
-        self._upgrade(self.nodes, *self._program_in(program), timeout)
+        path, wheel = self._program_in(program)
+        self._stage(self.nodes, path, downgrade=program is not None)
+        self._upgrade(self.nodes, path, wheel, timeout)
+        self._site.check_complete()
         if finish:
             with self.client() as client:
                 upgrade.finish(client)
@@ -558,22 +591,34 @@ class Cluster(Faults, Operations, Closing, display.Tabular):
         wheel = wheels.keep(path, self.directory) if path.suffix == ".whl" else None
         return wheels.program(wheel) if wheel else path, wheel
 
-    def _upgrade_outdated(self, file: str | os.PathLike[str] | None) -> list[str]:
-        """Like `upgrade`, but only for the nodes that have another program. Returns them."""
-        site, (path, wheel) = self._machines(), self._program_in(file)
+    def _upgrade_outdated(
+        self, path: Path, wheel: Path | None, *, downgrade: bool
+    ) -> tuple[list[str], list[str]]:
+        """Like `upgrade`, but only for the nodes that have another program.
+
+        Returns the upgraded nodes, and the downgraded ones.
+        """
+        site = self._machines()
         wanted = hashlib.sha256(path.read_bytes()).hexdigest()
         hashes = {id: site.processes[id].program_hash() for id in self.nodes}
-        outdated = [id for id, found in hashes.items() if found not in (wanted, "")]
-        site.write_configurations()
+        others = [id for id, found in hashes.items() if found != wanted]
+        newer = self._stage(others, path, downgrade=downgrade)
         self._start_ended(id for id, found in hashes.items() if found == wanted)
         self._restart_hung(self.nodes)
-        self._upgrade([id for id in hashes if hashes[id] != wanted], path, wheel, RESTART_S)
-        return outdated
+        self._upgrade(others, path, wheel, RESTART_S)
+        return [id for id in others if hashes[id] and id not in newer], newer
+
+    def _stage(self, nodes: Sequence[str], path: Path, *, downgrade: bool) -> list[str]:
+        """Prepares a program for `_upgrade`. Returns the nodes that it would downgrade."""
+        site, processes = self._site, [self._site.processes[id] for id in nodes]
+        site.each(lambda one: one.stage(path), processes)
+        return (
+            programs.downgraded(processes, allowed=downgrade) if isinstance(site, Machines) else []
+        )
 
     def _upgrade(
         self, nodes: Sequence[str], path: Path, wheel: Path | None, timeout: float
     ) -> None:
-        self._site.each(lambda one: one.stage(path), [self._processes[id] for id in nodes])
         ended = [id for id in nodes if not self.alive(id)]
         for id in ended:
             with self._switched(id):
@@ -613,12 +658,12 @@ class Cluster(Faults, Operations, Closing, display.Tabular):
             raise
         process.drop_former()
 
+    @exclusive
     def start(self, node: str, *, wait: bool = True) -> None:
         """Starts `node` again with its data, and waits until it is connected to the others.
 
         With `wait=False` it returns at once. Use this if the node cannot become ready yet.
         """
-        self._check_open()
         process = self._find(node)
         if process.pid is not None:
             raise PreconditionError(f"node {node} is already running")
@@ -638,9 +683,9 @@ class Cluster(Faults, Operations, Closing, display.Tabular):
         """
         self._running(node, "resume").send(signal.SIGCONT)
 
+    @exclusive
     def wipe(self, node: str) -> None:
         """Removes all data of `node`. The node must not be running."""
-        self._check_open()
         process = self._find(node)
         if process.is_in_use():
             raise PreconditionError(f"node {node} is running: kill or stop it first")
@@ -664,13 +709,13 @@ class Cluster(Faults, Operations, Closing, display.Tabular):
         finally:
             self._stop_all()
 
+    @exclusive
     def destroy(self) -> None:
         """Ends the nodes on `machines` for good: removes their data, files and certificates.
 
         Closes the cluster. If a machine does not answer, the error names it, and a later call or
         program can go on.
         """
-        self._check_open()
         if not isinstance(self._site, Machines):
             raise PreconditionError(
                 f"this cluster has no machines: close it, and remove {self.directory}"

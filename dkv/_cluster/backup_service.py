@@ -4,7 +4,7 @@ A service logs in with the certificate of its machine's node, but doesn't need t
 An archive in S3 gets two services, of which one stands by (_backup/standby.py). A directory gets
 only one, because it may not be the same directory on another machine.
 
-backup.json in the cluster's directory has the options and the credentials, for the next machine.
+The ledger has the options and the credentials, for the next machine. backup.json is a copy.
 """
 
 import contextlib
@@ -21,11 +21,12 @@ from typing import TYPE_CHECKING
 
 from dkv._admin import backup_watch
 from dkv._backup import targets
-from dkv._cluster import wheels
+from dkv._cluster import pem, programs, wheels
 from dkv._cluster.machines import Machines
 from dkv._cluster.remote import Remote
 from dkv._cluster.service import BACKUP_HOME, BACKUP_RECORD, DIRECTORY
 from dkv._cluster.site import SEEDS_MAX
+from dkv._version import __version__
 from dkv._warn import warn
 from dkv.errors import Error, InvalidArgumentError, NotFoundError, PreconditionError
 
@@ -40,7 +41,21 @@ VARIABLES = (
     "AWS_ENDPOINT_URL",
     "AWS_ENDPOINT_URL_S3",
     "AWS_EC2_METADATA_DISABLED",
+    "AWS_EC2_METADATA_SERVICE_ENDPOINT",
+    "AWS_EC2_METADATA_SERVICE_ENDPOINT_MODE",
+    "AWS_EC2_METADATA_V1_DISABLED",
+    "AWS_METADATA_SERVICE_NUM_ATTEMPTS",
+    "AWS_METADATA_SERVICE_TIMEOUT",
+    "AWS_MAX_ATTEMPTS",
+    "AWS_REGION",
+    "AWS_REQUEST_CHECKSUM_CALCULATION",
+    "AWS_RESPONSE_CHECKSUM_VALIDATION",
+    "AWS_S3_US_EAST_1_REGIONAL_ENDPOINT",
+    "AWS_S3_USE_ARN_REGION",
+    "AWS_USE_DUALSTACK_ENDPOINT",
+    "AWS_USE_FIPS_ENDPOINT",
 )
+CA_BUNDLE = "AWS_CA_BUNDLE"
 FEATURE_LEVEL = 5
 FIRST_MOMENT_S = 45.0
 POLL_S = 0.5
@@ -82,14 +97,30 @@ WantedBy=dkv-node.service
 
 _RECEIVE = 'check; umask 022; rm -rf "$venv"; mkdir -p "$venv"; head -c "$size" >"$venv/$name"'
 
+# After a system upgrade, the environment's Python may be gone, or look elsewhere for packages.
+_WORKS = """
+cd /
+[ -e "$venv/installed" ] && "$venv/bin/python" -m dkv backup run --help >/dev/null 2>&1 || echo no
+"""
+
+# On RHEL 9 and Amazon Linux 2023, python3 is 3.9, and later versions have longer names.
 _INSTALL = """
 umask 022
 cd "$venv"
-python3 -m venv . || { echo "the backup needs Python 3.10 or later, with venv"; exit 1; }
-bin/python -m pip install --no-input --no-cache-dir --disable-pip-version-check "./$name[backup]"
-bin/python -m dkv backup run --help >/dev/null
-rm "./$name"
-: >installed
+versioned=$(IFS=:; for bin in $PATH; do ls -r "$bin"/python3.[1-9][0-9] 2>/dev/null || :; done)
+for python in python3 $versioned; do
+    "$python" -c 'import sys; sys.exit(sys.version_info < (3, 10))' >/dev/null 2>&1 || continue
+    rm -rf bin include lib lib64 pyvenv.cfg
+    "$python" -m venv . || continue
+    bin/python -m pip install --no-input --no-cache-dir --disable-pip-version-check \\
+        "./$name[backup]" || continue
+    bin/python -m dkv backup run --help >/dev/null
+    rm -f "./$name" "$d/backup/started"
+    : >installed
+    exit
+done
+echo "the backup needs Python 3.10 or later with venv, such as python3.11, and a package index"
+exit 1
 """
 
 _SEEDS = """
@@ -106,10 +137,11 @@ ln -sf ../certs/authority.pem authority.pem
 ln -sf "../certs/$id.pem" client.pem
 ln -sf "../certs/$id.key" client.key
 printf %s "$variables" >environment
+(umask 022; printf %s "$bundle" >s3.pem)
 (umask 022; printf %s "$text" >"$backup_unit")
 systemctl daemon-reload
 systemctl --quiet enable dkv-backup
-hash=$(cat environment "$backup_unit" | sha256sum)
+hash=$(cat environment s3.pem "$backup_unit" | sha256sum)
 [ "$hash" = "$(cat started 2>/dev/null)" ] || systemctl stop dkv-backup
 systemctl start dkv-backup
 echo "$hash" >started
@@ -128,6 +160,8 @@ class Backup:
     options: dict[str, list[str]]
     variables: dict[str, str]
     nodes: list[str] = field(default_factory=list)
+    files: dict[str, str] = field(default_factory=dict)
+    """For variables that name a file: its content."""
 
 
 def recorded(directory: Path) -> Backup | None:
@@ -140,7 +174,7 @@ def wanted(
     url: str, keep: str | None, encrypt_to: Sequence[str], caches: bool | None = None
 ) -> Backup:
     """Checks the URL, and takes the credentials for S3 from the environment."""
-    place, variables = targets.parse(url), {}
+    place, variables, files = targets.parse(url), {}, {}
     if isinstance(place, Path):
         url = os.path.normpath(place)
         if not place.is_absolute() or any(map(Path(url).is_relative_to, RESERVED)):
@@ -151,6 +185,11 @@ def wanted(
     else:
         url = f"s3://{place.name}/{place.prefix}".rstrip("/")
         variables = {name: os.environ[name] for name in VARIABLES if os.environ.get(name)}
+        if path := os.environ.get(CA_BUNDLE):
+            files[CA_BUNDLE] = _certificates_in(path)
+        given = {name for name, value in os.environ.items() if value and name.startswith("AWS_")}
+        if dropped := ", ".join(sorted(given - {*variables, *files})):
+            warn(f"the backup service does not get {dropped}")
     if not all(text.isprintable() for text in (url, keep or "", *variables.values())):
         raise InvalidArgumentError("the backup's URL or a variable contains a control character")
     if not all(re.fullmatch("age1[a-z0-9]+", key) for key in encrypt_to):
@@ -158,7 +197,19 @@ def wanted(
     options = {"--keep": [keep] if keep else [], "--encrypt-to": list(encrypt_to)}
     if caches is not None:
         options["--caches"] = ["yes" if caches else "no"]
-    return Backup(url, {name: values for name, values in options.items() if values}, variables)
+    options = {name: values for name, values in options.items() if values}
+    return Backup(url, options, variables, files=files)
+
+
+def _certificates_in(path: str) -> str:
+    """Leaves out anything else, such as a private key."""
+    try:
+        found = pem.certificates(Path(path).expanduser().read_text(errors="replace"))
+    except OSError as error:
+        raise InvalidArgumentError(f"{CA_BUNDLE}: {path}: {error.strerror}") from None
+    if not found:
+        raise InvalidArgumentError(f"{CA_BUNDLE}: {path} contains no certificate")
+    return "".join(one.text for one in found)
 
 
 class BackupService:
@@ -166,7 +217,6 @@ class BackupService:
 
     def __init__(self, site: Machines, connect: Callable[[], "Client"]) -> None:
         self._site, self._connect = site, connect
-        self._file = site.directory / BACKUP_RECORD
         self.backup = recorded(site.directory)
 
     def choose(self, new: Backup) -> None:
@@ -184,6 +234,7 @@ class BackupService:
         if old and old.url == new.url:
             renewed = "AWS_SESSION_TOKEN" if "AWS_ACCESS_KEY_ID" in new.variables else ""
             new.variables = {k: v for k, v in old.variables.items() if k != renewed} | new.variables
+            new.files = old.files | new.files
         try:
             self._start(new)
         except Error as error:
@@ -222,7 +273,7 @@ class BackupService:
         if self.backup:
             self._uninstall(self.backup.nodes)
             self._forget(self.backup.url)
-            self._file.unlink()
+            self._site.record({"backup": None})
             self.backup = None
 
     def _forget(self, url: str) -> None:
@@ -250,10 +301,10 @@ class BackupService:
         former, backup.nodes = backup.nodes, self._places(backup)
         if self.backup:
             self._uninstall({*self.backup.nodes} & {*self._site.ring.nodes} - {*backup.nodes})
-        unfinished = self._file.with_suffix(".new")
-        unfinished.touch(0o600)
-        unfinished.write_text(json.dumps(asdict(backup), indent=2) + "\n")
-        unfinished.replace(self._file)
+        # 0.5.0 can read backup.json only without `files`.
+        self._site.record(
+            {"backup": {k: v for k, v in asdict(backup).items() if v or k != "files"}}
+        )
         self.backup = backup
 
         processes = [self._site.processes[id] for id in backup.nodes]
@@ -265,18 +316,34 @@ class BackupService:
 
     def _install(self, processes: Sequence[Remote]) -> str:
         """Returns a virtual environment with dkv. A backup in an earlier one keeps running."""
+        wheel = self._site.wheel
+        if wheel and not wheel.exists():  # another operator has deployed it
+            venv, wheel = f"{BACKUP_HOME}/{wheel.parent.name}", None
+            if not any(process._run(_WORKS, venv=venv) for process in processes):
+                return venv
+        if not wheel:
+            self._check_own_version(processes)
         with tempfile.TemporaryDirectory() as folder:
-            wheel = self._site.wheel or wheels.pack(Path(folder))
-            content = wheel.read_bytes()
+            file = wheel or wheels.pack(Path(folder))
+            content = file.read_bytes()
         venv = f"{BACKUP_HOME}/{hashlib.sha256(content).hexdigest()[:16]}"
 
         def install(process: Remote) -> None:
-            if process._run('[ -e "$venv/installed" ] || echo missing', venv=venv):
-                process._run(_RECEIVE, content, venv=venv, name=wheel.name, size=len(content))
-                process._run(_INSTALL, venv=venv, name=wheel.name)
+            if process._run(_WORKS, venv=venv):
+                process._run(_RECEIVE, content, venv=venv, name=file.name, size=len(content))
+                process._run(_INSTALL, venv=venv, name=file.name)
 
         self._site.each(install, processes)
         return venv
+
+    def _check_own_version(self, processes: Sequence[Remote]) -> None:
+        for process, version in programs.versions(processes).items():
+            if programs.order(version) > programs.order(__version__):
+                raise PreconditionError(
+                    f"{process} has {version}, and its backup would get the older {__version__}: "
+                    "upgrade your own dkv, or name a wheel with --wheel",
+                    nodes=(process.id,),
+                )
 
     def _send_seeds(self, process: Remote) -> None:
         """For the next start. Its own node might not know yet that it has been replaced."""
@@ -286,10 +353,20 @@ class BackupService:
     def _launch(self, process: Remote, backup: Backup, venv: str) -> None:
         folder = backup.url if backup.url.startswith("/") else ""
         variables = backup.variables | {"DKV_TLS": f"{DIRECTORY}/backup" if self._site.tls else ""}
+        if bundle := backup.files.get(CA_BUNDLE, ""):
+            variables[CA_BUNDLE] = f"{DIRECTORY}/backup/s3.pem"
         lines = "".join(f"{name}={_quoted(value)}\n" for name, value in variables.items())
         text = _unit(backup, process.id, venv, folder)
         self._send_seeds(process)
-        process._run(_START, id=process.id, venv=venv, folder=folder, variables=lines, text=text)
+        process._run(
+            _START,
+            id=process.id,
+            venv=venv,
+            folder=folder,
+            variables=lines,
+            text=text,
+            bundle=bundle,
+        )
 
     def _await_moment(self, processes: Sequence[Remote], url: str) -> None:
         """One restart is no failure: the nodes may have been starting."""

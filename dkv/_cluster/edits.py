@@ -1,15 +1,16 @@
 """Changes single top-level keys of a node's file, and keeps the rest as the operator has left it.
 
-dkv writes each setting as one line of JSON. So it needs no YAML parser: a value that is not JSON,
-or not the value that cluster.json records, was edited by hand.
+dkv writes each setting as one line of JSON, so it needs no YAML parser. It can read and change a
+value that was edited by hand as long as that is still JSON.
 """
 
 import json
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from typing import Any
 
-from dkv._warn import warn
+from dkv._cluster import ledger
+from dkv._cluster.setup import CHANGEABLE
 from dkv.errors import PreconditionError
 
 _OF_THE_CLUSTER = ("cluster", "cluster_id", "replication", "teams", "registry", "nodes", "join")
@@ -21,13 +22,16 @@ def _find(text: str, key: str) -> re.Match[str] | None:
     return re.search(rf"""(?m)^["']?{key}["']? *:(.*(?:{further})*)\n?""", text)
 
 
-def has(text: str, key: str, value: object) -> bool:
-    """Whether `key` has this value. None stands for a missing key."""
+def entries(text: str, key: str) -> dict[str, Any] | None:
+    """The value of a changeable key as entries of a ledger; None if dkv cannot read it."""
     found = _find(text, key)
     try:
-        return bool(json.loads(found[1] if found else "null") == json.loads(json.dumps(value)))
-    except ValueError:
-        return False
+        value: Any = json.loads(found[1]) if found else "always" if key == "durability" else {}
+        values = ledger.grouped({key: value})
+    except (ValueError, AttributeError):
+        return None
+    is_valid = key != "users" or all(isinstance(user, dict) for user in values.values())
+    return values if is_valid else None
 
 
 def _replaced(text: str, key: str, line: str) -> str:
@@ -36,30 +40,54 @@ def _replaced(text: str, key: str, line: str) -> str:
     return text.removesuffix("\n") + "\n" + line
 
 
-def with_settings(
-    text: str, keys: Iterable[str], old: Mapping[str, Any], new: Mapping[str, Any], file: str
-) -> str:
-    """Changes `keys` from their `old` values to the `new` ones. `file` is for messages.
+def _with_value(text: str, key: str, value: object) -> str:
+    is_needed = value or key in ("limits", "timing")
+    return _replaced(text, key, f"{key}: {json.dumps(value)}\n" if is_needed else "")
 
-    Raises `PreconditionError` if that would overwrite an edit.
+
+def with_changes(
+    text: str,
+    changes: Mapping[str, Any],
+    values: Mapping[str, Any],
+    defaults: Mapping[str, Any],
+    file: str,
+) -> str:
+    """Applies `changes` to single users and settings. All mappings have entries of a ledger.
+
+    A key that the text lacks gets all its `values`. Raises `PreconditionError`, which names the
+    `file`, if a key must change but cannot be read.
     """
-    for key in keys:
-        before, wanted = old.get(key), new.get(key)
-        if has(text, key, wanted):
+    for key in CHANGEABLE:
+        if not ledger.group(changes, key):
             continue
-        if not (has(text, key, before) or has(text, key, None)):
-            message = (
-                f"`{key}` was edited by hand in {file}: leave the argument out to keep the edit, "
-                "or delete the key from that file to use the argument"
+        if key == "durability":
+            text = _with_value(text, key, changes[key])
+            continue
+        old = entries(text, key) if _find(text, key) else {**defaults, **values}
+        if old is None:
+            raise PreconditionError(
+                f"`{key}` was edited by hand in {file}, and dkv can change only JSON: write that "
+                "value as JSON, without comments, and try again"
             )
-            if wanted != before:
-                raise PreconditionError(message)
-            warn(message)
-            continue
-        if not has(text, key, before):
-            warn(f"`{key}` was missing from {file}; it will count again after `rolling_restart`")
-        text = _replaced(text, key, "" if wanted is None else f"{key}: {json.dumps(wanted)}\n")
+        new = {k: defaults.get(k) if v is None else v for k, v in {**old, **changes}.items()}
+        kept = {name: one for name, one in ledger.group(new, key).items() if one is not None}
+        text = _with_value(text, key, kept)
     return text
+
+
+def with_settings(text: str, options: Mapping[str, Any]) -> str:
+    """Replaces all changeable keys that dkv can read."""
+    for key in CHANGEABLE:
+        if entries(text, key) is not None:
+            text = _with_value(text, key, options.get(key))
+    return text
+
+
+def seeds(text: str) -> list[str]:
+    """The addresses in `nodes` and `join`, without client ports."""
+    lines = " ".join(found[1] for key in ("nodes", "join") if (found := _find(text, key)))
+    lines = re.sub(r"""plain["']?: *\S+""", "", lines)
+    return re.findall(r"(?:\[[\w:.]+]|[\w.-]+):\d+", lines)
 
 
 def listed_hosts(text: str) -> set[str]:
@@ -70,9 +98,9 @@ def listed_hosts(text: str) -> set[str]:
     )
 
 
-def with_join(text: str, line: str) -> str:
-    """Puts the `join` line in the place of the keys that describe the cluster."""
+def with_cluster(text: str, *lines: str) -> str:
+    """Puts these lines in the place of the keys that describe the cluster."""
     first, *others = [key for key in _OF_THE_CLUSTER if _find(text, key)] or ["join"]
     for key in others:
         text = _replaced(text, key, "")
-    return _replaced(text, first, f"{line}\n")
+    return _replaced(text, first, "".join(f"{line}\n" for line in lines))

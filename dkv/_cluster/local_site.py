@@ -76,6 +76,10 @@ class LocalSite(Site[Process]):
             process.write_faults("")  # those of an earlier cluster in this directory
         return list(self.processes.values())
 
+    def start(self, processes: Sequence[Process]) -> None:
+        for process in processes:
+            process.start(self.program())
+
     def _read_directory(self) -> None:
         """Checks that the directory was used with the same nodes, and reserves the ports.
 

@@ -10,6 +10,8 @@ from pathlib import Path
 from dkv._cluster.ssh import Shell, assignments
 from dkv.errors import InvalidArgumentError, PreconditionError
 
+BASE = ".local/state/dkv/nodes"  # below the home directory
+
 _PROCESSORS = {62: "x86_64", 183: "aarch64"}
 """By their numbers in the head of an executable."""
 
@@ -39,6 +41,11 @@ def parse(machine: object) -> tuple[str, str]:
             "perhaps the address for its nodes, without a port: 'db1=10.0.0.1'"
         )
     return found[1], found[2] or found[3] or ""
+
+
+def base(remote_directory: str) -> str:
+    """Where a machine keeps nodes without systemd. A relative path starts from home."""
+    return re.sub("^~(/|$)", "./", remote_directory) or BASE
 
 
 def ports_in(output: str) -> set[int]:

@@ -1,16 +1,14 @@
 """The nodes of a `Cluster` on other machines.
 
-cluster.json also records the settings, the place of each node, and how far the first call has come:
+The deployment's state (deployment.py) includes how far the first call has come:
 
-    copying     no node has been started, so a call with other machines may begin again
-    starting    nodes may have data; the next call starts the others, and waits for all
-    ready       the next call attaches
+    copying         no node has been started, so a call with other machines may begin again
+    starting        nodes may have data; the next call starts the others, and waits for all
+    ready           the next call attaches
+    founding again  like "starting", after the loss of all data: the nodes get new `nodes`
 
 Nothing is written anywhere until all machines have answered, and nothing on a machine before
 cluster.json names it.
-
-The file of a node is written once. After that only single keys change (edits.py), so that the
-operator's edits stay.
 """
 
 import contextlib
@@ -18,36 +16,32 @@ import dataclasses
 import itertools
 import json
 import re
+import shlex
 import shutil
-import signal
 import subprocess
-import threading
 import time
-from collections import Counter, deque
-from collections.abc import Callable, Iterable, Sequence
+from collections import Counter
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path, PurePosixPath
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from dkv import tls
+from dkv import settings, tls
 from dkv._admin import backup_watch
-from dkv._cluster import edits, service, wheels
+from dkv._cluster import authority, discovery, ledger, programs, service, wheels
 from dkv._cluster import machine as _machine
+from dkv._cluster.deployment import FIRST_PORT, Deployment
 from dkv._cluster.machine import Survey
+from dkv._cluster.parallel import each
 from dkv._cluster.remote import Ending, Place, Remote, invalid_settings
-from dkv._cluster.runner import Runner
 from dkv._cluster.service import Service
-from dkv._cluster.setup import CHANGEABLE, Setup
+from dkv._cluster.setup import Setup
 from dkv._cluster.site import (
     SEEDS_MAX,
     Directory,
-    Site,
     check_id,
-    description_in,
-    members_in,
     members_of,
     wanted_ring,
 )
-from dkv._cluster.ssh import Shell
 from dkv._warn import warn
 from dkv.errors import Error, InvalidArgumentError, PreconditionError, UnavailableError
 from dkv.new_config import PLAIN_DISTANCE
@@ -56,12 +50,8 @@ from dkv.ring import Member, Nodes, Ring
 if TYPE_CHECKING:
     from dkv.client import Client
 
-FIRST_PORT = 7001
-BASE = ".local/state/dkv/nodes"  # below the home directory
 GLANCE_S = 2.0  # ssh needs almost a minute to give up on a silent machine
-AT_ONCE = 8  # sshd refuses some connections if ten are logging in
 
-_Item = TypeVar("_Item")
 _Result = TypeVar("_Result")
 
 
@@ -79,13 +69,15 @@ class Wish:
     """Whether opening the directory may start nodes."""
     teams: bool = False
     """Whether a new cluster has teams."""
+    setup: Callable[[Mapping[str, Any]], Setup] = lambda former: Setup()
+    """The other arguments, given the settings that the cluster has."""
 
 
-class Machines(Site[Remote]):
+class Machines(Deployment):
     """Without `wish.machines`, it attaches to the cluster in the directory."""
 
     def __init__(self, setup: Setup, wish: Wish, ending: Ending) -> None:
-        super().__init__(setup)
+        super().__init__(setup, wish.ssh_config, ending)
         if wish.machines is not None:
             if isinstance(wish.machines, str) or not (machines := list(wish.machines)):
                 raise InvalidArgumentError("machines must be a list such as ['db1', 'admin@db2']")
@@ -98,12 +90,7 @@ class Machines(Site[Remote]):
         self.ring = wanted_ring(count if wish.nodes is None else wish.nodes, wish.replication)
         if len(self.ring.nodes) < len(wish.machines or ()):
             raise InvalidArgumentError(f"{count} machines need at least {count} nodes")
-        self._wish, self._ending = wish, ending
-        self._ssh_config = str(Path(wish.ssh_config).absolute()) if wish.ssh_config else None
-        self._shells: dict[str, Shell] = {}
-        self._first: dict[str, Any] = {}  # what the first call has asked for
-        self._first_port = FIRST_PORT
-        self._phase = "copying"
+        self._wish = wish
         self._is_recorded = False
 
     # ---- opening ----
@@ -115,22 +102,21 @@ class Machines(Site[Remote]):
                 raise PreconditionError(
                     f"{self.directory} belongs to a cluster on this machine: use another directory"
                 )
-            if former and former["machines"]["phase"] == "copying" and self._wish.machines:
-                self._begin_again(former)
-                former = None
-            if not self._wish.starts and (not former or former["machines"]["phase"] != "ready"):
+            given, wanted = self.setup, self.ring
+            self.load(former)
+            if former:
+                self.refresh()
+            if not self._wish.starts and self.phase != "ready":
                 raise PreconditionError(
                     f"the deployment in {self.directory} is unfinished: run `dkv deploy` again"
                 )
-            named = self.setup.named()
-            changed = self._attach(former) if former else self._found()
-            if not former:
-                self._check_configuration()
-                for process in self.processes.values():
-                    process.configuration.unlink(missing_ok=True)
-            elif named:
-                self._check_configuration()
-                self._change_settings(named, Setup(**former["machines"]["setup"]))
+            if former and self.phase == "copying" and self._wish.machines:
+                self._begin_again()
+                self.setup, self.ring, former = given, wanted, None
+            if former:
+                self._attach(given, wanted)
+            else:
+                self._found()
         except BaseException:
             self._leave_no_trace()
             self.processes.clear()
@@ -138,14 +124,10 @@ class Machines(Site[Remote]):
         self._claim()
         self.describe()
         self._is_recorded = True
-        self.write_configurations()
-        if self._phase != "ready":
-            return list(self.processes.values())
-        if changed:
-            warn(f"the new {', '.join(changed)} will count after `rolling_restart`")
-        return self._nodes_to_start()
+        self.issue_own_certificate()
+        return self._nodes_to_start() if self.phase == "ready" else self.members
 
-    def _found(self) -> list[str]:
+    def _found(self) -> None:
         """Places the nodes of a new cluster, in turn."""
         assert self._wish.machines
         self._check_setup()
@@ -154,7 +136,7 @@ class Machines(Site[Remote]):
         self.program()
         self._first_port = self._wish.port or FIRST_PORT
         surveys = dict(
-            zip(self._wish.machines, _each(self._survey, self._wish.machines), strict=True)
+            zip(self._wish.machines, each(self._survey, self._wish.machines), strict=True)
         )
         nodes = self._wish.nodes
         members = members_of(len(self._wish.machines) if nodes is None else nodes)
@@ -164,7 +146,9 @@ class Machines(Site[Remote]):
         ]
         self.ring = Ring(placed, self.ring.replication, teams=self._wish.teams)
         self._first = self._asked()
-        return []
+        self._check_configuration()
+        for process in self.processes.values():
+            process.configuration.unlink(missing_ok=True)
 
     def _check_setup(self) -> None:
         setup = self.setup
@@ -184,37 +168,18 @@ class Machines(Site[Remote]):
         if "\0" in setup.remote_directory:
             raise InvalidArgumentError("remote_directory contains a null character")
 
-    def _begin_again(self, former: dict[str, Any]) -> None:
+    def _begin_again(self) -> None:
         """Removes the files of a call that has started no node, from the machines that answer."""
-        given = self.setup, self._ssh_config, self.ring
-        self.load(former)
         for process in self.processes.values():
             with contextlib.suppress(Error):
                 process.remove(keep=False)
-            self._forget_certificate(process.id)
+            self.sync.forget(process)
         self._disconnect()
         self.processes.clear()
-        self.setup, self._ssh_config, self.ring = given
+        self.load(None)
+        self.cluster_id = settings.new_cluster_id()  # a machine that is down keeps its ledger
 
-    def load(self, former: dict[str, Any]) -> None:
-        """Takes the settings and the nodes from the content of cluster.json."""
-        record = former["machines"]
-        self.cluster_id = former["cluster_id"]
-        self.setup = Setup(**record["setup"])
-        self._phase, self._first = record["phase"], record["first"]
-        self.wheel = self.directory / record["wheel"] if record.get("wheel") else None
-        self._first_port = record.get("first_port", FIRST_PORT)
-        self._ssh_config = self._ssh_config or record["ssh_config"]
-        for id, place in record["places"].items():
-            self._add_process(id, Place(**place))
-        members = [Runner.described(self.processes[m.id], m) for m in members_in(former["nodes"])]
-        copies = min(former["replication"], len(members))
-        self.ring = Ring(members, copies, teams=former.get("teams", False))
-
-    def _attach(self, former: dict[str, Any]) -> list[str]:
-        """Returns the names of the settings that the arguments change."""
-        given, wanted = self.setup, self.ring
-        self.load(former)
+    def _attach(self, given: Setup, wanted: Ring) -> None:
         now, wish = self._asked(), self._wish
         asked = {
             "machines": wish.machines and sorted(set(wish.machines)),
@@ -228,7 +193,45 @@ class Machines(Site[Remote]):
                     f"argument out, or use another directory, or remove that cluster with "
                     f"`dkv down --delete --directory {self.directory}`"
                 )
-        return self.setup.update(given)
+        dataclasses.replace(self.setup).update(given)  # refuses what cannot change
+        if given.named():
+            with self.changing():
+                self._take_arguments()
+
+    def _take_arguments(self) -> None:
+        """A program that runs again with the same arguments must not undo an edit by hand."""
+        overridden = self.sync.ledger.overridden()
+        former = self.sync.ledger.values() | {k: v for k, v in overridden.items() if v}
+        changes = self._changes_for(self._wish.setup(ledger.settings_in(former)))
+        for name in [name for name in overridden if changes.get(name, ...) == overridden[name]]:
+            del changes[name]
+            warn(
+                f"`{ledger.group_of(name)}` was edited by hand, and {name} keeps that edit: "
+                "change it with `dkv user` or `dkv config`"
+            )
+        if changes:
+            self.change(changes)
+            if self.phase == "ready":
+                keys = dict.fromkeys(map(ledger.group_of, changes))
+                warn(f"the new {', '.join(keys)} will count after `rolling_restart`")
+
+    def _changes_for(self, given: Setup) -> dict[str, Any]:
+        new = dataclasses.replace(self.setup)
+        new.update(given)
+        return ledger.differences(*(ledger.grouped(one.options("")) for one in (self.setup, new)))
+
+    def discover(self, machines: Sequence[str], remote_directory: str) -> None:
+        """Adds what these machines know to the directory, which may be empty."""
+        known = self.sync.ledger
+        remote_directory = remote_directory or known.get("setup/remote_directory") or ""
+        found = discovery.find(
+            machines, self._ssh_config, remote_directory, known.get("cluster_id")
+        )
+        if known.entries:
+            self._view()
+        self.logins |= discovery.complete(known, found, remote_directory)
+        self._view()  # drops the copies of nodes that have left
+        self.processes.clear()  # their shells may have other logins now
 
     def _asked(self) -> dict[str, Any]:
         return {
@@ -241,7 +244,7 @@ class Machines(Site[Remote]):
         """Lets dkv-node find mistakes in the settings, before a node depends on them."""
         process = next(self.processes[id] for id in self.ring.nodes if id in self.processes)
         text = self._configuration(process, "data", "certs" if self.tls else None)
-        if self._phase == "ready":
+        if self.phase == "ready":
             for one in self.processes.values():
                 if one.state != "unreachable" and one.check_configuration(text):
                     return
@@ -254,145 +257,159 @@ class Machines(Site[Remote]):
     def _nodes_to_start(self) -> list[Remote]:
         """Those that have ended, if the call names the machines or the whole cluster is down."""
         ids = [*self.ring.nodes, *sorted(self.joining)]
-        states = dict(zip(ids, _each(lambda id: self.processes[id].state, ids), strict=True))
+        states = dict(zip(ids, each(lambda id: self.processes[id].state, ids), strict=True))
         if silent := [str(self.processes[id]) for id in ids if states[id] == "unreachable"]:
             warn(f"ssh does not reach {', '.join(silent)}")
         is_down = not {"running", "paused"} & {*states.values()}
         wanted = self._wish.starts and (self._wish.machines or is_down)
+        if wanted and is_down and (self.was_changed or not self.sync.installed):
+            self.check_has_data()
         return [self.processes[id] for id in ids if wanted and states[id] == "ended"]
 
+    @property
+    def members(self) -> list[Remote]:
+        return [self.processes[id] for id in self.ring.nodes if id in self.processes]
+
+    def program(self) -> Path:
+        """A new node gets the version of the others, whichever this operator has installed."""
+        members = [one for one in self.members if one in self.sync.installed]
+        return programs.of_members(members * (self.phase != "copying"), self.wheel, self.directory)
+
     def start(self, processes: Sequence[Remote]) -> None:
-        self.each(lambda process: process.install(self.program), processes)
-        if self._phase == "copying":
-            self._phase = "starting"
+        try:
+            each(self.send_files, processes)
+        finally:
+            self.describe()
+        if bare := [one for one in processes if not one.has_program()]:
+            program = self.program()
+            each(lambda process: process.stage(program), bare)
+            each(Remote.switch, bare)
+        if self.phase == "copying":
+            self.phase = "starting"
         self.describe()
         self.each(lambda process: process.launch(), processes)
 
     def each(self, action: Callable[[Remote], None], processes: Iterable[Remote]) -> None:
-        _each(action, processes)
+        each(action, processes)
 
     def glance(self) -> dict[str, tuple[str, int | None]]:
         deadline = time.monotonic() + GLANCE_S
         glances = {id: one.glance() for id, one in list(self.processes.items())}
         return {id: one.result(deadline) for id, one in glances.items()}
 
-    def warn_of_others(self, members: Iterable[str]) -> None:
-        """Names the members that were added by hand, or through a copy of the directory."""
-        if others := ", ".join(id for id in members if id not in self.processes):
-            warn(
-                f"the cluster also has {others}, which {self.directory} does not describe (is it "
-                "an old copy?): restarts, upgrades, stops and deletions leave such nodes out"
+    def check_complete(self) -> None:
+        """Members may have been added by hand, or by an earlier release with another directory."""
+        if others := self.others():
+            raise PreconditionError(
+                f"the cluster also has {', '.join(others)}, whose machine dkv does not know, so "
+                "commands leave it out. If dkv has installed it, run "
+                f"`dkv attach {self.directory} MACHINE`; otherwise manage it by hand",
+                outcome="unknown",
+                nodes=others,
             )
 
-    def opened(self) -> None:
-        self._phase = "ready"
-        self.describe()
-
-    def _description(self) -> dict[str, Any]:
-        record = {
-            "phase": self._phase,
-            "first": self._first,
-            "first_port": self._first_port,
-            "wheel": self.wheel and str(self.wheel.relative_to(self.directory)),
-            "ssh_config": self._ssh_config,
-            "setup": dataclasses.asdict(self.setup),
-            "places": {id: dataclasses.asdict(one.place) for id, one in self.processes.items()},
-        }
-        return super()._description() | {"machines": record}
-
-    # ---- edits by hand ----
-
-    def _configurations(self) -> dict[Remote, str]:
-        """The text of each node's file, with the edits from the machines that answer."""
-
-        def fetch(process: Remote) -> None:
-            if process.state != "unreachable":
-                process.fetch_edits()
-
-        _each(fetch, self.processes.values())
-        files = {one: one.configuration for one in self.processes.values()}
-        return {one: file.read_text() for one, file in files.items() if file.exists()}
-
-    def change(self, given: Setup) -> None:
-        """Records the changeable settings of `given`, unless they are invalid."""
-        before, self.setup = self.setup, dataclasses.replace(self.setup)
+    def warn_of_others(self) -> None:
         try:
-            self.setup.update(given)
-            self._check_configuration()
-            self._change_settings(given.named(), before)
-        except BaseException:
-            self.setup = before
-            raise
+            self.check_complete()
+        except PreconditionError as error:
+            warn(error.message)
+
+    def check_running(self, *states: str) -> None:
+        """Raises `UnavailableError` unless each member is running, or has one of these states."""
+        found = zip(self.members, each(lambda one: one.state, self.members), strict=True)
+        if failed := {one: state for one, state in found if state not in ("running", *states)}:
+            listed = ", ".join(f"{one} is {state}" for one, state in failed.items())
+            raise UnavailableError(listed, nodes=[one.id for one in failed])
+        self.check_complete()
+
+    def ask(self, question: Callable[["Client"], _Result]) -> _Result | None:
+        """What the running cluster says; None if it does not answer soon."""
+        from dkv.client import connect
+
+        seeds = [one.address for one in self.processes.values()]
+        try:
+            with connect(seeds[:SEEDS_MAX], tls=self.tls or "", user="") as client:
+                return question(client)
+        except (Error, OSError):
+            return None
+
+    def opened(self) -> None:
+        self.phase = "ready"
         self.describe()
 
-    def _change_settings(self, keys: Sequence[str], before: Setup) -> None:
-        """Changes the files of all nodes, or of none."""
-        texts = self._configurations()
-        for one, text in texts.items():
-            old, new = before.options(one.listen), self.setup.options(one.listen)
-            texts[one] = edits.with_settings(text, keys, old, new, str(one.configuration))
-        for one, text in texts.items():
-            one.write_configuration(text)
+    # ---- users and settings ----
 
-    def _check_edits_for_new_node(self) -> None:
-        """A new node gets the recorded settings, which must not bring a removed user back."""
-        for one, text in self._configurations().items():
-            recorded = self.setup.options(one.listen)
-            keys = [key for key in CHANGEABLE if not edits.has(text, key, recorded.get(key))]
-            if "users" in keys:
-                raise PreconditionError(
-                    f"`users` was edited by hand in {one.configuration}, and a new node would get "
-                    "the previous users: delete the key from that file, and attach with users=... "
-                    "first"
-                )
-            if keys:
-                warn(
-                    f"a new node does not get the edits of {', '.join(keys)} in {one.configuration}"
-                )
+    def change(self, changes: Mapping[str, Any]) -> None:
+        """Records these entries of the ledger, unless they are invalid or would cost an edit."""
+        if not self.sync.seen:
+            self.check_restart(one.id for one in self.members)  # says why no machine answers
+        values = {
+            k: v for k, v in {**self.sync.ledger.values(), **changes}.items() if v is not None
+        }
+        before = self.setup
+        self.setup = dataclasses.replace(before, **ledger.settings_in(values))
+        try:
+            self._check_configuration()
+        finally:
+            self.setup = before
+        for process in self.sync.installed:
+            self.sync.check(process)
+            self.sync.configuration(process, changes)
+        self.record(json.loads(json.dumps(changes)))
 
-    def _write_configuration(self, process: Remote) -> None:
-        file = process.configuration
-        if not file.exists() or not file.stat().st_size:
-            if self._phase == "ready" and process.id not in self.joining:
-                process.sent_hash.unlink(missing_ok=True)  # the lost copy may have had edits
-            super()._write_configuration(process)
-        elif (self.was_changed or process.id in self.joining) and not process.has_data():
-            self._let_join(process)
-        elif self._could_found_again(process):
-            self._let_join(process)
-            with contextlib.suppress(Error):  # the next start sends it
-                process.send_files()
+    # ---- the loss of all data ----
 
-    def _could_found_again(self, process: Remote) -> bool:
-        """Whether the cluster has outgrown the only machine that the node's file lists.
+    def _has_lost_data(self) -> bool:
+        """Nodes that systemd has restarted with empty disks may have founded a cluster with the
+        members of the first day. That counts as a loss if the members have changed since."""
+        seen = self.sync.seen
+        if not all(one in seen for one in self.members):
+            return False
+        if self.setup.durability == "memory" and not self.was_changed:
+            return not self.sync.installed
+        stores = [one.id for one in self.members if seen[one].has_store]
+        if stores and not self.was_changed:
+            return False
+        answers = self.ask(lambda client: dict(client.status())) or {}
+        if not stores:
+            return not any(answers.values())
+        are_new = all((one := answers.get(id)) and one.epoch == 1 for id in stores)
+        return are_new and answers.keys() != {*self.ring.nodes}
 
-        If that machine restarted with an empty disk, it would found a second cluster.
-        """
-        hosts = {self.processes[id].host for id in self.ring.nodes if id in self.processes}
-        listed = edits.listed_hosts(process.configuration.read_text())
-        return self.was_changed and not self.joining and len(listed) == 1 < len(hosts)
+    def check_has_data(self) -> None:
+        if self._has_lost_data():
+            raise PreconditionError(
+                f"none of {', '.join(map(str, self.members))} has the cluster's data. If it has "
+                f"moved, run `dkv attach {self.directory} MACHINE`. If all disks are lost, "
+                f"`dkv deploy {shlex.quote(str(self.directory))} --start-empty` starts an empty "
+                "cluster with the same users and certificates",
+                nodes=self.ring.nodes,
+            )
 
-    def _let_join(self, process: Remote) -> None:
-        with contextlib.suppress(Error):  # the next start reports it
-            process.fetch_edits()
-        text = process.configuration.read_text()
-        process.write_configuration(edits.with_join(text, self._join_line()))
-
-    def check_restart(self, nodes: Iterable[str]) -> None:
-        _each(Remote.edited_files, [self.processes[id] for id in nodes])
+    def found_again(self, wheel: Path | None) -> None:
+        """Prepares the members to found the cluster again. Deletes no data."""
+        self.check_restart(one.id for one in self.members)
+        if not self._has_lost_data():
+            holders = [one for one in self.members if self.sync.seen[one].has_store] or self.members
+            raise PreconditionError(
+                f"{', '.join(map(str, holders))} still has data, so leave --start-empty out",
+                nodes=[one.id for one in holders],
+            )
+        self.record({"backup": self.sync.ledger.get("backup")})  # it outlives its services
+        for id in sorted(self.joining.difference(self.ring.nodes)):
+            self.processes.pop(id).discard(keep=True)
+        each(Remote.clear, self.members)
+        self.joining, self.leaving, self.unfinished = set(), set(), {}
+        self.phase, self.was_changed, self.epoch = "founding again", False, 0
+        self.wheel = wheels.keep(wheel, self.directory) if wheel else self.wheel
+        self.describe()
 
     # ---- places ----
 
-    def _shell(self, machine: str) -> Shell:
-        destination, _ = _machine.parse(machine)
-        new = Shell(destination, self._ssh_config, as_root=self.setup.systemd)
-        return self._shells.setdefault(destination, new)
-
-    def _base(self) -> str:
-        return re.sub("^~(/|$)", "./", self.setup.remote_directory) or BASE
-
     def _survey(self, machine: str) -> Survey:
-        return _machine.survey(self._shell(machine), self.program(), self._base())
+        return _machine.survey(
+            self._shell(machine), self.program(), _machine.base(self.setup.remote_directory)
+        )
 
     def _place(self, member: Member, machine: str, survey: Survey, port: int = 0) -> Member:
         """Makes the process of a new node. Returns the member with its addresses and its host."""
@@ -413,7 +430,9 @@ class Machines(Site[Remote]):
         port = _port_of(member.address) or (port and port + len(near))
         ports = self._ports(machine, used, port, _port_of(member.plain))
         name = f"{self.setup.name}-{self.cluster_id}/{member.id}"
-        directory = str(PurePosixPath(survey.home, self._base(), name))
+        directory = str(
+            PurePosixPath(survey.home, _machine.base(self.setup.remote_directory), name)
+        )
         directory = service.DIRECTORY if self.setup.systemd else directory
         process = self._add_process(
             member.id, Place(machine, host, survey.bound_for(host), *ports, directory)
@@ -438,24 +457,12 @@ class Machines(Site[Remote]):
             "use free ports"
         )
 
-    def _add_process(self, id: str, place: Place) -> Remote:
-        arguments = id, self.directory, place, self._shell(place.machine), self.setup
-        if self.setup.systemd:
-            self.processes[id] = Service(*arguments, str(self.cluster_id))
-        else:
-            self.processes[id] = Remote(*arguments, self._ending)
-        return self.processes[id]
-
-    def _forget_certificate(self, id: str) -> None:
-        """It names the host of a former node with this id."""
-        for suffix in ("pem", "key"):
-            (self.directory / "tls" / f"{id}.{suffix}").unlink(missing_ok=True)
-
     # ---- new nodes ----
 
     def is_free(self, id: str) -> bool:
-        """The file of a former node stays if its machine did not answer: it may come back."""
-        return id not in self.processes and not (self.directory / f"{id}.yaml").exists()
+        """A former node whose machine did not answer may come back."""
+        is_known = id in self.processes or id in self.abandoned
+        return not is_known and not (self.directory / f"{id}.yaml").exists()
 
     def nodes_on(self, machine: str) -> list[str]:
         shell = self._shell(machine)
@@ -494,10 +501,14 @@ class Machines(Site[Remote]):
             counts = Counter(process.place.machine for process in self.processes.values())
             machine = min(counts, key=counts.__getitem__)
         self._check_edits_for_new_node()
+        if self.tls and authority.issued_by_others(self.directory, self.ring.nodes):
+            warn(
+                f"{member.id} gets its certificate from another CA than the other nodes, so "
+                f"applications need the current {self.directory / authority.BUNDLE}"
+            )
         placed = self._place(member, machine, self._survey(machine))
-        self.processes[member.id].configuration.unlink(missing_ok=True)  # that of a former node
+        self.sync.forget(self.processes[member.id])
         self.joining.add(member.id)
-        self._forget_certificate(member.id)
         self.describe()
         return placed
 
@@ -514,23 +525,23 @@ class Machines(Site[Remote]):
                     raise
                 warn(f"{process} is no member, and stays in {process.place.directory}: {error}")
 
-        _each(try_to_end, self.processes.values())
+        each(try_to_end, self.processes.values())
 
     def stop_backup(self) -> None:
         """Lets the backup service save its last moment, for which it needs the nodes."""
-        if not (record := self.directory / service.BACKUP_RECORD).exists():
+        if not (backup := self.sync.ledger.get("backup")):
             return
-        url, were_running = json.loads(record.read_text())["url"], []
+        url, were_running = backup["url"], []
 
         def latest_ms() -> int:
-            return _ask(self, lambda client: backup_watch.latest_ms(client, url)) or 0
+            return self.ask(lambda client: backup_watch.latest_ms(client, url)) or 0
 
         def stop(process: Remote) -> None:
             with contextlib.suppress(UnavailableError):  # reported when its node is stopped
                 were_running.append(process.stop_backup())
 
         before_ms = latest_ms()
-        _each(stop, self.processes.values())
+        each(stop, self.processes.values())
         if (before_ms or any(were_running)) and latest_ms() <= before_ms:
             warn(f"the backup has saved no last moment, so {url} may lack the latest writes")
 
@@ -538,12 +549,13 @@ class Machines(Site[Remote]):
         """Removes all nodes with their data, and then the files of the cluster on this computer."""
         self.stop_backup()
         self.end_all(lambda process: process.remove(keep=False))
+        self.check_complete()
         for id in self.processes:
             self.processes[id].configuration.unlink(missing_ok=True)
-            self.processes[id].sent_hash.unlink(missing_ok=True)
         self.processes.clear()
         if self.wheel:
             wheels.drop(self.wheel)
+        wheels.drop(self.directory / programs.FETCHED)
         if self.tls:
             shutil.rmtree(self.tls, ignore_errors=True)
         for name in (service.BACKUP_RECORD, "cluster.json", "cluster.lock"):
@@ -571,80 +583,8 @@ class Machines(Site[Remote]):
         self._shells.clear()
 
 
-def take_down(directory: Directory, ssh_config: Directory | None, *, delete: bool) -> list[str]:
-    """Stops the nodes of the cluster in `directory`, even if it never became ready; names them."""
-    if "machines" not in (description_in(directory) or ()):
-        raise PreconditionError(f"{directory} does not describe a cluster on other machines")
-    site = Machines(Setup(), Wish(None, None, None, 0, ssh_config), "stay")
-    site.lock(directory, keep=True, has_handler=True)
-    try:
-        site.load(description_in(directory) or {})
-        names = [str(site.processes[id]) for id in site.ring.nodes]
-        site.warn_of_others(_ask(site, lambda client: client.nodes) or ())
-        if delete:
-            site.destroy()
-        else:
-            site.stop_backup()
-            site.end_all(lambda process: process.end(signal.SIGINT))
-    finally:
-        site.close()
-    return names
-
-
-def _ask(site: Machines, question: Callable[["Client"], _Result]) -> _Result | None:
-    """What the running cluster says; None if it does not answer soon."""
-    from dkv.client import connect
-
-    seeds = [one.address for one in site.processes.values()]
-    try:
-        with connect(seeds[:SEEDS_MAX], tls=site.tls or "", user="") as client:
-            return question(client)
-    except (Error, OSError):
-        return None
-
-
 def _port_of(address: str) -> int:
     port = address.rpartition(":")[2]
     if address and not (port.isdecimal() and ":" in address):
         raise InvalidArgumentError(f"{address!r} is no address: write host:port")
     return int(port or 0)
-
-
-def _each(action: Callable[[_Item], _Result], items: Iterable[_Item]) -> list[_Result]:
-    """Acts on several machines at once. The error names all that have failed.
-
-    Python's pool of threads cannot even be imported after the main thread has ended.
-    """
-    waiting = deque(enumerate(items))
-    results: dict[int, _Result] = {}
-    failures: dict[int, Exception] = {}
-
-    def work(is_done: threading.Event) -> None:
-        with contextlib.suppress(IndexError):
-            while True:
-                i, item = waiting.popleft()
-                try:
-                    results[i] = action(item)
-                except Exception as error:
-                    failures[i] = error
-        is_done.set()
-
-    started = []  # events, because Ctrl-C in `Thread.join` makes a thread seem to have ended
-    try:
-        for is_done in [threading.Event() for _ in range(min(AT_ONCE, len(waiting)))]:
-            threading.Thread(target=work, args=[is_done], daemon=True).start()
-            started.append(is_done)
-        for is_done in started:
-            is_done.wait()
-    finally:
-        waiting.clear()  # after Ctrl-C, only the actions that have begun go on
-        for is_done in started:
-            is_done.wait()
-    errors = [failures[i] for i in sorted(failures)]
-    known = [error for error in errors if isinstance(error, Error)]
-    if len(known) == len(errors) > 1:
-        message = "\n".join(dict.fromkeys(error.message for error in known))
-        raise type(known[0])(message, nodes=[node for error in known for node in error.nodes])
-    if errors:
-        raise errors[0]
-    return [results[i] for i in sorted(results)]

@@ -62,7 +62,8 @@ class Membership:
         """Asks the nodes for their ring, which other programs can change, too, and records it."""
         with self._connect() as client:
             known, _ = client._latest(client._ms(STATUS_TIMEOUT_S))
-        self._site.ring = known.ring
+        if not self._site.learn(known.ring, known.epoch):
+            return
         if known.epoch > 1 and not known.step:  # a running change needs the nodes that leave
             self._site.was_changed = True
             self._site.joining.difference_update(self._site.ring.nodes)
@@ -151,6 +152,7 @@ class Membership:
             self._site.describe()
             self._apply(plan, new)
             self._site.ring = client.ring
+            self._site.learn(client.ring, client._map().epoch)
         self._site.joining.difference_update(self._site.ring.nodes)
         for id in set(plan.before.nodes).difference(self._site.ring.nodes):
             self._discard(id)  # but not those that were lost earlier: they may have the last copies

@@ -1,15 +1,17 @@
 """Routine work on a `Cluster` with machines: users, settings, certificates, returning machines.
 
-Each operation first changes the cluster's directory, and then brings the machines in line with it.
-So after a failure, the same call finishes the work.
+Each operation first records its change in the ledger, and then brings the nodes in line with it.
+So after a failure, any operator can finish the work.
 """
 
+import functools
 import re
-from collections.abc import Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Literal
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from typing import TYPE_CHECKING, Any, Literal, TypeVar, cast
 
 from dkv import tls
 from dkv._admin import restart as _restart
+from dkv._cluster import authority, ledger
 from dkv._cluster import setup as _setup
 from dkv._cluster.backup_service import BackupService
 from dkv._cluster.machines import Machines
@@ -23,6 +25,20 @@ if TYPE_CHECKING:
     from dkv.client import Client
 
 RESTART_S = 300.0
+
+_Method = TypeVar("_Method", bound=Callable[..., Any])
+
+
+def exclusive(method: _Method) -> _Method:
+    """For methods of `Cluster` that need the machines' current state, and no other operator."""
+
+    @functools.wraps(method)
+    def locked(self: "Operations", *arguments: Any, **options: Any) -> Any:
+        self._check_open()
+        with self._site.changing():
+            return method(self, *arguments, **options)
+
+    return cast(_Method, locked)
 
 
 class Operations:
@@ -53,6 +69,7 @@ class Operations:
             if name != tls.CLIENT
         }
 
+    @exclusive
     def set_user(
         self,
         name: str,
@@ -84,27 +101,29 @@ class Operations:
             "scripts": scripts,
             "admin": admin,
         }
-        users = site.setup.users | _setup.users_field({name: user}, site.setup.users)
+        users = _setup.users_field({name: user}, site.setup.users)
         if not site.setup.users:
             site.check_restart(self.nodes)
-        site.change(_setup.Setup(users=users))
+            users = {tls.CLIENT: _setup.ALL_RIGHTS, **users}
+        site.change(ledger.grouped({"users": users}))
         self._send_files()
 
+    @exclusive
     def remove_user(self, name: str) -> None:
         """Removes a user from all `machines`. Its open connections lose their permissions."""
         site = self._machines()
         if name == tls.CLIENT:
             raise InvalidArgumentError(f"the user {name!r} is the cluster's own, and must stay")
-        if name not in self.users:
+        if name not in self.users and not site.sync.has_anywhere(f"users/{name}"):
             self._send_files()  # an earlier call may not have reached all machines
             raise InvalidArgumentError(f"there is no user {name!r} that could be removed")
-        # Without any `users`, the certificate of a removed user would have all permissions.
-        rest = {other: user for other, user in site.setup.users.items() if other != name}
-        site.change(_setup.Setup(users=rest or {tls.CLIENT: _setup.ALL_RIGHTS}))
+        # "client" stays: without any `users`, every certificate would have all permissions.
+        site.change({f"users/{name}": None})
         self._send_files()
 
     # ---- settings and certificates ----
 
+    @exclusive
     def configure(
         self,
         *,
@@ -127,36 +146,54 @@ class Operations:
             listen=dict(listen or {}),
         )
         site.check_restart(self.nodes)
-        site.change(given)
+        site.change(ledger.grouped(vars(given)))
         self._restart_or_start(self.nodes)
+        site.check_complete()
 
-    def renew_certificates(self, days: int = tls.VALID_DAYS) -> None:
+    @exclusive
+    def renew_certificates(self, days: int = tls.VALID_DAYS, *, switch_ca: bool = False) -> None:
         """Renews the certificates of all nodes on `machines`, and client.pem, without a restart.
 
-        Keys and the authority stay, so clients with passwords need no new files.
+        Keys and the authority stay, so clients with passwords need no new files. If the directory
+        has another CA than the one that issued the nodes' certificates, this needs `switch_ca`,
+        and all machines. Give the applications the current authority.pem first.
         """
         site = self._machines()
         if not site.tls:
             raise PreconditionError("this cluster was deployed without TLS")
         if not 1 <= days <= tls.VALID_DAYS_MAX:
             raise InvalidArgumentError(f"days must be 1 to {tls.VALID_DAYS_MAX:,}, not {days}")
-        tls.issue(site.tls, dict.fromkeys(self.nodes, ()), valid_days=days)
+        if others := authority.issued_by_others(site.directory, self.nodes):
+            if not switch_ca:
+                raise PreconditionError(
+                    f"the certificates of {', '.join(others)} come from another CA than this "
+                    f"directory's: give all applications {site.directory / authority.BUNDLE}, and "
+                    "then run `dkv renew` with --switch-ca",
+                    nodes=others,
+                )
+            self._send_files()  # every node must trust the CA before one of them uses it
+        hosts = {one.id: tls.hosts(site.tls, one.id) or [one.host] for one in site.members}
+        tls.issue(site.tls, hosts, valid_days=days)
         self._send_files()
 
+    @exclusive
     def _send_files(self) -> None:
-        """Gives all nodes the directory's certificates and users."""
+        """Gives all nodes the current certificates and users."""
         site, silent, unconfirmed = self._machines(), [], []
 
         def send(process: Remote) -> None:
             try:
-                process.send_files()
+                site.send_files(process)
                 if site.setup.users and not process.reload_users():
                     process.check_configuration(process.configuration.read_text())
                     unconfirmed.append(process.id)
             except UnavailableError:
                 silent.append(process)
 
-        site.each(send, [site.processes[id] for id in self.nodes])
+        try:
+            site.each(send, site.members)
+        finally:
+            site.describe()
         if silent:
             raise UnavailableError(
                 f"{', '.join(sorted(map(str, silent)))} did not answer, and still has its previous "
@@ -168,9 +205,11 @@ class Operations:
         if unconfirmed:
             self._start_ended(self.nodes)
             self._restart_or_start(sorted(unconfirmed))
+        site.check_complete()
 
     # ---- machines ----
 
+    @exclusive
     def move_old_data(self, machine: str) -> str | None:
         """Makes room for a node on a repaired machine with systemd, and deletes no data.
 
@@ -184,7 +223,7 @@ class Operations:
         """Installs and starts those of the nodes that are not running, and returns them."""
         site = self._machines()
         if ended := [id for id in nodes if not site.find(id).is_in_use()]:
-            site.write_configurations()  # a node without data needs the current addresses
+            site.check_has_data()
             self._start([site.processes[id] for id in ended])
             self.wait_ready()
         return ended

@@ -30,14 +30,18 @@ def read(directory: Directory) -> Record:
     if not (path / "cluster.json").exists():
         raise PreconditionError(
             f"there is no cluster in {path}: name the directory that you gave to `dkv deploy` or "
-            "`dkv up`"
+            "`dkv up`. `dkv attach` rebuilds a deployment's lost directory"
         )
     found = description_in(path) or {}
     try:
         nodes = list(found["nodes"])
         if "machines" in found:
             places = found["machines"]["places"]
-            machines = {id: places[id]["machine"] for id in nodes}
+            logins = found["machines"].get("logins", {})
+            parts = {id: places[id]["machine"].partition("=") for id in nodes}
+            machines = {
+                id: "".join([logins.get(to, to), *rest]) for id, (to, *rest) in parts.items()
+            }
             hosts = {id: places[id]["host"] for id in [*nodes, *found["joining"]]}
             has_tls = found["machines"]["setup"]["tls"]
             users = found["machines"]["setup"].get("users", {})

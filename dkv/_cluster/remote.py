@@ -6,19 +6,14 @@ All its files are in one directory, whose name has the id of the cluster:
     pid       the process id, and when the process began: ids are used again
     status    the process id and the exit status, written by the shell that waits for the node
     ports     keeps other clusters off its ports while it is down
-    sent/     the hash of each file as it was last sent, which shows the side that has changed it
-
-This computer keeps that hash of dkv.yaml too, in NODE.sent. So a change that was made through
-another copy of the cluster's directory counts as an edit on the machine. A directory without
-NODE.sent cannot tell which side is newer, unless only 0.4.0 has ever sent the file: later releases
-leave the mark sent/tracked.
+    sent/     the deployment's ledger, and the lock of a running command (node_files.py)
 
 The node does not depend on any connection. That of an experiment has a *guard*: a second shell,
 which kills the node and removes its files when the connection ends.
 """
 
+import base64
 import contextlib
-import hashlib
 import re
 import signal
 import threading
@@ -96,6 +91,7 @@ launch() {
     ) 2>/dev/null &)"
 }
 keep_down() { :; }
+remove_backup() { :; }
 show_log() { [ ! -e "$d/log" ] || cat "$d/log"; }
 remove_data() { rm -rf "$data"; }
 remove() {
@@ -103,23 +99,6 @@ remove() {
     rm -rf "$d~"
     rmdir "${d%/*}" 2>/dev/null || :
 }
-"""
-
-_HASHES = """
-if is_mine && [ -e "$d/$name" ]; then
-    set -- $(sha256sum <"$d/$name")
-    echo "hashes $name $1 $(cat "$d/sent/${name##*/}" 2>/dev/null)"
-    [ ! -e "$d/sent/tracked" ] || echo tracked
-fi
-"""
-
-_PUT = """
-if [ ! -e "$d/$name" ] || [ "$(cat "$d/sent/${name##*/}" 2>/dev/null)" != "$hash" ]; then
-    printf %s "$text" >"$d/$name.new"
-    hand_over "$d/$name.new"
-    mv -f "$d/$name.new" "$d/$name"
-    echo "$hash" >"$d/sent/${name##*/}"
-fi
 """
 
 _RECEIVE = """
@@ -159,6 +138,13 @@ sha256sum "/proc/${pid:-0}/exe" 2>/dev/null || sha256sum "$program" 2>/dev/null 
 # The log events users_loaded and users_not_loaded.
 _LOADED = "the users were read again"
 _LAST_RELOAD = f"show_log | grep -E '{_LOADED}|the former users stay' | tail -n 1"
+
+_SET_ASIDE = """
+is_mine && [ -n "$(ls "$data" 2>/dev/null | grep -v -e '^lock$' -e '^lost+found$')" ] || exit 0
+old=${data%/*}/old-$(date -u +%Y%m%dT%H%M%SZ)
+mkdir -p "$old/data"
+mv "$data"/* "$old/data"
+"""
 
 _KILL = 'look; [ -z "$pid" ] || kill -s KILL "$pid"\n'
 
@@ -223,8 +209,10 @@ class Remote(Runner):
     ) -> None:
         super().__init__(id, directory, place.host, place.port, place.plain_port)
         self.place, self.listen, self.shell = place, place.listen, shell
-        self._certificates = directory / "tls" if setup.tls else None
-        self.sent_hash = directory / f"{id}.sent"
+        self.has_tls = bool(setup.tls)
+        bound = Setup(plain=setup.plain).options(place.listen).get("listen", {})
+        self.bindings = {f"listen/{key}": address for key, address in bound.items()}
+        self.staged_version = ""
         self._head = PROBE + assignments(
             d=place.directory,
             data=f"{place.directory}/data",
@@ -258,7 +246,15 @@ class Remote(Runner):
             error.nodes = (self.id,)
             raise
 
+    def ask(self, script: str) -> str:
+        """Runs a script, unless the machine has just been silent."""
+        return self.shell.ask(self._head + script)
+
     # ---- files ----
+
+    def path(self, name: str) -> str:
+        """Names one of the node's files in a message."""
+        return f"{self.shell.destination}:{self.place.directory}/{name}"
 
     def read_faults(self) -> str:
         return self._run('[ ! -e "$d/faults" ] || cat "$d/faults"')
@@ -269,7 +265,7 @@ class Remote(Runner):
 
     def has_data(self) -> bool:
         try:
-            return bool(self.shell.ask(f'{self._head}[ ! -e "$data" ] || echo yes'))
+            return bool(self.ask('[ ! -e "$data" ] || echo yes'))
         except UnavailableError:
             return True
 
@@ -294,75 +290,18 @@ class Remote(Runner):
         except UnavailableError as error:
             return f"(unknown: {error})"
 
-    def _files(self) -> dict[str, Path]:
-        """The files on this computer, by their names on the machine."""
-        files = {"dkv.yaml": self.configuration}
-        if self._certificates:
-            for name in ("authority.pem", f"{self.id}.pem", f"{self.id}.key"):
-                files[f"certs/{name}"] = self._certificates / name
-        return files
-
-    def edited_files(self) -> dict[str, str]:
-        """The names and hashes of the files that were edited on the machine.
-
-        Raises `PreconditionError` if one has also changed on this computer, in another way.
-        """
-        files, edited = self._files(), {}
-        output = self._run("".join(assignments(name=name) + _HASHES for name in files))
-        for name, present, sent in re.findall(r"(?m)^hashes (\S+) (\w+) (\w*)$", output):
-            if name == "dkv.yaml" and self.sent_hash.exists():
-                sent = self.sent_hash.read_text()
-            elif name == "dkv.yaml" and "tracked" in output.splitlines():
-                sent = "unknown"
-            if present == sent:
-                continue
-            edited[name] = present
-            if files[name].exists() and _hash(files[name].read_text()) not in (present, sent):
-                raise PreconditionError(
-                    f"{self.shell.destination}:{self.place.directory}/{name} was edited, and "
-                    f"{files[name]} may have changed too: give both files the content that you "
-                    "want, and try again",
-                    nodes=(self.id,),
-                )
-        return edited
-
-    def fetch_edits(self) -> None:
-        """Takes an edited configuration from the machine, so that later changes build on it."""
-        if hash := self.edited_files().get("dkv.yaml"):
-            self.write_configuration(self._run('cat "$d/dkv.yaml"'))
-            self._run('echo "$hash" >"$d/sent/dkv.yaml"; : >"$d/sent/tracked"', hash=hash)
-            self.sent_hash.write_text(hash)
-
-    def write_configuration(self, text: str) -> None:
-        """Replaces the copy on this computer in one step. It may have hashes of passwords."""
-        if self.configuration.exists() and self.configuration.read_text() == text:
-            return
-        unfinished = self.configuration.with_suffix(".yaml.new")
-        unfinished.unlink(missing_ok=True)
-        unfinished.touch(0o600 if "users" in text else 0o666)
-        unfinished.write_text(text)
-        unfinished.replace(self.configuration)
+    def begin_guard(self) -> None:
+        """Comes before the first file of an experiment."""
+        if self._is_guarded:
+            self.guard.run(":")
 
     # ---- the program ----
 
-    def install(self, program: Callable[[], Path]) -> None:
-        """Like `send_files`, and sends the `program` if the machine has none."""
-        if not self.send_files():
-            self.stage(program())
-            self.switch()
+    def has_program(self) -> bool:
+        return not self._run('[ -e "$program" ] || echo missing')
 
-    def send_files(self) -> bool:
-        """Sends the files that are missing or have changed. Returns whether it has a program."""
-        if self._is_guarded:
-            self.guard.run(":")
-        self.fetch_edits()
-        script = "prepare\n"
-        for name, file in self._files().items():
-            text = file.read_text()
-            script += assignments(name=name, text=text, hash=_hash(text)) + _PUT
-        said = self._run(f'{script}: >"$d/sent/tracked"; [ -e "$program" ] || echo missing')
-        self.sent_hash.write_text(_hash(self.configuration.read_text()))
-        return not said.endswith("missing\n")
+    def fetch_program(self) -> bytes:
+        return base64.b64decode(self._run('base64 <"$program"'))
 
     def check_configuration(self, text: str) -> bool:
         """Lets the machine's dkv-node look for mistakes. Returns False if it cannot."""
@@ -399,6 +338,10 @@ class Remote(Runner):
                 nodes=(self.id,),
             ) from None
         check_is_node(program, said)
+        self.staged_version = _version_in(said)
+
+    def unstage(self) -> None:
+        self._run('rm -f "$program.new"')
 
     def switch(self) -> None:
         self._run(_SWITCH)
@@ -410,13 +353,13 @@ class Remote(Runner):
         self._run('rm -f "$program.old"')
 
     def version(self) -> str:
-        return self._run('"$program" --version').split()[1]
+        return _version_in(self._run('is_mine; "$program" --version'))
 
     # ---- the process ----
 
     def _look(self) -> _Look:
         try:
-            answer = self.shell.ask(f'{self._head}look; echo "$pid,$state,$status"')
+            answer = self.ask('look; echo "$pid,$state,$status"')
         except UnavailableError:
             return _Look("unreachable")
         pid, state, status = answer.splitlines()[-1].split(",")
@@ -457,10 +400,6 @@ class Remote(Runner):
 
     def is_in_use(self) -> bool:
         return bool(self._run('look; printf %s "$pid"'))
-
-    def start(self, program: Path) -> None:
-        self.install(lambda: program)
-        self.launch()
 
     def launch(self) -> None:
         """Starts the installed node, unless it is running."""
@@ -524,8 +463,14 @@ class Remote(Runner):
         self.wait_end()
         if not keep:
             self._run("remove")
-            self.sent_hash.unlink(missing_ok=True)
         self.guard.close()
+
+    def clear(self) -> None:
+        """Ends the node, moves its store aside, and removes a backup that would save the void."""
+        self._run("if is_mine; then remove_backup; fi")
+        self.send_end(signal.SIGKILL)
+        self.wait_end()
+        self._run(_SET_ASIDE)
 
     def _where(self) -> str:
         return self.place.directory
@@ -549,8 +494,9 @@ def invalid_settings(said: str) -> InvalidArgumentError:
     return InvalidArgumentError("; ".join(lines))
 
 
-def _hash(text: str) -> str:
-    return hashlib.sha256(text.encode()).hexdigest()
+def _version_in(said: str) -> str:
+    found = re.search(r"(?m)^dkv-node (\S+)", said)
+    return found[1] if found else ""
 
 
 def _signal(*numbers: signal.Signals) -> str:

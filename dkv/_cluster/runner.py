@@ -119,10 +119,6 @@ class Runner(ABC):
         """Whether a process runs on the node's data, also one of another program."""
 
     @abstractmethod
-    def start(self, program: Path) -> None:
-        """Starts the process. A node keeps a program that it already has."""
-
-    @abstractmethod
     def stage(self, program: Path) -> None:
         """Prepares another program. Raises `PreconditionError` if it cannot run there."""
 

@@ -52,6 +52,7 @@ check_no_files() {
         [ -n "$found" ] || exit 1
         echo "That is ${found#* } of the cluster with the id ${found% *}."
         echo "To free the machine, run 'dkv machine remove' with that cluster's directory."
+        echo "If you have lost that directory, 'dkv attach' rebuilds it."
         exit 1
     done
 }

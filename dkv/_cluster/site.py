@@ -6,6 +6,7 @@ cluster.json    cluster id, nodes and replication: a directory belongs to one cl
 cluster.lock    locked while a program uses this directory
 """
 
+import contextlib
 import json
 import os
 import tempfile
@@ -73,10 +74,21 @@ class Site(ABC, Generic[_Runner]):
     def open(self) -> Sequence[_Runner]:
         """Prepares the nodes and their files; returns the nodes to start."""
 
+    @abstractmethod
     def start(self, processes: Sequence[_Runner]) -> None:
-        """Starts these nodes."""
-        for process in processes:
-            process.start(self.program())
+        """Starts these nodes. A node keeps a program that it already has."""
+
+    def changing(self) -> contextlib.AbstractContextManager[None]:
+        """Keeps other operators from changing the cluster during a block. Blocks can be nested."""
+        return contextlib.nullcontext()
+
+    def learn(self, ring: Ring, epoch: int) -> bool:
+        """Takes the ring that the nodes report. Returns False if it is known to be outdated."""
+        self.ring = ring
+        return True
+
+    def check_complete(self) -> None:
+        """Follows work on all nodes. Raises `PreconditionError` if it has left a member out."""
 
     def each(self, action: Callable[[_Runner], None], processes: Iterable[_Runner]) -> None:
         """Acts on these nodes, perhaps at the same time."""
@@ -160,6 +172,10 @@ class Site(ABC, Generic[_Runner]):
         former = description_in(self.directory)
         if former is None:
             raise PreconditionError(f"{file} does not describe a cluster: use another directory")
+        self._take(former)
+        return former
+
+    def _take(self, former: Mapping[str, Any]) -> None:
         # A cluster of the first release has no id, and its nodes may have been started without one.
         self.cluster_id = former.get("cluster_id")
         self.was_changed = former.get("was_changed", False)
@@ -167,7 +183,6 @@ class Site(ABC, Generic[_Runner]):
         self.leaving = set(former.get("leaving", ()))
         self.unfinished = {id: Call(*call) for id, call in former.get("unfinished", {}).items()}
         self.unhealed = set(former.get("unhealed", ()))
-        return former
 
     def _description(self) -> dict[str, Any]:
         return {
@@ -184,13 +199,16 @@ class Site(ABC, Generic[_Runner]):
             "unhealed": sorted(self.unhealed),
         }
 
+    def _json(self, **instead: Any) -> str:
+        return json.dumps(self._description() | instead, indent=2) + "\n"
+
     def describe(self, **instead: Any) -> None:
         """Writes cluster.json. Nodes would refuse their data if the id was lost."""
         file = self.directory / "cluster.json"
         unfinished = file.with_suffix(".new")
         unfinished.unlink(missing_ok=True)
         unfinished.touch(0o600 if self.setup.users else 0o666)  # it may have hashes of passwords
-        unfinished.write_text(json.dumps(self._description() | instead, indent=2) + "\n")
+        unfinished.write_text(self._json(**instead))
         unfinished.replace(file)
 
     # ---- the files of the nodes ----

@@ -70,6 +70,10 @@ class Shell:
         self._connection: _Connection | None = None
         self._failure, self._pause_until = "", 0.0
 
+    @property
+    def is_connected(self) -> bool:
+        return self._connection is not None
+
     def host_name(self) -> str:
         """The name or address that the user's configuration of ssh gives this machine."""
         return self._setting(self.destination, "hostname")

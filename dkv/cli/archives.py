@@ -2,6 +2,7 @@
 
 import contextlib
 import os
+import tempfile
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
@@ -20,7 +21,7 @@ def archives(url: str | None, connect: str | None, timeout: float) -> list[str]:
     from dkv._backup.targets import name_of
     from dkv._cluster import backup_service
 
-    found = given_directory()
+    found = given_directory(fresh=True)
     service = found and backup_service.recorded(found.directory)
     if not (found and service and (url is None or name_of(url) == service.url)):
         return _reported(connect, timeout) if url is None else [url]
@@ -31,7 +32,13 @@ def archives(url: str | None, connect: str | None, timeout: float) -> list[str]:
             "of a copy"
         )
     if not any(name in os.environ for name in _OWN_SETTINGS):
-        click.get_current_context().with_resource(_with_defaults(service.variables))
+        ctx = click.get_current_context()
+        variables = {k: v for k, v in service.variables.items() if k.startswith("AWS_")}
+        if bundle := service.files.get(backup_service.CA_BUNDLE):
+            file = Path(ctx.with_resource(tempfile.TemporaryDirectory()), "s3.pem")
+            file.write_text(bundle)
+            variables[backup_service.CA_BUNDLE] = str(file)
+        ctx.with_resource(_with_defaults(variables))
     return [service.url]
 
 

@@ -102,5 +102,6 @@ def unset_keys(keys: tuple[str, ...]) -> None:
 @directory_option
 def list_keys() -> None:
     """List the settings that have been chosen."""
-    with attached() as cluster:
+    with attached(changes=False) as cluster:
         _print(cluster)
+        cluster._machines().warn_of_differences(("durability", "limits", "timing", "listen"))

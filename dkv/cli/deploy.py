@@ -1,4 +1,4 @@
-"""The commands `dkv deploy` and `dkv renew`, and what all commands for deployments share."""
+"""The commands `dkv deploy`, `attach` and `renew`, and what all commands for deployments share."""
 
 import contextlib
 import re
@@ -11,11 +11,11 @@ import click
 
 import dkv
 from dkv import tls
-from dkv._cluster import backup_service, record
+from dkv._cluster import authority, backup_service, record, visits
 from dkv._cluster.site import description_in
 from dkv._commands import directory_option, given_directory
 from dkv.cli.backup import _period
-from dkv.cli.common import interrupt_on_signals
+from dkv.cli.common import interrupt_on_signals, tell
 from dkv.cli.up import print_nodes, ssh_config_option, warnings_as_messages
 from dkv.cli.urls import application_url
 from dkv.cluster import Cluster
@@ -23,14 +23,18 @@ from dkv.errors import PreconditionError
 
 
 @contextlib.contextmanager
-def attached() -> Iterator[Cluster]:
-    """The cluster of --directory."""
+def attached(*, changes: bool = True) -> Iterator[Cluster]:
+    """The cluster of --directory. Other operators wait for a command that `changes` it."""
     found = given_directory()
     if found is None or "dkv.connect" in click.get_current_context().meta:
         raise click.UsageError(
             "This command uses ssh, so it needs the --directory of `dkv deploy`, and no --connect."
         )
-    with warnings_as_messages(), Cluster.attach(found.directory) as cluster:
+    with (
+        warnings_as_messages(),
+        Cluster.attach(found.directory) as cluster,
+        cluster._site.changing() if changes else contextlib.nullcontext(),
+    ):
         yield cluster
 
 
@@ -41,6 +45,12 @@ def attached() -> Iterator[Cluster]:
     "--wheel",
     type=click.Path(exists=True, dir_okay=False),
     help="Install this Linux wheel's server. [default: the last wheel, or this installation's]",
+)
+@click.option("--downgrade", is_flag=True, help="Allow an older version than the nodes have.")
+@click.option(
+    "--start-empty",
+    is_flag=True,
+    help="After losing all disks, start an empty cluster with the same users and certificates.",
 )
 @click.option("--zones", metavar="A,B,...", help="The zone of each machine, in their order.")
 @click.option(
@@ -73,25 +83,50 @@ def deploy_command(
 
     Each machine gets one node as a systemd service, with TLS. To Redis clients, the cluster looks
     like one server. `db1=10.0.0.1` also names the address for nodes and clients. DIRECTORY keeps
-    the description and the certificates, and other commands take it as --directory.
+    the CA's key and a cache of the machines' state, and other commands take it as --directory.
 
     Run it again, with or without the machines, to resume after a failure, to start nodes that are
     down, or to upgrade. It never runs `dkv upgrade finish`.
     """
-    backup = _wanted_backup(options, no_backup)
+    downgrade, start_empty = options.pop("downgrade"), options.pop("start_empty")
+    with warnings_as_messages():
+        backup = _wanted_backup(options, no_backup)
+    if start_empty and (backup or no_backup):
+        raise click.UsageError("Restore the data after --start-empty, and change the backup then.")
     if twice := [one for one in machines if machines.count(one) > 1]:
         raise click.UsageError(f"The machine {twice[0]} is named twice.")
     _check_is_no_machine(directory, machines)
     interrupt_on_signals()
-    with warnings_as_messages(), _opened(directory, machines, zones, options) as cluster:
-        upgraded = cluster._upgrade_outdated(options["wheel"] or _last_wheel(cluster))
+    if _phase(directory) != "ready":
+        visits.refresh(directory, options["ssh_config"])
+    phase = _phase(directory)
+    with (
+        warnings_as_messages(),
+        _opened(directory, machines, zones, options) as cluster,
+        cluster._site.changing(),
+    ):
+        site = cluster._machines()
+        if start_empty and phase == "ready":
+            site.found_again(options["wheel"] and Path(options["wheel"]))
+            cluster._begin(site.members)
+        site.check_has_data()
+        program = _program(cluster, options["wheel"])
+        upgraded, downgraded = cluster._upgrade_outdated(*program, downgrade=downgrade)
         cluster._send_files()
+        site.check_running()
+        if nodes := site.sync.differing("users"):
+            tell(f"the users differ at {nodes}: `dkv user` changes a user on all nodes")
         print_nodes(cluster)
         option = f"--directory {shlex.quote(directory)}"
         if upgraded:
             click.echo(f"\nUpgraded {', '.join(upgraded)}.")
             click.echo(f"When you trust the new version, run: dkv upgrade finish {option}")
-        _set_backup(cluster, backup, no_backup)
+        if downgraded:
+            click.echo(f"\nDowngraded {', '.join(downgraded)}.")
+        if start_empty or phase == "founding again":
+            _explain_restore(cluster, shlex.quote(directory))
+        else:
+            _set_backup(cluster, backup, no_backup)
         click.echo(f"\nKeep {cluster.directory} safe: it gives full access to the cluster.")
         if not cluster.users:
             click.echo(f"To get a URL for your application:  dkv user add NAME {option}")
@@ -99,6 +134,18 @@ def deploy_command(
         click.echo(f"For dkv's Python client:            {application_url(cluster)}")
         if cluster.tls:
             click.echo(f"{'':36}with a user's login, or with tls={str(cluster.tls)!r}")
+
+
+def _phase(directory: str) -> str:
+    return str((description_in(directory) or {}).get("machines", {}).get("phase", "copying"))
+
+
+def _explain_restore(cluster: Cluster, directory: str) -> None:
+    backup = cluster._backup_service().backup
+    url = shlex.quote(backup.url) if backup else "URL"
+    click.echo(f"\nThe cluster is empty. To fill it:   dkv restore {url} --directory {directory}")
+    if backup:
+        click.echo(f"Then, to start the backup again:    dkv deploy {directory}")
 
 
 def _check_is_no_machine(directory: str, machines: tuple[str, ...]) -> None:
@@ -151,8 +198,7 @@ def _opened(
     directory: str, machines: tuple[str, ...], zones: str | None, options: dict[str, Any]
 ) -> Cluster:
     """Founds the cluster, finishes its first start, or attaches to it."""
-    described = description_in(directory) or {}
-    phase = described.get("machines", {}).get("phase", "copying")
+    phase = _phase(directory)
     named = [zone.strip() for zone in zones.split(",")] if zones else [""] * len(machines)
     if len(named) != len(machines):
         raise click.UsageError("--zones needs one zone for each MACHINE.")
@@ -163,7 +209,9 @@ def _opened(
         # The servers of earlier releases would reject the configuration key.
         options["teams"] = not re.match(r"dkv-0\.[1-5]\.", Path(options["wheel"] or "").name)
         return Cluster(nodes, directory=directory, machines=machines, **options)
-    present = record.read(directory).machines
+    if machines or options["replication"]:
+        visits.refresh(directory, options["ssh_config"])
+    present, described = record.read(directory).machines, description_in(directory) or {}
     if machines and set(machines) != set(present.values()):
         raise PreconditionError(
             f"the cluster in {directory} runs on {' '.join(sorted({*present.values()}))}: name "
@@ -179,11 +227,46 @@ def _opened(
     return Cluster.attach(directory, ssh_config=options["ssh_config"])
 
 
-def _last_wheel(cluster: Cluster) -> Path | None:
-    wheel = cluster._machines().wheel
+def _program(cluster: Cluster, given: str | None) -> tuple[Path, Path | None]:
+    """The dkv-node that all nodes should run, and its wheel."""
+    wheel = None if given else cluster._machines().wheel
     if wheel and not wheel.name.startswith(f"dkv-{dkv.__version__}-"):
         click.echo(f"dkv: the machines keep {wheel.name}; to upgrade them, add --wheel", err=True)
-    return wheel
+    if wheel and not wheel.exists():  # another operator has deployed it
+        return cluster._machines().program(), wheel
+    return cluster._program_in(given or wheel)
+
+
+@click.command("attach")
+@click.argument("directory", type=click.Path(file_okay=False))
+@click.argument("machines", nargs=-1, metavar="[MACHINE]...")
+@click.option("--remote-directory", metavar="PATH", default="", help="If `dkv up` was given one.")
+@ssh_config_option
+def attach_command(
+    directory: str, machines: tuple[str, ...], remote_directory: str, ssh_config: str | None
+) -> None:
+    """Rebuild a deployed cluster's directory from its machines.
+
+    \b
+    dkv attach prod db1
+
+    One machine is enough, and none if DIRECTORY still knows one. Also name those that you reach
+    under another name or login than the operator who added them.
+
+    If you have the CA's key, first put it into DIRECTORY/tls/authority.key. Otherwise this
+    introduces a new CA. The nodes then trust both, and keep their certificates.
+    """
+    with warnings_as_messages():
+        visits.rebuild(directory, machines or None, ssh_config, remote_directory)
+        with Cluster.attach(directory) as cluster:
+            print_nodes(cluster)
+            if cluster.tls and authority.issued_by_others(cluster.directory, cluster.nodes):
+                click.echo(
+                    "\nThe nodes trust this directory's CA, but keep their certificates from "
+                    f"another one.\nGive all applications {cluster.directory / authority.BUNDLE}, "
+                    f"and then run:\n  dkv renew --switch-ca --directory {shlex.quote(directory)}"
+                )
+            cluster._site.check_complete()
 
 
 @click.command("renew")
@@ -194,10 +277,15 @@ def _last_wheel(cluster: Cluster) -> Path | None:
     show_default=True,
     help="How long the certificates are valid, unless their authority expires earlier.",
 )
+@click.option(
+    "--switch-ca",
+    is_flag=True,
+    help="Switch to this directory's CA, which all applications must trust by now.",
+)
 @directory_option
-def renew_command(days: int) -> None:
+def renew_command(days: int, switch_ca: bool = False) -> None:
     """Renew the certificates of a deployed cluster, without a restart."""
     with attached() as cluster:
-        cluster.renew_certificates(days)
+        cluster.renew_certificates(days, switch_ca=switch_ca)
         click.echo(f"renewed the certificates of {', '.join(cluster.nodes)}")
         click.echo(f"renewed {cluster.tls}/client.pem: update any copies of this file")

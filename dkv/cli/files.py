@@ -68,7 +68,7 @@ def install(name: str, prefix: Path) -> Path:
 
 def _database_of(user: str | None, database: int | None) -> int | None:
     """Checks the options against the users of a deployment, and picks the user's database."""
-    found = given_directory()
+    found = given_directory(fresh=bool(user))
     if not (user and found and found.machines):
         return database
     if user not in found.users:

@@ -158,5 +158,5 @@ def _announce(cluster: Cluster, node: str) -> None:
 @directory_option
 def list_machines() -> None:
     """List the machines, their nodes, and whether these are running."""
-    with attached() as cluster:
+    with attached(changes=False) as cluster:
         print_nodes(cluster)

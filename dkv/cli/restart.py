@@ -28,6 +28,8 @@ def restart_command(check: bool, node: str | None, connect: str | None, timeout:
         with attached() as cluster:
             nodes = cluster.nodes if node is None else [node_of(cluster, node)]
             cluster._restart_or_start(nodes)
+            if node is None:
+                cluster._machines().check_running()
         click.echo(f"restarted {', '.join(nodes)}")
         return
     if not check or node is None:

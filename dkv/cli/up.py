@@ -2,6 +2,7 @@
 
 import contextlib
 import shlex
+import sys
 import time
 import warnings
 from collections.abc import Iterator
@@ -13,8 +14,8 @@ from rich.table import Table
 from rich.text import Text
 
 from dkv import running
-from dkv._cluster.machines import take_down
 from dkv._cluster.site import description_in
+from dkv._cluster.visits import take_down
 from dkv._commands import CONNECT_EXAMPLE, latest
 from dkv.cli.attendant import Attendant, start_command
 from dkv.cli.common import (
@@ -138,6 +139,7 @@ def up(
         if upgrade:
             cluster.upgrade()
         print_machines(cluster, stays=directory is not None, upgraded=upgrade)
+        cluster._machines().check_running("paused", *["ended"] * (named is None))
         if directory is None:
             with contextlib.suppress(KeyboardInterrupt):
                 while True:
@@ -199,18 +201,25 @@ def print_machines(cluster: Cluster, *, stays: bool, upgraded: bool) -> None:
     help="The directory of `dkv deploy` or `dkv up --machines`.",
 )
 @click.option("--delete", is_flag=True, help="Also remove all data, files and certificates.")
+@click.option("--yes", is_flag=True, help="Delete without asking, even on a terminal.")
 @ssh_config_option
-def down(directory: str | None, delete: bool, ssh_config: str | None) -> None:
+def down(directory: str | None, delete: bool, ssh_config: str | None, yes: bool = False) -> None:
     """Stop a cluster on other machines.
 
     The data stays, and `dkv up --directory` starts the nodes again.
     """
     if directory is None:
         raise click.UsageError("Missing option '--directory'.")
+    asks = delete and not yes and all(one and one.isatty() for one in (sys.stdin, sys.stderr))
     with warnings_as_messages():
-        nodes = take_down(directory, ssh_config, delete=delete)
+        nodes = take_down(directory, ssh_config, delete=delete, confirm=_confirm if asks else None)
     for node in nodes:
         click.echo(f"{node} is {'removed' if delete else 'stopped'}")
+
+
+def _confirm(nodes: list[str]) -> None:
+    click.echo(f"This deletes all data of {', '.join(nodes)}, the users, and the CA.", err=True)
+    click.confirm("Destroy the cluster?", abort=True, err=True)
 
 
 def up_here(nodes: int | None, replication: int | None, options: dict[str, Any]) -> None:

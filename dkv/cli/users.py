@@ -109,7 +109,8 @@ def remove(name: str) -> None:
 @directory_option
 def list_users() -> None:
     """List the users and their permissions."""
-    with attached() as cluster:
+    with attached(changes=False) as cluster:
+        cluster._machines().warn_of_differences(["users"])
         for name, permissions in cluster.users.items():
             click.echo(f"{name}: {_described(permissions)}")
 

@@ -17,7 +17,7 @@ import archives
 import pytest
 import redis
 from click.testing import CliRunner
-from deployments import login, run
+from deployments import deploy, interrupted, login, run, wheel
 from machines import imitate_systemd, in_network, run_in_network
 from manual import blocks
 from processes import wait_until
@@ -26,32 +26,9 @@ import dkv
 from dkv import cli, node_program
 
 
-def deploy(network, arguments):
-    for server in network.servers.values():
-        imitate_systemd(server)
-    run(f"deploy prod {arguments}")
-    run("put greeting hello --timeout 60")
-    return network.servers.values()
-
-
 def pids():
     with dkv.Cluster.attach("prod") as cluster:
         return [cluster.pid(node) for node in cluster]
-
-
-def wheel(name, program):
-    with zipfile.ZipFile(name, "w") as files:
-        files.writestr("dkv/bin/dkv-node", program)
-    return name
-
-
-def interrupted(line, *target):
-    def interrupt(*_, **__):
-        raise KeyboardInterrupt
-
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(*target, interrupt)
-        run(line, 130)
 
 
 @pytest.mark.long
@@ -308,6 +285,9 @@ def upgrade_from(network, tree):
         ("deploy prod db1 --backup /mnt/b --backup-keep 30", 2, "needs a unit"),
         ("deploy prod db1 --backup /mnt/b --backup-encrypt-to AGE-SECRET-KEY-1", 2, "public"),
         ("deploy prod db1 --backup-keep 30d", 2, "need --backup"),
+        ("deploy prod --start-empty --backup /mnt/b", 2, "Restore the data"),
+        ("attach prod", 5, "does not describe"),
+        ("attach prod db1=10.0.0.1:7001", 2, "is no machine"),
         ("restart", 5, "no cluster in"),
         ("renew", 5, "no cluster in"),
         ("user add shop", 5, "no cluster in"),

@@ -43,19 +43,26 @@ def test_a_user_who_was_removed_by_hand_stays_removed(network):
         assert "silence_ms" in file.read_text() and copy.stat().st_mode & 0o777 == 0o600
         with pytest.raises(dkv.UnauthenticatedError):
             cluster.client(user="guest", password="secret", timeout=PATIENCE_S).put("key", "")
-        with pytest.raises(dkv.PreconditionError, match=r"n1\.yaml, and a new node would"):
-            cluster.add()
+        assert "guest" not in cluster.configuration(cluster.add()).read_text()
     with pytest.warns(RuntimeWarning, match="`users` was edited"):
         change(users=USERS).close()
-    recorded = Path("prod/cluster.json").read_text()
-    with pytest.raises(dkv.PreconditionError, match=r"`users` was edited by hand in .*n1\.yaml"):
-        change(users={"other": {"read": [""]}}, durability="memory")
-    assert (Path("prod/cluster.json").read_text(), copy.read_text()) == (recorded, file.read_text())
+    assert "guest" not in file.read_text()
 
-    copy.write_text(re.sub("users: .*\n", "", copy.read_text()))  # as the error advises
-    with pytest.warns(RuntimeWarning, match="`users` was missing"):
-        cluster = change(users={"other": {"read": [""]}})
-    with cluster:
+    copy.write_text(copy.read_text().replace('"web":', '"mine": {}, "web":'))
+    with change() as cluster:
+        with pytest.raises(dkv.PreconditionError, match=r"n1 on db1 \(mine\), and a new node"):
+            cluster.add()
+        assert '"mine"' in file.read_text()
+        cluster.remove_user("mine")
+    as_json = file.read_text()
+    assert '"mine"' not in as_json
+    file.write_text(as_yaml := as_json.replace('"web"', "web"))
+    with pytest.raises(dkv.PreconditionError, match=r"`users` was edited by hand in db1:.*n1"):
+        change(users={"other": {"read": [""]}}, durability="memory")
+    assert file.read_text() == as_yaml and "memory" not in Path("prod/cluster.json").read_text()
+
+    file.write_text(as_json)  # as the error advises
+    with change(users={"other": {"read": [""]}}) as cluster:
         cluster.rolling_restart()
         assert yaml.safe_load(file.read_text())["users"].keys() == {"client", "other"}
         assert "# mine" in file.read_text()
@@ -68,8 +75,6 @@ def test_a_user_who_was_removed_by_hand_stays_removed(network):
 @in_network(1)
 def test_a_directory_that_lacks_a_file_brings_no_user_back(network):
     change(machines=["db1"], users=USERS).close()
-    for unknown_to_0_4_0 in (Path("prod/n1.sent"), on_machine(network, "sent/tracked")):
-        unknown_to_0_4_0.unlink()
     shutil.copytree("prod", "old")
     copy = Path("prod/n1.yaml")
     copy.write_text(re.sub(r'"guest": {.*?}, ', "", copy.read_text()))
@@ -78,10 +83,8 @@ def test_a_directory_that_lacks_a_file_brings_no_user_back(network):
     copy.unlink()
     for directory in ("prod", "old"):
         with dkv.Cluster(directory=directory) as cluster:
-            with pytest.raises(dkv.PreconditionError, match="give both files"):
-                cluster.rolling_restart()
-            shutil.copy(on_machine(network, "dkv.yaml"), f"{directory}/n1.yaml")
             cluster.rolling_restart()
+            assert list(cluster.users) == ["web"]
         assert "guest" not in on_machine(network, "dkv.yaml").read_text()
 
 
@@ -139,6 +142,6 @@ def test_a_change_keeps_what_it_does_not_name(network):
 
 def test_only_the_lines_of_one_key_change():
     text = "# a\nnodes:\n  n1: x\n# b\n\n  n2: y\n# c\n'timing': {\n}\nlimits:\n  timing: 1"
-    changed = edits.with_settings(text, ["timing"], {"timing": {}}, {"timing": {"a": 1}}, "file")
+    changed = edits.with_changes(text, {"timing/a": 1}, {}, {}, "file")
     expected = '# a\njoin: z\n# c\ntiming: {"a": 1}\nlimits:\n  timing: 1'
-    assert edits.with_join(changed, "join: z") == expected
+    assert edits.with_cluster(changed, "join: z") == expected

@@ -484,12 +484,14 @@ def test_printing_and_clients_do_not_wait_for_a_machine_that_hangs(network):
 
 @pytest.mark.release
 @in_network(1)
-def test_an_old_copy_of_the_directory_names_the_nodes_that_it_lacks(network):
+def test_an_old_copy_of_the_directory_manages_the_nodes_that_it_lacked(network):
     with dkv.Cluster(machines=["db1"], directory="prod") as cluster:
         shutil.copytree("prod", "copy")
         cluster.add()
-    for verb in ("up", "down"):
-        assert "the cluster also has n2" in command(verb, "--directory", "copy")
+    assert "node n2 on db1 is stopped" in command("down", "--directory", "copy")
+    assert not network.servers["db1"].ports()
+    command("up", "--directory", "copy")
+    assert network.servers["db1"].ports() == {7001, 7002, 8001, 8002}
 
 
 @pytest.mark.release

@@ -42,6 +42,7 @@ LANGUAGES = {
     "docs/recovery.md": {"sh", "text"},
     "docs/redis.md": {"sh", "python"},  # Python: tests/redis/test_redis.py
     "docs/replacing-redis.md": {"sh"},  # test_replacing_redis.py
+    "docs/operators.md": {"sh"},  # tests/cluster/test_operators.py
     "docs/ring.md": {"pycon"},
     "docs/security.md": {"sh", "python", "yaml"},
     "docs/transactions.md": {"python"},

@@ -18,6 +18,7 @@ from typing import Any
 
 import redis
 from isolation import PATIENCE_S, BrokenError, wait_until_met
+from stored_machines import issue_again
 
 import dkv
 
@@ -101,5 +102,5 @@ def check(top: Path, expected: dict[str, Any]) -> None:
     """The installed dkv manages the deployment, which keeps its data, users and settings."""
     first, last = expected["certificates valid"]
     if not first < time.time() < last:
-        shutil.rmtree(top / "prod/tls")  # dkv then issues new ones
+        issue_again(top / "prod", ["n1", "n2", "n3"])
     on_three_machines(take_over, top)

@@ -13,7 +13,7 @@ import shutil
 import subprocess
 import sys
 import time
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Any
 from unittest import mock
@@ -86,14 +86,23 @@ def make(top: Path) -> dict[str, Any]:
     return expected | {"made in": str(top), "certificates valid": valid}
 
 
+def issue_again(directory: Path, nodes: Iterable[str]) -> None:
+    """Replaces expired certificates and their CA, which dkv then sends like any other edit."""
+    hosts = {node: dkv.tls.hosts(directory / "tls", node) for node in nodes}
+    shutil.rmtree(directory / "tls")
+    dkv.tls.issue(directory / "tls", hosts)
+    for file in list(directory.parent.rglob("certs/*")):
+        file.unlink()
+
+
 def check(top: Path, expected: dict[str, Any]) -> None:
     """The directory alone is enough to start the nodes as they were, and to remove them."""
     with machines_in(top) as directory:
-        file = directory / "cluster.json"  # it has the absolute paths on the machines
-        file.write_text(file.read_text().replace(expected["made in"], str(top)))
+        for file in (directory / "cluster.json", *top.rglob("deployment.json")):  # absolute paths
+            file.write_text(file.read_text().replace(expected["made in"], str(top)))
         first, last = expected["certificates valid"]
         if not first < time.time() < last:
-            shutil.rmtree(directory / "tls")  # dkv then issues new ones
+            issue_again(directory, expected["addresses"])
         with dkv.Cluster(directory=directory) as cluster:
             for name, found in describe(cluster).items():
                 if found != expected[name]:
