@@ -1,5 +1,6 @@
 /* Rare cases in which members leave or are lost, and which keys the check of campaigns then
  * excuses. */
+#include "campaign/workloads/cache.h"
 #include "checked_world.h"
 
 /* ---- keys that move to lost members ---- */
@@ -339,6 +340,23 @@ static void a_seal_may_delete_a_put_whose_client_never_heard_its_version(void) {
     discard();
 }
 
+/* ---- evictions ---- */
+
+/* An eviction is a conditional delete. The horizon has not passed this one yet. */
+static void the_check_sees_an_eviction_that_needs_no_message(void) {
+    begin(1, 0, 1);
+    dkv_request request = {.op = DKV_OP_PUT, .key = dkv_slice_of(DKV_CACHE_PREFIX "0")};
+    request.if_version = run_for_client_0(request)->version;
+    request.op = DKV_OP_DELETE;
+    request.condition = DKV_IF_VERSION;
+    dkv_version tombstone = run_for_client_0(request)->version;
+    CHECK(!dkv_check_seen(judge, tombstone));
+    advance(50);
+    CHECK(dkv_check_horizon(judge, dkv_request_hash(&request).token) < tombstone.hlc);
+    CHECK(dkv_check_is_deletion(judge, tombstone));
+    discard();
+}
+
 static const check_test tests[] = {
     CHECK_TEST(replicas_compare_what_a_coordinator_wrote_just_before_it_left),
     CHECK_TEST(a_member_that_was_lost_before_a_write_is_a_lost_copy_of_the_key_that_it_gets),
@@ -350,6 +368,7 @@ static const check_test tests[] = {
     CHECK_TEST(the_horizon_waits_for_an_unwritten_deletion),
     CHECK_TEST(a_failed_condition_does_not_vouch_for_a_damaged_record),
     CHECK_TEST(a_seal_may_delete_a_put_whose_client_never_heard_its_version),
+    CHECK_TEST(the_check_sees_an_eviction_that_needs_no_message),
 };
 
 CHECK_MAIN(tests)

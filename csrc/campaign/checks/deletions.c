@@ -293,6 +293,13 @@ static void see_stored(void *user, size_t key, int err, const dkv_record *record
     if (!err) s->is_good = dkv_check_see_record(s->check, record, s->out);
 }
 
+static bool see_tombstone(dkv_check *check, const key_facts *key, dkv_version version,
+                          dkv_violation *out) {
+    dkv_record record = {
+        .database = key->database, .key = key->key, .version = version, .kind = DKV_KIND_TOMBSTONE};
+    return dkv_check_see_record(check, &record, out);
+}
+
 /* The horizon has passed this record of `node`, the newest one so far. */
 static bool settle(dkv_check *check, dkv_world *world, key_facts *key, uint16_t node,
                    const dkv_store_entry *held, dkv_violation *out) {
@@ -312,14 +319,28 @@ static bool settle(dkv_check *check, dkv_world *world, key_facts *key, uint16_t 
         return s.is_good;
     }
     /* A node makes some tombstones for itself, and never sends them. */
-    dkv_record record = {
-        .database = key->database, .key = key->key, .version = held->version, .kind = held->kind};
-    return dkv_check_see_record(check, &record, out);
+    return see_tombstone(check, key, held->version, out);
+}
+
+/* A replica whose peers were declared lost evicts without a message. It may forget the tombstone
+ * before the check has seen the horizon pass it. */
+static bool see_evictions(dkv_check *check, const dkv_world *world, uint64_t epoch, key_facts *key,
+                          dkv_violation *out) {
+    for (uint16_t node = 0; key->is_cached && node < check->n_nodes; node++) {
+        dkv_store_entry held;
+        if (!peek_replica(check, world, epoch, key, node, &held) ||
+            held.kind != DKV_KIND_TOMBSTONE || !dkv_version_is_ballot(held.version) ||
+            dkv_check_seen(check, held.version))
+            continue;
+        if (!see_tombstone(check, key, held.version, out)) return false;
+    }
+    return true;
 }
 
 bool dkv_check_settled(dkv_check *check, dkv_world *world, uint64_t epoch, key_facts *key,
                        dkv_violation *out) {
     dkv_hlc horizon = dkv_check_horizon(check, key->hash.token);
+    if (!see_evictions(check, world, epoch, key, out)) return false;
     if (!horizon) return true;
     for (uint16_t node = 0; node < check->n_nodes; node++) {
         dkv_store_entry held;
