@@ -551,6 +551,7 @@
     X(SEND_TO_FEW)          /* a round changes a tree although only a minority has its base */     \
     X(NEVER_PLEDGE)         /* writes wait until new replicas have fetched a whole tree */         \
     X(FORGET_PLEDGE)        /* a new replica gets in sync without a root that it pledged */        \
+    X(COPY_AS_PLEDGE)       /* a reply omits a new replica that has stored the write */            \
     X(OMIT_PREVIOUS)        /* a round whose pages go ahead does not name its base */              \
     X(RETURN_EXPIRED_ROOT)  /* merge forgets an expired root without a guard */                    \
     X(TAKE_WITHOUT_BASE)    /* a replica takes the offer of a root if it has nothing newer */      \

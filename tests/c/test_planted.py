@@ -673,6 +673,7 @@ pytestmark = pytest.mark.release
         ("HIDE_PROMISE", "test_links", "a_write_is_not_confirmed_behind_an_increment"),
         ("NEW_MEMBER_DOWN", "test_moving_writes", "a_late_new_node_does_not_count_as_dead"),
         ("WRITE_FORMER", "test_moving_writes", "they_wait_for_the_new_node"),
+        ("COPY_AS_PLEDGE", "test_rare_losses", "a_filling_replica_counts_as_a_copy"),
         ("RUN_AGAIN", "test_update", "increment_that_was_sent_never_runs_again"),
         ("RETURN_DROPPED", "test_store_horizon", "dropped_ranges_stay_away"),
         ("DROP_GUARDS", "test_store_horizon", "nothing_returns_after_any_crash"),

@@ -357,6 +357,28 @@ static void the_check_sees_an_eviction_that_needs_no_message(void) {
     discard();
 }
 
+/* ---- copies on new replicas ---- */
+
+/* The second node cannot finish its fill, because the first one cannot read a record. */
+static void a_filling_replica_counts_as_a_copy(void) {
+    begin(2, 1, 1);
+    for (unsigned key = 0; key < 10 * KEYS; key++) run_op(DKV_OP_PUT, key, key + 1, DKV_LEVEL_ALL);
+    CHECK(dkv_world_stop(world, 0) == DKV_OK && dkv_world_start(world, 0) == DKV_OK);
+    CHECK(dkv_world_make_unreadable(world, 0) == DKV_OK);
+    dkv_cluster_map *map = copy_map();
+    add(map, 1);
+    map->replication = 2;
+    change(0, map);
+    dkv_cluster_map_del(map);
+    CHECK(dkv_world_start(world, 1) == DKV_OK);
+    await_step(DKV_MOVE_FILLS);
+    advance(100);
+    const dkv_sim_result *result = run_command("INCR", command);
+    CHECK(dkv_world_map(world)->move == DKV_MOVE_FILLS);
+    CHECK(result->err == DKV_OK && result->holding.n == 2);
+    discard();
+}
+
 static const check_test tests[] = {
     CHECK_TEST(replicas_compare_what_a_coordinator_wrote_just_before_it_left),
     CHECK_TEST(a_member_that_was_lost_before_a_write_is_a_lost_copy_of_the_key_that_it_gets),
@@ -369,6 +391,7 @@ static const check_test tests[] = {
     CHECK_TEST(a_failed_condition_does_not_vouch_for_a_damaged_record),
     CHECK_TEST(a_seal_may_delete_a_put_whose_client_never_heard_its_version),
     CHECK_TEST(the_check_sees_an_eviction_that_needs_no_message),
+    CHECK_TEST(a_filling_replica_counts_as_a_copy),
 };
 
 CHECK_MAIN(tests)

@@ -12,10 +12,18 @@
 #include "heal/horizon.h"
 #include "model/footprint.h"
 
+/* Only a root can be pledged. Once the round's record is replaced, the store cannot tell. */
+static bool may_be_pledged(const dkv_replica *replica, const dkv_round *round) {
+    dkv_store_entry own;
+    return dkv_store_peek(replica->options.store, round->r.hash, &own) || own.names_pages ||
+           dkv_version_cmp(own.version, round->proposer.ballot) || DKV_PLANTED(COPY_AS_PLEDGE);
+}
+
 /* A pledge is no copy. */
-static dkv_node_names name_holders(const request *r) {
+static dkv_node_names name_holders(const dkv_replica *replica, const dkv_round *round,
+                                   const request *r) {
     unsigned pledgers = dkv_round_pledgers(r);
-    if (!pledgers) return dkv_replica_names(r, CONFIRMED);
+    if (!pledgers || !may_be_pledged(replica, round)) return dkv_replica_names(r, CONFIRMED);
     request holders = *r;
     for (unsigned i = 0; i < r->n; i++) {
         if (pledgers >> i & 1) holders.progress[i] = FAILED;
@@ -51,7 +59,7 @@ void dkv_round_answer(dkv_replica *replica, const dkv_moment *at, write_request 
         for (unsigned i = 0; round->r.phase != ROUND_WRITES && i < seen.n; i++) {
             if (!(round->votes >> i & 1)) seen.progress[i] = FAILED;
         }
-        reply.holding = name_holders(&seen);
+        reply.holding = name_holders(replica, round, &seen);
         /* WAIT of Redis counts these copies, but only of writes. */
         bool writes = u->has_changed || w->r.op != DKV_OP_COMMAND;
         if (!err && w->asked.awaits_all && !writes) reply.holding.n = 0;
