@@ -576,12 +576,12 @@ class Cluster(Faults, Operations, Closing, display.Tabular):
         path, wheel = self._program_in(program)
         self._stage(self.nodes, path, downgrade=program is not None)
         self._upgrade(self.nodes, path, wheel, timeout)
-        self._site.check_complete()
-        if finish:
+        if finish and not (isinstance(self._site, Machines) and self._site.others()):
             with self.client() as client:
                 upgrade.finish(client)
             self._membership.learn_ring()
         self._update_backup()
+        self._site.check_complete()
 
     def _program_in(self, file: str | os.PathLike[str] | None) -> tuple[Path, Path | None]:
         """The dkv-node that the argument of `upgrade` stands for, and its wheel if it has one."""

@@ -16,6 +16,7 @@ from typing import Any
 from dkv import tls
 from dkv._cluster import authority, copies, edits, ledger, legacy, wheels
 from dkv._cluster import machine as _machine
+from dkv._cluster.node_files import CONFIGURATION
 from dkv._cluster.parallel import each
 from dkv._cluster.remote import Ending, Place, Remote
 from dkv._cluster.runner import Runner
@@ -116,7 +117,8 @@ class Deployment(Site[Remote]):
 
     def learn(self, ring: Ring, epoch: int) -> bool:
         """The only node that answers may be one that has missed a change."""
-        if epoch < self.epoch and {*ring.nodes} != {*self.ring.nodes}:
+        least = max(self.epoch, 2 * self.was_changed)  # 0.5.0 recorded no epoch
+        if epoch < least and {*ring.nodes} != {*self.ring.nodes}:
             return False
         self.epoch = epoch
         for member in ring.members:  # an earlier release's directory may name a former namesake
@@ -256,7 +258,8 @@ class Deployment(Site[Remote]):
     def _new_text(self, process: Remote) -> str:
         """A reinstalled machine gets its edits back, except those of users and settings."""
         if copy := self.sync.copies.read(process.configuration.name):
-            text = edits.with_settings(copy, self.setup.options(process.listen))
+            others = [one.files[CONFIGURATION] for one in self.sync.installed.values()]
+            text = edits.with_settings(copy, self.setup.options(process.listen), others)
         else:
             tls_name = process.tls_name if self.tls else None
             text = self._configuration(process, process.data_name, tls_name)

@@ -6,7 +6,7 @@ value that was edited by hand as long as that is still JSON.
 
 import json
 import re
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Any
 
 from dkv._cluster import ledger
@@ -20,6 +20,12 @@ def _find(text: str, key: str) -> re.Match[str] | None:
     """The line of `key`, and the lines that continue it."""
     further = r"(?:\n(?:#.*)?)*\n[ \t}\]].*"
     return re.search(rf"""(?m)^["']?{key}["']? *:(.*(?:{further})*)\n?""", text)
+
+
+def written(text: str, key: str) -> str:
+    """The value of `key`, unparsed."""
+    found = _find(text, key)
+    return found[1].strip() if found else ""
 
 
 def entries(text: str, key: str) -> dict[str, Any] | None:
@@ -75,8 +81,10 @@ def with_changes(
     return text
 
 
-def with_settings(text: str, options: Mapping[str, Any]) -> str:
-    """Replaces all changeable keys that dkv can read."""
+def with_settings(text: str, options: Mapping[str, Any], others: Iterable[str]) -> str:
+    """Replaces all changeable keys that dkv can read, and `users` that differ in `others`."""
+    if any(written(one, "users") != written(text, "users") for one in others):
+        text = _with_value(text, "users", options.get("users"))
     for key in CHANGEABLE:
         if entries(text, key) is not None:
             text = _with_value(text, key, options.get(key))

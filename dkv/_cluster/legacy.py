@@ -29,7 +29,8 @@ def backup_on(machines: Mapping[str, Snapshot], recorded: dict[str, Any] | None)
     nodes = [id for id in (recorded or {}).get("nodes", ()) if id not in machines]
     for id, machine in machines.items():
         unit = machine.files.get(BACKUP_UNIT, "").replace("%%", "%").replace("$$", "$")
-        if command := re.search("(?m)^ExecStart=.* backup run (.+)", unit):
+        command = re.search("(?m)^ExecStart=.* backup run (.+)", unit)
+        if command and "# `dkv deploy` rewrites this file" in unit:
             *words, url = shlex.split(command[1])
             options: dict[str, list[str]] = {}
             for name, _, value in (word.partition("=") for word in words):

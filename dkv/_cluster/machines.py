@@ -27,10 +27,11 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from dkv import settings, tls
 from dkv._admin import backup_watch
-from dkv._cluster import authority, discovery, ledger, programs, service, wheels
+from dkv._cluster import authority, discovery, edits, ledger, programs, service, wheels
 from dkv._cluster import machine as _machine
 from dkv._cluster.deployment import FIRST_PORT, Deployment
 from dkv._cluster.machine import Survey
+from dkv._cluster.node_files import CONFIGURATION
 from dkv._cluster.parallel import each
 from dkv._cluster.remote import Ending, Place, Remote, invalid_settings
 from dkv._cluster.service import Service
@@ -320,7 +321,6 @@ class Machines(Deployment):
         if failed := {one: state for one, state in found if state not in ("running", *states)}:
             listed = ", ".join(f"{one} is {state}" for one, state in failed.items())
             raise UnavailableError(listed, nodes=[one.id for one in failed])
-        self.check_complete()
 
     def ask(self, question: Callable[["Client"], _Result]) -> _Result | None:
         """What the running cluster says; None if it does not answer soon."""
@@ -367,6 +367,9 @@ class Machines(Deployment):
             return False
         if self.setup.durability == "memory" and not self.was_changed:
             return not self.sync.installed
+        for process, found in self.sync.installed.items():
+            if edits.written(found.files[CONFIGURATION], "data").strip("\"'") != process.data_name:
+                return False  # edited by hand, and `has_store` knows only the usual place
         stores = [one.id for one in self.members if seen[one].has_store]
         if stores and not self.was_changed:
             return False
@@ -525,7 +528,20 @@ class Machines(Deployment):
                     raise
                 warn(f"{process} is no member, and stays in {process.place.directory}: {error}")
 
+        self._check_has_nodes()
         each(try_to_end, self.processes.values())
+
+    def _check_has_nodes(self) -> None:
+        """All machines that an old copy knows may have been replaced."""
+        if self.phase != "ready" or self.sync.installed or not self.members:
+            return
+        if all(one in self.sync.seen and not one.is_in_use() for one in self.members):
+            raise PreconditionError(
+                f"none of {', '.join(map(str, self.members))} is installed. If the cluster has "
+                f"moved, run `dkv attach {self.directory} MACHINE`. If it no longer exists, delete "
+                "that directory yourself",
+                nodes=self.ring.nodes,
+            )
 
     def stop_backup(self) -> None:
         """Lets the backup service save its last moment, for which it needs the nodes."""

@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from dkv._cluster import ledger
 from dkv._cluster.remote import Remote
 from dkv._cluster.ssh import assignments
-from dkv.errors import Error, LockedError
+from dkv.errors import Error, InputOutputError, LockedError
 
 CONFIGURATION = "dkv.yaml"
 AUTHORITY = "certs/authority.pem"
@@ -99,7 +99,14 @@ def _run(process: Remote, script: str, who: str, *, insists: bool, **values: str
 def read(process: Remote, who: str = "", *, insists: bool = False) -> Snapshot:
     """Also locks the files for `who`. `insists`: even if the machine has just been silent."""
     mark, more = secrets.token_hex(16), f"{BACKUP_UNIT} {BACKUP_VARIABLES}"
-    head, *parts = _run(process, _READ, who, insists=insists, mark=mark, more=more).split(mark)
+    try:
+        head, *parts = _run(process, _READ, who, insists=insists, mark=mark, more=more).split(mark)
+    except InputOutputError as error:
+        if not (begun := re.findall(f"{mark}(.*)", error.message)):
+            raise
+        # The message has the files that were read so far, with their secrets.
+        path = process.path(begun[-1])
+        raise InputOutputError(f"cannot read {path}", nodes=(process.id,)) from None
     files = {name: text for name, _, text in (part.partition("\n") for part in parts)}
     digest = head.rpartition("digest ")[2].removesuffix("\n")
     return Snapshot(files, digest, "has data" in head, "has a store" in head)

@@ -107,6 +107,7 @@ class Operations:
             users = {tls.CLIENT: _setup.ALL_RIGHTS, **users}
         site.change(ledger.grouped({"users": users}))
         self._send_files()
+        site.check_complete()
 
     @exclusive
     def remove_user(self, name: str) -> None:
@@ -116,10 +117,12 @@ class Operations:
             raise InvalidArgumentError(f"the user {name!r} is the cluster's own, and must stay")
         if name not in self.users and not site.sync.has_anywhere(f"users/{name}"):
             self._send_files()  # an earlier call may not have reached all machines
+            site.check_complete()
             raise InvalidArgumentError(f"there is no user {name!r} that could be removed")
         # "client" stays: without any `users`, every certificate would have all permissions.
         site.change({f"users/{name}": None})
         self._send_files()
+        site.check_complete()
 
     # ---- settings and certificates ----
 
@@ -172,9 +175,11 @@ class Operations:
                     nodes=others,
                 )
             self._send_files()  # every node must trust the CA before one of them uses it
+            site.check_complete()
         hosts = {one.id: tls.hosts(site.tls, one.id) or [one.host] for one in site.members}
         tls.issue(site.tls, hosts, valid_days=days)
         self._send_files()
+        site.check_complete()
 
     @exclusive
     def _send_files(self) -> None:
@@ -205,7 +210,6 @@ class Operations:
         if unconfirmed:
             self._start_ended(self.nodes)
             self._restart_or_start(sorted(unconfirmed))
-        site.check_complete()
 
     # ---- machines ----
 

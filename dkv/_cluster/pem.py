@@ -51,6 +51,12 @@ def is_newer(text: str, other: str) -> bool:
     return any(one.begins > latest for one in certificates(text))
 
 
+def has_issuer(bundle: str, chain: str) -> bool:
+    """Whether `bundle` has the issuer of a certificate in `chain`. Compares only their names."""
+    subjects = {one.subject for one in certificates(bundle)}
+    return any(one.issuer in subjects for one in certificates(chain))
+
+
 def owner_of(key: Path, bundle: str) -> Certificate | None:
     """The certificate in `bundle` that belongs to the private key in this file."""
     import ssl

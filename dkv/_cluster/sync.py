@@ -29,11 +29,13 @@ from dkv._cluster.parallel import each
 from dkv._cluster.remote import Remote
 from dkv._cluster.service import BACKUP_RECORD
 from dkv._cluster.setup import CHANGEABLE
+from dkv._warn import warn
 from dkv.errors import InputOutputError, LockedError, PreconditionError, UnavailableError
 
 LOCK_S = 30.0  # how long a command waits for that of another operator
 RELOAD_S = 1.1  # a node looks at its certificates at most once a second
 _OF_ONE_NODE = ("listen/grpc", "listen/plain")
+_BACKUP_FIELDS = {"url": str, "options": dict, "variables": dict, "nodes": list, "files": dict}
 
 
 class Sync:
@@ -180,6 +182,7 @@ class Sync:
             if verdict == "edited" and takes_edits:
                 if not pem.certificates(copy):
                     raise self._damaged(authority.BUNDLE)
+                self._check_issuers(copy)
                 self.ledger.change({"authority": copy})
                 self.copies.store(authority.BUNDLE, authority.own_first(self._directory, copy))
             elif verdict == "cached" and bundle:
@@ -187,11 +190,38 @@ class Sync:
         if self.copies.compare(BACKUP_RECORD, self._backup_text()) == "edited":
             if not takes_edits:
                 return
-            try:
-                self.ledger.change({"backup": json.loads(self.copies.read(BACKUP_RECORD))})
-            except ValueError:
-                raise self._damaged(BACKUP_RECORD) from None
+            self.ledger.change({"backup": self._edited_backup()})
+        if self.ledger.lacks("backup") and (file := self._directory / BACKUP_RECORD).exists():
+            old = file.replace(f"{file}.old")
+            warn(
+                f"no machine has the backup service, so its settings have moved to {old}. To start "
+                f"it again, rename that file to {file.name}, and run `dkv deploy {self._directory}`"
+            )
         self.copies.store(BACKUP_RECORD, self._backup_text())
+
+    def _check_issuers(self, bundle: str) -> None:
+        """Only a directory that has fetched the CAs can replace them and the certificates too."""
+        ids = ledger.group(self.ledger.values(), "nodes")
+        chains = {id: self.copies.read(f"tls/{id}.pem") for id in ids}
+        was_fetched = authority.BUNDLE in self.copies.hashes
+        for one, found in self.installed.items():
+            name = f"certs/{one.id}.pem"
+            chains[one.id] = self._chosen(one, name) if was_fetched else found.files.get(name, "")
+        trusted = [id for id in chains if pem.has_issuer(self.ledger.get("authority"), chains[id])]
+        if rejected := [id for id in trusted if not pem.has_issuer(bundle, chains[id])]:
+            raise PreconditionError(
+                f"{self._directory / authority.BUNDLE} lacks the CA that issued the certificates "
+                f"of {', '.join(rejected)}: add that CA, or move the file away to get a new copy",
+                nodes=rejected,
+            )
+
+    def _edited_backup(self) -> object:
+        with contextlib.suppress(ValueError, TypeError):
+            backup = json.loads(self.copies.read(BACKUP_RECORD))
+            fields = {"nodes": [], "files": {}, **backup}
+            if {name: type(value) for name, value in fields.items()} == _BACKUP_FIELDS:
+                return backup
+        raise self._damaged(BACKUP_RECORD)
 
     def _backup_text(self) -> str:
         backup = self.ledger.get("backup")
@@ -213,7 +243,9 @@ class Sync:
         here, original = _own_files(process)[there], self.seen[process].files.get(there, "")
         verdict = self.copies.compare(here, original)
         if verdict == "conflict" and there != CONFIGURATION:
-            return "edited" if pem.is_newer(self.copies.read(here), original) else "cached"
+            copy = self.copies.read(here)
+            is_trusted = pem.has_issuer(self.copies.read(authority.BUNDLE), copy)
+            return "edited" if is_trusted and pem.is_newer(copy, original) else "cached"
         return verdict
 
     def _chosen(self, process: Remote, there: str) -> str:
@@ -241,8 +273,8 @@ class Sync:
             if verdict == "conflict":
                 raise PreconditionError(
                     f"{process.path(there)} was edited, and {self._directory / here} has changed "
-                    "too: move that copy away, fetch the current one with `dkv attach "
-                    f"{self._directory}`, and make your edit again",
+                    "too: move that copy away, fetch the current one with `dkv machine list "
+                    f"--directory {self._directory}`, and make your edit again",
                     nodes=(process.id,),
                 )
         self.configuration(process)

@@ -134,6 +134,7 @@ def deploy_command(
         click.echo(f"For dkv's Python client:            {application_url(cluster)}")
         if cluster.tls:
             click.echo(f"{'':36}with a user's login, or with tls={str(cluster.tls)!r}")
+        site.check_complete()
 
 
 def _phase(directory: str) -> str:

@@ -69,6 +69,7 @@ def add(machine: str, zone: str, moves: bool) -> None:
             cluster._start_ended(members)
             cluster._send_files()
             cluster._update_backup()
+            site.check_complete()
         else:
             cluster.add(machine=machine, zone=zone, regroup=_regroups_for_free(cluster))
         print_nodes(cluster)

@@ -30,6 +30,7 @@ def restart_command(check: bool, node: str | None, connect: str | None, timeout:
             cluster._restart_or_start(nodes)
             if node is None:
                 cluster._machines().check_running()
+                cluster._site.check_complete()
         click.echo(f"restarted {', '.join(nodes)}")
         return
     if not check or node is None:

@@ -140,6 +140,7 @@ def up(
             cluster.upgrade()
         print_machines(cluster, stays=directory is not None, upgraded=upgrade)
         cluster._machines().check_running("paused", *["ended"] * (named is None))
+        cluster._site.check_complete()
         if directory is None:
             with contextlib.suppress(KeyboardInterrupt):
                 while True:

@@ -1,6 +1,7 @@
 """The parts of a deployment's shared state that need no machines."""
 
 import itertools
+import json
 import os
 
 import pytest
@@ -9,6 +10,9 @@ import dkv
 from dkv._cluster import authority, backup_service, edits, ledger, legacy, node_files
 from dkv._cluster.copies import Copies
 from dkv._cluster.ledger import Ledger
+from dkv._cluster.machines import Machines, Wish
+from dkv._cluster.setup import Setup
+from dkv._cluster.sync import Sync
 
 
 def test_copies_merge_to_the_same_state_in_any_order(monkeypatch):
@@ -91,5 +95,41 @@ def test_the_backup_of_0_5_0_is_read_from_its_service():
     machine, stale = node_files.Snapshot(files, "", True, True), {"url": "/old", "nodes": ["n2"]}
     assert backup_service.Backup(**legacy.backup_on({"n2": machine}, stale)) == backup
     assert legacy.backup_on({}, stale) == stale  # its machine is down
+    files[node_files.BACKUP_UNIT] = "ExecStart=/bin/dkv backup run /by/hand --keep 7d\n"
+    assert legacy.backup_on({"n2": machine}, None) is None
     files.clear()
     assert legacy.backup_on({"n2": machine}, stale) is None
+
+
+def test_a_backup_without_a_service_is_set_aside_and_can_come_back(tmp_path):
+    backup = {"url": "/archive", "options": {}, "variables": {}, "nodes": []}
+    (file := tmp_path / "backup.json").write_text(json.dumps(backup))
+    sync = Sync(tmp_path, {"ledger": {"backup": [0, backup]}})
+    with pytest.warns(RuntimeWarning, match="backup.json.old"):
+        sync.pull(list, locks=False)
+    (tmp_path / "backup.json.old").rename(file)
+    sync.pull(list, locks=True)
+    assert sync.ledger.get("backup") == backup
+
+
+@pytest.mark.parametrize("text", ["{", "[1]", '{"url": "/a", "option": {}, "variables": {}}'])
+def test_a_mistake_in_the_backups_file_does_not_spread(tmp_path, text):
+    sync = Sync(tmp_path, {})
+    sync.pull(list, locks=True)
+    (tmp_path / "backup.json").write_text(text)
+    with pytest.raises(dkv.PreconditionError, match="is damaged"):
+        sync.pull(list, locks=True)
+    assert not sync.ledger.values()
+
+
+def test_a_copy_keeps_unreadable_users_only_if_the_other_nodes_have_them():
+    copy, current = "users:\n  web: {}\n  removed: {}\n", 'users: {"web": {}}\n'
+    for other in (copy, current):
+        assert edits.with_settings(copy, {"users": {"web": {}}}, [other]).startswith(other)
+
+
+def test_a_grown_directory_without_an_epoch_rejects_the_first_ring():
+    site = Machines(Setup(), Wish(None, 3, None, 0, None), "stay")
+    site.was_changed, smaller = True, dkv.Ring(["n1", "n2"], 2)
+    assert not site.learn(smaller, 1)
+    assert site.learn(smaller, 2)

@@ -6,6 +6,7 @@ import re
 import shutil
 import subprocess
 import sys
+import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -67,6 +68,49 @@ def test_two_attached_programs_take_turns_and_keep_each_others_changes(alice, mo
         assert list(second.users) == ["new"]
         assert second.status()["n1"]
     assert re.fullmatch("new: .*\n", run(f"user list --directory {alice}"))
+
+
+@pytest.mark.release
+def test_a_bundle_without_the_nodes_authority_is_refused(alice):
+    (certs,) = Path("db1").rglob("certs")
+    before = {file: file.read_text() for file in certs.iterdir()}
+    time.sleep(1)  # certificates count whole seconds
+    dkv.tls.issue("bob/tls", {"n1": ["db1"]})
+    shutil.copy("bob/tls/authority.pem", alice / "tls")
+    for directory in (alice, Path("bob")):
+        assert "lacks the CA" in run(f"attach {directory} db1", 5)
+        (directory / "tls/authority.pem").unlink()
+    assert "don't trust its CA" in run("attach bob db1", 5)
+    assert before == {file: file.read_text() for file in certs.iterdir()}
+
+
+@pytest.mark.release
+def test_an_unreadable_file_reveals_no_other(alice):
+    (file,) = Path("db1").rglob("dkv.yaml")
+    (file.parent / "backup/environment/folder").mkdir(parents=True)
+    said = run(f"restart --directory {alice}", 5)
+    assert re.search("cannot read db1:.*/backup/environment", said) and "BEGIN" not in said
+
+
+@pytest.mark.release
+def test_data_that_was_moved_by_hand_is_not_lost(alice):
+    run(f"put greeting hello --timeout 60 --directory {alice}")
+    run(f"down --directory {alice}")
+    (file,) = Path("db1").rglob("dkv.yaml")
+    file.with_name("data").rename(file.with_name("moved"))
+    file.write_text(re.sub("(?m)^data:.*", "data: moved", file.read_text()))
+    run(f"deploy {alice}")
+    assert run(f"get greeting --timeout 60 --directory {alice}").strip() == "hello"
+
+
+@pytest.mark.release
+def test_an_unknown_member_is_reported_after_the_work(alice, monkeypatch):
+    updates = []
+    monkeypatch.setattr("dkv._cluster.machines.Machines.others", lambda _: ["n9"])
+    monkeypatch.setattr(backup_service.BackupService, "update", lambda *_, **__: updates.append(1))
+    for line in ("deploy", "up --upgrade --directory"):
+        assert "also has n9" in run(f"{line} {alice}", 4)
+    assert len(updates) == 2
 
 
 @pytest.mark.slow
@@ -151,6 +195,8 @@ def test_a_stale_copy_keeps_members_settings_certificates_and_versions(network):
     assert "Downgraded n2, n3" in said and "Upgraded" not in said
 
     assert "dkv attach" in run("deploy ancient", 5)
+    for line in ("down", "down --delete"):
+        assert "dkv attach" in run(f"{line} --directory ancient", 5)
     assert "--switch-ca" not in run("attach ancient db3")
     assert run("get greeting --directory ancient").strip() == "hello"
     assert not (network.servers["db1"].etc / "dkv").exists()
