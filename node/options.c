@@ -89,7 +89,7 @@ static const char help[] =
     "                             # {certificate: FILE, key: FILE, authority: FILE}\n"
     "  users:                     # with `tls`: who may read and write keys with which beginnings\n"
     "    web: {read: [\"app:\"], write: [\"app:\"], admin: false, scripts: false, databases: [0]}\n"
-    "                             # and password, from `dkv password`\n"
+    "                             # and password, from `dkv password`, or password_file\n"
     "  listen: 0.0.0.0            # what both ports bind, instead of the node's addresses; or\n"
     "                             # {grpc: 0.0.0.0:7001, plain: 0.0.0.0:8001}, which also takes\n"
     "                             # plain_write, plain_masters, and these, with their defaults:\n"
