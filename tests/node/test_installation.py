@@ -134,7 +134,8 @@ def test_the_image_installs_the_wheel_of_its_processor_and_no_grpc(tmp_path):
     (copy,) = (rest for word, rest in steps if word == "COPY" and not rest.startswith("--from"))
     source, target = copy.split()
     commands = " ".join(rest for word, rest in steps if word == "RUN")
-    (installed,) = re.findall(r'pip install --no-cache-dir "\$\(ls (.*?\.whl)\)\[redis]"', commands)
+    install = r'pip install --no-cache-dir "\$\(ls (.*?\.whl)\)\[backup,redis]"'
+    (installed,) = re.findall(install, commands)
     (tmp_path / "dist").mkdir()
     for tags, processor in itertools.product(("cp310-cp310", "cp311-abi3"), ("x86_64", "aarch64")):
         (tmp_path / f"dist/dkv-1.0-{tags}-manylinux_2_28_{processor}.whl").touch()
