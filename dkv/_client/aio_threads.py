@@ -4,7 +4,7 @@ import asyncio
 import contextlib
 import itertools
 from collections.abc import AsyncIterator, Callable, Generator, Iterator
-from concurrent.futures import ThreadPoolExecutor
+from concurrent import futures  # its thread pool cannot load after the main thread has ended
 from typing import Any, TypeVar
 
 from dkv._client.encoding import VALUE_MAX
@@ -17,7 +17,7 @@ PAGE = 1000
 
 async def in_thread(function: Callable[[], Result]) -> Result:
     """With `asyncio.to_thread`, a call would wait behind others, however short its timeout is."""
-    executor = ThreadPoolExecutor(1, "dkv")
+    executor = futures.ThreadPoolExecutor(1, "dkv")
     try:
         return await asyncio.get_running_loop().run_in_executor(executor, function)
     finally:

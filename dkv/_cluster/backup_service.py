@@ -20,7 +20,6 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dkv._admin import backup_watch
-from dkv._backup import targets
 from dkv._cluster import pem, programs, wheels
 from dkv._cluster.machines import Machines
 from dkv._cluster.remote import Remote
@@ -174,6 +173,8 @@ def wanted(
     url: str, keep: str | None, encrypt_to: Sequence[str], caches: bool | None = None
 ) -> Backup:
     """Checks the URL, and takes the credentials for S3 from the environment."""
+    from dkv._backup import targets  # cannot be imported after the main thread has ended
+
     place, variables, files = targets.parse(url), {}, {}
     if isinstance(place, Path):
         url = os.path.normpath(place)

@@ -118,6 +118,18 @@ def test_sigterm_ends_a_program_that(name: str, temporary: Path) -> None:
     wait_until(lambda: not any(map(is_running, pids)), f"all of {pids} ended")
 
 
+def test_a_thread_can_begin_to_use_dkv_after_the_main_thread_has_ended(temporary: Path) -> None:
+    code = """
+def work():
+    threading.main_thread().join()
+    with dkv.Cluster(1) as c, c.client() as client:
+        client.put("key", b"value")
+        print(client.get("key"))
+threading.Thread(target=work).start()
+"""
+    assert start(code, temporary).communicate(timeout=60) == ("b'value'\n", "")
+
+
 def test_sighup_ends_a_program(temporary: Path) -> None:
     process = start(PROGRAMS["sleeps"], temporary)
     assert process.stdout and process.stdout.readline()
