@@ -48,6 +48,12 @@ class Retention:
             self._first_ms[chain.number] = head.history.first_ms if head else 0
         return self._first_ms[chain.number]
 
+    def _overlaps(self, chain: Chain, successor: Chain) -> bool:
+        """Whether `chain` got a moment while another process began `successor`. That moment lies
+        in the successor's time range, so both chains must be deleted together."""
+        head = chain.last_head()
+        return head is not None and head.history.latest_ms > self._first_moment(successor)
+
     def _is_whole(self, chain: Chain, progress: Progress) -> bool:
         with self._inspector.watching(chain):
             self._inspector.inspect(chain, progress)
@@ -78,6 +84,8 @@ class Retention:
         while len(chains) > 1:
             successor = chains.pop()
             if successor.number in self._damaged or not self._is_old(self._first_moment(successor)):
+                continue
+            if self._overlaps(chains[-1], successor):
                 continue
             del self._first_ms[successor.number]  # its lists may have vanished since
             if self._is_whole(successor, progress) and self._is_old(self._first_moment(successor)):

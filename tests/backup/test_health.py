@@ -208,6 +208,10 @@ def test_a_moment_that_overlaps_the_next_chain_is_not_lost(client, url, monkeypa
     assert strings(url) == strings(url, at=later) == {b"k": b"later"}
     save(client, url, keep=1000)
     assert (chains(url), backup.status(url).damaged_since) == ([1, 2], None)
+    save(client, url, keep=0.001)
+    assert chains(url) == [1, 2, 3] and strings(url, at=later) == {b"k": b"later"}
+    save(client, url)
+    assert chains(url) == [3, 4]
 
 
 @slow
