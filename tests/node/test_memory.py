@@ -205,14 +205,15 @@ def test_stalled_uploads_make_room_for_others():
         for connection in stalled:
             connection.sendall(head + rest[:100_000])
 
-        def has_made_room() -> bool:
+        def find_closed() -> list[socket.socket]:
             good.sendall(head + rest)
             assert lines.readline() == b"+OK\r\n"
-            return bool(select.select(stalled[:1], [], [], 0.2)[0])
+            return select.select(stalled, [], [], 0.2)[0]
 
-        wait_until(has_made_room, "the stalled uploads stay")
-        with contextlib.suppress(ConnectionResetError):
-            assert stalled[0].recv(1) == b""
+        # The node stops closing once it has room, and it reads its sockets in no fixed order.
+        for connection in wait_until(find_closed, "the stalled uploads stay"):
+            with contextlib.suppress(ConnectionResetError):
+                assert connection.recv(1) == b""
         idle.sendall(b"PING\r\n")
         assert idle_lines.readline() == b"+PONG\r\n"
         assert "send or read large values too slowly" in cluster.logs("n1")
