@@ -77,6 +77,7 @@ def test_a_flush_is_undone_in_place_and_in_a_new_cluster(url, tmp_path):
             live_through_faults(cluster, url, queue)
         with process(cluster, url, "--every", "200ms") as running:
             with repeating(lambda: transfer(r)), Queue("Celery", tmp_path / "b", address) as queue:
+                next_moment(url)  # or the stopped worker's keys would count as part of the fall
                 queue.add(100)
                 queue.wait_added()
                 at = next_moment(url)
