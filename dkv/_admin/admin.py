@@ -13,9 +13,10 @@ from typing import TYPE_CHECKING, Any
 
 from dkv._admin.losses import declare_lost
 from dkv._admin.spans import Range, Span, span_of
+from dkv._client.all_keys import AllKeys
 from dkv._client.calls import key_bytes
-from dkv._client.keys import Keys
 from dkv._client.listing import Form
+from dkv._client.many_keys import ManyKeys
 from dkv._teams import teams_of
 from dkv._timeout import Seconds, milliseconds
 from dkv._views.report import Rows
@@ -90,7 +91,7 @@ class ClusterMap:
         return alive or tuple(node for node in self.nodes if node not in self.lost)
 
 
-class Admin(Keys):
+class Admin(ManyKeys, AllKeys):
     """A base class of `dkv.Client`, which sets the attributes."""
 
     _known: ClusterMap | None

@@ -1,50 +1,25 @@
 """The calls of `dkv.Client` that read and write keys.
 
-Those about the cluster are in dkv/_admin/admin.py.
+Bulk calls are in many_keys.py, listings in all_keys.py, and those about the cluster in
+dkv/_admin/admin.py.
 """
 
-import contextlib
-import struct
-from collections.abc import Callable, Coroutine, Generator, Iterable, Iterator
+from collections.abc import Callable, Coroutine, Iterable
 from typing import Any, Literal, TypeVar, overload
 
 from dkv import _net, transactions
 from dkv._client import conditional, large, long_strings
-from dkv._client import patterns as _patterns
 from dkv._client import requests as _requests
 from dkv._client.calls import (
-    DELETE_NAME,
-    GET_NAME,
-    PUT_NAME,
     Default,
-    Items,
     Level,
     Missing,
-    Ttls,
-    as_list,
     awaits_all,
-    bulk_results,
-    check_errors,
-    key_bytes,
-    keys_and_values,
     level_or,
     no_such_key,
-    ttls_milliseconds,
 )
 from dkv._client.drivers import BLOCKING, complete
 from dkv._client.encoding import is_about_long
-from dkv._client.listing import (
-    START,
-    Form,
-    LivePages,
-    Page,
-    Pages,
-    Place,
-    matching,
-    place_after,
-    with_hint,
-    with_long_values,
-)
 from dkv._client.memoize import Decorator, Memoizer
 from dkv._client.port import Port
 from dkv._client.server import Scripts
@@ -58,15 +33,12 @@ from dkv.errors import (
     Error,
     InvalidArgumentError,
     NotFoundError,
-    PreconditionError,
-    ProtocolError,
-    UnavailableError,
     WrongTypeError,
 )
 from dkv.events import EventClass, Events, _disable, _enable
 from dkv.mappings import TypedMapping
 from dkv.pipelines import Pipeline
-from dkv.results import GetResult, NodeStatus, PutResult
+from dkv.results import GetResult, PutResult
 from dkv.ring import Key, Ring
 from dkv.updates import (
     DELETE,
@@ -86,9 +58,6 @@ from dkv.watches import Watch, _decoder
 
 Result = TypeVar("Result")
 
-STATUS_MS = 500
-"""How long a listing waits to learn why a node has failed."""
-
 
 class Keys(Collections):
     """A base class of `dkv.Client`, which sets the attributes."""
@@ -103,7 +72,6 @@ class Keys(Collections):
     _channels: _Channels
     _port: Port
     _scripts: Scripts
-    _failed_to_list: dict[str, float]
 
     @property
     def database(self) -> int:
@@ -170,12 +138,6 @@ class Keys(Collections):
             return self._as_large(
                 long_strings.get, error, key, default, level_or(read, self._read), timeout
             )
-
-    def _get_short(
-        self, keys: list[Key], read: Level | None = None, timeout: Seconds | None = None
-    ) -> list[Any]:
-        """Like `get_many` with `errors="return"`, but a long value is an error too."""
-        return self._native.get_many(keys, level_or(read, self._read), self._ms(timeout))
 
     def get_versioned(
         self, key: Key, *, read: Level | None = None, timeout: Seconds | None = None
@@ -693,263 +655,3 @@ class Keys(Collections):
         The results' keys begin with `memoize:NAME:`. Change `name` when the function changes.
         """
         return Memoizer(self, BLOCKING, ttl, codec, name, key)
-
-    # ---- many keys ----
-    # Each key is a separate operation. Its timeout begins when it is sent. One or two thousand
-    # operations are in flight at once; each node gets them in batches. Nothing is atomic across
-    # keys, and operations of one call on the same key may be applied in any order.
-
-    @overload
-    def get_many(
-        self,
-        keys: Iterable[Key],
-        *,
-        read: Level | None = ...,
-        timeout: Seconds | None = ...,
-        errors: Literal["raise"] = ...,
-    ) -> list[bytes | None]: ...
-    @overload
-    def get_many(
-        self,
-        keys: Iterable[Key],
-        *,
-        read: Level | None = ...,
-        timeout: Seconds | None = ...,
-        errors: Literal["return"],
-    ) -> list[bytes | Error | None]: ...
-    def get_many(
-        self,
-        keys: Iterable[Key],
-        *,
-        read: Level | None = None,
-        timeout: Seconds | None = None,
-        errors: Literal["raise", "return"] = "raise",
-    ) -> list[bytes | None] | list[bytes | Error | None]:
-        """The values of `keys`, in the same order. None for a key that does not exist.
-
-        If some keys cannot be read, this raises the error of the first one; its `failures` maps
-        each of these keys to its error. With `errors="return"`, the list contains the errors
-        instead. A collection is a `WrongTypeError`.
-
-        >>> put = client.put("size", b"small")
-        >>> client.get_many(["size", "weight"])
-        [b'small', None]
-        >>> client.get_many(["size", ""], errors="return")
-        [b'small', InvalidArgumentError(...)]
-        """
-        check_errors(errors)
-        listed = as_list(keys, "keys")
-        results, level = self._get_short(listed, read, timeout), level_or(read, self._read)
-        complete(long_strings.complete_many(self, results, listed, level, timeout))
-        return bulk_results(GET_NAME, listed, results, errors)
-
-    @overload
-    def put_many(
-        self,
-        items: Items,
-        *,
-        ttl: Ttls = ...,
-        write: Level | None = ...,
-        timeout: Seconds | None = ...,
-        errors: Literal["raise"] = ...,
-    ) -> list[PutResult]: ...
-    @overload
-    def put_many(
-        self,
-        items: Items,
-        *,
-        ttl: Ttls = ...,
-        write: Level | None = ...,
-        timeout: Seconds | None = ...,
-        errors: Literal["return"],
-    ) -> list[PutResult | Error]: ...
-    def put_many(
-        self,
-        items: Items,
-        *,
-        ttl: Ttls = None,
-        write: Level | None = None,
-        timeout: Seconds | None = None,
-        errors: Literal["raise", "return"] = "raise",
-    ) -> list[PutResult] | list[PutResult | Error]:
-        """Stores many values: a mapping, a pandas Series, or pairs of key and value.
-
-        Returns a result for each. If an item is not a pair, or has a wrong type, nothing is
-        written. `ttl` is one time for all keys, a mapping from some keys to theirs, or a list with
-        one for each item.
-        The puts run at the same time, so a key that occurs twice may keep either value.
-
-        If some puts fail, the others are still carried out. Then this raises the first error whose
-        outcome is unknown, or else the first error; its `failures` maps each key that failed to its
-        error. With `errors="return"`, the list contains the errors instead.
-
-        >>> results = client.put_many({f"key {i}": b"value" for i in range(10_000)})
-        >>> results[0].version
-        Version(hlc=..., origin=...)
-        """
-        check_errors(errors)
-        listed, values = keys_and_values(items)
-        level, ttls_ms = level_or(write, self._write), ttls_milliseconds(ttl, listed)
-        results = self._native.put_many(listed, values, level, self._ms(timeout), ttls_ms)
-        complete(long_strings.complete_many(self, results, listed, level, timeout, values, ttls_ms))
-        return bulk_results(PUT_NAME, listed, results, errors)
-
-    @overload
-    def delete_many(
-        self,
-        keys: Iterable[Key],
-        *,
-        write: Level | None = ...,
-        timeout: Seconds | None = ...,
-        errors: Literal["raise"] = ...,
-    ) -> list[PutResult]: ...
-    @overload
-    def delete_many(
-        self,
-        keys: Iterable[Key],
-        *,
-        write: Level | None = ...,
-        timeout: Seconds | None = ...,
-        errors: Literal["return"],
-    ) -> list[PutResult | Error]: ...
-    def delete_many(
-        self,
-        keys: Iterable[Key],
-        *,
-        write: Level | None = None,
-        timeout: Seconds | None = None,
-        errors: Literal["raise", "return"] = "raise",
-    ) -> list[PutResult] | list[PutResult | Error]:
-        """Deletes many keys. Results and errors are like those of `put_many`."""
-        check_errors(errors)
-        listed = as_list(keys, "keys")
-        results = self._native.delete_many(listed, level_or(write, self._write), self._ms(timeout))
-        return bulk_results(DELETE_NAME, listed, results, errors)
-
-    # ---- all keys ----
-
-    def keys(
-        self,
-        prefix: Key = b"",
-        *,
-        match: Key | None = None,
-        after: Key | None = None,
-        timeout: Seconds | None = None,
-    ) -> Iterator[bytes]:
-        """All keys, or those that begin with `prefix`, in the order of their positions on the ring.
-
-        A key that exists from the beginning to the end of the listing appears exactly once. One
-        that is written or deleted meanwhile may appear or not. As with `read="one"`, one replica
-        lists each key, but not one that is full or catching up while another is current. If nodes
-        fail, other replicas continue. The client keeps a few pages of 2,000 keys in memory.
-
-        To continue an interrupted listing, pass the last key that it returned as `after`. This key
-        need not exist any more. `timeout` limits the wait for each replica.
-
-        `match` is a pattern for the whole key, as in Redis: * stands for any bytes, ? for one byte,
-        [a-c] for one of these, and a backslash escapes the next byte. A prefix is no pattern, and
-        gives a warning if it ends in `*` and finds nothing.
-
-        Every key with the prefix, or with the fixed beginning of the pattern, costs the cluster a
-        read. Without either, all keys do.
-
-        >>> results = client.put_many({"fruit:apple": "red", "fruit:pear": "green", "tree": "oak"})
-        >>> sorted(client.keys("fruit:"))
-        [b'fruit:apple', b'fruit:pear']
-        >>> list(client.keys(match="*:p?ar"))
-        [b'fruit:pear']
-        """
-        return self._chosen(Form.KEYS, prefix, match, after, timeout)
-
-    def scan(
-        self,
-        prefix: Key = b"",
-        *,
-        match: Key | None = None,
-        after: Key | None = None,
-        timeout: Seconds | None = None,
-    ) -> Iterator[tuple[bytes, bytes]]:
-        """Like `keys`, but returns pairs of key and value, and leaves out collections.
-
-        A page has about 1 MiB.
-
-        >>> dict(client.scan("tree"))
-        {b'tree': b'oak'}
-        """
-        return self._chosen(Form.PAIRS, prefix, match, after, timeout)
-
-    def _chosen(
-        self, form: Form, prefix: Key, match: Key | None, after: Key | None, timeout: Seconds | None
-    ) -> Iterator[Any]:
-        given = key_bytes(prefix)
-        if match is None:
-            items = self._listed(form, given, after, timeout)
-            return with_hint(items, given) if given.endswith(b"*") and after is None else items
-        implied, matches = _patterns.compile(key_bytes(match))
-        longer = implied if implied.startswith(given) else given
-        return self._listed(form, longer, after, timeout, matches)
-
-    def _listed(
-        self,
-        form: Form,
-        prefix: bytes,
-        after: Key | None = None,
-        timeout: Seconds | None = None,
-        matches: Callable[[bytes], bool] | None = None,
-    ) -> Generator[Any, None, None]:
-        start = START if after is None else place_after(key_bytes(after), self._database)
-        items = self._pages(form, prefix, timeout).items(start)
-        items = matching(items, form, matches) if matches else items
-        if form is not Form.PAIRS:
-            return items
-        return with_long_values(items, lambda key: self.get(key, None, timeout=timeout))
-
-    def _check_databases(self, node: str) -> None:
-        """Version 0.1.0 gives no reason when it refuses to list another database than 0."""
-        (status,) = self._native.status((node,), STATUS_MS)
-        if isinstance(status, dict) and "feature_level" not in NodeStatus._of(status):
-            raise PreconditionError(
-                f"{node} is too old for databases other than 0: upgrade all nodes, and run "
-                "`dkv upgrade finish`",
-                nodes=[node],
-            )
-
-    def _pages(
-        self,
-        form: Form,
-        prefix: Key = b"",
-        timeout: Seconds | None = None,
-        database: int | None = None,
-    ) -> Pages:
-        text = key_bytes(prefix)
-        timeout_ms = self._ms(timeout)
-
-        def fetch(node: str, place: Place, with_gaps: bool, if_current: bool) -> Page:
-            try:
-                found = self._native.list_keys(
-                    node, *place, text, form.native, timeout_ms, database, with_gaps, if_current
-                )
-            except (UnavailableError, ProtocolError):
-                if self._database if database is None else database:
-                    self._check_databases(node)
-                raise
-            except (PreconditionError, NotFoundError) as error:  # the keys have moved
-                if error.reason == "FEATURE_LEVEL":  # or the cluster has no databases yet
-                    raise
-                with contextlib.suppress(NotFoundError):  # the node has left the cluster
-                    self._native.update(node, timeout_ms)
-                raise UnavailableError(str(error)) from None
-            items, token, tag, last, packed = found
-            if form is Form.SIZES and items and not items[0][2]:
-                raise PreconditionError(f"{node} is too old for sizes: upgrade it", nodes=[node])
-            gaps = list(struct.iter_unpack("QQ", packed))
-            return Page(items, None if last else Place(token, tag), gaps)
-
-        return LivePages(
-            fetch,
-            lambda token: self.ring.list_at(token),
-            timeout_ms / 1000,
-            self._failed_to_list,
-            form,
-            self._database if database is None else database,
-        )
