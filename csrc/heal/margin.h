@@ -2,7 +2,8 @@
  * fail. So a new replica stops fetching where only a *margin* of its disk or index is left, and the
  * change waits. Clients' writes, and repairs of the keys that the node had before, may use it.
  *
- * 1. The margin is 5 % of the limit at which writes are refused.
+ * 1. The margin is 5 % of the limit at which writes are refused. Of a disk, only the part counts
+ *    that this node can use: its log and the free space.
  * 2. While a member is lost, its copies are urgent, so the margin is 1 %. A new node then has none,
  *    so that it can replace a node of the same size that was nearly full.
  * 3. A cancelled change has none either: it is the way out, and the keys have been there before.

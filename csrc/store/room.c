@@ -67,11 +67,18 @@ bool dkv_store_is_almost_full(const dkv_store *store) {
 
 /* ---- moves.h ---- */
 
+/* How long the log can get. The files of other programs say nothing about what clients need. */
+static uint64_t margin_base(const dkv_store *store) {
+    uint64_t limit = dkv_space_limit(&store->space);
+    if (!limit) return 0;
+    uint64_t base = store->segments.log_bytes + (limit - store->space.used_bytes);
+    return base < DKV_MARGIN_BASE_MAX ? base : DKV_MARGIN_BASE_MAX;
+}
+
 int dkv_store_check_margin(dkv_store *store, size_t record_bytes, unsigned percent) {
-    uint64_t index_max = store->index_max_bytes, base = dkv_space_limit(&store->space);
+    uint64_t index_max = store->index_max_bytes, base = margin_base(store);
     if (index_max && dkv_store_index_used_bytes(store) >= index_max - index_max / 100 * percent)
         return DKV_ERR_NO_MEMORY;
-    if (base > DKV_MARGIN_BASE_MAX) base = DKV_MARGIN_BASE_MAX;
     uint64_t end = store->append.appended + record_bytes + store->append.prealloc_bytes;
     if (!dkv_space_is_low(&store->space, end + base / 100 * percent, DKV_SPACE_NEW_VALUE))
         return DKV_OK;

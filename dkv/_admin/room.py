@@ -48,6 +48,9 @@ class Use:
     limit: int | None
     """At which the node refuses writes. None if it is unknown, as for a new node."""
 
+    own: int = 0
+    """The part of `peak` that this node's keys take."""
+
 
 Uses = Mapping[str, Mapping[str, Use]]
 """By "disk" or "index", and then by node."""
@@ -115,7 +118,7 @@ def _use(answer: "NodeStatus | None", part: str, sizes: Sequence[float]) -> Use:
         dead = answer.log_bytes - answer.live_bytes if part == "disk" else 0
         now = max(0, answer[f"{part}_used_bytes"] - dead)
     gained = round(peak - before)
-    return Use(max(0, round(now + after - before)), round(now) + gained, gained, limit)
+    return Use(max(0, round(now + after - before)), round(now) + gained, gained, limit, round(peak))
 
 
 def _sharing_a_disk(ring: Ring, answers: Mapping[str, "NodeStatus"]) -> Iterator[list[str]]:
@@ -147,12 +150,12 @@ def reserve(segment: int | None = None) -> int:
     return (segment or SEGMENT_BYTES) * 9 // 2
 
 
-def _most(part: str, limit: int, is_urgent: bool) -> float:
-    """The use at which a move waits."""
+def _most(part: str, limit: int, others: int, is_urgent: bool) -> float:
+    """The use at which a move waits. `others`: the bytes on a disk that are not this node's."""
     margin = URGENT_MARGIN if is_urgent else MARGIN
     if part == "index":
         return limit * (1 - margin)
-    return limit - margin * min(limit, MARGIN_BASE_MAX) - STEP_BYTES
+    return limit - margin * min(max(0, limit - others), MARGIN_BASE_MAX) - STEP_BYTES
 
 
 def _too_small(uses: Uses, part: str, is_urgent: bool) -> dict[str, str]:
@@ -161,7 +164,7 @@ def _too_small(uses: Uses, part: str, is_urgent: bool) -> dict[str, str]:
         node: f"{node} ({display.size(math.ceil(missing))} too little)"
         for node, use in uses[part].items()
         if use.limit is not None and use.gained
-        if (missing := use.peak - _most(part, use.limit, is_urgent)) > 0
+        if (missing := use.peak - _most(part, use.limit, use.peak - use.own, is_urgent)) > 0
     }
 
 
@@ -202,8 +205,8 @@ def warnings(uses: Uses, is_urgent: bool) -> Iterator[str]:
 
 def is_exhausted(answer: "NodeStatus", part: str, is_urgent: bool) -> bool:
     """Whether the node has reached the margin at which moves wait."""
-    limit = _limit(answer, part)
-    return bool(limit and answer[f"{part}_used_bytes"] >= _most(part, limit, is_urgent))
+    limit, used = _limit(answer, part), answer.get(f"{part}_used_bytes", 0)
+    return bool(limit and used >= _most(part, limit, used - answer.log_bytes, is_urgent))
 
 
 # ---- showing ----

@@ -1,6 +1,7 @@
 """Plans know how much room a change needs, and moves leave some for clients."""
 
 import contextlib
+import os
 import re
 
 import pytest
@@ -53,6 +54,19 @@ def test_a_forced_change_waits_while_clients_write(tmp_path):
         assert "free some space, or run `dkv cancel`" in str(client.change())
         client.put_many(SESSIONS)
         assert command(cluster, "cancel")[0] == 0
+
+
+@pytest.mark.slow
+def test_a_small_move_fits_on_a_disk_that_other_programs_have_nearly_filled(tmp_path):
+    with small_disks.mounted(tmp_path / "disk", 400) as disk:
+        with (disk / "other").open("wb") as file:
+            os.posix_fallocate(file.fileno(), 0, 368 << 20)
+        with filled(disk / "cluster", 1, 0, 20) as (cluster, client):
+            status = client.status()["n1"]
+            assert status.disk_used_bytes > 0.95 * status.disk_limit_bytes
+            cluster.remove(cluster.add())
+            assert len(list(client.keys())) == 20
+            client.put_many(SESSIONS)
 
 
 @pytest.mark.slow
