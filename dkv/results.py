@@ -96,6 +96,26 @@ class Refusals:
 
 
 @dataclass(frozen=True, slots=True)
+class Newcomer:
+    """The room of a node that waits to join, as it has reported it `age_ms` ago."""
+
+    id: str
+    age_ms: int
+    disk_used_bytes: int
+    disk_free_bytes: int
+    """Of its whole disk. Both are 0 with durability `memory`."""
+
+    segment_bytes: int
+    """Its `limits.segment`; 0 stands for the default."""
+
+    index_bytes: int
+    """Its `limits.index_memory`."""
+
+    shares_index: bool
+    """Whether that is the default, which is divided among the nodes with the same `host`."""
+
+
+@dataclass(frozen=True, slots=True)
 class Durations:
     """How long successful requests took in a node, for one operation and level."""
 
@@ -161,6 +181,9 @@ class NodeStatus(display.Tabular, Mapping[str, Any]):
 
     caches: tuple[Cache, ...]
     """The databases from which it evicts keys, with the figures of this node alone."""
+
+    newcomers: tuple[Newcomer, ...]
+    """The nodes that wait to join, and report to this one. Each reports to only one member."""
 
     settings: Mapping[str, str]
     """The keys below `listen` that Redis clients notice, such as "plain_write", with their values;
@@ -293,6 +316,7 @@ class NodeStatus(display.Tabular, Mapping[str, Any]):
         reply["caches"] = tuple(
             Cache(volatile=one.pop("is_volatile"), **one) for one in reply["caches"]
         )
+        reply["newcomers"] = tuple(Newcomer(**one) for one in reply["newcomers"])
         reply["settings"] = {one["name"]: one["value"] for one in reply["settings"]}
         return cls(reply | {metric["name"]: _value_of(metric) for metric in metrics})
 

@@ -9,6 +9,7 @@
 #include "addresses.h"
 #include "base/err.h"
 #include "client/client.h"
+#include "newcomer.h"
 #include "rejoin.h"
 #include "ring/map_change.h"
 #include "server/server.h"
@@ -28,14 +29,17 @@ static int check_users(const dkv_client *client, const dkv_users *users, char *w
     return DKV_ERR_INVALID;
 }
 
+/* With `member`, a node that is not in the map also reports its room: see dkv_newcomer_report. */
 static int ask(const char *address, const dkv_host_options *host, uint32_t timeout_ms,
-               dkv_cluster_map **out, char *why) {
+               uint32_t *member, dkv_cluster_map **out, char *why) {
     dkv_client *client;
     dkv_client_options options = {.seeds = address, .tls = host->tls, .timeout_ms = timeout_ms};
     int err = dkv_client_new(&options, &client, why);
     if (err) return err;
     err = check_users(client, host->users, why);
     if (!err) err = dkv_client_map(client, out);
+    if (!err && member && dkv_cluster_map_find(*out, host->id) < 0)
+        dkv_newcomer_report(client, *out, host, member);
     dkv_client_del(client);
     return err;
 }
@@ -84,8 +88,9 @@ static int join(const char *address, const dkv_host_options *options, bool is_us
                 const dkv_log *log, const atomic_bool *stop, dkv_cluster_map **out) {
     char why[2 * DKV_DETAIL_MAX];
     bool told = false;
+    uint32_t member = 0;
     for (useconds_t pause = PAUSE_US; !atomic_load(stop); usleep(pause)) {
-        int err = ask(address, options, TIMEOUT_MS, out, why);
+        int err = ask(address, options, TIMEOUT_MS, &member, out, why);
         if (err == DKV_ERR_INVALID || err == DKV_ERR_NO_MEMORY) {
             dkv_log_text(log, DKV_LOG_ERROR, "join_failed", why);
             return err;
@@ -111,7 +116,7 @@ static int check_cluster(const char *address, const dkv_host_options *options,
     char why[DKV_DETAIL_MAX];
     dkv_cluster_map *map;
     int err = DKV_OK;
-    if (ask(address, options, GLANCE_MS, &map, why)) return DKV_OK;
+    if (ask(address, options, GLANCE_MS, NULL, &map, why)) return DKV_OK;
     if (!dkv_cluster_map_same_cluster(map, stored)) {
         snprintf(why, sizeof why,
                  "data of another cluster (%s, cluster_id %016" PRIx64 ") than the one at `join`",
@@ -182,8 +187,8 @@ static int clear_if_left(const dkv_config *config, const dkv_host_options *optio
     if (!may_have_left(stored, &stored->members[self])) return DKV_OK;
     dkv_cluster_map *map;
     dkv_seeds seeds = dkv_rejoin_seeds(stored, options->id);
-    int err = ask(seeds.text, options, TIMEOUT_MS, &map, why);
-    if (err && config->join) err = ask(config->join, options, TIMEOUT_MS, &map, why);
+    int err = ask(seeds.text, options, TIMEOUT_MS, NULL, &map, why);
+    if (err && config->join) err = ask(config->join, options, TIMEOUT_MS, NULL, &map, why);
     if (err) return DKV_OK;
     if (dkv_cluster_map_same_cluster(map, stored) && map->epoch > stored->epoch &&
         dkv_cluster_map_find(map, options->id) != self) {

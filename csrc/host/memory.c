@@ -1,4 +1,6 @@
 /* How much memory the indexes of this machine's nodes may use if the configuration does not say. */
+#include "host/memory.h"
+
 #include <assert.h>
 #include <inttypes.h>
 #include <limits.h>
@@ -66,13 +68,16 @@ static uint64_t machine_bytes(void) {
     return pages > 0 && page_bytes > 0 ? (uint64_t)pages * (uint64_t)page_bytes : UINT64_MAX;
 }
 
-uint64_t dkv_index_bytes_default(const dkv_cluster_map *map, const dkv_member *self) {
+uint64_t dkv_memory_for_indexes(void) {
     uint64_t bytes = machine_bytes(), limit = group_bytes();
-    if (limit < bytes) bytes = limit;
+    return (limit < bytes ? limit : bytes) / 2;
+}
+
+uint64_t dkv_index_bytes_default(const dkv_cluster_map *map, const dkv_member *self) {
     uint64_t nodes = 0;
     DKV_EACH_MEMBER(i, map) {
         nodes += strcmp(map->members[i].host, self->host) == 0;
     }
     assert(nodes > 0); /* `self` is one of them */
-    return bytes / 2 / nodes;
+    return dkv_memory_for_indexes() / nodes;
 }

@@ -1,11 +1,15 @@
 /* Admin.Status: who the node is, how it sees the others, and its metrics. */
+#include <stdio.h>
 #include <stdlib.h>
+#include <string.h>
 
 #include "admin.pb-c.h"
 #include "base/err.h"
 #include "dkv_version.h"
 #include "host/internal.h"
 #include "host/metrics.h"
+
+#define NEWCOMER_AGE_MAX_MS 5000u
 
 /* The messages of a reply, with the arrays of pointers that protobuf-c needs. */
 typedef struct status_reply {
@@ -18,6 +22,7 @@ typedef struct status_reply {
     Dkv__V1__Refusals refusals[DKV_CAUSES], *refusal_list[DKV_CAUSES];
     Dkv__V1__Setting settings[DKV_SETTINGS_MAX], *setting_list[DKV_SETTINGS_MAX];
     Dkv__V1__Cache caches[DKV_DATABASES], *cache_list[DKV_DATABASES];
+    Dkv__V1__Newcomer newcomers[DKV_NEWCOMERS_MAX], *newcomer_list[DKV_NEWCOMERS_MAX];
 } status_reply;
 
 static void fill_identity(const dkv_host *host, const dkv_node_status *status,
@@ -101,6 +106,59 @@ static void fill_caches(const dkv_host *host, status_reply *r) {
     }
 }
 
+/* ---- newcomers.h ---- */
+
+/* The entry with this id, or else the oldest. */
+static dkv_newcomer *entry_for(dkv_host *host, const char *id) {
+    dkv_newcomer *oldest = host->newcomers;
+    for (size_t i = 0; i < DKV_NEWCOMERS_MAX; i++) {
+        dkv_newcomer *one = &host->newcomers[i];
+        if (strcmp(one->id, id) == 0) return one;
+        if (one->heard_ns < oldest->heard_ns) oldest = one;
+    }
+    return oldest;
+}
+
+/* Returns false if the request has no valid report. */
+static bool note_newcomer(dkv_host *host, const dkv_caller *caller, dkv_slice bytes) {
+    if (!caller->is_node && !dkv_host_is_operator(host, caller)) return false;
+    Dkv__V1__StatusRequest *request = dkv__v1__status_request__unpack(NULL, bytes.len, bytes.data);
+    if (!request) return false;
+    const Dkv__V1__Newcomer *from = request->newcomer;
+    bool is_valid = from && dkv_member_check(&(dkv_member){.id = from->id}, NULL, 0) == DKV_OK;
+    if (is_valid) {
+        dkv_newcomer *to = entry_for(host, from->id);
+        *to = (dkv_newcomer){.heard_ns = host->now_ns,
+                             .disk_used_bytes = from->disk_used_bytes,
+                             .disk_free_bytes = from->disk_free_bytes,
+                             .segment_bytes = from->segment_bytes,
+                             .index_bytes = from->index_bytes,
+                             .shares_index = from->shares_index};
+        snprintf(to->id, sizeof to->id, "%s", from->id);
+    }
+    dkv__v1__status_request__free_unpacked(request, NULL);
+    return is_valid;
+}
+
+static void fill_newcomers(const dkv_host *host, status_reply *r) {
+    r->reply.newcomers = r->newcomer_list;
+    for (size_t i = 0; i < DKV_NEWCOMERS_MAX; i++) {
+        const dkv_newcomer *from = &host->newcomers[i];
+        uint64_t age_ms = (uint64_t)(host->now_ns - from->heard_ns) / 1000000;
+        if (!from->id[0] || age_ms > NEWCOMER_AGE_MAX_MS) continue;
+        if (dkv_cluster_map_find(dkv_node_map(host->node), from->id) >= 0) continue;
+        Dkv__V1__Newcomer *to = r->newcomer_list[r->reply.n_newcomers++] = &r->newcomers[i];
+        dkv__v1__newcomer__init(to);
+        to->id = (char *)from->id;
+        to->age_ms = age_ms;
+        to->disk_used_bytes = from->disk_used_bytes;
+        to->disk_free_bytes = from->disk_free_bytes;
+        to->segment_bytes = from->segment_bytes;
+        to->index_bytes = from->index_bytes;
+        to->shares_index = from->shares_index;
+    }
+}
+
 /* ---- metrics ---- */
 
 /* Adds the durations for one operation and level to the histogram `to`. */
@@ -165,6 +223,7 @@ static int put_status(const dkv_host *host, dkv_buf *out) {
     fill_identity(host, &facts.node, &r.reply);
     fill_refusals(host, &r);
     fill_caches(host, &r);
+    fill_newcomers(host, &r);
     fill_settings(&host->settings, &r);
     int err = fill_peers(host, &r);
     if (!err) err = fill_metrics(host, &facts, &r);
@@ -181,6 +240,7 @@ void dkv_call_status(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t t
     dkv_host *host = user;
     (void)timeout_ms;
     if (!dkv_call_begin_report(host, call, bytes, DKV_ACTION_STATUS)) return;
-    int err = put_status(host, &host->scratch);
+    bool is_report = note_newcomer(host, dkv_rpc_call_caller(call), bytes);
+    int err = is_report ? DKV_OK : put_status(host, &host->scratch);
     dkv_call_reply_scratch(host, call, err);
 }

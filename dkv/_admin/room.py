@@ -5,17 +5,15 @@ module has the same numbers as csrc/heal/margin.h, to refuse such a change befor
 """
 
 import math
+from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING
 
 from dkv._views import display
 from dkv._views.trouble import WARNING_PERCENT
 from dkv.errors import NoSpaceError, OutOfMemoryError
+from dkv.results import Newcomer, NodeStatus
 from dkv.ring import Ring, WhatIf
-
-if TYPE_CHECKING:
-    from dkv.results import NodeStatus
 
 MARGIN = 0.05
 URGENT_MARGIN = 0.01
@@ -29,7 +27,7 @@ SEGMENT_BYTES = 64 << 20  # by default
 
 CURES = {"disk": "free some space", "index": "raise limits.index_memory"}
 
-Answers = Mapping[str, "NodeStatus | None"]
+Answers = Mapping[str, NodeStatus | None]
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,7 +44,7 @@ class Use:
     """The part of `peak` that moves to this node."""
 
     limit: int | None
-    """At which the node refuses writes. None if it is unknown, as for a new node."""
+    """At which the node refuses writes. None if unknown, as for a node that is not running."""
 
     own: int = 0
     """The part of `peak` that this node's keys take."""
@@ -70,6 +68,29 @@ def gained_shares(before: Ring, effect: WhatIf) -> dict[str, float]:
 # ---- estimating ----
 
 
+def newcomers(status: Answers) -> dict[str, Newcomer]:
+    """The latest report of each node that waits to join."""
+    reports = (report for one in status.values() if one for report in one.get("newcomers", ()))
+    return {one.id: one for one in sorted(reports, key=lambda one: -one.age_ms)}
+
+
+def _first_answers(ring: Ring, status: Answers) -> Iterator[tuple[str, NodeStatus]]:
+    """What the new nodes of `ring` will say about their room once they have joined."""
+    reports = newcomers(status)
+    hosts = Counter(member.host or member.id for member in ring.members)
+    for member in ring.members:
+        if member.id in status or not (one := reports.get(member.id)):
+            continue
+        size = one.disk_used_bytes + one.disk_free_bytes
+        sharing = hosts[member.host or member.id] if one.shares_index else 1
+        fields = dict.fromkeys(("log_bytes", "live_bytes", "index_used_bytes"), 0) | {
+            "disk_used_bytes": one.disk_used_bytes,
+            "disk_limit_bytes": max(1, size - reserve(one.segment_bytes)) if size else 0,
+            "index_limit_bytes": one.index_bytes // sharing,
+        }
+        yield member.id, NodeStatus(fields)
+
+
 def estimate(effect: WhatIf, gained: Mapping[str, float], status: Answers) -> Uses:
     """Assumes that keys are spread evenly over the ring."""
     answers = {node: one for node, one in status.items() if one and node in effect.per_node}
@@ -79,6 +100,7 @@ def estimate(effect: WhatIf, gained: Mapping[str, float], status: Answers) -> Us
     caches = (cache for one in answers.values() for cache in one.get("caches", ()))
     all_cached = sum(cache.used - cache.persistent for cache in caches) / held
     budget = max((one.get("cache_size_bytes", 0) for one in answers.values()), default=0)
+    answers.update(_first_answers(effect.ring, status))
 
     def disk_bytes(share: float, cached_max: float) -> float:
         return share * (all_bytes - all_cached) + min(share * all_cached, cached_max)
@@ -97,19 +119,19 @@ def estimate(effect: WhatIf, gained: Mapping[str, float], status: Answers) -> Us
     return {"disk": disk, "index": index}
 
 
-def _entries(answer: "NodeStatus") -> int:
+def _entries(answer: NodeStatus) -> int:
     return answer.records + int(answer.get("pages", 0))
 
 
-def _stored_bytes(answer: "NodeStatus") -> int:
+def _stored_bytes(answer: NodeStatus) -> int:
     return answer.live_bytes + CATALOG_ENTRY_BYTES * _entries(answer)
 
 
-def _limit(answer: "NodeStatus | None", part: str) -> int | None:
+def _limit(answer: NodeStatus | None, part: str) -> int | None:
     return (answer.get(f"{part}_limit_bytes") or None) if answer else None
 
 
-def _use(answer: "NodeStatus | None", part: str, sizes: Sequence[float]) -> Use:
+def _use(answer: NodeStatus | None, part: str, sizes: Sequence[float]) -> Use:
     """`sizes`: of the node's share before, during and after the change."""
     before, peak, after = sizes
     now, limit = before, _limit(answer, part)
@@ -121,7 +143,7 @@ def _use(answer: "NodeStatus | None", part: str, sizes: Sequence[float]) -> Use:
     return Use(max(0, round(now + after - before)), round(now) + gained, gained, limit, round(peak))
 
 
-def _sharing_a_disk(ring: Ring, answers: Mapping[str, "NodeStatus"]) -> Iterator[list[str]]:
+def _sharing_a_disk(ring: Ring, answers: Mapping[str, NodeStatus]) -> Iterator[list[str]]:
     """Groups of nodes on one host whose disks have the same size, and could hold all their logs."""
     groups: dict[tuple[str, int], list[str]] = {}
     for member in ring.members:
@@ -134,7 +156,7 @@ def _sharing_a_disk(ring: Ring, answers: Mapping[str, "NodeStatus"]) -> Iterator
             yield nodes
 
 
-def _summed(uses: Mapping[str, Use], answers: Mapping[str, "NodeStatus"]) -> dict[str, Use]:
+def _summed(uses: Mapping[str, Use], answers: Mapping[str, NodeStatus]) -> dict[str, Use]:
     """Each of these uses includes the present files of the other nodes, but not their changes."""
     repeated = sum(sorted(answers[node].disk_used_bytes for node in uses)[:-1])
     after = max(0, sum(use.after for use in uses.values()) - repeated)
@@ -189,7 +211,8 @@ def warnings(uses: Uses, is_urgent: bool) -> Iterator[str]:
     for part, by_node in uses.items():
         if short := _too_small(uses, part, is_urgent):
             result = (
-                "The change will wait for room. Replacing the dead node needs none there."
+                "The change will wait for room. To avoid that, replace the dead node with one that "
+                "has room for its keys."
                 if is_urgent
                 else "This plan will be refused."
             )
@@ -203,7 +226,7 @@ def warnings(uses: Uses, is_urgent: bool) -> Iterator[str]:
             yield f"Afterwards the {part} is nearly full at {display.listed(high)}."
 
 
-def is_exhausted(answer: "NodeStatus", part: str, is_urgent: bool) -> bool:
+def is_exhausted(answer: NodeStatus, part: str, is_urgent: bool) -> bool:
     """Whether the node has reached the margin at which moves wait."""
     limit, used = _limit(answer, part), answer.get(f"{part}_used_bytes", 0)
     return bool(limit and used >= _most(part, limit, used - answer.log_bytes, is_urgent))
@@ -212,14 +235,16 @@ def is_exhausted(answer: "NodeStatus", part: str, is_urgent: bool) -> bool:
 # ---- showing ----
 
 
-def unchecked(disk: Mapping[str, Use], members: Sequence[str]) -> Iterator[str]:
-    """A sentence about the nodes that are not `members` yet, and so cannot report their room."""
-    if new := [node for node in disk if node not in members]:
+def unchecked(uses: Uses, members: Sequence[str]) -> Iterator[str]:
+    """A sentence about the nodes that are not `members` yet, and have not reported their room."""
+    disk, index = uses["disk"], uses["index"]
+    if new := [node for node, use in index.items() if node not in members and use.limit is None]:
         used = max(disk[node].peak for node in new) + STEP_BYTES
         limit = min(used / (1 - MARGIN), used + MARGIN * MARGIN_BASE_MAX)
         yield (
-            f"The plan cannot check new nodes. Make sure that the disk of {display.listed(new)} "
-            f"has over {display.size(math.ceil(limit) + reserve())} free, which includes the "
+            f"The room of {display.listed(new)} is unknown. Start new nodes before you apply the "
+            "plan, so that it can check them. Each needs over "
+            f"{display.size(math.ceil(limit) + reserve())} of free disk space, which includes the "
             "default reserve."
         )
 

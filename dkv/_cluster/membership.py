@@ -18,7 +18,7 @@ from dkv._cluster.runner import Runner
 from dkv._cluster.site import Call, Site
 from dkv._warn import warn
 from dkv.errors import Error, NoSpaceError, OutOfMemoryError, PreconditionError, UnavailableError
-from dkv.plan import Change, Plan
+from dkv.plan import POLL_S, Change, Plan
 from dkv.plan import wait as wait_for_change
 from dkv.ring import Member, _lightest_zone
 
@@ -28,6 +28,8 @@ if TYPE_CHECKING:
 STATUS_TIMEOUT_S = 2.0
 ENDED_S = 10.0  # after a new node has been down for this long, the cluster stops waiting for it
 FULL_S = 10.0  # the same for a full disk or index
+REPORT_S = 10.0  # a new node that has not reported its room by then joins unchecked
+REPORTS_LEVEL = 6  # programs without this feature level pass no reports on
 ROOM = "a node needs 4.5 segments of free space, by default 288 MiB"
 _FULL = {
     "disk": (NoSpaceError, f"{ROOM}, and a move leaves a margin for clients"),
@@ -250,13 +252,22 @@ class Membership:
         return next(filter(self._site.is_free, (f"n{i}" for i in itertools.count(1))))
 
     def _check_room(self, plan: Plan, new: Collection[str]) -> None:
-        """Like `Plan.apply`, but also for the disks of new nodes, which don't answer yet."""
-        setup, disk = self._site.setup, dict(plan.disk)
-        reserve = room.reserve(setup.limits.get("segment"))
-        for id in new if setup.durability != "memory" else ():
-            if (free := self._processes[id].free_bytes()) is not None:
-                disk[id] = replace(disk[id], limit=free - reserve)
-        room.check({"disk": disk, "index": plan.index})
+        """Like `Plan.apply`, but first gives the new nodes time to report their room."""
+        gained = room.gained_shares(plan.before, plan.effect)
+        room.check(room.estimate(plan.effect, gained, self._await_reports(plan, new)))
+
+    def _await_reports(self, plan: Plan, new: Collection[str]) -> room.Answers:
+        """An earlier report may come from another process with the same id, which was refused."""
+        began = time.monotonic()
+        while True:
+            waited = time.monotonic() - began
+            _, status = plan.client._latest(plan.client._ms(None), hung=plan.awaited)
+            fresh = {id for id, one in room.newcomers(status).items() if one.age_ms < waited * 1000}
+            levels = (one.get("highest_feature_level", 1) for one in status.values() if one)
+            is_futile = min(levels, default=1) < REPORTS_LEVEL or waited > REPORT_S
+            if is_futile or all(id in fresh or self._is_down(id) for id in new):
+                return status
+            time.sleep(max(POLL_S, waited / 4))
 
     def _apply(self, plan: Plan, new: Collection[str]) -> None:
         plan.apply(progress=self._watcher(new), force=True)  # after `_check_room`

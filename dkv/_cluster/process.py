@@ -137,9 +137,6 @@ class Process(Runner):
     def has_data(self) -> bool:
         return self.data.exists()
 
-    def free_bytes(self) -> int | None:
-        return shutil.disk_usage(self.data if self.has_data() else self.data.parent).free
-
     def remove_data(self) -> None:
         shutil.rmtree(self.data, ignore_errors=True)
 

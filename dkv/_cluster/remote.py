@@ -269,11 +269,6 @@ class Remote(Runner):
         except UnavailableError:
             return True
 
-    def free_bytes(self) -> int | None:
-        said = self._run('{ df -Pk "$data" || df -Pk "${data%/*}" || :; } 2>/dev/null')
-        found = re.search(r"(\d+) +\d+% ", said)
-        return int(found[1]) << 10 if found else None
-
     def remove_data(self) -> None:
         self._run("remove_data")
 

@@ -67,10 +67,6 @@ class Runner(ABC):
         """Whether the data directory exists, or may exist."""
 
     @abstractmethod
-    def free_bytes(self) -> int | None:
-        """The free space on the disk for the data directory, if the system tells it."""
-
-    @abstractmethod
     def remove_data(self) -> None:
         """Removes the data directory."""
 

@@ -104,6 +104,7 @@ def status(as_json: bool, connect: str | None, timeout: float) -> None:
       refusals             for each cause: cause, requests, and age_ms and message of the latest
       caches               for each cache: database, size, used, evicted, refused, volatile,
                            persistent
+      newcomers            nodes that wait to join, and have told this one how much room they have
       settings             those that Redis clients notice; empty values are defaults
     """
     with connected(connect, timeout) as client:

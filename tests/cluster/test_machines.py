@@ -416,7 +416,7 @@ def test_a_replacement_names_a_full_disk_and_a_later_program_finishes_it(network
         with pytest.raises(dkv.NoSpaceError, match="do not fit into the disk of n3"):
             cluster.replace("n2", machine="db3")
         assert list(cluster.addresses) == ["n1", "n2"]
-        remote.Remote.free_bytes = lambda self: 1 << 30  # as if the disk filled up after the check
+        membership.room.check = lambda uses: None  # as if the disk filled up after the check
         for _ in range(2):
             with pytest.raises(dkv.NoSpaceError, match="disk of node n3 on db3 is full"):
                 cluster.replace("n2", machine="db3")

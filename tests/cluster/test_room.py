@@ -3,11 +3,12 @@
 import contextlib
 import os
 import re
+import subprocess
 
 import pytest
 import small_disks
 from archives import command
-from processes import PATIENCE_S, wait_until
+from processes import PATIENCE_S, Running, free_ports, wait_until
 
 import dkv
 
@@ -76,10 +77,71 @@ def test_a_plan_says_how_much_free_space_a_new_node_needs(tmp_path):
         cluster.client(timeout=PATIENCE_S) as client,
     ):
         client.put_many({f"file:{i}": bytes(50_000) for i in range(200)})
-        assert "cannot check" not in str(client.plan())
+        assert "is unknown" not in str(client.plan())
         said = str(client.plan(replace={"n1": dkv.Member("n2", "127.0.0.1:1")}))
-    megabytes = float(re.search(r"disk of n2 has over ([\d.]+) MB free", said)[1])
+    megabytes = float(re.search(r"n2 is unknown.* over ([\d.]+) MB of free", said)[1])
     assert 10 / 0.95 < megabytes - (288 << 20) / 1e6 < 13
+
+
+@pytest.mark.parametrize("part", ["disk", pytest.param("index", marks=pytest.mark.slow)])
+def test_a_new_node_that_waits_is_checked(tmp_path, part):
+    """The plan is older than the node. With other limits, the same node can join."""
+    error, tight, values = {
+        "disk": (dkv.NoSpaceError, "segment: 8 MiB", {str(i): bytes(50_000) for i in range(100)}),
+        "index": (
+            dkv.OutOfMemoryError,
+            "segment: 4 MiB, index_memory: 1 MiB",
+            {str(i): b"" for i in range(32_000)},
+        ),
+    }[part]
+
+    @contextlib.contextmanager
+    def waiting(limits):
+        file = tmp_path / "n2.yaml"
+        file.write_text(
+            f"join: {cluster.address('n1')}\nnode: n2\ndata: {disk}/n2\nlimits: {limits}"
+        )
+        with contextlib.closing(Running(tmp_path / "n2.log", "--config", file)) as node:
+            node.await_log("waits to join")
+            yield
+
+    with (
+        small_disks.mounted(tmp_path / "disk", 40) as disk,
+        free_ports(1) as (port,),
+        dkv.Cluster(1) as cluster,
+        cluster.client(timeout=PATIENCE_S) as client,
+    ):
+        client.put_many(values)
+        edit = {"add": {"n2": f"127.0.0.1:{port}"}, "replication": 2}
+        early = client.plan(**edit)
+        with waiting("{" + tight + "}"):
+            wait_until(lambda: "will be refused" in str(client.plan(**edit)), "n2 has reported")
+            with pytest.raises(error, match=f"do not fit into the {part} of n2"):
+                early.apply()
+        with waiting("{segment: 4 MiB}"):
+            wait_until(
+                lambda: not re.search("refused|unknown", str(client.plan(**edit))), "n2 has room"
+            )
+            plan = client.plan(**edit)
+            early.apply()
+            status = client.status()
+            assert plan.disk["n2"].limit == pytest.approx(status["n2"].disk_limit_bytes, rel=0.1)
+            assert plan.index["n2"].limit == status["n2"].index_limit_bytes
+            assert not status["n1"].newcomers
+
+
+@pytest.mark.slow
+def test_a_cluster_checks_the_disk_of_a_node_that_it_starts(tmp_path):
+    with (
+        filled(tmp_path, 1, 0, 100, tls=True) as (cluster, client),
+        small_disks.mounted(tmp_path / "n2", 22),
+    ):
+        epoch = client.plan().epoch
+        with pytest.raises(dkv.NoSpaceError, match="do not fit into the disk of n2"):
+            cluster.replace("n1", "n2")
+        assert client.plan().epoch == epoch and list(cluster.addresses) == ["n1"]
+        subprocess.run(["mount", "-o", "remount,size=40m", tmp_path / "n2"], check=True)
+        assert cluster.replace("n1", "n2") == "n2"
 
 
 @pytest.mark.slow
@@ -91,6 +153,8 @@ def test_the_index_counts_too():
         client.put_many({f"key {i}": b"" for i in range(32_000)})
         with pytest.raises(dkv.OutOfMemoryError, match=r"index of n1 .* limits\.index_memory"):
             cluster.remove("n2")
+        with pytest.raises(dkv.OutOfMemoryError, match="do not fit into the index of n3"):
+            cluster.add(dkv.Member("n3", weight=16))
         with pytest.raises(dkv.TimeoutError):
             client.plan(remove="n2").apply(force=True, timeout=0)
         wait_until(lambda: client.change().index_full == ("n1",), "the move has stopped")
