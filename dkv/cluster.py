@@ -446,6 +446,7 @@ class Cluster(Faults, Operations, Closing, display.Tabular):
         The same call then waits for its end. Raises `NoSpaceError` if the change waits for room on
         the disk of the new node. `regroup` forms teams in the same change, as in `Client.plan`.
         In a local cluster with zones, a node without an id or zone joins the lightest zone.
+        Like `Plan.apply`, it refuses a change that cannot fit, or while a member stays down.
 
         >>> cluster.add()
         'n4'

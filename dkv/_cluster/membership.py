@@ -7,6 +7,7 @@ resumes the change, even in another program.
 
 import itertools
 import math
+import threading
 import time
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import replace
@@ -18,7 +19,7 @@ from dkv._cluster.runner import Runner
 from dkv._cluster.site import Call, Site
 from dkv._warn import warn
 from dkv.errors import Error, NoSpaceError, OutOfMemoryError, PreconditionError, UnavailableError
-from dkv.plan import POLL_S, Change, Plan
+from dkv.plan import POLL_S, Change, Plan, await_members
 from dkv.plan import wait as wait_for_change
 from dkv.ring import Member, _lightest_zone
 
@@ -147,6 +148,7 @@ class Membership:
             plan = client.plan(**edits)
             new = set(plan.ring.nodes).difference(plan.before.nodes)
             if not plan.lost and not client._map().step:
+                await_members(client, plan.epoch, plan.ring, self._excused(plan))
                 self._check_room(plan, new)
             self._site.was_changed = True
             self._site.leaving = set(plan.before.nodes).difference(plan.ring.nodes)
@@ -251,6 +253,17 @@ class Membership:
     def _free_id(self) -> str:
         return next(filter(self._site.is_free, (f"n{i}" for i in itertools.count(1))))
 
+    def _excused(self, plan: Plan) -> list[str]:
+        """The silent nodes without which a change begins.
+
+        An experiment stops or pauses a node, changes the cluster in the background, and brings the
+        node back when it has seen the change wait.
+        """
+        if threading.current_thread() is threading.main_thread():
+            return []
+        own = self._processes
+        return [id for id in plan.awaited if id in own and not own[id].should_answer]
+
     def _check_room(self, plan: Plan, new: Collection[str]) -> None:
         """Like `Plan.apply`, but first gives the new nodes time to report their room."""
         gained = room.gained_shares(plan.before, plan.effect)
@@ -270,7 +283,7 @@ class Membership:
             time.sleep(max(POLL_S, waited / 4))
 
     def _apply(self, plan: Plan, new: Collection[str]) -> None:
-        plan.apply(progress=self._watcher(new), force=True)  # after `_check_room`
+        plan.apply(progress=self._watcher(new), force=True)  # `change` has made the checks
 
     def _watcher(self, new: Collection[str]) -> Callable[[Change], None]:
         """Follows a change. Gives up if a new node stays down or full; warns of other full ones."""

@@ -16,7 +16,7 @@ from dkv._views import differences
 from dkv.cli.common import EXIT_NOT_DONE
 from dkv.cli.help import Listing
 from dkv.errors import PreconditionError
-from dkv.plan import Plan, begin, check_not_cancelled, wait, with_port
+from dkv.plan import Plan, await_members, begin, check_not_cancelled, wait, with_port
 
 
 def plan_file() -> Path:
@@ -209,7 +209,7 @@ def regroup(connect: str | None, timeout: float) -> None:
 
 
 @click.command("apply")
-@click.option("--force", is_flag=True, help="Begin even if the keys seem not to fit.")
+@click.option("--force", is_flag=True, help="Begin even if a node is down or seems to lack room.")
 @connection_options
 def apply_command(force: bool, connect: str | None, timeout: float) -> None:
     """Carry out the last plan of `dkv plan`, and wait until all keys have moved.
@@ -229,6 +229,8 @@ def apply_command(force: bool, connect: str | None, timeout: float) -> None:
             )
         ring = _ring(kept["after"])
         if not kept.get("begun"):
+            if not (kept["lost"] or force):
+                await_members(client, kept["epoch"], ring, tell=click.echo)
             begin(client, kept["epoch"], ring, kept["lost"], round(timeout * 1000), force)
             plan_file().write_text(json.dumps(kept | {"begun": True}))
             click.echo("the change has begun; Ctrl-C ends the waiting, not the change")

@@ -216,6 +216,7 @@ def add_and_interrupt(cluster: dkv.Cluster, node: str) -> None:
         raise KeyboardInterrupt
 
     with pytest.MonkeyPatch.context() as patch, pytest.raises(KeyboardInterrupt):
+        patch.setattr("dkv._cluster.membership.await_members", lambda *_: None)
         patch.setattr("dkv._cluster.membership.Membership._apply", begin_only)
         patch.setattr("dkv._cluster.membership.wait_for_change", interrupt)  # in a repeated call
         cluster.add(node)
@@ -684,7 +685,7 @@ def test_two_operators_cancel_a_change(cluster: dkv.Cluster) -> None:
     """The second one does not turn the change around again, and `apply` reports the end."""
     cluster.pause("n3")  # so that the change does not end before it is cancelled
     with cluster.client() as client, ThreadPoolExecutor() as pool:
-        applied = pool.submit(client.plan(weights={"n1": 2}).apply)
+        applied = pool.submit(client.plan(weights={"n1": 2}).apply, force=True)
         wait_until(client.change, "no change begins")
         client.cancel_change()
         client.cancel_change()
@@ -749,7 +750,10 @@ def test_ctrl_c_ends_the_waiting_and_not_the_change(cluster: dkv.Cluster) -> Non
     environment = command_environment(cluster) | {"PYTHONUNBUFFERED": "1"}
     assert run_dkv(cluster, "plan", "weight", "n1", "2", "--timeout", "2")[0] == 0
     with subprocess.Popen(
-        [sys.executable, "-m", "dkv", "apply"], stdout=subprocess.PIPE, env=environment, text=True
+        [sys.executable, "-m", "dkv", "apply", "--force"],
+        stdout=subprocess.PIPE,
+        env=environment,
+        text=True,
     ) as apply:
         assert apply.stdout and "the change has begun" in apply.stdout.readline()
         apply.send_signal(signal.SIGINT)
