@@ -125,6 +125,8 @@
     X(DELETE_AT_ONCE)       /* deletions do not wait until merge has made room */                  \
     X(NO_OVERDRAFT)         /* the copy of a long job must fit into the reserve for pops */        \
     X(FORGET_ALONE)         /* nodes forget deletions that a node which is away does not know */   \
+    X(FILL_UNWRITTEN)       /* a share gets in sync with records that are only in memory */        \
+    X(KEEP_UNWRITTEN)       /* the number of copies goes down although one is only in memory */    \
     X(FORGET_UNWRITTEN)     /* the horizon passes records that a full disk has not taken */        \
     X(TAKE_FORGOTTEN)       /* a node takes a late record of a key whose deletion it forgot */     \
     X(COUNT_FORGOTTEN)      /* a comparison fails if only one node has forgotten a deletion */     \

@@ -26,7 +26,7 @@
  *    They do the same after a change has taken the share from its coordinator.
  * 2. A lost share is in sync again (member/trust.h) only after complete comparisons with every
  *    other replica, except those declared lost meanwhile. Each comparison must have started after
- *    the loss.
+ *    the loss, and must end while a full disk holds back none of this node's records.
  * 3. If both nodes would transfer a record, the node that lacks it fetches it. While the peer runs
  *    its own repair with this node, this node does not send what the peer lacks. It looks again
  *    when the peer has stopped asking, or after DKV_HEAL_YIELD_MAX_MS. Records of hints are sent in

@@ -140,11 +140,18 @@ static void note_unsent(repair *rep, const dkv_moment *at, uint32_t share) {
     dkv_peers_tell(peers, at, rep->peer, &message);
 }
 
+/* Invariant 2 of heal.h. */
+static bool awaits_disk(const repair *rep, uint32_t share) {
+    return trust_of(rep)->states[share] != DKV_SHARE_IN_SYNC &&
+           dkv_store_has_unwritten(replica_of(rep)->options.store) && !DKV_PLANTED(FILL_UNWRITTEN);
+}
+
 static void remove_open(repair *rep, const dkv_moment *at, uint32_t share) {
     assert(rep->open[share] > 0);
     if (--rep->open[share] > 0) return;
     rep->open_shares--;
     release_claim(rep, share);
+    if (awaits_disk(rep, share)) fail_share(rep, share);
     uint8_t marks = rep->marks[share];
     rep->marks[share] = 0;
     if (marks & MARK_CHANGED) dkv_heal_share_changed(rep->heal, rep->peer, share);

@@ -88,15 +88,6 @@ static void compare(dkv_node *node, const dkv_moment *at) {
     dkv_heal_begin_rounds(node->replica->heal, at);
 }
 
-/* Whether a full disk keeps records in memory only (store/append.h, rule 6). Comparisons count
- * them, but a crash loses them. */
-static bool has_unwritten(const dkv_node *node) {
-    dkv_store_stats stats;
-    if (dkv_store_admits(node->store, DKV_KIND_TOMBSTONE, 0) != DKV_ERR_NO_SPACE) return false;
-    dkv_store_stats_get(node->store, &stats);
-    return stats.unconfirmed_bytes && !DKV_PLANTED(FORGET_UNWRITTEN);
-}
-
 /* How far this node is. `missing` has room for MISSING_MAX members. */
 static dkv_closing progress_of(dkv_node *node, uint32_t *missing) {
     dkv_horizon *horizon = &node->horizon;
@@ -104,7 +95,7 @@ static dkv_closing progress_of(dkv_node *node, uint32_t *missing) {
     own.missing = missing;
     own.compared = own.closed && horizon->compared == own.closed;
     if (own.compared || !own.closed || horizon->comparing != own.closed) return own;
-    if (has_unwritten(node)) return own;
+    if (dkv_store_has_unwritten(node->store) && !DKV_PLANTED(FORGET_UNWRITTEN)) return own;
     DKV_EACH_MEMBER(m, dkv_map_of(node)) {
         if (m == node->placement->self || dkv_heal_round_ended(node->replica->heal, m)) continue;
         bool is_away = dkv_peers_reach(node->peers, m) == DKV_REACH_DOWN;

@@ -44,12 +44,20 @@ static bool copies(const dkv_cluster_map *map) {
     return map->move == DKV_MOVE_FILLS || map->move == DKV_MOVE_LEAVES;
 }
 
+/* With fewer copies, a record that this node could not write may soon be the only one. */
+static bool awaits_disk(const dkv_node *node) {
+    const dkv_cluster_map *map = dkv_map_of(node);
+    return map->former && map->replication < map->former->replication && !map->returns &&
+           !map->members[node->placement->self].leaves && dkv_store_has_unwritten(node->store) &&
+           !DKV_PLANTED(KEEP_UNWRITTEN);
+}
+
 /* While it fills, a new replica must get what the former ones have. Before these forget the keys,
  * they compare them once more: a write that ended halfway may have reached only them. */
 static bool has_all_records(const dkv_node *node) {
     bool is_filled = dkv_map_of(node)->move != DKV_MOVE_FILLS || dkv_trust_is_filled(&node->trust);
     return is_filled && dkv_heal_has_compared(node->replica->heal) &&
-           !dkv_read_times_are_awaited(node);
+           !dkv_read_times_are_awaited(node) && !awaits_disk(node);
 }
 
 /* Whether the member leaves because its join was cancelled. Operators cancel a change to get rid

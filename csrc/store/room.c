@@ -60,6 +60,11 @@ int dkv_store_check_started(dkv_store *store, dkv_kind kind, size_t record_bytes
     return err;
 }
 
+bool dkv_store_has_unwritten(const dkv_store *store) {
+    const dkv_append *append = &store->append;
+    return append->full || append->refused > append->appended - dkv_append_unconfirmed(append);
+}
+
 bool dkv_store_is_almost_full(const dkv_store *store) {
     uint64_t end = store->append.appended + DKV_LOG_RECORD_MAX;
     return store->append.full || dkv_space_is_low(&store->space, end, DKV_SPACE_NEW_VALUE);

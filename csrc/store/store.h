@@ -217,6 +217,10 @@ static inline dkv_reserve dkv_reserve_of(dkv_use use) {
 /* Whether a write may add a key or an item although an index is full: this one, or a peer's. */
 bool dkv_store_index_admits_use(const dkv_store *store, dkv_use use);
 
+/* Whether a full disk keeps records in memory only (append.h, rule 6). Comparisons count them, but
+ * a restart loses them. */
+bool dkv_store_has_unwritten(const dkv_store *store);
+
 /* Whether the store may refuse a large value for lack of disk space. */
 bool dkv_store_is_almost_full(const dkv_store *store);
 

@@ -677,6 +677,8 @@ pytestmark = pytest.mark.release
         ("RUN_AGAIN", "test_update", "increment_that_was_sent_never_runs_again"),
         ("RETURN_DROPPED", "test_store_horizon", "dropped_ranges_stay_away"),
         ("DROP_GUARDS", "test_store_horizon", "nothing_returns_after_any_crash"),
+        ("FILL_UNWRITTEN", "test_rare_losses", "a_move_waits_for_an_unwritten_record"),
+        ("KEEP_UNWRITTEN", "test_rare_losses", "so_does_a_change_to_fewer_copies"),
         ("FORGET_UNWRITTEN", "test_rare_losses", "the_horizon_waits_for_an_unwritten_deletion"),
         ("SUBSCRIBE_BLINDLY", "test_waits", "write_before_the_subscription_is_reported"),
         ("RESUME_AT_LATEST", "test_waits", "older_version_than_of_other_keys_is_reported"),

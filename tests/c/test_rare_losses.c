@@ -289,6 +289,53 @@ static void the_horizon_waits_for_an_unwritten_deletion(void) {
     end();
 }
 
+/* ---- records that a full disk has not written ---- */
+
+/* Gives the change time to end too early. Then the node restarts, with room on its disk. */
+static void restart_with_room(uint16_t node) {
+    CHECK(dkv_world_run_for(world, 60000 * MS) == DKV_OK);
+    CHECK(dkv_store_has_unwritten(dkv_node_store(dkv_world_node(world, node))));
+    dkv_world_kill(world, node);
+    dkv_world_capacity(world, node, 0);
+    CHECK(dkv_world_start(world, node) == DKV_OK);
+    CHECK(dkv_world_run_for(world, 20000 * MS) == DKV_OK);
+    CHECK(dkv_world_map(world)->move == DKV_MOVE_NONE);
+    check_key(0, DKV_LEVEL_ALL);
+    discard();
+}
+
+/* Another program takes all free space. A restart has removed the spare room of the log. */
+static void fill_disk(uint16_t node) {
+    CHECK(dkv_world_stop(world, node) == DKV_OK && dkv_world_start(world, node) == DKV_OK);
+    advance(1000);
+    dkv_world_capacity(world, node, dkv_world_disk_bytes(world, node));
+}
+
+static uint16_t owner_of_key0(void) {
+    return dkv_ring_replicas(dkv_world_ring(world), dkv_hash_key(0, dkv_slice_of("key0")).token)[0];
+}
+
+static void a_move_waits_for_an_unwritten_record(void) {
+    begin(2, 0, 1);
+    uint16_t heir = !owner_of_key0();
+    CHECK(run_op(DKV_OP_PUT, 0, written[0] = 1, DKV_LEVEL_ALL)->err == DKV_OK);
+    fill_disk(heir);
+    remove_member(heir, !heir);
+    restart_with_room(heir);
+}
+
+static void so_does_a_change_to_fewer_copies(void) {
+    begin(4, 0, 3);
+    uint16_t owner = owner_of_key0();
+    fill_disk(owner);
+    CHECK(run_op(DKV_OP_PUT, 0, written[0] = 1, DKV_LEVEL_QUORUM)->err == DKV_OK);
+    dkv_cluster_map *map = copy_map();
+    map->replication = 1;
+    change(0, map);
+    dkv_cluster_map_del(map);
+    restart_with_room(owner);
+}
+
 /* ---- records that an answer names, but has not confirmed ---- */
 
 /* Only a failed condition names node 2 as a holder of the key, which it then drops. */
@@ -388,6 +435,8 @@ static const check_test tests[] = {
     CHECK_TEST(a_new_replica_waits_for_each_former_one),
     CHECK_TEST(a_new_replica_may_lack_a_key_that_was_created_while_it_filled),
     CHECK_TEST(the_horizon_waits_for_an_unwritten_deletion),
+    CHECK_TEST(a_move_waits_for_an_unwritten_record),
+    CHECK_TEST(so_does_a_change_to_fewer_copies),
     CHECK_TEST(a_failed_condition_does_not_vouch_for_a_damaged_record),
     CHECK_TEST(a_seal_may_delete_a_put_whose_client_never_heard_its_version),
     CHECK_TEST(the_check_sees_an_eviction_that_needs_no_message),
