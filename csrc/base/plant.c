@@ -25,6 +25,9 @@
     X(REFUSE_FUTURE)        /* a write is refused if its client has seen a time far ahead */       \
     X(USE_ANY_DISK)         /* a store ignores the cluster id of its directory */                  \
     X(MEET_ANY_CLUSTER)     /* peers ignore each other's cluster id */                             \
+    X(FOUND_UNASKED)        /* a new store serves before all listed members were tried */          \
+    X(FOUND_IN_SILENCE)     /* ... or while enough of them for a cluster are silent */             \
+    X(SERVE_UNLISTED)       /* ... or although the list of a founding member lacks it */           \
     X(MERGE_NEW_FOUNDER)    /* a store that has founded a second cluster is merged */              \
     X(SHARE_LAST_SPACE)     /* merge and recovery have no space of their own on a full disk */     \
     X(RENEW_RESENT)         /* a write that a client sends again gets another version */           \

@@ -186,6 +186,7 @@ struct dkv_node {
     const dkv_moment *at; /* the current step; NULL between steps */
     bool ready;           /* writes may be coordinated */
     bool failed;          /* the store failed or is closed: the node ignores all events */
+    bool trusts_list;     /* see dkv_founding_trust_list */
     bool has_left;        /* the node is no longer in the cluster map */
 };
 

@@ -83,15 +83,30 @@ static bool is_misnumbered(const dkv_cluster_map *own, uint16_t self, const dkv_
     return own->epoch == 1 && dkv_cluster_map_find(map, id) >= 0;
 }
 
+/* See rule 2 of founding.h. */
+static void note_unlisted(dkv_node *node, dkv_slice by) {
+    const dkv_cluster_map *own = dkv_map_of(node);
+    DKV_EACH_MEMBER(m, own) {
+        if (m == node->placement->self || !dkv_slice_eq(by, dkv_slice_of(own->members[m].id)))
+            continue;
+        node->replica->is_unlisted = true;
+        node->replica->unlisted_by = m;
+    }
+}
+
 void dkv_origin_check_reply(dkv_node *node, const dkv_moment *at, const dkv_hello *reply) {
     const dkv_cluster_map *own = dkv_map_of(node);
-    if (!node->feature.kept.founds || reply->features.founds) return;
+    if (!node->feature.kept.founds) return;
     bool is_ours = dkv_slice_eq(reply->cluster, dkv_slice_of(own->cluster)) &&
                    reply->cluster_id == own->cluster_id && reply->epoch == own->epoch;
     /* A peer that has another map with this node in it says EPOCH. */
     bool is_stranger =
         reply->err == DKV_ERR_PRECONDITION && reply->map_digest != node->trust.map_digest;
     if (!is_ours || !is_stranger) return;
+    if (reply->features.founds) {
+        note_unlisted(node, reply->node_id);
+        return;
+    }
     char reason[DKV_DETAIL_MAX];
     snprintf(reason, sizeof reason, "node %.*s runs with a list of nodes that lacks this one",
              (int)reply->node_id.len, (const char *)reply->node_id.data);

@@ -11,7 +11,8 @@
  *    harmless, unless the store has been able to serve under its outdated map.
  * 2. Somebody has added new nodes to the list, instead of letting them join. They would serve the
  *    keys that they share with each other. Such a store still founds (features.c), and is
- *    *rejected* when a running cluster turns out to have no place for it.
+ *    *rejected* when a running cluster turns out to have no place for it. Until it knows,
+ *    it serves nothing (founding.h).
  *
  * Neither rule needs anything new from the peers, so both apply at every feature level. */
 #ifndef DKV_NODE_ORIGIN_H

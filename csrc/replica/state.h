@@ -50,16 +50,18 @@ struct dkv_replica {
     dkv_replica_options options;
     dkv_replica_hooks hooks;
     dkv_replica_counts counts;
-    bool ready;        /* see dkv_replica_ready */
-    bool is_stopping;  /* it begins no work of its own */
-    bool is_given_up;  /* see dkv_replica_give_up */
-    uint16_t caches;   /* bit d: database d is one (coordinator/outcome/caches.h) */
-    dkv_map tasks;     /* by id */
-    dkv_timers timers; /* of tasks */
-    uint64_t last_id;  /* of a task or another message */
-    size_t kept_bytes; /* values that reads and updates keep, see dkv_replica_keep */
-    dkv_pool *pool;    /* of heavy requests */
-    dkv_lru sources;   /* of scripts, see replica/sources.h */
+    bool ready;           /* see dkv_replica_ready */
+    bool is_stopping;     /* it begins no work of its own */
+    bool is_given_up;     /* see dkv_replica_give_up */
+    bool is_unlisted;     /* the list of a founding member lacks this node (node/founding.h) ... */
+    uint16_t unlisted_by; /* ... and this is its number */
+    uint16_t caches;      /* bit d: database d is one (coordinator/outcome/caches.h) */
+    dkv_map tasks;        /* by id */
+    dkv_timers timers;    /* of tasks */
+    uint64_t last_id;     /* of a task or another message */
+    size_t kept_bytes;    /* values that reads and updates keep, see dkv_replica_keep */
+    dkv_pool *pool;       /* of heavy requests */
+    dkv_lru sources;      /* of scripts, see replica/sources.h */
     dkv_clock clock;
     dkv_lender lender;
     dkv_notifier notifier;

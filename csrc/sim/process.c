@@ -5,6 +5,7 @@
 
 #include "base/err.h"
 #include "node/facts.h"
+#include "node/founding.h"
 #include "node/read_times.h"
 #include "sim/state.h"
 
@@ -175,7 +176,8 @@ static void find_map(const dkv_sim_node *sn, dkv_node_options *options) {
     if (is_listed && (!sn->rejoins || sn->own_disk)) return;
     options->ring = NULL;
     options->map = dkv_world_map(world);
-    if (dkv_cluster_map_find(options->map, options->id) < 0) options->map = NULL;
+    if (dkv_cluster_map_find(options->map, options->id) < 0)
+        options->map = world->options.lists_spares ? world->map : NULL;
 }
 
 int dkv_sim_start(dkv_sim_node *sn) {
@@ -210,6 +212,7 @@ int dkv_sim_start(dkv_sim_node *sn) {
         dkv_store_del(store);
         return err;
     }
+    if (!world->options.lists_spares) dkv_founding_trust_list(sn->node);
     dkv_read_times_load(sn->node, dkv_sim_disk_look, sn->disk);
     sn->incarnation++;
     sn->steps++;

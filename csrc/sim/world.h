@@ -67,6 +67,7 @@ typedef struct dkv_world_options {
     uint64_t seed;
     const dkv_cluster_map *map; /* copied */
     uint16_t spares;            /* so many of the last members are not in the cluster at first */
+    bool lists_spares;          /* by mistake, a spare starts with a list of all machines */
     bool begins_in_teams;       /* the members of the first map get the tokens of teams */
     uint8_t team_tokens;        /* for each team; 0: the default, and the operator never regroups */
     uint32_t old_machines;  /* a bit for each of the first 32 machines that begins with an earlier

@@ -20,6 +20,7 @@ static uint64_t repair_bytes_per_s;
 static uint32_t forget_ms;           /* 0: the default */
 static uint32_t world_segment_bytes; /* likewise */
 static bool relays, scatters_updates;
+static bool lists_spares; /* the stores begin empty, and the spares have a list of all machines */
 static uint32_t earlier_release; /* a bit for each machine that runs it */
 static uint8_t earlier_level;    /* its highest feature level; 0 = 1 */
 static const char *registry;     /* decides on the maps; NULL: the members vote */
@@ -35,7 +36,9 @@ static inline void setup(uint16_t machines, uint16_t spares, uint8_t replication
         CHECK(dkv_cluster_map_add(map, &member) == DKV_OK);
     }
     CHECK(dkv_cluster_map_set_registry(map, registry) == DKV_OK);
-    dkv_world_options options = {.seed = check_seed, .map = map, .spares = spares, .in_sync = true};
+    dkv_world_options options = {.seed = check_seed, .map = map, .spares = spares};
+    options.in_sync = !lists_spares;
+    options.lists_spares = lists_spares;
     options.repair_bytes_per_s = repair_bytes_per_s;
     options.timing.forget_ms = forget_ms;
     options.segment_bytes = world_segment_bytes;

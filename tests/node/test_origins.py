@@ -2,8 +2,12 @@
 
 import shutil
 import signal
+import time
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
+import redis
+import yaml
 from processes import PATIENCE_S, free_ports, wait_for_success
 
 import dkv
@@ -146,6 +150,49 @@ def test_nodes_from_an_edited_list_stop_and_their_advice_works(nodes, was_change
             nodes.start(id, joins="n1")
         client.plan(add=nodes.members(*ids)).apply()
     nodes.check("n4")
+
+
+@pytest.mark.slow
+def test_nodes_from_an_edited_list_serve_nothing_while_the_cluster_is_slow(launch, tmp_path):
+    def is_served(port, key):
+        with redis.Redis("127.0.0.1", port, socket_timeout=PATIENCE_S, retry=None) as client:
+            try:
+                return client.set(key, "new") if key in keys[::2] else client.get(key) is None
+            except redis.RedisError:
+                return False
+
+    def hammer(port):
+        served = []
+        with ThreadPoolExecutor(len(keys)) as clients:
+            while any(node.process.poll() is None for node in new):
+                served += clients.map(is_served, [port] * len(keys), keys)
+                time.sleep(0.01)
+        return sum(served)
+
+    with dkv.Cluster(3) as cluster, free_ports(8) as ports, ThreadPoolExecutor() as pool:
+        config = yaml.safe_load(cluster.configuration("n1").read_text())
+        ids, plain, new = ["n4", "n5", "n6", "n7"], ports[4:], []
+        for id, own, port in zip(ids, ports[:4], plain, strict=True):
+            config["nodes"][id] = {"address": f"127.0.0.1:{own}", "plain": f"127.0.0.1:{port}"}
+        ring = dkv.Ring(list(config["nodes"]))
+        keys = [key for key in map(str, range(500)) if {*ring.replicas(key)} <= {*ids}][:6]
+        for id in cluster.nodes:
+            cluster.pause(id)
+        for id in ids:
+            file = tmp_path / f"{id}.yaml"
+            file.write_text(yaml.safe_dump(config | {"node": id, "data": id}))
+            new.append(launch("--config", file))
+        try:
+            served = pool.map(hammer, plain)
+            for node in new:
+                node.await_log("listening")
+            time.sleep(3)  # the new nodes meet each other, and their other links time out
+            cluster.resume("n2")
+            assert [node.process.wait(PATIENCE_S) for node in new] == [3] * len(new)
+        finally:
+            for node in new:
+                node.process.kill()
+        assert sum(served) == 0
 
 
 @pytest.mark.slow

@@ -44,13 +44,7 @@ static bool retry_later(dkv_replica *replica, const dkv_moment *at, const dkv_ke
     int64_t pause_ns = dkv_retry_pause_ns(until_ns - at->now_ns, dkv_rand_next(&replica->rand));
     if (!pause_ns || !waits_with_client(at, kept->to, cause)) return false;
     dkv_waiter *w = dkv_waiter_new(replica, at, &next, cause);
-    if (!w) return false;
-    if (dkv_replica_task_set_timer(replica, &w->task, at->now_ns + pause_ns) ||
-        dkv_replica_task_add(replica, &w->task, &retry_kind)) {
-        dkv_waiter_del(replica, w);
-        return false;
-    }
-    return true;
+    return w && dkv_waiter_start(replica, w, &retry_kind, at->now_ns + pause_ns);
 }
 
 static bool is_setback(const dkv_replica *replica, const dkv_moment *at,

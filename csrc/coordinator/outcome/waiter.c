@@ -70,6 +70,7 @@ static const struct {
     [DKV_WAITS_AFTER_SETBACK] = {EARLIER, renew_for_retry},
     [DKV_WAITS_FOR_LOCK] = {DEADLINE, renew_after_lock},
     [DKV_WAITS_FOR_EVICTION] = {DEADLINE, renew_for_first_try},
+    [DKV_WAITS_FOR_MEMBERS] = {DEADLINE, renew_for_first_try},
 };
 
 int64_t dkv_waiter_until_ns(const dkv_replica *replica, dkv_kept_request *kept,
@@ -105,6 +106,16 @@ dkv_waiter *dkv_waiter_new(dkv_replica *replica, const dkv_moment *at, const dkv
     replica->counts.held += cause == DKV_WAITS_FOR_LOCK;
     replica->counts.cache_waiters += cause == DKV_WAITS_FOR_EVICTION;
     return w;
+}
+
+bool dkv_waiter_start(dkv_replica *replica, dkv_waiter *w, const dkv_task_kind *kind,
+                      int64_t due_ns) {
+    if (dkv_replica_task_set_timer(replica, &w->task, due_ns) ||
+        dkv_replica_task_add(replica, &w->task, kind)) {
+        dkv_waiter_del(replica, w);
+        return false;
+    }
+    return true;
 }
 
 void dkv_waiters_add(dkv_waiters *queue, dkv_waiter *w) {

@@ -1,7 +1,7 @@
 /* A request that waits at its entry node, and then begins again as a new one.
  *
  * A waiter owns a copy of its request, holds no lock, and counts as a request in flight. Its owner
- * (retry.c, held.c or cache_writes.c) decides how long it waits, and then ends it with exactly one
+ * (see dkv_wait_cause) decides how long it waits, and then ends it with exactly one
  * of dkv_waiter_resume, dkv_waiter_refuse and dkv_waiter_del.
  *
  * A stall of this node does not use up the time of a Redis client's request, whatever that waits
@@ -17,6 +17,7 @@ typedef enum dkv_wait_cause {
     DKV_WAITS_AFTER_SETBACK, /* retry.h, rule 4 */
     DKV_WAITS_FOR_LOCK,      /* of a heavy request: held.h */
     DKV_WAITS_FOR_EVICTION,  /* caches.h, rules 5, 10 and 11 */
+    DKV_WAITS_FOR_MEMBERS,   /* of a new cluster: node/founding.h */
 } dkv_wait_cause;
 
 /* Waiters in the order of their arrival. All zero: empty. */
@@ -47,6 +48,10 @@ int64_t dkv_waiter_until_ns(const dkv_replica *replica, dkv_kept_request *kept,
 /* Copies the request. Returns owned; NULL if there is no memory. */
 dkv_waiter *dkv_waiter_new(dkv_replica *replica, const dkv_moment *at, const dkv_kept_request *kept,
                            dkv_wait_cause cause);
+
+/* Gives the waiter a kind and a timer. Without memory, deletes it and returns false. */
+bool dkv_waiter_start(dkv_replica *replica, dkv_waiter *w, const dkv_task_kind *kind,
+                      int64_t due_ns);
 
 /* Puts the waiter at the end of a queue, where it stays until it ends. */
 void dkv_waiters_add(dkv_waiters *queue, dkv_waiter *w);
