@@ -214,6 +214,11 @@
     X(NEVER_POLL)           /* a node with subscribers does not ask for losses */                  \
     X(TRUST_NEW_RUN)        /* subscribers stay although a node has crashed */                     \
     X(TRUST_ANY_SUCCESSOR)  /* a final ledger also excuses a run that nobody has met */            \
+    X(EXCUSE_NOBODY)        /* a cancellation with a silent new member closes subscribers */       \
+    X(SKIP_PROBATION)       /* a new member confirms a lost publication without a witness */       \
+    X(ANY_WITNESS)          /* ... or with another new member as its witness */                    \
+    X(FORGET_DOUBT)         /* a witness that restarts takes the change for lossless */            \
+    X(IGNORE_LATE_DOUBT)    /* a doubt that arrives after the cancellation closes nobody */        \
     X(TRUST_GONE_MEMBER)    /* subscribers stay although a member has gone without a word */       \
     X(FAREWELL_EARLY)       /* a node sends its final ledger while it still publishes */           \
     X(IGNORE_NUMBERS)       /* a publication is delivered although the one before is missing */    \

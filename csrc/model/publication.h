@@ -85,6 +85,7 @@ typedef struct dkv_ledger {
     uint64_t passed; /* publications up to this number are confirmed or given up */
     uint64_t turns;  /* how often this run has ceased or begun to listen; odd: it is idle */
     uint64_t former_publisher; /* see dkv_store_publisher, before this run */
+    uint64_t doubt;            /* see node/probation.h. Feature level 6 */
 } dkv_ledger;
 
 /* The body of BROADCAST and of its reply. */

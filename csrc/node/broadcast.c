@@ -21,6 +21,7 @@
 #define POLL_MS_PER_MEMBER 100u /* ... and in large clusters */
 #define LINGER_MS 60000u        /* a node listens for so long without subscribers */
 #define UNREACHED_PAUSE_MS 20u  /* rule 7: before a member is asked again */
+#define WITNESS_PAUSE_MS 100u   /* between two searches for a witness (probation.h) */
 #define BATCHES_MAX 1048576u    /* bytes in flight */
 #define STALL_MS 100u           /* see postpones_timers */
 
@@ -44,6 +45,7 @@ typedef struct flight {
 
 typedef struct member {
     bool is_member;    /* of the map, and not lost */
+    bool is_new;       /* it has been on probation ever since it appeared in the map */
     bool has_asked;    /* it may listen */
     bool has_departed; /* it leaves the cluster, and has sent its last ledger */
     uint64_t warned;   /* its latest run that has sent a warning */
@@ -62,10 +64,11 @@ struct dkv_broadcast {
     const flight *awaited_batch; /* the next one waits for it; may be NULL */
     bool expects_batches;
     bool listens;
-    int64_t needed_ns; /* when this node last had subscribers, or was asked to listen */
-    int64_t poll_ns;   /* while it listens: when to ask the members */
-    int64_t again_ns;  /* when to go on with members that are UNSENT */
-    bool is_ending;    /* this run begins no further publication */
+    int64_t needed_ns;  /* when this node last had subscribers, or was asked to listen */
+    int64_t poll_ns;    /* while it listens: when to ask the members */
+    int64_t again_ns;   /* when to go on with members that are UNSENT */
+    int64_t witness_ns; /* while publishers wait for a witness: when to ask the members again */
+    bool is_ending;     /* this run begins no further publication */
     bool has_said_farewell;
     int64_t resumes_ns;  /* see postpones_timers; 0: they are not postponed */
     size_t answer_bytes; /* of all flights */
@@ -295,6 +298,10 @@ static void drain_outbox(dkv_broadcast *b, const dkv_moment *at) {
         }
         dkv_fanout_answer(&b->fanout, at);
     }
+    if (b->fanout.witness_until_ns && at->now_ns >= b->witness_ns) {
+        b->witness_ns = at->now_ns + dkv_ns_of_ms(WITNESS_PAUSE_MS);
+        exchange_ledgers(b, at, POLLS);
+    }
     say_farewell_if_due(b, at);
 }
 
@@ -318,15 +325,17 @@ static int note_members(dkv_broadcast *b, const dkv_cluster_map *map) {
     member *members = realloc(b->members, map->n_numbers * sizeof *members);
     if (!members) return DKV_ERR_NO_MEMORY;
     for (uint16_t m = b->n_numbers; m < map->n_numbers; m++) {
-        members[m] = (member){0};
+        members[m] = (member){.is_new = b->n_numbers != 0};
     }
     for (uint16_t m = 0; m < map->n_numbers; m++) {
         members[m].has_departed = false;
+        members[m].is_new &= dkv_is_on_probation(map, m);
         members[m].is_member = map->members[m].id && !map->members[m].lost;
     }
     b->members = members;
     b->n_numbers = map->n_numbers;
     b->options.map = map;
+    dkv_probation_adopt(&b->losses.probation, map);
     DKV_EACH_MEMBER(m, map) {
         if (departs(map, m))
             note_departure(b, m, dkv_peers_reach(b->options.peers, m) != DKV_REACH_DOWN);
@@ -343,6 +352,7 @@ int dkv_broadcast_new(const dkv_broadcast_options *options, dkv_broadcast **out)
         options->peers,
         .own = {dkv_store_position(options->store).run, dkv_store_former_run(options->store),
                 .former_publisher = dkv_store_publisher(options->store)}};
+    b->losses.probation = dkv_probation_start(options->map, options->self);
     b->fanout =
         (dkv_fanout){options->peers, options->store,
                      options->pool,  &b->losses,
@@ -373,11 +383,18 @@ void dkv_broadcast_del(dkv_broadcast *b) {
 }
 
 int dkv_broadcast_adopt(dkv_broadcast *b, const dkv_moment *at, const dkv_cluster_map *map) {
-    bool has_missed = false;
+    bool has_missed = false, excuses = false;
+    bool is_cancelled = (map->returns || b->options.map->returns) && !DKV_PLANTED(EXCUSE_NOBODY);
     for (uint16_t m = 0; m < map->n_numbers; m++) {
         if (map->members[m].id && !map->members[m].lost) continue;
-        has_missed |= m >= b->n_numbers || (b->members[m].is_member && !b->members[m].has_departed);
+        const member *gone = m < b->n_numbers ? &b->members[m] : NULL;
+        if (gone && (!gone->is_member || gone->has_departed)) continue;
+        bool is_excused = gone && gone->is_new && is_cancelled;
+        excuses |= is_excused;
+        has_missed |= !is_excused;
     }
+    if (has_missed && !DKV_PLANTED(FORGET_DOUBT)) dkv_probation_doubt(&b->losses.probation);
+    if (excuses) dkv_losses_excuse(&b->losses, at, map->epoch);
     if (has_missed && !DKV_PLANTED(TRUST_GONE_MEMBER)) dkv_close_subscribers(at);
     if (map->move != DKV_MOVE_NONE) b->poll_ns = at->now_ns; /* to get the final ledgers */
     return note_members(b, map);
@@ -660,6 +677,7 @@ int64_t dkv_broadcast_next_timer(const dkv_broadcast *b) {
     if (fanout_ns < next_ns) next_ns = fanout_ns;
     int64_t outbox_ns = dkv_outbox_next_timer(&b->outbox);
     if (outbox_ns < next_ns) next_ns = outbox_ns;
+    if (b->fanout.witness_until_ns && b->witness_ns < next_ns) next_ns = b->witness_ns;
     if (b->again_ns < next_ns) next_ns = b->again_ns;
     if (b->first && b->first->deadline_ns < next_ns) next_ns = b->first->deadline_ns;
     return b->listens && b->poll_ns < next_ns ? b->poll_ns : next_ns;

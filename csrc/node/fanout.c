@@ -28,6 +28,7 @@ typedef struct dkv_post {
     int64_t begun_ns;
     uint32_t receivers;
     bool is_answered;
+    bool is_missed; /* it was given up for an established member (probation.h) */
     uint16_t n_unsettled, n_numbers;
     uint8_t progress[]; /* by member */
 } post;
@@ -130,6 +131,10 @@ static void set_timers(dkv_fanout *f, const queue *q) {
     if (gets_late_ns(f, q) < f->due_ns) f->due_ns = gets_late_ns(f, q);
 }
 
+static bool is_established(const dkv_fanout *f, uint16_t peer) {
+    return f->queues[peer].is_open && !dkv_is_on_probation(f->losses->probation.map, peer);
+}
+
 /* May free the post. */
 static void settle(dkv_fanout *f, const dkv_moment *at, post *p, uint16_t peer, bool is_confirmed) {
     queue *q = &f->queues[peer];
@@ -145,6 +150,7 @@ static void settle(dkv_fanout *f, const dkv_moment *at, post *p, uint16_t peer, 
     if ((is_prompt || !q->oldest) && !DKV_PLANTED(LATE_FOR_EVER)) q->is_late = false;
     p->progress[peer] = SETTLED;
     p->n_unsettled--;
+    p->is_missed |= !is_confirmed && is_established(f, peer);
     dkv_losses_settle(f->losses, peer, p->number, is_confirmed);
     end_if_done(f, p);
 }
@@ -203,6 +209,7 @@ static bool is_late_at_once(const dkv_fanout *f, const dkv_moment *at, const pos
 static void enqueue(dkv_fanout *f, const dkv_moment *at, post *p, uint16_t peer) {
     queue *q = &f->queues[peer];
     if (p->number && dkv_losses_is_idle(f->losses, peer) && q->bytes + p->bytes > IDLE_QUEUE_MAX) {
+        p->is_missed |= is_established(f, peer);
         if (!DKV_PLANTED(SKIP_WITHOUT_LOSS)) dkv_losses_settle(f->losses, peer, p->number, false);
         return;
     }
@@ -224,6 +231,7 @@ static bool awaits_member(const dkv_fanout *f, const post *p) {
     for (uint16_t m = 0; p->n_unsettled && m < p->n_numbers; m++) {
         if (p->progress[m] == SETTLED) continue;
         bool is_idle = dkv_losses_is_idle(f->losses, m) && !DKV_PLANTED(AWAIT_IDLE_MEMBER);
+        if (dkv_probation_binds(&f->losses->probation) && is_established(f, m)) is_idle = false;
         bool is_late =
             f->queues[m].is_late && !p->publication.pooled && !DKV_PLANTED(AWAIT_LATE_MEMBER);
         if (!p->number || !(is_idle || is_late) || !dkv_store_is_marked(f->store)) return true;
@@ -231,12 +239,28 @@ static bool awaits_member(const dkv_fanout *f, const post *p) {
     return false;
 }
 
+/* Whether rule 1 of probation.h forbids a success. */
+static bool needs_witness(const dkv_fanout *f, const post *p) {
+    if (!dkv_probation_binds(&f->losses->probation)) return false;
+    for (uint16_t m = 0; m < p->n_numbers; m++) {
+        if (p->progress[m] != SETTLED && is_established(f, m)) return true;
+    }
+    return p->is_missed;
+}
+
 static void answer(dkv_fanout *f, const dkv_moment *at, post *p) {
+    dkv_reply reply = {.number = p->receivers};
+    if (needs_witness(f, p)) {
+        reply = (dkv_reply){
+            .err = DKV_ERR_UNAVAILABLE,
+            .outcome = DKV_OUTCOME_UNKNOWN,
+            .detail = dkv_slice_of("this new node is cut off: subscribers may miss the message")};
+    }
     if (p->publisher.outgoing.series) {
+        if (reply.err) dkv_outbox_fail(p->publisher.outgoing, &reply);
         dkv_outbox_end(f->outbox, at, p->publisher.outgoing, p->receivers);
     } else {
-        at->effects->reply(at->effects->user, p->publisher.handle,
-                           &(dkv_reply){.number = p->receivers});
+        at->effects->reply(at->effects->user, p->publisher.handle, &reply);
     }
     p->is_answered = true;
     f->backlog_bytes += p->bytes;
@@ -247,13 +271,20 @@ static void answer(dkv_fanout *f, const dkv_moment *at, post *p) {
 void dkv_fanout_answer(dkv_fanout *f, const dkv_moment *at) {
     if (at->now_ns < f->marks_until_ns && !dkv_store_is_marked(f->store)) return;
     bool was_full = f->is_full;
-    f->marks_until_ns = 0;
+    int64_t until_ns =
+        f->witness_until_ns ? f->witness_until_ns : at->now_ns + dkv_ns_of_ms(DKV_BROADCAST_MS);
+    f->marks_until_ns = f->witness_until_ns = 0;
     f->is_full = false;
     for (post **link = &f->unanswered, *p; (p = *link);) {
         if (awaits_member(f, p)) {
             if (!p->publication.pooled) break;
             link = &p->next_unanswered;
             continue;
+        }
+        if (needs_witness(f, p) && at->now_ns < until_ns) {
+            dkv_probation_doubt(&f->losses->probation);
+            f->witness_until_ns = until_ns;
+            break;
         }
         f->is_full = p->n_unsettled && f->backlog_bytes + p->bytes > DKV_FANOUT_BACKLOG_MAX &&
                      !DKV_PLANTED(ENDLESS_BACKLOG);

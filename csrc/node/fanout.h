@@ -20,7 +20,9 @@
  * 7. The first publishers of a run wait until it is marked in META (broadcast.h, rule 10). If the
  *    disk takes longer than `late_ms`, they go on without rules 4 and 5: a member that has
  *    confirmed a publication needs no mark. So a loss goes unnoticed only if rule 2 applies and
- *    this node crashes, both before the disk recovers. */
+ *    this node crashes, both before the disk recovers.
+ *
+ * The publishers of a node that is joining may wait longer, see probation.h. */
 #ifndef DKV_NODE_FANOUT_H
 #define DKV_NODE_FANOUT_H
 
@@ -55,6 +57,7 @@ typedef struct dkv_fanout {
     size_t backlog_bytes;               /* of the others */
     bool is_full;                       /* a publisher waits because of rule 6 */
     int64_t marks_until_ns;             /* rule 7; 0: nobody waits for the mark */
+    int64_t witness_until_ns;           /* so long they wait for a witness; 0: nobody does */
     int64_t due_ns;                     /* with posts: no timer is earlier */
     uint64_t n_published;
 } dkv_fanout;

@@ -45,6 +45,7 @@ dkv_ledger dkv_losses_tell(dkv_losses *all, uint16_t peer) {
         account->has_numbered_loss = false;
     }
     told.losses = account->losses;
+    told.doubt = all->probation.doubt;
     return told;
 }
 
@@ -73,6 +74,12 @@ void dkv_losses_begin_listening(dkv_losses *all, const dkv_trust *trust) {
         all->accounts[m].met_run = trust->positions[m].run;
         all->accounts[m].met_store = trust->remembered[m];
     }
+}
+
+void dkv_losses_excuse(dkv_losses *all, const dkv_moment *at, uint64_t epoch) {
+    dkv_probation_excuse(&all->probation, epoch);
+    if (dkv_probation_revoke(&all->probation)) dkv_close_subscribers(at);
+    report_gap(at);
 }
 
 /* Rules 5 and 6. */
@@ -111,6 +118,9 @@ bool dkv_losses_hear(dkv_losses *all, const dkv_moment *at, uint16_t peer,
     dkv_ledger *known = &account->heard, told = body->ledger;
     bool has_missed = told.run != known->run && meet_run(account, at, &told);
     account->met_run = account->met_store = 0;
+    dkv_probation_hear(&all->probation, peer, told.doubt);
+    if (dkv_probation_revoke(&all->probation) && !DKV_PLANTED(IGNORE_LATE_DOUBT))
+        dkv_close_subscribers(at);
     if (told.losses < known->losses) return DKV_PLANTED(DELIVER_OVERTAKEN);
     if (body->number && !DKV_PLANTED(IGNORE_NUMBERS)) raise_to(&told.passed, body->number - 1);
     has_missed |= told.losses > known->losses || told.passed > known->passed;

@@ -4,6 +4,7 @@
 #define DKV_NODE_LOSSES_H
 
 #include "member/peers.h"
+#include "node/probation.h"
 
 /* What this node and one member have got from each other. */
 typedef struct dkv_account {
@@ -19,6 +20,7 @@ typedef struct dkv_losses {
     uint64_t last_number;   /* of this run's publications */
     dkv_account *accounts;  /* by member; the owner frees them */
     uint16_t n_numbers;
+    dkv_probation probation;
 } dkv_losses;
 
 /* Adds the accounts of new members. NO_MEMORY. */
@@ -38,6 +40,9 @@ void dkv_losses_count_for_all(dkv_losses *all, const dkv_moment *at);
 
 /* The same for notifications. */
 void dkv_losses_count_gap(dkv_losses *all, const dkv_moment *at);
+
+/* The map of `epoch` lacks a member on probation that has sent no final ledger. */
+void dkv_losses_excuse(dkv_losses *all, const dkv_moment *at, uint64_t epoch);
 
 /* This node has no subscribers yet, so the runs that have ended by now do not matter. */
 void dkv_losses_begin_listening(dkv_losses *all, const dkv_trust *trust);

@@ -153,6 +153,11 @@ bool dkv_outbox_next(dkv_outbox *outbox, dkv_publication *publication, dkv_outgo
     return true;
 }
 
+void dkv_outbox_fail(dkv_outgoing one, const dkv_reply *failure) {
+    dkv_pooled_release(one.series->reply.pooled);
+    one.series->reply = *failure;
+}
+
 void dkv_outbox_end(dkv_outbox *outbox, const dkv_moment *at, dkv_outgoing one,
                     uint32_t receivers) {
     series *s = one.series;

@@ -61,6 +61,9 @@ bool dkv_outbox_next(dkv_outbox *outbox, dkv_publication *publication, dkv_outgo
 /* The publication has ended. `at` is NULL if the node is being freed. */
 void dkv_outbox_end(dkv_outbox *outbox, const dkv_moment *at, dkv_outgoing one, uint32_t receivers);
 
+/* Replaces the reply of the publication's series. `failure` borrows only constants. */
+void dkv_outbox_fail(dkv_outgoing one, const dkv_reply *failure);
+
 /* Ends the waits of rule 3 whose time is over. */
 void dkv_outbox_tick(dkv_outbox *outbox, int64_t now_ns);
 

@@ -118,7 +118,8 @@ static bool is_numbered(const dkv_message *message) {
     if (message->kind != DKV_MSG_BROADCAST && message->kind != DKV_MSG_BROADCAST_REPLY)
         return false;
     const dkv_ledger *ledger = &message->broadcast.ledger;
-    return message->broadcast.number || ledger->passed || ledger->turns || ledger->former_publisher;
+    return message->broadcast.number || ledger->passed || ledger->turns ||
+           ledger->former_publisher || ledger->doubt;
 }
 
 static bool refuses_deletions(const dkv_message *message) {
@@ -153,7 +154,9 @@ static uint8_t level_of(const dkv_message *message) {
     if (message->kind == DKV_MSG_FORWARD && message->forward.has_script_hashes)
         return DKV_FEATURE_SCRIPT_HASHES;
     if (message->kind == DKV_MSG_FORWARD && message->forward.no_touch) return DKV_FEATURE_LRU;
-    if (is_numbered(message)) return DKV_FEATURE_NUMBERED_MESSAGES;
+    if (is_numbered(message))
+        return message->broadcast.ledger.doubt ? DKV_FEATURE_FAREWELLS
+                                               : DKV_FEATURE_NUMBERED_MESSAGES;
     bool is_fetched = message->kind == DKV_MSG_FETCH_REPLY;
     if (!dkv_version_is_none(is_fetched ? message->fetch_reply.last_write
                                         : message->terms.last_write))

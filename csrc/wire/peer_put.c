@@ -402,6 +402,7 @@ static void fill_broadcast(const dkv_broadcast_body *from, parts *to) {
     body->passed = from->ledger.passed;
     body->turns = from->ledger.turns;
     body->former_publisher = from->ledger.former_publisher;
+    body->doubt = from->ledger.doubt;
     body->number = from->number;
     body->is_final = from->ledger.is_final;
     body->has_publication = from->has_publication;

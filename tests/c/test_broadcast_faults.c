@@ -24,7 +24,7 @@ typedef struct machine {
 static publisher publishers[PUBLISHERS_MAX];
 static uint32_t n_publishers;
 static machine machines[MACHINES];
-static uint64_t n_delivered, n_closed, n_counted;
+static uint64_t n_delivered, n_closed, n_counted, n_unknown;
 
 /* The latest publication that the subscriber has got, or need not get. */
 static uint32_t reached(const machine *m, uint32_t from) {
@@ -64,6 +64,8 @@ static void on_ended(void *user, uint32_t id, const dkv_reply *reply) {
     (void)user;
     if (id % 2) {
         CHECK(p->begun == p->succeeded + 1);
+        n_unknown += reply->outcome == DKV_OUTCOME_UNKNOWN;
+        if (reply->outcome == DKV_OUTCOME_UNKNOWN) return; /* this publisher gives up */
         p->begun = p->succeeded += !reply->err;
         n_counted += (uint64_t)reply->number;
         return;
@@ -144,7 +146,7 @@ static void begin(void) {
     memset(publishers, 0, sizeof publishers);
     memset(machines, 0, sizeof machines);
     n_publishers = 0;
-    n_delivered = n_closed = n_counted = 0;
+    n_delivered = n_closed = n_counted = n_unknown = 0;
     dkv_world_observe(world, &(dkv_sim_observer){.deliver = on_deliver,
                                                  .miss = on_miss,
                                                  .has_subscribers = on_has_subscribers,
@@ -261,6 +263,150 @@ static void a_member_that_has_gone_hides_no_loss(void) {
     dkv_world_del(world);
 }
 
+/* ---- cancelled changes (csrc/node/probation.h) ---- */
+
+enum { NEW = MEMBERS, SECOND_NEW, ABSENT };
+
+/* The change cannot end, because its last new member never starts. */
+static void begin_growth(uint16_t first, uint16_t last) {
+    dkv_cluster_map *map = copy_map();
+    for (uint16_t i = first; i <= last; i++) add(map, i);
+    change(0, map);
+    dkv_cluster_map_del(map);
+    for (uint16_t i = first; i < last; i++) CHECK(dkv_world_start(world, i) == DKV_OK);
+    run_clients(2000, 0);
+}
+
+static void cancel(void) {
+    CHECK(dkv_world_ask_change(world, 0, NULL) == DKV_OK);
+    pass(8000);
+    CHECK(dkv_world_map(world)->move == DKV_MOVE_NONE && !dkv_world_is_member(world, NEW));
+}
+
+static void check_nobody_is_closed(void) {
+    check_complete();
+    for (uint16_t i = 0; i < MEMBERS; i++) CHECK(machines[i].subscriber == CONFIRMED);
+}
+
+static void separate(uint16_t a, uint16_t b) {
+    dkv_world_cut(world, a, b);
+    dkv_world_cut(world, b, a);
+}
+
+/* Returns whether it has succeeded. */
+static bool publish_at_new_member(void) {
+    const publisher *p = &publishers[machines[NEW].publisher];
+    publish(NEW);
+    pass(4000);
+    return p->succeeded == p->begun;
+}
+
+static void a_cancellation_without_the_new_members_closes_nobody(void) {
+    begin();
+    begin_growth(NEW, ABSENT);
+    run_clients(500, UINT64_MAX);
+    CHECK(publishers[machines[NEW].publisher].succeeded);
+    dkv_world_pause(world, NEW);
+    dkv_world_kill(world, SECOND_NEW);
+    cancel();
+    dkv_world_resume(world, NEW);
+    publish(NEW);
+    check_nobody_is_closed();
+    dkv_world_del(world);
+}
+
+static void a_new_member_that_is_cut_off_confirms_nothing(void) {
+    begin();
+    begin_growth(NEW, ABSENT);
+    for (uint16_t i = 0; i < MEMBERS; i++) {
+        separate(NEW, i);
+        separate(SECOND_NEW, i);
+    }
+    publish_at_new_member();
+    cancel();
+    check_nobody_is_closed();
+    CHECK(n_unknown == 1);
+    dkv_world_del(world);
+}
+
+/* Only node 1 gets a publication, and it cannot tell the others. */
+static void lose_a_publication(void) {
+    begin();
+    begin_growth(NEW, SECOND_NEW);
+    for (uint16_t i = 0; i < MEMBERS; i++) {
+        if (i == 1) continue;
+        separate(NEW, i);
+        separate(1, i);
+    }
+    pass(4000);
+    CHECK(publish_at_new_member());
+    dkv_world_power_cut(world, NEW);
+}
+
+static void a_witness_reports_a_loss_after_the_cancellation(void) {
+    lose_a_publication();
+    CHECK(dkv_world_ask_change(world, 0, NULL) == DKV_OK);
+    pass(3000);
+    CHECK(dkv_world_map(world)->members[NEW].lost && machines[3].subscriber == CONFIRMED);
+    dkv_world_heal(world);
+    check_complete();
+    dkv_world_del(world);
+}
+
+static void a_witness_that_restarts_hides_no_loss(void) {
+    lose_a_publication();
+    dkv_world_kill(world, 1);
+    note_runs();
+    CHECK(dkv_world_start(world, 1) == DKV_OK);
+    dkv_world_heal(world);
+    pass(3000);
+    cancel();
+    check_complete();
+    dkv_world_del(world);
+}
+
+static void a_doubt_closes_nobody_in_an_orderly_or_later_change(void) {
+    begin();
+    dkv_world_kill(world, 3);
+    begin_growth(NEW, NEW);
+    CHECK(dkv_world_start(world, NEW) == DKV_OK);
+    pass(1000);
+    CHECK(publish_at_new_member());
+    CHECK(dkv_world_ask_change(world, 0, NULL) == DKV_OK);
+    pass(1000);
+    CHECK(dkv_world_start(world, 3) == DKV_OK);
+    pass(5000);
+    check_complete();
+    CHECK(n_closed == 0);
+    begin_growth(SECOND_NEW, SECOND_NEW);
+    cancel();
+    check_nobody_is_closed();
+    dkv_world_del(world);
+}
+
+static void cancellations_under_faults_hide_no_loss(void) {
+    uint64_t first = check_seed;
+    for (; check_seed < first + check_runs / 5 + 1; check_seed++) {
+        begin();
+        begin_growth(NEW, ABSENT);
+        for (uint64_t n = dkv_rand_below(&dice, 4); n; n--) {
+            dkv_world_cut(world, NEW, (uint16_t)dkv_rand_below(&dice, MEMBERS));
+            run_clients(1 + (unsigned)dkv_rand_below(&dice, 1000), dkv_rand_next(&dice));
+        }
+        dkv_world_ask_change(world, 0, NULL);
+        disturb();
+        run_clients(1 + (unsigned)dkv_rand_below(&dice, 4000), dkv_rand_next(&dice));
+        dkv_world_power_cut(world, NEW);
+        pass(4000);
+        heal();
+        check_complete();
+        dkv_world_del(world);
+    }
+    check_seed = first;
+}
+
+/* ---- other conditions ---- */
+
 static void a_node_with_a_full_disk_publishes(void) {
     begin();
     dkv_world_capacity(world, 0, 1);
@@ -304,6 +450,12 @@ static const check_test tests[] = {
     CHECK_TEST(a_rolling_restart_and_a_join_close_no_other_subscriber),
     CHECK_TEST(a_removal_closes_nobody),
     CHECK_TEST(a_member_that_has_gone_hides_no_loss),
+    CHECK_TEST(a_cancellation_without_the_new_members_closes_nobody),
+    CHECK_TEST(a_new_member_that_is_cut_off_confirms_nothing),
+    CHECK_TEST(a_witness_reports_a_loss_after_the_cancellation),
+    CHECK_TEST(a_witness_that_restarts_hides_no_loss),
+    CHECK_TEST(a_doubt_closes_nobody_in_an_orderly_or_later_change),
+    CHECK_SLOW_TEST(cancellations_under_faults_hide_no_loss),
     CHECK_TEST(a_node_with_a_full_disk_publishes),
     CHECK_TEST(nothing_is_sent_below_feature_level_2),
     CHECK_TEST(nobody_waits_for_a_slow_listener),

@@ -392,6 +392,23 @@ pytestmark = pytest.mark.release
         ("DELIVER_OVERTAKEN", "test_broadcast", "an_overtaken_publication_is_ignored"),
         ("NEVER_POLL", "test_broadcast", "the_last_loss_is_noticed"),
         ("TRUST_NEW_RUN", "test_broadcast", "a_crash_hides_no_loss"),
+        (
+            "EXCUSE_NOBODY",
+            "test_broadcast_faults",
+            "a_cancellation_without_the_new_members_closes_nobody",
+        ),
+        (
+            "SKIP_PROBATION",
+            "test_broadcast_faults",
+            "a_new_member_that_is_cut_off_confirms_nothing",
+        ),
+        ("ANY_WITNESS", "test_broadcast_faults", "a_new_member_that_is_cut_off_confirms_nothing"),
+        (
+            "IGNORE_LATE_DOUBT",
+            "test_broadcast_faults",
+            "a_witness_reports_a_loss_after_the_cancellation",
+        ),
+        ("FORGET_DOUBT", "test_broadcast_faults", "a_witness_that_restarts_hides_no_loss"),
         ("TRUST_GONE_MEMBER", "test_broadcast_faults", "a_member_that_has_gone_hides_no_loss"),
         ("SAY_NO_FAREWELL", "test_broadcast", "planned_restarts_close_nobody"),
         ("FAREWELL_EARLY", "test_broadcast", "a_stop_hides_no_loss"),

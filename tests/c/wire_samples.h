@@ -266,9 +266,9 @@ static inline dkv_closing any_closing(void) {
 
 static inline dkv_broadcast_body any_broadcast(void) {
     dkv_broadcast_body body = {.has_publication = below(2), .is_unreached = below(2)};
-    body.ledger =
-        (dkv_ledger){dkv_rand_next(&dice), dkv_rand_next(&dice), below(1000), below(2),
-                     below(1000),          below(1000),          below(1000), dkv_rand_next(&dice)};
+    body.ledger = (dkv_ledger){
+        dkv_rand_next(&dice), dkv_rand_next(&dice), below(1000),          below(2),   below(1000),
+        below(1000),          below(1000),          dkv_rand_next(&dice), below(1000)};
     body.number = below(1000);
     body.publication =
         (dkv_publication){any_bytes(1, DKV_CHANNEL_MAX),  any_key(), (uint8_t)below(16), below(2),
@@ -285,7 +285,7 @@ static inline bool same_broadcast(const dkv_broadcast_body *a, const dkv_broadca
     return a->ledger.run == b->ledger.run && a->ledger.former_run == b->ledger.former_run &&
            a->ledger.losses == b->ledger.losses && a->ledger.is_final == b->ledger.is_final &&
            a->ledger.gaps == b->ledger.gaps && a->ledger.passed == b->ledger.passed &&
-           a->ledger.turns == b->ledger.turns &&
+           a->ledger.turns == b->ledger.turns && a->ledger.doubt == b->ledger.doubt &&
            a->ledger.former_publisher == b->ledger.former_publisher && a->number == b->number &&
            a->has_publication == b->has_publication && a->receivers == b->receivers &&
            a->total == b->total && a->offset == b->offset && a->is_unreached == b->is_unreached &&

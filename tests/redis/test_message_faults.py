@@ -1,7 +1,11 @@
 """Publish and subscribe while another node fails (csrc/node/fanout.h)."""
 
+import contextlib
+import signal
+
 import pytest
 import redis
+from processes import Running, free_ports, wait_until
 
 import dkv
 
@@ -38,3 +42,46 @@ def test_subscribers_outlast_the_faults_of_a_silent_node():
             end("n3")
             cluster.wait_ready()
             publish()
+
+
+def test_clients_outlast_the_cancellation_of_a_change_whose_new_node_hangs(monkeypatch, tmp_path):
+    monkeypatch.setenv("DKV_TEST_LATE_MS", "4000")
+    with (
+        free_ports(3) as ports,
+        dkv.Cluster(4, 3) as cluster,
+        cluster.client(timeout=60) as client,
+        contextlib.ExitStack() as stack,
+    ):
+        own, plain, absent = (f"127.0.0.1:{port}" for port in ports)
+
+        def send(node, *command):
+            """Uses a new connection, which never reconnects."""
+            host, port = (plain if node == "n5" else cluster.plain_address(node)).split(":")
+            connection = redis.Connection(host=host, port=int(port), socket_timeout=60, protocol=2)
+            stack.callback(connection.disconnect)
+            connection.send_command(*command)
+            return connection
+
+        def publish(node):
+            send(node, "PUBLISH", "room", node).read_response()
+            assert [one.read_response()[2] for one in listeners] == [node.encode()] * 3
+
+        listeners = [send(node, "SUBSCRIBE", "room") for node in ("n1", "n2", "n3")]
+        assert [one.read_response()[0] for one in listeners] == [b"subscribe"] * 3
+        worker = send("n4", "BLPOP", "jobs", 0)
+        file = tmp_path / "n5.yaml"
+        file.write_text(f"join: '{cluster.address('n1')}'\nnode: n5\ndata: n5\n")
+        new = Running(tmp_path / "n5.log", "--config", file)
+        stack.callback(new.close)
+        members = [dkv.Member("n5", own, plain=plain), dkv.Member("n6", absent)]
+        with pytest.raises(dkv.Error, match="goes on"):
+            client.plan(add=members).apply(timeout=1)
+        new.await_log("listening")
+        publish("n5")
+        new.process.send_signal(signal.SIGSTOP)
+        client.cancel_change()
+        ended = "all keys are where they belong"
+        wait_until(lambda: all(ended in cluster.logs(f"n{i}") for i in range(1, 5)), ended)
+        publish("n4")
+        send("n1", "RPUSH", "jobs", "job").read_response()
+        assert worker.read_response() == [b"jobs", b"job"]
