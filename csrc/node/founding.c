@@ -41,6 +41,13 @@ static bool is_unlisted(dkv_replica *replica, const dkv_moment *at) {
     return !DKV_PLANTED(SERVE_UNLISTED);
 }
 
+/* A silence can span several links on a busy node, so the last one may have been short. */
+static bool is_silent(const dkv_peers *peers, uint16_t m) {
+    if (dkv_peers_may_be_stalled(peers, m)) return true;
+    return dkv_peers_reach(peers, m) == DKV_REACH_DOWN && !dkv_peers_is_dead(peers, m) &&
+           !dkv_peers_is_mismatched(peers, m);
+}
+
 /* Rule 3. Keeps trying the silent members. */
 static bool may_miss_cluster(dkv_replica *replica, const dkv_moment *at) {
     const dkv_trust *trust = replica->options.trust;
@@ -48,7 +55,7 @@ static bool may_miss_cluster(dkv_replica *replica, const dkv_moment *at) {
     DKV_EACH_MEMBER(m, trust->map) {
         if (m == trust->self || trust->remembered[m] || trust->lost_ms[m]) continue;
         unmet++;
-        if (!dkv_peers_may_be_stalled(replica->options.peers, m)) continue;
+        if (!is_silent(replica->options.peers, m)) continue;
         if (silent++ < GREETED_MAX) dkv_peers_greet(replica->options.peers, at, m);
     }
     return silent && unmet > 1 && unmet >= trust->map->replication &&
