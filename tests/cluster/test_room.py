@@ -177,9 +177,13 @@ def test_nodes_on_one_disk_need_room_for_each_other(tmp_path):
         small_disks.mounted(tmp_path / "disk", 44) as disk,
         filled(disk, members, 0, 290, replication=1) as (_, client),
     ):
-        wait_until(lambda: client.plan(replication=2).warnings, "both have measured the disk")
+        # While only one node has measured the disk, the plan just warns that it is nearly full.
+        wait_until(
+            lambda: "will be refused" in "".join(client.plan(replication=2).warnings),
+            "both have measured the disk",
+        )
         with pytest.raises(dkv.NoSpaceError):
-            client.plan(replication=2).apply()
+            client.plan(replication=2).apply(timeout=PATIENCE_S)
 
 
 @pytest.mark.slow
