@@ -18,6 +18,7 @@ ORDER = (
     "sim",
     "_cluster",
     "_bench",
+    "_kubernetes",
     "cli",
 )
 PACKAGE = support.ROOT / "dkv"

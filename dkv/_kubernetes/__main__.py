@@ -1,0 +1,41 @@
+"""What the chart's pods run: python -m dkv._kubernetes start|join|stop."""
+
+import os
+import subprocess
+import sys
+from collections.abc import Callable
+from typing import NoReturn
+
+import dkv
+from dkv import node_program
+from dkv._kubernetes import identity, joining, stopping
+from dkv._kubernetes.pod import Pod
+
+
+def start(pod: Pod) -> NoReturn:
+    """Becomes the node, so that it gets the container's signals."""
+    program = node_program.path()
+    os.environ["DKV_NODE_CLUSTER_ID"] = identity.cluster_id(pod)
+    subprocess.Popen([sys.executable, "-m", "dkv._kubernetes", "join"])
+    os.execv(program, [str(program)])
+
+
+STEPS: dict[str, Callable[[Pod], None]] = {
+    "start": start,
+    "join": joining.join,
+    "stop": stopping.await_release,
+}
+
+
+def main() -> None:
+    """Runs the step that the argument names."""
+    if len(sys.argv) != 2 or sys.argv[1] not in STEPS:
+        sys.exit(f"usage: python -m dkv._kubernetes {'|'.join(STEPS)}")
+    try:
+        STEPS[sys.argv[1]](Pod.from_environment())
+    except (dkv.Error, OSError) as error:
+        sys.exit(f"dkv: {error}")
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,56 @@
+"""Adds a new pod to the cluster. This runs beside the node, and ends once that is a member."""
+
+import time
+
+import dkv
+from dkv._admin import room
+from dkv._kubernetes.pod import Pod
+
+GATHER_S = 60.0
+"""How long new pods wait for each other. In one plan they form a team, and each key moves once."""
+
+
+def join(pod: Pod, gather_s: float = GATHER_S) -> None:
+    """Returns when the pod's node is a member, and no change is running."""
+    deadline = time.monotonic() + gather_s
+
+    def attempt() -> str | None:
+        with pod.connect() as client:
+            if change := client.change():
+                return f"a change is running (step {change.step} of 4)"
+            if pod.name in client.nodes:
+                _warn_of_members_without_pods(pod, client)
+                return None
+            return _add(pod, client, gathers=time.monotonic() < deadline)
+
+    pod.retry("join", attempt)
+
+
+def _add(pod: Pod, client: dkv.Client, *, gathers: bool) -> str | None:
+    """Adds only nodes that run: a pod without a machine would block the change for good."""
+    status = client.status()
+    waiting = room.newcomers(status)
+    new = [one for one in pod.members(pod.api.replicas()) if one.id not in status]
+    if pod.name not in (one.id for one in new):
+        return "the StatefulSet does not ask for this pod"
+    if silent := [node for node, answer in status.items() if not answer]:
+        return f"no answer from {', '.join(silent)}"
+    missing = [one.id for one in new if one.id not in waiting]
+    if pod.name in missing or (missing and gathers):
+        return f"not running yet: {', '.join(missing)}"
+    adding = [one for one in new if one.id in waiting]
+    pod.log(f"adds {', '.join(one.id for one in adding)} to the cluster")
+    client.plan(add=adding).apply()
+    pod.log("has joined")
+    return None
+
+
+def _warn_of_members_without_pods(pod: Pod, client: dkv.Client) -> None:
+    """That happens if the cluster was stopped, and started again with fewer replicas."""
+    status, replicas = client.status(), pod.api.replicas()
+    missing = [node for node in status if not status[node] and pod.is_surplus(node, replicas)]
+    if missing and replicas:
+        pod.log(
+            f"{', '.join(missing)} still hold keys, but have no pods: scale to {len(status)} "
+            "replicas, wait until they are ready, and then scale down"
+        )

@@ -1,0 +1,89 @@
+"""A pod's view of itself and of its cluster, from the variables that the chart sets."""
+
+import os
+import re
+import sys
+import time
+from collections.abc import Callable
+from dataclasses import dataclass
+from pathlib import Path
+
+import dkv
+from dkv._kubernetes.api import Api, ApiError
+from dkv.errors import InvalidArgumentError
+
+FOUNDERS = 3
+"""The first pods begin the cluster, and never leave it."""
+
+ACCOUNT = "/var/run/secrets/kubernetes.io/serviceaccount"
+POLL_S = 1.0
+
+
+def variable(name: str) -> str:
+    """An environment variable that every pod has."""
+    if not (value := os.environ.get(name)):
+        raise InvalidArgumentError(f"{name} is not set: this runs only in the pods of dkv's chart")
+    return value
+
+
+@dataclass(frozen=True)
+class Pod:
+    """Its name is also the id of its node."""
+
+    name: str
+    address_format: str
+    """The address of any pod, with "{number}" in place of its number."""
+
+    api: Api
+
+    @classmethod
+    def from_environment(cls) -> "Pod":
+        """The pod in which this process runs."""
+        name = variable("DKV_NODE_ID")
+        if not (parts := re.fullmatch(r"(.+)-\d+", name)):
+            raise InvalidArgumentError(f"DKV_NODE_ID: {name!r} is not a pod of a StatefulSet")
+        host, port = variable("KUBERNETES_SERVICE_HOST"), variable("KUBERNETES_SERVICE_PORT")
+        account = Path(os.environ.get("DKV_POD_ACCOUNT", ACCOUNT))
+        return cls(name, variable("DKV_POD_ADDRESS"), Api(host, int(port), account, parts[1]))
+
+    @property
+    def number(self) -> int:
+        """Its place in the StatefulSet, from 0."""
+        return int(self.name.rpartition("-")[2])
+
+    def members(self, replicas: int) -> list[dkv.Member]:
+        """The nodes that a StatefulSet of this size runs."""
+        return [
+            dkv.Member(f"{self.api.name}-{i}", address=self.address_format.format(number=i))
+            for i in range(replicas)
+        ]
+
+    def is_surplus(self, node: str, replicas: int) -> bool:
+        """Whether this node belongs to a pod that the cluster can lose at this size."""
+        parts = re.fullmatch(rf"{re.escape(self.api.name)}-(\d+)", node)
+        return parts is not None and int(parts[1]) >= max(replicas, FOUNDERS)
+
+    def connect(self) -> dkv.Client:
+        """A client that asks the founders, and then this pod, for the cluster map."""
+        numbers = dict.fromkeys([*range(FOUNDERS), self.number])
+        return dkv.connect([self.address_format.format(number=i) for i in numbers])
+
+    def log(self, text: str) -> None:
+        """Adds a line to the container's log."""
+        now = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())
+        print(f"{now} {self.name} pod: {text}", file=sys.stderr, flush=True)
+
+    def retry(self, goal: str, attempt: Callable[[], str | None]) -> None:
+        """Calls `attempt` for as long as it fails or returns a reason to wait. Logs the reasons."""
+        logged = None
+        while True:
+            try:
+                reason = attempt()
+            except (dkv.Error, ApiError) as error:
+                reason = str(error)
+            if not reason:
+                return
+            if reason != logged:
+                self.log(f"waits to {goal}: {reason}")
+                logged = reason
+            time.sleep(POLL_S)
