@@ -1,10 +1,11 @@
-"""`dkv files`: prints or installs the files for systemd, man, HAProxy and protoc.
+"""`dkv files`: prints or installs the files for systemd, man, HAProxy, Helm and protoc.
 
-setup.py copies them into the package, from node/ and proto/. The command also prints the texts of
-library_settings.py.
+setup.py copies most of them into the package, from node/ and proto/. The command also prints the
+texts of library_settings.py.
 """
 
 import re
+import sys
 from pathlib import Path
 
 import click
@@ -13,13 +14,16 @@ import dkv
 from dkv import errors, node_program
 from dkv._client.addresses import REDIS_USER
 from dkv._commands import connected, connection_options, database_option, given_directory
+from dkv._kubernetes.packaging import packed_chart
 from dkv.cli.library_settings import LIBRARIES, access_of, haproxy, printed
 
 FILES = Path(dkv.__file__).with_name("files")
+CHART = "chart.tgz"
 PLACES = {
     ".service": "lib/systemd/system",
     ".8": "share/man/man8",
     ".cfg": "share/dkv",
+    ".tgz": "share/dkv",
     ".proto": "share/dkv/proto",
 }
 """Where each kind of file belongs below a prefix."""
@@ -30,14 +34,16 @@ HIDDEN = ("/home", "/root", "/run/user", "/tmp", "/var/tmp")
 
 def names() -> list[str]:
     """The names of all files."""
-    found = sorted(path.name for path in FILES.glob("*") if path.suffix in PLACES)
+    found = [path.name for path in FILES.glob("*") if path.suffix in PLACES]
     if not found:
         raise errors.PreconditionError(f"there are no files in {FILES}; build them with: make")
-    return found
+    return sorted([*found, CHART])
 
 
 def content(name: str) -> bytes:
     """A file. The unit starts the dkv-node of this package, which an upgrade replaces."""
+    if name == CHART:
+        return packed_chart()
     text = (FILES / name).read_text(encoding="utf-8")
     if name.endswith(".service"):
         program = _unit_word(node_program.path().absolute())
@@ -107,7 +113,7 @@ def files_command(
     connect: str | None,
     timeout: float,
 ) -> None:
-    """Print a library's failover settings, or the files for systemd, man, HAProxy and protoc.
+    """Print a library's failover settings, the Helm chart, or files for systemd, HAProxy and more.
 
     For celery, sidekiq, bullmq, rq or django, it prints settings with the addresses of a running
     cluster. They contain no password: the application reads it from DKV_PASSWORD.
@@ -118,12 +124,13 @@ def files_command(
     \b
     PREFIX/lib/systemd/system/dkv-node.service
     PREFIX/share/man/man8/dkv-node.8
+    PREFIX/share/dkv/chart.tgz
     PREFIX/share/dkv/haproxy.cfg
     PREFIX/share/dkv/proto/*.proto
 
     The unit starts the dkv-node of this installation. Its first lines say what else it needs.
     haproxy.cfg gives Redis clients one address for all nodes. With --directory or --connect, it is
-    printed with the nodes and the TLS setting of that cluster.
+    printed with the nodes and the TLS setting of that cluster. chart.tgz is the Helm chart.
     """
     if LIBRARIES.keys() & wanted:
         if prefix is not None or len(wanted) > 1:
@@ -158,6 +165,8 @@ def files_command(
             click.echo(install(name, prefix))
     elif len(wanted) > 1:
         raise click.UsageError("Name one file to print, or add --install.")
+    elif wanted == (CHART,) and sys.stdout.isatty():
+        raise click.UsageError(f"The chart is an archive: run `dkv files {CHART} > dkv.tgz`.")
     elif wanted:
         click.echo(content(wanted[0]), nl=False)
     else:

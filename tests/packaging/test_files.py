@@ -1,11 +1,14 @@
-"""`dkv files` prints and installs the files for systemd, man, HAProxy and protoc."""
+"""`dkv files` prints and installs the files for systemd, man, HAProxy, Helm and protoc."""
 
+import io
 import re
 import shutil
 import subprocess
+import tarfile
 
 from click.testing import CliRunner
 
+import dkv
 import support
 from dkv import cli, node_program
 
@@ -27,9 +30,25 @@ def expected(source):
 
 
 def test_all_files_are_listed_and_printed():
-    assert files().stdout.split() == sorted(source.partition("/")[2] for source in PLACES)
+    copied = (source.partition("/")[2] for source in PLACES)
+    assert files().stdout.split() == sorted([*copied, "chart.tgz"])
     for source in PLACES:
         assert files(source.partition("/")[2]).stdout == expected(source)
+
+
+def test_the_chart_has_its_templates_the_alerts_and_the_version(tmp_path):
+    packed = files("chart.tgz").stdout_bytes
+    with tarfile.open(fileobj=io.BytesIO(packed), mode="r:gz") as archive:
+        found = {one.name: archive.extractfile(one).read() for one in archive}
+    assert f"\nversion: {dkv.__version__}\n" in found.pop("dkv/Chart.yaml").decode()
+    assert found.pop("dkv/alerts.yml") == (support.ROOT / "dkv/alerts.yml").read_bytes()
+    source = support.ROOT / "dkv/_kubernetes/chart"
+    assert found == {
+        f"dkv/{path.relative_to(source)}": path.read_bytes()
+        for path in support.project_files("dkv/_kubernetes/chart")
+    }
+    files("--install", tmp_path, "chart.tgz")
+    assert (tmp_path / "share/dkv/chart.tgz").read_bytes() == packed
 
 
 def test_all_files_are_installed_for_everybody_and_replace_earlier_ones(tmp_path):
