@@ -17,6 +17,7 @@
 #   make test-wheels     tests the wheels on old systems, ARM and Python 3.10
 #   make record-release  records this commit, with which all later ones must stay compatible
 #   make test-grpc       builds and tests with the newest gRPC of conda-forge (needs micromamba)
+#   make test-kubernetes tests the image and the chart on real Docker and Kubernetes (as root)
 #   make check-pins      tells whether the libraries of the wheels have newer versions
 #   make fuzz     runs each fuzz target for FUZZ_SECONDS=600
 #   make bench    dkv beside Redis, Valkey, etcd and memcached, in one run (about an hour)
@@ -163,7 +164,7 @@ test-long: long-packages with-test
 test-release: release-packages with-dev
 	@echo "running the tests for a release"
 	$(call run_tier,$(RELEASE),--no-skips=tests/redis --no-skips=tests/releases \
-	    --no-skips=tests/backup)
+	    --no-skips=tests/backup --no-skips=tests/kubernetes)
 
 test-packages:
 	@csrc/apt.sh install build make test
@@ -327,6 +328,17 @@ check-pins: build
 test-wheels: wheels with-test
 	@csrc/apt.sh install wheels
 	@$(PY) -m pytest tests/packaging/systems.py $(PYTEST_ARGS)
+
+# The tests run inside the lab, which has no network and can write only to its own directory.
+.PHONY: test-kubernetes
+test-kubernetes:
+	@tests/lab/lab.sh check
+	@csrc/apt.sh install build make test lab
+	@$(MAKE) --no-print-directory with-quick wheel DIST=build/lab/dist
+	@tests/lab/fetch.sh
+	@PYTHONPATH=tests:tests/releases $(PY) -c 'import test_upgrade as t; t.tree_of("0.5.0")'
+	@tests/lab/lab.sh once $(PY) -m pytest --timeout $(TEST_SECONDS) -p no:cacheprovider -v \
+	    -o 'python_files=check_*.py' tests/lab $(PYTEST_ARGS)
 
 .PHONY: record-release
 record-release: with-test

@@ -80,8 +80,8 @@ class Server(ThreadingHTTPServer):
     request_queue_size = 64
     page_size = 1000
 
-    def __init__(self):
-        super().__init__(("127.0.0.1", 0), Request)
+    def __init__(self, host="127.0.0.1"):
+        super().__init__((host, 0), Request)
         self.objects, self.fault = {}, lambda _: False
 
 

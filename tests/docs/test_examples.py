@@ -24,7 +24,7 @@ LANGUAGES = {
     "docs/analyze.md": {"pycon", "sh"},
     "docs/backups.md": {"sh", "python"},  # test_backups.py
     "docs/caches.md": {"python"},
-    "docs/containers.md": {"sh"},  # test_containers.py
+    "docs/containers.md": {"sh"},  # tests/lab
     "docs/deploy.md": {"sh", "python"},  # tests/cluster/test_deploy.py and test_machines.py
     "docs/events.md": {"python", "text"},
     "docs/exports.md": {"sh"},
@@ -33,6 +33,7 @@ LANGUAGES = {
     "docs/first-steps.md": {"sh"},
     "docs/import.md": {"sh"},
     "docs/install.md": {"sh"},
+    "docs/kubernetes.md": {"sh", "python", "yaml"},  # tests/lab
     "docs/locks.md": {"python"},
     "docs/manual-setup.md": {"sh", "yaml"},
     "docs/monitoring.md": {"sh", "yaml", "console", "text", "python"},

@@ -12,7 +12,19 @@ import pytest
 
 import support
 
-KINDS = ("build", "make", "demo", "test", "clang", "long", "release", "stages", "bench", "wheels")
+KINDS = (
+    "build",
+    "make",
+    "demo",
+    "test",
+    "clang",
+    "long",
+    "release",
+    "stages",
+    "bench",
+    "wheels",
+    "lab",
+)
 C_FILES = ("csrc/*.c", "node/*.c", "tests/*.c")
 # clang-tidy leaves out these C files of tests/, in which it finds harmless things. Add none.
 UNTIDY = {
