@@ -277,14 +277,23 @@ def test_an_old_node_understands_all_replies_while_a_replica_is_away(machines):
 
 @from_releases("0.5.0")
 def test_a_new_node_traces_its_puts_through_old_replicas(machines):
-    machines.start("new", "n1")
-    machines.write()
     client = machines.client
-    rival = types.SimpleNamespace(increment=machines.redis("n2").incr, get=client.get)
-    for key in (key for key in map(str, range(30_000)) if client.ring.owner(key) == "n1"):
+
+    def coordinator():
+        before = client.status()
+        client.put("probe", "value")
+        return max(NODES, key=lambda node: client.status()[node].puts - before[node].puts)
+
+    new = coordinator()  # of every put at `all`; the machine's boot id chooses it
+    old = next(node for node in NODES if node != new)
+    machines.start("new", new)
+    machines.write()
+    wait_until(lambda: coordinator() == new, "the client has returned to the restarted node")
+    rival = types.SimpleNamespace(increment=machines.redis(old).incr, get=client.get)
+    for key in (key for key in map(str, range(30_000)) if client.ring.owner(key) == new):
         (result,) = race(rival, [key], lambda key: client.put(key, 100), 100)
         assert len(result.replicas) == 3
-        if client.status()["n1"]["doubts_applied"] >= 2:
+        if client.status()[new]["doubts_applied"] >= 2:
             return
     pytest.fail("no put had to be traced")
 
