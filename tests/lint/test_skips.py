@@ -57,7 +57,8 @@ def test_both_runs_for_a_release_forbid_the_skips_that_ci_forbids():
 def test_skips_fail_only_in_these_folders(tmp_path):
     options = no_skips(CI.read_text())
     (differential,) = support.ROOT.glob("tests/*/test_redis_differential.py")
-    strict = ["tests/backup", "tests/releases", f"tests/{differential.parent.name}"]
+    strict = [f"tests/{name}" for name in ("backup", "kubernetes", "releases")]
+    strict.append(f"tests/{differential.parent.name}")
     for folder in (*strict, "tests/other"):
         (tmp_path / folder).mkdir(parents=True)
         for name, text in SKIPS.items():
