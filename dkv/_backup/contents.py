@@ -111,12 +111,14 @@ def find(target: Target, at_ms: int | None, progress: Progress, name: bytes = b"
     """
     until_ms = math.inf if at_ms is None else at_ms
     read = functools.partial(replay, at_ms=until_ms, progress=progress, name=name)
-    damage, oldest_ms, later = None, 0, None
+    damage, oldest_ms, later, is_explained = None, 0, None, False
     for chain in reversed(chains_of(target)):
         try:
             found, next_ms = read(chain)
         except DamageError as error:
-            damage = with_advice(error, chain)
+            if not (damage and is_explained):  # by a later chain, which has the wanted moment
+                damage, head = with_advice(error, chain), chain.last_head()
+                is_explained = bool(head and 0 < head.history.first_ms <= until_ms)
             if error.whole_ms:
                 break
             continue
