@@ -29,7 +29,7 @@ from typing import TYPE_CHECKING
 from dkv import errors
 from dkv._admin import backup_watch
 from dkv._backup import contents, files, inspection, restoring
-from dkv._backup.chains import DamageError, Progress, chains_of, list_name, no_progress
+from dkv._backup.chains import Chain, DamageError, Progress, chains_of, list_name, no_progress
 from dkv._backup.counting import is_mostly_caches
 from dkv._backup.history import History, as_time
 from dkv._backup.inspection import log
@@ -146,10 +146,23 @@ def end(client: "Client", url: Url) -> None:
     backup_watch.end(client, name_of(url))
 
 
+def _check_short_chain(chain: Chain, steps: int) -> None:
+    """No process watches an archive between its runs with `once`, or after its backup has ended."""
+    if steps > inspection.SHORT_STEPS:
+        return
+    try:
+        inspection.Inspector(chain.target).inspect(chain, no_progress)
+    except DamageError as error:
+        found = contents.find(chain.target, None, no_progress)  # its error has better advice
+        if found.chain.number == chain.number:  # otherwise it may just have been pruned
+            raise contents.with_advice(error, chain) from None
+
+
 def status(url: Url) -> Status:
     """The range of moments in an archive, and its lag.
 
-    It is quick, because it relies on the backup process to look for missing files.
+    Raises `DataLossError` if the latest moment lacks a file. To stay quick, it leaves that check to
+    the backup process for older chains, and for one with more than 1,000 steps.
     """
     target = open_target(url)
     # Newest first: a chain that ends meanwhile must not look as if it had lost moments.
@@ -164,6 +177,8 @@ def status(url: Url) -> Status:
         [notes.damaged, *baseless, *(earlier.chain for earlier, _ in inspection.gaps(heads))]
     )
     begun = [head for head in heads if head.history.first_ms]
+    if begun and begun[-1].chain > damaged:
+        _check_short_chain(Chain(target, begun[-1].chain), begun[-1].step)
     histories = [head.history for head in begun if head.chain > damaged] or [History()]
     oldest_ms, last = histories[0].first_ms, histories[-1]
     doubtful = (as_time(head.history.first_ms) for head in begun if head.chain <= damaged)

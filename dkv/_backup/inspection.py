@@ -19,6 +19,9 @@ from dkv._backup.targets import Target
 
 log = logging.getLogger("dkv.backup")
 
+SHORT_STEPS = 1000
+"""A chain of this length can be listed with three requests."""
+
 
 def gaps(heads: list[Head]) -> Iterator[tuple[Head, Head]]:
     """Takes the last list of each chain, and yields neighbours with lost moments between them."""

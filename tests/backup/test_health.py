@@ -17,6 +17,7 @@ import dkv
 from dkv import backup
 from dkv._admin import backup_watch
 from dkv._backup import files, process, retention, writer
+from dkv._backup.history import time_text
 from dkv._backup.inspection import Inspector
 from dkv._backup.options import Options
 from dkv._backup.targets import Directory
@@ -157,6 +158,28 @@ def test_a_missing_file_begins_a_new_chain_between_rounds(
     found = backup.status(url)
     assert (chains(url), found.damaged_since) == ([1, 2], first)
     assert strings(url, at=found.oldest) == {b"n": b"2"}
+
+
+@slow
+@pytest.mark.parametrize("kind", ["data", "list"])
+def test_the_status_notices_a_missing_file_without_a_backup_process(client, url, kind):
+    first, *_ = moments(client, url, 3)
+    path = step_files(url, 3)[kind]
+    path.unlink()
+    with pytest.raises(dkv.DataLossError, match=f"{path.name} is missing") as caught:
+        backup.status(url)
+    assert str(caught.value).endswith(f"use --at {time_text(first)}")
+
+
+@slow
+def test_with_two_damaged_chains_the_error_names_that_of_the_moment(client, url):
+    times = {}
+    for chain in 1, 2:
+        (times[chain],) = moments(client, url, 1)
+        step_files(url, 1, chain)["data"].unlink()
+    for at, chain in (None, 2), (times[2], 2), (times[1], 1):
+        with pytest.raises(dkv.DataLossError, match=f"chain-0000000{chain}/.* is missing"):
+            strings(url, at=at)
 
 
 @slow
