@@ -203,14 +203,17 @@ def test_stalled_uploads_make_room_for_others():
         assert idle_lines.readline() == bytes(100_000) + b"\r\n"
         stalled = [connect_redis(stack, cluster) for _ in range(150)]
         for connection in stalled:
-            connection.sendall(head + rest[:100_000])
+            # The reply shows that the node has seen the upload. If `good` got a buffer before the
+            # stalled ones, it could reuse that memory forever, and nobody would have to make room.
+            connection.sendall(b"PING\r\n*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$800000\r\n" + rest[:1000])
+            assert connection.recv(7) == b"+PONG\r\n"
 
         def find_closed() -> list[socket.socket]:
             good.sendall(head + rest)
             assert lines.readline() == b"+OK\r\n"
             return select.select(stalled, [], [], 0.2)[0]
 
-        # The node stops closing once it has room, and it reads its sockets in no fixed order.
+        # The node stops closing once it has room, so some of them may stay.
         for connection in wait_until(find_closed, "the stalled uploads stay"):
             with contextlib.suppress(ConnectionResetError):
                 assert connection.recv(1) == b""
