@@ -124,6 +124,7 @@ struct flight {
     bool absent;         /* a replica answered NOT_FOUND, but could not ask all others */
     dkv_phrases reasons; /* why replicas failed; text in op->detail */
     uint8_t tried;       /* bit i: replica i has been tried */
+    uint8_t passed;      /* bit i: the write left replica i before it was sent there */
     uint8_t refusers;    /* bit i: replica i could not reach enough others */
     uint8_t latest;      /* the replica tried last */
     uint8_t n_in_flight; /* attempts in flight */
