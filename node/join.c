@@ -3,6 +3,7 @@
 #include <inttypes.h>
 #include <limits.h>
 #include <stdio.h>
+#include <stdlib.h>
 #include <string.h>
 #include <unistd.h>
 
@@ -64,6 +65,8 @@ static void explain_wait(const dkv_cluster_map *map, const char *id, char *why, 
         snprintf(why, size,
                  "%s was declared lost: start this node with another id, and let it replace %s", id,
                  id);
+    } else if (getenv("DKV_POD_ADDRESS")) { /* set by the Helm chart */
+        snprintf(why, size, "%s is not in the cluster map yet; its pod adds it automatically", id);
     } else {
         snprintf(why, size,
                  "%s is not in the cluster map yet: run `dkv plan replace %s with %s=HOST:PORT` if "

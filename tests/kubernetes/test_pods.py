@@ -90,6 +90,7 @@ def test_a_new_pod_waits_for_a_dead_member_and_can_be_scaled_away_meanwhile(pods
     pods.api.replicas = 4
     pods.start(3)
     pods.nodes[3].await_log("waits to join: no answer from db-1")
+    pods.nodes[3].await_log("its pod adds it automatically")
     pods.api.replicas = 3
     pods.delete(3).ends()
     pods.nodes[3].await_log("the StatefulSet does not ask for this pod")
