@@ -31,8 +31,11 @@ class Pod:
     """Its name is also the id of its node."""
 
     name: str
+    founders: tuple[str, ...]
+    """The addresses of the first three pods."""
+
     address_format: str
-    """The address of any pod, with "{number}" in place of its number."""
+    """The address of any later pod, with "{number}" in place of its number."""
 
     api: Api
 
@@ -44,19 +47,25 @@ class Pod:
             raise InvalidArgumentError(f"DKV_NODE_ID: {name!r} is not a pod of a StatefulSet")
         host, port = variable("KUBERNETES_SERVICE_HOST"), variable("KUBERNETES_SERVICE_PORT")
         account = Path(os.environ.get("DKV_POD_ACCOUNT", ACCOUNT))
-        return cls(name, variable("DKV_POD_ADDRESS"), Api(host, int(port), account, parts[1]))
+        founders = tuple(one.partition("=")[2] for one in variable("DKV_NODE_NODES").split())
+        api = Api(host, int(port), account, parts[1])
+        return cls(name, founders, variable("DKV_POD_ADDRESS"), api)
 
     @property
     def number(self) -> int:
         """Its place in the StatefulSet, from 0."""
         return int(self.name.rpartition("-")[2])
 
+    def address(self, number: int) -> str:
+        """Where the node of the pod with this number is reached."""
+        if number < FOUNDERS:
+            return self.founders[number]
+        return self.address_format.format(number=number)
+
     def members(self, replicas: int) -> list[dkv.Member]:
         """The nodes that a StatefulSet of this size runs."""
-        return [
-            dkv.Member(f"{self.api.name}-{i}", address=self.address_format.format(number=i))
-            for i in range(replicas)
-        ]
+        name = self.api.name
+        return [dkv.Member(f"{name}-{i}", address=self.address(i)) for i in range(replicas)]
 
     def is_surplus(self, node: str, replicas: int) -> bool:
         """Whether this node belongs to a pod that the cluster can lose at this size."""
@@ -66,7 +75,7 @@ class Pod:
     def connect(self) -> dkv.Client:
         """A client that asks the founders, and then this pod, for the cluster map."""
         numbers = dict.fromkeys([*range(FOUNDERS), self.number])
-        return dkv.connect([self.address_format.format(number=i) for i in numbers])
+        return dkv.connect([self.address(i) for i in numbers])
 
     def log(self, text: str) -> None:
         """Adds a line to the container's log."""

@@ -6,7 +6,7 @@ Kubernetes sends SIGTERM when the hook returns. The first rule that fits applies
 2. The pod will return: wait for the pods that were deleted earlier, and then until a restart is
    safe. Without that order, two pods would each see the other one up, and stop together.
    A node that has just started doesn't count yet, because DNS may still give clients its old
-   address. Three quick restarts would leave them with no node that they can reach.
+   address. Three quick restarts could leave them with no replica that they can reach.
 3. It is a founder: keep serving, because fewer nodes cannot hold three copies.
 4. Remove all surplus members in one plan, but never declare a node lost.
 """

@@ -88,7 +88,16 @@ def test_a_node_accepts_its_variables_settings_and_certificate(chart, tmp_path, 
     command = [node_program.path(), "--check", "--data", tmp_path / "data"]
     done = subprocess.run(command, env=os.environ | variables, capture_output=True, text=True)
     assert done.returncode == 0, done.stderr
-    assert ("joins db-0.db.shop.svc:7001," if node == "db-99" else "N = 3, 3 nodes") in done.stdout
+    first = "db-0.db.shop.svc:7001" if values is MOVED else "db-0.shop.svc:7001"
+    assert (f"joins {first}," if node == "db-99" else "N = 3, 3 nodes") in done.stdout
+
+
+def test_each_founder_has_a_fixed_address_even_before_it_is_ready(chart):
+    objects = chart.render()
+    for pod in ("db-0", "db-1", "db-2"):
+        service = objects["Service", pod]["spec"]
+        assert service["selector"] == {"statefulset.kubernetes.io/pod-name": pod}
+        assert service["publishNotReadyAddresses"] and "clusterIP" not in service
 
 
 def test_only_settings_that_need_it_restart_the_pods(chart):

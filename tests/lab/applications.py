@@ -101,13 +101,13 @@ class Celery(contextlib.ExitStack):
     def proceeds(self):
         goal = len(self._noted("done")) + 10
         self._await(lambda: len(self._noted("done")) >= goal, "more jobs")
+        assert not self._noted("failed")
 
     def finish(self):
         (self.directory / "stop").touch()
         assert self._producer.wait(PATIENCE_S) == 0
         self._await(lambda: self._noted("confirmed") <= self._noted("done"), "all jobs are done")
-        print(
-            f"{self.directory.name}: {len(self._noted('confirmed'))} jobs done, "
-            f"{self._starts} starts of the worker, errors of the producer: {self._noted('failed')}"
-        )
+        assert not self._noted("failed")
+        jobs = len(self._noted("confirmed"))
+        print(f"{self.directory.name}: {jobs} jobs done, {self._starts} starts of the worker")
         self.close()

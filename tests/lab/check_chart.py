@@ -123,10 +123,11 @@ def test_an_upgrade_with_tls_for_clients_and_prometheus(kube):
     kube.upgrade("--set clientTLS=true")
     kube.await_ready(3)
     for domain in ("", ".default", ".default.svc", ".default.svc.cluster.local"):
-        url = f"rediss://:{kube.secret('password')}@dkv-redis{domain}:6379"
         checks = {"ssl_ca_certs": kube.directory / "authority.pem", "ssl_check_hostname": True}
-        with redis.Redis.from_url(url, **checks) as client:
-            assert client.get("hot 0") == writer.values["hot 0"]
+        for address in (f"dkv-redis{domain}:6379", f"dkv-0{domain}:8001"):
+            url = f"rediss://:{kube.secret('password')}@{address}"
+            with redis.Redis.from_url(url, **checks) as client:
+                assert client.get("hot 0") == writer.values["hot 0"]
 
 
 def test_mistakes_stop_no_writes(kube):

@@ -111,7 +111,7 @@ class Kubernetes(Shell):
         authority = self.directory / "authority.pem"
         authority.write_text(self.secret("authority.pem", secret))
         return dkv.connect(
-            "dkv://dkv-0.dkv:7001,dkv-1.dkv:7001,dkv-2.dkv:7001?write=quorum",
+            "dkv://dkv-0:7001,dkv-1:7001,dkv-2:7001?write=quorum",
             tls=authority,
             user=user,
             password=password or self.secret("password", secret),

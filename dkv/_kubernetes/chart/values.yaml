@@ -27,7 +27,7 @@ podAnnotations: {}
 terminationGracePeriodSeconds: 3600
 
 # The time between the start of one pod and the restart of the next. It must exceed the time for
-# which the cluster's DNS caches an address, or clients may lose all nodes during a rollout.
+# which the cluster's DNS caches an address, or clients may lose a whole team during a rollout.
 restartPauseSeconds: 35
 
 # true: Redis clients see one server. false: they see a Redis Cluster.
@@ -61,7 +61,7 @@ teams: true
 backup:
   # Turns continuous backups on: s3://BUCKET/PATH, or a path below /backups.
   url: ""
-  # Options of `dkv backup run`, such as [--keep, 30d].
+  # Options of `dkv backup run`, such as [--keep, 30d] or [--no-caches].
   options: []
   # For S3: a Secret with variables such as AWS_ACCESS_KEY_ID, or an account with an IAM role.
   secret: ""

@@ -21,9 +21,16 @@ app.kubernetes.io/instance: {{ .Release.Name }}
 {{- .Values.auth | ternary $users dict | toJson }}
 {{- end }}
 
-{{/* The address of a pod, with "{number}" in place of its number. */}}
+{{/* The address of a pod that joins, with "{number}" in place of its number. */}}
 {{- define "dkv.address" -}}
 {{ .Release.Name }}-{number}.{{ .Release.Name }}.{{ .Release.Namespace }}.svc:7001
+{{- end }}
+
+{{/* The same for the first three pods, which have their own Services. A cluster that began without
+     this chart keeps the names that are in its map and its certificates. */}}
+{{- define "dkv.founderAddress" -}}
+{{- $own := printf "%s-{number}.%s.svc:7001" .Release.Name .Release.Namespace }}
+{{- .Values.clusterId | empty | ternary $own (include "dkv.address" .) }}
 {{- end }}
 
 {{/* What the pods of nodes and of the backup share. */}}

@@ -2,7 +2,7 @@
 {{- if $backup.url }}
 {{- $seeds := list }}
 {{- range until 3 }}
-{{- $seeds = include "dkv.address" $ | replace "{number}" (toString .) | append $seeds }}
+{{- $seeds = include "dkv.founderAddress" $ | replace "{number}" (toString .) | append $seeds }}
 {{- end }}
 apiVersion: apps/v1
 kind: Deployment

@@ -1,5 +1,6 @@
 {{- $name := .Release.Name }}
 {{- $address := include "dkv.address" . }}
+{{- $founder := include "dkv.founderAddress" . }}
 {{- $scheme := .Values.clientTLS | ternary "HTTPS" "HTTP" }}
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -70,7 +71,7 @@ spec:
             - name: DKV_NODE_NODES # the founders; other pods join them
               value: >-
                 {{- range until 3 }}
-                {{ $name }}-{{ . }}={{ replace "{number}" (toString .) $address }}
+                {{ $name }}-{{ . }}={{ replace "{number}" (toString .) $founder }}
                 {{- end }}
             - {name: DKV_NODE_CLUSTER, value: {{ $name }}}
             {{- with .Values.clusterId }}

@@ -17,10 +17,11 @@
 {{- range until 100 }}{{ $hosts = append $hosts (printf "%s-%d" $name .) }}{{ end }}
 {{- $inNamespace := print "." .Release.Namespace }}
 {{- $inCluster := print $inNamespace ".svc" }}
-{{- range list "" $inNamespace $inCluster (print $inCluster "." .Values.clusterDomain) }}
-{{- $hosts = concat $hosts (list (print "*." $name .) (print $name "-redis" .)) }}
+{{- range $domain := list "" $inNamespace $inCluster (print $inCluster "." .Values.clusterDomain) }}
+{{- $hosts = append $hosts (print "*." $name $domain) }}
+{{- range list "-redis" "-0" "-1" "-2" }}{{ $hosts = append $hosts (print $name . $domain) }}{{ end }}
 {{- end }}
-{{- $shared := genSignedCertWithKey "client" (list "127.0.0.1") $hosts 1825 $ca $key }}
+{{- $shared := genSignedCertWithKey "client" (list "127.0.0.1") (uniq $hosts) 1825 $ca $key }}
 apiVersion: v1
 kind: Secret
 metadata:

@@ -13,6 +13,24 @@ spec:
   ports:
     - {name: grpc, port: 7001}
     - {name: client, port: 8001}
+{{- range $number := until (.Values.clusterId | empty | ternary 3 0) }}
+---
+# A fixed IP address for each of the first three pods. Clients begin with these pods, and Sentinel
+# names one of them as the master. A pod's own name would lead to its old address for as long as
+# DNS caches keep that.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ $.Release.Name }}-{{ $number }}
+  labels: {{- include "dkv.labels" $ | nindent 4 }}
+spec:
+  publishNotReadyAddresses: true
+  selector:
+    statefulset.kubernetes.io/pod-name: {{ $.Release.Name }}-{{ $number }}
+  ports:
+    - {name: grpc, port: 7001}
+    - {name: client, port: 8001}
+{{- end }}
 ---
 # One address for Redis clients. It leads only to nodes that are ready, and all connections of a
 # client's pod go to the same one.
