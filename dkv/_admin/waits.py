@@ -101,7 +101,7 @@ def _about_silent(known: "ClusterMap", status: Answers, silent: tuple[str, ...])
             command = f"dkv declare-lost {node} --yes"
         else:
             command = "dkv cancel" if node in adds and known.step == 2 else "dkv recover"
-        yield f"Start {node}. If it is gone for good, run `{command}`."
+        yield f"Start or restart {node}. If it is gone for good, run `{command}`."
 
 
 @contextlib.contextmanager

@@ -89,7 +89,7 @@ def test_apply_names_the_command_that_ends_the_wait_for_a_second_dead_node(clust
     status, output = run_dkv(cluster, "plan", "remove", "n4")
     assert status == 0 and "n5 does not answer, and the change will wait for it" in output
     with waiting(cluster, tmp_path, "apply") as (says, end):
-        says("Start n5. If it is gone for good, run `dkv declare-lost n5 --yes`.")
+        says("Start or restart n5. If it is gone for good, run `dkv declare-lost n5 --yes`.")
         status, output = run_dkv(cluster, "declare-lost", "n5", "--yes")
         assert status == 0 and "no change of the cluster waits for n5" in output
         assert end() == 0
