@@ -183,6 +183,13 @@ class _Round:
                 failure = self._too_old(node) or failure
             if _is_final(failure):
                 return failure
+        failures = self._failures.values()
+        if failures and all(isinstance(one, errors.PreconditionError) for one in failures):
+            return errors.UnavailableError(
+                "the nodes no longer have the backup's snapshot, which is normal while nodes "
+                "join, leave or restart",
+                nodes=tuple(self._failures),
+            )
         reasons = ", ".join(f"{node} ({one.message})" for node, one in self._failures.items())
         return errors.UnavailableError(
             "a backup needs a majority of the replicas of each key to be up and in sync: "

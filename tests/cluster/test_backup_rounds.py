@@ -203,6 +203,16 @@ def test_one_failing_node_stops_neither_this_round_nor_the_next(cluster, backup,
 
 
 @pytest.mark.slow
+def test_a_round_that_a_change_interrupts_reports_no_outage(cluster, backup):
+    backup.client.put("key", "value", write="all")
+    with backup.client.snapshot() as snapshot:
+        one = rounds._Round(snapshot, backup.ledger, only_compares=False)
+        cluster.resize(4)
+        outcome = one.run(backup.batches.append, 60, lambda: False)
+    assert outcome.time_ms is None and "normal while nodes join" in str(outcome.error)
+
+
+@pytest.mark.slow
 def test_a_join_and_a_removal_make_a_backup_save_nothing_again(cluster, backup):
     backup.client.put_many({f"k{i}": i for i in range(2000)}, write="all")
     backup.catch_up()
