@@ -8,6 +8,7 @@ import re
 import time
 from datetime import datetime, timedelta, timezone, tzinfo
 from typing import NamedTuple
+from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
 from dkv._backup.extra import library
 from dkv._backup.history import EPOCH
@@ -42,6 +43,7 @@ _REWRITES = {
     r"(?<![\d:.])(\d\d?)\.(\d\d ?[AP]M)": r"\1:\2",  # dateutil would drop the minutes
     r"\bNOON\b": "12:00",
 }
+_PLACE = re.compile(r"\s+([A-Z][A-Za-z]+(?:/[A-Z][\w+-]+)+)\s*$")
 _WEEKDAY = re.compile(r"\b(MON|TUE|WED|THU|FRI|SAT|SUN)")
 _NUMBERS = re.compile(r"(?<![\d:./-])\d\d?[-/.]\d")
 _CLOCK = re.compile(r"\d:\d\d|\d ?[AP]M\b|\dT\d\d")
@@ -94,7 +96,10 @@ def parse(text: str, now: datetime | None = None) -> datetime | timedelta | None
             return timedelta(seconds=sum(_seconds(*part) for part in re.findall(_PART, words)))
         if unix := _UNIX.fullmatch(words):
             return EPOCH + timedelta(seconds=float(f"{unix[1]}.{unix[2] or unix[3]}"))
-        return _with_zone(_calendar(words.upper(), now or datetime.now()))
+        now = now or datetime.now()
+        if place := _PLACE.search(text):
+            return _in_place(" ".join(text[: place.start()].upper().split()), place[1], now)
+        return _with_zone(_calendar(words.upper(), now))
     except _UnclearError as error:
         why = str(error)
     except (ValueError, ArithmeticError):
@@ -152,11 +157,25 @@ def _calendar(text: str, now: datetime) -> datetime:
     return found
 
 
-def _with_zone(when: datetime) -> datetime:
+def _in_place(text: str, place: str, now: datetime) -> datetime:
+    """A time in a zone such as Europe/Berlin."""
+    try:
+        zone = ZoneInfo(place)
+    except (ZoneInfoNotFoundError, IsADirectoryError):
+        raise _UnclearError(f"has an unknown zone: replace {place} with an offset") from None
+    when = _calendar(text, now.astimezone(zone))
+    if when.tzinfo:
+        raise _UnclearError("has two time zones")
+    return _with_zone(when, zone)
+
+
+def _with_zone(when: datetime, zone: tzinfo | None = None) -> datetime:
+    """Without a `zone`, a time that has none is local."""
     if when.tzinfo:
         return when
-    first, second = (when.replace(fold=fold).astimezone() for fold in (0, 1))
-    if first != second:
+    readings = (when.replace(fold=fold, tzinfo=zone) for fold in (0, 1))
+    first, second = (one if zone else one.astimezone() for one in readings)
+    if first.timestamp() != second.timestamp():
         raise _UnclearError(
             f"is ambiguous, because the clocks changed then: add {first:%z} or {second:%z}"
         )

@@ -44,6 +44,7 @@ TIMESTAMPS = {
         Sat Jan  2 13:00:00 UTC 2027 | Sat 2027-01-02 14:00:00 CET | Sat, 02 Jan 2027 13:00:00 GMT
         [02/Jan/2027:08:00:00 -0500] | 2027-01-02 14:00:00 +0100 CET | @1798894800 | 1798894800
         2027-01-02_13:00:00Z | 2027-01-02 1400+0100 | 2027-01-02 2:00 pm
+        yesterday 14:00 Europe/Berlin | 2027-01-02 08:00 America/New_York
         Sat Jan 02 2027 14:00:00 GMT+0100 (Central European Standard Time)""",
     "2027-01-02T13:00:00.123Z": """
         2027-01-02 14:00:00,123 | 2027-01-02T13:00:00.123456789Z | 7:M 02 Jan 2027 14:00:00.123
@@ -67,8 +68,10 @@ def test_timestamps():
         ("270102 14:00:00|26-Dec-25 14:00", "YEAR-MONTH-DAY"),
         ("yesterday|2027-01-02|friday", "add a time of day"),
         ("2027-01-02 14:00 IST", "replace IST with an offset"),
-        ("2027-01-02 14:00 CET+1", "two time zones"),
+        ("2027-01-02 14:00 CET+1|14:00 UTC Europe/Berlin", "two time zones"),
         ("2026-10-25 02:30|2026-03-29 02:30", "the clocks changed"),
+        ("2026-11-01 01:30 America/New_York", "the clocks changed then: add -0400 or -0500"),
+        ("14:00 Europe/Atlantis", "unknown zone"),
         ("|10|inf|in 10 minutes|1 month ago|25:00|Jan 2027 14:00|9999999999999d", "is not a time"),
         ("yesterday 2027-01-01 14:00|tomorrow 14:00", "is not a time"),
     ],
