@@ -63,6 +63,16 @@ def _identity(client: "dkv.Client") -> tuple[str, int]:
     return cluster, cluster_id
 
 
+def _warn_of_missing_client_ports(plan: Plan) -> None:
+    if any(member.plain for member in plan.before.members):
+        old = {member.id for member in plan.before.members}
+        if ids := [one.id for one in plan.ring.members if not one.plain and one.id not in old]:
+            click.echo(
+                f"\nWithout --plain-port, {', '.join(ids)} will have no client port, which Redis "
+                "clients and metrics need."
+            )
+
+
 def show(connect: str | None, timeout: float, make: Callable[["dkv.Client"], Plan]) -> None:
     """Prints a plan and keeps it for `dkv apply`."""
     with connected(connect, timeout) as client:
@@ -70,6 +80,7 @@ def show(connect: str | None, timeout: float, make: Callable[["dkv.Client"], Pla
         running = client.change()
         cluster, cluster_id = _identity(client)
     click.echo(repr(plan))
+    _warn_of_missing_client_ports(plan)
     kept = {
         "cluster": cluster,
         "cluster_id": cluster_id,

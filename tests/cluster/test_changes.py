@@ -538,9 +538,11 @@ def test_a_machine_joins_with_the_commands(cluster: dkv.Cluster, tmp_path: Path)
         node = Running(tmp_path / "new.log", *joins)
         stack.callback(node.close)
         node.await_log("waits to join", "dkv plan add n7=HOST:PORT")
-        options = ["--plain-port", str(plain)]
-        status, output = run_dkv(cluster, "plan", "add", f"n7=127.0.0.1:{port}", *options)
+        add = ["plan", "add", f"n7=127.0.0.1:{port}"]
+        assert "n7 will have no client port" in run_dkv(cluster, *add)[1]
+        status, output = run_dkv(cluster, *add, "--plain-port", str(plain))
         assert status == 0 and "n7" in output and "dkv apply" in output
+        assert "no client port" not in output
         status, output = run_dkv(cluster, "apply")
         assert status == 0 and "done: n1, n2, n3, n7" in output
         with urllib.request.urlopen(f"http://127.0.0.1:{plain}/health", timeout=5) as answer:
