@@ -373,6 +373,7 @@ static dkv_disk_job *next_sync(dkv_append *append) {
             dkv_sync_choice_begin(&append->sync_choice, append->now_ns, writes);
         append->sync_job.is_short = writes && segment->written - segment->synced <= SHORT_BYTES;
         append->sync_upto = segment->written;
+        append->n_writes = 0;
         append->sync_due_ns = append->now_ns + append->interval_ns;
     }
     return &append->sync_job;
@@ -389,7 +390,9 @@ int64_t dkv_append_next_timer(const dkv_append *append) {
 /* True if so much is written and not synced that a sync must not wait for more writes. */
 static bool sync_is_overdue(const dkv_append *append) {
     const dkv_segment *segment = append->syncing;
-    return segment && !append->interval_ns && segment->written - segment->synced >= DKV_CHUNK_BYTES;
+    if (!segment || append->interval_ns) return false;
+    return segment->written - segment->synced >= DKV_CHUNK_BYTES ||
+           append->n_writes >= DKV_WRITES_MAX;
 }
 
 dkv_disk_job *dkv_append_next_job(dkv_append *append) {
@@ -438,6 +441,7 @@ static void write_done(dkv_append *append) {
         return;
     }
     chunk->segment->written = chunk->offset + (uint32_t)chunk->bytes.len;
+    append->n_writes++;
     chunk_dequeue(append);
 }
 

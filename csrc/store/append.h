@@ -9,8 +9,9 @@
  * Rules:
  * 1. At most one WRITE (or CREATE) and one SYNC (or SYNC_DIR) are in flight.
  * 2. A SYNC starts when nothing is left to write, or when DKV_CHUNK_BYTES are written and not
- *    synced. While it is in flight, new records collect in a chunk, which is written only if it
- *    becomes full. So all records that arrive during one SYNC share the next one.
+ *    synced, or after DKV_WRITES_MAX WRITEs: a steady trickle of small records must not put it off.
+ *    While it is in flight, new records collect in a chunk, which is written only if it becomes
+ *    full. So all records that arrive during one SYNC share the next one.
  * 3. The first chunk of a segment is written after the previous segment is durable (invariant 1 of
  *    log.h).
  * 4. With an interval, a record is confirmed as soon as it is written. Then a WRITE never waits for
@@ -35,6 +36,7 @@
 #include "store/sync_choice.h"
 
 #define DKV_CHUNK_BYTES 1048576u   /* a chunk of this size takes no more records */
+#define DKV_WRITES_MAX 8u          /* from the start of one SYNC to the next */
 #define DKV_AHEAD_BYTES 262144u    /* zeros written at once; syncing more would delay records */
 #define DKV_PATIENCE_NS 20000000LL /* how long a patient record waits for others */
 #define DKV_WAITERS_MAX (1u << 20) /* applies that wait for their confirmation */
@@ -77,6 +79,7 @@ typedef struct dkv_append {
     bool write_in_flight;
     dkv_disk_job sync_job;
     bool sync_in_flight;
+    uint32_t n_writes;   /* that have ended since the latest SYNC began */
     uint32_t sync_upto;  /* offset up to which the SYNC in flight makes the segment durable */
     int64_t now_ns;      /* of the latest dkv_store_tick */
     int64_t sync_due_ns; /* no SYNC starts before this time */

@@ -227,6 +227,26 @@ static void writes_share_syncs(void) {
     CHECK(after.syncs - before.syncs == 2);
 }
 
+/* Another small record arrives during each WRITE, as when a node removes the keys that have moved
+ * away. The first write must still be confirmed. */
+static void a_trickle_of_records_does_not_put_the_sync_off(void) {
+    world *w = world_new(check_seed);
+    w->max_value = 100;
+    w->options.segment_bytes = 1 << 20;
+    CHECK(world_open(w) == DKV_OK);
+    write_and_settle(w, 1);
+    write_some(w, 1);
+    uint64_t first = w->writes;
+    for (unsigned n_jobs = 0; w->waiting[first]; n_jobs++) {
+        dkv_disk_job *job = dkv_store_next_job(w->store);
+        CHECK(job && n_jobs <= DKV_WRITES_MAX);
+        write_some(w, 1);
+        dkv_sim_disk_run(w->disk, job);
+        dkv_store_job_done(w->store, job);
+        world_events(w);
+    }
+}
+
 /* The number of unsynced bytes is limited. Above the limit, new writes are not admitted; at twice
  * the limit, writes that were admitted earlier also fail with BUSY. After a sync, writes are
  * accepted again. */
@@ -561,6 +581,7 @@ static const check_test tests[] = {
     CHECK_SLOW_TEST(survives_a_crash_after_every_job),
     CHECK_SLOW_TEST(interrupted_recovery_reports_no_damage),
     CHECK_TEST(writes_share_syncs),
+    CHECK_TEST(a_trickle_of_records_does_not_put_the_sync_off),
     CHECK_TEST(too_many_unsynced_bytes_are_busy),
     CHECK_TEST(records_are_readable_at_every_stage),
     CHECK_TEST(limits_are_exact),
