@@ -88,6 +88,8 @@ def _host(address: str) -> str:
 
 def nodes(facts: Examination, fixes: Fixes) -> Findings:
     """Nodes that are dead, hung, cut off or incomplete."""
+    if outage := trouble.lost_majority(facts.map.ring, list(facts.failures)):
+        yield Finding("nodes", list(facts.failures), outage, "Bring these nodes back first.")
     for node, error in facts.failures.items():
         machine = shlex.quote(fixes.machines.get(node, node))
         replace = f"plan replace {node} with ID=HOST:PORT"

@@ -1,12 +1,13 @@
 """Says in words why nodes refuse requests, or soon will. csrc/host/trouble.h has the rules."""
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING
 
 from dkv._views import differences, display
 
 if TYPE_CHECKING:
     from dkv.results import NodeStatus, Refusals
+    from dkv.ring import Ring
 
 WARNING_PERCENT = 80
 
@@ -68,6 +69,19 @@ def _refusals(answers: Mapping[str, "NodeStatus"]) -> Iterator[str]:
             f"refused ({cause}): {n:,} at {display.listed(list(by_node))} since the start; the "
             f"latest {display.duration(latest.age_ms / 1000)} ago: {latest.message}"
         )
+
+
+def lost_majority(ring: "Ring", silent: Sequence[str]) -> str | None:
+    """Two silent nodes can be harmless or an outage, depending on whether they share keys."""
+    down = [node for node in silent if node in ring.nodes]
+    if not 2 <= len(down) < len(ring.nodes):  # if none answers, the network is the likely cause
+        return None
+    if not (share := ring.outage(down).without_majority):
+        return None
+    return (
+        f"Without {display.listed(down)}, {display.percent(share)} of the keys have no majority, "
+        "so writes and commands on them fail."
+    )
 
 
 def sentences(answers: Mapping[str, "NodeStatus | None"]) -> Iterator[str]:

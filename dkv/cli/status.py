@@ -109,7 +109,7 @@ def status(as_json: bool, connect: str | None, timeout: float) -> None:
     """
     with connected(connect, timeout) as client:
         change, answers = client._observe(client._ms(timeout))
-        has_copies = client.ring.replication > 1
+        ring = client.ring
         backups = [] if as_json else backup_watch.sentences(client, answers)
     if as_json:
         nodes = {node: {"answers": bool(one), **(one or {})} for node, one in answers.items()}
@@ -121,12 +121,15 @@ def status(as_json: bool, connect: str | None, timeout: float) -> None:
         console().print(status_table(answers))
         click.echo()
         console().print(healing_table(answers))
+        if outage := trouble.lost_majority(ring, [node for node in answers if not answers[node]]):
+            click.echo("\n" + fill(outage, 90))
         for sentence in backups:  # not wrapped, so that paths and commands can be copied
             click.echo("\n" + completed(sentence, cluster_option()))
         for sentence in (*caches._sentences(answers), *trouble.sentences(answers)):
             click.echo("\n" + fill(sentence, 90, break_long_words=False, break_on_hyphens=False))
         for number, line in enumerate(upgrade._describe(answers)):
             click.echo(fill(line, 90) if number else "\n" + fill(line, 90))
+        has_copies = ring.replication > 1
         for line in explanations(answers, is_changing=change is not None, has_copies=has_copies):
             click.echo(line)
     if None in answers.values():

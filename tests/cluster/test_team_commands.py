@@ -46,6 +46,19 @@ def test_status_shows_teams_also_for_a_dead_node():
 
 
 @pytest.mark.slow
+def test_status_and_doctor_say_when_a_team_has_lost_its_majority():
+    with dkv.Cluster(6, teams=True) as cluster:
+        first, second = sorted(sorted(team) for team in cluster.ring.teams)  # n1 must stay
+        cluster.kill(first[-1])
+        cluster.kill(second[0])
+        assert not any("no majority" in command(cluster, one)[1] for one in ("status", "doctor"))
+        cluster.kill(second[1])
+        share = cluster.ring.outage(second[:2]).without_majority
+        for one in ("status", "doctor"):
+            assert f"{100 * share:.1f} % of the keys have no majority" in command(cluster, one)[1]
+
+
+@pytest.mark.slow
 def test_up_begins_in_teams(tmp_path):
     with Up(tmp_path, "--nodes=3", "--replication=2", "--teams") as up:
         assert [up.column(node, 1) for node in ("n1", "n2", "n3")] == ["1", "1", "2"]
