@@ -20,9 +20,15 @@
 #define PAUSE_US 50000u      /* until the node asks again, a quarter longer each time ... */
 #define PAUSE_MAX_US 800000u /* ... up to this: many nodes may wait */
 
-/* Without the users of the other nodes, this one would let every client do everything. */
+static bool runs_under_chart(void) {
+    return getenv("DKV_POD_ADDRESS") != NULL;
+}
+
+/* Without the users of the other nodes, this one would let every client do everything. The pods of
+ * the Helm chart share their users, but Kubernetes takes a minute to bring a change to all. */
 static int check_users(const dkv_client *client, const dkv_users *users, char *why) {
-    if (dkv_client_users_sum(client) == (users ? dkv_users_sum(users) : 0)) return DKV_OK;
+    uint64_t theirs = dkv_client_users_sum(client), own = users ? dkv_users_sum(users) : 0;
+    if (theirs == own || (theirs && own && runs_under_chart())) return DKV_OK;
     snprintf(why, DKV_DETAIL_MAX,
              "the configuration of this node has other `users` than that of the cluster: write "
              "the same `users` into the file of --config, with `join` and `tls`, or into that of "
@@ -65,7 +71,7 @@ static void explain_wait(const dkv_cluster_map *map, const char *id, char *why, 
         snprintf(why, size,
                  "%s was declared lost: start this node with another id, and let it replace %s", id,
                  id);
-    } else if (getenv("DKV_POD_ADDRESS")) { /* set by the Helm chart */
+    } else if (runs_under_chart()) {
         snprintf(why, size, "%s is not in the cluster map yet; its pod adds it automatically", id);
     } else {
         snprintf(why, size,

@@ -276,3 +276,16 @@ def test_a_node_joins_only_with_the_users_of_the_cluster(secured, launch, tmp_pa
     lines = [f'{name}: "{value}"' for name, value in options.items()]
     (tmp_path / "n4.yaml").write_text("\n".join([*lines, users]))
     launch("--config", tmp_path / "n4.yaml").await_log("n4 is not in the cluster map yet")
+
+
+def test_a_pod_joins_while_a_change_of_the_users_spreads(secured, launch, tmp_path, monkeypatch):
+    tls.issue(secured.certificates, {"n4": []}, [])
+    wait_for_success(lambda: secured.connect("alice", "open sesame").put("app:1", "value"))
+    start = f"join: {secured.address}\nnode: n4\ndata: {tmp_path}/n4\ntls: {secured.certificates}\n"
+    users = (tmp_path / "dkv.yaml").read_text().partition("users:")[2].partition("nodes:")[0]
+    (tmp_path / "newer.yaml").write_text(f"{start}users:{users.replace('alice', 'alina')}")
+    (tmp_path / "none.yaml").write_text(start)
+    launch("--config", tmp_path / "newer.yaml").await_log("other `users`")
+    monkeypatch.setenv("DKV_POD_ADDRESS", "db-{number}.db:7001")
+    launch("--config", tmp_path / "none.yaml").await_log("other `users`")
+    launch("--config", tmp_path / "newer.yaml").await_log("its pod adds it automatically")
