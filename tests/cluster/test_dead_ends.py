@@ -155,7 +155,7 @@ def test_below_feature_level_2_a_change_waits_for_a_lost_node(tmp_path):
             node.await_log("listening")
         client = stack.enter_context(dkv.connect(nodes["n1"]["address"]))
         wait_for_success(lambda: client.put("key", "value", write="quorum"))
-        with pytest.raises(errors.TimeoutError, match=r"Start n3\..*`dkv recover`"):
+        with pytest.raises(errors.TimeoutError, match=r"Start or restart n3\..*`dkv recover`"):
             client.plan(weights={"n1": 2}).apply(timeout=0)
         assert client.declare_lost("n3") == {"n1": None, "n2": None}  # as in release 0.1.0
         assert "`dkv recover`" in " ".join(client.change().advice)
