@@ -36,10 +36,15 @@ class Counter:
         self._gain = 0
         self._before: int | None = None
 
+    def end_round(self) -> None:
+        """Counts a round that was no moment. Call it before the ledger forgets a new cache."""
+        if self._before is not None:
+            self._gain += self._ledger.count(*self._terms)[0] - self._before
+            self._before = None
+
     def begin_round(self, history: History, state: State, time_ms: int) -> None:
         """A database that was a cache at the last moment may have evicted keys since."""
-        if self._before is not None:  # the last round was no moment
-            self._gain += self._ledger.count(*self._terms)[0] - self._before
+        self.end_round()
         last = history.census or Census(0, 0, 0, 0)
         whole, expiring = self._caches = (
             mask_of(state.caches()),

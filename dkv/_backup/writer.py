@@ -159,6 +159,7 @@ class Writer:
     def _round(self, spool: Spool, progress: Progress) -> tuple[Outcome, bytes]:
         if isinstance(before := self._read_state(), errors.Error):
             return Outcome(None, before, 0.0), b""
+        self._counter.end_round()
         self._set_caches(before, spool)
         outcome = run_round(
             self._job.client,

@@ -94,6 +94,26 @@ def test_it_is_suggested_when_caches_fill_most_of_the_archive(cluster, db, url, 
 
 
 @pytest.mark.slow
+def test_a_database_that_becomes_a_cache_during_a_round_is_no_fall(client, db, url, monkeypatch):
+    fill(db[CHANGING], 300)
+    save(client, url, caches=False)
+    run_round = writer.run_round
+
+    def run_and_change(*arguments, **options):
+        monkeypatch.setattr(writer, "run_round", run_round)
+        outcome = run_round(*arguments, **options)
+        client.set_cache(CHANGING, "1MiB", force=True)
+        return outcome
+
+    monkeypatch.setattr(writer, "run_round", run_and_change)
+    try:
+        save(client, url)
+    finally:
+        client.set_cache(CHANGING, None)
+    assert backup.verify(url).keys == 0 and not falls(url)
+
+
+@pytest.mark.slow
 def test_moments_stay_exact_while_a_database_becomes_a_cache_and_back(client, db, url, monkeypatch):
     monkeypatch.setattr(writer, "DELETION_BYTES", 1024)
     chance, r = random.Random(1), db[CHANGING]
