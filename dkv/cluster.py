@@ -255,11 +255,25 @@ class Cluster(Faults, Operations, Closing, display.Tabular):
 
     @exclusive
     def _begin(self, processes: Sequence[Runner]) -> None:
-        self._start([one for one in processes if one in self._processes.values()])
+        started = [one for one in processes if one in self._processes.values()]
+        self._start(started)
+        self._stop_removed([one for one in started if one.id not in self._site.joining])
         self.wait_ready()
         self._membership.learn_ring()
         self._site.opened()
         self._warn_of_full(processes)
+
+    def _stop_removed(self, members: Sequence[Runner]) -> None:
+        """A node that another program has removed never listens, but waits to be added again."""
+        wait_listening(members, self._ready_timeout(), unless=lambda one: one.rejoins())
+        if rejoining := [one for one in members if one.rejoins()]:
+            self._membership.learn_ring()
+            for one in rejoining:
+                if one.id not in self.ring.nodes:
+                    one.end(signal.SIGINT)
+
+    def _ready_timeout(self) -> float:
+        return READY_TIMEOUT_S + READY_TIMEOUT_PER_NODE_S * len(self.nodes)
 
     def _start(self, processes: Sequence[Runner]) -> None:
         """Every start of a node goes through here."""
@@ -402,9 +416,7 @@ class Cluster(Faults, Operations, Closing, display.Tabular):
 
         Raises `TimeoutError`, or `UnavailableError` with the end of its log if a node has ended.
         """
-        if timeout is None:
-            timeout = READY_TIMEOUT_S + READY_TIMEOUT_PER_NODE_S * len(self.nodes)
-        timeout = wait_seconds(timeout)
+        timeout = wait_seconds(self._ready_timeout() if timeout is None else timeout)
         self._check_open()
         started = {id for id, process in self._processes.items() if process.should_answer}
         expected = started - self._site.joining

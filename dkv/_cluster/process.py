@@ -96,6 +96,9 @@ class Process(Runner):
     def should_answer(self) -> bool:
         return self._process is not None and self.exit_status != 0 and self.state != "paused"
 
+    def rejoins(self) -> bool:
+        return (self.data / "rejoin").exists()  # see node/rejoin.h
+
     def is_in_use(self) -> bool:
         return self.pid is not None or is_locked(self.data / "lock")
 

@@ -5,7 +5,7 @@ import signal
 import socket
 import time
 from abc import ABC, abstractmethod
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import replace
 from pathlib import Path
 from typing import Literal
@@ -172,6 +172,10 @@ class Runner(ABC):
             )
         return False
 
+    def rejoins(self) -> bool:
+        """Whether the node is known to have given up its store, and to wait until it is added."""
+        return False
+
     def is_down(self) -> bool:
         """Whether the process has ended, or hangs before it listens."""
         return self.state == "ended" or not self._accepts(self.port)
@@ -205,14 +209,18 @@ class Runner(ABC):
         return f"node {self.id}"
 
 
-def wait_listening(processes: Iterable[Runner], timeout: float) -> None:
+def wait_listening(
+    processes: Iterable[Runner], timeout: float, unless: Callable[[Runner], bool] = lambda _: False
+) -> None:
     """Waits for all nodes at once, so that a failed one is reported immediately.
 
     Gives up if a node does not listen and has logged nothing for `timeout` seconds.
     """
     pause = POLL_S
     progress: dict[str, tuple[int, float]] = {}  # the length of each log, and when it was reached
-    while waiting := [one for one in processes if one.should_answer and not one.listens()]:
+    while waiting := [
+        one for one in processes if one.should_answer and not one.listens() and not unless(one)
+    ]:
         now = time.monotonic()
         for process in waiting:
             length = process.log_length()

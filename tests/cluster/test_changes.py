@@ -164,8 +164,12 @@ def test_a_cluster_that_has_changed_survives_a_restart(cluster: dkv.Cluster) -> 
 
 
 @pytest.mark.slow
-def test_a_cluster_that_another_program_has_changed_survives_a_restart(tmp_path: Path) -> None:
-    """Even if the first process was killed before it recorded the change."""
+@pytest.mark.parametrize("gives_up_store", [False, True])
+def test_a_cluster_that_another_program_has_changed_survives_a_restart(
+    tmp_path: Path, gives_up_store: bool
+) -> None:
+    """Even if the first process was killed before it recorded the change. The removed node gives
+    up its store if the others already answer when it starts."""
     file = tmp_path / "cluster.json"
     with dkv.Cluster(4, 3, directory=tmp_path) as cluster, cluster.client() as client:
         client.put_many(KEYS)
@@ -176,6 +180,8 @@ def test_a_cluster_that_another_program_has_changed_survives_a_restart(tmp_path:
         cluster.start("n1")
     with dkv.Cluster(3, 3, directory=tmp_path) as again:
         check_everything(again)
+        if gives_up_store:
+            (tmp_path / "n4/rejoin").write_text(again.address("n1"))
     file.write_text(outdated)
     with dkv.Cluster(directory=tmp_path) as again:
         assert again.nodes == ("n1", "n2", "n3")
