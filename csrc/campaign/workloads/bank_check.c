@@ -172,6 +172,20 @@ typedef struct leftover {
     uint64_t n_commits[DKV_FAILURES_NODES]; /* of heavy attempts, by node */
 } leftover;
 
+/* Whether every replica may have lost a record with this version or a later one. `holder` is one of
+ * them, also if the clients' ring is outdated. */
+static bool have_all_lost(const dkv_world *world, uint16_t holder, uint64_t token,
+                          dkv_version version) {
+    const dkv_ring *ring = dkv_world_ring(world);
+    const uint16_t *replicas = dkv_ring_replicas(ring, token);
+    if (dkv_world_lost_at(world, holder, token, version) < 0) return false;
+    if (dkv_world_map(world)->replication == 1) return true;
+    for (unsigned i = 0; i < dkv_ring_replication(ring); i++) {
+        if (dkv_world_lost_at(world, replicas[i], token, version) < 0) return false;
+    }
+    return true;
+}
+
 static void look_at(void *user, uint16_t node, dkv_key_hash hash, const dkv_store_entry *entry,
                     int err, const dkv_record *record) {
     leftover *l = user;
@@ -183,10 +197,8 @@ static void look_at(void *user, uint16_t node, dkv_key_hash hash, const dkv_stor
     /* Each heavy request whose node has ended may leave one (transaction/heavy.h, rule 5). */
     bool is_heavy = stays && dkv_decision_letter(record) == 'c';
     if (is_heavy && ++l->n_commits[node] <= dkv_world_counts(l->world).cut_heavy) return;
-    /* With a lost file, the only copy may have lost the later version, which has an end. */
-    bool is_only = dkv_world_map(l->world)->replication == 1;
-    if (is_heavy && is_only && dkv_world_lost_at(l->world, node, hash.token, record->version) >= 0)
-        return;
+    /* The later version, which has an end, may be gone, while an old disk has kept this one. */
+    if (is_heavy && have_all_lost(l->world, node, hash.token, record->version)) return;
     dkv_slice name = stays ? dkv_slice_of("a decision or a receipt") : record->key;
     l->is_found =
         !dkv_check_fail(l->out, DKV_RULE_STAYS_LOCKED, NONE, NONE, "%s keeps %s%.*s",
