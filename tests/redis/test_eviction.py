@@ -263,6 +263,10 @@ def test_a_queue_beside_a_burst_with_a_small_index():
         with queue_beside(cluster):
             with pytest.raises(redis.OutOfMemoryError, match="last third of its index"):
                 burst(cluster, cluster.nodes, lambda *to: strings(*to, "v"), 100_000)
+            # The index is right at the cache's limit now, and could dip below it for a moment.
+            with connect(cluster) as other:
+                for name in range(20):
+                    strings(other, f"beyond {name}", "v")
             for write in strings, transactions, hashes, long_values:
                 with pytest.raises(redis.OutOfMemoryError, match="database 1 is a cache"):
                     write(cache, "more")
