@@ -161,7 +161,8 @@ static dkv_plain_wait must_wait(const dkv_plain_connection *c) {
     bool keeps_little = c->session.n_pooled || dkv_plain_is_scarce(c->plain);
     size_t unsent_max = keeps_little ? DKV_SOCKET_LARGE : DKV_PLAIN_UNSENT_MAX;
     if (c->session.is_stranger) unsent_max = DKV_REDIS_STRANGER_MAX;
-    if (c->session.out.len - c->out_at > unsent_max) return DKV_PLAIN_AWAITS_CLIENT;
+    /* What was sent counts until drop_sent removes it, or the buffer could double once more. */
+    if (c->session.out.len > unsent_max) return DKV_PLAIN_AWAITS_CLIENT;
     unsigned due = c->session.in_flight;
     if (due && (dkv_plain_is_busy(c->plain) || dkv_plain_expects_much(c, due)))
         return DKV_PLAIN_AWAITS_ANSWER;

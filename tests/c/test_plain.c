@@ -220,23 +220,36 @@ static void a_long_command_aborts_its_batch(void) {
     end_cluster(c);
 }
 
+static size_t memory_of_clients(dkv_host *host) {
+    dkv_lock_take(&host->lock);
+    size_t memory = host->plain->memory;
+    dkv_lock_release(&host->lock);
+    return memory;
+}
+
 /* A client that asks for many large values and reads nothing gets no more than a few of them.
- * Others are served. When it reads, it gets everything. */
+ * Others are served. When it reads, it gets everything, and the node still holds only a few. */
 static void a_client_that_does_not_read_waits(void) {
     cluster *c = start_ready();
     put_large(c);
     int lazy = connect_to(c, 0), good = connect_to(c, 0);
     const int n = 150; /* more than the node has memory for */
-    for (int i = 0; i < n; i++) send_text(lazy, "GET large\r\n");
+    /* The worst case: the kernel takes almost half of the first answers, and the node then starts
+     * as many requests as it can. */
+    const int first = 8;
+    dkv_buf rest = {0};
+    for (int i = 0; i < first; i++) send_text(lazy, "GET large\r\n");
+    for (int i = first; i < n; i++) CHECK(!dkv_buf_append(&rest, dkv_slice_of("GET large\r\n")));
+    usleep(100000);
+    send_bytes(lazy, dkv_buf_slice(&rest));
+    dkv_buf_free(&rest);
+    usleep(100000);
     send_text(good, "GET first\r\n");
     CHECK(receives(good, "$1\r\nx\r\n"));
-    dkv_host *host = c->nodes[0].host;
-    dkv_lock_take(&host->lock);
-    size_t memory = host->plain->memory;
-    dkv_lock_release(&host->lock);
-    CHECK(memory < 2 * (DKV_PLAIN_UNSENT_MAX + DKV_REDIS_ANSWERS_MAX + LARGE));
+    const size_t most = 2 * (DKV_PLAIN_UNSENT_MAX + DKV_REDIS_ANSWERS_MAX + LARGE);
     static char value[LARGE + 12];
     for (int i = 0; i < n; i++) {
+        CHECK(memory_of_clients(c->nodes[0].host) < most);
         size_t at = 0;
         while (at < sizeof value) {
             ssize_t got = recv(lazy, value + at, sizeof value - at, 0);
