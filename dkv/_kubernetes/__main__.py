@@ -1,23 +1,23 @@
 """What the chart's pods run: python -m dkv._kubernetes start|join|stop."""
 
 import os
-import subprocess
+import signal
 import sys
 from collections.abc import Callable
 from typing import NoReturn
 
 import dkv
 from dkv import node_program
-from dkv._kubernetes import identity, joining, stopping
+from dkv._kubernetes import identity, joining, stopping, supervisor
 from dkv._kubernetes.pod import Pod
 
 
 def start(pod: Pod) -> NoReturn:
-    """Becomes the node, so that it gets the container's signals."""
-    program = node_program.path()
+    """Runs the node, and exits when it does."""
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit())  # process 1 would ignore it
     os.environ["DKV_NODE_CLUSTER_ID"] = identity.cluster_id(pod)
-    subprocess.Popen([sys.executable, "-m", "dkv._kubernetes", "join"])
-    os.execv(program, [str(program)])
+    join = [sys.executable, "-m", "dkv._kubernetes", "join"]
+    sys.exit(supervisor.run([str(node_program.path())], join, pod.log))
 
 
 STEPS: dict[str, Callable[[Pod], None]] = {
