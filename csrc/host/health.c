@@ -7,6 +7,7 @@
 #include "grpc/health/v1/health.pb-c.h"
 #include "host/internal.h"
 #include "node/readiness.h"
+#include "ring/map_change.h"
 #include "wire/frame.h"
 
 typedef Grpc__Health__V1__HealthCheckRequest check_request;
@@ -20,12 +21,20 @@ bool dkv_host_serves(const dkv_host *host) {
     return !atomic_load(&host->stop_requested) && !host->stopping && !host->failure;
 }
 
+/* In the first step of its change, a new node lacks no keys only because it has no ranges yet. */
+static bool is_joining(const dkv_node *node) {
+    const dkv_cluster_map *map = dkv_node_map(node);
+    const char *id = map->members[dkv_node_trust(node)->self].id;
+    return dkv_cluster_map_find(dkv_map_for_reads(map), id) < 0;
+}
+
 const char *dkv_host_why_unready(dkv_host *host) {
     if (!dkv_host_serves(host)) return "stopping\n";
     if (dkv_host_disk_hangs(host)) return "the disk hangs\n";
     dkv_host_refresh_clock(host);
     dkv_host_step(host, (dkv_event){.kind = DKV_EVENT_PROBE});
-    return dkv_readiness_obstacle(host->node);
+    const char *obstacle = dkv_readiness_obstacle(host->node);
+    return !obstacle && is_joining(host->node) ? "joining the cluster\n" : obstacle;
 }
 
 /* ---- requests and answers ---- */
