@@ -92,6 +92,22 @@ def test_a_node_accepts_its_variables_settings_and_certificate(chart, tmp_path, 
     assert (f"joins {first}," if node == "db-99" else "N = 3, 3 nodes") in done.stdout
 
 
+@pytest.mark.parametrize(
+    ("settings", "error"),
+    [(EVERYTHING["settings"], ""), ({"limits": {"reqests": 1000}}, "unknown key reqests")],
+)
+def test_a_job_checks_the_settings_before_helm_changes_anything(chart, tmp_path, settings, error):
+    job = chart.render(settings=settings)["Job", "db-check"]
+    assert job["metadata"]["annotations"]["helm.sh/hook"] == "pre-install,pre-upgrade"
+    (container,) = job["spec"]["template"]["spec"]["containers"]
+    variables = {one["name"]: one["value"] for one in container["env"]} | {
+        "PATH": f"{node_program.path().parent}:{os.defpath}",
+        "DKV_NODE_DATA": str(tmp_path / "data"),
+    }
+    done = subprocess.run(container["command"], env=variables, capture_output=True, text=True)
+    assert bool(done.returncode) == bool(error) and error in done.stderr, done.stderr
+
+
 def test_each_founder_has_a_fixed_address_even_before_it_is_ready(chart):
     objects = chart.render()
     for pod in ("db-0", "db-1", "db-2"):

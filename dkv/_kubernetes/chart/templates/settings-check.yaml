@@ -1,0 +1,37 @@
+{{- /* All pods read the same settings, so one mistake would break every pod that restarts. If this
+       job fails, Helm changes nothing. */}}
+{{- with .Values.settings }}
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: {{ $.Release.Name }}-check
+  labels: {{- include "dkv.labels" $ | nindent 4 }}
+  annotations:
+    helm.sh/hook: pre-install,pre-upgrade
+    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+    helm.sh/hook-output-log-policy: hook-failed
+spec:
+  backoffLimit: 0
+  ttlSecondsAfterFinished: 3600
+  template:
+    metadata:
+      annotations: {{ toJson $.Values.podAnnotations }}
+    spec:
+      {{- include "dkv.pod" $ | nindent 6 }}
+      automountServiceAccountToken: false
+      restartPolicy: Never
+      containers:
+        - name: settings
+          {{- include "dkv.container" $ | nindent 10 }}
+          command: [sh, -c, printenv SETTINGS | dkv-node --check]
+          env:
+            - {name: SETTINGS, value: {{ toYaml . | quote }}}
+            - {name: DKV_NODE_SETTINGS, value: /dev/stdin}
+            - {name: DKV_NODE_ID, value: {{ $.Release.Name }}}
+            - {name: DKV_NODE_JOIN, value: "localhost:7001"} # required, but never contacted
+          resources:
+            requests: {cpu: 10m, memory: 64Mi}
+            limits: {{ dig "limits" dict ($.Values.resources | default dict) | toJson }}
+          volumeMounts: [{name: data, mountPath: /var/lib/dkv}]
+      volumes: [{name: data, emptyDir: {}}]
+{{- end }}
