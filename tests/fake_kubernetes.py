@@ -4,6 +4,7 @@ The test plays the controller and the kubelet. tests/lab has the real ones.
 """
 
 import contextlib
+import http.client
 import itertools
 import json
 import os
@@ -21,6 +22,7 @@ from processes import PATIENCE_S, wait_for_success, wait_until
 import dkv
 from dkv import tls
 from dkv._admin import restart
+from dkv.new_config import PLAIN_DISTANCE
 
 TOKEN = "the-token"
 
@@ -137,14 +139,27 @@ class StatefulSet(contextlib.ExitStack):
         self.callback(running.kill)
         return running
 
-    def start(self, *numbers):
+    def start(self, *numbers, **variables):
         for number in numbers:
             self.api.deleted.pop(f"db-{number}", None)
-            self.nodes[number] = self._run("start", number, {})
+            self.nodes[number] = self._run("start", number, variables)
 
     def kill(self, *numbers):
         for number in numbers:
             self.nodes.pop(number).kill()
+
+    def probe(self, number):
+        """The body of the node's reply to its readiness probe, or None if it does not listen."""
+        host, port = self.address.format(number=number).split(":")
+        context = ssl.create_default_context(cafile=self.directory / "secret/authority.pem")
+        context.check_hostname = False
+        connection = http.client.HTTPSConnection(
+            host, int(port) + PLAIN_DISTANCE, timeout=PATIENCE_S, context=context
+        )
+        with contextlib.closing(connection), contextlib.suppress(ConnectionError):
+            connection.request("GET", "/ready")
+            return connection.getresponse().read().decode().strip()
+        return None
 
     def delete(self, number, **variables):
         """Marks a pod as deleted, and returns its preStop hook."""

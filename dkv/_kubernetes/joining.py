@@ -4,7 +4,7 @@ import time
 
 import dkv
 from dkv._admin import room
-from dkv._kubernetes.pod import Pod
+from dkv._kubernetes.pod import Pod, running_change
 
 GATHER_S = 60.0
 """How long new pods wait for each other. In one plan they form a team, and each key moves once."""
@@ -13,23 +13,32 @@ GATHER_S = 60.0
 def join(pod: Pod, gather_s: float = GATHER_S) -> None:
     """Returns when the pod's node is a member, and no change is running."""
     deadline = time.monotonic() + gather_s
+    first_seen: dict[str, float] = {}
 
     def attempt() -> str | None:
         with pod.connect() as client:
-            if change := client.change():
-                return f"a change is running (step {change.step} of 4)"
+            if reason := running_change(client):
+                return reason
             if pod.name in client.nodes:
                 _warn_of_members_without_pods(pod, client)
                 return None
-            return _add(pod, client, gathers=time.monotonic() < deadline)
+            return _add(pod, client, first_seen, gathers=time.monotonic() < deadline)
 
     pod.retry("join", attempt)
 
 
-def _add(pod: Pod, client: dkv.Client, *, gathers: bool) -> str | None:
-    """Adds only nodes that run: a pod without a machine would block the change for good."""
+def _add(
+    pod: Pod, client: dkv.Client, first_seen: dict[str, float], *, gathers: bool
+) -> str | None:
+    """Adds only nodes that run: a pod without a machine would block the change for good.
+
+    A client that cannot resolve the names of a new team cannot write that team's keys. So this also
+    waits until DNS caches have forgotten that the pods did not exist.
+    """
     status = client.status()
-    waiting = room.newcomers(status)
+    waiting, now = room.newcomers(status), time.monotonic()
+    for node in waiting:
+        first_seen.setdefault(node, now)
     new = [one for one in pod.members(pod.api.replicas()) if one.id not in status]
     if pod.name not in (one.id for one in new):
         return "the StatefulSet does not ask for this pod"
@@ -39,6 +48,8 @@ def _add(pod: Pod, client: dkv.Client, *, gathers: bool) -> str | None:
     if pod.name in missing or (missing and gathers):
         return f"not running yet: {', '.join(missing)}"
     adding = [one for one in new if one.id in waiting]
+    if any(now < first_seen[one.id] + pod.pause_s for one in adding):
+        return "the new pods have just started, and clients may not know their addresses yet"
     pod.log(f"adds {', '.join(one.id for one in adding)} to the cluster")
     client.plan(add=adding).apply()
     pod.log("has joined")

@@ -26,6 +26,14 @@ def variable(name: str) -> str:
     return value
 
 
+def running_change(client: dkv.Client) -> str | None:
+    """The reason to wait while keys move. It has no counts, which would fill the log."""
+    if not (change := client.change()):
+        return None
+    awaited = f", and waits for {', '.join(change.waits_for)}" if change.waits_for else ""
+    return f"a change is running (step {change.step} of 4){awaited}"
+
+
 @dataclass(frozen=True)
 class Pod:
     """Its name is also the id of its node."""
@@ -39,6 +47,9 @@ class Pod:
 
     api: Api
 
+    pause_s: int
+    """For this long after a pod has started, DNS caches may have an old answer for its name."""
+
     @classmethod
     def from_environment(cls) -> "Pod":
         """The pod in which this process runs."""
@@ -49,7 +60,8 @@ class Pod:
         account = Path(os.environ.get("DKV_POD_ACCOUNT", ACCOUNT))
         founders = tuple(one.partition("=")[2] for one in variable("DKV_NODE_NODES").split())
         api = Api(host, int(port), account, parts[1])
-        return cls(name, founders, variable("DKV_POD_ADDRESS"), api)
+        pause_s = int(variable("DKV_POD_PAUSE_SECONDS"))
+        return cls(name, founders, variable("DKV_POD_ADDRESS"), api, pause_s)
 
     @property
     def number(self) -> int:

@@ -15,7 +15,7 @@ import time
 
 import dkv
 from dkv._admin import restart
-from dkv._kubernetes.pod import FOUNDERS, Pod, variable
+from dkv._kubernetes.pod import FOUNDERS, POLL_S, Pod, running_change
 
 SETTLE_S = 2.0
 """The Service drops the pod meanwhile, and all deletions of the same second become visible."""
@@ -34,7 +34,6 @@ def await_release(pod: Pod) -> None:
 class _Hook:
     def __init__(self, pod: Pod) -> None:
         self._pod = pod
-        self._pause_ms = 1000 * int(variable("DKV_POD_PAUSE_SECONDS"))
         self._silent_since: float | None = None
 
     def attempt(self) -> str | None:
@@ -73,14 +72,14 @@ class _Hook:
         if obstacles := restart.obstacles(answers, name):
             return restart.describe(obstacles)
         for node, status in answers.items():
-            if node != name and status and status.uptime_ms < self._pause_ms:
+            if node != name and status and status.uptime_ms < 1000 * self._pod.pause_s:
                 return f"{node} has just started, and clients may not know its address yet"
         return None
 
     def _remove_surplus(self, client: dkv.Client, replicas: int) -> str | None:
         pod = self._pod
-        if change := client.change():
-            return f"a change is running (step {change.step} of 4)"
+        if reason := running_change(client):
+            return reason
         if pod.name not in client.nodes:
             return None
         surplus = [node for node in client.nodes if pod.is_surplus(node, replicas)]
@@ -93,5 +92,8 @@ class _Hook:
         if plan.awaited:
             return f"no answer from {', '.join(plan.awaited)}"
         pod.log(f"removes {', '.join(surplus)} from the cluster")
-        plan.apply()
+        try:
+            plan.apply(timeout=POLL_S)  # the next attempt notices if this pod's own node hangs
+        except dkv.TimeoutError:
+            return "the change has begun"
         return None

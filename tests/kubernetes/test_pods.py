@@ -6,8 +6,9 @@ import sys
 
 import pytest
 from fake_kubernetes import StatefulSet
-from processes import wait_for_success
+from processes import wait_for_success, wait_until
 
+import dkv
 from dkv._kubernetes import identity, joining
 from dkv._kubernetes.pod import Pod
 
@@ -81,6 +82,39 @@ def test_a_pod_that_never_starts_is_left_out(pods, monkeypatch):
     pods.nodes[3].await_log("waits to join: not running yet: db-4")
     joining.join(enter(pods, 3, monkeypatch), gather_s=0)
     assert has_all_values(pods.await_members(4))
+
+
+@pytest.mark.slow
+def test_new_pods_join_when_dns_caches_can_know_them(pods):
+    client = install(pods, 3)
+    pods.api.replicas = 4
+    pods.start(3, DKV_POD_PAUSE_SECONDS="3600")
+    pods.nodes[3].await_log("waits to join: the new pods have just started")
+    assert (client.change(), len(client.nodes)) == (None, 3)
+    pods.kill(3)
+    pods.start(3, DKV_POD_PAUSE_SECONDS="2")
+    assert has_all_values(pods.await_members(4))
+
+
+@pytest.mark.slow
+def test_a_new_pod_is_not_ready_before_it_has_its_keys(pods, monkeypatch):
+    client = install(pods, 3)
+    pods.kill(1)  # holds the change in its first step
+    pods.api.replicas = 4
+    pods.start(3)
+    with pytest.raises(dkv.TimeoutError):
+        client.plan(add=enter(pods, 3, monkeypatch).members(4)[3:]).apply(timeout=1)
+    pods.nodes[3].await_log("a change is running (step 1 of 4), and waits for db-1")
+
+    def is_joining():
+        reply = pods.probe(3)
+        assert reply != "ready"
+        return reply == "joining the cluster"
+
+    wait_until(is_joining, "the node says that it is joining")
+    pods.start(1)
+    wait_until(lambda: pods.probe(3) == "ready", "the node is ready")
+    assert (change := client.change()) is None or change.step > 2
 
 
 @pytest.mark.slow

@@ -26,8 +26,9 @@ podAnnotations: {}
 # How long a deleted pod may keep serving, for example while its keys move to other pods.
 terminationGracePeriodSeconds: 3600
 
-# The time between the start of one pod and the restart of the next. It must exceed the time for
-# which the cluster's DNS caches an address, or clients may lose a whole team during a rollout.
+# The time between the start of one pod and the restart of the next, and that a new pod waits before
+# it joins. It must exceed the time for which the cluster's DNS caches an answer, or clients may
+# lose a whole team during a rollout, or after scaling up.
 restartPauseSeconds: 35
 
 # true: Redis clients see one server. false: they see a Redis Cluster.
