@@ -19,6 +19,7 @@ def changes(kube, client):
     """Makes one change after the other, and yields the number of replicas after each."""
     founders = kube.uids()
     kube.manual("Scaling")
+    assert len(client.status()) == 6 and not ((change := client.change()) and change.step < 3)
     yield 6
     assert client.status().teams == TEAMS
     assert "adds dkv-3, dkv-4, dkv-5 to" in kube("kubectl logs -l app=dkv --tail=-1")

@@ -32,6 +32,7 @@ kind: PersistentVolumeClaim
 metadata: {name: archive}
 spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}
 """
+FREEZE = "kill -STOP $(grep -lx dkv-node /proc/[0-9]*/comm | cut -d/ -f3)"
 
 
 def logins(password, user="default"):
@@ -93,6 +94,9 @@ def test_applications_connect_and_passwords_change_without_a_restart(kube):
     kube.upgrade("--set replicas=4")
     kube.await_ready(4)
     assert kube.secret("password") == new and pods < kube.uids()
+    kube("helm rollback dkv")
+    kube.await_ready(3)
+    assert kube.secret("password") == new
     kube("""kubectl patch secret dkv --patch '{"stringData": {"password": ""}}'""")
     kube("kubectl annotate pods -l app=dkv --overwrite refresh=2")
     for pod in kube.pods():
@@ -133,6 +137,12 @@ def test_an_upgrade_with_tls_for_clients_and_prometheus(kube):
 def test_mistakes_stop_no_writes(kube):
     kube.manual("Kubernetes")
     with Writer(kube.client()) as writer:
+        pods = kube.uids()
+        typo = kube.attempt("helm upgrade dkv dkv.tgz --reuse-values --set settings.limits.scrb=0")
+        assert typo.returncode and "unknown key scrb" in typo.stderr, typo.stderr
+        assert "scrb" not in kube("kubectl get configmap dkv-settings -o yaml")
+        assert kube.uids() == pods
+
         kube("kubectl scale statefulset/dkv --replicas=1")
         for pod in ("dkv-1", "dkv-2"):
             kube.await_log(pod, "waits to stop: the cluster needs 3 replicas")
@@ -154,6 +164,18 @@ def test_mistakes_stop_no_writes(kube):
     kube.await_ready(3)
     with kube.client() as client:
         writer.check(client)
+
+
+def test_a_pod_that_hangs_when_it_is_deleted_is_replaced(kube):
+    kube.manual("Kubernetes")
+    kube.upgrade("--set settings.limits.requests=1000")
+    kube.await_ready(3)
+    with Writer(kube.client()) as writer:
+        kube(f"kubectl exec dkv-1 -- sh -c '{FREEZE}'")
+        kube("kubectl delete pod dkv-1 --wait=false")
+        assert "kills the node" in kube("kubectl logs --follow dkv-1")
+        kube.await_ready(3)
+        writer.finish()
 
 
 def test_another_installation_with_the_same_name_is_refused_at_the_archive(kube):

@@ -115,5 +115,4 @@ class Kubernetes(Shell):
             tls=authority,
             user=user,
             password=password or self.secret("password", secret),
-            timeout=30,
         )
