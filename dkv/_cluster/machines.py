@@ -395,7 +395,7 @@ class Machines(Deployment):
         if not self._has_lost_data():
             holders = [one for one in self.members if self.sync.seen[one].has_store] or self.members
             raise PreconditionError(
-                f"{', '.join(map(str, holders))} still has data, so leave --start-empty out",
+                f"leave --start-empty out: there is still data on {', '.join(map(str, holders))}",
                 nodes=[one.id for one in holders],
             )
         self.record({"backup": self.sync.ledger.get("backup")})  # it outlives its services

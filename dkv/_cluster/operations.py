@@ -170,8 +170,11 @@ class Operations:
             if not switch_ca:
                 raise PreconditionError(
                     f"the certificates of {', '.join(others)} come from another CA than this "
-                    f"directory's: give all applications {site.directory / authority.BUNDLE}, and "
-                    "then run `dkv renew` with --switch-ca",
+                    "directory's. If a colleague has switched to that CA, copy their "
+                    f"{authority.KEY} into {site.directory}, and run "
+                    f"`dkv attach {site.directory}`. To switch to this directory's CA instead, "
+                    f"give all applications {site.directory / authority.BUNDLE}, and then run "
+                    "`dkv renew` with --switch-ca",
                     nodes=others,
                 )
             self._send_files()  # every node must trust the CA before one of them uses it
@@ -201,9 +204,9 @@ class Operations:
             site.describe()
         if silent:
             raise UnavailableError(
-                f"{', '.join(sorted(map(str, silent)))} did not answer, and still has its previous "
-                "users and certificates. The other nodes have the change. When the machine is "
-                f"back, run `dkv deploy {site.directory}`",
+                f"{', '.join(sorted(map(str, silent)))} did not answer, so the previous users and "
+                "certificates still apply there. The other nodes have the change. When all "
+                f"machines are back, run `dkv deploy {site.directory}`",
                 outcome="unknown",
                 nodes=sorted(one.id for one in silent),
             )

@@ -239,12 +239,19 @@ def test_a_lost_directory_is_rebuilt_with_a_new_authority(network):
     assert application("prod/tls") == b"hello"
     assert run("get greeting --directory kept --timeout 60").strip() == "hello"
 
+    assert "copy their tls/authority.key" in run("renew --directory kept", 5)
+    shutil.copy("prod/tls/authority.key", "kept/tls")
+    run("attach kept")
+    run("renew --directory kept")
+    assert application("prod/tls") == b"hello" and is_refused(old)
+
     bundle = Path("prod/tls/authority.pem")
     bundle.write_text(pem.certificates(bundle.read_text())[0].text)
     run("deploy prod")
     run("restart")
     assert (db2.etc / "dkv/certs/authority.pem").read_text() == bundle.read_text()
     assert "don't trust its CA" in bob("renew", 5)
+    assert run("get greeting --directory kept --timeout 60").strip() == "hello"
     run("machine add db3")
 
 
@@ -255,7 +262,7 @@ def test_an_empty_cluster_starts_after_the_loss_of_every_disk(network):
     url = run("user add shop")
     run("machine add db3")
     run("backup run archive --once")
-    assert "still has data" in run(START_EMPTY[0], 5)
+    assert "there is still data on" in run(START_EMPTY[0], 5)
     for is_reinstalled in (False, True):
         for server in servers:
             server.power_off()
