@@ -625,7 +625,7 @@ def test_a_cancelled_change_is_reported_although_another_one_followed(cluster: d
 
 @pytest.mark.slow
 def test_progress_counts_only_the_keys_that_move(tmp_path: Path) -> None:
-    """It is never far ahead of the keys that have arrived, however fast they arrive."""
+    """It is never far from the keys that have arrived, however fast they arrive."""
     keys = [f"key {i}" for i in range(20_000)]
     slow = dkv.Cluster(5, 3, directory=tmp_path, limits={"repair": 1 << 20})
     with slow as cluster, cluster.client() as client:
@@ -637,12 +637,15 @@ def test_progress_counts_only_the_keys_that_move(tmp_path: Path) -> None:
         with contextlib.suppress(errors.TimeoutError):
             plan.apply(timeout=0)
 
+        def arrived() -> float:
+            return (client.status()["n1"].records - before) / (after - before)
+
         def has_copied_some() -> bool:
             client.get_many(list(KEYS))  # keeps the change slow
-            change = client.change()
+            least, change = arrived(), client.change()
             done = change.done if change else 1
-            assert done < (client.status()["n1"].records - before) / (after - before) + 0.25
-            return done > 0
+            assert least - 0.25 < done < arrived() + 0.25
+            return done > 0.4
 
         wait_until(has_copied_some, lambda: str(client.change()))
         cluster.kill("n1")
