@@ -98,7 +98,7 @@ def test_a_node_accepts_its_variables_settings_and_certificate(chart, tmp_path, 
 )
 def test_a_job_checks_the_settings_before_helm_changes_anything(chart, tmp_path, settings, error):
     job = chart.render(settings=settings)["Job", "db-check"]
-    assert job["metadata"]["annotations"]["helm.sh/hook"] == "pre-install,pre-upgrade"
+    assert job["metadata"]["annotations"]["helm.sh/hook"] == "pre-install,pre-upgrade,pre-rollback"
     (container,) = job["spec"]["template"]["spec"]["containers"]
     variables = {one["name"]: one["value"] for one in container["env"]} | {
         "PATH": f"{node_program.path().parent}:{os.defpath}",

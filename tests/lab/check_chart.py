@@ -140,6 +140,8 @@ def test_mistakes_stop_no_writes(kube):
         pods = kube.uids()
         typo = kube.attempt("helm upgrade dkv dkv.tgz --reuse-values --set settings.limits.scrb=0")
         assert typo.returncode and "unknown key scrb" in typo.stderr, typo.stderr
+        kube("helm rollback dkv 1")
+        assert kube.attempt("helm rollback dkv 2").returncode
         assert "scrb" not in kube("kubectl get configmap dkv-settings -o yaml")
         assert kube.uids() == pods
 

@@ -7,11 +7,12 @@ metadata:
   name: {{ $.Release.Name }}-check
   labels: {{- include "dkv.labels" $ | nindent 4 }}
   annotations:
-    helm.sh/hook: pre-install,pre-upgrade
+    helm.sh/hook: pre-install,pre-upgrade,pre-rollback # a refused upgrade is a revision too
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
     helm.sh/hook-output-log-policy: hook-failed
 spec:
   backoffLimit: 0
+  activeDeadlineSeconds: 240 # for an image that cannot be pulled
   ttlSecondsAfterFinished: 3600
   template:
     metadata:
