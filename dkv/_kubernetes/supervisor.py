@@ -8,8 +8,8 @@ import os
 import signal
 from collections.abc import Callable, Sequence
 
-STOP_S = 60
-"""Enough to save a large index. A node that is killed loses nothing, but starts more slowly."""
+STOP_S = 120
+"""As in dkv-node.service. A node that is killed while it saves its index starts more slowly."""
 
 
 def run(
