@@ -22,6 +22,7 @@ from processes import PATIENCE_S, wait_for_success, wait_until
 import dkv
 from dkv import tls
 from dkv._admin import restart
+from dkv._cluster.process import is_locked
 from dkv.new_config import PLAIN_DISTANCE
 
 TOKEN = "the-token"
@@ -147,6 +148,8 @@ class StatefulSet(contextlib.ExitStack):
     def kill(self, *numbers):
         for number in numbers:
             self.nodes.pop(number).kill()
+            data = self.volume(number) / "data"
+            wait_until(lambda data=data: not is_locked(data), "the node has ended")
 
     def probe(self, number):
         """The body of the node's reply to its readiness probe, or None if it does not listen."""

@@ -37,6 +37,8 @@ def _add(
     """
     status = client.status()
     waiting, now = room.newcomers(status), time.monotonic()
+    for node in first_seen.keys() - waiting.keys():  # it may return with another address
+        del first_seen[node]
     for node in waiting:
         first_seen.setdefault(node, now)
     new = [one for one in pod.members(pod.api.replicas()) if one.id not in status]
