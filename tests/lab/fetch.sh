@@ -46,10 +46,10 @@ fetch_base() {
     download "$root/offline" -o "Dir::State::status=$root/var/lib/dpkg/status" \
         ca-certificates curl python3-venv
     (cd "$root/offline" && dpkg-scanpackages . >Packages 2>/dev/null)
+    for extra in backup redis; do "$PYTHON" "$HERE/../extras.py" $extra; done >"$TMPDIR/extras.txt"
     # pip evaluates markers for its own Python. redis needs async-timeout only with Debian's.
     "$PYTHON" -m pip download -q --no-cache-dir --python-version 3.11 --only-binary :all: \
-        -d "$root/offline" click rich async-timeout backports.zstd \
-        -r <("$PYTHON" "$HERE/../extras.py" backup && "$PYTHON" "$HERE/../extras.py" redis)
+        -d "$root/offline" click rich async-timeout backports.zstd -r "$TMPDIR/extras.txt"
     echo 'deb [trusted=yes] file:/offline ./' >"$root/etc/apt/sources.list"
     echo force-unsafe-io >"$root/etc/dpkg/dpkg.cfg.d/lab"
     printf '[global]\nno-index = true\nfind-links = /offline\n' >"$root/etc/pip.conf"
