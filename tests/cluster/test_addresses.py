@@ -36,7 +36,9 @@ asyncio.run(main())
 """
 
 NO_NAME = """
-for _ in range(100):  # on a busy machine, the answer is not always prompt
+import time
+deadline = time.monotonic() + 20
+while time.monotonic() < deadline:  # the last answer is used while a delayed lookup is pending
     try:
         dkv.connect(seed, timeout=20).close()
     except dkv.UnavailableError as error:
