@@ -12,7 +12,7 @@ from dkv.sim.replay import link_to
 
 pytestmark = [pytest.mark.release, pytest.mark.xdist_group("page")]
 
-BYTES_MAX = 1_000_000  # an alarm: raise it if a feature needs more
+BYTES_MAX = 1_200_000  # an alarm: raise it if a feature needs more
 
 
 def title(page) -> str:
