@@ -6,14 +6,14 @@ SIGTERM. A node that hangs would keep its pod, and all that wait for it, for an 
 
 import os
 import signal
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 
 STOP_S = 120
 """As in dkv-node.service. A node that is killed while it saves its index starts more slowly."""
 
 
 def run(
-    node: Sequence[str], companion: Sequence[str], log: Callable[[str], None], stop_s: int = STOP_S
+    node: list[str], companion: list[str], log: Callable[[str], None], stop_s: int = STOP_S
 ) -> int:
     """Starts both commands, and returns the exit status of the node."""
     pid = os.posix_spawn(node[0], node, os.environ)
