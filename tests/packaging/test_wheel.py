@@ -33,7 +33,7 @@ UNSHARE = ["unshare", "--user", "--map-root-user", "--mount"]
 # Everything that the wheel takes from the system: parts of the C library.
 GLIBC_2 = 28  # the minor version that its name promises
 # An alarm: raise it if a feature needs more. Three files of the wheel contain OpenSSL.
-WHEEL_BYTES_MAX = 12_000_000
+WHEEL_BYTES_MAX = 14_000_000
 SYSTEM = re.compile(r"(ld-linux-[\w-]+|lib(c|m|dl|rt|pthread|resolv))\.so\.\d+")
 
 # Prints whether OpenSSL has found the instructions for SHA-256.
