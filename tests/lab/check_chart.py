@@ -170,7 +170,7 @@ def test_mistakes_stop_no_writes(kube):
 
 def test_a_pod_that_hangs_when_it_is_deleted_is_replaced(kube):
     kube.manual("Kubernetes")
-    kube.upgrade("--set settings.limits.requests=1000")
+    kube.upgrade("--set settings.limits.cache_memory=32MiB")
     kube.await_ready(3)
     with Writer(kube.client()) as writer:
         kube(f"kubectl exec dkv-1 -- sh -c '{FREEZE}'")
