@@ -214,6 +214,7 @@
     X(NEVER_POLL)           /* a node with subscribers does not ask for losses */                  \
     X(TRUST_NEW_RUN)        /* subscribers stay although a node has crashed */                     \
     X(TRUST_ANY_SUCCESSOR)  /* a final ledger also excuses a run that nobody has met */            \
+    X(DOUBT_FELLOW_JOINER)  /* a new member closes its subscribers when the next one starts */     \
     X(EXCUSE_NOBODY)        /* a cancellation with a silent new member closes subscribers */       \
     X(SKIP_PROBATION)       /* a new member confirms a lost publication without a witness */       \
     X(ANY_WITNESS)          /* ... or with another new member as its witness */                    \

@@ -319,8 +319,7 @@ static void note_departure(dkv_broadcast *b, uint16_t m, bool is_running) {
 }
 
 static int note_members(dkv_broadcast *b, const dkv_cluster_map *map) {
-    if (dkv_losses_grow(&b->losses, map->n_numbers) ||
-        dkv_fanout_adopt(&b->fanout, map, b->options.self))
+    if (dkv_losses_grow(&b->losses, map) || dkv_fanout_adopt(&b->fanout, map, b->options.self))
         return DKV_ERR_NO_MEMORY;
     member *members = realloc(b->members, map->n_numbers * sizeof *members);
     if (!members) return DKV_ERR_NO_MEMORY;

@@ -14,15 +14,17 @@ static void raise_to(uint64_t *count, uint64_t least) {
     if (*count < least) *count = least;
 }
 
-/* A member that is added later has had no run that this node could have missed. */
-int dkv_losses_grow(dkv_losses *all, uint16_t n_numbers) {
-    dkv_account *accounts = realloc(all->accounts, n_numbers * sizeof *accounts);
+/* Rule 6. A member is new if it is added later, or is still joining when this node starts. */
+int dkv_losses_grow(dkv_losses *all, const dkv_cluster_map *map) {
+    dkv_account *accounts = realloc(all->accounts, map->n_numbers * sizeof *accounts);
     if (!accounts) return DKV_ERR_NO_MEMORY;
-    for (uint16_t m = all->n_numbers; m < n_numbers; m++)
-        accounts[m] =
-            (dkv_account){.passed = all->last_number, .heard.is_final = all->n_numbers != 0};
+    for (uint16_t m = all->n_numbers; m < map->n_numbers; m++) {
+        bool is_joining = dkv_is_on_probation(map, m) && !DKV_PLANTED(DOUBT_FELLOW_JOINER);
+        bool is_new = all->n_numbers || is_joining;
+        accounts[m] = (dkv_account){.passed = all->last_number, .heard.is_final = is_new};
+    }
     all->accounts = accounts;
-    all->n_numbers = n_numbers;
+    all->n_numbers = map->n_numbers;
     return DKV_OK;
 }
 

@@ -24,7 +24,7 @@ typedef struct dkv_losses {
 } dkv_losses;
 
 /* Adds the accounts of new members. NO_MEMORY. */
-int dkv_losses_grow(dkv_losses *all, uint16_t n_numbers);
+int dkv_losses_grow(dkv_losses *all, const dkv_cluster_map *map);
 
 /* Whether publications get numbers now. The level of a new cluster can fall again. */
 bool dkv_losses_has_numbers(const dkv_losses *all);

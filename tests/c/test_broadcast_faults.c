@@ -263,11 +263,11 @@ static void a_member_that_has_gone_hides_no_loss(void) {
     dkv_world_del(world);
 }
 
-/* ---- cancelled changes (csrc/node/probation.h) ---- */
+/* ---- members on probation (csrc/node/probation.h) ---- */
 
 enum { NEW = MEMBERS, SECOND_NEW, ABSENT };
 
-/* The change cannot end, because its last new member never starts. */
+/* The change cannot end, because its last new member has not started. */
 static void begin_growth(uint16_t first, uint16_t last) {
     dkv_cluster_map *map = copy_map();
     for (uint16_t i = first; i <= last; i++) add(map, i);
@@ -299,6 +299,35 @@ static bool publish_at_new_member(void) {
     publish(NEW);
     pass(4000);
     return p->succeeded == p->begun;
+}
+
+/* The first one has a subscriber before the second one starts. */
+static void members_that_join_together_close_nobody(void) {
+    begin();
+    begin_growth(NEW, SECOND_NEW);
+    run_clients(3000, UINT64_MAX);
+    CHECK(machines[NEW].subscriber == CONFIRMED);
+    start_members();
+    run_clients(3000, UINT64_MAX);
+    check_complete();
+    CHECK(machines[SECOND_NEW].subscriber == CONFIRMED && n_closed == 0);
+    dkv_world_del(world);
+}
+
+/* Its first run publishes unheard, and crashes. */
+static void a_member_that_joins_beside_another_hides_no_loss(void) {
+    begin();
+    begin_growth(NEW, SECOND_NEW);
+    run_clients(3000, 0);
+    CHECK(machines[NEW].subscriber == CONFIRMED);
+    separate(NEW, SECOND_NEW);
+    start_members();
+    run_clients(6000, 1u << SECOND_NEW);
+    CHECK(publishers[machines[SECOND_NEW].publisher].succeeded);
+    dkv_world_power_cut(world, SECOND_NEW);
+    heal();
+    check_complete();
+    dkv_world_del(world);
 }
 
 static void a_cancellation_without_the_new_members_closes_nobody(void) {
@@ -450,6 +479,8 @@ static const check_test tests[] = {
     CHECK_TEST(a_rolling_restart_and_a_join_close_no_other_subscriber),
     CHECK_TEST(a_removal_closes_nobody),
     CHECK_TEST(a_member_that_has_gone_hides_no_loss),
+    CHECK_TEST(members_that_join_together_close_nobody),
+    CHECK_TEST(a_member_that_joins_beside_another_hides_no_loss),
     CHECK_TEST(a_cancellation_without_the_new_members_closes_nobody),
     CHECK_TEST(a_new_member_that_is_cut_off_confirms_nothing),
     CHECK_TEST(a_witness_reports_a_loss_after_the_cancellation),

@@ -393,6 +393,12 @@ pytestmark = pytest.mark.release
         ("NEVER_POLL", "test_broadcast", "the_last_loss_is_noticed"),
         ("TRUST_NEW_RUN", "test_broadcast", "a_crash_hides_no_loss"),
         (
+            "TRUST_NEW_RUN",
+            "test_broadcast_faults",
+            "a_member_that_joins_beside_another_hides_no_loss",
+        ),
+        ("DOUBT_FELLOW_JOINER", "test_broadcast_faults", "members_that_join_together_close_nobody"),
+        (
             "EXCUSE_NOBODY",
             "test_broadcast_faults",
             "a_cancellation_without_the_new_members_closes_nobody",
