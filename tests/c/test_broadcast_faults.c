@@ -122,6 +122,12 @@ static void run_clients(unsigned ms, uint64_t publishing) {
     }
 }
 
+/* Two statements, because compilers evaluate arguments in different orders. */
+static void run_some_clients(unsigned ms_max) {
+    unsigned ms = 1 + (unsigned)dkv_rand_below(&dice, ms_max);
+    run_clients(ms, dkv_rand_next(&dice));
+}
+
 static void start_members(void) {
     for (uint16_t i = 0; i < MACHINES; i++) {
         bool is_lost = dkv_world_is_member(world, i) && dkv_world_map(world)->members[i].lost;
@@ -197,7 +203,7 @@ static void subscribers_get_everything_or_are_closed(void) {
         for (int episode = 0; episode < 4; episode++) {
             for (uint64_t n = 1 + dkv_rand_below(&dice, 4); n; n--) {
                 disturb();
-                run_clients(1 + (unsigned)dkv_rand_below(&dice, 2500), dkv_rand_next(&dice));
+                run_some_clients(2500);
             }
             heal();
             pass(1000);
@@ -420,11 +426,11 @@ static void cancellations_under_faults_hide_no_loss(void) {
         begin_growth(NEW, ABSENT);
         for (uint64_t n = dkv_rand_below(&dice, 4); n; n--) {
             dkv_world_cut(world, NEW, (uint16_t)dkv_rand_below(&dice, MEMBERS));
-            run_clients(1 + (unsigned)dkv_rand_below(&dice, 1000), dkv_rand_next(&dice));
+            run_some_clients(1000);
         }
         dkv_world_ask_change(world, 0, NULL);
         disturb();
-        run_clients(1 + (unsigned)dkv_rand_below(&dice, 4000), dkv_rand_next(&dice));
+        run_some_clients(4000);
         dkv_world_power_cut(world, NEW);
         pass(4000);
         heal();
