@@ -216,6 +216,7 @@
     X(TRUST_ANY_SUCCESSOR)  /* a final ledger also excuses a run that nobody has met */            \
     X(DOUBT_FELLOW_JOINER)  /* a new member closes its subscribers when the next one starts */     \
     X(EXCUSE_NOBODY)        /* a cancellation with a silent new member closes subscribers */       \
+    X(OUTLIVE_PROBATION)    /* a new member with a witness confirms what no old one has got */     \
     X(SKIP_PROBATION)       /* a new member confirms a lost publication without a witness */       \
     X(ANY_WITNESS)          /* ... or with another new member as its witness */                    \
     X(FORGET_DOUBT)         /* a witness that restarts takes the change for lossless */            \

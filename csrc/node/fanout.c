@@ -28,7 +28,8 @@ typedef struct dkv_post {
     int64_t begun_ns;
     uint32_t receivers;
     bool is_answered;
-    bool is_missed; /* it was given up for an established member (probation.h) */
+    bool is_missed;  /* it was given up for an established member (probation.h) */
+    bool is_reached; /* such a member has confirmed it */
     uint16_t n_unsettled, n_numbers;
     uint8_t progress[]; /* by member */
 } post;
@@ -151,6 +152,7 @@ static void settle(dkv_fanout *f, const dkv_moment *at, post *p, uint16_t peer, 
     p->progress[peer] = SETTLED;
     p->n_unsettled--;
     p->is_missed |= !is_confirmed && is_established(f, peer);
+    p->is_reached |= is_confirmed && (is_established(f, peer) || DKV_PLANTED(ANY_WITNESS));
     dkv_losses_settle(f->losses, peer, p->number, is_confirmed);
     end_if_done(f, p);
 }
@@ -239,9 +241,12 @@ static bool awaits_member(const dkv_fanout *f, const post *p) {
     return false;
 }
 
-/* Whether rule 1 of probation.h forbids a success. */
+/* Whether rule 1 or 6 of probation.h forbids a success. */
 static bool needs_witness(const dkv_fanout *f, const post *p) {
-    if (!dkv_probation_binds(&f->losses->probation)) return false;
+    const dkv_probation *probation = &f->losses->probation;
+    bool may_be_gone = dkv_probation_applies(probation) && !p->is_reached;
+    if (DKV_PLANTED(OUTLIVE_PROBATION)) may_be_gone = false;
+    if (!dkv_probation_binds(probation) && !may_be_gone) return false;
     for (uint16_t m = 0; m < p->n_numbers; m++) {
         if (p->progress[m] != SETTLED && is_established(f, m)) return true;
     }

@@ -25,9 +25,12 @@ void dkv_probation_adopt(dkv_probation *p, const dkv_cluster_map *map) {
     p->before = map->epoch;
 }
 
+bool dkv_probation_applies(const dkv_probation *p) {
+    return dkv_is_on_probation(p->map, p->self) && !DKV_PLANTED(SKIP_PROBATION);
+}
+
 bool dkv_probation_binds(const dkv_probation *p) {
-    return dkv_is_on_probation(p->map, p->self) && p->witnessed <= p->before &&
-           !DKV_PLANTED(SKIP_PROBATION);
+    return dkv_probation_applies(p) && p->witnessed <= p->before;
 }
 
 void dkv_probation_doubt(dkv_probation *p) {

@@ -13,7 +13,9 @@
  * 4. A member on probation that leaves with a cancelled change is *excused*: only subscribers of
  *    notifications are closed. The rest follow if a doubt from that change turns up, even later.
  * 5. Doubts are kept in memory. So a node that has started during the change excuses nobody, and
- *    raises a doubt instead. All nodes raise one when a possible witness is lost. */
+ *    raises a doubt instead. All nodes raise one when a possible witness is lost.
+ * 6. Even with a witness, a success needs the confirmation of one established member. Otherwise the
+ *    node may have been removed unawares, and the subscribers that were closed then are back. */
 #ifndef DKV_NODE_PROBATION_H
 #define DKV_NODE_PROBATION_H
 
@@ -36,6 +38,9 @@ dkv_probation dkv_probation_start(const dkv_cluster_map *map, uint16_t self);
 
 /* Continues with a later map. */
 void dkv_probation_adopt(dkv_probation *p, const dkv_cluster_map *map);
+
+/* Whether this node is on probation. */
+bool dkv_probation_applies(const dkv_probation *p);
 
 /* Whether rule 1 applies to this node. */
 bool dkv_probation_binds(const dkv_probation *p);

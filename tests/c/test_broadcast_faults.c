@@ -364,6 +364,20 @@ static void a_new_member_that_is_cut_off_confirms_nothing(void) {
     dkv_world_del(world);
 }
 
+/* It has a witness, is then cut off, and does not learn that it was removed. */
+static void a_removed_new_member_confirms_nothing(void) {
+    begin();
+    begin_growth(NEW, SECOND_NEW);
+    separate(NEW, 0);
+    CHECK(publish_at_new_member());
+    for (uint16_t i = 1; i < MEMBERS; i++) separate(NEW, i);
+    cancel();
+    run_clients(2000, 0);
+    CHECK(!publish_at_new_member());
+    check_nobody_is_closed();
+    dkv_world_del(world);
+}
+
 /* Only node 1 gets a publication, and it cannot tell the others. */
 static void lose_a_publication(void) {
     begin();
@@ -489,6 +503,7 @@ static const check_test tests[] = {
     CHECK_TEST(a_member_that_joins_beside_another_hides_no_loss),
     CHECK_TEST(a_cancellation_without_the_new_members_closes_nobody),
     CHECK_TEST(a_new_member_that_is_cut_off_confirms_nothing),
+    CHECK_TEST(a_removed_new_member_confirms_nothing),
     CHECK_TEST(a_witness_reports_a_loss_after_the_cancellation),
     CHECK_TEST(a_witness_that_restarts_hides_no_loss),
     CHECK_TEST(a_doubt_closes_nobody_in_an_orderly_or_later_change),

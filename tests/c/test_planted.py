@@ -408,6 +408,7 @@ pytestmark = pytest.mark.release
             "test_broadcast_faults",
             "a_new_member_that_is_cut_off_confirms_nothing",
         ),
+        ("OUTLIVE_PROBATION", "test_broadcast_faults", "a_removed_new_member_confirms_nothing"),
         ("ANY_WITNESS", "test_broadcast_faults", "a_new_member_that_is_cut_off_confirms_nothing"),
         (
             "IGNORE_LATE_DOUBT",
