@@ -210,8 +210,9 @@ static bool is_late_at_once(const dkv_fanout *f, const dkv_moment *at, const pos
 
 static void enqueue(dkv_fanout *f, const dkv_moment *at, post *p, uint16_t peer) {
     queue *q = &f->queues[peer];
-    if (p->number && dkv_losses_is_idle(f->losses, peer) && q->bytes + p->bytes > IDLE_QUEUE_MAX) {
-        p->is_missed |= is_established(f, peer);
+    bool is_needed = dkv_probation_applies(&f->losses->probation) && is_established(f, peer);
+    bool is_idle = p->number && dkv_losses_is_idle(f->losses, peer) && !is_needed;
+    if (is_idle && q->bytes + p->bytes > IDLE_QUEUE_MAX) {
         if (!DKV_PLANTED(SKIP_WITHOUT_LOSS)) dkv_losses_settle(f->losses, peer, p->number, false);
         return;
     }
@@ -228,10 +229,17 @@ static void enqueue(dkv_fanout *f, const dkv_moment *at, post *p, uint16_t peer)
 
 /* ---- publishers ---- */
 
+/* Rule 6 of probation.h. */
+static bool lacks_confirmation(const dkv_fanout *f, const post *p) {
+    return dkv_probation_applies(&f->losses->probation) && !p->is_reached &&
+           !DKV_PLANTED(OUTLIVE_PROBATION);
+}
+
 /* Rules 3 to 5, and 7. */
 static bool awaits_member(const dkv_fanout *f, const post *p) {
     for (uint16_t m = 0; p->n_unsettled && m < p->n_numbers; m++) {
         if (p->progress[m] == SETTLED) continue;
+        if (lacks_confirmation(f, p) && is_established(f, m)) return true;
         bool is_idle = dkv_losses_is_idle(f->losses, m) && !DKV_PLANTED(AWAIT_IDLE_MEMBER);
         if (dkv_probation_binds(&f->losses->probation) && is_established(f, m)) is_idle = false;
         bool is_late =
@@ -241,12 +249,9 @@ static bool awaits_member(const dkv_fanout *f, const post *p) {
     return false;
 }
 
-/* Whether rule 1 or 6 of probation.h forbids a success. */
+/* Whether rule 1 of probation.h forbids a success. */
 static bool needs_witness(const dkv_fanout *f, const post *p) {
-    const dkv_probation *probation = &f->losses->probation;
-    bool may_be_gone = dkv_probation_applies(probation) && !p->is_reached;
-    if (DKV_PLANTED(OUTLIVE_PROBATION)) may_be_gone = false;
-    if (!dkv_probation_binds(probation) && !may_be_gone) return false;
+    if (!dkv_probation_binds(&f->losses->probation)) return false;
     for (uint16_t m = 0; m < p->n_numbers; m++) {
         if (p->progress[m] != SETTLED && is_established(f, m)) return true;
     }
@@ -255,7 +260,7 @@ static bool needs_witness(const dkv_fanout *f, const post *p) {
 
 static void answer(dkv_fanout *f, const dkv_moment *at, post *p) {
     dkv_reply reply = {.number = p->receivers};
-    if (needs_witness(f, p)) {
+    if (needs_witness(f, p) || (lacks_confirmation(f, p) && p->is_missed)) {
         reply = (dkv_reply){
             .err = DKV_ERR_UNAVAILABLE,
             .outcome = DKV_OUTCOME_UNKNOWN,
@@ -286,7 +291,7 @@ void dkv_fanout_answer(dkv_fanout *f, const dkv_moment *at) {
             link = &p->next_unanswered;
             continue;
         }
-        if (needs_witness(f, p) && at->now_ns < until_ns) {
+        if (needs_witness(f, p) && !lacks_confirmation(f, p) && at->now_ns < until_ns) {
             dkv_probation_doubt(&f->losses->probation);
             f->witness_until_ns = until_ns;
             break;

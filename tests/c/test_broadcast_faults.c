@@ -378,6 +378,37 @@ static void a_removed_new_member_confirms_nothing(void) {
     dkv_world_del(world);
 }
 
+static void count_success(void *user, uint32_t id, const dkv_reply *reply) {
+    (void)id;
+    CHECK(!reply->err);
+    ++*(unsigned *)user;
+}
+
+/* It has a witness. Its publications overlap for some seconds, and the last one is large. */
+static void a_new_member_publishes_to_idle_members(void) {
+    static uint8_t bytes[5 << 20];
+    unsigned n_succeeded = 0, n = 3000;
+    begin();
+    begin_growth(NEW, SECOND_NEW);
+    separate(NEW, 0);
+    CHECK(publish_at_new_member());
+    dkv_world_heal(world);
+    for (uint16_t i = 0; i < MACHINES; i++) machines[i].subscriber = CLOSED;
+    dkv_world_observe(world, &(dkv_sim_observer){.user = &n_succeeded,
+                                                 .has_subscribers = on_has_subscribers,
+                                                 .broadcast_ended = count_success});
+    pass(65000); /* until no node listens */
+    dkv_world_set_net(world, &(dkv_net_options){.latency = {5000, 5000}});
+    for (unsigned i = 1; i <= n; i++) {
+        dkv_publication publication = {.payload = {bytes, i < n ? 8 : sizeof bytes}};
+        CHECK(dkv_world_broadcast(world, NEW, i, &publication));
+        pass(1);
+    }
+    pass(4000);
+    CHECK(n_succeeded == n);
+    dkv_world_del(world);
+}
+
 /* Only node 1 gets a publication, and it cannot tell the others. */
 static void lose_a_publication(void) {
     begin();
@@ -504,6 +535,7 @@ static const check_test tests[] = {
     CHECK_TEST(a_cancellation_without_the_new_members_closes_nobody),
     CHECK_TEST(a_new_member_that_is_cut_off_confirms_nothing),
     CHECK_TEST(a_removed_new_member_confirms_nothing),
+    CHECK_TEST(a_new_member_publishes_to_idle_members),
     CHECK_TEST(a_witness_reports_a_loss_after_the_cancellation),
     CHECK_TEST(a_witness_that_restarts_hides_no_loss),
     CHECK_TEST(a_doubt_closes_nobody_in_an_orderly_or_later_change),
