@@ -398,7 +398,7 @@ static void a_new_member_publishes_to_idle_members(void) {
                                                  .has_subscribers = on_has_subscribers,
                                                  .broadcast_ended = count_success});
     pass(65000); /* until no node listens */
-    dkv_world_set_net(world, &(dkv_net_options){.latency = {5000, 5000}});
+    dkv_world_set_net(world, &(dkv_net_options){.latency = {.low_us = 5000, .high_us = 5000}});
     for (unsigned i = 1; i <= n; i++) {
         dkv_publication publication = {.payload = {bytes, i < n ? 8 : sizeof bytes}};
         CHECK(dkv_world_broadcast(world, NEW, i, &publication));
