@@ -24,7 +24,8 @@ def pods(tmp_path):
 def install(pods, replicas):
     pods.api.replicas = replicas
     pods.start(*range(replicas))
-    client = pods.await_members(replicas)
+    pods.await_members(replicas)
+    client = pods.client()  # an earlier one may reach a late starter through a pod that is killed
     wait_for_success(lambda: client.put_many(VALUES))
     return client
 
