@@ -35,8 +35,9 @@ typedef struct dkv_client_options {
     const char *password;
     uint32_t timeout_ms; /* for requests without a timeout; 0 = DKV_TIMEOUT_DEFAULT_MS */
     uint32_t hedge_ms;   /* wait before a read asks the next node; 0: adaptive, see flight.c */
-    uint32_t silence_ms; /* wait before a write that could not be sent moves to the next node, and
-                            before a node that has not answered a write is suspect; 0: 250 */
+    uint32_t silence_ms; /* wait before a write that could not be sent moves to the next node,
+                            before a node that has not answered a write is suspect, and for a
+                            silent seed; 0: 250 */
     uint64_t number; /* decides which nodes coordinate its writes, see dkv_ring_route; 0: the number
                         of this machine */
     /* Called every 200 ms while dkv_client_new or dkv_client_call waits. Returning true ends the
@@ -46,12 +47,13 @@ typedef struct dkv_client_options {
 } dkv_client_options;
 
 /* Creates a client and fetches the cluster map from the seeds. It asks them in order until one
- * answers; it asks the next one when a seed has failed or has not answered for 250 ms. Seeds that
- * the map does not list are asked too, because they may belong to another cluster. *out is owned by
- * the caller. INVALID for an invalid address or timeout, for TLS files that cannot be used, and for
- * seeds of different clusters; UNAUTHENTICATED if all seeds refuse this client's certificate or
- * show a wrong one; UNAVAILABLE if all seeds fail or none answers in timeout_ms; PROTOCOL for an
- * invalid map; CANCELLED by `interrupted`. `why` (DKV_DETAIL_MAX bytes) has the reasons.
+ * answers; it asks the next one when a seed has failed or has been silent for silence_ms. Seeds
+ * that the map does not list are asked too, because they may belong to another cluster. *out is
+ * owned by the caller. INVALID for an invalid address or timeout, for TLS files that cannot be
+ * used, and for seeds of different clusters; UNAUTHENTICATED if all seeds refuse this client's
+ * certificate or show a wrong one; UNAVAILABLE if all seeds fail or none answers in timeout_ms;
+ * PROTOCOL for an invalid map; CANCELLED by `interrupted`. `why` (DKV_DETAIL_MAX bytes) has the
+ * reasons.
  *
  * After a fork, the first call in the child opens new connections; those of the parent are not
  * affected. Operations that are in flight during the fork continue in the parent; in the child they

@@ -322,21 +322,20 @@ static int compare_seed(const dkv_client *client, const seed *first, const seed 
 /* Seeds that the map does not contain may belong to another cluster, or be other names of members.
  * Asks them too, and waits for a moment. A seed that does not answer is not checked. */
 static int check_other_seeds(dkv_client *client, seeds *s, const seed *first, int64_t deadline_ns,
-                             char *why) {
-    waiter w = {0};
-    int64_t until_ns = dkv_monotonic_ns() + SILENCE_MAX_NS;
+                             waiter *w, char *why) {
+    int64_t until_ns = dkv_monotonic_ns() + client->silence_ns;
     if (until_ns > deadline_ns) until_ns = deadline_ns;
     for (size_t i = s->asked; i < s->n; i++) {
-        if (!is_member(client, s->all[i].address)) ask_seed(client, s, &s->all[i], &w);
+        if (!is_member(client, s->all[i].address)) ask_seed(client, s, &s->all[i], w);
     }
     for (size_t i = 0; i < s->n; i++) {
         seed *other = &s->all[i];
         if (other == first || is_member(client, other->address)) continue;
         while (other->ask && dkv_monotonic_ns() < until_ns) {
             if (other->ask->done && !needs_grpc(other)) break;
-            if (other->ask->done) ask_again(client, s, other, true, &w);
-            w.left = 1;
-            if (dkv_client_await_interruptible(client, &w, until_ns)) return DKV_ERR_CANCELLED;
+            if (other->ask->done) ask_again(client, s, other, true, w);
+            w->left = 1;
+            if (dkv_client_await_interruptible(client, w, until_ns)) return DKV_ERR_CANCELLED;
         }
         bool is_done = other->ask && other->ask->done;
         int err = is_done ? compare_seed(client, first, other, why) : DKV_OK;
@@ -376,7 +375,8 @@ static int ask_seeds(dkv_client *client, seeds *s, waiter *w, char *why) {
         if (s->asked < s->n && (all_failed || dkv_monotonic_ns() >= next_ns)) {
             ask_seed(client, s, &s->all[s->asked++], w);
             /* If all nodes are crowded, connecting to all of them would make it worse. */
-            next_ns = dkv_monotonic_ns() + (SILENCE_MAX_NS << (s->asked < 4 ? s->asked - 1 : 3));
+            size_t doublings = s->asked < 4 ? s->asked - 1 : 3;
+            next_ns = dkv_monotonic_ns() + (client->silence_ns << doublings);
         }
         int64_t until_ns = s->asked < s->n && next_ns < deadline_ns ? next_ns : deadline_ns;
         w->left = 1;
@@ -389,7 +389,7 @@ static int ask_seeds(dkv_client *client, seeds *s, waiter *w, char *why) {
         if (found) {
             int err = use_map(client, found, why);
             if (!err) err = keep_seeds(client, s, found);
-            return err ? err : check_other_seeds(client, s, found, deadline_ns, why);
+            return err ? err : check_other_seeds(client, s, found, deadline_ns, w, why);
         }
     }
     return no_seed_answered(s, why);

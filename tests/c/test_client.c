@@ -105,9 +105,10 @@ static void status_asks_each_member(void) {
 
 /* ---- connecting ----------------------------------------------------------------------------- */
 
+/* Waits for each seed's answer, so that a busy machine does not change the result. */
 static int connect_to(const char *seeds, uint32_t timeout_ms, char *why) {
     dkv_client *made;
-    dkv_client_options options = {.seeds = seeds, .timeout_ms = timeout_ms};
+    dkv_client_options options = {.seeds = seeds, .timeout_ms = timeout_ms, .silence_ms = LONG_MS};
     int err = dkv_client_new(&options, &made, why);
     if (!err) dkv_client_del(made);
     return err;
