@@ -85,8 +85,8 @@ When a put is confirmed, the value is
 a transaction in etcd. "miss" is a get of a key that does not exist. "transfer" reads two random
 keys, and changes both in a transaction.
 
-With 12 nodes, Redis has 4 primaries with 2 replicas each. The connections are divided among the
-primaries. For dkv, they all go to one node, or are divided among four.
+With 12 nodes, Redis has 4 primaries with 2 replicas each, and dkv has 4 teams. The connections are
+divided among the primaries. For dkv, they all go to one node, or are divided among four.
 
 The rows "command" go through the Redis protocol. Each hash, sorted set and list has ten items of
 100 bytes. HSET and ZADD change one of them, and HGET reads one. An LPUSH includes an LTRIM, which
@@ -113,16 +113,18 @@ the Redis protocol, the same connections."""
 def stores(disk, fast, nodes):
     """The stores with so many server processes, not yet started."""
     servers = {name: server for name, server in SERVERS.items() if shutil.which(server)}
+    teams = nodes > 3
     found = [
-        peers.Dkv("dkv, synced", disk / "dkv", nodes),
-        peers.DkvPlain("dkv, Redis port", disk / "plain", nodes),
+        peers.Dkv("dkv, synced", disk / "dkv", nodes, teams=teams),
+        peers.DkvPlain("dkv, Redis port", disk / "plain", nodes, teams=teams),
         *(
             peers.Redis(f"{name}, synced", disk / name, synced=True, nodes=nodes, server=server)
             for name, server in servers.items()
         ),
     ]
     if nodes > 3:
-        return [*found, peers.DkvPlain("dkv, 4 Redis ports", disk / "four", nodes, entries=4)]
+        four = peers.DkvPlain("dkv, 4 Redis ports", disk / "four", nodes, entries=4, teams=teams)
+        return [*found, four]
     return [
         *found,
         peers.Dkv("dkv, gRPC", disk / "grpc", nodes, plain=False),

@@ -79,11 +79,11 @@ class Dkv:
 
     protocol = "dkv"
 
-    def __init__(self, name, directory, nodes, tls=False, plain=True):
+    def __init__(self, name, directory, nodes, **options):
         self.name = name
         self._directory = directory
         self._nodes = nodes
-        self._options = {"tls": tls, "plain": plain}
+        self._options = options
 
     def __enter__(self):
         self._cluster = Cluster(self._nodes, 3, directory=self._directory, **self._options)

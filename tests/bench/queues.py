@@ -95,7 +95,8 @@ def chosen(text: str) -> list[str]:
 def stores(work: str, directory: Path, base: Path | None) -> list[Peer]:
     """The stores for this work, not yet started."""
     nodes = LOADS[work].nodes if work in LOADS else 3
-    dkv = [peers.DkvPlain("dkv", directory / "dkv", nodes, entries=nodes)]
+    teams = nodes > 3 and not base  # a base before 0.6.0 has none
+    dkv = [peers.DkvPlain("dkv", directory / "dkv", nodes, entries=nodes, teams=teams)]
     if base and work != CROWDED:
         dkv.append(peers.DkvPlain(BASE, directory / BASE, nodes, entries=nodes, node=base))
     if work in LOADS:  # tcp_load sends WAIT itself
