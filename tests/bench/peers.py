@@ -141,6 +141,7 @@ class Peer:
 
     program = "tcp_load"
     protocol = ""
+    sends_wait = True  # whether tcp_load ends each batch of writes with WAIT
 
     def __init__(self, name, directory):
         self.name = name
@@ -300,6 +301,7 @@ class Peer:
         arguments = [LOADS / self.program, protocol, op, ",".join(addresses or self.addresses)]
         arguments += [case.size, case.keys, connections, depth, warmup, seconds]
         environment = os.environ | ({"LOAD_TLS": str(self.tls)} if self.tls else {})
+        environment["LOAD_WAIT"] = str(int(self.sends_wait))
         return subprocess.Popen(
             [str(word) for word in arguments], stdout=subprocess.PIPE, text=True, env=environment
         )

@@ -46,8 +46,10 @@ WITH_WAIT = "Redis with WAIT"
 Figures = dict[str, float]
 
 CROWDED = "48 queues, 12 nodes"  # has no base, because versions before 0.5.0 return errors
+WAITS = "job script and WAIT, 6 nodes"  # otherwise only Redis gets WAIT, which dkv does not need
 LARGER = {
     "job script, 6 nodes": Case("job", 100, 16, 100_000_000, nodes=6),
+    WAITS: Case("job", 100, 16, 100_000_000, nodes=6),
     "job script, 12 nodes": Case("job", 100, 16, 100_000_000, nodes=12),
     "48 queues, 3 nodes": Case("queues", 100, 384, 100_000_000),
     CROWDED: Case("queues", 100, 384, 100_000_000, nodes=12),
@@ -99,6 +101,8 @@ def stores(work: str, directory: Path, base: Path | None) -> list[Peer]:
     dkv = [peers.DkvPlain("dkv", directory / "dkv", nodes, entries=nodes, teams=teams)]
     if base and work != CROWDED:
         dkv.append(peers.DkvPlain(BASE, directory / BASE, nodes, entries=nodes, node=base))
+    for store in dkv:
+        store.sends_wait = work == WAITS
     if work in LOADS:  # tcp_load sends WAIT itself
         return [*dkv, peers.Redis(WITH_WAIT, directory / "waiting", synced=True)]
     redis = peers.Redis("Redis", directory / "redis", synced=True)

@@ -6,6 +6,7 @@
  *
  *   redis      The servers are primaries, and the lanes are divided among them. A batch of writes
  *              ends with WAIT 2 0, which a primary answers when both replicas have the writes.
+ *              LOAD_WAIT=0 in the environment leaves it out.
  *   memcached  Each lane has a socket to every server. A write goes to all of them, and ends when
  *              all have stored it. A read goes to one server, which depends on the key.
  *
@@ -82,6 +83,7 @@ typedef struct protocol {
 
 static load the_load;
 static const protocol *spoken;
+static bool sends_wait;
 static lane *lanes;
 static unsigned n_conns; /* of each lane */
 static int epoll;
@@ -430,7 +432,7 @@ static void send_out(conn *c) {
 }
 
 static void send_batch(lane *l) {
-    if (spoken->has_wait && !load_reads(&the_load)) {
+    if (sends_wait) {
         append_text(&l->conns[0].out, "*3\r\n$4\r\nWAIT\r\n$1\r\n2\r\n$1\r\n0\r\n");
         l->conns[0].awaits_replicas = true;
     }
@@ -580,6 +582,8 @@ int main(int argc, char **argv) {
     if (load_reads(&the_load) && !spoken->get) load_fail(spoken->name, "has no get");
     if (the_load.kind == LOAD_TRANSFER) load_fail(spoken->name, "has no transfer");
     n_conns = spoken->writes_everywhere ? the_load.n_servers : 1;
+    const char *wait = getenv("LOAD_WAIT");
+    sends_wait = spoken->has_wait && !load_reads(&the_load) && !(wait && strcmp(wait, "0") == 0);
     choose_key_prefix();
     lanes = calloc(the_load.connections, sizeof *lanes);
     epoll = epoll_create1(0);
