@@ -7,7 +7,8 @@ library runs on Redis twice: directly, and through wait_relay.py. The stores tak
 the workers of the others are paused meanwhile. An error or a lost or repeated job ends the run.
 
 --node measures a wheel, a built tree or a dkv-node program in place of this tree. --base adds one
-of these, or a commit, as a further store. `--only Lua` chooses the work that scripts dominate.
+of these, or a commit, as a further store. The larger clusters have teams, except with these two
+options, because older versions lack them. `--only Lua` chooses the work that scripts dominate.
 """
 
 import argparse
@@ -97,13 +98,13 @@ def chosen(text: str) -> list[str]:
 def stores(work: str, directory: Path, base: Path | None) -> list[Peer]:
     """The stores for this work, not yet started."""
     nodes = LOADS[work].nodes if work in LOADS else 3
-    teams = nodes > 3 and not base  # a base before 0.6.0 has none
+    teams = nodes > 3 and not base and "DKV_NODE" not in os.environ
     dkv = [peers.DkvPlain("dkv", directory / "dkv", nodes, entries=nodes, teams=teams)]
     if base and work != CROWDED:
         dkv.append(peers.DkvPlain(BASE, directory / BASE, nodes, entries=nodes, node=base))
     for store in dkv:
         store.sends_wait = work == WAITS
-    if work in LOADS:  # tcp_load sends WAIT itself
+    if work in LOADS:  # tcp_load sends WAIT to Redis itself
         return [*dkv, peers.Redis(WITH_WAIT, directory / "waiting", synced=True)]
     redis = peers.Redis("Redis", directory / "redis", synced=True)
     return [*dkv, redis, peers.RelayedRedis(WITH_WAIT, directory / "waiting")]
