@@ -140,13 +140,22 @@ static bool note_newcomer(dkv_host *host, const dkv_caller *caller, dkv_slice by
     return is_valid;
 }
 
+/* Otherwise a node that joins and soon leaves would seem to be waiting again. This runs in between,
+ * because planning a removal asks every member for its status. */
+static void forget_joined(dkv_host *host) {
+    const dkv_cluster_map *map = dkv_node_map(host->node);
+    for (size_t i = 0; i < DKV_NEWCOMERS_MAX; i++) {
+        dkv_newcomer *one = &host->newcomers[i];
+        if (one->id[0] && dkv_cluster_map_find(map, one->id) >= 0) *one = (dkv_newcomer){0};
+    }
+}
+
 static void fill_newcomers(const dkv_host *host, status_reply *r) {
     r->reply.newcomers = r->newcomer_list;
     for (size_t i = 0; i < DKV_NEWCOMERS_MAX; i++) {
         const dkv_newcomer *from = &host->newcomers[i];
         uint64_t age_ms = (uint64_t)(host->now_ns - from->heard_ns) / 1000000;
         if (!from->id[0] || age_ms > NEWCOMER_AGE_MAX_MS) continue;
-        if (dkv_cluster_map_find(dkv_node_map(host->node), from->id) >= 0) continue;
         Dkv__V1__Newcomer *to = r->newcomer_list[r->reply.n_newcomers++] = &r->newcomers[i];
         dkv__v1__newcomer__init(to);
         to->id = (char *)from->id;
@@ -241,6 +250,7 @@ void dkv_call_status(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t t
     (void)timeout_ms;
     if (!dkv_call_begin_report(host, call, bytes, DKV_ACTION_STATUS)) return;
     bool is_report = note_newcomer(host, dkv_rpc_call_caller(call), bytes);
+    forget_joined(host);
     int err = is_report ? DKV_OK : put_status(host, &host->scratch);
     dkv_call_reply_scratch(host, call, err);
 }

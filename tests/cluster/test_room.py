@@ -130,6 +130,13 @@ def test_a_new_node_that_waits_is_checked(tmp_path, part):
             assert not status["n1"].newcomers
 
 
+def test_a_node_that_has_joined_and_left_is_not_listed_as_waiting():
+    with dkv.Cluster(1) as cluster, cluster.client(timeout=PATIENCE_S) as client:
+        cluster.add("n2")
+        cluster.remove("n2")
+        assert not client.status()["n1"].newcomers
+
+
 @pytest.mark.slow
 def test_a_cluster_checks_the_disk_of_a_node_that_it_starts(tmp_path):
     with (
