@@ -35,7 +35,7 @@ def _add(
     A client that cannot resolve the names of a new team cannot write that team's keys. So this also
     waits until DNS caches have forgotten that the pods did not exist.
     """
-    status = client.status()
+    asked, status = time.monotonic(), client.status()
     waiting, now = room.newcomers(status), time.monotonic()
     for node in first_seen.keys() - waiting.keys():  # it may return with another address
         del first_seen[node]
@@ -52,6 +52,9 @@ def _add(
     adding = [one for one in new if one.id in waiting]
     if any(now < first_seen[one.id] + pod.pause_s for one in adding):
         return "the new pods have just started, and clients may not know their addresses yet"
+    # A report stays listed for a few seconds after its node has ended.
+    if any(asked - waiting[one.id].age_ms / 1000 < first_seen[one.id] for one in adding):
+        return "the new pods have yet to confirm that they are still running"
     pod.log(f"adds {', '.join(one.id for one in adding)} to the cluster")
     client.plan(add=adding).apply()
     pod.log("has joined")

@@ -76,11 +76,12 @@ def test_three_pods_join_as_a_team_leave_together_and_return_on_their_volumes(po
 
 
 @pytest.mark.slow
-def test_a_pod_that_never_starts_is_left_out(pods, monkeypatch):
+def test_pods_that_never_start_or_have_just_died_are_left_out(pods, monkeypatch):
     install(pods, 3)
-    pods.api.replicas = 5
-    pods.start(3)
-    pods.nodes[3].await_log("waits to join: not running yet: db-4")
+    pods.api.replicas = 6
+    pods.start(3, 4)
+    pods.nodes[3].await_log("waits to join: not running yet: db-5")
+    pods.kill(4)
     joining.join(enter(pods, 3, monkeypatch), gather_s=0)
     assert has_all_values(pods.await_members(4))
 
