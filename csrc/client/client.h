@@ -47,13 +47,13 @@ typedef struct dkv_client_options {
 } dkv_client_options;
 
 /* Creates a client and fetches the cluster map from the seeds. It asks them in order until one
- * answers; it asks the next one when a seed has failed or has been silent for silence_ms. Seeds
- * that the map does not list are asked too, because they may belong to another cluster. *out is
- * owned by the caller. INVALID for an invalid address or timeout, for TLS files that cannot be
- * used, and for seeds of different clusters; UNAUTHENTICATED if all seeds refuse this client's
- * certificate or show a wrong one; UNAVAILABLE if all seeds fail or none answers in timeout_ms;
- * PROTOCOL for an invalid map; CANCELLED by `interrupted`. `why` (DKV_DETAIL_MAX bytes) has the
- * reasons.
+ * answers; it asks the next one when a seed has failed or has been silent for silence_ms. That wait
+ * doubles with each seed, three times at most. Seeds that the map does not list are asked too,
+ * because they may belong to another cluster. *out is owned by the caller. INVALID for an invalid
+ * address or timeout, for TLS files that cannot be used, and for seeds of different clusters;
+ * UNAUTHENTICATED if all seeds refuse this client's certificate or show a wrong one; UNAVAILABLE if
+ * all seeds fail or none answers in timeout_ms; PROTOCOL for an invalid map; CANCELLED by
+ * `interrupted`. `why` (DKV_DETAIL_MAX bytes) has the reasons.
  *
  * After a fork, the first call in the child opens new connections; those of the parent are not
  * affected. Operations that are in flight during the fork continue in the parent; in the child they

@@ -140,8 +140,8 @@ static bool note_newcomer(dkv_host *host, const dkv_caller *caller, dkv_slice by
     return is_valid;
 }
 
-/* Otherwise a node that joins and soon leaves would seem to be waiting again. This runs in between,
- * because planning a removal asks every member for its status. */
+/* Otherwise a node that joins and soon leaves would seem to be waiting again. Planning a removal
+ * asks every member for its status, so this normally runs in between. Else the report expires. */
 static void forget_joined(dkv_host *host) {
     const dkv_cluster_map *map = dkv_node_map(host->node);
     for (size_t i = 0; i < DKV_NEWCOMERS_MAX; i++) {

@@ -5,9 +5,9 @@
  * A new member is *on probation* while a cancellation can remove it. The others are *established*.
  *
  * 1. On probation, a node reports success only for publications that all established members have
- *    confirmed, even the idle ones.
- * 2. If one of them is late or misses a publication, the node raises a *doubt*: the epoch of its
- *    map. Every ledger passes on the latest doubt that its sender knows.
+ *    confirmed, even the idle ones. It skips none of them, however long their queues are.
+ * 2. If one of them is late or misses a publication that another has confirmed, the node raises a
+ *    *doubt*: the epoch of its map. Every ledger passes on the latest doubt that its sender knows.
  * 3. Rule 1 ends when an established member has echoed the doubt, and so is its *witness*. If none
  *    does, the node is cut off, and tells its publishers that their outcome is unknown.
  * 4. A member on probation that leaves with a cancelled change is *excused*: only subscribers of

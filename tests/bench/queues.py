@@ -8,7 +8,8 @@ the workers of the others are paused meanwhile. An error or a lost or repeated j
 
 --node measures a wheel, a built tree or a dkv-node program in place of this tree. --base adds one
 of these, or a commit, as a further store. The larger clusters have teams, except with these two
-options, because older versions lack them. `--only Lua` chooses the work that scripts dominate.
+options or DKV_NODE, because older versions lack them. `--only Lua` chooses the work that scripts
+dominate.
 """
 
 import argparse
