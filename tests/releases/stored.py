@@ -19,7 +19,9 @@ and a sixth one ran on machines (stored_machines.py). If it had continuous backu
 archive follows the first cluster through its changes. If fields could expire, that cluster has such
 hashes, a string in chunks and a volatile cache (stored_fields.py). From 0.5.0 on, there are also
 five nodes with backups of several moments (stored_moments.py), and what `dkv deploy` has set up
-(stored_deployment.py). Prints the number of failures last.
+(stored_deployment.py). From 0.6.0 on, there are teams in zones (stored_teams.py) with large hashes
+and sorted sets (stored_large.py), payloads of DUMP (stored_dumps.py), and backup archives that have
+recorded their retention (stored_retention.py). Prints the number of failures last.
 
 The nodes need the ports in their stored files, so the check runs in a network namespace if it can.
 """
@@ -44,13 +46,16 @@ import isolation
 import redis
 import stored_crash
 import stored_deployment
+import stored_dumps
 import stored_fields
 import stored_log
 import stored_machines
 import stored_moments
 import stored_requests
+import stored_retention
 import stored_settings
 import stored_streams
+import stored_teams
 import stored_types
 from isolation import PATIENCE_S, BrokenError
 from stored_settings import HAS_SETTINGS
@@ -320,6 +325,10 @@ def make(archive: Path, home: Path) -> None:
     if HAS_ARCHIVES:
         expected["moments"] = stored_moments.make(top / "moments")
         expected["deployment"] = stored_deployment.make(top / "deployment")
+    if stored_teams.HAS_TEAMS:
+        expected["teams"] = stored_teams.make(top / "teams")
+        expected["dumps"] = stored_dumps.make(top / "dumps")
+        expected["retention"] = stored_retention.make(top / "retention")
     (top / "expected.json").write_text(json.dumps(expected, indent=0))
     with tarfile.open(archive, "w:xz", preset=9) as tar:
         for path in sorted(top.rglob("*")):
@@ -637,6 +646,12 @@ def steps_of(expected: dict[str, Any], names: Collection[str]) -> Iterator[Step]
         yield step_in("moments", "restoring each moment", stored_moments.check_restores)
         yield step_in("moments", "continuing the backups", stored_moments.check_continuing)
         yield step_in("deployment", "dkv deploy", stored_deployment.check)
+    if "teams" in expected:
+        yield step_in("teams", "teams in zones", stored_teams.check_cluster)
+        yield step_in("teams", "large hashes and sorted sets", stored_teams.check_large)
+        yield step_in("teams", "completing a team", stored_teams.check_completing)
+        yield step_in("dumps", "RESTORE", stored_dumps.check)
+        yield step_in("retention", "the recorded retention", stored_retention.check)
     if "crashed large" in expected:
         needs = ["cluster", "crashed large", *EXPORTS]
         yield Step("large data in the files", has_large_data, needs)
@@ -648,7 +663,7 @@ def check(archive: Path, home: Path, only: str | None) -> int:
         files = {one.name: tar.extractfile(one).read() for one in tar if one.isfile()}
     expected = json.loads(files["expected.json"])
     addresses = [*expected["addresses"].values()]
-    for name in ("secured", *CRASHED, "requests", "machines", "moments"):
+    for name in ("secured", *CRASHED, "requests", "machines", "moments", "teams", "retention"):
         addresses += expected.get(name, {}).get("addresses", {}).values()
     for address in addresses:  # never talk to another program's port
         isolation.reserve(int(address.rpartition(":")[2])).close()

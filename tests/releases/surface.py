@@ -40,7 +40,7 @@ from dkv import node_program
 Entries = Iterator[tuple[str, Any]]
 
 MODULES = ["dkv", "dkv.aio", "dkv.bench", "dkv.errors", "dkv.sim", "dkv.viz"]
-MODULES += ["dkv.caches", "dkv.events", "dkv.transactions", "dkv.upgrade"]
+MODULES += ["dkv.backup", "dkv.caches", "dkv.events", "dkv.transactions", "dkv.upgrade"]
 PROTOCOLS = ["aenter", "aiter", "await", "bool", "contains", "enter", "getitem", "iter", "len"]
 REQUIRED = "(required)"
 LISTEN_VALUES = {
