@@ -1,9 +1,9 @@
-"""Records the current commit as a release: its surface, and data that it has stored.
+"""Records the current commit as a release: its surface, its chart, and data that it has stored.
 
     make record-release
 
-Writes surface-COMMIT.json and stored-COMMIT.tar.xz beside this script: both, or neither. Every
-later commit must pass surface.py and stored.py with them.
+Writes surface-COMMIT.json, chart-COMMIT.json and stored-COMMIT.tar.xz beside this script: all, or
+none. Every later commit must pass surface.py, chart.py and stored.py with them.
 """
 
 import json
@@ -44,20 +44,24 @@ def refusal() -> str | None:
 
 
 def main() -> None:
-    """Makes both recordings in a temporary directory, checks them, and moves them here."""
+    """Makes the recordings in a temporary directory, checks them, and moves them here."""
     if reason := refusal():
         sys.exit(reason)
     commit = git("rev-parse", "--short=7", "HEAD")
     with tempfile.TemporaryDirectory() as directory:
         surface = Path(directory, f"surface-{commit}.json")
+        chart = Path(directory, f"chart-{commit}.json")
         stored = Path(directory, f"stored-{commit}.tar.xz")
         run("surface.py", "--record", surface)
         run("surface.py", *sorted(HERE.glob("surface-*.json")), surface)
+        run("chart.py", "--record", chart)
+        run("chart.py", *sorted(HERE.glob("chart-*.json")), chart)
         run("stored.py", "--make", stored)
         run("stored.py", stored)
-        for file in (surface, stored):
+        for file in (surface, chart, stored):
             shutil.move(file, HERE)
-    print(f"version {dkv.__version__} is recorded; commit {surface.name} and {stored.name}")
+    names = f"{surface.name}, {chart.name} and {stored.name}"
+    print(f"version {dkv.__version__} is recorded; commit {names}")
 
 
 if __name__ == "__main__":

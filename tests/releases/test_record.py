@@ -10,7 +10,7 @@ import pytest
 
 import support
 
-# Stands for both checks: writes the file that it should make, and fails if FAILING names it.
+# Stands for each check: writes the file that it should make, and fails if FAILING names it.
 CHECK = """
 import json, os, pathlib, sys
 import dkv
@@ -39,13 +39,13 @@ def record(project, **variables):
 
 
 def recordings(project):
-    return sorted(path.name for path in project.glob("s*-*"))
+    return sorted(path.name for path in project.glob("*-*"))
 
 
 @pytest.fixture
 def project(tmp_path):
     shutil.copy(support.ROOT / "tests/releases/record.py", tmp_path)
-    for name in ("surface.py", "stored.py"):
+    for name in ("surface.py", "chart.py", "stored.py"):
         (tmp_path / name).write_text(CHECK)
     (tmp_path / "dkv.py").write_text('__version__ = "7.0.0"')
     git(tmp_path, "init")
@@ -56,13 +56,13 @@ def project(tmp_path):
 def test_a_version_is_recorded_once_under_the_name_of_its_commit(project):
     name = commit(project)
     assert record(project).returncode == 0
-    both = [f"stored-{name}.tar.xz", f"surface-{name}.json"]
-    assert recordings(project) == both
-    assert json.loads((project / both[1]).read_text()) == {"version": "7.0.0"}
+    files = [f"chart-{name}.json", f"stored-{name}.tar.xz", f"surface-{name}.json"]
+    assert recordings(project) == files
+    assert json.loads((project / files[2]).read_text()) == {"version": "7.0.0"}
     commit(project)
     done = record(project)
-    assert done.returncode == 1 and f"version 7.0.0 is recorded in {both[1]}" in done.stderr
-    assert recordings(project) == both
+    assert done.returncode == 1 and f"version 7.0.0 is recorded in {files[2]}" in done.stderr
+    assert recordings(project) == files
 
 
 @pytest.mark.parametrize("file", ["dkv.py", "new.py"])
@@ -75,7 +75,7 @@ def test_changes_that_are_not_committed_are_refused(project, file):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("check", ["surface.py", "stored.py"])
+@pytest.mark.parametrize("check", ["surface.py", "chart.py", "stored.py"])
 def test_nothing_is_recorded_if_a_check_fails(project, check):
     commit(project)
     done = record(project, FAILING=check)
