@@ -27,7 +27,7 @@ NODES = ("n1", "n2", "n3")
 STRIDE = 135168  # from one slot of META to the other
 
 # The first release needs a migration. The latest one has the most kinds of data.
-QUICK = ("stored-b36a165.tar.xz", "stored-e9d06e5.tar.xz")
+QUICK = ("stored-b36a165.tar.xz", "stored-06c6edd.tar.xz")
 
 
 def checks():

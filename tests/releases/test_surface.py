@@ -63,7 +63,7 @@ def test_nothing_of_a_release_is_missing(reports, file):
     assert reports[file.name] == []
 
 
-@pytest.mark.parametrize("commit", ["906b2a3", "303f35c", "e9d06e5"])
+@pytest.mark.parametrize("commit", ["906b2a3", "303f35c", "e9d06e5", "06c6edd"])
 def test_a_recording_has_the_metrics_and_the_same_status_of_each_node(commit):
     """Otherwise it depends on which node has served a request."""
     names = json.loads((HERE / f"surface-{commit}.json").read_text())["surface"]
