@@ -51,7 +51,7 @@ def feature_level(client: "Client") -> int:
     """The feature level of the cluster.
 
     >>> dkv.upgrade.feature_level(client)
-    6
+    7
     """
     return max(_levels(client._observe(client._ms(None))[1]).values(), default=1)
 

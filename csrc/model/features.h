@@ -79,6 +79,7 @@
  *                     stems (transaction/meeting_key.c); `may_bundle` and `goes_near` in steps
  *                     Pong.busy_ms (member/busy.h); READ_TIMES and its reply (node/read_times.h)
  *                     pledges (heal/pledge.h); a cancelled change goes straight to ENDS
+ *   7       0.7.0     META 9
  *
  * The level of a released version is closed: only the highest level can grow, until its release.
  *
@@ -94,7 +95,7 @@
 #include <stdbool.h>
 #include <stdint.h>
 
-#define DKV_FEATURE_LEVEL_MAX 6u /* the highest one of this build */
+#define DKV_FEATURE_LEVEL_MAX 7u /* the highest one of this build */
 
 /* What the levels add. The value of each is its level. */
 typedef enum dkv_feature {

@@ -206,7 +206,7 @@ def test_status_and_ring_show_every_node(run):
 def test_the_help_of_status_explains_all_columns(run):
     *parts, versions = run("status").stdout.decode().split("\n\n")
     tables = parts[:2]  # the refusals of earlier tests may follow
-    assert versions == f"version {dkv.__version__}, feature level 6\n"
+    assert versions == f"version {dkv.__version__}, feature level 7\n"
     titles = {title for table in tables for title in re.split("  +", table.splitlines()[0].strip())}
     assert {"state", "live data", "hints", "scrubbed"} <= titles
     explained = run("status", "--help").stdout.decode().split("--json")[0]
