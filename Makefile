@@ -118,7 +118,7 @@ demo: build
 # The file needs no server: it opens with a double click.
 .PHONY: page
 page: build
-	@$(MAKE) -s --no-print-directory -f csrc/page/page.mk -j$$(nproc) PYTHON=$(CURDIR)/$(PY)
+	@$(MAKE) -s --no-print-directory -f csrc/simulator/page/page.mk -j$$(nproc) PYTHON=$(CURDIR)/$(PY)
 	@$(PY) setup.py -q build_ext --inplace
 	@ls -sh build/page/dkv.html
 
@@ -362,8 +362,8 @@ lint: clang-packages with-test
 	@echo "running clang's analyzer, without the checks of tests/lint; this takes about 30 CPU minutes"
 	@printf '%s\n' $(filter csrc/%.c node/%.c,$(C_FILES)) | xargs -P2 -n4 sh -c \
 	    'clang-tidy --quiet --checks="-bugprone-*" "$$@" -- \
-	    -std=c11 -D_GNU_SOURCE -Icsrc -Ibuild/release/gen -isystem /usr/include/lua5.1 \
-	    $(PY_FLAGS)' sh
+	    -std=c11 -D_GNU_SOURCE $(addprefix -I,csrc $(wildcard csrc/*/)) -Ibuild/release/gen \
+	    -isystem /usr/include/lua5.1 $(PY_FLAGS)' sh
 
 format: test-packages with-format
 	@echo "formatting with clang-format and ruff"

@@ -148,7 +148,7 @@ class BuildWithMake(build_ext):
             venv = ROOT / "build/page-venv"
             if works(python, "-m", "venv", venv):
                 python = venv / "bin/python"
-        if works(*MAKE, "csrc/page/page.mk", f"PYTHON={python}"):
+        if works(*MAKE, "csrc/simulator/page/page.mk", f"PYTHON={python}"):
             return True
         self.warn("dkv is installed without the page of `dkv play`; see the messages above")
         return False
@@ -181,7 +181,7 @@ def copy_files(built: Path, package: Path) -> None:
         for path in ROOT.glob(pattern):
             copy(path, package / "files" / path.name)
     for name in WIDGET:
-        copy(Path("csrc/page/web", name), package / "widget" / name)
+        copy(Path("csrc/simulator/page/web", name), package / "widget" / name)
     for path in (ROOT / built).glob("licenses/*"):
         copy(path, package / "licenses" / path.name)
 

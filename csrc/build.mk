@@ -34,18 +34,29 @@ SCRIPT_DIR ?= script
 LUA_CFLAGS := $(patsubst -I%,-isystem %,$(shell $(PKG_CONFIG) --silence-errors --cflags lua5.1))
 LUA_LIBS := $(shell $(PKG_CONFIG) --silence-errors --libs lua5.1)
 
+# The six layers of ARCHITECTURE.md. Each is an include root, and the compiler gets only the roots
+# that a file may see. The extensions, dkv-node and the tests see all.
+LAYERS := common commands core net shell simulator
+SEES := $(LAYERS)
+$(OUT)/obj/csrc/common/%.o: SEES := common
+$(OUT)/obj/csrc/commands/%.o: SEES := common commands
+$(OUT)/obj/csrc/core/%.o: SEES := common commands core
+$(OUT)/obj/csrc/net/%.o: SEES := common commands net
+$(OUT)/obj/csrc/shell/%.o: SEES := common commands core net shell
+$(OUT)/obj/csrc/simulator/%.o: SEES := common commands core simulator
+
 WARNINGS := -Wall -Wextra -Wshadow -Wconversion $(if $(WERROR),-Werror)
 CFLAGS_ALL := -std=c11 -D_GNU_SOURCE $(OPT) -fPIC -fvisibility=hidden -fno-strict-aliasing \
-    -MMD -MP -Icsrc -I$(OUT)/gen $(WARNINGS) \
+    -MMD -MP -I$(OUT)/gen $(WARNINGS) \
     $(if $(SAN),-fsanitize=$(SAN) -fno-omit-frame-pointer -fno-sanitize-recover=all) \
     $(if $(PLANT),-DDKV_PLANTS) $(CFLAGS) $(GRPC_CFLAGS)
 LDFLAGS_ALL := $(if $(SAN),-fsanitize=$(SAN)) $(LDFLAGS)
 
 # The build for fuzzers passes CAMPAIGN_DIRS=, and finishes sooner.
 CAMPAIGN_DIRS ?= campaign page
-CORE_DIRS := base ring model value store wire member $(SCRIPT_DIR) stats replica heal coordinator \
-    transaction watch snapshot backup node redis sim $(CAMPAIGN_DIRS)
-NET_DIRS := rpc host plain server client
+CORE_DIRS := common/* core/* $(addprefix commands/,value $(SCRIPT_DIR) stats redis) \
+    $(addprefix simulator/,sim $(CAMPAIGN_DIRS))
+NET_DIRS := net/* shell/*
 CORE_SRCS := $(foreach d,$(CORE_DIRS),$(wildcard csrc/$(d)/*.c csrc/$(d)/*/*.c))
 NET_SRCS := $(foreach d,$(NET_DIRS),$(wildcard csrc/$(d)/*.c))
 NODE_SRCS := $(wildcard node/*.c)
@@ -90,7 +101,7 @@ PY_INCLUDE = $(shell $(PYTHON) -c 'import sysconfig; print(sysconfig.get_path("i
 # The stable ABI has buffers from 3.11 on; Python 3.10 has them outside of it.
 PY_ABI = $(shell $(PYTHON) -c 'import sys; print("-DPy_LIMITED_API=0x030B0000" \
     if sys.version_info >= (3, 11) else "")')
-PY_CFLAGS = -isystem $(PY_INCLUDE) $(PY_ABI)
+PY_CFLAGS = -Icsrc -isystem $(PY_INCLUDE) $(PY_ABI)
 
 LIBCORE := $(OUT)/libdkv-core.a
 LIBNET := $(OUT)/libdkv-net.a
@@ -112,7 +123,7 @@ $(OUT)/obj/csrc/py/%.o: PART := the Python extensions
 $(OUT)/obj/tests/%.o: PART := the test programs
 
 # The compiler's messages also stay next to each object, for WERROR=1.
-compile = $(call stage,compiling $(PART))$(CC) $(CFLAGS_ALL) $(1) -c -o $@ $< \
+compile = $(call stage,compiling $(PART))$(CC) $(SEES:%=-Icsrc/%) $(CFLAGS_ALL) $(1) -c -o $@ $< \
     $(if $(MAKE_TERMERR),-fdiagnostics-color) 2>$@.log; status=$$?; cat $@.log >&2; exit $$status
 
 # Programs and libraries get their names when they are complete. Otherwise the next build could take
@@ -159,7 +170,7 @@ $(OUT)/obj/csrc/py/%.o: csrc/py/%.c | $(GEN_HDRS)
 	@mkdir -p $(@D)
 	@$(call compile,$(PY_CFLAGS))
 
-$(OUT)/obj/csrc/script/%.o: csrc/script/%.c | $(GEN_HDRS)
+$(OUT)/obj/csrc/commands/script/%.o: csrc/commands/script/%.c | $(GEN_HDRS)
 	@mkdir -p $(@D)
 	@$(call compile,$(LUA_CFLAGS))
 
@@ -214,7 +225,7 @@ $(OUT)/loads/slow_motion.so: tests/bench/slow_motion.c
 
 FUZZED := $(addprefix $(OUT)/obj/,node/config.o node/fields.o node/listen.o \
                                   node/password_file.o node/sources.o) \
-    $(addprefix $(OUT)/obj/csrc/rpc/,address.o kinds.o native.o native_server.o socket.o)
+    $(addprefix $(OUT)/obj/csrc/net/rpc/,address.o kinds.o native.o native_server.o socket.o)
 $(OUT)/fuzz/%: $(OUT)/obj/tests/fuzz/%.o $(FUZZED) $(LIBCORE)
 	@mkdir -p $(@D)
 	@$(call link,-fsanitize=fuzzer,$(CORE_LIBS) -lyaml)

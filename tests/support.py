@@ -13,6 +13,7 @@ from typing import NamedTuple
 
 ROOT = Path(__file__).resolve().parent.parent
 JOBS = f"-j{len(os.sched_getaffinity(0))}"
+C_LAYERS = ("common", "commands", "core", "net", "shell", "simulator")  # the include roots in csrc
 
 # The builds of C tests and fuzz targets, with the arguments that each passes to csrc/build.mk.
 # -g1 is enough for the reports of sanitizers, and compiles a quarter faster than -g.
@@ -98,7 +99,7 @@ def _make_from_pins(lock: str, *arguments: str) -> None:
 
 def make_page() -> Path:
     """Makes the page of `dkv play` and returns its file. Raises `BuildError`."""
-    _make_from_pins("page", "-f", "csrc/page/page.mk", JOBS, f"PYTHON={sys.executable}")
+    _make_from_pins("page", "-f", "csrc/simulator/page/page.mk", JOBS, f"PYTHON={sys.executable}")
     return ROOT / "build/page/dkv.html"
 
 
@@ -120,6 +121,12 @@ def project_files(*patterns: str) -> list[Path]:
     )
     paths = [ROOT / name for name in listed.stdout.split("\0") if name]
     return [path for path in paths if path.is_file()]
+
+
+def c_folder(name: str) -> str:
+    """The folder of the headers that are included as "NAME/...", such as csrc/core/store."""
+    [folder] = (f"csrc/{one}/{name}" for one in C_LAYERS if (ROOT / "csrc" / one / name).is_dir())
+    return folder
 
 
 def installed(name: str, *requirements: str) -> Path:

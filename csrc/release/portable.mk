@@ -6,7 +6,7 @@
 
 DIST ?= dist
 
-include csrc/page/page.mk
+include csrc/simulator/page/page.mk
 
 $(OUT)/licenses: $(SRC)/protobuf-c/.pin $(SRC)/xxhash/.pin $(SRC)/ziglang/.pin
 	@rm -rf $@; mkdir -p $@

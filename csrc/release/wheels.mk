@@ -74,7 +74,7 @@ dkv: $(OUT)/dkv
 	    NODE_LIBS="$(LIBS)" NET_LIBS="$(LIBS)" CORE_LIBS="$(LIBS)"
 
 page:
-	@$(MAKE) -f csrc/page/page.mk TOP=$(TOP) PYTHON=$(PYTHON)
+	@$(MAKE) -f csrc/simulator/page/page.mk TOP=$(TOP) PYTHON=$(PYTHON)
 
 # ---- wheels ----
 

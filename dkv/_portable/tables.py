@@ -10,13 +10,13 @@ from typing import Any
 
 _TEXT = r'(?:"(?:[^"\\]|\\.)*"\s*)+'
 _HEADERS = (
-    "model/reason",
-    "model/record",
-    "model/request",
-    "model/ticket",
-    "model/tries",
-    "ring/cluster_map",
-    "rpc/native",
+    "common/model/reason",
+    "common/model/record",
+    "common/model/request",
+    "common/model/ticket",
+    "common/model/tries",
+    "common/ring/cluster_map",
+    "net/rpc/native",
 )
 
 
@@ -82,20 +82,22 @@ def read_source(root: Path) -> dict[str, Any]:
         "constants": constants,
         "reasons": [
             (constants[start], error, name)
-            for start, error, name in re.findall(reason, source("csrc/wire/reason.c"))
+            for start, error, name in re.findall(reason, source("csrc/common/wire/reason.c"))
         ],
         "errors": [
             (name, int(code), sentence)
             for name, code, sentence in re.findall(
-                r'X\((\w+), (-\d+), "(.*?)"\)', source("csrc/base/err.h")
+                r'X\((\w+), (-\d+), "(.*?)"\)', source("csrc/common/base/err.h")
             )
         ],
-        "faults": re.findall(r'  X\(\w+, "(\w+)"\)', source("csrc/campaign/campaign.h")),
+        "faults": re.findall(r'  X\(\w+, "(\w+)"\)', source("csrc/simulator/campaign/campaign.h")),
         "metrics": [
             (name, kind.lower(), _text(unit), _text(meaning))
-            for name, kind, unit, meaning in re.findall(metric, source("csrc/host/metrics.c"))
+            for name, kind, unit, meaning in re.findall(metric, source("csrc/shell/host/metrics.c"))
         ],
-        "commands": _commands(source("csrc/value/table.c"), source("csrc/value/subcommands.c")),
+        "commands": _commands(
+            source("csrc/commands/value/table.c"), source("csrc/commands/value/subcommands.c")
+        ),
         "messages": _messages(proto),
         "enums": _enums(proto),
     }

@@ -21,7 +21,7 @@ TITLE_OR_METRIC = re.compile(
 
 def metrics() -> Iterator[str]:
     """The lines of the table of `dkv_metrics[]`, with the names that Prometheus gets."""
-    source = (ROOT / "csrc/host/metrics.c").read_text().partition("\n};")[0]
+    source = (ROOT / "csrc/shell/host/metrics.c").read_text().partition("\n};")[0]
     yield "| Metric | Type | Meaning |\n|---|---|---|"
     for title, name, kind, strings in TITLE_OR_METRIC.findall(source):
         if title:

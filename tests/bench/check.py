@@ -90,7 +90,7 @@ def build_base(revision):
 @contextlib.contextmanager
 def slices_of(tree, row, grpc):
     """Runs slices.py with the package of `tree`; yields a function that measures one slice."""
-    has_choice = (tree / "csrc" / "rpc" / "native.h").exists()  # early commits have only gRPC
+    has_choice = any(tree.glob("csrc/**/rpc/native.h"))  # early commits have only gRPC
     cluster = {"plain": False} if grpc and has_choice else {}
     command = [sys.executable, Path(__file__).with_name("slices.py")]
     command += [json.dumps(cluster), json.dumps({"keys": 1000, **row.workload})]
@@ -158,7 +158,8 @@ def main():
     with console.status(f"building {arguments.base}"):
         build_base(arguments.base)
     found = [row for row in rows() if arguments.only in row.name]
-    if arguments.grpc or not (TREE / "csrc" / "value").exists():  # early commits have no commands
+    has_commands = any(TREE.glob("csrc/**/value"))  # early commits have none
+    if arguments.grpc or not has_commands:
         found = [row for row in found if "op" not in row.workload]
     table = Table(box=None, padding=(0, 2, 0, 0))
     table.add_column(f"this tree / {git('describe', '--always', directory=TREE)}")

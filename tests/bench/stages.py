@@ -46,7 +46,7 @@ LIBRARIES = (
     ("encode, decode", "libprotobuf-c"),
     ("hash of the key", "libcrypto"),
 )
-# Functions by name. XXH3 is compiled into csrc/base; the others are not in csrc/.
+# Functions by name. XXH3 is compiled into csrc/common/base; the others are not in csrc/.
 CHECKSUM = "^XXH"
 NAMES = (
     ("gRPC", "^(grpc_|gpr_|absl::|std::|upb_|tcp_|tcp|combiner|pollset|cq_|call_)|::"),
@@ -60,7 +60,7 @@ CLONE = r"\.(constprop|part|isra|cold).*"  # suffixes that compilers add to func
 FOLDERS = {
     "wire": "encode, decode",
     "gen": "encode, decode",
-    "store": "csrc/store",
+    "store": "store",
     "node": "node logic",
     "replica": "node logic",
     "heal": "node logic",
@@ -71,14 +71,14 @@ FOLDERS = {
     "model": "node logic",
     "ring": "node logic",
     "base": "node logic",
-    "rpc": "csrc/rpc, csrc/host",
-    "host": "csrc/rpc, csrc/host",
-    "plain": "csrc/rpc, csrc/host",
-    "redis": "csrc/rpc, csrc/host",
-    "stats": "csrc/rpc, csrc/host",
-    "server": "csrc/rpc, csrc/host",
-    "client": "csrc/client",
-    "py": "csrc/client",
+    "rpc": "rpc, host",
+    "host": "rpc, host",
+    "plain": "rpc, host",
+    "redis": "rpc, host",
+    "stats": "rpc, host",
+    "server": "rpc, host",
+    "client": "client",
+    "py": "client",
 }
 
 

@@ -50,7 +50,7 @@ def test_an_interrupted_link_leaves_no_program(killed_linker: Path, tmp_path: Pa
 @pytest.mark.slow
 def test_werror_finds_the_warnings_of_an_earlier_build(tmp_path: Path) -> None:
     """It compiles no other object again."""
-    clean, warned = (tmp_path / f"obj/csrc/base/{name}.o" for name in ("err", "glob"))
+    clean, warned = (tmp_path / f"obj/csrc/common/base/{name}.o" for name in ("err", "glob"))
     mistake = "CFLAGS=-DTWICE=1 -DTWICE=2"
     assert make(tmp_path, clean).returncode == 0
     done = make(tmp_path, mistake, warned)
@@ -63,7 +63,7 @@ def test_werror_finds_the_warnings_of_an_earlier_build(tmp_path: Path) -> None:
 
 @pytest.mark.slow
 def test_the_build_prints_one_line_for_each_stage_that_has_work(tmp_path: Path) -> None:
-    objects = [tmp_path / f"obj/csrc/base/{name}.o" for name in ("err", "glob")]
+    objects = [tmp_path / f"obj/csrc/common/base/{name}.o" for name in ("err", "glob")]
     assert make(tmp_path, *objects).stdout.splitlines() == [
         "  generating code from proto/",
         "  compiling the core",

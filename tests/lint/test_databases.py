@@ -16,7 +16,7 @@ EXCEPTIONS = ("dkv_log_decode", "dkv_redis_is_plain")
 
 def test_whoever_names_a_key_names_its_database():
     wrong, checked = [], 0
-    for path in support.project_files(*(f"csrc/{folder}/*.c" for folder in FOLDERS)):
+    for path in support.project_files(*(f"{support.c_folder(name)}/*.c" for name in FOLDERS)):
         text = path.read_text()
         for found in INITIALISER.finditer(text):
             before = text[: found.start()]

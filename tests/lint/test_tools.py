@@ -26,6 +26,7 @@ KINDS = (
     "lab",
 )
 C_FILES = ("csrc/*.c", "node/*.c", "tests/*.c")
+INCLUDE_ROOTS = (*(f"csrc/{layer}" for layer in support.C_LAYERS), "csrc", ".")
 # clang-tidy leaves out these C files of tests/, in which it finds harmless things. Add none.
 UNTIDY = {
     *("bench_rpc", "fuzz_node", "fuzz_store", "tcp_load", "test_client", "test_heal", "test_http"),
@@ -53,10 +54,11 @@ def test_c_code_is_formatted_by_clang_format():
 
 def tidy(files):
     gen = support.make("gcc", "gen") / "gen"
-    flags = ["-std=c11", "-D_GNU_SOURCE", "-DPy_LIMITED_API=0x030B0000", "-Icsrc", f"-I{gen}"]
+    flags = ["-std=c11", "-D_GNU_SOURCE", "-DPy_LIMITED_API=0x030B0000", f"-I{gen}"]
+    flags += [f"-I{root}" for root in INCLUDE_ROOTS]
     flags += ["-isystem", sysconfig.get_path("include")]
     files = [file for file in files if file.stem not in UNTIDY]
-    flags += ["-I.", "-isystem", "/usr/include/lua5.1"]
+    flags += ["-isystem", "/usr/include/lua5.1"]
     command = ["clang-tidy", "--quiet", "--checks=-clang-analyzer-*"]  # in addition to .clang-tidy
     with ThreadPoolExecutor(len(os.sched_getaffinity(0))) as threads:
         list(threads.map(lambda file: check(*command, file, "--", *flags), files))
@@ -90,7 +92,7 @@ def affected(files, changed):
 
     def sources(file):
         names = re.findall(r'^#include "(.+)"', file.read_text(), re.MULTILINE)
-        folders = (file.parent, support.ROOT / "csrc", support.ROOT)
+        folders = (file.parent, *(support.ROOT / root for root in INCLUDE_ROOTS))
         headers = {(folder / name).resolve() for folder in folders for name in names}
         return {file, support.ROOT / ".clang-tidy", *headers}
 
@@ -110,15 +112,15 @@ def test_clang_tidy_finds_no_likely_bugs_in_changed_files():
 @pytest.mark.parametrize(
     ("change", "expected"),
     [
-        ("csrc/ring/ring.c", {"csrc/ring/ring.c"}),
-        ("csrc/ring/ring.h", {"csrc/ring/ring.c", "tests/c/test_ring.c"}),
+        ("csrc/common/ring/ring.c", {"csrc/common/ring/ring.c"}),
+        ("csrc/common/ring/ring.h", {"csrc/common/ring/ring.c", "tests/c/test_ring.c"}),
         ("tests/c/check.h", {"tests/c/test_ring.c"}),
-        (".clang-tidy", {"csrc/ring/ring.c", "tests/c/test_ring.c"}),
+        (".clang-tidy", {"csrc/common/ring/ring.c", "tests/c/test_ring.c"}),
         ("README.md", set()),
     ],
 )
 def test_a_change_selects_files_for_clang_tidy(change, expected):
-    files = [support.ROOT / "csrc/ring/ring.c", support.ROOT / "tests/c/test_ring.c"]
+    files = [support.ROOT / "csrc/common/ring/ring.c", support.ROOT / "tests/c/test_ring.c"]
     found = affected(files, {support.ROOT / change})
     assert {str(file.relative_to(support.ROOT)) for file in found} == expected
 

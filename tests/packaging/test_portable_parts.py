@@ -39,7 +39,7 @@ def test_the_tables_are_those_of_the_c_code():
     assert core.error_table() == _core.error_table()
     assert core.fault_names() == _core.fault_names()
     assert net.metrics() == _net.metrics()
-    source = (tables._stored.parents[2] / "csrc/value/table.c").read_text()
+    source = (tables._stored.parents[2] / "csrc/commands/value/table.c").read_text()
     assert len(tables.ALL["commands"]) == source.count(' X("')
     for name in (*tables.ALL["commands"], "none"):
         assert net.command_row(name.upper().encode()) == _net.command_row(name.encode()), name

@@ -60,7 +60,7 @@ def test_a_build_from_source_adds_the_page_if_it_can(archive: Path, tmp_path: Pa
         "all:\n\tmkdir -p $(OUT)/bin $(OUT)/py; cd $(OUT); "
         "touch bin/dkv-node py/_core.abi3.so py/_net.abi3.so py/_grpc.so\n"
     )
-    (tmp_path / "csrc/page/page.mk").write_text(
+    (tmp_path / "csrc/simulator/page/page.mk").write_text(
         'page:\n\ttest -z "$(FAILING)" && mkdir -p build/page && '
         "$(PYTHON) -m pip --version > build/page/dkv.html\n"
     )

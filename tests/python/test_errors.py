@@ -29,7 +29,7 @@ def test_every_exception_has_the_code_of_its_table_entry() -> None:
 
 
 def test_grpc_statuses_are_those_that_nodes_send() -> None:
-    source = (support.ROOT / "csrc/rpc/status.c").read_text()
+    source = (support.ROOT / "csrc/net/rpc/status.c").read_text()
     sent: dict[str, str] = {}
     for code, status in re.findall(r"\{DKV_ERR_(\w+), GRPC_STATUS_(\w+)\}", source):
         sent.setdefault(code, status)

@@ -292,7 +292,7 @@ def test_the_commands_of_the_manual_bring_events(page):
 
 
 def test_the_manual_lists_all_events():
-    header = (support.ROOT / "csrc/model/notification.h").read_text()
+    header = (support.ROOT / "csrc/common/model/notification.h").read_text()
     page = (support.ROOT / "docs/reference/notifications.md").read_text()
     rows = re.findall(r"^\| `[a-z$]` \|(.*)", page, re.M)
     by_class = {}

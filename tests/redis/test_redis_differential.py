@@ -329,7 +329,7 @@ LATER = {"delex", "delifeq", "hgetdel", "hgetex", "hsetex"}  # than Redis 7.4
 
 
 def names_in_the_table():
-    table = (support.ROOT / "csrc/value/table.c").read_text()
+    table = (support.ROOT / "csrc/commands/value/table.c").read_text()
     return re.findall(r'X\("(\w+)"', table)
 
 
@@ -417,7 +417,7 @@ def test_so_are_the_events_of_every_command_that_writes(is_tiny, redis_port, tmp
     writers = {
         name.upper() for name in names_in_the_table() if {"W", "RW"} & {*rows[name]["flags"]}
     }
-    header = (support.ROOT / "csrc/model/notification.h").read_text()
+    header = (support.ROOT / "csrc/common/model/notification.h").read_text()
     kinds = set(re.findall(r'X\(\w+, "(.+)"', header)) - {"expired", "evicted", "hexpired"}
     assert len(writers) > 80 and len(kinds) > 50
     left = (writers - NO_EVENTS - {name.upper() for name in LATER}) | kinds

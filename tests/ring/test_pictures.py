@@ -135,7 +135,9 @@ def test_both_bands_have_a_label() -> None:
 
 
 def test_all_pictures_take_their_colours_from_the_palette_of_the_page() -> None:
-    light = (support.ROOT / "csrc/page/web/colours.css").read_text().partition("@media")[0]
+    light = (
+        (support.ROOT / "csrc/simulator/page/web/colours.css").read_text().partition("@media")[0]
+    )
     names = {"copy": "BLUE", "heal": "AMBER", "fail": "RED", "good": "GREEN", "card": "WHITE"}
     names |= {name: name.upper() for name in ("ink", "soft", "faint", "line", "wash")}
     for in_page, in_python in names.items():

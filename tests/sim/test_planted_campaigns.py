@@ -1,4 +1,4 @@
-"""Campaigns find the bugs that are planted for them (csrc/base/plant.c)."""
+"""Campaigns find the bugs that are planted for them (csrc/common/base/plant.c)."""
 
 import os
 import re
@@ -31,7 +31,7 @@ class Plant(NamedTuple):
     """A part of the report."""
 
     part: str = ""
-    """The search skips the seeds that lack this workload or drill (csrc/campaign/parts.h)."""
+    """The search skips the seeds that lack this workload or drill (campaign/parts.h)."""
 
     within: int = SEEDS_MAX
     """The search gives up after so many seeds without a violation."""
@@ -388,7 +388,9 @@ def test_the_build_with_planted_bugs_passes_while_none_is_active(planted):
 
 
 def test_every_planted_bug_has_a_test():
-    listed = re.findall(r"^    X\((\w+)\)", (support.ROOT / "csrc/base/plant.c").read_text(), re.M)
+    listed = re.findall(
+        r"^    X\((\w+)\)", (support.ROOT / "csrc/common/base/plant.c").read_text(), re.M
+    )
     in_c = re.findall(r'"([A-Z_]+)"', (support.ROOT / "tests/c/test_planted.py").read_text())
     assert len(listed) > 70
     assert set(listed) - set(in_c) - set(PLANTS) == set()

@@ -1,7 +1,7 @@
 # Builds the page of `dkv play`, build/page/dkv.html: the core and the simulator as WebAssembly, and
-# the files of csrc/page/web, in one file.
+# the files of csrc/simulator/page/web, in one file.
 #
-#   make -f csrc/page/page.mk PYTHON=.venv/bin/python
+#   make -f csrc/simulator/page/page.mk PYTHON=.venv/bin/python
 #
 # The compiler is Zig's clang, as for the wheels (see csrc/release/wheels.mk), and so are the
 # sources of the two libraries.
@@ -11,8 +11,8 @@ OUT ?= build/page
 PYTHON ?= python3
 
 SRC := $(TOP)/sources
-WEB := csrc/page/web
-MEMORY := $(OUT)/obj/csrc/page/memory.o
+WEB := csrc/simulator/page/web
+MEMORY := $(OUT)/obj/csrc/simulator/page/memory.o
 ZIG := $(CURDIR)/$(SRC)/ziglang/ziglang/zig
 export ZIG_GLOBAL_CACHE_DIR := $(CURDIR)/$(TOP)/zig-cache
 export ZIG_LOCAL_CACHE_DIR := $(ZIG_GLOBAL_CACHE_DIR)
@@ -25,7 +25,7 @@ endif
 CC := $(ZIG) cc -target wasm32-wasi
 # Zig defines NDEBUG, but dkv keeps its assertions.
 CFLAGS := -g0 -UNDEBUG -DDKV_WITHOUT_OPENSSL -fno-PIC -I$(CURDIR)/$(OUT)/include
-# What csrc/page/web/cluster.js calls.
+# What csrc/simulator/page/web/cluster.js calls.
 EXPORTS := malloc free dkv_film_new dkv_film_is_possible \
     $(addprefix dkv_play_,new del run do now_us moment_us agrees link world start_ns) \
     $(addprefix dkv_scene_,new del select ring look messages)
@@ -35,11 +35,11 @@ comma := ,
 .PHONY: page always
 page: $(OUT)/dkv.html
 
-$(OUT)/dkv.html: $(OUT)/dkv.wasm $(wildcard $(WEB)/*) csrc/page/bundle.py dkv/_version.py
-	@echo "  packing the page"; $(PYTHON) csrc/page/bundle.py $(WEB) $< $@
+$(OUT)/dkv.html: $(OUT)/dkv.wasm $(wildcard $(WEB)/*) csrc/simulator/page/bundle.py dkv/_version.py
+	@echo "  packing the page"; $(PYTHON) csrc/simulator/page/bundle.py $(WEB) $< $@
 
 # memory.o replaces a part of the C library. From an archive, the linker would not take it.
-$(OUT)/dkv.wasm: $(MEMORY) $(OUT)/protobuf-c.o $(OUT)/libdkv-core.a csrc/page/page.mk
+$(OUT)/dkv.wasm: $(MEMORY) $(OUT)/protobuf-c.o $(OUT)/libdkv-core.a csrc/simulator/page/page.mk
 	@$(CC) -O2 -mexec-model=reactor -Wl,--gc-sections,--strip-all \
 	    $(addprefix -Wl$(comma)--export=,$(EXPORTS)) -o $@ $(filter-out %.mk,$^)
 
