@@ -1,4 +1,4 @@
-"""How tokens express teams; see csrc/ring/teams.h."""
+"""How tokens express teams; see csrc/common/ring/teams.h."""
 
 from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING

@@ -270,7 +270,7 @@ TABLE: dict[str, type[Error]] = {
         WrongTypeError,
     )
 }
-"""The exception for each error code of csrc/base/err.h. The extension modules use this table."""
+"""The exception for each error code of base/err.h. The extension modules use this table."""
 
 
 def __dir__() -> list[str]:

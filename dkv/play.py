@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 
 PAGE = Path(__file__).with_name("page.html")
 ORDERS = {"kill", "pause", "resume", "start", "wipe", "add", "remove", "replace", "cancel"}
-"""The steps of csrc/page/play.h that `dkv up` can do."""
+"""The steps of csrc/simulator/page/play.h that `dkv up` can do."""
 
 KEYS = 100
 """How many keys the page suggests."""
@@ -140,7 +140,7 @@ class Live:
         return self.watch(page).look(key)
 
     def do(self, page: str, verb: str, *args: str) -> dict[str, Any] | None:
-        """Does a step of csrc/page/play.h. Returns the answer to a read or write."""
+        """Does a step of csrc/simulator/page/play.h. Returns the answer to a read or write."""
         if not self.local:
             raise errors.PreconditionError("only clusters of `dkv up` can be changed here")
         watch = self.watch(page)

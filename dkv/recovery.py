@@ -83,7 +83,7 @@ def make_recovery(known: "ClusterMap", status: Mapping[str, "NodeStatus | None"]
     answering = tuple(node for node, answer in status.items() if answer)
     if not answering:
         raise UnavailableError("no node answers: start at least one that has its data", nodes=lost)
-    # Nodes that were leaving stay if they are needed: see lose_members in csrc/ring/map_change.c.
+    # Nodes that were leaving stay if they are needed: see lose_members in ring/map_change.c.
     leaving = {member.id for member in known.removes}
     staying = tuple(node for node in answering if node not in leaving)
     nodes = staying if len(staying) >= known.ring.replication else answering

@@ -189,7 +189,7 @@ class NodeStatus(display.Tabular, Mapping[str, Any]):
     """The keys below `listen` that Redis clients notice, such as "plain_write", with their values;
     "" stands for the default. Empty without a client port, and before version 0.4.0."""
 
-    if TYPE_CHECKING:  # the metrics of csrc/host/metrics.c, which also explains them
+    if TYPE_CHECKING:  # the metrics of csrc/shell/host/metrics.c, which also explains them
         epoch: int
         feature_level: int
         promised_feature_level: int

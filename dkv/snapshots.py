@@ -3,7 +3,7 @@
     with client.snapshot() as moment:
         total = sum(int(value) for _, value in moment.scan("account:"))
 
-csrc/snapshot/snapshot.h has the rules.
+csrc/core/snapshot/snapshot.h has the rules.
 """
 
 import contextlib

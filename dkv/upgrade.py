@@ -20,7 +20,7 @@ __all__ = ["cancel", "feature_level", "finish"]
 
 _DECISION_MS = 15_000
 _DECISION_EACH_MS = 50
-"""A node gives up sooner, and then names the slow one: see csrc/node/upgrade.c."""
+"""A node gives up sooner, and then names the slow one: see csrc/core/node/upgrade.c."""
 
 _Answers = Mapping[str, NodeStatus | None]
 

@@ -21,7 +21,7 @@
  *     eve: {read: [""], write: [""], admin: true}  # has a certificate with this common name
  *   join: 127.0.0.1:7001        # instead of cluster, cluster_id, replication, registry and nodes:
  *                               # one or more members of the cluster, or etcd://10.0.0.9:2379/demo
- *   timing: {attempt_ms: 40}    # optional; the names of dkv_timing in csrc/model/effects.h
+ *   timing: {attempt_ms: 40}    # optional; the names of dkv_timing in csrc/common/model/effects.h
  *
  * Each key may occur once, and unknown keys are errors. All errors are reported at once, with file,
  * line and key. */

@@ -1,4 +1,4 @@
-/* The types dkv._core.Ledger and dkv._core.BackupRound (csrc/backup), for dkv/_backup/rounds.py. */
+/* The types dkv._core.Ledger and dkv._core.BackupRound (backup/), for dkv/_backup/rounds.py. */
 #include "backup/caches.h"
 #include "backup/round.h"
 #include "base/err.h"
@@ -148,7 +148,7 @@ static PyMethodDef ledger_methods[] = {
 };
 
 static PyType_Slot ledger_slots[] = {
-    {Py_tp_doc, "Ledger()\n--\n\nThe keys and pages of a backup; see csrc/backup/ledger.h."},
+    {Py_tp_doc, "Ledger()\n--\n\nThe keys and pages of a backup; see csrc/core/backup/ledger.h."},
     {Py_tp_dealloc, ledger_dealloc},
     {Py_tp_methods, ledger_methods},
     {Py_mp_length, ledger_length},
@@ -251,7 +251,7 @@ static PyMethodDef round_methods[] = {
 
 static PyType_Slot round_slots[] = {
     {Py_tp_doc,
-     "BackupRound(ledger, n_nodes, only_compares, batches)\n--\n\nSee csrc/backup/round.h."},
+     "BackupRound(ledger, n_nodes, only_compares, batches)\n--\n\nSee csrc/core/backup/round.h."},
     {Py_tp_new, round_new},
     {Py_tp_dealloc, round_dealloc},
     {Py_tp_methods, round_methods},

@@ -631,7 +631,7 @@ static PyObject *world_campaign(PyObject *class, PyObject *args) {
     return wrapped ? Py_BuildValue("(NN)", report_new(&report), wrapped) : NULL;
 }
 
-/* (what never changes, the state) as JSON, see csrc/page/scene.h. */
+/* (what never changes, the state) as JSON, see csrc/simulator/page/scene.h. */
 static PyObject *world_scene(PyObject *object, PyObject *key) {
     dkv_world *world = world_of(object);
     const char *name = world ? PyUnicode_AsUTF8AndSize(key, NULL) : NULL;
@@ -794,7 +794,7 @@ static PyMethodDef world_methods[] = {
     {"campaign", world_campaign, METH_VARARGS | METH_CLASS,
      "campaign($type, seed, faults, trace, /)\n--\n\nRuns a campaign and returns (report, world)."},
     {"scene", world_scene, METH_O,
-     "scene($self, key, /)\n--\n\nReturns (ring, state) as JSON, see csrc/page/scene.h."},
+     "scene($self, key, /)\n--\n\nReturns (ring, state) as JSON, see csrc/simulator/page/scene.h."},
     {"replay", world_replay, METH_O | METH_CLASS,
      "replay($type, link, /)\n--\n\nReturns the seed of a link, whether the trace is the same, and "
      "the world."},

@@ -86,7 +86,7 @@ class ClusterMap:
 
     @property
     def voters(self) -> tuple[str, ...]:
-        """The nodes that decide on the next map: see dkv_map_is_voter in csrc/ring/map_change.h."""
+        """The nodes that decide on the next map: see dkv_map_is_voter in ring/map_change.h."""
         alive = tuple(node for node in self.ring.nodes if node not in self.lost)
         return alive or tuple(node for node in self.nodes if node not in self.lost)
 

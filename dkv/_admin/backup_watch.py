@@ -1,6 +1,6 @@
 """The reports through which a cluster notices that a continuous backup lags or has died.
 
-Each archive has a field in the cluster's settings (csrc/model/settings.h), so a healthy backup
+Each archive has a field in the cluster's settings (model/settings.h), so a healthy backup
 cannot hide a dead one. The field says when the next report is due, and stays until `end`.
 """
 

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from dkv._admin.admin import Admin
 
 DAY_S = 86_400
-CERTIFICATE_DAYS = 30  # as in csrc/rpc/tls.c
+CERTIFICATE_DAYS = 30  # as in csrc/net/rpc/tls.c
 SKEW_MS = 500  # DKV_DRIFT_MAX_MS
 OWN_SKEW_S = 5
 

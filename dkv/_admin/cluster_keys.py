@@ -1,4 +1,4 @@
-"""Reads and changes the cluster's settings and libraries; see csrc/model/settings.h."""
+"""Reads and changes the cluster's settings and libraries; see csrc/common/model/settings.h."""
 
 import io
 from collections.abc import Mapping
@@ -57,7 +57,7 @@ def read_libraries(client: "Keys") -> dict[bytes, bytes]:
     def number() -> int:
         return int.from_bytes(data.read(4), "little")
 
-    while count := number():  # see csrc/value/functions.h
+    while count := number():  # see csrc/commands/value/functions.h
         name, code, *_ = [data.read(number()) for _ in range(count)]
         libraries[name] = code
     return libraries

@@ -1,7 +1,7 @@
 """Estimates whether the keys of a membership change fit on their new nodes.
 
 The nodes protect themselves: a move waits where only a margin of a disk or index is left. This
-module has the same numbers as csrc/heal/margin.h, to refuse such a change before it begins.
+module has the same numbers as csrc/core/heal/margin.h, to refuse such a change before it begins.
 """
 
 import math

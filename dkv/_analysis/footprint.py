@@ -1,6 +1,6 @@
 """Estimates what each key takes of a replica's disk and index.
 
-The numbers follow csrc/store/log.h, catalogs.h and key_list.h, and csrc/value/pages.h.
+The numbers follow store/log.h, catalogs.h and key_list.h, and value/pages.h.
 tests/cluster/test_predictions.py compares the results with real nodes.
 """
 

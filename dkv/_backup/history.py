@@ -41,7 +41,7 @@ def with_age(time: datetime) -> str:
 
 
 class Census(NamedTuple):
-    """The keys of a moment that count for falls; see csrc/backup/caches.h."""
+    """The keys of a moment that count for falls; see csrc/core/backup/caches.h."""
 
     alive: int
     lasting: int

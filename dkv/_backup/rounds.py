@@ -1,6 +1,6 @@
 """Runs the rounds of a backup against a cluster.
 
-csrc/backup/round.h decides what to ask, and has the rules. This module takes the snapshot, carries
+backup/round.h decides what to ask, and has the rules. This module takes the snapshot, carries
 the questions, and decides how long to wait.
 """
 
@@ -49,7 +49,7 @@ PAUSE_S = 1.0
 
 
 class Batch(NamedTuple):
-    """What a round adds to a backup, in less than 8 MiB; see csrc/backup/ledger.h."""
+    """What a round adds to a backup, in less than 8 MiB; see csrc/core/backup/ledger.h."""
 
     entries: bytes = b""
     page_ids: bytes = b""

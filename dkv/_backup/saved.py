@@ -1,6 +1,6 @@
 """Turns the records and pages of a backup into values, without a cluster.
 
-csrc/backup/ledger.h describes their bytes, and csrc/model/tree.h the trees of large values.
+backup/ledger.h describes their bytes, and model/tree.h the trees of large values.
 """
 
 import contextlib

@@ -14,7 +14,7 @@ DEFAULTS = {
     **{f"cache-{one}": "0" for one in range(DATABASES)},
     **{f"policy-{one}": "allkeys-lru" for one in range(DATABASES)},
 }
-"""The settings that a backup saves; see csrc/model/settings.h."""
+"""The settings that a backup saves; see csrc/common/model/settings.h."""
 
 
 def cluster_of(client: "Client") -> str:

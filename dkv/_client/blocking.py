@@ -4,7 +4,7 @@ Nodes run a command of dkv's protocol at once. So the client repeats it whenever
 says that it may succeed. Only that command takes an item, so a caller that waits holds nothing, and
 the wait outlasts the failure of a node. All callers that wait for a key compete for each item.
 
-A key refuses commands during its import (csrc/value/dump.h). A caller waits for the end of that.
+A key refuses commands during its import (value/dump.h). A caller waits for the end of that.
 """
 
 import contextlib

@@ -1,4 +1,4 @@
-"""The bytes of a collection, as nodes and backups store it. csrc/value/items.h describes them."""
+"""The bytes of a collection, as nodes and backups store it. value/items.h describes them."""
 
 from enum import IntEnum
 from typing import Any, TypeAlias
@@ -19,7 +19,7 @@ def is_about_long(error: Exception) -> bool:
 
 
 class Type(IntEnum):
-    """The type of a value. The numbers are those of csrc/model/record.h."""
+    """The type of a value. The numbers are those of csrc/common/model/record.h."""
 
     STRING = 0
     HASH = 1

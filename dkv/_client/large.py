@@ -52,7 +52,7 @@ def is_too_large(error: object) -> bool:
 
 
 def _refusal_among(answers: list[Any]) -> Error | None:
-    """A limit is an answer only if its request has written nothing; see csrc/value/request.h."""
+    """A limit is an answer only if its request has written nothing; see value/request.h."""
     for answer in answers:
         if isinstance(answer, Error) and answer.message.endswith((_AT_LIMIT, _NEEDS_LISTING)):
             return answer if is_too_large(answer) else None

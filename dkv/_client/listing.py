@@ -3,7 +3,7 @@
 Keys come in the order of their positions on the ring. A node can list only the keys that it holds,
 so a listing goes around the ring and asks a replica of each place. The page that follows is fetched
 while the caller works on the current one. A listing asks each node once for its gaps, the ranges in
-which no key has the prefix, and skips them (csrc/coordinator/listing.c).
+which no key has the prefix, and skips them (csrc/core/coordinator/listing.c).
 """
 
 import contextlib
@@ -32,7 +32,7 @@ _TRY_ANOTHER = (UnavailableError, DkvTimeoutError, BusyError, DataLossError)
 
 
 class Place(NamedTuple):
-    """The position of a key on the ring: its hash, see csrc/base/hash.h."""
+    """The position of a key on the ring: its hash, see csrc/common/base/hash.h."""
 
     token: int
     tag: int
@@ -198,7 +198,7 @@ class LivePages(Pages):
     """Pages of the present keys, which a replica may lack while it is full or catching up.
 
     The last argument of `fetch` makes such a replica refuse. If no replica is current, a page is
-    made from those of all that answer, as in csrc/plain/page_union.h.
+    made from those of all that answer, as in csrc/shell/plain/page_union.h.
     """
 
     def __init__(

@@ -1,4 +1,4 @@
-"""Connects to a host without waiting for DNS, by rules 1 and 2 of csrc/rpc/names.h."""
+"""Connects to a host without waiting for DNS, by rules 1 and 2 of csrc/net/rpc/names.h."""
 
 import contextlib
 import os

@@ -3,7 +3,7 @@
 Only a transaction with an id can be retried when its node fails. The receipt of such an id is
 short-lived. The commands always end with an ECHO, for two reasons. A limit then fails the whole
 request, instead of becoming an answer in the receipt. And a node that wakes up after the receipt
-has expired does not commit for a client that has left (csrc/transaction/heavy.h, rule 9).
+has expired does not commit for a client that has left (csrc/core/transaction/heavy.h, rule 9).
 """
 
 import contextlib
@@ -134,7 +134,7 @@ class OwnId:
         return committed
 
     async def _void(self, name: bytes) -> list[Any] | None:
-        """Like `_settle`, but a later call with this id can still run (csrc/value/void.h)."""
+        """Like `_settle`, but a later call with this id can still run (value/void.h)."""
         void = Proposal([[b"DKV.VOID", self.mark]], id=name, ttl_ms=RECEIPT_MS, is_strict=True)
         answers, _ = await self._send(void)
         if answers == [self.mark.decode()]:

@@ -1,4 +1,4 @@
-r"""Patterns for keys, as Redis has them. They match the same keys as those of csrc/base/glob.h.
+r"""Patterns for keys, as Redis has them. They match the same keys as those of base/glob.h.
 
 *       any bytes, also none        [abc]    one of these bytes
 ?       one byte                    [^a-c]   one byte that is not between these

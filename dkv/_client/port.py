@@ -1,7 +1,7 @@
 """Runs commands at the client port: pipelines, large requests, and commands without keys.
 
 Each call has a connection to itself, and leaves it open for the next one. DKV.LEVELS gives that
-connection the call's levels, and exact errors (csrc/redis/commands/own_client.c). It also shows
+connection the call's levels, and exact errors (redis/commands/own_client.c). It also shows
 that the node responds, so a call moves past a dead or hung node before it has sent a write.
 
 A node that hangs during a call is as silent as one that works on a large request. So a call that is

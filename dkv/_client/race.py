@@ -1,4 +1,4 @@
-"""Connects to whichever address of a host answers first, like csrc/rpc/race.h. It never waits."""
+"""Connects to whichever address of a host answers first, like rpc/race.h. It never waits."""
 
 import contextlib
 import errno

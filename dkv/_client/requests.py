@@ -27,7 +27,7 @@ _REPLACEMENTS = {
 
 
 class Row(NamedTuple):
-    """What the table says about a command; see dkv_command in csrc/value/value.h."""
+    """What the table says about a command; see dkv_command in csrc/commands/value/value.h."""
 
     key_at: int = 0
     is_script: bool = False

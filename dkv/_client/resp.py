@@ -9,7 +9,7 @@ from dkv.errors import Error
 
 _BYTES, _VERBATIM, _INTEGER, _DOUBLE, _STATUS, _ERROR, _NULL = b"$=:,+-_"
 _ARRAY, _SET, _MAP = b"*~%"
-_PAIRS = ord("|")  # an empty attribute, see csrc/redis/commands/own_client.c
+_PAIRS = ord("|")  # an empty attribute, see csrc/commands/redis/commands/own_client.c
 
 
 def encoded(command: Sequence[bytes]) -> bytes:

@@ -1,4 +1,4 @@
-"""Connects to a member directly or through a gateway, by the rules of csrc/rpc/route.h."""
+"""Connects to a member directly or through a gateway, by the rules of csrc/net/rpc/route.h."""
 
 import contextlib
 import math
@@ -17,7 +17,7 @@ PAUSE_S = 1.0
 RENEW_S = 60.0
 POLL_MIN_S, POLL_MAX_S = 0.001, 0.05
 
-_BEGIN = b"\xd4via"  # see csrc/rpc/gateway.h
+_BEGIN = b"\xd4via"  # see csrc/net/rpc/gateway.h
 
 
 class _NoGatewayError(ConnectionError):
@@ -88,7 +88,7 @@ class Routes:
         self._has_one_member, self.has_one_copy = n_members == 1, replication == 1
 
     def keeps_given(self, address: str) -> bool:
-        """Whether that is the only node, which is reached at a seed (csrc/client/transport.h)."""
+        """Whether that is the only node, which is reached at a seed (client/transport.h)."""
         return self._has_one_member and address in self._only
 
     def for_another_client(self, advertised: list[str]) -> list[str]:

@@ -6,7 +6,7 @@ from typing import Any
 from dkv.tls import Files
 
 NODE_NAME = "dkv-node"
-"""See DKV_TLS_NODE_NAME in csrc/rpc/identity.h."""
+"""See DKV_TLS_NODE_NAME in csrc/net/rpc/identity.h."""
 
 OTHER_NAME = (62, 64)
 """OpenSSL's codes for a certificate that does not name the host."""

@@ -1,4 +1,4 @@
-"""Runs one waiting read for each key of a watch; csrc/model/wait.h describes such a read."""
+"""Runs one waiting read for each key of a watch; csrc/common/model/wait.h describes such a read."""
 
 import asyncio
 import functools
@@ -11,7 +11,7 @@ from dkv._client import gevent as _gevent
 from dkv.errors import Error
 
 Seen: TypeAlias = tuple[int, int, int, bool]
-"""A state of a key; see dkv_seen in csrc/model/wait.h."""
+"""A state of a key; see dkv_seen in csrc/common/model/wait.h."""
 
 NOTHING_SEEN: Seen = (0, 0, 0, False)
 

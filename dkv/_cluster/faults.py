@@ -1,6 +1,6 @@
 """The faults of a `Cluster`'s network and disks, and the record of all its faults for timelines.
 
-Each node causes its own faults, as a file tells it: csrc/host/faults.h has the format. These files
+Each node causes its own faults, as a file tells it: host/faults.h has the format. These files
 are the state, so a fault outlasts restarts, and a program that attaches can end it. cluster.json
 only names the nodes whose files `heal` could not change.
 """

@@ -1,4 +1,4 @@
-"""Checks and converts arguments as csrc/py/args.c does, and makes the errors of csrc/base/err.h."""
+"""Checks and converts arguments as csrc/py/args.c does, and makes the errors of base/err.h."""
 
 import io
 import itertools

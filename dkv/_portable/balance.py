@@ -1,4 +1,4 @@
-"""Chooses tokens for a plan, by the method of csrc/ring/balance.c.
+"""Chooses tokens for a plan, by the method of csrc/common/ring/balance.c.
 
 It tries fewer candidates and gives up sooner, because Python is slower. So the tokens differ.
 """

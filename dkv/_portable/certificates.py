@@ -1,4 +1,4 @@
-"""Makes the same certificates as csrc/rpc/issue.c, with the package `cryptography`."""
+"""Makes the same certificates as csrc/net/rpc/issue.c, with the package `cryptography`."""
 
 import ipaddress
 import os

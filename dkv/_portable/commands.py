@@ -1,4 +1,4 @@
-"""Commands: their keys (csrc/value/keyspace.c), and their bytes (csrc/model/commands.h)."""
+"""Commands: their keys (value/keyspace.c), and their bytes (model/commands.h)."""
 
 import re
 import struct

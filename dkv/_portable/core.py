@@ -1,4 +1,4 @@
-"""Stands in for dkv._core: the ring, and the bytes of collections (csrc/value/items.h)."""
+"""Stands in for dkv._core: the ring, and the bytes of collections (csrc/commands/value/items.h)."""
 
 import itertools
 import math

@@ -1,4 +1,4 @@
-"""One connection in dkv's own protocol (csrc/rpc/native.h). It never waits for its socket."""
+"""One connection in dkv's own protocol (csrc/net/rpc/native.h). It never waits for its socket."""
 
 import contextlib
 import math

@@ -1,4 +1,4 @@
-"""The ring, by the rules in csrc/ring/ring.h."""
+"""The ring, by the rules in csrc/common/ring/ring.h."""
 
 import bisect
 import hashlib
@@ -104,7 +104,7 @@ def lists_of(rule: Rule, marks: Sequence[tuple[int, ...]]) -> list[list[int]]:
 
 
 def _divided(ends: list[int], lists: list[list[int]]) -> Iterator[tuple[int, list[int]]]:
-    """With teams, each replica owns a part of each interval; see add_parts in csrc/ring/ring.c."""
+    """With teams, each replica owns a part of each interval; see add_parts in ring/ring.c."""
     for i, end in enumerate(ends):
         order, dice = list(lists[i]), end
         for left in range(len(order), 1, -1):

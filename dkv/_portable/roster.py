@@ -1,4 +1,4 @@
-"""Decides which members form a team, exactly as csrc/ring/roster.c does."""
+"""Decides which members form a team, exactly as csrc/common/ring/roster.c does."""
 
 from collections import Counter
 from collections.abc import Sequence

@@ -1,6 +1,6 @@
 """What a client knows of its cluster, and to which nodes it sends a request.
 
-It follows csrc/model/tries.h, but sends a write that has left again only if it has a ticket
+It follows csrc/common/model/tries.h, but sends a write that has left again only if it has a ticket
 (tickets.py) or is a transaction with an id. Puts at the levels `all` and `one` have neither.
 """
 

@@ -1,4 +1,4 @@
-"""Gives members the tokens of their teams, exactly as csrc/ring/team_plan.c does."""
+"""Gives members the tokens of their teams, exactly as csrc/common/ring/team_plan.c does."""
 
 import bisect
 from collections.abc import Sequence

@@ -1,4 +1,4 @@
-"""The versions and tickets of a client's writes, by rules 4, 5, 10 and 11 of csrc/model/tries.h.
+"""The versions and tickets of a client's writes, by rules 4, 5, 10 and 11 of model/tries.h.
 
 This client uses them only if the cluster takes marked tickets.
 """

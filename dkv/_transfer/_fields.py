@@ -1,7 +1,7 @@
 """Hashes with fields that expire, between their source and their target.
 
 Such a hash has the type EXPIRING_HASH, and always travels in parts (_parts.py). Its record has the
-key's own expiry time. csrc/value/fields.h describes how nodes store it.
+key's own expiry time. csrc/commands/value/fields.h describes how nodes store it.
 """
 
 import itertools
@@ -16,7 +16,7 @@ from dkv._transfer._rows import now_ms
 HASHES = (Type.HASH, EXPIRING_HASH)
 
 HEAD = struct.Struct("<QQQ?")
-"""See csrc/model/field_ends.h."""
+"""See csrc/common/model/field_ends.h."""
 
 _ROW_PREFIX = 9
 

@@ -1,4 +1,4 @@
-"""Reads and writes streams, and values of more than 1 MiB; see csrc/value/dump.h."""
+"""Reads and writes streams, and values of more than 1 MiB; see csrc/commands/value/dump.h."""
 
 import os
 import time

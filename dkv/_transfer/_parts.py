@@ -21,7 +21,7 @@ from dkv._transfer import _streams
 
 PART_ITEMS = 2048
 PART_BYTES = 256 << 10
-"""A part has at most so much, or one item; as in csrc/value/dump.c."""
+"""A part has at most so much, or one item; as in csrc/commands/value/dump.c."""
 
 SORT_BYTES = 4 << 20
 """Items of up to this size in all are sorted in memory."""

@@ -29,7 +29,7 @@ REQUEST_BYTES = (2 << 20) - (64 << 10)
 """The items in one request: DKV_COMMANDS_BYTES_MAX, less room for the keys and other arguments."""
 
 _HLC_FLAGS = 3
-"""DKV_HLC_FLAGS in csrc/model/record.h."""
+"""DKV_HLC_FLAGS in csrc/common/model/record.h."""
 
 _LARGE = threading.Semaphore(2)
 """Each request for a large collection may fill 32 MiB of a node's memory."""

@@ -1,4 +1,4 @@
-"""A stream as exports have it, and its conversion to the bytes of csrc/value/stream.h.
+"""A stream as exports have it, and its conversion to the bytes of csrc/commands/value/stream.h.
 
 A stream is a series of *rows*, which are objects of JSON:
 

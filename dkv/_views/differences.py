@@ -1,4 +1,4 @@
-"""Says where nodes differ in a setting that Redis clients notice, see csrc/host/settings.h."""
+"""Says where nodes differ in a setting that Redis clients notice, see host/settings.h."""
 
 from collections.abc import Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING

@@ -1,4 +1,4 @@
-"""The colours of all pictures. The web page has the same ones, in csrc/page/web/colours.css."""
+"""The colours of all pictures. The web page has the same ones, in page/web/colours.css."""
 
 from collections.abc import Sequence
 

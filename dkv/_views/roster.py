@@ -1,4 +1,4 @@
-"""The table of `dkv watch`: a row for each node, shown by csrc/page/web/roster.js.
+"""The table of `dkv watch`: a row for each node, shown by csrc/simulator/page/web/roster.js.
 
 States are those of `dkv status`, and rates and latencies those of `dkv top`.
 """

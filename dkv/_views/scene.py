@@ -1,4 +1,4 @@
-"""Describes a running cluster as csrc/page/scene.h describes a simulated one, for the same picture.
+"""Describes a running cluster as page/scene.h describes a simulated one, for the same picture.
 
 Some parts differ. `behind` counts only the keys that a node lacks. `differing` counts ranges of
 tokens, not keys. `aim` is not known, and neither is `done` if no node joins. `roster` is added:
@@ -409,9 +409,9 @@ class Watch:
     # ---- reading and writing ----
 
     def ask(self, verb: str, name: str, *args: str) -> dict[str, Any]:
-        """Reads, writes or deletes a key; `args` are those of a step, see csrc/page/play.h.
+        """Reads, writes or deletes a key; `args` are those of a step, see page/play.h.
 
-        Returns the "answer" of csrc/page/scene.h.
+        Returns the "answer" of csrc/simulator/page/scene.h.
         """
         client, key, began = self.client, from_printable(name), time.monotonic()
         level: Any = args[-1]

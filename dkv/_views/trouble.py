@@ -1,4 +1,4 @@
-"""Says in words why nodes refuse requests, or soon will. csrc/host/trouble.h has the rules."""
+"""Says in words why nodes refuse requests, or soon will. host/trouble.h has the rules."""
 
 from collections.abc import Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING

@@ -72,7 +72,7 @@ def _joined(*names: str) -> str:
 
 
 def describe_world(world: World) -> tuple[dict[str, Any], dict[str, Any]]:
-    """What csrc/page/scene.h calls ring and state. Selects the key that was used last."""
+    """What csrc/simulator/page/scene.h calls ring and state. Selects the key that was used last."""
     history = world.history
     key = history[-1].key.decode("utf-8", "replace") if history else "a key"
     ring, state = world._native.scene(key)

@@ -26,7 +26,7 @@ def _take_word(packed: BytesIO) -> str:
 
 
 def _commands_text(commands: bytes) -> str:
-    """csrc/model/commands.h has this format, and that of the answers."""
+    """csrc/common/model/commands.h has this format, and that of the answers."""
     packed, texts = BytesIO(commands), []
     while count := _take_number(packed, 4):
         texts.append(" ".join(_take_word(packed) for _ in range(count)))

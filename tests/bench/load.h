@@ -1,5 +1,5 @@
 /* Common parts of the load generators for other stores: arguments, keys and values, timing, output.
- * They put the same load on other stores as csrc/client/bench.c on dkv: the same keys and values,
+ * They put the same load on other stores as client/bench.c on dkv: the same keys and values,
  * the same number of operations in flight, and a check of every reply.
  *
  *   X_load PROTOCOL KIND ADDRESS,... SIZE KEYS CONNECTIONS DEPTH WARMUP SECONDS

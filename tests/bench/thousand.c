@@ -1,5 +1,5 @@
 /* `make bench-thousand`: how a cluster of up to 1,000 nodes changes. The nodes are real ones in a
- * simulated network (csrc/sim), on one core.
+ * simulated network (csrc/simulator/sim), on one core.
  *
  *     build/release/loads/thousand [NODES]...
  *

@@ -1,4 +1,4 @@
-/* Measures the cost of csrc/rpc with an echo server and a client, each in its own process.
+/* Measures the cost of csrc/net/rpc with an echo server and a client, each in its own process.
  *
  * Usage: bench_rpc [seconds per case [stream|unary [operations outstanding]]]. Each case prints
  * operations per second, CPU microseconds per operation in client and server, and the median and

@@ -1,4 +1,4 @@
-/* Single requests to the fake nodes, for the tests of csrc/client. */
+/* Single requests to the fake nodes, for the tests of csrc/net/client. */
 #ifndef DKV_TESTS_CLIENT_REQUESTS_H
 #define DKV_TESTS_CLIENT_REQUESTS_H
 

@@ -1,4 +1,4 @@
-/* Shared by the tests of csrc/host: a cluster of real nodes, each on a thread of this process, and
+/* Shared by the tests of host/: a cluster of real nodes, each on a thread of this process, and
  * a client that speaks the protocol directly. */
 #ifndef DKV_TESTS_HOST_FIXTURE_H
 #define DKV_TESTS_HOST_FIXTURE_H

@@ -1,4 +1,4 @@
-/* Large values for the tests of csrc/host. */
+/* Large values for the tests of csrc/shell/host. */
 #ifndef DKV_TESTS_HOST_VALUES_H
 #define DKV_TESTS_HOST_VALUES_H
 

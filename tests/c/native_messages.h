@@ -1,4 +1,4 @@
-/* What clients send in dkv's own protocol (csrc/rpc/native.h). */
+/* What clients send in dkv's own protocol (csrc/net/rpc/native.h). */
 #ifndef DKV_TESTS_NATIVE_MESSAGES_H
 #define DKV_TESTS_NATIVE_MESSAGES_H
 

@@ -1,4 +1,4 @@
-/* An owner for Redis sessions (csrc/redis/redis.h) with a few keys in memory instead of a node. Its
+/* An owner for Redis sessions (redis/redis.h) with a few keys in memory instead of a node. Its
  * user decides when each request is answered. Shared with tests/fuzz/fuzz_session.c. */
 #ifndef DKV_TESTS_REDIS_OWNER_H
 #define DKV_TESTS_REDIS_OWNER_H

@@ -1,4 +1,4 @@
-/* Shared by the tests of csrc/rpc: an echo server, on a thread or in a process, and a record of
+/* Shared by the tests of csrc/net/rpc: an echo server, on a thread or in a process, and a record of
  * what one end of a stream has received.
  *
  * An item is [length of the payload, u32][number, u32][payload]. The payload is derived from the

@@ -1,4 +1,4 @@
-/* One timer for many short waits (csrc/rpc/alarm.h). The tests invent the current time. */
+/* One timer for many short waits (csrc/net/rpc/alarm.h). The tests invent the current time. */
 #include <sys/epoll.h>
 #include <unistd.h>
 

@@ -1,4 +1,4 @@
-/* The rules of csrc/node/barrier.h. H asks, and C lacks something. */
+/* The rules of csrc/core/node/barrier.h. H asks, and C lacks something. */
 #define FEATURE_LEVEL 6
 
 #include "model/footprint.h"

@@ -1,4 +1,4 @@
-/* Tests of csrc/base (bytes, hashes, random numbers, map, timers, text) and of the clock in
+/* Tests of csrc/common/base (bytes, hashes, random numbers, map, timers, text) and of the clock in
  * model/hlc.h. */
 #include "base/bytes.h"
 #include "base/err.h"

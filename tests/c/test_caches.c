@@ -1,4 +1,4 @@
-/* Caches in cases that the drills of campaigns lack (csrc/coordinator/outcome/caches.h). */
+/* Caches in cases that the drills of campaigns lack (csrc/core/coordinator/outcome/caches.h). */
 #include "base/plant.h"
 #include "change_world.h"
 #include "coordinator/outcome/caches.h"

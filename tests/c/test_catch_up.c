@@ -1,4 +1,4 @@
-/* Reads through a node that is catching up (csrc/heal/catch_up.c). */
+/* Reads through a node that is catching up (csrc/core/heal/catch_up.c). */
 #include "checked_world.h"
 
 #define DELETED_KEYS 20u

@@ -1,4 +1,4 @@
-/* Changes of the cluster map in a simulated cluster (csrc/node/change.c). The tests that also run
+/* Changes of the cluster map in a simulated cluster (node/change.c). The tests that also run
  * with a registry are in change_scenarios.h. */
 #include "base/plant.h"
 #include "change_scenarios.h"

@@ -1,4 +1,4 @@
-/* How csrc/client connects to three fake nodes, and where it sends requests while all are healthy.
+/* How client/ connects to three fake nodes, and where it sends requests while all are healthy.
  * */
 #include "client_requests.h"
 

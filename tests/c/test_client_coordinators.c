@@ -1,5 +1,5 @@
 /* Which coordinators the client chooses when some refuse writes or are slow
- * (csrc/client/coordinators.c), with three fake nodes. */
+ * (csrc/net/client/coordinators.c), with three fake nodes. */
 #include "fake_nodes.h"
 #include "model/commands.h"
 

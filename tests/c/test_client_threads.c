@@ -1,4 +1,4 @@
-/* Tests of threads that share a client (csrc/client/poll.c), in situations that rarely happen by
+/* Tests of threads that share a client (client/poll.c), in situations that rarely happen by
  * chance. To create them, some tests change the client's state while they hold its mutex. */
 #include "fake_nodes.h"
 

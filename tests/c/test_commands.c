@@ -1,4 +1,4 @@
-/* Requests with commands: csrc/coordinator/edit/edit.c, query.c and level1.c. The test controls
+/* Requests with commands: coordinator/edit/edit.c, query.c and level1.c. The test controls
  * every message and every sync. tests/c/test_value*.c checks what the commands mean. */
 #include <inttypes.h>
 

@@ -1,4 +1,4 @@
-/* The rules of csrc/node/commit_order.h, without nodes. A set of keys has a bit for each. */
+/* The rules of csrc/core/node/commit_order.h, without nodes. A set of keys has a bit for each. */
 #include "base/rand.h"
 #include "check.h"
 #include "model/commands.h"

@@ -1,4 +1,4 @@
-/* Members that die for good before or during a change (dkv_map_lose in csrc/ring/map_change.h). */
+/* Members that die for good before or during a change (dkv_map_lose in ring/map_change.h). */
 #include "base/plant.h"
 #include "change_world.h"
 

@@ -1,4 +1,4 @@
-/* csrc/wire/direct.h: frequent items have the same bytes as with protobuf-c, and whatever is
+/* csrc/common/wire/direct.h: frequent items have the same bytes as with protobuf-c, and whatever is
  * decoded directly, protobuf-c decodes to the same. */
 #include "base/err.h"
 #include "model/use.h"

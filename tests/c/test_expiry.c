@@ -1,4 +1,4 @@
-/* Keys that expire (csrc/replica/expiry.c). The test controls every message and every clock. */
+/* Keys that expire (replica/expiry.c). The test controls every message and every clock. */
 #include <stdlib.h>
 
 #include "base/plant.h"
@@ -323,7 +323,7 @@ static void a_clock_before_a_record_is_wrong(void) {
     }
 }
 
-/* ---- two clocks, of which nobody knows which one is right (csrc/replica/countdown.h) ---- */
+/* ---- two clocks, of which nobody knows which one is right (csrc/core/replica/countdown.h) ---- */
 
 /* The cluster is down for longer than the clock of node 0 is wrong. Then two nodes start. */
 static void start_in_doubt(int sign) {

@@ -1,4 +1,4 @@
-/* csrc/node/fanout.h, and rules 9 and 10 of broadcast.h. The test controls every message. Node 0
+/* node/fanout.h, and rules 9 and 10 of broadcast.h. The test controls every message. Node 0
  * publishes, and node 1 has a subscriber. */
 #define FEATURE_LEVEL 5
 

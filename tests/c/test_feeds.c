@@ -1,4 +1,4 @@
-/* Feeds and their follower: csrc/watch/feed.c and follower.c. Node 0 follows. */
+/* Feeds and their follower: csrc/core/watch/feed.c and follower.c. Node 0 follows. */
 #define FEATURE_LEVEL 5
 
 #include "node/internal.h"

@@ -1,4 +1,4 @@
-/* The time by which the fields of a hash expire (csrc/value/fields.h, rules 5 and 6). The test
+/* The time by which the fields of a hash expire (value/fields.h, rules 5 and 6). The test
  * controls every message and every clock. */
 #define FEATURE_LEVEL 5
 #define LINKS_MAX 512 /* nodes keep trying to reach dead ones */

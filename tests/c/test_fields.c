@@ -1,4 +1,4 @@
-/* Hashes with fields that expire (csrc/value/fields.h), while time passes. */
+/* Hashes with fields that expire (csrc/commands/value/fields.h), while time passes. */
 #include <inttypes.h>
 #include <stdarg.h>
 
@@ -184,7 +184,7 @@ static void the_first_end_rewrites_no_field_and_costs_reads_nothing(void) {
     CHECK(w.pages_read == path);
 }
 
-/* ---- few living fields (csrc/value/living.h) ---- */
+/* ---- few living fields (csrc/commands/value/living.h) ---- */
 
 /* The fields are the numbers from 0 on: first those that last, then those that end later, and then
  * the expired ones. H gets the living ones. */

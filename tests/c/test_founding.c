@@ -1,4 +1,4 @@
-/* New stores serve nothing while they may still be rejected (csrc/node/founding.h). */
+/* New stores serve nothing while they may still be rejected (csrc/core/node/founding.h). */
 #include "base/plant.h"
 #include "change_world.h"
 

@@ -1,4 +1,4 @@
-/* Producers wait while a cache frees the disk (rule 11 of csrc/coordinator/outcome/caches.h). */
+/* Producers wait while a cache frees the disk (rule 11 of coordinator/outcome/caches.h). */
 #include "base/plant.h"
 #include "change_world.h"
 #include "coordinator/outcome/caches.h"

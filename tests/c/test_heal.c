@@ -1,4 +1,4 @@
-/* Healing (csrc/heal/heal.h) in clusters of whole nodes: whatever made replicas differ, they
+/* Healing (csrc/core/heal/heal.h) in clusters of whole nodes: whatever made replicas differ, they
  * become identical without being read. */
 #include "replica_world.h"
 

@@ -1,4 +1,4 @@
-/* Unary calls and health checks of csrc/host, with three real nodes on threads of this process. */
+/* Unary calls and health checks of host/, with three real nodes on threads of this process. */
 #include "admin.pb-c.h"
 #include "host_fixture.h"
 

@@ -1,4 +1,4 @@
-/* Tests of csrc/wire/http.c: heads of HTTP requests. */
+/* Tests of csrc/common/wire/http.c: heads of HTTP requests. */
 #include "check.h"
 #include "wire/http.h"
 

@@ -1,5 +1,5 @@
 /* One bad link, or one dead or slow replica, does not stop the others: inquiry.c, forward.c and
- * missed.c in csrc/replica, and csrc/model/pace.c. The test controls every message. */
+ * missed.c in csrc/core/replica, and csrc/common/model/pace.c. The test controls every message. */
 #define FEATURE_LEVEL 2
 
 #include <stdlib.h>

@@ -1,4 +1,4 @@
-/* Rule 8 of csrc/node/broadcast.h. The test controls every message. Node 0 publishes, and node 1
+/* Rule 8 of node/broadcast.h. The test controls every message. Node 0 publishes, and node 1
  * has a subscriber. */
 #define FEATURE_LEVEL 4
 

@@ -1,5 +1,5 @@
-/* How one cluster map follows another (csrc/ring/map_change.h), and how tokens are chosen
- * (csrc/ring/balance.h). */
+/* How one cluster map follows another (csrc/common/ring/map_change.h), and how tokens are chosen
+ * (csrc/common/ring/balance.h). */
 #include "ring/map_change.h"
 
 #include "base/err.h"

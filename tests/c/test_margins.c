@@ -1,4 +1,4 @@
-/* The room of stores during and after a change (csrc/heal/margin.h, csrc/store/moves.h). */
+/* The room of stores during and after a change (heal/margin.h, store/moves.h). */
 #include "base/plant.h"
 #include "change_world.h"
 #include "node/internal.h"

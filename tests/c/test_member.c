@@ -1,4 +1,4 @@
-/* Liveness, handshakes and trust (csrc/member) in a network without delays, driven by the test. */
+/* Liveness, handshakes and trust (member/) in a network without delays, driven by the test. */
 #include <stdlib.h>
 
 #include "base/err.h"

@@ -1,4 +1,4 @@
-/* Tests of dkv's own protocol (csrc/rpc/native.h) with three real nodes: well-behaved clients, and
+/* Tests of dkv's own protocol (rpc/native.h) with three real nodes: well-behaved clients, and
  * others. The files test_client*.c test the client's end. */
 #include <errno.h>
 #include <sys/resource.h>

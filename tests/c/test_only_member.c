@@ -1,4 +1,4 @@
-/* The time of a cluster that has had, or has, a single member (csrc/member/clocks.c). */
+/* The time of a cluster that has had, or has, a single member (csrc/core/member/clocks.c). */
 #include <stdlib.h>
 
 #include "base/plant.h"

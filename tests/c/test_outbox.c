@@ -1,4 +1,4 @@
-/* The rules of csrc/node/outbox.h, with Redis sessions at the node H. */
+/* The rules of csrc/core/node/outbox.h, with Redis sessions at the node H. */
 #define FEATURE_LEVEL 5
 
 #include "node/fanout.h"

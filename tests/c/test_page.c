@@ -1,4 +1,4 @@
-/* Tests of csrc/page, and of what it needs from the simulator. tests/page tests the web page. */
+/* Tests of page/, and of what it needs from the simulator. tests/page tests the web page. */
 #include <inttypes.h>
 
 #include "base/err.h"

@@ -1,4 +1,4 @@
-/* Tests of the plain listener (csrc/plain/plain.h) with three real nodes, and clients that behave
+/* Tests of the plain listener (plain/plain.h) with three real nodes, and clients that behave
  * badly. */
 #include <errno.h>
 #include <sys/ioctl.h>

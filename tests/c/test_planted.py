@@ -1,4 +1,4 @@
-"""The C tests find bugs that are planted for them (csrc/base/plant.c)."""
+"""The C tests find bugs that are planted for them (csrc/common/base/plant.c)."""
 
 import os
 import subprocess

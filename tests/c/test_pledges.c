@@ -1,4 +1,4 @@
-/* A busy large hash moves from n1, n2 and n3 to n4, n5 and n6 (csrc/heal/pledge.h). */
+/* A busy large hash moves from n1, n2 and n3 to n4, n5 and n6 (csrc/core/heal/pledge.h). */
 #include <stdlib.h>
 
 #include "base/plant.h"

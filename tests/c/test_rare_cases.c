@@ -1,5 +1,5 @@
 /* Cases that campaigns rarely meet. The nodes must get them right, and so must the check of
- * campaigns (csrc/campaign/checks/check.h). */
+ * campaigns (csrc/simulator/campaign/checks/check.h). */
 #include "campaign/checks/check_state.h"
 #include "checked_world.h"
 #include "coordinator/request/meeting.h"
@@ -218,7 +218,7 @@ static void a_relayed_put_replaces_a_conditional_write_that_is_far_ahead(void) {
     dkv_world_del(world);
 }
 
-/* ---- relays that issue versions (csrc/coordinator/request/relay.h) ---- */
+/* ---- relays that issue versions (csrc/core/coordinator/request/relay.h) ---- */
 
 static uint16_t holders[3], relay; /* of the key of run_request, and a node that is none of them */
 

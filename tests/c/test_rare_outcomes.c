@@ -5,7 +5,7 @@
 #include "checked_world.h"
 #include "model/notification.h"
 
-/* ---- causes of unknown outcomes (csrc/campaign/checks/outcomes.h) ---- */
+/* ---- causes of unknown outcomes (csrc/simulator/campaign/checks/outcomes.h) ---- */
 
 #define BUDGET_MS 5 /* of a request without failures and pages, with the options below */
 

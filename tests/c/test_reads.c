@@ -1,4 +1,4 @@
-/* Reads while the disk is busy (csrc/store/reads.h): a cached record does not wait for the others,
+/* Reads while the disk is busy (store/reads.h): a cached record does not wait for the others,
  * and a read that nobody waits for any more does not reach the disk. */
 #include "store_world.h"
 

@@ -1,4 +1,4 @@
-/* csrc/wire/reason.c: the reasons of errors, also from releases that send none. */
+/* csrc/common/wire/reason.c: the reasons of errors, also from releases that send none. */
 #include "base/err.h"
 #include "check.h"
 #include "coordinator/outcome/held.h"

@@ -1,4 +1,4 @@
-/* The decision on the next cluster map (csrc/node/register.h), with messages that are lost, late or
+/* The decision on the next cluster map (node/register.h), with messages that are lost, late or
  * repeated. */
 #include "node/register.h"
 

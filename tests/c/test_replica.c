@@ -1,4 +1,4 @@
-/* The promises that the replicas of a key keep (csrc/replica, csrc/member, csrc/node). The test
+/* The promises that the replicas of a key keep (replica/, member/, node/). The test
  * controls every message and every sync. See also test_replica_limits.c. */
 #include "base/plant.h"
 #include "model/loan.h"

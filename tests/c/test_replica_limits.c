@@ -1,4 +1,4 @@
-/* Limits of a node, and impossible peers and clocks (csrc/replica, csrc/member). The test controls
+/* Limits of a node, and impossible peers and clocks (replica/, member/). The test controls
  * every message and every sync. */
 #include "replica_world.h"
 

@@ -1,4 +1,4 @@
-/* Tests of csrc/wire/resp.c: the Redis protocol. */
+/* Tests of csrc/common/wire/resp.c: the Redis protocol. */
 #include "base/err.h"
 #include "check.h"
 #include "wire/resp.h"

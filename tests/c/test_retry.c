@@ -1,4 +1,4 @@
-/* Requests that their node tries again (csrc/coordinator/outcome/retry.h). */
+/* Requests that their node tries again (csrc/core/coordinator/outcome/retry.h). */
 #include "base/plant.h"
 #include "change_world.h"
 #include "model/retry.h"

@@ -1,4 +1,4 @@
-/* Tests of csrc/rpc between two threads of one process, each with its own loop. */
+/* Tests of csrc/net/rpc between two threads of one process, each with its own loop. */
 #include <sched.h>
 
 #include "rpc/nagle.h"

@@ -1,4 +1,4 @@
-/* Tests of csrc/rpc with peers that die, freeze, do not answer or do not speak gRPC.
+/* Tests of csrc/net/rpc with peers that die, freeze, do not answer or do not speak gRPC.
  *
  * A peer process runs this program with --serve or --client, because gRPC does not survive a
  * fork. */

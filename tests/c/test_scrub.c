@@ -1,4 +1,4 @@
-/* Scrub (csrc/store/scrub.h) on a simulated disk with damage: it finds damage without a client's
+/* Scrub (store/scrub.h) on a simulated disk with damage: it finds damage without a client's
  * read, reports it once, and loses nothing else. */
 #include "store/scrub.h"
 

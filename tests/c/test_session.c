@@ -1,4 +1,4 @@
-/* Tests of csrc/redis: which requests a session sends, and when. */
+/* Tests of csrc/commands/redis: which requests a session sends, and when. */
 #include "base/plant.h"
 #include "check.h"
 #include "redis_owner.h"

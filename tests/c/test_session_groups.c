@@ -1,4 +1,4 @@
-/* Tests of csrc/redis/exec/group.c: the transactions of a pipeline run as one. */
+/* Tests of csrc/commands/redis/exec/group.c: the transactions of a pipeline run as one. */
 #include "base/plant.h"
 #include "check.h"
 #include "redis_owner.h"

@@ -1,4 +1,4 @@
-/* Rule 8 of csrc/redis/requests/tracking.h: notices do not wait for a command that is blocked. */
+/* Rule 8 of redis/requests/tracking.h: notices do not wait for a command that is blocked. */
 #include "base/plant.h"
 #include "check.h"
 #include "redis_owner.h"

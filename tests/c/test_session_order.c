@@ -1,4 +1,4 @@
-/* Tests of csrc/redis/requests/order.c: an addition to a collection overtakes no earlier write.
+/* Tests of redis/requests/order.c: an addition to a collection overtakes no earlier write.
  * Also, no read finds an older state than an earlier one. */
 #include "base/plant.h"
 #include "check.h"

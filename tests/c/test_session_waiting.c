@@ -1,4 +1,4 @@
-/* Tests of csrc/redis: subscribers, blocking pops and reads, and KEYS in scripts. */
+/* Tests of csrc/commands/redis: subscribers, blocking pops and reads, and KEYS in scripts. */
 #include "base/plant.h"
 #include "check.h"
 #include "redis_owner.h"

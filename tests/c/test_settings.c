@@ -1,4 +1,4 @@
-/* How the members of a large cluster learn its settings (csrc/node/settings.h). */
+/* How the members of a large cluster learn its settings (csrc/core/node/settings.h). */
 #include "base/plant.h"
 #include "change_world.h"
 #include "coordinator/request/relay.h"

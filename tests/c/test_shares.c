@@ -1,4 +1,4 @@
-/* Compares shares (csrc/ring/shares.h) and placements (csrc/ring/placement.h) with the rings. */
+/* Compares shares (ring/shares.h) and placements (ring/placement.h) with the rings. */
 #include "ring/map_change.h"
 #include "ring/placement.h"
 

@@ -1,4 +1,4 @@
-/* One full node is no worse than a dead one (rules 7 and 8 of csrc/coordinator/outcome/caches.h).
+/* One full node is no worse than a dead one (rules 7 and 8 of coordinator/outcome/caches.h).
  */
 #include "base/plant.h"
 #include "change_world.h"

@@ -1,4 +1,4 @@
-/* The speed of repairs follows the waits of clients (csrc/replica/speed.h). */
+/* The speed of repairs follows the waits of clients (csrc/core/replica/speed.h). */
 #include "base/units.h"
 #include "change_world.h"
 #include "replica/speed.h"

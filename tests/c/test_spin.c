@@ -1,4 +1,4 @@
-/* Waiting without sleeping (csrc/rpc/spin.h). */
+/* Waiting without sleeping (csrc/net/rpc/spin.h). */
 #include <sys/eventfd.h>
 #include <unistd.h>
 

@@ -1,4 +1,4 @@
-/* How nodes start, and clusters whose map has a member without an address (csrc/server/start.c). */
+/* How nodes start, and clusters whose map has a member without an address (server/start.c). */
 #include "host_fixture.h"
 
 #include <errno.h>

@@ -1,4 +1,4 @@
-/* Tests of csrc/host/trouble.h. tests/cluster/test_trouble.py has those with real refusals. */
+/* Tests of host/trouble.h. tests/cluster/test_trouble.py has those with real refusals. */
 #include "host/trouble.h"
 #include "host_fixture.h"
 

@@ -1,4 +1,4 @@
-/* Conditional writes: csrc/coordinator/round/update.c and replica/promises.c. The test controls
+/* Conditional writes: coordinator/round/update.c and replica/promises.c. The test controls
  * every message and every sync. Campaigns (tests/sim) check the same with random faults. */
 #include <stdlib.h>
 

@@ -1,4 +1,4 @@
-/* The rules of csrc/value that a comparison with Redis cannot show. For the answers of the
+/* The rules of csrc/commands/value that a comparison with Redis cannot show. For the answers of the
  * commands, see tests/redis/test_redis_differential.py. */
 #include "base/plant.h"
 #include "check.h"

@@ -1,4 +1,4 @@
-/* Which keys a cache evicts (csrc/coordinator/cleanup/victims.h), and which writes wait for it. */
+/* Which keys a cache evicts (coordinator/cleanup/victims.h), and which writes wait for it. */
 #include "base/plant.h"
 #include "change_world.h"
 #include "coordinator/outcome/caches.h"
@@ -185,7 +185,7 @@ static void a_started_node_tolerates_a_tenth_for_a_minute(void) {
     dkv_world_del(world);
 }
 
-/* ---- restarts and changes (csrc/node/read_times.h) ---- */
+/* ---- restarts and changes (csrc/core/node/read_times.h) ---- */
 
 /* Nearly fills a cache whose oldest keys are the only ones that were read. */
 static void read_old_sessions(const char *policy) {

@@ -1,4 +1,4 @@
-/* Waiting reads: csrc/watch/waits.c and subscriptions.c. The test controls every message. Unless
+/* Waiting reads: watch/waits.c and subscriptions.c. The test controls every message. Unless
  * a test says otherwise, it ends long before DKV_REFRESH_MS, so that no refresh hides a fault. */
 static unsigned char feature_level;
 #define FEATURE_LEVEL feature_level

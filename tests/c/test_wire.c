@@ -1,4 +1,4 @@
-/* csrc/wire: decoding returns what was encoded, and no input makes the decoder crash or deliver
+/* wire/: decoding returns what was encoded, and no input makes the decoder crash or deliver
  * items outside the limits of model/. */
 #include "peer.pb-c.h"
 #include "wire_limits.h"

@@ -1,4 +1,4 @@
-/* The cluster map in csrc/wire: round trips, and maps that are malformed or damaged. */
+/* The cluster map in csrc/common/wire: round trips, and maps that are malformed or damaged. */
 #include "peer.pb-c.h"
 #include "ring/map_change.h"
 #include "wire_limits.h"

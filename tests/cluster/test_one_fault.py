@@ -30,7 +30,7 @@ CELERY_JOBS = int(os.environ.get("DKV_CELERY_JOBS", "600"))
 CELERY_NODES = int(os.environ.get("DKV_CELERY_NODES", "3"))
 LINK_FAULTS = ("drop", "refuse")  # modes of the relay
 FAULTS = ("kill", "pause", *LINK_FAULTS)
-HOME = "n2"  # of all keys, if there are three nodes (csrc/coordinator/request/meeting.h)
+HOME = "n2"  # of all keys, if there are three nodes (csrc/core/coordinator/request/meeting.h)
 
 
 def victims(nodes, *usual):

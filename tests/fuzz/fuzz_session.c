@@ -1,4 +1,4 @@
-/* Runs any bytes through a Redis session (csrc/redis), three times:
+/* Runs any bytes through a Redis session (csrc/commands/redis), three times:
  *
  * 1. at once, with a node that answers at once;
  * 2. in pieces, with a node that answers in any order and runs only parts of pipelines. The client

@@ -1,4 +1,4 @@
-"""Python writes and reads the bytes of collections as csrc/value/items.h describes them."""
+"""Python writes and reads the bytes of collections as value/items.h describes them."""
 
 import math
 import struct

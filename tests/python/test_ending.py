@@ -124,7 +124,7 @@ def test_python_exits_cleanly_with(name: str, cluster3: dkv.Cluster, tmp_path: P
 
 
 def test_a_node_is_shut_down_cleanly_when_python_exits(tmp_path: Path) -> None:
-    """Only then does the file `meta` state where the log ends (csrc/store/meta.h)."""
+    """Only then does the file `meta` state where the log ends (csrc/core/store/meta.h)."""
     ended = run("node = make_node()", "", tmp_path / "ended")
     killed = run("node = make_node(); os._exit(0)", "", tmp_path / "killed")
     assert (ended.returncode, killed.returncode) == (0, 0)

@@ -9,7 +9,7 @@ from test_stored import edit_meta
 
 import dkv
 
-LEVEL_3 = {8: 5, 224: 2, 225: 2, 226: 0}  # bytes of META, see csrc/store/meta.h
+LEVEL_3 = {8: 5, 224: 2, 225: 2, 226: 0}  # bytes of META, see csrc/core/store/meta.h
 
 
 @pytest.fixture(scope="session")

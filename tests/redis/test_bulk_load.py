@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 from redis_clients import connect
 
-SECONDS = 6  # longer than any timer of a connection (csrc/plain/plain.h)
+SECONDS = 6  # longer than any timer of a connection (csrc/shell/plain/plain.h)
 PIECE = 20
 LOADS = [
     ("SET", "string:{}", "x"),

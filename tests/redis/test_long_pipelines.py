@@ -1,4 +1,4 @@
-"""Clients that send a whole pipeline before they read (csrc/plain/backlog.c)."""
+"""Clients that send a whole pipeline before they read (csrc/shell/plain/backlog.c)."""
 
 import contextlib
 import socket

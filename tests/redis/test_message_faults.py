@@ -1,4 +1,4 @@
-"""Publish and subscribe while another node fails (csrc/node/fanout.h)."""
+"""Publish and subscribe while another node fails (csrc/core/node/fanout.h)."""
 
 import contextlib
 import signal

@@ -1,4 +1,4 @@
-"""Client tracking. Campaigns check its times and races (csrc/campaign/drills/tracking.c)."""
+"""Client tracking. Campaigns check its times and races (campaign/drills/tracking.c)."""
 
 import itertools
 import random

@@ -1,4 +1,4 @@
-"""CLIENT TRACKING ON BCAST. Campaigns check its times (csrc/campaign/drills/tracking.c)."""
+"""CLIENT TRACKING ON BCAST. Campaigns check its times (campaign/drills/tracking.c)."""
 
 import sys
 

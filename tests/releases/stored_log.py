@@ -4,10 +4,10 @@ import struct
 from pathlib import Path
 from typing import NamedTuple
 
-ROOT, ROOT_LOCK, LOCK, COMMIT = 64, 125, 126, 127  # see csrc/model/record.h
+ROOT, ROOT_LOCK, LOCK, COMMIT = 64, 125, 126, 127  # see csrc/common/model/record.h
 ROOTS = {ROOT + 1: "hash", ROOT + 2: "set", ROOT + 3: "zset", ROOT + 4: "list", ROOT + 5: "stream"}
 RESERVED_DATABASE = 16
-# The decisions of large requests; see csrc/coordinator/edit/steps.h.
+# The decisions of large requests; see csrc/core/coordinator/edit/steps.h.
 RUNNING, ALL_STAGED = b"\xff", b"c"
 
 
@@ -22,7 +22,7 @@ class Record(NamedTuple):
 
 
 def newest_records(data: Path) -> set[Record]:
-    """The record of each key of a store; see csrc/store/log.h."""
+    """The record of each key of a store; see csrc/core/store/log.h."""
     newest: dict[tuple[int, bytes], Record] = {}
     for file in data.glob("*.seg"):
         log, at = file.read_bytes(), 256
@@ -42,7 +42,7 @@ def newest_records(data: Path) -> set[Record]:
 
 
 def height_of(root: bytes) -> int:
-    """Of the first sequence of a root: 0 without pages, 2 with inner ones; csrc/model/tree.h."""
+    """Of the first sequence of a root: 0 without pages, 2 with inner ones; model/tree.h."""
     at = 8 + int.from_bytes(root[2:4], "little")
     front, top, _ = struct.unpack_from("<III", root, at)
     return root[at + 12 + front] if top else 0
@@ -55,13 +55,13 @@ def deep_types(data: Path) -> set[str]:
 
 
 def is_staged(lock: Record) -> bool:
-    """Whether a lock has the new state of its key, too; see csrc/model/tree.h."""
+    """Whether a lock has the new state of its key, too; see csrc/common/model/tree.h."""
     first = int.from_bytes(lock.value[24:28], "little")
     return lock.type == ROOT_LOCK and len(lock.value) > 28 + first
 
 
 def has_scaffold(lock: Record) -> bool:
-    """Whether only a part of the staged state has arrived; see csrc/transaction/scaffold.h."""
+    """Whether only a part of the staged state has arrived; see csrc/core/transaction/scaffold.h."""
     return lock.value[28 + int.from_bytes(lock.value[24:28], "little")] == 2
 
 
@@ -71,7 +71,7 @@ def is_decision(record: Record) -> bool:
 
 
 def count_changes(commit: Record) -> int:
-    """The number of keys in a decision; see csrc/coordinator/edit/steps.h."""
+    """The number of keys in a decision; see csrc/core/coordinator/edit/steps.h."""
     count = at = 0
     while at < len(commit.value):
         at += 7 + sum(struct.unpack_from("<HI", commit.value, at + 1))

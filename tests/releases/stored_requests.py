@@ -2,7 +2,7 @@
 
 Each request is a MULTI in a database of its own, which changes many keys and writes a long string.
 The one with the shorter string has committed, and has unlocked only some of its keys. The other one
-is still sending its string to the replicas. See csrc/transaction/heavy.h.
+is still sending its string to the replicas. See csrc/core/transaction/heavy.h.
 """
 
 import concurrent.futures

@@ -13,7 +13,7 @@ import dkv
 
 ENTRIES = 1200  # of a long stream, which has inner pages
 DELIVERED_MS = 1_700_000_000_000
-DENSE, SPARSE = 0, 1  # see csrc/value/hyperloglog.c
+DENSE, SPARSE = 0, 1  # see csrc/commands/value/hyperloglog.c
 ELEMENTS = {"sparse": range(100), "dense": range(50, 5000)}
 
 # ---- streams ----

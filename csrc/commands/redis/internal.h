@@ -1,4 +1,4 @@
-/* The types that all subfolders of csrc/redis share, and their accessors. Each subfolder declares
+/* The types that all subfolders of redis/ share, and their accessors. Each subfolder declares
  * its functions in an internal.h of its own. Other layers include none of these headers. */
 #ifndef DKV_REDIS_INTERNAL_H
 #define DKV_REDIS_INTERNAL_H

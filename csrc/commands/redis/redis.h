@@ -1,6 +1,6 @@
 /* One client of the Redis protocol, without I/O: bytes go in, and bytes come out.
  *
- * The owner of a session (csrc/plain, the simulator, a fuzz target) does this:
+ * The owner of a session (csrc/shell/plain, the simulator, a fuzz target) does this:
  *
  * 1. It calls dkv_redis_run with the bytes that it has received and that are not used yet: when
  *    more have come, after a reply or a page, and when `may_go_on` may have changed its mind.

@@ -1,4 +1,4 @@
-/* What those who wait for the entries of a stream must know about its commands. In csrc/value,
+/* What those who wait for the entries of a stream must know about its commands. In value/,
  * XREAD and XREADGROUP never block. A subcommand that Redis does not have tells whether they would
  * find something, without answering with an entry:
  *

@@ -2,7 +2,7 @@
  *
  * A function that can fail returns an `int`: 0 (DKV_OK) or one of the negative codes below. The
  * numbers travel on the wire and are never reused. Two other tables depend on this one:
- * csrc/rpc/status.c maps codes to gRPC statuses, csrc/py/errors.c maps them to Python
+ * csrc/net/rpc/status.c maps codes to gRPC statuses, csrc/py/errors.c maps them to Python
  * exceptions. */
 #ifndef DKV_BASE_ERR_H
 #define DKV_BASE_ERR_H

@@ -1,4 +1,4 @@
-/* Commands and their answers, as requests and replies carry them. Only csrc/value knows what a
+/* Commands and their answers, as requests and replies carry them. Only value/ knows what a
  * command means; coordinators and codecs pass these bytes on.
  *
  * All integers are little-endian. A list of commands is one command after the other:

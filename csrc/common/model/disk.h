@@ -1,5 +1,5 @@
 /* Disk jobs: all I/O of a store. The store fills in a job and hands it to the disk side, which
- * performs it, sets `err` and returns it. The disk side is csrc/host for real files and csrc/sim
+ * performs it, sets `err` and returns it. The disk side is host/ for real files and sim/
  * for simulated ones. The store itself never touches a file.
  *
  * The disk side guarantees:

@@ -1,5 +1,5 @@
 /* The effects of a node. A node does no I/O; it calls these functions, which the real host
- * (csrc/host) and the simulator (csrc/sim) implement. */
+ * (csrc/shell/host) and the simulator (csrc/simulator/sim) implement. */
 #ifndef DKV_MODEL_EFFECTS_H
 #define DKV_MODEL_EFFECTS_H
 

@@ -41,7 +41,7 @@
  *                     notifications (replica/notifier.h): `notifies`, `was_expired`, their answers,
  *                     batches and gaps
  *                     the cluster's keys (model/settings.h); functions (value/functions.h)
- *                     patterns of SORT, WITHSCORE of ZRANK, and COUNT in all scans (csrc/value)
+ *                     patterns of SORT, WITHSCORE of ZRANK, and COUNT in all scans (value/)
  *                     keys above DKV_SHORT_KEY_MAX, in messages, records and key lists
  *                     long leaves and strings (value/long.h); publications in parts
  *                     FOLLOW and REPORTS (watch/feed.h); Forward.wants_end, Message.told_end

@@ -110,7 +110,7 @@ typedef enum dkv_kind {
     DKV_KIND_TOMBSTONE = 1, /* a deletion; its value is empty */
 } dkv_kind;
 
-/* How the bytes of a value are to be read; see csrc/value. The numbers are stored and sent. */
+/* How the bytes of a value are to be read; see value/. The numbers are stored and sent. */
 typedef enum dkv_type {
     DKV_TYPE_STRING = 0,
     DKV_TYPE_HASH = 1,

@@ -1,4 +1,4 @@
-/* Whether and where a client sends a request again. csrc/client and the simulator both follow these
+/* Whether and where a client sends a request again. client/ and the simulator both follow these
  * rules. They choose the nodes, notice that one hangs, and pass in the time.
  *
  * A *try* is one request to one node. A write is *in doubt* if an earlier try may have reached some

@@ -1,4 +1,4 @@
-/* Shared by the files of csrc/backup. The rules are those of round.h. */
+/* Shared by the files of csrc/core/backup. The rules are those of round.h. */
 #ifndef DKV_BACKUP_INTERNAL_H
 #define DKV_BACKUP_INTERNAL_H
 

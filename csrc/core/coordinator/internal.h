@@ -1,4 +1,4 @@
-/* The types that all subfolders of csrc/coordinator share. Each subfolder declares its functions in
+/* The types that all subfolders of coordinator/ share. Each subfolder declares its functions in
  * an internal.h of its own. Other layers include none of these headers. */
 #ifndef DKV_COORDINATOR_INTERNAL_H
 #define DKV_COORDINATOR_INTERNAL_H

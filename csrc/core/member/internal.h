@@ -1,4 +1,4 @@
-/* Shared by the files of csrc/member:
+/* Shared by the files of csrc/core/member:
  *
  * - time.c: asks other members for the time
  * - company.c: whether this node reaches any other one, and whether they reach it

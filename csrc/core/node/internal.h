@@ -1,4 +1,4 @@
-/* Shared by the files of csrc/node:
+/* Shared by the files of csrc/core/node:
  *
  * - node.c: creation and events
  * - status.c: what hosts ask between two steps

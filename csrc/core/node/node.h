@@ -2,7 +2,7 @@
  *
  * Events enter through dkv_node_step. During the step, the node acts by calling the functions of
  * dkv_effects. Time arrives in the event, randomness comes from a seed. The same object code runs
- * on real sockets and disks (csrc/host) and in the simulator (csrc/sim). One thread owns a node. */
+ * on real sockets and disks (host/) and in the simulator (sim/). One thread owns a node. */
 #ifndef DKV_NODE_NODE_H
 #define DKV_NODE_NODE_H
 

@@ -1,4 +1,4 @@
-/* Shared by the files of csrc/snapshot. The rules are those of snapshot.h. */
+/* Shared by the files of csrc/core/snapshot. The rules are those of snapshot.h. */
 #ifndef DKV_SNAPSHOT_INTERNAL_H
 #define DKV_SNAPSHOT_INTERNAL_H
 

@@ -1,4 +1,4 @@
-/* Shared by the files of csrc/transaction, and hidden from all others:
+/* Shared by the files of csrc/core/transaction, and hidden from all others:
  *
  * - transactions.c: takes requests
  * - meeting_key.c: chooses where they meet

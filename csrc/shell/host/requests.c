@@ -1,7 +1,7 @@
 /* The requests that the node has not answered, from all front ends.
  *
  * A front end turns what a client sends into a request, and the node's reply into an answer:
- * sessions.c, replies.c (unary calls) and csrc/plain (the Redis protocol). */
+ * sessions.c, replies.c (unary calls) and csrc/shell/plain (the Redis protocol). */
 #include <stdio.h>
 #include <stdlib.h>
 

@@ -304,7 +304,7 @@ static void note_job(dkv_sim_node *sn, const dkv_disk_job *job) {
                   dkv_err_name(job->err), job->blocking ? ", blocked the node" : "");
 }
 
-/* The process's own thread has performed a sync. Like csrc/host, it handles the events that arrived
+/* The process's own thread has performed a sync. Like host/, it handles the events that arrived
  * meanwhile before it returns the job to the node. */
 static void unblock(dkv_sim_node *sn, dkv_disk_job *job) {
     sn->blocking = NULL;

@@ -10,7 +10,7 @@
  *   Network  See sim/net.h. Clients reach every running node; only links between nodes are cut.
  *   Disk     See sim/disk.h. Jobs take effect in order and complete in any order.
  *   Clocks   Each process has a monotonic clock with its own origin, each machine a wall clock.
- *   Clients  Route like csrc/client, and repeat by its rules (model/tries.h). A read asks the owner
+ *   Clients  Route like client/, and repeat by its rules (model/tries.h). A read asks the owner
  *            first, then the other replicas, also when one is slow. A write goes to one coordinator
  *            at a time. Both avoid a slow coordinator. A client ends an operation shortly after its
  *            deadline. A request for one chosen node has no ticket, so that node gives it one.
@@ -101,7 +101,7 @@ typedef struct dkv_world_options {
     bool in_sync; /* all stores start in sync, as in a cluster that has run for a while; otherwise
                      each node must first contact all others */
     bool sends_last_seen; /* writes carry the newest version that their client has seen, like those
-                             of csrc/client. Otherwise only what the caller passes */
+                             of csrc/net/client. Otherwise only what the caller passes */
     bool relays;          /* clients write through relays, as if they had many writes in flight */
     bool keep_trace;      /* keep the entries of the trace, not only its hash */
 } dkv_world_options;

@@ -4,7 +4,7 @@
  * Rules:
  * 1. A pop first reads the lengths of its keys, 256 at a time. So waiting for an idle queue
  *    writes nothing.
- * 2. It takes its item with the same command for one key, which does not block in csrc/value. So no
+ * 2. It takes its item with the same command for one key, which does not block in value/. So no
  *    item is delivered twice. If that request fails, so does the pop: the item may be gone.
  * 3. A pop that finds nothing sleeps (sleepers.h). So does one that finds sleepers on its key, so
  *    that they get their items in the order in which they came.

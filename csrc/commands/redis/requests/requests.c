@@ -1,5 +1,5 @@
 /* Requests and their replies. GET and SET travel as gets and puts, which need no round of Paxos.
- * All other commands travel in batches, and only csrc/value knows what they mean.
+ * All other commands travel in batches, and only csrc/commands/value knows what they mean.
  *
  * A batch is for one key, or is a transaction. One for a key becomes a transaction if the node
  * finds that a script in it touches another key.
@@ -83,7 +83,7 @@ bool dkv_redis_must_wait(const session *s, dkv_slice key, unsigned rights) {
 
 /* ---- GET and SET ---- */
 
-/* Sets the end of the key. Returns false if that is not possible: csrc/value knows the error. */
+/* Sets the end of the key. Returns false if that is not possible: value/ knows the error. */
 static bool read_end(dkv_slice option, dkv_slice text, dkv_request *put) {
     static const struct {
         const char *name;

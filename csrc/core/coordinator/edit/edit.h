@@ -1,5 +1,5 @@
 /* What updates and commands do to the value of a key. update.c and query.c bring the record, and
- * know nothing of this. Commands get their meaning from csrc/value, and so do the increments and
+ * know nothing of this. Commands get their meaning from value/, and so do the increments and
  * appends of gRPC.
  *
  * These functions change nothing but their arguments, so a round can call them again. */

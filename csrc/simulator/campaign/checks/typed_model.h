@@ -1,5 +1,5 @@
 /* What the commands of campaign/workloads/typed.h should do. This model shares no code with
- * csrc/value, so that campaigns also find the bugs there. Items are single letters. A string may
+ * value/, so that campaigns also find the bugs there. Items are single letters. A string may
  * be long, but only a few of its bytes are not zero. */
 #ifndef DKV_CAMPAIGN_TYPED_MODEL_H
 #define DKV_CAMPAIGN_TYPED_MODEL_H

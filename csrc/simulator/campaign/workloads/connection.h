@@ -1,6 +1,6 @@
-/* Redis clients in a simulated world. A connection has a real session of csrc/redis, and gets its
+/* Redis clients in a simulated world. A connection has a real session of redis/, and gets its
  * answers as bytes. The sessions of an *entry node* share their sleepers and scripts, as in
- * csrc/plain. They run outside the node's process, and their requests travel to it like those of
+ * plain/. They run outside the node's process, and their requests travel to it like those of
  * other clients. So a request whose node dies gets an error, and the client decides when its
  * connection has failed.
  *

@@ -1,5 +1,5 @@
-// The simulated cluster: dkv's C core and simulator as WebAssembly. csrc/page/play.h describes links
-// and steps, csrc/page/scene.h the data that the functions return.
+// The simulated cluster: dkv's C core and simulator as WebAssembly. csrc/simulator/page/play.h describes links
+// and steps, csrc/simulator/page/scene.h the data that the functions return.
 
 const MEMORY = -11; // DKV_ERR_NO_MEMORY
 const ALL = 0xffffffff;

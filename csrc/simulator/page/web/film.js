@@ -1,7 +1,7 @@
-// A campaign (`python -m dkv.sim`), recorded by csrc/page/film.h: random work and random faults, which test dkv. It has the
+// A campaign (`python -m dkv.sim`), recorded by csrc/simulator/page/film.h: random work and random faults, which test dkv. It has the
 // functions of the class Cluster that the page needs, but nothing in it can be changed.
 
-/** What has been done to the nodes between two states, as steps of csrc/page/play.h. */
+/** What has been done to the nodes between two states, as steps of csrc/simulator/page/play.h. */
 function changes(before, after) {
   const done = [],
     us = after.us;

@@ -1,4 +1,4 @@
-// A running cluster, for the same page: `dkv watch` answers with the data that csrc/page/scene.h
+// A running cluster, for the same page: `dkv watch` answers with the data that csrc/simulator/page/scene.h
 // describes. Time cannot be stopped or turned back here.
 
 const PAUSE_MS = 250; // between two looks
@@ -96,7 +96,7 @@ export class Live {
     this.key = key;
   }
 
-  /** Does a step of csrc/page/play.h, as far as the cluster can. */
+  /** Does a step of csrc/simulator/page/play.h, as far as the cluster can. */
   async do(text) {
     const began = Math.round(this.now),
       [verb, node] = text.split(',');

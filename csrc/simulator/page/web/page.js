@@ -33,7 +33,7 @@ const EVENTS = 2000; // between two looks at the clock
 const ASKS = ['put', 'get', 'delete', 'transfer'];
 
 let core, cluster, picture, timeline;
-let state; // of the cluster, see csrc/page/scene.h
+let state; // of the cluster, see csrc/simulator/page/scene.h
 let steps = []; // everything that was done, also what is still to come after going back
 let notices = [],
   goods = []; // the latter: when all copies became identical again

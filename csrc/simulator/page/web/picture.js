@@ -1,4 +1,4 @@
-// Draws a cluster on a canvas. It needs only plain data, described in csrc/page/scene.h: `ring`
+// Draws a cluster on a canvas. It needs only plain data, described in csrc/simulator/page/scene.h: `ring`
 // (dkv_scene_ring), `state` (dkv_scene_look) and the messages.
 
 const TURN = 2 * Math.PI;

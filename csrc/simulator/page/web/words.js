@@ -220,7 +220,7 @@ function changeWords(ring, state) {
   return `${capital(ring, parts.join(', and '))}.`;
 }
 
-/** How far a change is; see csrc/ring/cluster_map.h. */
+/** How far a change is; see csrc/common/ring/cluster_map.h. */
 function stepWords(ring, { change }) {
   if (!change) return 'The other nodes vote on that.';
   const { step, done, waits } = change;
@@ -304,7 +304,7 @@ export const levelWords = ({ copies }) =>
     : `The level is how many copies must answer. A quorum is ${quorumOf(copies)} of ${copies}; ` +
       'writes need all by default.';
 
-/** Where the simulated nodes are, and what that means for the figures; see csrc/page/play.h. */
+/** Where the simulated nodes are, and what that means for the figures; see csrc/simulator/page/play.h. */
 export const NETS = {
   world: {
     where: 'around the world',
