@@ -62,6 +62,7 @@ FOLDERS = {
     "gen": "encode, decode",
     "store": "store",
     "node": "node logic",
+    "pubsub": "node logic",
     "replica": "node logic",
     "heal": "node logic",
     "coordinator": "node logic",

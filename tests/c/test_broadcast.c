@@ -1,4 +1,4 @@
-/* The rules of csrc/core/node/broadcast.h, one by one. The test controls every message. Node 0
+/* The rules of csrc/core/pubsub/broadcast.h, one by one. The test controls every message. Node 0
  * publishes, and node 1 has a subscriber. test_broadcast_faults.c checks the promise under random
  * faults. */
 #define FEATURE_LEVEL 2

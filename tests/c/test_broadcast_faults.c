@@ -1,5 +1,5 @@
-/* The promise of csrc/core/node/broadcast.h in the simulated world. Each node has a publisher and a
- * subscriber, which connect again when they were closed. */
+/* The promise of csrc/core/pubsub/broadcast.h in the simulated world. Each node has a publisher and
+ * a subscriber, which connect again when they were closed. */
 #include "base/plant.h"
 #include "change_world.h"
 #include "sim/operator.h"
@@ -269,7 +269,7 @@ static void a_member_that_has_gone_hides_no_loss(void) {
     dkv_world_del(world);
 }
 
-/* ---- members on probation (csrc/core/node/probation.h) ---- */
+/* ---- members on probation (csrc/core/pubsub/probation.h) ---- */
 
 enum { NEW = MEMBERS, SECOND_NEW, ABSENT };
 

@@ -1,10 +1,10 @@
-/* The rules of csrc/core/node/commit_order.h, without nodes. A set of keys has a bit for each. */
+/* The rules of csrc/core/pubsub/commit_order.h, without nodes. A set of keys has a bit for each. */
 #include "base/rand.h"
 #include "check.h"
 #include "model/commands.h"
 #include "model/effects.h"
 #include "model/publication.h"
-#include "node/commit_order.h"
+#include "pubsub/commit_order.h"
 
 enum { KEYS = 5, REQUESTS = 12 };
 

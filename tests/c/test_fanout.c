@@ -1,9 +1,9 @@
-/* node/fanout.h, and rules 9 and 10 of broadcast.h. The test controls every message. Node 0
+/* pubsub/fanout.h, and rules 9 and 10 of broadcast.h. The test controls every message. Node 0
  * publishes, and node 1 has a subscriber. */
 #define FEATURE_LEVEL 5
 
 #include "base/plant.h"
-#include "node/fanout.h"
+#include "pubsub/fanout.h"
 #include "replica_world.h"
 
 enum { PUBLISHER, LISTENER, OTHER };

@@ -69,7 +69,7 @@ static void only_so_many_expiries_are_in_flight(void) {
 
 /* ---- notifications that wait ---- */
 
-#define PASSING_BYTES 1048576u /* BATCHES_MAX in node/broadcast.c */
+#define PASSING_BYTES 1048576u /* BATCHES_MAX in pubsub/broadcast.c */
 
 static struct {
     unsigned events, gaps;

@@ -1,9 +1,9 @@
-/* Rule 8 of node/broadcast.h. The test controls every message. Node 0 publishes, and node 1
+/* Rule 8 of pubsub/broadcast.h. The test controls every message. Node 0 publishes, and node 1
  * has a subscriber. */
 #define FEATURE_LEVEL 4
 
 #include "base/plant.h"
-#include "node/assembly.h"
+#include "pubsub/assembly.h"
 #include "replica_world.h"
 
 enum { PUBLISHER, LISTENER, OTHER };

@@ -1,8 +1,8 @@
-/* The rules of csrc/core/node/outbox.h, with Redis sessions at the node H. */
+/* The rules of csrc/core/pubsub/outbox.h, with Redis sessions at the node H. */
 #define FEATURE_LEVEL 5
 
-#include "node/fanout.h"
-#include "node/outbox.h"
+#include "pubsub/fanout.h"
+#include "pubsub/outbox.h"
 #include "redis/redis.h"
 #include "round_world.h"
 #include "script/script.h"

@@ -46,7 +46,7 @@ static void the_answer_follows_the_publications(void) {
     teardown();
 }
 
-/* Rule 5 of node/outbox.h. */
+/* Rule 5 of pubsub/outbox.h. */
 static void a_deletion_publishes_before_it_unlocks(void) {
     begin_listening();
     hold_all();

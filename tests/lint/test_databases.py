@@ -5,7 +5,7 @@ import re
 import support
 
 FOLDERS = ("store", "replica", "heal", "coordinator", "transaction", "watch", "node", "wire")
-FOLDERS += ("client", "redis", "plain", "host", "snapshot")
+FOLDERS += ("client", "redis", "plain", "host", "snapshot", "pubsub")
 # The innermost braces around `.key =`, whose fields may have braces of their own.
 INITIALISER = re.compile(r"\{(?:[^{};]|\{[^{};]*\})*?\.key = (?:[^{};]|\{[^{};]*\})*\}")
 # Fields of the log and of protobuf have a `key`, too. Commands need only the bytes.

@@ -23,6 +23,7 @@ FLOORS = {
     "csrc/commands/stats": 3,
     "csrc/core/backup": 3,
     "csrc/core/replica": 4,
+    "csrc/core/pubsub": 5,
     "csrc/core/heal": 5,
     "csrc/core/coordinator": 6,
     "csrc/core/transaction": 7,

@@ -1,4 +1,4 @@
-"""Publish and subscribe while another node fails (csrc/core/node/fanout.h)."""
+"""Publish and subscribe while another node fails (csrc/core/pubsub/fanout.h)."""
 
 import contextlib
 import signal

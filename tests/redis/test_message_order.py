@@ -1,4 +1,4 @@
-"""Messages through one node keep the order of their commits (csrc/core/node/outbox.h)."""
+"""Messages through one node keep the order of their commits (csrc/core/pubsub/outbox.h)."""
 
 import contextlib
 from concurrent.futures import ThreadPoolExecutor

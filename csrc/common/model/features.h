@@ -16,7 +16,7 @@
  *                     (coordinator/request/restart.h) records with a type; requests with commands
  *                     (value/request.h) records, requests and FETCH with a database other than 0
  *                     waiting reads (model/wait.h); the messages WATCH and CHANGED
- *                     BROADCAST and its reply (node/broadcast.h)
+ *                     BROADCAST and its reply (pubsub/broadcast.h)
  *   3       0.3.0     META 5; answers with the publications of scripts
  *                     pages (store/pages.h), the messages about them, and their fields in APPLY
  *                     roots of collections (model/tree.h), and locks with roots
@@ -61,7 +61,7 @@
  *                     `awaits_briefly` and `is_ordered` in Forward
  *                     DKV_TRACED_STORED (coordinator/outcome/hidden.h); notifications with stamps
  *                     Terms.is_ordered and Fetch.needs_no_vote (coordinator/outcome/poll.h)
- *                     `publishes` in Forward (node/outbox.h); stamps (model/publication.h)
+ *                     `publishes` in Forward (pubsub/outbox.h); stamps (model/publication.h)
  *                     scripts: forwarded by hash (replica/sources.h), SCAN (value/listings.h),
  *                     numbers as in Redis 7.4; stamps of libraries (value/functions.h)
  *                     `number`, `passed`, `turns` and `former_publisher` in Broadcast; the

@@ -65,7 +65,7 @@ typedef enum dkv_message_kind {
     DKV_MSG_CHANGED = 41,   /* on the link of that request, at any time: I have one */
     DKV_MSG_FOLLOW = 42,    /* request: tell me what you have stored (watch/feed.h) */
     DKV_MSG_REPORTS = 43,   /* its answer, which may be held back, so it counts as no reply */
-    DKV_MSG_BROADCAST = 44, /* request: a publication, or only my ledger (node/broadcast.h) */
+    DKV_MSG_BROADCAST = 44, /* request: a publication, or only my ledger (pubsub/broadcast.h) */
     DKV_MSG_BROADCAST_REPLY = 45, /* reply */
     DKV_MSG_LEASE = 50, /* request: confirm no value without me (coordinator/lease/leases.h) */
     DKV_MSG_LEASE_REPLY = 51,  /* reply */

@@ -1,5 +1,5 @@
-/* What a client publishes, and how nodes pass it on (node/broadcast.h). The manual says "message",
- * as Redis does; in the code, that word belongs to what nodes send each other. */
+/* What a client publishes, and how nodes pass it on (pubsub/broadcast.h). The manual says
+ * "message", as Redis does; in the code, that word belongs to what nodes send each other. */
 #ifndef DKV_MODEL_PUBLICATION_H
 #define DKV_MODEL_PUBLICATION_H
 
@@ -44,8 +44,8 @@ int dkv_publications_add(dkv_buf *list, const dkv_publication *publication);
 /* Takes the first publication from any bytes. False: there is none. */
 bool dkv_publications_next(dkv_slice *list, dkv_publication *out);
 
-/* Where a request stands in the history of one key (node/commit_order.h). From feature level 5 on,
- * the list of a transaction ends with a stamp for each of its locked keys:
+/* Where a request stands in the history of one key (pubsub/commit_order.h). From feature level 5
+ * on, the list of a transaction ends with a stamp for each of its locked keys:
  *
  *     place 4, zeros 4 (so that it is no publication), key 8, version 16 */
 typedef struct dkv_stamp {
@@ -69,7 +69,7 @@ bool dkv_stamps_next(dkv_slice *list, dkv_stamp *out);
  * notifications before it, so that the answers of the commands remain. */
 dkv_slice dkv_publications_take(dkv_slice *answers);
 
-/* Whether valid answers have a list, even an empty one. See rule 5 in node/outbox.h. */
+/* Whether valid answers have a list, even an empty one. See rule 5 in pubsub/outbox.h. */
 static inline bool dkv_publications_are_in(dkv_slice answers) {
     return dkv_publications_take(&answers).data != NULL;
 }
@@ -85,7 +85,7 @@ typedef struct dkv_ledger {
     uint64_t passed; /* publications up to this number are confirmed or given up */
     uint64_t turns;  /* how often this run has ceased or begun to listen; odd: it is idle */
     uint64_t former_publisher; /* see dkv_store_publisher, before this run */
-    uint64_t doubt;            /* see node/probation.h. Feature level 6 */
+    uint64_t doubt;            /* see pubsub/probation.h. Feature level 6 */
 } dkv_ledger;
 
 /* The body of BROADCAST and of its reply. */
@@ -99,7 +99,7 @@ typedef struct dkv_broadcast_body {
     /* Reply: subscribers that have got the publication. After a part that is not the last one, 1
      * asks for the next. */
     uint32_t receivers;
-    bool is_unreached; /* reply: the receiver is DOWN for the sender, or behind (node/fanout.h) */
+    bool is_unreached; /* reply: the receiver is DOWN for the sender, or behind (pubsub/fanout.h) */
 } dkv_broadcast_body;
 
 #endif

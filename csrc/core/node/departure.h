@@ -5,8 +5,8 @@
  * 1. The host lets its Redis clients finish and closes their connections, as in a planned restart.
  * 2. It sends DKV_EVENT_DISMISSED. The node refuses further requests with dkv_reply.restarting, so
  *    dkv's client turns to another node.
- * 3. When its requests have ended, the node sends its final ledgers (broadcast.h), so that the
- *    other nodes keep their subscribers.
+ * 3. When its requests have ended, the node sends its final ledgers (pubsub/broadcast.h), so that
+ *    the other nodes keep their subscribers.
  * 4. When these are confirmed, it tells the driver that it is ready for the map without it.
  *
  * The node stays a working member throughout, because a recovery may need its records again. */

@@ -16,17 +16,17 @@
  * - surplus.c: removes records that have moved to other nodes
  * - horizon.c: agrees on the time up to which deletions are forgotten
  *
- * broadcast.h, dispatch.h, facts.h and register.h do not use this header. */
+ * dispatch.h, facts.h and register.h do not use this header. */
 #ifndef DKV_NODE_INTERNAL_H
 #define DKV_NODE_INTERNAL_H
 
 #include "coordinator/coordinator.h"
-#include "node/broadcast.h"
 #include "node/dispatch.h"
 #include "node/facts.h"
 #include "node/node.h"
 #include "node/origin.h"
 #include "node/register.h"
+#include "pubsub/broadcast.h"
 
 #define DKV_AGAIN_MS 200u    /* until other members are asked the same again */
 #define DKV_BALLOTS_MAX 16u  /* votes that wait for the disk; more are not answered */

@@ -144,7 +144,7 @@ typedef struct dkv_node_options {
     uint32_t leaf_bytes; /* for tests: tiny pages and small batches of them; 0: DKV_LEAF_BYTES */
     uint32_t sweep_ms;   /* for tests; 0: DKV_SWEEP_MS (heal/sweeps.h) */
     dkv_command_run *run_script; /* the interpreter, see dkv_context; NULL: scripts fail */
-    uint32_t late_ms;            /* for tests, see node/fanout.h; 0: DKV_LATE_MS */
+    uint32_t late_ms;            /* for tests, see pubsub/fanout.h; 0: DKV_LATE_MS */
 } dkv_node_options;
 
 /* *out is owned by the caller. Errors: INVALID if the map is not valid or has no member `id`;

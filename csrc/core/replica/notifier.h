@@ -3,7 +3,7 @@
  * its outcome. A replica could not: one record merges several commands, and repairs skip records.
  *
  * The promise: a subscriber gets each notification once, or its connection is closed. A *gap* is a
- * known loss, and closes the subscribers of all nodes (node/broadcast.h).
+ * known loss, and closes the subscribers of all nodes (pubsub/broadcast.h).
  *
  * Rules:
  * 1. The entry node says in dkv_request.notifies which classes it wants. No write waits for the

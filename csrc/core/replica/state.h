@@ -40,8 +40,8 @@ typedef struct dkv_replica_hooks {
     /* Publishes a list (model/publication.h), and then gives a client the reply, if any. */
     void (*publish)(dkv_replica *replica, const dkv_moment *at, dkv_slice list, uint64_t handle,
                     const dkv_reply *reply);
-    /* Asks all members that are not suspected (node/broadcast.h). Unless it returns NO_MEMORY, the
-     * task gets one BROADCAST_REPLY with all answers as its payload, perhaps at once. */
+    /* Asks all members that are not suspected (pubsub/broadcast.h). Unless it returns NO_MEMORY,
+     * the task gets one BROADCAST_REPLY with all answers as its payload, perhaps at once. */
     int (*ask_members)(dkv_replica *replica, const dkv_moment *at, const task *asker,
                        dkv_slice question);
 } dkv_replica_hooks;

@@ -107,7 +107,7 @@ dkv_position dkv_store_position(const dkv_store *store);
 /* The run before this one; 0: there was none. Call it before any dkv_store_accept_loss. */
 uint64_t dkv_store_former_run(const dkv_store *store);
 
-/* The latest run that may have published messages (node/broadcast.h), or else the store's id. */
+/* The latest run that may have published messages (pubsub/broadcast.h), or else the store's id. */
 uint64_t dkv_store_publisher(const dkv_store *store);
 
 /* Makes this run the publisher. It needs no free space. */

@@ -13,7 +13,7 @@
 #include "base/err.h"
 #include "host/faults.h"
 #include "host/internal.h"
-#include "node/fanout.h"
+#include "pubsub/fanout.h"
 #include "rpc/lookup.h"
 #include "rpc/names.h"
 
@@ -80,7 +80,7 @@ static bool wants_large_lane(const peer_link *link, size_t len) {
     return len > DKV_WIRE_LARGE && link->is_outgoing && !link->conn.large && !link->conn.ended;
 }
 
-/* Rule 1 of node/fanout.h, and rule 5 of node/outbox.h. */
+/* Rule 1 of pubsub/fanout.h, and rule 5 of pubsub/outbox.h. */
 static bool needs_order(const dkv_message *message) {
     if (message->kind == DKV_MSG_BROADCAST)
         return dkv_fanout_needs_order(&message->broadcast.publication);

@@ -1,4 +1,4 @@
-/* Publish and subscribe for the sessions of one node. node/broadcast.h has the promise, and the
+/* Publish and subscribe for the sessions of one node. pubsub/broadcast.h has the promise, and the
  * part between nodes.
  *
  * Channels belong to no database. Their names count as keys for the rights: a client publishes

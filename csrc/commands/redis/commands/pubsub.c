@@ -1,5 +1,5 @@
 /* PUBSUB. It describes this node, because clients of Redis Cluster add the answers of all nodes up.
- * With dkv_redis.is_standalone, the node asks all members instead (node/broadcast.h).
+ * With dkv_redis.is_standalone, the node asks all members instead (pubsub/broadcast.h).
  *
  * A question has these bytes. An invalid one gets an empty answer.
  *

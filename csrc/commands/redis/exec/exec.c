@@ -4,7 +4,8 @@
  * and even if it is empty, and its reply decides whether anything runs. Then the other commands
  * begin, such as TIME. If the node finds it too large, and there is no watch, the way becomes
  * IN_PARTS. The messages of PUBLISH go with the batch, so that they keep the order of the commits
- * (node/outbox.h). If one of them would fail, or the node declines, they begin like other commands.
+ * (pubsub/outbox.h). If one of them would fail, or the node declines, they begin like other
+ * commands.
  *
  * IN_PARTS: it plans a *stretch* of commands at a time. In a stretch, all commands for the same key
  * form one batch, which is atomic and is sent at the turn of its first command. All other commands

@@ -1,6 +1,6 @@
-/* Publish and subscribe while one node fails (node/broadcast.h). Each node has a subscriber. */
+/* Publish and subscribe while one node fails (pubsub/broadcast.h). Each node has a subscriber. */
 #include "campaign/drills/drill.h"
-#include "node/fanout.h"
+#include "pubsub/fanout.h"
 
 #define MESSAGES 40u
 #define NODES_MAX 128u

@@ -5,15 +5,15 @@
  *   SENT -> UNSENT      on_reply: the member does not reach this node yet
  *   any -> SETTLED      settle: the member has answered or is DOWN, its link has broken, or the
  *                       time is over */
-#include "node/broadcast.h"
+#include "pubsub/broadcast.h"
 
 #include <stdlib.h>
 
 #include "base/err.h"
 #include "base/map.h"
 #include "base/plant.h"
-#include "node/assembly.h"
-#include "node/fanout.h"
+#include "pubsub/assembly.h"
+#include "pubsub/fanout.h"
 #include "replica/state.h"
 #include "value/request.h"
 

@@ -1,6 +1,6 @@
 /* Joins the parts of long publications (broadcast.h, rule 8). */
-#ifndef DKV_NODE_ASSEMBLY_H
-#define DKV_NODE_ASSEMBLY_H
+#ifndef DKV_PUBSUB_ASSEMBLY_H
+#define DKV_PUBSUB_ASSEMBLY_H
 
 #include "model/publication.h"
 

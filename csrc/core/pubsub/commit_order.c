@@ -1,4 +1,4 @@
-#include "node/commit_order.h"
+#include "pubsub/commit_order.h"
 
 #include <stdlib.h>
 

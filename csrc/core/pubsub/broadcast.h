@@ -21,7 +21,7 @@
  *    when it meets an unknown run, and when a member leaves the map.
  * 6. Exception: a node that stops in order sends a final ledger to those that have asked it. Then
  *    the run that directly follows counts as known. So does the first run of a new member. A node
- *    that is removed sends one too (departure.h), and then its removal closes nobody. The new
+ *    that is removed sends one too (node/departure.h), and then its removal closes nobody. The new
  *    members of a cancelled change usually need none (probation.h).
  * 7. A node that begins to listen confirms no subscription until each member has told its ledger
  * and reaches this node, or is DOWN, or has had its time. Otherwise earlier losses would close the
@@ -53,8 +53,8 @@
  * publication then costs N messages in a cluster of any size, but takes two hops, each SUBSCRIBE
  * costs a round trip, nodes keep the subscriptions of others, and these must move with the keys.
  * Patterns would need all nodes anyway. */
-#ifndef DKV_NODE_BROADCAST_H
-#define DKV_NODE_BROADCAST_H
+#ifndef DKV_PUBSUB_BROADCAST_H
+#define DKV_PUBSUB_BROADCAST_H
 
 #include "member/peers.h"
 #include "replica/task.h"

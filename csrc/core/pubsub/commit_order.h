@@ -11,8 +11,8 @@
  *    that were pending, but only for DKV_ORDER_SCRIPTS_MS.
  * 4. Rules 1 and 2 apply for DKV_ORDER_KEYS_MS. A pending request that has used up one of these
  *    times does not get it again. */
-#ifndef DKV_NODE_COMMIT_ORDER_H
-#define DKV_NODE_COMMIT_ORDER_H
+#ifndef DKV_PUBSUB_COMMIT_ORDER_H
+#define DKV_PUBSUB_COMMIT_ORDER_H
 
 #include "base/map.h"
 #include "model/request.h"

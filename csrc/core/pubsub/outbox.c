@@ -5,7 +5,7 @@
  *   attached -> replied  dkv_outbox_add; also from new
  *   replied -> queued    enqueue_ready
  *   queued -> end        dkv_outbox_end: for the last of its publications */
-#include "node/outbox.h"
+#include "pubsub/outbox.h"
 
 #include <stdlib.h>
 

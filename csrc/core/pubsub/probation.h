@@ -16,8 +16,8 @@
  *    raises a doubt instead. All nodes raise one when a possible witness is lost.
  * 6. Even with a witness, a success needs the confirmation of one established member. Otherwise the
  *    node may have been removed unawares, and the subscribers that were closed then are back. */
-#ifndef DKV_NODE_PROBATION_H
-#define DKV_NODE_PROBATION_H
+#ifndef DKV_PUBSUB_PROBATION_H
+#define DKV_PUBSUB_PROBATION_H
 
 #include "ring/cluster_map.h"
 

@@ -1,10 +1,10 @@
 /* Finds out whether this node has missed publications, and then closes its subscribers. Each
  * BROADCAST and each reply carries a dkv_ledger for that. The rules are in broadcast.h. */
-#ifndef DKV_NODE_LOSSES_H
-#define DKV_NODE_LOSSES_H
+#ifndef DKV_PUBSUB_LOSSES_H
+#define DKV_PUBSUB_LOSSES_H
 
 #include "member/peers.h"
-#include "node/probation.h"
+#include "pubsub/probation.h"
 
 /* What this node and one member have got from each other. */
 typedef struct dkv_account {

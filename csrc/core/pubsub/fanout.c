@@ -5,7 +5,7 @@
  *   any -> SETTLED      settle: the member has confirmed it, or by rule 2
  *
  * It ends when all members are SETTLED, and its publisher has the reply. */
-#include "node/fanout.h"
+#include "pubsub/fanout.h"
 
 #include <stdlib.h>
 

@@ -1,4 +1,4 @@
-#include "node/probation.h"
+#include "pubsub/probation.h"
 
 #include "base/plant.h"
 #include "model/features.h"

@@ -14,12 +14,12 @@
  *
  * Each series belongs to an unanswered request, so the limits on those bound the outbox. They
  * count at most DKV_VALUE_MAX of an attached list, so longer lists have a limit here. */
-#ifndef DKV_NODE_OUTBOX_H
-#define DKV_NODE_OUTBOX_H
+#ifndef DKV_PUBSUB_OUTBOX_H
+#define DKV_PUBSUB_OUTBOX_H
 
 #include "base/map.h"
 #include "member/peers.h"
-#include "node/commit_order.h"
+#include "pubsub/commit_order.h"
 
 #define DKV_OUTBOX_LONG_MAX 134217728u /* one list may exceed it */
 

@@ -1,4 +1,4 @@
-#include "node/assembly.h"
+#include "pubsub/assembly.h"
 
 #include <stdlib.h>
 

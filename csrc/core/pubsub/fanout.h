@@ -23,11 +23,11 @@
  *    this node crashes, both before the disk recovers.
  *
  * The publishers of a node that is joining may wait longer, see probation.h. */
-#ifndef DKV_NODE_FANOUT_H
-#define DKV_NODE_FANOUT_H
+#ifndef DKV_PUBSUB_FANOUT_H
+#define DKV_PUBSUB_FANOUT_H
 
-#include "node/losses.h"
-#include "node/outbox.h"
+#include "pubsub/losses.h"
+#include "pubsub/outbox.h"
 #include "store/store.h"
 
 #define DKV_BROADCAST_MS 2000u /* the time that members have for an answer */

@@ -1,4 +1,4 @@
-#include "node/losses.h"
+#include "pubsub/losses.h"
 
 #include <stdlib.h>
 
