@@ -5,61 +5,22 @@
 
 #define ITEMS_MAX 8u
 
-static const dkv_message_kind kinds[] = {
-    DKV_MSG_HELLO,
-    DKV_MSG_HELLO_REPLY,
-    DKV_MSG_PING,
-    DKV_MSG_PONG,
-    DKV_MSG_APPLY,
-    DKV_MSG_APPLY_REPLY,
-    DKV_MSG_FETCH,
-    DKV_MSG_FETCH_REPLY,
-    DKV_MSG_FORWARD,
-    DKV_MSG_FORWARD_REPLY,
-    DKV_MSG_SUMS,
-    DKV_MSG_SUMS_REPLY,
-    DKV_MSG_LIST,
-    DKV_MSG_LIST_REPLY,
-    DKV_MSG_CANCEL,
-    DKV_MSG_MAP,
-    DKV_MSG_VOTE,
-    DKV_MSG_VOTE_REPLY,
-    DKV_MSG_MOVE,
-    DKV_MSG_MOVE_REPLY,
-    DKV_MSG_CLOSE,
-    DKV_MSG_CLOSE_REPLY,
-    DKV_MSG_UPGRADE,
-    DKV_MSG_UPGRADE_REPLY,
-    DKV_MSG_LEAVING,
-    DKV_MSG_LEAVING_REPLY,
-    DKV_MSG_RETURNED,
-    DKV_MSG_RETURNED_REPLY,
-    DKV_MSG_MISSED,
-    DKV_MSG_TOUCH,
-    DKV_MSG_READ_TIMES,
-    DKV_MSG_READ_TIMES_REPLY,
-    DKV_MSG_WATCH,
-    DKV_MSG_CHANGED,
-    DKV_MSG_FOLLOW,
-    DKV_MSG_REPORTS,
-    DKV_MSG_LEASE,
-    DKV_MSG_LEASE_REPLY,
-    DKV_MSG_REVOKE,
-    DKV_MSG_REVOKE_REPLY,
-    DKV_MSG_PAGES,
-    DKV_MSG_FETCH_PAGES,
-    DKV_MSG_PAGES_REPLY,
-    DKV_MSG_BROADCAST,
-    DKV_MSG_BROADCAST_REPLY,
-    DKV_MSG_TRACE,
-    DKV_MSG_TRACE_REPLY,
-    DKV_MSG_NOTICE,
-    DKV_MSG_CONFIRM,
-    DKV_MSG_CUT,
-    DKV_MSG_CUT_REPLY,
-    DKV_MSG_BUNDLE,
-};
-#define N_KINDS (sizeof kinds / sizeof *kinds)
+/* ---- the table of kinds ---- */
+
+static void each_body_of_the_protocol_has_a_row(void) {
+    const ProtobufCMessageDescriptor *type = &dkv__v1__message__descriptor;
+    size_t n_bodies = 0;
+    for (unsigned i = 0; i < type->n_fields; i++) {
+        const ProtobufCFieldDescriptor *body = &type->fields[i];
+        if (!(body->flags & PROTOBUF_C_FIELD_FLAG_ONEOF)) continue;
+        n_bodies++;
+        CHECK(body->id < DKV_MSG_NUMBERS);
+        const dkv_message_row *row = &dkv_messages[body->id];
+        CHECK(row->name && strcmp(row->name, body->name) == 0);
+        CHECK(row->role && row->owner && row->level >= 1 && row->level <= DKV_FEATURE_LEVEL_MAX);
+    }
+    CHECK(n_bodies == count_kinds());
+}
 
 /* ---- limits of decoded items ---- */
 
@@ -116,11 +77,11 @@ static void each_expected_reply(void *user, uint64_t id, const dkv_reply *reply)
 /* Every kind of message is decoded unchanged, alone and in concatenated batches. */
 static void messages_round_trip(void) {
     seed_dice();
-    for (uint64_t run = 0; run < check_runs * N_KINDS; run++) {
+    for (uint64_t run = 0; run < check_runs * count_kinds(); run++) {
         expected want = {.n = 1 + (size_t)below(ITEMS_MAX)};
         dkv_buf bytes = {0};
         for (size_t i = 0; i < want.n; i++) {
-            want.messages[i] = any_message(kinds[(run + i) % N_KINDS]);
+            want.messages[i] = any_message(nth_kind(run + i));
             CHECK(dkv_wire_put_message(&bytes, &want.messages[i]) == 0);
         }
         CHECK(dkv_wire_each_message(dkv_buf_slice(&bytes), each_expected_message, &want) == 0);
@@ -244,7 +205,7 @@ static void put_any_item(dkv_buf *out, uint64_t sort) {
     do {
         item.len = 0;
         dkv_op op = (dkv_op)(1 + below(3));
-        dkv_message message = any_message(kinds[sort % N_KINDS]);
+        dkv_message message = any_message(nth_kind(sort));
         dkv_request request = any_request();
         dkv_reply reply = any_reply(op);
         int err = sort % 3 == 0   ? dkv_wire_put_message(&item, &message)
@@ -260,7 +221,7 @@ static void put_any_item(dkv_buf *out, uint64_t sort) {
  * limits. */
 static void truncated_batches_are_harmless(void) {
     seed_dice();
-    for (uint64_t run = 0; run < 3 * N_KINDS; run++) {
+    for (uint64_t run = 0; run < 3 * count_kinds(); run++) {
         dkv_buf bytes = {0};
         put_any_item(&bytes, run);
         put_any_item(&bytes, run);
@@ -272,9 +233,9 @@ static void truncated_batches_are_harmless(void) {
 /* A truncated item is refused; the items before it are delivered. */
 static void truncated_item_is_refused(void) {
     seed_dice();
-    for (uint64_t run = 0; run < N_KINDS; run++) {
+    for (uint64_t run = 0; run < count_kinds(); run++) {
         expected want = {.n = 1};
-        want.messages[0] = any_message(kinds[run]);
+        want.messages[0] = any_message(nth_kind(run));
         dkv_message second = any_message(DKV_MSG_HELLO);
         dkv_buf bytes = {0};
         CHECK(dkv_wire_put_message(&bytes, &want.messages[0]) == 0);
@@ -532,7 +493,7 @@ static void batches_are_cut_between_items(void) {
         dkv_buf bytes = {0};
         size_t ends[ITEMS_MAX + 1] = {0};
         for (size_t i = 0; i < want.n; i++) {
-            want.messages[i] = any_message(kinds[below(N_KINDS)]);
+            want.messages[i] = any_message(nth_kind(below(count_kinds())));
             CHECK(dkv_wire_put_message(&bytes, &want.messages[i]) == 0);
             ends[i + 1] = bytes.len;
         }
@@ -557,9 +518,9 @@ static void only_handshakes_may_have_unknown_fields(void) {
         0xFA, 0x07, 3,    'a',  'b', 'c',             /* field 127, bytes */
         0xFD, 0x07, 1,    2,    3,   4,               /* field 127, fixed32 */
     };
-    for (size_t i = 0; i < N_KINDS; i++) {
+    for (size_t i = 0; i < count_kinds(); i++) {
         expected want = {.n = 1};
-        want.messages[0] = any_message(kinds[i]);
+        want.messages[0] = any_message(nth_kind(i));
         dkv_buf plain = {0};
         CHECK(dkv_wire_put_message(&plain, &want.messages[0]) == 0);
         dkv_buf bytes = {0};
@@ -572,7 +533,7 @@ static void only_handshakes_may_have_unknown_fields(void) {
         put_field(&bytes, 1, dkv_buf_slice(&newer));
         CHECK(dkv_buf_append(&bytes, strange) == 0);
         int err = dkv_wire_each_message(dkv_buf_slice(&bytes), each_expected_message, &want);
-        if (kinds[i] == DKV_MSG_HELLO || kinds[i] == DKV_MSG_HELLO_REPLY) {
+        if (nth_kind(i) == DKV_MSG_HELLO || nth_kind(i) == DKV_MSG_HELLO_REPLY) {
             CHECK(err == 0 && want.at == 1);
         } else {
             char why[DKV_DETAIL_MAX];
@@ -619,6 +580,7 @@ static void lane_and_cluster_id_do_not_mix(void) {
 }
 
 static const check_test tests[] = {
+    CHECK_TEST(each_body_of_the_protocol_has_a_row),
     CHECK_TEST(answers_within_answers_have_a_limit),
     CHECK_TEST(messages_round_trip),
     CHECK_TEST(requests_round_trip),

@@ -87,59 +87,48 @@ typedef enum dkv_message_kind {
     DKV_MSG_READ_TIMES_REPLY = 39, /* reply */
 } dkv_message_kind;
 
+/* All kinds are below this number. Numbers without a kind have an empty row in dkv_messages. */
+#define DKV_MSG_NUMBERS 128u
+
+/* In which direction a message travels on a link, and whether it is answered. */
+typedef enum dkv_message_role {
+    DKV_ROLE_LINK = 1, /* a handshake or a ping, or the answer to one */
+    DKV_ROLE_REQUEST,  /* from the node that opened the link, which counts on a reply */
+    DKV_ROLE_ONE_WAY,  /* a request without such a reply */
+    DKV_ROLE_REPLY,
+    DKV_ROLE_PUSH, /* travels like a reply, but nobody has counted on it */
+    DKV_ROLE_NEWS, /* travels in both directions, and is not answered */
+} dkv_message_role;
+
+/* The part of the node that handles a message; see pass_to_owner in node/node.c. */
+typedef enum dkv_message_owner {
+    DKV_TO_PEERS = 1, /* member/peers.h, which also sees all others first, except MAP */
+    DKV_TO_REPLICA,   /* dkv_replica_message in node/dispatch.c */
+    DKV_TO_CHANGE,
+    DKV_TO_HORIZON,
+    DKV_TO_UPGRADE,
+    DKV_TO_READ_TIMES,
+    DKV_TO_PUBSUB,
+} dkv_message_owner;
+
+typedef struct dkv_message_row {
+    const char *name; /* as in proto/peer.proto */
+    dkv_message_role role;
+    dkv_message_owner owner;
+    uint8_t level; /* the feature level that the receiver's build must support */
+} dkv_message_row;
+
+/* One row for each kind, in message.c. */
+extern const dkv_message_row dkv_messages[DKV_MSG_NUMBERS];
+
 /* True for requests to a replica or coordinator; false for handshakes and pings. */
 static inline bool dkv_message_is_request(dkv_message_kind kind) {
-    return kind == DKV_MSG_APPLY || kind == DKV_MSG_FETCH || kind == DKV_MSG_FORWARD ||
-           kind == DKV_MSG_SUMS || kind == DKV_MSG_LIST || kind == DKV_MSG_CANCEL ||
-           kind == DKV_MSG_VOTE || kind == DKV_MSG_MOVE || kind == DKV_MSG_CLOSE ||
-           kind == DKV_MSG_LEASE || kind == DKV_MSG_REVOKE || kind == DKV_MSG_UPGRADE ||
-           kind == DKV_MSG_LEAVING || kind == DKV_MSG_RETURNED || kind == DKV_MSG_WATCH ||
-           kind == DKV_MSG_PAGES || kind == DKV_MSG_FETCH_PAGES || kind == DKV_MSG_BROADCAST ||
-           kind == DKV_MSG_TRACE || kind == DKV_MSG_CONFIRM || kind == DKV_MSG_CUT ||
-           kind == DKV_MSG_FOLLOW || kind == DKV_MSG_TOUCH || kind == DKV_MSG_BUNDLE ||
-           kind == DKV_MSG_READ_TIMES;
+    dkv_message_role role = dkv_messages[kind].role;
+    return role == DKV_ROLE_REQUEST || role == DKV_ROLE_ONE_WAY;
 }
 
-static inline bool dkv_message_is_about_read_times(dkv_message_kind kind) {
-    return kind == DKV_MSG_READ_TIMES || kind == DKV_MSG_READ_TIMES_REPLY;
-}
-
-static inline bool dkv_message_is_about_doubts(dkv_message_kind kind) {
-    return kind >= DKV_MSG_TRACE && kind <= DKV_MSG_CONFIRM;
-}
-
-static inline bool dkv_message_is_about_cuts(dkv_message_kind kind) {
-    return kind == DKV_MSG_CUT || kind == DKV_MSG_CUT_REPLY;
-}
-
-static inline bool dkv_message_is_about_waits(dkv_message_kind kind) {
-    return kind == DKV_MSG_WATCH || kind == DKV_MSG_CHANGED;
-}
-
-static inline bool dkv_message_is_about_feeds(dkv_message_kind kind) {
-    return kind == DKV_MSG_FOLLOW || kind == DKV_MSG_REPORTS;
-}
-
-static inline bool dkv_message_is_about_restart(dkv_message_kind kind) {
-    return kind == DKV_MSG_LEAVING || kind == DKV_MSG_LEAVING_REPLY || kind == DKV_MSG_RETURNED ||
-           kind == DKV_MSG_RETURNED_REPLY;
-}
-
-static inline bool dkv_message_is_about_lease(dkv_message_kind kind) {
-    return kind >= DKV_MSG_LEASE && kind <= DKV_MSG_REVOKE_REPLY;
-}
-
-static inline bool dkv_message_is_about_pages(dkv_message_kind kind) {
-    return kind >= DKV_MSG_PAGES && kind <= DKV_MSG_PAGES_REPLY;
-}
-
-/* The feature level that the receiver's build must support. */
 static inline uint8_t dkv_message_feature_level(dkv_message_kind kind) {
-    if (kind == DKV_MSG_TOUCH) return DKV_FEATURE_LRU;
-    if (dkv_message_is_about_read_times(kind)) return DKV_FEATURE_MOVED_USES;
-    if (dkv_message_is_about_feeds(kind)) return DKV_FEATURE_TRACKING;
-    if (kind == DKV_MSG_BUNDLE) return DKV_FEATURE_BUNDLES;
-    return kind >= DKV_MSG_TRACE ? 3 : kind >= DKV_MSG_UPGRADE ? 2 : 1;
+    return dkv_messages[kind].level;
 }
 
 /* Token ranges with inclusive bounds, each to be divided into `parts` (see dkv_range_part). */

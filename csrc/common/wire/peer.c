@@ -412,9 +412,6 @@ static int read_message(const Dkv__V1__Message *from, dkv_message *out) {
                          .is_tentative = from->tentative != 0};
     if (from->terms && read_terms(from->terms, &out->terms)) return DKV_ERR_PROTOCOL;
     if (read_new_pages(from, out)) return DKV_ERR_PROTOCOL;
-    if (dkv_message_is_about_pages(out->kind)) return read_page_batch(from->pages, out);
-    if (dkv_message_is_about_cuts(out->kind)) return read_cut(from->cut, &out->cut);
-    if (dkv_message_is_about_feeds(out->kind)) return read_feed(from->follow, &out->feed);
     switch (from->body_case) {
     case DKV__V1__MESSAGE__BODY_HELLO: return read_hello(from->hello, &out->hello);
     case DKV__V1__MESSAGE__BODY_HELLO_REPLY: return read_hello(from->hello_reply, &out->hello);
@@ -442,6 +439,13 @@ static int read_message(const Dkv__V1__Message *from, dkv_message *out) {
     case DKV__V1__MESSAGE__BODY_READ_TIMES:
     case DKV__V1__MESSAGE__BODY_READ_TIMES_REPLY:
         return read_read_times(from->read_times, &out->read_times);
+    case DKV__V1__MESSAGE__BODY_PAGES:
+    case DKV__V1__MESSAGE__BODY_FETCH_PAGES:
+    case DKV__V1__MESSAGE__BODY_PAGES_REPLY: return read_page_batch(from->pages, out);
+    case DKV__V1__MESSAGE__BODY_CUT:
+    case DKV__V1__MESSAGE__BODY_CUT_REPLY: return read_cut(from->cut, &out->cut);
+    case DKV__V1__MESSAGE__BODY_FOLLOW:
+    case DKV__V1__MESSAGE__BODY_REPORTS: return read_feed(from->follow, &out->feed);
     case DKV__V1__MESSAGE__BODY_TOUCH: return read_touch(from->touch, &out->touched);
     case DKV__V1__MESSAGE__BODY_MISSED: return read_missed(from->missed, &out->missed);
     case DKV__V1__MESSAGE__BODY_BROADCAST:

@@ -212,7 +212,7 @@ static void fill_terms(const dkv_terms *from, parts *to) {
 
 /* TRACE, NOTICE, or the answer to one of them. */
 static void fill_doubt(const dkv_message *from, parts *to) {
-    if (from->kind >= DKV_MSG_NOTICE) {
+    if (from->kind == DKV_MSG_NOTICE || from->kind == DKV_MSG_CONFIRM) {
         dkv__v1__version__init(&to->attempt);
         dkv_wire_fill_version(from->attempt, &to->attempt);
         to->message.notice = &to->attempt;

@@ -215,7 +215,8 @@ int dkv_peers_inbound_message(dkv_peers *peers, const dkv_moment *at, dkv_link l
     if (in->replied && message->kind == DKV_MSG_LEAVING) {
         dkv_peers_note_leaving(peers, at, (uint16_t)in->peer, in->run, message->leaving);
     }
-    bool asks = dkv_message_is_request(message->kind) || message->kind == DKV_MSG_MISSED;
+    bool asks =
+        dkv_message_is_request(message->kind) || dkv_messages[message->kind].role == DKV_ROLE_NEWS;
     if (in->replied && asks) return in->peer;
     /* A request before HELLO_REPLY, or a reply: this breaks the protocol. */
     close_accepted(peers, at, in);

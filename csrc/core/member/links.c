@@ -145,10 +145,8 @@ bool dkv_peers_send(dkv_peers *peers, const dkv_moment *at, uint16_t index,
                     const dkv_message *message) {
     peer *p = &peers->all[index];
     if (p->reach != DKV_REACH_UP) return false;
-    bool is_answered = message->kind != DKV_MSG_CANCEL && message->kind != DKV_MSG_MAP &&
-                       message->kind != DKV_MSG_WATCH && message->kind != DKV_MSG_PAGES &&
-                       message->kind != DKV_MSG_CONFIRM && message->kind != DKV_MSG_FOLLOW &&
-                       message->kind != DKV_MSG_TOUCH;
+    dkv_message_role role = dkv_messages[message->kind].role;
+    bool is_answered = role != DKV_ROLE_ONE_WAY && role != DKV_ROLE_NEWS;
     if (is_answered && p->outstanding++ == 0) {
         p->suspicion.owes_since_ns = p->silent_since_ns = dkv_peers_listened(peers, at);
         dkv_peers_wake_at(peers, at, at->now_ns + dkv_peers_tick_ns(peers));

@@ -309,10 +309,8 @@ static int own_message(dkv_peers *peers, const dkv_moment *at, dkv_link link,
     if (message->kind == DKV_MSG_MISSED && message->missed.member == peers->options.self) {
         peers->company.is_sure = false;
     }
-    if (message->kind == DKV_MSG_MISSED) return index; /* it answers nothing */
-    bool is_unasked = message->kind == DKV_MSG_CHANGED || message->kind == DKV_MSG_NOTICE ||
-                      message->kind == DKV_MSG_REPORTS;
-    if (is_unasked) return index; /* nobody has counted on it */
+    dkv_message_role role = dkv_messages[message->kind].role;
+    if (role == DKV_ROLE_NEWS || role == DKV_ROLE_PUSH) return index; /* it answers nothing */
     if (p->outstanding) p->outstanding--;
     if (message->kind != DKV_MSG_PONG) dkv_peers_repeat_ping(peers, at, index);
     switch (message->kind) {
@@ -333,24 +331,8 @@ static int own_message(dkv_peers *peers, const dkv_moment *at, dkv_link link,
         p->pressure = message->apply_reply.pressure;
         if (p->write_err || p->pressure) dkv_peers_wake_at(peers, at, dkv_peers_due_up(peers, p));
         return index;
-    case DKV_MSG_FETCH_REPLY:
-    case DKV_MSG_FORWARD_REPLY:
-    case DKV_MSG_BROADCAST_REPLY:
-    case DKV_MSG_SUMS_REPLY:
-    case DKV_MSG_VOTE_REPLY:
-    case DKV_MSG_MOVE_REPLY:
-    case DKV_MSG_CLOSE_REPLY:
-    case DKV_MSG_UPGRADE_REPLY:
-    case DKV_MSG_LEASE_REPLY:
-    case DKV_MSG_REVOKE_REPLY:
-    case DKV_MSG_LEAVING_REPLY:
-    case DKV_MSG_RETURNED_REPLY:
-    case DKV_MSG_TRACE_REPLY:
-    case DKV_MSG_CUT_REPLY:
-    case DKV_MSG_READ_TIMES_REPLY:
-    case DKV_MSG_PAGES_REPLY:
-    case DKV_MSG_LIST_REPLY: return index;
     default:
+        if (role == DKV_ROLE_REPLY) return index;
         dkv_peers_go_down(peers, at, index, "was disconnected: it sent an invalid reply");
         return -1;
     }

@@ -576,6 +576,28 @@ static void tick(dkv_node *node, const dkv_moment *at, bool is_behind) {
     submit_jobs(node, at);
 }
 
+static void pass_to_owner(dkv_node *node, const dkv_moment *at, dkv_link link, uint16_t peer,
+                          const dkv_message *message) {
+    dkv_message_owner owner = dkv_messages[message->kind].owner;
+    if (owner != DKV_TO_PUBSUB)
+        dkv_trust_learn_horizon(&node->trust, 0, UINT64_MAX, message->horizon);
+    switch (owner) {
+    case DKV_TO_PEERS: break;
+    case DKV_TO_REPLICA: dkv_replica_message(node->replica, at, link, peer, message); break;
+    case DKV_TO_CHANGE: dkv_change_message(node, at, link, peer, message); break;
+    case DKV_TO_HORIZON: dkv_horizon_message(node, at, link, peer, message); break;
+    case DKV_TO_UPGRADE: dkv_upgrade_message(node, at, link, peer, message); break;
+    case DKV_TO_READ_TIMES: dkv_read_times_message(node, at, link, peer, message); break;
+    case DKV_TO_PUBSUB:
+        if (message->broadcast.publication.kind == DKV_PUBLICATION_BARRIER) {
+            dkv_barriers_message(node->replica, at, link, peer, message);
+        } else {
+            dkv_broadcast_message(node->broadcast, at, link, peer, message);
+        }
+        break;
+    }
+}
+
 static void handle_message(dkv_node *node, const dkv_moment *at, dkv_link link,
                            const dkv_message *message) {
     if (message->kind == DKV_MSG_MAP) {
@@ -591,32 +613,7 @@ static void handle_message(dkv_node *node, const dkv_moment *at, dkv_link link,
         dkv_heal_all_lost(node->replica->heal);
     }
     if (message->kind == DKV_MSG_HELLO_REPLY) dkv_origin_check_reply(node, at, &message->hello);
-    if (peer < 0) return;
-    if (message->kind == DKV_MSG_BROADCAST || message->kind == DKV_MSG_BROADCAST_REPLY) {
-        if (message->broadcast.publication.kind == DKV_PUBLICATION_BARRIER) {
-            dkv_barriers_message(node->replica, at, link, (uint16_t)peer, message);
-        } else {
-            dkv_broadcast_message(node->broadcast, at, link, (uint16_t)peer, message);
-        }
-        return;
-    }
-    dkv_trust_learn_horizon(&node->trust, 0, UINT64_MAX, message->horizon);
-    if (message->kind < DKV_MSG_VOTE || message->kind == DKV_MSG_MISSED ||
-        dkv_message_is_about_lease(message->kind) || dkv_message_is_about_restart(message->kind) ||
-        dkv_message_is_about_waits(message->kind) || dkv_message_is_about_pages(message->kind) ||
-        dkv_message_is_about_doubts(message->kind) || dkv_message_is_about_cuts(message->kind) ||
-        dkv_message_is_about_feeds(message->kind) || message->kind == DKV_MSG_TOUCH ||
-        message->kind == DKV_MSG_BUNDLE) {
-        dkv_replica_message(node->replica, at, link, (uint16_t)peer, message);
-    } else if (dkv_message_is_about_read_times(message->kind)) {
-        dkv_read_times_message(node, at, link, (uint16_t)peer, message);
-    } else if (message->kind >= DKV_MSG_UPGRADE) {
-        dkv_upgrade_message(node, at, link, (uint16_t)peer, message);
-    } else if (message->kind >= DKV_MSG_CLOSE) {
-        dkv_horizon_message(node, at, link, (uint16_t)peer, message);
-    } else {
-        dkv_change_message(node, at, link, (uint16_t)peer, message);
-    }
+    if (peer >= 0) pass_to_owner(node, at, link, (uint16_t)peer, message);
 }
 
 /* The others have closed their links to a node that is no longer a member. */

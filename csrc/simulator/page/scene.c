@@ -184,37 +184,16 @@ static flight describe_request(const dkv_scene *s, const dkv_message *m) {
     case DKV_MSG_FETCH_PAGES:
     case DKV_MSG_SUMS:
     case DKV_MSG_LIST: f.kind = DKV_SCENE_HEAL; break;
-    case DKV_MSG_BROADCAST:
-    case DKV_MSG_BROADCAST_REPLY:
-    case DKV_MSG_CUT:
-    case DKV_MSG_CUT_REPLY:
-    case DKV_MSG_TRACE:
-    case DKV_MSG_TRACE_REPLY:
-    case DKV_MSG_NOTICE:
-    case DKV_MSG_CONFIRM:
-    case DKV_MSG_MISSED:
-    case DKV_MSG_READ_TIMES:
-    case DKV_MSG_READ_TIMES_REPLY:
-    case DKV_MSG_TOUCH:
-    case DKV_MSG_FOLLOW:
-    case DKV_MSG_REPORTS:
-    case DKV_MSG_WATCH:
-    case DKV_MSG_CHANGED:
-    case DKV_MSG_MOVE:
-    case DKV_MSG_MOVE_REPLY:
-    case DKV_MSG_UPGRADE:
-    case DKV_MSG_UPGRADE_REPLY:
-    case DKV_MSG_LEAVING:
-    case DKV_MSG_LEAVING_REPLY:
-    case DKV_MSG_LEASE:
-    case DKV_MSG_LEASE_REPLY:
-    case DKV_MSG_REVOKE:
-    case DKV_MSG_REVOKE_REPLY:
-    case DKV_MSG_RETURNED:
-    case DKV_MSG_RETURNED_REPLY:
-    case DKV_MSG_CLOSE:
-    case DKV_MSG_CLOSE_REPLY: f.kind = DKV_SCENE_HIDDEN; break;
-    default: f.kind = DKV_SCENE_PING; break;
+    case DKV_MSG_HELLO:
+    case DKV_MSG_HELLO_REPLY:
+    case DKV_MSG_PING:
+    case DKV_MSG_PONG:
+    case DKV_MSG_CANCEL:
+    case DKV_MSG_MAP:
+    case DKV_MSG_VOTE:
+    case DKV_MSG_VOTE_REPLY:
+    case DKV_MSG_PAGES_REPLY: f.kind = DKV_SCENE_PING; break;
+    default: f.kind = DKV_SCENE_HIDDEN; break;
     }
     if (key.len && dkv_slice_eq(key, dkv_slice_of(s->key))) f.flags = SELECTED;
     return f;

@@ -17,64 +17,6 @@ typedef struct delivery {
     uint64_t batch_sum;
 } delivery;
 
-static const char *name_of(const dkv_message *message) {
-    static const char *const names[] = {
-        [DKV_MSG_HELLO] = "hello",
-        [DKV_MSG_HELLO_REPLY] = "hello_reply",
-        [DKV_MSG_PING] = "ping",
-        [DKV_MSG_PONG] = "pong",
-        [DKV_MSG_APPLY] = "apply",
-        [DKV_MSG_APPLY_REPLY] = "apply_reply",
-        [DKV_MSG_BUNDLE] = "bundle",
-        [DKV_MSG_FETCH] = "fetch",
-        [DKV_MSG_FETCH_REPLY] = "fetch_reply",
-        [DKV_MSG_FORWARD] = "forward",
-        [DKV_MSG_FORWARD_REPLY] = "forward_reply",
-        [DKV_MSG_SUMS] = "sums",
-        [DKV_MSG_SUMS_REPLY] = "sums_reply",
-        [DKV_MSG_LIST] = "list",
-        [DKV_MSG_LIST_REPLY] = "list_reply",
-        [DKV_MSG_CANCEL] = "cancel",
-        [DKV_MSG_MAP] = "map",
-        [DKV_MSG_VOTE] = "vote",
-        [DKV_MSG_VOTE_REPLY] = "vote_reply",
-        [DKV_MSG_MOVE] = "move",
-        [DKV_MSG_MOVE_REPLY] = "move_reply",
-        [DKV_MSG_CLOSE] = "close",
-        [DKV_MSG_CLOSE_REPLY] = "close_reply",
-        [DKV_MSG_UPGRADE] = "upgrade",
-        [DKV_MSG_UPGRADE_REPLY] = "upgrade_reply",
-        [DKV_MSG_LEAVING] = "leaving",
-        [DKV_MSG_LEAVING_REPLY] = "leaving_reply",
-        [DKV_MSG_RETURNED] = "returned",
-        [DKV_MSG_RETURNED_REPLY] = "returned_reply",
-        [DKV_MSG_MISSED] = "missed",
-        [DKV_MSG_TOUCH] = "touch",
-        [DKV_MSG_READ_TIMES] = "read_times",
-        [DKV_MSG_READ_TIMES_REPLY] = "read_times_reply",
-        [DKV_MSG_WATCH] = "watch",
-        [DKV_MSG_CHANGED] = "changed",
-        [DKV_MSG_FOLLOW] = "follow",
-        [DKV_MSG_REPORTS] = "reports",
-        [DKV_MSG_LEASE] = "lease",
-        [DKV_MSG_LEASE_REPLY] = "lease_reply",
-        [DKV_MSG_REVOKE] = "revoke",
-        [DKV_MSG_REVOKE_REPLY] = "revoke_reply",
-        [DKV_MSG_PAGES] = "pages",
-        [DKV_MSG_FETCH_PAGES] = "fetch_pages",
-        [DKV_MSG_PAGES_REPLY] = "pages_reply",
-        [DKV_MSG_BROADCAST] = "broadcast",
-        [DKV_MSG_BROADCAST_REPLY] = "broadcast_reply",
-        [DKV_MSG_TRACE] = "trace",
-        [DKV_MSG_TRACE_REPLY] = "trace_reply",
-        [DKV_MSG_NOTICE] = "notice",
-        [DKV_MSG_CONFIRM] = "confirm",
-        [DKV_MSG_CUT] = "cut",
-        [DKV_MSG_CUT_REPLY] = "cut_reply",
-    };
-    return names[message->kind];
-}
-
 static bool has_field_of_level_3(const dkv_message *message) {
     const dkv_request *asked = &message->forward;
     if (message->pages.proof || message->pages.list.len || message->is_awaited) return true;
@@ -202,7 +144,7 @@ static void note_message(const delivery *d, const dkv_message *message) {
     dkv_trace_entry entry = {world->now,   d->to->index, from, DKV_TRACE_MESSAGE,
                              d->batch_sum, message->id,  NULL};
     dkv_trace_add(&world->trace, &entry, "%s %" PRIu64 " from %s on link %" PRIu64 "%s",
-                  name_of(message), message->id, world->map->members[from].id,
+                  dkv_messages[message->kind].name, message->id, world->map->members[from].id,
                   d->link->ends[d->to_side].number, more);
 }
 
@@ -231,7 +173,7 @@ static void deliver_one(void *user, const dkv_message *message) {
     d->to->world->n_bundles += message->kind == DKV_MSG_BUNDLE;
     note_message(d, message);
     if (d->to->highest_level < DKV_FEATURE_LEVEL_MAX && level_of(message) > d->to->highest_level) {
-        d->to->received_above_level = name_of(message);
+        d->to->received_above_level = dkv_messages[message->kind].name;
     }
     dkv_event event = {.kind = DKV_EVENT_MESSAGE};
     event.message.link = d->link->ends[d->to_side].number;
