@@ -94,8 +94,8 @@ static inline void creep(void) {
 
 /* As the Redis port sends it. */
 static inline dkv_request patient(dkv_op op, dkv_weight weight) {
-    return (dkv_request){op, .timeout_ms = DKV_TIMEOUT_DEFAULT_MS, .weight = (uint8_t)weight,
-                         .wait_ms = DKV_TIMEOUT_DEFAULT_MS, .waits_long = true};
+    return (dkv_request){op, .timeout_ms = DKV_TIMEOUT_DEFAULT_MS, .peer.weight = (uint8_t)weight,
+                         .local.wait_ms = DKV_TIMEOUT_DEFAULT_MS, .local.waits_long = true};
 }
 
 static inline const answer *heavy(int i, const char *text) {

@@ -48,7 +48,7 @@ static inline const answer *eval_within(int i, const char *source, const char *r
     const answer *a = ask(i, &(dkv_request){.op = DKV_OP_TRANSACTION,
                                             .commands = dkv_buf_slice(&list),
                                             .awaits_all = true,
-                                            .awaits_briefly = true,
+                                            .peer.awaits_briefly = true,
                                             .timeout_ms = timeout_ms});
     dkv_buf_free(&list);
     return a;

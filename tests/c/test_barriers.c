@@ -70,7 +70,7 @@ static dkv_footprint footprint_of(const answer *a) {
 
 static bool is_replicated(const char *text) {
     dkv_request asked = patient(DKV_OP_TRANSACTION, DKV_WEIGHT_LIGHT);
-    asked.awaits_all = asked.awaits_briefly = true;
+    asked.awaits_all = asked.peer.awaits_briefly = true;
     return footprint_of(await(send_with(H, text, asked))).is_replicated;
 }
 
@@ -87,7 +87,7 @@ static void a_decision_with_all_its_copies_needs_no_barrier(void) {
 
 static dkv_member_bits concerned(dkv_op op, const char *text) {
     dkv_request asked = patient(op, DKV_WEIGHT_LIGHT);
-    asked.awaits_all = asked.awaits_briefly = true;
+    asked.awaits_all = asked.peer.awaits_briefly = true;
     return footprint_of(await(send_with(E, text, asked))).members;
 }
 

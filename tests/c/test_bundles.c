@@ -30,7 +30,7 @@ static const answer *look(void) {
 }
 
 static const answer *increment(int i) {
-    dkv_request asked = {DKV_OP_COMMAND, .awaits_all = true, .awaits_briefly = true};
+    dkv_request asked = {DKV_OP_COMMAND, .awaits_all = true, .peer.awaits_briefly = true};
     const answer *a = send_with(i, "INCR x", asked);
     flow();
     return a;
@@ -81,9 +81,9 @@ static const answer *count_600_keys(void) {
                         dkv_slice_of("for i = 1, 600 do redis.call('incrby', i, i) end return 1"),
                         dkv_slice_of("0")};
     CHECK(!dkv_commands_add(&list, (dkv_args){args, 3}));
-    const answer *a = ask(
-        H, &(dkv_request){DKV_OP_TRANSACTION, .commands = dkv_buf_slice(&list),
-                          .weight = DKV_WEIGHT_HEAVY, .awaits_all = true, .awaits_briefly = true});
+    const answer *a = ask(H, &(dkv_request){DKV_OP_TRANSACTION, .commands = dkv_buf_slice(&list),
+                                            .peer.weight = DKV_WEIGHT_HEAVY, .awaits_all = true,
+                                            .peer.awaits_briefly = true});
     dkv_buf_free(&list);
     return a;
 }

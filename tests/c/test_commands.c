@@ -416,7 +416,7 @@ static void a_second_key_is_a_reason_for_a_transaction(void) {
 static void new_cluster_waits_for_its_level(void) {
     feature_level = 2;
     setup_without(3, 3, bit(2));
-    const answer *a = run_with(0, (dkv_request){.wait_ms = 5000}, "HSET f v");
+    const answer *a = run_with(0, (dkv_request){.local.wait_ms = 5000}, "HSET f v");
     advance(200);
     CHECK(a->times == 0);
     start(2);

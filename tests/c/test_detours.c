@@ -10,10 +10,10 @@ static dkv_request like_redis(dkv_op op) {
     return (dkv_request){op,
                          DKV_LEVEL_QUORUM,
                          .timeout_ms = 2800,
-                         .wait_ms = 4000,
-                         .waits_long = true,
+                         .local.wait_ms = 4000,
+                         .local.waits_long = true,
                          .awaits_all = true,
-                         .awaits_briefly = true};
+                         .peer.awaits_briefly = true};
 }
 
 static const answer *increment(int via, dkv_op op) {
@@ -45,7 +45,7 @@ static void a_relayed_set_does_not_wait_for_a_link_to_a_suspect(void) {
     int relay = 0 + 1 + 2 + 3 - H - B - C;
     dkv_request set = like_redis(DKV_OP_PUT);
     set.key = set.value = dkv_slice_of("x");
-    set.in_bulk = true;
+    set.local.in_bulk = true;
     CHECK(!await(ask(relay, &set))->err);
     for (int i = 0; i < n_nodes; i++) cut(i, H);
     break_link(B, H);

@@ -159,13 +159,14 @@ static dkv_request any_command(void) {
     if (below(2)) r.last_seen = any_version();
     if (below(2)) r.begin_by_ms = below(1000);
     if (rarely()) r.version = any_version();
-    if (rarely()) r.grant = any_key();
-    r.passes = (uint8_t)below(3);
-    r.use = (uint8_t)below(DKV_USE_READ + 1);
-    r.paid = (uint8_t)below(DKV_PAID_ANY + 2);
-    r.avoids = rarely();
-    r.notifies = rarely();
-    bool *flags[] = {&r.resent, &r.borrows, &r.copies, &r.is_step, &r.wants_end, &r.cancels};
+    if (rarely()) r.peer.grant = any_key();
+    r.peer.passes = (uint8_t)below(3);
+    r.peer.use = (uint8_t)below(DKV_USE_READ + 1);
+    r.peer.paid = (uint8_t)below(DKV_PAID_ANY + 2);
+    r.peer.avoids = rarely();
+    r.peer.notifies = rarely();
+    bool *flags[] = {&r.resent,       &r.borrows,        &r.copies,
+                     &r.peer.is_step, &r.peer.wants_end, &r.cancels};
     for (size_t i = 0; i < sizeof flags / sizeof *flags; i++) *flags[i] = rarely();
     return r;
 }

@@ -25,7 +25,7 @@ static void found(uint16_t n, uint32_t old_machines, uint8_t old_level) {
 static const dkv_sim_result *put_at_level(uint8_t feature_level) {
     uint64_t number;
     dkv_request request = {
-        .op = DKV_OP_PUT, .key = dkv_slice_of("key"), .feature_level = feature_level};
+        .op = DKV_OP_PUT, .key = dkv_slice_of("key"), .local.feature_level = feature_level};
     CHECK(dkv_world_submit(world, 0, DKV_SIM_ANY, &request, &number) == DKV_OK);
     CHECK(dkv_world_run_until_done(world, number) == DKV_OK);
     return &dkv_world_op(world, number)->result;
@@ -163,8 +163,8 @@ static void race_for_new_key(unsigned number) {
     dkv_request request = {.op = DKV_OP_INCREMENT,
                            .level = DKV_LEVEL_QUORUM,
                            .key = dkv_slice_of(key),
-                           .wait_ms = 4000,
-                           .waits_long = true};
+                           .local.wait_ms = 4000,
+                           .local.waits_long = true};
     uint64_t increment = submit((uint16_t)(number % 3), request);
     CHECK(dkv_world_run_for(world, (int64_t)dkv_rand_below(&dice, MS)) == DKV_OK);
     request.op = DKV_OP_PUT;

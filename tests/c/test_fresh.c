@@ -44,7 +44,7 @@ static unsigned arrived(dkv_message_kind kind) {
 static const answer *begin_get(int via, bool trusts_one) {
     return ask(via, &(dkv_request){.op = DKV_OP_GET,
                                    .is_fresh = true,
-                                   .trusts_one = trusts_one,
+                                   .local.trusts_one = trusts_one,
                                    .failover = true,
                                    .key = dkv_slice_of(KEY)});
 }
@@ -92,8 +92,8 @@ static const answer *begin_write(const way *w, bool awaits) {
     dkv_request asked = {.op = w->op,
                          .level = DKV_LEVEL_QUORUM,
                          .awaits_all = awaits,
-                         .awaits_briefly = awaits,
-                         .in_bulk = w->via == &outsider};
+                         .peer.awaits_briefly = awaits,
+                         .local.in_bulk = w->via == &outsider};
     CHECK(!dkv_commands_add(&list, (dkv_args){args, 2}));
     if (w->op == DKV_OP_PUT) asked.value = dkv_slice_of(w->result);
     if (dkv_op_has_answers(w->op)) asked.commands = dkv_buf_slice(&list);

@@ -238,9 +238,9 @@ static void other_requests_keep_their_timeouts(void) {
     begin_roomy();
     const answer *a = heavy_until(gates, E, "INCR x;" GATE);
     const answer *fixed = send_with(B, "INCR x", asked);
-    asked.weight = DKV_WEIGHT_LIGHT;
+    asked.peer.weight = DKV_WEIGHT_LIGHT;
     const answer *at_once = send_with(B, "INCR x", asked);
-    asked.wait_ms = asked.timeout_ms;
+    asked.local.wait_ms = asked.timeout_ms;
     const answer *brief = send_with(B, "INCR x", asked);
     advance(400);
     CHECK(at_once->times && has_failed(at_once, DKV_ERR_BUSY) && !fixed->times && !brief->times);
@@ -605,8 +605,8 @@ static void no_other_request_takes_over(void) {
 
 static const answer *heavy_from(uint64_t sender, bool is_unanswered, const char *text) {
     dkv_request asked = patient(DKV_OP_TRANSACTION, DKV_WEIGHT_HEAVY);
-    asked.sender = sender;
-    asked.is_unanswered = is_unanswered;
+    asked.local.sender = sender;
+    asked.local.is_unanswered = is_unanswered;
     return send_with(E, text, asked);
 }
 
@@ -844,7 +844,7 @@ static void requests_stay_atomic_among_rivals(void) {
 
 static void a_group_does_not_wait_for_a_heavy_request(void) {
     dkv_request group = patient(DKV_OP_TRANSACTION, DKV_WEIGHT_LIGHT);
-    group.is_group = true;
+    group.peer.is_group = true;
     begin_roomy();
     const answer *a = heavy_until(gates, E, "INCR x;" GATE);
     const answer *refused = await(send_with(B, "INCR y; INCR x", group));

@@ -75,7 +75,7 @@ static void a_heavy_script_fills_large_bundles(void) {
     CHECK(number(command(H, "INCR x")) == 1);
     memset(delivered, 0, sizeof delivered);
     dkv_request asked = {.op = DKV_OP_TRANSACTION,
-                         .weight = DKV_WEIGHT_HEAVY,
+                         .peer.weight = DKV_WEIGHT_HEAVY,
                          .commands = dkv_buf_slice(&list),
                          .awaits_all = true,
                          .timeout_ms = LONG_MS};

@@ -45,8 +45,9 @@ static void a_write_that_waits_for_a_restart_is_still_part_of_its_bulk(void) {
     ADVANCE_UNTIL(dkv_node_leave_phase(nodes[third].node) == DKV_LEAVE_LEFT);
     kill(third);
     park_everywhere(DKV_MSG_FORWARD_REPLY, true); /* the refusal of the first try */
-    const answer *a = ask(stranger, &(dkv_request){DKV_OP_DELETE, .wait_ms = LONG_MS,
-                                                   .in_bulk = true, .key = dkv_slice_of(KEY)});
+    const answer *a =
+        ask(stranger, &(dkv_request){DKV_OP_DELETE, .local.wait_ms = LONG_MS, .local.in_bulk = true,
+                                     .key = dkv_slice_of(KEY)});
     flow();
     start(third);
     advance(2000);
@@ -62,8 +63,8 @@ static void each_kind_is_forwarded_as_light_from_level_4_on(void) {
     for (uint8_t level = 3; level <= 4; level++) {
         begin_with_stranger(level);
         park_everywhere(DKV_MSG_FORWARD, true);
-        dkv_request asked = {DKV_OP_COMMAND, .weight = DKV_WEIGHT_LIGHT, .wait_ms = LONG_MS,
-                             .waits_long = true};
+        dkv_request asked = {DKV_OP_COMMAND, .peer.weight = DKV_WEIGHT_LIGHT,
+                             .local.wait_ms = LONG_MS, .local.waits_long = true};
         send_with(stranger, "INCR " KEY, asked);
         send_with(stranger, "STRLEN " KEY, asked);
         asked.op = DKV_OP_TRANSACTION;
@@ -71,10 +72,10 @@ static void each_kind_is_forwarded_as_light_from_level_4_on(void) {
         settle();
         unsigned n = 0;
         for (dkv_message m; take_parked(DKV_MSG_FORWARD, &m);) {
-            bool is_light = level == 4 && !m.forward.is_step;
-            CHECK(m.forward.weight == (is_light ? DKV_WEIGHT_LIGHT : DKV_WEIGHT_FIXED));
-            CHECK(!m.forward.waits_long && m.forward.timeout_ms < LONG_MS);
-            n += !m.forward.is_step;
+            bool is_light = level == 4 && !m.forward.peer.is_step;
+            CHECK(m.forward.peer.weight == (is_light ? DKV_WEIGHT_LIGHT : DKV_WEIGHT_FIXED));
+            CHECK(!m.forward.local.waits_long && m.forward.timeout_ms < LONG_MS);
+            n += !m.forward.peer.is_step;
         }
         CHECK(n == 3);
         teardown();
@@ -84,11 +85,11 @@ static void each_kind_is_forwarded_as_light_from_level_4_on(void) {
 static void a_heavy_request_sends_only_its_steps(void) {
     begin_with_stranger(4);
     park_everywhere(DKV_MSG_FORWARD, true);
-    dkv_request asked = {DKV_OP_TRANSACTION, .weight = DKV_WEIGHT_HEAVY};
+    dkv_request asked = {DKV_OP_TRANSACTION, .peer.weight = DKV_WEIGHT_HEAVY};
     for (int i = 0; i < 4; i++) send_with(stranger, "STRLEN " KEY, asked);
     flow();
     CHECK(n_parked);
-    for (dkv_message m; take_parked(DKV_MSG_FORWARD, &m);) CHECK(m.forward.is_step);
+    for (dkv_message m; take_parked(DKV_MSG_FORWARD, &m);) CHECK(m.forward.peer.is_step);
     teardown();
 }
 

@@ -108,7 +108,7 @@ static void a_busy_coordinator_lets_others_have_the_key(void) {
     find_homes("x");
     int busy = 0;
     while (busy == H || busy == B || busy == C) busy++;
-    dkv_request here = {.op = DKV_OP_TRANSACTION, .passes = DKV_PASSES_MAX};
+    dkv_request here = {.op = DKV_OP_TRANSACTION, .peer.passes = DKV_PASSES_MAX};
     CHECK(number(send_with(busy, "INCR x; INCR y", here)) == 1);
     advance(5);
     hold_all();

@@ -103,7 +103,7 @@ static void many_keys_get_more_time(void) {
         snprintf(text + strlen(text), sizeof text - strlen(text), "; INCR k%u", i);
     begin_roomy();
     hold_all();
-    dkv_request hasty = {DKV_OP_TRANSACTION, .timeout_ms = 50, .weight = DKV_WEIGHT_LIGHT};
+    dkv_request hasty = {DKV_OP_TRANSACTION, .timeout_ms = 50, .peer.weight = DKV_WEIGHT_LIGHT};
     const answer *a = await(send_with(H, text, hasty));
     CHECK(a->reason == DKV_REASON_TOO_LARGE && !a->is_too_large);
     go_on();

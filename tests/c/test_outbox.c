@@ -83,7 +83,7 @@ static bool has_said(int i, const char *text) {
 static const answer *send_attached(const char *text, dkv_slice payload, dkv_request asked) {
     dkv_buf list = {0};
     CHECK(!dkv_publications_add(&list, &(dkv_publication){.payload = payload}));
-    asked.publications = dkv_buf_slice(&list);
+    asked.local.publications = dkv_buf_slice(&list);
     const answer *a = send_with(H, text, asked);
     dkv_buf_free(&list);
     advance(10);
@@ -201,7 +201,7 @@ static void long_lists_have_a_limit(void) {
     dkv_outbox outbox = {.long_bytes = DKV_OUTBOX_LONG_MAX - 1};
     dkv_buf list = {0};
     CHECK(!dkv_publications_add(&list, &(dkv_publication){.payload = {payload, sizeof payload}}));
-    dkv_request asked = {.op = DKV_OP_TRANSACTION, .publications = dkv_buf_slice(&list)};
+    dkv_request asked = {.op = DKV_OP_TRANSACTION, .local.publications = dkv_buf_slice(&list)};
     dkv_outbox_attach(&outbox, 0, 1, &asked);
     dkv_outbox_attach(&outbox, 0, 2, &asked);
     CHECK(outbox.by_handle.len == 1);
@@ -224,10 +224,11 @@ static void any_order_of_events_leaves_nothing_behind(void) {
             uint64_t at = dkv_rand_below(&rand, N), choice = dkv_rand_below(&rand, 6);
             dkv_request asked = {.op = choice ? DKV_OP_COMMAND : DKV_OP_TRANSACTION,
                                  .key = dkv_slice_of(at % 2 ? "x" : "y"),
-                                 .publications = dkv_buf_slice(&list)};
+                                 .local.publications = dkv_buf_slice(&list)};
             dkv_reply reply = {.version.hlc = dkv_rand_below(&rand, 9)};
             if (choice < 3 && dkv_map_get(&outbox.by_handle, at)) {
-                CHECK(!dkv_outbox_add(&outbox, &(dkv_moment){0}, asked.publications, at, &reply));
+                CHECK(!dkv_outbox_add(&outbox, &(dkv_moment){0}, asked.local.publications, at,
+                                      &reply));
             } else if (choice < 3) {
                 dkv_outbox_attach(&outbox, 0, at, &asked);
             } else if (flying[at].series) {

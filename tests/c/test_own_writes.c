@@ -73,7 +73,7 @@ static bool answers_alone(int via) {
 static const dkv_request writes[] = {
     {.op = DKV_OP_COMMAND},
     {.op = DKV_OP_TRANSACTION},
-    {.op = DKV_OP_TRANSACTION, .stays = true},
+    {.op = DKV_OP_TRANSACTION, .local.stays = true},
 };
 
 /* Afterwards `second` is not the home of the key, and forwards its updates there. The outsider
@@ -161,7 +161,7 @@ static const answer *begin_set(int via, bool in_bulk) {
     const answer *a = ask(via, &(dkv_request){.op = DKV_OP_PUT,
                                               .level = DKV_LEVEL_QUORUM,
                                               .awaits_all = true,
-                                              .in_bulk = in_bulk,
+                                              .local.in_bulk = in_bulk,
                                               .key = dkv_slice_of(KEY),
                                               .value = dkv_slice_of("new")});
     settle();

@@ -3,7 +3,7 @@
 #include "round_world.h"
 
 static const answer *pop_with(int i, const char *text) {
-    const answer *a = send_with(i, text, (dkv_request){DKV_OP_COMMAND, .may_park = true});
+    const answer *a = send_with(i, text, (dkv_request){DKV_OP_COMMAND, .peer.may_park = true});
     flow();
     return a;
 }
@@ -147,7 +147,7 @@ static void a_wait_learns_that_parked_pops_take_the_items(void) {
     dkv_request asked = {DKV_OP_WAIT, .key = dkv_slice_of("q"), .timeout_ms = LONG_MS,
                          .seen = DKV_SEEN_ABSENT, .last_seen = version_at(H)};
     const answer *usual = ask(C, &asked);
-    asked.may_park = true;
+    asked.peer.may_park = true;
     const answer *eager = ask(C, &asked);
     advance(10);
     const answer *a = pop(B);

@@ -25,11 +25,11 @@ static dkv_request like_redis(dkv_op op) {
     return (dkv_request){op,
                          DKV_LEVEL_QUORUM,
                          .timeout_ms = 2800,
-                         .wait_ms = 4000,
-                         .waits_long = true,
+                         .local.wait_ms = 4000,
+                         .local.waits_long = true,
                          .awaits_all = true,
-                         .awaits_briefly = true,
-                         .in_bulk = op == DKV_OP_PUT};
+                         .peer.awaits_briefly = true,
+                         .local.in_bulk = op == DKV_OP_PUT};
 }
 
 static const answer *set(int via, const char *key, int64_t value) {
@@ -63,7 +63,8 @@ static void add_rival(race *r, dkv_op op) {
                                        .lifetime = DKV_FOREVER};
     if (op == DKV_OP_GET) {
         r->history[r->n].op = op;
-        dkv_request asked = {op, DKV_LEVEL_QUORUM, .key = dkv_slice_of(r->key), .waits_long = true};
+        dkv_request asked = {op, DKV_LEVEL_QUORUM, .key = dkv_slice_of(r->key),
+                             .local.waits_long = true};
         r->answers[r->n++] = ask(via, &asked);
         return;
     }
@@ -170,8 +171,9 @@ static void races_have_outcomes_with_relays_and_any_number_of_copies(void) {
 
 /* As single gRPC calls and the portable client send them. The default level is ALL. */
 static void puts_without_versions_have_outcomes_at_their_level(void) {
-    static const dkv_request forms[] = {
-        {.op = DKV_OP_PUT}, {DKV_OP_PUT, .level = DKV_LEVEL_QUORUM}, {DKV_OP_PUT, .in_bulk = true}};
+    static const dkv_request forms[] = {{.op = DKV_OP_PUT},
+                                        {DKV_OP_PUT, .level = DKV_LEVEL_QUORUM},
+                                        {DKV_OP_PUT, .local.in_bulk = true}};
     for (put_form = forms; put_form < forms + 3; put_form++) {
         for (uint8_t copies = 2; copies <= 5; copies++) {
             choose_plant();

@@ -225,9 +225,9 @@ static uint16_t holders[3], relay; /* of the key of run_request, and a node that
 static const dkv_sim_result *put_via(uint16_t via) {
     static char text[24];
     snprintf(text, sizeof text, "%" PRIu64, written[0] = last_value += 1000);
-    return run_request(
-        via, (dkv_request){
-                 .op = DKV_OP_PUT, .value = dkv_slice_of(text), .wait_ms = DKV_TIMEOUT_DEFAULT_MS});
+    return run_request(via, (dkv_request){.op = DKV_OP_PUT,
+                                          .value = dkv_slice_of(text),
+                                          .local.wait_ms = DKV_TIMEOUT_DEFAULT_MS});
 }
 
 /* Returns the origin of the relay's versions. Afterwards all links are open. */

@@ -145,7 +145,7 @@ static void only_a_request_that_needs_a_node_or_link_has_time_for_its_relapse(vo
 #define NO_EXCUSE DKV_EXCUSES
 
 static const dkv_request plain_set = {
-    .op = DKV_OP_PUT, .level = DKV_LEVEL_QUORUM, .wait_ms = 4000, .waits_long = true};
+    .op = DKV_OP_PUT, .level = DKV_LEVEL_QUORUM, .local.wait_ms = 4000, .local.waits_long = true};
 
 static bool has_started, lacks_link; /* the entry node of the next race */
 

@@ -29,7 +29,7 @@ static int run_all(const char *text) {
 }
 
 static int run_paid(const char *text) {
-    dkv_request asked = {.op = DKV_OP_TRANSACTION, .paid = DKV_PAID_NOTE};
+    dkv_request asked = {.op = DKV_OP_TRANSACTION, .peer.paid = DKV_PAID_NOTE};
     return await(send_with(B, text, asked))->err;
 }
 
@@ -299,7 +299,7 @@ static dkv_paid spend(int64_t now_s, dkv_spent *spent, const char *name, size_t 
     dkv_request request = {.commands = dkv_buf_slice(&list)};
     dkv_allowance_spend(&allowance, now_s * 1000000000, spent, &request);
     dkv_buf_free(&list);
-    return request.paid;
+    return request.peer.paid;
 }
 
 static void a_pop_pays_for_each_connection_of_its_address(void) {
@@ -329,7 +329,8 @@ static void a_handover_pays_for_pushes_of_twice_its_size(void) {
 static void a_group_does_not_use_the_reserve(void) {
     begin_with_full_disks();
     const char *text = "EVAL x 1 q LPOP; EVAL x 1 other RPUSH job";
-    dkv_request group = {DKV_OP_TRANSACTION, .weight = DKV_WEIGHT_LIGHT, .is_group = true};
+    dkv_request group = {DKV_OP_TRANSACTION, .peer.weight = DKV_WEIGHT_LIGHT,
+                         .peer.is_group = true};
     for (int i = 0; i < n_nodes; i++)
         CHECK(await(send_with(i, text, group))->err == DKV_ERR_NO_SPACE);
     CHECK(!run_all(text));
@@ -437,8 +438,8 @@ static void a_long_job_overdraws_the_reserve(void) {
     for (size_t i = 0; i < ITEMS; i++) args[2 + i] = dkv_slice_of(long_push());
     CHECK(!dkv_commands_add(&list, (dkv_args){args, 2 + ITEMS}));
     dkv_request asked = {.op = DKV_OP_TRANSACTION,
-                         .weight = DKV_WEIGHT_HEAVY,
-                         .paid = DKV_PAID_ANY,
+                         .peer.weight = DKV_WEIGHT_HEAVY,
+                         .peer.paid = DKV_PAID_ANY,
                          .commands = dkv_buf_slice(&list)};
     CHECK(!await(ask(B, &asked))->err);
     dkv_buf_free(&list);

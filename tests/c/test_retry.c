@@ -17,8 +17,8 @@ static void set_beside_hung_replica(unsigned ms, unsigned stall_ms) {
                        .key = dkv_slice_of("key"),
                        .awaits_all = true,
                        .timeout_ms = 10000,
-                       .wait_ms = 3000,
-                       .waits_long = true};
+                       .local.wait_ms = 3000,
+                       .local.waits_long = true};
     setup(3, 0, 3);
     CHECK(dkv_world_run_for(world, 5000 * MS) == DKV_OK); /* the links of the start close */
     dkv_world_pause(world, 2);
@@ -45,7 +45,7 @@ static uint64_t increment(uint32_t client) {
     char key[] = {(char)('a' + client / 4), 0};
     uint64_t op;
     dkv_request request = {
-        .op = DKV_OP_INCREMENT, .by = 1, .key = dkv_slice_of(key), .wait_ms = 3000};
+        .op = DKV_OP_INCREMENT, .by = 1, .key = dkv_slice_of(key), .local.wait_ms = 3000};
     CHECK(dkv_world_submit(world, client, (int)(client / 4 % 3), &request, &op) == DKV_OK);
     return op;
 }

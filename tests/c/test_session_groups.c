@@ -22,7 +22,7 @@ static void send_text(redis_owner *o, const char *text) {
 /* Lets the first request that waits fail. */
 static void fail_first(redis_owner *o, dkv_reply reply) {
     owner_request first = o->waiting[--o->n_waiting];
-    CHECK(!o->n_waiting && first.request.is_group);
+    CHECK(!o->n_waiting && first.request.peer.is_group);
     dkv_redis_reply(&o->session, first.id, &reply);
     dkv_buf_free(&first.bytes);
     o->defers = false;
@@ -33,9 +33,9 @@ static void scripts_multis_and_the_commands_between_them_share_a_request(void) {
     redis_owner *o = begin();
     send_text(o, BOTH "INCR a\nGET b\nMULTI\nINCR b\nEXEC\nMULTI\nEXEC\n" SCRIPT);
     CHECK(said(o, GOT(1, 1) ":2\r\n$1\r\n1\r\n+OK\r\n+QUEUED\r\n*1\r\n:2\r\n+OK\r\n*0\r\n:3\r\n"));
-    CHECK(o->submits == 1 && o->latest.is_group && !o->in.len);
+    CHECK(o->submits == 1 && o->latest.peer.is_group && !o->in.len);
     send_text(o, SCRIPT "INCR a\n");
-    CHECK(said(o, ":4\r\n:5\r\n") && o->submits == 3 && !o->latest.is_group);
+    CHECK(said(o, ":4\r\n:5\r\n") && o->submits == 3 && !o->latest.peer.is_group);
     owner_del(o);
 }
 
@@ -65,7 +65,7 @@ static void conditions_waits_and_changes_of_state_end_a_group(void) {
         o->defers = true;
         snprintf(text, sizeof text, SCRIPT "%s" SCRIPT, ends[i]);
         send_text(o, text);
-        CHECK(o->n_waiting == 1 && !o->latest.is_group);
+        CHECK(o->n_waiting == 1 && !o->latest.peer.is_group);
         owner_del(o);
     }
 }

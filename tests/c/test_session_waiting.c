@@ -529,9 +529,9 @@ static void after_parking_a_pop_reads_all_lengths(void) {
     begin_with_busy_worker();
     send_text(c, "RPUSH l y\n");
     send_text(a, "BLPOP k l 0\n");
-    CHECK(a->latest.may_park);
+    CHECK(a->latest.peer.may_park);
     answer_all(a);
-    CHECK(said(a, ITEM("l", "y")) && !a->latest.may_park);
+    CHECK(said(a, ITEM("l", "y")) && !a->latest.peer.may_park);
     end();
 }
 
@@ -544,7 +544,7 @@ static void a_worker_with_work_at_a_later_key_does_not_park(void) {
         send_text(c, "RPUSH k x\n");
         send_text(a, "BLPOP k l 0\n");
         answer_all(a);
-        CHECK(a->latest.op == DKV_OP_COMMAND && a->latest.may_park == (i == 8));
+        CHECK(a->latest.op == DKV_OP_COMMAND && a->latest.peer.may_park == (i == 8));
     }
     end();
 }
@@ -554,7 +554,7 @@ static void moves_and_short_timeouts_never_park(void) {
     for (int i = 0; i < 2; i++) {
         begin_with_busy_worker();
         send_text(a, pops[i]);
-        CHECK(a->latest.op == DKV_OP_COMMAND && !a->latest.may_park);
+        CHECK(a->latest.op == DKV_OP_COMMAND && !a->latest.peer.may_park);
         end();
     }
 }
@@ -587,7 +587,7 @@ static void the_first_sleeper_of_a_busy_key_parks_and_outlasts_a_failure(void) {
     hand_over_elsewhere();
     CHECK(!b->n_waiting); /* the first version may be an old one */
     hand_over_elsewhere();
-    CHECK(b->n_waiting == 1 && b->latest.may_park && c->submits == 1);
+    CHECK(b->n_waiting == 1 && b->latest.peer.may_park && c->submits == 1);
     owner_request take = b->waiting[--b->n_waiting];
     dkv_redis_reply(&b->session, take.id,
                     &(dkv_reply){.err = DKV_ERR_UNAVAILABLE, .outcome = DKV_OUTCOME_NOT_APPLIED});
@@ -602,7 +602,7 @@ static void the_first_sleeper_of_a_busy_key_parks_and_outlasts_a_failure(void) {
 /* Answers the request of `a` as it would end after parking. */
 static void end_parking(uint32_t ms, dkv_answer_kind kind) {
     dkv_answers one = {0};
-    CHECK(a->n_waiting == 1 && a->latest.may_park);
+    CHECK(a->n_waiting == 1 && a->latest.peer.may_park);
     owner_request take = a->waiting[--a->n_waiting];
     dkv_answers_add(&one, (dkv_answer){.kind = kind});
     dkv_reply reply = {.answers = dkv_buf_slice(&one.encoded), .parked_us = 1000 * ms};
@@ -649,7 +649,7 @@ static void a_pop_that_has_seen_an_item_neither_parks_nor_outlasts_a_failure(voi
     send_text(b, "BLPOP k 0\n");
     b->defers = true;
     send_text(c, "RPUSH k y\n");
-    CHECK(b->n_waiting == 1 && !b->latest.may_park);
+    CHECK(b->n_waiting == 1 && !b->latest.peer.may_park);
     b->err = DKV_ERR_UNAVAILABLE;
     answer_all(b);
     CHECK(begins(b, "-NOREPLICAS", false));

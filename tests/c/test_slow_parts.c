@@ -16,10 +16,10 @@ static void check_long_write(void) {
     CHECK(!await(submit(0, (dkv_request){.op = DKV_OP_TRANSACTION,
                                          .key = words[1],
                                          .commands = dkv_buf_slice(&list),
-                                         .weight = DKV_WEIGHT_HEAVY,
+                                         .peer.weight = DKV_WEIGHT_HEAVY,
                                          .timeout_ms = 60000,
                                          .awaits_all = true,
-                                         .awaits_briefly = true})));
+                                         .peer.awaits_briefly = true})));
     CHECK(dkv_world_now(world) - begun_ns < 2000 * MS);
     CHECK(!dkv_world_run_for(world, 60000 * MS));
     CHECK(dkv_store_usage(dkv_node_store(dkv_world_node(world, SLOW)), 0).bytes > 12500000);

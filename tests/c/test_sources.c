@@ -130,7 +130,7 @@ static bool restores(dkv_lru *cache, dkv_slice command, unsigned times) {
     dkv_buf list = {0}, room = {0};
     while (times--) CHECK(!dkv_buf_append(&list, command));
     dkv_request asked = {DKV_OP_COMMAND, .commands = dkv_buf_slice(&list),
-                         .has_script_hashes = true};
+                         .peer.has_script_hashes = true};
     bool does = dkv_sources_restore((dkv_sources){.lru = cache}, &asked, &room);
     dkv_buf_free(&list);
     dkv_buf_free(&room);

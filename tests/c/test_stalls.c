@@ -13,9 +13,9 @@ static dkv_request like_redis(dkv_op op) {
     return (dkv_request){op,
                          DKV_LEVEL_QUORUM,
                          .timeout_ms = 2800,
-                         .wait_ms = 4000,
-                         .waits_long = true,
-                         .weight = op == DKV_OP_PUT ? 0 : DKV_WEIGHT_LIGHT};
+                         .local.wait_ms = 4000,
+                         .local.waits_long = true,
+                         .peer.weight = op == DKV_OP_PUT ? 0 : DKV_WEIGHT_LIGHT};
 }
 
 /* Afterwards, the other nodes forward the requests for `x`. */
@@ -107,7 +107,7 @@ static void a_pop_that_may_park_is_answered_after_a_stall(void) {
         begin();
         CHECK(number(command(B, "RPUSH x a b")) == 2);
         dkv_request pop = like_redis(DKV_OP_COMMAND);
-        pop.may_park = true;
+        pop.peer.may_park = true;
         advance(2000);
         hold_all();
         const answer *a = send_with(H, "BLPOP x 0", pop);
@@ -195,7 +195,7 @@ static const answer *send_set(int via, const char *key) {
     dkv_request set = like_redis(DKV_OP_PUT);
     set.key = dkv_slice_of(key);
     set.value = dkv_slice_of("new");
-    set.awaits_all = set.in_bulk = true;
+    set.awaits_all = set.local.in_bulk = true;
     return ask(via, &set);
 }
 

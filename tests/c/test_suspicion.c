@@ -6,8 +6,9 @@
 #define BOTH "INCR x; INCR y"
 
 static const answer *as_redis(int i, dkv_op op, const char *text) {
-    return send_with(i, text,
-                     (dkv_request){op, .timeout_ms = 2800, .wait_ms = 4000, .waits_long = true});
+    return send_with(
+        i, text,
+        (dkv_request){op, .timeout_ms = 2800, .local.wait_ms = 4000, .local.waits_long = true});
 }
 
 /* Afterwards, the other nodes forward the requests for `x` and `y`. */
@@ -320,7 +321,7 @@ static void requests_leave_a_replica_that_reaches_no_other(void) {
                              DKV_LEVEL_QUORUM,
                              .key = dkv_slice_of("x"),
                              .value = dkv_slice_of("5"),
-                             .waits_long = true,
+                             .local.waits_long = true,
                              .awaits_all = true};
         CHECK(!await(ask(entry, &asked))->err);
         CHECK(number(command(entry, "INCR x")) == 6);
@@ -344,7 +345,7 @@ static void read_past_stuck_disk(int reader_place, int stuck_place, size_t len, 
     nodes[stuck].slow_reads = true;
     const answer *a = send_with(reader, "STRLEN x",
                                 (dkv_request){DKV_OP_QUERY, DKV_LEVEL_QUORUM, .timeout_ms = 2800,
-                                              .wait_ms = 4000, .waits_long = true});
+                                              .local.wait_ms = 4000, .local.waits_long = true});
     advance(ms);
     CHECK(a->times == 1 && number(a) == (int64_t)len);
     teardown();

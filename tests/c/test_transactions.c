@@ -210,7 +210,7 @@ static void an_id_counts_once_for_each_user(void) {
     dkv_buf grant = {0};
     CHECK(!dkv_grant_write(&grant, &(dkv_user){.name = "ada"}));
     dkv_request first = {.transaction_id = dkv_slice_of("17"), .ttl_ms = 2000}, other = first;
-    other.grant = dkv_buf_slice(&grant);
+    other.peer.grant = dkv_buf_slice(&grant);
     const answer *a = send_with(A, TRANSFER, first), *b = send_with(C, TRANSFER, first);
     const answer *c = send_with(B, TRANSFER, other);
     ADVANCE_UNTIL(a->times && b->times && c->times);

@@ -139,7 +139,7 @@ static void all_replicas_learn_of_the_reads_that_count(void) {
         unsigned kind = key / n_nodes, told = 0;
         put(key, 1, 0);
         dkv_request request = request_for(reads[kind].op, key);
-        request.no_touch = reads[kind].no_touch;
+        request.peer.no_touch = reads[kind].no_touch;
         CHECK(!run((uint16_t)(key % n_nodes), request, reads[kind].command, NULL));
         pass(3 * DKV_TOUCH_MS);
         for (uint16_t i = 0; i < n_nodes; i++)
@@ -460,8 +460,8 @@ static void a_burst_waits_for_as_long_as_evictions_go_on(void) {
     for (unsigned i = 0; i < 600; i++) {
         dkv_request set = request_for(DKV_OP_PUT, i);
         set.level = DKV_LEVEL_QUORUM;
-        set.wait_ms = 4000;
-        set.waits_long = true;
+        set.local.wait_ms = 4000;
+        set.local.waits_long = true;
         ops[i] = submit(0, set);
     }
     for (unsigned i = 0; i < 600; i++) CHECK(!await(ops[i]));
@@ -485,7 +485,7 @@ static void a_heavy_write_that_has_begun_waits_for_room(void) {
         dkv_buf list = {0};
         CHECK(dkv_commands_add(&list, (dkv_args){words, 3}) == DKV_OK);
         set.commands = dkv_buf_slice(&list);
-        set.weight = DKV_WEIGHT_HEAVY;
+        set.peer.weight = DKV_WEIGHT_HEAVY;
         set.timeout_ms = 10000;
         uint64_t op = submit(0, set);
         for (int i = 0; !replica_at(0)->counts.heavy; i++)

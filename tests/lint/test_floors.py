@@ -65,6 +65,7 @@ CIRCLES = {
         "csrc/core/coordinator/begin.c",
     ): "a read can become an update",
 }
+CLIENTS = {"csrc/net/client", "csrc/py"}
 # These folders do no I/O of their own: callers pass in time, randomness, messages and disk results.
 NO_IO = [folder for folder, floor in FLOORS.items() if floor <= FLOORS["csrc/core/node"]]
 NO_IO += ["csrc/simulator/sim", "csrc/simulator/campaign", "csrc/simulator/page"]
@@ -260,6 +261,13 @@ def test_commands_reach_items_only_through_the_call():
         for word in private.findall(without_comments(text))
     ]
     assert not wrong, "\n".join(wrong)
+
+
+def test_clients_use_only_the_part_of_a_request_that_they_send():
+    of_nodes = re.compile(r"(?:->|\.)(?:peer|local)\.")
+    clients = {name: text for name, folder, text in c_files() if folder in CLIENTS}
+    assert {folder_of(name) for name in clients} == CLIENTS
+    assert not [name for name, text in clients.items() if of_nodes.search(without_comments(text))]
 
 
 def test_every_exception_is_still_needed():

@@ -48,7 +48,7 @@ typedef struct dkv_effects {
     void (*send)(void *user, dkv_link link, const dkv_message *message);
     void (*reply)(void *user, uint64_t handle, const dkv_reply *reply);
     /* Whether the client still waits for the reply. If not, the node need not read the record for
-     * a get, and replies CANCELLED. Nor does it try a request again (dkv_request.wait_ms). */
+     * a get, and replies CANCELLED. Nor does it try a request again (dkv_request.local.wait_ms). */
     bool (*is_awaited)(void *user, uint64_t handle);
     /* The request begins or goes on to wait for another try (coordinator/outcome/retry.h). May be
      * NULL. */

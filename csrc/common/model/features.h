@@ -87,8 +87,8 @@
  * the handshake: a node closes a link on which it gets an unknown one. A node produces it only if
  * dkv_node_feature_level allows that, when all stores have promised the level. A replica takes
  * every record that its build knows, because the level of a new cluster can fall (rule 5 in
- * node/features.c). A new kind of request sets dkv_request.feature_level. A command or a type has
- * its level in its row (value/table.c, value/types.c). */
+ * node/features.c). A new kind of request sets dkv_request.local.feature_level. A command or a type
+ * has its level in its row (value/table.c, value/types.c). */
 #ifndef DKV_MODEL_FEATURES_H
 #define DKV_MODEL_FEATURES_H
 

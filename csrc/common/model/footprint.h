@@ -25,7 +25,8 @@ static inline dkv_footprint dkv_footprint_of(const dkv_reply *reply) {
 
 /* Only replies to commands have a watch on the wire, and only Redis commands wait briefly. */
 static inline bool dkv_footprint_is_wanted(const dkv_request *asked, unsigned feature_level) {
-    return asked->awaits_briefly && !asked->is_step && dkv_has(feature_level, DKV_FEATURE_BARRIERS);
+    return asked->peer.awaits_briefly && !asked->peer.is_step &&
+           dkv_has(feature_level, DKV_FEATURE_BARRIERS);
 }
 
 static inline dkv_member_bits dkv_bits_of_members(const dkv_cluster_map *map, const uint16_t *list,

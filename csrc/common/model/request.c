@@ -36,7 +36,7 @@ static int check_condition(const dkv_request *request, char *why) {
 
 static int check_commands(const dkv_request *request, char *why) {
     size_t len = request->commands.len + request->conditions.len;
-    if (len > DKV_COMMANDS_BYTES_MAX && request->weight != DKV_WEIGHT_HEAVY) {
+    if (len > DKV_COMMANDS_BYTES_MAX && request->peer.weight != DKV_WEIGHT_HEAVY) {
         refuse(why, "the commands have", len, DKV_COMMANDS_BYTES_MAX, " bytes");
         size_t at = why ? strlen(why) : 0;
         if (why)
@@ -44,7 +44,7 @@ static int check_commands(const dkv_request *request, char *why) {
         return DKV_ERR_INVALID;
     }
     int n = dkv_commands_check(request->commands);
-    if (n > (int)DKV_COMMANDS_MAX && request->weight != DKV_WEIGHT_HEAVY) {
+    if (n > (int)DKV_COMMANDS_MAX && request->peer.weight != DKV_WEIGHT_HEAVY) {
         return refuse(why, "the request has", (uint64_t)n, DKV_COMMANDS_MAX, " commands");
     }
     if (n >= 0) return DKV_OK;
@@ -53,7 +53,7 @@ static int check_commands(const dkv_request *request, char *why) {
 }
 
 bool dkv_request_is_too_large(const dkv_request *request) {
-    return request->op == DKV_OP_TRANSACTION && request->weight != DKV_WEIGHT_HEAVY &&
+    return request->op == DKV_OP_TRANSACTION && request->peer.weight != DKV_WEIGHT_HEAVY &&
            (request->commands.len + request->conditions.len > DKV_COMMANDS_BYTES_MAX ||
             dkv_commands_check(request->commands) > (int)DKV_COMMANDS_MAX);
 }
@@ -64,7 +64,8 @@ static int check_transaction(const dkv_request *request, char *why) {
     if (id_len > DKV_TRANSACTION_ID_MAX) {
         return refuse(why, "the id has", id_len, DKV_TRANSACTION_ID_MAX, " bytes");
     }
-    if (dkv_conditions_check(request->conditions) >= 0 && dkv_commands_check(request->grant) >= 0) {
+    if (dkv_conditions_check(request->conditions) >= 0 &&
+        dkv_commands_check(request->peer.grant) >= 0) {
         return DKV_OK;
     }
     if (why) {
@@ -97,20 +98,21 @@ static int check_value(const dkv_request *request, char *why) {
 static bool may_use_reserved(const dkv_request *request) {
     if (dkv_is_cluster_key(request->database, request->key))
         return request->op == DKV_OP_GET || dkv_op_has_commands(request->op);
-    return request->is_step || (request->copies && !request->type && request->expires_ms &&
-                                request->key.len && request->key.data[0] == DKV_RECEIPT_PREFIX[0]);
+    return request->peer.is_step ||
+           (request->copies && !request->type && request->expires_ms && request->key.len &&
+            request->key.data[0] == DKV_RECEIPT_PREFIX[0]);
 }
 
 int dkv_request_check(const dkv_request *request, char *why) {
     if (!dkv_op_is_known(request->op)) {
         return refuse(why, "the operation number is", request->op, DKV_OP_LAST, "");
     }
-    if (request->unknown.number) {
+    if (request->local.unknown.number) {
         if (why) {
             snprintf(why, DKV_DETAIL_MAX,
                      "this node does not know field %u of %s, and the write would lose it: "
                      "upgrade the node, or leave the field out",
-                     (unsigned)request->unknown.number, request->unknown.message);
+                     (unsigned)request->local.unknown.number, request->local.unknown.message);
         }
         return DKV_ERR_INVALID;
     }
@@ -130,7 +132,7 @@ int dkv_request_check(const dkv_request *request, char *why) {
         return refuse(why, "the key has", request->key.len, DKV_KEY_MAX, " bytes");
     }
     if (check_value(request, why)) return DKV_ERR_INVALID;
-    assert(request->weight != DKV_WEIGHT_HEAVY || request->op == DKV_OP_TRANSACTION);
+    assert(request->peer.weight != DKV_WEIGHT_HEAVY || request->op == DKV_OP_TRANSACTION);
     if (request->timeout_ms > DKV_TIMEOUT_MAX_MS) {
         return refuse(why, "the timeout is", request->timeout_ms, DKV_TIMEOUT_MAX_MS,
                       " milliseconds");
@@ -164,12 +166,12 @@ int dkv_request_check(const dkv_request *request, char *why) {
 
 size_t dkv_request_bytes(const dkv_request *request) {
     return request->key.len + request->value.len + request->conditions.len +
-           request->transaction_id.len + request->grant.len;
+           request->transaction_id.len + request->peer.grant.len;
 }
 
 void dkv_request_move(dkv_request *request, uint8_t *room) {
     dkv_slice *all[] = {&request->key, &request->value, &request->conditions,
-                        &request->transaction_id, &request->grant};
+                        &request->transaction_id, &request->peer.grant};
     for (size_t i = 0; i < sizeof all / sizeof *all; i++) {
         if (all[i]->len) memcpy(room, all[i]->data, all[i]->len);
         all[i]->data = room;
@@ -178,8 +180,8 @@ void dkv_request_move(dkv_request *request, uint8_t *room) {
 }
 
 dkv_level dkv_request_level(const dkv_request *request) {
-    bool needs_majority =
-        dkv_request_is_decided(request) || (request->op == DKV_OP_QUERY && !request->trusts_one);
+    bool needs_majority = dkv_request_is_decided(request) ||
+                          (request->op == DKV_OP_QUERY && !request->local.trusts_one);
     if (needs_majority && request->level <= DKV_LEVEL_ONE) return DKV_LEVEL_QUORUM;
     return dkv_op_level(request->op, request->level);
 }

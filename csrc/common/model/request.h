@@ -70,12 +70,68 @@ typedef struct dkv_watch {
     bool was_present;
 } dkv_watch;
 
+/* The part of a request that travels only between nodes. Its rows in wire/peer_fields.c have the
+ * feature level of each member. */
+typedef struct dkv_request_peer {
+    dkv_slice grant;      /* TRANSACTION, see model/transaction.h; the host sets it */
+    dkv_classes notifies; /* the classes to collect (replica/notifier.h), set by the entry node */
+    /* See coordinator/request/meeting.h: */
+    uint16_t avoids; /* 1 + the number of a member that the sender cannot reach; 0: none */
+    uint8_t passes;  /* how often it was passed on */
+    /* See model/use.h: */
+    uint8_t use;  /* of a step: a dkv_use */
+    uint8_t paid; /* a dkv_paid */
+
+    uint8_t weight;         /* a dkv_weight, see model/weight.h. Of this, only LIGHT travels */
+    bool is_step;           /* COMMAND: a step of a transaction (coordinator/edit/steps.h) */
+    bool has_script_hashes; /* see replica/sources.h */
+    bool publishes;         /* TRANSACTION: it has come with `publications` */
+    bool awaits_briefly;    /* `awaits_all` spares slow replicas (coordinator/lease/leases.h) */
+    bool no_touch;          /* after CLIENT NO-TOUCH, see replica/touches.h */
+    bool is_ordered;        /* with `resent`: see rule 4 of coordinator/request/relay.h */
+    bool wants_end;         /* COMMAND, QUERY: see dkv_reply.tells_end */
+    /* A TRANSACTION whose sender can also send its commands one by one. It does not wait for a
+     * heavy one, and its use is ADD (model/use.h). */
+    bool is_group;
+    /* A COMMAND with one blocking pop may wait for an item (coordinator/round/parking.h). For a
+     * WAIT, an absent key with a version after `last_seen` is a change. */
+    bool may_park;
+} dkv_request_peer;
+
+/* The part of a request that never leaves the node. */
+typedef struct dkv_request_local {
+    /* With `commands`: a list (model/publication.h) that the entry node publishes if the request
+     * succeeds. It may decline, see dkv_reply.receivers. */
+    dkv_slice publications;
+    dkv_unknown_field unknown; /* writes: the node refuses them if they have one */
+    uint64_t sender;           /* equal for connections that may belong to the same client */
+    uint32_t wait_ms;          /* while a replica restarts, this node tries the request again for so
+                                  long, also after timeout_ms; 0: the client does that */
+    uint8_t feature_level;     /* the cluster needs at least this one, see model/features.h */
+    bool waits_long;    /* if it is heavy, held or in doubt, it has DKV_HEAVY_MS (model/weight.h).
+                           Needs wait_ms */
+    bool is_unanswered; /* its client wants no reply, so it neither gives up nor retries */
+    bool trusts_one;    /* QUERY: level ONE is not raised to QUORUM at this node. A fresh GET or a
+                           heavy TRANSACTION: one replica answers if no other can */
+    bool in_bulk;       /* PUT, DELETE: this node is its relay if it can be
+                           (coordinator/request/relay.h). Then many such requests share messages */
+    bool stays; /* TRANSACTION below feature level 3: this node coordinates it, so the failure
+                   of another one cannot hide its outcome */
+    bool sends_sources;  /* see replica/sources.h */
+    bool is_plain;       /* the client has sent it as an ordinary write */
+    bool is_spelled_out; /* COMMAND, QUERY: the client wants the answers as protobuf messages */
+    bool is_quiet;       /* a client's write that announces nothing (replica/notifier.h) */
+    /* A conditional DELETE that this node begins itself, for NOBODY or a callee, sets
+     * DKV_NOTIFY_EXPIRED or DKV_NOTIFY_EVICTED. The node announces that if its class is on, and if
+     * the deletion has removed a value, live or expired. An unknown outcome is a gap. */
+    uint8_t announces;
+} dkv_request_local;
+
+/* Apart from `peer` and `local`, this is what a client sends. */
 typedef struct dkv_request {
     dkv_op op;
     dkv_level level;
     uint32_t timeout_ms;   /* 0 = DKV_TIMEOUT_DEFAULT_MS; at most DKV_TIMEOUT_MAX_MS */
-    uint32_t wait_ms;      /* not on the wire. While a replica restarts, this node tries the request
-                              again for so long, also after timeout_ms; 0: the client does that */
     dkv_version last_seen; /* the newest version the client has seen; a write gets a newer one */
     dkv_version version;   /* writes: the version that the client has chosen, see DKV_LENT_MS; none:
                               the coordinator issues one */
@@ -97,89 +153,43 @@ typedef struct dkv_request {
     dkv_version if_version;  /* with DKV_IF_VERSION */
     /* The next four, and `by`, are fields of gRPC. Only coordinator/edit/edit.c knows what they
      * mean. */
-    bool wants_previous;   /* with a condition: the answer contains the value before the write */
-    bool keeps_value;      /* PUT with DKV_IF_PRESENT: only the end of the key changes */
-    bool keeps_end;        /* PUT with a condition: only the value changes */
-    bool appends;          /* PUT with a condition: adds `value` to the end of the key's value */
-    uint8_t feature_level; /* the cluster needs at least this one, see model/features.h */
-    int64_t by;            /* INCREMENT: to add to the value */
-    dkv_unknown_field unknown; /* writes: the node refuses them if they have one */
-    uint8_t type;              /* PUT with `copies`: the dkv_type of the value */
-    bool any_type;             /* GET: a collection is returned, too. Otherwise it is WRONGTYPE */
-    bool any_size;             /* GET, WAIT, not between nodes: see coordinator/flat.h */
-    bool awaits_all; /* the reply waits for every replica that is up, so that a get at level ONE
-                        finds the result. Only `level` decides on success. Of a PUT or DELETE, it
-                        travels only between nodes, at feature level 4 */
-    bool is_fresh;   /* GET, QUERY at level ONE: see coordinator/read/read_fresh.c */
-    bool trusts_one; /* not on the wire. QUERY: level ONE is not raised to QUORUM at this node. A
-                        fresh GET or a heavy TRANSACTION: one replica answers if no other can */
-    bool in_bulk;    /* PUT, DELETE, not on the wire: this node is its relay if it can be
-                        (coordinator/request/relay.h). Then many such requests share messages */
-    bool stays;      /* TRANSACTION below feature level 3, not on the wire: this node coordinates
-                        it, so the failure of another one cannot hide its outcome */
-    bool may_stop;   /* COMMAND, QUERY: the commands need not be atomic as a whole. The node may
-                        run only the first ones, at least one. The others get no answer */
+    bool wants_previous; /* with a condition: the answer contains the value before the write */
+    bool keeps_value;    /* PUT with DKV_IF_PRESENT: only the end of the key changes */
+    bool keeps_end;      /* PUT with a condition: only the value changes */
+    bool appends;        /* PUT with a condition: adds `value` to the end of the key's value */
+    int64_t by;          /* INCREMENT: to add to the value */
+    uint8_t type;        /* PUT with `copies`: the dkv_type of the value */
+    bool any_type;       /* GET: a collection is returned, too. Otherwise it is WRONGTYPE */
+    bool any_size;       /* GET, WAIT, not between nodes: see coordinator/flat.h */
+    bool awaits_all;     /* the reply waits for every replica that is up, so that a get at level ONE
+                            finds the result. Only `level` decides on success. Of a PUT or DELETE,
+                            it travels only between nodes, at feature level 4 */
+    bool is_fresh;       /* GET, QUERY at level ONE: see coordinator/read/read_fresh.c */
+    bool may_stop;       /* COMMAND, QUERY: the commands need not be atomic as a whole. The node may
+                            run only the first ones, at least one. The others get no answer */
     union {
         dkv_watch watch; /* COMMAND, QUERY: from the reply to a query. If the key has changed since,
                             nothing runs, and the error is CONDITION */
         dkv_seen seen;   /* WAIT: the state that the client knows */
     };
-    bool omits_value;    /* WAIT: the reply has the state without the value */
-    bool is_spelled_out; /* COMMAND, QUERY: the client wants the answers as protobuf messages */
-    uint8_t database;    /* of the key */
+    bool omits_value; /* WAIT: the reply has the state without the value */
+    uint8_t database; /* of the key */
     dkv_slice key;
     union {
         dkv_slice value;    /* PUT */
         dkv_slice commands; /* see model/commands.h. The list may be empty */
     };
-    /* With `commands`, not on the wire: a list (model/publication.h) that the entry node publishes
-     * if the request succeeds. It may decline, see dkv_reply.receivers. */
-    dkv_slice publications;
     /* TRANSACTION, see model/transaction.h: */
     dkv_slice conditions;
     dkv_slice transaction_id;
-    dkv_slice grant; /* only between nodes; the host sets it */
     uint32_t conflicts;
-    bool publishes; /* only between nodes, at feature level 5: it has come with `publications` */
     bool is_strict;
-    /* COMMAND, only between nodes: a step of a transaction (coordinator/edit/steps.h). */
-    bool is_step;
-    /* See replica/sources.h. Only the first one travels, between nodes at feature level 5. */
-    bool has_script_hashes, sends_sources;
     /* Requests on which a majority decides, at feature level 3. See coordinator/outcome/doubt.h: */
+    bool is_repeated;   /* nothing runs: the client only asks what has become of `ticket` */
     dkv_version ticket; /* names this try; none: the node gives it one. A client may choose it,
                            except for a TRANSACTION */
-    bool is_repeated;   /* nothing runs: the client only asks what has become of `ticket` */
-    bool is_plain;      /* not on the wire: the client has sent it as an ordinary write */
-    /* Only between nodes, see coordinator/request/meeting.h: */
-    uint8_t passes;  /* how often it was passed on */
-    uint16_t avoids; /* 1 + the number of a member that the sender cannot reach; 0: none */
-    /* Only between nodes, at feature level 4. See model/use.h: */
-    uint8_t use;  /* of a step: a dkv_use */
-    uint8_t paid; /* a dkv_paid */
-    /* Only between nodes, at feature level 5: */
-    bool awaits_briefly; /* `awaits_all` spares slow replicas (coordinator/lease/leases.h) */
-    bool no_touch;       /* after CLIENT NO-TOUCH, see replica/touches.h */
-    bool is_ordered;     /* with `resent`: see rule 4 of coordinator/request/relay.h */
-    /* See model/weight.h. Of this, only LIGHT travels, and only between nodes: */
-    uint8_t weight;     /* a dkv_weight */
-    bool waits_long;    /* if it is heavy, held or in doubt, it has DKV_HEAVY_MS. Needs wait_ms */
-    bool is_unanswered; /* its client wants no reply, so it neither gives up nor retries */
-    uint64_t sender;    /* equal for connections that may belong to the same client */
-    /* Only between nodes, at feature level 4. A TRANSACTION whose sender can also send its
-     * commands one by one. It does not wait for a heavy one, and its use is ADD (model/use.h). */
-    bool is_group;
-    bool wants_end; /* likewise. COMMAND, QUERY: see dkv_reply.tells_end */
-    /* Likewise. A COMMAND with one blocking pop may wait for an item (coordinator/round/parking.h).
-     * For a WAIT, an absent key with a version after `last_seen` is a change. */
-    bool may_park;
-    /* See replica/notifier.h. Only the first one travels, between nodes at feature level 4. */
-    dkv_classes notifies; /* the classes to collect; the entry node sets them */
-    bool is_quiet;        /* a client's write that announces nothing */
-    /* A conditional DELETE that this node begins itself, for NOBODY or a callee, sets
-     * DKV_NOTIFY_EXPIRED or DKV_NOTIFY_EVICTED. The node announces that if its class is on, and if
-     * the deletion has removed a value, live or expired. An unknown outcome is a gap. */
-    uint8_t announces;
+    dkv_request_peer peer;
+    dkv_request_local local;
 } dkv_request;
 
 #define DKV_PARK_MS 50u
@@ -290,7 +300,7 @@ typedef struct dkv_reply {
     bool takes_marked;    /* likewise: it may be a marked one (model/ticket.h) */
     dkv_pooled *pooled;   /* not NULL: `answers` are in it, so the receiver can hold them */
     const dkv_page *page; /* only in the answer to a dkv_keys_request with err 0 */
-    /* Not on the wire: for each of dkv_request.publications, the number of its receivers in 4
+    /* Not on the wire: for each of dkv_request.local.publications, the number of its receivers in 4
      * bytes. Empty: the node has published none of them. */
     dkv_slice receivers;
 } dkv_reply;

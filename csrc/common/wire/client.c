@@ -58,15 +58,15 @@ static int deliver_request(void *user, const ProtobufCMessage *item) {
     if (dkv_op_writes(request.op) && request.op != DKV_OP_TRANSACTION) {
         request.ticket = dkv_wire_read_version(packed->ticket);
     }
-    if (dkv_op_writes(request.op)) request.unknown = dkv_wire_find_unknown(item, 0);
+    if (dkv_op_writes(request.op)) request.local.unknown = dkv_wire_find_unknown(item, 0);
     dkv_buf list = {0};
     bool is_inside = packed->body_case == DKV__V1__REQUEST__BODY_IN_DATABASE;
     const Dkv__V1__CommandRequest *command =
         is_inside ? packed->in_database->command : packed->command;
     int err = DKV_OK;
-    if (request.is_spelled_out && request.op == DKV_OP_TRANSACTION) {
+    if (request.local.is_spelled_out && request.op == DKV_OP_TRANSACTION) {
         err = dkv_wire_pack_transaction(packed->transaction, &request, &list);
-    } else if (request.is_spelled_out) {
+    } else if (request.local.is_spelled_out) {
         err = dkv_wire_pack_commands(command, &list);
         request.commands = dkv_buf_slice(&list);
     }
@@ -141,7 +141,7 @@ static int get_copy(const ProtobufCMessageDescriptor *type, dkv_slice bytes, dkv
         command = (const Dkv__V1__CommandRequest *)packed;
     }
     if (!err) {
-        if (dkv_op_writes(request->op)) request->unknown = dkv_wire_find_unknown(packed, 0);
+        if (dkv_op_writes(request->op)) request->local.unknown = dkv_wire_find_unknown(packed, 0);
         err = dkv_buf_reserve(&kept, request->key.len + 1);
     }
     if (!err) err = dkv_buf_append(&kept, request->key);
@@ -168,7 +168,7 @@ static int get_transaction(dkv_slice bytes, dkv_request *request, void **scratch
     int err = dkv_wire_unpack(&arena, dkv_wire_request_type(DKV_OP_TRANSACTION), bytes, &packed);
     if (!err) {
         dkv_wire_read_body(packed, DKV_OP_TRANSACTION, request);
-        request->unknown = dkv_wire_find_unknown(packed, 0);
+        request->local.unknown = dkv_wire_find_unknown(packed, 0);
         request->wants_previous = false; /* a trailer has no room for values */
         err =
             dkv_wire_pack_transaction((const Dkv__V1__TransactionRequest *)packed, request, &kept);
@@ -198,7 +198,7 @@ int dkv_wire_get_unary_request(dkv_slice bytes, dkv_op op, dkv_request *request,
         return err;
     }
     dkv_wire_read_body(packed, op, request);
-    if (dkv_op_writes(op)) request->unknown = dkv_wire_find_unknown(packed, 0);
+    if (dkv_op_writes(op)) request->local.unknown = dkv_wire_find_unknown(packed, 0);
     *scratch = chunk;
     return DKV_OK;
 }

@@ -256,21 +256,21 @@ static const field forwarded[] = {
 };
 static const field forward[] = {
     FIELD(1, PART, message, .fields = forwarded),
-    FIELD(3, SLICE, message.forward.grant, .max = UINT32_MAX),
-    FIELD(4, FLAG, message.forward.is_step),
+    FIELD(3, SLICE, message.forward.peer.grant, .max = UINT32_MAX),
+    FIELD(4, FLAG, message.forward.peer.is_step),
     FIELD(5, PART, message.forward.ticket, .fields = version),
-    FIELD(6, SMALL, message.forward.passes, .max = UINT8_MAX),
-    FIELD(8, SMALL, message.forward.use, .max = DKV_USE_DELETE),
-    FIELD(9, SMALL, message.forward.paid, .max = DKV_PAID_ANY),
+    FIELD(6, SMALL, message.forward.peer.passes, .max = UINT8_MAX),
+    FIELD(8, SMALL, message.forward.peer.use, .max = DKV_USE_DELETE),
+    FIELD(9, SMALL, message.forward.peer.paid, .max = DKV_PAID_ANY),
     FIELD(10, FLAG, is_light),
-    FIELD(11, FLAG, message.forward.is_group),
-    FIELD(12, FLAG, message.forward.may_park),
-    FIELD(20, FLAG, message.forward.wants_end),
-    FIELD(27, FLAG, message.forward.publishes),
-    FIELD(41, FLAG, message.forward.awaits_briefly),
-    FIELD(42, FLAG, message.forward.is_ordered),
-    FIELD(50, FLAG, message.forward.no_touch),
-    FIELD(60, FLAG, message.forward.has_script_hashes),
+    FIELD(11, FLAG, message.forward.peer.is_group),
+    FIELD(12, FLAG, message.forward.peer.may_park),
+    FIELD(20, FLAG, message.forward.peer.wants_end),
+    FIELD(27, FLAG, message.forward.peer.publishes),
+    FIELD(41, FLAG, message.forward.peer.awaits_briefly),
+    FIELD(42, FLAG, message.forward.peer.is_ordered),
+    FIELD(50, FLAG, message.forward.peer.no_touch),
+    FIELD(60, FLAG, message.forward.peer.has_script_hashes),
     {0},
 };
 static const field watch[] = {
@@ -472,8 +472,10 @@ static bool put_command_item(dkv_buf *out, const command_item *item) {
 static bool put_forward(dkv_buf *out, const dkv_message *message) {
     const dkv_request *r = &message->forward;
     if (r->op != DKV_OP_COMMAND && r->op != DKV_OP_QUERY) return false;
-    if (r->cancels || r->database || r->watch.since || r->avoids || r->notifies) return false;
-    command_item item = {*message, .has_command = true, .is_light = r->weight == DKV_WEIGHT_LIGHT};
+    if (r->cancels || r->database || r->watch.since || r->peer.avoids || r->peer.notifies)
+        return false;
+    command_item item = {*message, .has_command = true,
+                         .is_light = r->peer.weight == DKV_WEIGHT_LIGHT};
     return put_command_item(out, &item);
 }
 
@@ -609,7 +611,7 @@ static bool get_command_item(dkv_slice item, dkv_message *out) {
     *out = found.message;
     if (out->kind == DKV_MSG_FORWARD) {
         out->forward.op = DKV_OP_COMMAND;
-        out->forward.weight = found.is_light ? DKV_WEIGHT_LIGHT : DKV_WEIGHT_FIXED;
+        out->forward.peer.weight = found.is_light ? DKV_WEIGHT_LIGHT : DKV_WEIGHT_FIXED;
         return !dkv_request_check(&out->forward, NULL);
     }
     dkv_reply *reply = &out->forward_reply;

@@ -238,7 +238,7 @@ void dkv_wire_fill_request(uint64_t id, const dkv_request *from, dkv_wire_reques
 static void read_command(const Dkv__V1__CommandRequest *from, dkv_request *out) {
     out->key = dkv_wire_read_bytes(from->key);
     out->commands = dkv_wire_read_bytes(from->packed_commands);
-    out->is_spelled_out = from->n_commands > 0;
+    out->local.is_spelled_out = from->n_commands > 0;
     out->level = (dkv_level)from->level;
     out->timeout_ms = from->timeout_ms;
     out->last_seen = dkv_wire_read_version(from->last_seen);
@@ -258,7 +258,7 @@ static void read_wait(const Dkv__V1__WaitRequest *from, dkv_request *out) {
 static void read_transaction(const Dkv__V1__TransactionRequest *from, dkv_request *out) {
     out->conditions = dkv_wire_read_bytes(from->packed_conditions);
     out->commands = dkv_wire_read_bytes(from->packed_commands);
-    out->is_spelled_out = from->n_commands || from->n_conditions;
+    out->local.is_spelled_out = from->n_commands || from->n_conditions;
     out->transaction_id = dkv_wire_read_bytes(from->id);
     out->ttl_ms = from->id_ttl_ms;
     out->database = dkv_wire_read_database(from->database);

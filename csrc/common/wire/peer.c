@@ -130,27 +130,28 @@ static int read_forward(const Dkv__V1__Forward *from, dkv_request *out) {
     if (!from->request) return DKV_ERR_PROTOCOL;
     dkv_wire_read_request(from->request, out);
     if (from->decides && out->op == DKV_OP_GET) out->condition = DKV_IF_ANY;
-    out->grant = dkv_wire_read_bytes(from->grant);
-    out->is_step = from->is_step && out->op == DKV_OP_COMMAND;
-    out->has_script_hashes = from->has_script_hashes;
+    out->peer.grant = dkv_wire_read_bytes(from->grant);
+    out->peer.is_step = from->is_step && out->op == DKV_OP_COMMAND;
+    out->peer.has_script_hashes = from->has_script_hashes;
     if (from->passes > UINT8_MAX || from->avoids > DKV_NUMBERS_MAX) return DKV_ERR_PROTOCOL;
     out->ticket = dkv_wire_read_version(from->ticket);
-    out->passes = (uint8_t)from->passes;
-    out->avoids = (uint16_t)from->avoids;
-    if (from->paid > DKV_PAID_ANY || read_use(from->use, &out->use)) return DKV_ERR_PROTOCOL;
-    if (out->use == DKV_USE_READ) return DKV_ERR_PROTOCOL; /* only steps that store have a use */
-    out->paid = (uint8_t)from->paid;
-    out->weight = from->is_light ? DKV_WEIGHT_LIGHT : DKV_WEIGHT_FIXED;
-    out->is_group = from->is_group;
-    out->publishes = from->publishes;
-    out->no_touch = from->no_touch;
-    out->wants_end = from->wants_end;
-    out->may_park = from->may_park;
-    out->notifies = from->notifies & DKV_CLASSES_ALL;
-    out->awaits_briefly = from->awaits_briefly;
-    out->is_ordered = from->is_ordered;
+    out->peer.passes = (uint8_t)from->passes;
+    out->peer.avoids = (uint16_t)from->avoids;
+    if (from->paid > DKV_PAID_ANY || read_use(from->use, &out->peer.use)) return DKV_ERR_PROTOCOL;
+    if (out->peer.use == DKV_USE_READ)
+        return DKV_ERR_PROTOCOL; /* only steps that store have a use */
+    out->peer.paid = (uint8_t)from->paid;
+    out->peer.weight = from->is_light ? DKV_WEIGHT_LIGHT : DKV_WEIGHT_FIXED;
+    out->peer.is_group = from->is_group;
+    out->peer.publishes = from->publishes;
+    out->peer.no_touch = from->no_touch;
+    out->peer.wants_end = from->wants_end;
+    out->peer.may_park = from->may_park;
+    out->peer.notifies = from->notifies & DKV_CLASSES_ALL;
+    out->peer.awaits_briefly = from->awaits_briefly;
+    out->peer.is_ordered = from->is_ordered;
     out->awaits_all |= from->awaits_all != 0;
-    return out->is_spelled_out || dkv_request_check(out, NULL) ? DKV_ERR_PROTOCOL : DKV_OK;
+    return out->local.is_spelled_out || dkv_request_check(out, NULL) ? DKV_ERR_PROTOCOL : DKV_OK;
 }
 
 static int read_forward_reply(const Dkv__V1__Message *from, dkv_reply *out) {

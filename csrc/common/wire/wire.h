@@ -16,7 +16,7 @@
  *    one bad request does not end the session.
  * 4. A field that this build does not know is never dropped from data. It gives PROTOCOL in a
  *    message between nodes, except in HELLO, with which the nodes tell each other what they know.
- *    In a client's write it sets dkv_request.unknown. Batches, gets and replies may have such
+ *    In a client's write it sets dkv_request.local.unknown. Batches, gets and replies may have such
  *    fields, so that clients can stay old. */
 #ifndef DKV_WIRE_WIRE_H
 #define DKV_WIRE_WIRE_H

@@ -47,7 +47,8 @@ static request *request_new(dkv_replica *replica, const dkv_moment *at, reply_to
     r->to = to;
     r->op = asked->op;
     r->level = dkv_request_is_decided(asked) ? dkv_request_level(asked) : asked->level;
-    r->in_bulk = asked->in_bulk && dkv_has(replica->options.features->level, DKV_FEATURE_RELAYS);
+    r->in_bulk =
+        asked->local.in_bulk && dkv_has(replica->options.features->level, DKV_FEATURE_RELAYS);
     r->in_bulk |= dkv_op_writes(asked->op) && !to.link && dkv_relay_is_crowded(replica);
     r->database = asked->database;
     r->key = (dkv_slice){key, asked->key.len};
@@ -59,11 +60,12 @@ static request *request_new(dkv_replica *replica, const dkv_moment *at, reply_to
     own->key = r->key;
     own->level = r->level;
     own->is_fresh &= reads && r->level <= DKV_LEVEL_ONE;
-    own->is_spelled_out = false;
-    if (asked->announces)
-        own->notifies = dkv_notifier_classes(replica, at) & dkv_ended_classes(asked->announces);
+    own->local.is_spelled_out = false;
+    if (asked->local.announces)
+        own->peer.notifies =
+            dkv_notifier_classes(replica, at) & dkv_ended_classes(asked->local.announces);
     if (asked->op != DKV_OP_PUT && asked->op != DKV_OP_COMMAND) own->value = (dkv_slice){0};
-    own->conditions = own->transaction_id = own->grant = (dkv_slice){0}; /* of transactions */
+    own->conditions = own->transaction_id = own->peer.grant = (dkv_slice){0}; /* of transactions */
     dkv_replica_place_request(replica, r);
     if (!dkv_replica_task_set_timer(replica, &r->task, r->deadline_ns) &&
         !dkv_replica_task_add(replica, &r->task, reads ? &dkv_read_kind : &dkv_write_kind)) {
@@ -86,7 +88,7 @@ static void begin_write(dkv_replica *replica, const dkv_moment *at, write_reques
         dkv_write_refuse(replica, at, w, DKV_ERR_NO_MEMORY, "the node is out of memory");
         return;
     }
-    if (asked->is_step) dkv_step_prepare(w->update, asked);
+    if (asked->peer.is_step) dkv_step_prepare(w->update, asked);
     if (w->update) dkv_write_note_on_time(at, w);
     dkv_write_begin(replica, at, w);
 }
@@ -102,7 +104,8 @@ void dkv_coordinator_begin(dkv_replica *replica, const dkv_moment *at, reply_to 
                            "too many requests in flight in this node: try again later");
         return;
     }
-    if (replica->caches && asked->is_step && dkv_caches_refuse_step(replica, at, to, asked)) return;
+    if (replica->caches && asked->peer.is_step && dkv_caches_refuse_step(replica, at, to, asked))
+        return;
     size_t forwarded_bytes = to.link ? asked->key.len + asked->value.len : 0;
     if (replica->coordinator->forwarded_bytes + forwarded_bytes > DKV_FORWARDED_BYTES_MAX) {
         dkv_replica_refuse(replica, at, to, asked->op, DKV_ERR_BUSY,
@@ -134,7 +137,7 @@ void dkv_coordinator_delete_ended(dkv_replica *replica, const dkv_moment *at,
                                   const dkv_record *record, dkv_condition condition) {
     dkv_request asked = {.op = DKV_OP_DELETE,
                          .condition = condition,
-                         .announces = (uint8_t)dkv_ended_kind(record),
+                         .local.announces = (uint8_t)dkv_ended_kind(record),
                          .database = record->database,
                          .key = record->key};
     request *r =

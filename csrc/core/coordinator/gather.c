@@ -301,7 +301,7 @@ void dkv_gather(dkv_replica *replica, const dkv_moment *at, const dkv_gathered_s
 void dkv_gather_forwarded(dkv_replica *replica, const dkv_moment *at, reply_to to,
                           const dkv_request *asked) {
     dkv_step step;
-    bool is_guest = dkv_step_of(asked, &step) && step.may_bundle && !asked->avoids &&
+    bool is_guest = dkv_step_of(asked, &step) && step.may_bundle && !asked->peer.avoids &&
                     at->wall_ms <= asked->begin_by_ms &&
                     replica->counts.requests < DKV_REQUESTS_MAX;
     if (is_guest) {

@@ -88,12 +88,12 @@ typedef struct dkv_coordinator {
     struct dkv_cache_line *cache_lines[DKV_DATABASES];
     uint64_t cache_refusals[DKV_DATABASES];
     int64_t cache_moved_ns[DKV_DATABASES]; /* the latest eviction, or release of a waiting write */
-    uint32_t needs_room;       /* the bits of DKV_PRESSURE_SHORT for which it is not spare */
-    bool ignores_budgets;      /* this node may have missed evictions */
-    bool learns_ends;          /* a pass fills age tables */
-    bool makes_room;           /* evictions, merge or sweeps will free a part of its disk */
-    bool gives_way;            /* rule 11 */
-    uint16_t replaces;         /* a home, as in dkv_request.avoids, for which this node stands in */
+    uint32_t needs_room;  /* the bits of DKV_PRESSURE_SHORT for which it is not spare */
+    bool ignores_budgets; /* this node may have missed evictions */
+    bool learns_ends;     /* a pass fills age tables */
+    bool makes_room;      /* evictions, merge or sweeps will free a part of its disk */
+    bool gives_way;       /* rule 11 */
+    uint16_t replaces;    /* a home, as in dkv_request.peer.avoids, for which this node stands in */
     int64_t replaces_until_ns; /* see meeting.h, rule 2 */
     /* Reads that would ask only this member ask others too, until that time: */
     uint16_t late_reader;
@@ -177,7 +177,7 @@ typedef struct request {
     uint8_t phase; /* write_phase or read_phase */
     bool in_bulk;  /* see dkv_request and relay.h */
     int64_t deadline_ns;
-    int64_t waits_until_ns; /* see dkv_request.wait_ms; 0: it does not wait */
+    int64_t waits_until_ns; /* see dkv_request.local.wait_ms; 0: it does not wait */
     dkv_key_hash hash;
     uint8_t database;         /* of the key */
     dkv_slice key;            /* stored after the struct */

@@ -100,7 +100,7 @@ static int make_request(const dkv_request *asked, uint64_t now_ms, dkv_buf *room
     *made = *asked;
     made->op = DKV_OP_GET; /* unless the command can change something */
     made->value = (dkv_slice){0};
-    made->awaits_all = made->may_stop = made->is_spelled_out = false;
+    made->awaits_all = made->may_stop = made->local.is_spelled_out = false;
     int err = answers.lacks_memory ? DKV_ERR_NO_MEMORY : DKV_OK;
     if (!err && (absent.has_changed || was_there.has_changed)) {
         fill_write(way_of(asked->commands), &absent, &was_there, made);

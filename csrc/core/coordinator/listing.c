@@ -415,7 +415,7 @@ static void get(dkv_replica *replica, const dkv_moment *at, task *t) {
                          .condition = one->is_locked ? DKV_IF_ANY : 0,
                          .failover = !one->is_locked,
                          .any_type = true,
-                         .weight = one->is_heavy ? DKV_WEIGHT_LIGHT : DKV_WEIGHT_FIXED,
+                         .peer.weight = one->is_heavy ? DKV_WEIGHT_LIGHT : DKV_WEIGHT_FIXED,
                          .database = one->record.database,
                          .key = one->record.key};
     dkv_coordinator_begin(replica, at, (reply_to){.callee = &one->callee}, &asked);

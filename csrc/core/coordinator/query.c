@@ -110,7 +110,7 @@ static void resume(dkv_replica *replica, const dkv_moment *at, dkv_query *q) {
     q->phase = RUNS;
     replica->counts.requests--;
     q->kept.asked.timeout_ms = left_ms ? left_ms : 1;
-    if (q->kept.asked.wait_ms) q->kept.asked.wait_ms = q->kept.asked.timeout_ms;
+    if (q->kept.asked.local.wait_ms) q->kept.asked.local.wait_ms = q->kept.asked.timeout_ms;
 }
 
 /* ---- at this node ---- */
@@ -128,8 +128,9 @@ static void get(dkv_replica *replica, const dkv_moment *at, dkv_query *q) {
 }
 
 static bool needs_same_get(const dkv_request *a, const dkv_request *b) {
-    return a->database == b->database && a->level == b->level && !a->wait_ms == !b->wait_ms &&
-           a->weight == b->weight && dkv_slice_eq(a->key, b->key);
+    return a->database == b->database && a->level == b->level &&
+           !a->local.wait_ms == !b->local.wait_ms && a->peer.weight == b->peer.weight &&
+           dkv_slice_eq(a->key, b->key);
 }
 
 /* Lets the query ride, wait, or begin its get. */
@@ -232,7 +233,7 @@ static void answer_query(dkv_replica *replica, const dkv_moment *at, dkv_query *
     if (!reply.err) reply.watch = dkv_watch_of(replica, version_of(got), !got->err);
     reply.answers = dkv_buf_slice(&answers);
     reply.has_answers = !reply.err;
-    reply.tells_end = !reply.err && q->kept.asked.wants_end;
+    reply.tells_end = !reply.err && q->kept.asked.peer.wants_end;
     uint64_t field_ttl_ms = dkv_field_clock_left_ms(&q->rerun.field_clock, now.earliest_ms);
     if (reply.tells_end) reply.ttl_ms = dkv_sooner_ms(got->ttl_ms, field_ttl_ms);
     if (!dkv_workspace_lacks(edit->workspace)) {
@@ -270,7 +271,7 @@ static void get_ended(dkv_replica *replica, const dkv_moment *at, dkv_callee *ca
                       const dkv_reply *got) {
     dkv_query *leader = DKV_OWNER(callee, dkv_query, callee);
     bool concerns_leader = got->err == DKV_ERR_DEADLINE || got->err == DKV_ERR_CANCELLED ||
-                           (got->restarting && leader->kept.asked.wait_ms);
+                           (got->restarting && leader->kept.asked.local.wait_ms);
     dkv_edit edit = edit_of(leader, got);
     make_way(replica, at, leader);
     for (dkv_query *q = leader->next, *next; q != leader; q = next) {
@@ -351,8 +352,9 @@ static dkv_query *query_new(dkv_replica *replica, const dkv_moment *at, reply_to
     q->kept.asked.key.data = bytes;
     q->kept.asked.commands.data = bytes + key_len;
     q->kept.asked.level = dkv_request_level(asked);
-    q->line = dkv_request_hash(asked).token + UINT64_C(2) * q->kept.asked.level + !asked->wait_ms;
-    q->kept.asked.is_spelled_out = false;
+    q->line =
+        dkv_request_hash(asked).token + UINT64_C(2) * q->kept.asked.level + !asked->local.wait_ms;
+    q->kept.asked.local.is_spelled_out = false;
     if (dkv_replica_task_add(replica, &q->task, &query_kind)) {
         free(q);
         return NULL;

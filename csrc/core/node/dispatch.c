@@ -157,7 +157,7 @@ static bool names_long_key(const dkv_request *asked, unsigned level) {
  * word on the commands that came with DKV_FEATURE_COMMANDS. */
 static unsigned needed_level(const dkv_request *asked, unsigned level) {
     bool is_transaction = asked->op == DKV_OP_TRANSACTION;
-    bool has_list = is_transaction || (dkv_op_has_commands(asked->op) && !asked->is_step);
+    bool has_list = is_transaction || (dkv_op_has_commands(asked->op) && !asked->peer.is_step);
     unsigned needed = has_list ? dkv_commands_needs(asked->commands).level : 1;
     if (!dkv_has(level, DKV_FEATURE_COMMANDS) && needed <= DKV_FEATURE_COMMANDS) {
         needed = dkv_former_knows(asked) ? 1 : DKV_FEATURE_COMMANDS;
@@ -169,13 +169,13 @@ static unsigned needed_level(const dkv_request *asked, unsigned level) {
     if (dkv_is_cluster_key(asked->database, asked->key) && !DKV_PLANTED(CACHE_BELOW_LEVEL))
         needed = higher(needed, DKV_FEATURE_SETTINGS);
     if (is_receipt(asked)) needed = higher(needed, DKV_FEATURE_SNAPSHOTS);
-    return higher(higher(needed, dkv_types[asked->type].level), asked->feature_level);
+    return higher(higher(needed, dkv_types[asked->type].level), asked->local.feature_level);
 }
 
 static bool repeats_heavy(const dkv_replica *replica, const dkv_moment *at, reply_to to,
                           const dkv_request *asked) {
-    return replica->counts.heavy && asked->weight && !to.link && dkv_op_has_answers(asked->op) &&
-           dkv_heavy_awaits(replica, at, asked);
+    return replica->counts.heavy && asked->peer.weight && !to.link &&
+           dkv_op_has_answers(asked->op) && dkv_heavy_awaits(replica, at, asked);
 }
 
 static bool is_flat_get(const dkv_request *asked) {
@@ -201,9 +201,10 @@ static void admit(dkv_replica *replica, const dkv_moment *at, reply_to to,
     } else if (asked->op == DKV_OP_WAIT) {
         dkv_waits_begin(replica, at, to.id, asked);
     } else if (dkv_founding_hold(replica, at, to, asked) ||
-               (replica->caches && !asked->is_step && dkv_caches_hold(replica, at, to, asked))) {
+               (replica->caches && !asked->peer.is_step &&
+                dkv_caches_hold(replica, at, to, asked))) {
         return;
-    } else if (asked->weight == DKV_WEIGHT_HEAVY) {
+    } else if (asked->peer.weight == DKV_WEIGHT_HEAVY) {
         dkv_heavy_begin(replica, at, to, asked);
     } else if (repeats_heavy(replica, at, to, asked)) {
         dkv_reply reply = dkv_too_large_reply(asked->op);
@@ -216,7 +217,7 @@ static void admit(dkv_replica *replica, const dkv_moment *at, reply_to to,
         dkv_former_begin(replica, at, to, asked);
     } else if (is_flat_get(asked) && !to.link && !to.callee) {
         dkv_flat_get(replica, at, to, asked);
-    } else if (asked->is_step && to.link) {
+    } else if (asked->peer.is_step && to.link) {
         dkv_gather_forwarded(replica, at, to, asked);
     } else {
         dkv_coordinator_begin(replica, at, to, asked);
@@ -253,16 +254,16 @@ static void begin_new(dkv_replica *replica, const dkv_moment *at, reply_to to,
                       const dkv_request *asked) {
     dkv_request sorted;
     to.begun_ns = at->now_ns;
-    if (dkv_op_has_commands(asked->op) && !asked->is_step) {
+    if (dkv_op_has_commands(asked->op) && !asked->peer.is_step) {
         sorted = *asked;
         sorted.op = dkv_commands_op(asked->commands);
         asked = &sorted;
     }
-    if ((asked->weight || asked->is_group || asked->may_park) && !to.link &&
+    if ((asked->peer.weight || asked->peer.is_group || asked->peer.may_park) && !to.link &&
         !dkv_has(replica->options.features->level, DKV_FEATURE_HEAVY)) {
         if (asked != &sorted) sorted = *asked;
-        sorted.weight = DKV_WEIGHT_FIXED;
-        sorted.is_group = sorted.may_park = false;
+        sorted.peer.weight = DKV_WEIGHT_FIXED;
+        sorted.peer.is_group = sorted.peer.may_park = false;
         asked = &sorted;
     }
     if (asked->awaits_all && !dkv_op_has_answers(asked->op) && !to.link &&
@@ -271,20 +272,20 @@ static void begin_new(dkv_replica *replica, const dkv_moment *at, reply_to to,
         sorted.awaits_all = false;
         asked = &sorted;
     }
-    if ((asked->is_fresh || asked->awaits_briefly) && !has_fresh_reads(replica)) {
+    if ((asked->is_fresh || asked->peer.awaits_briefly) && !has_fresh_reads(replica)) {
         if (asked != &sorted) sorted = *asked;
-        sorted.is_fresh = sorted.awaits_briefly = false;
+        sorted.is_fresh = sorted.peer.awaits_briefly = false;
         asked = &sorted;
     }
-    if (asked->no_touch && !dkv_has(replica->options.features->level, DKV_FEATURE_LRU)) {
+    if (asked->peer.no_touch && !dkv_has(replica->options.features->level, DKV_FEATURE_LRU)) {
         if (asked != &sorted) sorted = *asked;
-        sorted.no_touch = false;
+        sorted.peer.no_touch = false;
         asked = &sorted;
     }
     dkv_classes notifies = to.link ? 0 : dkv_notifier_classes_for(replica, at, asked);
     if (notifies) {
         if (asked != &sorted) sorted = *asked;
-        sorted.notifies = notifies;
+        sorted.peer.notifies = notifies;
         asked = &sorted;
     }
     if (asked->is_repeated && !dkv_request_check(asked, NULL)) {
@@ -317,7 +318,7 @@ static void begin_ticketed_put(dkv_replica *replica, const dkv_moment *at, reply
         asked.ticket = (dkv_version){0};
     } else if (dkv_version_is_none(asked.version)) {
         asked.condition = DKV_IF_ANY;
-        asked.is_plain = true;
+        asked.local.is_plain = true;
         asked.wants_previous = false;
     }
     begin_new(replica, at, to, &asked);
@@ -351,7 +352,7 @@ void dkv_replica_request(dkv_replica *replica, const dkv_moment *at, uint64_t ha
         begin_ticketed_put(replica, at, to, *asked);
     } else if (awaits_by_default(replica, asked)) {
         dkv_request awaited = *asked;
-        awaited.awaits_all = awaited.awaits_briefly = true;
+        awaited.awaits_all = awaited.peer.awaits_briefly = true;
         begin_new(replica, at, to, &awaited);
     } else {
         begin_new(replica, at, to, asked);

@@ -634,13 +634,13 @@ static void begin_request(dkv_node *node, const dkv_moment *at, uint64_t handle,
         dkv_coordinator_refuse_leaving(node->replica, at, (reply_to){.id = handle}, asked->op);
         return;
     }
-    if (asked->publications.len || asked->op == DKV_OP_TRANSACTION)
+    if (asked->local.publications.len || asked->op == DKV_OP_TRANSACTION)
         dkv_broadcast_attach(node->broadcast, at, handle, asked);
-    if (asked->publications.len) {
+    if (asked->local.publications.len) {
         bare = *asked;
-        bare.publications = (dkv_slice){0};
-        bare.publishes = asked->op == DKV_OP_TRANSACTION &&
-                         dkv_has(dkv_node_feature_level(node), DKV_FEATURE_COMMIT_ORDER);
+        bare.local.publications = (dkv_slice){0};
+        bare.peer.publishes = asked->op == DKV_OP_TRANSACTION &&
+                              dkv_has(dkv_node_feature_level(node), DKV_FEATURE_COMMIT_ORDER);
         asked = &bare;
     }
     dkv_replica_request(node->replica, at, handle, asked);

@@ -209,7 +209,7 @@ static void remove_stamp(dkv_replica *replica, const dkv_moment *at, change *c) 
     dkv_request asked = {.op = DKV_OP_COMMAND,
                          .level = DKV_LEVEL_QUORUM,
                          .timeout_ms = STAMP_TIMEOUT_MS,
-                         .paid = DKV_PAID_ANY,
+                         .peer.paid = DKV_PAID_ANY,
                          .database = DKV_DATABASE_RESERVED,
                          .key = dkv_slice_of(DKV_LIBRARIES_KEY),
                          .commands = dkv_buf_slice(&c->confirmation)};
@@ -299,7 +299,7 @@ static const char *why_refused(const dkv_request *asked, dkv_cluster_settings *n
     dkv_buf room = {0};
     dkv_args args;
     const char *why = DKV_NO_SUCH_DATABASE;
-    if (!dkv_op_has_commands(asked->op) || asked->is_step || dkv_commands_check(list) != 1)
+    if (!dkv_op_has_commands(asked->op) || asked->peer.is_step || dkv_commands_check(list) != 1)
         return why;
     if (dkv_commands_next(&list, &room, &args)) {
         why = "the node is out of memory";
@@ -322,13 +322,13 @@ bool dkv_settings_admit(dkv_replica *replica, const dkv_moment *at, reply_to *to
         return false;
     }
     for (uint8_t i = 0; i < DKV_DATABASES; i++) {
-        if (named.policies[i]) asked->feature_level = DKV_FEATURE_LRU;
+        if (named.policies[i]) asked->local.feature_level = DKV_FEATURE_LRU;
     }
     asked->level = DKV_LEVEL_QUORUM;
-    asked->weight = DKV_WEIGHT_FIXED;
-    asked->trusts_one = asked->awaits_all = false;
+    asked->peer.weight = DKV_WEIGHT_FIXED;
+    asked->local.trusts_one = asked->awaits_all = false;
     if (dkv_commands_op(asked->commands) != DKV_OP_COMMAND) return true;
-    asked->paid = DKV_PAID_ANY;
+    asked->peer.paid = DKV_PAID_ANY;
     change *c = change_new(replica, *to, dkv_is_settings_key(asked->database, asked->key));
     if (c) {
         c->is_report = dkv_settings_is_backup_report(asked->commands);

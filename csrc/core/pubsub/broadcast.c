@@ -497,10 +497,10 @@ void dkv_broadcast_attach(dkv_broadcast *b, const dkv_moment *at, uint64_t handl
     if (b->is_ending || !dkv_has(level, DKV_FEATURE_BROADCASTS) ||
         dkv_commands_check(asked->commands) < 0)
         return;
-    if (asked->publications.len ||
+    if (asked->local.publications.len ||
         (dkv_has(level, DKV_FEATURE_COMMIT_ORDER) && dkv_commands_needs(asked->commands).is_script))
         dkv_outbox_attach(&b->outbox, at->now_ns, handle, asked);
-    if (asked->publications.len) dkv_store_mark_publisher(b->options.store);
+    if (asked->local.publications.len) dkv_store_mark_publisher(b->options.store);
 }
 
 bool dkv_broadcast_is_attached(const dkv_broadcast *b, uint64_t handle) {

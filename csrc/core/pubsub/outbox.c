@@ -96,9 +96,10 @@ static void enqueue_ready(dkv_outbox *outbox) {
 
 void dkv_outbox_attach(dkv_outbox *outbox, int64_t now_ns, uint64_t handle,
                        const dkv_request *request) {
-    size_t long_bytes = request->publications.len > DKV_VALUE_MAX ? request->publications.len : 0;
+    size_t long_bytes =
+        request->local.publications.len > DKV_VALUE_MAX ? request->local.publications.len : 0;
     if (long_bytes && outbox->long_bytes >= DKV_OUTBOX_LONG_MAX) return;
-    series *s = series_new(handle, request->publications);
+    series *s = series_new(handle, request->local.publications);
     if (!s || dkv_map_set(&outbox->by_handle, handle, s)) {
         series_del(outbox, s);
         return;

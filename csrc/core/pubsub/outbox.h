@@ -2,7 +2,7 @@
  * broadcast.c passes the publications from here to fanout.c.
  *
  * 1. The publications of one request are a *series*: first those of its scripts, which come with
- *    its reply, and then those that were *attached* to it (dkv_request.publications).
+ *    its reply, and then those that were *attached* to it (dkv_request.local.publications).
  * 2. A series joins the queue when its reply arrives. If sessions published after the reply, the
  *    order in which they run would decide. The client gets the reply when the series has ended.
  * 3. Replies can overtake each other, so a series first waits for those that may have committed

@@ -12,7 +12,7 @@ typedef struct dkv_kept_request {
     reply_to to;
     dkv_request asked; /* borrows from its owner */
     int64_t deadline_ns;
-    int64_t waits_until_ns; /* see dkv_request.wait_ms; 0: it does not wait */
+    int64_t waits_until_ns; /* see dkv_request.local.wait_ms; 0: it does not wait */
     bool gives_tickets;     /* this node gives each try its ticket (coordinator/outcome/doubt.h) */
     uint32_t lane;          /* of that ticket (coordinator/request/lanes.h); 0: none */
     bool is_ordered; /* an ordinary write whose version exceeds all that were confirmed before it */
@@ -25,7 +25,7 @@ static inline int64_t dkv_kept_deadline_ns(const dkv_moment *at, const dkv_reque
 }
 
 static inline int64_t dkv_kept_waits_until_ns(const dkv_moment *at, const dkv_request *asked) {
-    return asked->wait_ms ? at->now_ns + dkv_ns_of_ms(asked->wait_ms) : 0;
+    return asked->local.wait_ms ? at->now_ns + dkv_ns_of_ms(asked->local.wait_ms) : 0;
 }
 
 /* A request that arrives now. Borrows its slices. */
@@ -50,7 +50,7 @@ static inline int64_t dkv_kept_long_deadline_ns(const dkv_kept_request *kept) {
 /* Prepares the request for another try, which begins now. */
 static inline void dkv_kept_renew(dkv_kept_request *kept, const dkv_moment *at, uint32_t left_ms) {
     dkv_request *next = &kept->asked;
-    next->timeout_ms = next->wait_ms = left_ms;
+    next->timeout_ms = next->local.wait_ms = left_ms;
     if (kept->gives_tickets) next->ticket = (dkv_version){0};
     if (next->ttl_ms) next->expires_ms = 0;
     if (dkv_op_writes(next->op)) next->begin_by_ms = at->wall_ms + DKV_BEGIN_MS;
@@ -59,11 +59,13 @@ static inline void dkv_kept_renew(dkv_kept_request *kept, const dkv_moment *at, 
 /* Answers the request. Does not end it. */
 static inline void dkv_kept_reply(dkv_replica *replica, const dkv_moment *at,
                                   const dkv_kept_request *kept, const dkv_reply *reply) {
-    if (kept->asked.notifies) dkv_notifier_note_reply(replica, at, kept->to, &kept->asked, reply);
+    if (kept->asked.peer.notifies)
+        dkv_notifier_note_reply(replica, at, kept->to, &kept->asked, reply);
     /* A doubt lets the client retry its ordinary write. But a get may have seen the first try. */
     dkv_reply open;
     if (reply->stale && reply->err == DKV_ERR_UNAVAILABLE && !kept->to.link &&
-        !kept->gives_tickets && (kept->asked.is_plain || !dkv_request_is_decided(&kept->asked))) {
+        !kept->gives_tickets &&
+        (kept->asked.local.is_plain || !dkv_request_is_decided(&kept->asked))) {
         open = *reply;
         open.outcome = DKV_OUTCOME_UNKNOWN;
         open.detail = dkv_slice_of("a failure has interrupted the write; send it again");

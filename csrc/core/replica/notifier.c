@@ -29,7 +29,7 @@ dkv_classes dkv_notifier_classes(const dkv_replica *replica, const dkv_moment *a
 dkv_classes dkv_notifier_classes_for(const dkv_replica *replica, const dkv_moment *at,
                                      const dkv_request *asked) {
     dkv_classes classes = dkv_op_writes(asked->op) ? dkv_notifier_classes(replica, at) : 0;
-    if (!classes || asked->is_quiet || asked->copies || asked->is_step ||
+    if (!classes || asked->local.is_quiet || asked->copies || asked->peer.is_step ||
         asked->database >= DKV_DATABASES)
         return 0;
     if (asked->op == DKV_OP_TRANSACTION && !dkv_commands_needs(asked->commands).writes) return 0;
@@ -150,7 +150,7 @@ bool dkv_notifier_is_busy(const dkv_replica *replica) {
 
 /* Whether the client has sent the write without a condition, even if it has got one since. */
 static bool is_ordinary(const dkv_request *asked) {
-    return !dkv_request_is_decided(asked) || asked->is_plain;
+    return !dkv_request_is_decided(asked) || asked->local.is_plain;
 }
 
 static bool has_end(const dkv_request *asked) {
@@ -161,7 +161,7 @@ static dkv_notification_kind kind_of(const dkv_request *asked, const dkv_reply *
     if (asked->op == DKV_OP_INCREMENT) return DKV_NOTIFY_INCRBY;
     if (asked->op == DKV_OP_DELETE) {
         if (!reply->was_present && !is_ordinary(asked)) return DKV_NOTIFY_NOTHING;
-        return asked->announces ? asked->announces : DKV_NOTIFY_DEL;
+        return asked->local.announces ? asked->local.announces : DKV_NOTIFY_DEL;
     }
     if (asked->appends) return DKV_NOTIFY_APPEND;
     if (!asked->keeps_value) return DKV_NOTIFY_SET;
@@ -171,7 +171,7 @@ static dkv_notification_kind kind_of(const dkv_request *asked, const dkv_reply *
 /* Rule 7. */
 static uint64_t stamp_of(const dkv_replica *replica, const dkv_request *asked,
                          const dkv_reply *reply, dkv_notification_kind kind) {
-    if (reply->err || !(asked->notifies & DKV_CLASS_EXPIRED)) return 0;
+    if (reply->err || !(asked->peer.notifies & DKV_CLASS_EXPIRED)) return 0;
     if (!dkv_has(replica->options.features->level, DKV_FEATURE_STAMPS)) return 0;
     bool renews = kind == DKV_NOTIFY_SET && is_ordinary(asked);
     return renews || kind == DKV_NOTIFY_EXPIRED ? reply->version.hlc : 0;
@@ -183,12 +183,13 @@ static void note_write(dkv_replica *replica, const dkv_moment *at, const dkv_req
     dkv_notification_kind kinds[] = {reply->was_expired ? DKV_NOTIFY_EXPIRED : DKV_NOTIFY_NOTHING,
                                      kind_of(asked, reply),
                                      has_end(asked) ? DKV_NOTIFY_EXPIRE : DKV_NOTIFY_NOTHING};
-    if (asked->announces == DKV_NOTIFY_HEXPIRED && (kinds[0] || kinds[1])) { /* the last field */
+    if (asked->local.announces == DKV_NOTIFY_HEXPIRED &&
+        (kinds[0] || kinds[1])) { /* the last field */
         kinds[0] = DKV_NOTIFY_HEXPIRED;
         kinds[1] = DKV_NOTIFY_DEL;
     }
     for (size_t i = 0; i < sizeof kinds / sizeof *kinds; i++) {
-        if (dkv_notification_class(kinds[i]) & asked->notifies)
+        if (dkv_notification_class(kinds[i]) & asked->peer.notifies)
             add(replica, at,
                 (dkv_notification){kinds[i], .database = asked->database, .key = asked->key,
                                    .stamp = stamp_of(replica, asked, reply, kinds[i])});
@@ -201,7 +202,7 @@ void dkv_notifier_note_reply(dkv_replica *replica, const dkv_moment *at, reply_t
     if ((to.link && to.link != NOBODY) || asked->database >= DKV_DATABASES) return;
     if ((reply->outcome != DKV_OUTCOME_APPLIED && !is_unknown) || reply->is_repeated) return;
     if (reply->stale) return; /* this try has lost, and the client sends another one */
-    if (DKV_PLANTED(NOTIFY_ONLY_AWAITED) && !asked->announces &&
+    if (DKV_PLANTED(NOTIFY_ONLY_AWAITED) && !asked->local.announces &&
         !at->effects->is_awaited(at->effects->user, to.id))
         return;
     dkv_slice answers = reply->has_answers ? reply->answers : (dkv_slice){0};
@@ -209,7 +210,7 @@ void dkv_notifier_note_reply(dkv_replica *replica, const dkv_moment *at, reply_t
     if (list.data) {
         dkv_notifier_announce(replica, at, list);
     } else if (dkv_op_has_answers(asked->op) || (is_unknown && !is_ordinary(asked))) {
-        lose(replica, at, asked->notifies);
+        lose(replica, at, asked->peer.notifies);
     } else {
         note_write(replica, at, asked, reply);
     }

@@ -6,8 +6,8 @@
  * known loss, and closes the subscribers of all nodes (pubsub/broadcast.h).
  *
  * Rules:
- * 1. The entry node says in dkv_request.notifies which classes it wants. No write waits for the
- *    settings: without a fresh copy, the node wants all classes, and *holds* the notifications
+ * 1. The entry node says in dkv_request.peer.notifies which classes it wants. No write waits for
+ *    the settings: without a fresh copy, the node wants all classes, and *holds* the notifications
  *    until its next read. If that fails, the last copy decides. If there is none, it is a gap.
  * 2. Those of commands are one more answer, before the others. So a run that is thrown away
  *    announces nothing, and a node that traces the answers of a dead coordinator finds them too.

@@ -79,8 +79,8 @@ static bool restore(dkv_sources cache, dkv_slice source, dkv_buf *to) {
 /* ---- requests ---- */
 
 static bool may_have_sources(const dkv_request *asked) {
-    return dkv_op_has_answers(asked->op) && !asked->is_step &&
-           (asked->has_script_hashes || asked->commands.len > SOURCE_MIN) &&
+    return dkv_op_has_answers(asked->op) && !asked->peer.is_step &&
+           (asked->peer.has_script_hashes || asked->commands.len > SOURCE_MIN) &&
            dkv_commands_needs(asked->commands).is_script && dkv_commands_check(asked->commands) > 0;
 }
 
@@ -103,19 +103,19 @@ static bool rewrite(dkv_sources cache, dkv_slice list, rewriter *change, dkv_buf
 }
 
 void dkv_sources_abridge(dkv_sources cache, dkv_request *asked, dkv_buf *room) {
-    if (asked->sends_sources || !may_have_sources(asked)) return;
+    if (asked->local.sends_sources || !may_have_sources(asked)) return;
     if (!rewrite(cache, asked->commands, abridge, room) || room->len >= asked->commands.len) return;
     asked->commands = dkv_buf_slice(room);
-    asked->has_script_hashes = true;
+    asked->peer.has_script_hashes = true;
 }
 
 bool dkv_sources_restore(dkv_sources cache, dkv_request *asked, dkv_buf *room) {
-    bool has_hashes = asked->has_script_hashes;
+    bool has_hashes = asked->peer.has_script_hashes;
     if (!may_have_sources(asked) ||
         !rewrite(cache, asked->commands, has_hashes ? restore : learn, room))
         return !has_hashes;
     asked->commands = dkv_buf_slice(room);
-    asked->has_script_hashes = false;
+    asked->peer.has_script_hashes = false;
     return true;
 }
 
@@ -128,7 +128,7 @@ dkv_reply dkv_sources_refusal(dkv_op op) {
 
 bool dkv_sources_take_refusal(dkv_request *asked, const dkv_reply *reply) {
     bool is_refusal = reply->err && reply->reason == DKV_REASON_LACKS_SCRIPT &&
-                      reply->outcome != DKV_OUTCOME_UNKNOWN && !asked->sends_sources;
-    asked->sends_sources |= is_refusal;
+                      reply->outcome != DKV_OUTCOME_UNKNOWN && !asked->local.sends_sources;
+    asked->local.sends_sources |= is_refusal;
     return is_refusal;
 }

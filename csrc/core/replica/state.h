@@ -126,8 +126,8 @@ void dkv_replica_drop(dkv_replica *replica, dkv_buf *buf);
 
 /* The weight by which this node limits the commands of a request. */
 static inline uint8_t dkv_replica_weight(const dkv_replica *replica, const dkv_request *asked) {
-    bool is_tiny = asked->weight == DKV_WEIGHT_LIGHT && replica->options.is_cramped;
-    return is_tiny ? DKV_WEIGHT_TINY : asked->weight;
+    bool is_tiny = asked->peer.weight == DKV_WEIGHT_LIGHT && replica->options.is_cramped;
+    return is_tiny ? DKV_WEIGHT_TINY : asked->peer.weight;
 }
 
 /* A message has about so many bytes of pages at most. */

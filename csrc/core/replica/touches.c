@@ -101,12 +101,12 @@ static touches *touches_new(dkv_replica *replica) {
 
 bool dkv_touches_apply_to(const dkv_replica *replica, const dkv_request *asked) {
     if (!has_touches(replica)) return false;
-    if (asked->op == DKV_OP_GET) return !asked->no_touch;
+    if (asked->op == DKV_OP_GET) return !asked->peer.no_touch;
     if (!dkv_op_has_answers(asked->op) || dkv_commands_check(asked->commands) < 0) return false;
     for (dkv_slice list = asked->commands; list.len;) {
         const dkv_command *row = dkv_command_find(dkv_commands_skip(&list));
         if (!row || row->never_touches || row->always_changes) continue;
-        if (row->always_touches || !asked->no_touch) return true;
+        if (row->always_touches || !asked->peer.no_touch) return true;
     }
     return false;
 }

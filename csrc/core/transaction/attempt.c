@@ -195,11 +195,11 @@ static void send(dkv_replica *replica, const dkv_moment *at, dkv_slot *slot, dkv
         on_reply(replica, at, &slot->callee, &reply);
     } else {
         dkv_request asked = {.op = DKV_OP_COMMAND,
-                             .is_step = true,
+                             .peer.is_step = true,
                              .level = needs_level ? a->level : DKV_LEVEL_QUORUM,
                              .awaits_all = step.kind == DKV_STEP_LOCK && a->awaits_all,
-                             .awaits_briefly = a->awaits_all && !a->awaits_long,
-                             .use = needs_room ? dkv_attempt_use(replica, a) : 0,
+                             .peer.awaits_briefly = a->awaits_all && !a->awaits_long,
+                             .peer.use = needs_room ? dkv_attempt_use(replica, a) : 0,
                              .database = slot->database,
                              .key = slot->key,
                              .commands = dkv_buf_slice(&commands)};
@@ -339,7 +339,7 @@ static void give_up(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) 
         if (is_cause || (!is_shared && !has_grown)) t->is_cautious = t->has_tried = true;
         t->is_apart |= is_cause;
         t->losses += setback->result == DKV_STEP_LOST;
-        if (is_cause && is_held && t->kept.asked.weight) {
+        if (is_cause && is_held && t->kept.asked.peer.weight) {
             dkv_reply held = dkv_held_reply(DKV_OP_TRANSACTION, setback->holder);
             dkv_transaction_end(replica, at, t, &held);
         } else if (has_failed && (is_final || ++t->failures >= FAILURES_MAX)) {
@@ -614,7 +614,7 @@ static void check(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) {
 /* The values are too large for one attempt. */
 static void divide(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) {
     dkv_transaction *first = a->members.first;
-    if (first->is_alone && first->kept.asked.weight) {
+    if (first->is_alone && first->kept.asked.peer.weight) {
         dkv_transaction_refuse_large(replica, at, first);
     } else if (first->is_alone) {
         dkv_transaction_refuse(replica, at, first, DKV_ERR_INVALID,

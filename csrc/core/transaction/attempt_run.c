@@ -146,7 +146,7 @@ static fate lack_memory(dkv_transaction *t) {
 }
 
 static bool is_light(const dkv_transaction *t) {
-    return t->kept.asked.weight == DKV_WEIGHT_LIGHT;
+    return t->kept.asked.peer.weight == DKV_WEIGHT_LIGHT;
 }
 
 static fate fail_for_work(dkv_transaction *t) {
@@ -168,7 +168,7 @@ static dkv_value copy_of(const dkv_attempt *a, const dkv_slot *slot) {
 static fate add_key(run *r, uint8_t database, dkv_slice key, dkv_key_hash hash, dkv_slot **out) {
     dkv_transaction *t = r->t;
     dkv_attempt *a = r->attempt;
-    if (!dkv_grant_allows(t->kept.asked.grant, database, key, false)) {
+    if (!dkv_grant_allows(t->kept.asked.peer.grant, database, key, false)) {
         return fail(t, DKV_ERR_PERMISSION,
                     "a script has touched a key that the user may not read; nothing was changed");
     }
@@ -324,7 +324,7 @@ static bool fails_for_listing(run *r) {
         !dkv_has(r->replica->options.features->level, DKV_FEATURE_SCRIPTS_7_4) ||
         !dkv_listing_find_need(dkv_buf_slice(&r->answers.encoded), &place, &search))
         return false;
-    bool does_more = asked->is_strict || asked->transaction_id.len || asked->publishes ||
+    bool does_more = asked->is_strict || asked->transaction_id.len || asked->peer.publishes ||
                      dkv_commands_check(asked->commands) > 1;
     if (!does_more) return false;
     t->stop = (dkv_stop){0};
@@ -377,7 +377,7 @@ static fate run_commands(run *r) {
                            .pages = pages,
                            .publications = &r->publications,
                            .audience = &t->audience,
-                           .grant = t->kept.asked.grant,
+                           .grant = t->kept.asked.peer.grant,
                            .stop = &t->stop,
                            .writes = &r->writes,
                            .notifications = r->noted.wanted ? &r->noted : NULL,
@@ -406,7 +406,7 @@ static fate run_commands(run *r) {
     if (r->strayed || t->err) return r->strayed;
     if (may_need_listing && fails_for_listing(r)) return HAS_RESULT;
     if (r->answers.is_at_limit && !r->answers.lacks_memory) return fail_at_limit(r);
-    if (r->publications.len || t->kept.asked.publishes) put_publications_first(r);
+    if (r->publications.len || t->kept.asked.peer.publishes) put_publications_first(r);
     if (r->answers.lacks_memory) return lack_memory(t);
     if (r->answers.encoded.len > limits->answers_bytes) {
         if (is_light(t)) return NEEDS_HEAVY;
@@ -493,7 +493,8 @@ static fate check_changes(run *r) {
         const dkv_edit *edit = &key->slot->edit;
         dkv_budget_spend(r->attempt->budget, SLOT_WORK);
         if (!value->has_changed) continue;
-        if (!key->writes && !dkv_grant_allows(t->kept.asked.grant, key->database, key->key, true)) {
+        if (!key->writes &&
+            !dkv_grant_allows(t->kept.asked.peer.grant, key->database, key->key, true)) {
             return fail(t, DKV_ERR_PERMISSION,
                         "a script has changed a key that the user may not write; nothing was "
                         "changed");
@@ -574,7 +575,7 @@ static fate apply(run *r) {
         return lack_memory(t);
     }
     r->values = (dkv_value *)(void *)r->room.data;
-    r->noted = (dkv_notifications){.wanted = t->kept.asked.notifies};
+    r->noted = (dkv_notifications){.wanted = t->kept.asked.peer.notifies};
     fate result = run_commands(r);
     if (result == HAS_RESULT && !t->err) result = check_result(r);
     dkv_buf_free(&r->noted.list);

@@ -87,7 +87,7 @@ static dkv_gate *gate_new(dkv_replica *replica, uint64_t token) {
 
 bool dkv_gate_holds(dkv_replica *replica, const dkv_moment *at, dkv_transaction *t,
                     uint16_t coordinator) {
-    if (t->gate || !t->has_stem || t->kept.to.link || !t->kept.asked.waits_long) return false;
+    if (t->gate || !t->has_stem || t->kept.to.link || !t->kept.asked.local.waits_long) return false;
     dkv_gate *g = dkv_map_get(&replica->transactions->gates, t->token);
     if (!g && is_busy(replica, at, coordinator)) g = gate_new(replica, t->token);
     if (!g) return false;

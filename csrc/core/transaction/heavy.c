@@ -87,7 +87,8 @@ static bool lacks_client(dkv_heavy *h, const dkv_moment *at) {
 
 /* Whether the client of `first` may have sent `next` because it got no reply. */
 static bool may_retry(const dkv_request *first, const dkv_request *next) {
-    return (first->sender == next->sender && !next->is_unanswered) || DKV_PLANTED(MERGE_CLIENTS);
+    return (first->local.sender == next->local.sender && !next->local.is_unanswered) ||
+           DKV_PLANTED(MERGE_CLIENTS);
 }
 
 bool dkv_heavy_awaits(const dkv_replica *replica, const dkv_moment *at, const dkv_request *asked) {
@@ -106,7 +107,7 @@ static bool is_retry(const dkv_request *a, const dkv_request *b) {
     return may_retry(a, b) && a->database == b->database && a->level == b->level &&
            a->is_strict == b->is_strict && dkv_slice_eq(a->transaction_id, b->transaction_id) &&
            dkv_slice_eq(a->commands, b->commands) && dkv_slice_eq(a->conditions, b->conditions) &&
-           dkv_slice_eq(a->grant, b->grant);
+           dkv_slice_eq(a->peer.grant, b->peer.grant);
 }
 
 static bool take_over(dkv_replica *replica, const dkv_moment *at, const dkv_kept_request *kept) {
@@ -175,7 +176,7 @@ void dkv_heavy_begin(dkv_replica *replica, const dkv_moment *at, reply_to to,
                      const dkv_request *asked) {
     dkv_kept_request kept = dkv_kept_of(at, to, asked);
     kept.asked.level = dkv_request_level(asked);
-    if (asked->waits_long) kept.deadline_ns = dkv_kept_long_deadline_ns(&kept);
+    if (asked->local.waits_long) kept.deadline_ns = dkv_kept_long_deadline_ns(&kept);
     if (replica->is_stopping) { /* it has waited, or comes again */
         dkv_coordinator_refuse_leaving(replica, at, to, asked->op);
         return;

@@ -223,7 +223,7 @@ static bool check(dkv_heavy *h) {
 
 bool dkv_heavy_has_client(dkv_heavy *h) {
     const dkv_effects *effects = h->at.effects;
-    if (h->t.kept.asked.is_unanswered) return true;
+    if (h->t.kept.asked.local.is_unanswered) return true;
     if (!h->gone_ns && !h->is_ending && !effects->is_awaited(effects->user, h->t.kept.to.id))
         h->gone_ns = h->at.now_ns;
     return !h->gone_ns;
@@ -394,7 +394,7 @@ static void attempt(dkv_heavy *h) {
     t->blind_runs = 0;
     t->seed = dkv_rand_next(&h->replica->commands_rand);
     t->use = (uint8_t)dkv_writes_use(dkv_commands_needs(t->kept.asked.commands).room,
-                                     t->kept.asked.paid);
+                                     t->kept.asked.peer.paid);
     if (run(h) && fits_index(h) && check(h) && await_client(h) && t->has_changed) commit(h);
 }
 

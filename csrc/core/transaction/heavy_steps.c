@@ -155,7 +155,7 @@ static void on_reply(dkv_replica *replica, const dkv_moment *at, dkv_callee *cal
     if (lacks_room && !h->n_failed && dkv_caches_limit_steps(replica, slot->database))
         h->crowded_out = slot;
     note_failure(h, reply);
-    h->uses_gets |= h->t.kept.asked.trusts_one && reply->err == DKV_ERR_UNAVAILABLE;
+    h->uses_gets |= h->t.kept.asked.local.trusts_one && reply->err == DKV_ERR_UNAVAILABLE;
     if (step == DKV_STEP_LOCK && slot->is_locked) try_again(h, h->failure.why); /* rule 7 */
 }
 
@@ -167,7 +167,7 @@ static dkv_request get_of(const dkv_heavy *h, const dkv_slot *slot) {
                          .failover = true,
                          .any_type = true,
                          .is_fresh = dkv_has(level, DKV_FEATURE_FRESH_READS),
-                         .trusts_one = true,
+                         .local.trusts_one = true,
                          .database = slot->database,
                          .key = slot->key};
 }
@@ -190,11 +190,11 @@ static void send_at_once(dkv_heavy *h, dkv_slot *slot, dkv_step step) {
     /* A part waits for all replicas, so that a healthy one is not left behind. */
     bool awaits_all = locks ? a->awaits_all : stages && slot->sends_part;
     dkv_request asked = {.op = DKV_OP_COMMAND,
-                         .is_step = true,
+                         .peer.is_step = true,
                          .level = needs_level ? a->level : DKV_LEVEL_QUORUM,
                          .awaits_all = awaits_all,
-                         .awaits_briefly = awaits_all && h->t.kept.asked.awaits_briefly,
-                         .use = needs_room ? dkv_attempt_use(h->replica, a) : 0,
+                         .peer.awaits_briefly = awaits_all && h->t.kept.asked.peer.awaits_briefly,
+                         .peer.use = needs_room ? dkv_attempt_use(h->replica, a) : 0,
                          .database = slot->database,
                          .key = slot->key,
                          .commands = dkv_buf_slice(&commands)};

@@ -267,8 +267,8 @@ static inline uint64_t dkv_attempt_key(dkv_version id) {
 
 /* A producer in a group must not follow a worker into the reserve. */
 static inline uint8_t dkv_transaction_use(const dkv_transaction *t, dkv_writes writes) {
-    if (t->kept.asked.is_group && !DKV_PLANTED(GROUP_IN_RESERVE)) return DKV_USE_ADD;
-    return (uint8_t)dkv_writes_use(writes, t->kept.asked.paid);
+    if (t->kept.asked.peer.is_group && !DKV_PLANTED(GROUP_IN_RESERVE)) return DKV_USE_ADD;
+    return (uint8_t)dkv_writes_use(writes, t->kept.asked.peer.paid);
 }
 
 static inline int64_t dkv_own_busy_ns(const dkv_replica *replica) {
@@ -282,7 +282,7 @@ static inline bool dkv_transaction_is_awaited(const dkv_moment *at, const dkv_tr
 
 /* A Redis client that still waits has not written the keys again (DKV_BEGIN_MS). */
 static inline void dkv_transaction_renew_begin(const dkv_moment *at, dkv_transaction *t) {
-    if (!t->kept.to.link && t->kept.asked.waits_long && dkv_transaction_is_awaited(at, t))
+    if (!t->kept.to.link && t->kept.asked.local.waits_long && dkv_transaction_is_awaited(at, t))
         t->kept.asked.begin_by_ms = at->wall_ms + DKV_BEGIN_MS;
 }
 

@@ -57,7 +57,7 @@ dkv_used_key *dkv_transaction_key(const dkv_transaction *t, dkv_key_hash hash) {
 
 const char *dkv_transaction_why_no_key(const dkv_replica *replica, const dkv_transaction *t,
                                        dkv_slice key) {
-    if (t->kept.asked.weight == DKV_WEIGHT_HEAVY) return NULL;
+    if (t->kept.asked.peer.weight == DKV_WEIGHT_HEAVY) return NULL;
     size_t most = dkv_transaction_keys_max(replica->options.features->level);
     if (t->n_keys >= most + (t->kept.asked.transaction_id.len > 0)) {
         return most == DKV_TRANSACTION_KEYS_MAX
@@ -71,7 +71,7 @@ const char *dkv_transaction_why_no_key(const dkv_replica *replica, const dkv_tra
 
 bool dkv_transaction_outgrows(const dkv_replica *replica, const dkv_transaction *t, dkv_slice key) {
     const dkv_request *asked = &t->kept.asked;
-    return asked->weight == DKV_WEIGHT_LIGHT &&
+    return asked->peer.weight == DKV_WEIGHT_LIGHT &&
            (t->n_keys >= dkv_limits_by_weight[dkv_replica_weight(replica, asked)].keys ||
             t->names_len + key.len > DKV_TRANSACTION_NAMES_MAX);
 }
@@ -87,7 +87,7 @@ int dkv_transaction_add_key(dkv_transaction *t, dkv_used_key key) {
 }
 
 dkv_slice dkv_receipt_key(const dkv_request *asked, uint8_t *room) {
-    dkv_slice user = dkv_grant_user(asked->grant), id = asked->transaction_id;
+    dkv_slice user = dkv_grant_user(asked->peer.grant), id = asked->transaction_id;
     if (user.len > UINT8_MAX) user.len = UINT8_MAX; /* no name is so long */
     memcpy(room, (uint8_t[]){'r', asked->database, (uint8_t)user.len}, 3);
     if (user.len) memcpy(room + 3, user.data, user.len);
@@ -195,7 +195,7 @@ void dkv_transaction_answer(dkv_replica *replica, const dkv_moment *at, dkv_tran
 /* On a busy cluster, hundreds of keys can take longer than a light request has. A heavy one is just
  * as atomic, and has minutes. */
 static bool needs_more_time(const dkv_transaction *t, int err) {
-    return t->kept.asked.weight == DKV_WEIGHT_LIGHT && t->n_named > MANY_KEYS &&
+    return t->kept.asked.peer.weight == DKV_WEIGHT_LIGHT && t->n_named > MANY_KEYS &&
            (err == DKV_ERR_DEADLINE || err == DKV_ERR_BUSY) && !reached_limit(t) &&
            !DKV_PLANTED(LATE_STAYS_LIGHT);
 }

@@ -41,7 +41,7 @@ static void join(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a, dkv
     t->seed = dkv_rand_next(&replica->commands_rand);
     a->has_results = false;
     a->awaits_all |= t->kept.asked.awaits_all;
-    a->awaits_long |= t->kept.asked.awaits_all && !t->kept.asked.awaits_briefly;
+    a->awaits_long |= t->kept.asked.awaits_all && !t->kept.asked.peer.awaits_briefly;
     a->locks_all |= t->losses >= LOSSES_MAX;
     a->has_stem |= t->has_stem;
     a->recalls |= (t->has_hot || t->has_stem) && !t->is_large;

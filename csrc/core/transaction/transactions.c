@@ -159,7 +159,7 @@ static void line_up(dkv_replica *replica, const dkv_moment *at, dkv_transaction 
 static bool stays(dkv_replica *replica, const dkv_moment *at, const dkv_transaction *t,
                   const dkv_homes *homes) {
     const dkv_placement *placement = replica->options.placement;
-    if (!dkv_has_homes(replica)) return t->kept.asked.stays;
+    if (!dkv_has_homes(replica)) return t->kept.asked.local.stays;
     bool is_script = t->is_cautious && t->n_keys > 1 && !t->is_large;
     bool may_compete = t->has_hot || (is_script && dkv_has_suspicion(replica));
     if ((t->is_alone && !t->is_large) || (may_compete && placement->map->n_members > homes->n))
@@ -176,10 +176,11 @@ static bool stays(dkv_replica *replica, const dkv_moment *at, const dkv_transact
 
 static dkv_way find_way(dkv_replica *replica, const dkv_moment *at, dkv_transaction *t) {
     const dkv_way here = {.kind = DKV_WAY_HERE};
-    if (replica->options.scatters_updates || t->kept.asked.passes >= DKV_PASSES_MAX) return here;
+    if (replica->options.scatters_updates || t->kept.asked.peer.passes >= DKV_PASSES_MAX)
+        return here;
     dkv_homes homes = dkv_meeting_key_homes(replica, t);
     if (!t->kept.to.link && stays(replica, at, t, &homes)) return here;
-    if (t->kept.to.link && !t->kept.asked.avoids) {
+    if (t->kept.to.link && !t->kept.asked.peer.avoids) {
         return dkv_meeting_way_if_unfit(replica, at, &homes, t->token, 0);
     }
     return dkv_meeting_way(replica, at, &homes, t->token, &t->kept.asked, t->kept.to.link != 0, 0);
@@ -232,7 +233,7 @@ static void send_home(dkv_replica *replica, const dkv_moment *at, dkv_line *line
     for (dkv_transaction *t = line->waiting.first, *next; t; t = next) {
         next = t->next;
         if (t->has_early_doubt || t->is_large || !has_half_its_time(at, t)) continue;
-        if (!t->kept.to.link) t->kept.asked.passes = 0; /* a doubt may have kept it here */
+        if (!t->kept.to.link) t->kept.asked.peer.passes = 0; /* a doubt may have kept it here */
         if (forward(replica, at, t, find_way(replica, at, t)) && !DKV_PLANTED(GO_HOME_AND_STAY))
             dkv_transaction_move(t, NULL);
     }
@@ -266,7 +267,7 @@ static void resolve(dkv_replica *replica, const dkv_moment *at, const dkv_transa
  * reply goes to the client only if the node cannot find out more. */
 static void doubt(dkv_replica *replica, const dkv_moment *at, dkv_transaction *t) {
     t->is_in_doubt = true;
-    t->kept.asked.passes = DKV_PASSES_MAX; /* only this node knows yet which one has failed */
+    t->kept.asked.peer.passes = DKV_PASSES_MAX; /* only this node knows yet which one has failed */
     resolve(replica, at, t, t->noticed);
 }
 
@@ -400,7 +401,7 @@ static dkv_transaction *transaction_new(dkv_replica *replica, const dkv_moment *
     dkv_request_move(&t->kept.asked, (uint8_t *)(t + 1));
     *room = (uint8_t *)(t + 1) + dkv_request_bytes(asked);
     t->kept.asked.level = dkv_request_level(asked);
-    t->kept.asked.borrows = t->kept.asked.is_spelled_out = false;
+    t->kept.asked.borrows = t->kept.asked.local.is_spelled_out = false;
     t->kept.gives_tickets = !to.link;
     if (!to.link) t->kept.asked.ticket = (dkv_version){0};
     if (dkv_replica_task_set_timer(replica, &t->task, t->kept.deadline_ns)) {

@@ -100,8 +100,8 @@ static bool ask(dkv_replica *replica, const dkv_moment *at, ends *e, dkv_end_tim
     dkv_request asked = {.op = DKV_OP_QUERY,
                          .level = DKV_LEVEL_QUORUM,
                          .timeout_ms = QUESTION_MS,
-                         .wants_end = true,
-                         .no_touch = true,
+                         .peer.wants_end = true,
+                         .peer.no_touch = true,
                          .database = t->database,
                          .key = args[1],
                          .commands = dkv_buf_slice(&commands)};

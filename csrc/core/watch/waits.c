@@ -377,7 +377,7 @@ static void begin_gets(dkv_replica *replica, const dkv_moment *at) {
                            .key = k->key};
         /* Otherwise the keys of a heavy request could take all gets, for long. */
         if (dkv_has(replica->options.features->level, DKV_FEATURE_HEAVY))
-            get.weight = DKV_WEIGHT_LIGHT;
+            get.peer.weight = DKV_WEIGHT_LIGHT;
         if (DKV_PLANTED(WAIT_AT_LEVEL_ONE)) get.level = DKV_LEVEL_ONE, get.failover = true;
         k->callee.reply = get_ended;
         dkv_coordinator_begin(replica, at, (reply_to){.callee = &k->callee}, &get);
@@ -410,7 +410,7 @@ static int add_waiter(dkv_replica *replica, const dkv_moment *at, uint64_t handl
                   .seen = asked->seen,
                   .omits_value = asked->omits_value,
                   .any_size = asked->any_size,
-                  .wants_versions = asked->may_park && !DKV_PLANTED(STARVE_SLEEPER),
+                  .wants_versions = asked->peer.may_park && !DKV_PLANTED(STARVE_SLEEPER),
                   .newest = asked->last_seen};
     uint32_t timeout_ms = asked->timeout_ms ? asked->timeout_ms : DKV_TIMEOUT_DEFAULT_MS;
     if (dkv_timers_set(&all->waiter_timers, &w->timer, at->now_ns + dkv_ns_of_ms(timeout_ms))) {

@@ -58,7 +58,7 @@ static void serve_request(dkv_host *host, dkv_rpc_call *call, dkv_op op, dkv_sli
         timeout_ms = deadline_of_wait(timeout_ms);
     }
     request.timeout_ms = timeout_of(request.timeout_ms, timeout_ms);
-    request.wait_ms = request.timeout_ms ? request.timeout_ms : DKV_TIMEOUT_DEFAULT_MS;
+    request.local.wait_ms = request.timeout_ms ? request.timeout_ms : DKV_TIMEOUT_DEFAULT_MS;
     dkv_running running = running_of(call);
     running.is_in_database = !op;
     dkv_host_request(host, running, dkv_rpc_call_caller(call), &request);

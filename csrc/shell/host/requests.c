@@ -207,7 +207,8 @@ static dkv_action action_of(const dkv_request *request) {
 
 /* A long list counts at its connection, like a long publication. */
 static size_t attached_bytes(const dkv_request *request) {
-    return request->publications.len < DKV_VALUE_MAX ? request->publications.len : DKV_VALUE_MAX;
+    return request->local.publications.len < DKV_VALUE_MAX ? request->local.publications.len
+                                                           : DKV_VALUE_MAX;
 }
 
 typedef struct key_check {
@@ -247,9 +248,9 @@ static void request_transaction(dkv_host *host, dkv_running *running, const dkv_
     dkv_buf grant = {0};
     int err = dkv_request_check(&request, check.why);
     if (!err) err = check_rights(&check, &request, &grant);
-    request.grant = dkv_buf_slice(&grant);
+    request.peer.grant = dkv_buf_slice(&grant);
     /* A heavy request counts in the node's pool. */
-    running->len_bytes = request.weight == DKV_WEIGHT_HEAVY ? 0 : dkv_request_bytes(&request);
+    running->len_bytes = request.peer.weight == DKV_WEIGHT_HEAVY ? 0 : dkv_request_bytes(&request);
     running->len_bytes += attached_bytes(&request);
     if (err) {
         refuse_with(host, running,
@@ -318,7 +319,7 @@ void dkv_host_request(dkv_host *host, dkv_running running, const dkv_caller *cal
                       const dkv_request *request) {
     running.op =
         dkv_op_has_commands(request->op) ? dkv_commands_op(request->commands) : request->op;
-    running.is_spelled_out = request->is_spelled_out;
+    running.is_spelled_out = request->local.is_spelled_out;
     running.len_bytes = running.op == DKV_OP_WAIT ? 0 : request->key.len + request->value.len;
     running.len_bytes += attached_bytes(request);
     running.level = request->level;

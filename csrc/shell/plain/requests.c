@@ -127,8 +127,8 @@ bool dkv_plain_submit(dkv_redis_session *s, uint64_t id, const dkv_request *aske
     if (fetches) id |= FETCHES;
     c->fetches_due += fetches;
     dkv_plain_group *awaited = NULL;
-    c->may_park |= request.may_park;
-    if (writes && !s->many && !request.may_park) {
+    c->may_park |= request.peer.may_park;
+    if (writes && !s->many && !request.peer.may_park) {
         id |= IS_GATHERED;
         if (dkv_plain_count_write(c, request.op)) id |= IS_ADMITTED;
         awaited = &plain->writers;
@@ -136,7 +136,7 @@ bool dkv_plain_submit(dkv_redis_session *s, uint64_t id, const dkv_request *aske
         id |= IS_REMOTE;
         awaited = &plain->fetchers;
     }
-    request.in_bulk |= dkv_plain_gather(c, writes, awaited) && writes;
+    request.local.in_bulk |= dkv_plain_gather(c, writes, awaited) && writes;
     unsigned earlier = c->requests++;
     plain->requests++;
     dkv_running running = {.front_end = &front_end, .client = c, .id = id, .op = request.op};
@@ -146,7 +146,7 @@ bool dkv_plain_submit(dkv_redis_session *s, uint64_t id, const dkv_request *aske
         dkv_host_refuse(plain->host, &running, DKV_ERR_CANCELLED, refusal);
         return true;
     }
-    if (is_given_up(c) && writes && !request.is_unanswered) {
+    if (is_given_up(c) && writes && !request.local.is_unanswered) {
         dkv_host_refuse(plain->host, &running, DKV_ERR_BUSY,
                         "the client closed the connection while this write was held up; "
                         "nothing was changed");

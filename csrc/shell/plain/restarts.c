@@ -121,7 +121,7 @@ const char *dkv_plain_limit_wait(dkv_plain_connection *c, dkv_request *request) 
     forget_if_stalled(c);
     if (!c->gives_up_ns || DKV_PLANTED(WAIT_PER_COMMAND)) return NULL;
     int64_t left_ms = (c->gives_up_ns - c->plain->host->now_ns) / DKV_NS_PER_MS;
-    request->wait_ms = left_ms > 0 ? (uint32_t)left_ms : 0;
+    request->local.wait_ms = left_ms > 0 ? (uint32_t)left_ms : 0;
     if (left_ms > 0 || !dkv_op_writes(request->op) || DKV_PLANTED(PASS_REFUSED)) return NULL;
     dkv_plain_give_up(c);
     return "this pipeline has waited too long for the restart of a node; nothing was changed";

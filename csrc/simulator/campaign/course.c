@@ -246,7 +246,7 @@ static bool has_heavy_in_flight(const campaign *c) {
     int64_t since_ns = dkv_world_now(c->world) - dkv_ns_of_ms(DKV_HEAVY_MS);
     for (uint64_t i = 0; i < dkv_world_ops(c->world); i++) {
         const dkv_sim_op *op = dkv_world_op(c->world, i);
-        bool is_heavy = op->request.weight == DKV_WEIGHT_HEAVY && op->request.waits_long;
+        bool is_heavy = op->request.peer.weight == DKV_WEIGHT_HEAVY && op->request.local.waits_long;
         if (is_heavy && op->answered_ns < 0 && op->invoked_ns > since_ns) return true;
     }
     return false;

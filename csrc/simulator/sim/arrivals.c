@@ -25,7 +25,7 @@ static bool has_field_of_level_3(const dkv_message *message) {
     case DKV_MSG_APPLY: return dkv_type_has_roots(message->apply.type);
     case DKV_MSG_FETCH_REPLY: return dkv_type_has_roots(message->fetch_reply.record.type);
     case DKV_MSG_BROADCAST: return message->broadcast.publication.kind != DKV_PUBLICATION_DELIVERS;
-    case DKV_MSG_FORWARD: return asked->ticket.hlc || asked->passes || asked->avoids;
+    case DKV_MSG_FORWARD: return asked->ticket.hlc || asked->peer.passes || asked->peer.avoids;
     default: return false;
     }
 }
@@ -40,9 +40,10 @@ static bool has_field_of_level_4(const dkv_message *message) {
         return message->apply_reply.first_use || message->apply_reply.pressure;
     case DKV_MSG_FETCH_REPLY: return message->fetch_reply.is_final && !message->fetch_reply.in_sync;
     case DKV_MSG_FORWARD:
-        return message->forward.use || message->forward.paid || message->forward.weight ||
-               message->forward.is_group || message->forward.may_park ||
-               message->forward.notifies || message->forward.wants_end ||
+        return message->forward.peer.use || message->forward.peer.paid ||
+               message->forward.peer.weight || message->forward.peer.is_group ||
+               message->forward.peer.may_park || message->forward.peer.notifies ||
+               message->forward.peer.wants_end ||
                (message->forward.awaits_all && !dkv_op_has_answers(message->forward.op));
     case DKV_MSG_CANCEL: return message->cancel.is_pop;
     case DKV_MSG_FORWARD_REPLY:
@@ -73,7 +74,7 @@ static bool needs_fresh_reads(const dkv_message *message) {
     const dkv_request *asked = &message->forward;
     if (message->kind == DKV_MSG_FETCH) return message->fetch.is_fresh;
     return message->kind == DKV_MSG_FORWARD &&
-           (asked->is_fresh || asked->awaits_briefly || asked->is_ordered);
+           (asked->is_fresh || asked->peer.awaits_briefly || asked->peer.is_ordered);
 }
 
 /* The feature level that a program needs to understand the message. */
@@ -90,12 +91,12 @@ static uint8_t level_of(const dkv_message *message) {
     if (message->kind == DKV_MSG_PONG && message->pong.busy_ms) return DKV_FEATURE_STEMS;
     if (refuses_deletions(message)) return DKV_FEATURE_READ_USE;
     if (message->kind == DKV_MSG_PING && message->ping.is_slow) return DKV_FEATURE_SUSPICION;
-    if (message->kind == DKV_MSG_FORWARD && message->forward.publishes)
+    if (message->kind == DKV_MSG_FORWARD && message->forward.peer.publishes)
         return DKV_FEATURE_COMMIT_ORDER;
     if (message->kind == DKV_MSG_FOLLOW && message->feed.wants_names) return DKV_FEATURE_NAMES;
-    if (message->kind == DKV_MSG_FORWARD && message->forward.has_script_hashes)
+    if (message->kind == DKV_MSG_FORWARD && message->forward.peer.has_script_hashes)
         return DKV_FEATURE_SCRIPT_HASHES;
-    if (message->kind == DKV_MSG_FORWARD && message->forward.no_touch) return DKV_FEATURE_LRU;
+    if (message->kind == DKV_MSG_FORWARD && message->forward.peer.no_touch) return DKV_FEATURE_LRU;
     if (is_numbered(message))
         return message->broadcast.ledger.doubt ? DKV_FEATURE_FAREWELLS
                                                : DKV_FEATURE_NUMBERED_MESSAGES;

@@ -196,7 +196,7 @@ static client_state *client_of(dkv_world *world, uint32_t client) {
 }
 
 static bool is_like_redis(const dkv_sim_op *op) {
-    return op->request.wait_ms != 0;
+    return op->request.local.wait_ms != 0;
 }
 
 static int64_t deadline_of(const dkv_sim_op *op) {
@@ -210,7 +210,7 @@ static dkv_request prepare(dkv_world *world, dkv_sim_op *op) {
     int64_t left_ms = (deadline_of(op) - world->now) / DKV_NS_PER_MS;
     request.timeout_ms = left_ms > 1 ? (uint32_t)left_ms : 1;
     request.failover |= op->last_attempt || op->avoids_first;
-    request.in_bulk |= world->options.relays && op->via != DKV_SIM_ANY;
+    request.local.in_bulk |= world->options.relays && op->via != DKV_SIM_ANY;
     client_state *self = dkv_op_writes(request.op) ? client_of(world, op->client) : NULL;
     if (self && !world->options.sends_last_seen) self->writer.last_seen = (dkv_version){0};
     if (self && is_like_redis(op)) {
@@ -290,10 +290,11 @@ void dkv_sim_follow_map(dkv_world *world) {
 
 /* Like a Redis client, a heavy one waits at its node for others. */
 static void choose_weight(const dkv_world *world, uint64_t number, int via, dkv_request *request) {
-    if (!world->options.has_heavy || via == DKV_SIM_ANY || number % 2 || request->weight) return;
+    if (!world->options.has_heavy || via == DKV_SIM_ANY || number % 2 || request->peer.weight)
+        return;
     if (request->op != DKV_OP_TRANSACTION) return;
-    request->weight = DKV_WEIGHT_HEAVY;
-    request->wait_ms = request->timeout_ms ? request->timeout_ms : DKV_TIMEOUT_DEFAULT_MS;
+    request->peer.weight = DKV_WEIGHT_HEAVY;
+    request->local.wait_ms = request->timeout_ms ? request->timeout_ms : DKV_TIMEOUT_DEFAULT_MS;
 }
 
 static bool ails(const dkv_sim_node *sn) {
@@ -366,7 +367,8 @@ int dkv_world_submit(dkv_world *world, uint32_t client, int via, const dkv_reque
     }
     note_op(world, number, DKV_TRACE_NOBODY, DKV_TRACE_INVOKE);
     uint32_t timeout_ms = request->timeout_ms ? request->timeout_ms : DKV_TIMEOUT_DEFAULT_MS;
-    if (request->waits_long && request->wait_ms > timeout_ms) timeout_ms = request->wait_ms;
+    if (request->local.waits_long && request->local.wait_ms > timeout_ms)
+        timeout_ms = request->local.wait_ms;
     schedule_client(world, DKV_SIM_GIVE_UP, number,
                     dkv_ns_of_ms((uint64_t)timeout_ms + DKV_SIM_GRACE_MS));
     ask_next(world, number);
@@ -425,7 +427,7 @@ void dkv_sim_client_reply(dkv_sim_node *sn, uint64_t handle, const dkv_reply *re
     if (sn->node) count_lost(world, dkv_node_map(sn->node)); /* it may be newer than the request */
     attempt->replied_ns = world->now;
     int64_t excused_ns = dkv_sim_paused_ns(sn) - attempt->paused_base;
-    if (attempt->request.waits_long && excused_ns >= dkv_ns_of_ms(DKV_STOPPED_MS))
+    if (attempt->request.local.waits_long && excused_ns >= dkv_ns_of_ms(DKV_STOPPED_MS))
         excused_ns += dkv_ns_of_ms(DKV_PATIENCE_MS); /* coordinator/outcome/waiter.h */
     attempt->active_ns = world->now - attempt->arrived_ns - excused_ns;
     attempt->result = copy_reply(world, reply);
@@ -449,9 +451,10 @@ void dkv_sim_clients_note_long(dkv_sim_node *sn) {
     const dkv_world *world = sn->world;
     for (size_t i = 0; i < world->n_unanswered; i++) {
         dkv_sim_attempt *attempt = attempt_at(world, world->unanswered[i]);
-        if (attempt->node != sn->index || !attempt->request.waits_long || attempt->has_long_limit)
+        if (attempt->node != sn->index || !attempt->request.local.waits_long ||
+            attempt->has_long_limit)
             continue;
-        attempt->has_long_limit = attempt->request.weight == DKV_WEIGHT_HEAVY ||
+        attempt->has_long_limit = attempt->request.peer.weight == DKV_WEIGHT_HEAVY ||
                                   dkv_node_holds(sn->node, world->unanswered[i]);
     }
 }

@@ -242,7 +242,7 @@ void dkv_sim_step(dkv_sim_node *sn, dkv_event *event) {
     sn->steps++;
     dkv_node_step(sn->node, event, &effects);
     if (sn->world->options.leaf_bytes) dkv_sim_check_trees(sn);
-    if (event->kind == DKV_EVENT_REQUEST && event->request.request->waits_long)
+    if (event->kind == DKV_EVENT_REQUEST && event->request.request->local.waits_long)
         sn->may_await_cache |= dkv_store_has_caches(dkv_node_store(sn->node));
     if (sn->world->options.has_heavy || sn->may_await_cache) dkv_sim_clients_note_long(sn);
 }

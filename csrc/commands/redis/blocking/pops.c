@@ -140,16 +140,16 @@ static void submit(session *s, size_t i, dkv_op op, dkv_args args) {
         dkv_redis_check(s, dkv_commands_add(&list, (dkv_args){dump, 2}));
     dkv_redis_check(s, dkv_commands_add(&list, args));
     dkv_request request = {.op = op,
-                           .feature_level = s->pop->row->level,
+                           .local.feature_level = s->pop->row->level,
                            .database = s->database,
                            .key = key_of(s->pop, i),
                            .commands = dkv_buf_slice(&list)};
     if (!request.key.len) request.op = DKV_OP_TRANSACTION; /* the empty key has no replicas */
     if (s->pop->is_taking && s->pop->takes_much) {
         request.op = DKV_OP_TRANSACTION;
-        request.weight = DKV_WEIGHT_HEAVY;
+        request.peer.weight = DKV_WEIGHT_HEAVY;
     }
-    request.may_park = request.op == DKV_OP_COMMAND && s->pop->parks;
+    request.peer.may_park = request.op == DKV_OP_COMMAND && s->pop->parks;
     s->pop->n_unanswered++;
     if (!s->is_broken) dkv_redis_submit(s, DKV_REDIS_POPS | i, &request);
     dkv_buf_free(&list);

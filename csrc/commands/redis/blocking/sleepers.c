@@ -73,7 +73,7 @@ static void look_out(session *s, dkv_redis_lookout *lookout, bool may_park) {
                            .timeout_ms = LOOKOUT_MS,
                            .seen = lookout->seen,
                            .omits_value = true,
-                           .may_park = may_park,
+                           .peer.may_park = may_park,
                            .last_seen = lookout->newest,
                            .database = name.data[0],
                            .key = {name.data + NAME_HEAD, dkv_le16(name.data + 3)}};

@@ -266,7 +266,7 @@ static dkv_request request_of(const session *s, size_t i) {
     const dkv_slice *item = m->items + i * args_per_key(m);
     dkv_request request = {.op = m->op, .database = m->database, .key = item[0]};
     if (m->kind == MSET) request.value = item[1];
-    request.is_quiet = m->kind == CLEAR;
+    request.local.is_quiet = m->kind == CLEAR;
     return request;
 }
 

@@ -158,7 +158,7 @@ void dkv_redis_group_begin(session *s, dkv_slice in) {
         dkv_request request = {.op = DKV_OP_TRANSACTION,
                                .database = s->database,
                                .commands = dkv_buf_slice(&g.commands),
-                               .is_group = true};
+                               .peer.is_group = true};
         dkv_redis_submit(s, DKV_REDIS_GROUP, &request);
     } else {
         s->singly_bytes = 1;

@@ -44,14 +44,15 @@ static bool spend(const dkv_payments *payments, int64_t now_ns, uint64_t *spent_
 bool dkv_allowance_spend(const dkv_allowance *allowance, int64_t now_ns, dkv_spent *spent,
                          dkv_request *request) {
     dkv_writes writes = dkv_commands_needs(request->commands).room;
-    if (request->is_group) return writes.effects & 1u << DKV_EFFECT_TAKES; /* it needs no payment */
+    if (request->peer.is_group)
+        return writes.effects & 1u << DKV_EFFECT_TAKES; /* it needs no payment */
     dkv_use use = dkv_writes_use(writes, DKV_PAID_NOTHING);
     size_t len = request->commands.len;
     bool may_note = writes.has_script || dkv_writes_use(writes, DKV_PAID_NOTE) != use;
     if (may_note && spend(&allowance->for_notes, now_ns, &spent->on_notes, len)) {
-        request->paid = DKV_PAID_NOTE;
+        request->peer.paid = DKV_PAID_NOTE;
     } else if (use < DKV_USE_TAKE && spend(&allowance->for_any, now_ns, &spent->on_any, len)) {
-        request->paid = DKV_PAID_ANY;
+        request->peer.paid = DKV_PAID_ANY;
     }
     return use == DKV_USE_TAKE;
 }

@@ -63,24 +63,24 @@ static void choose_replicas(dkv_redis_policy *policy, uint8_t feature_level, int
         request->level = DKV_LEVEL_QUORUM;
         request->awaits_all = true;
     }
-    request->awaits_briefly = request->awaits_all;
+    request->peer.awaits_briefly = request->awaits_all;
     if (request->op == DKV_OP_TRANSACTION) { /* the session knows whether it is like a get */
-        request->trusts_one &= policy->read_level <= DKV_LEVEL_ONE;
+        request->local.trusts_one &= policy->read_level <= DKV_LEVEL_ONE;
         return;
     }
-    request->trusts_one = (request->op == DKV_OP_GET && request->level <= DKV_LEVEL_ONE) ||
-                          (request->op == DKV_OP_QUERY && request->level == DKV_LEVEL_ONE);
+    request->local.trusts_one = (request->op == DKV_OP_GET && request->level <= DKV_LEVEL_ONE) ||
+                                (request->op == DKV_OP_QUERY && request->level == DKV_LEVEL_ONE);
     request->is_fresh =
-        request->trusts_one && !DKV_PLANTED(TRACK_AT_ONE) && !DKV_PLANTED(LOCAL_AFTER_WATCH);
+        request->local.trusts_one && !DKV_PLANTED(TRACK_AT_ONE) && !DKV_PLANTED(LOCAL_AFTER_WATCH);
 }
 
 static void choose_coordinator(dkv_request *request) {
     /* This node's own copy is the nearest one. */
     request->failover = !dkv_op_writes(request->op);
     /* Transactions with watches meet at one node, where they do not break each other's watches. */
-    request->stays = request->op == DKV_OP_TRANSACTION && !request->conditions.len;
+    request->local.stays = request->op == DKV_OP_TRANSACTION && !request->conditions.len;
     /* A relayed SET outlasts any one replica. A forwarded one needs a round for that. */
-    request->in_bulk = request->awaits_all && !dkv_request_is_decided(request);
+    request->local.in_bulk = request->awaits_all && !dkv_request_is_decided(request);
 }
 
 bool dkv_redis_policy_apply(dkv_redis_policy *policy, dkv_redis_account *account,
@@ -88,8 +88,8 @@ bool dkv_redis_policy_apply(dkv_redis_policy *policy, dkv_redis_account *account
     choose_replicas(policy, feature_level, now_ns, request);
     choose_coordinator(request);
     request->timeout_ms = DKV_REDIS_TIMEOUT_MS;
-    request->wait_ms = DKV_REDIS_WAIT_MS;
-    request->waits_long = true;
+    request->local.wait_ms = DKV_REDIS_WAIT_MS;
+    request->local.waits_long = true;
     if (!has_writing_commands(request) || !dkv_has(feature_level, DKV_FEATURE_USES)) return false;
     return dkv_allowance_spend(account->allowance, now_ns, &account->spent, request);
 }
@@ -97,14 +97,14 @@ bool dkv_redis_policy_apply(dkv_redis_policy *policy, dkv_redis_account *account
 void dkv_redis_levels_apply(const dkv_redis_levels *levels, dkv_request *request) {
     if (!levels->write || request->database == DKV_DATABASE_RESERVED) return;
     if (levels->read > DKV_LEVEL_ONE) {
-        request->trusts_one = request->is_fresh = false;
+        request->local.trusts_one = request->is_fresh = false;
         bool reads = request->op == DKV_OP_GET || request->op == DKV_OP_QUERY;
         if (reads && request->level < levels->read) request->level = levels->read;
     }
     if (!dkv_op_writes(request->op)) return;
     request->level = levels->write;
     request->awaits_all = levels->write != DKV_LEVEL_ALL;
-    request->awaits_briefly = request->awaits_all && !levels->awaits_all;
+    request->peer.awaits_briefly = request->awaits_all && !levels->awaits_all;
     choose_coordinator(request);
 }
 

@@ -26,8 +26,8 @@ static bool is_like_get(const session *s, const dkv_request *request) {
 
 /* The same for a GET or MGET that has become a transaction only because its values are long. */
 static bool is_long_get(const session *s, const dkv_request *request) {
-    return request->weight == DKV_WEIGHT_HEAVY && !s->exec && !s->watch.n && !s->tracker.mode &&
-           dkv_redis_all_trust_one(request->commands);
+    return request->peer.weight == DKV_WEIGHT_HEAVY && !s->exec && !s->watch.n &&
+           !s->tracker.mode && dkv_redis_all_trust_one(request->commands);
 }
 
 /* A client that reconnects keeps its user, its host and its name, but not its port. dkv's own
@@ -47,13 +47,13 @@ static bool submit_as_it_is(session *s, uint64_t id, dkv_request *request) {
     if (is_watching && request->op == DKV_OP_GET) request->level = DKV_LEVEL_QUORUM;
     if ((!is_watching || DKV_PLANTED(LOCAL_AFTER_WATCH)) && is_like_get(s, request))
         request->level = DKV_LEVEL_ONE;
-    request->trusts_one = is_long_get(s, request);
+    request->local.trusts_one = is_long_get(s, request);
     if (s->tracker.mode) dkv_redis_tracking_submit(s, id, request);
-    request->no_touch = s->no_touch;
+    request->peer.no_touch = s->no_touch;
     request->last_seen = s->last_seen;
-    request->is_unanswered = s->replies != DKV_REDIS_REPLIES_ON;
+    request->local.is_unanswered = s->replies != DKV_REDIS_REPLIES_ON;
     if (!s->sender) s->sender = sender_of(s);
-    request->sender = s->sender;
+    request->local.sender = s->sender;
     s->shares_much &= !DKV_PLANTED(SHORT_ROUNDS) && dkv_op_has_answers(request->op) &&
                       request->commands.len >= DKV_REDIS_MUCH_BYTES;
     s->in_flight++;
@@ -66,7 +66,7 @@ static bool submit_as_it_is(session *s, uint64_t id, dkv_request *request) {
 }
 
 bool dkv_redis_submit(session *s, uint64_t id, dkv_request *request) {
-    if (s->redis->has_heavy && !request->weight) request->weight = DKV_WEIGHT_LIGHT;
+    if (s->redis->has_heavy && !request->peer.weight) request->peer.weight = DKV_WEIGHT_LIGHT;
     return submit_as_it_is(s, id, request);
 }
 
@@ -194,7 +194,7 @@ static dkv_request request_of(const dkv_redis_batch *batch) {
         return request;
     }
     request.op = DKV_OP_TRANSACTION;
-    request.weight = batch->is_heavy ? DKV_WEIGHT_HEAVY : DKV_WEIGHT_FIXED;
+    request.peer.weight = batch->is_heavy ? DKV_WEIGHT_HEAVY : DKV_WEIGHT_FIXED;
     request.conditions = dkv_buf_slice(&batch->conditions);
     if (batch->may_stop) {
         dkv_slice later = request.commands;
@@ -220,7 +220,7 @@ static void submit_batch(session *s, uint64_t id) {
     dkv_redis_batch *batch = slot->batch;
     dkv_request request = request_of(batch);
     if (slot->kind == DKV_REDIS_HEAD) {
-        request.publications = dkv_buf_slice(&s->exec->publications);
+        request.local.publications = dkv_buf_slice(&s->exec->publications);
         request.is_strict = s->exec->terms.is_strict;
         request.transaction_id = dkv_buf_slice(&s->exec->terms.id);
         request.ttl_ms = s->exec->terms.ttl_ms;

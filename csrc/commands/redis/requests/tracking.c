@@ -226,7 +226,7 @@ void dkv_redis_tracking_submit(session *s, uint64_t id, dkv_request *request) {
         return;
     }
     *r = v.found;
-    request->wants_end = dkv_op_has_commands(request->op);
+    request->peer.wants_end = dkv_op_has_commands(request->op);
     if (!r->is_write && !DKV_PLANTED(TRACK_AT_ONE)) request->level = DKV_LEVEL_QUORUM;
 }
 

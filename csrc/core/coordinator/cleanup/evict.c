@@ -89,12 +89,12 @@ static bool set_condition(dkv_replica *replica, const dkv_moment *at, const evic
     if (e->victim.is_expired || (end_ms && end_ms <= dkv_victims_now_ms(replica, at))) {
         /* For conditions, such a key has no version. */
         asked->condition = DKV_PLANTED(TRUST_HINTED_END) ? DKV_IF_ANY : DKV_IF_ABSENT;
-        asked->announces = (uint8_t)dkv_ended_kind(record);
+        asked->local.announces = (uint8_t)dkv_ended_kind(record);
         return true;
     }
     asked->condition = DKV_PLANTED(EVICT_ANY_VERSION) ? DKV_IF_PRESENT : DKV_IF_VERSION;
     if (asked->condition == DKV_IF_VERSION) asked->if_version = e->victim.version;
-    asked->announces = DKV_NOTIFY_EVICTED;
+    asked->local.announces = DKV_NOTIFY_EVICTED;
     if (!replica->ages[e->database]) return DKV_PLANTED(EVICT_BY_OLD_SETTINGS);
     if (!dkv_ages_is_volatile(replica, e->database) || DKV_PLANTED(EVICT_AFTER_PERSIST))
         return true;

@@ -158,8 +158,8 @@ static int make_purge(dkv_request *asked, dkv_buf *commands) {
     if (err) return err;
     *asked = (dkv_request){.op = DKV_OP_COMMAND,
                            .level = asked->level,
-                           .announces = DKV_NOTIFY_HEXPIRED,
-                           .no_touch = true,
+                           .local.announces = DKV_NOTIFY_HEXPIRED,
+                           .peer.no_touch = true,
                            .database = asked->database,
                            .key = asked->key,
                            .commands = dkv_buf_slice(commands)};
@@ -173,7 +173,7 @@ static void delete_key(dkv_replica *replica, const dkv_moment *at, dkv_end_timer
     dkv_request asked = {.op = DKV_OP_DELETE,
                          .level = DKV_LEVEL_QUORUM,
                          .condition = DKV_PLANTED(EXPIRE_RENEWED) ? DKV_IF_ANY : DKV_IF_ABSENT,
-                         .announces = t->announces,
+                         .local.announces = t->announces,
                          .database = t->database,
                          .key = {t->key, t->key_len}};
     t->is_tried = true;

@@ -136,7 +136,7 @@ static int run_list(const dkv_context *context, const dkv_request *asked, uint64
     bool is_long = answers->encoded.len > limits->answers_bytes;
     bool lacks_receipt = value->has_changed && answers->encoded.len > DKV_RECEIPT_VALUE_MAX &&
                          !DKV_PLANTED(OUTGROW_RECEIPT);
-    if (answers->is_too_large || (asked->weight && (is_long || lacks_receipt)))
+    if (answers->is_too_large || (asked->peer.weight && (is_long || lacks_receipt)))
         return end_too_large(why, reason);
     if (answers->is_at_limit) {
         return dkv_stop_at_limit(context->stop, dkv_buf_slice(&answers->encoded), why);
@@ -152,7 +152,7 @@ static int run_list(const dkv_context *context, const dkv_request *asked, uint64
         return DKV_ERR_INVALID;
     }
     if (!list.len || stops) return DKV_OK;
-    if (asked->weight) return end_too_large(why, reason);
+    if (asked->peer.weight) return end_too_large(why, reason);
     *why = DKV_TOO_MUCH_WORK;
     *reason = DKV_REASON_TOO_MUCH_WORK;
     return DKV_ERR_INVALID;
@@ -260,7 +260,7 @@ int dkv_edit_commands(dkv_replica *replica, const dkv_moment *at, dkv_edit *edit
         return DKV_ERR_CONDITION;
     }
     if (rerun->lost_work > DKV_LOST_WORK_MAX) {
-        if (asked->weight) return end_too_large(why, reason);
+        if (asked->peer.weight) return end_too_large(why, reason);
         *why = DKV_TOO_MUCH_WORK;
         *reason = DKV_REASON_TOO_MUCH_WORK;
         return DKV_ERR_INVALID;
@@ -280,7 +280,7 @@ int dkv_edit_commands(dkv_replica *replica, const dkv_moment *at, dkv_edit *edit
     now = rerun->now;
     dkv_value value = dkv_edit_copy(edit, now);
     dkv_answers made = {0};
-    dkv_notifications noted = {.wanted = asked->notifies};
+    dkv_notifications noted = {.wanted = asked->peer.notifies};
     if (dkv_edit_hides_expired(edit)) dkv_ended_notify(&noted, &edit->before);
     size_t expired_len = noted.list.len;
     int err = run_request(replica, edit, asked, rerun, &value, &made, &noted, why, reason);
@@ -292,7 +292,8 @@ int dkv_edit_commands(dkv_replica *replica, const dkv_moment *at, dkv_edit *edit
         err = DKV_ERR_UNAVAILABLE;
         *why = TIME_IS_UNKNOWN "; nothing was written";
     }
-    if (!err && value.has_changed && dkv_writes_use(rerun->writes, asked->paid) < rerun->first_use)
+    if (!err && value.has_changed &&
+        dkv_writes_use(rerun->writes, asked->peer.paid) < rerun->first_use)
         err = DKV_ERR_NO_SPACE;
     if (!err && dkv_replica_keep(replica, answers, dkv_buf_slice(&made.encoded))) {
         err = DKV_ERR_BUSY;
@@ -336,7 +337,7 @@ static void run_commands(dkv_replica *replica, const dkv_moment *at, dkv_edit *e
                                &u->reason);
     if (u->err != DKV_ERR_NO_SPACE) return;
     u->err = DKV_OK;
-    u->use = (uint8_t)dkv_writes_use(u->rerun.writes, w->asked.paid);
+    u->use = (uint8_t)dkv_writes_use(u->rerun.writes, w->asked.peer.paid);
     u->is_blocked = true;
     u->blocker = (dkv_version){0};
 }
@@ -471,10 +472,10 @@ void dkv_edit_update(dkv_replica *replica, const dkv_moment *at, dkv_edit *edit,
     u->was_present = edit->value.is_present;
     u->type = u->was_present ? (uint8_t)edit->value.type : 0;
     u->expires_ms = w->r.op == DKV_OP_GET ? edit->end : own_end(edit);
-    u->was_expired = w->asked.notifies && dkv_edit_hides_expired(edit);
+    u->was_expired = w->asked.peer.notifies && dkv_edit_hides_expired(edit);
     if (w->r.op == DKV_OP_COMMAND) {
         run_commands(replica, at, edit, w);
-        if (w->asked.wants_end) u->expires_ms = end_of_answers(edit, &u->rerun);
+        if (w->asked.peer.wants_end) u->expires_ms = end_of_answers(edit, &u->rerun);
     } else {
         run_fields(replica, edit, w);
     }

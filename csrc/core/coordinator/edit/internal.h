@@ -17,7 +17,7 @@ static inline void dkv_step_prepare(dkv_update *update, const dkv_request *asked
     dkv_step step;
     dkv_step_kind kind = dkv_step_of(asked, &step) ? step.kind : DKV_STEP_NONE;
     update->step = (uint8_t)kind;
-    update->use = kind == DKV_STEP_PEEK || kind == DKV_STEP_CHECK ? DKV_USE_READ : asked->use;
+    update->use = kind == DKV_STEP_PEEK || kind == DKV_STEP_CHECK ? DKV_USE_READ : asked->peer.use;
     update->needs_space = kind == DKV_STEP_LOCK || kind == DKV_STEP_COMMIT ||
                           kind == DKV_STEP_BEGIN || (kind == DKV_STEP_STAGE && step.has_state);
 }
@@ -32,7 +32,7 @@ bool dkv_steps_intercept(dkv_replica *replica, const dkv_moment *at, dkv_edit *e
 /* Whether the lock that has blocked the update ends it (model/weight.h, rule 2). */
 static inline bool dkv_blocked_is_held(const write_request *w) {
     const dkv_update *u = w->update;
-    return w->asked.weight && u->blocker.hlc && dkv_age_is_heavy(u->blocker_age);
+    return w->asked.peer.weight && u->blocker.hlc && dkv_age_is_heavy(u->blocker_age);
 }
 
 /* The update, which is in no round, waits for the lock that has blocked it. */

@@ -103,7 +103,7 @@ int dkv_step_write(dkv_buf *commands, const dkv_step *step) {
 }
 
 bool dkv_step_of(const dkv_request *asked, dkv_step *out) {
-    return asked->is_step && read_step(asked->commands, COMMAND_HEAD, out);
+    return asked->peer.is_step && read_step(asked->commands, COMMAND_HEAD, out);
 }
 
 dkv_step_kind dkv_step_kind_of(const dkv_request *asked) {
@@ -563,7 +563,7 @@ bool dkv_steps_intercept(dkv_replica *replica, const dkv_moment *at, dkv_edit *e
     bool is_locked =
         edit->value.is_present && dkv_lock_read(edit->value.type, edit->value.bytes, &lock);
     u->is_blocked = false;
-    if (!w->asked.is_step) {
+    if (!w->asked.peer.is_step) {
         if (DKV_PLANTED(HAND_IN_LOCK) && u->parked_ns) return false;
         if (is_locked || edit->may_have_ended) block(at, u, is_locked ? &lock : NULL);
         return u->is_blocked;

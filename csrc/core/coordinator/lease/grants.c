@@ -171,7 +171,7 @@ static void note_answers(dkv_replica *replica, const dkv_moment *at, write_reque
         if (!(w->awaited >> i & 1) || lacks(sent, i)) continue;
         w->awaited &= (uint16_t) ~(1u << i);
         dkv_grants_note_confirmed(replica, at, sent->list[i], w->in_time_ns,
-                                  w->asked.awaits_briefly);
+                                  w->asked.peer.awaits_briefly);
     }
 }
 
@@ -208,7 +208,7 @@ static int64_t await_replica(dkv_replica *replica, const dkv_moment *at, const w
     bool is_asked = sent->progress[i] == ASKED;
     bool awaits = is_asked && w->asked.awaits_all && at->now_ns < w->r.deadline_ns;
     if (!w->update && DKV_PLANTED(SET_AT_MAJORITY)) awaits = false;
-    if (is_asked && (holds || (awaits && w->asked.awaits_briefly))) {
+    if (is_asked && (holds || (awaits && w->asked.peer.awaits_briefly))) {
         int64_t until_ns = dkv_grants_patient_until(replica, at, member, w->in_time_ns);
         if (until_ns) return until_ns;
     } else if (holds) {
@@ -216,7 +216,7 @@ static int64_t await_replica(dkv_replica *replica, const dkv_moment *at, const w
     }
     if (holds && at->now_ns < g->until_ns) return g->until_ns;
     if (!awaits) return 0;
-    if (w->asked.awaits_briefly) return g->warned_ns;
+    if (w->asked.peer.awaits_briefly) return g->warned_ns;
     if (dkv_peers_is_suspected(replica->options.peers, at, member)) return 0;
     return w->held_ns + dkv_ns_of_ms(DKV_AWAITS_MS);
 }

@@ -184,7 +184,7 @@ static void refuse(dkv_replica *replica, const dkv_moment *at, reply_to to,
                    const dkv_request *asked, uint8_t database, int err, const char *cause) {
     char why[DKV_DETAIL_MAX];
     explain(database, cause, why);
-    if (!asked->is_step) dkv_caches_count_refusal(replica, database);
+    if (!asked->peer.is_step) dkv_caches_count_refusal(replica, database);
     dkv_replica_refuse(replica, at, to, asked->op, err, why);
 }
 
@@ -208,7 +208,7 @@ static uint32_t pressure_on_key(const dkv_replica *replica, const dkv_moment *at
 /* Rule 6. Returns whether it has refused. A transaction leaves its decision at any node. */
 static bool refuse_if_full(dkv_replica *replica, const dkv_moment *at, reply_to to,
                            const dkv_request *asked, uint8_t database, uint32_t pressure) {
-    bool has_one_key = asked->op != DKV_OP_TRANSACTION && asked->weight != DKV_WEIGHT_HEAVY;
+    bool has_one_key = asked->op != DKV_OP_TRANSACTION && asked->peer.weight != DKV_WEIGHT_HEAVY;
     pressure &= DKV_PRESSURE_DISK | DKV_PRESSURE_INDEX;
     if (pressure && has_one_key) pressure &= pressure_on_key(replica, at, asked);
     if (!pressure || DKV_PLANTED(CACHE_TAKES_RESERVE)) return false;
@@ -233,7 +233,7 @@ bool dkv_caches_limit_steps(const dkv_replica *replica, uint8_t database) {
 bool dkv_caches_refuse_step(dkv_replica *replica, const dkv_moment *at, reply_to to,
                             const dkv_request *asked) {
     dkv_step step;
-    if (!dkv_caches_limit_steps(replica, asked->database) || asked->use >= DKV_USE_FINISH)
+    if (!dkv_caches_limit_steps(replica, asked->database) || asked->peer.use >= DKV_USE_FINISH)
         return false;
     if (!dkv_step_of(asked, &step) || step.kind != DKV_STEP_STAGE || !step.has_state) return false;
     return refuse_if_full(replica, at, to, asked, asked->database, pressure_of_all(replica, at));
@@ -261,7 +261,7 @@ static int64_t gives_up_ns(const dkv_moment *at, const dkv_waiter *w, int64_t br
 static bool prolong(const dkv_moment *at, dkv_waiter *w) {
     dkv_kept_request *kept = &w->kept;
     int64_t until_ns = dkv_kept_deadline_ns(at, &kept->asked);
-    if (!kept->asked.waits_long || !kept->waits_until_ns || DKV_PLANTED(GIVE_UP_ON_EVICTION))
+    if (!kept->asked.local.waits_long || !kept->waits_until_ns || DKV_PLANTED(GIVE_UP_ON_EVICTION))
         return false;
     if (until_ns <= kept->deadline_ns || until_ns > dkv_kept_long_deadline_ns(kept)) return false;
     kept->waits_until_ns += until_ns - kept->deadline_ns;
@@ -297,7 +297,7 @@ static bool waits_on(const dkv_replica *replica, const dkv_moment *at, const lin
     if (dkv_waiter_outlast_stall(replica, &w->kept)) return true;
     int64_t moved_ns = replica->coordinator->cache_moved_ns[l->database];
     if (!moved_ns || at->now_ns - moved_ns >= dkv_ns_of_ms(DKV_EVICT_STUCK_MS)) return false;
-    return (w->kept.asked.is_unanswered || dkv_waiter_is_awaited(at, w)) && prolong(at, w);
+    return (w->kept.asked.local.is_unanswered || dkv_waiter_is_awaited(at, w)) && prolong(at, w);
 }
 
 static void waiter_due(dkv_replica *replica, const dkv_moment *at, task *t) {

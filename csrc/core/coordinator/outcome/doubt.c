@@ -174,8 +174,8 @@ static bool is_awaited(const dkv_moment *at, reply_to to) {
 /* The try was not applied, and never will be. */
 static void repeat(dkv_replica *replica, const dkv_moment *at, doubt *d, uint32_t left_ms) {
     dkv_request next = d->kept.asked;
-    d->kept.to.was_stored |= ((is_ordinary(d) || next.is_plain) && d->kept.gives_tickets) ||
-                             (next.is_plain && dkv_request_is_patient(&next));
+    d->kept.to.was_stored |= ((is_ordinary(d) || next.local.is_plain) && d->kept.gives_tickets) ||
+                             (next.local.is_plain && dkv_request_is_patient(&next));
     if (!d->kept.gives_tickets || !left_ms || !is_awaited(at, d->kept.to)) {
         const char *why = "a failure has interrupted the request; nothing was written, try again";
         end(replica, at, d,
@@ -187,13 +187,13 @@ static void repeat(dkv_replica *replica, const dkv_moment *at, doubt *d, uint32_
     }
     next.ticket = (dkv_version){0};
     next.timeout_ms = left_ms;
-    next.wait_ms = dkv_kept_ms_until(at, d->kept.waits_until_ns);
-    if (d->is_patient && next.wait_ms < left_ms) next.wait_ms = left_ms;
+    next.local.wait_ms = dkv_kept_ms_until(at, d->kept.waits_until_ns);
+    if (d->is_patient && next.local.wait_ms < left_ms) next.local.wait_ms = left_ms;
     if (is_ordinary(d)) {
         next.condition = DKV_IF_ANY;
-        next.is_plain = true;
+        next.local.is_plain = true;
     }
-    if (!d->kept.to.link && (!next.is_plain || d->is_patient))
+    if (!d->kept.to.link && (!next.local.is_plain || d->is_patient))
         next.begin_by_ms = at->wall_ms + DKV_BEGIN_MS;
     replica->counts.repeated++;
     replica->hooks.try_again(replica, at, d->kept.to, &next);
@@ -274,11 +274,11 @@ static void seal(dkv_replica *replica, const dkv_moment *at, doubt *d, uint32_t 
     dkv_buf commands = {0};
     dkv_step step = {.kind = DKV_STEP_SEAL, .id = d->attempt};
     dkv_request asked = {.op = DKV_OP_COMMAND,
-                         .is_step = true,
+                         .peer.is_step = true,
                          .level = dkv_request_level(&d->kept.asked),
                          .timeout_ms = left_ms,
                          .awaits_all = d->kept.asked.awaits_all,
-                         .awaits_briefly = d->kept.asked.awaits_briefly,
+                         .peer.awaits_briefly = d->kept.asked.peer.awaits_briefly,
                          .database = d->kept.asked.database,
                          .key = d->kept.asked.key};
     if (is_transaction(d)) {
@@ -311,7 +311,7 @@ static uint64_t fence_ms_of(const dkv_moment *at, const doubt *d) {
  * an update, so the doubt begins again with its ticket. */
 static void seek_receipt(dkv_replica *replica, const dkv_moment *at, doubt *d) {
     d->kept.asked.condition = DKV_IF_ANY;
-    d->kept.asked.is_plain = true;
+    d->kept.asked.local.is_plain = true;
     d->reply.version = (dkv_version){0};
     d->trace.ticket = d->kept.asked.ticket;
     d->trace.start = start_of(d->trace.ticket);
@@ -567,7 +567,7 @@ void dkv_doubt_begin_early(dkv_replica *replica, const dkv_moment *at, const dkv
     dkv_kept_request question = {
         .to = kept->to, .asked = kept->asked, .deadline_ns = kept->deadline_ns};
     question.asked.value = (dkv_slice){0};
-    question.asked.waits_long = false;
+    question.asked.local.waits_long = false;
     /* Doubts and their seals must not crowd out requests. */
     if (replica->counts.requests < DKV_REQUESTS_MAX / 4)
         begin(replica, at, &question, &unknown, attempt, forwarder);

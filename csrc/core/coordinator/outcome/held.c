@@ -54,7 +54,7 @@ static void refuse(dkv_replica *replica, const dkv_moment *at, dkv_waiter *w) {
 }
 
 static bool is_wanted(const dkv_moment *at, const dkv_waiter *w) {
-    return w->kept.asked.is_unanswered || dkv_waiter_is_awaited(at, w);
+    return w->kept.asked.local.is_unanswered || dkv_waiter_is_awaited(at, w);
 }
 
 /* Rules 3 and 4. */
@@ -100,7 +100,7 @@ static void ask(dkv_replica *replica, const dkv_moment *at, vigil *v) {
     dkv_decision_key(v->attempt, key);
     if (!dkv_step_write(&commands, &(dkv_step){.kind = DKV_STEP_ABORT, .id = v->attempt})) {
         dkv_request asked = {.op = DKV_OP_COMMAND,
-                             .is_step = true,
+                             .peer.is_step = true,
                              .level = DKV_LEVEL_QUORUM,
                              .database = DKV_DATABASE_RESERVED,
                              .key = {key, sizeof key},
@@ -152,12 +152,12 @@ static vigil *vigil_of(dkv_replica *replica, const dkv_moment *at, dkv_version a
 bool dkv_held_keep(dkv_replica *replica, const dkv_moment *at, const dkv_kept_request *kept,
                    const dkv_reply *reply) {
     if (reply->reason != DKV_REASON_HELD || reply->outcome == DKV_OUTCOME_UNKNOWN) return false;
-    if (kept->to.link || kept->to.callee || !kept->waits_until_ns || kept->asked.is_group)
+    if (kept->to.link || kept->to.callee || !kept->waits_until_ns || kept->asked.peer.is_group)
         return false;
     vigil *v = vigil_of(replica, at, reply->version);
     dkv_waiter *w = v ? dkv_waiter_new(replica, at, kept, DKV_WAITS_FOR_LOCK) : NULL;
     if (!w) return false;
-    if (kept->asked.waits_long) w->kept.deadline_ns = dkv_kept_long_deadline_ns(kept);
+    if (kept->asked.local.waits_long) w->kept.deadline_ns = dkv_kept_long_deadline_ns(kept);
     dkv_waiters_add(&v->waiters, w);
     return true;
 }

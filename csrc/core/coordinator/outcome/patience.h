@@ -17,7 +17,7 @@
 
 /* At any other level than QUORUM, a majority does not settle the outcome. */
 static inline bool dkv_request_is_patient(const dkv_request *asked) {
-    return asked->waits_long && dkv_op_writes(asked->op) &&
+    return asked->local.waits_long && dkv_op_writes(asked->op) &&
            dkv_request_level(asked) == DKV_LEVEL_QUORUM;
 }
 

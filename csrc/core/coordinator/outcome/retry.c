@@ -56,12 +56,12 @@ static bool is_setback(const dkv_replica *replica, const dkv_moment *at,
     if (dkv_op_writes(asked->op) && reply->outcome != DKV_OUTCOME_NOT_APPLIED) return false;
     if (at->now_ns < dkv_waiter_grace_ns(replica, kept)) return true;
     /* A session splits a group, and a heavy request waits for memory by itself. */
-    return may_pass && !asked->is_group && asked->weight != DKV_WEIGHT_HEAVY;
+    return may_pass && !asked->peer.is_group && asked->peer.weight != DKV_WEIGHT_HEAVY;
 }
 
 bool dkv_retry_after_setback(dkv_replica *replica, const dkv_moment *at,
                              const dkv_kept_request *kept, const dkv_reply *reply) {
-    return kept->asked.waits_long && !kept->to.link && !kept->to.callee &&
+    return kept->asked.local.waits_long && !kept->to.link && !kept->to.callee &&
            is_setback(replica, at, kept, reply) &&
            retry_later(replica, at, kept, DKV_WAITS_AFTER_SETBACK);
 }

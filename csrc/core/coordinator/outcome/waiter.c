@@ -11,7 +11,7 @@
 /* ---- stalls ---- */
 
 int64_t dkv_waiter_grace_ns(const dkv_replica *replica, const dkv_kept_request *kept) {
-    if (!kept->asked.waits_long || !kept->waits_until_ns || DKV_PLANTED(REFUSE_AFTER_STALL))
+    if (!kept->asked.local.waits_long || !kept->waits_until_ns || DKV_PLANTED(REFUSE_AFTER_STALL))
         return 0;
     int64_t woke_ns = dkv_peers_resumed_ns(replica->options.peers);
     int64_t until_ns = woke_ns + dkv_ns_of_ms(DKV_PATIENCE_MS);
@@ -41,12 +41,12 @@ static void renew_try(const dkv_moment *at, dkv_waiter *w, uint32_t left_ms) {
 
 static void renew_for_retry(const dkv_moment *at, dkv_waiter *w, uint32_t left_ms) {
     renew_try(at, w, left_ms);
-    w->kept.asked.wait_ms = dkv_kept_ms_until(at, w->kept.waits_until_ns);
+    w->kept.asked.local.wait_ms = dkv_kept_ms_until(at, w->kept.waits_until_ns);
 }
 
 /* The long deadline is only for the wait (held.h, rule 3). */
 static void renew_after_lock(const dkv_moment *at, dkv_waiter *w, uint32_t left_ms) {
-    renew_try(at, w, w->kept.asked.waits_long ? DKV_TIMEOUT_DEFAULT_MS : left_ms);
+    renew_try(at, w, w->kept.asked.local.waits_long ? DKV_TIMEOUT_DEFAULT_MS : left_ms);
 }
 
 /* The request has not begun yet, so it keeps its deadlines. Only its time to begin may grow. A
@@ -55,8 +55,8 @@ static void renew_for_first_try(const dkv_moment *at, dkv_waiter *w, uint32_t le
     dkv_request *next = &w->kept.asked;
     uint64_t waited_ms = (uint64_t)((at->now_ns - w->since_ns) / DKV_NS_PER_MS);
     next->timeout_ms = left_ms;
-    next->wait_ms = dkv_kept_ms_until(at, w->kept.waits_until_ns);
-    if (waited_ms > RENEW_MS && next->wait_ms && next->begin_by_ms &&
+    next->local.wait_ms = dkv_kept_ms_until(at, w->kept.waits_until_ns);
+    if (waited_ms > RENEW_MS && next->local.wait_ms && next->begin_by_ms &&
         dkv_waiter_is_awaited(at, w)) {
         next->begin_by_ms += waited_ms;
     }

@@ -18,8 +18,9 @@ static bool may_leave(const dkv_replica *replica, const dkv_moment *at, const wr
         asked->value.len > DKV_PACE_VALUE_MAX)
         return false;
     if (w->update->step == DKV_STEP_SEAL || dkv_step_goes_near(asked)) return true;
-    if (asked->is_step && w->r.to.link) return asked->avoids == w->r.list[w->forwarding.place] + 1;
-    if (asked->is_step) return w->r.to.callee && w->r.to.callee->is_hasty;
+    if (asked->peer.is_step && w->r.to.link)
+        return asked->peer.avoids == w->r.list[w->forwarding.place] + 1;
+    if (asked->peer.is_step) return w->r.to.callee && w->r.to.callee->is_hasty;
     int64_t age_ns = at->now_ns - w->r.to.begun_ns;
     if (!dkv_op_writes(w->r.op)) return age_ns < dkv_ns_of_ms(DKV_BEGIN_MS);
     if (!w->update->gives_tickets) return dkv_ticket_is_short(asked->ticket);
@@ -27,7 +28,7 @@ static bool may_leave(const dkv_replica *replica, const dkv_moment *at, const wr
     if (dkv_peers_busy_margin_ns(replica->options.peers, w->r.list[w->forwarding.place]) >=
         dkv_ns_of_ms(DKV_SHORT_FENCE_MS))
         return false;
-    return (asked->waits_long || (asked->is_plain && asked->awaits_all)) &&
+    return (asked->local.waits_long || (asked->local.is_plain && asked->awaits_all)) &&
            age_ns < dkv_ns_of_ms(DKV_SHORT_FENCE_MS) &&
            w->update->short_tickets < SHORT_TICKETS_MAX &&
            at->now_ns >= replica->coordinator->short_fences_ns;
@@ -54,7 +55,7 @@ void dkv_write_begin_try(dkv_replica *replica, const dkv_moment *at, write_reque
 
 void dkv_write_note_on_time(const dkv_moment *at, write_request *w) {
     if (w->r.to.link || w->r.to.callee) return;
-    if (w->asked.is_plain && !dkv_request_is_patient(&w->asked)) return;
+    if (w->asked.local.is_plain && !dkv_request_is_patient(&w->asked)) return;
     w->update->is_on_time = at->wall_ms <= w->asked.begin_by_ms;
 }
 
@@ -92,10 +93,10 @@ static bool doubt_ordinary(dkv_replica *replica, const dkv_moment *at, const wri
     bool is_chosen = !dkv_version_is_none(w->asked.version) && !w->was_relayed;
     kept.gives_tickets = !w->asked.ticket.hlc && !is_chosen;
     if (!kept.gives_tickets) kept.asked.value = (dkv_slice){0}; /* only the client has kept it */
-    kept.is_ordered = w->inquiry.is_complete || w->asked.is_ordered;
+    kept.is_ordered = w->inquiry.is_complete || w->asked.peer.is_ordered;
     kept.asked.ticket = unknown.version;
     kept.asked.version = (dkv_version){0};
-    kept.asked.resent = kept.asked.is_ordered = false;
+    kept.asked.resent = kept.asked.peer.is_ordered = false;
     kept.asked.awaits_all |= w->was_relayed;
     return dkv_doubt_begin(replica, at, &kept, &unknown, (dkv_version){0});
 }
@@ -131,7 +132,7 @@ void dkv_write_reply(dkv_replica *replica, const dkv_moment *at, write_request *
     dkv_kept_request kept = dkv_request_kept(&w->r, &w->asked);
     kept.gives_tickets = w->update && w->update->gives_tickets;
     kept.lane = w->update ? w->update->lane : 0;
-    kept.asked.passes = 0;
+    kept.asked.peer.passes = 0;
     if (w->value_lost) kept.waits_until_ns = 0;
     dkv_retry_or_reply(replica, at, &kept,
                        (dkv_ended_try){reply, .is_in_doubt = is_in_doubt(replica, at, w, reply)});

@@ -145,7 +145,7 @@ void dkv_read_proceed_fresh(dkv_replica *replica, const dkv_moment *at, read_req
     bool lacks_value = dkv_read_has_found_value(q) && !q->has_value;
     if (!(q->r.phase == READ_FETCHING && lacks_value) && needs_more_answers(replica, at, q)) {
         await_answers(replica, at, q);
-    } else if (!q->is_proved && (!q->asked.trusts_one || q->met_shortage)) {
+    } else if (!q->is_proved && (!q->asked.local.trusts_one || q->met_shortage)) {
         dkv_read_fail(replica, at, q, DKV_ERR_UNAVAILABLE,
                       "too few replicas have answered to rule out a stale value");
     } else if (lacks_value) {

@@ -147,7 +147,7 @@ static void bring_up_to_date(dkv_replica *replica, const dkv_moment *at, read_re
 /* Rule 5. Returns true if the read has ended. */
 static bool turns_to_round(dkv_replica *replica, const dkv_moment *at, read_request *q) {
     const dkv_peers *peers = replica->options.peers;
-    if (!q->asked.waits_long || q->r.level != DKV_LEVEL_QUORUM || !dkv_has_suspicion(replica))
+    if (!q->asked.local.waits_long || q->r.level != DKV_LEVEL_QUORUM || !dkv_has_suspicion(replica))
         return false;
     int64_t patience_ns = dkv_peers_patience_ns(peers), look_ns = at->now_ns + patience_ns / 4;
     if (look_ns < q->r.task.timer.at_ns) dkv_replica_set_timer(replica, &q->r, look_ns);

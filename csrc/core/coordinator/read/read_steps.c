@@ -67,7 +67,7 @@ void dkv_read_let_decide(dkv_replica *replica, const dkv_moment *at, read_reques
     dkv_request asked = q->asked;
     asked.condition = DKV_IF_ANY;
     asked.timeout_ms = left_ns > 0 ? (uint32_t)(left_ns / 1000000) + 1 : 1;
-    asked.wait_ms = q->r.waits_until_ns ? asked.timeout_ms : 0;
+    asked.local.wait_ms = q->r.waits_until_ns ? asked.timeout_ms : 0;
     asked.failover = asked.is_fresh = false;
     /* A get for commands still has their fields, and these would count on the way of writes. */
     asked.ticket = asked.last_seen = (dkv_version){0};
@@ -127,7 +127,7 @@ void dkv_read_fail(dkv_replica *replica, const dkv_moment *at, read_request *q, 
     /* With NOT_FOUND, name the replicas that have not answered: they may hold the key. */
     if (err == DKV_ERR_NOT_FOUND) stuck = DKV_SET_ALL & ~(ANSWERED | DKV_SET(NOT_IN_SYNC));
     /* dkv's client would wait for them a second time. */
-    if (err == DKV_ERR_NOT_FOUND && q->is_proved && !q->asked.trusts_one) stuck = 0;
+    if (err == DKV_ERR_NOT_FOUND && q->is_proved && !q->asked.local.trusts_one) stuck = 0;
     if (err == DKV_ERR_NOT_FOUND && q->is_final) {
         stuck = 0;
         replica->counts.misses_alone++;

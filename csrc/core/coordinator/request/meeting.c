@@ -247,8 +247,8 @@ dkv_way dkv_meeting_way(dkv_replica *replica, const dkv_moment *at, const dkv_ho
     const dkv_way here = {.kind = DKV_WAY_HERE};
     uint16_t self = replica->options.placement->self, avoids = 0;
     bool is_home = dkv_homes_contain(homes, self);
-    unsigned passes = asked->passes + (unsigned)is_forwarded;
-    if (is_home && asked->passes >= DKV_PASSES_MAX) return here;
+    unsigned passes = asked->peer.passes + (unsigned)is_forwarded;
+    if (is_home && asked->peer.passes >= DKV_PASSES_MAX) return here;
     for (unsigned k = 0; k < homes->n; k++) {
         uint16_t m = homes->members[k];
         if (m == self && !dkv_has_homes(replica)) return here;
@@ -270,12 +270,12 @@ dkv_way dkv_meeting_way(dkv_replica *replica, const dkv_moment *at, const dkv_ho
 
 void dkv_meeting_note(dkv_replica *replica, const dkv_moment *at, const dkv_request *asked) {
     const dkv_placement *placement = replica->options.placement;
-    uint16_t peer = (uint16_t)(asked->avoids - 1);
-    if (!asked->avoids || peer >= placement->map->n_numbers || peer == placement->self) return;
+    uint16_t peer = (uint16_t)(asked->peer.avoids - 1);
+    if (!asked->peer.avoids || peer >= placement->map->n_numbers || peer == placement->self) return;
     if (!DKV_PLANTED(AWAIT_SUSPECT)) dkv_peers_suspect(replica->options.peers, at, peer);
     bool is_down = dkv_peers_reach(replica->options.peers, peer) == DKV_REACH_DOWN;
     if (!is_down && !dkv_peers_is_avoided(replica->options.peers, at, peer)) return;
-    replica->coordinator->replaces = asked->avoids;
+    replica->coordinator->replaces = asked->peer.avoids;
     replica->coordinator->replaces_until_ns =
         at->now_ns + dkv_ns_of_ms(is_down ? STAND_IN_MS : STAND_IN_BRIEFLY_MS);
 }

@@ -73,7 +73,8 @@ static bool passes_full_index(const dkv_replica *replica, const write_request *w
 /* Whether the write does without replica `i`, instead of waiting for its link. */
 static bool is_spared(const dkv_replica *replica, const dkv_moment *at, const write_request *w,
                       unsigned i) {
-    return (w->update || w->asked.awaits_all || w->asked.awaits_briefly || w->asked.ticket.hlc) &&
+    return (w->update || w->asked.awaits_all || w->asked.peer.awaits_briefly ||
+            w->asked.ticket.hlc) &&
            w->r.level != DKV_LEVEL_ALL &&
            dkv_peers_is_suspected(replica->options.peers, at, w->r.list[i]) &&
            dkv_request_can_avoid(replica, at, &w->r);
@@ -107,7 +108,7 @@ static bool expects_room(const dkv_coordinator *self, const dkv_moment *at, cons
                          dkv_use use) {
     if (use == DKV_USE_REGISTER) return at->now_ns < self->frees_until_ns;
     if (use != DKV_USE_DELETE) return use != DKV_USE_READ;
-    if (w->replica_err != DKV_ERR_NO_SPACE || w->asked.is_step || DKV_PLANTED(DELETE_AT_ONCE))
+    if (w->replica_err != DKV_ERR_NO_SPACE || w->asked.peer.is_step || DKV_PLANTED(DELETE_AT_ONCE))
         return false;
     /* One disk that other programs have filled must not delay each error at level ALL. */
     return w->r.level != DKV_LEVEL_ALL || at->now_ns < self->deletes_until_ns;

@@ -31,14 +31,14 @@ bool dkv_write_let_decide(write_request *w) {
         w->r.op == DKV_OP_PUT || w->r.op == DKV_OP_INCREMENT ? DKV_USE_ADD : DKV_USE_DELETE;
     if (w->r.op == DKV_OP_COMMAND) {
         dkv_writes room = dkv_commands_needs(asked->commands).room;
-        use = dkv_writes_use(room, asked->paid);
+        use = dkv_writes_use(room, asked->peer.paid);
         /* A script may only read. If it writes to a full store, it runs again with its real use. */
         if (room.has_script && use == DKV_USE_FINISH) use = DKV_USE_READ;
     }
     w->update->use = (uint8_t)use;
     w->update->needs_space = use != DKV_USE_DELETE;
-    w->update->gives_tickets =
-        dkv_op_writes(w->r.op) && !asked->ticket.hlc && !asked->is_step && w->r.to.link != NOBODY;
+    w->update->gives_tickets = dkv_op_writes(w->r.op) && !asked->ticket.hlc &&
+                               !asked->peer.is_step && w->r.to.link != NOBODY;
     asked->version = (dkv_version){0};
     /* Other nodes may know another default. */
     asked->level = w->r.level = dkv_op_level(w->r.op, w->r.level);

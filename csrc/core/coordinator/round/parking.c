@@ -8,7 +8,7 @@
 /* The type from which a request with `may_park` pops; 0 if it is no such pop. */
 static uint8_t awaited_type(const dkv_request *asked) {
     dkv_slice list = asked->commands;
-    if (asked->op != DKV_OP_COMMAND || asked->is_step || !list.len) return 0;
+    if (asked->op != DKV_OP_COMMAND || asked->peer.is_step || !list.len) return 0;
     const dkv_command *row = dkv_command_find(dkv_commands_skip(&list));
     return row && !list.len && dkv_command_may_park(row) ? (uint8_t)row->type : 0;
 }
@@ -19,7 +19,7 @@ static int64_t end_ns_of(const dkv_moment *at, const dkv_update *u) {
 
 bool dkv_parking_wants(const dkv_moment *at, const write_request *w) {
     const dkv_update *u = w->update;
-    if (!w->asked.may_park || w->asked.passes || u->was_present || u->err) return false;
+    if (!w->asked.peer.may_park || w->asked.peer.passes || u->was_present || u->err) return false;
     int64_t end_ns = end_ns_of(at, u);
     return at->now_ns < end_ns && end_ns < w->r.deadline_ns && awaited_type(&w->asked);
 }
@@ -52,7 +52,7 @@ static void hurry(dkv_replica *replica, const dkv_moment *at, uint64_t token,
     for (int64_t due_ns = at->now_ns; w; due_ns--) {
         w = w->update->previous_blocked;
         if (!link || w->r.to.link == *link) {
-            w->asked.may_park = false;
+            w->asked.peer.may_park = false;
             dkv_replica_set_timer(replica, &w->r, due_ns);
         }
         if (w == first) break;
@@ -61,7 +61,7 @@ static void hurry(dkv_replica *replica, const dkv_moment *at, uint64_t token,
 
 bool dkv_parked_end(dkv_replica *replica, const dkv_moment *at, write_request *w) {
     if (!w->update || !w->update->is_parked) return false;
-    if (w->asked.may_park) hurry(replica, at, w->r.hash.token, &w->r.to.link);
+    if (w->asked.peer.may_park) hurry(replica, at, w->r.hash.token, &w->r.to.link);
     answer_nothing(replica, at, w);
     return true;
 }
@@ -101,7 +101,7 @@ write_request *dkv_parked_take(dkv_replica *replica, const dkv_moment *at, const
 static void withdraw(dkv_replica *replica, const dkv_moment *at, write_request *w) {
     dkv_message cancel = {.kind = DKV_MSG_CANCEL, .id = w->r.task.id, .cancel.is_pop = true};
     if (DKV_PLANTED(HAND_TO_GONE)) return;
-    w->asked.may_park = false;
+    w->asked.peer.may_park = false;
     if (w->update) w->update->is_withdrawn = true;
     if (dkv_parked_end(replica, at, w)) return;
     for (unsigned i = 0; w->r.phase == WRITE_FORWARDED && i < w->r.n; i++) {
@@ -120,7 +120,7 @@ void dkv_coordinator_clients_left(dkv_replica *replica, const dkv_moment *at) {
     for (request *r = replica->coordinator->requests, *next; r; r = next) {
         write_request *w = (write_request *)r;
         next = r->next;
-        if (!r->is_write || r->to.link || r->to.callee || !w->asked.may_park) continue;
+        if (!r->is_write || r->to.link || r->to.callee || !w->asked.peer.may_park) continue;
         if (!is_awaited(replica, at, r->to)) withdraw(replica, at, w);
     }
 }

@@ -51,7 +51,7 @@ void dkv_round_answer(dkv_replica *replica, const dkv_moment *at, write_request 
         reply.has_answers = !err && w->r.op == DKV_OP_COMMAND;
         reply.hands_over = reply.has_answers && u->has_changed && u->rerun.writes.hands_over;
         reply.parked_us = reply.has_answers ? u->parked_us : 0;
-        reply.tells_end = reply.has_answers && w->asked.wants_end;
+        reply.tells_end = reply.has_answers && w->asked.peer.wants_end;
         dkv_replica_tell_end(replica, at, u->expires_ms, &reply);
     }
     if (round) {

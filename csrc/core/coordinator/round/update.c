@@ -185,7 +185,7 @@ static bool issue_ballot(dkv_replica *replica, const dkv_moment *at, dkv_round *
 /* Whether the round writes whatever it finds, so that rule (e) will not apply. */
 static bool needs_no_vote(const dkv_replica *replica, const dkv_round *round) {
     const write_request *w = round->first;
-    while (w && !w->asked.is_plain && w->update->step != DKV_STEP_SEAL) w = w->update->next;
+    while (w && !w->asked.local.is_plain && w->update->step != DKV_STEP_SEAL) w = w->update->next;
     return w && dkv_has(replica->options.features->level, DKV_FEATURE_TRACED_SETS);
 }
 

@@ -51,8 +51,8 @@ void dkv_forward_kept(dkv_replica *replica, const dkv_moment *at, const dkv_kept
         !dkv_has(dkv_peers_highest_level(replica->options.peers, way->member),
                  DKV_FEATURE_SUSPICION))
         asked->begin_by_ms = 1;
-    asked->passes = way->passes;
-    asked->avoids = way->avoids;
+    asked->peer.passes = way->passes;
+    asked->peer.avoids = way->avoids;
     asked->borrows = false; /* this node lends the versions */
     asked->any_type &= dkv_has(replica->options.features->level, DKV_FEATURE_TYPES);
     dkv_buf room = {0};
@@ -175,11 +175,12 @@ static bool can_relay(dkv_replica *replica, const dkv_moment *at, write_request 
     bool is_crowded = dkv_relay_is_crowded(replica), waits = false;
     if (!dkv_relay_may(replica, w) || (!replica->ready && !is_crowded)) return false;
     if (replica->caches && dkv_caches_need_replica(replica, at, w->r.database)) return false;
-    if (w->asked.awaits_briefly && !is_crowded && dkv_grants_any_is_slow(replica, at, &w->r))
+    if (w->asked.peer.awaits_briefly && !is_crowded && dkv_grants_any_is_slow(replica, at, &w->r))
         return false;
     /* Forwarding would give the key a ballot, so that its next SETs would need rounds too. The wait
      * ends above, when a replica is suspected. */
-    bool may_wait = is_crowded || (w->asked.awaits_briefly && dkv_patient_needs_ticket(replica, w));
+    bool may_wait =
+        is_crowded || (w->asked.peer.awaits_briefly && dkv_patient_needs_ticket(replica, w));
     if (is_crowded) dkv_peers_hurry(replica->options.peers, at);
     for (unsigned i = 0; i < w->r.n; i++) {
         progress state = dkv_write_check_replica(replica, at, w, i);
@@ -192,7 +193,7 @@ static bool can_relay(dkv_replica *replica, const dkv_moment *at, write_request 
 /* Rule 5 of meeting.h. Other updates have no ticket, or a client that waits at another node. */
 static bool may_stay(dkv_replica *replica, const dkv_moment *at, const write_request *w,
                      const dkv_homes *homes) {
-    if (w->r.to.link || w->asked.is_plain) return false;
+    if (w->r.to.link || w->asked.local.is_plain) return false;
     return dkv_meeting_sees_ballots(replica, at, homes, w->r.hash.token) &&
            !dkv_meeting_is_contended(replica, at, w->r.hash);
 }
@@ -200,8 +201,8 @@ static bool may_stay(dkv_replica *replica, const dkv_moment *at, const write_req
 /* Whether the node that has sent the update, or this one, has chosen this node for good. */
 static bool has_met(const dkv_replica *replica, const dkv_moment *at, const write_request *w) {
     if (replica->options.scatters_updates || w->r.to.link == NOBODY) return true;
-    if (!w->r.to.link || w->asked.avoids) return false;
-    if (!w->asked.passes && dkv_step_goes_near(&w->asked) &&
+    if (!w->r.to.link || w->asked.peer.avoids) return false;
+    if (!w->asked.peer.passes && dkv_step_goes_near(&w->asked) &&
         dkv_meeting_is_contended(replica, at, w->r.hash))
         return false;
     return !dkv_restart_passes_on(replica, at, &w->r);
@@ -217,7 +218,7 @@ static void prefer_near(dkv_replica *replica, const dkv_moment *at, const write_
 /* The coordinator of a large STAGE fetches the pages from its sender, so it needs a link to it. */
 static bool leads_away_from_pages(const write_request *w, const dkv_way *way) {
     dkv_step step;
-    if (way->kind == DKV_WAY_HERE || way->member + 1 != w->asked.avoids) return false;
+    if (way->kind == DKV_WAY_HERE || way->member + 1 != w->asked.peer.avoids) return false;
     return dkv_step_of(&w->asked, &step) && step.kind == DKV_STEP_STAGE && step.source &&
            !DKV_PLANTED(PASS_LARGE_STAGE);
 }
@@ -229,7 +230,7 @@ static dkv_way way_to_home(dkv_replica *replica, const dkv_moment *at, write_req
     dkv_way way = {.kind = DKV_WAY_HERE};
     if (w->r.own_place >= 0 && has_met(replica, at, w)) {
         bool may_pass = w->r.to.link != NOBODY && !replica->options.scatters_updates;
-        if (may_pass && w->asked.passes < DKV_PASSES_MAX) {
+        if (may_pass && w->asked.peer.passes < DKV_PASSES_MAX) {
             way = dkv_meeting_way_if_unfit(replica, at, &homes, w->r.hash.token, excluded);
         }
     } else if (!may_stay(replica, at, w, &homes)) {

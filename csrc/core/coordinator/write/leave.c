@@ -33,11 +33,11 @@ bool dkv_leave_begins_again(dkv_replica *replica, const dkv_moment *at, write_re
         return false;
     w->forwarding.may_leave = false;
     if (!dkv_op_writes(w->r.op)) return dkv_forward_take_back(replica, w);
-    if (w->asked.is_step) {
+    if (w->asked.peer.is_step) {
         w->r.progress[w->forwarding.place] = FAILED;
         dkv_write_end_unknown(replica, at, w, DKV_ERR_UNAVAILABLE);
     } else {
-        w->r.to.was_stored |= w->asked.is_plain && w->asked.waits_long;
+        w->r.to.was_stored |= w->asked.local.is_plain && w->asked.local.waits_long;
         dkv_kept_request kept = dkv_request_kept(&w->r, &w->asked);
         dkv_doubt_begin_early(replica, at, &kept, (dkv_forwarder){w->r.task.id, peer},
                               (dkv_version){0});

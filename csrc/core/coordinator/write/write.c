@@ -283,7 +283,7 @@ static void join_updates(dkv_replica *replica, const dkv_moment *at, write_reque
     /* Without the chosen version, it must begin in time (see DKV_BEGIN_MS). */
     if (is_chosen(w)) w->asked.begin_by_ms = dkv_hlc_ms(w->asked.version.hlc) + DKV_BEGIN_MS;
     w->asked.condition = DKV_IF_ANY;
-    w->asked.is_plain = true;
+    w->asked.local.is_plain = true;
     if (dkv_write_let_decide(w)) {
         dkv_write_note_on_time(at, w);
         attempt(replica, at, w);
@@ -328,7 +328,7 @@ static void write_to_replicas(dkv_replica *replica, const dkv_moment *at, write_
     }
     dkv_version stored = stored_version(replica, w);
     if (dkv_version_cmp(w->inquiry.newest, stored) > 0) stored = w->inquiry.newest;
-    if ((dkv_version_is_ballot(stored) && !w->asked.copies && !w->asked.is_ordered) ||
+    if ((dkv_version_is_ballot(stored) && !w->asked.copies && !w->asked.peer.is_ordered) ||
         dkv_patient_meets_round(replica, at, w, stored)) {
         join_updates(replica, at, w);
         return;
@@ -383,7 +383,7 @@ static void write_to_replicas(dkv_replica *replica, const dkv_moment *at, write_
             return;
         }
     }
-    w->r.phase = w->asked.copies || w->asked.is_ordered ? WRITE_SENT_LATER : WRITE_SENT;
+    w->r.phase = w->asked.copies || w->asked.peer.is_ordered ? WRITE_SENT_LATER : WRITE_SENT;
     if (!takes && !w->asked.begin_by_ms) w->asked.begin_by_ms = at->wall_ms + DKV_BEGIN_MS;
     send_to_peers(replica, at, w, dkv_relay_is_tentative(replica, w));
     if (!is_chosen(w))
@@ -527,7 +527,7 @@ static void end_confirmed(dkv_replica *replica, const dkv_moment *at, write_requ
 /* After the second version, every confirmation counts, unless a conditional write came between. */
 static bool is_proved(const write_request *w) {
     const quota *q = w->r.quotas;
-    return w->asked.copies || w->asked.is_ordered || !w->met_ballot ||
+    return w->asked.copies || w->asked.peer.is_ordered || !w->met_ballot ||
            dkv_replica_count_in(&w->r, q, DKV_SET(HAS)) >= needed_proof(w);
 }
 
@@ -558,7 +558,7 @@ static bool settle_as_relay(dkv_replica *replica, const dkv_moment *at, write_re
         write_later(replica, at, w);
         return true;
     }
-    if (w->asked.awaits_briefly) give_up_slow(replica, at, w);
+    if (w->asked.peer.awaits_briefly) give_up_slow(replica, at, w);
     if (dkv_relay_insists(w)) send_to_peers(replica, at, w, false);
     if (dkv_replica_count(&w->r, DKV_SET(ASKED) | DKV_SET(FAILED)) && !has_proof(w) &&
         dkv_patient_stops_waiting(replica, at, w)) {
@@ -567,7 +567,7 @@ static bool settle_as_relay(dkv_replica *replica, const dkv_moment *at, write_re
     }
     if (dkv_replica_count(&w->r, DKV_SET(ASKED))) return true;
     if (!dkv_replica_count(&w->r, DKV_SET(FAILED))) return false;
-    w->asked.is_ordered = w->asked.awaits_briefly && has_proof(w);
+    w->asked.peer.is_ordered = w->asked.peer.awaits_briefly && has_proof(w);
     if (dkv_relay_hands_over(replica, w)) {
         dkv_patient_extend(replica, at, w);
         attempt(replica, at, w);

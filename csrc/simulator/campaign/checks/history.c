@@ -26,7 +26,7 @@ static bool check_attempt(const dkv_world *world, const dkv_sim_attempt *attempt
     const dkv_sim_op *op = dkv_world_op(world, attempt->op);
     uint32_t timeout_ms = op->request.timeout_ms;
     if (!timeout_ms) timeout_ms = DKV_TIMEOUT_DEFAULT_MS;
-    if (op->request.wait_ms > timeout_ms) timeout_ms = op->request.wait_ms;
+    if (op->request.local.wait_ms > timeout_ms) timeout_ms = op->request.local.wait_ms;
     if (dkv_request_is_patient(&op->request)) timeout_ms += CLIENT_GRACE_MS + DKV_PATIENCE_MS;
     if (attempt->has_long_limit) timeout_ms = DKV_HEAVY_MS;
     int64_t most_ns = dkv_ns_of_ms(timeout_ms) + ANSWER_SLACK_NS;

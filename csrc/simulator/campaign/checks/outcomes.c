@@ -511,7 +511,7 @@ static void count_holds(dkv_outcomes *o, const dkv_world *world) {
     if (!o->cut_heavy_ns || now_ns > o->cut_heavy_ns + dkv_ns_of_ms(DKV_RUNNING_MS)) return;
     for (dkv_followed *one = o->open; one && one < o->open + o->n_open; one++) {
         const dkv_sim_op *op = dkv_world_op(world, one->op);
-        if (op->request.weight != DKV_WEIGHT_HEAVY || !op->last_attempt) continue;
+        if (op->request.peer.weight != DKV_WEIGHT_HEAVY || !op->last_attempt) continue;
         const dkv_node *node = dkv_world_node(world, last_visit(world, op)->node);
         if (node && dkv_node_holds(node, op->last_attempt))
             one->held_ns += now_ns - o->failures.looked_ns;

@@ -19,7 +19,7 @@ typedef struct tally {
 
 static void count(void *user, uint16_t from, uint16_t to, const dkv_message *message) {
     tally *t = user;
-    t->passes += message->kind == DKV_MSG_FORWARD && message->forward.passes;
+    t->passes += message->kind == DKV_MSG_FORWARD && message->forward.peer.passes;
     t->comparisons += message->kind == DKV_MSG_SUMS || message->kind == DKV_MSG_LIST;
     if (t->former.message) t->former.message(t->former.user, from, to, message);
 }
@@ -97,7 +97,7 @@ static void work_off(dkv_drill *s) {
         dkv_drill_prepare(s, dkv_drill_send(s, dkv_drill_member(s), command, "RPUSH $rare 1"));
     }
     for (uint64_t op = first; op < dkv_world_ops(s->world); op++) {
-        DKV_DRILL_CHECK(s, !dkv_drill_op(s, op)->request.may_park, NOT_WOKEN, op,
+        DKV_DRILL_CHECK(s, !dkv_drill_op(s, op)->request.peer.may_park, NOT_WOKEN, op,
                         "a pop has parked next to a backlog");
     }
     dkv_entry_node_del(worker.node);

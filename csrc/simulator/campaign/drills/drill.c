@@ -158,7 +158,7 @@ uint64_t dkv_drill_send(dkv_drill *s, int via, dkv_request form, const char *tex
     dkv_buf list = {0};
     uint64_t op = NO_OP;
     if (!form.key.len) form.key = dkv_drill_key(s, strchr(text, '$') + 1, key);
-    form.timeout_ms = form.wait_ms = TIMEOUT_MS;
+    form.timeout_ms = form.local.wait_ms = TIMEOUT_MS;
     while (*text && !s->is_over) note(s, add_command(s, &list, &text));
     if (dkv_op_has_answers(form.op)) form.commands = dkv_buf_slice(&list);
     uint32_t sender = FIRST_CLIENT + (uint32_t)dkv_world_ops(s->world);
@@ -226,13 +226,13 @@ bool dkv_drill_creep(dkv_drill *s, uint64_t op) {
 }
 
 uint64_t dkv_drill_read(dkv_drill *s, const char *text) {
-    dkv_request form = {.op = DKV_OP_TRANSACTION, .weight = DKV_WEIGHT_LIGHT};
+    dkv_request form = {.op = DKV_OP_TRANSACTION, .peer.weight = DKV_WEIGHT_LIGHT};
     for (unsigned left = READS_MAX;; left--) {
         uint64_t op = dkv_drill_send(s, dkv_drill_member(s), form, text);
         if (!dkv_drill_await(s, op) || !dkv_drill_op(s, op)->result.err) return op;
         DKV_DRILL_CHECK(s, left, UNAVAILABLE, op, "%s", dkv_drill_op(s, op)->result.detail);
         if (dkv_drill_op(s, op)->result.reason == DKV_REASON_TOO_LARGE)
-            form.weight = DKV_WEIGHT_FIXED;
+            form.peer.weight = DKV_WEIGHT_FIXED;
         dkv_drill_run(s, 500 * MS);
     }
 }

@@ -186,7 +186,7 @@ static void meet_rivals(dkv_drill *s) {
         if (dkv_drill_roll(s, 2)) {
             snprintf(text + len, sizeof text - (size_t)len, "; INCR $other%u", i);
             form.op = DKV_OP_TRANSACTION;
-            form.weight = dkv_drill_roll(s, 4) ? DKV_WEIGHT_FIXED : DKV_WEIGHT_HEAVY;
+            form.peer.weight = dkv_drill_roll(s, 4) ? DKV_WEIGHT_FIXED : DKV_WEIGHT_HEAVY;
         }
         ops[i] = dkv_drill_send(s, dkv_drill_member(s), form, text);
     }

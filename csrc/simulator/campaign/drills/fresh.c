@@ -31,12 +31,13 @@ static void put_old_value(dkv_drill *s, uint16_t via) {
 }
 
 static void replace_value(dkv_drill *s, uint16_t via, size_t kind) {
-    dkv_request form = {.op = writes[kind].op, .level = DKV_LEVEL_QUORUM, .waits_long = true};
+    dkv_request form = {.op = writes[kind].op, .level = DKV_LEVEL_QUORUM, .local.waits_long = true};
     if (form.op == DKV_OP_PUT) form.value = dkv_slice_of("2");
-    form.stays = form.op == DKV_OP_TRANSACTION;
+    form.local.stays = form.op == DKV_OP_TRANSACTION;
     uint64_t op = dkv_drill_send(s, via, form, writes[kind].text);
     /* Some worlds turn transactions into large requests, whose waits have no limit. */
-    if (dkv_drill_op(s, op)->request.weight != DKV_WEIGHT_HEAVY) dkv_drill_expect_prompt(s, op);
+    if (dkv_drill_op(s, op)->request.peer.weight != DKV_WEIGHT_HEAVY)
+        dkv_drill_expect_prompt(s, op);
     dkv_drill_prepare(s, op);
 }
 

@@ -14,8 +14,8 @@
 #define HEIR_NS (1900 * MS) /* a repeat that comes within this time takes over */
 #define REPEATS_MAX 3u
 
-static const dkv_request heavy = {.op = DKV_OP_TRANSACTION, .weight = DKV_WEIGHT_HEAVY};
-static const dkv_request light = {.op = DKV_OP_COMMAND, .weight = DKV_WEIGHT_LIGHT};
+static const dkv_request heavy = {.op = DKV_OP_TRANSACTION, .peer.weight = DKV_WEIGHT_HEAVY};
+static const dkv_request light = {.op = DKV_OP_COMMAND, .peer.weight = DKV_WEIGHT_LIGHT};
 
 /* Returns how long the request takes. */
 static int64_t prepare(dkv_drill *s, uint16_t via, const char *text) {
@@ -68,7 +68,7 @@ static void strike(dkv_drill *s, uint16_t via) {
     DKV_EACH_MEMBER(m, dkv_world_map(s->world)) {
         if (kind == 2 && m != via) dkv_world_cut(s->world, m, via);
     }
-    dkv_request query = {.op = DKV_OP_QUERY, .weight = DKV_WEIGHT_LIGHT};
+    dkv_request query = {.op = DKV_OP_QUERY, .peer.weight = DKV_WEIGHT_LIGHT};
     uint64_t op = dkv_drill_send(s, dkv_drill_member(s), query, "GET $x");
     dkv_drill_run(s, kind == 2 ? 20000 * MS : (5500 + (int64_t)dkv_drill_roll(s, 2000)) * MS);
     dkv_world_heal(s->world);
@@ -146,8 +146,8 @@ static void repeat(dkv_drill *s) {
 static void imitate(dkv_drill *s) {
     uint16_t via = dkv_drill_member(s);
     dkv_request second = heavy;
-    second.is_unanswered = dkv_drill_roll(s, 2);
-    second.sender = !second.is_unanswered;
+    second.local.is_unanswered = dkv_drill_roll(s, 2);
+    second.local.sender = !second.local.is_unanswered;
     uint64_t op = dkv_drill_send(s, via, heavy, "INCR $x");
     if (!hang_up(s, via, op, 0) || !dkv_drill_run(s, 1000 * MS)) return; /* it has its lock */
     dkv_drill_prepare(s, dkv_drill_send(s, via, second, "INCR $x"));

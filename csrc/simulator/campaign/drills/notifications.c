@@ -165,11 +165,13 @@ static const struct {
     const char *text, *key;
 } writes[] = {
     {{.op = DKV_OP_PUT, .level = DKV_LEVEL_QUORUM}, "$a", "a"},
-    {{.op = DKV_OP_PUT, .level = DKV_LEVEL_QUORUM, .in_bulk = true, .awaits_all = true}, "$b", "b"},
+    {{.op = DKV_OP_PUT, .level = DKV_LEVEL_QUORUM, .local.in_bulk = true, .awaits_all = true},
+     "$b",
+     "b"},
     {{.op = DKV_OP_PUT, .condition = DKV_IF_ABSENT}, "$c", "c"},
     {{.op = DKV_OP_COMMAND}, "RPUSH $d @40; LLEN $d", "d"},
     {{.op = DKV_OP_TRANSACTION}, "SADD $e 1; SADD $x 1", "e"},
-    {{.op = DKV_OP_TRANSACTION, .weight = DKV_WEIGHT_HEAVY}, "SADD $f @40; INCR $y", "f"},
+    {{.op = DKV_OP_TRANSACTION, .peer.weight = DKV_WEIGHT_HEAVY}, "SADD $f @40; INCR $y", "f"},
 };
 #define N_WRITES (sizeof writes / sizeof *writes)
 

@@ -7,9 +7,9 @@
 #define MEETINGS 8u
 #define PARK_NS (DKV_PARK_MS * MS)
 
-static const dkv_request command = {.op = DKV_OP_COMMAND, .weight = DKV_WEIGHT_LIGHT};
+static const dkv_request command = {.op = DKV_OP_COMMAND, .peer.weight = DKV_WEIGHT_LIGHT};
 static const dkv_request parks = {
-    .op = DKV_OP_COMMAND, .weight = DKV_WEIGHT_LIGHT, .may_park = true};
+    .op = DKV_OP_COMMAND, .peer.weight = DKV_WEIGHT_LIGHT, .peer.may_park = true};
 
 /* The updates of a busy queue meet at one node. */
 typedef struct queue {
@@ -23,7 +23,7 @@ typedef struct queue {
 static void note_forward(void *user, uint16_t from, uint16_t to, const dkv_message *message) {
     queue *q = user;
     if (message->kind == DKV_MSG_FORWARD) q->home = to;
-    if (message->kind == DKV_MSG_FORWARD && message->forward.may_park) {
+    if (message->kind == DKV_MSG_FORWARD && message->forward.peer.may_park) {
         q->ticket = message->forward.ticket;
     }
     if (q->former.message) q->former.message(q->former.user, from, to, message);
@@ -62,7 +62,8 @@ static void check_item(dkv_drill *s, uint64_t push, uint64_t pop) {
 
 /* A command or a transaction pushes, often just before the pop's time is up. Nothing fails. */
 static void meet(dkv_drill *s, queue *q) {
-    static const dkv_request transaction = {.op = DKV_OP_TRANSACTION, .weight = DKV_WEIGHT_LIGHT};
+    static const dkv_request transaction = {.op = DKV_OP_TRANSACTION,
+                                            .peer.weight = DKV_WEIGHT_LIGHT};
     uint64_t traced = DKV_DRILL_SUM(s, traced);
     uint64_t pop = dkv_drill_send(s, q->consumer, parks, "BLPOP $q 0");
     int64_t early_ns = dkv_drill_roll(s, 2) && q->push_ns < PARK_NS ? q->push_ns : PARK_NS;

@@ -33,7 +33,8 @@ static rival send_rival(dkv_drill *s, uint16_t via, const char *key, unsigned pl
     }
     bool transacts = dkv_drill_roll(s, 3) == 0;
     snprintf(text, sizeof text, "INCR %s%s", key, transacts ? "; INCR $other" : "");
-    dkv_request form = {.op = transacts ? DKV_OP_TRANSACTION : DKV_OP_COMMAND, .waits_long = true};
+    dkv_request form = {.op = transacts ? DKV_OP_TRANSACTION : DKV_OP_COMMAND,
+                        .local.waits_long = true};
     return (rival){dkv_drill_send(s, via, form, text), 0};
 }
 
@@ -126,7 +127,7 @@ static void join_late(dkv_drill *s) {
     r.rivals[0].op = dkv_drill_send_as_redis(s, home, increment, "INCR $x");
     dkv_drill_run(s, 25 * MS);
     dkv_request set = {DKV_OP_PUT, DKV_LEVEL_QUORUM, .value = dkv_slice_of("100"),
-                       .waits_long = true};
+                       .local.waits_long = true};
     r.rivals[1] = (rival){dkv_drill_send(s, setter, set, r.key), 100};
     dkv_drill_await(s, r.rivals[1].op);
     dkv_drill_run(s, 1);

@@ -30,9 +30,9 @@ static uint64_t draw(campaign *c, uint64_t bound) {
 void dkv_restarts_choose_edge(campaign *c, dkv_request *request, int via) {
     if (!has_fault(c, DKV_FAULT_RESTART) || via == DKV_SIM_ANY || request->copies) return;
     if (only_restarts(c)) {
-        request->wait_ms = DKV_TIMEOUT_DEFAULT_MS;
+        request->local.wait_ms = DKV_TIMEOUT_DEFAULT_MS;
     } else if (draw(c, 4)) {
-        request->wait_ms = 8000;
+        request->local.wait_ms = 8000;
     }
 }
 

@@ -80,7 +80,7 @@ static int submit(dkv_bank *b, unsigned client, bank_entry *e, dkv_request reque
     request.database = b->options.database;
     if (!request.level) request.level = below(b, 8) ? DKV_LEVEL_QUORUM : DKV_LEVEL_ALL;
     if (!b->options.is_safe) request.timeout_ms = 1000 + (uint32_t)below(b, 4000);
-    if (b->options.is_safe && via != DKV_SIM_ANY) request.wait_ms = DKV_TIMEOUT_DEFAULT_MS;
+    if (b->options.is_safe && via != DKV_SIM_ANY) request.local.wait_ms = DKV_TIMEOUT_DEFAULT_MS;
     return dkv_world_submit(b->world, FIRST_CLIENT + client, via, &request, &e->number);
 }
 

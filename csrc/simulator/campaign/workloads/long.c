@@ -75,9 +75,9 @@ static int add(campaign *c, dkv_buf *list, const words command) {
 
 static dkv_request heavy(const campaign *c, const char *key, const dkv_buf *list, uint32_t ms) {
     return (dkv_request){.op = DKV_OP_TRANSACTION,
-                         .weight = DKV_WEIGHT_HEAVY,
+                         .peer.weight = DKV_WEIGHT_HEAVY,
                          .timeout_ms = ms,
-                         .wait_ms = ms,
+                         .local.wait_ms = ms,
                          .database = c->database,
                          .key = dkv_slice_of(key),
                          .commands = dkv_buf_slice(list)};

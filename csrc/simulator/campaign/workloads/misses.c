@@ -65,7 +65,7 @@ static bool has_ended(const campaign *c, uint64_t op) {
 
 int dkv_misses_step(campaign *c) {
     misses *m = &c->misses;
-    const dkv_request get = {.op = DKV_OP_GET, .is_fresh = c->has_sets, .trusts_one = true};
+    const dkv_request get = {.op = DKV_OP_GET, .is_fresh = c->has_sets, .local.trusts_one = true};
     int64_t now = dkv_world_now(c->world);
     int err = DKV_OK;
     if (!m->n_keys) return DKV_OK;

@@ -195,9 +195,9 @@ static int submit(dkv_typed *t, typed_client *c, int via) {
     request.awaits_all = below(t, 4) == 0;
     /* As a session does. With fixed limits, a string would stay flat up to 1 MiB. */
     if (c->key->focus == TYPED_CHUNKS) {
-        request.weight = DKV_WEIGHT_LIGHT;
-        request.wait_ms = DKV_REDIS_WAIT_MS;
-        request.waits_long = true;
+        request.peer.weight = DKV_WEIGHT_LIGHT;
+        request.local.wait_ms = DKV_REDIS_WAIT_MS;
+        request.local.waits_long = true;
     }
     if (c->first->op.is_watched) request.watch = c->watch;
     if (!err)

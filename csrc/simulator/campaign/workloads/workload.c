@@ -39,8 +39,8 @@ static int submit(campaign *c, unsigned number, dkv_request request, int via, un
     dkv_restarts_choose_edge(c, &request, via);
     /* Every other client reads like a Redis client. */
     if (c->has_sets && request.op == DKV_OP_GET && number % 2)
-        request.is_fresh = request.trusts_one = true;
-    if (c->has_sets && !request.waits_long)
+        request.is_fresh = request.local.trusts_one = true;
+    if (c->has_sets && !request.local.waits_long)
         dkv_policies_apply_to_set(&c->policy, c->world, via, &request);
     return dkv_world_submit(c->world, client_id(c, number), via, &request, out);
 }
