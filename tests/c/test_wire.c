@@ -1,6 +1,7 @@
 /* wire/: decoding returns what was encoded, and no input makes the decoder crash or deliver
  * items outside the limits of model/. */
 #include "peer.pb-c.h"
+#include "wire_items.h"
 #include "wire_limits.h"
 
 #define ITEMS_MAX 8u
@@ -124,14 +125,6 @@ static void replies_round_trip(void) {
         CHECK(want.at == want.n);
         dkv_buf_free(&bytes);
     }
-}
-
-/* The bytes of the only item of a batch. */
-static dkv_slice only_item(const dkv_buf *batch) {
-    size_t at = 1;
-    while (batch->data[at] & 0x80) at++;
-    at++;
-    return (dkv_slice){batch->data + at, batch->len - at};
 }
 
 static ProtobufCMessage *unpack_only_item(const dkv_buf *batch,

@@ -17,7 +17,7 @@ enum { VARINT = 0, FIXED64 = 1, BYTES = DKV_WIRE_BYTES, FIXED32 = 5 };
 #define MAP_TIME_KEY (6u << 3 | FIXED64)
 #define MAP_USERS_KEY (13u << 3 | FIXED64)
 #define MAP_TICKETS_KEY (16u << 3 | FIXED64) /* two bytes long */
-#define PACK_MAX 16384u                      /* see pack */
+#define PACK_MAX 16384u                      /* see dkv_wire_pack */
 #define DEPTH_MAX 80u                        /* messages within messages */
 #define HEADER_MAX 6u                        /* key and length before an item */
 
@@ -33,10 +33,9 @@ static void append_to_sink(ProtobufCBuffer *base, size_t len, const uint8_t *dat
     s->to += len;
 }
 
-/* Encodes the message, whose encoded size is known, at `to`. Returns the end.
- * protobuf_c_message_pack is faster for small messages, but moves the content of each inner message
+/* protobuf_c_message_pack is faster for small messages, but moves the content of each inner message
  * once more. */
-static uint8_t *pack(const ProtobufCMessage *message, size_t size, uint8_t *to) {
+uint8_t *dkv_wire_pack(const ProtobufCMessage *message, size_t size, uint8_t *to) {
     if (size < PACK_MAX) return to + protobuf_c_message_pack(message, to);
     sink s = {{append_to_sink}, to};
     protobuf_c_message_pack_to_buffer(message, &s.base);
@@ -50,7 +49,7 @@ int dkv_wire_append_item(dkv_buf *out, const ProtobufCMessage *item) {
     uint8_t *to = out->data + out->len;
     *to++ = ITEM_KEY;
     to = dkv_wire_put_varint(to, size);
-    out->len = (size_t)(pack(item, size, to) - out->data);
+    out->len = (size_t)(dkv_wire_pack(item, size, to) - out->data);
     return DKV_OK;
 }
 
@@ -59,7 +58,7 @@ int dkv_wire_append(dkv_buf *out, const ProtobufCMessage *message) {
     if (size == 0) return DKV_OK;
     int err = dkv_buf_reserve(out, size);
     if (err) return err;
-    out->len = (size_t)(pack(message, size, out->data + out->len) - out->data);
+    out->len = (size_t)(dkv_wire_pack(message, size, out->data + out->len) - out->data);
     return DKV_OK;
 }
 

@@ -15,13 +15,16 @@
 #define DKV_WIRE_ITEM_MEMORY 4194304u /* ... plus at most this many from malloc */
 #define DKV_WIRE_MAP_MEMORY 33554432u /* ... or this many for a cluster map */
 
+/* Encodes the message, whose encoded size is known, at `to`. Returns the end. */
+uint8_t *dkv_wire_pack(const ProtobufCMessage *message, size_t size, uint8_t *to);
+
 /* Appends a batch that contains only `item`. NO_MEMORY leaves `out` unchanged. */
 int dkv_wire_append_item(dkv_buf *out, const ProtobufCMessage *item);
 
 /* Appends the encoded message. NO_MEMORY leaves `out` unchanged. */
 int dkv_wire_append(dkv_buf *out, const ProtobufCMessage *message);
 
-/* Passes the items of a batch one by one to `direct` (wire/direct.h). If this returns false,
+/* Passes the items of a batch one by one to `direct` (wire/table.h). If this returns false,
  * decodes the item and passes it to `each`, which returns 0 or an error to stop with. Sets *epoch
  * if the batch contains one, and ignores its other fields. PROTOCOL, NO_MEMORY. */
 int dkv_wire_each_item(dkv_slice batch, bool (*direct)(void *user, dkv_slice item),

@@ -27,7 +27,9 @@ dkv_slice dkv_wire_read_bytes(ProtobufCBinaryData from) {
     return (dkv_slice){from.data, from.len};
 }
 
-char *dkv_wire_fill_text(dkv_slice from, char *to, size_t size) {
+/* Copies `from` to `to` as a NUL-terminated string, which protobuf-c requires. A text of `size`
+ * bytes or more is cut, but not within a character. Returns `to`. */
+static char *fill_text(dkv_slice from, char *to, size_t size) {
     size_t len = from.len;
     if (len >= size) {
         len = size - 1;
@@ -38,14 +40,16 @@ char *dkv_wire_fill_text(dkv_slice from, char *to, size_t size) {
     return to;
 }
 
-int dkv_wire_read_name(const char *from, dkv_slice *out) {
+/* PROTOCOL unless the name has 1 to DKV_NAME_MAX bytes. */
+static int read_name(const char *from, dkv_slice *out) {
     size_t len = strnlen(from, DKV_NAME_MAX + 1);
     if (len < 1 || len > DKV_NAME_MAX) return DKV_ERR_PROTOCOL;
     *out = (dkv_slice){(const uint8_t *)from, len};
     return DKV_OK;
 }
 
-int dkv_wire_read_err(int32_t from, int *out) {
+/* PROTOCOL unless `from` is 0 or a code of base/err.h. */
+static int read_err(int32_t from, int *out) {
     if (dkv_err_name(from)[0] == '?') return DKV_ERR_PROTOCOL;
     *out = from;
     return DKV_OK;
@@ -394,19 +398,21 @@ const ProtobufCMessageDescriptor *dkv_wire_request_type(dkv_op op) {
 
 /* ---- replies ---- */
 
-size_t dkv_wire_fill_names(const dkv_node_names *from, char **to,
-                           char text[DKV_REPLICAS_MAX][DKV_NAME_MAX + 1]) {
+/* Copies the names to `text`, lets `to` point there, and returns their number. */
+static size_t fill_names(const dkv_node_names *from, char **to,
+                         char text[DKV_REPLICAS_MAX][DKV_NAME_MAX + 1]) {
     assert(from->n <= DKV_REPLICAS_MAX);
     for (size_t i = 0; i < from->n; i++) {
-        to[i] = dkv_wire_fill_text(from->ids[i], text[i], sizeof text[i]);
+        to[i] = fill_text(from->ids[i], text[i], sizeof text[i]);
     }
     return from->n;
 }
 
-int dkv_wire_read_names(size_t n, char **from, dkv_node_names *out) {
+/* *out borrows from `from`. PROTOCOL if there are too many names, or one is invalid. */
+static int read_names(size_t n, char **from, dkv_node_names *out) {
     if (n > DKV_REPLICAS_MAX) return DKV_ERR_PROTOCOL;
     for (size_t i = 0; i < n; i++) {
-        if (dkv_wire_read_name(from[i], &out->ids[i])) return DKV_ERR_PROTOCOL;
+        if (read_name(from[i], &out->ids[i])) return DKV_ERR_PROTOCOL;
     }
     out->n = (uint8_t)n;
     return DKV_OK;
@@ -419,12 +425,12 @@ static void fill_error(const dkv_reply *from, dkv_wire_reply *to) {
         to->error.code = DKV_ERR_INVALID;
         to->error.type = (Dkv__V1__Type)from->type;
     }
-    to->error.message = dkv_wire_fill_text(from->detail, to->detail, sizeof to->detail);
+    to->error.message = fill_text(from->detail, to->detail, sizeof to->detail);
     to->error.outcome = (Dkv__V1__Outcome)from->outcome;
     to->error.version = dkv_wire_fill_version(from->version, &to->version);
-    to->error.n_holding = dkv_wire_fill_names(&from->holding, to->holding, to->holding_text);
+    to->error.n_holding = fill_names(&from->holding, to->holding, to->holding_text);
     to->error.holding = to->holding;
-    to->error.n_missing = dkv_wire_fill_names(&from->missing, to->missing, to->missing_text);
+    to->error.n_missing = fill_names(&from->missing, to->missing, to->missing_text);
     to->error.missing = to->missing;
     to->error.reason = (Dkv__V1__Reason)from->reason;
     to->error.stale = from->stale;
@@ -440,7 +446,7 @@ static void fill_get_reply(const dkv_reply *from, dkv_wire_reply *to) {
     dkv__v1__get_reply__init(&to->get);
     to->get.value = dkv_wire_fill_bytes(from->value);
     to->get.version = dkv_wire_fill_version(from->version, &to->version);
-    to->get.n_replicas = dkv_wire_fill_names(&from->holding, to->holding, to->holding_text);
+    to->get.n_replicas = fill_names(&from->holding, to->holding, to->holding_text);
     to->get.replicas = to->holding;
     to->get.expires_ms = from->expires_ms;
     to->get.ttl_ms = from->ttl_ms;
@@ -457,7 +463,7 @@ static void fill_put_reply(const dkv_reply *from, dkv_wire_reply *to) {
     to->put.was_present = from->was_present;
     to->put.number = from->number;
     to->put.expires_ms = from->expires_ms;
-    to->put.n_replicas = dkv_wire_fill_names(&from->holding, to->holding, to->holding_text);
+    to->put.n_replicas = fill_names(&from->holding, to->holding, to->holding_text);
     to->put.replicas = to->holding;
     to->reply.body_case = DKV__V1__REPLY__BODY_PUT;
     to->reply.put = &to->put;
@@ -466,7 +472,7 @@ static void fill_put_reply(const dkv_reply *from, dkv_wire_reply *to) {
 static void fill_delete_reply(const dkv_reply *from, dkv_wire_reply *to) {
     dkv__v1__delete_reply__init(&to->delete_);
     to->delete_.version = dkv_wire_fill_version(from->version, &to->version);
-    to->delete_.n_replicas = dkv_wire_fill_names(&from->holding, to->holding, to->holding_text);
+    to->delete_.n_replicas = fill_names(&from->holding, to->holding, to->holding_text);
     to->delete_.replicas = to->holding;
     to->delete_.previous = dkv_wire_fill_bytes(from->value);
     to->delete_.was_present = from->was_present;
@@ -478,9 +484,9 @@ static void fill_command_reply(const dkv_reply *from, dkv_wire_reply *to) {
     dkv__v1__command_reply__init(&to->command);
     if (!from->is_spelled_out) to->command.packed_answers = dkv_wire_fill_bytes(from->answers);
     to->command.version = dkv_wire_fill_version(from->version, &to->version);
-    to->command.n_replicas = dkv_wire_fill_names(&from->holding, to->holding, to->holding_text);
+    to->command.n_replicas = fill_names(&from->holding, to->holding, to->holding_text);
     to->command.replicas = to->holding;
-    to->command.n_missing = dkv_wire_fill_names(&from->missing, to->missing, to->missing_text);
+    to->command.n_missing = fill_names(&from->missing, to->missing, to->missing_text);
     to->command.missing = to->missing;
     to->command.watch = fill_watch(&from->watch, &to->watch, &to->watched);
     to->command.is_write = from->outcome == DKV_OUTCOME_APPLIED;
@@ -528,7 +534,7 @@ static int read_error(const Dkv__V1__Error *from, dkv_reply *out) {
     size_t len = strnlen(from->message, DKV_DETAIL_MAX);
     if (len >= DKV_DETAIL_MAX) return DKV_ERR_PROTOCOL;
     if ((uint32_t)from->outcome > DKV_OUTCOME_UNKNOWN) return DKV_ERR_PROTOCOL;
-    if (dkv_wire_read_err(from->code, &out->err) || out->err == 0) return DKV_ERR_PROTOCOL;
+    if (read_err(from->code, &out->err) || out->err == 0) return DKV_ERR_PROTOCOL;
     out->type = read_type(from->type);
     if (out->type) out->err = DKV_ERR_WRONGTYPE;
     out->outcome = (dkv_outcome)from->outcome;
@@ -541,8 +547,8 @@ static int read_error(const Dkv__V1__Error *from, dkv_reply *out) {
     out->was_present = from->was_present != 0;
     if (from->previous.len > DKV_VALUE_MAX) return DKV_ERR_PROTOCOL;
     out->detail = (dkv_slice){(const uint8_t *)from->message, len};
-    int err = dkv_wire_read_names(from->n_holding, from->holding, &out->holding);
-    return err ? err : dkv_wire_read_names(from->n_missing, from->missing, &out->missing);
+    int err = read_names(from->n_holding, from->holding, &out->holding);
+    return err ? err : read_names(from->n_missing, from->missing, &out->missing);
 }
 
 static int read_command_reply(const Dkv__V1__CommandReply *from, dkv_reply *out) {
@@ -554,8 +560,8 @@ static int read_command_reply(const Dkv__V1__CommandReply *from, dkv_reply *out)
     out->is_repeated = from->is_repeated != 0;
     if (from->n_answers || out->answers.len > DKV_ANSWERS_BYTES_MAX) return DKV_ERR_PROTOCOL;
     if (dkv_answers_check(out->answers) < 0) return DKV_ERR_PROTOCOL;
-    if (dkv_wire_read_names(from->n_missing, from->missing, &out->missing)) return DKV_ERR_PROTOCOL;
-    return dkv_wire_read_names(from->n_replicas, from->replicas, &out->holding);
+    if (read_names(from->n_missing, from->missing, &out->missing)) return DKV_ERR_PROTOCOL;
+    return read_names(from->n_replicas, from->replicas, &out->holding);
 }
 
 static int read_wait_reply(const Dkv__V1__WaitReply *from, dkv_reply *out) {
@@ -582,7 +588,7 @@ int dkv_wire_read_reply(const Dkv__V1__Reply *from, dkv_reply *out) {
         out->expires_ms = from->get->expires_ms;
         out->ttl_ms = from->get->ttl_ms;
         out->type = read_type(from->get->type);
-        return dkv_wire_read_names(from->get->n_replicas, from->get->replicas, &out->holding);
+        return read_names(from->get->n_replicas, from->get->replicas, &out->holding);
     case DKV__V1__REPLY__BODY_PUT:
         out->outcome = DKV_OUTCOME_APPLIED;
         out->version = dkv_wire_read_version(from->put->version);
@@ -592,15 +598,14 @@ int dkv_wire_read_reply(const Dkv__V1__Reply *from, dkv_reply *out) {
         out->number = from->put->number;
         out->expires_ms = from->put->expires_ms;
         if (out->value.len > DKV_VALUE_MAX) return DKV_ERR_PROTOCOL;
-        return dkv_wire_read_names(from->put->n_replicas, from->put->replicas, &out->holding);
+        return read_names(from->put->n_replicas, from->put->replicas, &out->holding);
     case DKV__V1__REPLY__BODY_DELETE:
         out->outcome = DKV_OUTCOME_APPLIED;
         out->version = dkv_wire_read_version(from->delete_->version);
         out->value = dkv_wire_read_bytes(from->delete_->previous);
         out->was_present = from->delete_->was_present != 0;
         if (out->value.len > DKV_VALUE_MAX) return DKV_ERR_PROTOCOL;
-        return dkv_wire_read_names(from->delete_->n_replicas, from->delete_->replicas,
-                                   &out->holding);
+        return read_names(from->delete_->n_replicas, from->delete_->replicas, &out->holding);
     case DKV__V1__REPLY__BODY_COMMAND: return read_command_reply(from->command, out);
     case DKV__V1__REPLY__BODY_WAIT: return read_wait_reply(from->wait, out);
     case DKV__V1__REPLY__BODY_ERROR: return read_error(from->error, out);

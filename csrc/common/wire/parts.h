@@ -1,6 +1,5 @@
-/* The parts that messages between nodes have in common with client messages: versions, names,
- * requests and replies. "Fill" converts structs of model/ to those of protobuf-c, "read" converts
- * them back. */
+/* The parts that messages between nodes have in common with client messages: versions, requests and
+ * replies. "Fill" converts structs of model/ to those of protobuf-c, "read" converts them back. */
 #ifndef DKV_WIRE_PARTS_H
 #define DKV_WIRE_PARTS_H
 
@@ -15,16 +14,6 @@ Dkv__V1__Version *dkv_wire_fill_version(dkv_version from, Dkv__V1__Version *to);
 
 ProtobufCBinaryData dkv_wire_fill_bytes(dkv_slice from);
 dkv_slice dkv_wire_read_bytes(ProtobufCBinaryData from);
-
-/* Copies `from` to `to` as a NUL-terminated string, which protobuf-c requires. A text of `size`
- * bytes or more is cut, but not within a character. Returns `to`. */
-char *dkv_wire_fill_text(dkv_slice from, char *to, size_t size);
-
-/* PROTOCOL unless the name has 1 to DKV_NAME_MAX bytes. */
-int dkv_wire_read_name(const char *from, dkv_slice *out);
-
-/* PROTOCOL unless `from` is 0 or a code of base/err.h. */
-int dkv_wire_read_err(int32_t from, int *out);
 
 /* NULL means no watch. */
 dkv_watch dkv_wire_read_watch(const Dkv__V1__Watch *from);
@@ -94,13 +83,6 @@ typedef struct dkv_wire_reply {
     char missing_text[DKV_REPLICAS_MAX][DKV_NAME_MAX + 1];
     char detail[DKV_DETAIL_MAX];
 } dkv_wire_reply;
-
-/* Copies the names to `text`, lets `to` point there, and returns their number. */
-size_t dkv_wire_fill_names(const dkv_node_names *from, char **to,
-                           char text[DKV_REPLICAS_MAX][DKV_NAME_MAX + 1]);
-
-/* *out borrows from `from`. PROTOCOL if there are too many names, or one is invalid. */
-int dkv_wire_read_names(size_t n, char **from, dkv_node_names *out);
 
 void dkv_wire_fill_reply(uint64_t id, dkv_op op, const dkv_reply *from, dkv_wire_reply *to);
 

@@ -32,3 +32,13 @@ dkv_unknown_field dkv_wire_find_unknown(const ProtobufCMessage *message, uint32_
     }
     return (dkv_unknown_field){0};
 }
+
+void dkv_wire_drop_unknown(ProtobufCMessage *message) {
+    const ProtobufCMessageDescriptor *type = message->descriptor;
+    message->n_unknown_fields = 0;
+    for (unsigned i = 0; i < type->n_fields; i++) {
+        ProtobufCMessage *const *inner = NULL;
+        size_t n = inner_messages(message, &type->fields[i], &inner);
+        for (size_t k = 0; k < n; k++) dkv_wire_drop_unknown(inner[k]);
+    }
+}

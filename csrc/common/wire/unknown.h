@@ -11,4 +11,7 @@
  * field `ignored` of the message itself does not count. */
 dkv_unknown_field dkv_wire_find_unknown(const ProtobufCMessage *message, uint32_t ignored);
 
+/* Removes the unknown fields of `message`, which is in an arena, and of those inside it. */
+void dkv_wire_drop_unknown(ProtobufCMessage *message);
+
 #endif

@@ -1,5 +1,6 @@
-/* Encodes the structs of model/ as the protobuf messages of proto/ and decodes them, using
- * protobuf-c.
+/* Encodes the structs of model/ as the protobuf messages of proto/ and decodes them.
+ * Tables (table.h) do that for the messages between nodes and for the most frequent items of
+ * clients, and protobuf-c for the rest.
  *
  * Encoding appends a complete batch of one item to a buffer. Batches may be concatenated, because
  * protobuf merges repeated fields. NO_MEMORY leaves the buffer unchanged. Decoding calls a function
@@ -33,6 +34,10 @@
 int dkv_wire_put_message(dkv_buf *out, const dkv_message *message);
 int dkv_wire_each_message(dkv_slice batch, void (*each)(void *user, const dkv_message *message),
                           void *user);
+
+/* The feature level that a build needs to know the kind of the message, and the fields that it has
+ * on the wire. A new value of an old field can need a higher one. */
+unsigned dkv_wire_message_level(const dkv_message *message);
 
 /* Says why dkv_wire_each_message has refused a batch, in `why` (DKV_DETAIL_MAX bytes). */
 void dkv_wire_explain_messages(dkv_slice batch, char *why);

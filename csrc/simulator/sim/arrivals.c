@@ -17,116 +17,78 @@ typedef struct delivery {
     uint64_t batch_sum;
 } delivery;
 
-static bool has_field_of_level_3(const dkv_message *message) {
-    const dkv_request *asked = &message->forward;
-    if (message->pages.proof || message->pages.list.len || message->is_awaited) return true;
-    if (message->terms.kind) return true;
-    switch (message->kind) {
-    case DKV_MSG_APPLY: return dkv_type_has_roots(message->apply.type);
-    case DKV_MSG_FETCH_REPLY: return dkv_type_has_roots(message->fetch_reply.record.type);
-    case DKV_MSG_BROADCAST: return message->broadcast.publication.kind != DKV_PUBLICATION_DELIVERS;
-    case DKV_MSG_FORWARD: return asked->ticket.hlc || asked->peer.passes || asked->peer.avoids;
-    default: return false;
-    }
+/* ---- feature levels ---- */
+
+static unsigned level_of_record(const dkv_record *record) {
+    return dkv_type_has_roots(record->type) ? DKV_FEATURE_PAGES : 1;
 }
 
-static bool has_field_of_level_4(const dkv_message *message) {
-    switch (message->kind) {
-    case DKV_MSG_APPLY:
-        return message->apply.key.len > DKV_SHORT_KEY_MAX ||
-               dkv_is_cluster_key(message->apply.database, message->apply.key);
-    case DKV_MSG_PONG: return message->pong.first_use || message->pong.pressure;
-    case DKV_MSG_APPLY_REPLY:
-        return message->apply_reply.first_use || message->apply_reply.pressure;
-    case DKV_MSG_FETCH_REPLY: return message->fetch_reply.is_final && !message->fetch_reply.in_sync;
-    case DKV_MSG_FORWARD:
-        return message->forward.peer.use || message->forward.peer.paid ||
-               message->forward.peer.weight || message->forward.peer.is_group ||
-               message->forward.peer.may_park || message->forward.peer.notifies ||
-               message->forward.peer.wants_end ||
-               (message->forward.awaits_all && !dkv_op_has_answers(message->forward.op));
-    case DKV_MSG_CANCEL: return message->cancel.is_pop;
-    case DKV_MSG_FORWARD_REPLY:
-        return message->forward_reply.hands_over || message->forward_reply.parked_us ||
-               message->forward_reply.was_expired || message->forward_reply.has_awaited;
-    case DKV_MSG_BROADCAST:
-    case DKV_MSG_BROADCAST_REPLY:
-        return message->broadcast.total || message->broadcast.ledger.gaps ||
-               message->broadcast.publication.kind == DKV_PUBLICATION_NOTIFIES;
-    default: return false;
-    }
+static unsigned level_of_applied(const dkv_record *record) {
+    if (record->key.len > DKV_SHORT_KEY_MAX) return DKV_FEATURE_LONG_KEYS;
+    if (dkv_is_cluster_key(record->database, record->key)) return DKV_FEATURE_SETTINGS;
+    return level_of_record(record);
 }
 
-static bool is_numbered(const dkv_message *message) {
-    if (message->kind != DKV_MSG_BROADCAST && message->kind != DKV_MSG_BROADCAST_REPLY)
-        return false;
-    const dkv_ledger *ledger = &message->broadcast.ledger;
-    return message->broadcast.number || ledger->passed || ledger->turns ||
-           ledger->former_publisher || ledger->doubt;
+static unsigned level_of_use(uint8_t first_use) {
+    return first_use == DKV_USE_READ ? DKV_FEATURE_READ_USE : 1;
 }
 
-static bool refuses_deletions(const dkv_message *message) {
-    if (message->kind == DKV_MSG_PONG) return message->pong.first_use == DKV_USE_READ;
-    return message->kind == DKV_MSG_APPLY_REPLY && message->apply_reply.first_use == DKV_USE_READ;
-}
-
-static bool needs_fresh_reads(const dkv_message *message) {
-    const dkv_request *asked = &message->forward;
-    if (message->kind == DKV_MSG_FETCH) return message->fetch.is_fresh;
-    return message->kind == DKV_MSG_FORWARD &&
-           (asked->is_fresh || asked->peer.awaits_briefly || asked->peer.is_ordered);
-}
-
-/* The feature level that a program needs to understand the message. */
-static uint8_t level_of(const dkv_message *message) {
-    uint8_t level = dkv_message_feature_level(message->kind);
+static unsigned level_of_request(const dkv_request *asked) {
     dkv_step step;
-    if (message->kind == DKV_MSG_FORWARD && dkv_step_of(&message->forward, &step) &&
-        (step.may_bundle || step.goes_near))
+    if (dkv_step_of(asked, &step) && (step.may_bundle || step.goes_near))
         return DKV_FEATURE_GUEST_STEPS;
-    if (message->kind == DKV_MSG_TRACE && message->trace.traced == DKV_TRACED_STORED)
-        return DKV_FEATURE_TRACED_SETS;
-    if (message->kind == DKV_MSG_FETCH ? message->fetch.needs_no_vote : message->terms.is_ordered)
-        return DKV_FEATURE_TRACED_SETS;
-    if (message->kind == DKV_MSG_PONG && message->pong.busy_ms) return DKV_FEATURE_STEMS;
-    if (refuses_deletions(message)) return DKV_FEATURE_READ_USE;
-    if (message->kind == DKV_MSG_PING && message->ping.is_slow) return DKV_FEATURE_SUSPICION;
-    if (message->kind == DKV_MSG_FORWARD && message->forward.peer.publishes)
-        return DKV_FEATURE_COMMIT_ORDER;
-    if (message->kind == DKV_MSG_FOLLOW && message->feed.wants_names) return DKV_FEATURE_NAMES;
-    if (message->kind == DKV_MSG_FORWARD && message->forward.peer.has_script_hashes)
-        return DKV_FEATURE_SCRIPT_HASHES;
-    if (message->kind == DKV_MSG_FORWARD && message->forward.peer.no_touch) return DKV_FEATURE_LRU;
-    if (is_numbered(message))
-        return message->broadcast.ledger.doubt ? DKV_FEATURE_FAREWELLS
-                                               : DKV_FEATURE_NUMBERED_MESSAGES;
-    bool is_fetched = message->kind == DKV_MSG_FETCH_REPLY;
-    if (!dkv_version_is_none(is_fetched ? message->fetch_reply.last_write
-                                        : message->terms.last_write))
-        return DKV_FEATURE_LAST_WRITES;
-    if (needs_fresh_reads(message)) return DKV_FEATURE_FRESH_READS;
-    if (has_field_of_level_4(message)) return 4;
-    if (has_field_of_level_3(message)) return 3;
-    if (message->kind == DKV_MSG_FETCH_REPLY && message->fetch_reply.is_behind) return 2;
-    if (message->kind == DKV_MSG_FETCH && message->fetch.is_first) return 2;
-    if (message->kind == DKV_MSG_FETCH_REPLY && message->fetch_reply.record.type) return 2;
-    if (message->kind == DKV_MSG_APPLY && message->apply.type) return 2;
-    const dkv_request *asked = &message->forward;
-    bool is_forward = message->kind == DKV_MSG_FORWARD;
-    if (is_forward && (dkv_op_has_answers(asked->op) || asked->type || asked->any_type)) return 2;
-    bool is_vote = message->kind == DKV_MSG_VOTE || message->kind == DKV_MSG_VOTE_REPLY;
+    if (asked->is_fresh) return DKV_FEATURE_FRESH_READS;
+    if (dkv_op_has_answers(asked->op)) return DKV_FEATURE_COMMANDS;
+    return asked->type || asked->any_type ? DKV_FEATURE_TYPES : 1;
+}
+
+static unsigned level_of_reply(const dkv_reply *reply) {
+    if (!reply->err && reply->missing.n) return DKV_FEATURE_OWN_WRITES;
+    return reply->restarting ? dkv_message_feature_level(DKV_MSG_LEAVING) : 1;
+}
+
+static unsigned level_of_publication(dkv_publication_kind kind) {
+    if (kind == DKV_PUBLICATION_BARRIER) return DKV_FEATURE_BARRIERS;
+    return kind == DKV_PUBLICATION_NOTIFIES ? DKV_FEATURE_NOTIFICATIONS : 1;
+}
+
+static unsigned level_of_map(dkv_slice bytes) {
     dkv_cluster_map *map;
-    if (message->kind == DKV_MSG_FORWARD_REPLY) {
-        const dkv_reply *reply = &message->forward_reply;
-        if (!reply->err && reply->missing.n) return DKV_FEATURE_OWN_WRITES;
-        if (reply->restarting) return dkv_message_feature_level(DKV_MSG_LEAVING);
-    }
-    if (!is_vote && message->kind != DKV_MSG_MAP) return level;
-    if (dkv_wire_get_map(is_vote ? message->vote.map : message->map, &map)) return level;
-    if (map->feature_level > level) level = map->feature_level;
+    if (dkv_wire_get_map(bytes, &map)) return 1;
+    unsigned level = map->feature_level;
     dkv_cluster_map_del(map);
     return level;
 }
+
+/* The level of what no row of wire/peer_fields.c describes: values that are newer than their
+ * fields, and the contents of requests, replies and maps. */
+static unsigned level_of_values(const dkv_message *m) {
+    switch (m->kind) {
+    case DKV_MSG_PONG: return level_of_use(m->pong.first_use);
+    case DKV_MSG_APPLY: return level_of_applied(&m->apply);
+    case DKV_MSG_APPLY_REPLY: return level_of_use(m->apply_reply.first_use);
+    case DKV_MSG_FETCH_REPLY:
+        if (m->fetch_reply.is_final && !m->fetch_reply.in_sync) return DKV_FEATURE_ONLY_COPY;
+        return level_of_record(&m->fetch_reply.record);
+    case DKV_MSG_FORWARD: return level_of_request(&m->forward);
+    case DKV_MSG_FORWARD_REPLY: return level_of_reply(&m->forward_reply);
+    case DKV_MSG_TRACE: return m->trace.traced == DKV_TRACED_STORED ? DKV_FEATURE_TRACED_SETS : 1;
+    case DKV_MSG_BROADCAST:
+    case DKV_MSG_BROADCAST_REPLY: return level_of_publication(m->broadcast.publication.kind);
+    case DKV_MSG_MAP: return level_of_map(m->map);
+    case DKV_MSG_VOTE:
+    case DKV_MSG_VOTE_REPLY: return level_of_map(m->vote.map);
+    default: return 1;
+    }
+}
+
+/* Whether a program with this highest feature level understands the message. */
+static bool understands(unsigned level, const dkv_message *message) {
+    return level == DKV_FEATURE_LEVEL_MAX ||
+           (dkv_wire_message_level(message) <= level && level_of_values(message) <= level);
+}
+
+/* ---- messages ---- */
 
 static void note_message(const delivery *d, const dkv_message *message) {
     dkv_world *world = d->to->world;
@@ -173,7 +135,7 @@ static void deliver_one(void *user, const dkv_message *message) {
     d->to->world->n_messages++;
     d->to->world->n_bundles += message->kind == DKV_MSG_BUNDLE;
     note_message(d, message);
-    if (d->to->highest_level < DKV_FEATURE_LEVEL_MAX && level_of(message) > d->to->highest_level) {
+    if (!understands(d->to->highest_level, message)) {
         d->to->received_above_level = dkv_messages[message->kind].name;
     }
     dkv_event event = {.kind = DKV_EVENT_MESSAGE};
