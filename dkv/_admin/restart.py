@@ -16,7 +16,7 @@ POLL_MAX_S = 0.3
 STATUS_TIMEOUT_S = 2.0
 CONNECT_S = 5.0
 REDIS_WAIT_MS = 4000
-"""See DKV_REDIS_WAIT_MS in csrc/shell/plain/plain.h. dkv's client waits a little longer."""
+"""See DKV_REDIS_WAIT_MS in csrc/common/model/deadlines.h. dkv's client waits a little longer."""
 
 Answers = Mapping[str, "NodeStatus | None"]
 

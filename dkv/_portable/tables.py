@@ -10,6 +10,7 @@ from typing import Any
 
 _TEXT = r'(?:"(?:[^"\\]|\\.)*"\s*)+'
 _HEADERS = (
+    "common/model/deadlines",
     "common/model/reason",
     "common/model/record",
     "common/model/request",

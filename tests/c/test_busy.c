@@ -3,7 +3,7 @@
 #include "lua_world.h"
 #include "transaction/internal.h"
 
-enum { TIMEOUT_MS = 2800, CLIENT_TIMEOUT_MS = 2000, ADDS = 4000 };
+enum { CLIENT_TIMEOUT_MS = 2000, ADDS = 4000 };
 
 static unsigned turn_ms;
 
@@ -64,8 +64,9 @@ static void many_steps_wait_for_promises_and_share_a_bundle(void) {
 static answer *add(void) {
     const answer *a =
         send_with(B, "EVAL return(redis.call('incr',KEYS[1])) 2 q:id q:wait",
-                  (dkv_request){DKV_OP_TRANSACTION, .timeout_ms = TIMEOUT_MS, .local.wait_ms = 4000,
-                                .local.waits_long = true, .awaits_all = true});
+                  (dkv_request){DKV_OP_TRANSACTION, .timeout_ms = DKV_REDIS_TIMEOUT_MS,
+                                .local.wait_ms = DKV_REDIS_WAIT_MS, .local.waits_long = true,
+                                .awaits_all = true});
     return &answers[a - answers];
 }
 

@@ -9,8 +9,8 @@ static const dkv_op ops[] = {DKV_OP_COMMAND, DKV_OP_TRANSACTION};
 static dkv_request like_redis(dkv_op op) {
     return (dkv_request){op,
                          DKV_LEVEL_QUORUM,
-                         .timeout_ms = 2800,
-                         .local.wait_ms = 4000,
+                         .timeout_ms = DKV_REDIS_TIMEOUT_MS,
+                         .local.wait_ms = DKV_REDIS_WAIT_MS,
                          .local.waits_long = true,
                          .awaits_all = true,
                          .peer.awaits_briefly = true};

@@ -12,8 +12,8 @@
 static dkv_request like_redis(dkv_op op) {
     return (dkv_request){op,
                          DKV_LEVEL_QUORUM,
-                         .timeout_ms = 2800,
-                         .local.wait_ms = 4000,
+                         .timeout_ms = DKV_REDIS_TIMEOUT_MS,
+                         .local.wait_ms = DKV_REDIS_WAIT_MS,
                          .local.waits_long = true,
                          .peer.weight = op == DKV_OP_PUT ? 0 : DKV_WEIGHT_LIGHT};
 }
@@ -318,7 +318,7 @@ static void a_set_ends_without_a_majority(void) {
     flow();
     kill(B);
     kill(H);
-    advance(2800);
+    advance(DKV_REDIS_TIMEOUT_MS);
     CHECK(a->times && a->outcome == DKV_OUTCOME_UNKNOWN);
     teardown();
 }
@@ -393,7 +393,7 @@ static void a_doubt_ends_without_a_majority(void) {
     const answer *a = run_unheard(DKV_OP_COMMAND, "INCR x");
     kill(B);
     kill(H);
-    advance(2800);
+    advance(DKV_REDIS_TIMEOUT_MS);
     CHECK(a->times && a->outcome == DKV_OUTCOME_UNKNOWN);
     teardown();
 }

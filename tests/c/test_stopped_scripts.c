@@ -6,7 +6,6 @@
 #include "value/listings.h"
 #include "value/request.h"
 
-#define TIMEOUT_MS 2800u
 #define LOOKS_PER_RUN 12u /* at the clock, until the limit on CPU time */
 
 #define ENDLESS "redis.call('set', 'x', 1) while true do end"
@@ -44,7 +43,8 @@ static const answer *eval(dkv_op op, const char *before, const char *source) {
         CHECK(
             !dkv_commands_add(&list, (dkv_args){(dkv_slice[]){dkv_slice_of(before), words[3]}, 2}));
     CHECK(!dkv_commands_add(&list, (dkv_args){words, has_two ? 5 : 4}));
-    dkv_request asked = {.op = op, .commands = dkv_buf_slice(&list), .timeout_ms = TIMEOUT_MS};
+    dkv_request asked = {
+        .op = op, .commands = dkv_buf_slice(&list), .timeout_ms = DKV_REDIS_TIMEOUT_MS};
     if (!has_two) asked.key = words[3];
     const answer *a = ask(H, &asked);
     dkv_buf_free(&list);
@@ -101,7 +101,7 @@ static void so_does_one_at_another_limit(void) {
 
 static void its_error_outlasts_the_deadline(void) {
     for (size_t i = 0; i < 2; i++) {
-        begin_with_scripts(2 * TIMEOUT_MS / LOOKS_PER_RUN);
+        begin_with_scripts(2 * DKV_REDIS_TIMEOUT_MS / LOOKS_PER_RUN);
         hold_all();
         const answer *a = await(eval(ops[i], NULL, ENDLESS));
         CHECK(a->err == DKV_ERR_INVALID && a->outcome == DKV_OUTCOME_NOT_APPLIED);
@@ -117,7 +117,7 @@ static void use_up_work(const dkv_context *context, dkv_args args, dkv_value *va
     (void)args;
     *(context->keyspace ? &context->keyspace->work : &value->work) +=
         dkv_limits_by_weight[DKV_WEIGHT_FIXED].request_work + 1;
-    now_ns += dkv_ns_of_ms(2 * TIMEOUT_MS);
+    now_ns += dkv_ns_of_ms(2 * DKV_REDIS_TIMEOUT_MS);
     dkv_answers_add(said, (dkv_answer){.kind = DKV_ANSWER_NIL});
 }
 
@@ -126,7 +126,7 @@ static void so_does_the_error_about_too_much_work(void) {
         run_script = use_up_work;
         begin();
         hold_all();
-        dkv_request asked = {.op = ops[i], .timeout_ms = TIMEOUT_MS};
+        dkv_request asked = {.op = ops[i], .timeout_ms = DKV_REDIS_TIMEOUT_MS};
         const answer *a = await(send_with(H, "EVAL slow 1 x; INCR x", asked));
         CHECK(a->err == DKV_ERR_INVALID && a->outcome == DKV_OUTCOME_NOT_APPLIED);
         CHECK(a->reason == DKV_REASON_TOO_MUCH_WORK && a->is_too_large == (i == 1));

@@ -6,9 +6,9 @@
 #define BOTH "INCR x; INCR y"
 
 static const answer *as_redis(int i, dkv_op op, const char *text) {
-    return send_with(
-        i, text,
-        (dkv_request){op, .timeout_ms = 2800, .local.wait_ms = 4000, .local.waits_long = true});
+    return send_with(i, text,
+                     (dkv_request){op, .timeout_ms = DKV_REDIS_TIMEOUT_MS,
+                                   .local.wait_ms = DKV_REDIS_WAIT_MS, .local.waits_long = true});
 }
 
 /* Afterwards, the other nodes forward the requests for `x` and `y`. */
@@ -343,9 +343,10 @@ static void read_past_stuck_disk(int reader_place, int stuck_place, size_t len, 
     value[len] = 0;
     for (int i = 0; i < 3; i++) plant(i, "x", i == reader ? "old" : value, i == reader ? 4 : 8);
     nodes[stuck].slow_reads = true;
-    const answer *a = send_with(reader, "STRLEN x",
-                                (dkv_request){DKV_OP_QUERY, DKV_LEVEL_QUORUM, .timeout_ms = 2800,
-                                              .local.wait_ms = 4000, .local.waits_long = true});
+    const answer *a =
+        send_with(reader, "STRLEN x",
+                  (dkv_request){DKV_OP_QUERY, DKV_LEVEL_QUORUM, .timeout_ms = DKV_REDIS_TIMEOUT_MS,
+                                .local.wait_ms = DKV_REDIS_WAIT_MS, .local.waits_long = true});
     advance(ms);
     CHECK(a->times == 1 && number(a) == (int64_t)len);
     teardown();

@@ -97,16 +97,16 @@ static inline uint64_t dkv_moment_machine_ms(const dkv_moment *at) {
 
 #define DKV_FORGET_NEVER UINT32_MAX
 
-/* The time limits of a node in milliseconds; 0 stands for the default, named in each comment. */
+/* The time limits of a node in milliseconds; 0 stands for the default in model/deadlines.h. */
 typedef struct dkv_timing {
-    uint32_t attempt_ms; /* a read waits this long before it asks the next replica: 40 */
-    uint32_t connect_ms; /* a write waits this long for another member to know this store: 500 */
-    uint32_t ping_ms;    /* a peer that owes an answer is pinged after this time: 250 */
-    uint32_t silence_ms; /* ... and considered dead after this time: 1500 */
-    uint32_t retry_ms;   /* pause before reconnecting to a dead peer; grows up to 4 times: 250 */
-    uint32_t idle_ms;    /* an unused link is closed after this time: 60000 */
-    uint32_t round_ms;   /* time between two full comparisons with a peer: 600000 */
-    uint32_t forget_ms;  /* deletions are forgotten when they are older, see node/horizon.c: 180000.
+    uint32_t attempt_ms; /* a read waits this long before it asks the next replica */
+    uint32_t connect_ms; /* a write waits this long for another member to know this store */
+    uint32_t ping_ms;    /* a peer that owes an answer is pinged after this time */
+    uint32_t silence_ms; /* ... and considered dead after this time */
+    uint32_t retry_ms;   /* pause before reconnecting to a dead peer; grows up to 4 times */
+    uint32_t idle_ms;    /* an unused link is closed after this time */
+    uint32_t round_ms;   /* time between two full comparisons with a peer */
+    uint32_t forget_ms;  /* deletions are forgotten when they are older, see heal/horizon.h.
                             More than any write takes. DKV_FORGET_NEVER: they are kept */
 } dkv_timing;
 

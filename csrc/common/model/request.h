@@ -7,6 +7,7 @@
 #include <stdint.h>
 
 #include "base/hash.h"
+#include "model/deadlines.h"
 #include "model/notification.h"
 #include "model/op.h"
 #include "model/pool.h"
@@ -17,7 +18,6 @@
 #include "model/weight.h"
 #include "ring/cluster_map.h"
 
-#define DKV_TIMEOUT_DEFAULT_MS 5000u
 #define DKV_TIMEOUT_MAX_MS 60000u
 #define DKV_DETAIL_MAX 320u /* bytes of an error's detail text */
 
@@ -38,12 +38,6 @@ typedef enum dkv_outcome {
  * Versions must never repeat, so nodes lend them: all versions with the origin `lent.origin` and a
  * time from `lent.hlc` to DKV_LENT_MS later belong to the client that received `lent`. */
 #define DKV_LENT_MS 60000u
-
-/* A write without a chosen version gets one from its coordinator, which may receive it late, for
- * example because it was paused. By then the client may have given up and written the key again
- * through another node. So such a write must begin at most this long after it was sent, by the
- * coordinator's clock. Half of it allows for different clocks. */
-#define DKV_BEGIN_MS (2 * DKV_DRIFT_MAX_MS)
 
 /* For so long, gets at level ONE do not rely on a replica that may lack a write. Repairs usually
  * need less than a second. */

@@ -38,6 +38,7 @@
  * when no earlier copy is fresh, even if the clocks run at somewhat different speeds. */
 #define DKV_FRESH_MS 1000u
 #define DKV_CONFIRM_MS 1100u
+_Static_assert(DKV_FRESH_MS < DKV_CONFIRM_MS, "no earlier copy may be fresh after a confirmation");
 
 /* Which keys a cache may evict. */
 typedef enum dkv_cache_policy {

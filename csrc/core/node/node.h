@@ -13,6 +13,7 @@
 #include "member/peers.h"
 #include "member/trust.h"
 #include "model/caches.h"
+#include "model/deadlines.h"
 #include "model/disk.h"
 #include "model/effects.h"
 #include "model/message.h"
@@ -24,9 +25,6 @@
 #include "value/value.h"
 
 typedef struct dkv_node dkv_node;
-
-/* Shorter than `silence_ms`, after which an operator can give up a node. */
-#define DKV_STOPPED_MS 1250u
 
 typedef enum dkv_event_kind {
     /* Time has passed, or a batch of other events has ended: fires due timers and hands out disk

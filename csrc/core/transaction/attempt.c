@@ -24,12 +24,12 @@
 #include "coordinator/outcome/patience.h"
 #include "coordinator/request/meeting.h"
 #include "coordinator/round/offer.h"
+#include "model/deadlines.h"
 #include "ring/teams.h"
 #include "transaction/internal.h"
 #include "transaction/memos.h"
 
 #define READS_BYTES (24 * DKV_VALUE_MAX) /* that the reads in flight may bring */
-#define YOUNG_MS 750u                    /* since its oldest member arrived */
 #define CRAMPED_STEPS 3u                 /* see dkv_node_options */
 #define RUN_WORK 20000u                  /* that each run counts at least */
 #define FAILURES_MAX 3u                  /* then a transaction fails with the error of the step */
@@ -157,7 +157,7 @@ static void assert_step(const dkv_attempt *a, const dkv_slot *slot, const dkv_st
 
 /* Such an attempt may be given up on a mere suspicion, because its members have time for more. */
 static bool is_young(const dkv_moment *at, const dkv_attempt *a) {
-    return !a->is_large && at->wall_ms < a->age + YOUNG_MS;
+    return !a->is_large && at->wall_ms < a->age + DKV_YOUNG_MS;
 }
 
 /* Rule 22. Only a round hears from the other replicas when a watched key was last written. */

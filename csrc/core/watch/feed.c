@@ -2,10 +2,10 @@
 
 #include <stdlib.h>
 
+#include "model/deadlines.h"
 #include "watch/subscriptions.h"
 
-#define PAUSE_MS 5u      /* rule 2 */
-#define UNASKED_MS 5000u /* rule 4 */
+#define PAUSE_MS 5u /* rule 2 */
 
 typedef struct dkv_feed {
     task task; /* first: a task is cast to its feed */
@@ -39,7 +39,7 @@ static bool has_news(const feed *f) {
 }
 
 static void schedule(dkv_replica *replica, feed *f) {
-    uint32_t ms = f->is_asked && f->link ? DKV_FEED_HOLD_MS : UNASKED_MS;
+    uint32_t ms = f->is_asked && f->link ? DKV_FEED_HOLD_MS : DKV_FEED_UNASKED_MS;
     int64_t due_ns = f->asked_ns + dkv_ns_of_ms(ms);
     dkv_replica_task_wake(replica, &f->task,
                           f->is_asked && has_news(f) ? f->pauses_until_ns : due_ns);
@@ -68,7 +68,7 @@ static void pass_on(const dkv_moment *at, feed *f) {
 static void feed_due(dkv_replica *replica, const dkv_moment *at, task *t) {
     feed *f = (feed *)t;
     if (f->is_asked) pass_on(at, f);
-    if (at->now_ns < f->asked_ns + dkv_ns_of_ms(UNASKED_MS)) {
+    if (at->now_ns < f->asked_ns + dkv_ns_of_ms(DKV_FEED_UNASKED_MS)) {
         schedule(replica, f);
         return;
     }

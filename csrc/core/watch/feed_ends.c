@@ -6,6 +6,7 @@
 #include "coordinator/cleanup/pass.h"
 #include "coordinator/coordinator.h"
 #include "model/commands.h"
+#include "model/deadlines.h"
 #include "model/field_ends.h"
 #include "watch/feed.h"
 
@@ -15,7 +16,6 @@
 #define BUSY_MS 5u         /* ... the next step follows sooner */
 #define REST_MS 500u       /* between two passes */
 #define RECORDS_PER_MS 10u /* that a pass is expected to read */
-#define UNASKED_MS 10000u  /* longer than a feed lasts */
 #define INDEX_PART 4u      /* rule 3 */
 #define QUESTIONS_MAX 64u  /* rule 4: in flight */
 #define QUESTION_MS 1000u  /* their timeout, and the pause after a failure */
@@ -187,7 +187,7 @@ static bool ring_some(dkv_replica *replica, const dkv_moment *at, ends *e, uint6
 static void step(dkv_replica *replica, const dkv_moment *at, task *t) {
     ends *e = (ends *)t;
     if (!e->pass_from_ms && !e->n_questions &&
-        at->now_ns >= e->asked_ns + dkv_ns_of_ms(UNASKED_MS)) {
+        at->now_ns >= e->asked_ns + dkv_ns_of_ms(DKV_FEED_ENDS_UNASKED_MS)) {
         dkv_replica_task_remove(replica, t);
         ends_del(replica, t);
         return;

@@ -7,10 +7,9 @@
 #include <sys/eventfd.h>
 #include <unistd.h>
 
+#include "model/deadlines.h"
 #include "rpc/names.h"
 #include "rpc/thread.h"
-
-#define GATEWAY_MS 2000u
 
 void dkv_dial_release(dkv_dial *dial) {
     if (!dial || atomic_fetch_sub(&dial->refs, 1) > 1) return;
@@ -20,7 +19,7 @@ void dkv_dial_release(dkv_dial *dial) {
 
 static void ask_gateways(dkv_dial *d) {
     for (size_t i = 0; i < d->n && atomic_load(&d->refs) > 1; i++) {
-        d->fd = dkv_gateway_ask(d->addresses[d->turn], &d->request, GATEWAY_MS);
+        d->fd = dkv_gateway_ask(d->addresses[d->turn], &d->request, DKV_GATEWAY_MS);
         if (d->fd != DKV_GATEWAY_FAILED) return;
         d->turn = (d->turn + 1) % d->n;
     }

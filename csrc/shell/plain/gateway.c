@@ -12,12 +12,12 @@
 #include <stdlib.h>
 #include <sys/eventfd.h>
 
+#include "model/deadlines.h"
 #include "plain/plain.h"
 #include "rpc/thread.h"
 
 #define PASSAGES_MAX 512u
 #define PORTION_BYTES 32768u
-#define MEMBER_MS 1500u /* less than a client waits for its gateway */
 #define IDLE_S 10
 
 /* Shared by the listener and the threads; the last one frees it. */
@@ -75,7 +75,7 @@ static void pass_all(const passage *p, int member) {
 
 static void *run(void *user) {
     passage *p = user;
-    int member = dkv_gateway_ask(p->address, &p->request, MEMBER_MS);
+    int member = dkv_gateway_ask(p->address, &p->request, DKV_GATEWAY_MEMBER_MS);
     dkv_gateway_answer(p->client, member >= 0);
     if (member >= 0) {
         dkv_address_set_options(member, IDLE_S);

@@ -7,11 +7,10 @@
 #ifndef DKV_REDIS_POLICY_H
 #define DKV_REDIS_POLICY_H
 
+#include "model/deadlines.h"
 #include "model/request.h"
 #include "redis/requests/allowance.h"
 
-#define DKV_REDIS_TIMEOUT_MS 2800u  /* outlasts a hung peer; some clients retry after 3 s */
-#define DKV_REDIS_WAIT_MS 4000u     /* instead, for a request that waits for a restart */
 #define DKV_REDIS_DECIDED 1024u     /* see dkv_redis_decided */
 #define DKV_REDIS_DECIDED_MS 10000u /* far longer than healthy replicas need to become equal */
 

@@ -9,11 +9,11 @@
 
 #include "coordinator/edit/internal.h"
 #include "coordinator/request/internal.h"
+#include "model/deadlines.h"
 
 #define POLL_MAX_MS 100u
 #define PATIENCE_MS 1000u /* with one lock; then its attempt is resolved ... */
 #define OLD_MS 2000u      /* ... but at once if it began so long ago */
-#define YOUNG_MS 750u     /* from the arrival of a transaction to its attempt */
 
 static dkv_map *rings_of(const dkv_replica *replica, const dkv_update *u) {
     return u->is_parked ? &replica->coordinator->parked : &replica->coordinator->blocked;
@@ -40,7 +40,7 @@ static bool seems_orphaned(dkv_replica *replica, const dkv_moment *at, const dkv
         return false;
     dkv_peers_probe(peers, at, u->blocker.origin);
     uint64_t begun_ms = dkv_hlc_ms(u->blocker.hlc);
-    bool is_young = u->blocker_age >= begun_ms || begun_ms - u->blocker_age < YOUNG_MS;
+    bool is_young = u->blocker_age >= begun_ms || begun_ms - u->blocker_age < DKV_YOUNG_MS;
     bool is_late = waited_ns >= patience_ns ||
                    begun_ms + (uint64_t)(patience_ns / DKV_NS_PER_MS) <= at->wall_ms;
     return is_young && is_late && dkv_peers_are_troubled(peers, at);

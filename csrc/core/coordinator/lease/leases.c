@@ -12,8 +12,6 @@
 #define AGAIN_MS (DKV_LEASE_MS / 2u) /* from a question to the next one of its kind */
 #define SUSPENDED_MS 25
 
-static_assert(10 * DKV_GRANT_MS >= 11 * DKV_LEASE_MS,
-              "rules 2 and 9: a clock may be a tenth slower");
 static_assert(SUSPENDED_MS < DKV_GRANT_MS - DKV_LEASE_MS, "rule 8");
 
 /* The lease from one peer. Questions have ascending ids. */

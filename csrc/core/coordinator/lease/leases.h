@@ -66,6 +66,8 @@
 
 #define DKV_LEASE_MS 300u
 #define DKV_GRANT_MS 330u
+_Static_assert(11 * DKV_LEASE_MS <= 10 * DKV_GRANT_MS,
+               "rules 2 and 9: a lease must end before its grant, even on a clock a tenth slower");
 #define DKV_GRANT_FORMER_MS 550u /* below feature level 5: earlier releases hold leases longer */
 #define DKV_GRACE_MS 5u /* a confirmation that follows the level so soon is always in time */
 #define DKV_REVOKE_MS 200u

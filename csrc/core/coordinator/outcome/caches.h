@@ -53,14 +53,14 @@
 #define DKV_COORDINATOR_CACHES_H
 
 #include "model/caches.h"
+#include "model/deadlines.h"
 #include "replica/state.h"
 
 #define DKV_EVICT_SAMPLE 16u
 #define DKV_VOLATILE_WAIT_MS 250u
-#define DKV_THROTTLE_MAX_MS 700u  /* below DKV_BEGIN_MS, or tickets would be stale */
-#define DKV_EVICT_STUCK_MS 3000u  /* without progress */
-#define DKV_EVICT_CHOSEN_MAX 512u /* keys of one cache */
-#define DKV_EVICTIONS_MAX 256u    /* in flight in one node ... */
+#define DKV_EVICT_STUCK_MS 3000u                      /* without progress */
+#define DKV_EVICT_CHOSEN_MAX 512u                     /* keys of one cache */
+#define DKV_EVICTIONS_MAX 256u                        /* in flight in one node ... */
 #define DKV_EVICTION_BYTES_MAX (4 * DKV_VALUE_MAX)    /* ... and their records, which are read */
 #define DKV_CACHE_WAITERS_MAX (DKV_REQUESTS_MAX / 2u) /* in one node; then rule 5 says BUSY */
 

@@ -3,8 +3,8 @@
 #include "base/err.h"
 #include "coordinator/request/internal.h"
 #include "coordinator/request/restart.h"
+#include "model/deadlines.h"
 
-#define ROOM_WAIT_MS 3000u /* less than the usual timeouts, so that the client learns the cause */
 #define ROOM_POLL_MS 10u
 #define FREES_MS 1000u    /* for so long after a pop, REGISTER expects that room will come */
 #define DELETES_MS 60000u /* and DELETE after a deletion that a full disk has admitted */
@@ -128,6 +128,6 @@ int64_t dkv_write_awaits_room(dkv_replica *replica, const dkv_moment *at, const 
     }
     if (!dkv_err_is_full(w->replica_err) || !expects_room(self, at, w, use)) return 0;
     int64_t next_ns = at->now_ns + dkv_ns_of_ms(ROOM_POLL_MS);
-    bool is_late = next_ns >= w->begun_ns + dkv_ns_of_ms(ROOM_WAIT_MS);
+    bool is_late = next_ns >= w->begun_ns + dkv_ns_of_ms(DKV_ROOM_WAIT_MS);
     return is_late || next_ns >= w->r.deadline_ns ? 0 : next_ns;
 }
