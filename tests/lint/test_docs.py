@@ -133,8 +133,10 @@ def test_each_guide_begins_with_an_example():
 
 
 def test_make_targets_exist():
-    makefile = (support.ROOT / "Makefile").read_text().replace("\\\n", "")
-    rules = re.findall(r"^([\w -]+):", makefile, re.MULTILINE)
+    makefile = (support.ROOT / "Makefile").read_text()
+    for included in " ".join(re.findall(r"^include (.*)", makefile, re.MULTILINE)).split():
+        makefile += (support.ROOT / included).read_text()
+    rules = re.findall(r"^([\w -]+):", makefile.replace("\\\n", ""), re.MULTILINE)
     targets = {target for rule in rules for target in rule.split()}
     named = re.compile(r"(?:^    |`)make ([a-z][\w-]*)", re.MULTILINE)
     in_shell = re.compile(r"```sh\n(.*?)```", re.DOTALL)
