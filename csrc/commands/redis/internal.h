@@ -1,5 +1,5 @@
 /* The types that all subfolders of redis/ share, and their accessors. Each subfolder declares
- * its functions in an internal.h of its own. Other layers include none of these headers. */
+ * its functions in an internal.h of its own. Other folders include none of these headers. */
 #ifndef DKV_REDIS_INTERNAL_H
 #define DKV_REDIS_INTERNAL_H
 

@@ -1,5 +1,5 @@
 /* The types that all subfolders of coordinator/ share. Each subfolder declares its functions in
- * an internal.h of its own. Other layers include none of these headers. */
+ * an internal.h of its own. Other folders include none of these headers. */
 #ifndef DKV_COORDINATOR_INTERNAL_H
 #define DKV_COORDINATOR_INTERNAL_H
 

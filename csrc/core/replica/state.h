@@ -19,7 +19,7 @@
 #include "replica/speed.h"
 #include "replica/task.h"
 
-/* The calls that go to a higher layer. node/dispatch.c sets them. */
+/* The calls that go to a higher floor. node/dispatch.c sets them. */
 typedef struct dkv_replica_hooks {
     /* The own store has got a record of this key, and watches or feeds exist. */
     void (*stored)(dkv_replica *replica, dkv_key_hash hash, const dkv_record *newest);
