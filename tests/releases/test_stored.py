@@ -286,8 +286,8 @@ def without_catalog(change):
 
 
 LATER = {
-    "meta: has format version 9 ": lambda data: edit_meta(data, 8, 9),
-    "meta: has format version 10 ": lambda data: edit_meta(data, 8, 10, seed=3),
+    "meta: has format version 99 ": lambda data: edit_meta(data, 8, 99),
+    "meta: has format version 100 ": lambda data: edit_meta(data, 8, 100, seed=3),
     "meta: has a field with a value ": lambda data: edit_meta(data, 226, 7),
     "meta: has the cluster map and the state": lambda data: edit_meta(data, 1280, 9),
     "meta: has the cluster map and the state of": lambda data: edit_meta(data, 1320, 99),
@@ -332,8 +332,8 @@ def test_a_node_that_joins_is_checked_too_and_refuses_without_asking_the_cluster
         config.write_text(f"join: 127.0.0.1:{port}\nnode: n1\ndata: n1\n")
         done = run(config, "--check")
         assert done.returncode == 0 and "node n1 joins" in done.stdout
-        edit_meta(config.parent / "n1", 8, 9)
-        assert "meta: has format version 9" in refusal(config)
+        edit_meta(config.parent / "n1", 8, 99)
+        assert "meta: has format version 99" in refusal(config)
 
 
 def test_a_running_node_stops_at_an_unknown_record(config, launch):
