@@ -8,7 +8,7 @@ import sys
 
 import isolation
 import pytest
-from test_upgrade import RELEASES, as_parameters, tree_of
+from test_upgrade import RELEASES, as_parameters, since_0_6_0, tree_of
 
 import dkv
 import support
@@ -37,7 +37,8 @@ for edit in {"add": dkv.Member("new", address=sys.argv[2])}, {"remove": "n1"}, {
 """
 PORTABLE = [
     pytest.param("0.4.0 portable", marks=pytest.mark.release),
-    "0.5.0 portable",
+    pytest.param("0.5.0 portable", marks=pytest.mark.release),
+    "0.6.0 portable",
 ]
 
 
@@ -72,10 +73,11 @@ def test_a_released_client_works_with_incomplete_teams(release, tmp_path):
         replicas = json.loads(python(tree, "-c", CONNECT + WRITE, address))
         assert replicas == [sorted(ring.replicas(key)) for key in KEYS]
 
-        with isolation.reserve() as held:
-            said = python(tree, "-c", CONNECT + PLAN, address, isolation.address_of(held))
-        assert said.count("would break the cluster's teams") == 3
-        assert client.change() is None and client.ring == ring
+        if RELEASES[version][1] < 6:  # it knows no teams
+            with isolation.reserve() as held:
+                said = python(tree, "-c", CONNECT + PLAN, address, isolation.address_of(held))
+            assert said.count("would break the cluster's teams") == 3
+            assert client.change() is None and client.ring == ring
 
         cluster.kill("n7")  # only stand-ins have its keys now
         python(tree, "-c", CONNECT + READ, address)
@@ -97,3 +99,15 @@ def test_a_released_client_works_with_incomplete_teams(release, tmp_path):
                 empty.ring.members[0].address,
             )
             assert client.get_many(KEYS) == [key.encode() for key in KEYS]
+
+
+@since_0_6_0
+def test_the_plan_of_a_released_client_that_knows_teams_keeps_them(version):
+    tree, remove = tree_of(version), "client.plan(remove='n2').apply(timeout=60)"
+    with dkv.Cluster(7, teams=True) as cluster, cluster.client(timeout=60) as client:
+        isolation.wait_until_met(client)
+        client.put_many({key: key for key in KEYS})
+        python(tree, "-c", CONNECT + remove + READ, cluster.address("n1"))
+        with dkv.connect(cluster.address("n1"), timeout=60) as later:
+            assert later.ring.teams == (("n1", "n3"), ("n4", "n5", "n6"), ("n7",))
+            assert later.get_many(KEYS, read="all") == [key.encode() for key in KEYS]

@@ -40,6 +40,7 @@ RELEASES = {
     "0.3.0": ("906b2a3", 3),
     "0.4.0": ("303f35c", 4),
     "0.5.0": ("e9d06e5", 5),
+    "0.6.0": ("06c6edd", 6),
 }
 LEVEL = 6
 
@@ -61,6 +62,8 @@ from_0_2_0 = from_releases("0.2.0")
 since_0_2_0 = from_releases(*list(RELEASES)[1:])
 since_0_3_0 = from_releases(*list(RELEASES)[2:])
 since_0_4_0 = from_releases(*list(RELEASES)[3:])
+since_0_5_0 = from_releases(*list(RELEASES)[4:])
+since_0_6_0 = from_releases(*list(RELEASES)[5:])
 
 
 @functools.cache
@@ -275,7 +278,7 @@ def test_an_old_node_understands_all_replies_while_a_replica_is_away(machines):
         assert old.eval(touches_another_key, 1, f"counter {number}", "total") == number + 1
 
 
-@from_releases("0.5.0")
+@since_0_5_0
 def test_a_new_node_traces_its_puts_through_old_replicas(machines):
     client = machines.client
 
@@ -538,6 +541,36 @@ def use_what_0_4_0_adds(machines):
             assert b"+PONG\r\n" in lines
             assert client.fcall("drop", 1, "done") == 1
             assert b"invalidate\r\n" in lines
+
+
+def use_what_0_6_0_adds(machines):
+    """DUMP and RESTORE, WAIT, and the count of a script's subscribers, through each node."""
+    fields = {f"field {i}": "x" * 1000 for i in range(400)}
+    for node, other in zip(NODES, (*NODES[1:], NODES[0]), strict=True):
+        client, reader = machines.redis(node), machines.redis(other)
+        client.hset(f"original {node}", mapping=fields)
+        assert client.wait(2, PATIENCE_S * 1000) == 2
+        assert reader.restore(f"copy {node}", 0, client.dump(f"original {node}"))
+        assert client.hgetall(f"copy {node}") == fields
+        assert client.delete(f"original {node}", f"copy {node}") == 2
+        with reader.pubsub() as subscriber:
+            subscriber.subscribe(node)
+            assert subscriber.get_message(timeout=PATIENCE_S)["type"] == "subscribe"
+            assert client.eval("return redis.call('PUBLISH', ARGV[1], 'news')", 0, node) == 1
+
+
+@since_0_6_0
+def test_all_that_0_6_0_added_works_until_the_upgrade_is_finished(machines, old_level):
+    machines.start("new", "n1")
+    machines.write()
+    machines.client.plan(regroup=True).apply(timeout=PATIENCE_S)
+    for builds in (("new", "old", "old"), ("old", "new", "new")):
+        for build, node in zip(builds, NODES, strict=True):
+            machines.start(build, node)
+        machines.write()
+        use_what_0_6_0_adds(machines)
+        assert machines.client.status().teams == (NODES,)
+    assert upgrade.feature_level(machines.client) == old_level
 
 
 @since_0_4_0
