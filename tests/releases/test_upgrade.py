@@ -42,7 +42,7 @@ RELEASES = {
     "0.5.0": ("e9d06e5", 5),
     "0.6.0": ("06c6edd", 6),
 }
-LEVEL = 6
+LEVEL = 7
 
 
 def as_parameters(versions):
