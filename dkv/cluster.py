@@ -4,9 +4,6 @@
         client.put("greeting", b"hello")
         cluster.kill("n2")
         assert client.get("greeting") == b"hello"
-
-A `Site` (_cluster/site.py) keeps the files and knows where the nodes run. It has a `Runner`
-(_cluster/runner.py) for each node. `Membership` (_cluster/membership.py) adds and removes nodes.
 """
 
 import atexit
