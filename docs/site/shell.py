@@ -1,8 +1,7 @@
-"""Click's help as Markdown: the table of commands in cli.md, and the site's pages of commands."""
+"""Click's help as Markdown: the site's pages of commands."""
 
 import inspect
 import re
-import sys
 import textwrap
 from collections.abc import Iterator
 
@@ -46,19 +45,6 @@ def prose(text: str) -> str:
         escaped = re.sub(r"[\\*\[|{]", r"\\\g<0>", parts[i]).replace("<", "&lt;")
         parts[i] = re.sub(r"--[a-z][a-z-]*", r"`\g<0>`", escaped)
     return "".join(parts)
-
-
-def table() -> Iterator[str]:
-    """The lines of the table of all commands."""
-    yield "| Command | Effect | Options |\n|---|---|---|"
-    for task in TASKS:
-        yield f"| **{task}** | | |"
-        for context in commands(task):
-            if not isinstance(command := context.command, click.Group):
-                words = (word for one in options(command) for word in one.opts + one.secondary_opts)
-                listed = ", ".join(f"`{word}`" for word in words if word.startswith("--"))
-                effect = prose(command.get_short_help_str(sys.maxsize))
-                yield f"| `{usage(context)}` | {effect} | {listed} |"
 
 
 def anchor(line: str) -> str:
