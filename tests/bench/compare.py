@@ -7,6 +7,10 @@ other work on this machine affects all of them. The table shows the round with t
 Its last two columns compare each run with the yardstick's in the same round, and show the median
 ratio. The measurements of queues.py, large.py and situations.py follow. report.py reads the file
 with the results.
+
+dkv's load comes from `dkv bench`, the others' from tests/bench/*_load.c. All use the same keys and
+values, and check every answer. Misses are measured after a second of them, when the replicas hold
+leases. Gets from etcd are serializable reads. Valkey runs if `valkey-server` is on the PATH.
 """
 
 import argparse
@@ -250,7 +254,9 @@ def new_table():
 
 def parse():
     """Parses the command line."""
-    parser = argparse.ArgumentParser()
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("--seconds", type=float, default=2.0, help="length of each run")
     parser.add_argument("--warmup", type=float, default=0.2)
     parser.add_argument("--rounds", type=int, default=3)

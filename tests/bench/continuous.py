@@ -1,7 +1,9 @@
 """Measures continuous backups against their targets. Run it with `make bench-backups`.
 
 Three nodes on this machine hold --keys small keys, and the archive is a directory. CPU times are
-those of all processes. Fails if a figure misses its target.
+those of all processes. Fails if a figure misses its target, which is printed beside it. The full
+restore is known to miss its own, half the CPU time of `dkv import`: it sends an ordinary write for
+each key, and the nodes' work alone costs about that much.
 """
 
 import argparse

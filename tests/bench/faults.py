@@ -5,14 +5,37 @@
     python tests/bench/faults.py --faults none --with distant --base main
     python tests/bench/faults.py --tables own --clients Celery --nodes 6 --teams
 
-docs/reference/benchmarks.md#one-failing-node describes the method. The tables go to the standard
-output, and the findings of each run to the standard error. `make` takes options in BENCH_ARGS.
+The tables go to the standard output, and the findings of each run to the standard error. `make`
+takes options in BENCH_ARGS. The nodes have default settings. The victim of each fault:
+
+  none         has no fault: this control shows the machine's noise
+  dead         is killed, and later starts with its data
+  hung         is paused with SIGSTOP
+  cut-off      exchanges no messages with other nodes
+  broken-link  exchanges no messages with one other node; both count as healthy, and have clients
+  slow-link    has a delay of 50 ms in each direction on all its links
+  slow-disk    needs up to 1 s for each read, write and sync
+  full         has no free disk space
+
+Redis gets the same work while its primary dies or hangs. It has two replicas, `appendfsync always`,
+and three Sentinels with `down-after-milliseconds` lowered to 1,000. In the table `other`, its
+clients time out after 1 s, and ask a Sentinel whenever they reconnect.
 
 In the table `own`, the clients' own node dies, hangs or is cut off. That is n1 for Sentinel
 clients, and each node in turn for dkv's client. The exit status is 1 if a confirmed job is lost,
-a worker exits, or work does not resume during the fault. A pause above its target is marked.
+a worker exits, or work does not resume during the fault. A pause above its target is marked: 6 s,
+or 1 s for dkv's client. The applications run side by side with their printed settings, each with a
+producer and a worker. The victim returns about 2.5 s after all have resumed.
 
-The rest of this text describes the table `other`, whose clients use healthy nodes.
+The rest of this text describes the table `other`, whose clients use healthy nodes. Each kind of
+work has a client at up to three of them. Clients begin a turn every 80 ms, time out after 20 s, and
+never retry. They read their writes back through another node; a GET that misses one is stale.
+
+The table adds up the counts of all victims, and shows their worst times. The longest wait covers
+requests and the delivery of jobs and messages, but not the values of 1.1 MB. After an error, it
+lasts until that client's next success. Its target is 0.8 s. The median ratio divides a command's
+median latency during the fault by that before it. Its target is 3. A cell that misses its target
+names the request.
 
 Each run has a new cluster, and lasts at least 1 s before the fault, 2.5 s during it, and 1.5 s
 after the nodes have reconnected. Clients of one kind begin their turns together, so they contend

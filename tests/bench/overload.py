@@ -2,8 +2,29 @@
 
     python tests/bench/overload.py --nodes 5 --only INCR --verbose
 
-docs/reference/overload.md explains the method and the output. DKV_NODE names another node program.
-The exit status is 1 if a target is missed.
+Each node gets a twentieth of a core, so that clients on the same machine can overload twelve nodes.
+This uses the CPU limit and simulated syncs of scale.py, but real clocks. The capacities therefore
+say nothing about real nodes. DKV_NODE names another node program. Each row starts a new cluster:
+
+1. A fixed number of operations in flight measures the capacity for 3 s, after 4 s to settle.
+2. Operations arrive at three times that rate for 9 s, whether or not earlier ones have finished.
+   The last 5 s count. More than 100 % can succeed, since there are more operations to batch.
+3. The rate drops to half the capacity, until all is normal.
+4. At that rate, all nodes stall for 3 s (SIGSTOP).
+
+An attempt fails if it gets an error, takes 2 s, or finds its pool exhausted. It is retried twice,
+after half a second each. "Normal" means that for 2.5 s, in every half second, under 1 % of the
+attempts fail or take more than a second. The rows, with their operations in flight:
+
+  put        one of dkv's clients per node: 256 each for the capacity, and at most 16,384
+  SET, INCR  pooled connections that reconnect after a timeout: 128 per node, and at most 500
+  BullMQ     real producers for one queue, on all nodes: 64, and at most 500; needs Node.js
+
+If the clients cannot offer enough load, as for put on twelve nodes and two cores, use --weaker 30.
+
+The targets: 70 % of the capacity succeeds in step 2, and all is normal within 5 s in steps 3 and 4.
+The exit status is 1 if a figure misses its target by more than 15 %. INCR on twelve nodes is known
+to miss it after the stall.
 """
 
 import argparse

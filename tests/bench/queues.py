@@ -6,6 +6,11 @@
 library runs on Redis twice: directly, and through wait_relay.py. The stores take short turns, and
 the workers of the others are paused meanwhile. An error or a lost or repeated job ends the run.
 
+The job script changes three keys of a queue and adds a fourth. Libraries have one producer, four
+workers that run one job at a time, and up to ten jobs waiting, unless the row says otherwise. Idle
+workers of dramatiq and asynq poll after 10 ms instead of a second. asynq needs Go. In the rows
+without a library, Redis's clients wait for both replicas. The relay's CPU time counts apart.
+
 --node measures a wheel, a built tree or a dkv-node program in place of this tree. --base adds one
 of these, or a commit, as a further store. The larger clusters have teams, except with these two
 options or DKV_NODE, because older versions lack them. `--only Lua` chooses the work that scripts

@@ -2,7 +2,8 @@
 
     python tests/bench/report.py [RESULTS [CHART]]
 
-Prints the tables as Markdown, and draws the main table into docs/reference/benchmarks.svg.
+Prints the tables as Markdown, and draws the main table into docs/reference/benchmarks.svg. The
+manual quotes only the rows by which a user chooses or sizes dkv.
 """
 
 import json

@@ -2,8 +2,41 @@
 
     python tests/bench/scale.py --nodes 3 12 --only SET jobs --runs 1 --no-redis
 
-docs/reference/scaling.md explains the method and the output. DKV_NODE names another node program.
-The exit status is 1 if an operation has failed, a counter is wrong, or a target is missed.
+It reports the CPU time per operation at the busiest node, next to Redis Cluster. Each node adds 128
+requests in flight, 1,000 keys with 100-byte values, and 16 queues. Both stores keep three synced
+copies. `make` measures the wheel's node; DKV_NODE names another node program. The rows:
+
+  get, put              one of dkv's clients per node, as if each ran on its own machine
+  GET, HGET, SET, INCR  Redis connections that wait for each reply
+  jobs                  the same, with a script that changes three keys of a queue and adds a fourth
+  pipelined-GET         only on request: 32 connections per node, with pipelines of 16
+  BullMQ                only on request: one real queue with four workers; needs Node.js
+
+Redis clients send any key to any node of dkv. With Redis Cluster they go straight to the key's
+primary, give each queue a hash tag, and follow each write with `WAIT 2 0`.
+
+Many nodes that share a few cores would mostly measure the scheduler. So unmodified servers run in
+slow motion, with the preloaded slow_motion.c:
+
+- The clocks of servers and clients are slowed, and timeouts stretch accordingly. Only BullMQ's own
+  processes keep the real clock.
+- A server sleeps whenever it has used more CPU time than has passed on its clock. Requests then
+  form batches, as on a saturated core. Clients have no such limit, and their time doesn't count.
+- The data is kept in memory. Each sync takes 200 µs, and is charged 30 µs of CPU time.
+- The network is the loopback interface, with no added delay.
+
+Each run has new clusters, and sizes and stores take turns. After a warm-up for the read leases, a
+measurement lasts at least 80 ms of the servers' time, and six operations per client. That is too
+short to include log merges. The servers share the processor's caches, so compare only the ratios.
+
+The line of each run shows dkv's packets to peers and to its own clients, the syncs and the
+wake-ups, per operation. `busy` is the load of the busiest node's core. `late` is the share of the
+time that a server waited for a real core. Above 0.5, use a quieter machine or a larger --slower.
+
+The exit status is 1 if an operation has failed, or a counter differs from the number of successful
+replies. In slow motion with teams, it is also 1 if a ratio to three nodes is more than 15 % above
+its target in scale_report.py. GET on six nodes is known to miss its target of 0.8: half of the
+requests are forwarded, which costs nearly as much as the second team adds.
 """
 
 import argparse
