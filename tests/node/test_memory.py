@@ -293,7 +293,7 @@ def test_only_some_clients_list_keys_at_once():
 
 def stated_bytes(keys: int) -> float:
     """The most memory that a node with so many keys uses, according to the manual."""
-    text = (support.ROOT / "docs/reference/storage-limits.md").read_text()
+    text = (support.ROOT / "docs/reference/limits.md").read_text()
     stated = re.search(r"and at most (\d+)\..*?at most ([\d.]+) GiB beside its index", text, re.S)
     assert stated
     return float(stated[2]) * 2**30 + keys * int(stated[1])
