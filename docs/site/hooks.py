@@ -22,6 +22,8 @@ from dkv.cli.help import TASKS
 DOCS = Path(__file__).resolve().parents[1]
 ROOT = DOCS.parent
 RENAMED = {ROOT / "README.md": "index.md", DOCS / "README.md": "contents.md"}
+NOT_SEARCHED = ("internals/", "project/ARCHITECTURE.md", "project/CONTRIBUTING.md")
+GENERATED = re.compile(r"(?<=-->\n\n)(\|.*\n)+")
 PATH_IN_LINK = re.compile(r"(?<=\]\()[\w./-]+(?=[#)])")
 # Names of Python objects and commands in HTML. The first alternative skips where no link belongs.
 NAME = re.compile(
@@ -66,13 +68,23 @@ def links(path: Path) -> list[Path]:
     return [target for target in found if target.exists()]
 
 
+def sections(text: str, mark: str) -> tuple[str, dict[str, str]]:
+    """The text before the first heading with this mark, and the text under each such heading."""
+    first, *found = re.split(rf"^{mark} (.*)$", text, flags=re.MULTILINE)
+    return first, dict(zip(found[::2], found[1::2], strict=True))
+
+
+def entries(text: str) -> list[Any]:
+    """The titles and pages in a part of the index, followed by a group for each subheading."""
+    rows, groups = sections(text, "###")
+    pages = [{title: page} for title, page in re.findall(r"\| \[(.*?)\]\((.*?)\)", rows)]
+    return [*pages, *({title: entries(group)} for title, group in groups.items())]
+
+
 def parts_of_the_manual() -> dict[str, list[Any]]:
-    """The titles and pages under each heading of the index."""
-    _, *found = re.split(r"^## (.*)$", (DOCS / "README.md").read_text(), flags=re.MULTILINE)
-    return {
-        part: [{title: page} for title, page in re.findall(r"\| \[(.*?)\]\((.*?)\)", rows)]
-        for part, rows in zip(found[::2], found[1::2], strict=True)
-    }
+    """The entries under each heading of the index."""
+    _, parts = sections((DOCS / "README.md").read_text(), "##")
+    return {part: entries(text) for part, text in parts.items()}
 
 
 def internals() -> list[str]:
@@ -119,8 +131,12 @@ def on_files(files: Files, config: MkDocsConfig) -> None:
 
 
 def on_page_markdown(markdown: str, page: Page, **_: Any) -> str:
-    """Points the links to the places that their targets have in the site."""
+    """Points the links to their targets' places in the site. Limits the search to users' pages."""
     here = page.file.src_uri
+    if here.startswith(NOT_SEARCHED):
+        page.meta["search"] = {"exclude": True}
+    if here == "reference/cli.md":  # only whole commands become links
+        markdown = GENERATED.sub(lambda table: re.sub("`(.*?)`", r"`dkv \1`", table[0]), markdown)
 
     def moved(link: re.Match[str]) -> str:
         target = (origins[here].parent / link[0]).resolve()

@@ -38,6 +38,24 @@ def test_the_search_knows_every_method_of_the_client_and_every_command(site):
     assert {f"dkv_{name}" for name in dkv.cli.main.commands} <= anchors
 
 
+def test_the_search_leaves_out_the_pages_for_developers(site):
+    entries = json.loads((site / "search/search_index.json").read_text())["docs"]
+    pages = {entry["location"].partition("#")[0] for entry in entries}
+    assert "tutorial.html" in pages and (site / "project/CONTRIBUTING.html").exists()
+    assert not [page for page in pages if re.search("internals/|ARCHITECTURE|CONTRIBUTING", page)]
+
+
+def test_the_sidebar_groups_the_reference(site):
+    page = (site / "reference/glossary.html").read_text()
+    titles = re.findall(r'<span class="md-ellipsis">\s*(.*?)\s*</span>', page)
+    assert "Limits" not in titles  # its group is folded
+    assert "|Python|Redis|Operating|Guarantees|" in "|".join(titles)
+
+
+def test_the_page_of_clusters_names_no_private_file(site):
+    assert "_cluster/" not in article(site / "api/dkv.cluster.html")
+
+
 def test_names_and_files_outside_the_manual_are_links(site):
     for page, target in {
         "reference/python.html": "../api/dkv.client.html#dkv.client.Client.lock",
