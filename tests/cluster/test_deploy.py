@@ -40,6 +40,8 @@ def test_the_commands_of_the_guide(network):
     for line in "".join(blocks("docs/deploy.md", "sh")).splitlines():
         if "--wheel" in line or "--backup" in line or line.startswith("pip "):
             continue  # test_production.py
+        if "--zone" in line:
+            continue  # the next test
         if "replace db2" in line:
             db2.power_off()
         if "add db2" in line:
@@ -55,6 +57,18 @@ def test_the_commands_of_the_guide(network):
     assert [len(team) for team in json.loads(run("status --json"))["teams"]] == [3, 1]
     assert re.search("(?s)nothing to regroup.*changes nothing", run("plan regroup"))
     assert "dkv apply --directory /" in run("plan replication 2")
+
+
+@pytest.mark.long
+@in_network(6)
+def test_the_guide_grows_a_cluster_with_zones_to_six_machines(network):
+    (growth,) = (text for text in blocks("docs/deploy.md", "sh") if "--zone" in text)
+    deploy(network, "db1 db2 db3 --zones a,b,c")
+    for line in growth.splitlines():
+        run(line.removeprefix("dkv "))
+    with dkv.Cluster.attach("prod") as cluster:
+        zones = {member.id: member.zone for member in cluster.ring.members}
+        assert [sorted(map(zones.get, team)) for team in cluster.ring.teams] == [list("abc")] * 2
 
 
 @pytest.mark.release
