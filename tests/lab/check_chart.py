@@ -51,7 +51,7 @@ def run_application(kube, code):
     """Runs Python in a pod that has the manual's variables."""
     container = yaml.safe_load(*examples("kubernetes.md", "Connecting", "yaml")) | {
         "name": "application",
-        "image": f"{IMAGE}:0.6.0",
+        "image": f"{IMAGE}:0.7.0",
         "command": ["/opt/dkv/bin/python", "-c", code],
         "workingDir": "/ca",
         "volumeMounts": [{"name": "ca", "mountPath": "/ca"}],

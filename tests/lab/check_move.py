@@ -36,7 +36,7 @@ def test_it_keeps_its_id_claims_and_certificates(kube):
         before, claims = client.status(), kube(CLAIMS)
         assert {one.version for one in before.values()} == {"0.5.0"}
         writer.proceeds()
-        kube.manual("Moving from kubernetes.yaml")
+        kube.manual("Moving from kubernetes.yaml", page="reference/versions.md")
         kube.await_ready(3)
         for node, now in client.status().items():
             assert now.cluster_id == before[node].cluster_id

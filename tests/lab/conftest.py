@@ -33,7 +33,7 @@ def image(tmp_path_factory):
     shutil.copytree(support.ROOT / "node", shell.directory / "node")
     shell('cp -r "$LAB/dist" .')
     shell(*examples("containers.md", "Containers"))
-    shell(f"docker tag dkv-node {IMAGE}:0.6.0; docker tag dkv-node {IMAGE}:0.6.1")
+    shell(f"docker tag dkv-node {IMAGE}:0.7.0; docker tag dkv-node {IMAGE}:0.7.1")
     shell(f"{HERE}/publish.sh {IMAGE}; docker image prune --force --filter until=24h")
     shell("kubectl label namespace default pod-security.kubernetes.io/enforce=restricted")
 

@@ -72,8 +72,8 @@ class Shell:
 class Kubernetes(Shell):
     """With the release "dkv" in the namespace "default"."""
 
-    def manual(self, heading, number=0):
-        return self(examples("kubernetes.md", heading)[number])
+    def manual(self, heading, number=0, page="kubernetes.md"):
+        return self(examples(page, heading)[number])
 
     def upgrade(self, options):
         self(f"helm upgrade dkv dkv.tgz --reuse-values --force-conflicts --wait {options}")

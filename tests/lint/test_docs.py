@@ -12,7 +12,12 @@ HEADING = re.compile(r"^#+ (.*)$", re.MULTILINE)
 FOLDERS = ("csrc", "dkv", "docs", "node", "notebooks", "proto", "tests")
 PATH_OF_PAGE = re.compile(r"\b(docs/[\w/-]+\.md)(?:#([\w-]+))?")
 # Users have the Containerfile, compose.yaml and kubernetes.yaml of releases, which send them here.
-NAMED_BY_RELEASES = {"docs/containers.md": {"one-node", "compose", "kubernetes"}}
+# So do their haproxy.cfg and their chart.
+NAMED_BY_RELEASES = {
+    "docs/containers.md": {"one-node", "compose", "kubernetes"},
+    "docs/deploy.md": {"one-address-for-redis-clients"},
+    "docs/kubernetes.md": {"kubernetes"},
+}
 INDEX = support.ROOT / "docs/README.md"
 INTERNALS = set(support.project_files("docs/internals/*.md"))
 MANUAL = set(support.project_files("docs/*.md")) - INTERNALS - {INDEX}
