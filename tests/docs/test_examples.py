@@ -1,6 +1,5 @@
 """The examples in README.md and docs/ work as printed."""
 
-import contextlib
 import doctest
 import re
 import shutil
@@ -9,7 +8,7 @@ import signal
 import pytest
 from click.testing import CliRunner
 from manual import BLOCK, Shell, blocks, free_pair_of_ports
-from processes import PATIENCE_S, Running, Up, wait_for_success, wait_until
+from processes import PATIENCE_S, Up, wait_for_success, wait_until
 
 import dkv
 import support
@@ -30,24 +29,24 @@ LANGUAGES = {
     "docs/exports.md": {"sh"},
     "docs/failed-writes.md": {"python"},
     "docs/failures.md": {"sh", "python"},
-    "docs/first-steps.md": {"sh"},
     "docs/import.md": {"sh"},
     "docs/install.md": {"sh"},
     "docs/kubernetes.md": {"sh", "python", "yaml"},  # tests/lab
     "docs/locks.md": {"python"},
     "docs/manual-setup.md": {"sh", "yaml"},
-    "docs/monitoring.md": {"sh", "yaml", "console", "text", "python"},
+    "docs/monitoring.md": {"sh", "yaml", "console", "text"},
     "docs/operations.md": {"sh"},
     "docs/python.md": {"sh", "python"},  # sh and the service: test_application.py
     "docs/queues.md": {"sh", "python"},  # sh: tests/redis/test_library_settings.py
-    "docs/recovery.md": {"sh", "text"},
+    "docs/recovery.md": {"sh"},
     "docs/redis.md": {"sh", "python"},  # Python: tests/redis/test_redis.py
     "docs/replacing-redis.md": {"sh"},  # test_replacing_redis.py
     "docs/operators.md": {"sh"},  # tests/cluster/test_operators.py
     "docs/ring.md": {"pycon"},
     "docs/security.md": {"sh", "python", "yaml"},
     "docs/transactions.md": {"python"},
-    "docs/upgrades.md": {"sh", "text"},
+    "docs/tutorial.md": {"console"},  # test_tutorial.py
+    "docs/upgrades.md": {"sh"},
     "docs/reference/configuration.md": {"yaml"},
     "docs/reference/faults.md": {"python"},
     "docs/reference/field-expiry.md": {"python"},
@@ -58,6 +57,7 @@ LANGUAGES = {
     "docs/reference/redis-queues.md": {"python"},  # tests/redis/test_redis.py
     "docs/reference/redis-transactions.md": {"python"},  # tests/redis/test_redis.py
     "docs/reference/scripts.md": {"python"},
+    "docs/reference/versions.md": {"sh"},  # tests/lab
 }
 
 
@@ -125,7 +125,6 @@ def test_the_readme_shows_the_picture_that_a_notebook_draws():
         "caches",
         "events",
         "locks",
-        "monitoring",
         "python",
         "queues",
         "transactions",
@@ -168,14 +167,6 @@ def test_the_commands_of_the_readme(shell, tmp_path):
         assert shell.run(use.replace("8001", port)).split() == ["OK", "hello"]
 
 
-def test_the_first_steps(shell, tmp_path):
-    up, *examples = blocks("docs/first-steps.md", "sh")
-    (tmp_path / "photo.jpg").write_bytes(b"\xff\xd8\xff")
-    with Up(tmp_path, *up.split()[2:]):
-        for example in examples:
-            shell.run(example.replace("dkv bench", "dkv bench --seconds 0.1 --warmup 0 --keys 100"))
-
-
 def test_the_page_for_imports(shell, cluster3, client3):
     shell.run(f"export DKV_CONNECT={cluster3.address('n1')}")
     for example in blocks("docs/import.md", "sh"):
@@ -184,16 +175,6 @@ def test_the_page_for_imports(shell, cluster3, client3):
     assert client3.get("u1") == '{"id":"u1","name":"Zoë","age":"30"}'.encode()
     assert client3.get("Zoë") == b"30"
     client3.delete_many(client3.keys())
-
-
-def test_the_command_that_restarts_a_node(tmp_path):
-    assert "dkv-node --config D/n4.yaml" in (support.ROOT / "docs/first-steps.md").read_text()
-    with dkv.Cluster(4, 3, directory=tmp_path / "D") as cluster:
-        cluster.kill("n4")
-        node = Running(tmp_path / "log", "--config", "D/n4.yaml", cwd=tmp_path)
-        with contextlib.closing(node):
-            node.await_that(lambda: cluster.status()["n4"], "n4 answers")
-            assert node.stop(signal.SIGTERM) == 0
 
 
 def test_verify_prints_what_is_shown(shell, cluster3, client3):
@@ -215,11 +196,10 @@ def test_du_prints_what_is_shown():
 
 @pytest.mark.skipif(not shutil.which("redis-cli"), reason="needs redis-tools")
 def test_the_commands_for_switching_from_redis(shell, cluster3, client3):
-    """The nodes stand in for Redis here; tests/redis imports from a real one."""
     plain = cluster3.plain_address("n1")
     shell.run(f"export DKV_CONNECT={cluster3.address('n1')}")
     for example in blocks("docs/redis.md", "sh"):
-        shell.run(example.replace("8001", plain.rpartition(":")[2]).replace("10.0.0.5:6379", plain))
+        shell.run(example.replace("8001", plain.rpartition(":")[2]))
     assert client3.get("greeting") == b"hello"
 
 
@@ -291,7 +271,7 @@ def test_the_page_for_security(shell):
 
 
 def test_the_page_for_upgrades(shell):
-    """tests/releases shows the same with the former release, and the text of `dkv status`."""
+    """tests/releases shows the same with the former release."""
     for example in deploy(shell):
         shell.run(example)
     for example in blocks("docs/upgrades.md", "sh")[1:]:  # the first needs ssh
@@ -326,7 +306,7 @@ def test_a_cluster_goes_through_all_operations(shell):
     pages = [support.ROOT / f"docs/{name}.md" for name in ("operations", "recovery", "exports")]
     for section in re.split("^#+ ", "".join(page.read_text() for page in pages), flags=re.M):
         for language, example in BLOCK.findall(section):
-            if language == "sh":  # tests/cluster/test_dead_ends.py shows the text
+            if language == "sh":
                 examples.setdefault(section.partition("\n")[0], []).append(example)
     assert examples.keys() == story.keys()
     for example in deploy(shell):
