@@ -29,7 +29,7 @@ def commands() -> Iterator[str]:
 
 def metrics() -> Iterator[str]:
     """The lines of a table with the names that Prometheus gets for `dkv_metrics[]`."""
-    source = (ROOT / "csrc/host/metrics.c").read_text().partition("\n};")[0]
+    source = (ROOT / "csrc/shell/host/metrics.c").read_text().partition("\n};")[0]
     rows: dict[tuple[str, str], list[str]] = {}
     subject = ""
     for title, name, kind in TITLE_OR_METRIC.findall(source):
