@@ -348,6 +348,48 @@ static void messages_beyond_limits_are_refused(void) {
     for (size_t i = 0; i < sizeof bad / sizeof *bad; i++) check_message_refused(&bad[i]);
 }
 
+static void count_message(void *n, const dkv_message *message) {
+    (void)message;
+    ++*(unsigned *)n;
+}
+
+/* Sets the length at `n`, which is in the message. */
+static void check_longest_array(const dkv_message *message, uint32_t *n, uint32_t most) {
+    dkv_buf bytes = {0};
+    unsigned delivered = 0;
+    *n = most;
+    CHECK(dkv_wire_put_message(&bytes, message) == 0);
+    CHECK(!dkv_wire_each_message(dkv_buf_slice(&bytes), count_message, &delivered) && delivered);
+    dkv_buf_free(&bytes);
+    *n = most + 1;
+    check_message_refused(message);
+}
+
+/* Receivers keep these arrays in buffers of a fixed size. */
+static void arrays_are_accepted_up_to_their_limits(void) {
+    enum { MANY = 1 << 16 };
+    static uint64_t rising[MANY];
+    static uint32_t small[MANY];
+    for (size_t i = 0; i < MANY; i++) rising[i] = i + 1;
+    dkv_message m = {DKV_MSG_TOUCH, .touched.tokens = rising};
+    check_longest_array(&m, &m.touched.n, DKV_TOUCHED_MAX);
+    m = (dkv_message){DKV_MSG_MISSED, .missed.tokens = rising};
+    check_longest_array(&m, &m.missed.n, DKV_MISSED_MAX);
+    m = (dkv_message){DKV_MSG_FETCH_PAGES, .page_batch.ids = rising};
+    check_longest_array(&m, &m.page_batch.n_ids, DKV_FETCH_PAGES_MAX);
+    m = (dkv_message){DKV_MSG_CLOSE_REPLY, .close.missing = small};
+    check_longest_array(&m, &m.close.n_missing, DKV_NUMBERS_MAX);
+    m = (dkv_message){DKV_MSG_SUMS, .sums = {.parts = 1, .bounds = rising}};
+    check_longest_array(&m, &m.sums.n, DKV_SUMS_RANGES_MAX);
+    m = (dkv_message){DKV_MSG_SUMS_REPLY, .sums_reply = {.counts = rising, .digests = rising}};
+    check_longest_array(&m, &m.sums_reply.n, DKV_SUMS_RANGES_MAX * DKV_SUMS_PARTS_MAX);
+    m = (dkv_message){DKV_MSG_SUMS_REPLY, .sums_reply.horizons = rising};
+    check_longest_array(&m, &m.sums_reply.n_ranges, DKV_SUMS_RANGES_MAX);
+    m = (dkv_message){DKV_MSG_LIST_REPLY,
+                      .list_reply = {0, false, rising, rising, rising, rising, small, false, 0}};
+    check_longest_array(&m, &m.list_reply.n, DKV_LIST_MAX);
+}
+
 static void check_packed_refused(Dkv__V1__Message *message) {
     Dkv__V1__MessageBatch batch = DKV__V1__MESSAGE_BATCH__INIT;
     batch.n_messages = 1;
@@ -585,6 +627,7 @@ static const check_test tests[] = {
     CHECK_TEST(damaged_batches_are_harmless),
     CHECK_TEST(random_bytes_are_harmless),
     CHECK_TEST(messages_beyond_limits_are_refused),
+    CHECK_TEST(arrays_are_accepted_up_to_their_limits),
     CHECK_TEST(malformed_messages_are_refused),
     CHECK_TEST(requests_beyond_limits_are_delivered),
     CHECK_TEST(long_details_are_cut),
