@@ -155,8 +155,8 @@ static const dkv_field fetch_reply[] = {
 static const dkv_field forward[] = {
     FIELD(1, INNER, wire.inner),
     FIELD(2, FLAG, wire.decides),
-    FIELD(3, SLICE, m.forward.peer.grant),
-    FIELD(4, FLAG, m.forward.peer.is_step),
+    FIELD(3, SLICE, m.forward.peer.grant, .level = DKV_FEATURE_TRANSACTIONS),
+    FIELD(4, FLAG, m.forward.peer.is_step, .level = DKV_FEATURE_TRANSACTIONS),
     VERSION(5, wire.ticket, .level = DKV_FEATURE_TICKETS),
     FIELD(6, NUMBER, m.forward.peer.passes, .level = DKV_FEATURE_HOMES),
     FIELD(7, NUMBER, m.forward.peer.avoids, .max = DKV_NUMBERS_MAX, .level = DKV_FEATURE_HOMES),
@@ -378,7 +378,9 @@ const dkv_field dkv_body_fields[DKV_MSG_NUMBERS] = {
     [DKV_MSG_BUNDLE] = FIELD(DKV_MSG_BUNDLE, SLICE, m.bundle),
 };
 
-/* ---- forwarded commands and their answers: the frequent fields of proto/dkv.proto ---- */
+/* ---- forwarded commands and their answers: the frequent fields of proto/dkv.proto ----
+ *
+ * `.level` has no effect in these rows. level_of_values in sim/arrivals.c has their rules. */
 
 static const dkv_field command[] = {
     FIELD(1, SLICE, m.forward.key),

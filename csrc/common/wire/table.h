@@ -7,9 +7,13 @@
  * The rows are in the order of their numbers. The bytes are the same as protobuf-c's, but this
  * takes a fraction of its time, and decoding does not copy the values.
  *
- * Decoding gives up at anything unusual: an unknown field, a field twice or out of order, a number
- * padded with zeros, or a value outside its limits. The caller then lets protobuf-c judge the
- * bytes, so the two cannot disagree. Only the files of wire/ use this header. */
+ * Decoding gives up at anything unusual: an unknown field, a field twice or out of order, or a
+ * number padded with zeros. The caller then lets protobuf-c judge the bytes, so the two cannot
+ * disagree. It also gives up at a value above the row's `max`. For clients, protobuf-c and parts.c
+ * then decide. In the rows of peer.proto, `max` is the protocol's limit, and the message is
+ * refused.
+ *
+ * Only the files of wire/ use this header. */
 #ifndef DKV_WIRE_TABLE_H
 #define DKV_WIRE_TABLE_H
 
@@ -76,15 +80,18 @@ static inline bool dkv_table_is_name(dkv_slice name) {
 #define VERSION(number, member, ...) \
     FIELD(number, PART, member, .fields = dkv_version_fields, __VA_ARGS__)
 
+/* The offset for `other`. It does not compile unless the member has four bytes. */
+#define DKV_OTHER(member) \
+    (offsetof(IN, member) + 0 * sizeof(char[sizeof(((IN *)0)->member) == 4 ? 1 : -1]))
+
 /* `member` points to as many numbers as the member `length` says. */
 #define ARRAY(number, kind, member, length, ...)                          \
     DKV_ROW(number, DKV_FIELD_##kind, member, sizeof(*((IN *)0)->member), \
-            .other = offsetof(IN, length), __VA_ARGS__)
+            .other = DKV_OTHER(length), __VA_ARGS__)
 
 /* A message that is sent, even if it is empty, when the member `selector` has this value. */
-#define CHOICE(number, member, table, selector, value)                                \
-    FIELD(number, CHOICE, member, .fields = (table), .other = offsetof(IN, selector), \
-          .max = (value))
+#define CHOICE(number, member, table, selector, value) \
+    FIELD(number, CHOICE, member, .fields = (table), .other = DKV_OTHER(selector), .max = (value))
 
 extern const dkv_field dkv_version_fields[];
 

@@ -9,7 +9,8 @@
  *
  * Validity when decoding:
  * 1. Bytes that are not valid protobuf give PROTOCOL, and so does an item that would need more than
- *    4 MiB of memory. Items before the invalid one may have been delivered.
+ *    4 MiB of memory. An unusual message between nodes is decoded twice, and may take that much
+ *    each time. Items before the invalid one may have been delivered.
  * 2. Messages between nodes and replies must respect every limit of model/ (lengths, enumerations,
  *    error codes, required parts), else they give PROTOCOL: their sender has checked them.
  * 3. Client requests are delivered unchecked, with any lengths and numbers; an unknown body gives
