@@ -18,7 +18,7 @@ from processes import PATIENCE_S, Running, Up, free_ports, wait_until
 
 import dkv
 
-HOME = "/home/ada"
+HOME = "/home/you"
 TIME = re.compile(r"\d{4}-\d\d-\d\dT[\d:.]+Z")
 # These give another answer until the nodes have noticed a kill or a start, and are safe to repeat.
 REPEATABLE = re.compile(r"dkv (put|verify)|redis-cli .* get")
