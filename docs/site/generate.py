@@ -3,6 +3,7 @@
 With --check, it writes nothing, and fails if a file is out of date.
 """
 
+import json
 import re
 import sys
 from collections.abc import Iterable, Iterator
@@ -15,7 +16,10 @@ import shell
 from dkv.cli.help import TASKS
 
 ROOT = Path(__file__).resolve().parents[2]
-TITLE_OR_METRIC = re.compile(r'\n\s*/\* ([A-Z][\w ]*) \*/|\{"(\w+)", DKV_METRIC_(\w+),')
+STRING = r'"(?:[^"\\]|\\.)*"'
+TITLE_OR_METRIC = re.compile(
+    rf'\n\s*/\* ([A-Z][\w ]*) \*/|\{{"(\w+)", DKV_METRIC_(\w+),\s*{STRING},((?:\s*{STRING})+)'
+)
 
 
 def commands() -> Iterator[str]:
@@ -28,20 +32,18 @@ def commands() -> Iterator[str]:
 
 
 def metrics() -> Iterator[str]:
-    """The lines of a table with the names that Prometheus gets for `dkv_metrics[]`."""
+    """The lines of the table of `dkv_metrics[]`, with the names that Prometheus gets."""
     source = (ROOT / "csrc/shell/host/metrics.c").read_text().partition("\n};")[0]
-    rows: dict[tuple[str, str], list[str]] = {}
-    subject = ""
-    for title, name, kind in TITLE_OR_METRIC.findall(source):
+    yield "| Metric | Type | Meaning |\n|---|---|---|"
+    for title, name, kind, strings in TITLE_OR_METRIC.findall(source):
         if title:
-            subject = title.lower()
+            yield f"| **{title}** | | |"
             continue
+        meaning = shell.prose("".join(map(json.loads, re.findall(STRING, strings))))
         name = re.sub(r"_[mu]s$", "_seconds", name) + ("_total" if kind == "COUNTER" else "")
-        kind = "gauge" if kind == "STATE" else kind.lower()
-        rows.setdefault((kind, subject), []).append(f"`dkv_{name}`")
-    yield "| Metric | Type | Subject |\n|---|---|---|"
-    for (kind, subject), names in rows.items():
-        yield f"| {', '.join(names)} | {kind} | {subject} |"
+        if kind == "STATE":
+            kind, meaning = "GAUGE", f"1 if {meaning}"
+        yield f"| `dkv_{name}` | {kind.lower()} | {meaning} |"
 
 
 def with_table(page: str, lines: Iterable[str]) -> tuple[str, str]:
