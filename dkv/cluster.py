@@ -1,5 +1,7 @@
 """Runs a cluster of real dkv-node processes, on this machine or on others.
 
+For example, a value outlives one of its nodes:
+
     with dkv.Cluster(nodes=5, replication=3) as cluster, cluster.client() as client:
         client.put("greeting", b"hello")
         cluster.kill("n2")
