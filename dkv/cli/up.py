@@ -138,13 +138,14 @@ def up(
         _mention_ignored_teams(cluster, options)
         if upgrade:
             cluster.upgrade()
-        print_machines(cluster, stays=directory is not None, upgraded=upgrade)
-        cluster._machines().check_running("paused", *["ended"] * (named is None))
-        cluster._site.check_complete()
-        if directory is None:
-            with contextlib.suppress(KeyboardInterrupt):
-                while True:
-                    time.sleep(1)
+        stays = directory is not None
+        # Ctrl-C is the normal end from the moment at which the output offers it.
+        with contextlib.nullcontext() if stays else contextlib.suppress(KeyboardInterrupt):
+            print_machines(cluster, stays=stays, upgraded=upgrade)
+            cluster._machines().check_running("paused", *["ended"] * (named is None))
+            cluster._site.check_complete()
+            while not stays:
+                time.sleep(1)
 
 
 def _mention_ignored_teams(cluster: Cluster, options: dict[str, Any]) -> None:
@@ -242,8 +243,8 @@ def up_here(nodes: int | None, replication: int | None, options: dict[str, Any])
             click.echo(
                 f"dkv: other commands cannot find this cluster without --connect: {error}", err=True
             )
-        print_up(cluster, addresses, others, keeps=directory is not None)
         with contextlib.suppress(KeyboardInterrupt):
+            print_up(cluster, addresses, others, keeps=directory is not None)
             Attendant(cluster, orders).attend()
         with contextlib.suppress(OSError):  # the terminal may be closed
             click.echo("\nstopping the cluster")
