@@ -115,7 +115,9 @@ SENTENCES: dict[str, Check] = {
             named(text) == refusing(facts) and facts.writes_fail("all", named(text), 1)
         )
     ),
-    r"level “quorum” still works": lambda facts, _: facts.can_write_all(),
+    r"level “quorum” still works": lambda facts, _: (
+        "slow" not in facts.disks.values() and facts.can_write_all()
+    ),
     r"level “quorum” fails too where fewer than 2 are left": lambda facts, _: facts.writes_fail(
         "quorum", refusing(facts), 2
     ),

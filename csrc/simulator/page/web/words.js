@@ -149,7 +149,9 @@ function writeService(ring, state) {
   if (!hasQuorum(ring, state)) {
     return `${atAll} Level “quorum” fails too where fewer than ${quorumOf(copies)} are left.`;
   }
-  return state.cuts.length ? atAll : `${atAll} Level “quorum” still works.`;
+  // A quorum may now need the slow disk, and a write that takes several rounds can time out.
+  const isDoubtful = state.cuts.length || members(state, (node) => node.disk === 'slow').length;
+  return isDoubtful ? atAll : `${atAll} Level “quorum” still works.`;
 }
 
 /** What clients can still read if some nodes do not answer or have lost data. */
