@@ -26,11 +26,12 @@ static inline uint64_t load(const void *member, unsigned size) {
 
 /* False if the number does not fit. */
 static inline bool store(void *member, unsigned size, uint64_t number) {
-    if (size == 8) *(uint64_t *)member = number;
-    if (size == 4) *(uint32_t *)member = (uint32_t)number;
-    if (size == 2) *(uint16_t *)member = (uint16_t)number;
-    if (size == 1) *(uint8_t *)member = (uint8_t)number;
-    return size == 8 || !(number >> 8 * size);
+    switch (size) {
+    case 1: *(uint8_t *)member = (uint8_t)number; return number <= UINT8_MAX;
+    case 2: *(uint16_t *)member = (uint16_t)number; return number <= UINT16_MAX;
+    case 4: *(uint32_t *)member = (uint32_t)number; return number <= UINT32_MAX;
+    default: *(uint64_t *)member = number; return true;
+    }
 }
 
 /* Protobuf sends 0, -1, 1, -2, ... as 0, 1, 2, 3, ... */
