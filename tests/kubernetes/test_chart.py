@@ -8,13 +8,12 @@ import subprocess
 
 import pytest
 import yaml
+from chart import HELM
 from click.testing import CliRunner
-from conda_forge import Program
 
 import support
 from dkv import cli, node_program, tls
 
-HELM = Program("helm", "kubernetes-helm>=4,<5", "helm")
 EVERYTHING = {
     "storageClass": "fast",
     "imagePullSecrets": [{"name": "registry"}],
