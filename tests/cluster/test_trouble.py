@@ -7,6 +7,7 @@ import os
 import subprocess
 import urllib.error
 import urllib.request
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -225,11 +226,21 @@ def test_a_dead_replica_is_a_cause_but_wrong_requests_are_none():
 
 
 def test_a_full_queue_names_its_limit():
-    with dkv.Cluster(1, 1, limits={"requests": 16}) as cluster, cluster.client() as client:
+    """One client fills the queue and waits. The node refuses the other, which tries again."""
+    with (
+        dkv.Cluster(1, 1, limits={"requests": 16}) as cluster,
+        cluster.client(timeout=PATIENCE_S) as client,
+        cluster.client(timeout=PATIENCE_S) as other,
+        ThreadPoolExecutor() as pool,
+    ):
+        cluster.slow_disk("n1", latency=0.02)
 
         def is_refused():
-            results = client.put_many({str(i): "" for i in range(2000)}, errors="return")
-            return any(isinstance(one, dkv.BusyError) for one in results)
+            filling = pool.submit(client.put_many, {str(i): "" for i in range(200)})
+            while not filling.done():
+                other.put("other", "")
+            filling.result()
+            return client.status()["n1"].refused_busy
 
         wait_until(is_refused, "a refusal")
         assert_visible(cluster, client, "busy", "raise limits.requests")

@@ -246,8 +246,8 @@ def test_a_start_logs_the_durability(launch, tmp_path, ports, line, said):
 
 
 def test_requests_above_the_limit_are_busy(launch, tmp_path, ports):
-    """Sixteen writes wait for a paused replica until their node is killed. Further writes are
-    refused immediately."""
+    """Sixteen writes wait for a paused replica until their node is killed. The writes of
+    another client are refused until their timeout."""
     nodes = {f"n{i}": address(ports[i - 1]) for i in (1, 2)}
     more = ("limits: {requests: 16}", "timing: {silence_ms: 600000}")
     configurations = [configure(tmp_path, n, nodes, *more, replication=2) for n in nodes]
@@ -260,6 +260,7 @@ def test_requests_above_the_limit_are_busy(launch, tmp_path, ports):
 
     with (
         dkv.connect(f"127.0.0.1:{ports[0]}", timeout=PATIENCE_S) as client,
+        dkv.connect(f"127.0.0.1:{ports[0]}", timeout=PATIENCE_S) as second,
         ThreadPoolExecutor() as pool,
     ):
         wait_for_success(lambda: client.put(keys[0], b"the nodes know each other"))
@@ -268,7 +269,7 @@ def test_requests_above_the_limit_are_busy(launch, tmp_path, ports):
         os.kill(running[other].pid, signal.SIGSTOP)
         waiting = pool.submit(client.put_many, dict.fromkeys(keys[:16], b"v"), errors="return")
         running[coordinator].await_that(all_are_in_flight, "16 requests in flight")
-        refused = client.put_many(dict.fromkeys(keys[16:64], b"v"), errors="return")
+        refused = second.put_many(dict.fromkeys(keys[16:64], b"v"), timeout=1, errors="return")
         running[coordinator].close()
         assert [type(error) for error in waiting.result()] == [errors.UnavailableError] * 16
     assert [type(error) for error in refused] == [errors.BusyError] * 48

@@ -7,6 +7,7 @@
 #include "node/internal.h"
 #include "node/settings.h"
 #include "replica/given_time.h"
+#include "store/usage.h"
 #include "transaction/heavy.h"
 #include "transaction/transaction.h"
 #include "watch/follower.h"
@@ -39,6 +40,10 @@ bool dkv_node_ails(const dkv_node *node, int64_t now_ns) {
 
 bool dkv_node_has_gates(const dkv_node *node) {
     return dkv_gates_exist(node->replica);
+}
+
+uint64_t dkv_node_value_bytes(const dkv_node *node) {
+    return dkv_store_reading_bytes(node->store) + node->replica->kept_bytes;
 }
 
 uint64_t dkv_node_time(const dkv_node *node, int64_t now_ns, uint64_t wall_ms) {

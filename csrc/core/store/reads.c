@@ -60,6 +60,7 @@ int dkv_reads_new(dkv_reads *reads, dkv_segment *segment, uint64_t location, dkv
                                .offset = at.offset,
                                .len_bytes = at.len_bytes};
     reads->count++;
+    reads->bytes += at.len_bytes;
     segment->reads_in_flight++;
     *out = read;
     return DKV_OK;
@@ -166,6 +167,8 @@ bool dkv_reads_job_done(dkv_reads *reads, dkv_disk_job *job, uint64_t store_id) 
 const dkv_read *dkv_reads_next_ready(dkv_reads *reads) {
     read_del(reads->delivered);
     reads->delivered = dequeue(&reads->ready);
-    if (reads->delivered) reads->count--;
+    if (!reads->delivered) return NULL;
+    reads->count--;
+    reads->bytes -= reads->delivered->job.len_bytes;
     return reads->delivered;
 }

@@ -47,7 +47,8 @@ typedef struct dkv_reads {
     uint32_t jobs_max;
     uint32_t jobs_in_flight;   /* that may wait for the medium */
     uint32_t cached_in_flight; /* that only look into the page cache */
-    uint32_t count;            /* accepted and not yet delivered */
+    uint32_t count;            /* accepted and not yet delivered, ... */
+    uint64_t bytes;            /* ... and the length of their records */
 } dkv_reads;
 
 void dkv_reads_free(dkv_reads *reads);

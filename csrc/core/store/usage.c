@@ -88,6 +88,10 @@ bool dkv_store_syncs_lag(const dkv_store *store) {
     return dkv_append_unconfirmed(&store->append) > store->unsynced_max_bytes / 4;
 }
 
+uint64_t dkv_store_reading_bytes(const dkv_store *store) {
+    return store->reads.bytes;
+}
+
 bool dkv_store_next_value(const dkv_store *store, uint8_t database, dkv_key_hash *cursor,
                           dkv_key_hash *hash, dkv_version *version) {
     dkv_index_entry found;

@@ -67,6 +67,9 @@ uint64_t dkv_store_index_limit(const dkv_store *store);
 bool dkv_store_merge_lags(const dkv_store *store);
 bool dkv_store_syncs_lag(const dkv_store *store);
 
+/* The length of the records whose reads have begun and are not delivered yet. */
+uint64_t dkv_store_reading_bytes(const dkv_store *store);
+
 /* Looks for a value of the database in one leaf of the index, at or after *cursor. Moves the cursor
  * on, and from the end back to the beginning. */
 bool dkv_store_next_value(const dkv_store *store, uint8_t database, dkv_key_hash *cursor,

@@ -7,35 +7,70 @@
  * 2. the answers that are due will not be too many bytes, if they are as large as recent ones,
  * 3. and, for sessions, the requests in flight in the whole node are not too many bytes.
  *
+ * A session that has requests in flight also waits where the node would otherwise refuse:
+ * 4. Its next answers may be much larger than recent ones. So with gets in flight, it waits while
+ *    the node is reading or holding many bytes of values, and looks at that after every few items.
+ * 5. It waits at `limits.requests`. A session without requests in flight gets BUSY instead, so that
+ *    it can tell a full node from one that hangs.
+ *
+ * Puts have short answers, and many of them must share each sync of a slow disk. So a session may
+ * have more of them in flight, while the node is far from its limit.
+ *
  * Links that this node opened are not limited: two nodes that each waited for the other to read
  * would wait forever. */
 #include "base/err.h"
 #include "host/internal.h"
 
 #define SLICE_MAX 256u        /* items */
-#define UNANSWERED_MAX 1024u  /* requests of one connection */
+#define STEP_MAX 16u          /* items of a session between two looks at the room */
+#define VALUES_MAX 16777216u  /* bytes, see rule 4 */
+#define PUTS_DIVISOR 8u       /* beyond UNANSWERED_MAX, puts may use this part of limits.requests */
+#define UNANSWERED_MAX 1024u  /* requests of one connection, besides its puts */
 #define BACKLOG_MAX 4194304u  /* bytes queued on one connection */
 #define ANSWERS_MAX 33554432u /* bytes of answers due on one connection */
 #define TURN_NS 300000        /* for all held items in one round; then others have their turn */
 
+/* How many items of a session the node's limits allow now. */
+static size_t room_in_node(const dkv_connection *conn) {
+    const dkv_host *host = conn->host;
+    if (host->request_bytes > host->request_bytes_max / 2) return 0;
+    if (conn->gets && dkv_node_value_bytes(host->node) > VALUES_MAX) return 0;
+    size_t most = host->requests_max;
+    if (conn->unanswered >= UNANSWERED_MAX) most /= PUTS_DIVISOR;
+    if (host->n_requests >= most) return conn->unanswered ? 0 : STEP_MAX;
+    most -= host->n_requests;
+    return most < STEP_MAX ? most : STEP_MAX;
+}
+
 /* How many items may be handled now. */
-static unsigned room(const dkv_connection *conn) {
+static size_t room(const dkv_connection *conn) {
     if (dkv_connection_backlog(conn) > BACKLOG_MAX) return 0;
-    if (conn->is_session && conn->host->request_bytes > conn->host->request_bytes_max / 2) return 0;
     size_t most = ANSWERS_MAX / conn->expected_len;
-    if (most > UNANSWERED_MAX) most = UNANSWERED_MAX;
+    if (most > UNANSWERED_MAX + conn->puts) most = UNANSWERED_MAX + conn->puts;
     if (conn->unanswered >= most) return 0;
     most -= conn->unanswered;
-    return most < SLICE_MAX ? (unsigned)most : SLICE_MAX;
+    size_t allowed = conn->is_session ? room_in_node(conn) : SLICE_MAX;
+    return most < allowed ? most : allowed;
 }
 
 /* Handles as many items from the front of `bytes` as there is room for. Returns their length in
  * bytes. */
 static size_t handle_slice(dkv_connection *conn, dkv_slice bytes) {
-    size_t len = dkv_wire_cut(bytes, room(conn));
-    int err = conn->handle_items(conn, (dkv_slice){bytes.data, len});
-    if (err) dkv_connection_fail(conn, err, "a message from the peer is malformed");
-    return err ? bytes.len : len;
+    size_t handled = 0, n_items = 0;
+    do {
+        dkv_slice left = {bytes.data + handled, bytes.len - handled};
+        size_t n = room(conn);
+        if (!n) break;
+        left.len = dkv_wire_cut(left, n);
+        int err = conn->handle_items(conn, left);
+        if (err) {
+            dkv_connection_fail(conn, err, "a message from the peer is malformed");
+            return bytes.len;
+        }
+        handled += left.len;
+        n_items += n;
+    } while (conn->is_session && !conn->ended && handled < bytes.len && n_items < SLICE_MAX);
+    return handled;
 }
 
 static void set_paused(dkv_connection *conn, bool paused) {

@@ -58,6 +58,7 @@ struct dkv_connection {
     unsigned refs;       /* references: from lanes, lists and unanswered requests */
     unsigned unanswered; /* client requests from this connection, without ... */
     unsigned waits;      /* ... its waiting reads */
+    unsigned gets, puts; /* of `unanswered`; deletions count as puts */
     size_t expected_len; /* upper estimate of the next item's size, from recent ones */
     bool is_session;     /* a client's session, not a link */
     bool attached;       /* the first message was checked for a lane number */

@@ -23,6 +23,13 @@ static bool takes_tickets(const dkv_host *host) {
     return dkv_has(dkv_node_feature_level(host->node), DKV_FEATURE_TICKETS);
 }
 
+/* Counts a request that begins, with a `step` of 1, or one that is answered, with -1. */
+static void count(dkv_connection *conn, dkv_op op, int step) {
+    *(op == DKV_OP_WAIT ? &conn->waits : &conn->unanswered) += (unsigned)step;
+    if (op == DKV_OP_GET) conn->gets += (unsigned)step;
+    if (op == DKV_OP_PUT || op == DKV_OP_DELETE) conn->puts += (unsigned)step;
+}
+
 /* ---- answering ---- */
 
 #define SLOW_TEXT "the client reads its answers too slowly; try again later"
@@ -65,7 +72,7 @@ static void answer(dkv_host *host, const dkv_running *request, const dkv_reply *
     } else {
         dkv_connection_send(conn, &host->scratch);
     }
-    --*(request->op == DKV_OP_WAIT ? &conn->waits : &conn->unanswered);
+    count(conn, request->op, -1);
     finish_if_answered(session_of(conn));
     dkv_connection_release(conn);
 }
@@ -105,7 +112,7 @@ static void each_request(void *user, uint64_t id, const dkv_request *request) {
         return;
     }
     dkv_connection_retain(conn);
-    ++*(request->op == DKV_OP_WAIT ? &conn->waits : &conn->unanswered);
+    count(conn, request->op, 1);
     dkv_running running = {.front_end = &session_front_end, .client = conn, .id = id};
     if (!id && request->op == DKV_OP_GET && !request->key.len) { /* counts as no request */
         running.op = DKV_OP_GET;
