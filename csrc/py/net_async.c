@@ -373,7 +373,7 @@ static PyObject *turns_start_many(PyObject *object, PyObject *args) {
         return NULL;
     }
     Py_ssize_t n = PyList_Size(keys);
-    if (n == 0 || n > DKV_CLIENT_WINDOW || (values != Py_None && PyList_Size(values) != n)) {
+    if (n == 0 || n > DKV_NET_SECTION || (values != Py_None && PyList_Size(values) != n)) {
         if (!PyErr_Occurred()) PyErr_SetString(PyExc_ValueError, "a wrong number of keys");
         return NULL;
     }
@@ -390,6 +390,7 @@ static PyObject *turns_start_many(PyObject *object, PyObject *args) {
             call_free(c);
             return NULL;
         }
+        c->ops[i].is_bulk = true;
     }
     return call_start(self, c);
 }

@@ -1,8 +1,11 @@
 /* Runs many operations in one call.
  *
- * They pass through two sections of DKV_CLIENT_WINDOW operations each, which are filled in turn.
- * While the results of one section are converted to Python objects, the operations of the other are
- * in flight. So the buffers do not grow with the number of keys. */
+ * They pass through a few sections of DKV_NET_SECTION operations each, which are filled in turn.
+ * While the results of one section are converted to Python objects, the operations of the others
+ * are in flight. So the buffers do not grow with the number of keys.
+ *
+ * If all operations of a section have run out of time, the cluster makes no progress. The call then
+ * starts no more sections, because each would take another timeout. */
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -10,7 +13,8 @@
 #include "py/args.h"
 #include "py/net_module.h"
 
-#define SECTIONS 2
+#define READ_SECTIONS 2
+#define WRITE_SECTIONS 9     /* all but one fill the largest window (client/window.h) */
 #define SIGNAL_CHECK_MS 200u /* between two checks for signals */
 
 typedef struct section {
@@ -27,7 +31,10 @@ typedef struct many {
     dkv_net_lists lists;
     PyObject *results;
     size_t n;
-    section sections[SECTIONS];
+    size_t n_sections;
+    size_t next; /* the section that is free or was started first */
+    bool has_stalled;
+    section sections[WRITE_SECTIONS];
 } many;
 
 /* ---- one section ---------------------------------------------------------------------------- */
@@ -63,7 +70,7 @@ static int add_op(const many *m, section *s, size_t index) {
         }
     }
     dkv_client_op *op = &s->ops[s->n++];
-    *op = (dkv_client_op){.request = *m->request};
+    *op = (dkv_client_op){.request = *m->request, .is_bulk = true};
     op->request.key = pins[0].slice;
     op->request.value = pins[1].slice;
     if (dkv_net_ttl_get(m->lists.ttls, (Py_ssize_t)index, &op->request)) return -1;
@@ -80,33 +87,36 @@ static int add_op(const many *m, section *s, size_t index) {
     return 0;
 }
 
-/* Another thread has closed the client: operations that were not started get the same error as
- * those in flight. */
-static void section_cancel(section *s) {
+/* Ends operations that were not started. */
+static void section_refuse(section *s, int err, const char *why) {
     for (size_t i = 0; i < s->n; i++) {
         dkv_client_op *op = &s->ops[i];
         bool is_write = dkv_op_writes(op->request.op);
         op->done = true;
-        op->err = DKV_ERR_CANCELLED;
+        op->err = err;
         op->outcome = is_write ? DKV_OUTCOME_NOT_APPLIED : DKV_OUTCOME_NONE;
-        snprintf(op->detail, sizeof op->detail, "the client was closed");
+        snprintf(op->detail, sizeof op->detail, "%s", why);
     }
 }
 
 static int section_start(const many *m, section *s, size_t first) {
     s->first = first;
-    for (size_t i = first; i < m->n && i < first + DKV_CLIENT_WINDOW; i++) {
+    for (size_t i = first; i < m->n && i < first + DKV_NET_SECTION; i++) {
         if (add_op(m, s, i)) {
             section_release(s);
             return -1;
         }
     }
+    if (m->has_stalled) {
+        section_refuse(s, DKV_ERR_BUSY, "not sent, because the earlier keys have all timed out");
+        return 0;
+    }
     int err;
     Py_BEGIN_ALLOW_THREADS;
     err = dkv_client_start(m->client, s->ops, s->n);
     Py_END_ALLOW_THREADS;
-    if (err == DKV_ERR_PRECONDITION) {
-        section_cancel(s);
+    if (err == DKV_ERR_PRECONDITION) { /* in another thread; those in flight get the same error */
+        section_refuse(s, DKV_ERR_CANCELLED, "the client was closed");
     } else if (err) {
         section_release(s);
         dkv_py_raise(&m->state->errors, err, NULL);
@@ -115,8 +125,15 @@ static int section_start(const many *m, section *s, size_t first) {
     return 0;
 }
 
+static bool has_timed_out(const section *s) {
+    for (size_t i = 0; i < s->n; i++) {
+        if (s->ops[i].err != DKV_ERR_BUSY && s->ops[i].err != DKV_ERR_DEADLINE) return false;
+    }
+    return true;
+}
+
 /* Waits for the section and stores its results in the list. */
-static int section_finish(const many *m, section *s) {
+static int section_finish(many *m, section *s) {
     bool done = false;
     while (!done) {
         Py_BEGIN_ALLOW_THREADS;
@@ -128,6 +145,7 @@ static int section_finish(const many *m, section *s) {
         PyObject *result = dkv_net_outcome_new(m->state, &s->ops[i]);
         if (!result || PyList_SetItem(m->results, (Py_ssize_t)(s->first + i), result)) return -1;
     }
+    m->has_stalled |= has_timed_out(s);
     section_release(s);
     return 0;
 }
@@ -135,8 +153,11 @@ static int section_finish(const many *m, section *s) {
 /* ---- all sections --------------------------------------------------------------------------- */
 
 static int many_alloc(many *m) {
-    size_t n = m->n < DKV_CLIENT_WINDOW ? m->n : DKV_CLIENT_WINDOW;
-    for (int i = 0; i < SECTIONS; i++) {
+    size_t n = m->n < DKV_NET_SECTION ? m->n : DKV_NET_SECTION;
+    size_t most = dkv_op_writes(m->request->op) ? WRITE_SECTIONS : READ_SECTIONS;
+    size_t needed = (m->n + DKV_NET_SECTION - 1) / DKV_NET_SECTION;
+    m->n_sections = needed < most ? needed : most;
+    for (size_t i = 0; i < m->n_sections; i++) {
         section *s = &m->sections[i];
         s->ops = PyMem_Malloc((n + 1) * sizeof *s->ops);
         s->pins = PyMem_Malloc((n + 1) * 2 * sizeof *s->pins);
@@ -148,16 +169,21 @@ static int many_alloc(many *m) {
     return m->results ? 0 : -1;
 }
 
+/* The latest comes first: cancelling an operation lets a later one start. */
+static void many_abandon(many *m) {
+    for (size_t i = m->n_sections; i-- > 0;)
+        section_abandon(m, &m->sections[(m->next + i) % m->n_sections]);
+}
+
 static int many_run(many *m) {
-    int at = 0; /* the section that is free or was started first */
-    for (size_t first = 0; first < m->n; first += DKV_CLIENT_WINDOW) {
-        section *s = &m->sections[at];
+    for (size_t first = 0; first < m->n; first += DKV_NET_SECTION) {
+        section *s = &m->sections[m->next];
         if (s->n && section_finish(m, s)) return -1;
         if (section_start(m, s, first)) return -1;
-        at = (at + 1) % SECTIONS;
+        m->next = (m->next + 1) % m->n_sections;
     }
-    for (int i = 0; i < SECTIONS; i++) {
-        section *s = &m->sections[(at + i) % SECTIONS];
+    for (size_t i = 0; i < m->n_sections; i++) {
+        section *s = &m->sections[(m->next + i) % m->n_sections];
         if (s->n && section_finish(m, s)) return -1;
     }
     return 0;
@@ -171,8 +197,8 @@ PyObject *dkv_net_run_many(const dkv_net_state *state, dkv_client *client,
     if (lists.values && dkv_py_check_all(&state->errors, lists.values, "a value")) return NULL;
     int failed = many_alloc(&m);
     if (!failed) failed = many_run(&m);
-    for (int i = 0; i < SECTIONS; i++) {
-        section_abandon(&m, &m.sections[i]);
+    many_abandon(&m);
+    for (size_t i = 0; i < m.n_sections; i++) {
         PyMem_Free(m.sections[i].ops);
         PyMem_Free(m.sections[i].pins);
     }

@@ -194,6 +194,8 @@ PyObject *dkv_net_version_new(const dkv_net_state *state, dkv_version version);
 
 /* ---- net_batch.c ---- */
 
+#define DKV_NET_SECTION 1024u /* operations of a bulk call that are started together */
+
 /* Python lists of the same length. */
 typedef struct dkv_net_lists {
     PyObject *keys;

@@ -192,7 +192,7 @@ static void a_blocking_load_may_be_cancelled(void) {
 /* If every operation fails, the load counts the errors and tries again only in the next run. */
 static void a_load_pauses_after_errors(void) {
     begin();
-    for (int i = 0; i < FAKES; i++) atomic_store(&fakes[i].err, DKV_ERR_BUSY);
+    for (int i = 0; i < FAKES; i++) atomic_store(&fakes[i].err, DKV_ERR_NO_SPACE);
     for (int i = 0; i < FAKES; i++) atomic_store(&fakes[i].outcome, DKV_OUTCOME_NOT_APPLIED);
     set_moods(ERROR);
     char why[DKV_DETAIL_MAX];
@@ -204,7 +204,7 @@ static void a_load_pauses_after_errors(void) {
     unsigned turns = 0;
     while (stats->done < 100) dkv_bench_run(bench, 10), turns++;
     drain(bench);
-    CHECK(stats->errors[-DKV_ERR_BUSY] == stats->done && stats->done <= turns * 16);
+    CHECK(stats->errors[-DKV_ERR_NO_SPACE] == stats->done && stats->done <= turns * 16);
     dkv_bench_del(bench);
     end();
 }

@@ -17,43 +17,8 @@ static dkv_client_op *many(size_t n, dkv_op kind, char (*keys)[16], uint32_t tim
 }
 
 #define MANY 5000u
+#define WINDOW 1024u /* small writes in flight to one node, at first */
 static char many_keys[MANY][16];
-
-/* At most DKV_CLIENT_WINDOW operations of one array are in flight. All of them are done in the
- * end. */
-static void the_window_limits_operations_in_flight(void) {
-    begin();
-    set_moods(HOLD);
-    dkv_client_op *ops = many(MANY, DKV_OP_PUT, many_keys, 0);
-    CHECK(dkv_client_start(client, ops, MANY) == DKV_OK);
-    while (writes() < DKV_CLIENT_WINDOW) CHECK(!dkv_client_wait(client, ops, MANY, 10));
-    CHECK(!dkv_client_wait(client, ops, MANY, 50));
-    CHECK(writes() == DKV_CLIENT_WINDOW);
-    set_moods(ANSWER);
-    CHECK(dkv_client_wait(client, ops, MANY, LONG_MS));
-    CHECK(writes() == MANY);
-    for (size_t i = 0; i < MANY; i++) CHECK(ops[i].err == DKV_OK);
-    free(ops);
-    end();
-}
-
-/* Large values in flight are limited to a few MiB. */
-static void the_window_limits_bytes_in_flight(void) {
-    begin();
-    set_moods(HOLD);
-    static uint8_t value[DKV_VALUE_MAX];
-    dkv_client_op *ops = many(40, DKV_OP_PUT, many_keys, 0);
-    for (int i = 0; i < 40; i++) ops[i].request.value = (dkv_slice){value, sizeof value};
-    CHECK(dkv_client_start(client, ops, 40) == DKV_OK);
-    while (writes() < 8) CHECK(!dkv_client_wait(client, ops, 40, 10));
-    CHECK(!dkv_client_wait(client, ops, 40, 50));
-    CHECK(writes() < 10);
-    set_moods(ANSWER);
-    CHECK(dkv_client_wait(client, ops, 40, LONG_MS));
-    for (int i = 0; i < 40; i++) CHECK(ops[i].err == DKV_OK);
-    free(ops);
-    end();
-}
 
 /* If every node is down, a long array of operations fails without exhausting the stack. */
 static void many_operations_fail_at_once(void) {
@@ -73,12 +38,14 @@ static void abandoned_operations_end(void) {
     begin();
     set_moods(HOLD);
     dkv_client_op *ops = many(2000, DKV_OP_PUT, many_keys, 0);
+    for (size_t i = 0; i < 2000; i++) ops[i].request.key = ops[0].request.key;
+    for (size_t i = 0; i < 2000; i++) ops[i].request.level = DKV_LEVEL_ONE; /* all for one node */
     CHECK(dkv_client_start(client, ops, 2000) == DKV_OK);
-    while (writes() < DKV_CLIENT_WINDOW) CHECK(!dkv_client_wait(client, ops, 2000, 10));
+    while (writes() < WINDOW) CHECK(!dkv_client_wait(client, ops, 2000, 10));
     dkv_client_abandon(client, ops, 2000);
     for (size_t i = 0; i < 2000; i++) {
         CHECK(ops[i].done && ops[i].err == DKV_ERR_CANCELLED);
-        bool sent = i < DKV_CLIENT_WINDOW;
+        bool sent = i < WINDOW;
         CHECK(ops[i].outcome == (sent ? DKV_OUTCOME_UNKNOWN : DKV_OUTCOME_NOT_APPLIED));
     }
     memset(ops, 0xee, 2000 * sizeof *ops);
@@ -229,8 +196,6 @@ static void a_forked_child_has_its_own_connections(void) {
 }
 
 static const check_test tests[] = {
-    CHECK_TEST(the_window_limits_operations_in_flight),
-    CHECK_TEST(the_window_limits_bytes_in_flight),
     CHECK_TEST(many_operations_fail_at_once),
     CHECK_TEST(abandoned_operations_end),
     CHECK_TEST(large_requests_use_the_large_lane),

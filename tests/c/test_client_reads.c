@@ -154,13 +154,14 @@ static void not_found_stands_if_other_replicas_are_silent(void) {
     end();
 }
 
-/* BUSY is returned to the caller. Asking another replica would add load. */
+/* A read stays with a busy node until its timeout. Asking another replica would add load. */
 static void busy_is_returned_to_the_caller(void) {
     begin();
     set_moods(ERROR);
     for (int i = 0; i < FAKES; i++) atomic_store(&fakes[i].err, DKV_ERR_BUSY);
-    dkv_client_op read = get("a");
-    CHECK(read.err == DKV_ERR_BUSY && strcmp(read.detail, "fake error") == 0 && reads() == 1);
+    dkv_client_op read = run(op_of(DKV_OP_GET, "a", 1000));
+    CHECK(read.err == DKV_ERR_BUSY && strcmp(read.detail, "fake error") == 0);
+    CHECK(reads() == fakes[replica_of("a", 0)].reads);
     end();
 }
 

@@ -148,6 +148,7 @@ void dkv_client_del(dkv_client *client) {
     dkv_client_unlock(client);
     dkv_client_views_free(client);
     dkv_map_free(&client->attempts);
+    dkv_map_free(&client->bulk_writes);
     dkv_timers_free(&client->timers);
     dkv_buf_free(&client->scratch);
     dkv_lock_free(&client->mutex);

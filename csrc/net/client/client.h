@@ -23,8 +23,6 @@
 #include "ring/ring.h"
 #include "rpc/identity.h"
 
-#define DKV_CLIENT_WINDOW 1024u /* operations of one dkv_client_start in flight at once */
-
 typedef struct dkv_client dkv_client;
 
 typedef struct dkv_client_options {
@@ -71,6 +69,7 @@ void dkv_client_del(dkv_client *client);
 /* One operation. The caller fills in the request, the client the result. */
 typedef struct dkv_client_op {
     dkv_request request; /* its slices must stay valid until the operation is done */
+    bool is_bulk;        /* set by the caller: it is one of many in a call, see window.h */
     bool done;           /* set last; use dkv_client_wait to read it */
     int err;
     dkv_outcome outcome;
@@ -97,9 +96,10 @@ typedef struct dkv_client_op {
     void *internal;              /* private to the client */
 } dkv_client_op;
 
-/* Starts `n` operations. At most DKV_CLIENT_WINDOW of them are in flight at once; the others start
- * as those end. Each operation ends by its deadline at the latest, if some thread waits for this
- * client. Its timeout starts when the operation is sent. A write has 100 ms more, so that the
+/* Starts `n` operations. The client limits how many are in flight; the others wait as long as
+ * those complete, and one that a busy node refuses is sent again (window.h). Operations make
+ * progress only while some thread waits for this client. A timeout starts when its operation is
+ * sent. A write has 100 ms more, so that the
  * node's own answer can arrive, and a WAIT a second. The array must stay in place until all
  * operations are done. A request outside its limits ends at once with INVALID. On an error nothing
  * was started: PRECONDITION (closed, or in the child of a fork) or NO_MEMORY. */

@@ -10,8 +10,9 @@
  * One read in twenty may hedge, plus up to ten hedges saved up earlier. This is enough when one
  * target has a bad moment and all of its reads are slow. When the whole cluster is overloaded, all
  * reads are slow, and more requests would make it worse. A read without hedge credit keeps waiting
- * while the target sends anything, for at most 250 ms. When a read ends, the client cancels it at
- * the targets that have not answered, so that they need not read the record from their disks.
+ * while the target sends anything, for at most 250 ms, or as long as the reads ahead of it complete
+ * (rule 6 of window.h). When a read ends, the client cancels it at the targets that have not
+ * answered, so that they need not read the record from their disks.
  *
  * A NOT_FOUND lists the replicas that the node could not ask. One of them may hold a write that the
  * node has missed, so the read goes on to those replicas. If none of them has the key, it does not
@@ -29,7 +30,8 @@
  * A waiting read (model/wait.h) is at one replica at a time, and says nothing about its speed. If a
  * node fails it, or does not answer at its timeout, the next waits prefer the other replicas.
  *
- * If no replica can be reached, the client asks another node for a later cluster map. */
+ * If no replica can be reached, the client asks another node for a later cluster map. If a node is
+ * busy, no other one is asked, which would only add load: window.h says what happens instead. */
 #include <assert.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -87,8 +89,7 @@ static bool waits_for(const waiter *w, const dkv_client_op *op) {
     return w && op >= w->ops && op < w->ops + w->n;
 }
 
-/* Marks the operation as done and returns it to the caller. */
-static void hand_back(dkv_client *client, flight *f) {
+void dkv_client_flight_hand_back(dkv_client *client, flight *f) {
     dkv_client_op *op = f->op;
     batch *b = f->batch;
     f->op = NULL;
@@ -98,26 +99,28 @@ static void hand_back(dkv_client *client, flight *f) {
     if (waits_for(b->waiter, op)) dkv_client_waiter_tick(client, b->waiter);
 }
 
-/* Ends the operation, whose results are complete. */
-static void finish(dkv_client *client, flight *f) {
-    batch *b = f->batch;
+static void forget_attempts(flight *f) {
     for (unsigned i = 0; i < DKV_REPLICATION_MAX; i++) {
         attempt *a = &f->attempts[i];
         if (!a->target) continue;
         if (is_read(f)) dkv_client_target_cancel(a->target, a);
         dkv_client_target_forget(a->target, a);
     }
+    f->n_in_flight = 0;
+}
+
+/* Ends the operation, whose results are complete. */
+static void finish(dkv_client *client, flight *f) {
+    batch *b = f->batch;
+    forget_attempts(f);
     dkv_timers_cancel(&client->timers, &f->timer);
-    if (f->started) {
-        b->in_flight--;
-        b->bytes_in_flight -= f->op->request.value.len;
-        client->writes -= f->needs_all;
-    }
+    dkv_window_leave(client, f);
+    if (f->started) client->writes -= f->needs_all;
     list_add(&client->unsettled, &b->unsettled);
     if (b->next_op) {
         b->op_ended = true;
     } else {
-        hand_back(client, f);
+        dkv_client_flight_hand_back(client, f);
     }
 }
 
@@ -180,11 +183,9 @@ void dkv_client_flight_refuse(dkv_client *client, flight *f) {
  * The others go there because most reads ask only the owner: it must not be the replica that the
  * write did not wait for. */
 static void order_replicas(const dkv_client *client, const view *v, flight *f) {
-    const dkv_request *request = &f->op->request;
     uint16_t members[DKV_REPLICATION_MAX];
     unsigned n = dkv_ring_replication(v->ring);
-    uint64_t token = dkv_request_token(request);
-    dkv_ring_route(v->ring, token, f->needs_all ? client->number : 0, members);
+    dkv_ring_route(v->ring, f->token, f->needs_all ? client->number : 0, members);
     for (unsigned i = 0; i < n; i++) f->replicas[i] = v->targets[members[i]];
     f->n_replicas = (uint8_t)n;
 }
@@ -246,7 +247,7 @@ static void note_untried(flight *f) {
 
 static void set_timer(dkv_client *client, flight *f, int64_t at_ns) {
     if (at_ns > f->deadline_ns) at_ns = f->deadline_ns;
-    /* This cannot fail, because flight_start has already set the timer. */
+    /* This cannot fail, because the timer was set when the operation started. */
     (void)dkv_timers_set(&client->timers, &f->timer, at_ns);
 }
 
@@ -540,10 +541,30 @@ static void try_next_after(dkv_client *client, flight *f, attempt *a, const dkv_
     go_on(client, f);
 }
 
-/* The answer is the result, unless the key may exist on other replicas. */
+/* Whether the node was busy, and no try of the operation can have had an effect. */
+static bool may_rest(const flight *f, const dkv_reply *reply) {
+    if (reply->err != DKV_ERR_BUSY || is_wait(f)) return false;
+    return is_read(f) ||
+           dkv_tries_final_outcome(&f->tries, reply->outcome) == DKV_OUTCOME_NOT_APPLIED;
+}
+
+/* The refusal is the result, unless the operation gets another turn. */
+static void rest(dkv_client *client, flight *f, const dkv_reply *reply) {
+    forget_attempts(f);
+    copy_reply(reply, f->op);
+    f->refused = true;
+    f->absent = false;
+    if (!dkv_window_rest(client, f, dkv_monotonic_ns())) finish(client, f);
+}
+
+/* The answer is the result, unless the key may exist on other replicas or the node is busy. */
 static void end_with(dkv_client *client, flight *f, attempt *a, const dkv_reply *reply) {
     dkv_client_op *op = f->op;
     dkv_client_target_forget(a->target, a); /* finish cancels the others */
+    if (may_rest(f, reply)) {
+        rest(client, f, reply);
+        return;
+    }
     if (is_read(f) && may_exist(reply)) {
         f->n_in_flight--;
         note_absence(f, reply);
@@ -606,6 +627,12 @@ static const char *why_unsent(const target *t) {
                : "could not connect in time";
 }
 
+void dkv_client_flight_shed(dkv_client *client, flight *f) {
+    const target *t = f->attempts[f->latest].target;
+    if (!f->refused) note_failure(f, t ? t : f->replicas[0], DKV_ERR_BUSY, OVERLOADED, false);
+    fail_with(client, f, DKV_ERR_BUSY, outcome_of(f));
+}
+
 static void note_silent(flight *f) {
     for (unsigned i = 0; i < f->n_replicas; i++) {
         if (!f->attempts[i].target) continue;
@@ -633,7 +660,8 @@ static void suspect_silent(const dkv_client *client, const flight *f, int64_t no
 static bool may_try_next(dkv_client *client, const attempt *a, int64_t now_ns) {
     int64_t waited_ns = now_ns - a->since_ns;
     bool is_silent = a->target->heard_ns < a->since_ns && waited_ns >= client->hedge_ns;
-    if (is_silent || waited_ns >= SILENCE_MAX_NS || !client->hedges) {
+    bool moves_up = now_ns - dkv_window_advanced_ns(a->flight) < SILENCE_MAX_NS;
+    if (is_silent || (waited_ns >= SILENCE_MAX_NS && !moves_up) || !client->hedges) {
         client->stats.passed_over++;
         return true;
     }
@@ -695,8 +723,7 @@ static void advance_write(dkv_client *client, flight *f, int64_t now_ns) {
             return;
         }
         if (!is_read(f) && dkv_client_sheds(a, now_ns)) {
-            note_failure(f, t, DKV_ERR_BUSY, OVERLOADED, false);
-            fail_with(client, f, DKV_ERR_BUSY, outcome_of(f));
+            dkv_client_flight_shed(client, f);
             return;
         }
         bool stuck = !a->sent && dkv_client_target_reach(t, now_ns) != REACH_GOOD;
@@ -719,6 +746,11 @@ static void advance_write(dkv_client *client, flight *f, int64_t now_ns) {
 
 void dkv_client_flight_due(dkv_client *client, flight *f) {
     int64_t now_ns = dkv_monotonic_ns();
+    if (f->turn.phase == TURN_WAITS || f->turn.phase == TURN_RESTS) {
+        if (!dkv_window_keeps_waiting(client, f, now_ns)) dkv_client_flight_shed(client, f);
+        return;
+    }
+    dkv_window_extend(f);
     if (f->looks) {
         end_look(client, f, now_ns);
         return;
@@ -773,79 +805,14 @@ void dkv_client_flight_init(const dkv_client *client, const view *v, batch *b, f
     f->needs_all = !is_read(f) && !dkv_request_is_decided(&op->request) &&
                    dkv_level_needs(op->request.level, op->request.op, n) == n;
     f->epoch = v->map->epoch;
+    f->token = dkv_request_token(request);
     order_replicas(client, v, f);
     f->tries = dkv_tries_of(request, dkv_transaction_may_repeat(request));
 }
 
-/* As dkv_ring_relay. */
-static void use_relay(flight *f, target *relay) {
-    if (!relay || f->n_replicas == 1 || f->replicas[0] == relay) return;
-    f->displaced = f->replicas[f->n_replicas - 1];
-    memmove(f->replicas + 1, f->replicas, (f->n_replicas - 1u) * sizeof(target *));
-    f->replicas[0] = relay;
-}
-
-/* Counts a write that all replicas must confirm. If many are usually in flight, the client's relay
- * gets it, unless it is large and would fill a message alone. */
-static void count_write(dkv_client *client, flight *f) {
-    const dkv_request *request = &f->op->request;
-    client->writes++;
-    client->writes_mean += client->writes - client->writes_mean / RELAY_SAMPLES;
-    bool are_many = client->writes_mean >= RELAY_MIN * RELAY_SAMPLES;
-    if (are_many && !request->copies && request->value.len <= DKV_WIRE_LARGE) {
-        use_relay(f, dkv_client_view(client)->relay);
-    }
-}
-
-static void flight_start(dkv_client *client, flight *f) {
-    const dkv_request *request = &f->op->request;
-    int64_t now_ns = dkv_monotonic_ns();
-    uint32_t timeout_ms = request->timeout_ms ? request->timeout_ms : client->timeout_ms;
-    if (is_wait(f)) {
-        timeout_ms += WAIT_GRACE_MS;
-    } else if (is_read(f)) {
-        client->stats.reads++;
-        client->hedge_credit += client->hedge_credit < HEDGES_SAVED_MAX * READS_PER_HEDGE;
-    } else {
-        timeout_ms += WRITE_GRACE_MS;
-    }
-    f->deadline_ns = now_ns + (int64_t)timeout_ms * DKV_NS_PER_MS;
-    f->started = true;
-    f->batch->in_flight++;
-    f->batch->bytes_in_flight += request->value.len;
-    if (f->needs_all) count_write(client, f);
-    if (dkv_timers_set(&client->timers, &f->timer, f->deadline_ns)) {
-        dkv_client_flight_fail(client, f, DKV_ERR_NO_MEMORY, "out of memory for a timer");
-        return;
-    }
+void dkv_client_flight_run(dkv_client *client, flight *f, int64_t now_ns) {
+    f->deadline_ns = now_ns + f->time_ns;
+    if (f->turn.n_refusals) dkv_tries_begin_again(&f->tries, &f->op->request);
+    if (f->turn.n_refusals || f->epoch < client->epoch) use_new_map(client, f);
     try_next(client, f, now_ns);
-}
-
-static bool window_is_open(const batch *b) {
-    return b->in_flight < DKV_CLIENT_WINDOW && b->bytes_in_flight < WINDOW_BYTES;
-}
-
-/* Continues a series with its next operation, or ends it. */
-static void continue_series(dkv_client *client, batch *b) {
-    flight *f = &b->flights[0];
-    b->op_ended = false;
-    if (!b->next_op || !b->next_op(b->next_op_user, f->op)) {
-        hand_back(client, f);
-        return;
-    }
-    dkv_client_flight_init(client, dkv_client_view(client), b, f, f->op);
-    b->next = f->err ? b->n : 0; /* an invalid request never starts */
-    if (f->err) dkv_client_flight_refuse(client, f);
-}
-
-void dkv_client_batch_settle(dkv_client *client, batch *b) {
-    if (b->op_ended) continue_series(client, b);
-    while (b->next < b->n && window_is_open(b)) {
-        flight *f = &b->flights[b->next++];
-        if (f->op) flight_start(client, f);
-    }
-    if (b->undone > 0) return;
-    list_remove(&b->unsettled);
-    list_remove(&b->node);
-    free(b);
 }

@@ -33,6 +33,7 @@ void dkv_client_waiter_tick(dkv_client *client, waiter *w) {
 void dkv_client_init_lists(dkv_client *client) {
     list_init(&client->batches);
     list_init(&client->unsettled);
+    list_init(&client->to_admit);
     list_init(&client->to_pump);
     list_init(&client->congested);
     list_init(&client->held);

@@ -97,6 +97,7 @@ static void forget_operations(dkv_client *client) {
     list_node *node;
     while ((node = list_pop(&client->batches))) free(LIST_OWNER(node, batch, node));
     dkv_map_free(&client->attempts);
+    dkv_map_free(&client->bulk_writes);
     dkv_timers_free(&client->timers);
     dkv_client_init_lists(client);
     client->writes = 0;

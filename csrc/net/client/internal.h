@@ -1,25 +1,28 @@
 /* Shared by the files of this folder and private to them.
  *
  * The parts of a client, from the top:
- *   batch    the operations of one dkv_client_start; a window of them is in flight
+ *   batch    the operations of one dkv_client_start
  *   flight   one operation: its replicas, its deadline, which replicas were tried
  *   attempt  one request of a flight to one replica
  *   target   the client's view of one member: its connection, and how well it answers
+ *   window   limits the operations in flight to one target; the others wait in its lines
  *   lane     one session stream of a target (dkv.proto explains why there are two)
  *   waiter   one thread in dkv_client_wait or in a unary call
  *
- * An operation goes straight from its caller to the connection: client.c, flight.c, target.c,
- * transport.c. Each file calls only files further down in this list:
+ * An operation goes straight from its caller to the connection: client.c, batch.c, flight.c,
+ * target.c, transport.c. Each file calls only files further down in this list:
  *   client.c         the functions of client.h
  *   member_calls.c   unary calls, and the first cluster map
  *   poll.c           waits for answers and timers
  *   fork.c           the child of a fork
+ *   batch.c          starts operations
  *   flight.c         operations
  *   coordinators.c   which nodes operations avoid
  *   hangs.c          whether the node that has a write hangs
  *   view.c           later cluster maps
  *   target.c         sessions with nodes
  *   overload.c       whether a node gets more writes than it can finish
+ *   window.c         how many operations are in flight, and how long the others wait
  *   transport.c      connections; grpc.c, registry.c: those that need gRPC
  *   followers.c      threads that sleep
  *
@@ -52,6 +55,7 @@
 #include "base/units.h"
 #include "client/client.h"
 #include "client/transport.h"
+#include "client/window.h"
 #include "model/pace.h"
 #include "model/tries.h"
 #include "rpc/clock.h"
@@ -74,13 +78,13 @@
 #define CATCH_UP_NS \
     (5 * DKV_NS_PER_MS) /* after this long without a poll, poll before an operation */
 #define INTERRUPT_CHECK_NS (200 * DKV_NS_PER_MS) /* between two calls of `interrupted` */
-#define WINDOW_BYTES (8u << 20)                  /* values of one batch in flight */
-#define LANE_BACKLOG_MAX (256u << 10)            /* bytes queued in a stream */
+#define SHEDS_NS (1000 * DKV_NS_PER_MS) /* after the latest operation has timed out or was shed */
+#define SHED_DIVISOR 8                  /* meanwhile, one waits for this part of its time */
+#define LANE_BACKLOG_MAX (256u << 10)   /* bytes queued in a stream */
 #define CLOCK_JUMP_MAX_MS 1000 /* a larger jump of a clock ends what the client knows of time */
 #define FUTEXES 32u
 #define SLOTS_PER_FUTEX 32u /* the bits of a futex's wait set */
 
-typedef struct flight flight;
 typedef struct target target;
 typedef struct batch batch;
 
@@ -113,13 +117,16 @@ struct flight {
     target *replicas[DKV_REPLICATION_MAX]; /* in the order in which they are asked */
     target *displaced;                     /* the last replica, if a relay has taken its place */
     uint8_t n_replicas;
-    dkv_timer timer; /* for the next replica or the deadline */
-    int64_t deadline_ns;
+    dkv_timer timer;     /* for the next replica or the deadline */
+    int64_t time_ns;     /* its timeout, with the grace period */
+    int64_t deadline_ns; /* while it runs */
+    uint64_t token;
+    turn turn;
     bool started;
     bool needs_all;      /* a write that all replicas must confirm */
     int err;             /* the failure to report if no replica succeeds */
     bool from_node;      /* `err` came from a node, which says more than a broken connection */
-    bool refused;        /* a node could not reach enough replicas; `op` has its answer */
+    bool refused;        /* a node was busy or lacked replicas; `op` has its answer */
     bool trusts_one;     /* no node can answer its fresh get, so it is sent as a plain one */
     bool absent;         /* a replica answered NOT_FOUND, but could not ask all others */
     dkv_phrases reasons; /* why replicas failed; text in op->detail */
@@ -154,8 +161,6 @@ struct batch {
     size_t n;
     size_t next; /* the first operation that has not started */
     size_t undone;
-    size_t in_flight;
-    size_t bytes_in_flight;
     dkv_client_next_op next_op; /* not NULL: a series, which reuses one flight */
     void *next_op_user;
     bool op_ended; /* a series: call `next_op` */
@@ -199,6 +204,7 @@ struct target {
 
     dkv_throttle throttle;
     int64_t sheds_ns; /* throttled writes fail early until then */
+    window windows[N_WINDOWS];
 };
 
 /* The cluster, as the client sees it. A view never changes; a new cluster map means a new view. */
@@ -240,6 +246,8 @@ struct dkv_client {
     uint64_t latest_epoch; /* that an answer has mentioned */
     uint64_t users_sum;    /* see dkv_client_users_sum */
     dkv_map attempts;      /* by request id */
+    dkv_map bulk_writes;   /* by token: the last unfinished one of each key */
+    int64_t heard_ns;      /* the latest of any target */
     const dkv_attempt_events *events;
     uint32_t writes;      /* in flight that all replicas must confirm */
     uint32_t writes_mean; /* the mean of `writes`, times RELAY_SAMPLES */
@@ -251,6 +259,7 @@ struct dkv_client {
     dkv_buf scratch;
     list batches;
     list unsettled; /* batches that may start an operation or are finished */
+    list to_admit;  /* windows whose lines may move */
     list to_pump;   /* lanes that may have something to send */
     list congested; /* lanes whose stream has too many bytes queued, or that are throttled */
     list held;      /* lanes that wait to batch more requests, longest wait first */
@@ -309,6 +318,14 @@ void dkv_client_promote(dkv_client *client);
  * nothing is left to wait for. */
 bool dkv_client_follow(dkv_client *client, waiter *w, int64_t until_ns);
 
+/* ---- batch.c ---- */
+
+/* Starts the operations of `b` that have not started. Frees `b` if it is finished. */
+void dkv_client_batch_settle(dkv_client *client, batch *b);
+
+/* Runs or sheds the operations that may leave the lines of `w`. */
+void dkv_client_admit(dkv_client *client, window *w);
+
 /* ---- flight.c ---- */
 
 extern const dkv_attempt_events dkv_client_flight_events;
@@ -319,8 +336,14 @@ extern const dkv_attempt_events dkv_client_flight_events;
 void dkv_client_flight_init(const dkv_client *client, const view *v, batch *b, flight *f,
                             dkv_client_op *op);
 
-/* Starts as many operations of `b` as its window allows. Frees `b` if it is finished. */
-void dkv_client_batch_settle(dkv_client *client, batch *b);
+/* Sends an operation whose turn has come, for the first time or after a rest. */
+void dkv_client_flight_run(dkv_client *client, flight *f, int64_t now_ns);
+
+/* Ends an operation that has waited for too long with BUSY. */
+void dkv_client_flight_shed(dkv_client *client, flight *f);
+
+/* Marks the operation as done and returns it to the caller. */
+void dkv_client_flight_hand_back(dkv_client *client, flight *f);
 
 /* Ends an operation without an answer. */
 void dkv_client_flight_fail(dkv_client *client, flight *f, int err, const char *why);

@@ -1,11 +1,8 @@
 /* A target is overloaded if it keeps answering, but many writes time out or expire in its socket.
  * Further writes then wait in the client (base/throttle.h), because one that was sent cannot be
  * taken back. Once writes time out, those that wait fail early. Otherwise each would be sent just
- * before its deadline. */
+ * before its deadline. Those of bulk calls keep waiting. */
 #include "client/internal.h"
-
-#define SHEDS_NS (1000 * DKV_NS_PER_MS) /* after the latest write has timed out or was shed */
-#define SHED_DIVISOR 8                  /* a write waits for this part of its time */
 
 void dkv_client_judge_write(const attempt *a, const dkv_reply *reply) {
     target *t = a->target;
@@ -31,7 +28,7 @@ bool dkv_client_is_overloaded(const target *t, int64_t now_ns) {
 bool dkv_client_sheds(const attempt *a, int64_t now_ns) {
     target *t = a->target;
     if (a->sent || a->flight->tries.is_in_doubt || now_ns >= t->sheds_ns) return false;
-    if (!dkv_client_is_overloaded(t, now_ns)) return false;
+    if (a->flight->op->is_bulk || !dkv_client_is_overloaded(t, now_ns)) return false;
     if (now_ns - a->since_ns <= (a->flight->deadline_ns - a->since_ns) / SHED_DIVISOR) return false;
     t->sheds_ns = now_ns + SHEDS_NS;
     return true;

@@ -49,6 +49,10 @@ static bool settle_once(dkv_client *client) {
         dkv_client_batch_settle(client, LIST_OWNER(node, batch, unsettled));
         did = true;
     }
+    while ((node = list_pop(&client->to_admit))) {
+        dkv_client_admit(client, LIST_OWNER(node, window, node));
+        did = true;
+    }
     return dkv_client_send(client) || did;
 }
 

@@ -45,7 +45,7 @@ static dkv_rpc_kind kind_of(const attempt *a) {
 /* ---- suspects ------------------------------------------------------------------------------- */
 
 static void mark_heard(target *t) {
-    t->heard_ns = dkv_monotonic_ns();
+    t->heard_ns = t->client->heard_ns = dkv_monotonic_ns();
     t->pinged_ns = 0;
     t->suspect = false;
 }
@@ -348,6 +348,7 @@ static void notice_suspend(dkv_client *client) {
 
 static int encode(dkv_client *client, const attempt *a, int64_t now_ns) {
     dkv_request request = a->flight->op->request;
+    dkv_window_extend(a->flight);
     request.timeout_ms = left_ms(a->flight, now_ns);
     request.is_fresh &= !a->flight->trusts_one;
     request.failover = !dkv_op_writes(request.op) && a != a->flight->attempts;
@@ -444,8 +445,9 @@ bool dkv_client_send(dkv_client *client) {
 
 /* ---- lifecycle ------------------------------------------------------------------------------ */
 
-static void init_lanes(target *t) {
+static void init_queues(target *t) {
     list_init(&t->sent);
+    for (int i = 0; i < N_WINDOWS; i++) dkv_window_init(&t->windows[i], (window_kind)i);
     for (int i = 0; i < N_LANES; i++) {
         t->lanes[i] = (lane){.target = t};
         list_init(&t->lanes[i].waiting);
@@ -457,7 +459,7 @@ void dkv_client_target_init(target *t, dkv_client *client, const dkv_member *mem
     snprintf(t->id, sizeof t->id, "%s", member->id);
     t->get_ns.value = (uint64_t)client->hedge_ns;
     dkv_endpoint_locate(&t->endpoint, &client->transport, member);
-    init_lanes(t);
+    init_queues(t);
 }
 
 void dkv_client_target_close(target *t) {
@@ -479,7 +481,7 @@ void dkv_client_target_locate(target *t, const dkv_member *member, list *lost) {
 }
 
 void dkv_client_target_reset(target *t) {
-    init_lanes(t);
+    init_queues(t);
     t->answered = t->suspect = t->ails = false;
     t->retry_ns = t->heard_ns = t->pinged_ns = 0;
     t->busy = 0;

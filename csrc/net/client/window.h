@@ -1,0 +1,116 @@
+/* Limits what a client has in flight, so that many operations slow down instead of failing.
+ *
+ * A program reads 300 values of 1 MiB. The client asks their node for 16 at a time, and the other
+ * gets wait in line. If the node is too busy for one of them, the client asks for fewer, and sends
+ * that get again. No get fails as long as some of them complete.
+ *
+ * Rules:
+ * 1. Each target has three windows: for reads, writes and large writes. An operation counts in one
+ *    of its first replica, wherever it goes later. So a node that hangs holds up only its own keys.
+ *    A waiting read counts nowhere.
+ * 2. A window has a size in bytes. A write counts with its length, and a read with that of recent
+ *    answers. Operations that don't fit wait in line. Single operations and those of bulk calls
+ *    have a line each, and take turns.
+ * 3. A window for writes grows while they take a small part of their timeout, and shrinks when they
+ *    take longer. Small writes that take very little time gain nothing from a larger window.
+ * 4. If a node answers BUSY and has applied nothing, the window halves. The operation rests, for
+ *    twice as long each time, and then joins the line again. It gives up after its timeout, which
+ *    begins again whenever a refused operation or a part of a bulk call completes.
+ * 5. An operation in line fails with BUSY once nothing in its window has completed for its timeout.
+ *    When it leaves the line, it has its whole timeout.
+ * 6. A node works through its connection in order. So the timeout of an operation in flight begins
+ *    again whenever the oldest one completes. For a single operation, that one must have had a
+ *    large value: small ones are no reason to wait longer than the caller has asked for.
+ * 7. The writes of a key in bulk calls run one after the other. Otherwise one that is sent again
+ *    could overwrite a later one.
+ * 8. A burst of single operations ends by itself, but an overload doesn't. If a crowd of them has
+ *    been in line for a whole timeout and is still being fed, it is *shed*: operations fail after a
+ *    small part of their timeout, as in overload.c. Bulk calls limit themselves, and are not shed.
+ *
+ * The phases of an operation:
+ *   NONE    -> FOLLOWS, WAITS, RUNS   dkv_window_enter
+ *   FOLLOWS -> WAITS                  dkv_window_leave, of the earlier write
+ *   WAITS   -> RUNS                   dkv_window_next
+ *   RUNS    -> RESTS                  dkv_window_rest
+ *   RESTS   -> WAITS                  dkv_window_keeps_waiting
+ *   any     -> NONE                   dkv_window_leave
+ *
+ * The client's mutex is held. These functions set the timers of operations that don't run. */
+#ifndef DKV_CLIENT_WINDOW_H
+#define DKV_CLIENT_WINDOW_H
+
+#include "base/list.h"
+#include "client/client.h"
+
+typedef struct flight flight;
+
+typedef enum window_kind { FOR_READS, FOR_WRITES, FOR_LARGE_WRITES, N_WINDOWS } window_kind;
+
+/* How the line of single operations has changed lately (rule 8). */
+typedef struct inflow {
+    int64_t since_ns;
+    uint32_t joined, left; /* since then */
+    bool is_fed;           /* in the period before */
+} inflow;
+
+typedef struct window {
+    list_node node; /* in the client's `to_admit` */
+    window_kind kind;
+    size_t size_bytes;
+    size_t answer_bytes; /* reads: upper estimate of the next answer, from recent ones */
+    list running;        /* operations that run or rest, oldest first */
+    size_t n_running;
+    size_t running_bytes;
+    list singles, bulk; /* the two lines */
+    size_t n_singles;
+    bool bulk_is_next;
+    uint8_t n_cuts;            /* how often it has halved since the latest completion ... */
+    int64_t cut_ns;            /* ... and when it last did */
+    int64_t completed_ns;      /* the latest completion: of any operation, ... */
+    int64_t advanced_ns;       /* ... of the oldest one in flight, ... */
+    int64_t advanced_large_ns; /* ... of such a one with a large value, ... */
+    int64_t recovered_ns;      /* ... and of one that counts for rule 4 */
+    inflow inflow;
+    int64_t sheds_ns; /* rule 8 applies until then */
+} window;
+
+typedef enum turn_phase { TURN_NONE, TURN_FOLLOWS, TURN_WAITS, TURN_RUNS, TURN_RESTS } turn_phase;
+
+/* An operation's place in its window. */
+typedef struct turn {
+    list_node node; /* in one of the window's lists; in none if it has too little time to run */
+    window *window;
+    uint8_t phase;
+    uint8_t n_refusals;
+    uint32_t bytes;          /* a write counts with so many */
+    int64_t began_ns;        /* when it first joined the line, or ran */
+    int64_t ran_ns;          /* when it last began to run */
+    int64_t refused_ns;      /* when the first try began that was refused */
+    flight *earlier, *later; /* rule 7 */
+} turn;
+
+void dkv_window_init(window *w, window_kind kind);
+
+/* Adds a new operation, whose timer is set. Its phase says whether it runs at once. NO_MEMORY. */
+int dkv_window_enter(dkv_client *client, flight *f, int64_t now_ns);
+
+/* The operation has ended, and f->op has its results. */
+void dkv_window_leave(dkv_client *client, flight *f);
+
+/* Takes the next operation from the lines; NULL if none may leave them. It runs from now on, unless
+ * its phase is still WAITS: then it is shed. */
+flight *dkv_window_next(window *w, int64_t now_ns);
+
+/* A node has refused the operation as busy. Returns false if it must give up. */
+bool dkv_window_rest(dkv_client *client, flight *f, int64_t now_ns);
+
+/* The timer of an operation that waits or rests is due. Returns false if it must give up. */
+bool dkv_window_keeps_waiting(dkv_client *client, flight *f, int64_t now_ns);
+
+/* Rule 6: when the timeout of a running operation last began again; 0: it never has. */
+int64_t dkv_window_advanced_ns(const flight *f);
+
+/* Moves the deadline of a running operation according to rule 6. */
+void dkv_window_extend(flight *f);
+
+#endif
