@@ -412,6 +412,13 @@ static bool may_send(dkv_client *client, lane *l) {
     return false;
 }
 
+/* A flush may hand all bytes to the kernel at once. No event would then tell that there is room. */
+static bool is_congested(lane *l) {
+    if (dkv_rpc_stream_backlog(l->stream) < LANE_BACKLOG_MAX) return false;
+    dkv_rpc_stream_flush(l->stream);
+    return dkv_rpc_stream_backlog(l->stream) >= LANE_BACKLOG_MAX;
+}
+
 /* Sends the waiting requests of `l`, unless they should wait for more (rpc/nagle.h). */
 static void lane_pump(dkv_client *client, lane *l) {
     if (!l->accepted) return; /* on_opened schedules it again */
@@ -420,7 +427,11 @@ static void lane_pump(dkv_client *client, lane *l) {
         int64_t now_ns = dkv_monotonic_ns();
         bool writes = kind_of(LIST_OWNER(list_first(&l->waiting), attempt, node)) == DKV_RPC_WRITE;
         uint32_t room = dkv_throttle_room(&l->target->throttle, now_ns);
-        if ((writes && !room) || dkv_rpc_stream_backlog(l->stream) >= LANE_BACKLOG_MAX) {
+        if (is_congested(l)) {
+            list_add(&client->congested, &l->pump);
+            return;
+        }
+        if (writes && !room) {
             list_add(&client->congested, &l->pump);
             break;
         }
