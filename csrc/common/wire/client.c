@@ -54,8 +54,8 @@ static int deliver_request(void *user, const ProtobufCMessage *item) {
     if (is_question) packed->body_case = DKV__V1__REQUEST__BODY_IN_DATABASE;
     dkv_request request;
     dkv_wire_read_request(packed, &request);
-    request.is_repeated = is_question;
-    if (dkv_op_writes(request.op) && request.op != DKV_OP_TRANSACTION) {
+    request.is_repeated = is_question && request.op;
+    if (request.op && dkv_op_writes(request.op) && request.op != DKV_OP_TRANSACTION) {
         request.ticket = dkv_wire_read_version(packed->ticket);
     }
     if (dkv_op_writes(request.op)) request.local.unknown = dkv_wire_find_unknown(item, 0);

@@ -370,7 +370,8 @@ void dkv_wire_read_request(const Dkv__V1__Request *from, dkv_request *out) {
         return;
     case DKV__V1__REQUEST__BODY_IN_DATABASE:
         dkv_wire_read_in_database(from->in_database, out);
-        if (!dkv_op_writes(out->op)) return;
+        if (!out->op) *out = (dkv_request){0};
+        if (!out->op || !dkv_op_writes(out->op)) return;
         break;
     case DKV__V1__REQUEST__BODY_CANCEL: *out = (dkv_request){.cancels = true}; return;
     default: *out = (dkv_request){0}; return;
