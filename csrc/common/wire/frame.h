@@ -39,6 +39,12 @@ static inline uint8_t *dkv_wire_put_varint(uint8_t *to, uint64_t value) {
     return to;
 }
 
+static inline size_t dkv_wire_varint_len(uint64_t value) {
+    size_t len = 1;
+    for (; value >= 0x80; value >>= 7) len++;
+    return len;
+}
+
 /* Removes a varint from the front of `from`. False if there is none. */
 static inline bool dkv_wire_take_varint(dkv_slice *from, uint64_t *value) {
     *value = 0;

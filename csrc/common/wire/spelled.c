@@ -92,13 +92,8 @@ int dkv_wire_pack_transaction(const Dkv__V1__TransactionRequest *from, dkv_reque
     return DKV_OK;
 }
 
-static size_t varint_len(uint64_t value) {
-    uint8_t bytes[10];
-    return (size_t)(dkv_wire_put_varint(bytes, value) - bytes);
-}
-
 static size_t field_len(size_t len) {
-    return 1 + varint_len(len) + len;
+    return 1 + dkv_wire_varint_len(len) + len;
 }
 
 static uint8_t *put_head(uint8_t *to, uint8_t key, uint64_t number) {
@@ -112,7 +107,7 @@ static uint64_t zigzag(int64_t number) {
 
 /* The length of an Answer whose items have this length. */
 static size_t answer_len(const dkv_answer *answer, size_t items) {
-    if (answer->kind == DKV_ANSWER_INTEGER) return 1 + varint_len(zigzag(answer->number));
+    if (answer->kind == DKV_ANSWER_INTEGER) return 1 + dkv_wire_varint_len(zigzag(answer->number));
     if (answer->kind == DKV_ANSWER_DOUBLE) return 9;
     return keys[answer->kind] ? field_len(answer->bytes.len + items) : 0;
 }

@@ -64,14 +64,8 @@ typedef struct lengths {
     unsigned n;
 } lengths;
 
-static size_t varint_len(uint64_t value) {
-    size_t len = 1;
-    for (; value >= 0x80; value >>= 7) len++;
-    return len;
-}
-
 static size_t bytes_len(const dkv_field *f, size_t len) {
-    return varint_len(f->key) + varint_len(len) + len;
+    return dkv_wire_varint_len(f->key) + dkv_wire_varint_len(len) + len;
 }
 
 static bool is_sent_empty(const dkv_field *f) {
@@ -91,7 +85,7 @@ static NOT_INLINED size_t content_len(const dkv_field *f, const uint8_t *item, l
     }
     size_t len = 0, n = other_of(f, item);
     if (f->kind == DKV_FIELD_FIXEDS) return 8 * n;
-    for (size_t i = 0; i < n; i++) len += varint_len(element_of(f, item, i));
+    for (size_t i = 0; i < n; i++) len += dkv_wire_varint_len(element_of(f, item, i));
     return len;
 }
 
@@ -106,7 +100,7 @@ static INLINED size_t field_len(const dkv_field *f, const uint8_t *item, lengths
     case DKV_FIELD_NUMBER: number = load(member, f->size); break;
     case DKV_FIELD_SIGNED:
     case DKV_FIELD_ERR: number = load_signed(member, f->size); break;
-    case DKV_FIELD_FIXED: return load(member, 8) ? varint_len(f->key) + 8 : 0;
+    case DKV_FIELD_FIXED: return load(member, 8) ? dkv_wire_varint_len(f->key) + 8 : 0;
     case DKV_FIELD_SLICE:
         len = ((const dkv_slice *)member)->len;
         return len || is_body ? bytes_len(f, len) : 0;
@@ -125,7 +119,7 @@ static INLINED size_t field_len(const dkv_field *f, const uint8_t *item, lengths
         return 0;
     }
     }
-    return number ? varint_len(f->key) + varint_len(number) : 0;
+    return number ? dkv_wire_varint_len(f->key) + dkv_wire_varint_len(number) : 0;
 }
 
 static size_t table_len(const dkv_field *f, const uint8_t *item, lengths *parts) {
@@ -231,7 +225,7 @@ int dkv_table_append(dkv_buf *out, const dkv_field *fields, const dkv_field *bod
         len += field_len(after_body, item, &parts, false);
     if (body) len += field_len(body, item, &parts, true);
     len += table_len(after_body, item, &parts);
-    int err = dkv_buf_reserve(out, 1 + varint_len(len) + len);
+    int err = dkv_buf_reserve(out, 1 + dkv_wire_varint_len(len) + len);
     if (err) return err;
 
     const size_t *next = parts.all;
