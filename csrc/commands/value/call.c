@@ -401,8 +401,8 @@ static uint8_t *own_string(dkv_call *call, uint64_t len, size_t kept) {
     if (call->has_failed) return NULL;
     bool is_long = len > dkv_shrunk(DKV_VALUE_MAX) || dkv_is_long(call->context, len);
     if (is_long && !dkv_long_is_allowed(call)) return NULL;
-    size_t offset = (uintptr_t)value->bytes.data - (uintptr_t)value->own.data;
-    if (kept && offset && offset < value->own.len) { /* `own` may move */
+    bool is_inside = kept && dkv_buf_holds(&value->own, value->bytes);
+    if (is_inside && value->bytes.data != value->own.data) { /* `own` may move */
         value->bytes.data = memmove(value->own.data, value->bytes.data, value->bytes.len);
     }
     bool is_own = value->bytes.data == value->own.data;

@@ -70,8 +70,7 @@ static plan make_plan(dkv_call *call, const edit *edits, size_t n) {
               .to = edits->at,
               .is_local = true};
     for (const edit *e = edits; e < p.end; e++) {
-        bool borrows = (uintptr_t)e->item.name.data - (uintptr_t)own->data < own->len;
-        if (e->at != p.to || borrows) p.is_local = false;
+        if (e->at != p.to || dkv_buf_holds(own, e->item.name)) p.is_local = false;
         p.to = e->at + e->removes;
         if (e->removes) {
             p.n -= e->removes;

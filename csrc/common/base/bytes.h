@@ -45,6 +45,12 @@ int dkv_buf_append(dkv_buf *buf, dkv_slice bytes);
 /* The content as a slice. Borrows until the next call that changes the buffer. */
 dkv_slice dkv_buf_slice(const dkv_buf *buf);
 
+/* Whether `bytes` begin in the buffer's memory. The address just after it does not count: with some
+ * allocators, another allocation begins there. */
+static inline bool dkv_buf_holds(const dkv_buf *buf, dkv_slice bytes) {
+    return (uintptr_t)bytes.data - (uintptr_t)buf->data < buf->cap;
+}
+
 /* Frees the memory. The buffer is then empty and can be used again. Accepts NULL. */
 void dkv_buf_free(dkv_buf *buf);
 

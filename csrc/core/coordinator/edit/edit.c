@@ -173,12 +173,8 @@ dkv_value dkv_edit_copy(const dkv_edit *edit, dkv_time now) {
                        .checked = edit->value.checked};
 }
 
-static bool borrows_from(dkv_slice bytes, const dkv_buf *buf) {
-    return buf->data && (uintptr_t)bytes.data - (uintptr_t)buf->data <= buf->cap;
-}
-
 void dkv_edit_adopt(dkv_edit *edit, dkv_value *made, dkv_time now) {
-    if (borrows_from(made->bytes, &edit->value.own)) {
+    if (dkv_buf_holds(&edit->value.own, made->bytes)) {
         dkv_buf_free(&made->own);
         made->own = edit->value.own;
     } else {
