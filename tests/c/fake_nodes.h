@@ -54,8 +54,8 @@ typedef struct fake_node {
     atomic_int mood;
     atomic_int err;
     atomic_int outcome;
-    atomic_uint
-        unasked; /* bit i: its NOT_FOUND, ERROR or answer to commands names node i as missing */
+    atomic_uint unasked; /* bit i: its ERROR, or answer to a get or commands, names node i */
+    atomic_ullong dated; /* not 0: the hlc of the value or deletion that its gets find */
     atomic_uint reads;
     atomic_uint writes;
     atomic_uint cancelled;   /* reads that the client has cancelled */
@@ -142,12 +142,15 @@ static inline dkv_reply fake_reply(fake_node *node, const dkv_request *request) 
         reply.holding.n = 0;
     } else if (request->op == DKV_OP_GET) {
         fake_value(request->key, mood == NO_KEYS, &reply);
+        uint64_t dated = atomic_load(&node->dated);
+        if (dated) *(reply.err ? &reply.watch.version : &reply.version) = (dkv_version){dated, 7};
     } else if (dkv_op_has_answers(request->op)) {
         reply.has_answers = true;
         reply.outcome = DKV_OUTCOME_APPLIED;
     }
     unsigned unasked = atomic_load(&node->unasked);
-    for (unsigned i = 0; (reply.err || reply.has_answers) && i < FAKES; i++) {
+    bool may_name = reply.err || reply.has_answers || request->op == DKV_OP_GET;
+    for (unsigned i = 0; may_name && i < FAKES; i++) {
         if (unasked & 1u << i) reply.missing.ids[reply.missing.n++] = dkv_slice_of(fakes[i].id);
     }
     return reply;

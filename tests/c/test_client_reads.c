@@ -154,6 +154,52 @@ static void not_found_stands_if_other_replicas_are_silent(void) {
     end();
 }
 
+/* The owner of "a" is cut off and has version 20. The next replica has a record with this one. */
+static void begin_with_a_cut_off_owner(uint64_t next_hlc) {
+    begin();
+    atomic_store(&fakes[replica_of("a", 0)].dated, 20);
+    atomic_store(&fakes[replica_of("a", 0)].unasked,
+                 1u << replica_of("a", 1) | 1u << replica_of("a", 2));
+    atomic_store(&fakes[replica_of("a", 1)].dated, next_hlc);
+}
+
+/* After a value that may be old, the client asks one more replica, and returns the later value. */
+static void the_later_value_outweighs_a_partial_answer(void) {
+    for (uint64_t hlc = 10; hlc <= 30; hlc += 20) {
+        begin_with_a_cut_off_owner(hlc);
+        dkv_client_op read = get("a");
+        CHECK(is_from(&read, replica_of("a", hlc > 20)) && reads() == 2);
+        end();
+    }
+}
+
+/* A deletion outweighs such a value only if it is later. The order of the answers is irrelevant. */
+static void the_later_of_a_deletion_and_a_value_wins(void) {
+    for (int i = 0; i < 4; i++) {
+        unsigned deleter = i % 2 != 0;
+        uint64_t next_hlc = i < 2 ? 10 : 30;
+        begin_with_a_cut_off_owner(next_hlc);
+        set_mood(replica_of("a", deleter), NO_KEYS);
+        dkv_client_op read = get("a");
+        bool is_deleted = deleter == (next_hlc > 20);
+        CHECK(is_deleted ? read.err == DKV_ERR_NOT_FOUND
+                         : is_from(&read, replica_of("a", !deleter)));
+        end();
+    }
+}
+
+/* One live replica is enough, even if it doubts its value. */
+static void a_partial_value_stands_if_other_replicas_are_silent(void) {
+    begin_hedging();
+    atomic_store(&fakes[replica_of("a", 0)].unasked,
+                 1u << replica_of("a", 1) | 1u << replica_of("a", 2));
+    set_mood(replica_of("a", 1), SILENT);
+    fake_set_up(replica_of("a", 2), false);
+    dkv_client_op read = get("a");
+    CHECK(is_from(&read, replica_of("a", 0)));
+    end();
+}
+
 /* A read stays with a busy node until its timeout. Asking another replica would add load. */
 static void busy_is_returned_to_the_caller(void) {
     begin();
@@ -265,6 +311,9 @@ static const check_test tests[] = {
     CHECK_TEST(reads_ask_replicas_that_the_node_could_not_ask),
     CHECK_TEST(not_found_is_final_if_all_replicas_were_asked),
     CHECK_TEST(not_found_stands_if_other_replicas_are_silent),
+    CHECK_TEST(the_later_value_outweighs_a_partial_answer),
+    CHECK_TEST(the_later_of_a_deletion_and_a_value_wins),
+    CHECK_TEST(a_partial_value_stands_if_other_replicas_are_silent),
     CHECK_TEST(busy_is_returned_to_the_caller),
     CHECK_TEST(an_error_names_every_replica),
     CHECK_TEST(reads_end_at_their_deadline),

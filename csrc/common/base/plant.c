@@ -183,6 +183,11 @@
     X(LOCK_IN_LEASE)        /* the same for the lock of a transaction */                           \
     X(HIT_WITHOUT_LEASE)    /* a replica answers a fresh get alone without leases */               \
     X(FRESH_AT_ANY_LEVEL)   /* leases cover hits below feature level 5 */                          \
+    X(READ_OUTVOTED)        /* a replica answers alone while a majority of replicas is DOWN */     \
+    X(READ_UNOBSERVED)      /* a node that serves only gets never finds out that it is cut off */  \
+    X(HIDE_DOUBT)           /* a node does not tell its client that a value may be old */          \
+    X(IGNORE_DELETION)      /* a client prefers a doubtful value to a later deletion */            \
+    X(USE_EARLIER_MAP)      /* a client uses a node that has forgotten the other members */        \
     X(ALONE_BY_SUSPICION)   /* a fresh get does without replicas that are only suspected */        \
     X(AWAIT_SLOW)           /* short delays by a replica do not add up */                          \
     X(OUTRUN_UNTOLD)        /* a replica ignores that writes no longer wait for it */              \

@@ -263,16 +263,16 @@ typedef struct dkv_reply {
     uint32_t parked_us; /* with `has_answers`, not for clients: so long it has waited for an item */
     bool has_changed;   /* WAIT with err 0, see model/wait.h */
     union {
-        dkv_watch watch; /* QUERY with err 0. Within a node, a NOT_FOUND may have its version */
+        dkv_watch watch; /* QUERY with err 0. A NOT_FOUND may have its version */
         dkv_seen seen;   /* WAIT with err 0 */
     };
     uint64_t expires_ms;    /* GET with err 0: see dkv_record */
     uint64_t ttl_ms;        /* the time that is left until then; 0: it never ends */
     uint64_t field_ttl_ms;  /* not on the wire. Of a flat form: until its next field ends, or 0 */
     dkv_node_names holding; /* replicas that confirmed the write or returned the value */
-    dkv_node_names missing; /* replicas that prevented success; with NOT_FOUND, those that were not
-                               asked or did not answer; after a successful write with `awaits_all`,
-                               those that may lack it */
+    dkv_node_names missing; /* replicas that prevented success; with the result of a GET, those that
+                               did not answer and may know better; after a successful write with
+                               `awaits_all`, those that may lack it */
     dkv_slice detail;       /* an explanation for people if err is not 0 */
     bool stale;       /* the chosen version is too old (or too far ahead), or there is none and the
                          write came too late. The client should send it to the same node again,

@@ -88,6 +88,8 @@ int dkv_wire_put_reply(dkv_buf *out, uint64_t id, dkv_op op, const dkv_reply *re
     if (dkv_direct_put_reply(out, id, op, reply)) return DKV_OK;
     dkv_wire_reply parts;
     dkv_wire_fill_reply(id, op, reply, &parts);
+    if (reply->err == DKV_ERR_NOT_FOUND) /* not in parts.c, because older peers would refuse it */
+        parts.error.absent_since = dkv_wire_fill_version(reply->watch.version, &parts.watched);
     return dkv_wire_append_item(out, &parts.reply.base);
 }
 
@@ -111,6 +113,8 @@ static int deliver_reply(void *user, const ProtobufCMessage *item) {
     dkv_reply reply;
     int err = dkv_wire_read_reply(packed, &reply);
     if (err) return err;
+    if (reply.err == DKV_ERR_NOT_FOUND)
+        reply.watch.version = dkv_wire_read_version(packed->error->absent_since);
     sink->each(sink->user, packed->id, &reply);
     return DKV_OK;
 }

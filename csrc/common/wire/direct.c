@@ -63,6 +63,7 @@ static const dkv_field get_reply[] = {
     FIELD(4, FIXED, expires_ms),
     FIELD(5, NUMBER, ttl_ms),
     FIELD(6, NUMBER, type, .max = DKV_TYPE_LAST),
+    FIELD(7, NAMES, missing),
     {0},
 };
 static const dkv_field put_reply[] = {

@@ -449,6 +449,8 @@ static void fill_get_reply(const dkv_reply *from, dkv_wire_reply *to) {
     to->get.version = dkv_wire_fill_version(from->version, &to->version);
     to->get.n_replicas = fill_names(&from->holding, to->holding, to->holding_text);
     to->get.replicas = to->holding;
+    to->get.n_missing = fill_names(&from->missing, to->missing, to->missing_text);
+    to->get.missing = to->missing;
     to->get.expires_ms = from->expires_ms;
     to->get.ttl_ms = from->ttl_ms;
     to->get.type = (Dkv__V1__Type)from->type;
@@ -589,6 +591,8 @@ int dkv_wire_read_reply(const Dkv__V1__Reply *from, dkv_reply *out) {
         out->expires_ms = from->get->expires_ms;
         out->ttl_ms = from->get->ttl_ms;
         out->type = read_type(from->get->type);
+        if (read_names(from->get->n_missing, from->get->missing, &out->missing))
+            return DKV_ERR_PROTOCOL;
         return read_names(from->get->n_replicas, from->get->replicas, &out->holding);
     case DKV__V1__REPLY__BODY_PUT:
         out->outcome = DKV_OUTCOME_APPLIED;

@@ -465,13 +465,17 @@ static void listing_stored(dkv_replica *replica, const dkv_moment *at, task *t,
 static const dkv_task_kind listing_kind = {
     .stored = listing_stored, .due = listing_due, .del = listing_del};
 
+static bool is_current(const dkv_heal *heal, const dkv_moment *at) {
+    return !dkv_heal_may_lack_writes(heal, at) && !dkv_heal_is_outrun(heal, at) &&
+           !dkv_heal_is_outvoted(heal);
+}
+
 void dkv_listing_begin(dkv_replica *replica, const dkv_moment *at, uint64_t handle,
                        const dkv_keys_request *asked) {
     const dkv_trust *trust = replica->options.trust;
     int64_t share = dkv_shares_find(trust->shares, asked->from.token);
     replica->served_ns = at->now_ns;
-    if (asked->if_current &&
-        (dkv_heal_may_lack_writes(replica->heal, at) || dkv_heal_is_outrun(replica->heal, at))) {
+    if (asked->if_current && !is_current(replica->heal, at)) {
         refuse(at, handle, DKV_ERR_UNAVAILABLE, "this node is catching up: ask another replica");
         return;
     }

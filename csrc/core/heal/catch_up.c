@@ -18,12 +18,18 @@
  *    all shares count as behind for rule 3, also for DKV_LAGS_MS afterwards. A full index lacks
  *    only new keys, for which gets ask the others anyway.
  * 6. A node is *outrun* for DKV_LAGS_MS after a peer has stopped waiting for it
- *    (coordinator/lease/leases.h). That counts for rule 3, and for listings with `if_current`. */
+ *    (coordinator/lease/leases.h). That counts for rule 3, and for listings with `if_current`.
+ * 7. A share is *outvoted* while the replicas that are DOWN are a majority: they may be alive, and
+ *    confirm writes without this node. That counts like rule 6, but the node stays ready.
+ * 8. Gets that a node answers alone need no links, so it would never find that out. It therefore
+ *    observes the other replicas of a sample of these keys (dkv_peers_observe). */
 #include "base/err.h"
 #include "base/plant.h"
 #include "heal/internal.h"
 #include "member/stalls.h"
 #include "store/pages.h"
+
+#define SAMPLE_MS 10u /* rule 8 */
 
 static bool counts(const dkv_heal *heal, const dkv_share *share, unsigned place) {
     uint16_t member = share->list[place];
@@ -118,10 +124,45 @@ bool dkv_heal_is_outrun(const dkv_heal *heal, const dkv_moment *at) {
     return at->now_ns < heal->outrun_until_ns;
 }
 
+/* Rule 7. */
+static bool is_outvoted(const dkv_heal *heal, const dkv_share *share) {
+    unsigned down = 0;
+    for (unsigned k = 0; k < share->n; k++) {
+        down += counts(heal, share, k) && is_down(heal, share->list[k]);
+    }
+    return !share->joins && down > share->n_former / 2u && !DKV_PLANTED(READ_OUTVOTED);
+}
+
+static bool is_outvoted_at(const dkv_heal *heal, uint64_t token) {
+    int64_t share = heal->n_down >= 2 ? dkv_shares_find(heal->shares, token) : -1;
+    return share >= 0 && is_outvoted(heal, &heal->shares->all[share]);
+}
+
+bool dkv_heal_is_outvoted(const dkv_heal *heal) {
+    for (uint32_t i = 0; i < heal->shares->n; i++) {
+        if (is_outvoted(heal, &heal->shares->all[i])) return true;
+    }
+    return false;
+}
+
+void dkv_heal_note_get(dkv_heal *heal, const dkv_moment *at, uint64_t token) {
+    if (at->now_ns < heal->sample_ns || DKV_PLANTED(READ_UNOBSERVED)) return;
+    heal->sample_ns = at->now_ns + dkv_ns_of_ms(SAMPLE_MS);
+    heal->n_down = 0;
+    DKV_EACH_MEMBER(m, heal->map) heal->n_down += dkv_heal_is_other(heal, m) && is_down(heal, m);
+    int64_t i = dkv_shares_find(heal->shares, token);
+    if (i < 0 || heal->shares->all[i].n_former < 3) return;
+    const dkv_share *share = &heal->shares->all[i];
+    for (unsigned k = 0; k < share->n; k++) {
+        if (counts(heal, share, k))
+            dkv_peers_observe(heal->replica->options.peers, at, share->list[k]);
+    }
+}
+
 bool dkv_heal_is_behind(const dkv_heal *heal, const dkv_moment *at, uint64_t token) {
     if (DKV_PLANTED(READ_WHILE_BEHIND)) return false;
     const dkv_replica_options *options = &heal->replica->options;
-    if (dkv_heal_is_outrun(heal, at)) return true;
+    if (dkv_heal_is_outrun(heal, at) || is_outvoted_at(heal, token)) return true;
     if (dkv_peers_lags(options->peers, at, options->placement->self)) return true;
     return at->now_ns < heal->repaired_until_ns || dkv_heal_was_away(heal, at, token) ||
            at->now_ns < heal->full_until_ns || misses_writes(heal) == DKV_ERR_NO_SPACE;

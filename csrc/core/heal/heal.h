@@ -153,6 +153,12 @@ bool dkv_heal_was_away(const dkv_heal *heal, const dkv_moment *at, uint64_t toke
 /* Whether it has reason to think that it has missed writes anywhere. */
 bool dkv_heal_may_lack_writes(const dkv_heal *heal, const dkv_moment *at);
 
+/* Whether a majority of the replicas of some share is DOWN, and may be writing without it. */
+bool dkv_heal_is_outvoted(const dkv_heal *heal);
+
+/* This node serves a get at level ONE, so it must notice if it is outvoted there. */
+void dkv_heal_note_get(dkv_heal *heal, const dkv_moment *at, uint64_t token);
+
 /* A peer has said that its writes do not wait for this node for a while. */
 void dkv_heal_note_outrun(dkv_heal *heal, const dkv_moment *at);
 bool dkv_heal_is_outrun(const dkv_heal *heal, const dkv_moment *at);

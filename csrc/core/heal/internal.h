@@ -92,6 +92,8 @@ struct dkv_heal {
     bool is_urgent;            /* a share that is behind has no complete copy to spare */
     int64_t full_until_ns;     /* rule 5 of catch_up.c */
     int64_t outrun_until_ns;   /* its rule 6 */
+    int64_t sample_ns;         /* the next get from then on is a sample for its rule 8 */
+    uint32_t n_down;           /* DOWN peers at the last sample; spares most gets rule 7 */
     int64_t repaired_until_ns; /* repairs count as bringing records until then */
     uint32_t hints_max;
     uint32_t n_hints, n_dirty, n_repairs;

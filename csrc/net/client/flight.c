@@ -14,9 +14,9 @@
  * (rule 6 of window.h). When a read ends, the client cancels it at the targets that have not
  * answered, so that they need not read the record from their disks.
  *
- * A NOT_FOUND lists the replicas that the node could not ask. One of them may hold a write that the
- * node has missed, so the read goes on to those replicas. If none of them has the key, it does not
- * exist; the read does not wait for silent ones.
+ * A partial answer (model/partial.h) lists the replicas that the node could not ask, and the read
+ * goes on to those. It does not wait for silent ones. But a partial value comes from a node that
+ * has probably missed writes, so the others get 250 ms then, unless they were suspects already.
  *
  * A node that is cut off refuses a fresh get. Only if all other replicas fail too, or give no
  * sign of life for ALONE_NS, is it asked again for its own copy.
@@ -40,6 +40,7 @@
 #include "base/err.h"
 #include "base/hash.h"
 #include "client/internal.h"
+#include "model/partial.h"
 #include "model/retry.h"
 #include "value/request.h"
 #include "value/transaction.h"
@@ -166,7 +167,7 @@ static void fail_with(dkv_client *client, flight *f, int err, dkv_outcome outcom
 }
 
 void dkv_client_flight_fail(dkv_client *client, flight *f, int err, const char *why) {
-    if (f->refused) forget_failures(f);
+    if (f->refused || f->has_finding) forget_failures(f);
     dkv_phrases_add(&f->reasons, why);
     fail_with(client, f, err, outcome_of(f));
 }
@@ -213,6 +214,7 @@ static int choose(flight *f, int64_t now_ns) {
 /* Remembers the failure of one replica, to report it if all fail. */
 static void note_failure(flight *f, const target *t, int err, const char *why, bool from_node) {
     dkv_client_op *op = f->op;
+    if (f->has_finding) return;
     if (f->refused && outcome_of(f) == DKV_OUTCOME_NOT_APPLIED) return; /* that answer says more */
     if (f->refused) forget_failures(f);
     char text[DKV_NAME_MAX + sizeof ": " + DKV_DETAIL_MAX];
@@ -220,21 +222,13 @@ static void note_failure(flight *f, const target *t, int err, const char *why, b
     dkv_phrases_add(&f->reasons, text);
     bool is_listed = false; /* a write may return to a replica */
     for (unsigned i = 0; i < op->n_missing; i++) is_listed |= strcmp(op->missing[i], t->id) == 0;
-    if (!f->absent && !is_listed && op->n_missing < DKV_REPLICAS_MAX) {
+    if (!is_listed && op->n_missing < DKV_REPLICAS_MAX) {
         snprintf(op->missing[op->n_missing++], sizeof op->missing[0], "%s", t->id);
     }
     if (!f->err || (from_node && !f->from_node)) {
         f->err = err;
         f->from_node = from_node;
     }
-}
-
-/* Ends a read with NOT_FOUND: no reachable replica has the key. */
-static void end_absent(dkv_client *client, flight *f) {
-    f->op->err = DKV_ERR_NOT_FOUND;
-    f->op->reason = DKV_REASON_NONE;
-    snprintf(f->op->detail, sizeof f->op->detail, "%s", dkv_err_sentence(DKV_ERR_NOT_FOUND));
-    finish(client, f);
 }
 
 /* Adds the replicas that were not tried because they were unreachable a moment ago. */
@@ -297,7 +291,7 @@ static bool begin_pause(dkv_client *client, flight *f, int64_t now_ns) {
 static bool settle_for_one(flight *f, int64_t now_ns) {
     unsigned in_flight = 0;
     bool waits = false;
-    if (!f->op->request.is_fresh || f->trusts_one) return false;
+    if (!f->op->request.is_fresh || f->trusts_one || f->has_finding) return false;
     if (!f->from_node || f->err != DKV_ERR_UNAVAILABLE) return false;
     for (unsigned i = 0; i < f->n_replicas; i++) {
         const attempt *a = &f->attempts[i];
@@ -358,8 +352,8 @@ static void try_next(dkv_client *client, flight *f, int64_t now_ns) {
         set_timer(client, f, now_ns + client->hedge_ns);
         return;
     }
-    if (f->absent) {
-        end_absent(client, f);
+    if (f->has_finding) {
+        finish(client, f);
         return;
     }
     if (!f->tries.is_in_doubt && client->epoch > f->epoch) {
@@ -483,18 +477,33 @@ static void sample(attempt *a, int64_t waited_ns) {
     a->sampled = true;
 }
 
-/* Whether the key may exist on replicas that the node could not ask. */
-static bool may_exist(const dkv_reply *reply) {
-    return reply->err == DKV_ERR_NOT_FOUND && reply->missing.n > 0;
+static void drop_finding(flight *f) {
+    f->has_finding = false;
+    free(f->op->value);
+    f->op->value = NULL;
+    f->op->value_len = 0;
 }
 
-/* Marks as tried every replica except those that the node could not ask. */
-static void note_absence(flight *f, const dkv_reply *reply) {
-    f->absent = true;
-    copy_names(&reply->missing, &f->op->n_missing, f->op->missing);
+/* The operation holds the best finding so far, so it can end at any time. */
+static void keep_finding(flight *f, const dkv_reply *reply) {
+    dkv_client_op *op = f->op;
+    drop_finding(f);
+    f->has_finding = true;
+    f->found = dkv_finding_version(reply);
+    copy_reply(reply, op);
+    if (op->err == DKV_ERR_NOT_FOUND) copy_detail(dkv_slice_of(dkv_err_sentence(op->err)), op);
+    if (!op->err && copy_value(reply->value, op)) op->err = DKV_ERR_NO_MEMORY;
+}
+
+/* Marks as tried every replica except those that are worth asking after a partial answer. */
+static void note_partial(flight *f, const dkv_reply *reply, int64_t now_ns) {
+    bool has_value = f->op->err != DKV_ERR_NOT_FOUND;
     for (unsigned i = 0; i < f->n_replicas; i++) {
-        dkv_slice id = dkv_slice_of(f->replicas[i]->id);
-        if (!dkv_node_names_contain(&reply->missing, id)) f->tried = (uint8_t)(f->tried | 1u << i);
+        target *t = f->replicas[i];
+        bool is_missing = dkv_node_names_contain(&reply->missing, dkv_slice_of(t->id));
+        bool is_skipped = has_value && (t->suspect || f->trusts_one);
+        if (is_skipped) dkv_client_target_probe(t, &f->op->request, now_ns);
+        if (!is_missing || is_skipped) f->tried = (uint8_t)(f->tried | 1u << i);
     }
 }
 
@@ -541,6 +550,20 @@ static void try_next_after(dkv_client *client, flight *f, attempt *a, const dkv_
     go_on(client, f);
 }
 
+/* A get has a finding that is partial, or that follows a partial one. */
+static void weigh(dkv_client *client, flight *f, attempt *a, const dkv_reply *reply) {
+    int64_t now_ns = dkv_monotonic_ns();
+    dkv_client_target_forget(a->target, a);
+    f->n_in_flight--;
+    if (!f->has_finding || dkv_finding_replaces(reply, f->found)) keep_finding(f, reply);
+    if (dkv_reply_is_partial(reply)) {
+        note_partial(f, reply, now_ns);
+        try_next(client, f, now_ns);
+    } else {
+        finish(client, f);
+    }
+}
+
 /* Whether the node was busy, and no try of the operation can have had an effect. */
 static bool may_rest(const flight *f, const dkv_reply *reply) {
     if (reply->err != DKV_ERR_BUSY || is_wait(f)) return false;
@@ -553,22 +576,16 @@ static void rest(dkv_client *client, flight *f, const dkv_reply *reply) {
     forget_attempts(f);
     copy_reply(reply, f->op);
     f->refused = true;
-    f->absent = false;
     if (!dkv_window_rest(client, f, dkv_monotonic_ns())) finish(client, f);
 }
 
-/* The answer is the result, unless the key may exist on other replicas or the node is busy. */
+/* The answer is the result, unless the node is busy. */
 static void end_with(dkv_client *client, flight *f, attempt *a, const dkv_reply *reply) {
     dkv_client_op *op = f->op;
     dkv_client_target_forget(a->target, a); /* finish cancels the others */
+    if (f->has_finding) drop_finding(f);
     if (may_rest(f, reply)) {
         rest(client, f, reply);
-        return;
-    }
-    if (is_read(f) && may_exist(reply)) {
-        f->n_in_flight--;
-        note_absence(f, reply);
-        try_next(client, f, dkv_monotonic_ns());
         return;
     }
     copy_reply(reply, op);
@@ -607,6 +624,11 @@ static void answered(dkv_client *client, attempt *a, const dkv_reply *reply) {
     dkv_writer_learn(&client->writer, &client->loan, &f->tries, reply, a->since_ns, t->heard_ns);
     if (is_prompt_read(f)) sample(a, t->heard_ns - a->since_ns);
     if (is_write && !reply->err) dkv_client_note_applied(client, f, a, reply);
+    bool is_finding = op->request.op == DKV_OP_GET && dkv_reply_is_finding(reply);
+    if (is_finding && (f->has_finding || dkv_reply_is_partial(reply))) {
+        weigh(client, f, a, reply);
+        return;
+    }
     switch (dkv_tries_answered(&f->tries, &op->request, reply)) {
     case DKV_TRY_ENDS: end_with(client, f, a, reply); break;
     case DKV_TRY_SAME_NODE: send_again(client, f, a); break;
@@ -671,13 +693,18 @@ static bool may_try_next(dkv_client *client, const attempt *a, int64_t now_ns) {
     return true;
 }
 
-/* Whether the read has waited long enough for every replica in flight. */
+/* Whether a read with a finding has waited long enough for every replica in flight. */
 static bool waited_long_enough(const dkv_client *client, const flight *f, int64_t now_ns) {
     for (unsigned i = 0; i < DKV_REPLICATION_MAX; i++) {
         const attempt *a = &f->attempts[i];
         if (!a->target) continue;
         bool is_silent = a->target->heard_ns < a->since_ns;
-        if (now_ns - a->since_ns < (is_silent ? client->hedge_ns : SILENCE_MAX_NS)) return false;
+        if (f->op->err == DKV_ERR_NOT_FOUND) {
+            if (now_ns - a->since_ns < (is_silent ? client->hedge_ns : SILENCE_MAX_NS))
+                return false;
+        } else if (now_ns - (is_silent ? a->since_ns : a->target->heard_ns) < SILENCE_MAX_NS) {
+            return false;
+        }
     }
     return true;
 }
@@ -690,8 +717,8 @@ static void advance_read(dkv_client *client, flight *f, int64_t now_ns) {
         try_next(client, f, now_ns);
         return;
     }
-    if (!has_next && f->absent && waited_long_enough(client, f, now_ns)) {
-        end_absent(client, f);
+    if (!has_next && f->has_finding && waited_long_enough(client, f, now_ns)) {
+        finish(client, f);
         return;
     }
     int64_t silent_ns = a->since_ns + client->hedge_ns; /* when the target counts as silent */
@@ -760,8 +787,8 @@ void dkv_client_flight_due(dkv_client *client, flight *f) {
         return;
     }
     suspect_silent(client, f, now_ns);
-    if (now_ns >= f->deadline_ns && f->absent) {
-        end_absent(client, f);
+    if (now_ns >= f->deadline_ns && f->has_finding) {
+        finish(client, f);
     } else if (now_ns >= f->deadline_ns) {
         dkv_outcome outcome = outcome_of(f);
         if (!is_read(f)) dkv_client_note_timeout(&f->attempts[f->latest], now_ns);

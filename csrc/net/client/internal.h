@@ -128,7 +128,8 @@ struct flight {
     bool from_node;      /* `err` came from a node, which says more than a broken connection */
     bool refused;        /* a node was busy or lacked replicas; `op` has its answer */
     bool trusts_one;     /* no node can answer its fresh get, so it is sent as a plain one */
-    bool absent;         /* a replica answered NOT_FOUND, but could not ask all others */
+    bool has_finding;    /* `op` has a partial answer to its get (model/partial.h) ... */
+    dkv_version found;   /* ... which is based on a record with this version */
     dkv_phrases reasons; /* why replicas failed; text in op->detail */
     uint8_t tried;       /* bit i: replica i has been tried */
     uint8_t passed;      /* bit i: the write left replica i before it was sent there */

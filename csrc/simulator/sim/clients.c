@@ -101,6 +101,7 @@ static dkv_reply reply_of(const dkv_sim_result *result) {
     return (dkv_reply){.err = result->err,
                        .outcome = result->outcome,
                        .version = result->version,
+                       .watch = result->watch,
                        .missing.n = result->missing.n,
                        .stale = result->stale,
                        .restarting = result->restarting,
@@ -529,7 +530,12 @@ static void go_on(dkv_world *world, uint64_t number) {
         ask_next(world, attempt->op);
         return;
     }
-    if (op->n_waiting || begin_pause(world, attempt->op)) return;
+    if (op->n_waiting) return;
+    if (op->kept) {
+        finish_with(world, op->kept);
+        return;
+    }
+    if (begin_pause(world, attempt->op)) return;
     if (attempt->settled && attempt->replies && attempt->result.outcome == outcome_of(op)) {
         finish_with(world, number);
     } else if (attempt->is_left) {
@@ -560,6 +566,25 @@ static void forget_failures(dkv_sim_op *op) {
     op->n_asked = 1;
 }
 
+/* The rules of model/partial.h. Unlike client/, it accepts a partial NOT_FOUND that comes first. */
+static void weigh(dkv_world *world, uint64_t number, const dkv_reply *reply) {
+    uint64_t op_number = attempt_at(world, number)->op;
+    dkv_sim_op *op = dkv_sim_op_at(world, op_number);
+    if (!op->kept) {
+        op->kept = number;
+        op->kept_ns = world->now;
+        schedule_client(world, DKV_SIM_HEDGE, op_number, dkv_ns_of_ms(DKV_SILENCE_MS));
+    }
+    dkv_reply kept = reply_of(&attempt_at(world, op->kept)->result);
+    if (dkv_reply_is_finding(reply) && dkv_finding_replaces(reply, dkv_finding_version(&kept)))
+        op->kept = number;
+    if (dkv_reply_is_finding(reply) && !dkv_reply_is_partial(reply)) {
+        finish_with(world, op->kept);
+    } else {
+        go_on(world, number);
+    }
+}
+
 static void answered(dkv_world *world, uint64_t number) {
     const dkv_sim_attempt *attempt = attempt_at(world, number);
     dkv_sim_op *op = dkv_sim_op_at(world, attempt->op);
@@ -568,6 +593,11 @@ static void answered(dkv_world *world, uint64_t number) {
     dkv_reply reply = reply_of(&attempt->result);
     dkv_writer_learn(&self->writer, &self->loan, &op->tries, &reply, attempt->sent_ns, world->now);
     dkv_sim_note_coordinator(world, op, attempt);
+    bool is_routed_get = op->request.op == DKV_OP_GET && op->via == DKV_SIM_ANY;
+    if (op->kept || (is_routed_get && !reply.err && reply.missing.n)) {
+        weigh(world, number, &reply);
+        return;
+    }
     bool stays = is_like_redis(op) && !reply.restarting;
     switch (stays ? DKV_TRY_ENDS : dkv_tries_answered(&op->tries, &op->request, &reply)) {
     case DKV_TRY_ENDS: finish_with(world, number); break;
@@ -637,7 +667,12 @@ void dkv_sim_client_look(dkv_world *world, uint64_t number) {
 void dkv_sim_client_hedge(dkv_world *world, uint64_t number) {
     if (number < world->first_op) return;
     const dkv_sim_op *op = dkv_sim_op_at(world, number);
-    if (op->answered_ns < 0 && op->n_asked < op->n_targets) ask_next(world, number);
+    if (op->answered_ns >= 0) return;
+    if (op->kept && world->now >= op->kept_ns + dkv_ns_of_ms(DKV_SILENCE_MS)) {
+        finish_with(world, op->kept);
+    } else if (op->n_asked < op->n_targets) {
+        ask_next(world, number);
+    }
 }
 
 /* The node gives a Redis client's request more time if it is heavy, held or in doubt. */
@@ -649,6 +684,10 @@ static bool may_take_longer(const dkv_world *world, const dkv_sim_op *op) {
 
 void dkv_sim_client_give_up(dkv_world *world, uint64_t number) {
     if (number < world->first_op || dkv_sim_op_at(world, number)->answered_ns >= 0) return;
+    if (dkv_sim_op_at(world, number)->kept) {
+        finish_with(world, dkv_sim_op_at(world, number)->kept);
+        return;
+    }
     if (may_take_longer(world, dkv_sim_op_at(world, number))) {
         schedule_client(world, DKV_SIM_GIVE_UP, number, dkv_ns_of_ms(DKV_SIM_GRACE_MS));
         return;

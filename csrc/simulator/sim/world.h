@@ -199,6 +199,8 @@ typedef struct dkv_sim_op {
     uint8_t n_asked;       /* how many of them were asked */
     uint8_t n_waiting;     /* how many were asked and have not answered */
     uint64_t last_attempt; /* 0: none */
+    uint64_t kept;         /* the attempt with the newest partial answer (model/partial.h), or 0 */
+    int64_t kept_ns;       /* when the first such answer came */
     dkv_tries tries;       /* whether and where it is sent again */
 } dkv_sim_op;
 

@@ -25,7 +25,8 @@
  * other replicas have failed, or stay silent for half of the read's time, and at least
  * `connect_ms`. A replica may not know that it is behind. So it also counts as behind if a reply
  * with `awaits_all` has named it as missing (dkv_peers_lags): the client of that write must see it,
- * also through a node that has just come back.
+ * also through a node that has just come back. A reply with such a value names the replicas that
+ * have not answered, because the client may reach them (model/tries.h).
  *
  * A node that was stopped for a while may have been declared lost meanwhile. Its reads wait until a
  * peer has answered (dkv_peers_is_resuming), and fail if it was.
@@ -138,6 +139,8 @@ bool dkv_read_at_once(dkv_replica *replica, const dkv_moment *at, reply_to to,
     uint16_t self = placement->self;
     dkv_record record;
     bool asks_one = asked->op == DKV_OP_GET && !asked->condition && asked->level <= DKV_LEVEL_ONE;
+    if (asks_one && !asked->is_fresh && !to.callee)
+        dkv_heal_note_get(replica->heal, at, hash.token);
     if (!asks_one || placement->former || dkv_replica_may_be_lost(replica)) return false;
     if (!may_answer_alone(replica, at, asked, hash.token)) return false;
     if (!dkv_store_find(replica->options.store, asked->key, hash, &record) ||

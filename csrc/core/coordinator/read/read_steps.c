@@ -88,6 +88,13 @@ void dkv_read_reply(dkv_replica *replica, const dkv_moment *at, reply_to to, boo
     dkv_replica_reply(replica, at, to, DKV_OP_GET, reply);
 }
 
+/* Whether the client must learn that replicas which have not answered may have a newer record. */
+static bool tells_doubt(const read_request *q) {
+    bool is_plain = !dkv_read_asks_many(q) && !q->asked.is_fresh;
+    return q->may_be_old && is_plain && !q->r.to.link && !q->r.to.callee &&
+           !DKV_PLANTED(HIDE_DOUBT);
+}
+
 static void reply_value(dkv_replica *replica, const dkv_moment *at, read_request *q,
                         dkv_slice value) {
     dkv_step lock;
@@ -108,6 +115,8 @@ static void reply_value(dkv_replica *replica, const dkv_moment *at, read_request
         .is_fresh = q->asked.is_fresh && (q->is_proved || q->is_final),
         .holding = dkv_replica_names(&q->r, DKV_SET(HAS)),
     };
+    if (tells_doubt(q))
+        reply.missing = dkv_replica_names(&q->r, DKV_SET_ALL & ~(ANSWERED | DKV_SET(NOT_IN_SYNC)));
     dkv_read_reply(replica, at, q->r.to, q->asked.any_type, &reply);
     end(replica, at, q);
 }

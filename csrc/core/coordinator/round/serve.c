@@ -366,6 +366,8 @@ void dkv_serve_fetch(dkv_replica *replica, const dkv_moment *at, dkv_link link, 
         serve_promise(replica, at, link, peer, message, hash);
         return;
     }
+    if (proof_for(replica, message) == PROVES_MISSES)
+        dkv_heal_note_get(replica->heal, at, hash.token);
     dkv_store_entry entry;
     if (dkv_store_peek(replica->options.store, hash, &entry)) {
         reply_read(replica, at, link, message->id, hash, proof_for(replica, message),

@@ -160,6 +160,7 @@ void dkv_drills_jobs(dkv_drill *s);
 void dkv_drills_messages(dkv_drill *s);
 void dkv_drills_notifications(dkv_drill *s);
 void dkv_drills_one_fault(dkv_drill *s);
+void dkv_drills_outvoted(dkv_drill *s);
 void dkv_drills_parking(dkv_drill *s);
 void dkv_drills_races(dkv_drill *s);
 void dkv_drills_reads(dkv_drill *s);

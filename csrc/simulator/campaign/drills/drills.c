@@ -15,6 +15,7 @@ static const struct {
     {DKV_PART_SETS, dkv_drills_races},
     {DKV_PART_SETS, dkv_drills_sets},
     {DKV_PART_SETS, dkv_drills_fresh},
+    {DKV_PART_SETS, dkv_drills_outvoted},
     {DKV_PART_SETS, dkv_drills_suspicion},
     {DKV_PART_QUEUES, dkv_drills_parking},
     {DKV_PART_HEAVY, dkv_drills_heavy},
