@@ -91,6 +91,44 @@ def test_a_store_that_has_founded_again_is_set_aside(nodes, tmp_path, is_interru
     nodes.check("n1", dict.fromkeys(KEYS, b"new"))
 
 
+def test_a_client_that_knows_more_members_skips_a_node_that_has_founded_again(nodes, tmp_path):
+    first, *others = nodes.grow_from_one()
+    with nodes.connect("n2") as client:
+        own = [key for key in KEYS if client.ring.owner(key) == "n1"]
+        for node in (first, *others):
+            node.close()
+        shutil.rmtree(tmp_path / "n1")
+        nodes.start("n1", lists=1).await_log("listening")
+        for call in (
+            lambda: client.get(own[0], timeout=1),
+            lambda: client.put(own[0], b"new", write="one", timeout=1),
+            lambda: client.increment(own[0], timeout=1),
+        ):
+            with pytest.raises(dkv.UnavailableError, match="lacks members"):
+                call()
+        with pytest.raises(dkv.UnavailableError):
+            next(client.keys(timeout=1))
+        assert client.status()["n1"].in_sync  # an operator still sees it
+    with nodes.connect("n1") as client:
+        assert not list(client.keys())
+
+
+def test_a_new_client_prefers_the_seed_that_knows_more_members(nodes, launch, tmp_path):
+    nodes.grow_from_one()
+    twin = tmp_path / "twin.yaml"
+    twin.write_text(
+        "cluster: c\nreplication: 1\nnode: n1\ndata: twin\n"
+        f"nodes: {{n1: {{address: '{nodes.addresses['n6']}'}}}}\n"
+    )
+    launch("--config", twin).await_log("listening")
+
+    def has_four_members():
+        with dkv.connect([nodes.addresses["n6"], nodes.addresses["n2"]]) as client:
+            assert len(client.ring.nodes) == 4
+
+    wait_for_success(has_four_members)
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("how", [{"joins": "n2"}, {"lists": 4}], ids=["join", "nodes"])
 def test_a_founder_that_follows_the_advice_survives_the_loss_of_its_disk(nodes, tmp_path, how):

@@ -17,9 +17,11 @@ enum { VARINT = 0, FIXED64 = 1, BYTES = DKV_WIRE_BYTES, FIXED32 = 5 };
 #define MAP_TIME_KEY (6u << 3 | FIXED64)
 #define MAP_USERS_KEY (13u << 3 | FIXED64)
 #define MAP_TICKETS_KEY (16u << 3 | FIXED64) /* two bytes long */
-#define PACK_MAX 16384u                      /* see dkv_wire_pack */
-#define DEPTH_MAX 80u                        /* messages within messages */
-#define HEADER_MAX 6u                        /* key and length before an item */
+#define MARK_EPOCH_KEY (30u << 3 | FIXED64)  /* likewise */
+#define MARK_MEMBERS_KEY (31u << 3 | FIXED64)
+#define PACK_MAX 16384u /* see dkv_wire_pack */
+#define DEPTH_MAX 80u   /* messages within messages */
+#define HEADER_MAX 6u   /* key and length before an item */
 
 /* A buffer for protobuf-c that has enough memory already. */
 typedef struct sink {
@@ -115,12 +117,10 @@ size_t dkv_wire_cut(dkv_slice batch, size_t items) {
 }
 
 static int put_fixed64(dkv_buf *out, uint8_t key, uint64_t number) {
-    int err = dkv_buf_reserve(out, 9);
-    if (err) return err;
-    out->data[out->len] = key;
-    dkv_put_le64(out->data + out->len + 1, number);
-    out->len += 9;
-    return DKV_OK;
+    uint8_t field[10];
+    uint8_t *content = dkv_wire_put_varint(field, key);
+    dkv_put_le64(content, number);
+    return dkv_buf_append(out, (dkv_slice){field, (size_t)(content - field) + 8});
 }
 
 static uint64_t get_fixed64(dkv_slice batch, uint8_t wanted) {
@@ -162,8 +162,7 @@ uint64_t dkv_wire_get_map_users(dkv_slice bytes) {
 }
 
 int dkv_wire_put_map_takes_tickets(dkv_buf *out, bool takes_marked) {
-    const uint8_t field[10] = {MAP_TICKETS_KEY, MAP_TICKETS_KEY >> 7, takes_marked ? 2 : 1};
-    return dkv_buf_append(out, (dkv_slice){field, sizeof field});
+    return put_fixed64(out, MAP_TICKETS_KEY, takes_marked ? 2 : 1);
 }
 
 bool dkv_wire_get_map_takes_tickets(dkv_slice bytes) {
@@ -188,6 +187,15 @@ int dkv_wire_put_call_cluster_id(dkv_buf *out, uint64_t cluster_id) {
 
 uint64_t dkv_wire_get_call_cluster_id(dkv_slice request) {
     return get_fixed64(request, CALL_CLUSTER_ID_KEY);
+}
+
+int dkv_wire_put_map_mark(dkv_buf *out, dkv_map_mark mark) {
+    int err = put_fixed64(out, MARK_EPOCH_KEY, mark.epoch);
+    return err ? err : put_fixed64(out, MARK_MEMBERS_KEY, mark.n_members);
+}
+
+dkv_map_mark dkv_wire_get_map_mark(dkv_slice bytes) {
+    return (dkv_map_mark){get_fixed64(bytes, MARK_EPOCH_KEY), get_fixed64(bytes, MARK_MEMBERS_KEY)};
 }
 
 /* protobuf-c calls itself for each inner message, without a limit, and an Answer can contain

@@ -27,6 +27,7 @@
 #include "model/message.h"
 #include "model/request.h"
 #include "ring/cluster_map.h"
+#include "ring/map_mark.h"
 
 /* ---- node to node: peer.proto ---- */
 
@@ -79,6 +80,10 @@ uint64_t dkv_wire_get_cluster_id(dkv_slice batch);
 /* The same for the field cluster_id of unary requests, such as MapRequest. */
 int dkv_wire_put_call_cluster_id(dkv_buf *out, uint64_t cluster_id);
 uint64_t dkv_wire_get_call_cluster_id(dkv_slice request);
+
+/* The same for the fields map_epoch and map_members of a RequestBatch or a unary request. */
+int dkv_wire_put_map_mark(dkv_buf *out, dkv_map_mark mark);
+dkv_map_mark dkv_wire_get_map_mark(dkv_slice bytes);
 
 /* Appends ReplyBatch.epoch. */
 int dkv_wire_put_epoch(dkv_buf *out, uint64_t epoch);

@@ -447,7 +447,7 @@ int dkv_client_view_set(dkv_client *client, const dkv_cluster_map *map);
 int dkv_client_view_update(dkv_client *client, const dkv_cluster_map *map);
 
 /* A copy of the request that says for which cluster it is. Borrows client->scratch. */
-dkv_slice dkv_client_address_call(dkv_client *client, dkv_slice request);
+dkv_slice dkv_client_address_call(dkv_client *client, const char *method, dkv_slice request);
 
 /* `t` has answered, and has mentioned this epoch, or 0. Asks it for its map if any node has
  * mentioned a later one than the client has. A node mentions each epoch only once, so every answer

@@ -76,7 +76,7 @@ static int ask_member(dkv_client *client, const char *method, uint32_t timeout_m
         snprintf(q->why, DKV_DETAIL_MAX, "%.64s: it has no address in the cluster map", q->node);
         return DKV_ERR_UNAVAILABLE;
     }
-    dkv_slice request = dkv_client_address_call(client, q->request);
+    dkv_slice request = dkv_client_address_call(client, method, q->request);
     int err = ask_new(client, &t->endpoint, method, request, timeout_ms, w, out);
     if (err) snprintf(q->why, DKV_DETAIL_MAX, "%s", dkv_err_sentence(err));
     return err;
@@ -303,14 +303,17 @@ static bool is_member(const dkv_client *client, const char *address) {
     return false;
 }
 
-/* Whether a seed, whose answer has arrived, belongs to the cluster of the map. */
-static int compare_seed(const dkv_client *client, const seed *first, const seed *other, char *why) {
+/* Whether a seed, whose answer has arrived, belongs to the cluster of the map. Takes its map if the
+ * first seed lacks members of it (ring/map_mark.h). */
+static int compare_seed(dkv_client *client, const seed *first, const seed *other, char *why) {
     const dkv_cluster_map *map = dkv_client_view(client)->map;
     dkv_cluster_map *others;
     if (other->ask->err || dkv_wire_get_map(dkv_buf_slice(&other->ask->reply), &others)) {
         return DKV_OK;
     }
     bool same = dkv_cluster_map_same_cluster(map, others);
+    if (same && dkv_map_lacks_members(map, dkv_map_mark_of(others)))
+        dkv_client_view_update(client, others);
     dkv_cluster_map_del(others);
     if (same) return DKV_OK;
     snprintf(why, DKV_DETAIL_MAX,
@@ -388,8 +391,8 @@ static int ask_seeds(dkv_client *client, seeds *s, waiter *w, char *why) {
         const seed *found = find_answer(client, s, w);
         if (found) {
             int err = use_map(client, found, why);
-            if (!err) err = keep_seeds(client, s, found);
-            return err ? err : check_other_seeds(client, s, found, deadline_ns, w, why);
+            if (!err) err = check_other_seeds(client, s, found, deadline_ns, w, why);
+            return err ? err : keep_seeds(client, s, found);
         }
     }
     return no_seed_answered(s, why);

@@ -184,7 +184,7 @@ static void on_closed(void *user, dkv_rpc_stream *stream, int err, const char *d
     if (!l) return;
     l->stream = NULL;
     lane *lanes = l->target->lanes;
-    bool is_foreign = err == DKV_ERR_PRECONDITION; /* the node belongs to another cluster */
+    bool is_foreign = err == DKV_ERR_PRECONDITION; /* it has another cluster, or lacks members */
     /* A node that stops ends its sessions gracefully, after its last answers. But if there are two
      * lanes, some of these may still arrive on the other one. */
     bool has_stopped = !err && !lanes[SMALL].stream && !lanes[LARGE].stream;
@@ -202,13 +202,14 @@ static const dkv_rpc_stream_events lane_events = {
 
 /* ---- connecting ----------------------------------------------------------------------------- */
 
-/* Sends the number of the pair and the cluster's id before anything else. */
+/* Sends the number of the pair, and what it knows of the cluster, before anything else. */
 static int announce_pair(target *t, dkv_rpc_stream *stream) {
     dkv_buf *scratch = &t->client->scratch;
     scratch->len = 0;
-    uint64_t cluster_id = t->client->cluster_id;
+    const dkv_cluster_map *map = dkv_client_view(t->client)->map;
     int err = dkv_wire_put_lane(scratch, t->pair_id);
-    if (!err && cluster_id) err = dkv_wire_put_cluster_id(scratch, cluster_id);
+    if (!err && map->cluster_id) err = dkv_wire_put_cluster_id(scratch, map->cluster_id);
+    if (!err) err = dkv_wire_put_map_mark(scratch, dkv_map_mark_of(map));
     if (!err) err = dkv_rpc_stream_send(stream, dkv_buf_slice(scratch));
     if (!err) dkv_rpc_stream_flush(stream);
     return err;

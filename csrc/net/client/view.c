@@ -117,11 +117,19 @@ int dkv_client_view_update(dkv_client *client, const dkv_cluster_map *map) {
     return !v || map->epoch > client->epoch ? dkv_client_view_set(client, map) : DKV_OK;
 }
 
-dkv_slice dkv_client_address_call(dkv_client *client, dkv_slice request) {
+/* Other calls must reach a node that has forgotten the cluster, so that operators can see it. */
+static bool reads_keys(const char *method) {
+    return !strcmp(method, "/dkv.v1.KV/ListKeys") || !strcmp(method, "/dkv.v1.KV/ListDatabase") ||
+           !strcmp(method, "/dkv.v1.KV/Snapshot");
+}
+
+dkv_slice dkv_client_address_call(dkv_client *client, const char *method, dkv_slice request) {
     dkv_buf *to = &client->scratch;
     to->len = 0;
     bool fits =
         !dkv_buf_append(to, request) && !dkv_wire_put_call_cluster_id(to, client->cluster_id);
+    if (fits && reads_keys(method))
+        fits = !dkv_wire_put_map_mark(to, dkv_map_mark_of(dkv_client_view(client)->map));
     return fits ? dkv_buf_slice(to) : request;
 }
 
@@ -144,9 +152,10 @@ static void on_map(void *user, int err, const char *detail, dkv_slice bytes) {
 
 static void ask_map(dkv_client *client, target *t, uint32_t timeout_ms) {
     client->asked_ns = dkv_monotonic_ns();
-    client->asks_map = !dkv_endpoint_call(&t->endpoint, "/dkv.v1.KV/Map",
-                                          dkv_client_address_call(client, (dkv_slice){0}),
-                                          timeout_ms, on_map, client);
+    const char *method = "/dkv.v1.KV/Map";
+    dkv_slice request = dkv_client_address_call(client, method, (dkv_slice){0});
+    client->asks_map =
+        !dkv_endpoint_call(&t->endpoint, method, request, timeout_ms, on_map, client);
 }
 
 void dkv_client_view_check(dkv_client *client, target *t, uint64_t epoch) {

@@ -548,7 +548,17 @@ static inline bool dkv_host_is_meant(const dkv_host *host, uint64_t cluster_id) 
     return !cluster_id || cluster_id == dkv_node_map(host->node)->cluster_id;
 }
 
-/* Refuses a call that was meant for a node of another cluster. Returns true if it has done so. */
+#define DKV_LACKS_MEMBERS                                                                       \
+    "this node lacks members of the client's later cluster map, so it may have lost its disk; " \
+    "if the whole cluster is new, connect again"
+
+/* Whether the client that has sent these bytes knows members that this node has forgotten. */
+static inline bool dkv_host_lacks_members(const dkv_host *host, dkv_slice request) {
+    return dkv_map_lacks_members(dkv_node_map(host->node), dkv_wire_get_map_mark(request));
+}
+
+/* Refuses a call that was meant for a node of another cluster, or for one that knows more members.
+ * Returns true if it has done so. */
 bool dkv_call_is_astray(dkv_host *host, dkv_rpc_call *call, dkv_slice request);
 
 /* For calls that are answered at once and concern no keys, or those of database 0. If the caller

@@ -26,10 +26,11 @@ void dkv_call_refuse(dkv_host *host, dkv_rpc_call *call, int err, const char *de
 }
 
 bool dkv_call_is_astray(dkv_host *host, dkv_rpc_call *call, dkv_slice request) {
-    if (dkv_host_is_meant(host, dkv_wire_get_call_cluster_id(request))) return false;
-    dkv_call_refuse(host, call, DKV_ERR_UNAVAILABLE,
-                    "a node of another cluster uses this address now");
-    return true;
+    const char *why = dkv_host_lacks_members(host, request) ? DKV_LACKS_MEMBERS : NULL;
+    if (!dkv_host_is_meant(host, dkv_wire_get_call_cluster_id(request)))
+        why = "a node of another cluster uses this address now";
+    if (why) dkv_call_refuse(host, call, DKV_ERR_UNAVAILABLE, why);
+    return why != NULL;
 }
 
 bool dkv_call_may(dkv_host *host, dkv_rpc_call *call, dkv_action action, dkv_slice start) {

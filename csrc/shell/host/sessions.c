@@ -157,6 +157,10 @@ static void on_message(void *user, dkv_rpc_stream *stream, dkv_slice bytes) {
         dkv_rpc_stream_fail(stream, DKV_ERR_PRECONDITION, DKV_OTHER_CLUSTER);
         return;
     }
+    if (!conn->attached && dkv_host_lacks_members(host, bytes)) {
+        dkv_rpc_stream_fail(stream, DKV_ERR_PRECONDITION, DKV_LACKS_MEMBERS);
+        return;
+    }
     dkv_host_refresh_clock(host);
     conn = dkv_connection_attach(conn, &host->session_lanes, stream, bytes);
     if (!conn) return;

@@ -315,10 +315,13 @@ static void on_other_page(void *user, int err, const char *detail, dkv_slice byt
 }
 
 static int ask_other(listing *l, const char *address) {
-    uint8_t bytes[DKV_KEY_MAX + 64];
+    uint8_t bytes[DKV_KEY_MAX + 96];
     Dkv__V1__ListKeysRequest request;
     dkv__v1__list_keys_request__init(&request);
-    request.cluster_id = dkv_node_map(l->c->plain->host->node)->cluster_id;
+    const dkv_cluster_map *map = dkv_node_map(l->c->plain->host->node);
+    request.cluster_id = map->cluster_id;
+    request.map_epoch = map->epoch;
+    request.map_members = map->n_members;
     request.database = l->pages->request.database;
     request.token = l->pages->request.from.token;
     request.any_type = l->pages->request.any_type;

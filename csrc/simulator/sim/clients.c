@@ -8,8 +8,10 @@
 #include "base/hash.h"
 #include "base/plant.h"
 #include "coordinator/outcome/patience.h"
+#include "model/partial.h"
 #include "model/retry.h"
 #include "ring/map_change.h"
+#include "ring/map_mark.h"
 #include "sim/state.h"
 #include "value/transaction.h"
 
@@ -386,11 +388,19 @@ static void answer_in(dkv_world *world, uint64_t attempt, int64_t in_ns) {
     if (observer->answered) observer->answered(observer->user, attempt, world->now + in_ns);
 }
 
+/* Only a client that routes its requests has a map. */
+static bool lacks_members(const dkv_world *world, const dkv_sim_node *sn,
+                          const dkv_sim_attempt *attempt) {
+    if (dkv_sim_op_at(world, attempt->op)->via != DKV_SIM_ANY || !world->latest) return false;
+    return dkv_map_lacks_members(dkv_node_map(sn->node), dkv_map_mark_of(world->latest));
+}
+
 bool dkv_sim_client_arrived(dkv_world *world, uint64_t number, dkv_request *request) {
     dkv_sim_attempt *attempt = attempt_at(world, number);
     dkv_sim_node *sn = &world->nodes[attempt->node];
     bool stops = sn->stopping || (sn->leaves && dkv_node_leave_phase(sn->node) == DKV_LEAVE_STAYS);
-    if (!sn->node || stops || sn->own_disk) { /* another cluster refuses the client */
+    bool is_skipped = sn->node && lacks_members(world, sn, attempt);
+    if (!sn->node || stops || sn->own_disk || is_skipped) { /* another cluster refuses the client */
         attempt->refused = true;
         answer_in(world, number, sn->machine_on ? dkv_sim_latency(world) : DKV_SIM_DEAD_MACHINE_NS);
         return false;

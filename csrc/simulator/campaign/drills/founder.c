@@ -75,6 +75,20 @@ static void add_to_all(dkv_drill *s, uint16_t via, int by, int expected) {
     }
 }
 
+/* dkv's client knows the later map, so it skips the founders (ring/map_mark.h). */
+static void read_all(dkv_drill *s) {
+    for (unsigned key = 0; key < KEYS; key++) {
+        char text[32];
+        snprintf(text, sizeof text, "$%u", key);
+        uint64_t op = dkv_drill_send(s, DKV_SIM_ANY, (dkv_request){.op = DKV_OP_GET}, text);
+        if (!dkv_drill_await(s, op)) return;
+        int64_t count = 0;
+        dkv_slice_is_number(dkv_drill_op(s, op)->result.value, &count);
+        DKV_DRILL_CHECK(s, count == COUNT, LOST_WRITE, NO_OP,
+                        "a client has believed an emptied founder");
+    }
+}
+
 /* The founders start with empty disks, and serve clients before the others reach them. */
 static void found_again(dkv_drill *s, uint16_t founders) {
     for (uint16_t f = 0; f < founders; f++) {
@@ -89,6 +103,7 @@ static void found_again(dkv_drill *s, uint16_t founders) {
     for (uint16_t f = 0; f < founders; f++) dkv_world_start(s->world, f);
     dkv_drill_run(s, 1000 * MS);
     if (dkv_drill_roll(s, 4)) add_to_all(s, 0, 1, 1);
+    read_all(s);
     if (dkv_drill_roll(s, 2)) ask_to_grow(s); /* an operator misses the other nodes */
     if (dkv_drill_roll(s, 2)) {
         dkv_world_kill(s->world, 0);
