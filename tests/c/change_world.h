@@ -19,6 +19,7 @@ static uint64_t last_value;
 static uint64_t repair_bytes_per_s;
 static uint32_t forget_ms;           /* 0: the default */
 static uint32_t world_segment_bytes; /* likewise */
+static uint64_t unsynced_max_bytes;  /* likewise */
 static bool relays, scatters_updates;
 static bool lists_spares; /* the stores begin empty, and the spares have a list of all machines */
 static uint32_t earlier_release; /* a bit for each machine that runs it */
@@ -42,6 +43,7 @@ static inline void setup(uint16_t machines, uint16_t spares, uint8_t replication
     options.repair_bytes_per_s = repair_bytes_per_s;
     options.timing.forget_ms = forget_ms;
     options.segment_bytes = world_segment_bytes;
+    options.unsynced_max_bytes = unsynced_max_bytes;
     options.relays = relays;
     options.scatters_updates = scatters_updates;
     options.old_machines = earlier_release;

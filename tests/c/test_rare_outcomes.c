@@ -22,13 +22,17 @@ static void look_for(int64_t ns, int64_t slice_ns) {
     }
 }
 
-/* Lets the check follow this request to node `via`, until that has answered. */
-static void follow(uint16_t via, dkv_request request) {
+static void begin_to_look(void) {
     dkv_world_options options = {.disk_max_us = 100};
     options.timing = dkv_timing_or_default(options.timing);
     dkv_outcomes_init(&outcomes, &options, false);
     followed = NULL;
     look_for(2000 * MS, 50 * MS); /* earlier failures count no more */
+}
+
+/* Lets the check follow this request to node `via`, until that has answered. */
+static void follow(uint16_t via, dkv_request request) {
+    begin_to_look();
     uint64_t number;
     CHECK(dkv_world_submit(world, 1, via, &request, &number) == DKV_OK);
     followed = (dkv_sim_op *)dkv_world_op(world, number);
@@ -138,6 +142,89 @@ static void only_a_request_that_needs_a_node_or_link_has_time_for_its_relapse(vo
     CHECK(may_time_out_after_relapse(0, 2));
     CHECK(!may_time_out_after_relapse(3, 3));
     CHECK(!may_time_out_after_relapse(0, 4));
+}
+
+/* ---- puts at ALL ---- */
+
+static uint16_t owner_of(const char *key) {
+    return dkv_ring_replicas(dkv_world_ring(world), dkv_hash_key(0, dkv_slice_of(key)).token)[0];
+}
+
+static uint64_t send_put(uint16_t via, const char *key, size_t value_bytes) {
+    static uint8_t value[DKV_VALUE_MAX];
+    uint64_t number = dkv_world_ops(world);
+    dkv_request put = {.op = DKV_OP_PUT,
+                       .level = DKV_LEVEL_ALL,
+                       .key = dkv_slice_of(key),
+                       .value = {value, value_bytes}};
+    dkv_put_le64(value, number);
+    CHECK(dkv_world_submit(world, 1 + (uint32_t)number, via, &put, &number) == DKV_OK);
+    return number;
+}
+
+/* Whether the check accepts an unknown outcome of this put, whose node blames a failure. */
+static bool may_put_be_unknown(uint64_t number) {
+    dkv_sim_result *result = (dkv_sim_result *)&dkv_world_op(world, number)->result;
+    if (!result->err) result->detail = strdup("a node has failed or stopped answering");
+    result->outcome = DKV_OUTCOME_UNKNOWN;
+    dkv_violation violation;
+    bool may = dkv_outcomes_check(&outcomes, judge, world, &violation);
+    CHECK(may || violation.rule == DKV_RULE_NEEDLESS_UNKNOWN);
+    dkv_outcomes_free(&outcomes);
+    discard();
+    return may;
+}
+
+/* A key's only replica reboots. It has no reason to contact all nodes, so some keep their links. */
+static void a_reboot_excuses_only_the_put_that_finds_the_stale_link(void) {
+    for (int is_first = 0; is_first < 2; is_first++) {
+        begin(8, 0, 1);
+        begin_to_look();
+        uint16_t via, owner = owner_of("a");
+        for (via = 0; via < 8; via++) CHECK(await(send_put(via, "a", 8)) == DKV_OK);
+        look_for(3000 * MS, 50 * MS);
+        dkv_world_power_cut(world, owner);
+        look_for(50 * MS, 50 * MS);
+        CHECK(dkv_world_start(world, owner) == DKV_OK);
+        look_for(3000 * MS, 50 * MS);
+        uint64_t number;
+        do {
+            CHECK(via > 0);
+            number = send_put(--via, "a", 8);
+        } while (await(number) == DKV_OK);
+        if (!is_first) {
+            look_for(2000 * MS, 50 * MS);
+            number = send_put(via, "a", 8);
+            CHECK(await(number) == DKV_OK);
+        }
+        CHECK(may_put_be_unknown(number) == is_first);
+    }
+}
+
+/* A put through node 0 reaches node 1 while that still has to sync an earlier one. */
+static uint64_t put_behind_another(size_t earlier_bytes, size_t value_bytes) {
+    unsynced_max_bytes = 65536;
+    begin(2, 0, 2);
+    unsynced_max_bytes = 0;
+    CHECK(await(send_put(0, "a", 8)) == DKV_OK && await(send_put(1, "a", 8)) == DKV_OK);
+    begin_to_look();
+    dkv_world_cut(world, 1, 0);
+    dkv_world_slow_disk(world, 1, 0, 10 * earlier_bytes);
+    send_put(1, "b", earlier_bytes);
+    CHECK(dkv_world_run_for(world, 5 * MS) == DKV_OK);
+    uint64_t number = send_put(0, "a", value_bytes);
+    CHECK(dkv_world_run_for(world, 5 * MS) == DKV_OK);
+    dkv_world_slow_disk(world, 1, 0, 0);
+    dkv_world_heal(world);
+    CHECK(dkv_world_run_for(world, 1000 * MS) == DKV_OK); /* the check has seen no fault */
+    return number;
+}
+
+static void a_full_queue_excuses_a_put_only_if_the_disk_is_far_behind(void) {
+    uint64_t number = put_behind_another(750000, 8);
+    CHECK(await(number) == DKV_ERR_BUSY && may_put_be_unknown(number));
+    number = put_behind_another(100000, 8);
+    CHECK(await(number) == DKV_OK && !may_put_be_unknown(number));
 }
 
 /* ---- races ---- */
@@ -346,6 +433,8 @@ static const check_test tests[] = {
     CHECK_TEST(a_script_explains_one_event_however_it_is_called),
     CHECK_TEST(a_race_is_an_excuse_only_with_a_third_request_and_a_failure),
     CHECK_TEST(a_restart_and_a_broken_link_of_the_entry_node_are_two_failures),
+    CHECK_TEST(a_reboot_excuses_only_the_put_that_finds_the_stale_link),
+    CHECK_TEST(a_full_queue_excuses_a_put_only_if_the_disk_is_far_behind),
     CHECK_TEST(many_increments_have_an_order),
     CHECK_TEST(only_a_round_that_overlaps_an_update_and_loses_may_miss_it),
     CHECK_TEST(a_request_has_the_time_to_load_its_pages_and_no_more),

@@ -57,6 +57,14 @@ def test_no_comment_marks_unfinished_work():
     assert not wrong, "\n".join(wrong)
 
 
+def test_campaigns_search_no_error_for_words():
+    """A node with a bug would excuse itself."""
+    search = re.compile(r"\bstr(case)?str\(|\b(memmem|strn?cmp)\([^;]*\bdetail\b")
+    paths = support.project_files("csrc/simulator/campaign/*.[ch]")
+    assert any(path.name == "outcomes.c" for path in paths)
+    assert not [relative(path) for path in paths if search.search(path.read_text())]
+
+
 def test_lines_have_at_most_100_columns():
     wrong = [
         f"{relative(path)}:{number} has {len(line)} columns"

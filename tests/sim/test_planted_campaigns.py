@@ -239,6 +239,7 @@ PLANTS = {
     "STAY_IN_DOUBT": Plant("NEEDLESS_UNKNOWN", "kill pause", 6),
     # Only the check of the random workloads says "has answered". It ends before any drill begins.
     "SKIP_POLLS": Plant("NEEDLESS_UNKNOWN", "", 36, "has answered", part="updates"),
+    "FAIL_AFTER_PAUSE": Plant("NEEDLESS_UNKNOWN", "pause", 8, "a node has failed"),
     "LEAVE_PUT_UNTRACED": Plant("NEEDLESS_UNKNOWN", "", 58, "has answered", part="updates"),
     "NEW_TICKET_IN_DOUBT": Plant("NOT_LINEAR", "kill", 856, part="updates"),
     "REPEAT_BLINDLY": Plant("REPEATED_WRITE NOT_LINEAR NOT_SERIAL", "kill", 1001, part="updates"),

@@ -54,7 +54,9 @@ static int make_machine(dkv_world *world, uint16_t index) {
                          .wiped_at = -1,
                          .restored_at = -1,
                          .restored_from = -1,
-                         .disturbed_at = -1};
+                         .disturbed_at = -1,
+                         .stale_link_at = -1,
+                         .backlog_at = -1};
     return dkv_sim_disk_new(dkv_rand_next(&world->rand), &sn->disk);
 }
 

@@ -142,6 +142,7 @@ void dkv_sim_link_open_end(dkv_world *world, dkv_sim_link *link, int side, dkv_l
     dkv_sim_end *end = &link->ends[side];
     end->number = number;
     end->open = true;
+    if (side == 1) link->accepted_by = world->nodes[end->node].incarnation;
     link->refs++;
     if (dkv_map_set(&world->nodes[end->node].links, number, link)) world->err = DKV_ERR_NO_MEMORY;
 }
@@ -150,7 +151,14 @@ void dkv_sim_link_close_end(dkv_world *world, dkv_sim_link *link, int side) {
     dkv_sim_end *end = &link->ends[side];
     dkv_map_remove(&world->nodes[end->node].links, end->number);
     end->open = false;
+    dkv_sim_node *peer = &world->nodes[link->ends[1].node];
+    if (link->accepted_by && link->accepted_by != peer->incarnation)
+        peer->stale_link_at = world->now;
     dkv_sim_link_unref(world, link);
+}
+
+int64_t dkv_world_stale_link_at(const dkv_world *world, uint16_t node) {
+    return world->nodes[node].stale_link_at;
 }
 
 /* ---- effects ---- */

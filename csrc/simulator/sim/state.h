@@ -59,7 +59,8 @@ typedef struct dkv_sim_link {
     dkv_sim_pipe pipes[2];            /* pipes[i] leads from ends[i] to the other end */
     bool is_open;                     /* the opener knows that the link is open */
     bool is_broken;
-    uint32_t refs; /* held by open ends and events; the last one frees the link */
+    uint32_t accepted_by; /* the `incarnation` at ends[1] that has accepted it; 0: none */
+    uint32_t refs;        /* held by open ends and events; the last one frees the link */
 } dkv_sim_link;
 
 #define DKV_SIM_DECLARATION UINT64_MAX        /* the request handle of dkv_world_declare_lost */
@@ -89,6 +90,8 @@ typedef struct dkv_sim_node {
     int64_t restored_at, restored_from; /* when a copy became the disk, and from which time; −1 */
     uint64_t restored_wall_ms;          /* the true time when the process died before that */
     int64_t disturbed_at;               /* when the process last died or was paused; −1: never */
+    int64_t stale_link_at;              /* see dkv_world_stale_link_at */
+    int64_t backlog_at;                 /* see dkv_world_backlog_at */
     dkv_sim_disk *own_disk; /* not NULL: a node of another cluster runs, and `disk` is its disk */
     uint64_t own_store_id;
     uint64_t index_max_bytes;         /* see dkv_world_limit_index */

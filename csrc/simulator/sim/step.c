@@ -216,6 +216,17 @@ static bool has_left(const dkv_sim_node *sn) {
 
 /* ---- steps ---- */
 
+static void note_backlog(dkv_sim_node *sn) {
+    dkv_store_stats stats;
+    dkv_store_stats_get(dkv_node_store(sn->node), &stats);
+    if (stats.unconfirmed_bytes > 2 * sn->world->options.unsynced_max_bytes)
+        sn->backlog_at = sn->world->now;
+}
+
+int64_t dkv_world_backlog_at(const dkv_world *world, uint16_t node) {
+    return world->nodes[node].backlog_at;
+}
+
 void dkv_sim_step(dkv_sim_node *sn, dkv_event *event) {
     const dkv_effects effects = {.user = sn,
                                  .connect = on_connect,
@@ -242,6 +253,7 @@ void dkv_sim_step(dkv_sim_node *sn, dkv_event *event) {
     sn->steps++;
     dkv_node_step(sn->node, event, &effects);
     if (sn->world->options.leaf_bytes) dkv_sim_check_trees(sn);
+    if (sn->world->options.unsynced_max_bytes) note_backlog(sn);
     if (event->kind == DKV_EVENT_REQUEST && event->request.request->local.waits_long)
         sn->may_await_cache |= dkv_store_has_caches(dkv_node_store(sn->node));
     if (sn->world->options.has_heavy || sn->may_await_cache) dkv_sim_clients_note_long(sn);

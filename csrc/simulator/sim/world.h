@@ -432,6 +432,14 @@ bool dkv_world_node_is_sound(const dkv_world *world, uint16_t node);
 /* The state of the paths between two nodes now. */
 dkv_sim_fault dkv_world_link_fault(const dkv_world *world, uint16_t a, uint16_t b);
 
+/* When another node last gave up a link that an earlier process of this node had accepted; −1 if
+ * never. After a reboot, an idle link seems to work until a request uses it. */
+int64_t dkv_world_stale_link_at(const dkv_world *world, uint16_t node);
+
+/* When more than twice `unsynced_max_bytes` last waited for the node's disk, so that its store may
+ * refuse writes that have started; −1 if never, or if the world has the default limit. */
+int64_t dkv_world_backlog_at(const dkv_world *world, uint16_t node);
+
 /* The largest difference between the errors that clocks have ever had. */
 uint64_t dkv_world_clock_spread_ms(const dkv_world *world);
 

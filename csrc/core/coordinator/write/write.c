@@ -716,7 +716,10 @@ static void write_stored(dkv_replica *replica, const dkv_moment *at, task *t,
     write_request *w = (write_request *)t;
     unsigned i = (unsigned)w->r.own_place;
     bool in_sync = dkv_trust_proves_absence(replica->options.trust, w->r.hash.token);
-    if (event->err) {
+    bool blames_pause = DKV_PLANTED(FAIL_AFTER_PAUSE) && w->r.level == DKV_LEVEL_ALL &&
+                        dkv_peers_resumed_ns(replica->options.peers) &&
+                        dkv_peers_lags(replica->options.peers, at, w->r.list[i]);
+    if (event->err || blames_pause) {
         w->r.progress[i] = FAILED;
         w->replica_err = event->err;
     } else {

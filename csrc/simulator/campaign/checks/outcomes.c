@@ -170,6 +170,17 @@ static int64_t timeout_ns_of(const dkv_sim_op *op) {
     return dkv_ns_of_ms(timeout_ms ? timeout_ms : DKV_TIMEOUT_DEFAULT_MS);
 }
 
+/* Whether a failed heavy attempt may have left locks for a request that was sent at this time. */
+static bool follows_cut_heavy(const dkv_outcomes *o, int64_t sent_ns) {
+    return o->cut_heavy_ns && o->cut_heavy_ns >= sent_ns - dkv_ns_of_ms(DKV_RUNNING_MS);
+}
+
+/* A try that only waits for locks writes nothing, so they cannot explain its unknown outcome. */
+static bool ends_with_refusal(const dkv_world *world, const dkv_sim_op *op) {
+    return op->result_attempt &&
+           dkv_world_attempt(world, op->result_attempt)->result.outcome != DKV_OUTCOME_UNKNOWN;
+}
+
 /* Cause 5. After a failure, the nodes must notice it, and wait for a fence, a lease or a lock. If
  * one of the request's `nodes`, or a link between them, recovers and fails again during the
  * request, they must do so twice. The locks of a heavy attempt outlast its node by longer. */
@@ -183,13 +194,11 @@ static bool is_too_short(const dkv_outcomes *o, const dkv_world *world, const dk
     int64_t failure_ns = second_ns + (silence_ns > second_ns ? silence_ns : second_ns);
     if (dkv_failures_count(&o->failures, UINT32_MAX, sent_ns - silence_ns)) needed_ns += failure_ns;
     if (dkv_failures_relapsed(&o->failures, nodes, sent_ns)) needed_ns += failure_ns;
-    int64_t held_ns = dkv_ns_of_ms(DKV_RUNNING_MS);
-    const char *why = op->result.detail ? op->result.detail : "";
-    bool has_waited = strstr(why, "had locked") || strstr(why, "others with the same keys") ||
-                      strstr(why, "could be read and locked");
-    /* A heavy request may get its locks just too late. */
-    if (strstr(why, "within its time limit")) needed_ns += one->held_ns;
-    if (has_waited && o->cut_heavy_ns && o->cut_heavy_ns >= sent_ns - held_ns) needed_ns += held_ns;
+    if (ends_with_refusal(world, op)) {
+        needed_ns += one->held_ns; /* a heavy request may get its locks just too late */
+        if (one->has_met_lock && follows_cut_heavy(o, sent_ns))
+            needed_ns += dkv_ns_of_ms(DKV_RUNNING_MS);
+    }
     return op->invoked_ns + timeout_ns_of(op) - sent_ns < needed_ns;
 }
 
@@ -278,6 +287,17 @@ static dkv_excuse find_cause(const dkv_outcomes *o, const dkv_check *check, cons
     return is_slow || f->lossy_ns >= last->sent_ns ? DKV_EXCUSE_SLOW_OUTCOME : NO_CAUSE;
 }
 
+/* Whether the request has met a fault of these nodes that no coordinator could know in advance: a
+ * link that had been idle since a reboot, or a disk so far behind that it refuses writes. */
+static bool meets_hidden_fault(const dkv_world *world, const dkv_sim_op *op, uint32_t nodes) {
+    DKV_EACH_MEMBER(m, dkv_world_machines(world)) {
+        if (nodes >> m & 1 && (dkv_world_stale_link_at(world, m) >= op->invoked_ns ||
+                               dkv_world_backlog_at(world, m) >= op->invoked_ns))
+            return true;
+    }
+    return false;
+}
+
 /* Whether the unknown outcome of a fragile put has a cause. */
 static bool is_disturbed(const dkv_outcomes *o, const dkv_check *check, const dkv_world *world,
                          const dkv_followed *one) {
@@ -290,9 +310,7 @@ static bool is_disturbed(const dkv_outcomes *o, const dkv_check *check, const dk
         nodes |= 1u << tried->node;
     }
     int64_t recall_ns = start_of(op) - dkv_ns_of_ms(RECALL_MS);
-    /* An idle link to a rebooted machine seems to work until a request uses it. */
-    const char *why = op->result.detail ? op->result.detail : "";
-    if (strstr(why, "a node has failed") && nodes_since(f->node_ns, nodes, 1)) return true;
+    if (meets_hidden_fault(world, op, nodes)) return true;
     /* A store may still refuse a put just after its disk has got room. */
     if (dkv_failures_count(f, nodes, recall_ns) || f->lossy_ns >= op->invoked_ns ||
         nodes_since(o->starting_ns, nodes, recall_ns) ||
@@ -518,6 +536,39 @@ static void count_holds(dkv_outcomes *o, const dkv_world *world) {
     }
 }
 
+/* Whether a message has shown that this record is a lock. */
+static bool is_lock(const dkv_check *check, const dkv_store_entry *entry) {
+    const seen_version *seen = dkv_check_seen(check, entry->version);
+    return seen && !dkv_version_is_none(seen->attempt);
+}
+
+/* A transaction may wait behind others that need other keys, so any lock counts for it. */
+static bool has_lock_for(const dkv_check *check, const dkv_store *store,
+                         const dkv_request *request) {
+    dkv_store_entry entry;
+    if (request->op != DKV_OP_TRANSACTION)
+        return !dkv_store_peek(store, dkv_request_hash(request), &entry) && is_lock(check, &entry);
+    for (dkv_key_hash hash = {0}; !dkv_store_next(store, hash, &hash, &entry);) {
+        if (is_lock(check, &entry)) return true;
+        if (!dkv_key_hash_next(&hash)) break;
+    }
+    return false;
+}
+
+/* The locks of a single replica appear in no message, so any of its records may be one. */
+static void look_at_locks(dkv_outcomes *o, const dkv_check *check, const dkv_world *world) {
+    for (dkv_followed *one = o->open; one && one < o->open + o->n_open; one++) {
+        const dkv_sim_op *op = dkv_world_op(world, one->op);
+        if (!follows_cut_heavy(o, op->invoked_ns)) continue;
+        one->has_met_lock |= dkv_world_map(world)->replication == 1;
+        DKV_EACH_MEMBER(m, dkv_world_map(world)) {
+            dkv_node *node = dkv_world_node(world, m);
+            if (node && !one->has_met_lock)
+                one->has_met_lock = has_lock_for(check, dkv_node_store(node), &op->request);
+        }
+    }
+}
+
 bool dkv_outcomes_check(dkv_outcomes *o, dkv_check *check, const dkv_world *world,
                         dkv_violation *out) {
     if (!o->is_on) return true;
@@ -530,6 +581,7 @@ bool dkv_outcomes_check(dkv_outcomes *o, dkv_check *check, const dkv_world *worl
     while (o->ops_known < dkv_world_ops(world)) {
         if (!follow(o, world, o->ops_known++)) check->no_memory = true;
     }
+    look_at_locks(o, check, world);
     for (size_t i = o->n_open; i-- > 0;) {
         dkv_followed one = o->open[i];
         if (dkv_world_op(world, one.op)->answered_ns < 0) continue;

@@ -28,7 +28,10 @@
  *
  * Puts and deletes at ALL, and the remaining ones at QUORUM, are *fragile*: a race must not leave
  * them unknown, but the first failure may, and so may a rival at level ONE. All their causes count
- * as the excuse DISTURBED_PUT. */
+ * as the excuse DISTURBED_PUT.
+ *
+ * Causes come from what the world has done and seen, never from the text of an error: a node with a
+ * bug would excuse itself. */
 #ifndef DKV_CAMPAIGN_OUTCOMES_H
 #define DKV_CAMPAIGN_OUTCOMES_H
 
@@ -43,6 +46,7 @@ typedef struct dkv_followed {
     int64_t load_ns;  /* for so long these have read their disks, since it was last sent */
     int64_t
         held_ns; /* for so long it has waited for the locks of a heavy attempt that had failed */
+    bool has_met_lock; /* a store had a lock in its way, after such an attempt had failed */
 } dkv_followed;
 
 /* All zero: nothing is checked. */
