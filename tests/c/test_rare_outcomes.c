@@ -220,6 +220,13 @@ static uint64_t put_behind_another(size_t earlier_bytes, size_t value_bytes) {
     return number;
 }
 
+static void a_replica_that_is_not_behind_takes_any_size(void) {
+    uint64_t number = put_behind_another(500, DKV_VALUE_MAX);
+    CHECK(await(number) == DKV_OK);
+    dkv_outcomes_free(&outcomes);
+    end();
+}
+
 static void a_full_queue_excuses_a_put_only_if_the_disk_is_far_behind(void) {
     uint64_t number = put_behind_another(750000, 8);
     CHECK(await(number) == DKV_ERR_BUSY && may_put_be_unknown(number));
@@ -434,6 +441,7 @@ static const check_test tests[] = {
     CHECK_TEST(a_race_is_an_excuse_only_with_a_third_request_and_a_failure),
     CHECK_TEST(a_restart_and_a_broken_link_of_the_entry_node_are_two_failures),
     CHECK_TEST(a_reboot_excuses_only_the_put_that_finds_the_stale_link),
+    CHECK_TEST(a_replica_that_is_not_behind_takes_any_size),
     CHECK_TEST(a_full_queue_excuses_a_put_only_if_the_disk_is_far_behind),
     CHECK_TEST(many_increments_have_an_order),
     CHECK_TEST(only_a_round_that_overlaps_an_update_and_loses_may_miss_it),

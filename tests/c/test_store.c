@@ -263,7 +263,7 @@ static void too_many_unsynced_bytes_are_busy(void) {
         err = world_write(w);
     }
     CHECK(err == DKV_ERR_BUSY);
-    CHECK(stats.unsynced_bytes <= 200000 && stats.unsynced_bytes > 190000);
+    CHECK(stats.unsynced_bytes > 200000 && stats.unsynced_bytes < 203000); /* one record more */
     world_settle(w);
     CHECK(dkv_store_admits(w->store, DKV_KIND_VALUE, 0) == DKV_OK);
     CHECK(world_write(w) == DKV_OK);

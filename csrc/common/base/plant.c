@@ -46,6 +46,7 @@
     X(LIST_AROUND_DAMAGE)   /* backfill makes a list without a damaged record's key */             \
     X(DROP_WANTED)          /* a read that waited for the disk is dropped although it is wanted */ \
     X(REFUSE_STARTED)       /* a full index refuses a write that other replicas have taken */      \
+    X(REFUSE_BY_SIZE)       /* ... and so does a store that is not behind, if it is large */       \
     X(FORCE_RELAYED)        /* a replica takes a tentative record despite a recent ballot */       \
     X(WITHDRAW_EARLY)       /* a relay forwards a write that some replicas have taken */           \
     X(COUNT_DECLINED)       /* a relay counts a replica that has declined the record */            \

@@ -33,7 +33,9 @@ static int check_room(const dkv_store *store, dkv_use use, size_t record_bytes, 
     /* Records may be larger than a small segment, so their size counts when they are applied. */
     uint64_t end = store->append.appended + (slack > 1 ? record_bytes : 0);
     if (dkv_space_is_low(&store->space, end, need_of(use, slack > 1))) return DKV_ERR_NO_SPACE;
-    if (waiting > 0 && waiting + record_bytes > most) return DKV_ERR_BUSY;
+    /* Peers know only whether this store is behind, so a started write may have any size. */
+    uint64_t added = slack == 1 || DKV_PLANTED(REFUSE_BY_SIZE) ? record_bytes : 0;
+    if (waiting > 0 && waiting + added > most) return DKV_ERR_BUSY;
     bool may_wait = use != DKV_USE_DELETE; /* deletions give merge something to free */
     return may_wait && dkv_merge_holds_writes_up(store, slack) ? DKV_ERR_BUSY : DKV_OK;
 }
