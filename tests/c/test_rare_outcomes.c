@@ -144,6 +144,37 @@ static void only_a_request_that_needs_a_node_or_link_has_time_for_its_relapse(vo
     CHECK(!may_time_out_after_relapse(0, 4));
 }
 
+/* A transaction is refused after so many percent of a timeout that is too short for a failover. */
+static bool may_be_given_up(unsigned percent, bool has_failure) {
+    begin(3, 0, 3);
+    CHECK(run_command("INCR", command)->err == DKV_OK);
+    dkv_buf list = {0};
+    dkv_slice args[] = {dkv_slice_of("GET"), dkv_slice_of(ACCOUNT)};
+    CHECK(dkv_commands_add(&list, (dkv_args){args, 2}) == DKV_OK);
+    dkv_request request = {.op = DKV_OP_TRANSACTION, .timeout_ms = 1600, .key = args[1]};
+    request.commands = dkv_buf_slice(&list);
+    follow(0, request);
+    dkv_buf_free(&list);
+    if (has_failure) dkv_world_kill(world, 1);
+    look_for(16 * MS * percent, MS);
+    followed->answered_ns = dkv_world_now(world);
+    followed->result.err = DKV_ERR_DEADLINE;
+    followed->result.outcome = DKV_OUTCOME_NOT_APPLIED;
+    followed->result.detail = strdup("a transaction had locked the key");
+    outcomes.cut_heavy_ns = followed->invoked_ns; /* but no store has a lock */
+    outcomes.forbids_errors = true;
+    bool may = dkv_outcomes_check(&outcomes, judge, world, &(dkv_violation){0});
+    dkv_outcomes_free(&outcomes);
+    discard();
+    return may;
+}
+
+static void a_transaction_may_time_out_in_the_last_quarter_of_its_time(void) {
+    CHECK(may_be_given_up(75, true));
+    CHECK(!may_be_given_up(55, true));
+    CHECK(!may_be_given_up(75, false));
+}
+
 /* ---- puts at ALL ---- */
 
 static uint16_t owner_of(const char *key) {
@@ -440,6 +471,7 @@ static const check_test tests[] = {
     CHECK_TEST(a_script_explains_one_event_however_it_is_called),
     CHECK_TEST(a_race_is_an_excuse_only_with_a_third_request_and_a_failure),
     CHECK_TEST(a_restart_and_a_broken_link_of_the_entry_node_are_two_failures),
+    CHECK_TEST(a_transaction_may_time_out_in_the_last_quarter_of_its_time),
     CHECK_TEST(a_reboot_excuses_only_the_put_that_finds_the_stale_link),
     CHECK_TEST(a_replica_that_is_not_behind_takes_any_size),
     CHECK_TEST(a_full_queue_excuses_a_put_only_if_the_disk_is_far_behind),

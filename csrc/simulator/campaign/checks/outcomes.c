@@ -181,6 +181,17 @@ static bool ends_with_refusal(const dkv_world *world, const dkv_sim_op *op) {
            dkv_world_attempt(world, op->result_attempt)->result.outcome != DKV_OUTCOME_UNKNOWN;
 }
 
+/* How long a request lasts at least if it times out. A node gives a waiting transaction up in the
+ * last quarter of its time, and a slow node in the last half (rule 26 of transaction.h). */
+static int64_t earliest_timeout_ns(const dkv_outcomes *o, const dkv_world *world,
+                                   const dkv_sim_op *op) {
+    int64_t ns = timeout_ns_of(op) / 16 * HOPS_SHARE;
+    if (op->request.op != DKV_OP_TRANSACTION || op->result.err != DKV_ERR_DEADLINE ||
+        !ends_with_refusal(world, op))
+        return ns;
+    return o->failures.slow_ns >= op->invoked_ns ? ns / 2 : ns / 4 * 3;
+}
+
 /* Cause 5. After a failure, the nodes must notice it, and wait for a fence, a lease or a lock. If
  * one of the request's `nodes`, or a link between them, recovers and fails again during the
  * request, they must do so twice. The locks of a heavy attempt outlast its node by longer. */
@@ -272,7 +283,7 @@ static dkv_excuse find_cause(const dkv_outcomes *o, const dkv_check *check, cons
         n_failures += count_failed_links(f, last->node, nodes, last->sent_ns);
     if (n_failures > tolerated_failures(world)) return DKV_EXCUSE_SECOND_FAILURE;
     if (is_untraced(o, world, op, nodes)) return DKV_EXCUSE_OLD_LEVEL;
-    bool has_timed_out = op->answered_ns - op->invoked_ns >= timeout_ns_of(op) / 16 * HOPS_SHARE;
+    bool has_timed_out = op->answered_ns - op->invoked_ns >= earliest_timeout_ns(o, world, op);
     bool lacks_time = has_timed_out || ends_wait_for_restart(op);
     if (lacks_time && !had_time && is_too_short(o, world, op, last->sent_ns, one, nodes))
         return DKV_EXCUSE_SHORT_TIMEOUT;
