@@ -684,7 +684,26 @@ static void full_disks_reclaim_no_key_that_another_replica_has_renewed(void) {
     }
 }
 
+/* A promise needs two writes of META, which take this disk 1.8 s on average. The client asks a
+ * fast node, or the slow one, and there is no majority without that. */
+static void a_round_waits_for_the_promise_of_a_slow_disk(void) {
+    CHECK(dkv_plant_choose(getenv("DKV_PLANT")) == DKV_OK);
+    for (uint16_t slow = 0; slow < 2; slow++) {
+        dkv_request request = increment_by_one;
+        request.key = dkv_slice_of(DKV_UPDATES_PREFIX "0");
+        request.timeout_ms = 10000;
+        forget_ms = 0; /* or the replicas would refuse a ballot of this age */
+        setup(3, 0, 3);
+        dkv_world_kill(world, 2);
+        dkv_world_slow_disk(world, slow, 900000, 0);
+        CHECK(dkv_world_run_for(world, 10000 * MS) == DKV_OK);
+        CHECK(await(submit(0, request)) == DKV_OK);
+        dkv_world_del(world);
+    }
+}
+
 static const check_test tests[] = {
+    CHECK_TEST(a_round_waits_for_the_promise_of_a_slow_disk),
     CHECK_TEST(full_disks_reclaim_no_key_that_another_replica_has_renewed),
     CHECK_TEST(the_observer_of_a_drill_hides_no_record_from_the_check),
     CHECK_TEST(the_only_member_ends_a_key_by_its_fast_clock),

@@ -409,6 +409,7 @@
     X(STAY_WITH_AILING)     /* a client keeps waiting for a node that is cut off or slow */        \
     X(SKIP_POLLS)           /* a trace gives up at an ordinary record */                           \
     X(CONFIRM_SKIPPED_SET)  /* a SET is confirmed although the rounds have passed it by */         \
+    X(OUTRUN_PROMISE)       /* a round takes new ballots faster than a slow disk can promise */    \
     X(FAIL_AFTER_PAUSE)     /* long after a pause, a put at ALL counts its own store as failed */  \
     X(LEAVE_PUT_UNTRACED)   /* a put at ALL that a round has overtaken ends as UNKNOWN */          \
     X(RETRY_AT_QUORUM)      /* the retry of such a put needs only a majority */                    \

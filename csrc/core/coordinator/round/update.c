@@ -53,7 +53,7 @@
  *                     ask_all: a bundle in flight writes the key (bundle.h)
  *   ASKS -> PAUSES    pause: a later promise is in the way, too few replicas can answer, votes
  *                     may be in flight (rule e), or the record has just expired
- *   PAUSES -> ASKS    round_due; it also asks again if replicas do not answer
+ *   PAUSES -> ASKS    round_due; it also asks again if replicas do not answer, see keeps_ballot
  *   ASKS -> end       end_unchanged: nothing changes
  *   ASKS -> WRITES    run: the record was sent
  *   WRITES -> ASKS    withdraw: both replicas have declined the offer
@@ -85,6 +85,7 @@
 
 #define PAUSE_MAX_MS 64u /* before the next attempt */
 #define ANSWER_MS 1000u  /* how long a round waits for a replica that is up and does not answer */
+#define BALLOT_MS 4000u  /* ... and how long if there is no majority without it */
 
 static const dkv_task_kind round_kind;
 
@@ -880,6 +881,15 @@ static void round_stored(dkv_replica *replica, const dkv_moment *at, task *t,
     settle(replica, at, round);
 }
 
+/* A new ballot may need a new write of META (replica/promises.h). If that takes a replica longer
+ * than ANSWER_MS, asking again would discard each of its promises just before it comes. */
+static bool keeps_ballot(const dkv_moment *at, const dkv_round *round) {
+    return round->r.phase == ROUND_ASKS && !round->offer &&
+           !dkv_proposer_is_refused(&round->proposer) &&
+           !dkv_round_has_majority(&round->r, DKV_SET(HAS)) &&
+           at->now_ns < round->asked_ns + dkv_ns_of_ms(BALLOT_MS) && !DKV_PLANTED(OUTRUN_PROMISE);
+}
+
 static void round_due(dkv_replica *replica, const dkv_moment *at, task *t) {
     dkv_round *round = (dkv_round *)t;
     request *r = &round->r;
@@ -887,6 +897,10 @@ static void round_due(dkv_replica *replica, const dkv_moment *at, task *t) {
         bool lacks_own = r->phase == ROUND_ASKS && r->progress[r->own_place] == ASKED;
         if (lacks_own) dkv_replica_note_disk_stall(replica, at);
         round->is_impatient |= r->phase == ROUND_ASKS;
+        if (keeps_ballot(at, round)) {
+            dkv_replica_set_timer(replica, r, at->now_ns + dkv_ns_of_ms(ANSWER_MS));
+            return;
+        }
         round->fetches_all |= lacks_own;
         ask_all(replica, at, round);
         return;
