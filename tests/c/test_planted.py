@@ -704,6 +704,8 @@ pytestmark = pytest.mark.release
         ("WRITE_FORMER", "test_moving_writes", "they_wait_for_the_new_node"),
         ("COPY_AS_PLEDGE", "test_rare_losses", "a_filling_replica_counts_as_a_copy"),
         ("RUN_AGAIN", "test_update", "increment_that_was_sent_never_runs_again"),
+        ("NEVER_TIDY", "test_store_tidy", "deleted_values_leave_the_disk"),
+        ("TIDY_OVERWRITTEN", "test_store_tidy", "steady_puts_cost_no_more"),
         ("RETURN_DROPPED", "test_store_horizon", "dropped_ranges_stay_away"),
         ("DROP_GUARDS", "test_store_horizon", "nothing_returns_after_any_crash"),
         ("FILL_UNWRITTEN", "test_rare_losses", "a_move_waits_for_an_unwritten_record"),

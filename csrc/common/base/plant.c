@@ -615,6 +615,8 @@
     X(ENDLESS_RESERVE)      /* a full index takes decisions and missed keys without a limit */     \
     X(SPARSE_IS_FULL)       /* an index stays full although many of its keys have gone */          \
     X(KEEP_FEW_EXPIRED)     /* a full index keeps expired keys that take little disk space */      \
+    X(NEVER_TIDY)           /* deleted and expired data stays in segments that are mostly live */  \
+    X(TIDY_OVERWRITTEN)     /* tidying copies the segments that steady puts are emptying */        \
     X(WAIT_FROM_NOW)        /* a blocking XREAD misses an entry that comes before it sleeps */     \
     X(CHASE_HOT_KEY)        /* a repair takes a write in flight for a reason to compare again */   \
     X(FORGET_FRESH)         /* a fresh record from a repair never reaches the third replica */     \

@@ -15,6 +15,7 @@
 #include "node/settings.h"
 #include "ring/map_change.h"
 #include "snapshot/snapshot.h"
+#include "store/tidy.h"
 #include "watch/follower.h"
 #include "wire/wire.h"
 
@@ -241,6 +242,7 @@ int dkv_node_new(const dkv_node_options *options, dkv_node **out) {
     if (!err) err = make_replica(node, options, timing);
     if (err) goto fail;
     dkv_store_set_is_wanted(node->store, is_wanted, node);
+    dkv_store_keep_tidy(node->store, timing.forget_ms);
     *out = node;
     return DKV_OK;
 

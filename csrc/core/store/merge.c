@@ -33,7 +33,8 @@ static void add_timed_credit(dkv_store *store) {
     merge->due_ns = now_ns + rest_ms * DKV_NS_PER_MS;
     merge->search_at = 0;
     if (store->append.full) merge->due_ns = INT64_MAX;
-    if (compacts && dkv_append_unconfirmed(&store->append) > COMPACT_AHEAD_BYTES) return;
+    bool yields = compacts || dkv_tidy_concerns(&store->tidy, merge->victim);
+    if (yields && dkv_append_unconfirmed(&store->append) > COMPACT_AHEAD_BYTES) return;
     if (merge->credit < DKV_MERGE_PIECE_BYTES) merge->credit = DKV_MERGE_PIECE_BYTES;
 }
 
@@ -134,6 +135,7 @@ static bool is_worth(const dkv_store *store, const dkv_segment *segment, uint64_
     const dkv_merge *merge = &store->merge;
     if (is_compacted(merge, segment) && dead > own + segment->end / merge->compacts_part)
         return true;
+    if (dkv_tidy_takes(store, segment, without(dead, own))) return true;
     if (!space_is_low) return false;
     /* In a long log, deletions use up their reserve before any segment has that least part. */
     bool takes_any = dkv_space_is_low(&store->space, store->append.appended, DKV_SPACE_FINISH);
@@ -225,6 +227,7 @@ static bool takes_blocker(const dkv_store *store, const dkv_guards *guards,
 
 /* For a full index, any are many: small values take as much room there as large ones. */
 static bool has_many_expired(const dkv_store *store, const dkv_segment *segment) {
+    if (dkv_tidy_has_expired(&store->tidy, segment)) return true;
     bool takes_any = dkv_store_index_is_full(store) && !DKV_PLANTED(KEEP_FEW_EXPIRED);
     uint64_t few = takes_any ? 0 : segment->end / DKV_MERGE_EXPIRED_PART;
     return segment->live_bytes > 0 && expired_bytes(store, segment) > few;
@@ -283,7 +286,7 @@ static void seal_active(dkv_store *store) {
 }
 
 /* Rule 4 for the end of the log: seals the active segment if that is worth it. Returns whether
- * merge must search again, because a segment is not durable yet. */
+ * merge must search again, because a segment of rule 4 or 5 is not durable yet. */
 static bool compacts_tail(dkv_store *store) {
     const dkv_merge *merge = &store->merge;
     const dkv_segment *active = store->append.active;
@@ -293,11 +296,25 @@ static bool compacts_tail(dkv_store *store) {
             active->live_bytes <= dkv_space_for_merge(&store->space, store->append.appended))
             dkv_append_open_next(&store->append);
     }
-    for (uint32_t i = 0; merge->compacts_part && i < store->segments.slots; i++) {
+    for (uint32_t i = 0; (merge->compacts_part || store->tidy.upto) && i < store->segments.slots;
+         i++) {
         const dkv_segment *segment = store->segments.by_slot[i];
-        if (is_compacted(merge, segment) && segment->sealed && !is_settled(segment)) return true;
+        bool is_wanted = is_compacted(merge, segment) || dkv_tidy_concerns(&store->tidy, segment);
+        if (is_wanted && segment->sealed && !is_settled(segment)) return true;
     }
     return false;
+}
+
+/* A round of tidy.h has begun. It seals the active segment before it copies others into it. */
+static void begin_tidying(dkv_store *store) {
+    const dkv_segment *active = store->append.active;
+    dkv_merge_hurry(&store->merge);
+    if (!active || active->sealed || dkv_store_space_is_low(store)) return;
+    dkv_guards guards = dkv_guards_survey(&store->segments);
+    uint64_t kept = to_copy_of(store, &guards, active).least + overhead_bytes(store);
+    if (dkv_tidy_takes(store, active, without(active->end, kept)) ||
+        dkv_tidy_has_expired(&store->tidy, active))
+        dkv_append_open_next(&store->append);
 }
 
 /* Chooses the next segment to read. */
@@ -328,6 +345,7 @@ static void begin(dkv_store *store) {
         merge->search_ns = store->append.now_ns + DKV_MERGE_REST_MS * DKV_NS_PER_MS +
                            store->segments.slots * DKV_MERGE_SEARCH_NS;
         merge->due_ns = compacts_tail(store) ? merge->search_ns : INT64_MAX;
+        if (merge->due_ns == INT64_MAX) store->tidy.upto = 0;
         return;
     }
     merge->oldest = dkv_guards_survey(&store->segments).oldest;
@@ -696,6 +714,7 @@ static void watch_full_index(dkv_store *store) {
 
 dkv_disk_job *dkv_merge_next_job(dkv_store *store) {
     drop_dead_victim(store);
+    if (dkv_tidy_begin(store)) begin_tidying(store);
     add_timed_credit(store);
     dkv_disk_job *job = next_remove(store);
     if (!job) job = next_read(store);

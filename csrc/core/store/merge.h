@@ -29,7 +29,8 @@
  *    after dkv_merge_hurry, or while the log has guards, which dead values hold back.
  * 4. When keys move to other nodes, a little of every segment dies, and operators expect that space
  *    back. So after dkv_store_compact (moves.h), a small dead part is enough in the segments that
- *    existed then. Merge reads them about as fast as keys move, without waiting for writes. */
+ *    existed then. Merge reads them about as fast as keys move, without waiting for writes.
+ * 5. About once an hour, less is enough in all segments: see tidy.h. */
 #ifndef DKV_STORE_MERGE_H
 #define DKV_STORE_MERGE_H
 

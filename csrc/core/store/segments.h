@@ -45,15 +45,16 @@ typedef struct dkv_segment {
     uint64_t base;             /* log position of its first byte, see append.h */
     struct dkv_segment *next;  /* the segment after this one, while this one is not durable */
 
-    uint64_t live_bytes;       /* of records that the index refers to */
-    uint64_t last_replaced_at; /* log position after the latest record that replaced one here */
-    uint64_t removed_at;       /* log position after its REMOVED record; 0: none yet */
-    uint64_t lent_bytes;       /* that merge has copied from it, see space.h */
-    uint64_t guard_bytes;      /* of guards, see guards.h */
-    uint32_t guards_upto;      /* they cover older values in segments up to this one */
-    uint32_t older_upto;       /* no segment after this one has older values of its keys; usually
-                                  this is the segment before it, but see guards.h */
-    uint32_t dead_values;      /* values to which the index does not refer */
+    uint64_t live_bytes;        /* of records that the index refers to */
+    uint64_t last_replaced_at;  /* log position after the latest record that replaced one here */
+    uint64_t removed_at;        /* log position after its REMOVED record; 0: none yet */
+    uint64_t lent_bytes;        /* that merge has copied from it, see space.h */
+    uint64_t guard_bytes;       /* of guards, see guards.h */
+    uint32_t guards_upto;       /* they cover older values in segments up to this one */
+    uint32_t older_upto;        /* no segment after this one has older values of its keys; usually
+                                   this is the segment before it, but see guards.h */
+    uint32_t dead_values;       /* values to which the index does not refer */
+    uint32_t overwritten_bytes; /* of the dead ones, see rule 3 of tidy.h */
     bool had_guards;
     bool recovered; /* it is from an earlier run */
     dkv_ends ends;  /* when its values expire */

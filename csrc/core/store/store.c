@@ -156,6 +156,7 @@ int dkv_store_apply(dkv_store *store, const dkv_record *record, uint64_t cookie,
         err = append_whole(store, hash, record, known ? &old : NULL);
         if (err) return err;
         if (known) dkv_replaced_add(&store->replaced, hash, old.version);
+        if (known) dkv_tidy_note_replaced(store, old.location, record);
         bool is_new = record->kind == DKV_KIND_VALUE && (!known || dkv_index_is_tombstone(&old));
         if (is_new) dkv_searches_note(&store->searches, record, hash.token);
         dkv_merge_add_credit(&store->merge, len);
@@ -368,6 +369,8 @@ int64_t dkv_store_next_timer(const dkv_store *store) {
     if (search_ns && search_ns < next_ns) next_ns = search_ns;
     int64_t backfill_ns = dkv_backfill_next_timer(&store->backfill);
     if (backfill_ns < next_ns) next_ns = backfill_ns;
+    int64_t tidy_ns = dkv_tidy_next_timer(&store->tidy);
+    if (tidy_ns < next_ns) next_ns = tidy_ns;
     int64_t merge_ns = dkv_merge_next_timer(&store->merge);
     return merge_ns < next_ns ? merge_ns : next_ns;
 }

@@ -22,6 +22,7 @@
 #include "store/space.h"
 #include "store/store.h"
 #include "store/sweep.h"
+#include "store/tidy.h"
 
 struct dkv_store {
     dkv_index index;
@@ -41,6 +42,7 @@ struct dkv_store {
     dkv_space space;
     dkv_replaced replaced;
     dkv_sweep sweep;
+    dkv_tidy tidy;
     dkv_cuts cuts;
     uint64_t unsynced_max_bytes;
     uint64_t index_max_bytes; /* 0: no limit */
