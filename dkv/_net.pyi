@@ -169,6 +169,9 @@ class Client:
         self, nodes: tuple[str, ...], bounds: bytes, timeout_ms: int, /
     ) -> list[dict[str, Any] | Error]: ...
     def top(self, nodes: tuple[str, ...], timeout_ms: int, /) -> list[dict[str, Any] | Error]: ...
+    def compact(
+        self, nodes: tuple[str, ...], begin: bool, timeout_ms: int, /
+    ) -> list[dict[str, Any] | Error]: ...
     def activity(
         self,
         nodes: tuple[str, ...],

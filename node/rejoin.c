@@ -54,9 +54,9 @@ static int set_aside(dkv_disk_files *files, const char *directory, const dkv_log
     char name[32], text[TEXT_BYTES];
     unsigned number = 0;
     if (faccessat(files->dir, "meta", F_OK, 0)) return DKV_OK;
-    do snprintf(name, sizeof name, "aside-%u/meta", ++number);
+    do snprintf(name, sizeof name, DKV_DISK_ASIDE "%u/meta", ++number);
     while (faccessat(files->dir, name, F_OK, 0) == 0);
-    snprintf(name, sizeof name, "aside-%u", number);
+    snprintf(name, sizeof name, DKV_DISK_ASIDE "%u", number);
     if (mkdirat(files->dir, name, 0700) && errno != EEXIST) return dkv_disk_err_of(errno);
     int aside = openat(files->dir, name, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
     if (aside < 0) return dkv_disk_err_of(errno);

@@ -485,6 +485,24 @@ static PyObject *client_top(PyObject *object, PyObject *args) {
     return ask_nodes(object, args, "/dkv.v1.Admin/Top", &dkv__v1__top_reply__descriptor);
 }
 
+static PyObject *client_compact(PyObject *object, PyObject *args) {
+    static const uint8_t begin[] = {0x08, 0x01}; /* CompactRequest{begin: true} */
+    PyObject *nodes;
+    unsigned timeout_ms;
+    int begins;
+    if (!PyArg_ParseTuple(args, "O!pI:compact", &PyTuple_Type, &nodes, &begins, &timeout_ms))
+        return NULL;
+    dkv_member_call *questions = questions_new(nodes);
+    if (!questions) return NULL;
+    Py_ssize_t n = PyTuple_Size(nodes);
+    for (Py_ssize_t i = 0; begins && i < n; i++)
+        questions[i].request = (dkv_slice){begin, sizeof begin};
+    PyObject *answers = call_nodes(object, "/dkv.v1.Admin/Compact", questions, n, timeout_ms,
+                                   &dkv__v1__compact_reply__descriptor);
+    questions_free(questions, n);
+    return answers;
+}
+
 /* Encodes the request of `question` into `bytes`, which has room for SHARES_REQUEST_MAX. Returns 0,
  * or -1 with an exception set. */
 static int ask_shares(dkv_member_call *question, PyObject *first, int differ, uint8_t *bytes) {
@@ -819,6 +837,8 @@ static PyMethodDef client_methods[] = {
      "spans($self, nodes, bounds, timeout_ms, /)\n--\n\nReturns a list of dict or Error."},
     {"top", client_top, METH_VARARGS,
      "top($self, nodes, timeout_ms, /)\n--\n\nReturns a list of dict or Error."},
+    {"compact", client_compact, METH_VARARGS,
+     "compact($self, nodes, begin, timeout_ms, /)\n--\n\nReturns a list of dict or Error."},
     {"activity", client_activity, METH_VARARGS,
      "activity($self, nodes, last_notices, key, timeout_ms, /)\n--\n\nReturns a list of dict or "
      "Error."},

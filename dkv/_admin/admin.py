@@ -11,6 +11,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
+from dkv._admin.compaction import Compaction, Progress
 from dkv._admin.losses import declare_lost
 from dkv._admin.spans import Range, Span, span_of
 from dkv._client.all_keys import AllKeys
@@ -18,7 +19,7 @@ from dkv._client.calls import key_bytes
 from dkv._client.listing import Form
 from dkv._client.many_keys import ManyKeys
 from dkv._teams import teams_of
-from dkv._timeout import Seconds, milliseconds
+from dkv._timeout import Seconds, milliseconds, wait_seconds
 from dkv._views.report import Rows
 from dkv.caches import Cache, _list, _set
 from dkv.certificate import Certificate, Holding, certify, join_replies
@@ -317,6 +318,23 @@ class Admin(ManyKeys, AllKeys):
                         continue
                 holdings[node] = join_replies(replies[node]) if reply else None
         return holdings
+
+    def compact(self, *, progress: bool | Progress = False, timeout: Seconds | None = None) -> None:
+        """Erases deleted, replaced and expired values from the files of all nodes.
+
+        This returns when no node's files contain a value that was deleted, replaced or expired
+        before the call. It may rewrite each node's whole log, and needs an admin. It does not erase
+        the names of keys, receipts of transactions, or backups.
+
+        With `progress=True`, it prints its progress to standard error. A function gets the name of
+        the phase and the finished share of it instead. `timeout` limits the whole call, which
+        otherwise waits as long as it takes.
+
+        Raises `UnavailableError` if a node does not answer; `PreconditionError` if a snapshot stays
+        open, the cluster is changing, or a node has set data aside, has a full or damaged disk, or
+        runs a version before 0.7.0. The error names the nodes and the cause.
+        """
+        Compaction(self, progress, None if timeout is None else wait_seconds(timeout)).run()
 
     def declare_lost(self, node: str, *, timeout: Seconds | None = None) -> dict[str, Error | None]:
         """Tells all other nodes that the disk of `node` is gone for good.

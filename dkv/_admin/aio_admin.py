@@ -7,6 +7,7 @@ from collections.abc import AsyncIterator, Iterable
 from functools import partial
 
 from dkv import client as blocking
+from dkv._admin.compaction import Progress
 from dkv._client.aio_link import Links
 from dkv._client.aio_threads import in_thread, listing
 from dkv._timeout import Seconds
@@ -108,6 +109,12 @@ class AsyncAdmin:
     async def verify(self, *, timeout: Seconds | None = None) -> Certificate:
         """Checks whether all replicas of all keys are identical, by comparing digests."""
         return await in_thread(partial(self._client.verify, timeout=timeout))
+
+    async def compact(
+        self, *, progress: bool | Progress = False, timeout: Seconds | None = None
+    ) -> None:
+        """Erases dead values from the files of all nodes; see `dkv.Client.compact`."""
+        await in_thread(partial(self._client.compact, progress=progress, timeout=timeout))
 
     @property
     def ring(self) -> Ring:

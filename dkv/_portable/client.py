@@ -292,6 +292,9 @@ class Client:
     def top(self, nodes: Ids, timeout_ms: int, /) -> Any:
         return self._ask(nodes, "Top", [{}] * len(nodes), timeout_ms)
 
+    def compact(self, nodes: Ids, begin: bool, timeout_ms: int, /) -> Any:
+        return self._ask(nodes, "Compact", [{"begin": begin}] * len(nodes), timeout_ms)
+
     def shares(self, nodes: Ids, firsts: Any, differ: bool, timeout_ms: int, /) -> Any:
         requests = [{"first": first, "differ": differ} for first in firsts]
         return self._ask(nodes, "Shares", requests, timeout_ms)

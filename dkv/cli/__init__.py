@@ -16,6 +16,7 @@ from dkv.cli import (
     bench,
     cache,
     changes,
+    compact,
     config,
     credentials,
     deploy,
@@ -96,6 +97,7 @@ main.add_command(credentials.certificates_command)
 main.add_command(credentials.password_command)
 main.add_command(files.files_command)
 main.add_command(cache.cache_command)
+main.add_command(compact.compact_command)
 main.add_command(changes.plan_command)
 main.add_command(changes.apply_command)
 main.add_command(changes.cancel_command)

@@ -12,7 +12,7 @@ TASKS = {
     "Trying out": ("up", "demo", "play", "bench"),
     "Watching": ("status", "doctor", "top", "verify", "watch", "ring", "dashboard", "alerts"),
     "Setting up": ("down", "cache", "new-config", "certificates", "password", "files"),
-    "Production": ("deploy", "user", "machine", "config", "renew", "attach"),
+    "Production": ("deploy", "user", "machine", "config", "renew", "attach", "compact"),
     "Changing the cluster": (
         "plan",
         "apply",

@@ -97,6 +97,7 @@ def test_users_may_do_only_what_their_rights_allow(secured):
             lambda: list(alice.keys()),
             lambda: alice._activity("other", {"n1": 0}, 5),
             alice.cancel_change,
+            alice.compact,
         ]
         for refused in refusals:
             with pytest.raises(errors.PermissionDeniedError, match="alice"):

@@ -186,8 +186,8 @@ TABLE = {
         "__array__ __enter__ __exit__ close exists get_versioned scan snapshot "
         "counter hash list lock mapping pipeline set sorted_set stream "  # see their classes
         "events publish subscribe "
-        "caches cancel_change change declare_lost disable_events doctor enable_events plan "
-        "recover set_cache sizes stats status top usage verify",
+        "caches cancel_change change compact declare_lost disable_events doctor enable_events "
+        "plan recover set_cache sizes stats status top usage verify",
         {
             "put": lambda db, c: db.put(c.key, c.new),
             "put ttl": lambda db, c: db.put(c.key, c.new, ttl=600),

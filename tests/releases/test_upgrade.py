@@ -742,3 +742,11 @@ def test_top_shows_the_load_of_former_nodes_and_the_keys_of_new_ones(machines):
     assert {key.nodes for key in top.hot_keys} == {("n1",)}
     assert "No keys, commands or clients from n2 n3" in machines.dkv("top", "--interval", "0.1")
     assert machines.redis("n1").object("freq", top.hot_keys[0].key) > 0  # it asks no other node
+
+
+@since_0_6_0
+def test_compact_names_the_nodes_of_an_earlier_release(machines):
+    machines.start("new", "n1", "n2")
+    assert "n3: it runs a version before 0.7.0" in machines.dkv("compact", status=5)
+    machines.start("new", "n3")
+    assert "compacted" in machines.dkv("compact")

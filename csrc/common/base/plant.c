@@ -617,6 +617,11 @@
     X(KEEP_FEW_EXPIRED)     /* a full index keeps expired keys that take little disk space */      \
     X(NEVER_TIDY)           /* deleted and expired data stays in segments that are mostly live */  \
     X(TIDY_OVERWRITTEN)     /* tidying copies the segments that steady puts are emptying */        \
+    X(SPARE_EXPIRED)        /* an erasure leaves expired values that the index still has */        \
+    X(SPARE_LOCKS)          /* an erasure does not wait for earlier transactions */                \
+    X(SPARE_PAGES)          /* an erasure does not wait for sweeps */                              \
+    X(SPARE_ACTIVE)         /* an erasure leaves the dead values of the active segment */          \
+    X(ERASE_UNSYNCED)       /* an erasure ends before the removal of its segments is durable */    \
     X(WAIT_FROM_NOW)        /* a blocking XREAD misses an entry that comes before it sleeps */     \
     X(CHASE_HOT_KEY)        /* a repair takes a write in flight for a reason to compare again */   \
     X(FORGET_FRESH)         /* a fresh record from a repair never reaches the third replica */     \

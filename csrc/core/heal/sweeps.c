@@ -34,8 +34,9 @@ typedef struct dkv_sweeps {
     marking *markings[MARKINGS_MAX];
     unsigned n_markings;
     int64_t rests_until_ns;
-    int64_t urged_ns;  /* when a lack of room has last made all sweeps due (rule 7) */
-    dkv_intake intake; /* of the store at that time */
+    int64_t urged_ns;    /* when a lack of room has last made all sweeps due (rule 7) */
+    dkv_intake intake;   /* of the store at that time */
+    uint64_t n_demanded; /* rule 8 */
 } dkv_sweeps;
 
 static dkv_anchors *anchors_of(const dkv_replica *replica) {
@@ -55,7 +56,8 @@ static int64_t delay_ns(const dkv_replica *replica) {
     const dkv_store *store = replica->options.store;
     if (lacks_room(replica) || dkv_store_disk_for_caches(store, 0) >= DKV_CACHES_WAIT)
         return usual_delay_ns(replica) / 100;
-    bool hurries = dkv_store_index_is_half_full(store) || dkv_store_has_caches(store);
+    bool hurries = dkv_store_index_is_half_full(store) || dkv_store_has_caches(store) ||
+                   replica->sweeps->n_demanded;
     return usual_delay_ns(replica) / (hurries ? 10 : 1);
 }
 
@@ -99,12 +101,13 @@ static int64_t expiry_due_ns(const dkv_replica *replica, const dkv_moment *at,
     return at->now_ns + dkv_ns_of_ms(left_ms < day_ms ? left_ms : day_ms);
 }
 
-/* Rules 3 and 7. */
+/* Rules 3, 7 and 8. */
 static int64_t due_ns_of(const dkv_replica *replica, const dkv_moment *at,
                          const dkv_anchor *anchor) {
     const dkv_anchor_sweep *s = &anchor->sweep;
     int64_t expiry_ns = expiry_due_ns(replica, at, anchor);
     if (!s->swept_ns) return at->now_ns;
+    if (s->demanded_ns) return s->swept_ns + delay_ns(replica);
     if (!s->has_changed) return expiry_ns;
     if (s->swept_ns < replica->sweeps->urged_ns && lacks_room(replica)) return at->now_ns;
     bool is_arriving = anchor->walks && !s->kept_items;
@@ -145,6 +148,13 @@ static bool is_needed(const dkv_replica *replica, const dkv_anchor *anchor) {
     return false;
 }
 
+/* Rule 8: no page is left that was dead at `since_ns`. */
+static void note_clean(dkv_replica *replica, dkv_anchor_sweep *s, int64_t since_ns) {
+    if (!s->demanded_ns || since_ns < s->demanded_ns) return;
+    s->demanded_ns = 0;
+    replica->sweeps->n_demanded--;
+}
+
 /* Sets the timer of an anchor that has changed, or whose phase has. May free it. */
 static void plan(dkv_replica *replica, const dkv_moment *at, dkv_anchor *anchor) {
     dkv_anchor_sweep *s = &anchor->sweep;
@@ -159,6 +169,7 @@ static void plan(dkv_replica *replica, const dkv_moment *at, dkv_anchor *anchor)
         set_timer(replica, anchor, is_held(anchor) && !anchor->has_hole ? INT64_MAX : due_ns);
     } else {
         set_timer(replica, anchor, INT64_MAX);
+        note_clean(replica, s, INT64_MAX);
         dkv_anchors_remove(anchors_of(replica), anchor);
     }
 }
@@ -219,6 +230,7 @@ static void marked(dkv_replica *replica, const dkv_moment *at, void *user, int e
     marking_del(replica, m);
     s->has_changed |= err || anchor->has_hole;
     s->phase = !err && !mends && anchor->n_kept < anchor->n_pages ? REMOVES : RESTS;
+    if (!err && !mends && s->phase == RESTS) note_clean(replica, s, s->swept_ns);
     s->kept_pages = err || mends ? 0 : anchor->n_kept;
     s->has_failed_to_mend = err && mends;
     s->next_id = 0;
@@ -363,6 +375,7 @@ static void remove_some(dkv_replica *replica, const dkv_moment *at, dkv_anchor *
                dkv_store_remove_unmarked(replica->options.store, anchor, &s->next_id, most)) {
         set_timer(replica, anchor, s->timer.at_ns);
     } else {
+        if (!is_outdated(anchor)) note_clean(replica, s, s->swept_ns);
         s->phase = RESTS;
         plan(replica, at, anchor);
     }
@@ -372,6 +385,21 @@ void dkv_sweeps_delay(dkv_replica *replica, const dkv_moment *at, uint64_t token
     dkv_anchor *anchor = dkv_anchors_find(anchors_of(replica), token);
     if (!anchor || anchor->sweep.phase != REMOVES || lacks_room(replica)) return;
     set_timer(replica, anchor, at->now_ns + usual_delay_ns(replica));
+}
+
+void dkv_sweeps_demand(dkv_replica *replica, const dkv_moment *at) {
+    dkv_anchors *anchors = anchors_of(replica);
+    replica->sweeps->n_demanded = anchors->by_token.len;
+    for (size_t i = 0; i < anchors->by_token.cap; i++) {
+        dkv_anchor *anchor = anchors->by_token.slots[i].value;
+        if (!anchor) continue;
+        anchor->sweep.demanded_ns = at->now_ns + 1; /* a sweep may have begun in this step */
+        dkv_anchors_touch(anchors, anchor);
+    }
+}
+
+uint64_t dkv_sweeps_demanded(const dkv_replica *replica) {
+    return replica->sweeps->n_demanded;
 }
 
 /* ---- events ---- */

@@ -24,6 +24,7 @@
  * 7. A store that lacks room sweeps all tokens that have changed whenever it has taken in an eighth
  *    of its reserve, and after DKV_SWEEP_MS at the latest. So a queue can be worked off within that
  *    reserve, and dead pages of a quiet key do not keep the store full.
+ * 8. An erasure (node/erasure.h) *demands* a new sweep of each token, with a tenth of the delay.
  *
  * The phases of an anchor, and the functions that change them:
  *
@@ -49,5 +50,9 @@ int64_t dkv_sweeps_next_timer(const dkv_replica *replica);
 /* Somebody reads an earlier root of the token, so its pages stay for another DKV_SWEEP_MS, unless
  * the disk or the index is full. */
 void dkv_sweeps_delay(dkv_replica *replica, const dkv_moment *at, uint64_t token);
+
+/* Rule 8. The second one returns how many of these sweeps have not ended. */
+void dkv_sweeps_demand(dkv_replica *replica, const dkv_moment *at);
+uint64_t dkv_sweeps_demanded(const dkv_replica *replica);
 
 #endif

@@ -166,6 +166,7 @@ struct dkv_node {
     dkv_origin origin;
     dkv_surplus surplus;
     struct dkv_read_times *read_times; /* a task of the replica, or NULL */
+    struct dkv_erasure *erasure;       /* likewise */
     dkv_horizon horizon;
     uint64_t durable_changes; /* of the trust */
     dkv_store *store;

@@ -9,6 +9,7 @@
 #include "coordinator/outcome/caches.h"
 #include "node/barrier.h"
 #include "node/departure.h"
+#include "node/erasure.h"
 #include "node/internal.h"
 #include "node/read_times.h"
 #include "node/readiness.h"
@@ -701,6 +702,7 @@ void dkv_node_step(dkv_node *node, const dkv_event *event, const dkv_effects *ef
     case DKV_EVENT_BARRIER: dkv_barriers_poll(node->replica, &at, event->poll); break;
     case DKV_EVENT_REGISTRY: dkv_registry_answered(node, &at, &event->registry); break;
     case DKV_EVENT_DISMISSED: dkv_departure_dismissed(node, &at); break;
+    case DKV_EVENT_ERASE: dkv_erasure_answer(node, &at, event->erasure); break;
     case DKV_EVENT_STOP: stop(node, &at, event->returns); break;
     }
     take_store_events(node, &at);

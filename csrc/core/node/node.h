@@ -56,6 +56,7 @@ typedef enum dkv_event_kind {
     DKV_EVENT_FOLLOW,    /* a client turns tracking on: see dkv_node_follows */
     DKV_EVENT_BARRIER,   /* a client waits for copies of its writes: see node/barrier.h */
     DKV_EVENT_DISMISSED, /* the host has sent its clients away: see node/departure.h */
+    DKV_EVENT_ERASE,     /* the operator begins or polls an erasure: see node/erasure.h */
 } dkv_event_kind;
 
 /* What the registry has answered. All slices borrow for the step. */
@@ -116,6 +117,7 @@ typedef struct dkv_event {
             bool cancels;
         } upgrade;
         dkv_registry_answer registry;
+        struct dkv_erasure_poll *erasure; /* ERASE: the step fills in its results */
         const dkv_slice *prefix; /* FOLLOW: the client needs the names of these keys; or NULL */
     };
 } dkv_event;

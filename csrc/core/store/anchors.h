@@ -11,6 +11,7 @@ typedef struct dkv_anchor_sweep {
     dkv_timer timer;
     int64_t swept_ns;                /* when the last sweep began; 0: there was none */
     int64_t yields_until_ns;         /* the next one is due, but lets a walk go on; 0: no */
+    int64_t demanded_ns;             /* one must begin at this time or later, and end; 0: no */
     uint64_t mark;                   /* that the last one has taken */
     uint64_t kept_pages, kept_items; /* what it has found alive */
     uint64_t next_id;                /* it has removed the dead pages before this one */

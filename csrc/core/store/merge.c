@@ -28,7 +28,8 @@ static void add_timed_credit(dkv_store *store) {
     dkv_merge *merge = &store->merge;
     int64_t now_ns = store->append.now_ns;
     if (now_ns < merge->due_ns) return;
-    bool compacts = is_compacted(merge, merge->victim);
+    bool compacts =
+        is_compacted(merge, merge->victim) || (merge->victim && merge->victim->is_condemned);
     unsigned rest_ms = compacts ? DKV_MERGE_COMPACT_REST_MS : DKV_MERGE_REST_MS;
     merge->due_ns = now_ns + rest_ms * DKV_NS_PER_MS;
     merge->search_at = 0;
@@ -129,7 +130,7 @@ static bool is_worth(const dkv_store *store, const dkv_segment *segment, uint64_
     uint64_t dead = segment->end - kept;
     uint64_t own = overhead_bytes(store);
     bool is_small = kept < without(store->append.segment_bytes, own) / DKV_MERGE_SMALL_PART;
-    if (segment->damaged || dead > kept) return true;
+    if (segment->damaged || segment->is_condemned || dead > kept) return true;
     if (is_small && dkv_segments_left(&store->segments) < DKV_SPACE_SLOTS_FEW) return true;
     if (caches_lack_space(store) && dead > own + segment->end / DKV_MERGE_CACHES_PART) return true;
     const dkv_merge *merge = &store->merge;

@@ -30,7 +30,8 @@
  * 4. When keys move to other nodes, a little of every segment dies, and operators expect that space
  *    back. So after dkv_store_compact (moves.h), a small dead part is enough in the segments that
  *    existed then. Merge reads them about as fast as keys move, without waiting for writes.
- * 5. About once an hour, less is enough in all segments: see tidy.h. */
+ * 5. About once an hour, less is enough in all segments: see tidy.h.
+ * 6. An operator can have every segment with a dead value rewritten: see rewrite.h. */
 #ifndef DKV_STORE_MERGE_H
 #define DKV_STORE_MERGE_H
 

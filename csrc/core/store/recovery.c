@@ -66,7 +66,9 @@ int dkv_recovery_page(dkv_recovery *r, dkv_key_hash hash, uint64_t location) {
         return dkv_store_index_put(store, &entry, NULL, 0);
     }
     bool is_later = dkv_store_place(store, location) > dkv_store_place(store, old.location);
-    return is_later ? dkv_store_index_put(store, &entry, &old, 0) : DKV_OK;
+    if (is_later) return dkv_store_index_put(store, &entry, &old, 0);
+    dkv_segments_add_dead(&store->segments, location);
+    return DKV_OK;
 }
 
 int dkv_recovery_anchors(dkv_recovery *r) {

@@ -109,7 +109,9 @@ void dkv_segments_remove_live(dkv_segments *segments, uint64_t location, uint64_
 
 void dkv_segments_add_dead(dkv_segments *segments, uint64_t location) {
     dkv_location at = dkv_location_unpack(location);
-    if (!at.tombstone) dkv_segments_at(segments, at.slot)->dead_values++;
+    dkv_segment *segment = dkv_segments_at(segments, at.slot);
+    if (!at.tombstone) segment->dead_values++;
+    segment->has_dead_pages |= dkv_location_is_page(location);
 }
 
 void dkv_segments_add_guard(dkv_segments *segments, uint64_t location, uint32_t upto) {

@@ -55,6 +55,8 @@ typedef struct dkv_segment {
                                    this is the segment before it, but see guards.h */
     uint32_t dead_values;       /* values to which the index does not refer */
     uint32_t overwritten_bytes; /* of the dead ones, see rule 3 of tidy.h */
+    bool has_dead_pages;
+    bool is_condemned; /* merge takes it, however little is dead: see rewrite.h */
     bool had_guards;
     bool recovered; /* it is from an earlier run */
     dkv_ends ends;  /* when its values expire */
@@ -117,7 +119,8 @@ void dkv_segments_add_live(dkv_segments *segments, uint64_t location);
  * that replaced it ends at log position `replaced_at`. */
 void dkv_segments_remove_live(dkv_segments *segments, uint64_t location, uint64_t replaced_at);
 
-/* Counts the record at `location` as dead, if it is a value. The index never referred to it. */
+/* Counts the record at `location` as dead, if it is a value or a page. The index never referred to
+ * it. */
 void dkv_segments_add_dead(dkv_segments *segments, uint64_t location);
 
 /* The record at `location`, to which the index does not refer, is a guard. It covers older values

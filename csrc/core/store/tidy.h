@@ -36,7 +36,7 @@ typedef struct dkv_tidy {
     uint64_t least_ms;  /* ... and the earliest one */
 } dkv_tidy;
 
-/* Begins a round if one is due, and says so. */
+/* Begins a round if one is due. Returns whether it has. */
 bool dkv_tidy_begin(dkv_store *store);
 
 static inline int64_t dkv_tidy_next_timer(const dkv_tidy *tidy) {

@@ -496,6 +496,10 @@ dkv_disk_job *dkv_disk_next_done(dkv_disk *disk) {
     return job;
 }
 
+int dkv_disk_find_aside(const dkv_disk *disk, char name[DKV_DISK_ASIDE_MAX]) {
+    return dkv_disk_files_find_aside(&disk->files, name, DKV_DISK_ASIDE_MAX);
+}
+
 int dkv_disk_last_errno(const dkv_disk *disk) {
     return atomic_load(&disk->last_errno);
 }

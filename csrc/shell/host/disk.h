@@ -22,6 +22,7 @@
 #include "rpc/lock.h"
 
 #define DKV_DISK_OPEN_FILES_MAX 256u
+#define DKV_DISK_ASIDE_MAX 64u /* bytes of a name that dkv_disk_find_aside returns */
 
 typedef struct dkv_disk dkv_disk;
 
@@ -61,6 +62,9 @@ dkv_disk_job *dkv_disk_sync_blocking(dkv_disk *disk, dkv_lock *lock);
 
 /* Returns a job that is done, or NULL. */
 dkv_disk_job *dkv_disk_next_done(dkv_disk *disk);
+
+/* Finds a subdirectory with data that the node has set aside. NOT_FOUND: there is none. */
+int dkv_disk_find_aside(const dkv_disk *disk, char name[DKV_DISK_ASIDE_MAX]);
 
 /* The errno of the last job that failed, for messages. */
 int dkv_disk_last_errno(const dkv_disk *disk);

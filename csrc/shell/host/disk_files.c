@@ -161,6 +161,20 @@ int dkv_disk_files_clear(const dkv_disk_files *files, int to) {
     return err ? err : clear_some(files, to, true);
 }
 
+int dkv_disk_files_find_aside(const dkv_disk_files *files, char *name, size_t room) {
+    DIR *dir = open_entries(files);
+    if (!dir) return DKV_ERR_IO;
+    const struct dirent *entry;
+    do {
+        errno = 0;
+        entry = readdir(dir);
+    } while (entry && strncmp(entry->d_name, DKV_DISK_ASIDE, strlen(DKV_DISK_ASIDE)) != 0);
+    int err = errno ? DKV_ERR_IO : DKV_ERR_NOT_FOUND;
+    if (entry) snprintf(name, room, "%s", entry->d_name);
+    closedir(dir);
+    return entry ? DKV_OK : err;
+}
+
 static int take_lock(const dkv_disk_files *files) {
     if (!flock(files->lock, LOCK_EX | LOCK_NB)) return DKV_OK;
     return errno == EWOULDBLOCK ? DKV_ERR_LOCKED : dkv_disk_err_of(errno);

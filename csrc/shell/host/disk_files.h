@@ -64,6 +64,12 @@ int dkv_disk_files_list(const dkv_disk_files *files, dkv_disk_job *job);
  * META goes last. */
 int dkv_disk_files_clear(const dkv_disk_files *files, int to);
 
+/* Subdirectories with the files of a former store begin with this, and end with a number. */
+#define DKV_DISK_ASIDE "aside-"
+
+/* Copies the name of one of them. NOT_FOUND: there is none. */
+int dkv_disk_files_find_aside(const dkv_disk_files *files, char *name, size_t room);
+
 /* Sets job->offset to the free bytes that an unprivileged process can use. */
 int dkv_disk_files_space(const dkv_disk_files *files, dkv_disk_job *job);
 

@@ -153,6 +153,8 @@ typedef enum dkv_action {
     DKV_ACTION_CANCEL_CHANGE,
     DKV_ACTION_FINISH_UPGRADE,
     DKV_ACTION_CANCEL_UPGRADE,
+    DKV_ACTION_COMPACT,
+    DKV_ACTION_FOLLOW_COMPACTION,
     DKV_ACTION_CLOSE_CLIENTS,
     DKV_ACTION_SET_SLOW_LOG,
     DKV_ACTION_MONITOR,
@@ -578,6 +580,10 @@ void dkv_call_refuse(dkv_host *host, dkv_rpc_call *call, int err, const char *de
 
 /* Replies with the message in scratch, or with `err` if encoding failed. */
 void dkv_call_reply_scratch(dkv_host *host, dkv_rpc_call *call, int err);
+
+/* ---- compact.c ---- */
+
+void dkv_call_compact(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t timeout_ms);
 
 /* ---- health.c ---- */
 

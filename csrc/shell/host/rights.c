@@ -54,6 +54,8 @@ static const struct {
     [DKV_ACTION_CANCEL_CHANGE] = {ADMIN, "cancel a change of the cluster"},
     [DKV_ACTION_FINISH_UPGRADE] = {ADMIN, "finish an upgrade"},
     [DKV_ACTION_CANCEL_UPGRADE] = {ADMIN, "cancel an upgrade"},
+    [DKV_ACTION_COMPACT] = {ADMIN, "compact the log"},
+    [DKV_ACTION_FOLLOW_COMPACTION] = {ADMIN | QUIET, "compact the log: that needs an admin"},
     [DKV_ACTION_CLOSE_CLIENTS] = {ADMIN, "close the connections of clients"},
     [DKV_ACTION_SET_SLOW_LOG] = {ADMIN, "reset or configure the slow log"},
     [DKV_ACTION_MONITOR] = {ADMIN, "monitor the commands of clients"},

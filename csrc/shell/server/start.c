@@ -49,6 +49,7 @@ static const dkv_rpc_method methods[] = {
     {.path = "/dkv.v1.Admin/Change", .unary = dkv_call_change},
     {.path = "/dkv.v1.Admin/CancelChange", .unary = dkv_call_cancel_change},
     {.path = "/dkv.v1.Admin/Upgrade", .unary = dkv_call_upgrade},
+    {.path = "/dkv.v1.Admin/Compact", .unary = dkv_call_compact},
     {.path = "/grpc.health.v1.Health/Check", .unary = dkv_health_check},
     {.path = "/grpc.health.v1.Health/Watch",
      .accept = dkv_watch_accept,
