@@ -426,6 +426,17 @@
     X(BELIEVE_CUT_OFF)      /* replicas count as missing if a cut-off one reports them */          \
     X(RECALL_EARLY)         /* a replica says what it has replaced before it has done so */        \
     X(RECALL_PAST_START)    /* a replica denies what it has stored before its start */             \
+    X(SETTLE_IN_DOUBT)      /* a change does not wait for the search for an outcome */             \
+    X(SHIFT_PANEL_EARLY)    /* polls count the new replicas before LEAVES has settled */           \
+    X(KEEP_PANEL)           /* polls count the former replicas after it has settled */             \
+    X(GUESS_PANEL)          /* a node that starts in LEAVES counts the new replicas */             \
+    X(AGREE_IN_PANEL)       /* polls of a moving key agree in one of its two sets */               \
+    X(VOUCH_FOR_PAST)       /* the new replicas answer for a try before the move */                \
+    X(VOTE_ONLY_IN_SYNC)    /* a replica that fills does not vote in polls */                      \
+    X(RECALL_LOST_STORE)    /* a new member's second store denies what the first had */            \
+    X(ORDER_BY_NEWCOMERS)   /* replicas that fill prove the order of a round */                    \
+    X(FORGET_WITH_SURPLUS)  /* a key that is given away silences polls of others */                \
+    X(SKIP_OLD_JOURNALS)    /* a trace after a move asks only the new replicas */                  \
     X(FORGET_IN_STALL)      /* other writes push out the versions of a stalled node */             \
     X(FORWARD_BARE_SET)     /* a SET is forwarded without a ticket */                              \
     X(FORGET_CONTEST)       /* SETs that keep meeting do not ask for versions first */             \

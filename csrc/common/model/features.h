@@ -80,6 +80,7 @@
  *                     Pong.busy_ms (member/busy.h); READ_TIMES and its reply (node/read_times.h)
  *                     pledges (heal/pledge.h); a cancelled change goes straight to ENDS
  *   7       0.7.0     META 9
+ *                     polls during membership changes (coordinator/outcome/panel.h)
  *
  * The level of a released version is closed: only the highest level can grow, until its release.
  *
@@ -173,6 +174,7 @@ typedef enum dkv_feature {
     DKV_FEATURE_GUEST_STEPS = 6, /* forwarded steps in bundles */
     DKV_FEATURE_FAREWELLS = 6,   /* of nodes that leave the cluster */
     DKV_FEATURE_MOVED_USES = 6,
+    DKV_FEATURE_PANELS = 7,
 } dkv_feature;
 
 /* Whether a cluster, a store or a build with this level has the feature. */

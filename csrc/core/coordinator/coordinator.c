@@ -18,7 +18,7 @@
 int dkv_coordinator_new(dkv_replica *replica) {
     replica->coordinator = calloc(1, sizeof *replica->coordinator);
     if (!replica->coordinator) return DKV_ERR_NO_MEMORY;
-    replica->coordinator->recall.is_first = !dkv_store_newest(replica->options.store);
+    dkv_hidden_init(replica);
     return dkv_coordinator_adopt(replica);
 }
 
@@ -88,6 +88,8 @@ static bool are_current(const dkv_replica *replica, const request *r) {
 }
 
 bool dkv_replica_is_drained(const dkv_replica *replica) {
+    if (replica->coordinator->recall.panel.earlier_holds && !DKV_PLANTED(SETTLE_IN_DOUBT))
+        return false;
     return are_current(replica, replica->coordinator->requests) &&
            are_current(replica, replica->coordinator->rounds) &&
            (are_current(replica, replica->coordinator->bundles) || DKV_PLANTED(BUNDLE_PAST_MAP));

@@ -203,7 +203,8 @@ static inline dkv_kept_request dkv_request_kept(const request *r, const dkv_requ
     return (dkv_kept_request){.to = r->to,
                               .asked = *asked,
                               .deadline_ns = r->deadline_ns,
-                              .waits_until_ns = r->waits_until_ns};
+                              .waits_until_ns = r->waits_until_ns,
+                              .epoch = r->placement->map->epoch};
 }
 
 /* Rule 6 of meeting.h. */

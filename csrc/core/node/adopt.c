@@ -51,7 +51,7 @@ static int adopt(dkv_node *node, const dkv_moment *at, const dkv_cluster_map *ma
     node->placement = placement;
     dkv_change_encoded_map(node);
     err = node->map.len ? dkv_trust_adopt(&node->trust, placement) : DKV_ERR_NO_MEMORY;
-    if (!err) dkv_hidden_adopt(node->replica, at, placement->map);
+    if (!err) dkv_hidden_adopt(node->replica, at, placement);
     if (!err) dkv_features_adopt(node, at, former_epoch);
     if (!err) err = dkv_peers_adopt(node->peers, at, placement->map);
     if (!err) err = dkv_replica_adopt(node->replica, at, placement);

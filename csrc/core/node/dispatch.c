@@ -440,6 +440,7 @@ int dkv_replica_adopt(dkv_replica *replica, const dkv_moment *at, dkv_placement 
 
 void dkv_replica_settle(dkv_replica *replica, const dkv_moment *at) {
     dkv_coordinator_settle(replica);
+    dkv_hidden_settle(replica, at);
     dkv_heal_settle(replica->heal, at);
 }
 

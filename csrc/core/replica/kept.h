@@ -16,6 +16,7 @@ typedef struct dkv_kept_request {
     bool gives_tickets;     /* this node gives each try its ticket (coordinator/outcome/doubt.h) */
     uint32_t lane;          /* of that ticket (coordinator/request/lanes.h); 0: none */
     bool is_ordered; /* an ordinary write whose version exceeds all that were confirmed before it */
+    uint64_t epoch;  /* of the map under which this node began its try; 0: it began elsewhere */
 } dkv_kept_request;
 
 /* The two times of a request that arrives now. */

@@ -3,6 +3,8 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "base/plant.h"
+
 /* The same name can have the same tag in two databases (base/hash.h), so the token counts too. The
  * bits that select the list stay, as dkv_replaced_prefetch expects. */
 static uint64_t tag_of(dkv_key_hash hash) {
@@ -94,6 +96,13 @@ void dkv_replaced_forget(dkv_replaced *replaced, dkv_key_hash hash, dkv_version 
     if (make_table(replaced)) note_forgotten(list_of(replaced->table, tag_of(hash)), version);
 }
 
+void dkv_replaced_give_away(dkv_replaced *replaced, dkv_key_hash hash, dkv_version version) {
+    if (!make_table(replaced)) return;
+    dkv_replaced_list *list = list_of(replaced->table, tag_of(hash));
+    if (version.hlc > list->given_away) list->given_away = version.hlc;
+    if (DKV_PLANTED(FORGET_WITH_SURPLUS)) note_forgotten(list, version);
+}
+
 dkv_held dkv_replaced_find(const dkv_replaced *replaced, dkv_key_hash hash, dkv_version version) {
     if (replaced->is_blind) return DKV_HELD_UNKNOWN;
     if (!replaced->table) return DKV_NOT_HELD;
@@ -102,7 +111,8 @@ dkv_held dkv_replaced_find(const dkv_replaced *replaced, dkv_key_hash hash, dkv_
         entry = entry_before(replaced->table, tag_of(hash), entry);
     }
     if (entry && dkv_version_cmp(entry->version, version) == 0) return DKV_HELD;
-    bool is_forgotten = version.hlc <= list_of(replaced->table, tag_of(hash))->forgotten;
+    const dkv_replaced_list *list = list_of(replaced->table, tag_of(hash));
+    bool is_forgotten = version.hlc <= list->forgotten || version.hlc <= list->given_away;
     return is_forgotten ? DKV_HELD_UNKNOWN : DKV_NOT_HELD;
 }
 

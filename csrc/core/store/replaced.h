@@ -32,6 +32,7 @@ typedef struct dkv_replaced_entry {
 typedef struct dkv_replaced_list {
     uint64_t newest; /* number of the first entry; 0: none */
     dkv_hlc forgotten;
+    dkv_hlc given_away; /* the latest version that dkv_replaced_give_away has got */
 } dkv_replaced_list;
 
 typedef struct dkv_replaced_table {
@@ -64,6 +65,10 @@ void dkv_replaced_add(dkv_replaced *replaced, dkv_key_hash hash, dkv_version ver
 
 /* The store has lost `version` of this key, so an older one may come next. */
 void dkv_replaced_forget(dkv_replaced *replaced, dkv_key_hash hash, dkv_version version);
+
+/* The same for a key that has moved to other nodes. Nobody asks this store about the key's past any
+ * more, so dkv_replaced_latest goes on answering for the other keys of its list. */
+void dkv_replaced_give_away(dkv_replaced *replaced, dkv_key_hash hash, dkv_version version);
 
 /* Whether the store has held `version`, which is older than the stored version of the key. */
 dkv_held dkv_replaced_find(const dkv_replaced *replaced, dkv_key_hash hash, dkv_version version);

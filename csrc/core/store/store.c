@@ -348,7 +348,7 @@ size_t dkv_store_forget(dkv_store *store, uint64_t first, uint64_t last, size_t 
         return 0;
     while (dkv_index_page(&store->index, (dkv_key_hash){.token = first}, &found, 1) > 0 &&
            found.hash.token <= last)
-        dkv_store_remove_entry(store, &found);
+        dkv_store_give_away_entry(store, &found);
     return n;
 }
 

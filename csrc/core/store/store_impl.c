@@ -66,16 +66,25 @@ int dkv_store_log_dropped(dkv_store *store, const dkv_log_dropped *dropped) {
     return DKV_OK;
 }
 
-void dkv_store_remove_entry(dkv_store *store, const dkv_index_entry *entry) {
+static void remove_from_index(dkv_store *store, const dkv_index_entry *entry) {
     bool is_lost =
         DKV_PLANTED(SWEEP_CUT) || (DKV_PLANTED(LOSE_EXPIRED) && !dkv_index_is_tombstone(entry));
     if (store->cuts.n && !is_lost) dkv_cuts_keep(store, entry);
     dkv_index_remove(&store->index, entry->hash);
-    dkv_replaced_forget(&store->replaced, entry->hash, entry->version);
     dkv_segments_remove_live(&store->segments, entry->location, store->append.durable);
     if (!dkv_location_names_pages(entry->location)) return;
     dkv_anchor *anchor = dkv_anchors_find(&store->anchors, entry->hash.token);
     dkv_anchors_note_record(&store->anchors, anchor, NULL);
+}
+
+void dkv_store_remove_entry(dkv_store *store, const dkv_index_entry *entry) {
+    dkv_replaced_forget(&store->replaced, entry->hash, entry->version);
+    remove_from_index(store, entry);
+}
+
+void dkv_store_give_away_entry(dkv_store *store, const dkv_index_entry *entry) {
+    dkv_replaced_give_away(&store->replaced, entry->hash, entry->version);
+    remove_from_index(store, entry);
 }
 
 /* Returns the anchor of the page. */

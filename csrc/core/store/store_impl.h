@@ -97,6 +97,9 @@ dkv_disk_job *dkv_store_next_log_job(dkv_store *store);
 /* Removes an entry from the index. */
 void dkv_store_remove_entry(dkv_store *store, const dkv_index_entry *entry);
 
+/* The same for a key that has moved to other nodes. */
+void dkv_store_give_away_entry(dkv_store *store, const dkv_index_entry *entry);
+
 /* The same for a page that is dead. */
 void dkv_store_remove_page(dkv_store *store, const dkv_index_entry *entry);
 

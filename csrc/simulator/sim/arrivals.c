@@ -6,6 +6,7 @@
 #include "base/err.h"
 #include "base/hash.h"
 #include "coordinator/edit/steps.h"
+#include "coordinator/outcome/hidden.h"
 #include "model/bundle.h"
 #include "sim/state.h"
 #include "wire/wire.h"
@@ -60,6 +61,11 @@ static unsigned level_of_map(dkv_slice bytes) {
     return level;
 }
 
+static unsigned level_of_trace(const dkv_trace_body *trace) {
+    if (trace->traced != DKV_TRACED_STORED) return 1;
+    return trace->receipt.len == DKV_TESTIMONY_BYTES ? DKV_FEATURE_PANELS : DKV_FEATURE_TRACED_SETS;
+}
+
 /* The level of what no row of wire/peer_fields.c describes: values that are newer than their
  * fields, and the contents of requests, replies and maps. */
 static unsigned level_of_values(const dkv_message *m) {
@@ -72,7 +78,8 @@ static unsigned level_of_values(const dkv_message *m) {
         return level_of_record(&m->fetch_reply.record);
     case DKV_MSG_FORWARD: return level_of_request(&m->forward);
     case DKV_MSG_FORWARD_REPLY: return level_of_reply(&m->forward_reply);
-    case DKV_MSG_TRACE: return m->trace.traced == DKV_TRACED_STORED ? DKV_FEATURE_TRACED_SETS : 1;
+    case DKV_MSG_TRACE:
+    case DKV_MSG_TRACE_REPLY: return level_of_trace(&m->trace);
     case DKV_MSG_BROADCAST:
     case DKV_MSG_BROADCAST_REPLY: return level_of_publication(m->broadcast.publication.kind);
     case DKV_MSG_MAP: return level_of_map(m->map);

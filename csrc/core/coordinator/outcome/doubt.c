@@ -9,7 +9,8 @@
  *   REPEATS -> end      repeat
  *   any -> end          remain: at the deadline, or by rule 6
  *
- * A doubt counts as a request. It ends only when its seal is not in flight. */
+ * A doubt counts as a request, also for a membership change (panel.h). It ends only when its seal
+ * is not in flight. */
 #include "coordinator/outcome/doubt.h"
 
 #include <stdio.h>
@@ -47,11 +48,10 @@ typedef struct doubt {
     dkv_poll poll;   /* while `trace` asks for DKV_TRACED_STORED */
     bool is_patient; /* rule 9 */
     unsigned refusals;
-    int64_t missing_ns;  /* since then it lacks replicas; 0: it does not */
-    uint16_t lacking;    /* mask of places: has answered that its journal lacks this round */
-    unsigned turn, gaps; /* replicas that were asked: in all, and for this round */
-    dkv_replicas first;  /* of the key, at the first seal */
-    unsigned first_turn; /* the next of them to ask for this round, if it has lost the key */
+    int64_t missing_ns;   /* since then it lacks replicas; 0: it does not */
+    uint16_t lacking;     /* mask of places: has answered that its journal lacks this round */
+    unsigned turn, gaps;  /* replicas that were asked: in all, and for this round */
+    unsigned former_turn; /* the next place to ask for this round, see next_former */
     dkv_kept_names holding, missing; /* of the seal, or of `reply` before that */
     dkv_reply reply;                 /* if the doubt remains; without slices */
     char detail[DKV_DETAIL_MAX];
@@ -119,6 +119,7 @@ static bool is_ordinary(const doubt *d) {
 static void doubt_del(dkv_replica *replica, task *t) {
     dkv_replica_task_remove(replica, t);
     dkv_ticket_release(replica, ((doubt *)t)->kept.lane);
+    dkv_panel_release(&replica->coordinator->recall.panel, ((doubt *)t)->kept.epoch);
     replica->kept_bytes -= dkv_request_bytes(&((doubt *)t)->kept.asked);
     replica->counts.requests--;
     free(t);
@@ -223,7 +224,7 @@ static bool awaits_missing(const dkv_moment *at, doubt *d) {
 static void reach_round(doubt *d, dkv_version version) {
     d->trace.from = version;
     d->trace.traced = DKV_TRACED_GAP;
-    d->gaps = d->first_turn = d->lacking = 0;
+    d->gaps = d->former_turn = d->lacking = 0;
     d->missing_ns = 0;
 }
 
@@ -293,7 +294,6 @@ static void seal(dkv_replica *replica, const dkv_moment *at, doubt *d, uint32_t 
     }
     asked.commands = dkv_buf_slice(&commands);
     d->trace.token = dkv_request_hash(&asked).token;
-    if (!d->first.n) dkv_placement_find(replica->options.placement, d->trace.token, &d->first);
     replica->hooks.try_again(replica, at, (reply_to){.callee = &d->callee}, &asked);
     dkv_buf_free(&commands);
 }
@@ -396,7 +396,7 @@ static void poll(dkv_replica *replica, const dkv_moment *at, doubt *d) {
         answer(replica, at, d, (dkv_slice){0});
         return;
     }
-    dkv_poll_ask(replica, at, &d->poll, &d->trace, d->task.id);
+    dkv_poll_ask(replica, at, &d->poll, &d->trace, d->task.id, d->kept.epoch != 0);
     bool waits = awaits_journal(replica, at, d, &d->poll.replicas);
     go_to(replica, at, d, waits ? TRACES : REMAINS, PAUSE_MS);
     count_poll(replica, at, d);
@@ -420,12 +420,15 @@ static void traced(dkv_replica *replica, const dkv_moment *at, doubt *d, uint16_
     }
 }
 
-/* Journals do not move with their keys. So a node that has given the key away during the doubt may
- * be the only one that knows a round. Returns false if no such node is left to ask. */
+/* Journals do not move with their keys. So a node that has just given the key away may be the
+ * only one that knows a round. Returns false if no such node is left to ask. */
 static bool next_former(const dkv_replica *replica, doubt *d, const dkv_replicas *replicas,
                         uint16_t *out) {
-    while (d->first_turn < d->first.n) {
-        uint16_t member = d->first.list[d->first_turn++];
+    const dkv_placement *left = replica->coordinator->recall.panel.left;
+    dkv_replicas former = {0};
+    if (left) dkv_placement_find(left, d->trace.token, &former);
+    while (d->former_turn < former.n) {
+        uint16_t member = former.list[d->former_turn++];
         bool is_replica = false;
         for (unsigned i = 0; i < replicas->n; i++) is_replica |= replicas->list[i] == member;
         if (is_replica) continue;
@@ -545,6 +548,7 @@ static bool begin(dkv_replica *replica, const dkv_moment *at, const dkv_kept_req
     d->fence_ms = fence_ms_of(at, d);
     if (DKV_PLANTED(DOUBT_FREES_LANE)) d->kept.lane = 0;
     dkv_lanes_hold(&replica->coordinator->lanes, d->kept.lane);
+    dkv_panel_hold(&replica->coordinator->recall.panel, d->kept.epoch);
     replica->kept_bytes += len;
     replica->counts.requests++;
     if (dkv_replica_task_add(replica, &d->task, &doubt_kind) ||
@@ -564,8 +568,10 @@ void dkv_doubt_begin_early(dkv_replica *replica, const dkv_moment *at, const dkv
                            dkv_forwarder forwarder, dkv_version attempt) {
     dkv_reply unknown = {.err = DKV_ERR_UNAVAILABLE, .outcome = DKV_OUTCOME_UNKNOWN};
     /* The forwarder keeps the value and the lane, and makes the next try. */
-    dkv_kept_request question = {
-        .to = kept->to, .asked = kept->asked, .deadline_ns = kept->deadline_ns};
+    dkv_kept_request question = {.to = kept->to,
+                                 .asked = kept->asked,
+                                 .deadline_ns = kept->deadline_ns,
+                                 .epoch = kept->epoch};
     question.asked.value = (dkv_slice){0};
     question.asked.local.waits_long = false;
     /* Doubts and their seals must not crowd out requests. */

@@ -8,13 +8,25 @@
 #define DOUBLINGS_MAX 5u  /* ... so often */
 #define ASK_AGAIN_MS 250u /* a replica that has not answered */
 
+static bool is_most_of(unsigned set, unsigned places) {
+    return 2 * __builtin_popcount(places & set) > __builtin_popcount(set);
+}
+
+/* Whether most of the panel have these places, and have answered. */
 static bool is_majority(const dkv_poll *poll, unsigned places) {
-    return 2 * __builtin_popcount(places & poll->answered) > poll->replicas.n;
+    return is_most_of(poll->replicas.reads, places & poll->answered);
+}
+
+/* The same for votes, in both sets. */
+static bool carries(const dkv_poll *poll, unsigned places) {
+    places &= poll->voted;
+    return is_most_of(poll->replicas.reads, places) &&
+           (is_most_of(poll->replicas.others, places) || DKV_PLANTED(AGREE_IN_PANEL));
 }
 
 /* Whether the replicas at these places leave no majority for the others. */
 static bool is_blocking(const dkv_poll *poll, unsigned places) {
-    return 2 * __builtin_popcount(places & poll->answered) >= poll->replicas.n;
+    return !is_most_of(poll->replicas.reads, ~(places & poll->answered));
 }
 
 /* ---- asking ---- */
@@ -42,27 +54,43 @@ static void bid(dkv_replica *replica, const dkv_moment *at, dkv_poll *poll) {
     poll->asked = 0;
 }
 
+static bool are_same(const dkv_replicas *a, const dkv_replicas *b) {
+    return a->n == b->n && a->reads == b->reads && a->others == b->others &&
+           !memcmp(a->list, b->list, a->n * sizeof *a->list);
+}
+
+/* The poll begins, or begins again because a step of a change has given it other replicas. */
+static void find_replicas(const dkv_replica *replica, const dkv_moment *at, dkv_poll *poll,
+                          const dkv_trace_body *trace, bool is_held) {
+    dkv_replicas now;
+    bool is_vouched = dkv_panel_find(replica, trace, is_held, &now);
+    if (is_vouched == poll->is_vouched && are_same(&now, &poll->replicas)) return;
+    *poll = (dkv_poll){.replicas = now,
+                       .is_vouched = is_vouched,
+                       .late_ns = at->now_ns + dkv_ns_of_ms(LATE_MS),
+                       .bid.promised = highest_promise(poll)};
+}
+
 void dkv_poll_ask(dkv_replica *replica, const dkv_moment *at, dkv_poll *poll,
-                  const dkv_trace_body *trace, uint64_t id) {
+                  const dkv_trace_body *trace, uint64_t id, bool is_held) {
     uint8_t question[DKV_TESTIMONY_BYTES], own[DKV_TESTIMONY_BYTES];
-    if (!poll->bids) {
-        dkv_placement_find(replica->options.placement, trace->token, &poll->replicas);
-        poll->late_ns = at->now_ns + dkv_ns_of_ms(LATE_MS);
-    }
+    find_replicas(replica, at, poll, trace, is_held);
     if (!poll->bids || (is_outbid(poll) && at->now_ns >= poll->bids_ns)) bid(replica, at, poll);
     if (at->now_ns >= poll->asks_all_ns) {
         poll->asks_all_ns = at->now_ns + dkv_ns_of_ms(ASK_AGAIN_MS);
         poll->asked = 0;
     }
     dkv_message ask = {.kind = DKV_MSG_TRACE, .id = id, .trace = *trace};
-    ask.trace.receipt = dkv_testimony_write(&(dkv_testimony){.vote = poll->bid}, question);
+    dkv_testimony asked = {poll->is_vouched ? DKV_VOUCHED : DKV_UNVOUCHED, .vote = poll->bid};
+    ask.trace.receipt = dkv_testimony_write(&asked, question);
     for (unsigned i = 0; i < poll->replicas.n; i++) {
         uint16_t member = poll->replicas.list[i];
         if (member == replica->options.placement->self) {
             dkv_trace_body answer = dkv_hidden_answer(replica, &ask.trace, own);
             dkv_poll_note(poll, member, &answer);
         } else if (dkv_peers_want(replica->options.peers, at, member) != DKV_REACH_UP) {
-            poll->answered &= (uint16_t) ~(1u << i); /* it cannot vote now */
+            poll->voted &= (uint16_t) ~(1u << i); /* it cannot vote now */
+            poll->answered &= poll->voted;
             poll->heard &= (uint16_t) ~(1u << i);
         } else if (!(poll->asked >> i & 1)) {
             dkv_peers_send(replica->options.peers, at, member, &ask);
@@ -72,16 +100,22 @@ void dkv_poll_ask(dkv_replica *replica, const dkv_moment *at, dkv_poll *poll,
 }
 
 void dkv_poll_note(dkv_poll *poll, uint16_t member, const dkv_trace_body *answer) {
-    bool counts =
-        answer->traced == DKV_TRACED_STORED && poll->replicas.reads == poll->replicas.others;
+    dkv_testimony said;
+    bool counts = answer->traced == DKV_TRACED_STORED &&
+                  dkv_testimony_read(answer->receipt, &said) &&
+                  poll->is_vouched == (said.standing != DKV_UNVOUCHED);
     for (unsigned i = 0; i < poll->replicas.n; i++) {
         if (poll->replicas.list[i] != member) continue;
         uint16_t place = (uint16_t)(1u << i);
         poll->heard |= place;
         poll->asked &= (uint16_t)~place;
         poll->answered &= (uint16_t)~place;
-        if (counts && dkv_testimony_read(answer->receipt, &poll->answers[i]))
-            poll->answered |= place;
+        poll->voted &= (uint16_t)~place;
+        if (!counts) continue;
+        bool tells = poll->replicas.reads & place && said.standing != DKV_ONLY_VOTES;
+        poll->answers[i] = tells ? said : (dkv_testimony){.vote = said.vote};
+        poll->voted |= place;
+        if (tells) poll->answered |= place;
     }
 }
 
@@ -120,7 +154,7 @@ static bool is_agreed(const dkv_poll *poll, dkv_turn *out) {
         for (unsigned k = 0; k < poll->replicas.n; k++) {
             if (!dkv_version_cmp(poll->answers[k].vote.accepted, vote->accepted)) same |= 1u << k;
         }
-        if (dkv_version_is_none(vote->accepted) || !is_majority(poll, same)) continue;
+        if (dkv_version_is_none(vote->accepted) || !carries(poll, same)) continue;
         *out = vote->turn;
         return true;
     }
@@ -141,8 +175,8 @@ static dkv_poll_state propose(const dkv_moment *at, dkv_poll *poll, const dkv_tr
             turn = vote->turn;
         has_turn = true;
     }
-    if (!has_turn) return DKV_POLL_LACKS_ANSWERS;
-    if (!dkv_version_is_none(poll->bid.accepted) || !is_majority(poll, promised))
+    if (!has_turn || !carries(poll, poll->voted)) return DKV_POLL_LACKS_ANSWERS;
+    if (!dkv_version_is_none(poll->bid.accepted) || !carries(poll, promised))
         return DKV_POLL_AGREES;
     poll->bid.accepted = poll->bid.promised;
     poll->bid.turn = turn;

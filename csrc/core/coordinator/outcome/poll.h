@@ -1,5 +1,6 @@
 /* A *poll* asks the replicas how a path (doubt.h) goes on below an ordinary record, its first
- * *bound*. hidden.h has their side. A majority of them is usually enough.
+ * *bound*. hidden.h has their side. A majority of them is usually enough. While the key moves, the
+ * answers of one set count, and the votes of both (panel.h).
  *
  * A client's answer may rest on any round that a majority has stored, so the path must contain all
  * of these. It may also contain a round that is *ordered*: no later version was on a majority when
@@ -24,9 +25,11 @@
 
 /* All zero: a new one. */
 typedef struct dkv_poll {
-    dkv_replicas replicas;
+    dkv_replicas replicas; /* `reads` is the panel */
+    bool is_vouched;
     dkv_testimony answers[DKV_REPLICAS_MAX]; /* the latest ones, by place */
-    uint16_t answered;                       /* mask of places, like the next two */
+    uint16_t answered;                       /* mask of places in the panel */
+    uint16_t voted;                          /* mask of places, like the next two */
     uint16_t heard;                          /* has answered, or cannot tell */
     uint16_t asked;                          /* a question is in flight ... */
     int64_t asks_all_ns;                     /* ... which counts as lost from then on */
@@ -46,9 +49,9 @@ typedef enum dkv_poll_state {
 } dkv_poll_state;
 
 /* Asks the replicas about the bound trace->from, for the task with this id. Call it again after
- * short pauses. */
+ * short pauses. `is_held`: the doubt holds its map (panel.h, rule 1). */
 void dkv_poll_ask(dkv_replica *replica, const dkv_moment *at, dkv_poll *poll,
-                  const dkv_trace_body *trace, uint64_t id);
+                  const dkv_trace_body *trace, uint64_t id, bool is_held);
 
 /* Notes an answer for that bound. */
 void dkv_poll_note(dkv_poll *poll, uint16_t member, const dkv_trace_body *answer);

@@ -93,6 +93,7 @@ static bool doubt_ordinary(dkv_replica *replica, const dkv_moment *at, const wri
     bool is_chosen = !dkv_version_is_none(w->asked.version) && !w->was_relayed;
     kept.gives_tickets = !w->asked.ticket.hlc && !is_chosen;
     if (!kept.gives_tickets) kept.asked.value = (dkv_slice){0}; /* only the client has kept it */
+    if (w->asked.resent && !w->was_relayed) kept.epoch = 0;
     kept.is_ordered = w->inquiry.is_complete || w->asked.peer.is_ordered;
     kept.asked.ticket = unknown.version;
     kept.asked.version = (dkv_version){0};

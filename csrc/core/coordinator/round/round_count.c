@@ -180,8 +180,11 @@ void dkv_round_find_guarantors(const dkv_replica *replica, dkv_round *round) {
 
 bool dkv_round_is_ordered(const dkv_round *round, unsigned i) {
     if (!round->guarantors) return false;
-    if (round->offer) return true; /* nobody stores it before a second replica has taken it */
-    return 2 * __builtin_popcount(round->guarantors | 1u << i) > round->r.n;
+    if (round->offer) return true;    /* nobody stores it before a second replica has taken it */
+    const quota *q = round->r.quotas; /* every confirmed write is on most of those that reads ask */
+    if (DKV_PLANTED(ORDER_BY_NEWCOMERS))
+        return 2 * __builtin_popcount(round->guarantors | 1u << i) > round->r.n;
+    return 2 * __builtin_popcount((round->guarantors | 1u << i) & q->places) > q->n;
 }
 
 dkv_use dkv_round_first_use(const dkv_replica *replica, const dkv_round *round) {
