@@ -46,7 +46,7 @@
     X(SECOND_FAILURE, 4, "requests at quorum",                                                  \
       "a second node or link has failed, or the first one has left no majority")                \
     X(RACE_IN_CHANGE, 1, "requests at quorum",                                                  \
-      "the outcome is unknown after a race with an ordinary write during a membership change")  \
+      "the outcome is unknown after a race in a change with a failure, or below level 7")       \
     X(RACE_OF_THREE, 1, "requests at quorum",                                                   \
       "the outcome is unknown after a race of three requests beside a failed replica")          \
     X(PURGED_OUTCOME, 1, "requests at quorum",                                                  \
@@ -57,7 +57,7 @@
     X(SLOW_OUTCOME, 1, "requests at quorum",                                                    \
       "the outcome is unknown after lost messages, or something slow has used up the time")     \
     X(DISTURBED_PUT, 100, "puts at all, or in single calls",                                    \
-      "the outcome is unknown after a fault, a change, an old feature level or a put at one")   \
+      "the outcome is unknown after a fault, an old feature level or a put at one")             \
     X(SKIPPED_DRILLS, 120, "campaigns with drills",                                             \
       "the cluster has lost data for good, or is stuck in a change or at an old feature level") \
     X(UNFIT_DRILL, 90, "drills",                                                                \

@@ -116,6 +116,15 @@ static unsigned count_failed_links(const dkv_failures *f, uint16_t entry, uint32
     return n;
 }
 
+/* Whether a membership change may have kept polls from deciding. It takes a level below 7 or a
+ * failure as well (coordinator/outcome/panel.h, rules 3 and 5). */
+static bool is_change_troubled(const dkv_outcomes *o, uint32_t nodes, int64_t since_ns) {
+    return nodes_since(o->unvouched_ns, nodes, since_ns) ||
+           (nodes_since(o->changing_ns, nodes, since_ns) &&
+            (dkv_failures_count(&o->failures, nodes, since_ns) ||
+             nodes_since(o->starting_ns, nodes, since_ns)));
+}
+
 /* Cause 3, for a try that was sent at `sent_ns`, and that `entry` has traced. */
 static dkv_excuse find_race(const dkv_outcomes *o, const dkv_check *check, const dkv_world *world,
                             const dkv_sim_op *op, uint32_t nodes, uint16_t entry, int64_t sent_ns) {
@@ -126,7 +135,7 @@ static dkv_excuse find_race(const dkv_outcomes *o, const dkv_check *check, const
     if (nodes_since(o->untraced_ns, nodes, op->invoked_ns) ||
         nodes_since(o->untraced_ns, adopters, recall_ns))
         return DKV_EXCUSE_OLD_LEVEL;
-    if (nodes_since(o->changing_ns, nodes, recall_ns)) return DKV_EXCUSE_RACE_IN_CHANGE;
+    if (is_change_troubled(o, nodes, recall_ns)) return DKV_EXCUSE_RACE_IN_CHANGE;
     uint32_t started = nodes_since(o->starting_ns, nodes, recall_ns);
     unsigned n_failures = (unsigned)__builtin_popcount(started) +
                           dkv_failures_count(&o->failures, nodes & ~started, sent_ns);
@@ -324,8 +333,7 @@ static bool is_disturbed(const dkv_outcomes *o, const dkv_check *check, const dk
     if (meets_hidden_fault(world, op, nodes)) return true;
     /* A store may still refuse a put just after its disk has got room. */
     if (dkv_failures_count(f, nodes, recall_ns) || f->lossy_ns >= op->invoked_ns ||
-        nodes_since(o->starting_ns, nodes, recall_ns) ||
-        nodes_since(o->changing_ns, nodes, recall_ns) ||
+        nodes_since(o->starting_ns, nodes, recall_ns) || is_change_troubled(o, nodes, recall_ns) ||
         nodes_since(o->untraced_ns, nodes, recall_ns) || is_purged(check, world, op))
         return true;
     /* Replicas refuse a record that took so long, even before they purge anything. */
@@ -502,6 +510,8 @@ static void look_at_node(dkv_outcomes *o, const dkv_world *world, uint16_t m) {
     if (!dkv_has(level, DKV_FEATURE_TICKETS)) o->below_ns[m] = now_ns;
     if (!dkv_has(level, DKV_FEATURE_TRACED_SETS)) o->untraced_ns[m] = now_ns;
     look_at_map(o, dkv_node_map(node), m, now_ns);
+    if (o->changing_ns[m] == now_ns && !dkv_has(level, DKV_FEATURE_PANELS))
+        o->unvouched_ns[m] = now_ns;
 }
 
 /* A cancellation does not wait for new members that seem to be dead. */

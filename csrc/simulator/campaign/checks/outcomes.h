@@ -8,9 +8,9 @@
  * 2. There was a second failure (campaign/checks/failures.h), or one that leaves no majority. For
  *    an update only the entry node, the key's replicas and the links between these count. For a
  *    transaction all members do, because any of them may keep its decision.
- * 3. An ordinary write of its key took place at the same time, during a membership change. Or a
- *    third request did too, and a replica has failed. For such a race, a change or a restart
- *    lasts a second longer (coordinator/outcome/hidden.h, rule 4).
+ * 3. An ordinary write of its key took place at the same time, during a membership change with a
+ *    failure or below feature level 7. Or a third request did too, and a replica has failed. For
+ *    such a race, a change or a restart lasts a second longer (coordinator/outcome/hidden.h).
  * 4. The horizon has passed its ticket.
  * 5. The request has lasted until its deadline, and that was too short. For a large collection,
  *    the time in which a replica reads its disk does not count: it loads pages, level by level.
@@ -59,14 +59,15 @@ typedef struct dkv_outcomes {
     int64_t write_ns;     /* and so long the write before that sync */
     int64_t forget_ns;    /* the nodes' timing.forget_ms */
     dkv_failures failures;
-    int64_t alone_ns[DKV_FAILURES_NODES];    /* when the node was last missing from `have_met` */
-    int64_t below_ns[DKV_FAILURES_NODES];    /* when it was last below level 3 */
-    int64_t untraced_ns[DKV_FAILURES_NODES]; /* when it was last below level 5 */
-    int64_t starting_ns[DKV_FAILURES_NODES]; /* when it was last down, or recovering from that */
-    int64_t changing_ns[DKV_FAILURES_NODES]; /* when it last knew of a membership change */
-    int64_t adopted_ns[DKV_FAILURES_NODES];  /* when it last got another cluster map */
-    uint64_t epochs[DKV_FAILURES_NODES];     /* of its map */
-    int64_t read_ns[DKV_FAILURES_NODES];     /* dkv_world_read_ns at the last check */
+    int64_t alone_ns[DKV_FAILURES_NODES];     /* when the node was last missing from `have_met` */
+    int64_t below_ns[DKV_FAILURES_NODES];     /* when it was last below level 3 */
+    int64_t untraced_ns[DKV_FAILURES_NODES];  /* when it was last below level 5 */
+    int64_t starting_ns[DKV_FAILURES_NODES];  /* when it was last down, or recovering from that */
+    int64_t changing_ns[DKV_FAILURES_NODES];  /* when it last knew of a membership change */
+    int64_t unvouched_ns[DKV_FAILURES_NODES]; /* ... while it was below level 7 */
+    int64_t adopted_ns[DKV_FAILURES_NODES];   /* when it last got another cluster map */
+    uint64_t epochs[DKV_FAILURES_NODES];      /* of its map */
+    int64_t read_ns[DKV_FAILURES_NODES];      /* dkv_world_read_ns at the last check */
     uint32_t have_met;     /* nodes that have reached another one since their start */
     uint32_t are_starting; /* see `starting_ns` */
     uint64_t ops_known;

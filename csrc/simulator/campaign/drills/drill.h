@@ -163,6 +163,7 @@ void dkv_drills_one_fault(dkv_drill *s);
 void dkv_drills_outvoted(dkv_drill *s);
 void dkv_drills_parking(dkv_drill *s);
 void dkv_drills_races(dkv_drill *s);
+void dkv_drills_races_in_changes(dkv_drill *s); /* in races.c */
 void dkv_drills_reads(dkv_drill *s);
 void dkv_drills_reserve(dkv_drill *s);
 void dkv_drills_sets(dkv_drill *s);

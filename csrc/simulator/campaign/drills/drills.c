@@ -28,6 +28,7 @@ static const struct {
     {DKV_PART_CACHE_DRILLS, dkv_drills_caches},
     {DKV_PART_SETTINGS_DRILLS, dkv_drills_settings},
     {DKV_PART_NOTIFICATION_DRILLS, dkv_drills_messages},
+    {DKV_PART_SETS, dkv_drills_races_in_changes}, /* leaves other members behind */
 };
 
 #define ROWS (sizeof rows / sizeof *rows)

@@ -1,26 +1,46 @@
 /* Plain SETs race commands and transactions for a new key, through any nodes. All must learn their
  * outcomes (coordinator/outcome/poll.h), and one order must explain the answers. Then pairs of them
- * race while another node dies, restarts or hangs. */
+ * race while another node dies, restarts or hangs. Last, they race through membership changes
+ * (coordinator/outcome/panel.h), together with the puts of dkv's client. */
 #include <stdio.h>
 
+#include "base/err.h"
 #include "campaign/checks/linear.h"
 #include "campaign/drills/drill.h"
+#include "sim/operator.h"
 
 #define RACES 12u
 #define RIVALS 4u
 #define PAIRS 12u
+#define CHANGES 3u
+#define IN_FLIGHT 6u    /* races, during a change */
+#define MOVING_MAX 400u /* races in one change; the rest of it has none */
 
 typedef struct rival {
     uint64_t op;
     unsigned value; /* of a SET; 0: it increments */
 } rival;
 
+/* Nodes that join or leave may refuse clients. */
+static bool stays(const dkv_cluster_map *map, uint16_t m) {
+    const dkv_cluster_map *former = map->former;
+    return !map->members[m].leaves && (!former || (m < former->n_numbers && former->members[m].id));
+}
+
 /* `victim` is a member, or DKV_SIM_ANY. */
 static uint16_t member_but(dkv_drill *s, int victim) {
     for (;;) {
         uint16_t member = dkv_drill_member(s);
-        if (member != victim) return member;
+        if (member != victim && stays(dkv_world_map(s->world), member)) return member;
     }
+}
+
+static rival send_put(dkv_drill *s, const char *key, unsigned place) {
+    char value[16];
+    snprintf(value, sizeof value, "%u", 100 * (place + 1));
+    dkv_request put = {DKV_OP_PUT, dkv_drill_roll(s, 2) ? DKV_LEVEL_ALL : DKV_LEVEL_QUORUM,
+                       .value = dkv_slice_of(value)};
+    return (rival){dkv_drill_send(s, DKV_SIM_ANY, put, key), 100 * (place + 1)};
 }
 
 static rival send_rival(dkv_drill *s, uint16_t via, const char *key, unsigned place) {
@@ -54,13 +74,16 @@ typedef struct race {
     rival rivals[RIVALS];
     unsigned n;
     int victim;
+    bool has_puts; /* of dkv's client */
 } race;
 
 /* The rivals begin up to `gap_ns` apart. */
 static void begin_race(dkv_drill *s, race *r, unsigned number, int64_t gap_ns) {
     snprintf(r->key, sizeof r->key, "$x%u", number);
     for (unsigned i = 0; i < r->n; i++) {
-        r->rivals[i] = send_rival(s, member_but(s, r->victim), r->key, i);
+        r->rivals[i] = r->has_puts && !dkv_drill_roll(s, 3)
+                           ? send_put(s, r->key, i)
+                           : send_rival(s, member_but(s, r->victim), r->key, i);
         dkv_drill_run(s, (int64_t)dkv_drill_roll(s, (uint64_t)gap_ns));
     }
 }
@@ -141,12 +164,88 @@ static void join_late(dkv_drill *s) {
     check_race(s, &r);
 }
 
-void dkv_drills_races(dkv_drill *s) {
-    if (dkv_ring_replication(dkv_world_ring(s->world)) < 2) return;
+/* ---- membership changes ---- */
+
+static bool is_changing(const dkv_drill *s) {
+    return dkv_world_map(s->world)->move != DKV_MOVE_NONE;
+}
+
+/* In JOINS, a cancellation gives up the new nodes that the asked one has not met yet. That is a
+ * failure for their clients. */
+static bool may_cancel(const dkv_drill *s) {
+    return dkv_world_map(s->world)->move > DKV_MOVE_JOINS;
+}
+
+static void change_copies(dkv_drill *s) {
+    dkv_cluster_map *map;
+    if (!dkv_drill_goes_on_if(s, !dkv_cluster_map_clone(dkv_world_map(s->world), &map))) return;
+    unsigned most = map->n_members < DKV_REPLICATION_MAX ? map->n_members : DKV_REPLICATION_MAX;
+    map->epoch++;
+    map->replication = (uint8_t)(2 + dkv_drill_roll(s, most - 1));
+    dkv_operator_apply(s->world, dkv_drill_member(s), map, false);
+    dkv_cluster_map_del(map);
+}
+
+static void start_new_members(dkv_drill *s) {
+    DKV_EACH_MEMBER(m, dkv_world_map(s->world)) {
+        if (dkv_world_node(s->world, m) || dkv_world_map(s->world)->members[m].leaves) continue;
+        DKV_DRILL_CHECK(s, !dkv_world_start(s->world, m), FALSE_ALARM, NO_OP,
+                        "node %u does not start", m);
+    }
+}
+
+/* A Redis client waits long enough in any cluster. A put's retry must begin within a second, and a
+ * put may meet a disk whose small queue is full of copies. */
+static int64_t check_moving_race(dkv_drill *s, const race *r) {
+    for (unsigned i = 0; i < r->n && dkv_drill_await(s, r->rivals[i].op); i++) {
+        const dkv_sim_op *op = dkv_drill_op(s, r->rivals[i].op);
+        bool is_slow = op->via == DKV_SIM_ANY && !s->c->is_swift;
+        dkv_drill_goes_on_if(s, op->via != DKV_SIM_ANY || op->result.err != DKV_ERR_BUSY);
+        DKV_DRILL_CHECK(s, op->result.outcome != DKV_OUTCOME_UNKNOWN || is_slow, NEEDLESS_UNKNOWN,
+                        r->rivals[i].op, "during a change: %s", op->result.detail);
+    }
+    return check_race(s, r);
+}
+
+/* Races overlap from before the change until after its end. Now and then it is cancelled. */
+static void race_through_change(dkv_drill *s) {
+    race races[IN_FLIGHT];
+    int64_t took_ns = 0;
+    unsigned n = 0;
+    for (unsigned calm = 0; calm < 3 * IN_FLIGHT && n < MOVING_MAX && !s->is_over; n++) {
+        race *r = &races[n % IN_FLIGHT];
+        if (n >= IN_FLIGHT) took_ns = check_moving_race(s, r);
+        if (n == IN_FLIGHT && !dkv_drill_roll(s, 3)) {
+            change_copies(s);
+        } else if (n == IN_FLIGHT || (may_cancel(s) && !dkv_drill_roll(s, 16))) {
+            dkv_operator_act(s->world, &s->rand, false);
+        }
+        start_new_members(s);
+        *r = (race){.n = 2 + n % 3, .victim = DKV_SIM_ANY, .has_puts = true};
+        begin_race(s, r, n, took_ns >> (1 + n % 4));
+        calm = is_changing(s) ? 0 : calm + 1;
+    }
+    for (unsigned i = 0; i < IN_FLIGHT && !s->is_over; i++) check_moving_race(s, &races[i]);
+    for (unsigned i = 0; i < 600 && is_changing(s); i++) dkv_drill_run(s, 100 * MS);
+    dkv_drill_goes_on_if(s, !is_changing(s));
+}
+
+/* Whether keys have several copies, and all members run with this feature. */
+static bool can_race(const dkv_drill *s, dkv_feature feature) {
     DKV_EACH_MEMBER(m, dkv_world_map(s->world)) {
         const dkv_node *node = dkv_world_node(s->world, m);
-        if (!node || !dkv_has(dkv_node_feature_level(node), DKV_FEATURE_TRACED_SETS)) return;
+        if (!node || !dkv_has(dkv_node_feature_level(node), feature)) return false;
     }
+    return dkv_ring_replication(dkv_world_ring(s->world)) >= 2;
+}
+
+void dkv_drills_races_in_changes(dkv_drill *s) {
+    for (unsigned i = 0; i < CHANGES && can_race(s, DKV_FEATURE_PANELS) && !is_changing(s); i++)
+        dkv_drill_play(s, race_through_change);
+}
+
+void dkv_drills_races(dkv_drill *s) {
+    if (!can_race(s, DKV_FEATURE_TRACED_SETS)) return;
     dkv_drill_play(s, race_often);
     if (dkv_drill_hides_faults(s) && dkv_ring_replication(dkv_world_ring(s->world)) == 3)
         dkv_drill_play(s, join_late);
