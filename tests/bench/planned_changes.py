@@ -4,10 +4,11 @@
     python tests/bench/planned_changes.py --changes 3-to-6 --teams yes # one run
 
 Each run has a new cluster. All kinds of work of faults.py run at once, with clients on every node,
-including those that join or leave. There are two more kinds:
+including those that join or leave. There are three more kinds:
 
   large hash     HSET and HGET in a hash of which as many replicas as possible move.
   dkv's client   put, get and increment of such keys, and a watch.
+  races          A SET and a DEL or EXPIRE of one key reach two nodes at once.
 
 A client connects to another node when a leaving one closes its connection, and sends its unanswered
 pipeline again. Any other closed connection is an error.

@@ -26,10 +26,15 @@ class MovingClient(Client):
     def address(self, node):
         return self._substitutes.get(node) or super().address(node)
 
-    def send(self, commands, node):
+    def _follow(self, node):
+        """Returns the node's address, and leaves its substitute if the node has joined."""
         address, connection = self.address(node), self._connections.get(node)
-        if connection and (connection.host, connection.port) != address:  # its node has joined
+        if connection and (connection.host, connection.port) != address:
             self._connections.pop(node).disconnect()
+        return address
+
+    def send(self, commands, node):
+        address = self._follow(node)
         try:
             connection = super().send(commands, node)
             connection.can_read(self.store.timeout_s)
@@ -39,6 +44,31 @@ class MovingClient(Client):
             self._substitutes[node] = substitute
             return self.send(commands, node)
         return connection
+
+    def race(self, sides):
+        """Sends each command to its node before it waits for any. Returns the replies."""
+        began, replies = time.monotonic(), []
+        try:
+            for node, command in sides:
+                self._follow(node)
+                with contextlib.suppress(redis.ConnectionError):  # the next loop notices it
+                    super().send([command], node)
+            for node, command in sides:
+                replies.append(self._await_rival(node, command))
+        except redis.RedisError as error:
+            self.record.note(ERROR, self.work, f"{command[0]} at {node}: {error}")
+            self.close()
+            raise
+        self.record.waited(f"{self.work} {sides[0][1][0]}", began)
+        return replies
+
+    def _await_rival(self, node, command):
+        try:
+            return self.connection(node).read_response()
+        except redis.ConnectionError:
+            if not self.store.substitute_for(self.address(node)):
+                raise
+            return self.send([command], node).read_response()
 
 
 class Messages(work.Messages):
@@ -129,6 +159,29 @@ class OwnClient(work.Work):
             self.note(MISSED, "the watch does not reach the last value")
 
 
+class Races(work.Work):
+    """A SET and a DEL or EXPIRE of a new key reach two nodes at once. Neither may fail."""
+
+    name = "races"
+    RIVALS = (("DEL",), ("EXPIRE", work.TTL_S))
+
+    def __init__(self, store, record):
+        super().__init__(store, record)
+        self.nodes = store.entries[:3]
+
+    def turn(self, client, number):
+        other = self.elsewhere(client, number // len(self.RIVALS))
+        for rival, *arguments in self.RIVALS:
+            key = f"race:{client.node}:{number}:{rival}"
+            client.call("SET", key, "old")
+            sides = [(client.node, ("SET", key, "new")), (other, (rival, key, *arguments))]
+            random.shuffle(sides)
+            if 0 in client.race(sides):
+                self.note(WRONG, f"{rival} does not find its key, or has run twice")
+            if client.call("GET", key) not in (("new", None) if rival == "DEL" else ("new",)):
+                self.note(WRONG, f"a SET that raced {rival} is lost")
+
+
 class ChangeLoad(Load):
     client_type = MovingClient
     kinds = (
@@ -136,4 +189,5 @@ class ChangeLoad(Load):
         Messages,
         LargeHash,
         OwnClient,
+        Races,
     )
