@@ -249,6 +249,7 @@ PLANTS = {
     "SET_AT_MAJORITY": Plant("TOO_FEW_REPLICAS STALE_READ", "", 179, part="sets"),
     "CONFIRM_SKIPPED_SET": Plant("NOT_LINEAR", "", 24, part="sets"),
     "REPEAT_SEEN_SET": Plant("NOT_LINEAR", "", 24, part="sets"),
+    "NEVER_VOUCH": aimed("NEEDLESS_UNKNOWN", "sets", 12, "during a change"),
     "ADOPT_LATECOMER": aimed("NOT_LINEAR", "sets", 24),
     "RELAY_CONFIRMS": aimed("FALSE_NOT_FOUND", "sets", 319),
     "WAIT_WITH_LOCKS": Plant("HELD_UP", "", 976, part="heavy"),

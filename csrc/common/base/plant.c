@@ -426,6 +426,7 @@
     X(BELIEVE_CUT_OFF)      /* replicas count as missing if a cut-off one reports them */          \
     X(RECALL_EARLY)         /* a replica says what it has replaced before it has done so */        \
     X(RECALL_PAST_START)    /* a replica denies what it has stored before its start */             \
+    X(NEVER_VOUCH)          /* races stay unknown during a membership change */                    \
     X(SETTLE_IN_DOUBT)      /* a change does not wait for the search for an outcome */             \
     X(SHIFT_PANEL_EARLY)    /* polls count the new replicas before LEAVES has settled */           \
     X(KEEP_PANEL)           /* polls count the former replicas after it has settled */             \

@@ -102,6 +102,7 @@ bool dkv_panel_find(const dkv_replica *replica, const dkv_trace_body *trace, boo
     bool is_recent = trace->start >= panel->since && !(trace->from.hlc & DKV_HLC_FAR);
     bool may_vouch = dkv_has(replica->options.features->level, DKV_FEATURE_PANELS) &&
                      (is_held || is_recent || DKV_PLANTED(VOUCH_FOR_PAST));
+    if (DKV_PLANTED(NEVER_VOUCH)) may_vouch = false;
     if (may_vouch && panel->settled && put_first(panel->settled, trace->token, out)) return true;
     if (out->reads == out->others) return may_vouch && !panel->settled;
     out->reads = 0;
