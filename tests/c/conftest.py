@@ -22,7 +22,7 @@ TIMEOUT_S = 2400  # other tests share the cores
 SHORT_RUNS = 14  # of the usual 100, see check.h
 # These run a second time with dkv's own protocol instead of gRPC, see fake_nodes.h.
 TWICE = {"test_client", "test_client_reads", "test_client_writes"}
-TWICE |= {"test_client_concurrency", "test_client_threads"}
+TWICE |= {"test_client_concurrency", "test_client_threads", "test_client_windows"}
 THREADED = TWICE | {"test_client_coordinators", "test_client_hangs", "test_bench", "test_lock"}
 THREADED |= {"test_native", "test_plain", "test_plain_tls", "test_rpc", "test_rpc_peers"}
 THREADED |= {"test_host", "test_host_lanes", "test_host_lifecycle", "test_host_sessions"}

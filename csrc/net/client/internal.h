@@ -21,8 +21,8 @@
  *   hangs.c          whether the node that has a write hangs
  *   view.c           later cluster maps
  *   target.c         sessions with nodes
- *   overload.c       whether a node gets more writes than it can finish
  *   window.c         how many operations are in flight, and how long the others wait
+ *   overload.c       whether a node gets more writes than it can finish
  *   transport.c      connections; grpc.c, registry.c: those that need gRPC
  *   followers.c      threads that sleep
  *
@@ -85,7 +85,6 @@
 #define FUTEXES 32u
 #define SLOTS_PER_FUTEX 32u /* the bits of a futex's wait set */
 
-typedef struct target target;
 typedef struct batch batch;
 
 typedef enum lane_kind { SMALL, LARGE, N_LANES } lane_kind;
@@ -385,6 +384,12 @@ void dkv_client_note_timeout(const attempt *a, int64_t now_ns);
 
 /* Such a node answers in bursts. Its waiting writes stay, or they would flood the next replica. */
 bool dkv_client_is_overloaded(const target *t, int64_t now_ns);
+
+/* Whether writes that wait for `t` fail early. */
+bool dkv_client_is_shedding(const target *t, int64_t now_ns);
+
+/* A write has failed early in the line of a window. */
+void dkv_client_note_shed(target *t, int64_t now_ns);
 
 /* Whether the write must fail now, without being sent. */
 bool dkv_client_sheds(const attempt *a, int64_t now_ns);

@@ -25,11 +25,21 @@ bool dkv_client_is_overloaded(const target *t, int64_t now_ns) {
            now_ns - t->heard_ns < dkv_ns_of_ms(DKV_BEGIN_MS);
 }
 
+bool dkv_client_is_shedding(const target *t, int64_t now_ns) {
+    return now_ns < t->sheds_ns && dkv_client_is_overloaded(t, now_ns);
+}
+
+void dkv_client_note_shed(target *t, int64_t now_ns) {
+    dkv_throttle_note_loss(&t->throttle, now_ns, now_ns);
+    t->sheds_ns = now_ns + SHEDS_NS;
+}
+
 bool dkv_client_sheds(const attempt *a, int64_t now_ns) {
+    const flight *f = a->flight;
     target *t = a->target;
-    if (a->sent || a->flight->tries.is_in_doubt || now_ns >= t->sheds_ns) return false;
-    if (a->flight->op->is_bulk || !dkv_client_is_overloaded(t, now_ns)) return false;
-    if (now_ns - a->since_ns <= (a->flight->deadline_ns - a->since_ns) / SHED_DIVISOR) return false;
+    if (a->sent || f->tries.is_in_doubt || f->op->is_bulk) return false;
+    if (!dkv_client_is_shedding(t, now_ns)) return false;
+    if (now_ns - a->since_ns <= (f->deadline_ns - a->since_ns) / SHED_DIVISOR) return false;
     t->sheds_ns = now_ns + SHEDS_NS;
     return true;
 }

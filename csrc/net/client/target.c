@@ -459,7 +459,7 @@ bool dkv_client_send(dkv_client *client) {
 
 static void init_queues(target *t) {
     list_init(&t->sent);
-    for (int i = 0; i < N_WINDOWS; i++) dkv_window_init(&t->windows[i], (window_kind)i);
+    for (int i = 0; i < N_WINDOWS; i++) dkv_window_init(&t->windows[i], t, (window_kind)i);
     for (int i = 0; i < N_LANES; i++) {
         t->lanes[i] = (lane){.target = t};
         list_init(&t->lanes[i].waiting);

@@ -41,8 +41,8 @@ static size_t usual_bytes(const window *w) {
     return w->kind == FOR_READS ? READS_BYTES : WRITES_BYTES;
 }
 
-void dkv_window_init(window *w, window_kind kind) {
-    *w = (window){.kind = kind, .answer_bytes = READ_BYTES_FIRST};
+void dkv_window_init(window *w, target *t, window_kind kind) {
+    *w = (window){.target = t, .kind = kind, .answer_bytes = READ_BYTES_FIRST};
     w->size_bytes = usual_bytes(w);
     list_init(&w->running);
     list_init(&w->singles);
@@ -128,15 +128,21 @@ static void stop_running(dkv_client *client, flight *f) {
     if (has_line(w)) list_add(&client->to_admit, &w->node);
 }
 
-/* Rule 8. */
+/* Rule 8. `f` is the first single operation in line. */
+static bool is_overrun(window *w, const flight *f, int64_t now_ns) {
+    update_inflow(&w->inflow, now_ns);
+    bool is_late = now_ns - f->turn.began_ns >= f->time_ns || now_ns - w->late_ns < INFLOW_NS;
+    return is_late && w->n_singles + w->n_running > CROWD && w->inflow.is_fed;
+}
+
 static flight *next_to_shed(window *w, int64_t now_ns) {
     flight *f = owner_of(list_first(&w->singles));
-    if (!f) return NULL;
-    int64_t waited_ns = now_ns - f->turn.began_ns;
-    update_inflow(&w->inflow, now_ns);
-    bool begins = waited_ns >= f->time_ns && w->n_singles > CROWD && w->inflow.is_fed;
-    if (!begins && (now_ns >= w->sheds_ns || waited_ns <= f->time_ns / SHED_DIVISOR)) return NULL;
+    if (!f || now_ns - f->turn.began_ns <= f->time_ns / SHED_DIVISOR) return NULL;
+    bool writes = w->kind != FOR_READS;
+    bool goes_on = now_ns < w->sheds_ns || (writes && dkv_client_is_shedding(w->target, now_ns));
+    if (!goes_on && !is_overrun(w, f, now_ns)) return NULL;
     w->sheds_ns = now_ns + SHEDS_NS;
+    if (writes) dkv_client_note_shed(w->target, now_ns);
     leave_line(f);
     return f;
 }
@@ -229,6 +235,7 @@ static void note_completion(const flight *f, int64_t now_ns) {
     window *w = f->turn.window;
     w->completed_ns = now_ns;
     w->n_cuts = 0;
+    if (!f->op->is_bulk && now_ns - f->turn.began_ns >= f->time_ns) w->late_ns = now_ns;
     if (list_first(&w->running) == &f->turn.node) {
         w->advanced_ns = now_ns;
         if (f->op->value_len + f->turn.bytes > DKV_WIRE_LARGE) w->advanced_large_ns = now_ns;

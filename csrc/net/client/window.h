@@ -23,9 +23,10 @@
  *    large value: small ones are no reason to wait longer than the caller has asked for.
  * 7. The writes of a key in bulk calls run one after the other. Otherwise one that is sent again
  *    could overwrite a later one.
- * 8. A burst of single operations ends by itself, but an overload doesn't. If a crowd of them has
- *    been in line for a whole timeout and is still being fed, it is *shed*: operations fail after a
- *    small part of their timeout, as in overload.c. Bulk calls limit themselves, and are not shed.
+ * 8. A burst of single operations ends by itself, but an overload doesn't. If a crowd of them takes
+ *    longer than their timeout, and new ones keep coming, the line is *shed*: operations fail after
+ *    a small part of their timeout. So it is while overload.c sheds writes, and shed writes turn
+ *    the throttle on. Bulk calls limit themselves, and are never shed.
  *
  * The phases of an operation:
  *   NONE    -> FOLLOWS, WAITS, RUNS   dkv_window_enter
@@ -43,6 +44,7 @@
 #include "client/client.h"
 
 typedef struct flight flight;
+typedef struct target target;
 
 typedef enum window_kind { FOR_READS, FOR_WRITES, FOR_LARGE_WRITES, N_WINDOWS } window_kind;
 
@@ -55,6 +57,7 @@ typedef struct inflow {
 
 typedef struct window {
     list_node node; /* in the client's `to_admit` */
+    target *target;
     window_kind kind;
     size_t size_bytes;
     size_t answer_bytes; /* reads: upper estimate of the next answer, from recent ones */
@@ -71,6 +74,7 @@ typedef struct window {
     int64_t advanced_large_ns; /* ... of such a one with a large value, ... */
     int64_t recovered_ns;      /* ... and of one that counts for rule 4 */
     inflow inflow;
+    int64_t late_ns;  /* when a single operation last completed later than its timeout */
     int64_t sheds_ns; /* rule 8 applies until then */
 } window;
 
@@ -89,7 +93,7 @@ typedef struct turn {
     flight *earlier, *later; /* rule 7 */
 } turn;
 
-void dkv_window_init(window *w, window_kind kind);
+void dkv_window_init(window *w, target *t, window_kind kind);
 
 /* Adds a new operation, whose timer is set. Its phase says whether it runs at once. NO_MEMORY. */
 int dkv_window_enter(dkv_client *client, flight *f, int64_t now_ns);
