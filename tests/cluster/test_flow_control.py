@@ -1,6 +1,7 @@
 """Nodes make a session wait instead of refusing it, and bulk calls end when nothing completes."""
 
 import os
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -33,11 +34,26 @@ def test_large_answers_after_small_ones_are_not_refused(level):
             assert peak_mib(cluster, "n1") - before < 150
 
 
-def test_a_session_waits_at_the_limit_of_requests():
-    with dkv.Cluster(1, 1, limits={"requests": 16}) as cluster:
+@pytest.mark.slow
+def test_many_clients_read_large_values_without_losing_their_connections():
+    """Together they ask for much more than the node's buffers hold."""
+
+    def read(_):
         with cluster.client(timeout=PATIENCE_S) as client:
-            client.put_many({str(i): "" for i in range(500)})
-            assert client.status()["n1"].refused_busy == 0
+            client.get_many(["small"] * 200)
+            return client.get_many(["large"] * 40).count(LARGE)
+
+    with dkv.Cluster(1, 1) as cluster, ThreadPoolExecutor(16) as pool:
+        with cluster.client(timeout=PATIENCE_S) as client:
+            client.put_many({"small": b"", "large": LARGE})
+        assert list(pool.map(read, range(16))) == [40] * 16
+
+
+def test_a_session_waits_at_the_limit_of_requests():
+    limits = {"requests": 16}
+    with dkv.Cluster(1, 1, limits=limits) as cluster, cluster.client(timeout=PATIENCE_S) as client:
+        client.put_many({str(i): "" for i in range(500)})
+        assert client.status()["n1"].refused_busy == 0
 
 
 @pytest.mark.slow

@@ -12,6 +12,8 @@
  *    the node is reading or holding many bytes of values, and looks at that after every few items.
  * 5. It waits at `limits.requests`. A session without requests in flight gets BUSY instead, so that
  *    it can tell a full node from one that hangs.
+ * 6. If the buffers of all sessions grow too large, some are closed (rpc/native.h). Long before
+ *    that, each gets only about one large answer at a time.
  *
  * Puts have short answers, and many of them must share each sync of a slow disk. So a session may
  * have more of them in flight, while the node is far from its limit.
@@ -20,10 +22,13 @@
  * would wait forever. */
 #include "base/err.h"
 #include "host/internal.h"
+#include "rpc/native.h"
 
 #define SLICE_MAX 256u        /* items */
 #define STEP_MAX 16u          /* items of a session between two looks at the room */
 #define VALUES_MAX 16777216u  /* bytes, see rule 4 */
+#define SCARCE_DIVISOR 4u     /* rule 6 applies from this part of the buffers on, ... */
+#define SCARCE_BYTES 524288u  /* ... and allows so many unsent bytes */
 #define PUTS_DIVISOR 8u       /* beyond UNANSWERED_MAX, puts may use this part of limits.requests */
 #define UNANSWERED_MAX 1024u  /* requests of one connection, besides its puts */
 #define BACKLOG_MAX 4194304u  /* bytes queued on one connection */
@@ -34,12 +39,17 @@
 static size_t room_in_node(const dkv_connection *conn) {
     const dkv_host *host = conn->host;
     if (host->request_bytes > host->request_bytes_max / 2) return 0;
-    if (conn->gets && dkv_node_value_bytes(host->node) > VALUES_MAX) return 0;
+    const dkv_native *native = host->native;
+    bool is_scarce = native && native->memory > native->memory_max / SCARCE_DIVISOR;
+    if (is_scarce && dkv_connection_backlog(conn) > SCARCE_BYTES) return 0;
+    if (conn->gets && dkv_node_value_bytes(host->node) > (is_scarce ? SCARCE_BYTES : VALUES_MAX))
+        return 0;
+    size_t step = is_scarce ? 1 : STEP_MAX;
     size_t most = host->requests_max;
     if (conn->unanswered >= UNANSWERED_MAX) most /= PUTS_DIVISOR;
-    if (host->n_requests >= most) return conn->unanswered ? 0 : STEP_MAX;
+    if (host->n_requests >= most) return conn->unanswered ? 0 : step;
     most -= host->n_requests;
-    return most < STEP_MAX ? most : STEP_MAX;
+    return most < step ? most : step;
 }
 
 /* How many items may be handled now. */

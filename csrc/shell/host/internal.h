@@ -345,6 +345,7 @@ struct dkv_host {
     dkv_map link_lanes;
     dkv_link last_accepted;
 
+    const struct dkv_native *native; /* the connections in dkv's own protocol; NULL: none */
     dkv_map session_lanes;
     dkv_running *running; /* the handle of a request is its index + 1 */
     size_t n_running;

@@ -30,6 +30,7 @@ void dkv_plain_serve(dkv_plain *plain, const dkv_rpc_method *methods, size_t n_m
                                  .tls = &dkv_tls_linked,
                                  .memory_max = MEMORY_MAX,
                                  .user = plain->host};
+    plain->host->native = &plain->native;
 }
 
 /* The client remains a stranger, if it is one, until it has read the reason and leaves. */

@@ -340,6 +340,7 @@ void dkv_plain_del(dkv_plain *plain) {
     if (plain->fetchers.epoll >= 0) close(plain->fetchers.epoll);
     if (plain->wakes >= 0) close(plain->wakes);
     plain->host->redis = NULL;
+    plain->host->native = NULL;
     dkv_timers_free(&plain->alarms);
     dkv_buf_free(&plain->spare);
     dkv_redis_free(&plain->redis);
