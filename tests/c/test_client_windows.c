@@ -140,7 +140,7 @@ static void a_lasting_refusal_is_the_result(void) {
     end();
 }
 
-/* BUSY doesn't prove that a write was not applied, unless the node says so. */
+/* BUSY alone doesn't prove that a write was not applied. */
 static void unknown_writes_are_not_sent_again(void) {
     static const dkv_outcome outcomes[] = {DKV_OUTCOME_UNKNOWN, DKV_OUTCOME_NONE};
     for (size_t i = 0; i < 2; i++) {

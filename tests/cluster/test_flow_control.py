@@ -1,6 +1,7 @@
 """Nodes make a session wait instead of refusing it, and bulk calls end when nothing completes."""
 
 import os
+import threading
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -37,15 +38,18 @@ def test_large_answers_after_small_ones_are_not_refused(level):
 @pytest.mark.slow
 def test_many_clients_read_large_values_without_losing_their_connections():
     """Together they ask for much more than the node's buffers hold."""
+    together = threading.Barrier(16)
 
     def read(_):
         with cluster.client(timeout=PATIENCE_S) as client:
             client.get_many(["small"] * 200)
+            together.wait(PATIENCE_S)
             return client.get_many(["large"] * 40).count(LARGE)
 
     with dkv.Cluster(1, 1) as cluster, ThreadPoolExecutor(16) as pool:
         with cluster.client(timeout=PATIENCE_S) as client:
             client.put_many({"small": b"", "large": LARGE})
+        cluster.slow_disk("n1", latency=0.01)  # so that their reads overlap
         assert list(pool.map(read, range(16))) == [40] * 16
 
 

@@ -42,9 +42,9 @@ static size_t room_in_node(const dkv_connection *conn) {
     const dkv_native *native = host->native;
     bool is_scarce = native && native->memory > native->memory_max / SCARCE_DIVISOR;
     if (is_scarce && dkv_connection_backlog(conn) > SCARCE_BYTES) return 0;
-    if (conn->gets && dkv_node_value_bytes(host->node) > (is_scarce ? SCARCE_BYTES : VALUES_MAX))
-        return 0;
-    size_t step = is_scarce ? 1 : STEP_MAX;
+    bool is_loaded = dkv_node_value_bytes(host->node) > (is_scarce ? SCARCE_BYTES : VALUES_MAX);
+    if (is_loaded && conn->gets) return 0;
+    size_t step = is_scarce || is_loaded ? 1 : STEP_MAX;
     size_t most = host->requests_max;
     if (conn->unanswered >= UNANSWERED_MAX) most /= PUTS_DIVISOR;
     if (host->n_requests >= most) return conn->unanswered ? 0 : step;
