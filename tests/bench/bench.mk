@@ -19,6 +19,7 @@
 #   make bench-moves     how long joins and removals take, and what other requests notice
 #   make bench-scale     how capacity grows from 3 to 24 nodes, next to Redis Cluster
 #   make bench-overload  three times the capacity, and a stall: what succeeds, and how soon it ends
+#   make bench-bulk      put_many and get_many, on healthy nodes and beside a slow disk
 #   make bench-thousand  how clusters of up to 1,000 simulated nodes change (some minutes)
 #   make bench-wear      how many bytes dkv and Redis write to the disk, and why (as root)
 #   make bench-check BASE=rev    this tree beside another commit: fails if it costs more CPU
@@ -28,7 +29,7 @@ BASE ?= HEAD
 
 .PHONY: bench bench-check bench-cold bench-heal bench-micro bench-moves bench-open bench-stages \
     bench-backlog bench-large bench-queues bench-report bench-restarts bench-thousand bench-wear \
-    bench-backups bench-changes bench-faults \
+    bench-backups bench-bulk bench-changes bench-faults \
     bench-features bench-overload bench-scale bench-wheel bench-worst-day
 # Measures what people install: the wheel, and clients that are linked with the same libraries.
 bench-wheel: with-bench
@@ -109,6 +110,9 @@ bench-changes: long-packages with-quick
 
 bench-backups: with-quick
 	@$(PY) tests/bench/continuous.py $(BENCH_ARGS)
+
+bench-bulk: build
+	@$(PY) tests/bench/bulk.py $(BENCH_ARGS)
 
 bench-cold: build
 	@$(PY) tests/bench/cold.py $(BENCH_ARGS)
