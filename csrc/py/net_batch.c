@@ -155,16 +155,15 @@ static int section_finish(many *m, section *s) {
 static int many_alloc(many *m) {
     size_t n = m->n < DKV_NET_SECTION ? m->n : DKV_NET_SECTION;
     size_t most = dkv_op_writes(m->request->op) ? WRITE_SECTIONS : READ_SECTIONS;
-    size_t needed = (m->n + DKV_NET_SECTION - 1) / DKV_NET_SECTION;
-    m->n_sections = needed < most ? needed : most;
-    for (size_t i = 0; i < m->n_sections; i++) {
-        section *s = &m->sections[i];
+    do {
+        section *s = &m->sections[m->n_sections++];
         s->ops = PyMem_Malloc((n + 1) * sizeof *s->ops);
         s->pins = PyMem_Malloc((n + 1) * 2 * sizeof *s->pins);
-        if (s->ops && s->pins) continue;
-        PyErr_NoMemory();
-        return -1;
-    }
+        if (!s->ops || !s->pins) {
+            PyErr_NoMemory();
+            return -1;
+        }
+    } while (m->n_sections < most && m->n_sections * DKV_NET_SECTION < m->n);
     m->results = PyList_New((Py_ssize_t)m->n);
     return m->results ? 0 : -1;
 }

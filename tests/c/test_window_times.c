@@ -105,15 +105,27 @@ static void completions_renew_the_wait(void) {
 static void only_earlier_writes_extend_a_deadline(void) {
     world *w = begin();
     flight *first = start_put(w, true, 0), *bulk = start_put(w, true, 0);
-    flight *single = start_put(w, false, 0), *last = start_put(w, true, 0);
+    flight *single = start_put(w, false, 0);
     int64_t deadline_ns = bulk->deadline_ns;
     w->now_ns += 5;
+    flight *last = start_put(w, true, 0);
     complete(w, first);
     w->now_ns += 5;
     complete(w, last);
-    dkv_window_extend(bulk);
-    dkv_window_extend(single);
+    dkv_window_extend(&w->client, bulk);
+    dkv_window_extend(&w->client, single);
     CHECK(bulk->deadline_ns == deadline_ns + 5 && single->deadline_ns == deadline_ns);
+    end(w);
+}
+
+/* The same for an earlier part of a bulk call in another window. */
+static void other_windows_extend_a_deadline(void) {
+    world *w = begin();
+    flight *large = start_put(w, true, DKV_VALUE_MAX), *small = start_put(w, true, 0);
+    w->now_ns += 5;
+    complete(w, large);
+    dkv_window_extend(&w->client, small);
+    CHECK(small->deadline_ns == w->now_ns + TIME_NS);
     end(w);
 }
 
@@ -129,8 +141,11 @@ static void a_refusal_halves_the_window(void) {
 }
 
 static const check_test tests[] = {
-    CHECK_TEST(a_burst_is_not_shed),         CHECK_TEST(an_overload_is_shed),
-    CHECK_TEST(completions_renew_the_wait),  CHECK_TEST(only_earlier_writes_extend_a_deadline),
+    CHECK_TEST(a_burst_is_not_shed),
+    CHECK_TEST(an_overload_is_shed),
+    CHECK_TEST(completions_renew_the_wait),
+    CHECK_TEST(only_earlier_writes_extend_a_deadline),
+    CHECK_TEST(other_windows_extend_a_deadline),
     CHECK_TEST(a_refusal_halves_the_window),
 };
 

@@ -777,7 +777,7 @@ void dkv_client_flight_due(dkv_client *client, flight *f) {
         if (!dkv_window_keeps_waiting(client, f, now_ns)) dkv_client_flight_shed(client, f);
         return;
     }
-    dkv_window_extend(f);
+    dkv_window_extend(client, f);
     if (f->looks) {
         end_look(client, f, now_ns);
         return;

@@ -233,21 +233,23 @@ struct dkv_client {
 
     dkv_transport transport;
     _Atomic(view *) view;
-    atomic_uint readers;   /* threads that read a view without the mutex */
-    view *former;          /* views to free when there are no readers */
-    target *targets;       /* of all members so far */
-    uint64_t epoch;        /* of the view's map */
-    uint64_t cluster_id;   /* likewise */
-    bool asks_map;         /* a node was asked for its map ... */
-    int64_t asked_ns;      /* ... at this time; also after its answer */
-    int64_t next_look_ns;  /* see dkv_client_view_look, like the next two */
-    unsigned looks_left;   /* nodes that may still be asked */
-    unsigned turn;         /* the member that is asked next */
-    uint64_t latest_epoch; /* that an answer has mentioned */
-    uint64_t users_sum;    /* see dkv_client_users_sum */
-    dkv_map attempts;      /* by request id */
-    dkv_map bulk_writes;   /* by token: the last unfinished one of each key */
-    int64_t heard_ns;      /* the latest of any target */
+    atomic_uint readers;       /* threads that read a view without the mutex */
+    view *former;              /* views to free when there are no readers */
+    target *targets;           /* of all members so far */
+    uint64_t epoch;            /* of the view's map */
+    uint64_t cluster_id;       /* likewise */
+    bool asks_map;             /* a node was asked for its map ... */
+    int64_t asked_ns;          /* ... at this time; also after its answer */
+    int64_t next_look_ns;      /* see dkv_client_view_look, like the next two */
+    unsigned looks_left;       /* nodes that may still be asked */
+    unsigned turn;             /* the member that is asked next */
+    uint64_t latest_epoch;     /* that an answer has mentioned */
+    uint64_t users_sum;        /* see dkv_client_users_sum */
+    dkv_map attempts;          /* by request id */
+    dkv_map bulk_writes;       /* by token: the last unfinished one of each key */
+    int64_t heard_ns;          /* the latest of any target */
+    int64_t bulk_completed_ns; /* when a part of a bulk call last completed ... */
+    int64_t bulk_ran_ns;       /* ... and when it had begun to run */
     const dkv_attempt_events *events;
     uint32_t writes;      /* in flight that all replicas must confirm */
     uint32_t writes_mean; /* the mean of `writes`, times RELAY_SAMPLES */

@@ -349,7 +349,7 @@ static void notice_suspend(dkv_client *client) {
 
 static int encode(dkv_client *client, const attempt *a, int64_t now_ns) {
     dkv_request request = a->flight->op->request;
-    dkv_window_extend(a->flight);
+    dkv_window_extend(client, a->flight);
     request.timeout_ms = left_ms(a->flight, now_ns);
     request.is_fresh &= !a->flight->trusts_one;
     request.failover = !dkv_op_writes(request.op) && a != a->flight->attempts;

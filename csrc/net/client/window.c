@@ -250,6 +250,10 @@ void dkv_window_leave(dkv_client *client, flight *f) {
     if (phase == TURN_NONE) return;
     bool has_completed = phase == TURN_RUNS && is_completion(f->op->err);
     if (has_completed) note_completion(f, client->heard_ns);
+    if (has_completed && f->op->is_bulk) {
+        client->bulk_completed_ns = client->heard_ns;
+        client->bulk_ran_ns = f->turn.ran_ns;
+    }
     if (phase == TURN_WAITS) leave_line(f);
     if (phase == TURN_RUNS || phase == TURN_RESTS) stop_running(client, f);
     if (is_ordered(f)) leave_order(client, f, has_completed);
@@ -281,7 +285,12 @@ int64_t dkv_window_advanced_ns(const flight *f) {
     return f->op->is_bulk ? w->advanced_ns : w->advanced_large_ns;
 }
 
-void dkv_window_extend(flight *f) {
+void dkv_window_extend(const dkv_client *client, flight *f) {
     int64_t advanced_ns = dkv_window_advanced_ns(f);
+    if (f->op->is_bulk && f->turn.phase == TURN_RUNS && client->bulk_ran_ns <= f->turn.ran_ns) {
+        window *w = f->turn.window;
+        advanced_ns = later_of(advanced_ns, client->bulk_completed_ns);
+        w->completed_ns = later_of(w->completed_ns, advanced_ns);
+    }
     if (advanced_ns) f->deadline_ns = later_of(f->deadline_ns, advanced_ns + f->time_ns);
 }

@@ -20,7 +20,9 @@
  *    When it leaves the line, it has its whole timeout.
  * 6. A node works through its connection in order. So the timeout of an operation in flight begins
  *    again whenever the oldest one completes. For a single operation, that one must have had a
- *    large value: small ones are no reason to wait longer than the caller has asked for.
+ *    large value: small ones are no reason to wait longer than the caller has asked for. Several
+ *    windows may wait for the same node or disk. So for a bulk call, earlier parts in other windows
+ *    count too, and then for rule 5 as well.
  * 7. The writes of a key in bulk calls run one after the other. Otherwise one that is sent again
  *    could overwrite a later one.
  * 8. A burst of single operations ends by itself, but an overload doesn't. If a crowd of them takes
@@ -115,6 +117,6 @@ bool dkv_window_keeps_waiting(dkv_client *client, flight *f, int64_t now_ns);
 int64_t dkv_window_advanced_ns(const flight *f);
 
 /* Moves the deadline of a running operation according to rule 6. */
-void dkv_window_extend(flight *f);
+void dkv_window_extend(const dkv_client *client, flight *f);
 
 #endif
