@@ -1,8 +1,8 @@
 """Sends the commands of a pipeline (dkv/pipelines.py).
 
-They usually stream through the client port, where a write without a reply has an unknown outcome.
-A client with write="quorum" must survive the failure of any node. So it sends them as transactions
-with an id, in which each command still fails on its own.
+They usually stream through the client port (streaming.py), where a write without a reply has an
+unknown outcome. A client with write="quorum" must survive the failure of any node. So it sends them
+as transactions with an id, in which each command still fails on its own.
 
 The receipt of such a transaction stores all its answers. So reads run before or after it, unless
 the order of the pipeline keeps them between two writes.
@@ -18,8 +18,9 @@ from dkv._client.calls import Level
 from dkv._client.port import ALL, QUORUM, levels_of
 from dkv._client.proposals import Proposal
 from dkv._client.requests import may_write, row_of
+from dkv._client.streaming import Commands, Stream, unsent
 from dkv._timeout import Seconds
-from dkv.errors import Error, UnavailableError
+from dkv.errors import Error
 
 PART_COMMANDS = 1000
 PART_BYTES = 256 << 10
@@ -27,7 +28,6 @@ PART_BYTES = 256 << 10
 
 _NEED_PORT = server.NAMES - {b"ECHO"}
 
-Commands = list[list[bytes]]
 Answers = dict[int, Any]
 """By the place of their command."""
 
@@ -45,10 +45,6 @@ def _parts(commands: Commands) -> Iterator[Commands]:
             start, size = at, 0
         size += length
     yield commands[start:]
-
-
-def _unsent(cause: Error, n: int) -> list[Error]:
-    return [UnavailableError(f"not sent: {cause.message}", outcome="not applied") for _ in range(n)]
 
 
 def _free_reads(part: Commands, places: Iterable[int], database: int) -> list[int]:
@@ -71,14 +67,21 @@ def _free_reads(part: Commands, places: Iterable[int], database: int) -> list[in
     return sorted(free)
 
 
+async def _only_read(
+    client: Any, commands: Commands, level: int, timeout: Seconds | None
+) -> list[Any]:
+    send = functools.partial(client._port.read, level=level, timeout=timeout, is_brief=True)
+    return await Stream(client, commands, timeout, writes=False).run(send)
+
+
 async def _read(client: Any, part: Commands, places: list[int], timeout: Seconds | None) -> Answers:
     """Reads from a majority, as the transaction would, and so sees its writes."""
     if not places:
         return {}
     try:
-        found = await client._port.read([part[at] for at in places], QUORUM, timeout, is_brief=True)
+        found = await _only_read(client, [part[at] for at in places], QUORUM, timeout)
     except Error as error:
-        found = _unsent(error, len(places))
+        found = unsent(error, len(places))
     return dict(zip(places, found, strict=True))
 
 
@@ -107,11 +110,11 @@ async def _as_transactions(client: Any, commands: Commands, timeout: Seconds | N
             if any(map(may_write, _names(part))):
                 answers += await _write(client, part, timeout)
             else:
-                answers += await client._port.read(part, client._read, timeout, is_brief=True)
+                answers += await _only_read(client, part, client._read, timeout)
         except Error as error:
             if error.outcome == "unknown":  # later writes could overtake these
                 answers += (type(error)(error.message, outcome="unknown") for _ in part)
-                answers += _unsent(error, len(commands) - len(answers))
+                answers += unsent(error, len(commands) - len(answers))
             break
     return answers
 
@@ -122,16 +125,19 @@ async def run(
     """An answer or an error for each command. Raises an error only if it has sent nothing."""
     names, levels = _names(commands), levels_of(client, write, client._read)
     if not any(map(may_write, names)):
-        return list(await client._port.read(commands, client._read, timeout, is_brief=True))
+        return await _only_read(client, commands, client._read, timeout)
     answers: list[Any] = []
     needs_all = ALL in (levels.read, levels.write)
     if own_ids.are_wanted(client) and not needs_all and names.isdisjoint(_NEED_PORT):
         answers = await _as_transactions(client, commands, timeout)
     if rest := commands[len(answers) :]:
         try:
-            answers += await client._port.run(rest, levels, timeout, may_repeat=False)
+            send = functools.partial(
+                client._port.run, levels=levels, timeout=timeout, may_repeat=False
+            )
+            answers += await Stream(client, rest, timeout, writes=True).run(send)
         except Error as error:
             if not answers:
                 raise
-            answers += _unsent(error, len(rest))
+            answers += unsent(error, len(rest))
     return answers

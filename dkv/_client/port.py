@@ -24,6 +24,7 @@ from dkv._client import own_ids
 from dkv._client.calls import Level, awaits_all, level_number, level_or
 from dkv._client.client_port import Connection, Ports
 from dkv._client.drivers import Driver
+from dkv._client.pace import Pace
 from dkv._client.resp import encoded
 from dkv._timeout import Seconds
 
@@ -126,6 +127,8 @@ class Port:
         self._gate = os.getpid(), driver.semaphore(CONNECTIONS_MAX)
         self._answered = 0.0  # when a call last got its replies
         self._is_closed = False
+        self.pace = Pace()
+        """For the pipelines of all threads or tasks."""
 
     def close(self) -> None:
         """Calls in progress end with an error."""
@@ -302,4 +305,11 @@ def _invite_retry(replies: list[Any], levels: Levels, may_repeat: bool) -> bool:
 def _lost(node: str, cause: OSError) -> errors.Error:
     kind = errors.TimeoutError if isinstance(cause, TimeoutError) else errors.UnavailableError
     hint = "; if the request is large, raise `timeout`" if kind is errors.TimeoutError else ""
-    return kind(f"no reply from {node}: {cause}{hint}", outcome="unknown", nodes=[node])
+    error = kind(f"no reply from {node}: {cause}{hint}", outcome="unknown", nodes=[node])
+    vars(error)["_is_lost"] = True
+    return error
+
+
+def is_lost(reply: object) -> bool:
+    """Whether it stands for a reply that has not come. The node may still run that command."""
+    return hasattr(reply, "_is_lost")

@@ -38,6 +38,9 @@ class Row(NamedTuple):
     has_target: bool = False
     """Whether only the first of its two keys is a source."""
 
+    adds: bool = False
+    """Whether it adds to a list, set, sorted set or stream, and so waits for earlier writes."""
+
 
 def row_of(command: list[bytes]) -> Row:
     """An unknown command has no key."""
