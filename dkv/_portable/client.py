@@ -19,8 +19,8 @@ from dkv._portable.operations import (
     TTL,
     VALUE,
     Operations,
-    window_for,
 )
+from dkv._portable.pacing import Bulk
 from dkv._portable.proto import Message
 from dkv._portable.session import PATIENCE_S, Session, member_in, members_in, version_in
 from dkv._portable.tables import C
@@ -187,11 +187,12 @@ class Client:
         database: Any = None,
     ) -> Any:
         number = {None: self.ops.database, ...: C["DATABASES"]}.get(database, database)
-        ops, records = Operations(self.session, number), zip(keys, values, versions, strict=True)
+        ops = Operations(self.session, number, Bulk())
+        records = zip(keys, values, versions, strict=True)
         flights = (
             ops.copy(key, value, record, level, timeout_ms) for key, value, record in records
         )
-        return self.session.run_all(flights, len(keys), window_for(values))
+        return self.session.run_all(flights, len(keys))
 
     def list_keys(
         self,

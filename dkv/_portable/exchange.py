@@ -17,6 +17,7 @@ from typing import Any, NamedTuple
 
 from dkv import errors
 from dkv._client import sockets
+from dkv._client.pace import POLL_S, Pace
 from dkv._client.routes import Routes
 from dkv._portable import proto
 from dkv._portable.arguments import error_of
@@ -29,6 +30,7 @@ HUNG_S = 1.0
 """A connection that has owed an answer for so long is replaced when nobody waits for it."""
 
 BATCH_BYTES = 1 << 18
+WINDOW = 256
 
 PING = proto.encode("Request", {"get": {"level": 1}})
 """A get without id and key asks for a sign of life."""
@@ -56,7 +58,10 @@ Flight = Generator["Ask", Any, Any]
 
 @dataclass(eq=False, slots=True)
 class Ask:
-    """A request in a Session, or a unary call. Without an address, it is a pause."""
+    """A request in a Session, or a unary call. Without an address, it is a pause.
+
+    A pause with a `pace` ends with a `Turn` as soon as there is room for `size()` bytes.
+    """
 
     deadline: float
     address: str = ""
@@ -66,6 +71,8 @@ class Ask:
     """Gives up if the node is silent for so long before the request is sent, or if `is_prompt`."""
     is_prompt: bool = False
     vigil: Vigil | None = None
+    pace: Pace | None = None
+    size: Callable[[], int] = int
     since: float = field(default_factory=time.monotonic)
     was_sent: bool = False
     line: "_Line | None" = None
@@ -75,7 +82,7 @@ class Ask:
 class Job:
     """Flights of which `window` run at once. `results` gets the result or error of each."""
 
-    def __init__(self, flights: Iterable[Flight], n: int, window: int) -> None:
+    def __init__(self, flights: Iterable[Flight], n: int, window: int = WINDOW) -> None:
         self.waiting, self.left, self.window = enumerate(flights), n, window
         self.results: list[Any] = [None] * n
         self.asks: set[Ask] = set()
@@ -188,6 +195,7 @@ class Exchange:
         self._lines: dict[object, _Line] = {}  # a Session by its address, a call by its Ask
         self._flights: dict[Ask, tuple[Job, int, Flight]] = {}
         self._ready: deque[tuple[Job, int, Flight, Any]] = deque()
+        self._queues: dict[Pace, deque[Ask]] = {}
         self._due = math.inf
 
     @property
@@ -211,6 +219,7 @@ class Exchange:
         for ask in tuple(self._flights):
             self._end(ask, None)
         self._ready.clear()
+        self._queues.clear()
         for name, line in tuple(self._lines.items()):
             if self._pid == os.getpid():
                 self._guarded(name, line, self._send)
@@ -227,10 +236,13 @@ class Exchange:
             for ask in tuple(self._flights):
                 self._end(ask, Lost(errors.CancelledError(why), False))
         self._resume()
+        self._admit()
         for name, line in tuple(self._lines.items()):
             self._guarded(name, line, self._send)
         if self._ready or (not self._flights and not alarm):
             seconds = 0
+        elif self._queues:  # another thread may make room
+            seconds = min(seconds, POLL_S)
         for name in self._select(
             max(0, min(seconds, SLICE_S, self._due - time.monotonic())), alarm
         ):
@@ -264,6 +276,20 @@ class Exchange:
                     self._due = min(self._due, ask.since + ask.vigil.every_s)
                 if ask.address:
                     self._enqueue(ask)
+                elif ask.pace:
+                    self._queues.setdefault(ask.pace, deque()).append(ask)
+
+    def _admit(self) -> None:
+        for pace, queue in tuple(self._queues.items()):
+            while queue:
+                if queue[0] in self._flights:
+                    if not (turn := pace.begin(self, queue[0].size())):
+                        break
+                    self._end(queue[0], turn)
+                    self._resume()
+                queue.popleft()
+            else:
+                del self._queues[pace]
 
     def _enqueue(self, ask: Ask) -> None:
         name = ask.address if ask.method == SESSION else ask

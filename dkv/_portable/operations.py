@@ -12,15 +12,15 @@ from dkv._client.proposals import packed_conditions
 from dkv._portable import commands
 from dkv._portable.arguments import bytes_of
 from dkv._portable.exchange import Flight
+from dkv._portable.pacing import Bulk, paced
 from dkv._portable.proto import Message
-from dkv._portable.session import WINDOW, Request, Session, version_in
+from dkv._portable.session import Request, Session, version_in
 from dkv._portable.tables import C
 from dkv.results import GetResult, PutResult
 from dkv.version import Version
 
 GET, PUT, DELETE, INCREMENT = 1, 2, 3, 4
 VALUE, DETAILED, TTL, RECORD = range(4)
-WINDOW_BYTES = 8 << 20
 
 
 def _written(reply: Message) -> PutResult:
@@ -89,16 +89,19 @@ def or_default(flight: Flight, default: Any) -> Flight:
 
 
 class Operations:
-    """Those of one database. dkv/_net.pyi describes the arguments."""
+    """Those of one database. dkv/_net.pyi describes the arguments.
 
-    def __init__(self, session: Session, database: int) -> None:
-        self.session, self.database = session, database
+    With `bulk`, they all belong to this call.
+    """
+
+    def __init__(self, session: Session, database: int, bulk: Bulk | None = None) -> None:
+        self.session, self.database, self._bulk = session, database, bulk
 
     def _flight(self, request: Request, ms: int) -> Flight:
         if why := _beyond_limits(request):
             outcome: Any = "not applied" if request.has_outcome else None
             raise errors.InvalidArgumentError(why, outcome=outcome)
-        return (yield from self.session.perform(request, ms))
+        return (yield from paced(self.session, request, ms, self._bulk))
 
     def _of_key(self, kind: str, key: Any, fields: Message, convert: Any, writes: bool) -> Request:
         key = bytes_of(key, "a key")
@@ -141,16 +144,17 @@ class Operations:
         return self._flight(request, ms)
 
     def many(self, op: int, keys: Any, values: Any, level: int, ms: int, ttls: Any) -> Any:
-        """The flights for some keys, their number, and how many may run at once."""
+        """The flights for some keys, and their number."""
         keys = [bytes_of(key, "a key") for key in keys]
         values = [bytes_of(value, "a value") for value in values or ()]
+        ops = Operations(self.session, self.database, Bulk())
 
         def flight(i: int) -> Flight:
             if op == GET:
-                return or_default(self.get(keys[i], level, ms, VALUE), None)
-            return self.plain(op, keys[i], values and values[i], level, ms, ttls[i] if ttls else 0)
+                return or_default(ops.get(keys[i], level, ms, VALUE), None)
+            return ops.plain(op, keys[i], values and values[i], level, ms, ttls[i] if ttls else 0)
 
-        return map(flight, range(len(keys))), len(keys), window_for(values)
+        return map(flight, range(len(keys))), len(keys)
 
     def command(self, key: Any, listed: Any, level: int, ms: int, options: Any = None) -> Flight:
         """Commands on one key."""
@@ -200,8 +204,3 @@ class Operations:
         known = {"version": _version(hlc, origin), "digest": digest} if is_known else None
         fields = {"known": known, "omits_value": omits_value, "any_size": True}
         return self._flight(self._of_key("wait", key, fields, _news, False), ms)
-
-
-def window_for(values: list[bytes]) -> int:
-    """How many of these values may be in flight at once."""
-    return max(1, min(WINDOW, WINDOW_BYTES // max([1, *map(len, values)])))

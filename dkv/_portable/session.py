@@ -18,7 +18,7 @@ from dkv._portable.arguments import Member, error_of
 from dkv._portable.exchange import Ask, Exchange, Flight, Job, Lost, Pool, Vigil
 from dkv._portable.link import NO_GRPC, SESSION
 from dkv._portable.proto import Message
-from dkv._portable.ring import Ring, key_hash
+from dkv._portable.ring import Ring
 from dkv._portable.tables import ALL, C
 from dkv._portable.tickets import FENCE_S, PAUSE_S, Tries, Writer
 from dkv.version import Version
@@ -36,7 +36,6 @@ AVOID_S = C["LAGS_MS"] / 1000
 WRITE_GRACE_S, WAIT_GRACE_S = 0.1, 1.0
 MAP_PAUSE_S, MAP_NODES = 1.0, 4
 RESTART_PAUSE_S = 0.03
-WINDOW = 256
 _LEVEL_QUORUM, _LEVEL_ALL = 2, 3
 HASTY_BYTES = 65536
 BYTES_PER_S = 100_000
@@ -201,6 +200,8 @@ class Session:
         self.takes_marked = False
         self._suspects: dict[str, float] = {}  # until then, or until the node answers
         self._lagging: dict[str, float] = {}
+        self.windows: dict[tuple[str, bool, bool], Any] = {}
+        """See pacing.py."""
         self._next_look = 0.0
         self._look_ends = 0.0  # until then, a look is waiting for a node
 
@@ -209,10 +210,10 @@ class Session:
         if self.pool.is_closed:
             raise errors.PreconditionError("this client is closed")
 
-    def run_all(self, flights: Iterable[Flight], n: int, window: int = WINDOW) -> list[Any]:
+    def run_all(self, flights: Iterable[Flight], n: int) -> list[Any]:
         """Waits for `n` flights, and returns the result or the error of each."""
         self.check_open()
-        job, exchange = Job(flights, n, window), Exchange(self.pool)
+        job, exchange = Job(flights, n), Exchange(self.pool)
         exchange.start(job)
         while job.left:  # after Ctrl-C, the connections are in an unknown state and are dropped
             exchange.turn(math.inf)
@@ -342,11 +343,10 @@ class Session:
             body = {"in_database": inner}
         return proto.encode("Request", body | outer)
 
-    def perform(self, request: Request, timeout_ms: int) -> Flight:
+    def perform(self, request: Request, token: int, timeout_ms: int) -> Flight:
         """Returns the converted reply. Begins again after a restart, and with a new map."""
         end = time.monotonic() + timeout_ms / 1000
         self.reads += not request.has_outcome and request.kind != "wait"
-        token = key_hash(request.key, request.database)[0]
         may_hurry = request.fields.get("level") != _LEVEL_ALL and request.size <= HASTY_BYTES
         tries = Tries(request.is_ordinary, may_hurry)
         while True:

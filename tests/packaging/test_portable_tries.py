@@ -5,8 +5,9 @@ from types import SimpleNamespace
 import pytest
 
 from dkv import errors
+from dkv._client import pace
 from dkv._client.calls import read_level
-from dkv._portable import proto, session, tables
+from dkv._portable import pacing, proto, session, tables
 from dkv._portable.exchange import Lost, Pool
 from dkv._portable.operations import PUT, VALUE, Operations
 
@@ -58,9 +59,10 @@ class Client:
 @pytest.fixture
 def client(monkeypatch):
     made = Client()
-    monkeypatch.setattr(
-        session, "time", SimpleNamespace(monotonic=lambda: made.now, time=lambda: 2e9)
-    )
+    for module in (session, pacing, pace):
+        monkeypatch.setattr(
+            module, "time", SimpleNamespace(monotonic=lambda: made.now, time=lambda: 2e9)
+        )
     return made
 
 
@@ -126,3 +128,28 @@ def test_a_fresh_get_returns_to_a_node_that_is_cut_off_only_at_last(client):
         ask = flight.send(reply)
         asked.append(bool(proto.decode("Request", ask.body)["get"].get("fresh")))
     assert asked == [True, True, True, False] and ask.address == f"{client.a}:1"
+
+
+def busy(outcome=NOT_APPLIED):
+    return error("BUSY", outcome=outcome)
+
+
+def test_a_request_that_was_refused_as_busy_is_sent_again(client):
+    flight = client.ops.plain(PUT, "key", b"", ALL, 5000)
+    asks = [flight.send(reply) for reply in (None, busy(), SILENT)]
+    assert [ask.address for ask in asks] == [f"{client.a}:1", "", f"{client.a}:1"]
+    with pytest.raises(StopIteration):
+        flight.send({"put": {}})
+
+
+def test_a_node_that_stays_busy_is_asked_with_pauses_until_the_timeout(client):
+    with pytest.raises(errors.BusyError) as caught:
+        client.put({client.a: busy()})
+    assert caught.value.outcome == "not applied" and 5.5 < client.now <= 6
+    assert 20 < client.asked.count(client.a) < 50
+
+
+def test_a_busy_write_with_an_unknown_outcome_is_not_sent_again(client):
+    with pytest.raises(errors.BusyError):
+        client.put({client.a: busy(outcome=3)})
+    assert client.asked == [client.a]
