@@ -30,6 +30,7 @@ from dkv import client as blocking
 from dkv._admin.aio_admin import AsyncAdmin
 from dkv._client import addresses
 from dkv._client import long_strings as _long
+from dkv._client import pace as _pace
 from dkv._client import requests as _requests
 from dkv._client.aio_call import Call as Call
 from dkv._client.aio_link import Links
@@ -102,7 +103,8 @@ Arguments = ParamSpec("Arguments")
 Result = TypeVar("Result")
 
 AT_ONCE = 1024
-"""Operations of one call in flight."""
+READ_PARTS, WRITE_PARTS = 2, 8
+"""The keys in a part of a bulk call, and the parts that the client has at once."""
 
 _OPS = {GET_NAME: 1, PUT_NAME: 2, DELETE_NAME: 3}
 _VALUE, _DETAILED, _TTL = 0, 1, 2
@@ -528,7 +530,7 @@ class Client(AsyncAdmin, AsyncCollections):
         timeout_ms: int,
         ttls_ms: list[int] | None = None,
     ) -> list[Any]:
-        """Keeps one part of the keys in flight while it waits for the part before."""
+        """Hands the keys to the client in parts, which it sends as the nodes can take them."""
         if not (turns := self._links.current().turns):
             return await self._later(self._many, done, keys, values, level, timeout_ms, ttls_ms)
         turns.check(keys, "a key")  # all of them, before the first one is sent
@@ -536,6 +538,7 @@ class Client(AsyncAdmin, AsyncCollections):
             turns.check(values, "a value")
         results: list[Any] = []
         waiting: list[asyncio.Future[list[Any]]] = []
+        writes = done != GET_NAME
         try:
             for first in range(0, len(keys), AT_ONCE):
                 some = slice(first, first + AT_ONCE)
@@ -544,16 +547,19 @@ class Client(AsyncAdmin, AsyncCollections):
                 waiting.append(
                     turns.start_many(_OPS[done], keys[some], part, level, timeout_ms, ttls)
                 )
-                if len(waiting) == 2:
+                if len(waiting) == (WRITE_PARTS if writes else READ_PARTS):
                     results += await waiting[0]
                     del waiting[0]
+                    if _pace.TRANSIENT.issuperset(map(type, results[-AT_ONCE:])):
+                        break
             for future in waiting:
                 results += await future
         except BaseException:
             for future in waiting:
                 future.cancel()
             raise
-        return results
+        unsent = range(len(results), len(keys))
+        return results + [_pace.stalled(timeout_ms / 1000, writes=writes) for _ in unsent]
 
     @overload
     async def get_many(

@@ -129,7 +129,7 @@ class Client(Admin, OnDemand, Closing, display.Tabular):
     - `InvalidArgumentError`: a key, value or timeout outside its limits. Nothing was sent.
     - `UnavailableError`: not enough replicas can be reached; `nodes` names the missing ones.
     - `TimeoutError`: the timeout passed.
-    - `BusyError`: a node has too much to do. Try again later.
+    - `BusyError`: the nodes were too busy for the call during its timeout. Try again later.
     - `PermissionDeniedError`: the user of this client may not do this.
 
     An error of a write has an `outcome`. "not applied": no replica holds the write, and none will.

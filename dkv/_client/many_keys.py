@@ -1,8 +1,8 @@
 """The calls of `dkv.Client` that get, put or delete many keys at once.
 
-Each key is a separate operation. Its timeout begins when it is sent. One or two thousand
-operations are in flight at once; each node gets them in batches. Nothing is atomic across
-keys, and operations of one call on the same key may be applied in any order.
+Each key is a separate operation, and nothing is atomic across keys. The client sends them in
+batches, as fast as the nodes can take them, and resends those that a busy node has refused. The
+timeout of each begins when it is sent.
 """
 
 from collections.abc import Iterable
@@ -74,6 +74,9 @@ class ManyKeys(Keys):
         each of these keys to its error. With `errors="return"`, the list contains the errors
         instead. A collection is a `WrongTypeError`.
 
+        The call takes as long as its keys need. It gives up, and the remaining keys get a
+        `BusyError`, once nothing has completed for `timeout`.
+
         >>> put = client.put("size", b"small")
         >>> client.get_many(["size", "weight"])
         [b'small', None]
@@ -124,7 +127,8 @@ class ManyKeys(Keys):
 
         If some puts fail, the others are still carried out. Then this raises the first error whose
         outcome is unknown, or else the first error; its `failures` maps each key that failed to its
-        error. With `errors="return"`, the list contains the errors instead.
+        error. With `errors="return"`, the list contains the errors instead. As in `get_many`,
+        `timeout` limits the time without progress, and not the whole call.
 
         >>> results = client.put_many({f"key {i}": b"value" for i in range(10_000)})
         >>> results[0].version
