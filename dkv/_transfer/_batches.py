@@ -1,4 +1,4 @@
-"""Divides the records of an import into batches, and repeats what a node has refused."""
+"""Divides the records of an import into batches, and repeats what has failed."""
 
 import time
 from collections.abc import Callable, Iterable, Iterator
@@ -12,7 +12,7 @@ BATCH_BYTES = 16 << 20
 
 ATTEMPTS = 20
 PAUSE_S = 0.5
-"""How often the import retries records that a node refused, and the pause between attempts."""
+"""How often in a row an import tries records without storing any, and the pause in between."""
 
 TEMPORARY = (errors.UnavailableError, errors.TimeoutError, errors.BusyError)
 
@@ -41,15 +41,16 @@ def repeating(
     Storing a record again does no harm, so this repeats what failed.
     """
     skipped: list[Item] = []
-    for left in reversed(range(ATTEMPTS)):
+    left = ATTEMPTS
+    while True:
         pairs = list(zip(batch, store(batch), strict=True))
         skipped += (record for record, result in pairs if result is False)
         failures = [result for _, result in pairs if isinstance(result, errors.Error)]
         if not failures:
-            break
+            return skipped
+        left = ATTEMPTS if len(failures) < len(batch) else left - 1
         lasting = [failure for failure in failures if not isinstance(failure, TEMPORARY)]
         if lasting or not left:
             raise (lasting or failures)[0]
         batch = [record for record, result in pairs if isinstance(result, errors.Error)]
         time.sleep(PAUSE_S)
-    return skipped

@@ -9,7 +9,7 @@ from typing import Any, NamedTuple, cast
 from dkv import errors
 from dkv._client.calls import Level, level_number
 from dkv._transfer import _storing
-from dkv._transfer._batches import PAUSE_S, repeating
+from dkv._transfer._batches import repeating
 from dkv._transfer._exporting import ClientOf
 from dkv._transfer._exports import Record
 from dkv._transfer._rows import NEW
@@ -18,8 +18,8 @@ from dkv.version import Version
 
 SEEDS = 16
 SLOW_S = 1.5
-BUSY_ATTEMPTS = 4
-"""A bulk write can make healthy nodes busy for a while, which is no reason to leave one out."""
+BUSY_ATTEMPTS = 2
+"""In a row, without storing anything. A single `BusyError` may be a race with another client."""
 
 
 class Columns(NamedTuple):
@@ -109,15 +109,15 @@ class Destination:
 
     def _repeat(self, send: Callable[[list[Any], Level], list[Any]], items: list[Any]) -> list[Any]:
         """Returns the items that were skipped."""
-        skipped = []
-        for attempt in range(BUSY_ATTEMPTS):
-            if items and self._may_fall_back:
-                time.sleep(PAUSE_S if attempt else 0)
-                pairs = list(zip(items, self._try(functools.partial(send, items)), strict=True))
-                skipped += [item for item, result in pairs if result is False]
-                items = [item for item, result in pairs if isinstance(result, errors.Error)]
+        skipped, fruitless = [], 0
+        while items and self._may_fall_back:
+            pairs = list(zip(items, self._try(functools.partial(send, items)), strict=True))
+            skipped += [item for item, result in pairs if result is False]
+            items = [item for item, result in pairs if isinstance(result, errors.Error)]
+            fruitless = fruitless + 1 if len(items) == len(pairs) else 0
+            if fruitless == BUSY_ATTEMPTS:
+                self._fall_back("a node stays busy")
         if items:
-            self._fall_back("a node stays busy")
             skipped += repeating(lambda some: send(some, self.level), items)
         if self._untold:  # only now is it clear that the fallback helps
             self.tell(self._untold)

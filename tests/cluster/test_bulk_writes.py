@@ -44,15 +44,23 @@ def test_imports_work_while_a_node_is_down_unless_they_ask_for_all(tmp_path, mon
             assert status in (3, 4) and FALLBACK not in text
 
 
-@pytest.mark.parametrize(
-    ("refusals", "level"), [(1, "all"), (_destination.BUSY_ATTEMPTS, "quorum")]
-)
-def test_only_a_node_that_stays_busy_is_left_out(monkeypatch, refusals, level):
-    monkeypatch.setattr(_destination, "PAUSE_S", 0)
-    replies, told = [True, *[dkv.BusyError("busy")] * refusals], []
+@pytest.mark.parametrize(("refusals", "level"), [(2, "all"), (3, "quorum")])
+def test_only_a_node_that_stays_busy_is_left_out(refusals, level):
+    busy, told = dkv.BusyError("busy"), []
+    replies = [[True], *[[busy]] * (refusals - 1), [True, busy]]
     to = _destination.Destination(None, None, told.append)
-    to._repeat(lambda *_: [replies.pop()], ["key"])
+    to._repeat(lambda *_: replies.pop(), ["one", "other"])
     assert (replies, to.level, len(told)) == ([], level, level == "quorum")
+
+
+def test_an_import_goes_on_as_long_as_it_stores_something(monkeypatch):
+    def store_one(records):
+        return [True] + [dkv.TimeoutError("late")] * (len(records) - 1)
+
+    monkeypatch.setattr(_batches, "PAUSE_S", 0)
+    assert _batches.repeating(store_one, [*range(2 * _batches.ATTEMPTS)]) == []
+    with pytest.raises(dkv.BusyError):
+        _batches.repeating(lambda _: [dkv.BusyError("busy")], ["record"])
 
 
 def test_after_a_fallback_the_keys_to_delete_are_not_listed_by_one_replica(client3, monkeypatch):
