@@ -106,6 +106,18 @@ def test_every_write_succeeds_beside_a_hung_node(tmp_path):
     run(tmp_path, "python/test_hung_node.py", like_windows=False, tiers="long")
 
 
+@pytest.mark.long
+def test_the_basic_job_holds_at_its_limits(tmp_path):
+    run(tmp_path, "python/test_basic_job.py", like_windows=False)
+
+
+@pytest.mark.release
+@pytest.mark.alone
+@pytest.mark.parametrize("name", ["python/test_basic_job.py", "python/test_bulk_calls.py"])
+def test_calls_move_hundreds_of_mib(tmp_path, name):
+    run(tmp_path, name, like_windows=False, tiers="long or release")
+
+
 @pytest.mark.release
 @pytest.mark.parametrize("name", [*FILES, *CLUSTER_FILES])
 def test_a_file_passes(tmp_path, name):

@@ -1,0 +1,157 @@
+"""Every call that moves many keys slows down to what the nodes can take, instead of failing."""
+
+import asyncio
+
+import pytest
+from archives import command
+from loads import MIB, differing, in_threads, shared_out, slow_down, values
+
+import dkv
+
+LONG, RELEASE = ([tier, pytest.mark.alone] for tier in (pytest.mark.long, pytest.mark.release))
+CALLERS = 12
+LOADS = {"large": (MIB, 300), "small": (100, 100_000)}
+
+
+@pytest.fixture(scope="module")
+def five():
+    """Nodes that lack a key pass its requests on."""
+    with dkv.Cluster(5, 3) as cluster:
+        yield cluster
+
+
+@pytest.fixture(
+    params=[
+        pytest.param(("large", False), marks=LONG, id="large"),
+        pytest.param(("large", True), marks=RELEASE, id="large-slow disk"),
+        pytest.param(("small", False), marks=RELEASE, id="small"),
+        pytest.param(("small", True), marks=RELEASE, id="small-slow disk"),
+    ]
+)
+def items(five, request):
+    load, is_slow = request.param
+    if is_slow:
+        slow_down(five)
+    yield values("item:", *LOADS[load])
+    five.slow_disk("n1")
+    with five.client(timeout=60) as client:
+        client.delete_many(client.keys())
+
+
+@pytest.fixture
+def client(five):
+    with five.client() as client:
+        yield client
+
+
+LEVELS = [*(pytest.param(one, marks=pytest.mark.release) for one in ("one", "quorum")), "all"]
+
+
+@pytest.mark.parametrize("write", LEVELS)
+def test_threads_share_a_client(client, items, write):
+    read = {"one": "all", "quorum": "quorum", "all": "one"}[write]
+    in_threads(lambda part: client.put_many(part, write=write), items, CALLERS)
+    wrong = in_threads(
+        lambda part: differing(part, client.get_many(part, read=read)), items, CALLERS
+    )
+    assert wrong == []
+
+
+def test_tasks_share_a_client(five, items):
+    async def main():
+        async with dkv.aio.connect(five) as db:
+            await asyncio.gather(*map(db.put_many, shared_out(items, CALLERS)))
+            assert differing(items, await db.get_many(items, read="quorum")) == []
+            some = dict(list(items.items())[:3000])
+            assert differing(some, await asyncio.gather(*map(db.get, some))) == []
+            listed = [items[key.decode()] == value async for key, value in db.scan()]
+            assert sum(listed) == len(items)
+
+    asyncio.run(main())
+
+
+def test_mappings_and_listings(client, items):
+    mapping = client.mapping("", codec="bytes")
+    mapping.update(items)
+    assert differing(items, mapping.get_many(items)) == []
+    assert sum(items[key] == value for key, value in mapping.items()) == len(items)
+    with client.snapshot() as moment:
+        assert sum(items[key.decode()] == value for key, value in moment.scan()) == len(items)
+    mapping.clear()
+    assert not mapping
+
+
+def wrong_in_pipeline(client, items):
+    """Each get must see the put before it, and not the one after it."""
+    with client.pipeline() as pipe:
+        found = []
+        for key, value in items.items():
+            pipe.put(key, value)
+            found.append(pipe.get(key))
+            pipe.put(key, b"last")
+    wrong = differing(items, (reply.value for reply in found))
+    return wrong + differing(dict.fromkeys(items, b"last"), client.get_many(items))
+
+
+@pytest.mark.parametrize(
+    ("write", "threads"),
+    [
+        (None, 1),
+        pytest.param(None, CALLERS, marks=pytest.mark.release),
+        pytest.param("quorum", CALLERS, marks=pytest.mark.release),
+    ],
+)
+def test_pipelines_keep_their_order(five, items, write, threads):
+    items = dict(list(items.items())[:1000])  # each get holds up its pipeline for a sync
+    with five.client(write=write) as client:
+        assert in_threads(lambda part: wrong_in_pipeline(client, part), items, threads) == []
+
+
+@pytest.mark.release
+def test_tasks_send_pipelines(five, items):
+    async def move(db, part):
+        async with db.pipeline() as pipe:
+            for key, value in part.items():
+                pipe.put(key, value)
+        for key in part:
+            pipe.get(key)
+        assert differing(part, await pipe.execute()) == []
+
+    async def main():
+        async with dkv.aio.connect(five, read="quorum") as db:
+            await asyncio.gather(*(move(db, part) for part in shared_out(items, CALLERS)))
+
+    asyncio.run(main())
+
+
+def test_an_export_can_be_imported(five, client, items, tmp_path):
+    def run(*words):
+        status, text = command(None, *words, file, "--connect", five.address("n1"))
+        assert status == 0 and "majority" not in text, text
+
+    file = tmp_path / "export"
+    client.put_many(items)
+    run("export")
+    client.delete_many(items)
+    run("import", "--restore")
+    file.unlink()
+    assert differing(items, client.get_many(items)) == []
+
+
+@pytest.mark.release
+@pytest.mark.alone
+@pytest.mark.parametrize("is_slow", [False, True])
+def test_threads_move_values_above_a_mib(is_slow):
+    items = {key: 5 * value for key, value in values("long:", MIB, 60).items()}
+    with dkv.Cluster(5, 3) as cluster, cluster.client(max_value="8MiB") as client:
+        if is_slow:
+            slow_down(cluster)
+        in_threads(client.put_many, items, CALLERS)
+        assert in_threads(lambda part: differing(part, client.get_many(part)), items, CALLERS) == []
+
+
+def test_a_pipeline_may_exceed_the_memory_that_nodes_have_for_it():
+    items = values("item:", MIB, 60)
+    limits = dkv.Limits(pipeline_memory=24 * MIB)
+    with dkv.Cluster(1, limits=limits) as cluster, cluster.client(timeout=60) as client:
+        assert wrong_in_pipeline(client, items) == []
