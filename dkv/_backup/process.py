@@ -57,6 +57,13 @@ LAST_S = 20.0
 _POLL_S = 0.1
 
 
+def _held(writer: Writer, time_ms: int) -> str:
+    """A moment also has the expired keys that the nodes still hold, which no restore writes."""
+    alive, _ = writer.ledger.count(0, 0, time_ms)
+    expired = len(writer.ledger) - alive
+    return counted(alive, "key", "keys") + f", and {expired:,} that had expired" * (expired > 0)
+
+
 class _StoppedError(Exception):
     """Unwinds a thread when the process is stopping, or must open the archive again."""
 
@@ -326,7 +333,7 @@ class Process:
             self._numbers.add(writer.chain.number)
             self._report(time_ms, *self._troubles())
             if is_first or was_delayed:
-                log.info("saved the moment %s, with %s", time_text(time_ms), amount)
+                log.info("saved the moment %s, with %s", time_text(time_ms), _held(writer, time_ms))
             if self._notes.caches and not self._has_advised and is_mostly_caches(writer.history):
                 self._has_advised = True
                 log.warning(CACHE_ADVICE)

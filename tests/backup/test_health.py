@@ -289,3 +289,13 @@ def test_a_backup_says_so_if_it_cannot_save_a_last_moment(client, url, tmp_path,
         wait_until(lambda: report(client, url).has_moment, "the first moment")
         url.rename(tmp_path / "share")
     assert "stopped without a last moment: the writes since" in caplog.text
+
+
+def test_the_log_counts_expired_keys_apart(client, url, caplog):
+    caplog.set_level(logging.INFO, "dkv.backup")
+    client.put("lasting", 1)
+    client.put("brief", 1, ttl=0.01)
+    wait_until(lambda: "brief" not in client, "the key has expired")
+    with running(client, url, every=3600):
+        wait_until(lambda: "saved the moment" in caplog.text, "the first moment")
+    assert "with 1 key, and 1 that had expired" in caplog.text and backup.verify(url).keys == 1
