@@ -55,6 +55,11 @@ def _login(files: Any, user: str | None, password: str | None) -> bytes:
     raise errors.InvalidArgumentError(problem)
 
 
+def _lacks_members(found: Message, other: Message) -> bool:
+    """See csrc/common/ring/map_mark.h."""
+    return found["epoch"] + 1 < other["epoch"] and len(found["members"]) < len(other["members"])
+
+
 def _first_map(session: Session, seeds: list[str], timeout_ms: int) -> tuple[str, Message]:
     """Returns a seed and its map. Waits only briefly for each seed before it asks the next."""
     answers: dict[str, Any] = {}
@@ -91,6 +96,8 @@ def _first_map(session: Session, seeds: list[str], timeout_ms: int) -> tuple[str
             raise errors.InvalidArgumentError(
                 f"{first} and {seed} belong to different clusters; name only nodes of one cluster"
             )
+        if _lacks_members(found, other):
+            first, found = seed, other
     return first, found
 
 
@@ -210,7 +217,7 @@ class Client:
         fields = {"token": token, "tag": tag, "prefix": bytes(prefix), "database": database}
         fields |= {"with_values": "value" in _LISTED[form], "with_sizes": "items" in _LISTED[form]}
         fields |= {"any_type": form in (3, 6), "any_size": form in (3, 6), "one_token": form == 6}
-        fields |= {"with_gaps": with_gaps, "if_current": if_current}
+        fields |= {"with_gaps": with_gaps, "if_current": if_current} | self.session.pool.mark
         request = proto.encode("ListKeysRequest", fields)
         method = "KV/ListDatabase" if database else "KV/ListKeys"
         reply = self._run(self.session.call(node, method, request, "ListKeysReply", timeout_ms))
@@ -229,7 +236,7 @@ class Client:
         timeout_ms: int,
     ) -> Any:
         fields = {"action": action, "snapshot": handle, "database": database, "key": key}
-        fields |= {"token": token, "tag": tag, "with_values": with_values}
+        fields |= {"token": token, "tag": tag, "with_values": with_values} | self.session.pool.mark
         request = proto.encode("SnapshotRequest", fields)
 
         def ask(node: str) -> Flight:

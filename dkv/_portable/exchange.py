@@ -95,6 +95,8 @@ class Pool:
     def __init__(self, files: Any, login: bytes) -> None:
         self.is_closed = self.keeps_calls = False
         self.cluster_id = self.latest_epoch = 0
+        self.mark: dict[str, int] = {}
+        """What nodes learn of the client's map; see csrc/common/ring/map_mark.h."""
         self.idle: dict[tuple[str, str], list[Link]] = {}
         self.routes = Routes((), 0, ())
         self.nodes: dict[str, str] = {}
@@ -365,10 +367,12 @@ class Exchange:
                 self._pool.give_back(self._lines.pop(name).link)
                 self._end(name, line.reply)
                 return
-            if isinstance(error, EOFError):  # the node stops, and has performed none of these
+            # The node stops, has another cluster, or lacks members. It has performed none of these.
+            is_foreign = line.link.method == SESSION and isinstance(error, errors.PreconditionError)
+            if is_foreign or isinstance(error, EOFError):
                 for ask in line.asks.values():
                     ask.was_sent = False
-            self._break(name, failure(error))
+            self._break(name, errors.UnavailableError(str(error)) if is_foreign else failure(error))
 
     def _break(self, name: object, error: errors.Error) -> None:
         line = self._lines.pop(name)
@@ -396,7 +400,7 @@ class Exchange:
                     ask.was_sent, size = True, size + len(requests[-1])
             if requests:
                 batch = {"requests": requests, "cluster_id": self._pool.cluster_id}
-                link.send(proto.encode("RequestBatch", batch))
+                link.send(proto.encode("RequestBatch", batch | self._pool.mark))
 
     def _receive(self, line: _Line) -> None:
         while (message := line.link.advance()) is not None:

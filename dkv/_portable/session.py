@@ -49,6 +49,12 @@ _NO_ADDRESS = "it has no address in the cluster map"
 _OUTCOMES: tuple[errors.Outcome | None, ...] = (None, "applied", "not applied", "unknown")
 _OF_ONE_NODE = "UNAVAILABLE PRECONDITION DATA_LOSS NO_MEMORY IO CANCELLED PROTOCOL EPOCH INTERNAL"
 
+_Answer = tuple[str, Message]
+"""A node and its reply."""
+
+_Turns = deque[tuple[str, float]]
+"""The nodes that are still to be asked, and the patience with each."""
+
 
 class Request(NamedTuple):
     """An operation for a Session."""
@@ -268,6 +274,7 @@ class Session:
         self.writer = Writer(self.view.clock_ahead_ms)
         self.takes_marked = found.get("takes_tickets", 0) > 1
         self.pool.cluster_id = found.get("cluster_id", 0)
+        self.pool.mark = {"map_epoch": found["epoch"], "map_members": len(found["members"])}
         self.pool.latest_epoch = max(self.pool.latest_epoch, found["epoch"])
         for name in tuple(self.pool.idle):
             if name[0] not in self.view.addresses.values():
@@ -374,7 +381,9 @@ class Session:
                 if tries.is_open and not is_final:
                     body["outcome"] = _OUTCOMES.index("unknown")
                 raise _error_in(reply)
-            self._lagging.update(dict.fromkeys(body.get("missing", ()), time.monotonic() + AVOID_S))
+            if request.kind != "get":
+                missing = body.get("missing", ())
+                self._lagging.update(dict.fromkeys(missing, time.monotonic() + AVOID_S))
             return request.convert(body)
 
     def _vigil(self, request: Request, tries: Tries, visit: _Visit, end: float) -> Vigil | None:
@@ -441,7 +450,8 @@ class Session:
         replicas = view.ring.list_at(token)
         turns = deque((node, PATIENCE_S) for node in self._in_order(replicas))
         failures: dict[str, errors.Error] = {}
-        fallback, restarting = None, False
+        fallback: _Answer | None = None
+        restarting = False
         cut_off: set[str] = set()  # these nodes have refused a fresh get
         while turns and (not failures or time.monotonic() < end):
             node, patience_s = turns.popleft()
@@ -450,6 +460,8 @@ class Session:
             if fallback and self._is_suspect(node):
                 if request.has_outcome or node in failures:
                     continue  # its silence would make the outcome of a refused write unknown
+                if _has_value(request, fallback[1]):
+                    continue
                 patience_s = SUSPECT_S
             wait_s = (
                 min(patience_s, (end - time.monotonic()) / 2) if turns or fallback else math.inf
@@ -474,6 +486,9 @@ class Session:
                     turns.append((node, PATIENCE_GROWS * patience_s))
                 continue
             self._suspects.pop(node, None)
+            if request.kind == "get" and (fallback or _is_finding(reply)):
+                fallback, turns = _weigh(fallback, (node, reply), turns)
+                continue
             if "error" not in reply:
                 return node, reply
             error = failures[node] = _error_in(reply)
@@ -496,11 +511,42 @@ class Session:
                 fallback = fallback or (node, reply)
                 if request.needs_all:  # a missing replica may hang, and cannot do better
                     turns = deque(turn for turn in turns if turn[0] not in error.nodes)
-        if fallback and not restarting and not tries.is_open:
+        if fallback and (request.kind == "get" or not (restarting or tries.is_open)):
             return fallback
         error = _failure(request, failures, tries.is_open)
         vars(error)["_restarting"] = restarting
         raise error
+
+
+def _is_finding(reply: Message) -> bool:
+    """Whether the reply to a get says what the key holds; see csrc/common/model/partial.h."""
+    if "error" not in reply:
+        return True
+    return isinstance(_error_in(reply), errors.NotFoundError | errors.WrongTypeError)
+
+
+def _is_miss(reply: Message) -> bool:
+    return "error" in reply and isinstance(_error_in(reply), errors.NotFoundError)
+
+
+def _has_value(request: Request, reply: Message) -> bool:
+    return request.kind == "get" and not _is_miss(reply)
+
+
+def _rank(finding: Message) -> tuple[Version, bool]:
+    """A miss wins a tie, because the value may have expired meanwhile."""
+    if _is_miss(finding):
+        return version_in({"version": finding["error"].get("absent_since", {})}), True
+    return version_in(_body_of(finding)), False
+
+
+def _weigh(kept: _Answer | None, new: _Answer, turns: _Turns) -> tuple[_Answer | None, _Turns]:
+    """The best finding of a get so far, and the replicas that may know better."""
+    if not _is_finding(reply := new[1]):
+        return kept, turns
+    missing = _body_of(reply).get("missing", ())
+    best = kept if kept and _rank(kept[1]) > _rank(reply) else new
+    return best, deque(turn for turn in turns if turn[0] in missing)
 
 
 def _other_may_know(request: Request, tries: Tries, error: errors.Error) -> bool:

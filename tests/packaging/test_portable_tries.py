@@ -8,13 +8,14 @@ from dkv import errors
 from dkv._client import pace
 from dkv._client.calls import read_level
 from dkv._portable import pacing, proto, session, tables
+from dkv._portable.client import _first_map
 from dkv._portable.exchange import Lost, Pool
 from dkv._portable.operations import PUT, VALUE, Operations
 
 CODES = {name: code for name, code, _ in tables.ALL["errors"]}
 QUORUM, ALL = 2, 3
 NOT_APPLIED = 2
-FOUND = {"get": {"value": b"here"}}
+FOUND = {"get": {"value": b"here", "version": {"hlc": 1}}}
 SILENT = Lost(errors.TimeoutError("no answer in time"), True)
 
 
@@ -153,3 +154,36 @@ def test_a_busy_write_with_an_unknown_outcome_is_not_sent_again(client):
     with pytest.raises(errors.BusyError):
         client.put({client.a: busy(outcome=3)})
     assert client.asked == [client.a]
+
+
+def value(hlc, *missing):
+    return {"get": {"value": b"%d" % hlc, "version": {"hlc": hlc}, "missing": missing}}
+
+
+def test_a_partial_answer_is_compared_with_those_of_the_replicas_that_it_names(client):
+    a, b, c = client.a, client.b, client.c
+    assert client.get({a: value(1, b, c), b: value(2)}) == b"2" and client.asked == [a, b]
+    assert client.get({a: value(3, b, c), b: value(2, a, c), c: value(1)}) == b"3"
+    assert client.get({a: value(1, b, c), b: error("BUSY"), c: value(2)}) == b"2"
+    assert client.get({a: value(2, b, c), b: error("NOT_FOUND", absent_since={"hlc": 1})}) == b"2"
+    with pytest.raises(errors.NotFoundError):
+        client.get({a: value(2, b, c), b: error("NOT_FOUND", absent_since={"hlc": 2})})
+
+
+def test_a_partial_answer_is_returned_if_the_others_are_silent(client):
+    replies = {client.a: value(1, client.b, client.c)}
+    assert client.get(replies) == b"1" and len(client.asked) == 3
+    assert client.get(replies) == b"1" and client.asked == [client.a]
+
+
+def test_a_new_client_takes_the_map_that_has_more_members():
+    def call_at(seed, *_):
+        return maps[seed]
+        yield
+
+    maps = {
+        "n1:1": {"epoch": 1, "members": [{"address": "n1:1"}]},
+        "n2:1": {"epoch": 5, "members": [{"address": "n1:1"}, {"address": "n2:1"}]},
+    }
+    mock = SimpleNamespace(pool=Pool((None, None, None), b""), call_at=call_at)
+    assert _first_map(mock, [*maps], 5000) == ("n2:1", maps["n2:1"])
