@@ -235,6 +235,14 @@ class Ports:
         database = self._client.database
         await connection.ask([b"SELECT", b"%d" % database] if database else [b"PING"], deadline)
 
+    async def _check_map(self, connection: Connection, deadline: float) -> None:
+        """Raises an error if the node has forgotten the cluster (csrc/common/ring/map_mark.h)."""
+        known = self._client._map()
+        if known.epoch > 2:  # otherwise no map is early enough
+            mark = (b"%d" % known.epoch, b"%d" % len(known.nodes))
+            with contextlib.suppress(errors.PreconditionError):  # nodes before 0.7.0 lack it
+                await connection.ask([b"DKV.MAP", *mark], deadline)
+
     def _members(self, node: str | None) -> list[Any]:
         members = [member for member in self._client.ring.members if member.plain]
         if not members:
@@ -268,6 +276,7 @@ class Ports:
                 try:
                     connection = await self._reach(member, soon)
                     await self._greet(connection, soon)
+                    await self._check_map(connection, soon)
                     await begin(connection)
                     return connection
                 except BaseException as error:

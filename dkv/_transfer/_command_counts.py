@@ -13,7 +13,7 @@ client|tracking client|trackinginfo client|unblock cluster cluster|help cluster|
 cluster|nodes cluster|shards cluster|slots command command|count command|docs command|getkeys
 command|getkeysandflags command|help command|info command|list config config|get config|help
 config|set copy dbsize decr decrby del discard dkv.dump dkv.exec dkv.function dkv.levels dkv.load
-dkv.purge delex delifeq dump echo eval eval_ro module module|help module|list
+dkv.map dkv.purge delex delifeq dump echo eval eval_ro module module|help module|list
 evalsha evalsha_ro exec exists expire expireat expiretime fcall fcall_ro flushall flushdb function
 function|delete function|flush function|help function|kill function|list function|load
 function|stats geoadd geodist geohash geopos georadius georadius_ro georadiusbymember

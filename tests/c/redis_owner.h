@@ -307,7 +307,7 @@ static inline bool owner_is_ending(dkv_redis_session *s) {
 }
 
 static inline dkv_redis_now owner_now(dkv_redis_session *s) {
-    return (dkv_redis_now){OWNER_NOW_MS, ((redis_owner *)s)->feature_level, 1, 1};
+    return (dkv_redis_now){OWNER_NOW_MS, ((redis_owner *)s)->feature_level, 1, 1, NULL};
 }
 
 static inline int owner_compare(const void *a, const void *b) {

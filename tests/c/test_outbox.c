@@ -46,7 +46,7 @@ static void broadcast(dkv_redis_session *s, uint64_t id, const dkv_publication *
 
 static dkv_redis_now session_now(dkv_redis_session *s) {
     (void)s;
-    return (dkv_redis_now){wall_ms(H), FEATURE_LEVEL, 3, 3};
+    return (dkv_redis_now){wall_ms(H), FEATURE_LEVEL, 3, 3, NULL};
 }
 
 static void begin_listening(void) {

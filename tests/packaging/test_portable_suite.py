@@ -71,7 +71,10 @@ FILES = [
 ]
 CLUSTER_FILES = [
     *(f"cluster/test_{name}.py" for name in SUBJECTS.split()),
+    "cluster/test_current_listings.py",
+    "cluster/test_cut_off_owner.py",
     "cluster/test_doctor.py",
+    "node/test_forgotten_cluster.py",
     "node/test_plain_without_tls.py",
     "redis/test_cluster_settings.py",
 ]

@@ -72,8 +72,9 @@ typedef enum dkv_redis_login {
 typedef struct dkv_redis_now {
     uint64_t ms; /* since 1970, by the clock that decides when keys expire */
     uint8_t feature_level;
-    unsigned copies;   /* replicas that confirm a put */
-    unsigned replicas; /* of each key */
+    unsigned copies;                   /* replicas that confirm a put */
+    unsigned replicas;                 /* of each key */
+    const struct dkv_cluster_map *map; /* borrows; NULL if there is no real node */
 } dkv_redis_now;
 
 /* For INFO and CLIENT LIST: costs system calls. The texts borrow. */

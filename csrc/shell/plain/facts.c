@@ -15,10 +15,13 @@ typedef dkv_redis_server server;
 dkv_redis_now dkv_plain_now(dkv_redis_session *s) {
     const dkv_plain *plain = dkv_plain_of(s)->plain;
     const dkv_host *host = plain->host;
-    unsigned replication = dkv_node_map(host->node)->replication;
+    const dkv_cluster_map *map = dkv_node_map(host->node);
     return (dkv_redis_now){
-        dkv_node_time(host->node, host->now_ns, host->wall_ms), dkv_node_feature_level(host->node),
-        dkv_level_needs(plain->redis.policy.write_level, DKV_OP_PUT, replication), replication};
+        .ms = dkv_node_time(host->node, host->now_ns, host->wall_ms),
+        .feature_level = dkv_node_feature_level(host->node),
+        .copies = dkv_level_needs(plain->redis.policy.write_level, DKV_OP_PUT, map->replication),
+        .replicas = map->replication,
+        .map = map};
 }
 
 uint64_t dkv_plain_give_time_us(dkv_redis_session *s) {

@@ -39,7 +39,7 @@ void dkv_redis_many_end(dkv_redis_session *s);
 
 /* ---- own_client.c ---- */
 
-dkv_redis_begin_command dkv_redis_set_levels, dkv_redis_execute_large;
+dkv_redis_begin_command dkv_redis_set_levels, dkv_redis_execute_large, dkv_redis_check_map;
 
 /* ---- multi.c ---- */
 

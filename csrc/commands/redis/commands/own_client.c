@@ -1,4 +1,4 @@
-/* Two commands for dkv's Python client, which sends pipelines and large requests to this port
+/* Three commands for dkv's Python client, which sends pipelines and large requests to this port
  * (dkv/_client/port.py). They carry what its own protocol has and Redis's lacks.
  *
  *     DKV.LEVELS read write awaits_all
@@ -11,10 +11,16 @@
  *
  * Like EXEC, but the queued commands always run as one heavy transaction, with these fields of
  * model/transaction.h. The list of conditions may be cut into several arguments. If the id has a
- * receipt, the answer is a map from "repeated" to the answers in it. */
+ * receipt, the answer is a map from "repeated" to the answers in it.
+ *
+ *     DKV.MAP epoch members
+ *
+ * Describes the client's cluster map. NOREPLICAS if the client must not use this node
+ * (ring/map_mark.h). */
 #include "model/transaction.h"
 #include "redis/answers/internal.h"
 #include "redis/commands/internal.h"
+#include "ring/map_mark.h"
 
 #define COMMANDS_MAX (4 * DKV_COMMANDS_MAX) /* the session plans them in one piece */
 
@@ -34,6 +40,17 @@ bool dkv_redis_set_levels(session *s, dkv_args args) {
     if (dkv_redis_has_due(s)) return false;
     s->levels = (dkv_redis_levels){(dkv_level)read, (dkv_level)write, awaits_all != 0};
     s->sender = 0;
+    return dkv_redis_say_ok(s);
+}
+
+bool dkv_redis_check_map(session *s, dkv_args args) {
+    int64_t epoch, n_members;
+    if (!read_number(args.at[1], 0, INT64_MAX, &epoch) ||
+        !read_number(args.at[2], 0, INT64_MAX, &n_members))
+        return dkv_redis_fail(s, DKV_REDIS_NO_INTEGER);
+    const dkv_cluster_map *map = dkv_redis_now_of(s).map;
+    if (map && dkv_map_lacks_members(map, (dkv_map_mark){(uint64_t)epoch, (uint64_t)n_members}))
+        return dkv_redis_fail(s, "NOREPLICAS this node has an earlier map that lacks members");
     return dkv_redis_say_ok(s);
 }
 

@@ -113,7 +113,8 @@ static void next_page(dkv_redis_session *s, dkv_redis_pages *pages) {
 
 static dkv_redis_now now(dkv_redis_session *s) {
     const dkv_entry_node *node = ((dkv_connection *)s)->node;
-    return (dkv_redis_now){dkv_sim_true_ms(dkv_world_now(node->world)), node->feature_level, 1, 1};
+    return (dkv_redis_now){dkv_sim_true_ms(dkv_world_now(node->world)), node->feature_level, 1, 1,
+                           NULL};
 }
 
 static void describe(dkv_redis_session *s, dkv_redis_facts *facts) {
