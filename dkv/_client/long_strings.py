@@ -4,11 +4,14 @@
 """
 
 import contextlib
+import functools
+import itertools
 import time
+from collections.abc import Awaitable, Callable
 from typing import Any, NoReturn
 
 from dkv import _core, errors
-from dkv._client import large
+from dkv._client import large, pace
 from dkv._client.calls import Level, Missing, key_bytes, key_text, no_such_key
 from dkv._client.encoding import LONG_MAX
 from dkv._client.port import ALL
@@ -30,6 +33,9 @@ from dkv.version import Version
 
 OUTDATED = Version(1, 1)
 """The version of a long put whose real one is not known. No key has it."""
+
+FAILURES_MAX = 3
+"""A bulk call gives up when the nodes were too slow for so many long values in a row."""
 
 
 async def _ask(
@@ -150,6 +156,25 @@ async def put(
     return PutResult(version, tuple(client.ring.list_at(token)) if level == ALL else ())
 
 
+async def _paced(client: Any, work: Callable[[], Awaitable[Any]], size: int, seconds: float) -> Any:
+    """The result or the error of one key. `size` is that of a put's value, or else 0."""
+    port, began = client._port, 0.0
+    for refusals in itertools.count():
+        turn = await port.pace.turn(port.driver, work, lambda: size) if size else None
+        began = began or time.monotonic()
+        try:
+            return await work()
+        except Error as error:
+            is_late = time.monotonic() > began + seconds
+            if is_late or not pace.is_refusal(error, writes=bool(size)):
+                return error
+        finally:
+            if turn:
+                port.pace.end(turn)
+        await port.driver.sleep(pace.pause_after(refusals))
+    raise AssertionError
+
+
 async def complete_many(
     client: Any,
     results: list[Any],
@@ -162,14 +187,18 @@ async def complete_many(
     """Replaces the refusals among the results of `get_many`, or with `values` of `put_many`."""
     if errors.InvalidArgumentError not in map(type, results):
         return
+    seconds, failures = client._ms(timeout) / 1000, 0
     for i, refusal in enumerate(results):
         if not large.is_too_large(refusal):
             continue
-        try:
-            if values is None:
-                results[i] = await get(client, refusal, keys[i], None, level, timeout)
-            else:
-                asked = unconditional(ttls_ms[i] if ttls_ms else 0)
-                results[i] = await put(client, refusal, keys[i], values[i], asked, level, timeout)
-        except Error as error:
-            results[i] = error
+        if failures == FAILURES_MAX:
+            results[i] = pace.stalled(seconds, writes=values is not None)
+            continue
+        work: Any = functools.partial(get, client, refusal, keys[i], None, level, timeout)
+        if values is not None:
+            asked = unconditional(ttls_ms[i] if ttls_ms else 0)
+            work = functools.partial(
+                put, client, refusal, keys[i], values[i], asked, level, timeout
+            )
+        results[i] = await _paced(client, work, len(argument(values[i])) if values else 0, seconds)
+        failures = failures + 1 if type(results[i]) in pace.TRANSIENT else 0

@@ -1,4 +1,4 @@
-"""Limits the bytes that pipelines, and the portable client, have in flight.
+"""Limits the bytes that pipelines, long values and the portable client have in flight.
 
 A write that was sent cannot be taken back. If it waits behind hundreds of MiB for a slow disk, it
 times out, and its outcome is unknown. So the client keeps what the nodes could not finish soon.
@@ -16,9 +16,14 @@ import random
 import threading
 import time
 from collections import OrderedDict
+from collections.abc import Callable
 from dataclasses import dataclass
+from typing import TYPE_CHECKING
 
 from dkv import errors
+
+if TYPE_CHECKING:
+    from dkv._client.drivers import Driver
 
 LEAST_BYTES, FIRST_BYTES, MOST_BYTES = 1 << 20, 2 << 20, 16 << 20
 SMALL_BYTES = 64 << 10
@@ -53,7 +58,7 @@ class Turn:
 
 
 class Pace:
-    """Any number of threads may use it. It never waits, so it also serves asyncio."""
+    """Any number of threads or tasks may use it."""
 
     def __init__(self) -> None:
         self._reset()
@@ -71,9 +76,11 @@ class Pace:
         is_idle = not self._turns and time.monotonic() > self._ended + IDLE_S
         return FIRST_BYTES if is_idle else self._limit
 
-    def is_next(self, call: object) -> bool:
-        """Whether the call has the reservation."""
-        return self._reserved[0] == id(call)
+    async def turn(self, driver: "Driver", call: object, size: Callable[[], int]) -> Turn:
+        """Waits until `begin` succeeds."""
+        while not (turn := self.begin(call, size())):
+            await driver.sleep(POLL_S * (1 if self._reserved[0] == id(call) else 4))
+        return turn
 
     def begin(self, call: object, size: int, *, may_reserve: bool = True) -> Turn | None:
         """None: there is no room yet. A request above the limit runs alone."""

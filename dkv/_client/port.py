@@ -128,7 +128,7 @@ class Port:
         self._answered = 0.0  # when a call last got its replies
         self._is_closed = False
         self.pace = Pace()
-        """For the pipelines of all threads or tasks."""
+        """For the pipelines and bulk calls of all threads or tasks."""
 
     def close(self) -> None:
         """Calls in progress end with an error."""

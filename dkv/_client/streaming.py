@@ -86,15 +86,19 @@ class Stream:
 
     async def _turn(self, again: list[int]) -> tuple[Sequence[int], pace.Turn | None]:
         """Waits until there is room for `again`, or else for the next part."""
-        began, size = time.monotonic(), sum(self._size(at, at + 1) for at in again)
-        while self._pace:
+        if not self._pace:
+            return again or self._cut(), None
+        part, repeated = range(0), sum(self._size(at, at + 1) for at in again)
+
+        def size() -> int:
+            nonlocal part
             part = self._cut()
-            if turn := self._pace.begin(self, size or self._size(part.start, part.stop)):
-                self._completed += time.monotonic() - began  # other calls have used the nodes
-                return again or part, turn
-            is_next = self._pace.is_next(self)
-            await self._client._port.driver.sleep(pace.POLL_S * (1 if is_next else 4))
-        return again or self._cut(), None
+            return repeated or self._size(part.start, part.stop)
+
+        began = time.monotonic()
+        turn = await self._pace.turn(self._client._port.driver, self, size)
+        self._completed += turn.began - began  # other calls have used the nodes
+        return again or part, turn
 
     async def _send(self, send: Send, again: list[int]) -> list[int]:
         """Sends `again`, or else the next part. Returns the places to repeat."""

@@ -140,10 +140,11 @@ def test_an_export_can_be_imported(five, client, items, tmp_path):
 
 @pytest.mark.release
 @pytest.mark.alone
-@pytest.mark.parametrize("is_slow", [False, True])
-def test_threads_move_values_above_a_mib(is_slow):
+@pytest.mark.parametrize(("is_slow", "memory"), [(False, 1024), (True, 1024), (True, 64)])
+def test_threads_move_values_above_a_mib(is_slow, memory):
     items = {key: 5 * value for key, value in values("long:", MIB, 60).items()}
-    with dkv.Cluster(5, 3) as cluster, cluster.client(max_value="8MiB") as client:
+    limits = dkv.Limits(heavy_memory=memory * MIB)
+    with dkv.Cluster(5, 3, limits=limits) as cluster, cluster.client(max_value="8MiB") as client:
         if is_slow:
             slow_down(cluster)
         in_threads(client.put_many, items, CALLERS)
