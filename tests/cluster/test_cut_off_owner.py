@@ -32,3 +32,13 @@ def test_a_get_asks_the_other_replicas_before_it_believes_a_cut_off_owner(nodes)
             cluster.kill(node)
         assert reader.get(kept) == b"old"
         assert reader.get(changed) == b"old"  # one live replica is enough
+
+
+@pytest.mark.slow
+def test_a_node_that_serves_only_listings_notices_that_it_is_cut_off():
+    with dkv.Cluster(3) as cluster, cluster.client() as reader:
+        first, *others = cluster.ring.list_at(0)
+        cluster.partition({first}, set(others))
+        with redis.Redis.from_url(f"redis://{cluster.plain_address(others[0])}") as writer:
+            writer.set("new", b"")
+        wait_until(lambda: list(reader.keys()) == [b"new"], "the listing has the key")

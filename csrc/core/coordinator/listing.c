@@ -475,6 +475,7 @@ void dkv_listing_begin(dkv_replica *replica, const dkv_moment *at, uint64_t hand
     const dkv_trust *trust = replica->options.trust;
     int64_t share = dkv_shares_find(trust->shares, asked->from.token);
     replica->served_ns = at->now_ns;
+    if (asked->if_current) dkv_heal_note_get(replica->heal, at, asked->from.token);
     if (asked->if_current && !is_current(replica->heal, at)) {
         refuse(at, handle, DKV_ERR_UNAVAILABLE, "this node is catching up: ask another replica");
         return;

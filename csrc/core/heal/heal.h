@@ -156,7 +156,7 @@ bool dkv_heal_may_lack_writes(const dkv_heal *heal, const dkv_moment *at);
 /* Whether a majority of the replicas of some share is DOWN, and may be writing without it. */
 bool dkv_heal_is_outvoted(const dkv_heal *heal);
 
-/* This node serves a get at level ONE, so it must notice if it is outvoted there. */
+/* This node serves a get at level ONE or a listing, so it must notice if it is outvoted there. */
 void dkv_heal_note_get(dkv_heal *heal, const dkv_moment *at, uint64_t token);
 
 /* A peer has said that its writes do not wait for this node for a while. */
