@@ -180,6 +180,47 @@ static void old_records_are_read_only_without_a_catalog(void) {
     CHECK(inspect(w) == DKV_ERR_PROTOCOL && unknown.number == 1);
 }
 
+static int count_reads(void *disk, dkv_disk_job *job) {
+    int err = dkv_sim_disk_run(disk, job);
+    if (job->op == DKV_DISK_READ) bytes_read += job->done_bytes;
+    return err;
+}
+
+static void write_values(world *w, uint32_t from, uint32_t to, size_t value_bytes) {
+    static const uint8_t value[DKV_VALUE_MAX];
+    for (uint32_t i = from; i < to; i++) {
+        dkv_record record = {.key = {(const uint8_t *)&i, sizeof i},
+                             .value = {value, value_bytes},
+                             .version = version_of(1)};
+        CHECK(dkv_store_apply(w->store, &record, WORLD_FACTS_COOKIE, NULL) == DKV_OK);
+        if (i % 512 == 0 || value_bytes > 10000) world_settle(w);
+    }
+    world_settle(w);
+}
+
+/* With short values, a catalog has many runs, and a key list after each. */
+static void a_start_reads_the_catalogs_and_the_end_of_the_log(void) {
+    static const struct {
+        uint32_t n, value_bytes;
+    } cases[] = {{60000, 100}, {20000, 1000}, {200, 100000}};
+    for (size_t i = 0; i < sizeof cases / sizeof *cases; i++) {
+        uint32_t n = cases[i].n;
+        world *w = world_new(check_seed);
+        w->options.feature_level = 2;
+        w->options.segment_bytes = 32u << 20;
+        CHECK(world_open(w) == DKV_OK);
+        write_values(w, 0, n, cases[i].value_bytes);
+        write_values(w, n, n + DKV_SURVEY_RECENT_BYTES / DKV_VALUE_MAX, DKV_VALUE_MAX);
+        close_store(w);
+        bytes_read = 0;
+        CHECK(inspect(w) == DKV_OK && bytes_read < DKV_SURVEY_RECENT_BYTES + (2u << 20));
+        bytes_read = 0;
+        w->options.run_id += 2;
+        CHECK(dkv_store_open(&w->options, count_reads, w->disk, &w->store, &w->report) == DKV_OK);
+        CHECK(bytes_read < 100 * n + (1u << 20));
+    }
+}
+
 /* A read, scrub and merge stop the store at an unknown record, and do not give it up as damaged. */
 static void a_running_store_stops_at_an_unknown_record(void) {
     for (unsigned finder = 0; finder < 3; finder++) {
@@ -211,6 +252,7 @@ static const check_test tests[] = {
     CHECK_TEST(facts_of_unknown_format_are_refused),
     CHECK_SLOW_TEST(damage_is_not_mistaken_for_a_later_version),
     CHECK_SLOW_TEST(old_records_are_read_only_without_a_catalog),
+    CHECK_SLOW_TEST(a_start_reads_the_catalogs_and_the_end_of_the_log),
     CHECK_TEST(a_running_store_stops_at_an_unknown_record),
 };
 CHECK_MAIN(tests)

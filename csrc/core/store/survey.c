@@ -70,16 +70,26 @@ static int scan_part(dkv_recovery *r, const dkv_segment *segment, uint32_t from,
     return err;
 }
 
-/* Reads the header of the block at `offset` in the catalog of a segment. False: there is none. */
-static bool read_block(const dkv_recovery *r, const dkv_segment *segment, uint64_t offset,
+_Static_assert(DKV_KEY_LIST_HEADER_BYTES >= DKV_CATALOG_HEADER_BYTES, "one read has either header");
+
+/* Moves *offset past the key lists there, in the catalog of a segment, and reads the header of the
+ * block that follows. False: there is none. */
+static bool next_block(const dkv_recovery *r, const dkv_segment *segment, uint64_t *offset,
                        dkv_catalog_block *out) {
-    uint8_t bytes[DKV_CATALOG_HEADER_BYTES];
-    dkv_disk_job job = {.op = DKV_DISK_READ,
-                        .file = dkv_catalog_file(segment),
-                        .offset = offset,
-                        .len_bytes = sizeof bytes,
-                        .data = bytes};
-    if (r->run(r->disk, &job) || !dkv_catalog_block_peek(bytes, job.done_bytes, out)) return false;
+    uint8_t bytes[DKV_KEY_LIST_HEADER_BYTES];
+    dkv_slice header = {bytes, 0};
+    uint64_t seed = dkv_catalog_seed(dkv_store_id(r->store), segment->number);
+    for (dkv_key_list list;; *offset += list.len_bytes) {
+        dkv_disk_job job = {.op = DKV_DISK_READ,
+                            .file = dkv_catalog_file(segment),
+                            .offset = *offset,
+                            .len_bytes = sizeof bytes,
+                            .data = bytes};
+        if (r->run(r->disk, &job)) return false;
+        header.len = job.done_bytes;
+        if (!dkv_key_list_decode(header, (uint32_t)*offset, seed, &list)) break;
+    }
+    if (!dkv_catalog_block_peek(bytes, (uint32_t)header.len, out)) return false;
     return out->from % 8 == 0 && out->to % 8 == 0 && out->from < out->to && out->to <= segment->end;
 }
 
@@ -87,7 +97,7 @@ static bool read_block(const dkv_recovery *r, const dkv_segment *segment, uint64
 static int scan_unlisted(dkv_recovery *r, const dkv_segment *segment) {
     dkv_catalog_block block;
     uint32_t from = DKV_LOG_HEADER_BYTES;
-    for (uint64_t at = 0; read_block(r, segment, at, &block);
+    for (uint64_t at = 0; next_block(r, segment, &at, &block);
          at += dkv_catalog_block_bytes(&block)) {
         if (block.more || block.to <= from) continue;
         bool follows_list =
