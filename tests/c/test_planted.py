@@ -422,6 +422,9 @@ pytestmark = pytest.mark.release
         ("TRUST_ANY_SUCCESSOR", "test_broadcast", "a_run_that_nobody_met_hides_no_loss"),
         ("LISTEN_AT_ONCE", "test_broadcast", "earlier_losses_close_nobody"),
         # Campaigns have few keys, and list them only at their end.
+        ("BELIEVE_HEAD", "test_heads", "damage_neither_changes_nor_hides_a_key"),
+        ("BELIEVE_HEAD_END", "test_heads", "damage_neither_changes_nor_hides_a_key"),
+        ("HEAD_OF_ANY_TYPE", "test_heads", "locks_and_expired_values_are_read_whole"),
         ("MISS_WAITING_LIST", "test_search", "keys_are_found_at_every_stage"),
         ("MISS_RECENT_KEYS", "test_search", "keys_are_found_at_every_stage"),
         ("MISS_NEW_KEY", "test_search", "keys_are_found_at_every_stage"),

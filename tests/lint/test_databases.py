@@ -11,7 +11,7 @@ INITIALISER = re.compile(r"\{(?:[^{};]|\{[^{};]*\})*?\.key = (?:[^{};]|\{[^{};]*
 # Fields of the log and of protobuf have a `key`, too. Commands need only the bytes.
 OTHER_KEY = re.compile(r'\.key = ("|key, \.(number|text) =|\(number_\))|dkv_context')
 # Functions whose result gets its database a moment later.
-EXCEPTIONS = ("dkv_log_decode", "dkv_redis_is_plain")
+EXCEPTIONS = ("decode_fields", "dkv_redis_is_plain")
 
 
 def test_whoever_names_a_key_names_its_database():

@@ -35,6 +35,9 @@
     X(RENEW_COPY)           /* a copy of an earlier write gets a new version */                    \
     X(GAP_OVER_KEY)         /* a list tells the client to skip a range that has a key */           \
     X(SKIP_LISTED)          /* a list leaves out the key that did not fit on a page */             \
+    X(BELIEVE_HEAD)         /* a listing takes a key that the index does not confirm */            \
+    X(BELIEVE_HEAD_END)     /* a listing takes a key for expired without its checksum */           \
+    X(HEAD_OF_ANY_TYPE)     /* a listing reads only the head of a root or a lock */                \
     X(MISS_RECENT_KEYS)     /* a search ignores the keys that are in no list yet */                \
     X(MISS_WAITING_LIST)    /* a search ignores the key lists that wait for the disk */            \
     X(MISS_NEW_KEY)         /* a search lacks the keys that were written after it */               \

@@ -1,8 +1,9 @@
 /* Lists the keys that this node holds, for clients.
  *
- * The index knows only the hashes of the keys, so each key costs a read of its record. A search
- * (store/search.h) tells which hashes may have the prefix. One request returns a page: the keys of
- * one database from `from` on, in the order of their hashes. A page ends
+ * The index knows only the hashes of the keys, so each key costs a read of its record or, without
+ * values, of its head (store/heads.h). A search (store/search.h) tells which hashes may have the
+ * prefix. One request returns a page: the keys of one database from `from` on, in the order of
+ * their hashes. A page ends
  *
  * - after LIST_RECORDS_MAX records or LIST_BYTES_MAX bytes,
  * - where this node is no longer a replica, or not in sync: it could miss keys there.
@@ -33,6 +34,7 @@
 #include "coordinator/request/internal.h"
 #include "heal/heal.h"
 #include "model/tree.h"
+#include "store/heads.h"
 #include "store/search.h"
 #include "value/dump.h"
 
@@ -278,22 +280,30 @@ static void flatten(dkv_replica *replica, const dkv_moment *at, dkv_workspace *w
 
 /* ---- reading ---- */
 
-/* Starts to read the record of an entry. False if it does not fit on the page. */
-static bool read_entry(dkv_replica *replica, listing *l, dkv_key_hash hash,
+_Static_assert((LIST_READS_MAX + 1) * DKV_KEY_MAX <= LIST_BYTES_MAX,
+               "the keys that are in flight when a page is full still fit into its text");
+
+/* Starts to read the record of an entry. False if it does not fit on the page. The bytes of a head
+ * are not known yet, so they count when it arrives. */
+static bool read_entry(dkv_replica *replica, const dkv_moment *at, listing *l, dkv_key_hash hash,
                        const dkv_store_entry *entry) {
-    bool fits = l->reads < LIST_RECORDS_MAX && l->read_bytes + entry->len_bytes <= LIST_BYTES_MAX;
+    dkv_store *store = replica->options.store;
+    bool is_whole = l->with_values || entry->names_pages;
+    uint32_t bytes = is_whole ? entry->len_bytes : 0;
+    bool fits = l->reads < LIST_RECORDS_MAX && l->read_bytes + bytes <= LIST_BYTES_MAX;
     if (l->reads > 0 && !fits) return false;
-    int err = dkv_store_read(replica->options.store, (dkv_slice){0}, hash, l->task.id);
+    int err = is_whole ? dkv_store_read(store, (dkv_slice){0}, hash, l->task.id)
+                       : dkv_store_read_head(store, hash, at->wall_ms, l->task.id);
     if (err && l->reads == 0) l->err = err;
     if (err) return false;
     l->reads++;
     l->reads_in_flight++;
-    l->read_bytes += entry->len_bytes;
+    l->read_bytes += bytes;
     return true;
 }
 
 /* Looks at the next entry. The page is full if this entry does not fit. */
-static void step(dkv_replica *replica, listing *l) {
+static void step(dkv_replica *replica, const dkv_moment *at, listing *l) {
     dkv_key_hash hash;
     dkv_store_entry entry;
     dkv_key_hash from = l->next;
@@ -309,14 +319,14 @@ static void step(dkv_replica *replica, listing *l) {
     bool fits = l->steps++ < LIST_STEPS_MAX;
     bool is_wanted = entry.kind == DKV_KIND_VALUE && entry.database == l->database &&
                      dkv_search_has(l->search, hash.token);
-    if (fits && is_wanted) fits = read_entry(replica, l, hash, &entry);
+    if (fits && is_wanted) fits = read_entry(replica, at, l, hash, &entry);
     l->next = hash;
     l->is_full = !fits;
     if (fits || DKV_PLANTED(SKIP_LISTED)) l->is_full |= !dkv_key_hash_next(&l->next);
 }
 
 static void proceed(dkv_replica *replica, const dkv_moment *at, listing *l) {
-    while (!l->is_full && !l->err && l->reads_in_flight < LIST_READS_MAX) step(replica, l);
+    while (!l->is_full && !l->err && l->reads_in_flight < LIST_READS_MAX) step(replica, at, l);
     if (l->reads_in_flight) return;
     sort_and_cut(l);
     flatten(replica, at, &l->workspace);
@@ -328,8 +338,8 @@ static int add_child(void *user, const dkv_child *child) {
 }
 
 /* A root says how large its pages are, so none of them is read. */
-static dkv_key_size size_of(const dkv_record *record) {
-    dkv_key_size size = {.bytes = record->key.len + record->value.len};
+static dkv_key_size size_of(const dkv_record *record, size_t unread_bytes) {
+    dkv_key_size size = {.bytes = record->key.len + record->value.len + unread_bytes};
     dkv_root root;
     if (!dkv_type_is_root(record->type)) {
         if (record->type && record->value.len >= 4) size.items = dkv_le32(record->value.data);
@@ -340,7 +350,7 @@ static dkv_key_size size_of(const dkv_record *record) {
     return size;
 }
 
-static int add(listing *l, const dkv_record *record) {
+static int add(listing *l, const dkv_record *record, size_t unread_bytes) {
     if (record->kind != DKV_KIND_VALUE || record->key.len < l->prefix_len) return DKV_OK;
     if (l->prefix_len && memcmp(record->key.data, l->prefix, l->prefix_len) != 0) return DKV_OK;
     dkv_slice value = l->with_values ? record->value : (dkv_slice){0};
@@ -352,7 +362,7 @@ static int add(listing *l, const dkv_record *record) {
     listed *one = &l->all[l->n];
     *one = (listed){.hash = dkv_record_hash(record), .at = l->text.len, .record = *record};
     if (l->with_sizes) {
-        one->size = size_of(record);
+        one->size = size_of(record, unread_bytes);
     } else {
         one->flat_bytes = dkv_flat_bytes(record->type, value);
     }
@@ -367,9 +377,9 @@ static int add(listing *l, const dkv_record *record) {
 }
 
 static void note_read(dkv_replica *replica, const dkv_moment *at, listing *l,
-                      const dkv_store_event *event) {
+                      const dkv_store_event *event, size_t unread_bytes) {
     l->reads_in_flight--;
-    int err = event->err ? event->err : add(l, &event->record);
+    int err = event->err ? event->err : add(l, &event->record, unread_bytes);
     if (err == DKV_ERR_IO) err = DKV_ERR_UNAVAILABLE; /* another replica can read the record */
     if (!l->err) l->err = err;
     proceed(replica, at, l);
@@ -404,7 +414,7 @@ static void get_ended(dkv_replica *replica, const dkv_moment *at, dkv_callee *ca
         event.record.type = got->type;
         event.record.expires_ms = got->expires_ms;
     }
-    note_read(replica, at, one->of, &event);
+    note_read(replica, at, one->of, &event, 0);
     dkv_replica_task_remove(replica, &one->task);
     free(one);
 }
@@ -429,7 +439,7 @@ static void look_up(dkv_replica *replica, const dkv_moment *at, listing *l,
     if (one) *one = (lookup){.task.kind = &lookup_kind, .callee.reply = get_ended, .of = l};
     if (!one || dkv_replica_task_set_timer(replica, &one->task, INT64_MAX)) {
         free(one);
-        note_read(replica, at, l, &(dkv_store_event){.err = DKV_ERR_NO_MEMORY});
+        note_read(replica, at, l, &(dkv_store_event){.err = DKV_ERR_NO_MEMORY}, 0);
         return;
     }
     one->is_locked = dkv_type_is_lock(record->type);
@@ -452,13 +462,14 @@ static bool may_be_renewed(const dkv_replica *replica, const dkv_moment *at,
 static void listing_stored(dkv_replica *replica, const dkv_moment *at, task *t,
                            const dkv_store_event *event) {
     listing *l = (listing *)t;
+    if (!l->with_values) l->read_bytes += event->record.key.len + event->record.value.len;
     if (event->kind == DKV_STORE_SEARCHED) {
         proceed(replica, at, l);
     } else if (!event->err && (dkv_type_is_lock(event->record.type) ||
                                may_be_renewed(replica, at, &event->record))) {
         look_up(replica, at, l, &event->record);
     } else {
-        note_read(replica, at, l, event);
+        note_read(replica, at, l, event, dkv_store_unread_bytes(replica->options.store));
     }
 }
 

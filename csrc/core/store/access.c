@@ -3,6 +3,7 @@
 
 #include "base/err.h"
 #include "base/plant.h"
+#include "store/heads.h"
 #include "store/store_impl.h"
 
 #define PREFETCHED_MAX 2048u /* bytes of a record; the processor foresees the rest by itself */
@@ -73,6 +74,25 @@ int dkv_store_read_entry(dkv_store *store, const dkv_index_entry *entry, dkv_sli
         dkv_reads_queue(&store->reads, read);
     }
     return DKV_OK;
+}
+
+int dkv_store_read_head(dkv_store *store, dkv_key_hash hash, uint64_t now_ms, uint64_t cookie) {
+    dkv_sync_choice_request(&store->append.sync_choice);
+    dkv_index_entry entry;
+    if (!dkv_index_get(&store->index, hash, &entry)) return DKV_ERR_NOT_FOUND;
+    dkv_location location = dkv_location_unpack(entry.location);
+    dkv_segment *segment = dkv_segments_at(&store->segments, location.slot);
+    if (find_bytes(store, hash, segment, location.offset))
+        return dkv_store_read_entry(store, &entry, (dkv_slice){0}, false, cookie);
+    dkv_read *read;
+    int err =
+        dkv_reads_new(&store->reads, segment, entry.location, (dkv_slice){0}, hash, cookie, &read);
+    if (!err) dkv_reads_queue_head(&store->reads, read, entry.version, now_ms);
+    return err;
+}
+
+size_t dkv_store_unread_bytes(const dkv_store *store) {
+    return store->reads.delivered ? store->reads.delivered->head.unread_bytes : 0;
 }
 
 /* Reads the bytes of a record from the disk or, if they are not written yet, from memory. */

@@ -139,13 +139,10 @@ dkv_unknown dkv_log_unknown(const uint8_t *header, dkv_log_at at) {
     return unknown;
 }
 
-int dkv_log_decode(const uint8_t *data, dkv_log_at at, dkv_log_record *out) {
-    uint32_t length = dkv_log_claimed_length(data);
-    if (length == 0) return DKV_ERR_DATA_LOSS;
+/* Reads nothing of the value. */
+static inline void decode_fields(const uint8_t *data, uint32_t length, dkv_log_record *out) {
     uint32_t value_len = dkv_le32(data + 24);
     uint16_t key_len = dkv_le16(data + 32);
-    if (dkv_le64(data) != record_checksum(data, key_len + value_len, at)) return DKV_ERR_DATA_LOSS;
-    if (find_unknown(data).kind) return DKV_ERR_PROTOCOL;
     uint32_t extras = extras_len(data[35]);
     const uint8_t *extra = data + DKV_LOG_RECORD_HEADER_BYTES + key_len;
     *out = (dkv_log_record){
@@ -158,6 +155,29 @@ int dkv_log_decode(const uint8_t *data, dkv_log_at at, dkv_log_record *out) {
                    .kind = data[34] == DKV_LOG_TOMBSTONE ? DKV_KIND_TOMBSTONE : DKV_KIND_VALUE},
     };
     get_extras(extra, data[35], &out->record);
+}
+
+uint32_t dkv_log_value_offset(const uint8_t *header) {
+    return DKV_LOG_RECORD_HEADER_BYTES + dkv_le16(header + 32) + extras_len(header[35]);
+}
+
+bool dkv_log_decode_head(const uint8_t *data, dkv_log_record *out) {
+    uint32_t length = dkv_log_claimed_length(data);
+    if (length == 0 || data[34] != DKV_LOG_VALUE || find_unknown(data).kind) return false;
+    dkv_log_record found;
+    decode_fields(data, length, &found);
+    if (flags_of(&found.record) != data[35]) return false;
+    *out = found;
+    return true;
+}
+
+int dkv_log_decode(const uint8_t *data, dkv_log_at at, dkv_log_record *out) {
+    uint32_t length = dkv_log_claimed_length(data);
+    if (length == 0) return DKV_ERR_DATA_LOSS;
+    size_t body_len = dkv_le16(data + 32) + dkv_le32(data + 24);
+    if (dkv_le64(data) != record_checksum(data, body_len, at)) return DKV_ERR_DATA_LOSS;
+    if (find_unknown(data).kind) return DKV_ERR_PROTOCOL;
+    decode_fields(data, length, out);
     if (out->kind == DKV_LOG_TOMBSTONE && out->record.value.len == DKV_LOG_GUARD_BYTES) {
         out->covers_upto = dkv_le32(out->record.value.data);
         out->record.value.len = 0;

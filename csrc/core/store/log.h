@@ -149,6 +149,13 @@ uint32_t dkv_log_claimed_length(const uint8_t *header);
  * from `data`. DATA_LOSS: not valid; PROTOCOL: valid, but unknown. */
 int dkv_log_decode(const uint8_t *data, dkv_log_at at, dkv_log_record *out);
 
+/* The bytes before the value of the record with this header. */
+uint32_t dkv_log_value_offset(const uint8_t *header);
+
+/* Decodes a record of which only dkv_log_value_offset bytes need to be available, without testing
+ * its checksum. The value has its full length. False: this version never writes such a value. */
+bool dkv_log_decode_head(const uint8_t *data, dkv_log_record *out);
+
 /* Why dkv_log_decode has returned PROTOCOL for the record that begins with this header. */
 dkv_unknown dkv_log_unknown(const uint8_t *header, dkv_log_at at);
 

@@ -5,6 +5,7 @@
 
 #include "base/err.h"
 #include "base/plant.h"
+#include "store/heads.h"
 
 static void enqueue(dkv_read_queue *queue, dkv_read *read) {
     read->next = NULL;
@@ -88,6 +89,60 @@ void dkv_reads_queue(dkv_reads *reads, dkv_read *read) {
     enqueue(&reads->fresh, read);
 }
 
+/* ---- heads ---- */
+
+static uint32_t record_bytes(const dkv_read *read) {
+    return dkv_location_unpack(read->location).len_bytes;
+}
+
+/* Queues a read of the first `len` bytes. A record that is not twice as long is read whole. */
+static void queue_part(dkv_reads *reads, dkv_read *read, uint32_t len) {
+    free(read->data);
+    read->data = NULL;
+    read->job.len_bytes = len < record_bytes(read) / 2 ? len : record_bytes(read);
+    enqueue(&reads->fresh, read);
+}
+
+void dkv_reads_queue_head(dkv_reads *reads, dkv_read *read, dkv_version version, uint64_t now_ms) {
+    read->head.version = version;
+    read->head.now_ms = now_ms;
+    queue_part(reads, read, DKV_HEAD_BYTES);
+}
+
+/* Rule 1 of heads.h. */
+static bool is_confirmed(const dkv_read *read, const dkv_log_record *found) {
+    return found->len_bytes == record_bytes(read) &&
+           dkv_version_cmp(found->record.version, read->head.version) == 0 &&
+           dkv_key_hash_cmp(dkv_record_hash(&found->record), read->hash) == 0;
+}
+
+/* Rule 2. */
+static bool surely_exists(const dkv_record *record, uint64_t now_ms) {
+    bool has_expired = record->expires_ms && dkv_end_ms(record->expires_ms) <= now_ms;
+    return (record->type <= DKV_TYPE_LAST || DKV_PLANTED(HEAD_OF_ANY_TYPE)) &&
+           (!has_expired || DKV_PLANTED(BELIEVE_HEAD_END));
+}
+
+/* Ends the read with the head that has arrived, or reads more. */
+static void take_head(dkv_reads *reads, dkv_read *read) {
+    dkv_log_record found;
+    uint32_t value_at = dkv_log_value_offset(read->data);
+    if (value_at + DKV_HEAD_VALUE_BYTES > read->job.len_bytes) {
+        queue_part(reads, read, value_at + DKV_HEAD_VALUE_BYTES);
+    } else if (dkv_log_decode_head(read->data, &found) &&
+               (is_confirmed(read, &found) || DKV_PLANTED(BELIEVE_HEAD)) &&
+               surely_exists(&found.record, read->head.now_ms)) {
+        read->found = found;
+        read->found.record.value.len = read->job.len_bytes - value_at;
+        read->head.unread_bytes = found.record.value.len - read->found.record.value.len;
+        finish(reads, read, DKV_OK);
+    } else {
+        queue_part(reads, read, record_bytes(read));
+    }
+}
+
+/* ---- copies and jobs ---- */
+
 void dkv_reads_copy(dkv_reads *reads, dkv_read *read, const uint8_t *record, uint64_t store_id) {
     bool damaged;
     int err = DKV_ERR_NO_MEMORY;
@@ -158,6 +213,10 @@ bool dkv_reads_job_done(dkv_reads *reads, dkv_disk_job *job, uint64_t store_id) 
     if (err == DKV_ERR_NOT_FOUND || (!err && job->done_bytes < job->len_bytes)) {
         err = DKV_ERR_DATA_LOSS; /* the file is gone, or shorter than before */
         damaged = true;
+    }
+    if (!err && job->len_bytes < record_bytes(read)) {
+        take_head(reads, read);
+        return false;
     }
     if (!err) err = check(read, store_id, &damaged);
     finish(reads, read, err);

@@ -1,5 +1,5 @@
 /* Reads in flight. A record that is still in memory is copied at once. Every other record takes a
- * READ job of its exact length.
+ * READ job of its exact length, or of its head (heads.h).
  *
  * At most `jobs_max` jobs may wait for the medium. While there are that many, each new read gets a
  * job that only looks into the page cache, so that a cached record never waits for others. If the
@@ -26,8 +26,13 @@ typedef struct dkv_read {
     uint8_t *data;        /* the record as stored in the log */
     int err;
     dkv_log_record found;
-    bool caches;    /* the record will probably be needed again */
-    size_t key_len; /* 0: any key with this hash */
+    struct {
+        dkv_version version; /* in the index */
+        uint64_t now_ms;
+        size_t unread_bytes; /* of the value in `found` */
+    } head;                  /* only if the job is shorter than the record */
+    bool caches;             /* the record will probably be needed again */
+    size_t key_len;          /* 0: any key with this hash */
     uint8_t key[];
 } dkv_read;
 
@@ -62,6 +67,9 @@ int dkv_reads_new(dkv_reads *reads, dkv_segment *segment, uint64_t location, dkv
 /* Queues the read for a disk job. */
 void dkv_reads_queue(dkv_reads *reads, dkv_read *read);
 
+/* The same, but it reads only the head, if that saves much. */
+void dkv_reads_queue_head(dkv_reads *reads, dkv_read *read, dkv_version version, uint64_t now_ms);
+
 /* Completes the read with a copy of `record`, which is in memory. If there is no memory for the
  * copy, the read ends with NO_MEMORY. */
 void dkv_reads_copy(dkv_reads *reads, dkv_read *read, const uint8_t *record, uint64_t store_id);
@@ -70,7 +78,8 @@ void dkv_reads_copy(dkv_reads *reads, dkv_read *read, const uint8_t *record, uin
 dkv_disk_job *dkv_reads_next_job(dkv_reads *reads);
 
 /* Ends the read of a job that was performed, or queues it again if the record was not in the page
- * cache. True if the bytes are not a valid record, so the place is damaged. */
+ * cache, or if its head is not enough. True if the bytes are not a valid record, so the place is
+ * damaged. */
 bool dkv_reads_job_done(dkv_reads *reads, dkv_disk_job *job, uint64_t store_id);
 
 /* The next read to deliver, or NULL. Valid until the next call. */
