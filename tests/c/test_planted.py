@@ -187,6 +187,7 @@ pytestmark = pytest.mark.release
         ("CONFIRM_IN_HOLD", "test_cuts", "a_store_that_holds_confirms_nothing"),
         ("REMOVE_PINNED", "test_cuts", "cuts_outlast_writes_merges_and_the_horizon"),
         ("SEARCH_LIVE_ONLY", "test_cuts", "a_search_finds_the_keys_that_only_a_cut_has"),
+        ("MARK_LIVE_ONLY", "test_cuts", "a_search_finds_the_keys_that_only_a_cut_has"),
         ("BUSY_WHEN_PINNED", "test_cuts", "pinned_segments_hold_no_write_up"),
         ("PIN_WHEN_FULL", "test_cuts", "a_cut_gives_way_before_the_disk_is_full"),
         ("PIN_ANY_MEMORY", "test_cuts", "a_cut_takes_at_most_an_eighth_of_the_index"),

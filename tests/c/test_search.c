@@ -186,6 +186,58 @@ static void a_search_reads_little(void) {
     CHECK(!dkv_store_search(w->store, 0, dkv_slice_of(""), 1));
 }
 
+/* Writes the keys `stem` + number. */
+static void write_stem(world *w, const char *stem, uint32_t from, uint32_t to, dkv_kind kind) {
+    char text[32];
+    for (uint32_t i = from; i < to; i++) {
+        snprintf(text, sizeof text, "%s%u", stem, i);
+        dkv_record record = {
+            .key = dkv_slice_of(text), .kind = kind, .version = version_of(++n_versions)};
+        CHECK(dkv_store_apply(w->store, &record, WORLD_FACTS_COOKIE, NULL) == DKV_OK);
+    }
+    world_settle(w);
+}
+
+static uint32_t count_marks(const dkv_search *search) {
+    uint32_t n = 0;
+    for (uint64_t token = 0; dkv_search_next(search, &token);) {
+        n++;
+        token += UINT64_C(1) << (64 - DKV_SEARCH_BITS);
+        if (token == 0) break;
+    }
+    return n;
+}
+
+/* The oldest matches live, so that the first lists are no fair sample. */
+static void deleted_and_overwritten_keys_do_not_count(void) {
+    world *w = new_world(check_seed, 0, 0, 2);
+    write_stem(w, "job:", 0, 45000, DKV_KIND_VALUE);
+    write_stem(w, "job:", 5000, 45000, DKV_KIND_TOMBSTONE);
+    write_stem(w, "user:", 0, 40000, DKV_KIND_VALUE);
+    for (unsigned i = 0; i < 10; i++) write_stem(w, "session:", 0, 5000, DKV_KIND_VALUE);
+    for (unsigned i = 0; i < 2; i++) {
+        dkv_search *search = dkv_store_search(w->store, 0, dkv_slice_of(i ? "job:" : "sess"), 1);
+        finish(w, search);
+        CHECK(count_marks(search) <= 5000 && count_marks(search) > 4900);
+        dkv_search_release(search);
+    }
+}
+
+static void a_search_ends_early_if_it_would_save_little(void) {
+    world *w = new_world(check_seed, 0, 0, 2);
+    write_stem(w, "user:", 0, 80000, DKV_KIND_VALUE);
+    rest(w);
+    dkv_search *search = dkv_store_search(w->store, 0, dkv_slice_of("user:"), 1);
+    unsigned jobs = 0;
+    while (dkv_search_is_running(search)) jobs += count_jobs(w); /* it rests in between */
+    CHECK(jobs < 80 && gave_up(search));                         /* of 625 blocks */
+    dkv_search_release(search);
+    dkv_store_forget(w->store, 0, UINT64_MAX, 79990); /* ten reads are cheaper than the lists */
+    search = dkv_store_search(w->store, 0, dkv_slice_of("user"), 1);
+    finish(w, search);
+    CHECK(gave_up(search));
+}
+
 static void only_unused_searches_make_room(void) {
     world *w = new_world(check_seed, 3000, 0, 2);
     dkv_search *held[DKV_SEARCHES_MAX];
@@ -312,6 +364,8 @@ static const check_test tests[] = {
     CHECK_SLOW_TEST(keys_are_found_at_every_stage),
     CHECK_TEST(a_store_in_memory_has_lists),
     CHECK_TEST(a_search_reads_little),
+    CHECK_TEST(deleted_and_overwritten_keys_do_not_count),
+    CHECK_TEST(a_search_ends_early_if_it_would_save_little),
     CHECK_TEST(only_unused_searches_make_room),
     CHECK_TEST(old_records_get_lists),
     CHECK_TEST(a_run_from_before_the_promise_gets_a_list),

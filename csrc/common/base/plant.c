@@ -38,6 +38,7 @@
     X(BELIEVE_HEAD)         /* a listing takes a key that the index does not confirm */            \
     X(BELIEVE_HEAD_END)     /* a listing takes a key for expired without its checksum */           \
     X(HEAD_OF_ANY_TYPE)     /* a listing reads only the head of a root or a lock */                \
+    X(MARK_LIVE_ONLY)       /* a search skips the keys that only a cut has */                      \
     X(MISS_RECENT_KEYS)     /* a search ignores the keys that are in no list yet */                \
     X(MISS_WAITING_LIST)    /* a search ignores the key lists that wait for the disk */            \
     X(MISS_NEW_KEY)         /* a search lacks the keys that were written after it */               \

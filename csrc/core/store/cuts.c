@@ -186,6 +186,15 @@ bool dkv_cut_sum(const dkv_store *store, const dkv_cut *cut, uint64_t first, uin
     return true;
 }
 
+bool dkv_cuts_have_value(const dkv_cuts *cuts, dkv_key_hash hash) {
+    dkv_index_entry entry;
+    for (unsigned i = 0; i < cuts->n && !DKV_PLANTED(MARK_LIVE_ONLY); i++) {
+        if (dkv_index_get(&cuts->all[i]->records, hash, &entry) && !dkv_index_is_tombstone(&entry))
+            return true;
+    }
+    return false;
+}
+
 bool dkv_cuts_find_page(const dkv_cuts *cuts, dkv_key_hash hash, dkv_index_entry *out) {
     for (unsigned i = 0; i < cuts->n; i++) {
         if (dkv_index_get(&cuts->all[i]->pages, hash, out)) return true;

@@ -81,6 +81,9 @@ void dkv_cuts_keep(dkv_store *store, const dkv_index_entry *entry);
 /* Rule 5: an index has got this entry. Call it after dkv_cuts_keep for the one that it replaces. */
 void dkv_cuts_note(dkv_store *store, const dkv_index_entry *entry);
 
+/* Whether a cut keeps a value of this key that the index has given up. */
+bool dkv_cuts_have_value(const dkv_cuts *cuts, dkv_key_hash hash);
+
 /* Finds a page that only a cut has. */
 bool dkv_cuts_find_page(const dkv_cuts *cuts, dkv_key_hash hash, dkv_index_entry *out);
 

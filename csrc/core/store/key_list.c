@@ -287,9 +287,10 @@ uint32_t dkv_key_list_extends(const dkv_key_list *list, uint32_t to) {
 void dkv_key_lists_add(dkv_key_lists *lists, const dkv_key_list *list) {
     if (list->from == 0) dkv_key_lists_clear(lists);
     if (dkv_key_list_extends(list, lists->to) == lists->to) return;
-    dkv_key_piece *all = dkv_grow(lists->directories, lists->n, &lists->cap, sizeof *all);
+    dkv_key_directory *all = dkv_grow(lists->directories, lists->n, &lists->cap, sizeof *all);
     if (!all) return;
     lists->directories = all;
-    if (list->directory.len_bytes) all[lists->n++] = list->directory;
+    if (list->directory.len_bytes)
+        all[lists->n++] = (dkv_key_directory){list->directory, list->from, list->to};
     lists->to = list->to;
 }

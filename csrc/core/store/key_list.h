@@ -89,9 +89,16 @@ void dkv_names_search(const dkv_names *names, const dkv_key_query *query);
 
 /* ---- the lists of a segment ---- */
 
+/* The directory of the list of the part [from, to). */
+typedef struct dkv_key_directory {
+    dkv_key_piece piece;
+    uint32_t from;
+    uint32_t to;
+} dkv_key_directory;
+
 /* Together, they have the keys of all values before `to`. All zero is valid. */
 typedef struct dkv_key_lists {
-    dkv_key_piece *directories;
+    dkv_key_directory *directories;
     size_t n;
     size_t cap;
     uint32_t to;

@@ -6,6 +6,7 @@
 #include "base/err.h"
 #include "base/grow.h"
 #include "base/plant.h"
+#include "base/rand.h"
 #include "base/units.h"
 #include "store/store_impl.h"
 
@@ -13,16 +14,22 @@
 #define SHIFT (64 - DKV_SEARCH_BITS)
 /* Work is counted in hashes of short keys. */
 #define WORK_MAX 16384u
+#define WORK_OF_LOOKUP 1u
 #define WORK_OF_READ 16u
 #define WORK_BYTES 128u
-/* Rule 4: a search accepts at least and at most so many matches. */
+/* Rule 4: a search accepts at least and at most so many living matches, ... */
 #define MATCHES_LEAST 1024u
 #define MATCHES_MOST (1u << (DKV_SEARCH_BITS - 2))
+#define MATCHES_SAMPLE 4096u /* ... estimates their number when it has found so many, ... */
+#define NAMES_PER_READ 64u   /* ... and hashes so many names to save the listing a read */
+#define NAMES_LEAST WORK_MAX
+#define NAMES_MOST (2 * MATCHES_MOST)
 
 /* A piece that has to be read. It counts in reads_in_flight of its segment. */
 typedef struct wanted {
     dkv_segment *segment;
     dkv_key_piece piece;
+    uint32_t from, to; /* the part of the segment that its list covers */
     bool is_block;
 } wanted;
 
@@ -32,8 +39,11 @@ struct dkv_search {
     wanted *queue;   /* directories, and then the blocks to which they have led */
     size_t n_queued, n_begun, cap;
     unsigned in_flight;
-    uint64_t matches_left; /* rule 4 */
-    dkv_buf cookies;       /* of the listings that wait, 8 bytes each */
+    uint64_t matches_max, names_max; /* rule 4 */
+    uint64_t recent;                 /* living matches in lists that are in no catalog yet */
+    uint64_t names, seen; /* with the prefix in catalogs: by the directories, and read so far */
+    uint64_t living;      /* of those that were read */
+    dkv_buf cookies;      /* of the listings that wait, 8 bytes each */
     unsigned users;
     int64_t until_ns; /* when the result is too old; 0: not decided yet */
     bool is_old;
@@ -118,30 +128,56 @@ static void give_up(dkv_search *search) {
 typedef struct visit {
     dkv_key_query query;
     dkv_search *search;
-    dkv_segment *segment; /* whose catalog has the list; or ... */
-    const uint8_t *run;   /* ... the bytes of the waiting run that has it */
+    const wanted *what;   /* the piece of a catalog; or NULL and ... */
+    const uint8_t *run;   /* ... the bytes of the waiting run that has the list */
     uint32_t run_matches; /* in all waiting runs so far */
 } visit;
 
+/* An overwritten key is in many lists. It counts only in the one that covers its newest record. */
+static bool covers(const wanted *what, const dkv_index_entry *entry) {
+    dkv_location at = dkv_location_unpack(entry->location);
+    return at.slot == what->segment->slot && at.offset >= what->from && at.offset < what->to;
+}
+
 static void on_name(void *user, dkv_slice name) {
-    dkv_search *search = ((visit *)user)->search;
-    mark(search, dkv_hash_key(name.data[0], (dkv_slice){name.data + 1, name.len - 1}).token);
-    search->store->searches.work += 1 + (uint32_t)name.len / WORK_BYTES;
+    const visit *v = user;
+    dkv_search *search = v->search;
+    dkv_store *store = search->store;
+    dkv_key_hash hash = dkv_hash_key(name.data[0], (dkv_slice){name.data + 1, name.len - 1});
+    dkv_index_entry entry;
+    bool lives = dkv_index_get(&store->index, hash, &entry) && !dkv_index_is_tombstone(&entry);
+    if (v->what) {
+        search->seen++;
+        search->living += lives && covers(v->what, &entry);
+    } else {
+        search->recent += lives && !dkv_search_has(search, hash.token);
+    }
+    if (lives || dkv_cuts_have_value(&store->cuts, hash)) mark(search, hash.token);
+    store->searches.work += 1 + WORK_OF_LOOKUP + (uint32_t)name.len / WORK_BYTES;
 }
 
 static int on_block(void *user, dkv_key_piece block, uint32_t matches) {
     visit *v = user;
-    if (matches > v->search->matches_left) return DKV_ERR_BUSY;
-    v->search->matches_left -= matches;
-    if (!v->run) return want(v->search, (wanted){v->segment, block, .is_block = true});
+    if (v->what) {
+        v->search->names += matches;
+        return want(v->search, (wanted){v->what->segment, block, v->what->from, v->what->to, true});
+    }
     v->run_matches += matches;
     if (v->run_matches > WORK_MAX) return DKV_ERR_BUSY; /* it cannot rest here */
     return dkv_key_block_search(v->run + block.offset, block, &v->query);
 }
 
-static void visit_init(visit *v, dkv_search *search, dkv_segment *segment) {
+static void visit_init(visit *v, dkv_search *search, const wanted *what) {
     dkv_key_query query = {{search->prefix, search->prefix_len}, on_block, on_name, v};
-    *v = (visit){.query = query, .search = search, .segment = segment};
+    *v = (visit){.query = query, .search = search, .what = what};
+}
+
+/* Rule 4. */
+static bool saves_little(const dkv_search *search) {
+    uint64_t living = search->living;
+    if (living >= MATCHES_SAMPLE && search->names > search->seen)
+        living = living * search->names / search->seen;
+    return search->recent + living > search->matches_max || search->names > search->names_max;
 }
 
 static int search_memory(dkv_search *search) {
@@ -176,7 +212,8 @@ static int want_directories(dkv_search *search) {
             return DKV_ERR_NOT_FOUND;
         }
         for (size_t k = 0; k < segment->lists.n && !err; k++) {
-            err = want(search, (wanted){segment, segment->lists.directories[k], false});
+            const dkv_key_directory *one = &segment->lists.directories[k];
+            err = want(search, (wanted){segment, one->piece, one->from, one->to, false});
         }
     }
     return err;
@@ -184,15 +221,26 @@ static int want_directories(dkv_search *search) {
 
 /* Without a search, a listing reads each value of its database, and passes all other entries, which
  * is at least 16 times cheaper. */
+static uint64_t reads_without_search(const dkv_store *store, uint8_t database) {
+    return store->index.values[database] + store->index.total.count / 16;
+}
+
 static uint64_t matches_max(const dkv_store *store, uint8_t database) {
-    uint64_t most = (store->index.values[database] + store->index.total.count / 16) / 4;
+    uint64_t most = reads_without_search(store, database) / 4;
     return most < MATCHES_LEAST ? MATCHES_LEAST : most > MATCHES_MOST ? MATCHES_MOST : most;
 }
 
+static uint64_t names_max(const dkv_store *store, uint8_t database) {
+    uint64_t most = reads_without_search(store, database) * NAMES_PER_READ;
+    return most < NAMES_LEAST ? NAMES_LEAST : most > NAMES_MOST ? NAMES_MOST : most;
+}
+
 static void begin(dkv_search *search) {
-    search->matches_left = matches_max(search->store, search->prefix[0]);
+    search->matches_max = matches_max(search->store, search->prefix[0]);
+    search->names_max = names_max(search->store, search->prefix[0]);
     search->marks = calloc(WORDS, sizeof *search->marks);
-    if (!search->marks || want_directories(search) || search_memory(search)) give_up(search);
+    if (!search->marks || want_directories(search) || search_memory(search) || saves_little(search))
+        give_up(search);
 }
 
 /* ---- all searches ---- */
@@ -282,7 +330,18 @@ bool dkv_searches_next_result(dkv_searches *searches, uint64_t *cookie) {
 
 /* ---- jobs ---- */
 
+/* Rule 4: moves some block to the front of the queue, once only blocks are left. */
+static void scatter(dkv_search *search) {
+    wanted *rest = search->queue + search->n_begun, first = rest[0];
+    if (!first.is_block) return;
+    dkv_rand rand = {search->n_begun};
+    uint64_t other = dkv_rand_below(&rand, search->n_queued - search->n_begun);
+    rest[0] = rest[other];
+    rest[other] = first;
+}
+
 static dkv_disk_job *hand_out(dkv_searches *searches, dkv_search *search) {
+    scatter(search);
     wanted what = search->queue[search->n_begun];
     search_read *read = malloc(sizeof *read + what.piece.len_bytes);
     if (!read) return NULL; /* the next call tries again */
@@ -320,7 +379,7 @@ static int search_piece(const search_read *read) {
     visit v;
     if (read->job.err) return read->job.err;
     if (read->job.done_bytes < read->job.len_bytes) return DKV_ERR_DATA_LOSS;
-    visit_init(&v, read->search, what->segment);
+    visit_init(&v, read->search, what);
     if (what->is_block) return dkv_key_block_search(read->bytes, what->piece, &v.query);
     return dkv_key_directory_search(read->bytes, what->piece, &v.query);
 }
@@ -341,7 +400,7 @@ bool dkv_searches_job_done(dkv_store *store, dkv_disk_job *job) {
         segment->lists.failures++;
         dkv_backfill_wake(&store->backfill);
     }
-    if (err && !DKV_PLANTED(IGNORE_DAMAGED_LIST)) give_up(search);
+    if ((err && !DKV_PLANTED(IGNORE_DAMAGED_LIST)) || saves_little(search)) give_up(search);
     search->in_flight--;
     let_go(store, segment);
     free(read);

@@ -2,20 +2,22 @@
  * not read the records of the others.
  *
  * It finds the prefix in the key lists (key_list.h) of all segments with live records, hashes the
- * keys, and marks their tokens in a bitmap. The listing goes through the index as it would without
- * a search, but jumps from mark to mark. A mark too many costs only a read: the listing takes
- * everything else from the index and the record. So key lists need no versions or deletions, and
- * are never merged or updated. The bitmap has a fixed size, is in the order of a listing, and
- * serves all its pages.
+ * keys, and marks the tokens of those that still have a value in a bitmap. The listing goes through
+ * the index as it would without a search, but jumps from mark to mark. A mark too many costs only a
+ * read: the listing takes everything else from the index and the record. So key lists need no
+ * versions or deletions, and are never merged or updated. The bitmap has a fixed size, is in the
+ * order of a listing, and serves all its pages.
  *
  * Rules:
- * 1. Each key with the prefix that has a value is marked. Either it had one when the search began,
- *    or dkv_searches_note has marked it since.
+ * 1. Each key with the prefix that has a value, in the index or in a cut, is marked. Either it had
+ *    one when the search came to its name, or dkv_searches_note has marked it since.
  * 2. The search takes the keys that are not in a catalog yet at once, and keeps merge from removing
  *    the segments whose lists it still has to read. So it misses no record that moves meanwhile.
  * 3. If the lists do not cover a segment with live records, or one cannot be read, the search gives
  *    up: all tokens count as marked. Backfill (backfill.h) then replaces the lists.
- * 4. It also gives up when the directories show that so many keys match that it would save little.
+ * 4. It also gives up if it would save little: if many living keys match, or if the directories
+ *    show so many matching names, living or dead, that hashing them costs more than reading all
+ *    keys. It reads the blocks in a scattered order, so the first ones tell how many keys live.
  * 5. After a few milliseconds of work, searches rest for one. */
 #ifndef DKV_STORE_SEARCH_H
 #define DKV_STORE_SEARCH_H
