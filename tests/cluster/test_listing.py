@@ -205,6 +205,38 @@ def test_a_prefix_is_found_without_reading_the_other_keys(durability):
         port.close()
 
 
+@pytest.mark.slow
+def test_deleted_keys_with_the_prefix_cost_no_reads():
+    with dkv.Cluster(1) as cluster, cluster.client(timeout=60) as client:
+        jobs = [b"job:%d" % i for i in range(30_000)]
+        client.put_many(numbered(20_000, bytes(400)) | dict.fromkeys(jobs, b"1"))
+        client.delete_many(jobs[20:])
+        before = bytes_read(cluster)
+        assert sorted(client.keys("job:")) == sorted(jobs[:20])
+        assert bytes_read(cluster) - before < 500_000
+
+
+def test_listings_without_values_read_no_values():
+    pages = numbered(100, bytes(100_000))
+    with dkv.Cluster(1) as cluster, cluster.client(timeout=60) as client:
+        client.put_many(pages, ttl=3600)
+        port = redis.Redis(*cluster.plain_address("n1").split(":"))
+        before = bytes_read(cluster)
+        assert set(client.keys()) == set(port.scan_iter(_type="string")) == set(pages)
+        assert port.dbsize() == port.info("keyspace")["db0"]["keys"] == len(pages)
+        assert port.randomkey() in pages
+        assert port.flushdb() and port.dbsize() == 0
+        assert bytes_read(cluster) - before < 1_000_000
+        port.close()
+
+
+def test_long_keys_end_a_page_without_values():
+    keys = {b"%16000d" % i for i in range(300)}
+    with dkv.Cluster(1) as cluster, cluster.client(timeout=60) as client:
+        client.put_many(dict.fromkeys(keys, bytes(20_000)))
+        assert set(client.keys()) == keys
+
+
 def test_a_scan_with_few_matches_joins_the_pages_of_many_nodes(five, client):
     items = numbered(100)
     client.put_many(items)
