@@ -382,29 +382,75 @@ static void peers_remember_how_far_a_log_had_come(void) {
     teardown();
 }
 
-static void restart_with_run(int i, uint64_t run) {
+/* Another process takes over the address of node `i`. No link of the former one is closed. */
+static void replace_with_run(int i, uint64_t run) {
     halt(i);
     nodes[i].position.run = run;
     start(i, (uint64_t)(i + 1) << 32, (dkv_slice){0});
     now_ns++;
-    meet();
 }
 
-/* Each start of a node has a new run. If an earlier run returns, two processes have the node's id:
- * this is logged once, and again when one of them has restarted. */
-static void peer_that_runs_twice_is_reported(void) {
+/* Only the first HELLO of each run needs a callback, also if the receiver has restarted since. */
+static void each_run_is_called_back_once(void) {
     setup(2);
-    for (uint64_t run = 1; run <= 4; run++) restart_with_run(1, run);
-    CHECK(nodes[0].twins == 0);
-    for (int i = 0; i < 3; i++) {
-        restart_with_run(1, 3);
-        restart_with_run(1, 4);
+    nodes[1].position.run = 7;
+    meet();
+    dkv_buf facts = {0};
+    CHECK(dkv_trust_encode(&nodes[0].trust, &facts) == DKV_OK);
+    halt(0);
+    start(0, UINT64_C(1) << 32, dkv_buf_slice(&facts));
+    dkv_buf_free(&facts);
+    nodes[0].links = 0;
+    for (uint64_t run = 7; run <= 8; run++) {
+        for (int i = 0; i < 3; i++) {
+            replace_with_run(1, run);
+            want(1, 0);
+            settle();
+            CHECK(dkv_peers_reach(nodes[1].peers, 0) == DKV_REACH_UP);
+            CHECK(nodes[0].links == run - 7);
+        }
     }
-    CHECK(nodes[0].twins == 1);
-    restart_with_run(1, 5);
-    CHECK(nodes[0].twins == 1);
-    restart_with_run(1, 4);
-    CHECK(nodes[0].twins == 2);
+    CHECK(nodes[0].twins == 0);
+    teardown();
+}
+
+/* When a node has reached another run, it takes no more requests on the link of the former one. */
+static void link_of_a_replaced_process_is_closed(void) {
+    CHECK(dkv_plant_choose(getenv("DKV_PLANT")) == DKV_OK); /* see test_planted.py */
+    setup(2);
+    nodes[1].position.run = 7;
+    advance(1000);
+    want(1, 0);
+    settle();
+    CHECK(ask(1, 0) && n_queued == 1);
+    item request = queue[--n_queued];
+    dkv_moment at = moment(0);
+    CHECK(dkv_peers_message(nodes[0].peers, &at, request.link, &request.message) == 1);
+    replace_with_run(1, 8);
+    nodes[0].refuses = true; /* so that the new process opens no link in its place */
+    want(0, 1);
+    settle();
+    CHECK(dkv_peers_run(nodes[0].peers, 1) == 8);
+    at = moment(0);
+    CHECK(dkv_peers_message(nodes[0].peers, &at, request.link, &request.message) == -1);
+    CHECK(!dkv_peers_has_accepted(nodes[0].peers, request.link));
+    teardown();
+}
+
+/* Nor does it count the former run's answers, although requests still wait for them. */
+static void link_to_a_replaced_process_is_closed(void) {
+    CHECK(dkv_plant_choose(getenv("DKV_PLANT")) == DKV_OK); /* see test_planted.py */
+    setup(2);
+    nodes[1].position.run = 7;
+    meet();
+    CHECK(ask(0, 1) && n_queued == 1);
+    dkv_link former = (queue[--n_queued].link & ((UINT64_C(1) << STARTS_SHIFT) - 1)) | 1;
+    dkv_message answer = {.kind = DKV_MSG_FETCH_REPLY, .id = 7};
+    replace_with_run(1, 8);
+    meet();
+    dkv_moment at = moment(0);
+    CHECK(dkv_peers_message(nodes[0].peers, &at, former, &answer) == -1);
+    CHECK(dkv_peers_reach(nodes[0].peers, 1) == DKV_REACH_UP);
     teardown();
 }
 
@@ -760,7 +806,9 @@ static const check_test tests[] = {
     CHECK_TEST(replaced_store_is_not_in_sync),
     CHECK_TEST(restarted_store_is_in_sync),
     CHECK_TEST(peers_remember_how_far_a_log_had_come),
-    CHECK_TEST(peer_that_runs_twice_is_reported),
+    CHECK_TEST(each_run_is_called_back_once),
+    CHECK_TEST(link_of_a_replaced_process_is_closed),
+    CHECK_TEST(link_to_a_replaced_process_is_closed),
     CHECK_TEST(damaged_store_stays_out_of_sync),
     CHECK_TEST(hello_alone_does_not_vouch),
     CHECK_TEST(facts_of_another_map_are_refused),

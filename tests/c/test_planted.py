@@ -710,6 +710,8 @@ pytestmark = pytest.mark.release
         ("FOUND_UNASKED", "test_founding", "nodes_from_an_edited_list_serve_nothing"),
         ("FOUND_IN_SILENCE", "test_founding", "nor_do_they_while_it_hangs"),
         ("SERVE_UNLISTED", "test_founding", "nor_do_they_if_the_cluster_still_founds"),
+        ("KEEP_LINK_OF_TWIN", "test_member", "link_of_a_replaced_process_is_closed"),
+        ("KEEP_LINK_TO_TWIN", "test_member", "link_to_a_replaced_process_is_closed"),
         ("GIVE_UP_ALL", "test_trust", "only_the_lost_peer_is_given_up"),
         ("VOUCH_BLINDLY", "test_trust", "store_without_facts_does_not_vouch"),
         ("FORGET_PROMISES", "test_update", "promises_survive_a_restart"),

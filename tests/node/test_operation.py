@@ -118,30 +118,6 @@ def test_a_wrong_node_at_a_peers_address_is_named(launch, tmp_path, ports):
     a.await_log(f"node n3 cannot be used: node n2 answers at its address, 127.0.0.1:{ports[1]}")
 
 
-def test_two_processes_with_the_id_of_one_node_are_reported(launch, tmp_path, ports):
-    nodes = {"n1": address(ports[0]), "n2": address(ports[1])}
-    n1, _ = start_both(
-        launch,
-        configure(tmp_path, "n1", nodes, replication=2),
-        configure(tmp_path, "n2", nodes, replication=2),
-    )
-    with dkv.connect(f"127.0.0.1:{ports[0]}") as client:
-        values = {f"key {i}": b"value" for i in range(20)}  # some for each coordinator
-        wait_for_success(lambda: client.put_many(values))
-        other = tmp_path / "other"
-        other.mkdir()
-        listen = f'listen: "127.0.0.1:{ports[2]}"'
-        launch("--config", configure(other, "n2", nodes, listen, replication=2))
-
-        def is_reported():
-            with contextlib.suppress(errors.Error):
-                client.put_many(values, write="one")
-            return "node n2 runs twice" in n1.log
-
-        n1.await_that(is_reported, "the second n2 is reported")
-    assert f"stop the process that does not listen on 127.0.0.1:{ports[1]}" in n1.log
-
-
 @pytest.mark.slow
 def test_status_of_a_new_cluster_names_the_nodes_that_must_still_start(launch, tmp_path, ports):
     nodes = {f"n{i + 1}": address(port) for i, port in enumerate(ports)}

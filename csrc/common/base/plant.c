@@ -29,6 +29,11 @@
     X(FOUND_IN_SILENCE)     /* ... or while enough of them for a cluster are silent */             \
     X(SERVE_UNLISTED)       /* ... or although the list of a founding member lacks it */           \
     X(MERGE_NEW_FOUNDER)    /* a store that has founded a second cluster is merged */              \
+    X(ACCEPT_TWIN)          /* any process with a member's id counts as that member */             \
+    X(ACCEPT_UNREACHED)     /* ... if nobody answers at the member's address */                    \
+    X(KEEP_LINK_OF_TWIN)    /* ... or on a link that it opened before it was replaced */           \
+    X(KEEP_LINK_TO_TWIN)    /* ... or on a link to it */                                           \
+    X(SERVE_REFUSED)        /* a node serves clients although its peers refuse it */               \
     X(SHARE_LAST_SPACE)     /* merge and recovery have no space of their own on a full disk */     \
     X(RENEW_RESENT)         /* a write that a client sends again gets another version */           \
     X(BEGIN_LATE)           /* a write begins although its client may have given up */             \

@@ -3,6 +3,7 @@
 #include "member/company.h"
 
 #include "member/internal.h"
+#include "member/twins.h"
 #include "ring/newcomers.h"
 
 #define TRIED_MAX 8u /* links that one question opens */
@@ -37,6 +38,15 @@ void dkv_peers_look_for_company(dkv_peers *peers, const dkv_moment *at) {
     }
 }
 
+bool dkv_peers_is_refused(const dkv_peers *peers) {
+    return peers->refusal.holds && !dkv_peers_is_gone(peers, peers->refusal.by);
+}
+
+void dkv_peers_contest_refusal(dkv_peers *peers, const dkv_moment *at) {
+    dkv_peers_want(peers, at, peers->refusal.by);
+    dkv_peers_look_for_company(peers, at);
+}
+
 dkv_reach dkv_peers_greet(dkv_peers *peers, const dkv_moment *at, uint16_t index) {
     peer *p = &peers->all[index];
     bool is_only_reason = !p->wanted || p->is_greeted;
@@ -51,7 +61,8 @@ static bool await_all(dkv_peers *peers) {
     DKV_EACH_MEMBER(m, peers->options.map) {
         peer *p = &peers->all[m];
         p->is_awaited = is_other(peers, m) && !p->has_connected;
-        is_missing |= p->is_awaited && dkv_peers_reach(peers, m) != DKV_REACH_DOWN;
+        bool runs = dkv_peers_reach(peers, m) != DKV_REACH_DOWN || p->refuses_us;
+        is_missing |= p->is_awaited && runs;
     }
     return is_missing;
 }
@@ -93,6 +104,13 @@ void dkv_company_check(dkv_peers *peers, const dkv_moment *at) {
 
 bool dkv_company_awaits(const dkv_peers *peers, uint16_t index) {
     return peers->all[index].is_awaited;
+}
+
+bool dkv_company_is_turned_away(const dkv_peers *peers) {
+    DKV_EACH_MEMBER(m, peers->options.map) {
+        if (peers->all[m].refuses_us) return true;
+    }
+    return false;
 }
 
 bool dkv_company_is_reached(const dkv_peers *peers) {

@@ -4,7 +4,8 @@
  * Only a link that a peer has opened is proof. Idle peers open none, so this node *invites* them
  * (node/readiness.c), but only after somebody has asked whether it is ready. Rules:
  * 1. A node that has started again, or in place of another store, is *reached* when each member
- *    that is not DOWN has connected to it. Each may have its own outdated address.
+ *    that is not DOWN has connected to it. Each may have its own outdated address. A member that
+ *    refuses this node for that reason (twins.h, rule 3) does not count as DOWN.
  * 2. From then on one member is enough. Otherwise a single node that cannot open links would make
  *    all others unready.
  * 3. A node *doubts* that it is reached after its first start, and when a peer says in MISSED that
@@ -24,6 +25,9 @@ bool dkv_company_awaits(const dkv_peers *peers, uint16_t peer);
 
 /* The result of the last check; true before the first one. */
 bool dkv_company_is_reached(const dkv_peers *peers);
+
+/* True if some member is DOWN because it cannot connect to this node. */
+bool dkv_company_is_turned_away(const dkv_peers *peers);
 
 /* Like dkv_peers_want, but the link closes after its handshake, unless a request wants it too. */
 dkv_reach dkv_peers_greet(dkv_peers *peers, const dkv_moment *at, uint16_t peer);

@@ -119,18 +119,6 @@ void dkv_peers_note_run(dkv_peers *peers, const dkv_moment *at, uint16_t index, 
     peer *p = &peers->all[index];
     /* A message on an older link may be a late one, from a process that has ended. */
     if (run == p->latest_run || link_ns <= p->latest_run_ns) return;
-    if (run != p->former_run) {
-        p->twice_logged = false;
-    } else if (!p->twice_logged) {
-        p->twice_logged = true;
-        char what[DKV_PEERS_WHY_MAX];
-        snprintf(what, sizeof what,
-                 "runs twice: two processes with this id connect to this node; stop the process "
-                 "that does not listen on %s",
-                 peers->options.map->members[index].address);
-        dkv_peers_log(peers, at, DKV_LOG_ERROR, "peer_runs_twice", index, what);
-    }
-    p->former_run = p->latest_run;
     p->latest_run = run;
     p->latest_run_ns = at->now_ns;
 }

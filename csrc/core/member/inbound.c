@@ -4,14 +4,15 @@
 #include <stdlib.h>
 
 #include "base/err.h"
+#include "base/plant.h"
 #include "member/internal.h"
 
 static void close_accepted(dkv_peers *peers, const dkv_moment *at, inbound *in) {
     at->effects->close(at->effects->user, in->link);
-    dkv_peers_inbound_closed(peers, in->link);
+    dkv_peers_inbound_closed(peers, at, in->link);
 }
 
-/* The oldest link on which no HELLO has arrived; NULL if there is none. */
+/* The oldest link on which no HELLO was accepted; NULL if there is none. */
 static inbound *oldest_without_hello(const dkv_peers *peers) {
     inbound *oldest = NULL;
     if (!peers->n_unknown) return NULL;
@@ -70,12 +71,16 @@ static void log_unknown_node(dkv_peers *peers, const dkv_moment *at, const dkv_h
                                                       .fields = &field, .n_fields = 1});
 }
 
-static void refuse_hello(dkv_peers *peers, const dkv_moment *at, const inbound *in, int index,
-                         const dkv_hello *hello, int err) {
+static void send_refusal(dkv_peers *peers, const dkv_moment *at, const inbound *in, int err) {
     dkv_message reply = {.kind = DKV_MSG_HELLO_REPLY,
                          .hello = dkv_peers_hello_to(peers, at, peers->options.self)};
     reply.hello.err = err;
     at->effects->send(at->effects->user, in->link, &reply);
+}
+
+static void refuse_hello(dkv_peers *peers, const dkv_moment *at, const inbound *in, int index,
+                         const dkv_hello *hello, int err) {
+    send_refusal(peers, at, in, err);
     if (index >= 0) {
         dkv_peers_log_mismatch(peers, at, (uint16_t)index, hello, err);
     } else {
@@ -110,28 +115,47 @@ static void exchange_maps(dkv_peers *peers, const dkv_moment *at, const inbound 
                           const dkv_hello *hello) {
     if (hello->epoch < peers->options.map->epoch) {
         dkv_peers_send_map(peers, at, in->link);
-        return;
+    } else {
+        send_refusal(peers, at, in, DKV_ERR_EPOCH);
     }
-    dkv_message reply = {.kind = DKV_MSG_HELLO_REPLY,
-                         .hello = dkv_peers_hello_to(peers, at, peers->options.self)};
-    reply.hello.err = DKV_ERR_EPOCH;
-    at->effects->send(at->effects->user, in->link, &reply);
 }
 
-/* The peer was started again. An idle link to its former process may still look open, if that
- * machine has lost power: the first write on it would be lost. */
-static void close_former(dkv_peers *peers, const dkv_moment *at, const inbound *in) {
-    const peer *p = &peers->all[in->peer];
-    bool is_idle = p->handshake_done && !p->outstanding && !p->held;
-    if (p->link && is_idle && p->run != in->run) {
-        dkv_peers_close_unneeded(peers, at, (uint16_t)in->peer);
+static void free_callback(callback *call) {
+    if (call) dkv_horizons_free(&call->hello.horizons);
+    free(call);
+}
+
+/* Keeps the HELLO, and calls its sender back (twins.h). */
+static void hold_hello(dkv_peers *peers, const dkv_moment *at, inbound *in, uint16_t index,
+                       const dkv_hello *hello) {
+    dkv_horizons horizons = {0};
+    if (!in->callback && in->peer < 0) {
+        in->callback = calloc(1, sizeof *in->callback);
+        if (in->callback) dkv_twins_call_back(peers, at, in->callback, index);
     }
+    callback *call = in->callback;
+    if (!call || call->peer != index || dkv_horizons_merge(&horizons, &hello->horizons)) {
+        close_accepted(peers, at, in);
+        return;
+    }
+    dkv_horizons_free(&call->hello.horizons);
+    call->hello = *hello;
+    call->hello.horizons = horizons;
+    call->hello.cluster = call->hello.node_id = call->hello.settings = (dkv_slice){0};
+    snprintf(call->id, sizeof call->id, "%s", dkv_peers_name(peers, index));
+}
+
+static void cancel_callback(const dkv_moment *at, inbound *in) {
+    if (in->callback) at->effects->close(at->effects->user, in->callback->link);
+    free_callback(in->callback);
+    in->callback = NULL;
 }
 
 /* A message on this link shows that the peer can connect to this node (company.h). */
 static void note_reached(dkv_peers *peers, const inbound *in) {
     peers->all[in->peer].has_connected = true;
     peers->all[in->peer].is_awaited = false;
+    peers->refusal.holds = false;
     peers->company.is_sure = true;
     peers->company.doubt_ends_ns = 0;
 }
@@ -147,18 +171,54 @@ static void on_hello(dkv_peers *peers, const dkv_moment *at, inbound *in, const 
         refuse_hello(peers, at, in, index, hello, err);
         return;
     }
+    if (dkv_twins_needs_callback(peers, (uint16_t)index, hello)) {
+        hold_hello(peers, at, in, (uint16_t)index, hello);
+        return;
+    }
+    cancel_callback(at, in);
     if (in->peer < 0) peers->n_unknown--;
     in->peer = index;
     in->run = hello->position.run;
     note_reached(peers, in);
     close_older(peers, at, in);
     dkv_peers_note_run(peers, at, (uint16_t)index, in->run, in->accepted_ns);
-    close_former(peers, at, in);
     bool has_heard = in->told && in->told == peers->options.trust->remembered[index];
     dkv_peers_handle_hello(peers, at, (uint16_t)index, hello, has_heard);
     in->await_changes = peers->options.trust->changes;
     answer_hello(peers, at, in);
     note_alive(peers, at, (uint16_t)index);
+}
+
+/* The link whose HELLO waits for the callback on `link`; NULL if there is none. */
+static inbound *awaiting(const dkv_peers *peers, dkv_link link) {
+    for (size_t i = 0; peers->n_unknown && i < peers->inbound.cap; i++) {
+        inbound *in = peers->inbound.slots[i].value;
+        if (in && in->callback && in->callback->link == link) return in;
+    }
+    return NULL;
+}
+
+void dkv_peers_callback_opened(dkv_peers *peers, const dkv_moment *at, dkv_link link) {
+    const inbound *in = awaiting(peers, link);
+    if (in) dkv_twins_ask(peers, at, in->callback);
+}
+
+void dkv_peers_callback_ended(dkv_peers *peers, const dkv_moment *at, dkv_link link,
+                              const dkv_hello *answer) {
+    inbound *in = awaiting(peers, link);
+    if (!in) return;
+    callback *call = in->callback;
+    in->callback = NULL;
+    if (answer) at->effects->close(at->effects->user, link);
+    int err = dkv_twins_judge(peers, at, call, answer);
+    if (err) {
+        send_refusal(peers, at, in, err);
+    } else {
+        call->hello.cluster = dkv_slice_of(peers->options.map->cluster);
+        call->hello.node_id = dkv_slice_of(call->id);
+        on_hello(peers, at, in, &call->hello);
+    }
+    free_callback(call);
 }
 
 void dkv_peers_close_gone(dkv_peers *peers, const dkv_moment *at) {
@@ -200,6 +260,11 @@ int dkv_peers_inbound_message(dkv_peers *peers, const dkv_moment *at, dkv_link l
                               const dkv_message *message) {
     inbound *in = dkv_map_get(&peers->inbound, link);
     if (!in) return -1;
+    if (in->peer >= 0 && !dkv_twins_is_member(peers, (uint16_t)in->peer, in->run) &&
+        !DKV_PLANTED(KEEP_LINK_OF_TWIN)) { /* rule 4 of twins.h */
+        close_accepted(peers, at, in);
+        return -1;
+    }
     if (message->kind == DKV_MSG_HELLO) { /* it may be repeated, see handshake.c */
         in->replied = false;
         on_hello(peers, at, in, &message->hello);
@@ -227,12 +292,18 @@ bool dkv_peers_has_accepted(const dkv_peers *peers, dkv_link link) {
     return dkv_map_get(&peers->inbound, link) != NULL;
 }
 
-void dkv_peers_inbound_closed(dkv_peers *peers, dkv_link link) {
+void dkv_peers_inbound_del(inbound *in) {
+    if (in) free_callback(in->callback);
+    free(in);
+}
+
+void dkv_peers_inbound_closed(dkv_peers *peers, const dkv_moment *at, dkv_link link) {
     inbound *in = dkv_map_remove(&peers->inbound, link);
     if (!in) return;
     peers->resume.has_lost_link = true;
     if (in->peer < 0) peers->n_unknown--;
     if (in->peer >= 0 && peers->all[in->peer].inbound == in) peers->all[in->peer].inbound = NULL;
+    cancel_callback(at, in);
     free(in);
 }
 

@@ -5,6 +5,7 @@
  * - peers.c: creation, requests for links, and events
  * - timers.c: what is done with each peer when time passes
  * - inbound.c: the links that peers open
+ * - twins.c: which process is the member
  * - opening.c: which links this node opens when
  * - handshake.c: HELLO and HELLO_REPLY
  * - leaving.c: which peers have announced that they stop
@@ -54,9 +55,12 @@ typedef struct peer {
     uint64_t await_changes;
     uint64_t run;              /* of the peer's store, on this link */
     uint64_t latest_run;       /* see dkv_peers_note_run */
-    uint64_t former_run;       /* the run before it */
     int64_t latest_run_ns;     /* when this node learned of the latest run */
-    bool twice_logged;         /* it was logged that these two runs exist at the same time */
+    uint64_t reached_run;      /* has last answered at the peer's address (twins.h); 0: none yet */
+    int64_t reached_ns;        /* when this node began the link on which it answered */
+    uint64_t refused_run;      /* the latest one whose refusal was logged ... */
+    int refused_err;           /* ... with this error */
+    bool refuses_us;           /* it is DOWN because it cannot reach this node */
     uint64_t leaving_run;      /* the run that has announced its end; 0: none */
     int64_t restarts_until_ns; /* until then it is expected back; 0: it is not */
     bool tell_remembered; /* its store is not in sync: when it is UP, send it a PING that says which
@@ -111,11 +115,21 @@ static inline void dkv_peers_note_heard(peer *p, const dkv_moment *at) {
     p->suspected_until_ns = 0;
 }
 
+/* A HELLO that waits until this node knows who answers at the sender's address (twins.h). */
+typedef struct callback {
+    dkv_link link; /* to that address */
+    uint16_t peer;
+    int64_t begun_ns;
+    dkv_hello hello;           /* owns its horizons; its names are not set */
+    char id[DKV_NAME_MAX + 1]; /* of the sender */
+} callback;
+
 /* A link that a peer opened to us. */
 typedef struct inbound {
     dkv_link link;
     int64_t accepted_ns;
-    int peer;               /* −1 before HELLO */
+    int peer;               /* −1 until a HELLO is accepted */
+    callback *callback;     /* owned; NULL: no HELLO waits */
     uint64_t run;           /* of the peer's store */
     bool replied;           /* HELLO_REPLY was sent */
     uint64_t told;          /* the store of the peer that the latest one named; 0: none */
@@ -138,6 +152,12 @@ typedef struct company {
     bool is_unreached;     /* the result of the last check */
 } company;
 
+/* See rule 3 of twins.h. */
+typedef struct refusal {
+    bool holds;
+    uint16_t by; /* the member that cannot reach this node */
+} refusal;
+
 struct dkv_peers {
     dkv_peers_options options;
     dkv_rand rand;
@@ -145,7 +165,7 @@ struct dkv_peers {
     uint64_t *active; /* bits, by member number: the others have no link, are not needed and not
                          DOWN. In a large cluster most peers are like that most of the time */
     dkv_map inbound;
-    unsigned n_unknown;  /* inbound links without HELLO */
+    unsigned n_unknown;  /* inbound links without an accepted HELLO */
     uint64_t map_digest; /* of options.map; kept because computing it for a large map takes long */
     uint64_t links_opened;
     int64_t hurries_until_ns; /* see dkv_peers_hurry */
@@ -168,6 +188,7 @@ struct dkv_peers {
     int64_t slow_until_ns;     /* until then, this node believes that it is slow */
     resumption resume;
     company company;
+    refusal refusal;
     dkv_leaving leaving; /* what this node has announced */
     bool unknown_logged; /* it has been logged that a node which is not in the map sent HELLO */
 };
@@ -221,6 +242,9 @@ static inline bool dkv_peers_is_own_link(dkv_link link) {
 
 /* The peer to which this node has opened `link`, and its index; NULL if the link is closed. */
 peer *dkv_peers_of_link(dkv_peers *peers, dkv_link link, uint16_t *index);
+
+/* A new number for a link to member `index`. */
+dkv_link dkv_peers_next_link(dkv_peers *peers, uint16_t index);
 
 void dkv_peers_open_link(dkv_peers *peers, const dkv_moment *at, uint16_t index);
 
@@ -277,8 +301,7 @@ void dkv_peers_log_mismatch(dkv_peers *peers, const dkv_moment *at, uint16_t ind
                             const dkv_hello *hello, int err);
 
 /* Member `index` has sent HELLO or HELLO_REPLY on a link that began at `link_ns`. Each start of a
- * node is a new run. If the former run returns on a new link, two processes have the id of this
- * member: logs that. */
+ * node is a new run. */
 void dkv_peers_note_run(dkv_peers *peers, const dkv_moment *at, uint16_t index, uint64_t run,
                         int64_t link_ns);
 
@@ -297,7 +320,16 @@ void dkv_peers_handle_hello_reply(dkv_peers *peers, const dkv_moment *at, uint16
 int dkv_peers_inbound_message(dkv_peers *peers, const dkv_moment *at, dkv_link link,
                               const dkv_message *message);
 
-void dkv_peers_inbound_closed(dkv_peers *peers, dkv_link link);
+void dkv_peers_inbound_closed(dkv_peers *peers, const dkv_moment *at, dkv_link link);
+
+/* Accepts NULL. */
+void dkv_peers_inbound_del(inbound *in);
+
+/* The events of a callback's link. `answer` is NULL if the link has failed. They do nothing for
+ * other links. */
+void dkv_peers_callback_opened(dkv_peers *peers, const dkv_moment *at, dkv_link link);
+void dkv_peers_callback_ended(dkv_peers *peers, const dkv_moment *at, dkv_link link,
+                              const dkv_hello *answer);
 
 /* True if `index` is no longer a member, or is lost. */
 static inline bool dkv_peers_is_gone(const dkv_peers *peers, uint16_t index) {
@@ -311,8 +343,30 @@ void dkv_peers_close_gone(dkv_peers *peers, const dkv_moment *at);
 /* Sends the HELLO_REPLYs that were waiting for the disk. */
 void dkv_peers_answer_hellos(dkv_peers *peers, const dkv_moment *at);
 
-/* Closes links on which no HELLO has arrived in time. Returns when to check again. */
+/* Closes links on which no HELLO was accepted in time. Returns when to check again. */
 int64_t dkv_peers_expire_inbound(dkv_peers *peers, const dkv_moment *at);
+
+/* ---- twins.c ---- */
+
+/* Whether this run is member `index`, as far as this node knows. */
+bool dkv_twins_is_member(const dkv_peers *peers, uint16_t index, uint64_t run);
+
+/* Rule 1, for a HELLO that has passed dkv_peers_check_hello. */
+bool dkv_twins_needs_callback(const dkv_peers *peers, uint16_t index, const dkv_hello *hello);
+
+/* Open the link of a callback, and send its question. */
+void dkv_twins_call_back(dkv_peers *peers, const dkv_moment *at, callback *call, uint16_t index);
+void dkv_twins_ask(const dkv_peers *peers, const dkv_moment *at, const callback *call);
+
+/* Takes note of the answer to a callback; NULL: there is none. Returns the error for the waiting
+ * HELLO, or 0 if that is to be handled like a new one. */
+int dkv_twins_judge(dkv_peers *peers, const dkv_moment *at, const callback *call,
+                    const dkv_hello *answer);
+
+/* Takes note of a HELLO_REPLY on the link to member `index`. Returns true if the handshake ends
+ * with it. */
+bool dkv_twins_handle_reply(dkv_peers *peers, const dkv_moment *at, uint16_t index,
+                            const dkv_hello *reply);
 
 /* ---- resume.c ---- */
 
@@ -375,6 +429,9 @@ void dkv_peers_sample_clock(dkv_peers *peers, const dkv_moment *at, uint16_t ind
 
 /* Opens as many of the needed links as may be opened now. */
 void dkv_peers_open_links(dkv_peers *peers, const dkv_moment *at);
+
+/* The link to a peer that was UP is closed. Opens another one if the peer is needed. */
+void dkv_peers_replace_link(dkv_peers *peers, const dkv_moment *at, uint16_t index);
 
 /* ---- suspicion.c ---- */
 

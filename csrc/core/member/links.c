@@ -37,10 +37,14 @@ void dkv_peers_log(const dkv_peers *peers, const dkv_moment *at, dkv_log_level l
 
 /* ---- links of our own ---- */
 
+dkv_link dkv_peers_next_link(dkv_peers *peers, uint16_t index) {
+    uint64_t count = ++peers->links_opened;
+    return count << (LINK_PEER_SHIFT + LINK_PEER_BITS) | (uint64_t)index << LINK_PEER_SHIFT | 1;
+}
+
 void dkv_peers_open_link(dkv_peers *peers, const dkv_moment *at, uint16_t index) {
     peer *p = &peers->all[index];
-    uint64_t count = ++peers->links_opened;
-    p->link = count << (LINK_PEER_SHIFT + LINK_PEER_BITS) | (uint64_t)index << LINK_PEER_SHIFT | 1;
+    p->link = dkv_peers_next_link(peers, index);
     dkv_peers_activate(peers, index);
     p->begun_ns = at->now_ns;
     p->begun_listened_ns = p->silent_since_ns = dkv_peers_listened(peers, at);
@@ -78,7 +82,8 @@ void dkv_peers_come_up(dkv_peers *peers, const dkv_moment *at, uint16_t index) {
     p->suspicion.is_silent = false;
     if (p->run != p->leaving_run) p->restarts_until_ns = 0;
     if (p->is_greeted) p->wanted = p->is_greeted = false;
-    p->mismatch_logged = false;
+    p->mismatch_logged = p->refuses_us = false;
+    peers->refusal.holds = false;
     p->unlogged_reason = NULL;
     p->failures = 0;
     p->silent_since_ns = dkv_peers_listened(peers, at);
@@ -107,6 +112,8 @@ bool dkv_peers_may_be_stalled(const dkv_peers *peers, uint16_t index) {
 void dkv_peers_go_down(dkv_peers *peers, const dkv_moment *at, uint16_t index, const char *why) {
     peer *p = &peers->all[index];
     dkv_trust_give_up(peers->options.trust, index);
+    p->refuses_us = false;
+    if (peers->refusal.by == index) peers->refusal.holds = false;
     dkv_reach was = p->reach;
     p->may_be_stalled = at->now_ns - p->begun_ns >= dkv_timing_suspect_ns(&peers->options.timing);
     drop_link(peers, at, index);

@@ -74,3 +74,11 @@ void dkv_peers_open_links(dkv_peers *peers, const dkv_moment *at) {
     unsigned opening = open_for(peers, at, NEED_RETRY, down + others);
     if (dkv_trust_is_new(peers->options.trust)) open_for(peers, at, NEED_VOUCHING, opening);
 }
+
+void dkv_peers_replace_link(dkv_peers *peers, const dkv_moment *at, uint16_t index) {
+    peers->all[index].link = 0;
+    peers->all[index].reach = DKV_REACH_UNKNOWN;
+    dkv_peers_note_trouble(peers, at);
+    dkv_peers_open_links(peers, at);
+    peers->options.changed(peers->options.user, at, index);
+}

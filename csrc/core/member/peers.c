@@ -32,7 +32,8 @@ int dkv_peers_new(const dkv_peers_options *options, dkv_peers **out) {
 
 void dkv_peers_del(dkv_peers *peers) {
     if (!peers) return;
-    for (size_t i = 0; i < peers->inbound.cap; i++) free(peers->inbound.slots[i].value);
+    for (size_t i = 0; i < peers->inbound.cap; i++)
+        dkv_peers_inbound_del(peers->inbound.slots[i].value);
     dkv_map_free(&peers->inbound);
     free(peers->all);
     free(peers->active);
@@ -248,7 +249,10 @@ dkv_peer_activity dkv_peers_activity(const dkv_peers *peers, uint16_t index) {
 void dkv_peers_link_opened(dkv_peers *peers, const dkv_moment *at, dkv_link link) {
     uint16_t index;
     peer *p = dkv_peers_of_link(peers, link, &index);
-    if (!p) return;
+    if (!p) {
+        dkv_peers_callback_opened(peers, at, link);
+        return;
+    }
     p->opened_ns = at->now_ns;
     p->silent_since_ns = dkv_peers_listened(peers, at);
     dkv_peers_send_hello(peers, at, index);
@@ -260,10 +264,7 @@ static bool try_again(dkv_peers *peers, const dkv_moment *at, uint16_t index) {
     peer *p = &peers->all[index];
     if (DKV_PLANTED(TRY_ONCE)) return false;
     if (p->reach == DKV_REACH_UP) {
-        p->reach = DKV_REACH_UNKNOWN;
-        dkv_peers_note_trouble(peers, at);
-        dkv_peers_open_links(peers, at);
-        peers->options.changed(peers->options.user, at, index);
+        dkv_peers_replace_link(peers, at, index);
         return true;
     }
     if (p->reach == DKV_REACH_DOWN || !dkv_peers_was_slow(peers, at, p)) return false;
@@ -280,7 +281,7 @@ void dkv_peers_link_closed(dkv_peers *peers, const dkv_moment *at, dkv_link link
                            const char *trouble) {
     uint16_t index;
     if (!dkv_peers_is_own_link(link)) {
-        dkv_peers_inbound_closed(peers, link);
+        dkv_peers_inbound_closed(peers, at, link);
     } else if (dkv_peers_of_link(peers, link, &index)) {
         peers->all[index].link = 0;
         if (!trouble) trouble = "is down: the connection was refused or broke";
@@ -288,6 +289,8 @@ void dkv_peers_link_closed(dkv_peers *peers, const dkv_moment *at, dkv_link link
         peers->all[index].was_refused =
             lasted_ns < dkv_ns_of_ms(peers->options.timing.connect_ms) / 2;
         if (!try_again(peers, at, index)) dkv_peers_go_down(peers, at, index, trouble);
+    } else {
+        dkv_peers_callback_ended(peers, at, link, NULL);
     }
 }
 
@@ -295,13 +298,16 @@ static int own_message(dkv_peers *peers, const dkv_moment *at, dkv_link link,
                        const dkv_message *message) {
     uint16_t index;
     peer *p = dkv_peers_of_link(peers, link, &index);
+    if (!p && message->kind == DKV_MSG_HELLO_REPLY)
+        dkv_peers_callback_ended(peers, at, link, &message->hello);
     if (!p) return -1;
     /* A peer sends these also if it hears nothing of this node, so they replace no PONG. */
     bool is_news = message->kind == DKV_MSG_MISSED || message->kind == DKV_MSG_CHANGED;
     if (!is_news || !p->pinged) p->silent_since_ns = dkv_peers_listened(peers, at);
     dkv_peers_note_heard(p, at);
     if (message->kind == DKV_MSG_HELLO_REPLY) { /* a second one, if there were two HELLOs */
-        if (!p->handshake_done) dkv_peers_handle_hello_reply(peers, at, index, &message->hello);
+        if (!p->handshake_done && !dkv_twins_handle_reply(peers, at, index, &message->hello))
+            dkv_peers_handle_hello_reply(peers, at, index, &message->hello);
         return -1;
     }
     if (p->reach != DKV_REACH_UP) return -1;

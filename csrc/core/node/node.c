@@ -7,6 +7,7 @@
 #include "base/err.h"
 #include "base/plant.h"
 #include "coordinator/outcome/caches.h"
+#include "member/twins.h"
 #include "node/barrier.h"
 #include "node/departure.h"
 #include "node/erasure.h"
@@ -630,6 +631,18 @@ static void stop(dkv_node *node, const dkv_moment *at, bool returns) {
     }
 }
 
+/* Rule 3 of member/twins.h. Returns true if it has refused the request. */
+static bool refuse_as_twin(dkv_node *node, const dkv_moment *at, uint64_t handle, bool writes) {
+    if (!dkv_peers_is_refused(node->peers)) return false;
+    dkv_peers_contest_refusal(node->peers, at);
+    dkv_reply reply = {.err = DKV_ERR_UNAVAILABLE,
+                       .detail = dkv_slice_of("the other nodes cannot reach this node at its "
+                                              "address, so they refuse it: see its log")};
+    if (writes) reply.outcome = DKV_OUTCOME_NOT_APPLIED;
+    at->effects->reply(at->effects->user, handle, &reply);
+    return true;
+}
+
 static void begin_request(dkv_node *node, const dkv_moment *at, uint64_t handle,
                           const dkv_request *asked) {
     dkv_request bare;
@@ -637,6 +650,7 @@ static void begin_request(dkv_node *node, const dkv_moment *at, uint64_t handle,
         dkv_coordinator_refuse_leaving(node->replica, at, (reply_to){.id = handle}, asked->op);
         return;
     }
+    if (!asked->is_repeated && refuse_as_twin(node, at, handle, dkv_op_writes(asked->op))) return;
     if (asked->local.publications.len || asked->op == DKV_OP_TRANSACTION)
         dkv_broadcast_attach(node->broadcast, at, handle, asked);
     if (asked->local.publications.len) {
@@ -661,6 +675,7 @@ void dkv_node_step(dkv_node *node, const dkv_event *event, const dkv_effects *ef
         begin_request(node, &at, event->request.handle, event->request.request);
         break;
     case DKV_EVENT_LIST:
+        if (refuse_as_twin(node, &at, event->list.handle, false)) break;
         dkv_listing_begin(node->replica, &at, event->list.handle, event->list.request);
         break;
     case DKV_EVENT_SNAPSHOT:

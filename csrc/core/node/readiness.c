@@ -2,10 +2,14 @@
 
 #include "coordinator/request/restart.h"
 #include "member/company.h"
+#include "member/twins.h"
 #include "node/departure.h"
 #include "node/internal.h"
 
+#define UNREACHED "waiting for other nodes to connect\n"
+
 void dkv_readiness_probe(dkv_node *node, const dkv_moment *at) {
+    if (dkv_peers_is_refused(node->peers)) dkv_peers_contest_refusal(node->peers, at);
     dkv_peers_look_for_company(node->peers, at);
     if (dkv_peers_is_cut_off(node->peers) || !dkv_heal_has_caught_up(node->replica->heal)) return;
     /* At feature level 1, no message makes a peer connect. */
@@ -23,7 +27,10 @@ void dkv_readiness_peer_changed(dkv_node *node, const dkv_moment *at, uint16_t p
 
 const char *dkv_readiness_obstacle(const dkv_node *node) {
     if (dkv_node_departs(node)) return "leaving the cluster\n";
-    if (dkv_peers_is_cut_off(node->peers)) return "this node reaches no other one\n";
-    if (!dkv_heal_has_caught_up(node->replica->heal)) return "catching up\n";
-    return dkv_company_is_reached(node->peers) ? NULL : "waiting for other nodes to connect\n";
+    bool is_cut_off = dkv_peers_is_cut_off(node->peers);
+    bool lags = is_cut_off || !dkv_heal_has_caught_up(node->replica->heal);
+    if (dkv_peers_is_refused(node->peers) || (lags && dkv_company_is_turned_away(node->peers)))
+        return UNREACHED;
+    if (lags) return is_cut_off ? "this node reaches no other one\n" : "catching up\n";
+    return dkv_company_is_reached(node->peers) ? NULL : UNREACHED;
 }
