@@ -11,7 +11,7 @@ import pytest
 import redis
 from machines import run_in_network
 from pods import NameServer, Pod, forward, programs
-from processes import wait_for_success
+from processes import wait_for_success, wait_until
 
 import dkv
 import dkv.backup
@@ -142,6 +142,26 @@ def stranger_at_old_address(network, _portable, tls):
                 assert not list(client.keys())
 
 
+def twin_while_member_is_down(network, _portable):
+    """An empty node with the id of n3 is refused until DNS has its address."""
+    server = NameServer(network, addresses(3))
+    with pods(network, 3) as (*_, n3):
+        await_cluster()
+        n3.stop()
+        with Pod(network, "10.0.0.9", **n3.variables) as twin, redis.Redis(twin.ip, 8001) as port:
+
+            def is_refused():
+                try:
+                    port.incr("counter")
+                except redis.ResponseError as error:
+                    return "cannot reach this node at its address" in str(error)
+                raise AssertionError("the twin serves")
+
+            wait_until(is_refused, "the twin is refused")
+            server.addresses["n3"] = twin.ip
+            await_cluster()
+
+
 def slow_lookups(network, portable):
     """They take longer than a node or a client waits for one connection."""
     NameServer(network, addresses(3)).delay_s = 5.5
@@ -262,6 +282,7 @@ def case(tier, function, *arguments):
         case("release", new_address, "", "1"),
         case("release", stranger_at_old_address, ""),
         case("long", stranger_at_old_address, "tls"),
+        case("long", twin_while_member_is_down),
         case("release", slow_lookups),
         case("long", dns_is_down, "silent"),
         case("release", dns_is_down, "fails"),

@@ -6,7 +6,7 @@
  * 2. If the lookup fails, or has taken 100 ms, the connection uses the last answer. If DNS says
  *    promptly that the name does not exist, it doesn't: another program may have the address now.
  * 3. A node also tries a *hint*: the address from which the host's node has said HELLO. It comes
- *    after those of DNS, because NAT may have changed it.
+ *    after those of DNS, because NAT may have changed it. The caller must know that node's store.
  * 4. An address at which the wrong node has answered comes last. Such a hint is not tried again.
  * 5. A connection that still waits starts over when there are new addresses.
  *

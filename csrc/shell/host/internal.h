@@ -291,6 +291,7 @@ struct dkv_host {
     dkv_tls *tls;          /* NULL: connections are not encrypted */
     bool is_insecure;      /* other machines can connect without TLS */
     uint32_t interval_ms;  /* between syncs; 0 unless the durability is INTERVAL */
+    bool is_in_memory;     /* the durability is MEMORY */
     uint64_t users_sum;    /* of dkv_users_sum */
     dkv_logins *logins;    /* NULL: there are no users; every client may do everything */
     int64_t refused_ns;    /* when links.c last logged that a node refuses this one; 0: never */

@@ -176,6 +176,15 @@ static bool is_handshake(const dkv_message *message) {
     return message->kind == DKV_MSG_HELLO || message->kind == DKV_MSG_HELLO_REPLY;
 }
 
+/* Whether the sender may be the member with a new IP address. Any other one must wait for DNS:
+ * with a hint, a twin would be reached whenever the real member is not (member/twins.h). */
+static bool has_known_store(const dkv_host *host, int member, const dkv_hello *hello) {
+    const dkv_trust *trust = dkv_node_trust(host->node);
+    if (host->is_in_memory || !trust->remembered[member]) return true;
+    return hello->store_id == trust->remembered[member] &&
+           hello->position.end >= trust->positions[member].end;
+}
+
 /* Rules 3 and 4 of rpc/names.h. This comes before the node's step, which may open a link. */
 static void learn_address(const peer_link *link, const dkv_hello *hello) {
     const dkv_cluster_map *map = dkv_node_map(link->conn.host->node);
@@ -186,6 +195,7 @@ static void learn_address(const peer_link *link, const dkv_hello *hello) {
     if (!is_right || link->is_outgoing || !link->conn.small) return;
     int member = dkv_cluster_map_find(map, link->name);
     if (member < 0 || !dkv_lookup_is_needed(map->members[member].address)) return;
+    if (!has_known_store(link->conn.host, member, hello)) return;
     dkv_names_hint(map->members[member].address, dkv_rpc_stream_caller(link->conn.small)->address);
 }
 

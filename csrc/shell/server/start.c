@@ -474,6 +474,7 @@ static void keep_options(dkv_host *host, const dkv_host_options *options,
     host->is_insecure =
         !is_safe(options, bound->grpc) || (bound->plain[0] && !is_safe(options, bound->plain));
     if (options->durability == DKV_DURABILITY_INTERVAL) host->interval_ms = options->interval_ms;
+    host->is_in_memory = options->durability == DKV_DURABILITY_MEMORY;
 }
 
 int dkv_host_new(const dkv_host_options *options, dkv_host **out, char *why) {
