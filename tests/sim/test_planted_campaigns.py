@@ -92,6 +92,9 @@ PLANTS = {
     "USE_ANY_DISK": Plant("LOST_WRITE INVENTED_VALUE", "foreign"),
     "MEET_ANY_CLUSTER": Plant("LOST_WRITE INVENTED_VALUE", "foreign"),
     "MERGE_NEW_FOUNDER": aimed("LOST_WRITE", "founder_drills", 3, "founder"),
+    "ACCEPT_TWIN": aimed("TWIN_SERVES LOST_WRITE", "twin_drills", 7, "twin"),
+    "ACCEPT_UNREACHED": aimed("TWIN_SERVES LOST_WRITE", "twin_drills", 10, "twin"),
+    "SERVE_REFUSED": aimed("TWIN_SERVES", "twin_drills", 10, "answered a get"),
     "SHARE_LAST_SPACE": Plant("STAYS_FULL", "capacity", 5),
     "BEGIN_LATE": Plant("LATE_WRITE", "pause", 110),
     "RENEW_COPY": Plant("REPEATED_WRITE", None, 2),
@@ -326,6 +329,7 @@ CONCERN_NO_KEY |= {"REPAIR_IN_DATABASE_0", "DELIVER_WITH_GAP", "UNFIT_BY_REPAIR"
 CONCERN_NO_KEY |= {"IGNORE_NUMBERS", "PUBLISH_BESIDE_LARGE"}
 CONCERN_NO_KEY |= {"SKIP_WITHOUT_LOSS", "PUBLISH_BEFORE_MARK", "MERGE_NEW_FOUNDER"}
 CONCERN_NO_KEY |= {"USE_EARLIER_MAP"}
+CONCERN_NO_KEY |= {"ACCEPT_TWIN", "ACCEPT_UNREACHED", "SERVE_REFUSED"}
 
 
 @pytest.fixture(scope="session")

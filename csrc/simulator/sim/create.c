@@ -46,6 +46,8 @@ static int make_machine(dkv_world *world, uint16_t index) {
     bool is_old = index < 32 && world->options.old_machines >> index & 1;
     *sn = (dkv_sim_node){.world = world,
                          .index = index,
+                         .runs_as = index,
+                         .reached_at = index,
                          .highest_level = is_old ? world->options.old_level : DKV_FEATURE_LEVEL_MAX,
                          .tick_at = INT64_MAX,
                          .damaged_at = -1,

@@ -172,7 +172,7 @@ void dkv_sim_link_connect(dkv_sim_node *sn, uint16_t peer, dkv_link number) {
         return;
     }
     link->ends[0].node = sn->index;
-    link->ends[1].node = peer;
+    link->ends[1].node = world->nodes[peer].reached_at;
     link->next = world->links;
     if (link->next) link->next->prev = link;
     world->links = link;

@@ -74,7 +74,7 @@ dkv_store_options dkv_sim_store_options(const dkv_sim_node *sn, uint64_t new_sto
     bool has_cache = world->options.all_cache || sn->index % 2;
     return (dkv_store_options){.cluster = world->map->cluster,
                                .cluster_id = world->map->cluster_id + (sn->own_disk != NULL),
-                               .node_id = world->map->members[sn->index].id,
+                               .node_id = world->map->members[sn->runs_as].id,
                                .run_id = run_id,
                                .new_store_id = new_store_id,
                                .feature_level = sn->highest_level,
@@ -182,7 +182,7 @@ static void find_map(const dkv_sim_node *sn, dkv_node_options *options) {
 
 int dkv_sim_start(dkv_sim_node *sn) {
     dkv_world *world = sn->world;
-    dkv_node_options options = {.id = world->map->members[sn->index].id};
+    dkv_node_options options = {.id = world->map->members[sn->runs_as].id};
     find_map(sn, &options);
     if (!options.ring && !options.map) return DKV_ERR_UNAVAILABLE;
     sn->machine_on = true;

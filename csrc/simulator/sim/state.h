@@ -6,8 +6,9 @@
  * - faults.c: clocks and disks; clients.c, listing.c: clients; registry.c
  * - step.c: steps of nodes, and the end of their processes; arrivals.c: what reaches them
  * - run.c: lets time pass
- * - process.c: starts, stops and commands; foreign.c: nodes of another cluster; damage.c: lost
- *   data; inspect.c: reads stores; create.c: creates worlds */
+ * - process.c: starts, stops and commands; foreign.c: nodes of another cluster; twins.c: two
+ *   processes with one id; damage.c: lost data; inspect.c: reads stores; create.c: creates worlds
+ */
 #ifndef DKV_SIM_STATE_H
 #define DKV_SIM_STATE_H
 
@@ -81,6 +82,8 @@ typedef struct dkv_sim_loss {
 typedef struct dkv_sim_node {
     dkv_world *world;
     uint16_t index;
+    uint16_t runs_as;     /* the member whose id it has: `index`, unless it is a twin (twins.h) */
+    uint16_t reached_at;  /* the machine that has the address of member `index` */
     dkv_node *node;       /* NULL: the process does not run */
     uint64_t steps;       /* see dkv_world_steps */
     bool may_await_cache; /* it has got a request with `waits_long` while it had a cache */

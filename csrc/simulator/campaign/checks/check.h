@@ -22,7 +22,7 @@
  *   P5  NOT_CONVERGED, UNREADABLE_RECORD
  *   --  WRONG_LIST, WRONG_END, GOES_BACK, STAYS_BEHIND, NOT_SERIAL, STAYS_LOCKED, FALSE_CONFLICT
  *   --  DELIVERED_TWICE, LOST_JOB, HALF_DONE, NOT_WOKEN, TORN_TREE, KEEPS_PAGES
- *   --  NEEDLESS_UNKNOWN, NEEDLESS_ERROR, WRONG_SNAPSHOT, KEEPS_SNAPSHOT, WRONG_BACKUP
+ *   --  NEEDLESS_UNKNOWN, NEEDLESS_ERROR, WRONG_SNAPSHOT, KEEPS_SNAPSHOT, WRONG_BACKUP, TWIN_SERVES
  *   P6  WRITE_ORDER, LATE_WRITE, STALE_READ, READ_ORDER, REUSED_VERSION
  *   P7  STALE_READ, READ_ORDER, LOST_WRITE, EARLY_HORIZON
  *   P8  LOST_WRITE, FALSE_ALARM, UNREADABLE_RECORD
@@ -83,6 +83,7 @@
     X(JOINS_EARLY,                                                                                 \
       "a new replica is complete only when it has what each former replica had confirmed")         \
     X(TWO_MAPS, "nodes with the same epoch have the same cluster map")                             \
+    X(TWIN_SERVES, "only the process at the address of a member acts as that member")              \
     X(WRONG_TEAM, "a team shares its tokens, and is spread over the zones if there are enough")    \
     X(SERVES_OLD, "a node that was away serves no old value, and says when it has caught up")      \
     X(ABOVE_LEVEL, "no node receives or stores anything that its release does not support")        \

@@ -172,5 +172,6 @@ void dkv_drills_sizes(dkv_drill *s);
 void dkv_drills_spread(dkv_drill *s);
 void dkv_drills_suspicion(dkv_drill *s);
 void dkv_drills_tracking(dkv_drill *s);
+void dkv_drills_twins(dkv_drill *s);
 
 #endif
