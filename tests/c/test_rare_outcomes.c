@@ -349,6 +349,7 @@ static bool counts_delayed_link(bool has_delays, unsigned up_ms, bool is_paused)
     dkv_failures failures = {.has_delays = has_delays, .silence_ns = 1500 * MS};
     begin(3, 0, 3);
     CHECK(run_op(DKV_OP_PUT, 0, 1, DKV_LEVEL_ALL)->err == DKV_OK);
+    advance(100); /* a handshake that the power cut interrupts would have to time out */
     die(0);
     dkv_world_kill(world, 2);
     watch_failures(&failures, 100);
