@@ -22,6 +22,7 @@ static void join(dkv_ends *ends) {
     }
     dkv_end *end = &ends->ends[best];
     end[1].bytes += end[0].bytes;
+    end[1].records += end[0].records;
     ends->n--;
     memmove(end, end + 1, (ends->n - best) * sizeof *end);
 }
@@ -33,10 +34,11 @@ void dkv_ends_add(dkv_ends *ends, uint64_t at_ms, uint64_t bytes) {
     dkv_end *end = &ends->ends[i];
     if (i < ends->n && end->at_ms == at_ms) {
         end->bytes += bytes;
+        end->records++;
         return;
     }
     memmove(end + 1, end, (ends->n - i) * sizeof *end);
-    *end = (dkv_end){at_ms, bytes};
+    *end = (dkv_end){at_ms, bytes, 1};
     if (++ends->n > DKV_ENDS_MAX) join(ends);
 }
 
@@ -52,4 +54,11 @@ uint64_t dkv_ends_until(const dkv_ends *ends, uint64_t now_ms) {
     for (uint32_t i = 0; i < ends->n && ends->ends[i].at_ms <= now_ms; i++)
         bytes += ends->ends[i].bytes;
     return bytes;
+}
+
+uint64_t dkv_ends_records_until(const dkv_ends *ends, uint64_t now_ms) {
+    uint64_t records = 0;
+    for (uint32_t i = 0; i < ends->n && ends->ends[i].at_ms <= now_ms; i++)
+        records += ends->ends[i].records;
+    return records;
 }

@@ -15,6 +15,7 @@
 typedef struct dkv_end {
     uint64_t at_ms;
     uint64_t bytes;
+    uint64_t records; /* not in catalogs, so too few in segments from before the start */
 } dkv_end;
 
 /* All zero is valid and empty. */
@@ -32,6 +33,9 @@ void dkv_ends_add(dkv_ends *ends, uint64_t at_ms, uint64_t bytes);
 
 /* The number of bytes that have expired by `now_ms`. */
 uint64_t dkv_ends_until(const dkv_ends *ends, uint64_t now_ms);
+
+/* The same for the number of records. */
+uint64_t dkv_ends_records_until(const dkv_ends *ends, uint64_t now_ms);
 
 /* Removes the bytes that have expired by `now_ms`. */
 void dkv_ends_remove(dkv_ends *ends, uint64_t now_ms);
