@@ -77,6 +77,9 @@ class PeerStatus:
     """Whether an operator has declared its data lost, see `Client.declare_lost`. False again when
     the node is complete with new data."""
 
+    left_behind: bool = False
+    """Whether it is away, and the others are purging deleted keys without it."""
+
 
 @dataclass(frozen=True, slots=True)
 class Refusals:
@@ -268,6 +271,8 @@ class NodeStatus(display.Tabular, Mapping[str, Any]):
         tombstones: int
         forgotten_ms: int
         deletions_delay_ms: int
+        waiting_deletions: int
+        left_behind_nodes: int
         live_bytes: int
         log_bytes: int
         index_bytes: int

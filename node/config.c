@@ -17,6 +17,7 @@
 #include "ring/team_plan.h"
 
 #define TIMING_MAX_MS 600000u
+#define ABSENCE_MAX_MS 2000000000u
 #define MIB (UINT64_C(1) << 20)
 #define COUNT(array) (sizeof(array) / sizeof(array)[0])
 
@@ -332,6 +333,15 @@ static int read_ping_or_silence(dkv_fields_file *file, const char *key, const ya
     return read_time(file, key, value, to);
 }
 
+static int read_time_or_never(dkv_fields_file *file, const char *key, const yaml_node_t *value,
+                              void *to) {
+    bool is_never =
+        value->type == YAML_SCALAR_NODE && !strcmp((const char *)value->data.scalar.value, "never");
+    if (!is_never) return dkv_fields_number(file, key, value, 1, ABSENCE_MAX_MS, to);
+    *(uint32_t *)to = DKV_ABSENCE_NEVER;
+    return DKV_OK;
+}
+
 static const dkv_field timing_fields[] = {
     {"attempt_ms", DKV_OPTIONAL, read_time, offsetof(dkv_timing, attempt_ms)},
     {"connect_ms", DKV_OPTIONAL, read_time, offsetof(dkv_timing, connect_ms)},
@@ -340,6 +350,7 @@ static const dkv_field timing_fields[] = {
     {"retry_ms", DKV_OPTIONAL, read_time, offsetof(dkv_timing, retry_ms)},
     {"idle_ms", DKV_OPTIONAL, read_time, offsetof(dkv_timing, idle_ms)},
     {"forget_ms", DKV_OPTIONAL, read_time, offsetof(dkv_timing, forget_ms)},
+    {"absence_ms", DKV_OPTIONAL, read_time_or_never, offsetof(dkv_timing, absence_ms)},
 };
 
 static int read_timing(dkv_fields_file *file, const char *key, const yaml_node_t *value, void *to) {

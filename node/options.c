@@ -116,7 +116,7 @@ static const char help[] =
     "    repair: 32 MiB           # moved per second to repair and fill replicas while clients\n"
     "                             # are served; 1 MiB to 16 GiB; default: follows their latency\n"
     "  timing: {attempt_ms: 40, connect_ms: 500, ping_ms: 250, silence_ms: 1500, retry_ms: 250,\n"
-    "           idle_ms: 60000, forget_ms: 180000}  # milliseconds\n"
+    "           idle_ms: 60000, forget_ms: 180000, absence_ms: 360000}  # milliseconds\n"
     "\n"
     "SIGTERM and SIGINT stop a node in order: it answers the requests in flight and syncs its "
     "disk.\n"

@@ -109,6 +109,11 @@ static void print_timing(const dkv_timing *timing) {
     print_number("timing.retry_ms", timing->retry_ms);
     print_number("timing.idle_ms", timing->idle_ms);
     print_number("timing.forget_ms", timing->forget_ms);
+    if (timing->absence_ms == DKV_ABSENCE_NEVER) {
+        print_text("timing.absence_ms", "never");
+    } else {
+        print_number("timing.absence_ms", timing->absence_ms);
+    }
 }
 
 void dkv_report_values(const dkv_config *config) {

@@ -226,7 +226,7 @@ def test_status_as_json_has_the_fields_of_node_status(cluster3, client3, run):
         assert (told["answers"], told["node_id"], told["in_sync"]) == (True, node, True)
         assert re.fullmatch(r"[0-9a-f]{16}", told["store_id"])
         assert told["cluster_id"] in cluster3.configuration(node).read_text()
-        assert set(told["peers"][0]) == {"id", "address", "reach", "declared_lost"}
+        assert set(told["peers"][0]) == {"id", "address", "reach", "declared_lost", "left_behind"}
 
 
 def test_new_config_writes_a_valid_file_with_a_new_cluster_id(run, tmp_path):

@@ -22,6 +22,8 @@ MEMBERS = {
     "Hello.feature_level": "m.hello.features.level",
     "Pong.clock_verdict": "m.pong.time.verdict",
     "Closing.horizons": "m",
+    "Closing.left": "m.close.left.times",
+    "Hello.left": "m.hello.left.times",
     "Forward.request": "wire.inner",
     "Lease.digest_low": "m.lease.digest.lo",
     "Lease.digest_high": "m.lease.digest.hi",

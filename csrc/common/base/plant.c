@@ -649,6 +649,20 @@
     X(DEFER_CLOSED)         /* a record from the closed time counts as fresh */                    \
     X(AWAIT_HOT_HINT)       /* the horizon waits for the hints of hot keys */                      \
     X(IGNORE_OLD_HINT)      /* the horizon waits for no hint */                                    \
+    X(PASS_UNSYNCED)        /* a store that is not in sync agrees to leave a member behind */      \
+    X(PASS_WAIVED)          /* so does one that is in sync by a waiver */                          \
+    X(PASS_REACHED)         /* so does one that can reach the member */                            \
+    X(PASS_IN_MINORITY)     /* a minority of the members leaves the others behind */               \
+    X(PASS_MOST_REPLICAS)   /* most replicas of a key are left behind */                           \
+    X(PASS_AT_ONCE)         /* a short outage leaves a member behind */                            \
+    X(PASS_UNPRESSED)       /* so does a small backlog */                                          \
+    X(PASS_FORBIDDEN)       /* a member is left behind against the setting */                      \
+    X(PASS_UNMARKED)        /* the horizon passes a member before the others store that */         \
+    X(IGNORE_OWN_MARK)      /* a store that was left behind goes on trusting itself */             \
+    X(HIDE_OTHER_MARKS)     /* an emptied node or a new member learns no marks */                  \
+    X(KEEP_LEFT_LINKS)      /* a link from before the pass stays open */                           \
+    X(STAY_LEFT)            /* a member that was back still counts as left behind */               \
+    X(LOSE_MARKS)           /* a restart loses the marks and the waiver */                         \
     X(REPAIR_IN_DATABASE_0) /* a read repairs a key of another database in database 0 */           \
     X(STARVE_LAST_STREAM)   /* a read of many streams leaves the last ones out */                  \
     X(RUN_WHILE_HELD)       /* requests run again and again while a heavy one has their key */     \

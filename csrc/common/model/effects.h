@@ -96,6 +96,7 @@ static inline uint64_t dkv_moment_machine_ms(const dkv_moment *at) {
 }
 
 #define DKV_FORGET_NEVER UINT32_MAX
+#define DKV_ABSENCE_NEVER UINT32_MAX
 
 /* The time limits of a node in milliseconds; 0 stands for the default in model/deadlines.h. */
 typedef struct dkv_timing {
@@ -108,6 +109,8 @@ typedef struct dkv_timing {
     uint32_t round_ms;   /* time between two full comparisons with a peer */
     uint32_t forget_ms;  /* deletions are forgotten when they are older, see heal/horizon.h.
                             More than any write takes. DKV_FORGET_NEVER: they are kept */
+    uint32_t absence_ms; /* a member that was away for so long may be left behind (node/absence.h).
+                            0: twice forget_ms. DKV_ABSENCE_NEVER: only if it was declared lost */
 } dkv_timing;
 
 /* Requests avoid a peer or a disk that has been silent for this time: 200 ms by default. */

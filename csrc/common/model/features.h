@@ -81,6 +81,8 @@
  *                     pledges (heal/pledge.h); a cancelled change goes straight to ENDS
  *   7       0.7.0     META 9
  *                     polls during membership changes (coordinator/outcome/panel.h)
+ *                     members that are left behind (node/absence.h): Hello.left, Closing.left and
+ *                     `stance`, Closing.missing in questions, format 2 of the facts
  *
  * The level of a released version is closed: only the highest level can grow, until its release.
  *
@@ -175,6 +177,7 @@ typedef enum dkv_feature {
     DKV_FEATURE_FAREWELLS = 6,   /* of nodes that leave the cluster */
     DKV_FEATURE_MOVED_USES = 6,
     DKV_FEATURE_PANELS = 7,
+    DKV_FEATURE_ABSENCES = 7,
 } dkv_feature;
 
 /* Whether a cluster, a store or a build with this level has the feature. */

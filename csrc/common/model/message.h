@@ -194,6 +194,12 @@ typedef enum dkv_leaving {
     DKV_LEAVING_RESTARTS, /* it stops, and starts again at once */
 } dkv_leaving;
 
+/* Up to which time the horizon may pass each member (member/trust.h, rule 12). */
+typedef struct dkv_left {
+    uint32_t n;           /* 0: no member was ever left behind */
+    const dkv_hlc *times; /* by member */
+} dkv_left;
+
 /* The handshake: identifies a node and says what it knows about the node it talks to. */
 typedef struct dkv_hello {
     dkv_slice cluster;
@@ -211,6 +217,7 @@ typedef struct dkv_hello {
     uint64_t lost_ms;       /* when that store was declared lost at the sender; 0: never */
     uint64_t lost_acked_ms; /* the latest lost_ms that the sender's store has durably processed */
     dkv_horizons horizons;  /* the latest ones that the sender knows */
+    dkv_left left;          /* likewise */
     bool in_sync;           /* the sender's store has lost nothing that it confirmed */
     dkv_told_time time;
     dkv_told_features features;
@@ -241,16 +248,29 @@ typedef struct dkv_progress {
     bool complete; /* it has copied and compared all that this step requires */
 } dkv_progress;
 
+/* What a member says about leaving others behind (node/absence.h). */
+enum {
+    DKV_STANCE_SOUND = 1,    /* it is in sync without a waiver, and reaches none of them */
+    DKV_STANCE_DECLARED = 2, /* an operator has declared them all lost there */
+    DKV_STANCE_ALLOWS = 4,   /* its settings allow that without an operator */
+    DKV_STANCE_PRESSED = 8,  /* the waiting deletions threaten its index or its disk */
+    DKV_STANCE_STORED = 16,  /* it has on disk that they are left behind at the closed time */
+    DKV_STANCE_ALL = 31,
+};
+
 /* How far a member is with closing a time. */
 typedef struct dkv_closing {
     uint64_t epoch;
     dkv_hlc closed; /* request: the time to close; 0: the receiver should begin to close one. Reply:
                        the latest time that the member has closed */
     bool compared;  /* reply: since then it has compared its records with all other replicas ... */
-    uint32_t n_missing; /* ... except these members, which it cannot reach */
+    uint32_t n_missing; /* ... except these members, which it cannot reach. Request: those that the
+                           driver wants to leave behind */
     const uint32_t *missing;
     dkv_horizons horizons; /* request: the latest ones that the sender knows. Left out if the same
                               horizon applies everywhere */
+    dkv_left left;
+    uint32_t stance; /* reply: a mask of DKV_STANCE_*, about the members that the request names */
 } dkv_closing;
 
 /* The promise of a feature level (node/features.c). */

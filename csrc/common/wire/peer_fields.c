@@ -97,6 +97,8 @@ static const dkv_field hello[] = {
     FIELD(28, NUMBER, m.hello.features.founds_at),
     FIELD(29, NUMBER, m.hello.first_use, .max = DKV_USE_READ),
     FIELD(30, SLICE, m.hello.settings),
+    ARRAY(40, NUMBERS, m.hello.left.times, m.hello.left.n, .max = DKV_NUMBERS_MAX,
+          .level = DKV_FEATURE_ABSENCES),
     {0},
 };
 static const dkv_field ping[] = {
@@ -230,6 +232,9 @@ static const dkv_field closing[] = {
     FIELD(3, FLAG, m.close.compared),
     ARRAY(4, NUMBERS, m.close.missing, m.close.n_missing, .max = DKV_NUMBERS_MAX),
     CHOICE(5, m, horizons, wire.has_horizons, true),
+    ARRAY(6, NUMBERS, m.close.left.times, m.close.left.n, .max = DKV_NUMBERS_MAX,
+          .level = DKV_FEATURE_ABSENCES),
+    FIELD(7, NUMBER, m.close.stance, .max = DKV_STANCE_ALL, .level = DKV_FEATURE_ABSENCES),
     {0},
 };
 static const dkv_field promise[] = {

@@ -48,9 +48,10 @@
  *    did not hear of the horizon either, it would take the deleted value from a third node.
  *
  * A member that cannot be reached stops the horizon of its keys, so it finds all their tombstones
- * when it is back. This is also so after `declare-lost`. The horizon goes on when the node is back,
- * with the old disk or a new one, or when it was removed from the cluster. There is no grace period
- * that could be too short.
+ * when it is back. There is no grace period that could be too short. The horizon goes on when the
+ * node is back, with the old disk or a new one, when it was removed from the cluster, or when the
+ * others leave it behind (node/absence.h). Then it is not in sync when it returns, so rules 1 and 4
+ * apply to its records.
  *
  * While keys move to other nodes, no time is closed. New replicas fill from all former ones, and
  * are not in sync until then. */

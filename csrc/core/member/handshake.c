@@ -29,6 +29,7 @@ dkv_hello dkv_peers_hello_to(const dkv_peers *peers, const dkv_moment *at, uint1
         .lost_ms = trust->lost_ms[index],
         .lost_acked_ms = is_durable ? trust->lost_ms[peers->options.self] : 0,
         .horizons = trust->horizons,
+        .left = dkv_trust_left(trust),
         .in_sync = dkv_trust_in_sync(trust),
         .time = dkv_peers_tell_time(peers, at),
         .features = peers->options.features(peers->options.user),

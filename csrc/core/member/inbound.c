@@ -232,6 +232,12 @@ void dkv_peers_close_gone(dkv_peers *peers, const dkv_moment *at) {
     }
 }
 
+void dkv_peers_meet_anew(dkv_peers *peers, const dkv_moment *at, uint16_t index) {
+    peer *p = &peers->all[index];
+    if (p->inbound) close_accepted(peers, at, p->inbound);
+    if (p->link) dkv_peers_go_down(peers, at, index, NULL);
+}
+
 void dkv_peers_answer_hellos(dkv_peers *peers, const dkv_moment *at) {
     for (size_t i = 0; i < peers->inbound.cap; i++) {
         if (peers->inbound.slots[i].value) answer_hello(peers, at, peers->inbound.slots[i].value);

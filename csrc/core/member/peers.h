@@ -265,6 +265,9 @@ typedef struct dkv_peer_activity {
 
 dkv_peer_activity dkv_peers_activity(const dkv_peers *peers, uint16_t peer);
 
+/* Closes both links with `peer`, so that it hears what this node knows before they talk again. */
+void dkv_peers_meet_anew(dkv_peers *peers, const dkv_moment *at, uint16_t peer);
+
 /* ---- events ---- */
 
 void dkv_peers_link_opened(dkv_peers *peers, const dkv_moment *at, dkv_link link);

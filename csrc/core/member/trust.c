@@ -27,6 +27,10 @@ static unsigned all_places(const dkv_trust *trust, uint32_t share) {
     return (1u << trust->shares->all[share].n) - 1;
 }
 
+static bool is_member(const dkv_cluster_map *map, uint16_t number) {
+    return dkv_cluster_map_next(map, number) == number;
+}
+
 static int decode_members(dkv_trust *trust, dkv_slice facts, unsigned count, size_t *end) {
     size_t at = FACTS_HEADER_BYTES;
     for (unsigned i = 0; i < count; i++) {
@@ -162,6 +166,8 @@ static int make_tables(dkv_trust *trust, const dkv_placement *placement) {
     trust->map_digest = dkv_cluster_map_digest(placement->map);
     trust->remembered = calloc(n, sizeof *trust->remembered);
     trust->lost_ms = calloc(n, sizeof *trust->lost_ms);
+    trust->is_gone = calloc(n, sizeof *trust->is_gone);
+    trust->left = calloc(n, sizeof *trust->left);
     trust->positions = calloc(n, sizeof *trust->positions);
     trust->consulted = calloc(n, sizeof *trust->consulted);
     trust->needed = calloc(n, sizeof *trust->needed);
@@ -171,7 +177,7 @@ static int make_tables(dkv_trust *trust, const dkv_placement *placement) {
     trust->waived = calloc(placement->shares.n + 1u, sizeof *trust->waived);
     bool complete = trust->remembered && trust->lost_ms && trust->positions && trust->consulted &&
                     trust->needed && trust->heard_from && trust->vouches && trust->states &&
-                    trust->waived;
+                    trust->waived && trust->is_gone && trust->left;
     return complete ? DKV_OK : DKV_ERR_NO_MEMORY;
 }
 
@@ -250,6 +256,8 @@ int dkv_trust_adopt(dkv_trust *trust, const dkv_placement *placement) {
     for (uint16_t m = 0; m < n; m++) {
         made.remembered[m] = trust->remembered[m];
         made.lost_ms[m] = trust->lost_ms[m];
+        made.is_gone[m] = trust->is_gone[m] && is_member(made.map, m);
+        made.left[m] = is_member(made.map, m) ? trust->left[m] : 0;
         made.positions[m] = trust->positions[m];
         made.consulted[m] =
             trust->consulted[m] || (is_next && trust->needed[m] != DKV_NEED_REPLICA);
@@ -310,7 +318,10 @@ static void accept_own_loss(dkv_trust *trust, uint64_t lost_ms) {
 }
 
 void dkv_trust_handle_hello(dkv_trust *trust, uint16_t peer, const dkv_hello *hello) {
+    dkv_trust_learn_left(trust, hello->left);
     dkv_trust_learn_horizons(trust, &hello->horizons);
+    trust->changes += trust->is_gone[peer];
+    trust->is_gone[peer] = false;
     uint64_t *remembered = &trust->remembered[peer];
     bool vouches = hello->in_sync || !trust->replacement;
     if (*remembered == 0 || (*remembered != hello->store_id && hello->in_sync)) {
@@ -412,6 +423,7 @@ uint32_t dkv_trust_declare_lost(dkv_trust *trust, uint16_t peer, uint64_t wall_m
     uint64_t *lost_ms = &trust->lost_ms[peer];
     uint32_t waived = 0;
     *lost_ms = wall_ms > *lost_ms ? wall_ms : *lost_ms + 1;
+    trust->is_gone[peer] = true;
     trust->changes++;
     for (uint32_t i = 0; i < trust->shares->n; i++) {
         int place = dkv_share_place(trust->shares, i, peer);
@@ -420,6 +432,7 @@ uint32_t dkv_trust_declare_lost(dkv_trust *trust, uint16_t peer, uint64_t wall_m
         unsigned given_up = DKV_PLANTED(GIVE_UP_ALL) ? all_places(trust, i) : 1u << place;
         trust->waived[i] |= (uint16_t)given_up;
     }
+    trust->has_waived |= waived > 0;
     promote_vouched_shares(trust);
     return waived;
 }
@@ -468,6 +481,37 @@ int dkv_trust_learn_horizons(dkv_trust *trust, const dkv_horizons *told) {
     int err = dkv_horizons_merge(&trust->horizons, told);
     if (!err) horizon_moved(trust);
     return err;
+}
+
+dkv_left dkv_trust_left(const dkv_trust *trust) {
+    uint32_t n = trust->map->n_numbers;
+    while (n && !trust->left[n - 1]) n--;
+    return (dkv_left){n, trust->left};
+}
+
+void dkv_trust_learn_mark(dkv_trust *trust, uint16_t member, dkv_hlc mark) {
+    if (mark <= trust->left[member]) return;
+    trust->left[member] = mark;
+    trust->changes++;
+    dkv_hlc time = mark & ~(dkv_hlc)DKV_LEFT_HEARD;
+    if (trust->closed < time) trust->closed = time;
+    if (member != trust->self) return;
+    if (!DKV_PLANTED(IGNORE_OWN_MARK)) dkv_trust_mark_all_lost(trust);
+    trust->left[member] |= DKV_LEFT_HEARD;
+}
+
+void dkv_trust_learn_left(dkv_trust *trust, dkv_left told) {
+    for (uint16_t m = 0; m < told.n && m < trust->map->n_numbers; m++) {
+        if (DKV_PLANTED(HIDE_OTHER_MARKS) && m != trust->self && !trust->restarted &&
+            !dkv_trust_in_sync(trust))
+            continue;
+        if (is_member(trust->map, m)) dkv_trust_learn_mark(trust, m, told.times[m]);
+    }
+}
+
+void dkv_trust_compared_all(dkv_trust *trust) {
+    trust->changes += trust->has_waived;
+    trust->has_waived = false;
 }
 
 int dkv_trust_add_sure_horizons(const dkv_trust *trust, dkv_horizons *out) {
@@ -540,6 +584,8 @@ void dkv_trust_free(dkv_trust *trust) {
     if (!trust) return;
     free(trust->remembered);
     free(trust->lost_ms);
+    free(trust->is_gone);
+    free(trust->left);
     free(trust->positions);
     free(trust->consulted);
     free(trust->needed);

@@ -51,7 +51,12 @@
  * 10. After a start, a share proves absence only when each of its other replicas has been
  *     consulted: it has said what it remembers, or it cannot be reached.
  * 11. The facts belong to one cluster map. With another map the store would lack keys of its new
- *     shares without knowing it, so the facts are converted first (dkv_trust_adopt). */
+ *     shares without knowing it, so the facts are converted first (dkv_trust_adopt).
+ * 12. The others may purge deletions without a member that is away (node/absence.h). Its *mark*
+ *     says up to which time. Marks only grow, and belong to the member, not to one of its stores.
+ *     Every handshake states them with the horizons, so an emptied node or a new member knows them
+ *     too. A store that hears of a later mark for its own node marks all its shares as lost, and
+ *     adds DKV_LEFT_HEARD to the mark. That tells the others that it was back. */
 #ifndef DKV_MEMBER_TRUST_H
 #define DKV_MEMBER_TRUST_H
 
@@ -63,6 +68,7 @@
 #include "ring/placement.h"
 
 #define DKV_STORE_FORMER 1u /* in place of a store id: an unknown earlier store */
+#define DKV_LEFT_HEARD 1u   /* in a mark (rule 12); no closed time has this bit */
 
 typedef enum dkv_share_state {
     DKV_SHARE_NEW,     /* the store is new, as far as it knows */
@@ -91,6 +97,9 @@ typedef struct dkv_trust {
     uint64_t *remembered; /* by member: id of its store (rule 1); 0: never met */
     uint64_t *lost_ms; /* by member: when the remembered store was declared lost; 0: it was not. For
                           this node: the latest declaration that peers have reported */
+    bool *is_gone;     /* by member: it was declared lost, and no store of it was met since then */
+    bool has_waived;   /* a comparison was waived (rule 7), and has not been made up for */
+    dkv_hlc *left;     /* by member: its mark (rule 12); 0: none */
     dkv_position *positions; /* by member: the latest known one of its log (rule 9) */
     bool *consulted;         /* by member: rule 10 */
     uint16_t n_unconsulted;  /* other replicas of some share that are not consulted yet */
@@ -190,6 +199,25 @@ void dkv_trust_regained(dkv_trust *trust, uint32_t share);
  * changes nothing: later messages say it again. */
 int dkv_trust_learn_horizon(dkv_trust *trust, uint64_t first, uint64_t last, dkv_hlc time);
 int dkv_trust_learn_horizons(dkv_trust *trust, const dkv_horizons *told);
+
+/* The marks of all members, for a message. Borrows. */
+dkv_left dkv_trust_left(const dkv_trust *trust);
+
+/* The horizon may pass `member` up to `mark` (rule 12). If that is news about this node, all shares
+ * are lost; the caller must then start their comparison. */
+void dkv_trust_learn_mark(dkv_trust *trust, uint16_t member, dkv_hlc mark);
+
+/* The same for the marks of a node with the same map. */
+void dkv_trust_learn_left(dkv_trust *trust, dkv_left told);
+
+/* Whether `member` was left behind, and has not been back since, as far as this node knows. */
+static inline bool dkv_trust_is_left(const dkv_trust *trust, uint16_t member) {
+    dkv_hlc mark = trust->left[member];
+    return mark && !(mark & DKV_LEFT_HEARD) && mark >= trust->horizons.least;
+}
+
+/* The store was compared with all other replicas, also with those that were declared lost. */
+void dkv_trust_compared_all(dkv_trust *trust);
 
 /* Adds the horizons of the shares on which the store is in sync. There it can forget deletions.
  * NO_MEMORY. */

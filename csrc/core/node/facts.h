@@ -17,19 +17,22 @@ typedef struct dkv_facts {
     dkv_slice map;               /* encoded; empty: the first map, which is in the configuration */
     uint64_t promised, accepted; /* see node/register.h */
     dkv_slice value;
-    dkv_memory memory; /* of its votes */
-    dkv_slice times;   /* see dkv_facts_restore_times */
+    dkv_memory memory;  /* of its votes */
+    dkv_slice times;    /* see dkv_facts_restore_times */
+    dkv_slice absences; /* likewise */
+    bool has_absences;  /* the cluster's feature level lets the facts contain them */
     dkv_slice trust;
 } dkv_facts;
 
-/* Appends the facts, with those of `trust` instead of facts->trust and facts->times. NO_MEMORY. */
+/* Appends the facts, with those of `trust` instead of `trust`, `times` and `absences`.
+ * NO_MEMORY. */
 int dkv_facts_put(const dkv_facts *facts, const dkv_trust *trust, dkv_buf *out);
 
 /* PROTOCOL if they cannot be read. Empty facts are those of a new store. */
 int dkv_facts_get(dkv_slice bytes, dkv_facts *out);
 
-/* Sets the horizons and the closed time of a trust that has just been made. PROTOCOL if they cannot
- * be read; NO_MEMORY. */
+/* Sets the horizons, the closed time and the marks of a trust that has just been made. PROTOCOL if
+ * they cannot be read; NO_MEMORY. */
 int dkv_facts_restore_times(const dkv_facts *facts, dkv_trust *trust);
 
 #endif

@@ -10,7 +10,7 @@
  * If a member stays away, the others finish without it, and name it in their answers. Then the
  * horizon moves only for keys whose replicas have all compared their records with each other. But
  * the others wait for a member that can be reached and has not finished, because it fills an empty
- * disk, for example.
+ * disk, for example. If members stay away for long, the horizon may pass them (absence.h).
  *
  * A time that was closed stays closed. So if the driver dies, the next one goes on with the latest
  * closed time. Nodes that are not the driver ask it to begin, as long as they have tombstones. */
@@ -19,7 +19,7 @@
 #include "base/err.h"
 #include "base/plant.h"
 #include "model/hlc.h"
-#include "node/internal.h"
+#include "node/absence.h"
 
 /* All pauses follow from the age at which deletions are forgotten. */
 #define ATTEMPTS 3u     /* how often the horizon moves within this age */
@@ -30,7 +30,7 @@
     100u /* how far the horizon moves at once if all clocks are behind it: enough for a \
             million writes since it has moved before */
 
-#define MISSING_MAX 64u /* if a node cannot reach more replicas than this, the horizon waits */
+#define MISSING_MAX DKV_ABSENTEES_MAX
 
 static int64_t part_of_age(const dkv_node *node, uint32_t parts) {
     return dkv_ns_of_ms(node->horizon.forget_ms) / parts + 1;
@@ -58,7 +58,7 @@ static void follow_map(dkv_node *node) {
     if (horizon->epoch == dkv_map_of(node)->epoch) return;
     horizon->epoch = dkv_map_of(node)->epoch;
     dkv_horizon_free(horizon);
-    horizon->proposed = 0;
+    horizon->proposed = horizon->question = 0;
     horizon->comparing = horizon->compared = 0;
     horizon->awaited = -1;
     horizon->next_ns = 0;
@@ -93,6 +93,7 @@ static dkv_closing progress_of(dkv_node *node, uint32_t *missing) {
     dkv_horizon *horizon = &node->horizon;
     dkv_closing own = {.epoch = dkv_map_of(node)->epoch, .closed = node->trust.closed};
     own.missing = missing;
+    own.left = dkv_trust_left(&node->trust);
     own.compared = own.closed && horizon->compared == own.closed;
     if (own.compared || !own.closed || horizon->comparing != own.closed) return own;
     if (dkv_store_has_unwritten(node->store) && !DKV_PLANTED(FORGET_UNWRITTEN)) return own;
@@ -128,6 +129,7 @@ static void forget(dkv_node *node) {
 static bool ask(dkv_node *node, const dkv_moment *at, uint16_t member, dkv_hlc time, bool tells) {
     dkv_message message = {.kind = DKV_MSG_CLOSE,
                            .close = {.epoch = dkv_map_of(node)->epoch, .closed = time}};
+    message.close.left = dkv_trust_left(&node->trust);
     if (tells) message.close.horizons = node->trust.horizons;
     return dkv_peers_want(node->peers, at, member) == DKV_REACH_UP &&
            dkv_peers_send(node->peers, at, member, &message);
@@ -216,6 +218,7 @@ static void note_awaited(dkv_node *node, const dkv_moment *at) {
     dkv_horizon *horizon = &node->horizon;
     int awaited = have_all_finished(node) ? -1 : find_awaited(node);
     if (horizon->awaited < 0) horizon->begun_ns = at->now_ns;
+    dkv_absence_note_away(node, at);
     if (horizon->awaited != awaited) horizon->awaited_ns = at->now_ns;
     horizon->awaited = awaited;
     horizon->seen_ns = at->now_ns;
@@ -324,19 +327,23 @@ static void drive(dkv_node *node, const dkv_moment *at) {
     compare(node, at);
     note_own_progress(node);
     note_awaited(node, at);
-    if (horizon->awaited < 0) {
+    bool ends = horizon->awaited >= 0 && goes_on_without(node, at);
+    dkv_pass pass = ends ? dkv_absence_drive(node, at) : DKV_PASS_NO;
+    if (pass != DKV_PASS_ASKS) horizon->question = 0;
+    if (horizon->awaited < 0 || pass == DKV_PASS_MOVES) {
         dkv_trust_learn_horizon(&node->trust, 0, UINT64_MAX, horizon->proposed);
+        dkv_absence_follow(node, at);
         tell_all(node, at);
         return;
     }
-    if (goes_on_without(node, at)) {
+    if (ends && pass == DKV_PASS_NO) {
         move_parts(node);
         tell_all(node, at);
         return;
     }
     horizon->is_wanted = true;
     wake_at(node, at->now_ns + pause_of(node));
-    if (!may_propose(node, at)) return;
+    if (ends || !may_propose(node, at)) return;
     DKV_EACH_MEMBER(m, map) {
         if (m == node->placement->self || has_finished(horizon, m)) continue;
         ask(node, at, m, horizon->proposed, false);
@@ -356,6 +363,7 @@ void dkv_horizon_message(dkv_node *node, const dkv_moment *at, dkv_link link, ui
     uint64_t now_ms = now.earliest_ms;
     bool has_passed = is_known && told->closed <= dkv_hlc_bounded(told->closed, now_ms);
     follow_map(node);
+    if (is_same) dkv_trust_learn_left(&node->trust, told->left);
     if (told->horizons.n) dkv_trust_learn_horizons(&node->trust, &told->horizons);
     bool may_close = has_passed || told->closed <= later_than_now(node, now_ms);
     if (is_same && may_close) close_time(node, told->closed);
@@ -364,6 +372,7 @@ void dkv_horizon_message(dkv_node *node, const dkv_moment *at, dkv_link link, ui
         uint32_t missing[MISSING_MAX];
         dkv_message reply = {.kind = DKV_MSG_CLOSE_REPLY, .id = message->id};
         reply.close = progress_of(node, missing);
+        if (is_same && told->n_missing) reply.close.stance = dkv_absence_stance(node, at, told);
         reply.horizon = node->trust.horizons.least;
         at->effects->send(at->effects->user, link, &reply);
         if (!told->closed && !horizon->is_wanted) {
@@ -373,7 +382,8 @@ void dkv_horizon_message(dkv_node *node, const dkv_moment *at, dkv_link link, ui
     } else if (is_same && horizon->members) {
         note_progress(node, peer, told);
         note_own_progress(node);
-        if (horizon->is_wanted && have_all_finished(node)) wake_at(node, at->now_ns);
+        bool is_last = dkv_absence_answered(node, peer, message);
+        if (horizon->is_wanted && (is_last || have_all_finished(node))) wake_at(node, at->now_ns);
     }
 }
 
@@ -381,8 +391,13 @@ void dkv_horizon_status(const dkv_node *node, dkv_node_status *out) {
     const dkv_horizon *horizon = &node->horizon;
     int64_t delay_ns = horizon->seen_ns - horizon->awaited_ns;
     out->forgotten_ms = dkv_hlc_ms(node->trust.horizons.least);
+    DKV_EACH_MEMBER(m, dkv_map_of(node)) out->left_behind += dkv_trust_is_left(&node->trust, m);
     if (horizon->epoch != dkv_map_of(node)->epoch) return;
     if (horizon->awaited < 0 || delay_ns < part_of_age(node, ATTEMPTS)) return;
+    if (dkv_trust_is_left(&node->trust, (uint16_t)horizon->awaited)) {
+        delay_ns = horizon->seen_ns - node->absences.passed_ns; /* unless the passes have stopped */
+        if (delay_ns < part_of_age(node, 1)) return;
+    }
     out->deletions_delay_ms = (uint64_t)delay_ns / 1000000;
     out->deletions_wait_for = (uint16_t)horizon->awaited;
 }
@@ -396,6 +411,7 @@ void dkv_horizon_tick(dkv_node *node, const dkv_moment *at) {
     dkv_horizon *horizon = &node->horizon;
     if (horizon->forget_ms == DKV_FORGET_NEVER) return;
     follow_map(node);
+    dkv_absence_tick(node);
     bool is_told = horizon->told_changes == node->trust.changes &&
                    horizon->told_unconsulted == node->trust.n_unconsulted;
     if (!is_told) forget(node);
@@ -408,6 +424,7 @@ void dkv_horizon_tick(dkv_node *node, const dkv_moment *at) {
     }
     horizon->next_ns = at->now_ns + part_of_age(node, ATTEMPTS);
     dkv_replica_reclaim(node->replica, at);
+    dkv_absence_note_backlog(node, at);
     uint16_t driver = dkv_steps_driver(node, at);
     if (driver == node->placement->self) {
         drive(node, at);

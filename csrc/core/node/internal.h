@@ -15,6 +15,7 @@
  * - registry.c: lets a registry decide on cluster maps
  * - surplus.c: removes records that have moved to other nodes
  * - horizon.c: agrees on the time up to which deletions are forgotten
+ * - absence.c: lets that time pass members that stay away
  *
  * dispatch.h, facts.h and register.h do not use this header. */
 #ifndef DKV_NODE_INTERNAL_H
@@ -126,6 +127,9 @@ typedef struct dkv_member_closing {
     dkv_hlc compared;   /* ... and has compared its records with all other replicas ... */
     uint32_t n_missing; /* ... except these members */
     uint16_t *missing;
+    int64_t away_ns;   /* since when the driver cannot reach it; 0: it can */
+    uint64_t answered; /* the latest question of absence.c that it has answered ... */
+    uint32_t stance;   /* ... and what it has said */
 } dkv_member_closing;
 
 /* How far this node is with the next horizon (horizon.c). */
@@ -145,7 +149,20 @@ typedef struct dkv_horizon {
     int64_t seen_ns;    /* the last tick */
     bool is_wanted;     /* some member has tombstones, or the driver has begun */
     int64_t next_ns;
+    uint64_t question; /* the id of what absence.c asks the members as the driver; 0: nothing */
+    int64_t asked_ns;  /* since when */
 } dkv_horizon;
+
+/* What this node has done about the marks of absent members (absence.h). */
+typedef struct dkv_absences {
+    uint32_t after_ms;     /* timing.absence_ms */
+    uint64_t seen_changes; /* of the trust, at the last look */
+    dkv_hlc own_mark;      /* the latest one for which it has begun to compare everything */
+    dkv_hlc passed;        /* the latest horizon that has passed members */
+    int64_t passed_ns;     /* when this node heard of it; 0: before its start */
+    uint16_t n_logged;     /* members of which the log says that they are left behind */
+    uint64_t expired;      /* the values that wait for the horizon, as of the latest attempt */
+} dkv_absences;
 
 /* How far this node is with leaving the cluster (departure.h). */
 typedef enum dkv_departure {
@@ -168,6 +185,7 @@ struct dkv_node {
     struct dkv_read_times *read_times; /* a task of the replica, or NULL */
     struct dkv_erasure *erasure;       /* likewise */
     dkv_horizon horizon;
+    dkv_absences absences;
     uint64_t durable_changes; /* of the trust */
     dkv_store *store;
     dkv_trust trust;

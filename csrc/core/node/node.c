@@ -1,4 +1,5 @@
 #include "node/node.h"
+#include "node/absence.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -233,6 +234,7 @@ int dkv_node_new(const dkv_node_options *options, dkv_node **out) {
     if (!err) err = dkv_facts_restore_times(&facts, &node->trust);
     if (!err) err = dkv_features_init(node, options->feature_level);
     if (err) goto fail;
+    dkv_absence_init(node, timing.absence_ms);
     dkv_store_stats stats;
     dkv_store_stats_get(node->store, &stats);
     if (stats.damaged_records) dkv_trust_mark_all_lost(&node->trust);
@@ -302,6 +304,7 @@ static int put_facts(const dkv_node *node, dkv_buf *out) {
         .accepted = voter->accepted,
         .value = dkv_buf_slice(&voter->value),
         .memory = node->change.memory,
+        .has_absences = dkv_has(dkv_node_feature_level(node), DKV_FEATURE_ABSENCES),
     };
     return dkv_facts_put(&facts, &node->trust, out);
 }
@@ -618,6 +621,7 @@ static void handle_message(dkv_node *node, const dkv_moment *at, dkv_link link,
     }
     if (message->kind == DKV_MSG_HELLO_REPLY) dkv_origin_check_reply(node, at, &message->hello);
     if (peer >= 0) pass_to_owner(node, at, link, (uint16_t)peer, message);
+    if (node->absences.seen_changes != node->trust.changes) dkv_absence_follow(node, at);
 }
 
 /* The others have closed their links to a node that is no longer a member. */

@@ -269,6 +269,8 @@ typedef struct dkv_node_status {
     uint64_t deletions_delay_ms; /* how long a member has kept the others from forgetting deletions,
                                     if this node is the one that asks the members; 0: none does */
     uint16_t deletions_wait_for; /* that member */
+    uint64_t waiting_deletions;  /* tombstones and expired values in the store; an estimate */
+    uint64_t left_behind;        /* members without which deletions are being forgotten */
 } dkv_node_status;
 
 void dkv_node_status_get(const dkv_node *node, dkv_node_status *out);

@@ -147,6 +147,7 @@ void dkv_node_status_get(const dkv_node *node, dkv_node_status *out) {
     dkv_store_stats_get(node->store, &out->store);
     dkv_heal_status_get(node->replica->heal, &out->heal);
     out->caught_up = out->heal.has_caught_up && !out->is_cut_off;
+    out->waiting_deletions = node->absences.expired + out->store.waiting_tombstones;
     dkv_horizon_status(node, out);
 }
 

@@ -1,6 +1,7 @@
 #include "replica/reply.h"
 
 #include <stdio.h>
+#include <string.h>
 
 #include "base/err.h"
 #include "base/plant.h"
@@ -94,10 +95,33 @@ static void answer_client(dkv_replica *replica, const dkv_moment *at, uint64_t h
     }
 }
 
+/* Deletions make no room while purging waits for a node, so the advice names that node instead.
+ * Returns false if `detail` has no such advice. */
+static bool advise_start(const char *absent, dkv_slice detail, char text[DKV_DETAIL_MAX]) {
+    char old[DKV_DETAIL_MAX];
+    snprintf(old, sizeof old, "%.*s", (int)detail.len, (const char *)detail.data);
+    const char *of_index = strstr(old, DKV_CURE_INDEX);
+    const char *cure = of_index ? of_index : strstr(old, DKV_CURE_DISK);
+    if (!cure) return false;
+    return snprintf(text, DKV_DETAIL_MAX,
+                    "%.*sdeleted and expired keys wait for %s, which is unreachable: start or "
+                    "replace it, or %s%s",
+                    (int)(cure - old), old, absent,
+                    of_index ? "raise limits.index_memory" : "free space on the disk",
+                    cure + strlen(of_index ? DKV_CURE_INDEX : DKV_CURE_DISK)) > 0;
+}
+
 void dkv_replica_reply(dkv_replica *replica, const dkv_moment *at, reply_to to, dkv_op op,
                        const dkv_reply *reply) {
-    dkv_reply for_long, unknown;
+    dkv_reply for_long, unknown, advised;
+    char text[DKV_DETAIL_MAX];
     if (to.link == NOBODY) return;
+    if (reply->err && reply->detail.len && *replica->purge_awaits &&
+        advise_start(replica->purge_awaits, reply->detail, text)) {
+        advised = *reply;
+        advised.detail = dkv_slice_of(text);
+        reply = &advised;
+    }
     if (to.was_stored && reply->outcome == DKV_OUTCOME_NOT_APPLIED) {
         const char *why =
             "the outcome of the write is unknown: replicas have got it, but it could not be "

@@ -76,10 +76,11 @@ struct dkv_replica {
     uint64_t next_page_id;  /* begins at a random number, so no id is used twice */
     dkv_speed speed;
     dkv_settings_copy settings;
-    uint32_t disk_writes;       /* jobs in flight that write or sync */
-    int64_t disk_moved_ns;      /* when the first of them began, or the latest one ended */
-    int64_t disk_stalled_ns;    /* when it last kept this node waiting; 0: never */
-    int64_t disk_slow_until_ns; /* it has done so repeatedly */
+    uint32_t disk_writes;                /* jobs in flight that write or sync */
+    int64_t disk_moved_ns;               /* when the first of them began, or the latest one ended */
+    int64_t disk_stalled_ns;             /* when it last kept this node waiting; 0: never */
+    int64_t disk_slow_until_ns;          /* it has done so repeatedly */
+    char purge_awaits[DKV_NAME_MAX + 1]; /* the absent member for which many deletions wait */
     /* The states of the parts: */
     struct dkv_heal *heal;
     struct dkv_arrivals *arrivals; /* NULL: no root has ever lacked pages */

@@ -57,6 +57,7 @@ static int fill_peers(const dkv_host *host, status_reply *r) {
         to->address = map->members[i].address;
         to->reach = (Dkv__V1__Reach)dkv_node_reach(host->node, i);
         to->declared_lost = i != trust->self && trust->lost_ms[i];
+        to->left_behind = dkv_trust_is_left(trust, i);
         r->peer_list[r->reply.n_peers++] = to;
     }
     return DKV_OK;

@@ -243,6 +243,7 @@ static int make_world(campaign *c, uint64_t seed, bool keep_trace) {
         options.run_script = c->options->run_script ? c->options->run_script : dkv_scripts_imitate;
         c->forget_ms = options.timing.forget_ms = choose_forget_ms(seed);
         if (c->forget_ms != DKV_FORGET_NEVER) choose_deletions(c);
+        options.timing.absence_ms = DKV_ABSENCE_NEVER; /* that is for drills/absence.c */
         c->is_swift = !options.timing.silence_ms && options.disk_max_us <= 5000 &&
                       !options.scatters_updates && !options.is_crowded;
         options.timing = dkv_timing_or_default(options.timing);

@@ -68,6 +68,7 @@ void dkv_check_del(dkv_check *check) {
     free(check->open);
     free(check->ballots);
     dkv_horizons_free(&check->horizons);
+    free(check->left);
     free(check->down);
     free(check->epochs);
     free(check->sights);
@@ -475,9 +476,23 @@ static void learn_vacancies(dkv_check *check, const dkv_world *world) {
     }
 }
 
+static void learn_marks(dkv_check *check, const dkv_world *world) {
+    if (!check->horizons.latest) return;
+    for (uint16_t node = 0; node < check->n_nodes; node++) {
+        const dkv_node *running = dkv_world_node(world, node);
+        dkv_left left = running ? dkv_trust_left(dkv_node_trust(running)) : (dkv_left){0};
+        if (left.n && !check->left) check->left = calloc(DKV_NUMBERS_MAX, sizeof *check->left);
+        check->no_memory |= left.n && !check->left;
+        for (uint32_t m = 0; check->left && m < left.n; m++) {
+            if (check->left[m] < left.times[m]) check->left[m] = left.times[m];
+        }
+    }
+}
+
 bool dkv_check_learn(dkv_check *check, dkv_world *world, dkv_violation *out) {
     check->n_nodes = dkv_world_machines(world)->n_numbers;
     if (dkv_world_learn_horizons(world, &check->horizons)) check->no_memory = true;
+    learn_marks(check, world);
     if (!check->epochs) check->epochs = calloc(check->n_nodes, sizeof *check->epochs);
     if (!check->sights) check->sights = calloc(check->n_nodes, sizeof *check->sights);
     if (!check->epochs || !check->sights) check->no_memory = true;

@@ -127,6 +127,7 @@ struct dkv_check {
     uint64_t running_epochs; /* a hash of the epochs of all nodes, at the last look at the world */
     uint16_t n_nodes;
     dkv_horizons horizons; /* the latest ones that any node has known */
+    dkv_hlc *left;         /* by machine: likewise its mark (member/trust.h) */
     dkv_map keys;          /* token -> key_facts */
     key_facts *first_key, *last_key;
     size_t n_keys;

@@ -281,6 +281,16 @@ static bool may_lack_settled(const dkv_world *world, key_facts *key) {
     return dkv_excused_note(&key->excused, DKV_EXCUSE_UNPROVEN_HORIZON, lost > 0);
 }
 
+/* Whether the horizon has passed the settled record without this replica, and the replica has not
+ * heard of that, or has not got in sync since (node/absence.h). */
+static bool is_left_behind(const dkv_check *check, const dkv_world *world, const key_facts *key,
+                           uint16_t node) {
+    const dkv_trust *trust = dkv_node_trust(dkv_world_node(world, node));
+    if (!check->left || check->left[node] < key->settled.hlc) return false;
+    return trust->left[node] < check->left[node] ||
+           !dkv_trust_proves_absence(trust, key->hash.token);
+}
+
 typedef struct sighting {
     dkv_check *check;
     dkv_violation *out;
@@ -356,7 +366,7 @@ bool dkv_check_settled(dkv_check *check, dkv_world *world, uint64_t epoch, key_f
                          dkv_check_is_expired(check, world, key, held.version);
         if (is_absent && dkv_check_may_be_forgotten(check, world, key, key->settled)) continue;
         if (is_absent && dkv_check_is_ended_copy(check, world, key, key->settled)) continue;
-        if (may_lack_settled(world, key)) continue;
+        if (is_left_behind(check, world, key, node) || may_lack_settled(world, key)) continue;
         return dkv_check_fail(out, DKV_RULE_EARLY_HORIZON, key->ops.at[key->ops.n - 1], NONE,
                               "the horizon has passed version " VERSION_FORMAT
                               " of key %.*s, and %s holds " VERSION_FORMAT,
