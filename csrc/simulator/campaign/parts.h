@@ -33,7 +33,8 @@
     X(BACKUPS, "backups", 12)                         \
     X(TEAMS, "teams", 4)                              \
     X(FOUNDER_DRILLS, "founder_drills", 8)            \
-    X(TWIN_DRILLS, "twin_drills", 8)
+    X(TWIN_DRILLS, "twin_drills", 8)                  \
+    X(ABSENCE_DRILLS, "absence_drills", 8)
 
 typedef enum dkv_part {
 #define DKV_PART_ENUM(name, text, n) DKV_PART_##name,

@@ -150,6 +150,7 @@ bool dkv_drill_is_answered(dkv_drill *s, dkv_drill_client who, int64_t ns, dkv_a
     } while (0)
 
 /* The drills, each in the file of its name. */
+void dkv_drills_absence(dkv_drill *s);
 void dkv_drills_caches(dkv_drill *s);
 void dkv_drills_costs(dkv_drill *s);
 void dkv_drills_expired(dkv_drill *s);

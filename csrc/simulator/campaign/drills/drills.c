@@ -99,6 +99,7 @@ bool dkv_campaign_play_drills(campaign *c, bool must_heal, int *err, dkv_violati
     s.err = err;
     if (has_part(c, DKV_PART_FOUNDER_DRILLS)) dkv_drills_founder(&s);
     if (has_part(c, DKV_PART_TWIN_DRILLS) && !s.has_failed) dkv_drills_twins(&s);
+    if (has_part(c, DKV_PART_ABSENCE_DRILLS) && !s.has_failed) dkv_drills_absence(&s);
     if (s.has_failed || !has_drills(c)) return !s.has_failed;
     bool has_started = start(&s, must_heal);
     count(c, !has_started);
