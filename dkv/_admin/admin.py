@@ -344,6 +344,9 @@ class Admin(ManyKeys, AllKeys):
         that only `node` held are given up. If `node` comes back after all, its data is merged. If
         it comes back empty, it is filled from the other replicas as usual.
 
+        Unless another node has lost data, deleted keys are purged without `node` from now on. They
+        don't return with it, but its writes at level "one" may be lost.
+
         **If a change of the cluster is running**, it goes on without `node`, which can never come
         back. In the first two steps, the node leaves with this change. Later it may stay a member
         until you remove or replace it. This needs a majority of the nodes, and feature level 2.

@@ -181,7 +181,7 @@ def _room(facts: Examination, part: str, full: str, fix: str) -> Findings:
         shown = listed([f"{node} ({used[node]} %)" for node in high])
         state = "full" if facts.having(full) else "nearly full"
         message = f"the {part} is {state} at {shown}. A full node refuses {trouble._REFUSED[part]}."
-        yield Finding(part, high, message, fix)
+        yield Finding(part, high, message, trouble.cure(facts.answers, part) or fix)
 
 
 def disk(facts: Examination, fixes: Fixes) -> Findings:
@@ -200,6 +200,12 @@ def index(facts: Examination, fixes: Fixes) -> Findings:
     """Indexes that are full."""
     fix = fixes.either("config set limits.index_memory=SIZE", "Raise limits.index_memory.")
     yield from _room(facts, "index", "index_full", f"{fix} Or add nodes, or delete keys.")
+
+
+def deletions(facts: Examination, _: Fixes) -> Findings:
+    """Nodes that hold up the purging of deleted keys, or were left behind."""
+    for at, message, fix in trouble.deletions(facts.answers):
+        yield Finding("deletions", at, message, fix)
 
 
 def backups(facts: Examination, fixes: Fixes) -> Findings:
@@ -374,6 +380,7 @@ CHECKS: dict[str, Callable[[Examination, Fixes], Findings]] = {
         certificates,
         disk,
         index,
+        deletions,
         backups,
         transactions,
         copies,

@@ -28,6 +28,43 @@ _CURES = {
 }
 
 
+def _waiting(answer: "NodeStatus") -> int:
+    return int(answer.get("waiting_deletions", answer.tombstones))
+
+
+def deletions(answers: Mapping[str, "NodeStatus"]) -> Iterator[tuple[list[str], str, str]]:
+    """The nodes that hold up purging or were left behind, what has happened, and what to do."""
+    awaited = {one.deletions_wait_for: one for one in answers.values() if one.deletions_wait_for}
+    for node, answer in awaited.items():
+        waiting = max(map(_waiting, answers.values()))
+        began = display.duration(answer.deletions_delay_ms / 1000)
+        advice = (
+            "It runs, but some nodes cannot reach it, or have not compared their records with "
+            "it yet."
+            if node in answers
+            else "The other replicas of its keys keep deleted and expired keys and the decisions "
+            "of transactions. Start it, or replace or remove it (dkv plan)."
+        )
+        yield [node], f"{waiting:,} deletions wait for {node}; this began {began} ago.", advice
+    left = {peer.id for one in answers.values() for peer in one.peers if peer.left_behind}
+    if nodes := sorted(left - answers.keys()):
+        yield (
+            nodes,
+            f"left behind: deleted keys are purged without {display.listed(nodes)}.",
+            "Such a node can return with its data, but writes at level one that only it has may "
+            "be lost. Start it, or replace or remove it (dkv plan).",
+        )
+
+
+def cure(answers: Mapping[str, "NodeStatus"], part: str) -> str | None:
+    """What makes room in the index or on the disk, if deletions don't because a node is away."""
+    awaited = {one.get("deletions_wait_for", "") for one in answers.values()} - {"", *answers}
+    if not awaited:
+        return None
+    more = "raise limits.index_memory" if part == "index" else "free space on the disk"
+    return f"Deleted keys wait for {min(awaited)}: start or replace it, or {more}."
+
+
 def overloads(answer: "NodeStatus") -> list[str]:
     """The words for the state of a node that has lately refused clients because of their load."""
     recent = {one.cause for one in answer.get("refusals", ()) if one.age_ms < RECENT_MS}
@@ -42,9 +79,10 @@ def percent_used(answer: "NodeStatus", part: str) -> int:
 
 def _room(answers: Mapping[str, "NodeStatus"], part: str, metric: str) -> Iterator[str]:
     full = [node for node, one in answers.items() if one.get(metric)]
+    advice = cure(answers, part) or _CURES[part]
     if full:
         nodes, ending = display.listed(full), "s" * (len(full) == 1)
-        yield f"{part} full: {nodes} refuse{ending} {_REFUSED[part]}. {_CURES[part]}"
+        yield f"{part} full: {nodes} refuse{ending} {_REFUSED[part]}. {advice}"
     percents = {node: percent_used(one, part) for node, one in answers.items() if node not in full}
     high = [node for node in percents if percents[node] >= WARNING_PERCENT]
     high.sort(key=lambda node: -percents[node])
@@ -52,7 +90,7 @@ def _room(answers: Mapping[str, "NodeStatus"], part: str, metric: str) -> Iterat
         nodes = display.listed([f"{node} ({percents[node]} %)" for node in high])
         yield (
             f"warning: the {part} is filling at {nodes}. At 100 %, a node refuses "
-            f"{_REFUSED[part]}. {_CURES[part]}"
+            f"{_REFUSED[part]}. {advice}"
         )
 
 

@@ -310,8 +310,9 @@ def declare_lost(node: str, yes: bool, connect: str | None, timeout: float) -> N
 
     Use this if the disk of NODE is lost, or if NODE will never come back. A node that has lost data
     cannot confirm that a key does not exist until it has been compared with all other replicas.
-    After this command, it no longer waits for NODE. The exit status is 3 if a node could not be
-    reached: then repeat the command later.
+    After this command, it no longer waits for NODE. If no other node has lost data, deleted keys
+    are purged without NODE. The exit status is 3 if a node could not be reached: then repeat the
+    command later.
 
     If a change of the cluster is running, it goes on without NODE, which can never come back.
     """

@@ -100,7 +100,8 @@ def status(as_json: bool, connect: str | None, timeout: float) -> None:
       registry_state       agrees, silent, older (restored from a backup), foreign or unknown
       deletions_wait_for   the node that keeps the others from forgetting deleted keys
       databases            those in which it holds keys
-      peers                id, address, reach (up, down, connecting or unknown), declared_lost
+      peers                id, address, reach (up, down, connecting or unknown), declared_lost,
+                           left_behind (deleted keys are purged without it)
       refusals             for each cause: cause, requests, and age_ms and message of the latest
       caches               for each cache: database, size, used, evicted, refused, volatile,
                            persistent
@@ -306,22 +307,8 @@ def explanations(
         yield "\nclock off: the node uses the time of the others instead. Check NTP there."
     if is_changing and any(answer.full for answer in answering.values()):
         yield "\nA change that moves keys to a full disk waits for space, or for `dkv cancel`."
-    for answer in answering.values():
-        if answer.deletions_wait_for:
-            waiting = max(one.tombstones for one in answering.values())
-            began = ago(answer.deletions_delay_ms)
-            why = (
-                "It runs, but some nodes cannot reach it, or have not compared their records with "
-                "it yet."
-                if answer.deletions_wait_for in answering
-                else "The other replicas of its keys keep the records of deleted keys until it is "
-                "back, or was replaced or removed (dkv plan)."
-            )
-            yield "\n" + fill(
-                f"{waiting:,} deletions wait for {answer.deletions_wait_for}; this began {began}. "
-                + why,
-                90,
-            )
+    for _, message, advice in trouble.deletions(answering):
+        yield "\n" + fill(f"{message} {advice}", 90)
     registries = {answer.registry: answer.registry_state for answer in answering.values()}
     for registry, state in registries.items():
         if state in REGISTRY_TROUBLES:

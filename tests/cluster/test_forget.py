@@ -127,6 +127,76 @@ def test_a_node_that_was_away_brings_no_deleted_key_back(cluster):
         assert list(client.keys()) == []
 
 
+def small_cluster(directory, **timing) -> dkv.Cluster:
+    limits = dkv.Limits(index_memory=1 << 20, segment=4 << 20)
+    return dkv.Cluster(3, directory=directory, limits=limits, timing={"forget_ms": 500, **timing})
+
+
+def left_behind(client: dkv.Client) -> set[str]:
+    answers = [one for one in client.status().values() if one]
+    return {peer.id for one in answers for peer in one.peers if peer.left_behind}
+
+
+def put_short_lived(client: dkv.Client, batch: int) -> list[dkv.Error]:
+    values = {f"{batch} {key}": b"x" * 300 for key in KEYS[:1000]}
+    results = client.put_many(values, write="quorum", ttl=0.1, errors="return")
+    return [one for one in results if isinstance(one, dkv.Error)]
+
+
+def await_return(cluster: dkv.Cluster, client: dkv.Client) -> None:
+    """Starts n1 with its old data, in which all KEYS exist."""
+    cluster.start("n1")
+    wait_until(lambda: "while this one was away" in cluster.logs("n1"), lambda: cluster.logs("n1"))
+
+    def is_whole() -> bool:
+        return all(one and one.in_sync for one in client.status().values())
+
+    wait_until(lambda: is_whole() and not left_behind(client), lambda: str(client.status()))
+    assert client.get_many(KEYS, read="all") == [None] * 2000
+    assert client.get("kept", read="all") == b"value"
+
+
+@pytest.mark.slow
+def test_a_threatening_backlog_is_purged_without_a_dead_node(tmp_path):
+    with small_cluster(tmp_path) as cluster, cluster.client() as client:
+        client.put_many(dict.fromkeys([*KEYS, "kept"], b"value"))
+        cluster.kill("n1")
+        delete_all(client)
+        for batch in range(10):
+            assert not put_short_lived(client, batch)
+        wait_until(lambda: tombstones(client) == [None, 0, 0], lambda: str(client.status()))
+        assert left_behind(client) == {"n1"}
+        assert "purged without n1" in run_dkv(cluster, "status")[1]
+        assert [list(one.nodes) for one in client.doctor() if one.check == "deletions"] == [["n1"]]
+        assert cluster.logs("n2").count("node n1 is left behind") == 1
+        await_return(cluster, client)
+
+
+@pytest.mark.slow
+def test_with_the_setting_never_only_an_operator_leaves_a_node_behind(tmp_path):
+    """Until then, the errors and the status name the node, and count the expired keys."""
+    with small_cluster(tmp_path, absence_ms="never") as cluster, cluster.client() as client:
+        client.put_many(dict.fromkeys([*KEYS, "kept"], b"value"))
+        cluster.kill("n1")
+        delete_all(client)
+        assert any(put_short_lived(client, batch) for batch in range(100))
+
+        def names_it() -> bool:
+            errors = put_short_lived(client, 100)
+            return bool(errors) and all("wait for n1" in str(one) for one in errors)
+
+        wait_until(names_it, lambda: str(put_short_lived(client, 100)[:1]))
+        wait_until(lambda: client.status()["n2"].waiting_deletions > 15_000, "too few wait")
+        wait_until(lambda: "deletions wait for n1" in run_dkv(cluster, "status")[1], "unnamed")
+        assert "delete keys" not in run_dkv(cluster, "status")[1].split("refused (")[0]
+        assert not left_behind(client)
+
+        client.declare_lost("n1")
+        wait_until(lambda: not put_short_lived(client, 101), lambda: str(client.status()))
+        wait_until(lambda: tombstones(client) == [None, 0, 0], lambda: str(client.status()))
+        await_return(cluster, client)
+
+
 @pytest.mark.slow
 def test_a_dead_node_delays_only_the_deletions_of_its_own_keys(tmp_path):
     timing = {"forget_ms": FORGET_MS}
