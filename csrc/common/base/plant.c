@@ -661,6 +661,7 @@
     X(IGNORE_OWN_MARK)      /* a store that was left behind goes on trusting itself */             \
     X(HIDE_OTHER_MARKS)     /* an emptied node or a new member learns no marks */                  \
     X(KEEP_LEFT_LINKS)      /* a link from before the pass stays open */                           \
+    X(VOUCH_FOR_ERASED)     /* a slow read shows an erased record as one of a store in sync */     \
     X(STAY_LEFT)            /* a member that was back still counts as left behind */               \
     X(LOSE_MARKS)           /* a restart loses the marks and the waiver */                         \
     X(REPAIR_IN_DATABASE_0) /* a read repairs a key of another database in database 0 */           \

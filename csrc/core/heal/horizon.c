@@ -11,6 +11,18 @@ dkv_late dkv_horizon_late(const dkv_replica *replica, uint64_t token) {
     return dkv_trust_proves_absence(trust, token) ? DKV_LATE_CONFIRMED : DKV_LATE_UNSURE;
 }
 
+bool dkv_horizon_vouches(const dkv_replica *replica, dkv_key_hash hash, const dkv_record *record) {
+    dkv_version version = record->version;
+    dkv_store_entry entry;
+    if (!dkv_trust_proves_absence(replica->options.trust, hash.token)) return false;
+    if (!dkv_horizon_is_old(replica, hash.token, version) || record->kind != DKV_KIND_VALUE ||
+        dkv_horizon_has_ended(replica, hash.token, version, record->expires_ms) ||
+        DKV_PLANTED(VOUCH_FOR_ERASED))
+        return true;
+    return !dkv_store_peek(replica->options.store, hash, &entry) &&
+           dkv_version_cmp(entry.version, dkv_version_of_erasure(version));
+}
+
 dkv_verdict dkv_horizon_judge(const dkv_replica *replica, dkv_key_hash hash,
                               const dkv_record *record, dkv_late late) {
     dkv_store_entry entry;

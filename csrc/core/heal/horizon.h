@@ -114,6 +114,10 @@ static inline bool dkv_horizon_ignores(const dkv_replica *replica, uint64_t toke
     return kind == DKV_KIND_TOMBSTONE && dkv_horizon_is_old(replica, token, version);
 }
 
+/* Whether this node may call itself in sync when it shows a record that it has read from disk.
+ * During the read it may have erased the record (rule 1), and got in sync. */
+bool dkv_horizon_vouches(const dkv_replica *replica, dkv_key_hash hash, const dkv_record *record);
+
 /* What this node says about itself when it repairs another one at this token. As long as no time
  * was ever closed, it says nothing, and nobody needs it. */
 dkv_late dkv_horizon_late(const dkv_replica *replica, uint64_t token);

@@ -940,6 +940,8 @@ void dkv_repair_stored(task *t, const dkv_moment *at, const dkv_store_event *eve
     } else {
         dkv_message message = {.kind = DKV_MSG_APPLY, .id = w->task.id, .apply = event->record};
         message.late = dkv_horizon_late(replica_of(rep), w->transfer.hash.token);
+        if (message.late && !dkv_horizon_vouches(replica_of(rep), w->transfer.hash, &event->record))
+            message.late = DKV_LATE_UNSURE;
         send_to_peer(rep, at, &message);
     }
 }

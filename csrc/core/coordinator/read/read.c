@@ -242,7 +242,7 @@ static void read_stored(dkv_replica *replica, const dkv_moment *at, task *t,
         dkv_read_note_error(q, i, event->err);
     } else {
         dkv_fetched answer = dkv_replica_fetched_record(replica, q->r.hash, &event->record);
-        answer.in_sync = dkv_trust_proves_absence(replica->options.trust, q->r.hash.token);
+        answer.in_sync = dkv_horizon_vouches(replica, q->r.hash, &event->record);
         answer.is_behind |= dkv_heal_is_behind(replica->heal, at, q->r.hash.token);
         dkv_read_prove(replica, at, q, &answer);
         if (dkv_read_note_record(replica, at, q, i, &answer)) return;

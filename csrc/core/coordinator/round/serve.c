@@ -73,7 +73,9 @@ void dkv_serve_reply_apply(dkv_replica *replica, const dkv_moment *at, dkv_link 
 static void reply_fetch(dkv_replica *replica, const dkv_moment *at, dkv_link link,
                         uint64_t message_id, dkv_key_hash hash, dkv_fetched fetched) {
     dkv_message reply = {.kind = DKV_MSG_FETCH_REPLY, .id = message_id, .fetch_reply = fetched};
-    reply.fetch_reply.in_sync = dkv_trust_proves_absence(replica->options.trust, hash.token);
+    reply.fetch_reply.in_sync = fetched.err
+                                    ? dkv_trust_proves_absence(replica->options.trust, hash.token)
+                                    : dkv_horizon_vouches(replica, hash, &fetched.record);
     reply.fetch_reply.is_final |=
         dkv_is_lost_for_good(replica, hash.token) &&
         dkv_has(dkv_peers_feature_level(replica->options.peers), DKV_FEATURE_ONLY_COPY);

@@ -347,6 +347,7 @@ static void return_after_pass(plot *p) {
     DKV_EACH_MEMBER(m, dkv_world_map(s->world)) {
         if (meets_few && m != p->absent && m != p->third) cut(s->world, m, p->absent);
     }
+    if (dkv_drill_roll(s, 2)) dkv_world_slow_disk(s->world, p->absent, 30000, 0);
     come_back(p, p->absent);
     for (unsigned i = 0; i < 3; i++) {
         probe(p, i % 2 ? p->third : p->absent);
@@ -366,6 +367,7 @@ static void recover(plot *p) {
     dkv_world_firewall(world, p->absent, false);
     DKV_EACH_MEMBER(m, dkv_world_map(world)) come_back(p, m);
     dkv_drill_run(p->s, WAIT_NS / 2);
+    dkv_world_slow_disk(world, p->absent, 0, 0);
     await_whole(p);
     for (p->via = 0; !dkv_world_is_member(world, p->via);) p->via++;
     read_all(p, p->via, (dkv_request){.op = DKV_OP_GET, .level = DKV_LEVEL_ALL}, true);
