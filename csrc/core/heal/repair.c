@@ -338,8 +338,12 @@ static bool drops(const repair *rep, uint16_t member, uint32_t share) {
 }
 
 /* True if the peer is fetching what it lacks of the share in its own repair. The share then stays
- * dirty, so that it is compared again. */
+ * dirty, so that it is compared again. But a node that is not in sync sends its records itself:
+ * only so does it learn which of them were deleted and forgotten, and until then it has not caught
+ * up. */
 static bool leaves_to_peer(repair *rep, const dkv_moment *at, uint32_t share) {
+    if (trust_of(rep)->states[share] == DKV_SHARE_LOST && trust_of(rep)->horizons.latest)
+        return false;
     bool leaves = (rep->marks[share] & MARK_WHOLE) && dkv_heal_yields(rep->heal, at, rep->peer) &&
                   !drops(rep, rep->peer, share);
     if (leaves) rep->marks[share] |= MARK_RECHECK;
