@@ -121,8 +121,17 @@ static void exchange_maps(dkv_peers *peers, const dkv_moment *at, const inbound 
 }
 
 static void free_callback(callback *call) {
-    if (call) dkv_horizons_free(&call->hello.horizons);
+    if (!call) return;
+    dkv_horizons_free(&call->hello.horizons);
+    dkv_buf_free(&call->marks);
     free(call);
+}
+
+/* Copies the marks that `hello` borrows. NO_MEMORY. */
+static int keep_marks(callback *call, const dkv_hello *hello) {
+    dkv_slice bytes = {(const uint8_t *)hello->left.times, hello->left.n * sizeof(dkv_hlc)};
+    call->marks.len = 0;
+    return dkv_buf_append(&call->marks, bytes);
 }
 
 /* Keeps the HELLO, and calls its sender back (twins.h). */
@@ -134,13 +143,15 @@ static void hold_hello(dkv_peers *peers, const dkv_moment *at, inbound *in, uint
         if (in->callback) dkv_twins_call_back(peers, at, in->callback, index);
     }
     callback *call = in->callback;
-    if (!call || call->peer != index || dkv_horizons_merge(&horizons, &hello->horizons)) {
+    if (!call || call->peer != index || keep_marks(call, hello) ||
+        dkv_horizons_merge(&horizons, &hello->horizons)) {
         close_accepted(peers, at, in);
         return;
     }
     dkv_horizons_free(&call->hello.horizons);
     call->hello = *hello;
     call->hello.horizons = horizons;
+    call->hello.left.times = (const dkv_hlc *)(const void *)call->marks.data;
     call->hello.cluster = call->hello.node_id = call->hello.settings = (dkv_slice){0};
     snprintf(call->id, sizeof call->id, "%s", dkv_peers_name(peers, index));
 }

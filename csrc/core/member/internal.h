@@ -121,6 +121,7 @@ typedef struct callback {
     uint16_t peer;
     int64_t begun_ns;
     dkv_hello hello;           /* owns its horizons; its names are not set */
+    dkv_buf marks;             /* for hello.left */
     char id[DKV_NAME_MAX + 1]; /* of the sender */
 } callback;
 
