@@ -91,6 +91,11 @@ class ClusterMap:
         alive = tuple(node for node in self.ring.nodes if node not in self.lost)
         return alive or tuple(node for node in self.nodes if node not in self.lost)
 
+    def given_up(self, status: Mapping[str, NodeStatus | None]) -> set[str]:
+        """The lost nodes, and silent ones that are turned away: see node/steps.c."""
+        new = set(self.nodes) - set(self.ring.nodes) if self.is_cancelled and self.step == 4 else ()
+        return {*self.lost, *(node for node in new if not status.get(node))}
+
 
 class Admin(ManyKeys, AllKeys):
     """A base class of `dkv.Client`, which sets the attributes."""

@@ -29,7 +29,8 @@ def declare_lost(client: "Admin", node: str, timeout_ms: int) -> dict[str, Error
         raise PreconditionError(
             f"node {node} answers, so it is not lost: stop it first if its data may be given up"
         )
-    others = tuple(one for one in known.nodes if one != node and one not in known.lost)
+    gone = {node, *known.given_up(status)}
+    others = tuple(one for one in known.nodes if one not in gone)
     results = _tell(client, others, node, time.monotonic() + timeout_ms / 1000)
     if None not in results.values():
         first = next((error for error in results.values() if error), None)

@@ -240,6 +240,61 @@ static void full_node_does_not_stop_a_cancellation(void) {
     dkv_world_del(world);
 }
 
+/* n4 and n5 are added, and have not started when the driver, n1, tries them. */
+static void add_two_absent(int64_t for_ms) {
+    setup(5, 2, 3);
+    work(20);
+    dkv_cluster_map *map = copy_map();
+    add(map, 3);
+    add(map, 4);
+    change(0, map);
+    dkv_cluster_map_del(map);
+    CHECK(dkv_world_run_for(world, for_ms * MS) == DKV_OK);
+}
+
+/* n4 has started, but the old nodes have no link to it yet, because its messages are slow. */
+static void early_cancellation_drains_a_running_node(void) {
+    CHECK(dkv_plant_choose(getenv("DKV_PLANT")) == DKV_OK); /* see test_planted.py */
+    for (int64_t round = 0; round < 30; round++) {
+        uint16_t asked = (uint16_t)(round % 3);
+        add_two_absent(100 * round);
+        dkv_path slow = {.latency = {100000, 100000, false}};
+        for (uint16_t i = 0; i < 3; i++) dkv_world_slow_path(world, 3, i, &slow);
+        CHECK(dkv_world_start(world, 3) == DKV_OK);
+        CHECK(dkv_world_run_for(world, 50 * MS) == DKV_OK);
+        uint64_t put = submit(3, (dkv_request){.op = DKV_OP_PUT,
+                                               .level = DKV_LEVEL_QUORUM,
+                                               .key = dkv_slice_of("early"),
+                                               .value = dkv_slice_of("1")});
+        CHECK(dkv_world_run_for(world, 10 * MS) == DKV_OK);
+        CHECK(dkv_node_reach(dkv_world_node(world, asked), 3) != DKV_REACH_UP);
+        change(asked, NULL);
+        CHECK(await(put) == DKV_OK);
+        finish_change();
+        CHECK(dkv_world_map(world)->n_members == 3);
+        dkv_world_del(world);
+    }
+}
+
+/* n5 never starts, and n4 is absent in one of several ways. */
+static void early_cancellation_does_not_wait_for_absent_nodes(void) {
+    enum { NEVER_STARTS, DIES, HANGS, IS_CUT_OFF, WAYS };
+    for (unsigned way = 0; way < WAYS; way++) {
+        add_two_absent(3000);
+        if (way != NEVER_STARTS) CHECK(dkv_world_start(world, 3) == DKV_OK);
+        CHECK(dkv_world_run_for(world, 1000 * MS) == DKV_OK);
+        if (way == DIES) dkv_world_kill(world, 3);
+        if (way == HANGS) dkv_world_pause(world, 3);
+        for (uint16_t i = 0; way == IS_CUT_OFF && i < 3; i++) dkv_world_cut(world, i, 3);
+        int64_t asked_ns = dkv_world_now(world);
+        change(1, NULL);
+        CHECK(dkv_world_now(world) < asked_ns + 200 * MS);
+        CHECK(dkv_world_run_for(world, 2000 * MS) == DKV_OK);
+        CHECK(dkv_world_map(world)->move == DKV_MOVE_NONE && dkv_world_map(world)->n_members == 3);
+        dkv_world_del(world);
+    }
+}
+
 /* A replacement is cancelled in each step. The dead node stays lost until the next replacement. */
 static void cancelled_replacement_does_not_wait_for_the_dead_node(void) {
     for (dkv_move step = DKV_MOVE_JOINS; step <= DKV_MOVE_LEAVES; step++) {
@@ -299,6 +354,8 @@ static const check_test tests[] = {
     CHECK_TEST(full_replica_does_not_stop_a_join),
     CHECK_TEST(full_node_does_not_stop_a_cancellation),
     CHECK_TEST(cancelled_replacement_does_not_wait_for_the_dead_node),
+    CHECK_TEST(early_cancellation_drains_a_running_node),
+    CHECK_TEST(early_cancellation_does_not_wait_for_absent_nodes),
     CHECK_TEST(node_joins),
     CHECK_TEST(slow_join_moves_each_record_once),
     CHECK_TEST(fewer_copies_wait_for_a_node_that_fills),

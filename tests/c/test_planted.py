@@ -282,6 +282,9 @@ pytestmark = pytest.mark.release
         # In campaigns, the operator declares only dead nodes lost, and only at feature level 2.
         ("LOSE_RUNNING", "test_deaths", "a_running_member_is_not_given_up"),
         ("LOSE_AT_ANY_LEVEL", "test_deaths", "below_level_2_no_member_is_given_up"),
+        # Campaigns seldom cancel a change just after a new node has started.
+        ("LOSE_UNMET", "test_change", "early_cancellation_drains_a_running_node"),
+        ("DISMISS_UNTRIED", "test_change", "early_cancellation_drains_a_running_node"),
         # In campaigns, the cluster exists before the upgrade begins.
         ("FOUND_ABOVE_PROMISE", "test_features", "a_new_cluster_begins_at_the_lowest_promise"),
         ("MEET_ENDS_PROMISE", "test_features", "a_promise_outlasts_news_of_a_lower_level"),

@@ -107,6 +107,7 @@ def test_a_cancellation_goes_on_without_a_node_that_is_declared_lost(cluster, tm
             plan.apply(timeout=0)
         with waiting(cluster, tmp_path, "cancel") as (says, end):
             says("dkv declare-lost n5 --yes")
+            assert "n6" not in client.change().waits_for
             assert set(client.declare_lost("n5").values()) == {None}
             assert end() == 0
             says("n5 is lost, but still a member")

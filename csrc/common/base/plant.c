@@ -91,6 +91,8 @@
     X(TEAMS_TOO_EARLY)      /* teams form below their feature level */                             \
     X(IGNORE_HEIRS)         /* a new replica ignores what another one has from a lost member */    \
     X(LOSE_RUNNING)         /* a change gives up a member that can be reached */                   \
+    X(LOSE_UNMET)           /* a cancellation gives up new members without a link */               \
+    X(DISMISS_UNTRIED)      /* it trusts a try from before a new member started */                 \
     X(LOSE_AT_ANY_LEVEL)    /* a change gives up a member below feature level 2 */                 \
     X(RECOVER_HALF)         /* a recovery ignores replicas that reads did not ask */               \
     X(IGNORE_REGISTRY)      /* a node adopts the map that it has proposed, whatever is decided */  \

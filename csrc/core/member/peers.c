@@ -40,15 +40,22 @@ void dkv_peers_del(dkv_peers *peers) {
     free(peers);
 }
 
-/* The step JOINS has ended, so all new members have started. This node may have tried them too
- * early. Requests need them from now on, and must wait for their links instead of failing. */
-static void expect_new_members(dkv_peers *peers, const dkv_moment *at) {
+/* The step JOINS has ended. This node may have tried the new members, which begin at `first`,
+ * before they started. Requests need them from now on, and must wait for their links instead of
+ * failing. After a cancellation, the last step must wait for those that run. */
+static void expect_new_members(dkv_peers *peers, const dkv_moment *at, uint16_t first) {
     const dkv_cluster_map *map = peers->options.map;
-    for (uint16_t i = map->former->n_numbers; i < map->n_numbers; i++) {
+    if (map->returns && DKV_PLANTED(DISMISS_UNTRIED)) return;
+    for (uint16_t i = first; i < map->n_numbers; i++) {
         peer *p = &peers->all[i];
+        bool is_trying = p->link && p->opened_ns < p->begun_ns; /* perhaps too early as well */
+        if (is_trying && map->returns) {
+            at->effects->close(at->effects->user, p->link);
+            dkv_peers_open_link(peers, at, i);
+        }
         if (p->reach != DKV_REACH_DOWN || DKV_PLANTED(NEW_MEMBER_DOWN)) continue;
         p->reach = p->link || dkv_peers_is_needed(p) ? DKV_REACH_CONNECTING : DKV_REACH_UNKNOWN;
-        if (!p->unlogged_reason)
+        if (!p->unlogged_reason && !map->returns)
             dkv_peers_log(peers, at, DKV_LOG_INFO, "peer_up", i, "has started");
     }
 }
@@ -65,7 +72,10 @@ int dkv_peers_adopt(dkv_peers *peers, const dkv_moment *at, const dkv_cluster_ma
     if (new_words > words) memset(active + words, 0, (new_words - words) * sizeof *active);
     peers->active = active;
     if (peers->options.map->n_members == 1 && map->n_members > 1) dkv_peers_keep_time(peers, at);
-    bool have_joined = peers->options.map->move == DKV_MOVE_JOINS && map->move == DKV_MOVE_FILLS;
+    const dkv_cluster_map *before = peers->options.map;
+    bool ends_joins =
+        before->move == DKV_MOVE_JOINS && (map->move == DKV_MOVE_FILLS || map->returns);
+    uint16_t first_new = ends_joins ? before->former->n_numbers : 0;
     peers->options.map = map;
     peers->map_digest = dkv_cluster_map_digest(map);
     for (uint16_t i = 0; i < n; i++) {
@@ -78,7 +88,7 @@ int dkv_peers_adopt(dkv_peers *peers, const dkv_moment *at, const dkv_cluster_ma
             dkv_peers_send_hello(peers, at, i); /* with the new epoch */
         }
     }
-    if (have_joined) expect_new_members(peers, at);
+    if (ends_joins) expect_new_members(peers, at, first_new);
     if (map->n_members == 1) dkv_peers_forget_time(peers, at);
     /* The fence: a change does not wait for these members, which may still write. */
     if (!DKV_PLANTED(SKIP_FENCE)) dkv_peers_close_gone(peers, at);

@@ -107,13 +107,16 @@ int dkv_change_may_begin(const dkv_node *node, const char **why) {
     return check_request(node, true, why);
 }
 
-/* The new members of a cancelled change leave in order, unless they are dead or have not come. */
-static void give_up_absent(const dkv_node *node, dkv_cluster_map *back) {
-    bool have_all_come = dkv_map_of(node)->move != DKV_MOVE_JOINS;
+/* The new members of a cancelled change leave in order, unless they are dead. In JOINS, this node
+ * cannot tell, since they may have started after its last try. The driver of the last step tries
+ * them again, and doesn't wait for those that are down (steps.c). */
+static void give_up_dead(const dkv_node *node, dkv_cluster_map *back) {
+    bool is_early = dkv_map_of(node)->move == DKV_MOVE_JOINS;
     DKV_EACH_MEMBER(m, back) {
         dkv_reach reach = dkv_peers_reach(node->peers, m);
-        bool is_absent = have_all_come ? reach == DKV_REACH_DOWN : reach != DKV_REACH_UP;
-        back->members[m].lost |= back->members[m].leaves && is_absent;
+        bool is_dead = !is_early && reach == DKV_REACH_DOWN;
+        if (DKV_PLANTED(LOSE_UNMET)) is_dead |= is_early && reach != DKV_REACH_UP;
+        back->members[m].lost |= back->members[m].leaves && is_dead;
     }
 }
 
@@ -132,7 +135,7 @@ static int next_map(const dkv_node *node, const dkv_moment *at, const dkv_cluste
                   "all writes any more"
                 : "the change cannot be cancelled, because too many of the former nodes are lost";
         err = dkv_map_cancel(map, out);
-        if (!err && (*out)->move == DKV_MOVE_ENDS) give_up_absent(node, *out);
+        if (!err && (*out)->move == DKV_MOVE_ENDS) give_up_dead(node, *out);
         return err;
     }
     if (wanted->epoch != map->epoch + 1) {

@@ -514,15 +514,16 @@ static void look_at_node(dkv_outcomes *o, const dkv_world *world, uint16_t m) {
         o->unvouched_ns[m] = now_ns;
 }
 
-/* A cancellation does not wait for new members that seem to be dead. */
+/* A cancellation does not wait for new members that start after it, or that a failure hides. */
 static void look_at_departures(dkv_outcomes *o, const dkv_world *world) {
     const dkv_cluster_map *map = dkv_world_map(world);
     int64_t since_ns = dkv_world_now(world) - o->failures.silence_ns;
+    if (!map->returns) o->uncancelled_ns = dkv_world_now(world);
     DKV_EACH_MEMBER(m, map) {
         bool departs =
             map->move == DKV_MOVE_ENDS && map->members[m].leaves && !map->members[m].lost;
         if (departs && map->returns)
-            departs = o->failures.faulty_ns[m] < since_ns &&
+            departs = o->failures.faulty_ns[m] < o->uncancelled_ns &&
                       !dkv_failures_count(&o->failures, UINT32_MAX, since_ns);
         o->depart = (o->depart & ~(1u << m)) | (uint32_t)departs << m;
     }

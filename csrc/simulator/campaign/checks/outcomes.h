@@ -73,7 +73,8 @@ typedef struct dkv_outcomes {
     uint64_t ops_known;
     dkv_followed *open;
     size_t n_open, open_cap;
-    uint32_t depart; /* the nodes for whose drain their removal waits (node/departure.h) */
+    uint32_t depart;        /* the nodes for whose drain their removal waits (node/departure.h) */
+    int64_t uncancelled_ns; /* the last look at a map that was not that of a cancellation */
 } dkv_outcomes;
 
 /* `options` must have all defaults of their timing filled in. */

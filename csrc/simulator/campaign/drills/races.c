@@ -170,12 +170,6 @@ static bool is_changing(const dkv_drill *s) {
     return dkv_world_map(s->world)->move != DKV_MOVE_NONE;
 }
 
-/* In JOINS, a cancellation gives up the new nodes that the asked one has not met yet. That is a
- * failure for their clients. */
-static bool may_cancel(const dkv_drill *s) {
-    return dkv_world_map(s->world)->move > DKV_MOVE_JOINS;
-}
-
 static void change_copies(dkv_drill *s) {
     dkv_cluster_map *map;
     if (!dkv_drill_goes_on_if(s, !dkv_cluster_map_clone(dkv_world_map(s->world), &map))) return;
@@ -217,7 +211,7 @@ static void race_through_change(dkv_drill *s) {
         if (n >= IN_FLIGHT) took_ns = check_moving_race(s, r);
         if (n == IN_FLIGHT && !dkv_drill_roll(s, 3)) {
             change_copies(s);
-        } else if (n == IN_FLIGHT || (may_cancel(s) && !dkv_drill_roll(s, 16))) {
+        } else if (n == IN_FLIGHT || (is_changing(s) && !dkv_drill_roll(s, 16))) {
             dkv_operator_act(s->world, &s->rand, false);
         }
         start_new_members(s);
