@@ -416,6 +416,37 @@ static void a_refused_delete_explains_only_a_tombstone_that_no_majority_had(void
     CHECK(!may_be_refused(1, DKV_ERR_UNAVAILABLE, true));
 }
 
+/* A delete learns 400 ms after its proposal that the key does not exist. Returns whether the check
+ * accepts its tombstone, if the value had this time to live. */
+static bool may_find_absent(uint64_t ttl_ms) {
+    begin(3, 0, 3);
+    dkv_request request = {.op = DKV_OP_PUT, .key = dkv_slice_of(DKV_UPDATES_PREFIX "0")};
+    request.value = dkv_slice_of("1");
+    request.ttl_ms = ttl_ms;
+    run_for_client_0(request);
+    request = (dkv_request){.op = DKV_OP_DELETE, .key = request.key, .condition = DKV_IF_PRESENT};
+    seen_version seen = {.version = run_for_client_0(request)->version,
+                         .kind = DKV_KIND_TOMBSTONE,
+                         .seen_ns = dkv_world_now(world)};
+    advance(400);
+    key_facts *key = dkv_map_get(&judge->keys, dkv_request_hash(&request).token);
+    dkv_sim_op *op = (dkv_sim_op *)dkv_world_op(world, key->ops.at[key->ops.n - 1]);
+    op->result.err = DKV_ERR_CONDITION;
+    op->result.outcome = DKV_OUTCOME_NOT_APPLIED;
+    op->result.version = (dkv_version){0};
+    op->answered_ns = dkv_world_now(world);
+    dkv_violation violation;
+    bool may = dkv_check_tombstone(judge, world, key, &seen, &violation);
+    discard();
+    return may;
+}
+
+static void a_delete_that_finds_no_key_needs_another_cause_for_that(void) {
+    CHECK(may_find_absent(300));
+    CHECK(!may_find_absent(60000));
+    CHECK(!may_find_absent(0));
+}
+
 /* Whether the check accepts a tombstone whose round began so long after an increment's reply. */
 static bool may_rival(int64_t later_ms, bool had_majority) {
     begin(3, 0, 3);
@@ -483,6 +514,7 @@ static const check_test tests[] = {
     CHECK_TEST(only_a_request_that_needs_a_node_or_link_has_time_for_its_relapse),
     CHECK_TEST(a_recovering_node_can_lose_a_working_link_to_delays),
     CHECK_TEST(a_refused_delete_explains_only_a_tombstone_that_no_majority_had),
+    CHECK_TEST(a_delete_that_finds_no_key_needs_another_cause_for_that),
 };
 
 CHECK_MAIN(tests)

@@ -210,9 +210,11 @@ static uint64_t find_replaced(const dkv_world *world, const key_facts *key, dkv_
 
 /* Whether the tombstone may be the proposal of a delete that has lost its round. The delete was
  * then refused for the sake of a later record, or its next try was refused after a trace had shown
- * the loss (coordinator/outcome/doubt.h). A proposal that a majority has had has won. The check may
- * miss that between two looks; the search for an order still checks the effect. */
-static bool is_lost_proposal(const dkv_world *world, const key_facts *key,
+ * the loss (coordinator/outcome/doubt.h). A refusal for an absent key names no version. Then an
+ * expiry or another delete must explain the absence, or else the delete has met its own tombstone.
+ * A proposal that a majority has had has won. The check may miss that between two looks; the search
+ * for an order still checks the effect. */
+static bool is_lost_proposal(const dkv_check *check, const dkv_world *world, const key_facts *key,
                              const seen_version *seen) {
     if (!dkv_version_is_ballot(seen->version) || seen->had_majority) return false;
     for (size_t i = 0; i < key->ops.n; i++) {
@@ -223,6 +225,11 @@ static bool is_lost_proposal(const dkv_world *world, const key_facts *key,
             return true;
         bool was_running = op->answered_ns >= seen_by(world, seen);
         if (key->has_updates && was_running && op->result.err == DKV_ERR_UNAVAILABLE) return true;
+        bool found_absent =
+            op->result.err == DKV_ERR_CONDITION && dkv_version_is_none(op->result.version);
+        if (was_running && found_absent &&
+            dkv_check_may_be_deleted(check, world, key, seen->version, op->answered_ns))
+            return true;
     }
     return false;
 }
@@ -258,7 +265,7 @@ bool dkv_check_tombstone(const dkv_check *check, const dkv_world *world, key_fac
     const dkv_sim_op *put = dkv_world_op(world, number);
     bool has_cause =
         dkv_check_may_be_deleted(check, world, key, put->result.version, seen_by(world, seen)) ||
-        is_lost_proposal(world, key, seen) || is_lost_rival(check, world, key, put, seen);
+        is_lost_proposal(check, world, key, seen) || is_lost_rival(check, world, key, put, seen);
     bool needs_command = !has_cause && key->has_commands;
     if (dkv_excused_note(&key->excused, DKV_EXCUSE_DELETED_BY_COMMAND, needs_command) || has_cause)
         return true;
