@@ -155,6 +155,54 @@ static void replicas_without_a_value_agree_for_backups_and_listings(void) {
     finish();
 }
 
+/* Only B has "x". C gets RELEASE while it holds, and its reply is parked. */
+static const answer *release_unheard(item *release) {
+    prepare();
+    stop_repairs();
+    store_at(B, (dkv_record){.key = dkv_slice_of("x"), .value = dkv_slice_of("unconfirmed")}, 7);
+    park(H, C, DKV_MSG_CUT, true);
+    park(C, H, DKV_MSG_CUT_REPLY, true);
+    const answer *taking = begin_taking(H);
+    hop(); /* HOLD */
+    hop(); /* its reply */
+    CHECK(n_parked == 1 && parked[0].kind == DKV_MSG_CUT);
+    if (release) *release = copy_of(parked[0]);
+    hop();
+    CHECK(n_parked == 1 && parked[0].kind == DKV_MSG_CUT_REPLY && !taking->times);
+    return taking;
+}
+
+/* With the cut of C, a majority would lack "x". C keeps it only until END. */
+static void check_without_c(moment m) {
+    CHECK(witnesses(m) == (bit(H) | bit(B)) && shows(C, &m, "x", "unconfirmed"));
+    check_in_any_order(m, 0, "x", "unconfirmed");
+    CHECK(act(C, &m, DKV_SNAPSHOT_RENEW) == DKV_ERR_PRECONDITION);
+    moment with_c = m;
+    with_c.bytes[HEAD] |= (uint8_t)bit(C);
+    CHECK(!act(C, &with_c, DKV_SNAPSHOT_RENEW) && !act(C, &m, DKV_SNAPSHOT_END));
+    CHECK(act(C, &with_c, DKV_SNAPSHOT_RENEW) == DKV_ERR_PRECONDITION);
+    finish();
+}
+
+static void a_node_whose_reply_to_release_is_lost_does_not_count(void) {
+    const answer *taking = release_unheard(NULL);
+    drop_parked();
+    check_without_c(result_of(taking)); /* DROP stays parked */
+}
+
+/* C refuses a copy of RELEASE, and that reply overtakes the first one. */
+static void nor_does_one_that_is_released_twice(void) {
+    item again;
+    const answer *taking = release_unheard(&again);
+    item first = unpark(0);
+    push(again);
+    hop();
+    hop();
+    push(first);
+    go_on();
+    check_without_c(result_of(taking));
+}
+
 static const check_test tests[] = {
     CHECK_TEST(a_round_saves_its_moment_and_only_what_has_changed),
     CHECK_TEST(a_replica_that_has_missed_a_write_does_not_hide_it),
@@ -163,6 +211,8 @@ static const check_test tests[] = {
     CHECK_TEST(an_older_version_replaces_a_newer_one),
     CHECK_TEST(replicas_without_a_value_agree_for_backups_and_listings),
     CHECK_TEST(a_joining_replica_does_not_count),
+    CHECK_TEST(a_node_whose_reply_to_release_is_lost_does_not_count),
+    CHECK_TEST(nor_does_one_that_is_released_twice),
 };
 
 CHECK_MAIN(tests)

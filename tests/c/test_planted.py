@@ -165,6 +165,7 @@ pytestmark = pytest.mark.release
         ),
         ("BACKUP_WIPED", "test_backups", "a_wiped_replica_does_not_count"),
         ("BACKUP_JOINING", "test_backups", "a_joining_replica_does_not_count"),
+        ("BACKUP_UNNAMED", "test_backups", "a_node_whose_reply_to_release_is_lost_does_not_count"),
         (
             "BACKUP_ONE_WITNESS",
             "test_backups",

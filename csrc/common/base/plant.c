@@ -627,6 +627,7 @@
     X(SUM_LATER)            /* the sum of a cut includes entries that came after it */             \
     X(BACKUP_WIPED)         /* a backup counts a witness that has lost data */                     \
     X(BACKUP_JOINING)       /* a backup counts a replica that reads do not ask */                  \
+    X(BACKUP_UNNAMED)       /* a backup counts a cut that the snapshot's handle does not name */   \
     X(BACKUP_ONE_WITNESS)   /* a backup believes one witness instead of a majority */              \
     X(BACKUP_NO_DELETION)   /* a backup keeps deleted keys */                                      \
     X(BACKUP_SKIP_LOCK)     /* a backup skips locked keys */                                       \

@@ -470,6 +470,16 @@ static void refuse_for_level(const dkv_features *features, const dkv_moment *at,
     at->effects->reply(at->effects->user, client, &reply);
 }
 
+/* Rule 4: a cut that the handle does not name can only be ended. */
+static bool renew_own_cut(dkv_replica *replica, const dkv_moment *at,
+                          const dkv_snapshot_request *asked) {
+    dkv_handle handle = handle_of(asked->handle);
+    bool is_witness =
+        dkv_handle_names(&handle, replica->options.placement->self) || DKV_PLANTED(BACKUP_UNNAMED);
+    return (is_witness || asked->action == DKV_SNAPSHOT_END) &&
+           dkv_witness_renew(replica, at, handle.id);
+}
+
 void dkv_snapshot_begin(dkv_replica *replica, const dkv_moment *at, uint64_t handle,
                         const dkv_snapshot_request *asked) {
     const char *why = why_invalid(asked, replica->options.features->level);
@@ -486,7 +496,7 @@ void dkv_snapshot_begin(dkv_replica *replica, const dkv_moment *at, uint64_t han
     } else if (asked->action == DKV_SNAPSHOT_LIST || asked->action == DKV_SNAPSHOT_GET ||
                asked->action == DKV_SNAPSHOT_RESOLVE) {
         begin_reading(replica, at, handle, *asked);
-    } else if (!dkv_witness_renew(replica, at, handle_of(asked->handle).id)) {
+    } else if (!renew_own_cut(replica, at, asked)) {
         dkv_snapshot_refuse(at, handle, DKV_ERR_PRECONDITION, HAS_NO_SNAPSHOT);
     } else if (asked->action == DKV_SNAPSHOT_RECORDS || asked->action == DKV_SNAPSHOT_PAGES) {
         dkv_fetching_begin(replica, at, handle, asked);

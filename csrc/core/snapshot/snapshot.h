@@ -12,7 +12,8 @@
  *    have, and DROP to the others. This is the snapshot's moment.
  * 4. After DKV_HOLD_MS without RELEASE, or before it closes its store, a node ends its hold and
  *    drops its cut. It refuses a copy of its latest HOLD. One that gets RELEASE while it holds is a
- *    *witness*. So all witnesses held at the moment, whatever the clocks do.
+ *    *witness* if the starter learns of that, and names it in the handle. So all witnesses held at
+ *    the moment, whatever the clocks do. No other cut counts, or readers would differ by rule 7.
  * 5. Each set of replicas that reads ask needs a majority of witnesses. Otherwise the starter tries
  *    again, and doubles both times, up to three times. After a hold, a node refuses other snapshots
  *    for ten times as long.
