@@ -296,10 +296,11 @@ static void leave(plot *p) {
     } else if (p->story == REACHED) {
         cut(world, p->absent, p->absent ? 0 : p->second);
     } else if (p->story == ONE_WAY) {
-        dkv_world_firewall(world, p->absent, true);
         dkv_world_kill(world, p->absent);
         cut(world, p->absent, p->absent ? 0 : 1);
         dkv_world_start(world, p->absent);
+        dkv_drill_run(p->s, 100 * MS); /* peers accept only a run that they have reached */
+        dkv_world_firewall(world, p->absent, true);
         dkv_drill_run(p->s, 2000 * MS);
     } else {
         way how = (way)dkv_drill_roll(p->s, WAYS);
