@@ -40,10 +40,10 @@ static void replicas_may_differ_only_in_the_expired_keys_of_a_drill(void) {
         uint64_t n_different;
         begin(3, 0, 3);
         CHECK(run_request(DKV_SIM_ANY, put)->err == DKV_OK);
-        CHECK(dkv_world_run_for(world, 5000 * MS) == DKV_OK);
+        CHECK(dkv_world_run_for(world, 2000 * MS) == DKV_OK); /* the stores tidy after 4 s */
         die(0);
         CHECK(dkv_world_start(world, 0) == DKV_OK);
-        if (expires) CHECK(dkv_world_run_for(world, 10000 * MS) == DKV_OK);
+        if (expires) CHECK(dkv_world_run_for(world, 1000 * MS) == DKV_OK);
         CHECK(dkv_world_learn_horizons(world, &judge->horizons) == DKV_OK);
         CHECK(dkv_world_differences(world, NULL, NULL, &n_different) == DKV_OK && n_different);
         CHECK(dkv_check_converged(judge, world, &violation) == expires);
