@@ -68,7 +68,8 @@ class Error(Exception):
     """Why a node has refused the request, or None. Test this attribute, and never the message."""
 
     version: Version | None
-    """The version of the write, or None if it got none."""
+    """The version of the write, or None if it got none. If the outcome is unknown, the write may
+    have been applied with another version, so compare values to find out."""
 
     nodes: tuple[str, ...]
     """The nodes that caused the error, as far as they are known. If the outcome of a write is

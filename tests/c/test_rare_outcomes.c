@@ -334,6 +334,55 @@ static void many_increments_have_an_order(void) {
     end();
 }
 
+/* ---- versions in the answers to questions ---- */
+
+typedef enum named_by { BY_QUESTION, BY_QUESTION_AND_RECORD, BY_COORDINATOR } named_by;
+
+/* A client chooses a version below that of a confirmed put, as it does if another clock is ahead.
+ * Its node hangs, and no other one can tell the outcome. Returns whether the check accepts that. */
+static bool may_name_older_version(named_by by) {
+    begin(3, 0, 3);
+    dkv_request put = {.op = DKV_OP_PUT, .level = DKV_LEVEL_ALL, .key = dkv_slice_of("key0")};
+    put.last_seen = run_op(DKV_OP_PUT, 0, 1, DKV_LEVEL_QUORUM)->version; /* gets a loan */
+    put.last_seen.hlc += dkv_hlc_of_ms(400);
+    put.value = dkv_slice_of("2");
+    uint64_t number;
+    CHECK(dkv_world_submit(world, 1, 0, &put, &number) == DKV_OK && await(number) == DKV_OK);
+    advance(50);
+    put = (dkv_request){
+        .op = DKV_OP_PUT, .level = DKV_LEVEL_QUORUM, .timeout_ms = 600, .key = put.key};
+    put.value = dkv_slice_of("3");
+    CHECK(dkv_world_submit(world, 0, DKV_SIM_ANY, &put, &number) == DKV_OK);
+    const dkv_sim_op *op = dkv_world_op(world, number);
+    dkv_world_pause(world, op->targets[0]);
+    dkv_world_cut(world, op->targets[1], op->targets[2]);
+    dkv_world_cut(world, op->targets[2], op->targets[1]);
+    CHECK(await(number) != DKV_OK && op->result.outcome == DKV_OUTCOME_UNKNOWN);
+    dkv_version named = dkv_check_version(world, number);
+    CHECK(named.hlc && !dkv_version_cmp(named, op->tries.version));
+    if (by == BY_QUESTION_AND_RECORD) {
+        dkv_record record = {.kind = DKV_KIND_VALUE, .version = named, .key = put.key};
+        record.value = put.value;
+        dkv_check_on_record(judge, &record);
+    }
+    for (uint64_t a = op->last_attempt; a && by == BY_COORDINATOR;) {
+        dkv_sim_attempt *attempt = (dkv_sim_attempt *)dkv_world_attempt(world, a);
+        attempt->request.is_repeated = false;
+        a = attempt->previous;
+    }
+    dkv_violation violation;
+    bool may = dkv_check_history(judge, world, &violation);
+    if (!may && violation.rule != DKV_RULE_WRITE_ORDER) expect(false, &violation);
+    discard();
+    return may;
+}
+
+static void only_a_version_that_no_node_has_used_may_be_older_than_a_confirmed_one(void) {
+    CHECK(may_name_older_version(BY_QUESTION));
+    CHECK(!may_name_older_version(BY_QUESTION_AND_RECORD));
+    CHECK(!may_name_older_version(BY_COORDINATOR));
+}
+
 /* ---- links of a node that is catching up ---- */
 
 static void watch_failures(dkv_failures *failures, unsigned ms) {
@@ -511,6 +560,7 @@ static const check_test tests[] = {
     CHECK_TEST(only_a_round_that_overlaps_an_update_and_loses_may_miss_it),
     CHECK_TEST(a_request_has_the_time_to_load_its_pages_and_no_more),
     CHECK_TEST(a_transaction_has_more_time_with_more_nodes_than_copies),
+    CHECK_TEST(only_a_version_that_no_node_has_used_may_be_older_than_a_confirmed_one),
     CHECK_TEST(only_a_request_that_needs_a_node_or_link_has_time_for_its_relapse),
     CHECK_TEST(a_recovering_node_can_lose_a_working_link_to_delays),
     CHECK_TEST(a_refused_delete_explains_only_a_tombstone_that_no_majority_had),

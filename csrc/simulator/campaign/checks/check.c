@@ -227,7 +227,10 @@ bool dkv_check_see_record(dkv_check *check, const dkv_record *record, dkv_violat
     if (!dkv_check_see(check, record->version, token, record->kind, content, NONE, out))
         return false;
     seen_version *seen = dkv_map_get(&check->versions, mix(record->version));
-    if (seen) dkv_check_see_attempt(seen, record);
+    if (seen) {
+        seen->has_record = true;
+        dkv_check_see_attempt(seen, record);
+    }
     return record->kind != DKV_KIND_VALUE ||
            dkv_check_see_end(check, content, dkv_end_ms(record->expires_ms), out);
 }

@@ -85,6 +85,7 @@ typedef struct seen_version {
     uint64_t token;
     uint64_t content;
     dkv_kind kind;
+    bool has_record;     /* a node has sent or stored it; otherwise only an answer names it */
     bool is_erased;      /* a value; there is also a tombstone with its version */
     bool had_majority;   /* a tombstone that most replicas have had on disk at one time */
     bool is_computed;    /* its key has updates, see key_facts; perhaps no request begins with it */

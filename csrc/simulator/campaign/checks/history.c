@@ -311,12 +311,28 @@ static bool was_relayed(const dkv_world *world, const key_facts *key, const dkv_
     return false;
 }
 
+/* A node that is asked for the outcome of a write, and cannot tell, names the version in the
+ * question. The client has chosen that one, and the coordinator may never have used it. */
+static bool is_only_proposed(const dkv_check *check, const dkv_world *world, const dkv_sim_op *op,
+                             dkv_version version) {
+    const seen_version *seen = dkv_check_seen(check, version);
+    if (op->result.err == DKV_OK || (seen && seen->has_record)) return false;
+    bool is_proposed = false;
+    for (uint64_t a = op->last_attempt; a; a = dkv_world_attempt(world, a)->previous) {
+        const dkv_sim_attempt *attempt = dkv_world_attempt(world, a);
+        if (!attempt->replies || dkv_version_cmp(attempt->result.version, version)) continue;
+        if (!attempt->request.is_repeated) return false;
+        is_proposed |= !dkv_version_cmp(attempt->request.version, version);
+    }
+    return is_proposed;
+}
+
 /* The write `first_number` was confirmed before the write `second_number` began. If that one is
  * confirmed too, and the levels overlap, it must be newer. So must every later version of a key
  * that all replicas have, unless a relay has sent it, which does not know their versions. A
  * write may also join a round whose ballot is older than the first write. That round must fail. */
-static bool check_write_after(const dkv_world *world, const key_facts *key, uint64_t first_number,
-                              uint64_t second_number, dkv_violation *out) {
+static bool check_write_after(const dkv_check *check, const dkv_world *world, const key_facts *key,
+                              uint64_t first_number, uint64_t second_number, dkv_violation *out) {
     const dkv_sim_op *first = dkv_world_op(world, first_number);
     const dkv_sim_op *second = dkv_world_op(world, second_number);
     dkv_version version = dkv_check_version(world, second_number);
@@ -327,6 +343,7 @@ static bool check_write_after(const dkv_world *world, const key_facts *key, uint
     bool is_bound = (knows_first && !may_be_older) || (second->result.err == DKV_OK && overlap);
     if (!is_bound || dkv_version_is_none(version)) return true;
     if (dkv_version_cmp(version, first->result.version) > 0) return true;
+    if (is_only_proposed(check, world, second, version)) return true;
     if (count_lost(world, key, lost_at, first->result.version, first->invoked_ns) > 0) return true;
     return dkv_check_fail(out, DKV_RULE_WRITE_ORDER, second_number, first_number,
                           "version " VERSION_FORMAT " was issued after " VERSION_FORMAT
@@ -408,7 +425,7 @@ static bool check_after_writes(const dkv_check *check, const dkv_world *world, c
         }
         if (!confirmed || !is_before(write, op)) continue;
         if (is_write(op)) {
-            if (!check_write_after(world, key, key->ops.at[i], number, out)) return false;
+            if (!check_write_after(check, world, key, key->ops.at[i], number, out)) return false;
         } else if (must_see(check, world, write, op)) {
             if (!check_read_after(check, world, key, key->ops.at[i], number, out)) return false;
         } else if (!check_miss_after(check, world, key, key->ops.at[i], number, out)) {
