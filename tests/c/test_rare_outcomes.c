@@ -110,6 +110,33 @@ static void a_transaction_has_more_time_with_more_nodes_than_copies(void) {
     CHECK(!may_transaction_time_out(3, 2 * BUDGET_MS - 1));
 }
 
+/* An only node without a cache serves a transaction, and perhaps the gets of another client. */
+static bool may_time_out_behind_reads(bool has_reads, unsigned after_ms) {
+    begin(1, 0, 1);
+    CHECK(run_command("INCR", command)->err == DKV_OK);
+    CHECK(run_op(DKV_OP_PUT, 0, 1, DKV_LEVEL_ALL)->err == DKV_OK);
+    dkv_buf list = {0};
+    dkv_slice args[] = {dkv_slice_of("INCR"), dkv_slice_of(ACCOUNT)};
+    CHECK(dkv_commands_add(&list, (dkv_args){args, 2}) == DKV_OK);
+    follow(0, (dkv_request){
+                  .op = DKV_OP_TRANSACTION, .key = args[1], .commands = dkv_buf_slice(&list)});
+    dkv_buf_free(&list);
+    uint64_t number = dkv_world_ops(world) - 1;
+    while (dkv_world_now(world) < followed->invoked_ns + after_ms * MS) {
+        for (unsigned i = 0; has_reads && i < 8; i++)
+            submit(0, (dkv_request){.op = DKV_OP_GET, .key = dkv_slice_of("key0")});
+        followed = (dkv_sim_op *)dkv_world_op(world, number); /* it may have moved */
+        look_for(1, MS / 10);
+    }
+    return may_end_unknown();
+}
+
+static void a_transaction_has_the_time_for_one_real_read_in_each_step(void) {
+    CHECK(may_time_out_behind_reads(true, BUDGET_MS + 2));
+    CHECK(!may_time_out_behind_reads(false, BUDGET_MS + 2));
+    CHECK(!may_time_out_behind_reads(true, 2 * BUDGET_MS + 1));
+}
+
 /* An increment takes four seconds, which is too long for one failure. Meanwhile the link between
  * two nodes fails twice, or one node if they are the same. Places 0 to 2 are those of the key's
  * replicas, and 3 and 4 those of other nodes. */
@@ -560,6 +587,7 @@ static const check_test tests[] = {
     CHECK_TEST(only_a_round_that_overlaps_an_update_and_loses_may_miss_it),
     CHECK_TEST(a_request_has_the_time_to_load_its_pages_and_no_more),
     CHECK_TEST(a_transaction_has_more_time_with_more_nodes_than_copies),
+    CHECK_TEST(a_transaction_has_the_time_for_one_real_read_in_each_step),
     CHECK_TEST(only_a_version_that_no_node_has_used_may_be_older_than_a_confirmed_one),
     CHECK_TEST(only_a_request_that_needs_a_node_or_link_has_time_for_its_relapse),
     CHECK_TEST(a_recovering_node_can_lose_a_working_link_to_delays),

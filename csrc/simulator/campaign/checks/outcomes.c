@@ -201,12 +201,19 @@ static int64_t earliest_timeout_ns(const dkv_outcomes *o, const dkv_world *world
     return o->failures.slow_ns >= op->invoked_ns ? ns / 2 : ns / 4 * 3;
 }
 
+/* The time for reads from disks: all of it for pages, and otherwise one read for each step. */
+static int64_t reading_ns(const dkv_outcomes *o, const dkv_followed *one) {
+    int64_t ns = one->read_ns < STEPS * o->write_ns ? one->read_ns : STEPS * o->write_ns;
+    return ns > one->load_ns ? ns : one->load_ns;
+}
+
 /* Cause 5. After a failure, the nodes must notice it, and wait for a fence, a lease or a lock. If
  * one of the request's `nodes`, or a link between them, recovers and fails again during the
  * request, they must do so twice. The locks of a heavy attempt outlast its node by longer. */
 static bool is_too_short(const dkv_outcomes *o, const dkv_world *world, const dkv_sim_op *op,
                          int64_t sent_ns, const dkv_followed *one, uint32_t nodes) {
-    int64_t second_ns = dkv_ns_of_ms(DKV_BEGIN_MS), needed_ns = STEPS * o->step_ns + one->load_ns;
+    int64_t second_ns = dkv_ns_of_ms(DKV_BEGIN_MS);
+    int64_t needed_ns = STEPS * o->step_ns + reading_ns(o, one);
     const dkv_cluster_map *map = dkv_world_map(world);
     if (op->request.op == DKV_OP_TRANSACTION && map->n_members > map->replication)
         needed_ns += STEPS * o->write_ns;
@@ -378,18 +385,26 @@ static uint32_t find_loaders(const dkv_world *world, const dkv_request *request)
     return s.found;
 }
 
+/* The longest time for which one of these nodes has read its disk since the last check. */
+static int64_t longest_reading_ns(const dkv_outcomes *o, const dkv_world *world, uint32_t nodes) {
+    int64_t most_ns = 0;
+    DKV_EACH_MEMBER(m, dkv_world_machines(world)) {
+        int64_t ns = nodes >> m & 1 ? dkv_world_read_ns(world, m) - o->read_ns[m] : 0;
+        if (ns > most_ns) most_ns = ns;
+    }
+    return most_ns;
+}
+
 /* Adds the time since the last check to the requests in flight. */
 static void count_loads(dkv_outcomes *o, const dkv_world *world) {
     for (dkv_followed *one = o->open; one && one < o->open + o->n_open; one++) {
-        uint64_t last = dkv_world_op(world, one->op)->last_attempt;
-        int64_t most_ns = 0;
-        for (uint16_t m = 0; one->loaders >> m; m++) {
-            int64_t ns = one->loaders >> m & 1 ? dkv_world_read_ns(world, m) - o->read_ns[m] : 0;
-            if (ns > most_ns) most_ns = ns;
-        }
+        const dkv_sim_op *op = dkv_world_op(world, one->op);
+        uint64_t last = op->last_attempt;
         if (last && dkv_world_attempt(world, last)->sent_ns >= o->failures.looked_ns)
-            one->load_ns = one->held_ns = 0;
-        one->load_ns += most_ns;
+            one->load_ns = one->read_ns = one->held_ns = 0;
+        if (one->loaders) one->load_ns += longest_reading_ns(o, world, one->loaders);
+        if (op->request.op == DKV_OP_TRANSACTION)
+            one->read_ns += longest_reading_ns(o, world, one->nodes);
     }
     DKV_EACH_MEMBER(m, dkv_world_machines(world)) o->read_ns[m] = dkv_world_read_ns(world, m);
 }

@@ -15,7 +15,8 @@
  * 5. The request has lasted until its deadline, and that was too short. For a large collection,
  *    the time in which a replica reads its disk does not count: it loads pages, level by level.
  *    With more nodes than copies, a transaction may wait for one rival after the other, so it also
- *    gets the time for the disk writes of their steps.
+ *    gets the time for the disk writes of their steps. In any cluster, each step of a transaction
+ *    also gets the time for one read, as far as a disk has really been reading.
  * 6. One of its nodes was below feature level 3, or so shortly before that the trace meets rounds
  *    which no journal has. For an ordinary write, or a race with one, the same holds for level 5.
  *
@@ -44,6 +45,7 @@ typedef struct dkv_followed {
     uint32_t nodes;   /* a bit for each one whose failure counts */
     uint32_t loaders; /* a bit for each one that has pages of its keys */
     int64_t load_ns;  /* for so long these have read their disks, since it was last sent */
+    int64_t read_ns;  /* a transaction: the same for all nodes */
     int64_t
         held_ns; /* for so long it has waited for the locks of a heavy attempt that had failed */
     bool has_met_lock; /* a store had a lock in its way, after such an attempt had failed */
