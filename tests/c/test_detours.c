@@ -114,12 +114,31 @@ static void a_commit_waits_only_once_for_a_slow_disk(void) {
     teardown();
 }
 
+/* H gives up its read, and takes the value from the others. Its sync hangs too. */
+static void a_round_waits_only_once_for_the_own_disk(void) {
+    for (size_t i = 0; i < sizeof ops / sizeof *ops; i++) {
+        begin();
+        advance(20);
+        for (int n = 0; n < n_nodes; n++) plant(n, "x", "1", 1);
+        nodes[H].slow_reads = nodes[H].slow_disk = true;
+        const answer *a = send_with(H, i ? "INCR x; INCR x" : "INCRBY x 2", like_redis(ops[i]));
+        advance(100);
+        CHECK(!a->times);
+        advance(200);
+        CHECK(a->times && !a->err);
+        nodes[H].slow_reads = nodes[H].slow_disk = false;
+        CHECK(number(increment(B, DKV_OP_COMMAND)) == 4);
+        teardown();
+    }
+}
+
 static const check_test tests[] = {
     CHECK_TEST(a_suspect_is_left_as_soon_as_the_others_are_healthy),
     CHECK_TEST(a_relayed_set_does_not_wait_for_a_link_to_a_suspect),
     CHECK_TEST(updates_do_not_wait_for_a_long_drain),
     CHECK_TEST(a_get_does_not_wait_for_a_disk_that_only_holds_up_reads),
     CHECK_TEST(a_commit_waits_only_once_for_a_slow_disk),
+    CHECK_TEST(a_round_waits_only_once_for_the_own_disk),
 };
 
 CHECK_MAIN(tests)

@@ -585,6 +585,7 @@ pytestmark = pytest.mark.release
         ("OWN_STORE_FIRST", "test_offers", "an_offer_on_an_old_record_leaves_no_trace"),
         ("WITHDRAW_OFFER", "test_offers", "one_refusal_does_not_withdraw_an_offer"),
         ("AWAIT_SILENT_TWICE", "test_detours", "a_commit_waits_only_once_for_a_slow_disk"),
+        ("AWAIT_OWN_DISK_TWICE", "test_detours", "a_round_waits_only_once_for_the_own_disk"),
         ("COUNT_FORMER_RUN", "test_offers", "the_vote_of_a_lost_disk_is_void"),
         ("VOTE_WITHOUT_OWN", "test_offers", "no_vote_counts_without_the_own_store"),
         ("OFFER_OUT_OF_SYNC", "test_offers", "a_replica_with_a_new_disk_declines"),

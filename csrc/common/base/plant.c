@@ -366,6 +366,7 @@
     X(VOTE_WITHOUT_OWN)     /* votes count although the own store has refused the offer */         \
     X(WITHDRAW_OFFER)       /* an offer is withdrawn although a replica may have taken it */       \
     X(AWAIT_SILENT_TWICE)   /* a commit waits again for a replica that ignored its offer */        \
+    X(AWAIT_OWN_DISK_TWICE) /* a round that gave up its own read waits for its own sync */         \
     X(OFFER_OUT_OF_SYNC)    /* a replica that has lost records makes or takes an offer */          \
     X(OFFER_UNCOVERED)      /* a replica takes an offer whose promise it could forget */           \
     X(OFFER_WHILE_MOVING)   /* a round makes an offer while its key moves */                       \

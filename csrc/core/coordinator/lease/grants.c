@@ -129,6 +129,10 @@ static void leave_behind(dkv_replica *replica, const dkv_moment *at, uint16_t me
     g->delay_ns = dkv_ns_of_ms(DKV_REVOKE_MS / 2);
 }
 
+void dkv_grants_leave_own_disk(dkv_replica *replica, const dkv_moment *at) {
+    leave_behind(replica, at, replica->options.placement->self);
+}
+
 void dkv_grants_note_confirmed(dkv_replica *replica, const dkv_moment *at, uint16_t member,
                                int64_t in_time_ns, bool is_brief) {
     grant *g = &replica->coordinator->grants.to[member];

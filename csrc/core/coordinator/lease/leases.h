@@ -47,6 +47,7 @@
  * 16. With `awaits_briefly`, it waits for each only until rule 11 finds it slow, and not during its
  *     pause. That replica gets REVOKE even without a lease, and then doubts its own copies
  *     (heal/catch_up.c). Unless it is suspected, writes give it DKV_WARN_MS to answer.
+ *     The own disk is slow at once if the write's round has already given up waiting for it.
  *
  * Invariant: while a node may answer alone, it has every confirmed write of the share, or a newer
  * record. Proof: look at the moment when the coordinator let the write go on (rule 9). Either the
@@ -104,6 +105,9 @@ int dkv_grants_adopt(dkv_replica *replica);
 
 /* The node begins to coordinate writes (rule 12). */
 void dkv_grants_begin(dkv_replica *replica, const dkv_moment *at);
+
+/* The own replica is slow (rule 16). */
+void dkv_grants_leave_own_disk(dkv_replica *replica, const dkv_moment *at);
 
 /* The write has reached its level, or would have if its round were no offer (offer.h). The
  * remaining replicas are measured from now on (rule 11). Otherwise dkv_grants_hold_up calls it. */

@@ -28,6 +28,7 @@ typedef struct dkv_round {
     bool is_hasty;     /* one is suspected, so only level ALL waits for it */
     bool is_outbid;    /* WRITES: a replica has refused its vote because of a later version */
     bool fetches_all;  /* asks all replicas for the value, not only this node's */
+    bool skips_own;    /* it has stopped waiting for an answer of the own disk */
     uint64_t runs[DKV_REPLICAS_MAX]; /* of the replicas when they were asked, by place */
     uint16_t votes;   /* mask of places: the replica has voted for the newest record, or has none */
     uint16_t holders; /* likewise: it has reported that record, durable or not */

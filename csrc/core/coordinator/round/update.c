@@ -683,6 +683,9 @@ static bool is_held_up(dkv_replica *replica, const dkv_moment *at, const dkv_rou
     if (!w->update->has_changed && !w->asked.awaits_all) return false;
     request seen = round->r;
     if (dkv_round_only_syncs(round)) seen.progress[seen.own_place] = HAS; /* offer.h, rule 7 */
+    if (round->skips_own && w->asked.peer.awaits_briefly &&
+        seen.progress[seen.own_place] == ASKED && !DKV_PLANTED(AWAIT_OWN_DISK_TWICE))
+        dkv_grants_leave_own_disk(replica, at);
     return dkv_grants_hold_up(replica, at, w, &seen);
 }
 
@@ -902,6 +905,7 @@ static void round_due(dkv_replica *replica, const dkv_moment *at, task *t) {
             return;
         }
         round->fetches_all |= lacks_own;
+        round->skips_own |= lacks_own;
         ask_all(replica, at, round);
         return;
     }
