@@ -41,6 +41,7 @@ typedef struct worker {
     dkv_connection *c;
     int64_t sent_ns; /* 0: it thinks ... */
     int64_t next_ns; /* ... until then */
+    bool meets_lock; /* LLEN: a healthy replica has had a lock on the list since `sent_ns` */
 } worker;
 
 typedef struct site {
@@ -66,6 +67,7 @@ typedef struct trial {
     int64_t unsure;    /* increments of the victim's client that have failed */
     int64_t pushed_ns; /* since then a job has waited, and none was delivered */
     samples latencies[AFTER][WORKS];
+    samples reads[AFTER][2]; /* those of LLEN again, by `meets_lock` */
 } trial;
 
 /* ---- clients ---- */
@@ -128,13 +130,34 @@ static int64_t waited_ns(const trial *t, const worker *w, work kind) {
     return t->done[POPS] < t->done[PUSHES] ? now - t->pushed_ns : 0;
 }
 
+static void add_sample(samples *all, int64_t ns) {
+    if (all->n < SAMPLES_MAX) all->ns[all->n++] = ns;
+}
+
 static void note_done(trial *t, const site *at, work kind) {
     int64_t now = dkv_world_now(t->s->world);
     if (kind == POPS || (kind == PUSHES && t->done[PUSHES] <= t->done[POPS])) t->pushed_ns = now;
     t->done[kind]++;
     if (t->stage >= AFTER || kind == POPS || is_faulty(t, at)) return;
-    samples *all = &t->latencies[t->stage][kind];
-    if (all->n < SAMPLES_MAX) all->ns[all->n++] = now - at->workers[kind].sent_ns;
+    const worker *w = &at->workers[kind];
+    add_sample(&t->latencies[t->stage][kind], now - w->sent_ns);
+    if (kind == READS_LOCKED) add_sample(&t->reads[t->stage][w->meets_lock], now - w->sent_ns);
+}
+
+static void note_lock(void *user, size_t key, int err, const dkv_record *record) {
+    (void)key;
+    ((worker *)user)->meets_lock |= !err && dkv_type_is_lock(record->type);
+}
+
+static void look_for_lock(const trial *t, worker *w) {
+    dkv_world *world = t->s->world;
+    char text[DKV_DRILL_KEY_BYTES];
+    dkv_key_hash hash = dkv_hash_key(0, dkv_drill_key(t->s, "list", text));
+    const uint16_t *replicas = dkv_drill_replicas(t->s, "list");
+    for (unsigned i = 0; i < dkv_ring_replication(dkv_world_ring(world)) && !w->meets_lock; i++) {
+        if (t->stage == BEFORE || replicas[i] != t->victim)
+            (void)dkv_world_look(world, replicas[i], hash, note_lock, w);
+    }
 }
 
 /* Returns whether the worker waits for an answer that must come. */
@@ -153,9 +176,11 @@ static bool serve(trial *t, site *at, work kind) {
     }
     if (!w->sent_ns && now >= w->next_ns && (t->stage != ENDING || kind == POPS)) {
         w->sent_ns = now;
+        w->meets_lock = false;
         send_work(t, at, kind);
     }
     if (!w->sent_ns) return false;
+    if (kind == READS_LOCKED && t->stage < AFTER) look_for_lock(t, w);
     bool is_timed = !t->outage.is_untimed && !is_faulty(t, at);
     DKV_DRILL_CHECK(s, waited_ns(t, w, kind) <= (is_timed ? DKV_DRILL_PROMPT_NS : HANGS_NS),
                     HELD_UP, dkv_connection_last_op(w->c),
@@ -286,8 +311,19 @@ static int64_t median_ns(samples *all) {
     return all->ns[all->n / 2];
 }
 
+/* LLEN takes one round trip, or else waits for a transaction. If about half of the reads meet a
+ * lock, a few more of them move the common median from the one time to the other. */
+static bool reads_keep_their_medians(trial *t) {
+    for (unsigned meets_lock = 0; meets_lock < 2; meets_lock++) {
+        samples *usual = &t->reads[BEFORE][meets_lock], *found = &t->reads[DURING][meets_lock];
+        if (found->n && (!usual->n || median_ns(found) > 3 * median_ns(usual))) return false;
+    }
+    return true;
+}
+
 static void check_medians(trial *t) {
     for (unsigned kind = 0; kind < POPS; kind++) {
+        if (kind == READS_LOCKED && reads_keep_their_medians(t)) continue;
         int64_t usual_ns = median_ns(&t->latencies[BEFORE][kind]),
                 found_ns = median_ns(&t->latencies[DURING][kind]);
         DKV_DRILL_CHECK(t->s, found_ns <= 3 * usual_ns, HELD_UP, NO_OP,
