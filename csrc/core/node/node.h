@@ -185,6 +185,9 @@ bool dkv_node_ails(const dkv_node *node, int64_t now_ns);
 /* Whether the node holds back the scripts of a busy queue by itself (transaction/gate.c). */
 bool dkv_node_has_gates(const dkv_node *node);
 
+/* The id of the absent member for which many deletions wait, or an empty string. Borrows. */
+const char *dkv_node_purge_awaits(const dkv_node *node);
+
 /* The bytes of values that the node is reading from its store, or holds for requests in flight. */
 uint64_t dkv_node_value_bytes(const dkv_node *node);
 

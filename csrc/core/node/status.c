@@ -42,6 +42,10 @@ bool dkv_node_has_gates(const dkv_node *node) {
     return dkv_gates_exist(node->replica);
 }
 
+const char *dkv_node_purge_awaits(const dkv_node *node) {
+    return node->replica->purge_awaits;
+}
+
 uint64_t dkv_node_value_bytes(const dkv_node *node) {
     return dkv_store_reading_bytes(node->store) + node->replica->kept_bytes;
 }

@@ -119,6 +119,8 @@ static dkv_fill fill_of(dkv_fill before, bool is_full, unsigned percent) {
     return percent >= (before ? LOW_PERCENT : HIGH_PERCENT) ? DKV_FILL_HIGH : DKV_FILL_LOW;
 }
 
+#define CURE_MAX (DKV_NAME_MAX + 80)
+
 typedef struct log_event {
     dkv_log_level level;
     const char *name;
@@ -153,15 +155,24 @@ static const fill_words disk_words = {
     .has_room = {DKV_LOG_INFO, "disk_has_room"},
 };
 
+/* Deleting keys makes no room while purging waits for a node. */
+static const char *cure_of(const dkv_host *host, const fill_words *words, char text[CURE_MAX]) {
+    const char *absent = dkv_node_purge_awaits(host->node);
+    if (!*absent) return words->cure;
+    snprintf(text, CURE_MAX, "deleted and expired keys wait for %s: start or replace that node",
+             absent);
+    return text;
+}
+
 /* Updates *fill, and logs a change. */
 static void note_fill(dkv_host *host, const fill_words *words, dkv_fill *fill, bool is_full,
                       unsigned percent) {
-    char line[DKV_DETAIL_MAX];
+    char line[DKV_DETAIL_MAX], cure[CURE_MAX];
     dkv_fill before = *fill, now = fill_of(before, is_full, percent);
     *fill = now;
     if (now == DKV_FILL_FULL && before != now) {
         snprintf(line, sizeof line, "the %s is %s, so this node refuses new %s: %s", words->part,
-                 words->full, words->refused, words->cure);
+                 words->full, words->refused, cure_of(host, words, cure));
         dkv_host_log(host, words->is_full.level, words->is_full.name, line);
     } else if (before == DKV_FILL_FULL && now != before) {
         snprintf(line, sizeof line, "the %s has room for new %s again", words->part,
@@ -170,7 +181,7 @@ static void note_fill(dkv_host *host, const fill_words *words, dkv_fill *fill, b
     } else if (now > before) {
         snprintf(line, sizeof line,
                  "the %s is %u %% full, and at 100 %% this node refuses new %s: %s", words->part,
-                 percent, words->refused, words->cure);
+                 percent, words->refused, cure_of(host, words, cure));
         dkv_host_log(host, words->fills.level, words->fills.name, line);
     }
 }
