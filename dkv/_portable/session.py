@@ -431,7 +431,7 @@ class Session:
         self.last_seen = max(self.last_seen, version_in(_body_of(reply)))
         self.takes_marked |= "takes_marked" in reply
         if tries.only_borrows:
-            tries.has_borrowed = True
+            tries.take_loan(reply.get("lent"))
             writer.take_loan(reply.get("lent"), sent)
             return True
         if not reply.get("error", {}).get("stale"):

@@ -1,4 +1,4 @@
-"""The versions and tickets of a client's writes, by rules 4, 5, 10 and 11 of model/tries.h.
+"""The versions and tickets of a client's writes, by rules 4, 5, 10, 11 and 13 of model/tries.h.
 
 This client uses them only if the cluster takes marked tickets.
 """
@@ -25,6 +25,7 @@ class Writer:
         self.pid, self.origin = os.getpid(), secrets.randbits(64) | 1
         self.clock_ahead_ms = clock_ahead_ms
         self.borrows_at = self.shortens_at = 0.0
+        self.was_loan_late = False
         self._asks_at = time.monotonic() + PAUSE_S
         self._lock = threading.Lock()
         self._loan = (0, 0, -math.inf, 0.0)  # its first version, and both clocks when it came
@@ -47,6 +48,7 @@ class Writer:
             self.clock_ahead_ms = lent["hlc"] / _MS - time.time() * 1000
         else:
             self.borrows_at = time.monotonic() + PAUSE_S
+            self.was_loan_late = bool(lent)
 
     def version(self, seen: int) -> Message | None:
         """A new version after `seen`; None without a usable loan, as after a suspension."""
@@ -81,6 +83,7 @@ class Tries:
         self.ticket: Message | None = None
         self.version: Message | None = None
         self.expires_ms = 0
+        self._lent_clock_ms = 0.0  # the lender's clock minus the monotonic one; it may lag
         self.only_borrows = self.has_borrowed = self.is_late = False
         self.is_in_doubt = self.was_stored = False
         self._versions = self._short = self._long = 0  # that were stale
@@ -100,6 +103,12 @@ class Tries:
         """Whether an earlier short ticket was stale. The fault itself can make one try late."""
         return self._short > 0
 
+    def take_loan(self, lent: Message | None) -> None:
+        """Notes the reply to its request for a loan. Even a late one tells a time in this call."""
+        self.has_borrowed = True
+        if lent:
+            self._lent_clock_ms = lent["hlc"] / _MS - time.monotonic() * 1000
+
     def prepare(self, writer: Writer | None, seen: int, ttl_ms: int) -> None:
         """Begins the next try, unless the latest one is in doubt."""
         if self.is_in_doubt:
@@ -112,10 +121,13 @@ class Tries:
             return
         if self.is_ordinary and not self.was_stored and self._versions < C["VERSIONS_MAX"]:
             self.version = writer.version(seen)
-            may_borrow = not self.has_borrowed and time.monotonic() >= writer.borrows_at
-            self.only_borrows = may_borrow and not self.version
+            needs_time = ttl_ms > 0 and writer.was_loan_late
+            may_borrow = needs_time or time.monotonic() >= writer.borrows_at
+            self.only_borrows = may_borrow and not self.has_borrowed and not self.version
         if self.version and ttl_ms:
             self.expires_ms = int(writer.now_ms()) + ttl_ms
+        elif ttl_ms and self._lent_clock_ms and not self.expires_ms:
+            self.expires_ms = int(self._lent_clock_ms + time.monotonic() * 1000) + ttl_ms
         if not self.only_borrows:
             may_shorten = self._short < SHORT_MAX and time.monotonic() >= writer.shortens_at
             self.ticket = writer.ticket(seen, self.may_hurry and may_shorten)

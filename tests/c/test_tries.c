@@ -101,6 +101,68 @@ static void an_interrupted_put_without_a_loan_gets_no_second_end(void) {
     CHECK(dkv_tries_outcome(&tries, &request, false) == DKV_OUTCOME_UNKNOWN);
 }
 
+#define LATE_NS (NOW_NS - 300 * MS) /* a loan that was asked for then is too old */
+
+static const dkv_request brief_put = {.op = DKV_OP_PUT, .level = DKV_LEVEL_QUORUM, .ttl_ms = 1000};
+
+/* The put asks for a loan, and the answer comes late. `lent_ms` is the time in it; 0: no loan. */
+static void borrow_late(uint64_t lent_ms) {
+    dkv_reply reply = {.err = DKV_ERR_PRECONDITION,
+                       .outcome = DKV_OUTCOME_NOT_APPLIED,
+                       .stale = true,
+                       .takes_marked = writer.takes_marked = true,
+                       .lent = {dkv_hlc_of_ms(lent_ms), lent_ms ? 8 : 0}};
+    tries = dkv_tries_of(&brief_put, false);
+    next_try(&brief_put);
+    CHECK(tries.only_borrows);
+    dkv_writer_learn(&writer, &loan, &tries, &reply, LATE_NS, NOW_NS);
+    CHECK(dkv_tries_answered(&tries, &brief_put, &reply) == DKV_TRY_SAME_NODE);
+}
+
+/* The slow node also keeps the try waiting. Another one finds that nothing depends on that try. */
+static void outlast_slow_node(uint64_t lent_ms) {
+    const dkv_reply interrupted = {
+        .err = DKV_ERR_UNAVAILABLE, .outcome = DKV_OUTCOME_UNKNOWN, .stale = true};
+    borrow_late(lent_ms);
+    dkv_request first = next_try(&brief_put);
+    CHECK(first.ticket.hlc && !first.version.hlc);
+    dkv_tries_lost(&tries, &brief_put);
+    CHECK(next_try(&brief_put).is_repeated);
+    CHECK(dkv_tries_answered(&tries, &brief_put, &interrupted) == DKV_TRY_SAME_NODE);
+    dkv_request second = brief_put;
+    dkv_tries_prepare(&tries, &writer, &loan, &second, NOW_NS + 200 * MS);
+    CHECK(!second.is_repeated && !first.ttl_ms && !second.ttl_ms);
+    CHECK(first.expires_ms == lent_ms + 1000 && second.expires_ms == first.expires_ms);
+}
+
+static void a_put_with_a_late_loan_outlasts_its_slow_node_and_keeps_its_end(void) {
+    begin(&brief_put, false);
+    outlast_slow_node(CLUSTER_MS);
+    outlast_slow_node(CLUSTER_MS + 500); /* during the pause of requests for loans */
+}
+
+static void a_refused_try_does_not_use_up_the_time_to_live(void) {
+    begin(&brief_put, false);
+    borrow_late(CLUSTER_MS);
+    next_try(&brief_put);
+    CHECK(dkv_tries_answered(&tries, &brief_put, &stale) == DKV_TRY_SAME_NODE);
+    dkv_request second = brief_put;
+    dkv_tries_prepare(&tries, &writer, &loan, &second, NOW_NS + 200 * MS);
+    CHECK(second.expires_ms == CLUSTER_MS + 1200);
+}
+
+static void other_puts_ask_for_no_loan_during_the_pause(void) {
+    const dkv_request lasting = {.op = DKV_OP_PUT, .level = DKV_LEVEL_QUORUM};
+    begin(&brief_put, false);
+    borrow_late(CLUSTER_MS);
+    tries = dkv_tries_of(&lasting, false);
+    CHECK(!next_try(&lasting).is_repeated);
+    borrow_late(0);
+    tries = dkv_tries_of(&brief_put, false);
+    dkv_request next = next_try(&brief_put);
+    CHECK(!next.is_repeated && next.ttl_ms && !next.expires_ms);
+}
+
 static void only_stale_ends_the_doubt_about_a_ticket(void) {
     begin(&increment, false);
     dkv_request first = next_try(&increment);
@@ -229,6 +291,9 @@ static const check_test tests[] = {
     CHECK_TEST(a_write_in_doubt_without_a_version_or_a_ticket_ends_as_unknown),
     CHECK_TEST(a_stale_write_loses_its_version_and_then_its_time_limit),
     CHECK_TEST(an_interrupted_put_without_a_loan_gets_no_second_end),
+    CHECK_TEST(a_put_with_a_late_loan_outlasts_its_slow_node_and_keeps_its_end),
+    CHECK_TEST(a_refused_try_does_not_use_up_the_time_to_live),
+    CHECK_TEST(other_puts_ask_for_no_loan_during_the_pause),
     CHECK_TEST(only_stale_ends_the_doubt_about_a_ticket),
     CHECK_TEST(the_try_after_three_stale_tickets_has_none),
     CHECK_SLOW_TEST(an_increment_runs_once_although_its_node_is_killed),

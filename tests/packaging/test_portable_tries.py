@@ -7,7 +7,7 @@ import pytest
 from dkv import errors
 from dkv._client import pace
 from dkv._client.calls import read_level
-from dkv._portable import pacing, proto, session, tables
+from dkv._portable import pacing, proto, session, tables, tickets
 from dkv._portable.client import _first_map
 from dkv._portable.exchange import Lost, Pool
 from dkv._portable.operations import PUT, VALUE, Operations
@@ -187,3 +187,20 @@ def test_a_new_client_takes_the_map_that_has_more_members():
     }
     mock = SimpleNamespace(pool=Pool((None, None, None), b""), call_at=call_at)
     assert _first_map(mock, [*maps], 5000) == ("n2:1", maps["n2:1"])
+
+
+def test_a_put_with_a_late_loan_keeps_its_end_in_all_tries(client, monkeypatch):
+    monkeypatch.setattr(tickets, "time", session.time)
+    writer = tickets.Writer(0)
+    for lent_ms in (50_000, 51_000):  # the second put begins in the pause of requests for loans
+        tries, lent = tickets.Tries(True, True), {"hlc": lent_ms << 16, "origin": 8}
+        tries.prepare(writer, 0, 1000)
+        assert tries.only_borrows
+        client.now += 0.5
+        writer.take_loan(lent, client.now - 0.5)
+        tries.take_loan(lent)
+        for _ in range(2):
+            tries.prepare(writer, 0, 1000)
+            assert tries.ticket and not tries.version and tries.expires_ms == lent_ms + 1000
+            client.now += 0.25
+            assert tries.repeats("UNAVAILABLE", is_refused=False)

@@ -13,14 +13,17 @@
     100 /* on a slow link, the question for a sign of life waits behind a write \
          */
 
-void dkv_writer_learn(dkv_writer *writer, dkv_loan *loan, const dkv_tries *tries,
-                      const dkv_reply *reply, int64_t sent_ns, int64_t now_ns) {
+void dkv_writer_learn(dkv_writer *writer, dkv_loan *loan, dkv_tries *tries, const dkv_reply *reply,
+                      int64_t sent_ns, int64_t now_ns) {
     if (dkv_version_cmp(writer->last_seen, reply->version) < 0) writer->last_seen = reply->version;
     if (!dkv_version_is_none(reply->lent) && now_ns - sent_ns < DKV_LOAN_AGE_MAX_NS) {
         dkv_loan_begin(loan, reply->lent, now_ns);
         writer->cluster_ms = (int64_t)dkv_hlc_ms(reply->lent.hlc) - now_ns / DKV_NS_PER_MS;
     } else if (tries->only_borrows) {
         writer->borrows_ns = now_ns + dkv_ns_of_ms(PAUSE_MS);
+        writer->was_loan_late = !dkv_version_is_none(reply->lent);
+        if (writer->was_loan_late)
+            tries->late_clock_ms = (int64_t)dkv_hlc_ms(reply->lent.hlc) - now_ns / DKV_NS_PER_MS;
     }
     writer->takes_tickets |= reply->takes_tickets;
     if (reply->lent.hlc) writer->takes_marked = reply->takes_marked;
@@ -47,8 +50,8 @@ static uint64_t cluster_time_ms(const dkv_writer *writer, int64_t now_ns) {
     return (uint64_t)(writer->cluster_ms + now_ns / DKV_NS_PER_MS);
 }
 
-/* Rules 2 and 3. Without a version, the write tells the coordinator which one it has to follow, and
- * when it must begin. */
+/* Rules 2, 3 and 13. Without a version, the write tells the coordinator which one it has to follow,
+ * and when it must begin. */
 static void choose_version(dkv_tries *tries, const dkv_writer *writer, dkv_loan *loan,
                            dkv_request *copy, int64_t now_ns) {
     if (dkv_version_cmp(copy->last_seen, writer->last_seen) < 0) {
@@ -63,6 +66,9 @@ static void choose_version(dkv_tries *tries, const dkv_writer *writer, dkv_loan 
     copy->version = tries->version;
     if (copy->ttl_ms && !tries->expires_ms && !dkv_version_is_none(tries->version)) {
         tries->expires_ms = dkv_loan_time(loan, now_ns) + copy->ttl_ms;
+    } else if (copy->ttl_ms && !tries->expires_ms && tries->late_clock_ms) {
+        tries->expires_ms =
+            (uint64_t)(tries->late_clock_ms + now_ns / DKV_NS_PER_MS) + copy->ttl_ms;
     }
     if (tries->expires_ms) copy->expires_ms = tries->expires_ms;
     if (copy->expires_ms) copy->ttl_ms = 0;
@@ -123,16 +129,18 @@ static bool begin_quorum_put(dkv_tries *tries, const dkv_writer *writer) {
     return writer->takes_marked && has_tickets(tries, writer) && !DKV_PLANTED(PUT_WITHOUT_TICKET);
 }
 
-static bool needs_loan(const dkv_tries *tries, const dkv_writer *writer, int64_t now_ns) {
+static bool needs_loan(const dkv_tries *tries, const dkv_writer *writer, const dkv_request *copy,
+                       int64_t now_ns) {
+    bool needs_time = copy->ttl_ms && writer->was_loan_late; /* rule 13 */
     return dkv_version_is_none(tries->version) && !tries->stale && !tries->is_in_doubt &&
-           !tries->has_borrowed && now_ns >= writer->borrows_ns;
+           !tries->has_borrowed && (now_ns >= writer->borrows_ns || needs_time);
 }
 
 void dkv_tries_prepare(dkv_tries *tries, dkv_writer *writer, dkv_loan *loan, dkv_request *copy,
                        int64_t now_ns) {
     bool is_put = dkv_request_is_quorum_put(copy) && begin_quorum_put(tries, writer);
     choose_version(tries, writer, loan, copy, now_ns);
-    tries->only_borrows = is_put && needs_loan(tries, writer, now_ns);
+    tries->only_borrows = is_put && needs_loan(tries, writer, copy, now_ns);
     tries->is_hasty = tries->only_borrows ||
                       (tries->is_repeatable && !tries->was_lost && may_hurry(writer, copy));
     if (tries->only_borrows) {
@@ -226,7 +234,7 @@ static bool drop_version(dkv_tries *tries, const dkv_request *request, const dkv
     return true;
 }
 
-/* Without a loan, the node chooses the end of the key, and the client does not learn it. If a get
+/* If no node lends, the node chooses the end of the key, and the client does not learn it. If a get
  * may have seen that try, another one would extend the life of the value, or bring it back.
  * A put that only contention has left without a version goes on: one failure must not end it. */
 static bool has_lost_end(const dkv_tries *tries, const dkv_request *request) {

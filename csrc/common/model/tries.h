@@ -43,7 +43,10 @@
  *     really come too late, the client issues none for a while.
  * 12. Such a try is *hasty*, like a request for a loan, a small repeatable transaction, and the
  *     wait of a pop or lock. It leaves a node that is silent for `silence_ns` in all, or *ails*:
- *     the node's sign of life says that it is cut off or slow. Another replica must be well. */
+ *     the node's sign of life says that it is cut off or slow. Another replica must be well.
+ * 13. A loan that comes too late gives no versions, but its time lies within the call that has
+ *     asked for it. So that put counts its time to live by this clock, and all its tries have one
+ *     end. While loans come late, each put with a time to live asks for its own. */
 #ifndef DKV_MODEL_TRIES_H
 #define DKV_MODEL_TRIES_H
 
@@ -64,6 +67,7 @@ typedef struct dkv_writer {
     bool takes_marked;       /* the cluster does */
     int64_t borrows_ns; /* a request for a loan has failed, so there is no other before this time */
     int64_t shortens_ns; /* likewise for short tickets */
+    bool was_loan_late;  /* that request has only taken too long: rule 13 */
 } dkv_writer;
 
 /* The tries of one request. */
@@ -78,12 +82,13 @@ typedef struct dkv_tries {
     bool late;           /* it came too late, so it may begin at any time */
     bool stale;          /* its chosen version was refused, so the coordinator issues one */
     bool meets_restart;  /* the latest answer said that only a restart is in the way */
-    /* Rules 10 to 12: */
+    /* Rules 10 to 13: */
     uint8_t n_versions, n_short; /* stale versions, and stale short tickets */
     bool only_borrows;           /* the latest request was no try */
     bool has_borrowed;           /* such a request was answered */
     bool was_stored;             /* replicas may have a try on which nothing depends */
     bool is_hasty;               /* the latest request */
+    int64_t late_clock_ms;       /* like `cluster_ms`, from its late loan; may lag; 0: none */
 } dkv_tries;
 
 /* What follows an answer. */
@@ -94,8 +99,8 @@ typedef enum dkv_try_next {
 } dkv_try_next;
 
 /* Learns from an answer that has come at `now_ns`, to a request that left at `sent_ns`. */
-void dkv_writer_learn(dkv_writer *writer, dkv_loan *loan, const dkv_tries *tries,
-                      const dkv_reply *reply, int64_t sent_ns, int64_t now_ns);
+void dkv_writer_learn(dkv_writer *writer, dkv_loan *loan, dkv_tries *tries, const dkv_reply *reply,
+                      int64_t sent_ns, int64_t now_ns);
 
 /* What a node answers to a try with a ticket that its cluster does not take. */
 dkv_reply dkv_ticket_refusal(void);
