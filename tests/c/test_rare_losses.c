@@ -426,7 +426,59 @@ static void a_filling_replica_counts_as_a_copy(void) {
     discard();
 }
 
+/* ---- a put at level one under a seal ---- */
+
+static bool has_seal(uint16_t node, const dkv_request *request) {
+    dkv_store_entry entry;
+    dkv_store *store = dkv_node_store(dkv_world_node(world, node));
+    return !dkv_store_peek(store, dkv_request_hash(request), &entry) &&
+           entry.kind == DKV_KIND_TOMBSTONE && dkv_version_is_ballot(entry.version);
+}
+
+/* A node that is cut off confirms a put at level one. A put at QUORUM leaves that node, and the
+ * others seal the key as deleted. Returns whether the check accepts that a get then misses the key.
+ * Without `is_interrupted`, the history is changed as if the second put had met no failure. */
+static bool may_miss_under_seal(bool is_interrupted) {
+    dkv_violation violation;
+    begin(3, 0, 3);
+    CHECK(run_op(DKV_OP_DELETE, 0, 0, DKV_LEVEL_QUORUM)->err == DKV_OK);
+    const dkv_sim_op *deletion = dkv_world_op(world, dkv_world_ops(world) - 1);
+    uint16_t owner = deletion->targets[0], others[] = {deletion->targets[1], deletion->targets[2]};
+    advance(50);
+    for (unsigned i = 0; i < 2; i++) {
+        dkv_world_cut(world, owner, others[i]);
+        dkv_world_cut(world, others[i], owner);
+    }
+    CHECK(run_op(DKV_OP_PUT, 0, 1, DKV_LEVEL_ONE)->err == DKV_OK);
+    dkv_request put = {.op = DKV_OP_PUT, .level = DKV_LEVEL_QUORUM, .key = dkv_slice_of("key0")};
+    put.value = dkv_slice_of("2");
+    uint64_t number, get;
+    CHECK(dkv_world_submit(world, 0, DKV_SIM_ANY, &put, &number) == DKV_OK);
+    while (!has_seal(others[0], &put) || !has_seal(others[1], &put)) {
+        CHECK(dkv_world_op(world, number)->answered_ns < 0);
+        CHECK(dkv_world_run_for(world, MS / 10) == DKV_OK);
+        expect(dkv_check_running(judge, world, &violation), &violation);
+    }
+    dkv_world_heal(world);
+    CHECK(dkv_world_run_for(world, 20 * MS) == DKV_OK);
+    dkv_request read = {.op = DKV_OP_GET, .level = DKV_LEVEL_ONE, .key = put.key};
+    CHECK(dkv_world_submit(world, 1, others[0], &read, &get) == DKV_OK);
+    CHECK(await(get) == DKV_ERR_NOT_FOUND && !dkv_world_op(world, get)->result.missing.n);
+    CHECK(await(number) == DKV_OK);
+    ((dkv_sim_op *)dkv_world_op(world, number))->tries.was_stored &= is_interrupted;
+    bool may = dkv_check_history(judge, world, &violation);
+    CHECK(may || violation.rule == DKV_RULE_FALSE_NOT_FOUND);
+    discard();
+    return may;
+}
+
+static void only_an_interrupted_put_may_hide_one_that_no_majority_has(void) {
+    CHECK(may_miss_under_seal(true));
+    CHECK(!may_miss_under_seal(false));
+}
+
 static const check_test tests[] = {
+    CHECK_TEST(only_an_interrupted_put_may_hide_one_that_no_majority_has),
     CHECK_TEST(replicas_compare_what_a_coordinator_wrote_just_before_it_left),
     CHECK_TEST(a_member_that_was_lost_before_a_write_is_a_lost_copy_of_the_key_that_it_gets),
     CHECK_TEST(an_account_is_lost_with_its_last_replica_that_is_no_lost_member),

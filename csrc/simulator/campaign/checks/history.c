@@ -210,6 +210,26 @@ static bool check_read_after(const dkv_check *check, const dkv_world *world, con
     return true;
 }
 
+/* Whether the seal of an interrupted put may have replaced `write` with a tombstone by `by_ns`. Its
+ * majority need not know a write at level one (coordinator/outcome/doubt.h, rules 3 and 10). */
+static bool may_be_sealed_away(const dkv_check *check, const dkv_world *world, const key_facts *key,
+                               const dkv_sim_op *write, int64_t by_ns) {
+    if (2 * needs(world, write) > dkv_ring_replication(dkv_world_ring(world))) return false;
+    for (size_t i = 0; i < key->ops.n; i++) {
+        const dkv_sim_op *put = dkv_world_op(world, key->ops.at[i]);
+        bool is_interrupted = put->tries.was_stored || put->result.outcome == DKV_OUTCOME_UNKNOWN;
+        if (!dkv_request_is_quorum_put(&put->request) || !is_interrupted) continue;
+        for (const seen_version *seen = check->seen_versions; seen; seen = seen->next) {
+            if (seen->token == key->hash.token && seen->kind == DKV_KIND_TOMBSTONE &&
+                dkv_version_is_ballot(seen->version) &&
+                dkv_version_cmp(seen->version, write->result.version) > 0 &&
+                seen_by(world, seen) >= put->invoked_ns && seen_by(world, seen) <= by_ns)
+                return true;
+        }
+    }
+    return false;
+}
+
 /* Checks a read that began after `write` was confirmed, when their levels do not overlap. NOT_FOUND
  * names the replicas that could not be asked. If it names none, no replica may have a value. */
 static bool check_miss_after(const dkv_check *check, const dkv_world *world, const key_facts *key,
@@ -221,6 +241,7 @@ static bool check_miss_after(const dkv_check *check, const dkv_world *world, con
     if (write->request.op != DKV_OP_PUT || read->request.level > DKV_LEVEL_ONE) return true;
     if (dkv_check_is_gone(check, world, key, write)) return true;
     if (dkv_check_may_be_deleted(check, world, key, version, read->answered_ns)) return true;
+    if (may_be_sealed_away(check, world, key, write, read->answered_ns)) return true;
     return dkv_check_fail(out, DKV_RULE_FALSE_NOT_FOUND, read_number, write_number,
                           "the key was reported as not found, and no replica as unreachable");
 }
