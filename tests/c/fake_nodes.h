@@ -54,7 +54,7 @@ typedef struct fake_node {
     atomic_int mood;
     atomic_int err;
     atomic_int outcome;
-    atomic_uint unasked; /* bit i: its ERROR, or answer to a get or commands, names node i */
+    atomic_uint unasked; /* bit i: its errors, answers to commands and dated values name node i */
     atomic_ullong dated; /* not 0: the hlc of the value or deletion that its gets find */
     atomic_uint reads;
     atomic_uint writes;
@@ -149,7 +149,7 @@ static inline dkv_reply fake_reply(fake_node *node, const dkv_request *request) 
         reply.outcome = DKV_OUTCOME_APPLIED;
     }
     unsigned unasked = atomic_load(&node->unasked);
-    bool may_name = reply.err || reply.has_answers || request->op == DKV_OP_GET;
+    bool may_name = reply.err || reply.has_answers || atomic_load(&node->dated);
     for (unsigned i = 0; may_name && i < FAKES; i++) {
         if (unasked & 1u << i) reply.missing.ids[reply.missing.n++] = dkv_slice_of(fakes[i].id);
     }

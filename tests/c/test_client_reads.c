@@ -191,6 +191,7 @@ static void the_later_of_a_deletion_and_a_value_wins(void) {
 /* One live replica is enough, even if it doubts its value. */
 static void a_partial_value_stands_if_other_replicas_are_silent(void) {
     begin_hedging();
+    atomic_store(&fakes[replica_of("a", 0)].dated, 20);
     atomic_store(&fakes[replica_of("a", 0)].unasked,
                  1u << replica_of("a", 1) | 1u << replica_of("a", 2));
     set_mood(replica_of("a", 1), SILENT);
