@@ -21,11 +21,14 @@ def test_a_get_asks_the_other_replicas_before_it_believes_a_cut_off_owner(nodes)
         reader.put_many(dict.fromkeys([changed, deleted, kept], b"old"))
         cluster.partition(set(cluster.nodes) - set(others), set(others))
         with redis.Redis.from_url(f"redis://{cluster.plain_address(others[0])}") as writer:
-            writer.set(changed, b"new")
+            writer.set(changed, b"new", ex=500)
             writer.delete(deleted)
 
         expected = [b"new", None, b"old"]
         wait_until(lambda: reader.get_many([changed, deleted, kept]) == expected, "gets are new")
+        assert reader.ttl(changed)
+        with pytest.raises(dkv.NotFoundError):
+            reader.ttl(deleted)
         assert set(reader.keys("stock:")) == {changed.encode(), kept.encode()}
 
         for node in others:

@@ -18,6 +18,7 @@ typedef struct flattening {
     bool any_size;
     int64_t asked_ns; /* when the get began */
     dkv_kept_get root;
+    dkv_kept_names missing; /* of the get, see model/partial.h */
     uint8_t database;
     dkv_slice key; /* stored after the struct */
 } flattening;
@@ -83,6 +84,7 @@ static void run(dkv_replica *replica, const dkv_moment *at, dkv_workspace *works
             return;
     }
     tell_own_end(&reply);
+    reply.missing = dkv_kept_names_get(&f->missing);
     reply.field_ttl_ms = dkv_field_clock_left_ms(&clock, now.earliest_ms);
     reply.type = (uint8_t)dkv_type_plain(reply.type);
     reply.value = dkv_buf_slice(&flat);
@@ -128,6 +130,7 @@ static void get_ended(dkv_replica *replica, const dkv_moment *at, dkv_callee *ca
                       const dkv_reply *got) {
     flattening *f = DKV_OWNER(callee, flattening, callee);
     if (!got->err && dkv_flat_can_show(got->type, got->value)) {
+        dkv_kept_names_set(&f->missing, &got->missing);
         flatten(replica, at, f, got);
         return;
     }

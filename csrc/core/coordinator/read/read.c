@@ -139,7 +139,7 @@ bool dkv_read_at_once(dkv_replica *replica, const dkv_moment *at, reply_to to,
     uint16_t self = placement->self;
     dkv_record record;
     bool asks_one = asked->op == DKV_OP_GET && !asked->condition && asked->level <= DKV_LEVEL_ONE;
-    if (asks_one && !asked->is_fresh && !to.callee)
+    if (asks_one && !asked->is_fresh && (!to.callee || to.id)) /* a client waits for it */
         dkv_heal_note_get(replica->heal, at, hash.token);
     if (!asks_one || placement->former || dkv_replica_may_be_lost(replica)) return false;
     if (!may_answer_alone(replica, at, asked, hash.token)) return false;

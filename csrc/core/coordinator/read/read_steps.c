@@ -91,8 +91,7 @@ void dkv_read_reply(dkv_replica *replica, const dkv_moment *at, reply_to to, boo
 /* Whether the client must learn that replicas which have not answered may have a newer record. */
 static bool tells_doubt(const read_request *q) {
     bool is_plain = !dkv_read_asks_many(q) && !q->asked.is_fresh;
-    return q->may_be_old && is_plain && !q->r.to.link && !q->r.to.callee &&
-           !DKV_PLANTED(HIDE_DOUBT);
+    return q->may_be_old && is_plain && !q->r.to.link && !DKV_PLANTED(HIDE_DOUBT);
 }
 
 static void reply_value(dkv_replica *replica, const dkv_moment *at, read_request *q,
