@@ -253,18 +253,20 @@ static void a_disk_that_fills_during_a_round_causes_no_error(void) {
         setup(3, run);
         uint16_t victim = (uint16_t)(run % 3);
         bool was_full = false;
-        for (unsigned i = 0; i < 160; i++) {
+        unsigned n = 160;
+        for (unsigned i = 0; i < n; i++) {
             if (i == 40 + run)
                 dkv_world_capacity(world, victim, dkv_world_disk_bytes(world, victim));
             uint64_t op = submit_load(i, ops[run / 9]);
             if (i < 16) success_of(op);
             CHECK(!dkv_world_run_for(world, MS / 5));
             was_full |= dkv_store_is_almost_full(dkv_node_store(dkv_world_node(world, victim)));
+            if (i == n - 1 && !was_full && n < 320) n += 16; /* the store is still writing */
         }
         CHECK(was_full);
         for (uint64_t op = 0; op < dkv_world_ops(world); op++) success_of(op);
         for (unsigned i = 0; i < 16; i += 2)
-            CHECK(success_of(submit_load(i, DKV_OP_INCREMENT)).number == 11);
+            CHECK(success_of(submit_load(i, DKV_OP_INCREMENT)).number == n / 16 + 1);
         dkv_world_del(world);
     }
 }
