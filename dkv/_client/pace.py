@@ -6,6 +6,7 @@ For the other calls of the native client, csrc/net/client/window.c does that.
 
 1. The limit is about as much as has lately finished within `TARGET_S`. It at most doubles with
    each round trip, and falls to half of what was in flight when a node refuses a request.
+   Only the oldest request raises it: the room would fill with those for the slowest replica.
 2. A request stops counting after `STALE_S`: it waits for something else, such as a hung node.
 3. A call that finds no room reserves the next, unless it has had the previous turn.
 """
@@ -117,13 +118,14 @@ class Pace:
         with self._lock:
             if turn not in self._turns:
                 return
+            oldest = next(iter(self._turns))
             self._forget(turn, now := time.monotonic())
             speed = 0.5 if is_refused else TARGET_S / max(now - turn.began, TARGET_S / 2)
             if speed < 1:
                 limit = min(self._limit, turn.crowd * speed)
-            elif 2 * turn.crowd > self._limit:
+            elif oldest is turn and 2 * turn.crowd > self._limit:
                 limit = self._limit + turn.size * (speed - 1)
-            else:  # so little says nothing about more
+            else:  # it says nothing about more, or about the requests that it has overtaken
                 return
             self._limit = round(min(max(limit, LEAST_BYTES), MOST_BYTES))
 

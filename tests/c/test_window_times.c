@@ -140,6 +140,43 @@ static void a_refusal_halves_the_window(void) {
     end(w);
 }
 
+/* Completes a new large write after 10 ms. */
+static void overtake(world *w) {
+    flight *f = start_put(w, true, DKV_VALUE_MAX);
+    CHECK(f->turn.phase == TURN_RUNS);
+    w->now_ns += 10 * DKV_NS_PER_MS;
+    complete(w, f);
+}
+
+/* Rule 3: the room would go to writes like the one that is still in flight. */
+static void overtaking_writes_do_not_grow_the_window(void) {
+    world *w = begin();
+    const window *large = &w->target.windows[FOR_LARGE_WRITES];
+    size_t size_bytes = large->size_bytes;
+    start_put(w, true, DKV_VALUE_MAX);
+    for (int i = 0; i < 50; i++) {
+        overtake(w);
+        CHECK(large->size_bytes == size_bytes);
+    }
+    end(w);
+}
+
+static void a_late_write_or_a_break_shrinks_the_window(void) {
+    for (int is_idle = 0; is_idle < 2; is_idle++) {
+        world *w = begin();
+        const window *large = &w->target.windows[FOR_LARGE_WRITES];
+        size_t size_bytes = large->size_bytes;
+        overtake(w);
+        CHECK(large->size_bytes > size_bytes);
+        if (!is_idle) start_put(w, true, DKV_VALUE_MAX);
+        w->now_ns += TIME_NS / (is_idle ? 2 : 6);
+        if (is_idle) start_put(w, true, DKV_VALUE_MAX);
+        if (!is_idle) overtake(w);
+        CHECK(large->size_bytes == size_bytes);
+        end(w);
+    }
+}
+
 static const check_test tests[] = {
     CHECK_TEST(a_burst_is_not_shed),
     CHECK_TEST(an_overload_is_shed),
@@ -147,6 +184,8 @@ static const check_test tests[] = {
     CHECK_TEST(only_earlier_writes_extend_a_deadline),
     CHECK_TEST(other_windows_extend_a_deadline),
     CHECK_TEST(a_refusal_halves_the_window),
+    CHECK_TEST(overtaking_writes_do_not_grow_the_window),
+    CHECK_TEST(a_late_write_or_a_break_shrinks_the_window),
 };
 
 CHECK_MAIN(tests)

@@ -49,6 +49,14 @@ def test_the_limit_starts_over_after_a_rest(clock):
     assert window.limit == FIRST_BYTES
 
 
+def test_requests_that_overtake_another_do_not_raise_the_limit():
+    window = Pace()
+    assert window.begin("slow", FIRST_BYTES // 2)
+    for _ in range(5):
+        window.end(window.begin("quick", FIRST_BYTES // 2))
+    assert window.limit <= FIRST_BYTES
+
+
 def test_a_request_above_the_limit_runs_alone(clock):
     window = Pace()
     assert window.begin("call", 64 * MIB) and not window.begin("call", 1)

@@ -9,7 +9,8 @@
 #define WRITES_BYTES_MAX (16u << 20)    /* half of what a node takes before it pauses its clients */
 #define WRITE_BYTES_MIN (2u << 10)      /* so 1,024 to 8,192 small writes are in flight */
 #define SIZE_MIN_BYTES (128u << 10)     /* rule 4 */
-#define QUICK_NS (30 * DKV_NS_PER_MS)   /* rule 3, like the next two */
+#define QUICK_NS (30 * DKV_NS_PER_MS)   /* rule 3, like the next three */
+#define IDLE_NS (500 * DKV_NS_PER_MS)   /* without a write in flight */
 #define GROWS_DIVISOR 8                 /* of the timeout */
 #define SHRINKS_DIVISOR 4               /* likewise */
 #define REST_NS (4 * DKV_NS_PER_MS)     /* rule 4: the first rest, ... */
@@ -59,16 +60,27 @@ static void note_answer(window *w, size_t len) {
     w->answer_bytes = larger_of(faded, len);
 }
 
-/* Rule 3. Within one round trip, the size doubles or halves at most. */
-static void adapt(window *w, const flight *f, int64_t took_ns) {
+/* Rule 3. The writes that `f` has overtaken may wait for a slow replica that it does not have. */
+static bool overtakes_late_write(const window *w, const flight *f, int64_t now_ns) {
+    const flight *oldest = owner_of(list_first(&w->running));
+    return oldest != f && now_ns - oldest->turn.ran_ns > oldest->time_ns / GROWS_DIVISOR;
+}
+
+/* Rule 3. Within one round trip, the size doubles at most. */
+static void adapt(window *w, const flight *f, int64_t now_ns) {
+    int64_t took_ns = now_ns - f->turn.ran_ns;
     size_t bytes = w->kind == FOR_READS ? w->answer_bytes : f->turn.bytes;
     size_t usual = usual_bytes(w), most = w->kind == FOR_READS ? usual : WRITES_BYTES_MAX;
     bool is_quick = w->kind == FOR_WRITES && took_ns < QUICK_NS;
     if (w->size_bytes < usual) {
         w->size_bytes = w->size_bytes + bytes / 2 < usual ? w->size_bytes + bytes / 2 : usual;
+    } else if (w->size_bytes > usual && overtakes_late_write(w, f, now_ns)) {
+        size_t others = w->running_bytes - bytes;
+        if (others < w->size_bytes) w->size_bytes = larger_of(others, usual);
     } else if (is_quick || took_ns > f->time_ns / SHRINKS_DIVISOR) {
         w->size_bytes = larger_of(w->size_bytes - bytes / 2, usual);
-    } else if (took_ns < f->time_ns / GROWS_DIVISOR && 2 * w->running_bytes >= w->size_bytes) {
+    } else if (took_ns < f->time_ns / GROWS_DIVISOR && 2 * w->running_bytes >= w->size_bytes &&
+               list_first(&w->running) == &f->turn.node) {
         w->size_bytes = w->size_bytes + bytes < most ? w->size_bytes + bytes : most;
     }
 }
@@ -206,6 +218,8 @@ int dkv_window_enter(dkv_client *client, flight *f, int64_t now_ns) {
     }
     window *w = f->turn.window = &f->replicas[0]->windows[kind];
     f->turn.began_ns = now_ns;
+    if (!w->n_running && w->size_bytes > usual_bytes(w) && now_ns - w->completed_ns > IDLE_NS)
+        w->size_bytes = usual_bytes(w);
     if (is_ordered(f)) {
         flight *earlier = dkv_map_get(&client->bulk_writes, f->token);
         if (dkv_map_set(&client->bulk_writes, f->token, f)) return DKV_ERR_NO_MEMORY;
@@ -242,7 +256,7 @@ static void note_completion(const flight *f, int64_t now_ns) {
     }
     if (f->turn.n_refusals || f->op->is_bulk) w->recovered_ns = now_ns;
     if (w->kind == FOR_READS) note_answer(w, f->op->value_len);
-    adapt(w, f, now_ns - f->turn.ran_ns);
+    adapt(w, f, now_ns);
 }
 
 void dkv_window_leave(dkv_client *client, flight *f) {

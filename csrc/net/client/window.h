@@ -13,6 +13,9 @@
  *    have a line each, and take turns.
  * 3. A window for writes grows while they take a small part of their timeout, and shrinks when they
  *    take longer. Small writes that take very little time gain nothing from a larger window.
+ *    Its keys have different replicas, and it fills up with those of the slowest. So only the
+ *    oldest write makes it grow, and while that one is late, the others take their room with them.
+ *    It never shrinks below its first size in these ways, and returns to that when it is idle.
  * 4. If a node answers BUSY and has applied nothing, the window halves. The operation rests, for
  *    twice as long each time, and then joins the line again. It gives up after its timeout, which
  *    begins again whenever a refused operation or a part of a bulk call completes.
