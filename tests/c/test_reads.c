@@ -1,5 +1,6 @@
 /* Reads while the disk is busy (store/reads.h): a cached record does not wait for the others,
  * and a read that nobody waits for any more does not reach the disk. */
+#include "store/reads.h"
 #include "store_world.h"
 
 static uint32_t next_key(const world *w, uint32_t key) {
@@ -91,10 +92,38 @@ static void unwanted_reads_are_dropped(void) {
     CHECK(dkv_store_next_event(w->store, &event) && event.err == DKV_OK);
 }
 
+static void queue_read(dkv_reads *reads, dkv_segment *segment, uint32_t len, uint64_t cookie) {
+    dkv_read *read;
+    uint64_t location = dkv_location_pack((dkv_location){.len_bytes = len});
+    CHECK(!dkv_reads_new(reads, segment, location, (dkv_slice){0}, hash_of(0), cookie, &read));
+    dkv_reads_queue(reads, read);
+}
+
+/* A small read passes them, and one that is cancelled meanwhile gets no job. */
+static void few_large_reads_reach_the_disk_at_once(void) {
+    enum { LARGE = 1 << 20, FIT = DKV_LARGE_READS_BYTES / LARGE };
+    uint64_t unwanted = FIT;
+    dkv_segment segment = {0};
+    dkv_reads reads = {.jobs_max = DKV_READ_JOBS_MAX, .is_wanted = is_not, .user = &unwanted};
+    for (unsigned i = 0; i < FIT + 3; i++) queue_read(&reads, &segment, LARGE, i);
+    dkv_disk_job *job = NULL;
+    for (unsigned i = 0; i < FIT; i++) CHECK((job = dkv_reads_next_job(&reads)));
+    CHECK(!dkv_reads_next_job(&reads));
+    queue_read(&reads, &segment, 128, 100);
+    const dkv_read *next = (const dkv_read *)dkv_reads_next_job(&reads);
+    CHECK(next && next->cookie == 100);
+    job->err = DKV_ERR_IO;
+    dkv_reads_job_done(&reads, job, 0);
+    next = (const dkv_read *)dkv_reads_next_job(&reads);
+    CHECK(next && next->cookie == unwanted + 1 && !dkv_reads_next_job(&reads));
+    dkv_reads_free(&reads);
+}
+
 static const check_test tests[] = {
     CHECK_TEST(cached_reads_do_not_wait),
     CHECK_TEST(other_reads_wait_for_their_turn),
     CHECK_TEST(unwanted_reads_are_dropped),
+    CHECK_TEST(few_large_reads_reach_the_disk_at_once),
 };
 
 CHECK_MAIN(tests)

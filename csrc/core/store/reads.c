@@ -33,6 +33,7 @@ static void read_del(dkv_read *read) {
 
 void dkv_reads_free(dkv_reads *reads) {
     dkv_read *read;
+    while ((read = dequeue(&reads->large))) read_del(read);
     while ((read = dequeue(&reads->fresh))) read_del(read);
     while ((read = dequeue(&reads->cold))) read_del(read);
     while ((read = dequeue(&reads->ready))) read_del(read);
@@ -67,7 +68,13 @@ int dkv_reads_new(dkv_reads *reads, dkv_segment *segment, uint64_t location, dkv
     return DKV_OK;
 }
 
+static void uncount(dkv_reads *reads, dkv_read *read) {
+    if (read->is_counted) reads->large_bytes -= (uint32_t)read->job.len_bytes;
+    read->is_counted = false;
+}
+
 static void finish(dkv_reads *reads, dkv_read *read, int err) {
+    uncount(reads, read);
     read->err = err;
     read->segment->reads_in_flight--;
     enqueue(&reads->ready, read);
@@ -86,7 +93,7 @@ static int check(dkv_read *read, uint64_t store_id, bool *damaged) {
 }
 
 void dkv_reads_queue(dkv_reads *reads, dkv_read *read) {
-    enqueue(&reads->fresh, read);
+    enqueue(read->job.len_bytes > DKV_READ_LARGE ? &reads->large : &reads->fresh, read);
 }
 
 /* ---- heads ---- */
@@ -99,8 +106,9 @@ static uint32_t record_bytes(const dkv_read *read) {
 static void queue_part(dkv_reads *reads, dkv_read *read, uint32_t len) {
     free(read->data);
     read->data = NULL;
+    uncount(reads, read);
     read->job.len_bytes = len < record_bytes(read) / 2 ? len : record_bytes(read);
-    enqueue(&reads->fresh, read);
+    dkv_reads_queue(reads, read);
 }
 
 void dkv_reads_queue_head(dkv_reads *reads, dkv_read *read, dkv_version version, uint64_t now_ms) {
@@ -154,15 +162,33 @@ void dkv_reads_copy(dkv_reads *reads, dkv_read *read, const uint8_t *record, uin
     finish(reads, read, err);
 }
 
-/* The next read that gets a job, or NULL. */
-static dkv_read *next_read(dkv_reads *reads) {
-    bool may_wait = reads->jobs_in_flight < reads->jobs_max;
+/* The first read of the queue that is still needed, or NULL. Ends those before it. */
+static dkv_read *next_wanted(dkv_reads *reads, dkv_read_queue *queue) {
     dkv_read *read;
-    while (may_wait && (read = dequeue(&reads->cold))) {
+    while ((read = dequeue(queue))) {
         bool is_wanted = !reads->is_wanted || reads->is_wanted(reads->user, read->cookie);
         if (is_wanted && !DKV_PLANTED(DROP_WANTED)) return read;
         finish(reads, read, DKV_ERR_CANCELLED);
     }
+    return NULL;
+}
+
+static void admit_large(dkv_reads *reads) {
+    while (reads->large.first && reads->large_bytes < DKV_LARGE_READS_BYTES) {
+        dkv_read *read = next_wanted(reads, &reads->large);
+        if (!read) return;
+        read->is_counted = true;
+        reads->large_bytes += (uint32_t)read->job.len_bytes;
+        enqueue(&reads->fresh, read);
+    }
+}
+
+/* The next read that gets a job, or NULL. */
+static dkv_read *next_read(dkv_reads *reads) {
+    bool may_wait = reads->jobs_in_flight < reads->jobs_max;
+    dkv_read *read = may_wait ? next_wanted(reads, &reads->cold) : NULL;
+    if (read) return read;
+    admit_large(reads);
     if (!may_wait && reads->cached_in_flight == DKV_CACHED_JOBS_MAX) return NULL;
     read = dequeue(&reads->fresh);
     if (read) read->job.only_cached = !may_wait;

@@ -4,7 +4,10 @@
  * At most `jobs_max` jobs may wait for the medium. While there are that many, each new read gets a
  * job that only looks into the page cache, so that a cached record never waits for others. If the
  * record is not there, the read waits in order. When its turn comes, it is dropped if nobody needs
- * it any more. */
+ * it any more.
+ *
+ * A job cannot be taken back, and writes wait behind it. So large reads first wait in a line of
+ * their own, which lets only a few MiB go on at a time. It drops unneeded reads too. */
 #ifndef DKV_STORE_READS_H
 #define DKV_STORE_READS_H
 
@@ -15,6 +18,9 @@
 #define DKV_READS_MAX 65536u    /* reads accepted and not yet delivered */
 #define DKV_READ_JOBS_MAX 32u   /* the usual jobs_max */
 #define DKV_CACHED_JOBS_MAX 32u /* jobs in flight that only look into the page cache */
+
+#define DKV_READ_LARGE (64u << 10)       /* a longer read is large */
+#define DKV_LARGE_READS_BYTES (4u << 20) /* no large read goes on while so much is in flight */
 
 typedef struct dkv_read {
     dkv_disk_job job; /* first, so that a pointer to the job is a pointer to the read */
@@ -32,6 +38,7 @@ typedef struct dkv_read {
         size_t unread_bytes; /* of the value in `found` */
     } head;                  /* only if the job is shorter than the record */
     bool caches;             /* the record will probably be needed again */
+    bool is_counted;         /* in large_bytes */
     size_t key_len;          /* 0: any key with this hash */
     uint8_t key[];
 } dkv_read;
@@ -44,6 +51,7 @@ typedef struct dkv_read_queue {
 typedef struct dkv_reads {
     dkv_read_is_wanted is_wanted; /* see dkv_store_set_is_wanted */
     void *user;
+    dkv_read_queue large; /* waiting to join `fresh` */
     dkv_read_queue fresh; /* waiting for their first job */
     dkv_read_queue cold;  /* not in the page cache: waiting for a job that may wait */
     dkv_read *in_flight;  /* with a job in flight */
@@ -52,6 +60,7 @@ typedef struct dkv_reads {
     uint32_t jobs_max;
     uint32_t jobs_in_flight;   /* that may wait for the medium */
     uint32_t cached_in_flight; /* that only look into the page cache */
+    uint32_t large_bytes;      /* of unfinished reads that have left `large` */
     uint32_t count;            /* accepted and not yet delivered, ... */
     uint64_t bytes;            /* ... and the length of their records */
 } dkv_reads;
