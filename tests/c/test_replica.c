@@ -292,6 +292,28 @@ static void full_replica_refuses_and_recovers(void) {
     teardown();
 }
 
+/* Lets `peer` answer a put with an error that it will also have for later ones. */
+static void refuse_writes(int peer, int err) {
+    park(owner, peer, DKV_MSG_APPLY, true);
+    put(owner, KEY, "v", DKV_LEVEL_ONE);
+    dkv_message reply = {.kind = DKV_MSG_APPLY_REPLY, .id = parked[n_parked - 1].id};
+    reply.apply_reply.err = reply.apply_reply.write_err = err;
+    send_reply_as(peer, owner, &reply);
+}
+
+/* A client repeats a write after BUSY, and the full replica is not needed for a quorum. */
+static void a_full_replica_does_not_hide_a_busy_one(void) {
+    for (int i = 0; i < 2; i++) {
+        setup_replicas();
+        refuse_writes(i ? second : third, DKV_ERR_BUSY);
+        refuse_writes(i ? third : second, DKV_ERR_NO_SPACE);
+        const answer *a = put(owner, KEY, "v", DKV_LEVEL_QUORUM);
+        CHECK(a->err == DKV_ERR_BUSY && a->outcome == DKV_OUTCOME_NOT_APPLIED);
+        drop_parked();
+        teardown();
+    }
+}
+
 /* A replica whose disk is nearly full refuses values but accepts deletions, also at level `all`. */
 static void nearly_full_replica_accepts_deletions(void) {
     setup_replicas();
@@ -782,6 +804,7 @@ static const check_test tests[] = {
     CHECK_SLOW_TEST(clients_bring_a_limited_number_of_origins),
     CHECK_TEST(unrelated_replies_confirm_nothing),
     CHECK_TEST(full_replica_refuses_and_recovers),
+    CHECK_TEST(a_full_replica_does_not_hide_a_busy_one),
     CHECK_TEST(nearly_full_replica_accepts_deletions),
     CHECK_TEST(full_replica_refuses_after_reconnecting),
     CHECK_TEST(full_replica_is_pinged_four_times_a_second),

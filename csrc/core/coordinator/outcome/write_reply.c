@@ -159,8 +159,27 @@ static void advise(const write_request *w, const char *at_quorum, char *text, si
     snprintf(text, size, "%s", cure);
 }
 
+static bool is_only_busy(const dkv_replica *replica, const write_request *w, unsigned i) {
+    bool is_up = dkv_replica_is_own(&w->r, i) ||
+                 dkv_peers_reach(replica->options.peers, w->r.list[i]) == DKV_REACH_UP;
+    return is_up && dkv_write_expected_err(replica, w, i) == DKV_ERR_BUSY;
+}
+
+/* Whether the write reaches its level once the busy replicas have caught up. */
+static bool lacks_only_busy(const dkv_replica *replica, const write_request *w) {
+    request later = w->r;
+    for (unsigned i = 0; i < later.n; i++) {
+        if (later.progress[i] == FAILED && is_only_busy(replica, w, i))
+            later.progress[i] = NOT_ASKED;
+    }
+    return dkv_replica_reaches(&later, DKV_SET_ALL & ~DKV_SET(FAILED));
+}
+
 void dkv_write_refuse_for_obstacles(dkv_replica *replica, const dkv_moment *at, write_request *w) {
     const quota *q = dkv_replica_short(&w->r, DKV_SET_ALL & ~DKV_SET(FAILED));
+    /* Clients repeat a write after BUSY, but not if a store is full. */
+    if (q && dkv_err_is_full(w->replica_err) && lacks_only_busy(replica, w))
+        w->replica_err = DKV_ERR_BUSY;
     if (!q) q = w->r.quotas;
     unsigned able = q->n - dkv_replica_count_in(&w->r, q, DKV_SET(FAILED));
     unsigned connecting = dkv_replica_count_in(&w->r, q, DKV_SET(CONNECTING));
