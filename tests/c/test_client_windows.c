@@ -110,6 +110,8 @@ static void the_line_fails_when_nothing_completes(void) {
     for (size_t i = WINDOW; i < MANY; i++)
         CHECK(ops[i].err == DKV_ERR_BUSY && ops[i].outcome == DKV_OUTCOME_NOT_APPLIED);
     CHECK(writes() <= WINDOW);
+    /* The owner may be healthy, and wait for another replica. */
+    CHECK(!ops[MANY - 1].n_missing && strstr(ops[MANY - 1].detail, "the requests ahead of it"));
     end();
 }
 

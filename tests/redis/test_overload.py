@@ -99,7 +99,7 @@ def test_the_client_sheds_only_unsent_writes_and_recovers(cluster):
         try:
             await db.put(key, b"1", timeout=timeout)
         except dkv.BusyError as error:
-            assert "the node is overloaded; nothing was written" in str(error)
+            assert " is overloaded; nothing was written" in str(error)
             shed.append(key)
         except dkv.Error:
             pass

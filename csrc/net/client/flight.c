@@ -642,6 +642,7 @@ const dkv_attempt_events dkv_client_flight_events = {attempt_failed, answered,
 /* ---- timers --------------------------------------------------------------------------------- */
 
 #define OVERLOADED "the node is overloaded"
+#define STALLED "the requests ahead of it did not complete in time: a node hangs or is overloaded"
 
 static const char *why_unsent(const target *t) {
     return dkv_throttle_is_on(&t->throttle, dkv_monotonic_ns()) && t->lanes[SMALL].accepted
@@ -652,6 +653,12 @@ static const char *why_unsent(const target *t) {
 void dkv_client_flight_shed(dkv_client *client, flight *f) {
     const target *t = f->attempts[f->latest].target;
     if (!f->refused) note_failure(f, t ? t : f->replicas[0], DKV_ERR_BUSY, OVERLOADED, false);
+    fail_with(client, f, DKV_ERR_BUSY, outcome_of(f));
+}
+
+/* The operations ahead may wait for any of their replicas, so no node is named. */
+static void end_wait(dkv_client *client, flight *f) {
+    if (!f->refused) dkv_phrases_add(&f->reasons, STALLED);
     fail_with(client, f, DKV_ERR_BUSY, outcome_of(f));
 }
 
@@ -774,7 +781,7 @@ static void advance_write(dkv_client *client, flight *f, int64_t now_ns) {
 void dkv_client_flight_due(dkv_client *client, flight *f) {
     int64_t now_ns = dkv_monotonic_ns();
     if (f->turn.phase == TURN_WAITS || f->turn.phase == TURN_RESTS) {
-        if (!dkv_window_keeps_waiting(client, f, now_ns)) dkv_client_flight_shed(client, f);
+        if (!dkv_window_keeps_waiting(client, f, now_ns)) end_wait(client, f);
         return;
     }
     dkv_window_extend(client, f);
