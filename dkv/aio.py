@@ -539,6 +539,10 @@ class Client(AsyncAdmin, AsyncCollections):
         results: list[Any] = []
         waiting: list[asyncio.Future[list[Any]]] = []
         writes = done != GET_NAME
+        parts = WRITE_PARTS if writes else READ_PARTS
+        mixes_up = getattr(turns, "mixes_up", None)  # only in the portable client
+        if values is not None and len(keys) > AT_ONCE and mixes_up and mixes_up(keys):
+            parts = 1
         try:
             for first in range(0, len(keys), AT_ONCE):
                 some = slice(first, first + AT_ONCE)
@@ -547,7 +551,7 @@ class Client(AsyncAdmin, AsyncCollections):
                 waiting.append(
                     turns.start_many(_OPS[done], keys[some], part, level, timeout_ms, ttls)
                 )
-                if len(waiting) == (WRITE_PARTS if writes else READ_PARTS):
+                if len(waiting) == parts:
                     results += await waiting[0]
                     del waiting[0]
                     if _pace.TRANSIENT.issuperset(map(type, results[-AT_ONCE:])):

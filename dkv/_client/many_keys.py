@@ -123,7 +123,8 @@ class ManyKeys(Keys):
         Returns a result for each. If an item is not a pair, or has a wrong type, nothing is
         written. `ttl` is one time for all keys, a mapping from some keys to theirs, or a list with
         one for each item.
-        The puts run at the same time, so a key that occurs twice may keep either value.
+        The puts run at the same time, but those of one key in order, so its last value wins.
+        Only values above 1 MiB are written after all others.
 
         If some puts fail, the others are still carried out. Then this raises the first error whose
         outcome is unknown, or else the first error; its `failures` maps each key that failed to its

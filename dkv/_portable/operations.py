@@ -12,7 +12,7 @@ from dkv._client.proposals import packed_conditions
 from dkv._portable import commands
 from dkv._portable.arguments import bytes_of
 from dkv._portable.exchange import Flight
-from dkv._portable.pacing import Bulk, paced
+from dkv._portable.pacing import Bulk, in_order, paced
 from dkv._portable.proto import Message
 from dkv._portable.session import Request, Session, version_in
 from dkv._portable.tables import C
@@ -154,7 +154,8 @@ class Operations:
                 return or_default(ops.get(keys[i], level, ms, VALUE), None)
             return ops.plain(op, keys[i], values and values[i], level, ms, ttls[i] if ttls else 0)
 
-        return map(flight, range(len(keys))), len(keys)
+        flights = in_order(keys, flight) if op == PUT else map(flight, range(len(keys)))
+        return flights, len(keys)
 
     def command(self, key: Any, listed: Any, level: int, ms: int, options: Any = None) -> Flight:
         """Commands on one key."""

@@ -7,6 +7,7 @@ for small writes and for large ones. A request's timeout begins when its window 
 import itertools
 import math
 import time
+from collections.abc import Callable, Iterator
 
 from dkv import errors
 from dkv._client import pace
@@ -110,3 +111,28 @@ def paced(session: Session, request: Request, ms: int, bulk: Bulk | None) -> Fli
             bulk.failures += 1
         else:
             bulk.completed, bulk.failures = time.monotonic(), 0
+
+
+def in_order(keys: list[bytes], flight: Callable[[int], Flight]) -> Iterator[Flight]:
+    """`flight(i)` for each key. Those of a repeated key run one after the other."""
+    if len(set(keys)) == len(keys):
+        return map(flight, range(len(keys)))
+    places: dict[bytes, list[int]] = {}
+    for i, key in enumerate(keys):
+        places.setdefault(key, []).append(i)
+    results: dict[int, object] = {}
+
+    def ordered(i: int) -> Flight:
+        """The first flight of a key does the work of all."""
+        for place in places.pop(keys[i], ()):
+            try:
+                results[place] = yield from flight(place)
+            except errors.Error as error:
+                results[place] = error
+        while i not in results:
+            yield Ask(time.monotonic() + 4 * pace.POLL_S)
+        if isinstance(result := results.pop(i), errors.Error):
+            raise result
+        return result
+
+    return map(ordered, range(len(keys)))

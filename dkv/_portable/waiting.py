@@ -206,6 +206,10 @@ class Turns:
         for item in items:
             bytes_of(item, what)
 
+    def mixes_up(self, keys: list[Any], /) -> bool:
+        """Whether writes of a key could swap if `start_many` got these keys in several parts."""
+        return len({bytes_of(key, "a key") for key in keys}) < len(keys)
+
     def start_many(self, *arguments: Any) -> Any:
         return self._begin(Job(*self._ops.many(*arguments)), True)
 

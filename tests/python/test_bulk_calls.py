@@ -151,6 +151,30 @@ def test_threads_move_values_above_a_mib(is_slow, memory):
         assert in_threads(lambda part: differing(part, client.get_many(part)), items, CALLERS) == []
 
 
+@pytest.mark.release
+@pytest.mark.alone
+def test_puts_slow_down_for_a_disk_that_only_some_keys_have():
+    with dkv.Cluster(6) as cluster, cluster.client() as client:
+        cluster.slow_disk("n2", latency=0.02, bytes_per_second=10e6)
+        client.put_many(values("item:", MIB, 200))
+
+
+def test_the_last_value_of_a_repeated_key_wins(five, client):
+    """Large and small writes wait in different lines."""
+    fill = [(f"fill:{i}", b"") for i in range(dkv.aio.AT_ONCE - 4)]
+    repeats = [("repeated", bytes(200_000))] * 4 + [("repeated", b"last")]
+
+    async def main():
+        async with dkv.aio.connect(five) as db:
+            return await db.put_many(fill + repeats)
+
+    for put in (lambda: client.put_many(repeats), lambda: asyncio.run(main())):
+        versions = [result.version for result in put()[-len(repeats) :]]
+        assert versions == sorted(set(versions))
+        assert client.get("repeated") == b"last"
+    client.delete_many(dict(fill + repeats))
+
+
 def test_a_pipeline_may_exceed_the_memory_that_nodes_have_for_it():
     items = values("item:", MIB, 60)
     limits = dkv.Limits(pipeline_memory=24 * MIB)
