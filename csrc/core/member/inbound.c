@@ -245,8 +245,15 @@ void dkv_peers_close_gone(dkv_peers *peers, const dkv_moment *at) {
 
 void dkv_peers_meet_anew(dkv_peers *peers, const dkv_moment *at, uint16_t index) {
     peer *p = &peers->all[index];
-    if (p->inbound) close_accepted(peers, at, p->inbound);
-    if (p->link) dkv_peers_go_down(peers, at, index, NULL);
+    /* A HELLO_REPLY that is still to be sent will have the news. */
+    if (p->inbound && p->inbound->replied) close_accepted(peers, at, p->inbound);
+    if (!p->link) return;
+    if (p->reach == DKV_REACH_DOWN) {
+        dkv_peers_go_down(peers, at, index, NULL);
+    } else {
+        at->effects->close(at->effects->user, p->link);
+        dkv_peers_replace_link(peers, at, index);
+    }
 }
 
 void dkv_peers_answer_hellos(dkv_peers *peers, const dkv_moment *at) {
