@@ -74,14 +74,14 @@ def test_an_experiment_has_the_methods_of_a_local_cluster_and_leaves_nothing(net
         cluster.start("n2")
         assert cluster.logs("n2").count("listening on 10.0.0.2:7001") == 3
 
-        cluster.fill_disk("n3")
-        assert cluster.status()["n3"].full
-        cluster.free_disk("n3")
         cluster.partition({"n1"}, {"n2", "n3"})
         with cluster.client() as client, pytest.raises((dkv.UnavailableError, dkv.TimeoutError)):
             client.put("cut", b"")
         cluster.heal()
         cluster.wait_ready()
+        cluster.fill_disk("n3")
+        assert cluster.status()["n3"].full
+        cluster.free_disk("n3")
 
         assert cluster.add(machine="db4") == "n4"
         with pytest.raises(dkv.PreconditionError, match="db4 already has the node n4"):
