@@ -427,8 +427,8 @@ static void a_witness_reports_a_loss_after_the_cancellation(void) {
     lose_a_publication();
     CHECK(dkv_world_ask_change(world, 0, NULL) == DKV_OK);
     pass(3000);
-    for (uint16_t i = NEW; i <= SECOND_NEW; i++) { /* before the witness can tell anybody */
-        CHECK(dkv_world_ask_loss(world, 0, i) == DKV_OK);
+    for (unsigned i = NEW; i <= SECOND_NEW; i++) { /* before the witness can tell anybody */
+        CHECK(dkv_world_ask_loss(world, 0, (uint16_t)i) == DKV_OK);
         pass(3000);
     }
     CHECK(dkv_world_map(world)->members[NEW].lost && machines[3].subscriber == CONFIRMED);
