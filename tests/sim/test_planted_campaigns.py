@@ -345,6 +345,7 @@ CONCERN_NO_KEY |= {"IGNORE_NUMBERS", "PUBLISH_BESIDE_LARGE"}
 CONCERN_NO_KEY |= {"SKIP_WITHOUT_LOSS", "PUBLISH_BEFORE_MARK", "MERGE_NEW_FOUNDER"}
 CONCERN_NO_KEY |= {"USE_EARLIER_MAP"}
 CONCERN_NO_KEY |= {"ACCEPT_TWIN", "ACCEPT_UNREACHED", "SERVE_REFUSED"}
+CONCERN_NO_KEY |= {name for name, plant in PLANTS.items() if plant.part == "absence_drills"}
 
 
 @pytest.fixture(scope="session")
