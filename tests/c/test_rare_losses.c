@@ -149,6 +149,32 @@ static bool outlives_lost_members(unsigned n_lost) {
     return is_kept;
 }
 
+/* No message shows the tombstone, and the store may forget it as soon as the horizon moves. */
+static void the_check_sees_what_the_last_replica_of_an_account_deletes(void) {
+    uint16_t list[3], others[5], n_others = 0;
+    begin(8, 0, 3);
+    dkv_key_hash hash = dkv_hash_key(0, dkv_slice_of(ACCOUNT));
+    memcpy(list, dkv_ring_replicas(dkv_world_ring(world), hash.token), sizeof list);
+    for (uint16_t i = 0; i < 8; i++) {
+        if (i != list[0] && i != list[1] && i != list[2]) others[n_others++] = i;
+    }
+    remove_member(others[0], others[1]);
+    await_step(DKV_MOVE_ENDS);
+    for (unsigned i = 1; i <= 2; i++) die(list[i]);
+    for (unsigned i = 1; i <= 2; i++) give_up(others[0], list[i]);
+    await_step(DKV_MOVE_NONE);
+    advance(1000);
+    CHECK(run_command("INCR", command)->holding.n == 1);
+    CHECK(run_command("DEL", command)->err == DKV_OK);
+    advance(100);
+    dkv_store_entry held;
+    CHECK(dkv_store_peek(dkv_node_store(dkv_world_node(world, list[0])), hash, &held) == DKV_OK);
+    CHECK(held.kind == DKV_KIND_TOMBSTONE);
+    const seen_version *seen = dkv_check_seen(judge, held.version);
+    CHECK(seen && seen->has_record);
+    discard();
+}
+
 static void an_account_is_lost_with_its_last_replica_that_is_no_lost_member(void) {
     CHECK(outlives_lost_members(1));
     CHECK(!outlives_lost_members(2));
@@ -481,6 +507,7 @@ static const check_test tests[] = {
     CHECK_TEST(only_an_interrupted_put_may_hide_one_that_no_majority_has),
     CHECK_TEST(replicas_compare_what_a_coordinator_wrote_just_before_it_left),
     CHECK_TEST(a_member_that_was_lost_before_a_write_is_a_lost_copy_of_the_key_that_it_gets),
+    CHECK_TEST(the_check_sees_what_the_last_replica_of_an_account_deletes),
     CHECK_TEST(an_account_is_lost_with_its_last_replica_that_is_no_lost_member),
     CHECK_TEST(a_lost_majority_is_an_excuse_only_if_the_answers_show_it),
     CHECK_TEST(a_lost_disk_is_an_excuse_only_if_a_record_behind_the_horizon_is_missing),

@@ -339,11 +339,12 @@ static bool settle(dkv_check *check, dkv_world *world, key_facts *key, uint16_t 
     return see_tombstone(check, key, held->version, out);
 }
 
-/* A replica whose peers were declared lost evicts without a message. It may forget the tombstone
- * before the check has seen the horizon pass it. */
-static bool see_evictions(dkv_check *check, const dkv_world *world, uint64_t epoch, key_facts *key,
-                          dkv_violation *out) {
-    for (uint16_t node = 0; key->is_cached && node < check->n_nodes; node++) {
+/* A replica whose peers were declared lost evicts, and runs commands and transactions, without a
+ * message. It may forget the tombstone before the check has seen the horizon pass it. */
+static bool see_unsent(dkv_check *check, const dkv_world *world, uint64_t epoch, key_facts *key,
+                       dkv_violation *out) {
+    if (!key->is_cached && !(key->has_commands && lost_members(world))) return true;
+    for (uint16_t node = 0; node < check->n_nodes; node++) {
         dkv_store_entry held;
         if (!peek_replica(check, world, epoch, key, node, &held) ||
             held.kind != DKV_KIND_TOMBSTONE || !dkv_version_is_ballot(held.version) ||
@@ -357,7 +358,7 @@ static bool see_evictions(dkv_check *check, const dkv_world *world, uint64_t epo
 bool dkv_check_settled(dkv_check *check, dkv_world *world, uint64_t epoch, key_facts *key,
                        dkv_violation *out) {
     dkv_hlc horizon = dkv_check_horizon(check, key->hash.token);
-    if (!see_evictions(check, world, epoch, key, out)) return false;
+    if (!see_unsent(check, world, epoch, key, out)) return false;
     if (!horizon) return true;
     for (uint16_t node = 0; node < check->n_nodes; node++) {
         dkv_store_entry held;
