@@ -193,6 +193,12 @@ def test_a_put_that_fails_with_an_earlier_round_raises_no_alarm() -> None:
     assert run.violation is None, failing(run, "--fault", "read_error")
 
 
+@pytest.mark.slow
+def test_made_up_records_of_another_cluster_raise_no_alarm() -> None:
+    run = sim.campaign(13455)
+    assert run.violation is None, failing(run)
+
+
 def test_the_benchmark_counts_operations_and_messages() -> None:
     speed = bench.load(3, 8, 400)
     assert speed.operations == 400

@@ -95,6 +95,14 @@ static bool understands(unsigned level, const dkv_message *message) {
            (dkv_wire_message_level(message) <= level && level_of_values(message) <= level);
 }
 
+/* Whether nodes of another cluster pass on a record that foreign.c has put on a disk. No node has
+ * admitted it, so its key may be one that clients were refused at this feature level. */
+static bool is_made_up(const delivery *d, const dkv_message *message) {
+    return d->to->own_disk && message->kind == DKV_MSG_APPLY &&
+           dkv_slice_eq(message->apply.value, dkv_slice_of(DKV_SIM_FOREIGN_VALUE)) &&
+           dkv_wire_message_level(message) <= d->to->highest_level;
+}
+
 /* ---- messages ---- */
 
 static void note_message(const delivery *d, const dkv_message *message) {
@@ -142,7 +150,7 @@ static void deliver_one(void *user, const dkv_message *message) {
     d->to->world->n_messages++;
     d->to->world->n_bundles += message->kind == DKV_MSG_BUNDLE;
     note_message(d, message);
-    if (!understands(d->to->highest_level, message)) {
+    if (!understands(d->to->highest_level, message) && !is_made_up(d, message)) {
         d->to->received_above_level = dkv_messages[message->kind].name;
     }
     dkv_event event = {.kind = DKV_EVENT_MESSAGE};

@@ -23,7 +23,7 @@ static int fill(const dkv_sim_node *sn, dkv_store *store, dkv_sim_disk *disk) {
         const dkv_request *used = &world->ops[world->n_ops - 1 - i].request;
         dkv_record record = {.database = used->database,
                              .key = used->key,
-                             .value = dkv_slice_of("of another cluster"),
+                             .value = dkv_slice_of(DKV_SIM_FOREIGN_VALUE),
                              .version = {dkv_hlc_of_ms(dkv_sim_wall_ms(sn)), i + 1}};
         int err = dkv_store_apply(store, &record, i, NULL);
         if (!err) err = dkv_sim_store_event(store, disk, &event);

@@ -391,6 +391,9 @@ void dkv_sim_process_died(dkv_sim_node *sn);
 /* Gives a node its own disk back, after a node of another cluster has run there. */
 void dkv_sim_foreign_ended(dkv_sim_node *sn);
 
+/* The value of the records with which a node of another cluster begins. */
+#define DKV_SIM_FOREIGN_VALUE "of another cluster"
+
 /* ---- arrivals.c ---- */
 
 /* Handle the events ARRIVE, CONNECT_EXPIRE and BREAK, and release the event's reference to the
