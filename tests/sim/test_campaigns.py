@@ -199,6 +199,12 @@ def test_made_up_records_of_another_cluster_raise_no_alarm() -> None:
     assert run.violation is None, failing(run)
 
 
+@pytest.mark.slow
+def test_a_watch_that_fails_for_a_removed_field_raises_no_alarm() -> None:
+    run = sim.campaign(13907)
+    assert run.violation is None, failing(run)
+
+
 def test_the_benchmark_counts_operations_and_messages() -> None:
     speed = bench.load(3, 8, 400)
     assert speed.operations == 400

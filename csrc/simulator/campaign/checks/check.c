@@ -12,6 +12,7 @@
 #include "campaign/workloads/cache.h"
 #include "campaign/workloads/queues.h"
 #include "campaign/workloads/typed.h"
+#include "model/field_ends.h"
 
 const char *dkv_rule_name(dkv_rule rule) {
     static const char *const names[] = {
@@ -126,6 +127,7 @@ static seen_version *add_seen_version(dkv_check *check, uint64_t mixed) {
         return NULL;
     }
     s->op = DKV_CHECK_NO_OP;
+    s->unseen_ns = check->learnt_ns;
     s->next = check->seen_versions;
     check->seen_versions = s;
     return s;
@@ -228,7 +230,10 @@ bool dkv_check_see_record(dkv_check *check, const dkv_record *record, dkv_violat
         return false;
     seen_version *seen = dkv_map_get(&check->versions, mix(record->version));
     if (seen) {
+        dkv_field_ends fields;
         seen->has_record = true;
+        if (dkv_field_ends_read(record->type, record->value, &fields))
+            seen->field_end_ms = fields.first_ms;
         dkv_check_see_attempt(seen, record);
     }
     return record->kind != DKV_KIND_VALUE ||

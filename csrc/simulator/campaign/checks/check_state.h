@@ -84,6 +84,7 @@ typedef struct seen_version {
     dkv_version version;
     uint64_t token;
     uint64_t content;
+    uint64_t field_end_ms; /* the earliest end of a field in its hash; 0: none */
     dkv_kind kind;
     bool has_record;     /* a node has sent or stored it; otherwise only an answer names it */
     bool is_erased;      /* a value; there is also a tombstone with its version */
@@ -93,6 +94,7 @@ typedef struct seen_version {
     uint64_t replicas;   /* with `is_reserved`: a bit for each machine that has been one since */
     uint64_t vacant;     /* of these, those that have been lost members meanwhile */
     dkv_version attempt; /* of a lock; otherwise none */
+    int64_t unseen_ns;   /* the last look at the world before it appeared */
     int64_t seen_ns; /* it has existed by then; 0: the check has not looked at the world since */
     uint64_t op;     /* the operation whose result has the version; DKV_CHECK_NO_OP: none */
 } seen_version;

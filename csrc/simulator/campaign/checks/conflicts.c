@@ -1,11 +1,11 @@
 /* The rule FALSE_CONFLICT: commands that follow a WATCH fail only for a reason. The searches of
  * linear.h and serial.h check the opposite, that they fail when the key has changed.
  *
- * The reason is another request that writes or locks the key meanwhile, or the end of its value.
- * Unless the world is calm, a round may also give the key a new version
- * (coordinator/round/update.c, rule e). The check cannot tell when, so it counts all other failures
- * there as excuses. From feature level 5 on, a mere lock is rarely a reason; drills/heavy.c checks
- * that. */
+ * The reason is another request that writes or locks the key meanwhile, the end of its value, or
+ * the removal of an expired field (coordinator/cleanup/expirer.h, rule 7). Unless the world is
+ * calm, a round may also give the key a new version (coordinator/round/update.c, rule e). The check
+ * cannot tell when, so it counts all other failures there as excuses. From feature level 5 on, a
+ * mere lock is rarely a reason; drills/heavy.c checks that. */
 #include <string.h>
 
 #include "base/err.h"
@@ -16,7 +16,7 @@
 typedef enum reason {
     NO_REASON,
     EXCUSE,
-    CHANGE, /* a write, a lock, or the end of the value */
+    CHANGE, /* a write, a lock, the end of the value, or the removal of a field */
 } reason;
 
 static bool has_key(const dkv_request *request, const dkv_expectation *watched) {
@@ -59,6 +59,20 @@ static bool may_change(const dkv_world *world, uint64_t number, const dkv_expect
     return !dkv_check_is_not_applied(world, number);
 }
 
+/* Whether the hash with this version had a field that has expired, and a later record without that
+ * field may have existed by `by_ns`. */
+static bool has_lost_field(const dkv_check *check, dkv_version version, int64_t by_ns) {
+    const seen_version *watched = dkv_check_seen(check, version);
+    uint64_t end_ms = watched ? watched->field_end_ms : 0;
+    if (!end_ms || end_ms > dkv_sim_true_ms(by_ns) + DKV_DRIFT_MAX_MS) return false;
+    for (const seen_version *s = check->seen_versions; s; s = s->next) {
+        if (s->token != watched->token || dkv_version_cmp(s->version, version) <= 0) continue;
+        if (!s->has_record || !dkv_version_is_none(s->attempt)) continue;
+        if (s->field_end_ms != end_ms && s->unseen_ns <= by_ns) return true;
+    }
+    return false;
+}
+
 static reason find_reason(const dkv_check *check, const dkv_world *world, uint64_t number,
                           const dkv_expectation *watched) {
     const dkv_sim_op *failed = dkv_world_op(world, number);
@@ -73,6 +87,7 @@ static reason find_reason(const dkv_check *check, const dkv_world *world, uint64
     }
     uint64_t latest_ms = dkv_sim_true_ms(failed->answered_ns) + DKV_DRIFT_MAX_MS;
     if (watch.was_present && dkv_check_ends_by(check, watch.version, latest_ms)) return CHANGE;
+    if (has_lost_field(check, watch.version, failed->answered_ns)) return CHANGE;
     if (!check->options.is_calm) return EXCUSE;
     /* With one copy, no message has shown the end of the value. */
     if (watch.was_present) return dkv_check_seen(check, watch.version) ? NO_REASON : EXCUSE;
