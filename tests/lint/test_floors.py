@@ -220,6 +220,7 @@ def test_the_parts_of_the_replica_keep_their_private_headers_to_themselves():
     private |= {
         "coordinator/round/round.h",
         "coordinator/round/parking.h",
+        "heal/repair.h",
         "transaction/gate_state.h",
         "transaction/heavy_state.h",
     }

@@ -4,7 +4,7 @@
  * - heal.c: decides when a repair runs
  * - pull.c: fetches all that the other replicas have now
  * - missed.c: lets others heal a peer that cannot be reached
- * - repair.c: works with one peer
+ * - the files that repair.h lists: work with one peer
  * - sweeps.c, arrivals.c, and then walk.c: fetch and free the pages of large collections
  * - horizon.c: judges records of keys whose deletion was forgotten
  * - differences.c: knows what may differ
@@ -210,7 +210,7 @@ void dkv_missed_tell(dkv_heal *heal, const dkv_moment *at, uint16_t peer);
 /* A repair with the peer begins, so nobody else needs to hear of its hints. */
 void dkv_missed_forget(dkv_heal *heal, uint16_t peer);
 
-/* ---- repair.c ---- */
+/* ---- a repair, see repair.h ---- */
 
 /* Creates a repair with `peer`, which takes over the peer's hints and dirty shares. Its tasks get
  * `kind`. If it returns NO_MEMORY, the hints and shares stay where they are. */
