@@ -34,6 +34,7 @@ CIRCLE = 2**64
 
 _NODES_MAX = 1024  # DKV_MEMBERS_MAX
 _TOKENS = 256  # hashed tokens for each unit of weight
+_TOKENS_MAX = 4096  # DKV_MEMBER_TOKENS_MAX
 
 
 @dataclass(frozen=True, slots=True)
@@ -230,6 +231,12 @@ class Ring:
     >>> Ring(7, teams=True).teams
     (('n1', 'n2', 'n3'), ('n4', 'n5', 'n6'), ('n7',))
 
+    `tokens` is the number of tokens for each unit of weight, by default 256. Fewer tokens spread
+    the keys less evenly. Teams choose their own tokens, so you cannot pass both.
+
+    >>> Ring(4, tokens=8).intervals
+    32
+
     Iterating yields a row for each node, so `pandas.DataFrame(ring)` works. `nodes` has their ids.
 
     Raises `InvalidArgumentError` if `replication` is not 1 to 5 or exceeds the number of nodes, and
@@ -241,10 +248,21 @@ class Ring:
     _members: tuple[Member, ...]
     _native: _core.Ring
 
-    def __init__(self, nodes: int | Nodes, replication: int = 3, *, teams: bool = False) -> None:
+    def __init__(
+        self,
+        nodes: int | Nodes,
+        replication: int = 3,
+        *,
+        teams: bool = False,
+        tokens: int | None = None,
+    ) -> None:
         if _is_count(nodes):
             nodes = _free_ids(nodes, ())
         members = sorted(_members_of(nodes), key=lambda member: member.id)
+        if tokens is not None:
+            if teams:
+                raise InvalidArgumentError("teams choose their own tokens: pass teams or tokens")
+            members = [_with_tokens(member, tokens) for member in members]
         self._members = tuple(_in_teams(members, replication) if teams else members)
         self._native = _core.Ring(replication, [_fields_of(member) for member in self._members])
 
@@ -468,16 +486,18 @@ class Ring:
     def with_node(self, node: str | Member, **fields: Any) -> "Ring":
         """A ring with one more node, given as a `Member`, or as an id and fields of `Member`.
 
-        Its tokens are hashed, as in a new cluster. To predict a join, use `what_if`.
+        Its tokens are hashed, as in a new ring with the same `tokens`. To predict a join, use
+        `what_if`.
 
         >>> Ring(["n1", "n2"], replication=2).with_node("n3", zone="west").nodes
         ('n1', 'n2', 'n3')
         """
-        if isinstance(node, Member):
-            if fields:
-                raise TypeError("fields cannot be given together with a Member")
-            return self._followed_by((*self._members, node), self.replication)
-        return self._followed_by((*self._members, Member(node, **fields)), self.replication)
+        if isinstance(node, Member) and fields:
+            raise TypeError("fields cannot be given together with a Member")
+        new = node if isinstance(node, Member) else Member(node, **fields)
+        if new.token_indices is None and (tokens := _tokens_of(self._members)):
+            new = _with_tokens(new, tokens)
+        return self._followed_by((*self._members, new), self.replication)
 
     def without_node(self, node: str) -> "Ring":
         """A ring without `node`.
@@ -681,6 +701,32 @@ def _in_teams(
     former = [_fields_of(member) for member in before.members] if before else None
     placed = _core.plan_teams(copies, wanted, before.replication if before else 0, former, regroup)
     return [Member(*fields) for fields in placed]
+
+
+def _with_tokens(member: Member, tokens: int) -> Member:
+    """The member with so many hashed tokens for each unit of weight."""
+    if not _is_count(tokens):
+        raise TypeError(f"tokens must be an integer, not {tokens!r}")
+    _core.Ring(1, [_fields_of(member)])  # checks the weight
+    most = _TOKENS_MAX // member.weight
+    if not 1 <= tokens <= most:
+        raise InvalidArgumentError(
+            f"tokens must be 1 to {most:,} for node {member.id} with the weight {member.weight}, "
+            f"not {tokens:,}"
+        )
+    indices = tuple(range(operator.index(tokens) * member.weight))
+    if member.token_indices not in (None, indices):
+        raise InvalidArgumentError(
+            f"tokens={tokens} contradicts the token_indices of node {member.id}"
+        )
+    return replace(member, token_indices=None if tokens == _TOKENS else indices)
+
+
+def _tokens_of(members: Sequence[Member]) -> int | None:
+    """The argument `tokens` that has made these members, if there is one."""
+    tokens = len(members[0].token_indices or ()) // members[0].weight
+    is_hashed = all(one.token_indices == tuple(range(tokens * one.weight)) for one in members)
+    return tokens if is_hashed else None
 
 
 def _is_count(nodes: object) -> "TypeIs[int]":
