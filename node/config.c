@@ -97,12 +97,43 @@ static int read_weight(dkv_fields_file *file, const char *key, const yaml_node_t
     return DKV_OK;
 }
 
+/* `to` is the member. */
+static int read_token_indices(dkv_fields_file *file, const char *key, const yaml_node_t *value,
+                              void *to) {
+    dkv_member *member = to;
+    bool is_list = value->type == YAML_SEQUENCE_NODE;
+    size_t n =
+        is_list ? (size_t)(value->data.sequence.items.top - value->data.sequence.items.start) : 0;
+    if (n < 1 || n > DKV_MEMBER_TOKENS_MAX) {
+        return dkv_fields_error(file, value, "%s: expected a list of 1 to %u numbers", key,
+                                DKV_MEMBER_TOKENS_MAX);
+    }
+    uint32_t *indices = calloc(n, sizeof *indices);
+    if (!indices) return dkv_fields_no_memory(file);
+    for (size_t i = 0; i < n; i++) {
+        const yaml_node_t *item = dkv_fields_node(file, value->data.sequence.items.start[i]);
+        int err = dkv_fields_number(file, key, item, 0, UINT32_MAX, &indices[i]);
+        if (!err && i && indices[i] <= indices[i - 1]) {
+            err = dkv_fields_error(file, item, "%s: the numbers must ascend", key);
+        }
+        if (err) {
+            free(indices);
+            return err;
+        }
+    }
+    member->token_indices = indices;
+    member->n_token_indices = (uint32_t)n;
+    return DKV_OK;
+}
+
 static const dkv_field member_fields[] = {
     {"address", DKV_REQUIRED, read_member_address, offsetof(dkv_member, address)},
     {"host", DKV_EXPLICIT, read_place, offsetof(dkv_member, host)},
     {"zone", DKV_EXPLICIT, read_place, offsetof(dkv_member, zone)},
     {"weight", DKV_OPTIONAL, read_weight, offsetof(dkv_member, weight)},
     {"plain", DKV_OPTIONAL, read_member_address, offsetof(dkv_member, plain)},
+    {"token_name", DKV_OPTIONAL, read_member_text, offsetof(dkv_member, token_name)},
+    {"token_indices", DKV_OPTIONAL, read_token_indices, 0},
 };
 
 static bool is_same(const char *a, const char *b) {
@@ -149,11 +180,14 @@ static int read_member(dkv_fields_file *file, const yaml_node_t *nodes, size_t i
         value->type == YAML_SCALAR_NODE && !dkv_fields_is_null(value)
             ? read_member_address(file, what, value, &member.address)
             : dkv_fields_mapping(file, value, what, member_fields, COUNT(member_fields), &member);
+    if (member.token_name || member.token_indices) reading_of(file)->config->names_tokens = true;
     if (!err) err = add_member(file, at, &member);
     free(member.address);
     free(member.plain);
     free(member.host);
     free(member.zone);
+    free(member.token_name);
+    free(member.token_indices);
     return err;
 }
 
@@ -769,6 +803,10 @@ static int read_document(dkv_fields_file *file, const yaml_node_t *root) {
     int replication_err = check_replication(file, config);
     int node_err = resolve_node(file, config);
     if (!err) err = replication_err;
+    if (!err && reading_of(file)->has_teams && config->names_tokens) {
+        err = dkv_fields_error(file, NULL,
+                               "teams choose their own tokens: remove `teams`, or the tokens");
+    }
     if (!err && reading_of(file)->has_teams && dkv_teams_plan(config->map, (dkv_team_options){0})) {
         return dkv_fields_no_memory(file);
     }

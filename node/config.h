@@ -65,6 +65,7 @@ typedef struct dkv_config {
     dkv_host_limits limits;
     dkv_timing timing;
     bool new_addresses; /* only from the command line, see addresses.h */
+    bool names_tokens;  /* the file gives some node its token_name or token_indices */
 } dkv_config;
 
 /* Reads the file at `path`. `node` replaces the file's `node`, unless it is NULL. *out is owned by

@@ -76,7 +76,7 @@ static void print_config(const dkv_config *config) {
     } else {
         printf("  cluster: %s\n  replication: %u\n", config->map->cluster,
                config->map->replication);
-        if (dkv_map_has_teams(config->map)) printf("  teams: true\n");
+        if (dkv_map_has_teams(config->map) && !config->names_tokens) printf("  teams: true\n");
     }
     dkv_report_values(config);
     printf("  data: %s\n", config->data);

@@ -32,7 +32,14 @@ static void print_size(const char *key, uint64_t size) {
     printf("  %s: %" PRIu64 " %s\n", key, size, units[unit]);
 }
 
-static void print_cluster(const dkv_cluster_map *map) {
+static void print_tokens(const dkv_member *node) {
+    printf(", token_name %s", node->token_name);
+    for (uint32_t i = 0; i < node->n_token_indices; i++) {
+        printf("%s %" PRIu32, i ? "" : ", token_indices", node->token_indices[i]);
+    }
+}
+
+static void print_cluster(const dkv_cluster_map *map, bool with_tokens) {
     if (map->cluster_id) printf("  cluster_id: %016" PRIx64 "\n", map->cluster_id);
     print_text("registry", map->registry);
     DKV_EACH_MEMBER(i, map) {
@@ -41,7 +48,9 @@ static void print_cluster(const dkv_cluster_map *map) {
         if (node->plain && *node->plain) printf(", plain %s", node->plain);
         if (node->host && *node->host) printf(", host %s", node->host);
         if (node->zone && *node->zone) printf(", zone %s", node->zone);
-        printf(", weight %u\n", node->weight ? node->weight : 1u);
+        printf(", weight %u", node->weight ? node->weight : 1u);
+        if (with_tokens) print_tokens(node);
+        printf("\n");
     }
 }
 
@@ -119,7 +128,7 @@ static void print_timing(const dkv_timing *timing) {
 void dkv_report_values(const dkv_config *config) {
     static const char *const levels[] = {
         [DKV_LEVEL_ONE] = "one", [DKV_LEVEL_QUORUM] = "quorum", [DKV_LEVEL_ALL] = "all"};
-    if (!config->join) print_cluster(config->map);
+    if (!config->join) print_cluster(config->map, config->names_tokens);
     print_text("listen.grpc", config->listen);
     print_text("listen.plain", config->plain);
     print_text("listen.plain_write",

@@ -13,7 +13,7 @@ from dkv._cluster.ledger import Ledger
 from dkv._cluster.parallel import each
 from dkv._cluster.remote import Place, Remote
 from dkv._cluster.setup import Setup
-from dkv._cluster.site import SEEDS_MAX, described
+from dkv._cluster.site import SEEDS_MAX, described, recorded
 from dkv._cluster.ssh import Shell, assignments
 from dkv.errors import Error, PreconditionError
 
@@ -129,11 +129,12 @@ def _described_by_cluster(nodes: Sequence[Found], remote_directory: str) -> dict
         "remote_directory": remote_directory,
     }
     asked = dict.fromkeys(("machines", "nodes", "replication"))
+    listed, teams = recorded(known.ring, known.epoch > 1)
     return {
         "cluster_id": first.cluster_id,
         "replication": known.ring.replication,
-        "teams": bool(known.ring.teams),
-        "nodes": described(known.ring.members),
+        "teams": teams,
+        "nodes": described(listed),
         "was_changed": known.epoch > 1,
         "machines": {"phase": "ready", "first": asked, "places": places, "setup": setup},
     }

@@ -34,6 +34,7 @@ from dkv._cluster.site import (
     members_in,
     wanted_ring,
 )
+from dkv._placement import recipe
 from dkv._warn import warn
 from dkv.errors import Error, InvalidArgumentError, LockedError, PreconditionError
 from dkv.new_config import PLAIN_DISTANCE
@@ -52,13 +53,15 @@ class LocalSite(Site[Process]):
         replication: int | None,
         directory: Directory | None,
         port: int,
-        teams: bool = False,
+        teams: bool | None = None,
     ) -> None:
         super().__init__(setup)
         self._program = node_program.path()
-        self._members, self._replication = _wanted_members(nodes, replication, directory)
+        self._members, self._replication, self._teams = _wanted_members(
+            nodes, replication, teams, directory
+        )
         self.ring = Ring(self._members, min(self._replication, len(self._members)))
-        self._port, self._teams = port, teams
+        self._port, self._is_exact = port, isinstance(nodes, Ring)
 
     def open(self) -> Sequence[Process]:
         given = self._members
@@ -91,13 +94,15 @@ class LocalSite(Site[Process]):
         former = self._read()
         if former is None:
             former = {"nodes": wanted, "replication": self._replication, "teams": self._teams}
-        nodes = former.get("nodes", {})
+        nodes, teams = former.get("nodes", {}), former.get("teams", False)
+        has_other_teams = self._is_exact and teams != self._teams
         if self.was_changed and nodes.keys() == wanted.keys():
             self._members, self._replication = members_in(nodes), former["replication"]
-        elif (nodes, former.get("replication")) != (wanted, self._replication):
+        elif (nodes, former.get("replication")) != (wanted, self._replication) or has_other_teams:
             raise PreconditionError(
                 f"{self.directory} belongs to a cluster with other nodes or another replication "
-                f"({len(nodes)} nodes, replication {former.get('replication')}; see "
+                f"({len(nodes)} nodes{' in teams' * teams}, "
+                f"replication {former.get('replication')}; see "
                 f"{self.directory / 'cluster.json'}): start it with these again, or without naming "
                 "any, or use another directory"
             )
@@ -119,7 +124,7 @@ class LocalSite(Site[Process]):
         # After a change, some nodes may belong to other programs.
         copies = min(self._replication, len(self._members))
         members = [self.processes[m.id].described(m) for m in self._members]
-        self.ring = Ring(members, copies, teams=former.get("teams", False))
+        self.ring = Ring(members, copies, teams=teams)
 
     def _check_data(self, program: Path) -> None:
         """Asks dkv-node whether each node would start on its data, before any file is written."""
@@ -195,11 +200,15 @@ class LocalSite(Site[Process]):
 
 
 def _wanted_members(
-    nodes: int | Nodes | None, replication: int | None, directory: Directory | None
-) -> tuple[Sequence[Member], int]:
-    """Without `nodes`, those with which the directory was last used."""
+    nodes: int | Nodes | None,
+    replication: int | None,
+    teams: bool | None,
+    directory: Directory | None,
+) -> tuple[Sequence[Member], int, bool]:
+    """The members, replication and teams. Without `nodes`, the directory's last members."""
     if nodes is None and (former := description_in(directory)):
         with contextlib.suppress(ValueError, TypeError, LookupError):  # it is refused later
-            return members_in(former["nodes"]), replication or former["replication"]
-    ring = wanted_ring(NODES if nodes is None else nodes, replication)
-    return ring.members, ring.replication
+            return members_in(former["nodes"]), replication or former["replication"], False
+    ring = wanted_ring(NODES if nodes is None else nodes, replication, teams)
+    members, has_teams = recipe(ring)
+    return members, ring.replication, has_teams

@@ -40,9 +40,9 @@ from dkv._cluster.site import (
     SEEDS_MAX,
     Directory,
     check_id,
-    members_of,
     wanted_ring,
 )
+from dkv._placement import members_of, recipe
 from dkv._warn import warn
 from dkv.errors import Error, InvalidArgumentError, PreconditionError, UnavailableError
 from dkv.new_config import PLAIN_DISTANCE
@@ -68,7 +68,7 @@ class Wish:
     wheel: Directory | None = None
     starts: bool = True
     """Whether opening the directory may start nodes."""
-    teams: bool = False
+    teams: bool | None = None
     """Whether a new cluster has teams."""
     setup: Callable[[Mapping[str, Any]], Setup] = lambda former: Setup()
     """The other arguments, given the settings that the cluster has."""
@@ -88,7 +88,8 @@ class Machines(Deployment):
         if not 0 <= wish.port < (1 << 16) - PLAIN_DISTANCE:
             raise InvalidArgumentError(f"port must be 0 to 64,535, not {wish.port}")
         count = len(wish.machines or ()) or 5
-        self.ring = wanted_ring(count if wish.nodes is None else wish.nodes, wish.replication)
+        nodes = count if wish.nodes is None else wish.nodes
+        self.ring = wanted_ring(nodes, wish.replication, wish.teams)
         if len(self.ring.nodes) < len(wish.machines or ()):
             raise InvalidArgumentError(f"{count} machines need at least {count} nodes")
         self._wish = wish
@@ -140,12 +141,21 @@ class Machines(Deployment):
             zip(self._wish.machines, each(self._survey, self._wish.machines), strict=True)
         )
         nodes = self._wish.nodes
-        members = members_of(len(self._wish.machines) if nodes is None else nodes)
+        if isinstance(nodes, Ring):
+            members, teams = recipe(nodes)
+        else:
+            members = tuple(members_of(len(self._wish.machines) if nodes is None else nodes))
+            teams = bool(self._wish.teams)
         placed = [
             self._place(member, machine, surveys[machine], self._wish.port)
             for member, machine in zip(members, itertools.cycle(self._wish.machines))
         ]
-        self.ring = Ring(placed, self.ring.replication, teams=self._wish.teams)
+        self.ring = Ring(placed, self.ring.replication, teams=teams)
+        if isinstance(nodes, Ring) and nodes.diff(self.ring):
+            warn(
+                "some keys have other nodes than in the given ring, because nodes that share a "
+                "machine must not hold the same keys: give the members of the ring their hosts"
+            )
         self._first = self._asked()
         self._check_configuration()
         for process in self.processes.values():

@@ -69,6 +69,8 @@ def _beyond_a_file(config: dict[str, Any]) -> dict[str, Any]:
 
 def _member(id: str, text: str) -> Member:
     fields: dict[str, Any] = dict(field.split(" ", 1) for field in text.split(", "))
+    if "token_indices" in fields:
+        fields["token_indices"] = [int(index) for index in fields["token_indices"].split()]
     return Member(id, weight=int(fields.pop("weight")), **fields)
 
 

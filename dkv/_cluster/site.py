@@ -20,8 +20,9 @@ from dkv._cluster import wheels
 from dkv._cluster.process import Remover
 from dkv._cluster.runner import Runner
 from dkv._cluster.setup import Setup
+from dkv._placement import first_ring, recipe, without_tokens
 from dkv.errors import InvalidArgumentError, LockedError, PreconditionError
-from dkv.ring import Member, Nodes, Ring, _is_count, _members_of, _usual_replication
+from dkv.ring import Member, Nodes, Ring
 
 SEEDS_MAX = 16  # addresses that a client or a new node gets
 OPTIONS = "# options"  # the line before the options in a configuration file
@@ -185,11 +186,12 @@ class Site(ABC, Generic[_Runner]):
         self.unhealed = set(former.get("unhealed", ()))
 
     def _description(self) -> dict[str, Any]:
+        members, teams = recorded(self.ring, self.was_changed)
         return {
             "cluster_id": self.cluster_id,
             "replication": self.ring.replication,
-            "nodes": described([one for one in self.ring.members if one.id in self.processes]),
-            "teams": bool(self.ring.teams),
+            "nodes": described([one for one in members if one.id in self.processes]),
+            "teams": teams,
             "ports": {id: process.port for id, process in self.processes.items()},
             "plain_ports": {id: process.plain_port for id, process in self.processes.items()},
             "was_changed": self.was_changed,
@@ -253,15 +255,16 @@ class Site(ABC, Generic[_Runner]):
                 return before.splitlines()[2:]
         if self.was_changed or process.id in self.joining:
             return [self._join_line()]
+        members, teams = recipe(self.ring)
         lines = [
             f"cluster: {_yaml(self.setup.name)}",
             *([f"cluster_id: {_yaml(self.cluster_id)}"] if self.cluster_id else []),
             f"replication: {self.ring.replication}",
-            *(["teams: true"] if self.ring.teams else []),
+            *(["teams: true"] if teams else []),
             *([f"registry: {_yaml(self.setup.registry)}"] if self.setup.registry else []),
             "nodes:",
         ]
-        for member in self.ring.members:
+        for member in members:
             addresses = {"address": member.address}
             if member.plain:
                 addresses["plain"] = member.plain
@@ -317,11 +320,6 @@ def description_in(directory: Directory | None) -> dict[str, Any] | None:
     return found if isinstance(found, dict) else None
 
 
-def members_of(nodes: int | Nodes) -> list[Member]:
-    """In the order in which they are given."""
-    return _members_of([f"n{i + 1}" for i in range(nodes)] if _is_count(nodes) else nodes)
-
-
 def check_id(member: Member) -> None:
     """Refuses an id that no ring takes, or that cannot be the name of a node's own directory."""
     Ring([member], 1)
@@ -333,17 +331,17 @@ def _refuse_dots(member: Member) -> None:
         raise InvalidArgumentError(f"{member.id!r} cannot name a directory: choose another id")
 
 
-def wanted_ring(nodes: int | Nodes, replication: int | None) -> Ring:
-    """The nodes and the number of copies that the arguments of `Cluster` ask for."""
-    members = members_of(nodes)
-    ring = Ring(members, _usual_replication(members) if replication is None else replication)
+def wanted_ring(nodes: int | Nodes, replication: int | None, teams: bool | None) -> Ring:
+    """The ring that the arguments of `Cluster` ask for."""
+    ring = first_ring(nodes, replication, teams)
     for member in ring.members:
         _refuse_dots(member)
-        if member.token_name != member.id or member.token_indices is not None:
-            raise InvalidArgumentError(
-                f"node {member.id}: token_name and token_indices cannot be set for dkv.Cluster"
-            )
     return ring
+
+
+def recorded(ring: Ring, was_changed: bool) -> tuple[Sequence[Member], bool]:
+    """The members for cluster.json, and its `teams`. After a change, the nodes keep the tokens."""
+    return (without_tokens(ring.members), bool(ring.teams)) if was_changed else recipe(ring)
 
 
 def described(members: Sequence[Member]) -> dict[str, dict[str, Any]]:
@@ -353,6 +351,10 @@ def described(members: Sequence[Member]) -> dict[str, dict[str, Any]]:
         nodes[member.id] = {"host": member.host, "weight": member.weight}
         if member.zone:
             nodes[member.id]["zone"] = member.zone
+        if member.token_name != member.id:
+            nodes[member.id]["token_name"] = member.token_name
+        if member.token_indices is not None:
+            nodes[member.id]["token_indices"] = list(member.token_indices)
     return nodes
 
 

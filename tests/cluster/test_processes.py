@@ -385,8 +385,6 @@ def test_impossible_calls_are_refused_with_a_reason(cluster3):
         cluster3.wipe("n1")
     with pytest.raises(InvalidArgumentError):
         dkv.Cluster(2, replication=3)
-    with pytest.raises(InvalidArgumentError, match="token_name"):
-        dkv.Cluster([dkv.Member("n1", token_name="n0")], 1)
 
 
 def test_status_has_an_entry_for_every_node(cluster3):

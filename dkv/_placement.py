@@ -1,0 +1,49 @@
+"""The ring that a new `Cluster` or `World` begins with."""
+
+import functools
+from collections.abc import Iterable
+from dataclasses import replace
+
+from dkv._teams import TOKEN_NAME
+from dkv.errors import InvalidArgumentError
+from dkv.ring import Member, Nodes, Ring, _is_count, _members_of, _usual_replication
+
+
+def members_of(nodes: int | Nodes) -> list[Member]:
+    """In the order in which they are given."""
+    return _members_of([f"n{i + 1}" for i in range(nodes)] if _is_count(nodes) else nodes)
+
+
+def first_ring(nodes: int | Nodes, replication: int | None, teams: bool | None) -> Ring:
+    """The ring that these arguments ask for. If `nodes` is a ring, the others must agree."""
+    if isinstance(nodes, Ring):
+        if replication not in (None, nodes.replication):
+            raise InvalidArgumentError(
+                f"replication={replication} contradicts the ring, whose replication is "
+                f"{nodes.replication}: leave the argument out"
+            )
+        if teams not in (None, bool(nodes.teams)):
+            raise InvalidArgumentError(
+                f"teams={teams} contradicts the ring, which has {'no ' * bool(teams)}teams: leave "
+                "the argument out"
+            )
+        return nodes
+    members = members_of(nodes)
+    if teams and any(one.token_indices and one.token_name != TOKEN_NAME for one in members):
+        raise InvalidArgumentError("teams choose their own tokens: pass teams or token_indices")
+    copies = _usual_replication(members) if replication is None else replication
+    return Ring(members, copies, teams=bool(teams))
+
+
+def without_tokens(members: Iterable[Member]) -> list[Member]:
+    """The members with the tokens that they have by default."""
+    return [replace(member, token_name="", token_indices=None) for member in members]
+
+
+@functools.lru_cache(maxsize=1)  # a cluster asks for each of its nodes
+def recipe(ring: Ring) -> tuple[tuple[Member, ...], bool]:
+    """The members and the `teams` that make `ring`. They name tokens only if they must."""
+    plain = without_tokens(ring.members)
+    if ring.teams and Ring(plain, ring.replication, teams=True) == ring:
+        return tuple(plain), True
+    return ring.members, False

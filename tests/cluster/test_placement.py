@@ -1,0 +1,86 @@
+"""Given a `Ring`, a `Cluster` and a `World` place keys exactly as that ring does."""
+
+import pytest
+
+import dkv
+from dkv import InvalidArgumentError, Member, Ring
+from dkv._cluster import node_config
+
+KEYS = [f"key:{i}" for i in range(5000)]
+ZONED = {
+    "a": {"zone": "x", "weight": 3},
+    "b": {"zone": "x"},
+    "c": {"zone": "y"},
+    "d": {"zone": "y"},
+}
+RINGS = {
+    "few tokens, zones and weights": Ring(ZONED, 2, tokens=3),
+    "teams": Ring(5, 2, teams=True),
+    "one copy": Ring(["west", "east"], 1),
+    "after a join": Ring(3, 2).what_if(add=1).ring,
+    "teams after a change": Ring(5, 2, teams=True).what_if(remove="n1").ring,
+    "a token name": Ring([Member("n1", token_name="n0"), Member("n2")], 1),
+}
+KINDS = [dkv.Cluster]
+
+
+def places(ring):
+    return ring.nodes, ring.replication, ring.teams, [ring.replicas(key) for key in KEYS]
+
+
+@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.parametrize("name", RINGS)
+def test_the_nodes_hold_the_keys_that_the_ring_gives_them(kind, name):
+    ring = RINGS[name]
+    with kind(ring) as cluster, cluster.client() as client:
+        assert places(cluster.ring) == places(client.ring) == places(ring)
+        for key in KEYS[:20]:
+            assert set(client.put(key, "value").replicas) == set(ring.replicas(key))
+
+
+@pytest.mark.slow
+def test_a_directory_keeps_the_tokens_through_starts_and_changes(tmp_path):
+    ring = Ring(3, 2, tokens=4)
+    with dkv.Cluster(ring, directory=tmp_path) as cluster, cluster.client() as client:
+        client.put("key", "value")
+    for other in (Ring(3, 2), Ring(3, 2, tokens=5), Ring(3, 2, teams=True)):
+        with pytest.raises(dkv.PreconditionError, match="belongs to a cluster with other"):
+            dkv.Cluster(other, directory=tmp_path)
+    with dkv.Cluster(ring, directory=tmp_path) as cluster:
+        assert places(cluster.ring) == places(ring)
+    with dkv.Cluster(directory=tmp_path) as cluster:
+        assert places(cluster.ring) == places(ring)
+        cluster.add()
+    with dkv.Cluster(directory=tmp_path) as cluster, cluster.client() as client:
+        assert places(cluster.ring) == places(ring.what_if(add=1).ring)
+        assert client.get("key") == b"value"
+
+
+def test_a_directory_with_teams_refuses_a_ring_without(tmp_path):
+    dkv.Cluster(2, 1, teams=True, directory=tmp_path).close()
+    with pytest.raises(dkv.PreconditionError, match="2 nodes in teams"):
+        dkv.Cluster(Ring(2, 1), directory=tmp_path)
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_arguments_that_contradict_the_ring_are_refused(kind):
+    with pytest.raises(InvalidArgumentError, match="replication=3 contradicts the ring"):
+        kind(Ring(4, 2), 3)
+    with pytest.raises(InvalidArgumentError, match="teams=True contradicts .* has no teams"):
+        kind(Ring(4, 2), teams=True)
+    with pytest.raises(InvalidArgumentError, match="teams=False contradicts .* has teams"):
+        kind(Ring(4, 2, teams=True), teams=False)
+    with pytest.raises(InvalidArgumentError, match="teams choose their own tokens"):
+        kind(Ring(4, 2, tokens=8).members, teams=True)
+
+
+def test_a_file_with_tokens_gives_an_embedded_node_the_same_ring(tmp_path):
+    file = tmp_path / "dkv.yaml"
+    node = "{address: '127.0.0.1:1', token_name: former, token_indices: [1, 5]}"
+    text = f"{{cluster: c, replication: 1, node: n1, data: n1, nodes: {{n1: {node}}}}}"
+    file.write_text(text)
+    (member,) = node_config.read(file, tmp_path, None)["ring"].members
+    assert (member.token_name, member.token_indices) == ("former", (1, 5))
+    file.write_text(text.replace("cluster: c", "cluster: c, teams: true"))
+    with pytest.raises(InvalidArgumentError, match="teams choose their own tokens"):
+        node_config.read(file, tmp_path, None)
