@@ -11,10 +11,9 @@ typedef struct amount {
 
 /* The ends also count values that were replaced, so no more than the live bytes can wait. */
 static void add_expired(const dkv_segment *segment, uint64_t now_ms, amount *sum) {
-    uint64_t bytes =
-        dkv_ends_until(&segment->ends, now_ms) + dkv_ends_until(&segment->held, now_ms);
-    uint64_t records = dkv_ends_records_until(&segment->ends, now_ms) +
-                       dkv_ends_records_until(&segment->held, now_ms);
+    dkv_end due = dkv_ends_estimate(&segment->ends, now_ms);
+    dkv_end held = dkv_ends_estimate(&segment->held, now_ms);
+    uint64_t bytes = due.bytes + held.bytes, records = due.records + held.records;
     if (bytes > segment->live_bytes) {
         records = records * segment->live_bytes / bytes;
         bytes = segment->live_bytes;

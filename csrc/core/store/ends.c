@@ -23,6 +23,7 @@ static void join(dkv_ends *ends) {
     dkv_end *end = &ends->ends[best];
     end[1].bytes += end[0].bytes;
     end[1].records += end[0].records;
+    end[1].delay += end[0].delay + least;
     ends->n--;
     memmove(end, end + 1, (ends->n - best) * sizeof *end);
 }
@@ -38,7 +39,7 @@ void dkv_ends_add(dkv_ends *ends, uint64_t at_ms, uint64_t bytes) {
         return;
     }
     memmove(end + 1, end, (ends->n - i) * sizeof *end);
-    *end = (dkv_end){at_ms, bytes, 1};
+    *end = (dkv_end){.at_ms = at_ms, .bytes = bytes, .records = 1};
     if (++ends->n > DKV_ENDS_MAX) join(ends);
 }
 
@@ -56,9 +57,20 @@ uint64_t dkv_ends_until(const dkv_ends *ends, uint64_t now_ms) {
     return bytes;
 }
 
-uint64_t dkv_ends_records_until(const dkv_ends *ends, uint64_t now_ms) {
-    uint64_t records = 0;
-    for (uint32_t i = 0; i < ends->n && ends->ends[i].at_ms <= now_ms; i++)
-        records += ends->ends[i].records;
-    return records;
+/* Which part has expired, if the true times are spread evenly before `at_ms`. */
+static double part_until(const dkv_end *end, uint64_t now_ms) {
+    if (end->at_ms <= now_ms) return 1;
+    double ahead = (double)(end->at_ms - now_ms) * (double)end->bytes;
+    return ahead < 2 * end->delay ? 1 - ahead / (2 * end->delay) : 0;
+}
+
+dkv_end dkv_ends_estimate(const dkv_ends *ends, uint64_t now_ms) {
+    dkv_end sum = {.at_ms = now_ms};
+    for (uint32_t i = 0; i < ends->n; i++) {
+        const dkv_end *end = &ends->ends[i];
+        double part = part_until(end, now_ms);
+        sum.bytes += (uint64_t)(part * (double)end->bytes);
+        sum.records += (uint64_t)(part * (double)end->records);
+    }
+    return sum;
 }

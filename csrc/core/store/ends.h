@@ -15,7 +15,9 @@
 typedef struct dkv_end {
     uint64_t at_ms;
     uint64_t bytes;
-    uint64_t records; /* not in catalogs, so too few in segments from before the start */
+    /* Catalogs lack these two, so they are too small in segments from before the start. */
+    uint64_t records;
+    double delay; /* the sum, over the bytes, of the milliseconds by which they expire earlier */
 } dkv_end;
 
 /* All zero is valid and empty. */
@@ -34,8 +36,9 @@ void dkv_ends_add(dkv_ends *ends, uint64_t at_ms, uint64_t bytes);
 /* The number of bytes that have expired by `now_ms`. */
 uint64_t dkv_ends_until(const dkv_ends *ends, uint64_t now_ms);
 
-/* The same for the number of records. */
-uint64_t dkv_ends_records_until(const dkv_ends *ends, uint64_t now_ms);
+/* Estimates the bytes and records that have expired by `now_ms`, including those that were added
+ * to a later time. Under steady writes, these can be most of them. */
+dkv_end dkv_ends_estimate(const dkv_ends *ends, uint64_t now_ms);
 
 /* Removes the bytes that have expired by `now_ms`. */
 void dkv_ends_remove(dkv_ends *ends, uint64_t now_ms);
