@@ -658,6 +658,8 @@
     X(PASS_REACHED)         /* so does one that can reach the member */                            \
     X(PASS_IN_MINORITY)     /* a minority of the members leaves the others behind */               \
     X(PASS_MOST_REPLICAS)   /* most replicas of a key are left behind */                           \
+    X(PASS_WHILE_MOVING)    /* a member is left behind during a membership change */               \
+    X(TAKE_LEFT_LOCKS)      /* the others take a returning member's old locks and commits */       \
     X(PASS_AT_ONCE)         /* a short outage leaves a member behind */                            \
     X(PASS_UNPRESSED)       /* so does a small backlog */                                          \
     X(PASS_FORBIDDEN)       /* a member is left behind against the setting */                      \

@@ -32,6 +32,7 @@ dkv_verdict dkv_horizon_judge(const dkv_replica *replica, dkv_key_hash hash,
     if (dkv_horizon_has_ended(replica, hash.token, record->version, record->expires_ms))
         return DKV_FORGET;
     if (late == DKV_LATE_CONFIRMED || DKV_PLANTED(TAKE_FORGOTTEN)) return DKV_TAKE;
+    if (DKV_PLANTED(TAKE_LEFT_LOCKS) && dkv_type_is_unfinished(record->type)) return DKV_TAKE;
     const dkv_trust *trust = replica->options.trust;
     if (dkv_trust_proves_absence(trust, hash.token)) return DKV_FORGET;
     int64_t share = dkv_shares_find(trust->shares, hash.token);

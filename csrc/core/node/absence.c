@@ -104,7 +104,7 @@ void dkv_absence_note_backlog(dkv_node *node, const dkv_moment *at) {
 static bool is_whole(const dkv_node *node) {
     const dkv_trust *trust = &node->trust;
     if (!dkv_has(node->feature.kept.level, DKV_FEATURE_ABSENCES)) return false;
-    if (trust->map->move != DKV_MOVE_NONE) return false;
+    if (trust->map->move != DKV_MOVE_NONE && !DKV_PLANTED(PASS_WHILE_MOVING)) return false;
     if (trust->has_waived && !DKV_PLANTED(PASS_WAIVED)) return false;
     return (dkv_trust_in_sync(trust) && !trust->n_unconsulted) || DKV_PLANTED(PASS_UNSYNCED);
 }

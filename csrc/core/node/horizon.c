@@ -75,7 +75,8 @@ static void close_time(dkv_node *node, dkv_hlc time) {
 }
 
 static bool is_settled(const dkv_node *node) {
-    return dkv_map_of(node)->move == DKV_MOVE_NONE && node->ready;
+    bool is_still = dkv_map_of(node)->move == DKV_MOVE_NONE || DKV_PLANTED(PASS_WHILE_MOVING);
+    return is_still && node->ready;
 }
 
 /* Begins to compare when the closed time is durable. */

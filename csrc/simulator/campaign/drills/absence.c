@@ -30,6 +30,7 @@ typedef enum story {
     EMPTIED,   /* only the absentee has some writes, because a survivor has lost its disk */
     WAIVED,    /* the same, and an operator declares the absentee lost */
     SPLIT,     /* most replicas of some keys are away */
+    MOVING,    /* a membership change waits for the absentee */
     STORIES,
 } story;
 
@@ -266,6 +267,15 @@ static void declare_lost(plot *p) {
 
 /* ---- stories ---- */
 
+/* The keys of a pair get the same value. Their locks contain it, and could bring it back. */
+static void write_first_values(plot *p) {
+    for (unsigned key = 0; key < KEYS; key++) {
+        if (key < 2 * PAIRS && key % 2) p->last_value--;
+        write_key(p, key, true, 0);
+    }
+    dkv_drill_run(p->s, STEP_NS);
+}
+
 static void change_keys(plot *p) {
     for (unsigned key = 2 * PAIRS; key < KEYS; key++) {
         uint64_t roll = dkv_drill_roll(p->s, 6);
@@ -287,6 +297,23 @@ static void lose_a_copy(plot *p) {
     dkv_drill_run(p->s, 500 * MS);
     if (dkv_drill_roll(p->s, 2)) restart(world, p->third, false);
     dkv_drill_run(p->s, 500 * MS);
+}
+
+/* With fewer copies no member gains keys, so all stay in sync. */
+static void begin_change(plot *p) {
+    dkv_drill *s = p->s;
+    const dkv_cluster_map *now = dkv_world_map(s->world);
+    dkv_cluster_map *fewer;
+    if (now->replication == 5 && !dkv_cluster_map_clone(now, &fewer)) {
+        fewer->epoch++;
+        fewer->replication = 3;
+        dkv_operator_apply(s->world, p->via, fewer, false);
+        dkv_cluster_map_del(fewer);
+    }
+    for (unsigned i = 0; dkv_drill_run(s, 1000 * MS); i++) {
+        if (dkv_node_map(dkv_world_node(s->world, p->via))->move != DKV_MOVE_NONE) return;
+        if (dkv_drill_goes_on_if(s, i < 10)) dkv_operator_act(s->world, &s->rand, false);
+    }
 }
 
 static void leave(plot *p) {
@@ -311,6 +338,7 @@ static void leave(plot *p) {
         change_keys(p);
     }
     if (p->story == DECLARED) declare_lost(p);
+    if (p->story == MOVING) begin_change(p);
     if (p->story != SPLIT) return;
     dkv_drill_run(p->s, WAIT_NS / 2); /* the next time is closed while a majority can do that */
     go_away(p, p->second, (way)dkv_drill_roll(p->s, WAYS));
@@ -383,8 +411,7 @@ static void play(plot *p) {
     p->via = p->third = list[(first + 2) % 3];
     DKV_EACH_MEMBER(m, dkv_world_map(s->world)) dkv_world_limit_index(s->world, m, INDEX_BYTES);
     await_whole(p);
-    for (unsigned key = 2 * PAIRS; key < KEYS; key++) write_key(p, key, true, 0);
-    dkv_drill_run(s, STEP_NS);
+    write_first_values(p);
     leave(p);
     pile_up(p, p->story == SMALL || p->story == DECLARED ? 3 : BACKLOG);
     if (p->story >= SMALL) expect_no_pass(p, 0);
@@ -406,7 +433,7 @@ static void play(plot *p) {
 
 void dkv_drills_absence(dkv_drill *s) {
     dkv_drill own = {.c = s->c, .rand = {s->c->seed ^ SALT}, .err = s->err, .out = s->out};
-    uint64_t roll = dkv_drill_roll(&own, STORIES + 6); /* most stories have a pass */
+    uint64_t roll = dkv_drill_roll(&own, STORIES + 5); /* most stories have a pass */
     plot p = {.s = &own, .story = (story)(roll < STORIES ? roll : roll % ONE_WAY)};
     *s->err = make_world(&own, p.story);
     if (!*s->err) play(&p);
