@@ -2,6 +2,9 @@
 
 Each cluster has a file in the user's state directory. The file is named after the process of `dkv
 up` and locked while this process lives. If a file is not locked, its process was killed.
+
+A user whose home directory is missing or closed, as in many containers and services, gets a
+private state directory among the temporary files.
 """
 
 import contextlib
@@ -41,9 +44,37 @@ class Running:
 
 
 def directory() -> Path:
-    """The directory of the files."""
-    state = os.environ.get("XDG_STATE_HOME") or Path.home() / ".local" / "state"
-    return Path(state) / "dkv" / "running"
+    """The directory of the files. Raises `OSError` if this user can have none."""
+    with contextlib.suppress(RuntimeError):  # this user has no home directory
+        state = os.environ.get("XDG_STATE_HOME") or Path.home() / ".local" / "state"
+        if _is_usable(usual := Path(state, "dkv", "running")):
+            return usual
+    return _temporary_state() / "running"
+
+
+def _is_usable(path: Path) -> bool:
+    """Whether this process can read the directory, or else create it."""
+    for place in (path, *path.parents):
+        with contextlib.suppress(OSError):
+            if place.is_dir():
+                needs = os.X_OK | (os.R_OK if place is path else os.W_OK)
+                return os.access(place, needs, effective_ids=os.access in os.supports_effective_ids)
+            if place.exists():
+                break
+    return False
+
+
+def _temporary_state() -> Path:
+    import tempfile  # few programs need its imports
+
+    if not hasattr(os, "geteuid"):  # on Windows, each user has their own temporary directory
+        return Path(tempfile.gettempdir(), "dkv")
+    path = Path(tempfile.gettempdir(), f"dkv-state-{os.geteuid()}")
+    path.mkdir(mode=0o700, exist_ok=True)
+    found = path.lstat()
+    if found.st_uid != os.geteuid() or found.st_mode & 0o022:  # they could name their own cluster
+        raise PermissionError(f"other users can write to {path}: remove it, or set XDG_STATE_HOME")
+    return path
 
 
 def _orders_file(pid: int) -> Path:
@@ -111,7 +142,7 @@ def clusters() -> tuple[list[Running], list[Running]]:
     ended: list[Running] = []
     try:
         files = sorted(directory().glob("*.json"), key=_age)
-    except RuntimeError:  # this user has no home directory, so there are none
+    except OSError:  # `dkv up` cannot have written any
         files = []
     for file in files:
         with contextlib.suppress(OSError, ValueError, TypeError, ImportError):
@@ -178,9 +209,10 @@ def describe(some: list[Running], example: str) -> str:
 
 
 def forget(ended: Running) -> None:
-    """Removes the file of a cluster that has ended."""
-    (directory() / f"{ended.pid}.json").unlink(missing_ok=True)
-    _orders_file(ended.pid).unlink(missing_ok=True)
+    """Removes the file of a cluster that has ended, unless the directory is read-only."""
+    with contextlib.suppress(OSError):
+        (directory() / f"{ended.pid}.json").unlink(missing_ok=True)
+        _orders_file(ended.pid).unlink(missing_ok=True)
 
 
 def listens(address: str, timeout: float = 1) -> bool:
