@@ -21,8 +21,8 @@
 
 #include "base/err.h"
 #include "dkv.pb-c.h"
-#include "plain/page_union.h"
 #include "plain/plain.h"
+#include "redis/requests/page_union.h"
 #include "wire/wire.h"
 
 #define DOUBT_MS 60000u

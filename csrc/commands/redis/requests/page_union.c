@@ -1,4 +1,4 @@
-#include "plain/page_union.h"
+#include "redis/requests/page_union.h"
 
 #include <stdlib.h>
 

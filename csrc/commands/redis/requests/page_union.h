@@ -2,8 +2,8 @@
  * lasts while all disks are full: each may have missed writes that the others have taken.
  *
  * All pages begin at the same hash, and the result ends where the shortest one does. */
-#ifndef DKV_PLAIN_PAGE_UNION_H
-#define DKV_PLAIN_PAGE_UNION_H
+#ifndef DKV_REDIS_PAGE_UNION_H
+#define DKV_REDIS_PAGE_UNION_H
 
 #include "redis/redis.h"
 
