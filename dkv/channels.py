@@ -6,7 +6,6 @@ the client port of one node, and the publications of a client share another one.
 
 import functools
 import math
-import os
 import time
 import warnings
 import weakref
@@ -20,6 +19,7 @@ from dkv._client.calls import key_bytes, key_text
 from dkv._client.client_port import Connection, Ports
 from dkv._client.drivers import BLOCKING, Driver, complete
 from dkv._client.encoding import LONG_MAX
+from dkv._client.gate import Gate
 from dkv._client.requests import argument
 from dkv._closing import Closing
 from dkv._sequences import refuse_table
@@ -61,6 +61,10 @@ def _text(name: bytes) -> str:
     return name.decode(errors="surrogateescape")
 
 
+def _give_up() -> None:
+    raise errors.TimeoutError("earlier messages of this client have taken too long")
+
+
 class _Channels:
     """The part of a client that publishes, and that its subscriptions share."""
 
@@ -71,7 +75,7 @@ class _Channels:
         self.timeout_s = client._ms(None) / 1000
         self._is_closed = False
         self._idle: list[Connection] = []
-        self._gate: tuple[int, Any] | None = None  # the process, and its lock
+        self._gate = Gate(driver, 1)
 
     @property
     def database(self) -> int:
@@ -96,15 +100,8 @@ class _Channels:
                     f"a message has at most {LONG_MAX:,} bytes, not {len(command[2]):,}"
                 )
             deadline = time.monotonic() + timeout_ms / 1000
-            if not self._gate or self._gate[0] != os.getpid():
-                self._gate = os.getpid(), self.driver.lock()
-            gate = self._gate[1]
-            if not await self.driver.acquire(gate, timeout_ms / 1000):
-                raise errors.TimeoutError("earlier messages of this client have taken too long")
-            try:
-                return await self._publish(command, deadline)
-            finally:
-                gate.release()
+            send = functools.partial(self._publish, command, deadline)
+            return await self._gate.run(send, timeout_ms / 1000, _give_up)
         except errors.Error as error:
             error.outcome = error.outcome or "not applied"
             raise

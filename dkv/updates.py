@@ -6,14 +6,15 @@ import operator
 import secrets
 import time
 import warnings
-from collections.abc import Awaitable, Callable, Coroutine
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from dkv._client.calls import Level, key_bytes, key_text
 from dkv._client.claims import PATIENCE_S, Waiter
 from dkv._client.drivers import ASYNC, BLOCKING, Driver, complete
+from dkv._client.interruptions import after_statement, watched_exit
 from dkv._client.lookout import Lookout
 from dkv._timeout import Seconds, ttl_milliseconds, wait_seconds
 from dkv.errors import ConditionError, Error, InvalidArgumentError, NotFoundError, WrongTypeError
@@ -25,8 +26,6 @@ if TYPE_CHECKING:
     from dkv._client.keys import Keys
     from dkv.results import GetResult
     from dkv.ring import Key
-
-Result = TypeVar("Result")
 
 PUT, DELETE, INCREMENT = 2, 3, 4
 """The numbers of these operations in the extension module."""
@@ -234,20 +233,26 @@ class _Owned:
             raise InvalidArgumentError("this lock is not held")
         return self._lease
 
-    async def _acquire(self) -> bool:
-        has_it = await (self._try() if self._timeout is None else self._wait(self._timeout))
-        if has_it:
-            self._begin_renewing()
+    async def _acquire(self, seconds: float | None) -> bool:
+        """None: it tries once."""
+        owner = secrets.token_bytes(_OWNER_BYTES)
+        try:
+            has_it = await (self._try(owner) if seconds is None else self._wait(owner, seconds))
+            if has_it:
+                self._begin_renewing()
+        except BaseException:
+            if self._owner == owner:
+                await self._abandon()
+            raise
         return has_it
 
     async def _enter(self) -> None:
-        if not await self._wait(math.inf if self._timeout is None else self._timeout):
+        if not await self._acquire(math.inf if self._timeout is None else self._timeout):
             raise DkvTimeoutError(
                 f"the lock {key_text(self._name)} was not free within {self._timeout:g} s"
                 + (self._obstacle and f": {self._obstacle}"),
                 outcome="not applied",
             )
-        self._begin_renewing()
 
     async def _exit(self, error: BaseException | None) -> None:
         if self._version is None or await self._release() or error is not None:
@@ -262,13 +267,13 @@ class _Owned:
             stacklevel=4 if self._driver is BLOCKING else 3,
         )
 
-    async def _wait(self, seconds: float) -> bool:
+    async def _wait(self, owner: bytes, seconds: float) -> bool:
         """Tries until this object has the lock, in turn with other waiters."""
         waiter = Waiter(self._client, self._driver, self._name)
         lookout = Lookout(self._client, self._driver)
         self._obstacle, has_looked = "", False
         try:
-            while not ((has_turn := await waiter.has_turn()) and await self._try()):
+            while not ((has_turn := await waiter.has_turn()) and await self._try(owner)):
                 left = seconds - waiter.waited_s
                 if not has_looked and (left <= 0 or waiter.waited_s >= PATIENCE_S):
                     has_looked = True
@@ -280,7 +285,6 @@ class _Owned:
                     min(left, PATIENCE_S),  # then it is time to write a claim
                     HURRIED_PAUSE_S if waiter.is_hurried else PAUSE_S,
                 )
-            await self._or_give_back(self._owner, waiter.leave())
             return True
         finally:
             await waiter.leave()
@@ -298,16 +302,22 @@ class _Owned:
             warnings.warn(
                 f"the lock {key_text(self._name)} waits, because {self._obstacle}",
                 RuntimeWarning,
-                stacklevel=6 if self._driver is BLOCKING else 5,
+                stacklevel=7 if self._driver is BLOCKING else 6,
             )
 
-    async def _try(self) -> bool:
+    async def _try(self, owner: bytes) -> bool:
         if self._version and await self._find():
             raise InvalidArgumentError(
                 "this object has the lock already: give each thread or task an object of its own"
             )
-        owner, began = secrets.token_bytes(_OWNER_BYTES), time.monotonic()
-        version = await self._or_give_back(owner, self._take(owner))
+        began = time.monotonic()
+        try:
+            version = await self._take(owner)
+        except (Error, GeneratorExit):
+            raise
+        except BaseException:  # Ctrl-C, or the end of the task
+            await self._driver.shielded(self._give_back(owner))
+            raise
         if version:
             self._owner, self._version = owner, version
             self._lease = _Lease(version.hlc, began + self._ttl)
@@ -335,15 +345,14 @@ class _Owned:
         lease.until = began + self._ttl
         return self._ttl / RENEWALS
 
-    async def _or_give_back(self, owner: bytes, work: Coroutine[Any, Any, Result]) -> Result:
-        """The result of `work`. If Ctrl-C or the end of the task interrupts it, this gives the lock
-        back, because nobody else would."""
-        try:
-            return await work
-        except BaseException as error:
-            if not isinstance(error, Exception):
-                await self._give_back(owner)
-            raise
+    async def _abandon(self) -> None:
+        """Gives the lock back after an interruption, if this object may still have it."""
+        self._version = None
+        if self._lease:
+            self._lease.stop_renewing()
+            self._lease.until = -math.inf
+        if self._owner:
+            await self._driver.shielded(self._give_back(self._owner))
 
     async def _take(self, owner: bytes) -> Version | None:
         """The version of the lock; None if somebody else has it."""
@@ -367,12 +376,13 @@ class _Owned:
 
     async def _give_back(self, owner: bytes) -> None:
         """Deletes the lock, even if an interrupted call takes it only in a moment."""
-        for _ in range(2):
+        for is_late in (False, True):
+            if is_late:
+                await self._driver.sleep(PAUSE_S)
             with contextlib.suppress(Error):
                 if version := await self._version_of(owner):
                     await self._driver.finished(self._client.delete(self._name, if_version=version))
                     return
-            await self._driver.sleep(PAUSE_S)
 
     async def _renew(self) -> None:
         lease, began = self._held(), time.monotonic()
@@ -388,13 +398,22 @@ class _Owned:
         lease.token, lease.until = put.version.hlc, began + self._ttl
 
     async def _release(self) -> bool:
+        try:
+            return await self._driver.shielded(self._delete())
+        except (Error, GeneratorExit):
+            raise
+        except BaseException:
+            await self._abandon()
+            raise
+
+    async def _delete(self) -> bool:
         if self._owner and self._version is None:  # `renew` has found that the lock has ended
             self._owner = b""
             return False
         lease = self._held()
         lease.stop_renewing()
-        work = self._write(lambda version: self._client.delete(self._name, if_version=version))
-        had_ended = await self._or_give_back(self._owner, work) is False
+        found = await self._write(lambda known: self._client.delete(self._name, if_version=known))
+        had_ended = found is False
         self._owner, self._version = b"", None
         lease.until = -math.inf
         self._lease = lease if had_ended else None
@@ -435,10 +454,11 @@ class Lock(_Owned):
     """A lock that many programs can share, made by `Client.lock`, which explains it."""
 
     _driver = BLOCKING
+    _statement: object = None  # the `with` statement that has the lock, until `__exit__` has worked
 
     def acquire(self) -> bool:
         """Takes the lock if it is free, or gets free within `timeout`. Returns whether it did."""
-        return complete(self._acquire())
+        return complete(self._acquire(self._timeout))
 
     def renew(self) -> None:
         """Lets the lock last for another `ttl` seconds. Raises `ConditionError` if it has ended."""
@@ -446,19 +466,39 @@ class Lock(_Owned):
 
     def release(self) -> bool:
         """Gives the lock back. Returns False if it had ended before."""
-        return complete(self._release())
+        try:
+            return complete(self._release())
+        except Error:
+            raise
+        except BaseException:
+            if self._version:  # it came before `_release` could notice
+                complete(self._abandon())
+            raise
 
     def __enter__(self) -> "Lock":
+        statement = after_statement(self, self._end_statement)
         complete(self._enter())
+        self._statement = statement
         return self
 
+    def _end_statement(self, statement: object) -> None:
+        if statement is self._statement:
+            self._statement = None
+            complete(self._abandon())
+
+    @watched_exit
     def __exit__(
         self,
         kind: type[BaseException] | None,
         error: BaseException | None,
         trace: TracebackType | None,
     ) -> None:
-        complete(self._exit(error))
+        try:
+            complete(self._exit(error))
+        except Error:
+            self._statement = None
+            raise
+        self._statement = None
 
 
 class AsyncLock(_Owned):
@@ -468,7 +508,7 @@ class AsyncLock(_Owned):
 
     async def acquire(self) -> bool:
         """Takes the lock if it is free, or gets free within `timeout`. Returns whether it did."""
-        return await self._acquire()
+        return await self._acquire(self._timeout)
 
     async def renew(self) -> None:
         """Lets the lock last for another `ttl` seconds. Raises `ConditionError` if it has ended."""

@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import itertools
+import sys
 from collections.abc import AsyncIterator, Callable, Generator, Iterator
 from concurrent import futures  # its thread pool cannot load after the main thread has ended
 from typing import Any, TypeVar
@@ -15,11 +16,32 @@ PAGE = 1000
 """Keys that a thread lists at once."""
 
 
+def refuse_trio() -> None:
+    """For code that has found no running event loop of asyncio."""
+    try:
+        sys.modules["trio.lowlevel"].current_task()
+    except (KeyError, AttributeError, RuntimeError):  # trio is not loaded, or does not run here
+        return
+    raise RuntimeError(
+        "dkv.aio needs asyncio, but this task runs in trio: use anyio's asyncio backend, or call "
+        "the client of dkv.connect through trio.to_thread.run_sync"
+    ) from None
+
+
+def event_loop() -> asyncio.AbstractEventLoop:
+    """Like `asyncio.get_running_loop`, with a clear error in trio."""
+    try:
+        return asyncio.get_running_loop()
+    except RuntimeError:
+        refuse_trio()
+        raise
+
+
 async def in_thread(function: Callable[[], Result]) -> Result:
     """With `asyncio.to_thread`, a call would wait behind others, however short its timeout is."""
     executor = futures.ThreadPoolExecutor(1, "dkv")
     try:
-        return await asyncio.get_running_loop().run_in_executor(executor, function)
+        return await event_loop().run_in_executor(executor, function)
     finally:
         executor.shutdown(wait=False)
 

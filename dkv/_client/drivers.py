@@ -8,14 +8,16 @@ runs it without an event loop.
 import asyncio
 import contextlib
 import selectors
+import sys
 import threading
 import time
-from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator
 from typing import Any, TypeVar
 
 from dkv._client import gevent as _gevent
 from dkv._client import sockets as _sockets
-from dkv._client.aio_threads import in_thread
+from dkv._client.aio_threads import event_loop, in_thread
+from dkv._client.interruptions import Signal
 
 Result = TypeVar("Result")
 
@@ -62,6 +64,11 @@ class Driver:
         """Like `result`. If the task is cancelled, this still waits for the end of the call."""
         return call
 
+    async def shielded(self, work: Awaitable[Result]) -> Result:
+        """Like `finished`, for a coroutine. Use it to clean up: anyio cancels every further
+        `await` of a cancelled task, so that work needs a task of its own."""
+        return await work
+
     async def blocking(self, function: Callable[[], object]) -> None:
         """Calls a function that blocks its thread."""
         function()
@@ -72,23 +79,11 @@ class Driver:
 
     def signal(self) -> Any:
         """An event for `wait`, with the methods `set` and `clear`."""
-        return _gevent.event() if _gevent.is_in_greenlet() else threading.Event()
+        return _gevent.event() if _gevent.is_in_greenlet() else Signal()
 
     async def wait(self, signal: Any, seconds: float) -> None:
         """Waits until the signal is set, for `seconds` at most."""
         signal.wait(seconds)
-
-    def lock(self) -> Any:
-        """A lock for `acquire`, with the method `release`."""
-        return threading.Lock()
-
-    def semaphore(self, holders: int) -> Any:
-        """Like a lock, but for so many holders at once."""
-        return threading.Semaphore(holders)
-
-    async def acquire(self, lock: Any, seconds: float) -> bool:
-        """Takes the lock, if it gets free within `seconds`."""
-        return bool(lock.acquire(timeout=seconds))
 
     async def ready(self, descriptor: int, writes: bool, seconds: float) -> bool:
         """Whether a socket can be read, or written, within `seconds`."""
@@ -102,7 +97,7 @@ class Driver:
 
     def repeat(self, step: Step, first_s: float) -> Callable[[], object]:
         """Repeats `step` in the background. Returns a function that stops it."""
-        stopped = threading.Event()
+        stopped = Signal()
 
         def run() -> None:
             pause: float | None = first_s
@@ -113,17 +108,28 @@ class Driver:
         return stopped.set
 
 
+def _anyio_shield() -> contextlib.AbstractContextManager[object]:
+    """Without it, anyio would cancel a waiting task again in each turn of the event loop."""
+    scope = getattr(sys.modules.get("anyio"), "CancelScope", None)
+    return scope(shield=True) if scope else contextlib.nullcontext()
+
+
 class _AsyncDriver(Driver):
     async def result(self, call: Any) -> Any:
         return await call
 
     async def finished(self, call: Any) -> Any:
-        running = asyncio.ensure_future(call)
+        return await self.shielded(call)
+
+    async def shielded(self, work: Awaitable[Result]) -> Result:
+        running = asyncio.ensure_future(work, loop=event_loop())
         try:
             return await asyncio.shield(running)
         except asyncio.CancelledError:
-            with contextlib.suppress(Exception):
-                await asyncio.shield(running)
+            with _anyio_shield():
+                while not running.done():
+                    with contextlib.suppress(asyncio.CancelledError, Exception):
+                        await asyncio.shield(running)
             raise
 
     async def blocking(self, function: Callable[[], object]) -> None:
@@ -142,22 +148,8 @@ class _AsyncDriver(Driver):
         finally:
             timer.cancel()
 
-    def lock(self) -> Any:
-        return asyncio.Lock()
-
-    def semaphore(self, holders: int) -> Any:
-        return asyncio.Semaphore(holders)
-
-    async def acquire(self, lock: Any, seconds: float) -> bool:
-        if not lock.locked():
-            return bool(await lock.acquire())
-        try:
-            return bool(await asyncio.wait_for(lock.acquire(), seconds))
-        except asyncio.TimeoutError:
-            return False
-
     async def ready(self, descriptor: int, writes: bool, seconds: float) -> bool:
-        loop, signal, times = asyncio.get_running_loop(), asyncio.Event(), []
+        loop, signal, times = event_loop(), asyncio.Event(), []
 
         def note() -> None:
             times.append(True)

@@ -12,7 +12,6 @@ to another node after the same silence, without asking.
 
 import contextlib
 import functools
-import os
 import re
 import time
 import weakref
@@ -24,6 +23,7 @@ from dkv._client import own_ids
 from dkv._client.calls import Level, awaits_all, level_number, level_or
 from dkv._client.client_port import Connection, Ports
 from dkv._client.drivers import Driver
+from dkv._client.gate import Gate
 from dkv._client.pace import Pace
 from dkv._client.resp import encoded
 from dkv._timeout import Seconds
@@ -124,7 +124,7 @@ class Port:
         self._ports = Ports(self._client, driver)
         self._idle: list[tuple[Connection, Levels, float]] = []
         self._busy: set[Connection] = set()
-        self._gate = os.getpid(), driver.semaphore(CONNECTIONS_MAX)
+        self._gate = Gate(driver, CONNECTIONS_MAX)
         self._answered = 0.0  # when a call last got its replies
         self._is_closed = False
         self.pace = Pace()
@@ -208,36 +208,33 @@ class Port:
     async def _attempt(
         self, data: bytes, n: int, levels: Levels, patience: _Patience, node: str | None
     ) -> list[Any]:
-        if self._gate[0] != os.getpid():
-            self._gate = os.getpid(), self.driver.semaphore(CONNECTIONS_MAX)
-        gate, patience_s = self._gate[1], patience.silence_s
-        while not await self.driver.acquire(gate, patience_s):
-            if time.monotonic() > self._answered + patience_s:
+        def check_progress() -> None:
+            if time.monotonic() > self._answered + patience.silence_s:
                 raise errors.TimeoutError(
                     f"all {CONNECTIONS_MAX} connections of this client are waiting for replies; "
                     "if their requests are large, raise `timeout`"
                 )
-        try:
+
+        async def ask() -> list[Any]:
             if self._is_closed:
                 raise errors.PreconditionError("this client is closed")
             connection = None if node else await self._reuse(levels, patience)
             connection = connection or await self._open(levels, patience.connect_s, node)
-            if patience.is_brief:
-                patience_s = patience.probe_s
-            elif patience.probe_s:
+            if patience.probe_s and not patience.is_brief:
                 connection.on_silence = functools.partial(
                     self._ports.responds, connection.node, patience.probe_s
                 )
+            patience_s = patience.probe_s if patience.is_brief else patience.silence_s
             return await self._use(connection, data, n, None if node else levels, patience_s)
-        finally:
-            gate.release()
+
+        return await self._gate.run(ask, patience.silence_s, check_progress)
 
     async def _use(
         self, connection: Connection, data: bytes, n: int, levels: Levels | None, patience_s: float
     ) -> list[Any]:
         """Keeps a healthy connection afterwards, unless `levels` is None."""
-        self._busy.add(connection)
         try:
+            self._busy.add(connection)
             replies = await connection.exchange(data, n, patience_s)
         except OSError as cause:
             self._avoid(connection)

@@ -320,13 +320,13 @@ def test_a_missing_route_is_not_a_sign_of_life_but_a_refusal_is(client3, monkeyp
 
 
 def test_a_call_waits_for_a_connection_while_others_get_replies(cluster3, monkeypatch):
-    async def time_out_once(*_):
-        monkeypatch.undo()
-        return False
+    async def time_out_once(work, _, on_delay):
+        on_delay()
+        return await work()
 
     with cluster3.client(timeout=60) as client:
         client.command("PING")
-        monkeypatch.setattr(type(client._port.driver), "acquire", time_out_once)
+        monkeypatch.setattr(client._port._gate, "run", time_out_once)
         assert client.command("PING") == "PONG"
 
 
