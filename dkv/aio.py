@@ -5,7 +5,8 @@
         await asyncio.gather(*(db.get(key) for key in keys))
 
 Calls that run at the same time share messages, so many of them cost little more than one. If a task
-is cancelled, so is its call. A cancelled write may or may not take effect.
+is cancelled, so is its call. A cancelled write may or may not take effect. anyio works with its
+asyncio backend; in trio, calls raise `RuntimeError`.
 
 A read or a write of one key begins when you call it, not when you await it. `exists`, `expire`,
 `command`, `transaction`, `publish` and `increment` with `ttl` begin with the loop's next turn. If
@@ -703,7 +704,7 @@ class Client(AsyncAdmin, AsyncCollections):
         try:
             yield Snapshot(taken)
         finally:
-            await in_thread(taken.close)
+            await ASYNC.shielded(in_thread(taken.close))
 
     # ---- opening and closing ----
 
@@ -725,7 +726,7 @@ class Client(AsyncAdmin, AsyncCollections):
         link = self._links.current()
         link.client._refuse_calls()
         link.detach()
-        await in_thread(link.client.close)
+        await ASYNC.shielded(in_thread(link.client.close))
 
     async def __aenter__(self) -> "Client":
         await self._open()

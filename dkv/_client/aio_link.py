@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any
 from dkv import _net, _redirect
 from dkv._client import gevent as _gevent
 from dkv._client.aio_call import Call
-from dkv._client.aio_threads import in_thread
+from dkv._client.aio_threads import in_thread, refuse_trio
 from dkv._client.calls import no_such_key
 from dkv._client.drivers import ASYNC
 from dkv._client.port import Port
@@ -160,6 +160,8 @@ class Links:
             return self._by_loop[asyncio.get_running_loop()]
         except (KeyError, RuntimeError):
             loop = running_loop()
+        if not loop:
+            refuse_trio()
         with self._mutex:
             former = self._latest.loop
             is_idle = former and not (former.is_closed() or former.is_running())

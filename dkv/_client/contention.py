@@ -139,24 +139,30 @@ class Turn:
         with _mutex:
             self._signal.clear()
             for first in {turn for name in self._names for turn in _front(name)[:1]} - {self}:
+                first._grant()  # Ctrl-C may have kept the one before it from doing so
                 if first._ends is not None and first._ends <= time.monotonic():
                     first._leave()
+            self._grant()
             if self._ends is not None or not self._names:
                 return 0
             is_near = any(self in _front(name) for name in self._names)
             return TURN_S / 4 if is_near else _FAR_BACK_S
 
+    def _is_first(self, name: _Name) -> bool:
+        return _front(name)[:1] == [self]
+
     def _grant(self) -> None:
-        if self._ends is None and all(_front(name)[:1] == [self] for name in self._names):
+        if self._names and self._ends is None and all(map(self._is_first, self._names)):
             self._ends = time.monotonic() + TURN_S
 
     def _leave(self) -> None:
-        names, self._names, self._ends = self._names, [], None
-        for name in names:
+        """After an interruption here, the turn still ends in time, like any other."""
+        for name in (names := self._names):
             line = _lines.get(name, OrderedDict())
             line.pop(self, None)
             if not line:
                 _lines.pop(name, None)
+        self._names, self._ends = [], None
         for turn in {turn for name in names for turn in _front(name)}:
             turn._grant()
             turn._signal.set()

@@ -13,7 +13,8 @@ from typing import Any
 from dkv import _redirect
 from dkv._client import gevent as _gevent
 from dkv._client.addresses import Target
-from dkv._client.drivers import BLOCKING
+from dkv._client.drivers import BLOCKING, complete
+from dkv._client.interruptions import finishing
 from dkv._client.origin import Origin, Settings
 from dkv._client.port import Port
 from dkv._client.routes import Routes
@@ -78,23 +79,31 @@ class OnDemand:
         while not self._is_connected:
             if self._is_closed:
                 raise PreconditionError("this client is closed")
-            stage, pid = _redirect.stage, os.getpid()
-            target, settings = self._origin.resolve()  # a fixture may use this client meanwhile
-            own: list[Error] = []
+            self._try_connecting()
+
+    def _try_connecting(self) -> None:
+        stage, pid = _redirect.stage, os.getpid()
+        target, settings = self._origin.resolve()  # a fixture may use this client meanwhile
+        own: list[Error] = []
+
+        async def connect() -> None:
             if (attempt := self._attempts.setdefault(pid, own)) is not own:
                 while self._attempts.get(pid) is attempt:
                     (_gevent.sleep if _gevent.is_in_greenlet() else time.sleep)(LOOK_S)
                 if attempt:
                     raise copy.copy(attempt[0])
-                continue
-            try:
-                if not self._is_connected:
+            elif not self._is_connected:
+                try:
                     self._open(target, settings, stage)
-            except Error as error:
-                own.append(copy.copy(error))
-                raise
-            finally:
+                except Error as error:
+                    own.append(copy.copy(error))
+                    raise
+
+        def end() -> None:
+            if self._attempts.get(pid) is own:
                 del self._attempts[pid]
+
+        complete(finishing(connect, end))
 
     def _open(self, target: Target, settings: Settings, stage: _redirect.Stage | None) -> None:
         seeds, files, login, database = target
