@@ -228,6 +228,7 @@ class Cluster(Faults, Operations, Closing, display.Tabular):
         )
         self._owner = os.getpid()
         self._closed = False
+        self._begin_faults()
         with interrupts.deferring_signals():
             has_handler = interrupts.register(self._site.end_by_signal)
             try:
@@ -241,7 +242,7 @@ class Cluster(Faults, Operations, Closing, display.Tabular):
             self.tls: Path | None = None
             processes = self._site.open()
             self.tls = self._site.tls
-            self._begin_faults(isinstance(self._site, LocalSite) or self._site.setup.faults)
+            self._has_faults = isinstance(self._site, LocalSite) or self._site.setup.faults
             if processes:
                 self._begin(processes)
             else:  # a program must be able to attach to a cluster that is in trouble
@@ -739,6 +740,7 @@ class Cluster(Faults, Operations, Closing, display.Tabular):
     def _stop_all(self) -> None:
         self._closed = True
         try:
+            self._heal_clients()  # under pytest, they go on with another cluster
             self._site.close()
         finally:
             atexit.unregister(self._end)

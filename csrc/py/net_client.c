@@ -409,6 +409,19 @@ static PyObject *client_keep_connections(PyObject *object, PyObject *unused) {
     Py_RETURN_NONE;
 }
 
+static PyObject *client_cut(PyObject *object, PyObject *args) {
+    const char *requests, *answers;
+    if (!PyArg_ParseTuple(args, "ss:cut", &requests, &answers)) return NULL;
+    dkv_client *client = dkv_net_client_enter(object);
+    if (!client) return NULL;
+    int err;
+    Py_BEGIN_ALLOW_THREADS;
+    err = dkv_client_cut(client, requests, answers);
+    Py_END_ALLOW_THREADS;
+    dkv_net_client_leave(object);
+    return err ? PyErr_NoMemory() : Py_NewRef(Py_None);
+}
+
 #define SHARES_REQUEST_MAX 16u /* two tags, a fixed64 and a bool take 11 */
 
 /* Creates one call for each id in the tuple `nodes`; free them with questions_free. Returns NULL
@@ -823,6 +836,9 @@ static PyMethodDef client_methods[] = {
      "stats($self, /)\n--\n\nReturns (reads, hedged, passed_over)."},
     {"keep_connections", client_keep_connections, METH_NOARGS,
      "keep_connections($self, /)\n--\n\nLets calls to nodes use their connections again."},
+    {"cut", client_cut, METH_VARARGS,
+     "cut($self, requests, answers, /)\n--\n\nHolds back the requests to some nodes, and the "
+     "answers of some. Both have the form \" n1 n2 \"."},
     {"snapshot", dkv_net_client_snapshot, METH_VARARGS,
      "snapshot($self, nodes, action, handle, database, key, token, tag, with_values, timeout_ms, "
      "/)\n--\n\nReturns a list of (keys, token, tag, last, handle) or Error."},

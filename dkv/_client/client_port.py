@@ -12,10 +12,11 @@ import os
 import random
 import socket
 import time
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from typing import Any
 
 from dkv import errors
+from dkv._client.cuts import LOOK_S, Cuts
 from dkv._client.drivers import Driver
 from dkv._client.resp import Reader, encoded
 from dkv._client.routes import Dial
@@ -53,8 +54,9 @@ def _error_of(text: str) -> errors.Error:
 class Connection:
     """One connection. Its failures are an `OSError`, after which it must be closed."""
 
-    def __init__(self, driver: Driver, node: str, connected: socket.socket) -> None:
-        self.node, self._driver = node, driver
+    def __init__(self, driver: Driver, node: str, connected: socket.socket, cuts: Cuts) -> None:
+        self.node, self._driver, self._cuts = node, driver, cuts
+        self._is_greeting = False
         self._socket: Any = connected
         self._blocked: tuple[type[OSError], ...] = (BlockingIOError,)
         self.reader = Reader(_error_of)
@@ -69,6 +71,7 @@ class Connection:
     def interrupt(self) -> None:
         """Ends the wait of another thread or task, which then closes the connection."""
         if not self.is_inherited:
+            self._cuts = Cuts()
             with contextlib.suppress(OSError):  # the method of a TLS socket would turn TLS off
                 socket.socket.shutdown(self._socket, socket.SHUT_RDWR)
 
@@ -83,6 +86,9 @@ class Connection:
 
     async def _do(self, call: Callable[[], Any], writes: bool, deadline: float) -> Any:
         while True:
+            if self._is_cut(writes):
+                await self._await_ready(writes, deadline)
+                continue
             try:
                 return call()
             except self._blocked as blocked:
@@ -90,10 +96,21 @@ class Connection:
                     writes = isinstance(blocked, self._blocked[-1])
             await self._await_ready(writes, deadline)
 
+    def _is_cut(self, writes: bool) -> bool:
+        return self._cuts.holds(self.node, writes=writes) and (writes or not self._is_greeting)
+
+    async def _is_ready(self, writes: bool, seconds: float) -> bool:
+        end = time.monotonic() + seconds
+        while self._is_cut(writes):
+            if (seconds := end - time.monotonic()) <= 0:
+                return False
+            await self._driver.sleep(min(seconds, LOOK_S))
+        return await self._driver.ready(self._socket.fileno(), writes, seconds)
+
     async def _await_ready(self, writes: bool, deadline: float) -> None:
         quiet_s = QUIET_S if self.on_silence else math.inf
         while (left := deadline - time.monotonic()) > 0:
-            if await self._driver.ready(self._socket.fileno(), writes, min(left, quiet_s)):
+            if await self._is_ready(writes, min(left, quiet_s)):
                 return
             if left <= quiet_s or not self.on_silence:
                 break
@@ -110,7 +127,8 @@ class Connection:
         self._socket = context.wrap_socket(
             self._socket, server_hostname=name, do_handshake_on_connect=False
         )
-        await self._do(self._socket.do_handshake, False, deadline)
+        with self._greeting():
+            await self._do(self._socket.do_handshake, False, deadline)
 
     async def send(self, command: Sequence[bytes], deadline: float) -> None:
         """Sends one command."""
@@ -156,6 +174,19 @@ class Connection:
         await self.send(command, deadline)
         return await self.receive(deadline)
 
+    async def greet(self, command: Sequence[bytes], deadline: float) -> None:
+        """Like `ask`, for a command that only prepares the connection. See rule 3 of cuts.py."""
+        with self._greeting():
+            await self.ask(command, deadline)
+
+    @contextlib.contextmanager
+    def _greeting(self) -> Iterator[None]:
+        self._is_greeting = True
+        try:
+            yield
+        finally:
+            self._is_greeting = False
+
     async def is_idle(self) -> bool:
         """Whether it is open and its own, and nothing has arrived."""
         try:
@@ -194,7 +225,8 @@ class Ports:
         routes, ring = self._client._routes, self._client.ring
         routes.follow(len(ring.members), ring.replication)
         dial = Dial(routes, node, plain, is_session=True, is_redis=True)
-        connection = Connection(self._driver, node, await self._finish(dial, deadline))
+        connected = await self._finish(dial, deadline)
+        connection = Connection(self._driver, node, connected, self._client._origin.cuts)
         try:
             if self._client._files[2]:  # they may have changed since the last connection
                 await connection.encrypt(
@@ -231,9 +263,9 @@ class Ports:
     async def _greet(self, connection: Connection, deadline: float) -> None:
         user, password = self._client._login
         if user:
-            await connection.ask([b"AUTH", user.encode(), password.encode()], deadline)
+            await connection.greet([b"AUTH", user.encode(), password.encode()], deadline)
         database = self._client.database
-        await connection.ask([b"SELECT", b"%d" % database] if database else [b"PING"], deadline)
+        await connection.greet([b"SELECT", b"%d" % database] if database else [b"PING"], deadline)
 
     async def _check_map(self, connection: Connection, deadline: float) -> None:
         """Raises an error if the node has forgotten the cluster (csrc/common/ring/map_mark.h)."""
@@ -241,7 +273,7 @@ class Ports:
         if known.epoch > 2:  # otherwise no map is early enough
             mark = (b"%d" % known.epoch, b"%d" % len(known.nodes))
             with contextlib.suppress(errors.PreconditionError):  # nodes before 0.7.0 lack it
-                await connection.ask([b"DKV.MAP", *mark], deadline)
+                await connection.greet([b"DKV.MAP", *mark], deadline)
 
     def _members(self, node: str | None) -> list[Any]:
         members = [member for member in self._client.ring.members if member.plain]

@@ -115,6 +115,7 @@ class OnDemand:
             native.close()
             return
         self._configure(settings)
+        self._origin.cuts.follow(self, native)
         self._routes, self._files, self._login, self._native = routes, files, login, native
 
     def _connect_for_call(self) -> None:

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from dkv import _redirect, running
 from dkv._client import addresses
 from dkv._client.calls import Level, level_number, read_level
+from dkv._client.cuts import Cuts
 from dkv._client.encoding import LONG_MAX, VALUE_MAX
 from dkv._sizes import in_bytes
 from dkv._timeout import Seconds, milliseconds
@@ -58,6 +59,7 @@ class Origin:
         self.is_collected = self.follows and _redirect.is_collecting
         self._first_stage = _redirect.stage
         self._was_in_test = False
+        self.cuts = Cuts()
         self._pinned: tuple[addresses.Target, Settings] | None = None
         self.settings(), milliseconds(self.timeout)
 

@@ -109,7 +109,7 @@ def _error_of(text: str) -> errors.Error:
 
 async def _set_levels(connection: Connection, levels: Levels, deadline: float) -> None:
     try:
-        await connection.ask([b"DKV.LEVELS", *(b"%d" % one for one in levels)], deadline)
+        await connection.greet([b"DKV.LEVELS", *(b"%d" % one for one in levels)], deadline)
     except errors.PreconditionError as error:
         error.message = f"{connection.node} is too old for this call: upgrade it to 0.5.0 or later"
         raise
@@ -280,7 +280,7 @@ class Port:
         deadline = time.monotonic() + seconds
 
         async def begin(connection: Connection) -> None:
-            await connection.ask([b"HELLO", b"3"], deadline)
+            await connection.greet([b"HELLO", b"3"], deadline)
             await _set_levels(connection, levels, deadline)
             connection.reader.error_of = _error_of
 

@@ -70,7 +70,7 @@ class Routes:
     """
 
     def __init__(self, seeds: Sequence[str], cluster_id: int, members: Sequence[Any]) -> None:
-        self.seeds, self._cluster_id = list(seeds), cluster_id
+        self.seeds, self.cluster_id = list(seeds), cluster_id
         self._first = 0
         listed = [address for _, grpc, *_, plain in members for address in (grpc, plain) if address]
         ports = {names.split(address)[1] for address in listed}
@@ -113,7 +113,7 @@ class Routes:
     def detour(self, node: str, seconds: float = GATEWAY_S) -> Steps:
         """Asks one gateway after the other, and gives each so much time."""
         id, first = node.encode(), self._first
-        request = _BEGIN + struct.pack("<BBQ", 0, len(id), self._cluster_id) + id
+        request = _BEGIN + struct.pack("<BBQ", 0, len(id), self.cluster_id) + id
         for turn in range(len(self.seeds)):
             at = self._first = (first + turn) % len(self.seeds)
             try:

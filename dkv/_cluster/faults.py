@@ -2,11 +2,11 @@
 
 Each node causes its own faults, as a file tells it: host/faults.h has the format. These files
 are the state, so a fault outlasts restarts, and a program that attaches can end it. cluster.json
-only names the nodes whose files `heal` could not change.
+only names the nodes whose files `heal` could not change. A client in a partition has such lines
+too, but only in memory.
 """
 
 import contextlib
-import itertools
 import threading
 import time
 from collections import defaultdict, deque
@@ -14,10 +14,13 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
+from dkv._cluster.client_faults import CUT, DEAF, ClientFaults, blocking_client
+from dkv._partitions import check_groups, cut_paths, partition_name
 from dkv._warn import warn
 from dkv.errors import Error, InvalidArgumentError, PreconditionError, UnavailableError
 
 if TYPE_CHECKING:
+    from dkv import aio
     from dkv._cluster.runner import Runner
     from dkv._cluster.site import Site
     from dkv.client import Client
@@ -33,6 +36,7 @@ Lines = Mapping[str, str | None]
 """Changes of a node's file: the beginning of a line, such as "link n2", and its rest. None removes
 the line."""
 
+_OF_PATHS = (CUT, DEAF, "link")
 _STATES = {"kill": "is dead", "stop": "is stopped", "restart": "restarts", "pause": "is paused"}
 _MOMENTS = {"start": "starts", "wipe": "is wiped", "add": "joins"}
 
@@ -61,31 +65,52 @@ class Faults:
         def client(self) -> "Client": ...
         def wait_ready(self) -> None: ...
 
-    def partition(self, *groups: Collection[str], one_way: bool = False) -> None:
-        """Cuts the network between nodes of different groups. Nodes in no group reach all others.
+    def partition(
+        self, *groups: "Collection[str | Client | aio.Client]", one_way: bool = False
+    ) -> None:
+        """Cuts the network between groups of nodes and clients. Those in no group reach all others.
 
-        With `one_way` only messages from earlier to later groups are cut. Clients reach all nodes.
-        Partitions add up until `heal`.
+        With `one_way` only messages from earlier to later groups are cut. Partitions add up until
+        `heal`.
 
         >>> cluster.partition({"n1"}, {"n2", "n3"})
         >>> cluster.heal()
+
+        This client's requests arrive, but it gets no answers:
+
+        >>> cluster.partition(cluster.nodes, {client}, one_way=True)
+        >>> cluster.heal()
         """
-        for group in groups:
-            if isinstance(group, str):
-                raise InvalidArgumentError(f"a group is a set or a list of nodes: {{{group!r}}}")
-        if len(groups) < 2:
-            raise InvalidArgumentError(
-                "a partition needs two groups or more, because nodes in no group reach all others"
-            )
-        listed = [sorted(self._find(node).id for node in group) for group in groups]
-        pairs = (itertools.combinations if one_way else itertools.permutations)(listed, 2)
+        check_groups(groups)
+        listed = [sorted(map(self._name_of, group)) for group in groups]
         changes: defaultdict[str, dict[str, str | None]] = defaultdict(dict)
-        for senders, receivers in pairs:
-            for a, b in itertools.product(senders, receivers):
-                if a != b:
-                    changes[a][f"cut {b}"] = ""
-        sides = (" -/-> " if one_way else " | ").join(map(_named, listed))
-        self._cause(f"partition {sides}", changes)
+        for a, b in cut_paths(listed, one_way):
+            if b not in self._clients:
+                changes[a][f"{CUT} {b}"] = ""
+            elif a not in self._clients:
+                changes[b][f"{DEAF} {a}"] = ""
+        self._cause(partition_name(listed, one_way), changes)
+
+    def _name_of(self, member: object) -> str:
+        """The id of a node, or a name for a client."""
+        if isinstance(member, str):
+            return self._find(member).id
+        client = blocking_client(member)
+        if client._is_connected and client._routes.cluster_id != int(
+            self._site.cluster_id or "0", 16
+        ):
+            raise InvalidArgumentError(f"{client!r} belongs to another cluster")
+        if not self._site.setup.plain:
+            raise PreconditionError(
+                "a client that uses gRPC cannot be cut off: start the cluster without plain=False"
+            )
+        with self._faults_lock:
+            for name, known in self._clients.items():
+                if known.cuts is client._origin.cuts:
+                    return name
+            name = f"client {len(self._clients) + 1}"
+            self._clients[name] = ClientFaults(client)
+        return name
 
     def slow_link(
         self,
@@ -124,6 +149,7 @@ class Faults:
         self._check_faults(())
         failures = {}
         with self._changing():
+            self._heal_clients()
             for node in list(self._processes):
                 try:
                     self._check_faults([node])
@@ -142,6 +168,10 @@ class Faults:
             if node not in down:
                 raise failure
             warn(f"node {node} will be healed when it starts, or by the next `heal`: {failure}")
+
+    def _heal_clients(self) -> None:
+        for name in list(self._clients):
+            self._heal(name)
 
     def _heal(self, node: str) -> None:
         self._edit(node, dict.fromkeys(_paths(self._lines(node))))
@@ -209,9 +239,10 @@ class Faults:
 
     # ---- the files ----
 
-    def _begin_faults(self, enabled: bool) -> None:
-        self._has_faults = enabled
+    def _begin_faults(self) -> None:
+        self._has_faults = False  # until the cluster knows its setup
         self._faults_lock = threading.RLock()
+        self._clients: dict[str, ClientFaults] = {}
         self._marks: deque[Mark] = deque(maxlen=MARKS_MAX)
         self._lasting: dict[tuple[str, str], Mark] = {}  # by node, and line or "process"
 
@@ -232,7 +263,7 @@ class Faults:
 
     def _cause(self, name: str, changes: Mapping[str, Lines]) -> None:
         """Changes the files of these nodes, and returns when they are in effect."""
-        self._check_faults(changes)
+        self._check_faults(one for one in changes if one not in self._clients)
         with self._changing():
             self._heal_late(changes)
             mark = Mark(name, time.monotonic())
@@ -253,10 +284,13 @@ class Faults:
                 mark.end = max(mark.begin, began)
         time.sleep(LOOK_S)
 
+    def _keeper(self, name: str) -> "Runner | ClientFaults":
+        return self._clients.get(name) or self._find(name)
+
     def _lines(self, node: str) -> dict[str, str]:
         lines = {}
-        for words in map(str.split, self._find(node).read_faults().splitlines()):
-            length = 2 if words[:1] in (["cut"], ["link"]) else 1
+        for words in map(str.split, self._keeper(node).read_faults().splitlines()):
+            length = 2 if words and words[0] in _OF_PATHS else 1
             lines[" ".join(words[:length])] = " ".join(words[length:])
         return lines
 
@@ -265,7 +299,7 @@ class Faults:
             return
         lines = {**self._lines(node), **changes}
         kept = (f"{start} {rest}".strip() for start, rest in lines.items() if rest is not None)
-        self._find(node).write_faults("".join(f"{line}\n" for line in kept))
+        self._keeper(node).write_faults("".join(f"{line}\n" for line in kept))
         self._mark([(node, start) for start, rest in changes.items() if rest is None], None)
         self._mark([(node, start) for start, rest in changes.items() if rest is not None], mark)
 
@@ -290,10 +324,11 @@ class Faults:
     def _forget_faults(self, node: str) -> None:
         """For a node that leaves: a later one with its id begins without faults."""
         with self._faults_lock:
-            for other in list(self._processes) if self._has_faults else ():
+            paths = {f"{word} {node}" for word in _OF_PATHS}
+            for other in [*self._processes, *self._clients] if self._has_faults else ():
                 with contextlib.suppress(Error):  # its machine is down
                     lines = self._lines(other)
-                    own = lines if other == node else lines.keys() & {f"cut {node}", f"link {node}"}
+                    own = lines if other == node else lines.keys() & paths
                     self._edit(other, dict.fromkeys(own))
             self._site.unhealed.discard(node)
             self._mark([part for part in self._lasting if part[0] == node], None)
@@ -343,8 +378,4 @@ class Faults:
 
 
 def _paths(lines: Iterable[str]) -> list[str]:
-    return [start for start in lines if start.startswith(("cut ", "link "))]
-
-
-def _named(group: list[str]) -> str:
-    return " ".join(group) if len(group) <= 4 else f"{group[0]} and {len(group) - 1} more"
+    return [start for start in lines if start.partition(" ")[0] in _OF_PATHS]

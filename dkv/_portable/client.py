@@ -6,6 +6,7 @@ from collections.abc import Iterable, Sequence
 from typing import Any
 
 from dkv import errors
+from dkv._client.cuts import Paths
 from dkv._client.routes import Routes
 from dkv._portable import proto
 from dkv._portable.arguments import is_address, key_of, members_of
@@ -141,6 +142,9 @@ class Client:
 
     def keep_connections(self) -> None:
         self.session.pool.keeps_calls = True
+
+    def cut(self, requests: str, answers: str, /) -> None:
+        self.session.pool.cuts.change(Paths(tuple(requests.split()), tuple(answers.split())))
 
     # ---- keys ----
 

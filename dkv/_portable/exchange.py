@@ -17,6 +17,7 @@ from typing import Any, NamedTuple
 
 from dkv import errors
 from dkv._client import sockets
+from dkv._client.cuts import Cuts
 from dkv._client.pace import POLL_S, Pace
 from dkv._client.routes import Routes
 from dkv._portable import proto
@@ -98,7 +99,7 @@ class Pool:
         self.mark: dict[str, int] = {}
         """What nodes learn of the client's map; see csrc/common/ring/map_mark.h."""
         self.idle: dict[tuple[str, str], list[Link]] = {}
-        self.routes = Routes((), 0, ())
+        self.routes, self.cuts = Routes((), 0, ()), Cuts()
         self.nodes: dict[str, str] = {}
         """The ids of the members, by their addresses."""
         self._files, self._login = files, login
@@ -132,7 +133,7 @@ class Pool:
             except IndexError:
                 timeout_ms = 2**32 - 1 if ask.method == SESSION else _left_ms(ask)
                 place = self.nodes.get(ask.address, ""), ask.address, ask.method
-                return Link(self.routes, *place, self._login, self._tls(), timeout_ms)
+                return Link(self.routes, self.cuts, *place, self._login, self._tls(), timeout_ms)
             try:
                 while link.pid == os.getpid() and link.advance() is not None:
                     pass  # replies for which nobody waits any more
@@ -345,9 +346,9 @@ class Exchange:
             if alarm:
                 selector.register(alarm, selectors.EVENT_READ)
             for name, line in self._lines.items():
-                writes = selectors.EVENT_WRITE if line.link.has_output else 0
-                for one in races[name].pending if name in races else [line.link.socket]:
-                    selector.register(one, selectors.EVENT_READ | writes, name)
+                if events := line.link.events:
+                    for one in races[name].pending if name in races else [line.link.socket]:
+                        selector.register(one, events, name)
             for race in races.values():
                 seconds = max(0, min(seconds, race.due - time.monotonic()))
             if selector.get_map():

@@ -1,8 +1,10 @@
 """One connection in dkv's own protocol (csrc/net/rpc/native.h). It never waits for its socket."""
 
 import contextlib
+import functools
 import math
 import os
+import selectors
 import socket
 import ssl
 import struct
@@ -11,6 +13,7 @@ from typing import Any
 
 from dkv import errors
 from dkv._client import sockets
+from dkv._client.cuts import Cuts
 from dkv._client.routes import Dial, Routes
 from dkv._portable.arguments import error_of, is_address
 from dkv._portable.tables import C
@@ -55,6 +58,7 @@ class Link:
     def __init__(
         self,
         routes: Routes,
+        cuts: Cuts,
         node: str,
         address: str,
         method: str,
@@ -81,6 +85,7 @@ class Link:
         self._hello = _BEGIN + struct.pack("<BHI", len(path), len(login), timeout_ms) + path + login
         self._context, self._name, self._may_move = tls, sockets.NODE_NAME, True
         self._routes, self._node = routes, node
+        self._is_cut = functools.partial(cuts.holds, node)
         self.renews = math.inf
         """See `Dial.renews`."""
         self._host = self._dial(address).host
@@ -107,6 +112,16 @@ class Link:
         """Whether it waits until the socket can be written."""
         return bool(self._out or self.race)
 
+    @property
+    def events(self) -> int:
+        """Those of `selectors` for which it waits."""
+        writes = self.race or (self._out and not self._is_cut(writes=True))
+        return (0 if self._is_deaf else selectors.EVENT_READ) | selectors.EVENT_WRITE * bool(writes)
+
+    @property
+    def _is_deaf(self) -> bool:
+        return self.is_open and self._is_cut(writes=False)
+
     def send(self, message: bytes) -> None:
         """Sends a frame, as far as the socket takes it."""
         self.owes_since = self.owes_since or time.monotonic()
@@ -120,7 +135,7 @@ class Link:
         self._out += data
         # If the node has closed the connection, `advance` finds that after its last frames.
         with contextlib.suppress(BlockingIOError, BrokenPipeError, ConnectionResetError):
-            while self._out:
+            while self._out and not self._is_cut(writes=True):
                 del self._out[: self.socket.send(self._out[:_CHUNK])]
 
     def advance(self) -> bytes | None:
@@ -132,19 +147,24 @@ class Link:
             self.socket, self.renews, self.race = connected, self.race.renews, None
             self._greet()
         while not self.race and (message := self._next_message()) is None:
-            try:
-                data = self.socket.recv(_CHUNK)
-            except BlockingIOError:
+            if (data := self._receive()) is None:
                 self._write(b"")
                 return None
-            except ConnectionResetError:
-                data = b""
             if not data:  # so does the gRPC port of a node without a client port
                 is_first = not self.is_open and self._is_seed
                 raise errors.UnavailableError("connection closed" + f"; {NO_GRPC}" * is_first)
             self.heard, self.owes_since = time.monotonic(), 0.0
             self._in += self._decrypt(data) if self._context else data
         return None if self.race else message
+
+    def _receive(self) -> bytes | None:
+        """None: nothing has arrived."""
+        try:
+            return None if self._is_deaf else bytes(self.socket.recv(_CHUNK))
+        except BlockingIOError:
+            return None
+        except ConnectionResetError:
+            return b""
 
     def _greet(self) -> None:
         self.heard = time.monotonic()

@@ -66,9 +66,9 @@ def test_a_directory_with_teams_refuses_a_ring_without(tmp_path):
 def test_arguments_that_contradict_the_ring_are_refused(kind):
     with pytest.raises(InvalidArgumentError, match="replication=3 contradicts the ring"):
         kind(Ring(4, 2), 3)
-    with pytest.raises(InvalidArgumentError, match="teams=True contradicts .* has no teams"):
+    with pytest.raises(InvalidArgumentError, match=r"teams=True contradicts .* has no teams"):
         kind(Ring(4, 2), teams=True)
-    with pytest.raises(InvalidArgumentError, match="teams=False contradicts .* has teams"):
+    with pytest.raises(InvalidArgumentError, match=r"teams=False contradicts .* has teams"):
         kind(Ring(4, 2, teams=True), teams=False)
     with pytest.raises(InvalidArgumentError, match="teams choose their own tokens"):
         kind(Ring(4, 2, tokens=8).members, teams=True)

@@ -30,6 +30,7 @@ CANNOT_APPLY = {
     "cluster/test_changes.py::test_a_join_is_balanced": SEARCH,
     "cluster/test_changes.py::test_balanced_copies_count_more": SEARCH,
     "cluster/test_changes.py::test_a_node_of_another_cluster": IN_PROCESS,
+    "cluster/test_cut_clients.py::test_a_client_that_uses_grpc": "it needs gRPC",
     "cluster/test_doctor.py::test_certificates_that_expire_soon[no client": "it needs gRPC",
     "cluster/test_tls.py::test_a_client_sees_that_its_own": "the node names the expiry instead",
     "python/test_channels.py::test_nodes_need_a_client_port": "it connects through gRPC",
@@ -72,6 +73,7 @@ FILES = [
 CLUSTER_FILES = [
     *(f"cluster/test_{name}.py" for name in SUBJECTS.split()),
     "cluster/test_current_listings.py",
+    "cluster/test_cut_clients.py",
     "cluster/test_cut_off_owner.py",
     "cluster/test_doctor.py",
     "node/test_forgotten_cluster.py",

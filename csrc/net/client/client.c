@@ -342,6 +342,15 @@ void dkv_client_keep_connections(dkv_client *client) {
     dkv_client_unlock(client);
 }
 
+int dkv_client_cut(dkv_client *client, const char *requests, const char *answers) {
+    if (is_forked(client)) return DKV_OK;
+    dkv_client_lock(client);
+    int err =
+        client->closed ? DKV_OK : dkv_native_loop_cut(client->transport.native, requests, answers);
+    dkv_client_unlock(client);
+    return err;
+}
+
 uint64_t dkv_client_epoch(dkv_client *client) {
     if (is_forked(client)) return 0;
     dkv_client_lock(client);

@@ -170,6 +170,9 @@ dkv_client_stats dkv_client_stats_get(dkv_client *client);
  * Otherwise each call in dkv's own protocol connects again. This does not outlast a fork. */
 void dkv_client_keep_connections(dkv_client *client);
 
+/* For experiments: see dkv_native_loop_cut. It does not affect gRPC, or outlast a fork. */
+int dkv_client_cut(dkv_client *client, const char *requests, const char *answers);
+
 /* The number of forks between the process that created its first client and this one. */
 unsigned dkv_client_forks(void);
 

@@ -115,7 +115,8 @@ static const char *address_of(const dkv_endpoint *endpoint) {
 }
 
 static dkv_route *route_of(dkv_endpoint *endpoint) {
-    return keeps_given(endpoint) ? NULL : &endpoint->route;
+    endpoint->route.is_given = keeps_given(endpoint);
+    return &endpoint->route;
 }
 
 /* The first use of gRPC. A thread that polls only dkv's own connections must notice it. */

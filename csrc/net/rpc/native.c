@@ -269,6 +269,7 @@ static ssize_t send_copy(connection *c) {
 }
 
 void dkv_native_send(connection *c) {
+    if (c->is_cut) return;
     while (c->first && !c->socket.is_blocked && !c->is_securing && c->socket.fd >= 0) {
         ssize_t n = c->socket.tls || c->backlog <= COPIED_MAX ? send_copy(c) : send_parts(c);
         if (n >= 0) {

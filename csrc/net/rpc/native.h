@@ -131,6 +131,11 @@ void dkv_native_loop_set_tls(dkv_native_loop *loop, const dkv_tls_functions *fun
 /* From now on, the connection of a successful call stays open for the next call of its method. */
 void dkv_native_loop_keep_connections(dkv_native_loop *loop);
 
+/* For experiments: from now on, requests to the members in `requests` wait, and so do the answers
+ * of those in `answers`. Both have the form " n1 n2 ", and replace the previous ones. The rules are
+ * in dkv/_client/cuts.py. NO_MEMORY. */
+int dkv_native_loop_cut(dkv_native_loop *loop, const char *requests, const char *answers);
+
 /* Whether there are streams, calls or connections that were kept. */
 bool dkv_native_loop_is_used(const dkv_native_loop *loop);
 

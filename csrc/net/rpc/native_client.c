@@ -39,8 +39,9 @@ struct dkv_native_loop {
     dkv_tls *tls;     /* NULL: connections are not encrypted */
     const char *user; /* may be NULL, like `password` */
     const char *password;
-    size_t n_dialing; /* dials and detours that connections wait for */
-    int64_t due_ns;   /* when to look for connections whose deadline has passed, at the latest */
+    char *cut_requests, *cut_answers; /* owned; see dkv_native_loop_cut. May be NULL */
+    size_t n_dialing;                 /* dials and detours that connections wait for */
+    int64_t due_ns; /* when to look for connections whose deadline has passed, at the latest */
 };
 
 typedef struct dkv_native_detour {
@@ -260,6 +261,40 @@ static void advance_detour(dkv_native_loop *loop, connection *c) {
     }
 }
 
+/* ---- cuts ----------------------------------------------------------------------------------- */
+
+static bool lists(const char *ids, const char *id) {
+    char word[DKV_NAME_MAX + 3];
+    if (!ids) return false;
+    snprintf(word, sizeof word, " %s ", id);
+    return *id && strstr(ids, word);
+}
+
+static void follow_cuts(connection *c) {
+    const dkv_native_loop *loop = (const dkv_native_loop *)(const void *)c->native;
+    c->is_cut = lists(loop->cut_requests, c->peer);
+    c->paused = c->phase == DKV_NATIVE_OPEN && lists(loop->cut_answers, c->peer);
+}
+
+int dkv_native_loop_cut(dkv_native_loop *loop, const char *requests, const char *answers) {
+    char *to = strdup(requests), *from = strdup(answers);
+    if (!to || !from) {
+        free(to);
+        free(from);
+        return DKV_ERR_NO_MEMORY;
+    }
+    free(loop->cut_requests);
+    free(loop->cut_answers);
+    loop->cut_requests = to;
+    loop->cut_answers = from;
+    for (connection *c = loop->native.connections; c; c = c->next) {
+        follow_cuts(c);
+        dkv_native_activate(c);
+    }
+    dkv_native_loop_wake(loop);
+    return DKV_OK;
+}
+
 /* ---- the hello ------------------------------------------------------------------------------ */
 
 /* The welcome must come within CONNECT_MS. */
@@ -282,6 +317,7 @@ static size_t read_welcome(connection *c, dkv_slice bytes) {
     if (bytes.len < DKV_NATIVE_WELCOME) return 0;
     c->socket.needed = 0;
     c->phase = DKV_NATIVE_OPEN;
+    follow_cuts(c);
     c->may_call_again = bytes.data[DKV_NATIVE_FURTHER] == 1;
     c->deadline_ns = c->answer_by_ns;
     if (c->events->opened) c->events->opened(c->user, (dkv_rpc_stream *)(void *)c);
@@ -319,6 +355,8 @@ static int open_connection(dkv_native_loop *loop, dkv_route *route, const char *
     c->greet = read_welcome;
     c->move = move;
     c->leave = leave;
+    if (route) memcpy(c->peer, route->id, sizeof c->peer);
+    follow_cuts(c);
     int err = say_hello(loop, c, method, timeout_ms);
     if (!err) err = begin_by(loop, c, route, address, timeout_ms == DKV_RPC_NO_TIMEOUT);
     if (err) {
@@ -567,5 +605,7 @@ void dkv_native_loop_del(dkv_native_loop *loop) {
     if (loop->native.epoll >= 0) close(loop->native.epoll);
     if (loop->wake >= 0) close(loop->wake);
     dkv_alarm_close(&loop->alarm);
+    free(loop->cut_requests);
+    free(loop->cut_answers);
     free(loop);
 }

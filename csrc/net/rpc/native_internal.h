@@ -2,6 +2,7 @@
 #ifndef DKV_RPC_NATIVE_INTERNAL_H
 #define DKV_RPC_NATIVE_INTERNAL_H
 
+#include "ring/cluster_map.h"
 #include "rpc/kinds.h"
 #include "rpc/native.h"
 
@@ -78,6 +79,9 @@ struct dkv_native_connection {
 
     /* Client with TLS: the name that the certificate must have. `move` does not change it. */
     char host[DKV_NATIVE_HOST_MAX];
+
+    char peer[DKV_NAME_MAX + 1]; /* client: the id of the member; "" for a seed */
+    bool is_cut;                 /* client: it sends nothing, see dkv_native_loop_cut */
 
     bool is_client;
     bool calls_again;             /* a call has succeeded, and the connection awaits further ones */

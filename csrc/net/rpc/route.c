@@ -33,7 +33,7 @@ static bool is_loopback(const char *host) {
 
 int64_t dkv_route_plan(const dkv_route *route, const char *address, bool is_session) {
     char host[DKV_ADDRESS_MAX + 1];
-    const dkv_gateways *gateways = route ? route->gateways : NULL;
+    const dkv_gateways *gateways = route && !route->is_given ? route->gateways : NULL;
     if (!gateways || !gateways->n || !dkv_address_host(address, host, sizeof host))
         return DKV_ROUTE_NEVER;
     if (gateways->have_other_ports && is_loopback(host)) return DKV_ROUTE_FIRST;

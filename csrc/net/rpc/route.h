@@ -43,6 +43,7 @@ typedef struct dkv_gateways {
 typedef struct dkv_route {
     dkv_gateways *gateways; /* borrows; NULL: it takes no detours */
     char id[DKV_NAME_MAX + 1];
+    bool is_given;     /* the client reaches the only member at a seed, and takes no detours */
     bool was_direct;   /* rule 2 */
     int64_t pauses_ns; /* rule 3: until then */
     int64_t renews_ns; /* rule 5; 0: the session has no detour */
