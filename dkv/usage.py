@@ -240,6 +240,14 @@ def _prefix_text(prefix: bytes) -> str:
     return printable(prefix, _WIDTH) if prefix else "(no prefix)"
 
 
+def _key_text(key: bytes) -> str:
+    return printable(key, _WIDTH)
+
+
+def _ttl_text(ttl: float) -> str:
+    return display.duration(ceil(ttl))
+
+
 def _prefix_rows(
     prefixes: dict[bytes, _Sum], n: int, size: int, is_exact: bool
 ) -> Rows[PrefixUsage]:
@@ -282,11 +290,11 @@ def _node_rows(ring: "Ring", lists: dict[Sequence[str], _Sum], size: int) -> Row
 
 def _key_rows(keys: Iterable[_Listed]) -> Rows[KeySize]:
     columns = (
-        Column("key", "key", lambda key: printable(key, _WIDTH), is_text=True),
+        Column("key", "key", _key_text, is_text=True),
         Column("type", "type", is_text=True),
         Column("size", "size", display.size),
         Column("items", "items", number),
-        Column("expires in", "ttl", lambda ttl: display.duration(ceil(ttl))),
+        Column("expires in", "ttl", _ttl_text),
     )
     return Rows("The largest keys", map(KeySize._of, keys), columns, "keys")
 

@@ -33,7 +33,7 @@ def explain(layout: Layout) -> tuple[Rows[Balance], Rows[Cause]]:
     columns = (
         *tables.words("measure", "node"),
         Column("has", "times", tables.times),
-        Column("chance explains", "chance", lambda most: f"up to {tables.times(most)}"),
+        Column("chance explains", "chance", _up_to),
         *tables.words("cause"),
     )
     of_causes = (
@@ -48,6 +48,10 @@ def explain(layout: Layout) -> tuple[Rows[Balance], Rows[Cause]]:
         ),
         Rows("What causes the imbalance", causes, of_causes, kind=Cause),
     )
+
+
+def _up_to(times: float) -> str:
+    return f"up to {tables.times(times)}"
 
 
 def _scatter(weights: Array, p: float, nodes: int) -> float:

@@ -47,9 +47,13 @@ def key_text(key: str | bytes) -> str:
     return printable(key_bytes(key), 50)
 
 
+def _database(number: int) -> str:
+    return str(number or "")
+
+
 KEY = (
     Column("key", "key", key_text, is_text=True),
-    Column("database", "database", lambda number: str(number or "")),
+    Column("database", "database", _database),
 )
 
 

@@ -51,6 +51,10 @@ class Column:
     """Whether the column is aligned to the left, like text, and not to the right, like numbers."""
 
 
+def _same_rank(row: Row) -> int:
+    return 0
+
+
 @dataclass(frozen=True, slots=True)
 class Table:
     """A title and rows, usually one for each node."""
@@ -61,7 +65,7 @@ class Table:
 
     columns: tuple[Column, ...]
 
-    rank: Callable[[Row], Any] = lambda row: 0
+    rank: Callable[[Row], Any] = _same_rank
     """A table that is too long shows the rows with the lowest rank."""
 
     notes: tuple[str, ...] = ()
