@@ -338,11 +338,13 @@ class Ring:
         depth: int = 1,
         largest: int = 10,
         encoding: str | None = None,
+        format: str | None = None,
+        header: bool | None = None,
     ) -> "Analysis":
         """Shows how your own keys would be spread, and answers further questions. Needs NumPy.
 
         `data` is a list of keys, a dict of keys and values, a pandas or Polars table, a `Client`,
-        a `Cluster`, a `dkv.backup.Moment`, or the path of a CSV file, an export or a backup.
+        a `Cluster`, a `dkv.backup.Moment`, or the path of a file or a backup.
 
         The next six arguments name columns, and default to columns with their own names. You can
         also pass a list with an item for each row or, except for `key` and `value`, one number.
@@ -352,7 +354,14 @@ class Ring:
           analyzes a log of requests.
         - `database`: where the keys belong. For a cluster, export or backup, it selects one.
 
-        `separator`, `depth` and `largest` are those of `Client.usage`. `encoding` is a file's.
+        For a file, "col1", "col2" and so on choose columns by number, and `encoding` names its
+        encoding. The next two are detected by default, and the report's notes say how:
+
+        - `format`: "csv", "tsv", "spaces", "jsonl", "parquet" (needs pyarrow), "lines" with one key
+          each, "redis-keys" as redis-cli quotes them, or "monitor" for the output of MONITOR.
+        - `header`: whether the first row names the columns.
+
+        `separator`, `depth` and `largest` are those of `Client.usage`.
         A missing or invalid cell raises `InvalidArgumentError`, which names its column and row.
 
         >>> log = [f"user:{i}" for i in range(1000)] + ["home"] * 1000
@@ -370,7 +379,9 @@ class Ring:
         given |= {"reads": reads, "writes": writes, "database": database}
         wanted = {role: one for role, one in given.items() if one is not None}
         notes: list[str] = []
-        batches = sources.batches(data, wanted, encoding, notes)
+        batches = sources.batches(
+            data, wanted, notes, encoding=encoding, format=format, header=header
+        )
         is_of_client = sources.known_ring(data) is self
         keys = keyset.collect(batches, key_bytes(separator), depth, notes)
         ring = (is_of_client and sources.known_ring(data)) or self

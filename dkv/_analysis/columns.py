@@ -2,6 +2,7 @@
 
 import contextlib
 import functools
+import json
 import math
 import re
 from collections.abc import Callable, Mapping, Sequence
@@ -11,7 +12,7 @@ from typing import Any, TypeAlias
 import numpy as np
 
 from dkv import _core
-from dkv._analysis.keyset import Array, Batch
+from dkv._analysis.keyset import REQUESTS, Array, Batch
 from dkv._client.addresses import DATABASES
 from dkv._client.requests import argument
 from dkv._sizes import in_bytes
@@ -28,6 +29,7 @@ Place: TypeAlias = Callable[[int], str]
 ROLES = ("key", "size", "value", "reads", "writes", "database")
 _NUMBER_MAX = 2**50
 _GROUPED = re.compile(r"\s*[1-9][0-9]{0,2}\.[0-9]{3}\s*")
+_NUMBERED = re.compile("col([0-9]{1,9})")
 _EXPECTED = {
     "key": f"a key is text or bytes of 1 to {KEY_MAX:,} bytes, or an integer",
     "size": "write a size like 1500, 1.5kB or 4MiB",
@@ -38,6 +40,43 @@ _EXPECTED = {
 }
 
 
+def option(name: str, value: str | int) -> str:
+    """An argument in a message, for Python and for the command line."""
+    if isinstance(value, bool):
+        return f"{name}={value} (--{'' if value else 'no-'}{name})"
+    return f"{name}={json.dumps(value)} (--{name} {value})"
+
+
+def is_number(given: Any) -> bool:
+    return not isinstance(given, bool) and bool(re.fullmatch("[0-9]{1,9}", str(given)))
+
+
+def is_name(given: Any) -> bool:
+    """Whether it is the name of a column, and neither its number nor an amount."""
+    return isinstance(given, str) and not given[:1].isdigit() and not _NUMBERED.fullmatch(given)
+
+
+def by_number(wanted: Wanted, names: Sequence[str]) -> Wanted:
+    """For a file, turns the plain numbers that mean columns into "col1" and so on.
+
+    Once the key is chosen that way, a small size is a column too. `reads=1` is never one.
+    """
+    found = dict(wanted)
+    has_numbers = is_number(wanted.get("key")) and str(wanted["key"]) not in names
+    for role, given in wanted.items():
+        if not is_number(given) or str(given) in names:
+            continue
+        could_be = has_numbers and 1 <= int(given) <= len(names)
+        if role in ("key", "value") or (role == "size" and could_be):
+            found[role] = f"col{given}"
+        elif role in REQUESTS and could_be and int(given) > 1:
+            raise InvalidArgumentError(
+                f"{role}={given} is ambiguous: write {option(role, f'col{given}')} for the "
+                f"column, or {given}.0 for so many in each row"
+            )
+    return found
+
+
 class Choice:
     """Which column, or which constant, gives each of the `ROLES`."""
 
@@ -46,10 +85,10 @@ class Choice:
         self.places: dict[str, int] = {}
         self.constants: dict[str, float] = {}
         for role, given in wanted.items():
-            is_name = isinstance(given, str) or role in ("key", "value")
-            if is_name and (place := self._find(given)) is not None:
+            may_name = isinstance(given, str) or role in ("key", "value")
+            if may_name and (place := self._find(given)) is not None:
                 self.places[role] = place
-            elif role in ("key", "value") or (is_name and not given[:1].isdigit()):
+            elif role in ("key", "value") or (may_name and not given[:1].isdigit()):
                 raise self._lacks(given, role)
             elif isinstance(given, int) and given in self._names:
                 raise InvalidArgumentError(
@@ -75,6 +114,12 @@ class Choice:
         ]
         if len(found) > 1:
             raise InvalidArgumentError(f"the table has {len(found)} columns called {name!r}")
+        if not found and (numbered := _NUMBERED.fullmatch(str(name))):
+            if not 1 <= (number := int(numbered[1])) <= len(self._names):
+                raise InvalidArgumentError(
+                    f"there is no column {number}: they are numbered 1 to {len(self._names)}"
+                )
+            return number - 1
         return found[0] if found else None
 
     def _lacks(self, name: Any, role: str) -> InvalidArgumentError:
@@ -102,6 +147,8 @@ class Choice:
         columns |= {role: np.full(len(keys), one) for role, one in self.constants.items()}
         for role in columns.keys() & {"size", "value"}:
             columns["value_size"] = columns.pop(role)
+        if "size" in self.places or ("value" in self.places and "reads" in columns):
+            columns["is_miss"] = _misses(columns)
         return Batch(keys, columns)
 
     def _keys(self, cells: Any) -> list[Any]:
@@ -125,6 +172,12 @@ class Choice:
 class _CellError(Exception):
     def __init__(self, row: int) -> None:
         self.row = row
+
+
+def _misses(columns: Mapping[str, Array]) -> Array:
+    """The rows with size 0, except those that only write: they store an empty value."""
+    only_writes = (columns.get("writes", 0) > 0) & (columns.get("reads", 0) == 0)
+    return np.asarray((columns["value_size"] == 0) & np.logical_not(only_writes))
 
 
 def as_list(cells: Any) -> list[Any]:

@@ -34,6 +34,7 @@ _TYPES: dict[str, Any] = {
     "ttl_ms": np.int64,
     "reads": np.float64,
     "writes": np.float64,
+    "is_miss": np.bool_,
 }
 
 
@@ -108,14 +109,17 @@ def collect(batches: Iterable[Batch], separator: bytes, depth: int, notes: list[
     positions = positions[order]
     starts = _run_starts(positions)
     last = np.maximum.reduceat(order, starts)
+    sized = last
+    if misses := parts.pop("is_miss", None):
+        sized = _last_hits(np.concatenate(misses), order, starts, last)
     columns = {"position": positions[starts], "row": last, "keys": np.broadcast_to(1, len(starts))}
     for name, kind in _TYPES.items():
         if name in parts:
             whole = np.concatenate(parts.pop(name))
             columns[name] = (
-                np.add.reduceat(whole[order], starts) if name in REQUESTS else whole[last]
+                np.add.reduceat(whole[order], starts) if name in REQUESTS else whole[sized]
             )
-        elif name not in ("key", *REQUESTS):
+        elif name not in ("key", "is_miss", *REQUESTS):
             columns.setdefault(name, np.broadcast_to(np.zeros(1, kind), len(starts)))
     columns["prefix"] = np.unique(columns["prefix"], return_inverse=True)[1]
     if repeats := len(order) - len(starts):
@@ -123,9 +127,22 @@ def collect(batches: Iterable[Batch], separator: bytes, depth: int, notes: list[
             f"{counted(repeats, 'row repeats', 'rows repeat')} a key. Each key counts once, with "
             "its last size and the sum of its requests."
         )
+    if kept := int(np.count_nonzero(sized != last)):
+        notes.append(
+            f"A size of 0 counts as a miss, so {counted(kept, 'key keeps', 'keys keep')} an "
+            "earlier size."
+        )
     if len(starts) and not has_sizes:
         notes.append("No sizes were given, so only the bytes of the keys themselves count.")
     return KeySet(columns, names, separator, depth, has_sizes, notes)
+
+
+def _last_hits(is_miss: Array, order: Array, starts: Array, last: Array) -> Array:
+    """For each key, its last row that is no miss, or else its `last` one."""
+    if len(starts) == len(order) or not is_miss.any():
+        return last
+    hits = np.maximum.reduceat(np.where(is_miss[order], -1, order), starts)
+    return np.where(hits < 0, last, hits)
 
 
 def _run_starts(ordered: Array) -> Array:

@@ -20,8 +20,13 @@ _LISTING = [one.name for one in fields(KeySize)]
 _Columns = list[tuple[Any, Any]]
 
 
-def batches(data: Any, wanted: Wanted, encoding: str | None, notes: list[str]) -> Iterator[Batch]:
+def batches(
+    data: Any, wanted: Wanted, notes: list[str], *, encoding: str | None, **of_file: Any
+) -> Iterator[Batch]:
     """Appends to `notes` what the user should know about the way it was read."""
+    for name, given in of_file.items():
+        if given is not None and not isinstance(data, str | os.PathLike):
+            raise TypeError(f"{name} applies only to the path of a file")
     if "size" in wanted and "value" in wanted:
         raise InvalidArgumentError("give either the size or the value, not both")
     if not is_table(data) and not isinstance(data, list | dict):
@@ -32,7 +37,8 @@ def batches(data: Any, wanted: Wanted, encoding: str | None, notes: list[str]) -
                 raise TypeError(f"{role} can be a list only if the keys are in a list or table")
             if isinstance(data, stored.STORES):
                 return stored.from_store(data, wanted, notes)
-            return files.from_path(os.fspath(data), wanted, encoding, notes)
+            reader = files.FileReader(wanted, notes, encoding=encoding, **of_file)
+            return reader.read(os.fspath(data))
     return _from_columns(_columns_of(data), dict(wanted), notes)
 
 

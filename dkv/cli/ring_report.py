@@ -10,17 +10,33 @@ from dkv.ring import Ring
 
 Command = TypeVar("Command", bound=Callable[..., Any])
 
-_OF_THE_FILE = ("key", "size", "value", "reads", "writes", "encoding", "separator", "depth")
+_OF_THE_COLUMNS = ("key", "size", "value", "reads", "writes")
+_OF_THE_FILE = (*_OF_THE_COLUMNS, "format", "header", "encoding", "separator", "depth")
 _OF_A_NODE = ("disk", "memory", "max_reads", "max_writes", "growth")
 _OPTIONS = (
     click.option(
         "--keys",
         "file",
         metavar="FILE",
-        help="Analyze a CSV file, a list of keys, an export or a backup; - reads standard input.",
+        help="Analyze a table, a log, a list of keys, an export or a backup; - is standard input.",
     ),
     click.option("--stored", is_flag=True, help="Analyze the keys of the running cluster."),
-    click.option("--key", metavar="COLUMN", help="The column of the keys. [default: key]"),
+    click.option(
+        "--format",
+        metavar="NAME",
+        help="That of FILE: csv, tsv, spaces, jsonl, parquet, lines, redis-keys or monitor. "
+        "[default: detected]",
+    ),
+    click.option(
+        "--header/--no-header",
+        default=None,
+        help="Whether the first row names the columns. [default: detected]",
+    ),
+    click.option(
+        "--key",
+        metavar="COLUMN",
+        help="The column of the keys: a name, or col1, col2 and so on. [default: key]",
+    ),
     click.option(
         "--size", metavar="COLUMN", help="That of the values' sizes, or one size for all."
     ),
@@ -57,6 +73,8 @@ def report_options(command: Command) -> Command:
 def given_options(options: dict[str, Any], has_keys: bool) -> dict[str, Any]:
     """Those that the user has set. Refuses combinations in which some would have no effect."""
     given = {k: v for k, v in options.items() if v is not None and v is not False and v != ()}
+    if options.get("header") is False:
+        given["header"] = False
     sources = len(given.keys() & {"file", "stored"})
     if sources + has_keys > 1:
         raise click.UsageError("Choose one of KEYS, --keys and --stored.")

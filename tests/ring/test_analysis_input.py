@@ -12,7 +12,7 @@ from click.testing import CliRunner
 
 import dkv
 from dkv import cli, usage
-from dkv._analysis import files, sources
+from dkv._analysis import delimited, sources
 from dkv._transfer import _imports, _tables
 from dkv._transfer._exports import DamagedError
 from dkv._transfer._rows import Reading
@@ -28,7 +28,7 @@ CSV = TABLE.to_csv(index=False)
 @pytest.fixture(autouse=True)
 def tiny_batches(monkeypatch):
     monkeypatch.setattr(sources, "BATCH_ROWS", 2)
-    monkeypatch.setattr(files, "_BATCH_CHARACTERS", 15)
+    monkeypatch.setattr(delimited, "_BATCH_CHARACTERS", 15)
 
 
 def is_the_table(report):
