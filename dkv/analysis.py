@@ -2,7 +2,8 @@
 
 Each result prints as text, and notebooks show it with a picture. `to_pandas` converts any of its
 tables. As in `dkv.usage`, a *size* counts the bytes of a key and its value. A read counts for the
-key's owner, and a write for each of its replicas.
+key's owner, and a write for each of its replicas. Each result names its placement; deployed
+clusters have that of `Ring(n, teams=True)`.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -112,7 +113,8 @@ class Analysis(Usage):
         - `overwrites`: leaves room for a log of twice the data. Turn it off for keys that are
           written only once.
 
-        The cluster keeps this ring's number of copies, its zones, and its use of teams.
+        The cluster keeps this ring's number of copies, its zones, and its use of teams. But writes
+        scale only with teams, so if they are too many for one node, the answer has teams.
         """
         from dkv._analysis.capacity import capacity
 
@@ -426,7 +428,8 @@ class Placement:
     reads: float | None
     writes: float | None
     moved_by_join: float | None
-    """The fraction of the stored bytes that moves when a node joins. None if no more can."""
+    """The fraction of the stored bytes that moves when a node joins with this placement, and the
+    others keep their tokens. None if no more can join."""
 
     moved_by_switch: float
     """The same for a switch from the current placement."""

@@ -10,7 +10,7 @@ from typing import Any
 import numpy as np
 
 from dkv._admin import room
-from dkv._analysis import spread, tables
+from dkv._analysis import assumed, spread, tables
 from dkv._analysis.columns import constant
 from dkv._analysis.keyset import REQUESTS, Array, KeySet, Layout, highest
 from dkv._views.charts import Chart, Series
@@ -47,6 +47,8 @@ class _Search:
         # Incomplete teams and unequal zones would waste their additional nodes.
         step = copies if like.teams else len(self._zones) if len(self._zones) <= copies else 1
         self.sizes = [n for n in range(step, _NODES_MAX + 1, step) if n >= max(2, copies)]
+        # Without teams, each new node makes the batches between all nodes smaller.
+        self._writes_scale = bool(like.teams) or copies == 1
         self.layout = functools.lru_cache(2)(self._layout)
         self.full = functools.cache(self._full)
         self.full_after_loss = functools.cache(self._full_after_loss)
@@ -55,6 +57,10 @@ class _Search:
         members = [Member(f"n{i + 1}", zone=self._zones[i % len(self._zones)]) for i in range(n)]
         ring = Ring(members, self._like.replication, teams=bool(self._like.teams))
         return Layout(self._keys, ring)
+
+    def with_teams(self) -> "_Search":
+        like = assumed.deployed(self.layout(max(self.sizes[0], len(self._zones))).ring)
+        return _Search(self._keys, like, self._demands, self._limits, self._growth)
 
     def needed(self, resource: str) -> float:
         copies = 1 if resource == "reads" else self._like.replication
@@ -66,7 +72,18 @@ class _Search:
         grown = sums + (self._growth - 1) * sums.sum() * layout.widths
         return np.asarray(grown / self._limits[resource])
 
+    def _all_writes(self) -> float:
+        """The fraction of a node that the writes of the whole cluster take."""
+        return self.needed("writes") / self._like.replication / self._limits["writes"]
+
+    @property
+    def needs_teams(self) -> bool:
+        """Whether the writes are too many for any cluster without teams."""
+        return "writes" in self._limits and not self._writes_scale and self._all_writes() > _FULL
+
     def _nodes(self, layout: Layout, resource: str) -> Array:
+        if resource == "writes" and not self._writes_scale:
+            return np.full(len(layout.ring.nodes), self._all_writes())
         return layout.by_node(resource, self._ranges(layout, resource))
 
     def _full(self, n: int) -> dict[str, float]:
@@ -87,6 +104,12 @@ class _Search:
             for one in worst:
                 worst[one] = max(worst[one], float(self._nodes(after, one).max()))
         return worst
+
+    def placement(self, n: int | None) -> Iterator[str]:
+        """The notes for the answer that `n` nodes are needed."""
+        if "writes" in self._limits and not self._writes_scale:
+            yield "Without teams, the whole cluster is assumed to take as many writes as one node."
+        yield from assumed.placement(self.layout(n or self.sizes[0]).ring)
 
     def smallest(self, resources: list[str], least: float = 0) -> int | None:
         """Tries each size while clusters are small. Later it leaps, and bisects the last leap."""
@@ -143,6 +166,8 @@ def capacity(
     demands = {name: columns.get(name, keys["keys"]) for name in limits}
     oversized = _take_oversized(keys, demands, limits)
     search = _Search(keys, ring, demands, limits, growth)
+    if needs_teams := search.needs_teams:
+        search = search.with_teams()
     alone = {name: search.smallest([name]) for name in limits}
     n = search.smallest(list(limits), max(one or math.inf for one in alone.values()))
     full, after = (search.full(n), search.full_after_loss(n)) if n else ({}, {})
@@ -153,26 +178,36 @@ def capacity(
     decides = max(rows, key=lambda one: (one.nodes or math.inf, one.full_after_loss or 0)).resource
     if oversized:
         decides = oversized[0].resource
-        title = (
-            f"More nodes cannot help: {counted(len(oversized), 'key is', 'keys are')} too much "
-            "for one node"
-        ) + f"; the other keys need {n} nodes" * (n is not None and len(oversized) < len(keys))
-    elif n is None:
-        title = f"Even {search.sizes[-1]:,} nodes are too few, because of {decides}"
     elif n == search.sizes[0]:
-        decides, title = "copies", f"{n} nodes are enough: the smallest cluster has room"
-    else:
-        title = f"You need {n:,} nodes, because of {decides}"
+        decides = "copies"
+    title = _title(keys, n, decides, len(oversized), search.sizes[-1], needs_teams)
+    notes = [*_notes(keys, ring, limits, growth, overwrites), *search.placement(n)]
+    if needs_teams:
+        notes.append("Without teams, no cluster is enough, because its writes don't scale.")
     return Capacity(
         _picture(title, rows),
         nodes=None if oversized else n,
         resource=decides,
         ring=search.layout(n).ring if n and not oversized else None,
-        resources=_Resources(
-            title, rows, _COLUMNS, notes=_notes(keys, ring, limits, growth, overwrites)
-        ),
+        resources=_Resources(title, rows, _COLUMNS, notes=notes),
         oversized=oversized,
     )
+
+
+def _title(
+    keys: KeySet, n: int | None, decides: str, oversized: int, most: int, needs_teams: bool
+) -> str:
+    nodes = f"{n or most:,} nodes" + " in teams" * needs_teams
+    if oversized:
+        return (
+            f"More nodes cannot help: {counted(oversized, 'key is', 'keys are')} too much for one "
+            "node"
+        ) + f"; the other keys need {nodes}" * (n is not None and oversized < len(keys))
+    if n is None:
+        return f"Even {nodes} are too few, because of {decides}"
+    if decides == "copies":
+        return f"{nodes} are enough: the smallest cluster has room"
+    return f"You need {nodes}, because of {decides}"
 
 
 def _take_oversized(

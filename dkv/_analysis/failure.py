@@ -1,12 +1,12 @@
 """What keys lose when nodes fail, who serves their reads, and which two nodes are worst."""
 
 import itertools
-from collections.abc import Collection
+from collections.abc import Collection, Iterator
 from typing import Any
 
 import numpy as np
 
-from dkv._analysis import tables
+from dkv._analysis import assumed, tables
 from dkv._analysis.keyset import REQUESTS, Array, KeySet, Layout
 from dkv._views.charts import Chart, Series
 from dkv._views.display import Column, listed, number
@@ -41,6 +41,7 @@ def failure(keys: KeySet, ring: Ring, chosen: Collection[str] | None) -> Failure
     layout = Layout(keys, ring)
     pairs = _pairs(layout)
     which = ", the worst pair" * (chosen is None and len(pairs) > 1)
+    notes = _placement(layout) if chosen is None else assumed.placement(ring)
     if chosen is None:
         chosen = (pairs[0].first, pairs[0].second) if pairs else ring.nodes
     down = tuple(node for node in tables.shown_order(ring) if node in chosen)
@@ -55,16 +56,16 @@ def failure(keys: KeySet, ring: Ring, chosen: Collection[str] | None) -> Failure
         Column("share", "share", _rare),
         *tables.figures("size", *REQUESTS),
     )
-    assumed = "" if "reads" in keys.columns else ", if each key is read once"
+    condition = "" if "reads" in keys.columns else ", if each key is read once"
     return Failure(
-        _picture(title, layout, losses, reads, assumed, down),
+        _picture(title, layout, losses, reads, condition, down),
         down=down,
         affected=losses[0].keys,
         without_majority=losses[1].keys,
         without_copy=losses[2].keys,
-        losses=Rows(title, losses, of_losses),
+        losses=Rows(title, losses, of_losses, notes=notes),
         nodes=Rows(
-            f"Who takes over the reads{assumed}",
+            f"Who takes over the reads{condition}",
             sorted(survivors, key=lambda one: one.before - one.after),
             tables.words("node") + tables.figures("before", "after"),
             "nodes",
@@ -74,6 +75,16 @@ def failure(keys: KeySet, ring: Ring, chosen: Collection[str] | None) -> Failure
         keys=_keys(layout, lost),
         pairs=pairs,
     )
+
+
+def _placement(layout: Layout) -> Iterator[str]:
+    """Teams change the worst pair most, so the note has their figure."""
+    keys, ring = layout.keys, layout.ring
+    if not assumed.lacks_teams(ring):
+        return assumed.placement(ring)
+    worst = pair_losses(Layout(keys, assumed.deployed(ring)))[3].max(initial=0)
+    share = _rare(int(worst) / max(1, len(keys)))
+    return assumed.placement(ring, f"the worst pair costs {share} of the keys their majority")
 
 
 def _pairs(layout: Layout) -> Rows[Pair]:
@@ -128,7 +139,7 @@ def _picture(
     layout: Layout,
     losses: list[Loss],
     reads: list[Takeover],
-    assumed: str,
+    condition: str,
     down: Collection[str],
 ) -> Picture:
     chart, keys = Chart(title), layout.keys
@@ -140,7 +151,7 @@ def _picture(
             series.append(Series(f"share of the {measure}", shares, _rare, colour, whole=1))
     chart.bars([f"lose {one.loses}" for one in losses], *series)
     chart.columns(
-        f"reads during the outage{assumed}; dark: over 5 % more",
+        f"reads during the outage{condition}; dark: over 5 % more",
         [one.after for one in reads],
         [one.before for one in reads],
         "before",

@@ -5,7 +5,7 @@ from dataclasses import replace
 
 import numpy as np
 
-from dkv._analysis import tables
+from dkv._analysis import assumed, tables
 from dkv._analysis.keyset import Array, KeySet, Layout, Ranges
 from dkv._views import teams
 from dkv._views.charts import Chart, Series
@@ -63,6 +63,7 @@ def movement(keys: KeySet, ring: Ring, change: WhatIf) -> Movement:
         f"{percent(moves.share)} of the stored bytes"
     ) + f" (the least possible: {tables.size(minimum)})" * (not change._regroups)
     notes = [*_members(ring, change.ring), *teams.advice(ring, change.ring)]
+    notes += assumed.placement(change.ring)
     of_flows = (*_ENDS, *tables.figures("keys", "size"))
     of_nodes = tables.words("node") + [
         Column(f"{measure} {when}", f"{measure}_{when}", tables.text_of(measure))

@@ -3,11 +3,12 @@
 from collections.abc import Iterable
 from dataclasses import replace
 from numbers import Integral
+from statistics import median_low
 from typing import Any
 
 import numpy as np
 
-from dkv._analysis import tables
+from dkv._analysis import assumed, tables
 from dkv._analysis.failure import pair_losses
 from dkv._analysis.keyset import MEASURES, KeySet, Layout
 from dkv._analysis.movement import Moves
@@ -18,6 +19,7 @@ from dkv._views.report import Rows, counted
 from dkv._views.svg import Picture
 from dkv.analysis import Placement, Placements
 from dkv.errors import InvalidArgumentError
+from dkv.plan import _with_own_tokens
 from dkv.ring import _NODES_MAX, _TOKENS, Ring, _rare
 
 _COLUMNS = (
@@ -30,6 +32,7 @@ _COLUMNS = (
 )
 _LEGEND = (
     "× compares the fullest node with an even share. Moves are shares of the stored bytes.",
+    "A join adds one node that is placed like the others, which keep their tokens.",
     "If a risky pair fails, some keys lose their majority; the last column shows how many.",
 )
 
@@ -42,6 +45,7 @@ def placements(keys: KeySet, ring: Ring, tokens: Iterable[int]) -> Placements:
         rings["teams"] = ring.what_if(regroup=True).ring
     else:
         notes.append("Teams are left out, because they need equal weights.")
+    notes += assumed.placement(ring, 'the row "teams" applies')
     now = Layout(keys, ring)
     judged = {one: _judged(now, Layout(keys, one)) for one in set(rings.values())}
     rows = [Placement(name, **judged[one]) for name, one in rings.items()]
@@ -61,13 +65,22 @@ def _with_tokens(ring: Ring, n: Any) -> Ring:
     return Ring(members, ring.replication)
 
 
+def _joined(ring: Ring) -> Ring:
+    """The ring with one more of its lightest nodes. `what_if` would also even out the others."""
+    weight = min(member.weight for member in ring.members)
+    (new,) = ring._newcomers(1, ring.members, None)
+    new = _with_own_tokens(replace(new, weight=weight), ring.members)
+    if not ring.teams:
+        tokens = median_low(assumed.tokens_of(one) for one in ring.members if one.weight == weight)
+        new = replace(new, token_indices=range(tokens))
+    return ring.with_node(new)
+
+
 def _judged(now: Layout, layout: Layout) -> dict[str, Any]:
     keys, ring = layout.keys, layout.ring
     without_majority, joined = pair_losses(layout)[3], None
     if len(ring.nodes) < _NODES_MAX:
-        (new,) = ring._newcomers(1, ring.members, None)
-        new = replace(new, weight=min(member.weight for member in ring.members))  # keeps teams
-        joined = Moves(layout, Layout(keys, ring.what_if(add=new).ring)).share
+        joined = Moves(layout, Layout(keys, _joined(ring))).share
     return {
         **{m: float(layout.times(m).max()) if m in keys.columns else None for m in MEASURES},
         "moved_by_join": joined,

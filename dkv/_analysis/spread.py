@@ -6,7 +6,7 @@ from typing import Any
 import numpy as np
 
 from dkv import _teams, usage
-from dkv._analysis import imbalance, tables
+from dkv._analysis import assumed, imbalance, tables
 from dkv._analysis.keyset import MEASURES, Array, KeySet, Layout, Ranges, highest
 from dkv._client.encoding import LONG_MAX, NAMES
 from dkv._views.charts import Chart
@@ -28,7 +28,7 @@ def spread(keys: KeySet, ring: Ring, largest: int) -> Analysis:
     ends = [(i * CIRCLE - 1) // usage.SECTORS for i in range(1, usage.SECTORS + 1)]
     sectors = Ranges(keys, np.array(ends, np.uint64))
     notes = (*keys.notes, *too_long(keys))
-    nodes = _nodes(layout, size, notes)
+    nodes = _nodes(layout, size, (*assumed.placement(ring), *notes))
     balance, causes = imbalance.explain(layout)
     return Analysis(
         keys=len(keys),

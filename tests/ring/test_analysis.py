@@ -2,6 +2,7 @@
 
 import dataclasses
 import itertools
+import pickle
 import sys
 from collections import Counter
 from xml.etree import ElementTree
@@ -12,6 +13,7 @@ import pytest
 
 import dkv
 from dkv import Member, Ring, _core, viz
+from dkv._views.report import Rows
 from dkv._views.svg import to_svg
 
 KEYS = [f"{('user', '{cart}')[i % 2]}:{i}" for i in range(600)]
@@ -164,11 +166,83 @@ def test_placements_trade_balance_against_risk():
     assert few.keys > 1.2 > many.keys == report.balance[0].times
     assert many.risky_pairs == 1 > few.risky_pairs > teams.risky_pairs == 12 / 66
     assert many.worst_pair < 0.08 and teams.worst_pair == pytest.approx(0.25, abs=0.02)
-    assert many.moved_by_join == report.what_if(add=1).size / (3 * report.size)
     regrouping = report.what_if(regroup=True)
     assert teams.moved_by_switch == regrouping.size / (3 * report.size)
     assert "least" not in str(regrouping) + str(regrouping.effect)
     assert "equal weights" in str(RINGS["zones"].analyze(KEYS).placements(()))
+
+
+@pytest.mark.parametrize("how", [{"tokens": 1}, {"tokens": 4}, {}, {"teams": True}], ids=str)
+def test_placements_show_what_a_plain_join_moves(how):
+    before, after = Ring(12, **how), Ring(13, **how)
+    if "teams" in how:
+        after = before.what_if(add=1).ring
+    moved = sum(len(key) * ("n13" in after.replicas(key)) for key in KEYS)
+    current, other, _ = before.analyze(KEYS).placements([how.get("tokens", 256)])
+    assert current.moved_by_join == moved / (3 * len("".join(KEYS))) > 0
+    assert "teams" in how or other.moved_by_join == current.moved_by_join
+
+
+@pytest.mark.parametrize(
+    ("ring", "placement", "differs"),
+    [
+        (Ring(6), "256 tokens per node, without teams", True),
+        (Ring(6, tokens=1), "1 token per node, without teams", True),
+        (Ring(6, teams=True), "2 teams", False),
+        (RINGS["zones"], "256 to 512 tokens per node, without teams", False),
+    ],
+    ids=str,
+)
+def test_each_answer_names_its_placement_and_says_if_a_deployment_differs(ring, placement, differs):
+    report = ring.analyze(TABLE)
+    for answer in (
+        report,
+        report.what_if(),
+        report.outage(),
+        report.outage("n1"),
+        report.placements([]),
+    ):
+        assert f"Placement: {placement}." in str(answer)
+        assert ("teams=True (--teams)" in str(answer)) == differs
+    capacity = str(report.capacity(disk="1TB"))  # of a new cluster with equal nodes
+    assert ("Placement: 1 team." if ring.teams else "256 tokens per node, without") in capacity
+    assert ("dkv deploy" in capacity) != bool(ring.teams)
+
+
+def test_an_outage_without_teams_gives_the_figure_of_a_deployment():
+    deployed = Ring(6, teams=True).analyze(MANY).outage().losses[1].share
+    assert f"the worst pair costs {100 * deployed:.1f} %" in str(Ring(6).analyze(MANY).outage())
+
+
+def test_writes_scale_only_with_teams():
+    plain, teams = (Ring(6, teams=one).analyze(MANY[:2000], writes=1) for one in (False, True))
+    needed = plain.capacity(writes=2000, growth=2)
+    assert needed.ring == teams.capacity(writes=2000, growth=2).ring and needed.ring.teams
+    assert f"You need {needed.nodes} nodes in teams" in str(needed)
+    large = plain.capacity(writes=4000_000, memory="40MB", growth=1000)
+    assert large.nodes > 6 and not large.ring.teams and large.resources[1].full == 0.5
+    assert not Ring(6, 1).analyze(MANY[:2000], writes=1).capacity(writes=1000).ring.teams
+
+
+@pytest.mark.parametrize("ring", [RINGS["teams"], RINGS["zones"]], ids=["teams", "zones"])
+@pytest.mark.parametrize("keys", [TABLE, []], ids=["table", "empty"])
+def test_reports_and_their_tables_survive_pickling(ring, keys):
+    def check(original):
+        copy = pickle.loads(pickle.dumps(original))
+        assert type(copy) is type(original) and repr(copy) == repr(original)
+        return copy
+
+    report = ring.analyze(keys)
+    for answer in *answers(report), report.capacity(reads=100):
+        copy = check(answer)
+        assert copy._picture() == answer._picture()
+        for name in (one.name for one in dataclasses.fields(answer)):
+            if isinstance(table := getattr(answer, name), Rows):
+                assert list(check(table)) == list(table) == list(getattr(copy, name))
+    assert list(map(str, answers(check(report)))) == list(map(str, answers(report)))
+    change = ring.what_if(add=1)
+    for result in ring, change, ring.outage("n1"), ring.diff(change.ring), ring.members:
+        assert check(result) == result
 
 
 @pytest.mark.parametrize(("nodes", "rows"), [(1, 1), (3, 0), (3, 600), (12, 600), (100, 600)])
