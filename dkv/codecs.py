@@ -6,14 +6,22 @@
 - "pickle": almost any object. **Reading a value can run any code**, so everybody who may write the
   keys can take over the programs that read them. That is why it is never a default.
 
-Any object with `dumps` and `loads` is a codec, too; see `Codec`.
+A type is a codec, too: a dataclass, a Pydantic model, `date`, `Decimal`, or something like
+`list[User]`. Its values are stored as JSON, and validated against that type when they are read, so
+the stored bytes never choose a class. A value that would come back changed, such as an instance of
+a subclass, raises `TypeError`. A time zone comes back as its offset. Types need `dkv[types]`.
+
+So is any object with `dumps` and `loads`; see `Codec`.
 """
 
+import functools
 import json
 from collections.abc import Callable
+from types import ModuleType, UnionType
 from typing import Any, Literal, NamedTuple, Protocol, TypeVar
 
 from dkv._client.calls import key_text
+from dkv._client.typed_json import TypedJson, is_type
 from dkv._client.values import Bytes, storable
 from dkv.errors import InvalidArgumentError
 from dkv.ring import Key
@@ -42,7 +50,7 @@ class Codec(Protocol[Item]):
         """The object for a stored value."""
 
 
-AnyCodec = Literal["bytes", "str", "json", "pickle"] | Codec[Any]
+AnyCodec = Literal["bytes", "str", "json", "pickle"] | Codec[Any] | type[Any] | UnionType
 
 
 class _Functions(NamedTuple):
@@ -59,7 +67,7 @@ def _text(item: object) -> str:
 def _from_numpy(item: Any) -> Any:
     if type(item).__module__ == "numpy" and item.dtype.kind in "biufU":
         return (item.astype(float) if item.dtype.kind == "f" else item).tolist()
-    raise TypeError(f'the codec "json" cannot store {type(item)!r}; try codec="pickle"')
+    raise TypeError(f'the codec "json" cannot store {type(item)!r}; try a type, or codec="pickle"')
 
 
 def _json(item: object) -> str:
@@ -77,17 +85,23 @@ _NAMED = {
 
 def codec_of(codec: AnyCodec) -> Codec[Any]:
     """The codec for an argument `codec`."""
+    if codec is str or codec is bytes:
+        return _NAMED[codec.__name__]
     found: Any = _NAMED.get(codec) if isinstance(codec, str) else codec
     if codec == "pickle":
         import pickle
 
         # All versions of Python that dkv supports can read this protocol.
-        found = _Functions(lambda item: pickle.dumps(item, protocol=5), pickle.loads)
+        found = _Functions(functools.partial(pickle.dumps, protocol=5), pickle.loads)
     if not (hasattr(found, "dumps") and hasattr(found, "loads")):
+        if is_type(found):
+            return TypedJson(found)
         raise InvalidArgumentError(
-            'a codec must be "bytes", "str", "json", "pickle" or an object with dumps and loads, '
-            f"not {codec!r}"
+            'a codec must be "bytes", "str", "json", "pickle", a type, or an object with dumps and '
+            f"loads, not {codec!r}"
         )
+    if isinstance(found, ModuleType):  # which could not be pickled
+        return _Functions(found.dumps, found.loads)
     checked: Codec[Any] = found
     return checked
 
