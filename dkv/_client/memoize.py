@@ -1,53 +1,32 @@
-"""Keeps the results of functions in the cluster; see `dkv.Client.memoize`.
+"""The decorator that keeps the results of functions in the cluster; see `dkv.Client.memoize`.
 
-By default, all reads and writes use a majority, so no caller can miss a `forget`.
+A call's key is a digest of its arguments (memo_values.py) and its function (memo_functions.py).
+memo_entries.py finds or computes the result, and memo_results.py encodes it.
 
-The caller that computes a result holds the lock KEY.lock. It may have read its inputs before a
-`forget`, so `forget` leaves a *veto* for that owner of the lock, and then deletes KEY. The owner
-stores its result in a transaction that checks for the veto.
+The decorator returns a real function wherever it can, because frameworks look for one.
 """
 
 import contextlib
 import dataclasses
-import datetime
 import functools
-import hashlib
 import inspect
-import json
-import numbers
-import sys
-import warnings
-from collections.abc import Awaitable, Callable, Coroutine, Iterator, Mapping, Set
-from enum import Enum
-from pathlib import Path, PurePath
-from typing import Any, ParamSpec, Protocol, TypeVar, cast
-from uuid import UUID
+from collections.abc import Awaitable, Callable, Coroutine
+from types import FunctionType, MethodType, NoneType
+from typing import Any, ParamSpec, Protocol, TypeVar
 
-from dkv._client import conditional
-from dkv._client.calls import level_number, like_a_put
-from dkv._client.drivers import ASYNC, Driver, complete
-from dkv._client.lookout import Lookout
-from dkv._sequences import Results
+from dkv._client.drivers import ASYNC, BLOCKING, Driver, complete
+from dkv._client.memo_entries import Entry, OwnedEntry
+from dkv._client.memo_functions import Identity, Owner, OwnerChangedError, Term, found_by_name
+from dkv._client.memo_results import ResultCodec
+from dkv._client.memo_values import Describer, digest
 from dkv._timeout import Seconds, ttl_milliseconds
-from dkv.codecs import AnyCodec, codec_of, decoded
-from dkv.errors import Error, InvalidArgumentError, PreconditionError, UnauthenticatedError
-from dkv.updates import DELETE, IF_PRESENT
+from dkv._warn import warn
+from dkv.codecs import AnyCodec, codec_of
 
 Arguments = ParamSpec("Arguments")
 Result = TypeVar("Result")
 Result_co = TypeVar("Result_co", covariant=True)
 Done_co = TypeVar("Done_co", covariant=True)
-
-LOCK_S = 5.0
-"""If a caller dies while it computes, another one takes over after this time."""
-
-VETO_S = 86_400
-"""The time to live of a veto, in case its computation never ends."""
-
-PAUSE_MIN_S, PAUSE_MAX_S = 0.005, 0.1
-"""Between two looks for the result of another caller, if the cluster has no watches."""
-
-_NAMED_BY_TEXT = (numbers.Number, datetime.date, datetime.time, datetime.timedelta, UUID, PurePath)
 
 
 class Memoized(Protocol[Arguments, Result_co, Done_co]):
@@ -83,54 +62,6 @@ class AsyncDecorator(Protocol):
         """Wraps `function`."""
 
 
-def _described(value: Any) -> Any:
-    """JSON that is the same for equal arguments in every process, unlike `repr` and pickle."""
-    kind = "list" if isinstance(value, Results) else type(value).__qualname__
-    if isinstance(value, Enum):
-        return [kind, _described(value.value)]
-    if value is None or isinstance(value, str | int | float):
-        return value
-    if isinstance(value, bytes | bytearray):
-        return ["bytes", value.hex()]
-    if isinstance(value, _NAMED_BY_TEXT):
-        return [kind, str(value)]
-    if isinstance(value, list | tuple):
-        return [kind, *map(_described, value)]
-    if isinstance(value, Mapping | Set):
-        items = value.items() if isinstance(value, Mapping) else value
-        return [kind, *sorted(map(_described, items), key=json.dumps)]
-    if dataclasses.is_dataclass(value) and not isinstance(value, type):
-        return [kind, *(_described(getattr(value, one.name)) for one in dataclasses.fields(value))]
-    raise TypeError(
-        f"memoize cannot tell whether two arguments of the type {kind} are equal: pass it "
-        "key=, a function that returns what matters of the arguments"
-    )
-
-
-def _name_of(function: Callable[..., Any]) -> str:
-    name: str = getattr(function, "__qualname__", "<lambda>")
-    if name.endswith("<lambda>"):
-        raise InvalidArgumentError("this function has no name of its own: pass memoize a name")
-    module = function.__module__
-    if module in ("__main__", "__mp_main__"):  # every script has these names
-        module = Path(getattr(sys.modules.get(module), "__file__", None) or "__main__").stem
-    return f"{module}.{name}"
-
-
-def _captured(function: Callable[..., Any]) -> list[Any]:
-    """The values of enclosing functions that tell two closures with one name apart."""
-    found = []
-    for cell in getattr(function, "__closure__", None) or ():
-        # The variable may have no value yet, or one that cannot be compared.
-        with contextlib.suppress(ValueError, TypeError, RecursionError):
-            found.append(_described(cell.cell_contents))
-    return found
-
-
-def _veto_key(key: str, owner: bytes) -> str:
-    return f"{key}.veto.{owner.hex()}"
-
-
 class Memoizer:
     """The decorator, for both kinds of clients."""
 
@@ -143,123 +74,180 @@ class Memoizer:
         name: str | None,
         key: Callable[..., object] | None,
     ) -> None:
-        ttl_milliseconds(ttl)
-        self._client, self._driver = client, driver
-        self._ttl, self._codec, self._name, self._key = ttl, codec_of(codec), name, key
+        ttl_milliseconds(ttl), codec_of(codec)  # checks both
+        self._client, self._is_async = client, driver is ASYNC
+        self._ttl, self._codec, self._name, self._key = ttl, codec, name, key
 
     def __call__(self, function: Callable[..., Any], /) -> Any:
-        is_async = self._driver is ASYNC
-        if inspect.iscoroutinefunction(function) != is_async:
+        is_awaited = any(map(inspect.iscoroutinefunction, (function, type(function).__call__)))
+        if is_awaited != self._is_async:
             raise TypeError("`async def` needs the memoize of dkv.aio, `def` that of dkv.Client")
-        key_of = self._keys_for(function)
+        identity = Identity(function, self._client, self._name)
+        codec = ResultCodec(function, self._codec)
+        memo = _Memo(self._client, self._is_async, function, identity, codec, self._ttl, self._key)
+        is_def = isinstance(function, FunctionType) or hasattr(function, "__wrapped__")
+        if is_def and not memo.is_method() and found_by_name(function) is not function:
+            return memo.wrapper()
+        return _Callable(memo.wrapper())
 
-        async def call(*args: Any, **kwargs: Any) -> Any:
-            key = key_of(*args, **kwargs)
-            stored = await self._stored(key, lambda: function(*args, **kwargs))
-            return decoded(self._codec, key, stored)
 
-        async def forget(*args: Any, **kwargs: Any) -> None:
-            await self._forget(key_of(*args, **kwargs))
+@dataclasses.dataclass(eq=False, repr=False)
+class _Memo:
+    """One memoized function."""
 
-        wrapper = cast(Any, functools.wraps(function)(self._offered(call)))
-        wrapper.forget = self._offered(forget)
+    client: Any
+    is_async: bool
+    function: Callable[..., Any]
+    identity: Identity
+    codec: ResultCodec
+    ttl: Seconds | None
+    key: Callable[..., object] | None
+
+    def __getstate__(self) -> dict[str, Any]:
+        return {field.name: getattr(self, field.name) for field in dataclasses.fields(self)}
+
+    @functools.cached_property
+    def signature(self) -> inspect.Signature:
+        return inspect.signature(self.function)
+
+    def is_method(self) -> bool:
+        """Whether the function is meant to get an object or a class as its first argument."""
+        scope = getattr(self.function, "__qualname__", "").rpartition(".")[0]
+        is_in_class = bool(scope) and not scope.endswith("<locals>")
+        return is_in_class or self._takes_object()
+
+    def _takes_object(self) -> bool:
+        return next(iter(self.signature.parameters), None) in ("self", "cls")
+
+    def wrapper(self) -> Any:
+        """A function that takes the place of the original."""
+
+        async def awaited(*args: Any, **kwargs: Any) -> Any:
+            return await self._call(args, kwargs)
+
+        def blocking(*args: Any, **kwargs: Any) -> Any:
+            return complete(self._call(args, kwargs))
+
+        wrapper: Any = functools.wraps(self.function)(awaited if self.is_async else blocking)
+        wrapper.forget, wrapper._dkv_memo = self._offered(self._forget), self
         return wrapper
 
-    def _offered(self, work: Callable[..., Coroutine[Any, Any, Any]]) -> Callable[..., Any]:
-        if self._driver is ASYNC:
-            return work
-        return lambda *args, **kwargs: complete(work(*args, **kwargs))
+    def bound_forget(self, instance: object) -> Callable[..., Any]:
+        """The `forget` of a method, for one object."""
+        return self._offered(functools.partial(self._forget_on, instance))
 
-    def _keys_for(self, function: Callable[..., Any]) -> Callable[..., str]:
-        prefix = f"memoize:{self._name or _name_of(function)}:"
-        signature = inspect.signature(function)
-        captured = [] if self._name else _captured(function)
+    def _offered(self, work: Callable[..., Coroutine[Any, Any, None]]) -> Callable[..., Any]:
+        return work if self.is_async else lambda *args, **kwargs: complete(work(*args, **kwargs))
 
-        def key_of(*args: Any, **kwargs: Any) -> str:
-            bound = signature.bind(*args, **kwargs)
-            bound.apply_defaults()
-            matters = self._key(*bound.args, **bound.kwargs) if self._key else dict(bound.arguments)
-            text = json.dumps([_described(matters), *captured])
-            return prefix + hashlib.sha256(text.encode()).hexdigest()
+    async def _forget(self, /, *args: Any, **kwargs: Any) -> None:
+        if args and self._takes_object() and isinstance(args[0], str | bytes | int | float):
+            name = self.identity.name
+            warn(f"the `forget` of {name} is not bound: pass the object or the class first")
+        await self._entry(self._key_of(args, kwargs)[0], None).forget()
 
-        return key_of
-
-    @contextlib.contextmanager
-    def _optional(self, key: str) -> Iterator[None]:
-        """Turns a refusal of the cluster into a warning. A client that cannot work still fails."""
+    async def _forget_on(self, instance: object, /, *args: Any, **kwargs: Any) -> None:
+        """The caller may also pass the object, or a stand-in. If the arguments can be read both
+        ways, this deletes both results."""
+        keys, failure = [], None
         try:
-            yield
-        except (PreconditionError, UnauthenticatedError):
-            raise
-        except Error as error:
-            # The text is always the same, so Python shows it once.
-            name, kind = key.removeprefix("memoize:").rpartition(":")[0], type(error).__name__
-            text = f"memoize cannot keep a result of {name} ({kind}), and computes it at each call"
-            warnings.warn(text, RuntimeWarning, stacklevel=1)
+            keys.append(self._key_of((instance, *args), kwargs)[0])
+        except Exception as error:  # `key` can raise anything
+            failure = error
+        if failure or (args and isinstance(args[0], (type(instance), type, NoneType))):
+            with contextlib.suppress(Exception):
+                keys.append(self._key_of(args, kwargs)[0])
+        if failure and not keys:
+            raise failure
+        for key in keys:
+            await self._entry(key, None).forget()
 
-    async def _stored(self, key: str, compute: Callable[[], Any]) -> bytes:
-        """The bytes of the result. Errors of `compute` are never taken for those of the cluster."""
-        result, lock = self._driver.result, self._client.lock(f"{key}.lock", ttl=LOCK_S, renew=True)
-        has_lock = False
-        try:
-            with self._optional(key):
-                if (stored := await self._result_or_lock(key, lock)) is not None:
-                    return stored
-                has_lock = True
-                # The former owner of the lock may have left a result.
-                if (stored := await result(self._client.get(key, None, read="quorum"))) is not None:
-                    return cast(bytes, stored)
-            value = self._codec.dumps(await result(compute()))
-            computed = value.encode() if isinstance(value, str) else bytes(value)
-            if has_lock:
-                with self._optional(key):
-                    await self._keep(key, computed, lock._owner)
-            return computed
-        finally:
-            if has_lock:
-                with contextlib.suppress(Error):  # the lock expires
-                    await result(lock.release())
+    async def _call(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
+        key, owner = self._key_of(args, kwargs)
+        while True:
+            term = self.identity.term()
+            entry = self._entry(key, _joint(term.owner if term else None, owner))
+            with contextlib.suppress(OwnerChangedError):
+                return await entry.result(functools.partial(self._compute, term, args, kwargs))
 
-    def _get(self, key: str) -> Any:
-        client = self._client._client if self._driver is ASYNC else self._client
-        is_named = not client._has_default_read or client._write == level_number("one")
-        # A majority of two copies is both, so either one knows of every `forget`.
-        is_any_enough = client._is_connected and client.ring.replication <= 2
-        return self._client.get(key, None, read=None if is_named or is_any_enough else "quorum")
+    async def _compute(
+        self, term: Term | None, args: tuple[Any, ...], kwargs: dict[str, Any]
+    ) -> Any:
+        with self.identity.computing(term):
+            result = self.function(*args, **kwargs)
+            return await result if self.is_async else result
 
-    async def _forget(self, key: str) -> None:
-        client, result = self._client, self._driver.result
-        if owner := await result(self._get(f"{key}.lock")):
-            await result(client.put(_veto_key(key, owner), b"", ttl=VETO_S, write="quorum"))
-        if client._has_default_write:
-            await conditional.writes(client, self._driver, DELETE, key, None, IF_PRESENT)
-        else:
-            await result(client.delete(key))
+    def _entry(self, key: str, owner: Owner | None) -> Entry:
+        arguments = self.client, ASYNC if self.is_async else BLOCKING, key, self.codec, self.ttl
+        return OwnedEntry(owner, *arguments) if owner else Entry(*arguments)
 
-    async def _keep(self, key: str, value: bytes, owner: bytes) -> None:
-        """The client's `max_value` does not apply."""
-        client, result, veto = self._client, self._driver.result, _veto_key(key, owner)
-        write = None if client._has_default_write else like_a_put(client._write)
+    def _key_of(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> tuple[str, Owner | None]:
+        """The key for these arguments, and an owner if unequal arguments could have it too."""
+        bound = self.signature.bind(*args, **kwargs)
+        bound.apply_defaults()
+        matters = self.key(*bound.args, **bound.kwargs) if self.key else dict(bound.arguments)
+        describer = Describer()
+        call = digest([describer.described(matters), *self.identity.parts])
+        key = f"memoize:{self.identity.name}:{call.hex()}"
+        if not describer.is_doubtful:
+            return key, None
+        advice = "".join(
+            f"each {kind} equals only itself. Pass it key=, a function that returns what matters "
+            "of the arguments"
+            for kind in describer.uniques[:1]
+        )
+        return key, Owner(digest(Describer(is_exact=True).described(matters)), advice)
 
-        async def store(tx: Any) -> None:
-            if await result(tx.get(veto, None)) is None:
-                tx.put(key, value, ttl=self._ttl)
-            else:
-                tx.delete(veto)
 
-        try:
-            await result(client.transaction(self._offered(store), write=write))
-        except PreconditionError:  # the cluster is too old for transactions
-            if await result(client.get(veto, None, read="quorum")) is None:
-                await result(client.put(key, value, ttl=self._ttl, write=write or "quorum"))
+def _joint(first: Owner | None, second: Owner | None) -> Owner | None:
+    if first and second:
+        return Owner(digest([first.tag.hex(), second.tag.hex()]), first.advice or second.advice)
+    return first or second
 
-    async def _result_or_lock(self, key: str, lock: Any) -> bytes | None:
-        """None: the caller has the lock. Waiters look for the result, so they need not get it."""
-        result, pause = self._driver.result, PAUSE_MIN_S
-        lookout = Lookout(self._client, self._driver)
-        while (stored := await result(self._get(key))) is None:
-            if await result(lock.acquire()):
-                return None
-            await lookout.wait({key.encode(): True, f"{key}.lock".encode(): False}, LOCK_S, pause)
-            pause = min(2 * pause, PAUSE_MAX_S)
-        return cast(bytes, stored)
+
+class _Callable(staticmethod):  # type: ignore[type-arg]
+    """Stands for a wrapper that a real function cannot serve: a method, whose `forget` must get
+    the object too, or one that pickle would not find by its name.
+
+    The base class makes Pydantic and doctest accept it as a method.
+    """
+
+    def __init__(self, wrapper: Any, *instance: object) -> None:
+        super().__init__(wrapper)
+        vars(self).update(getattr(wrapper, "__dict__", {}))
+        self._instance = instance
+        if instance:
+            self.forget = wrapper._dkv_memo.bound_forget(*instance)
+
+    @property
+    def __wrapped__(self) -> Any:
+        return vars(self)["__wrapped__"]
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self.__func__, name)
+
+    def __get__(self, instance: object, owner: type | None = None) -> Any:
+        if instance is None:
+            return self.__func__
+        return MethodType(_Callable(self.__func__, instance), instance)
+
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, _Callable) and self.__func__ is other.__func__
+
+    def __hash__(self) -> int:
+        return hash(self.__func__)
+
+    def __repr__(self) -> str:
+        return repr(self.__func__)
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        # The function may refer to this object, so all content must travel as state.
+        content = self._dkv_memo
+        if found_by_name(self) is self:  # after `f = memoize()(f)`, only this has a name
+            content = self.__func__
+            content.__qualname__ = f"{self.__qualname__}.__func__"
+        return _Callable, (len,), (content, self._instance)
+
+    def __setstate__(self, state: tuple[Any, tuple[object, ...]]) -> None:
+        content, instance = state
+        wrapper = content.wrapper() if isinstance(content, _Memo) else content
+        _Callable.__init__(self, wrapper, *instance)
