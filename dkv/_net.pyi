@@ -234,6 +234,7 @@ class Turns:
         level: int,
         timeout_ms: int,
         ttls_ms: list[int] | None,
+        began_ns: int,
         /,
     ) -> Future[list[Any]]: ...
     def abandon(self, future: Future[Any], /) -> None: ...

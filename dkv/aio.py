@@ -21,6 +21,7 @@ With the wheels for Linux, reads and writes use no threads. Other calls, such as
 import asyncio
 import contextlib
 import functools
+import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Generator, Iterable
 from operator import attrgetter
 from types import TracebackType
@@ -31,7 +32,6 @@ from dkv import client as blocking
 from dkv._admin.aio_admin import AsyncAdmin
 from dkv._client import addresses
 from dkv._client import long_strings as _long
-from dkv._client import pace as _pace
 from dkv._client import requests as _requests
 from dkv._client.aio_call import Call as Call
 from dkv._client.aio_link import Links
@@ -539,8 +539,8 @@ class Client(AsyncAdmin, AsyncCollections):
             turns.check(values, "a value")
         results: list[Any] = []
         waiting: list[asyncio.Future[list[Any]]] = []
-        writes = done != GET_NAME
-        parts = WRITE_PARTS if writes else READ_PARTS
+        op, began_ns = _OPS[done], time.monotonic_ns()
+        parts = READ_PARTS if done == GET_NAME else WRITE_PARTS
         mixes_up = getattr(turns, "mixes_up", None)  # only in the portable client
         if values is not None and len(keys) > AT_ONCE and mixes_up and mixes_up(keys):
             parts = 1
@@ -550,21 +550,18 @@ class Client(AsyncAdmin, AsyncCollections):
                 part = None if values is None else values[some]
                 ttls = None if ttls_ms is None else ttls_ms[some]
                 waiting.append(
-                    turns.start_many(_OPS[done], keys[some], part, level, timeout_ms, ttls)
+                    turns.start_many(op, keys[some], part, level, timeout_ms, ttls, began_ns)
                 )
                 if len(waiting) == parts:
                     results += await waiting[0]
                     del waiting[0]
-                    if _pace.TRANSIENT.issuperset(map(type, results[-AT_ONCE:])):
-                        break
             for future in waiting:
                 results += await future
         except BaseException:
             for future in waiting:
                 future.cancel()
             raise
-        unsent = range(len(results), len(keys))
-        return results + [_pace.stalled(timeout_ms / 1000, writes=writes) for _ in unsent]
+        return results
 
     @overload
     async def get_many(

@@ -368,8 +368,9 @@ static PyObject *turns_start_many(PyObject *object, PyObject *args) {
     turns *self = (turns *)object;
     PyObject *keys, *values, *ttls;
     unsigned op, level, timeout_ms;
-    if (!PyArg_ParseTuple(args, "IO!OIIO:start_many", &op, &PyList_Type, &keys, &values, &level,
-                          &timeout_ms, &ttls)) {
+    long long began_ns;
+    if (!PyArg_ParseTuple(args, "IO!OIIOL:start_many", &op, &PyList_Type, &keys, &values, &level,
+                          &timeout_ms, &ttls, &began_ns)) {
         return NULL;
     }
     Py_ssize_t n = PyList_Size(keys);
@@ -391,6 +392,7 @@ static PyObject *turns_start_many(PyObject *object, PyObject *args) {
             return NULL;
         }
         c->ops[i].is_bulk = true;
+        c->ops[i].call_ns = began_ns;
     }
     return call_start(self, c);
 }
@@ -518,9 +520,8 @@ static PyMethodDef turns_methods[] = {
      "check($self, items, what, /)\n--\n\nRaises an exception unless all items have a type that "
      "`start_many` accepts."},
     {"start_many", turns_start_many, METH_VARARGS,
-     "start_many($self, op, keys, values, level, timeout_ms, ttls_ms, /)\n--\n\nReturns the future "
-     "of a "
-     "list, for at most 1,024 keys."},
+     "start_many($self, op, keys, values, level, timeout_ms, ttls_ms, began_ns, /)\n--\n\nReturns "
+     "the future of a list, for at most 1,024 keys of a call that began at this monotonic time."},
     {"abandon", turns_abandon, METH_O,
      "abandon($self, future, /)\n--\n\nCancels the operations of a cancelled future."},
     {"close", turns_close, METH_NOARGS, "close($self, /)\n--\n\nEnds all operations."},

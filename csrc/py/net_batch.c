@@ -2,16 +2,14 @@
  *
  * They pass through a few sections of DKV_NET_SECTION operations each, which are filled in turn.
  * While the results of one section are converted to Python objects, the operations of the others
- * are in flight. So the buffers do not grow with the number of keys.
- *
- * If all operations of a section have run out of time, the cluster makes no progress. The call then
- * starts no more sections, because each would take another timeout. */
+ * are in flight. So the buffers do not grow with the number of keys. */
 #include <stdio.h>
 #include <stdlib.h>
 
 #include "base/err.h"
 #include "py/args.h"
 #include "py/net_module.h"
+#include "rpc/clock.h"
 
 #define READ_SECTIONS 2
 #define WRITE_SECTIONS 9     /* all but one fill the largest window (client/window.h) */
@@ -33,7 +31,7 @@ typedef struct many {
     size_t n;
     size_t n_sections;
     size_t next; /* the section that is free or was started first */
-    bool has_stalled;
+    int64_t began_ns;
     section sections[WRITE_SECTIONS];
 } many;
 
@@ -70,7 +68,7 @@ static int add_op(const many *m, section *s, size_t index) {
         }
     }
     dkv_client_op *op = &s->ops[s->n++];
-    *op = (dkv_client_op){.request = *m->request, .is_bulk = true};
+    *op = (dkv_client_op){.request = *m->request, .is_bulk = true, .call_ns = m->began_ns};
     op->request.key = pins[0].slice;
     op->request.value = pins[1].slice;
     if (dkv_net_ttl_get(m->lists.ttls, (Py_ssize_t)index, &op->request)) return -1;
@@ -107,10 +105,6 @@ static int section_start(const many *m, section *s, size_t first) {
             return -1;
         }
     }
-    if (m->has_stalled) {
-        section_refuse(s, DKV_ERR_BUSY, "not sent, because the earlier keys have all timed out");
-        return 0;
-    }
     int err;
     Py_BEGIN_ALLOW_THREADS;
     err = dkv_client_start(m->client, s->ops, s->n);
@@ -125,15 +119,8 @@ static int section_start(const many *m, section *s, size_t first) {
     return 0;
 }
 
-static bool has_timed_out(const section *s) {
-    for (size_t i = 0; i < s->n; i++) {
-        if (s->ops[i].err != DKV_ERR_BUSY && s->ops[i].err != DKV_ERR_DEADLINE) return false;
-    }
-    return true;
-}
-
 /* Waits for the section and stores its results in the list. */
-static int section_finish(many *m, section *s) {
+static int section_finish(const many *m, section *s) {
     bool done = false;
     while (!done) {
         Py_BEGIN_ALLOW_THREADS;
@@ -145,7 +132,6 @@ static int section_finish(many *m, section *s) {
         PyObject *result = dkv_net_outcome_new(m->state, &s->ops[i]);
         if (!result || PyList_SetItem(m->results, (Py_ssize_t)(s->first + i), result)) return -1;
     }
-    m->has_stalled |= has_timed_out(s);
     section_release(s);
     return 0;
 }
@@ -194,6 +180,7 @@ PyObject *dkv_net_run_many(const dkv_net_state *state, dkv_client *client,
     m.n = (size_t)PyList_Size(lists.keys);
     if (dkv_py_check_all(&state->errors, lists.keys, "a key")) return NULL;
     if (lists.values && dkv_py_check_all(&state->errors, lists.values, "a value")) return NULL;
+    m.began_ns = dkv_monotonic_ns();
     int failed = many_alloc(&m);
     if (!failed) failed = many_run(&m);
     many_abandon(&m);

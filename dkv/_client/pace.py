@@ -42,9 +42,6 @@ POLL_S, RESERVED_S = 0.005, 0.1
 
 FIRST_PAUSE_S, LONGEST_PAUSE_S = 0.01, 0.25
 
-SECTION = 1024
-"""A bulk call gives up when so many keys in a row have ended with one of `TRANSIENT`."""
-
 TRANSIENT = frozenset((errors.BusyError, errors.TimeoutError))
 
 
@@ -102,9 +99,8 @@ class Pace:
                 return None
             if not reserved:
                 self._reserved = 0, 0, -math.inf
-            self._latest, self._bytes = id(call), self._bytes + size
-            turn = Turn(size, now, self._bytes)
-            self._turns[turn] = None
+            self._latest, turn = id(call), Turn(size, now, self._bytes + size)
+            self._bytes, self._turns[turn] = turn.crowd, None  # Ctrl-C cannot come in between
             return turn
 
     def _forget(self, turn: Turn, now: float) -> None:

@@ -143,11 +143,13 @@ class Operations:
             request = request._replace(copies=version, convert=lambda r: not r.get("has_newer"))
         return self._flight(request, ms)
 
-    def many(self, op: int, keys: Any, values: Any, level: int, ms: int, ttls: Any) -> Any:
-        """The flights for some keys, and their number."""
+    def many(
+        self, op: int, keys: Any, values: Any, level: int, ms: int, ttls: Any, began_ns: int = 0
+    ) -> Any:
+        """The flights for some keys, and their number. `began_ns`: their call is older."""
         keys = [bytes_of(key, "a key") for key in keys]
         values = [bytes_of(value, "a value") for value in values or ()]
-        ops = Operations(self.session, self.database, Bulk())
+        ops = Operations(self.session, self.database, Bulk(began_ns / 1e9))
 
         def flight(i: int) -> Flight:
             if op == GET:

@@ -1,7 +1,8 @@
 """When a request may leave, and whether it is sent again after a node was too busy for it.
 
-Like csrc/net/client/window.c, the client has three windows for the keys of each owner: for reads,
-for small writes and for large ones. A request's timeout begins when its window has room for it.
+It follows rules 1, 4, 5, 7 and 9 of csrc/net/client/window.h. The client has three windows for the
+keys of each owner: for reads, for small writes and for large ones. Writes that need all replicas
+share two more. A request's timeout begins when its window has room for it.
 """
 
 import itertools
@@ -11,32 +12,45 @@ from collections.abc import Callable, Iterator
 
 from dkv import errors
 from dkv._client import pace
-from dkv._portable.exchange import Ask, Flight, Lost
+from dkv._portable.exchange import PING, Ask, Flight, Lost
+from dkv._portable.link import SESSION
 from dkv._portable.ring import key_hash
 from dkv._portable.session import Request, Session
 
 FIRST_ANSWER_BYTES = 64 << 10
+GRACE = 1 / 8
+"""The part of a timeout that a node has for a sign of life, and that a request waits longer."""
+
+_QUORUM, _ALL = 2, 3
 
 
-class Window(pace.Pace):
-    """A read counts as much as the largest recent answer."""
+class Progress:
+    """When one of some requests has last completed, and when one has last run out of time."""
 
-    completed = -math.inf
-    answer_bytes = FIRST_ANSWER_BYTES
+    completed = missed = -math.inf
 
-    def note(self, result: object) -> None:
-        """A request has completed."""
-        self.completed = time.monotonic()
-        self.answer_bytes = max(_size_of(result), self.answer_bytes * 7 // 8)
+    def is_stuck(self, since: float, seconds: float) -> bool:
+        """Whether two rounds in a row have run out of time."""
+        return self.missed - max(self.completed, since) >= 1.5 * seconds
 
 
-class Bulk:
+class Bulk(Progress):
     """What the requests of a call for many keys share."""
 
+    def __init__(self, began: float = 0) -> None:
+        self.began = began or time.monotonic()
+
+
+class Window(pace.Pace, Progress):
+    """A read counts as much as the largest recent answer."""
+
     def __init__(self) -> None:
-        self.completed = -math.inf
-        self.failures = 0
-        """In a row, because the nodes were too slow."""
+        super().__init__()
+        self.answer_bytes = FIRST_ANSWER_BYTES
+        self.doubts: dict[str, float] = {}
+        """The replicas of requests that have run out of time, and when that last happened."""
+        self.hangs: dict[str, float] = {}
+        """When some of these have last given no sign of life."""
 
 
 def _size_of(result: object) -> int:
@@ -45,72 +59,119 @@ def _size_of(result: object) -> int:
     return len(result) if isinstance(result, bytes) else 0
 
 
-def _turn(window: Window, request: Request, seconds: float) -> Flight:
-    """Waits as long as other requests complete."""
+class _Paced:
+    """One request on its way through a window."""
 
-    def size() -> int:
-        return own_bytes if request.writes else own_bytes + window.answer_bytes
+    def __init__(self, session: Session, request: Request, ms: int, bulk: Bulk) -> None:
+        self.session, self.request, self.bulk, self.ms = session, request, bulk, ms
+        self.token, self.seconds = key_hash(request.key, request.database)[0], ms / 1000
+        replicas, level = session.view.ring.list_at(self.token), request.fields.get("level")
+        is_shared, self.own_bytes = request.needs_all, request.size
+        needs_all = is_shared or level == _ALL or len(replicas) <= 1 + (level == _QUORUM)
+        self.needed = replicas if needs_all else ()
+        kind = "" if is_shared else replicas[0], request.writes, self.own_bytes > pace.SMALL_BYTES
+        self.window: Window = session.windows.get(kind) or session.windows.setdefault(
+            kind, Window()
+        )
 
-    own_bytes, since = request.size + pace.REQUEST_BYTES, time.monotonic()
-    turn = window.begin(request, size(), may_reserve=False)
-    while not turn:
-        answer = yield Ask(max(since, window.completed) + seconds, pace=window, size=size)
-        if not isinstance(answer, Lost):
-            turn = answer
-        elif isinstance(answer.error, errors.CancelledError):
-            answer.error.outcome = "not applied" if request.has_outcome else None
-            raise answer.error
-        elif time.monotonic() >= window.completed + seconds:
-            raise pace.stalled(seconds, writes=request.has_outcome)
-    return turn
+    def _size(self) -> int:
+        answer_bytes = 0 if self.request.writes else self.window.answer_bytes
+        return self.own_bytes + pace.REQUEST_BYTES + answer_bytes
 
+    def _stalled(self) -> errors.Error:
+        return pace.stalled(self.seconds, writes=self.request.has_outcome)
 
-def _repeated(session: Session, request: Request, token: int, ms: int, bulk: Bulk) -> Flight:
-    kind = session.view.ring.list_at(token)[0], request.writes, request.size > pace.SMALL_BYTES
-    window: Window = session.windows.get(kind) or session.windows.setdefault(kind, Window())
-    began = None
-    for refusals in itertools.count():
-        turn = yield from _turn(window, request, ms / 1000)
-        began, is_slow = began or turn.began, False
-        try:
-            result = yield from session.perform(request, token, ms)
-        except errors.Error as error:
-            if not (is_slow := type(error) in pace.TRANSIENT):
-                window.note(None)
-            # After a timeout, the other keys of the call must be making progress.
-            patience_s = ms / (1000 if isinstance(error, errors.BusyError) else 2000)
-            pause_s = pace.pause_after(refusals)
-            if time.monotonic() + pause_s >= max(began, bulk.completed) + patience_s:
-                raise
-            if not pace.is_refusal(error, writes=request.has_outcome):
-                raise
-        else:
-            window.note(result)
-            return result
-        finally:
-            window.end(turn, is_refused=is_slow)
-        yield Ask(time.monotonic() + pause_s)
-    raise AssertionError
+    def _hangs(self, node: str) -> Flight:
+        """Whether the call has waited for this node for its timeout, and it stays silent."""
+        window, now, seconds, began = self.window, time.monotonic(), self.seconds, self.bulk.began
+        if window.doubts.get(node, -math.inf) < began or now < began + seconds * 3 / 4:
+            return False
+        if now < window.hangs.get(node, -math.inf) + seconds:
+            return True
+        if address := self.session.view.addresses.get(node):
+            answer = yield Ask(now + seconds * GRACE, address, SESSION, PING)
+            if isinstance(answer, Lost) and isinstance(answer.error, errors.TimeoutError):
+                window.hangs[node] = now
+                return True
+        window.doubts.pop(node, None)
+        return False
+
+    def _check(self) -> Flight:
+        """Raises an error if it would only run out of time, like earlier requests of its call."""
+        if any(one.is_stuck(self.bulk.began, self.seconds) for one in (self.window, self.bulk)):
+            raise self._stalled()
+        for node in self.needed:
+            if (yield from self._hangs(node)):
+                raise self._stalled()
+
+    def _wait(self) -> Flight:
+        """Returns a turn. Waits as long as other requests complete, or for their second round."""
+        window, since = self.window, time.monotonic()
+        while True:
+            yield from self._check()
+            end = max(since, window.completed, window.missed) + self.seconds * (1 + GRACE)
+            if time.monotonic() >= end:
+                self.bulk.missed = time.monotonic()
+                raise self._stalled()
+            answer = yield Ask(end, pace=window, size=self._size)
+            if not isinstance(answer, Lost):
+                return answer
+            if isinstance(answer.error, errors.CancelledError):
+                answer.error.outcome = "not applied" if self.request.has_outcome else None
+                raise answer.error
+
+    def _note_completion(self, result: object) -> None:
+        window = self.window
+        window.completed = self.bulk.completed = time.monotonic()
+        window.answer_bytes = max(_size_of(result), window.answer_bytes * 7 // 8)
+
+    def _pause_after(self, error: errors.Error, refusals: int, began: float) -> float | None:
+        """The seconds before it is sent again. None: `error` is its result."""
+        now, pause_s = time.monotonic(), pace.pause_after(refusals)
+        # After a timeout, the other keys of the call must be making progress.
+        patience_s = self.seconds / (1 if isinstance(error, errors.BusyError) else 2)
+        has_time = now + pause_s < max(began, self.bulk.completed) + patience_s
+        if not has_time or isinstance(error, errors.TimeoutError):
+            self.window.missed = self.bulk.missed = now
+            self.window.doubts.update(dict.fromkeys(self.needed, now))
+        is_refusal = pace.is_refusal(error, writes=self.request.has_outcome)
+        return pause_s if has_time and is_refusal else None
+
+    def run(self) -> Flight:
+        """Like `Session.perform`."""
+        window, bulk, began = self.window, self.bulk, None
+        for refusals in itertools.count():
+            turn = window.begin(self, self._size(), may_reserve=False) or (yield from self._wait())
+            began, is_slow, is_sent = began or turn.began, False, False
+            try:
+                if max(window.missed, bulk.missed) > bulk.began:
+                    yield from self._check()
+                is_sent = True
+                result = yield from self.session.perform(self.request, self.token, self.ms)
+            except errors.Error as error:
+                if not is_sent:
+                    raise
+                if not (is_slow := type(error) in pace.TRANSIENT):
+                    self._note_completion(None)
+                    raise
+                if (pause_s := self._pause_after(error, refusals, began)) is None:
+                    raise
+            else:
+                self._note_completion(result)
+                for node in self.needed if window.doubts else ():
+                    window.doubts.pop(node, None)
+                return result
+            finally:
+                window.end(turn, is_refused=is_slow)
+            yield Ask(time.monotonic() + pause_s)
+        raise AssertionError
 
 
 def paced(session: Session, request: Request, ms: int, bulk: Bulk | None) -> Flight:
     """Like `Session.perform`. `bulk` is None for a call with one key."""
-    token, bulk = key_hash(request.key, request.database)[0], bulk or Bulk()
     if request.kind == "wait":
-        return (yield from session.perform(request, token, ms))
-    if bulk.failures >= pace.SECTION:
-        raise pace.stalled(ms / 1000, writes=request.has_outcome)
-    is_slow = False
-    try:
-        return (yield from _repeated(session, request, token, ms, bulk))
-    except errors.Error as error:
-        is_slow = type(error) in pace.TRANSIENT
-        raise
-    finally:
-        if is_slow:
-            bulk.failures += 1
-        else:
-            bulk.completed, bulk.failures = time.monotonic(), 0
+        return session.perform(request, key_hash(request.key, request.database)[0], ms)
+    return _Paced(session, request, ms, bulk or Bulk()).run()
 
 
 def in_order(keys: list[bytes], flight: Callable[[int], Flight]) -> Iterator[Flight]:

@@ -1,5 +1,6 @@
 /* The rules of client/window.h: what a client has in flight, and what it sends again. */
 #include "client_requests.h"
+#include "rpc/clock.h"
 
 #define MANY 5000u
 #define WINDOW 1024u /* small writes, at first */
@@ -17,6 +18,7 @@ static void prepare(size_t n, dkv_op kind, bool is_bulk, uint32_t timeout_ms) {
         } while (replica_of(keys[i], 0) != 0);
         ops[i] = op_of(kind, keys[i], timeout_ms);
         ops[i].is_bulk = is_bulk;
+        ops[i].call_ns = dkv_monotonic_ns();
         ops[i].request.level = DKV_LEVEL_ONE;
     }
 }

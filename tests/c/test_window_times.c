@@ -6,6 +6,7 @@
 
 #define OPS 30000u
 #define TIME_NS (2000 * DKV_NS_PER_MS)
+#define WAIT_NS (TIME_NS + TIME_NS / 8)
 
 typedef struct world {
     dkv_client client;
@@ -38,11 +39,12 @@ static flight *start_put(world *w, bool is_bulk, size_t value_len) {
     f->op->request.op = DKV_OP_PUT;
     f->op->request.value.len = value_len;
     f->op->is_bulk = is_bulk;
+    f->op->call_ns = w->now_ns;
     f->token = ++w->started;
     f->replicas[0] = &w->target;
     f->time_ns = TIME_NS;
     f->deadline_ns = w->now_ns + TIME_NS;
-    CHECK(dkv_window_enter(&w->client, f, w->now_ns) == DKV_OK);
+    CHECK(dkv_window_enter(&w->client, &w->target, f, w->now_ns) == DKV_OK);
     return f;
 }
 
@@ -58,7 +60,7 @@ static void tick(world *w) {
     w->now_ns += DKV_NS_PER_MS;
     complete(w, LIST_OWNER(list_first(&writes->running), flight, turn.node));
     flight *f;
-    while ((f = dkv_window_next(writes, w->now_ns))) {
+    while ((f = dkv_window_next(&w->client, writes, w->now_ns))) {
         if (f->turn.phase == TURN_RUNS) continue;
         f->op->err = DKV_ERR_BUSY;
         dkv_window_leave(&w->client, f);
@@ -88,7 +90,7 @@ static void an_overload_is_shed(void) {
     }
 }
 
-/* A write in line fails one timeout after the latest completion. */
+/* A write in line fails one timeout after the latest completion, plus the grace of rule 9. */
 static void completions_renew_the_wait(void) {
     world *w = begin();
     flight *first = start_put(w, false, DKV_VALUE_MAX);
@@ -96,8 +98,8 @@ static void completions_renew_the_wait(void) {
     flight *third = start_put(w, false, DKV_VALUE_MAX);
     w->now_ns += TIME_NS - 1;
     complete(w, first);
-    CHECK(dkv_window_keeps_waiting(&w->client, third, w->now_ns + TIME_NS - 1));
-    CHECK(!dkv_window_keeps_waiting(&w->client, third, w->now_ns + TIME_NS));
+    CHECK(dkv_window_keeps_waiting(&w->client, third, w->now_ns + WAIT_NS - 1));
+    CHECK(!dkv_window_keeps_waiting(&w->client, third, w->now_ns + WAIT_NS));
     end(w);
 }
 
@@ -177,6 +179,47 @@ static void a_late_write_or_a_break_shrinks_the_window(void) {
     }
 }
 
+/* ---- rule 9 ---- */
+
+static void time_out(world *w, flight *f) {
+    f->op->err = DKV_ERR_DEADLINE;
+    CHECK(dkv_window_note_miss(&w->client, f, w->now_ns));
+    dkv_window_leave(&w->client, f);
+}
+
+static flight *next_large(world *w) {
+    return dkv_window_next(&w->client, &w->target.windows[FOR_LARGE_WRITES], w->now_ns);
+}
+
+/* When the writes in flight time out, only those in line that need the hung node give up. */
+static void a_hung_replica_fails_only_its_own_keys(void) {
+    world *w = begin();
+    target hung = {.doubted_ns = w->now_ns, .pinged_ns = w->now_ns + TIME_NS};
+    for (int i = 0; i < 4; i++) start_put(w, true, DKV_VALUE_MAX);
+    flight *doomed = &w->flights[2], *healthy = &w->flights[3];
+    doomed->replicas[1] = &hung;
+    doomed->n_replicas = 2;
+    w->now_ns += TIME_NS;
+    time_out(w, &w->flights[0]);
+    CHECK(next_large(w) == healthy);
+    CHECK(!dkv_window_keeps_waiting(&w->client, doomed, w->now_ns + WAIT_NS - TIME_NS));
+    end(w);
+}
+
+/* Nodes that give signs of life and complete nothing get two rounds. A new call starts over. */
+static void a_call_gives_up_after_two_rounds(void) {
+    world *w = begin();
+    for (int i = 0; i < 5; i++) start_put(w, true, DKV_VALUE_MAX);
+    for (int round = 0; round < 2; round++) {
+        w->now_ns += TIME_NS;
+        for (int i = 0; i < 2; i++) time_out(w, &w->flights[2 * round + i]);
+        for (int i = 0; i < 2; i++) CHECK((next_large(w) != NULL) == (round == 0));
+    }
+    CHECK(!dkv_window_keeps_waiting(&w->client, &w->flights[4], w->now_ns));
+    CHECK(start_put(w, true, DKV_VALUE_MAX)->turn.phase == TURN_RUNS);
+    end(w);
+}
+
 static const check_test tests[] = {
     CHECK_TEST(a_burst_is_not_shed),
     CHECK_TEST(an_overload_is_shed),
@@ -186,6 +229,8 @@ static const check_test tests[] = {
     CHECK_TEST(a_refusal_halves_the_window),
     CHECK_TEST(overtaking_writes_do_not_grow_the_window),
     CHECK_TEST(a_late_write_or_a_break_shrinks_the_window),
+    CHECK_TEST(a_hung_replica_fails_only_its_own_keys),
+    CHECK_TEST(a_call_gives_up_after_two_rounds),
 };
 
 CHECK_MAIN(tests)

@@ -78,7 +78,7 @@ def test_a_bulk_call_ends_when_nothing_completes():
     assert {(type(error), error.outcome) for error in results[1024:]} == {
         (dkv.BusyError, "not applied")
     }
-    assert "not sent, because" in str(results[-1])
+    assert "not sent" in str(results[-1])
 
 
 def test_the_last_value_of_a_key_in_a_bulk_call_wins(client3):

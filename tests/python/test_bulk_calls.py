@@ -159,6 +159,50 @@ def test_puts_slow_down_for_a_disk_that_only_some_keys_have():
         client.put_many(values("item:", MIB, 200))
 
 
+def blocking_call(cluster, name, *arguments, **options):
+    with cluster.client() as client:
+        return getattr(client, name)(*arguments, **options)
+
+
+def asyncio_call(cluster, name, *arguments, **options):
+    async def main():
+        async with dkv.aio.connect(cluster) as db:
+            return await getattr(db, name)(*arguments, **options)
+
+    return asyncio.run(main())
+
+
+CALLS = [pytest.param(blocking_call, marks=LONG), pytest.param(asyncio_call, marks=RELEASE)]
+
+
+@pytest.mark.parametrize("call", CALLS)
+def test_the_owners_of_many_keys_share_a_very_slow_disk(call):
+    """It needs three seconds for one value from each of the twelve nodes."""
+    with dkv.Cluster(12) as cluster:
+        cluster.slow_disk("n2", bytes_per_second=4e6)
+        call(cluster, "put_many", values("item:", MIB, 100), timeout=2.5)
+
+
+@pytest.mark.parametrize("call", CALLS)
+@pytest.mark.parametrize(
+    ("name", "size", "count"),
+    [("put_many", MIB, 40), ("put_many", 0, 24_000), ("get_many", 0, 9000)],
+)
+def test_a_hung_replica_fails_only_its_own_keys(call, name, size, count):
+    """Its keys come first, as in a listing. The timeout ends before its peers suspect it."""
+    items = values("item:", size, count)
+    with dkv.Cluster(6) as cluster:
+        with cluster.client() as client:
+            client.get_many(items, read="all")
+            hung = {key: items[key] for key in items if "n2" in client.ring.replicas(key)}
+        cluster.pause("n2")
+        level = {"read" if name == "get_many" else "write": "all"}
+        results = call(cluster, name, hung | items, timeout=1, errors="return", **level)
+        cluster.resume("n2")
+    assert all(isinstance(one, dkv.Error) for one in results[: len(hung)])
+    assert {str(one) for one in results[len(hung) :] if isinstance(one, dkv.Error)} == set()
+
+
 def test_the_last_value_of_a_repeated_key_wins(five, client):
     """Large and small writes wait in different lines."""
     fill = [(f"fill:{i}", b"") for i in range(dkv.aio.AT_ONCE - 4)]

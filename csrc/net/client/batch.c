@@ -16,15 +16,16 @@ static void use_relay(flight *f, target *relay) {
 }
 
 /* Counts a write that all replicas must confirm. If many are usually in flight, the client's relay
- * gets it, unless it is large and would fill a message alone. */
-static void count_write(dkv_client *client, flight *f) {
+ * gets it, unless it is large and would fill a message alone. Returns the target in whose window it
+ * counts (rule 1 of window.h). With teams there is no relay, and a team has one first replica. */
+static target *count_write(dkv_client *client, flight *f) {
     const dkv_request *request = &f->op->request;
     client->writes++;
     client->writes_mean += client->writes - client->writes_mean / RELAY_SAMPLES;
     bool are_many = client->writes_mean >= RELAY_MIN * RELAY_SAMPLES;
-    if (are_many && !request->copies && request->value.len <= DKV_WIRE_LARGE) {
-        use_relay(f, dkv_client_view(client)->relay);
-    }
+    target *relay = dkv_client_view(client)->relay;
+    if (are_many && !request->copies && request->value.len <= DKV_WIRE_LARGE) use_relay(f, relay);
+    return relay && (are_many || f->op->is_bulk) ? relay : f->replicas[0];
 }
 
 static void flight_start(dkv_client *client, flight *f) {
@@ -42,9 +43,9 @@ static void flight_start(dkv_client *client, flight *f) {
     }
     f->time_ns = dkv_ns_of_ms(timeout_ms);
     f->started = true;
-    if (f->needs_all) count_write(client, f);
+    target *t = f->needs_all ? count_write(client, f) : f->replicas[0];
     int err = dkv_timers_set(&client->timers, &f->timer, now_ns + f->time_ns);
-    if (!err && !is_wait) err = dkv_window_enter(client, f, now_ns);
+    if (!err && !is_wait) err = dkv_window_enter(client, t, f, now_ns);
     if (err) {
         dkv_client_flight_fail(client, f, err, dkv_err_sentence(err));
     } else if (is_wait || f->turn.phase == TURN_RUNS) {
@@ -55,7 +56,7 @@ static void flight_start(dkv_client *client, flight *f) {
 void dkv_client_admit(dkv_client *client, window *w) {
     flight *f;
     int64_t now_ns = dkv_monotonic_ns();
-    while ((f = dkv_window_next(w, now_ns))) {
+    while ((f = dkv_window_next(client, w, now_ns))) {
         if (f->turn.phase == TURN_RUNS) {
             dkv_client_flight_run(client, f, now_ns);
         } else {

@@ -69,6 +69,7 @@ void dkv_client_del(dkv_client *client);
 /* One operation. The caller fills in the request, the client the result. */
 typedef struct dkv_client_op {
     dkv_request request; /* its slices must stay valid until the operation is done */
+    int64_t call_ns;     /* set by the caller with `is_bulk`: when that call began (monotonic) */
     bool is_bulk;        /* set by the caller: it is one of many in a call, see window.h */
     bool done;           /* set last; use dkv_client_wait to read it */
     int err;

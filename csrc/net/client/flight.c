@@ -110,11 +110,17 @@ static void forget_attempts(flight *f) {
     f->n_in_flight = 0;
 }
 
+static void note_miss(dkv_client *client, const flight *f) {
+    int64_t now_ns = dkv_monotonic_ns();
+    if (dkv_window_note_miss(client, f, now_ns)) dkv_client_doubt_replicas(f, now_ns);
+}
+
 /* Ends the operation, whose results are complete. */
 static void finish(dkv_client *client, flight *f) {
     batch *b = f->batch;
     forget_attempts(f);
     dkv_timers_cancel(&client->timers, &f->timer);
+    if (f->op->err == DKV_ERR_BUSY || f->op->err == DKV_ERR_DEADLINE) note_miss(client, f);
     dkv_window_leave(client, f);
     if (f->started) client->writes -= f->needs_all;
     list_add(&client->unsettled, &b->unsettled);
@@ -836,8 +842,9 @@ void dkv_client_flight_init(const dkv_client *client, const view *v, batch *b, f
     if (f->err) op->is_too_large = dkv_request_is_too_large(request);
     if (f->err) return;
     unsigned n = dkv_ring_replication(v->ring);
-    f->needs_all = !is_read(f) && !dkv_request_is_decided(&op->request) &&
-                   dkv_level_needs(op->request.level, op->request.op, n) == n;
+    f->awaits_all =
+        !dkv_request_is_decided(request) && dkv_level_needs(request->level, request->op, n) == n;
+    f->needs_all = f->awaits_all && !is_read(f);
     f->epoch = v->map->epoch;
     f->token = dkv_request_token(request);
     order_replicas(client, v, f);

@@ -7,7 +7,9 @@
  * help anyway, so the write waits until its deadline. Rule 9 of model/tries.h says how long the
  * node may take for its sign of life.
  *
- * A hasty try (rule 12) asks even a node that answers other requests, because it may ail. */
+ * A hasty try (rule 12) asks even a node that answers other requests, because it may ail.
+ *
+ * Signs of life also show which replica has let an operation time out (rule 9 of window.h). */
 #include "client/internal.h"
 
 #define WITNESS_NS (40 * DKV_NS_PER_MS) /* between two looks for a witness */
@@ -70,4 +72,13 @@ bool dkv_client_hangs(const dkv_client *client, const attempt *a, int64_t now_ns
     if (has_witness(f, due_ns)) return true;
     for (unsigned i = 0; i < f->n_replicas; i++) dkv_client_target_ping(f->replicas[i], now_ns);
     return false;
+}
+
+void dkv_client_doubt_replicas(const flight *f, int64_t now_ns) {
+    for (unsigned i = 0; i < f->n_replicas; i++) {
+        target *t = dkv_client_replica(f, i);
+        if (t->heard_ns >= now_ns - f->time_ns) continue;
+        t->doubted_ns = now_ns - f->time_ns;
+        dkv_client_target_ping(t, now_ns);
+    }
 }

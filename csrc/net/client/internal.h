@@ -18,7 +18,7 @@
  *   batch.c          starts operations
  *   flight.c         operations
  *   coordinators.c   which nodes operations avoid
- *   hangs.c          whether the node that has a write hangs
+ *   hangs.c          whether a node hangs
  *   view.c           later cluster maps
  *   target.c         sessions with nodes
  *   window.c         how many operations are in flight, and how long the others wait
@@ -123,6 +123,7 @@ struct flight {
     turn turn;
     bool started;
     bool needs_all;      /* a write that all replicas must confirm */
+    bool awaits_all;     /* such a write, or a read that needs all replicas */
     int err;             /* the failure to report if no replica succeeds */
     bool from_node;      /* `err` came from a node, which says more than a broken connection */
     bool refused;        /* a node was busy or lacked replicas; `op` has its answer */
@@ -142,6 +143,11 @@ struct flight {
     bool pauses;         /* it waits for a node that restarts */
     attempt attempts[DKV_REPLICATION_MAX];
 };
+
+/* A node that holds the operation's key, which a relay may not. `i` is below f->n_replicas. */
+static inline target *dkv_client_replica(const flight *f, unsigned i) {
+    return i == 0 && f->displaced ? f->displaced : f->replicas[i];
+}
 
 typedef struct waiter {
     list_node node; /* in the client's `followers` or `woken` */
@@ -188,6 +194,7 @@ struct target {
     list sent;        /* attempts that were sent, on either lane */
     int64_t heard_ns;
     int64_t pinged_ns;        /* when it was asked for a sign of life; 0: it owes none */
+    int64_t doubted_ns;       /* an operation that has run out of time needed it from then on */
     int64_t signed_ns;        /* when its latest sign of life came ... */
     bool ails;                /* ... and whether that said that it is cut off or slow */
     dkv_p99 get_ns;           /* time from a read's request to its answer */
@@ -250,6 +257,7 @@ struct dkv_client {
     int64_t heard_ns;          /* the latest of any target */
     int64_t bulk_completed_ns; /* when a part of a bulk call last completed ... */
     int64_t bulk_ran_ns;       /* ... and when it had begun to run */
+    int64_t bulk_missed_ns;    /* when one last ran out of time */
     const dkv_attempt_events *events;
     uint32_t writes;      /* in flight that all replicas must confirm */
     uint32_t writes_mean; /* the mean of `writes`, times RELAY_SAMPLES */
@@ -378,6 +386,9 @@ void dkv_client_note_applied(const dkv_client *client, const flight *f, const at
 /* Whether the target of `a`, which was sent, hangs or ails. *again_ns: when to call this again. */
 bool dkv_client_hangs(const dkv_client *client, const attempt *a, int64_t now_ns,
                       int64_t *again_ns);
+
+/* The operation has run out of time. Asks its silent replicas for a sign of life. */
+void dkv_client_doubt_replicas(const flight *f, int64_t now_ns);
 
 /* ---- overload.c: the attempts are those of writes ---- */
 

@@ -16,11 +16,16 @@
 #define REST_NS (4 * DKV_NS_PER_MS)     /* rule 4: the first rest, ... */
 #define REST_DOUBLED_MAX 6u             /* ... and how often it doubles */
 #define LAST_DIVISOR 4                  /* in this last part of its timeout, nothing is sent */
+#define GRACE_DIVISOR 8                 /* rule 9: this much more time for signs of life */
 #define CROWD 1024u                     /* rule 8 */
 #define INFLOW_NS (500 * DKV_NS_PER_MS) /* a period of `inflow` */
 
 static int64_t later_of(int64_t a, int64_t b) {
     return a > b ? a : b;
+}
+
+static int64_t earlier_of(int64_t a, int64_t b) {
+    return a < b ? a : b;
 }
 
 static size_t larger_of(size_t a, size_t b) {
@@ -96,9 +101,47 @@ static void update_inflow(inflow *flow, int64_t now_ns) {
     *flow = (inflow){.since_ns = now_ns, .is_fed = 2 * flow->joined > flow->left};
 }
 
-/* Rule 5. */
-static int64_t end_of_wait_ns(const flight *f) {
-    return later_of(f->turn.began_ns, f->turn.window->completed_ns) + f->time_ns;
+static int64_t call_began_ns(const flight *f) {
+    return f->op->is_bulk ? f->op->call_ns : f->turn.began_ns;
+}
+
+/* Rule 9: whether two rounds in a row have run out of time during the operation's call. */
+static bool is_stuck(const flight *f, int64_t completed_ns, int64_t missed_ns) {
+    return missed_ns - later_of(completed_ns, call_began_ns(f)) >= f->time_ns * 3 / 2;
+}
+
+/* Since when one of its replicas has hung; INT64_MAX if none does. */
+static int64_t hung_since_ns(const flight *f) {
+    int64_t since_ns = INT64_MAX;
+    for (unsigned i = 0; i < f->n_replicas; i++) {
+        const target *t = dkv_client_replica(f, i);
+        if (t->pinged_ns && t->doubted_ns > t->heard_ns)
+            since_ns = earlier_of(since_ns, t->doubted_ns);
+    }
+    return since_ns;
+}
+
+/* Rules 5 and 9. */
+static int64_t end_of_wait_ns(const dkv_client *client, const flight *f) {
+    const window *w = f->turn.window;
+    if (is_stuck(f, w->completed_ns, w->missed_ns)) return 0;
+    if (f->op->is_bulk && is_stuck(f, client->bulk_completed_ns, client->bulk_missed_ns)) return 0;
+    int64_t since_ns = later_of(f->turn.began_ns, w->completed_ns), hung_ns = hung_since_ns(f);
+    if (hung_ns == INT64_MAX) {
+        since_ns = later_of(since_ns, w->missed_ns);
+    } else if (f->awaits_all) {
+        since_ns = earlier_of(since_ns, later_of(hung_ns, call_began_ns(f)));
+    }
+    return since_ns + f->time_ns;
+}
+
+/* If not, it would probably time out. A write that was not sent has a known outcome. */
+static bool has_time_to_run(const dkv_client *client, const flight *f, int64_t now_ns) {
+    return end_of_wait_ns(client, f) - now_ns >= f->time_ns / LAST_DIVISOR;
+}
+
+static int64_t gives_up_ns(const dkv_client *client, const flight *f) {
+    return end_of_wait_ns(client, f) + f->time_ns / GRACE_DIVISOR;
 }
 
 static void join_line(dkv_client *client, flight *f, int64_t now_ns) {
@@ -111,7 +154,7 @@ static void join_line(dkv_client *client, flight *f, int64_t now_ns) {
         w->n_singles++;
     }
     list_add(&client->to_admit, &w->node);
-    set_timer(client, f, end_of_wait_ns(f));
+    set_timer(client, f, gives_up_ns(client, f));
 }
 
 static void leave_line(flight *f) {
@@ -159,15 +202,14 @@ static flight *next_to_shed(window *w, int64_t now_ns) {
     return f;
 }
 
-flight *dkv_window_next(window *w, int64_t now_ns) {
+flight *dkv_window_next(const dkv_client *client, window *w, int64_t now_ns) {
     flight *f = next_to_shed(w, now_ns);
     if (f) return f;
     while (has_line(w) && has_room(w)) {
         bool takes_bulk = !w->n_singles || (w->bulk_is_next && !list_is_empty(&w->bulk));
         f = owner_of(list_first(takes_bulk ? &w->bulk : &w->singles));
         leave_line(f);
-        /* Nothing has completed for long. A write that was not sent has a known outcome. */
-        if (end_of_wait_ns(f) - now_ns < f->time_ns / LAST_DIVISOR) continue;
+        if (!has_time_to_run(client, f, now_ns)) continue;
         w->bulk_is_next = !takes_bulk;
         begin_running(f, now_ns);
         return f;
@@ -176,10 +218,10 @@ flight *dkv_window_next(window *w, int64_t now_ns) {
 }
 
 bool dkv_window_keeps_waiting(dkv_client *client, flight *f, int64_t now_ns) {
-    if (now_ns >= end_of_wait_ns(f)) return false;
+    if (now_ns >= gives_up_ns(client, f)) return false;
     if (f->turn.phase == TURN_RESTS) stop_running(client, f);
     if (f->turn.node.next) {
-        set_timer(client, f, end_of_wait_ns(f));
+        set_timer(client, f, gives_up_ns(client, f));
     } else {
         join_line(client, f, now_ns);
     }
@@ -209,14 +251,14 @@ static void leave_order(dkv_client *client, flight *f, bool has_completed) {
 
 /* ---- operations ---- */
 
-int dkv_window_enter(dkv_client *client, flight *f, int64_t now_ns) {
+int dkv_window_enter(dkv_client *client, target *t, flight *f, int64_t now_ns) {
     const dkv_request *request = &f->op->request;
     window_kind kind = FOR_READS;
     if (dkv_op_writes(request->op)) {
         f->turn.bytes = (uint32_t)larger_of(request->key.len + request->value.len, WRITE_BYTES_MIN);
         kind = request->value.len > DKV_WIRE_LARGE ? FOR_LARGE_WRITES : FOR_WRITES;
     }
-    window *w = f->turn.window = &f->replicas[0]->windows[kind];
+    window *w = f->turn.window = &t->windows[kind];
     f->turn.began_ns = now_ns;
     if (!w->n_running && w->size_bytes > usual_bytes(w) && now_ns - w->completed_ns > IDLE_NS)
         w->size_bytes = usual_bytes(w);
@@ -231,7 +273,7 @@ int dkv_window_enter(dkv_client *client, flight *f, int64_t now_ns) {
             return DKV_OK;
         }
     }
-    if (has_room(w) && !has_line(w)) {
+    if (has_room(w) && !has_line(w) && has_time_to_run(client, f, now_ns)) {
         begin_running(f, now_ns);
     } else {
         join_line(client, f, now_ns);
@@ -249,6 +291,8 @@ static void note_completion(const flight *f, int64_t now_ns) {
     window *w = f->turn.window;
     w->completed_ns = now_ns;
     w->n_cuts = 0;
+    for (unsigned i = 0; f->awaits_all && i < f->n_replicas; i++)
+        dkv_client_replica(f, i)->doubted_ns = 0;
     if (!f->op->is_bulk && now_ns - f->turn.began_ns >= f->time_ns) w->late_ns = now_ns;
     if (list_first(&w->running) == &f->turn.node) {
         w->advanced_ns = now_ns;
@@ -274,6 +318,13 @@ void dkv_window_leave(dkv_client *client, flight *f) {
     f->turn.phase = TURN_NONE;
 }
 
+bool dkv_window_note_miss(dkv_client *client, const flight *f, int64_t now_ns) {
+    if (f->turn.phase == TURN_NONE || now_ns - f->turn.began_ns < f->time_ns / 2) return false;
+    if (f->op->is_bulk) client->bulk_missed_ns = now_ns;
+    if (f->turn.ran_ns) f->turn.window->missed_ns = now_ns;
+    return f->turn.ran_ns != 0;
+}
+
 bool dkv_window_rest(dkv_client *client, flight *f, int64_t now_ns) {
     turn *own = &f->turn;
     window *w = own->window;
@@ -287,9 +338,8 @@ bool dkv_window_rest(dkv_client *client, flight *f, int64_t now_ns) {
     if (now_ns >= later_of(own->refused_ns, w->recovered_ns) + f->time_ns) return false;
     int64_t rest_ns = REST_NS << (larger_of(own->n_refusals, w->n_cuts) - 1);
     rest_ns -= now_ns % (rest_ns / 2); /* so that clients don't all return at once */
-    int64_t end_ns = end_of_wait_ns(f);
     own->phase = TURN_RESTS;
-    set_timer(client, f, now_ns + rest_ns < end_ns ? now_ns + rest_ns : end_ns);
+    set_timer(client, f, earlier_of(now_ns + rest_ns, gives_up_ns(client, f)));
     return true;
 }
 

@@ -6,8 +6,9 @@
  *
  * Rules:
  * 1. Each target has three windows: for reads, writes and large writes. An operation counts in one
- *    of its first replica, wherever it goes later. So a node that hangs holds up only its own keys.
- *    A waiting read counts nowhere.
+ *    of its first replica, wherever it goes later. A waiting read counts nowhere. Many writes that
+ *    need all replicas count at the client's relay instead (batch.c). Otherwise one slow replica
+ *    would get a full window from each of the other nodes.
  * 2. A window has a size in bytes. A write counts with its length, and a read with that of recent
  *    answers. Operations that don't fit wait in line. Single operations and those of bulk calls
  *    have a line each, and take turns.
@@ -32,6 +33,11 @@
  *    longer than their timeout, and new ones keep coming, the line is *shed*: operations fail after
  *    a small part of their timeout. So it is while overload.c sheds writes, and shed writes turn
  *    the throttle on. Bulk calls limit themselves, and are never shed.
+ * 9. The operations in flight may wait for a replica that those in line don't have. So when one
+ *    runs out of time, the client asks its replicas for a sign of life (hangs.c), and the wait
+ *    begins again for the keys whose replicas don't hang. An operation that needs a hung replica
+ *    is not sent once its call has waited for that node for its timeout. If a second round runs out
+ *    of time too, and nothing has completed in between, the call sends no more.
  *
  * The phases of an operation:
  *   NONE    -> FOLLOWS, WAITS, RUNS   dkv_window_enter
@@ -78,6 +84,7 @@ typedef struct window {
     int64_t advanced_ns;       /* ... of the oldest one in flight, ... */
     int64_t advanced_large_ns; /* ... of such a one with a large value, ... */
     int64_t recovered_ns;      /* ... and of one that counts for rule 4 */
+    int64_t missed_ns;         /* when an operation that was sent last ran out of time */
     inflow inflow;
     int64_t late_ns;  /* when a single operation last completed later than its timeout */
     int64_t sheds_ns; /* rule 8 applies until then */
@@ -100,15 +107,20 @@ typedef struct turn {
 
 void dkv_window_init(window *w, target *t, window_kind kind);
 
-/* Adds a new operation, whose timer is set. Its phase says whether it runs at once. NO_MEMORY. */
-int dkv_window_enter(dkv_client *client, flight *f, int64_t now_ns);
+/* Adds a new operation, whose timer is set, to a window of `t`. Its phase says whether it runs at
+ * once. NO_MEMORY. */
+int dkv_window_enter(dkv_client *client, target *t, flight *f, int64_t now_ns);
 
 /* The operation has ended, and f->op has its results. */
 void dkv_window_leave(dkv_client *client, flight *f);
 
+/* Rule 9: the operation is about to end, because it has run out of time. Returns whether it was
+ * sent. */
+bool dkv_window_note_miss(dkv_client *client, const flight *f, int64_t now_ns);
+
 /* Takes the next operation from the lines; NULL if none may leave them. It runs from now on, unless
  * its phase is still WAITS: then it is shed. */
-flight *dkv_window_next(window *w, int64_t now_ns);
+flight *dkv_window_next(const dkv_client *client, window *w, int64_t now_ns);
 
 /* A node has refused the operation as busy. Returns false if it must give up. */
 bool dkv_window_rest(dkv_client *client, flight *f, int64_t now_ns);
