@@ -4,7 +4,7 @@
  * The GIL is released while the world runs. Only one thread may use a world at a time; a second one
  * gets a RuntimeError. */
 #define PY_SSIZE_T_CLEAN /* for the lengths of `y#` in Py_BuildValue */
-#include "py/core_module.h"
+#include "py/core_world.h"
 
 #include <stdbool.h>
 #include <string.h>
@@ -19,34 +19,7 @@
 #include "ring/map_change.h"
 #include "script/script.h"
 
-#define RING_PARTS 1440u  /* of the circle in a picture */
-#define PART_EVENTS 5000u /* between two checks for signals: some tens of milliseconds */
-
-typedef struct world_object {
-    PyObject base; /* the same as PyObject_HEAD */
-    dkv_world *world;
-    bool busy; /* a thread runs it without the GIL */
-} world_object;
-
-static const dkv_py_errors *errors_of(PyObject *object) {
-    return &dkv_core_state_of(object)->errors;
-}
-
-static const dkv_cluster_map *map_of(const world_object *self) {
-    return dkv_world_machines(self->world);
-}
-
-/* Returns the world, or NULL with an exception set if another thread is running it. */
-static dkv_world *world_of(PyObject *object) {
-    const world_object *self = (world_object *)object;
-    if (!self->busy) return self->world;
-    PyErr_SetString(PyExc_RuntimeError, "another thread is using this world");
-    return NULL;
-}
-
-static PyObject *none_or_raise(PyObject *object, int err) {
-    return err ? dkv_py_raise(errors_of(object), err, NULL) : Py_NewRef(Py_None);
-}
+#define RING_PARTS 1440u /* of the circle in a picture */
 
 /* ---- creating a world ---- */
 
@@ -89,6 +62,7 @@ static PyObject *world_new(PyTypeObject *type, PyObject *args, PyObject *keyword
     net->latency.heavy_tail = heavy_tail;
     options.durability = (dkv_durability)durability;
     options.in_sync = in_sync;
+    options.run_script = dkv_script_run;
     dkv_world *world;
     int err;
     Py_BEGIN_ALLOW_THREADS err = dkv_world_new(&options, &world);
@@ -129,17 +103,6 @@ static PyObject *world_run_for(PyObject *object, PyObject *ns_object) {
     if (run(self, end_ns, DKV_WORLD_NO_OP)) return NULL;
     return none_or_raise(object,
                          dkv_world_run_for(self->world, end_ns - dkv_world_now(self->world)));
-}
-
-/* Reads the number of an existing operation. Returns 0, or -1 with an exception set. */
-static int get_op(PyObject *object, PyObject *number, uint64_t *out) {
-    const dkv_world *world = world_of(object);
-    if (!world) return -1;
-    *out = PyLong_AsUnsignedLongLong(number);
-    if (PyErr_Occurred()) return -1;
-    if (*out < dkv_world_ops(world)) return 0;
-    PyErr_Format(PyExc_IndexError, "there is no operation %R", number);
-    return -1;
 }
 
 static PyObject *world_wait(PyObject *object, PyObject *number) {
@@ -238,13 +201,6 @@ static PyObject *world_op(PyObject *object, PyObject *number) {
 }
 
 /* ---- nodes ---- */
-
-static int check_node(PyObject *object, unsigned node) {
-    if (!world_of(object)) return -1;
-    if (node < map_of((world_object *)object)->n_members) return 0;
-    PyErr_Format(PyExc_IndexError, "there is no node %u", node);
-    return -1;
-}
 
 static int get_node(PyObject *object, PyObject *index, uint16_t *out) {
     unsigned long node = PyLong_AsUnsignedLong(index);
@@ -729,6 +685,22 @@ static PyMethodDef world_methods[] = {
      "/)\n--\n\nStarts "
      "an operation and returns its number."},
     {"op", world_op, METH_O, "op($self, number, /)\n--\n\nReturns an operation by its number."},
+    {"ask", dkv_core_world_ask, METH_VARARGS,
+     "ask($self, client, batch, /)\n--\n\nStarts an encoded request and returns its number."},
+    {"answer", dkv_core_world_answer, METH_O,
+     "answer($self, op, /)\n--\n\nReturns the encoded reply of an operation that has ended."},
+    {"ended", dkv_core_world_ended, METH_O,
+     "ended($self, ops, /)\n--\n\nReturns the keys of a dict whose operations have ended."},
+    {"advance", dkv_core_world_advance, METH_O,
+     "advance($self, end_ns, /)\n--\n\nRuns until then at most, and stops at news for a client. "
+     "Returns the time."},
+    {"list_keys", dkv_core_world_list_keys, METH_VARARGS,
+     "list_keys($self, node, token, tag, prefix, database, /, *flags)\n--\n\nReturns an encoded "
+     "ListKeysReply."},
+    {"cut_client", dkv_core_world_cut_client, METH_VARARGS,
+     "cut_client($self, client, node, ways, /)\n--\n\nSee csrc/simulator/sim/reach.h."},
+    {"client_cuts", dkv_core_world_client_cuts, METH_VARARGS,
+     "client_cuts($self, client, node, /)\n--\n\nReturns the ways that are cut."},
     {"kill", world_kill, METH_O, "kill($self, node, /)\n--\n\nKills the process."},
     {"power_cut", world_power_cut, METH_O,
      "power_cut($self, node, /)\n--\n\nCuts the power of the node's machine."},

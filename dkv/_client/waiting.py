@@ -47,7 +47,8 @@ class BlockingWaits:
     """`Waits` for the blocking client."""
 
     def __init__(self, client: _net.Client, keys: tuple[bytes, ...]) -> None:
-        self._native = _net.Waits(_gevent.unwrapped(client), keys)
+        waits = getattr(client, "Waits", _net.Waits)  # a simulated client has its own
+        self._native: _net.Waits = waits(_gevent.unwrapped(client), keys)
 
     def start(self, index: int, options: Options) -> None:
         """See `Waits`."""

@@ -152,13 +152,15 @@ class View:
         return error
 
 
-def _body_of(reply: Message) -> Message:
+def body_of(reply: Message) -> Message:
+    """The result or the error in a Reply."""
     return next(
         (one for name, one in reply.items() if name != "lent" and isinstance(one, dict)), {}
     )
 
 
-def _error_in(reply: Message) -> errors.Error:
+def error_in(reply: Message) -> errors.Error:
+    """The exception for a Reply that has an error."""
     found = reply["error"]
     error = error_of(found.get("code", 0), found.get("message", ""))
     if found.get("type"):
@@ -373,14 +375,14 @@ class Session:
             is_behind = self.pool.latest_epoch > self.view.map["epoch"]
             if is_behind and time.monotonic() >= self._next_look:
                 yield from self.look(node, end)
-            body = _body_of(reply)
+            body = body_of(reply)
             if "error" in reply:
                 if request.has_outcome:
                     body.setdefault("outcome", _OUTCOMES.index("unknown"))
                 is_final = body.get("outcome") == _OUTCOMES.index("applied")
                 if tries.is_open and not is_final:
                     body["outcome"] = _OUTCOMES.index("unknown")
-                raise _error_in(reply)
+                raise error_in(reply)
             if request.kind != "get":
                 missing = body.get("missing", ())
                 self._lagging.update(dict.fromkeys(missing, time.monotonic() + AVOID_S))
@@ -428,7 +430,7 @@ class Session:
 
     def _learn(self, writer: Writer, tries: Tries, reply: Message, sent: float) -> bool:
         """Returns whether the same node gets the request again."""
-        self.last_seen = max(self.last_seen, version_in(_body_of(reply)))
+        self.last_seen = max(self.last_seen, version_in(body_of(reply)))
         self.takes_marked |= "takes_marked" in reply
         if tries.only_borrows:
             tries.take_loan(reply.get("lent"))
@@ -436,7 +438,7 @@ class Session:
             return True
         if not reply.get("error", {}).get("stale"):
             return False
-        error = _error_in(reply)
+        error = error_in(reply)
         if error.reason == "FEATURE_LEVEL":
             self.takes_marked = False
         if error.code == "DEADLINE" and tries.was_refused and time.monotonic() - sent >= FENCE_S:
@@ -491,7 +493,7 @@ class Session:
                 continue
             if "error" not in reply:
                 return node, reply
-            error = failures[node] = _error_in(reply)
+            error = failures[node] = error_in(reply)
             if _other_may_know(request, tries, error):
                 tries.is_in_doubt = True
             elif reply["error"].get("restarting") and error.outcome != "unknown":
@@ -522,11 +524,11 @@ def _is_finding(reply: Message) -> bool:
     """Whether the reply to a get says what the key holds; see csrc/common/model/partial.h."""
     if "error" not in reply:
         return True
-    return isinstance(_error_in(reply), errors.NotFoundError | errors.WrongTypeError)
+    return isinstance(error_in(reply), errors.NotFoundError | errors.WrongTypeError)
 
 
 def _is_miss(reply: Message) -> bool:
-    return "error" in reply and isinstance(_error_in(reply), errors.NotFoundError)
+    return "error" in reply and isinstance(error_in(reply), errors.NotFoundError)
 
 
 def _has_value(request: Request, reply: Message) -> bool:
@@ -537,14 +539,14 @@ def _rank(finding: Message) -> tuple[Version, bool]:
     """A miss wins a tie, because the value may have expired meanwhile."""
     if _is_miss(finding):
         return version_in({"version": finding["error"].get("absent_since", {})}), True
-    return version_in(_body_of(finding)), False
+    return version_in(body_of(finding)), False
 
 
 def _weigh(kept: _Answer | None, new: _Answer, turns: _Turns) -> tuple[_Answer | None, _Turns]:
     """The best finding of a get so far, and the replicas that may know better."""
     if not _is_finding(reply := new[1]):
         return kept, turns
-    missing = _body_of(reply).get("missing", ())
+    missing = body_of(reply).get("missing", ())
     best = kept if kept and _rank(kept[1]) > _rank(reply) else new
     return best, deque(turn for turn in turns if turn[0] in missing)
 

@@ -23,6 +23,7 @@ faults, all from the seed N. It then checks that dkv kept all its promises.
 
 from dkv.settings import Durability
 from dkv.sim.campaign import FAULTS, Campaign, Excuse, Violation, campaign
+from dkv.sim.exploring import Run, explore
 from dkv.sim.records import (
     Difference,
     Held,
@@ -49,11 +50,13 @@ __all__ = [
     "LogNormal",
     "Operation",
     "Outcome",
+    "Run",
     "Trace",
     "TraceEntry",
     "Violation",
     "World",
     "campaign",
+    "explore",
     "replay",
 ]
 

@@ -12,10 +12,12 @@
 #include "model/retry.h"
 #include "ring/map_change.h"
 #include "ring/map_mark.h"
+#include "sim/reach.h"
 #include "sim/state.h"
 #include "value/transaction.h"
 
 #define ORIGIN_SALT 0x71C4E7u /* no node draws the same origin as a client */
+#define RESEND_MS 200u        /* TCP sends a packet again after this time */
 
 /* ---- numbers ---- */
 
@@ -94,6 +96,8 @@ static dkv_sim_result copy_reply(dkv_world *world, const dkv_reply *reply) {
         .is_fresh = reply->is_fresh,
         .has_awaited = reply->has_awaited,
         .hands_over = reply->hands_over,
+        .is_too_large = reply->is_too_large,
+        .has_newer = reply->has_newer,
         .lent = reply->lent,
     };
 }
@@ -305,6 +309,13 @@ static bool ails(const dkv_sim_node *sn) {
            !DKV_PLANTED(STAY_WITH_AILING);
 }
 
+static void ask_first_last(dkv_sim_op *op) {
+    uint16_t first = op->targets[0];
+    memmove(op->targets, op->targets + 1, (op->n_targets - 1u) * sizeof first);
+    op->targets[op->n_targets - 1] = first;
+    op->avoids_first = true;
+}
+
 /* A node that the client has left comes last, until it would give a good sign of life. */
 static void avoid_left(dkv_world *world, dkv_sim_op *op) {
     client_state *self = dkv_map_get(&world->clients, op->client + UINT64_C(1));
@@ -314,9 +325,13 @@ static void avoid_left(dkv_world *world, dkv_sim_op *op) {
         self->left = 0;
         return;
     }
-    memmove(op->targets, op->targets + 1, (op->n_targets - 1u) * sizeof first);
-    op->targets[op->n_targets - 1] = first;
-    op->avoids_first = true;
+    ask_first_last(op);
+}
+
+static void avoid_silent(const dkv_world *world, dkv_sim_op *op) {
+    for (unsigned i = 0; i < op->n_targets; i++) {
+        if (dkv_sim_is_silent(world, op->client, op->targets[0])) ask_first_last(op);
+    }
 }
 
 int dkv_world_submit(dkv_world *world, uint32_t client, int via, const dkv_request *request,
@@ -360,6 +375,7 @@ int dkv_world_submit(dkv_world *world, uint32_t client, int via, const dkv_reque
         op->needs_all = needs_all;
         dkv_sim_avoid_slow(world, op);
         avoid_left(world, op);
+        avoid_silent(world, op);
     } else {
         op->n_targets = 1;
         op->targets[0] = (uint16_t)via;
@@ -379,6 +395,22 @@ int dkv_world_submit(dkv_world *world, uint32_t client, int via, const dkv_reque
     return world->err;
 }
 
+/* Whether a request or an answer finds its path cut. Then it comes again later. */
+static bool is_held_up(dkv_world *world, uint64_t number, unsigned way) {
+    const dkv_sim_attempt *attempt = attempt_at(world, number);
+    uint32_t client = dkv_sim_op_at(world, attempt->op)->client;
+    if (!(dkv_world_client_cuts(world, client, attempt->node) & way)) return false;
+    if (world->now - attempt->sent_ns >= dkv_ns_of_ms(DKV_SILENCE_MS))
+        dkv_sim_note_silence(world, client, attempt->node);
+    bool asks = way == DKV_SIM_REQUESTS;
+    dkv_sim_event again = {.time_ns = world->now + dkv_ns_of_ms(RESEND_MS),
+                           .kind = asks ? DKV_SIM_ASK : DKV_SIM_ANSWER,
+                           .node = asks ? attempt->node : DKV_TRACE_NOBODY,
+                           .id = number};
+    if (dkv_sim_client_waits(world, number)) dkv_sim_schedule(world, again);
+    return true;
+}
+
 /* ---- at the node ---- */
 
 /* Schedules the answer to the client. */
@@ -396,6 +428,7 @@ static bool lacks_members(const dkv_world *world, const dkv_sim_node *sn,
 }
 
 bool dkv_sim_client_arrived(dkv_world *world, uint64_t number, dkv_request *request) {
+    if (is_held_up(world, number, DKV_SIM_REQUESTS)) return false;
     dkv_sim_attempt *attempt = attempt_at(world, number);
     dkv_sim_node *sn = &world->nodes[attempt->node];
     bool stops = sn->stopping || (sn->leaves && dkv_node_leave_phase(sn->node) == DKV_LEAVE_STAYS);
@@ -492,6 +525,7 @@ static void finish(dkv_world *world, uint64_t number, dkv_sim_result result) {
     free_result(&op->result);
     op->result = result;
     op->answered_ns = world->now;
+    world->has_news = true;
     note_result(world, number, DKV_TRACE_NOBODY, DKV_TRACE_RESULT, &op->result);
     const dkv_sim_observer *observer = &world->observer;
     if (observer->finished) observer->finished(observer->user, number);
@@ -624,6 +658,7 @@ static void answered(dkv_world *world, uint64_t number) {
 
 void dkv_sim_client_answer(dkv_world *world, uint64_t number) {
     if (number < world->first_attempt || attempt_at(world, number)->op < world->first_op) return;
+    if (is_held_up(world, number, DKV_SIM_ANSWERS)) return;
     dkv_sim_attempt *attempt = attempt_at(world, number);
     dkv_sim_op *op = dkv_sim_op_at(world, attempt->op);
     attempt->settled = true;
@@ -638,9 +673,11 @@ void dkv_sim_client_answer(dkv_world *world, uint64_t number) {
     go_on(world, number);
 }
 
-/* As client/hangs.c. A node gives a sign of life unless it is paused or has lost its power. */
+/* As client/hangs.c. A node gives a sign of life unless it is paused, has lost its power, or is cut
+ * off from the client. */
 static bool hangs(dkv_world *world, const dkv_sim_op *op, dkv_sim_attempt *attempt) {
-    if (!attempt->cut_off && !world->nodes[attempt->node].paused)
+    if (!attempt->cut_off && !world->nodes[attempt->node].paused &&
+        !dkv_world_client_cuts(world, op->client, attempt->node))
         attempt->pinged_ns = 0;
     else if (!attempt->pinged_ns)
         attempt->pinged_ns = world->now;
@@ -651,6 +688,7 @@ static bool hangs(dkv_world *world, const dkv_sim_op *op, dkv_sim_attempt *attem
     for (unsigned i = 0; i < op->n_targets; i++) {
         const dkv_sim_node *witness = &world->nodes[op->targets[i]];
         if (op->tries.is_hasty && ails(witness)) continue;
+        if (dkv_world_client_cuts(world, op->client, witness->index)) continue;
         if (witness->index != attempt->node && witness->node && !witness->paused) return true;
     }
     return false;
@@ -764,6 +802,7 @@ void dkv_sim_clients_free(dkv_world *world) {
     for (size_t i = 0; i < world->n_attempts; i++) free_result(&world->attempts[i].result);
     for (size_t i = 0; i < world->clients.cap; i++) free(world->clients.slots[i].value);
     dkv_map_free(&world->clients);
+    dkv_sim_cuts_free(world);
     dkv_sim_paces_free(world);
     free(world->ops);
     free(world->attempts);

@@ -7,6 +7,7 @@
 
 #include "base/err.h"
 #include "base/hash.h"
+#include "sim/reach.h"
 #include "sim/state.h"
 #include "wire/wire.h"
 
@@ -337,6 +338,7 @@ void dkv_world_firewall(dkv_world *world, uint16_t node, bool on) {
 }
 
 void dkv_world_heal(dkv_world *world) {
+    dkv_sim_cuts_free(world);
     dkv_sim_paths_restore(world);
     dkv_sim_links_release(world);
 }

@@ -4,11 +4,13 @@
 
 #include "base/err.h"
 #include "sim/state.h"
+#include "wire/wire.h"
 
 void dkv_sim_page_free(dkv_sim_page *page) {
     free(page->keys);
     free(page->gaps);
     dkv_buf_free(&page->text);
+    dkv_buf_free(&page->encoded);
     *page = (dkv_sim_page){0};
 }
 
@@ -41,6 +43,7 @@ void dkv_sim_page_answered(dkv_world *world, const dkv_reply *reply) {
     if (!reply->err) {
         page->err = copy_keys(page, reply->page);
         if (!page->err) page->err = copy_gaps(page, reply->page);
+        if (!page->err) page->err = dkv_wire_put_page(&page->encoded, reply->page);
         page->next = reply->page->next;
         page->is_last = reply->page->is_last;
     }

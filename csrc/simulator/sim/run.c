@@ -119,6 +119,16 @@ int dkv_world_run_for(dkv_world *world, int64_t ns) {
     return world->err;
 }
 
+int dkv_world_run_until_news(dkv_world *world, int64_t end_ns, uint32_t max) {
+    world->has_news = false;
+    for (uint32_t i = 0; i < max && !world->has_news; i++) {
+        if (!goes_on(world, end_ns, DKV_WORLD_NO_OP))
+            return dkv_world_run_for(world, end_ns - world->now);
+        dkv_sim_run_one(world);
+    }
+    return world->err;
+}
+
 int dkv_world_run_until_done(dkv_world *world, uint64_t op) {
     assert(op < dkv_world_ops(world));
     while (goes_on(world, INT64_MAX, op)) dkv_sim_run_one(world);

@@ -211,6 +211,8 @@ struct dkv_world {
     uint64_t first_attempt;
     size_t n_attempts, attempts_cap;
     dkv_map clients;      /* number -> what the client remembers */
+    dkv_map client_cuts;  /* see sim/reach.h */
+    bool has_news;        /* see dkv_world_run_until_news */
     uint64_t *unanswered; /* attempts that a node has accepted and not answered */
     size_t n_unanswered, unanswered_cap;
 };

@@ -7,7 +7,7 @@
  *            can be killed (its machine stays on, so peers see their links close), be paused, stop
  *            cleanly, and start again with the data on its disk.
  *   Machine  Can lose power: it stops answering, and unsynced data may be lost.
- *   Network  See sim/net.h. Clients reach every running node; only links between nodes are cut.
+ *   Network  See sim/net.h. The paths of clients are cut separately, see sim/reach.h.
  *   Disk     See sim/disk.h. Jobs take effect in order and complete in any order.
  *   Clocks   Each process has a monotonic clock with its own origin, each machine a wall clock.
  *   Clients  Route like client/, and repeat by its rules (model/tries.h). A read asks the owner
@@ -148,6 +148,10 @@ int dkv_world_run_until_done(dkv_world *world, uint64_t op);
 #define DKV_WORLD_NO_OP UINT64_MAX
 bool dkv_world_run_some(dkv_world *world, int64_t end_ns, uint64_t op, uint32_t max);
 
+/* Runs until `end_ns`, but stops after `max` events, and as soon as a client has news, such as the
+ * end of an operation. */
+int dkv_world_run_until_news(dkv_world *world, int64_t end_ns, uint32_t max);
+
 /* ---- clients ---- */
 
 typedef struct dkv_sim_nodes {
@@ -167,7 +171,7 @@ typedef struct dkv_sim_result {
     dkv_seen seen;   /* likewise, with the next one */
     bool has_changed;
     uint8_t type, reason; /* likewise */
-    bool is_repeated, has_awaited, hands_over, is_fresh;
+    bool is_repeated, has_awaited, hands_over, is_fresh, is_too_large, has_newer;
     dkv_sim_nodes holding;
     dkv_sim_nodes missing;
     uint64_t expires_ms; /* as in dkv_reply */
@@ -293,7 +297,8 @@ typedef struct dkv_sim_page {
     int err; /* 0, or the error with which the node refused */
     size_t n;
     dkv_slice *keys;
-    dkv_buf text; /* the keys' memory */
+    dkv_buf text;    /* the keys' memory */
+    dkv_buf encoded; /* the whole page as a ListKeysReply */
     dkv_key_hash next;
     bool is_last;
     uint64_t *gaps; /* see dkv_page */

@@ -1,0 +1,67 @@
+/* The object behind dkv._core.World, for the files that define its methods. */
+#ifndef DKV_PY_CORE_WORLD_H
+#define DKV_PY_CORE_WORLD_H
+
+#include "py/core_module.h"
+
+#include <stdbool.h>
+
+#include "sim/world.h"
+
+#define PART_EVENTS 5000u /* between two checks for signals: some tens of milliseconds */
+
+typedef struct world_object {
+    PyObject base; /* the same as PyObject_HEAD */
+    dkv_world *world;
+    bool busy; /* a thread runs it without the GIL */
+} world_object;
+
+static inline const dkv_py_errors *errors_of(PyObject *object) {
+    return &dkv_core_state_of(object)->errors;
+}
+
+static inline const dkv_cluster_map *map_of(const world_object *self) {
+    return dkv_world_machines(self->world);
+}
+
+/* Returns the world, or NULL with an exception set if another thread is running it. */
+static inline dkv_world *world_of(PyObject *object) {
+    const world_object *self = (world_object *)object;
+    if (!self->busy) return self->world;
+    PyErr_SetString(PyExc_RuntimeError, "another thread is using this world");
+    return NULL;
+}
+
+static inline PyObject *none_or_raise(PyObject *object, int err) {
+    return err ? dkv_py_raise(errors_of(object), err, NULL) : Py_NewRef(Py_None);
+}
+
+/* Reads the number of an existing operation. Returns 0, or -1 with an exception set. */
+static inline int get_op(PyObject *object, PyObject *number, uint64_t *out) {
+    const dkv_world *world = world_of(object);
+    if (!world) return -1;
+    *out = PyLong_AsUnsignedLongLong(number);
+    if (PyErr_Occurred()) return -1;
+    if (*out < dkv_world_ops(world)) return 0;
+    PyErr_Format(PyExc_IndexError, "there is no operation %R", number);
+    return -1;
+}
+
+/* Returns 0 if the node exists, or -1 with an exception set. */
+static inline int check_node(PyObject *object, unsigned node) {
+    if (!world_of(object)) return -1;
+    if (node < map_of((world_object *)object)->n_members) return 0;
+    PyErr_Format(PyExc_IndexError, "there is no node %u", node);
+    return -1;
+}
+
+/* core_guests.c: the methods for ordinary clients. core_sim.c has their docstrings. */
+PyObject *dkv_core_world_ask(PyObject *object, PyObject *args);
+PyObject *dkv_core_world_answer(PyObject *object, PyObject *number);
+PyObject *dkv_core_world_ended(PyObject *object, PyObject *numbers);
+PyObject *dkv_core_world_advance(PyObject *object, PyObject *end);
+PyObject *dkv_core_world_list_keys(PyObject *object, PyObject *args);
+PyObject *dkv_core_world_cut_client(PyObject *object, PyObject *args);
+PyObject *dkv_core_world_client_cuts(PyObject *object, PyObject *args);
+
+#endif

@@ -1,0 +1,102 @@
+"""Random faults for a program, one at a time.
+
+A short program is over after some simulated milliseconds, so faults by the clock would miss it.
+Each fault here begins just after a random request instead.
+"""
+
+import functools
+import random
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any
+
+if TYPE_CHECKING:
+    from dkv.sim.world import World
+
+KINDS = ("kill", "power_cut", "pause", "partition", "cut_off", "lose_answers", "stall")
+
+GAPS = (2, 8, 32)
+"""A world draws one of these. At most so many requests come between two of its faults."""
+
+DELAY_S = 0.003
+"""The longest time from the request to the fault."""
+
+DURATIONS_S = (0.1, 2, 20)
+"""A fault draws one of these, and lasts for a random part of it."""
+
+SETTLING_S = 10
+"""The nodes need so long to notice that the faults are over."""
+
+
+class Chaos:
+    """Each world draws some of the kinds, so that rare combinations get their turn."""
+
+    def __init__(self, world: "World") -> None:
+        self._world, self._scheduler = world, world._scheduler
+        self._random = draw = random.Random(f"faults {world.seed} {world.time}")
+        self._kinds = draw.sample(KINDS, draw.randint(1, len(KINDS)))
+        self._gap = draw.choice(GAPS)
+        self._due: int | None = None  # the number of requests; None: a fault is under way
+        self._undo: Callable[[], object] = bool
+        self._is_over = False
+        self._end_fault()
+        self._scheduler.watchers.append(self._watch)
+
+    def stop(self) -> None:
+        """Ends the present fault, and begins no other."""
+        self._scheduler.watchers.remove(self._watch)
+        self._end_fault()
+        self._is_over = True
+
+    def _watch(self) -> None:
+        if self._due is not None and self._scheduler.requests >= self._due:
+            self._due = None
+            self._scheduler.later(self._random.uniform(0, DELAY_S), self._begin_fault)
+
+    def _begin_fault(self) -> None:
+        if not self._is_over:
+            self._undo = self._strike(self._random.choice(self._kinds))
+            seconds = self._random.uniform(0, self._random.choice(DURATIONS_S))
+            self._scheduler.later(seconds, self._end_fault)
+
+    def _end_fault(self) -> None:
+        undo, self._undo = self._undo, bool
+        undo()
+        self._due = self._scheduler.requests + self._random.randint(1, self._gap)
+
+    def _strike(self, kind: str) -> Callable[[], object]:
+        """Returns what ends the fault. It leaves the program's own faults alone."""
+        world, draw = self._world, self._random
+        if kind == "stall":
+            return self._stall()
+        running = [node for node in world.ring.nodes if world.state(node) == "running"]
+        if not running:
+            return bool
+        node, client = draw.choice(running), draw.randint(1, max(1, len(world._guests)))
+        if kind == "partition":
+            return world._cuts.add([[node], [one for one in world.nodes if one != node]], False)
+        if kind in ("cut_off", "lose_answers"):
+            return world._cuts.add([list(world.nodes), [client]], kind == "lose_answers")
+        getattr(world, kind)(node)
+        return functools.partial(self._revive, node)
+
+    def _revive(self, node: str) -> None:
+        state = self._world.state(node)
+        if state == "paused":
+            self._world.resume(node)
+        elif state == "ended" and node in self._world.ring.nodes:
+            self._world.start(node)
+
+    def _stall(self) -> Callable[[], object]:
+        """Stops an actor, as a long garbage collection would."""
+        world, actors = self._world, self._scheduler.actors
+        if not actors:
+            return bool
+        actor: Any = self._random.choice(actors)
+        actor.is_stalled = True
+        world._log.add_fault("stall", actor.name, world.time)
+
+        def go_on() -> None:
+            actor.is_stalled = False
+            world._log.end_faults(["stall"], "", world.time)
+
+        return go_on

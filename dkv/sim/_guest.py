@@ -1,0 +1,288 @@
+"""Stands in for dkv._net in a world, so that the ordinary clients work there.
+
+The portable client turns calls into requests, and replies into results. The simulator's client
+(csrc/simulator/sim/clients.c) routes and repeats the requests, by the rules of the compiled one.
+
+An operation is a *flight*, as in dkv/_portable/exchange.py. Here it yields the number of a
+simulated operation to wait for its end, or an `Ask` for a pause.
+"""
+
+import asyncio
+import functools
+import itertools
+import time
+from collections import deque
+from collections.abc import Callable, Iterable
+from types import SimpleNamespace
+from typing import TYPE_CHECKING, Any
+
+from dkv import errors
+from dkv._client.pace import Pace
+from dkv._portable import client, proto, waiting
+from dkv._portable.exchange import Ask, Exchange, Flight, Job, Lost
+from dkv._portable.operations import Operations
+from dkv._portable.session import PATIENCE_S, Request, Session, body_of, error_in, version_in
+from dkv.ring import _fields_of
+from dkv.sim._loop import Loop
+from dkv.version import Version
+
+if TYPE_CHECKING:
+    from dkv.sim.world import World
+
+_LISTING = (
+    *("token", "tag", "prefix", "database", "with_values", "with_gaps", "with_sizes"),
+    *("one_token", "any_type", "any_size", "if_current"),
+)
+"""The fields of a ListKeysRequest, in the order of the arguments of `_core.World.list_keys`."""
+
+_Flying = tuple[Job, int, Flight, Callable[[], object]]
+"""A flight with its job, its index there, and what to do when the job has ended."""
+
+
+class GuestSession:
+    """Stands in for the `Session` of the portable client."""
+
+    def __init__(self, world: "World", number: Callable[[], int]) -> None:
+        self.world, self.scheduler, self._number = world, world._scheduler, number
+        self.last_seen, self.reads, self.passed_over = Version(0, 0), 0, 0
+        self.is_closed = False
+        self.windows: dict[Any, Any] = {}
+        self.pool = SimpleNamespace(mark={})
+        self._flying: dict[int | Ask, _Flying] = {}
+        self._queues: dict[Pace, deque[Ask]] = {}
+
+    @property
+    def number(self) -> int:
+        """The number of the client in its world."""
+        return self._number()
+
+    @property
+    def view(self) -> Any:
+        """For dkv/_portable/pacing.py."""
+        return SimpleNamespace(ring=self.world.ring._native)
+
+    def check_open(self) -> None:
+        """Raises an error after `close`."""
+        if self.is_closed:
+            raise errors.PreconditionError("this client is closed")
+
+    def close(self) -> None:
+        """Ends all calls with an error."""
+        self.is_closed = True
+        while self._flying:
+            lost = Lost(errors.CancelledError("the client was closed"), True)
+            self._resume(next(iter(self._flying)), lost)
+
+    # ---- requests ----
+
+    def _encode(self, request: Request, timeout_ms: int) -> bytes:
+        fields = request.fields | {"timeout_ms": timeout_ms}
+        if request.writes and request.kind in ("put", "delete", "command") and any(self.last_seen):
+            fields["last_seen"] = self.last_seen._asdict()
+        body: Any = {request.kind: fields}
+        if request.database and request.kind != "transaction":
+            inner = {"database": request.database, request.kind.removeprefix("typed_"): fields}
+            body = {"in_database": inner}
+        if request.copies:
+            body |= {"copies": True, "version": request.copies._asdict()}
+        return proto.encode("RequestBatch", {"requests": [body]})
+
+    def perform(self, request: Request, token: int, timeout_ms: int) -> Any:
+        """The flight of one request."""
+        native = self.scheduler.native
+        self.reads += not request.has_outcome and request.kind != "wait"
+        try:
+            self.check_open()
+            number = native.ask(self.number, self._encode(request, timeout_ms))
+        except errors.Error as error:
+            error.outcome = "not applied" if request.has_outcome else None
+            raise
+        if lost := (yield number):
+            lost.error.outcome = "unknown" if request.has_outcome else None
+            raise lost.error
+        (reply,) = proto.decode("ReplyBatch", native.answer(number))["replies"]
+        body = body_of(reply)
+        self.last_seen = max(self.last_seen, version_in(body))
+        if "error" not in reply:
+            return request.convert(body)
+        failure = error_in(reply)
+        failure.outcome = failure.outcome or ("unknown" if request.has_outcome else None)
+        raise failure
+
+    def call(self, node: str, method: str, request: bytes, reply: str, timeout_ms: int) -> Flight:
+        """The flight of a call to one node."""
+        if not method.startswith("KV/List"):
+            raise NotImplementedError(f"the nodes of a simulated world do not serve {method}")
+        native, index = self.scheduler.native, self.world._of_node(node)
+        deadline = time.monotonic() + timeout_ms / 1000
+        while native.client_cuts(self.number, index) or native.state(index) == "paused":
+            if time.monotonic() >= deadline:
+                raise errors.TimeoutError(f"{node} has not answered in time")
+            yield Ask(min(deadline, time.monotonic() + PATIENCE_S))
+        yield Ask(time.monotonic())
+        asked = proto.completed("ListKeysRequest", proto.decode("ListKeysRequest", request))
+        return proto.decode(reply, native.list_keys(index, *(asked[name] for name in _LISTING)))
+
+    # ---- running flights ----
+
+    def start(self, job: Job, on_end: Callable[[], object] = bool) -> Job:
+        """Begins the job. `on_end` must not wait."""
+        self.check_open()
+        self.scheduler.check()
+        if not job.left:
+            on_end()
+        for index, flight in list(itertools.islice(job.waiting, job.window)):
+            self._fly((job, index, flight, on_end), None)
+        return job
+
+    def abandon(self, job: Job) -> None:
+        """Nobody waits for the job any more. Requests that have left may still take effect."""
+        for awaited, (of, _, flight, _) in list(self._flying.items()):
+            if of is job:
+                del self._flying[awaited]
+                flight.close()
+
+    def run_all(self, flights: Iterable[Flight], n: int) -> list[Any]:
+        """Waits for `n` flights, and returns the result or the error of each."""
+        job = self.start(Job(flights, n))
+        try:
+            self.scheduler.wait(lambda: not job.left)
+        finally:
+            if job.left:
+                self.abandon(job)
+        return job.results
+
+    run = Session.run
+
+    def _fly(self, flying: _Flying, answer: object) -> None:
+        """Runs a flight until it waits. When it has ended, the next one of its job begins."""
+        job, index, flight, on_end = flying
+        while True:
+            try:
+                self._await(flight.send(answer), (job, index, flight, on_end))
+                return
+            except StopIteration as end:
+                job.results[index] = end.value
+            except Exception as error:
+                job.results[index] = error
+            job.left -= 1
+            if not (following := next(job.waiting, None)):
+                break
+            (index, flight), answer = following, None
+        if not job.left:
+            on_end()
+
+    def _await(self, awaited: int | Ask, flying: _Flying) -> None:
+        self._flying[awaited] = flying
+        if isinstance(awaited, int):
+            self.scheduler.on_end[awaited] = functools.partial(self._go_on, awaited, None)
+            return
+        late = Lost(errors.TimeoutError("the pause is over"), False)
+        go_on = functools.partial(self._go_on, awaited, late)
+        self.scheduler.later(awaited.deadline - time.monotonic(), go_on)
+        if awaited.pace:
+            self._queues.setdefault(awaited.pace, deque()).append(awaited)
+
+    def _resume(self, awaited: int | Ask, answer: object) -> None:
+        if flying := self._flying.pop(awaited, None):
+            self._fly(flying, answer)
+
+    def _go_on(self, awaited: int | Ask, answer: object) -> None:
+        """Resumes a flight, and then those for which its window now has room."""
+        self._resume(awaited, answer)
+        for pace, queue in list(self._queues.items()):
+            while queue:
+                if queue[0] in self._flying:
+                    if not (turn := pace.begin(self, queue[0].size())):
+                        break
+                    self._resume(queue[0], turn)
+                queue.popleft()
+
+
+class Guest(client.Client):
+    """Stands in for dkv._net.Client."""
+
+    session: Any
+
+    def __init__(self, world: "World", number: Callable[[], int], database: int) -> None:
+        self.world, self.session = world, GuestSession(world, number)
+        self.ops, self._run = Operations(self.session, database), self.session.run
+
+    def close(self) -> None:
+        self.session.close()
+
+    def keep_connections(self) -> None:
+        """It has none."""
+
+    def has_users(self) -> bool:
+        return False
+
+    def update(self, node: str, timeout_ms: int, /) -> None:
+        """It always has the latest map."""
+
+    def epoch(self) -> int:
+        self.session.check_open()
+        return self.world._native.epoch()
+
+    def map(self) -> Any:
+        ring = self.world.ring
+        now = ring.replication, [_fields_of(member) for member in ring.members]
+        return "sim", self.epoch(), *now, 0, [], [], now, [], False, 0
+
+    def Turns(self, *arguments: Any) -> "_Turns":
+        """Stands in for dkv._net.Turns."""
+        return _Turns(*arguments)
+
+    def Waits(self, _: object, keys: tuple[bytes, ...]) -> "_Waits":
+        """Stands in for dkv._net.Waits."""
+        return _Waits(self, keys)
+
+
+class _Turns(waiting.Turns):
+    """Needs no thread."""
+
+    def __init__(self, guest: Guest, *arguments: Any) -> None:
+        loop = asyncio.get_running_loop()
+        if not isinstance(loop, Loop) or loop.scheduler is not guest.session.scheduler:
+            raise RuntimeError(
+                "this event loop does not belong to the simulated world: give the coroutine "
+                "function to dkv.sim.explore or world.spawn, or call asyncio.run inside "
+                "`with world:`"
+            )
+        super().__init__(guest, *arguments)
+        self._session: GuestSession = guest.session
+
+    def _order(self, order: Callable[[Exchange, Job], None], job: Job) -> None:
+        def end() -> None:
+            self._ended.append(job)
+            if not self._loop.is_closed():
+                self._loop.call_soon(self.turn)
+
+        if order is Exchange.abandon:
+            self._session.abandon(job)
+        else:
+            self._session.start(job, end)
+
+
+class _Waits:
+    def __init__(self, guest: Guest, keys: tuple[bytes, ...]) -> None:
+        self._ops, self._keys = guest.ops, keys
+        self._session: GuestSession = guest.session
+        self._jobs: dict[int, Job] = {}
+
+    def start(self, index: int, options: Any, /) -> None:
+        if index not in self._jobs:
+            flight = self._ops.wait(self._keys[index], options)
+            self._jobs[index] = self._session.start(Job([flight], 1))
+
+    def take(self, wait_ms: int, /) -> list[tuple[int, Any]]:
+        def ended() -> list[int]:
+            return [index for index, job in self._jobs.items() if not job.left]
+
+        self._session.check_open()
+        self._session.scheduler.wait(ended, wait_ms / 1000)
+        return [(index, self._jobs.pop(index).results[0]) for index in ended()]
+
+    def close(self) -> None:
+        while self._jobs:
+            self._session.abandon(self._jobs.popitem()[1])

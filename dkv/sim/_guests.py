@@ -1,0 +1,134 @@
+"""Decides which clients belong to a world, and gives each a number.
+
+Those of `World.client` belong to it for good. Any other client moves in when an actor uses it, and
+gets its former state back, with its real connections, when the host leaves the world.
+"""
+
+import contextlib
+import functools
+import threading
+from collections.abc import Iterator
+from typing import TYPE_CHECKING, Any
+
+from dkv._client.on_demand import OnDemand
+from dkv._client.origin import Origin
+from dkv._client.routes import Routes
+from dkv.errors import InvalidArgumentError
+from dkv.sim._guest import Guest
+from dkv.sim._patches import Patch
+from dkv.sim._scheduler import Scheduler, here
+from dkv.sim._threads import strangers
+
+if TYPE_CHECKING:
+    from dkv.sim.world import World
+
+_WAYS_TO_CLIENT = ("_client", "_async", "_stream", "_taken")
+"""The attributes that lead from a lock, a collection or the like towards its client."""
+
+
+def client_of(user: Any) -> Any:
+    """The blocking client that an object works through, or None."""
+    while user is not None and not isinstance(user, OnDemand):
+        known = getattr(user, "__dict__", {})
+        if links := known.get("_links"):
+            return links._latest.client
+        user = next((known[name] for name in _WAYS_TO_CLIENT if name in known), None)
+    return user
+
+
+def world_of(client: Any) -> "World | None":
+    """The world in which the client is now."""
+    native = vars(client).get("_native")
+    return native.world if type(native) is Guest else None
+
+
+class Guests:
+    """The clients of one world."""
+
+    def __init__(self) -> None:
+        self._numbers: dict[int, tuple[int, object]] = {}  # the object keeps its id taken
+        self._visitors: list[tuple[Any, dict[str, Any]]] = []
+
+    def __len__(self) -> int:
+        return len(self._numbers)
+
+    def number_of(self, owner: object) -> int:
+        """The number for the `Origin` of a client, which its twins share, or for another object."""
+        return self._numbers.setdefault(id(owner), (len(self._numbers) + 1, owner))[0]
+
+    def number_of_member(self, world: "World", member: Any) -> int:
+        """The number of a client that the program has named in a partition."""
+        client = client_of(member)
+        if client is None or (world_of(client) or (here.actor and here.actor.world())) is not world:
+            raise InvalidArgumentError(f"{member!r} is no node or client of this world")
+        return self.number_of(client._origin)
+
+    def connect(self, world: "World", client: Any) -> None:
+        """Connects a client that has no connection."""
+        origin = client._origin
+        if not (here.actor and here.actor.imports):  # which a later run would not repeat
+            self.number_of(origin)
+        settings = origin.settings()
+        guest = Guest(world, functools.partial(self.number_of, origin), settings.database)
+        vars(client).update(_native=guest, _routes=Routes([], 0, []))
+        vars(client).update(_files=(None, None, None), _login=(None, None))
+        client._configure(settings)
+
+    def move_in(self, world: "World", client: Any) -> None:
+        """Connects any client, until `move_out`."""
+        self._visitors.append((client, dict(vars(client))))
+        client._forget_cluster()
+        self.connect(world, client)
+        client._renew_ports()
+
+    def move_out(self) -> None:
+        """Ends all visits."""
+        while self._visitors:
+            client, former = self._visitors.pop()
+            vars(client)["_native"].session.is_closed = True
+            client.__dict__ = former
+
+
+def _take_in(client: Any) -> bool:
+    """Moves the client into the world of the calling thread. Returns whether there is one."""
+    if actor := here.actor:
+        if world_of(client) is None and not client._is_closed:
+            world = actor.world()
+            world._guests.move_in(world, client)
+        return True
+    started_in = strangers.get(threading.current_thread())
+    scheduler: Scheduler | None = started_in() if started_in else None
+    if scheduler and scheduler.has_host:
+        raise scheduler.refuse_thread()
+    return False
+
+
+class _Guarded:
+    """An attribute through which a client reaches its cluster."""
+
+    def __init__(self, name: str, original: Any) -> None:
+        self._name, self._original = name, original
+
+    def __get__(self, client: Any, owner: type | None = None) -> Any:
+        if client is None:
+            return self
+        if type(vars(client).get("_native")) is not Guest:
+            _take_in(client)
+        with contextlib.suppress(KeyError):
+            return vars(client)[self._name]
+        return self._original.__get__(client, owner)
+
+    def __set__(self, client: Any, value: Any) -> None:
+        vars(client)[self._name] = value
+
+
+def guards() -> Iterator[Patch]:
+    """They keep all clients of a program away from real clusters."""
+
+    def connecting(real: Any) -> Any:
+        return lambda client: _take_in(client) or real(client)
+
+    for name in ("_native", "_port", "_channels"):
+        yield OnDemand, name, functools.partial(_Guarded, name)
+    yield OnDemand, "_try_connecting", connecting
+    yield Origin, "pin", lambda real: lambda origin: here.actor or real(origin)

@@ -1,0 +1,202 @@
+"""The methods of `World` that run a program of the user."""
+
+import contextlib
+import functools
+import inspect
+import threading
+import weakref
+from collections.abc import Callable, Iterator
+from types import TracebackType
+from typing import TYPE_CHECKING, Any, cast
+
+from dkv._timeout import Seconds
+from dkv.errors import PreconditionError
+from dkv.sim import _watchdog
+from dkv.sim._chaos import SETTLING_S, Chaos
+from dkv.sim._scheduler import NS, Scheduler, here
+
+if TYPE_CHECKING:
+    from concurrent.futures import Future
+
+    from dkv.client import Client, Level
+    from dkv.sim._guests import Guests
+    from dkv.sim._threads import Result
+    from dkv.sim.world import World
+
+ON_PURPOSE_S = 60
+"""A `World.run` of this length does not count towards the time after which a program is stuck."""
+
+
+class Programs:
+    """A base class of `World`."""
+
+    _block: contextlib.ExitStack | None = None
+    _chaos: Chaos | None = None
+    _spawned: "list[Result]"
+
+    @property
+    def _world(self) -> "World":
+        return cast("World", self)
+
+    @functools.cached_property
+    def _scheduler(self) -> Scheduler:
+        return Scheduler(self._world)
+
+    @functools.cached_property
+    def _guests(self) -> "Guests":
+        from dkv.sim._entering import WRAPPERS
+        from dkv.sim._guests import Guests
+
+        WRAPPERS.hold()
+        weakref.finalize(self, WRAPPERS.release).atexit = False
+        return Guests()
+
+    def _entered(self) -> contextlib.AbstractContextManager[None]:
+        """Inside, the calling thread is an actor, and may use `_scheduler.wait`."""
+        if self._scheduler.is_inside:
+            return contextlib.nullcontext()
+        from dkv.sim._entering import entered
+
+        return entered(self._world)
+
+    def _run_for(self, seconds: float) -> None:
+        if "_scheduler" not in vars(self) or not 0 < seconds < 2**63 / NS:
+            self._world._native.run_for(round(seconds * NS))
+            return
+        with self._entered():
+            self._scheduler.limit_ns += round(seconds * NS) * (seconds >= ON_PURPOSE_S)
+            self._scheduler.sleep(seconds)
+
+    def _wait_for(self, operation: int) -> None:
+        native = self._world._native
+        if "_scheduler" not in vars(self):
+            native.wait(operation)
+        elif not native.ended({operation: None}):
+            with self._entered():
+                self._scheduler.wait(lambda: native.ended({operation: None}))
+
+    def client(
+        self,
+        *,
+        write: "Level | None" = None,
+        read: "Level | None" = None,
+        timeout: Seconds = 5.0,
+        **options: Any,
+    ) -> "Client":
+        """An ordinary client of this world. The options are those of `dkv.connect`.
+
+        Its calls take simulated time, also outside `with world:`. There, only the thread that has
+        made it may use it.
+
+        >>> from dkv.sim import World
+        >>> world = World(3, seed=7)
+        >>> client = world.client(write="quorum")
+        >>> world.kill("n2")
+        >>> with client.lock("till"):
+        ...     client.increment("payments")
+        1
+        """
+        from dkv.client import connect
+
+        options |= {"write": write, "read": read, "timeout": timeout, "lazy": True}
+        client = connect("simulated:1", **options)
+        self._guests.connect(self._world, client)
+        return client
+
+    def __enter__(self) -> "World":
+        """Runs the block in this world.
+
+        `dkv.connect`, `dkv.aio.connect` and clients that exist already go to the world, whatever
+        address they name. The module `time`, `random`, `os.urandom` and what builds on them follow
+        the seed. `asyncio.run`, `ThreadPoolExecutor` and `spawn` run things side by side, in an
+        order that the seed chooses. All of this ends with the block, and other threads never see
+        it.
+
+        Raises `RuntimeError` for what would not repeat: a call from a plain thread, a real socket,
+        or a `threading.Lock` that is held during a call while another task wants it. So does a
+        program that has not ended after an hour of simulated time.
+        """
+        if here.actor or self._scheduler.has_host:
+            raise PreconditionError("a simulated world is running already; worlds cannot be nested")
+        with contextlib.ExitStack() as block:
+            self._scheduler.owner, self._scheduler.refusal = threading.current_thread(), None
+            block.enter_context(_watchdog.interruptible())
+            block.enter_context(self._entered())
+            block.enter_context(self._ending_actors())
+            self._block = block.pop_all()
+        return self._world
+
+    def __exit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        trace: TracebackType | None,
+    ) -> None:
+        block, self._block = self._block, None
+        assert block
+        block.__exit__(kind, error, trace)
+
+    @contextlib.contextmanager
+    def _ending_actors(self) -> Iterator[None]:
+        spawned = self._spawned = []
+        older = list(self._scheduler.actors)  # the host, and the renewals of earlier locks
+        try:
+            yield
+        finally:
+            self._scheduler.end_all_but(older)
+            self._spawned = []
+        for future in spawned:
+            if future.done() and not (future.is_seen or future.cancelled()):
+                future.result()
+
+    def spawn(
+        self, function: Callable[..., Any], /, *arguments: Any, **options: Any
+    ) -> "Future[Any]":
+        """Runs a function or a coroutine function beside the caller, and returns its future.
+
+        It needs `with world:`, and ends with that block at the latest. If it fails and nobody has
+        asked for its result, the block raises its error.
+
+        >>> from dkv.sim import World
+        >>> with World(3) as world:
+        ...     client = world.client()
+        ...     futures = [world.spawn(client.increment, "visits") for _ in range(3)]
+        ...     sorted(future.result() for future in futures)
+        [1, 2, 3]
+        """
+        from dkv.sim._threads import Result, start_actor
+
+        if not self._block:
+            raise PreconditionError("spawn needs `with world:`, or dkv.sim.explore")
+        call = functools.partial(function, *arguments, **options)
+        future = Result(self._scheduler)
+        work = functools.partial(future.fill, functools.partial(run_to_end, call))
+        start_actor(self._scheduler, getattr(function, "__name__", "task"), work)
+        self._spawned.append(future)
+        return future
+
+    def chaos(self) -> None:
+        """Begins random faults, which follow from the seed, until `calm`.
+
+        They come one at a time, each just after a random request, and last for up to 20 seconds. A
+        node is killed, loses power, pauses or is cut off; a client is cut off or loses its answers;
+        or a part of the program stalls, as in a long garbage collection.
+        """
+        self._chaos = self._chaos or Chaos(self._world)
+
+    def calm(self) -> None:
+        """Ends the faults of `chaos`, and runs the world until the nodes have noticed that."""
+        if chaos := self._chaos:
+            self._chaos = None
+            chaos.stop()
+            self._run_for(SETTLING_S)
+
+
+def run_to_end(function: Callable[[], Any]) -> Any:
+    """The result of a function, or of a coroutine function in a new event loop."""
+    result = function()
+    if inspect.iscoroutine(result):
+        import asyncio
+
+        return asyncio.run(result)
+    return result

@@ -1,0 +1,322 @@
+"""Runs the threads of a program in the time of a world.
+
+Each of these threads is an *actor*, and only the one with the baton runs. It gives way only in
+`wait`. There it runs the world until some actor can go on, and the seed chooses among those that
+can. The thread that has entered the world is the *host*. The others stay parked while it is away.
+
+What a world cannot run raises RuntimeError: a program would retry after a `dkv.Error`.
+"""
+
+import contextlib
+import heapq
+import itertools
+import math
+import random
+import threading
+import weakref
+from collections.abc import Callable, Iterator
+from typing import TYPE_CHECKING, Any
+
+from dkv.sim import _watchdog
+
+if TYPE_CHECKING:
+    from dkv.sim.world import World
+
+NS = 1_000_000_000
+
+LIMIT_S = 3600
+"""A program that needs more simulated time is stuck."""
+
+CLEANUP_S = 60
+"""A stuck program gets this time for its `finally` blocks."""
+
+GLANCES_MAX = 2_000_000
+"""A program that reads the clock so often without a wait in between waits for it to move."""
+
+ENDING_S = 1.0
+"""The real time that an actor gets to give way, or to end."""
+
+_join = threading.Thread.join
+
+
+class Ended(BaseException):
+    """Unwinds an actor that must not go on."""
+
+
+class Actor:
+    """A thread of the program."""
+
+    def __init__(self, scheduler: "Scheduler", thread: threading.Thread, name: str) -> None:
+        self.scheduler, self.thread, self.name = scheduler, thread, name
+        self.baton = threading.Lock()
+        self.baton.acquire()
+        self.until: Callable[[], object] = bool
+        self.deadline_ns: float = 0
+        self.is_stalled = self.is_ended = False
+        self.imports = 0
+        """The imports that it is running."""
+        self.refusals = 0
+        """How often it was told that it has ended."""
+
+    def world(self) -> "World":
+        """The world in which it runs."""
+        world = self.scheduler.world()
+        assert world
+        return world
+
+
+class _Here(threading.local):
+    actor: Actor | None = None
+
+
+here = _Here()
+"""`here.actor` is the calling thread, if that is an actor."""
+
+
+class Scheduler:
+    """The actors of one world, and what they wait for."""
+
+    def __init__(self, world: "World") -> None:
+        self.native, self.world, seed = world._native, weakref.ref(world), world.seed
+        self.random, self.bytes = random.Random(f"random {seed}"), random.Random(f"bytes {seed}")
+        """For the program's `random`, and its `os.urandom`."""
+        self.on_end: dict[int, Callable[[], object]] = {}
+        """What to do when the operation with this number has ended."""
+        self.watchers: list[Callable[[], object]] = []
+        """Called whenever an actor waits, or a client has news."""
+        self.actors: list[Actor] = []
+        """The host is the first, while it is inside."""
+        self.failure: RuntimeError | None = None
+        """Why the host cannot go on."""
+        self.refusal: RuntimeError | None = None
+        """The first error that a plain thread has got."""
+        self.owner = threading.current_thread()
+        self.limit_ns = 0
+        self.numbers = itertools.count(1)
+        """For all that needs an order or a hash that repeats."""
+        self._choices = random.Random(f"actors {seed}")
+        self._timers: list[tuple[int, int, Callable[[], object]]] = []
+        self._running: Actor | None = None
+        self._wants_baton = False  # the host does, after Ctrl-C
+        self._waits = self._spins = self._glances = 0
+
+    # ---- time ----
+
+    @property
+    def now_ns(self) -> int:
+        """The time of the world."""
+        return self.native.counts()[0]
+
+    @property
+    def requests(self) -> int:
+        """How many the clients have made."""
+        return self.native.counts()[1]
+
+    def glance_ns(self) -> int:
+        """The same for the program's clocks."""
+        self._glances += 1
+        if self._glances > GLANCES_MAX:
+            self._glances = 0
+            raise RuntimeError(
+                "the program reads the clock in a loop, but simulated time passes only while it "
+                "waits: call time.sleep in that loop"
+            )
+        return self.now_ns
+
+    def later(self, seconds: float, function: Callable[[], object]) -> None:
+        """Calls a function that does not wait."""
+        due_ns = self.now_ns + max(math.ceil(seconds * NS), 1000)
+        heapq.heappush(self._timers, (due_ns, next(self.numbers), function))
+
+    # ---- entering ----
+
+    @property
+    def is_inside(self) -> bool:
+        """Whether the calling thread is one of the actors."""
+        return here.actor is not None and here.actor.scheduler is self
+
+    @property
+    def has_host(self) -> bool:
+        """Whether a thread has entered."""
+        return self._running is not None
+
+    def refuse_thread(self) -> RuntimeError:
+        """The error for a thread that is no actor."""
+        error = RuntimeError(
+            "a simulated world cannot run a plain thread or another process: inside `with world:`, "
+            "use world.spawn, a ThreadPoolExecutor or asyncio"
+        )
+        self.refusal = self.refusal or error
+        return error
+
+    @contextlib.contextmanager
+    def hosting(self) -> Iterator[None]:
+        """Makes the calling thread the host."""
+        if self.has_host or threading.current_thread() is not self.owner:
+            raise self.refuse_thread()
+        host, outer = Actor(self, self.owner, "program"), here.actor
+        self.failure, self.limit_ns = None, self.now_ns + LIMIT_S * NS
+        try:
+            self.actors.insert(0, host)
+            here.actor = self._running = host
+            yield
+        except Ended:
+            if not self.failure:
+                raise
+            raise self.failure from None
+        else:
+            if self.failure:  # the program has caught it
+                raise self.failure
+        finally:
+            here.actor, self._running = outer, None
+            self.actors.remove(host)
+
+    # ---- waiting ----
+
+    def check(self) -> Actor:
+        """The calling thread, which must be an actor that may go on."""
+        actor = here.actor
+        if actor is None or actor.scheduler is not self:
+            raise self.refuse_thread()
+        if actor.is_ended:
+            actor.refusals += 1
+            if actor.refusals > 10_000 and actor.thread is not self.owner:
+                actor.baton.acquire()  # it catches everything in a loop, so it stays parked
+            raise Ended
+        return actor
+
+    def wait(self, until: Callable[[], object], seconds: float | None = None) -> bool:
+        """Waits until the condition holds, or for `seconds`. Returns whether it holds.
+
+        The condition is checked when another actor waits, and when a client has news.
+        """
+        actor = self.check()
+        wait_ns = math.inf if seconds is None else seconds * NS
+        self._spins = self._spins + 1 if wait_ns < 1000 else 0
+        least_ns = 1000 << min(self._spins // 200, 10)  # so a busy loop gets to its timeout
+        actor.until, actor.deadline_ns = until, self.now_ns + max(wait_ns, least_ns)
+        self._waits, self._glances = self._waits + 1, 0
+        if (chosen := self._choose()) is not actor:
+            self._park(actor, chosen)
+        self.check()
+        if actor is self.actors[0] and self.now_ns >= self.limit_ns:
+            self._fail_as_stuck(actor)
+        return bool(until())
+
+    def sleep(self, seconds: float) -> None:
+        """Lets time pass."""
+        self.wait(bool, seconds)
+
+    def _fail_as_stuck(self, host: Actor) -> None:
+        if self.failure:
+            host.is_ended = True
+            raise Ended
+        self.limit_ns += CLEANUP_S * NS
+        self.failure = RuntimeError(
+            "the program is stuck: it has not ended after an hour of simulated time; "
+            "to let more time pass on purpose, call world.run"
+        )
+        raise self.failure
+
+    def _choose(self) -> Actor:
+        """Runs the world until an actor can go on."""
+        now_ns, timers = self.now_ns, self._timers
+        while now_ns < self.limit_ns and not self._wants_baton:
+            for number in self.native.ended(self.on_end):
+                self._spins = 0
+                self.on_end.pop(number, bool)()
+            while timers and timers[0][0] <= now_ns:
+                heapq.heappop(timers)[2]()
+            for watcher in self.watchers:
+                watcher()
+            awake = [one for one in self.actors if not one.is_stalled]
+            if ready := [one for one in awake if one.deadline_ns <= now_ns or one.until()]:
+                return self._choices.choice(ready) if len(ready) > 1 else ready[0]
+            ends = [self.limit_ns, *(one.deadline_ns for one in awake)]
+            now_ns = self.native.advance(math.ceil(min(ends + [one[0] for one in timers[:1]])))
+        return self.actors[0]
+
+    def _park(self, actor: Actor, successor: Actor | None) -> None:
+        """Returns when the actor has the baton again. Meanwhile it watches the one that runs."""
+        watchdog = _watchdog.Watchdog()
+        try:
+            if successor:
+                self._running = successor
+                successor.baton.release()
+            while not actor.baton.acquire(timeout=_watchdog.LOOK_S):
+                running = self._running
+                if running and (error := watchdog.look(running.thread, self._waits)):
+                    self._give_up(actor, running, error)
+        except BaseException:
+            if actor.thread is self.owner:
+                self._take_baton(actor)
+            raise
+
+    def _give_up(self, actor: Actor, blocked: Actor, error: RuntimeError) -> None:
+        if actor.thread is self.owner:
+            self.failure = error
+            raise error
+        if blocked.thread is self.owner:  # otherwise the host notices it too
+            if not self.failure:
+                self.failure = error
+                _watchdog.interrupt(self.owner, error)
+            actor.is_ended = True
+            self.actors.remove(actor)
+            raise Ended  # which frees its locks
+
+    def _take_baton(self, host: Actor) -> None:
+        """An actor that does not give way is left behind, and ends at its next wait."""
+        self._wants_baton = True
+        try:
+            host.baton.acquire(timeout=ENDING_S)
+        finally:
+            if (running := self._running) and running is not host:
+                running.is_ended = True
+                self.actors.remove(running)
+            self._running, self._wants_baton = host, False
+
+    # ---- other actors ----
+
+    def adopt(self, thread: threading.Thread) -> None:
+        """Lets a thread that is about to start run as an actor."""
+        self.check()
+        actor, run = Actor(self, thread, thread.name), thread.run
+
+        def act() -> None:
+            here.actor = actor
+            with contextlib.suppress(Ended):
+                try:
+                    self._park(actor, None)
+                    self.check()
+                    run()
+                finally:
+                    del thread.run
+                    self._leave(actor)
+
+        thread.run, thread.daemon = act, True  # type: ignore[method-assign]
+        self.actors.append(actor)
+
+    def _leave(self, actor: Actor) -> None:
+        if actor.is_ended:
+            return
+        self.actors.remove(actor)
+        successor = self.actors[0]
+        try:
+            successor = self._choose()
+        finally:
+            self._running = successor
+            successor.baton.release()
+
+    def is_actor(self, thread: Any) -> bool:
+        """Whether the thread is an actor that has not ended."""
+        return any(one.thread is thread for one in self.actors)
+
+    def end_all_but(self, kept: list[Actor]) -> None:
+        """The host calls this to end other actors, one after the other."""
+        others = [one for one in self.actors if one not in kept]
+        self.actors = [one for one in self.actors if one in kept]
+        for actor in others:
+            actor.is_ended = True
+        for actor in others:
+            actor.baton.release()
+            _join(actor.thread, ENDING_S)

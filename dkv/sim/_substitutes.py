@@ -1,0 +1,132 @@
+"""What an actor gets in the place of the real clocks, random numbers, threads and sockets."""
+
+import asyncio
+import importlib
+import os
+import queue
+import random
+import socket
+import threading
+import time
+from collections.abc import Iterator
+from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
+from typing import Any
+
+from dkv._client.drivers import Driver
+from dkv._client.interruptions import Signal
+from dkv.sim import _threads
+from dkv.sim._loop import Loop, refuse_network
+from dkv.sim._patches import Patch, for_actors
+from dkv.sim._scheduler import NS, Actor
+
+WALL_START_S = 1_700_000_000  # as in csrc/simulator/sim/world.c
+MONOTONIC_START_S = 100_000
+"""Programs take 0 for a time long ago."""
+
+
+def _clocks() -> Iterator[Patch]:
+    def clock(start_s: int, in_ns: bool = False) -> Any:
+        def read(actor: Actor, _: Any) -> float:
+            ns = start_s * NS + actor.scheduler.glance_ns()
+            return ns if in_ns else ns / NS
+
+        return for_actors(read)
+
+    def sleep(actor: Actor, real: Any, seconds: float) -> None:
+        if not seconds >= 0:
+            real(seconds)  # raises
+        actor.scheduler.sleep(seconds)
+
+    for name in ("time", "monotonic", "perf_counter"):
+        start_s = WALL_START_S if name == "time" else MONOTONIC_START_S
+        yield time, name, clock(start_s)
+        yield time, f"{name}_ns", clock(start_s, in_ns=True)
+    yield threading, "_time", clock(MONOTONIC_START_S)
+    yield queue, "time", clock(MONOTONIC_START_S)
+    yield time, "sleep", for_actors(sleep)
+
+
+def _randomness() -> Iterator[Patch]:
+    """An import happens only in the first of many runs. So it must not draw from the seed."""
+
+    def importing(actor: Actor, real: Any, *arguments: Any) -> Any:
+        actor.imports += 1
+        try:
+            return real(*arguments)
+        finally:
+            actor.imports -= 1
+
+    def drawn(generator: str, name: str) -> Any:
+        def draw(actor: Actor, real: Any, *arguments: Any, **options: Any) -> Any:
+            own = getattr(getattr(actor.scheduler, generator), name)
+            return (real if actor.imports else own)(*arguments, **options)
+
+        return for_actors(draw)
+
+    def seed(_: Actor, real: Any, generator: Any, a: Any = None, version: int = 2) -> None:
+        real(generator, os.urandom(32) if a is None else a, version)
+
+    yield importlib.import_module("importlib._bootstrap"), "_find_and_load", for_actors(importing)
+    yield os, "urandom", drawn("bytes", "randbytes")
+    yield random, "_urandom", drawn("bytes", "randbytes")  # for `secrets` and `SystemRandom`
+    yield random.Random, "seed", for_actors(seed)
+    for name in ("random", "getrandbits", "gauss", "seed", "getstate", "setstate"):
+        yield random, name, drawn("random", name)
+    for name in ("random", "getrandbits"):  # the other functions of the module call these
+        yield vars(random)["_inst"], name, drawn("random", name)
+
+
+def _waits() -> Iterator[Patch]:
+    def real_time(actor: Actor, real: Any, loop: Any) -> Any:
+        """A notebook has a real loop, which goes on during an `await` inside `with world:`."""
+        if isinstance(loop, Loop):
+            return real(loop)
+        with _threads.outside():
+            return real(loop)
+
+    def run_loop(_: Actor, real: Any, loop: Any) -> None:
+        if not isinstance(loop, Loop):
+            raise RuntimeError("this event loop is older than the simulated world: use asyncio.run")
+        real(loop)
+
+    def wait_for_signal(actor: Actor, real: Any, signal: Signal, seconds: float) -> Any:
+        actor.scheduler.wait(lambda: not signal._unset.locked(), seconds)
+        return real(signal, 0)
+
+    async def ready(actor: Actor, _: Any, __: Any, of: Any, writes: bool, seconds: float) -> bool:
+        if not hasattr(of, "is_ready"):
+            refuse_network()
+        return actor.scheduler.wait(lambda: of.is_ready(writes), seconds)
+
+    for module in asyncio, asyncio.events:
+        yield module, "new_event_loop", for_actors(lambda actor, _: Loop(actor.scheduler))
+    yield asyncio.BaseEventLoop, "time", for_actors(real_time)
+    yield asyncio.BaseEventLoop, "run_forever", for_actors(run_loop)
+    yield threading.Thread, "start", for_actors(_threads.start_thread)
+    yield threading.Thread, "join", for_actors(_threads.join_thread)
+    yield threading.Condition, "wait", for_actors(_threads.wait_condition)
+    yield ThreadPoolExecutor, "submit", for_actors(_threads.submit)
+    yield ThreadPoolExecutor, "shutdown", for_actors(_threads.shut_down)
+    yield Signal, "wait", for_actors(wait_for_signal)
+    yield Driver, "ready", for_actors(ready)
+
+
+def _refusals() -> Iterator[Patch]:
+    def connect(_: Actor, real: Any, own: socket.socket, address: Any) -> Any:
+        """A datagram needs no answer. A socket that is left open would cause a warning."""
+        if own.type == socket.SOCK_DGRAM:
+            return real(own, address)
+        own.close()
+        refuse_network()
+
+    yield socket.socket, "connect", for_actors(connect)
+    yield socket.socket, "connect_ex", for_actors(connect)
+    yield socket.socket, "accept", for_actors(refuse_network)
+    yield socket, "create_connection", for_actors(refuse_network)
+    yield ProcessPoolExecutor, "submit", for_actors(refuse_network)
+    yield os, "fork", for_actors(refuse_network)
+
+
+def substitutes() -> list[Patch]:
+    """All of them."""
+    return [*_clocks(), *_randomness(), *_waits(), *_refusals()]

@@ -1,0 +1,170 @@
+"""Runs a program in many worlds, to find the seeds under which it fails."""
+
+import contextlib
+import functools
+import gc
+import sys
+import time
+import weakref
+from collections.abc import Callable, Iterable, Iterator, Sized
+from dataclasses import dataclass, field
+from typing import Any
+
+from dkv._warn import warn
+from dkv.errors import InvalidArgumentError
+from dkv.sim._programs import run_to_end
+from dkv.sim.world import World
+
+Program = Callable[[World], Any]
+
+QUIET_S = 2.0
+"""An exploration shows its progress after this time."""
+
+GARBAGE_MAX = 20
+"""The garbage collector does not see the memory of a world. So many may wait for it."""
+
+
+@dataclass(eq=False)
+class Run:
+    """A run of a program that has failed."""
+
+    seed: int
+    error: BaseException
+    """What the program has raised, with its traceback."""
+    world: World = field(repr=False)
+    """As the program has left it."""
+    repeats: bool | None = field(default=None, repr=False)
+    """Whether a second run with this seed had the same events. Only the first failure gets one."""
+
+
+def explore(
+    program: Program,
+    seeds: int | Iterable[int] = 100,
+    *,
+    stop: bool = False,
+    progress: bool | None = None,
+    **options: Any,
+) -> list[Run]:
+    """Calls `program(world)` in a new world for each seed, and returns the runs that have failed.
+
+    The program runs as in `with world:`, may be a coroutine function, and fails by raising an
+    exception. It begins faults with `world.chaos()`. A number of `seeds` stands for `range(seeds)`;
+    `[5]` replays one. A seed repeats its run for the same program and the same release of dkv.
+
+    With `stop`, the first failure ends the exploration. Ctrl-C ends it too: `KeyboardInterrupt` is
+    raised after a line with the seeds that have failed. After two seconds, the progress appears on
+    standard error, unless `progress` is False. The other options are those of `World`, but here a
+    world has three nodes that are in sync, and keeps no trace.
+
+    The first seed that fails is run twice. If the runs differ, there is a warning: then the program
+    depends on something else, such as `datetime.now` or a variable that an earlier run has changed.
+
+    >>> def count(world):
+    ...     client = world.client(write="quorum")
+    ...     world.chaos()
+    ...     confirmed = 0
+    ...     while confirmed < 10:
+    ...         with contextlib.suppress(dkv.Error):  # a blind retry
+    ...             client.increment("visits")
+    ...             confirmed += 1
+    ...     world.calm()
+    ...     assert client.get("visits") == b"10", "a visit was counted twice"
+    >>> [run.error for run in explore(count, 100, stop=True)]
+    [AssertionError('a visit was counted twice')]
+    """
+    if not callable(program):
+        raise TypeError(f"a program is a function that takes a world, not {program!r}")
+    if isinstance(seeds, int):
+        if seeds < 1:
+            raise InvalidArgumentError(f"seeds must be at least 1, or a list of seeds, not {seeds}")
+        seeds = range(seeds)
+    new_world = functools.partial(World, **{"nodes": 3, "in_sync": True, "trace": False} | options)
+    failed: list[Run] = []
+    garbage: weakref.WeakSet[World] = weakref.WeakSet()
+    with _prepared(), _Progress(seeds, failed, progress) as shown:
+        for seed in seeds:
+            if run := _failure_in(world := new_world(seed=seed), program):
+                failed.append(run)
+                if len(failed) == 1:
+                    _check_repetition(run, new_world(seed=seed), program)
+            else:
+                garbage.add(world)
+            shown.advance()
+            if run and stop:
+                break
+            if len(garbage) > GARBAGE_MAX:
+                gc.collect()
+                garbage.clear()
+    return failed
+
+
+@contextlib.contextmanager
+def _prepared() -> Iterator[None]:
+    """Hides the event loop of a notebook, so that programs can run their own."""
+    import asyncio
+
+    from dkv.sim._entering import WRAPPERS
+
+    loop = asyncio._get_running_loop()
+    WRAPPERS.hold()  # once, instead of for each world
+    try:
+        asyncio._set_running_loop(None)
+        yield
+    finally:
+        asyncio._set_running_loop(loop)
+        WRAPPERS.release()
+
+
+def _failure_in(world: World, program: Program) -> Run | None:
+    """Exceptions such as that of `pytest.fail` are no `Exception`."""
+    try:
+        with world:
+            run_to_end(functools.partial(program, world))
+    except KeyboardInterrupt:
+        raise
+    except BaseException as error:
+        return Run(world.seed, world._scheduler.refusal or error, world)
+    refusal = world._scheduler.refusal
+    return Run(world.seed, refusal, world) if refusal else None
+
+
+def _check_repetition(run: Run, world: World, program: Program) -> None:
+    again = _failure_in(world, program)
+    run.repeats = again is not None and world.trace_hash == run.world.trace_hash
+    if not run.repeats:
+        warn(
+            f"seed {run.seed} has failed, but a second run with it was different: the program "
+            "depends on more than its seed"
+        )
+
+
+class _Progress:
+    """One line, which a terminal or a notebook overwrites. A file gets a line now and then."""
+
+    def __init__(self, seeds: Iterable[int], failed: list[Run], is_wanted: bool | None) -> None:
+        self._total = f" of {len(seeds):,}" if isinstance(seeds, Sized) else ""
+        self._failed, self._is_wanted = failed, is_wanted is not False
+        self._done, self._is_shown = 0, False
+        self._due = time.monotonic() + (0 if is_wanted else QUIET_S)
+        self._overwrites = bool(sys.stderr and sys.stderr.isatty()) or "ipykernel" in sys.modules
+
+    def __enter__(self) -> "_Progress":
+        return self
+
+    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        if kind is KeyboardInterrupt:
+            seeds = ", ".join(str(run.seed) for run in self._failed[:20])
+            self._show(f"{': ' if seeds else ''}{seeds}; interrupted\n")
+        elif self._is_shown:
+            self._show("\n")
+
+    def advance(self) -> None:
+        self._done += 1
+        if self._is_wanted and time.monotonic() >= self._due:
+            self._show("" if self._overwrites else "\n")
+            self._due = time.monotonic() + (0.25 if self._overwrites else 10)
+
+    def _show(self, end: str) -> None:
+        text = f"{self._done:,}{self._total} seeds, {len(self._failed):,} failed"
+        print("\r" * self._overwrites + text, end=end, file=sys.stderr, flush=True)
+        self._is_shown = True
