@@ -601,16 +601,16 @@ class Keys(Collections):
     ) -> TypedMapping[Any]: ...
     @overload
     def mapping(
-        self, prefix: Key = ..., *, codec: Codec[Item], ttl: Seconds | None = ...
+        self, prefix: Key = ..., *, codec: Codec[Item] | type[Item], ttl: Seconds | None = ...
     ) -> TypedMapping[Item]: ...
     def mapping(
         self, prefix: Key = b"", *, codec: AnyCodec = "bytes", ttl: Seconds | None = None
     ) -> TypedMapping[Any]:
         """The keys that begin with `prefix`, as a dict whose values go through a codec.
 
-        `codec` is "bytes", "str", "json", "pickle" or your own; see `dkv.codecs`. Use "pickle" only
-        if you trust everybody who may write these keys: reading a value can run any code. Each
-        write through the mapping gives its key the time to live `ttl`.
+        `codec` is "bytes", "str", "json", "pickle", a type or your own; see `dkv.codecs`. Use
+        "pickle" only if you trust everybody who may write these keys: reading a value can run any
+        code. Each write through the mapping gives its key the time to live `ttl`.
 
         >>> settings = client.mapping("settings:", codec="json")
         >>> settings["sizes"] = [1, 2]
@@ -639,18 +639,25 @@ class Keys(Collections):
         >>> square.forget(12)
 
         If several callers in any programs miss the same result, one computes it and the others
-        wait. If that one fails or dies, the next one computes. Exceptions are not kept. Each caller
-        gets the result as `codec` returns it, so with "json" a tuple is a list. If the cluster
-        cannot store a result, each caller computes it, and gets a `RuntimeWarning`.
+        wait. If that one fails or dies, the next one computes. Exceptions are not kept. If the
+        cluster cannot store a result, each caller computes it, and gets a `RuntimeWarning`.
+
+        Each caller gets the result as `codec` returns it, so with "json" a tuple is a list. What
+        JSON cannot hold, such as a dataclass, is stored as the type in the return annotation. With
+        a type as `codec`, all results have that type. Both need the extra `dkv[types]`.
 
         Unless the client names its levels, calls and `forget` need a majority of the replicas.
         After `forget`, no new call gets the old result, nor one whose computation had begun.
 
-        Functions with the same `name` share results. Default: the names of module and function,
-        and for a closure the values that it has captured by now, as far as they could be arguments.
         Arguments may be numbers, text, bytes, dates, paths, UUIDs, enums, and collections and
-        dataclasses of these. For others, such as `self`, pass `key`: a function that gets the same
-        arguments, and returns what matters of them.
+        dataclasses of these. 1, 1.0 and True differ; NumPy's scalars count as Python's. For others,
+        such as `self`, pass `key`: a function that gets the same arguments, and returns what
+        matters of them. `shop.price.forget("tea")` gets `shop`, like the method itself.
+
+        Functions with the same `name` share results. Default: the names of module and function.
+        Closures and bound methods then share results only if the values that they carry are equal,
+        and interactive functions only if their code is. Lambdas, partials and callable objects have
+        no default name.
 
         The results' keys begin with `memoize:NAME:`. Change `name` when the function changes.
         """

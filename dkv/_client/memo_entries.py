@@ -64,6 +64,14 @@ class Entry:
     async def result(self, compute: Callable[[], Awaitable[Any]]) -> Any:
         """The result that is kept, or a new one."""
         lock = self._client.lock(self._lock_key, ttl=LOCK_S, renew=True)
+        try:
+            return await self._result(compute, lock)
+        except BaseException:
+            if lock._version:  # Ctrl-C can prevent the release, and the lock would renew itself
+                await lock._abandon()
+            raise
+
+    async def _result(self, compute: Callable[[], Awaitable[Any]], lock: Any) -> Any:
         found, has_lock, may_keep = None, False, False
         try:
             with self._optional():
@@ -86,7 +94,7 @@ class Entry:
                     await self._driver.result(lock.release())
 
     async def forget(self) -> None:
-        """Deletes the result, whoever owns it."""
+        """Deletes the result, even if it has an owner."""
         client, result = self._client, self._driver.result
         if holder := await self._get(self._lock_key):
             await result(client.put(self._veto_key(holder), b"", ttl=VETO_S, write="quorum"))
