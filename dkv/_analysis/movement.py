@@ -63,7 +63,8 @@ def movement(keys: KeySet, ring: Ring, change: WhatIf) -> Movement:
         f"{percent(moves.share)} of the stored bytes"
     ) + f" (the least possible: {tables.size(minimum)})" * (not change._regroups)
     notes = [*_members(ring, change.ring), *teams.advice(ring, change.ring)]
-    notes += assumed.placement(change.ring)
+    keeps_placement = bool(ring.teams) == bool(change.ring.teams)
+    notes += assumed.placement(ring if keeps_placement else change.ring)
     of_flows = (*_ENDS, *tables.figures("keys", "size"))
     of_nodes = tables.words("node") + [
         Column(f"{measure} {when}", f"{measure}_{when}", tables.text_of(measure))
