@@ -108,6 +108,9 @@ class Choice:
         if "key" not in self.places:
             raise self._lacks("key", "key")
 
+    def __str__(self) -> str:
+        return ", ".join(f"{role} in column {at + 1}" for role, at in self.places.items())
+
     def _find(self, name: Any) -> int | None:
         found = [at for at, one in enumerate(self._names) if one == name] or [
             at for at, one in enumerate(self._names) if _folded(str(one)) == _folded(str(name))

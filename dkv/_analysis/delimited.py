@@ -6,10 +6,10 @@ from collections.abc import Iterable, Iterator
 from typing import TypeAlias
 
 from dkv._analysis import formats
-from dkv._analysis.columns import Choice, Wanted, by_number, is_name, option
+from dkv._analysis.columns import Choice, Wanted, by_number, is_name, is_number, option
 from dkv._analysis.formats import SPACE, Shape
 from dkv._analysis.keyset import Batch
-from dkv._transfer import _json_lines, _tables
+from dkv._transfer import _tables
 from dkv._transfer._exports import Record
 from dkv._transfer._rows import LINE_MAX, Reading
 from dkv.errors import InvalidArgumentError
@@ -29,6 +29,11 @@ def with_named_key(
     names = _tables.header(head, key)
     if _is_for_import(set(map(_tables._folded, names)), wanted):
         return _tables.read(head, rest, reading)
+    if is_number(key):
+        notes.append(
+            f"The first row counts as a header, with a column called {key}. If it is data, pass "
+            f"{option('header', False)}."
+        )
     reading.key = key
     return _batches(_tables.cells(head, rest, reading), Choice(names, wanted, notes))
 
@@ -64,10 +69,7 @@ def with_shape(
     if "key" not in wanted and len(names) > 1 and "key" not in map(_tables._folded, names):
         raise formats.lacks_key(cells)
     choice = Choice(names, by_number(wanted, names), notes)
-    chosen = (f"{role} in column {at + 1}" for role, at in choice.places.items())
-    notes.append(
-        f"The columns are separated by {_SEPARATED[shape.separator]}: {', '.join(chosen)}."
-    )
+    notes.append(f"The columns are separated by {_SEPARATED[shape.separator]}: {choice}.")
     if header is None:
         notes.append(
             f"Line {first[0]} counts as {'a header' if has_header else 'data'}. "
@@ -96,6 +98,7 @@ def _title_lines(head: list[str], shape: Shape) -> int:
         is_row = len(cells) == shape.width or any(
             formats.is_amount(cells[one]) for one in shape.numeric if 0 < one < len(cells)
         )
+        is_row |= line.count('"') % 2 == 1  # a cell continues in the next line
         is_padded = shape.width > 2 and not any(cells[1:])  # by a spreadsheet
         if is_row and any(cells) and not is_padded and not line.startswith(("# ", "#\t")):
             return at
@@ -107,7 +110,7 @@ def _is_header(cells: list[str], shape: Shape, wanted: Wanted) -> bool:
     if any(is_name(one) for one in wanted.values()):
         return True
     if shape.numeric:
-        return not any(map(formats.is_amount, cells))
+        return not any(cell[:1].isdigit() or formats.is_amount(cell) for cell in cells)
     return "key" in map(_tables._folded, cells)
 
 
@@ -129,7 +132,7 @@ def _rows(lines: Iterator[str], number: int, shape: Shape, reading: Reading) -> 
         at, count, cells = row
         if len(cells) == count * width:
             yield row
-        elif not _json_lines.NO_DATA.match(cells[0]):
+        elif cells[0].partition(" ")[0] != "#":  # a comment
             raise InvalidArgumentError(
                 f"line {at:,} has {len(cells):,} cells instead of {width:,}; a cell that contains "
                 f"{_SEPARATED[separator]} needs double quotes"

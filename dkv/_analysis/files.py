@@ -51,7 +51,7 @@ class FileReader:
         is_directory = bool(path) and Path(path).is_dir()
         if path == "-":
             yield from self._from_file(sys.stdin.buffer)
-        elif is_directory and (self.format == "parquet" or any(Path(path).glob("*.parquet"))):
+        elif is_directory and (self.format == "parquet" or parquet.has_parts(Path(path))):
             yield from parquet.read(Path(path), self.wanted, self.notes)
         elif is_directory or path.startswith("s3://"):
             if self.format:
@@ -88,9 +88,8 @@ class FileReader:
             raise InvalidArgumentError(f"the file does not have this encoding: {error}") from None
         reading.notes.pop("idle expiry", None)
         for note in reading.notes.values():
-            fact = (
-                note.partition("; --")[0].replace("imported", "counted").replace("import ", "try ")
-            )
+            fact = note.partition("; --")[0]
+            fact = fact.replace("imported", "counted").replace("import ", "try ")
             self.notes.append(f"{fact[0].upper()}{fact[1:]}.")
 
     def _from_content(self, start: bytes, content: BinaryIO, reading: Reading) -> Iterator[Any]:
@@ -99,14 +98,19 @@ class FileReader:
             return parquet.read(io.BytesIO(content.read()), self.wanted, self.notes)
         encoding = _imports._encoding_of(start, self.encoding)
         head, content = _head(content, encoding)
-        if not any(map(str.strip, head)) or (
-            self.format != "lines" and _is_no_text(start, encoding)
-        ):
+        is_empty = not any(map(str.strip, head))
+        if is_empty or (self.format != "lines" and _is_no_text(start, encoding)):
             return _imports.read(content, reading)  # an export, or an error that says what it is
         kind = self.format or formats.detect(head, self.wanted, self.header)
-        if kind not in ("lines", "redis-keys", "monitor"):
-            lines = _imports._lines(content, encoding)
-            return self._from_table(kind, list(itertools.islice(lines, len(head))), lines, reading)
+        if kind in ("lines", "redis-keys", "monitor"):
+            return self._from_list(kind, head, content, encoding)
+        lines = _imports._lines(content, encoding)
+        return self._from_table(kind, list(itertools.islice(lines, len(head))), lines, reading)
+
+    def _from_list(
+        self, kind: str, head: list[str], content: BinaryIO, encoding: str
+    ) -> Iterator[Batch]:
+        """Unlike a table, a list may have any bytes, and carriage returns within its lines."""
         errors = "surrogateescape" if encoding.startswith("utf-8") else "strict"
         has_line_feeds = any(line.endswith("\n") for line in head[:-1] or head)
         text = io.TextIOWrapper(content, encoding, errors, "\n" if has_line_feeds else "")
@@ -161,7 +165,8 @@ def _head(content: BinaryIO, encoding: str) -> tuple[list[str], BinaryIO]:
 
 
 def _is_no_text(start: bytes, encoding: str) -> bool:
-    is_binary = any(re.match(magic, start) for magic in (*_imports._FOREIGN, _exports.ANY_MAGIC))
+    magics = *_imports._FOREIGN, _exports.ANY_MAGIC.pattern
+    is_binary = any(re.match(magic, start) for magic in magics)
     return is_binary or bool(_imports._AOF.match(start.decode(encoding, "replace")))
 
 

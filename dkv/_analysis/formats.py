@@ -68,12 +68,16 @@ def shape_of(head: list[str], separators: str) -> Shape:
 
 
 def names_key(head: list[str], wanted: Wanted) -> bool:
-    """Whether a header of CSV has the key's column. A number in a row is no such name."""
+    """Whether a header of CSV has the key's column.
+
+    A number is a name only if it cannot be a position, or if the header is 0, 1 and so on.
+    """
     key = str(wanted.get("key", "key"))
     names = list(map(_tables._folded, _tables.header(head, key)))
-    if is_number(key):  # pandas calls its columns 0, 1 and so on
-        names = list(filter(None, names))
-        return key in names and names == list(map(str, range(len(names))))
+    if is_number(key):
+        top = [name for name in _tables.header(_data(head)[:1] or head, key) if name]
+        is_of_pandas = top == list(map(str, range(len(top))))
+        return key in top and (is_of_pandas or int(key) > len(names))
     return _tables._folded(key) in names
 
 

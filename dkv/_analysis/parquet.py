@@ -19,6 +19,11 @@ def _library(name: str) -> Any:
         raise ImportError("reading Parquet needs pyarrow: pip install 'dkv[parquet]'") from error
 
 
+def has_parts(directory: Path) -> bool:
+    """Whether it has Parquet files, or partitions such as "day=7"."""
+    return any(directory.glob("*.parquet")) or any(directory.glob("*=*"))
+
+
 def read(source: BinaryIO | Path, wanted: Wanted, notes: list[str]) -> Iterator[Batch]:
     """`source` is a file that can seek, or a directory with the parts of one table."""
     arrow = _library("pyarrow")
@@ -30,6 +35,7 @@ def read(source: BinaryIO | Path, wanted: Wanted, notes: list[str]) -> Iterator[
             table = _library("pyarrow.parquet").ParquetFile(source)
             names, parts = table.schema_arrow.names, table.iter_batches
         choice = Choice(names, by_number(wanted, names), notes)
+        notes.append(f"The data was read as Parquet: {choice}.")
         chosen = list({names[at] for at in choice.places.values()})
         start = 0
         for part in parts(columns=chosen, batch_size=BATCH_ROWS):

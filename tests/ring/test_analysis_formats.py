@@ -11,7 +11,7 @@ from click.testing import CliRunner
 
 import dkv
 from dkv import cli
-from dkv._analysis import delimited, formats, stored
+from dkv._analysis import delimited, formats, json_logs, stored
 
 RING = dkv.Ring(6, teams=True)
 LOG = [(1, "a", 100), (2, "b", 0), (3, "a", 0), (4, "c", 7), (5, "c", 30), (6, "a", 0)]
@@ -24,6 +24,7 @@ BY_NAME = {"key": "id", "size": "bytes"}
 def analyze(tmp_path, monkeypatch):
     monkeypatch.setattr(stored, "BATCH_ROWS", 2)
     monkeypatch.setattr(delimited, "_BATCH_CHARACTERS", 5)
+    monkeypatch.setattr(json_logs, "_BATCH_CHARACTERS", 50)
 
     def of(content, **options):
         (tmp_path / "file").write_bytes(content.encode() if isinstance(content, str) else content)
@@ -88,6 +89,13 @@ def test_the_report_says_how_a_trace_was_read(analyze):
     assert "2 columns with spaces" in str(analyze("user 1\nuser 2\n"))
 
 
+def test_the_first_row_of_a_trace_is_never_lost_silently(analyze):
+    assert b"x\ny" in keys_of(analyze('0,"x\ny",5\n' + log("{},{},{}"), **BY_NUMBER))
+    assert keys_of(analyze("2026,2027\na,b\n", key="2027")) == {b"b"}
+    assert "header=False" in str(analyze("0,1\n1,7\n", key=1))
+    assert keys_of(analyze("0,1\n1,7\n", key=2, header=False)) == {b"1", b"7"}
+
+
 def test_a_miss_keeps_the_size_but_an_empty_write_does_not():
     report = RING.analyze(list("aabb"), size=[9, 0, 9, 0], reads=[1, 1, 1, 0], writes=[0, 0, 0, 1])
     assert sizes_and_reads(report) == {b"a": (10, 2), b"b": (1, 1)}
@@ -148,6 +156,7 @@ def test_a_session_that_was_copied_from_a_terminal(analyze):
         (log("{},{},{}"), {"key": 2, "reads": 3}, "reads=3 is ambiguous.*--reads col3"),
         (log("{},{},{}"), {"key": "id"}, "no column 'id'"),
         (log("{},{},{}") + "7,a,b,1\n", BY_NUMBER, "line 7 has 4 cells instead of 3"),
+        (log("{},{},{}") + ",a\n", BY_NUMBER, "line 7 has 2 cells"),
         (log("{} {} {}") + "7 a b 1\n", BY_NUMBER, "line 7 has 4 cells.*spaces needs double"),
         (log("{} {} {}") + "7 a big\n", BY_NUMBER, "'col3' has 'big' in line 7"),
         ('{"id": "a"}\n{"x": 1}\n', {"key": "id"}, "'id' has no value in line 2"),
@@ -198,7 +207,7 @@ def test_parquet(analyze, tmp_path):
             assert sizes_and_reads(analyze(one, **options, reads=1)) == EXPECTED
     assert run("--key id --size bytes", content).output.startswith("3 keys, 133 bytes")
     table.to_parquet(tmp_path / "parts", partition_cols=["time"])
-    report = RING.analyze(tmp_path / "parts", **BY_NAME, reads=1, format="parquet")
+    report = RING.analyze(tmp_path / "parts", **BY_NAME, reads=1)
     assert sizes_and_reads(report) == EXPECTED
     with pytest.raises(dkv.InvalidArgumentError, match="'bytes' has no value in row 1"):
         analyze(table.convert_dtypes().replace(0, None).to_parquet(), **BY_NAME)
