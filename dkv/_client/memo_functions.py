@@ -25,7 +25,8 @@ import inspect
 import os
 import secrets
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
+from enum import Enum
 from pathlib import Path
 from types import (
     BuiltinMethodType,
@@ -38,7 +39,7 @@ from types import (
 )
 from typing import Any, NamedTuple
 
-from dkv._client.memo_values import Describer, digest
+from dkv._client.memo_values import Describer, digest, extra_attributes
 from dkv.errors import InvalidArgumentError
 
 _MAIN = ("__main__", "__mp_main__")  # every script has these names
@@ -178,6 +179,14 @@ class _Survey(Describer):
             _content(cell) is not value and id(cell) not in self._counters
             for cell, value in self._cells
         )
+
+    def described(self, value: Any) -> Any:
+        """Includes attributes that `==` ignores, such as the user of a repository. They come first,
+        so that a mapping with a connection is refused before it is read."""
+        is_data = isinstance(value, Collection) or dataclasses.is_dataclass(value)
+        if is_data and not isinstance(value, type | Enum) and (extra := extra_attributes(value)):
+            return {"attributes": self.described(extra), "value": super().described(value)}
+        return super().described(value)
 
     def _carried(self, function: Any) -> list[Any]:
         if isinstance(function, MethodType):

@@ -123,8 +123,11 @@ def _has_namesake(kind: type) -> bool:
     """Whether the program has another enum or dataclass with this name."""
     is_enum = issubclass(kind, Enum)
     waiting: list[type] = [Enum if is_enum else object]
+    seen = set()
     while waiting:
-        other = waiting.pop()
+        if id(other := waiting.pop()) in seen:
+            continue
+        seen.add(id(other))
         waiting += type.__subclasses__(other)
         is_alike = other.__qualname__ == kind.__qualname__ and (
             is_enum or dataclasses.is_dataclass(other)
@@ -139,10 +142,18 @@ def _is_compared_by_fields(value: Any) -> bool:
     code = getattr(type(value).__eq__, "__code__", None)
     if code is None:
         return False
-    is_generated = code.co_filename.startswith("<string")
-    return (
-        is_generated or getattr(value, "__dict__", {}).keys() <= value.__dataclass_fields__.keys()
-    )
+    is_generated: bool = code.co_filename.startswith("<string")
+    return is_generated or not extra_attributes(value)
+
+
+def extra_attributes(value: Any) -> dict[str, Any]:
+    """The attributes that its description leaves out, except for memoized methods."""
+    fields = getattr(value, "__dataclass_fields__", ())
+    return {
+        name: one
+        for name, one in getattr(value, "__dict__", {}).items()
+        if name not in fields and not (callable(one) and hasattr(one, "_dkv_memo"))
+    }
 
 
 def _token(value: object) -> str:

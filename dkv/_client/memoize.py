@@ -86,7 +86,8 @@ class Memoizer:
         codec = ResultCodec(function, self._codec)
         memo = _Memo(self._client, self._is_async, function, identity, codec, self._ttl, self._key)
         is_def = isinstance(function, FunctionType) or hasattr(function, "__wrapped__")
-        if is_def and not memo.is_method() and found_by_name(function) is not function:
+        is_method = memo.is_in_class() or memo.first_parameter() == "self"
+        if is_def and not is_method and found_by_name(function) is not function:
             return memo.wrapper()
         return _Callable(memo.wrapper())
 
@@ -110,14 +111,14 @@ class _Memo:
     def signature(self) -> inspect.Signature:
         return inspect.signature(self.function)
 
-    def is_method(self) -> bool:
-        """Whether the function is meant to get an object or a class as its first argument."""
+    def is_in_class(self) -> bool:
+        """Whether its `def` is in the body of a class."""
         scope = getattr(self.function, "__qualname__", "").rpartition(".")[0]
-        is_in_class = bool(scope) and not scope.endswith("<locals>")
-        return is_in_class or self._takes_object()
+        return bool(scope) and not scope.endswith("<locals>")
 
-    def _takes_object(self) -> bool:
-        return next(iter(self.signature.parameters), None) in ("self", "cls")
+    def first_parameter(self) -> str | None:
+        """Its name."""
+        return next(iter(self.signature.parameters), None)
 
     def wrapper(self) -> Any:
         """A function that takes the place of the original."""
@@ -140,7 +141,8 @@ class _Memo:
         return work if self.is_async else lambda *args, **kwargs: complete(work(*args, **kwargs))
 
     async def _forget(self, /, *args: Any, **kwargs: Any) -> None:
-        if args and self._takes_object() and isinstance(args[0], str | bytes | int | float):
+        takes_object = self.is_in_class() and self.first_parameter() in ("self", "cls")
+        if takes_object and args and isinstance(args[0], str | bytes | int | float):
             name = self.identity.name
             warn(f"the `forget` of {name} is not bound: pass the object or the class first")
         await self._entry(self._key_of(args, kwargs)[0], None).forget()
@@ -163,18 +165,23 @@ class _Memo:
 
     async def _call(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
         key, owner = self._key_of(args, kwargs)
-        while True:
+        for _ in range(2):
             term = self.identity.term()
             entry = self._entry(key, _joint(term.owner if term else None, owner))
             with contextlib.suppress(OwnerChangedError):
                 return await entry.result(functools.partial(self._compute, term, args, kwargs))
+        # Other code keeps assigning a captured variable, so nobody could use the entry.
+        return self.codec.decoded(key, self.codec.encoded(await self._run(args, kwargs)))
 
     async def _compute(
         self, term: Term | None, args: tuple[Any, ...], kwargs: dict[str, Any]
     ) -> Any:
         with self.identity.computing(term):
-            result = self.function(*args, **kwargs)
-            return await result if self.is_async else result
+            return await self._run(args, kwargs)
+
+    async def _run(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
+        result = self.function(*args, **kwargs)
+        return await result if self.is_async else result
 
     def _entry(self, key: str, owner: Owner | None) -> Entry:
         arguments = self.client, ASYNC if self.is_async else BLOCKING, key, self.codec, self.ttl

@@ -46,6 +46,25 @@ class Cart:
         return self.number
 
 
+@dataclasses.dataclass
+class Session:
+    """All are equal."""
+
+    user: dataclasses.InitVar[int]
+
+    def __post_init__(self, user):
+        self.number = user
+
+    orders = Cart.orders
+
+
+class Repository(dict):
+    def __init__(self, number):
+        self.number = number
+
+    orders = Cart.orders
+
+
 def number_of(user):
     return user.number
 
@@ -139,7 +158,7 @@ CARRIERS = {
 }
 
 
-@pytest.mark.parametrize("kind", [User, Cart])
+@pytest.mark.parametrize("kind", [User, Cart, Session, Repository])
 @pytest.mark.parametrize("carrier", CARRIERS)
 def test_each_user_gets_their_own_result(client, carrier, kind):
     functions = [CARRIERS[carrier](client.memoize(), kind(number)) for number in range(3)]
@@ -206,6 +225,37 @@ def test_a_variable_counts_when_other_code_assigns_it(client):
 
     for number, user in enumerate([0, 1, User(2), User(3)]):  # noqa: B007
         assert (orders(), orders(), calls) == (number, number, number + 1)
+
+
+def test_a_variable_that_never_rests_does_not_stop_the_call(client, monkeypatch):
+    ticks, lock = 0, client.lock
+
+    def ticking_lock(*args, **kwargs):
+        nonlocal ticks
+        ticks += 1
+        return lock(*args, **kwargs)
+
+    @client.memoize()
+    def now():
+        return ticks
+
+    monkeypatch.setattr(client, "lock", ticking_lock)
+    assert now() == ticks
+
+
+def test_a_captured_mapping_counts_as_a_connection(client):
+    def reader(prices):
+        @client.memoize()
+        def price():
+            return prices["tea"]
+
+        return price
+
+    client.put_many({"here:tea": 1, "there:tea": 1})
+    here, there = (reader(client.mapping(name, codec="json")) for name in ("here:", "there:"))
+    assert here() == 1
+    client["there:tea"] = 2
+    assert (here(), there()) == (1, 2)
 
 
 def test_a_changed_object_leaves_no_result_for_unchanged_ones(client):
