@@ -64,4 +64,10 @@ PyObject *dkv_core_world_list_keys(PyObject *object, PyObject *args);
 PyObject *dkv_core_world_cut_client(PyObject *object, PyObject *args);
 PyObject *dkv_core_world_client_cuts(PyObject *object, PyObject *args);
 
+/* core_sockets.c: those for the client ports of the nodes. */
+PyObject *dkv_core_world_connect(PyObject *object, PyObject *args);
+PyObject *dkv_core_world_send(PyObject *object, PyObject *args);
+PyObject *dkv_core_world_receive(PyObject *object, PyObject *number);
+PyObject *dkv_core_world_disconnect(PyObject *object, PyObject *number);
+
 #endif

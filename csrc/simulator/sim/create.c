@@ -6,7 +6,7 @@
 #include "ring/balance.h"
 #include "ring/team_plan.h"
 #include "ring/teams.h"
-#include "sim/state.h"
+#include "sim/port_state.h"
 
 static void set_defaults(dkv_world_options *options) {
     if (!options->old_level) options->old_level = 1;
@@ -119,6 +119,7 @@ void dkv_world_del(dkv_world *world) {
     for (uint16_t i = 0; world->nodes && i < world->n_nodes; i++) {
         dkv_sim_node *sn = &world->nodes[i];
         dkv_sim_forget_trees(sn);
+        dkv_sim_port_died(sn);
         dkv_node_del(sn->node);
         dkv_sim_disk_del(sn->disk);
         dkv_sim_disk_del(sn->disk_copy);
@@ -130,6 +131,8 @@ void dkv_world_del(dkv_world *world) {
     dkv_sim_links_free(world);
     dkv_sim_paths_free(world);
     dkv_sim_clients_free(world);
+    dkv_sim_sockets_free(world);
+    dkv_map_free(&world->port_calls);
     dkv_sim_registry_free(world);
     dkv_sim_queue_free(&world->queue);
     dkv_trace_free(&world->trace);

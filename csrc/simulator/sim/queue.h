@@ -30,6 +30,9 @@ typedef enum dkv_sim_event_kind {
     DKV_SIM_GIVE_UP,          /* a client ends an operation after its deadline */
     DKV_SIM_REGISTRY_ASKED,   /* a node's question reaches the registry */
     DKV_SIM_REGISTRY_ANSWERS, /* the answer reaches the node */
+    DKV_SIM_TO_NODE,          /* what a client has sent to a port reaches that machine */
+    DKV_SIM_TO_CLIENT,        /* what the port has sent reaches the client */
+    DKV_SIM_SERVE,            /* a node runs the sessions of its port */
 } dkv_sim_event_kind;
 
 struct dkv_sim_link;
@@ -48,7 +51,7 @@ typedef struct dkv_sim_event {
         struct dkv_sim_link *link;         /* ARRIVE, CONNECT_EXPIRE, BREAK: holds a reference */
         dkv_disk_job *job;                 /* DISK_DONE */
         struct dkv_sim_question *question; /* REGISTRY_* */
-        uint64_t id;                       /* ASK, ANSWER, LOOK: attempt; others: operation */
+        uint64_t id;                       /* ASK, ANSWER, LOOK: attempt; TO_*: socket; else: op */
     };
 } dkv_sim_event;
 

@@ -2,7 +2,7 @@
 #include <assert.h>
 
 #include "base/err.h"
-#include "sim/state.h"
+#include "sim/port_state.h"
 
 #define RECENT_NS (50 * 1000000LL) /* campaigns look at their nodes at least this often */
 #define CATCH_UP_MAX_US 200u       /* for each event that arrived during a pause */
@@ -87,6 +87,9 @@ static void handle(dkv_world *world, const dkv_sim_event *event) {
     case DKV_SIM_GIVE_UP: dkv_sim_client_give_up(world, event->id); break;
     case DKV_SIM_REGISTRY_ASKED: dkv_sim_registry_asked(world, event->question); break;
     case DKV_SIM_REGISTRY_ANSWERS: dkv_sim_registry_answers(world, event->question); break;
+    case DKV_SIM_TO_NODE: dkv_sim_socket_reach_node(world, event->id); break;
+    case DKV_SIM_TO_CLIENT: dkv_sim_socket_reach_client(world, event->id); break;
+    case DKV_SIM_SERVE: dkv_sim_port_serve(sn); break;
     }
 }
 

@@ -4,6 +4,7 @@
  * - world.c: time, random numbers and the trace
  * - paths.c, links.c: the network
  * - faults.c: clocks and disks; clients.c, listing.c: clients; registry.c
+ * - port_*.c: client ports, see port_state.h; those that step nodes come after step.c
  * - step.c: steps of nodes, and the end of their processes; arrivals.c: what reaches them
  * - run.c: lets time pass
  * - process.c: starts, stops and commands; foreign.c: nodes of another cluster; twins.c: two
@@ -139,6 +140,7 @@ typedef struct dkv_sim_node {
     dkv_map links;           /* number -> dkv_sim_link */
     dkv_sim_event *deferred; /* events that were due while it was paused or blocked */
     size_t n_deferred, deferred_cap;
+    struct dkv_sim_port *port; /* NULL: no client has connected to this process */
 } dkv_sim_node;
 
 /* What a node asks the registry, and later the answer. */
@@ -215,6 +217,11 @@ struct dkv_world {
     bool has_news;        /* see dkv_world_run_until_news */
     uint64_t *unanswered; /* attempts that a node has accepted and not answered */
     size_t n_unanswered, unanswered_cap;
+
+    dkv_map sockets;    /* by number; see port_state.h, like the rest */
+    dkv_map port_calls; /* by handle */
+    uint64_t last_socket, last_port_call;
+    const struct dkv_redis_interpreter *interpreter;
 };
 
 /* ---- world.c ---- */

@@ -7,7 +7,7 @@
 #include "base/hash.h"
 #include "node/departure.h"
 #include "node/origin.h"
-#include "sim/state.h"
+#include "sim/port_state.h"
 #include "store/usage.h"
 
 #define TICK_PAUSE_NS 1000 /* time passes even if a node's timer stays overdue */
@@ -48,6 +48,8 @@ static void on_reply(void *user, uint64_t handle, const dkv_reply *reply) {
     } else if (handle >> 32 == DKV_SIM_BROADCAST >> 32) {
         const dkv_sim_observer *observer = &sn->world->observer;
         observer->broadcast_ended(observer->user, (uint32_t)handle, reply);
+    } else if (dkv_sim_is_port_call(handle)) {
+        dkv_sim_port_reply(sn->world, handle, reply);
     } else {
         dkv_sim_client_reply(user, handle, reply);
     }
@@ -55,6 +57,7 @@ static void on_reply(void *user, uint64_t handle, const dkv_reply *reply) {
 
 static bool on_is_awaited(void *user, uint64_t handle) {
     const dkv_sim_node *sn = user;
+    if (dkv_sim_is_port_call(handle)) return dkv_sim_port_is_awaited(sn->world, handle);
     return dkv_sim_client_waits(sn->world, handle);
 }
 
@@ -180,6 +183,7 @@ void dkv_sim_process_died(dkv_sim_node *sn) {
     sn->world->n_cut_heavy += dkv_node_heavy_commits(sn->node);
     dkv_sim_forget_trees(sn);
     if (!sn->own_disk) sn->rejoins = dkv_node_origin(sn->node)->real != NULL;
+    dkv_sim_port_died(sn);
     dkv_node_del(sn->node);
     sn->node = NULL;
     sn->must_stop = false;
@@ -228,24 +232,25 @@ int64_t dkv_world_backlog_at(const dkv_world *world, uint16_t node) {
 }
 
 void dkv_sim_step(dkv_sim_node *sn, dkv_event *event) {
-    const dkv_effects effects = {.user = sn,
-                                 .connect = on_connect,
-                                 .close = on_close,
-                                 .send = on_send,
-                                 .reply = on_reply,
-                                 .is_awaited = on_is_awaited,
-                                 .disk = on_disk,
-                                 .ask_registry = on_ask_registry,
-                                 .log = on_log,
-                                 .report = on_report,
-                                 .reset = on_reset,
-                                 .has_trackers = on_has_trackers,
-                                 .report_names = on_names,
-                                 .has_prefixes = on_has_prefixes,
-                                 .fatal = on_fatal,
-                                 .deliver = on_deliver,
-                                 .miss = on_miss,
-                                 .has_subscribers = on_has_subscribers};
+    dkv_effects effects = {.user = sn,
+                           .connect = on_connect,
+                           .close = on_close,
+                           .send = on_send,
+                           .reply = on_reply,
+                           .is_awaited = on_is_awaited,
+                           .disk = on_disk,
+                           .ask_registry = on_ask_registry,
+                           .log = on_log,
+                           .report = on_report,
+                           .reset = on_reset,
+                           .has_trackers = on_has_trackers,
+                           .report_names = on_names,
+                           .has_prefixes = on_has_prefixes,
+                           .fatal = on_fatal,
+                           .deliver = on_deliver,
+                           .miss = on_miss,
+                           .has_subscribers = on_has_subscribers};
+    if (sn->port) dkv_sim_port_take_effects(&effects);
     event->now_ns = sn->world->now + sn->origin_ns;
     event->wall_ms = dkv_sim_wall_ms(sn);
     event->was_stopped = sn->was_stopped;
