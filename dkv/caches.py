@@ -96,12 +96,16 @@ def _summed(answers: "_Answers", budgets: Mapping[int, _Budget]) -> Iterator[Cac
         )
 
 
+def _policy(volatile: bool) -> str:
+    return _VOLATILE if volatile else _ALL_KEYS
+
+
 def _list(client: "Admin", timeout: Seconds | None) -> Rows[Cache]:
     budgets = _budgets(client, timeout)
     columns = (
         Column("database", "database", display.number),
         Column("size", "size", _size_text),
-        Column("policy", "volatile", lambda volatile: _VOLATILE if volatile else _ALL_KEYS),
+        Column("policy", "volatile", _policy),
         Column("used", "used", _size_text),
         Column("evicted keys", "evicted", display.number),
         Column("refused writes", "refused", display.number),

@@ -416,22 +416,50 @@ def _word(text: str) -> str:
     return printable(text.encode(), 24)
 
 
-_KEY = Column("key", "key", lambda key: printable(key, _KEY_WIDTH), is_text=True)
-_DATABASE = Column("db", "database", lambda number: str(number or ""))
+def _key(key: bytes) -> str:
+    return printable(key, _KEY_WIDTH)
+
+
+def _database(number: int) -> str:
+    return str(number or "")
+
+
+def _user(name: str) -> str:
+    return "" if name == "default" else _word(name)
+
+
+def _state(answers: bool) -> str:
+    return "" if answers else "no answer"
+
+
+def _script(name: str) -> str:
+    return name[:8]
+
+
+def _result(failed: bool) -> str:
+    return "failed" if failed else ""
+
+
+def _cores(cores: float) -> str:
+    return f"{100 * cores:.0f} %"
+
+
+_KEY = Column("key", "key", _key, is_text=True)
+_DATABASE = Column("db", "database", _database)
 _NODE = Column("node", "node", is_text=True)
-_USER = Column("user", "user", lambda user: "" if user == "default" else _word(user), is_text=True)
+_USER = Column("user", "user", _user, is_text=True)
 _NAME = Column("name", "name", _word, is_text=True)
 _ADDRESS = Column("client", "address", is_text=True)
 _NODES = (
     _NODE,
-    Column("state", "answers", lambda answers: "" if answers else "no answer", is_text=True),
+    Column("state", "answers", _state, is_text=True),
     Column("reads/s", "reads_per_s", _rate),
     Column("writes/s", "writes_per_s", _rate),
     Column("failed/s", "failed_per_s", _unless_zero),
     Column("p50 ms", "p50_ms", _ms),
     Column("p99 ms", "p99_ms", _ms),
     Column("hits", "hit_ratio", display.percent),
-    Column("CPU", "cpu", lambda cores: f"{100 * cores:.0f} %"),
+    Column("CPU", "cpu", _cores),
     Column("clients", "clients", display.number),
 )
 _KEYS = (
@@ -447,10 +475,10 @@ _SLOW = (
     Column("ago", "age_s", _age),
     _NODE,
     Column("command", "command", is_text=True),
-    Column("script", "script", lambda name: name[:8], is_text=True),
+    Column("script", "script", _script, is_text=True),
     _KEY,
     _DATABASE,
-    Column("result", "failed", lambda failed: "failed" if failed else "", is_text=True),
+    Column("result", "failed", _result, is_text=True),
     _ADDRESS,
     _USER,
     _NAME,
