@@ -13,10 +13,12 @@ a scratch cluster that lasts for the session. Other processes get an error.
 
 Clients without an address may be older than the test. They are disconnected whenever a fixture's
 cluster comes or goes (dkv/_redirect.py), and their next call acts like a new `dkv.connect()`.
+So are the clients of the processes that pytest has started (dkv/_workers.py).
 """
 
 import contextlib
 import os
+import tempfile
 import threading
 import time
 from collections.abc import Generator, Iterator
@@ -27,19 +29,9 @@ import pytest
 
 import dkv
 from dkv import _redirect
+from dkv._workers import VARIABLES, Environment, Leader, apply, present
 
-_VARIABLES = (
-    "DKV_CONNECT",
-    "DKV_TLS",
-    "DKV_USER",
-    "DKV_PASSWORD",
-    "DKV_PASSWORD_FILE",
-    "DKV_TEST_ALLOWS",
-)
-
-_Environment = dict[str, str | None]
-
-_environments: dict[object, _Environment] = {}
+_environments: dict[object, Environment] = {}
 """One for each `dkv_cluster` that exists, after the original under None. The last is in effect."""
 
 _stages: dict[object, _redirect.Stage] = {}
@@ -63,25 +55,16 @@ _scratch: list["dkv.Cluster"] = []
 
 _scratch_mutex = threading.Lock()
 
-
-def _present() -> _Environment:
-    return {name: os.environ.get(name) for name in _VARIABLES}
-
-
-def _apply(environment: _Environment) -> None:
-    for name, value in environment.items():
-        if value is None:
-            os.environ.pop(name, None)
-        else:
-            os.environ[name] = value
+_leader: list[Leader] = []
+"""That of the outermost session."""
 
 
-def _point_to(cluster: "dkv.Cluster", before: _Environment) -> None:
+def _point_to(cluster: "dkv.Cluster", before: Environment) -> None:
     """Keeps what the fixture has set itself, and an environment that already names `cluster`."""
     from dkv._client import addresses
     from dkv._cluster.site import SEEDS_MAX
 
-    untouched = [name for name, value in _present().items() if value == before[name]]
+    untouched = [name for name, value in present().items() if value == before[name]]
     if addresses.belong_to(cluster, named := os.environ.get("DKV_CONNECT", "")):
         os.environ["DKV_TEST_ALLOWS"] = named
     elif "DKV_CONNECT" in untouched:
@@ -90,7 +73,7 @@ def _point_to(cluster: "dkv.Cluster", before: _Environment) -> None:
             if options := addresses.options_of(named):  # the application relies on its levels
                 seeds = f"dkv://{seeds}?{urlencode(options)}"
         own = {"DKV_CONNECT": seeds, "DKV_TLS": str(cluster.tls) if cluster.tls else None}
-        _apply({name: own.get(name) for name in untouched})
+        apply({name: own.get(name) for name in untouched})
 
 
 def _move_clients(holds: bool | None = None) -> None:
@@ -98,13 +81,35 @@ def _move_clients(holds: bool | None = None) -> None:
     latest = next(reversed(_environments), None)
     stage = _stages.get(latest, _NO_CLUSTER if latest or _bars else None)
     _redirect.announce(stage, _redirect.is_holding if holds is None else holds)
+    for leader in _leader:
+        _move_workers(leader, stage)
+
+
+def _move_workers(leader: Leader, stage: _redirect.Stage | None) -> None:
+    """They get no scratch cluster, so they fail wherever this process would use that."""
+    if stage is None and not _redirect.is_holding:
+        leader.free()
+        return
+    from dkv import running
+
+    if stage is None or stage is _NO_CLUSTER or running.is_barred():
+        leader.bar(is_in_test=stage is not None)
+    else:
+        leader.point_to(stage)
+
+
+def _lead(config: pytest.Config) -> None:
+    """Lets all processes that this one starts from now on follow its tests."""
+    if not _leader:
+        _leader.append(Leader(tempfile.gettempdir()))
+        config.add_cleanup(lambda: _leader.pop().close())
 
 
 @contextlib.contextmanager
 def _barred() -> Iterator[None]:
     """Keeps all clients without an address away from the original cluster."""
     with pytest.MonkeyPatch.context() as patch:
-        original = _environments.get(None, _present())["DKV_CONNECT"]
+        original = _environments.get(None, present())["DKV_CONNECT"]
         if not _bars:
             patch.setenv("DKV_TEST_AVOIDS", f"({original or ''})")  # Windows has no empty values
         _bars.append(patch)
@@ -122,9 +127,9 @@ def _leave(fixture: object) -> None:
     if len(_environments) == 1:
         original = _environments.pop(None)
         _move_clients()  # first, so that no thread takes the original for the fixture's
-        _apply(original)
+        apply(original)
     else:
-        _apply(next(reversed(_environments.values())))
+        apply(next(reversed(_environments.values())))
         _move_clients()
 
 
@@ -167,8 +172,9 @@ def _collecting() -> Iterator[None]:
 
 
 @pytest.hookimpl(hookwrapper=True)
-def pytest_load_initial_conftests() -> Iterator[None]:
+def pytest_load_initial_conftests(early_config: pytest.Config) -> Iterator[None]:
     """A conftest.py may import the application before the collection proper."""
+    _lead(early_config)
     with _collecting():
         yield
 
@@ -190,6 +196,7 @@ def pytest_configure(config: pytest.Config) -> None:
             _move_clients()
             _scratch.pop().close()
 
+    _lead(config)  # if a conftest.py has loaded this plugin
     if not _redirect.substitute:
         _redirect.substitute = _substitute
         config.add_cleanup(end)
@@ -198,6 +205,8 @@ def pytest_configure(config: pytest.Config) -> None:
 @pytest.hookimpl(hookwrapper=True)
 def pytest_fixture_setup(fixturedef: Any, request: Any) -> Generator[None, Any, None]:
     """Points the environment to any `dkv_cluster`, before the fixtures that depend on it run."""
+    for leader in _leader:
+        leader.resume()
     _requests.append(request)
     try:
         if fixturedef.argname == "dkv_cluster":
@@ -215,13 +224,13 @@ def pytest_fixture_setup(fixturedef: Any, request: Any) -> Generator[None, Any, 
 
 
 def _set_up_cluster(fixturedef: Any, request: Any) -> Generator[None, Any, None]:
-    before = _present()
+    before = present()
     if request.scope == "function":
         # `monkeypatch` may be undone after this fixture, and must not bring its values back.
         patch = request.getfixturevalue("monkeypatch")
-        for name in _VARIABLES:
+        for name in VARIABLES:
             patch.setenv(name, "")
-        _apply(before)
+        apply(before)
     _environments.setdefault(None, before)
     _environments[fixturedef] = before
     request.addfinalizer(lambda: _leave(fixturedef))  # runs after the fixture's own teardown
@@ -230,7 +239,7 @@ def _set_up_cluster(fixturedef: Any, request: Any) -> Generator[None, Any, None]
         cluster = result if isinstance(result := outcome.get_result(), dkv.Cluster) else None
         if cluster is not None:
             _point_to(cluster, before)
-        _environments[fixturedef], _stages[fixturedef] = _present(), _redirect.Stage(cluster)
+        _environments[fixturedef], _stages[fixturedef] = present(), _redirect.Stage(cluster)
         _move_clients(holds=True)
 
 
@@ -242,7 +251,7 @@ def pytest_runtest_protocol(item: Any) -> Iterator[None]:
         _definitions.update(definitions)
         if (fixture := overrides[-1]) in list(_environments)[:-1]:
             _environments[fixture] = _environments.pop(fixture)
-            _apply(_environments[fixture])
+            apply(_environments[fixture])
     with _barred() if overrides else contextlib.nullcontext():
         _move_clients(holds=bool(overrides))
         yield

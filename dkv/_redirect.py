@@ -1,7 +1,7 @@
 """What the pytest plugin tells the clients that have no explicit address.
 
-Only dkv/_pytest_plugin.py sets these variables, and dkv/_client/origin.py acts on them. Like the
-plugin, this module loads nothing of weight.
+Only dkv/_pytest_plugin.py and dkv/_workers.py set these variables, and dkv/_client/origin.py acts
+on them. Like the plugin, this module loads nothing of weight.
 """
 
 import weakref

@@ -154,6 +154,10 @@ class Client(AsyncAdmin, AsyncCollections):
         if client._is_connected:
             self._links.current().attach()
 
+    def __reduce__(self) -> tuple[Any, ...]:
+        client = self._client._twin() if self._client._is_closed else self._client
+        return type(self), (client,), {"_is_lazy": self._is_lazy}
+
     # For the code that both kinds of clients share.
     _read = property(attrgetter("_client._read"))
     _write = property(attrgetter("_client._write"))

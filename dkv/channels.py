@@ -24,6 +24,7 @@ from dkv._client.requests import argument
 from dkv._closing import Closing
 from dkv._sequences import refuse_table
 from dkv._timeout import Seconds, wait_seconds
+from dkv._unpicklable import Unpicklable
 from dkv.codecs import AnyCodec, codec_of, decoded
 from dkv.ring import Key
 
@@ -140,7 +141,7 @@ class _Channels:
         return counts[0]
 
 
-class _Shared(Generic[_Item]):
+class _Shared(Unpicklable, Generic[_Item]):
     """The code that all kinds of subscriptions share; see dkv._client.drivers."""
 
     gaps: int

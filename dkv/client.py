@@ -12,12 +12,12 @@ coordinates each write; if the write fails, the error says whether it took effec
 import atexit
 import warnings
 from collections.abc import Iterable, Iterator
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from dkv import _net
 from dkv._admin.admin import Admin
 from dkv._admin.admin import ClusterMap as ClusterMap
-from dkv._client import addresses
+from dkv._client import addresses, pickling
 from dkv._client.calls import KEY_TEXT_MAX as KEY_TEXT_MAX
 from dkv._client.calls import Default as Default
 from dkv._client.calls import Items as Items
@@ -140,6 +140,11 @@ class Client(Admin, OnDemand, Closing, display.Tabular):
     After `os.fork()` the child may use the client as well; it opens its own connections. Only if
     the client uses gRPC, because a node has no plain address, its methods raise `PreconditionError`
     there.
+
+    A client can be pickled, as multiprocessing, joblib and Dask do. The copy connects at its first
+    call, and raises `PreconditionError` if it finds another cluster than the original did. A
+    password in the arguments of `dkv.connect` is part of the pickle. Credentials from the
+    environment are not: the copy reads those of its own process.
     """
 
     def __init__(
@@ -170,6 +175,9 @@ class Client(Admin, OnDemand, Closing, display.Tabular):
         twin = Client._unconnected(self._origin)
         twin._scripts = self._scripts
         return twin
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return pickling.reduced(self)
 
     def snapshot(self, *, timeout: Seconds | None = None) -> "Snapshot":
         """The keys as they are now, to read them while they change. For reports, not requests:

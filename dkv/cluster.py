@@ -32,6 +32,7 @@ from dkv._cluster.remote import Ending, Remote
 from dkv._cluster.runner import POLL_S, Runner, State, wait_listening
 from dkv._cluster.site import SEEDS_MAX, Site, description_in
 from dkv._timeout import Seconds, wait_seconds
+from dkv._unpicklable import Unpicklable
 from dkv._views import display
 from dkv._warn import warn
 from dkv.errors import (
@@ -53,7 +54,7 @@ READY_TIMEOUT_PER_NODE_S = 0.5
 POLL_MAX_S = 0.3
 
 
-class Cluster(Faults, Operations, Closing, display.Tabular):
+class Cluster(Faults, Operations, Closing, Unpicklable, display.Tabular):
     """Runs dkv-node processes and stops them at the end; a context manager.
 
     - `nodes`: the number of nodes (n1, n2, ...), or ids or members as `dkv.Ring` takes them, with

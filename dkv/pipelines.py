@@ -24,6 +24,7 @@ from dkv._client.requests import argument
 from dkv._client.typed import _pointing_to_put
 from dkv._client.values import Value
 from dkv._timeout import Seconds, ttl_milliseconds
+from dkv._unpicklable import Unpicklable
 from dkv.codecs import AnyCodec, Codec, Item
 from dkv.errors import Error, InvalidArgumentError
 from dkv.ring import Key
@@ -120,7 +121,7 @@ class _Collections:
         return PipelineStream(self._queue, key, codec)
 
 
-class _Shared(_Collections):
+class _Shared(_Collections, Unpicklable):
     """The code that both kinds of pipelines share; see dkv._client.drivers."""
 
     def __init__(self, client: Any, write: Level | None, timeout: Seconds | None) -> None:

@@ -17,6 +17,7 @@ from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 from typing import TextIO
 
+from dkv import _workers
 from dkv.errors import InvalidArgumentError, UnavailableError
 
 
@@ -164,6 +165,7 @@ def addresses(example: str = 'dkv.connect("{}")') -> str:
 
     Raises `UnavailableError` if no cluster is running, `InvalidArgumentError` if several are.
     """
+    _workers.follow()
     given = os.environ.get("DKV_CONNECT")
     if is_barred():
         raise InvalidArgumentError(

@@ -32,6 +32,7 @@ from dkv._client.proposals import ABSENT, SHA256, VALUE, WATCH, Conditions
 from dkv._client.requests import NO_WATCH, Proposal, Watch, argument, checked
 from dkv._client.values import Value
 from dkv._timeout import Seconds, ttl_milliseconds, wait_seconds
+from dkv._unpicklable import Unpicklable
 from dkv.codecs import AnyCodec, Codec
 from dkv.errors import (
     ConditionError,
@@ -196,7 +197,7 @@ def _expected(key: bytes, value: bytes | None) -> tuple[int, bytes, bytes, Watch
     return SHA256, key, hashlib.sha256(value).digest(), NO_WATCH
 
 
-class _Writes:
+class _Writes(Unpicklable):
     """The calls that never wait."""
 
     def __init__(self, run: _Run) -> None:
@@ -217,7 +218,7 @@ class _Writes:
         self.delete(key)
 
 
-class _Mapping(_Coded[Item]):
+class _Mapping(_Coded[Item], Unpicklable):
     """The code that both kinds of mappings in transactions share."""
 
     def __init__(self, run: _Run, prefix: Key, codec: AnyCodec, ttl: Seconds | None) -> None:

@@ -218,6 +218,14 @@ class _Owned:
         self._lease: _Lease | None = None
         self._obstacle = ""  # other data that the latest wait has found in the key
 
+    def __reduce__(self) -> tuple[Any, ...]:
+        if self._version is not None:
+            raise TypeError(
+                f"cannot pickle the lock {key_text(self._name)} while it is held: "
+                "pass its token, or let the other process acquire it"
+            )
+        return type(self), (self._client, self._name, self._ttl, self._timeout, self._renews)
+
     @property
     def token(self) -> int:
         """Grows with each owner of the lock, and with each call of `renew`."""

@@ -19,6 +19,9 @@ PORTS = {"dkv": 7001, "redis": 6379, "rediss": 6379}
 
 DATABASES = 16
 
+SEEDS_MAX = 16
+"""The addresses that a client or a new node gets."""
+
 REDIS_USER = "default"
 """The user that Redis clients mean if they have only a password."""
 
@@ -85,16 +88,24 @@ def target(
             continue
         schemes.add(url["scheme"].lower())
         addresses += _hosts(url)
-        name, _, secret = (url["login"] or "").partition(":")
-        user = _agreed("users", user, unquote(name))
-        password = _agreed("passwords", password, unquote(secret))
-        if secret and not user:
-            user = REDIS_USER
+    user, password = login_of(text, user, password)
     listed = ",".join(addresses)
     found = tls.files(files, listed)
     if "rediss" in schemes and not any(found):
         raise InvalidArgumentError("rediss:// needs the certificates: pass tls, or set DKV_TLS")
     return Target(listed, found, tls.login(user, password), database_of(text, database) or 0)
+
+
+def login_of(seeds: str, user: str | None, password: str | None) -> Login:
+    """The user and the password that the URLs or the arguments name."""
+    for _, url in _parts(seeds):
+        if url:
+            name, _, secret = (url["login"] or "").partition(":")
+            user = _agreed("users", user, unquote(name))
+            password = _agreed("passwords", password, unquote(secret))
+            if secret and not user:
+                user = REDIS_USER
+    return user, password
 
 
 def database_of(seeds: str, given: int | None = None) -> int | None:

@@ -13,7 +13,7 @@ import threading
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Any
 
-from dkv import _net, _redirect
+from dkv import _net, _redirect, _workers
 from dkv._client import gevent as _gevent
 from dkv._client.aio_call import Call
 from dkv._client.aio_threads import in_thread, refuse_trio
@@ -157,6 +157,8 @@ class Links:
     def current(self) -> Link:
         """The link of the running loop. Outside of any loop, it is one without a loop, unless the
         program has opened the client in a loop that is idle now."""
+        if _workers.worker and self._latest.client._origin.follows:
+            _workers.follow()
         try:
             return self._by_loop[asyncio.get_running_loop()]
         except (KeyError, RuntimeError):

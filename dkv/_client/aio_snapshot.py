@@ -5,13 +5,14 @@ from typing import TYPE_CHECKING, Any, overload
 
 from dkv._client.aio_threads import in_thread, listing
 from dkv._client.calls import Default, Missing
+from dkv._unpicklable import Unpicklable
 from dkv.ring import Key
 
 if TYPE_CHECKING:
     from dkv import snapshots
 
 
-class Snapshot:
+class Snapshot(Unpicklable):
     """The keys at one moment, made by `Client.snapshot`. `dkv.Snapshot` describes the calls."""
 
     __module__ = "dkv.aio"  # its public name

@@ -56,6 +56,9 @@ def iterated(items: AsyncIterator[Result]) -> Iterator[Result]:
 class Driver:
     """The driver for the blocking client."""
 
+    def __reduce__(self) -> str:
+        return "BLOCKING" if self is BLOCKING else "ASYNC"  # code compares drivers with `is`
+
     async def result(self, call: Any) -> Any:
         """The result of a call of the client."""
         return call

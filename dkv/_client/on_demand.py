@@ -12,6 +12,7 @@ from typing import Any
 
 from dkv import _redirect
 from dkv._client import gevent as _gevent
+from dkv._client import in_worker
 from dkv._client.addresses import Target
 from dkv._client.drivers import BLOCKING, complete
 from dkv._client.interruptions import finishing
@@ -55,11 +56,11 @@ class OnDemand:
         self._renew_ports()
         if origin.follows:
             _redirect.register(self)
+            _keep_current()
 
     def _forget_cluster(self) -> None:
-        for name, member in vars(OnDemand).items():
-            if isinstance(member, _MadeBy):
-                vars(self).pop(name, None)
+        for name in _MADE:
+            vars(self).pop(name, None)
         self._known: Any = None
         self._failed_to_list: dict[str, float] = {}
 
@@ -108,12 +109,17 @@ class OnDemand:
     def _open(self, target: Target, settings: Settings, stage: _redirect.Stage | None) -> None:
         seeds, files, login, database = target
         native = _gevent.connect(seeds, milliseconds(self._timeout), 0, files, login, database)
-        _, _, _, members, *_, cluster_id = native.map()
+        name, _, _, members, *_, cluster_id = native.map()
         given = [] if "://" in seeds else [seed.strip(" ") for seed in seeds.split(",")]
         routes = Routes(given, cluster_id, members)
         if self._is_closed or (self._origin.follows and stage is not _redirect.stage):
             native.close()
             return
+        try:
+            self._origin.arrive(target, settings, cluster_id or name)
+        except Error:
+            native.close()
+            raise
         self._configure(settings)
         self._origin.cuts.follow(self, native)
         self._routes, self._files, self._login, self._native = routes, files, login, native
@@ -156,3 +162,14 @@ class OnDemand:
     _routes: Any = _MadeBy(_connect_for_call)
     _files: Any = _MadeBy(_connect_for_call)
     _login: Any = _MadeBy(_connect_for_call)
+
+
+_MADE = tuple(name for name, member in vars(OnDemand).items() if isinstance(member, _MadeBy))
+
+
+def _keep_current() -> None:
+    in_worker.keep_current(OnDemand, (*_MADE, "_channels", "_port", "_known", "_is_closed"))
+
+
+if hasattr(os, "register_at_fork"):  # not on Windows
+    os.register_at_fork(after_in_child=_keep_current)

@@ -5,14 +5,14 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 from dkv.sim._calls import wrappers
-from dkv.sim._guests import guards
+from dkv.sim._guests import against_pickling, guards
 from dkv.sim._patches import Patches
 from dkv.sim._substitutes import substitutes
 
 if TYPE_CHECKING:
     from dkv.sim.world import World
 
-WRAPPERS = Patches(wrappers())
+WRAPPERS = Patches([*wrappers(), against_pickling()])
 """In effect while a world with clients exists."""
 
 SUBSTITUTES = Patches([*substitutes(), *guards()])

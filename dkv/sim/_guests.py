@@ -10,6 +10,7 @@ import threading
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any
 
+from dkv._client import pickling
 from dkv._client.on_demand import OnDemand
 from dkv._client.origin import Origin
 from dkv._client.routes import Routes
@@ -120,6 +121,20 @@ class _Guarded:
 
     def __set__(self, client: Any, value: Any) -> None:
         vars(client)[self._name] = value
+
+
+def against_pickling() -> Patch:
+    """In another process, the copy of a world's client would use a real cluster."""
+
+    def reduced(real: Any, client: Any) -> Any:
+        if here.actor or world_of(client):
+            raise TypeError(
+                "cannot pickle a client of a simulated World, which exists only in this process: "
+                "use World.spawn instead of another process"
+            )
+        return real(client)
+
+    return pickling, "reduced", lambda real: functools.partial(reduced, real)
 
 
 def guards() -> Iterator[Patch]:

@@ -1,0 +1,177 @@
+"""The processes that pytest has started follow each test to its cluster, however old they are."""
+
+import os
+import subprocess
+import sys
+
+import pytest
+from processes import PATIENCE_S
+
+import dkv
+import support
+
+APP = """
+import asyncio, atexit, dkv
+
+client, db = dkv.connect(timeout=60), dkv.aio.connect(timeout=60)
+sessions, kept = client.mapping("session:"), {}
+
+WAYS = 7
+
+def count(key, given=None):
+    if not kept:
+        kept.update(client=dkv.connect(timeout=60), loop=asyncio.new_event_loop())
+    with dkv.connect(timeout=60) as new:
+        for one in (client, kept["client"], new, given or client):
+            one.increment(key)
+    with client.pipeline() as pipeline:
+        pipeline.increment(key)
+    kept["loop"].run_until_complete(add(key))
+    asyncio.run(add(key))
+
+async def add(key):
+    await db.increment(key)
+
+def log_out():
+    sessions.clear()
+
+def log_out_at_exit():
+    atexit.register(log_out)
+
+def close_and_log_out():
+    client.close()
+    log_out()
+"""
+SUITE = """
+import contextlib, os, uuid, app, dkv, pools, pytest
+
+KIND = os.environ["KIND"]
+
+@pytest.fixture(scope="session")
+def start():
+    with contextlib.ExitStack() as stack:
+        yield lambda: stack.enter_context(pools.pool(KIND))
+
+@pytest.fixture(scope="session")
+def run(start):
+    return start()
+
+@pytest.fixture
+def dkv_cluster():
+    with dkv.Cluster(1) as cluster:
+        yield cluster
+
+def reaches(client, run, given=None):
+    run(app.count, key := uuid.uuid4().hex, given)
+    return int(client.get(key, 0)) == app.WAYS
+
+def test_real_before(run):
+    assert reaches(app.client, run, app.client)
+
+@pytest.fixture
+def outside(run):
+    pytest.raises(dkv.InvalidArgumentError, run, app.log_out)
+    yield
+    pytest.raises(dkv.InvalidArgumentError, run, app.log_out)
+
+@pytest.mark.parametrize("turn", [1, 2])
+def test_an_old_worker(outside, dkv_client, run, turn):
+    assert reaches(dkv_client, run, app.client)
+    run(app.log_out)
+    pytest.raises(dkv.PreconditionError, run, app.close_and_log_out)
+
+def test_real_after(run):
+    assert reaches(app.client, run, app.client)
+
+younger = []
+
+@pytest.mark.parametrize("turn", [1, 2])
+def test_a_worker_of_an_earlier_test(dkv_client, start, turn):
+    younger[:] = younger or [start()]
+    assert reaches(dkv_client, younger[0])
+    younger[0](app.log_out)
+
+def test_last(dkv_client, run):
+    assert reaches(dkv_client, run)
+    run(app.log_out_at_exit)
+"""
+CHOICES = """
+import functools, os, subprocess, sys, dkv, pools, pytest
+
+def nodes(**login):
+    with dkv.connect(timeout=60, **login) as client:
+        return len(client.nodes)
+
+@pytest.fixture(scope="session")
+def run():
+    with pools.pool("joblib") as run:
+        yield run
+
+def test_without(run):
+    assert run(nodes) == 1
+
+def test_credentials_for_the_real_cluster_are_ignored(run, dkv_cluster):
+    assert run(functools.partial(nodes, tls="missing.pem", user="shop", password="secret")) == 3
+
+def test_a_variable_that_the_test_has_chosen_counts(dkv_cluster):
+    with dkv.Cluster(2) as other:
+        code = "import dkv; assert len(dkv.connect().nodes) == 2"
+        chosen = os.environ | {"DKV_CONNECT": other.address("n1")}
+        subprocess.run([sys.executable, "-c", code], env=chosen, check=True)
+
+OLD = dict(os.environ)
+
+def test_a_command_with_an_old_copy_of_the_environment(dkv_client):
+    subprocess.run([sys.executable, "-m", "dkv", "put", "session:real", "x"], env=OLD, check=True)
+    assert dkv_client["session:real"] == b"x"
+"""
+
+
+@pytest.fixture
+def run_suite(tmp_path):
+    """Runs pytest with a real cluster, which must keep its session. Returns the output."""
+    (tmp_path / "app.py").write_text(APP)
+
+    def run(suite, *words, **variables):
+        (tmp_path / "test_app.py").write_text(suite)
+        variables |= {
+            "DKV_CONNECT": real.address("n1"),
+            "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1",
+            "PYTHONPATH": os.pathsep.join([str(support.ROOT / "tests"), *sys.path]),
+        }
+        done = subprocess.run(
+            [sys.executable, "-m", "pytest", "-q", "-p", "dkv._pytest_plugin", *words],
+            cwd=tmp_path,
+            env=os.environ | variables,
+            capture_output=True,
+            text=True,
+            timeout=3 * PATIENCE_S,
+        )
+        assert done.returncode == 0, done.stdout + done.stderr
+        assert client.get("session:real", None) == b"data"
+        return done.stdout
+
+    with dkv.Cluster(1) as real, real.client(timeout=60) as client:
+        client.put("session:real", "data")
+        yield run
+
+
+SLOW = ("fork", "spawn", "subprocess", "loky", "dask")
+
+
+@pytest.mark.parametrize(
+    "kind", ["forkserver", *(pytest.param(kind, marks=pytest.mark.slow) for kind in SLOW)]
+)
+def test_workers_reach_the_real_cluster_only_in_tests_without_the_fixture(run_suite, kind):
+    assert "7 passed" in run_suite(SUITE, KIND=kind)
+
+
+@pytest.mark.slow
+def test_each_process_of_xdist_leads_its_own_workers(run_suite):
+    words = ("-p", "xdist.plugin", "-n", "2", "--dist", "each")
+    assert "14 passed" in run_suite(SUITE, *words, KIND="forkserver")
+
+
+@pytest.mark.slow
+def test_workers_get_the_settings_that_suit_the_test(run_suite):
+    assert "4 passed" in run_suite(CHOICES)
