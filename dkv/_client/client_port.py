@@ -197,6 +197,12 @@ class Connection:
         return False
 
 
+def members_with_port(client: Any) -> list[Any]:
+    """The nodes of a simulated world have a client port, but no address."""
+    is_simulated = hasattr(client._native, "connect_port")
+    return [member for member in client.ring.members if member.plain or is_simulated]
+
+
 class Ports:
     """Opens connections with the certificates, the login and the database of a blocking client."""
 
@@ -241,6 +247,9 @@ class Ports:
 
     async def _reach(self, member: Any, deadline: float) -> Connection:
         """The gRPC port takes these connections too, if the client port has no TLS."""
+        if simulated := getattr(self._client._native, "connect_port", None):
+            connection: Connection = await simulated(member.id, self._driver, deadline)
+            return connection
         try:
             return await self._connect(member.id, member.plain, NODE_NAME, deadline)
         except OSError as error:
@@ -276,7 +285,7 @@ class Ports:
                 await connection.greet([b"DKV.MAP", *mark], deadline)
 
     def _members(self, node: str | None) -> list[Any]:
-        members = [member for member in self._client.ring.members if member.plain]
+        members = members_with_port(self._client)
         if not members:
             raise errors.PreconditionError(
                 "this call needs nodes with a client port (`plain` in the configuration)"

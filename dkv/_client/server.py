@@ -12,6 +12,7 @@ from collections.abc import AsyncIterator
 from typing import Any
 
 from dkv._client.calls import Level
+from dkv._client.client_port import members_with_port
 from dkv._client.port import levels_of
 from dkv._timeout import Seconds
 from dkv.errors import Error, TimeoutError, UnavailableError
@@ -88,10 +89,9 @@ async def run(
         return reply
 
     async def ask_each() -> AsyncIterator[Any]:
-        for member in client.ring.members:
+        for member in members_with_port(client):
             with contextlib.suppress(UnavailableError, TimeoutError):  # nothing was sent
-                if member.plain:
-                    yield await ask(member.id)
+                yield await ask(member.id)
 
     reply = await ask()
     if name == b"SCRIPT" and not isinstance(reply, Error):

@@ -17,12 +17,15 @@ from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any
 
 from dkv import errors
+from dkv._client.client_port import Connection
+from dkv._client.drivers import Driver
 from dkv._client.pace import Pace
 from dkv._portable import client, proto, waiting
 from dkv._portable.exchange import Ask, Exchange, Flight, Job, Lost
 from dkv._portable.operations import Operations
 from dkv._portable.session import PATIENCE_S, Request, Session, body_of, error_in, version_in
 from dkv.ring import _fields_of
+from dkv.sim import _sockets
 from dkv.sim._loop import Loop
 from dkv.version import Version
 
@@ -228,6 +231,10 @@ class Guest(client.Client):
         ring = self.world.ring
         now = ring.replication, [_fields_of(member) for member in ring.members]
         return "sim", self.epoch(), *now, 0, [], [], now, [], False, 0
+
+    async def connect_port(self, node: str, driver: Driver, deadline: float) -> Connection:
+        """For dkv/_client/client_port.py."""
+        return await _sockets.connect(self.world, self.session.number, node, driver, deadline)
 
     def Turns(self, *arguments: Any) -> "_Turns":
         """Stands in for dkv._net.Turns."""

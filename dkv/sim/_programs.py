@@ -18,6 +18,8 @@ from dkv.sim._scheduler import NS, Scheduler, here
 if TYPE_CHECKING:
     from concurrent.futures import Future
 
+    from redis import Redis
+
     from dkv.client import Client, Level
     from dkv.sim._guests import Guests
     from dkv.sim._threads import Result
@@ -102,6 +104,26 @@ class Programs:
         client = connect("simulated:1", **options)
         self._guests.connect(self._world, client)
         return client
+
+    def redis(self, node: str | None = None, **options: Any) -> "Redis":
+        """A client of redis-py, which must be installed. The options are those of `redis.Redis`.
+
+        It connects to `node`. Without one, each connection goes to a random node that accepts it.
+        Like `client`, it can be a member of a partition.
+
+        >>> from dkv.sim import World
+        >>> world = World(3, seed=7)
+        >>> world.redis("n1").rpush("jobs", "resize")
+        1
+        >>> world.kill("n1")
+        >>> world.redis(decode_responses=True).blpop("jobs")
+        ('jobs', 'resize')
+
+        The nodes have their default settings, and refuse CLUSTER, SENTINEL and SLOWLOG.
+        """
+        from dkv.sim._redis import connect
+
+        return connect(self._world, node, options)
 
     def __enter__(self) -> "World":
         """Runs the block in this world.

@@ -92,6 +92,8 @@ class Scheduler:
         """The first error that a plain thread has got."""
         self.owner = threading.current_thread()
         self.limit_ns = 0
+        self.sends = 0
+        """How often the clients have sent commands to a client port."""
         self.numbers = itertools.count(1)
         """For all that needs an order or a hash that repeats."""
         self._choices = random.Random(f"actors {seed}")
@@ -110,7 +112,7 @@ class Scheduler:
     @property
     def requests(self) -> int:
         """How many the clients have made."""
-        return self.native.counts()[1]
+        return self.native.counts()[1] + self.sends
 
     def glance_ns(self) -> int:
         """The same for the program's clocks."""
