@@ -352,6 +352,20 @@ def test_forget_on_methods(client):
     assert not hasattr(shop.price.__wrapped__, "forget")
 
 
+def test_forget_on_a_class_method_takes_the_class(client):
+    prices = iter(range(9))
+
+    class Shop:
+        @classmethod
+        @client.memoize(name="price", key=lambda cls, item: (cls.__name__, item))
+        def price(cls, item):
+            return next(prices)
+
+    assert Shop.price("tea") == Shop().price("tea") == 0
+    Shop.price.forget(Shop, "tea")
+    assert Shop.price("tea") == 1
+
+
 def test_methods_for_asyncio(cluster3):
     db, user = dkv.aio.connect(cluster3), User(1)
 

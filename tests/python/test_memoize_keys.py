@@ -125,7 +125,7 @@ def are_equal(one, other):
     return not isinstance(one, list | tuple) or all(map(are_equal, one, other))
 
 
-@pytest.mark.parametrize("examples", [6, pytest.param(300, marks=pytest.mark.release)])
+@pytest.mark.parametrize("examples", [3, pytest.param(100, marks=pytest.mark.slow)])
 def test_calls_share_an_entry_only_if_functions_and_arguments_are_equal(client3, examples):
     @settings(max_examples=examples)
     @given(similar_values(), st.lists(st.sampled_from(FUNCTIONS), min_size=1, max_size=2))

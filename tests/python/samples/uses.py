@@ -51,8 +51,8 @@ def objects(client: dkv.Client) -> None:
     lists = client.mapping("list:", codec=Numbers())
     assert_type(lists.update_value("1", lambda numbers: [*numbers, 1], []), list[int])
     assert_type(lists["1"], list[int])
-    assert_type(client.mapping("wait:", codec=timedelta)["1"], timedelta)
-    assert_type(client.list("waits", codec=list[timedelta])[0], list[timedelta])
+    assert_type(client.mapping("wait:", codec=timedelta).get("1"), timedelta | None)
+    assert_type(client.list("waits", codec=list[timedelta])[:1], list[list[timedelta]])
 
     @client.memoize(ttl=timedelta(minutes=5))
     def double(number: int) -> int:
