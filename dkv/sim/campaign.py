@@ -7,7 +7,8 @@ import itertools
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field, fields, replace
+from typing import TYPE_CHECKING, Any
 
 from dkv import _core, _former
 from dkv.errors import InvalidArgumentError
@@ -86,7 +87,7 @@ class Campaign:
     """Virtual time."""
 
     world: World
-    """The world in its final state."""
+    """The world in its final state. A pickled campaign runs again when you first use this."""
 
     excuses: tuple[Excuse, ...] = ()
     """What was not checked."""
@@ -114,6 +115,28 @@ class Campaign:
 
     bundles: int = 0
     """Messages that carried the steps of several keys of transactions."""
+
+    _arguments: dict[str, Any] = field(default_factory=dict, repr=False, compare=False)
+    """Those of `campaign`, apart from the seed."""
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        names = (one.name for one in fields(self) if one.name != "world")
+        return _without_world, ({name: getattr(self, name) for name in names},)
+
+    if not TYPE_CHECKING:  # it would hide misspelt attributes
+
+        def __getattr__(self, name: str) -> World:
+            if name != "world":
+                raise AttributeError(f"'Campaign' object has no attribute {name!r}")
+            object.__setattr__(self, name, campaign(self.seed, **self._arguments).world)
+            return self.world
+
+
+def _without_world(values: dict[str, Any]) -> Campaign:
+    copy = object.__new__(Campaign)
+    for name, value in values.items():
+        object.__setattr__(copy, name, value)
+    return copy
 
 
 def _mask_of(faults: Collection[str]) -> int:
@@ -186,6 +209,7 @@ def campaign(seed: int, *, faults: Collection[str] = FAULTS, trace: bool = False
         excuses=tuple(
             Excuse(name, limit / 1000, *rest) for name, limit, *rest in report["excuses"]
         ),
+        _arguments={"faults": tuple(faults), "trace": trace},
     )
 
 
