@@ -30,7 +30,7 @@ from typing import TYPE_CHECKING, Any, Literal, ParamSpec, TypeVar, cast, overlo
 from dkv import _redirect, transactions
 from dkv import client as blocking
 from dkv._admin.aio_admin import AsyncAdmin
-from dkv._client import addresses
+from dkv._client import addresses, pickling
 from dkv._client import long_strings as _long
 from dkv._client import requests as _requests
 from dkv._client.aio_call import Call as Call
@@ -145,7 +145,8 @@ class Client(AsyncAdmin, AsyncCollections):
     """A client of a cluster, made by `dkv.aio.connect`. Each event loop that uses it gets its own
     connections. `ring`, `nodes`, `last_seen` and `stats` block if they have to connect first.
 
-    `dkv.Client` describes the calls and their errors.
+    `dkv.Client` describes the calls, their errors, and pickling. A process that unpickles the same
+    client again gets the same copy, unless that was closed.
     """
 
     def __init__(self, client: blocking.Client) -> None:
@@ -155,8 +156,7 @@ class Client(AsyncAdmin, AsyncCollections):
             self._links.current().attach()
 
     def __reduce__(self) -> tuple[Any, ...]:
-        client = self._client._twin() if self._client._is_closed else self._client
-        return type(self), (client,), {"_is_lazy": self._is_lazy}
+        return pickling.reduced_async(self)
 
     # For the code that both kinds of clients share.
     _read = property(attrgetter("_client._read"))

@@ -3,8 +3,15 @@
 A pickled client consists of the arguments of `dkv.connect`, and a `Destination`. It has no
 connection, and no credentials from the environment. Mappings, collections and other handles need
 no code of their own, because they hold little more than a client, a key and a codec.
+
+A worker gets a new copy with each task, and nobody closes it. A blocking copy ends with its last
+reference. But an event loop keeps the connections that it drives, so a process reuses its copies
+of asyncio clients.
 """
 
+import os
+import pickle
+from collections import OrderedDict
 from dataclasses import fields
 from typing import TYPE_CHECKING, Any, TypeVar
 
@@ -14,20 +21,27 @@ from dkv._client.server import Scripts
 from dkv.errors import InvalidArgumentError, UnavailableError
 
 if TYPE_CHECKING:
+    from dkv import aio
     from dkv.client import Client
 
 _Client = TypeVar("_Client", bound="Client")
+
+_REUSED_MAX = 16
+
+_reused: "OrderedDict[object, aio.Client]" = OrderedDict()
+"""The copies of asyncio clients, the latest last."""
 
 
 def reduced(client: "Client") -> tuple[Any, ...]:
     """The result of `__reduce__`. Asks no node."""
     origin, destination = client._origin, _destination(client)
     arguments = {one.name: getattr(origin, one.name) for one in fields(origin)}
-    arguments["carried"] = destination
-    if addresses.is_cluster(origin.seeds):
-        assert destination
+    if destination and addresses.is_cluster(cluster := origin.seeds):
         arguments["seeds"], arguments["user"] = destination.seeds, origin.user or ""
-        arguments["tls"] = (origin.seeds.tls or "") if origin.tls is None else origin.tls
+        arguments["tls"] = (cluster.tls or "") if origin.tls is None else origin.tls
+        if cluster._site.cluster_id:
+            destination = destination._replace(identity=int(cluster._site.cluster_id, 16))
+    arguments["carried"] = destination
     return _copy, (type(client), arguments, client._scripts, client._is_closed)
 
 
@@ -52,3 +66,23 @@ def _copy(
     client = kind._unconnected(Origin(**arguments))
     client._scripts, client._is_closed = scripts, is_closed
     return client
+
+
+def reduced_async(db: "aio.Client") -> tuple[Any, ...]:
+    """Like `reduced`. The copy is open, because `close` affects only one event loop."""
+    client = db._client._twin() if db._client._is_closed else db._client
+    return _async_copy, (type(db), pickle.dumps(client), db._is_lazy, (os.getpid(), id(db)))
+
+
+def _async_copy(
+    kind: "type[aio.Client]", pickled: bytes, is_lazy: bool, original: object
+) -> "aio.Client":
+    key = pickled, original
+    db = _reused.pop(key, None)
+    if db is None or db._client._is_closed:
+        db = kind(pickle.loads(pickled))
+        db._is_lazy = is_lazy
+    _reused[key] = db
+    if len(_reused) > _REUSED_MAX:
+        _reused.popitem(last=False)
+    return db
