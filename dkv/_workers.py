@@ -186,8 +186,9 @@ class _Worker:
             apply(line.environment | {_PERIOD: period})
         if period != self._period:
             stage = _redirect.Stage(line.cluster) if line.is_in_test or self._own else None
-            # Exit handlers run after the session, and may use the clients of its last test.
-            _redirect.announce(stage, holds=not size and _redirect.stage is not None)
+            # A test may have left this process running, and exit handlers run after the last test.
+            is_left_over = bool(own["DKV_TEST_AVOIDS"] or (not size and _redirect.stage))
+            _redirect.announce(stage, holds=is_left_over)
             self._period = period
 
 

@@ -43,13 +43,6 @@ def _joblib(function, *arguments):
     return Parallel(n_jobs=2)([delayed(function)(*arguments)])[0]
 
 
-def _loky(function, *arguments):
-    """The pool that joblib reuses. Unlike with `Parallel`, it can have a single worker."""
-    from joblib.externals.loky import get_reusable_executor
-
-    return get_reusable_executor(1, timeout=300).submit(function, *arguments).result()
-
-
 @contextlib.contextmanager
 def _dask():
     from distributed import Client, LocalCluster
@@ -61,14 +54,20 @@ def _dask():
 
 @contextlib.contextmanager
 def _executor(method):
-    with ProcessPoolExecutor(1, multiprocessing.get_context(method)) as executor:
+    if method == "loky":  # joblib's pool. Unlike with `Parallel`, it can have a single worker.
+        from joblib.externals import loky
+
+        executor = loky.ProcessPoolExecutor(1)
+    else:
+        executor = ProcessPoolExecutor(1, multiprocessing.get_context(method))
+    with executor:
         yield lambda *job: executor.submit(*job).result()
 
 
 def pool(kind):
     """A context manager for `run(function, *arguments)`, which calls the function in a worker."""
-    if kind in ("joblib", "loky"):
-        return contextlib.nullcontext(_joblib if kind == "joblib" else _loky)
+    if kind == "joblib":
+        return contextlib.nullcontext(_joblib)
     if kind in ("subprocess", "dask"):
         return _subprocess() if kind == "subprocess" else _dask()
     return _executor(kind)

@@ -91,6 +91,9 @@ def test_a_worker_of_an_earlier_test(dkv_client, start, turn):
     assert reaches(dkv_client, younger[0])
     younger[0](app.log_out)
 
+def test_that_worker_stays_away_from_the_real_cluster():
+    pytest.raises(dkv.PreconditionError, younger[0], app.log_out)
+
 def test_last(dkv_client, run):
     assert reaches(dkv_client, run)
     run(app.log_out_at_exit)
@@ -163,13 +166,13 @@ SLOW = ("fork", "spawn", "subprocess", "loky", "dask")
     "kind", ["forkserver", *(pytest.param(kind, marks=pytest.mark.slow) for kind in SLOW)]
 )
 def test_workers_reach_the_real_cluster_only_in_tests_without_the_fixture(run_suite, kind):
-    assert "7 passed" in run_suite(SUITE, KIND=kind)
+    assert "8 passed" in run_suite(SUITE, KIND=kind)
 
 
 @pytest.mark.slow
 def test_each_process_of_xdist_leads_its_own_workers(run_suite):
     words = ("-p", "xdist.plugin", "-n", "2", "--dist", "each")
-    assert "14 passed" in run_suite(SUITE, *words, KIND="forkserver")
+    assert "16 passed" in run_suite(SUITE, *words, KIND="forkserver")
 
 
 @pytest.mark.slow
