@@ -120,6 +120,14 @@ class _Paced:
                 answer.error.outcome = "not applied" if self.request.has_outcome else None
                 raise answer.error
 
+    def _confirm(self, turn: pace.Turn) -> Flight:
+        """Gives the turn back if `_check` fails."""
+        try:
+            yield from self._check()
+        except BaseException:
+            self.window.end(turn, is_refused=True)
+            raise
+
     def _note_completion(self, result: object) -> None:
         window = self.window
         window.completed = self.bulk.completed = time.monotonic()
@@ -142,15 +150,12 @@ class _Paced:
         window, bulk, began = self.window, self.bulk, None
         for refusals in itertools.count():
             turn = window.begin(self, self._size(), may_reserve=False) or (yield from self._wait())
-            began, is_slow, is_sent = began or turn.began, False, False
+            if max(window.missed, bulk.missed) > bulk.began:
+                yield from self._confirm(turn)
+            began, is_slow = began or turn.began, False
             try:
-                if max(window.missed, bulk.missed) > bulk.began:
-                    yield from self._check()
-                is_sent = True
                 result = yield from self.session.perform(self.request, self.token, self.ms)
             except errors.Error as error:
-                if not is_sent:
-                    raise
                 if not (is_slow := type(error) in pace.TRANSIENT):
                     self._note_completion(None)
                     raise
