@@ -69,10 +69,11 @@ PyObject *dkv_net_command_row(PyObject *module, PyObject *args) {
     if (!command) return Py_NewRef(Py_None);
     bool pops = command->type == DKV_TYPE_LIST || command->type == DKV_TYPE_SORTED_SET;
     int timeout_at = !command->blocks || !pops ? 0 : command->keys == DKV_KEYS_COUNTED ? 1 : -1;
-    return Py_BuildValue("(iNNiNN)", command->key_at, PyBool_FromLong(command->is_script),
+    return Py_BuildValue("(iNNiNNNN)", command->key_at, PyBool_FromLong(command->is_script),
                          PyBool_FromLong(command->writes), timeout_at,
                          PyBool_FromLong(command->keys == DKV_KEYS_TWO),
-                         PyBool_FromLong(command->adds));
+                         PyBool_FromLong(command->adds), PyBool_FromLong(command->fills),
+                         PyBool_FromLong(command->keys == DKV_KEYS_ONE));
 }
 
 PyObject *dkv_net_command_wanted(PyObject *module, PyObject *args) {

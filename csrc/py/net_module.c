@@ -97,8 +97,8 @@ static PyMethodDef net_methods[] = {
     {"command_row", dkv_net_command_row, METH_VARARGS,
      "command_row($module, name, /)\n--\n\nThe place of the key among the arguments of a command, "
      "whether it is a script, whether it writes, the place of the timeout of a blocking pop, "
-     "whether its second key is a target, and whether it adds an item. None if there is no such "
-     "command."},
+     "whether its second key is a target, whether it adds an item, whether it writes a string or "
+     "hash, and whether it always has one key. None if there is no such command."},
     {"command_wanted", dkv_net_command_wanted, METH_VARARGS,
      "command_wanted($module, commands, /)\n--\n\nIf the first command is a read of streams that "
      "blocks: the place of its first key, their number, and its timeout in ms. Otherwise None."},

@@ -41,6 +41,12 @@ class Row(NamedTuple):
     adds: bool = False
     """Whether it adds to a list, set, sorted set or stream, and so waits for earlier writes."""
 
+    fills: bool = False
+    """Whether it is such an earlier write: one of a string or hash."""
+
+    has_one_key: bool = False
+    """Whatever its arguments are."""
+
 
 def row_of(command: list[bytes]) -> Row:
     """An unknown command has no key."""

@@ -3,7 +3,8 @@
 It travels in parts, one after the other, whose size follows the client's pace (pace.py). Commands
 that a busy node has refused are sent again before the next part, unless that would reorder the
 pipeline (csrc/commands/redis/requests/order.c). For example, if a SET was refused and a later SET
-of its key was applied, the first one keeps its error.
+of its key was applied, the first one keeps its error. To prevent that, a part also ends with its
+stage (stages.py).
 """
 
 import bisect
@@ -16,6 +17,7 @@ from dkv import _net
 from dkv._client import pace
 from dkv._client.port import is_lost
 from dkv._client.requests import may_write, row_of
+from dkv._client.stages import stages_of
 from dkv._timeout import Seconds
 from dkv.errors import Error, UnavailableError
 
@@ -41,7 +43,7 @@ def to_repeat(part: Commands, answers: Sequence[Any], database: int) -> list[int
         keys, _ = _net.command_keys([command], database)
         writes, is_barrier = may_write(command[0]), row.is_script or not keys
         is_overtaken = not held.isdisjoint(keys) or (is_barrier and bool(held or reads))
-        is_overtaken |= has_added and writes and not row.adds
+        is_overtaken |= has_added and row.fills
         if pace.is_refusal(answers[at], writes=writes):
             if not is_overtaken:
                 again.append(at)
@@ -67,6 +69,9 @@ class Stream:
     def __init__(
         self, client: Any, commands: Commands, timeout: Seconds | None, *, writes: bool
     ) -> None:
+        self._stages = stages_of(commands) if writes else None
+        if self._stages:
+            commands = [commands[at] for at in self._stages.order]
         self._client, self._commands, self._seconds = client, commands, client._ms(timeout) / 1000
         self._ends = _ends(commands)
         is_paced = writes and self._ends[-1] > pace.SMALL_BYTES
@@ -82,6 +87,8 @@ class Stream:
         start = len(self._answers)
         room = self._pace.limit if self._pace else pace.MOST_BYTES
         end = bisect.bisect(self._ends, room + (self._ends[start - 1] if start else 0))
+        if self._stages:
+            end = min(end, self._stages.ends[bisect.bisect(self._stages.ends, start)])
         return range(start, max(end, start + 1))
 
     async def _turn(self, again: list[int]) -> tuple[Sequence[int], pace.Turn | None]:
@@ -92,8 +99,10 @@ class Stream:
 
         def size() -> int:
             nonlocal part
+            if repeated:
+                return repeated
             part = self._cut()
-            return repeated or self._size(part.start, part.stop)
+            return self._size(part.start, part.stop)
 
         began = time.monotonic()
         turn = await self._pace.turn(self._client._port.driver, self, size)
@@ -130,6 +139,13 @@ class Stream:
 
     async def run(self, send: Send) -> list[Any]:
         """An answer or an error for each command. Raises an error only if it has sent nothing."""
+        answers = await self._run(send)
+        if self._stages:
+            for at, answer in zip(self._stages.order, answers[:], strict=True):
+                answers[at] = answer
+        return answers
+
+    async def _run(self, send: Send) -> list[Any]:
         again: list[int] = []
         refusals = 0
         while True:

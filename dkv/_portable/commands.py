@@ -32,14 +32,16 @@ def _database(word: bytes, otherwise: int) -> int:
     return number if 0 <= (number := _number(word, -1)) < C["DATABASES"] else otherwise
 
 
-def command_row(name: bytes, /) -> tuple[int, bool, bool, int, bool, bool] | None:
+def command_row(name: bytes, /) -> tuple[int, bool, bool, int, bool, bool, bool, bool] | None:
     """See dkv._client.requests.Row."""
     if not (row := _ROWS.get(name.lower())):
         return None
     pops = "BLOCKS" in row["flags"] and row["type"] in ("LIST", "ZSET")
     timeout_at = 0 if not pops else 1 if row["keys"] == "COUNTED" else -1
-    has_target, adds = row["keys"] == "TWO", "ADDS" in row["flags"]
-    return row["key_at"], "SCRIPT" in row["flags"], _writes(row), timeout_at, has_target, adds
+    is_script, adds = "SCRIPT" in row["flags"], "ADDS" in row["flags"]
+    fills = "FILLS" in row["flags"] or (_writes(row) and row["type"] in ("STRING", "HASH"))
+    has_target, has_one_key = row["keys"] == "TWO", row["keys"] == "ONE"
+    return row["key_at"], is_script, _writes(row), timeout_at, has_target, adds, fills, has_one_key
 
 
 def _fits(row: Any, words: list[bytes]) -> bool:

@@ -1,12 +1,13 @@
 """What a client sends when nodes are slow or busy. The nodes are mocks."""
 
 import os
+import random
 from types import SimpleNamespace
 
 import pytest
 
 import dkv
-from dkv._client import pace, port, streaming
+from dkv._client import pace, port, stages, streaming
 from dkv._client.drivers import complete
 from dkv._client.pace import FIRST_BYTES, LEAST_BYTES, MOST_BYTES, Pace
 
@@ -104,6 +105,7 @@ def busy():
         ("!SET job 1; RPUSH jobs job", []),
         ("!SET job 1; !RPUSH jobs job", [0, 1]),
         ("!SET job 1; SET job 2; !RPUSH jobs job", [2]),
+        ("!DEL old; RPUSH jobs job", [0]),
         ("!RPUSH a 1; RPUSH b 1", [0]),
         ("!SET a 1; EVAL script 1 b; !SET c 1", [2]),
         ("!EVAL script 1 b; GET a", []),
@@ -117,6 +119,12 @@ def test_a_refused_command_is_repeated_only_in_order(text, again):
     assert streaming.to_repeat(part, answers, 0) == again
 
 
+def run(clock, listed, send):
+    pool = SimpleNamespace(pace=Pace(), driver=clock)
+    client = SimpleNamespace(_port=pool, _ms=lambda _: 5000, database=0)
+    return complete(streaming.Stream(client, listed, None, writes=True).run(send))
+
+
 def stream(clock, answer, count):
     """Each part takes a second, and the timeout is five. Returns the keys sent, and the answers."""
 
@@ -126,9 +134,7 @@ def stream(clock, answer, count):
         return [answer(int(command[1])) for command in part]
 
     sent, listed = [], [[b"SET", b"%d" % i, bytes(MIB)] for i in range(count)]
-    pool = SimpleNamespace(pace=Pace(), driver=clock)
-    client = SimpleNamespace(_port=pool, _ms=lambda _: 5000, database=0)
-    return sent, complete(streaming.Stream(client, listed, None, writes=True).run(send))
+    return sent, run(clock, listed, send)
 
 
 def test_a_pipeline_outlasts_its_timeout_while_commands_complete(clock):
@@ -147,6 +153,51 @@ def test_a_pipeline_gives_up_when_nothing_completes_for_its_timeout(clock):
     assert [(type(one), one.outcome) for one in answers[1:]] == [
         (dkv.BusyError, "not applied")
     ] * 19
+
+
+@pytest.mark.parametrize(
+    "text",
+    [  # each for many numbers
+        "SET a{0} 1; GET a{0}; SET a{0} 2",
+        "HSET job{0} f 1; PEXPIRE job{0} 9; LPUSH jobs {0}",
+        "DEL a{0}; RPUSH a{0} 1; INCR total",
+        "GET a{0}; EXISTS a{0}; INCR a{0}",
+    ],
+)
+def test_a_long_pipeline_repeats_every_refused_command_in_order(clock, text):
+    """The node refuses a tenth of its requests, which are one or more commands of one key."""
+
+    async def send(part):
+        answers, shared = [], None
+        for command in part:
+            if command[1] != shared:
+                is_refused = dice.random() < 0.1
+                shared = None if command[0] in (b"SET", b"GET", b"DEL", b"EXISTS") else command[1]
+            answers.append(busy() if is_refused else places[id(command)])
+            applied.extend(() if is_refused else [answers[-1]])
+        return answers
+
+    dice, applied = random.Random(1), []
+    listed = [command for i in range(200) for command in commands(text.format(i))]
+    places = {id(command): at for at, command in enumerate(listed)}
+    assert run(clock, listed, send) == list(range(len(listed)))
+    when = {at: moment for moment, at in enumerate(applied)}
+    for later, (name, key, *_) in enumerate(listed):
+        for at, earlier in enumerate(listed[:later]):
+            follows = earlier[1] == key and name != b"EXISTS"
+            if follows or (name == b"LPUSH" and earlier[0] == b"HSET"):
+                assert when[at] < when[later]
+
+
+@pytest.mark.parametrize("last", ["MGET a b", "EVAL script 1 a", "GET", "sort_ro a BY *"])
+def test_a_pipeline_with_other_keys_is_not_sorted(last):
+    listed = [command for i in range(200) for command in commands(f"SET {i} 1; GET {i}")]
+    assert stages.stages_of(listed).ends == [200, 400]
+    assert stages.stages_of(listed + commands(last)) is None
+
+
+def test_a_long_chain_does_not_take_a_round_trip_for_each_command():
+    assert stages.stages_of(commands("SET a 1; GET a") * 200) is None
 
 
 def test_nothing_follows_a_part_without_a_reply(clock):

@@ -13,7 +13,7 @@ from click.testing import CliRunner
 
 import dkv
 from dkv import cli
-from dkv._client import large, pipelining, port, race, server
+from dkv._client import large, pipelining, port, race, server, stages
 from dkv._client.drivers import complete
 from dkv._client.resp import Reader, encoded
 
@@ -334,3 +334,17 @@ def test_a_call_waits_for_a_connection_while_others_get_replies(cluster3, monkey
 @pytest.mark.parametrize("module", ["client", "aio", "pipelines", "watches"])
 def test_a_program_can_import_this_module_first(module):
     subprocess.run([sys.executable, "-c", f"import dkv.{module}"], check=True)
+
+
+@pytest.mark.slow
+def test_a_pipeline_in_stages_has_the_results_of_single_calls(client3):
+    dice = random.Random(1)
+    forms = "SET s {0},GET s,INCR s,APPEND s 1,DEL s,EXISTS s,HSET h f {0},HGET h f,LLEN l,LPOP l"
+    drawn = [dice.choice(forms.split(",")).format(i).split() for i in range(1500)]
+    drawn += [["RPUSH", "l", str(i)] for i in range(100)]
+    keyed = [(name, f"{kind}{dice.randrange(300)}", *more) for name, kind, *more in drawn]
+    with client3.pipeline() as pipe:
+        replies = [pipe.command(name, f"staged:{key}", *more) for name, key, *more in keyed]
+        assert len(stages.stages_of([reply._command for reply in replies]).ends) > 2
+    single = [client3.command(name, f"single:{key}", *more) for name, key, *more in keyed]
+    assert [reply.value for reply in replies] == single
