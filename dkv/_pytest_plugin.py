@@ -22,7 +22,7 @@ import tempfile
 import threading
 import time
 from collections.abc import Generator, Iterator
-from typing import Any
+from typing import Any, cast
 from urllib.parse import urlencode
 
 import pytest
@@ -196,6 +196,9 @@ def pytest_configure(config: pytest.Config) -> None:
             _move_clients()
             _scratch.pop().close()
 
+    config.addinivalue_line(
+        "markers", "dkv_explore(seeds): runs the test in a simulated world for each seed"
+    )
     _lead(config)  # if a conftest.py has loaded this plugin
     if not _redirect.substitute:
         _redirect.substitute = _substitute
@@ -252,10 +255,39 @@ def pytest_runtest_protocol(item: Any) -> Iterator[None]:
         if (fixture := overrides[-1]) in list(_environments)[:-1]:
             _environments[fixture] = _environments.pop(fixture)
             apply(_environments[fixture])
-    with _barred() if overrides else contextlib.nullcontext():
+    with contextlib.ExitStack() as stack:
+        if overrides or _is_simulated(item):
+            stack.enter_context(_barred())
+        if _is_simulated(item) and not overrides:
+            stack.enter_context(_collecting())  # so the clients of its fixtures wait for the world
         _move_clients(holds=bool(overrides))
         yield
         _definitions.clear()
+
+
+def _is_simulated(item: Any) -> bool:
+    has_mark = item.get_closest_marker("dkv_explore") is not None
+    return has_mark or "dkv_world" in getattr(item, "fixturenames", ())
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> bool | None:
+    """Runs a test with the mark `dkv_explore` once for each seed."""
+    __tracebackhide__ = True
+    if not _is_simulated(pyfuncitem):
+        return None
+    from dkv.sim._pytest import run_test
+
+    run_test(pyfuncitem)
+    return True
+
+
+@pytest.fixture
+def dkv_world() -> "dkv.sim.World":
+    """A `dkv.sim.World` that all clients use. Each seed of the mark `dkv_explore` has a new one."""
+    from dkv.sim._pytest import Placeholder
+
+    return cast("dkv.sim.World", Placeholder())
 
 
 @pytest.fixture

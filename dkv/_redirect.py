@@ -37,6 +37,9 @@ is_holding = False
 substitute: "Callable[[], Cluster | None] | None" = None
 """Gives a cluster in place of the real one, or returns None after changing the environment."""
 
+is_in_world: Callable[[], bool] = bool
+"""Whether the calling thread runs in a simulated world. dkv/sim/_guests.py replaces this."""
+
 _followers: dict[int, "weakref.ref[Follower]"] = {}
 
 

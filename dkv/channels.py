@@ -7,7 +7,6 @@ the client port of one node, and the publications of a client share another one.
 import functools
 import math
 import time
-import warnings
 import weakref
 from collections import deque
 from collections.abc import Generator, Iterable, Sequence
@@ -17,7 +16,7 @@ from typing import Any, Generic, NamedTuple, TypeVar
 from dkv import errors
 from dkv._client.calls import key_bytes, key_text
 from dkv._client.client_port import Connection, Ports
-from dkv._client.drivers import BLOCKING, Driver, complete
+from dkv._client.drivers import Driver, complete
 from dkv._client.encoding import LONG_MAX
 from dkv._client.gate import Gate
 from dkv._client.requests import argument
@@ -25,6 +24,7 @@ from dkv._closing import Closing
 from dkv._sequences import refuse_table
 from dkv._timeout import Seconds, wait_seconds
 from dkv._unpicklable import Unpicklable
+from dkv._warn import warn
 from dkv.codecs import AnyCodec, codec_of, decoded
 from dkv.ring import Key
 
@@ -197,11 +197,7 @@ class _Shared(Unpicklable, Generic[_Item]):
                     self._early.append(answer)
 
     def _tell_gap(self, why: str) -> None:
-        warnings.warn(
-            f"{self!r} may have missed messages: {why}",
-            RuntimeWarning,
-            stacklevel=6 if self._owner.driver is BLOCKING else 5,
-        )
+        warn(f"{self!r} may have missed messages: {why}")
 
     def _item(self, answer: list[bytes]) -> _Item:
         raise NotImplementedError

@@ -10,7 +10,6 @@ coordinates each write; if the write fails, the error says whether it took effec
 """
 
 import atexit
-import warnings
 from collections.abc import Iterable, Iterator
 from typing import TYPE_CHECKING, Any
 
@@ -28,6 +27,7 @@ from dkv._client.values import Value as Value
 from dkv._closing import Closing
 from dkv._timeout import Seconds
 from dkv._views import display
+from dkv._warn import warn
 from dkv.errors import (
     PreconditionError,
 )
@@ -214,11 +214,10 @@ class Client(Admin, OnDemand, Closing, display.Tabular):
 
     def __iter__(self) -> Iterator[str]:
         """Deprecated: the ids of the nodes, although `in` tests keys."""
-        warnings.warn(
+        warn(
             "iterating over a client yields its nodes, not its keys: use client.keys() or "
             "client.nodes",
             DeprecationWarning,
-            stacklevel=2,
         )
         return iter(self.nodes)
 

@@ -93,9 +93,9 @@ class _Run:
         names = [self._use(key) for key in as_list(keys, "keys")]
         for name in self._changed.intersection(names):
             raise _too_late(name)
-        new = {name for name in names if name not in self._written and name not in self._read}
+        new = [name for name in names if name not in self._written and name not in self._read]
         found = {name: self._known[name] for name in new if name in self._known}
-        if asked := list(new - found.keys()):
+        if asked := [name for name in dict.fromkeys(new) if name not in found]:
             call = self._client._get_short(asked, self._level)
             found.update(zip(asked, await self._driver.result(call), strict=True))
         for name, value in found.items():

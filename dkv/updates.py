@@ -5,7 +5,6 @@ import math
 import operator
 import secrets
 import time
-import warnings
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from types import TracebackType
@@ -17,6 +16,7 @@ from dkv._client.drivers import ASYNC, BLOCKING, Driver, complete
 from dkv._client.interruptions import after_statement, watched_exit
 from dkv._client.lookout import Lookout
 from dkv._timeout import Seconds, ttl_milliseconds, wait_seconds
+from dkv._warn import warn
 from dkv.errors import ConditionError, Error, InvalidArgumentError, NotFoundError, WrongTypeError
 from dkv.errors import TimeoutError as DkvTimeoutError
 from dkv.version import Version
@@ -269,10 +269,8 @@ class _Owned:
         if self._renews:
             raise ConditionError(message)
         # Programs of earlier releases expect no error here.
-        warnings.warn(
+        warn(
             f"{message}: use a longer ttl, or renew=True",
-            RuntimeWarning,
-            stacklevel=4 if self._driver is BLOCKING else 3,
         )
 
     async def _wait(self, owner: bytes, seconds: float) -> bool:
@@ -307,10 +305,8 @@ class _Owned:
             is_lock = not isinstance(error, WrongTypeError)
         if not is_lock:
             self._obstacle = "its key holds other data; give the lock a name of its own"
-            warnings.warn(
+            warn(
                 f"the lock {key_text(self._name)} waits, because {self._obstacle}",
-                RuntimeWarning,
-                stacklevel=7 if self._driver is BLOCKING else 6,
             )
 
     async def _try(self, owner: bytes) -> bool:

@@ -5,7 +5,6 @@ Those about keys are in dkv/_client/keys.py.
 
 import functools
 import itertools
-import warnings
 from array import array
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
@@ -21,6 +20,7 @@ from dkv._client.many_keys import ManyKeys
 from dkv._teams import teams_of
 from dkv._timeout import Seconds, milliseconds, wait_seconds
 from dkv._views.report import Rows
+from dkv._warn import warn
 from dkv.caches import Cache, _list, _set
 from dkv.certificate import Certificate, Holding, certify, join_replies
 from dkv.errors import (
@@ -195,7 +195,7 @@ class Admin(ManyKeys, AllKeys):
         """
         consent = None if force else "force=True"
         if warning := _set(self, database, size, consent, timeout, volatile=volatile):
-            warnings.warn(warning, RuntimeWarning, stacklevel=2)
+            warn(warning)
 
     def caches(self, *, timeout: Seconds | None = None) -> Rows[Cache]:
         """The databases that are caches, with their budgets, use and evictions."""

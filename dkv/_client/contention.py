@@ -86,13 +86,13 @@ class Turn:
         with _mutex:
             self._leave()
             if isinstance(error, errors.TimeoutError | errors.UnavailableError):
-                for turn in {turn for name in self._last_names for turn in _lines.pop(name, ())}:
+                for turn in _each(_lines.pop(name, ()) for name in self._last_names):
                     turn._leave()
                     turn._signal.set()
 
     def _names_of(self, keys: Iterable[bytes]) -> list[_Name]:
         loop = None if self._driver is BLOCKING else asyncio.get_running_loop()
-        return [(loop, self._client.database, key) for key in keys]
+        return [(loop, self._client.database, key) for key in sorted(keys)]
 
     def is_behind(self, keys: Iterable[bytes]) -> bool:
         """Whether others take turns with one of these keys, and this call has not asked for one."""
@@ -138,7 +138,9 @@ class Turn:
         0 if the wait is over."""
         with _mutex:
             self._signal.clear()
-            for first in {turn for name in self._names for turn in _front(name)[:1]} - {self}:
+            for first in _each(_front(name)[:1] for name in self._names):
+                if first is self:
+                    continue
                 first._grant()  # Ctrl-C may have kept the one before it from doing so
                 if first._ends is not None and first._ends <= time.monotonic():
                     first._leave()
@@ -163,9 +165,14 @@ class Turn:
             if not line:
                 _lines.pop(name, None)
         self._names, self._ends = [], None
-        for turn in {turn for name in names for turn in _front(name)}:
+        for turn in _each(map(_front, names)):
             turn._grant()
             turn._signal.set()
+
+
+def _each(lines: Iterable[Iterable[Turn]]) -> list[Turn]:
+    """Each turn once. The order of a set would differ between two runs in the simulator."""
+    return list(dict.fromkeys(itertools.chain.from_iterable(lines)))
 
 
 def _front(name: _Name) -> list[Turn]:

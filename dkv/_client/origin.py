@@ -73,6 +73,7 @@ class Origin:
         self.is_collected = self.follows and _redirect.is_collecting
         self._first_stage = _redirect.stage
         self._was_in_test = False
+        self.is_simulated = _redirect.is_in_world()
         self.cuts = Cuts()
         self._pinned: tuple[addresses.Target, Settings] | None = None
         self._reached: tuple[_redirect.Stage | None, Destination] | None = None
@@ -90,7 +91,7 @@ class Origin:
 
     def pin(self) -> None:
         """Remembers the real cluster, if there is one, whatever the environment says later."""
-        if self.follows and not _redirect.stage:
+        if self.follows and not (_redirect.stage or self.is_simulated):
             with contextlib.suppress(Error):
                 self._pinned = self.resolve()
 
@@ -122,6 +123,11 @@ class Origin:
 
     def resolve(self) -> tuple[addresses.Target, Settings]:
         """Where to connect now. In a test, this may set up a fixture."""
+        if self.is_simulated and not self._is_redirected:
+            raise PreconditionError(
+                "this client was made for a simulated world, and never uses a real cluster: call "
+                "it inside `with world:`, or use world.client()"
+            )
         seeds = self._substitute() if self.follows else self.seeds
         stage = _redirect.stage if self.follows else None
         if self._pinned and seeds is None and not stage:

@@ -123,7 +123,7 @@ class Port:
         self.driver, self._client = driver, weakref.proxy(client)
         self._ports = Ports(self._client, driver)
         self._idle: list[tuple[Connection, Levels, float]] = []
-        self._busy: set[Connection] = set()
+        self._busy: dict[Connection, None] = {}
         self._gate = Gate(driver, CONNECTIONS_MAX)
         self._answered = 0.0  # when a call last got its replies
         self._is_closed = False
@@ -234,7 +234,7 @@ class Port:
     ) -> list[Any]:
         """Keeps a healthy connection afterwards, unless `levels` is None."""
         try:
-            self._busy.add(connection)
+            self._busy[connection] = None
             replies = await connection.exchange(data, n, patience_s)
         except OSError as cause:
             self._avoid(connection)
@@ -245,7 +245,7 @@ class Port:
             raise
         finally:
             connection.on_silence = None
-            self._busy.discard(connection)
+            self._busy.pop(connection, None)
         if not _OUTAGES.isdisjoint(map(type, replies)):  # it may be stopping, or cut off
             self._avoid(connection)
         elif levels and not self._is_closed:

@@ -30,7 +30,7 @@ from dkv import (
     updates,
     watches,
 )
-from dkv._client import memoize
+from dkv._client import collection, memoize
 from dkv._client.interruptions import _Exit
 from dkv.sim._guests import client_of, world_of
 from dkv.sim._log import Call, brief_arguments
@@ -49,6 +49,7 @@ _CLASSES: tuple[type, ...] = (
     *(mappings.TypedMapping, mappings.AsyncTypedMapping, watches.Watch, watches.AsyncWatch),
     *(pipelines.Pipeline, pipelines.AsyncPipeline, events.Events, events.AsyncEvents),
     *(channels.Subscription, channels.AsyncSubscription),
+    *(mappings._Items, mappings._Values, collection.Items, collection.Values),
 )
 
 _SPECIAL = {
@@ -57,11 +58,14 @@ _SPECIAL = {
     **dict.fromkeys(("__next__", "__anext__"), "next"),
     **dict.fromkeys(("__iter__", "__reversed__"), "iterate"),
     **{"__getitem__": "get", "__setitem__": "set", "__delitem__": "delete"},
-    **{"__contains__": "contains", "__len__": "len"},
+    **{"__contains__": "contains", "__len__": "len", "__bool__": "bool"},
 }
+_ITERATORS = ("builtins", "itertools")
+"""The modules of those that may make requests, and have no wrappers of their own."""
+
 _RENAMED = {
     **{"lock.enter": "lock.acquire", "lock.exit": "lock.release", "set": "put"},
-    **{"memoizer._stored": "memoize", "memoizer._forget": "memoize.forget"},
+    **{"memo._call": "memoize", "memo._forget": "forget", "memo._forget_on": "forget"},
 }
 
 
@@ -76,9 +80,10 @@ def _name_of(kind: type, method: str) -> str:
 
 def _key_of(user: Any) -> object:
     """That of a lock, a counter or a collection."""
-    while inner := vars(user).get("_async") or vars(user).get("_stream"):
-        user = inner
-    return vars(user).get("_key", vars(user).get("_name"))
+    for name in ("_async", "_stream"):
+        user = getattr(user, "__dict__", {}).get(name, user)
+    known = getattr(user, "__dict__", {})
+    return known.get("_key", known.get("_name"))
 
 
 class _Logged:
@@ -86,8 +91,11 @@ class _Logged:
 
     def __init__(self, world: "World", user: Any, method: str, arguments: Any, options: Any):
         self.world, self._user, self._name = world, user, _name_of(type(user), method)
-        self._key = None if isinstance(user, memoize.Memoizer) else _key_of(user)
-        if method.endswith("exit__"):
+        self._key = _key_of(user)
+        if isinstance(user, memoize._Memo):
+            self._key = getattr(user.function, "__name__", None)
+            arguments, options = arguments if method == "_call" else (arguments, options)
+        elif method.endswith("exit__"):
             arguments = ()
         elif self._key is None and arguments and isinstance(arguments[0], str | bytes):
             self._key, *arguments = arguments
@@ -120,7 +128,8 @@ class _Logged:
             self._end(call, result)
         if inspect.iscoroutine(result):
             return self.awaited(result)
-        return self._stepped(result) if isinstance(result, Generator | map | zip) else result
+        is_lazy = isinstance(result, Iterator) and type(result).__module__ in _ITERATORS
+        return self._stepped(result) if is_lazy else result
 
     def _end_future(self, call: Call, future: Any) -> None:
         """`future.exception()` would silence the warning about an error that nobody has seen."""
@@ -189,5 +198,5 @@ def wrappers() -> Iterator[Patch]:
                 yield member, "_method", functools.partial(_wrapped, name)
             elif isinstance(member, FunctionType | property):
                 yield kind, name, functools.partial(_wrapped, name)
-    for name in ("_stored", "_forget"):
-        yield memoize.Memoizer, name, functools.partial(_wrapped, name)
+    for name in ("_call", "_forget", "_forget_on"):
+        yield memoize._Memo, name, functools.partial(_wrapped, name)

@@ -1,11 +1,11 @@
 """The partitions of a world, between its nodes and its clients."""
 
 import functools
-import itertools
 from collections import Counter
 from collections.abc import Callable, Sequence
 
 from dkv import _core
+from dkv._partitions import cut_paths
 from dkv.sim._log import Log
 
 Member = str | int
@@ -25,8 +25,7 @@ class Cuts:
 
     def add(self, groups: Sequence[Sequence[Member]], one_way: bool) -> Callable[[], object]:
         """Begins a partition, and returns a function that ends it."""
-        pairs = (itertools.combinations if one_way else itertools.permutations)(groups, 2)
-        paths = [(a, b) for group, other in pairs for a in group for b in other]
+        paths = list(cut_paths(groups, one_way))
         self._change(paths, 1)
         names = (", ".join(map(_name_of, group)) for group in groups)
         target = (" -> " if one_way else " | ").join(names)

@@ -10,9 +10,9 @@ import threading
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any
 
+from dkv import _redirect
 from dkv._client import pickling
 from dkv._client.on_demand import OnDemand
-from dkv._client.origin import Origin
 from dkv._client.routes import Routes
 from dkv.errors import InvalidArgumentError
 from dkv.sim._guest import Guest
@@ -23,17 +23,16 @@ from dkv.sim._threads import strangers
 if TYPE_CHECKING:
     from dkv.sim.world import World
 
-_WAYS_TO_CLIENT = ("_client", "_async", "_stream", "_taken")
+_WAYS_TO_CLIENT = ("_client", "_async", "_stream", "_taken", "_mapping", "client")
 """The attributes that lead from a lock, a collection or the like towards its client."""
 
 
 def client_of(user: Any) -> Any:
     """The blocking client that an object works through, or None."""
     while user is not None and not isinstance(user, OnDemand):
-        known = getattr(user, "__dict__", {})
-        if links := known.get("_links"):
+        if links := getattr(user, "_links", None):
             return links._latest.client
-        user = next((known[name] for name in _WAYS_TO_CLIENT if name in known), None)
+        user = next((getattr(user, name) for name in _WAYS_TO_CLIENT if hasattr(user, name)), None)
     return user
 
 
@@ -146,4 +145,4 @@ def guards() -> Iterator[Patch]:
     for name in ("_native", "_port", "_channels"):
         yield OnDemand, name, functools.partial(_Guarded, name)
     yield OnDemand, "_try_connecting", connecting
-    yield Origin, "pin", lambda real: lambda origin: here.actor or real(origin)
+    yield _redirect, "is_in_world", lambda _: lambda: here.actor is not None

@@ -16,6 +16,15 @@ def refuse_network(*_: object, **__: object) -> NoReturn:
     )
 
 
+def check_loop(loop: object, scheduler: Scheduler) -> None:
+    """Refuses a real event loop, or that of another world."""
+    if not isinstance(loop, Loop) or loop.scheduler is not scheduler:
+        raise RuntimeError(
+            "this event loop does not belong to the simulated world: give the coroutine function "
+            "to dkv.sim.explore or world.spawn, or call asyncio.run inside `with world:`"
+        )
+
+
 class _Task(asyncio.Task[Any]):
     """Sets of these have an order that repeats."""
 

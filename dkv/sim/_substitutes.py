@@ -15,7 +15,7 @@ from typing import Any
 from dkv._client.drivers import Driver
 from dkv._client.interruptions import Signal
 from dkv.sim import _threads
-from dkv.sim._loop import Loop, refuse_network
+from dkv.sim._loop import Loop, check_loop, refuse_network
 from dkv.sim._patches import Patch, for_actors
 from dkv.sim._scheduler import NS, Actor
 
@@ -84,10 +84,9 @@ def _waits() -> Iterator[Patch]:
         with _threads.outside():
             return real(loop)
 
-    def run_loop(_: Actor, real: Any, loop: Any) -> None:
-        if not isinstance(loop, Loop):
-            raise RuntimeError("this event loop is older than the simulated world: use asyncio.run")
-        real(loop)
+    def if_simulated(actor: Actor, real: Any, loop: Any, *arguments: Any) -> Any:
+        check_loop(loop, actor.scheduler)
+        return real(loop, *arguments)
 
     def wait_for_signal(actor: Actor, real: Any, signal: Signal, seconds: float) -> Any:
         actor.scheduler.wait(lambda: not signal._unset.locked(), seconds)
@@ -101,7 +100,8 @@ def _waits() -> Iterator[Patch]:
     for module in asyncio, asyncio.events:
         yield module, "new_event_loop", for_actors(lambda actor, _: Loop(actor.scheduler))
     yield asyncio.BaseEventLoop, "time", for_actors(real_time)
-    yield asyncio.BaseEventLoop, "run_forever", for_actors(run_loop)
+    for name in ("run_forever", "run_in_executor"):
+        yield asyncio.BaseEventLoop, name, for_actors(if_simulated)
     yield threading.Thread, "start", for_actors(_threads.start_thread)
     yield threading.Thread, "join", for_actors(_threads.join_thread)
     yield threading.Condition, "wait", for_actors(_threads.wait_condition)
@@ -114,10 +114,10 @@ def _waits() -> Iterator[Patch]:
 def _refusals() -> Iterator[Patch]:
     def connect(_: Actor, real: Any, own: socket.socket, address: Any) -> Any:
         """A datagram needs no answer. A socket that is left open would cause a warning."""
-        if own.type == socket.SOCK_DGRAM:
-            return real(own, address)
-        own.close()
-        refuse_network()
+        if own.type != socket.SOCK_DGRAM:
+            own.close()
+            refuse_network()
+        return real(own, address)
 
     yield socket.socket, "connect", for_actors(connect)
     yield socket.socket, "connect_ex", for_actors(connect)

@@ -11,14 +11,17 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from dkv._warn import warn
-from dkv.errors import InvalidArgumentError
+from dkv.errors import InvalidArgumentError, PreconditionError
 from dkv.sim._programs import run_to_end
+from dkv.sim._scheduler import here
 from dkv.sim.world import World
 
 Program = Callable[[World], Any]
 
 QUIET_S = 2.0
 """An exploration shows its progress after this time."""
+
+DIFFERS = "a second run with it was different: the program depends on more than its seed"
 
 GARBAGE_MAX = 20
 """The garbage collector does not see the memory of a world. So many may wait for it."""
@@ -29,12 +32,16 @@ class Run:
     """A run of a program that has failed."""
 
     seed: int
-    error: BaseException
+    error: Exception
     """What the program has raised, with its traceback."""
     world: World = field(repr=False)
     """As the program has left it."""
     repeats: bool | None = field(default=None, repr=False)
     """Whether a second run with this seed had the same events. Only the first failure gets one."""
+
+    def __str__(self) -> str:
+        text = f"seed {self.seed}: {type(self.error).__name__}: {self.error}"
+        return f"{text}\n{DIFFERS}" if self.repeats is False else text
 
 
 def explore(
@@ -59,6 +66,7 @@ def explore(
     The first seed that fails is run twice. If the runs differ, there is a warning: then the program
     depends on something else, such as `datetime.now` or a variable that an earlier run has changed.
 
+    >>> import contextlib, dkv
     >>> def count(world):
     ...     client = world.client(write="quorum")
     ...     world.chaos()
@@ -74,6 +82,8 @@ def explore(
     """
     if not callable(program):
         raise TypeError(f"a program is a function that takes a world, not {program!r}")
+    if here.actor:
+        raise PreconditionError("explore cannot run inside a simulated world")
     if isinstance(seeds, int):
         if seeds < 1:
             raise InvalidArgumentError(f"seeds must be at least 1, or a list of seeds, not {seeds}")
@@ -116,14 +126,15 @@ def _prepared() -> Iterator[None]:
 
 
 def _failure_in(world: World, program: Program) -> Run | None:
-    """Exceptions such as that of `pytest.fail` are no `Exception`."""
     try:
         with world:
             run_to_end(functools.partial(program, world))
-    except KeyboardInterrupt:
-        raise
-    except BaseException as error:
+    except Exception as error:
         return Run(world.seed, world._scheduler.refusal or error, world)
+    except BaseException as error:  # such as Ctrl-C, or the exception of `pytest.fail`
+        if add_note := getattr(error, "add_note", None):  # since Python 3.11
+            add_note(f"in the simulated world with seed {world.seed}")
+        raise
     refusal = world._scheduler.refusal
     return Run(world.seed, refusal, world) if refusal else None
 
@@ -132,10 +143,7 @@ def _check_repetition(run: Run, world: World, program: Program) -> None:
     again = _failure_in(world, program)
     run.repeats = again is not None and world.trace_hash == run.world.trace_hash
     if not run.repeats:
-        warn(
-            f"seed {run.seed} has failed, but a second run with it was different: the program "
-            "depends on more than its seed"
-        )
+        warn(f"seed {run.seed} has failed, but {DIFFERS}")
 
 
 class _Progress:

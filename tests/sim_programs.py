@@ -97,3 +97,22 @@ def transfers(world):
         future.result()
     world.calm()
     assert db.transaction(lambda tx: sum(int(tx.get(key)) for key in "abc")) == 300
+
+
+async def crowd(world):
+    """Many tasks compete for the same keys, so the client lets them take turns."""
+    db, keys = dkv.aio.connect(write="quorum"), ["red", "green", "blue"]
+
+    async def add(tx):
+        for key, value in zip(keys, await tx.get_many(keys), strict=True):
+            tx.put(key, int(value or 0) + 1)
+
+    world.chaos()
+    tasks = {asyncio.create_task(db.transaction(add, timeout=60)) for _ in range(8)}
+    ends = await asyncio.gather(*tasks, return_exceptions=True)
+    world.calm()
+    (total,) = set(await db.get_many(keys))
+    assert int(total or 0) >= ends.count(None)
+
+
+ALL = readme, blind_retry, retry_with_id, unfenced_lock, fenced_lock, transfers, crowd

@@ -1,0 +1,207 @@
+"""`explore` and the pytest mark find classic bugs, pass their cures, and repeat a seed."""
+
+import asyncio
+import itertools
+import os
+import re
+import signal
+import subprocess
+import sys
+import threading
+import time
+from pathlib import Path
+
+import pytest
+import sim_programs as programs
+
+import dkv
+from dkv.sim import explore
+
+pytestmark = pytest.mark.filterwarnings("ignore:the lock 'lock' has ended")
+
+CURES = [programs.retry_with_id, programs.fenced_lock, programs.transfers]
+
+
+def test_a_blind_retry_counts_twice_and_its_seed_repeats():
+    (run,) = explore(programs.blind_retry, 100, stop=True)
+    assert "10 visits were counted as 1" in str(run.error) and run.repeats
+    assert any(call.outcome == "unknown" for call in run.world._log.calls)
+    (again,) = explore(programs.blind_retry, [run.seed])
+    assert again.world.trace_hash == run.world.trace_hash
+
+
+@pytest.mark.slow
+def test_a_lock_without_fencing_loses_an_update():
+    (run,) = explore(programs.unfenced_lock, 1000, stop=True, progress=False)
+    assert "were confirmed, but the total is" in str(run.error) and run.repeats
+
+
+@pytest.mark.parametrize("program", CURES)
+def test_the_cures_pass(program):
+    assert explore(program, 15) == []
+
+
+@pytest.mark.release
+@pytest.mark.timeout(1800)
+@pytest.mark.parametrize("program", CURES)
+def test_the_cures_pass_ten_thousand_seeds(program):
+    assert explore(program, 10_000) == []
+
+
+def test_chaos_has_every_kind_of_fault_and_calm_ends_them():
+    faults = []
+
+    def program(world):
+        programs.transfers(world)
+        faults.extend(world._log.faults)
+        assert {world.state(node) for node in world.nodes} == {"running"}
+
+    assert explore(program, 25) == []
+    assert {one.name for one in faults} == {"kill", "power_cut", "pause", "partition", "stall"}
+    assert {"-> client", "| client"} < {
+        found for one in faults for found in re.findall(r"(?:->|\|) [a-z]+", one.target)
+    }
+    assert all(one.end is not None for one in faults)
+
+
+HASHES = """
+import warnings, sim_programs as programs, dkv.sim
+warnings.simplefilter("ignore")
+for program in programs.ALL:
+    def run(world):
+        worlds.append(world)
+        return program(world)
+    worlds = []
+    dkv.sim.explore(run, {seeds}, progress=False)
+    print(sorted({{(world.seed, world.trace_hash) for world in worlds}}))
+"""
+
+
+@pytest.mark.slow
+def test_a_seed_has_the_same_trace_in_another_process_and_order():
+    def hashes(seeds, hash_seed):
+        return subprocess.check_output(
+            [sys.executable, "-c", HASHES.format(seeds=seeds)],
+            cwd=Path(programs.__file__).parent,
+            env=os.environ | {"PYTHONHASHSEED": hash_seed},
+        )
+
+    assert hashes("range(10)", "1") == hashes("range(9, -1, -1)", "2")
+
+
+def test_a_run_that_does_not_repeat_gives_a_warning():
+    runs = itertools.count(1)
+
+    def program(world):
+        world.client().put("key", next(runs))
+        raise ValueError("wrong")
+
+    with pytest.warns(RuntimeWarning, match="seed 3 .* depends on more than its seed"):
+        failed = explore(program, [3, 4])
+    assert [(run.seed, run.repeats) for run in failed] == [(3, False), (4, None)]
+
+
+def test_a_plain_thread_fails_the_run_even_if_it_hides_its_error():
+    def hide(client):
+        with pytest.raises(RuntimeError):
+            client.get("key")
+
+    def program(world):
+        thread = threading.Thread(target=hide, args=[world.client()])
+        thread.start()
+        thread.join()
+
+    (run,) = explore(program, 1)
+    assert "plain thread" in str(run.error)
+
+
+def test_it_works_under_the_event_loop_of_a_notebook():
+    async def cell():
+        failed = explore(programs.retry_with_id, 2, nodes=5)
+        await asyncio.sleep(0)
+        return failed
+
+    assert asyncio.run(cell()) == []
+
+
+@pytest.mark.parametrize("where", ["host", "actor", "loop"])
+def test_ctrl_c_ends_it_and_names_the_failed_seeds(capsys, where):
+    def interrupt():
+        signal.pthread_kill(threading.main_thread().ident, signal.SIGINT)
+        while True:
+            time.sleep(0.001)
+
+    async def in_loop():
+        signal.raise_signal(signal.SIGINT)
+        await asyncio.sleep(10)
+
+    def program(world):
+        assert world.seed != 1
+        if world.seed < 3:
+            return None
+        if where == "loop":
+            return in_loop()
+        return interrupt() if where == "host" else world.spawn(interrupt).result()
+
+    threads, sleep = threading.active_count(), time.sleep
+    with pytest.raises(KeyboardInterrupt):
+        explore(program, 1000, progress=True)
+    assert capsys.readouterr().err.endswith("3 of 1,000 seeds, 1 failed: 1; interrupted\n")
+    assert threading.active_count() <= threads and time.sleep is sleep
+
+
+def test_bad_arguments_are_no_failed_runs():
+    with pytest.raises(dkv.InvalidArgumentError, match="at least 1"):
+        explore(programs.readme, 0)
+    with pytest.raises(TypeError, match="a program is a function"):
+        explore(5)
+    with pytest.raises(TypeError, match="node"):
+        explore(programs.readme, node=5)
+
+
+# ---- pytest ----
+
+
+@pytest.fixture
+def early_client():
+    return dkv.connect()
+
+
+@pytest.mark.dkv_explore(seeds=3, nodes=4)
+async def test_the_mark_gives_each_seed_a_new_world(dkv_world, early_client):
+    assert len(dkv_world.nodes) == 4
+    assert early_client.increment("visits") == 1
+    assert await dkv.aio.connect().get("visits") == b"1"
+
+
+def test_the_fixture_alone_runs_one_seed(dkv_world):
+    dkv.connect().put("key", "value")
+    assert dkv_world.get("key") == b"value"
+
+
+USERS_TEST = """
+import pytest
+
+@pytest.mark.parametrize("name", ["a b"])
+@pytest.mark.dkv_explore(100)
+def test_it(dkv_world, name):
+    print("ran", dkv_world.seed)
+    assert dkv_world.seed != 5
+"""
+
+
+@pytest.mark.slow
+def test_the_printed_command_replays_the_failure(tmp_path):
+    def run(command):
+        path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
+        environment = os.environ | {"PATH": path}
+        done = subprocess.run(
+            command, shell=True, cwd=tmp_path, env=environment, capture_output=True, text=True
+        )
+        assert done.returncode == 1, done.stdout
+        return done.stdout
+
+    (tmp_path / "test_user.py").write_text(USERS_TEST)
+    (command,) = re.findall("replay it with: (.*)", run("pytest --strict-markers"))
+    assert command == "DKV_SEED=5 pytest 'test_user.py::test_it[a b]'"
+    assert set(re.findall(r"^ran (\d+)", run(command), re.MULTILINE)) == {"5"}
