@@ -46,7 +46,7 @@ class _Attachment:
         self._timer: asyncio.TimerHandle | None = None
         kind: type[Call[Any]] = type("Call", (Call,), {"__slots__": (), "__doc__": Call.__doc__})
         native, create_call = _gevent.unwrapped(client._native), functools.partial(kind, loop=loop)
-        turns = getattr(native, "Turns", _net.Turns)  # a simulated client has its own
+        turns = getattr(native, "make_turns", _net.Turns)  # a simulated client has its own
         self.turns = kind._turns = turns(native, create_call, self._schedule, no_such_key)
         self._descriptors = self.turns.descriptors()  # none without compiled code
         for reason, descriptor in zip((_ANSWER, _NOTICE), self._descriptors, strict=False):

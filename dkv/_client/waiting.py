@@ -47,7 +47,7 @@ class BlockingWaits:
     """`Waits` for the blocking client."""
 
     def __init__(self, client: _net.Client, keys: tuple[bytes, ...]) -> None:
-        waits = getattr(client, "Waits", _net.Waits)  # a simulated client has its own
+        waits = getattr(client, "make_waits", _net.Waits)  # a simulated client has its own
         self._native: _net.Waits = waits(_gevent.unwrapped(client), keys)
 
     def start(self, index: int, options: Options) -> None:

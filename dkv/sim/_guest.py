@@ -26,7 +26,7 @@ from dkv._portable.operations import Operations
 from dkv._portable.session import PATIENCE_S, Request, Session, body_of, error_in, version_in
 from dkv.ring import _fields_of
 from dkv.sim import _sockets
-from dkv.sim._loop import Loop
+from dkv.sim._loop import check_loop
 from dkv.version import Version
 
 if TYPE_CHECKING:
@@ -62,7 +62,7 @@ class GuestSession:
     @property
     def view(self) -> Any:
         """For dkv/_portable/pacing.py."""
-        return SimpleNamespace(ring=self.world.ring._native)
+        return SimpleNamespace(ring=self.world.ring._native, addresses={})
 
     def check_open(self) -> None:
         """Raises an error after `close`."""
@@ -147,12 +147,14 @@ class GuestSession:
 
     def run_all(self, flights: Iterable[Flight], n: int) -> list[Any]:
         """Waits for `n` flights, and returns the result or the error of each."""
-        job = self.start(Job(flights, n))
-        try:
-            self.scheduler.wait(lambda: not job.left)
-        finally:
-            if job.left:
-                self.abandon(job)
+        job = Job(flights, n)
+        with self.world._entered():
+            try:
+                self.start(job)
+                self.scheduler.wait(lambda: not job.left)
+            finally:
+                if job.left:
+                    self.abandon(job)
         return job.results
 
     run = Session.run
@@ -236,11 +238,11 @@ class Guest(client.Client):
         """For dkv/_client/client_port.py."""
         return await _sockets.connect(self.world, self.session.number, node, driver, deadline)
 
-    def Turns(self, *arguments: Any) -> "_Turns":
+    def make_turns(self, *arguments: Any) -> "_Turns":
         """Stands in for dkv._net.Turns."""
         return _Turns(*arguments)
 
-    def Waits(self, _: object, keys: tuple[bytes, ...]) -> "_Waits":
+    def make_waits(self, _: object, keys: tuple[bytes, ...]) -> "_Waits":
         """Stands in for dkv._net.Waits."""
         return _Waits(self, keys)
 
@@ -249,13 +251,7 @@ class _Turns(waiting.Turns):
     """Needs no thread."""
 
     def __init__(self, guest: Guest, *arguments: Any) -> None:
-        loop = asyncio.get_running_loop()
-        if not isinstance(loop, Loop) or loop.scheduler is not guest.session.scheduler:
-            raise RuntimeError(
-                "this event loop does not belong to the simulated world: give the coroutine "
-                "function to dkv.sim.explore or world.spawn, or call asyncio.run inside "
-                "`with world:`"
-            )
+        check_loop(asyncio.get_running_loop(), guest.session.scheduler)
         super().__init__(guest, *arguments)
         self._session: GuestSession = guest.session
 

@@ -102,6 +102,7 @@ class Programs:
 
         options |= {"write": write, "read": read, "timeout": timeout, "lazy": True}
         client = connect("simulated:1", **options)
+        client._origin.is_simulated = True
         self._guests.connect(self._world, client)
         return client
 
@@ -164,12 +165,15 @@ class Programs:
         older = list(self._scheduler.actors)  # the host, and the renewals of earlier locks
         try:
             yield
+            for future in spawned:
+                if future.done() and not (future.is_seen or future.cancelled()):
+                    future.result()
         finally:
-            self._scheduler.end_all_but(older)
             self._spawned = []
-        for future in spawned:
-            if future.done() and not (future.is_seen or future.cancelled()):
-                future.result()
+            self._scheduler.end_all_but(older)
+            for future in spawned:
+                if not future.done():  # it has never begun
+                    future.cancel()
 
     def spawn(
         self, function: Callable[..., Any], /, *arguments: Any, **options: Any

@@ -11,6 +11,7 @@ import contextlib
 import heapq
 import itertools
 import math
+import os
 import random
 import threading
 import weakref
@@ -28,7 +29,7 @@ LIMIT_S = 3600
 """A program that needs more simulated time is stuck."""
 
 CLEANUP_S = 60
-"""A stuck program gets this time for its `finally` blocks."""
+"""An actor that must end gets this time for its `finally` blocks."""
 
 GLANCES_MAX = 2_000_000
 """A program that reads the clock so often without a wait in between waits for it to move."""
@@ -52,7 +53,11 @@ class Actor:
         self.baton.acquire()
         self.until: Callable[[], object] = bool
         self.deadline_ns: float = 0
-        self.is_stalled = self.is_ended = False
+        self.is_stalled = False
+        self.must_unwind = False
+        """Its present wait raises `Ended`."""
+        self.is_ended = False
+        """All its waits do, and it needs no baton any more."""
         self.imports = 0
         """The imports that it is running."""
         self.refusals = 0
@@ -91,7 +96,10 @@ class Scheduler:
         self.refusal: RuntimeError | None = None
         """The first error that a plain thread has got."""
         self.owner = threading.current_thread()
+        """The thread that may enter."""
+        self._pid = os.getpid()
         self.limit_ns = 0
+        """At this time the program is stuck."""
         self.sends = 0
         """How often the clients have sent commands to a client port."""
         self.numbers = itertools.count(1)
@@ -100,6 +108,7 @@ class Scheduler:
         self._timers: list[tuple[int, int, Callable[[], object]]] = []
         self._running: Actor | None = None
         self._wants_baton = False  # the host does, after Ctrl-C
+        self._is_blocked = False
         self._waits = self._spins = self._glances = 0
 
     # ---- time ----
@@ -154,10 +163,12 @@ class Scheduler:
     @contextlib.contextmanager
     def hosting(self) -> Iterator[None]:
         """Makes the calling thread the host."""
-        if self.has_host or threading.current_thread() is not self.owner:
+        is_owner = threading.current_thread() is self.owner and os.getpid() == self._pid
+        if self.has_host or not is_owner:
             raise self.refuse_thread()
         host, outer = Actor(self, self.owner, "program"), here.actor
-        self.failure, self.limit_ns = None, self.now_ns + LIMIT_S * NS
+        self.failure, self._is_blocked = None, False
+        self.limit_ns = self.now_ns + LIMIT_S * NS
         try:
             self.actors.insert(0, host)
             here.actor = self._running = host
@@ -184,6 +195,9 @@ class Scheduler:
             actor.refusals += 1
             if actor.refusals > 10_000 and actor.thread is not self.owner:
                 actor.baton.acquire()  # it catches everything in a loop, so it stays parked
+            raise Ended
+        if actor.must_unwind:
+            actor.must_unwind = False
             raise Ended
         return actor
 
@@ -255,6 +269,7 @@ class Scheduler:
             raise
 
     def _give_up(self, actor: Actor, blocked: Actor, error: RuntimeError) -> None:
+        self._is_blocked = True
         if actor.thread is self.owner:
             self.failure = error
             raise error
@@ -314,11 +329,25 @@ class Scheduler:
         return any(one.thread is thread for one in self.actors)
 
     def end_all_but(self, kept: list[Actor]) -> None:
-        """The host calls this to end other actors, one after the other."""
-        others = [one for one in self.actors if one not in kept]
-        self.actors = [one for one in self.actors if one in kept]
-        for actor in others:
-            actor.is_ended = True
-        for actor in others:
-            actor.baton.release()
-            _join(actor.thread, ENDING_S)
+        """The host calls this to unwind other actors. Their `finally` blocks may still wait."""
+
+        def others() -> list[Actor]:
+            return [one for one in self.actors if one not in kept]
+
+        threads = [one.thread for one in others()]
+        try:
+            if threads and not (self._is_blocked or kept[0].is_ended):
+                for actor in self.actors:
+                    actor.is_stalled = False
+                for actor in others():
+                    actor.must_unwind, actor.deadline_ns = True, 0
+                self.limit_ns = self.now_ns + 2 * CLEANUP_S * NS
+                self.wait(lambda: not others(), CLEANUP_S)
+        finally:
+            for actor in others():
+                actor.is_ended = True
+                self.actors.remove(actor)
+                actor.baton.release()
+                _join(actor.thread, ENDING_S)
+        for thread in threads:
+            _join(thread, ENDING_S)

@@ -130,7 +130,6 @@ class Result(Future[Any]):
         try:
             result = function()
         except Ended:
-            self.is_seen = True
             self.set_exception(RuntimeError("the simulated world has ended before this function"))
             raise
         except BaseException as error:

@@ -117,6 +117,7 @@ def test_a_client_from_a_world_never_reaches_a_real_cluster(cluster3):
 def test_clients_are_members_of_a_split_brain():
     world = new_world()
     left, right = world.client(timeout=3), world.client(timeout=3)
+    left.put("colour", "white")
     world.partition({"n1", left}, {"n2", "n3", right})
     world.run(seconds=5)
     with pytest.raises(dkv.Error):
@@ -208,7 +209,7 @@ def test_the_block_raises_an_error_that_nobody_has_seen():
         time.sleep(1)
 
 
-def test_actors_end_with_the_block():
+def test_actors_end_quietly_with_the_block(caplog):
     threads, ended = threading.active_count(), []
 
     async def serve():
@@ -217,12 +218,23 @@ def test_actors_end_with_the_block():
         finally:
             ended.append(True)
 
+    def hold(client):
+        with client.lock("door"):
+            time.sleep(100)
+
+    async def hold_in_task():
+        async with dkv.aio.connect() as db, db.lock("gate"):
+            await asyncio.sleep(100)
+
     with new_world() as world:
-        futures = [world.spawn(serve), world.spawn(time.sleep, 100)]
+        futures = [world.spawn(serve), world.spawn(hold, world.client()), world.spawn(hold_in_task)]
         world.client().lock("till").acquire()
         time.sleep(1)
     assert ended and threading.active_count() <= threads
     assert all("has ended" in str(future.exception()) for future in futures)
+    del futures
+    gc.collect()
+    assert not caplog.records
 
 
 # ---- clocks and random numbers ----
