@@ -7,7 +7,8 @@ import warnings
 from typing import TYPE_CHECKING, Any
 
 from dkv.errors import InvalidArgumentError, PreconditionError
-from dkv.sim.exploring import DIFFERS, explore
+from dkv.sim._runs import DIFFERS
+from dkv.sim.exploring import explore
 from dkv.sim.world import World
 
 if TYPE_CHECKING:

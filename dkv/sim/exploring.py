@@ -7,12 +7,13 @@ import sys
 import time
 import weakref
 from collections.abc import Callable, Iterable, Iterator, Sized
-from dataclasses import dataclass, field
 from typing import Any
 
 from dkv._warn import warn
 from dkv.errors import InvalidArgumentError, PreconditionError
 from dkv.sim._programs import run_to_end
+from dkv.sim._runs import DIFFERS, Runs
+from dkv.sim._runs import Run as Run
 from dkv.sim._scheduler import here
 from dkv.sim.world import World
 
@@ -21,27 +22,8 @@ Program = Callable[[World], Any]
 QUIET_S = 2.0
 """An exploration shows its progress after this time."""
 
-DIFFERS = "a second run with it was different: the program depends on more than its seed"
-
 GARBAGE_MAX = 20
 """The garbage collector does not see the memory of a world. So many may wait for it."""
-
-
-@dataclass(eq=False)
-class Run:
-    """A run of a program that has failed."""
-
-    seed: int
-    error: Exception
-    """What the program has raised, with its traceback."""
-    world: World = field(repr=False)
-    """As the program has left it."""
-    repeats: bool | None = field(default=None, repr=False)
-    """Whether a second run with this seed had the same events. Only the first failure gets one."""
-
-    def __str__(self) -> str:
-        text = f"seed {self.seed}: {type(self.error).__name__}: {self.error}"
-        return f"{text}\n{DIFFERS}" if self.repeats is False else text
 
 
 def explore(
@@ -57,6 +39,7 @@ def explore(
     The program runs as in `with world:`, may be a coroutine function, and fails by raising an
     exception. It begins faults with `world.chaos()`. A number of `seeds` stands for `range(seeds)`;
     `[5]` replays one. A seed repeats its run for the same program and the same release of dkv.
+    The list displays as a table of the errors, and each of its runs as a `Run.timeline`.
 
     With `stop`, the first failure ends the exploration. Ctrl-C ends it too: `KeyboardInterrupt` is
     raised after a line with the seeds that have failed. After two seconds, the progress appears on
@@ -89,7 +72,7 @@ def explore(
             raise InvalidArgumentError(f"seeds must be at least 1, or a list of seeds, not {seeds}")
         seeds = range(seeds)
     new_world = functools.partial(World, **{"nodes": 3, "in_sync": True, "trace": False} | options)
-    failed: list[Run] = []
+    failed = Runs()
     garbage: weakref.WeakSet[World] = weakref.WeakSet()
     with _prepared(), _Progress(seeds, failed, progress) as shown:
         for seed in seeds:
