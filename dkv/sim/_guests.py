@@ -58,6 +58,10 @@ class Guests:
 
     def number_of_member(self, world: "World", member: Any) -> int:
         """The number of a client that the program has named in a partition."""
+        pool = getattr(member, "connection_pool", None)  # that of redis-py, see _redis.py
+        route = getattr(pool, "connection_kwargs", {}).get("dkv_route")
+        if route and route.world is world:
+            return int(route.number)
         client = client_of(member)
         if client is None or (world_of(client) or (here.actor and here.actor.world())) is not world:
             raise InvalidArgumentError(f"{member!r} is no node or client of this world")
